@@ -106,7 +106,7 @@ func (l *link) partitionRows(ctx context.Context, names []string, internal bool)
 		return nil, err
 	}
 	moving, err := l.reassignments(ctx)
-	if err != nil && !errors.Is(err, kerr.UnsupportedVersion) && !errors.Is(err, errNoReassignments) {
+	if err != nil && !errors.Is(err, kerr.UnsupportedVersion) {
 		return nil, err
 	}
 	var rows []partitionRow
@@ -122,23 +122,25 @@ func (l *link) partitionRows(ctx context.Context, names []string, internal bool)
 	return rows, nil
 }
 
-var errNoReassignments = errors.New("the brokers do not offer reassignments")
-
-// reassignments are those that run now.
+// reassignments lists the running reassignments of all topics. It sends the request itself, because kadm takes an empty
+// set of topics to mean none and does not ask.
 func (l *link) reassignments(ctx context.Context) (map[topicPartition]kadm.ListPartitionReassignmentsResponse, error) {
-	resp, err := l.adm.ListPartitionReassignments(ctx, nil)
+	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, l.cl)
+	if err == nil {
+		err = kafkaError(resp.ErrorCode, resp.ErrorMessage)
+	}
 	if err != nil {
-		if ctx.Err() == nil && !errors.As(err, new(*kerr.Error)) {
-			return nil, fmt.Errorf("%w: %w", errNoReassignments, err)
-		}
-		return nil, err
+		return nil, about("list reassignments", err)
 	}
 	out := map[topicPartition]kadm.ListPartitionReassignmentsResponse{}
-	resp.Each(func(r kadm.ListPartitionReassignmentsResponse) {
-		if len(r.AddingReplicas)+len(r.RemovingReplicas) > 0 {
-			out[topicPartition{r.Topic, r.Partition}] = r
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			out[topicPartition{t.Topic, p.Partition}] = kadm.ListPartitionReassignmentsResponse{
+				Topic: t.Topic, Partition: p.Partition,
+				Replicas: p.Replicas, AddingReplicas: p.AddingReplicas, RemovingReplicas: p.RemovingReplicas,
+			}
 		}
-	})
+	}
 	return out, nil
 }
 

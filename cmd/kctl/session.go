@@ -14,27 +14,29 @@ import (
 
 // session is what a command has of the outside: streams, environment and clock. Tests make their own.
 type session struct {
-	in     io.Reader
-	out    *bufio.Writer // results; flushed at the end and whenever a stream of records pauses
-	errw   io.Writer     // progress, warnings, errors
-	inTTY  bool
-	outTTY bool
-	errTTY bool
-	bright bool // colours on errw
-	getenv func(string) string
-	now    func() time.Time
+	in      io.Reader
+	out     *bufio.Writer // results; flushed at the end and whenever a stream of records pauses
+	errw    io.Writer     // progress, warnings, errors
+	inTTY   bool
+	outTTY  bool
+	errTTY  bool
+	columns int  // of the terminal; 0 without one
+	bright  bool // colours on errw
+	getenv  func(string) string
+	now     func() time.Time
 }
 
 func newSession() *session {
 	return &session{
-		in:     os.Stdin,
-		out:    bufio.NewWriterSize(os.Stdout, 64<<10),
-		errw:   os.Stderr,
-		inTTY:  isTerminal(os.Stdin),
-		outTTY: isTerminal(os.Stdout),
-		errTTY: isTerminal(os.Stderr),
-		getenv: os.Getenv,
-		now:    time.Now,
+		in:      os.Stdin,
+		out:     bufio.NewWriterSize(os.Stdout, 64<<10),
+		errw:    os.Stderr,
+		inTTY:   isTerminal(os.Stdin),
+		outTTY:  isTerminal(os.Stdout),
+		errTTY:  isTerminal(os.Stderr),
+		columns: max(terminalColumns(os.Stdout), terminalColumns(os.Stderr)),
+		getenv:  os.Getenv,
+		now:     time.Now,
 	}
 }
 

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"os"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	defaultWidth = 80
+	minWidth     = 40
+)
+
+// terminalColumns returns the width of the terminal behind f, or 0 if f is not a terminal.
+func terminalColumns(f *os.File) int {
+	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	if err != nil {
+		return 0
+	}
+	return int(size.Col)
+}
+
+// width is the number of columns to wrap text at: $COLUMNS, else the terminal's width, else 80.
+func (s *session) width() int {
+	if n, err := strconv.Atoi(s.getenv("COLUMNS")); err == nil && n > 0 {
+		return max(n, minWidth)
+	}
+	if s.columns > 0 {
+		return max(s.columns, minWidth)
+	}
+	return defaultWidth
+}
+
+// wrap breaks text at spaces into lines of at most width columns. The first line starts with prefix; the others are
+// indented to match. Line breaks in text are kept, and a word that does not fit is never split. There is no final newline.
+func wrap(prefix, text string, width int) string {
+	margin := utf8.RuneCountInString(prefix)
+	var lines []string
+	for paragraph := range strings.SplitSeq(text, "\n") {
+		for _, line := range wrapLine(paragraph, width-margin) {
+			lines = append(lines, strings.TrimRight(prefix+line, " "))
+			prefix = strings.Repeat(" ", margin)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// wrapLine breaks one line. Continuation lines keep its indentation.
+func wrapLine(text string, width int) []string {
+	if utf8.RuneCountInString(text) <= width {
+		return []string{text}
+	}
+	indent := text[:len(text)-len(strings.TrimLeft(text, " "))]
+	var lines []string
+	line := indent
+	for word := range strings.FieldsSeq(text) {
+		switch {
+		case line == indent:
+			line += word
+		case utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) <= width:
+			line += " " + word
+		default:
+			lines, line = append(lines, line), indent+word
+		}
+	}
+	return append(lines, line)
+}
