@@ -1,6 +1,6 @@
 package node
 
-import "golang.org/x/sys/unix"
+import "github.com/karstlog/karst/internal/vfs"
 
 // mostLogFiles bounds the half of the descriptors that the logs may hold, as in package storage.
 const mostLogFiles = 10_000
@@ -18,10 +18,4 @@ func connectionLimit(configured int, descriptors uint64) int {
 }
 
 // descriptors is the limit on open files; the runtime has raised it as far as it may.
-func descriptors() uint64 {
-	var l unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &l); err != nil {
-		return 1 << 20
-	}
-	return l.Cur
-}
+func descriptors() uint64 { return vfs.DescriptorLimit() }

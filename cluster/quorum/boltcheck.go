@@ -9,7 +9,7 @@ import (
 	"io"
 	"os"
 
-	"golang.org/x/sys/unix"
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 // bbolt meets a damaged page with a panic, at start in a goroutine of its own where nobody can catch it. So the tree is
@@ -55,7 +55,7 @@ func checkBolt(path string) error {
 		return err
 	}
 	defer f.Close()
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
+	if err := vfs.LockShared(f); err != nil {
 		return &LockedError{path} // bbolt locks the same way; what it is writing would look damaged
 	}
 	info, err := f.Stat()

@@ -9,18 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/karstlog/karst/internal/vfs"
 )
-
-// unsynchronised says that nobody keeps this machine's clock right.
-func unsynchronised() (finding, bool) {
-	var t unix.Timex
-	state, err := unix.Adjtimex(&t)
-	if err != nil || state != unix.TIME_ERROR && t.Status&unix.STA_UNSYNC == 0 {
-		return finding{}, false
-	}
-	return finding{severity: "info", subject: "this host", evidence: "the kernel says that the clock is not synchronised", fix: "run chrony or ntpd"}, true
-}
 
 // leastDescriptors and leastMaps are what a broker with thousands of partitions needs.
 const (
@@ -29,11 +19,7 @@ const (
 )
 
 func checkDescriptors(*examination) []finding {
-	var limit unix.Rlimit
-	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
-		return nil
-	}
-	return judgeDescriptors(limit.Max)
+	return judgeDescriptors(vfs.DescriptorLimit())
 }
 
 func judgeDescriptors(most uint64) []finding {
