@@ -68,7 +68,8 @@ type Storage struct {
 	RecoveryPointInterval  time.Duration // log.flush.offset.checkpoint.interval.ms
 	HighWatermarkInterval  time.Duration // replica.high.watermark.checkpoint.interval.ms
 	RecoveryThreads        int           // num.recovery.threads.per.data.dir
-	DiskStall              time.Duration // karst.disk.stall.ms: a write that takes longer is reported; 0: never
+	DiskStall              time.Duration // karst.disk.stall.ms: a slower write stalls its directory; 0: never
+	MetadataStall          time.Duration // karst.metadata.stall.ms: a slower write to the metadata log ends the process
 	DiskReserve            Reserve       // karst.disk.reserve
 	Cordoned               []string      // cordoned.log.dirs
 	MoveBytesPerSecond     int64         // replica.alter.log.dirs.io.max.bytes.per.second

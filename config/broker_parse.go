@@ -179,6 +179,7 @@ func (p *brokerParser) storage() Storage {
 		HighWatermarkInterval:  p.duration("replica.high.watermark.checkpoint.interval.ms"),
 		RecoveryThreads:        int(p.int32("num.recovery.threads.per.data.dir")),
 		DiskStall:              p.duration("karst.disk.stall.ms"),
+		MetadataStall:          p.duration("karst.metadata.stall.ms"),
 	}
 	s.Cordoned = p.list("cordoned.log.dirs")
 	s.MoveBytesPerSecond = p.int64("replica.alter.log.dirs.io.max.bytes.per.second")

@@ -106,7 +106,7 @@ func (l *Layers) checkBounds(name string) error {
 
 // CheckBroker checks one setting that is to be made for a broker at run time, or for the whole cluster. A name that is
 // not known is admitted, as Kafka does, since it may be meant for a later version. The error is a *ReadOnlyError or a
-// *ValueError; Kafka answers both with INVALID_REQUEST.
+// *ValueError; Kafka answers both with INVALID_REQUEST. It answers a *ConflictError with INVALID_CONFIG.
 func CheckBroker(name, value string, wholeCluster bool) error {
 	if err := CheckBrokerName(name, wholeCluster); err != nil {
 		return err
@@ -114,6 +114,13 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 	o, ok := Lookup(ScopeBroker, name)
 	if !ok {
 		return nil
+	}
+	if name == "min.insync.replicas" && !wholeCluster {
+		// The controller tracks eligible leader replicas (KIP-966) and must use the same value as every leader.
+		return &ConflictError{
+			Names:  []string{name},
+			Reason: "Broker-level min.insync.replicas cannot be altered; set it for all brokers or for a topic",
+		}
 	}
 	if name == "max.connections.per.ip.overrides" {
 		if _, err := parseOverrides(value); err != nil {
@@ -131,7 +138,7 @@ func CheckBrokerName(name string, wholeCluster bool) error {
 	}
 	_, ofListener := baseName(name)
 	switch {
-	case o.Update == ReadOnly || o.Treatment == Hidden:
+	case o.Update == ReadOnly:
 		return &ReadOnlyError{Name: name, Reason: "Cannot update these configs dynamically"}
 	case o.Update == PerBroker && wholeCluster:
 		return &ReadOnlyError{

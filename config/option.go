@@ -73,7 +73,7 @@ const (
 	// Ignore: it is checked, kept and shown, and will not have an effect; Option.Reason says why.
 	Ignore
 	// Hidden: Kafka's, without a counterpart here (ZooKeeper, KRaft roles, tiered storage, plug-ins). Accepted in a
-	// file without effect, not listed, not shown, not settable through the protocol.
+	// file without effect, and at run time where Kafka accepts it; not listed, not shown.
 	Hidden
 )
 

@@ -203,6 +203,25 @@ func TestCheckGroup(t *testing.T) {
 	}
 }
 
+func TestRunTimeSettingsAreAcceptedAtKafkasLevels(t *testing.T) {
+	for _, name := range []string{
+		"leader.replication.throttled.rate", "follower.replication.throttled.rate",
+		"replica.alter.log.dirs.io.max.bytes.per.second", "remote.log.manager.copy.max.bytes.per.second",
+	} {
+		if err := errors.Join(CheckBroker(name, "1000", true), CheckBroker(name, "1000", false)); err != nil {
+			t.Error(err)
+		}
+	}
+	const minISR = "min.insync.replicas"
+	if err := CheckBroker(minISR, "2", false); !errors.As(err, new(*ConflictError)) {
+		t.Errorf("%s for one broker: %v", minISR, err)
+	}
+	// A value that is already stored for one broker can be deleted.
+	if err := errors.Join(CheckBroker(minISR, "2", true), CheckBrokerName(minISR, false)); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestCheckBroker(t *testing.T) {
 	for _, c := range []struct {
 		name, value string
