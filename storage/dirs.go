@@ -12,15 +12,12 @@ import (
 	"io"
 	"log/slog"
 	"math"
-	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sys/unix"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
@@ -30,6 +27,9 @@ import (
 type DirsOptions struct {
 	FS    vfs.FS
 	Paths []string // log.dirs
+	// DataDir is the node's data directory. A log directory that fails is marked there, since its own disk may accept
+	// nothing any more. It may be empty.
+	DataDir string
 
 	ClusterID string // a directory of another cluster is refused
 	NodeID    int32  // a directory of another node is refused
@@ -40,6 +40,7 @@ type DirsOptions struct {
 	Incarnation uuid.UUID // of this run of the process; zero: drawn
 
 	Wall, Mono func() time.Time // nil is time.Now
+	Uptime     func() time.Time // like Mono, but it also runs during suspend; nil is Mono if that is set, else the system's
 	Logger     *slog.Logger     // nil discards
 	Registerer prometheus.Registerer
 	BootID     func() string // changes with every start of the machine; nil reads the kernel's
@@ -77,7 +78,7 @@ type DirsOptions struct {
 // DirsLimits are the options that may be changed while the directories are in use; see Dirs.SetLimits.
 type DirsLimits struct {
 	FlushInterval time.Duration // karst.flush.interval.ms: how old an unsynced byte may get; 0 leaves it to the system
-	Stall         time.Duration // karst.disk.stall.ms: a write or sync that takes longer gives the directory up; 0 never
+	Stall         time.Duration // karst.disk.stall.ms: a write or sync that takes longer stalls the directory; 0 never
 	Reserve       DiskReserve   // karst.disk.reserve
 	Cordoned      []string      // cordoned.log.dirs: paths that get no new logs
 }
@@ -120,6 +121,12 @@ func (o *DirsOptions) fill() {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
+	if o.Uptime == nil {
+		o.Uptime = o.Mono
+	}
+	if o.Uptime == nil {
+		o.Uptime = func() time.Time { return time.Now().Add(timeSuspended()) }
+	}
 	if o.Mono == nil {
 		o.Mono = time.Now
 	}
@@ -142,25 +149,6 @@ func (o *DirsOptions) fill() {
 	o.HighWatermarkInterval = cmp.Or(o.HighWatermarkInterval, 5*time.Second)
 	o.RecoveryPointInterval = cmp.Or(o.RecoveryPointInterval, time.Minute)
 	o.StrayKeep = cmp.Or(o.StrayKeep, 7*24*time.Hour)
-}
-
-// openFilesCap leaves half of the descriptors to connections, the metadata log and files that are open for a moment. The
-// runtime has raised the limit already. Mappings count too; vm.max_map_count is 65,530 or more.
-func openFilesCap() int {
-	var l unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &l); err != nil {
-		return 512
-	}
-	return int(min(l.Cur/2, 10_000))
-}
-
-// kernelBootID is the id that Linux draws at each boot; empty where there is none.
-func kernelBootID() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(b))
 }
 
 // Dirs keeps the logs of a broker in one or several directories: finds, opens, places, syncs, tends and deletes them. A
@@ -250,7 +238,7 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	if len(o.Paths) == 0 {
 		return nil, errors.New("no log directory is configured")
 	}
-	d := &Dirs{o: o, incarnation: o.Incarnation, cache: NewFileCache(o.MaxOpenFiles), clock: newSteadyClock(o.Wall, o.Mono), failures: make(chan *directory, len(o.Paths))}
+	d := &Dirs{o: o, incarnation: o.Incarnation, cache: NewFileCache(o.MaxOpenFiles), clock: newSteadyClock(o.Wall, o.Uptime), failures: make(chan *directory, len(o.Paths))}
 	d.mu.slots = map[TopicPartition]*slot{}
 	d.moves.wake, d.limited = make(chan struct{}, 1), make(chan struct{}, 1)
 	d.limits.Store(&o.DirsLimits)

@@ -77,7 +77,7 @@ func (d *Dirs) runCleaner(ctx context.Context) {
 // one with the largest share of uncleaned bytes above its min.cleanable.dirty.ratio.
 func (d *Dirs) dirtiest(ctx context.Context, running map[*Log]bool, o *CleanerOptions) *Log {
 	var best *Log
-	most, largest, now := 0.0, 0.0, d.tendTime()
+	most, largest, now := 0.0, 0.0, d.SteadyNow()
 	for _, dir := range d.dirs {
 		for _, l := range d.logsOf(dir) {
 			if ctx.Err() != nil {
@@ -142,7 +142,7 @@ func (l *Log) rollAged(now time.Time) error {
 func (d *Dirs) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
 	began := d.o.Mono()
 	stats, err := l.clean(ctx, cleanOptions{
-		now: d.tendTime(), maxBytes: o.DedupeBytes / int64(max(1, o.Threads)), factor: o.LoadFactor,
+		now: d.SteadyNow(), maxBytes: o.DedupeBytes / int64(max(1, o.Threads)), factor: o.LoadFactor,
 		throttle: func(ctx context.Context, n int64) error { return d.cleaner.throttle.wait(ctx, n, o.BytesPerSecond) },
 	})
 	d.meter.cleaned(stats, d.o.Mono().Sub(began), err)

@@ -60,7 +60,7 @@ type directory struct {
 }
 
 func newDirectory(d *Dirs, path string) *directory {
-	w := &diskWatch{path: path, mono: d.o.Mono, base: d.o.Mono().Add(-1)}
+	w := &diskWatch{path: path, logger: d.o.Logger, mono: d.o.Mono, base: d.o.Mono().Add(-1)}
 	key, err := filepath.Abs(path)
 	if err != nil {
 		key = filepath.Clean(path)
@@ -140,7 +140,7 @@ func (d *Dirs) scan(dir *directory) error {
 		tp, kind := parseDirName(e.Name())
 		switch kind {
 		case suffixDelete, suffixFuture: // the log that a copy was being made of is in another directory
-			dir.reap.add(doomedDir{path: path, due: d.clock.monotonic()})
+			dir.reap.add(doomedDir{path: path, due: d.o.Mono()})
 		case suffixStray:
 			dir.reap.add(d.strayFound(dir, path))
 		case "":

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// karst.disk.stall.ms, changed while the directories are in use: from then on a disk that hangs is given up by it.
+// karst.disk.stall.ms, changed while the directories are in use: from then on a disk that hangs is stalled by it.
 func TestStallIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1) // never
@@ -28,19 +28,19 @@ func TestStallIsChangedAtRunTime(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = fill(l, 1) })
 		after(8 * time.Second)
-		if len(d.Offline()) != 0 {
-			t.Fatal("given up without a limit")
+		if len(d.Problems()) != 0 {
+			t.Fatal("stalled without a limit")
 		}
 		d.SetLimits(DirsLimits{Stall: time.Hour})
 		after(6 * time.Second)
-		if len(d.Offline()) != 0 {
-			t.Fatal("given up before the limit")
+		if len(d.Problems()) != 0 {
+			t.Fatal("stalled before the limit")
 		}
 		d.SetLimits(DirsLimits{Stall: 10 * time.Second})
 		after(4 * time.Second)
 		var stall *StallError
-		if err := d.Describe()[0].Err; !errors.As(err, &stall) || stall.After != 10*time.Second {
-			t.Errorf("not given up: %v", err)
+		if err := l.Unwritable(); !errors.As(err, &stall) || stall.After != 10*time.Second {
+			t.Errorf("not stalled: %v", err)
 		}
 		stop()
 		r.close(d)

@@ -281,8 +281,8 @@ func (d *Dirs) place(r OpenRequest) (*directory, error) {
 			}
 			continue
 		}
-		full := dir.watch.full.Load()
-		if best == nil || best.watch.full.Load() && !full || best.watch.full.Load() == full && dir.count < best.count {
+		ok := dir.writable()
+		if best == nil || ok && !best.writable() || ok == best.writable() && dir.count < best.count {
 			best = dir
 		}
 	}
@@ -408,7 +408,7 @@ func (d *Dirs) logOptions(s *slot, c Config) Options {
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
 		RecoveryPoint: max(0, s.hint.offsets[recoveryPoint]), HighWatermark: max(0, s.hint.offsets[highWatermark]),
 		LogStart: max(0, s.hint.offsets[logStart]), Cleaned: max(0, s.hint.offsets[cleanerPoint]), Clean: s.hint.clean, CleanEnd: s.hint.ends,
-		Cache: d.cache, Full: &dir.watch.full, Wall: d.o.Wall, Logger: d.o.Logger,
+		Cache: d.cache, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,
 		OnSynced:  d.o.OnSynced,
 		BeforeCut: func(_ *Log, to int64) error { return d.beforeCut(s, to) },
 		Offline:   func(err error) { d.takeOffline(dir, err) },

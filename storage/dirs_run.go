@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// stopCheck is how often the end of Run and Close look whether what they wait for hangs.
-const stopCheck = 50 * time.Millisecond
-
 // runDirectory does the work of one directory until ctx ends.
 func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	if dir.offline() != nil {
@@ -29,55 +26,6 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	}()
 	<-ctx.Done()
 	d.await(dir, ended)
-}
-
-// await waits for ended, but not for a disk that hangs.
-func (d *Dirs) await(dir *directory, ended <-chan struct{}) bool {
-	for {
-		select {
-		case <-ended:
-			return true
-		case <-time.After(stopCheck):
-		}
-		if stall := d.limits.Load().Stall; stall > 0 && dir.watch.longestOfAll() > stall {
-			dir.watch.fail(&StallError{dir.path, stall})
-		}
-		if dir.offline() != nil && dir.watch.longestOfAll() > stopCheck {
-			return false
-		}
-	}
-}
-
-// watchDisks takes directories offline whose watch noticed an error, or which do not answer any more.
-func (d *Dirs) watchDisks(ctx context.Context) {
-	tick := time.NewTimer(d.stallCheck())
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case dir := <-d.failures:
-			d.takeOffline(dir, dir.offline())
-		case <-d.limited:
-			tick.Reset(d.stallCheck())
-		case <-tick.C:
-			stall := d.limits.Load().Stall
-			for _, dir := range d.dirs {
-				if stall > 0 && dir.offline() == nil && dir.watch.longest() > stall {
-					d.takeOffline(dir, &StallError{dir.path, stall})
-				}
-			}
-			tick.Reset(d.stallCheck())
-		}
-	}
-}
-
-// stallCheck is how long from now on to look for operations that hang.
-func (d *Dirs) stallCheck() time.Duration {
-	if stall := d.limits.Load().Stall; stall > 0 {
-		return max(stall/4, time.Millisecond)
-	}
-	return never
 }
 
 // keeper writes the checkpoints of a directory and looks how full its disk is.
@@ -134,27 +82,13 @@ func (d *Dirs) tender(ctx context.Context, dir *directory) {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			if err := l.Tend(d.tendTime()); err != nil {
+			if err := l.Tend(d.SteadyNow()); err != nil {
 				d.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
 			}
 		}
 		timer.Reset(d.o.RetentionInterval)
 	}
 }
-
-// tendTime is the wall clock, unless it jumped: then time stands where it should, and retention by time with it.
-func (d *Dirs) tendTime() time.Time {
-	now := d.clock.now()
-	if jump, news := d.clock.jumped(); news {
-		d.o.Logger.Error("the wall clock jumped: retention by time goes by the monotonic clock until it is back, or for a day",
-			"jump", jump)
-	}
-	return now
-}
-
-// ClockJump is how far the wall clock is off while it is not believed: retention by time then goes by the monotonic
-// clock.
-func (d *Dirs) ClockJump() time.Duration { return d.clock.off() }
 
 // Close is the clean stop, after Run has returned: all logs are synced and closed, checkpoints and the markers that make
 // recovery unnecessary are written. A directory in which anything fails is left without marker, and recovered next time.
@@ -174,6 +108,9 @@ func (d *Dirs) Close() error {
 
 // leaveInTime gives up on a disk that hangs.
 func (d *Dirs) leaveInTime(dir *directory) error {
+	if stall := dir.watch.stalled.Load(); stall != nil && dir.watch.longest() > stall.After {
+		dir.watch.fail(stall)
+	}
 	if dir.offline() != nil {
 		dir.unlock()
 		return nil // was told already
@@ -216,70 +153,3 @@ func (d *Dirs) leave(dir *directory) error {
 	}
 	return dir.writeMarkers(clean)
 }
-
-// steadyClock is the wall clock as retention sees it. A step of more than an hour against the monotonic clock is not
-// believed for a day: a clock that is set forward by mistake must not delete everything.
-type steadyClock struct {
-	wall, mono func() time.Time
-	mu         struct {
-		sync.Mutex
-		at, monoAt time.Time     // what now returned last, and when
-		since      time.Time     // by the monotonic clock: when a jump was first seen; zero without one
-		jump       time.Duration // how far the wall clock is off
-		told       bool
-	}
-}
-
-const (
-	largestStep = time.Hour
-	trustAfter  = 24 * time.Hour
-)
-
-func newSteadyClock(wall, mono func() time.Time) *steadyClock {
-	c := &steadyClock{wall: wall, mono: mono}
-	c.mu.at, c.mu.monoAt = wall().Round(0), mono()
-	return c
-}
-
-func (c *steadyClock) now() time.Time {
-	wall, mono := c.wall().Round(0), c.mono() // Round drops the monotonic reading, which would hide a step
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	expected := c.mu.at.Add(mono.Sub(c.mu.monoAt))
-	c.mu.jump = wall.Sub(expected)
-	switch {
-	case c.mu.jump.Abs() <= largestStep:
-		c.mu.since, c.mu.told = time.Time{}, false
-	case c.mu.since.IsZero():
-		c.mu.since, wall = mono, expected
-	case mono.Sub(c.mu.since) < trustAfter:
-		wall = expected
-	default:
-		c.mu.since, c.mu.told = time.Time{}, false
-	}
-	c.mu.at, c.mu.monoAt = wall, mono
-	return wall
-}
-
-// jumped tells how far the wall clock is off while it is not believed, and whether that was not asked before.
-func (c *steadyClock) jumped() (jump time.Duration, news bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.since.IsZero() {
-		return 0, false
-	}
-	news, c.mu.told = !c.mu.told, true
-	return c.mu.jump, news
-}
-
-// off is how far the wall clock is off while it is not believed.
-func (c *steadyClock) off() time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.since.IsZero() {
-		return 0
-	}
-	return c.mu.jump
-}
-
-func (c *steadyClock) monotonic() time.Time { return c.mono() }

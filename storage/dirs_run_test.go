@@ -221,14 +221,12 @@ func TestWriteErrorTakesTheDirectoryOffline(t *testing.T) {
 	})
 }
 
-func TestDiskThatHangsIsGivenUp(t *testing.T) {
+func TestDiskThatHangsHoldsUpNobodyElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, "/a", "/b")
 		r.o.Stall = 10 * time.Second
 		d := r.start()
 		l, other := r.log(d, orders, 1), r.log(d, clicks, 2)
-		var told atomic.Value
-		d.OnOffline(func(path string, err error, lost []TopicPartition) { told.Store(err) })
 		stop := r.run(d)
 		open := make(chan struct{})
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -240,13 +238,13 @@ func TestDiskThatHangsIsGivenUp(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = fill(l, 1) })
 		after(9 * time.Second)
-		if err := told.Load(); err != nil {
-			t.Errorf("given up early: %v", err)
+		if err := l.Unwritable(); err != nil {
+			t.Errorf("stalled early: %v", err)
 		}
 		after(4 * time.Second)
 		var stall *StallError
-		if err, _ := told.Load().(error); !errors.As(err, &stall) || stall.Dir != "/a" {
-			t.Errorf("not given up: %v", err)
+		if err := fill(l, 1); !errors.As(err, &stall) || stall.Dir != "/a" {
+			t.Errorf("not stalled: %v", err)
 		}
 		r.fill(other, 5)
 		after(2 * time.Second)

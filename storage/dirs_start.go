@@ -24,6 +24,9 @@ type Start struct {
 	// Both are false while any of the runs since the one that was confirmed began without either: what was lost then is
 	// still missing, although the runs after it lost nothing more.
 	Clean, SameBoot bool
+	// Doubts lists why the logs may be incomplete in spite of Clean or SameBoot. It is complete after OpenAll, and it
+	// survives restarts until ConfirmStart.
+	Doubts []string
 }
 
 // Start tells about this run.

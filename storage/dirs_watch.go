@@ -2,9 +2,9 @@ package storage
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -13,16 +13,6 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 )
-
-// StallError says that a write or sync did not come back in time.
-type StallError struct {
-	Dir   string
-	After time.Duration
-}
-
-func (e *StallError) Error() string {
-	return fmt.Sprintf("disk of %s does not answer: a write or sync has taken longer than %s", e.Dir, e.After)
-}
 
 // diskWatch sees every file operation in one log directory. After the first I/O error, or when it is told to fail, no
 // operation reaches the disk any more: a failed sync cannot be tried again, since the second one might succeed without
@@ -33,12 +23,18 @@ type diskWatch struct {
 	notify func() // called once, maybe under locks of a log: must not block
 	mono   func() time.Time
 	base   time.Time
+	logger *slog.Logger
+
+	noSendfile, noDirSync atomic.Bool // the file system does not support the call
 
 	// running has the start, in ns since base, of each operation that writes or syncs; 0 is a free place. More than
 	// there are places at a time are not measured, but then the others are.
 	running [64]atomic.Int64
 	next    atomic.Uint32
 	whole   atomic.Int64 // the same of a sync of the whole filesystem
+
+	unmeasured atomic.Int32               // running operations that found no place
+	stalled    atomic.Pointer[StallError] // set while an operation is overdue
 
 	// budget is how many bytes may be written until the disk's reserve is touched, counted down from the last look at the
 	// disk; full says that there are none.
@@ -75,13 +71,16 @@ func (w *diskWatch) begin() int {
 		}
 		i = (i + 1) % len(w.running)
 	}
+	w.unmeasured.Add(1)
 	return -1
 }
 
 func (w *diskWatch) end(i int) {
-	if i >= 0 {
-		w.running[i].Store(0)
+	if i < 0 {
+		w.unmeasured.Add(-1)
+		return
 	}
+	w.running[i].Store(0)
 }
 
 // longest is how long the oldest running operation has taken so far.
@@ -119,19 +118,6 @@ func (w *diskWatch) judge(err error) error {
 		w.fail(err)
 	}
 	return err
-}
-
-// diskFault tells errors of a broken, vanished or read-only disk from those that are part of life: a missing file, a
-// full disk, no more descriptors.
-func diskFault(err error) bool {
-	for _, e := range []syscall.Errno{
-		syscall.EIO, syscall.EROFS, syscall.ENXIO, syscall.ENODEV, syscall.EUCLEAN, syscall.ESTALE, syscall.EREMOTEIO, syscall.ETIMEDOUT,
-	} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
 }
 
 // noDescriptor tells that a file could not be opened because too many are: the disk was not asked.
@@ -209,6 +195,12 @@ func (f watchedFS) RemoveAll(name string) error {
 // SyncDir and Sync: after a sync that failed for whatever reason nothing is known about what is on disk.
 func (f watchedFS) SyncDir(name string) error {
 	err := f.w.timed(func() error { return f.inner.SyncDir(name) })
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) { // vboxsf, old cifs
+		if !f.w.noDirSync.Swap(true) {
+			f.w.logger.Warn("the file system cannot sync directories: a power cut may lose new files", "dir", f.w.path, "err", err)
+		}
+		return nil
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !noDescriptor(err) {
 		f.w.fail(err)
 	}
@@ -330,4 +322,16 @@ func (f *watchedFile) Map(n int64) (vfs.Mapping, error) {
 	return m, f.w.judge(err)
 }
 
-func (f *watchedFile) Sendfile() *os.File { return f.File.Sendfile() }
+func (f *watchedFile) Sendfile() *os.File {
+	if f.w.noSendfile.Load() {
+		return nil
+	}
+	return f.File.Sendfile()
+}
+
+// disableSendfile makes all readers of the directory copy through a buffer.
+func (w *diskWatch) disableSendfile(err error) {
+	if !w.noSendfile.Swap(true) {
+		w.logger.Warn("the file system does not support sendfile: records are copied instead", "dir", w.path, "err", err)
+	}
+}

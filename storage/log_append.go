@@ -22,11 +22,11 @@ type Appended struct {
 // Append appends one batch as the leader of epoch. It stamps offset and epoch into b and writes it with one system call;
 // it does not keep b. now is the time of the request.
 //
-// Errors, with nothing written: *StaleEpochError, *SegmentTooSmallError, *FullError, *OutOfOrderSequenceError,
+// Errors, with nothing written: *StaleEpochError, *SegmentTooSmallError, *FullError, *StallError, *OutOfOrderSequenceError,
 // *ProducerEpochError, *TxnStateError, *OfflineError, *CorruptError; any other is a failed write whose bytes were cut
 // off again.
 func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
-	if err := l.ready(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
 	}
 	if b.Control() {
@@ -43,7 +43,7 @@ func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error
 //
 // Errors are those of Append, *CoordinatorEpochError, and *CorruptError when b is no marker.
 func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
-	if err := l.ready(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
 	}
 	m, ok := parseMarker(b)
@@ -139,8 +139,8 @@ func (l *Log) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 
 // makeRoomLocked refuses when the disk is as full as it may be, and rolls the active segment when b does not fit.
 func (l *Log) makeRoomLocked(b batch.Batch, first int64, now time.Time) error {
-	if full := l.home.Load().full; full != nil && full.Load() {
-		return &FullError{Dir: l.dir()}
+	if err := l.home.Load().fullError(); err != nil {
+		return err
 	}
 	s := l.active()
 	last := first + int64(b.LastOffsetDelta())

@@ -110,10 +110,11 @@ type Options struct {
 	// recovery syncs only what it changes itself. See Dirs.syncDisks.
 	Durable bool
 
-	Cache  *FileCache       // cap on open files and maps, shared by the logs of a process; nil for one of its own
-	Full   *atomic.Bool     // set while the directory's reserve is used up: appends are refused with FullError
-	Wall   func() time.Time // nil is time.Now
-	Logger *slog.Logger     // nil discards
+	Cache   *FileCache                  // cap on open files and maps, shared by the logs of a process; nil for one of its own
+	Full    *atomic.Bool                // set while the directory's reserve is used up: appends are refused with FullError
+	Stalled *atomic.Pointer[StallError] // set while the disk is stalled: appends and truncations are refused with it
+	Wall    func() time.Time            // nil is time.Now
+	Logger  *slog.Logger                // nil discards
 
 	// OnSynced is called, without locks, after a sync, with the end that is now on disk.
 	OnSynced func(l *Log, end int64)

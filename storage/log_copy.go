@@ -18,7 +18,7 @@ func (l *Log) Copy(p []byte) (end int64, err error) { return l.CopyIn(math.MaxIn
 // repeated answer), *StaleEpochError when its epoch is older than the log's last or newer than the given one, or SetEpoch
 // told the log of a leadership after the given one, *FullError, *OfflineError, and failed writes as in Append.
 func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
-	if err := l.ready(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return l.end.Load(), err
 	}
 	if base, inside := l.startsInside(p); inside {

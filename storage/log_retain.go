@@ -12,7 +12,7 @@ import (
 // AdvanceStart makes to the first offset of the log (DeleteRecords): at most the high watermark. It never goes back, and
 // what lies below is deleted, segment by segment, by Tend.
 func (l *Log) AdvanceStart(to int64) error {
-	if err := l.ready(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return err
 	}
 	l.mu.Lock()

@@ -1,12 +1,11 @@
 package storage
 
 import (
+	"errors"
 	"io"
 	"net"
-	"os"
 	"sync"
-
-	"golang.org/x/sys/unix"
+	"syscall"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -49,7 +48,8 @@ func (s *Slice) Append(dst []byte) ([]byte, error) {
 }
 
 // WriteTo sends the bytes to w: to a bare *net.TCPConn by sendfile, from the page cache to the socket, to anything else
-// through a buffer. Fewer bytes than Len come only with an error, and then the frame cannot be completed: the caller
+// through a buffer, as also when the file system refuses sendfile.
+// Fewer bytes than Len come only with an error, and then the frame cannot be completed: the caller
 // closes the connection.
 func (s *Slice) WriteTo(w io.Writer) (int64, error) {
 	if s.n == 0 {
@@ -57,7 +57,13 @@ func (s *Slice) WriteTo(w io.Writer) (int64, error) {
 	}
 	if c, ok := w.(*net.TCPConn); ok {
 		if f := s.file.v.Sendfile(); f != nil {
-			return sendfile(c, f, s.pos, s.n)
+			n, err := sendfile(c, f, s.pos, s.n)
+			if n > 0 || !errors.Is(err, syscall.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
+				return n, err
+			}
+			if watched, ok := s.file.v.(*watchedFile); ok {
+				watched.w.disableSendfile(err)
+			}
 		}
 	}
 	return s.copyTo(w)
@@ -85,50 +91,4 @@ func (s *Slice) copyTo(w io.Writer) (int64, error) {
 		}
 	}
 	return int64(sent), nil
-}
-
-// sendChunk bounds one system call, so that a fast reader of a large range does not keep its thread.
-const sendChunk = 1 << 20
-
-// sendfile is the one place that sends a file without copying it through this process. The offset is the call's own, so
-// that many readers share one descriptor. io.Copy would not do: it uses the file's offset, and takes a short file for
-// success.
-func sendfile(c *net.TCPConn, f *os.File, pos int64, n int) (sent int64, err error) {
-	to, err := c.SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	from, err := f.SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	var serr error
-	cerr := from.Control(func(fd uintptr) { // keeps the descriptor from being closed meanwhile
-		err = to.Write(func(sock uintptr) bool {
-			for sent < int64(n) {
-				k, e := unix.Sendfile(int(sock), int(fd), &pos, int(min(int64(n)-sent, sendChunk)))
-				if k > 0 {
-					sent += int64(k)
-				}
-				switch {
-				case e == unix.EINTR:
-				case e == unix.EAGAIN:
-					return false // wait until the socket takes more
-				case e != nil:
-					serr = os.NewSyscallError("sendfile", e)
-					return true
-				case k == 0:
-					serr = io.ErrUnexpectedEOF
-					return true
-				}
-			}
-			return true
-		})
-	})
-	for _, e := range []error{serr, err, cerr} {
-		if e != nil {
-			return sent, e
-		}
-	}
-	return sent, nil
 }

@@ -23,7 +23,7 @@ func (l *Log) TruncateIn(epoch int32, to int64) error {
 	if to < 0 {
 		return &OffsetRangeError{Offset: to, Start: l.Start(), End: l.End()}
 	}
-	if err := l.ready(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return err
 	}
 	if to < l.Start() {
@@ -101,7 +101,7 @@ func (l *Log) TruncateAllIn(epoch int32, newStart int64) error {
 	if newStart < 0 {
 		return &OffsetRangeError{Offset: newStart, Start: l.Start(), End: l.End()}
 	}
-	if err := l.ready(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return err
 	}
 	defer l.report()

@@ -259,6 +259,21 @@ func (f *memFile) Sync() error {
 	return nil
 }
 
+// DropCache replaces the pages that a failed sync left in the cache by what the disk holds.
+func (f *memFile) DropCache(off int64) {
+	i := f.node
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	size := int64(len(i.data))
+	for p, onDisk := range i.lost {
+		if p >= off/pageSize {
+			page := i.data[min(p*pageSize, size):min((p+1)*pageSize, size)]
+			clear(page[copy(page, onDisk):])
+			delete(i.lost, p)
+		}
+	}
+}
+
 func (f *memFile) Truncate(size int64) error {
 	if err := f.check("truncate", os.O_WRONLY); err != nil {
 		return err

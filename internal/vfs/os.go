@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"cmp"
 	"io"
 	"io/fs"
 	"os"
@@ -76,7 +77,8 @@ func (osFS) Space(name string) (total, free int64, err error) {
 // that, and a share of the whole would call a disk nearly full that is half empty when much is kept. df reckons alike.
 func space(s *unix.Statfs_t) (total, free int64) {
 	kept := s.Bfree - min(s.Bavail, s.Bfree)
-	return int64(s.Blocks-kept) * s.Bsize, int64(s.Bavail) * s.Bsize
+	unit := int64(cmp.Or(s.Frsize, s.Bsize)) // Bsize is only the preferred size of a transfer: 1 MiB on virtiofs
+	return int64(s.Blocks-kept) * unit, int64(s.Bavail) * unit
 }
 
 // osFile adds to os.File what it lacks. The raw connection holds the descriptor while a system call runs, so that a
@@ -117,6 +119,13 @@ func (f *osFile) Reserve(off, n int64) error {
 	return f.control("fallocate", func(fd int) error {
 		return ignoringEINTR(func() error { return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n) })
 	})
+}
+
+// largestFolio is the largest unit of the page cache. The kernel keeps a unit that the advice covers only in part.
+const largestFolio = 2 << 20
+
+func (f *osFile) DropCache(off int64) {
+	_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, off-off%largestFolio, 0, unix.FADV_DONTNEED) })
 }
 
 // maxIOV is the most buffers that Linux takes in one call (IOV_MAX).

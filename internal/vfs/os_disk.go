@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -15,8 +16,8 @@ import (
 // what lies below it up, FUSE does not tell its server at all.
 var wholeFilesystems = [...]int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC, unix.TMPFS_MAGIC}
 
-// OpenDisk is for syncfs(2). Before Linux 5.8 that call said that all is well when data could not be written
-// (vfs_syncfs did not look at the filesystem's error count), so it is not used there. The kernel tells each descriptor of
+// OpenDisk is for syncfs(2). Before Linux 5.17 that call said that all is well when data could not be written
+// (it ignored the result of the filesystem's own sync), so it is not used there. The kernel tells each descriptor of
 // the errors since it was opened, and of one before that nobody was told of; so who wants to hear of all opens it before
 // he writes, and keeps it.
 func (osFS) OpenDisk(name string) (Disk, error) {
@@ -31,13 +32,13 @@ func (osFS) OpenDisk(name string) (Disk, error) {
 	if err := ignoringEINTR(func() error { return unix.Fstatfs(int(f.Fd()), &s) }); err != nil {
 		return nil, errors.Join(&fs.PathError{Op: "statfs", Path: name, Err: err}, f.Close())
 	}
-	if !slices.Contains(wholeFilesystems[:], int64(s.Type)) {
+	if !slices.Contains(wholeFilesystems[:], int64(s.Type)) || s.Type == unix.EXT4_SUPER_MAGIC && usesExt2Driver(f) {
 		return nil, errors.Join(&fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}, f.Close())
 	}
 	return osDisk{f}, nil
 }
 
-// syncfsReports tells whether the kernel is Linux 5.8 or newer.
+// syncfsReports tells whether the kernel is Linux 5.17 or newer.
 func syncfsReports() bool {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {
@@ -47,7 +48,7 @@ func syncfsReports() bool {
 	if _, err := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &major, &minor); err != nil {
 		return false
 	}
-	return major > 5 || major == 5 && minor >= 8
+	return major > 5 || major == 5 && minor >= 17
 }
 
 type osDisk struct{ *os.File }
@@ -58,6 +59,43 @@ func (d osDisk) Sync() error {
 		return err
 	}
 	return (&osFile{d.File, raw}).control("syncfs", func(fd int) error {
-		return ignoringEINTR(func() error { return unix.Syncfs(fd) })
+		if err := ignoringEINTR(func() error { return unix.Syncfs(fd) }); err != nil {
+			return err
+		}
+		return checkWritable(fd)
 	})
+}
+
+// checkWritable fails on a filesystem that has turned read-only after an error. There syncfs succeeds without writing.
+func checkWritable(fd int) error {
+	var s unix.Statfs_t
+	if err := ignoringEINTR(func() error { return unix.Fstatfs(fd, &s) }); err != nil {
+		return err
+	}
+	if s.Flags&unix.ST_RDONLY != 0 {
+		return unix.EROFS
+	}
+	return ignoringEINTR(func() error { return unix.Fsync(fd) }) // reports an aborted journal, which sets no flag
+}
+
+// usesExt2Driver reports whether f may be served by ext2's own driver. That driver has ext4's magic number, but its
+// syncfs does not flush the disk's cache.
+func usesExt2Driver(f *os.File) bool {
+	var s unix.Stat_t
+	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil || unix.Fstat(int(f.Fd()), &s) != nil {
+		return true
+	}
+	return mountType(string(mounts), fmt.Sprintf("%d:%d", unix.Major(s.Dev), unix.Minor(s.Dev))) == "ext2"
+}
+
+// mountType finds the filesystem type of a device ("8:1") in the text of proc_pid_mountinfo(5).
+func mountType(mounts, device string) string {
+	for line := range strings.Lines(mounts) {
+		fields := strings.Fields(line)
+		if i := slices.Index(fields, "-"); i > 2 && i+1 < len(fields) && fields[2] == device {
+			return fields[i+1]
+		}
+	}
+	return ""
 }

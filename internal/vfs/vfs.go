@@ -36,7 +36,8 @@ type FS interface {
 	// Lock takes an exclusive lock on the file name, making it if it is missing, until the result is closed or the
 	// process ends. It does not wait: ErrLocked when somebody else holds it.
 	Lock(name string) (io.Closer, error)
-	// Space returns the size of the filesystem that holds name and what is free for this process, in bytes.
+	// Space returns the size of the filesystem that holds name and what is free for this process, in bytes. A total
+	// of 0 means that the filesystem does not report its size.
 	Space(name string) (total, free int64, err error)
 	// OpenDisk opens the whole filesystem that holds directory name, for syncs of all of it. errors.ErrUnsupported where
 	// such a sync could leave something out or could not tell that writing failed.
@@ -64,6 +65,9 @@ type File interface {
 	// Sync makes the file's bytes and size durable (fdatasync). After it failed once, a later success proves nothing:
 	// the system may have dropped the pages that it could not write.
 	Sync() error
+	// DropCache evicts the clean cached pages from off on, so that the next read shows what the disk holds. It is advice,
+	// which a file system may ignore.
+	DropCache(off int64)
 	// Reserve finds room on the disk for n bytes from off on and leaves the size as it is: a hint, which Truncate takes back.
 	Reserve(off, n int64) error
 	Truncate(size int64) error

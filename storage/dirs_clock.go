@@ -1,0 +1,85 @@
+package storage
+
+import (
+	"sync"
+	"time"
+)
+
+// SteadyNow is the wall clock, protected from jumps. Use it for everything that deletes data by age.
+func (d *Dirs) SteadyNow() time.Time {
+	now := d.clock.now()
+	if jump, news := d.clock.jumped(); news {
+		d.o.Logger.Error("the wall clock jumped: retention by time goes by the monotonic clock until it is back, or for a day",
+			"jump", jump)
+	}
+	return now
+}
+
+// ClockJump is how far the wall clock is off while it is not believed: retention by time then goes by the monotonic
+// clock.
+func (d *Dirs) ClockJump() time.Duration { return d.clock.off() }
+
+// steadyClock is the wall clock as retention sees it. A step of more than an hour against the monotonic clock is not
+// believed for a day: a clock that is set forward by mistake must not delete everything.
+type steadyClock struct {
+	wall, mono func() time.Time
+	mu         struct {
+		sync.Mutex
+		at, monoAt time.Time     // what now returned last, and when
+		since      time.Time     // by the monotonic clock: when a jump was first seen; zero without one
+		jump       time.Duration // how far the wall clock is off
+		told       bool
+	}
+}
+
+const (
+	largestStep = time.Hour
+	trustAfter  = 24 * time.Hour
+)
+
+func newSteadyClock(wall, mono func() time.Time) *steadyClock {
+	c := &steadyClock{wall: wall, mono: mono}
+	c.mu.at, c.mu.monoAt = wall().Round(0), mono()
+	return c
+}
+
+func (c *steadyClock) now() time.Time {
+	wall, mono := c.wall().Round(0), c.mono() // Round drops the monotonic reading, which would hide a step
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	expected := c.mu.at.Add(mono.Sub(c.mu.monoAt))
+	c.mu.jump = wall.Sub(expected)
+	switch {
+	case c.mu.jump.Abs() <= largestStep:
+		c.mu.since, c.mu.told = time.Time{}, false
+	case c.mu.since.IsZero():
+		c.mu.since, wall = mono, expected
+	case mono.Sub(c.mu.since) < trustAfter:
+		wall = expected
+	default:
+		c.mu.since, c.mu.told = time.Time{}, false
+	}
+	c.mu.at, c.mu.monoAt = wall, mono
+	return wall
+}
+
+// jumped tells how far the wall clock is off while it is not believed, and whether that was not asked before.
+func (c *steadyClock) jumped() (jump time.Duration, news bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.since.IsZero() {
+		return 0, false
+	}
+	news, c.mu.told = !c.mu.told, true
+	return c.mu.jump, news
+}
+
+// off is how far the wall clock is off while it is not believed.
+func (c *steadyClock) off() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.since.IsZero() {
+		return 0
+	}
+	return c.mu.jump
+}

@@ -1,0 +1,110 @@
+package storage
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// StallError refuses a write while an earlier operation on the same disk is overdue. Nothing was written, and the caller
+// may retry: the stall ends when the overdue operations return.
+type StallError struct {
+	Dir   string
+	After time.Duration
+}
+
+func (e *StallError) Error() string {
+	return fmt.Sprintf("disk of %s does not answer: a write or sync has taken longer than %s", e.Dir, e.After)
+}
+
+// stallPoll is the interval for checking a disk that is stalled, or that a shutdown waits for.
+const stallPoll = 50 * time.Millisecond
+
+// runClock measures how long the process has run without a pause (SIGSTOP, a frozen cgroup, a VM migration). It detects
+// a pause by a timer that fires late. The disk is not to blame for that time.
+type runClock struct {
+	mono         func() time.Time
+	resumed, due time.Time
+	tolerance    time.Duration
+}
+
+// after returns a timer whose delay the clock observes.
+func (c *runClock) after(d time.Duration) <-chan time.Time {
+	c.due, c.tolerance = c.mono().Add(d), max(d, 250*time.Millisecond)
+	return time.After(d)
+}
+
+// limit shortens the age of an operation to the time since the last pause.
+func (c *runClock) limit(age time.Duration) time.Duration {
+	now := c.mono()
+	if now.Sub(c.due) > c.tolerance {
+		c.resumed = now
+	}
+	return min(age, now.Sub(c.resumed))
+}
+
+// watchDisks takes failed directories offline and tracks which ones are stalled.
+func (d *Dirs) watchDisks(ctx context.Context) {
+	clock := runClock{mono: d.o.Mono}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case dir := <-d.failures:
+			d.takeOffline(dir, dir.offline())
+		case <-d.limited:
+		case <-clock.after(d.stallCheck()):
+		}
+		for _, dir := range d.dirs {
+			d.updateStall(dir, &clock)
+		}
+	}
+}
+
+// updateStall begins or ends the stall of a directory. Its logs stay open: a write that returns late must not land in a
+// file that was reopened meanwhile.
+func (d *Dirs) updateStall(dir *directory, clock *runClock) {
+	w, limit := dir.watch, d.limits.Load().Stall
+	age := w.longest()
+	overdue := clock.limit(age) > limit && limit > 0
+	switch stalled := w.stalled.Load() != nil; {
+	case dir.offline() != nil:
+		w.stalled.Store(nil)
+	case !stalled && overdue:
+		w.stalled.Store(&StallError{dir.path, limit})
+		d.o.Logger.Error("log directory is stalled: writes are refused until its disk answers", "dir", dir.path, "limit", limit)
+	case stalled && (limit <= 0 || age <= limit/4 && w.unmeasured.Load() == 0):
+		w.stalled.Store(nil)
+		d.o.Logger.Info("log directory answers again", "dir", dir.path)
+	}
+}
+
+// stallCheck is the time until the next check for overdue operations.
+func (d *Dirs) stallCheck() time.Duration {
+	if slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.watch.stalled.Load() != nil }) {
+		return stallPoll
+	}
+	if stall := d.limits.Load().Stall; stall > 0 {
+		return max(stall/4, time.Millisecond)
+	}
+	return never
+}
+
+// await waits for ended during a shutdown. It fails a directory whose disk hangs, and then returns false.
+func (d *Dirs) await(dir *directory, ended <-chan struct{}) bool {
+	clock := runClock{mono: d.o.Mono}
+	for {
+		select {
+		case <-ended:
+			return true
+		case <-clock.after(stallPoll):
+		}
+		if stall := d.limits.Load().Stall; stall > 0 && clock.limit(dir.watch.longestOfAll()) > stall {
+			dir.watch.fail(&StallError{dir.path, stall})
+		}
+		if dir.offline() != nil && dir.watch.longestOfAll() > stallPoll {
+			return false
+		}
+	}
+}
