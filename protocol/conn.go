@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/mutant"
-	"golang.org/x/sys/unix"
 )
 
 // A connection gives way to others after so many requests or bytes.
@@ -251,11 +250,6 @@ func (c *conn) hungUp() bool {
 		return false
 	}
 	gone := false
-	err := c.frames.raw.Control(func(fd uintptr) {
-		p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
-		if n, err := unix.Poll(p, 0); err == nil && n > 0 {
-			gone = p[0].Revents&(unix.POLLRDHUP|unix.POLLHUP|unix.POLLERR) != 0
-		}
-	})
+	err := c.frames.raw.Control(func(fd uintptr) { gone = peerClosed(fd) })
 	return gone || err != nil
 }

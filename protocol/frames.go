@@ -25,7 +25,7 @@ var errNoBuffer = errors.New("no buffer")
 type frames struct {
 	ctx      context.Context
 	nc       net.Conn
-	raw      syscall.RawConn // nil: not a TCP connection, read without looking ahead
+	raw      syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
 	buffers  *buffers
 	maxBytes int
 	idle     func(reading, int) error // called before the socket, or memory, is waited for; must not close the socket
@@ -54,7 +54,7 @@ type frame struct {
 
 func (f *frames) open(nc net.Conn) {
 	f.nc = nc
-	if tcp, ok := nc.(*net.TCPConn); ok {
+	if tcp, ok := nc.(*net.TCPConn); ok && rawSockets {
 		f.raw, _ = tcp.SyscallConn()
 	}
 	f.attempt.fn = f.tryRead
@@ -263,7 +263,7 @@ func (f *frames) tryRead(fd uintptr) bool {
 		return true
 	}
 	for {
-		n, err := syscall.Read(int(fd), dst)
+		n, err := readSocket(fd, dst)
 		switch {
 		case err == syscall.EINTR:
 			continue

@@ -6,8 +6,6 @@ import (
 	"net"
 	"sync"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -143,12 +141,12 @@ func (o *collector) flushAhead() {
 	var failed error
 	err := o.raw.Write(func(fd uintptr) bool {
 		for len(rest) > 0 && failed == nil {
-			n, err := unix.SendmsgN(int(fd), rest, nil, nil, unix.MSG_MORE)
+			n, err := writeMore(fd, rest)
 			switch err {
 			case nil:
 				rest = rest[n:]
-			case unix.EINTR:
-			case unix.EAGAIN:
+			case syscall.EINTR:
+			case syscall.EAGAIN:
 				return false
 			default:
 				failed = err

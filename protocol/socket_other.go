@@ -1,0 +1,14 @@
+//go:build !unix
+
+package protocol
+
+import "errors"
+
+// rawSockets is false: connections are read and written through net.Conn, and the functions below are never called.
+const rawSockets = false
+
+func readSocket(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported }
+
+func writeMore(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported }
+
+func peerClosed(uintptr) bool { return false }

@@ -1,0 +1,23 @@
+//go:build unix
+
+package protocol
+
+import "golang.org/x/sys/unix"
+
+// rawSockets reports whether the functions below may be called on a socket's descriptor.
+const rawSockets = true
+
+// readSocket reads without blocking.
+func readSocket(fd uintptr, dst []byte) (int, error) { return unix.Read(int(fd), dst) }
+
+// writeMore writes without blocking and tells the kernel that more bytes follow.
+func writeMore(fd uintptr, b []byte) (int, error) {
+	return unix.SendmsgN(int(fd), b, nil, nil, msgMore)
+}
+
+// peerClosed reports whether the peer has closed its side, even if unread bytes remain.
+func peerClosed(fd uintptr) bool {
+	p := []unix.PollFd{{Fd: int32(fd), Events: pollPeerClosed}}
+	n, err := unix.Poll(p, 0)
+	return err == nil && n > 0 && p[0].Revents&(pollPeerClosed|unix.POLLHUP|unix.POLLERR) != 0
+}
