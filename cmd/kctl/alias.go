@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -18,8 +19,12 @@ import (
 type alias struct {
 	name     string
 	usage    string
+	about    string // replaces the standard description in the help
 	failed   string // how the tool begins its line about an error
 	options  []aliasOption
+	short    map[string]string // options with one dash, and their long names
+	operands bool              // takes words that are not options: subcommands, files
+	raw      bool              // every word is an operand, options included
 	examples []string
 	run      func(*aliasCall) error
 }
@@ -44,6 +49,24 @@ func aliases(s *session) []alias {
 	return []alias{
 		topicsAlias(s), configsAlias(s), consumerGroupsAlias(s), consoleProducerAlias(s), consoleConsumerAlias(s),
 		getOffsetsAlias(s), deleteRecordsAlias(s), logDirsAlias(s), reassignAlias(s), leaderElectionAlias(s),
+		toolsAlias(s),
+	}
+}
+
+// toolsAlias lists the other aliases, for scripts that create the links.
+func toolsAlias(s *session) alias {
+	return alias{
+		name: "kafka-tools", usage: "list the names of Kafka's tools that kctl answers to",
+		about:    "A link to kctl with one of these names, with or without .sh, runs that tool.",
+		examples: []string{"kctl kafka-tools", "kctl kafka-tools | grep console"},
+		run: func(a *aliasCall) error {
+			for _, tool := range aliases(s) {
+				if tool.name != a.tool.name {
+					a.print("%s", tool.name)
+				}
+			}
+			return nil
+		},
 	}
 }
 
@@ -61,8 +84,9 @@ func commonOptions(own ...aliasOption) []aliasOption {
 func aliasCommands(s *session) []*cli.Command {
 	var out []*cli.Command
 	for _, a := range aliases(s) {
+		about := cmp.Or(a.about, "As Apache Kafka's tool of this name, also when kctl is called by it ("+a.name+" or "+a.name+".sh).")
 		c := &cli.Command{
-			Name: a.name, Usage: a.usage, Description: describe("As Apache Kafka's tool of this name, also when kctl is called by it ("+a.name+" or "+a.name+".sh).", a.examples...),
+			Name: a.name, Usage: a.usage, Description: describe(about, a.examples...),
 			Action: func(*cli.Context) error { return nil },
 		}
 		for _, o := range a.options {
@@ -79,7 +103,7 @@ func aliasCommands(s *session) []*cli.Command {
 
 // calledAs gives the arguments that a link's name stands for.
 func calledAs(argv0 string, args []string) []string {
-	name := strings.TrimSuffix(filepath.Base(argv0), ".sh")
+	name := strings.TrimSuffix(strings.TrimSuffix(filepath.Base(argv0), ".exe"), ".sh")
 	if strings.HasPrefix(name, "kafka-") {
 		return append([]string{name}, args...)
 	}
@@ -162,6 +186,8 @@ type aliasCall struct {
 	ctx    context.Context
 	tool   *alias
 	values map[string][]string // of the options that were given; a switch has one empty value
+
+	operands []string // the words that are not options
 }
 
 func (a *aliasCall) has(name string) bool { return a.values[name] != nil }
@@ -190,6 +216,13 @@ func (a *aliasCall) parse(args []string) error {
 	for len(args) > 0 {
 		word := args[0]
 		args = args[1:]
+		if long, ok := a.tool.short[word]; ok {
+			word = "--" + long
+		}
+		if a.tool.raw || a.tool.operands && !strings.HasPrefix(word, "-") {
+			a.operands = append(a.operands, word)
+			continue
+		}
 		if !strings.HasPrefix(word, "--") {
 			return usage("%s: %q is not an option", a.tool.name, word)
 		}
