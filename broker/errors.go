@@ -273,6 +273,7 @@ var errorTable = []errorRow{
 	typed[*controller.AssignmentError]("controller.AssignmentError", codeInvalidAssignment, codeInvalidAssignment),
 	typed[*controller.ConfigError]("controller.ConfigError", codeInvalidConfig, codeInvalidConfig),
 	typed[*controller.RequestError]("controller.RequestError", codeInvalidRequest, codeInvalidRequest),
+	typed[*metadata.LevelError]("metadata.LevelError", codeInvalidRequest, codeInvalidRequest),
 	typed[*controller.NoReassignmentError]("controller.NoReassignmentError", codeNoReassignment, codeNoReassignment),
 	typed[*controller.PreferredLeaderError]("controller.PreferredLeaderError", codePreferredLeader, codePreferredLeader),
 	typed[*controller.NoEligibleLeaderError]("controller.NoEligibleLeaderError", codeNoEligibleLeader, codeNoEligibleLeader),

@@ -40,6 +40,12 @@ type Options struct {
 	Peers Peers
 	// Start is this start of the process, as the log directories name it. The zero Start claims nothing.
 	Start Start
+	// Proof is asked by Register, after the logs were recovered; nil: Start.Proof counts.
+	Proof func() metadata.Proof
+	// CannotWrite reports that a log directory is full or stalled. It must not block; nil: never.
+	CannotWrite func() bool
+	// Unservable reports that a replica's log is damaged or offline. It is asked before LogEnd; nil: never.
+	Unservable func(topic uuid.UUID, partition int32) bool
 	// Confirm tells the log directories that Start is on record; nil: nobody.
 	Confirm func() error
 	// LogEnd is asked when a partition has lost all who are known to have everything; nil: no log is known.
@@ -60,6 +66,8 @@ type Cluster struct {
 	signs    *signs
 	odd      chan error // one slot: this broker's image is not that of the others
 	expelled expulsions
+	// unwritable are the brokers whose last heartbeat said that they cannot write.
+	unwritable brokerSet
 
 	mu struct {
 		sync.Mutex
@@ -89,7 +97,9 @@ func New(o Options) (*Cluster, error) {
 	}
 	if o.Peers != nil {
 		o.Peers.OnGone(c.gone)
+		o.Peers.CheckLevels(c.admit)
 	}
+	o.Quorum.SetSupport(c.Support)
 	return c, c.metrics.register(o.Registry)
 }
 
@@ -194,10 +204,14 @@ func (c *Cluster) registration(b metadata.Broker) (metadata.RegisterBroker, erro
 			return metadata.RegisterBroker{}, err
 		}
 	}
+	proof := c.o.Start.Proof
+	if c.o.Proof != nil {
+		proof = c.o.Proof()
+	}
 	layers := config.Layers{Static: c.o.Static}
 	durability, _ := layers.TopicValue("karst.durability")
 	return metadata.RegisterBroker{
-		Broker: b, Starts: c.o.Start.Known, Proof: c.o.Start.Proof, Fsync: durability.Value == "fsync",
+		Broker: b, Starts: c.o.Start.Known, Proof: proof, Fsync: durability.Value == "fsync",
 	}, nil
 }
 
@@ -210,11 +224,15 @@ func (c *Cluster) register(ctx context.Context, cmd metadata.RegisterBroker) err
 		}
 	}
 	// One entry, one sync. That the cluster has an id already is no reason not to register.
-	errs := c.propose(ctx, []metadata.Command{
+	cmds := []metadata.Command{
 		metadata.SetClusterID{ID: id},
 		cmd,
 		metadata.AllocateProducerIDs{Broker: cmd.Broker.ID, Incarnation: cmd.Broker.Incarnation, Count: producerIDBlock},
-	})
+	}
+	if c.alone() { // it runs no controller loop
+		cmds = append(cmds, c.levelChange()...)
+	}
+	errs := c.propose(ctx, cmds)
 	if err := errors.Join(errs[1:]...); err != nil {
 		return err
 	}
@@ -234,7 +252,7 @@ func (c *Cluster) Incarnation() uuid.UUID {
 // View is what a decision taken at this moment is taken on.
 func (c *Cluster) View() controller.View {
 	return controller.View{
-		Image: c.Image(), Self: c.o.BrokerID, Static: c.o.Static, Defaults: c.o.Config.Topics,
+		Image: c.Image(), Self: c.o.BrokerID, Static: c.o.Static, Defaults: c.o.Config.Topics, Unwritable: c.unwritable.list(),
 	}
 }
 

@@ -426,7 +426,7 @@ func TestFarthestBehindInTheMetadataLog(t *testing.T) {
 	at := map[metadata.BrokerID]uint64{1: 5, 2: 99_990, 3: 40_000, 4: 7} // 1 is the controller, 4 fenced, 5 was not heard
 	of := func(id metadata.BrokerID) progress {
 		if index, ok := at[id]; ok {
-			return progress{index, time.Now()}
+			return progress{index: index, at: time.Now()}
 		}
 		return progress{}
 	}

@@ -20,6 +20,9 @@ type Peers interface {
 	// Keep says to whom a connection is to be kept, OnGone adds a function that is told of processes that have ended.
 	Keep(ids []metadata.BrokerID)
 	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))
+	// LevelOf is the level in a process's greeting. CheckLevels sets the function that refuses peers by their level.
+	LevelOf(m metadata.Member) metadata.Level
+	CheckLevels(admit func(peer metadata.Member, supports metadata.Level) error)
 }
 
 // Start is what this node's directories say about this start of the process and the ones before.
@@ -101,6 +104,7 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 				pause = lookInterval
 			}
 			look.Reset(pause)
+			t.updateLevel(ctx)
 		case <-tidy.C:
 			t.tidy(ctx)
 		case <-ctx.Done():

@@ -2,11 +2,9 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/beat"
@@ -53,6 +51,7 @@ func (c *Cluster) runHeartbeats(ctx context.Context) error {
 			return nil
 		}
 		tick.Reset(beat.Until(time.Now(), sayInterval))
+		c.unwritable.set(c.o.BrokerID, c.cannotWrite())
 		leader, ok := c.Leader()
 		if !ok || leader == c.o.BrokerID || c.Incarnation().IsZero() {
 			continue
@@ -63,6 +62,9 @@ func (c *Cluster) runHeartbeats(ctx context.Context) error {
 		}
 		if m, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok {
 			c.signs.answered(m, c.o.Mono())
+		}
+		if a.GetLeads() {
+			c.adoptUnwritable(a.GetUnwritable())
 		}
 		if a.GetDiverged() {
 			return &DivergedError{c.Image().Index()}
@@ -77,6 +79,7 @@ func (c *Cluster) beat(ctx context.Context, to metadata.BrokerID) (*wire.PbHeart
 	self, im := c.Incarnation(), c.Image()
 	return wire.Heartbeat.Call(ctx, c.o.Peers, to, &wire.PbHeartbeat{
 		Broker: int32(c.o.BrokerID), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum(),
+		Level: int32(metadata.SupportedLevel()), CannotWrite: c.cannotWrite(),
 	})
 }
 
@@ -87,11 +90,16 @@ func (c *Cluster) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	if m, ok := memberOf(q.GetBroker(), q.GetIncarnation()); ok {
 		c.signs.heard(m, c.o.Mono())
 		if b, registered := c.Image().Broker(m.Broker); registered && b.Incarnation == m.Incarnation {
-			c.signs.reached(m.Broker, q.GetIndex(), c.o.Mono())
+			level := max(metadata.FirstLevel, metadata.Level(q.GetLevel()))
+			c.signs.reached(progress{from: m, level: level, index: q.GetIndex(), at: c.o.Mono()})
+			c.unwritable.set(m.Broker, q.GetCannotWrite())
 		}
 		if sum, known := c.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
 			a.Diverged = c.compare(m.Broker, q, sum)
 		}
+	}
+	for _, id := range c.unwritable.list() {
+		a.Unwritable = append(a.Unwritable, int32(id))
 	}
 	wire.Heartbeat.Reply(call, a)
 }
@@ -191,52 +199,4 @@ func (c *Cluster) stayRegistered(ctx context.Context) error {
 			return nil
 		}
 	}
-}
-
-// logEnds answers where replicas of this broker end.
-func (c *Cluster) logEnds(call *protocol.Call, q *wire.PbLogEnds) {
-	self := c.Incarnation()
-	a := &wire.PbLogEndsAnswer{Broker: int32(c.o.BrokerID), Incarnation: self[:]}
-	for _, r := range q.GetReplicas() {
-		e := &wire.PbLogEnd{}
-		if len(r.GetTopicId()) == len(uuid.UUID{}) && c.o.LogEnd != nil {
-			epoch, end, ok := c.o.LogEnd(uuid.UUID(r.GetTopicId()), r.GetPartition())
-			e.Known, e.Epoch, e.End = ok, int32(epoch), end
-		}
-		a.Ends = append(a.Ends, e)
-	}
-	wire.LogEnds.Reply(call, a)
-}
-
-// askLogEnds asks one broker, this one too, in the order of replicas; nil for those it cannot tell.
-func (c *Cluster) askLogEnds(ctx context.Context, of metadata.BrokerID, replicas []*wire.PbReplica) ([]*controller.LogEnd, error) {
-	out := make([]*controller.LogEnd, len(replicas))
-	if of == c.o.BrokerID {
-		if c.o.LogEnd == nil {
-			return out, nil
-		}
-		self := metadata.Member{Broker: of, Incarnation: c.Incarnation()}
-		for i, r := range replicas {
-			if epoch, end, ok := c.o.LogEnd(uuid.UUID(r.GetTopicId()), r.GetPartition()); ok {
-				out[i] = &controller.LogEnd{Replica: self, Epoch: epoch, End: end}
-			}
-		}
-		return out, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*callTimeout)
-	defer cancel()
-	a, err := wire.LogEnds.Call(ctx, c.o.Peers, of, &wire.PbLogEnds{Replicas: replicas})
-	if err != nil {
-		return nil, err
-	}
-	m, ok := memberOf(a.GetBroker(), a.GetIncarnation())
-	if !ok || len(a.GetEnds()) != len(replicas) {
-		return nil, errors.New("the answer does not fit the question")
-	}
-	for i, e := range a.GetEnds() {
-		if e.GetKnown() {
-			out[i] = &controller.LogEnd{Replica: m, Epoch: metadata.LeaderEpoch(e.GetEpoch()), End: e.GetEnd()}
-		}
-	}
-	return out, nil
 }

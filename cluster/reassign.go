@@ -23,7 +23,7 @@ type Election struct {
 	Err error
 }
 
-// ElectLeaders makes the preferred replicas leaders, or with unclean gives partitions without a leader any that is there.
+// ElectLeaders makes the preferred replicas leaders, or with unclean gives partitions without a leader the longest log.
 // of nil means all partitions; then those that need no election are left out.
 func (c *Cluster) ElectLeaders(ctx context.Context, of []controller.Partition, unclean bool) []Election {
 	all := of == nil
@@ -38,8 +38,15 @@ func (c *Cluster) ElectLeaders(ctx context.Context, of []controller.Partition, u
 			}
 		}
 	}
+	var ends map[controller.Partition][]controller.LogEnd
+	if unclean {
+		ends = c.collectLogEnds(ctx, c.Image(), of, func(p *metadata.Partition) []metadata.BrokerID { return p.Replicas })
+	}
 	errs := c.decideEach(ctx, len(of), func(v controller.View, i int) (metadata.PartitionChange, error) {
-		return v.ElectLeader(of[i], unclean)
+		if unclean {
+			return v.ElectLongest(of[i], ends[of[i]])
+		}
+		return v.ElectLeader(of[i], false)
 	})
 	var out []Election
 	for i, err := range errs {

@@ -20,9 +20,11 @@ type signs struct {
 	}
 }
 
-// progress is how far a broker has applied the metadata log.
+// progress is what a broker's last heartbeat reported.
 type progress struct {
-	index uint64
+	from  metadata.Member
+	level metadata.Level // that it supports
+	index uint64         // of the metadata log that it has applied
 	at    time.Time
 }
 
@@ -54,10 +56,18 @@ func (s *signs) answered(m metadata.Member, now time.Time) {
 }
 
 // reached notes how far a broker is. Only registered ones are asked about, so that the map is bounded by who may connect.
-func (s *signs) reached(id metadata.BrokerID, index uint64, now time.Time) {
+func (s *signs) reached(p progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.applied[id] = progress{index, now}
+	s.mu.applied[p.from.Broker] = p
+}
+
+// level is the level that this very process reported: the next start of a broker may be another release.
+func (s *signs) level(m metadata.Member) metadata.Level {
+	if p := s.progress(m.Broker); p.from == m {
+		return p.level
+	}
+	return metadata.UnknownLevel
 }
 
 func (s *signs) progress(id metadata.BrokerID) progress {

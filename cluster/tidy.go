@@ -8,7 +8,6 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
 )
 
@@ -35,6 +34,7 @@ func (t *tenure) tidy(ctx context.Context) {
 	now := t.o.Mono()
 	t.keepTimes(now)
 	t.recover(ctx)
+	t.moveToWriters(ctx)
 	t.raise(ctx)
 	t.expel(ctx)
 	t.voters(ctx, now)
@@ -79,6 +79,9 @@ func (t *tenure) keepTimes(now time.Time) {
 			in[b.ID] = now
 		}
 		delete(out, b.ID)
+	}
+	for _, id := range t.unwritable.list() { // it must be able to write for settleTime before it leads again
+		delete(t.there, id)
 	}
 	for _, times := range []map[metadata.BrokerID]time.Time{t.there, t.away} {
 		for id := range times {
@@ -202,84 +205,4 @@ func farthestBehind(im *metadata.Image, self metadata.BrokerID, of func(metadata
 		}
 	}
 	return id, behind
-}
-
-// recover finds leaders for partitions all of whose in-sync replicas came back without proof.
-func (t *tenure) recover(ctx context.Context) {
-	if !t.unproven || !t.recovering.CompareAndSwap(false, true) {
-		return
-	}
-	t.unproven = false
-	r := recovery{view: t.View(), ask: map[metadata.BrokerID][]*wire.PbReplica{}}
-	for topic := range r.view.Image.Topics() {
-		for i := range topic.Partitions {
-			p := &topic.Partitions[i]
-			t.unproven = t.unproven || p.Unproven
-			if !r.view.NeedsRecovery(p) {
-				continue
-			}
-			r.lost = append(r.lost, controller.Partition{Topic: topic.Name, Partition: int32(i)})
-			for _, id := range p.LastKnown {
-				r.ask[id] = append(r.ask[id], &wire.PbReplica{TopicId: topic.ID[:], Partition: int32(i)})
-			}
-		}
-	}
-	if len(r.lost) == 0 {
-		t.recovering.Store(false)
-		return
-	}
-	t.work.Go(func() {
-		defer t.recovering.Store(false)
-		t.chooseLongest(ctx, r)
-	})
-}
-
-// recovery is the partitions that need one, and who is to be asked about them.
-type recovery struct {
-	view controller.View
-	lost []controller.Partition
-	ask  map[metadata.BrokerID][]*wire.PbReplica
-}
-
-// chooseLongest asks where the logs end and makes leaders of those who have the longest. A broker that hangs is waited for.
-func (t *tenure) chooseLongest(ctx context.Context, r recovery) {
-	ends := map[logOf][]controller.LogEnd{}
-	for _, b := range r.view.Image.Brokers() {
-		replicas := r.ask[b.ID]
-		if len(replicas) == 0 {
-			continue
-		}
-		answers, err := t.askLogEnds(ctx, b.ID, replicas)
-		if err != nil {
-			t.o.Logger.Debug("log ends not told", "broker", b.ID, "err", err)
-			continue
-		}
-		for i, e := range answers {
-			if e != nil {
-				key := logOf{string(replicas[i].GetTopicId()), replicas[i].GetPartition()}
-				ends[key] = append(ends[key], *e)
-			}
-		}
-	}
-	t.choose(ctx, r.view, r.lost, ends)
-}
-
-// logOf is a partition by topic id.
-type logOf struct {
-	topic     string
-	partition int32
-}
-
-func (t *tenure) choose(ctx context.Context, v controller.View, lost []controller.Partition, ends map[logOf][]controller.LogEnd) {
-	var changes []metadata.PartitionChange
-	for _, l := range lost {
-		topic, _ := v.Image.Topic(l.Topic)
-		of := ends[logOf{string(topic.ID[:]), l.Partition}]
-		if ch, ok := v.Recover(topic, l.Partition, of); ok {
-			t.o.Logger.Info("log ends of the last known replicas", "topic", l.Topic, "partition", l.Partition, "ends", of)
-			t.report(v, &ch)
-			changes = append(changes, ch)
-		}
-	}
-	t.decided(ctx, alter(changes))
 }

@@ -195,11 +195,11 @@ func (c *Cluster) AlterConfigs(ctx context.Context, changes []controller.ConfigC
 			continue
 		}
 		if validateOnly {
-			_, errs[i] = c.View().AlterConfigs(ch)
+			_, errs[i] = c.alterConfigs(c.View(), ch)
 			continue
 		}
 		errs[i] = c.decide(ctx, func(v controller.View) (metadata.Command, error) {
-			cmd, err := v.AlterConfigs(ch)
+			cmd, err := c.alterConfigs(v, ch)
 			if err != nil || len(cmd.Set)+len(cmd.Delete) == 0 {
 				return nil, err
 			}
@@ -207,4 +207,16 @@ func (c *Cluster) AlterConfigs(ctx context.Context, changes []controller.ConfigC
 		})
 	}
 	return errs
+}
+
+// alterConfigs checks the level before the quorum does, so that a dry run is refused too.
+func (c *Cluster) alterConfigs(v controller.View, ch controller.ConfigChange) (metadata.SetConfigs, error) {
+	cmd, err := v.AlterConfigs(ch)
+	if err != nil {
+		return cmd, err
+	}
+	if err := v.Image.CheckLevel(cmd, c.Support); err != nil {
+		return cmd, &controller.RequestError{Reason: err.Error()}
+	}
+	return cmd, nil
 }

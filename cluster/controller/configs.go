@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Op is what IncrementalAlterConfigs does with a setting (KIP-339), with its numbers.
@@ -52,6 +53,9 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	after := maps.Clone(before)
 	if after == nil || c.Replace {
 		after = map[string]string{}
+	}
+	if level, ok := before[metadata.LevelSetting]; ok && !mutant.On(45) {
+		after[metadata.LevelSetting] = level
 	}
 	for _, op := range c.Ops {
 		if err := v.applyOp(c.Resource, scope, op, after); err != nil {
@@ -144,6 +148,9 @@ func (v View) checkTogether(scope config.Scope, set map[string]string) error {
 func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set map[string]string) error {
 	option, known := config.Lookup(scope, op.Name)
 	if scope == config.ScopeBroker {
+		if op.Name == metadata.LevelSetting {
+			return badRequest("%s cannot be set or deleted: the controller derives it from the releases that the brokers run.", op.Name)
+		}
 		if err := config.CheckBrokerName(op.Name, r.Name == ""); err != nil {
 			return &RequestError{err.Error()}
 		}
@@ -164,7 +171,10 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 	}
 	if scope == config.ScopeBroker {
 		// Kafka refuses a broker's bad value as a bad request, a topic's as a bad setting.
-		if err := config.CheckBroker(op.Name, value, r.Name == ""); err != nil {
+		switch err := config.CheckBroker(op.Name, value, r.Name == ""); {
+		case errors.As(err, new(*config.ConflictError)):
+			return &ConfigError{Name: op.Name, Reason: err.Error(), Err: err}
+		case err != nil:
 			return &RequestError{err.Error()}
 		}
 	}

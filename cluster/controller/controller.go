@@ -24,6 +24,8 @@ type View struct {
 	Static map[string]string
 	// Defaults are for topics whose creator does not say.
 	Defaults config.Topics
+	// Unwritable are the brokers with a full or stalled disk. They lead only where no member of the ISR can write.
+	Unwritable []metadata.BrokerID
 
 	minimum *minimumOf // of the topic that was asked about last; nil: nothing is remembered
 }

@@ -48,7 +48,7 @@ func (v View) without(t *metadata.Topic, partition int32, id metadata.BrokerID) 
 	rest.ELR = nil
 	c = v.present(t, partition)
 	if p.Leader == id {
-		next, ok := v.Image.Successor(&rest)
+		next, ok := v.successor(&rest)
 		if !ok || !v.eligible(next) {
 			return c, false, true
 		}

@@ -39,8 +39,29 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 	return c, nil
 }
 
+// ElectLongest is the unclean ElectLeader for a caller that knows where the replicas' logs end. It loses as little as
+// possible: the longest log that can be served leads. Without any answer the order of replicas decides.
+func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChange, error) {
+	c, err := v.ElectLeader(of, true)
+	if err != nil || c.Kind != metadata.ChangeUnclean || len(ends) == 0 {
+		return c, err
+	}
+	var best *LogEnd
+	for _, id := range c.Replicas {
+		i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) })
+		if i >= 0 && v.usable(id) && ends[i].beats(best) {
+			best = &ends[i]
+		}
+	}
+	if best == nil {
+		return c, &NoEligibleLeaderError{}
+	}
+	c.Leader, c.ISR = best.Replica.Broker, []metadata.Member{best.Replica}
+	return c, nil
+}
+
 func (v View) mayLead(p *metadata.Partition, id metadata.BrokerID) bool {
-	return slices.Contains(p.ISR, id) && v.eligible(id) && !p.Unproven
+	return slices.Contains(p.ISR, id) && v.eligible(id) && v.writable(id) && !p.Unproven
 }
 
 // PreferredLeaders moves leaderships back to the first replica where that is in sync (auto.leader.rebalance.enable); at

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Partition names one partition.
@@ -105,7 +106,7 @@ func (v View) remaining(p *metadata.Partition) []metadata.BrokerID {
 func (v View) elect(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition, isr []metadata.BrokerID) {
 	after := *p
 	after.ISR = isr
-	id, ok := v.Image.Successor(&after)
+	id, ok := v.successor(&after)
 	switch {
 	case ok && slices.Contains(isr, id):
 		c.Leader = id
@@ -134,6 +135,16 @@ type LogEnd struct {
 	Replica metadata.Member      // who said it, in which start
 	Epoch   metadata.LeaderEpoch // of its last batch, -1 when it is empty
 	End     int64
+	// Unservable means that the log is damaged or offline. The replica counts as asked and cannot win.
+	Unservable bool
+}
+
+// beats reports whether e can be served and is longer than other, which may be nil.
+func (e *LogEnd) beats(other *LogEnd) bool {
+	if e.Unservable && !mutant.On(44) {
+		return false
+	}
+	return other == nil || e.Epoch > other.Epoch || e.Epoch == other.Epoch && e.End > other.End
 }
 
 // NeedsRecovery tells that a partition's ISR came back without proof, and that all who may have everything are there: ask
@@ -144,7 +155,8 @@ func (v View) NeedsRecovery(p *metadata.Partition) bool {
 
 // Recover makes the one of LastKnown leader whose log is the longest: by the epoch of its last batch, then by its end. It
 // is not unclean: nobody else can have more of what was acknowledged. ends has the answer of each of LastKnown, in their
-// present start; without one, or when all logs are empty though there are other replicas, there is no decision.
+// present start; without one, when no log can be served, or when all logs are empty though there are other replicas, there
+// is no decision.
 func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metadata.PartitionChange, bool) {
 	p := &t.Partitions[partition]
 	if !v.NeedsRecovery(p) {
@@ -156,7 +168,7 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metada
 		if i < 0 {
 			return metadata.PartitionChange{}, false
 		}
-		if e := &ends[i]; best == nil || e.Epoch > best.Epoch || e.Epoch == best.Epoch && e.End > best.End {
+		if e := &ends[i]; e.beats(best) {
 			best = e
 		}
 	}

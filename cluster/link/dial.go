@@ -31,7 +31,7 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 	if err != nil {
 		return nil, l.explain(to, addr, err)
 	}
-	l.established(to, peer.Incarnation)
+	l.established(to, peer.Incarnation, peer.Level)
 	return &watched{Conn: c, link: l, to: to, incarnation: peer.Incarnation}, nil
 }
 

@@ -14,9 +14,10 @@ import (
 // refuses, or another process answers there. One of the two is not enough: connections break on a bad network, and a port
 // may never have been open.
 type standing struct {
-	incarnation uuid.UUID // of the process that answered last
-	broken      bool      // a connection to it broke, none was made since
-	told        bool      // that it has ended
+	incarnation uuid.UUID      // of the process that answered last
+	level       metadata.Level // that it supports
+	broken      bool           // a connection to it broke, none was made since
+	told        bool           // that it has ended
 }
 
 // probePauses lie before the attempts to reach a broker again whose connection broke, when it neither answers nor refuses.
@@ -31,7 +32,7 @@ func (l *Link) OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID)) {
 }
 
 // established: a process has answered.
-func (l *Link) established(id metadata.BrokerID, incarnation uuid.UUID) {
+func (l *Link) established(id metadata.BrokerID, incarnation uuid.UUID, level metadata.Level) {
 	if incarnation.IsZero() {
 		return
 	}
@@ -42,7 +43,7 @@ func (l *Link) established(id metadata.BrokerID, incarnation uuid.UUID) {
 		l.mu.peers[id] = s
 	}
 	old, other := s.incarnation, s.incarnation != incarnation && !s.incarnation.IsZero() && !s.told
-	*s = standing{incarnation: incarnation}
+	*s = standing{incarnation: incarnation, level: level}
 	l.mu.Unlock()
 	if other {
 		l.tell(id, old)

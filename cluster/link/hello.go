@@ -19,15 +19,19 @@ type Hello struct {
 	Broker      metadata.BrokerID // counts when Incarnation is not zero
 	Incarnation uuid.UUID         // this start of the process; zero: not known yet
 	Generation  uint64            // of the cluster: raised by a recovery from a lost quorum; 0: not known yet
+	Level       metadata.Level    // the highest cluster level that it supports
 }
 
 // A greeting is the dialer's kind byte and hello, then the acceptor's hello with its verdict. Each hello has its length in
 // front (u16), so that a later release may add to it:
 //
-//	version u8 · cluster id 16 · broker i32 · incarnation 16 · generation u64 · refused u8 · length u16 and reason
+//	version u8 · cluster id 16 · broker i32 · incarnation 16 · generation u64 · refused u8 · length u16 and reason · level u16
+//
+// Brokers of the first level neither send nor read the level.
 const (
 	helloVersion  = 1
 	helloFixed    = 1 + 16 + 4 + 16 + 8 + 1 + 2
+	levelBytes    = 2
 	maxHelloBytes = 4 << 10
 	maxReason     = 1 << 10
 )
@@ -41,7 +45,7 @@ type greeting struct {
 
 func (g greeting) append(b []byte) []byte {
 	reason := g.reason[:min(len(g.reason), maxReason)]
-	b = binary.BigEndian.AppendUint16(b, uint16(helloFixed+len(reason)))
+	b = binary.BigEndian.AppendUint16(b, uint16(helloFixed+len(reason)+levelBytes))
 	b = append(b, helloVersion)
 	b = append(b, g.hello.ClusterID[:]...)
 	b = binary.BigEndian.AppendUint32(b, uint32(g.hello.Broker))
@@ -53,7 +57,8 @@ func (g greeting) append(b []byte) []byte {
 	}
 	b = append(b, refused)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(reason)))
-	return append(b, reason...)
+	b = append(b, reason...)
+	return binary.BigEndian.AppendUint16(b, uint16(g.hello.Level))
 }
 
 // decodeGreeting reads what follows the length.
@@ -75,6 +80,10 @@ func decodeGreeting(b []byte) (greeting, error) {
 		return greeting{}, fmt.Errorf("reason of %d bytes in a greeting of %d", n, len(b))
 	}
 	g.reason = string(b[helloFixed : helloFixed+n])
+	g.hello.Level = metadata.FirstLevel
+	if rest := b[helloFixed+n:]; len(rest) >= levelBytes {
+		g.hello.Level = max(g.hello.Level, metadata.Level(binary.BigEndian.Uint16(rest)))
+	}
 	return g, nil
 }
 
@@ -114,7 +123,7 @@ func (l *Link) welcome(c net.Conn) (net.Conn, byte, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	own := l.o.Hello()
+	own := l.hello()
 	refused := l.check(own, g.hello, kind[0])
 	answer := greeting{hello: own, refused: refused != nil}
 	if refused != nil {
@@ -131,7 +140,7 @@ func (l *Link) welcome(c net.Conn) (net.Conn, byte, error) {
 
 // introduce is the dialer's part; whoever calls ends it in time.
 func (l *Link) introduce(c net.Conn, kind byte) (Hello, error) {
-	own := l.o.Hello()
+	own := l.hello()
 	if _, err := c.Write(greeting{hello: own}.append([]byte{kind})); err != nil {
 		return Hello{}, err
 	}
@@ -149,10 +158,10 @@ func (l *Link) introduce(c net.Conn, kind byte) (Hello, error) {
 	return g.hello, nil
 }
 
-// check says why these two must not talk; nil when they may.
+// check returns an error if the two brokers are incompatible.
 func (l *Link) check(own, peer Hello, kind byte) error {
 	if kind == Join {
-		return nil
+		return l.checkLevel(own, peer)
 	}
 	if !own.ClusterID.IsZero() && !peer.ClusterID.IsZero() && own.ClusterID != peer.ClusterID {
 		return &IdentityError{Want: own, Have: peer, Reason: fmt.Sprintf(
@@ -163,6 +172,9 @@ func (l *Link) check(own, peer Hello, kind byte) error {
 	if known && own.Broker == peer.Broker && own.Incarnation != peer.Incarnation {
 		return &IdentityError{Want: own, Have: peer, Reason: fmt.Sprintf(
 			"two processes are broker %d: stop one, or give one another --id and empty its --data", own.Broker)}
+	}
+	if err := l.checkLevel(own, peer); err != nil {
+		return err
 	}
 	if l.o.Check != nil {
 		return l.o.Check(peer, kind)

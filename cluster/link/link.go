@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,7 +23,7 @@ import (
 const (
 	Raft  byte = 'R' // hashicorp/raft's own protocol
 	Kafka byte = 'K' // requests in Kafka's framing, between members
-	Join  byte = 'J' // the same, from a node that has no identity yet; nothing is checked
+	Join  byte = 'J' // the same, from a node that has no identity yet; only its level is checked
 )
 
 const (
@@ -62,6 +63,8 @@ type Link struct {
 	stop     chan struct{}
 	work     sync.WaitGroup
 
+	admitLevel atomic.Pointer[func(metadata.Member, metadata.Level) error]
+
 	mu struct {
 		sync.Mutex
 		stopped  bool
@@ -70,6 +73,7 @@ type Link struct {
 		kept     map[metadata.BrokerID]chan struct{} // closed when it is not to be kept any longer
 		peers    map[metadata.BrokerID]*standing
 		onGone   []func(metadata.BrokerID, uuid.UUID)
+		warned   time.Time // about a peer of too low a level
 	}
 }
 

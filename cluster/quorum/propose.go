@@ -19,7 +19,7 @@ const (
 
 // Propose puts commands into the log, in this order, and returns once they are applied to this node's image: nil, or the
 // error of Apply (several joined). Any node may propose: what the leader must do goes to it. Other errors: *BusyError,
-// *StoppedError, *NotLeaderError (when this node cannot ask the leader) and ctx's own, when nothing was proposed;
+// *metadata.LevelError, *StoppedError, *NotLeaderError (when this node cannot ask the leader) and ctx's own, when nothing was proposed;
 // *UnknownOutcomeError. While nobody leads it waits.
 func (q *Quorum) Propose(ctx context.Context, cs ...metadata.Command) error {
 	errs := q.ProposeEach(ctx, cs)
@@ -33,20 +33,34 @@ func (q *Quorum) Propose(ctx context.Context, cs ...metadata.Command) error {
 // does not keep the others from being applied.
 func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error {
 	errs := make([]error, len(cs))
-	encoded := make([][]byte, len(cs))
+	encoded, of := make([][]byte, 0, len(cs)), make([]int, 0, len(cs))
 	for i, cmd := range cs {
-		encoded[i] = metadata.Encode([]metadata.Command{cmd})
+		if errs[i] = q.Image().CheckLevel(cmd, q.memberLevels); errs[i] == nil {
+			encoded, of = append(encoded, metadata.Encode([]metadata.Command{cmd})), append(of, i)
+		}
 	}
-	for at := 0; at < len(cs); {
+	for at := 0; at < len(encoded); {
 		end := at + fitting(encoded[at:])
 		answers, err := q.propose(ctx, encoded[at:end])
 		if err != nil {
 			answers = repeat(err, end-at)
 		}
-		copy(errs[at:end], answers)
+		for n, answer := range answers {
+			errs[of[at+n]] = answer
+		}
 		at = end
 	}
 	return errs
+}
+
+// SetSupport sets the source of the members' levels. Without one, only the stored level limits what may be proposed.
+func (q *Quorum) SetSupport(f func() metadata.Support) { q.support.Store(&f) }
+
+func (q *Quorum) memberLevels() metadata.Support {
+	if f := q.support.Load(); f != nil {
+		return (*f)()
+	}
+	return nil
 }
 
 // fitting is how many commands go into one Proposal.

@@ -89,6 +89,8 @@ type Quorum struct {
 	fresh    bool                          // this start has written the first configuration
 	tune     func(*raft.Config)            // by tests, before Run
 
+	support atomic.Pointer[func() metadata.Support] // see SetSupport
+
 	fatalOnce sync.Once
 	fatal     chan error // one slot
 

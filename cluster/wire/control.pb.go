@@ -31,6 +31,8 @@ type PbHeartbeat struct {
 	// An image the sender had, and its checksum: the receiver had the same.
 	Index         uint64 `protobuf:"varint,3,opt,name=index" json:"index,omitempty"`
 	Checksum      uint64 `protobuf:"fixed64,4,opt,name=checksum" json:"checksum,omitempty"`
+	Level         int32  `protobuf:"varint,5,opt,name=level" json:"level,omitempty"`                                // the highest cluster level that the sender supports; level 1 sends none
+	CannotWrite   bool   `protobuf:"varint,6,opt,name=cannot_write,json=cannotWrite" json:"cannot_write,omitempty"` // a log directory of the sender is full or stalled
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -93,12 +95,27 @@ func (x *PbHeartbeat) GetChecksum() uint64 {
 	return 0
 }
 
+func (x *PbHeartbeat) GetLevel() int32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
+func (x *PbHeartbeat) GetCannotWrite() bool {
+	if x != nil {
+		return x.CannotWrite
+	}
+	return false
+}
+
 type PbHeartbeatAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
 	Incarnation   []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
-	Leads         bool                   `protobuf:"varint,3,opt,name=leads" json:"leads,omitempty"`       // the metadata log, as it knows
-	Diverged      bool                   `protobuf:"varint,4,opt,name=diverged" json:"diverged,omitempty"` // the asking broker's image at index is not this one's, and it is the odd one
+	Leads         bool                   `protobuf:"varint,3,opt,name=leads" json:"leads,omitempty"`                  // the metadata log, as it knows
+	Diverged      bool                   `protobuf:"varint,4,opt,name=diverged" json:"diverged,omitempty"`            // the asking broker's image at index is not this one's, and it is the odd one
+	Unwritable    []int32                `protobuf:"varint,5,rep,packed,name=unwritable" json:"unwritable,omitempty"` // brokers whose last heartbeat had cannot_write
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -159,6 +176,13 @@ func (x *PbHeartbeatAnswer) GetDiverged() bool {
 		return x.Diverged
 	}
 	return false
+}
+
+func (x *PbHeartbeatAnswer) GetUnwritable() []int32 {
+	if x != nil {
+		return x.Unwritable
+	}
+	return nil
 }
 
 // PbLogEnds asks where replicas end whose ISR came back without proof.
@@ -323,6 +347,7 @@ type PbLogEnd struct {
 	Known         bool                   `protobuf:"varint,1,opt,name=known" json:"known,omitempty"`
 	Epoch         int32                  `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"` // of the last batch
 	End           int64                  `protobuf:"varint,3,opt,name=end" json:"end,omitempty"`
+	Unservable    bool                   `protobuf:"varint,4,opt,name=unservable" json:"unservable,omitempty"` // the log is damaged or offline; known is false then
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,6 +401,13 @@ func (x *PbLogEnd) GetEnd() int64 {
 		return x.End
 	}
 	return 0
+}
+
+func (x *PbLogEnd) GetUnservable() bool {
+	if x != nil {
+		return x.Unservable
+	}
+	return false
 }
 
 // PbDescribeQuorum asks the leader of the metadata log how far the others are.
@@ -661,17 +693,22 @@ var File_control_proto protoreflect.FileDescriptor
 const file_control_proto_rawDesc = "" +
 	"\n" +
 	"\rcontrol.proto\x12\n" +
-	"karst.wire\"y\n" +
+	"karst.wire\"\xb2\x01\n" +
 	"\vPbHeartbeat\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x1a\n" +
-	"\bchecksum\x18\x04 \x01(\x06R\bchecksum\"\x7f\n" +
+	"\bchecksum\x18\x04 \x01(\x06R\bchecksum\x12\x14\n" +
+	"\x05level\x18\x05 \x01(\x05R\x05level\x12!\n" +
+	"\fcannot_write\x18\x06 \x01(\bR\vcannotWrite\"\x9f\x01\n" +
 	"\x11PbHeartbeatAnswer\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
 	"\x05leads\x18\x03 \x01(\bR\x05leads\x12\x1a\n" +
-	"\bdiverged\x18\x04 \x01(\bR\bdiverged\">\n" +
+	"\bdiverged\x18\x04 \x01(\bR\bdiverged\x12\x1e\n" +
+	"\n" +
+	"unwritable\x18\x05 \x03(\x05R\n" +
+	"unwritable\">\n" +
 	"\tPbLogEnds\x121\n" +
 	"\breplicas\x18\x01 \x03(\v2\x15.karst.wire.PbReplicaR\breplicas\"D\n" +
 	"\tPbReplica\x12\x19\n" +
@@ -680,11 +717,14 @@ const file_control_proto_rawDesc = "" +
 	"\x0fPbLogEndsAnswer\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12(\n" +
-	"\x04ends\x18\x03 \x03(\v2\x14.karst.wire.PbLogEndR\x04ends\"H\n" +
+	"\x04ends\x18\x03 \x03(\v2\x14.karst.wire.PbLogEndR\x04ends\"h\n" +
 	"\bPbLogEnd\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\x03R\x03end\"\x12\n" +
+	"\x03end\x18\x03 \x01(\x03R\x03end\x12\x1e\n" +
+	"\n" +
+	"unservable\x18\x04 \x01(\bR\n" +
+	"unservable\"\x12\n" +
 	"\x10PbDescribeQuorum\"\x87\x01\n" +
 	"\bPbQuorum\x12\x14\n" +
 	"\x05leads\x18\x01 \x01(\bR\x05leads\x12\x12\n" +

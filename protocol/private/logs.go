@@ -15,6 +15,22 @@ type Logs struct {
 	More   int   `json:"more"` // that were left out
 	// ClockJumpMs is how far the wall clock is off while it is not believed: retention by time goes by the monotonic one.
 	ClockJumpMs int64 `json:"clock_jump_ms"`
+	// Dirs are the log directories that refuse writes.
+	Dirs []Dir `json:"dirs,omitempty"`
+}
+
+// What is wrong with a log directory.
+const (
+	DirOffline = "offline" // it had an I/O error and is not used until the broker restarts
+	DirStalled = "stalled" // an operation is overdue
+	DirFull    = "full"    // its disk has reached the reserve
+)
+
+// Dir is a log directory that refuses writes.
+type Dir struct {
+	Path   string `json:"path"`
+	Kind   string `json:"kind"`
+	Reason string `json:"reason"`
 }
 
 // What is wrong with a log.
@@ -22,6 +38,7 @@ const (
 	LogDamaged = "damaged" // bytes are not those that were written
 	LogDiffers = "differs" // bytes are not the leader's
 	LogHeld    = "held"    // it is not deleted or compacted although it should be
+	LogAhead   = "ahead"   // an in-sync follower refuses to truncate committed records (From to To) that its leader lacks
 )
 
 // Log is what is wrong with one.

@@ -1,0 +1,41 @@
+package controller
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// NextLevel is the level to store. It rises once every member supports more, fenced ones too. It falls when a member has
+// been downgraded, which Admit allows only while no feature depends on the level.
+func (v View) NextLevel(s metadata.Support) metadata.Level {
+	lowest := metadata.SupportedLevel()
+	for id, l := range s {
+		if v.usable(id) || !mutant.On(41) {
+			lowest = min(lowest, l)
+		}
+	}
+	return max(lowest, s.InForce(v.Image))
+}
+
+// Admit returns an error if a process that supports the given level must not connect to this cluster. A new broker must
+// support the level in force. A registered one may restart with an older release as long as it can serve all features in use.
+func (v View) Admit(peer metadata.Member, supports metadata.Level, s metadata.Support) error {
+	level := s.InForce(v.Image)
+	if supports >= level || mutant.On(42) {
+		return nil
+	}
+	b, registered := v.Image.Broker(peer.Broker)
+	if !registered {
+		return fmt.Errorf("the cluster is at level %d and the joining broker supports only level %d: "+
+			"start it with the release that the other brokers run", level, supports)
+	}
+	// Cutting off a process that already serves would turn the first step of an upgrade into an outage.
+	if used := v.Image.FeaturesAbove(supports); len(used) > 0 && b.Incarnation != peer.Incarnation {
+		return fmt.Errorf("the cluster is at level %d and uses %s, but broker %d supports only level %d: "+
+			"start it with the release that the other brokers run", level, strings.Join(used, " and "), b.ID, supports)
+	}
+	return nil
+}

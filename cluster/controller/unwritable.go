@@ -1,0 +1,58 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+func (v View) writable(id metadata.BrokerID) bool {
+	return !slices.Contains(v.Unwritable, id) || mutant.On(43)
+}
+
+// writer is the first member of the ISR that may lead and can write.
+func (v View) writer(p *metadata.Partition) (metadata.BrokerID, bool) {
+	for _, id := range p.Replicas {
+		if slices.Contains(p.ISR, id) && v.eligible(id) && v.writable(id) {
+			return id, true
+		}
+	}
+	return metadata.NoBroker, false
+}
+
+// successor is Image.Successor, but it skips a broker that cannot write if another member of the ISR can.
+func (v View) successor(p *metadata.Partition) (metadata.BrokerID, bool) {
+	id, ok := v.Image.Successor(p)
+	if ok && !v.writable(id) {
+		if other, found := v.writer(p); found {
+			return other, true
+		}
+	}
+	return id, ok
+}
+
+// WritableLeaders moves leaderships from brokers that cannot write to members of the ISR that can. As in Drain, the old
+// leader also leaves an ISR that is large enough without it. If no member can write, the leader stays and serves reads.
+func (v View) WritableLeaders() []metadata.PartitionChange {
+	if len(v.Unwritable) == 0 {
+		return nil
+	}
+	var out []metadata.PartitionChange
+	v.minimum = &minimumOf{}
+	for t := range v.Image.Topics() {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			if v.writable(p.Leader) {
+				continue
+			}
+			if _, ok := v.writer(p); !ok {
+				continue
+			}
+			if c, changed, _ := v.without(t, int32(i), p.Leader); changed {
+				out = append(out, c)
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,55 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// Level is the cluster level in force: features up to it may be used.
+func (c *Cluster) Level() metadata.Level { return c.Support().InForce(c.Image()) }
+
+// Support is the level that each member supports, as far as this broker knows. A server of the quorum is a member even
+// before its broker registers.
+func (c *Cluster) Support() metadata.Support {
+	s := metadata.Support{}
+	servers, _ := c.o.Quorum.Servers()
+	for _, server := range servers {
+		s[server.Broker] = metadata.UnknownLevel
+	}
+	for _, b := range c.Image().Brokers() {
+		m := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
+		s[b.ID] = c.signs.level(m)
+		if s[b.ID] == metadata.UnknownLevel && !c.alone() { // only the controller receives heartbeats
+			s[b.ID] = c.o.Peers.LevelOf(m)
+		}
+	}
+	s[c.o.BrokerID] = metadata.SupportedLevel()
+	return s
+}
+
+// admit returns an error if a process of an older release must not connect.
+func (c *Cluster) admit(peer metadata.Member, supports metadata.Level) error {
+	if supports >= c.Image().Level() {
+		return nil
+	}
+	return c.View().Admit(peer, supports, c.Support())
+}
+
+// levelChange returns the command that updates the stored level, if that is out of date.
+func (c *Cluster) levelChange() []metadata.Command {
+	v := c.View()
+	if next := v.NextLevel(c.Support()); next != v.Image.Level() {
+		return []metadata.Command{metadata.SetLevel(next)}
+	}
+	return nil
+}
+
+// updateLevel stores the level that all members support.
+func (t *tenure) updateLevel(ctx context.Context) {
+	before := t.Image().Level()
+	t.decided(ctx, t.levelChange())
+	if after := t.Image().Level(); after != before {
+		t.o.Logger.Info("cluster level changed", "from", before, "to", after)
+	}
+}

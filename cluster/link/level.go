@@ -1,0 +1,55 @@
+package link
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// refusalInterval is the time between two warnings about peers of too low a level, which retry many times a second.
+const refusalInterval = 10 * time.Second
+
+// LevelOf is the cluster level that a process reported in its greeting; metadata.UnknownLevel if it was never dialled.
+func (l *Link) LevelOf(m metadata.Member) metadata.Level {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s := l.mu.peers[m.Broker]; s != nil && s.incarnation == m.Incarnation {
+		return s.level
+	}
+	return metadata.UnknownLevel
+}
+
+// CheckLevels sets the function that refuses peers by their level, on streams of all kinds in both directions. It must not block.
+func (l *Link) CheckLevels(admit func(peer metadata.Member, supports metadata.Level) error) {
+	l.admitLevel.Store(&admit)
+}
+
+func (l *Link) checkLevel(own, peer Hello) error {
+	admit := l.admitLevel.Load()
+	if admit == nil {
+		return nil
+	}
+	err := (*admit)(metadata.Member{Broker: peer.Broker, Incarnation: peer.Incarnation}, peer.Level)
+	if err == nil {
+		return nil
+	}
+	l.mu.Lock()
+	warn := time.Since(l.mu.warned) >= refusalInterval
+	if warn {
+		l.mu.warned = time.Now()
+	}
+	l.mu.Unlock()
+	if warn {
+		l.o.Logger.Warn("a broker of an older release is refused", "err", err)
+	}
+	return &IdentityError{Want: own, Have: peer, Reason: err.Error()}
+}
+
+// hello is Options.Hello, with this build's level unless it names one.
+func (l *Link) hello() Hello {
+	h := l.o.Hello()
+	if h.Level == metadata.UnknownLevel {
+		h.Level = metadata.SupportedLevel()
+	}
+	return h
+}

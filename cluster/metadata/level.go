@@ -1,0 +1,146 @@
+package metadata
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Level numbers the sets of features that every broker of a cluster must support before one of them may be used. It lets
+// two releases run side by side: a broker stops at a command that it cannot decode, and ignores a setting that it does not
+// know. For the same reason, the effect of an existing command on the image and its checksum never changes within a level.
+type Level int32
+
+const (
+	// UnknownLevel is the level of a broker that has not reported one since it registered.
+	UnknownLevel Level = 0
+	// FirstLevel is the level of releases that neither report nor store one.
+	FirstLevel Level = 1
+)
+
+// LevelSetting stores the level in force among the defaults for all brokers, where brokers of FirstLevel ignore it.
+const LevelSetting = "karst.cluster.level"
+
+// feature is something that brokers below its level cannot serve.
+type feature struct {
+	level Level
+	name  string
+	// usedBy reports whether a command uses the feature.
+	usedBy func(Command) bool
+	// usedIn reports whether the cluster depends on the feature. It must stay true after the first use if the feature
+	// leaves commands or records in a log that older brokers cannot read.
+	usedIn func(*Image) bool
+}
+
+// features is sorted by level. A new row with the next number adds a level; a released level gets no more rows.
+var features = []feature{
+	// Level 1 ignores this setting.
+	clusterDefault(2, "karst.metadata.stall.ms"),
+	// Level 1 obeys these defaults but refuses to change or delete them, so the throttle could not be lifted.
+	clusterDefault(2, "leader.replication.throttled.rate"),
+	clusterDefault(2, "follower.replication.throttled.rate"),
+	clusterDefault(2, "replica.alter.log.dirs.io.max.bytes.per.second"),
+}
+
+var allBrokers = Resource{Type: ResourceBroker}
+
+// clusterDefault is the feature of setting an option for all brokers at run time.
+func clusterDefault(level Level, option string) feature {
+	return feature{
+		level: level,
+		name:  "the cluster-wide setting " + option,
+		usedBy: func(c Command) bool {
+			set, _ := c.(SetConfigs)
+			_, ok := set.Set[option]
+			return ok && set.Resource == allBrokers
+		},
+		usedIn: func(im *Image) bool {
+			_, ok := im.Configs(allBrokers)[option]
+			return ok
+		},
+	}
+}
+
+// SupportedLevel is the highest level that this build supports.
+func SupportedLevel() Level { return features[len(features)-1].level }
+
+// SetLevel is the command that stores a level.
+func SetLevel(l Level) SetConfigs {
+	return SetConfigs{Resource: allBrokers, Set: map[string]string{LevelSetting: strconv.Itoa(int(l))}}
+}
+
+// Level is the stored level. See Support.InForce for the one that counts.
+func (im *Image) Level() Level {
+	n, err := strconv.ParseInt(im.Configs(allBrokers)[LevelSetting], 10, 32)
+	if err != nil {
+		return FirstLevel
+	}
+	return max(FirstLevel, Level(n))
+}
+
+// FeaturesAbove names the features in use that a broker of level l cannot serve.
+func (im *Image) FeaturesAbove(l Level) []string {
+	var names []string
+	for _, f := range features {
+		if f.level > l && f.usedIn(im) {
+			names = append(names, f.name)
+		}
+	}
+	return names
+}
+
+// Support is the highest level that each member of a cluster supports.
+type Support map[BrokerID]Level
+
+// InForce is the stored level, or that of a member known to be below it. The two differ after a downgrade until the
+// controller stores the lower one, which a controller of FirstLevel never does.
+func (s Support) InForce(im *Image) Level {
+	level := im.Level()
+	for _, l := range s {
+		if l != UnknownLevel {
+			level = min(level, l)
+		}
+	}
+	return level
+}
+
+// Below lists the members that are not known to support a level, in order.
+func (s Support) Below(level Level) []BrokerID {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s)), func(id BrokerID) bool { return s[id] >= level })
+}
+
+// CheckLevel returns a *LevelError if c uses a feature above the level in force. It calls support only for such features.
+func (im *Image) CheckLevel(c Command, support func() Support) error {
+	for _, f := range features {
+		if !f.usedBy(c) || mutant.On(40) {
+			continue
+		}
+		if s := support(); s.InForce(im) < f.level {
+			return &LevelError{Feature: f.name, Need: f.level, Have: s.InForce(im), HeldBy: s.Below(f.level)}
+		}
+	}
+	return nil
+}
+
+// LevelError refuses a feature above the cluster's level.
+type LevelError struct {
+	Feature    string
+	Need, Have Level
+	HeldBy     []BrokerID
+}
+
+func (e *LevelError) Error() string {
+	text := fmt.Sprintf("%s needs cluster level %d, and the cluster is at level %d", e.Feature, e.Need, e.Have)
+	if len(e.HeldBy) == 0 {
+		return text + ": all brokers support it, so retry in a moment"
+	}
+	names := make([]string, len(e.HeldBy))
+	for i, id := range e.HeldBy {
+		names[i] = fmt.Sprintf("broker %d", id)
+	}
+	return text + ": start " + strings.Join(names, " and ") + " with the new release first"
+}

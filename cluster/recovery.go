@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+)
+
+// recover finds leaders for partitions all of whose in-sync replicas came back without proof.
+func (t *tenure) recover(ctx context.Context) {
+	if !t.unproven || !t.recovering.CompareAndSwap(false, true) {
+		return
+	}
+	t.unproven = false
+	v := t.View()
+	var lost []controller.Partition
+	for topic := range v.Image.Topics() {
+		for i := range topic.Partitions {
+			p := &topic.Partitions[i]
+			t.unproven = t.unproven || p.Unproven
+			if v.NeedsRecovery(p) {
+				lost = append(lost, controller.Partition{Topic: topic.Name, Partition: int32(i)})
+			}
+		}
+	}
+	if len(lost) == 0 {
+		t.recovering.Store(false)
+		return
+	}
+	t.work.Go(func() {
+		defer t.recovering.Store(false)
+		t.chooseLongest(ctx, v, lost)
+	})
+}
+
+// chooseLongest elects the replicas with the longest logs. A partition waits while one of its candidates does not answer.
+func (t *tenure) chooseLongest(ctx context.Context, v controller.View, lost []controller.Partition) {
+	ends := t.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID { return p.LastKnown })
+	var changes []metadata.PartitionChange
+	for _, l := range lost {
+		topic, _ := v.Image.Topic(l.Topic)
+		if ch, ok := v.Recover(topic, l.Partition, ends[l]); ok {
+			t.o.Logger.Info("log ends of the last known replicas", "topic", l.Topic, "partition", l.Partition, "ends", ends[l])
+			t.report(v, &ch)
+			changes = append(changes, ch)
+		}
+	}
+	t.decided(ctx, alter(changes))
+}
+
+// collectLogEnds asks the candidates of leaderless partitions where their logs end, with one request for each broker.
+func (c *Cluster) collectLogEnds(ctx context.Context, im *metadata.Image, of []controller.Partition,
+	candidates func(*metadata.Partition) []metadata.BrokerID,
+) map[controller.Partition][]controller.LogEnd {
+	replicas, names := map[metadata.BrokerID][]*wire.PbReplica{}, map[metadata.BrokerID][]controller.Partition{}
+	for _, p := range of {
+		t, ok := im.Topic(p.Topic)
+		if !ok || p.Partition < 0 || int(p.Partition) >= len(t.Partitions) || t.Partitions[p.Partition].Leader != metadata.NoBroker {
+			continue
+		}
+		for _, id := range candidates(&t.Partitions[p.Partition]) {
+			replicas[id] = append(replicas[id], &wire.PbReplica{TopicId: t.ID[:], Partition: p.Partition})
+			names[id] = append(names[id], p)
+		}
+	}
+	ends := map[controller.Partition][]controller.LogEnd{}
+	for _, b := range im.Brokers() {
+		if b.Fenced || len(replicas[b.ID]) == 0 {
+			continue
+		}
+		from, answers, err := c.askLogEnds(ctx, b.ID, &wire.PbLogEnds{Replicas: replicas[b.ID]})
+		if err != nil {
+			c.o.Logger.Debug("a broker did not report its log ends", "broker", b.ID, "err", err)
+		}
+		for i, e := range answers {
+			if p := names[b.ID][i]; e.GetKnown() || e.GetUnservable() {
+				ends[p] = append(ends[p], controller.LogEnd{
+					Replica: from, Epoch: metadata.LeaderEpoch(e.GetEpoch()), End: e.GetEnd(), Unservable: e.GetUnservable(),
+				})
+			}
+		}
+	}
+	return ends
+}
+
+// askLogEnds asks one broker, which may be this one. The ends are in the order of the request.
+func (c *Cluster) askLogEnds(ctx context.Context, of metadata.BrokerID, q *wire.PbLogEnds) (metadata.Member, []*wire.PbLogEnd, error) {
+	if of == c.o.BrokerID {
+		return metadata.Member{Broker: of, Incarnation: c.Incarnation()}, c.ownLogEnds(q), nil
+	}
+	if c.alone() {
+		return metadata.Member{}, nil, errors.New("this broker has no cluster port")
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*callTimeout)
+	defer cancel()
+	a, err := wire.LogEnds.Call(ctx, c.o.Peers, of, q)
+	if err != nil {
+		return metadata.Member{}, nil, err
+	}
+	m, ok := memberOf(a.GetBroker(), a.GetIncarnation())
+	if !ok || len(a.GetEnds()) != len(q.GetReplicas()) {
+		return metadata.Member{}, nil, errors.New("the answer does not fit the question")
+	}
+	return m, a.GetEnds(), nil
+}
+
+// logEnds answers where replicas of this broker end.
+func (c *Cluster) logEnds(call *protocol.Call, q *wire.PbLogEnds) {
+	self := c.Incarnation()
+	wire.LogEnds.Reply(call, &wire.PbLogEndsAnswer{Broker: int32(c.o.BrokerID), Incarnation: self[:], Ends: c.ownLogEnds(q)})
+}
+
+func (c *Cluster) ownLogEnds(q *wire.PbLogEnds) []*wire.PbLogEnd {
+	var ends []*wire.PbLogEnd
+	for _, r := range q.GetReplicas() {
+		e := &wire.PbLogEnd{}
+		switch {
+		case len(r.GetTopicId()) != len(uuid.UUID{}):
+		case c.o.Unservable != nil && c.o.Unservable(uuid.UUID(r.GetTopicId()), r.GetPartition()):
+			e.Unservable = true
+		case c.o.LogEnd != nil:
+			epoch, end, ok := c.o.LogEnd(uuid.UUID(r.GetTopicId()), r.GetPartition())
+			e.Known, e.Epoch, e.End = ok, int32(epoch), end
+		}
+		ends = append(ends, e)
+	}
+	return ends
+}

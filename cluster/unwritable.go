@@ -1,0 +1,54 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// brokerSet is a small set that is safe for concurrent use. A list that it has returned never changes.
+type brokerSet struct {
+	mu struct {
+		sync.Mutex
+		ids []metadata.BrokerID
+	}
+}
+
+func (s *brokerSet) list() []metadata.BrokerID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.ids
+}
+
+func (s *brokerSet) set(id metadata.BrokerID, member bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch i := slices.Index(s.mu.ids, id); {
+	case member && i < 0:
+		s.mu.ids = append(slices.Clip(s.mu.ids), id)
+	case !member && i >= 0:
+		s.mu.ids = slices.Delete(slices.Clone(s.mu.ids), i, i+1)
+	}
+}
+
+func (c *Cluster) cannotWrite() bool { return c.o.CannotWrite != nil && c.o.CannotWrite() }
+
+// adoptUnwritable takes over the controller's list, since every broker chooses leaders: for a drain or an election on request.
+func (c *Cluster) adoptUnwritable(ids []int32) {
+	for _, b := range c.Image().Brokers() {
+		if b.ID != c.o.BrokerID {
+			c.unwritable.set(b.ID, slices.Contains(ids, int32(b.ID)))
+		}
+	}
+}
+
+// moveToWriters takes leaderships away from brokers that cannot write.
+func (t *tenure) moveToWriters(ctx context.Context) {
+	v := t.View()
+	if changes := v.WritableLeaders(); len(changes) > 0 {
+		t.o.Logger.Warn("leaderships move away from brokers whose disks are full or stalled", "brokers", v.Unwritable, "partitions", len(changes))
+		t.decided(ctx, alter(changes))
+	}
+}

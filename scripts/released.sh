@@ -1,0 +1,19 @@
+#!/bin/sh
+# Builds kctl of the last release from git history, once, and prints its path. Compatibility tests run against it.
+set -eu
+commit=3b7efb8
+cd "$(dirname "$0")/.."
+out=$PWD/build/released-$commit/kctl
+if [ ! -x "$out" ]; then
+  if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    echo "The released commit $commit is not in this checkout. In a shallow clone run: git fetch --unshallow" >&2
+    echo "Or set KCTL_RELEASED to the path of the released kctl." >&2
+    exit 1
+  fi
+  src=$(mktemp -d)
+  trap 'rm -rf "$src" "$out.$$"' EXIT
+  git archive "$commit" | tar -x -C "$src"
+  CGO_ENABLED=0 go build -C "$src" -buildvcs=false -o "$out.$$" ./cmd/kctl >&2
+  mv "$out.$$" "$out" # tests of several packages may build at once
+fi
+echo "$out"
