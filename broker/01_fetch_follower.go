@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -42,8 +43,9 @@ type follower struct {
 	wake func(urgent bool) // what the feed calls
 
 	mu struct {
-		sync.Mutex       // one fetch at a time is looked at
-		epoch      int32 // expected in the next request
+		sync.Mutex              // one fetch at a time is looked at
+		epoch      int32        // expected in the next request
+		answered   [2]time.Time // when the last answer and the one before were made
 		maxBytes   int
 		reads      []replica.FollowerRead
 		resp       protocol.FetchResponse
@@ -142,9 +144,19 @@ func (s *follower) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	s.mu.epoch++
 	s.mu.maxBytes = min(s.api.maxBytes, int(r.MaxBytes))
 	s.take(r)
+	s.feed.Touch(s.sentAfter(r))
 	if r.MaxWait <= 0 || !s.park(c, until(c.Received(), r.MaxWait)) {
 		s.answer(c)
 	}
+}
+
+// sentAfter returns a time before which the follower cannot have sent r. It sends a request when it has all earlier
+// answers, or all but the last if the request has news and the session's id is known.
+func (s *follower) sentAfter(r *protocol.FetchRequest) time.Time {
+	if len(r.Topics)+len(r.Forgotten) > 0 && r.SessionEpoch != 1 {
+		return s.mu.answered[1]
+	}
+	return s.mu.answered[0]
 }
 
 func (s *follower) take(r *protocol.FetchRequest) {
@@ -157,9 +169,13 @@ func (s *follower) take(r *protocol.FetchRequest) {
 		t := &r.Topics[i]
 		for j := range t.Partitions {
 			p := &t.Partitions[j]
+			if p.HighWatermark == math.MaxInt64 { // not reported
+				p.HighWatermark = 0
+			}
 			s.feed.Ask(replica.FeedQuestion{
 				TopicID: t.ID, Partition: p.Index, Epoch: metadata.LeaderEpoch(p.CurrentEpoch), From: p.Offset,
 				LastEpoch: metadata.LeaderEpoch(p.LastFetchedEpoch), LogStart: p.LogStart, SyncedEnd: p.SyncedEnd, MaxBytes: p.MaxBytes,
+				HighWatermark: p.HighWatermark,
 			})
 		}
 	}
@@ -235,6 +251,7 @@ func (s *follower) unwait() *protocol.Call {
 // answer sends what is in line.
 func (s *follower) answer(c *protocol.Call) {
 	m := &s.mu
+	m.answered = [2]time.Time{time.Now(), m.answered[0]}
 	m.reads = s.feed.Take(m.maxBytes, m.reads[:0])
 	m.parts = resize(m.parts, len(m.reads))
 	m.resp = protocol.FetchResponse{SessionID: s.feed.ID(), Topics: m.resp.Topics[:0]}

@@ -88,7 +88,7 @@ func decodeFetchPartition(d *decoder, version int16) FetchPartition {
 			switch {
 			case tag == 0 && version >= 17:
 				p.DirectoryID = f.uuid()
-			case tag == 1 && version >= 18:
+			case tag == 1 && version >= 18, tag == highWatermarkTag:
 				p.HighWatermark = f.int64()
 			case tag == syncedEndTag:
 				p.SyncedEnd = f.int64()

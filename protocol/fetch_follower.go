@@ -14,6 +14,10 @@ const FollowerFetchVersion = 17
 // Karst's own: Kafka's brokers acknowledge without asking for that.
 const syncedEndTag = 10000
 
+// highWatermarkTag is the tagged field in which a follower reports its own high watermark. A leader whose log ends below it
+// has lost committed records.
+const highWatermarkTag = 10001
+
 // AppendFollowerFetch appends the whole frame of a follower's fetch, with its size in front. Topics may be named more
 // than once.
 func AppendFollowerFetch(dst []byte, correlation int32, r *FetchRequest) []byte {
@@ -65,11 +69,15 @@ func appendFollowed(dst []byte, p *FetchPartition) []byte {
 	dst = appendInt64(dst, p.LogStart)
 	dst = appendInt32(dst, p.MaxBytes)
 	if p.SyncedEnd < 0 {
-		return append(dst, 0)
+		dst = append(dst, 1)
+	} else {
+		dst = appendOffsetTag(append(dst, 2), syncedEndTag, p.SyncedEnd)
 	}
-	dst = append(dst, 1)
-	dst = append(appendUvarint(dst, syncedEndTag), 8)
-	return appendInt64(dst, p.SyncedEnd)
+	return appendOffsetTag(dst, highWatermarkTag, p.HighWatermark)
+}
+
+func appendOffsetTag(dst []byte, tag int, offset int64) []byte {
+	return appendInt64(append(appendUvarint(dst, tag), 8), offset)
 }
 
 // FollowerAnswer is the answer to a follower's fetch. It is decoded again and again into the same memory.

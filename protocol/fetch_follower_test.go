@@ -19,8 +19,8 @@ func followerFetch() *FetchRequest {
 		SessionID: 9, SessionEpoch: 4,
 		Topics: []FetchTopic{
 			{ID: uuid.UUID{1}, Partitions: []FetchPartition{
-				{Index: 0, CurrentEpoch: 5, Offset: 100, LastFetchedEpoch: 4, LogStart: 7, MaxBytes: 1 << 20, SyncedEnd: 90},
-				{Index: 6, CurrentEpoch: 5, Offset: 101, LastFetchedEpoch: -1, LogStart: 0, MaxBytes: 1 << 20, SyncedEnd: -1},
+				{Index: 0, CurrentEpoch: 5, Offset: 100, LastFetchedEpoch: 4, LogStart: 7, MaxBytes: 1 << 20, SyncedEnd: 90, HighWatermark: 80},
+				{Index: 6, CurrentEpoch: 5, Offset: 101, LastFetchedEpoch: -1, LogStart: 0, MaxBytes: 1 << 20, SyncedEnd: -1, HighWatermark: 81},
 			}},
 			{ID: uuid.UUID{2}, Partitions: []FetchPartition{{Index: 1, SyncedEnd: -1}}},
 		},
@@ -57,8 +57,7 @@ func TestFollowerFetchIsWhatTheLeaderDecodes(t *testing.T) {
 	if err := got.decodeBody(FollowerFetchVersion, AppendFollowerFetch(nil, 42, want)[4+11:], &interner{}); err != nil {
 		t.Fatal(err)
 	}
-	ignore := cmpopts.IgnoreFields(FetchPartition{}, "HighWatermark")
-	if d := cmp.Diff(want, &got, cmpopts.IgnoreUnexported(FetchRequest{}), cmpopts.EquateEmpty(), ignore); d != "" {
+	if d := cmp.Diff(want, &got, cmpopts.IgnoreUnexported(FetchRequest{}), cmpopts.EquateEmpty()); d != "" {
 		t.Error(d)
 	}
 }

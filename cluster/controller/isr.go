@@ -14,6 +14,9 @@ type ISRChange struct {
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
 	ISR            []metadata.Member
+	// Successor, if set, is the member of ISR that takes the leadership over. A leader that leaves itself out of ISR lacks
+	// committed records, and does not stay eligible.
+	Successor *metadata.Member
 }
 
 // ChangeISR works out what follows from an in-sync set: who leaves it while it is below min.insync.replicas stays
@@ -35,6 +38,9 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 	change := v.keep(t, c.Partition)
 	change.ISR = c.ISR
 	v.shrinkTo(&change, p)
+	if c.Successor != nil {
+		change.Leader, change.ELR = c.Successor.Broker, minus(change.ELR, []metadata.BrokerID{self.Broker})
+	}
 	return metadata.AlterPartitions{
 		Broker: self.Broker, Incarnation: self.Incarnation, Changes: []metadata.PartitionChange{change},
 	}, nil

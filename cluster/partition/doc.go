@@ -5,7 +5,11 @@
 // Neither is safe for concurrent use; the partition's lock guards them.
 package partition
 
-import "github.com/karstlog/karst/cluster/metadata"
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
 
 // Member is a broker in one start of its process. In-sync sets are proposed in members, so that a broker which was
 // started again does not join on what it had before (KIP-841, KIP-903).
@@ -23,9 +27,14 @@ type View struct {
 	Peers []Peer
 	// MinInsync is min.insync.replicas of the topic, from the same image.
 	MinInsync int
-	// OthersMayLead says that there are eligible leader replicas beside the ISR (KIP-966). They have what is below the high
-	// watermark, so that it must not move while there are any.
-	OthersMayLead bool
+	// ELR lists the eligible leader replicas beside the ISR (KIP-966). They have everything below the high watermark, so it
+	// must not move while there are any.
+	ELR []metadata.BrokerID
+}
+
+// Eligible reports whether a replica is in the ISR or the ELR: it has all committed records and may lead.
+func (v *View) Eligible(id metadata.BrokerID) bool {
+	return slices.Contains(v.ISR, id) || slices.Contains(v.ELR, id)
 }
 
 // Peer is a registered broker that has a replica.

@@ -9,6 +9,7 @@ import (
 type LogState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // of the last batch, -1 when there is none or it has no epoch
+	Eligible                  bool                 // the replica is in the ISR or the ELR
 }
 
 // Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
@@ -21,6 +22,8 @@ type Action struct {
 	Kind ActionKind
 	// To is where Truncate cuts the log, and where Restart makes it begin anew.
 	To int64
+	// Loses marks a Truncate that drops committed records which the leader lacks and has not deleted.
+	Loses bool
 	// HighWatermark and LogStart are the leader's. After Append the shell gives both to the log, the first one at most up
 	// to the log's new end, and the second at most up to the high watermark.
 	HighWatermark, LogStart int64
@@ -29,18 +32,27 @@ type Action struct {
 // ActionKind says what to do.
 type ActionKind int
 
-// The kinds of actions. After each but Wait the shell fetches again at once.
+// The kinds of actions. After each but Wait and Refuse the shell fetches again at once.
 const (
 	Append   ActionKind = iota // write the bytes, if there are any
 	Truncate                   // cut the log at To, with the epochs that begin there or behind
 	Restart                    // drop the whole log and begin at To
 	Wait                       // the leader or its epoch is another one; fetch again after a pause or when the image says more
 	Ignore                     // an answer to an older question
+	Refuse                     // following would drop committed records from To on; report it, keep the log, and fetch again after a pause
 )
 
 // Begin is asked once when the leadership begins. The high watermark cuts a log only when it knows no epoch at all; any
 // other log keeps what it has until the leader's epochs prove it wrong (KIP-101).
-func (f Follower) Begin(log LogState) Action {
+//
+// A replica that led without ever verifying its tail drops its own uncommitted appends. No eligible replica has copied
+// them, and their epoch would make a log that lacks committed records look like the longest.
+func (f Follower) Begin(log LogState, tail *Tail) Action {
+	led := tail.led
+	tail.led = false
+	if keep := max(tail.inherited.End, log.HighWatermark); led && log.End > keep && !mutant.On(26) {
+		return Action{Kind: Truncate, To: keep}
+	}
 	if log.LastEpoch < 0 && log.End > log.HighWatermark || mutant.On(4) && log.End > log.HighWatermark {
 		return Action{Kind: Truncate, To: log.HighWatermark}
 	}
@@ -95,16 +107,34 @@ func (f Follower) Answered(a Answer, log LogState, endOf func(metadata.LeaderEpo
 	case a.Failure == Elsewhere:
 		return Action{Kind: Wait}
 	case a.Failure == OutOfRange:
-		return f.outOfRange(a, log)
+		return protect(f.outOfRange(a, log), log)
 	case a.Diverging != nil:
-		return Action{Kind: Truncate, To: cut(*a.Diverging, log, endOf)}
+		to := cut(*a.Diverging, log, endOf)
+		deleted := a.Diverging.Epoch < 0 && a.Diverging.End >= log.HighWatermark
+		return protect(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
 	}
 	return Action{Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.LogStart}
+}
+
+// protect refuses an action that takes committed records from a replica in the ISR or the ELR. An unclean election and a
+// recovery by the longest log leave the leader alone in the ISR, so their followers do truncate.
+func protect(a Action, log LogState) Action {
+	switch {
+	case !log.Eligible || mutant.On(20):
+	case a.Kind == Truncate && a.To < log.HighWatermark:
+		return Action{Kind: Refuse, To: a.To}
+	case a.Kind == Restart && log.End > log.Start:
+		return Action{Kind: Refuse, To: log.Start}
+	}
+	return a
 }
 
 // cut is where both logs still may agree: the smaller end of the epoch that the leader named. A follower that lacks the
 // epoch cuts to the end of the one before and asks again (KIP-279); one that has nothing that old keeps nothing.
 func cut(leader EpochEnd, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) int64 {
+	if leader.Epoch < 0 && log.Eligible && log.End > leader.End { // all below the leader's start was committed
+		return leader.End
+	}
 	own := endOf(leader.Epoch)
 	if own.Epoch < 0 {
 		return min(leader.End, log.Start)
@@ -120,7 +150,7 @@ func (f Follower) outOfRange(a Answer, log LogState) Action {
 	case log.End < a.LogStart:
 		return Action{Kind: Restart, To: a.LogStart}
 	case log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
-		return Action{Kind: Truncate, To: a.LeaderEnd}
+		return Action{Kind: Truncate, To: a.LeaderEnd, Loses: a.LeaderEnd < log.HighWatermark}
 	}
 	return Action{Kind: Wait}
 }

@@ -28,6 +28,8 @@ func TestFollowerDecides(t *testing.T) {
 		t.Fatalf("asks %+v", asked)
 	}
 	plain := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: -1} // of message sets without epochs
+	inSync := LogState{End: 50, HighWatermark: 30, LastEpoch: 6, Eligible: true}
+	emptyInSync := LogState{Start: 50, End: 50, HighWatermark: 50, LastEpoch: -1, Eligible: true}
 	for _, c := range []struct {
 		name string
 		log  LogState
@@ -37,9 +39,9 @@ func TestFollowerDecides(t *testing.T) {
 		{"records", log, Answer{HighWatermark: 45, LogStart: 3}, Action{Kind: Append, HighWatermark: 45, LogStart: 3}},
 		{"the leader has less of the epoch", log, Answer{Diverging: &EpochEnd{6, 44}}, Action{Kind: Truncate, To: 44}},
 		{"the leader lacks the epoch", log, Answer{Diverging: &EpochEnd{5, 45}}, Action{Kind: Truncate, To: 40}},
-		{"the follower lacks the leader's", log, Answer{Diverging: &EpochEnd{4, 33}}, Action{Kind: Truncate, To: 20}},
-		{"the leader has less of an older one", log, Answer{Diverging: &EpochEnd{2, 15}}, Action{Kind: Truncate, To: 15}},
-		{"nothing in common", log, Answer{Diverging: &EpochEnd{1, 7}}, Action{Kind: Truncate, To: 0}},
+		{"the follower lacks the leader's", log, Answer{Diverging: &EpochEnd{4, 33}}, Action{Kind: Truncate, To: 20, Loses: true}},
+		{"the leader has less of an older one", log, Answer{Diverging: &EpochEnd{2, 15}}, Action{Kind: Truncate, To: 15, Loses: true}},
+		{"nothing in common", log, Answer{Diverging: &EpochEnd{1, 7}}, Action{Kind: Truncate, To: 0, Loses: true}},
 		{"older than all the leader has", log, Answer{Diverging: &EpochEnd{-1, 60}}, Action{Kind: Truncate, To: 0}},
 		{"below the leader's start", log, Answer{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
 		{
@@ -53,6 +55,12 @@ func TestFollowerDecides(t *testing.T) {
 			Action{Kind: Truncate, To: 30},
 		},
 		{"inside the leader's log after all", log, Answer{Failure: OutOfRange, LogStart: 0, LeaderEnd: 90}, Action{Kind: Wait}},
+		{"in sync, down to the high watermark", inSync, Answer{Diverging: &EpochEnd{5, 30}}, Action{Kind: Truncate, To: 30}},
+		{"in sync, below the high watermark", inSync, Answer{Diverging: &EpochEnd{5, 29}}, Action{Kind: Refuse, To: 29}},
+		{"in sync, the leader is empty", inSync, Answer{Diverging: &EpochEnd{-1, 0}}, Action{Kind: Refuse, To: 0}},
+		{"in sync, the leader deleted its epochs", inSync, Answer{Diverging: &EpochEnd{-1, 45}}, Action{Kind: Truncate, To: 45}},
+		{"in sync, below the leader's start", inSync, Answer{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Refuse}},
+		{"in sync and empty", emptyInSync, Answer{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
 		{"not the leader", log, Answer{Failure: Elsewhere}, Action{Kind: Wait}},
 	} {
 		c.a.To = f.Ask(c.log)
@@ -71,13 +79,46 @@ func TestFollowerDecides(t *testing.T) {
 
 func TestFollowerCutsToTheHighWatermarkOnlyWithoutEpochs(t *testing.T) {
 	f := Follower{Epoch: 9}
-	if a := f.Begin(LogState{End: 50, HighWatermark: 30, LastEpoch: 6}); a.Kind != Ignore {
+	if a := f.Begin(LogState{End: 50, HighWatermark: 30, LastEpoch: 6}, &Tail{}); a.Kind != Ignore {
 		t.Errorf("with epochs: %+v", a)
 	}
-	if a := f.Begin(LogState{End: 50, HighWatermark: 30, LastEpoch: -1}); a != (Action{Kind: Truncate, To: 30}) {
+	if a := f.Begin(LogState{End: 50, HighWatermark: 30, LastEpoch: -1}, &Tail{}); a != (Action{Kind: Truncate, To: 30}) {
 		t.Errorf("without: %+v", a)
 	}
-	if a := f.Begin(LogState{End: 30, HighWatermark: 30, LastEpoch: -1}); a.Kind != Ignore {
+	if a := f.Begin(LogState{End: 30, HighWatermark: 30, LastEpoch: -1}, &Tail{}); a.Kind != Ignore {
 		t.Errorf("without, all committed: %+v", a)
+	}
+}
+
+func TestUnverifiedLeaderDropsItsOwnAppendsOnce(t *testing.T) {
+	tail := UnverifiedTail()
+	tail.lead(EpochEnd{4, 40})
+	tail.lead(EpochEnd{5, 45}) // elected again, with its own appends
+	f, log := Follower{Epoch: 9}, LogState{End: 50, HighWatermark: 30, LastEpoch: 6}
+	if a := f.Begin(log, &tail); a != (Action{Kind: Truncate, To: 40}) {
+		t.Errorf("after leading: %+v", a)
+	}
+	if a := f.Begin(log, &tail); a.Kind != Ignore || tail.Verified() {
+		t.Errorf("after following: %+v, %+v", a, tail)
+	}
+}
+
+func TestFollowerIsVerifiedWhenItHasCaughtUp(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		log   LogState
+		bytes int
+		want  bool
+	}{
+		{"older epochs may follow", LogState{End: 50, LastEpoch: 8}, 100, false},
+		{"below the high watermark", LogState{End: 39, LastEpoch: 9}, 100, false},
+		{"in the leader's epoch", LogState{End: 40, LastEpoch: 9}, 100, true},
+		{"at the leader's end", LogState{End: 50, LastEpoch: 8}, 0, true},
+	} {
+		tail := UnverifiedTail()
+		Follower{Epoch: 9}.Copied(Action{HighWatermark: 40}, c.bytes, c.log, &tail)
+		if tail.Verified() != c.want {
+			t.Errorf("%s: verified is %v", c.name, !c.want)
+		}
 	}
 }

@@ -24,6 +24,10 @@ type Leader struct {
 	view   View
 	maxLag time.Duration
 
+	began         time.Time
+	confirmWindow time.Duration
+	verification  verification
+
 	end        int64 // of the leader's own log
 	counted    int64 // the leader's own end for the high watermark
 	epochStart int64 // the log's end when the leadership began
@@ -55,6 +59,12 @@ type follower struct {
 	// The next end to reach: where the leader's log ended at that time. Once the follower has that, it was caught up then.
 	markEnd int64
 	markAt  time.Time
+
+	surplus   surplus
+	fetchedAt time.Time // when it last named this partition
+	session   Session   // nil until it fetched in this leadership
+	before    time.Time // when its earlier sessions were last active
+	left      bool      // its session has ended, or dropped this partition
 }
 
 // LeaderOptions is what a leadership begins with.
@@ -66,12 +76,21 @@ type LeaderOptions struct {
 	End, Counted  int64
 	HighWatermark int64         // as far as this replica knew it
 	MaxLag        time.Duration // replica.lag.time.max.ms
+	FetchWait     time.Duration // replica.fetch.wait.max.ms
 	Now           time.Time
+	// Tail is the replica's; the leader updates it. Nil counts as verified.
+	Tail      *Tail
+	LastEpoch metadata.LeaderEpoch // of the log's last batch
 }
 
 // NewLeader begins the leadership of o.View.LeaderEpoch.
 func NewLeader(o LeaderOptions) (*Leader, Effects) {
+	if o.Tail == nil {
+		o.Tail = &Tail{}
+	}
+	o.Tail.lead(EpochEnd{Epoch: o.LastEpoch, End: o.End})
 	l := &Leader{
+		began: o.Now, confirmWindow: confirmWindow(o.FetchWait), verification: verification{tail: o.Tail, initial: *o.Tail},
 		self: o.Self, view: o.View, maxLag: o.MaxLag,
 		end: o.End, counted: o.Counted, epochStart: o.End, hw: o.HighWatermark,
 	}
@@ -94,6 +113,7 @@ type Proposal struct {
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
 	ISR            []Member // in the order of the replicas
+	Successor      *Member  // if set, this member of ISR takes the leadership over
 }
 
 // Outcome is what became of a proposal.
@@ -135,7 +155,12 @@ func (l *Leader) follow(now time.Time) {
 		f.incarnation, f.mayJoin = p.Incarnation, p.MayJoin
 		f.committed = slices.Contains(l.view.ISR, id)
 		if f.committed && !was && f.end < 0 {
-			f.caughtUp = now // it has replica.lag.time.max.ms to show itself
+			f.caughtUp, f.fetchedAt = now, now // it has replica.lag.time.max.ms to show itself
+		}
+		if !l.view.Eligible(id) {
+			f.surplus = noSurplus
+		} else if f.end >= 0 { // it has joined the ISR
+			*l.verification.tail = Tail{}
 		}
 		f.proposed = l.isProposed(id)
 		next = append(next, f)
@@ -174,8 +199,10 @@ type Fetch struct {
 	// End is the offset it fetches from: it has everything below, which the shell has checked against the leader's epochs.
 	End int64
 	// Counted is its end for the high watermark: End, or its synced end with karst.durability=fsync.
-	Counted  int64
-	LogStart int64 // of its log
+	Counted       int64
+	LogStart      int64 // of its log
+	HighWatermark int64 // as far as it knows; 0 if it does not say
+	Session       Session
 }
 
 // Accepts tells whether fetches of m count: it is the registered start of a broker that has a replica.
@@ -193,6 +220,11 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 		return l.effects(false, now)
 	}
 	f.end, f.counted, f.logStart = x.End, min(x.Counted, x.End), x.LogStart
+	f.surplus, f.fetchedAt = noSurplus, now
+	f.use(x.Session)
+	if l.view.Eligible(f.broker) {
+		*l.verification.tail = Tail{}
+	}
 	if f.markAt.IsZero() || f.counted >= f.markEnd {
 		if !f.markAt.IsZero() && f.markAt.After(f.caughtUp) {
 			f.caughtUp = f.markAt
@@ -247,7 +279,7 @@ func (l *Leader) effects(propose bool, now time.Time) Effects {
 
 // advance moves the high watermark to the smallest counted end of the maximal in-sync set, if it may move at all.
 func (l *Leader) advance() bool {
-	if (!l.view.enough() || l.view.OthersMayLead) && !mutant.On(13) {
+	if (!l.view.enough() || len(l.view.ELR) > 0) && !mutant.On(13) {
 		return false
 	}
 	to := l.counted

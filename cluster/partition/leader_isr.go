@@ -17,9 +17,16 @@ func (l *Leader) propose(now time.Time) *Proposal {
 	if l.asking || l.applied || now.Before(l.retryAt) {
 		return nil
 	}
+	if to := l.successor(); to != nil {
+		l.asking = true
+		return l.handOver(to)
+	}
+	if l.Verifying(now) {
+		return nil
+	}
 	// An in-sync set that is large enough ends the eligibility of others: proposed as it is, if need be, when it became
 	// large enough by a change of min.insync.replicas.
-	changed := l.view.OthersMayLead && l.view.enough()
+	changed := len(l.view.ELR) > 0 && l.view.enough()
 	for i := range l.followers {
 		f := &l.followers[i]
 		changed = changed || f.committed != l.belongs(f, now)
@@ -46,12 +53,19 @@ func (l *Leader) propose(now time.Time) *Proposal {
 // belongs tells whether a follower should be in the in-sync set. A member stays while it reached the leader's end within
 // replica.lag.time.max.ms (records behind do not matter), or has all there is. Another one joins when it has all that is
 // committed and has reached this leadership (KIP-101), its broker may, and it would not be sent away again at once.
+//
+// A member that has everything still leaves if its silence has kept the leader unconfirmed for as long. Otherwise an idle
+// partition would refuse its readers for ever.
 func (l *Leader) belongs(f *follower, now time.Time) bool {
 	keepsUp := f.counted >= l.end || now.Sub(f.caughtUp) <= l.maxLag
+	silent := f.silentFor(max(l.maxLag, l.confirmWindow), now)
 	if f.committed {
+		if silent && !l.Confirmed(now) {
+			return false
+		}
 		return keepsUp && (f.end < 0 || f.end >= l.hw) // less: it lost what it had
 	}
-	if f.incarnation.IsZero() || !f.mayJoin && !mutant.On(6) {
+	if silent || f.left || f.incarnation.IsZero() || !f.mayJoin && !mutant.On(6) {
 		return false
 	}
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart

@@ -101,7 +101,7 @@ func (w *world) learn(r *modelReplica) {
 		r.lead = nil
 		if moved || r.follow == nil {
 			r.follow = &Follower{Epoch: r.view.LeaderEpoch}
-			w.act(r, r.follow.Begin(r.state()), nil)
+			w.act(r, r.follow.Begin(r.state(), &Tail{}), nil)
 		}
 	case r.lead != nil && !moved:
 		w.effects(r, r.lead.Update(r.view, w.now))
@@ -145,7 +145,7 @@ func (w *world) fetch(r, from *modelReplica) {
 	}
 	q := r.follow.Ask(r.state())
 	end := int64(len(from.log))
-	a := from.lead.Serve(w.member(r.id), q, LeaderLog{End: end, EndOf: from.endOf})
+	a, _ := from.lead.Serve(Fetch{Member: w.member(r.id), End: q.From}, q, LeaderLog{End: end, EndOf: from.endOf}, w.now)
 	var records []entry
 	if a.Failure == None && a.Diverging == nil {
 		from.lead.Appended(end, end)

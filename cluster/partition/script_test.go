@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// TestLeader runs testdata/leader. Each "steps" is a leadership and what happens in it; the expected output has a line
+// TestLeader runs the scripts in testdata. Each "steps" is a leadership and what happens in it; the expected output has a line
 // for each step that changed something:
 //
 //	hw=N                       the high watermark moved
@@ -22,8 +22,18 @@ import (
 // Commands: lead (epoch, isr, replicas, min, end, hw, lag), append n [synced], fetch from end [synced] [incarnation] [start],
 // pass DURATION, tick, image isr [replicas] [min] (raises the partition epoch), broker id [incarnation] [joins=false],
 // answer applied|refused|unknown, state.
+//
+// For verification and confirmation: lead also takes elr and unverified=true, with a log of epoch 4; fetch takes age, the
+// seconds since it was sent, or polls=true for a session that stays active;
+// ask from end [last] [hw] is a first fetch, compared by Serve; left from; status.
 func TestLeader(t *testing.T) {
-	datadriven.RunTest(t, "testdata/leader", func(t *testing.T, d *datadriven.TestData) string {
+	for _, name := range []string{"leader", "verify", "confirm"} {
+		t.Run(name, func(t *testing.T) { runScripts(t, "testdata/"+name) })
+	}
+}
+
+func runScripts(t *testing.T, path string) {
+	datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 		s := &leaderScript{now: time.Unix(1000, 0)}
 		for _, line := range strings.Split(d.Input, "\n") {
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
@@ -59,12 +69,14 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		s.l.end += int64(a.int("n", 0))
 		s.moved(s.l.Appended(s.l.end, int64(a.int("synced", int(s.l.end)))))
 	case "fetch":
-		id := a.int("from", 0)
-		end := a.int("end", 0)
-		s.took(s.l.Fetched(Fetch{
-			Member: Member{Broker: metadata.BrokerID(id), Incarnation: incarnation(id, a.int("incarnation", 1))},
-			End:    int64(end), Counted: int64(a.int("synced", end)), LogStart: int64(a.int("start", 0)),
-		}, s.now))
+		s.took(s.l.Fetched(s.fetch(a), s.now))
+	case "ask":
+		s.ask(a)
+	case "left":
+		f := s.l.follower(metadata.BrokerID(a.int("from", 0)))
+		s.l.Left(f.broker, f.session)
+	case "status":
+		fmt.Fprintf(&s.out, "appends=%v confirmed=%v just-now=%v\n", !s.l.Verifying(s.now), s.l.Confirmed(s.now), s.l.ConfirmedSince(s.now))
 	case "pass":
 		span, err := time.ParseDuration(rest)
 		if err != nil {
@@ -78,7 +90,7 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		s.view.ISR = a.ids("isr", s.view.ISR)
 		s.view.Replicas = a.ids("replicas", s.view.Replicas)
 		s.view.MinInsync = a.int("min", s.view.MinInsync)
-		s.view.OthersMayLead = a.int("elr", 0) > 0
+		s.view.ELR = a.ids("elr", nil)
 		s.took(s.l.Update(s.view, s.now))
 	case "broker":
 		s.broker(a)
@@ -103,7 +115,11 @@ func (s *leaderScript) lead(a args) {
 	s.view = View{
 		Leader: 1, LeaderEpoch: metadata.LeaderEpoch(a.int("epoch", 5)), PartitionEpoch: 7,
 		Replicas: a.ids("replicas", []metadata.BrokerID{1, 2, 3}), ISR: a.ids("isr", []metadata.BrokerID{1, 2, 3}),
-		MinInsync: a.int("min", 1),
+		MinInsync: a.int("min", 1), ELR: a.ids("elr", nil),
+	}
+	var tail Tail
+	if a.of["unverified"] == "true" {
+		tail = UnverifiedTail()
 	}
 	for _, id := range s.view.Replicas {
 		s.view.Peers = append(s.view.Peers, Peer{Member{Broker: id, Incarnation: incarnation(int(id), 1)}, true})
@@ -112,9 +128,41 @@ func (s *leaderScript) lead(a args) {
 	var e Effects
 	s.l, e = NewLeader(LeaderOptions{
 		Self: Member{Broker: 1, Incarnation: incarnation(1, 1)}, View: s.view, End: end, Counted: end,
-		HighWatermark: int64(a.int("hw", 0)), MaxLag: 30 * time.Second, Now: s.now,
+		HighWatermark: int64(a.int("hw", 0)), MaxLag: 30 * time.Second, Now: s.now, Tail: &tail, LastEpoch: 4,
 	})
 	s.hw = int64(a.int("hw", 0))
+	s.took(e)
+}
+
+func (s *leaderScript) fetch(a args) Fetch {
+	id, end := a.int("from", 0), a.int("end", 0)
+	var session Session = ActiveAt(s.now.Add(-time.Duration(a.int("age", 0)) * time.Second))
+	if a.of["polls"] == "true" {
+		session = s
+	}
+	return Fetch{
+		Member: Member{Broker: metadata.BrokerID(id), Incarnation: incarnation(id, a.int("incarnation", 1))},
+		End:    int64(end), Counted: int64(a.int("synced", end)), LogStart: int64(a.int("start", 0)),
+		HighWatermark: int64(a.int("hw", 0)), Session: session,
+	}
+}
+
+// Active makes the script a session that keeps fetching.
+func (s *leaderScript) Active() time.Time { return s.now }
+
+func (s *leaderScript) ask(a args) {
+	x := s.fetch(a)
+	q := Question{From: x.End, LastEpoch: metadata.LeaderEpoch(a.int("last", 4)), Epoch: s.view.LeaderEpoch}
+	log := LeaderLog{End: s.l.end, EndOf: func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, s.l.epochStart} }}
+	answer, e := s.l.Serve(x, q, log, s.now)
+	switch {
+	case answer.Failure != None:
+		fmt.Fprintf(&s.out, "%d waits\n", x.Broker)
+	case answer.Diverging != nil:
+		fmt.Fprintf(&s.out, "%d truncates to %d\n", x.Broker, answer.Diverging.End)
+	default:
+		e = s.l.Fetched(x, s.now)
+	}
 	s.took(e)
 }
 
@@ -153,6 +201,9 @@ func (s *leaderScript) took(e Effects) {
 		if n := m.Incarnation[1]; n != 1 {
 			ids[i] += "/" + strconv.Itoa(int(n))
 		}
+	}
+	if to := e.Propose.Successor; to != nil {
+		fmt.Fprintf(&s.out, "hand over to %d: ", to.Broker)
 	}
 	fmt.Fprintf(&s.out, "propose isr=%s epoch=%d\n", strings.Join(ids, ","), e.Propose.PartitionEpoch)
 }

@@ -1,6 +1,8 @@
 package partition
 
 import (
+	"time"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/mutant"
 )
@@ -17,15 +19,29 @@ type LeaderLog struct {
 //
 // The epochs are looked at before the offsets: a follower whose log is longer than the leader's has something to cut,
 // and is not out of range (KAFKA-7414).
-func (l *Leader) Serve(m Member, q Question, log LeaderLog) Answer {
-	a := Answer{To: q}
-	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(m) {
-		a.Failure = Elsewhere
-		return a
+//
+// A follower that is ahead of the leader is told Elsewhere, and the effects propose it as the next leader.
+func (l *Leader) Serve(x Fetch, q Question, log LeaderLog, now time.Time) (Answer, Effects) {
+	wait := Answer{To: q, Failure: Elsewhere}
+	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {
+		return wait, l.effects(false, now)
 	}
+	a := log.compare(q, l.view.Eligible(x.Broker))
+	if (a.Failure != None || a.Diverging != nil) && l.spares(l.follower(x.Broker), x, a, now) {
+		return wait, l.effects(true, now)
+	}
+	return a, l.effects(false, now)
+}
+
+// compare checks the end of a follower's log against the leader's log.
+func (log LeaderLog) compare(q Question, eligible bool) Answer {
+	a := Answer{To: q}
 	if q.LastEpoch >= 0 {
 		e := log.EndOf(q.LastEpoch)
 		if e.Epoch < 0 { // older than all that is here
+			if eligible && q.From == log.Start { // it has exactly the committed records that were deleted here
+				return a
+			}
 			e.End = log.Start
 		}
 		if e.Epoch < q.LastEpoch || e.End < q.From {

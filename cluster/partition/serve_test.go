@@ -2,6 +2,7 @@ package partition
 
 import (
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -35,6 +36,7 @@ func TestServeComparesEpochsBeforeOffsets(t *testing.T) {
 		{"longer in the epoch before", other, Question{25, 2, 5}, Answer{Diverging: &EpochEnd{2, 20}}},
 		{"an epoch that is not here", other, Question{18, 3, 5}, Answer{Diverging: &EpochEnd{2, 20}}},
 		{"older than all", other, Question{18, 1, 5}, Answer{Diverging: &EpochEnd{-1, 10}}},
+		{"in sync up to what was deleted", other, Question{10, 1, 5}, Answer{}},
 		{"longer and diverging is not out of range", other, Question{99, 3, 5}, Answer{Diverging: &EpochEnd{2, 20}}},
 		{"below the start", other, Question{5, -1, 5}, Answer{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
 		{"above the end without an epoch", other, Question{31, -1, 5}, Answer{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
@@ -44,7 +46,8 @@ func TestServeComparesEpochsBeforeOffsets(t *testing.T) {
 		{"not a replica", Member{Broker: 3, Incarnation: [16]byte{3}}, Question{30, 5, 5}, Answer{Failure: Elsewhere}},
 	} {
 		c.want.To = c.q
-		if d := cmp.Diff(c.want, l.Serve(c.from, c.q, log)); d != "" {
+		got, _ := l.Serve(Fetch{Member: c.from, End: c.q.From}, c.q, log, time.Time{})
+		if d := cmp.Diff(c.want, got); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}
 	}

@@ -33,6 +33,7 @@ type Feed struct {
 		urgent  int        // of ready: with records, or an error
 		wake    func(bool) // of the fetch that waits; nil: none
 		ended   bool
+		active  time.Time // see Active
 	}
 }
 
@@ -156,6 +157,27 @@ func (f *Feed) Ended() bool {
 	return f.mu.ended
 }
 
+// Touch records a fetch that the follower sent at t or later. Call it after the fetch's questions and forgotten partitions.
+func (f *Feed) Touch(t time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.active = t
+}
+
+// Active implements partition.Session.
+func (f *Feed) Active() time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.active
+}
+
+// answerNow ends the wait of a parked fetch.
+func (f *Feed) answerNow() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.wakeLocked(true)
+}
+
 // FeedQuestion is what a follower asks about one partition.
 type FeedQuestion struct {
 	TopicID             uuid.UUID
@@ -164,6 +186,7 @@ type FeedQuestion struct {
 	From                int64
 	LastEpoch           metadata.LeaderEpoch // of its last batch; -1 none
 	LogStart, SyncedEnd int64                // of its log; SyncedEnd -1: not said
+	HighWatermark       int64                // as far as it knows; 0: not said
 	MaxBytes            int32
 }
 
@@ -198,11 +221,12 @@ func (f *Feed) Ask(q FeedQuestion) {
 	p.mu.Unlock()
 	err = p.ask(c, question{
 		Question: partition.Question{From: q.From, LastEpoch: q.LastEpoch, Epoch: q.Epoch},
-		maxBytes: q.MaxBytes, logStart: q.LogStart, syncedEnd: q.SyncedEnd,
+		maxBytes: q.MaxBytes, logStart: q.LogStart, syncedEnd: q.SyncedEnd, highWatermark: q.HighWatermark,
 	})
 	if err != nil {
 		p.mu.Lock()
 		c.err, c.asked = err, false
+		p.leftLocked(c) // it may follow a newer epoch
 		p.mu.Unlock()
 		f.ready(c, true)
 	}
@@ -224,7 +248,7 @@ func (c *cursor) offerLocked(end, hw int64, w *Wakes) {
 	start := c.p.log.Start()
 	switch {
 	case c.asked || c.paused:
-	case c.answer.Diverging != nil || c.from != end || c.from < start:
+	case c.answer.Diverging != nil || c.answer.Failure != partition.None || c.from != end || c.from < start:
 		if c.feed.line(c, true, w == nil) {
 			w.add(c.feed)
 		}

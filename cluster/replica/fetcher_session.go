@@ -11,11 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
 )
 
 // session is one connection of a fetcher. Whoever receives an answer sends the next request; a second one goes out while
@@ -180,7 +176,7 @@ func (s *session) build() bool {
 	for _, k := range forgotten {
 		o.req.Forgotten = append(o.req.Forgotten, protocol.ForgottenTopic{ID: k.topic, Partitions: []int32{k.index}})
 	}
-	return len(s.took) > 0 || len(forgotten) > 0
+	return len(o.req.Topics) > 0 || len(forgotten) > 0
 }
 
 // start does what the machine wants before the first question.
@@ -190,7 +186,7 @@ func (s *session) start(d *followed) {
 	d.begun = true
 	s.f.mu.Unlock()
 	if !begun {
-		if err := s.act(d, d.machine.Begin(d.p.logState()), nil); err != nil {
+		if err := s.act(d, d.p.begin(d.machine), nil); err != nil {
 			s.failed(d, err)
 		}
 	}
@@ -217,7 +213,7 @@ func (s *session) name() {
 		}
 		o.parts = append(o.parts, protocol.FetchPartition{
 			Index: d.key.index, CurrentEpoch: int32(d.asked.Epoch), Offset: d.asked.From, LastFetchedEpoch: int32(d.asked.LastEpoch),
-			LogStart: d.p.log.Start(), MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced,
+			LogStart: d.p.log.Start(), MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced, HighWatermark: d.p.log.HighWatermark(),
 		})
 		t := &o.req.Topics[len(o.req.Topics)-1]
 		t.Partitions = o.parts[len(o.parts)-len(t.Partitions)-1:]
@@ -273,110 +269,6 @@ func (s *session) refused(err error) error {
 	}
 	s.lost = true
 	return nil
-}
-
-// handle does what an answer about one partition asks for.
-func (s *session) handle(res *protocol.FollowedPartition) {
-	f := s.f
-	f.mu.Lock()
-	d := f.mu.parts[partitionKey{res.TopicID, res.Index}]
-	var asked partition.Question
-	if d != nil {
-		asked = d.asked
-	}
-	f.mu.Unlock()
-	if d == nil {
-		return
-	}
-	a := partition.Answer{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}
-	switch {
-	case res.ErrorCode == kerr.OffsetOutOfRange.Code:
-		a.Failure = partition.OutOfRange
-	case res.ErrorCode != 0:
-		a.Failure = partition.Elsewhere
-	case res.HasDiverging:
-		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
-	}
-	action := d.machine.Answered(a, d.p.logState(), d.p.endOf)
-	if action.Kind == partition.Wait {
-		f.later(d)
-		return
-	}
-	if err := s.act(d, action, res.Records); err != nil {
-		s.failed(d, err)
-		return
-	}
-	if len(res.Records) > 0 && d.p.slows() {
-		t, now := &d.p.env.following, d.p.env.mono()
-		t.took(len(res.Records), now)
-		if pause := t.pause(now); pause > 0 {
-			f.pause(d, pause)
-			return
-		}
-	}
-	if len(res.Records) > 0 || action.Kind != partition.Append {
-		f.again(d)
-	}
-}
-
-// act does to the log what the machine decided.
-func (s *session) act(d *followed, a partition.Action, records []byte) error {
-	log, epoch := d.p.log, int32(d.machine.Epoch)
-	switch a.Kind {
-	case partition.Append:
-		start := log.Start()
-		if len(records) > 0 {
-			if _, err := log.CopyIn(epoch, records); err != nil {
-				return err
-			}
-			if d.p.Settings().Log.Fsync {
-				d.p.env.requestSync(log)
-			}
-		}
-		if err := d.p.learned(d.machine.Epoch, len(records), a.HighWatermark, a.LogStart); err != nil {
-			return err
-		}
-		if log.Start() > start { // the leader waits for it
-			s.f.again(d)
-		}
-		return nil
-	case partition.Truncate:
-		s.f.all.truncated.Add(1)
-		s.f.all.set.logger.Info("follower's log is cut to where it agrees with the leader's", "topic", d.p.Topic(),
-			"partition", d.p.Index(), "epoch", epoch, "from", log.End(), "to", a.To, "high_watermark", log.HighWatermark())
-		return log.TruncateIn(epoch, a.To)
-	case partition.Restart:
-		s.f.all.truncated.Add(1)
-		s.f.all.set.logger.Warn("follower's log is before the leader's and begins anew", "topic", d.p.Topic(),
-			"partition", d.p.Index(), "epoch", epoch, "end", log.End(), "offset", a.To)
-		return log.TruncateAllIn(epoch, a.To)
-	}
-	return nil
-}
-
-// failed treats what went wrong with one partition; the others go on.
-func (s *session) failed(d *followed, err error) {
-	var off *storage.OfflineError
-	var damaged *storage.CorruptError
-	var late *storage.ContinuityError
-	var stale *storage.StaleEpochError
-	var bad *batch.CorruptError
-	log := s.f.all.set.logger.With("topic", d.p.Topic(), "partition", d.p.Index(), "broker", s.f.source)
-	switch {
-	case errors.As(err, &off), errors.As(err, &damaged):
-		d.p.fail(offline(d.p, err))
-		s.f.all.drop(d.p)
-		return
-	case errors.As(err, &late): // the answer to a question that was asked twice
-		s.f.again(d)
-		return
-	case errors.As(err, &stale): // another leadership has begun; or the leader sends what is older than the log
-	case errors.As(err, &bad):
-		log.Error("leader sent a damaged batch", "err", err)
-	default:
-		log.Warn("replica cannot be written", "err", err)
-	}
-	s.f.later(d)
 }
 
 // frameReader cuts answers out of a stream. What it returns is valid until the next call.

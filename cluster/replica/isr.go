@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,7 @@ const (
 // changes are the proposals of this broker's leaders on their way to the controller.
 type changes struct {
 	change func(context.Context, []controller.ISRChange) []error
+	logger *slog.Logger
 	mu     struct {
 		sync.Mutex
 		waiting []pendingChange
@@ -78,7 +80,7 @@ func (q *changes) propose(ctx context.Context, batch []pendingChange) {
 	for i, b := range batch {
 		all[i] = controller.ISRChange{
 			TopicID: b.p.TopicID(), Partition: b.p.Index(),
-			LeaderEpoch: b.c.LeaderEpoch, PartitionEpoch: b.c.PartitionEpoch, ISR: b.c.ISR,
+			LeaderEpoch: b.c.LeaderEpoch, PartitionEpoch: b.c.PartitionEpoch, ISR: b.c.ISR, Successor: b.c.Successor,
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -87,6 +89,10 @@ func (q *changes) propose(ctx context.Context, batch []pendingChange) {
 	for i, b := range batch {
 		o := outcome(errs[i])
 		q.ended[o].Add(1)
+		if to := b.c.Successor; to != nil && o == partition.Applied {
+			q.logger.Info("leadership handed to a replica with a longer log", "topic", b.p.Topic(), "partition", b.p.Index(),
+				"broker", to.Broker)
+		}
 		b.p.answered(b.c, o)
 	}
 }

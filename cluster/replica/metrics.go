@@ -25,6 +25,7 @@ type collector struct {
 	under, underMin, differing         *prometheus.Desc
 	proposals                          *prometheus.Desc // by outcome
 	interrupted, truncated             *prometheus.Desc
+	ahead, unconfirmed, lost           *prometheus.Desc
 	lag, lagSeconds                    *prometheus.Desc // by broker
 }
 
@@ -59,6 +60,12 @@ func newCollector(s *Set) *collector {
 			"Records that a follower is behind, on the partition led by this broker where it is most.", "broker"),
 		lagSeconds: desc("karst_replica_lag_seconds",
 			"How long ago a follower had all records, on the partition led by this broker where that is longest; 0 when it has all.", "broker"),
+		ahead: desc("karst_partitions_ahead_of_leader",
+			"In-sync or eligible followers on this broker that refuse to truncate committed records which their leader lacks."),
+		unconfirmed: desc("karst_partitions_unconfirmed",
+			"Partitions led by this broker that too few in-sync followers have fetched recently."),
+		lost: desc("karst_replica_committed_truncations_total",
+			"Truncations below a follower's own high watermark, after an unclean election or a recovery."),
 		roles: desc("karst_partitions", "Partitions on this broker by role: leader, follower, offline.", "role"),
 	}
 }
@@ -68,6 +75,7 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.bytesIn, c.bytesOut, c.recordsIn, c.size, c.start, c.end, c.stableLag, c.roles, c.parked,
 		c.replicated, c.under, c.underMin, c.differing, c.proposals, c.interrupted, c.truncated, c.lag, c.lagSeconds,
+		c.ahead, c.unconfirmed, c.lost,
 	} {
 		out <- d
 	}
@@ -76,7 +84,7 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	roles := map[string]int{"leader": 0, "follower": 0, "offline": 0}
-	parked, under, underMin, differing := 0, 0, 0, 0
+	var parked, under, underMin, differing, ahead, unconfirmed int
 	lags := map[metadata.BrokerID]lag{}
 	detailed := c.set.Image().PartitionCount() <= maxDetailed
 	for t := range c.set.byID.all() {
@@ -90,7 +98,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			roles[r.name()]++
 			parked += p.Parked()
 			differing += count(p.Difference() != nil)
+			ahead += count(p.ahead.Load() != nil)
 			if r.leads && r.err == nil {
+				unconfirmed += count(!p.Confirmed())
 				under += count(len(r.meta.ISR) < len(r.meta.Replicas))
 				have, want := p.inSync(r)
 				underMin += count(have < want)
@@ -119,6 +129,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	out <- prometheus.MustNewConstMetric(c.differing, prometheus.GaugeValue, float64(differing))
 	out <- prometheus.MustNewConstMetric(c.interrupted, prometheus.CounterValue, float64(c.set.fetchers.interrupted.Load()))
 	out <- prometheus.MustNewConstMetric(c.truncated, prometheus.CounterValue, float64(c.set.fetchers.truncated.Load()))
+	out <- prometheus.MustNewConstMetric(c.ahead, prometheus.GaugeValue, float64(ahead))
+	out <- prometheus.MustNewConstMetric(c.unconfirmed, prometheus.GaugeValue, float64(unconfirmed))
+	out <- prometheus.MustNewConstMetric(c.lost, prometheus.CounterValue, float64(c.set.fetchers.lost.Load()))
 	for id, l := range lags {
 		broker := strconv.Itoa(int(id))
 		out <- prometheus.MustNewConstMetric(c.lag, prometheus.GaugeValue, float64(l.records), broker)

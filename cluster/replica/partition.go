@@ -39,6 +39,10 @@ type Partition struct {
 	readable atomic.Int64 // bytes that ever came below the high watermark since the start; see Waiter
 	appended atomic.Int64 // bytes ever appended since the start
 	differs  atomic.Pointer[Difference]
+	// ahead is set while this follower refuses to truncate committed records.
+	ahead atomic.Pointer[Difference]
+	// verifying is set if the leader's machine may refuse appends. It changes under mu.
+	verifying atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -46,8 +50,9 @@ type Partition struct {
 		parked  spotList
 		lead    *partition.Leader // set while this broker leads and the log can be used
 		view    partition.View    // what the newest image says
-		cursors []*cursor         // of the followers, while this broker leads
-		waits   []*startWait      // for the replicas' log starts
+		tail    partition.Tail
+		cursors []*cursor    // of the followers, while this broker leads
+		waits   []*startWait // for the replicas' log starts
 	}
 }
 
@@ -57,6 +62,7 @@ type env struct {
 	incarnation func() uuid.UUID // of this process; zero while it is not registered
 	mono        func() time.Time
 	maxLag      time.Duration // replica.lag.time.max.ms
+	fetchWait   time.Duration // replica.fetch.wait.max.ms
 	writable    func() error  // refuses appends while this broker may have been replaced without knowing
 	requestSync func(*storage.Log)
 	// propose hands in a change of an in-sync set, without waiting. Its outcome comes back by Partition.answered.
@@ -116,11 +122,12 @@ func (r *role) checkEpoch(asked metadata.LeaderEpoch) error {
 }
 
 type partitionOptions struct {
-	topic   *topic
-	index   int32
-	env     *env
-	log     *storage.Log
-	openErr error
+	topic      *topic
+	index      int32
+	env        *env
+	log        *storage.Log
+	openErr    error
+	unverified bool // the log may lack records at its end
 }
 
 func newPartition(o partitionOptions) *Partition {
@@ -128,6 +135,9 @@ func newPartition(o partitionOptions) *Partition {
 	r := &role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
 	if o.openErr != nil {
 		r.err = offline(p, o.openErr)
+	}
+	if o.unverified {
+		p.mu.tail = partition.UnverifiedTail()
 	}
 	p.role.Store(r)
 	return p
@@ -185,6 +195,8 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	var ended *CommitWait
 	var woken []*Waiter
 	if moved {
+		p.ahead.Store(nil)
+		p.verifying.Store(!p.mu.tail.Verified()) // before the role lets an append in
 		ended = p.mu.commits.take(maxOffset, cmpErr(next.err, next.notLeader()))
 		woken = p.mu.parked.all(nil)
 		p.dropCursorsLocked(cmpErr(next.err, next.notLeader()))

@@ -59,6 +59,9 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 			return Appended{}, err
 		}
 	}
+	if p.isVerifying() {
+		return Appended{}, r.unconfirmed()
+	}
 	if o.Acks == -1 {
 		if have, want := p.inSync(r); have < want {
 			return Appended{}, &NotEnoughReplicasError{InSync: have, Wanted: want}

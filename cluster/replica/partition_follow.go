@@ -1,16 +1,41 @@
 package replica
 
 import (
+	"errors"
+	"slices"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/storage"
 )
 
-// logState is what the follower's machine looks at. It does not load the log.
+// logState is what the follower's machine looks at. It takes no lock and does not load the log.
 func (p *Partition) logState() partition.LogState {
+	m := &p.role.Load().meta
 	return partition.LogState{
 		Start: p.log.Start(), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
 		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
+		Eligible:  slices.Contains(m.ISR, p.env.self) || slices.Contains(m.ELR, p.env.self),
 	}
+}
+
+// begin returns what the follower does to its log before its first fetch.
+func (p *Partition) begin(f partition.Follower) partition.Action {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.follows(f.Epoch) {
+		return partition.Action{Kind: partition.Ignore}
+	}
+	return f.Begin(p.logState(), &p.mu.tail)
+}
+
+// loadable returns why the log cannot be loaded. Such a log knows no epoch, which must not be taken for a divergence.
+func (p *Partition) loadable() error {
+	_, err := p.log.Read(storage.ReadOptions{From: p.log.End()})
+	if _, truncated := errors.AsType[*storage.OffsetRangeError](err); truncated {
+		return nil
+	}
+	return err
 }
 
 func (p *Partition) endOf(epoch metadata.LeaderEpoch) partition.EpochEnd {
@@ -24,17 +49,20 @@ func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
 	return r.err == nil && !r.leads && r.meta.LeaderEpoch == epoch
 }
 
-// learned takes what the leader of epoch says about the high watermark and the log start, after bytes more were copied.
+// learned takes what the leader says about the high watermark and the log start, after bytes more were copied.
 // Consumers who read here are woken.
-func (p *Partition) learned(epoch metadata.LeaderEpoch, bytes int, hw, start int64) error {
+func (p *Partition) learned(f partition.Follower, a partition.Action, bytes int) error {
 	p.mu.Lock()
-	if !p.follows(epoch) {
+	if !p.follows(f.Epoch) {
 		p.mu.Unlock()
 		return nil
 	}
+	if !p.mu.tail.Verified() {
+		f.Copied(a, bytes, p.logState(), &p.mu.tail)
+	}
 	appended := p.appended.Add(int64(bytes))
 	before := p.log.HighWatermark()
-	p.log.SetHighWatermark(hw)
+	p.log.SetHighWatermark(a.HighWatermark)
 	after := p.log.HighWatermark()
 	readable := p.countReadable(appended, before, after, p.log.End())
 	var woken []*Waiter
@@ -43,7 +71,12 @@ func (p *Partition) learned(epoch metadata.LeaderEpoch, bytes int, hw, start int
 	}
 	p.mu.Unlock()
 	fire(woken)
-	if start = min(start, after); start > p.log.Start() {
+	return p.followStart(a.LogStart)
+}
+
+// followStart deletes the committed records that the leader has deleted.
+func (p *Partition) followStart(start int64) error {
+	if start = min(start, p.log.HighWatermark()); start > p.log.Start() {
 		return p.log.AdvanceStart(start)
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 func (p *Partition) viewOf(m metadata.Partition, peers []partition.Peer) partition.View {
 	return partition.View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
-		Peers: peers, MinInsync: int(p.Settings().Topic.Replication.MinInsyncReplicas), OthersMayLead: len(m.ELR) > 0,
+		Peers: peers, MinInsync: int(p.Settings().Topic.Replication.MinInsyncReplicas), ELR: m.ELR,
 	}
 }
 
@@ -33,6 +33,7 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	lead, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.mu.view,
 		End: end, Counted: p.counted(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
+		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
 	})
 	p.mu.lead = lead
 	return effects.Propose
@@ -85,9 +86,10 @@ func BrokerEpoch(incarnation uuid.UUID) int64 {
 // question is a follower's fetch of one partition.
 type question struct {
 	partition.Question
-	maxBytes  int32
-	logStart  int64 // of the follower's log
-	syncedEnd int64 // of the follower's log; -1: not said
+	maxBytes      int32
+	logStart      int64 // of the follower's log
+	syncedEnd     int64 // of the follower's log; -1: not said
+	highWatermark int64 // as far as the follower knows
 }
 
 // ask takes a follower's question: its log end counts, and its cursor waits for what comes behind it. The error, if there
@@ -102,6 +104,11 @@ func (p *Partition) ask(c *cursor, q question) error {
 			return err
 		}
 		proven, end := p.compare(r, q.Question)
+		if !proven && q.LastEpoch >= 0 && end.Epoch < 0 {
+			if err := p.loadable(); err != nil {
+				return p.readFailed(err)
+			}
+		}
 		done, err := p.askIn(r, c, q, proven, end)
 		if done || err != nil {
 			return err
@@ -141,18 +148,20 @@ func (p *Partition) askIn(r *role, c *cursor, q question, proven bool, epochEnd 
 	start, end := p.log.Start(), p.log.End()
 	p.mu.lead.Appended(end, p.counted(end))
 	c.from, c.maxBytes, c.asked, c.answer = q.From, q.maxBytes, false, partition.Answer{}
-	if !proven || q.From < start {
-		c.answer = p.mu.lead.Serve(m, q.Question, partition.LeaderLog{
-			Start: start, End: end, EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
-		})
+	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.feed}
+	if p.Settings().Log.Fsync {
+		f.Counted = q.syncedEnd
 	}
 	var effects partition.Effects
+	now := p.env.mono()
+	if !proven || q.From < start {
+		c.answer, effects = p.mu.lead.Serve(f, q.Question, partition.LeaderLog{
+			Start: start, End: end, EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
+		}, now)
+		p.verifying.Store(p.mu.lead.Verifying(now))
+	}
 	if c.answer.Failure == partition.None && c.answer.Diverging == nil {
-		f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart}
-		if p.Settings().Log.Fsync {
-			f.Counted = q.syncedEnd
-		}
-		effects = p.mu.lead.Fetched(f, p.env.mono())
+		effects = p.mu.lead.Fetched(f, now)
 	}
 	finished, woken := p.advanceLocked(nil, nil)
 	waits := p.startedLocked()
@@ -194,9 +203,17 @@ func (p *Partition) leave(c *cursor) {
 	for i, o := range p.mu.cursors {
 		if o == c {
 			c.kept = false
+			p.leftLocked(c)
 			p.mu.cursors = append(p.mu.cursors[:i], p.mu.cursors[i+1:]...)
 			return
 		}
+	}
+}
+
+// leftLocked tells the leader's machine that a cursor's session no longer counts for this partition.
+func (p *Partition) leftLocked(c *cursor) {
+	if p.mu.lead != nil {
+		p.mu.lead.Left(c.feed.follower.Broker, c.feed)
 	}
 }
 
@@ -247,6 +264,8 @@ func (p *Partition) give(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
 		}
 	}
 	switch {
+	case c.answer.Failure == partition.Elsewhere:
+		res.Err = r.unconfirmed()
 	case c.answer.Diverging != nil:
 		res.Diverging = &storage.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
 	case from < res.LogStart || from > end:

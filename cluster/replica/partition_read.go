@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
@@ -19,6 +20,7 @@ type ReadRequest struct {
 	FetchedEpoch metadata.LeaderEpoch // epoch of the last record the client has; -1 none (KIP-595)
 	Anywhere     bool                 // a follower may answer (KIP-392)
 	Rack         string               // the client's, if it asks which replica to read from; empty: it does not
+	Asked        time.Time            // when the request arrived; zero: now
 }
 
 // ReadResult is what a partition has for a fetch. Slice must be released when the answer was sent.
@@ -29,11 +31,13 @@ type ReadResult struct {
 	LogStart      int64
 	Aborted       []storage.AbortedTxn
 	Diverging     *storage.EpochEnd // set: the client's log differs from here on; no records
-	Preferred     metadata.BrokerID // above 0: read from that follower instead, which is in the client's rack; no records
+	Preferred     metadata.BrokerID // with HasPreferred: read from this follower, which is in the client's rack; no records
+	HasPreferred  bool
 }
 
 // Read returns records below the high watermark, or below the last stable offset. An offset between that and the log end
-// gives no records and no error; outside the log *storage.OffsetRangeError.
+// gives no records and no error; outside the log *storage.OffsetRangeError. An unconfirmed leader gives committed
+// records, and *NotLeaderError instead of any other answer.
 //
 // Other errors: *NotLeaderError, *storage.OfflineError, *FencedEpochError, *UnknownEpochError, *metadata.UnknownTopicIDError,
 // and of a follower that is behind *HighWatermarkBehindError.
@@ -47,7 +51,7 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	}
 	res := ReadResult{StableOffset: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(), LogStart: p.log.Start()}
 	if q.FetchedEpoch >= 0 {
-		diverging, err := p.diverging(q)
+		diverging, err := p.diverging(r, q)
 		if err != nil || diverging != nil {
 			res.Diverging = diverging
 			return res, err
@@ -58,17 +62,17 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		before = res.StableOffset
 	}
 	if end := p.log.End(); q.From < res.LogStart || q.From > end {
-		if !r.leads && q.From > end { // the client knows more than this follower has: nothing to start over for
-			return ReadResult{}, &HighWatermarkBehindError{HighWatermark: res.HighWatermark, EpochStart: q.From}
-		}
-		return ReadResult{}, &storage.OffsetRangeError{Offset: q.From, Start: res.LogStart, End: end}
+		return ReadResult{}, p.outOfRange(r, q, end)
 	}
 	if q.Rack != "" && r.leads {
-		if res.Preferred = p.preferred(q.From, q.Rack); res.Preferred > 0 {
+		if res.Preferred, res.HasPreferred = p.preferred(q.From, q.Rack); res.HasPreferred {
 			return res, nil
 		}
 	}
 	if q.From >= before {
+		if r.leads && !p.Confirmed() {
+			return ReadResult{}, r.unconfirmed()
+		}
 		return res, nil
 	}
 	var err error
@@ -76,7 +80,7 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		return ReadResult{}, p.readFailed(err)
 	}
 	if q.Committed && res.Slice.Len() > 0 {
-		if res.Aborted, err = p.log.AbortedTxns(q.From, before); err != nil {
+		if res.Aborted, err = p.log.AbortedTxns(q.From, p.log.SliceEnd(res.Slice, q.From, before)); err != nil {
 			res.Slice.Release()
 			return ReadResult{}, p.readFailed(err)
 		}
@@ -84,16 +88,28 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	return res, nil
 }
 
-// preferred chooses the in-sync follower in the client's rack that has most of the log, 0 when the leader is in that rack
+// outOfRange refuses an offset outside the log. "Out of range" makes a client reset its position, so only a broker that is
+// sure says it.
+func (p *Partition) outOfRange(r *role, q ReadRequest, end int64) error {
+	switch {
+	case !r.leads && q.From > end: // the client knows more than this follower has
+		return &HighWatermarkBehindError{HighWatermark: p.log.HighWatermark(), EpochStart: q.From}
+	case r.leads && !p.Confirmed(), q.From > end && !p.awaitConfirmation(r, q.Asked):
+		return r.unconfirmed()
+	}
+	return &storage.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
+}
+
+// preferred chooses the in-sync follower in the client's rack that has most of the log; false when the leader is in that rack
 // itself or no follower is and has the offset (Kafka's RackAwareReplicaSelector).
-func (p *Partition) preferred(from int64, rack string) metadata.BrokerID {
+func (p *Partition) preferred(from int64, rack string) (metadata.BrokerID, bool) {
 	if p.env.rackOf == nil || p.env.rackOf(p.env.self) == rack {
-		return 0
+		return 0, false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.lead == nil {
-		return 0
+		return 0, false
 	}
 	best := partition.Replica{End: -1}
 	for _, f := range p.mu.lead.Replicas() {
@@ -101,7 +117,7 @@ func (p *Partition) preferred(from int64, rack string) metadata.BrokerID {
 			best = f
 		}
 	}
-	return best.Broker
+	return best.Broker, best.End >= 0
 }
 
 // slice reads below before. A first batch that does not fit gives nothing rather than a part of it (KIP-74); what follows
@@ -143,15 +159,31 @@ func (p *Partition) firstFits(o storage.ReadOptions) (bool, error) {
 const peekBytes = 12
 
 // diverging compares the epoch of the client's last record with this log's history. It overrides "out of range".
-func (p *Partition) diverging(q ReadRequest) (*storage.EpochEnd, error) {
-	e := p.log.EndOf(int32(q.FetchedEpoch))
-	switch {
-	case e.Epoch < 0:
-		return nil, &storage.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: p.log.End()}
-	case e.Epoch < int32(q.FetchedEpoch) || e.End < q.From:
-		return &e, nil
+func (p *Partition) diverging(r *role, q ReadRequest) (*storage.EpochEnd, error) {
+	e, err := p.epochEnd(q.FetchedEpoch)
+	if err != nil || e.Epoch == int32(q.FetchedEpoch) && e.End >= q.From {
+		return nil, err
 	}
-	return nil, nil
+	if hw := p.log.HighWatermark(); r.leads {
+		err = p.confirmEpoch(r, q.FetchedEpoch, q.Asked)
+	} else if q.From > hw { // it may be this follower that is behind
+		err = &HighWatermarkBehindError{HighWatermark: hw, EpochStart: q.From}
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case e.Epoch < 0:
+		return nil, p.outOfRange(r, q, p.log.End())
+	}
+	return &e, nil
+}
+
+// epochEnd is storage.Log.EndOf with an error for a log that cannot be loaded.
+func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (storage.EpochEnd, error) {
+	if err := p.loadable(); err != nil {
+		return storage.EpochEnd{}, p.readFailed(err)
+	}
+	return p.log.EndOf(int32(epoch)), nil
 }
 
 func (p *Partition) readFailed(err error) error {
@@ -209,7 +241,7 @@ type Ends struct {
 	Behind error
 }
 
-// Ends returns the offsets of the partition to a client that believes in the leader epoch asked (-1: in none).
+// Ends returns the offsets of the partition to a caller that believes in the leader epoch asked (-1: in none).
 func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 	r := p.role.Load()
 	if err := r.leading(); err != nil {
@@ -226,6 +258,15 @@ func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 		e.Behind = &HighWatermarkBehindError{HighWatermark: e.HighWatermark, EpochStart: r.epochStart}
 	}
 	return e, nil
+}
+
+// ConfirmedEnds is Ends for a client: an unconfirmed leader refuses with *NotLeaderError.
+func (p *Partition) ConfirmedEnds(asked metadata.LeaderEpoch) (Ends, error) {
+	e, err := p.Ends(asked)
+	if err == nil && !p.Confirmed() {
+		return Ends{}, p.role.Load().unconfirmed()
+	}
+	return e, err
 }
 
 // EpochAt returns the leader epoch in which the record at offset was appended, -1 when it is not known.
@@ -272,13 +313,16 @@ func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (storage.EpochEnd, 
 	if err := r.checkEpoch(asked); err != nil {
 		return storage.EpochEnd{}, err
 	}
+	if err := p.confirmEpoch(r, epoch, time.Time{}); err != nil {
+		return storage.EpochEnd{}, err
+	}
 	if epoch < 0 {
 		return storage.EpochEnd{Epoch: -1, End: -1}, nil
 	}
 	if epoch == r.meta.LeaderEpoch { // also while nothing was appended in it
 		return storage.EpochEnd{Epoch: int32(epoch), End: p.log.End()}, nil
 	}
-	return p.log.EndOf(int32(epoch)), nil
+	return p.epochEnd(epoch)
 }
 
 // DeleteRecords moves the log start to offset, -1 meaning the high watermark, and returns the log start that is then in

@@ -103,7 +103,7 @@ func (s *Set) rebuild(ctx context.Context, p *Partition) error {
 	}
 	return s.open(ctx, im, []storage.OpenRequest{
 		{TopicPartition: tp, TopicID: p.TopicID(), Config: p.Settings().Log, New: true},
-	})
+	}, true)
 }
 
 // failedHere is told of partitions that went offline.

@@ -60,11 +60,12 @@ type Options struct {
 
 // Set is all partitions of which this broker has a replica. It follows the metadata image: Run applies what changes.
 type Set struct {
-	self   metadata.BrokerID
-	dirs   *storage.Dirs
-	static map[string]string
-	sub    func() Subscription
-	logger *slog.Logger
+	self    metadata.BrokerID
+	dirs    *storage.Dirs
+	static  map[string]string
+	sub     func() Subscription
+	logger  *slog.Logger
+	crashed bool // the last run did not stop cleanly
 
 	byName *index[string]
 	byID   *index[uuid.UUID]
@@ -90,7 +91,7 @@ type Set struct {
 func NewSet(o Options) *Set {
 	s := &Set{
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, logger: o.Logger,
-		byName: newIndex[string](), byID: newIndex[uuid.UUID](),
+		byName: newIndex[string](), byID: newIndex[uuid.UUID](), crashed: !o.Dirs.Start().Clean,
 	}
 	s.mu.changed = make(chan struct{})
 	s.replicate(o)
@@ -115,7 +116,7 @@ func (s *Set) replicate(o Options) {
 	o.Fetch.setDefaults()
 	s.env = &env{
 		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, maxLag: o.MaxLag, writable: o.Writable,
-		requestSync: s.dirs.RequestSync,
+		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait,
 	}
 	s.env.leading.set(math.MaxInt64)
 	s.env.following.set(math.MaxInt64)
@@ -130,7 +131,7 @@ func (s *Set) replicate(o Options) {
 	s.env.failed = s.failedHere
 	s.giveUp, s.sumOf, s.broken = o.GiveUp, o.SumOf, make(chan struct{}, 1)
 	if o.ChangeISR != nil {
-		s.changes = &changes{change: o.ChangeISR, more: make(chan struct{}, 1)}
+		s.changes = &changes{change: o.ChangeISR, logger: o.Logger, more: make(chan struct{}, 1)}
 		s.env.propose = s.changes.add
 	}
 }
@@ -171,11 +172,20 @@ func (s *Set) watch(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		for t := range s.byID.all() {
-			for _, slot := range *t.slots.Load() {
-				if p := slot.Load(); p != nil && p.role.Load().leads {
-					p.tick()
-				}
+		for p := range s.partitions {
+			if p.role.Load().leads {
+				p.tick()
+			}
+		}
+	}
+}
+
+// partitions iterates over the replicas on this broker.
+func (s *Set) partitions(yield func(*Partition) bool) {
+	for t := range s.byID.all() {
+		for _, slot := range *t.slots.Load() {
+			if p := slot.Load(); p != nil && !yield(p) {
+				return
 			}
 		}
 	}

@@ -3,11 +3,29 @@ package replica
 import (
 	"context"
 	"slices"
+	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/storage"
 )
+
+// Recover opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers,
+// because what recovery finds decides which places the broker may keep. Apply reports the logs that cannot be opened.
+func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
+	var requests []storage.OpenRequest
+	for t := range im.Topics() {
+		settings := sync.OnceValue(func() *Settings { return s.settings(im, t.Name) })
+		for i := range t.Partitions {
+			if slices.Contains(t.Partitions[i].Replicas, s.self) {
+				requests = append(requests, storage.OpenRequest{
+					TopicPartition: storage.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID, Config: settings().Log,
+				})
+			}
+		}
+	}
+	return s.dirs.OpenAll(ctx, requests, func(storage.TopicPartition, *storage.Log, error) {})
+}
 
 // Apply brings the set to the state of im, which delta leads to. The first call ignores delta and opens everything that
 // im assigns to this broker, many logs at a time. One call at a time; only Run and tests call it.
@@ -40,7 +58,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	if len(delta.Brokers) > 0 {
 		s.review(im, delta.Brokers)
 	}
-	if err := s.open(ctx, im, opens); err != nil {
+	if err := s.open(ctx, im, opens, first && s.crashed); err != nil {
 		return err
 	}
 	s.publish(im)
@@ -129,8 +147,9 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 	return opens
 }
 
-// open opens logs, many at a time. Each partition takes its role as soon as its log is there.
-func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest) error {
+// open opens logs, many at a time. Each partition takes its role as soon as its log is there. With unverified the logs may
+// lack records at their end; see partition.Tail.
+func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest, unverified bool) error {
 	if len(requests) == 0 {
 		return nil
 	}
@@ -143,17 +162,20 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		if !ok {
 			return
 		}
-		if err != nil {
-			note(s.broken)
+		if err == nil {
+			log.SetConfig(t.settings.Load().Log) // Recover may have opened it under older settings
 		}
 		if err != nil && ctx.Err() == nil { // else the start was called off
 			s.logger.Error("partition is offline", "topic", tp.Topic, "partition", tp.Partition, "err", err)
 		}
 		p := newPartition(partitionOptions{
-			topic: t, index: tp.Partition, env: s.env, log: log, openErr: err,
+			topic: t, index: tp.Partition, env: s.env, log: log, openErr: err, unverified: unverified,
 		})
 		s.become(p, im, m.Partitions[tp.Partition])
 		t.set(tp.Partition, p)
+		if err != nil {
+			note(s.broken)
+		}
 	})
 }
 

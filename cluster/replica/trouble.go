@@ -13,17 +13,14 @@ type Trouble struct {
 
 	Damage  *storage.Damage // its bytes are not those that were written
 	Differs *Difference     // nor the leader's
+	Ahead   *Difference     // it keeps committed records that its leader lacks
 	Held    *storage.Held   // it is not deleted or compacted although it should be
 }
 
 // Troubles lists what is wrong with replicas on this broker.
 func (s *Set) Troubles() (all []Trouble) {
-	for t := range s.byID.all() {
-		for _, slot := range *t.slots.Load() {
-			if p := slot.Load(); p != nil {
-				all = append(all, p.troubles()...)
-			}
-		}
+	for p := range s.partitions {
+		all = append(all, p.troubles()...)
 	}
 	return all
 }
@@ -35,6 +32,9 @@ func (p *Partition) troubles() (all []Trouble) {
 	}
 	if d := p.Difference(); d != nil {
 		add(Trouble{Differs: d})
+	}
+	if d := p.ahead.Load(); d != nil {
+		add(Trouble{Ahead: d})
 	}
 	var damage *storage.CorruptError
 	switch err := p.role.Load().err; {

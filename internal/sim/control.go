@@ -231,6 +231,7 @@ func (n *node) beginMembership() {
 		proof = metadata.ProofSynced
 	}
 	k.starts = append(slices.Clip(k.starts), n.incarnation)
+	n.crashed = len(k.starts) > 1 && !k.clean
 	n.kept.boot, n.kept.clean = n.boot, false
 	n.register(proof)
 }
@@ -292,6 +293,9 @@ func (n *node) serve(p part, m *metadata.Partition) {
 			return
 		}
 		n.replicas[p] = r
+		if n.crashed {
+			r.tail = partition.UnverifiedTail()
+		}
 		r.fsync = isFsync(n.image, p.name)
 	}
 	r.become(n.viewOf(p, m))
@@ -300,7 +304,7 @@ func (n *node) serve(p part, m *metadata.Partition) {
 func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
 	v := partition.View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
-		MinInsync: minInsync(n.image, p.name), OthersMayLead: len(m.ELR) > 0,
+		MinInsync: minInsync(n.image, p.name), ELR: m.ELR,
 	}
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
@@ -328,7 +332,7 @@ func (n *node) drop(r *replica) {
 // proposeISR is the way of a leader's proposal to the controller.
 func (n *node) proposeISR(p part, x *partition.Proposal, done func(partition.Outcome)) {
 	change := controller.ISRChange{TopicID: p.topic, Partition: p.index, LeaderEpoch: x.LeaderEpoch, PartitionEpoch: x.PartitionEpoch}
-	change.ISR = x.ISR
+	change.ISR, change.Successor = x.ISR, x.Successor
 	c, err := n.view().ChangeISR(n.self(), change)
 	if err != nil {
 		n.later(0, func() { done(partition.Refused) })

@@ -47,7 +47,10 @@ func (r *replica) ask() {
 	r.asked++
 	id, q, state := r.asked, f.Ask(r.state()), r.state()
 	r.asking = id
-	fetch := partition.Fetch{Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start}
+	fetch := partition.Fetch{
+		Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start, HighWatermark: state.HighWatermark,
+		Session: partition.ActiveAt(r.n.mono()),
+	}
 	answered := func(a partition.Answer, p []byte) {
 		if r.asking == id && r.follower == f {
 			r.asking = 0
@@ -86,7 +89,8 @@ func (r *replica) serve(x partition.Fetch, q partition.Question, reply func(part
 		reply(partition.Answer{To: q, Failure: partition.Elsewhere}, nil)
 		return
 	}
-	a := r.leader.Serve(x.Member, q, partition.LeaderLog{Start: r.log.Start(), End: r.log.End(), EndOf: r.endOf})
+	a, effects := r.leader.Serve(x, q, partition.LeaderLog{Start: r.log.Start(), End: r.log.End(), EndOf: r.endOf}, r.n.mono())
+	r.act(effects)
 	if a.Failure != partition.None || a.Diverging != nil {
 		reply(a, nil)
 		return
@@ -109,7 +113,7 @@ func (r *replica) serve(x partition.Fetch, q partition.Question, reply func(part
 func (r *replica) answered(a partition.Answer, p []byte) {
 	action := r.follower.Answered(a, r.state(), r.endOf)
 	r.do(action, p)
-	if action.Kind == partition.Wait {
+	if action.Kind == partition.Wait || action.Kind == partition.Refuse {
 		return // the next tick asks again
 	}
 	r.ask()
@@ -127,6 +131,9 @@ func (r *replica) do(a partition.Action, p []byte) {
 				err = r.remember(p)
 				r.requestSync()
 			}
+		}
+		if err == nil {
+			r.follower.Copied(a, len(p), r.state(), &r.tail)
 		}
 		r.setHighWatermark(a.HighWatermark)
 		if err == nil && a.LogStart > r.log.Start() {

@@ -23,6 +23,7 @@ type replica struct {
 	checked int64
 
 	view     partition.View
+	tail     partition.Tail
 	leader   *partition.Leader
 	follower *partition.Follower
 	asking   uint64 // the question that is on its way, 0 for none
@@ -201,6 +202,7 @@ func (r *replica) advanceStart(to int64) {
 func (r *replica) state() partition.LogState {
 	return partition.LogState{
 		Start: r.log.Start(), End: r.log.End(), HighWatermark: r.log.HighWatermark(), LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
+		Eligible: r.view.Eligible(r.n.id),
 	}
 }
 
@@ -238,7 +240,7 @@ func (r *replica) newRole() {
 	case metadata.NoBroker:
 	default:
 		r.follower = &partition.Follower{Epoch: r.view.LeaderEpoch}
-		r.do(r.follower.Begin(r.state()), nil)
+		r.do(r.follower.Begin(r.state(), &r.tail), nil)
 		r.ask()
 	}
 }
@@ -248,7 +250,8 @@ func (r *replica) lead() {
 	l, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: r.n.self(), View: r.view,
 		End: r.log.End(), Counted: r.counted(), HighWatermark: r.log.HighWatermark(),
-		MaxLag: r.n.w.o.MaxLag, Now: r.n.mono(),
+		MaxLag: r.n.w.o.MaxLag, FetchWait: fetchWait, Now: r.n.mono(),
+		Tail: &r.tail, LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
 	})
 	r.leader = l
 	r.n.w.checkLeader(r)
@@ -373,7 +376,7 @@ func (r *replica) sync() {
 
 // append is a produce. done is told the first offset, at once or when the acknowledgement is due.
 func (r *replica) append(b batch.Batch, acks int8, done func(offset int64, err error)) {
-	if r.leader == nil {
+	if r.leader == nil || r.leader.Verifying(r.n.mono()) {
 		done(-1, errNotLeader)
 		return
 	}

@@ -1,0 +1,95 @@
+package partition
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// A leader that cannot receive does not learn that it was replaced. The fetches of its followers confirm that it still
+// leads. The metadata quorum plays no part in this, so losing the quorum stops no reader.
+
+// Session is the fetch session through which a follower follows a partition. An idle partition is not repeated in each
+// fetch, so every fetch of the session counts for it.
+type Session interface {
+	// Active returns the latest time at which the follower certainly still followed. That is not when its fetch arrived: the
+	// fetch may have waited in a socket while this process stood still.
+	Active() time.Time
+}
+
+// ActiveAt is a Session that consists of one fetch, or has ended.
+type ActiveAt time.Time
+
+// Active implements Session.
+func (a ActiveAt) Active() time.Time { return time.Time(a) }
+
+// confirmWindow returns how long a fetch confirms a leadership, given replica.fetch.wait.max.ms. Two seconds is the time
+// after which the controller fences a silent broker.
+func confirmWindow(fetchWait time.Duration) time.Duration { return max(2*time.Second, 3*fetchWait) }
+
+// Confirmed reports whether enough of the ISR fetched recently: so many, the leader included, that the rest is smaller
+// than min.insync.replicas. A new leadership is confirmed for one window to begin with.
+func (l *Leader) Confirmed(now time.Time) bool {
+	if l.Verifying(now) {
+		return false
+	}
+	since := now.Add(-l.confirmWindow)
+	if l.began.After(since) || mutant.On(24) {
+		return true
+	}
+	silent := 0
+	for i := range l.followers {
+		if f := &l.followers[i]; f.committed && !f.activeSince(since) {
+			silent++
+		}
+	}
+	return silent < max(1, l.view.bar())
+}
+
+// ConfirmedSince reports whether no other leader can have committed anything before t. Either no other leader can exist,
+// because all eligible replicas followed this one at t or later, or too few replicas did not to make an ISR.
+func (l *Leader) ConfirmedSince(t time.Time) bool {
+	if l.unverified() || l.successor() != nil {
+		return false
+	}
+	silent, mayLead := 0, false
+	for i := range l.followers {
+		if f := &l.followers[i]; !f.activeSince(t) {
+			silent++
+			mayLead = mayLead || f.proposed || l.view.Eligible(f.broker)
+		}
+	}
+	return !mayLead || silent < l.view.bar() || mutant.On(25)
+}
+
+// ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile: the followers that it needs are fetching.
+func (l *Leader) ConfirmsSoon(now time.Time) bool {
+	since := now.Add(-l.confirmWindow)
+	return l.began.After(since) || l.ConfirmedSince(since)
+}
+
+// Left records that a follower no longer follows through session s. It does not join the ISR before it has fetched again:
+// its log may have failed.
+func (l *Leader) Left(id metadata.BrokerID, s Session) {
+	if f := l.follower(id); f != nil && f.session == s {
+		f.session, f.left = ActiveAt(s.Active()), true
+	}
+}
+
+func (f *follower) activeSince(t time.Time) bool {
+	return f.session != nil && !f.session.Active().Before(t) || f.before.After(t)
+}
+
+// use switches to the session of a fetch. What an earlier session confirmed remains.
+func (f *follower) use(s Session) {
+	if f.session != nil && f.session != s && f.session.Active().After(f.before) {
+		f.before = f.session.Active()
+	}
+	f.session, f.left = s, false
+}
+
+// silentFor reports whether nothing has come from the follower for longer than d.
+func (f *follower) silentFor(d time.Duration, now time.Time) bool {
+	return now.Sub(f.fetchedAt) > d && !f.activeSince(now.Add(-d))
+}

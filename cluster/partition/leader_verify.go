@@ -1,0 +1,110 @@
+package partition
+
+import (
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// A leader may lack committed records without knowing it. Every member of the ISR and the ELR has them all, so the leader
+// compares its log with each member's first fetch, and hands the leadership over to a member that is ahead.
+
+const (
+	// verifyWait is how long a leader with an unverified tail waits for the other eligible replicas to fetch.
+	verifyWait = 2 * time.Second
+	// longerLogWait is how long it spares an ineligible replica whose log is longer. That replica cannot lead. Once it has
+	// truncated and joined the ISR, the eligible replicas that are still down lose their place and truncate too.
+	longerLogWait = 30 * time.Second
+)
+
+// verification is a leadership's progress in checking its own log.
+type verification struct {
+	tail      *Tail     // the replica's; the first matching fetch of an eligible replica verifies it
+	initial   Tail      // when the leadership began
+	sawLonger time.Time // when an ineligible replica first showed a longer log; zero: never
+}
+
+// surplus is what an eligible follower has that the leader lacks.
+type surplus int
+
+const (
+	noSurplus        surplus = iota
+	maybeCommitted           // records that an unverified leader may have lost
+	committedRecords         // records below the follower's high watermark
+)
+
+// spares reports whether a follower must keep its log as it is for now. a is the answer that it would get otherwise.
+func (l *Leader) spares(f *follower, x Fetch, a Answer, now time.Time) bool {
+	v := &l.verification
+	agreed := x.End // the offset up to which both logs may agree
+	switch {
+	case a.Diverging != nil:
+		agreed = a.Diverging.End
+	case a.Failure == OutOfRange:
+		agreed = min(agreed, a.LeaderEnd)
+	}
+	longer := a.Diverging != nil && v.initial.shorterThan(a.To)
+	if !l.view.Eligible(f.broker) {
+		if !longer || !l.unverified() || mutant.On(23) {
+			return false
+		}
+		if v.sawLonger.IsZero() {
+			v.sawLonger = now
+		}
+		return now.Sub(v.sawLonger) < longerLogWait
+	}
+	switch {
+	case f.end >= 0: // a late request: its log has matched since
+	case x.HighWatermark > agreed && !mutant.On(21):
+		f.surplus = committedRecords
+	case longer:
+		f.surplus = maybeCommitted
+	}
+	return f.surplus != noSurplus
+}
+
+// unverified reports whether the tail is unverified and some other replica could verify it.
+func (l *Leader) unverified() bool {
+	return !l.verification.tail.Verified() && len(l.view.ISR)+len(l.view.ELR) > 1
+}
+
+// successor returns a follower that is ahead of the leader and may lead; nil if there is none.
+func (l *Leader) successor() *follower {
+	for i := range l.followers {
+		if f := &l.followers[i]; f.surplus != noSurplus && f.mayJoin && l.view.Eligible(f.broker) {
+			return f
+		}
+	}
+	return nil
+}
+
+// Verifying reports whether the leader must refuse appends: it is handing over, or it began with an unverified tail and
+// still waits for other replicas to fetch. The ISR does not change meanwhile.
+func (l *Leader) Verifying(now time.Time) bool {
+	if l.successor() != nil {
+		return true
+	}
+	if l.verification.initial.Verified() || now.Sub(l.began) >= verifyWait {
+		return false
+	}
+	return l.unverified() || slices.ContainsFunc(l.followers, func(f follower) bool {
+		return f.committed && f.mayJoin && f.end < 0
+	})
+}
+
+// handOver proposes a follower as the leader. The old leader stays in the ISR unless it is known to lack committed
+// records: a longer log usually holds only records that were in flight.
+func (l *Leader) handOver(to *follower) *Proposal {
+	successor := Member{Broker: to.broker, Incarnation: to.incarnation}
+	p := &Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Successor: &successor}
+	for _, id := range l.view.Replicas {
+		switch f := l.follower(id); {
+		case f == nil && to.surplus != committedRecords:
+			p.ISR = append(p.ISR, l.self)
+		case f != nil && (f.committed || f == to):
+			p.ISR = append(p.ISR, Member{Broker: id, Incarnation: f.incarnation})
+		}
+	}
+	return p
+}

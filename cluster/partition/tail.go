@@ -1,0 +1,39 @@
+package partition
+
+import "github.com/karstlog/karst/internal/mutant"
+
+// Tail records whether the end of a replica's log has been compared with another replica's since an unclean stop.
+// Recovery cannot detect a file that was truncated exactly between two batches; only such a comparison can.
+//
+// A Tail outlives leader epochs. The zero Tail is verified.
+type Tail struct {
+	unverified bool
+	led        bool     // the replica has led since it last followed
+	inherited  EpochEnd // with led: the log's last epoch and end before the replica's own appends
+}
+
+// UnverifiedTail returns the Tail of a log that was recovered after an unclean stop, or recreated empty.
+func UnverifiedTail() Tail { return Tail{unverified: !mutant.On(22)} }
+
+// Verified reports whether the log is known to lack nothing at its end.
+func (t Tail) Verified() bool { return !t.unverified }
+
+// lead records where the log ends when a leadership begins.
+func (t *Tail) lead(log EpochEnd) {
+	if t.unverified && !t.led {
+		t.led, t.inherited = true, log
+	}
+}
+
+// shorterThan reports whether the log behind q is longer than the inherited one: by last epoch, then by end offset.
+func (t Tail) shorterThan(q Question) bool {
+	return t.led && (q.LastEpoch > t.inherited.Epoch || q.LastEpoch == t.inherited.Epoch && q.From > t.inherited.End)
+}
+
+// Copied updates the log's Tail after an Append action that wrote the given number of bytes. A follower is verified once
+// it has the leader's high watermark and everything from before the leader's epoch.
+func (f Follower) Copied(a Action, bytes int, log LogState, tail *Tail) {
+	if log.End >= a.HighWatermark && (bytes == 0 || log.LastEpoch == f.Epoch) {
+		*tail = Tail{}
+	}
+}

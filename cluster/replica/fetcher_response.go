@@ -1,0 +1,155 @@
+package replica
+
+import (
+	"errors"
+	"log/slog"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage"
+)
+
+// handle does what an answer about one partition asks for.
+func (s *session) handle(res *protocol.FollowedPartition) {
+	f := s.f
+	f.mu.Lock()
+	d := f.mu.parts[partitionKey{res.TopicID, res.Index}]
+	var asked partition.Question
+	if d != nil {
+		asked = d.asked
+	}
+	f.mu.Unlock()
+	if d == nil {
+		return
+	}
+	a := partition.Answer{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}
+	switch {
+	case res.ErrorCode == kerr.OffsetOutOfRange.Code:
+		a.Failure = partition.OutOfRange
+	case res.ErrorCode != 0:
+		a.Failure = partition.Elsewhere
+	case res.HasDiverging:
+		if err := d.p.loadable(); err != nil {
+			s.failed(d, err)
+			return
+		}
+		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
+	}
+	action := d.machine.Answered(a, d.p.logState(), d.p.endOf)
+	if action.Kind == partition.Refuse {
+		s.refuse(d, action.To)
+	}
+	if action.Kind == partition.Wait || action.Kind == partition.Refuse {
+		f.later(d)
+		return
+	}
+	if err := s.act(d, action, res.Records); err != nil {
+		s.failed(d, err)
+		return
+	}
+	if len(res.Records) > 0 && d.p.slows() {
+		t, now := &d.p.env.following, d.p.env.mono()
+		t.took(len(res.Records), now)
+		if pause := t.pause(now); pause > 0 {
+			f.pause(d, pause)
+			return
+		}
+	}
+	if len(res.Records) > 0 || action.Kind != partition.Append {
+		f.again(d)
+	}
+}
+
+// refuse reports, once, that the leader lacks committed records from an offset on.
+func (s *session) refuse(d *followed, from int64) {
+	hw := d.p.log.HighWatermark()
+	if d.p.ahead.Swap(&Difference{From: from, To: hw, Leader: s.f.source}) == nil {
+		s.logger(d).Error("in-sync follower refuses to truncate committed records that its leader lacks",
+			"offset", from, "high_watermark", hw)
+	}
+}
+
+// act does to the log what the machine decided.
+func (s *session) act(d *followed, a partition.Action, records []byte) error {
+	log, epoch := d.p.log, int32(d.machine.Epoch)
+	if d.p.ahead.Load() != nil {
+		d.p.ahead.Store(nil)
+	}
+	switch a.Kind {
+	case partition.Append:
+		return s.copy(d, a, records)
+	case partition.Truncate:
+		s.f.all.truncated.Add(1)
+		logger := s.logger(d).With("from", log.End(), "to", a.To, "high_watermark", log.HighWatermark())
+		if a.Loses {
+			s.f.all.lost.Add(1)
+			logger.Error("follower truncates committed records that its leader lacks")
+		} else {
+			logger.Info("follower's log is cut to where it agrees with the leader's")
+		}
+		return log.TruncateIn(epoch, a.To)
+	case partition.Restart:
+		s.f.all.truncated.Add(1)
+		s.logger(d).Warn("follower's log is before the leader's and begins anew", "end", log.End(), "offset", a.To)
+		return log.TruncateAllIn(epoch, a.To)
+	}
+	return nil
+}
+
+// copy appends the leader's records, and takes over its high watermark and log start.
+func (s *session) copy(d *followed, a partition.Action, records []byte) error {
+	log := d.p.log
+	start := log.Start()
+	if len(records) > 0 {
+		_, err := log.CopyIn(int32(d.machine.Epoch), records)
+		if _, full := errors.AsType[*storage.FullError](err); full { // deleted records may be what makes room
+			return errors.Join(err, d.p.followStart(a.LogStart))
+		}
+		if err != nil {
+			return err
+		}
+		if d.p.Settings().Log.Fsync {
+			d.p.env.requestSync(log)
+		}
+	}
+	if err := d.p.learned(d.machine, a, len(records)); err != nil {
+		return err
+	}
+	if log.Start() > start { // the leader waits for it
+		s.f.again(d)
+	}
+	return nil
+}
+
+func (s *session) logger(d *followed) *slog.Logger {
+	return s.f.all.set.logger.With("topic", d.p.Topic(), "partition", d.p.Index(), "broker", s.f.source, "epoch", d.machine.Epoch)
+}
+
+// failed treats what went wrong with one partition; the others go on.
+func (s *session) failed(d *followed, err error) {
+	var off *storage.OfflineError
+	var damaged *storage.CorruptError
+	var late *storage.ContinuityError
+	var stale *storage.StaleEpochError
+	var bad *batch.CorruptError
+	log := s.logger(d)
+	switch {
+	case errors.As(err, &off), errors.As(err, &damaged):
+		d.p.fail(offline(d.p, err))
+		s.f.all.drop(d.p)
+		return
+	case errors.As(err, &late): // the answer to a question that was asked twice
+		s.f.again(d)
+		return
+	case errors.As(err, &stale): // another leadership has begun; or the leader sends what is older than the log
+	case errors.As(err, &bad):
+		log.Error("leader sent a damaged batch", "err", err)
+	default:
+		log.Warn("replica cannot be written", "err", err)
+	}
+	s.f.later(d)
+}
