@@ -143,18 +143,6 @@ func (n *Node) Handler() http.Handler {
 
 func (n *Node) enter(phase string) { n.phase.Store(&phase) }
 
-func (n *Node) notReady() []string {
-	var reasons []string
-	if p := n.phase.Load(); p != nil {
-		reasons = append(reasons, *p)
-	} else if offline := n.dirs.Offline(); len(offline) > 0 {
-		for _, path := range offline {
-			reasons = append(reasons, "log directory "+path+" is offline")
-		}
-	}
-	return reasons
-}
-
 // Run builds the parts in order, serves until ctx ends, and stops them in reverse. An error is why the node did not come
 // up or could not go on; a stop that leaves nothing undone returns nil.
 func (n *Node) Run(ctx context.Context) (err error) {
@@ -225,63 +213,6 @@ func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 	return n.form(ctx)
 }
 
-// openLogs opens the log directories and everything in them that the image knows.
-func (n *Node) openLogs(ctx context.Context, parts *stages) error {
-	n.enter("recovering partitions")
-	before, existing := n.quorum.Image().Broker(n.id)
-	if existing && before.RaftServer != "" {
-		existing = before.RaftServer == n.quorum.ServerID() // else it was another, whose data is lost
-	}
-	c := n.settingsAtStart().Storage
-	dirs, err := storage.OpenDirs(storage.DirsOptions{
-		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id), Existing: existing, Incarnation: n.incarnation,
-		Wall: n.o.Wall, Logger: n.log, Registerer: n.registry,
-		RecoveryThreads: c.RecoveryThreads, RetentionInterval: c.RetentionCheckInterval, DirsLimits: dirsLimits(c),
-		OnSynced:              func(l *storage.Log, _ int64) { n.set.Synced(l) },
-		OnDamaged:             func(l *storage.Log, d storage.Damage) { n.set.Damaged(l, d) },
-		OnSound:               func(ctx context.Context, l *storage.Log, s storage.Sum) { n.set.Compare(ctx, l, s) },
-		HighWatermarkInterval: c.HighWatermarkInterval, RecoveryPointInterval: c.RecoveryPointInterval,
-		Cleaner: cleaner(c.Cleaner), Ballast: 16 << 20,
-		Scrub: storage.ScrubOptions{Interval: c.ScrubInterval, BytesPerSecond: c.ScrubBytesPerSecond},
-	})
-	if err != nil {
-		return err
-	}
-	n.dirs = dirs
-	parts.onStop("log directories", dirs.Close)
-	if err := n.openMembership(); err != nil {
-		return err
-	}
-	n.set = replica.NewSet(n.replicaOptions())
-	parts.start("log directories", dirs.Run, nil)
-	return nil
-}
-
-func dirsLimits(c config.Storage) storage.DirsLimits {
-	return storage.DirsLimits{FlushInterval: c.FlushInterval, Stall: c.DiskStall, Reserve: reserve(c.DiskReserve), Cordoned: c.Cordoned}
-}
-
-func cleaner(c config.Cleaner) storage.CleanerOptions {
-	o := storage.CleanerOptions{
-		Threads: c.Threads, DedupeBytes: c.DedupeBytes, LoadFactor: c.LoadFactor, BytesPerSecond: c.BytesPerSecond, Backoff: c.Backoff,
-	}
-	if !c.Enable {
-		o.Threads = 0
-	}
-	return o
-}
-
-func reserve(r config.Reserve) storage.DiskReserve {
-	const most = 10 << 30
-	switch {
-	case r.Percent > 0:
-		return storage.DiskReserve{Percent: r.Percent, MaxBytes: most}
-	case r.Bytes > 0:
-		return storage.DiskReserve{MaxBytes: r.Bytes}
-	}
-	return storage.DiskReserve{MaxBytes: -1}
-}
-
 // listen binds the listeners, so that the addresses are known; nobody is served yet.
 func (n *Node) listen(_ context.Context, parts *stages) error {
 	c := n.o.Config
@@ -315,30 +246,6 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		return n.serveBrokers(parts)
 	}
 	return nil
-}
-
-// join registers this broker and waits until its partitions are in their roles.
-func (n *Node) join(ctx context.Context, parts *stages) error {
-	b := metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.o.Config.Rack, Endpoints: n.endpoints()}
-	if n.member != nil {
-		n.enter("registering")
-		b.ClusterAddr, b.RaftServer = n.member.addr, n.quorum.ServerID()
-		parts.onStop("cluster", n.goodbye)
-	}
-	if err := n.cluster.Register(ctx, b); err != nil {
-		return errors.Join(fmt.Errorf("register: %w", err), n.server.Close())
-	}
-	n.enter("recovering partitions")
-	parts.start("partitions", n.set.Run, nil)
-	if err := n.set.WaitApplied(ctx, n.quorum.Image().Index()); err != nil {
-		return errors.Join(err, n.server.Close())
-	}
-	parts.start("groups", n.groups.Run, nil)
-	n.applySettings(n.quorum.Image())
-	parts.start("settings", n.followSettings, nil)
-	parts.start("transactions", n.txns.Run, nil)
-	// The image is that of the last commit: what it does not know was deleted.
-	return n.set.SetStraysAside()
 }
 
 // endpoints are what clients are told, by listener; a port that was to be chosen is the chosen one.
