@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 // session is what a command has of the outside: streams, environment and clock. Tests make their own.
@@ -40,10 +40,7 @@ func newSession() *session {
 	}
 }
 
-func isTerminal(f *os.File) bool {
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
-}
+func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
 // flush hands what was printed to stdout. A reader that went away (kctl ... | head) is an end, not a failure.
 func (s *session) flush() error {

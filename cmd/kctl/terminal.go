@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 const (
@@ -16,11 +16,11 @@ const (
 
 // terminalColumns returns the width of the terminal behind f, or 0 if f is not a terminal.
 func terminalColumns(f *os.File) int {
-	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	columns, _, err := term.GetSize(int(f.Fd()))
 	if err != nil {
 		return 0
 	}
-	return int(size.Col)
+	return columns
 }
 
 // width is the number of columns to wrap text at: $COLUMNS, else the terminal's width, else 80.

@@ -1,0 +1,97 @@
+package textfile
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"strings"
+	"unicode/utf8"
+
+	"gopkg.in/yaml.v3"
+)
+
+// YAML decodes every document of a file that is not empty. Field names match in any letter case; unknown ones are errors.
+func YAML[T any](text []byte) ([]T, error) {
+	if !utf8.Valid(text) {
+		return nil, ErrNotUTF8
+	}
+	var out []T
+	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var document yaml.Node
+		if err := d.Decode(&document); errors.Is(err, io.EOF) {
+			return out, nil
+		} else if err != nil {
+			return nil, yamlError(err, text)
+		}
+		root := document.Content[0]
+		if isNull(root) {
+			continue
+		}
+		if err := (&shape{tag: "yaml"}).verify(root, reflect.TypeFor[T]()); err != nil {
+			return nil, err
+		}
+		var v T
+		if err := root.Decode(&v); err != nil {
+			return nil, yamlError(err, nil)
+		}
+		out = append(out, v)
+	}
+}
+
+func yamlError(err error, text []byte) error {
+	cause := strings.TrimPrefix(err.Error(), "yaml: ")
+	if bytes.Contains(text, []byte("\n\t")) {
+		cause += "; indent with spaces, not tabs"
+	}
+	return errors.New("not valid YAML: " + cause)
+}
+
+// JSON decodes one document that begins on the given line. A field tagged `required:"true"` must be present. An unknown
+// field is only a warning, because Kafka's tools ignore it and other programs add their own.
+func JSON[T any](text []byte, line int, v *T, warn Warn) error {
+	if !utf8.Valid(text) {
+		return ErrNotUTF8
+	}
+	if bad, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage))); ok {
+		return fmt.Errorf("line %d: %w", line+bytes.Count(text[:min(int(bad.Offset), len(text))], []byte("\n")), jsonError(bad))
+	}
+	tree := jsonTree{decoder: json.NewDecoder(bytes.NewReader(text)), text: text, line: line}
+	tree.decoder.UseNumber()
+	if err := (&shape{tag: "json", warn: warn}).verify(tree.node(), reflect.TypeFor[T]()); err != nil {
+		return err
+	}
+	return json.Unmarshal(text, v)
+}
+
+// jsonTree converts valid JSON to YAML's nodes, which have line numbers, so that one check serves both formats.
+type jsonTree struct {
+	decoder *json.Decoder
+	text    []byte
+	offset  int64
+	line    int // at offset
+}
+
+func (t *jsonTree) node() *yaml.Node {
+	token, _ := t.decoder.Token()
+	t.line += bytes.Count(t.text[t.offset:t.decoder.InputOffset()], []byte("\n"))
+	t.offset = t.decoder.InputOffset()
+	n := &yaml.Node{Kind: yaml.ScalarNode, Line: t.line, Value: fmt.Sprint(token)}
+	switch token.(type) {
+	case nil:
+		n.Tag = "!!null"
+	case string:
+		n.Tag = "!!str"
+	case json.Delim:
+		if n.Kind = yaml.MappingNode; n.Value == "[" {
+			n.Kind = yaml.SequenceNode
+		}
+		for t.decoder.More() {
+			n.Content = append(n.Content, t.node())
+		}
+		_, _ = t.decoder.Token() // the closing bracket
+	}
+	return n
+}
