@@ -55,8 +55,8 @@ func checkBolt(path string) error {
 		return err
 	}
 	defer f.Close()
-	if err := vfs.LockShared(f); err != nil {
-		return &LockedError{path} // bbolt locks the same way; what it is writing would look damaged
+	if err := awaitLock(path, func() error { return vfs.LockShared(f) }); err != nil {
+		return err // bbolt locks the same way; what it is writing would look damaged
 	}
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
@@ -74,8 +74,10 @@ func (c *boltCheck) readMeta() (boltMeta, error) {
 	var best boltMeta
 	for _, at := range append([]int64{0}, pageSizes()...) {
 		var b [boltHeader + 64]byte
-		if _, err := c.file.ReadAt(b[:], at); err != nil {
+		if _, err := c.file.ReadAt(b[:], at); errors.Is(err, io.EOF) {
 			continue // the file is shorter
+		} else if err != nil {
+			return best, err
 		}
 		m, ok := parseBoltMeta(b[boltHeader:])
 		if ok && (at == 0 || at == m.pageSize) && m.version >= best.version {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -380,14 +381,25 @@ func TestMostlyFreeFileIsCompacted(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(store.DeleteRange(1, 38), s.SetUint64(termKey, 9), s.Close()); err != nil {
+	if err := errors.Join(s.DeleteRange(1, 38), s.SetUint64(termKey, 9), s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	before, err := os.Stat(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err = openBolt(path, 32<<20)
+	// A directory in the way makes compaction fail, as a full disk does.
+	if err := os.MkdirAll(filepath.Join(path+compactSuffix, "x"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	logger := slog.New(slog.DiscardHandler)
+	if s, err = openBolt(path, 32<<20, logger); err != nil {
+		t.Fatalf("a failed compaction refuses the start: %v", err)
+	}
+	if err := errors.Join(s.Close(), os.RemoveAll(path+compactSuffix)); err != nil {
+		t.Fatal(err)
+	}
+	s, err = openBolt(path, 32<<20, logger)
 	if err != nil {
 		t.Fatal(err)
 	}

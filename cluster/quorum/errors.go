@@ -1,7 +1,10 @@
 package quorum
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"syscall"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -19,6 +22,15 @@ func (e *DamageError) Error() string {
 }
 
 func (e *DamageError) Unwrap() error { return e.Err }
+
+// readFailure is a *DamageError unless the operating system failed to read a file that exists. The difference matters:
+// people delete what is reported as damaged.
+func readFailure(path string, err error) error {
+	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s cannot be read: %w", path, err)
+	}
+	return &DamageError{Path: path, Err: err}
+}
 
 // IdentityError says that the directory belongs to another node, or its node is none of the cluster's servers.
 type IdentityError struct{ Dir, Want, Have string }

@@ -264,16 +264,16 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.asked }
 
 // RequestVote is part of raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestVoteRequest, a *raft.RequestVoteResponse) error {
-	if t.log.stalled.Load() {
-		return &StallError{Path: t.log.path, After: t.log.timeout}
+	if t.log.watch.stalled() {
+		return &StallError{Path: t.log.path, After: t.log.watch.timeout}
 	}
 	return t.NetworkTransport.RequestVote(id, to, q, a)
 }
 
 // RequestPreVote is part of raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, a *raft.RequestPreVoteResponse) error {
-	if t.log.stalled.Load() {
-		return &StallError{Path: t.log.path, After: t.log.timeout}
+	if t.log.watch.stalled() {
+		return &StallError{Path: t.log.path, After: t.log.watch.timeout}
 	}
 	return t.NetworkTransport.RequestPreVote(id, to, q, a)
 }

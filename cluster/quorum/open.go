@@ -7,23 +7,22 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
-	bberrors "go.etcd.io/bbolt/errors"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
 const (
-	boltName     = "raft.db"
-	serverIDName = "server-id"
-	snapshotsDir = "snapshots" // as raft names it
+	boltName      = "raft.db"
+	compactSuffix = ".compact"
+	serverIDName  = "server-id"
+	snapshotsDir  = "snapshots" // as raft names it
 	// lockTimeout is how long another process may take to let go of the log.
 	lockTimeout = 250 * time.Millisecond
 	// mapBytes are reserved as addresses, not as memory: a mapping that never has to move never waits for a reader.
@@ -37,10 +36,13 @@ var termKey = []byte("CurrentTerm")
 
 // open sets up the parts that Run works with.
 func (q *Quorum) open() error {
+	path := filepath.Join(q.o.Dir, boltName)
 	q.log = &logStore{
-		path: filepath.Join(q.o.Dir, boltName), timeout: q.o.StoreTimeout, fatal: q.fail, stored: q.metrics.store, added: q.news,
+		watch: watchdog{path: path, timeout: q.o.StoreTimeout, fatal: q.fail, logger: q.o.Logger},
+		path:  path, stored: q.metrics.store, added: q.news,
 		jobs: make(chan *storeJob), done: make(chan struct{}), exited: make(chan struct{}),
 	}
+	q.SetStallLimit(q.o.StallLimit)
 	var err error
 	if q.o.Dir == "" {
 		err = q.openMemory()
@@ -75,10 +77,19 @@ func (q *Quorum) open() error {
 	return q.bootstrap(index)
 }
 
-// checkTerm: a server's term is never behind that of its entries. One that were would vote for what is past.
-func (q *Quorum) checkTerm(last, snapshot uint64) error {
+// storedTerm is the term on disk, 0 if there is none.
+func (q *Quorum) storedTerm() (uint64, error) {
 	term, err := q.stable.GetUint64(termKey)
 	if err != nil && err.Error() != raftboltdb.ErrKeyNotFound.Error() {
+		return 0, err
+	}
+	return term, nil
+}
+
+// checkTerm: a server's term is never behind that of its entries. One that were would vote for what is past.
+func (q *Quorum) checkTerm(last, snapshot uint64) error {
+	term, err := q.storedTerm()
+	if err != nil {
 		return err
 	}
 	newest := snapshot
@@ -165,15 +176,16 @@ func (q *Quorum) openDisk() error {
 	if err != nil {
 		return err
 	}
-	if info, err := os.Stat(q.log.path); known && (err != nil || info.Size() == 0) {
+	if info, err := os.Stat(q.log.path); known && (errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0) {
 		return &DamageError{Path: q.log.path, Err: errors.New("the file is gone, but " + serverIDName + " is there")}
 	}
-	store, err := openBolt(q.log.path, compactBytes)
+	store, err := openBolt(q.log.path, compactBytes, q.o.Logger)
 	if err != nil {
 		return err
 	}
 	q.log.LogStore, q.stable, q.log.closer = store, store, store.Close
 	q.metrics.bolt = store.Stats
+	q.removeUnfinished()
 	if q.snaps, err = raft.NewFileSnapshotStoreWithLogger(q.o.Dir, retainSnapshots, raftLogger(q.o.Logger)); err != nil {
 		return err
 	}
@@ -181,6 +193,22 @@ func (q *Quorum) openDisk() error {
 		return nil
 	}
 	return q.newServerID()
+}
+
+// removeUnfinished deletes what an interrupted snapshot or compaction left behind. The caller holds the log's lock.
+func (q *Quorum) removeUnfinished() {
+	paths := []string{q.log.path + compactSuffix}
+	entries, _ := os.ReadDir(filepath.Join(q.o.Dir, snapshotsDir)) // restore reports an unreadable directory
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), ".tmp") {
+			paths = append(paths, filepath.Join(q.o.Dir, snapshotsDir, e.Name()))
+		}
+	}
+	for _, path := range paths {
+		if err := os.RemoveAll(path); err != nil {
+			q.o.Logger.Warn("an unfinished file of the metadata log cannot be removed", "err", err)
+		}
+	}
 }
 
 // knownServerID reads the file that says whose directory this is. There is none before the first start has come so far.
@@ -246,92 +274,10 @@ func syncDir(path string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
-// openBolt opens the log's file, after writing it anew when it has at least large bytes and is mostly free.
-func openBolt(path string, large int64) (*raftboltdb.BoltStore, error) {
-	store, err := openBoltStore(path)
-	if err != nil {
-		return nil, err
+	if err = d.Sync(); errors.Is(err, syscall.EINVAL) { // the file system cannot sync directories
+		err = nil
 	}
-	info, err := os.Stat(path)
-	if err != nil || info.Size() < large {
-		return store, err
-	}
-	free := int64(store.Stats().FreePageN) * int64(os.Getpagesize())
-	if free < info.Size()/4*3 {
-		return store, nil
-	}
-	if err := store.Close(); err != nil {
-		return nil, err
-	}
-	if err := compact(path); err != nil {
-		return nil, fmt.Errorf("compact %s: %w", path, err)
-	}
-	return openBoltStore(path)
-}
-
-func openBoltStore(path string) (store *raftboltdb.BoltStore, err error) {
-	if err := checkBolt(path); errors.As(err, new(*LockedError)) {
-		return nil, err
-	} else if err != nil {
-		return nil, &DamageError{Path: path, Err: err}
-	}
-	err = guard(func() (err error) {
-		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions()})
-		return err
-	})
-	switch {
-	case errors.Is(err, bberrors.ErrTimeout):
-		return nil, &LockedError{path}
-	case err != nil && !errors.As(err, new(*os.PathError)):
-		return nil, &DamageError{Path: path, Err: err}
-	}
-	return store, err
-}
-
-// boltOptions: the list of free pages is not written with each commit but found again at start.
-func boltOptions() *bbolt.Options {
-	return &bbolt.Options{
-		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: mapBytes,
-	}
-}
-
-// compact copies what is in use into a new file and puts it in place of the old one.
-func compact(path string) error {
-	tmp := path + ".compact"
-	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	from, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, ReadOnly: true})
-	if err != nil {
-		return err
-	}
-	to, err := bbolt.Open(tmp, 0o600, boltOptions())
-	if err != nil {
-		return errors.Join(err, from.Close())
-	}
-	err = guard(func() error { return bbolt.Compact(to, from, 8<<20) })
-	if err = errors.Join(err, to.Sync(), to.Close(), from.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp, path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(path))
-}
-
-// guard runs f, which reads pages that may be damaged: bbolt panics on those, and a file that is shorter than its pages
-// say is a fault of the mapping.
-func guard(f func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("read: %v", p)
-		}
-	}()
-	return f()
+	return errors.Join(err, d.Close())
 }
 
 // restored is a snapshot; its index is 0 when there is none.
@@ -357,16 +303,19 @@ func (q *Quorum) restore() (restored, error) {
 	}
 	path := filepath.Join(q.o.Dir, snapshotsDir, newest)
 	if len(list) == 0 || list[0].ID != newest {
+		if _, err := os.ReadFile(filepath.Join(path, "meta.json")); err != nil {
+			return restored{}, readFailure(path, err)
+		}
 		return restored{}, &DamageError{Path: path, Err: errors.New("its description cannot be read")}
 	}
 	meta, r, err := q.snaps.Open(newest)
 	if err != nil {
-		return restored{}, &DamageError{Path: path, Err: err}
+		return restored{}, readFailure(path, err)
 	}
 	defer r.Close()
 	head, im, err := readSnapshot(r)
 	if err != nil {
-		return restored{}, &DamageError{Path: path, Err: err}
+		return restored{}, readFailure(path, err)
 	}
 	if im.Index() > meta.Index {
 		return restored{}, &DamageError{Path: path, Err: fmt.Errorf("image of %d in a snapshot of %d", im.Index(), meta.Index)}
@@ -406,8 +355,8 @@ func (q *Quorum) bootstrap(snapshot uint64) error {
 	if err != nil || last > 0 || snapshot > 0 || q.o.Network != nil && len(q.o.Bootstrap) == 0 {
 		return err
 	}
-	term, err := q.stable.GetUint64(termKey)
-	if err != nil && err.Error() != raftboltdb.ErrKeyNotFound.Error() {
+	term, err := q.storedTerm()
+	if err != nil {
 		return err
 	}
 	if term > 1 {

@@ -38,6 +38,7 @@ const (
 	retainSnapshots   = 2
 
 	defaultStoreTimeout = 5 * time.Second
+	defaultStallLimit   = time.Minute
 	stopTimeout         = 900 * time.Millisecond
 	handOverTimeout     = 600 * time.Millisecond
 	arriveTimeout       = 200 * time.Millisecond
@@ -61,10 +62,11 @@ type Options struct {
 	// Fatal is called once, from any goroutine, when this node must not go on: its log is damaged or its disk does not
 	// come back. Run returns the same error, but a process stuck in I/O may not get that far.
 	Fatal func(error)
-	// StoreTimeout is how long one write to the log may take before this node steps down as leader; a second one in a
-	// row is fatal. 0: 5 s.
+	// StoreTimeout is how long one write to the log may take before this node steps down as leader. 0: 5 s.
 	StoreTimeout time.Duration
-	Random       io.Reader // nil: crypto/rand
+	// StallLimit is how long one write may take before it is fatal. 0: 60 s. Neither counts time in which the process did not run.
+	StallLimit time.Duration
+	Random     io.Reader // nil: crypto/rand
 }
 
 // Quorum is this node's part in the metadata log. Open restores the last snapshot; Run applies what came after it.
@@ -233,10 +235,15 @@ func (q *Quorum) handOver() {
 }
 
 func (q *Quorum) start(notify chan<- bool, observed chan raft.Observation) (*raft.Raft, error) {
-	trans := q.transport()
-	node, err := raft.NewRaft(q.config(notify), q.machine, q.log, q.stable, q.snaps, trans)
+	terms, err := q.newTermStore()
 	if err != nil {
-		return nil, &DamageError{Path: q.o.Dir, Err: err}
+		return nil, err
+	}
+	q.log.watch.stopping.Store(false)
+	trans := q.transport()
+	node, err := raft.NewRaft(q.config(notify), q.machine, q.log, terms, q.snaps, trans)
+	if err != nil {
+		return nil, readFailure(q.o.Dir, err)
 	}
 	node.RegisterObserver(observer(observed))
 	halted := make(chan struct{})
@@ -292,6 +299,7 @@ func (q *Quorum) stopNode(node *raft.Raft) error {
 	}
 	stopped := make(chan error, 1)
 	future := node.Shutdown()
+	q.log.watch.stopping.Store(true)
 	if s := q.streams.Swap(nil); s != nil {
 		_ = s.Close() // nothing of Raft waits for a peer any longer
 	}

@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -133,11 +134,12 @@ func TestDiskThatDoesNotComeBackIsFatal(t *testing.T) {
 func TestLateWriteThatWaitedIsNotMade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &hangingStore{LogStore: raft.NewInmemStore()}
-		fatal := 0
 		s := &logStore{
-			LogStore: h, timeout: defaultStoreTimeout, fatal: func(error) { fatal++ }, jobs: make(chan *storeJob),
-			done: make(chan struct{}), exited: make(chan struct{}), stored: newMetrics().store,
+			LogStore: h, jobs: make(chan *storeJob),
+			watch: watchdog{timeout: defaultStoreTimeout, fatal: func(err error) { t.Error(err) }, logger: slog.New(slog.DiscardHandler)},
+			done:  make(chan struct{}), exited: make(chan struct{}), stored: newMetrics().store,
 		}
+		s.watch.limit.Store(int64(defaultStallLimit))
 		s.begin()
 		go s.work()
 		release := h.hang()
@@ -145,9 +147,6 @@ func TestLateWriteThatWaitedIsNotMade(t *testing.T) {
 			if err := s.StoreLog(&raft.Log{Index: i + 1, Term: 1}); !errors.As(err, new(*StallError)) {
 				t.Errorf("write %d: %v", i, err)
 			}
-		}
-		if fatal != 1 {
-			t.Errorf("fatal %d times after two writes", fatal)
 		}
 		release()
 		synctest.Wait()
@@ -176,8 +175,14 @@ func TestFailedWriteStepsDownAndRecovers(t *testing.T) {
 		if err := r.Propose(context.Background(), topic(1)); !errors.As(err, new(*UnknownOutcomeError)) {
 			t.Errorf("got %v", err)
 		}
+		if r.WriteProblem() == nil {
+			t.Error("the failure is not reported")
+		}
 		f.fail(nil)
 		r.create(t, 2, 3)
+		if err := r.WriteProblem(); err != nil {
+			t.Errorf("still reported: %v", err)
+		}
 		if n := r.Image().TopicCount(); n != 2 {
 			t.Errorf("%d topics", n)
 		}

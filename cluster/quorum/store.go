@@ -9,30 +9,32 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/karstlog/karst/internal/mutant"
 )
 
 // logStore is the store of Raft's entries with three things that the plain one lacks:
 //
 //   - a write has a deadline. A leader whose disk hangs would stay leader for ever, since heartbeats do not need the
-//     disk. A write that takes too long fails, so that Raft steps down; a second one in a row is fatal. Should the first
-//     one end after all, its entries are deleted before anything else is written: Raft knows nothing of them.
+//     disk. An overdue write fails, so that Raft steps down. Should it
+//     end after all, its entries are deleted before anything else is written: Raft knows nothing of them.
 //   - an entry carries a checksum in its Extensions, which bbolt's pages do not have.
 //   - it is monotonic: after a snapshot from the leader Raft removes all older entries instead of keeping a gap.
 type logStore struct {
 	raft.LogStore
-	path    string
-	timeout time.Duration
-	fatal   func(error)
-	stored  func(entries int, took time.Duration, err error)
-	added   func() // entries were written; may be nil
-	closer  func() error
+	path   string
+	watch  watchdog
+	stored func(entries int, took time.Duration, err error)
+	added  func() // entries were written; may be nil
+	closer func() error
 
 	jobs    chan *storeJob // to the one goroutine that writes, see work
 	done    chan struct{}
 	exited  chan struct{}
 	working atomic.Bool
 	stuck   atomic.Bool // that goroutine is in a write that does not end
-	stalled atomic.Bool // the last write was given up
+	// truncatedAt is the first index removed from the end of the log; 0 after an append.
+	truncatedAt atomic.Uint64
 
 	// replay holds the entries after the snapshot that open has read and checked, until they are applied: Raft asks for
 	// each of them twice at start.
@@ -50,6 +52,8 @@ type storeJob struct {
 	logs  []*raft.Log
 	err   error
 	done  chan struct{}
+	late  chan struct{} // closed when the write is overdue
+	retry bool          // it must not fail, and has no deadline
 	state atomic.Int32
 }
 
@@ -79,17 +83,19 @@ func (s *logStore) work() {
 }
 
 func (s *logStore) write(job *storeJob) {
-	if job.state.Load() == jobGivenUp {
-		return // it waited for another one that did not end
-	}
-	job.err = s.store(job.logs)
 	defer close(job.done)
+	if job.retry {
+		job.err = s.watch.retry(func() error { return s.store(job.logs) })
+	} else {
+		defer s.watch.start(job.late)()
+		job.err = s.watch.record(s.store(job.logs))
+	}
 	if job.state.CompareAndSwap(jobOpen, jobDone) || job.err != nil {
 		return
 	}
 	first, last := job.logs[0].Index, job.logs[len(job.logs)-1].Index
 	if err := s.LogStore.DeleteRange(first, last); err != nil {
-		s.fatal(fmt.Errorf("delete entries %d to %d, which came late: %w", first, last, err))
+		s.watch.fatal(fmt.Errorf("delete entries %d to %d, which came late: %w", first, last, err))
 	}
 }
 
@@ -108,7 +114,7 @@ func (s *logStore) stop() {
 func (s *logStore) abandon() { s.stuck.Store(true) }
 
 func (s *logStore) close() error {
-	if s.closer == nil || s.stuck.Load() {
+	if s.closer == nil || s.stuck.Load() || s.watch.stalled() {
 		return nil
 	}
 	return s.closer()
@@ -125,7 +131,9 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	if !s.working.Load() {
 		return s.store(logs)
 	}
+	begin := time.Now()
 	err := s.storeInTime(logs)
+	s.stored(len(logs), time.Since(begin), err)
 	if err == nil {
 		s.tail.add(logs)
 		if s.added != nil {
@@ -135,38 +143,34 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// storeInTime hands the write to work and waits no longer than it may take.
+// storeInTime hands the write to work and waits until it ends or is overdue.
+//
+// The append that follows a truncation is the exception. Raft corrects its last index only if that append succeeds, and
+// would otherwise reject the leader's entries for ever (hashicorp/raft issue 163).
 func (s *logStore) storeInTime(logs []*raft.Log) error {
-	begin := time.Now()
-	job := &storeJob{logs: logs, done: make(chan struct{})}
-	deadline := time.NewTimer(s.timeout)
-	defer deadline.Stop()
+	job := &storeJob{logs: logs, done: make(chan struct{}), late: make(chan struct{})}
+	job.retry = s.truncatedAt.Swap(0) == logs[0].Index && !mutant.On(46)
+	stall := &StallError{Path: s.path, After: s.watch.timeout}
+	var busy <-chan time.Time
+	if !job.retry && s.watch.stalled() {
+		busy = time.After(s.watch.timeout)
+	}
 	select {
 	case s.jobs <- job:
-		select {
-		case <-job.done:
-		case <-deadline.C:
-		}
-	case <-deadline.C:
+	case <-busy:
+		return stall
+	case <-s.done:
+		return &StoppedError{}
 	}
-	err := s.outcome(job)
-	s.stored(len(logs), time.Since(begin), err)
-	return err
-}
-
-func (s *logStore) outcome(job *storeJob) error {
-	if !job.state.CompareAndSwap(jobOpen, jobGivenUp) {
-		<-job.done
-		s.stalled.Store(false)
-		return job.err
+	select {
+	case <-job.done:
+	case <-job.late:
 	}
-	err := &StallError{Path: s.path, After: s.timeout}
-	if s.stalled.Load() {
-		s.stuck.Store(true)
-		s.fatal(err)
+	if job.state.CompareAndSwap(jobOpen, jobGivenUp) {
+		return stall
 	}
-	s.stalled.Store(true)
-	return err
+	<-job.done
+	return job.err
 }
 
 // store writes copies that carry a checksum: Raft shares the entries with goroutines that read them.
@@ -203,7 +207,13 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 func (s *logStore) DeleteRange(first, last uint64) error {
 	s.replay.Store(nil)
 	s.tail.clear()
-	return s.LogStore.DeleteRange(first, last)
+	if !s.working.Load() {
+		return s.LogStore.DeleteRange(first, last)
+	}
+	if end, err := s.LastIndex(); err != nil || last >= end {
+		s.truncatedAt.Store(first)
+	}
+	return s.watch.write(func() error { return s.LogStore.DeleteRange(first, last) })
 }
 
 // applied lets go of what open has read, once Raft is past it.

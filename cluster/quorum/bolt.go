@@ -1,0 +1,117 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"syscall"
+	"time"
+
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+	bberrors "go.etcd.io/bbolt/errors"
+)
+
+// openBolt opens the log's file, after writing it anew when it has at least large bytes and is mostly free.
+func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltStore, error) {
+	store, err := openBoltStore(path)
+	if err != nil {
+		return nil, err
+	}
+	info, err := os.Stat(path)
+	if err != nil || info.Size() < large {
+		return store, err
+	}
+	free := int64(store.Stats().FreePageN) * int64(os.Getpagesize())
+	if free < info.Size()/4*3 {
+		return store, nil
+	}
+	if err := store.Close(); err != nil {
+		return nil, err
+	}
+	if err := compact(path); err != nil {
+		logger.Warn("the metadata log cannot be compacted and stays as it is", "path", path, "err", err)
+		_ = os.Remove(path + compactSuffix) // opening needs the room; removeUnfinished reports a failure
+	} else if err := syncDir(filepath.Dir(path)); err != nil {
+		return nil, err
+	}
+	return openBoltStore(path)
+}
+
+func openBoltStore(path string) (store *raftboltdb.BoltStore, err error) {
+	if err := checkBolt(path); errors.As(err, new(*LockedError)) {
+		return nil, err
+	} else if err != nil {
+		return nil, readFailure(path, err)
+	}
+	panicked := guard(func() error {
+		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions()})
+		return nil
+	})
+	switch {
+	case panicked != nil, errors.Is(err, bberrors.ErrInvalid), errors.Is(err, bberrors.ErrChecksum), errors.Is(err, bberrors.ErrVersionMismatch):
+		return nil, &DamageError{Path: path, Err: errors.Join(panicked, err)}
+	case errors.Is(err, bberrors.ErrTimeout):
+		return nil, &LockedError{path}
+	case err != nil: // of mmap, a sync or the like: checkBolt has found the pages sound
+		return nil, fmt.Errorf("%s cannot be opened: %w", path, err)
+	}
+	return store, nil
+}
+
+// boltOptions: the list of free pages is not written with each commit but found again at start.
+func boltOptions() *bbolt.Options {
+	return &bbolt.Options{
+		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: mapBytes,
+	}
+}
+
+// compact copies what is in use into a new file and puts it in place of the old one.
+func compact(path string) error {
+	tmp := path + compactSuffix
+	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	from, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	to, err := bbolt.Open(tmp, 0o600, boltOptions())
+	if err != nil {
+		return errors.Join(err, from.Close())
+	}
+	err = guard(func() error { return bbolt.Compact(to, from, 8<<20) })
+	if err = errors.Join(err, to.Sync(), to.Close(), from.Close()); err != nil {
+		return err
+	}
+	return os.Rename(tmp, path)
+}
+
+// guard runs f, which reads pages that may be damaged: bbolt panics on those, and a file that is shorter than its pages
+// say is a fault of the mapping.
+func guard(f func() error) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("read: %v", p)
+		}
+	}()
+	return f()
+}
+
+// awaitLock calls lock until no other process holds the file, for at most lockTimeout.
+func awaitLock(path string, lock func() error) error {
+	for deadline := time.Now().Add(lockTimeout); ; time.Sleep(lockTimeout / 10) {
+		switch err := lock(); {
+		case err == nil:
+			return nil
+		case !errors.Is(err, syscall.EWOULDBLOCK):
+			return fmt.Errorf("the file system cannot lock it: %w", err)
+		case time.Now().After(deadline):
+			return &LockedError{path}
+		}
+	}
+}

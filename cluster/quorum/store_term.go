@@ -1,0 +1,48 @@
+package quorum
+
+import (
+	"bytes"
+	"runtime"
+
+	"github.com/hashicorp/raft"
+)
+
+// termStore puts the writes of term and vote under the watchdog. Raft panics if it cannot store a term, so that write is
+// retried.
+type termStore struct {
+	raft.StableStore
+	watch *watchdog
+	// stored holds the term on disk. A writer takes it out, since heartbeats set terms concurrently with Raft's main loop.
+	stored chan uint64
+}
+
+func (q *Quorum) newTermStore() (*termStore, error) {
+	term, err := q.storedTerm()
+	s := &termStore{StableStore: q.stable, watch: &q.log.watch, stored: make(chan uint64, 1)}
+	s.stored <- term
+	return s, err
+}
+
+// Set is part of raft.StableStore.
+func (s *termStore) Set(key, value []byte) error {
+	return s.watch.write(func() error { return s.StableStore.Set(key, value) })
+}
+
+// SetUint64 is part of raft.StableStore.
+func (s *termStore) SetUint64(key []byte, value uint64) error {
+	write := func() error { return s.StableStore.SetUint64(key, value) }
+	if !bytes.Equal(key, termKey) {
+		return s.watch.write(write)
+	}
+	stored := <-s.stored
+	defer func() { s.stored <- stored }()
+	if value <= stored { // as in NewRaft, which therefore never waits here
+		return nil
+	}
+	if s.watch.retry(write) != nil {
+		// Raft is shutting down. An error would make it panic, and success would let it act in a term that is not on disk.
+		runtime.Goexit()
+	}
+	stored = value
+	return nil
+}

@@ -1,0 +1,128 @@
+package quorum
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// A write's age is counted in steps of a timer, so that a process that was suspended ages by one step only.
+	watchStep = 250 * time.Millisecond
+	// rewritePause lies between two attempts at a write that must not fail.
+	rewritePause = 100 * time.Millisecond
+	warnInterval = time.Minute
+)
+
+// watchdog times the writes to the metadata log. A write is overdue after timeout and fatal after limit.
+type watchdog struct {
+	path    string
+	timeout time.Duration
+	limit   atomic.Int64 // a time.Duration
+	fatal   func(error)
+	logger  *slog.Logger
+
+	overdue  atomic.Int32              // writes that are overdue now
+	failure  atomic.Pointer[error]     // of the last write; nil: it succeeded
+	warned   atomic.Pointer[time.Time] // when a failure was last logged
+	stopping atomic.Bool               // Raft is shutting down, so retries end
+}
+
+// SetStallLimit changes Options.StallLimit, also for a write in flight.
+func (q *Quorum) SetStallLimit(d time.Duration) {
+	q.log.watch.limit.Store(int64(cmp.Or(d, defaultStallLimit)))
+}
+
+// WriteProblem is the error of the last write to the log, or a *StallError while one is overdue. It never blocks.
+func (q *Quorum) WriteProblem() error { return q.log.watch.problem(q.o.StoreTimeout) }
+
+func (w *watchdog) stalled() bool { return w.overdue.Load() > 0 }
+
+func (w *watchdog) problem(age time.Duration) error {
+	if err := w.failure.Load(); err != nil {
+		return fmt.Errorf("the metadata log %s cannot be written: %w", w.path, *err)
+	}
+	if w.stalled() {
+		return &StallError{Path: w.path, After: age}
+	}
+	return nil
+}
+
+// start times one write until end is called. late is closed when the write becomes overdue.
+func (w *watchdog) start(late chan<- struct{}) (end func()) {
+	var (
+		mu             sync.Mutex
+		timer          *time.Timer
+		age            time.Duration
+		overdue, ended bool
+	)
+	mu.Lock()
+	defer mu.Unlock()
+	timer = time.AfterFunc(watchStep, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if ended {
+			return
+		}
+		age += watchStep
+		limit := time.Duration(w.limit.Load())
+		if !overdue && age >= w.timeout {
+			overdue = true
+			w.overdue.Add(1)
+			if late != nil {
+				close(late)
+			}
+			w.logger.Warn("a write to the metadata log is overdue", "path", w.path, "after", age, "exit_after", limit)
+		}
+		if overdue && age >= limit {
+			w.fatal(fmt.Errorf("%w (the limit is karst.metadata.stall.ms)", w.problem(age)))
+			return
+		}
+		timer.Reset(watchStep)
+	})
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		ended = true
+		timer.Stop()
+		if overdue {
+			w.overdue.Add(-1)
+		}
+	}
+}
+
+// record notes a write's result and returns it.
+func (w *watchdog) record(err error) error {
+	if err == nil {
+		w.failure.Store(nil)
+		return nil
+	}
+	w.failure.Store(&err)
+	// On a full disk small writes succeed between the failures, so the first failure of a run is not rare enough.
+	if last := w.warned.Load(); last == nil || time.Since(*last) >= warnInterval {
+		now := time.Now()
+		w.warned.Store(&now)
+		w.logger.Warn("the metadata log cannot be written", "path", w.path, "err", err)
+	}
+	return err
+}
+
+// write makes a write whose failure Raft can handle.
+func (w *watchdog) write(op func() error) error {
+	defer w.start(nil)()
+	return w.record(op())
+}
+
+// retry makes a write whose failure Raft cannot handle. It fails only when Raft shuts down, at the latest after the limit.
+func (w *watchdog) retry(op func() error) error {
+	defer w.start(nil)()
+	for {
+		if err := w.record(op()); err == nil || w.stopping.Load() {
+			return err
+		}
+		time.Sleep(rewritePause)
+	}
+}
