@@ -250,6 +250,14 @@ func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error 
 	})
 	m.gossip, err = gossip.New(gossip.Options{
 		BindAddr: t.GossipAddr, Advertise: t.GossipAdvertise, Label: t.Name, Keys: keys, Logger: n.log, Registry: n.registry, Missing: n.missing,
+		Registered: func() bool {
+			q := m.quorum.Load()
+			if q == nil || r.Settled {
+				return r.Settled
+			}
+			_, ok := q.Image().Broker(m.self.Load().Broker)
+			return ok
+		},
 		Meta: gossip.Meta{ClusterID: r.ClusterID, Broker: int32(gossipID(r, wish)), Directory: r.Directory, ClusterAddr: m.addr, Expect: wish.Expect},
 	})
 	if err != nil {

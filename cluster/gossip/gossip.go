@@ -12,7 +12,9 @@ import (
 	"log/slog"
 	"net"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -56,9 +58,12 @@ type Options struct {
 	Meta Meta
 	// Missing names gossip addresses of brokers that should be there and that are dialled again when they are not; may be
 	// nil. known are those who are there.
-	Missing  func(known []Member) []string
-	Logger   *slog.Logger
-	Registry prometheus.Registerer // nil: metrics are not registered
+	Missing func(known []Member) []string
+	// Registered reports whether this broker has ever been a member of its cluster. If so, a broker of another cluster at
+	// one of the Missing addresses does not end Run. Nil: it has not.
+	Registered func() bool
+	Logger     *slog.Logger
+	Registry   prometheus.Registerer // nil: metrics are not registered
 }
 
 // Gossip is this process as a member. Its methods may be called from any goroutine once Opened is closed.
@@ -71,6 +76,13 @@ type Gossip struct {
 	metrics *metrics
 	renew   chan struct{}            // one slot: own metadata has changed
 	tune    func(*memberlist.Config) // by tests, before Run
+
+	strangers atomic.Pointer[map[string]uuid.UUID]
+	// shutdown keeps Leave apart from memberlist's Shutdown, after which it would panic.
+	shutdown struct {
+		sync.Mutex
+		done bool
+	}
 }
 
 // New checks the options and starts nothing.
@@ -128,6 +140,9 @@ func (g *Gossip) Run(ctx context.Context) error {
 	wg.Go(func() { fail(g.rejoin(ctx)) })
 	wg.Go(func() { g.publish(ctx) })
 	<-ctx.Done()
+	g.shutdown.Lock()
+	g.shutdown.done = true
+	g.shutdown.Unlock()
 	err = g.list.Shutdown()
 	wg.Wait()
 	if cause := context.Cause(ctx); errors.As(cause, new(*ForeignClusterError)) {
@@ -175,20 +190,16 @@ func (g *Gossip) config(ctx context.Context) (*memberlist.Config, error) {
 }
 
 // rejoin dials brokers that should be there and are not in the list. An error is about those of another cluster, as long
-// as nobody of this one was met.
+// as this broker has neither registered nor met a member of its own cluster.
 func (g *Gossip) rejoin(ctx context.Context) error {
 	met := false
 	for pause := rejoinFirst; ; pause = min(2*pause, rejoinInterval) {
 		if g.o.Missing != nil {
 			known := g.Members()
 			met = met || len(known) > 0
-			addrs := g.o.Missing(known)
-			_, err := g.Join(ctx, addrs)
-			if errors.As(err, new(*ForeignClusterError)) && !met {
+			err := g.dialMissing(ctx, g.o.Missing(known))
+			if err != nil && !met && len(g.Members()) == 0 && (g.o.Registered == nil || !g.o.Registered()) {
 				return err
-			}
-			if err != nil {
-				g.o.Logger.Debug("gossip: brokers that are missing cannot be reached", "err", err)
 			}
 		}
 		select {
@@ -197,6 +208,29 @@ func (g *Gossip) rejoin(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// dialMissing dials each address and records the strangers. It returns a *ForeignClusterError if there is one.
+func (g *Gossip) dialMissing(ctx context.Context, addrs []string) (stranger error) {
+	strangers := map[string]uuid.UUID{}
+	for _, addr := range addrs {
+		var foreign *ForeignClusterError
+		if _, err := g.Join(ctx, []string{addr}); errors.As(err, &foreign) {
+			strangers[addr], stranger = foreign.Other, err
+		} else if err != nil {
+			g.o.Logger.Debug("gossip: a missing broker cannot be reached", "err", err)
+		}
+	}
+	g.strangers.Store(&strangers)
+	return stranger
+}
+
+// Strangers are the ids of other clusters that answered when the missing brokers were last dialled, by address.
+func (g *Gossip) Strangers() map[string]uuid.UUID {
+	if m := g.strangers.Load(); m != nil {
+		return *m
+	}
+	return nil
 }
 
 // Join dials addresses, HOST:PORT, of members and exchanges what both know. It returns how many answered; an error only
@@ -218,9 +252,14 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 		}
 		n, err := g.list.Join([]string{net.JoinHostPort(host, strconv.Itoa(port))})
 		joined += n
-		if err != nil {
-			errs = append(errs, fmt.Errorf("join %s: %w", addr, errors.Join(g.view.refusal(), err)))
+		if err == nil {
+			continue
 		}
+		// memberlist keeps only the text of a refusal, and the last one may concern a stranger that dialled in.
+		if refusal := g.view.refusal(); refusal != nil && strings.Contains(err.Error(), refusal.Error()) {
+			err = refusal
+		}
+		errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
 	}
 	if joined > 0 || len(addrs) == 0 {
 		return joined, nil
@@ -275,8 +314,13 @@ func (g *Gossip) publish(ctx context.Context) {
 func (g *Gossip) Meta() Meta { return g.view.getOwn() }
 
 // Leave tells the others that this process goes on purpose, and waits for a moment until some know. Run is to be ended
-// after it.
+// after it; once Run has ended, Leave does nothing.
 func (g *Gossip) Leave() {
+	g.shutdown.Lock()
+	defer g.shutdown.Unlock()
+	if g.shutdown.done {
+		return
+	}
 	m := g.Meta()
 	m.Leaving = true
 	g.view.setOwn(m)

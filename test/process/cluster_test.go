@@ -310,7 +310,9 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 	second.Start()
 	second.Stop()
 	second.SetFlags("--join", other.Seeds())
-	demandText(t, second.Refuse(), "belongs to cluster", "--cluster-name")
+	second.Start() // it has registered, so it keeps its own cluster
+	second.Await("warn of the stranger", func() bool { return strings.Contains(second.Log(), "--cluster-name") })
+	second.Stop()
 	second.SetFlags("--id", "7", "--join", c.Seeds())
 	demandText(t, second.Refuse(), "belongs to broker 2, not to --id 7")
 

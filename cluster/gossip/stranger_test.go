@@ -1,0 +1,50 @@
+package gossip
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestNewBrokerEndsAtAStrangerWithoutAPanic(t *testing.T) {
+	stranger := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	g, err := New(Options{
+		BindAddr: "127.0.0.1:0", Label: "karst", Meta: Meta{ClusterID: newID(t), Broker: 1},
+		Missing: func([]Member) []string { return []string{stranger.Addr()} },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := g.Run(t.Context()); !errors.As(err, new(*ForeignClusterError)) {
+		t.Errorf("Run: %v", err)
+	}
+	g.Leave()
+}
+
+func TestStrangerThatDialsInIsNotBlamedOnAJoinAddress(t *testing.T) {
+	g := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	stranger := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	if _, err := stranger.Join(t.Context(), []string{g.Addr()}); !errors.As(err, new(*ForeignClusterError)) {
+		t.Fatalf("join: %v", err)
+	}
+	eventually(t, "the stranger is refused", func() bool {
+		g.view.mu.Lock()
+		defer g.view.mu.Unlock()
+		return g.view.mu.refused != nil
+	})
+	stranger.stop()
+	if _, err := g.Join(t.Context(), []string{stranger.Addr()}); err == nil || errors.As(err, new(*ForeignClusterError)) {
+		t.Errorf("an address where nobody listens: %v", err)
+	}
+}
+
+func TestRegisteredBrokerReportsAStrangerUntilItIsGone(t *testing.T) {
+	stranger := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	addr := stranger.Addr()
+	g := start(t, Options{
+		Meta: Meta{ClusterID: newID(t), Broker: 1}, Registered: func() bool { return true },
+		Missing: func([]Member) []string { return []string{addr} },
+	})
+	eventually(t, "the stranger is reported", func() bool { return g.Strangers()[addr] == stranger.Meta().ClusterID })
+	stranger.stop()
+	eventually(t, "the report ends", func() bool { return len(g.Strangers()) == 0 })
+}
