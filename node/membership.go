@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -33,7 +34,8 @@ func (n *Node) openMembership() error {
 	start := n.dirs.Start()
 	o := cluster.Options{
 		Quorum: n.quorum, BrokerID: n.id, ClusterID: n.clusterID, Config: n.o.Config, Static: n.o.Static, Logger: n.log, Registry: n.registry,
-		Start:   cluster.Start{Incarnation: start.Incarnation, Known: start.Known, Proof: proof(start)},
+		Start: cluster.Start{Incarnation: start.Incarnation, Known: start.Known},
+		Proof: n.proof, CannotWrite: n.cannotWrite, Unservable: n.unservable,
 		Confirm: n.dirs.ConfirmStart,
 		LogEnd:  n.logEnd,
 		Applied: func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
@@ -46,13 +48,29 @@ func (n *Node) openMembership() error {
 	return err
 }
 
-// proof is what the log directories prove about the logs in them: a process that was killed leaves the page cache, a
-// machine that was does not.
-func proof(s storage.Start) metadata.Proof {
-	if s.Clean || s.SameBoot {
+// proof is what the recovered logs prove. A killed process leaves the page cache, a machine that lost power does not, and
+// any doubt about one log costs the broker its places in all: its replicas catch up and rejoin.
+func (n *Node) proof() metadata.Proof {
+	switch s := n.dirs.Start(); {
+	case len(s.Doubts) > 0:
+		n.log.Warn("logs may be incomplete; replicas rejoin their in-sync sets after catching up", "cause", s.Doubts[0])
+		return metadata.ProofNone
+	case s.Clean || s.SameBoot:
 		return metadata.ProofFull
 	}
 	return metadata.ProofSynced
+}
+
+// cannotWrite reports whether a log directory is full or stalled. The replicas of an offline one give up their places
+// themselves.
+func (n *Node) cannotWrite() bool {
+	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirOffline })
+}
+
+// unservable reports whether this broker's replica of a partition is offline.
+func (n *Node) unservable(topic uuid.UUID, partition int32) bool {
+	p, err := n.set.ByID(topic, partition)
+	return err == nil && p.Offline()
 }
 
 // logEnd is where a replica's log ends, for the choice of a leader among those that nobody vouches for.
@@ -90,6 +108,7 @@ func (n *Node) replicaOptions() replica.Options {
 		return n.cluster.ChangeISR(ctx, changes)
 	}
 	o.GiveUp = func(ctx context.Context, of []controller.Partition) error { return n.cluster.GiveUp(ctx, of) }
+	o.LeaveISR = n.cluster.LeaveISR
 	o.SumOf = n.sumElsewhere
 	o.Writable = func() error {
 		if n.cluster.Writable() {

@@ -21,7 +21,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	c := n.settingsAtStart().Storage
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
 		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id), Existing: existing, Incarnation: n.incarnation,
-		Wall: n.o.Wall, Logger: n.log, Registerer: n.registry,
+		DataDir: n.o.Config.Data, Wall: n.o.Wall, Logger: n.log, Registerer: n.registry,
 		RecoveryThreads: c.RecoveryThreads, RetentionInterval: c.RetentionCheckInterval, DirsLimits: dirsLimits(c),
 		OnSynced:              func(l *storage.Log, _ int64) { n.set.Synced(l) },
 		OnDamaged:             func(l *storage.Log, d storage.Damage) { n.set.Damaged(l, d) },
@@ -101,8 +101,11 @@ func (n *Node) notReady() []string {
 		return []string{*p}
 	}
 	var reasons []string
-	for _, path := range n.dirs.Offline() {
-		reasons = append(reasons, "log directory "+path+" is offline")
+	for _, p := range n.dirs.Problems() {
+		reasons = append(reasons, fmt.Sprintf("log directory %s is %s", p.Path, p.Kind))
+	}
+	if offline, cause := n.set.Offline(); offline > 0 && len(reasons) == 0 {
+		reasons = append(reasons, fmt.Sprintf("offline replicas: %d (%v)", offline, cause))
 	}
 	return reasons
 }

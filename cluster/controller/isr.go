@@ -46,6 +46,17 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 	}, nil
 }
 
+// LeaveISR takes a follower that cannot write out of those ISRs that keep min.insync.replicas members without it. In the
+// others it stays: its log is sound, and nothing could be committed without it anyway.
+func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata.PartitionChange) {
+	for _, p := range of {
+		if c, ok := v.GiveUp(id, p); ok && len(c.ISR) >= int(c.MinInsync) {
+			changes = append(changes, c)
+		}
+	}
+	return changes
+}
+
 // keep is the change that changes nothing.
 func (v View) keep(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]

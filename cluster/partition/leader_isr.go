@@ -58,14 +58,13 @@ func (l *Leader) propose(now time.Time) *Proposal {
 // partition would refuse its readers for ever.
 func (l *Leader) belongs(f *follower, now time.Time) bool {
 	keepsUp := f.counted >= l.end || now.Sub(f.caughtUp) <= l.maxLag
-	silent := f.silentFor(max(l.maxLag, l.confirmWindow), now)
 	if f.committed {
-		if silent && !l.Confirmed(now) {
+		if f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.Confirmed(now) {
 			return false
 		}
 		return keepsUp && (f.end < 0 || f.end >= l.hw) // less: it lost what it had
 	}
-	if silent || f.left || f.incarnation.IsZero() || !f.mayJoin && !mutant.On(6) {
+	if f.left || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin && !mutant.On(6) {
 		return false
 	}
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/storage"
 )
 
 // FetchSettings is how followers fetch.
@@ -69,7 +71,8 @@ type fetcher struct {
 		forgotten []partitionKey
 		delayed   []*followed
 	}
-	kick chan struct{} // something is dirty, or nothing is left
+	writing atomic.Bool   // its session is applying a response to the logs
+	kick    chan struct{} // something is dirty, or nothing is left
 }
 
 // followed is one partition of a fetcher, in one leadership.
@@ -78,6 +81,7 @@ type followed struct {
 	f       *fetcher
 	key     partitionKey
 	machine partition.Follower
+	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 
 	// Guarded by f.mu.
 	listed bool               // in dirty
@@ -132,6 +136,14 @@ func (a *fetchers) drop(p *Partition) {
 	if old != nil {
 		old.f.remove(old)
 	}
+}
+
+// isBlocked reports whether the disk keeps p from copying: it refused a write, or p's session hangs in one.
+func (a *fetchers) isBlocked(p *Partition) bool {
+	a.mu.Lock()
+	d := a.mu.of[p]
+	a.mu.Unlock()
+	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*storage.StallError)))
 }
 
 // synced tells the leader how much is on disk now, without waiting for its answer to the last request.

@@ -51,6 +51,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		s.failed(d, err)
 		return
 	}
+	d.refused.Store(false)
 	if len(res.Records) > 0 && d.p.slows() {
 		t, now := &d.p.env.following, d.p.env.mono()
 		t.took(len(res.Records), now)
@@ -146,6 +147,10 @@ func (s *session) failed(d *followed, err error) {
 		s.f.again(d)
 		return
 	case errors.As(err, &stale): // another leadership has begun; or the leader sends what is older than the log
+	case isTransient(err): // storage logs it once for the directory
+		if !d.refused.Swap(true) {
+			note(s.f.all.set.broken)
+		}
 	case errors.As(err, &bad):
 		log.Error("leader sent a damaged batch", "err", err)
 	default:

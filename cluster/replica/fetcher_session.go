@@ -246,6 +246,8 @@ func (s *session) receive() error {
 	s.send.waiting--
 	s.send.id = s.answer.SessionID
 	s.send.Unlock()
+	s.f.writing.Store(true)
+	defer s.f.writing.Store(false)
 	for i := range s.answer.Partitions {
 		s.handle(&s.answer.Partitions[i])
 	}

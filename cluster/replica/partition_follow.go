@@ -2,7 +2,6 @@ package replica
 
 import (
 	"errors"
-	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
@@ -11,11 +10,10 @@ import (
 
 // logState is what the follower's machine looks at. It takes no lock and does not load the log.
 func (p *Partition) logState() partition.LogState {
-	m := &p.role.Load().meta
 	return partition.LogState{
 		Start: p.log.Start(), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
 		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
-		Eligible:  slices.Contains(m.ISR, p.env.self) || slices.Contains(m.ELR, p.env.self),
+		Eligible:  eligible(&p.role.Load().meta, p.env.self),
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
@@ -11,58 +12,104 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// resignInterval is how often it is looked whether a replica with a broken log still has a place that others should have.
+// resignInterval is how often the set checks for replicas that cannot be served or written.
 const resignInterval = time.Second
 
-// resign gives up leaderships and places in in-sync sets of replicas whose logs cannot be served, as long as others can
-// take over, and then makes damaged logs anew from their leaders. The sole copy stays as it is, for a person to look at.
+// resign deals with replicas whose logs cannot be served or written. They give up their places where others can take over,
+// and damaged logs are copied from their leaders. The only copy stays as it is, for a person to look at.
 func (s *Set) resign(ctx context.Context) {
-	t := time.NewTicker(resignInterval)
-	defer t.Stop()
+	var again <-chan time.Time
 	for {
+		if s.giveUp != nil { // a single broker sleeps until a log fails
+			again = time.After(resignInterval)
+		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.C:
+		case <-again:
 		case <-s.broken:
 		}
-		given, damaged := s.lookForBroken()
-		if len(given) > 0 {
-			s.logger.Warn("gives up replicas whose logs cannot be served", "partitions", len(given), "topic", given[0].Topic,
-				"partition", given[0].Partition)
-			ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-			if err := s.giveUp(ctx, given); err != nil {
-				s.logger.Warn("replicas are not given up yet", "partitions", len(given), "err", err)
-			}
-			cancel()
-		}
-		for _, p := range damaged {
+		f := s.findFailures()
+		s.withdraw(ctx, "gives up replicas whose logs cannot be served", s.giveUp, f.unservable)
+		s.withdraw(ctx, "leaves in-sync sets because the disk takes no writes", s.leaveISR, f.blocked)
+		for _, p := range f.damaged {
 			if err := s.rebuild(ctx, p); err != nil {
 				s.logger.Error("damaged replica cannot be made anew", "topic", p.Topic(), "partition", p.Index(), "err", err)
 			}
 		}
+		if len(f.unopened) > 0 {
+			s.reopen(ctx, f.unopened)
+			again = time.After(resignInterval)
+		}
 	}
 }
 
-// lookForBroken finds the replicas to be given up, and those that may be made anew.
-func (s *Set) lookForBroken() (given []controller.Partition, damaged []*Partition) {
-	for t := range s.byID.all() {
-		for _, slot := range *t.slots.Load() {
-			p := slot.Load()
-			if p == nil || !p.isBroken() {
-				continue
+// failures are the replicas that need an action, by that action.
+type failures struct {
+	unservable []controller.Partition // eligible, and so is another replica
+	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
+	damaged    []*Partition           // no longer eligible, with a leader to copy from
+	unopened   []*Partition           // the disk was full or stalled when the log was to be opened
+}
+
+func (s *Set) findFailures() (f failures) {
+	for p := range s.partitions {
+		r, name := p.role.Load(), controller.Partition{Topic: p.Topic(), Partition: p.Index()}
+		if !p.isBroken() {
+			if s.holdsUpISR(p, r) {
+				f.blocked = append(f.blocked, name)
 			}
-			m := p.role.Load().meta
-			switch {
-			case len(m.Replicas) < 2:
-			case m.Leader == s.self || slices.Contains(m.ISR, s.self) || slices.Contains(m.ELR, s.self):
-				given = append(given, controller.Partition{Topic: p.Topic(), Partition: p.Index()})
-			case m.Leader >= 0 && p.isDamaged():
-				damaged = append(damaged, p)
+			continue
+		}
+		s.fetchers.drop(p) // or its leader would let it rejoin
+		switch m := &r.meta; {
+		case eligible(m, s.self):
+			if len(m.ISR)+len(m.ELR) > 1 {
+				f.unservable = append(f.unservable, name)
 			}
+		case m.Leader >= 0 && p.isDamaged():
+			f.damaged = append(f.damaged, p)
+		}
+		if p.log == nil && isTransient(r.err) {
+			f.unopened = append(f.unopened, p)
 		}
 	}
-	return given, damaged
+	return f
+}
+
+// holdsUpISR reports whether p is an in-sync follower that cannot copy what its leader has. Producers with acks=all would
+// wait replica.lag.time.max.ms for it.
+func (s *Set) holdsUpISR(p *Partition, r *role) bool {
+	if r.err != nil || r.leads || p.log.Unwritable() == nil || !slices.Contains(r.meta.ISR, s.self) {
+		return false
+	}
+	have, want := p.inSync(r)
+	return have > want && s.fetchers.isBlocked(p)
+}
+
+// withdraw asks the controller to take this broker out of some partitions.
+func (s *Set) withdraw(ctx context.Context, why string, ask func(context.Context, []controller.Partition) error, from []controller.Partition) {
+	if len(from) == 0 || ask == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	if err := ask(ctx, from); err != nil {
+		s.logger.Warn("replicas are not given up yet", "partitions", len(from), "err", err)
+		return
+	}
+	s.logger.Warn(why, "partitions", len(from), "topic", from[0].Topic, "partition", from[0].Partition)
+}
+
+// eligible reports whether a broker is in the ISR or the ELR.
+func eligible(m *metadata.Partition, id metadata.BrokerID) bool {
+	return slices.Contains(m.ISR, id) || slices.Contains(m.ELR, id)
+}
+
+// isTransient reports whether err comes from a disk that is full or stalled, which ends without a restart.
+func isTransient(err error) bool {
+	return errors.As(err, new(*storage.FullError)) || errors.As(err, new(*storage.StallError)) ||
+		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
 // isBroken tells that the log cannot be served, or holds something that must not be.
@@ -77,6 +124,9 @@ func (p *Partition) isDamaged() bool {
 	return errors.As(p.role.Load().err, &damage) || p.log != nil && p.log.Damaged() != nil
 }
 
+// Offline reports whether the replica's log could not be opened or has failed.
+func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone() }
+
 // Damaged tells the set of damage that was found in a log: it is to be called by storage.DirsOptions.OnDamaged.
 func (s *Set) Damaged(*storage.Log, storage.Damage) { note(s.broken) }
 
@@ -84,26 +134,37 @@ func (s *Set) Damaged(*storage.Log, storage.Damage) { note(s.broken) }
 func (s *Set) rebuild(ctx context.Context, p *Partition) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
-	im := s.applied.Load()
-	t, ok := im.TopicByID(p.TopicID())
-	if p.topic.partition(p.Index()) != p || !ok || int(p.Index()) >= len(t.Partitions) {
-		return nil
-	}
-	m := t.Partitions[p.Index()]
-	if m.Leader == s.self || m.Leader < 0 || slices.Contains(m.ISR, s.self) || !slices.Contains(m.Replicas, s.self) {
+	m := &p.role.Load().meta
+	if p.Gone() || m.Leader < 0 || eligible(m, s.self) {
 		return nil
 	}
 	s.logger.Warn("damaged replica is set aside and copied from its leader", "topic", p.Topic(), "partition", p.Index(),
 		"broker", m.Leader)
-	p.fail(&RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch})
-	s.fetchers.drop(p)
-	tp := storage.TopicPartition{Topic: p.Topic(), Partition: p.Index()}
-	if err := s.dirs.Stray(tp); err != nil {
+	r := p.openRequest()
+	r.New = true
+	if err := s.dirs.Stray(r.TopicPartition); err != nil {
 		return err
 	}
-	return s.open(ctx, im, []storage.OpenRequest{
-		{TopicPartition: tp, TopicID: p.TopicID(), Config: p.Settings().Log, New: true},
-	}, true)
+	return s.open(ctx, s.Image(), []storage.OpenRequest{r}, true)
+}
+
+// reopen tries again to open logs that could not be opened.
+func (s *Set) reopen(ctx context.Context, ps []*Partition) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	var requests []storage.OpenRequest
+	for _, p := range ps {
+		if !p.Gone() {
+			requests = append(requests, p.openRequest())
+		}
+	}
+	_ = s.open(ctx, s.Image(), requests, s.crashed) // it fails only when ctx ends
+}
+
+func (p *Partition) openRequest() storage.OpenRequest {
+	return storage.OpenRequest{
+		TopicPartition: storage.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(), Config: p.Settings().Log,
+	}
 }
 
 // failedHere is told of partitions that went offline.

@@ -46,6 +46,8 @@ type Options struct {
 	ChangeISR func(context.Context, []controller.ISRChange) []error
 	// GiveUp leaves in-sync sets and leaderships of partitions whose logs cannot be served here: cluster.Cluster.GiveUp.
 	GiveUp func(context.Context, []controller.Partition) error
+	// LeaveISR leaves in-sync sets that are large enough without this broker: cluster.Cluster.LeaveISR.
+	LeaveISR func(context.Context, []controller.Partition) error
 	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
 	SumOf func(context.Context, metadata.BrokerID, SumRequest) (storage.Sum, error)
 	// Writable refuses appends, with the error they are to fail with, while this broker may have been replaced as a leader
@@ -75,6 +77,7 @@ type Set struct {
 	feeds    feeds
 	changes  *changes
 	giveUp   func(context.Context, []controller.Partition) error
+	leaveISR func(context.Context, []controller.Partition) error
 	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (storage.Sum, error)
 	broken   chan struct{}        // a log cannot be served any more
 	applying struct{ sync.Mutex } // held while partitions come and go
@@ -129,7 +132,7 @@ func (s *Set) replicate(o Options) {
 	s.fetchers.mu.of = map[*Partition]*followed{}
 	s.env.synced = s.fetchers.synced
 	s.env.failed = s.failedHere
-	s.giveUp, s.sumOf, s.broken = o.GiveUp, o.SumOf, make(chan struct{}, 1)
+	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.GiveUp, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
 	if o.ChangeISR != nil {
 		s.changes = &changes{change: o.ChangeISR, logger: o.Logger, more: make(chan struct{}, 1)}
 		s.env.propose = s.changes.add
@@ -150,9 +153,7 @@ func (s *Set) Run(ctx context.Context) error {
 	defer g.Wait()
 	defer cancel()
 	g.Go(func() { s.fetchers.run(ctx) })
-	if s.giveUp != nil {
-		g.Go(func() { s.resign(ctx) })
-	}
+	g.Go(func() { s.resign(ctx) })
 	if s.changes != nil {
 		g.Go(func() { s.watch(ctx) })
 		for range changers {

@@ -73,7 +73,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 		note(s.broken)
 	}
 	switch {
-	case r.err != nil || r.leads || r.meta.Leader < 0:
+	case r.err != nil || p.isBroken() || r.leads || r.meta.Leader < 0:
 		s.fetchers.drop(p)
 	default:
 		s.fetchers.follow(p, r.meta.Leader, r.meta.LeaderEpoch)
@@ -161,6 +161,13 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		m, ok := im.TopicByID(t.id)
 		if !ok {
 			return
+		}
+		if old := t.partition(tp.Partition); old != nil { // it is rebuilt or reopened
+			if isTransient(err) && isTransient(old.role.Load().err) {
+				return
+			}
+			leader, epoch := old.Leader()
+			old.fail(&RemovedError{Leader: leader, Epoch: epoch})
 		}
 		if err == nil {
 			log.SetConfig(t.settings.Load().Log) // Recover may have opened it under older settings

@@ -25,6 +25,16 @@ func (s *Set) Troubles() (all []Trouble) {
 	return all
 }
 
+// Offline counts the replicas on this broker that cannot be served, and returns the cause for one of them.
+func (s *Set) Offline() (n int, cause error) {
+	for p := range s.partitions {
+		if p.Offline() {
+			n, cause = n+1, p.role.Load().err
+		}
+	}
+	return n, cause
+}
+
 func (p *Partition) troubles() (all []Trouble) {
 	add := func(t Trouble) {
 		t.Topic, t.Partition = p.Topic(), p.index
