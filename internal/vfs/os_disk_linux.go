@@ -14,7 +14,7 @@ import (
 // wholeFilesystems are the types of which it is known that syncfs(2) makes all of them durable, through the disk's own
 // cache too, and that it hears of pages that could not be written. overlayfs hands the call down but not the errors of
 // what lies below it up, FUSE does not tell its server at all.
-var wholeFilesystems = [...]int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC, unix.TMPFS_MAGIC}
+var wholeFilesystems = [...]uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC, unix.TMPFS_MAGIC}
 
 // OpenDisk is for syncfs(2). Before Linux 5.17 that call said that all is well when data could not be written
 // (it ignored the result of the filesystem's own sync), so it is not used there. The kernel tells each descriptor of
@@ -32,7 +32,7 @@ func (osFS) OpenDisk(name string) (Disk, error) {
 	if err := ignoringEINTR(func() error { return unix.Fstatfs(int(f.Fd()), &s) }); err != nil {
 		return nil, errors.Join(&fs.PathError{Op: "statfs", Path: name, Err: err}, f.Close())
 	}
-	if !slices.Contains(wholeFilesystems[:], int64(s.Type)) || s.Type == unix.EXT4_SUPER_MAGIC && usesExt2Driver(f) {
+	if !slices.Contains(wholeFilesystems[:], uint32(s.Type)) || s.Type == unix.EXT4_SUPER_MAGIC && usesExt2Driver(f) {
 		return nil, errors.Join(&fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}, f.Close())
 	}
 	return osDisk{f}, nil

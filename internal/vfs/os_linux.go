@@ -1,0 +1,44 @@
+package vfs
+
+import (
+	"cmp"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// blockSize is the unit of the block counts. Bsize is only the preferred size of a transfer: 1 MiB on virtiofs.
+func blockSize(s *unix.Statfs_t) int64 { return int64(cmp.Or(s.Frsize, s.Bsize)) }
+
+func (f *osFile) Sendfile() *os.File { return f.File }
+
+// Sync is fdatasync: it leaves out times, which nobody needs after a crash, but not the size.
+func (f *osFile) Sync() error {
+	return f.control("fdatasync", func(fd int) error { return ignoringEINTR(func() error { return unix.Fdatasync(fd) }) })
+}
+
+// Reserve is fallocate without a change of size. Filesystems that cannot do it say so, and nothing is lost.
+func (f *osFile) Reserve(off, n int64) error {
+	return f.control("fallocate", func(fd int) error {
+		return ignoringEINTR(func() error { return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n) })
+	})
+}
+
+// largestFolio is the largest unit of the page cache. The kernel keeps a unit that the advice covers only in part.
+const largestFolio = 2 << 20
+
+func (f *osFile) DropCache(off int64) {
+	_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, off-off%largestFolio, 0, unix.FADV_DONTNEED) })
+}
+
+func (f *osFile) Writev(bufs [][]byte, off int64) (int, error) {
+	if len(bufs) == 1 {
+		return f.WriteAt(bufs[0], off)
+	}
+	done := 0
+	err := f.control("pwritev", func(fd int) (err error) {
+		done, err = writevAll(bufs, off, func(b [][]byte, off int64) (int, error) { return unix.Pwritev(fd, b, off) })
+		return err
+	})
+	return done, err
+}

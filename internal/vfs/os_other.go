@@ -1,0 +1,28 @@
+//go:build !linux
+
+package vfs
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+)
+
+// Outside Linux, files use only what package os offers. Sync is os.File's, which on macOS is F_FULLFSYNC: a plain fsync
+// there leaves the bytes in the disk's cache.
+
+func (osFS) OpenDisk(name string) (Disk, error) {
+	return nil, &fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}
+}
+
+func (*osFile) Sendfile() *os.File { return nil }
+
+func (*osFile) DropCache(int64) {}
+
+func (f *osFile) Reserve(_, _ int64) error {
+	return &fs.PathError{Op: "fallocate", Path: f.Name(), Err: errors.ErrUnsupported}
+}
+
+func (f *osFile) Writev(bufs [][]byte, off int64) (int, error) {
+	return writevAll(bufs, off, func(b [][]byte, off int64) (int, error) { return f.WriteAt(b[0], off) })
+}

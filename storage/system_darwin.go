@@ -1,0 +1,28 @@
+package storage
+
+import (
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// kernelBootID is the id that macOS draws at each boot; empty if it cannot be read.
+func kernelBootID() string {
+	id, _ := unix.Sysctl("kern.bootsessionuuid")
+	return id
+}
+
+// timeSuspended is how long the machine has slept since it booted. Go's monotonic clock leaves that time out.
+func timeSuspended() time.Duration {
+	var awake, total unix.Timespec
+	if unix.ClockGettime(unix.CLOCK_UPTIME_RAW, &awake) != nil || unix.ClockGettime(unix.CLOCK_MONOTONIC_RAW, &total) != nil {
+		return 0
+	}
+	return time.Duration(total.Nano() - awake.Nano()).Round(time.Second)
+}
+
+// systemDiskFault covers the errors of diskFault that only this system has.
+func systemDiskFault(err error) bool {
+	return errors.Is(err, unix.EDEVERR) || errors.Is(err, unix.EPWROFF)
+}

@@ -1,0 +1,9 @@
+package storage
+
+import "time"
+
+// Only a broker needs these, and none runs on Windows.
+
+func kernelBootID() string         { return "" }
+func timeSuspended() time.Duration { return 0 }
+func systemDiskFault(error) bool   { return false }
