@@ -69,9 +69,12 @@ func New(c Config) (*Broker, error) {
 	for name, value := range c.Settings {
 		sets = append(sets, name+"="+value)
 	}
-	loaded, err := node.LoadConfig(node.LoadOptions{Flags: flags, Sets: sets})
+	loaded, err := node.LoadConfig(node.LoadOptions{Flags: flags, Sets: sets, Embedded: true})
 	if err != nil {
 		return nil, err
+	}
+	if c.Logger != nil {
+		loaded.LogWarnings(c.Logger)
 	}
 	n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, Logger: c.Logger, Memory: c.InMemory, Wall: c.Clock})
 	return &Broker{node: n, done: make(chan struct{})}, nil

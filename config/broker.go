@@ -11,14 +11,18 @@ type Broker struct {
 
 	Listeners []Listener // listeners: at least one
 	// Advertised is what clients are told, one for each of Listeners in the same order (advertised.listeners). Where Host
-	// is empty nothing was said and the listener is on every interface: an address must be found. Port 0: the one bound.
+	// is empty nothing was said and the listener is on every interface: node.LoadConfig fills it in. Port 0: the one bound.
 	Advertised []Listener
 	HTTPAddr   string // karst.http.addr, host:port; empty: not opened
 	Console    bool   // karst.console
+	// OptionalAddrs are default addresses among Listeners and HTTPAddr: if one is in use, the broker starts without it.
+	OptionalAddrs []string
 
 	Data    string   // karst.data: holds raft/, and log/ unless LogDirs is set
 	LogDirs []string // log.dirs or log.dir, else Data/log
 	Import  bool     // karst.import: take over the topics of Kafka's data directories at the first start
+
+	InitialTopics []InitialTopic // karst.create.topics
 
 	Network      Network
 	Topics       Topics
@@ -158,6 +162,9 @@ type Together struct {
 	Bootstrap                     bool     // karst.bootstrap
 	BootstrapExpect               int32    // karst.bootstrap.expect
 	Join                          []string // karst.join
+	// FromVoters says that these settings were derived from Kafka's controller quorum. With AnyClusterPort, the port of
+	// ClusterAddr is only a preference.
+	FromVoters, AnyClusterPort bool
 }
 
 // Warning is a setting that is accepted and does not do what one might expect.
@@ -181,7 +188,7 @@ func (l Listener) Addr() string { return joinHostPort(l.Host, l.Port) }
 func (l Listener) String() string { return l.Name + "://" + l.Addr() }
 
 // ParseBroker makes the typed settings from the static ones: canonical or as written in a file. It refuses what is
-// wrong (*ValueError, *ConflictError) and what this build does not serve, and warns of what has no effect.
+// wrong (*ValueError, *ConflictError, joined) and what this build does not serve, and warns of what has no effect.
 func ParseBroker(static map[string]string) (*Broker, []Warning, error) {
 	return ResolveBroker(Layers{Static: static})
 }

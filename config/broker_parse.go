@@ -1,10 +1,10 @@
 package config
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
 // ResolveBroker is ParseBroker with the settings made at run time on top. Listeners, directories and whatever else is
@@ -12,6 +12,9 @@ import (
 func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p := &brokerParser{parser: parser{layers: &l, scope: ScopeBroker}}
 	p.checkAll(l.Static)
+	if p.err != nil { // reading on would report their consequences too
+		return nil, nil, errors.Join(p.errs...)
+	}
 	p.refuseForeign()
 	b := &Broker{
 		NodeID:       p.nodeID(),
@@ -34,9 +37,12 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p.directories(b)
 	p.listeners(b)
 	b.Together = p.together(b.Listeners)
+	var err error
+	b.InitialTopics, err = ParseInitialTopics(p.string("karst.create.topics"))
+	p.fail(err)
 	p.defaults(&l)
 	if p.err != nil {
-		return nil, nil, p.err
+		return nil, nil, errors.Join(p.errs...)
 	}
 	return b, p.warnings, nil
 }
@@ -236,7 +242,7 @@ func (p *brokerParser) groups() Groups {
 		InitialDelay:     p.duration("group.initial.rebalance.delay.ms"),
 		MaxSize:          int(p.int32("group.max.size")),
 		MaxMetadataBytes: int(p.int32("offset.metadata.max.bytes")),
-		Retention:        time.Duration(p.int32("offsets.retention.minutes")) * time.Minute,
+		Retention:        p.duration("offsets.retention.minutes"),
 		RetentionCheck:   p.duration("offsets.retention.check.interval.ms"),
 		CommitTimeout:    p.duration("offsets.commit.timeout.ms"),
 		LoadBufferBytes:  int(p.int32("offsets.load.buffer.size")),
@@ -267,8 +273,8 @@ func (p *brokerParser) process() Process {
 
 // The ports of a cluster's brokers when none are given, on the host of the first listener.
 const (
-	defaultClusterPort = 9093
-	defaultGossipPort  = 7946
+	DefaultClusterPort = 9093
+	DefaultGossipPort  = 7946
 )
 
 // together reads the settings of a cluster.
@@ -293,10 +299,10 @@ func (p *brokerParser) together(listeners []Listener) Together {
 		host = listeners[0].Host
 	}
 	if t.ClusterAddr == "" {
-		t.ClusterAddr = joinHostPort(host, defaultClusterPort)
+		t.ClusterAddr = joinHostPort(host, DefaultClusterPort)
 	}
 	if t.GossipAddr == "" {
-		t.GossipAddr = joinHostPort(host, defaultGossipPort)
+		t.GossipAddr = joinHostPort(host, DefaultGossipPort)
 	}
 	if t.Bootstrap && t.BootstrapExpect > 1 {
 		p.conflict("karst.bootstrap and karst.bootstrap.expect: the first begins a cluster with this broker alone, the second with several: give one of them",
@@ -307,6 +313,14 @@ func (p *brokerParser) together(listeners []Listener) Together {
 			"karst.cluster.tls.cert", "karst.cluster.tls.key", "karst.cluster.tls.ca")
 	}
 	return t
+}
+
+// Directories returns the data directory and the log directories of static settings, whatever else is wrong with them.
+func Directories(static map[string]string) (data string, logs []string) {
+	p := &brokerParser{parser: parser{layers: &Layers{Static: static}, scope: ScopeBroker}}
+	b := Broker{Data: p.string("karst.data")}
+	p.directories(&b)
+	return b.Data, b.LogDirs
 }
 
 // directories finds the log directories: log.dirs, else log.dir, else log/ in the data directory. With log.dirs alone the

@@ -1,6 +1,7 @@
 package config
 
 import (
+	_ "embed"
 	"flag"
 	"os"
 	"strings"
@@ -33,7 +34,7 @@ func TestDocsListEveryOption(t *testing.T) {
 
 func docs() string {
 	var b strings.Builder
-	b.WriteString(docsIntro)
+	b.WriteString(docsIntro + "\n")
 	section(&b, "Topic options", "Set with a topic (`kctl topic create --config`, `kctl topic alter`). The default comes from the broker option named"+
 		" last in a row, where there is one.", Options(ScopeTopic))
 	var own, kafka, later, none []Option
@@ -121,46 +122,5 @@ func change(o Option) string {
 	return "at run time"
 }
 
-const docsIntro = `# Configuration
-
-<!-- Made from the table in config/options.tsv: go test ./config -run Docs -update -->
-
-Karst knows the options of Apache Kafka 4.4 by their names, types, defaults and units, and adds its own, which begin with
-` + "`karst.`" + `. A ` + "`server.properties`" + ` made for Kafka works as it is.
-
-## Where settings come from
-
-The first of these that names an option wins:
-
-1. a flag of its own (` + "`--listen`, `--data`, `--id`" + ` ...),
-2. ` + "`--set name=value`" + `,
-3. the environment variable ` + "`KARST_<NAME>`" + `,
-4. the environment variable ` + "`KAFKA_<NAME>`" + `, as the images of Apache, Confluent and Bitnami (` + "`KAFKA_CFG_<NAME>`" + `) have it,
-5. the file given with ` + "`--config`" + `, in Java's properties format,
-6. the default.
-
-What is changed at run time (` + "`kctl config set`" + `) wins over all of them, except for listeners and directories. A topic's own
-settings win over the broker's.
-
-In a variable's name a dot is ` + "`_`" + `, an underscore ` + "`__`" + `, a dash ` + "`___`" + `: ` + "`KARST_LOG_RETENTION_MS`" + `. Options that begin with
-` + "`karst.`" + ` may leave that out: ` + "`KARST_DATA`" + `. A variable that ends in ` + "`_FILE`" + ` names a file with the value, for secrets. An
-empty variable counts as not set. ` + "`CLUSTER_ID`" + ` is read as ` + "`karst.cluster.id`" + `. Variables under ` + "`KAFKA_`" + ` that are no options,
-such as ` + "`KAFKA_HEAP_OPTS`" + `, are ignored.
-
-A stronger source also takes away what a weaker one says by another name: ` + "`log.retention.hours`" + ` in the environment wins
-over ` + "`log.retention.ms`" + ` in the file. Within one source the finer unit wins.
-
-Numbers may carry a unit where they have one: ` + "`7d`, `90s`, `1.5h`, `512MiB`, `1GiB`" + ` (1 KiB is 1024 bytes). They are kept and
-answered as the bare number that Kafka uses.
-
-## What stops a start
-
-- a value that is wrong for its option,
-- settings that cannot all be true, such as a listener that is advertised and not there,
-- a listener with TLS or SASL: this build does not serve them yet, and does not open them without,
-- a class that decides who may do what (` + "`authorizer.class.name`, `principal.builder.class`" + `): its rules would be lost silently,
-- with ` + "`--strict-config`" + ` a name that is not known. Without it the broker warns, and says which name is near.
-
-` + "`kctl config validate FILE`" + ` says what becomes of each line, ` + "`kctl serve --dry-run`" + ` prints the settings in force.
-
-`
+//go:embed testdata/intro.md
+var docsIntro string

@@ -18,7 +18,7 @@ func ParseListener(s string) (Listener, error) {
 	l := Listener{Name: "PLAINTEXT"}
 	addr := strings.TrimSpace(s)
 	if name, rest, ok := strings.Cut(addr, "://"); ok {
-		if !isListenerName(name) {
+		if !isName(name) {
 			return bad("A listener's name consists of letters, digits, '_', '-' and '.'")
 		}
 		l.Name, addr = strings.ToUpper(name), rest
@@ -45,7 +45,7 @@ func ParseListener(s string) (Listener, error) {
 	return l, nil
 }
 
-func isListenerName(s string) bool {
+func isName(s string) bool {
 	for _, r := range s {
 		ok := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '_' || r == '-' || r == '.'
 		if !ok {
@@ -64,10 +64,14 @@ func joinHostPort(host string, port int32) string {
 
 // listeners reads listeners, advertised.listeners and listener.security.protocol.map into b.
 func (p *brokerParser) listeners(b *Broker) {
+	before := len(p.errs)
 	protocols := p.protocolMap()
 	controllers := p.controllerNames()
 	advertised := p.addresses("advertised.listeners", controllers)
 	b.Listeners = p.addresses("listeners", controllers)
+	if len(p.errs) > before {
+		return // incomplete lists cannot be compared
+	}
 	if !p.isSet("listeners") && len(advertised) > 0 {
 		b.Listeners = everywhere(advertised) // as the images of Kafka do
 	}
@@ -79,19 +83,19 @@ func (p *brokerParser) listeners(b *Broker) {
 		l.Protocol = p.protocol(l.Name, protocols)
 		if l.Protocol != "" && l.Protocol != "PLAINTEXT" {
 			p.conflict("listeners: "+l.Name+" asks for "+l.Protocol+", which this build does not serve yet; it is not"+
-				" opened as PLAINTEXT instead", "listeners", "listener.security.protocol.map")
+				" opened as PLAINTEXT instead: remove the listener, or map it to PLAINTEXT", "listeners", "listener.security.protocol.map")
 		}
 	}
 	p.advertise(b, advertised)
 }
 
-// controllerNames are the listeners of Kafka's own quorum, which have no counterpart.
+// controllerNames are the listeners of Kafka's own quorum, which do not serve clients.
 func (p *brokerParser) controllerNames() []string {
 	static := p.layers.Static
 	roles := SplitList(static["process.roles"])
 	if len(roles) > 0 && !slices.Contains(roles, "broker") {
-		p.conflict("process.roles: a controller alone has no counterpart; every Karst broker takes part in the metadata"+
-			" quorum", "process.roles")
+		p.conflict("process.roles: a controller alone is not supported, since the brokers hold the metadata quorum; remove this node, and on the"+
+			" brokers write process.roles=broker,controller and list them in controller.quorum.voters", "process.roles")
 	}
 	var names []string
 	for _, n := range SplitList(static["controller.listener.names"]) {
@@ -168,7 +172,7 @@ func (p *brokerParser) protocol(name string, m map[string]string) string {
 	safer := strings.Contains(name, "SSL") || strings.Contains(name, "TLS") || strings.Contains(name, "SASL") ||
 		strings.Contains(name, "SECURE")
 	if m != nil || safer {
-		p.conflict("listener.security.protocol.map says nothing of the listener "+name, "listener.security.protocol.map")
+		p.conflict("listener.security.protocol.map says nothing of the listener "+name+"; add "+name+":PLAINTEXT if it needs no TLS or login", "listener.security.protocol.map")
 		return ""
 	}
 	p.warn("no protocol is given for the listener "+name+"; it is PLAINTEXT", "listener.security.protocol.map")
@@ -195,7 +199,8 @@ func (p *brokerParser) advertise(b *Broker, given []Listener) {
 	}
 	for _, a := range given {
 		if !hasListener(b.Listeners, a.Name) {
-			p.conflict("advertised.listeners: there is no listener "+a.Name, "advertised.listeners", "listeners")
+			p.conflict("advertised.listeners: there is no listener "+a.Name+"; add "+everywhere([]Listener{a})[0].String()+" to listeners",
+				"advertised.listeners", "listeners")
 		}
 	}
 }

@@ -1,16 +1,18 @@
 package config
 
 import (
+	"slices"
 	"strconv"
 	"time"
 )
 
-// parser reads typed values out of layers and remembers the first error, so that a struct can be filled in one go.
+// parser reads typed values out of layers and collects the errors, so that a struct can be filled in one go.
 // Asking for an option that is not in the table is a bug and panics.
 type parser struct {
 	layers *Layers
 	scope  Scope
-	err    error
+	err    error   // the first of errs
+	errs   []error // without repetitions
 }
 
 func (p *parser) option(name string) *Option {
@@ -34,8 +36,9 @@ func (p *parser) string(name string) string {
 }
 
 func (p *parser) fail(err error) {
-	if p.err == nil && err != nil {
-		p.err = err
+	if err != nil && !slices.ContainsFunc(p.errs, func(e error) bool { return e.Error() == err.Error() }) {
+		p.errs = append(p.errs, err)
+		p.err = p.errs[0]
 	}
 }
 

@@ -6,6 +6,9 @@ import "strings"
 // a fifth of the letters, or words that are right in the wrong order or with the wrong separator.
 func Suggest(s Scope, name string) string {
 	want := normal(name)
+	if o, ok := find(ScopeTopic, want); ok && s == ScopeBroker && len(o.Synonyms) > 0 {
+		return o.Synonyms[0] // the broker's name for a topic option
+	}
 	best, bestDistance := "", len(want)/5+2
 	for _, o := range table().all { // sorted, so that the first of equals wins
 		if o.Scope != s || o.Treatment == Hidden {

@@ -1,18 +1,22 @@
-// Package node builds a broker from its parts, runs it and stops it. Its files config*.go, properties.go and environ.go
+// Package node builds a broker from its parts, runs it and stops it. Its files config*.go and environ.go
 // read what the operator says, in files, the environment and flags, into one set of settings.
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/properties"
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -30,6 +34,12 @@ type LoadOptions struct {
 	ReadFile func(name string) ([]byte, error)
 	// Strict refuses names that are not known instead of warning of them (--strict-config).
 	Strict bool
+	// AsKafka applies Kafka's default listener and its old host and port settings, for kafka-server-start.
+	AsKafka bool
+	// Embedded is for a broker inside another program: doubtful settings are warnings, never errors.
+	Embedded bool
+
+	host *host // nil: this machine
 }
 
 // Loaded is the outcome of LoadConfig.
@@ -43,16 +53,26 @@ type Loaded struct {
 	Entries  []Entry           // every setting that was found, by name
 	// IgnoredVariables counts the variables under KAFKA_ that are no settings, for one line at debug.
 	IgnoredVariables int
+	// CompatImage says that the process runs in the image that stands in for Kafka's images.
+	CompatImage bool
 }
 
 // Warning is something the operator should know of, and no reason not to start.
 type Warning struct {
-	Names []string // settings, by name
-	Text  string   // a sentence in lower case without the names
+	Names     []string // settings, by name
+	Text      string   // a sentence in lower case without the names
+	InEntries bool     // Loaded.Entries says the same
 }
 
 // String puts the names before the text.
 func (w Warning) String() string { return strings.Join(w.Names, ", ") + ": " + w.Text }
+
+// LogWarnings logs one line for each warning.
+func (l *Loaded) LogWarnings(log *slog.Logger) {
+	for _, w := range l.Warnings {
+		log.Warn(w.Text, "options", strings.Join(w.Names, ","))
+	}
+}
 
 // Class is what becomes of a setting.
 type Class int8
@@ -83,53 +103,47 @@ type Entry struct {
 // LoadConfig reads and checks the settings; the precedence is flag, --set, KARST_*, KAFKA_*, file, default. On settings
 // that stop the start it returns both: all errors joined, one for each, and what was read, with Broker nil.
 func LoadConfig(o LoadOptions) (*Loaded, error) {
-	layers, ignored, err := read(o)
-	if err != nil {
-		return nil, err
-	}
-	l := &Loaded{Static: map[string]string{}, Sources: map[string]string{}, IgnoredVariables: ignored}
-	raw := merge(layers)
-	var errs []error
-	for _, name := range slices.Sorted(maps.Keys(raw)) {
-		e, err := l.classify(raw[name], raw)
-		if o.Strict && e.Class == UnknownName {
-			err = fmt.Errorf("%s: no such option%s", name, didYouMean(e.Suggest))
-		}
-		if err != nil {
-			e.Class, e.Reason = RejectedName, err.Error()
-			errs = append(errs, fmt.Errorf("%w (%s)", err, e.Source))
-		}
-		l.Entries = append(l.Entries, e)
-	}
-	l.warn()
-	if len(errs) > 0 {
-		return l, errors.Join(errs...)
-	}
-	return l, l.parseBroker()
-}
-
-// read collects the settings, weakest layer first; within a layer the last one of a name counts.
-func read(o LoadOptions) (layers [][]setting, ignored int, err error) {
 	if o.ReadFile == nil {
 		o.ReadFile = os.ReadFile
 	}
-	file, err := readProperties(o)
-	if err != nil {
-		return nil, 0, err
+	l := &loader{
+		Loaded: &Loaded{Static: map[string]string{}, Sources: map[string]string{}},
+		o:      o, host: cmp.Or(o.host, localHost()), used: map[string]bool{}, rejected: map[string]string{},
 	}
-	env, err := readEnviron(o.Environ, o.ReadFile)
-	if err != nil {
-		return nil, 0, err
+	l.detectImage()
+	if err := l.read(); err != nil {
+		return nil, err
 	}
-	sets, err := splitSets(o.Sets)
-	if err != nil {
-		return nil, 0, err
+	l.translate()
+	l.checkKindOfFile()
+	l.checkInitialTopics()
+	l.classifyAll()
+	b := l.parseBroker()
+	clusterID := l.clusterID()
+	l.checkLocations()
+	l.checkUnserved()
+	l.checkZooKeeper()
+	l.summarize()
+	if len(l.errs) > 0 {
+		return l.Loaded, errors.Join(l.errs...)
 	}
+	b.ClusterID = clusterID
+	l.complete(b)
+	return l.Loaded, nil
+}
+
+// read merges the sources, weakest first; within a source the last setting of a name counts.
+func (l *loader) read() error {
+	file, fileErr := readProperties(l.o)
+	env, envErr := readEnviron(l.o.Environ, l.o.ReadFile)
+	sets, setsErr := splitSets(l.o.Sets)
 	var flags []setting
-	for _, name := range slices.Sorted(maps.Keys(o.Flags)) {
-		flags = append(flags, setting{name, o.Flags[name], "flag"})
+	for _, name := range slices.Sorted(maps.Keys(l.o.Flags)) {
+		flags = append(flags, setting{name: name, value: l.o.Flags[name], source: flagSource})
 	}
-	return [][]setting{file, env.kafka, env.karst, sets, flags}, env.ignored, nil
+	l.raw = merge([][]setting{file, env.kafka, env.karst, sets, flags})
+	l.IgnoredVariables, l.Warnings = env.ignored, env.misspelled
+	return errors.Join(fileErr, envErr, setsErr)
 }
 
 func readProperties(o LoadOptions) ([]setting, error) {
@@ -140,13 +154,16 @@ func readProperties(o LoadOptions) ([]setting, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
+	if b, err = textfile.Decode(b); err != nil {
+		return nil, fmt.Errorf("read the configuration %s: %w", o.File, err)
+	}
 	props, err := properties.Parse(string(b))
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration %s: %w", o.File, err)
 	}
 	var out []setting
 	for _, p := range props {
-		out = append(out, setting{p.Name, p.Value, fmt.Sprintf("%s:%d", filepath.Base(o.File), p.Line)})
+		out = append(out, setting{name: p.Name, value: p.Value, written: p.Written, source: fmt.Sprintf("%s:%d", filepath.Base(o.File), p.Line)})
 	}
 	return out, nil
 }
@@ -158,7 +175,7 @@ func splitSets(sets []string) ([]setting, error) {
 		if name = strings.TrimSpace(name); !ok || name == "" {
 			return nil, fmt.Errorf("--set %q: expected name=value", s)
 		}
-		out = append(out, setting{name, value, "--set"})
+		out = append(out, setting{name: name, value: value, source: "--set"})
 	}
 	return out, nil
 }
@@ -197,8 +214,24 @@ func sameThing(name string) []string {
 	return slices.DeleteFunc(slices.Clone(o.Synonyms), func(s string) bool { return s == name })
 }
 
+func (l *loader) classifyAll() {
+	for _, name := range l.names() {
+		s := l.raw[name]
+		e, err := l.classify(s)
+		if l.o.Strict && e.Class == UnknownName {
+			err = fmt.Errorf("%s: no such option%s", name, didYouMean(e.Suggest))
+		}
+		if err != nil {
+			l.reject(err, name)
+		}
+		if !s.derived {
+			l.Entries = append(l.Entries, e)
+		}
+	}
+}
+
 // classify puts one setting into Static and says what becomes of it.
-func (l *Loaded) classify(s setting, all map[string]setting) (Entry, error) {
+func (l *loader) classify(s setting) (Entry, error) {
 	e := Entry{Name: s.name, Value: s.value, Source: s.source}
 	o, known := config.Lookup(config.ScopeBroker, s.name)
 	if !known {
@@ -214,9 +247,9 @@ func (l *Loaded) classify(s setting, all map[string]setting) (Entry, error) {
 		e.Value = "[hidden]"
 	}
 	e.Class, e.Reason = classOf(o.Treatment), o.Reason
-	if all["config.providers"].value != "" && strings.Contains(s.value, "${") {
+	if l.has("config.providers") && strings.Contains(s.value, "${") {
 		return e, fmt.Errorf("%s: there are no config providers here; put the value into a file and name it in the"+
-			" variable KARST_%s_FILE", s.name, strings.ToUpper(strings.ReplaceAll(s.name, ".", "_")))
+			" variable KARST_%s_FILE", s.name, strings.TrimPrefix(variableOf(s.name), "KAFKA_"))
 	}
 	if o.Treatment == config.Hidden {
 		l.Static[s.name], l.Sources[s.name] = s.value, s.source
@@ -224,7 +257,7 @@ func (l *Loaded) classify(s setting, all map[string]setting) (Entry, error) {
 	}
 	v, err := o.Canonical(s.value)
 	if err != nil {
-		return e, err
+		return e, fmt.Errorf("%w%s", err, correction(s))
 	}
 	l.Static[s.name], l.Sources[s.name] = v, s.source
 	return e, nil
@@ -240,14 +273,21 @@ func classOf(t config.Treatment) Class {
 	return NoEffect
 }
 
-// warn says once for each reason which settings have no effect, and names the unknown ones one by one.
-func (l *Loaded) warn() {
+// summarize gives each entry its final class. It warns once for each reason of the settings without effect, and of each
+// unknown one.
+func (l *loader) summarize() {
 	names := map[string][]string{}
-	for _, e := range l.Entries {
+	for i := range l.Entries {
+		e := &l.Entries[i]
+		if reason := l.rejected[e.Name]; reason != "" {
+			e.Class, e.Reason, e.Suggest = RejectedName, reason, ""
+		} else if l.used[e.Name] {
+			e.Class, e.Reason = Honoured, ""
+		}
 		switch e.Class {
 		case UnknownName:
 			text := "no such option, ignored" + didYouMean(e.Suggest)
-			l.Warnings = append(l.Warnings, Warning{Names: []string{e.Name}, Text: text})
+			l.Warnings = append(l.Warnings, Warning{Names: []string{e.Name}, Text: text, InEntries: true})
 		case NoEffect:
 			text := "accepted without effect: " + e.Reason
 			names[text] = append(names[text], e.Name)
@@ -257,7 +297,7 @@ func (l *Loaded) warn() {
 		}
 	}
 	for _, text := range slices.Sorted(maps.Keys(names)) {
-		l.Warnings = append(l.Warnings, Warning{Names: names[text], Text: text})
+		l.Warnings = append(l.Warnings, Warning{Names: names[text], Text: text, InEntries: true})
 	}
 }
 
@@ -268,48 +308,59 @@ func didYouMean(suggest string) string {
 	return "; did you mean " + suggest + "?"
 }
 
-// parseBroker makes the typed settings. What refuses a combination is put on the entries that it names.
-func (l *Loaded) parseBroker() error {
+// parseBroker makes the typed settings from the valid ones; nil if they cannot be used together.
+func (l *loader) parseBroker() *config.Broker {
 	b, warnings, err := config.ParseBroker(l.Static)
-	var conflict *config.ConflictError
-	if errors.As(err, &conflict) {
-		for i := range l.Entries {
-			if slices.Contains(conflict.Names, l.Entries[i].Name) {
-				l.Entries[i].Class, l.Entries[i].Reason = RejectedName, conflict.Reason
-			}
+	for _, w := range warnings {
+		l.warn(w.Text, w.Names...)
+	}
+	errs := []error{err}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		errs = joined.Unwrap()
+	}
+	for _, err := range errs {
+		if conflict, ok := errors.AsType[*config.ConflictError](err); ok {
+			l.reject(err, conflict.Names...)
+		} else if bad, ok := errors.AsType[*config.ValueError](err); ok {
+			l.reject(fmt.Errorf("%w%s", err, correction(l.raw[bad.Name])), bad.Name)
+		} else if err != nil {
+			l.reject(err)
 		}
 	}
-	for _, w := range warnings {
-		l.Warnings = append(l.Warnings, Warning(w))
-	}
-	if err != nil {
-		return err
-	}
-	l.Broker = b
-	return l.checkClusterID()
+	return b
 }
 
-// checkClusterID refuses a cluster id that is none. Kafka takes any text, so one that was meant for Kafka's images is
-// left out with a warning instead.
-func (l *Loaded) checkClusterID() error {
-	const option = "karst.cluster.id"
-	given := l.Broker.ClusterID
-	if given == "" {
-		return nil
+// complete adds what depends on this machine and on how the broker was started.
+func (l *loader) complete(b *config.Broker) {
+	name := sync.OnceValue(l.host.advertisedName)
+	for i := range b.Advertised {
+		if a := &b.Advertised[i]; a.Host == "" {
+			a.Host = name()
+		}
 	}
+	b.OptionalAddrs = l.optional
+	// Kafka's settings give each broker on a machine its own ports, but know nothing of this one.
+	if !l.given("karst.http.addr") && (l.o.AsKafka || l.fromVoters || l.image != "") {
+		b.OptionalAddrs = append(b.OptionalAddrs, b.HTTPAddr)
+	}
+	b.Together.FromVoters, b.Together.AnyClusterPort = l.fromVoters, l.raw["karst.cluster.addr"].derived
+	l.Broker = b
+}
+
+// clusterID returns the given cluster id in canonical form. Kafka takes any text, so an invalid id that was meant for
+// Kafka's images is left out with a warning instead of being refused.
+func (l *loader) clusterID() string {
+	const option = "karst.cluster.id"
+	given, source := l.Static[option], l.Sources[option]
 	id, err := uuid.Parse(strings.TrimSuffix(given, "=="))
 	switch {
+	case given == "":
 	case err == nil:
-		l.Broker.ClusterID = id.String()
-		return nil
-	case strings.HasPrefix(l.Sources[option], "KARST_") || !strings.Contains(l.Sources[option], "CLUSTER_ID"):
-		l.Broker = nil
-		return &config.ValueError{Name: option, Value: given, Reason: "Expected 22 characters, a UUID in base64url"}
+		return id.String()
+	case strings.HasPrefix(source, "KARST_") || !strings.Contains(source, "CLUSTER_ID"):
+		l.reject(&config.ValueError{Name: option, Value: given, Reason: "Expected 22 characters, a UUID in base64url"}, option)
+	default:
+		l.warn(given+" is not a UUID in base64url, as Kafka's tools make them; a new cluster gets a random id", source)
 	}
-	l.Broker.ClusterID = ""
-	l.Warnings = append(l.Warnings, Warning{
-		Names: []string{l.Sources[option]},
-		Text:  given + " is not a UUID in base64url, as Kafka's tools make them; a new cluster gets a random id",
-	})
-	return nil
+	return ""
 }

@@ -1,36 +1,71 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/karstlog/karst/config"
 )
 
-// Print writes the settings in force in the form of a properties file, each with where it came from; with all also those
-// at their default, as comments. Secrets are masked.
-func (l *Loaded) Print(w io.Writer, all bool) error {
+// Print writes the configuration in force as a properties file. Given and derived settings come first, each with its
+// source. The defaults follow as comments, since setting some of them would change their meaning. Secrets are masked.
+func (l *Loaded) Print(w io.Writer) error {
+	var set, defaults strings.Builder
+	resolved := l.resolved()
 	layers := config.Layers{Static: l.Static}
 	for _, v := range layers.DescribeBroker() {
-		set := v.Source == config.SourceStatic
-		if !set && !all {
-			continue
+		name := v.Option.Name
+		value, isResolved := resolved[name]
+		if !isResolved {
+			value = v.Value
 		}
-		value, before := escapeValue(v.Value), "#"
+		if v.Option.Sensitive {
+			value = "[hidden]"
+		}
 		switch {
-		case set:
-			before = "# " + l.Sources[v.Option.Name] + "\n"
-			if v.Option.Sensitive {
-				value = "[hidden]"
-			}
-		case v.Null:
-			continue
-		}
-		if _, err := fmt.Fprintf(w, "%s%s=%s\n", before, v.Option.Name, value); err != nil {
-			return err
+		case isResolved || v.Source == config.SourceStatic:
+			fmt.Fprintf(&set, "# %s\n%s=%s\n", cmp.Or(l.Sources[name], "default"), name, escapeValue(value))
+		case !v.Null && v.Option.Treatment == config.Honour && !slices.ContainsFunc(sameThing(name), func(other string) bool { return l.Sources[other] != "" }):
+			fmt.Fprintf(&defaults, "#%s=%s\n", name, cmp.Or(adaptiveDefaults[name], escapeValue(value)))
 		}
 	}
-	return nil
+	_, err := io.WriteString(w, set.String()+"\n# Defaults\n"+defaults.String())
+	return err
+}
+
+// adaptiveDefaults describe the options that do not behave like Kafka's default value while they are not set.
+var adaptiveDefaults = map[string]string{
+	"default.replication.factor":              "(the number of brokers, at most 3)",
+	"offsets.topic.replication.factor":        "(the number of brokers, at most 3)",
+	"min.insync.replicas":                     "(2 for a new topic with 3 or more replicas, else 1)",
+	"leader.imbalance.check.interval.seconds": "5",
+}
+
+// resolved returns the addresses and directories that the broker will use, by option.
+func (l *Loaded) resolved() map[string]string {
+	b := l.Broker
+	out := map[string]string{
+		"listeners": joinListeners(b.Listeners), "advertised.listeners": joinListeners(b.Advertised),
+		"karst.http.addr": b.HTTPAddr, "karst.data": b.Data, "log.dirs": strings.Join(b.LogDirs, ","),
+	}
+	if b.Together.Asked {
+		out["karst.cluster.addr"], out["karst.gossip.addr"] = b.Together.ClusterAddr, b.Together.GossipAddr
+	}
+	if l.Static["karst.cluster.id"] != "" {
+		out["karst.cluster.id"] = b.ClusterID
+	}
+	return out
+}
+
+func joinListeners(list []config.Listener) string {
+	var out []string
+	for _, l := range list {
+		out = append(out, l.String())
+	}
+	return strings.Join(out, ",")
 }
 
 // escapeValue writes a value so that properties.Parse reads it back.

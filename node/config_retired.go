@@ -1,6 +1,11 @@
 package node
 
-import "strings"
+import (
+	"cmp"
+	"net"
+	"slices"
+	"strings"
+)
 
 // retiredNames are settings of Kafka's brokers that are not in its present table: of ZooKeeper's days, of other
 // distributions, of the JVM. A file may have them. A name that ends in '.' stands for all that begin with it.
@@ -27,6 +32,18 @@ var retiredNames = []struct{ name, reason string }{
 	{"advertised.host.name", "removed in Kafka 3.0; use advertised.listeners"},
 	{"advertised.port", "removed in Kafka 3.0; use advertised.listeners"},
 	{"host.name", "removed in Kafka 3.0; use listeners"},
+	{"port", "removed in Kafka 3.0; use listeners"},
+	{"zk.", "there is no ZooKeeper"},
+	{"config.providers.", "no plug-ins"},
+	{"controlled.shutdown.max.retries", "chosen by the broker"},
+	{"controlled.shutdown.retry.backoff.ms", "chosen by the broker"},
+	{"controller.message.queue.size", "chosen by the broker"},
+	{"kafka.ganglia.", "read /metrics instead"},
+	{"kafka.timeline.", "read /metrics instead"},
+	{"kafka.csv.", "read /metrics instead"},
+	{"external.kafka.metrics.", "read /metrics instead"},
+	{"log.cleanup.interval.mins", "removed from Kafka; use log.retention.check.interval.ms"},
+	{"replica.lag.max.messages", "removed from Kafka; use replica.lag.time.max.ms"},
 	{"log.cleaner.hash.algorithm", "chosen by the broker"},
 	{"replica.fetch.backoff.max.ms", "chosen by the broker"},
 	{"rlmm.config.", "there is no tiered storage"},
@@ -42,4 +59,45 @@ func retired(name string) (reason string, ok bool) {
 		}
 	}
 	return "", false
+}
+
+// translateHostAndPort handles port, host.name, advertised.port and advertised.host.name, which Kafka before 3.0 used where
+// listeners or advertised.listeners was not set. The images and kafka-server-start follow them. `kctl serve` asks for the
+// new lines instead: following them would move an existing broker from loopback to the network.
+func (l *loader) translateHostAndPort() {
+	unset := func(name string) bool { return !l.has(name) }
+	bind := slices.DeleteFunc([]string{"port", "host.name"}, unset)
+	told := slices.DeleteFunc([]string{"advertised.host.name", "advertised.port"}, unset)
+	if l.has("advertised.listeners") {
+		told = nil
+	}
+	if l.has("listeners") || len(l.listeners("advertised.listeners")) > 1 {
+		bind = nil
+	}
+	old := slices.Concat(bind, told)
+	if len(old) == 0 {
+		return
+	}
+	host, port := l.value("host.name"), cmp.Or(l.value("port"), "9092")
+	var lines []string
+	if !l.has("listeners") {
+		lines = append(lines, "listeners=PLAINTEXT://"+net.JoinHostPort(host, port))
+	} else if given := l.listeners("listeners"); len(given) > 0 {
+		_, port, _ = net.SplitHostPort(given[0].Addr())
+	}
+	if len(told) > 0 {
+		lines = append(lines, "advertised.listeners=PLAINTEXT://"+net.JoinHostPort(cmp.Or(l.value("advertised.host.name"), host), cmp.Or(l.value("advertised.port"), port)))
+	}
+	if l.image == "" && !l.o.AsKafka {
+		// Outside of an image, KAFKA_PORT is usually meant for an application's client.
+		if len(old) > 1 || l.raw["port"].source != "KAFKA_PORT" {
+			l.refuseNew("removed in Kafka 3.0 and not used; write "+strings.Join(lines, " and "), old...)
+		}
+		return
+	}
+	for _, line := range lines {
+		name, value, _ := strings.Cut(line, "=")
+		l.derive(name, value, "from "+strings.Join(old, ", "))
+	}
+	l.use(old...)
 }

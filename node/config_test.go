@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -26,6 +25,7 @@ func files(m map[string]string) func(string) ([]byte, error) {
 
 func load(t *testing.T, o LoadOptions) *Loaded {
 	t.Helper()
+	o.host = testHost()
 	l, err := LoadConfig(o)
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func TestEnvironmentOfKafkasImages(t *testing.T) {
 				"KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@kafka:9093", "ALLOW_PLAINTEXT_LISTENER=yes", "BITNAMI_DEBUG=true",
 				"KAFKA_CFG_AUTO_CREATE_TOPICS_ENABLE=false", "KAFKA_CFG_MAX_REQUEST_SIZE=10",
 			},
-			want:   "PLAINTEXT://:9092 | PLAINTEXT://:9092",
+			want:   "PLAINTEXT://:9092 | PLAINTEXT://k1:9092",
 			static: map[string]string{"node.id": "0", "karst.cluster.id": "abcdefghijklmnopqrstug", "auto.create.topics.enable": "false"},
 		},
 		{
@@ -134,7 +134,7 @@ func TestEnvironmentOfKafkasImages(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l, err := LoadConfig(LoadOptions{Environ: c.environ})
+			l, err := LoadConfig(LoadOptions{Environ: c.environ, host: testHost()})
 			if c.rejected != "" {
 				if err == nil || !strings.HasPrefix(err.Error(), c.rejected) {
 					t.Error(err)
@@ -144,7 +144,7 @@ func TestEnvironmentOfKafkasImages(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := listeners(l.Broker.Listeners) + " | " + listeners(l.Broker.Advertised); got != c.want {
+			if got := joinListeners(l.Broker.Listeners) + " | " + joinListeners(l.Broker.Advertised); got != c.want {
 				t.Errorf("%s, want %s", got, c.want)
 			}
 			for name, want := range c.static {
@@ -159,14 +159,6 @@ func TestEnvironmentOfKafkasImages(t *testing.T) {
 			}
 		})
 	}
-}
-
-func listeners(list []config.Listener) string {
-	var out []string
-	for _, l := range list {
-		out = append(out, l.String())
-	}
-	return strings.Join(out, ",")
 }
 
 func TestSpellingOfVariables(t *testing.T) {
@@ -210,7 +202,9 @@ func TestUnknownNames(t *testing.T) {
 	l := load(t, o)
 	var got []string
 	for _, w := range l.Warnings {
-		got = append(got, w.String())
+		if w.InEntries {
+			got = append(got, w.String())
+		}
 	}
 	want := []string{
 		"advertised.listner: no such option, ignored; did you mean advertised.listeners?",
@@ -254,7 +248,7 @@ func TestEveryLineIsClassified(t *testing.T) {
 		"log.retention.hours": "honoured s.properties:3", "log.retention.hour": "unknown s.properties:4",
 		"sasl.enabled.mechanisms": "not yet s.properties:5", "ssl.key.password": "not yet s.properties:6",
 		"num.partitions": "rejected s.properties:7", "log.segment.bytes": "rejected s.properties:8",
-		"authorizer.class.name": "not yet s.properties:9", "inter.broker.protocol.version": "no effect s.properties:10",
+		"authorizer.class.name": "rejected s.properties:9", "inter.broker.protocol.version": "no effect s.properties:10",
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
@@ -301,25 +295,16 @@ func TestPrintIsReadBack(t *testing.T) {
 			"listener.name.a.plain.sasl.jaas.config=canary",
 		},
 	})
-	for _, all := range []bool{false, true} {
-		var b bytes.Buffer
-		if err := l.Print(&b, all); err != nil {
-			t.Fatal(err)
-		}
-		if strings.Contains(b.String(), "canary") || strings.Contains(b.String(), "process.roles") {
-			t.Errorf("prints what it should not:\n%s", b.String())
-		}
-		again := load(t, LoadOptions{File: "f", ReadFile: files(map[string]string{"f": b.String()})})
-		again.Broker.NodeID = -1
-		if d := cmp.Diff(l.Broker, again.Broker); d != "" {
-			t.Errorf("all=%v: %s", all, d)
-		}
-		if !all {
-			want := "# flag\nkarst.data=C:\\\\karst data\n# --set\nlistener.name.a.plain.sasl.jaas.config=[hidden]\n" +
-				"# flag\nlisteners=127.0.0.1:0\n# --set\nlog.retention.ms=604800000\n# --set\nssl.key.password=[hidden]\n"
-			if d := cmp.Diff(want, b.String()); d != "" {
-				t.Error(d)
-			}
+	out := printed(t, l)
+	again := load(t, LoadOptions{File: "f", ReadFile: files(map[string]string{"f": out})})
+	if d := cmp.Diff(l.Broker, again.Broker); d != "" {
+		t.Error(d)
+	}
+	contains(t, out, "# flag\nkarst.data=C:\\\\karst data\n", "# --set\nlog.retention.ms=604800000\n", "\nssl.key.password=[hidden]\n",
+		"# default\nadvertised.listeners=PLAINTEXT://127.0.0.1:0\n", "\n#num.partitions=1\n")
+	for _, word := range []string{"canary", "process.roles", "log.retention.hours"} {
+		if strings.Contains(out, word) {
+			t.Errorf("prints %s:\n%s", word, out)
 		}
 	}
 }
@@ -354,7 +339,7 @@ func TestKafkasOwnFileIsEnough(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := load(t, LoadOptions{File: "server.properties", ReadFile: files(map[string]string{"server.properties": string(b)})})
-	if got := fmt.Sprint(l.Broker.NodeID, listeners(l.Broker.Listeners), listeners(l.Broker.Advertised), l.Broker.LogDirs, l.Broker.Data); got !=
+	if got := fmt.Sprint(l.Broker.NodeID, joinListeners(l.Broker.Listeners), joinListeners(l.Broker.Advertised), l.Broker.LogDirs, l.Broker.Data); got !=
 		"1PLAINTEXT://:9092PLAINTEXT://localhost:9092[/tmp/kraft-combined-logs]/tmp/kraft-combined-logs/.karst" {
 		t.Error(got)
 	}
@@ -372,7 +357,7 @@ func FuzzEnviron(f *testing.F) {
 	f.Add("KAFKA_CFG_", "1")
 	f.Add("KARST_", "tcp://")
 	f.Fuzz(func(t *testing.T, name, value string) {
-		l, err := LoadConfig(LoadOptions{Environ: []string{name + "=" + value}, ReadFile: files(nil)})
+		l, err := LoadConfig(LoadOptions{Environ: []string{name + "=" + value}, ReadFile: files(nil), host: testHost()})
 		if err != nil {
 			return
 		}

@@ -12,12 +12,17 @@ import (
 type setting struct {
 	name, value string
 	source      string // "flag", "--set", "KAFKA_NODE_ID", "server.properties:12"
+	written     string // the value as it stands in a file, with its escapes; empty for other sources
+	derived     bool   // not given by the operator
 }
+
+const flagSource = "flag"
 
 // environment is what the environment says.
 type environment struct {
 	karst, kafka []setting // by name of the variable
 	ignored      int       // variables under KAFKA_ that are no settings, such as KAFKA_HEAP_OPTS
+	misspelled   []Warning // ignored variables that resemble an address or directory option
 }
 
 // readEnviron finds the settings among the variables: KARST_<NAME> for every option and, so that a compose file made for
@@ -27,7 +32,7 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 	var env environment
 	for _, kv := range slices.Sorted(slices.Values(environ)) {
 		name, value, _ := strings.Cut(kv, "=")
-		if value == "" || reserved(name) {
+		if value == "" || reserved(name) || strings.HasSuffix(name, "_PORT") && fromOrchestrator(name, value) {
 			continue
 		}
 		s, known, err := variable(name, value, readFile)
@@ -41,6 +46,9 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 			env.kafka = append(env.kafka, s)
 		case strings.HasPrefix(name, "KAFKA_"):
 			env.ignored++
+			if near := config.Suggest(config.ScopeBroker, s.name); slices.Contains(addressOptions, near) || slices.Contains(directoryOptions, near) {
+				env.misspelled = append(env.misspelled, Warning{Names: []string{name}, Text: "no such option, ignored" + didYouMean(variableOf(near))})
+			}
 		}
 	}
 	slices.SortStableFunc(env.kafka, func(a, b setting) int { // the spelling of one image only is the weaker one
@@ -57,9 +65,9 @@ func rank(variable string) string {
 	return "0"
 }
 
-// reserved are variables of Karst's own tests.
+// reserved are variables of Karst's own tests and images.
 func reserved(name string) bool {
-	return strings.HasPrefix(name, "KARST_TEST_") || name == "KARST_MUTANT"
+	return strings.HasPrefix(name, "KARST_TEST_") || name == "KARST_MUTANT" || name == imageVariable
 }
 
 // fromOrchestrator says whether a variable was made by Kubernetes or Docker for a service that happens to be called
@@ -71,18 +79,18 @@ func fromOrchestrator(name, value string) bool {
 
 // variable turns one variable into a setting; known says that it names an option, or an old one of Kafka's.
 func variable(name, value string, readFile func(string) ([]byte, error)) (s setting, known bool, err error) {
-	if name == "CLUSTER_ID" || name == "KAFKA_CLUSTER_ID" || name == "KAFKA_KRAFT_CLUSTER_ID" {
-		return setting{"karst.cluster.id", value, name}, true, nil
+	if name == "CLUSTER_ID" {
+		return setting{name: "karst.cluster.id", value: value, source: name}, true, nil
 	}
 	rest, ok := strings.CutPrefix(name, "KARST_")
 	if !ok {
 		if rest, ok = strings.CutPrefix(name, "KAFKA_"); !ok {
 			return s, false, nil
 		}
-		rest = strings.TrimPrefix(rest, "CFG_")
+		rest = strings.Replace(strings.TrimPrefix(rest, "CFG_"), "KRAFT_CLUSTER_ID", "CLUSTER_ID", 1)
 	}
 	if option, ok := optionOf(rest); ok {
-		return setting{option, value, name}, true, nil
+		return setting{name: option, value: value, source: name}, true, nil
 	}
 	if base, ok := strings.CutSuffix(rest, "_FILE"); ok {
 		if option, ok := optionOf(base); ok {
@@ -90,10 +98,10 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 			if err != nil {
 				return s, false, fmt.Errorf("read the file that %s names: %w", name, err)
 			}
-			return setting{option, strings.TrimRight(string(b), "\r\n"), name}, true, nil
+			return setting{name: option, value: strings.TrimRight(string(b), "\r\n"), source: name}, true, nil
 		}
 	}
-	return setting{spelled(rest, apacheSpelling), value, name}, false, nil
+	return setting{name: spelled(rest, apacheSpelling), value: value, source: name}, false, nil
 }
 
 // optionOf finds the option that the rest of a variable's name spells. KARST_DATA may stand for KARST_KARST_DATA.
@@ -119,3 +127,11 @@ var (
 )
 
 func spelled(rest string, r *strings.Replacer) string { return strings.ToLower(r.Replace(rest)) }
+
+// variableOf is the usual environment variable for an option.
+func variableOf(option string) string {
+	if !strings.HasPrefix(option, "karst.") {
+		option = "kafka." + option
+	}
+	return strings.ToUpper(strings.NewReplacer(".", "_", "_", "__", "-", "___").Replace(option))
+}

@@ -82,7 +82,7 @@ func foreignError(dirs []string, found storage.Import) error {
 	if len(names) > 5 {
 		names = append(names[:5], "...")
 	}
-	return fmt.Errorf("%s holds %d topics (%s) that this node's metadata does not know: start once with --import to take them over, or name another --data",
+	return fmt.Errorf("%s holds %d topics (%s) that this node's metadata does not know: start once with --import to take them over (KARST_IMPORT=true), or name another --data",
 		strings.Join(dirs, ", "), len(found.Topics), strings.Join(names, ", "))
 }
 

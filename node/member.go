@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -28,6 +27,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage"
 )
 
 // member is a node's part in a cluster of several brokers: the ports that they use among themselves, and how it got in.
@@ -64,6 +64,7 @@ func (n *Node) openCluster(ctx context.Context, parts *stages) error {
 		return err
 	}
 	parts.onStop("data directory", lock.Close)
+	n.dropTakenAddrs()
 	some, err := n.together()
 	switch {
 	case err != nil:
@@ -77,6 +78,9 @@ func (n *Node) openCluster(ctx context.Context, parts *stages) error {
 // openMember opens the ports for other brokers and finds out which cluster this one belongs to. When it returns, the
 // node has an id.
 func (n *Node) openMember(ctx context.Context, parts *stages) error {
+	if err := n.refuseLostMetadata(); err != nil {
+		return err
+	}
 	n.enter("looking for the cluster")
 	if err := n.openConsole(ctx, parts); err != nil { // /readyz tells what it waits for
 		return err
@@ -104,6 +108,21 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 		return err
 	}
 	return m.introduce(out.ClusterID, out.Node, n.incarnation)
+}
+
+// refuseLostMetadata stops a member whose metadata log is gone. Under its old identity it could vote twice in one term.
+func (n *Node) refuseLostMetadata() error {
+	data := n.o.Config.Data
+	r, _, err := forming.Load(n.o.FS, data)
+	if err != nil || !r.Settled || n.o.Memory {
+		return err
+	}
+	dir := filepath.Join(data, "raft")
+	if _, existing, err := quorum.Existing(dir); existing || err != nil {
+		return err
+	}
+	return fmt.Errorf("the metadata log in %s is gone, but cluster.json says that this is broker %d of cluster %s: restore the directory, "+
+		"or move cluster.json away and start with --id %[2]d and --join to get the log from the other brokers", dir, r.Node, r.ClusterID)
 }
 
 // catchUp waits until this node has what was committed before, and its own part in the log is settled.
@@ -151,11 +170,11 @@ func (n *Node) wasAlone(r forming.Record) (bool, error) {
 func (n *Node) openLink(m *member) error {
 	t := n.o.Config.Together
 	var err error
-	if m.listener, err = net.Listen("tcp", t.ClusterAddr); err != nil {
+	if m.listener, err = n.listenCluster(); err != nil {
 		return fmt.Errorf("cluster port: %w", err)
 	}
 	err = func() (err error) {
-		if m.addr, err = advertised(t.ClusterAdvertise, m.listener.Addr(), len(t.Join) > 0); err != nil {
+		if m.addr, err = localHost().advertisedCluster(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
 			return err
 		}
 		secure, err := clusterTLS(t)
@@ -178,34 +197,6 @@ func (n *Node) openLink(m *member) error {
 		return errors.Join(err, m.listener.Close())
 	}
 	return nil
-}
-
-// advertised is what the others are told: what was given, with the port that was bound for port 0. Where a wildcard was
-// bound and nothing was given, it is this host's first address that others can reach.
-func advertised(given string, bound net.Addr, joining bool) (string, error) {
-	a, ok := bound.(*net.TCPAddr)
-	if host, port, err := net.SplitHostPort(given); ok && err == nil && port == "0" {
-		return net.JoinHostPort(host, strconv.Itoa(a.Port)), nil
-	}
-	if given != "" {
-		return given, nil
-	}
-	if !ok || !a.IP.IsUnspecified() {
-		return bound.String(), nil
-	}
-	ifaces, err := net.InterfaceAddrs()
-	if err != nil {
-		return "", err
-	}
-	for _, i := range ifaces {
-		if ip, ok := i.(*net.IPNet); ok && ip.IP.IsGlobalUnicast() {
-			return (&net.TCPAddr{IP: ip.IP, Port: a.Port}).String(), nil
-		}
-	}
-	if joining {
-		return "", fmt.Errorf("%s is every interface and none of them has an address that other brokers can reach: give --cluster-advertise", bound)
-	}
-	return (&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: a.Port}).String(), nil
 }
 
 // clusterTLS makes the configuration for both directions of the cluster port, mutual; nil: plain text.
@@ -249,7 +240,8 @@ func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error 
 		return addr == t.GossipAddr || addr == t.GossipAdvertise
 	})
 	m.gossip, err = gossip.New(gossip.Options{
-		BindAddr: t.GossipAddr, Advertise: t.GossipAdvertise, Label: t.Name, Keys: keys, Logger: n.log, Registry: n.registry, Missing: n.missing,
+		BindAddr: t.GossipAddr, Advertise: localHost().advertisedGossip(t, m.addr),
+		Label: t.Name, Keys: keys, Logger: n.log, Registry: n.registry, Missing: n.missing,
 		Registered: func() bool {
 			q := m.quorum.Load()
 			if q == nil || r.Settled {
@@ -272,7 +264,12 @@ func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error 
 	}
 	m.forming, err = forming.New(forming.Options{
 		FS: n.o.FS, Dir: c.Data, Wish: wish, Seeds: m.seeds, Gossip: m.gossip, Peers: peers{m}, Logger: n.log, ClusterID: own,
-		Waiting: func(reason string) { n.enter("looking for the cluster: " + reason) },
+		Waiting: func(reason string) {
+			if t.FromVoters {
+				reason += " (taken from Kafka's quorum settings: " + strings.Join(t.Join, ",") + ")"
+			}
+			n.enter("looking for the cluster: " + reason)
+		},
 	})
 	return err
 }
@@ -285,8 +282,14 @@ func gossipID(r forming.Record, w forming.Wish) metadata.BrokerID {
 	return w.Node
 }
 
-// clusterIDWanted is karst.cluster.id; zero when it was not given.
+// clusterIDWanted is the id for a new cluster: that of formatted or imported log directories, else karst.cluster.id, else zero.
 func (n *Node) clusterIDWanted() (uuid.UUID, error) {
+	for _, dir := range n.o.Config.LogDirs {
+		m, _ := storage.ReadMetaProperties(n.o.FS, dir) // opening the directories reports damage
+		if id, err := uuid.Parse(m.ClusterID); err == nil {
+			return id, nil
+		}
+	}
 	if n.o.Config.ClusterID == "" {
 		return uuid.UUID{}, nil
 	}
@@ -343,6 +346,7 @@ func (n *Node) lockData(ctx context.Context) (io.Closer, error) {
 	if !errors.Is(err, vfs.ErrLocked) {
 		return lock, err
 	}
+	n.enter("waiting for another process to release " + data)
 	n.log.Warn("another process has the data directory: waiting for it to end", "dir", data, "most", lockPatience)
 	again := time.NewTicker(50 * time.Millisecond)
 	defer again.Stop()

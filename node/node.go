@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -146,6 +147,9 @@ func (n *Node) enter(phase string) { n.phase.Store(&phase) }
 // Run builds the parts in order, serves until ctx ends, and stops them in reverse. An error is why the node did not come
 // up or could not go on; a stop that leaves nothing undone returns nil.
 func (n *Node) Run(ctx context.Context) (err error) {
+	if runtime.GOOS == "windows" {
+		return errors.New("the broker does not run on Windows: run it in WSL or in a container; the other commands of kctl work here")
+	}
 	n.started = time.Now()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -162,13 +166,13 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	// The console comes before the partitions, so that /readyz tells why a long recovery keeps clients out, and after the
 	// data, so that a second process is told whose data it is and not which port is taken.
 	for _, step := range []func(context.Context, *stages) error{
-		n.openCluster, n.openMetadata, n.openLogs, n.openConsole, n.listen, n.join, n.serve,
+		n.watchStart, n.openCluster, n.openMetadata, n.openLogs, n.openConsole, n.listen, n.join, n.createInitialTopics, n.serve,
 	} {
 		if err := step(ctx, parts); err != nil {
 			if cause := context.Cause(ctx); cause != nil && errors.Is(err, context.Canceled) {
-				return ignoreCanceled(cause)
+				err = ignoreCanceled(cause)
 			}
-			return err
+			return withAdvice(err)
 		}
 	}
 	n.phase.Store(nil)
@@ -191,7 +195,7 @@ func ignoreCanceled(err error) error {
 // openMetadata starts the metadata log and waits until the image is that of the last commit.
 func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 	n.enter("reading the metadata log")
-	o := quorum.Options{LocalID: n.id, Logger: n.log, Registry: n.registry, Fatal: n.o.Fatal}
+	o := quorum.Options{LocalID: n.id, Logger: n.log, Registry: n.registry, Fatal: n.o.Fatal, StallLimit: n.o.Config.Storage.MetadataStall}
 	if !n.o.Memory {
 		o.Dir = filepath.Join(n.o.Config.Data, "raft")
 	}

@@ -42,6 +42,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 	}
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
 	n.dirs.SetCleaner(cleaner(b.Storage.Cleaner))
+	n.quorum.SetStallLimit(b.Storage.MetadataStall)
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)
 	n.dirs.SetLimits(dirsLimits(b.Storage))
 	n.handlers.SetVerification(b.Transactions.Verify)

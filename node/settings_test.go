@@ -114,7 +114,7 @@ func TestSettingsOfRunTimeCountAtTheNextStart(t *testing.T) {
 
 // karst.disk.stall.ms: a directory whose disk does not come back from a write is given up, and told of as offline. The
 // setting is changed while the disk hangs.
-func TestStalledDiskIsGivenUp(t *testing.T) {
+func TestStallLimitIsChangedAtRunTime(t *testing.T) {
 	open := make(chan struct{})
 	defer close(open)
 	f := vfs.NewFaulty(vfs.NewMem(1))
@@ -147,17 +147,13 @@ func TestStalledDiskIsGivenUp(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatal("no write to /a")
 	}
-	if len(n.dirs.Offline()) != 0 {
-		t.Fatal("given up without a limit")
+	if len(n.dirs.Problems()) != 0 {
+		t.Fatal("stalled without a limit")
 	}
 	set(t, adm, "karst.disk.stall.ms", "1000")
-	until(t, "the directory is offline", func() bool {
-		for _, d := range n.dirs.Describe() {
-			if d.Path == "/a" && d.Err != nil && strings.Contains(d.Err.Error(), "does not answer") {
-				return true
-			}
-		}
-		return false
+	until(t, "the directory is stalled", func() bool {
+		p := n.dirs.Problems()
+		return len(p) == 1 && p[0].Path == "/a" && p[0].Kind == "stalled"
 	})
 }
 

@@ -188,7 +188,7 @@ func (f *Forming) change(decide func(*Record) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r := f.mu.record
-	if err := decide(&r); err != nil {
+	if err := decide(&r); err != nil || r == f.mu.record { // a restart writes nothing: the disk may be full
 		return err
 	}
 	if err := Save(f.o.FS, f.o.Dir, r); err != nil {

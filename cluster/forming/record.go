@@ -28,6 +28,9 @@ type Record struct {
 	Promise *Promise
 	// Settled says that the metadata log of the cluster has been seen. An empty log after that is a lost one.
 	Settled bool
+	// FromVoters says that Kafka's quorum settings configured this broker when it had no data. Other data ignores them.
+	FromVoters  bool
+	ClusterPort int // bound at the last start; only with FromVoters
 }
 
 // Promise names the members of a cluster that is being formed, in the order of their node ids.
@@ -79,6 +82,9 @@ type fileRecord struct {
 	Node      int32        `json:"node_id"`
 	Settled   bool         `json:"settled,omitempty"`
 	Promise   *filePromise `json:"promise,omitempty"`
+
+	FromVoters  bool `json:"from_voters,omitempty"`
+	ClusterPort int  `json:"cluster_port,omitempty"`
 }
 
 type filePromise struct {
@@ -102,6 +108,7 @@ func idText(id uuid.UUID) string {
 
 func (r Record) encode() ([]byte, error) {
 	f := fileRecord{Directory: r.Directory.String(), Cluster: idText(r.ClusterID), Node: int32(r.Node), Settled: r.Settled}
+	f.FromVoters, f.ClusterPort = r.FromVoters, r.ClusterPort
 	if r.Promise != nil {
 		f.Promise = &filePromise{Cluster: r.Promise.ClusterID.String(), From: r.Promise.From.String()}
 		for _, c := range r.Promise.Members {
@@ -131,6 +138,7 @@ func decodeRecord(b []byte) (Record, error) {
 	}
 	var p parser
 	r := Record{Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false), Node: metadata.BrokerID(f.Node), Settled: f.Settled}
+	r.FromVoters, r.ClusterPort = f.FromVoters, f.ClusterPort
 	if f.Promise != nil {
 		r.Promise = &Promise{ClusterID: p.id(f.Promise.Cluster, true), From: p.id(f.Promise.From, true)}
 		for _, m := range f.Promise.Members {

@@ -49,6 +49,7 @@ func aliases(s *session) []alias {
 	return []alias{
 		topicsAlias(s), configsAlias(s), consumerGroupsAlias(s), consoleProducerAlias(s), consoleConsumerAlias(s),
 		getOffsetsAlias(s), deleteRecordsAlias(s), logDirsAlias(s), reassignAlias(s), leaderElectionAlias(s),
+		serverStartAlias(), serverStopAlias(), storageAlias(),
 		toolsAlias(s),
 	}
 }

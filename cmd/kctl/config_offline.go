@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/config"
@@ -163,5 +164,6 @@ func (s *session) configValidate(c *cli.Context) ([]node.Entry, error) {
 	if loaded == nil {
 		return nil, err
 	}
+	s.sayWarnings(slices.DeleteFunc(loaded.Warnings, func(w node.Warning) bool { return w.InEntries }))
 	return loaded.Entries, err
 }

@@ -3,13 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
+	"io/fs"
 	"log/slog"
-	"math"
 	"os"
-	"runtime/debug"
-	"strconv"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -19,7 +16,7 @@ import (
 
 // serveOptions are the flags that set an option each; the rest of the options go through --set.
 var serveOptions = []struct{ flag, option, usage string }{
-	{"id", "node.id", "this broker's id, 1 and up (default: what the data says, else the cluster allots one)"},
+	{"id", "node.id", "this broker's id, 0 and up (default: what the data says, else the cluster allots one)"},
 	{"data", "karst.data", "directory for everything the broker keeps (default ./karst-data)"},
 	{"http-addr", "karst.http.addr", "address of /healthz, /readyz, /metrics; empty: none (default 127.0.0.1:9644)"},
 	{"rack", "broker.rack", "rack or zone of this broker"},
@@ -41,14 +38,14 @@ var serveOptions = []struct{ flag, option, usage string }{
 func serveCommand(s *session) *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringSliceFlag{Name: "listen", Aliases: []string{"listeners"}, Usage: "address for clients, [NAME://]HOST:PORT; repeat or separate by commas (default 127.0.0.1:9092)"},
-		&cli.StringSliceFlag{Name: "advertise", Aliases: []string{"advertised-listeners"}, Usage: "address that clients are told, [NAME://]HOST:PORT (default: what is listened on)"},
+		&cli.StringSliceFlag{Name: "advertise", Aliases: []string{"advertised-listeners"}, Usage: "address that clients are told, [NAME://]HOST:PORT (default: the listener's address; for 0.0.0.0 this host's name or address)"},
 		&cli.StringFlag{Name: "config", Usage: "a server.properties of Karst or Apache Kafka"},
 		&cli.StringSliceFlag{Name: "set", Usage: "an option, NAME=VALUE; repeat for more"},
 		&cli.BoolFlag{Name: "strict-config", Usage: "refuse unknown options instead of warning of them"},
 		&cli.BoolFlag{Name: "import", Usage: "take over the topics of log directories that Apache Kafka wrote, at the first start"},
 		&cli.BoolFlag{Name: "bootstrap", Usage: "begin a new cluster with this broker alone, and open the ports for others; data that belongs to a cluster keeps it"},
 		&cli.StringSliceFlag{Name: "join", Usage: "HOST:PORT of gossip of brokers to join; repeat or separate by commas, the own address is ignored"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "print the configuration in force and exit"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "print the configuration in force, defaults included, and exit"},
 	}
 	for _, o := range serveOptions {
 		flags = append(flags, &cli.StringFlag{Name: o.flag, Usage: o.usage})
@@ -60,7 +57,7 @@ func serveCommand(s *session) *cli.Command {
 			"SIGTERM stops it cleanly; kill -9 loses nothing that was acknowledged. Settings come from flags, --set, KARST_* and KAFKA_* variables and "+
 			"--config, in this order. A first broker with --bootstrap and others with --join, or all of them with --bootstrap-expect N and --join, are a cluster.",
 			"kctl serve",
-			"kctl serve --bootstrap-expect 3 --join k1:7946,k2:7946,k3:7946 --listen 0.0.0.0:9092 --advertise k1:9092",
+			"kctl serve --bootstrap-expect 3 --join k1:7946,k2:7946,k3:7946 --listen 0.0.0.0:9092",
 			"kctl serve --config server.properties --set num.partitions=6",
 			"kctl serve --config kafka/server.properties --import"),
 		Flags:  flags,
@@ -72,36 +69,79 @@ func serve(c *cli.Context, s *session) error {
 	if c.NArg() > 0 {
 		return usage("serve takes no arguments, got %q", c.Args().First())
 	}
-	loaded, err := node.LoadConfig(loadOptions(c))
+	loaded, err := s.loadBroker(loadOptions(c))
 	if err != nil {
-		return usage("%s", err)
+		return err
 	}
 	if c.Bool("dry-run") {
-		return loaded.Print(s.out, false)
+		s.sayWarnings(loaded.Warnings)
+		return loaded.Print(s.out)
 	}
+	return s.runBroker(c.Context, loaded, loaded.CompatImage)
+}
+
+// loadBroker reads a broker's settings. With errors it prints the warnings too, so that one round corrects everything.
+func (s *session) loadBroker(o node.LoadOptions) (*node.Loaded, error) {
+	loaded, err := node.LoadConfig(o)
+	if err == nil {
+		return loaded, nil
+	}
+	if loaded != nil {
+		s.sayWarnings(loaded.Warnings)
+	}
+	return nil, &failure{status: exitUsage, text: err.Error(), advice: "`kctl config explain KEY` says what a setting accepts"}
+}
+
+func (s *session) sayWarnings(warnings []node.Warning) {
+	for _, w := range warnings {
+		s.say("warning: %s", w)
+	}
+}
+
+// runBroker serves until ctx ends. With asKafka it also announces its start in the words of Kafka's log.
+func (s *session) runBroker(ctx context.Context, loaded *node.Loaded, asKafka bool) error {
 	log, level := newLogger(s, loaded)
-	for _, w := range loaded.Warnings {
-		log.Warn(w.Text, "options", strings.Join(w.Names, ","))
+	loaded.LogWarnings(log)
+	if loaded.CompatImage {
+		if err := dropRoot(slices.Concat(loaded.Broker.LogDirs, []string{loaded.Broker.Data})); err != nil {
+			return err
+		}
 	}
 	tuneMemory(loaded.Broker.Process.MemoryLimit)
 	n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: buildInfo().Version, Fatal: func(err error) {
 		log.Error("this broker cannot go on", "err", err)
 		os.Exit(1) // what hangs in I/O would keep the sockets open
 	}})
-	ctx, cancel := context.WithCancel(c.Context)
-	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
 	select {
 	case err := <-done:
+		if loaded.CompatImage && errors.Is(err, fs.ErrPermission) {
+			return &failure{err: err, advice: "start the container as root once (user: root): it takes over the volume and then changes to uid 1001"}
+		}
 		return err
 	case <-n.Ready():
 	}
-	announce(s.out, n, loaded)
+	b := newBanner(n, loaded.Broker, typedName(os.Args[0], os.Executable))
+	if asKafka {
+		b.kafkaLines = kafkaReadyLines(n.ID())
+	}
+	if _, json := log.Handler().(*slog.JSONHandler); json && !s.outTTY {
+		b.writeJSON(s.out)
+	} else {
+		b.writeText(s.out)
+	}
 	if err := s.flush(); err != nil {
 		log.Warn("cannot announce the start", "err", err)
 	}
-	err = <-done
+	notifySystemd(s.getenv("NOTIFY_SOCKET"), "READY=1", log)
+	var err error
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		notifySystemd(s.getenv("NOTIFY_SOCKET"), "STOPPING=1", log)
+		err = <-done
+	}
 	if err != nil {
 		log.Error("stopped", "err", err)
 		return err
@@ -140,57 +180,4 @@ func newLogger(s *session, l *node.Loaded) (*slog.Logger, *slog.LevelVar) {
 		return slog.New(slog.NewTextHandler(s.errw, opts)), level
 	}
 	return slog.New(slog.NewJSONHandler(s.errw, opts)), level
-}
-
-// tuneMemory sets the process's memory limit: what was asked for, else 60 % of the container's, since file pages count
-// there too and Go's own limit does not see them.
-func tuneMemory(limit int64) {
-	if os.Getenv("GOMEMLIMIT") != "" && limit == 0 {
-		return
-	}
-	if limit == 0 {
-		limit = containerLimit() / 10 * 6
-	}
-	if limit > 0 {
-		debug.SetMemoryLimit(limit)
-	}
-}
-
-// containerLimit is the memory limit of the control group, 0 when there is none.
-func containerLimit() int64 {
-	for _, path := range []string{"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
-		b, err := os.ReadFile(path)
-		if errors.Is(err, os.ErrNotExist) {
-			continue
-		}
-		n, err := strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
-		if err != nil || n >= math.MaxInt64/2 {
-			return 0
-		}
-		return n
-	}
-	return 0
-}
-
-// announce tells a person what runs and what to type next.
-func announce(w io.Writer, n *node.Node, l *node.Loaded) {
-	var b strings.Builder
-	fmt.Fprintf(&b, "karst %s  node %d  cluster %s  data %s  ready in %d ms\n", buildInfo().Version, n.ID(), n.ClusterID(), l.Broker.Data, n.Started().Milliseconds())
-	for _, listener := range l.Broker.Listeners {
-		fmt.Fprintf(&b, "  clients   %s://%s\n", listener.Name, n.Addr(listener.Name))
-	}
-	if a := n.HTTPAddr(); a != nil {
-		fmt.Fprintf(&b, "  health    http://%s/readyz   metrics http://%s/metrics\n", a, a)
-	}
-	if cluster, gossip := n.ClusterAddr(), n.GossipAddr(); cluster != "" {
-		fmt.Fprintf(&b, "  brokers   %s   gossip %s   next broker: kctl serve --join %s\n", cluster, gossip, gossip)
-	}
-	fmt.Fprintf(&b, "  partitions %d\n", n.Partitions())
-	addr := n.Addr(l.Broker.Listeners[0].Name).String()
-	where := ""
-	if addr != "127.0.0.1:9092" {
-		where = " -b " + addr
-	}
-	fmt.Fprintf(&b, "next:\n  echo hello | kctl produce greetings%s\n  kctl consume greetings%s -s start --exit\n", where, where)
-	_, _ = io.WriteString(w, b.String())
 }

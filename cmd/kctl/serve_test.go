@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/karstlog/karst/config"
@@ -74,6 +75,35 @@ func TestMemoryLimitOfServe(t *testing.T) {
 		cancel()
 		if err := <-ended; err != nil && ctx.Err() == nil {
 			t.Error(err, errOut.String())
+		}
+	}
+}
+
+func TestMemoryLimitOfTheOwnControlGroupIsFound(t *testing.T) {
+	for want, files := range map[int64]map[string]string{
+		0:   {"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "max\n"},
+		100: {"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "100\n"},
+		200: {"proc/self/cgroup": "0::/a/karst.service\n", "sys/fs/cgroup/a/karst.service/memory.max": "200\n"},
+		300: {"proc/self/cgroup": "0::/a/b\n", "sys/fs/cgroup/a/b/memory.max": "900\n", "sys/fs/cgroup/a/memory.max": "300\n"},
+		400: {"proc/self/cgroup": "4:memory:/a\n0::/\n", "sys/fs/cgroup/memory/a/memory.limit_in_bytes": "400\n"},
+		500: {"proc/self/cgroup": "4:memory:/docker/1\n", "sys/fs/cgroup/memory/memory.limit_in_bytes": "500\n"},
+	} {
+		root := fstest.MapFS{}
+		for name, text := range files {
+			root[name] = &fstest.MapFile{Data: []byte(text)}
+		}
+		if got := containerLimit(root); got != want {
+			t.Errorf("%v: limit %d, want %d", files, got, want)
+		}
+	}
+}
+
+func TestBannerNamesTheProgramAsItWasStarted(t *testing.T) {
+	for argv0, want := range map[string]string{
+		"kctl": "kctl", "./bin/kctl": "./bin/kctl", "/my tools/kctl": "'/my tools/kctl'", "bin/kafka-server-start.sh": "/usr/bin/kctl",
+	} {
+		if got := typedName(argv0, func() (string, error) { return "/usr/bin/kctl", nil }); got != want {
+			t.Errorf("%s: %s, want %s", argv0, got, want)
 		}
 	}
 }

@@ -13,7 +13,8 @@ import (
 // Property is one entry of a file.
 type Property struct {
 	Name, Value string
-	Line        int // of its first character, from 1
+	Written     string // the value before its escapes are resolved
+	Line        int    // of its first character, from 1
 }
 
 // Parse reads a file: comments with # or !, names that
@@ -33,7 +34,7 @@ func Parse(text string) ([]Property, error) {
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", r.start, err)
 		}
-		out = append(out, Property{Name: n, Value: v, Line: r.start})
+		out = append(out, Property{Name: n, Value: v, Written: value, Line: r.start})
 	}
 	return out, nil
 }
@@ -156,7 +157,7 @@ func unescape(s string) (string, error) {
 func unicodeEscape(s string) (r rune, size int, err error) {
 	hi, ok := hex4(s)
 	if !ok {
-		return 0, 0, fmt.Errorf(`malformed \uXXXX escape`)
+		return 0, 0, fmt.Errorf(`malformed \uXXXX escape; write a backslash as \\, or as / in a path`)
 	}
 	if utf16.IsSurrogate(hi) {
 		if lo, ok := hex4(s[6:]); ok {

@@ -65,7 +65,7 @@ func TestPropertiesKnowTheirLines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []Property{{"a", "12", 3}, {"b", "2", 6}, {"c", "3", 7}}
+	want := []Property{{"a", "12", "12", 3}, {"b", "2", "2", 6}, {"c", "3", "3", 7}}
 	if d := cmp.Diff(want, props); d != "" {
 		t.Error(d)
 	}
@@ -78,17 +78,17 @@ func TestPropertiesKnowTheirLines(t *testing.T) {
 func TestParseAgreesWithJava(t *testing.T) {
 	in := "# comment\n! another\n\na=1\n b : 2\nc 3\nd=one\\\n   two\ne\\=f=g\\:h\nempty=\nalone\nu=\\u00e9\\t|\ntrail=x\\\\\npath=c:\\\\dir\r\nlast=z"
 	want := []Property{
-		{"a", "1", 4},
-		{"b", "2", 5},
-		{"c", "3", 6},
-		{"d", "onetwo", 7},
-		{"e=f", "g:h", 9},
-		{"empty", "", 10},
-		{"alone", "", 11},
-		{"u", "é\t|", 12},
-		{"trail", `x\`, 13},
-		{"path", `c:\dir`, 14},
-		{"last", "z", 15},
+		{"a", "1", "1", 4},
+		{"b", "2", "2", 5},
+		{"c", "3", "3", 6},
+		{"d", "onetwo", "onetwo", 7},
+		{"e=f", "g:h", `g\:h`, 9},
+		{"empty", "", "", 10},
+		{"alone", "", "", 11},
+		{"u", "é\t|", `\u00e9\t|`, 12},
+		{"trail", `x\`, `x\\`, 13},
+		{"path", `c:\dir`, `c:\\dir`, 14},
+		{"last", "z", "z", 15},
 	}
 	got, err := Parse(in)
 	if err != nil {

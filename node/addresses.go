@@ -1,0 +1,100 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/config"
+)
+
+// dropTakenAddrs gives up the optional addresses that another process listens on.
+func (n *Node) dropTakenAddrs() {
+	c := *n.o.Config
+	for _, addr := range c.OptionalAddrs {
+		if !addrInUse(addr) {
+			continue
+		}
+		if i := slices.IndexFunc(c.Listeners, func(l config.Listener) bool { return l.Addr() == addr }); i >= 0 {
+			n.log.Warn("the address of a default listener is in use: starting without it", "listener", c.Listeners[i].String())
+			c.Listeners, c.Advertised = slices.Delete(slices.Clone(c.Listeners), i, i+1), slices.Delete(slices.Clone(c.Advertised), i, i+1)
+		} else {
+			n.log.Warn("the default address for health checks and metrics is in use: starting without them; set karst.http.addr", "addr", addr)
+			c.HTTPAddr = ""
+		}
+		n.o.Config = &c
+	}
+}
+
+// listenCluster binds the cluster port. Kafka's settings name no port for it, so a broker that they configure takes the
+// port of its last start, else the preferred one, else any. The data directory remembers the choice and gossip announces it.
+func (n *Node) listenCluster() (net.Listener, error) {
+	c := n.o.Config
+	if !c.Together.FromVoters {
+		return net.Listen("tcp", c.Together.ClusterAddr)
+	}
+	record, err := forming.Open(n.o.FS, c.Data)
+	if err != nil {
+		return nil, err
+	}
+	host, port, err := net.SplitHostPort(c.Together.ClusterAddr)
+	if err != nil {
+		return nil, err
+	}
+	forClients := slices.ContainsFunc(c.Listeners, func(l config.Listener) bool { return int(l.Port) == record.ClusterPort })
+	if c.Together.AnyClusterPort && record.ClusterPort != 0 && !forClients {
+		port = strconv.Itoa(record.ClusterPort)
+	}
+	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
+	if c.Together.AnyClusterPort && errors.Is(err, syscall.EADDRINUSE) {
+		l, err = net.Listen("tcp", net.JoinHostPort(host, "0"))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if bound := l.Addr().(*net.TCPAddr).Port; bound != record.ClusterPort {
+		record.FromVoters, record.ClusterPort = true, bound
+		if err := forming.Save(n.o.FS, c.Data, record); err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
+	}
+	return l, nil
+}
+
+// advertisedCluster is the cluster port's address for other brokers: the given one, with the bound port for port 0. For a
+// wildcard without a given address it is this host's first global address.
+func (h *host) advertisedCluster(t config.Together, bound *net.TCPAddr) (string, error) {
+	port := strconv.Itoa(bound.Port)
+	if name, given, err := net.SplitHostPort(t.ClusterAdvertise); err == nil && given == "0" {
+		return net.JoinHostPort(name, port), nil
+	}
+	if t.ClusterAdvertise != "" {
+		return t.ClusterAdvertise, nil
+	}
+	if !bound.IP.IsUnspecified() {
+		return bound.String(), nil
+	}
+	addr, global := h.globalAddr()
+	if !global && len(t.Join) > 0 {
+		return "", fmt.Errorf("%s is every interface and none of them has an address that other brokers can reach: give --cluster-advertise", bound)
+	}
+	return net.JoinHostPort(addr, port), nil
+}
+
+// advertisedGossip keeps gossip on the network of the advertised cluster port. Left to itself, memberlist picks any private
+// address and fails on a host that has none. The address of a proxy is not used: it may not forward gossip.
+func (h *host) advertisedGossip(t config.Together, clusterAddr string) string {
+	if bind, _, _ := net.SplitHostPort(t.GossipAddr); t.GossipAdvertise != "" || !isWildcard(bind) {
+		return t.GossipAdvertise
+	}
+	name, _, _ := net.SplitHostPort(clusterAddr)
+	addr, ok := h.ownAddr(name)
+	if !ok {
+		addr, _ = h.globalAddr()
+	}
+	return net.JoinHostPort(addr, "0")
+}

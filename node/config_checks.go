@@ -1,0 +1,124 @@
+package node
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+
+	"github.com/karstlog/karst/config"
+)
+
+// directoryOptions decide where data goes. Almost any text is a valid path, so a slip would create a directory.
+var directoryOptions = []string{"karst.data", "log.dirs", "log.dir", "metadata.log.dir"}
+
+// addressOptions decide where clients and replicas go.
+var addressOptions = []string{"listeners", "advertised.listeners", "broker.rack", "karst.join", "karst.cluster.advertise", "karst.gossip.advertise"}
+
+var (
+	trailingComment = regexp.MustCompile(`(?s)\s+(#|//|;\s).*$`)
+	pathEscape      = regexp.MustCompile(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}`) // the escapes that a path needs
+	driveLetter     = regexp.MustCompile(`^[A-Za-z]:`)
+	placeholder     = regexp.MustCompile(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
+)
+
+// correction recognizes syntax of other formats in a value, and returns the end of a message with the line to write.
+func correction(s setting) string {
+	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Sensitive {
+		return ""
+	}
+	value := strings.TrimSpace(s.value)
+	bare := trailingComment.ReplaceAllString(value, "")
+	clean := strings.Trim(bare, `"'“”‘’;`)
+	switch {
+	case bare != value:
+		return "; a comment after a value is part of the value: write " + s.name + "=" + clean + " and put the # on a line of its own"
+	case clean != value:
+		return "; quotes and semicolons are part of the value: write " + s.name + "=" + clean
+	}
+	return ""
+}
+
+// checkLocations refuses directories and addresses that are valid but cannot be what was meant.
+func (l *loader) checkLocations() {
+	for _, name := range directoryOptions {
+		s, value := l.raw[name], l.value(name)
+		switch {
+		case strings.Contains(pathEscape.ReplaceAllString(s.written, ""), `\`):
+			l.refuseNew(fmt.Sprintf("a backslash starts an escape in a properties file, so this names the directory %q; write %s=%s",
+				value, name, strings.ReplaceAll(s.written, `\`, "/")), name)
+		case strings.ContainsFunc(strings.Join(config.SplitList(value), ","), func(r rune) bool { return !unicode.IsPrint(r) }):
+			l.refuseNew(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
+		case strings.Contains(value, ";/") || strings.Contains(strings.Join(config.SplitList(value), ","), " /") && correction(s) == "":
+			l.refuseNew(fmt.Sprintf("%q would be one directory; separate directories by commas", value), name)
+		case driveLetter.MatchString(value):
+			l.warn(value+" is a Windows path; here it names a directory below the working directory", name)
+		}
+		l.checkLiteral(name)
+	}
+	for _, name := range addressOptions {
+		l.checkLiteral(name)
+	}
+}
+
+func (l *loader) checkLiteral(name string) {
+	if l.rejected[name] != "" {
+		return
+	}
+	value := l.value(name)
+	if fix := correction(l.raw[name]); fix != "" {
+		l.refuseNew(strings.TrimPrefix(fix, "; "), name)
+	} else if found := placeholder.FindString(value); found != "" && l.raw[name].source != flagSource {
+		l.refuseNew(found+" is not expanded here; write the value itself", name)
+	}
+}
+
+// checkUnserved refuses settings that promise a place or a lifetime for data which the broker would not provide.
+func (l *loader) checkUnserved() {
+	for _, name := range []string{"remote.log.storage.system.enable", "confluent.tier.enable"} {
+		if l.isTrue(name) {
+			l.refuseNew("there is no tiered storage, so all records would stay on the local disks; write "+name+"=false", name)
+		}
+	}
+	for _, s := range []struct{ name, instead string }{
+		{"confluent.log.placement.constraints", "set broker.rack on every broker"},
+		{"log.retention.hours.per.topic", "set retention.ms on those topics"},
+		{"log.retention.bytes.per.topic", "set retention.bytes on those topics"},
+		{"topic.log.retention.hours", "set retention.ms on those topics"},
+		{"log.retention.size", "write log.retention.bytes=" + l.value("log.retention.size")},
+		{"brokerid", "write node.id=" + l.value("brokerid")},
+	} {
+		if l.has(s.name) {
+			l.refuseNew("this setting is not supported; remove it and "+s.instead, s.name)
+		}
+	}
+}
+
+// checkKindOfFile refuses the properties file of another program: the broker would start with defaults only.
+func (l *loader) checkKindOfFile() {
+	for _, name := range []string{"node.id", "broker.id", "log.dirs", "log.dir", "advertised.listeners"} {
+		if l.raw[name].written != "" {
+			return
+		}
+	}
+	for _, s := range []struct{ name, program string }{
+		{"clusters", "MirrorMaker 2"}, {"key.converter", "Kafka Connect"}, {"clientPort", "ZooKeeper"}, {"bootstrap.servers", "a client"},
+	} {
+		if l.raw[s.name].written != "" {
+			l.refuseNew("this file configures "+s.program+", not a broker; give the broker's server.properties", s.name)
+			return
+		}
+	}
+}
+
+// checkInitialTopics reads KAFKA_CREATE_TOPICS with its separator, as wurstmeister's image does.
+func (l *loader) checkInitialTopics() {
+	const option = "karst.create.topics"
+	if separator := l.getenv("KAFKA_CREATE_TOPICS_SEPARATOR"); separator != "" && l.has(option) {
+		l.rewrite(option, strings.ReplaceAll(l.value(option), separator, " "))
+	}
+	if _, err := config.ParseInitialTopics(l.value(option)); err != nil {
+		l.refuseNew(err.Error()+correction(l.raw[option]), option)
+		l.rewrite(option, "")
+	}
+}

@@ -1,0 +1,180 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Karst's container images set KARST_IMAGE. It turns on defaults that are weaker than every other source of settings.
+const (
+	imageVariable = "KARST_IMAGE"
+	imagePlain    = "plain"
+	imageCompat   = "compat" // has a shell and the entry scripts of Kafka's images
+	imageSource   = "default of the image"
+	imageData     = "/data"
+)
+
+// imageLogDirs are where the images of Bitnami, Confluent, wurstmeister and Apache keep their logs.
+var imageLogDirs = []string{"/bitnami/kafka/data", "/var/lib/kafka/data", "/kafka/kafka-logs", "/tmp/kraft-combined-logs", "/tmp/kafka-logs"}
+
+// imageConfigFiles are where the images of Apache and Bitnami look for a mounted configuration.
+var imageConfigFiles = []string{
+	"/mnt/shared/config/server.properties", "/bitnami/kafka/config/server.properties", "/opt/bitnami/kafka/config/server.properties",
+}
+
+// detectImage ignores other values of KARST_IMAGE: scripts use that name for an image reference too.
+func (l *loader) detectImage() {
+	image := l.getenv(imageVariable)
+	if image != imagePlain && image != imageCompat {
+		return
+	}
+	l.image, l.CompatImage = image, image == imageCompat
+	if i := slices.IndexFunc(imageConfigFiles, l.host.exists); i >= 0 && l.o.File == "" {
+		l.o.File = imageConfigFiles[i]
+	}
+}
+
+// imageDirectories chooses the data directory in a container. Metadata goes to the volume that holds the logs: logs that
+// outlive their metadata cannot be served.
+func (l *loader) imageDirectories() {
+	if l.has("karst.data") {
+		// The first image passed --data /data, which won over the variable.
+		if l.raw["karst.data"].source == "KARST_DATA" && l.holdsBroker(imageData) && !l.holdsBroker(l.value("karst.data")) {
+			l.warn("not used, since this broker's data is in "+imageData+"; move the data or remove KARST_DATA", "karst.data")
+			l.rewrite("karst.data", imageData)
+		}
+		return
+	}
+	logsGiven := l.has("log.dirs") || l.has("log.dir")
+	if !l.holdsBroker(imageData) {
+		if logsGiven {
+			return
+		}
+		if dir, ok := l.mountedLogDir(); ok {
+			l.derive("log.dirs", dir, "mounted volume")
+			return
+		}
+	}
+	l.derive("karst.data", imageData, imageSource)
+}
+
+// mountedLogDir returns the first of imageLogDirs that holds a broker, else the first that is on a volume.
+func (l *loader) mountedLogDir() (string, bool) {
+	dirs := slices.Clone(imageLogDirs)
+	entries, _ := l.host.files.ReadDir("/kafka") // wurstmeister appends the host name; usually there is no such directory
+	for _, e := range entries {
+		if e.Name() == "kafka-logs-"+l.host.name || len(entries) == 1 && strings.HasPrefix(e.Name(), "kafka-logs-") {
+			dirs = slices.Insert(dirs, 0, "/kafka/"+e.Name())
+		}
+	}
+	if i := slices.IndexFunc(dirs, func(dir string) bool { return l.holdsBroker(dir + "/.karst") }); i >= 0 {
+		return dirs[i], true
+	}
+	mounted := map[string]bool{}
+	table, _ := l.o.ReadFile("/proc/self/mountinfo") // without /proc no volume is detected
+	for line := range strings.Lines(string(table)) {
+		if fields := strings.Fields(line); len(fields) > 4 {
+			mounted[fields[4]] = true
+		}
+	}
+	for _, dir := range dirs {
+		// A mount on /tmp or /var/lib is scratch space, not a volume for Kafka.
+		for p := dir; p != "/" && p != "/tmp" && p != "/var/lib"; p = path.Dir(p) {
+			if mounted[p] {
+				return dir, true
+			}
+		}
+	}
+	return "", false
+}
+
+// imageListeners makes a container reachable from the host and from other containers.
+func (l *loader) imageListeners() {
+	l.derive("karst.http.addr", "0.0.0.0:9644", imageSource)
+	if l.has("process.roles") || l.has(votersOption) {
+		l.derive(controllerNamesOption, "CONTROLLER", imageSource)
+	}
+	listeners, advertised := l.listeners("listeners"), l.listeners("advertised.listeners")
+	switch {
+	case !l.has("listeners") && !l.has("advertised.listeners"):
+		const internal = "0.0.0.0:19092"
+		l.derive("listeners", "PLAINTEXT://0.0.0.0:9092,INTERNAL://"+internal, imageSource)
+		l.derive("advertised.listeners", "PLAINTEXT://localhost:9092,INTERNAL://"+cmp.Or(l.getenv("HOSTNAME"), l.host.name)+":19092", imageSource)
+		given := l.raw[protocolMapOption] // comes last, so its entries win
+		l.derive(protocolMapOption, "", imageSource)
+		l.rewrite(protocolMapOption, strings.TrimSuffix("PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,"+given.value, ","))
+		l.optional = append(l.optional, internal)
+	case len(advertised) == 1 && advertised[0].Name == "PLAINTEXT" && strings.HasPrefix(l.raw["advertised.listeners"].source, "KAFKA_CFG_"):
+		l.derive("listeners", "PLAINTEXT://:9092", imageSource) // Bitnami's port does not follow the advertised one
+	case l.image == imagePlain && !l.has("karst.join") && len(listeners) == 1:
+		// A setting that only repeats the image's listener keeps the image's advertised address.
+		if only := listeners[0]; only.Name == "PLAINTEXT" && only.Port == 9092 && isWildcard(only.Host) {
+			l.derive("advertised.listeners", "PLAINTEXT://localhost:9092", imageSource)
+		}
+	}
+}
+
+// commandVariables hold shell commands whose output is a setting, in the images of wurstmeister and Bitnami.
+var commandVariables = []struct{ variable, option string }{
+	{"KAFKA_NODE_ID_COMMAND", "node.id"},
+	{"KAFKA_BROKER_ID_COMMAND", "broker.id"},
+	{"BROKER_ID_COMMAND", "broker.id"},
+	{"KAFKA_BROKER_RACK_COMMAND", "broker.rack"},
+	{"RACK_COMMAND", "broker.rack"},
+	{"KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND", votersOption},
+}
+
+// commandPlaceholder stands for the output of the command in the variable that it names.
+var commandPlaceholder = regexp.MustCompile(`_\{(HOSTNAME|PORT)_COMMAND\}`)
+
+// runCommands fills in the settings that come from shell commands.
+func (l *loader) runCommands() {
+	for _, c := range commandVariables {
+		if l.getenv(c.variable) == "" || l.has(c.option) || slices.ContainsFunc(sameThing(c.option), l.has) {
+			continue
+		}
+		if out, ok := l.commandOutput(c.variable, c.option); ok {
+			l.derive(c.option, out, c.variable)
+		}
+	}
+	if l.getenv("HOSTNAME_COMMAND") != "" && !l.has("advertised.listeners") {
+		l.derive("advertised.host.name", "_{HOSTNAME_COMMAND}", "HOSTNAME_COMMAND")
+	}
+	for _, name := range l.names() {
+		l.rewrite(name, commandPlaceholder.ReplaceAllStringFunc(l.raw[name].value, func(placeholder string) string {
+			if out, ok := l.commandOutput(strings.Trim(placeholder, "_{}"), name); ok {
+				return out
+			}
+			// Only a broker with existing data starts now. It keeps the image's default address.
+			return map[string]string{"_{HOSTNAME_COMMAND}": "localhost", "_{PORT_COMMAND}": "9092"}[placeholder]
+		}))
+	}
+}
+
+func (l *loader) commandOutput(variable, option string) (string, bool) {
+	command := l.getenv(variable)
+	var problem string
+	switch {
+	case command == "":
+		problem = "is not set"
+	case !l.CompatImage:
+		problem = "needs the shell of the -compat image"
+	default:
+		out, err := l.host.shell(command)
+		if err == nil {
+			return out, true
+		}
+		problem = fmt.Sprintf("failed (%v)", err)
+	}
+	text := variable + " " + problem + "; write the value itself into " + variableOf(option)
+	if l.CompatImage {
+		l.refuse(text, option)
+	} else {
+		l.refuseNew(text, option)
+	}
+	return "", false
+}

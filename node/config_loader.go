@@ -1,0 +1,177 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/config"
+)
+
+// loader is one run of LoadConfig. It collects all problems, so that the operator can correct them in one round.
+type loader struct {
+	*Loaded
+	o    LoadOptions
+	host *host
+	raw  map[string]setting // all sources merged, and the settings derived from them
+
+	image      string   // imagePlain or imageCompat; empty outside of an image
+	existing   bool     // the data directory holds a broker already
+	fromVoters bool     // see config.Together.FromVoters
+	optional   []string // see config.Broker.OptionalAddrs
+
+	used     map[string]bool   // settings that take effect through derived ones
+	rejected map[string]string // the reason, by setting
+	errs     []error
+}
+
+// translate derives Karst's settings from those of Kafka and its images. Each step sees the results of the earlier ones.
+func (l *loader) translate() {
+	for _, name := range l.names() {
+		if o, _ := config.Lookup(config.ScopeBroker, name); o.Type == config.TypeList {
+			l.rewrite(name, strings.TrimRight(l.value(name), ", ")) // Kafka 3 accepts a comma at the end
+		}
+	}
+	if l.image != "" {
+		l.imageDirectories()
+	}
+	l.translateMetadataDir()
+	l.existing = l.holdsBroker(l.dataDir())
+	if l.image != "" {
+		l.runCommands()
+	}
+	l.translateHostAndPort()
+	if l.image != "" {
+		l.imageListeners()
+	}
+	if l.o.AsKafka && !l.has("advertised.listeners") {
+		l.derive("listeners", "PLAINTEXT://:9092", "default of Kafka")
+	}
+	l.translateQuorum()
+}
+
+// translateMetadataDir puts the data directory into metadata.log.dir, unless the metadata is somewhere else already.
+func (l *loader) translateMetadataDir() {
+	const option = "metadata.log.dir"
+	data, logDirs := config.Directories(l.values())
+	if !l.has(option) || l.given("karst.data") || l.holdsBroker(data) {
+		return
+	}
+	if !l.has("log.dir") {
+		l.derive("log.dirs", strings.Join(logDirs, ","), "default")
+	}
+	delete(l.raw, "karst.data")
+	l.derive("karst.data", filepath.Join(l.value(option), ".karst"), "from "+option)
+	l.use(option)
+}
+
+func (l *loader) dataDir() string {
+	data, _ := config.Directories(l.values())
+	return data
+}
+
+func (l *loader) holdsBroker(data string) bool { return l.host.exists(filepath.Join(data, "raft")) }
+
+func (l *loader) names() []string { return slices.Sorted(maps.Keys(l.raw)) }
+
+func (l *loader) value(name string) string { return strings.TrimSpace(l.raw[name].value) }
+
+func (l *loader) has(name string) bool { return l.value(name) != "" }
+
+// given reports whether the operator set an option, even to the empty value.
+func (l *loader) given(name string) bool {
+	s, ok := l.raw[name]
+	return ok && !s.derived
+}
+
+func (l *loader) isTrue(name string) bool { return strings.EqualFold(l.value(name), "true") }
+
+// number is 0 for an invalid value, which classify reports.
+func (l *loader) number(name string) int {
+	n, _ := strconv.Atoi(l.value(name))
+	return n
+}
+
+// listeners skips invalid entries, which parseBroker reports.
+func (l *loader) listeners(name string) []config.Listener {
+	var out []config.Listener
+	for _, entry := range config.SplitList(l.value(name)) {
+		if listener, err := config.ParseListener(entry); err == nil {
+			out = append(out, listener)
+		}
+	}
+	return out
+}
+
+func (l *loader) values() map[string]string {
+	out := make(map[string]string, len(l.raw))
+	for name := range l.raw {
+		out[name] = l.value(name)
+	}
+	return out
+}
+
+func (l *loader) getenv(name string) string {
+	for _, variable := range l.o.Environ {
+		if value, ok := strings.CutPrefix(variable, name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// derive sets an option unless it is set.
+func (l *loader) derive(name, value, source string) {
+	if _, ok := l.raw[name]; !ok {
+		l.raw[name] = setting{name: name, value: value, source: source, derived: true}
+	}
+}
+
+// rewrite changes the value of an option that is set, and keeps its source.
+func (l *loader) rewrite(name, value string) {
+	s := l.raw[name]
+	s.value = value
+	l.raw[name] = s
+}
+
+func (l *loader) use(names ...string) {
+	for _, name := range names {
+		l.used[name] = true
+	}
+}
+
+func (l *loader) warn(text string, names ...string) {
+	l.Warnings = append(l.Warnings, Warning{Names: names, Text: text})
+}
+
+// reject stops the start because of some settings. The error names the source of the first that has one.
+func (l *loader) reject(err error, names ...string) {
+	for _, name := range names {
+		l.rejected[name] = strings.TrimPrefix(l.rejected[name]+"; "+err.Error(), "; ")
+	}
+	if i := slices.IndexFunc(names, func(name string) bool { return l.raw[name].source != "" }); i >= 0 {
+		err = fmt.Errorf("%w (%s)", err, l.raw[names[i]].source)
+	}
+	l.errs = append(l.errs, err)
+}
+
+func (l *loader) refuse(text string, names ...string) {
+	l.reject(errors.New(Warning{Names: names, Text: text}.String()), names...)
+}
+
+// refuseNew stops the first start of a broker. A broker that has data, or that a program embeds, may have run with these
+// settings under an earlier version; an upgrade must not stop it, so it gets a warning.
+func (l *loader) refuseNew(text string, names ...string) {
+	if !l.existing && !l.o.Embedded {
+		l.refuse(text, names...)
+		return
+	}
+	l.warn(text, names...)
+	for _, name := range names {
+		delete(l.used, name)
+	}
+}

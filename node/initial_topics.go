@@ -1,0 +1,62 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+)
+
+const (
+	// initialTopicsPatience is how long the start waits for the other brokers of a new cluster to register.
+	initialTopicsPatience = 3 * time.Second
+	initialTopicsRetry    = time.Second
+)
+
+// createInitialTopics creates the topics of karst.create.topics before clients are served, who might auto-create them with
+// other settings. A topic that cannot be created yet, such as one that needs more brokers, is retried in the background.
+func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
+	pending := slices.Clone(n.o.Config.InitialTopics)
+	if len(pending) == 0 {
+		return nil
+	}
+	n.enter("creating the topics of karst.create.topics")
+	limited, cancel := context.WithTimeout(ctx, initialTopicsPatience)
+	defer cancel()
+	for len(n.quorum.Image().Brokers()) < int(n.o.Config.Together.BootstrapExpect) && pause(limited, 20*time.Millisecond) {
+	}
+	pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool {
+		err := n.ensureTopic(ctx, t)
+		if err != nil {
+			n.log.Warn("cannot create a topic of karst.create.topics yet: retrying", "topic", t.Name, "err", err)
+		}
+		return err == nil
+	})
+	parts.start("initial topics", func(ctx context.Context) error {
+		for wait := initialTopicsRetry; len(pending) > 0 && pause(ctx, wait); wait = min(2*wait, 10*initialTopicsRetry) {
+			pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool { return n.ensureTopic(ctx, t) == nil })
+		}
+		return nil
+	}, nil)
+	return n.set.WaitApplied(ctx, n.quorum.Image().Index())
+}
+
+func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) error {
+	if _, exists := n.quorum.Image().Topic(t.Name); exists {
+		return nil
+	}
+	topic := controller.NewTopic{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: t.Replicas}
+	if t.CleanupPolicy != "" {
+		topic.Configs = []controller.ConfigValue{{Name: "cleanup.policy", Value: &t.CleanupPolicy}}
+	}
+	err := n.cluster.CreateTopics(ctx, []controller.NewTopic{topic}, cluster.CreateOptions{})[0].Err
+	if errors.As(err, new(*metadata.TopicExistsError)) {
+		return nil // another broker was faster
+	}
+	return err
+}

@@ -1,0 +1,57 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"syscall"
+	"time"
+)
+
+const (
+	firstProgressReport = 3 * time.Second
+	progressInterval    = 30 * time.Second
+	// startBytes is enough free space for the metadata log and the checkpoints that a start writes.
+	startBytes = 16 << 20
+
+	fullDiskAdvice = "free 16 MiB: enlarge the volume, or delete other programs' files or directories that end in -delete; " +
+		"do not delete segments or raft/ by hand. Once the broker runs, `kctl topic trim` and `kctl topic delete` free more"
+)
+
+// reportProgress logs what a slow start is waiting for, until the node is ready.
+func (n *Node) reportProgress(ctx context.Context, dirs []string) error {
+	for wait := firstProgressReport; pause(ctx, wait); wait = progressInterval {
+		phase := n.phase.Load()
+		select {
+		case <-n.Ready():
+			return nil
+		default:
+		}
+		if phase != nil {
+			n.log.Warn("not ready yet", "reason", *phase, "after", time.Since(n.started).Round(time.Second).String())
+		}
+		for _, dir := range dirs {
+			if total, free, err := n.o.FS.Space(dir); err == nil && total > 0 && free < startBytes {
+				n.log.Error("the disk is full and the start needs to write to it; "+fullDiskAdvice, "dir", dir, "free_bytes", free)
+				break
+			}
+		}
+	}
+	return nil
+}
+
+// watchStart runs reportProgress beside the other steps of the start.
+func (n *Node) watchStart(_ context.Context, parts *stages) error {
+	dirs := slices.Concat([]string{n.o.Config.Data}, n.o.Config.LogDirs)
+	parts.start("start-up progress", func(ctx context.Context) error { return n.reportProgress(ctx, dirs) }, nil)
+	return nil
+}
+
+// withAdvice adds the remedy to an error that ended the start.
+func withAdvice(err error) error {
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return fmt.Errorf("%w; %s", err, fullDiskAdvice)
+	}
+	return err
+}
