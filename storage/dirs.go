@@ -134,7 +134,7 @@ func (o *DirsOptions) fill() {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.BootID == nil {
-		o.BootID = kernelBootID
+		o.BootID = func() string { return bootID(o.FS) }
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader
@@ -162,6 +162,10 @@ type Dirs struct {
 	clock       *steadyClock
 	dirs        []*directory
 	meter       *dirsMetrics
+
+	confirmed atomic.Bool // ConfirmStart was called
+	// unaccounted are in a checkpoint, have no directory, and no manifest says whether they were deleted. Set by OpenDirs.
+	unaccounted map[TopicPartition]bool
 
 	cleaner cleanerState
 	moves   moves
@@ -194,14 +198,7 @@ type slot struct {
 	syncing syncState
 	dirty   dirtyMark
 	wrote   atomic.Int64 // bytes of the log since a sync of it began
-	kept    keptOffsets  // guarded by dir.keeping
-}
-
-// slotHints is what the directory's files say about a log before it is opened.
-type slotHints struct {
-	offsets checkpointed
-	clean   bool  // the last stop was clean
-	ends    *Ends // with clean, when the marker has them
+	kept    checkpointed // what the checkpoints on disk say; guarded by dir.keeping
 }
 
 // FoundLog is a partition's directory that was there at start.
@@ -239,7 +236,7 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 		return nil, errors.New("no log directory is configured")
 	}
 	d := &Dirs{o: o, incarnation: o.Incarnation, cache: NewFileCache(o.MaxOpenFiles), clock: newSteadyClock(o.Wall, o.Uptime), failures: make(chan *directory, len(o.Paths))}
-	d.mu.slots = map[TopicPartition]*slot{}
+	d.mu.slots, d.unaccounted = map[TopicPartition]*slot{}, map[TopicPartition]bool{}
 	d.moves.wake, d.limited = make(chan struct{}, 1), make(chan struct{}, 1)
 	d.limits.Store(&o.DirsLimits)
 	d.SetMoveRate(math.MaxInt64)
@@ -262,14 +259,21 @@ func (d *Dirs) start() error {
 	if err := d.identify(); err != nil {
 		return err
 	}
+	states := make([]*DirState, len(d.dirs))
+	for i, dir := range d.dirs {
+		var err error
+		if states[i], err = d.scan(dir); err != nil {
+			dir.watch.fail(err)
+		}
+	}
 	var errs []error
-	for _, dir := range d.dirs {
+	for i, dir := range d.dirs {
 		if err := dir.offline(); err != nil {
 			dir.gone.Store(true)
 			errs = append(errs, err)
 			continue
 		}
-		if err := d.enter(dir); err != nil {
+		if err := d.enter(dir, states[i]); err != nil {
 			dir.watch.fail(err)
 			dir.gone.Store(true)
 			errs = append(errs, dir.offline())
@@ -401,6 +405,7 @@ func (d *Dirs) takeOffline(dir *directory, err error) {
 	if dir.gone.Swap(true) {
 		return
 	}
+	d.markFailed(dir)
 	err = dir.offline()
 	logs := d.logsOf(dir)
 	var lost []TopicPartition

@@ -81,3 +81,11 @@ func makeBallast(dir *directory, size int64) error {
 func diskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
+
+// unlessFull drops the error of a write that may be left out when there is no room for it.
+func unlessFull(err error) error {
+	if diskFull(err) {
+		return nil
+	}
+	return err
+}

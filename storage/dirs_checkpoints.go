@@ -1,10 +1,15 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"path/filepath"
 	"sync/atomic"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 // The offsets that checkpoints keep of a log; indexes into checkpointed.
@@ -55,27 +60,16 @@ func (p *syncProgress) take(n int64) bool {
 	return true
 }
 
-// keptOffsets is what a slot needs for its lines in the checkpoints. Guarded by directory.keeping.
-type keptOffsets struct {
-	at checkpointed // what the files on disk say
-
-	// While a log is cut, its recovery point may still lie above the new end. Until it was seen below, or two rounds
-	// have passed, no more than cut is written.
-	cutting   bool
-	cut       int64
-	cutRounds int
-}
-
-// readCheckpoints reads the three files of a directory. A damaged one is as good as missing: what it saved is found out
+// readCheckpoints reads the checkpoints of a directory. A damaged one is as good as missing: what it saved is found out
 // again from the logs.
-func (d *Dirs) readCheckpoints(dir *directory) (map[TopicPartition]checkpointed, error) {
+func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[TopicPartition]checkpointed, error) {
 	all := map[TopicPartition]checkpointed{}
 	for kind := range checkpointKinds {
-		m, err := ReadCheckpoint(dir.fs, filepath.Join(dir.path, checkpointFile(kind)))
+		m, err := ReadCheckpoint(fsys, filepath.Join(dir, checkpointFile(kind)))
 		var damaged *CorruptError
 		switch {
 		case errors.As(err, &damaged):
-			d.o.Logger.Warn("damaged checkpoint counts as missing", "dir", dir.path, "err", err)
+			logger.Warn("damaged checkpoint counts as missing", "dir", dir, "err", err)
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			return nil, err
 		}
@@ -96,39 +90,16 @@ func (d *Dirs) offsetNow(s *slot, l *Log, kind int) int64 {
 	if l == nil {
 		return s.hint.offsets[kind] // not opened in this run: what was known stays
 	}
+	ceiling := l.ceiling.Load() // first: a truncation lifts it after it has lowered the offsets
 	switch kind {
 	case recoveryPoint:
-		return s.recoveryPoint(l)
+		return min(ceiling, l.RecoveryPoint())
 	case highWatermark:
-		return l.HighWatermark()
+		return min(ceiling, l.HighWatermark(), l.End())
 	case cleanerPoint:
-		return s.cleanerPoint(l)
+		return cmp.Or(min(ceiling, l.cleaned.Load()), -1)
 	}
-	if start := l.Start(); start > 0 {
-		return start
-	}
-	return -1
-}
-
-func (s *slot) recoveryPoint(l *Log) int64 {
-	p := l.RecoveryPoint()
-	if !s.kept.cutting || p <= s.kept.cut {
-		s.kept.cutting = false
-		return p
-	}
-	return s.kept.cut
-}
-
-// cleanerPoint is how far a log was compacted, -1 when it never was.
-func (s *slot) cleanerPoint(l *Log) int64 {
-	p := l.cleaned.Load()
-	if s.kept.cutting {
-		p = min(p, s.kept.cut)
-	}
-	if p == 0 {
-		return -1
-	}
-	return p
+	return cmp.Or(l.Start(), -1)
 }
 
 // keep writes one checkpoint of a directory if it is not true any more.
@@ -147,7 +118,7 @@ func (d *Dirs) keepLocked(dir *directory, kind int, always bool) error {
 	changed, lines := always, 0
 	for i, s := range slots {
 		now[i] = d.offsetNow(s, logs[i], kind)
-		changed = changed || now[i] != s.kept.at[kind]
+		changed = changed || now[i] != s.kept[kind]
 		if now[i] >= 0 {
 			lines++
 		}
@@ -161,18 +132,22 @@ func (d *Dirs) keepLocked(dir *directory, kind int, always bool) error {
 			b = appendCheckpointLine(b, s.tp, now[i])
 		}
 	}
-	b = appendChecksumLine(b)
-	err := writeAtomic(dir.fs, filepath.Join(dir.path, checkpointFile(kind)), b)
-	if diskFull(err) && d.dropBallast(dir) {
-		err = writeAtomic(dir.fs, filepath.Join(dir.path, checkpointFile(kind)), b)
-	}
-	if err != nil {
+	if err := d.writeRoot(dir, checkpointFile(kind), appendChecksumLine(b)); err != nil {
 		return err
 	}
 	for i, s := range slots {
-		s.kept.at[kind] = now[i]
+		s.kept[kind] = now[i]
 	}
 	return nil
+}
+
+// writeRoot replaces a file in the root of a directory. On a full disk it gives up the ballast for it.
+func (d *Dirs) writeRoot(dir *directory, name string, b []byte) error {
+	err := writeAtomic(dir.fs, filepath.Join(dir.path, name), b)
+	if diskFull(err) && d.dropBallast(dir) {
+		err = writeAtomic(dir.fs, filepath.Join(dir.path, name), b)
+	}
+	return err
 }
 
 // openIn lists the partitions of a directory with their logs, nil where not open.
@@ -187,42 +162,20 @@ func (d *Dirs) openIn(dir *directory) ([]*slot, []*Log) {
 	return slots, logs
 }
 
-// ageCuts ends the caution of cuts that must be over by now. Called once between two rounds of recovery points.
-func (d *Dirs) ageCuts(dir *directory) {
-	slots := d.slotsOf(dir)
-	dir.keeping.Lock()
-	defer dir.keeping.Unlock()
-	for _, s := range slots {
-		if k := &s.kept; k.cutting {
-			if k.cutRounds++; k.cutRounds > 2 {
-				k.cutting = false
-			}
-		}
-	}
-}
-
-// beforeCut makes sure that no checkpoint on disk lies above offset to, below which a log is about to be cut: after a
-// crash, what is written there later would not be read again (KAFKA-10101).
+// beforeCut rewrites the checkpoints that lie above offset to, where a log is about to end. After a crash the truncation
+// would otherwise look like damage, and later records would be neither recovered (KAFKA-10101) nor compacted.
 func (d *Dirs) beforeCut(s *slot, to int64) error {
-	dir := s.dir
-	dir.keeping.Lock()
-	defer dir.keeping.Unlock()
-	s.kept.cutting, s.kept.cut, s.kept.cutRounds = true, to, 0
-	if s.kept.at[cleanerPoint] > to { // what is written there later would count as compacted
-		if err := d.keepLocked(dir, cleanerPoint, false); err != nil {
+	s.dir.keeping.Lock()
+	defer s.dir.keeping.Unlock()
+	for _, kind := range []int{cleanerPoint, recoveryPoint, highWatermark} {
+		if s.kept[kind] <= to || kind == highWatermark && mutant.On(37) {
+			continue
+		}
+		if err := d.keepLocked(s.dir, kind, false); err != nil {
 			return err
 		}
 	}
-	if s.kept.at[recoveryPoint] <= to {
-		return nil
-	}
-	d.mu.RLock()
-	open := s.log != nil
-	d.mu.RUnlock()
-	if !open { // cut while it is being opened: the hint would be written
-		s.hint.offsets[recoveryPoint] = min(s.hint.offsets[recoveryPoint], to)
-	}
-	return d.keepLocked(dir, recoveryPoint, false)
+	return nil
 }
 
 // exorcise writes the checkpoints anew when they mention tp though the directory does not have it: a new log under that

@@ -40,8 +40,10 @@ type directory struct {
 	id    uuid.UUID
 	gone  atomic.Bool // takeOffline has done its work
 
-	scanned bool        // what it holds is known: it was usable at start
-	clean   cleanStop   // what the last run left, nil maps and all when it crashed
+	scanned bool // what it holds is known: it was usable at start
+	clean   bool // the last run ended with a clean stop
+	doubts  doubts
+	marking sync.Once   // of markFailed
 	start   startRecord // of this run
 
 	count       int                     // guarded by Dirs.mu: of its slots
@@ -52,6 +54,7 @@ type directory struct {
 
 	keeping sync.Mutex              // one checkpoint at a time is written; held over I/O, never by an append
 	ghosts  map[TopicPartition]bool // guarded by keeping: in a checkpoint on disk, but not in the directory
+	listed  []manifestEntry         // guarded by keeping: what this run last wrote to the manifest
 
 	progress syncProgress
 	queue    syncQueue
@@ -90,28 +93,21 @@ func (dir *directory) unlock() {
 	}
 }
 
-// enter reads what the last run left in a directory, whose it is being settled, and begins this run: a new incarnation
-// is written, then the marker of a clean stop is removed, and both are on disk before any log is opened. A marker that
-// cannot be removed would declare a later crash clean (KAFKA-10101), so the directory is offline then.
-func (d *Dirs) enter(dir *directory) error {
-	clean, err := d.readCleanStop(dir)
-	if err != nil {
-		return err
-	}
-	dir.clean = clean
+// enter begins this run in a scanned directory: a new incarnation is written, then the marker of a clean stop is removed,
+// and both are on disk before any log is opened. A marker that cannot be removed would declare a later crash clean
+// (KAFKA-10101), so the directory is offline then.
+func (d *Dirs) enter(dir *directory, last *DirState) (err error) {
+	d.addAbsent(dir, last)
 	if dir.disk, err = dir.fs.OpenDisk(dir.path); dir.offline() != nil {
 		return err
 	} else if err != nil {
 		d.o.Logger.Debug("logs are synced one by one", "dir", dir.path, "err", err)
 		dir.disk = nil
 	}
-	if err := d.scan(dir); err != nil {
+	if err := d.beginRun(dir, last); err != nil {
 		return err
 	}
-	if err := d.beginRun(dir); err != nil {
-		return err
-	}
-	if err := dir.removeMarkers(); err != nil {
+	if err := removeMarkers(dir.fs, dir.path); err != nil {
 		return err
 	}
 	dir.scanned = true
@@ -123,16 +119,13 @@ func (d *Dirs) enter(dir *directory) error {
 }
 
 // scan lists the partitions in a directory and takes what its checkpoints say about them.
-func (d *Dirs) scan(dir *directory) error {
-	entries, err := dir.fs.ReadDir(dir.path)
+func (d *Dirs) scan(dir *directory) (*DirState, error) {
+	last, err := readDirState(dir.fs, dir.path, d.o.BootID(), d.o.Logger)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	points, err := d.readCheckpoints(dir)
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
+	dir.clean, last.failed = last.clean.clean, last.failed || d.markedInDataDir(dir)
+	for _, e := range last.entries {
 		if !e.IsDir() {
 			continue
 		}
@@ -144,33 +137,40 @@ func (d *Dirs) scan(dir *directory) error {
 		case suffixStray:
 			dir.reap.add(d.strayFound(dir, path))
 		case "":
-			if err := d.found(dir, tp, points); err != nil {
-				return err
+			if err := d.found(dir, tp, last); err != nil {
+				return nil, err
 			}
 		}
 	}
-	for tp := range points {
-		if s := d.mu.slots[tp]; s == nil || s.dir != dir {
-			dir.ghosts[tp] = true
+	return last, nil
+}
+
+// addAbsent notes the recorded partitions that a directory does not hold. One that no other directory holds either keeps
+// its slot, and so its checkpoints, until it is deleted or repaired.
+func (d *Dirs) addAbsent(dir *directory, last *DirState) {
+	for tp, id := range last.missing {
+		if d.mu.slots[tp] == nil {
+			d.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.hints(tp), kept: last.checkpointed(tp)}
+			dir.count++
 		}
 	}
-	return nil
+	for tp, offsets := range last.points {
+		s := d.mu.slots[tp]
+		if s == nil || s.dir != dir {
+			dir.ghosts[tp] = true
+		}
+		if s == nil && last.listed == nil && !dir.clean && offsets[highWatermark] > 0 {
+			d.unaccounted[tp] = true
+		}
+	}
 }
 
 // found makes the slot of a partition that is on disk.
-func (d *Dirs) found(dir *directory, tp TopicPartition, points map[TopicPartition]checkpointed) error {
-	s := newSlot(tp)
-	s.dir = dir
-	if p, ok := points[tp]; ok {
-		s.hint.offsets = p
-	}
-	s.kept.at = s.hint.offsets
-	s.hint.clean = dir.clean.clean
-	if known, ok := dir.clean.logs[tp]; ok {
-		s.id, s.hint.ends = known.id, &known.ends
-		s.hint.offsets = checkpointed{known.ends.End, known.ends.HighWatermark, known.ends.Start, s.hint.offsets[cleanerPoint]}
+func (d *Dirs) found(dir *directory, tp TopicPartition, last *DirState) error {
+	s := &slot{tp: tp, dir: dir, hint: last.hints(tp), kept: last.checkpointed(tp)}
+	if known, ok := last.clean.logs[tp]; ok {
+		s.id = known.id
 	} else {
-		s.hint.clean = dir.clean.clean && dir.clean.logs == nil // Kafka's marker covers all
 		id, err := d.topicIDOf(dir, tp)
 		if err != nil {
 			return err

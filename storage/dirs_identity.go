@@ -255,7 +255,7 @@ func (d *Dirs) refuseCopies() error {
 }
 
 // beginRun writes the record of this run into a directory.
-func (d *Dirs) beginRun(dir *directory) error {
+func (d *Dirs) beginRun(dir *directory, last *DirState) error {
 	if d.incarnation.IsZero() {
 		id, err := uuid.New(d.o.Rand)
 		if err != nil {
@@ -264,10 +264,7 @@ func (d *Dirs) beginRun(dir *directory) error {
 		d.incarnation = id
 	}
 	siblings := map[string]uuid.UUID{}
-	old, err := readStart(dir.fs, dir.path)
-	if err != nil {
-		return err
-	}
+	old := last.start
 	for _, other := range d.dirs {
 		if other.offline() == nil {
 			siblings[other.key] = other.id
@@ -283,7 +280,10 @@ func (d *Dirs) beginRun(dir *directory) error {
 		d.o.Logger.Warn("log directory is gone with what was in it: this broker has to catch up with others", "dir", lost)
 		dir.start.known = nil
 	}
-	dir.start.broken = old != nil && (len(old.known) > 0 && old.broken || !dir.clean.clean && !dir.start.sameBoot())
+	dir.start.broken = old != nil && (len(old.known) > 0 && old.broken || !dir.clean && !dir.start.sameBoot())
+	if err := d.recordTrust(dir, last); err != nil {
+		return err
+	}
 	return writeAtomic(dir.fs, filepath.Join(dir.path, startFile), dir.start.encode())
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 // Markers of a clean stop in the root of a log directory. Kafka's is written too, so that Kafka need not recover what
@@ -98,14 +100,10 @@ func (r *stopRecord) addLog(line string) error {
 // readCleanStop finds out whether the last run in a directory ended with a clean stop. Karst's marker counts when it is
 // whole, of the last run that began here, and nobody changed the files beside it since. Kafka's marker counts where
 // Karst never ran. Otherwise the last run crashed, as far as we know.
-func (d *Dirs) readCleanStop(dir *directory) (cleanStop, error) {
-	start, err := readStart(dir.fs, dir.path)
-	if err != nil {
-		return cleanStop{}, err
-	}
-	b, err := readFile(dir.fs, filepath.Join(dir.path, stopFile), maxCheckpointBytes)
+func readCleanStop(fsys vfs.FS, dir string, start *startRecord, logger *slog.Logger) (cleanStop, error) {
+	b, err := readFile(fsys, filepath.Join(dir, stopFile), maxCheckpointBytes)
 	if errors.Is(err, fs.ErrNotExist) && start == nil {
-		_, err := dir.fs.Stat(filepath.Join(dir.path, kafkaStopFile))
+		_, err := fsys.Stat(filepath.Join(dir, kafkaStopFile))
 		if errors.Is(err, fs.ErrNotExist) {
 			return cleanStop{}, nil
 		}
@@ -118,22 +116,22 @@ func (d *Dirs) readCleanStop(dir *directory) (cleanStop, error) {
 		return cleanStop{}, err
 	}
 	stop, perr := parseStopRecord(b)
-	roots, err := dir.roots()
+	roots, err := rootsChecksum(fsys, dir)
 	if err != nil {
 		return cleanStop{}, err
 	}
 	if perr != nil || start == nil || stop.incarnation != start.incarnation || stop.roots != roots {
-		d.o.Logger.Warn("marker of a clean stop does not count: logs are recovered", "dir", dir.path, "err", perr)
+		logger.Warn("marker of a clean stop does not count: logs are recovered", "dir", dir, "err", perr)
 		return cleanStop{}, nil
 	}
 	return cleanStop{true, stop.logs}, nil
 }
 
-// roots is a checksum over the files beside the marker that Kafka rewrites at each stop.
-func (dir *directory) roots() (uint32, error) {
+// rootsChecksum is a checksum over the files beside the marker that Kafka rewrites at each stop.
+func rootsChecksum(fsys vfs.FS, dir string) (uint32, error) {
 	sum := uint32(0)
 	for _, name := range []string{recoveryPointFile, highWatermarkFile, logStartFile, kafkaStopFile} {
-		b, err := readFile(dir.fs, filepath.Join(dir.path, name), maxCheckpointBytes)
+		b, err := readFile(fsys, filepath.Join(dir, name), maxCheckpointBytes)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return 0, err
 		}
@@ -143,13 +141,13 @@ func (dir *directory) roots() (uint32, error) {
 }
 
 // removeMarkers removes both markers and makes that durable.
-func (dir *directory) removeMarkers() error {
+func removeMarkers(fsys vfs.FS, dir string) error {
 	for _, name := range []string{stopFile, kafkaStopFile} {
-		if err := dir.fs.Remove(filepath.Join(dir.path, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := fsys.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	return dir.fs.SyncDir(dir.path)
+	return fsys.SyncDir(dir)
 }
 
 // writeMarkers declares the run's end clean. It is the last thing that is written.
@@ -157,7 +155,7 @@ func (dir *directory) writeMarkers(logs map[TopicPartition]cleanLog) error {
 	if err := writeAtomic(dir.fs, filepath.Join(dir.path, kafkaStopFile), []byte(kafkaStop)); err != nil {
 		return err
 	}
-	roots, err := dir.roots()
+	roots, err := rootsChecksum(dir.fs, dir.path)
 	if err != nil {
 		return err
 	}

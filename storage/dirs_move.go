@@ -301,7 +301,7 @@ func (d *Dirs) settleMove(ctx context.Context, j moveJob, m *move) error {
 	for kind := range checkpointKinds { // before the old ones are forgotten
 		err = errors.Join(err, d.keep(j.to, kind))
 	}
-	if err != nil {
+	if err = errors.Join(err, d.keepManifest(j.to), d.keepManifest(s.dir)); err != nil {
 		d.o.Logger.Warn("checkpoint not written", "dir", j.to.path, "err", err)
 	}
 	n.markDirty()

@@ -23,7 +23,7 @@ type OpenRequest struct {
 
 func newSlot(tp TopicPartition) *slot {
 	s := &slot{tp: tp}
-	s.hint.offsets, s.kept.at = absentOffsets(), absentOffsets()
+	s.hint.offsets, s.kept = absentOffsets(), absentOffsets()
 	return s
 }
 
@@ -79,6 +79,7 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(TopicPar
 		each(j.r.TopicPartition, j.log, j.err)
 	}
 	wg.Wait()
+	d.recordOpened(jobs)
 	d.syncOpened(jobs)
 	return ctx.Err()
 }
@@ -159,6 +160,12 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 		return
 	}
 	s := j.slot
+	if s.hint.missing && (j.r.New || s.id != j.r.TopicID) {
+		s, j.err = d.setAside(s, suffixStray)
+		if j.slot = s; j.err != nil {
+			return
+		}
+	}
 	if s.dir != nil && s.log == nil && flippedID(s.id, j.r.TopicID) {
 		d.o.Logger.Warn("damaged topic id is made anew", "topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
 		d.settleSlot(s, s.dir, uuid.UUID{})
@@ -176,6 +183,8 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 		j.err = d.create(s, j.r)
 	case s.dir.offline() != nil:
 		j.err = s.dir.offline()
+	case s.hint.missing:
+		j.err = missingDirectory(s.path())
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
 		// Of Kafka before 2.8, interrupted when it was made, or damaged.
 		if j.err = WritePartitionMetadata(s.dir.fs, s.path(), PartitionMetadata{j.r.TopicID}); j.err == nil {
@@ -250,6 +259,11 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 	if err != nil {
 		return err
 	}
+	if d.unaccounted[r.TopicPartition] && !r.New {
+		if err := dir.doubt(r.TopicPartition.String() + " is in a checkpoint and has no directory"); err != nil {
+			return err
+		}
+	}
 	if err := d.exorcise(dir, r.TopicPartition); err != nil {
 		return err
 	}
@@ -264,7 +278,7 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 			return err
 		}
 	}
-	s.hint = slotHints{offsets: absentOffsets(), clean: true}
+	s.hint = slotHints{offsets: absentOffsets(), clean: true, created: true, logTrust: logTrust{tracked: true, sameBoot: true}}
 	d.settleSlot(s, dir, r.TopicID)
 	return nil
 }
@@ -371,6 +385,11 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 		return
 	}
 	defer d.release(j.slot)
+	defer func() {
+		if j.err != nil && j.slot.dir != nil && ctx.Err() == nil && !d.confirmed.Load() {
+			_ = j.slot.dir.doubt(j.err.Error()) // if it cannot be stored, it still counts in this run
+		}
+	}()
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
 	}
@@ -385,13 +404,12 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 			defer func() { <-gate }()
 		}
 	}
+	if j.err = s.doubtLateRecovery(); j.err != nil {
+		return
+	}
 	o := d.logOptions(s, j.r.Config)
 	o.Named, o.Durable = j.made, j.done
 	if j.log, j.err = Open(o); j.err != nil {
-		j.log = nil
-		d.mu.Lock()
-		s.hint.ends = nil // whatever the marker said
-		d.mu.Unlock()
 		return
 	}
 	d.mu.Lock()
@@ -403,14 +421,13 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 // logOptions is everything a log is told by its directory.
 func (d *Dirs) logOptions(s *slot, c Config) Options {
 	dir := s.dir
-	return Options{
+	return s.hint.fill(Options{
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
-		RecoveryPoint: max(0, s.hint.offsets[recoveryPoint]), HighWatermark: max(0, s.hint.offsets[highWatermark]),
-		LogStart: max(0, s.hint.offsets[logStart]), Cleaned: max(0, s.hint.offsets[cleanerPoint]), Clean: s.hint.clean, CleanEnd: s.hint.ends,
 		Cache: d.cache, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,
 		OnSynced:  d.o.OnSynced,
 		BeforeCut: func(_ *Log, to int64) error { return d.beforeCut(s, to) },
 		Offline:   func(err error) { d.takeOffline(dir, err) },
-	}
+		OnDoubt:   dir.doubt,
+	})
 }

@@ -202,7 +202,7 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	}
 	after := map[vfs.Kind]int{}
 	count(after)
-	if files, dirs := after[vfs.Sync]-before[vfs.Sync], after[vfs.SyncDir]-before[vfs.SyncDir]; files != n || dirs != n+1 {
+	if files, dirs := after[vfs.Sync]-before[vfs.Sync], after[vfs.SyncDir]-before[vfs.SyncDir]; files != n+1 || dirs != n+2 { // one of each is for the manifest
 		t.Errorf("%d files and %d directories synced for %d logs", files, dirs, n)
 	}
 	l, _ := d.Get(TopicPartition{"t", 3})

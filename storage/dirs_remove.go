@@ -52,6 +52,11 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	if s.dir.offline() != nil {
 		return n, nil
 	}
+	if suffix == suffixStray || s.hint.missing { // a deleted one is known by its new name until the reaper comes
+		if err := unlessFull(d.keepManifest(s.dir)); err != nil || s.hint.missing {
+			return n, err
+		}
+	}
 	return n, d.moveAside(s, suffix, delay)
 }
 
@@ -153,6 +158,9 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 	defer timer.Stop()
 	for {
 		due, wait := dir.reap.take(d.o.Mono())
+		if len(due) > 0 {
+			_ = d.keepManifest(dir) // it must not list what is unlinked now; the keeper retries and reports
+		}
 		for i, x := range due {
 			if ctx.Err() != nil {
 				return // found again at the next start

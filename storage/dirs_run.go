@@ -41,12 +41,11 @@ func (d *Dirs) keeper(ctx context.Context, dir *directory) {
 		case <-ctx.Done():
 			return
 		case <-often.C:
-			err = errors.Join(d.keep(dir, highWatermark), d.keep(dir, logStart))
+			err = errors.Join(d.keep(dir, highWatermark), d.keep(dir, logStart), d.keepManifest(dir))
 			if dir.progress.take(pointAfterBytes / 16) {
 				err = errors.Join(err, d.keep(dir, recoveryPoint))
 			}
 		case <-seldom.C:
-			d.ageCuts(dir)
 			dir.progress.take(0)
 			err = d.keep(dir, recoveryPoint)
 		case <-dir.progress.wake:
@@ -101,7 +100,10 @@ func (d *Dirs) Close() error {
 	d.mu.closed = true
 	d.mu.Unlock()
 	errs := make([]error, len(d.dirs))
-	inParallel(len(d.dirs), len(d.dirs), func(i int) { errs[i] = d.leaveInTime(d.dirs[i]) })
+	inParallel(len(d.dirs), len(d.dirs), func(i int) {
+		errs[i] = d.leaveInTime(d.dirs[i])
+		d.markFailed(d.dirs[i])
+	})
 	d.meter.unregister()
 	return errors.Join(errs...)
 }
@@ -139,7 +141,7 @@ func (d *Dirs) leave(dir *directory) error {
 	for kind := range checkpointKinds {
 		errs = append(errs, d.keep(dir, kind))
 	}
-	if err := errors.Join(errs...); err != nil {
+	if err := errors.Join(append(errs, d.keepManifest(dir))...); err != nil {
 		return err
 	}
 	clean := make(map[TopicPartition]cleanLog, len(slots))

@@ -383,6 +383,7 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 	}
 	dir := d.dirs[0]
 	s := d.slotsOf(dir)[0]
+	l.ceiling.Store(10)
 	if err := d.beforeCut(s, 10); err != nil {
 		t.Fatal(err)
 	}
@@ -405,9 +406,6 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 	r.fill(l, 15)
 	if err := errors.Join(l.Sync(), d.keep(dir, recoveryPoint)); err != nil {
 		t.Fatal(err)
-	}
-	for range 3 {
-		d.ageCuts(dir)
 	}
 	if err := d.keep(dir, recoveryPoint); err != nil || on() != 25 {
 		t.Errorf("on record in the end: %d, %v", on(), err)

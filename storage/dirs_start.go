@@ -34,6 +34,10 @@ func (d *Dirs) Start() Start {
 	s := Start{Incarnation: d.incarnation, Clean: true, SameBoot: true}
 	first := true
 	for _, dir := range d.dirs {
+		s.Doubts = append(s.Doubts, dir.doubts.list()...)
+		if err := dir.offline(); err != nil {
+			s.Doubts = append(s.Doubts, err.Error())
+		}
 		if dir.start.incarnation.IsZero() {
 			s.Clean, s.SameBoot = false, false // what it holds is not known
 			continue
@@ -41,7 +45,7 @@ func (d *Dirs) Start() Start {
 		if dir.start.before == nil {
 			continue // new
 		}
-		s.Clean = s.Clean && dir.clean.clean && !dir.start.broken
+		s.Clean = s.Clean && dir.clean && !dir.start.broken
 		s.SameBoot = s.SameBoot && dir.start.sameBoot() && !dir.start.broken
 		if first {
 			s.Known, first = slices.Clone(dir.start.known), false
@@ -58,15 +62,16 @@ func (r *startRecord) sameBoot() bool {
 	return r.before != nil && r.before.boot == r.boot && r.boot != ""
 }
 
-// ConfirmStart forgets the runs before this one: it is the one on record now.
+// ConfirmStart forgets the runs before this one, and all doubts: it is the one on record now.
 func (d *Dirs) ConfirmStart() error {
+	d.confirmed.Store(true)
 	var errs []error
 	for _, dir := range d.dirs {
-		if dir.offline() != nil || len(dir.start.known) == 0 {
+		if dir.offline() != nil || len(dir.start.known)+len(dir.doubts.list()) == 0 {
 			continue
 		}
 		dir.start.known = nil
-		errs = append(errs, writeAtomic(dir.fs, filepath.Join(dir.path, startFile), dir.start.encode()))
+		errs = append(errs, dir.doubts.clear(dir.fs, dir.path), writeAtomic(dir.fs, filepath.Join(dir.path, startFile), dir.start.encode()))
 	}
 	return errors.Join(errs...)
 }

@@ -44,6 +44,7 @@ func TestFirstStartIsDurableStepByStep(t *testing.T) {
 		"mkdir /d", "syncdir /",
 		"create /d/.lock",
 		"create /d/meta.properties.tmp", "write", "sync /d/meta.properties.tmp", "rename /d/meta.properties.tmp /d/meta.properties", "syncdir /d",
+		"create /d/karst.partitions.tmp", "write", "sync /d/karst.partitions.tmp", "rename /d/karst.partitions.tmp /d/karst.partitions", "syncdir /d",
 		"create /d/karst.start.tmp", "write", "sync /d/karst.start.tmp", "rename /d/karst.start.tmp /d/karst.start", "syncdir /d",
 		"remove /d/karst.cleanshutdown", "remove /d/.kafka_cleanshutdown", "syncdir /d",
 	}

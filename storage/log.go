@@ -45,6 +45,10 @@ type Log struct {
 	// Wall clock of the oldest append that no sync has begun to cover, and of the oldest that one is covering; ns, 0 none.
 	unsyncedSince, syncingSince atomic.Int64
 
+	gaps    *gapMarks
+	tracked atomic.Bool  // gaps explains every gap
+	ceiling atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
+
 	hints  hints
 	failed atomic.Pointer[failure]
 	closed atomic.Bool
@@ -80,12 +84,14 @@ type failure struct {
 
 // Open opens the log in o.Dir, or makes one that begins at o.LogStart. After an unclean stop it reads the log from the
 // recovery point on: a torn tail is cut; damage is a *CorruptError, and then nothing was changed. With o.CleanEnd the
-// files are left alone until the log is used, and what is wrong with them shows then.
+// directory is only listed: if the sizes are right, no file is opened until the log is used.
 func Open(o Options) (*Log, error) {
 	l := newLog(o)
 	if l.o.Clean && l.o.CleanEnd != nil {
 		l.trust(*l.o.CleanEnd)
-		return l, nil
+		if unchangedSinceStop(&l.o) {
+			return l, nil
+		}
 	}
 	err := l.load()
 	if err != nil {
@@ -109,7 +115,9 @@ func newLog(o Options) *Log {
 		o.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	}
 	o.Logger = o.Logger.With("topic", o.Topic, "partition", o.Partition)
-	l := &Log{o: o}
+	l := &Log{o: o, gaps: newGapMarks()}
+	l.tracked.Store(o.Tracked)
+	l.ceiling.Store(noLimit)
 	l.config.Store(o.Config.filled())
 	l.home.Store(l.newHome(&l.o))
 	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: -1})

@@ -99,12 +99,19 @@ type Options struct {
 	TopicID   uuid.UUID // written to partition.metadata by whoever makes the directory
 	Config    Config
 
-	// From the directory's checkpoints; 0 when they are missing or damaged. They are hints: the log's files win.
+	// From the directory's checkpoints; 0 when they are missing or damaged.
 	RecoveryPoint, LogStart, HighWatermark int64
 	Cleaned                                int64 // compaction has seen everything below
 
 	Clean    bool  // the last stop was clean: nothing is scanned
 	CleanEnd *Ends // with Clean: nothing is even opened until the log is used
+
+	// SameBoot says that there was no power cut and no failed sync since the log was last opened. All that was written
+	// must then be there, and recovery may remove only an incomplete last batch.
+	SameBoot bool
+	// Tracked says that the last program to write the log kept its gap marks and lowered the checkpoints before each
+	// truncation. A gap, or an end below the checkpoints, is then damage. Kafka and earlier versions do neither.
+	Tracked bool
 
 	// Durable says that the whole filesystem was synced after the last write of the process before and before Open: then
 	// recovery syncs only what it changes itself. See Dirs.syncDisks.
@@ -118,9 +125,12 @@ type Options struct {
 
 	// OnSynced is called, without locks, after a sync, with the end that is now on disk.
 	OnSynced func(l *Log, end int64)
-	// BeforeCut is called before the log's end is moved down to a smaller offset. The recovery point on record must not
-	// lie above it when BeforeCut returns; an error keeps the log as it is.
+	// BeforeCut is called before the log's end is moved down to a smaller offset. The recorded recovery point and high
+	// watermark must not lie above it when BeforeCut returns; an error keeps the log as it is.
 	BeforeCut func(l *Log, to int64) error
+	// OnDoubt is called when recovery finds signs of lost records that are not proof of damage. It is called before
+	// recovery removes these signs; an error fails Open.
+	OnDoubt func(reason string) error
 	// Offline is called, without locks, once, with the first I/O error that makes the directory untrusted.
 	Offline func(error)
 }

@@ -33,6 +33,9 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 	if newest := l.epochs.Load().lead.Epoch; err == nil && epoch < newest {
 		err = &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
+	if err == nil {
+		err = l.writeFailed(l.gaps.skipped.raise(l.fs(), l.dir(), lastJump(l.end.Load(), batches)))
+	}
 	for err == nil && len(batches) > 0 {
 		var n int
 		n, err = l.copyRunLocked(p, batches, now)
@@ -50,6 +53,17 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 		a.End = l.end.Load()
 	}
 	return a.End, err
+}
+
+// lastJump is the base offset of the last batch with a gap in front of it, in a log that ends at end; 0 if there is none.
+func lastJump(end int64, batches []batch.Batch) (base int64) {
+	for _, b := range batches {
+		if b.BaseOffset() > end {
+			base = b.BaseOffset()
+		}
+		end = b.NextOffset()
+	}
+	return base
 }
 
 // startsInside tells that an empty log starts inside the first batch of p, and where that batch begins: the leader's log

@@ -219,6 +219,7 @@ func (h *history) sequences() {
 // on opens the log of this history as its directory's owner would.
 func (h *history) on(o *Options) {
 	o.RecoveryPoint, o.LogStart, o.Durable = h.point, h.start, h.durable
+	o.Tracked = true
 	h.durable = false
 	h.beforeCut(o)
 }
@@ -344,7 +345,7 @@ func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
 		mem.KillProcess()
 	}
 	h.durable = false
-	l, err := tryOpen(mem, h.on)
+	l, err := tryOpen(mem, h.on, func(o *Options) { o.SameBoot = !power })
 	if err != nil {
 		t.Fatalf("crash at %d: open: %v", n, err)
 	}

@@ -3,9 +3,7 @@ package storage
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"hash/crc32"
-	"io"
 	"math/bits"
 
 	"github.com/karstlog/karst/internal/mutant"
@@ -13,82 +11,151 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// judge decides, behind the last sound batch, whether what follows may be cut off; nil means it may. Below the recovery
-// point: never. Behind it:
-//
-//   - no sound batch follows: the tail of a write that did not end;
-//   - one follows, and what is in between is a sound batch but for a bit, or for its length: damage;
-//   - one follows, and in between are zeros up to the end of a page, or over a sector: a page that the power cut took
-//     while it spared a later one. A file that is only appended to has zeros where it was not written. Nothing from there
-//     on was synced, so nothing that was promised to be on disk goes;
-//   - otherwise: damage.
-//
-// Cutting at the first bad checksum instead would drop all that was acknowledged behind a flipped bit (Protocol-Aware
-// Recovery, FAST 18).
-func (l *Log) judge(o *opened, i int, f vfs.File, t tail, point int64, bad error) error {
-	if mutant.On(7) {
-		return nil
-	}
-	var c *CorruptError
-	if t.next < point || errors.As(bad, &c) && c.sound {
-		return bad
-	}
-	path, size := o.segs[i].stem+suffixLog, o.segs[i].size.Load()
-	sound, err := nextSound(f, path, t.pos+1, size, t.next+1)
-	if err != nil {
-		return err
-	}
-	if sound < size {
-		return unwritten(f, t, sound, false, bad)
-	}
-	for j := i + 1; j < len(o.segs); j++ {
-		found, err := o.segs[j].startsSound(t.next + 1)
-		if err != nil {
-			return err
-		}
-		if found && !endsEarly(f, t, size) {
-			return unwritten(f, t, size, true, bad)
-		}
-	}
-	return nil
+// badTail is the part of a segment that begins with its first bad batch. It tells a write that never completed, which
+// may be cut off, from damage. Cutting at the first bad checksum instead would drop all acknowledged records behind one
+// damaged byte (Protocol-Aware Recovery, FAST 18).
+type badTail struct {
+	tail
+	s     *segment
+	size  int64  // of the file
+	zeros int64  // from here to its end the file holds only zeros
+	sound int64  // position of the next sound batch, or size
+	p     []byte // the bytes from pos to sound; of trailing zeros at most two pages
 }
 
-// maxJudged bounds the bytes that are read to tell a flipped bit from an unwritten page.
+// maxJudged bounds badTail.p.
 const maxJudged = 128 << 20
 
-// unwritten returns nil when the bytes from the bad batch to end, where a sound one or the file's end is, never reached
-// the disk as a whole.
-func unwritten(f vfs.File, t tail, end int64, atEnd bool, bad error) error {
-	if end-t.pos > maxJudged {
-		return bad
+func readBadTail(s *segment, f vfs.File, t tail) (b *badTail, err error) {
+	b = &badTail{tail: t, s: s, size: s.size.Load()}
+	if b.zeros, err = trailingZeros(f, t.pos, b.size); err != nil || b.unused() {
+		return b, err
 	}
-	p := make([]byte, end-t.pos)
-	if n, err := f.ReadAt(p, t.pos); n < len(p) {
-		return err
+	if b.sound, err = nextSound(f, s.path, t.pos+1, b.size, t.next+1); err != nil {
+		return nil, err
 	}
-	if rotten(p) {
-		return bad
+	b.p = make([]byte, min(b.sound, b.zeros+2*pageSize, t.pos+maxJudged)-t.pos)
+	if n, err := f.ReadAt(b.p, t.pos); n < len(b.p) {
+		return nil, err
 	}
-	// A batch may well end with one zero: the number of headers of its last record.
-	if hasHole(p, t.pos, t.next) || atEnd && len(p) > 1 && allZero(p[len(p)-2:]) {
-		return nil
-	}
-	return bad
+	return b, nil
 }
 
-// endsEarly tells whether the last batch of a file reaches over the file's end because the end is missing, and not
-// because its length was changed.
-func endsEarly(f vfs.File, t tail, size int64) bool {
-	p := make([]byte, size-t.pos)
-	if n, err := f.ReadAt(p, t.pos); n < len(p) && err != io.EOF {
+// trailingZeros returns the position in [pos, end] from which a file holds only zeros up to end.
+func trailingZeros(f vfs.File, pos, end int64) (int64, error) {
+	buf := make([]byte, min(recoverChunk, end-pos))
+	for end > pos {
+		p := buf[:min(int64(len(buf)), end-pos)]
+		end -= int64(len(p))
+		if n, err := f.ReadAt(p, end); n < len(p) {
+			return 0, err
+		}
+		if n := len(bytes.TrimRight(p, "\x00")); n > 0 {
+			return end + int64(n), nil
+		}
+	}
+	return pos, nil
+}
+
+// unused reports whether the tail is only zeros: room that was allocated in advance.
+func (b *badTail) unused() bool { return b.zeros == b.pos }
+
+// endsAtPage reports whether the written bytes end at a page border, as they do when a write is interrupted.
+func (b *badTail) endsAtPage() bool {
+	return b.zeros%pageSize == 0 || b.size%pageSize == 0 && b.size < b.batchEnd()
+}
+
+// batchEnd is where the bad batch ends according to its length, and at least behind its header.
+func (b *badTail) batchEnd() int64 {
+	if len(b.p) < batch.HeaderSize {
+		return b.pos + batch.HeaderSize
+	}
+	return b.pos + max(batch.HeaderSize, 12+int64(int32(binary.BigEndian.Uint32(b.p[8:]))))
+}
+
+// hasHeader reports whether the tail begins like a batch that continues the log.
+func (b *badTail) hasHeader() bool {
+	h := batch.Batch(b.p)
+	return len(h) >= batch.HeaderSize && h.Magic() == 2 && h.BaseOffset() >= b.next && h.BaseOffset()-b.next <= maxRel
+}
+
+// written reports whether the checksum proves that the whole batch was written: it matches, so that the damage lies in
+// front of it, or it differs by one flipped bit.
+func (b *badTail) written() bool {
+	if len(b.p) < batch.MinSize {
 		return false
 	}
-	if len(p) < batch.HeaderSize {
-		return true
+	if b.batchEnd() == b.pos+int64(len(b.p)) {
+		return rotten(b.p)
 	}
-	b := batch.Batch(p)
-	return b.BaseOffset() == t.next && b.Magic() == 2 && t.pos+int64(b.Size()) > size && !rotten(p)
+	n := int(max(batch.MinSize, min(int64(len(b.p)), b.zeros-b.pos)))
+	want, sum := batch.Batch(b.p).CRC(), crc32.Checksum(b.p[21:n], castagnoli)
+	for ; sum != want && n < len(b.p); n++ { // the batch may end with zeros of its own
+		sum = crc32.Update(sum, castagnoli, b.p[n:n+1])
+	}
+	return sum == want
 }
+
+// incomplete reports whether the bad batch is the file's last and lacks its end: the file ends inside it, or zeros reach
+// from a multiple of unit inside it to the end of the file.
+func (b *badTail) incomplete(unit int64) bool {
+	end := min(b.size, roundUp(b.zeros, unit))
+	return b.sound == b.size && end < b.batchEnd() && (end < b.pos+batch.HeaderSize || b.hasHeader())
+}
+
+// interrupted reports whether a killed process can have left the tail.
+func (b *badTail) interrupted() bool { return b.unused() || b.incomplete(pageSize) && !b.written() }
+
+// lostInPowerCut reports whether a power cut can have left the tail. Nothing behind a hole was synced, so sound batches
+// may go with it.
+func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
+	switch {
+	case b.unused() || b.beginsWithHole():
+		return true, nil
+	case b.written():
+		return false, nil
+	case b.incomplete(sectorSize) || b.hasHole():
+		return true, nil
+	case b.sound < b.size || b.hasHeader():
+		return false, nil
+	}
+	for _, s := range later {
+		if found, err := s.startsSound(b.next + 1); err != nil || found {
+			return false, err
+		}
+	}
+	return true, nil // no batch at all: some file systems expose old blocks at the end of a file
+}
+
+// beginsWithHole reports whether the sector in which the batch begins is still as it was before the batch was appended.
+// Such a hole may be only a few bytes long. The leading zeros of a small offset are none.
+func (b *badTail) beginsWithHole() bool {
+	head := b.p[:min(int64(len(b.p)), roundUp(b.pos+1, sectorSize)-b.pos)]
+	return allZero(head) && !bytes.HasPrefix(binary.BigEndian.AppendUint64(nil, uint64(b.next)), head)
+}
+
+// minHole is the least number of zeros in front of a page border that count as a hole. Records often have a few.
+const minHole = 64
+
+// hasHole looks in the bad batch for an aligned sector of zeros, or minHole zeros up to a page border.
+func (b *badTail) hasHole() bool {
+	last := min(b.pos+int64(len(b.p)), roundUp(b.batchEnd(), sectorSize))
+	for end := roundUp(b.pos+1, sectorSize); end <= last; end += sectorSize {
+		n := int64(sectorSize)
+		if end%pageSize == 0 {
+			n = minHole
+		}
+		if mutant.On(36) {
+			n = 1
+		}
+		if end-n >= b.pos && allZero(b.p[end-n-b.pos:end-b.pos]) {
+			return true
+		}
+	}
+	return false
+}
+
+func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
 // rotten tells whether p would be a sound batch if its length were right, or one of its bits were not flipped.
 func rotten(p []byte) bool {
@@ -120,26 +187,6 @@ const (
 	pageSize   = 4096 // what the system writes as a whole
 	sectorSize = 512  // what a disk does
 )
-
-// hasHole looks for zeros that were never written in p, the bytes from position pos on, where a batch with offset next
-// should begin: up to the end of a page, or a whole sector.
-func hasHole(p []byte, pos, next int64) bool {
-	for off := int64(0); off < int64(len(p)); {
-		end := min(int64(len(p)), off+sectorSize-(pos+off)%sectorSize)
-		sector := p[off:end]
-		whole := len(sector) == sectorSize && allZero(sector)
-		if whole || (pos+end)%pageSize == 0 && sector[len(sector)-1] == 0 && !natural(p[:end], next) {
-			return true
-		}
-		off = end
-	}
-	return false
-}
-
-// natural tells whether the bytes are the leading zeros of a small offset.
-func natural(p []byte, next int64) bool {
-	return len(p) <= 8 && bytes.Equal(p, binary.BigEndian.AppendUint64(nil, uint64(next))[:len(p)])
-}
 
 // nextSound looks at every byte from pos on for the beginning of a batch with an offset of at least next and a right
 // checksum. It returns where that is, or end.
@@ -174,12 +221,7 @@ func soundAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool, err
 	}
 	sc := newScan(f, path, pos, end, next, headerChunk)
 	defer sc.close()
-	h, err := sc.header()
-	if err == nil {
-		if h, err = sc.whole(h); err == nil {
-			err = sc.checksum(h)
-		}
-	}
+	_, err := sc.checked()
 	if isCorrupt(err) {
 		return false, nil
 	}

@@ -68,7 +68,8 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 				t.Fatalf("%s: epochs %s", d.Name(), diff)
 			}
 			for _, op := range faulty.Ops() {
-				if clean && op.Kind != vfs.Open {
+				marksGaps := l.Config().Compact && (op.Kind == vfs.SyncDir || strings.Contains(op.Path, "/karst."))
+				if clean && !marksGaps {
 					t.Fatalf("%s: %s", d.Name(), op)
 				}
 			}

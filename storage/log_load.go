@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -10,21 +11,6 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 )
-
-// opened is a log while it is being opened: nobody else sees it yet.
-type opened struct {
-	segs      []*segment
-	snapshots []int64
-	tail      tail // of the last segment
-	producers *producers
-	epochs    []EpochStart
-
-	snapshotAt int64 // offset of the snapshot that was used
-	epochsNew  bool  // the epoch file has to be written
-	unsynced   bool  // the files hold bytes that may not be on disk
-	renamed    bool  // the directory's names may not be on disk
-	fromPoint  int64 // from here on the log was read batch by batch
-}
 
 // load opens the files: all that is needed to write and read. After a clean stop that is the tail of the last segment.
 func (l *Log) load() error {
@@ -40,6 +26,11 @@ func (l *Log) load() error {
 	if err != nil {
 		return err
 	}
+	err = o.track()
+	if unlessFull(err) != nil {
+		return err
+	}
+	l.tracked.Store(err == nil)
 	if err := l.loadProducers(o); err != nil {
 		return err
 	}
@@ -66,7 +57,11 @@ func (l *Log) list() (*opened, error) {
 	if entries, err = l.finishSwap(entries); err != nil {
 		return nil, err
 	}
-	o := &opened{renamed: !l.o.Durable}
+	l.gaps.read(entries)
+	o := &opened{completeness: completeness{o: &l.o, gaps: l.gaps}, renamed: !l.o.Durable}
+	if o.layout, err = readLayout(entries); err != nil {
+		return nil, err
+	}
 	aborted := map[int64]bool{}
 	for _, e := range entries {
 		base, suffix, ok := parseSegmentName(e.Name())
@@ -93,8 +88,11 @@ func (l *Log) list() (*opened, error) {
 	for _, s := range o.segs {
 		s.hasAborted.Store(aborted[s.base])
 	}
-	if len(o.segs) == 0 { // nothing is in the directory before its own name is durable
-		if !l.o.Named {
+	if len(o.segs) == 0 {
+		if err := o.checkEmpty(); err != nil {
+			return nil, err
+		}
+		if !l.o.Named { // nothing is in the directory before its own name is durable
 			if err := l.fs().SyncDir(filepath.Dir(l.dir())); err != nil {
 				return nil, err
 			}
@@ -139,6 +137,9 @@ type tail struct {
 
 // loadTail opens the last segment after a clean stop.
 func (l *Log) loadTail(o *opened) error {
+	if err := o.checkClosed(len(o.segs) - 1); err != nil {
+		return err
+	}
 	s := o.segs[len(o.segs)-1]
 	t, err := l.readTail(s)
 	if err != nil {
@@ -148,6 +149,9 @@ func (l *Log) loadTail(o *opened) error {
 		return &CorruptError{
 			Path: s.path, Pos: t.pos, Reason: "log does not end where it was closed", Want: want.End, Got: t.next,
 		}
+	}
+	if bad := cmp.Or(o.checkEnd(s.base, t), o.checkSize()); bad != nil {
+		return bad
 	}
 	o.tail, o.fromPoint = t, t.next
 	return nil
@@ -186,18 +190,8 @@ func (l *Log) readTail(s *segment) (tail, error) {
 
 // zeroFrom tells whether a file holds nothing but zeros in [pos, end).
 func zeroFrom(f vfs.File, pos, end int64) (bool, error) {
-	buf := make([]byte, recoverChunk)
-	for pos < end {
-		p := buf[:min(int64(len(buf)), end-pos)]
-		if n, err := f.ReadAt(p, pos); n < len(p) {
-			return false, err
-		}
-		if !allZero(p) {
-			return false, nil
-		}
-		pos += int64(len(p))
-	}
-	return true, nil
+	zeros, err := trailingZeros(f, pos, end)
+	return err == nil && zeros == pos, err
 }
 
 // loadProducers makes the producer state as of the log's end.
@@ -400,13 +394,13 @@ func (s *segment) readFirstTime() error {
 	return err
 }
 
-// removeFiles removes all files of the segment at base but its snapshot.
+// removeFiles removes all files of the segment at base but its snapshot. The indexes go first: one without its log
+// file is a sign of damage.
 func removeFiles(fsys vfs.FS, dir string, base int64) error {
-	var err error
-	for _, suffix := range []string{suffixLog, suffixIndex, suffixTime, suffixTxn} {
+	for _, suffix := range []string{suffixIndex, suffixTime, suffixLog, suffixTxn} {
 		if rerr := fsys.Remove(filepath.Join(dir, segmentName(base)+suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
-			err = errors.Join(err, rerr)
+			return rerr
 		}
 	}
-	return err
+	return nil
 }

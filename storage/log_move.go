@@ -150,7 +150,7 @@ func (m *move) settle(ctx context.Context, h *home, change func() error) error {
 	if err := errors.Join(l.check(), m.catchUp(ctx), m.dropOthers()); err != nil {
 		return err
 	}
-	if err := m.snapshot(); err != nil {
+	if err := errors.Join(m.snapshot(), l.gaps.copyTo(m.to, m.tmp)); err != nil {
 		return err
 	}
 	if err := change(); err != nil {

@@ -382,7 +382,7 @@ func TestOperationsOnDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("cut: later segments first, then the file, synced",
-		"remove D/~03.log", "remove D/~03.index", "remove D/~03.timeindex", "remove D/~03.txnindex", "syncdir D",
+		"remove D/~03.index", "remove D/~03.timeindex", "remove D/~03.log", "remove D/~03.txnindex", "syncdir D",
 		"truncate D/~00.log 2542", "sync D/~00.log",
 		"remove D/~00.index", "remove D/~00.timeindex",
 		"create D/~00.index", "write D/~00.index 0+8", "create D/~00.timeindex", "write D/~00.timeindex 0+12",

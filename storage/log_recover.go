@@ -1,19 +1,26 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"io"
+	"os"
+	"slices"
 
+	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
 // recover reads the log from the recovery point on, after a stop that was not clean. What lies below was on disk, so it
 // is not read, and nothing there is ever cut. Behind it, bytes that never reached the disk are cut off; bytes that did
-// and changed since are damage: see judge.
+// and changed since are damage: see badTail.
 func (l *Log) recover(o *opened) error {
 	point := max(l.o.RecoveryPoint, o.segs[0].base)
 	o.fromPoint = point
+	if err := o.checkClosed(segmentOf(o.segs, point)); err != nil {
+		return err
+	}
 	for i := segmentOf(o.segs, point); i < len(o.segs); i++ {
 		t, err := l.recoverSegment(o, i, point)
 		if err != nil {
@@ -23,7 +30,7 @@ func (l *Log) recover(o *opened) error {
 		if i+1 == len(o.segs) {
 			break
 		}
-		if err := l.checkSeam(o, i, point); err != nil {
+		if err := l.recoverSeam(o, i); err != nil {
 			return err
 		}
 		if i+1 < len(o.segs) {
@@ -32,12 +39,8 @@ func (l *Log) recover(o *opened) error {
 			}
 		}
 	}
-	if o.tail.next < point { // cut on purpose before the recovery point was lowered on record, or lost
-		l.o.Logger.Warn("log ends below its recovery point", "end", o.tail.next, "offset", l.o.RecoveryPoint)
-		o.fromPoint = o.tail.next
-	}
-	o.unsynced = o.unsynced || o.tail.next > point && !l.o.Durable
-	return nil
+	o.fromPoint = min(point, o.tail.next)
+	return o.checkRecovered()
 }
 
 // recoverSegment checks the batches of segment i from point on, cuts what may be cut, and loads its index.
@@ -53,17 +56,49 @@ func (l *Log) recoverSegment(o *opened, i int, point int64) (tail, error) {
 	if err != nil {
 		return tail{}, err
 	}
+	if err := bypassCache(s, f, pos, point, l.o.Durable); err != nil {
+		return tail{}, l.syncDirFailed(err)
+	}
 	t, err := l.checkBatches(o, s, x, f, pos, point)
 	if isCorrupt(err) {
-		if err = l.judge(o, i, f, t, point, err); err == nil {
-			err = l.cutOpened(o, i, f, t.pos)
-		}
+		err = l.cutTorn(o, i, f, t, err)
 	}
 	if err != nil {
 		return tail{}, err
 	}
 	s.mem.Store(x)
 	return t, nil
+}
+
+// bypassCache makes the next reads of a segment come from the disk, if it has anything from offset point on. After a
+// failed sync the page cache shows bytes that the disk never got. Only clean pages can be dropped, so a sync comes first.
+func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
+	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
+	defer sc.close()
+	h, err := sc.header()
+	for ; err == nil && h.NextOffset() <= point; h, err = sc.header() {
+		sc.skip(h)
+	}
+	if err == io.EOF {
+		return nil
+	}
+	drop := func(f vfs.File, from int64) (err error) {
+		if !synced {
+			err = f.Sync()
+		}
+		if !mutant.On(35) {
+			f.DropCache(from)
+		}
+		return err
+	}
+	if err := drop(f, sc.pos); err != nil || !s.hasAborted.Load() {
+		return err
+	}
+	txns, err := s.env.fs.OpenFile(s.stem+suffixTxn, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(drop(txns, 0), txns.Close())
 }
 
 // checkBatches walks a segment from pos on, with checksums from offset point on, and notes what it finds.
@@ -80,7 +115,7 @@ func (l *Log) checkBatches(o *opened, s *segment, x *memIndex, f vfs.File, pos, 
 		}
 		if err == nil && h.NextOffset() > point {
 			sc.sparse = false
-			h, err = l.checkBatch(o, sc, h, t)
+			h, err = o.checkBatch(sc, h, t)
 		}
 		if err != nil {
 			return t, err
@@ -95,7 +130,7 @@ func (l *Log) checkBatches(o *opened, s *segment, x *memIndex, f vfs.File, pos, 
 }
 
 // checkBatch checks the batch at hand: its checksum, and what that does not cover.
-func (l *Log) checkBatch(o *opened, sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
+func (o *opened) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
 	b, err := sc.whole(h)
 	if err == nil {
 		err = sc.checksum(b)
@@ -103,13 +138,21 @@ func (l *Log) checkBatch(o *opened, sc *scan, h batch.Batch, t tail) (batch.Batc
 	if err != nil {
 		return nil, err
 	}
-	if b.BaseOffset() > t.next && !l.config.Load().Compact {
-		if ok, err := sc.followed(b); err != nil || !ok {
-			return nil, errors.Join(err, sc.bad("offset jumps", t.next, b.BaseOffset()))
+	o.thinned = o.thinned || thinned(b)
+	if base := b.BaseOffset(); base > t.next && !o.gaps.allowsJump(base) && !o.excused() {
+		// Compaction shifts all batches that follow a gap. Damage to a base offset shifts one.
+		b = slices.Clone(b[:batch.HeaderSize]) // peek moves the buffer
+		next, ok, err := sc.peek(b)
+		if i := segmentOf(o.segs, t.next) + 1; !ok && i < len(o.segs) {
+			next.base, ok = o.segs[i].base, true
 		}
-		if b, err = sc.whole(h); err != nil { // the look ahead may have moved the buffer
+		if err != nil {
 			return nil, err
 		}
+		if !ok || next.base < b.NextOffset() {
+			return nil, sc.bad("offset jumps", t.next, base)
+		}
+		o.thinned = true
 	}
 	if n := len(o.epochs); n > 0 && b.LeaderEpoch() >= 0 && b.LeaderEpoch() < o.epochs[n-1].Epoch {
 		return nil, &CorruptError{
@@ -123,64 +166,75 @@ func (l *Log) checkBatch(o *opened, sc *scan, h batch.Batch, t tail) (batch.Batc
 	return b, nil
 }
 
-// followed tells whether the next batch continues b, whose offset leaves a gap: compaction does that to all that follow,
-// a flipped bit to one.
-func (s *scan) followed(b batch.Batch) (bool, error) {
-	pos, next, size := s.pos, s.next, s.size(b)
-	defer func() { s.pos, s.next = pos, next }()
-	s.next = b.NextOffset()
-	s.pos += size
-	_, err := s.header()
-	if err == io.EOF || isCorrupt(err) {
-		return false, nil
-	}
-	return err == nil, err
-}
+// thinned reports whether compaction has removed records from b.
+func thinned(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
 
-func (s *scan) checksum(b batch.Batch) error {
-	if err := b.Check(); err != nil {
-		return s.bad(err.Error(), 0, 0)
-	}
-	return nil
-}
-
-// checkSeam compares the end of segment i with the base of the next one. Segments follow each other without a gap, save
-// where compaction removed the last batches of one: elsewhere a gap is the tail of a file that never reached the disk,
-// although the next file did.
-func (l *Log) checkSeam(o *opened, i int, point int64) error {
-	next, s := o.segs[i+1].base, o.segs[i]
-	gap := next - o.tail.next
-	if gap < 0 {
-		return &CorruptError{
-			Path: o.segs[i+1].path, Reason: "segment begins before the one in front of it ends", Want: o.tail.next, Got: next,
+// recoverSeam handles a gap behind segment i. After a power cut, and above the recovery point, it is the tail of a file
+// that did not reach the disk although the next file did.
+func (l *Log) recoverSeam(o *opened, i int) error {
+	next, end := o.segs[i+1].base, o.tail.next
+	bad := o.checkSeam(o.segs[i].base, o.tail, next, o.excused() || next-end > maxRel)
+	if bad == nil {
+		if end < next {
+			o.lastSeamGap = next
 		}
-	}
-	if gap == 0 || gap > maxRel || l.config.Load().Compact || next <= point {
 		return nil
 	}
-	if o.tail.next < point {
-		return &CorruptError{
-			Path: s.path, Pos: o.tail.pos, Reason: "segment ends before the recovery point", Want: next, Got: o.tail.next,
-		}
+	if _, orphan := o.orphanIn(end, next); orphan || l.o.SameBoot || end > next || end < o.fromPoint {
+		return bad
 	}
 	return l.dropOpened(o, i+1)
 }
 
-// cutOpened cuts segment i at pos and drops all behind it.
-func (l *Log) cutOpened(o *opened, i int, f vfs.File, pos int64) error {
-	s := o.segs[i]
-	if zero, err := zeroFrom(f, pos, s.size.Load()); err != nil || !zero { // zeros were allocated in advance
-		l.o.Logger.Warn("torn tail is cut off", "file", s.path, "pos", pos, "bytes", s.size.Load()-pos)
-	}
-	if err := l.dropOpened(o, i+1); err != nil {
+// cutTorn truncates segment i behind its last sound batch and drops all later segments, if the rest was never written
+// completely. Otherwise it returns bad, the error of the batch at t.
+func (l *Log) cutTorn(o *opened, i int, f vfs.File, t tail, bad error) error {
+	s, later := o.segs[i], o.segs[i+1:]
+	rest, err := readBadTail(s, f, t)
+	if err != nil {
 		return err
 	}
-	if err := f.Truncate(pos); err != nil {
+	if complete := rest.unused() && len(later) > 0 && later[0].base == t.next; !complete {
+		if err := o.mayCut(rest, later, bad); err != nil && !mutant.On(7) {
+			return err
+		}
+		if err := l.dropOpened(o, i+1); err != nil {
+			return err
+		}
+	}
+	if !rest.unused() {
+		l.o.Logger.Warn("torn tail is cut off", "file", s.path, "pos", t.pos, "bytes", s.size.Load()-t.pos)
+	}
+	if err := f.Truncate(t.pos); err != nil {
 		return err
 	}
-	s.size.Store(pos)
+	s.size.Store(t.pos)
 	o.unsynced = true
 	return nil
+}
+
+// mayCut returns nil if rest and the later segments may be removed.
+func (o *opened) mayCut(rest *badTail, later []*segment, bad error) error {
+	var c *CorruptError
+	if rest.next < o.fromPoint || errors.As(bad, &c) && c.sound {
+		return bad
+	}
+	if !o.o.SameBoot || mutant.On(30) {
+		if lost, err := rest.lostInPowerCut(later); err != nil || !lost {
+			return cmp.Or(err, bad)
+		}
+		return nil
+	}
+	if len(later) > 0 || !rest.interrupted() {
+		return bad
+	}
+	if short := o.checkEnd(rest.s.base, rest.tail); short != nil {
+		return short
+	}
+	if rest.unused() || rest.endsAtPage() {
+		return nil
+	}
+	return o.doubt("%s ends inside the batch at position %d", rest.s.path, rest.pos)
 }
 
 // dropOpened removes the segments from i on, the last one first, so that a crash in between leaves no gap.

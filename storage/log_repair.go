@@ -1,13 +1,13 @@
 package storage
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
@@ -18,7 +18,7 @@ const suffixDamaged = ".damaged"
 
 // Repaired is a range of offsets whose records Repair gave up.
 type Repaired struct {
-	File     string // name within the directory
+	File     string // name within the directory; empty for the directory itself
 	Pos      int64  // where the damage begins
 	Bytes    int64  // of it
 	From, To int64  // offsets, To exclusive; equal when only a torn tail was cut off
@@ -26,150 +26,108 @@ type Repaired struct {
 }
 
 // Repair gives up what cannot be read of a partition's log, so that the rest is served again: for a log of which there is
-// no other copy. Damaged batches are replaced by an empty one that takes their offsets; behind the last sound batch the
-// log is cut. Zeros at the end of a file that was allocated in advance are no damage. The old file stays beside the new
-// one with the ending .damaged. Indexes, snapshots and epochs that may be wrong are removed: they are made anew. With
-// check nothing is changed. The log must not be in use.
+// no other copy. An empty batch takes the offsets of damaged or missing batches, up to the recorded end of the log, so
+// that they are not assigned twice. A file that is rewritten stays beside the new one with the ending .damaged. The next
+// start reads the whole log and rebuilds its indexes. With check nothing is changed. The log must not be in use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
-	entries, err := fsys.ReadDir(dir)
+	s, err := newSurvey(fsys, dir, nil)
 	if err != nil {
 		return nil, err
 	}
-	var bases []int64
-	for _, e := range entries {
-		if base, suffix, ok := parseSegmentName(e.Name()); ok && suffix == suffixLog {
-			bases = append(bases, base)
+	for i, base := range s.bases {
+		if err := s.segment(i); err != nil {
+			return nil, fmt.Errorf("read %s: %w", segmentName(base), err)
 		}
 	}
-	r := repair{fs: fsys, dir: dir, check: check, epoch: -1}
-	for i, base := range bases {
-		end := int64(-1)
-		if i+1 < len(bases) {
-			end = bases[i+1]
-		}
-		if err := r.segment(base, end); err != nil {
-			return r.out, fmt.Errorf("repair %s: %w", segmentName(base), err)
-		}
+	s.finish()
+	var out []Repaired
+	for _, f := range s.found {
+		out = append(out, f.Repaired)
 	}
-	if len(r.out) > 0 && !check {
-		err = r.dropCaches(entries)
+	if check || len(out) == 0 {
+		return out, nil
 	}
-	return r.out, err
-}
-
-type repair struct {
-	fs    vfs.FS
-	dir   string
-	check bool
-	epoch int32 // of the last sound batch
-	out   []Repaired
-}
-
-// segment repairs one file; end is the base of the next one, -1 for the last.
-func (r *repair) segment(base, end int64) (err error) {
-	path := filepath.Join(r.dir, segmentName(base)+suffixLog)
-	f, err := r.fs.OpenFile(path, os.O_RDONLY, 0)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	size, err := f.Size()
-	if err != nil {
-		return err
-	}
-	damage, err := r.find(f, path, base, end, size)
-	if err != nil || len(damage) == 0 {
-		return err
-	}
-	r.out = append(r.out, damage...)
-	if r.check {
-		return nil
-	}
-	return r.rewrite(f, path, size, damage)
-}
-
-// find lists what is damaged in a file.
-func (r *repair) find(f vfs.File, path string, base, end, size int64) (out []Repaired, err error) {
-	sc := newScan(f, path, 0, size, base, recoverChunk)
-	defer sc.close()
-	before, next := int64(0), base // of the batch in front of the one at hand: its position, and what it should begin at
-	for {
-		h, err := sc.header()
-		if err == nil {
-			if h, err = sc.whole(h); err == nil {
-				err = sc.checksum(h)
-			}
-		}
-		switch {
-		case err == io.EOF:
-			return out, nil
-		case err == nil:
-			r.epoch = h.LeaderEpoch()
-			before, next = sc.pos, sc.next
-			sc.skip(h)
-			continue
-		case !isCorrupt(err):
-			return nil, err
-		}
-		if zero, err := zeroFrom(f, sc.pos, size); err != nil || zero && sc.next >= end { // allocated in advance
+	r := repair{survey: s, fs: fsys, dir: dir, root: filepath.Join(dir, "..")}
+	for _, step := range []func() error{r.announce, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.dropCaches} {
+		if err := step(); err != nil {
 			return out, err
 		}
-		if r.wentAhead(sc, next) { // a checksum does not cover the offset
-			sc.pos, sc.next = before, next
-		}
-		d, behind, err := r.damage(f, sc, end, size, err)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, d)
-		if behind == size {
-			return out, nil
-		}
-		sc.pos, sc.next = behind, d.To
-		before, next = behind, d.To
 	}
+	return out, nil
 }
 
-// wentAhead tells whether the batch at hand is sound and only the offset of the one in front of it is wrong: that one
-// should begin at next.
-func (r *repair) wentAhead(sc *scan, next int64) bool {
-	bad := sc.next
-	defer func() { sc.next = bad }()
-	sc.next = next + 1
-	h, err := sc.header()
-	if err == nil {
-		if h, err = sc.whole(h); err == nil {
-			err = sc.checksum(h)
-		}
-	}
-	return err == nil && h.BaseOffset() < bad
+// repair changes the files according to a survey. If it is interrupted, it can be run again.
+type repair struct {
+	*survey
+	fs        vfs.FS
+	dir, root string // of the partition, and the log directory
 }
 
-// damage measures the damage at the batch at hand, and finds the position behind it.
-func (r *repair) damage(f vfs.File, sc *scan, end, size int64, bad error) (Repaired, int64, error) {
-	var c *CorruptError
-	errors.As(bad, &c)
-	d := Repaired{File: filepath.Base(sc.path), Pos: sc.pos, From: sc.next, To: sc.next, Reason: c.what()}
-	next, err := nextSound(f, sc.path, sc.pos+1, size, sc.next+1)
+// announce tells the next start that the log is neither complete nor as a clean stop left it.
+func (r *repair) announce() error {
+	if _, err := r.fs.Stat(filepath.Join(r.root, metaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
+		return nil // a copy outside of any log directory
+	}
+	var d doubts
+	return errors.Join(d.load(r.fs, r.root), d.add(r.fs, r.root, r.dir+" was repaired"), removeMarkers(r.fs, r.root))
+}
+
+// ensureSegment gives a log that lost all its segments an empty one at its recorded end.
+func (r *repair) ensureSegment() error {
+	if len(r.bases) > 0 {
+		return nil
+	}
+	if err := makeDir(r.fs, r.dir); err != nil {
+		return err
+	}
+	if !r.o.TopicID.IsZero() {
+		if err := WritePartitionMetadata(r.fs, r.dir, PartitionMetadata{r.o.TopicID}); err != nil {
+			return err
+		}
+	}
+	r.bases = []int64{r.found[0].To}
+	return writeAtomic(r.fs, r.path(r.bases[0]), nil)
+}
+
+func (r *repair) rewriteAll() error {
+	for i, base := range r.bases {
+		damage := slices.DeleteFunc(slices.Clone(r.found), func(f finding) bool { return f.in != base })
+		if len(damage) == 0 {
+			continue
+		}
+		if err := r.scan(i, headerChunk, func(sc *scan) error { return r.rewrite(sc.f, sc.path, sc.end, damage) }); err != nil {
+			return fmt.Errorf("repair %s: %w", segmentName(base), err)
+		}
+	}
+	return nil
+}
+
+// markGaps makes Open accept the gaps that remain.
+func (r *repair) markGaps() error {
+	err := errors.Join(r.gaps.deleted.raise(r.fs, r.dir, r.bases[0]), r.gaps.compacted.raise(r.fs, r.dir, r.lastSeamGap))
+	if r.thinned {
+		err = errors.Join(err, r.gaps.skipped.raise(r.fs, r.dir, r.end.next))
+	}
+	return err
+}
+
+// resetRecoveryPoint makes the next start read the whole log. Transaction indexes are rebuilt only from the recovery
+// point on, and without them aborted records would count as committed.
+func (r *repair) resetRecoveryPoint() error {
+	if r.o.RecoveryPoint == 0 {
+		return nil
+	}
+	path := filepath.Join(r.root, recoveryPointFile)
+	points, err := ReadCheckpoint(r.fs, path)
 	if err != nil {
-		return d, 0, err
+		return err
 	}
-	d.Bytes = next - sc.pos
-	switch {
-	case next < size:
-		var head [8]byte
-		if _, err := f.ReadAt(head[:], next); err != nil {
-			return d, 0, err
-		}
-		d.To = int64(binary.BigEndian.Uint64(head[:]))
-	case end >= 0:
-		d.To = end
-	}
-	return d, next, nil
+	points[partitionOf(r.dir)] = 0
+	return WriteCheckpoint(r.fs, path, points)
 }
 
 // rewrite puts a file without the damage in the place of one that has it.
-func (r *repair) rewrite(f vfs.File, path string, size int64, damage []Repaired) error {
+func (r *repair) rewrite(f vfs.File, path string, size int64, damage []finding) error {
 	to, err := r.fs.OpenFile(path+suffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
@@ -181,17 +139,17 @@ func (r *repair) rewrite(f vfs.File, path string, size int64, damage []Repaired)
 		return err
 	}
 	for _, d := range damage {
-		if err = copyTo(d.Pos); err != nil {
+		if err = copyTo(d.at); err != nil {
 			break
 		}
 		if d.To > d.From {
-			empty := emptyBatch(d.From, d.To, r.epoch)
+			empty := emptyBatch(d.From, d.To, d.epoch)
 			if _, err = to.WriteAt(empty, at); err != nil {
 				break
 			}
 			at += int64(len(empty))
 		}
-		from = d.Pos + d.Bytes
+		from = d.at + d.Bytes
 	}
 	if err == nil {
 		err = copyTo(size)
@@ -199,13 +157,23 @@ func (r *repair) rewrite(f vfs.File, path string, size int64, damage []Repaired)
 	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
 		return err
 	}
-	if err := r.fs.Rename(path, path+suffixDamaged); err != nil {
+	if err := keepCopy(r.fs, f, path+suffixDamaged, size); err != nil {
 		return err
 	}
 	if err := r.fs.Rename(path+suffixTmp, path); err != nil {
 		return err
 	}
 	return r.fs.SyncDir(r.dir)
+}
+
+// keepCopy saves a file under another name. Renaming it would leave the log without the segment for a moment, and a
+// repair that is interrupted then would give up all of it.
+func keepCopy(fsys vfs.FS, f vfs.File, path string, size int64) error {
+	to, err := fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	if err != nil {
+		return err
+	}
+	return errors.Join(copyShifted(f, to, 0, size, 0), to.Sync(), to.Close())
 }
 
 // copyShifted copies [from, end) of a file to position at of another one.
@@ -235,11 +203,11 @@ func emptyBatch(from, to int64, epoch int32) batch.Batch {
 	return batch.Hollow(b)
 }
 
-// dropCaches removes what is made anew from the log.
-func (r *repair) dropCaches(entries []fs.DirEntry) error {
-	for _, e := range entries {
-		_, suffix, ok := parseSegmentName(e.Name())
-		cache := ok && (suffix == suffixIndex || suffix == suffixTime || suffix == suffixTxn || suffix == suffixSnapshot)
+// dropCaches removes what is made anew from the log. The snapshot at the first segment is not: it describes deleted ones.
+func (r *repair) dropCaches() error {
+	for _, e := range r.entries {
+		base, suffix, ok := parseSegmentName(e.Name())
+		cache := ok && (suffix == suffixIndex || suffix == suffixTime || suffix == suffixTxn || suffix == suffixSnapshot && base != r.bases[0])
 		if !cache && e.Name() != epochFileName {
 			continue
 		}

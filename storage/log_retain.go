@@ -114,6 +114,10 @@ func (l *Log) retain(now time.Time) error {
 	if err := l.secureSnapshot(segs, segs[n].base); err != nil {
 		return err
 	}
+	// Without room for the mark, the next checkpoint of the log start explains the deletion.
+	if err := l.gaps.deleted.raise(l.fs(), l.dir(), segs[n].base); unlessFull(err) != nil {
+		return err
+	}
 	l.mu.Lock()
 	segs = *l.segments.Load() // it may have grown
 	left := slices.Clone(segs[n:])

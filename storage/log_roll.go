@@ -26,6 +26,11 @@ func (l *Log) rollLocked(base int64, now time.Time) error {
 			return err
 		}
 	}
+	if base > l.end.Load() { // a follower copies a gap that is wider than a segment can be
+		if err := l.gaps.compacted.raise(l.fs(), l.dir(), base); err != nil {
+			return l.writeFailed(err)
+		}
+	}
 	s, err := createSegment(l.env(), base)
 	if err != nil {
 		return l.writeFailed(err)

@@ -30,8 +30,13 @@ func (l *Log) swapIn(w *cleanWriter, now time.Time) error {
 	if err := l.check(); err != nil {
 		return err
 	}
-	if at := runOf(*l.segments.Load(), w.group); at < 0 {
+	segs := *l.segments.Load()
+	at := runOf(segs, w.group)
+	if at < 0 {
 		return errReplaced
+	}
+	if err := l.gaps.compacted.raise(l.fs(), l.dir(), segs[at+len(w.group)].base); err != nil {
+		return err
 	}
 	if err := l.syncDir(); err != nil {
 		return l.syncDirFailed(err)

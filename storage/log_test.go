@@ -106,7 +106,7 @@ func TestCleanCloseOpensLazily(t *testing.T) {
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	if n := faulty.Count(); n != 0 {
+	if n := faulty.Count(); n != 1 || faulty.Count(vfs.ReadDir) != 1 {
 		t.Fatalf("%d operations on disk before the log was used: %v", n, faulty.Ops())
 	}
 	if diff := cmp.Diff(want, readAll(t, l, 0)); diff != "" {

@@ -107,13 +107,20 @@ func (l *Log) TruncateAllIn(epoch int32, newStart int64) error {
 	defer l.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	return l.cut(epoch, newStart, func() error { return l.truncateAllLocked(newStart) })
+	// A crash may leave any prefix of the segments, or none: the checkpoints go down to 0.
+	return l.cut(epoch, 0, func() error { return l.truncateAllLocked(newStart) })
 }
 
-// cut runs f with the append lock, after the recovery point on record was moved down to to, unless a leadership after
+// cut runs f with the append lock, after the checkpoints were moved down to to, unless a leadership after
 // epoch has begun. The caller holds syncing.
 func (l *Log) cut(epoch int32, to int64, f func() error) error {
-	if before := l.home.Load().beforeCut; before != nil && to < l.synced.Load() {
+	l.ceiling.Store(to)
+	defer func() {
+		if l.check() == nil {
+			l.ceiling.Store(noLimit)
+		}
+	}()
+	if before := l.home.Load().beforeCut; before != nil && to < l.end.Load() {
 		if err := before(l, to); err != nil {
 			return err
 		}
@@ -130,7 +137,7 @@ func (l *Log) cut(epoch int32, to int64, f func() error) error {
 	if err := f(); err != nil { // half a cut: what is in memory and what is on disk may differ
 		return l.fail(err)
 	}
-	return nil
+	return l.syncDirFailed(l.gaps.lowerTo(l.fs(), l.dir(), (*l.segments.Load())[0].base, l.active().base))
 }
 
 func (l *Log) truncateLocked(c cutPoint) error {
@@ -299,6 +306,9 @@ func (l *Log) truncateAllLocked(newStart int64) error {
 		if err := errors.Join(removeFiles(l.fs(), l.dir(), old[n].base), l.fs().SyncDir(l.dir())); err != nil {
 			return err
 		}
+	}
+	if err := l.gaps.deleted.raise(l.fs(), l.dir(), newStart); err != nil {
+		return err
 	}
 	s, err := createSegment(l.env(), newStart)
 	if err != nil {

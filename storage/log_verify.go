@@ -3,9 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -16,11 +14,13 @@ import (
 // VerifyOptions says how closely Verify looks.
 type VerifyOptions struct {
 	Deep bool // unpack every batch and read its records too
+	// State is that of the log directory around the partition. nil reads it; callers with many partitions read it once.
+	State *DirState
 }
 
 // Problem is something that Verify found.
 type Problem struct {
-	File   string // name within the directory
+	File   string // name within the directory; empty for the directory itself
 	Pos    int64  // byte position, -1 for the whole file
 	Reason string
 	// Cache tells that the file is made anew from the log when it is wrong: indexes, snapshots, epochs. What is wrong in
@@ -35,7 +35,7 @@ type Report struct {
 	Batches    int64
 	Records    int64 // as the headers count them
 	Bytes      int64
-	Problems   []Problem // in the order of the files' names
+	Problems   []Problem // damage first, each kind in the order of the files' names
 }
 
 // Damaged tells whether there is a problem in the log itself.
@@ -43,21 +43,22 @@ func (r *Report) Damaged() bool {
 	return slices.ContainsFunc(r.Problems, func(p Problem) bool { return !p.Cache })
 }
 
-// Verify reads all of a partition's directory and changes nothing: checksums and offsets of every batch, indexes and
-// epochs held against them, snapshots. The error is of reading; what is wrong with the files is in the Report. The log
-// should not be in use: what is being written meanwhile looks torn.
+// Verify reads all of a partition's directory and changes nothing. It checks every batch, that no segment is missing,
+// that the log reaches its checkpoints, and indexes, epochs and snapshots. The error is of reading; what is wrong with
+// the files is in the Report. The log should not be in use: what is being written meanwhile looks torn.
 func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
-	entries, err := fsys.ReadDir(dir)
+	s, err := newSurvey(fsys, dir, o.State)
 	if err != nil {
 		return Report{}, err
 	}
-	v := &verifier{fs: fsys, dir: dir, o: o, next: -1, open: map[int64]int64{}}
+	v := &verifier{fs: fsys, dir: dir, o: o, open: map[int64]int64{}}
 	v.epochs = &epochList{lead: EpochStart{Epoch: -1}, last: -1}
-	for _, e := range entries {
-		base, suffix, ok := parseSegmentName(e.Name())
+	s.visit = v.batch
+	for _, e := range s.entries {
+		_, suffix, ok := parseSegmentName(e.Name())
 		switch {
 		case ok && suffix == suffixLog:
-			err = v.segment(base)
+			err = v.segment(s, e)
 		case ok && suffix == suffixSnapshot:
 			err = v.snapshot(e.Name())
 		}
@@ -65,8 +66,14 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 			return v.r, err
 		}
 	}
-	v.r.End = max(v.next, 0)
-	return v.r, v.epochFile()
+	s.finish()
+	var damage []Problem
+	for _, f := range s.found {
+		damage = append(damage, Problem{File: f.File, Pos: f.Pos, Reason: f.Reason})
+	}
+	v.r.Bytes, v.r.Problems = s.size, append(damage, v.r.Problems...)
+	err = v.epochFile()
+	return v.r, err
 }
 
 type verifier struct {
@@ -74,7 +81,6 @@ type verifier struct {
 	dir    string
 	o      VerifyOptions
 	r      Report
-	next   int64 // offset behind the last batch, -1 before the first
 	epochs *epochList
 	open   map[int64]int64 // first offset of open transactions by producer id
 
@@ -90,33 +96,20 @@ func (v *verifier) problem(file string, pos int64, cache bool, format string, ar
 	v.r.Problems = append(v.r.Problems, Problem{file, pos, fmt.Sprintf(format, args...), cache})
 }
 
-func (v *verifier) segment(base int64) error {
-	path := filepath.Join(v.dir, segmentName(base)+suffixLog)
-	f, err := v.fs.OpenFile(path, os.O_RDONLY, 0)
+func (v *verifier) segment(s *survey, file fs.DirEntry) error {
+	info, err := file.Info()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }()
-	size, err := f.Size()
-	if err != nil {
+	base := s.bases[v.r.Segments]
+	v.name, v.maxTime, v.r.Start, v.r.End = segmentName(base), -1, s.bases[0], base
+	if err := v.readIndexes(info.Size()); err != nil {
 		return err
 	}
-	v.name, v.maxTime = segmentName(base), -1
-	if v.next < 0 {
-		v.r.Start, v.next = base, base
-	}
-	if base < v.next {
-		v.problem(v.name+suffixLog, 0, false, "begins at offset %d, the segment in front of it ends at %d", base, v.next)
-	}
-	v.next = max(v.next, base)
-	if err := v.readIndexes(size); err != nil {
+	if err := s.segment(v.r.Segments); err != nil {
 		return err
 	}
 	v.r.Segments++
-	v.r.Bytes += size
-	if err := v.batches(f, path, base, size); err != nil {
-		return err
-	}
 	for _, e := range v.offsets {
 		v.problem(v.name+suffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.rel), e.pos)
 	}
@@ -154,51 +147,8 @@ func (v *verifier) readIndexes(size int64) error {
 	return nil
 }
 
-// batches walks one .log file. Behind a bad batch it goes on at the next sound one.
-func (v *verifier) batches(f vfs.File, path string, base, size int64) error {
-	sc := newScan(f, path, 0, size, v.next, recoverChunk)
-	defer sc.close()
-	for {
-		h, err := sc.header()
-		if err == nil {
-			if h, err = sc.whole(h); err == nil {
-				err = sc.checksum(h)
-			}
-		}
-		if err == io.EOF {
-			return nil
-		}
-		if !isCorrupt(err) && err != nil {
-			return err
-		}
-		if err != nil {
-			if done, err := v.skipBad(f, sc, size, err); err != nil || done {
-				return err
-			}
-			continue
-		}
-		if err := v.batch(h, base, sc.pos); err != nil {
-			return err
-		}
-		sc.skip(h)
-		v.next = sc.next
-	}
-}
-
-func (v *verifier) skipBad(f vfs.File, sc *scan, size int64, bad error) (done bool, err error) {
-	zero, err := zeroFrom(f, sc.pos, size)
-	if err != nil || zero { // allocated in advance
-		return true, err
-	}
-	var c *CorruptError
-	errors.As(bad, &c)
-	v.problem(v.name+suffixLog, sc.pos, false, "%s", c.what())
-	pos, err := nextSound(f, sc.path, sc.pos+1, size, sc.next)
-	sc.pos = pos
-	return pos == size, err
-}
-
-func (v *verifier) batch(b batch.Batch, base, pos int64) error {
+func (v *verifier) batch(b batch.Batch, base, pos int64) {
+	v.r.End = b.NextOffset()
 	v.r.Batches++
 	v.r.Records += int64(b.RecordCount())
 	v.maxTime = max(v.maxTime, b.MaxTimestamp())
@@ -211,7 +161,7 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) error {
 	}
 	v.transaction(b)
 	if !v.o.Deep {
-		return nil
+		return
 	}
 	r := batch.NewReader(maxUnpacked)
 	defer r.Close()
@@ -221,7 +171,6 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) error {
 	if err = errors.Join(err, r.Err()); err != nil {
 		v.problem(v.name+suffixLog, pos, false, "records cannot be read: %v", err)
 	}
-	return nil
 }
 
 // transaction follows what transactions are open, and holds the entries of aborted ones against it.

@@ -135,3 +135,36 @@ func (s *scan) fill(n int) ([]byte, error) {
 func (s *scan) bad(reason string, want, got int64) error {
 	return &CorruptError{Path: s.path, Pos: s.pos, Reason: reason, Want: want, Got: got}
 }
+
+func (s *scan) checksum(b batch.Batch) error {
+	if err := b.Check(); err != nil {
+		return s.bad(err.Error(), 0, 0)
+	}
+	return nil
+}
+
+// checked returns the whole batch at pos, with its checksum verified; io.EOF at the end.
+func (s *scan) checked() (batch.Batch, error) {
+	b, err := s.header()
+	if err == nil {
+		b, err = s.whole(b)
+	}
+	if err == nil {
+		err = s.checksum(b)
+	}
+	return b, err
+}
+
+// peek describes the batch behind b, the batch at pos, if a valid header follows. It invalidates the bytes of b.
+func (s *scan) peek(b batch.Batch) (located, bool, error) {
+	defer func(pos int64) { s.pos = pos }(s.pos)
+	s.pos += s.size(b)
+	h, err := s.header()
+	if err == nil {
+		return locate(h, s.pos), true, nil
+	}
+	if err == io.EOF || isCorrupt(err) {
+		err = nil
+	}
+	return located{}, false, err
+}

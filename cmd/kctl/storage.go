@@ -75,14 +75,14 @@ func (s *session) storageVerify(c *cli.Context) ([]verdict, error) {
 	if err != nil {
 		return nil, err
 	}
-	fs := vfs.OS()
+	states := dirStates{}
 	var out []verdict
 	var damaged, repairable int
 	for _, dir := range dirs {
 		if c.Context.Err() != nil {
 			return out, c.Context.Err()
 		}
-		report, err := storage.Verify(fs, dir, storage.VerifyOptions{Deep: c.Bool("deep")})
+		report, err := states.verify(dir, c.Bool("deep"))
 		if err != nil {
 			return out, about(dir, err)
 		}
@@ -95,7 +95,11 @@ func (s *session) storageVerify(c *cli.Context) ([]verdict, error) {
 			} else {
 				damaged++
 			}
-			s.say("%s %s at %d: %s", kind, filepath.Join(dir, p.File), p.Pos, p.Reason)
+			place := filepath.Join(dir, p.File)
+			if p.Pos >= 0 {
+				place += fmt.Sprintf(" at %d", p.Pos)
+			}
+			s.say("%s %s: %s", kind, place, p.Reason)
 		}
 	}
 	s.say("%d partitions, %d damaged places, %d files to be made anew", len(out), damaged, repairable)
@@ -106,6 +110,19 @@ func (s *session) storageVerify(c *cli.Context) ([]verdict, error) {
 		}
 	}
 	return out, nil
+}
+
+// dirStates caches what each log directory records about its partitions.
+type dirStates map[string]*storage.DirState
+
+func (m dirStates) verify(dir string, deep bool) (_ storage.Report, err error) {
+	root := filepath.Join(dir, "..")
+	if m[root] == nil {
+		if m[root], err = storage.ReadDirState(vfs.OS(), root); err != nil {
+			return storage.Report{}, err
+		}
+	}
+	return storage.Verify(vfs.OS(), dir, storage.VerifyOptions{Deep: deep, State: m[root]})
 }
 
 // dataDirs are the partitions' directories in what --data and the arguments name.
@@ -127,8 +144,13 @@ func dataDirs(c *cli.Context) ([]string, error) {
 
 var partitionDirName = regexp.MustCompile(`^.+-[0-9]+$`)
 
-// partitionDirs finds the directories of partitions in a data directory, a log directory, or the directory itself.
+// partitionDirs finds the directories of partitions in a data directory, a log directory, or the directory itself. It
+// includes those that a log directory records and does not hold.
 func partitionDirs(fs vfs.FS, root string) ([]string, error) {
+	parent := filepath.Join(root, "..")
+	if state, err := storage.ReadDirState(fs, parent); err == nil && state.Records(root) {
+		return []string{root}, nil
+	}
 	entries, err := fs.ReadDir(root)
 	if err != nil {
 		return nil, &failure{status: exitNotFound, err: err, advice: "name the data directory: --data DIR"}
@@ -152,7 +174,11 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 			out = append(out, inner...)
 		}
 	}
-	return out, nil
+	state, err := storage.ReadDirState(fs, root)
+	if err != nil {
+		return nil, about(root, err)
+	}
+	return append(out, state.Missing()...), nil
 }
 
 // refuseInUse stops where a broker is at work: what it is writing would look torn.

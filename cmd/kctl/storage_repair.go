@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/karstlog/karst/internal/vfs"
@@ -69,9 +70,20 @@ func (s *session) storageRepair(c *cli.Context) ([]repaired, error) {
 
 func repairAll(c *cli.Context, dirs []string, check bool) ([]repaired, error) {
 	var out []repaired
+	states := dirStates{}
 	for _, dir := range dirs {
 		if c.Context.Err() != nil {
 			return out, c.Context.Err()
+		}
+		if report, err := states.verify(dir, false); err != nil {
+			return out, about(dir, err)
+		} else if !report.Damaged() {
+			continue
+		}
+		if _, err := os.Stat(filepath.Join(dir, "..", ".lock")); err == nil && !check {
+			if err := refuseInUse(vfs.OS(), filepath.Join(dir, "..")); err != nil {
+				return out, err
+			}
 		}
 		rs, err := storage.Repair(vfs.OS(), dir, check)
 		for _, r := range rs {

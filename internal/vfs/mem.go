@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"fmt"
 	"io"
 	"io/fs"
 	"maps"
@@ -17,7 +18,8 @@ import (
 
 // Mem is a filesystem in memory that loses power as a machine does. It keeps, for each page of each file, what was
 // written and what was synced, and for each directory the changes since its last SyncDir. PowerCut keeps any subset of
-// what was not synced, chosen by the seed; a kept page may be torn. It is stricter than ext4: syncing a file does not
+// what was not synced, chosen by the seed; a kept page may be torn between two sectors.
+// It is stricter than ext4: syncing a file does not
 // make its name durable.
 type Mem struct {
 	wall func() time.Time
@@ -29,6 +31,7 @@ type Mem struct {
 		seq   int // numbers directory changes
 	}
 	life           atomic.Int64 // grows with each power cut and kill; files opened in an earlier life are dead
+	boots          atomic.Int64 // power cuts so far
 	capacity, used atomic.Int64 // bytes
 }
 
@@ -119,6 +122,18 @@ func (m *Mem) LoseUnsynced() {
 	m.cutLocked(keeper{m.mu.rng, 0})
 }
 
+// BootID identifies the boot of the machine that a Mem simulates: it changes with each power cut. It is empty for other
+// filesystems.
+func BootID(fsys FS) string {
+	switch f := fsys.(type) {
+	case *Mem:
+		return fmt.Sprint("boot-", f.boots.Load())
+	case *Faulty:
+		return BootID(f.inner)
+	}
+	return ""
+}
+
 // keeper decides what a power cut keeps: each thing with probability p.
 type keeper struct {
 	rng *rand.Rand
@@ -133,6 +148,7 @@ func (m *Mem) nextLifeLocked() {
 }
 
 func (m *Mem) cutLocked(k keeper) {
+	m.boots.Add(1)
 	m.nextLifeLocked()
 	var changes []*dirChange
 	collectChanges(m.mu.root, map[*memDir]bool{}, &changes)

@@ -16,7 +16,10 @@ import (
 // ErrDead says that the file was opened before the machine lost power, or by a process that was killed since.
 var ErrDead = errors.New("file belongs to a process that ended")
 
-const pageSize = 4096
+const (
+	pageSize   = 4096
+	sectorSize = 512 // a disk writes a sector whole or not at all
+)
 
 // inode is a file in memory. data is what a reader sees. On the disk is the same but for the pages in dirty and lost,
 // of which these maps hold the content on disk, and the size, which is synced there.
@@ -156,7 +159,7 @@ func (i *inode) afterCut(k keeper) *inode {
 		if k.keeps() {
 			kept = pageSize
 			if k.rng.IntN(3) == 0 {
-				kept = k.rng.Int64N(pageSize) // torn
+				kept = k.rng.Int64N(pageSize) / sectorSize * sectorSize // torn
 			}
 		}
 		// Beyond the end, as the reader saw it, there was nothing to write.

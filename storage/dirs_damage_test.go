@@ -1,0 +1,454 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+const ordersDir = "/d/orders-0"
+
+// batchBytes is the size of a batch of fill. A segment of small holds 23.
+const batchBytes = 171
+
+func segmentPath(base int64) string { return join(ordersDir, segmentName(base)+suffixLog) }
+
+func (r *rig) must(errs ...error) {
+	r.t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// edit changes a file behind the broker's back.
+func (r *rig) edit(path string, change func([]byte) []byte) {
+	r.t.Helper()
+	p, err := readWhole(r.disk, path)
+	r.must(err, writeSynced(r.disk, path, change(p)))
+}
+
+func (r *rig) shorten(path string, by int) {
+	r.edit(path, func(p []byte) []byte { return p[:len(p)-by] })
+}
+
+func (r *rig) xor(path string, pos int, mask byte) {
+	r.edit(path, func(p []byte) []byte { p[pos] ^= mask; return p })
+}
+
+// removeSegments removes all files of some segments.
+func (r *rig) removeSegments(bases ...int64) {
+	for _, base := range bases {
+		r.must(removeFiles(r.disk, ordersDir, base), r.disk.RemoveAll(join(ordersDir, segmentName(base)+suffixSnapshot)))
+	}
+}
+
+// written starts a process that has 80 committed records in the segments 0, 23, 46 and 69.
+func (r *rig) written() (*Dirs, *Log) {
+	d := r.start()
+	l := r.log(d, orders, 1)
+	r.fill(l, 80)
+	l.SetHighWatermark(80)
+	r.must(l.Sync())
+	return d, l
+}
+
+// restartSound starts a process that must open the log without a doubt.
+func (r *rig) restartSound() (*Dirs, *Log) {
+	r.t.Helper()
+	if report, err := Verify(r.disk, ordersDir, VerifyOptions{}); err != nil || report.Damaged() {
+		r.t.Fatalf("verify: %+v, %v", report.Problems, err)
+	}
+	d := r.start()
+	l := r.log(d, orders, 1)
+	r.must(l.ready())
+	if doubts := d.Start().Doubts; len(doubts) > 0 {
+		r.t.Fatalf("doubts: %q", doubts)
+	}
+	return d, l
+}
+
+func (r *rig) refused(d *Dirs) {
+	r.t.Helper()
+	var bad *CorruptError
+	if _, err := d.Open(orders, r.id(1), small()); !errors.As(err, &bad) || !strings.HasPrefix(bad.Path, ordersDir) {
+		r.t.Fatalf("open of a damaged log: %v", err)
+	}
+	if len(d.Start().Doubts) == 0 {
+		r.t.Fatal("no doubt")
+	}
+}
+
+// repaired repairs a log in which Verify must find damage, and returns it with the number of its records.
+func (r *rig) repaired() (l *Log, records int) {
+	r.t.Helper()
+	if report, err := Verify(r.disk, ordersDir, VerifyOptions{}); err != nil || !report.Damaged() {
+		r.t.Fatalf("verify finds no damage: %v", err)
+	}
+	_, err := Repair(r.disk, ordersDir, false)
+	r.must(err)
+	d := r.start()
+	if len(d.Start().Doubts) == 0 {
+		r.t.Fatal("a repaired log counts as complete")
+	}
+	r.log(d, orders, 1)
+	r.must(d.ConfirmStart())
+	r.kill()
+	_, l = r.restartSound()
+	for _, b := range readAll(r.t, l, l.Start()) {
+		records += int(b.RecordCount())
+	}
+	return l, records
+}
+
+func TestMissingDataIsReportedAndRepaired(t *testing.T) {
+	losses := map[string]struct {
+		do   func(*rig)
+		lost int
+	}{
+		"first segment":        {func(r *rig) { r.removeSegments(0) }, 23},
+		"middle segment":       {func(r *rig) { r.removeSegments(23) }, 23},
+		"middle log file":      {func(r *rig) { r.must(r.disk.Remove(segmentPath(23))) }, 23},
+		"last segment":         {func(r *rig) { r.removeSegments(69) }, 11},
+		"all segments":         {func(r *rig) { r.removeSegments(0, 23, 46, 69) }, 80},
+		"directory":            {func(r *rig) { r.must(r.disk.RemoveAll(ordersDir)) }, 80},
+		"old file in a batch":  {func(r *rig) { r.shorten(segmentPath(23), 200) }, 2},
+		"old file at a batch":  {func(r *rig) { r.shorten(segmentPath(23), batchBytes) }, 1},
+		"last file in a batch": {func(r *rig) { r.shorten(segmentPath(69), 200) }, 2},
+		"last file at a batch": {func(r *rig) { r.shorten(segmentPath(69), batchBytes) }, 1},
+	}
+	stops := map[string]func(*rig, *Dirs){
+		"clean stop": (*rig).close,
+		"kill":       func(r *rig, d *Dirs) { r.must(d.keep(d.dirs[0], highWatermark)); r.kill() },
+		"late kill":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
+		"power cut":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.cut() },
+	}
+	for name, loss := range losses {
+		for how, stop := range stops {
+			t.Run(name+"/"+how, func(t *testing.T) {
+				r := newRig(t, 1)
+				d, _ := r.written()
+				stop(r, d)
+				loss.do(r)
+				for _, stop := range []func(*rig, *Dirs){stops["late kill"], stops["clean stop"]} {
+					d = r.start()
+					r.refused(d)
+					r.refused(d)
+					r.must(d.ConfirmStart())
+					stop(r, d)
+				}
+				if l, records := r.repaired(); l.End() != 80 || records != 80-loss.lost {
+					t.Errorf("%d records up to offset %d, want %d up to 80", records, l.End(), 80-loss.lost)
+				}
+			})
+		}
+		t.Run(name+"/copied anew", func(t *testing.T) {
+			r := newRig(t, 1)
+			d, _ := r.written()
+			r.close(d)
+			loss.do(r)
+			d = r.start()
+			r.refused(d)
+			r.must(d.ConfirmStart(), d.Stray(orders))
+			r.fill(r.log(d, orders, 1), 3)
+			r.kill()
+			_, l := r.restartSound()
+			r.ends(l, 0, 3)
+		})
+	}
+}
+
+// After a kill no damaged byte is taken for a torn tail, even without a checkpoint, and it costs one batch.
+func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
+	for _, at := range []struct{ base, batch int }{{0, 0}, {23, 5}, {23, 22}, {69, 10}} {
+		for pos := range batch.HeaderSize + 2 {
+			if at.base == 69 && pos >= 12 && pos < 16 {
+				continue // no checksum and no successor contradicts a higher leader epoch in the last batch
+			}
+			t.Run(fmt.Sprint(at, pos), func(t *testing.T) {
+				r := newRig(t, 1)
+				r.written()
+				r.kill()
+				r.xor(segmentPath(int64(at.base)), at.batch*batchBytes+pos, 0x55)
+				r.refused(r.start())
+				r.kill()
+				if _, records := r.repaired(); records != 79 {
+					t.Errorf("%d records are left", records)
+				}
+			})
+		}
+	}
+}
+
+func TestWhatRecoveryMayCut(t *testing.T) {
+	size := len(spec{size: 3000}.build()) // five batches; the second spans the first page border, the last the third
+	zero := func(from, to int) func([]byte) []byte {
+		return func(p []byte) []byte { clear(p[from:to]); return p }
+	}
+	const damage = -1
+	for name, c := range map[string]struct {
+		change      func([]byte) []byte
+		kill, power int64 // the log's end
+		doubt       bool  // after a kill
+	}{
+		"unused room":              {func(p []byte) []byte { return append(p, make([]byte, 9000)...) }, 5, 5, false},
+		"ends at a page":           {func(p []byte) []byte { return p[:2*pageSize] }, 2, 2, false},
+		"ends elsewhere":           {func(p []byte) []byte { return p[:9000] }, 2, 2, true},
+		"zeros from a page on":     {zero(2*pageSize, 5*size), 2, 2, false},
+		"zeros from a sector on":   {zero(3*pageSize+sectorSize, 5*size), damage, 4, false},
+		"one zero before a page":   {zero(pageSize-1, pageSize), damage, damage, false},
+		"63 zeros before a page":   {zero(pageSize-63, pageSize), damage, damage, false},
+		"64 zeros before a page":   {zero(pageSize-64, pageSize), damage, 1, false},
+		"a sector of zeros":        {zero(pageSize, pageSize+sectorSize), damage, 1, false},
+		"a byte of the last batch": {zero(5*size-9, 5*size-8), damage, damage, false},
+		"garbage behind the end":   {func(p []byte) []byte { return append(p, bytes.Repeat([]byte{7}, 99)...) }, damage, 5, false},
+	} {
+		for sameBoot, want := range map[bool]int64{true: c.kill, false: c.power} {
+			disk := newDisk(1)
+			l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
+			for range 5 {
+				mustAppend(t, l, spec{size: 3000})
+			}
+			disk.KillProcess()
+			file := segmentName(0) + suffixLog
+			before := c.change(contents(t, disk, file))
+			put(t, disk, file, before)
+			doubt := false
+			l, err := tryOpen(disk, func(o *Options) {
+				o.SameBoot, o.Tracked, o.OnDoubt = sameBoot, true, func(string) error { doubt = true; return nil }
+			})
+			if want == damage && (!isCorrupt(err) || !bytes.Equal(before, contents(t, disk, file))) ||
+				want != damage && (err != nil || l.End() != want || doubt != (c.doubt && sameBoot)) {
+				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, doubt, want)
+			}
+		}
+	}
+}
+
+// No checkpoint is written yet, so that these losses cannot be proven.
+func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
+	for name, lose := range map[string]func(*rig){
+		"file cut":       func(r *rig) { r.shorten(segmentPath(69), 200) },
+		"snapshot alone": func(r *rig) { r.must(removeFiles(r.disk, ordersDir, 69)) },
+		"no segment":     func(r *rig) { r.removeSegments(0, 23, 46, 69) },
+	} {
+		for n, crashed := 1, true; crashed; n++ { // the first recovery is killed at every operation
+			r := newRig(t, 1)
+			r.written()
+			r.kill()
+			lose(r)
+			d := r.start()
+			r.f.CrashAt(n, vfs.Changes()...)
+			_, _ = d.Open(orders, r.id(1), small())
+			crashed = r.f.Crashed()
+			r.kill()
+			d = r.start()
+			r.log(d, orders, 1)
+			r.close(d)
+			if d = r.start(); len(d.Start().Doubts) == 0 {
+				t.Fatalf("%s, killed at %d: no doubt", name, n)
+			}
+			r.must(d.ConfirmStart())
+			r.kill()
+			r.restartSound()
+		}
+	}
+}
+
+func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
+	for name, remove := range map[string]func(*Dirs, *Log) error{
+		"truncate":      func(_ *Dirs, l *Log) error { return l.Truncate(30) },
+		"begin later":   func(_ *Dirs, l *Log) error { return l.TruncateAll(500) },
+		"begin earlier": func(_ *Dirs, l *Log) error { return l.TruncateAll(10) },
+		"trim":          func(_ *Dirs, l *Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(t0)) },
+		"roll":          func(_ *Dirs, l *Log) error { return fill(l, 14) },
+		"copy gaps": func(_ *Dirs, l *Log) error {
+			_, err := l.Copy(append(spec{at: 90}.build(), spec{at: 1 << 33}.build()...))
+			return err
+		},
+		"compact": func(_ *Dirs, l *Log) error { // it is opened again as a log that is not compacted
+			_, err := l.clean(t.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
+			return err
+		},
+		"delete":    func(d *Dirs, _ *Log) error { return d.Delete(orders) },
+		"set aside": func(d *Dirs, _ *Log) error { return d.Stray(orders) },
+	} {
+		for how, end := range map[string]func(*rig){"kill": (*rig).kill, "power cut": (*rig).cut} {
+			t.Run(name+"/"+how, func(t *testing.T) {
+				for n, crashed := 1, true; crashed; n++ {
+					r := newRig(t, uint64(n))
+					d, l := r.written()
+					r.must(d.checkpointAll())
+					r.f.CrashAt(n, vfs.Changes()...)
+					err := remove(d, l)
+					if crashed = r.f.Crashed(); !crashed {
+						r.must(err)
+					}
+					end(r)
+					d = r.start()
+					if _, err := d.Open(orders, r.id(1), small()); err != nil || !crashed && len(d.Start().Doubts) > 0 {
+						t.Fatalf("crash at %d: %v, doubts %q", n, err, d.Start().Doubts)
+					}
+					r.must(d.ConfirmStart(), d.checkpointAll())
+					r.kill()
+					r.restartSound()
+				}
+			})
+		}
+	}
+}
+
+// A start that ends before it has recovered a log must not turn the losses of a power cut into damage.
+func TestPowerCutIsRememberedUntilTheLogIsRecovered(t *testing.T) {
+	r := newRig(t, 1)
+	d, l := r.written()
+	r.fill(l, 5)
+	l.SetHighWatermark(85)
+	r.must(d.checkpointAll())
+	r.disk.LoseUnsynced()
+	r.must(r.start().ConfirmStart())
+	r.kill()
+	d = r.start()
+	r.ends(r.log(d, orders, 1), 0, 80)
+	if len(d.Start().Doubts) == 0 {
+		t.Error("the same boot counts as proof")
+	}
+	r.must(d.ConfirmStart())
+	r.kill()
+	r.restartSound()
+}
+
+// An earlier version, or Kafka, deletes and truncates without marks and without lowering the high watermark.
+func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
+	for name, run := range map[string]func(*rig, startRecord){
+		"earlier version": func(r *rig, s startRecord) {
+			s.incarnation = r.id(9)
+			r.must(writeAtomic(r.disk, "/d/"+startFile, s.encode()))
+		},
+		"Kafka": func(r *rig, _ startRecord) {
+			r.must(writeAtomic(r.disk, "/d/"+highWatermarkFile, []byte("0\n1\norders 0 80\n")))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, 1)
+			d, _ := r.written()
+			r.must(d.checkpointAll())
+			r.kill()
+			run(r, d.dirs[0].start)
+			r.removeSegments(0, 69)
+			r.shorten(segmentPath(23), batchBytes) // as compaction does
+			r.start()
+			r.kill()
+			d = r.start()
+			if l := r.log(d, orders, 1); l.Start() != 23 || l.End() != 69 || len(d.Start().Doubts) == 0 {
+				t.Fatalf("log is %d-%d, doubts %q", l.Start(), l.End(), d.Start().Doubts)
+			}
+			r.must(d.ConfirmStart())
+			r.kill()
+			r.restartSound()
+			r.kill()
+			r.removeSegments(23)
+			r.refused(r.start())
+		})
+	}
+}
+
+func TestMissingDirectoryOfAnEarlierTopicIsNoDamage(t *testing.T) {
+	r := newRig(t, 1)
+	d, _ := r.written()
+	r.close(d)
+	r.must(r.disk.RemoveAll(ordersDir))
+	r.ends(r.log(r.start(), orders, 2), 0, 0)
+}
+
+func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
+	r := newRig(t, 1)
+	d, l := r.written()
+	cleanLogAt(t, l, t0)
+	r.close(d)
+	r.removeSegments(23)
+	d = r.start()
+	r.refused(d)
+	r.close(d)
+	r.repaired()
+}
+
+// After a failed sync the page cache shows records that the disk never got.
+func TestRestartAfterAFailedSyncReadsTheDisk(t *testing.T) {
+	for _, cause := range []error{syscall.EIO, syscall.ENOSPC, syscall.EDQUOT} {
+		for _, many := range []int{1, 200} {
+			r := newRig(t, 1)
+			r.o.DataDir, r.o.ManyLogs = "/", many
+			d, l := r.written()
+			r.fill(l, 5)
+			l.SetHighWatermark(85)
+			r.must(d.checkpointAll())
+			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+				if strings.HasPrefix(op.Path, "/d/") && (op.Kind == vfs.Sync || op.Kind == vfs.Create) {
+					return &vfs.Fault{Err: cause}
+				}
+				return nil
+			})
+			if err := l.Sync(); err == nil || d.Problems()[0].Kind != DirOffline {
+				t.Fatalf("%v: %v, %v", cause, err, d.Problems())
+			}
+			r.kill()
+			d = r.start()
+			l = r.log(d, orders, 1)
+			r.ends(l, 0, 80)
+			if len(d.Start().Doubts) == 0 {
+				t.Error("no doubt after an I/O error")
+			}
+			r.fill(l, 30)
+			r.must(l.Sync(), d.ConfirmStart())
+			r.cut()
+			_, l = r.restartSound()
+			r.ends(l, 0, 110)
+		}
+	}
+}
+
+// A repair that is killed can be run again, and keeps aborted transactions and leader epochs.
+func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
+	for n, crashed := 1, true; crashed; n++ {
+		r := newRig(t, 1)
+		d := r.start()
+		l := r.log(d, orders, 1)
+		r.fill(l, 3)
+		mustAppend(t, l, txnal(spec{id: true, pid: 1, leader: 1}))
+		_, err := l.AppendMarker(endTxn(1, 0, false, 1), 1, t0)
+		r.must(err, d.Close())
+		r.xor(segmentPath(0), batchBytes+100, 0x55)
+		r.f.CrashAt(n, vfs.Changes()...)
+		_, _ = Repair(r.f, ordersDir, false)
+		crashed = r.f.Crashed()
+		_, err = Repair(r.disk, ordersDir, false)
+		r.must(err)
+		l = r.log(r.start(), orders, 1)
+		r.ends(l, 0, 5)
+		if aborted := l.Aborted(0, 5); len(aborted) != 1 {
+			t.Fatalf("killed at %d: aborted %v", n, aborted)
+		}
+	}
+}
+
+func FuzzManifest(f *testing.F) {
+	text, _ := unseal(manifest{logs: []manifestEntry{{orders, uuid.UUID{1}, logTrust{tracked: true}}}}.encode())
+	f.Add(text)
+	f.Fuzz(func(t *testing.T, text string) {
+		m, err := parseManifest(seal(text))
+		if err != nil {
+			return
+		}
+		if again, err := parseManifest(m.encode()); err != nil || again.runs != m.runs || !slices.Equal(again.logs, m.logs) {
+			t.Errorf("%+v becomes %+v, %v", m, again, err)
+		}
+	})
+}

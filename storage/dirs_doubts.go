@@ -1,0 +1,142 @@
+package storage
+
+import (
+	"cmp"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// doubtsFile holds, one a line, the reasons why the logs of a directory may be incomplete. Its existence is what counts.
+const doubtsFile = "karst.doubts"
+
+// maxDoubts bounds the reasons that are kept for a directory. One is enough to take effect.
+const maxDoubts = 16
+
+// doubts are the reasons of one directory since the last confirmed start.
+type doubts struct {
+	writing sync.Mutex
+	reasons atomic.Pointer[[]string]
+}
+
+func (x *doubts) list() []string {
+	if p := x.reasons.Load(); p != nil {
+		return *p
+	}
+	return nil
+}
+
+func (x *doubts) load(fsys vfs.FS, dir string) error {
+	b, err := readWhole(fsys, filepath.Join(dir, doubtsFile))
+	if b != nil {
+		reasons := strings.Split(cmp.Or(strings.Trim(string(b), "\n\x00"), "an earlier start found signs of loss in "+dir), "\n")
+		x.reasons.Store(&reasons)
+	}
+	return err
+}
+
+// add records a reason durably. On a full disk the file may stay empty.
+func (x *doubts) add(fsys vfs.FS, dir, reason string) error {
+	x.writing.Lock()
+	defer x.writing.Unlock()
+	reasons := x.list()
+	if len(reasons) >= maxDoubts || slices.Contains(reasons, reason) {
+		return nil
+	}
+	reasons = append(slices.Clip(reasons), reason)
+	x.reasons.Store(&reasons)
+	err := writeSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
+	return errors.Join(unlessFull(err), fsys.SyncDir(dir))
+}
+
+// clear forgets the reasons. The caller syncs the directory.
+func (x *doubts) clear(fsys vfs.FS, dir string) error {
+	x.writing.Lock()
+	defer x.writing.Unlock()
+	if x.reasons.Swap(nil) == nil {
+		return nil
+	}
+	return fsys.RemoveAll(filepath.Join(dir, doubtsFile))
+}
+
+func (dir *directory) doubt(reason string) error { return dir.doubts.add(dir.fs, dir.path, reason) }
+
+// failureMark names the empty file that says that a log directory had an I/O error. The kernel may then have dropped
+// pages, as a power cut does. The mark needs no sync: it matters only within one boot.
+func failureMark(dir uuid.UUID) string { return "karst.failed-" + dir.String() }
+
+// markTimeout bounds the wait for a mark, whose disk may hang.
+const markTimeout = time.Second
+
+// markPaths are the places of a directory's failure mark.
+func (d *Dirs) markPaths(dir *directory) []string {
+	own := filepath.Join(dir.path, failureMark(dir.id))
+	if d.o.DataDir == "" {
+		return []string{own}
+	}
+	return []string{filepath.Join(d.o.DataDir, failureMark(dir.id)), own}
+}
+
+// markFailed writes the failure mark of a directory that failed in this run, once.
+func (d *Dirs) markFailed(dir *directory) {
+	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*StallError)) {
+		return
+	}
+	dir.marking.Do(func() {
+		done := make(chan struct{})
+		go func() { // ends when the disk answers
+			defer close(done)
+			for _, path := range d.markPaths(dir) {
+				if err := writePlain(d.o.FS, path, nil); err != nil {
+					d.o.Logger.Warn("cannot mark the log directory as failed", "dir", dir.path, "err", err)
+				}
+			}
+		}()
+		select {
+		case <-done:
+		case <-time.After(markTimeout):
+		}
+	})
+}
+
+// markedInDataDir reports whether the data directory holds the failure mark of a log directory.
+func (d *Dirs) markedInDataDir(dir *directory) bool {
+	if d.o.DataDir == "" {
+		return false
+	}
+	_, err := d.o.FS.Stat(filepath.Join(d.o.DataDir, failureMark(dir.id)))
+	return err == nil
+}
+
+// recordTrust stores what the last run's end means for the logs, before this run overwrites the evidence.
+func (d *Dirs) recordTrust(dir *directory, last *DirState) error {
+	err := dir.doubts.load(dir.fs, dir.path)
+	if err == nil && last.failed {
+		err = dir.doubt(dir.path + " had an I/O error in the last run")
+	}
+	if err != nil {
+		return err
+	}
+	if err := d.keepManifest(dir); err != nil || !last.failed {
+		return unlessFull(err)
+	}
+	for _, path := range d.markPaths(dir) {
+		err = errors.Join(err, d.o.FS.RemoveAll(path), dir.fs.SyncDir(filepath.Dir(path)))
+	}
+	return err
+}
+
+// doubtLateRecovery records a doubt if a log may have holes although Start reports a clean stop or the same boot.
+func (s *slot) doubtLateRecovery() error {
+	if run := &s.dir.start; s.hint.sameBoot || run.before == nil || run.broken || len(s.dir.doubts.list()) > 0 {
+		return nil
+	}
+	return s.dir.doubt(s.path() + " may not have been recovered since a power cut or an I/O error")
+}
