@@ -1,7 +1,9 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,14 +16,17 @@ import (
 type Place struct {
 	Topic     string
 	Partition int32
-	Offset    int64
+	Offset    int64 // noOffset: the log start
 }
+
+const noOffset = -1
 
 // Distance is how far a place is from the end of its partition.
 type Distance struct {
-	Known     bool  // false: nobody could be asked, or the partition does not exist
-	End       int64 // the high watermark
-	Timestamp int64 // of the record at the place, milliseconds since 1970; -1: there is none, or it does not say
+	Known     bool   // false: nobody could be asked, or the partition does not exist
+	End       int64  // the high watermark
+	Timestamp int64  // of the record at the place, milliseconds since 1970; -1: there is none, or it does not say
+	Start     *int64 // the log start; nil from a broker too old to report it
 }
 
 // Records is the number of records between a place and the end. It is never negative: an offset beyond the end is left over
@@ -69,6 +74,31 @@ func places(g *group.Group) []Lag {
 	return out
 }
 
+// wholeTopics is places with the partitions that have no offset, in each topic that the group has an offset in or
+// subscribes to.
+func wholeTopics(g *group.Group, im *metadata.Image) []Lag {
+	lags, topics := places(g), g.Subscriptions()
+	committed := make(map[Place]bool, len(lags))
+	for _, l := range lags {
+		committed[Place{l.Topic, l.Partition, noOffset}] = true
+		topics = append(topics, l.Topic)
+	}
+	slices.Sort(topics)
+	for _, name := range slices.Compact(topics) {
+		t, ok := im.Topic(name)
+		if !ok {
+			continue
+		}
+		for i := range t.Partitions {
+			if p := (Place{name, int32(i), noOffset}); !committed[p] {
+				lags = append(lags, Lag{Place: p})
+			}
+		}
+	}
+	slices.SortFunc(lags, func(a, b Lag) int { return cmp.Compare(a.Topic, b.Topic) })
+	return lags
+}
+
 // measure fills in distances: of partitions led here from their logs, of others by asking their leaders.
 func (c *Coordinator) measure(ctx context.Context, lags []Lag) {
 	elsewhere := map[metadata.BrokerID][]int{}
@@ -108,11 +138,14 @@ func (c *Coordinator) Measure(p Place) Distance {
 	if err != nil {
 		return Distance{}
 	}
-	ends, err := part.Ends(-1)
+	ends, err := part.ConfirmedEnds(-1)
 	if err != nil {
 		return Distance{}
 	}
-	d := Distance{Known: true, End: ends.HighWatermark, Timestamp: -1}
+	d := Distance{Known: true, End: ends.HighWatermark, Timestamp: -1, Start: &ends.Start}
+	if p.Offset == noOffset {
+		p.Offset = ends.Start
+	}
 	if d.Records(p) > 0 {
 		d.Timestamp = timestampAt(part, max(p.Offset, ends.Start))
 	}
@@ -171,12 +204,12 @@ func (c *Coordinator) allLags(ctx context.Context) []topicLag {
 		lags []Lag
 	}
 	var groups []owner
-	series := 0
+	series, im := 0, c.set.Image()
 	_ = c.Each(func(g *group.Group) { // what is still loading comes next time
 		if series >= maxLagSeries {
 			return
 		}
-		if lags := places(g); len(lags) > 0 {
+		if lags := wholeTopics(g, im); len(lags) > 0 {
 			groups = append(groups, owner{g.ID(), lags})
 			for i := range lags {
 				if i == 0 || lags[i].Topic != lags[i-1].Topic {
@@ -194,7 +227,10 @@ func (c *Coordinator) allLags(ctx context.Context) []topicLag {
 				out = append(out, topicLag{group: g.id, topic: l.Topic})
 			}
 			t := &out[len(out)-1]
-			if !l.Known {
+			if l.Offset == noOffset && l.Start != nil {
+				l.Offset = *l.Start
+			}
+			if !l.Known || l.Offset == noOffset {
 				continue
 			}
 			t.records += l.Records(l.Place)

@@ -69,7 +69,8 @@ type Measured struct {
 
 // Distance is the end of a partition and when the record at a place was written; -1: not known.
 type Distance struct {
-	Known     bool  `json:"known"`
-	End       int64 `json:"end"`
-	Timestamp int64 `json:"timestamp"`
+	Known     bool   `json:"known"`
+	End       int64  `json:"end"`
+	Timestamp int64  `json:"timestamp"`
+	Start     *int64 `json:"start"` // null from a broker too old to report it
 }
