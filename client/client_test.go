@@ -272,7 +272,7 @@ func TestWhenOffsetsAreCommitted(t *testing.T) {
 		delivery                   client.Delivery
 		polled, polledMore, commit int64 // committed after one Poll, after the next, after Commit
 	}{
-		{"at least once", client.AtLeastOnce, -1, 4, 8},
+		{"at least once", client.AtLeastOnce, 0, 4, 8}, // 0 is the start: no record counts as handled
 		{"at most once", client.AtMostOnce, 4, 8, 8},
 		{"manual", client.Manual, -1, -1, 8},
 	} {
@@ -433,5 +433,38 @@ var _ kgo.HookBrokerWrite = (*counter)(nil)
 func (c *counter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	if key == int16(kmsg.Fetch) {
 		c.n.Add(1)
+	}
+}
+
+func TestGroupThatStartsAtTheEndSkipsNothingAfterARestart(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1), atOnce)
+	other, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.DefaultProduceTopic("t"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	for _, delivery := range []client.Delivery{client.AtLeastOnce, client.AtMostOnce, client.Manual} {
+		ctx, group := limited(t), fmt.Sprint("g", delivery)
+		o := client.ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}, Group: group, Start: client.Latest(), Delivery: delivery}
+		c := consumer(t, o)
+		for stored := false; !stored; time.Sleep(10 * time.Millisecond) {
+			if ctx.Err() != nil {
+				t.Fatalf("group %s never committed its start", group)
+			}
+			if delivery == client.Manual {
+				if err := c.Commit(ctx); err != nil {
+					t.Fatal(err)
+				}
+			}
+			offsets, _ := kadm.NewClient(other).FetchOffsets(ctx, group)
+			_, stored = offsets.Lookup("t", 0)
+		}
+		c.Close()
+		if err := other.ProduceSync(ctx, kgo.StringRecord(group)).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		if got := poll(t, consumer(t, o), 1); got[0] != group {
+			t.Errorf("group %s read %q", group, got)
+		}
 	}
 }

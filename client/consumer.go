@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/groupstart"
 )
 
 var (
@@ -47,7 +50,10 @@ type ConsumerOptions struct {
 	Member   string // group.instance.id: a member that restarts within SessionTimeout gets its partitions back without a rebalance
 	Delivery Delivery
 
-	Start           Position      // where to begin when the group has no offset yet, and without a group; zero: Earliest
+	// Start is where to begin when the group has no offset yet, and without a group; zero: Earliest. A group commits Earliest
+	// and Latest when it gets the partition (with Manual, at the next Commit), so a restart skips nothing.
+	Start Position
+
 	CommitInterval  time.Duration // at the latest (auto.commit.interval.ms); 0: 5 s
 	SessionTimeout  time.Duration // until a silent member is replaced (session.timeout.ms); 0: 45 s
 	RebalanceWithin time.Duration // how long a rebalance waits for a member that handles records (max.poll.interval.ms); 0: 5 min
@@ -72,7 +78,8 @@ type Consumer struct {
 	mu       struct {
 		sync.Mutex
 		assigned map[string]map[int32]bool
-		changed  chan struct{} // closed and renewed when assigned changes
+		starts   groupstart.Offsets // start positions that the next Commit stores
+		changed  chan struct{}      // closed and renewed when assigned changes
 	}
 }
 
@@ -88,6 +95,7 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	}
 	c := &Consumer{group: o.Group, delivery: o.Delivery}
 	c.mu.assigned, c.mu.changed = map[string]map[int32]bool{}, make(chan struct{})
+	c.mu.starts = groupstart.Offsets{}
 	start := o.Start.offset()
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ClientID(cmp.Or(o.ClientID, "karst")),
@@ -132,6 +140,7 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 			c.unassign(lost)
 		}),
 	}
+	opts = append(opts, groupstart.Hook(c.positioned)...)
 	if o.Member != "" {
 		opts = append(opts, kgo.InstanceID(o.Member))
 	}
@@ -139,6 +148,49 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 		return append(opts, kgo.AutoCommitMarks(), kgo.AutoCommitInterval(cmp.Or(o.CommitInterval, 5*time.Second)))
 	}
 	return append(opts, kgo.DisableAutoCommit())
+}
+
+// positioned commits where the consumer starts in partitions without an offset, or leaves that to Commit. Poll reports
+// partitions that cannot be read.
+func (c *Consumer) positioned(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, _ error) {
+	if c.delivery != Manual && groupstart.Commit(ctx, cl, starts) == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for topic, partitions := range starts {
+		if c.mu.starts[topic] == nil {
+			c.mu.starts[topic] = map[int32]kgo.EpochOffset{}
+		}
+		maps.Copy(c.mu.starts[topic], partitions)
+	}
+}
+
+// commitStarts commits the pending start positions of the partitions that have not moved since.
+func (c *Consumer) commitStarts(ctx context.Context) error {
+	pending := groupstart.Offsets{}
+	c.mu.Lock()
+	for topic, partitions := range c.mu.starts {
+		if len(partitions) > 0 {
+			pending[topic] = maps.Clone(partitions)
+		}
+	}
+	c.mu.Unlock()
+	err := groupstart.Commit(ctx, c.cl, pending)
+	if err == nil {
+		c.dropStarts(pending)
+	}
+	return err
+}
+
+func (c *Consumer) dropStarts(of groupstart.Offsets) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for topic, partitions := range of {
+		for p := range partitions {
+			delete(c.mu.starts[topic], p)
+		}
+	}
 }
 
 func (c *Consumer) assign(got map[string][]int32) { c.change(got, true) }
@@ -157,6 +209,7 @@ func (c *Consumer) change(partitions map[string][]int32, have bool) {
 				c.mu.assigned[topic][p] = true
 			} else {
 				delete(c.mu.assigned[topic], p)
+				delete(c.mu.starts[topic], p)
 			}
 		}
 	}
@@ -181,6 +234,13 @@ func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 			return nil, kgo.ErrClientClosed
 		}
 		records = fetches.Records()
+		c.mu.Lock()
+		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+			if len(p.Records) > 0 {
+				delete(c.mu.starts[p.Topic], p.Partition)
+			}
+		})
+		c.mu.Unlock()
 		fetches.EachError(func(topic string, partition int32, e error) {
 			if ctx.Err() == nil || !errors.Is(e, ctx.Err()) {
 				err = errors.Join(err, fmt.Errorf("%s-%d: %w", topic, partition, e))
@@ -234,12 +294,13 @@ func (c *Consumer) Commit(ctx context.Context) error {
 	if c.group == "" {
 		return ErrNoGroup
 	}
+	startsErr := c.commitStarts(ctx)
 	if c.delivery == AtLeastOnce {
 		c.cl.MarkCommitRecords(c.handled...)
 		c.handled = nil
-		return c.cl.CommitMarkedOffsets(ctx)
+		return cmp.Or(c.cl.CommitMarkedOffsets(ctx), startsErr)
 	}
-	return c.cl.CommitUncommittedOffsets(ctx)
+	return cmp.Or(c.cl.CommitUncommittedOffsets(ctx), startsErr)
 }
 
 // Close leaves the group and ends the consumer. What the last Poll returned is not committed by it: Run does so, or Commit.

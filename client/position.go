@@ -59,6 +59,7 @@ func (c *Consumer) set(offsets map[string]map[int32]kgo.EpochOffset) {
 	if c.group != "" {
 		c.cl.AllowRebalance()
 	}
+	c.dropStarts(offsets)
 	c.cl.SetOffsets(offsets)
 }
 

@@ -1,0 +1,115 @@
+// Package groupstart stores where a group member starts in partitions that have no committed offset.
+//
+// franz-go commits only partitions that delivered records; Java's consumer commits every assigned one. Without such a
+// commit, a member that starts at the end and stops before the first record skips all that is written until it returns.
+package groupstart
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// timeout bounds how long an unreachable broker delays the partitions of the others.
+const timeout = 10 * time.Second
+
+// Offsets are positions by topic and partition.
+type Offsets = map[string]map[int32]kgo.EpochOffset
+
+// Hook is a client option. After each assignment it resolves "start" and "end" to offsets, which the member then reads
+// from, and passes them to resolved before fetching begins. err names the partitions that could not be resolved; the client
+// looks those up later by itself.
+func Hook(resolved func(ctx context.Context, cl *kgo.Client, starts Offsets, err error)) []kgo.Opt {
+	var cl *kgo.Client // the two callbacks run one after the other on one goroutine
+	return []kgo.Opt{
+		kgo.OnOffsetsFetched(func(_ context.Context, c *kgo.Client, _ *kmsg.OffsetFetchResponse) error {
+			cl = c
+			return nil
+		}),
+		kgo.AdjustFetchOffsetsFn(func(ctx context.Context, assigned map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+			if cl == nil { // the program replaced the first callback
+				return assigned, nil
+			}
+			starts, err := resolve(ctx, cl, assigned)
+			if ctx.Err() != nil {
+				return nil, ctx.Err() // a rebalance: the client asks again after it
+			}
+			// A rebalance that begins now must not cancel the commit; it waits for this callback.
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+			defer cancel()
+			resolved(ctx, cl, starts, err)
+			return assigned, nil
+		}),
+	}
+}
+
+// resolve replaces "start" and "end" in assigned, and returns the replacements.
+func resolve(ctx context.Context, cl *kgo.Client, assigned map[string]map[int32]kgo.Offset) (Offsets, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	adm := kadm.NewClient(cl)
+	list, wanted := adm.ListStartOffsets, partitionsAt(assigned, kgo.NewOffset().AtStart())
+	if len(wanted) == 0 {
+		list, wanted = adm.ListEndOffsets, partitionsAt(assigned, kgo.NewOffset().AtEnd())
+		if cl.OptValue(kgo.FetchIsolationLevel) == int8(1) {
+			list = adm.ListCommittedOffsets
+		}
+	}
+	if len(wanted) == 0 {
+		return nil, nil
+	}
+	listed, _ := list(ctx, wanted.Topics()...) // a broker's failure shows as missing partitions
+	starts := Offsets{}
+	var errs []error
+	wanted.Each(func(topic string, partition int32) {
+		o, ok := listed.Lookup(topic, partition)
+		if !ok || o.Err != nil || o.Offset < 0 {
+			errs = append(errs, fmt.Errorf("%s-%d: its leader gave no offset", topic, partition))
+			return
+		}
+		if starts[topic] == nil {
+			starts[topic] = map[int32]kgo.EpochOffset{}
+		}
+		starts[topic][partition] = kgo.EpochOffset{Epoch: -1, Offset: o.Offset}
+		assigned[topic][partition] = kgo.NewOffset().At(o.Offset)
+	})
+	return starts, errors.Join(errs...)
+}
+
+func partitionsAt(assigned map[string]map[int32]kgo.Offset, position kgo.Offset) kadm.TopicsSet {
+	set := kadm.TopicsSet{}
+	for topic, partitions := range assigned {
+		for partition, o := range partitions {
+			if o == position {
+				set.Add(topic, partition)
+			}
+		}
+	}
+	return set
+}
+
+// Commit commits offsets as the member, and returns the first error of the request or of a partition.
+func Commit(ctx context.Context, cl *kgo.Client, offsets Offsets) (failed error) {
+	if len(offsets) == 0 {
+		return nil
+	}
+	cl.CommitOffsetsSync(ctx, offsets, func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		if failed = err; err != nil {
+			return
+		}
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				if failed == nil {
+					failed = kerr.ErrorForCode(p.ErrorCode)
+				}
+			}
+		}
+	})
+	return failed
+}
