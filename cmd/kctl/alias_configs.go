@@ -5,15 +5,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	javaproperties "github.com/karstlog/karst/internal/properties"
 )
 
 func configsAlias(*session) alias {
@@ -92,6 +89,9 @@ func (a *aliasCall) entities() ([]entity, error) {
 	if len(out) == 0 {
 		return nil, usage("At least one entity type must be specified: --entity-type")
 	}
+	if len(names) > 0 || len(out) > 1 && slices.ContainsFunc(out, func(e entity) bool { return !e.quota() }) {
+		return nil, usage("Name one entity; only 'users' and 'clients' entity types may be specified together")
+	}
 	for _, e := range out {
 		if !slices.ContainsFunc(entityOptions, func(o struct {
 			option, kind string
@@ -154,16 +154,8 @@ func (e entity) resourceType() kmsg.ConfigResourceType {
 func (a *aliasCall) changes() (set map[string]string, unset []string, err error) {
 	set = map[string]string{}
 	if file := a.value("add-config-file"); file != "" {
-		b, err := os.ReadFile(file)
-		if err != nil {
-			return nil, nil, usage("--add-config-file: %s", err)
-		}
-		lines, err := javaproperties.Parse(string(b))
-		if err != nil {
-			return nil, nil, usage("--add-config-file %s: %s", file, err)
-		}
-		for _, p := range lines {
-			set[p.Name] = p.Value
+		if set, err = a.s.readProperties(file); err != nil {
+			return nil, nil, err
 		}
 	}
 	for _, text := range a.values["add-config"] {
@@ -220,8 +212,7 @@ func (a *aliasCall) alterEntity(ctx context.Context, l *link, e entity) error {
 	for _, k := range slices.Sorted(maps.Keys(set)) {
 		v := set[k]
 		changes = append(changes, alteration{resource: r, key: k, to: &v, op: kmsg.IncrementalAlterConfigOpSet})
-		shown := canonical(r.scope(), k, v)
-		want[k] = &shown
+		want[k] = &v
 	}
 	for _, k := range unset {
 		changes = append(changes, alteration{resource: r, key: k, op: kmsg.IncrementalAlterConfigOpDelete})
@@ -316,7 +307,7 @@ func (l *link) entityNames(ctx context.Context, e entity) ([]string, error) {
 		}
 	}
 	slices.Sort(names)
-	return names, nil
+	return names, kafkaError(resp.ErrorCode, nil)
 }
 
 func (a *aliasCall) describeOne(ctx context.Context, l *link, e entity) error {

@@ -8,11 +8,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 func consoleProducerAlias(*session) alias {
@@ -23,7 +28,7 @@ func consoleProducerAlias(*session) alias {
 			aliasOption{"topic", valueOption, "`TOPIC` to write to"},
 			aliasOption{"reader-property", valueOption, "`KEY=VALUE`: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator, null.marker, ignore.error"},
 			aliasOption{"property", valueOption, "`KEY=VALUE`, as --reader-property"},
-			aliasOption{"reader-config", valueOption, "`FILE`, accepted without effect"},
+			aliasOption{"reader-config", valueOption, "`FILE` of reader properties"},
 			aliasOption{"producer-property", listOption, "`KEY=VALUE` of the producer"},
 			aliasOption{"command-property", listOption, "`KEY=VALUE` of the producer"},
 			aliasOption{"producer.config", valueOption, "properties `FILE` of the producer"},
@@ -65,16 +70,46 @@ func (a *aliasCall) pairs(names ...string) (map[string]string, error) {
 	return out, nil
 }
 
+// fileAndPairs is pairs on top of a properties file, if one is named.
+func (a *aliasCall) fileAndPairs(file string, names ...string) (map[string]string, error) {
+	given, err := a.pairs(names...)
+	if err != nil || file == "" {
+		return given, err
+	}
+	all, err := a.s.readProperties(file)
+	if err == nil {
+		maps.Copy(all, given)
+	}
+	return all, err
+}
+
+// consoleClient returns what connect needs, and the client's properties: those of its file, then those of the options.
+func (a *aliasCall) consoleClient(option string) (*cli.Context, map[string]string, error) {
+	given, err := a.pairs(option, "command-property")
+	if err != nil {
+		return nil, nil, err
+	}
+	c, err := a.context(properties2(given)...)
+	if err != nil {
+		return nil, nil, err
+	}
+	all, err := a.s.commandConfig(c)
+	if err == nil {
+		maps.Copy(all, given)
+	}
+	return c, all, err
+}
+
 func runConsoleProducer(a *aliasCall) error {
 	topic := a.value("topic")
 	if topic == "" {
 		return usage("Missing required option(s) [topic]")
 	}
-	props, err := a.pairs("property", "reader-property")
+	props, err := a.fileAndPairs(a.value("reader-config"), "property", "reader-property")
 	if err != nil {
 		return err
 	}
-	client, err := a.pairs("producer-property", "command-property")
+	c, client, err := a.consoleClient("producer-property")
 	if err != nil {
 		return err
 	}
@@ -82,16 +117,26 @@ func runConsoleProducer(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	c, err := a.context(properties2(client)...)
+	timeout, err := parseDuration(first(client["delivery.timeout.ms"], "2m")) // Kafka's default
 	if err != nil {
 		return err
 	}
+	var retries retryLog
+	report := func(_ *kgo.Record, err error) {
+		if errors.Is(err, kgo.ErrRecordTimeout) {
+			err = retries.explain("no acknowledgement for " + timeout.String())
+		}
+		if err != nil {
+			a.s.say("ERROR Error when sending message to topic %s: %s", topic, kafkaText(err))
+		}
+	}
+	opts = append(opts, kgo.WithLogger(&retries), kgo.RecordDeliveryTimeout(max(timeout, time.Second)))
 	l, err := a.s.connect(c, append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))...)
 	if err != nil {
 		return err
 	}
 	defer l.close()
-	read := newConsoleReader(a.s.in, props)
+	read := newConsoleReader(textfile.NewReader(a.s.in), props)
 	var failed error
 	for n := 1; ; n++ {
 		if a.s.inTTY {
@@ -107,16 +152,12 @@ func runConsoleProducer(a *aliasCall) error {
 		r.Topic = topic
 		if a.has("sync") {
 			if err := l.cl.ProduceSync(a.ctx, r).FirstErr(); err != nil {
-				a.s.say("ERROR Error when sending message to topic %s: %s", topic, kafkaText(err))
+				report(r, err)
 				failed = err
 			}
 			continue
 		}
-		l.cl.Produce(a.ctx, r, func(_ *kgo.Record, err error) {
-			if err != nil {
-				a.s.say("ERROR Error when sending message to topic %s: %s", topic, kafkaText(err))
-			}
-		})
+		l.cl.Produce(a.ctx, r, report)
 	}
 	return errors.Join(failed, l.cl.Flush(a.ctx))
 }
@@ -253,7 +294,7 @@ func consoleConsumerAlias(*session) alias {
 			aliasOption{"formatter-property", valueOption, "`KEY=VALUE`: print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch, print.headers, key.separator, line.separator, headers.separator, null.literal"},
 			aliasOption{"property", valueOption, "`KEY=VALUE`, as --formatter-property"},
 			aliasOption{"formatter", valueOption, "`CLASS`, accepted without effect"},
-			aliasOption{"formatter-config", valueOption, "`FILE`, accepted without effect"},
+			aliasOption{"formatter-config", valueOption, "`FILE` of formatter properties"},
 			aliasOption{"consumer-property", listOption, "`KEY=VALUE` of the consumer"},
 			aliasOption{"command-property", listOption, "`KEY=VALUE` of the consumer"},
 			aliasOption{"consumer.config", valueOption, "properties `FILE` of the consumer"},
@@ -271,11 +312,11 @@ func consoleConsumerAlias(*session) alias {
 }
 
 func runConsoleConsumer(a *aliasCall) error {
-	props, err := a.pairs("property", "formatter-property")
+	props, err := a.fileAndPairs(a.value("formatter-config"), "property", "formatter-property")
 	if err != nil {
 		return err
 	}
-	client, err := a.pairs("consumer-property", "command-property")
+	c, client, err := a.consoleClient("consumer-property")
 	if err != nil {
 		return err
 	}
@@ -294,10 +335,6 @@ func runConsoleConsumer(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	c, err := a.context(properties2(client)...)
-	if err != nil {
-		return err
-	}
 	l, err := a.s.connect(c, opts...)
 	if err != nil {
 		return err
@@ -308,16 +345,20 @@ func runConsoleConsumer(a *aliasCall) error {
 	}
 	n, err := a.printRecords(l.cl, newConsoleFormat(props), most, time.Duration(patience)*time.Millisecond)
 	a.s.say("Processed a total of %d messages", n)
-	if a.value("group") != "" || client["group.id"] != "" {
+	if errors.Is(err, context.Canceled) {
+		err = nil // Ctrl-C is how it ends
+	}
+	if err == nil && a.commits(client) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), 5*time.Second)
 		defer cancel()
-		err = errors.Join(err, l.cl.CommitUncommittedOffsets(ctx))
-		l.cl.LeaveGroup()
-	}
-	if errors.Is(err, context.Canceled) {
-		return nil // Ctrl-C is how it ends
+		return l.cl.CommitUncommittedOffsets(ctx)
 	}
 	return err
+}
+
+// commits reports whether the console consumer stores offsets.
+func (a *aliasCall) commits(client map[string]string) bool {
+	return first(a.value("group"), client["group.id"]) != "" && !a.has("partition") && !strings.EqualFold(client["enable.auto.commit"], "false")
 }
 
 // makeTopic asks for a topic in the way that makes brokers create it, as Kafka's consumer does.
@@ -358,7 +399,12 @@ func (a *aliasCall) consumerOptions(client map[string]string) ([]kgo.Opt, error)
 		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^(?:"+strings.ReplaceAll(a.first("include", "whitelist"), ",", "|")+")$"))
 	}
 	if group := cmp.Or(a.value("group"), client["group.id"]); group != "" {
-		opts = append(opts, kgo.ConsumerGroup(group), kgo.DisableAutoCommit())
+		opts = append(opts, kgo.ConsumerGroup(group))
+		if a.commits(client) { // automatic commits cover only earlier polls, which are printed
+			opts = append(opts, groupstart.Hook(a.s.commitStarts)...)
+		} else {
+			opts = append(opts, kgo.DisableAutoCommit())
+		}
 		if id := client["group.instance.id"]; id != "" {
 			opts = append(opts, kgo.InstanceID(id))
 		}
@@ -399,7 +445,7 @@ func (a *aliasCall) printRecords(cl *kgo.Client, f *consoleFormat, most int, pat
 		}
 		fetches := cl.PollRecords(ctx, limit)
 		cancel()
-		if a.ctx.Err() != nil {
+		if a.ctx.Err() != nil && fetches.Empty() { // polled records are committed, so they must be printed
 			return n, a.ctx.Err()
 		}
 		timedOut := fetches.Empty() && ctx.Err() != nil
@@ -412,7 +458,7 @@ func (a *aliasCall) printRecords(cl *kgo.Client, f *consoleFormat, most int, pat
 			return n, err
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			f.write(a.s.out, r)
+			_ = a.s.writeRecord(r, f.format(r)) // flush returns the same error
 			n++
 		})
 		if err := a.s.flush(); err != nil {
@@ -447,7 +493,7 @@ func newConsoleFormat(p map[string]string) *consoleFormat {
 	return f
 }
 
-func (f *consoleFormat) write(w io.Writer, r *kgo.Record) {
+func (f *consoleFormat) format(r *kgo.Record) []byte {
 	var parts [][]byte
 	add := func(on bool, text func() []byte) {
 		if on {
@@ -467,7 +513,7 @@ func (f *consoleFormat) write(w io.Writer, r *kgo.Record) {
 	add(f.headers, func() []byte { return f.headerText(r) })
 	add(f.key, func() []byte { return f.orNull(r.Key) })
 	add(f.value, func() []byte { return f.orNull(r.Value) })
-	_, _ = w.Write(append(bytes.Join(parts, []byte(f.keySep)), f.lineSep...))
+	return append(bytes.Join(parts, []byte(f.keySep)), f.lineSep...)
 }
 
 func (f *consoleFormat) headerText(r *kgo.Record) []byte {

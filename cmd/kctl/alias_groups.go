@@ -72,7 +72,7 @@ func runConsumerGroups(a *aliasCall) error {
 	defer hangUp()
 	names := slices.Clone(a.values["group"])
 	if a.has("all-groups") || action == "list" {
-		groups, err := l.adm.ListGroups(ctx)
+		groups, err := l.listGroups(ctx)
 		if err != nil {
 			return err
 		}
@@ -83,6 +83,7 @@ func runConsumerGroups(a *aliasCall) error {
 		names = groups.Groups()
 	}
 	slices.Sort(names)
+	names = slices.Compact(names)
 	switch action {
 	case "describe":
 		return each(names, func(g string) error { return a.describeGroup(ctx, l, g) })
@@ -210,6 +211,11 @@ func (a *aliasCall) describeGroupOffsets(g *consumerGroup) {
 		idle[m.ID] = true
 	}
 	for _, p := range g.partitions {
+		if p.Committed == nil { // scripts parse this table, so it stays as Kafka's: no lag without an offset
+			if p.Lag = nil; p.Member == nil {
+				continue
+			}
+		}
 		line := []string{g.id, p.Topic, fmt.Sprint(p.Partition)}
 		if a.has("verbose") {
 			epoch := "-"
@@ -298,14 +304,12 @@ func (a *aliasCall) describeGroupState(ctx context.Context, l *link, g *consumer
 }
 
 func (a *aliasCall) deleteGroups(ctx context.Context, l *link, names []string) error {
-	resp, err := l.adm.DeleteGroups(ctx, names...)
-	if err != nil && len(resp) == 0 {
-		return err
-	}
+	resp, requestErr := l.adm.DeleteGroups(ctx, names...)
 	var done []string
 	var failed []string
 	for _, n := range names {
-		if err := resp[n].Err; err != nil {
+		r, ok := resp[n]
+		if err := itemError(ok, r.Err, requestErr); err != nil {
 			failed = append(failed, fmt.Sprintf("* Group '%s' could not be deleted due to: %s", n, kafkaText(err)))
 		} else {
 			done = append(done, "'"+n+"'")
@@ -376,30 +380,24 @@ func (a *aliasCall) resetOffsets(ctx context.Context, l *link, names []string) e
 	if !a.has("execute") && !a.has("dry-run") && !a.has("export") {
 		a.s.say("WARN: No action will be performed as the --execute option is missing. In a future major release, the default behavior of this command will be to prompt the user before executing the reset rather than doing a dry run. You should add the --dry-run option explicitly if you are scripting this command and want to keep the current default behavior without prompting.")
 	}
-	var all []offsetMove
-	for _, group := range names {
-		if err := a.refuseActive(ctx, l, group); err != nil {
-			return err
+	if a.has("execute") && a.has("dry-run") {
+		return usage("Option --reset-offsets only accepts one of --execute and --dry-run")
+	}
+	all, err := a.planResets(ctx, l, names, reset{target: target, only: only, allowNew: true})
+	if err != nil {
+		return err
+	}
+	for _, m := range all {
+		if m.note != "" {
+			a.s.say("WARN: group %s, %s: %s", m.group, m, m.note)
 		}
-		wanted := only
-		if a.has("from-file") {
-			if wanted, err = filePartitions(a.value("from-file"), group); err != nil {
-				return err
-			}
-		}
-		moves, err := l.planReset(ctx, group, target, wanted, true)
-		if err != nil {
-			return err
-		}
-		if a.has("execute") {
-			if err := l.commitMoves(ctx, group, moves); err != nil {
-				return err
-			}
-		}
-		all = append(all, moves...)
+	}
+	if a.has("execute") {
+		err = l.commitMoves(ctx, all)
+		all = slices.DeleteFunc(all, func(m offsetMove) bool { return m.status == "failed" })
 	}
 	if a.has("export") {
-		return a.exportMoves(all, len(names) > 1)
+		return allOf(err, a.exportMoves(all, len(names) > 1 || a.has("all-groups")))
 	}
 	a.print("")
 	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"}}
@@ -407,7 +405,52 @@ func (a *aliasCall) resetOffsets(ctx context.Context, l *link, names []string) e
 		lines = append(lines, []string{m.group, m.topic, fmt.Sprint(m.partition), fmt.Sprint(m.to)})
 	}
 	a.table(lines)
-	return nil
+	return err
+}
+
+// planResets plans for all groups before any is changed.
+func (a *aliasCall) planResets(ctx context.Context, l *link, names []string, r reset) (all []offsetMove, err error) {
+	var file offsetsFile
+	if a.has("from-file") {
+		if file, err = a.s.readOffsets(a.value("from-file")); err != nil {
+			return nil, err
+		}
+		if names, err = a.groupsInFile(file, names); err != nil {
+			return nil, err
+		}
+	}
+	if err := each(names, func(group string) error { return a.refuseActive(ctx, l, group) }); err != nil {
+		return nil, err
+	}
+	if file != nil {
+		return l.planImport(ctx, file, names)
+	}
+	for _, r.group = range names {
+		moves, err := l.planReset(ctx, r)
+		if err != nil {
+			return nil, about("group "+r.group, err)
+		}
+		all = append(all, moves...)
+	}
+	return all, nil
+}
+
+// groupsInFile chooses the groups that a file resets. Unlike group import, Kafka's tool never copies between groups.
+func (a *aliasCall) groupsInFile(file offsetsFile, names []string) ([]string, error) {
+	switch {
+	case file[""] != nil && (len(names) != 1 || len(file) > 1):
+		return nil, says("line %d of %s names no group; such a file resets exactly one --group", file[""][0].line, a.value("from-file"))
+	case file[""] != nil:
+		return names, nil
+	case a.has("all-groups"):
+		return sortedKeys(file), nil // including deleted groups, which a restore brings back
+	}
+	return names, each(names, func(group string) error {
+		if file[group] == nil {
+			return says("%s has no offsets of group %s", a.value("from-file"), group)
+		}
+		return nil
+	})
 }
 
 // refuseActive refuses a group with members, as Kafka's tool does before it asks for anything.
@@ -436,7 +479,7 @@ func (a *aliasCall) resetTarget() (string, error) {
 	case "to-current":
 		return "current", nil
 	case "from-file":
-		return "file:" + v, nil
+		return "", nil
 	case "to-offset":
 		if n, err := strconv.ParseInt(v, 10, 64); err != nil || n < 0 {
 			return "", usage("--to-offset %s: want an offset", v)
@@ -491,24 +534,6 @@ func isoDuration(s string) (time.Duration, error) {
 		rest = rest[i+1:]
 	}
 	return total, nil
-}
-
-// filePartitions are the partitions that a file has offsets of, for one group.
-func filePartitions(file, group string) (map[string][]int32, error) {
-	rows, err := readOffsets(file)
-	if err != nil {
-		return nil, err
-	}
-	out := map[string][]int32{}
-	for _, r := range rows {
-		if r.Group == "" || r.Group == group {
-			out[r.Topic] = append(out[r.Topic], r.Partition)
-		}
-	}
-	if len(out) == 0 {
-		return nil, fmt.Errorf("%s has no offsets of group %s", file, group)
-	}
-	return out, nil
 }
 
 func (a *aliasCall) exportMoves(moves []offsetMove, groups bool) error {

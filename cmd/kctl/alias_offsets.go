@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -56,7 +55,7 @@ func runGetOffsets(a *aliasCall) error {
 	if len(names) == 0 {
 		return says("Could not match any topic-partitions with the specified filters")
 	}
-	listed, err := a.listAt(ctx, l, names)
+	listed, err := overLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return a.listAt(ctx, l, names) })
 	if err != nil {
 		return err
 	}
@@ -185,7 +184,7 @@ func deleteRecordsAlias(*session) alias {
 	return alias{
 		name: "kafka-delete-records", usage: "as Kafka's tool: delete records before an offset", failed: "Error occurred",
 		options: commonOptions(
-			aliasOption{"offset-json-file", valueOption, "`FILE`: {\"partitions\":[{\"topic\":\"t\",\"partition\":0,\"offset\":10}],\"version\":1}; -1 is the end"},
+			aliasOption{"offset-json-file", valueOption, "`FILE`: {\"partitions\":[{\"topic\":\"t\", \"partition\":0, \"offset\":10}], \"version\":1}; -1 is the end"},
 		),
 		examples: []string{
 			"kctl kafka-delete-records --bootstrap-server localhost:9092 --offset-json-file offsets.json",
@@ -196,19 +195,16 @@ func deleteRecordsAlias(*session) alias {
 }
 
 func runDeleteRecords(a *aliasCall) error {
-	b, err := os.ReadFile(a.value("offset-json-file"))
-	if err != nil {
-		return usage("--offset-json-file: %s", err)
-	}
 	var file struct {
+		Version    int `json:"version"`
 		Partitions []struct {
-			Topic     string
-			Partition int32
-			Offset    int64
-		}
+			Topic     string `json:"topic" required:"true"`
+			Partition int32  `json:"partition" required:"true"`
+			Offset    int64  `json:"offset" required:"true"`
+		} `json:"partitions" required:"true"`
 	}
-	if err := json.Unmarshal(b, &file); err != nil {
-		return usage("--offset-json-file: the input string is not a valid JSON: %s", err)
+	if err := readJSONOption(a, "offset-json-file", &file); err != nil {
+		return err
 	}
 	l, ctx, hangUp, err := a.open()
 	if err != nil {
@@ -223,19 +219,17 @@ func runDeleteRecords(a *aliasCall) error {
 		offsets.Add(kadm.Offset{Topic: p.Topic, Partition: p.Partition, At: p.Offset})
 	}
 	a.print("Executing records delete operation")
-	resp, err := l.adm.DeleteRecords(ctx, offsets)
-	if err != nil {
-		return err
-	}
+	resp, requestErr := l.adm.DeleteRecords(ctx, offsets)
 	a.print("Records delete operation completed:")
-	for _, r := range resp.Sorted() {
-		if r.Err != nil {
-			a.print("partition: %s-%d\terror: %s", r.Topic, r.Partition, kafkaText(r.Err))
+	for _, o := range offsets.Sorted() {
+		r, ok := resp.Lookup(o.Topic, o.Partition)
+		if err := itemError(ok, r.Err, requestErr); err != nil {
+			a.print("partition: %s-%d\terror: %s", o.Topic, o.Partition, kafkaText(err))
 			continue
 		}
 		a.print("partition: %s-%d\tlow_watermark: %d", r.Topic, r.Partition, r.LowWatermark)
 	}
-	return nil
+	return requestErr
 }
 
 func logDirsAlias(*session) alias {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -47,6 +46,11 @@ func runReassign(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
+	for _, option := range []string{"throttle", "replica-alter-log-dirs-throttle", "timeout"} { // before anything changes
+		if _, err := a.int(option, 0); err != nil {
+			return err
+		}
+	}
 	brokers := a.value("broker-list")
 	delete(a.values, "broker-list")
 	l, ctx, hangUp, err := a.open()
@@ -60,16 +64,20 @@ func runReassign(a *aliasCall) error {
 	case "generate":
 		return a.generateReassignment(ctx, l, brokers)
 	}
-	if a.value("reassignment-json-file") == "" {
-		return usage("Missing required option --reassignment-json-file")
-	}
-	wanted, err := readReassignment(a.value("reassignment-json-file"))
-	if err != nil {
+	var file reassignmentFile
+	if err := readJSONOption(a, "reassignment-json-file", &file); err != nil {
 		return err
+	}
+	wanted := file.plan()
+	var rows []partitionRow
+	if action == "execute" || len(wanted.mistakes) > 0 { // --verify and --cancel accept topics and brokers that are gone
+		if rows, err = l.checkPlan(ctx, wanted); err != nil {
+			return &failure{status: exitFailed, err: err}
+		}
 	}
 	switch action {
 	case "execute":
-		return a.executeReassignment(ctx, l, wanted)
+		return a.executeReassignment(ctx, l, wanted, rows)
 	case "verify":
 		return a.verifyReassignment(ctx, l, wanted)
 	}
@@ -114,19 +122,23 @@ func (a *aliasCall) generateReassignment(ctx context.Context, l *link, list stri
 	if err != nil || len(ids) == 0 {
 		return usage("Missing required option --broker-list")
 	}
-	b, err := os.ReadFile(a.value("topics-to-move-json-file"))
-	if err != nil {
-		return usage("--topics-to-move-json-file: %s", err)
+	var file struct {
+		Version int `json:"version"`
+		Topics  []struct {
+			Topic string `json:"topic" required:"true"`
+		} `json:"topics" required:"true"`
 	}
-	var file struct{ Topics []struct{ Topic string } }
-	if err := json.Unmarshal(b, &file); err != nil {
-		return usage("--topics-to-move-json-file: %s", err)
+	if err := readJSONOption(a, "topics-to-move-json-file", &file); err != nil {
+		return err
+	}
+	if len(file.Topics) == 0 {
+		return usage("--topics-to-move-json-file names no topic")
 	}
 	only := map[string][]int32{}
 	for _, t := range file.Topics {
 		only[t.Topic] = nil
 	}
-	rows, err := l.chosenPartitions(ctx, only)
+	rows, err := l.partitionRows(ctx, sortedKeys(only), true)
 	if err != nil {
 		return err
 	}
@@ -146,6 +158,7 @@ func (a *aliasCall) generateReassignment(ctx context.Context, l *link, list stri
 		}
 	}
 	current := describeReplicas(rows, l.replicaDirs(ctx))
+	rows = afterMoves(rows)
 	p := newPlanner(brokers, nil)
 	for i := range rows {
 		to := p.place(partitionRow{replicas: nil}, func(int32) bool { return true }, len(rows[i].replicas))
@@ -165,8 +178,8 @@ func (a *aliasCall) generateReassignment(ctx context.Context, l *link, list stri
 func describeReplicas(rows []partitionRow, dirs map[replicaPlace]replicaDir) string {
 	f := reassignmentFile{Version: 1, Partitions: []reassignmentPartition{}}
 	for _, r := range rows {
-		p := reassignmentPartition{Topic: r.topic, Partition: r.partition, Replicas: notNull(r.replicas)}
-		for _, b := range r.replicas {
+		p := reassignmentPartition{Topic: r.topic, Partition: r.partition, Replicas: notNull(r.origin())}
+		for _, b := range p.Replicas {
 			p.LogDirs = append(p.LogDirs, cmp.Or(dirs[replicaPlace{r.topicPartition, b}].now, "any"))
 		}
 		f.Partitions = append(f.Partitions, p)
@@ -175,7 +188,7 @@ func describeReplicas(rows []partitionRow, dirs map[replicaPlace]replicaDir) str
 	return string(b)
 }
 
-func (a *aliasCall) executeReassignment(ctx context.Context, l *link, wanted reassignment) error {
+func (a *aliasCall) executeReassignment(ctx context.Context, l *link, wanted reassignment, rows []partitionRow) error {
 	running, err := l.reassignments(ctx)
 	if err != nil {
 		return err
@@ -183,28 +196,11 @@ func (a *aliasCall) executeReassignment(ctx context.Context, l *link, wanted rea
 	if len(running) > 0 && !a.has("additional") {
 		return says("Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a new partition assignment in addition to the existing one.")
 	}
-	only := map[string][]int32{}
-	for tp := range wanted.replicas {
-		only[tp.topic] = append(only[tp.topic], tp.partition)
-	}
-	rows, err := l.chosenPartitions(ctx, only)
-	if err != nil {
-		return err
-	}
-	brokers, err := l.brokerPlaces(ctx)
-	if err != nil {
-		return err
-	}
 	var moves []replicaMove
 	var names []string
 	for _, r := range rows {
 		to := wanted.replicas[r.topicPartition]
-		for _, b := range to {
-			if !slices.ContainsFunc(brokers, func(p brokerPlace) bool { return p.id == b }) {
-				return says("Unknown broker id %d", b)
-			}
-		}
-		if a.has("disallow-replication-factor-change") && len(to) != len(r.replicas) {
+		if a.has("disallow-replication-factor-change") && len(to) != len(r.target()) {
 			return fmt.Errorf("%s-%d would get another replication factor", r.topic, r.partition)
 		}
 		moves = append(moves, replicaMove{topicPartition: r.topicPartition, from: r.replicas, to: to})
@@ -214,7 +210,7 @@ func (a *aliasCall) executeReassignment(ctx context.Context, l *link, wanted rea
 	if err := a.setThrottles(ctx, l, copies(running, moves), wanted.dirs); err != nil {
 		return err
 	}
-	if err := l.alterReplicas(ctx, moves); err != nil {
+	if err := l.startMoves(ctx, moves); err != nil {
 		return err
 	}
 	a.print("Successfully started partition reassignment%s for %s", plural(len(names)), strings.Join(names, ","))
@@ -235,12 +231,10 @@ func (a *aliasCall) verifyReassignment(ctx context.Context, l *link, wanted reas
 		have[r.topicPartition] = r.replicas
 	}
 	a.print("Status of partition reassignment:")
-	done := true
 	for _, tp := range sortedPlaces(wanted.replicas) {
 		_, moving := running[tp]
 		switch {
 		case moving:
-			done = false
 			a.print("Reassignment of partition %s-%d is still in progress.", tp.topic, tp.partition)
 		case have[tp] == nil:
 			a.print("Reassignment of partition %s-%d is completed, but the partition does not exist.", tp.topic, tp.partition)
@@ -250,7 +244,7 @@ func (a *aliasCall) verifyReassignment(ctx context.Context, l *link, wanted reas
 			a.print("There is no active reassignment of partition %s-%d, but replica set is %s rather than %s.", tp.topic, tp.partition, joinInts(have[tp]), joinInts(wanted.replicas[tp]))
 		}
 	}
-	if a.verifyDirs(ctx, l, wanted.dirs) && done {
+	if a.verifyDirs(ctx, l, wanted.dirs) && len(running) == 0 { // other plans' moves share the brokers' throttles
 		a.print("")
 		return a.clearThrottles(ctx, l, wanted.replicas)
 	}
@@ -272,15 +266,15 @@ func (a *aliasCall) cancelReassignment(ctx context.Context, l *link, wanted reas
 	var moves []replicaMove
 	var names []string
 	for _, tp := range sortedPlaces(wanted.replicas) {
-		if _, ok := running[tp]; ok {
-			moves = append(moves, replicaMove{topicPartition: tp})
+		if r, ok := running[tp]; ok {
+			moves = append(moves, replicaMove{topicPartition: tp, from: without(r.Replicas, r.AddingReplicas)})
 			names = append(names, fmt.Sprintf("%s-%d", tp.topic, tp.partition))
 		}
 	}
 	if len(moves) == 0 {
 		a.print("None of the specified partition reassignments are active.")
 	} else {
-		if err := l.alterReplicas(ctx, moves); err != nil {
+		if err := l.cancelMoves(ctx, moves); err != nil {
 			return err
 		}
 		a.print("Successfully cancelled partition reassignment%s for: %s", plural(len(names)), strings.Join(names, ","))
@@ -329,23 +323,20 @@ func runLeaderElection(a *aliasCall) error {
 		return err
 	}
 	defer hangUp()
-	resp, err := l.adm.ElectLeaders(ctx, how, set)
+	results, err := l.electLeaders(ctx, how, set)
 	if err != nil {
 		return err
 	}
 	var done, needless []string
 	failed := map[topicPartition]error{}
-	for _, rs := range resp {
-		for _, r := range rs {
-			name := fmt.Sprintf("%s-%d", r.Topic, r.Partition)
-			switch {
-			case r.Err == nil:
-				done = append(done, name)
-			case errors.Is(r.Err, kerr.ElectionNotNeeded):
-				needless = append(needless, name)
-			default:
-				failed[topicPartition{r.Topic, r.Partition}] = r.Err
-			}
+	for tp, err := range results {
+		switch {
+		case err == nil:
+			done = append(done, tp.String())
+		case errors.Is(err, kerr.ElectionNotNeeded):
+			needless = append(needless, tp.String())
+		default:
+			failed[tp] = err
 		}
 	}
 	slices.Sort(done)
@@ -368,22 +359,24 @@ func runLeaderElection(a *aliasCall) error {
 // electionSet is the partitions to elect leaders of; nil is all.
 func (a *aliasCall) electionSet() (kadm.TopicsSet, error) {
 	set := kadm.TopicsSet{}
+	_, err := a.only("topic", "all-topic-partitions", "path-to-json-file")
 	switch {
+	case err != nil:
 	case a.has("all-topic-partitions"):
 		return nil, nil
 	case a.has("path-to-json-file"):
-		b, err := os.ReadFile(a.value("path-to-json-file"))
-		if err != nil {
-			return nil, usage("--path-to-json-file: %s", err)
-		}
 		var file struct {
+			Version    int `json:"version"`
 			Partitions []struct {
-				Topic     string
-				Partition int32
-			}
+				Topic     string `json:"topic" required:"true"`
+				Partition int32  `json:"partition" required:"true"`
+			} `json:"partitions" required:"true"`
 		}
-		if err := json.Unmarshal(b, &file); err != nil {
-			return nil, usage("--path-to-json-file: %s", err)
+		if err := readJSONOption(a, "path-to-json-file", &file); err != nil {
+			return nil, err
+		}
+		if len(file.Partitions) == 0 { // an empty set would mean all partitions
+			return nil, usage("--path-to-json-file names no partition")
 		}
 		for _, p := range file.Partitions {
 			set.Add(p.Topic, p.Partition)

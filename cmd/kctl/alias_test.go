@@ -87,7 +87,7 @@ func TestConsoleReaderAndFormatter(t *testing.T) {
 			t.Fatal(err)
 		}
 		rec.Offset = int64(n)
-		f.write(&out, rec)
+		out.Write(f.format(rec))
 	}
 	if want := "Partition:0\tOffset:1\ta:1,b:2\tk\tv\nPartition:0\tOffset:2\tNO_HEADERS\tnull\tnull\n"; out.String() != want {
 		t.Errorf("%q", out.String())

@@ -55,6 +55,12 @@ func runTopics(a *aliasCall) error {
 	if action != "list" && action != "describe" && a.value("topic") == "" {
 		return usage("Missing required argument \"[topic]\"")
 	}
+	if len(a.values["topic"]) > 1 {
+		return usage("Found multiple arguments for option topic, but you asked for only one")
+	}
+	if action == "alter" && (a.has("config") || a.has("replication-factor")) {
+		return usage("--alter only adds partitions; kafka-configs changes settings, and kafka-reassign-partitions the replication factor")
+	}
 	l, ctx, hangUp, err := a.open()
 	if err != nil {
 		return err
@@ -195,7 +201,7 @@ func (a *aliasCall) describeTopics(ctx context.Context, l *link) error {
 	for _, t := range topics {
 		names = append(names, *t.Topic)
 	}
-	elr := l.eligibleLeaders(ctx, names)
+	elr, moving := l.eligibleLeaders(ctx, names), l.knownReassignments(ctx)
 	some := a.has("under-replicated-partitions") || a.has("unavailable-partitions") || a.has("under-min-isr-partitions") || a.has("at-min-isr-partitions")
 	for _, t := range topics {
 		if a.has("topics-with-overrides") && len(own[*t.Topic]) == 0 {
@@ -204,7 +210,7 @@ func (a *aliasCall) describeTopics(ctx context.Context, l *link) error {
 		if !some {
 			replicas := 0
 			if len(t.Partitions) > 0 {
-				replicas = len(t.Partitions[0].Replicas)
+				replicas = len(without(t.Partitions[0].Replicas, moving[topicPartition{*t.Topic, 0}].AddingReplicas))
 			}
 			a.print("Topic: %s\tTopicId: %s\tPartitionCount: %d\tReplicationFactor: %d\tConfigs: %s", *t.Topic, topicID(t.TopicID), len(t.Partitions), replicas, strings.Join(own[*t.Topic], ","))
 		}
@@ -212,7 +218,8 @@ func (a *aliasCall) describeTopics(ctx context.Context, l *link) error {
 			continue
 		}
 		for _, p := range t.Partitions {
-			if some && !a.wantsPartition(p, minISR[*t.Topic]) {
+			move, isMoving := moving[topicPartition{*t.Topic, p.Partition}]
+			if some && !a.wantsPartition(p, move.AddingReplicas, minISR[*t.Topic]) {
 				continue
 			}
 			leader := fmt.Sprint(p.Leader)
@@ -223,17 +230,21 @@ func (a *aliasCall) describeTopics(ctx context.Context, l *link) error {
 			if elr != nil {
 				eligible = joinInts(elr[topicPartition{*t.Topic, p.Partition}])
 			}
-			a.print("\tTopic: %s\tPartition: %d\tLeader: %s\tReplicas: %s\tIsr: %s\tElr: %s\tLastKnownElr: ", *t.Topic, p.Partition, leader, joinInts(p.Replicas), joinInts(p.ISR), eligible)
+			isr := joinInts(p.ISR)
+			if isMoving {
+				isr += fmt.Sprintf("\tAdding Replicas: %s\tRemoving Replicas: %s", joinInts(move.AddingReplicas), joinInts(move.RemovingReplicas))
+			}
+			a.print("\tTopic: %s\tPartition: %d\tLeader: %s\tReplicas: %s\tIsr: %s\tElr: %s\tLastKnownElr: ", *t.Topic, p.Partition, leader, joinInts(p.Replicas), isr, eligible)
 		}
 	}
 	return nil
 }
 
-func (a *aliasCall) wantsPartition(p kmsg.MetadataResponseTopicPartition, minISR int) bool {
+func (a *aliasCall) wantsPartition(p kmsg.MetadataResponseTopicPartition, adding []int32, minISR int) bool {
 	live := len(p.Replicas) - len(p.OfflineReplicas)
 	switch {
 	case a.has("under-replicated-partitions"):
-		return len(p.ISR) < len(p.Replicas)
+		return len(p.ISR) < len(without(p.Replicas, adding))
 	case a.has("unavailable-partitions"):
 		return p.Leader < 0 || live == 0
 	case a.has("under-min-isr-partitions"):
@@ -254,12 +265,15 @@ func (l *link) topicOverrides(ctx context.Context, topics []kmsg.MetadataRespons
 	}
 	own, minISR := map[string][]string{}, map[string]int{}
 	for _, r := range resp.Resources {
+		if err := kafkaError(r.ErrorCode, r.ErrorMessage); err != nil {
+			l.s.warn("the settings of topic %s are not known: %s", r.ResourceName, errorText(err))
+		}
 		for _, c := range r.Configs {
 			if c.Value == nil {
 				continue
 			}
 			if c.Name == "min.insync.replicas" {
-				minISR[r.ResourceName], _ = strconv.Atoi(*c.Value)
+				minISR[r.ResourceName], _ = strconv.Atoi(strings.TrimSpace(*c.Value))
 			}
 			if c.Source != kmsg.ConfigSourceDefaultConfig {
 				own[r.ResourceName] = append(own[r.ResourceName], c.Name+"="+*c.Value)
@@ -305,10 +319,10 @@ func (a *aliasCall) alterTopics(ctx context.Context, l *link) error {
 	if err != nil {
 		return err
 	}
-	for _, t := range resp.Topics {
-		if t.ErrorCode != 0 {
-			return kafkaError(t.ErrorCode, t.ErrorMessage)
-		}
+	if err := each(resp.Topics, func(t kmsg.CreatePartitionsResponseTopic) error {
+		return about("topic "+t.Topic, kafkaError(t.ErrorCode, t.ErrorMessage))
+	}); err != nil {
+		return err
 	}
 	return l.waitForTopics(ctx, names, to)
 }
@@ -332,10 +346,10 @@ func (a *aliasCall) deleteTopics(ctx context.Context, l *link) error {
 	if err != nil {
 		return err
 	}
-	for _, t := range resp.Topics {
-		if t.ErrorCode != 0 {
-			return kafkaError(t.ErrorCode, t.ErrorMessage)
-		}
+	if err := each(resp.Topics, func(t kmsg.DeleteTopicsResponseTopic) error {
+		return about("topic "+orEmpty(t.Topic), kafkaError(t.ErrorCode, t.ErrorMessage))
+	}); err != nil {
+		return err
 	}
 	return l.waitForAbsence(ctx, gone)
 }

@@ -1,12 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +15,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // manifest is what apply -f reads.
@@ -57,7 +56,7 @@ func stepColumns() []column[step] {
 		{key: "key", doc: "the setting, or partitions", value: func(s step) any { return s.key }},
 		{key: "from", doc: "before; null: none", value: func(s step) any { return s.from }, text: func(s step) string { return show(s.from) }},
 		{key: "to", doc: "after; null: none", value: func(s step) any { return s.to }, text: func(s step) string { return show(s.to) }},
-		{key: "status", doc: "done; planned with --dry-run", value: func(s step) any { return s.status }},
+		{key: "status", doc: "done; planned with --dry-run; failed", value: func(s step) any { return s.status }},
 	}
 }
 
@@ -65,8 +64,9 @@ func applyCommand(s *session) *cli.Command {
 	return &cli.Command{
 		Name:  "apply",
 		Usage: "make topics and settings what a file says",
-		Description: describe("The file is yaml or json: topics with name, partitions, replication_factor and configs; configs with a resource (broker default, broker 1, group NAME) and what to set. "+
-			"What is so already is left alone; topics that are not in the file are too. Partitions are added, never taken away; replicas are moved by kctl partition reassign.\n\n"+
+		Description: describe("The file is yaml (one or several documents) or json: topics with name, partitions, replication_factor and configs; configs with a resource (broker default, broker 1, group NAME) and what to set. "+
+			"What is so already is left alone; topics that are not in the file are too. Partitions are added, never taken away; replicas are moved by kctl partition reassign. "+
+			"The brokers check a dry run too. A resource that they refuse does not stop the others.\n\n"+
 			"  topics:\n  - name: orders\n    partitions: 6\n    replication_factor: 3\n    configs: {retention.ms: 7d, cleanup.policy: compact}\n  configs:\n  - resource: broker default\n    set: {log.retention.ms: 3d}",
 			"kctl apply -f cluster.yaml --dry-run",
 			"kctl apply -f cluster.yaml --prune"),
@@ -90,45 +90,39 @@ func (s *session) apply(c *cli.Context) ([]step, error) {
 		return nil, err
 	}
 	defer hangUp()
-	p := &applyPlan{l: l, ctx: ctx, prune: c.Bool("prune")}
+	p := &applyPlan{l: l, ctx: ctx, prune: c.Bool("prune"), how: alterOptions{dry: c.Bool("dry-run"), noWait: c.Bool("no-wait") || c.Bool("dry-run")}}
 	if err := p.compare(m); err != nil {
 		return nil, err
-	}
-	for i := range p.steps {
-		p.steps[i].status = status(c.Bool("dry-run"))
 	}
 	if len(p.steps) == 0 {
 		s.say("nothing to change")
 		return nil, nil
 	}
-	if c.Bool("dry-run") {
-		if c.Bool("detailed-exitcode") {
-			return p.steps, &failure{status: exitChanges, text: fmt.Sprintf("%d changes", len(p.steps))}
-		}
-		return p.steps, nil
+	err = p.carryOut()
+	if err == nil && p.how.dry && c.Bool("detailed-exitcode") {
+		err = &failure{status: exitChanges, text: fmt.Sprintf("%d changes", len(p.steps))}
 	}
-	return p.steps, p.carryOut(c.Bool("no-wait"))
+	return p.steps, err
 }
 
 func (s *session) readManifest(file string) (*manifest, error) {
-	var text []byte
-	var err error
-	switch file {
-	case "":
+	if file == "" {
 		return nil, usage("missing -f FILE")
-	case "-":
-		text, err = io.ReadAll(s.in)
-	default:
-		text, err = os.ReadFile(file)
 	}
+	text, err := s.readText(file)
 	if err != nil {
-		return nil, usage("-f: %s", err)
+		return nil, err
+	}
+	documents, err := textfile.YAML[manifest](text)
+	if err != nil {
+		return nil, badInput(file, err)
 	}
 	var m manifest
-	d := yaml.NewDecoder(bytes.NewReader(text))
-	d.KnownFields(true)
-	if err := d.Decode(&m); err != nil && !errors.Is(err, io.EOF) {
-		return nil, usage("-f %s: %s", file, err)
+	for _, d := range documents {
+		m.Topics, m.Configs = append(m.Topics, d.Topics...), append(m.Configs, d.Configs...)
+	}
+	if len(m.Topics)+len(m.Configs) == 0 {
+		s.warn("%s names no topic and no settings", inputName(file))
 	}
 	seen := map[string]bool{}
 	for _, t := range m.Topics {
@@ -156,6 +150,10 @@ func (s *session) readManifest(file string) (*manifest, error) {
 func checkValues(values map[string]yaml.Node) error {
 	for _, k := range sortedKeys(values) {
 		n := values[k]
+		if n.Kind == yaml.AliasNode {
+			n = *n.Alias
+			values[k] = n
+		}
 		if n.Kind == yaml.SequenceNode {
 			var list []string
 			if err := n.Decode(&list); err != nil {
@@ -173,13 +171,15 @@ func checkValues(values map[string]yaml.Node) error {
 
 // applyPlan is the steps and the requests that take them.
 type applyPlan struct {
-	l       *link
-	ctx     context.Context
-	prune   bool
-	steps   []step
-	create  []kmsg.CreateTopicsRequestTopic
-	grow    []kmsg.CreatePartitionsRequestTopic
-	changes []alteration
+	l        *link
+	ctx      context.Context
+	prune    bool
+	how      alterOptions
+	accepted map[acceptance]bool
+	steps    []step
+	create   []kmsg.CreateTopicsRequestTopic
+	grow     []kmsg.CreatePartitionsRequestTopic
+	changes  []alteration
 }
 
 func (p *applyPlan) compare(m *manifest) error {
@@ -191,36 +191,45 @@ func (p *applyPlan) compare(m *manifest) error {
 	for _, t := range resp.Topics {
 		have[*t.Topic] = t
 	}
-	for _, t := range m.Topics {
-		old, ok := have[t.Name]
-		if !ok {
-			p.planCreate(t)
-			continue
-		}
-		if err := p.planTopic(t, old); err != nil {
-			return err
-		}
+	settings, order, err := m.settings()
+	if err != nil {
+		return err
 	}
-	for _, c := range m.Configs {
-		kind, name, _ := cutSpace(c.Resource)
-		r, rest, err := parseResource([]string{kind, name})
-		if err != nil || len(rest) > 0 {
-			return usage("resource %q: want %s", c.Resource, resourceUsage)
+	topicsErr := each(m.Topics, func(t manifestTopic) error {
+		t.Configs = settings[resource{kmsg.ConfigResourceTypeTopic, t.Name}]
+		if old, ok := have[t.Name]; ok {
+			return p.planTopic(t, old)
 		}
-		if err := p.planConfigs(r, c.Set); err != nil {
-			return err
-		}
-	}
-	return nil
+		p.planCreate(t)
+		return nil
+	})
+	return allOf(topicsErr, each(order, func(r resource) error { return p.planConfigs(r, settings[r]) }))
 }
 
-func cutSpace(s string) (before, after string, found bool) {
-	for i := range s {
-		if s[i] == ' ' {
-			return s[:i], s[i+1:], true
+// settings merges the entries for each resource; otherwise --prune would let one entry remove what another sets. others
+// are the resources that are not under topics.
+func (m *manifest) settings() (all map[resource]map[string]yaml.Node, others []resource, _ error) {
+	all = map[resource]map[string]yaml.Node{}
+	for _, t := range m.Topics {
+		all[resource{kmsg.ConfigResourceTypeTopic, t.Name}] = maps.Collect(maps.All(t.Configs))
+	}
+	for _, c := range m.Configs {
+		kind, name, _ := strings.Cut(c.Resource, " ")
+		r, _, err := parseResource([]string{strings.ToLower(kind), name})
+		if err != nil {
+			return nil, nil, usage("resource %q: want %s", c.Resource, resourceUsage)
+		}
+		if all[r] == nil {
+			all[r], others = map[string]yaml.Node{}, append(others, r)
+		}
+		for key, value := range c.Set {
+			if old, twice := all[r][key]; twice && old.Value != value.Value {
+				return nil, nil, usage("%s: %s is given twice, with different values", r, key)
+			}
+			all[r][key] = value
 		}
 	}
-	return s, "", false
+	return all, others, nil
 }
 
 func (p *applyPlan) planCreate(t manifestTopic) {
@@ -260,7 +269,14 @@ func (p *applyPlan) planTopic(t manifestTopic, old kmsg.MetadataResponseTopic) e
 		p.grow = append(p.grow, r)
 		p.steps = append(p.steps, step{resource: "topic " + t.Name, action: "add-partitions", key: "partitions", from: ptr(strconv.Itoa(int(n))), to: ptr(fmt.Sprint(t.Partitions))})
 	}
-	if rf := len(old.Partitions[0].Replicas); t.ReplicationFactor > 0 && int(t.ReplicationFactor) != rf {
+	rows := partitionsIn([]kmsg.MetadataResponseTopic{old})
+	if len(rows) == 0 {
+		return about("topic "+t.Name, kerr.LeaderNotAvailable)
+	}
+	if t.ReplicationFactor > 0 && int(t.ReplicationFactor) < len(rows[0].replicas) { // a running move adds replicas for a while
+		rows = withMoves(rows, p.l.knownReassignments(p.ctx))
+	}
+	if rf := len(rows[0].target()); t.ReplicationFactor > 0 && int(t.ReplicationFactor) != rf {
 		return &failure{
 			status: exitCondition, text: fmt.Sprintf("topic %s has %d replicas, the file says %d", t.Name, rf, t.ReplicationFactor),
 			advice: fmt.Sprintf("kctl partition reassign %s -r %d", t.Name, t.ReplicationFactor),
@@ -282,7 +298,7 @@ func (p *applyPlan) planConfigs(r resource, want map[string]yaml.Node) error {
 		node := want[k]
 		v := canonical(r.scope(), k, node.Value)
 		old, set := own[k]
-		if set && old != nil && *old == v {
+		if set && old != nil && canonical(r.scope(), k, *old) == v {
 			continue
 		}
 		p.changes = append(p.changes, alteration{resource: r, key: k, from: old, to: &v, op: kmsg.IncrementalAlterConfigOpSet})
@@ -300,42 +316,66 @@ func (p *applyPlan) planConfigs(r resource, want map[string]yaml.Node) error {
 	return nil
 }
 
-// carryOut asks for all that is to be changed. What went wrong with one thing does not keep the others from being done.
-func (p *applyPlan) carryOut(noWait bool) error {
-	err := errors.Join(p.createTopics(noWait), p.addPartitions(noWait), p.alterConfigs(noWait))
+// acceptance is a kind of change to a resource that the brokers accepted.
+type acceptance struct{ resource, action string }
+
+// carryOut sends all changes, or has them validated, and sets each step's status from the answers. A failure for one
+// resource does not stop the others.
+func (p *applyPlan) carryOut() error {
+	p.accepted = map[acceptance]bool{}
+	err := allOf(p.createTopics(), p.addPartitions(), p.alterConfigs())
+	for i, s := range p.steps {
+		if p.steps[i].status = "failed"; p.accepted[acceptance{s.resource, s.action}] {
+			p.steps[i].status = status(p.how.dry)
+		} else if err == nil {
+			err = about(s.resource, errNoAnswer)
+		}
+	}
 	return err
 }
 
-func (p *applyPlan) createTopics(noWait bool) error {
+func (p *applyPlan) accept(resource string, actions ...string) {
+	for _, action := range actions {
+		p.accepted[acceptance{resource, action}] = true
+	}
+}
+
+func (p *applyPlan) createTopics() error {
 	if len(p.create) == 0 {
 		return nil
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.TimeoutMillis, req.Topics = int32(p.l.timeout.Milliseconds()), p.create
+	req.ValidateOnly = p.how.dry
 	resp, err := req.RequestWith(p.ctx, p.l.cl)
 	if err != nil {
 		return err
 	}
 	var made []string
 	err = each(resp.Topics, func(t kmsg.CreateTopicsResponseTopic) error {
-		if t.ErrorCode != 0 && t.ErrorCode != kerr.TopicAlreadyExists.Code {
+		if t.ErrorCode == kerr.TopicAlreadyExists.Code { // created since the comparison, perhaps with other settings
+			return &failure{text: "topic " + t.Topic, err: kafkaError(t.ErrorCode, t.ErrorMessage), advice: "run the command again"}
+		}
+		if t.ErrorCode != 0 {
 			return about("topic "+t.Topic, kafkaError(t.ErrorCode, t.ErrorMessage))
 		}
+		p.accept("topic "+t.Topic, "create", "set")
 		made = append(made, t.Topic)
 		return nil
 	})
-	if noWait || len(made) == 0 {
+	if p.how.noWait || len(made) == 0 {
 		return err
 	}
 	return errors.Join(err, p.l.waitForTopics(p.ctx, made, 1))
 }
 
-func (p *applyPlan) addPartitions(noWait bool) error {
+func (p *applyPlan) addPartitions() error {
 	if len(p.grow) == 0 {
 		return nil
 	}
 	req := kmsg.NewPtrCreatePartitionsRequest()
 	req.TimeoutMillis, req.Topics = int32(p.l.timeout.Milliseconds()), p.grow
+	req.ValidateOnly = p.how.dry
 	resp, err := req.RequestWith(p.ctx, p.l.cl)
 	if err != nil {
 		return err
@@ -344,17 +384,21 @@ func (p *applyPlan) addPartitions(noWait bool) error {
 		if t.ErrorCode != 0 {
 			return about("topic "+t.Topic, kafkaError(t.ErrorCode, t.ErrorMessage))
 		}
-		if i := slices.IndexFunc(p.grow, func(g kmsg.CreatePartitionsRequestTopic) bool { return g.Topic == t.Topic }); i >= 0 && !noWait {
+		p.accept("topic "+t.Topic, "add-partitions")
+		if i := slices.IndexFunc(p.grow, func(g kmsg.CreatePartitionsRequestTopic) bool { return g.Topic == t.Topic }); i >= 0 && !p.how.noWait {
 			return p.l.waitForTopics(p.ctx, []string{t.Topic}, int(p.grow[i].Count))
 		}
 		return nil
 	})
 }
 
-func (p *applyPlan) alterConfigs(noWait bool) error {
+func (p *applyPlan) alterConfigs() error {
 	if len(p.changes) == 0 {
 		return nil
 	}
-	_, err := p.l.alterConfigs(p.ctx, p.changes, alterOptions{noWait: noWait})
+	done, err := p.l.alterConfigs(p.ctx, p.changes, p.how)
+	for _, a := range done {
+		p.accept(a.resource.String(), "set", "unset")
+	}
 	return err
 }

@@ -134,15 +134,13 @@ func (n *normaliser) word(word string) error {
 		n.inv.help = true
 		return nil
 	}
-	for _, c := range n.level {
-		if c.HasName(word) {
-			n.inv.path = append(n.inv.path, c)
-			n.level = c.Subcommands
-			if len(c.Subcommands) == 0 {
-				n.level = nil
-			}
-			return nil
+	if c := findCommand(n.level, word); c != nil {
+		n.inv.path = append(n.inv.path, c)
+		n.level = c.Subcommands
+		if len(c.Subcommands) == 0 {
+			n.level = nil
 		}
+		return nil
 	}
 	var names []string
 	for _, c := range n.level {
@@ -150,7 +148,11 @@ func (n *normaliser) word(word string) error {
 			names = append(names, c.Name)
 		}
 	}
-	return usage("unknown command %q%s", strings.Join(append(n.inv.names(), word), " "), didYouMean(word, names))
+	hint := didYouMean(word, names)
+	if hint == "" && len(n.inv.path) > 0 {
+		hint = "; there are " + strings.Join(names, ", ")
+	}
+	return usage("unknown command %q%s", strings.Join(append(n.inv.names(), word), " "), hint)
 }
 
 func (inv invocation) names() []string {

@@ -362,7 +362,7 @@ func (s *session) benchTopic(c *cli.Context) (l *link, remove func(), err error)
 	return l, func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), l.timeout)
 		defer cancel()
-		if _, err := l.adm.DeleteTopics(ctx, topic); err != nil {
+		if _, err := l.adm.DeleteTopic(ctx, topic); err != nil {
 			s.say("%s topic %s is still there: %s", s.paint("33", "warning:"), topic, err)
 		}
 		l.close()

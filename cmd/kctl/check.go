@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"time"
@@ -31,13 +32,13 @@ func checkHealthCommand(s *session) *cli.Command {
 			"kctl check health",
 			"kctl check health --http-addr 127.0.0.1:9744 --timeout 1s"),
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "http-addr", Value: "127.0.0.1:9644", Usage: "`HOST:PORT` of the broker's --http-addr"},
+			&cli.StringFlag{Name: "http-addr", Usage: "`HOST:PORT` of the broker's --http-addr (default: KARST_HTTP_ADDR, else 127.0.0.1:9644)"},
 			&cli.DurationFlag{Name: "timeout", Value: 5 * time.Second, Usage: "how long to wait for its answer"},
 		},
 		Action: func(c *cli.Context) error {
 			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 			defer cancel()
-			reasons, err := askReady(ctx, c.String("http-addr"))
+			reasons, err := askReady(ctx, dialable(first(c.String("http-addr"), s.getenv("KARST_HTTP_ADDR"), "127.0.0.1:9644")))
 			if err != nil {
 				return &failure{status: checkCritical, text: "CRITICAL: no answer", err: err}
 			}
@@ -48,6 +49,14 @@ func checkHealthCommand(s *session) *cli.Command {
 			return err
 		},
 	}
+}
+
+// dialable replaces the wildcard host of a listen address with loopback.
+func dialable(addr string) string {
+	if host, port, err := net.SplitHostPort(addr); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return addr
 }
 
 // askReady returns why a broker is not ready; nothing when it is.

@@ -70,6 +70,9 @@ func (s *session) checkLag(c *cli.Context) error {
 	if c.IsSet("crit") && lag >= c.Int64("crit") || limit > 0 && behind >= limit.Seconds() {
 		status, word = checkCritical, "CRITICAL"
 	}
+	if n := g.unmeasured(); n > 0 && status == exitOK {
+		return unknown(fmt.Errorf("group %s has an unknown lag in %d partitions: their leader did not answer", g.id, n))
+	}
 	bound := func(name string) string {
 		if c.IsSet(name) {
 			return fmt.Sprint(c.Int64(name))

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -15,8 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
-
-	javaproperties "github.com/karstlog/karst/internal/properties"
 )
 
 const defaultBootstrap = "localhost:9092"
@@ -186,7 +183,8 @@ func (l *link) unreachable(parent context.Context, err error) error {
 		return err
 	}
 	advice := "check the port, security.protocol (TLS and SASL, or not) and the firewall"
-	if errors.Is(err, syscall.ECONNREFUSED) {
+	const refusedOnWindows = syscall.Errno(10061) // WSAECONNREFUSED
+	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, refusedOnWindows) {
 		advice = "is the broker running? `kctl serve` starts one here; -b HOST:PORT names another"
 	}
 	return &failure{status: exitTimeout, text: "cannot reach " + strings.Join(l.seeds, ", "), err: err, advice: advice}
@@ -226,22 +224,11 @@ func (s *session) loadProperties(c *cli.Context) (*properties, error) {
 		return nil, err
 	}
 	maps.Copy(p.values, p.profile.Properties)
-	if file := first(c.String("command-config"), s.getenv("KCTL_COMMAND_CONFIG")); file != "" {
-		b, err := os.ReadFile(file)
-		if err != nil {
-			return nil, usage("--command-config: %s", err)
-		}
-		lines, err := javaproperties.Parse(string(b))
-		if err != nil {
-			return nil, usage("--command-config %s: %s", file, err)
-		}
-		for _, l := range lines {
-			p.values[l.Name] = strings.TrimRight(l.Value, " \t") // Java keeps blanks at the end; nobody means them
-			if _, known := clientProperties[l.Name]; !known && !foreignProperty(l.Name) {
-				s.say("%s %s: unknown property %s%s", s.paint("33", "warning:"), file, l.Name, didYouMean(l.Name, propertyNames()))
-			}
-		}
+	fromFile, err := s.commandConfig(c)
+	if err != nil {
+		return nil, err
 	}
+	maps.Copy(p.values, fromFile)
 	for name := range clientProperties {
 		if v := s.getenv("KCTL_" + strings.ToUpper(strings.ReplaceAll(name, ".", "_"))); v != "" {
 			p.values[name] = v
@@ -262,6 +249,25 @@ func (s *session) loadProperties(c *cli.Context) (*properties, error) {
 		p.values[key] = value
 	}
 	return p, nil
+}
+
+// commandConfig returns the properties of --command-config. It reads the file once, since it may be a pipe.
+func (s *session) commandConfig(c *cli.Context) (map[string]string, error) {
+	if file := first(c.String("command-config"), s.getenv("KCTL_COMMAND_CONFIG")); file != "" && s.clientFile == nil {
+		values, err := s.readProperties(file)
+		if err != nil {
+			return nil, err
+		}
+		s.clientFile = map[string]string{}
+		for _, written := range sortedKeys(values) {
+			name := strings.ToLower(written)
+			s.clientFile[name] = strings.TrimRight(values[written], " \t") // Java keeps blanks at the end; nobody means them
+			if _, known := clientProperties[name]; !known && !foreignProperty(name) {
+				s.warn("%s: unknown property %s%s", file, written, didYouMean(name, propertyNames()))
+			}
+		}
+	}
+	return maps.Collect(maps.All(s.clientFile)), nil
 }
 
 func propertyNames() []string { return slices.Sorted(maps.Keys(clientProperties)) }

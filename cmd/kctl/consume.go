@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 )
@@ -23,7 +24,7 @@ func consumeCommand(s *session) *cli.Command {
 			"with --follow it goes on, and with -n it waits for that many records unless --exit is given.\n\n"+
 			"Positions (-s, -e): "+positionGrammar+". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
-			"What -o jsonl writes, produce --input jsonl reads back byte for byte.",
+			"What -o jsonl writes, produce --input jsonl reads back byte for byte. On a terminal, control characters in records are shown escaped.",
 			"kctl consume orders -s @-2h -f '%d{rfc3339} %p/%o %k %v'",
 			"kctl consume orders --follow --grep refund -o jsonl",
 			"kctl consume orders -g billing --follow",
@@ -192,7 +193,8 @@ func (s *session) consume(c *cli.Context) error {
 	if out.full() {
 		return nil
 	}
-	return l.read(c.Context, reading{spans: spans, isolation: q.isolation, hint: true}, out.take, s.flush)
+	hint := func() { s.say("%s", out.waiting(spans)) }
+	return l.read(c.Context, reading{spans: spans, isolation: q.isolation, hint: hint}, out.take, s.flush)
 }
 
 // tellOfMore says that a terminal sees the last records only.
@@ -230,6 +232,7 @@ func (l *link) spans(c *cli.Context, q consumption) ([]span, error) {
 	if logs, err = ofPartitions(logs, q.partitions); err != nil {
 		return nil, err
 	}
+	l.tellOfOpenTransactions(ctx, q.isolation, logs)
 	starts := map[topicPartition]int64{}
 	if q.start != nil {
 		if starts, err = l.resolve(ctx, *q.start, logs); err != nil {
@@ -247,6 +250,27 @@ func (l *link) spans(c *cli.Context, q consumption) ([]span, error) {
 		}
 	}
 	return l.makeSpans(q, logs, starts, ends), nil
+}
+
+// tellOfOpenTransactions explains why read_committed stops before the end.
+func (l *link) tellOfOpenTransactions(ctx context.Context, isolation kgo.IsolationLevel, logs []partitionLog) {
+	if isolation != kgo.ReadCommitted() || len(logs) == 0 {
+		return
+	}
+	set := kadm.TopicsSet{}
+	for _, g := range logs {
+		set.Add(g.topic, g.partition)
+	}
+	// Only a hint, so errors are ignored. The stable offsets come second, or new records would look held back.
+	ends, _ := l.adm.ListEndOffsets(ctx, set.Topics()...)
+	stables, _ := l.adm.ListCommittedOffsets(ctx, set.Topics()...)
+	for _, g := range logs {
+		end, _ := ends.Lookup(g.topic, g.partition)
+		if stable, ok := stables.Lookup(g.topic, g.partition); ok && stable.Err == nil && stable.Offset < end.Offset {
+			l.s.say("an open transaction holds back %s from offset %d on; `kctl txn producers %s` lists all that are open", g, stable.Offset, g.topic)
+			return
+		}
+	}
 }
 
 func (l *link) makeSpans(q consumption, logs []partitionLog, starts, ends map[topicPartition]int64) []span {
@@ -288,14 +312,30 @@ type recordOutput struct {
 
 func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num }
 
+// waiting says why nothing is printed, and which flag would change that.
+func (o *recordOutput) waiting(spans []span) string {
+	text := fmt.Sprintf("at the end of %d partitions, waiting for new records", len(spans))
+	if o.q.num > 0 {
+		text += fmt.Sprintf("; %d of %d so far, --exit stops at the end", o.written, o.q.num)
+	}
+	var earlier int64
+	for _, sp := range spans {
+		earlier += sp.from - sp.log.start
+	}
+	if earlier > 0 && o.q.tail == 0 {
+		text += fmt.Sprintf("; -s start also reads the %s earlier ones", formatCount(earlier))
+	}
+	return text
+}
+
 // take writes a record and says whether more are wanted.
 func (o *recordOutput) take(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
 	if !o.wants(r) {
 		return true, nil
 	}
 	o.buf = o.q.write(o.buf[:0], p, r)
-	if _, err := o.s.out.Write(o.buf); err != nil {
-		return false, fmt.Errorf("write to stdout: %w", err)
+	if err := o.s.writeRecord(r, o.buf); err != nil {
+		return false, err
 	}
 	o.written++
 	return !o.full(), nil

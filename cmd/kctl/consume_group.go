@@ -1,15 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/internal/groupstart"
 )
 
 // groupReading is a consume as a member of a group. It goes on where the group is; -s says where a partition without an
@@ -23,7 +27,7 @@ type groupReading struct {
 	ends   map[topicPartition]int64 // as they were at the beginning; nil: no end
 	mu     struct {
 		sync.Mutex
-		assigned map[topicPartition]bool
+		assigned map[topicPartition]bool // true once its start position is known
 		joined   bool
 	}
 	next  map[topicPartition]int64 // the offset after the last one read, or the group's
@@ -76,27 +80,36 @@ func (s *session) consumeGroup(c *cli.Context, q consumption) error {
 		kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { r.assign(lost, false) }),
 		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { r.assign(lost, false) }),
 	)
-	if r.cl, err = kgo.NewClient(opts...); err != nil {
+	if r.cl, err = kgo.NewClient(append(opts, groupstart.Hook(r.positioned)...)...); err != nil {
 		return usage("%s", err)
 	}
 	defer r.cl.CloseAllowingRebalance()
 	err = r.run(c.Context)
-	if r.commit != "none" && (err == nil || c.Context.Err() != nil) {
+	if r.commit != "none" && (err == nil || errors.Is(err, context.Canceled)) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), 5*time.Second)
 		defer cancel()
-		err = errors.Join(err, r.cl.CommitUncommittedOffsets(ctx))
+		if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
+			return fmt.Errorf("commit: %w", err) // not hidden behind the interrupt
+		}
+		if !r.started() {
+			s.warn("stopped while joining group %s; partitions without an offset still have none", q.group)
+		}
 	}
 	return err
 }
 
 // findEnds notes where the group's partitions end and where it is, when the reading is to stop at the end.
 func (r *groupReading) findEnds(c *cli.Context, l *link) error {
-	if r.q.follow {
+	if r.q.follow && r.q.isolation != kgo.ReadCommitted() {
 		return nil
 	}
 	ctx, cancel := l.limited(c)
 	defer cancel()
 	logs, err := l.logs(ctx, r.q.topics, r.q.isolation)
+	l.tellOfOpenTransactions(ctx, r.q.isolation, logs)
+	if r.q.follow {
+		return nil // it waits for missing topics and leaders
+	}
 	if err != nil {
 		return err
 	}
@@ -122,7 +135,7 @@ func (r *groupReading) assign(partitions map[string][]int32, have bool) {
 	for topic, ps := range partitions {
 		for _, p := range ps {
 			if have {
-				r.mu.assigned[topicPartition{topic, p}] = true
+				r.mu.assigned[topicPartition{topic, p}] = false
 			} else {
 				delete(r.mu.assigned, topicPartition{topic, p})
 			}
@@ -133,6 +146,31 @@ func (r *groupReading) assign(partitions map[string][]int32, have bool) {
 	}
 }
 
+// positioned runs after each assignment, before fetching begins.
+func (r *groupReading) positioned(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
+	if r.commit != "none" {
+		r.s.commitStarts(ctx, cl, starts, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for tp := range r.mu.assigned {
+		r.mu.assigned[tp] = true
+	}
+}
+
+func (s *session) commitStarts(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, unresolved error) {
+	if err := errors.Join(unresolved, groupstart.Commit(ctx, cl, starts)); err != nil {
+		s.warn("the start position was not committed: %s", errorText(err))
+	}
+}
+
+// started reports whether the member has joined and has a position in each of its partitions.
+func (r *groupReading) started() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.joined && !slices.Contains(slices.Collect(maps.Values(r.mu.assigned)), false)
+}
+
 func (r *groupReading) run(ctx context.Context) error {
 	for {
 		if r.finished() {
@@ -141,11 +179,8 @@ func (r *groupReading) run(ctx context.Context) error {
 		wait, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
 		fetches := r.cl.PollFetches(wait)
 		cancel()
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		more, err := r.deliver(fetches)
-		if err = errors.Join(err, r.s.flush()); err != nil {
+		more, err := r.deliver(fetches) // also after an interrupt: the final commit covers all that was polled
+		if err = cmp.Or(errors.Join(err, r.s.flush()), ctx.Err()); err != nil {
 			return err
 		}
 		if r.commit == "every" && !fetches.Empty() && more {
@@ -201,8 +236,8 @@ func (r *groupReading) finished() bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for tp := range r.mu.assigned {
-		if r.next[tp] < r.ends[tp] {
+	for tp, positioned := range r.mu.assigned {
+		if !positioned || r.next[tp] < r.ends[tp] {
 			return false
 		}
 	}

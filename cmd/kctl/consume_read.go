@@ -22,7 +22,7 @@ type span struct {
 type reading struct {
 	spans     []span
 	isolation kgo.IsolationLevel
-	hint      bool // say something after a while of silence
+	hint      func() // called once after a while of silence; may be nil
 }
 
 // silence is how long nothing comes before a hint is given.
@@ -204,6 +204,9 @@ func (l *link) fetch(ctx context.Context, g partitionLog, from int64, isolation 
 			continue
 		}
 		resp, err := l.cl.Broker(int(m.Leader)).RetriableRequest(ctx, req)
+		if lostBroker(err) {
+			return nil, nil
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -220,17 +223,9 @@ func (l *link) fetch(ctx context.Context, g partitionLog, from int64, isolation 
 
 // giveHint tells somebody who waits for nothing why, once.
 func (r *reader) giveHint() {
-	if !r.q.hint || r.hinted || r.l.s.now().Sub(r.quiet) < silence {
+	if r.q.hint == nil || r.hinted || r.l.s.now().Sub(r.quiet) < silence {
 		return
 	}
 	r.hinted = true
-	var earlier int64
-	for _, sp := range r.pending {
-		earlier += sp.log.end - sp.log.start
-	}
-	text := fmt.Sprintf("at the end of %d partitions, waiting for new records", len(r.pending))
-	if earlier > 0 {
-		text += fmt.Sprintf("; -s start reads the %s there are", formatCount(earlier))
-	}
-	r.l.s.say("%s", text)
+	r.q.hint()
 }

@@ -46,7 +46,10 @@ validate and explain speaks Kafka's public protocol only and works against Apach
 - Where: ` + "`-b HOST:PORT`" + ` (repeatable, or separated by commas), else ` + "`KCTL_BOOTSTRAP_SERVER`" + `, else ` + "`bootstrap.servers`" + ` of a client.properties file,
   else localhost:9092.
 - How: ` + "`-X KEY=VALUE`" + ` with the client properties of Kafka and librdkafka, else the environment (` + "`KCTL_SASL_USERNAME`" + ` is sasl.username), else
-  ` + "`--command-config FILE`" + `. A password may be ` + "`@FILE`" + ` or ` + "`env:NAME`" + `. TLS files are PEM.
+  ` + "`--command-config FILE`" + `. A password may be ` + "`@FILE`" + ` or ` + "`env:NAME`" + `. TLS files are PEM, JKS or PKCS12; a Java store needs its password.
+- Input files may have a byte order mark, UTF-16, CRLF, and names in any letter case. Tables may use commas, semicolons, tabs or bars; a title above
+  the headings and empty rows are skipped with a warning. Numbers are plain digits. Plans, offsets, properties and apply files are at most 256 MiB.
+- ls, rm, show and plurals such as topics stand for list, delete, describe and topic. Help wraps at $COLUMNS, else the terminal's width, else 80.
 - ` + "`KCTL_OUTPUT`" + ` and ` + "`KCTL_TIMEOUT`" + ` are the defaults of ` + "`-o`" + ` and ` + "`--timeout`" + `.
 - Results go to stdout, everything about them to stderr. A table is a table whether or not stdout is a terminal; scripts ask for json.
   Keys of json are stable; ` + "`-o schema`" + ` says what they mean. Times are RFC 3339 in UTC, sizes are bytes.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -186,6 +187,7 @@ var codes = map[int16]code{
 	45:  {exitFailed, "producers with gaps in their sequence cannot continue; start a new producer"},
 	48:  {exitCondition, ""},
 	53:  {exitDenied, "this user has no right to the transactional id"},
+	56:  {exitFailed, "the broker's disk is full, stalled or broken; `kctl doctor` names it"},
 	58:  {exitDenied, "check user name, password and sasl.mechanism"},
 	60:  {exitConflict, "wait until the running reassignment is done"},
 	65:  {exitDenied, "this user has no right to delegation tokens"},
@@ -220,4 +222,26 @@ func kafkaError(code int16, message *string) error {
 		return err
 	}
 	return &answered{k, *message}
+}
+
+var errNoAnswer = errors.New("the broker's answer does not mention it")
+
+// itemError is the outcome for one item of a request. An item that is missing from the answer has failed: with the
+// request's error, if there is one.
+func itemError(found bool, own, request error) error {
+	if found {
+		return own
+	}
+	return cmp.Or(request, errNoAnswer)
+}
+
+// allOf combines the errors that are not nil. The first decides the exit status.
+func allOf(errs ...error) error { return each(errs, func(err error) error { return err }) }
+
+// outcome is the status of a row after the broker has answered.
+func outcome(err error, success string) string {
+	if err != nil {
+		return "failed"
+	}
+	return success
 }

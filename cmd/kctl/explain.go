@@ -46,16 +46,12 @@ func explainErrorCommand(s *session) *cli.Command {
 			"kctl explain error -o jsonl"),
 		Flags: outputFlags(),
 		Action: func(c *cli.Context) error {
-			var found []*kerr.Error
-			for code := int16(-1); code < lastErrorCode; code++ {
-				e := kerr.TypedErrorForCode(code)
-				if e != nil && e.Code == code && (c.Args().Len() == 0 || wantsError(c.Args().Slice(), e)) {
-					found = append(found, e)
+			for _, word := range c.Args().Slice() {
+				if len(errorsNamed([]string{word})) == 0 {
+					return &failure{status: exitNotFound, text: "no such error: " + word, advice: "`kctl explain error` lists all"}
 				}
 			}
-			if len(found) == 0 {
-				return &failure{status: exitNotFound, text: "no such error: " + strings.Join(c.Args().Slice(), " "), advice: "`kctl explain error` lists all"}
-			}
+			found := errorsNamed(c.Args().Slice())
 			if format := c.String("output"); format == "" && c.Args().Len() > 0 {
 				for _, e := range found {
 					explainCode(s, e)
@@ -65,6 +61,17 @@ func explainErrorCommand(s *session) *cli.Command {
 			return listing(s, cols, func(*cli.Context) ([]*kerr.Error, error) { return found, nil })(c)
 		},
 	}
+}
+
+// errorsNamed finds Kafka's errors by name or number; all of them without words.
+func errorsNamed(words []string) []*kerr.Error {
+	var found []*kerr.Error
+	for code := int16(-1); code < lastErrorCode; code++ {
+		if e := kerr.TypedErrorForCode(code); e != nil && e.Code == code && (len(words) == 0 || wantsError(words, e)) {
+			found = append(found, e)
+		}
+	}
+	return found
 }
 
 func wantsError(words []string, e *kerr.Error) bool {
@@ -81,9 +88,9 @@ func explainCode(s *session, e *kerr.Error) {
 	if e.Retriable {
 		retriable = "retriable"
 	}
-	fmt.Fprintf(s.out, "%s (%d), %s\n  %s\n", e.Message, e.Code, retriable, e.Description)
+	fmt.Fprintf(s.out, "%s (%d), %s\n%s\n", e.Message, e.Code, retriable, wrap("  ", e.Description, s.width()))
 	if advice := codes[e.Code].advice; advice != "" {
-		fmt.Fprintf(s.out, "  try: %s\n", advice)
+		fmt.Fprintln(s.out, wrap("  try: ", advice, s.width()))
 	}
 }
 

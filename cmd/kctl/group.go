@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 
@@ -71,6 +72,24 @@ func (g *consumerGroup) lag() *int64 {
 	return sum
 }
 
+// unmeasured counts the partitions whose leader did not answer. Their lag is missing from the total.
+func (g *consumerGroup) unmeasured() (n int) {
+	for _, p := range g.partitions {
+		if p.exists && p.Lag == nil {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *session) warnOfUnmeasured(groups []consumerGroup) {
+	for _, g := range groups {
+		if n := g.unmeasured(); n > 0 {
+			s.warn("the lag of group %s leaves out %d partitions whose leader did not answer", g.id, n)
+		}
+	}
+}
+
 // timeLag is that of the partition that is farthest behind, in seconds.
 func (g *consumerGroup) timeLag() *float64 {
 	var most *float64
@@ -89,7 +108,7 @@ func groupColumns() []column[consumerGroup] {
 		{key: "state", doc: "Empty, PreparingRebalance, CompletingRebalance, Stable, Dead, and others of newer groups", value: func(g consumerGroup) any { return g.state }},
 		{key: "members", right: true, doc: "number of members", value: func(g consumerGroup) any { return len(g.members) }},
 		{key: "topics", right: true, doc: "topics with an offset or an assignment", value: func(g consumerGroup) any { return g.topics }},
-		{key: "lag", right: true, doc: "records to read in all partitions; null when no partition has an offset", value: func(g consumerGroup) any { return g.lag() }, text: func(g consumerGroup) string { return countOrNothing(g.lag()) }},
+		{key: "lag", right: true, doc: "records to read in all partitions; one without an offset counts from its log start; null when no partition can be measured", value: func(g consumerGroup) any { return g.lag() }, text: func(g consumerGroup) string { return countOrNothing(g.lag()) }},
 		{key: "time_lag_seconds", head: "TIME LAG", right: true, doc: "age of the oldest record that is still to be read; 0 without lag; null when it is not known", value: func(g consumerGroup) any { return g.timeLag() }, text: func(g consumerGroup) string { return secondsOrNothing(g.timeLag()) }},
 		{key: "protocol_type", wide: true, doc: "what the members are: consumer, connect, ...", value: func(g consumerGroup) any { return g.protocolType }},
 		{key: "assignor", wide: true, doc: "how partitions are divided; null without members", value: func(g consumerGroup) any { return textOrNull(g.assignor) }},
@@ -142,7 +161,9 @@ func (s *session) groupList(c *cli.Context) ([]consumerGroup, error) {
 	groups = slices.DeleteFunc(groups, func(g consumerGroup) bool {
 		return !isOneOf(g.state, c.StringSlice("state")) || !isOneOf(g.kind, c.StringSlice("type"))
 	})
-	return groups, l.fillPartitions(ctx, groups)
+	err = l.fillPartitions(ctx, groups)
+	s.warnOfUnmeasured(groups)
+	return groups, err
 }
 
 func isOneOf(word string, wanted []string) bool {
@@ -151,7 +172,7 @@ func isOneOf(word string, wanted []string) bool {
 
 // groups finds the named groups, or all, with their members, sorted. A name that no broker knows is an error.
 func (l *link) groups(ctx context.Context, names []string) ([]consumerGroup, error) {
-	listed, err := l.adm.ListGroups(ctx)
+	listed, err := l.listGroups(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -182,6 +203,15 @@ func (l *link) groups(ctx context.Context, names []string) ([]consumerGroup, err
 	return out, l.describeModern(ctx, out, modern)
 }
 
+// listGroups asks every broker. It waits for a coordinator that is taking over, and for a lost broker to leave the metadata.
+func (l *link) listGroups(ctx context.Context) (listed kadm.ListedGroups, err error) {
+	err = patiently(ctx, func() error {
+		listed, err = overLostBroker(ctx, l, func() (kadm.ListedGroups, error) { return l.adm.ListGroups(ctx) })
+		return err
+	})
+	return listed, err
+}
+
 func missingGroup(name string) error {
 	return &failure{text: "group " + name, err: kerr.GroupIDNotFound, advice: "`kctl group list` shows what exists"}
 }
@@ -191,7 +221,7 @@ func (l *link) describeClassic(ctx context.Context, groups []consumerGroup, name
 		return nil
 	}
 	described, err := l.adm.DescribeGroups(ctx, names...)
-	if err != nil && len(described) == 0 {
+	if err != nil {
 		return err
 	}
 	for i := range groups {
@@ -222,7 +252,7 @@ func (l *link) describeModern(ctx context.Context, groups []consumerGroup, names
 		return nil
 	}
 	described, err := l.adm.DescribeConsumerGroups(ctx, names...)
-	if err != nil && len(described) == 0 {
+	if err != nil {
 		return err
 	}
 	for i := range groups {

@@ -1,16 +1,10 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"encoding/csv"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -34,7 +28,7 @@ func groupChangeColumns(partitions bool) []column[groupChange] {
 	}
 	return append(cols,
 		column[groupChange]{key: "action", doc: "what is done to it", value: func(g groupChange) any { return g.action }},
-		column[groupChange]{key: "status", doc: "done; planned with --dry-run; unchanged when there was nothing to do", value: func(g groupChange) any { return g.status }})
+		column[groupChange]{key: "status", doc: "done; planned with --dry-run; unchanged when there was nothing to do; failed", value: func(g groupChange) any { return g.status }})
 }
 
 func groupDeleteCommand(s *session) *cli.Command {
@@ -78,14 +72,14 @@ func (s *session) groupDelete(c *cli.Context) ([]groupChange, error) {
 	if err := s.confirm(c, losses, names[0]); err != nil {
 		return nil, err
 	}
-	resp, err := l.adm.DeleteGroups(ctx, names...)
-	if err != nil && len(resp) == 0 {
-		return nil, err
-	}
+	ctx, cancel := l.limited(c) // the time to answer the question does not count
+	defer cancel()
+	resp, requestErr := l.adm.DeleteGroups(ctx, names...)
 	var out []groupChange
 	err = each(names, func(n string) error {
 		row := groupChange{group: n, action: "delete", status: "done"}
-		switch err := resp[n].Err; {
+		r, ok := resp[n]
+		switch err := itemError(ok, r.Err, requestErr); {
 		case errors.Is(err, kerr.GroupIDNotFound) && c.Bool("if-exists"):
 			row.status = "unchanged"
 		case errors.Is(err, kerr.GroupIDNotFound):
@@ -170,67 +164,28 @@ func (s *session) groupDeleteOffsets(c *cli.Context) ([]groupChange, error) {
 	if len(out) == 0 {
 		return nil, &failure{status: exitNotFound, text: "group " + group + " has no such offsets"}
 	}
+	for _, topic := range sortedKeys(only) {
+		if set[topic] == nil {
+			s.warn("group %s has no such offsets in topic %s", group, topic)
+		}
+	}
 	if c.Bool("dry-run") {
 		return out, nil
 	}
 	if err := s.confirm(c, []string{fmt.Sprintf("%s: the offsets of %d partitions", group, len(out))}, group); err != nil {
 		return nil, err
 	}
+	ctx, cancel := l.limited(c) // the time to answer the question does not count
+	defer cancel()
 	resp, err := l.adm.DeleteOffsets(ctx, group, set)
 	if err != nil {
 		return nil, about("group "+group, err)
 	}
-	return out, about("group "+group, resp.Error())
-}
-
-// parseOffsets reads saved offsets: lines of json, or Kafka's csv with or without the group, with or without headings.
-func parseOffsets(in io.Reader) ([]savedOffset, error) {
-	b := bufio.NewReader(in)
-	head, _ := b.Peek(256)
-	if t := bytes.TrimLeft(head, " \t\r\n"); len(t) > 0 && t[0] == '{' {
-		return parseOffsetLines(b)
+	var errs []error
+	for i, row := range out {
+		own, ok := resp.Lookup(row.topic, *row.partition)
+		err := itemError(ok, own, nil)
+		out[i].status, errs = outcome(err, "done"), append(errs, about(topicPartition{row.topic, *row.partition}.String(), err))
 	}
-	r := csv.NewReader(b)
-	r.FieldsPerRecord, r.TrimLeadingSpace = -1, true
-	rows, err := r.ReadAll()
-	if err != nil {
-		return nil, usage("offsets: %s", err)
-	}
-	var out []savedOffset
-	for i, row := range rows {
-		o := savedOffset{LeaderEpoch: -1}
-		if len(row) >= 4 {
-			o.Group, row = row[0], row[1:]
-		}
-		if len(row) < 3 {
-			return nil, usage("offsets, line %d: want topic,partition,offset or group,topic,partition,offset", i+1)
-		}
-		p, err := strconv.ParseInt(row[1], 10, 32)
-		offset, err2 := strconv.ParseInt(row[2], 10, 64)
-		if err != nil || err2 != nil || p < 0 || offset < 0 {
-			if i == 0 {
-				continue // headings
-			}
-			return nil, usage("offsets, line %d: %q and %q are no partition and offset", i+1, row[1], row[2])
-		}
-		o.Topic, o.Partition, o.Offset = row[0], int32(p), offset
-		out = append(out, o)
-	}
-	return out, nil
-}
-
-func parseOffsetLines(in io.Reader) ([]savedOffset, error) {
-	d := json.NewDecoder(in)
-	var out []savedOffset
-	for {
-		o := savedOffset{Offset: -1, LeaderEpoch: -1}
-		err := d.Decode(&o)
-		if errors.Is(err, io.EOF) {
-			return out, nil
-		}
-		if err != nil || o.Topic == "" || o.Offset < 0 || o.Partition < 0 {
-			return nil, usage("offsets, object %d: want group, topic, partition and offset (%v)", len(out)+1, err)
-		}
-		out = append(out, o)
-	}
+	return out, about("group "+group, allOf(errs...))
 }

@@ -47,7 +47,7 @@ func groupPartitionColumns(rates bool) []column[groupPartition] {
 	cols := []column[groupPartition]{
 		{key: "topic", value: func(p groupPartition) any { return p.Topic }},
 		{key: "partition", head: "P", right: true, value: func(p groupPartition) any { return p.Partition }},
-		{key: "committed", right: true, value: func(p groupPartition) any { return p.Committed }, text: func(p groupPartition) string { return number(p.Committed) }},
+		{key: "committed", right: true, value: func(p groupPartition) any { return p.Committed }, text: func(p groupPartition) string { return first(number(p.Committed), "no offset") }},
 		{key: "end", right: true, value: func(p groupPartition) any { return p.End }, text: func(p groupPartition) string { return number(p.End) }},
 		{key: "lag", right: true, value: func(p groupPartition) any { return p.Lag }, text: func(p groupPartition) string { return number(p.Lag) }},
 		{key: "time_lag_seconds", head: "TIME LAG", right: true, value: func(p groupPartition) any { return p.TimeLag }, text: func(p groupPartition) string { return secondsOrNothing(p.TimeLag) }},
@@ -89,7 +89,7 @@ func (p groupPartition) eta() string {
 
 // summary is the group in one line.
 func (g *consumerGroup) summary() string {
-	parts := []string{g.id}
+	parts := []string{printable(g.id)}
 	if g.kind != "" {
 		parts = append(parts, g.kind)
 	}
@@ -107,6 +107,9 @@ func (g *consumerGroup) summary() string {
 		}
 		parts = append(parts, fmt.Sprintf("total lag %s (max %s)", formatCount(*lag), formatCount(most)))
 	}
+	if n := g.unmeasured(); n > 0 {
+		parts = append(parts, fmt.Sprintf("lag unknown in %d partitions", n))
+	}
 	if t := g.timeLag(); t != nil {
 		parts = append(parts, "time lag "+secondsOrNothing(t))
 	}
@@ -119,6 +122,7 @@ func groupDescribeCommand(s *session) *cli.Command {
 		Usage:     "show groups with their offsets, lag and time lag",
 		ArgsUsage: "GROUP...",
 		Description: describe("Lag is the number of records between the committed offset and the end. Time lag is the age of the record that is read next: a group that keeps up has 0. "+
+			"In the topics that the group reads, a partition without an offset counts from its log start. "+
 			"Offsets are those the group committed; what a member has read and not committed is not in them.",
 			"kctl group describe billing",
 			"kctl group describe billing --members --history",
@@ -152,6 +156,7 @@ func (s *session) groupDescribe(c *cli.Context) error {
 		return err
 	}
 	if p.format != "table" && p.format != "wide" {
+		s.warnOfUnmeasured(groups)
 		p.single = len(groups) == 1 && (p.format == "json" || p.format == "yaml")
 		return printRows(p, groupDetailColumns(), groups)
 	}
@@ -372,6 +377,8 @@ func waitCondition(c *cli.Context) (func(*consumerGroup) string, error) {
 			return "is " + g.state
 		case len(g.members) < c.Int("members"):
 			return fmt.Sprintf("has %d members", len(g.members))
+		case (wantLag || c.IsSet("time-lag")) && g.unmeasured() > 0:
+			return fmt.Sprintf("has an unknown lag in %d partitions", g.unmeasured())
 		case (wantLag || limit > 0) && lag == nil:
 			return "has committed nothing"
 		case wantLag && *lag > c.Int64("lag"):

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -10,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupPartition is a partition that a group has an offset of or that is assigned in it.
+// groupPartition is a partition of a topic in which a group has an offset or an assignment.
 type groupPartition struct {
 	Topic       string   `json:"topic"`
 	Partition   int32    `json:"partition"`
@@ -25,6 +26,7 @@ type groupPartition struct {
 	Member      *string  `json:"member_id"`
 	Client      *string  `json:"client_id"`
 	Host        *string  `json:"host"`
+	exists      bool     // false for an offset left over from a deleted topic
 	rate        *float64 // records a second that the group reads, between two looks
 }
 
@@ -50,8 +52,8 @@ func (l *link) fillPartitions(ctx context.Context, groups []consumerGroup) error
 		if !ok {
 			continue
 		}
-		if f.Err != nil {
-			return about("group "+groups[i].id, f.Err)
+		if err := cmp.Or(f.Err, fetchError(f.Fetched)); err != nil {
+			return about("group "+groups[i].id, err)
 		}
 		groups[i].partitions = partitionsOf(&groups[i], f.Fetched)
 		mine := map[string]bool{}
@@ -63,16 +65,17 @@ func (l *link) fillPartitions(ctx context.Context, groups []consumerGroup) error
 	if len(topics) == 0 {
 		return nil
 	}
-	logs, err := l.reachableLogs(ctx, sortedKeys(topics))
+	logs, counts, err := l.reachableLogs(ctx, sortedKeys(topics))
 	if err != nil {
 		return err
 	}
 	oldest := map[nextRecord]time.Time{}
 	for i := range groups {
+		groups[i].partitions = wholeTopics(groups[i].partitions, counts)
 		for j := range groups[i].partitions {
 			p := &groups[i].partitions[j]
 			if p.measure(logs); p.Lag != nil && *p.Lag > 0 {
-				oldest[nextRecord{p.place(), *p.Committed}] = time.Time{}
+				oldest[p.next()] = time.Time{}
 			}
 		}
 	}
@@ -107,6 +110,23 @@ func partitionsOf(g *consumerGroup, fetched kadm.OffsetResponses) []groupPartiti
 	for _, r := range rows {
 		out = append(out, *r)
 	}
+	return out
+}
+
+// wholeTopics adds the other partitions of the same topics, and sorts.
+func wholeTopics(out []groupPartition, counts map[string]int32) []groupPartition {
+	have := kadm.TopicsSet{}
+	for i, p := range out {
+		have.Add(p.Topic, p.Partition)
+		out[i].exists = p.Partition < counts[p.Topic]
+	}
+	for topic := range have {
+		for p := range counts[topic] {
+			if !have.Lookup(topic, p) {
+				out = append(out, groupPartition{Topic: topic, Partition: p, LeaderEpoch: -1, exists: true})
+			}
+		}
+	}
 	slices.SortFunc(out, func(a, b groupPartition) int { return a.place().compare(b.place()) })
 	return out
 }
@@ -117,10 +137,12 @@ func (p *groupPartition) measure(logs map[topicPartition]partitionLog) {
 		return
 	}
 	p.Start, p.End = &g.start, &g.end
-	if p.Committed != nil {
-		lag := max(0, g.end-*p.Committed)
-		p.Lag = &lag
-	}
+	p.Lag = ptr(max(0, g.end-p.next().offset))
+}
+
+// next is the committed offset of a measured partition, or its log start if there is none.
+func (p *groupPartition) next() nextRecord {
+	return nextRecord{p.place(), *cmp.Or(p.Committed, p.Start)}
 }
 
 func (p *groupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
@@ -129,7 +151,7 @@ func (p *groupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
 	}
 	var seconds float64
 	if *p.Lag > 0 {
-		at := oldest[nextRecord{p.place(), *p.Committed}]
+		at := oldest[p.next()]
 		if at.IsZero() {
 			return
 		}
@@ -138,19 +160,20 @@ func (p *groupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
 	p.TimeLag = &seconds
 }
 
-// reachableLogs is logs without those that nobody leads and topics that are gone.
-func (l *link) reachableLogs(ctx context.Context, topics []string) (map[topicPartition]partitionLog, error) {
+// reachableLogs is logs without those that nobody leads and topics that are gone. It also returns each topic's
+// number of partitions.
+func (l *link) reachableLogs(ctx context.Context, topics []string) (map[topicPartition]partitionLog, map[string]int32, error) {
 	resp, err := l.metadata(ctx, topics)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	out := map[topicPartition]partitionLog{}
+	out, counts := map[topicPartition]partitionLog{}, map[string]int32{}
 	var names []string
 	for _, t := range resp.Topics {
 		if t.Topic == nil || t.ErrorCode != 0 {
 			continue
 		}
-		names = append(names, *t.Topic)
+		names, counts[*t.Topic] = append(names, *t.Topic), int32(len(t.Partitions))
 		for _, p := range t.Partitions {
 			if p.Leader >= 0 {
 				tp := topicPartition{*t.Topic, p.Partition}
@@ -159,9 +182,9 @@ func (l *link) reachableLogs(ctx context.Context, topics []string) (map[topicPar
 		}
 	}
 	if len(names) == 0 {
-		return out, nil
+		return out, counts, nil
 	}
-	starts, _ := l.adm.ListStartOffsets(ctx, names...) // what a broker does not answer is missing
+	starts, _ := overLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return l.adm.ListStartOffsets(ctx, names...) }) // what a broker does not answer is missing
 	ends, _ := l.adm.ListEndOffsets(ctx, names...)
 	for tp, g := range out {
 		start, ok := starts.Lookup(tp.topic, tp.partition)
@@ -173,7 +196,7 @@ func (l *link) reachableLogs(ctx context.Context, topics []string) (map[topicPar
 		g.start, g.end = start.Offset, end.Offset
 		out[tp] = g
 	}
-	return out, nil
+	return out, counts, nil
 }
 
 // nextRecord is the record that a group reads next.

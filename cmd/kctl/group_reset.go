@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,10 +24,13 @@ const targetGrammar = "start, end, OFFSET, @TIME, @-1h, +N or -N (from where it 
 type offsetMove struct {
 	group string
 	topicPartition
-	from   *int64
-	to     int64
-	note   string
-	status string
+	from     *int64
+	to       int64
+	epoch    int32 // leader epoch to commit; -1: unknown
+	metadata string
+	restored bool // from a file: epoch and metadata may change even if the offset does not
+	note     string
+	status   string
 }
 
 func moveColumns() []column[offsetMove] {
@@ -50,8 +52,8 @@ func moveColumns() []column[offsetMove] {
 		}},
 		{key: "records_again", head: "READ AGAIN", right: true, doc: "records that are read a second time", value: func(m offsetMove) any { return max(0, -value(m.delta())) }},
 		{key: "records_skipped", head: "SKIPPED", right: true, doc: "records that are never read", value: func(m offsetMove) any { return max(0, value(m.delta())) }},
-		{key: "note", doc: "what was adjusted, else empty", value: func(m offsetMove) any { return m.note }},
-		{key: "status", doc: "planned, done, unchanged", value: func(m offsetMove) any { return m.status }},
+		{key: "note", doc: "what was adjusted or why it failed, else empty", value: func(m offsetMove) any { return m.note }},
+		{key: "status", doc: "planned, done, unchanged, failed; skipped when an error in another row stopped the command", value: func(m offsetMove) any { return m.status }},
 	}
 }
 
@@ -113,11 +115,50 @@ func (s *session) groupReset(c *cli.Context) ([]offsetMove, error) {
 		return nil, err
 	}
 	defer hangUp()
-	moves, err := l.planReset(ctx, c.Args().First(), c.String("to"), only, c.Bool("allow-new-topics"))
+	r := reset{group: c.Args().First(), target: c.String("to"), only: only, allowNew: c.Bool("allow-new-topics")}
+	if r.copied, err = l.offsetsToCopy(ctx, r); err != nil {
+		return nil, err
+	}
+	moves, err := l.planReset(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	return l.finishMoves(ctx, c.Args().First(), moves, c.Bool("yes"))
+	if len(moves) == 0 {
+		return nil, &failure{status: exitNotFound, text: "no partition of the group is meant"}
+	}
+	return moves, l.finishMoves(ctx, moves, c.Bool("yes"))
+}
+
+// reset is a request to move a group's offsets.
+type reset struct {
+	group, target string
+	copied        map[topicPartition]int64 // from a file or another group; replaces target
+	only          map[string][]int32
+	allowNew      bool // include partitions without an offset
+}
+
+// offsetsToCopy reads the targets group:OTHER and file:FILE. It returns nil for all others.
+func (l *link) offsetsToCopy(ctx context.Context, r reset) (map[topicPartition]int64, error) {
+	switch kind, name, _ := strings.Cut(r.target, ":"); {
+	case kind == "group" && name != "":
+		to, err := l.committed(ctx, name)
+		if err == nil && len(to) == 0 {
+			err = missingGroup(name)
+		}
+		return to, err
+	case kind == "file" && name != "":
+		file, err := l.s.readOffsets(name)
+		if err != nil {
+			return nil, err
+		}
+		rows, err := file.of(r.group)
+		to := map[topicPartition]int64{}
+		for tp, row := range rows {
+			to[tp] = row.Offset
+		}
+		return to, err
+	}
+	return nil, nil
 }
 
 // parseTopicPartitions reads "orders" and "orders:0,2-4"; an empty list of partitions is all.
@@ -140,50 +181,89 @@ func parseTopicPartitions(given []string) (map[string][]int32, error) {
 }
 
 // planReset finds the offsets that a group would get.
-func (l *link) planReset(ctx context.Context, group, target string, only map[string][]int32, allowNew bool) ([]offsetMove, error) {
-	have, err := l.committed(ctx, group)
+func (l *link) planReset(ctx context.Context, r reset) ([]offsetMove, error) {
+	have, err := l.committed(ctx, r.group)
 	if err != nil {
 		return nil, err
 	}
-	logs, err := l.resetLogs(ctx, have, only, allowNew)
+	logs, err := l.resetLogs(ctx, have, r.selection(l.s, have), r.allowNew)
 	if err != nil {
 		return nil, err
 	}
-	to, explicit, err := l.resetTargets(ctx, target, have, logs)
-	if err != nil {
-		return nil, err
+	to, explicit := r.copied, true
+	if to == nil {
+		if to, explicit, err = l.resetTargets(ctx, r.target, have, logs); err != nil {
+			return nil, err
+		}
 	}
 	var moves []offsetMove
 	for _, g := range logs {
-		want, ok := to[g.topicPartition]
-		if !ok {
-			if explicit {
-				continue
-			}
+		if want, ok := to[g.topicPartition]; ok {
+			moves = append(moves, newMove(r.group, g.topicPartition, have, want).within(g))
+		} else if !explicit {
 			return nil, &failure{status: exitCondition, text: fmt.Sprintf("the group has no offset of %s, so there is nothing to count from", g)}
 		}
-		m := offsetMove{group: group, topicPartition: g.topicPartition, to: min(max(want, g.start), g.end)}
-		if o, ok := have[g.topicPartition]; ok {
-			m.from = &o
-		}
-		switch {
-		case want < g.start:
-			m.note = fmt.Sprintf("%d is before the start", want)
-		case want > g.end:
-			m.note = fmt.Sprintf("%d is beyond the end", want)
-		}
-		moves = append(moves, m)
 	}
 	return moves, nil
+}
+
+const leftOutWarning = "left out %d partitions in which the group has no offset; --allow-new-topics includes them"
+
+// selection is --topic, else the partitions of the copied offsets. Empty means the group's topics.
+func (r reset) selection(s *session, have map[topicPartition]int64) map[string][]int32 {
+	if len(r.only) > 0 {
+		return r.only
+	}
+	only, leftOut := map[string][]int32{}, 0
+	for tp := range r.copied {
+		if _, ok := have[tp]; ok || r.allowNew {
+			only[tp.topic] = append(only[tp.topic], tp.partition)
+		} else {
+			leftOut++
+		}
+	}
+	if leftOut > 0 {
+		s.warn(leftOutWarning, leftOut)
+	}
+	return only
+}
+
+func newMove(group string, tp topicPartition, have map[topicPartition]int64, to int64) offsetMove {
+	m := offsetMove{group: group, topicPartition: tp, to: to, epoch: -1, status: "skipped"}
+	if o, ok := have[tp]; ok {
+		m.from = &o
+	}
+	return m
+}
+
+// within limits a move to the offsets that the log has.
+func (m offsetMove) within(g partitionLog) offsetMove {
+	switch {
+	case m.to < g.start:
+		m.to, m.epoch, m.note = g.start, -1, fmt.Sprintf("%d is before the start", m.to)
+	case m.to > g.end:
+		m.to, m.epoch, m.note = g.end, -1, fmt.Sprintf("%d is beyond the end", m.to)
+	}
+	return m
 }
 
 // offsetsOf asks for the offsets of a group as its coordinator has them.
 func (l *link) offsetsOf(ctx context.Context, group string) (fetched kadm.OffsetResponses, err error) {
 	err = patiently(ctx, func() (err error) {
 		fetched, err = l.adm.FetchOffsets(ctx, group)
-		return err
+		return cmp.Or(err, fetchError(fetched))
 	})
 	return fetched, err
+}
+
+// fetchError is the error of a partition whose offset could not be read. A deleted topic simply has no offsets.
+func fetchError(fetched kadm.OffsetResponses) error {
+	for _, o := range fetched.Sorted() {
+		if o.Err != nil && !errors.Is(o.Err, kerr.UnknownTopicOrPartition) && !errors.Is(o.Err, kerr.UnknownTopicID) {
+			return about(topicPartition{o.Topic, o.Partition}.String(), o.Err)
+		}
+	}
+	return nil
 }
 
 // committed is the offsets of a group; a group that does not exist has none.
@@ -234,6 +314,9 @@ func (l *link) resetLogs(ctx context.Context, have map[topicPartition]int64, onl
 		}
 		out = append(out, g)
 	}
+	if len(only) == 0 && len(out) < len(logs) {
+		l.s.warn(leftOutWarning, len(logs)-len(out))
+	}
 	for topic, wanted := range only {
 		for _, p := range wanted {
 			if !slices.ContainsFunc(out, func(g partitionLog) bool { return g.topic == topic && g.partition == p }) {
@@ -246,21 +329,7 @@ func (l *link) resetLogs(ctx context.Context, have map[topicPartition]int64, onl
 
 // resetTargets turns a target into offsets. explicit: it names partitions, and the others stay where they are.
 func (l *link) resetTargets(ctx context.Context, target string, have map[topicPartition]int64, logs []partitionLog) (to map[topicPartition]int64, explicit bool, err error) {
-	kind, rest, _ := strings.Cut(target, ":")
 	switch {
-	case kind == "group" && rest != "":
-		to, err = l.committed(ctx, rest)
-		if err == nil && len(to) == 0 {
-			err = missingGroup(rest)
-		}
-		return to, true, err
-	case kind == "file" && rest != "":
-		rows, err := readOffsets(rest)
-		to = map[topicPartition]int64{}
-		for _, r := range rows {
-			to[topicPartition{r.Topic, r.Partition}] = r.Offset
-		}
-		return to, true, err
 	case target == "current":
 		return have, true, nil
 	case target[0] == '+' || target[0] == '-':
@@ -290,27 +359,54 @@ func shifted(offset, by int64) int64 {
 	return offset + by
 }
 
-// finishMoves commits the moves with yes, else says that nothing was changed.
-func (l *link) finishMoves(ctx context.Context, group string, moves []offsetMove, yes bool) ([]offsetMove, error) {
-	if len(moves) == 0 {
-		return nil, &failure{status: exitNotFound, text: "no partition of the group is meant"}
-	}
-	word := "planned"
-	if yes {
-		word = "done"
-		if err := l.commitMoves(ctx, group, moves); err != nil {
-			return nil, err
-		}
-	} else {
-		l.s.say("dry run: nothing changed; add --yes to apply")
+// finishMoves commits the moves with yes, else says that nothing was changed. It sets their statuses.
+func (l *link) finishMoves(ctx context.Context, moves []offsetMove, yes bool) error {
+	err := l.refuseMembers(ctx, sortedKeys(movesByGroup(moves)))
+	switch {
+	case yes && err != nil:
+		return err
+	case yes:
+		return l.commitMoves(ctx, moves)
+	case err != nil:
+		l.s.warn("%s", err)
 	}
 	for i := range moves {
-		moves[i].status = word
-		if moves[i].from != nil && *moves[i].from == moves[i].to {
-			moves[i].status = "unchanged"
-		}
+		moves[i].succeed("planned")
 	}
-	return moves, nil
+	l.s.say("dry run: nothing changed; add --yes to apply")
+	return nil
+}
+
+func (m *offsetMove) succeed(status string) {
+	if m.status = status; !m.restored && m.from != nil && *m.from == m.to {
+		m.status = "unchanged"
+	}
+}
+
+func movesByGroup(moves []offsetMove) map[string][]*offsetMove {
+	out := map[string][]*offsetMove{}
+	for i, m := range moves {
+		out[m.group] = append(out[m.group], &moves[i])
+	}
+	return out
+}
+
+// refuseMembers finds active groups before any group is changed.
+func (l *link) refuseMembers(ctx context.Context, groups []string) error {
+	described, _ := l.adm.DescribeGroups(ctx, groups...) // the commit reports a group that cannot be reached
+	return each(groups, func(group string) error {
+		if len(described[group].Members) > 0 {
+			return hasMembers(group, nil)
+		}
+		return nil
+	})
+}
+
+func hasMembers(group string, cause error) error {
+	return &failure{
+		status: exitCondition, text: "group " + group + " has members, so its offsets cannot be changed", err: cause,
+		advice: "stop its consumers first; `kctl group members " + group + "` lists them, `kctl group wait " + group + " --state Empty` waits",
+	}
 }
 
 // patiently does something again while no coordinator is up yet: the first group of a cluster waits for its topic.
@@ -321,185 +417,32 @@ func patiently(ctx context.Context, do func() error) error {
 	return again{passes: starting, pause: 50 * time.Millisecond}.ask(ctx, do)
 }
 
-func (l *link) commitMoves(ctx context.Context, group string, moves []offsetMove) error {
+func (l *link) commitMoves(ctx context.Context, moves []offsetMove) error {
+	byGroup := movesByGroup(moves)
+	return each(sortedKeys(byGroup), func(group string) error { return l.commitGroup(ctx, group, byGroup[group]) })
+}
+
+// commitGroup commits without being a member, which a coordinator allows while the group has none. Each move gets its
+// status from the answer.
+func (l *link) commitGroup(ctx context.Context, group string, moves []*offsetMove) error {
 	offsets := kadm.Offsets{}
 	for _, m := range moves {
-		offsets.Add(kadm.Offset{Topic: m.topic, Partition: m.partition, At: m.to, LeaderEpoch: -1})
+		offsets.Add(kadm.Offset{Topic: m.topic, Partition: m.partition, At: m.to, LeaderEpoch: m.epoch, Metadata: m.metadata})
 	}
-	return l.commitOffsets(ctx, group, offsets)
-}
-
-// commitOffsets commits as no member, which a coordinator allows while the group has none.
-func (l *link) commitOffsets(ctx context.Context, group string, offsets kadm.Offsets) error {
-	err := patiently(ctx, func() error {
-		resp, err := l.adm.CommitOffsets(ctx, group, offsets)
-		if err == nil {
-			err = resp.Error()
-		}
-		return err
+	var resp kadm.OffsetResponses
+	err := patiently(ctx, func() (err error) {
+		resp, err = l.adm.CommitOffsets(ctx, group, offsets)
+		return cmp.Or(err, resp.Error())
 	})
-	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.StaleMemberEpoch) {
-		return &failure{
-			status: exitCondition, text: "group " + group + " has members, which go on from where they are", err: err,
-			advice: "stop its consumers first; `kctl group members " + group + "` lists them, `kctl group wait " + group + " --state Empty` waits",
+	for _, m := range moves {
+		m.succeed("done")
+		r, ok := resp.Lookup(m.topic, m.partition)
+		if own := itemError(ok, r.Err, err); own != nil {
+			m.status, m.note, err = "failed", errorText(own), cmp.Or(err, own)
 		}
+	}
+	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.StaleMemberEpoch) {
+		return hasMembers(group, err)
 	}
 	return about("group "+group, err)
-}
-
-func groupExportCommand(s *session) *cli.Command {
-	return &cli.Command{
-		Name:      "export",
-		Usage:     "write the offsets of groups, to be read by import",
-		ArgsUsage: "GROUP...",
-		Description: describe("A line of json for each partition unless -o says otherwise; -o csv writes what Kafka's kafka-consumer-groups --from-file reads.",
-			"kctl group export billing > offsets.jsonl",
-			"kctl group export billing -o csv --no-headers"),
-		Flags: flagSet(nil, outputFlags(), clientFlags()),
-		Action: func(c *cli.Context) error {
-			if c.String("output") == "" {
-				if err := c.Set("output", "jsonl"); err != nil {
-					return err
-				}
-			}
-			return listing(s, offsetColumns(), s.groupExport)(c)
-		},
-	}
-}
-
-// savedOffset is a line of an export.
-type savedOffset struct {
-	Group       string `json:"group"`
-	Topic       string `json:"topic"`
-	Partition   int32  `json:"partition"`
-	Offset      int64  `json:"offset"`
-	LeaderEpoch int32  `json:"leader_epoch"`
-	Metadata    string `json:"metadata"`
-}
-
-func offsetColumns() []column[savedOffset] {
-	return []column[savedOffset]{
-		{key: "group", doc: "the group", value: func(o savedOffset) any { return o.Group }},
-		{key: "topic", doc: "the topic", value: func(o savedOffset) any { return o.Topic }},
-		{key: "partition", head: "P", right: true, doc: "the partition", value: func(o savedOffset) any { return o.Partition }},
-		{key: "offset", right: true, doc: "the offset that is read next", value: func(o savedOffset) any { return o.Offset }},
-		{key: "leader_epoch", wide: true, right: true, doc: "leader epoch of the record before it, -1 unknown", value: func(o savedOffset) any { return o.LeaderEpoch }},
-		{key: "metadata", doc: "what the consumer stored with it", value: func(o savedOffset) any { return o.Metadata }},
-	}
-}
-
-func (s *session) groupExport(c *cli.Context) ([]savedOffset, error) {
-	if err := needArgs(c, 1, -1, "group"); err != nil {
-		return nil, err
-	}
-	l, ctx, hangUp, err := s.reach(c)
-	if err != nil {
-		return nil, err
-	}
-	defer hangUp()
-	var out []savedOffset
-	err = each(c.Args().Slice(), func(group string) error {
-		fetched, err := l.offsetsOf(ctx, group)
-		if err != nil {
-			return about("group "+group, err)
-		}
-		n := len(out)
-		for _, o := range fetched.Sorted() {
-			if o.Err == nil && o.At >= 0 {
-				out = append(out, savedOffset{group, o.Topic, o.Partition, o.At, o.LeaderEpoch, o.Metadata})
-			}
-		}
-		if len(out) == n {
-			return &failure{status: exitNotFound, text: "group " + group + " has no offsets"}
-		}
-		return nil
-	})
-	return out, err
-}
-
-func groupImportCommand(s *session) *cli.Command {
-	return &cli.Command{
-		Name:      "import",
-		Usage:     "give groups the offsets of an export; a dry run unless --yes is given",
-		ArgsUsage: "[GROUP]",
-		Description: describe("Reads lines of json as export writes them, or Kafka's csv (topic,partition,offset or group,topic,partition,offset). With GROUP, all offsets are that group's. "+
-			"Groups must have no members.",
-			"kctl group import --file offsets.jsonl",
-			"kctl group import billing-copy --file offsets.jsonl --yes"),
-		Flags: flagSet([]cli.Flag{
-			&cli.StringFlag{Name: "file", Usage: "read `FILE` instead of stdin (- is stdin)"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "say what would happen, change nothing (the default)"},
-		}, outputFlags(), clientFlags()),
-		Action: listing(s, slices.Concat([]column[offsetMove]{
-			{key: "group", doc: "the group", value: func(m offsetMove) any { return m.group }},
-		}, moveColumns()), s.groupImport),
-	}
-}
-
-func (s *session) groupImport(c *cli.Context) ([]offsetMove, error) {
-	if err := cmp.Or(needArgs(c, 0, 1, "group"), checkDryRun(c)); err != nil {
-		return nil, err
-	}
-	rows, err := s.offsetsFrom(c.String("file"))
-	if err != nil {
-		return nil, err
-	}
-	if len(rows) == 0 {
-		return nil, usage("the input has no offsets")
-	}
-	byGroup := map[string][]savedOffset{}
-	for _, r := range rows {
-		r.Group = first(c.Args().First(), r.Group)
-		if r.Group == "" {
-			return nil, usage("the input names no group: give one")
-		}
-		byGroup[r.Group] = append(byGroup[r.Group], r)
-	}
-	l, ctx, hangUp, err := s.reach(c)
-	if err != nil {
-		return nil, err
-	}
-	defer hangUp()
-	var out []offsetMove
-	err = each(sortedKeys(byGroup), func(group string) error {
-		have, err := l.committed(ctx, group)
-		if err != nil {
-			return err
-		}
-		offsets := kadm.Offsets{}
-		for _, r := range byGroup[group] {
-			m := offsetMove{group: group, topicPartition: topicPartition{r.Topic, r.Partition}, to: r.Offset, status: status(!c.Bool("yes"))}
-			if o, ok := have[m.topicPartition]; ok {
-				m.from = &o
-			}
-			offsets.Add(kadm.Offset{Topic: r.Topic, Partition: r.Partition, At: r.Offset, LeaderEpoch: r.LeaderEpoch, Metadata: r.Metadata})
-			out = append(out, m)
-		}
-		if !c.Bool("yes") {
-			return nil
-		}
-		return l.commitOffsets(ctx, group, offsets)
-	})
-	if !c.Bool("yes") {
-		s.say("dry run: nothing changed; add --yes to apply")
-	}
-	return out, err
-}
-
-// offsetsFrom reads saved offsets from a file or stdin.
-func (s *session) offsetsFrom(file string) ([]savedOffset, error) {
-	if file == "" || file == "-" {
-		return parseOffsets(s.in)
-	}
-	return readOffsets(file)
-}
-
-func readOffsets(file string) ([]savedOffset, error) {
-	f, err := os.Open(file)
-	if err != nil {
-		return nil, usage("%s", err)
-	}
-	defer f.Close()
-	return parseOffsets(f)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -29,47 +30,47 @@ func (s *session) help(tree []*cli.Command, inv invocation) (done bool, err erro
 	leaf := inv.leaf()
 	switch {
 	case leaf == nil:
-		writeTree(s.out, tree)
+		writeTree(s.out, tree, s.width())
 		return true, s.flush()
 	case inv.help:
-		writeCommand(s.out, inv.names(), leaf)
+		writeCommand(s.out, inv.names(), leaf, s.width())
 		return true, s.flush()
 	case len(leaf.Subcommands) > 0:
-		writeCommand(s.errw, inv.names(), leaf)
+		writeCommand(s.errw, inv.names(), leaf, s.width())
 		return true, usage("%s what?", strings.Join(inv.names(), " "))
 	}
 	return false, nil
 }
 
-func writeTree(w io.Writer, tree []*cli.Command) {
-	fmt.Fprint(w, "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\nUsage: kctl COMMAND [FLAGS] [ARGUMENTS], in any order\n\nCommands:\n")
+func writeTree(w io.Writer, tree []*cli.Command, width int) {
+	fmt.Fprint(w, wrap("", "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\nUsage: kctl COMMAND [FLAGS] [ARGUMENTS], in any order\n\nCommands:\n", width))
 	var lines [][]string
 	for _, c := range tree {
 		if !c.Hidden {
 			lines = append(lines, []string{"  " + c.Name, c.Usage})
 		}
 	}
-	writeLines(w, lines, nil)
-	fmt.Fprint(w, "\nkctl help COMMAND shows flags and examples. `kctl explain error 3` explains what a broker answered.\n"+
-		"Where: -b HOST:PORT, else KCTL_BOOTSTRAP_SERVER, else localhost:9092.\n")
+	writeTerms(w, lines, width)
+	fmt.Fprint(w, wrap("", "\nkctl help COMMAND shows flags and examples. `kctl explain error 3` explains what a broker answered.\n"+
+		"Where: -b HOST:PORT, else KCTL_BOOTSTRAP_SERVER, else localhost:9092.\n", width))
 }
 
-func writeCommand(w io.Writer, path []string, c *cli.Command) {
+func writeCommand(w io.Writer, path []string, c *cli.Command, width int) {
 	name := "kctl " + strings.Join(path, " ")
-	fmt.Fprintf(w, "%s: %s\n\n", name, c.Usage)
+	fmt.Fprintf(w, "%s\n\n", wrap("", name+": "+c.Usage, width))
 	if len(c.Subcommands) > 0 {
 		fmt.Fprintf(w, "Usage: %s COMMAND\n\nCommands:\n", name)
 		var lines [][]string
 		for _, sub := range c.Subcommands {
 			lines = append(lines, []string{"  " + sub.Name, sub.Usage})
 		}
-		writeLines(w, lines, nil)
+		writeTerms(w, lines, width)
 		return
 	}
-	fmt.Fprintf(w, "Usage: %s\n", usageLine(name, c))
+	fmt.Fprintln(w, wrap("Usage: ", usageLine(name, c), width))
 	text, examples := splitDescription(c)
 	if text != "" {
-		fmt.Fprintf(w, "\n%s\n", text)
+		fmt.Fprintf(w, "\n%s\n", wrap("", text, width))
 	}
 	for _, g := range flagGroups(c) {
 		fmt.Fprintf(w, "\n%s:\n", g.title)
@@ -77,14 +78,50 @@ func writeCommand(w io.Writer, path []string, c *cli.Command) {
 		for _, f := range g.flags {
 			lines = append(lines, []string{"  " + flagSpelling(f), flagUsage(f)})
 		}
-		writeLines(w, lines, nil)
+		writeTerms(w, lines, width)
 	}
 	if len(examples) > 0 {
 		fmt.Fprintf(w, "\n%s\n", examplesHeading)
 		for _, e := range examples {
-			fmt.Fprintf(w, "  %s\n", e)
+			fmt.Fprintln(w, wrapExample(e, width))
 		}
 	}
+}
+
+// writeTerms writes pairs of a term and its wrapped description. A long term gets a line of its own.
+func writeTerms(w io.Writer, pairs [][]string, width int) {
+	margin := 6
+	for _, p := range pairs {
+		if n := len(p[0]) + 2; n <= width*2/5 {
+			margin = max(margin, n)
+		}
+	}
+	for _, p := range pairs {
+		term := p[0]
+		if len(term)+2 > margin {
+			fmt.Fprintln(w, term)
+			term = ""
+		}
+		fmt.Fprintln(w, wrap(fmt.Sprintf("%-*s", margin, term), p[1], width))
+	}
+}
+
+// shellUnit is a word of the shell, quotes included, together with the flag in front of it.
+var shellUnit = regexp.MustCompile(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
+
+// wrapExample breaks a command line with backslashes, so that it can be pasted into a shell as printed.
+func wrapExample(example string, width int) string {
+	if len(example)+2 <= width {
+		return "  " + example
+	}
+	done, line := "", " "
+	for i, unit := range shellUnit.FindAllString(example, -1) {
+		if i > 0 && len(line)+len(unit)+3 > width {
+			done, line = done+line+" \\\n", "     "
+		}
+		line += " " + unit
+	}
+	return done + line
 }
 
 func usageLine(name string, c *cli.Command) string {

@@ -9,6 +9,7 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
@@ -64,7 +65,10 @@ func run(ctx context.Context, s *session, argv []string) error {
 	if a := s.aliasOf(argv); a != nil {
 		return a.execute(ctx, s, argv[1:])
 	}
-	inv, err := normalise(tree, argv)
+	inv, err := normalise(tree, expandShortForms(argv))
+	if err == nil {
+		err = inv.refuseUnused()
+	}
 	if err != nil && len(inv.path) > 0 && inv.path[0].Name == "check" {
 		return unknown(err)
 	}
@@ -74,6 +78,9 @@ func run(ctx context.Context, s *session, argv []string) error {
 	s.colour(inv)
 	if done, err := s.help(tree, inv); done {
 		return err
+	}
+	if name := inv.leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
+		return usage("write %s first, then its options", name)
 	}
 	app := &cli.App{
 		Name:                      "kctl",

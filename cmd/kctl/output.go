@@ -331,7 +331,7 @@ func tableCell[T any](c column[T], r T) string {
 	if s == "" {
 		return "-"
 	}
-	return s
+	return printable(s)
 }
 
 func (c column[T]) heading() string {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -37,6 +36,12 @@ type partitionRow struct {
 }
 
 func (p partitionRow) preferred() bool { return len(p.replicas) > 0 && p.leader == p.replicas[0] }
+
+func (p partitionRow) moving() bool { return len(p.adding)+len(p.removing) > 0 }
+
+// origin and target are the replicas before and after a running reassignment, during which replicas holds both.
+func (p partitionRow) origin() []int32 { return without(p.replicas, p.adding) }
+func (p partitionRow) target() []int32 { return without(p.replicas, p.removing) }
 
 func partitionListColumns() []column[partitionRow] {
 	list := func(get func(partitionRow) []int32) (func(partitionRow) any, func(partitionRow) string) {
@@ -90,36 +95,74 @@ func partitionListCommand(s *session) *cli.Command {
 				return nil, err
 			}
 			defer hangUp()
-			rows, err := l.partitionRows(ctx, c.Args().Slice(), c.Bool("internal"))
+			rows, err := l.listedPartitions(ctx, c)
 			return slices.DeleteFunc(rows, func(p partitionRow) bool {
 				return c.Bool("leaderless") && p.leader >= 0 || c.Bool("under-replicated") && len(p.isr) >= len(p.replicas) ||
-					c.Bool("not-preferred") && p.preferred() || c.Bool("moving") && len(p.adding)+len(p.removing) == 0
+					c.Bool("not-preferred") && p.preferred() || c.Bool("moving") && !p.moving()
 			}), err
 		}),
 	}
 }
 
-// partitionRows lists the partitions of topics, all when none are named, with the reassignments that run.
-func (l *link) partitionRows(ctx context.Context, names []string, internal bool) ([]partitionRow, error) {
-	topics, err := l.topics(ctx, names, "", internal || len(names) > 0)
+// listedPartitions needs the reassignments only for --moving, so that the list works without a controller.
+func (l *link) listedPartitions(ctx context.Context, c *cli.Context) ([]partitionRow, error) {
+	if c.Bool("moving") {
+		return l.partitionRows(ctx, c.Args().Slice(), c.Bool("internal"))
+	}
+	topics, err := l.topics(ctx, c.Args().Slice(), "", c.Bool("internal"))
 	if err != nil {
 		return nil, err
 	}
+	return withMoves(partitionsIn(topics), l.knownReassignments(ctx)), nil
+}
+
+// partitionRows lists the partitions of topics, all when none are named, with the reassignments that run. It asks for those
+// first: in the other order, a move that ends in between would leave its old and new replicas looking permanent.
+func (l *link) partitionRows(ctx context.Context, names []string, internal bool) ([]partitionRow, error) {
 	moving, err := l.reassignments(ctx)
-	if err != nil && !errors.Is(err, kerr.UnsupportedVersion) {
+	if err != nil {
 		return nil, err
 	}
+	topics, err := l.topics(ctx, names, "", internal)
+	return withMoves(partitionsIn(topics), moving), err
+}
+
+func partitionsIn(topics []kmsg.MetadataResponseTopic) []partitionRow {
 	var rows []partitionRow
 	for _, t := range topics {
 		for _, p := range t.Partitions {
-			r := partitionRow{topicPartition: topicPartition{*t.Topic, p.Partition}, leader: p.Leader, epoch: p.LeaderEpoch, replicas: p.Replicas, isr: p.ISR}
-			if m, ok := moving[r.topicPartition]; ok {
-				r.replicas, r.adding, r.removing = m.Replicas, m.AddingReplicas, m.RemovingReplicas
-			}
-			rows = append(rows, r)
+			rows = append(rows, partitionRow{topicPartition: topicPartition{*t.Topic, p.Partition}, leader: p.Leader, epoch: p.LeaderEpoch, replicas: p.Replicas, isr: p.ISR})
 		}
 	}
-	return rows, nil
+	return rows
+}
+
+func withMoves(rows []partitionRow, moving map[topicPartition]kadm.ListPartitionReassignmentsResponse) []partitionRow {
+	for i := range rows {
+		if m, ok := moving[rows[i].topicPartition]; ok {
+			rows[i].replicas, rows[i].adding, rows[i].removing = m.Replicas, m.AddingReplicas, m.RemovingReplicas
+		}
+	}
+	return rows
+}
+
+func rowsByPlace(rows []partitionRow) map[topicPartition]partitionRow {
+	out := make(map[topicPartition]partitionRow, len(rows))
+	for _, r := range rows {
+		out[r.topicPartition] = r
+	}
+	return out
+}
+
+// knownReassignments is reassignments for commands that can do without them: a failure is only a warning.
+func (l *link) knownReassignments(ctx context.Context) map[topicPartition]kadm.ListPartitionReassignmentsResponse {
+	ctx, cancel := context.WithTimeout(ctx, min(l.timeout/2, failoverPatience))
+	defer cancel()
+	moving, err := l.reassignments(ctx)
+	if err != nil {
+		l.s.warn("running moves are not shown: %s", errorText(err))
+	}
+	return moving
 }
 
 // reassignments lists the running reassignments of all topics. It sends the request itself, because kadm takes an empty
@@ -200,13 +243,23 @@ func (s *session) partitionElect(c *cli.Context) ([]electionRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	chosen = slices.DeleteFunc(chosen, func(p partitionRow) bool {
-		return len(only) == 0 && (how == kadm.ElectPreferredReplica && p.preferred() || how == kadm.ElectLiveReplica && p.leader >= 0)
-	})
+	needless := func(p partitionRow) bool {
+		return how == kadm.ElectPreferredReplica && p.preferred() || how == kadm.ElectLiveReplica && p.leader >= 0
+	}
+	if len(only) == 0 {
+		chosen = slices.DeleteFunc(chosen, needless)
+	}
+	if len(chosen) == 0 {
+		s.say("no partition needs an election")
+	}
 	if c.Bool("dry-run") || len(chosen) == 0 {
 		var out []electionRow
 		for _, p := range chosen {
-			out = append(out, electionRow{topicPartition: p.topicPartition, kind: kind, status: "planned"})
+			row := electionRow{topicPartition: p.topicPartition, kind: kind, status: "planned"}
+			if needless(p) {
+				row.status = "unchanged"
+			}
+			out = append(out, row)
 		}
 		return out, nil
 	}
@@ -219,6 +272,8 @@ func (s *session) partitionElect(c *cli.Context) ([]electionRow, error) {
 			return nil, err
 		}
 	}
+	ctx, cancel := l.limited(c) // the time to answer the question does not count
+	defer cancel()
 	return l.elect(ctx, how, kind, chosen)
 }
 
@@ -227,33 +282,54 @@ func (l *link) elect(ctx context.Context, how kadm.ElectLeadersHow, kind string,
 	for _, p := range chosen {
 		set.Add(p.topic, p.partition)
 	}
-	resp, err := l.adm.ElectLeaders(ctx, how, set)
+	results, err := l.electLeaders(ctx, how, set)
 	if err != nil {
 		return nil, err
 	}
 	var out []electionRow
-	var failed error
-	for _, p := range chosen {
+	err = each(chosen, func(p partitionRow) error {
 		row := electionRow{topicPartition: p.topicPartition, kind: kind, status: "done"}
-		r, ok := resp[p.topic][p.partition]
+		err := results[p.topicPartition]
 		switch {
-		case ok && errors.Is(r.Err, kerr.ElectionNotNeeded):
-			row.status = "unchanged"
-		case ok && r.Err != nil:
-			row.status, row.message = "failed", cmp.Or(r.ErrMessage, errorText(r.Err))
-			failed = cmp.Or(failed, about(fmt.Sprintf("%s-%d", p.topic, p.partition), r.Err))
+		case errors.Is(err, kerr.ElectionNotNeeded):
+			row.status, err = "unchanged", nil
+		case err != nil:
+			row.status, row.message = "failed", errorText(err)
 		}
 		out = append(out, row)
+		return about(p.String(), err)
+	})
+	return out, err
+}
+
+// electLeaders returns the outcome for each partition; an empty set means all. kadm would drop a refusal of the whole request.
+func (l *link) electLeaders(ctx context.Context, how kadm.ElectLeadersHow, set kadm.TopicsSet) (map[topicPartition]error, error) {
+	req := kmsg.NewPtrElectLeadersRequest()
+	req.ElectionType = int8(how)
+	for _, t := range set.Sorted() {
+		req.Topics = append(req.Topics, kmsg.ElectLeadersRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}
-	return out, failed
+	resp, err := req.RequestWith(ctx, l.cl)
+	if err != nil {
+		return nil, err
+	}
+	results := map[topicPartition]error{}
+	set.Each(func(topic string, p int32) { results[topicPartition{topic, p}] = errNoAnswer })
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			results[topicPartition{t.Topic, p.Partition}] = kafkaError(p.ErrorCode, p.ErrorMessage)
+		}
+	}
+	return results, kafkaError(resp.ErrorCode, nil)
 }
 
 // chosenPartitions are the partitions of a selection, all of them when it is empty.
 func (l *link) chosenPartitions(ctx context.Context, only map[string][]int32) ([]partitionRow, error) {
-	rows, err := l.partitionRows(ctx, sortedKeys(only), true)
+	topics, err := l.topics(ctx, sortedKeys(only), "", true)
 	if err != nil {
 		return nil, err
 	}
+	rows := partitionsIn(topics)
 	for topic, wanted := range only {
 		for _, w := range wanted {
 			if !slices.ContainsFunc(rows, func(p partitionRow) bool { return p.topic == topic && p.partition == w }) {
@@ -285,39 +361,4 @@ func (l *link) brokerPlaces(ctx context.Context) ([]brokerPlace, error) {
 	}
 	slices.SortFunc(out, func(a, b brokerPlace) int { return cmp.Compare(a.id, b.id) })
 	return out, nil
-}
-
-// waitForMoves waits until no reassignment of the partitions runs any more.
-func (l *link) waitForMoves(ctx context.Context, moves []replicaMove) error {
-	said := time.Now()
-	for {
-		running, err := l.reassignments(ctx)
-		if err != nil {
-			return err
-		}
-		left := 0
-		for _, m := range moves {
-			if _, ok := running[m.topicPartition]; ok {
-				left++
-			}
-		}
-		if left == 0 {
-			return nil
-		}
-		if time.Since(said) > 10*time.Second {
-			said = time.Now()
-			l.s.say("%d of %d partitions still move", left, len(moves))
-		}
-		select {
-		case <-ctx.Done():
-			if errors.Is(ctx.Err(), context.Canceled) {
-				return ctx.Err()
-			}
-			return &failure{
-				status: exitTimeout, text: fmt.Sprintf("%d partitions still move after %s, and go on moving", left, l.timeout),
-				advice: "`kctl partition reassign --status` shows them",
-			}
-		case <-time.After(200 * time.Millisecond):
-		}
-	}
 }

@@ -3,16 +3,11 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 )
 
@@ -26,7 +21,7 @@ func replicaMoveColumns() []column[replicaMove] {
 		{key: "from", doc: "replicas before, the preferred leader first", value: func(m replicaMove) any { return notNull(m.from) }, text: func(m replicaMove) string { return joinInts(m.from) }},
 		{key: "to", doc: "replicas after", value: func(m replicaMove) any { return notNull(m.to) }, text: func(m replicaMove) string { return joinInts(m.to) }},
 		{key: "copied_to", doc: "brokers that must copy the partition", value: func(m replicaMove) any { return notNull(m.moved()) }, text: func(m replicaMove) string { return joinInts(m.moved()) }},
-		{key: "status", doc: "planned, started, done, running, cancelled", value: func(m replicaMove) any { return m.status }},
+		{key: "status", doc: "planned, started, done, running, cancelled, failed", value: func(m replicaMove) any { return m.status }},
 	}
 }
 
@@ -45,7 +40,7 @@ func partitionReassignCommand(s *session) *cli.Command {
 		Usage:     "move partitions to other brokers, or change how many replicas they have; a dry run unless --yes is given",
 		ArgsUsage: "TOPIC[:P,P]... | --all | --file FILE | --status [TOPIC[:P,P]...] | --cancel [TOPIC[:P,P]...]",
 		Description: describe("Replicas stay where they are if they may; missing ones go to the brokers with the fewest replicas, in different racks if there are any.",
-			"kctl partition reassign orders --to 2,3,4",
+			"kctl partition reassign orders --to 2,3 -r 2",
 			"kctl partition reassign orders payments -r 3 --yes --wait",
 			"kctl partition reassign --all --away-from 3 --yes",
 			"kctl partition reassign --status"),
@@ -102,26 +97,33 @@ func (s *session) partitionReassign(c *cli.Context) ([]replicaMove, error) {
 		return nil, err
 	}
 	defer hangUp()
-	switch {
-	case c.Bool("status") || c.Bool("cancel"):
-		moves, err := l.runningMoves(ctx, only)
-		if err != nil || c.Bool("status") || len(moves) == 0 {
-			return moves, err
-		}
-		if !c.Bool("yes") {
-			s.say("dry run: nothing changed; add --yes to cancel these")
-			return moves, nil
-		}
-		for i := range moves {
-			moves[i].to, moves[i].status = nil, "cancelled"
-		}
-		return moves, l.alterReplicas(ctx, moves)
+	if c.Bool("status") || c.Bool("cancel") {
+		return l.showOrCancel(ctx, c, only)
 	}
 	moves, err := l.planReassign(ctx, c, only)
 	if err != nil {
 		return nil, err
 	}
 	return l.carryOut(ctx, c, moves)
+}
+
+func (l *link) showOrCancel(ctx context.Context, c *cli.Context, only map[string][]int32) ([]replicaMove, error) {
+	if _, err := l.chosenPartitions(ctx, only); err != nil { // a mistyped name must not read as "nothing is moving"
+		return nil, err
+	}
+	moves, err := l.runningMoves(ctx, only)
+	switch {
+	case err != nil:
+	case len(moves) == 0:
+		l.s.say("no reassignment is running")
+	case c.Bool("cancel") && c.Bool("yes"):
+		err = l.cancelMoves(ctx, moves)
+	case c.Bool("cancel"):
+		l.s.say("dry run: nothing changed; add --yes to cancel these")
+	case c.Bool("wait"):
+		err = l.waitForMoves(ctx, moves)
+	}
+	return moves, err
 }
 
 // runningMoves are the reassignments that run, of the partitions in only unless that is empty.
@@ -135,16 +137,7 @@ func (l *link) runningMoves(ctx context.Context, only map[string][]int32) ([]rep
 		if wanted, named := only[tp.topic]; len(only) > 0 && (!named || len(wanted) > 0 && !slices.Contains(wanted, tp.partition)) {
 			continue
 		}
-		m := replicaMove{topicPartition: tp, status: "running"}
-		for _, b := range r.Replicas {
-			if !slices.Contains(r.AddingReplicas, b) {
-				m.from = append(m.from, b)
-			}
-			if !slices.Contains(r.RemovingReplicas, b) {
-				m.to = append(m.to, b)
-			}
-		}
-		out = append(out, m)
+		out = append(out, replicaMove{tp, without(r.Replicas, r.AddingReplicas), without(r.Replicas, r.RemovingReplicas), "running"})
 	}
 	slices.SortFunc(out, func(a, b replicaMove) int { return a.compare(b.topicPartition) })
 	return out, nil
@@ -152,14 +145,7 @@ func (l *link) runningMoves(ctx context.Context, only map[string][]int32) ([]rep
 
 func (l *link) planReassign(ctx context.Context, c *cli.Context, only map[string][]int32) ([]replicaMove, error) {
 	if file := c.String("file"); file != "" {
-		wanted, err := readReassignment(file)
-		if err != nil {
-			return nil, err
-		}
-		if len(wanted.dirs) > 0 {
-			return nil, usage("%s chooses log directories, which kctl kafka-reassign-partitions --execute moves replicas to", file)
-		}
-		return l.movesTo(ctx, wanted.replicas)
+		return l.movesOfFile(ctx, file)
 	}
 	to, err := parsePartitions(c.String("to"))
 	if err != nil {
@@ -186,97 +172,68 @@ func (l *link) planReassign(ctx context.Context, c *cli.Context, only map[string
 	if err != nil {
 		return nil, err
 	}
-	return planMoves(newPlanner(brokers, all), chosen, allowed, c.Int("replication-factor"))
+	current := rowsByPlace(all)
+	for i, r := range chosen {
+		if now, ok := current[r.topicPartition]; ok {
+			chosen[i] = now
+		}
+	}
+	return planMoves(newPlanner(brokers, afterMoves(all)), chosen, allowed, c.Int("replication-factor"))
 }
 
 // planMoves places each partition; size 0 keeps the number of replicas.
 func planMoves(p *planner, chosen []partitionRow, allowed func(int32) bool, size int) ([]replicaMove, error) {
 	var moves []replicaMove
 	for _, r := range chosen {
-		want := cmp.Or(size, len(r.replicas))
-		to := p.place(r, allowed, want)
+		want := cmp.Or(size, len(r.target()))
+		to := p.place(partitionRow{replicas: r.target()}, allowed, want)
 		if len(to) < want {
 			return nil, &failure{
 				status: exitCondition, text: fmt.Sprintf("%s-%d: %d replicas do not fit on %d brokers", r.topic, r.partition, want, len(to)),
 				advice: "allow more brokers, or fewer replicas with -r",
 			}
 		}
-		if !slices.Equal(to, r.replicas) {
-			moves = append(moves, replicaMove{topicPartition: r.topicPartition, from: r.replicas, to: to})
-		}
+		moves = appendMove(moves, r, to)
 	}
 	return moves, nil
 }
 
-// movesTo compares wanted replicas with those there are.
-func (l *link) movesTo(ctx context.Context, wanted map[topicPartition][]int32) ([]replicaMove, error) {
-	topics := map[string][]int32{}
-	for tp := range wanted {
-		topics[tp.topic] = append(topics[tp.topic], tp.partition)
+// afterMoves returns the partitions as they will be when the running reassignments are complete. Plans start from there.
+func afterMoves(rows []partitionRow) []partitionRow {
+	out := make([]partitionRow, len(rows))
+	for i, r := range rows {
+		out[i] = partitionRow{topicPartition: r.topicPartition, replicas: r.target()}
 	}
-	rows, err := l.chosenPartitions(ctx, topics)
-	if err != nil {
+	return out
+}
+
+// appendMove adds a move unless the partition is already there. One that is still on its way is added, so that a repeated
+// command waits for it.
+func appendMove(moves []replicaMove, r partitionRow, to []int32) []replicaMove {
+	if !r.moving() && slices.Equal(to, r.replicas) {
+		return moves
+	}
+	return append(moves, replicaMove{r.topicPartition, r.origin(), to, "planned"})
+}
+
+func (l *link) movesOfFile(ctx context.Context, file string) ([]replicaMove, error) {
+	var f reassignmentFile
+	if err := readJSONFile(l.s, file, &f); err != nil {
 		return nil, err
+	}
+	plan := f.plan()
+	rows, err := l.checkPlan(ctx, plan)
+	if err != nil {
+		return nil, about(inputName(file), err)
+	}
+	if len(plan.dirs) > 0 {
+		return nil, usage("%s chooses log directories, which kctl kafka-reassign-partitions --execute moves replicas to", file)
 	}
 	var moves []replicaMove
 	for _, r := range rows {
-		if to := wanted[r.topicPartition]; !slices.Equal(to, r.replicas) {
-			moves = append(moves, replicaMove{topicPartition: r.topicPartition, from: r.replicas, to: to})
-		}
+		moves = appendMove(moves, r, plan.replicas[r.topicPartition])
 	}
 	return moves, nil
-}
-
-// reassignmentFile is Kafka's format.
-type reassignmentFile struct {
-	Version    int                     `json:"version"`
-	Partitions []reassignmentPartition `json:"partitions"`
-}
-
-type reassignmentPartition struct {
-	Topic     string   `json:"topic"`
-	Partition int32    `json:"partition"`
-	Replicas  []int32  `json:"replicas"`
-	LogDirs   []string `json:"log_dirs,omitempty"`
-}
-
-// reassignment is what such a file asks for. A replica that is not in dirs may lie in any directory of its broker.
-type reassignment struct {
-	replicas map[topicPartition][]int32
-	dirs     map[replicaPlace]string
-}
-
-func readReassignment(file string) (reassignment, error) {
-	out := reassignment{map[topicPartition][]int32{}, map[replicaPlace]string{}}
-	b, err := os.ReadFile(file)
-	if err != nil {
-		return out, usage("%s", err)
-	}
-	var f reassignmentFile
-	if err := json.Unmarshal(b, &f); err != nil {
-		return out, usage("%s: %s", file, err)
-	}
-	for _, p := range f.Partitions {
-		tp := topicPartition{p.Topic, p.Partition}
-		switch _, twice := out.replicas[tp]; {
-		case p.Topic == "" || len(p.Replicas) == 0:
-			return out, usage("%s: a partition needs topic, partition and replicas", file)
-		case twice:
-			return out, usage("%s: %s-%d is there twice", file, p.Topic, p.Partition)
-		case len(p.LogDirs) > 0 && len(p.LogDirs) != len(p.Replicas):
-			return out, usage("%s: %s-%d has %d replicas and %d log_dirs", file, p.Topic, p.Partition, len(p.Replicas), len(p.LogDirs))
-		}
-		out.replicas[tp] = p.Replicas
-		for i, dir := range p.LogDirs {
-			if dir != "any" {
-				out.dirs[replicaPlace{tp, p.Replicas[i]}] = dir
-			}
-		}
-	}
-	if len(out.replicas) == 0 {
-		return out, usage("%s names no partition", file)
-	}
-	return out, nil
 }
 
 // checkDryRun is for commands that are dry runs unless --yes is given.
@@ -293,54 +250,18 @@ func (l *link) carryOut(ctx context.Context, c *cli.Context, moves []replicaMove
 		l.s.say("nothing to move")
 		return nil, nil
 	}
-	word := "planned"
 	if c.Bool("yes") {
-		word = "started"
-		if err := l.alterReplicas(ctx, moves); err != nil {
-			return nil, err
+		err := l.startMoves(ctx, moves)
+		if err == nil && c.Bool("wait") {
+			err = l.waitForMoves(ctx, moves)
 		}
-		if c.Bool("wait") {
-			word = "done"
-			if err := l.waitForMoves(ctx, moves); err != nil {
-				return nil, err
-			}
-		}
-	} else {
-		l.s.say("dry run: nothing changed; add --yes to move")
+		return moves, err
 	}
-	for i := range moves {
-		moves[i].status = word
-	}
-	if word == "planned" && c.Bool("detailed-exitcode") {
+	l.s.say("dry run: nothing changed; add --yes to move")
+	if c.Bool("detailed-exitcode") {
 		return moves, &failure{status: exitChanges, text: fmt.Sprintf("%d partitions would move", len(moves))}
 	}
 	return moves, nil
-}
-
-// alterReplicas starts moves; a move to nowhere cancels one that runs.
-func (l *link) alterReplicas(ctx context.Context, moves []replicaMove) error {
-	req := kadm.AlterPartitionAssignmentsReq{}
-	for _, m := range moves {
-		req.Assign(m.topic, m.partition, m.to)
-	}
-	resp, err := l.adm.AlterPartitionAssignments(ctx, req)
-	if err != nil {
-		return err
-	}
-	return each(resp.Sorted(), func(r kadm.AlterPartitionAssignmentsResponse) error {
-		if r.Err == nil || errors.Is(r.Err, kerr.NoReassignmentInProgress) {
-			return nil
-		}
-		var message *string
-		if r.ErrMessage != "" {
-			message = &r.ErrMessage
-		}
-		var k *kerr.Error
-		if errors.As(r.Err, &k) {
-			return about(fmt.Sprintf("%s-%d", r.Topic, r.Partition), kafkaError(k.Code, message))
-		}
-		return about(fmt.Sprintf("%s-%d", r.Topic, r.Partition), r.Err)
-	})
 }
 
 func partitionRebalanceCommand(s *session) *cli.Command {
@@ -374,15 +295,13 @@ func (s *session) partitionRebalance(c *cli.Context) ([]replicaMove, error) {
 	if err != nil {
 		return nil, err
 	}
-	after := slices.Clone(before)
+	after := afterMoves(before)
 	p := newPlanner(brokers, after)
 	was := p.balance()
 	p.even(after)
 	var moves []replicaMove
 	for i := range after {
-		if !slices.Equal(before[i].replicas, after[i].replicas) {
-			moves = append(moves, replicaMove{topicPartition: before[i].topicPartition, from: before[i].replicas, to: after[i].replicas})
-		}
+		moves = appendMove(moves, before[i], after[i].replicas)
 	}
 	if len(moves) > 0 {
 		s.say("%s -> %s", was, p.balance())

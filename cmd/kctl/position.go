@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -87,10 +89,10 @@ type partitionLog struct {
 	start, end int64    // end is what a reader of the wanted isolation level gets to
 }
 
-func (g partitionLog) String() string { return fmt.Sprintf("%s-%d", g.topic, g.partition) }
+func (tp topicPartition) String() string { return fmt.Sprintf("%s-%d", tp.topic, tp.partition) }
 
 // failoverPatience is how long a change of leaders is waited for before it is an error.
-const failoverPatience = 5 * time.Second
+const failoverPatience = 10 * time.Second
 
 // logs finds start and end of every partition of the topics, sorted. While leaders change it asks again.
 func (l *link) logs(ctx context.Context, topics []string, isolation kgo.IsolationLevel) (out []partitionLog, err error) {
@@ -102,12 +104,31 @@ func (l *link) logs(ctx context.Context, topics []string, isolation kgo.Isolatio
 }
 
 // overFailover asks again, for as long as patience, while the answer is that a partition's leader is being chosen or has
-// just begun (KIP-207).
+// just begun (KIP-207), or while the old leader cannot be reached.
 func overFailover(ctx context.Context, patience time.Duration, ask func() error) error {
 	changing := func(err error) bool {
-		return errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) || errors.Is(err, kerr.OffsetNotAvailable)
+		return errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) || errors.Is(err, kerr.OffsetNotAvailable) || lostBroker(err)
 	}
 	return again{passes: changing, pause: 20 * time.Millisecond, longest: 250 * time.Millisecond, patience: patience}.ask(ctx, ask)
+}
+
+// lostBroker reports whether a request failed because its broker is gone. The metadata lists a killed broker for a moment.
+func lostBroker(err error) bool {
+	if errors.As(err, new(*net.DNSError)) {
+		return false // a wrong advertised name, which waiting does not fix
+	}
+	unanswered := errors.As(err, new(*kadm.ShardErrors)) && !errors.As(err, new(*kerr.Error))
+	return unanswered || errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF)
+}
+
+// overLostBroker repeats a request to several brokers until a lost one has left the metadata. It leaves half of --timeout
+// for the rest of the command.
+func overLostBroker[T any](ctx context.Context, l *link, ask func() (T, error)) (answer T, err error) {
+	err = again{passes: lostBroker, pause: 100 * time.Millisecond, patience: min(l.timeout/2, failoverPatience)}.ask(ctx, func() error {
+		answer, err = ask()
+		return err
+	})
+	return answer, err
 }
 
 func (l *link) logsNow(ctx context.Context, topics []string, isolation kgo.IsolationLevel) ([]partitionLog, error) {
@@ -195,7 +216,10 @@ func (l *link) offsetsAt(ctx context.Context, text string, logs []partitionLog) 
 	for _, g := range logs {
 		topics = append(topics, g.topic)
 	}
-	listed, err := l.adm.ListOffsetsAfterMilli(ctx, at.UnixMilli(), slices.Compact(topics)...)
+	topics = slices.Compact(topics)
+	listed, err := overLostBroker(ctx, l, func() (kadm.ListedOffsets, error) {
+		return l.adm.ListOffsetsAfterMilli(ctx, at.UnixMilli(), topics...)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -282,17 +306,23 @@ func (l *link) eligibleLeaders(ctx context.Context, topics []string) map[topicPa
 		req.Topics = append(req.Topics, r)
 	}
 	req.ResponsePartitionLimit = 2000
-	resp, err := req.RequestWith(ctx, l.cl)
-	if err != nil {
-		return nil
-	}
 	out := map[topicPartition][]int32{}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			if t.Topic != nil {
-				out[topicPartition{*t.Topic, p.Partition}] = p.EligibleLeaderReplicas
+	for {
+		resp, err := req.RequestWith(ctx, l.cl)
+		if err != nil {
+			return nil
+		}
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				if t.Topic != nil {
+					out[topicPartition{*t.Topic, p.Partition}] = p.EligibleLeaderReplicas
+				}
 			}
 		}
+		if resp.NextCursor == nil {
+			break
+		}
+		req.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: resp.NextCursor.Topic, Partition: resp.NextCursor.Partition}
 	}
 	return out
 }

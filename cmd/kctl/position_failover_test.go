@@ -2,10 +2,13 @@ package main
 
 import (
 	"errors"
+	"net"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
@@ -15,7 +18,8 @@ func TestQuestionsOutlastAFailover(t *testing.T) {
 		asked := 0
 		err := overFailover(t.Context(), time.Minute, func() error {
 			if asked++; asked < 5 {
-				return about("out-0", []error{kerr.OffsetNotAvailable, kerr.LeaderNotAvailable, kerr.NotLeaderForPartition}[asked%3])
+				killed := &kadm.ShardErrors{Errs: []kadm.ShardError{{Err: &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}}}}
+				return about("out-0", []error{kerr.OffsetNotAvailable, kerr.LeaderNotAvailable, kerr.NotLeaderForPartition, killed}[asked%4])
 			}
 			return nil
 		})

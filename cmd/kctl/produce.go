@@ -41,12 +41,13 @@ func produceCommand(s *session) *cli.Command {
 		Usage:     "write records from stdin, a file or a generator",
 		ArgsUsage: "TOPIC",
 		Description: describe("Inputs (--input): lines (each line a value), raw (all of it one value), jsonl (as consume -o jsonl writes), csv (first line names the columns: key, value, partition, timestamp, "+
-			"headers, header.NAME), nul (values ended by a zero byte), fixed:N, len32 (four bytes of length before each value).\n\n"+
+			"headers, header.NAME), nul (values ended by a zero byte), fixed:N, len32 (four bytes of length before each value). "+
+			"lines, jsonl and csv are text: CRLF, a byte order mark and UTF-16 are converted. The other inputs and --parse keep every byte.\n\n"+
 			"--parse reads by a format instead: '%k:%v\\n' is a key, a colon and a value on a line; verbs as for consume -f.\n\n"+
 			"Says on stderr what was written; with -o, on stdout. Every record is acknowledged before it ends, in the order of the input; the first error stops it.",
 			"echo hello | kctl produce greetings",
 			"kctl produce orders --parse '%k:%v\\n' --file orders.txt -H source=import",
-			"kctl produce load --gen 'size=1KiB keys=1000' --repeat 100000 --rate 10MiB/s -z zstd",
+			"kctl produce load --gen 'size=1KiB keys=1000' --repeat 5000 --rate 10MiB/s -z zstd",
 			"kctl produce orders -k customer-17 --tombstone"),
 		Flags: flagSet([]cli.Flag{
 			&cli.StringFlag{Name: "key", Aliases: []string{"k"}, Usage: "`KEY` of records that bring none"},
@@ -83,6 +84,7 @@ type production struct {
 	print      bool
 	keep       bool
 	closeInput func() error
+	retries    *retryLog
 }
 
 func (s *session) produce(c *cli.Context) error {
@@ -146,6 +148,8 @@ func (p produced) String() string {
 
 func (s *session) production(c *cli.Context) (q production, err error) {
 	q = production{topic: c.Args().First(), print: c.Bool("print"), keep: c.Bool("keep-partitions"), closeInput: func() error { return nil }}
+	q.retries = &retryLog{}
+	q.opts = append(q.opts, kgo.WithLogger(q.retries))
 	if q.limit, err = parseRate(c.String("rate")); err != nil {
 		return q, err
 	}
@@ -181,6 +185,9 @@ func (s *session) openSource(c *cli.Context, q *production) (source, error) {
 		return nil, usage("give one of --input, --parse and --gen")
 	}
 	if c.IsSet("gen") {
+		if c.IsSet("file") {
+			return nil, usage("give --gen or --file, not both")
+		}
 		return newGenerator(c.String("gen"))
 	}
 	if c.Bool("tombstone") && ways == 0 && c.String("file") == "" {
@@ -197,10 +204,11 @@ func (s *session) openSource(c *cli.Context, q *production) (source, error) {
 		}
 		in, q.closeInput = f, f.Close
 	}
+	warn := s.warnAbout(first(c.String("file"), "-"))
 	if c.IsSet("parse") {
-		return parseSource(c.String("parse"), in)
+		return parseSource(c.String("parse"), in, warn)
 	}
-	return newSource(c.String("input"), in)
+	return newSource(c.String("input"), in, warn)
 }
 
 // onlyOne yields one empty record.
@@ -375,7 +383,8 @@ type writing struct {
 		settled int64 // acknowledged or failed
 		err     error
 	}
-	stop context.CancelFunc // of reading more
+	retries *retryLog
+	stop    context.CancelFunc // of reading more
 }
 
 // produceAll sends everything the source has. It stops at the first error, of the input or of a record.
@@ -385,7 +394,7 @@ func (l *link) produceAll(ctx context.Context, q production) (produced, error) {
 	defer stop()
 	sending, giveUp := context.WithCancelCause(context.WithoutCancel(ctx)) // outlives an interrupt for a moment
 	defer giveUp(nil)
-	w := &writing{stop: stop}
+	w := &writing{stop: stop, retries: q.retries}
 	w.mu.topic = q.topic
 	go l.watch(ctx, sending, giveUp, w)
 	if err := l.pump(reading, sending, q, w); err != nil && ctx.Err() == nil {
@@ -426,10 +435,7 @@ func (l *link) watch(ctx, sending context.Context, giveUp context.CancelCauseFun
 		if settled != last || l.cl.BufferedProduceRecords() == 0 {
 			last, since = settled, time.Now()
 		} else if time.Since(since) > patience {
-			giveUp(&failure{
-				status: exitTimeout, text: fmt.Sprintf("no acknowledgement for %s", patience),
-				advice: "`kctl topic describe TOPIC --partitions` shows leaders; --timeout waits longer",
-			})
+			giveUp(w.retries.explain(fmt.Sprintf("no acknowledgement for %s", patience)))
 			return
 		}
 	}
@@ -540,7 +546,7 @@ func (l *link) batchLimit(ctx context.Context, topic string, otherwise int32) in
 	if err != nil || len(rows) != 1 || rows[0].value == nil {
 		return otherwise
 	}
-	n, err := strconv.ParseInt(*rows[0].value, 10, 32)
+	n, err := strconv.ParseInt(strings.TrimSpace(*rows[0].value), 10, 32)
 	if err != nil || n < 1 {
 		return otherwise
 	}

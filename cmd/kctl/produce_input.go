@@ -5,18 +5,16 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/binary"
-	"encoding/csv"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // maxInputRecord bounds what one record of the input may hold, so that a wrong --input does not eat the memory.
@@ -33,20 +31,20 @@ type sourceFunc func() (*kgo.Record, error)
 func (f sourceFunc) next() (*kgo.Record, error) { return f() }
 
 // newSource reads the input in the given form.
-func newSource(form string, r io.Reader) (source, error) {
+func newSource(form string, r io.Reader, warn textfile.Warn) (source, error) {
 	br := bufio.NewReaderSize(r, 64<<10)
 	name, arg, _ := strings.Cut(form, ":")
 	switch name {
 	case "", "lines":
-		return valuesOf(func() ([]byte, error) { return readDelimited(br, '\n') }), nil
+		return lineSource(textfile.NewReader(br), warn), nil
 	case "nul":
 		return valuesOf(func() ([]byte, error) { return readDelimited(br, 0) }), nil
 	case "raw":
 		return rawSource(br), nil
 	case "jsonl":
-		return jsonSource(br), nil
+		return jsonSource(textfile.NewReader(br)), nil
 	case "csv":
-		return csvSource(br)
+		return &tableSource{in: textfile.NewReader(br), warn: warn}, nil
 	case "len32":
 		return valuesOf(func() ([]byte, error) { return readLength32(br) }), nil
 	case "fixed":
@@ -142,107 +140,58 @@ func cutShort(err error) error {
 	return err
 }
 
-func jsonSource(br *bufio.Reader) source {
-	line := 0
-	return sourceFunc(func() (*kgo.Record, error) {
-		for {
-			text, err := readDelimited(br, '\n')
-			if err != nil {
-				return nil, err
-			}
-			line++
-			if len(bytes.TrimSpace(text)) == 0 {
-				continue
-			}
-			r, err := parseRecordJSON(text)
-			if err != nil {
-				return nil, usage("line %d of the input: %s", line, err)
-			}
-			return r, nil
+// lineSource reads a value from each line. Lines end with LF or CRLF.
+func lineSource(r io.Reader, warn textfile.Warn) source {
+	br, isFirst := bufio.NewReaderSize(r, 64<<10), true
+	return valuesOf(func() ([]byte, error) {
+		line, err := readDelimited(br, '\n')
+		line = bytes.TrimSuffix(line, []byte("\r"))
+		if isFirst && bytes.ContainsRune(line, '\r') {
+			warn(`the first line contains carriage returns; if they end lines, use --parse '%%v\r'`)
 		}
+		isFirst = false
+		return line, err
 	})
 }
 
-// csvSource reads a table whose first line names the columns: key, value, partition, timestamp, headers (json), or
-// header.NAME for one header each. An empty field of these last is no header.
-func csvSource(r io.Reader) (source, error) {
-	cr := csv.NewReader(r)
-	cr.ReuseRecord = true
-	var columns []string
-	row := 1
+func jsonSource(r io.Reader) source {
+	objects := textfile.NewObjects(r, maxInputRecord)
 	return sourceFunc(func() (*kgo.Record, error) {
-		if columns == nil {
-			head, err := cr.Read()
-			if err != nil {
-				return nil, err
-			}
-			columns = append([]string{}, head...)
-		}
-		fields, err := cr.Read()
+		text, err := objects.Next()
 		if err != nil {
-			return nil, err
+			return nil, endOrUsage(err)
 		}
-		row++
-		rec := &kgo.Record{Partition: -1}
-		for i, f := range fields {
-			if err := setField(rec, columns[i], f); err != nil {
-				return nil, usage("row %d of the input, column %s: %s", row, columns[i], err)
-			}
+		r, err := parseRecordJSON(text)
+		if err != nil {
+			return nil, usage("line %d of the input: %s", objects.Line(), err)
 		}
-		return rec, nil
-	}), nil
+		return r, nil
+	})
 }
 
-func setField(r *kgo.Record, column, field string) error {
-	if name, ok := strings.CutPrefix(column, "header."); ok {
-		if field != "" {
-			r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(field)})
-		}
-		return nil
+func endOrUsage(err error) error {
+	if errors.Is(err, io.EOF) {
+		return io.EOF
 	}
-	switch column {
-	case "key":
-		r.Key = []byte(field)
-	case "value":
-		r.Value = []byte(field)
-	case "topic", "offset", "epoch": // what consume knows
-	case "partition":
-		n, err := strconv.ParseInt(field, 10, 32)
-		r.Partition = int32(n)
-		return err
-	case "timestamp":
-		t, err := parseTime(field, time.Now())
-		r.Timestamp = t
-		return err
-	case "headers":
-		var raw []json.RawMessage
-		if err := json.Unmarshal([]byte(field), &raw); err != nil {
-			return err
-		}
-		for _, one := range raw {
-			h, err := headerFromJSON(one)
-			if err != nil {
-				return err
-			}
-			r.Headers = append(r.Headers, h)
-		}
-	default:
-		return fmt.Errorf("unknown column; there are key, value, partition, timestamp, headers and header.NAME")
-	}
-	return nil
+	return usage("%s", err)
 }
 
 // parseSource reads by a format of the client library, which is also rpk's, with kcat's %s for the value.
-func parseSource(format string, r io.Reader) (source, error) {
+func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error) {
 	plain, special, _ := cutSpecial(format)
 	if special != nil {
 		return nil, usage("--parse cannot use {json} at the end of a verb here; use --input jsonl")
 	}
-	rr, err := kgo.NewRecordReader(r, plain)
+	br, checked := bufio.NewReader(r), !strings.HasSuffix(plain, `\n`) || strings.HasSuffix(plain, `\r\n`)
+	rr, err := kgo.NewRecordReader(br, plain)
 	if err != nil {
 		return nil, usage("--parse: %s", err)
 	}
 	return sourceFunc(func() (*kgo.Record, error) {
+		if !checked && isWindowsText(br) {
+			warn(`--parse keeps every byte, including this input's byte order mark or carriage returns; save it as plain UTF-8, and end the format with \r\n for CRLF`)
+		}
+		checked = true
 		rec := &kgo.Record{Partition: -1}
 		if err := rr.ReadRecordInto(rec); err != nil {
 			if errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -252,6 +201,13 @@ func parseSource(format string, r io.Reader) (source, error) {
 		}
 		return rec, nil
 	}), nil
+}
+
+// isWindowsText looks for a byte order mark or CRLF in the input that has arrived so far.
+func isWindowsText(br *bufio.Reader) bool {
+	_, _ = br.Peek(1) // the next read reports an error again
+	head, _ := br.Peek(br.Buffered())
+	return bytes.HasPrefix(head, []byte("\ufeff")) || bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.Contains(head, []byte("\r\n"))
 }
 
 // generator makes records: "size=1KiB keys=1000 seed=1". With keys=0 there is no key.

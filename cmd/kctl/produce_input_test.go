@@ -32,7 +32,8 @@ func TestInputForms(t *testing.T) {
 		{"lines", "lines", "a\n\nb", []string{"a", "", "b"}},
 		{"lines end in a line end", "", "a\nb\n", []string{"a", "b"}},
 		{"nothing", "lines", "", nil},
-		{"carriage returns stay", "lines", "a\r\nb", []string{"a\r", "b"}},
+		{"as Windows saves lines", "lines", "\ufeffa\r\n\r\nb\rc", []string{"a", "", "b\rc"}},
+		{"binary forms keep every byte", "raw", "\xff\xfea\r\n", []string{"\xff\xfea\r\n"}},
 		{"long lines", "lines", long + "\n" + long, []string{long, long}},
 		{"raw", "raw", "a\nb\n", []string{"a\nb\n"}},
 		{"raw of nothing is an empty value", "raw", "", []string{""}},
@@ -40,7 +41,7 @@ func TestInputForms(t *testing.T) {
 		{"fixed", "fixed:2", "aabb", []string{"aa", "bb"}},
 		{"len32", "len32", "\x00\x00\x00\x01a\x00\x00\x00\x00\x00\x00\x00\x02bc", []string{"a", "", "bc"}},
 	} {
-		src, err := newSource(tt.form, strings.NewReader(tt.in))
+		src, err := newSource(tt.form, strings.NewReader(tt.in), t.Logf)
 		if err != nil {
 			t.Errorf("%s: %v", tt.name, err)
 			continue
@@ -65,7 +66,7 @@ func TestBrokenInputSaysSo(t *testing.T) {
 	for form, in := range map[string]string{
 		"fixed:3": "aabb", "len32": "\x00\x00\x00\x05ab", "jsonl": "{}\nnope\n", "csv": "key,value\na\n",
 	} {
-		src, err := newSource(form, strings.NewReader(in))
+		src, err := newSource(form, strings.NewReader(in), t.Logf)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,19 +75,19 @@ func TestBrokenInputSaysSo(t *testing.T) {
 		}
 	}
 	for _, form := range []string{"lnes", "fixed", "fixed:0", "fixed:x", "fixed:99GiB"} {
-		if _, err := newSource(form, strings.NewReader("")); err == nil {
+		if _, err := newSource(form, strings.NewReader(""), t.Logf); err == nil {
 			t.Errorf("--input %s was accepted", form)
 		}
 	}
 	// A length that lies is an error and not an allocation of that size.
-	src, _ := newSource("len32", strings.NewReader("\x3f\xff\xff\xff1"))
+	src, _ := newSource("len32", strings.NewReader("\x3f\xff\xff\xff1"), t.Logf)
 	if n := testing.AllocsPerRun(1, func() { readSource(src) }); n > 100 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
 func TestTablesHaveNamedColumns(t *testing.T) {
-	src, err := newSource("csv", strings.NewReader("key,value,partition,timestamp,header.a,headers\nk,\"v\n2\",3,2026-01-01,x,\"[[\"\"b\"\",null]]\"\n"))
+	src, err := newSource("csv", strings.NewReader("key,value,partition,timestamp,header.a,headers\nk,\"v\n2\",3,2026-01-01,x,\"[[\"\"b\"\",null]]\"\n"), t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +106,7 @@ func TestTablesHaveNamedColumns(t *testing.T) {
 
 func TestParseFormats(t *testing.T) {
 	for format, in := range map[string]string{`%k:%v\n`: "a:1\nb:2\n", `%k %s\n`: "a 1\nb 2\n", `%K{big16}%V{big16}%k%v`: "\x00\x01\x00\x01a1\x00\x01\x00\x01b2"} {
-		src, err := parseSource(format, strings.NewReader(in))
+		src, err := parseSource(format, strings.NewReader(in), t.Logf)
 		if err != nil {
 			t.Errorf("%s: %v", format, err)
 			continue
@@ -118,7 +119,7 @@ func TestParseFormats(t *testing.T) {
 }
 
 func TestRepeatsAndGenerators(t *testing.T) {
-	src, _ := newSource("lines", strings.NewReader("a\nb"))
+	src, _ := newSource("lines", strings.NewReader("a\nb"), t.Logf)
 	got, err := readSource(repeated(src, 3))
 	if err != nil || len(got) != 6 || string(got[2].Value) != "a" || string(got[3].Value) != "b" {
 		t.Error(got, err)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 	"gopkg.in/yaml.v3"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // profiles is a file of named clusters: .kctl.yaml of a project, else config.yaml of the user.
@@ -67,10 +68,18 @@ func readProfiles(path string) (*profiles, error) {
 	if err != nil {
 		return nil, usage("%s", err)
 	}
-	d := yaml.NewDecoder(bytes.NewReader(b))
-	d.KnownFields(true)
-	if err := d.Decode(p); err != nil && len(bytes.TrimSpace(b)) > 0 {
-		return nil, usage("%s: %s", path, err)
+	if b, err = textfile.Decode(b); err != nil {
+		return nil, badInput(path, err)
+	}
+	documents, err := textfile.YAML[profiles](b)
+	if err != nil {
+		return nil, badInput(path, err)
+	}
+	if len(documents) > 1 {
+		return nil, usage("%s has %d YAML documents; put all profiles into one", path, len(documents))
+	}
+	if len(documents) == 1 {
+		p, documents[0].path = &documents[0], path
 	}
 	if p.Profiles == nil {
 		p.Profiles = map[string]profile{}

@@ -5,7 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"os"
-	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // properties are client properties as Kafka's and librdkafka's clients name them.
@@ -36,6 +38,7 @@ var clientProperties = map[string]option{
 	"ssl.ca.location": nil, "ssl.certificate.location": nil, "ssl.key.location": nil,
 	"ssl.truststore.location": nil, "ssl.truststore.type": nil, "ssl.truststore.certificates": nil,
 	"ssl.keystore.location": nil, "ssl.keystore.type": nil, "ssl.keystore.certificate.chain": nil, "ssl.keystore.key": nil,
+	"ssl.truststore.password": nil, "ssl.keystore.password": nil, "ssl.key.password": nil,
 	"ssl.endpoint.identification.algorithm": nil, "enable.ssl.certificate.verification": nil, "ssl.server.name": nil,
 
 	"acks": nil, "compression.type": nil, "compression.codec": nil, "enable.idempotence": nil, "isolation.level": nil,
@@ -59,7 +62,7 @@ var clientProperties = map[string]option{
 // to this one.
 func foreignProperty(name string) bool {
 	for _, p := range []string{
-		"key.", "value.", "metric", "partitioner", "interceptor", "reconnect.", "retry.", "retries", "retriable", "receive.", "send.",
+		"key.", "value.", "metric", "partitioner", "partition.assignment", "schema.registry", "basic.auth", "interceptor", "reconnect.", "retry.", "retries", "retriable", "receive.", "send.",
 		"buffer.memory", "batch.size", "max.request.size", "delivery.timeout.ms", "max.in.flight", "max.block.ms", "max.poll", "group.", "auto.", "enable.auto", "session.", "heartbeat.",
 		"security.providers", "ssl.protocol", "ssl.enabled", "ssl.provider", "ssl.cipher", "ssl.secure", "ssl.trustmanager",
 		"ssl.keymanager", "sasl.login", "sasl.kerberos", "sasl.client", "allow.auto", "check.crcs", "exclude.internal", "default.api",
@@ -144,8 +147,6 @@ func (p *properties) security() (*tls.Config, []kgo.Opt, error) {
 	return secure, []kgo.Opt{mechanism}, err
 }
 
-var jaasPair = regexp.MustCompile(`(username|password)\s*=\s*"((?:[^"\\]|\\.)*)"`)
-
 func (p *properties) sasl() (kgo.Opt, error) {
 	user, err := p.secret("sasl.username")
 	if err != nil {
@@ -155,14 +156,11 @@ func (p *properties) sasl() (kgo.Opt, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, m := range jaasPair.FindAllStringSubmatch(p.values["sasl.jaas.config"], -1) {
-		v := strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(m[2])
-		if m[1] == "username" && user == "" {
-			user = v
-		} else if m[1] == "password" && password == "" {
-			password = v
-		}
+	jaas, err := jaasOptions(p.values["sasl.jaas.config"])
+	if err != nil && (user == "" || password == "") {
+		return nil, err
 	}
+	user, password = first(user, jaas["username"]), first(password, jaas["password"])
 	mechanism := strings.ToUpper(first(p.values["sasl.mechanism"], p.values["sasl.mechanisms"]))
 	if mechanism == "OAUTHBEARER" {
 		token, err := p.secret("sasl.oauthbearer.token")
@@ -170,6 +168,12 @@ func (p *properties) sasl() (kgo.Opt, error) {
 			err = usage("sasl.mechanism=OAUTHBEARER needs sasl.oauthbearer.token")
 		}
 		return kgo.SASL(oauth.Auth{Token: token}.AsMechanism()), err
+	}
+	if mechanism == "GSSAPI" {
+		return nil, usage("sasl.mechanism=GSSAPI: Kerberos is not supported; use SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or PLAIN")
+	}
+	if p.values["sasl.jaas.config"] != "" && (user == "" || password == "") {
+		return nil, usage("sasl.jaas.config needs both username=... and password=...")
 	}
 	if user == "" {
 		return nil, usage("security.protocol=%s needs sasl.username and sasl.password (or sasl.jaas.config)", p.values["security.protocol"])
@@ -195,6 +199,9 @@ func (p *properties) secret(name string) (string, error) {
 	v := p.values[name]
 	if file, ok := strings.CutPrefix(v, "@"); ok {
 		b, err := os.ReadFile(file)
+		if err == nil {
+			b, err = textfile.Decode(b)
+		}
 		if err != nil {
 			return "", usage("%s: %s", name, err)
 		}
@@ -211,8 +218,8 @@ func (p *properties) secret(name string) (string, error) {
 func (p *properties) tlsConfig() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: p.values["ssl.server.name"]}
 	for _, kind := range []string{"ssl.truststore.type", "ssl.keystore.type"} {
-		if t := p.values[kind]; t != "" && !strings.EqualFold(t, "PEM") {
-			return nil, usage("%s=%s: only PEM files are read here; `keytool -exportcert -rfc` or `openssl pkcs12` makes them", kind, t)
+		if t := p.values[kind]; !slices.Contains([]string{"", "PEM", "JKS", "PKCS12"}, strings.ToUpper(t)) {
+			return nil, usage("%s=%s: want PEM, JKS or PKCS12", kind, t)
 		}
 	}
 	ca, err := p.pem("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
@@ -255,8 +262,14 @@ func (p *properties) pem(inline string, files ...string) ([]byte, error) {
 			if err != nil {
 				return nil, usage("%s: %s", name, err)
 			}
-			if !bytes.Contains(b, []byte("-----BEGIN ")) {
+			if text, err := textfile.Decode(b); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {
+				return text, nil
+			}
+			if !strings.HasSuffix(name, "store.location") {
 				return nil, usage("%s: %s is not a PEM file", name, file)
+			}
+			if b, err = p.javaStore(strings.TrimSuffix(name, ".location"), b); err != nil {
+				return nil, usage("%s: %s: %s", name, file, err)
 			}
 			return b, nil
 		}

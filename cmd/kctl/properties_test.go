@@ -30,7 +30,7 @@ func TestSecurityPropertiesBecomeOptions(t *testing.T) {
 		{name: "kerberos", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI", "sasl.username": "u"}, fails: true},
 		{name: "unknown protocol", values: map[string]string{"security.protocol": "TLS"}, fails: true},
 		{name: "missing file", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "u", "sasl.password": "@" + secret + "x"}, fails: true},
-		{name: "java key store", values: map[string]string{"security.protocol": "SSL", "ssl.truststore.type": "JKS"}, fails: true},
+		{name: "hardware key store", values: map[string]string{"security.protocol": "SSL", "ssl.truststore.type": "PKCS11"}, fails: true},
 		{name: "not pem", values: map[string]string{"security.protocol": "SSL", "ssl.ca.location": secret}, fails: true},
 		{name: "bad size", values: map[string]string{"fetch.max.bytes": "many"}, fails: true},
 	} {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -11,6 +12,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // Records as lines of json, written by `consume -o jsonl` and read by `produce --input jsonl`, keep every byte:
@@ -141,52 +144,45 @@ func appendString(b, v []byte) []byte {
 	return append(b, '"')
 }
 
-// recordLine is a line of json as it is read. What consume writes and produce does not need (topic, offset, epoch) is
-// ignored; an unknown key is a mistake.
-type recordLine struct {
-	Topic     json.RawMessage   `json:"topic"`
-	Partition *int32            `json:"partition"`
-	Offset    json.RawMessage   `json:"offset"`
-	Timestamp json.RawMessage   `json:"timestamp"`
-	Epoch     json.RawMessage   `json:"epoch"`
-	Key       json.RawMessage   `json:"key"`
-	Headers   []json.RawMessage `json:"headers"`
-	Value     json.RawMessage   `json:"value"`
-}
-
 // parseRecordJSON reads a line. Partition is -1 when the line names none; Timestamp is zero likewise.
 func parseRecordJSON(line []byte) (*kgo.Record, error) {
-	var l recordLine
-	d := json.NewDecoder(bytes.NewReader(line))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&l); err != nil {
-		return nil, err
-	}
-	if d.More() {
-		return nil, fmt.Errorf("more than one json value on a line")
-	}
 	r := &kgo.Record{Partition: -1}
-	if l.Partition != nil {
-		r.Partition = *l.Partition
+	err := textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {
+		switch name {
+		case "topic", "offset", "epoch": // consume writes them
+		case "partition":
+			if string(raw) != "null" {
+				r.Partition, err = wholeNumber[int32](strings.Trim(string(raw), `"`))
+			}
+		case "timestamp":
+			r.Timestamp, err = timestampFromJSON(raw)
+		case "key":
+			r.Key, err = bytesFromJSON(raw)
+		case "value":
+			r.Value, err = bytesFromJSON(raw)
+		case "headers":
+			err = addHeaders(r, raw)
+		default:
+			return fmt.Errorf("no such field %q; there are key, value, headers, partition and timestamp; use --input lines to send each line as the value", name)
+		}
+		return about(name, err)
+	})
+	return r, err
+}
+
+func addHeaders(r *kgo.Record, list []byte) error {
+	var pairs []json.RawMessage
+	if json.Unmarshal(list, &pairs) != nil {
+		return errors.New(`want a list of pairs such as [["name","value"]]`)
 	}
-	var err error
-	if r.Timestamp, err = timestampFromJSON(l.Timestamp); err != nil {
-		return nil, err
-	}
-	if r.Key, err = bytesFromJSON(l.Key); err != nil {
-		return nil, fmt.Errorf("key: %w", err)
-	}
-	if r.Value, err = bytesFromJSON(l.Value); err != nil {
-		return nil, fmt.Errorf("value: %w", err)
-	}
-	for i, raw := range l.Headers {
+	for i, raw := range pairs {
 		h, err := headerFromJSON(raw)
 		if err != nil {
-			return nil, fmt.Errorf("header %d: %w", i, err)
+			return fmt.Errorf("header %d: %w", i, err)
 		}
 		r.Headers = append(r.Headers, h)
 	}
-	return r, nil
+	return nil
 }
 
 func headerFromJSON(raw json.RawMessage) (kgo.RecordHeader, error) {
@@ -247,7 +243,7 @@ func timestampFromJSON(raw json.RawMessage) (time.Time, error) {
 	}
 	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("timestamp %s: want RFC 3339 or milliseconds since 1970", raw)
+		return time.Time{}, fmt.Errorf("want RFC 3339 or milliseconds since 1970, found %s", raw)
 	}
 	return t, nil
 }

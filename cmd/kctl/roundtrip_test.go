@@ -159,7 +159,7 @@ func TestFollowingEndsWithTheInterrupt(t *testing.T) {
 	topic := fmt.Sprintf("follow-%d", os.Getpid())
 	must(t, "", "topic", "create", topic, "-b", bootstrap)
 	must(t, "old\n", "produce", topic, "-b", bootstrap)
-	ctx, interrupt := context.WithCancel(t.Context())
+	ctx, interrupt := context.WithTimeout(t.Context(), time.Minute)
 	defer interrupt()
 	s, _, errOut := testSession("", nil)
 	begin := s.now()
@@ -168,7 +168,7 @@ func TestFollowingEndsWithTheInterrupt(t *testing.T) {
 		calls++
 		return begin.Add(time.Duration(calls) * time.Second)
 	}
-	hinted := &waitingWriter{after: "-s start reads the 1 there are", then: interrupt, out: errOut}
+	hinted := &waitingWriter{after: "-s start also reads the 1 earlier ones", then: interrupt, out: errOut}
 	s.errw = hinted
 	if status := s.exit(run(ctx, s, []string{"consume", topic, "--follow", "-b", bootstrap})); status != exitInterrupt {
 		t.Errorf("status %d: %s", status, errOut)
@@ -195,10 +195,7 @@ func (w *waitingWriter) Write(b []byte) (int, error) {
 // TestTheEndIsSeenBehindAbortedRecords: read_committed has nothing to show between the last visible record and the end,
 // where an aborted transaction lies in front of an open one. It must end there and not wait.
 func TestTheEndIsSeenBehindAbortedRecords(t *testing.T) {
-	bootstrap := os.Getenv("KCTL_TEST_BOOTSTRAP")
-	if bootstrap == "" {
-		t.Skip("needs a cluster with transactions: KCTL_TEST_BOOTSTRAP")
-	}
+	bootstrap := testCluster(t)
 	topic := fmt.Sprintf("aborted-%d", os.Getpid())
 	must(t, "", "topic", "create", topic, "-b", bootstrap)
 	t.Cleanup(func() { execute(t, "", "topic", "delete", "-y", "-b", bootstrap, topic) })

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -17,6 +18,7 @@ type session struct {
 	in      io.Reader
 	out     *bufio.Writer // results; flushed at the end and whenever a stream of records pauses
 	errw    io.Writer     // progress, warnings, errors
+	saying  sync.Mutex    // the client's callbacks write to errw too
 	inTTY   bool
 	outTTY  bool
 	errTTY  bool
@@ -24,6 +26,8 @@ type session struct {
 	bright  bool // colours on errw
 	getenv  func(string) string
 	now     func() time.Time
+
+	clientFile map[string]string // of --command-config; nil until it is read
 }
 
 func newSession() *session {
@@ -50,8 +54,20 @@ func (s *session) flush() error {
 	return nil
 }
 
-// say writes one line about the work, not a result of it, to stderr.
-func (s *session) say(format string, args ...any) { fmt.Fprintf(s.errw, format+"\n", args...) }
+// say writes one line about the work, not a result of it, to stderr. On a terminal it is wrapped.
+func (s *session) say(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	if s.errTTY {
+		text = wrap("", text, s.width())
+	}
+	s.saying.Lock()
+	defer s.saying.Unlock()
+	fmt.Fprintln(s.errw, text)
+}
+
+func (s *session) warn(format string, args ...any) {
+	s.say("%s %s", s.paint("33", "warning:"), fmt.Sprintf(format, args...))
+}
 
 // colour decides whether stderr may carry colours: --color, then NO_COLOR (https://no-color.org), then the terminal.
 func (s *session) colour(inv invocation) {

@@ -1,11 +1,16 @@
 package main
 
 import (
+	"bytes"
+	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/term"
 )
 
@@ -67,4 +72,38 @@ func wrapLine(text string, width int) []string {
 		}
 	}
 	return append(lines, line)
+}
+
+// isControl reports whether a terminal would act on a character instead of showing it. Newlines and tabs are harmless.
+func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }
+
+// printable escapes control characters, so that text chosen by a client cannot recolour or clear the terminal.
+func printable(text string) string {
+	if !strings.ContainsFunc(text, isControl) {
+		return text
+	}
+	var b strings.Builder
+	for _, r := range text {
+		if isControl(r) {
+			fmt.Fprintf(&b, `\u%04x`, r) // also valid inside a JSON string
+		} else {
+			b.WriteRune(r)
+		}
+	}
+	return b.String()
+}
+
+// writeRecord writes a formatted record to stdout. On a terminal, a record with control characters is escaped; the test is
+// on the record, so that colours in the user's own format work.
+func (s *session) writeRecord(r *kgo.Record, formatted []byte) error {
+	unsafe := func(h kgo.RecordHeader) bool {
+		return strings.ContainsFunc(h.Key, isControl) || bytes.ContainsFunc(h.Value, isControl)
+	}
+	if s.outTTY && (bytes.ContainsFunc(r.Key, isControl) || bytes.ContainsFunc(r.Value, isControl) || slices.ContainsFunc(r.Headers, unsafe)) {
+		formatted = []byte(printable(string(formatted)))
+	}
+	if _, err := s.out.Write(formatted); err != nil {
+		return fmt.Errorf("write to stdout: %w", err)
+	}
+	return nil
 }

@@ -265,6 +265,10 @@ func (l *link) chosenTopics(ctx context.Context, c *cli.Context) ([]kmsg.Metadat
 
 func missingTopic(name string) error { return about("topic "+name, kerr.UnknownTopicOrPartition) }
 
+func missingPartition(tp topicPartition) error {
+	return about(tp.String(), kerr.UnknownTopicOrPartition)
+}
+
 // change is one line of what a command did or, with --dry-run, would do.
 type change struct {
 	topic   string

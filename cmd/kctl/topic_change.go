@@ -75,7 +75,9 @@ func (s *session) topicCreate(c *cli.Context) ([]change, error) {
 		default:
 			made = append(made, t.Topic)
 		}
-		row.details = createDetails(t, template)
+		if row.status != "unchanged" { // an existing topic need not be what was asked for
+			row.details = createDetails(t, template)
+		}
 		done = append(done, row)
 		return nil
 	})

@@ -155,7 +155,7 @@ func (l *link) partitionFacts(ctx context.Context, topics []kmsg.MetadataRespons
 	if len(names) == 0 {
 		return f
 	}
-	f.start, _ = l.adm.ListStartOffsets(ctx, names...)
+	f.start, _ = overLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return l.adm.ListStartOffsets(ctx, names...) })
 	f.stable, _ = l.adm.ListCommittedOffsets(ctx, names...)
 	f.end, _ = l.adm.ListEndOffsets(ctx, names...)
 	f.last = l.latestRecords(ctx, names...)

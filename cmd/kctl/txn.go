@@ -110,14 +110,12 @@ func (s *session) txnList(c *cli.Context) ([]transaction, error) {
 
 // transactions describes transactional ids, sorted.
 func (l *link) transactions(ctx context.Context, ids []string) ([]transaction, error) {
-	described, err := l.adm.DescribeTransactions(ctx, ids...)
-	if err != nil && len(described) == 0 {
-		return nil, err
-	}
+	described, requestErr := l.adm.DescribeTransactions(ctx, ids...)
 	var out []transaction
-	err = each(described.Sorted(), func(d kadm.DescribedTransaction) error {
-		if d.Err != nil {
-			return about(d.TxnID, d.Err)
+	err := each(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
+		d, ok := described[id]
+		if err := itemError(ok, d.Err, requestErr); err != nil {
+			return about(id, err)
 		}
 		out = append(out, newTransaction(d))
 		return nil
@@ -267,12 +265,11 @@ func (l *link) producers(ctx context.Context, topics []string, partitions []int)
 		return nil, about(topics[0], kerr.UnknownTopicOrPartition)
 	}
 	described, err := l.adm.DescribeProducers(ctx, set)
-	if err != nil && len(described) == 0 {
-		return nil, err
-	}
-	owners := l.owners(ctx)
+	owners, ownersErr := l.owners(ctx)
+	errs := []error{err, ownersErr}
 	var out []txnProducer
 	described.EachPartition(func(p kadm.DescribedProducersPartition) {
+		errs = append(errs, about(topicPartition{p.Topic, p.Partition}.String(), p.Err))
 		p.ActiveProducers.Each(func(d kadm.DescribedProducer) {
 			out = append(out, txnProducer{DescribedProducer: d, txnID: owners[d.ProducerID]})
 		})
@@ -280,13 +277,13 @@ func (l *link) producers(ctx context.Context, topics []string, partitions []int)
 	slices.SortFunc(out, func(a, b txnProducer) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.ProducerID, b.ProducerID))
 	})
-	return out, nil
+	return out, allOf(errs...)
 }
 
-// owners finds the transactional ids of producer ids, as far as the coordinators can be asked.
-func (l *link) owners(ctx context.Context) map[int64]string {
+// owners finds the transactional ids of producer ids. If one were missing, its open transaction would seem to hang.
+func (l *link) owners(ctx context.Context) (map[int64]string, error) {
 	out := map[int64]string{}
-	listed, _ := l.adm.ListTransactions(ctx, nil, nil) // without it they are shown without a name
+	listed, err := l.adm.ListTransactions(ctx, nil, nil)
 	listed.Each(func(t kadm.ListedTransaction) { out[t.ProducerID] = t.TxnID })
-	return out
+	return out, about("list transactions", err)
 }

@@ -21,7 +21,7 @@ type txnAborted struct {
 func txnAbortedColumns() []column[txnAborted] {
 	return []column[txnAborted]{
 		{key: "transaction", doc: "the transactional id, or the partition and where the transaction begins", value: func(t txnAborted) any { return t.what }},
-		{key: "status", doc: "aborted; planned with --dry-run", value: func(t txnAborted) any { return t.status }},
+		{key: "status", doc: "aborted; planned with --dry-run; failed", value: func(t txnAborted) any { return t.status }},
 	}
 }
 
@@ -83,6 +83,8 @@ func (s *session) fenceTxn(ctx context.Context, c *cli.Context, l *link, id stri
 	if err := s.confirm(c, losses, id); err != nil {
 		return nil, err
 	}
+	ctx, cancel := l.limited(c) // the time to answer the question does not count
+	defer cancel()
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &id, int32(t.timeout.Milliseconds())
 	for {
@@ -122,6 +124,8 @@ func (s *session) abortHanging(ctx context.Context, c *cli.Context, l *link, top
 		if err := s.confirm(c, losses, topic); err != nil {
 			return nil, err
 		}
+		ctx, cancel := l.limited(c) // the time to answer the question does not count
+		defer cancel()
 		set := kadm.TopicsSet{}
 		set.Add(topic, partition)
 		written, err := l.adm.WriteTxnMarkers(ctx, kadm.TxnMarkers{
@@ -130,8 +134,9 @@ func (s *session) abortHanging(ctx context.Context, c *cli.Context, l *link, top
 		if err != nil {
 			return nil, err
 		}
+		err = errNoAnswer
 		written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
-		return []txnAborted{{what, "aborted"}}, about(what, err)
+		return []txnAborted{{what, outcome(err, "aborted")}}, about(what, err)
 	}
 	return nil, &failure{
 		status: exitNotFound, text: "no open transaction begins at " + what,

@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 )
 
@@ -79,6 +81,11 @@ func (l *link) hanging(ctx context.Context, topics []string) ([]txnProducer, err
 		described, err := l.adm.DescribeTransactions(ctx, ids...)
 		if err != nil {
 			return nil, err
+		}
+		for id, t := range described {
+			if t.Err != nil && !errors.Is(t.Err, kerr.TransactionalIDNotFound) {
+				return nil, about(id, t.Err)
+			}
 		}
 		known = described
 	}

@@ -26,7 +26,12 @@ func (l *link) waitEverywhere(ctx context.Context, what string, seen func(contex
 			if ok {
 				break
 			}
-			if err != nil && !kerr.IsRetriable(err) && ctx.Err() == nil {
+			if err != nil {
+				if live, listErr := l.brokers(ctx); listErr == nil && !slices.Contains(live, id) {
+					break // it has died since; it catches up before it serves again
+				}
+			}
+			if err != nil && !kerr.IsRetriable(err) && !lostBroker(err) && ctx.Err() == nil {
 				return err
 			}
 			select {
@@ -104,7 +109,7 @@ func (l *link) waitForConfigs(ctx context.Context, r resource, want map[string]*
 				return false, nil
 			}
 			for _, c := range res.Configs {
-				if v, asked := want[c.Name]; asked && !c.IsSensitive && !shows(c, v, r.source()) {
+				if v, asked := want[c.Name]; asked && !c.IsSensitive && !shows(c, v, r) {
 					return false, nil
 				}
 			}
@@ -113,9 +118,9 @@ func (l *link) waitForConfigs(ctx context.Context, r resource, want map[string]*
 	})
 }
 
-func shows(c kmsg.DescribeConfigsResponseResourceConfig, want *string, own kmsg.ConfigSource) bool {
+func shows(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r resource) bool {
 	if want == nil {
-		return c.Source != own
+		return c.Source != r.source()
 	}
-	return c.Value != nil && *c.Value == *want
+	return c.Value != nil && canonical(r.scope(), c.Name, *c.Value) == canonical(r.scope(), c.Name, *want)
 }

@@ -1,0 +1,165 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+func TestRestoredOffsetsStayWithTheirGroups(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.fill("t", "v", 200)
+	w.commit("a", "t", 111)
+	w.commit("c", "t", 55)
+	w.commit("x, y", "t", 7)
+	const reset = "kafka-consumer-groups --reset-offsets "
+	backup := w.file(w.says(reset+"--all-groups --all-topics --to-current --export --dry-run", 0))
+	w.commit("newer", "t", 3)
+	for line, want := range map[string][3]string{
+		reset + "--execute --group a --group c --from-file ": {"111", "55", "0"},
+		reset + "--execute --all-groups --from-file ":        {"111", "55", "7"},
+		reset + "--execute --group a --from-file ":           {"111", "0", "0"},
+		"group reset a --yes --to file:":                     {"111", "0", "0"},
+		"group import a --yes --file ":                       {"111", "0", "0"},
+		"group import --yes --file ":                         {"111", "55", "7"},
+	} {
+		groups := []string{"a", "c", "x, y"}
+		for _, g := range groups {
+			w.commit(g, "t", 0)
+		}
+		w.says(line+backup, 0)
+		for i, g := range groups {
+			w.hasOffsets(g, want[i])
+		}
+	}
+	w.says("group import newer --yes --file "+backup, exitUsage, "lines 1 and 2 give group newer two offsets")
+	w.says("group import newer --yes --file "+w.file("t,0,1\nt,0,2\n"), exitUsage, "two offsets")
+	w.says(reset+"--execute --all-groups --from-file "+w.file("t,0,1\n"), 1, "exactly one --group")
+	w.says(reset+"--execute --dry-run --group newer --all-topics --to-latest", 1)
+	w.hasOffsets("newer", "3")
+	w.says("group reset copy --to group:newer --allow-new-topics --yes", 0)
+	w.hasOffsets("copy", "3")
+	for _, format := range []string{"json", "jsonl", "csv", "csv --no-headers"} {
+		w.commit("copy", "t", 0)
+		w.says("group import copy --yes --file "+w.file(w.says("group export newer -o "+format, 0)), 0)
+		w.hasOffsets("copy", "3")
+	}
+}
+
+func TestOffsetChangesReportWhatHappened(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 2))
+	w.fill("t", "v", 10, 10)
+	w.commit("a", "t", 1, 1)
+	w.commit("busy", "t", 1, 1)
+	for _, mode := range []string{"--yes", "--dry-run"} {
+		w.says("group import a "+mode+" --file "+w.file("nosuch,0,5\nt,0,5\n"), exitNotFound, "nosuch .*failed", "skipped", "!done|planned")
+	}
+	w.says("group import a --yes --file "+w.file("t,0,1.200\nt,1,9\n"), exitUsage, `line 1: offset: .*"1.200"`)
+	w.client(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
+	w.says("group wait busy --state Stable", 0)
+	w.says("group import --yes --file "+w.file("a,t,0,5\nbusy,t,0,5\n"), exitCondition, "busy has members", "!done")
+	w.says("kafka-consumer-groups --reset-offsets --all-groups --all-topics --to-latest --execute", 1, "inactive")
+	w.says("group delete-offsets busy --topic t --yes", exitCondition, "failed", "!done")
+	w.hasOffsets("a", "1 1")
+	w.hasOffsets("busy", "1 1")
+
+	w.says("group import --yes --file "+w.file("a,t,0,99999\na,t,1,5,-1,"+strings.Repeat("m", 5000)), exitFailed, "99999 is beyond the end +done", "METADATA_TOO_LARGE.*failed")
+	w.hasOffsets("a", "10 1")
+}
+
+var savedOffsets = map[string]string{
+	"t,0,5\nt,1,7":           "",
+	"t;0 ;5;\r\n \r\nt;1;7;": "",
+	"Offsets of May\n\nOffset\tLag\tTOPIC\tPartition\n5\t1\tt\t0\n7\t1\tt\t1":         "",
+	"topic,partition,offset\nt,0,5\ntopic,partition,offset\nt,1,7\nTotal,,12":         "",
+	`[{"Topic":"t","partition":0,"offset":5},{"topic":"t","partition":1,"offset":7}]`: "",
+	"t,O,5\nt,1,7":                  `line 1: partition: want a whole number in digits only, found "O"`,
+	"t,0,n/a\nt,1,7":                `line 1: offset`,
+	"t,0,\nt,1,7":                   `the first line is "t,0,"`,
+	"t,0,5\nt,1,-7":                 "line 2: want",
+	"t,4294967296,5":                "too large",
+	"topic,offset\nt,5":             "no column partition",
+	"topic,partition,offset,Offset": "two columns",
+	`{"topic":"t","offset":5}`:      "line 1: partition is missing",
+}
+
+func TestOffsetFilesAsPeopleSaveThem(t *testing.T) {
+	for text, refusal := range savedOffsets {
+		rows, err := parseOffsets([]byte(text), t.Logf)
+		got := fmt.Sprint(err)
+		for _, r := range rows {
+			got += fmt.Sprintf(" %s%s@%d", r.Group, r.place(), r.Offset)
+		}
+		if !strings.Contains(got+".", first(refusal, "<nil> t-0@5 t-1@7.")) {
+			t.Errorf("%q: %s", text, got)
+		}
+	}
+}
+
+func FuzzOffsetsFile(f *testing.F) {
+	for text := range savedOffsets {
+		f.Add([]byte(text))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		rows, _ := parseOffsets(text, func(string, ...any) {})
+		for _, r := range rows {
+			if r.Topic == "" || r.Partition < 0 || !bytes.Contains(text, fmt.Append(nil, r.Offset)) {
+				t.Fatalf("%+v is not in the file", r)
+			}
+		}
+	})
+}
+
+func TestLagCountsPartitionsWithoutAnOffset(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 3))
+	w.fill("t", "v", 200, 200, 200)
+	w.says("topic trim t --before-offset 2:50 --yes", 0)
+	w.commit("g", "t", 200)
+	w.says("group list -o jsonl", 0, `"lag":350`)
+	w.says("group describe g", 0, "total lag 350", `t +2 +no offset +200 +150 +\d`)
+	w.says("check lag g --crit 300", checkCritical, "lag=350")
+	w.says("group wait g --lag 0 --timeout 500ms", exitTimeout)
+	w.says("group reset g --to end", 0, "left out 2 partitions")
+	w.says("consume t -g h -s start -n 100", 0)
+	w.says("group describe h", 0, "total lag 450", "!no offset")
+}
+
+func TestUnknownLagIsNotZero(t *testing.T) {
+	c := karsttest.StartCluster(t, 3, quickGroups()...)
+	w := newWitness(t, c.Bootstrap()[0])
+	w.says("topic create t --assignments 0:1;1:3", 0)
+	w.fill("t", "v", 0, 5)
+	w.commit("g", "t", 0, 0)
+	c.Broker(3).Stop()
+	w.until("the group is listed without broker 3", func() bool {
+		_, stderr, status := execute(t, "", w.argv("group list")...)
+		return status == 0 && strings.Contains(stderr, "leaves out 1 partitions")
+	})
+	w.says("check lag g --crit 1", checkUnknown)
+}
+
+func TestInterruptedConsumerSkipsNothing(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 2))
+	w.fill("t", "old", 2, 1)
+	w.says("consume t -g once -s end", 0, "!old")
+	w.says("consume t -g never -s end --commit none", 0)
+	w.hasOffsets("never", "")
+	for group, line := range map[string]string{
+		"follow":  "consume t -g follow -s end --follow",
+		"console": "kafka-console-consumer --topic t --consumer.config " + w.file("group.id=console"),
+	} {
+		interrupt := w.background(line)
+		w.until(group+" has committed its start", func() bool { return w.offsets(group) == "2 1" })
+		interrupt()
+	}
+	w.fill("t", "new", 1, 2)
+	for _, group := range []string{"once", "follow", "console"} {
+		w.says("consume t -s end -g "+group, 0, "^(new\n){3}")
+		w.hasOffsets(group, "3 3")
+	}
+}

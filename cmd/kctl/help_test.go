@@ -1,0 +1,53 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+func TestHelpFitsEightyColumns(t *testing.T) {
+	fits := func(argv []string, texts ...string) {
+		stdout, stderr, _ := execute(t, "", argv...)
+		for line := range strings.SplitSeq(stdout+stderr, "\n") {
+			if utf8.RuneCountInString(line) > 80 {
+				t.Errorf("kctl %s: %q is too long", argv, line)
+			}
+		}
+		words := strings.Join(strings.Fields(strings.ReplaceAll(stdout, "\\\n", "")), " ")
+		for _, text := range texts {
+			if !strings.Contains(words, strings.Join(strings.Fields(text), " ")) {
+				t.Errorf("kctl %s: %q is missing or has a broken word", argv, text)
+			}
+		}
+	}
+	fits([]string{"explain", "error", "20", "87"})
+	for _, p := range leafPaths(testTree(), nil) {
+		text, examples := splitDescription(p.leaf)
+		texts := append(examples, text, p.leaf.Usage)
+		for _, g := range flagGroups(p.leaf) {
+			for _, f := range g.flags {
+				texts = append(texts, flagSpelling(f)+" "+flagUsage(f))
+			}
+		}
+		fits(append(p.names, "--help"), texts...)
+		fits(append([]string{"help"}, p.names[:len(p.names)-1]...))
+	}
+}
+
+func TestHabitsOfOtherTools(t *testing.T) {
+	for habit, command := range map[string]string{
+		"--version": "version", "-v": "version", "topic ls -h": "topic list -h", "topics rm -h": "topic delete -h",
+		"explain 19": "explain error 19", "explain not_controller": "explain error 41", "explain retention.ms": "explain config retention.ms",
+		"kafka-topics.sh --help": "kafka-topics --help",
+	} {
+		if got, want := must(t, "", strings.Fields(habit)...), must(t, "", strings.Fields(command)...); got != want {
+			t.Errorf("kctl %s: %s", habit, got)
+		}
+	}
+	for line, want := range map[string]string{"topic purge": "there are list, create", "--list kafka-topics": "write kafka-topics first", "explain error 3 999": "no such error: 999"} {
+		if _, stderr, status := execute(t, "", strings.Fields(line)...); status == 0 || !strings.Contains(stderr, want) {
+			t.Errorf("kctl %s: status %d, %s", line, status, stderr)
+		}
+	}
+}

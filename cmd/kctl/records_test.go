@@ -1,0 +1,73 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+func TestRecordsAsPeopleSaveThem(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	for text, form := range map[string]string{
+		"\ufeffOrders;\r\nKey;Value\r\nk;v\r\n;\r\n":  "csv",
+		"key, value, timestamp,\nk, v, ,\n":           "csv",
+		"\ufeff[\n{\"Key\":\"k\",\n\"value\":\"v\"}]": "jsonl",
+		"\xff\xfev\x00\r\x00\n\x00":                   "lines -k k",
+	} {
+		w.says("produce t --input "+form+" --file "+w.file(text), 0, "1 record,")
+	}
+	w.says("produce t --input csv --file "+w.file("key;value;note\nk;v;n"), exitUsage, `unknown column "note"`)
+	w.says("produce t --input csv --file "+w.file("value,partition\nv,one"), exitUsage, "line 2, column partition: want a whole number")
+	w.says("produce t --input jsonl --file "+w.file(`{"id":7}`), exitUsage, "use --input lines")
+	w.says("produce t --input jsonl --file "+w.file(`{"headers":{"a":"b"}}`), exitUsage, "headers: want a list of pairs")
+	for _, r := range readAll(t, w.addr, "t", 4)[0] {
+		if string(r.Key) != "k" || string(r.Value) != "v" {
+			t.Errorf("key %q, value %q", r.Key, r.Value)
+		}
+	}
+	w.says(`produce t --parse %v\n --file `+w.file("v\r\n"), 0, "keeps every byte", "1 record, 2 ?B")
+}
+
+func TestProduceNamesTheReasonOfItsRetries(t *testing.T) {
+	w := witnessOfOne(t, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.disk.reserve", "1000000GiB"), karsttest.Topic("t", 1))
+	w.until("produce names the disk error", func() bool { // on a busy machine the timeout may come before the first answer
+		_, stderr, status := execute(t, "v\n", w.argv("produce t --timeout 1s")...)
+		t.Log(stderr)
+		return status == exitTimeout && strings.Contains(stderr, "the last error was: KAFKA_STORAGE_ERROR (56)") && strings.Contains(stderr, "kctl doctor")
+	})
+}
+
+func TestConsumeExplainsItsSilence(t *testing.T) {
+	b := karsttest.Start(t, quickGroups(karsttest.Topic("t", 1))...)
+	w := newWitness(t, b.Bootstrap()[0])
+	w.says("consume t --isolation read_committed", 0, "!transaction")
+	openTxn(t, b, "pay")
+	w.says("consume t --isolation read_committed", 0, "open transaction holds back t-0 from offset 0")
+	w.says("consume t --isolation read_committed -g g -s end", 0, "open transaction holds back t-0")
+	w.hasOffsets("g", "0") // the end for this reader is the stable offset
+
+	out := recordOutput{q: consumption{num: 100}, written: 20}
+	for from, want := range map[int64]string{0: "20 of 100 so far, --exit stops at the end", 5: "-s start also reads the 5 earlier ones"} {
+		if got := out.waiting([]span{{log: partitionLog{end: from + 20}, from: from}}); !strings.HasSuffix(got, want) {
+			t.Error(got)
+		}
+	}
+}
+
+func TestControlCharactersDoNotReachATerminal(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	const hostile = "ü\x1b[2J\u009b"
+	w.fill("t", hostile, 1)
+	w.commit(hostile, "t", 0)
+	for _, line := range []string{"consume t", "consume t -f %v", "consume t -o jsonl", "kafka-console-consumer --topic t --from-beginning --max-messages 1", "group list"} {
+		s, out, _ := testSession("", nil)
+		s.outTTY = true
+		if status := s.exit(run(t.Context(), s, w.argv(line))); status != 0 || !strings.Contains(out.String(), `ü\u001b[2J\u009b`) {
+			t.Errorf("%s: status %d, %q", line, status, out)
+		}
+	}
+	if got := w.says("consume t", 0); got != hostile+"\n" {
+		t.Errorf("a pipe got %q", got)
+	}
+}

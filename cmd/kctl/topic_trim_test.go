@@ -1,0 +1,21 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+func TestTrimSaysWhatItFrees(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1), karsttest.Topic("table", 1, "cleanup.policy", "compact"))
+	w.fill("t", strings.Repeat("x", 1<<19), 4)
+	w.commit("g", "t", 0)
+	w.says("topic trim t --before-offset 2 --dry-run", 0, `frees from 0 ?B to about 1(\.0+)? ?MiB`)
+	w.says("topic trim t --before-offset end --yes", 0, `frees 2(\.0+)? ?MiB`, "file.delete.delay.ms")
+	w.says("topic trim __consumer_offsets --before-offset end --dry-run", exitCondition, "kctl group delete")
+	w.says("topic trim table --before-offset end --dry-run", exitCondition, "kctl topic alter table -c cleanup.policy=compact,delete")
+	w.says("topic alter table -c cleanup.policy=compact,delete", 0)
+	w.says("produce table --gen keys=1", 0)
+	w.says("topic trim table --before-offset end --yes", 0, "done")
+}

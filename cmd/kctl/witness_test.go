@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+// witness runs kctl and has a client of its own, to compare what kctl says with what the cluster has.
+type witness struct {
+	*testing.T
+	addr string
+	cl   *kgo.Client
+	adm  *kadm.Client
+}
+
+// quickGroups adds settings that make the first group of a cluster start without delay.
+func quickGroups(opts ...karsttest.Option) []karsttest.Option {
+	return append(opts, karsttest.Setting("group.initial.rebalance.delay.ms", "0"), karsttest.Setting("offsets.topic.num.partitions", "1"))
+}
+
+func newWitness(t *testing.T, addr string) witness {
+	w := witness{T: t, addr: addr}
+	w.cl = w.client()
+	w.adm = kadm.NewClient(w.cl)
+	return w
+}
+
+func witnessOfOne(t *testing.T, opts ...karsttest.Option) witness {
+	return newWitness(t, karsttest.Start(t, quickGroups(opts...)...).Bootstrap()[0])
+}
+
+func (w witness) client(opts ...kgo.Opt) *kgo.Client {
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(w.addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(10*time.Millisecond))...)
+	w.check(err)
+	w.Cleanup(cl.Close)
+	return cl
+}
+
+func (w witness) check(err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatal(err)
+	}
+}
+
+func (w witness) argv(line string) []string {
+	return append(strings.Fields(line), "--bootstrap-server", w.addr)
+}
+
+// says runs a command and matches its output against patterns; one that starts with ! must not match.
+func (w witness) says(line string, status int, patterns ...string) (stdout string) {
+	w.Helper()
+	stdout, stderr, got := execute(w.T, "", w.argv(line)...)
+	if got != status {
+		w.Errorf("kctl %s: status %d, want %d\n%s%s", line, got, status, stdout, stderr)
+	}
+	for _, p := range patterns {
+		if pattern, negated := strings.CutPrefix(p, "!"); regexp.MustCompile(pattern).MatchString(stdout+stderr) == negated {
+			w.Errorf("kctl %s: want %s in\n%s%s", line, p, stdout, stderr)
+		}
+	}
+	return stdout
+}
+
+// background starts a command; the function it returns interrupts it.
+func (w witness) background(line string) (interrupt func()) {
+	ctx, cancel := context.WithCancel(w.Context())
+	s, _, _ := testSession("", nil)
+	done := make(chan error, 1)
+	go func() { done <- run(ctx, s, w.argv(line)) }()
+	return func() { cancel(); <-done }
+}
+
+func (w witness) file(text string) string {
+	name := filepath.Join(w.TempDir(), "f")
+	w.check(os.WriteFile(name, []byte(text), 0o600))
+	return name
+}
+
+func (w witness) until(what string, ok func() bool) {
+	w.Helper()
+	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			w.Fatal("timed out waiting until " + what)
+		}
+	}
+}
+
+// fill writes counts[p] records to each partition p.
+func (w witness) fill(topic, value string, counts ...int) {
+	w.Helper()
+	var records []*kgo.Record
+	for p, n := range counts {
+		for range n {
+			records = append(records, &kgo.Record{Topic: topic, Partition: int32(p), Value: []byte(value)})
+		}
+	}
+	w.check(w.cl.ProduceSync(w.Context(), records...).FirstErr())
+}
+
+// commit gives a group the offset at[p] in each partition p.
+func (w witness) commit(group, topic string, at ...int64) {
+	w.Helper()
+	offsets := kadm.Offsets{}
+	for p, o := range at {
+		offsets.AddOffset(topic, int32(p), o, -1)
+	}
+	w.until("a commit succeeds", func() bool { return w.adm.CommitAllOffsets(w.Context(), group, offsets) == nil })
+}
+
+func (w witness) offsets(group string) string {
+	fetched, _ := w.adm.FetchOffsets(w.Context(), group)
+	var at []string
+	for _, o := range fetched.Sorted() {
+		at = append(at, fmt.Sprint(o.At))
+	}
+	return strings.Join(at, " ")
+}
+
+func (w witness) hasOffsets(group, want string) {
+	w.Helper()
+	if got := w.offsets(group); got != want {
+		w.Errorf("group %s has offsets %q, want %q", group, got, want)
+	}
+}
