@@ -107,5 +107,8 @@ func (n *Node) notReady() []string {
 	if offline, cause := n.set.Offline(); offline > 0 && len(reasons) == 0 {
 		reasons = append(reasons, fmt.Sprintf("offline replicas: %d (%v)", offline, cause))
 	}
+	if err := n.quorum.WriteProblem(); err != nil {
+		reasons = append(reasons, err.Error())
+	}
 	return reasons
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -390,5 +391,32 @@ func TestMetricsOfTopics(t *testing.T) {
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
+	}
+}
+
+func TestLogThatMetAFullDiskIsOpenedLater(t *testing.T) {
+	fs := vfs.NewFaulty(vfs.NewMem(1))
+	s := newSite(t, fs)
+	s.register()
+	fs.SetHook(func(op vfs.Op) *vfs.Fault {
+		if op.Kind == vfs.Mkdir {
+			return &vfs.Fault{Err: syscall.ENOSPC}
+		}
+		return nil
+	})
+	s.apply(metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
+	s.reopen(t.Context(), s.findFailures().unopened)
+	if n, cause := s.Offline(); n != 1 || !errors.Is(cause, syscall.ENOSPC) {
+		t.Fatalf("%d replicas are offline: %v", n, cause)
+	}
+	if f := s.findFailures(); len(f.unservable) > 0 {
+		t.Errorf("gives up %v, which nobody else can take", f.unservable)
+	}
+	offline, _ := s.Get("t", 0)
+	fs.SetHook(nil)
+	s.reopen(t.Context(), s.findFailures().unopened)
+	p, err := s.Get("t", 0)
+	if err != nil || !p.Confirmed() || !offline.Gone() {
+		t.Errorf("not served with room on the disk: %v", err)
 	}
 }

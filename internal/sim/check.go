@@ -21,6 +21,7 @@ type truth struct {
 
 	bar     int            // the least in-sync members that records were committed with since all replicas were in sync
 	damaged map[*node]bool // lost power or disk since they were in sync
+	victim  *node          // of damaged: its files were damaged, which it may not have noticed
 	losses  int            // how often records were lost that could not be kept
 }
 
@@ -334,7 +335,7 @@ func commonPrefix(a remnant, committed []rec) int64 {
 // trim deletes records of a partition below an offset, as DeleteRecords does.
 func (w *World) trim(r *replica) {
 	hw, start := r.log.HighWatermark(), r.log.Start()
-	if r.leader == nil || hw <= start {
+	if r.leader == nil || hw <= start || r.n.cannotWrite() {
 		return
 	}
 	to := start + 1 + w.rng.Int64N(hw-start)
@@ -365,6 +366,12 @@ func (w *World) mended() {
 			t.bar = bar
 		}
 		for _, n := range w.nodes {
+			if n == t.victim {
+				if r := n.replicas[p]; r == nil || !r.tail.Verified() {
+					continue
+				}
+				t.victim = nil
+			}
 			b, known := im.Broker(n.id)
 			if t.damaged[n] && n.up && known && b.Incarnation == n.incarnation && m.Leader != metadata.NoBroker && slices.Contains(m.ISR, n.id) {
 				delete(t.damaged, n)

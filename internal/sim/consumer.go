@@ -126,12 +126,19 @@ func (n *node) consume(p part, epoch metadata.LeaderEpoch, from int64, done func
 	}
 	from = max(from, r.base)
 	hw := r.log.HighWatermark()
+	confirmed := r.leader.Confirmed(n.mono())
+	if from >= hw && !confirmed {
+		done(from, nil, -1, errNotLeader)
+		return
+	}
 	visible := hw
-	if hw < r.leader.EpochStart() {
+	if hw < r.leader.EpochStart() || !confirmed {
 		visible = -1
 	}
 	if from > r.log.End() {
-		n.w.checkReadable(r, from)
+		if r.leader.ConfirmedSince(time.Time{}) { // at any time: the product asks for more
+			n.w.checkReadable(r, from)
+		}
 		done(from, nil, visible, errOutOfRange)
 		return
 	}

@@ -22,7 +22,15 @@ type brain struct {
 const beatEvery = 100 * time.Millisecond
 
 // view is what decisions are made on.
-func (n *node) view() controller.View { return controller.View{Image: n.image, Self: n.id} }
+func (n *node) view() controller.View {
+	v := controller.View{Image: n.image, Self: n.id}
+	for _, m := range n.w.nodes {
+		if m.cannotWrite() {
+			v.Unwritable = append(v.Unwritable, m.id)
+		}
+	}
+	return v
+}
 
 func (n *node) self() metadata.Member {
 	return metadata.Member{Broker: n.id, Incarnation: n.incarnation}
@@ -97,8 +105,8 @@ func (b *brain) repair() {
 	if b.fixing {
 		return
 	}
-	var changes []metadata.PartitionChange
 	v := b.n.view()
+	changes := v.WritableLeaders()
 	for t := range b.n.image.Topics() {
 		changes = append(changes, v.Repair(t)...)
 	}
@@ -133,11 +141,12 @@ func (b *brain) collect(t *metadata.Topic, index int32, from []metadata.BrokerID
 		m := b.n.w.nodeByID(id)
 		b.n.w.net.send(b.n.conn(m, toControl), func() {
 			m.deliver(func() {
-				r := m.replicas[p]
-				if r == nil {
+				end := controller.LogEnd{Replica: m.self(), Unservable: m.kept.unservable[p]}
+				if r := m.replicas[p]; r != nil {
+					end.Epoch, end.End = metadata.LeaderEpoch(r.log.LastEpoch()), r.log.End()
+				} else if !end.Unservable {
 					return
 				}
-				end := controller.LogEnd{Replica: m.self(), Epoch: metadata.LeaderEpoch(r.log.LastEpoch()), End: r.log.End()}
 				m.w.net.send(m.conn(b.n, toControl), func() {
 					b.n.deliver(func() {
 						ends = append(ends, end)
@@ -225,7 +234,7 @@ func (n *node) beginMembership() {
 	proof := metadata.ProofFull
 	k.broken = len(k.starts) > 0 && (len(k.starts) > 1 && k.broken || !k.clean && k.boot != n.boot)
 	switch {
-	case len(k.starts) == 0:
+	case len(k.starts) == 0 || k.doubts:
 		proof = metadata.ProofNone
 	case k.broken:
 		proof = metadata.ProofSynced
@@ -243,7 +252,7 @@ func (n *node) register(proof metadata.Proof) {
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		if err == nil && errs[0] == nil {
 			n.confirmed = true
-			n.kept.starts = []uuid.UUID{n.incarnation}
+			n.kept.starts, n.kept.doubts = []uuid.UUID{n.incarnation}, false
 			return
 		}
 		n.later(n.w.between(20*time.Millisecond, 200*time.Millisecond), func() { n.register(proof) })
@@ -270,8 +279,8 @@ func (n *node) imageChanged() {
 	present := map[part]bool{}
 	for t := range n.image.Topics() {
 		for i := range t.Partitions {
-			if m := &t.Partitions[i]; slices.Contains(m.Replicas, n.id) {
-				p := part{t.ID, t.Name, int32(i)}
+			p := part{t.ID, t.Name, int32(i)}
+			if m := &t.Partitions[i]; slices.Contains(m.Replicas, n.id) && !n.kept.unservable[p] {
 				present[p] = true
 				n.serve(p, m)
 			}
@@ -288,7 +297,7 @@ func (n *node) serve(p part, m *metadata.Partition) {
 	r := n.replicas[p]
 	if r == nil {
 		var err error
-		if r, err = n.openReplica(p); err != nil {
+		if r, err = n.openReplica(p, true); err != nil {
 			n.w.fail("broker %d: open %s-%d: %v", n.id, p.name, p.index, err)
 			return
 		}
@@ -323,10 +332,7 @@ func (n *node) drop(r *replica) {
 	r.wake()
 	r.log.Abandon()
 	delete(n.replicas, r.part)
-	delete(n.kept.points, r.part)
-	if err := n.disk.RemoveAll(r.dir()); err != nil {
-		n.w.fail("%s: %v", r, err)
-	}
+	n.removeLog(r.part)
 }
 
 // proposeISR is the way of a leader's proposal to the controller.

@@ -38,12 +38,17 @@ const (
 	Recreate     Fault = "recreate"      // a topic is deleted and another one made under its name
 	Bar          Fault = "bar"           // min.insync.replicas changes
 	Strand       Fault = "strand"        // a leader loses all followers, and then itself; they come back first
+	Damage       Fault = "damage"        // all are killed, and one replica's files are damaged
+	FailedSync   Fault = "failed-sync"   // the page cache shows what the disk never got
+	NoWrites     Fault = "no-writes"     // a disk is full or stalled for a while
+	Deaf         Fault = "deaf"          // a partition's leader can send but not receive
 )
 
 func allFaults() []Fault {
 	return []Fault{
 		Kill, KillAll, KillLeader, KillRaft, Pause, PauseLeader, Isolate, IsolateRaft, OneWay, Bridge, Halves, Slow, Lossy,
 		PowerCut, PowerCutMany, Wipe, Suspect, Resign, Restart, Reassign, Strand, Trim, Recreate, Bar,
+		Damage, FailedSync, NoWrites, Deaf,
 	}
 }
 
@@ -60,7 +65,7 @@ func (w *World) nextFault() {
 func (w *World) inflict(f Fault) {
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	switch f {
-	case KillLeader, PauseLeader:
+	case KillLeader, PauseLeader, Deaf:
 		if l := w.someLeader(); l != nil {
 			n = l
 		}
@@ -83,6 +88,12 @@ func (w *World) inflict(f Fault) {
 		for _, n := range w.nodes {
 			w.stop(n, n.powerCut)
 		}
+	case Damage:
+		w.damage()
+	case FailedSync:
+		w.stop(n, n.failSync)
+	case NoWrites:
+		n.refuseWrites()
 	case Wipe:
 		if w.spare(n) {
 			w.stop(n, n.wipe)
@@ -254,6 +265,10 @@ func (w *World) disturb(f Fault, n *node) {
 			if m != n {
 				both(n, m)
 			}
+		}
+	case Deaf:
+		for _, m := range w.nodes {
+			links = append(links, link{m.host, n.host})
 		}
 	case OneWay, Slow:
 		if n != other {

@@ -113,7 +113,7 @@ func (r *replica) serve(x partition.Fetch, q partition.Question, reply func(part
 func (r *replica) answered(a partition.Answer, p []byte) {
 	action := r.follower.Answered(a, r.state(), r.endOf)
 	r.do(action, p)
-	if action.Kind == partition.Wait || action.Kind == partition.Refuse {
+	if action.Kind == partition.Wait || action.Kind == partition.Refuse || r.n.cannotWrite() {
 		return // the next tick asks again
 	}
 	r.ask()
@@ -146,12 +146,13 @@ func (r *replica) do(a partition.Action, p []byte) {
 		r.forget()
 	case partition.Restart:
 		r.n.w.logf("%s begins anew at %d", r, a.To)
-		err = r.log.TruncateAllIn(epoch, a.To)
-		r.base, r.recs = a.To, nil
+		if err = r.log.TruncateAllIn(epoch, a.To); err == nil {
+			r.base, r.recs = a.To, nil
+		}
 	}
 	var stale *storage.StaleEpochError
 	var gap *storage.ContinuityError
-	if errors.As(err, &stale) || errors.As(err, &gap) {
+	if errors.As(err, &stale) || errors.As(err, &gap) || isRefusal(err) {
 		return
 	}
 	if err != nil {

@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -21,6 +22,9 @@ type node struct {
 	kept kept             // small synced files of the log directory
 	left map[part]remnant // what the last end of the process left of each log
 	skew time.Duration
+
+	full      atomic.Bool
+	diskStall atomic.Pointer[storage.StallError]
 
 	voter  bool // a member of the quorum; its log outlives everything but the disk
 	stored int  // entries in it
@@ -50,11 +54,13 @@ type node struct {
 
 // kept is what a log directory keeps in small files, each written atomically and synced.
 type kept struct {
-	starts []uuid.UUID // start ids: the last one that was confirmed, and those written since
-	boot   uuid.UUID   // under which the last start was written
-	clean  bool        // the last stop was clean
-	broken bool        // since the confirmed start, what was not synced may have been lost
-	points map[part]checkpoint
+	starts     []uuid.UUID // start ids: the last one that was confirmed, and those written since
+	boot       uuid.UUID   // under which the last start was written
+	clean      bool        // the last stop was clean
+	broken     bool        // since the confirmed start, what was not synced may have been lost
+	doubts     bool        // since the confirmed start, recovery found signs of loss
+	points     map[part]checkpoint
+	unservable map[part]bool // logs that are known to be damaged
 }
 
 // checkpoint is what the offset checkpoint files say about a log.
@@ -96,7 +102,7 @@ func newNode(w *World, host int) *node {
 
 // format is an empty disk.
 func (n *node) format() {
-	n.kept = kept{points: map[part]checkpoint{}}
+	n.kept = kept{points: map[part]checkpoint{}, unservable: map[part]bool{}}
 	if err := cmp.Or(n.disk.MkdirAll(logDir, 0o755), n.disk.SyncDir("/")); err != nil {
 		panic(err)
 	}
@@ -169,7 +175,7 @@ func (n *node) crash() {
 	n.w.logf("broker %d is killed", n.id)
 	n.end()
 	n.disk.KillProcess()
-	n.look()
+	n.look(true)
 }
 
 // stop is a clean end of the process: everything is on disk.
@@ -184,7 +190,7 @@ func (n *node) stop() {
 	n.kept.clean = true
 	n.end()
 	n.disk.KillProcess()
-	n.look()
+	n.look(true)
 }
 
 // powerCut is a machine that loses power: what was not synced may be gone, and the next start is another boot.
@@ -193,7 +199,7 @@ func (n *node) powerCut() {
 	n.end()
 	n.disk.PowerCut()
 	n.boot = n.w.newID()
-	n.look()
+	n.look(false)
 	n.w.afterLoss(n, false)
 }
 
@@ -210,15 +216,15 @@ func (n *node) wipe() {
 	n.w.afterLoss(n, true)
 }
 
-// look reads what the end of the process left on the disk.
-func (n *node) look() {
+// look recovers what the end of the process left on the disk. Without sameBoot, unsynced pages may be missing.
+func (n *node) look(sameBoot bool) {
 	n.left = map[part]remnant{}
 	n.cache = storage.NewFileCache(64)
 	for _, p := range n.w.parts {
-		if _, err := n.disk.Stat(n.dirOf(p)); err != nil {
+		if _, err := n.disk.Stat(n.dirOf(p)); err != nil || n.kept.unservable[p] {
 			continue
 		}
-		r, err := n.openReplica(p)
+		r, err := n.openReplica(p, sameBoot)
 		if err != nil {
 			n.w.fail("broker %d: open %s-%d after its end: %v", n.id, p.name, p.index, err)
 			return
@@ -280,6 +286,7 @@ func (n *node) tick() {
 	for _, r := range n.sorted() {
 		r.tick()
 	}
+	n.resign()
 	n.later(tickEvery, n.tick)
 }
 

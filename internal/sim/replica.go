@@ -21,6 +21,8 @@ type replica struct {
 	recs []rec // what the log holds, as far as the simulator knows
 	// checked is up to where records were found to be the committed ones.
 	checked int64
+	// onTrial is set while a damaged replica leads and has not verified its log: it may lack committed records.
+	onTrial bool
 
 	view     partition.View
 	tail     partition.Tail
@@ -61,32 +63,35 @@ func logConfig() storage.Config {
 	return c
 }
 
-func (n *node) openReplica(p part) (*replica, error) {
-	r := &replica{n: n, part: p}
+func (n *node) openReplica(p part, sameBoot bool) (*replica, error) {
+	r, err := n.openLog(p, sameBoot)
+	if err != nil {
+		return nil, err
+	}
+	return r, r.readBack()
+}
+
+// openLog opens a log as storage.Dirs does.
+func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
+	lower := func(_ *storage.Log, to int64) error {
+		at := n.kept.points[p]
+		at.recovery, at.hw = min(at.recovery, to), min(at.hw, to)
+		n.kept.points[p] = at
+		return nil
+	}
 	at := n.kept.points[p]
 	l, err := storage.Open(storage.Options{
-		FS: n.disk, Dir: r.dir(), Topic: p.name, Partition: p.index, TopicID: p.topic, Config: logConfig(),
-		RecoveryPoint: at.recovery, HighWatermark: at.hw, LogStart: at.start, Cache: n.cache, Wall: n.wall,
-		BeforeCut: func(_ *storage.Log, to int64) error {
-			if at := n.kept.points[p]; at.recovery > to {
-				at.recovery = to
-				n.kept.points[p] = at
-			}
-			return nil
-		},
+		FS: n.disk, Dir: n.dirOf(p), Topic: p.name, Partition: p.index, TopicID: p.topic, Config: logConfig(),
+		RecoveryPoint: at.recovery, HighWatermark: at.hw, LogStart: at.start, SameBoot: sameBoot, Tracked: true,
+		Cache: n.cache, Full: &n.full, Stalled: &n.diskStall, Wall: n.wall, BeforeCut: lower,
+		OnDoubt: func(string) error { n.kept.doubts = true; return nil },
 		Offline: func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
 	})
 	if err != nil {
 		return nil, err
 	}
-	r.log = l
-	if err := r.readBack(); err != nil {
-		return nil, err
-	}
-	return r, nil
+	return &replica{n: n, part: p, log: l}, lower(l, l.End())
 }
-
-func (r *replica) dir() string { return r.n.dirOf(r.part) }
 
 func (n *node) dirOf(p part) string {
 	return fmt.Sprintf("%s/%s-%s-%d", logDir, p.name, p.topic, p.index)
@@ -190,7 +195,7 @@ func (r *replica) forget() {
 
 // advanceStart deletes what lies below an offset.
 func (r *replica) advanceStart(to int64) {
-	if err := r.log.AdvanceStart(min(to, r.log.HighWatermark())); err != nil {
+	if err := r.log.AdvanceStart(min(to, r.log.HighWatermark())); err != nil && !isRefusal(err) {
 		r.n.w.fail("%s: log start %d: %v", r, to, err)
 	}
 	at := r.n.kept.points[r.part]
@@ -254,12 +259,16 @@ func (r *replica) lead() {
 		Tail: &r.tail, LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
 	})
 	r.leader = l
-	r.n.w.checkLeader(r)
+	r.onTrial = true
 	r.act(effects)
 }
 
 // act does what the leader's machine asks for.
 func (r *replica) act(e partition.Effects) {
+	if mayLack := r.n.w.truthOf(r.part).victim == r.n && !r.tail.Verified() && len(r.view.ISR)+len(r.view.ELR) > 1; r.onTrial && !mayLack {
+		r.onTrial = false
+		r.n.w.checkLeader(r)
+	}
 	r.setHighWatermark(e.HighWatermark)
 	r.settle()
 	if e.Advanced {

@@ -120,6 +120,7 @@ func (w *World) begin() {
 	}
 	w.raft.tick()
 	w.watchMended()
+	w.watchStaleLeaders()
 	w.await(10*time.Second, "registered brokers", func() bool { return len(w.newest().Brokers()) == len(w.nodes) })
 	for i, t := range w.o.Topics {
 		w.createTopic("t"+strconv.Itoa(i), t)

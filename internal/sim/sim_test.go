@@ -138,3 +138,26 @@ func TestSyncedRecordsSurvivePowerCuts(t *testing.T) {
 func TestDeletedRecords(t *testing.T) {
 	biased(t, 40, func(o Options) Options { return o.Only(Trim, Trim, Kill, Isolate, Wipe, PowerCut) })
 }
+
+// TestDamagedReplica: one damaged replica of three and kill -9 of all lose nothing, in whichever order brokers return.
+func TestDamagedReplica(t *testing.T) {
+	biased(t, max(60, *seeds), func(o Options) Options { return o.Only(Damage) })
+}
+
+// TestFailedSyncs: what a failed sync left in the page cache is not acknowledged after a restart.
+func TestFailedSyncs(t *testing.T) {
+	biased(t, 40, func(o Options) Options {
+		o = o.Only(FailedSync, FailedSync, PowerCutMany)
+		o.Topics = []TopicOptions{{2, 3, 2, true}, {1, 1, 1, true}}
+		return o
+	})
+}
+
+// TestDeafLeaders: a leader that was replaced without knowing sends no consumer back.
+func TestDeafLeaders(t *testing.T) {
+	biased(t, 20, func(o Options) Options {
+		o = o.Only(Deaf)
+		o.Chaos, o.FaultEvery = 10*time.Second, 4*time.Second
+		return o
+	})
+}

@@ -1,0 +1,227 @@
+package sim
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"os"
+	"path"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage"
+)
+
+// damage kills all brokers and damages one replica of a partition whose three or more replicas are in sync. Nothing that
+// was committed is excused by it.
+func (w *World) damage() {
+	p := w.parts[w.rng.IntN(len(w.parts))]
+	r := w.victim(p)
+	if r == nil {
+		return
+	}
+	n := r.n
+	sound, err := r.read(r.base, math.MaxInt64, math.MaxInt32)
+	w.stop(n, func() {
+		n.end()
+		n.disk.KillProcess()
+		if err := errors.Join(err, n.damageLog(p)); err != nil {
+			w.fail("%s: damage: %v", r, err)
+		}
+		n.examine(p, r.base, sound)
+		n.look(true)
+	})
+	t := w.truthOf(p)
+	t.damaged[n], t.victim = true, n
+	for _, other := range w.nodes {
+		w.stop(other, other.crash)
+	}
+}
+
+// victim picks the replica to damage, mostly the leader; nil if the partition could not afford the loss of one.
+func (w *World) victim(p part) *replica {
+	topic, ok := w.newest().TopicByID(p.topic)
+	t := w.truthOf(p)
+	if !ok || len(t.damaged) > 0 || min(t.bar, minInsync(w.newest(), p.name)) < 2 {
+		return nil
+	}
+	m := &topic.Partitions[p.index]
+	if len(m.ISR) < max(3, len(m.Replicas)) || m.Leader == metadata.NoBroker {
+		return nil
+	}
+	id := m.Leader
+	if w.chance(0.5) {
+		id = m.ISR[w.rng.IntN(len(m.ISR))]
+	}
+	if r := w.nodeByID(id).replicas[p]; r != nil && len(r.recs) > 0 {
+		return r
+	}
+	return nil
+}
+
+// segments lists the segment files of a log that hold something, in order.
+func (n *node) segments(p part) (files []string) {
+	entries, _ := n.disk.ReadDir(n.dirOf(p))
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && info.Size() > 0 && path.Ext(e.Name()) == ".log" {
+			files = append(files, path.Join(n.dirOf(p), e.Name()))
+		}
+	}
+	return files
+}
+
+// damageLog changes one byte, truncates one file, or removes one segment or the whole folder.
+func (n *node) damageLog(p part) error {
+	rng, files := n.w.rng, n.segments(p)
+	name := files[len(files)-1]
+	if n.w.chance(0.3) {
+		name = files[rng.IntN(len(files))]
+	}
+	kind := []string{"byte", "byte", "truncate", "batches", "batches", "segment", "folder"}[rng.IntN(7)]
+	n.w.logf("broker %d: damage (%s) to %s", n.id, kind, name)
+	switch kind {
+	case "segment":
+		return errors.Join(n.disk.Remove(name), n.disk.SyncDir(n.dirOf(p)))
+	case "folder":
+		return errors.Join(n.disk.RemoveAll(n.dirOf(p)), n.disk.SyncDir(logDir))
+	}
+	f, err := n.disk.OpenFile(name, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	size, err := f.Size()
+	content, at := make([]byte, size), rng.Int64N(size)
+	_, readErr := f.ReadAt(content, 0)
+	var writeErr error
+	switch kind {
+	case "byte":
+		_, writeErr = f.WriteAt([]byte{content[at] ^ byte(1+rng.IntN(255))}, at)
+	case "truncate":
+		writeErr = f.Truncate(at)
+	case "batches": // near the end, where no checkpoint shows it
+		writeErr = f.Truncate(wholeBatches(content[:max(at, size-1-rng.Int64N(500))]))
+	}
+	return errors.Join(err, readErr, writeErr, f.Sync(), f.Close())
+}
+
+// wholeBatches returns how many bytes at the start of p are complete batches.
+func wholeBatches(p []byte) (n int64) {
+	for b, rest, err := batch.Next(p); err == nil; b, rest, err = batch.Next(rest) {
+		n += int64(len(b))
+	}
+	return n
+}
+
+// examine recovers a damaged log that held the bytes sound from offset start on. Damage that recovery finds costs the
+// broker its proof. Wrong bytes that recovery does not read are left to the scrubber, which finds them after the broker has
+// registered with proof. A log that is merely shorter is served.
+func (n *node) examine(p part, start int64, sound []byte) {
+	if _, err := n.disk.Stat(n.dirOf(p)); err != nil { // storage.Dirs has the folder on record
+		n.kept.unservable[p], n.kept.doubts = true, true
+		return
+	}
+	r, err := n.openLog(p, true)
+	if errors.As(err, new(*storage.CorruptError)) {
+		n.w.logf("broker %d: %v", n.id, err)
+		n.kept.unservable[p], n.kept.doubts = true, true
+		return
+	}
+	if err != nil || r.log.Start() > start {
+		n.w.fail("broker %d: damaged %s-%d begins after %d, or fails with %v", n.id, p.name, p.index, start, err)
+		return
+	}
+	defer r.log.Abandon()
+	got, err := r.read(min(start, r.log.End()), math.MaxInt64, math.MaxInt32)
+	if err != nil || !bytes.HasPrefix(sound, got) || r.readBack() != nil || r.base+int64(len(r.recs)) != r.log.End() {
+		n.kept.unservable[p] = true
+	}
+}
+
+// failSync lets a sync of every segment fail as on Linux: the pages count as clean and stay readable, but the disk keeps
+// the old bytes. The directory goes offline and the broker is restarted, in the same boot.
+func (n *node) failSync() {
+	n.w.logf("broker %d: a sync fails", n.id)
+	failing := vfs.NewFaulty(n.disk)
+	failing.SetHook(func(op vfs.Op) *vfs.Fault {
+		if op.Kind == vfs.Sync {
+			return &vfs.Fault{Err: syscall.ENOSPC}
+		}
+		return nil
+	})
+	for _, r := range n.sorted() {
+		for _, name := range n.segments(r.part) {
+			f, err := failing.OpenFile(name, os.O_RDWR, 0)
+			if err != nil || f.Sync() == nil || f.Close() != nil {
+				n.w.fail("%s: no failed sync of %s: %v", r, name, err)
+			}
+		}
+	}
+	n.end()
+	n.disk.KillProcess()
+	n.kept.doubts = true
+	n.look(false)
+	n.w.afterLoss(n, false)
+}
+
+// refuseWrites makes the disk full or stalled for a while.
+func (n *node) refuseWrites() {
+	if n.w.chance(0.5) {
+		n.full.Store(true)
+	} else {
+		n.diskStall.Store(&storage.StallError{Dir: logDir})
+	}
+	n.w.after(n.w.between(100*time.Millisecond, 3*time.Second), func() {
+		n.full.Store(false)
+		n.diskStall.Store(nil)
+	})
+}
+
+func (n *node) cannotWrite() bool { return n.full.Load() || n.diskStall.Load() != nil }
+
+func isRefusal(err error) bool {
+	return errors.As(err, new(*storage.FullError)) || errors.As(err, new(*storage.StallError))
+}
+
+// resign gives up the places of replicas that cannot be served or written, and copies damaged ones from their leaders.
+func (n *node) resign() {
+	if !n.confirmed || len(n.kept.unservable) == 0 && !n.cannotWrite() {
+		return
+	}
+	var changes []metadata.PartitionChange
+	for _, p := range n.w.parts {
+		t, ok := n.image.TopicByID(p.topic)
+		if !ok {
+			continue
+		}
+		m, name := &t.Partitions[p.index], controller.Partition{Topic: p.name, Partition: p.index}
+		switch r := n.replicas[p]; {
+		case r != nil && r.follower != nil && n.cannotWrite():
+			changes = append(changes, n.view().LeaveISR(n.id, []controller.Partition{name})...)
+		case !n.kept.unservable[p]:
+		case slices.Contains(m.ISR, n.id) || slices.Contains(m.ELR, n.id):
+			if c, ok := n.view().GiveUp(n.id, name); ok {
+				changes = append(changes, c)
+			}
+		case m.Leader != metadata.NoBroker:
+			n.w.logf("broker %d copies %s-%d anew", n.id, p.name, p.index)
+			n.removeLog(p)
+			n.imageChanged()
+		}
+	}
+	if len(changes) > 0 {
+		n.propose([]metadata.Command{metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}}, func([]error, error) {})
+	}
+}
+
+func (n *node) removeLog(p part) {
+	delete(n.kept.points, p)
+	delete(n.kept.unservable, p)
+	if err := errors.Join(n.disk.RemoveAll(n.dirOf(p)), n.disk.SyncDir(logDir)); err != nil {
+		n.w.fail("broker %d: remove %s-%d: %v", n.id, p.name, p.index, err)
+	}
+}

@@ -1,0 +1,54 @@
+//go:build ostest
+
+package chaos
+
+import (
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// Followers are never dropped for their lag here: the full broker has to give way by itself, as leader and as follower.
+func TestOSOneFullDiskOfThreeStopsNoWriter(t *testing.T) {
+	disk := t.TempDir()
+	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=120m"); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(disk, syscall.MNT_DETACH) })
+	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {
+		o := proc.Options{Settings: []string{"replica.lag.time.max.ms=3600000"}}
+		if id == 1 {
+			o.Data = filepath.Join(disk, "data")
+		}
+		return o
+	})
+	c.Start()
+	c.AwaitHealth()
+	l := newLoad(t, c.Bootstrap(), 6)
+	l.createTopic(3)
+	l.produceLarge(0, 2)
+	filler := filepath.Join(disk, "filler")
+	if err := os.WriteFile(filler, make([]byte, 120<<20), 0o644); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("fill the disk: %v", err)
+	}
+	l.produceLarge(2, 50)
+	full := c.Broker(1)
+	full.Await("name the disk in /readyz", func() bool {
+		status, body := full.Ready()
+		return status == http.StatusServiceUnavailable && strings.Contains(body, "is full")
+	})
+	if out, _, status := c.Kctl("doctor"); status == 0 || !strings.Contains(out, "full") {
+		t.Errorf("doctor ends with %d:\n%s", status, out)
+	}
+	if err := os.Remove(filler); err != nil {
+		t.Fatal(err)
+	}
+	c.AwaitHealth()
+	expectOnEveryReplica(t, c, 6, 50)
+}
