@@ -150,7 +150,7 @@ func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
 		if err != nil {
 			return Admitted{}, err
 		}
-		m, err := inner(e, wrapper, int64(c.index))
+		m, err := inner(e, wrapper)
 		if err != nil {
 			return Admitted{}, err
 		}
@@ -164,9 +164,9 @@ func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
 	return c.finish()
 }
 
-// inner reads message number index of a wrapper. Magic 1 has offsets 0, 1, 2 ... there (KIP-31); clients of magic 0 sent
-// any.
-func inner(e entry, wrapper *legacyRecord, index int64) (legacyRecord, error) {
+// inner reads one message of a wrapper. Its offset is ignored: KIP-31 asks for 0, 1, 2 ..., but kafka-node and old sarama
+// send 0 throughout, and Kafka accepts that (KAFKA-9669).
+func inner(e entry, wrapper *legacyRecord) (legacyRecord, error) {
 	m, err := parsePlain(e)
 	if err != nil {
 		return m, err
@@ -176,12 +176,6 @@ func inner(e entry, wrapper *legacyRecord, index int64) (legacyRecord, error) {
 	}
 	if m.codec != None {
 		return m, invalidf("compressed message lies in a compressed message")
-	}
-	if m.magic == 1 && e.offset() != index {
-		return m, &InvalidError{
-			Reason:  "inner messages do not have incremental offsets",
-			Records: []RecordError{{Index: int(index), Message: "Inner message does not have an incremental offset."}},
-		}
 	}
 	if wrapper.logAppend {
 		m.timestamp = wrapper.timestamp

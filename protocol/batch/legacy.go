@@ -83,8 +83,6 @@ func legacyField(p []byte) (field, rest []byte, ok bool) {
 	return p[:size:size], p[size:], true
 }
 
-func (e entry) offset() int64 { return int64(binary.BigEndian.Uint64(e)) }
-
 // takeEntry is the next entry of an unpacked message set; io.EOF at its end.
 func (s *stream) takeEntry() (entry, error) {
 	ended, err := s.ended()

@@ -182,8 +182,6 @@ func TestAdmitLegacyRefusesMixtures(t *testing.T) {
 		"no value":           appendEntry(nil, &gzip1, 0),
 		"garbage inside":     appendEntry(nil, &legacyRecord{magic: 1, codec: LZ4, value: []byte("garbage garbage")}, 0),
 		"inner entry cut":    wrap(t, gzip1, 0, v1, v1[:20]),
-		"offsets 1":          wrap(t, gzip1, 1, message(1, 1, start, nil, nil)),
-		"offsets 0 0":        wrap(t, gzip1, 1, v1, v1),
 		"key beyond the end": resum(v1, func(e []byte) { e[legacyV1Key+2] = 1 }),
 		"key of -2":          resum(v1, func(e []byte) { e[legacyV1Key+3] = 0xfe }),
 		"value short":        resum(v1, func(e []byte) { e[len(e)-2] = 0 }),
@@ -272,4 +270,21 @@ func TestOldLZ4FramesHaveTheWrongChecksum(t *testing.T) {
 	}
 	bad := resum(now, func(e []byte) { e[slices.Index(e, 0x82)] = 0x1a })
 	refusedLegacy[*InvalidError](t, bad, open())
+}
+
+func (e entry) offset() int64 { return int64(binary.BigEndian.Uint64(e)) }
+
+func TestInnerOffsetsAreIgnored(t *testing.T) {
+	for _, c := range oldCodecs[1:] {
+		for _, offsets := range [][]int64{{0, 0, 0}, {5, 6, 7}, {-1, -1, -1}} {
+			var inner [][]byte
+			for _, o := range offsets {
+				inner = append(inner, message(1, o, start, nil, []byte("v")))
+			}
+			a := admitLegacy(t, wrap(t, legacyRecord{magic: 1, codec: c}, 0, inner...), open())
+			if a.Records != 3 || a.Batch.NextOffset() != 3 {
+				t.Error(c, offsets, a.Records, a.Batch.NextOffset())
+			}
+		}
+	}
 }
