@@ -156,7 +156,7 @@ func (s *Server) watch(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		allow := patience{idle: s.opts.IdleTimeout, stall: s.opts.StallTimeout, pressed: s.budget.waiting.Load() > 0}
+		allow := s.opts.patience(s.budget.waiting.Load() > 0)
 		now := s.now()
 		for _, c := range s.connections() {
 			c.check(now, allow)

@@ -51,7 +51,7 @@ func TestClientThatDoesNotReadIsCutOff(t *testing.T) {
 		resp := *big
 		c.Reply(&resp)
 	})
-	s, addr := serve(t, ServerOptions{APIs: []API{route}, StallTimeout: 200 * time.Millisecond, SendBufferBytes: 64 << 10})
+	s, addr := serve(t, ServerOptions{APIs: []API{route}, StallTimeout: 200 * time.Millisecond, IdleTimeout: 2 * time.Second, SendBufferBytes: 64 << 10})
 	c := dial(t, addr)
 	req := metadata()
 	req.Version = 5
@@ -307,4 +307,20 @@ func TestFloodLeavesOthersTheirTurn(t *testing.T) {
 	close(stop)
 	flood.Close()
 	g.Wait()
+}
+
+func TestPausedReaderKeepsItsConnection(t *testing.T) {
+	var o ServerOptions
+	o.setDefaults()
+	var p pulse
+	p.write(time.Second, 1000)
+	for _, c := range []struct {
+		after   time.Duration
+		pressed bool
+		want    error
+	}{{9 * time.Minute, false, nil}, {11 * time.Minute, false, ErrStalled}, {time.Minute, true, ErrStalled}} {
+		if got, _ := p.check(c.after, true, o.patience(c.pressed)); !errors.Is(got, c.want) {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
 }

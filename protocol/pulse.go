@@ -40,7 +40,19 @@ type pulse struct {
 // patience is what a connection is given.
 type patience struct {
 	idle, stall time.Duration
-	pressed     bool // others wait for memory
+	unread      time.Duration // for the peer to read an answer
+	pressed     bool          // others wait for memory
+}
+
+// patience returns the timeouts that apply now. A client that does not read, such as a consumer paused in a debugger,
+// keeps its connection as long as an idle one does, unless memory is short. The default idle timeout is the limit:
+// an unread answer keeps deleted segments on the disk.
+func (o *ServerOptions) patience(pressed bool) patience {
+	p := patience{idle: o.IdleTimeout, stall: o.StallTimeout, unread: o.StallTimeout, pressed: pressed}
+	if !pressed && !o.Internal {
+		p.unread = max(p.stall, min(p.idle, DefaultIdleTimeout))
+	}
+	return p
 }
 
 // wait notes that the reader waits; got is how much of a frame is there.
@@ -82,7 +94,7 @@ func (p *pulse) check(now time.Duration, inFlight bool, allow patience) (end err
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m := &p.mu
-	if m.writingSince > 0 && now-m.writingSince > allowed(allow.stall, m.writing, minRate) {
+	if m.writingSince > 0 && now-m.writingSince > allowed(allow.unread, m.writing, minRate) {
 		return ErrStalled, false
 	}
 	switch m.reading {

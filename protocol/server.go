@@ -36,7 +36,7 @@ type ServerOptions struct {
 	MemoryBudget  int64         // bytes of all frames together; one frame at a time may go over it
 	MaxInFlight   int           // requests of one connection without an answer; then its socket is not read
 	IdleTimeout   time.Duration // without a request, none in flight
-	StallTimeout  time.Duration // for half a frame to move on, for a written answer to be taken
+	StallTimeout  time.Duration // for half a frame to move on, and for an answer to be read while memory is short
 
 	MaxConnections      int
 	MaxConnectionsPerIP int

@@ -138,8 +138,8 @@ func value(t *testing.T, reg *prometheus.Registry, name string, labels ...string
 
 func TestPulse(t *testing.T) {
 	const s = time.Second
-	allow := patience{idle: 100 * s, stall: 10 * s}
-	pressed := patience{idle: 100 * s, stall: 10 * s, pressed: true}
+	allow := patience{idle: 100 * s, stall: 10 * s, unread: 10 * s}
+	pressed := patience{idle: 100 * s, stall: 10 * s, unread: 10 * s, pressed: true}
 	tests := []struct {
 		name     string
 		set      func(p *pulse)
