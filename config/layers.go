@@ -21,7 +21,7 @@ const (
 )
 
 // Layers are the settings in force, most specific first. The maps are read only and may be nil; the values in them are
-// as Option.Canonical makes them (others are understood too).
+// in any spelling that Option.Canonical accepts.
 type Layers struct {
 	Topic, Group   map[string]string // set for the topic or group asked about
 	ClientMetrics  map[string]string // set for the client metrics subscription asked about
@@ -36,6 +36,7 @@ type Layers struct {
 type Value struct {
 	Option   Option
 	Value    string // canonical; empty when Null
+	Text     string // as it was written, if it was set under this very name; else Value
 	Null     bool
 	Source   Source
 	Synonyms []Synonym // most specific first, each with its own name and unit
@@ -74,8 +75,10 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	}
 	v := Value{Option: *o}
 	v.Value, v.Null, v.Source = l.inForce(o)
+	v.Text = v.Value
 	if own, set := l.own(s)[name]; set {
-		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: canonical(o, own), Source: ownSource(s)})
+		v.Text = spelling(o, own)
+		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: v.Value, Source: ownSource(s)})
 	}
 	behind := l.brokerSynonyms(o.Synonyms)
 	if len(behind) > 0 && behind[0].Source == SourceDefault && behind[0].Name != o.Synonyms[0] {
@@ -111,6 +114,10 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	if o.Sensitive {
 		v.Value, v.Null = "", true
 	}
+	v.Text = v.Value
+	if len(v.Synonyms) > 0 && v.Synonyms[0].Source == v.Source {
+		v.Text = v.Synonyms[0].Value
+	}
 	return v, true
 }
 
@@ -137,7 +144,7 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 	if !ok || o.Sensitive {
 		return Synonym{Name: name, Null: true, Source: src}
 	}
-	return Synonym{Name: name, Value: canonical(&o, raw), Source: src}
+	return Synonym{Name: name, Value: spelling(&o, raw), Source: src}
 }
 
 // inForce is the value that counts, without the list it was chosen from.

@@ -16,8 +16,8 @@ func (o Option) Check(value string) error {
 	return err
 }
 
-// Canonical checks a value and returns it as DescribeConfigs shows it: trimmed, numbers bare and in the option's unit,
-// lists joined by a comma alone. Whoever stores a value stores this form.
+// Canonical checks a value and returns it in the form to parse and compare: trimmed, numbers bare and in the option's unit,
+// lists joined by a comma alone. Spelling is the form to store and show.
 func (o Option) Canonical(value string) (string, error) {
 	v := strings.TrimSpace(value)
 	out, reason := o.parse(v)
