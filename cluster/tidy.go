@@ -101,18 +101,15 @@ func (t *tenure) raise(ctx context.Context) {
 	t.raisedAt = im.Index()
 	v := t.View()
 	factor := int(t.o.Config.Groups.Replicas(len(im.Brokers())))
-	changes := v.RaiseReplication(offsetsTopic, factor, maxRaises)
+	changes := v.RaiseReplication(metadata.OffsetsTopic, factor, maxRaises)
 	if len(changes) > 0 {
-		t.o.Logger.Info("internal topic gets more replicas", "topic", offsetsTopic, "partitions", len(changes))
+		t.o.Logger.Info("internal topic gets more replicas", "topic", metadata.OffsetsTopic, "partitions", len(changes))
 		t.decided(ctx, alter(changes))
 	}
-	if cmd, ok := v.Safeguard(offsetsTopic); ok {
+	if cmd, ok := v.Safeguard(metadata.OffsetsTopic); ok {
 		t.decided(ctx, []metadata.Command{cmd})
 	}
 }
-
-// offsetsTopic is where consumer groups are kept.
-const offsetsTopic = "__consumer_offsets"
 
 // expel takes servers out of the quorum whose brokers are to be removed.
 func (t *tenure) expel(ctx context.Context) {

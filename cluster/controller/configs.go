@@ -65,6 +65,11 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	if err := v.checkTogether(scope, after); err != nil {
 		return metadata.SetConfigs{}, err
 	}
+	if scope == config.ScopeTopic {
+		if err := checkOwnPolicy(c.Resource.Name, after); err != nil {
+			return metadata.SetConfigs{}, err
+		}
+	}
 	return difference(c.Resource, before, after, v.Image.ConfigVersion(c.Resource)), nil
 }
 
@@ -178,11 +183,11 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 			return &RequestError{err.Error()}
 		}
 	}
-	canonical, err := canonical(scope, op.Name, value)
+	stored, err := storedText(scope, op.Name, value)
 	if err != nil {
 		return err
 	}
-	set[op.Name] = canonical
+	set[op.Name] = stored
 	return nil
 }
 
@@ -213,8 +218,8 @@ func (v View) current(scope config.Scope, o config.Option, set map[string]string
 	return value.Value
 }
 
-// canonical checks one value. Names that no broker option has are kept as they are, as Kafka does: plug-ins read them.
-func canonical(scope config.Scope, name, value string) (string, error) {
+// storedText checks one value. Names that no broker option has are kept as they are, as Kafka does: plug-ins read them.
+func storedText(scope config.Scope, name, value string) (string, error) {
 	o, ok := config.Lookup(scope, name)
 	if !ok {
 		if scope == config.ScopeBroker && name != "" {
@@ -222,7 +227,7 @@ func canonical(scope config.Scope, name, value string) (string, error) {
 		}
 		return "", unknownOption(scope, name)
 	}
-	out, err := o.Canonical(value)
+	out, err := o.Spelling(value)
 	switch {
 	case err != nil && scope == config.ScopeClientMetrics && o.Type == config.TypeInt: // as Kafka, for its interval alone
 		return "", &RequestError{err.Error()}

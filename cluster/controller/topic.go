@@ -49,6 +49,12 @@ func (v View) CreateTopic(t NewTopic, d Draw) (metadata.CreateTopic, error) {
 	if err != nil {
 		return metadata.CreateTopic{}, err
 	}
+	if _, set := configs[cleanupPolicy]; !set {
+		configs = withOwnPolicy(t.Name, configs)
+	}
+	if err := checkOwnPolicy(t.Name, configs); err != nil {
+		return metadata.CreateTopic{}, err
+	}
 	if v.chooses(t) && len(replicas[0]) >= safeFactor {
 		configs = v.withSafeMinimum(configs)
 	}
@@ -64,11 +70,8 @@ const (
 
 // chooses tells whether the number of replicas is chosen here: by the number of brokers, or for a topic of the broker's own.
 func (v View) chooses(t NewTopic) bool {
-	return IsOwn(t.Name) || t.ReplicationFactor == Default && len(t.Assignment) == 0 && v.Defaults.ReplicationFactor == 0
+	return metadata.IsOwn(t.Name) || t.ReplicationFactor == Default && len(t.Assignment) == 0 && v.Defaults.ReplicationFactor == 0
 }
-
-// IsOwn tells whether a topic is the broker's own, which clients may not write to.
-func IsOwn(name string) bool { return name == "__consumer_offsets" }
 
 // withSafeMinimum sets min.insync.replicas unless somebody has.
 func (v View) withSafeMinimum(configs map[string]string) map[string]string {
@@ -93,6 +96,9 @@ func (v View) checkName(name string) error {
 	}
 	if _, ok := v.Image.Topic(name); ok {
 		return &metadata.TopicExistsError{Name: name}
+	}
+	if shadowsOwn(name) {
+		return &metadata.TopicCollisionError{Name: name, Existing: metadata.OffsetsTopic}
 	}
 	if other, ok := v.Image.NearTopic(name); ok {
 		return &metadata.TopicCollisionError{Name: name, Existing: other}
@@ -197,11 +203,11 @@ func (v View) topicConfigs(values []ConfigValue) (map[string]string, error) {
 		if c.Value == nil {
 			return nil, &ConfigError{Name: c.Name, Reason: fmt.Sprintf("Null value is not allowed for the setting %q of a new topic.", c.Name)}
 		}
-		canonical, err := canonical(config.ScopeTopic, c.Name, *c.Value)
+		stored, err := storedText(config.ScopeTopic, c.Name, *c.Value)
 		if err != nil {
 			return nil, err
 		}
-		set[c.Name] = canonical
+		set[c.Name] = stored
 	}
 	if len(set) == 0 {
 		return nil, nil
@@ -229,7 +235,7 @@ func (v View) ImportTopic(t ImportTopic, d Draw) (metadata.CreateTopic, error) {
 	if t.ID.IsZero() {
 		t.ID = d.ID
 	}
-	c := metadata.CreateTopic{ID: t.ID, Name: t.Name, LeaderEpoch: t.LeaderEpoch}
+	c := metadata.CreateTopic{ID: t.ID, Name: t.Name, LeaderEpoch: t.LeaderEpoch, Configs: withOwnPolicy(t.Name, nil)}
 	for range t.Partitions {
 		c.Partitions = append(c.Partitions, []metadata.BrokerID{v.Self})
 	}

@@ -1,0 +1,54 @@
+package controller
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+const cleanupPolicy = "cleanup.policy"
+
+// checkOwnPolicy refuses settings of one of Karst's own topics under which retention would delete its state.
+func checkOwnPolicy(topic string, configs map[string]string) error {
+	if !metadata.IsOwn(topic) || strings.TrimSpace(configs[cleanupPolicy]) == "compact" || mutant.On(55) {
+		return nil
+	}
+	return &ConfigError{Name: cleanupPolicy, Reason: topic + " must keep cleanup.policy=compact: retention would delete committed offsets."}
+}
+
+// withOwnPolicy returns configs with the policy that checkOwnPolicy asks for.
+func withOwnPolicy(topic string, configs map[string]string) map[string]string {
+	if checkOwnPolicy(topic, configs) == nil {
+		return configs
+	}
+	out := map[string]string{}
+	maps.Copy(out, configs)
+	out[cleanupPolicy] = "compact"
+	return out
+}
+
+// shadowsOwn reports whether a topic of this name would keep one of Karst's own from being created later: names collide
+// if they differ only in '.' and '_', or only in case on some file systems.
+func shadowsOwn(name string) bool {
+	return !metadata.IsOwn(name) && metadata.IsOwn(strings.ToLower(strings.ReplaceAll(name, ".", "_")))
+}
+
+// Safeguard corrects the settings of one of Karst's own topics; false when there is nothing to do. It sets
+// min.insync.replicas once there are enough replicas, and restores compaction, which older brokers did not enforce.
+func (v View) Safeguard(topic string) (metadata.SetConfigs, bool) {
+	t, ok := v.Image.Topic(topic)
+	if !ok {
+		return metadata.SetConfigs{}, false
+	}
+	r := metadata.Resource{Type: metadata.ResourceTopic, Name: topic}
+	before := v.Image.Configs(r)
+	after := withOwnPolicy(topic, before)
+	if !slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.Replicas) < safeFactor || Reassigning(&p) }) {
+		after = v.withSafeMinimum(maps.Clone(after))
+	}
+	c := difference(r, before, after, v.Image.ConfigVersion(r))
+	return c, len(c.Set) > 0
+}
