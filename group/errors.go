@@ -11,6 +11,7 @@ var (
 	ErrTooLong              = errors.New("a name in the request is too long to be stored")                   // INVALID_REQUEST
 	ErrUnknownMember        = errors.New("member is not in the group")                                       // UNKNOWN_MEMBER_ID
 	ErrIllegalGeneration    = errors.New("generation is not the group's current one")                        // ILLEGAL_GENERATION
+	ErrGenerationOfNoGroup  = errors.New("generation of a group that does not exist")                        // GROUP_ID_NOT_FOUND, formerly ILLEGAL_GENERATION
 	ErrInvalidSession       = errors.New("session timeout is outside the allowed range")                     // INVALID_SESSION_TIMEOUT
 	ErrRebalanceInProgress  = errors.New("group is rebalancing, join again")                                 // REBALANCE_IN_PROGRESS
 	ErrInconsistentProtocol = errors.New("protocol type or protocols do not fit those of the group")         // INCONSISTENT_GROUP_PROTOCOL

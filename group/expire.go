@@ -7,7 +7,7 @@ package group
 //   - a group that never had members: counted from the commit;
 //   - an offset with a retention of its own: at its time, under the same conditions.
 //
-// Offsets that are in flight stay.
+// Offsets that are in flight, or that an open transaction has committed anew, stay.
 func (g *Group) Expire(now Now) Decision {
 	s := &step{now: now}
 	if !g.exists() || g.writes.deleting != 0 {
@@ -31,7 +31,7 @@ func (g *Group) Expire(now Now) Decision {
 // expired tells whether an offset was kept long enough.
 func (g *Group) expired(o *CommittedOffset, now Now) bool {
 	since, ok := g.unusedSince(o)
-	if !ok || g.writes.touched[o.TopicPartition] > 0 || g.Subscribed(o.Topic) {
+	if !ok || g.writes.touched[o.TopicPartition] > 0 || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
 		return false
 	}
 	if o.ExpireTime >= 0 {

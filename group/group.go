@@ -101,7 +101,9 @@ func (g *Group) ID() string { return g.id }
 func (g *Group) Apply(r Record) {
 	switch r := r.(type) {
 	case *OffsetRecord:
-		g.commit.set(TopicPartition{r.Topic, r.Partition}, r.Offset)
+		tp := TopicPartition{r.Topic, r.Partition}
+		g.commit.set(tp, r.Offset)
+		g.pend.supersede(tp)
 	case *MetadataRecord:
 		g.stored = stored{}
 		if r.Metadata != nil {

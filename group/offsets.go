@@ -133,7 +133,7 @@ func (g *Group) mayCommit(s *step, r *Commit) error {
 	c := &g.class
 	if !g.exists() {
 		if r.Generation >= 0 {
-			return ErrIllegalGeneration
+			return ErrGenerationOfNoGroup
 		}
 		return nil
 	}

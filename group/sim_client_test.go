@@ -210,7 +210,7 @@ func (c *simClient) refused(err error) {
 		c.id = reserved.MemberID
 	case errors.Is(err, ErrUnknownMember):
 		c.id, c.generation, c.phase, c.owned = "", -1, phaseJoin, nil
-	case errors.Is(err, ErrIllegalGeneration), errors.Is(err, ErrRebalanceInProgress):
+	case errors.Is(err, ErrIllegalGeneration), errors.Is(err, ErrGenerationOfNoGroup), errors.Is(err, ErrRebalanceInProgress):
 		c.phase = phaseJoin
 	case errors.Is(err, ErrFencedInstance):
 		// Its own next life, or a request of its own that came twice, has taken its place: begin anew.

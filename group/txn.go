@@ -3,11 +3,15 @@ package group
 import (
 	"maps"
 	"slices"
+
+	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Offsets that are committed inside of a transaction are records like others, in a batch of the producer. They count when
 // the transaction's COMMIT marker is in the partition of the group, and never when it is ABORT (KIP-98). Until then they
 // are pending: readers that want stable offsets are told to come again (KIP-447).
+//
+// Of two records for one partition the later one in the log wins, whenever its marker comes. Compaction keeps that one too.
 
 // TxnCommit is TxnOffsetCommit (28).
 type TxnCommit struct {
@@ -28,12 +32,27 @@ type Producer struct {
 
 // pending is what transactions have committed that are not over.
 type pending struct {
-	byProducer map[int64][]Record
-	unstable   map[TopicPartition]int // records pending or on their way to it
+	byProducer map[int64][]pendingRecord
+	unstable   map[TopicPartition]int    // records pending or on their way to it
+	seq        uint64                    // numbers offset records in the order of the log
+	inForce    map[TopicPartition]uint64 // of unstable partitions: the number of the record in force
+}
+
+type pendingRecord struct {
+	*OffsetRecord
+	seq uint64
 }
 
 func newPending() pending {
-	return pending{byProducer: map[int64][]Record{}, unstable: map[TopicPartition]int{}}
+	return pending{byProducer: map[int64][]pendingRecord{}, unstable: map[TopicPartition]int{}, inForce: map[TopicPartition]uint64{}}
+}
+
+// supersede notes a record outside of transactions: what is pending for its partition can no longer win.
+func (p *pending) supersede(tp TopicPartition) {
+	if p.unstable[tp] > 0 {
+		p.seq++
+		p.inForce[tp] = p.seq
+	}
 }
 
 // hold counts partitions with an offset that is not decided; n is 1 or -1.
@@ -41,6 +60,7 @@ func (p *pending) hold(tps []TopicPartition, n int) {
 	for _, tp := range tps {
 		if p.unstable[tp] += n; p.unstable[tp] <= 0 {
 			delete(p.unstable, tp)
+			delete(p.inForce, tp)
 		}
 	}
 }
@@ -68,14 +88,11 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 // mayCommitInTxn fences members of old generations, if the client says which one it is: its partitions may have gone to
 // another member, which goes on from what was committed before (KIP-447).
 func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
-	if r.Generation < 0 && r.MemberID == "" && r.InstanceID == "" {
+	if r.Generation < 0 && (g.class.state == Empty || r.MemberID == "" && r.InstanceID == "") {
 		return nil
 	}
-	if !g.exists() {
-		if r.Generation >= 0 {
-			return ErrIllegalGeneration
-		}
-		return ErrUnknownMember
+	if !g.exists() && len(g.pend.byProducer) == 0 {
+		return ErrGenerationOfNoGroup
 	}
 	m, err := g.class.current(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
@@ -88,7 +105,8 @@ func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
 // ApplyTxn takes a committed record of a transaction that is open: it waits for EndTxn.
 func (g *Group) ApplyTxn(producer int64, r Record) {
 	if o, ok := r.(*OffsetRecord); ok {
-		g.pend.byProducer[producer] = append(g.pend.byProducer[producer], r)
+		g.pend.seq++
+		g.pend.byProducer[producer] = append(g.pend.byProducer[producer], pendingRecord{o, g.pend.seq})
 		g.pend.hold([]TopicPartition{{o.Topic, o.Partition}}, 1)
 	}
 }
@@ -96,11 +114,12 @@ func (g *Group) ApplyTxn(producer int64, r Record) {
 // EndTxn takes a committed marker: what the producer's transaction committed counts from here on, or not at all.
 func (g *Group) EndTxn(producer int64, commit bool) {
 	for _, r := range g.pend.byProducer[producer] {
-		o := r.(*OffsetRecord)
-		g.pend.hold([]TopicPartition{{o.Topic, o.Partition}}, -1)
-		if commit {
-			g.Apply(r)
+		tp := TopicPartition{r.Topic, r.Partition}
+		if commit && (r.seq > g.pend.inForce[tp] || mutant.On(52)) {
+			g.commit.set(tp, r.Offset)
+			g.pend.inForce[tp] = r.seq
 		}
+		g.pend.hold([]TopicPartition{tp}, -1)
 	}
 	delete(g.pend.byProducer, producer)
 }

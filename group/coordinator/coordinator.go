@@ -26,7 +26,7 @@ import (
 )
 
 // Topic is where groups are kept.
-const Topic = "__consumer_offsets"
+const Topic = metadata.OffsetsTopic
 
 // Why a call is not decided here. Clients look for the coordinator again, or wait.
 var (
@@ -43,6 +43,7 @@ type Options struct {
 	// Subscribe delivers the images that Set follows as well.
 	Subscribe func() replica.Subscription
 	Wall      func() time.Time // nil: time.Now
+	Steady    func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer // nil: nothing is counted
 	// Remote measures places in partitions that another broker leads, in their order; fewer answers than places leave the
@@ -56,6 +57,7 @@ type Coordinator struct {
 	set    *replica.Set
 	sub    func() replica.Subscription
 	wall   func() time.Time
+	steady func() time.Time
 	logger *slog.Logger
 	conf   config.Groups
 	groups *group.Config
@@ -83,6 +85,9 @@ func New(o Options) *Coordinator {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
+	if o.Steady == nil {
+		o.Steady = o.Wall
+	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -92,7 +97,7 @@ func New(o Options) *Coordinator {
 			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, atOnce),
 			Retention: o.Config.Retention, MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
 		},
-		start: time.Now(), poke: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
+		steady: o.Steady, start: time.Now(), poke: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
 	}
 	c.shards.Store(&[]*shard{})
 	c.lags.Store(&[]topicLag{})
@@ -142,15 +147,16 @@ func (c *Coordinator) shardOf(id string) (*shard, error) {
 	if i >= len(shards) || shards[i] == nil {
 		return nil, c.missing(i)
 	}
+	if !shards[i].confirmed() {
+		return nil, ErrNotCoordinator
+	}
 	return shards[i], nil
 }
 
 // missing says why there is no shard. That this broker leads and the shard is not made yet takes a moment only.
 func (c *Coordinator) missing(partition int) error {
-	if p, err := c.set.Get(Topic, int32(partition)); err == nil {
-		if leader, _ := p.Leader(); leader == c.self {
-			return ErrLoading
-		}
+	if p, err := c.set.Get(Topic, int32(partition)); err == nil && p.Confirmed() {
+		return ErrLoading
 	}
 	return ErrNotCoordinator
 }
@@ -185,7 +191,7 @@ func (c *Coordinator) View(id string, f func(*group.Group)) error {
 func (c *Coordinator) Each(f func(*group.Group)) error {
 	var err error
 	for _, s := range *c.shards.Load() {
-		if s != nil && s.each(f) != nil {
+		if s != nil && (!s.confirmed() || s.each(f) != nil) {
 			err = ErrLoading
 		}
 	}

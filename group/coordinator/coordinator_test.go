@@ -349,3 +349,30 @@ func (r *rig) batches() []batch.Batch {
 	}
 	return all
 }
+
+func TestClockJumpExpiresNoOffsets(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	r.ask("g", commit(5))
+	s := (*r.shards.Load())[0]
+	r.jump.Store(3 * time.Hour.Milliseconds())
+	if s.expire(); r.offset("g") != 5 {
+		t.Fatal("expired by the jump")
+	}
+	r.wall.Add(time.Hour.Milliseconds())
+	if s.expire(); r.offset("g") != -1 {
+		t.Error("not expired in its time")
+	}
+}
+
+// A tombstone behind a pending commit would win over it, in memory and in the compacted log.
+func TestOffsetWithAPendingCommitDoesNotExpire(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	r.ask("g", commit(5))
+	if a := r.ask("g", &group.TxnCommit{Producer: group.Producer{ID: 7}, Generation: -1, Offsets: commit(9).Offsets}); a.err != nil {
+		t.Fatal(a.err)
+	}
+	r.wall.Add(2 * time.Hour.Milliseconds())
+	if (*r.shards.Load())[0].expire(); r.offset("g") != 5 {
+		t.Error("expired under an open transaction")
+	}
+}

@@ -2,11 +2,13 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 )
 
@@ -14,8 +16,13 @@ import (
 // acts on an image only when the partitions have taken their roles.
 func (c *Coordinator) follow(ctx context.Context, wg *sync.WaitGroup) error {
 	sub := c.sub()
+	var topic *metadata.Topic
 	for {
-		im, delta, err := sub.Next(ctx)
+		im, delta, err := c.next(ctx, sub, topic)
+		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+			c.reconcile(ctx, wg, topic)
+			continue
+		}
 		if err == nil {
 			err = c.set.WaitApplied(ctx, im.Index())
 		}
@@ -29,13 +36,38 @@ func (c *Coordinator) follow(ctx context.Context, wg *sync.WaitGroup) error {
 		for _, t := range delta.Topics {
 			switch {
 			case t.Name == Topic:
-				c.reconcile(ctx, wg, t.After)
+				topic = t.After
+				c.reconcile(ctx, wg, topic)
 			case t.Before != nil && t.After == nil:
 				deleted = append(deleted, t.Name)
 			}
 		}
+		if c.lacksLog(topic) {
+			c.reconcile(ctx, wg, topic)
+		}
 		c.dropTopics(deleted)
 	}
+}
+
+// next waits for the next image. It times out while a log is lacking: one that could not be opened on a full or stalled
+// disk is opened later, without a change of the image.
+func (c *Coordinator) next(ctx context.Context, sub replica.Subscription, t *metadata.Topic) (*metadata.Image, metadata.Delta, error) {
+	if c.lacksLog(t) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, loadAgain)
+		defer cancel()
+	}
+	return sub.Next(ctx)
+}
+
+// lacksLog reports whether a partition that this broker leads has no shard, or one without a log.
+func (c *Coordinator) lacksLog(t *metadata.Topic) bool {
+	for i, s := range *c.shards.Load() {
+		if t.Partitions[i].Leader == c.self && (s == nil || !s.hadLog) {
+			return true
+		}
+	}
+	return false
 }
 
 // reconcile makes the shards be those of the partitions that this broker leads.
@@ -53,7 +85,7 @@ func (c *Coordinator) reconcile(ctx context.Context, wg *sync.WaitGroup, t *meta
 		}
 		part, err := c.set.ByID(t.ID, int32(i))
 		if err != nil {
-			c.logger.Warn("cannot coordinate the groups of a partition", "topic", Topic, "partition", i, "err", err)
+			c.logger.Debug("cannot coordinate the groups of a partition", "topic", Topic, "partition", i, "err", err)
 			continue
 		}
 		if i < len(old) && old[i] != nil && old[i].part == part && old[i].epoch == p.LeaderEpoch {

@@ -58,12 +58,11 @@ func (s *shard) loadOnce(ctx context.Context) error {
 		return ctx.Err()
 	}
 	began := time.Now()
-	l := &loader{shard: s, groups: map[string]*group.Group{}, open: map[int64][]group.Record{}, reader: batch.NewReader(maxRecordBytes)}
+	l := &loader{shard: s, groups: map[string]*group.Group{}, open: map[int64][]*group.Group{}, reader: batch.NewReader(maxRecordBytes)}
 	defer l.reader.Close()
 	if err := l.run(ctx, ends.Start, ends.End); err != nil {
 		return err
 	}
-	l.keepOpen()
 	s.activate(l.groups)
 	s.c.metrics.loaded(time.Since(began), l.records)
 	if l.damaged > 0 {
@@ -126,12 +125,11 @@ func (c loadWait) Committed(_ *replica.CommitWait, err error) { c <- err }
 // maxRecordBytes bounds what a batch of groups may decompress to.
 const maxRecordBytes = 128 << 20
 
-// loader turns the log of a partition into groups. It holds the groups, one piece of the log, and the records of
-// transactions that are not over.
+// loader turns the log of a partition into groups. It holds the groups and one piece of the log.
 type loader struct {
 	shard   *shard
 	groups  map[string]*group.Group
-	open    map[int64][]group.Record // by producer id: commits inside of transactions count when these are committed
+	open    map[int64][]*group.Group // by producer id: the groups with offsets in its open transaction
 	reader  *batch.Reader
 	records int
 	damaged int
@@ -216,7 +214,7 @@ func (l *loader) batch(b batch.Batch) error {
 		case err != nil:
 			l.damaged++
 		case b.Transactional():
-			l.open[b.ProducerID()] = append(l.open[b.ProducerID()], rec)
+			l.applyTxn(b.ProducerID(), rec)
 		default:
 			l.apply(rec)
 		}
@@ -230,10 +228,8 @@ func (l *loader) marker(b batch.Batch) error {
 	if err != nil {
 		return err
 	}
-	if kind == batch.ControlCommit {
-		for _, r := range l.open[b.ProducerID()] {
-			l.apply(r)
-		}
+	for _, g := range l.open[b.ProducerID()] {
+		g.EndTxn(b.ProducerID(), kind == batch.ControlCommit)
 	}
 	delete(l.open, b.ProducerID())
 	return nil
@@ -241,14 +237,24 @@ func (l *loader) marker(b batch.Batch) error {
 
 func (l *loader) apply(r group.Record) {
 	l.records++
-	id := r.GroupID()
+	if id := r.GroupID(); !r.Tombstone() || l.groups[id] != nil {
+		l.group(id).Apply(r)
+	}
+}
+
+func (l *loader) applyTxn(producer int64, r group.Record) {
+	l.records++
+	g := l.group(r.GroupID())
+	g.ApplyTxn(producer, r)
+	l.open[producer] = append(l.open[producer], g)
+}
+
+// group returns the group with this id, and creates it on first use.
+func (l *loader) group(id string) *group.Group {
 	g := l.groups[id]
 	if g == nil {
-		if r.Tombstone() {
-			return
-		}
 		g = group.New(id, l.shard.c.groups)
 		l.groups[id] = g
 	}
-	g.Apply(r)
+	return g
 }

@@ -53,10 +53,10 @@ func TestLoadTakesWhatCountsAndLeavesOutTheRest(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	txn(10, record(0, 20))                      // committed later
+	txn(10, record(0, 20), record(4, 20))       // committed later
 	txn(11, record(1, 20))                      // aborted
 	txn(12, record(2, 20))                      // never ended
-	r.put(batch.BuilderOptions{}, record(0, 2)) // before the marker: the transaction counts from its end on
+	r.put(batch.BuilderOptions{}, record(0, 2)) // before the marker: it is later in the log and wins
 	end(10, true)
 	end(11, false)
 	r.put(batch.BuilderOptions{Codec: batch.Zstd}, record(3, 4))
@@ -75,7 +75,7 @@ func TestLoadTakesWhatCountsAndLeavesOutTheRest(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff(map[int32]int64{0: 20, 1: 1, 2: 1, 3: 4}, got); d != "" {
+	if d := cmp.Diff(map[int32]int64{0: 2, 1: 1, 2: 1, 3: 4, 4: 20}, got); d != "" {
 		t.Error(d)
 	}
 }

@@ -30,6 +30,7 @@ type rig struct {
 	im   *metadata.Image
 	feed chan step
 	wall atomic.Int64 // milliseconds
+	jump atomic.Int64 // milliseconds by which the wall clock is wrong
 	stop func()
 }
 
@@ -76,7 +77,8 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	}
 	r.Coordinator = New(Options{
 		BrokerID: 1, Set: r.set, Config: c, Subscribe: func() replica.Subscription { return r },
-		Wall: func() time.Time { return time.UnixMilli(r.wall.Load()) },
+		Wall:   func() time.Time { return time.UnixMilli(r.wall.Load() + r.jump.Load()) },
+		Steady: func() time.Time { return time.UnixMilli(r.wall.Load()) },
 	})
 	r.run()
 	t.Cleanup(func() {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/mutant"
 )
 
 // schedule calls shards when something in them is due. One goroutine with one timer for all.
@@ -124,10 +125,21 @@ func (c *Coordinator) expire(ctx context.Context) {
 		}
 		for _, s := range *c.shards.Load() {
 			if s != nil && ctx.Err() == nil {
-				s.forEach(func(e *entry, now group.Now) group.Decision { return e.Expire(now) })
+				s.expire()
 			}
 		}
 	}
+}
+
+// expire removes the offsets that are old by both clocks, so that a wall clock that jumps ahead expires nothing.
+func (s *shard) expire() {
+	steady := s.c.steady().UnixMilli()
+	s.forEach(func(e *entry, now group.Now) group.Decision {
+		if !mutant.On(54) {
+			now.Wall = min(now.Wall, steady)
+		}
+		return e.Expire(now)
+	})
 }
 
 // forEach has every group decide, some at a time.

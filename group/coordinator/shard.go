@@ -10,19 +10,21 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/storage"
 )
 
 // shard is the groups of one partition of __consumer_offsets in one leadership of this broker.
 //
 // Invariants:
-//  1. it answers only while the partition is led by this broker in the shard's epoch, and only once it is loaded.
+//  1. it answers only while the partition is led by this broker in the shard's epoch, is confirmed, and is loaded.
 //  2. records are appended in the order in which they were decided, and applied in the order in which they were appended.
 //  3. what a group shows (offsets, members in the log) is below the high watermark.
 type shard struct {
-	c     *Coordinator
-	part  *replica.Partition
-	epoch metadata.LeaderEpoch
+	c      *Coordinator
+	part   *replica.Partition
+	epoch  metadata.LeaderEpoch
+	hadLog bool // the partition could be served when the shard was made
 
 	next atomic.Int64 // when something is due, on the monotonic clock; maxTime: never
 
@@ -73,7 +75,8 @@ type write struct {
 }
 
 func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) *shard {
-	s := &shard{c: c, part: p, epoch: epoch}
+	_, err := p.Ends(epoch)
+	s := &shard{c: c, part: p, epoch: epoch, hadLog: err == nil}
 	s.next.Store(maxTime)
 	s.mu.groups = map[string]*entry{}
 	s.mu.calls = map[group.Ticket]Done{}
@@ -96,7 +99,11 @@ func (o outbox) send() {
 	}
 }
 
-// ready refuses while the shard cannot answer. A partition that has changed its leader or epoch is noticed here before
+// confirmed reports whether the followers confirm the leadership. If not, another broker may coordinate the groups by now,
+// with newer offsets and generations. It takes the partition's lock, so call it without the shard's.
+func (s *shard) confirmed() bool { return s.part.Confirmed() || mutant.On(51) }
+
+// readyLocked refuses while the shard cannot answer. A partition that has changed its leader or epoch is noticed here before
 // the shard is told.
 func (s *shard) readyLocked() error {
 	leader, epoch := s.part.Leader()

@@ -190,20 +190,3 @@ func (s *shard) overdueLocked(out outbox, now group.Now, w *write, err error) ou
 func inTxn(err error) bool {
 	return errors.As(err, new(*storage.TxnMovedError)) || errors.As(err, new(*storage.ProducerEpochError))
 }
-
-// keepOpen hands the records of transactions that are not over to their groups.
-func (l *loader) keepOpen() {
-	for _, producer := range slices.Sorted(maps.Keys(l.open)) {
-		for _, r := range l.open[producer] {
-			if r.Tombstone() {
-				continue
-			}
-			g := l.groups[r.GroupID()]
-			if g == nil {
-				g = group.New(r.GroupID(), l.shard.c.groups)
-				l.groups[r.GroupID()] = g
-			}
-			g.ApplyTxn(producer, r)
-		}
-	}
-}
