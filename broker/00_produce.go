@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
@@ -145,7 +146,7 @@ func (p *produce) find(t *protocol.ProduceTopic, partition int32) (*replica.Part
 	} else {
 		part, err = p.api.set.Get(t.Name, partition)
 	}
-	if err == nil && internalTopic(part.Topic()) {
+	if err == nil && metadata.IsInternal(part.Topic()) {
 		return nil, errInternalTopic
 	}
 	return part, err
@@ -226,10 +227,7 @@ func transactional(records []byte) bool {
 
 // failed writes an error into a result. part is nil when the partition was not found.
 func (p *produce) failed(err error, part *replica.Partition, out *protocol.ProducePartitionResult) {
-	code := codeOf(err)
-	if p.call.Version() < 4 {
-		code = oldCodeOf(err)
-	}
+	code := produceCode(err, p.call.Version())
 	p.api.metrics.produceFailed(part, code)
 	if p.first == nil {
 		p.first = err

@@ -91,11 +91,11 @@ const connectionCheck = 5 * time.Second
 
 func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 	f.api, f.call, f.version = h, c, c.Version()
-	f.minBytes = int(r.MinBytes)
 	f.maxBytes = h.maxBytes
 	if f.version >= 3 {
 		f.maxBytes = min(f.maxBytes, max(int(r.MaxBytes), 0))
 	}
+	f.minBytes = min(int(r.MinBytes), f.maxBytes)
 	f.deadline = c.Received().Add(r.MaxWait)
 	f.committed = r.Isolation == 1
 	f.follower = r.ReplicaID >= 0
@@ -147,9 +147,9 @@ func (f *fetch) read() (bytes int, due bool) {
 		it.res, it.err = it.part.Read(replica.ReadRequest{
 			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), WholeFirst: whole, Committed: f.committed,
 			CurrentEpoch: metadata.LeaderEpoch(it.currentEpoch), FetchedEpoch: metadata.LeaderEpoch(it.fetchedEpoch),
-			Anywhere: f.anywhere, Rack: f.rack,
+			Anywhere: f.anywhere, Rack: f.rack, Asked: f.call.Received(),
 		})
-		due = due || it.err != nil || it.res.Diverging != nil || it.res.Preferred > 0
+		due = due || it.err != nil || it.res.Diverging != nil || it.res.HasPreferred
 		if n := it.res.Slice.Len(); n > 0 {
 			whole = false
 			bytes += n
@@ -165,13 +165,26 @@ func (it *fetchItem) find(f *fetch) {
 	switch {
 	case it.part != nil && !it.part.Gone():
 	case f.version >= 13:
-		it.part, it.err = f.api.set.ByID(it.id, it.partition)
+		it.findByID(f.api.set)
 	default:
 		it.part, it.err = f.api.set.Get(it.name, it.partition)
 	}
 	if f.follower && it.err == nil { // brokers replicate on the cluster's port only
 		leader, epoch := it.part.Leader()
 		it.err = &replica.NotLeaderError{Leader: leader, Epoch: epoch}
+	}
+}
+
+// findByID keeps a session's partition of a deleted topic, whose name tells whether the topic was created again (KIP-516).
+func (it *fetchItem) findByID(set *replica.Set) {
+	old := it.part
+	it.part, it.err = set.ByID(it.id, it.partition)
+	if it.member == nil || old == nil || codeOf(it.err) != codeUnknownTopicID {
+		return
+	}
+	it.part, it.err = old, &metadata.UnknownTopicError{Name: old.Topic()}
+	if t, ok := set.Image().Topic(old.Topic()); ok && t.ID != it.id {
+		it.err = errTopicRecreated
 	}
 }
 

@@ -59,10 +59,7 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 			}
 			if err != nil {
 				a = kmsg.NewListOffsetsResponseTopicPartition()
-				a.ErrorCode = codeOf(err)
-				if r.Version < 4 {
-					a.ErrorCode = oldCodeOf(err)
-				}
+				a.ErrorCode = listOffsetsCode(err, r.Version)
 			}
 			a.Partition = q.Partition
 			out.Partitions = append(out.Partitions, a)
@@ -83,7 +80,7 @@ func (h *offsetsAPI) listOffset(r *kmsg.ListOffsetsRequest, topic string, q *kms
 	if err != nil {
 		return a, err
 	}
-	ends, err := p.Ends(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
+	ends, err := p.ConfirmedEnds(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
 	if err != nil {
 		return a, err
 	}

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -98,6 +100,10 @@ func (a *adminAPI) asked(im *metadata.Image, req *kmsg.MetadataRequest) []kmsg.M
 			out = append(out, unknownTopic(nil, w.id, code))
 		}
 	}
+	if i := slices.Index(create, metadata.OffsetsTopic); i >= 0 { // it has defaults of its own
+		create = slices.Delete(create, i, i+1)
+		ensureGroupTopic(a.admin, a.groups)
+	}
 	if len(create) > 0 {
 		a.admin.AutoCreate(create)
 	}
@@ -113,7 +119,7 @@ func unknownTopic(name *string, id uuid.UUID, code int16) kmsg.MetadataResponseT
 	t := kmsg.NewMetadataResponseTopic()
 	t.ErrorCode, t.Topic, t.TopicID = code, name, id
 	if name != nil {
-		t.IsInternal = internalTopic(*name)
+		t.IsInternal = metadata.IsInternal(*name)
 	}
 	return t
 }
@@ -121,7 +127,7 @@ func unknownTopic(name *string, id uuid.UUID, code int16) kmsg.MetadataResponseT
 func describe(im *metadata.Image, t *metadata.Topic, withOperations bool) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	name := t.Name
-	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, internalTopic(t.Name)
+	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, metadata.IsInternal(t.Name)
 	out.AuthorizedOperations = operations(withOperations, topicOperations)
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {

@@ -11,7 +11,8 @@ import (
 
 // OffsetCommit, key 8, versions 0-10. Answered when the offsets are below the high watermark.
 // v0 stored in ZooKeeper once, here in the group like the others · v1 generation and member, a timestamp that is ignored
-// v2-v4 retention of its own · v6 leader epoch (KIP-320) · v7 static members (KIP-345) · v10 topic ids (KIP-848)
+// v2-v4 retention of its own · v6 leader epoch (KIP-320) · v7 static members (KIP-345) · v9 GROUP_ID_NOT_FOUND
+// v10 topic ids (KIP-848)
 func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest) {
 	if !proper(c, req.Group, req.MemberID, text(req.InstanceID)) {
 		return
@@ -61,6 +62,8 @@ func (o *offsetCommit) topic(t *kmsg.OffsetCommitRequestTopic) {
 
 // done answers.
 func (o *offsetCommit) done(a group.Answer, err error) {
-	o.set.answer(a, err, func(at commitPlace, code int16) { o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = code })
+	o.set.answer(a, err, func(at commitPlace, err error) {
+		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = codeSince(err, o.call.Version(), 9)
+	})
 	o.call.Reply(o.resp)
 }

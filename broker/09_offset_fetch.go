@@ -77,7 +77,7 @@ func (h *groupAPI) fetchGroup(im *metadata.Image, req *kmsg.OffsetFetchRequest, 
 	if err == nil {
 		return out
 	}
-	out.ErrorCode = codeOf(err)
+	out.ErrorCode = offsetFetchCode(err)
 	if h.groups.Partitions() == 0 {
 		h.ensureTopic()
 	}

@@ -15,7 +15,7 @@ func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
 	}
 	answer := func(_ group.Answer, err error) {
 		resp := kmsg.NewPtrHeartbeatResponse()
-		resp.ErrorCode = codeOf(err)
+		resp.ErrorCode = heartbeatCode(err)
 		c.Reply(resp)
 	}
 	if req.Group == "" { // by every broker: no group of this name has a coordinator

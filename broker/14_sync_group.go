@@ -29,6 +29,10 @@ func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
 		}
 		c.Reply(resp)
 	}
+	if req.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
+		answer(nil, group.ErrInconsistentProtocol)
+		return
+	}
 	if req.Group == "" {
 		answer(nil, group.ErrInvalidGroupID)
 		return

@@ -85,9 +85,7 @@ func (a *adminAPI) fillCreated(out *kmsg.CreateTopicsResponseTopic, t *metadata.
 	layers := a.admin.View().Layers()
 	layers.Topic = map[string]string{}
 	for _, s := range asked.Configs {
-		if o, ok := config.Lookup(config.ScopeTopic, s.Name); ok && s.Value != nil {
-			layers.Topic[s.Name], _ = o.Canonical(*s.Value)
-		}
+		layers.Topic[s.Name] = text(s.Value)
 	}
 	for _, o := range config.Options(config.ScopeTopic) {
 		v, _ := layers.TopicValue(o.Name)

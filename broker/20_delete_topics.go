@@ -26,6 +26,9 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		rt.Topic, rt.TopicID = t.Topic, t.TopicID
 		topic, err := a.deletable(im, t)
+		if err == nil && metadata.IsInternal(topic.Name) {
+			err = errInternalTopic
+		}
 		if err == nil {
 			if first, twice := seen[topic.ID]; twice {
 				refuse(&resp.Topics[first], errDuplicateTopic)

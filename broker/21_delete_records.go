@@ -6,6 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol"
 )
 
@@ -43,6 +46,9 @@ func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPar
 	done func(lowWatermark int64, err error),
 ) {
 	p, err := h.set.Get(topic, q.Partition)
+	if err == nil && !mutant.On(50) {
+		err = checkTrimmable(p)
+	}
 	if err != nil {
 		done(-1, err)
 		return
@@ -53,4 +59,15 @@ func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPar
 		return
 	}
 	p.AwaitStarts(start, timeout, done)
+}
+
+// checkTrimmable refuses topics whose oldest records may be the current value of a key.
+func checkTrimmable(p *replica.Partition) error {
+	switch policy := p.Settings().Topic.Retention; {
+	case metadata.IsInternal(p.Topic()):
+		return errInternalTopic
+	case policy.Compact && !policy.Delete:
+		return errCompacted
+	}
+	return nil
 }

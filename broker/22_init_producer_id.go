@@ -43,6 +43,7 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 	case (r.ProducerID < 0) != (r.ProducerEpoch < 0):
 		return txn.Producer{}, errInvalidRequest
 	case r.TransactionalID != nil && (timeout <= 0 || timeout > h.conf.MaxTimeout):
+		h.logRefusedTimeout(c, r)
 		return txn.Producer{}, errTxnTimeout
 	case r.TransactionalID != nil && h.txns == nil:
 		return txn.Producer{}, errNoTransactions
@@ -60,4 +61,12 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 		return txn.Producer{}, errNoIDs
 	}
 	return txn.Producer{ID: id}, nil
+}
+
+// logRefusedTimeout logs the two values, which the answer has no field for. It logs at most once a second.
+func (h *txnAPI) logRefusedTimeout(c *protocol.Call, r *kmsg.InitProducerIDRequest) {
+	if now := c.Received().Unix(); h.loggedAt.Swap(now) != now {
+		h.logger.Warn("transaction timeout refused", "client", c.ClientID(), "txn", *r.TransactionalID,
+			"transaction.timeout.ms", r.TransactionTimeoutMillis, "transaction.max.timeout.ms", h.conf.MaxTimeout.Milliseconds())
+	}
 }

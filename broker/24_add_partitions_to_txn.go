@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -31,6 +32,10 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 	}
 	a := newTxnAdd(h.set.Image())
 	for _, t := range req.Topics {
+		if metadata.IsInternal(t.Topic) { // only AddOffsetsToTxn leads there
+			a.refuse(len(t.Partitions), errInternalInTxn)
+			continue
+		}
 		a.topic(t.Topic, t.Partitions)
 	}
 	h.add(c, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, a)
@@ -83,7 +88,7 @@ type txnAdd struct {
 	image *metadata.Image
 	at    []metadata.TxnPartition
 	errs  [][]error
-	bad   bool // some do not exist
+	bad   bool // some cannot be added
 }
 
 func newTxnAdd(im *metadata.Image) *txnAdd { return &txnAdd{image: im} }
@@ -95,6 +100,12 @@ func (a *txnAdd) topic(name string, partitions []int32) {
 	}
 	a.at = append(a.at, at...)
 	a.errs = append(a.errs, errs)
+}
+
+// refuse notes a topic of which no partition can be added.
+func (a *txnAdd) refuse(partitions int, err error) {
+	a.bad = true
+	a.errs = append(a.errs, slices.Repeat([]error{err}, partitions))
 }
 
 // fail gives err to all that have none.

@@ -91,6 +91,8 @@ func (o *txnOffsetCommit) topic(t *kmsg.TxnOffsetCommitRequestTopic) {
 
 // done answers.
 func (o *txnOffsetCommit) done(a group.Answer, err error) {
-	o.set.answer(a, err, func(at commitPlace, code int16) { o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = code })
+	o.set.answer(a, err, func(at commitPlace, err error) {
+		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = txnOffsetCommitCode(err, o.call.Version())
+	})
 	o.call.Reply(o.resp)
 }

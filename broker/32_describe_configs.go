@@ -104,11 +104,11 @@ func (a *adminAPI) withListeners(static map[string]string, im *metadata.Image) m
 	return out
 }
 
-// entries answers for the options whose names are asked for; nil names ask for all.
+// entries answers for the options whose names are asked for; no names ask for all.
 func entries(options []config.Option, names []string, req *kmsg.DescribeConfigsRequest, value func(string) (config.Value, bool)) []configEntry {
 	out := []configEntry{}
 	for _, o := range options {
-		if names != nil && !slices.Contains(names, o.Name) {
+		if len(names) > 0 && !slices.Contains(names, o.Name) {
 			continue
 		}
 		v, ok := value(o.Name)
@@ -163,5 +163,5 @@ func shown(o config.Option, v config.Value) *string {
 	if v.Null || o.Sensitive {
 		return nil
 	}
-	return &v.Value
+	return &v.Text
 }

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"cmp"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
@@ -26,10 +28,20 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 			for _, n := range t.Partitions {
 				p := kmsg.NewAlterReplicaLogDirsResponseTopicPartition()
 				p.Partition = n
-				p.ErrorCode = codeOf(h.dirs.Move(storage.TopicPartition{Topic: t.Topic, Partition: n}, d.Dir))
+				p.ErrorCode = codeOf(h.move(t.Topic, n, d.Dir))
 				resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
 			}
 		}
 	}
 	c.Reply(resp)
+}
+
+// move distinguishes a partition that does not exist from one without a replica on this broker.
+func (h *logDirsAPI) move(topic string, partition int32, dir string) error {
+	err := h.dirs.Move(storage.TopicPartition{Topic: topic, Partition: partition}, dir)
+	if codeOf(err) != codeReplicaNotHere {
+		return err
+	}
+	_, missing := known(h.set.Image(), topic, partition)
+	return cmp.Or(missing, err)
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage"
 )
@@ -19,7 +20,10 @@ type LogDirs interface {
 	Move(tp storage.TopicPartition, path string) error
 }
 
-type logDirsAPI struct{ dirs LogDirs }
+type logDirsAPI struct {
+	dirs LogDirs
+	set  *replica.Set
+}
 
 func (h *logDirsAPI) apis() []protocol.API {
 	return []protocol.API{protocol.Route(0, 2, h.alterReplicaLogDirs), protocol.Route(0, 5, h.describeLogDirs)}

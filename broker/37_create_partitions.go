@@ -19,7 +19,7 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 	}
 	var more []controller.MorePartitions
 	for _, t := range req.Topics {
-		if names[t.Topic] == 1 && internalTopic(t.Topic) {
+		if names[t.Topic] == 1 && metadata.IsInternal(t.Topic) {
 			resp.Topics = append(resp.Topics, grownTopic(t.Topic, errInternalPartitions))
 			continue
 		}

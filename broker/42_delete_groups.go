@@ -34,11 +34,6 @@ func (h *groupAPI) deleteGroups(c *protocol.Call, req *kmsg.DeleteGroupsRequest)
 	}
 	for i := range resp.Groups {
 		g := &resp.Groups[i]
-		if g.Group == "" {
-			g.ErrorCode = codeOf(group.ErrInvalidGroupID)
-			ended()
-			continue
-		}
 		h.call(g.Group, &group.Delete{}, func(_ group.Answer, err error) {
 			g.ErrorCode, g.ErrorMessage = codeOf(err), message(err)
 			ended()

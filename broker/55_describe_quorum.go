@@ -8,13 +8,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 )
-
-// metadataTopic is the name under which Kafka's tools ask for the quorum. There is no such topic here.
-const metadataTopic = "__cluster_metadata"
 
 // DescribeQuorum, key 55, versions 0-2 (KIP-595, KIP-836): Raft's servers, in the words of Kafka's tools. Offsets are indexes of
 // the metadata log, the leader epoch is Raft's term. What a server has is what it has applied, as its last heartbeat says.
@@ -23,7 +21,7 @@ func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequ
 	ctx, cancel := within(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.DescribeQuorumResponse)
-	if len(req.Topics) != 1 || req.Topics[0].Topic != metadataTopic || len(req.Topics[0].Partitions) != 1 || req.Topics[0].Partitions[0].Partition != 0 {
+	if len(req.Topics) != 1 || req.Topics[0].Topic != metadata.QuorumTopic || len(req.Topics[0].Partitions) != 1 || req.Topics[0].Partitions[0].Partition != 0 {
 		for _, t := range req.Topics {
 			rt := kmsg.NewDescribeQuorumResponseTopic()
 			rt.Topic = t.Topic
@@ -44,7 +42,7 @@ func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequ
 		return
 	}
 	rt := kmsg.NewDescribeQuorumResponseTopic()
-	rt.Topic = metadataTopic
+	rt.Topic = metadata.QuorumTopic
 	rt.Partitions = []kmsg.DescribeQuorumResponseTopicPartition{quorumPartition(info, time.Now())}
 	resp.Topics = append(resp.Topics, rt)
 	a.quorumNodes(resp, info)

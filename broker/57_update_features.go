@@ -8,9 +8,17 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Features are the features of Kafka that are served, and the levels in force (KIP-584). A level here follows from the
+// Features is what ApiVersions says about features. The epoch is the image's index: a client that stays connected over
+// an upgrade accepts new levels only with a higher epoch.
+func (b *Broker) Features() protocol.Features {
+	f := features()
+	f.FinalizedEpoch = int64(b.set.Image().Index())
+	return f
+}
+
+// features are the features of Kafka that are served, and the levels in force (KIP-584). A level here follows from the
 // release; nothing else would change if it were stored. One that is not served is not listed.
-func Features() protocol.Features {
+func features() protocol.Features {
 	return protocol.Features{
 		Supported: []protocol.Feature{
 			{Name: "metadata.version", Min: 7, Max: 33},
@@ -47,7 +55,7 @@ func (a *adminAPI) updateFeatures(c *protocol.Call, req *kmsg.UpdateFeaturesRequ
 }
 
 func checkFeature(name string, level int16) error {
-	all := Features()
+	all := features()
 	for _, f := range all.Finalized {
 		if f.Name == name && f.Max == level {
 			return nil

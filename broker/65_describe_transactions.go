@@ -5,6 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/txn"
 )
 
 // DescribeTransactions, key 65, version 0 (KIP-664): transactional ids as their coordinator sees them.
@@ -12,19 +13,29 @@ func (h *txnAPI) describeTransactions(c *protocol.Call, req *kmsg.DescribeTransa
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	ctx, cancel := txnContext(c)
 	defer cancel()
+	im, unavailable := h.txns.Current(ctx)
 	for _, id := range req.TransactionalIDs {
 		out := kmsg.NewDescribeTransactionsResponseTransactionState()
 		out.TransactionalID, out.ProducerID, out.ProducerEpoch, out.StartTimestamp = id, -1, -1, -1
-		t, err := h.txns.Find(ctx, id)
-		if out.ErrorCode = codeOf(err); err == nil {
-			describeTxn(h.set.Image(), t, &out)
+		switch {
+		case id == "":
+			out.ErrorCode = codeOf(errInvalidRequest)
+		case unavailable != nil:
+			out.ErrorCode = codeOf(unavailable)
+		default:
+			describeTxn(im, &out)
 		}
 		resp.TransactionStates = append(resp.TransactionStates, out)
 	}
 	c.Reply(resp)
 }
 
-func describeTxn(im *metadata.Image, t *metadata.Txn, out *kmsg.DescribeTransactionsResponseTransactionState) {
+func describeTxn(im *metadata.Image, out *kmsg.DescribeTransactionsResponseTransactionState) {
+	t, ok := im.Txn(out.TransactionalID)
+	if !ok {
+		out.ErrorCode = codeOf(txn.ErrNotFound)
+		return
+	}
 	out.State, out.TimeoutMillis, out.StartTimestamp = t.State.String(), t.TimeoutMillis, t.StartedMillis
 	out.ProducerID, out.ProducerEpoch = t.ProducerID, t.Epoch
 	for _, p := range t.Partitions {

@@ -23,7 +23,17 @@ func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRe
 		return
 	}
 	resp.UnknownStateFilters = f.unknown
-	for t := range h.txns.All() {
+	ctx, cancel := txnContext(c)
+	defer cancel()
+	im, err := h.txns.Current(ctx)
+	if err != nil {
+		if code := codeOf(err); code != codeNotCoordinator { // clients ask every broker
+			resp.ErrorCode = code
+		}
+		c.Reply(resp)
+		return
+	}
+	for t := range im.Txns() {
 		if !f.takes(t) {
 			continue
 		}

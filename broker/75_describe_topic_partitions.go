@@ -14,10 +14,16 @@ import (
 // with the place to go on from.
 func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeTopicPartitionsRequest) {
 	resp := req.ResponseKind().(*kmsg.DescribeTopicPartitionsResponse)
-	left := a.maxDescribe
-	if req.ResponsePartitionLimit > 0 {
-		left = min(left, req.ResponsePartitionLimit)
+	if !validCursor(req) {
+		for _, asked := range req.Topics {
+			t := kmsg.NewDescribeTopicPartitionsResponseTopic()
+			t.Topic, t.ErrorCode = &asked.Topic, codeOf(errInvalidRequest)
+			resp.Topics = append(resp.Topics, t)
+		}
+		c.Reply(resp)
+		return
 	}
+	left := max(min(a.maxDescribe, req.ResponsePartitionLimit), 1)
 	im := a.set.Image()
 	for name := range wantedNames(im, req) {
 		from := int32(0)
@@ -26,7 +32,7 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 				continue
 			}
 			if name == req.Cursor.Topic {
-				from = max(req.Cursor.Partition, 0)
+				from = req.Cursor.Partition
 			}
 		}
 		if left <= 0 {
@@ -34,7 +40,7 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 			break
 		}
 		t := kmsg.NewDescribeTopicPartitionsResponseTopic()
-		t.Topic, t.IsInternal, t.AuthorizedOperations = &name, internalTopic(name), topicOperations
+		t.Topic, t.IsInternal, t.AuthorizedOperations = &name, metadata.IsInternal(name), topicOperations
 		topic, ok := im.Topic(name)
 		switch {
 		case metadata.CheckTopicName(name) != nil:
@@ -43,7 +49,7 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 			t.ErrorCode = codeUnknownTopic
 		default:
 			t.TopicID = topic.ID
-			end := min(from+left, int32(len(topic.Partitions)))
+			end := from + min(left, int32(len(topic.Partitions))-from)
 			for i := from; i < end; i++ {
 				t.Partitions = append(t.Partitions, describePartition(im, i, topic.Partitions[i]))
 			}
@@ -58,6 +64,15 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 		}
 	}
 	c.Reply(resp)
+}
+
+// validCursor reports whether the cursor, if there is one, points into the topics that are asked for.
+func validCursor(req *kmsg.DescribeTopicPartitionsRequest) bool {
+	if req.Cursor == nil {
+		return true
+	}
+	named := func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic == req.Cursor.Topic }
+	return req.Cursor.Partition >= 0 && (len(req.Topics) == 0 || slices.ContainsFunc(req.Topics, named))
 }
 
 // wantedNames walks the names asked for, or all, in order and each once.

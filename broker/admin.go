@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 )
@@ -38,9 +39,10 @@ type Admin interface {
 
 // adminAPI is the handlers that look at the cluster or change it.
 type adminAPI struct {
-	id    metadata.BrokerID
-	set   *replica.Set
-	admin Admin
+	id     metadata.BrokerID
+	set    *replica.Set
+	admin  Admin
+	groups config.Groups
 
 	autoCreate    bool  // auto.create.topics.enable
 	deleteEnabled bool  // delete.topic.enable
@@ -51,7 +53,7 @@ type adminAPI struct {
 func newAdminAPI(o Options) *adminAPI {
 	return &adminAPI{
 		id: o.ID, set: o.Set, admin: o.Admin, autoCreate: o.Topics.AutoCreate, deleteEnabled: o.Topics.DeleteEnable,
-		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level,
+		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig,
 	}
 }
 
@@ -89,11 +91,6 @@ func operations(asked bool, all int32) int32 {
 		return notAsked
 	}
 	return all
-}
-
-// internalTopic names topics that belong to the broker.
-func internalTopic(name string) bool {
-	return name == "__consumer_offsets" || name == "__transaction_state" || name == "__share_group_state"
 }
 
 // controllerID is the broker that admin requests end at; any broker may be asked.

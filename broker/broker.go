@@ -46,6 +46,7 @@ type Options struct {
 
 // Broker is the table of handlers.
 type Broker struct {
+	set    *replica.Set
 	groups []handlers
 	verify *atomic.Bool // shared by the handlers that ask about transactions
 }
@@ -67,7 +68,7 @@ func New(o Options) *Broker {
 	m.watchFetches(fetches)
 	verify := new(atomic.Bool)
 	verify.Store(o.Transactions.Verify)
-	b := &Broker{verify: verify, groups: []handlers{
+	b := &Broker{set: o.Set, verify: verify, groups: []handlers{
 		&produceAPI{
 			set: o.Set, wall: o.Wall, hint: hint, metrics: m, pool: &sync.Pool{New: newProduce},
 			txns: txnGate{txns: o.Txns, verify: verify},
@@ -75,8 +76,9 @@ func New(o Options) *Broker {
 		fetches,
 		&offsetsAPI{set: o.Set},
 		newTxnAPI(o, verify),
-		&logDirsAPI{dirs: o.Dirs},
+		&logDirsAPI{dirs: o.Dirs, set: o.Set},
 		saslAPI{},
+		securityOffAPI{},
 	}}
 	if o.Admin != nil {
 		b.groups = append(b.groups, newAdminAPI(o))
@@ -90,6 +92,9 @@ func New(o Options) *Broker {
 func (o *Options) setDefaults() {
 	if o.Wall == nil {
 		o.Wall = time.Now
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.FetchMaxBytes <= 0 {
 		o.FetchMaxBytes = 55 << 20

@@ -37,14 +37,14 @@ func (s *commitSet) add(missing error, at commitPlace, o group.CommitOffset) int
 	return codeOf(err)
 }
 
-// answer gives each offset its code. What the group refuses as a whole is the error of each.
-func (s *commitSet) answer(a group.Answer, err error, put func(at commitPlace, code int16)) {
+// answer gives each offset its error. What the group refuses as a whole is the error of each.
+func (s *commitSet) answer(a group.Answer, err error, put func(at commitPlace, err error)) {
 	for i, at := range s.at {
 		each := err
 		if err == nil {
 			each = a.(*group.CommitAnswer).Errs[i]
 		}
-		put(at, codeOf(each))
+		put(at, each)
 	}
 }
 

@@ -49,7 +49,9 @@ const (
 	codeUnknownMember        int16 = 25
 	codeInvalidSession       int16 = 26
 	codeRebalance            int16 = 27
+	codeTopicNotAuthorized   int16 = 29
 	codeInvalidTimestamp     int16 = 32
+	codeUnsupportedMechanism int16 = 33
 	codeIllegalSASLState     int16 = 34
 	codeUnsupportedVersion   int16 = 35
 	codeTopicExists          int16 = 36
@@ -68,8 +70,10 @@ const (
 	codeConcurrentTxns       int16 = 51
 	codeTxnCoordinatorFenced int16 = 52
 	codeTxnIDNotAuthorized   int16 = 53
+	codeSecurityDisabled     int16 = 54
 	codeStorage              int16 = 56
 	codeLogDirNotFound       int16 = 57
+	codeTokensDisabled       int16 = 61
 	codeNonEmptyGroup        int16 = 68
 	codeGroupNotFound        int16 = 69
 	codeSessionNotFound      int16 = 70
@@ -92,10 +96,12 @@ const (
 	codeInvalidRecord        int16 = 87
 	codeUnstableOffset       int16 = 88
 	codeProducerFenced       int16 = 90
+	codeResourceNotFound     int16 = 91
 	codeInvalidUpdateVersion int16 = 95
 	codeUnknownTopicID       int16 = 100
 	codeDuplicateBroker      int16 = 101
 	codeUnknownBroker        int16 = 102
+	codeInconsistentTopicID  int16 = 103
 	codeTxnIDNotFound        int16 = 105
 	codeSessionTopicIDs      int16 = 106
 	codeIneligibleReplica    int16 = 107
@@ -116,7 +122,10 @@ var (
 	errInvalidRequest     = errors.New("invalid request")
 	errTimedOut           = errors.New("timed out before all in-sync replicas had it")
 	errNoIDs              = errors.New("no producer ids for now")
-	errInternalTopic      = errors.New("the topic is the broker's own")
+	errInternalTopic      = errors.New("the topic is internal: clients cannot write to it, empty it or delete it")
+	errInternalInTxn      = errors.New("an internal topic cannot be added to a transaction")
+	errCompacted          = errors.New("records cannot be deleted from a topic with cleanup.policy=compact")
+	errTopicRecreated     = errors.New("the topic was deleted and created again")
 	errTxnTimeout         = errors.New("transaction timeout is not between 1 ms and transaction.max.timeout.ms")
 	errNothingSent        = errors.New("nothing to append")
 	errNoTransactions     = errors.New("transactions are not served")
@@ -168,6 +177,7 @@ var errorTable = []errorRow{
 	value("group.ErrTooLong", group.ErrTooLong, codeInvalidRequest, codeInvalidRequest),
 	value("group.ErrUnknownMember", group.ErrUnknownMember, codeUnknownMember, codeUnknownMember),
 	value("group.ErrIllegalGeneration", group.ErrIllegalGeneration, codeIllegalGeneration, codeIllegalGeneration),
+	value("group.ErrGenerationOfNoGroup", group.ErrGenerationOfNoGroup, codeGroupNotFound, codeIllegalGeneration),
 	value("group.ErrInvalidSession", group.ErrInvalidSession, codeInvalidSession, codeInvalidSession),
 	value("group.ErrRebalanceInProgress", group.ErrRebalanceInProgress, codeRebalance, codeRebalance),
 	value("group.ErrInconsistentProtocol", group.ErrInconsistentProtocol, codeInconsistentProtocol, codeInconsistentProtocol),
@@ -305,6 +315,14 @@ var errorTable = []errorRow{
 	value("errNoIDs", errNoIDs, codeLoading, codeLoading),
 	value("errNoSASL", errNoSASL, codeIllegalSASLState, codeIllegalSASLState),
 	value("errInternalTopic", errInternalTopic, codeInvalidTopic, codeInvalidTopic),
+	value("errInternalInTxn", errInternalInTxn, codeTopicNotAuthorized, codeTopicNotAuthorized),
+	value("errCompacted", errCompacted, codePolicyViolation, codePolicyViolation),
+	value("errTopicRecreated", errTopicRecreated, codeInconsistentTopicID, codeInconsistentTopicID),
+	value("errNoAuthorizer", errNoAuthorizer, codeSecurityDisabled, codeSecurityDisabled),
+	value("errNoTokens", errNoTokens, codeTokensDisabled, codeTokensDisabled),
+	value("errNoQuotas", errNoQuotas, codeInvalidRequest, codeInvalidRequest),
+	value("errNoSCRAM", errNoSCRAM, codeUnsupportedMechanism, codeUnsupportedMechanism),
+	value("errNoSuchUser", errNoSuchUser, codeResourceNotFound, codeResourceNotFound),
 	value("errTxnTimeout", errTxnTimeout, codeTxnTimeout, codeTxnTimeout),
 	value("errNothingSent", errNothingSent, codeInvalidRequest, codeInvalidRequest),
 	value("errNoTransactions", errNoTransactions, codeUnsupportedVersion, codeUnsupportedVersion),

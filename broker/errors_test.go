@@ -16,8 +16,10 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/txn"
 )
 
 // domains are the packages whose errors may reach a handler.
@@ -151,5 +153,27 @@ func TestExplainBoundsRecordErrors(t *testing.T) {
 	text, records := explain(fmt.Errorf("wrapped: %w", e))
 	if text == "" || len(records) != maxRecordErrors || records[0].Index != 1 || records[0].Message != "m" {
 		t.Errorf("explain gave %q and %d records", text, len(records))
+	}
+}
+
+func TestOldVersionsGetCodesThatTheyRetry(t *testing.T) {
+	moved, behind := &storage.TxnMovedError{}, &replica.HighWatermarkBehindError{}
+	for name, c := range map[string]struct{ got, want int16 }{
+		"Produce v11":                    {produceCode(moved, 11), 19},
+		"Produce v12":                    {produceCode(moved, 12), 51},
+		"Produce v3, stalled disk":       {produceCode(&storage.StallError{}, 3), 6},
+		"Produce v4, stalled disk":       {produceCode(&storage.StallError{}, 4), 56},
+		"ListOffsets v4":                 {listOffsetsCode(behind, 4), 5},
+		"ListOffsets v5":                 {listOffsetsCode(behind, 5), 78},
+		"TxnOffsetCommit v1":             {txnOffsetCommitCode(txn.ErrBusy, 1), 15},
+		"TxnOffsetCommit v4":             {txnOffsetCommitCode(txn.ErrBusy, 4), 14},
+		"TxnOffsetCommit v4, guard lost": {txnOffsetCommitCode(moved, 4), 14},
+		"TxnOffsetCommit v5":             {txnOffsetCommitCode(txn.ErrBusy, 5), 51},
+		"Heartbeat while loading":        {heartbeatCode(coordinator.ErrLoading), 0},
+		"Heartbeat elsewhere":            {heartbeatCode(coordinator.ErrNotCoordinator), 16},
+	} {
+		if c.got != c.want {
+			t.Errorf("%s: code %d, want %d", name, c.got, c.want)
+		}
 	}
 }

@@ -64,7 +64,7 @@ func (it *fetchItem) tell(f *fetch) bool {
 	if records {
 		f.session.rotateLocked(m)
 	}
-	return f.full || changed || records || it.res.Diverging != nil || it.res.Preferred > 0
+	return f.full || changed || records || it.res.Diverging != nil || it.res.HasPreferred
 }
 
 func (it *fetchItem) sameTopic(o *fetchItem) bool { return it.name == o.name && it.id == o.id }
@@ -83,7 +83,7 @@ func (f *fetch) result(it *fetchItem, out *protocol.FetchPartitionResult) {
 	if d := it.res.Diverging; d != nil {
 		out.Diverging = &protocol.EpochEnd{Epoch: d.Epoch, End: d.End}
 	}
-	if it.res.Preferred > 0 {
+	if it.res.HasPreferred {
 		out.HasPreferred, out.Preferred = true, int32(it.res.Preferred)
 	}
 	if f.committed {

@@ -153,7 +153,7 @@ func (c *sessionCache) get(id int32) (*session, bool) {
 
 // create makes a session for the given partitions, nil when there is no room for it.
 func (c *sessionCache) create(targets []fetchTarget, byIDs bool, now time.Time) *session {
-	if len(targets) == 0 || c.slots <= 0 {
+	if c.slots <= 0 {
 		return nil
 	}
 	c.mu.Lock()

@@ -91,9 +91,6 @@ func TestSessionWithoutPartitionsIsOver(t *testing.T) {
 	if n, parts, _ := c.size(); n != 0 || parts != 0 {
 		t.Errorf("%d sessions with %d partitions left", n, parts)
 	}
-	if c.create(nil, false, time.Now()) != nil {
-		t.Error("a session without partitions was made")
-	}
 }
 
 func TestSessionCacheIsBounded(t *testing.T) {

@@ -546,3 +546,17 @@ func TestConsumersFollowProducers(t *testing.T) {
 		}
 	}
 }
+
+func TestFetchDoesNotWaitForMoreThanMaxBytes(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	r.topic("t", 1, nil)
+	c := r.dial()
+	for range 20 {
+		c.put("t", 0, 1)
+	}
+	req := fetchReq(12, 3_600_000, 1<<20, from{topic: "t"})
+	req.MaxBytes = 500 // not a multiple of the batch size
+	if got := flatten(c.ask(req).(*kmsg.FetchResponse)); len(offsets(t, got[0].RecordBatches)) == 0 {
+		t.Errorf("answer %+v", got)
+	}
+}

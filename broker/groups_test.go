@@ -437,7 +437,7 @@ func TestGroupsAreDescribedListedAndDeleted(t *testing.T) {
 	for _, g := range ask[*kmsg.DeleteGroupsResponse](w, 2, del).Groups {
 		got[g.Group] = g.ErrorCode
 	}
-	if d := cmp.Diff(map[string]int16{"busy": 68, "idle": 0, "none": 69, "": 24}, got); d != "" {
+	if d := cmp.Diff(map[string]int16{"busy": 68, "idle": 0, "none": 69, "": 69}, got); d != "" {
 		t.Error(d)
 	}
 	if got := list(4, nil, nil); !slices.Equal(got, []string{"busy/Stable/"}) {

@@ -4,19 +4,22 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
 )
 
 // A move is accepted when directory and partition are there; the log's own directory calls a move off.
 func TestAlterReplicaLogDirs(t *testing.T) {
 	r := newRig(t, rigOptions{})
-	r.topic("t", 1, nil)
+	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
+		metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{1}, {2}}})
 	c := r.dial()
 	for _, x := range []struct {
 		dir       string
 		partition int32
 		want      int16
 	}{
-		{"/log", 0, codeNone}, {"/elsewhere", 0, codeLogDirNotFound}, {"/log", 7, codeReplicaNotHere},
+		{"/log", 0, codeNone}, {"/elsewhere", 0, codeLogDirNotFound}, {"/log", 1, codeReplicaNotHere}, {"/log", 7, codeUnknownTopic},
 	} {
 		for version := range int16(3) {
 			req := kmsg.NewPtrAlterReplicaLogDirsRequest()

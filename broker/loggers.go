@@ -20,7 +20,7 @@ var logLevels = map[string]slog.Level{
 
 // describeLoggers answers for the loggers of this broker; there are none when its level is not known.
 func (a *adminAPI) describeLoggers(names []string) []configEntry {
-	if a.level == nil || names != nil && !slices.Contains(names, rootLogger) {
+	if a.level == nil || len(names) > 0 && !slices.Contains(names, rootLogger) {
 		return nil
 	}
 	e := kmsg.NewDescribeConfigsResponseResourceConfig()

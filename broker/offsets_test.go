@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -344,5 +345,26 @@ func TestSASLOnAListenerWithoutIt(t *testing.T) {
 		if resp := c.ask(req).(*kmsg.SASLAuthenticateResponse); resp.ErrorCode != codeIllegalSASLState || resp.ErrorMessage == nil {
 			t.Errorf("authenticate v%d: %+v", version, resp)
 		}
+	}
+}
+
+// lineWriter hands each write to a test.
+type lineWriter chan string
+
+func (w lineWriter) Write(p []byte) (int, error) {
+	w <- string(p)
+	return len(p), nil
+}
+
+func TestRefusedTransactionTimeoutIsLogged(t *testing.T) {
+	lines := make(lineWriter, 1)
+	c := newRig(t, rigOptions{logger: slog.New(slog.NewTextHandler(lines, nil))}).dial()
+	req := kmsg.NewPtrInitProducerIDRequest()
+	req.TransactionalID, req.TransactionTimeoutMillis = new("flink"), 3_600_000
+	if code := c.ask(req).(*kmsg.InitProducerIDResponse).ErrorCode; code != codeTxnTimeout || len(lines) == 0 {
+		t.Fatalf("code %d, %d lines", code, len(lines))
+	}
+	if got := <-lines; !strings.Contains(got, "client=test txn=flink transaction.timeout.ms=3600000 transaction.max.timeout.ms=900000") {
+		t.Error(got)
 	}
 }

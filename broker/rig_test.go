@@ -39,11 +39,12 @@ type rig struct {
 }
 
 type rigOptions struct {
-	sync  bool // run the sync workers
-	slots int
-	max   int
-	check time.Duration
-	disk  bool // a real one
+	sync   bool // run the sync workers
+	slots  int
+	logger *slog.Logger
+	max    int
+	check  time.Duration
+	disk   bool // a real one
 	// faulty makes the disk fail when the test says so, in rig.faults.
 	faulty bool
 }
@@ -70,7 +71,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	}
 	r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler)})
 	b := New(Options{
-		ID: 1, Set: r.set, IDs: r, Dirs: r.dirs, Wall: func() time.Time { return testTime },
+		ID: 1, Set: r.set, IDs: r, Logger: o.logger, Dirs: r.dirs, Wall: func() time.Time { return testTime },
 		SessionSlots: o.slots, FetchMaxBytes: o.max, Transactions: config.Transactions{MaxTimeout: 15 * time.Minute, Verify: true},
 	})
 	for _, g := range b.groups {

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -27,10 +28,13 @@ type txnAPI struct {
 	conf   config.Transactions
 	verify *atomic.Bool // of txnGate
 	ensure func()       // has the topic of the groups created
+
+	logger   *slog.Logger
+	loggedAt atomic.Int64 // Unix second in which a refused timeout was last logged
 }
 
 func newTxnAPI(o Options, verify *atomic.Bool) *txnAPI {
-	h := &txnAPI{txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify, ensure: func() {}}
+	h := &txnAPI{txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify, ensure: func() {}, logger: o.Logger}
 	if o.Admin != nil {
 		h.ensure = func() { ensureGroupTopic(o.Admin, o.GroupConfig) }
 	}
@@ -70,14 +74,6 @@ const txnWait = 10 * time.Second
 
 func txnContext(c *protocol.Call) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.Ctx(), txnWait)
-}
-
-// codeSince is the code for a client whose version of the request is at least first, or the one from before it.
-func codeSince(err error, version, first int16) int16 {
-	if version < first {
-		return oldCodeOf(err)
-	}
-	return codeOf(err)
 }
 
 // partitionsOf names partitions of a topic as transactions do. Errors: *metadata.UnknownTopicError,

@@ -132,3 +132,42 @@ func TestZombieCommitsNothingInATransaction(t *testing.T) {
 		return code == 0 && slices.Equal(got, []int64{9, 9})
 	})
 }
+
+// The record that stands later in the log wins, whenever its transaction commits. Compaction keeps the same one.
+func TestLaterCommitWinsOverAnEarlierTransaction(t *testing.T) {
+	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
+	w := dial(t, b)
+	coordinated(w, "g")
+	first, second := newTxnProducer(w, "first"), newTxnProducer(w, "second")
+	stage := func(p *producer, offset int64) { // the previous transaction may still be completing
+		until(t, "TxnOffsetCommit", func() bool { return p.offsets(5, "g", offset, nil) == 0 })
+	}
+	restart := func() {
+		b.Restart()
+		*w = *dial(t, b)
+		coordinated(w, "g")
+	}
+	check := func(what string, offsets ...int64) {
+		t.Helper()
+		for _, when := range []string{"before", "after"} {
+			until(t, "stable offsets", func() bool { _, code := seenOffsets(w, "g", true); return code == 0 })
+			if got, _ := seenOffsets(w, "g", true); !slices.Equal(got, offsets) {
+				t.Errorf("%s, %s a restart: %v, want %v", what, when, got, offsets)
+			}
+			restart()
+		}
+	}
+	for _, meanwhile := range []func(){func() {}, restart} {
+		stage(first, 10)
+		ask[*kmsg.OffsetCommitResponse](w, 9, commitReq(w, 9, "g", 20, 0))
+		meanwhile()
+		want(t, "EndTxn", first.end(5, true), 0)
+		check("a plain commit", 20, 10)
+	}
+	stage(first, 30)
+	stage(second, 40)
+	want(t, "EndTxn", second.end(5, true), 0)
+	until(t, "the second transaction", func() bool { got, _ := seenOffsets(w, "g", false); return got[0] == 40 })
+	want(t, "EndTxn", first.end(5, true), 0)
+	check("another transaction", 40, 40)
+}

@@ -222,7 +222,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	c := n.o.Config
 	var err error
 	n.groups = coordinator.New(coordinator.Options{
-		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
+		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.measureElsewhere,
 	})
 	n.txns = n.newTxns()
@@ -236,7 +236,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		APIs: append(n.handlers.APIs(), n.privateAPIs(kctl)...), NodeID: int32(n.id), ClusterID: n.ClusterID,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), MemoryBudget: c.Network.QueuedMaxRequestBytes, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
-		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: broker.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
+		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
 	}
 	for _, l := range c.Listeners {
 		o.Listeners = append(o.Listeners, protocol.ListenerOptions{Name: l.Name, Addr: l.Addr()})

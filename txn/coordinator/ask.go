@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/hold"
+	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -239,26 +239,20 @@ func (c *Coordinator) await(ctx context.Context, id string, revision uint64, cha
 	}
 }
 
-// Find returns a transactional id for its description.
+// Current returns an image that is not older than the call, to describe and list transactions from. A coordinator that
+// was paused or cut off may have been replaced without knowing it, and tools abort what they do not find here.
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, txn.ErrNotFound.
-func (c *Coordinator) Find(ctx context.Context, id string) (*metadata.Txn, error) {
+// Errors: ErrNotCoordinator, ErrNotAvailable.
+func (c *Coordinator) Current(ctx context.Context) (*metadata.Image, error) {
 	if err := c.leading(ctx); err != nil {
 		return nil, err
 	}
-	t, ok := c.o.Quorum.Image().Txn(id)
-	if !ok {
-		return nil, txn.ErrNotFound
+	if !c.alone() && !mutant.On(53) {
+		if err := c.confirm(ctx); err != nil {
+			return nil, ErrNotAvailable // also when the log is busy: admin clients retry this error
+		}
 	}
-	return t, nil
-}
-
-// All walks the transactional ids that this broker coordinates: all of them, or none.
-func (c *Coordinator) All() iter.Seq[*metadata.Txn] {
-	if !c.o.Quorum.IsLeader() {
-		return func(func(*metadata.Txn) bool) {}
-	}
-	return c.o.Quorum.Image().Txns()
+	return c.o.Quorum.Image(), nil
 }
 
 // Now is the wall clock by which transactions are dated.

@@ -204,7 +204,8 @@ func (c *Coordinator) sweep(ctx context.Context) {
 			}
 		case <-expire.C:
 			if c.leading(ctx) == nil {
-				c.proposeAll(ctx, c.o.Rules.Expired(c.o.Quorum.Image(), c.wallMillis(), expireAtATime))
+				now := min(c.wallMillis(), c.o.Steady().UnixMilli()) // a clock that jumps ahead expires nothing
+				c.proposeAll(ctx, c.o.Rules.Expired(c.o.Quorum.Image(), now, expireAtATime))
 			}
 		case <-ctx.Done():
 			return

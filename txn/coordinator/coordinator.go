@@ -68,6 +68,7 @@ type Options struct {
 	// (transaction.remove.expired.transaction.cleanup.interval.ms). 0: Kafka's defaults.
 	AbortInterval, ExpireInterval time.Duration
 	Wall                          func() time.Time // nil: time.Now
+	Steady                        func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
 	Logger                        *slog.Logger
 	Registry                      prometheus.Registerer // nil: nothing is counted
 }
@@ -100,6 +101,9 @@ const (
 func New(o Options) *Coordinator {
 	if o.Wall == nil {
 		o.Wall = time.Now
+	}
+	if o.Steady == nil {
+		o.Steady = o.Wall
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)

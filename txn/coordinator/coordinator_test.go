@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,11 +42,8 @@ func TestOnlyTheLeaderOfTheLogCoordinates(t *testing.T) {
 		wantError(t, "Add", c.Add(t.Context(), "x-0", p, at), ErrNotCoordinator)
 		_, err = c.commit("x-0", p)
 		wantError(t, "End", err, ErrNotCoordinator)
-		_, err = c.Find(t.Context(), "x-0")
-		wantError(t, "Find", err, ErrNotCoordinator)
-		for x := range c.All() {
-			t.Errorf("lists %s", x.ID)
-		}
+		_, err = c.Current(t.Context())
+		wantError(t, "Current", err, ErrNotCoordinator)
 		if len(s.mu.proposals) > 0 {
 			t.Errorf("proposed %v", s.mu.proposals)
 		}
@@ -139,7 +137,7 @@ func TestLeadershipLostDuringACommit(t *testing.T) {
 		})
 		l.open(1, at)
 		p := txn.Producer{ID: 1000}
-		if _, err := a.Find(t.Context(), "x-0"); err != nil {
+		if _, err := a.Current(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		sa.change(func() { sa.mu.lost, sa.mu.after = &quorum.UnknownOutcomeError{Err: context.Canceled}, sa.depose })
@@ -277,6 +275,49 @@ func TestCallWaitsForTheTransactionBefore(t *testing.T) {
 		time.Sleep(time.Until(reachable) - completionWait/2)
 		if err := c.Add(t.Context(), "x-0", next, at); err != nil {
 			t.Errorf("completed meanwhile: %v", err)
+		}
+	})
+}
+
+func TestStaleCoordinatorDoesNotDescribeFromMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newMetalog(t)
+		at := l.topic("t", 2)
+		c, s := l.join(1, nil)
+		s.lead(1)
+		s.change(func() { s.mu.stale, s.mu.full = true, &quorum.NotLeaderError{} })
+		l.open(1, at)
+		_, err := c.Current(t.Context())
+		wantError(t, "while cut off", err, ErrNotAvailable)
+		s.change(func() { s.mu.full = nil })
+		im, err := c.Current(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, ok := im.Txn("x-0"); !ok {
+			t.Error("a transaction that began meanwhile is missing")
+		}
+	})
+}
+
+func TestClockJumpExpiresNoTransactionalID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newMetalog(t)
+		var jump atomic.Int64
+		c, s := l.join(1, func(o *Options) {
+			o.Wall = func() time.Time { return time.Now().Add(time.Duration(jump.Load())) }
+			o.Steady, o.ExpireInterval, o.Rules.Expiry = time.Now, time.Second, time.Minute
+		})
+		s.lead(1)
+		if _, err := c.initX(); err != nil {
+			t.Fatal(err)
+		}
+		jump.Store(int64(3 * time.Hour))
+		if time.Sleep(10 * time.Second); l.txn("x-0") == nil {
+			t.Fatal("expired by the jump")
+		}
+		if time.Sleep(time.Minute); l.txn("x-0") != nil {
+			t.Error("not expired in its time")
 		}
 	})
 }

@@ -1,0 +1,66 @@
+package broker
+
+import (
+	"errors"
+
+	"github.com/karstlog/karst/group"
+)
+
+// Clients treat a code that they do not expect from an API as fatal. These functions hold the exceptions to errorTable
+// that depend on the API and its version.
+
+// codeSince is the code for a client whose version of the request is at least first, or the one from before it.
+func codeSince(err error, version, first int16) int16 {
+	if version < first {
+		return oldCodeOf(err)
+	}
+	return codeOf(err)
+}
+
+func produceCode(err error, version int16) int16 {
+	code := codeSince(err, version, 4)
+	if code == codeConcurrentTxns && version < txnVersion2 {
+		return codeNotEnoughReplicas
+	}
+	return code
+}
+
+func listOffsetsCode(err error, version int16) int16 {
+	code := codeSince(err, version, 4)
+	if code == codeOffsetNotAvailable && version < 5 { // KIP-207
+		return codeLeaderNotAvailable
+	}
+	return code
+}
+
+func offsetFetchCode(err error) int16 {
+	code := codeOf(err)
+	if code == codeNoCoordinator { // fatal for Java consumers before 3.9
+		return codeNotCoordinator
+	}
+	return code
+}
+
+func txnOffsetCommitCode(err error, version int16) int16 {
+	if errors.Is(err, group.ErrGenerationOfNoGroup) {
+		return codeSince(err, version, 6)
+	}
+	code := codeOf(err)
+	if code == codeConcurrentTxns && version < 5 {
+		code = codeLoading
+	}
+	if code == codeLoading && version < 2 { // KAFKA-7296
+		code = codeNoCoordinator
+	}
+	return code
+}
+
+// heartbeatCode reports success while the coordinator loads: sarama and kafkajs would leave the group otherwise. The
+// member's session starts anew after the load, and its next heartbeat gets the real answer.
+func heartbeatCode(err error) int16 {
+	code := codeOf(err)
+	if code == codeLoading {
+		return codeNone
+	}
+	return code
+}

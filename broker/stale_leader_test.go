@@ -1,0 +1,121 @@
+package broker
+
+import (
+	"context"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol"
+)
+
+// serveClients gives a node of a cell a group coordinator and a port for clients, and connects to it.
+func (n *cellNode) serveClients() *client {
+	t := n.c.t
+	sub, im := n.c.subscribe(), n.c.image()
+	for topic := range im.Topics() {
+		sub.add(im, metadata.Delta{Topics: []metadata.TopicChange{{ID: topic.ID, Name: topic.Name, After: topic}}})
+	}
+	groups := coordinator.New(coordinator.Options{
+		BrokerID: n.id, Set: n.set, Subscribe: func() replica.Subscription { return sub },
+		Config: config.Groups{RetentionCheck: time.Hour, CommitTimeout: time.Minute, LoadBufferBytes: 1 << 16},
+	})
+	o := Options{ID: n.id, Set: n.set, Dirs: n.dirs, Groups: groups}
+	srv, err := protocol.NewServer(protocol.ServerOptions{
+		APIs: append(New(o).APIs(), newGroupAPI(o).apis()...), Listeners: []protocol.ListenerOptions{{Name: "PLAINTEXT", Addr: "127.0.0.1:0"}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	for _, run := range []func(context.Context) error{srv.Run, groups.Run} {
+		wg.Go(func() {
+			if err := run(t.Context()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	conn, err := net.Dial("tcp", srv.Addr("PLAINTEXT").String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return &client{t: t, conn: conn}
+}
+
+func (c *client) offsetFetchCode() int16 {
+	return c.ask(&kmsg.OffsetFetchRequest{Version: 7, Group: "g"}).(*kmsg.OffsetFetchResponse).ErrorCode
+}
+
+func (c *client) heartbeatCode() int16 {
+	return c.ask(&kmsg.HeartbeatRequest{Group: "g", MemberID: "m"}).(*kmsg.HeartbeatResponse).ErrorCode
+}
+
+func TestUnconfirmedCoordinatorRefusesGroupCalls(t *testing.T) {
+	c := newCell(t, 2, cellOptions{maxLag: time.Hour})
+	c.topic(coordinator.Topic, nil, 1, 2)
+	cl := c.nodes[1].serveClients()
+	c.until("the coordinator answers", func() bool { return cl.offsetFetchCode() == codeNone })
+	c.isolate(1, true)
+	c.until("the confirmation ends", func() bool { return !c.part(1, coordinator.Topic).Confirmed() })
+	for api, code := range map[string]int16{
+		"OffsetFetch":    cl.offsetFetchCode(),
+		"Heartbeat":      cl.heartbeatCode(),
+		"JoinGroup":      cl.ask(&kmsg.JoinGroupRequest{Group: "g"}).(*kmsg.JoinGroupResponse).ErrorCode,
+		"SyncGroup":      cl.ask(&kmsg.SyncGroupRequest{Group: "g"}).(*kmsg.SyncGroupResponse).ErrorCode,
+		"LeaveGroup":     cl.ask(&kmsg.LeaveGroupRequest{Group: "g"}).(*kmsg.LeaveGroupResponse).ErrorCode,
+		"OffsetDelete":   cl.ask(&kmsg.OffsetDeleteRequest{Group: "g"}).(*kmsg.OffsetDeleteResponse).ErrorCode,
+		"DescribeGroups": cl.ask(&kmsg.DescribeGroupsRequest{Groups: []string{"g"}}).(*kmsg.DescribeGroupsResponse).Groups[0].ErrorCode,
+		"DeleteGroups":   cl.ask(&kmsg.DeleteGroupsRequest{Groups: []string{"g"}}).(*kmsg.DeleteGroupsResponse).Groups[0].ErrorCode,
+	} {
+		if code != codeNotCoordinator {
+			t.Errorf("%s: code %d", api, code)
+		}
+	}
+	// ListGroups is not addressed to a coordinator; clients retry it on this code.
+	if code := cl.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).ErrorCode; code != codeLoading {
+		t.Errorf("ListGroups: code %d", code)
+	}
+	if code := cl.listOffset(5, 0, coordinator.Topic, 0, -1, tsLatest).ErrorCode; code != codeNotLeader {
+		t.Errorf("ListOffsets: code %d", code)
+	}
+	c.isolate(1, false)
+	c.until("the coordinator answers again", func() bool { return cl.offsetFetchCode() == codeNone })
+}
+
+func TestHeartbeatSucceedsWhileTheCoordinatorLoads(t *testing.T) {
+	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c.topic(coordinator.Topic, map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
+	c.mustCommit(1, coordinator.Topic, 1)
+	c.nodes[3].stop() // holds back the high watermark, and with it the load
+	if _, err := c.append(1, coordinator.Topic, 1); err != nil {
+		t.Fatal(err)
+	}
+	cl := c.nodes[1].serveClients()
+	c.until("only heartbeats succeed", func() bool { return cl.heartbeatCode() == codeNone && cl.offsetFetchCode() == codeLoading })
+	c.isolate(1, true)
+	c.until("heartbeats are refused without confirmation", func() bool { return cl.heartbeatCode() == codeNotCoordinator })
+}
+
+func TestBrokerZeroCanBeThePreferredReplica(t *testing.T) {
+	c := newCell(t, 1, cellOptions{racks: true})
+	zero := &cellNode{c: c, id: 0, fs: vfs.NewMem(0), path: "/log"}
+	c.nodes[0] = zero
+	zero.start()
+	c.topic("t", nil, 1, 0)
+	c.mustCommit(1, "t", 1)
+	req := fetchReq(11, 0, 1, from{topic: "t"})
+	req.Rack = "rack-0"
+	if got := flatten(c.nodes[1].serveClients().ask(req).(*kmsg.FetchResponse))[0]; got.PreferredReadReplica != 0 {
+		t.Errorf("answer %+v", got)
+	}
+}
