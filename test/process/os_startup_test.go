@@ -1,0 +1,56 @@
+//go:build ostest
+
+package process
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// The disk is too small for a ballast file, so the broker has no space of its own to release.
+func TestOSStartOnAFullDiskSaysWhatToFree(t *testing.T) {
+	disk := smallDisk(t, "48")
+	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data")})
+	b.Start()
+	produceTopic(t, b.Addr, "t", 10)
+	b.Stop()
+	filler := filepath.Join(disk, "filler")
+	if err := os.WriteFile(filler, make([]byte, 48<<20), 0o644); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatal(err)
+	}
+	b.Launch()
+	eventually(t, "the broker says what to free", func() bool { return strings.Contains(b.Log(), "free 16 MiB") })
+	if err := os.Remove(filler); err != nil {
+		t.Fatal(err)
+	}
+	// A start that waits goes on by itself. One that failed is repeated.
+	eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
+	if !b.Served() {
+		b.Kill()
+		b.Start()
+	}
+	demandNumbers(t, read(t, b.Addr, "t"), 10)
+}
+
+func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
+	asRoot := proc.New(t, proc.Options{})
+	asRoot.Start()
+	produceTopic(t, asRoot.Addr, "t", 10)
+	asRoot.Stop()
+	b := proc.New(t, proc.Options{Data: asRoot.Data, Env: []string{"KARST_IMAGE=compat"}})
+	b.Start()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.PID()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	demandText(t, string(status), "Uid:\t1001\t1001\t1001", "Gid:\t0\t0\t0")
+	produce(t, client(t, b.Addr), "t", 10, 20, 20)
+	demandNumbers(t, read(t, b.Addr, "t"), 20)
+}

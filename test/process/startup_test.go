@@ -1,0 +1,193 @@
+package process
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+const givenClusterID = "4L6g3nShT-eMCtK--X86sw"
+
+// kafkaBrokers makes brokers that are configured by Kafka's settings alone; the first nVoters are the voters.
+func kafkaBrokers(t *testing.T, n, nVoters int, binary string) []*proc.Broker {
+	var brokers []*proc.Broker
+	var controllers, quorum []string
+	for i := range n {
+		brokers = append(brokers, proc.New(t, proc.Options{Binary: binary, Env: []string{"CLUSTER_ID=" + givenClusterID}}))
+		controllers = append(controllers, proc.New(t, proc.Options{}).Addr)
+		quorum = append(quorum, fmt.Sprintf("%d@%s", i, controllers[i]))
+	}
+	for i, b := range brokers {
+		role := []string{"--set", "process.roles=broker,controller", "--listen", "CONTROLLER://" + controllers[i]}
+		if i >= nVoters {
+			role = []string{"--set", "process.roles=broker"}
+		}
+		b.SetFlags(append(role, "--id", strconv.Itoa(i), "--set", "controller.listener.names=CONTROLLER",
+			"--set", "controller.quorum.voters="+strings.Join(quorum[:nVoters], ","), "--set", "karst.create.topics=wide:1:4")...)
+	}
+	return brokers
+}
+
+func awaitBrokerCount(t *testing.T, addr string, want int) {
+	t.Helper()
+	adm := kadm.NewClient(client(t, addr))
+	eventually(t, fmt.Sprintf("%s lists %d brokers of the given cluster", addr, want), func() bool {
+		m, err := adm.BrokerMetadata(within(t))
+		return err == nil && len(m.Brokers) == want && m.Cluster == givenClusterID
+	})
+}
+
+func TestKafkasVotersFormOneCluster(t *testing.T) {
+	t.Parallel()
+	brokers := kafkaBrokers(t, 4, 3, "")
+	first := brokers[0]
+	first.Launch()
+	first.Await("it says what it waits for", func() bool { return strings.Contains(first.Log(), "1 of the 3 brokers") })
+	startAll := func() {
+		for _, b := range brokers {
+			if !b.Running() {
+				b.Launch()
+			}
+		}
+		for _, b := range brokers {
+			b.Await("it is ready", b.Served)
+			awaitBrokerCount(t, b.Addr, 4)
+		}
+	}
+	startAll()
+	cl := client(t, first.Addr)
+	eventually(t, "the topic that needs all brokers exists", func() bool {
+		topics, _ := kadm.NewClient(cl).ListTopics(within(t))
+		return len(topics["wide"].Partitions[0].Replicas) == 4
+	})
+	produce(t, cl, "wide", 0, 10, 20)
+
+	// All restart, and one finds its cluster port taken.
+	for _, b := range brokers {
+		b.Kill()
+	}
+	clusterAddr := regexp.MustCompile(`"brokers":"([^"]+)"`)
+	taken, err := net.Listen("tcp", clusterAddr.FindStringSubmatch(brokers[1].Log())[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	startAll()
+	if addrs := clusterAddr.FindAllString(first.Log(), -1); len(addrs) != 2 || addrs[0] != addrs[1] {
+		t.Errorf("cluster ports of two starts: %v", addrs)
+	}
+	demandNumbers(t, read(t, brokers[2].Addr, "wide"), 10)
+
+	// One loses its metadata log, and follows the advice.
+	first.Stop()
+	if err := os.RemoveAll(filepath.Join(first.Data, "raft")); err != nil {
+		t.Fatal(err)
+	}
+	demandText(t, first.Refuse(), "raft is gone", "move cluster.json away")
+	if err := os.Remove(filepath.Join(first.Data, "cluster.json")); err != nil {
+		t.Fatal(err)
+	}
+	startAll()
+	demandNumbers(t, read(t, first.Addr, "wide"), 10)
+}
+
+// The released binary ignored the voters. Its data keeps its cluster of one.
+func TestReleasedDataIsNotMergedByVoters(t *testing.T) {
+	t.Parallel()
+	old := kafkaBrokers(t, 3, 3, proc.Released(t))[0]
+	old.Start()
+	produceTopic(t, old.Addr, "t", 10)
+	old.Stop()
+	b := kafkaBrokers(t, 3, 3, "")[0]
+	b.Data = old.Data
+	b.Start()
+	awaitBrokerCount(t, b.Addr, 1)
+	demandNumbers(t, read(t, b.Addr, "t"), 10)
+	demandText(t, b.Log(), "clusters cannot be merged", "karst.bootstrap=true")
+}
+
+func TestStartIsAnnouncedToMachines(t *testing.T) {
+	t.Parallel()
+	socket := filepath.Join(t.TempDir(), "n")
+	systemd, err := net.ListenPacket("unixgram", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer systemd.Close()
+	b := proc.New(t, proc.Options{Env: []string{"NOTIFY_SOCKET=" + socket}, Flags: []string{"--log-level", "error"}})
+	b.Start()
+	b.Stop()
+	for _, want := range []string{"READY=1", "STOPPING=1"} {
+		buf := make([]byte, 64)
+		_ = systemd.SetReadDeadline(time.Now().Add(time.Minute))
+		if n, _, err := systemd.ReadFrom(buf); string(buf[:n]) != want {
+			t.Fatalf("systemd got %q, %v; want %s", buf[:n], err, want)
+		}
+	}
+	for line := range strings.Lines(b.Log()) {
+		if !json.Valid([]byte(line)) {
+			t.Errorf("not JSON: %s", line)
+		}
+	}
+	demandText(t, b.Log(), "ready in", proc.Binary(t)+" produce greetings")
+}
+
+// The steps of Kafka's quick start. TMPDIR confines kafka-server-stop to this test's broker.
+func TestKafkasServerScripts(t *testing.T) {
+	t.Parallel()
+	dir, addr := t.TempDir(), proc.New(t, proc.Options{}).Addr
+	write(t, dir, "server.properties", []byte("node.id=5\nlog.dirs=a,b\nlisteners=PLAINTEXT://127.0.0.1:0\nkarst.http.addr=\n"))
+	tool := func(status int, line string) string {
+		t.Helper()
+		cmd := exec.Cmd{Path: proc.Binary(t), Args: strings.Fields(line), Dir: dir, Env: []string{"TMPDIR=" + dir}}
+		out, err := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != status {
+			t.Fatalf("%s: %v, want status %d\n%s", line, err, status, out)
+		}
+		return string(out)
+	}
+	const format = "kafka-storage.sh format --standalone -c server.properties -t "
+	demandText(t, tool(1, "kafka-storage.sh info -c server.properties"), "a is not formatted")
+	demandText(t, tool(1, format+givenClusterID+" --add-scram x"), "no SASL")
+	tool(0, format+givenClusterID)
+	demandText(t, tool(1, format+givenClusterID), "already formatted")
+	tool(0, format+givenClusterID+" --ignore-formatted")
+	demandText(t, tool(1, format+tool(0, "kafka-storage.sh random-uuid")+" -g"), "Invalid cluster.id")
+	demandText(t, tool(0, "kafka-storage.sh info -c server.properties"), "cluster.id="+givenClusterID, "node.id=5")
+
+	var pid int
+	if _, err := fmt.Sscanf(tool(0, "kafka-server-start.sh -daemon server.properties --override listeners="+addr), "started process %d", &pid); err != nil {
+		t.Fatal(err)
+	}
+	daemon, err := os.FindProcess(pid)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = daemon.Signal(syscall.SIGKILL) })
+	logged := func(text string) {
+		t.Helper()
+		eventually(t, "the broker logs "+text, func() bool {
+			out, _ := os.ReadFile(filepath.Join(dir, "logs", "kafkaServer.out"))
+			return strings.Contains(string(out), text)
+		})
+	}
+	logged("Transitioning from RECOVERY to RUNNING")
+	logged("[KafkaServer id=5] started")
+	demandText(t, tool(1, "kafka-server-stop.sh --node-id=6"), "No kafka server to stop")
+	awaitBrokerCount(t, addr, 1)
+	tool(0, "kafka-server-stop.sh")
+	logged(`"stopped"`)
+}
