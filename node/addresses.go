@@ -12,22 +12,16 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// dropTakenAddrs gives up the optional addresses that another process listens on.
-func (n *Node) dropTakenAddrs() {
-	c := *n.o.Config
-	for _, addr := range c.OptionalAddrs {
-		if !addrInUse(addr) {
-			continue
+// clientListeners returns the configured listeners without the optional ones whose address is in use.
+func (n *Node) clientListeners() []config.Listener {
+	c := n.o.Config
+	return slices.DeleteFunc(slices.Clone(c.Listeners), func(l config.Listener) bool {
+		taken := slices.Contains(c.OptionalAddrs, l.Addr()) && addrInUse(l.Addr())
+		if taken {
+			n.log.Warn("the address of a default listener is in use: starting without it", "listener", l.String())
 		}
-		if i := slices.IndexFunc(c.Listeners, func(l config.Listener) bool { return l.Addr() == addr }); i >= 0 {
-			n.log.Warn("the address of a default listener is in use: starting without it", "listener", c.Listeners[i].String())
-			c.Listeners, c.Advertised = slices.Delete(slices.Clone(c.Listeners), i, i+1), slices.Delete(slices.Clone(c.Advertised), i, i+1)
-		} else {
-			n.log.Warn("the default address for health checks and metrics is in use: starting without them; set karst.http.addr", "addr", addr)
-			c.HTTPAddr = ""
-		}
-		n.o.Config = &c
-	}
+		return taken
+	})
 }
 
 // listenCluster binds the cluster port. Kafka's settings name no port for it, so a broker that they configure takes the

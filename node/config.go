@@ -143,6 +143,9 @@ func (l *loader) read() error {
 	}
 	l.raw = merge([][]setting{file, env.kafka, env.karst, sets, flags})
 	l.IgnoredVariables, l.Warnings = env.ignored, env.misspelled
+	if l.o.File != "" && len(file) == 0 && l.image == "" {
+		l.warn("the file has no settings", l.o.File)
+	}
 	return errors.Join(fileErr, envErr, setsErr)
 }
 

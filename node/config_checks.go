@@ -5,8 +5,10 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // directoryOptions decide where data goes. Almost any text is a valid path, so a slip would create a directory.
@@ -68,6 +70,8 @@ func (l *loader) checkLiteral(name string) {
 	value := l.value(name)
 	if fix := correction(l.raw[name]); fix != "" {
 		l.refuseNew(strings.TrimPrefix(fix, "; "), name)
+	} else if !utf8.ValidString(value) && l.raw[name].written != "" {
+		l.refuseNew(textfile.ErrNotUTF8.Error(), name)
 	} else if found := placeholder.FindString(value); found != "" && l.raw[name].source != flagSource {
 		l.refuseNew(found+" is not expanded here; write the value itself", name)
 	}
@@ -94,8 +98,14 @@ func (l *loader) checkUnserved() {
 	}
 }
 
-// checkKindOfFile refuses the properties file of another program: the broker would start with defaults only.
+// checkKindOfFile refuses a file of variables or of another program: the broker would start with defaults only.
 func (l *loader) checkKindOfFile() {
+	for _, name := range l.names() {
+		rest, isVariable := strings.CutPrefix(strings.Replace(name, "KAFKA_CFG_", "KAFKA_", 1), "KAFKA_")
+		if option, known := optionOf(rest); isVariable && known {
+			l.refuseNew("this is the name of an environment variable; write "+option+" instead", name)
+		}
+	}
 	for _, name := range []string{"node.id", "broker.id", "log.dirs", "log.dir", "advertised.listeners"} {
 		if l.raw[name].written != "" {
 			return

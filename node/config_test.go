@@ -355,6 +355,8 @@ func FuzzEnviron(f *testing.F) {
 	f.Add("KAFKA_LISTENER_NAME_SASL_SCRAM___SHA___256_SASL_JAAS_CONFIG", "x")
 	f.Add("KARST_SSL_KEY_PASSWORD_FILE", "/x")
 	f.Add("KAFKA_CFG_", "1")
+	f.Add("KAFKA_CREATE_TOPICS", "a:1:1:compact,delete,b")
+	f.Add("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@k1:9093,2@[::1]:9093")
 	f.Add("KARST_", "tcp://")
 	f.Fuzz(func(t *testing.T, name, value string) {
 		l, err := LoadConfig(LoadOptions{Environ: []string{name + "=" + value}, ReadFile: files(nil), host: testHost()})

@@ -43,7 +43,10 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 		}
 		return nil
 	}, nil)
-	return n.set.WaitApplied(ctx, n.quorum.Image().Index())
+	if err := n.set.WaitApplied(ctx, n.quorum.Image().Index()); err != nil {
+		return errors.Join(err, n.server.Close())
+	}
+	return nil
 }
 
 func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) error {

@@ -64,7 +64,6 @@ func (n *Node) openCluster(ctx context.Context, parts *stages) error {
 		return err
 	}
 	parts.onStop("data directory", lock.Close)
-	n.dropTakenAddrs()
 	some, err := n.together()
 	switch {
 	case err != nil:

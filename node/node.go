@@ -10,7 +10,9 @@ import (
 	"net/http"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -162,11 +164,12 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	if n.incarnation, err = uuid.New(rand.Reader); err != nil {
 		return err
 	}
+	parts.start("start-up progress", n.reportProgress, nil)
 	storage.MakeRoom(n.o.FS, n.o.Config.LogDirs, n.log)
 	// The console comes before the partitions, so that /readyz tells why a long recovery keeps clients out, and after the
 	// data, so that a second process is told whose data it is and not which port is taken.
 	for _, step := range []func(context.Context, *stages) error{
-		n.watchStart, n.openCluster, n.openMetadata, n.openLogs, n.openConsole, n.listen, n.join, n.createInitialTopics, n.serve,
+		n.openCluster, n.openMetadata, n.openLogs, n.openConsole, n.listen, n.join, n.createInitialTopics, n.serve,
 	} {
 		if err := step(ctx, parts); err != nil {
 			if cause := context.Cause(ctx); cause != nil && errors.Is(err, context.Canceled) {
@@ -238,7 +241,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
 	}
-	for _, l := range c.Listeners {
+	for _, l := range n.clientListeners() {
 		o.Listeners = append(o.Listeners, protocol.ListenerOptions{Name: l.Name, Addr: l.Addr()})
 	}
 	if n.server, err = protocol.NewServer(o); err != nil {
@@ -256,9 +259,13 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 func (n *Node) endpoints() []metadata.Endpoint {
 	var out []metadata.Endpoint
 	for _, a := range n.o.Config.Advertised {
+		bound, open := n.server.Addr(a.Name).(*net.TCPAddr)
+		if !open {
+			continue
+		}
 		port := a.Port
 		if port == 0 {
-			port = int32(n.server.Addr(a.Name).(*net.TCPAddr).Port)
+			port = int32(bound.Port)
 		}
 		out = append(out, metadata.Endpoint{Name: a.Name, Host: a.Host, Port: port, Security: a.Protocol})
 	}
@@ -275,6 +282,10 @@ func (n *Node) openConsole(ctx context.Context, parts *stages) error {
 		return nil
 	}
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", n.o.Config.HTTPAddr)
+	if errors.Is(err, syscall.EADDRINUSE) && slices.Contains(n.o.Config.OptionalAddrs, n.o.Config.HTTPAddr) {
+		n.log.Warn("the default address for health checks and metrics is in use: starting without them; set karst.http.addr", "addr", n.o.Config.HTTPAddr)
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("console: %w", err)
 	}

@@ -20,7 +20,7 @@ const (
 )
 
 // reportProgress logs what a slow start is waiting for, until the node is ready.
-func (n *Node) reportProgress(ctx context.Context, dirs []string) error {
+func (n *Node) reportProgress(ctx context.Context) error {
 	for wait := firstProgressReport; pause(ctx, wait); wait = progressInterval {
 		phase := n.phase.Load()
 		select {
@@ -31,20 +31,13 @@ func (n *Node) reportProgress(ctx context.Context, dirs []string) error {
 		if phase != nil {
 			n.log.Warn("not ready yet", "reason", *phase, "after", time.Since(n.started).Round(time.Second).String())
 		}
-		for _, dir := range dirs {
+		for _, dir := range slices.Concat([]string{n.o.Config.Data}, n.o.Config.LogDirs) {
 			if total, free, err := n.o.FS.Space(dir); err == nil && total > 0 && free < startBytes {
 				n.log.Error("the disk is full and the start needs to write to it; "+fullDiskAdvice, "dir", dir, "free_bytes", free)
 				break
 			}
 		}
 	}
-	return nil
-}
-
-// watchStart runs reportProgress beside the other steps of the start.
-func (n *Node) watchStart(_ context.Context, parts *stages) error {
-	dirs := slices.Concat([]string{n.o.Config.Data}, n.o.Config.LogDirs)
-	parts.start("start-up progress", func(ctx context.Context) error { return n.reportProgress(ctx, dirs) }, nil)
 	return nil
 }
 
