@@ -8,13 +8,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -43,10 +45,10 @@ func kafkaBrokers(t *testing.T, n, nVoters int, binary string) []*proc.Broker {
 
 func awaitBrokerCount(t *testing.T, addr string, want int) {
 	t.Helper()
-	adm := kadm.NewClient(client(t, addr))
+	seed := client(t, addr).SeedBrokers()[0] // kadm would answer from its cache
 	eventually(t, fmt.Sprintf("%s lists %d brokers of the given cluster", addr, want), func() bool {
-		m, err := adm.BrokerMetadata(within(t))
-		return err == nil && len(m.Brokers) == want && m.Cluster == givenClusterID
+		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), seed)
+		return err == nil && len(m.Brokers) == want && *m.ClusterID == givenClusterID
 	})
 }
 
@@ -70,10 +72,20 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 	startAll()
 	cl := client(t, first.Addr)
 	eventually(t, "the topic that needs all brokers exists", func() bool {
-		topics, _ := kadm.NewClient(cl).ListTopics(within(t))
-		return len(topics["wide"].Partitions[0].Replicas) == 4
+		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), cl)
+		return err == nil && slices.ContainsFunc(m.Topics, func(topic kmsg.MetadataResponseTopic) bool {
+			return *topic.Topic == "wide" && len(topic.Partitions[0].Replicas) == 4
+		})
 	})
 	produce(t, cl, "wide", 0, 10, 20)
+	awaitRecords := func(b *proc.Broker) { // a consumer retries while the leadership moves
+		consumer, ctx := client(t, b.Addr, kgo.ConsumeTopics("wide")), within(t)
+		var records []*kgo.Record
+		for len(records) < 10 && ctx.Err() == nil {
+			records = append(records, consumer.PollFetches(ctx).Records()...)
+		}
+		demandNumbers(t, records, 10)
+	}
 
 	// All restart, and one finds its cluster port taken.
 	for _, b := range brokers {
@@ -89,7 +101,7 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 	if addrs := clusterAddr.FindAllString(first.Log(), -1); len(addrs) != 2 || addrs[0] != addrs[1] {
 		t.Errorf("cluster ports of two starts: %v", addrs)
 	}
-	demandNumbers(t, read(t, brokers[2].Addr, "wide"), 10)
+	awaitRecords(brokers[2])
 
 	// One loses its metadata log, and follows the advice.
 	first.Stop()
@@ -101,7 +113,7 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	startAll()
-	demandNumbers(t, read(t, first.Addr, "wide"), 10)
+	awaitRecords(first)
 }
 
 // The released binary ignored the voters. Its data keeps its cluster of one.
