@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -39,6 +40,7 @@ const (
 	SetTime  Kind = "settime"
 	Space    Kind = "space"
 	SyncDisk Kind = "syncdisk"
+	Reserve  Kind = "reserve"
 )
 
 // Changes are the kinds that alter what is on disk: the points at which a crash makes a difference.
@@ -360,6 +362,9 @@ func (d *faultyDisk) Sync() error {
 	if l, ok := d.Disk.(interface{ loseDirty() }); ok && !errors.Is(err, ErrCrashed) {
 		l.loseDirty()
 	}
+	if errors.Is(err, errIgnored) {
+		return nil
+	}
 	return err
 }
 
@@ -386,7 +391,7 @@ func (f *faultyFile) Writev(bufs [][]byte, off int64) (int, error) {
 	if err == nil {
 		return f.File.Writev(bufs, off)
 	}
-	if errors.Is(err, errAfterCrash) {
+	if errors.Is(err, errAfterCrash) || errors.Is(err, syscall.EROFS) {
 		return 0, err
 	}
 	n, _ := f.File.Writev(firstHalf(bufs, total/2), off)
@@ -412,6 +417,13 @@ func (f *faultyFile) Sync() error {
 		l.loseDirty()
 	}
 	return err
+}
+
+func (f *faultyFile) Reserve(off, n int64) error {
+	if err := f.f.before(Op{Kind: Reserve, Path: f.Name(), Off: off, Len: int(n)}); err != nil {
+		return err
+	}
+	return f.File.Reserve(off, n)
 }
 
 func (f *faultyFile) Truncate(size int64) error {

@@ -1,7 +1,6 @@
 package vfs
 
 import (
-	"fmt"
 	"io"
 	"io/fs"
 	"maps"
@@ -29,6 +28,8 @@ type Mem struct {
 		rng   *rand.Rand
 		locks map[string]int
 		seq   int // numbers directory changes
+
+		ignoreCase bool
 	}
 	life           atomic.Int64 // grows with each power cut and kill; files opened in an earlier life are dead
 	boots          atomic.Int64 // power cuts so far
@@ -100,113 +101,6 @@ func NewMem(seed uint64) *Mem {
 // SetCapacity sets the size of the disk in bytes. Writes beyond it fail with ENOSPC.
 func (m *Mem) SetCapacity(n int64) { m.capacity.Store(n) }
 
-// KillProcess does what kill -9 does: open files and locks are gone, all that was written stays.
-func (m *Mem) KillProcess() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.nextLifeLocked()
-}
-
-// PowerCut does what a power cut does: each page and each directory change that was not synced is kept or lost, as the
-// seed has it; open files and locks are gone. The next life begins with what was kept, all of it synced.
-func (m *Mem) PowerCut() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.cutLocked(keeper{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
-}
-
-// LoseUnsynced is the power cut that keeps nothing that was not synced.
-func (m *Mem) LoseUnsynced() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.cutLocked(keeper{m.mu.rng, 0})
-}
-
-// BootID identifies the boot of the machine that a Mem simulates: it changes with each power cut. It is empty for other
-// filesystems.
-func BootID(fsys FS) string {
-	switch f := fsys.(type) {
-	case *Mem:
-		return fmt.Sprint("boot-", f.boots.Load())
-	case *Faulty:
-		return BootID(f.inner)
-	}
-	return ""
-}
-
-// keeper decides what a power cut keeps: each thing with probability p.
-type keeper struct {
-	rng *rand.Rand
-	p   float64
-}
-
-func (k keeper) keeps() bool { return k.p > 0 && k.rng.Float64() < k.p }
-
-func (m *Mem) nextLifeLocked() {
-	m.life.Add(1)
-	clear(m.mu.locks)
-}
-
-func (m *Mem) cutLocked(k keeper) {
-	m.boots.Add(1)
-	m.nextLifeLocked()
-	var changes []*dirChange
-	collectChanges(m.mu.root, map[*memDir]bool{}, &changes)
-	slices.SortFunc(changes, func(a, b *dirChange) int { return a.seq - b.seq })
-	for _, c := range changes {
-		if !c.done && k.keeps() {
-			c.apply()
-		}
-	}
-	inodes := map[*inode]*inode{}
-	m.mu.root = reborn(m.mu.root, k, inodes)
-	used := int64(0)
-	for _, i := range inodes {
-		used += int64(len(i.data))
-	}
-	m.used.Store(used)
-}
-
-func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
-	if seen[d] {
-		return
-	}
-	seen[d] = true
-	*out = append(*out, d.pending...)
-	for _, entries := range []map[string]memNode{d.entries, d.durable} {
-		for _, n := range entries {
-			if sub, ok := n.(*memDir); ok {
-				collectChanges(sub, seen, out)
-			}
-		}
-	}
-	for _, c := range d.pending { // a directory that was made and removed again, or moved
-		for _, p := range c.parts {
-			if sub, ok := p.node.(*memDir); ok {
-				collectChanges(sub, seen, out)
-			}
-		}
-	}
-}
-
-// reborn copies the durable tree, so that files opened before the cut write into the void.
-func reborn(d *memDir, k keeper, inodes map[*inode]*inode) *memDir {
-	n := newMemDir(d.modTime)
-	for _, name := range slices.Sorted(maps.Keys(d.durable)) {
-		switch node := d.durable[name].(type) {
-		case *memDir:
-			n.entries[name] = reborn(node, k, inodes)
-		case *inode:
-			if inodes[node] == nil {
-				inodes[node] = node.afterCut(k)
-			}
-			n.entries[name] = inodes[node]
-		}
-	}
-	n.durable = maps.Clone(n.entries)
-	return n
-}
-
 func pathError(op, path string, err error) error { return &fs.PathError{Op: op, Path: path, Err: err} }
 
 func parts(name string) []string {
@@ -217,6 +111,24 @@ func parts(name string) []string {
 	return strings.Split(name, "/")
 }
 
+// IgnoreCase makes names that differ only in case the same name, as on APFS and NTFS. Listings keep the case.
+func (m *Mem) IgnoreCase() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.ignoreCase = true
+}
+
+func (m *Mem) storedNameLocked(d *memDir, name string) string {
+	if m.mu.ignoreCase {
+		for stored := range d.entries {
+			if strings.EqualFold(stored, name) {
+				return stored
+			}
+		}
+	}
+	return name
+}
+
 func (m *Mem) lookupLocked(name string) (memNode, error) {
 	var n memNode = m.mu.root
 	for _, p := range parts(name) {
@@ -224,7 +136,7 @@ func (m *Mem) lookupLocked(name string) (memNode, error) {
 		if !ok {
 			return nil, syscall.ENOTDIR
 		}
-		if n, ok = d.entries[p]; !ok {
+		if n, ok = d.entries[m.storedNameLocked(d, p)]; !ok {
 			return nil, syscall.ENOENT
 		}
 	}
@@ -245,7 +157,7 @@ func (m *Mem) parentLocked(name string) (*memDir, string, error) {
 	if !ok {
 		return nil, "", syscall.ENOTDIR
 	}
-	return d, ps[len(ps)-1], nil
+	return d, m.storedNameLocked(d, ps[len(ps)-1]), nil
 }
 
 func (m *Mem) changeLocked(ps ...changePart) {
@@ -359,7 +271,7 @@ func (m *Mem) MkdirAll(name string, perm fs.FileMode) error {
 	defer m.mu.Unlock()
 	d := m.mu.root
 	for _, p := range parts(name) {
-		switch n := d.entries[p].(type) {
+		switch n := d.entries[m.storedNameLocked(d, p)].(type) {
 		case nil:
 			sub := newMemDir(m.wall())
 			m.changeLocked(changePart{d, p, sub})

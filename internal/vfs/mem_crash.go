@@ -1,0 +1,115 @@
+package vfs
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+)
+
+// KillProcess does what kill -9 does: open files and locks are gone, all that was written stays.
+func (m *Mem) KillProcess() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.nextLifeLocked()
+}
+
+// PowerCut does what a power cut does: each page and each directory change that was not synced is kept or lost, as the
+// seed has it; open files and locks are gone. The next life begins with what was kept, all of it synced.
+func (m *Mem) PowerCut() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cutLocked(keeper{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
+}
+
+// LoseUnsynced is the power cut that keeps nothing that was not synced.
+func (m *Mem) LoseUnsynced() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cutLocked(keeper{m.mu.rng, 0})
+}
+
+// BootID identifies the boot of the machine that a Mem simulates: it changes with each power cut. It is empty for other
+// filesystems.
+func BootID(fsys FS) string {
+	switch f := fsys.(type) {
+	case *Mem:
+		return fmt.Sprint("boot-", f.boots.Load())
+	case *Faulty:
+		return BootID(f.inner)
+	}
+	return ""
+}
+
+// keeper decides what a power cut keeps: each thing with probability p.
+type keeper struct {
+	rng *rand.Rand
+	p   float64
+}
+
+func (k keeper) keeps() bool { return k.p > 0 && k.rng.Float64() < k.p }
+
+func (m *Mem) nextLifeLocked() {
+	m.life.Add(1)
+	clear(m.mu.locks)
+}
+
+func (m *Mem) cutLocked(k keeper) {
+	m.boots.Add(1)
+	m.nextLifeLocked()
+	var changes []*dirChange
+	collectChanges(m.mu.root, map[*memDir]bool{}, &changes)
+	slices.SortFunc(changes, func(a, b *dirChange) int { return a.seq - b.seq })
+	for _, c := range changes {
+		if !c.done && k.keeps() {
+			c.apply()
+		}
+	}
+	inodes := map[*inode]*inode{}
+	m.mu.root = reborn(m.mu.root, k, inodes)
+	used := int64(0)
+	for _, i := range inodes {
+		used += int64(len(i.data))
+	}
+	m.used.Store(used)
+}
+
+func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
+	if seen[d] {
+		return
+	}
+	seen[d] = true
+	*out = append(*out, d.pending...)
+	for _, entries := range []map[string]memNode{d.entries, d.durable} {
+		for _, n := range entries {
+			if sub, ok := n.(*memDir); ok {
+				collectChanges(sub, seen, out)
+			}
+		}
+	}
+	for _, c := range d.pending { // a directory that was made and removed again, or moved
+		for _, p := range c.parts {
+			if sub, ok := p.node.(*memDir); ok {
+				collectChanges(sub, seen, out)
+			}
+		}
+	}
+}
+
+// reborn copies the durable tree, so that files opened before the cut write into the void.
+func reborn(d *memDir, k keeper, inodes map[*inode]*inode) *memDir {
+	n := newMemDir(d.modTime)
+	for _, name := range slices.Sorted(maps.Keys(d.durable)) {
+		switch node := d.durable[name].(type) {
+		case *memDir:
+			n.entries[name] = reborn(node, k, inodes)
+		case *inode:
+			if inodes[node] == nil {
+				inodes[node] = node.afterCut(k)
+			}
+			n.entries[name] = inodes[node]
+		}
+	}
+	n.durable = maps.Clone(n.entries)
+	return n
+}
