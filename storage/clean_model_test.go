@@ -370,7 +370,10 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	now = now.Add(2 * time.Hour)
 	write(l)
 	mustClose(t, l)
-	at := func(o *Options) { o.RecoveryPoint, o.HighWatermark, o.Cleaned = l.End(), l.End(), l.cleaned.Load() }
+	at := func(o *Options) {
+		o.RecoveryPoint, o.HighWatermark, o.Cleaned = l.End(), l.End(), l.cleaned.Load()
+		o.Tracked, o.SameBoot = true, !power
+	}
 	faulty := vfs.NewFaulty(disk)
 	faulty.CrashAt(n, vfs.Changes()...)
 	l2, err := tryOpen(faulty, with(config), at)

@@ -66,7 +66,7 @@ type DirsOptions struct {
 
 	// OnSynced is called, without locks, after a sync of a log, with the end that is now on disk.
 	OnSynced func(l *Log, end int64)
-	// OnDamaged is called, without locks, when the scrubber or the cleaner found bytes in a log that are not what was
+	// OnDamaged is called, without locks, when the scrubber, the cleaner or a read found bytes in a log that are not what was
 	// written: once for each log, until it is rebuilt (TruncateAll) or opened again. A leader resigns and a follower
 	// rebuilds; nil only reports it.
 	OnDamaged func(l *Log, d Damage)
@@ -194,6 +194,8 @@ type slot struct {
 
 	busy chan struct{} // guarded by Dirs.mu: not nil while somebody has the slot to open or remove the partition
 	log  *Log          // guarded by Dirs.mu
+
+	leaving string // of who has the slot: the suffix of a Delete or Stray that waits for a stall to end
 
 	syncing syncState
 	dirty   dirtyMark
@@ -343,17 +345,6 @@ func (d *Dirs) Describe() []DirInfo {
 		d.mu.RUnlock()
 		i.Logs = append(i.Logs, d.future(dir)...)
 		out = append(out, i)
-	}
-	return out
-}
-
-// Offline lists the paths of the directories that are offline.
-func (d *Dirs) Offline() []string {
-	var out []string
-	for _, dir := range d.dirs {
-		if dir.offline() != nil {
-			out = append(out, dir.path)
-		}
 	}
 	return out
 }

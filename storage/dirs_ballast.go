@@ -23,11 +23,12 @@ func (d *Dirs) ballast(dir *directory, free, room int64) {
 	case dir.ballasted.Load() && free < size/2:
 		d.dropBallast(dir)
 	case !dir.ballasted.Load() && room > 4*size:
-		if err := makeBallast(dir, size); err != nil {
+		err := makeBallast(dir, size)
+		if err != nil && !dir.toldNoBallast {
 			d.o.Logger.Warn("no room is kept for checkpoints", "dir", dir.path, "err", err)
-			return
 		}
-		dir.ballasted.Store(true)
+		dir.toldNoBallast = err != nil
+		dir.ballasted.Store(err == nil)
 	}
 }
 
@@ -67,6 +68,8 @@ func makeBallast(dir *directory, size int64) error {
 	if err == nil && have != size {
 		if err = f.Reserve(0, size); err == nil {
 			err = f.Truncate(size)
+		} else if errors.Is(err, errors.ErrUnsupported) { // no fallocate: ext2, NFS before 4.2
+			_, err = f.WriteAt(make([]byte, size), 0)
 		}
 	}
 	if err = errors.Join(err, f.Close()); err != nil {

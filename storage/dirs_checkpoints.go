@@ -45,10 +45,7 @@ func (p *syncProgress) add(n int64) {
 	if p.bytes.Add(n) < pointAfterBytes {
 		return
 	}
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	notify(p.wake)
 }
 
 // take begins anew and tells true when at least n bytes were synced.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -138,13 +139,13 @@ func (v *life) check() error {
 func TestDirectoriesSurviveACrashAtEveryOperation(t *testing.T) {
 	for _, power := range []bool{false, true} {
 		for n := 1; ; n++ {
-			seeds := 1
+			seeds := []uint64{0, overlaySeed}
 			if power {
-				seeds = 3
+				seeds = append(seeds, 1, 2)
 			}
 			done := true
-			for seed := range seeds {
-				done = crashDirs(t, n, uint64(seed), power) && done
+			for _, seed := range seeds {
+				done = crashDirs(t, n, seed, power) && done
 			}
 			if done {
 				t.Logf("power %v: %d operations", power, n-1)
@@ -153,6 +154,9 @@ func TestDirectoriesSurviveACrashAtEveryOperation(t *testing.T) {
 		}
 	}
 }
+
+// overlaySeed runs on a file system that ignores case and cannot rename directories.
+const overlaySeed = 4
 
 func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 	r := newRig(t, seed)
@@ -177,6 +181,10 @@ func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 	}
 	r.f = vfs.NewFaulty(r.disk)
 	r.f.CrashAt(n, vfs.Changes()...)
+	if seed == overlaySeed {
+		r.disk.IgnoreCase()
+		r.f.SetHook(vfs.Overlay(r.disk))
+	}
 	r.o.FS = r.f
 	err := v.live()
 	done = !r.f.Crashed()
@@ -249,6 +257,33 @@ func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
 				t.Fatalf("seed %d: %s ends at %d, %d was synced", seed, tp, l.End(), r.synced[tp])
 			}
 			r.ends(l, 0, l.End())
+		}
+	}
+}
+
+// From any operation on, the disk fails as the kernel lets it. The broker is restarted in the same boot and works on;
+// the power cut after that takes nothing that was synced.
+func TestKernelFaultsFromEveryOperation(t *testing.T) {
+	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.ReadOnly} {
+		for n, hit := 1, true; hit; n++ {
+			r := newRig(t, uint64(n))
+			v := &life{r: r, ends: map[byte]int64{}}
+			r.f = vfs.NewFaulty(r.disk)
+			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+				if r.f.Count(vfs.Changes()...) < n || strings.HasPrefix(op.Path, "/karst.") { // DataDir is on a sound disk
+					return nil
+				}
+				return fault(op)
+			})
+			r.o.FS, r.o.DataDir = r.f, "/"
+			hit = v.live() != nil
+			r.kill()
+			r.o.FS = r.disk
+			err := v.live()
+			r.cut()
+			if err := errors.Join(err, v.check()); err != nil {
+				t.Fatalf("%s from operation %d: %v", name, n, err)
+			}
 		}
 	}
 }

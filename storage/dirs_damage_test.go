@@ -170,7 +170,7 @@ func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
 	for _, at := range []struct{ base, batch int }{{0, 0}, {23, 5}, {23, 22}, {69, 10}} {
 		for pos := range batch.HeaderSize + 2 {
 			if at.base == 69 && pos >= 12 && pos < 16 {
-				continue // no checksum and no successor contradicts a higher leader epoch in the last batch
+				continue // see TestDisputedEpochIsRepaired
 			}
 			t.Run(fmt.Sprint(at, pos), func(t *testing.T) {
 				r := newRig(t, 1)
@@ -183,6 +183,32 @@ func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
 					t.Errorf("%d records are left", records)
 				}
 			})
+		}
+	}
+}
+
+func TestDisputedEpochIsRepaired(t *testing.T) {
+	for _, clean := range []bool{false, true} {
+		r := newRig(t, 1)
+		if d, _ := r.written(); clean {
+			r.close(d)
+		}
+		r.kill()
+		r.xor(segmentPath(69), 10*batchBytes+15, 0x55)
+		l := r.log(r.start(), orders, 1)
+		var err error
+		if l.SetEpoch(1) != nil {
+			err = l.DisputeEpoch(1)
+		} else {
+			err = fill(l, 1)
+		}
+		var bad *CorruptError
+		if !errors.As(err, &bad) || bad.Path != segmentPath(69) || bad.Pos != 10*batchBytes {
+			t.Fatalf("clean %v: %v", clean, err)
+		}
+		r.kill()
+		if l, records := r.repaired(); records != 79 || l.LastEpoch() != 0 {
+			t.Errorf("clean %v: %d records, epoch %d", clean, records, l.LastEpoch())
 		}
 	}
 }

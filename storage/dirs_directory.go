@@ -24,6 +24,9 @@ const (
 	suffixFuture = "-future" // being filled by a move between directories
 )
 
+// unlimitedBudget is the budget of a disk whose size is not known.
+const unlimitedBudget = 1 << 62
+
 const lockFile = ".lock"
 
 // kafkaMetadataTopic is the topic in which Kafka's controllers keep their state. Its directory is left alone.
@@ -46,11 +49,12 @@ type directory struct {
 	marking sync.Once   // of markFailed
 	start   startRecord // of this run
 
-	count       int                     // guarded by Dirs.mu: of its slots
-	slots       atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
-	total, free atomic.Int64            // bytes of the disk at the last look; -1 not known
-	ballasted   atomic.Bool             // the ballast file is there
-	toldFull    bool                    // the log says that the reserve is reached; of measure alone
+	count         int                     // guarded by Dirs.mu: of its slots
+	slots         atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
+	total, free   atomic.Int64            // bytes of the disk at the last look; -1 not known
+	ballasted     atomic.Bool             // the ballast file is there
+	toldNoBallast bool                    // the log says that the ballast cannot be made; of measure alone
+	toldFull      bool                    // the log says that the reserve is reached; of measure alone
 
 	keeping sync.Mutex              // one checkpoint at a time is written; held over I/O, never by an append
 	ghosts  map[TopicPartition]bool // guarded by keeping: in a checkpoint on disk, but not in the directory
@@ -60,6 +64,8 @@ type directory struct {
 	queue    syncQueue
 	flushes  dirtyStack
 	reap     reaper
+	trims    trimQueue
+	naming   sync.Mutex // held from the check that a name is free until its directory is made
 }
 
 func newDirectory(d *Dirs, path string) *directory {
@@ -70,12 +76,13 @@ func newDirectory(d *Dirs, path string) *directory {
 	}
 	dir := &directory{path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}, ghosts: map[TopicPartition]bool{}}
 	w.notify = func() { d.failures <- dir } // has room for one of each
-	w.budget.Store(1 << 62)
+	w.budget.Store(unlimitedBudget)
 	dir.total.Store(-1)
 	dir.free.Store(-1)
 	dir.progress.wake = make(chan struct{}, 1)
 	dir.queue.wake = make(chan struct{}, d.o.SyncWorkers)
 	dir.flushes.wake = make(chan struct{}, 1)
+	dir.trims.wake = make(chan struct{}, 1)
 	dir.reap.wake = make(chan struct{}, 1)
 	return dir
 }
@@ -174,6 +181,9 @@ func (d *Dirs) found(dir *directory, tp TopicPartition, last *DirState) error {
 		id, err := d.topicIDOf(dir, tp)
 		if err != nil {
 			return err
+		}
+		if _, listed := last.listed[tp]; id.IsZero() && !listed && dir.fs.Remove(s.path()) == nil {
+			return nil // it was empty, the rest of a creation or a deletion: a new topic must not inherit its checkpoints
 		}
 		s.id = id
 	}
@@ -274,12 +284,17 @@ func (d *Dirs) measure(dir *directory) {
 	if err != nil {
 		return
 	}
+	if total == 0 { // ramfs and some FUSE servers report no size: only a failed write shows that they are full
+		dir.watch.budget.Store(unlimitedBudget)
+		dir.watch.full.Store(false)
+		return
+	}
 	dir.total.Store(total)
 	dir.free.Store(free)
 	reserve := d.limits.Load().Reserve.of(total)
 	room := free - reserve
 	if dir.watch.full.Load() {
-		room -= min(reserve/20, 64<<20)
+		room -= max(min(reserve/20, 64<<20), min(total/400, 1<<20))
 	}
 	dir.watch.budget.Store(room)
 	d.ballast(dir, free, room)

@@ -140,3 +140,12 @@ func (s *slot) doubtLateRecovery() error {
 	}
 	return s.dir.doubt(s.path() + " may not have been recovered since a power cut or an I/O error")
 }
+
+// doubtUnopened records that a log failed to open. A doubt that cannot be stored still counts in this run.
+func (s *slot) doubtUnopened(err error) {
+	if s.stall() != nil {
+		s.dir.doubts.reasons.CompareAndSwap(nil, &[]string{err.Error()})
+		return
+	}
+	_ = s.dir.doubt(err.Error())
+}

@@ -181,3 +181,14 @@ func after(d time.Duration) {
 }
 
 func join(parts ...string) string { return filepath.Join(parts...) }
+
+// Offline lists the paths of the directories that are offline.
+func (d *Dirs) Offline() []string {
+	var out []string
+	for _, dir := range d.dirs {
+		if dir.offline() != nil {
+			out = append(out, dir.path)
+		}
+	}
+	return out
+}

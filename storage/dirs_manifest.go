@@ -102,7 +102,7 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 		var err error
 		opened := false
 		for i := range jobs {
-			if j := &jobs[i]; j.log != nil && j.slot.dir == dir && err == nil {
+			if j := &jobs[i]; j.log != nil && j.slot.dir == dir && j.slot.stall() == nil && err == nil {
 				opened, err = true, d.beforeCut(j.slot, j.log.End())
 			}
 		}

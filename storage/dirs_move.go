@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
@@ -129,10 +130,7 @@ func (m *moves) add(j moveJob) {
 	m.mu.Lock()
 	m.mu.waiting = append(m.mu.waiting, j)
 	m.mu.Unlock()
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	notify(m.wake)
 }
 
 // drop calls off what was asked for before.
@@ -331,6 +329,9 @@ func (d *Dirs) exchange(s, n *slot, tmp string) error {
 	}
 	old := filepath.Join(s.dir.path, asideName(s.tp, aside, suffixDelete))
 	err = s.dir.fs.Rename(s.path(), old)
+	if errors.Is(err, syscall.EXDEV) {
+		err = moveFiles(s.dir.fs, s.path(), old)
+	}
 	if err == nil {
 		err = s.dir.fs.SyncDir(s.dir.path)
 	}

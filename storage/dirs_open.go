@@ -1,13 +1,13 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/bits"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"sync"
 
 	"github.com/karstlog/karst/internal/uuid"
@@ -50,7 +50,7 @@ type openJob struct {
 
 // OpenAll opens many logs at a time and hands over each as soon as it is there, on the caller's goroutine. Logs that must
 // be recovered are read by as many goroutines as RecoveryThreads says per directory, but never by all processors. What
-// is wrong with one log is given to each; OpenAll itself fails only when ctx ends, and then each has heard of all.
+// is wrong with one log, a *StallError included, is given to each; OpenAll itself fails only when ctx ends, and then each has heard of all.
 func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(TopicPartition, *Log, error)) error {
 	jobs := make([]openJob, len(rs))
 	seen := make(map[TopicPartition]bool, len(rs))
@@ -160,8 +160,12 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 		return
 	}
 	s := j.slot
-	if s.hint.missing && (j.r.New || s.id != j.r.TopicID) {
-		s, j.err = d.setAside(s, suffixStray)
+	if stall := s.stall(); stall != nil && (s.log == nil || s.leaving != "" || s.id != j.r.TopicID) {
+		j.err = stall
+		return
+	}
+	if s.leaving != "" || s.hint.missing && (j.r.New || s.id != j.r.TopicID) {
+		s, j.err = d.setAside(s, cmp.Or(s.leaving, suffixStray))
 		if j.slot = s; j.err != nil {
 			return
 		}
@@ -250,94 +254,6 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	return n, nil
 }
 
-// create makes the directory of a new partition.
-func (d *Dirs) create(s *slot, r OpenRequest) error {
-	if !validTopic(r.Topic) || r.Partition < 0 {
-		return fmt.Errorf("%q is no name for a partition's directory", r.TopicPartition)
-	}
-	dir, err := d.place(r)
-	if err != nil {
-		return err
-	}
-	if d.unaccounted[r.TopicPartition] && !r.New {
-		if err := dir.doubt(r.TopicPartition.String() + " is in a checkpoint and has no directory"); err != nil {
-			return err
-		}
-	}
-	if err := d.exorcise(dir, r.TopicPartition); err != nil {
-		return err
-	}
-	path := filepath.Join(dir.path, r.TopicPartition.String())
-	if err := dir.fs.MkdirAll(path, 0o755); err != nil {
-		return err
-	}
-	if !r.TopicID.IsZero() {
-		// Durable with the first segment, before there is a record; lost until then, it is written again.
-		m := PartitionMetadata{r.TopicID}
-		if err := putAtomic(dir.fs, filepath.Join(path, partitionMetadataFile), m.encode()); err != nil {
-			return err
-		}
-	}
-	s.hint = slotHints{offsets: absentOffsets(), clean: true, created: true, logTrust: logTrust{tracked: true, sameBoot: true}}
-	d.settleSlot(s, dir, r.TopicID)
-	return nil
-}
-
-// place chooses the directory for a new log: the one with the fewest logs of those that have room; the first of equals.
-func (d *Dirs) place(r OpenRequest) (*directory, error) {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	var best *directory
-	for _, dir := range d.candidates() {
-		if err := dir.offline(); err != nil {
-			if !r.New && !dir.scanned {
-				return nil, err // it may be in there
-			}
-			continue
-		}
-		ok := dir.writable()
-		if best == nil || ok && !best.writable() || ok == best.writable() && dir.count < best.count {
-			best = dir
-		}
-	}
-	if best == nil {
-		return nil, d.dirs[0].offline()
-	}
-	return best, nil
-}
-
-// candidates are the directories for new logs: those that are not cordoned off, or all when every one that works is.
-func (d *Dirs) candidates() []*directory {
-	cordoned := d.limits.Load().Cordoned
-	open := slices.DeleteFunc(slices.Clone(d.dirs), func(dir *directory) bool {
-		return dir.offline() == nil && slices.ContainsFunc(cordoned, func(path string) bool {
-			return path == "*" || filepath.Clean(path) == filepath.Clean(dir.path)
-		})
-	})
-	if slices.ContainsFunc(open, func(dir *directory) bool { return dir.offline() == nil }) {
-		return open
-	}
-	return d.dirs
-}
-
-// syncNames makes the names of new directories durable, one sync for all in a log directory.
-func (d *Dirs) syncNames(jobs []openJob) {
-	errs := map[*directory]error{}
-	for i := range jobs {
-		j := &jobs[i]
-		if !j.made || j.err != nil {
-			continue
-		}
-		dir := j.slot.dir
-		err, done := errs[dir]
-		if !done {
-			err = dir.fs.SyncDir(dir.path)
-			errs[dir] = err
-		}
-		j.err = err
-	}
-}
-
 // syncDisks makes durable what recovery is about to read of many logs, by one sync of the filesystem instead of some for
 // each log.
 //
@@ -387,7 +303,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 	defer d.release(j.slot)
 	defer func() {
 		if j.err != nil && j.slot.dir != nil && ctx.Err() == nil && !d.confirmed.Load() {
-			_ = j.slot.dir.doubt(j.err.Error()) // if it cannot be stored, it still counts in this run
+			j.slot.doubtUnopened(j.err)
 		}
 	}()
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
@@ -428,6 +344,6 @@ func (d *Dirs) logOptions(s *slot, c Config) Options {
 		OnSynced:  d.o.OnSynced,
 		BeforeCut: func(_ *Log, to int64) error { return d.beforeCut(s, to) },
 		Offline:   func(err error) { d.takeOffline(dir, err) },
-		OnDoubt:   dir.doubt,
+		OnDoubt:   dir.doubt, OnTrimmed: dir.trims.add, OnDamaged: d.damaged,
 	})
 }

@@ -15,7 +15,8 @@ import (
 const strayFile = "karst.stray"
 
 // Delete removes a partition: its log refuses everything, the directory is renamed, and unlinked when
-// file.delete.delay.ms is over. Readers that hold a Slice finish. An unknown partition is no error.
+// file.delete.delay.ms is over. Readers that hold a Slice finish. An unknown partition is no error. In a stalled
+// directory Delete and Stray return at once and take effect when the stall ends.
 func (d *Dirs) Delete(tp TopicPartition) error { return d.retire(tp, suffixDelete) }
 
 // Stray sets a partition aside that the cluster does not know: its directory is renamed, kept for some days, and deleted
@@ -27,11 +28,35 @@ func (d *Dirs) retire(tp TopicPartition, suffix string) error {
 	if err != nil {
 		return err
 	}
-	if s.dir != nil {
+	if s.stall() != nil {
+		s.leaving = suffix
+		s.dir.reap.postpone(tp)
+	} else if s.dir != nil {
 		s, err = d.setAside(s, suffix)
 	}
 	d.release(s)
 	return err
+}
+
+// retirePostponed completes the removals that a stall held up. It reports whether some still wait.
+func (d *Dirs) retirePostponed(dir *directory) (waiting bool) {
+	if dir.watch.stalled.Load() != nil {
+		return true
+	}
+	for _, tp := range dir.reap.takePostponed() {
+		s, err := d.claim(tp)
+		if err != nil {
+			break
+		}
+		if s.leaving != "" { // else OpenAll came first
+			s, err = d.setAside(s, s.leaving)
+		}
+		d.release(s)
+		if err != nil {
+			d.o.Logger.Warn("cannot delete partition", "topic", tp.Topic, "partition", tp.Partition, "err", err)
+		}
+	}
+	return false
 }
 
 // setAside takes a partition out of service and renames its directory. In a directory that is offline the files stay as
@@ -44,6 +69,10 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	if log != nil {
 		d.slotOf.Delete(log)
 		delay = log.Config().FileDeleteDelay
+		if suffix == suffixDelete && log.Size() > 0 {
+			log.o.Logger.Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
+				"reason", "the topic was deleted or the replica was reassigned")
+		}
 		if suffix == suffixDelete || log.Close() != nil {
 			log.Abandon()
 		}
@@ -67,8 +96,11 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		return err
 	}
 	aside := filepath.Join(dir.path, asideName(s.tp, unique, suffix))
-	if err := dir.fs.Rename(s.path(), aside); err != nil {
-		return err
+	if dir.fs.Rename(s.path(), aside) != nil {
+		_ = d.keepManifest(dir) // so that a half-moved log is no damage; the keeper retries and reports
+		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
+			return d.retireInPlace(s, suffix, err)
+		}
 	}
 	if suffix == suffixStray {
 		dir.reap.add(d.strayFound(dir, aside))
@@ -78,6 +110,16 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	// nobody knows, or has another topic's id.
 	dir.reap.add(doomedDir{path: aside, due: d.o.Mono().Add(delay)})
 	return nil
+}
+
+// retireInPlace handles a directory that cannot be moved. A stray is left alone: it may be somebody's only copy.
+func (d *Dirs) retireInPlace(s *slot, suffix string, cause error) error {
+	if suffix == suffixStray {
+		d.o.Logger.Warn("log cannot be set aside and stays where it is", "dir", s.path(), "err", cause)
+		return nil
+	}
+	fsys := s.dir.fs
+	return drainDir(fsys, s.path(), func(name string) error { return fsys.RemoveAll(filepath.Join(s.path(), name)) })
 }
 
 // strayFound says when a directory that was set aside is to be deleted. One without a note of the time gets one.
@@ -106,7 +148,8 @@ type doomedDir struct {
 type reaper struct {
 	mu struct {
 		sync.Mutex
-		doomed []doomedDir
+		doomed    []doomedDir
+		postponed []TopicPartition
 	}
 	wake chan struct{}
 }
@@ -115,10 +158,21 @@ func (r *reaper) add(x doomedDir) {
 	r.mu.Lock()
 	r.mu.doomed = append(r.mu.doomed, x)
 	r.mu.Unlock()
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	notify(r.wake)
+}
+
+func (r *reaper) postpone(tp TopicPartition) {
+	r.mu.Lock()
+	r.mu.postponed = append(r.mu.postponed, tp)
+	r.mu.Unlock()
+	notify(r.wake)
+}
+
+func (r *reaper) takePostponed() (all []TopicPartition) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all, r.mu.postponed = r.mu.postponed, nil
+	return all
 }
 
 // take removes and returns what is due, and says when the next one is.
@@ -170,7 +224,12 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 				due[i].due = d.o.Mono().Add(time.Minute)
 				dir.reap.add(due[i])
 				wait = min(wait, time.Minute)
+			} else if x.stray {
+				d.o.Logger.Info("log deleted", "dir", x.path, "reason", "set aside "+d.o.StrayKeep.String()+" ago")
 			}
+		}
+		if d.retirePostponed(dir) {
+			wait = min(wait, stallPoll)
 		}
 		timer.Reset(wait)
 		select {

@@ -66,29 +66,6 @@ func (d *Dirs) keeper(ctx context.Context, dir *directory) {
 	}
 }
 
-// tender rolls and retains: it walks the logs of a directory once per retention interval, the first time soon after the
-// start.
-func (d *Dirs) tender(ctx context.Context, dir *directory) {
-	timer := time.NewTimer(min(30*time.Second, d.o.RetentionInterval))
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		}
-		for _, l := range d.logsOf(dir) {
-			if ctx.Err() != nil || dir.offline() != nil {
-				return
-			}
-			if err := l.Tend(d.SteadyNow()); err != nil {
-				d.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
-			}
-		}
-		timer.Reset(d.o.RetentionInterval)
-	}
-}
-
 // Close is the clean stop, after Run has returned: all logs are synced and closed, checkpoints and the markers that make
 // recovery unnecessary are written. A directory in which anything fails is left without marker, and recovered next time.
 func (d *Dirs) Close() error {
@@ -154,4 +131,12 @@ func (d *Dirs) leave(dir *directory) error {
 		}
 	}
 	return dir.writeMarkers(clean)
+}
+
+// notify wakes the goroutine that waits on a channel of capacity 1, unless a wake-up is pending.
+func notify(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
 }

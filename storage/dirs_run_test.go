@@ -324,6 +324,7 @@ func TestDiskFilledByOthersRefusesAppends(t *testing.T) {
 		t.Errorf("append: %v", err)
 	}
 	r.disk.SetCapacity(1 << 40)
+	d.measure(d.dirs[0])
 	r.fill(l, 5)
 	if err := l.Sync(); err != nil || len(d.Offline()) != 0 {
 		t.Errorf("sync: %v, offline %v", err, d.Offline())

@@ -19,7 +19,7 @@ type Damage struct {
 	Err      error // a *CorruptError
 }
 
-// Damaged is what the scrubber or the cleaner found wrong in the log, nil when nothing was. TruncateAll, after which the
+// Damaged is what the scrubber, the cleaner or a read found wrong in the log, nil when nothing was. TruncateAll, after which the
 // log is copied from another replica, forgets it.
 func (l *Log) Damaged() *Damage { return l.damage.Load() }
 
@@ -116,18 +116,13 @@ func (s *segment) scrub(end int64, w scrubber) (*Damage, error) {
 	defer sc.close()
 	sum, from := newSum(s.base), int64(0)
 	for {
-		h, err := sc.header()
+		h, err := sc.checkedBelow(end)
 		if sc.pos > from && (err == io.EOF || sc.pos-from >= sumBytes) {
 			w.sound(sum)
 			sum, from = newSum(sum.To), sc.pos
 		}
 		if err == io.EOF {
 			return nil, nil
-		}
-		if err == nil {
-			if h, err = sc.whole(h); err == nil {
-				err = sc.checksum(h)
-			}
 		}
 		if isCorrupt(err) {
 			return &Damage{From: sc.next, To: end, Err: err}, nil

@@ -108,3 +108,11 @@ func (d *Dirs) await(dir *directory, ended <-chan struct{}) bool {
 		}
 	}
 }
+
+// stall is the stall of the slot's directory, or nil.
+func (s *slot) stall() *StallError {
+	if s.dir == nil {
+		return nil
+	}
+	return s.dir.watch.stalled.Load()
+}

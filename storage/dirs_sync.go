@@ -184,10 +184,7 @@ func (s *slot) markDirty() {
 			break
 		}
 	}
-	select {
-	case st.wake <- struct{}{}:
-	default:
-	}
+	notify(st.wake)
 }
 
 // flusher bounds the age of unsynced bytes in one directory: half an interval after the first write to a clean log it

@@ -215,7 +215,7 @@ func (f watchedFS) OpenDisk(name string) (vfs.Disk, error) {
 	if err != nil {
 		return nil, f.w.judge(err)
 	}
-	return watchedDisk{disk, f.w}, nil
+	return watchedDisk{disk, f.w, f}, nil
 }
 
 // watchedDisk is a whole filesystem under watch. How long its syncs take counts only when the process wants to end: what
@@ -223,7 +223,8 @@ func (f watchedFS) OpenDisk(name string) (vfs.Disk, error) {
 // written all the time.
 type watchedDisk struct {
 	vfs.Disk
-	w *diskWatch
+	w  *diskWatch
+	fs watchedFS
 }
 
 func (d watchedDisk) Sync() error {
@@ -233,6 +234,11 @@ func (d watchedDisk) Sync() error {
 	d.w.whole.Store(max(1, int64(d.w.mono().Sub(d.w.base))))
 	err := d.Disk.Sync()
 	d.w.whole.Store(0)
+	if err == nil { // syncfs succeeds on a file system that has given up; an fsync does not
+		if err = d.fs.SyncDir(d.w.path); noDescriptor(err) {
+			err = nil
+		}
+	}
 	if err != nil {
 		d.w.fail(err)
 	}
@@ -287,6 +293,9 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 
 func (f *watchedFile) written(n int, err error) error {
 	f.w.wrote(n)
+	if err != nil && f.slot != nil && diskFull(err) { // before the reserve: a quota, or another program
+		f.w.full.Store(true)
+	}
 	if f.slot != nil {
 		f.slot.wrote.Add(int64(n))
 		f.slot.markDirty()

@@ -49,9 +49,10 @@ type Log struct {
 	tracked atomic.Bool  // gaps explains every gap
 	ceiling atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
 
-	hints  hints
-	failed atomic.Pointer[failure]
-	closed atomic.Bool
+	hints   hints
+	repeats repeatedReads
+	failed  atomic.Pointer[failure]
+	closed  atomic.Bool
 
 	loading sync.Mutex // the first use loads; the others wait for it
 	syncing sync.Mutex // one sync, cut, deletion or close at a time. Taken before mu
@@ -161,9 +162,10 @@ func (l *Log) loadOnce() error {
 	}
 	if err := l.load(); err != nil {
 		l.refuse(err)
-		return l.check()
+	} else if current := l.floor.Load() - 1; current >= 0 && l.LastEpoch() > current { // SetEpoch saw only the marker
+		l.refuse(l.DisputeEpoch(current))
 	}
-	return nil
+	return l.check()
 }
 
 // check refuses when the log failed or was closed.

@@ -17,6 +17,7 @@ type layout struct {
 	orphans  []int64 // bases of indexes without a .log file, ascending
 	size     int64   // of all .log files
 	used     bool    // there is an epoch file: the log has held records
+	disputed bool    // see disputedFile
 	repaired bool    // Repair has replaced a file
 }
 
@@ -24,6 +25,7 @@ func readLayout(entries []fs.DirEntry) (layout, error) {
 	var y layout
 	for _, e := range entries {
 		y.used = y.used || e.Name() == epochFileName
+		y.disputed = y.disputed || e.Name() == disputedFile
 		switch base, suffix, ok := parseSegmentName(e.Name()); {
 		case !ok:
 		case suffix == suffixLog:

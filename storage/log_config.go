@@ -131,6 +131,10 @@ type Options struct {
 	// OnDoubt is called when recovery finds signs of lost records that are not proof of damage. It is called before
 	// recovery removes these signs; an error fails Open.
 	OnDoubt func(reason string) error
+	// OnTrimmed is called when AdvanceStart has left a whole segment for Tend to delete. It must not block.
+	OnTrimmed func(l *Log)
+	// OnDamaged is called, without locks, when a read finds damaged batches.
+	OnDamaged func(l *Log, d Damage)
 	// Offline is called, without locks, once, with the first I/O error that makes the directory untrusted.
 	Offline func(error)
 }

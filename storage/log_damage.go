@@ -73,10 +73,9 @@ func (b *badTail) batchEnd() int64 {
 	return b.pos + max(batch.HeaderSize, 12+int64(int32(binary.BigEndian.Uint32(b.p[8:]))))
 }
 
-// hasHeader reports whether the tail begins like a batch that continues the log.
+// hasHeader reports whether the tail begins like a batch.
 func (b *badTail) hasHeader() bool {
-	h := batch.Batch(b.p)
-	return len(h) >= batch.HeaderSize && h.Magic() == 2 && h.BaseOffset() >= b.next && h.BaseOffset()-b.next <= maxRel
+	return len(b.p) >= batch.HeaderSize && batch.Batch(b.p).Magic() == 2
 }
 
 // written reports whether the checksum proves that the whole batch was written: it matches, so that the damage lies in

@@ -13,11 +13,12 @@ type home struct {
 	full      *atomic.Bool
 	stalled   *atomic.Pointer[StallError]
 	beforeCut func(l *Log, to int64) error
+	trimmed   func(*Log)
 	offline   func(error)
 }
 
 func (l *Log) newHome(o *Options) *home {
-	h := &home{full: o.Full, stalled: o.Stalled, beforeCut: o.BeforeCut, offline: o.Offline}
+	h := &home{full: o.Full, stalled: o.Stalled, beforeCut: o.BeforeCut, offline: o.Offline, trimmed: o.OnTrimmed}
 	h.env = &segmentEnv{fs: o.FS, dir: o.Dir, cache: l.o.Cache, config: &l.config, fail: func(err error) {
 		if l.home.Load() == h { // a log that has moved does not care
 			_ = l.fail(err)

@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 
 	"github.com/karstlog/karst/internal/mutant"
 )
@@ -34,7 +35,7 @@ func unchangedSinceStop(o *Options) bool {
 		return false
 	}
 	y, err := readLayout(entries)
-	return err == nil && y.size == o.CleanEnd.Size
+	return err == nil && y.size == o.CleanEnd.Size && !y.disputed
 }
 
 // doubt reports that the log may have lost records. The caller destroys the evidence only after it has returned nil.
@@ -125,11 +126,14 @@ func (o *opened) checkRecovered() error {
 	return nil
 }
 
-// track removes orphans and marks the gaps that the log has now. From then on any other gap is damage.
+// track removes stale files and marks the gaps that the log has now. From then on any other gap is damage.
 func (o *opened) track() error {
 	fsys, dir := o.o.FS, o.o.Dir
 	first, last := o.segs[0].base, o.segs[len(o.segs)-1].base
 	var err error
+	if o.disputed {
+		err = fsys.Remove(filepath.Join(dir, disputedFile))
+	}
 	for _, base := range o.orphans {
 		if base != first { // else the segment was made just now
 			err = errors.Join(err, removeFiles(fsys, dir, base), fsys.SyncDir(dir))

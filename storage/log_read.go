@@ -44,6 +44,9 @@ func (l *Log) readOnce(o ReadOptions) (Slice, error) {
 	if o.From >= before {
 		return Slice{}, nil
 	}
+	if l.repeats.note(o.From) {
+		l.recheck(o.From)
+	}
 	for i := segmentOf(segs, o.From); i < len(segs); i++ {
 		limit, err := l.limit(segs, i, before, end)
 		if err != nil {
@@ -55,6 +58,9 @@ func (l *Log) readOnce(o ReadOptions) (Slice, error) {
 		b, ok, err := l.locate(segs[i], o.From, limit)
 		if err != nil {
 			return Slice{}, err
+		}
+		if ok && b.base > o.From && !l.gaps.allowsJump(b.base) {
+			l.recheck(o.From)
 		}
 		if ok && b.base >= before {
 			return Slice{}, nil

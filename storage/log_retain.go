@@ -2,9 +2,11 @@ package storage
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -21,6 +23,10 @@ func (l *Log) AdvanceStart(to int64) error {
 		return &OffsetRangeError{Offset: to, Start: l.start.Load(), End: l.hw.Load()}
 	}
 	l.raiseStartLocked(to)
+	first := (*l.segments.Load())[0]
+	if trimmed := l.home.Load().trimmed; trimmed != nil && to > first.base && to >= l.endOfSegment(first) {
+		trimmed(l)
+	}
 	return nil
 }
 
@@ -67,14 +73,15 @@ func (l *Log) Tend(now time.Time) error {
 	return errors.Join(err, l.unlinkDoomed(now))
 }
 
-// rollAgedLocked rolls the active segment when its first batch is older than segment.ms by the clock.
+// rollAgedLocked rolls the active segment when it is older than segment.ms by the clock. Old record timestamps do not
+// make it older: a replay of history would get a new segment with every check.
 func (l *Log) rollAgedLocked(now time.Time) error {
 	s := l.active()
 	if s.size.Load() == 0 {
 		return nil
 	}
 	first := s.created
-	if s.firstTime >= 0 && s.firstTime < now.UnixMilli() {
+	if s.firstTime > first && s.firstTime < now.UnixMilli() {
 		first = s.firstTime
 	}
 	c := l.config.Load()
@@ -93,96 +100,114 @@ func (l *Log) retain(now time.Time) error {
 			return err
 		}
 	}
+	x, err := l.deletable(now)
+	if err != nil || x.segments == 0 {
+		return err
+	}
+	l.mu.Lock()
+	if err = l.check(); err == nil && x.end == l.end.Load() { // the active segment goes too
+		err = unlessFull(l.rollLocked(x.end, now))
+	}
 	segs := *l.segments.Load()
-	n, active, err := l.deletable(segs, now)
+	l.mu.Unlock()
+	n := min(x.segments, segmentOf(segs, x.end)) // not a segment that was appended to meanwhile
 	if err != nil || n == 0 {
 		return err
 	}
-	l.mu.Lock()
-	if err := l.check(); err != nil {
-		l.mu.Unlock()
-		return err
-	}
-	if active { // all of it is too old: what is written to begins anew
-		err = l.rollLocked(l.end.Load(), now)
-	}
-	segs = *l.segments.Load()
-	l.mu.Unlock()
-	if n = min(n, len(segs)-1); err != nil || n <= 0 {
-		return err
-	}
-	if err := l.secureSnapshot(segs, segs[n].base); err != nil {
-		return err
-	}
-	// Without room for the mark, the next checkpoint of the log start explains the deletion.
-	if err := l.gaps.deleted.raise(l.fs(), l.dir(), segs[n].base); unlessFull(err) != nil {
-		return err
-	}
-	l.mu.Lock()
-	segs = *l.segments.Load() // it may have grown
-	left := slices.Clone(segs[n:])
-	l.raiseStartLocked(left[0].base)
-	l.segments.Store(&left)
-	l.mu.Unlock()
-	return l.deleteSegments(segs[:n], now)
+	return l.deleteOldest(segs, n, x.reasons, now)
 }
 
-// secureSnapshot makes sure that the producer state as of base is on disk before the batches that it came from go: only
-// time makes a log forget a producer.
-func (l *Log) secureSnapshot(segs []*segment, base int64) error {
+// deleteOldest deletes the first n segments. On a full disk it frees their room first and writes what describes the
+// deletion afterwards.
+func (l *Log) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
+	base := segs[n].base
+	snapshot, err := l.secureSnapshot(segs, base)
+	if err != nil {
+		return err
+	}
+	record := func() error {
+		err := l.gaps.deleted.raise(l.fs(), l.dir(), base)
+		if err == nil && snapshot != nil {
+			err = writeAtomic(l.fs(), l.snapshotPath(base), snapshot)
+		}
+		return err
+	}
+	noRoom := record()
+	if err := unlessFull(noRoom); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	left := slices.Clone((*l.segments.Load())[n:]) // it may have grown
+	l.raiseStartLocked(base)
+	l.segments.Store(&left)
+	l.mu.Unlock()
+	if err := l.deleteSegments(segs[:n], reasons, now); err != nil || noRoom == nil {
+		return err
+	}
+	return errors.Join(l.unlinkDoomed(time.Time{}), record())
+}
+
+// secureSnapshot syncs the producer snapshot at base before the batches that it came from go: only time makes a log forget
+// a producer. If that file is missing or damaged, it returns the content for the caller to write.
+func (l *Log) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
 	path := l.snapshotPath(base)
 	p, err := readWhole(l.fs(), path)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if _, _, ok := decodeSnapshot(p, defaultMaxProducers); ok {
-		return errors.Join(syncFile(l.fs(), path), l.fs().SyncDir(l.dir()))
+		return nil, errors.Join(syncFile(l.fs(), path), l.fs().SyncDir(l.dir()))
 	}
 	names, err := l.names()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	ps, _, err := l.replay(segs, snapshotsIn(names), base, base, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return writeAtomic(l.fs(), path, encodeSnapshot(ps))
+	return encodeSnapshot(ps), nil
 }
 
-// deletable counts the segments at the front that may go. active: all of them, the one written to included.
-func (l *Log) deletable(segs []*segment, now time.Time) (n int, active bool, err error) {
-	c, hw, start := l.config.Load(), l.hw.Load(), l.start.Load()
+// expired describes the segments at the front of a log that may be deleted.
+type expired struct {
+	segments int
+	end      int64 // offset behind them
+	reasons  []string
+}
+
+func (l *Log) deletable(now time.Time) (x expired, err error) {
+	logEnd := l.end.Load() // first: it must not include records that are not looked at
+	segs, c := *l.segments.Load(), l.config.Load()
 	excess := int64(-1)
 	if c.Delete && c.RetentionBytes >= 0 {
 		excess = l.size.Load() - c.RetentionBytes
 	}
 	for i, s := range segs {
-		last := i+1 == len(segs)
-		end := l.end.Load()
+		last, end := i+1 == len(segs), logEnd
 		if !last {
 			end = segs[i+1].base
 		}
-		if end > hw || last && s.size.Load() == 0 {
+		if end > l.hw.Load() || end <= s.base {
 			break
 		}
-		excess -= s.size.Load()
-		if !last && (end <= start || excess >= 0) {
-			n++
-			continue
-		}
-		old := false
-		if c.Delete && c.RetentionAge >= 0 {
-			if old, err = s.olderThan(c.RetentionAge, now); err != nil {
-				return 0, false, err
+		var reason string
+		switch excess -= s.size.Load(); {
+		case end <= l.start.Load():
+			reason = "below the log start offset"
+		case !last && excess >= 0:
+			reason = fmt.Sprintf("retention.bytes=%d", c.RetentionBytes)
+		case !c.Delete || c.RetentionAge < 0:
+			return x, nil
+		default:
+			if old, err := s.olderThan(c.RetentionAge, now); err != nil || !old {
+				return x, err
 			}
+			reason = fmt.Sprintf("retention.ms=%d", c.RetentionAge.Milliseconds())
 		}
-		if !old {
-			break
-		}
-		n++
-		active = last
+		x = expired{i + 1, end, slices.Compact(append(x.reasons, reason))}
 	}
-	return n, active, nil
+	return x, nil
 }
 
 func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
@@ -205,11 +230,15 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 // deleteSegments renames the files of segments that are not in the list any more; they are unlinked later, so that a
 // reader that is about to open one still finds it by its descriptor. What there is no descriptor for stays for the next
 // time.
-func (l *Log) deleteSegments(segs []*segment, now time.Time) error {
+func (l *Log) deleteSegments(segs []*segment, reasons []string, now time.Time) error {
+	size := int64(0)
 	for _, s := range segs {
 		s.retireFully()
-		l.size.Add(-s.size.Load())
+		size += s.size.Load()
 	}
+	l.size.Add(-size)
+	l.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", (*l.segments.Load())[0].base-1,
+		"segments", len(segs), "bytes", size, "reason", strings.Join(reasons, ", "))
 	l.leftover = append(l.leftover, segs...)
 	return l.deleteLeftover(now)
 }
@@ -261,6 +290,12 @@ func (d *doomedFiles) add(name string, due time.Time) {
 	d.Unlock()
 }
 
+func (d *doomedFiles) waiting() bool {
+	d.Lock()
+	defer d.Unlock()
+	return len(d.files) > 0
+}
+
 // take returns the files that are due at now; all of them when now is zero.
 func (d *doomedFiles) take(now time.Time) (due []doomedFile) {
 	d.Lock()
@@ -275,8 +310,11 @@ func (d *doomedFiles) take(now time.Time) (due []doomedFile) {
 	return due
 }
 
-// unlinkDoomed unlinks what is due. What fails is found and removed by the next Open.
+// unlinkDoomed unlinks the files that are due, and on a full disk all. The next Open removes those that fail.
 func (l *Log) unlinkDoomed(now time.Time) error {
+	if l.home.Load().fullError() != nil {
+		now = time.Time{}
+	}
 	var err error
 	for _, f := range l.doomed.take(now) {
 		if rerr := l.fs().Remove(f.name); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {

@@ -156,7 +156,11 @@ func (s *survey) batches(i int, sc *scan) error {
 // nextBatch returns the batch at hand if it is sound. The checksum covers neither base offset nor leader epoch, so these
 // are compared with the neighbours.
 func (s *survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
-	b, err := sc.checked()
+	end := int64(noLimit)
+	if i+1 < len(s.bases) && !s.swapping {
+		end = s.bases[i+1]
+	}
+	b, err := sc.checkedBelow(end)
 	if err != nil {
 		return nil, err
 	}
@@ -165,8 +169,6 @@ func (s *survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	switch {
 	case this.epoch >= 0 && this.epoch < epoch:
 		return nil, sc.bad("leader epoch goes back", int64(epoch), int64(this.epoch))
-	case i+1 < len(s.bases) && this.next > s.bases[i+1] && !s.swapping:
-		return nil, sc.bad("batch reaches into the next segment", s.bases[i+1], this.next)
 	case this.base == sc.next && this.epoch <= epoch:
 		return b, nil
 	}
@@ -177,6 +179,8 @@ func (s *survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	case ok && after.base < this.next && after.base >= sc.next+this.next-this.base,
 		!ok && this.base > sc.next && !s.gaps.allowsJump(this.base) && !s.excused():
 		return nil, sc.bad("offset jumps", sc.next, this.base)
+	case s.disputed && this.epoch > epoch && (!ok || after.epoch < 0) && s.stored.at(noLimit) == this.epoch:
+		return nil, sc.bad("leader epoch is newer than the partition's", 0, 0)
 	case ok && after.epoch >= max(0, epoch) && after.epoch < this.epoch && s.stored.at(this.base) != this.epoch:
 		return nil, sc.bad("leader epoch jumps", int64(after.epoch), int64(this.epoch))
 	}

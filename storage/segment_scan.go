@@ -155,6 +155,15 @@ func (s *scan) checked() (batch.Batch, error) {
 	return b, err
 }
 
+// checkedBelow is checked for a segment whose successor begins at offset end.
+func (s *scan) checkedBelow(end int64) (batch.Batch, error) {
+	b, err := s.checked()
+	if err == nil && b.NextOffset() > end {
+		err = s.bad("batch reaches into the next segment", end, b.NextOffset())
+	}
+	return b, err
+}
+
 // peek describes the batch behind b, the batch at pos, if a valid header follows. It invalidates the bytes of b.
 func (s *scan) peek(b batch.Batch) (located, bool, error) {
 	defer func(pos int64) { s.pos = pos }(s.pos)

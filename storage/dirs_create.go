@@ -1,0 +1,134 @@
+package storage
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// create makes the directory of a new partition.
+func (d *Dirs) create(s *slot, r OpenRequest) error {
+	if !validTopic(r.Topic) || r.Partition < 0 {
+		return fmt.Errorf("%q is no name for a partition's directory", r.TopicPartition)
+	}
+	dir, err := d.place(r)
+	if err != nil {
+		return err
+	}
+	if stall := dir.watch.stalled.Load(); stall != nil {
+		return stall
+	}
+	if d.unaccounted[r.TopicPartition] && !r.New {
+		if err := dir.doubt(r.TopicPartition.String() + " is in a checkpoint and has no directory"); err != nil {
+			return err
+		}
+	}
+	if err := d.exorcise(dir, r.TopicPartition); err != nil {
+		return err
+	}
+	path := filepath.Join(dir.path, r.TopicPartition.String())
+	if err := dir.makePartitionDir(r); err != nil {
+		return err
+	}
+	if !r.TopicID.IsZero() {
+		// Durable with the first segment, before there is a record; lost until then, it is written again.
+		m := PartitionMetadata{r.TopicID}
+		if err := putAtomic(dir.fs, filepath.Join(path, partitionMetadataFile), m.encode()); err != nil {
+			return err
+		}
+	}
+	s.hint = slotHints{offsets: absentOffsets(), clean: true, created: true, logTrust: logTrust{tracked: true, sameBoot: true}}
+	d.settleSlot(s, dir, r.TopicID)
+	return nil
+}
+
+// place chooses the directory for a new log: the one with the fewest logs of those that have room; the first of equals.
+func (d *Dirs) place(r OpenRequest) (*directory, error) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	var best *directory
+	for _, dir := range d.candidates() {
+		if err := dir.offline(); err != nil {
+			if !r.New && !dir.scanned {
+				return nil, err // it may be in there
+			}
+			continue
+		}
+		ok := dir.writable()
+		if best == nil || ok && !best.writable() || ok == best.writable() && dir.count < best.count {
+			best = dir
+		}
+	}
+	if best == nil {
+		return nil, d.dirs[0].offline()
+	}
+	return best, nil
+}
+
+// candidates are the directories for new logs: those that are not cordoned off, or all when every one that works is.
+func (d *Dirs) candidates() []*directory {
+	cordoned := d.limits.Load().Cordoned
+	open := slices.DeleteFunc(slices.Clone(d.dirs), func(dir *directory) bool {
+		return dir.offline() == nil && slices.ContainsFunc(cordoned, func(path string) bool {
+			return path == "*" || filepath.Clean(path) == filepath.Clean(dir.path)
+		})
+	})
+	if slices.ContainsFunc(open, func(dir *directory) bool { return dir.offline() == nil }) {
+		return open
+	}
+	return d.dirs
+}
+
+// syncNames makes the names of new directories durable, one sync for all in a log directory.
+func (d *Dirs) syncNames(jobs []openJob) {
+	errs := map[*directory]error{}
+	for i := range jobs {
+		j := &jobs[i]
+		if !j.made || j.err != nil {
+			continue
+		}
+		dir := j.slot.dir
+		err, done := errs[dir]
+		if !done {
+			err = dir.fs.SyncDir(dir.path)
+			errs[dir] = err
+		}
+		j.err = err
+	}
+}
+
+// makePartitionDir makes the directory of a new partition. It accepts an existing one only as the rest of an interrupted
+// creation of the same partition, and never empties one.
+func (dir *directory) makePartitionDir(r OpenRequest) error {
+	dir.naming.Lock()
+	defer dir.naming.Unlock()
+	name := r.TopicPartition.String()
+	path := filepath.Join(dir.path, name)
+	files, err := dir.fs.ReadDir(path)
+	if errors.Is(err, fs.ErrNotExist) || mutant.On(39) {
+		return dir.fs.MkdirAll(path, 0o755)
+	}
+	siblings, serr := dir.fs.ReadDir(dir.path)
+	if err := cmp.Or(err, serr); err != nil {
+		return err
+	}
+	siblings = slices.DeleteFunc(siblings, func(e fs.DirEntry) bool { return !strings.EqualFold(e.Name(), name) })
+	if len(siblings) == 1 && siblings[0].Name() != name {
+		return fmt.Errorf("%s and %s are one directory here: the file system of %s ignores case; use another topic name",
+			name, siblings[0].Name(), dir.path)
+	}
+	m, err := ReadPartitionMetadata(dir.fs, path)
+	sameTopic := err == nil && m.TopicID == r.TopicID
+	for _, e := range files {
+		if _, _, segment := parseSegmentName(e.Name()); segment || !sameTopic && e.Name() != partitionMetadataFile+suffixTmp {
+			return fmt.Errorf("cannot create a log in %s: it holds %s of an earlier log; move the directory away", path, e.Name())
+		}
+	}
+	return nil
+}

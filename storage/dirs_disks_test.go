@@ -1,0 +1,243 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// logged collects the log lines of the rig's processes. Read it only while they are idle.
+func (r *rig) logged() *bytes.Buffer {
+	var b bytes.Buffer
+	r.o.Logger = slog.New(slog.NewTextHandler(&b, nil))
+	return &b
+}
+
+// startOn starts a process on another view of the disk.
+func (r *rig) startOn(fsys vfs.FS) *Dirs {
+	r.t.Helper()
+	r.o.FS = fsys
+	d, err := OpenDirs(r.o)
+	r.must(err)
+	return d
+}
+
+func failing(kind vfs.Kind, err error) func(vfs.Op) *vfs.Fault {
+	return func(op vfs.Op) *vfs.Fault {
+		if op.Kind == kind {
+			return &vfs.Fault{Err: err}
+		}
+		return nil
+	}
+}
+
+func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		r.o.Stall = 2 * time.Second
+		d := r.start()
+		l := r.log(d, orders, 1)
+		r.log(d, clicks, 2)
+		stop := r.run(d)
+		end, written := make(chan struct{}), make(chan error)
+		r.f.SetHook(vfs.StallUntil(end))
+		go func() { written <- fill(l, 1) }()
+		after(20 * time.Second)
+		r.must(d.Delete(clicks))
+		_, created := d.Open(TopicPartition{"new", 0}, r.id(3), small())
+		_, reopened := d.Open(clicks, r.id(2), small())
+		for i, err := range []error{l.Unwritable(), fill(l, 1), l.Truncate(0), created, reopened, d.Problems()[0].Err} {
+			if !errors.As(err, new(*StallError)) {
+				t.Errorf("call %d during the stall: %v", i, err)
+			}
+		}
+		close(end)
+		r.must(<-written)
+		after(time.Second)
+		if len(d.Problems()) > 0 || r.exists("/d/clicks-3") {
+			t.Errorf("after the stall: %v, %v", d.Problems(), r.names("/d"))
+		}
+		r.must(l.Unwritable(), fill(l, 1))
+		after(time.Second)
+		stop()
+		r.cut()
+		r.ends(r.log(r.start(), orders, 1), 0, 2)
+	})
+}
+
+func TestPauseOfTheProcessIsNoStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		var paused atomic.Int64
+		r.o.Stall, r.o.Mono = 10*time.Second, func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
+		d := r.start()
+		l := r.log(d, orders, 1)
+		defer r.run(d)()
+		end := make(chan struct{})
+		defer close(end)
+		r.f.SetHook(vfs.StallUntil(end))
+		go func() { _ = fill(l, 1) }()
+		after(time.Second)
+		paused.Store(int64(time.Minute))
+		after(8 * time.Second)
+		r.must(l.Unwritable())
+		if after(8 * time.Second); l.Unwritable() == nil {
+			t.Error("a disk that still hangs is not stalled")
+		}
+	})
+}
+
+func TestSuspendIsNoClockJump(t *testing.T) {
+	r := newRig(t, 1)
+	now := t0
+	r.o.Wall, r.o.Uptime, r.o.Mono = func() time.Time { return now }, func() time.Time { return now }, func() time.Time { return t0 }
+	d := r.start()
+	if now = now.Add(8 * time.Hour); !d.SteadyNow().Equal(now) || d.ClockJump() != 0 {
+		t.Errorf("%v, jump %v", d.SteadyNow(), d.ClockJump())
+	}
+}
+
+func TestDirectoryThatCannotBeRenamed(t *testing.T) {
+	for _, files := range []bool{true, false} { // whether its files can
+		for _, suffix := range []string{suffixDelete, suffixStray} {
+			r := newRig(t, 1)
+			d, _ := r.written()
+			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+				if !files && op.Kind == vfs.Rename && op.Path == segmentPath(23) {
+					return &vfs.Fault{Err: syscall.EXDEV}
+				}
+				return vfs.Overlay(r.disk)(op)
+			})
+			r.must(d.retire(orders, suffix))
+			if suffix == suffixStray {
+				if report, err := Verify(r.disk, join("/d", r.names("/d")[0]), VerifyOptions{}); err != nil || report.Records != 80 {
+					t.Errorf("files %v: the stray has %d records, %v", files, report.Records, err)
+				}
+			}
+			if files || suffix == suffixDelete {
+				r.ends(r.log(d, orders, 2), 0, 0)
+			} else if _, err := d.Open(orders, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "of an earlier log") {
+				t.Errorf("a new topic in the place of a stray: %v", err)
+			}
+		}
+	}
+}
+
+func TestNamesThatDifferInCaseShareNoDirectory(t *testing.T) {
+	r := newRig(t, 1)
+	r.disk.IgnoreCase()
+	d, _ := r.written()
+	upper := TopicPartition{"Orders", 0}
+	if _, err := d.Open(upper, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "Orders-0 and orders-0 are one directory") {
+		t.Fatalf("open: %v", err)
+	}
+	r.must(d.Delete(upper), d.Close())
+	_, l := r.restartSound()
+	r.ends(l, 0, 80)
+}
+
+func TestFailedCreationCanBeRepeated(t *testing.T) {
+	for n := 1; ; n++ {
+		r := newRig(t, 1)
+		d := r.start()
+		r.f.FailNth(n, syscall.ENOSPC, vfs.Mkdir, vfs.Create, vfs.Write, vfs.Rename)
+		if _, err := d.Open(orders, r.id(1), small()); err == nil {
+			return
+		}
+		r.ends(r.log(d, orders, 1), 0, 0)
+	}
+}
+
+func TestSyncOfAReadOnlyDiskAcknowledgesNothing(t *testing.T) {
+	r := newRig(t, 1)
+	d, l := r.written()
+	r.fill(l, 1)
+	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+		if op.Kind == vfs.Write { // the indexes get through
+			return nil
+		}
+		return vfs.ReadOnly(op)
+	})
+	d.syncMany(d.dirs[0], d.slotsOf(d.dirs[0]))
+	if l.SyncedEnd() != 80 || len(d.Offline()) != 1 {
+		t.Errorf("synced to %d, %v", l.SyncedEnd(), d.Problems())
+	}
+}
+
+type sizelessFS struct{ vfs.FS }
+
+func (sizelessFS) Space(string) (total, free int64, err error) { return 0, 0, nil }
+
+func TestDiskWithoutASizeIsNotFull(t *testing.T) {
+	r := newRig(t, 1)
+	d := r.startOn(sizelessFS{r.disk})
+	r.fill(r.log(d, orders, 1), 200)
+	if info := d.Describe()[0]; info.Total != -1 || info.Usable != -1 {
+		t.Errorf("%+v", info)
+	}
+}
+
+func TestUnsupportedCallsAreWorkedAround(t *testing.T) {
+	for _, c := range []struct {
+		kind     vfs.Kind
+		err      error
+		warnings int
+		ballast  bool
+	}{{vfs.Reserve, syscall.EOPNOTSUPP, 0, true}, {vfs.Reserve, syscall.EDQUOT, 1, false}, {vfs.SyncDir, syscall.EINVAL, 1, true}} {
+		r := newRig(t, 1)
+		r.o.Ballast = 1 << 16
+		lines, f := r.logged(), vfs.NewFaulty(r.disk)
+		f.SetHook(failing(c.kind, c.err))
+		d := r.startOn(f)
+		r.fill(r.log(d, orders, 1), 50)
+		d.measure(d.dirs[0])
+		r.close(d)
+		if strings.Count(lines.String(), "WARN") != c.warnings || r.exists("/d/"+ballastFile) != c.ballast {
+			t.Errorf("%+v: %s", c, lines)
+		}
+	}
+}
+
+func TestErrorsOfABrokenFileSystemTakeTheDirectoryOffline(t *testing.T) {
+	for _, cause := range []error{syscall.EBADMSG, syscall.ENOTCONN} {
+		r := newRig(t, 1)
+		d, l := r.written()
+		r.f.SetHook(failing(vfs.Write, cause))
+		if fill(l, 1) == nil || len(d.Offline()) != 1 {
+			t.Errorf("%v: %v", cause, d.Problems())
+		}
+	}
+}
+
+func TestRepeatedReadsFindDamage(t *testing.T) {
+	for name, c := range map[string]struct{ pos, reads int }{"record": {100, recheckAfter}, "base offset": {5, 1}} {
+		r := newRig(t, 1)
+		var found []Damage
+		now := t0
+		r.o.Wall, r.o.OnDamaged = func() time.Time { return now }, func(_ *Log, d Damage) { found = append(found, d) }
+		_, l := r.written()
+		read := func(times int) {
+			for range times {
+				s, err := l.Read(ReadOptions{From: 23, Before: noLimit, MaxBytes: 1 << 20})
+				r.must(err)
+				s.Release()
+			}
+		}
+		if read(2 * recheckAfter); len(found) > 0 {
+			t.Fatalf("damage in a sound log: %v", found)
+		}
+		r.xor(segmentPath(23), c.pos, 1)
+		now = now.Add(recheckInterval)
+		if read(c.reads); len(found) != 1 || found[0].From != 23 || l.Damaged() == nil {
+			t.Errorf("%s: %+v", name, found)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+)
+
+// unlinkInterval is how often deleted segments are checked for the end of their delay, while there are any.
+const unlinkInterval = time.Second
+
+// trimQueue holds the logs of a directory whose start has passed the end of a segment.
+type trimQueue struct {
+	logs sync.Map // keys are *Log
+	wake chan struct{}
+}
+
+func (q *trimQueue) add(l *Log) {
+	q.logs.Store(l, nil)
+	notify(q.wake)
+}
+
+func (q *trimQueue) take() (logs []*Log) {
+	for l := range q.logs.Range {
+		q.logs.Delete(l)
+		logs = append(logs, l.(*Log))
+	}
+	return logs
+}
+
+// tender applies retention to all logs of a directory once per interval, the first time soon after the start, and to a
+// trimmed log at once. It unlinks deleted segments when their delay is over.
+func (d *Dirs) tender(ctx context.Context, dir *directory) {
+	round := time.After(min(30*time.Second, d.o.RetentionInterval))
+	var unlink <-chan time.Time
+	waiting := map[*Log]bool{} // logs with files to unlink
+	tend := func(logs []*Log) {
+		for _, l := range logs {
+			if ctx.Err() != nil || dir.offline() != nil {
+				return
+			}
+			if err := l.Tend(d.SteadyNow()); err != nil && !errors.Is(err, errClosed) {
+				d.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
+			}
+			if l.doomed.waiting() {
+				waiting[l] = true
+			}
+		}
+	}
+	for dir.offline() == nil {
+		select {
+		case <-ctx.Done():
+			return
+		case <-round:
+			tend(d.logsOf(dir))
+			round = time.After(d.o.RetentionInterval)
+		case <-dir.trims.wake:
+			tend(dir.trims.take())
+		case <-unlink:
+			unlink = nil
+			maps.DeleteFunc(waiting, func(l *Log, _ bool) bool { return d.unlinkDue(l) })
+		}
+		if unlink == nil && len(waiting) > 0 {
+			unlink = time.After(unlinkInterval)
+		}
+	}
+}
+
+// unlinkDue unlinks the files of a log whose delay is over, and reports whether none are left.
+func (d *Dirs) unlinkDue(l *Log) (done bool) {
+	if l.check() != nil {
+		return true
+	}
+	if err := l.unlinkDoomed(d.SteadyNow()); err != nil {
+		d.o.Logger.Warn("cannot unlink a deleted segment", "dir", l.Dir(), "err", err)
+	}
+	return !l.doomed.waiting()
+}

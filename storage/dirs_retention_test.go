@@ -1,0 +1,92 @@
+package storage
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
+	for _, full := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1)
+			r.o.Reserve = DiskReserve{MaxBytes: -1}
+			lines := r.logged()
+			d, l := r.written()
+			mustAppend(t, l, spec{id: true, pid: 7})
+			l.SetHighWatermark(81)
+			stop := r.run(d)
+			after(40 * time.Second) // the first round of retention is over
+			used := func() int64 { total, free, _ := r.disk.Space("/"); return total - free }
+			wait := small().FileDeleteDelay + unlinkInterval
+			if full {
+				r.disk.SetCapacity(used())
+				_ = fill(l, 1)
+				if after(5 * time.Second); !errors.As(l.Unwritable(), new(*FullError)) {
+					t.Errorf("on a full disk: %v", l.Unwritable())
+				}
+				wait = time.Second
+			}
+			r.must(l.AdvanceStart(81))
+			if after(wait); l.Size() != 0 || used() > 1500 || l.Unwritable() != nil {
+				t.Errorf("full %v: log of %d bytes, %d on disk, %v", full, l.Size(), used(), l.Unwritable())
+			}
+			stop()
+			if !strings.Contains(lines.String(), `INFO msg="segments deleted" topic=orders partition=0 first_offset=0 last_offset=80`) {
+				t.Error(lines)
+			}
+			r.cut()
+			if _, l = r.restartSound(); l.Start() != 81 || len(l.Producers()) != 1 {
+				t.Errorf("start %d, producers %v", l.Start(), l.Producers())
+			}
+		})
+	}
+}
+
+func TestDeletionIsLoggedWithItsReason(t *testing.T) {
+	for reason, set := range map[string]func(*Config){
+		"retention.ms=2000":    func(c *Config) { c.RetentionAge = 2 * time.Second },
+		"retention.bytes=5000": func(c *Config) { c.RetentionBytes = 5000 },
+	} {
+		r := newRig(t, 1)
+		lines, c := r.logged(), small()
+		_, l := r.written()
+		set(&c)
+		l.SetConfig(c)
+		r.must(l.Tend(t0.Add(time.Hour)), l.Tend(t0.Add(time.Hour)))
+		if got := lines.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, reason) {
+			t.Errorf("%s: %s", reason, got)
+		}
+	}
+}
+
+func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
+	disk := vfs.NewFaulty(newDisk(1))
+	l := openTest(t, disk, with(func(c *Config) { c.RetentionAge = time.Hour }))
+	mustAppend(t, l, spec{ts: -1}) // without a timestamp retention asks for the file's age
+	l.SetHighWatermark(1)
+	later := time.Now().Add(2 * time.Hour)
+	disk.SetHook(func(vfs.Op) *vfs.Fault {
+		disk.Heal()
+		mustAppend(t, l, spec{ts: later.UnixMilli()})
+		return nil
+	})
+	if err := l.Tend(later); err != nil || l.End() != 2 || l.Start() > 1 {
+		t.Errorf("log is %d-%d, %v", l.Start(), l.End(), err)
+	}
+}
+
+func TestOldTimestampsDoNotRollSegments(t *testing.T) {
+	l := openTest(t, newDisk(1))
+	for i := range 10 {
+		now := t0.Add(time.Duration(i) * time.Minute)
+		mustAppend(t, l, spec{ts: now.AddDate(-1, 0, 0).UnixMilli()})
+		if err := l.Tend(now); err != nil || len(l.Segments()) != 1 {
+			t.Fatalf("%d segments, %v", len(l.Segments()), err)
+		}
+	}
+}
