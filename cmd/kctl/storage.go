@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"runtime"
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage"
@@ -56,7 +57,7 @@ func storageVerifyCommand(s *session) *cli.Command {
 		Name:      "verify",
 		Usage:     "read every file and say what is damaged, changing nothing",
 		ArgsUsage: "[DIRECTORY...]",
-		Description: describe("Checks length and CRC of every batch, offsets, indexes, epochs and snapshots, of directories that Karst or Apache Kafka wrote. A directory is Karst's --data, a log directory, or one "+
+		Description: describe("Checks length and CRC of every batch, offsets, indexes, epochs and snapshots, and that no segment, partition or end of a log is missing, in directories that Karst or Apache Kafka wrote. A directory is Karst's --data, a log directory, or one "+
 			"partition's. The broker must not be running. Exit status 10 when records are damaged; with --strict also for what a broker makes anew from the log when it starts.",
 			"kctl storage verify --data karst-data",
 			"kctl storage verify --deep -o json /var/lib/kafka",
@@ -106,7 +107,7 @@ func (s *session) storageVerify(c *cli.Context) ([]verdict, error) {
 	if damaged > 0 || repairable > 0 && c.Bool("strict") {
 		return out, &failure{
 			status: exitUnhealthy, text: "the data is not clean",
-			advice: "`kctl log dump FILE` shows what is around a position; keep a copy before anything else",
+			advice: "`kctl log dump FILE` shows what is around a position; keep a copy before anything else; `kctl storage repair --dry-run` shows what a repair would give up",
 		}
 	}
 	return out, nil
@@ -191,4 +192,12 @@ func refuseInUse(fs vfs.FS, root string) error {
 		return nil // not ours to lock (read-only): look anyway
 	}
 	return lock.Close()
+}
+
+// refuseOnWindows stops the commands that change log files: Windows neither syncs directories nor renames open files.
+func refuseOnWindows(c *cli.Context) error {
+	if runtime.GOOS == "windows" && !c.Bool("dry-run") {
+		return &failure{status: exitUsage, text: "log files cannot be changed on Windows", advice: "use WSL or the container image"}
+	}
+	return nil
 }

@@ -42,6 +42,7 @@ func storageImportCommand(s *session) *cli.Command {
 			&cli.StringFlag{Name: "data", Value: "karst-data", Usage: "data `DIRECTORY` to make"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what is there, and copy nothing"},
 		}, outputFlags()),
+		Before: refuseOnWindows,
 		Action: listing(s, importColumns(), s.storageImport),
 	}
 }

@@ -33,7 +33,7 @@ func storageRepairCommand(s *session) *cli.Command {
 		Name:      "repair",
 		Usage:     "give up the damaged records of logs that have no other copy",
 		ArgsUsage: "[DIRECTORY...]",
-		Description: describe("Replaces damaged batches by empty ones that take their offsets, and cuts the log behind its last sound batch. All else stays. The damaged files are kept beside the new ones, "+
+		Description: describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. All else stays. The damaged files are kept beside the new ones, "+
 			"ending in .damaged. Where the cluster has another replica, do not repair: delete the partition's directory and let the broker copy it. The broker must not be running.",
 			"kctl storage repair --dry-run --data karst-data",
 			"kctl storage repair --yes karst-data/log/orders-0"),
@@ -42,6 +42,7 @@ func storageRepairCommand(s *session) *cli.Command {
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would be given up, and change nothing"},
 			yesFlag(),
 		}, outputFlags()),
+		Before: refuseOnWindows,
 		Action: listing(s, repairColumns(), s.storageRepair),
 	}
 }
@@ -58,7 +59,11 @@ func (s *session) storageRepair(c *cli.Context) ([]repaired, error) {
 	}
 	var losses []string
 	for _, r := range found {
-		losses = append(losses, fmt.Sprintf("%s: %d records at most, offsets %d to %d", filepath.Join(r.dir, r.File), r.To-r.From, r.From, r.To))
+		loss := fmt.Sprintf("%d records at most, offsets %d to %d", r.To-r.From, r.From, r.To-1)
+		if r.To == r.From {
+			loss = "an unknown number of records: " + r.Reason
+		}
+		losses = append(losses, filepath.Join(r.dir, r.File)+": "+loss)
 	}
 	if err := s.confirm(c, losses, "repair"); err != nil {
 		return nil, err
