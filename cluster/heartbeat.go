@@ -155,6 +155,7 @@ func (c *Cluster) runMembership(ctx context.Context) error {
 		if len(d.Brokers) == 0 {
 			continue
 		}
+		c.signs.noteFenced(im.Brokers(), c.o.Mono())
 		c.o.Peers.Keep(c.others(im))
 		if err := c.stayRegistered(ctx); err != nil {
 			return err

@@ -65,7 +65,7 @@ func (c *Cluster) quorumInfo() QuorumInfo {
 	servers, _ := c.o.Quorum.Servers()
 	for _, s := range servers {
 		p := c.signs.progress(s.Broker)
-		i := ServerInfo{s, p.index, -1}
+		i := ServerInfo{s, p.index, -time.Millisecond} // stays negative on the wire
 		switch {
 		case s.Broker == c.o.BrokerID:
 			i.LogEnd, i.Contact = stats.LastIndex, 0
@@ -108,7 +108,7 @@ func (c *Cluster) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 		leader, ok := c.Leader()
 		switch {
 		case ok && leader == id:
-			return &ExpelError{"it leads the quorum; drain it first"}
+			return &ExpelError{"it is the controller; run kctl cluster raft transfer first"}
 		case ok && leader == c.o.BrokerID:
 			c.expelled.add(id)
 		case ok && !c.alone():

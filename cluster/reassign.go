@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
 )
 
 // Reassign gives partitions other replicas, or cancels that; each succeeds or fails by itself. It returns when the
@@ -104,19 +105,21 @@ const maxEvacuating = 500
 
 // Decommission moves replicas off a broker: it is drained and its replicas are reassigned to others, some hundred at a
 // time. left is how many partitions still have a replica there; call it again until none has, then RemoveBroker.
+// A refusal by CheckDecommission changes nothing.
 func (c *Cluster) Decommission(ctx context.Context, id metadata.BrokerID) (left int, err error) {
+	if err := c.catchUp(ctx); err != nil {
+		return 0, err
+	}
+	if _, moving := c.View().Leaving(id); moving == 0 {
+		if err := c.CheckDecommission(id); err != nil {
+			return 0, err
+		}
+	}
 	if _, err := c.Drain(ctx, id, true); err != nil {
 		return 0, err
 	}
 	v := c.View()
-	under := 0
-	for t := range v.Image.Topics() {
-		for i := range t.Partitions {
-			if slices.Contains(t.Partitions[i].Removing, id) {
-				under++
-			}
-		}
-	}
+	_, under := v.Leaving(id)
 	rs, left, err := v.Evacuate(id, max(0, maxEvacuating-under))
 	if err != nil {
 		return left, err
@@ -127,6 +130,35 @@ func (c *Cluster) Decommission(ctx context.Context, id metadata.BrokerID) (left 
 		}
 	}
 	return left, nil
+}
+
+// CheckDecommission returns the reason why a decommission could not be completed, if there is one.
+func (c *Cluster) CheckDecommission(id metadata.BrokerID) error {
+	if err := c.View().CheckEvacuation(id); err != nil {
+		return err
+	}
+	return c.checkOtherVoter(id)
+}
+
+// CheckRemove returns the reason why a broker cannot be removed, if there is one.
+func (c *Cluster) CheckRemove(id metadata.BrokerID) error {
+	v := c.View()
+	b, ok := v.Image.Broker(id)
+	if !ok {
+		return &metadata.UnknownBrokerError{Broker: id}
+	}
+	if left, _ := v.Leaving(id); left > 0 && !b.Fenced {
+		return &NotEmptyError{id, left}
+	}
+	return c.checkOtherVoter(id)
+}
+
+func (c *Cluster) checkOtherVoter(id metadata.BrokerID) error {
+	servers, _ := c.o.Quorum.Servers()
+	if slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.Broker != id && s.Suffrage == quorum.Voter }) {
+		return nil
+	}
+	return &ExpelError{fmt.Sprintf("broker %d is the only voter of the metadata log; grow the cluster to three brokers first", id)}
 }
 
 // Unregister forgets a broker that is fenced (UnregisterBroker). Partitions that name it keep doing so. Errors:
@@ -148,15 +180,8 @@ func (c *Cluster) RemoveBroker(ctx context.Context, id metadata.BrokerID) error 
 	if err := c.catchUp(ctx); err != nil {
 		return err
 	}
-	v := c.View()
-	b, ok := v.Image.Broker(id)
-	if !ok {
-		return &metadata.UnknownBrokerError{Broker: id}
-	}
-	if !b.Fenced {
-		if _, left, _ := v.Evacuate(id, 0); left > 0 {
-			return &NotEmptyError{id, left}
-		}
+	if err := c.CheckRemove(id); err != nil {
+		return err
 	}
 	if err := c.leaveQuorum(ctx, id); err != nil {
 		return err

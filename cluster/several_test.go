@@ -30,6 +30,8 @@ type member struct {
 	kill   func()
 	ends   map[int32]int64               // log ends it tells
 	hangs  atomic.Pointer[chan struct{}] // who asks for log ends waits until it is closed
+
+	full, damaged atomic.Bool
 }
 
 type several struct {
@@ -95,7 +97,8 @@ func (s *several) start(id metadata.BrokerID, l net.Listener, n byte) *member {
 	}
 	m.Cluster, err = New(Options{
 		Quorum: m.quorum, BrokerID: id, ClusterID: uuid.UUID{5}, Peers: m.link, Config: &config.Broker{Topics: config.Topics{NumPartitions: 3}}, Static: s.static,
-		Start: Start{Incarnation: life(id, n), Known: []uuid.UUID{life(id, n-1), life(id, n)}, Proof: metadata.ProofFull},
+		Start:       Start{Incarnation: life(id, n), Known: []uuid.UUID{life(id, n-1), life(id, n)}, Proof: metadata.ProofFull},
+		CannotWrite: m.full.Load, Unservable: func(uuid.UUID, int32) bool { return m.damaged.Load() },
 		LogEnd: func(_ uuid.UUID, p int32) (metadata.LeaderEpoch, int64, bool) {
 			if end := m.hangs.Load(); end != nil {
 				<-*end

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -16,7 +17,8 @@ type signs struct {
 		sync.Mutex
 		live    *controller.Liveness
 		applied map[metadata.BrokerID]progress
-		differ  map[metadata.BrokerID]bool // its image is another one, by its last heartbeat
+		differ  map[metadata.BrokerID]bool      // its image is another one, by its last heartbeat
+		fenced  map[metadata.BrokerID]time.Time // when it was first seen fenced
 	}
 }
 
@@ -114,4 +116,25 @@ func (s *signs) compared(id metadata.BrokerID, same bool) (differ int) {
 		s.mu.differ[id] = true
 	}
 	return len(s.mu.differ)
+}
+
+// noteFenced records since when each of the registered brokers is fenced.
+func (s *signs) noteFenced(brokers []*metadata.Broker, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	fenced := map[metadata.BrokerID]time.Time{}
+	for _, b := range brokers {
+		if b.Fenced {
+			fenced[b.ID] = cmp.Or(s.mu.fenced[b.ID], now)
+		}
+	}
+	s.mu.fenced = fenced
+}
+
+// FencedFor is how long this process has known a broker to be fenced; 0 if it is not.
+func (c *Cluster) FencedFor(id metadata.BrokerID) time.Duration {
+	now := c.o.Mono()
+	c.signs.mu.Lock()
+	defer c.signs.mu.Unlock()
+	return now.Sub(cmp.Or(c.signs.mu.fenced[id], now))
 }

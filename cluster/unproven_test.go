@@ -67,3 +67,17 @@ func TestBrokerThatHangsIsFencedWhileItIsAsked(t *testing.T) {
 	victim.mu.Unlock()
 	s.until(s.other(victim), "it fenced", func(im *metadata.Image) bool { return fenced(im, victim.id) })
 }
+
+func TestDamagedLogDoesNotHoldUpTheElection(t *testing.T) {
+	s := startSeveral(t, 3)
+	s.topic(s.members[0], all[0])
+	damaged := s.other(s.leader())
+	longest := s.other(damaged)
+	damaged.ends[0], longest.ends[0] = 30, 20
+	damaged.damaged.Store(true)
+	s.loseProof()
+	s.until(longest, "the longest sound log leading", func(im *metadata.Image) bool {
+		p := partition(im, 0)
+		return p.Leader == longest.id && len(p.ISR) == 1
+	})
+}

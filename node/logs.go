@@ -22,9 +22,6 @@ func (n *Node) describeLogs(context.Context, private.Empty) private.Logs {
 	for _, t := range n.set.Troubles() {
 		a.Logs = append(a.Logs, describeTrouble(t))
 	}
-	for _, p := range n.dirs.Problems() {
-		a.Dirs = append(a.Dirs, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
-	}
 	kinds := []string{private.LogDamaged, private.LogAhead, private.LogDiffers, private.LogHeld}
 	slices.SortFunc(a.Logs, func(x, y private.Log) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
@@ -53,7 +50,7 @@ func describeTrouble(t replica.Trouble) private.Log {
 		if !h.Until.IsZero() {
 			out.UntilMs = h.Until.UnixMilli()
 		}
-		out.Reason = heldBy(h)
+		out.Reason, out.HeldBy = heldBy(h), string(h.Reason)
 	}
 	return out
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -33,6 +34,7 @@ const (
 	codeNoLeader  = 41  // NOT_CONTROLLER
 	codeNoBroker  = 102 // BROKER_ID_NOT_REGISTERED
 	codeNotEmpty  = 42  // INVALID_REQUEST
+	codeNoPlace   = 39  // INVALID_REPLICA_ASSIGNMENT
 	codeTimedOut  = 7   // REQUEST_TIMED_OUT
 	notKnownIndex = -1
 )
@@ -110,6 +112,8 @@ func failure(err error) private.Failure {
 		f.Code, f.Reason = codeNoLeader, "the cluster's metadata log has no leader, so nothing can be changed: a majority of its voters must run"
 	case errors.As(err, new(*cluster.NotEmptyError)):
 		f.Code = codeNotEmpty
+	case errors.As(err, new(*controller.AssignmentError)):
+		f.Code = codeNoPlace
 	case errors.As(err, new(*quorum.UnknownOutcomeError)):
 		f.Code = codeTimedOut
 	}
@@ -180,7 +184,8 @@ func (n *Node) describeBroker(im *metadata.Image, b *metadata.Broker, listener s
 	}
 	switch {
 	case b.Fenced:
-		out.State = "fenced"
+		out.State, out.FencedMs = "fenced", n.cluster.FencedFor(b.ID).Milliseconds()
+		out.Awaited, out.AwaitedTopics = controller.View{Image: im}.Awaiting(b.ID)
 	case b.Draining:
 		out.State = "draining"
 	}
@@ -251,6 +256,19 @@ func (n *Node) describeNode() private.Node {
 	out := private.Node{
 		ID: int32(n.id), Version: n.o.Version, UptimeMs: time.Since(n.started).Milliseconds(), Raft: stats.State,
 		Applied: n.quorum.Image().Index(), Snapshot: stats.LastIndex,
+		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(n.cluster.Level()),
+	}
+	if err := n.quorum.WriteProblem(); err != nil {
+		out.MetadataError = err.Error()
+	}
+	for _, p := range n.dirs.Problems() {
+		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
+	}
+	if n.member != nil {
+		strangers := n.member.gossip.Strangers()
+		for _, addr := range slices.Sorted(maps.Keys(strangers)) {
+			out.Strangers = append(out.Strangers, private.Stranger{Addr: addr, ClusterID: strangers[addr].String()})
+		}
 	}
 	for _, d := range n.dirs.Describe() {
 		dir := private.Directory{Path: d.Path, Total: d.Total, Usable: d.Usable}
@@ -295,20 +313,13 @@ func (n *Node) decommission(ctx context.Context, q private.DecommissionRequest) 
 	switch {
 	case q.Cancel:
 		a.Failure = failure(n.cancelMoves(ctx, id))
-	case !q.Status && !q.DryRun:
+	case q.DryRun:
+		a.Failure = failure(n.cluster.CheckDecommission(id))
+	case !q.Status:
 		_, err := n.cluster.Decommission(ctx, id)
 		a.Failure = failure(err)
 	}
-	for t := range n.quorum.Image().Topics() {
-		for i := range t.Partitions {
-			if slices.Contains(t.Partitions[i].Replicas, id) {
-				a.Left++
-			}
-			if slices.Contains(t.Partitions[i].Removing, id) {
-				a.Moving++
-			}
-		}
-	}
+	a.Left, a.Moving = n.cluster.View().Leaving(id)
 	return a
 }
 
@@ -336,7 +347,9 @@ func (n *Node) remove(ctx context.Context, q private.RemoveRequest) (a private.D
 		a.Failure = failure(&metadata.UnknownBrokerError{Broker: id})
 	case a.Replicas > 0 && !q.Force:
 		a.Failure = private.Failure{Code: codeNotEmpty, Reason: fmt.Sprintf("broker %d still has %d replicas: move them off first with kctl cluster decommission %d", id, a.Replicas, id)}
-	case !q.DryRun:
+	case q.DryRun:
+		a.Failure = failure(n.cluster.CheckRemove(id))
+	default:
 		a.Failure = failure(n.cluster.RemoveBroker(ctx, id))
 	}
 	return a

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"math"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -114,6 +115,40 @@ func (v View) Evacuate(id metadata.BrokerID, limit int) (out []Reassignment, lef
 		}
 	}
 	return out, left, nil
+}
+
+// CheckEvacuation returns an *AssignmentError unless every replica of a broker can be moved to another one.
+func (v View) CheckEvacuation(id metadata.BrokerID) error {
+	moves, _, err := v.Evacuate(id, math.MaxInt)
+	if err != nil {
+		return err
+	}
+	v.minimum = &minimumOf{}
+	for _, r := range moves {
+		c, err := v.Reassign(r)
+		switch {
+		case err != nil:
+			return badAssignment("Partition %s-%d cannot be moved: %v", r.Topic, r.Partition.Partition, err)
+		case c.Leader == metadata.NoBroker:
+			return badAssignment("Partition %s-%d has no leader to copy it from.", r.Topic, r.Partition.Partition)
+		}
+	}
+	return nil
+}
+
+// Leaving counts the replicas on a broker, and those of them that a reassignment is removing.
+func (v View) Leaving(id metadata.BrokerID) (replicas, moving int) {
+	for t := range v.Image.Topics() {
+		for i := range t.Partitions {
+			if slices.Contains(t.Partitions[i].Replicas, id) {
+				replicas++
+			}
+			if slices.Contains(t.Partitions[i].Removing, id) {
+				moving++
+			}
+		}
+	}
+	return replicas, moving
 }
 
 // load counts replicas by broker.

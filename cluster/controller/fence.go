@@ -153,6 +153,24 @@ func (v View) NeedsRecovery(p *metadata.Partition) bool {
 	return p.Unproven && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.usable(id) })
 }
 
+// Awaiting counts the leaderless partitions whose election needs an absent broker, and names their topics.
+func (v View) Awaiting(id metadata.BrokerID) (partitions int, topics []string) {
+	for t := range v.Image.Topics() {
+		before := partitions
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			candidate := slices.Contains(p.ISR, id) || slices.Contains(p.ELR, id) || p.Unproven && slices.Contains(p.LastKnown, id)
+			if p.Leader == metadata.NoBroker && candidate {
+				partitions++
+			}
+		}
+		if partitions > before {
+			topics = append(topics, t.Name)
+		}
+	}
+	return partitions, topics
+}
+
 // Recover makes the one of LastKnown leader whose log is the longest: by the epoch of its last batch, then by its end. It
 // is not unclean: nobody else can have more of what was acknowledged. ends has the answer of each of LastKnown, in their
 // present start; without one, when no log can be served, or when all logs are empty though there are other replicas, there

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// refusalInterval is the time between two warnings about peers of too low a level, which retry many times a second.
+// refusalInterval is the time between two equal warnings about peers of too low a level, which retry many times a second.
 const refusalInterval = 10 * time.Second
 
 // LevelOf is the cluster level that a process reported in its greeting; metadata.UnknownLevel if it was never dialled.
@@ -34,10 +34,11 @@ func (l *Link) checkLevel(own, peer Hello) error {
 		return nil
 	}
 	l.mu.Lock()
-	warn := time.Since(l.mu.warned) >= refusalInterval
-	if warn {
-		l.mu.warned = time.Now()
+	if time.Since(l.mu.warnedSince) >= refusalInterval {
+		l.mu.warnedSince, l.mu.warned = time.Now(), map[string]bool{}
 	}
+	warn := !l.mu.warned[err.Error()]
+	l.mu.warned[err.Error()] = true
 	l.mu.Unlock()
 	if warn {
 		l.o.Logger.Warn("a broker of an older release is refused", "err", err)

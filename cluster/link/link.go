@@ -73,7 +73,9 @@ type Link struct {
 		kept     map[metadata.BrokerID]chan struct{} // closed when it is not to be kept any longer
 		peers    map[metadata.BrokerID]*standing
 		onGone   []func(metadata.BrokerID, uuid.UUID)
-		warned   time.Time // about a peer of too low a level
+
+		warned      map[string]bool // reasons for refusing a level that were logged
+		warnedSince time.Time
 	}
 }
 

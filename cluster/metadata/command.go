@@ -2,7 +2,8 @@ package metadata
 
 import "github.com/karstlog/karst/internal/uuid"
 
-// Command is one change of the image, with its precondition. Only the types below are commands.
+// Command is one change of the image, with its precondition. Only the types below are commands. A new type or field
+// stops older brokers, so it needs a row in features (level.go).
 type Command interface{ isCommand() }
 
 // SetClusterID names the cluster. Setting the id it has already is no error; another one is (*PreconditionError).

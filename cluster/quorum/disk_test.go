@@ -3,7 +3,9 @@ package quorum
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync/atomic"
 	"syscall"
@@ -207,4 +209,16 @@ func TestOnlyAHeldLockMeansAnotherProcess(t *testing.T) {
 			t.Errorf("a lock that is released in time: %v", err)
 		}
 	})
+}
+
+func TestSuspensionOfTheProcessIsNoStall(t *testing.T) {
+	w := &watchdog{timeout: 2 * time.Second, logger: slog.New(slog.DiscardHandler), fatal: func(err error) { t.Error(err) }}
+	suspend := exec.Command("sh", "-c", "kill -STOP $PPID; sleep 2.5; kill -CONT $PPID")
+	err := w.write(func() error {
+		defer time.Sleep(10 * time.Millisecond) // timers that are due fire first
+		return suspend.Run()
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 }

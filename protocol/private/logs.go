@@ -15,8 +15,6 @@ type Logs struct {
 	More   int   `json:"more"` // that were left out
 	// ClockJumpMs is how far the wall clock is off while it is not believed: retention by time goes by the monotonic one.
 	ClockJumpMs int64 `json:"clock_jump_ms"`
-	// Dirs are the log directories that refuse writes.
-	Dirs []Dir `json:"dirs,omitempty"`
 }
 
 // What is wrong with a log directory.
@@ -51,6 +49,8 @@ type Log struct {
 	To        int64  `json:"to"`
 	Bytes     int64  `json:"bytes"`
 	UntilMs   int64  `json:"until_ms"` // when it ends by itself, since 1970; 0: not known
+	// HeldBy is the cause of LogHeld: timestamps, replicas, transaction or failure.
+	HeldBy string `json:"held_by,omitempty"`
 }
 
 // ChecksumRequest asks for the checksum of a range of offsets.

@@ -54,6 +54,11 @@ type Broker struct {
 	Leaders     int    `json:"leaders"`
 	Replicas    int    `json:"replicas"`
 	OutOfSync   int    `json:"replicas_out_of_sync"`
+	// FencedMs is how long the answering broker has known it to be fenced.
+	FencedMs int64 `json:"fenced_ms,omitempty"`
+	// Awaited counts the leaderless partitions that wait for this fenced broker, and AwaitedTopics names their topics.
+	Awaited       int      `json:"awaited_partitions,omitempty"`
+	AwaitedTopics []string `json:"awaited_topics,omitempty"`
 }
 
 // Server is a member of the metadata log's quorum. Match and ContactMs are known to the leader alone; -1: not known.
@@ -86,6 +91,20 @@ type Node struct {
 	Raft     string      `json:"raft_state"`
 	Applied  uint64      `json:"applied_index"`
 	Snapshot uint64      `json:"last_index"`
+
+	// SupportedLevel is the highest cluster level of its build, ClusterLevel the one in force. Level 1 sends neither.
+	SupportedLevel int32 `json:"supported_level"`
+	ClusterLevel   int32 `json:"cluster_level"`
+
+	DirProblems   []Dir      `json:"log_dir_problems,omitempty"`
+	MetadataError string     `json:"metadata_error,omitempty"` // why its metadata log cannot be written
+	Strangers     []Stranger `json:"strangers,omitempty"`
+}
+
+// Stranger is a broker of another cluster at an address where a member was expected.
+type Stranger struct {
+	Addr      string `json:"address"`
+	ClusterID string `json:"cluster_id"`
 }
 
 // Directory is a log directory.
@@ -103,7 +122,8 @@ type DrainRequest struct {
 	DryRun bool  `json:"dry_run"`
 }
 
-// DecommissionRequest moves all replicas of a broker to others. Cancel stops that, Status only asks.
+// DecommissionRequest moves all replicas of a broker to others. Cancel stops that, Status only asks, DryRun
+// also reports why it would be refused.
 type DecommissionRequest struct {
 	Broker int32 `json:"broker"`
 	Cancel bool  `json:"cancel"`

@@ -1,0 +1,73 @@
+package controller
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
+	fence := func(v View) []metadata.PartitionChange { c, _ := v.Fence(1); return c.Changes }
+	drain := func(v View) []metadata.PartitionChange { c, _, _ := v.Drain(1, true); return c.Changes }
+	for _, c := range []struct {
+		name       string
+		unwritable []metadata.BrokerID
+		decide     func(View) []metadata.PartitionChange
+		leader     metadata.BrokerID
+	}{
+		{"the leader", []metadata.BrokerID{1}, View.WritableLeaders, 2},
+		{"the leader and the next", []metadata.BrokerID{1, 2}, View.WritableLeaders, 3},
+		{"all", []metadata.BrokerID{1, 2, 3}, View.WritableLeaders, 1},
+		{"a follower", []metadata.BrokerID{2}, View.WritableLeaders, 1},
+		{"the next at a failover", []metadata.BrokerID{2}, fence, 3},
+		{"all others at a failover", []metadata.BrokerID{2, 3}, fence, 2},
+		{"the next at a drain", []metadata.BrokerID{2}, drain, 3},
+	} {
+		s := threeBrokers(t)
+		v := s.view()
+		v.Unwritable = c.unwritable
+		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: c.decide(v)})
+		if topic, _ := s.im.Topic("t"); topic.Partitions[0].Leader != c.leader {
+			t.Errorf("%s: %+v, want leader %d", c.name, topic.Partitions[0], c.leader)
+		}
+	}
+	s := threeBrokers(t)
+	s.line("decide", []string{"reassign", "topic=t", "to=2,1,3"})
+	v, settled := s.view(), func(metadata.BrokerID) bool { return true }
+	if len(v.PreferredLeaders(1, settled)) != 1 {
+		t.Fatal("the preferred replica does not get its leadership")
+	}
+	if v.Unwritable = []metadata.BrokerID{2}; len(v.PreferredLeaders(1, settled)) != 0 {
+		t.Error("the preferred replica gets a leadership although it cannot write")
+	}
+}
+
+func TestUnservableLogCountsAsAskedAndCannotWin(t *testing.T) {
+	s := threeBrokers(t)
+	for _, id := range []string{"id=1", "id=2", "id=3"} {
+		s.line("brokers", []string{id, "life=2"}) // without proof
+	}
+	v := s.view()
+	topic, _ := s.im.Topic("t")
+	ends := []LogEnd{{Replica: v.member(1), End: 30, Unservable: true}, {Replica: v.member(2), End: 10}, {Replica: v.member(3), End: 20}}
+	if c, ok := v.Recover(topic, 0, ends); !ok || c.Leader != 3 {
+		t.Errorf("leader %d, %v", c.Leader, ok)
+	}
+	if _, ok := v.Recover(topic, 0, ends[1:]); ok {
+		t.Error("decided without asking broker 1")
+	}
+
+	s.line("decide", []string{"fence", "2"})
+	if n, topics := s.view().Awaiting(2); n != 1 || !slices.Equal(topics, []string{"t"}) {
+		t.Errorf("%d partitions of %v wait for the absent broker", n, topics)
+	}
+	if c, err := s.view().ElectLongest(Partition{"t", 0}, ends); err != nil || c.Leader != 3 {
+		t.Errorf("unclean election: leader %d, %v", c.Leader, err)
+	}
+
+	ends[1].Unservable, ends[2].Unservable = true, true
+	if _, ok := v.Recover(topic, 0, ends); ok {
+		t.Error("a leader although no log can be served")
+	}
+}
