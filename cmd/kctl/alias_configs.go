@@ -220,6 +220,9 @@ func (a *aliasCall) alterEntity(ctx context.Context, l *link, e entity) error {
 	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = append(req.Resources, alterResource(r, changes))
+	if err := l.checkLevel(ctx, req); err != nil {
+		return err
+	}
 	resp, err := l.askAbout(ctx, r, req)
 	if err != nil {
 		return err

@@ -72,7 +72,7 @@ func (s *session) drain(c *cli.Context) error {
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
-			return &failure{status: exitTimeout, text: fmt.Sprintf("broker %d still leads %d partitions that nobody else can lead", id, a.Leaders), advice: "kctl partition list shows which"}
+			return &failure{status: exitTimeout, text: fmt.Sprintf("broker %d still leads %d partitions that nobody else can lead", id, a.Leaders), advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id)}
 		}
 		if a, err = private.Drain.Call(ctx, b, q); refused(err, a.Failure) != nil {
 			return refused(err, a.Failure)

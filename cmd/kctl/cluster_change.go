@@ -37,7 +37,7 @@ func clusterDecommissionCommand(s *session) *cli.Command {
 		Name:      "decommission",
 		Usage:     "move everything off a broker, then take it out of the cluster",
 		ArgsUsage: "ID",
-		Description: describe("Ctrl-C leaves it half done: the same command goes on, --cancel takes it back. The broker's process ends by itself when it is out.",
+		Description: describe("It is refused, and changes nothing, unless every replica can move; --dry-run checks that. Ctrl-C leaves it half done: the same command goes on, --cancel takes it back. The broker's process ends by itself when it is out.",
 			"kctl cluster decommission 3",
 			"kctl cluster decommission 3 --status",
 			"kctl cluster decommission 3 --cancel"),
@@ -82,14 +82,14 @@ func (s *session) decommission(c *cli.Context) error {
 		_, err = fmt.Fprintf(s.out, "cancelled: broker %d keeps %d replicas\n", id, p.Left)
 		return err
 	case c.Bool("status"), c.Bool("dry-run"):
-		p, err := ask(private.DecommissionRequest{Status: true})
+		p, err := ask(private.DecommissionRequest{Status: true, DryRun: c.Bool("dry-run")})
 		if err != nil {
 			return err
 		}
 		_, err = fmt.Fprintf(s.out, "broker %d has %d replicas, %d of them are moving off\n", id, p.Left, p.Moving)
 		return err
 	}
-	p, err := ask(private.DecommissionRequest{Status: true})
+	p, err := ask(private.DecommissionRequest{DryRun: true})
 	if err != nil {
 		return err
 	}
@@ -97,9 +97,29 @@ func (s *session) decommission(c *cli.Context) error {
 		return err
 	}
 	return s.evacuate(c, id, ask, func(ctx context.Context) error {
-		a, err := private.Remove.Call(ctx, b, private.RemoveRequest{Broker: id})
-		return refused(err, a.Failure)
+		return l.removeBroker(ctx, private.RemoveRequest{Broker: id})
 	})
+}
+
+// removeBroker asks the controller to remove a broker. If that broker is the controller, it hands over first.
+func (l *link) removeBroker(ctx context.Context, q private.RemoveRequest) error {
+	sn, err := l.look(ctx)
+	if err == nil && sn.Controller == q.Broker {
+		sn, err = l.transferController(ctx, sn)
+	}
+	if err != nil {
+		return err
+	}
+	if sn.Controller < 0 {
+		return noController()
+	}
+	b, closeIt, err := l.broker(sn, sn.AnsweredBy)
+	if err != nil {
+		return err
+	}
+	defer closeIt()
+	a, err := private.Remove.Call(ctx, b, q)
+	return refused(err, a.Failure)
 }
 
 // evacuate moves replicas off until none is left, and takes the broker out. Both may be asked for again, so that a broker
@@ -199,8 +219,9 @@ func clusterRemoveCommand(s *session) *cli.Command {
 				return err
 			}
 			q.DryRun = false
-			a, err = private.Remove.Call(ctx, b, q)
-			if err = refused(err, a.Failure); err != nil {
+			ctx, cancel := l.limited(c) // the time to confirm does not count
+			defer cancel()
+			if err := l.removeBroker(ctx, q); err != nil {
 				return err
 			}
 			_, err = fmt.Fprintf(s.out, "broker %d is removed\n", id)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -73,18 +74,33 @@ func (s *session) raftTransfer(c *cli.Context) error {
 	if sn.Controller < 0 {
 		return noController()
 	}
-	b, closeIt, err := l.broker(sn, sn.Controller)
-	if err != nil {
-		return err
-	}
-	defer closeIt()
-	a, err := private.TransferRaft.Call(ctx, b, private.Empty{})
-	if err = refused(err, a.Failure); err != nil {
-		return err
-	}
-	if sn, err = l.look(ctx); err != nil {
+	if sn, err = l.transferController(ctx, sn); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(s.out, "controller %d (term %d)\n", sn.Controller, sn.Term)
 	return err
+}
+
+// transferController makes the controller hand over, and returns the cluster once the election has ended.
+func (l *link) transferController(ctx context.Context, before snapshot) (snapshot, error) {
+	b, closeIt, err := l.broker(before, before.Controller)
+	if err != nil {
+		return before, err
+	}
+	defer closeIt()
+	a, err := private.TransferRaft.Call(ctx, b, private.Empty{})
+	if err = refused(err, a.Failure); err != nil {
+		return before, err
+	}
+	for {
+		sn, err := l.look(ctx)
+		if err != nil || sn.Controller >= 0 && sn.Term > before.Term {
+			return sn, err
+		}
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-ctx.Done():
+			return sn, noController()
+		}
+	}
 }

@@ -380,6 +380,9 @@ func (l *link) alterConfigs(ctx context.Context, changes []alteration, o alterOp
 		}
 		wanted[a.resource][a.key] = a.to
 	}
+	if err := l.checkLevel(ctx, req); err != nil {
+		return nil, err
+	}
 	resp, err := req.RequestWith(ctx, l.cl)
 	if err != nil {
 		return nil, err

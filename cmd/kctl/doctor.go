@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -45,15 +47,29 @@ type check struct {
 // checks are what the doctor looks at, in this order.
 func checks() []check {
 	return []check{
+		{"no-controller", "the metadata log has no leader", false, checkController},
+		{"broker-down", "brokers that are dead, fenced or silent", false, checkBrokersDown},
+		{"broker-draining", "brokers that are kept from leading and out of the ISR", false, checkDraining},
+		{"dir-offline", "log directories that are not used after an I/O error", false, checkDirs(private.DirOffline)},
+		{"dir-stalled", "log directories whose disk does not answer", false, checkDirs(private.DirStalled)},
+		{"dir-full", "log directories that refuse writes for lack of space", false, checkDirs(private.DirFull)},
+		{"metadata-stalled", "brokers that cannot write their metadata log", false, checkMetadataWrites},
+		{"metadata-lag", "brokers that stay behind in the metadata log", false, checkMetadataLag},
+		{"foreign-cluster", "a broker of another cluster answers at a join address", false, checkStrangers},
+		{"cluster-level", "brokers that hold the cluster level back", false, checkLevel},
+		{"listener-unusable", "an advertised host is empty, a wildcard or no host name", false, checkUsable},
 		{"listener-unreachable", "an advertised address cannot be reached from here", false, checkReachable},
 		{"listener-loopback", "an advertised address is this machine only", false, checkLoopback},
 		{"clock-skew", "the clocks of brokers and of this machine differ by more than 500 ms", false, checkSkew},
 		{"disk-filling", "a log directory is nearly full, and when it will be", false, checkDiskSpace},
+		{"disk-size-unknown", "a file system does not report its size", false, checkDiskSize},
 		{"log-damaged", "replicas whose bytes are not those that were written", false, checkDamaged},
 		{"replicas-differ", "replicas with other records than their leader", false, checkDiffers},
+		{"replica-ahead", "in-sync replicas with committed records that their leader lacks", false, checkAhead},
 		{"retention-held", "logs that are not deleted or compacted although they should be, and why", false, checkHeld},
 		{"leaderless", "partitions without a leader", false, checkLeaderless},
 		{"under-min-isr", "partitions that refuse acks=all", false, checkMinISR},
+		{"under-replicated", "replicas that stay out of sync", false, checkUnderReplicated},
 		{"single-replica", "topics that one broken disk destroys", false, checkSingleReplica},
 		{"too-few-brokers", "topics with more replicas than there are brokers", false, checkTooFewBrokers},
 		{"no-slack", "topics where one broker away stops writers", false, checkNoSlack},
@@ -74,6 +90,8 @@ type examination struct {
 	brokers []kmsg.MetadataResponseBroker
 	topics  []kmsg.MetadataResponseTopic
 	configs map[string]map[string]string // by topic
+	cluster snapshot                     // empty for Apache Kafka
+	second  *examination                 // see recheck
 
 	asked    bool // for the logs
 	troubles []private.Logs
@@ -95,8 +113,22 @@ func doctorCommand(s *session) *cli.Command {
 			&cli.StringFlag{Name: "data", Usage: "also look at this machine, with the data directory `DIR`"},
 			&cli.StringSliceFlag{Name: "only", Usage: "just these `FINDINGS`, separated by commas"},
 		}, outputFlags(), clientFlags()),
-		Action: listing(s, findingColumns(), s.doctor),
+		Action: func(c *cli.Context) error {
+			if p, err := newPrinter(s, c); err != nil || p.format != "table" || s.reportWidth() == unlimitedWidth {
+				return listing(s, findingColumns(), s.doctor)(c)
+			}
+			found, err := s.doctor(c)
+			for _, f := range found {
+				fmt.Fprintln(s.out, f.paragraph(s.reportWidth()))
+			}
+			return err
+		},
 	}
+}
+
+// paragraph formats a finding for a terminal.
+func (f finding) paragraph(width int) string {
+	return wrap(fmt.Sprintf("%-10s", f.severity), f.id+"  "+f.subject+"\n"+f.evidence, width) + "\n" + wrap("     FIX  ", f.fix, width) + "\n"
 }
 
 func (s *session) doctor(c *cli.Context) ([]finding, error) {
@@ -133,6 +165,9 @@ func (s *session) doctor(c *cli.Context) ([]finding, error) {
 	slices.SortStableFunc(found, func(a, b finding) int {
 		return cmp.Compare(slices.Index(order, a.severity), slices.Index(order, b.severity))
 	})
+	if bad == 0 && ctx.Err() != nil {
+		return found, &failure{status: exitTimeout, text: "not all checks could be completed", err: ctx.Err(), advice: "give a longer --timeout"}
+	}
 	if bad == 0 {
 		s.say("%d checks, nothing to do", len(chosen))
 		return found, nil
@@ -142,6 +177,9 @@ func (s *session) doctor(c *cli.Context) ([]finding, error) {
 
 func (l *link) examine(ctx context.Context, dir string) (*examination, error) {
 	x := &examination{ctx: ctx, l: l, dir: dir, configs: map[string]map[string]string{}}
+	if sn, err := l.look(ctx); err == nil { // only Karst answers
+		x.cluster = sn
+	}
 	resp, err := l.metadata(ctx, nil)
 	if err != nil {
 		return nil, err
@@ -151,7 +189,7 @@ func (l *link) examine(ctx context.Context, dir string) (*examination, error) {
 	slices.SortFunc(x.topics, func(a, b kmsg.MetadataResponseTopic) int { return strings.Compare(orEmpty(a.Topic), orEmpty(b.Topic)) })
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, t := range x.topics {
-		req.Resources = append(req.Resources, resource{kmsg.ConfigResourceTypeTopic, *t.Topic}.describe([]string{"min.insync.replicas", "unclean.leader.election.enable"}).Resources...)
+		req.Resources = append(req.Resources, resource{kmsg.ConfigResourceTypeTopic, *t.Topic}.describe([]string{"min.insync.replicas", "unclean.leader.election.enable", "cleanup.policy"}).Resources...)
 	}
 	if len(req.Resources) == 0 {
 		return x, nil
@@ -174,6 +212,28 @@ func (x *examination) minISR(topic string) int {
 	return n
 }
 
+var hostName = regexp.MustCompile(`^[\pL\pN_.-]+$`)
+
+// usableHost is false also for what Go would dial as this machine, so that kctl works while other clients fail.
+func usableHost(host string) bool {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return !ip.IsUnspecified()
+	}
+	return hostName.MatchString(host)
+}
+
+func checkUsable(x *examination) (out []finding) {
+	for _, b := range x.brokers {
+		if !usableHost(b.Host) {
+			out = append(out, finding{
+				severity: "critical", subject: brokerSubject(b.NodeID), evidence: fmt.Sprintf("it advertises the host %q, to which clients cannot connect", b.Host),
+				fix: fmt.Sprintf("restart it with --advertise HOST:%d (advertised.listeners), where HOST is a name or address that clients can reach", b.Port),
+			})
+		}
+	}
+	return out
+}
+
 func checkReachable(x *examination) (out []finding) {
 	for _, b := range x.brokers {
 		addr := net.JoinHostPort(b.Host, fmt.Sprint(b.Port))
@@ -183,7 +243,7 @@ func checkReachable(x *examination) (out []finding) {
 			conn.Close()
 			continue
 		}
-		out = append(out, finding{severity: "critical", subject: fmt.Sprintf("broker %d", b.NodeID), evidence: err.Error(), fix: "set advertised.listeners of the broker to an address that its clients can reach, and open the port"})
+		out = append(out, finding{severity: "critical", subject: brokerSubject(b.NodeID), evidence: err.Error(), fix: "set advertised.listeners of the broker to an address that its clients can reach, and open the port"})
 	}
 	return out
 }
@@ -198,7 +258,7 @@ func checkLoopback(x *examination) (out []finding) {
 		if !local {
 			continue
 		}
-		f := finding{severity: "info", subject: fmt.Sprintf("broker %d", b.NodeID), evidence: b.Host + " is this machine for everybody", fix: "clients on other machines need advertised.listeners with a name or address of the host"}
+		f := finding{severity: "info", subject: brokerSubject(b.NodeID), evidence: b.Host + " is this machine for everybody", fix: "clients on other machines need advertised.listeners with a name or address of the host"}
 		if len(x.brokers) > 1 && slices.ContainsFunc(x.brokers, func(o kmsg.MetadataResponseBroker) bool { return o.Host != b.Host && !isLoopbackName(o.Host) }) {
 			f.severity = "critical"
 		}
@@ -227,7 +287,9 @@ func checkSkew(x *examination) (out []finding) {
 	t.Partitions = append(t.Partitions, kmsg.NewDescribeQuorumRequestTopicPartition())
 	req.Topics = append(req.Topics, t)
 	before := x.l.s.now()
-	resp, err := req.RequestWith(x.ctx, x.l.cl)
+	ctx, cancel := context.WithTimeout(x.ctx, answerPatience)
+	defer cancel()
+	resp, err := req.RequestWith(ctx, x.l.cl)
 	after := x.l.s.now()
 	if err != nil {
 		return out
@@ -242,7 +304,7 @@ func checkSkew(x *examination) (out []finding) {
 				skew := max(before.Sub(at), at.Sub(after)) // how far it lies outside of the request's time
 				if skew > maxSkew {
 					out = append(out, finding{
-						severity: "warning", subject: fmt.Sprintf("broker %d", v.ReplicaID), evidence: fmt.Sprintf("its clock differs by %s from this machine's", skew.Round(time.Millisecond)),
+						severity: "warning", subject: brokerSubject(v.ReplicaID), evidence: fmt.Sprintf("its clock differs by %s from this machine's", skew.Round(time.Millisecond)),
 						fix: "run chrony or ntpd on all machines: retention and timestamps go by the wall clock",
 					})
 				}
@@ -259,8 +321,8 @@ const (
 )
 
 func checkDiskSpace(x *examination) (out []finding) {
-	first, err := x.l.dirSpaces(x.ctx)
-	if err != nil || !slices.ContainsFunc(first, func(d dirSpace) bool { return d.used() > diskWarn/2 }) {
+	first := x.dirSpaces()
+	if !slices.ContainsFunc(first, func(d dirSpace) bool { return d.used() > diskWarn/2 }) {
 		return nil
 	}
 	began := time.Now()
@@ -269,10 +331,7 @@ func checkDiskSpace(x *examination) (out []finding) {
 		return nil
 	case <-time.After(time.Second):
 	}
-	second, err := x.l.dirSpaces(x.ctx)
-	if err != nil {
-		return nil
-	}
+	second := x.dirSpaces()
 	return judgeDisks(first, second, time.Since(began))
 }
 
@@ -290,7 +349,7 @@ func judgeDisks(first, second []dirSpace, between time.Duration) (out []finding)
 			eta = time.Duration(float64(d.usable) / perSecond * float64(time.Second))
 			evidence += fmt.Sprintf(", full in %s at the rate of the last second", shortDuration(eta))
 		}
-		f := finding{severity: "warning", subject: fmt.Sprintf("broker %d %s", d.broker, d.dir), evidence: evidence, fix: "lower retention, `kctl topic trim`, move partitions with `kctl partition rebalance`, or add space"}
+		f := finding{severity: "warning", subject: fmt.Sprintf("broker %d %s", d.broker, d.dir), evidence: evidence, fix: freeSpaceFix}
 		switch {
 		case d.used() > diskCritical:
 			f.severity = "critical"
@@ -317,99 +376,18 @@ func (d dirSpace) used() float64 {
 	return 1 - float64(d.usable)/float64(d.total)
 }
 
-func (l *link) dirSpaces(ctx context.Context) ([]dirSpace, error) {
-	ids, err := l.brokers(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var out []dirSpace
-	for _, id := range ids {
+// dirSpaces leaves out brokers that do not answer, so that one of them cannot hide the disks of the others.
+func (x *examination) dirSpaces() (out []dirSpace) {
+	for _, id := range x.responsive() {
 		req := kmsg.NewPtrDescribeLogDirsRequest()
 		req.Topics = []kmsg.DescribeLogDirsRequestTopic{}
-		resp, err := l.cl.Broker(int(id)).RetriableRequest(ctx, req)
+		resp, err := x.l.cl.Broker(int(id)).RetriableRequest(x.ctx, req)
 		if err != nil {
-			return nil, err
+			continue
 		}
 		for _, d := range resp.(*kmsg.DescribeLogDirsResponse).Dirs {
 			out = append(out, dirSpace{id, d.Dir, d.TotalBytes, d.UsableBytes})
 		}
 	}
-	return out, nil
-}
-
-// partitionsWhere counts the partitions of each topic for which bad holds, and makes a finding of each topic.
-func (x *examination) partitionsWhere(bad func(*kmsg.MetadataResponseTopic, *kmsg.MetadataResponseTopicPartition) bool, make func(topic string, partitions []int32) finding) (out []finding) {
-	for _, t := range x.topics {
-		var ids []int32
-		for _, p := range t.Partitions {
-			if bad(&t, &p) {
-				ids = append(ids, p.Partition)
-			}
-		}
-		if len(ids) > 0 {
-			slices.Sort(ids)
-			f := make(*t.Topic, ids)
-			f.subject = fmt.Sprintf("%s (%d of %d partitions)", *t.Topic, len(ids), len(t.Partitions))
-			out = append(out, f)
-		}
-	}
 	return out
-}
-
-func some(ids []int32) string {
-	if len(ids) > 10 {
-		return joinInts(ids[:10]) + ",..."
-	}
-	return joinInts(ids)
-}
-
-func checkLeaderless(x *examination) []finding {
-	return x.partitionsWhere(func(_ *kmsg.MetadataResponseTopic, p *kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }, func(topic string, ids []int32) finding {
-		return finding{severity: "critical", evidence: "nobody leads " + some(ids), fix: "start the brokers that hold them (`kctl partition list " + topic + "`); if they are lost, `kctl partition elect --unclean " + topic + "`"}
-	})
-}
-
-func checkMinISR(x *examination) []finding {
-	return x.partitionsWhere(func(t *kmsg.MetadataResponseTopic, p *kmsg.MetadataResponseTopicPartition) bool {
-		return p.Leader >= 0 && len(p.ISR) < x.minISR(*t.Topic)
-	}, func(topic string, ids []int32) finding {
-		return finding{severity: "critical", evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", x.minISR(topic), some(ids)), fix: "bring brokers back; `kctl partition list " + topic + "` shows who is missing"}
-	})
-}
-
-func (x *examination) own(t *kmsg.MetadataResponseTopic) bool { return !t.IsInternal }
-
-func checkSingleReplica(x *examination) []finding {
-	if len(x.brokers) < 2 {
-		return nil
-	}
-	return x.partitionsWhere(func(t *kmsg.MetadataResponseTopic, p *kmsg.MetadataResponseTopicPartition) bool {
-		return len(p.Replicas) == 1
-	}, func(topic string, _ []int32) finding {
-		return finding{severity: "warning", evidence: fmt.Sprintf("one replica on %d brokers", len(x.brokers)), fix: fmt.Sprintf("kctl partition reassign %s -r %d --yes", topic, min(3, len(x.brokers)))}
-	})
-}
-
-func checkTooFewBrokers(x *examination) []finding {
-	return x.partitionsWhere(func(_ *kmsg.MetadataResponseTopic, p *kmsg.MetadataResponseTopicPartition) bool {
-		return len(p.Replicas) > len(x.brokers)
-	}, func(topic string, _ []int32) finding {
-		return finding{severity: "warning", evidence: fmt.Sprintf("more replicas than the %d brokers that live", len(x.brokers)), fix: fmt.Sprintf("start the others, or kctl partition reassign %s -r %d --yes", topic, len(x.brokers))}
-	})
-}
-
-func checkNoSlack(x *examination) []finding {
-	return x.partitionsWhere(func(t *kmsg.MetadataResponseTopic, p *kmsg.MetadataResponseTopicPartition) bool {
-		return len(p.Replicas) > 1 && x.minISR(*t.Topic) >= len(p.Replicas)
-	}, func(topic string, _ []int32) finding {
-		return finding{severity: "warning", evidence: fmt.Sprintf("min.insync.replicas=%d is the number of replicas: one broker away stops acks=all", x.minISR(topic)), fix: fmt.Sprintf("kctl config set topic %s min.insync.replicas=%d", topic, max(1, x.minISR(topic)-1))}
-	})
-}
-
-func checkUnclean(x *examination) []finding {
-	return x.partitionsWhere(func(t *kmsg.MetadataResponseTopic, p *kmsg.MetadataResponseTopicPartition) bool {
-		return x.own(t) && x.configs[*t.Topic]["unclean.leader.election.enable"] == "true"
-	}, func(topic string, _ []int32) finding {
-		return finding{severity: "warning", evidence: "unclean.leader.election.enable=true: a replica that lacks acknowledged records may lead", fix: "kctl config set topic " + topic + " unclean.leader.election.enable=false"}
-	})
 }

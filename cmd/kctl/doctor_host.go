@@ -15,7 +15,7 @@ import (
 // leastDescriptors and leastMaps are what a broker with thousands of partitions needs.
 const (
 	leastDescriptors = 100_000
-	leastMaps        = 262_144
+	leastMaps        = 32_768 // logs hold at most 10,000 mappings; Linux allows 65,530 by default
 )
 
 func checkDescriptors(*examination) []finding {
@@ -50,7 +50,7 @@ func judgeMaps(n int64) []finding {
 	if n >= leastMaps {
 		return nil
 	}
-	return []finding{{severity: "info", subject: "this host", evidence: fmt.Sprintf("vm.max_map_count is %d; every closed segment's indexes are two mappings", n), fix: fmt.Sprintf("sysctl -w vm.max_map_count=%d", leastMaps)}}
+	return []finding{{severity: "info", subject: "this host", evidence: fmt.Sprintf("vm.max_map_count is %d; the indexes of logs alone take up to 10,000 mappings", n), fix: fmt.Sprintf("sysctl -w vm.max_map_count=%d", leastMaps)}}
 }
 
 func checkSwap(*examination) []finding {

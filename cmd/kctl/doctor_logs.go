@@ -1,9 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -14,8 +18,8 @@ func (x *examination) logs() []private.Logs {
 		return x.troubles
 	}
 	x.asked = true
-	for _, b := range x.brokers {
-		if a, err := private.DescribeLogs.Call(x.ctx, x.l.cl.Broker(int(b.NodeID)), private.Empty{}); err == nil {
+	for _, id := range x.responsive() {
+		if a, err := private.DescribeLogs.Call(x.ctx, x.l.cl.Broker(int(id)), private.Empty{}); err == nil {
 			x.troubles = append(x.troubles, a)
 		}
 	}
@@ -63,18 +67,38 @@ func checkDiffers(x *examination) []finding {
 	})
 }
 
+func checkAhead(x *examination) []finding {
+	return x.troubled(private.LogAhead, func(l private.Log) finding {
+		return finding{
+			severity: "critical", evidence: fmt.Sprintf("offsets %d to %d: %s", l.From, l.To, l.Reason),
+			fix: fmt.Sprintf("keep this replica's files. If the leader (`kctl partition list %s`) does not hand over by itself, stop that broker at once", l.Topic),
+		}
+	})
+}
+
+// trimAdvice says how to get rid of a topic's old records. DeleteRecords is refused on internal and compacted topics.
+func (x *examination) trimAdvice(topic string) string {
+	switch {
+	case slices.ContainsFunc(x.topics, func(t kmsg.MetadataResponseTopic) bool { return t.IsInternal && orEmpty(t.Topic) == topic }):
+		return "only compaction deletes records of an internal topic"
+	case x.configs[topic]["cleanup.policy"] == "compact":
+		return "to delete what is there, write tombstones or set cleanup.policy=compact,delete"
+	}
+	return "`kctl topic trim` deletes what is there"
+}
+
 func checkHeld(x *examination) (out []finding) {
 	out = x.troubled(private.LogHeld, func(l private.Log) finding {
 		f := finding{severity: "warning", evidence: fmt.Sprintf("%s from offset %d on stay: %s", formatSize(l.Bytes), l.From, l.Reason)}
 		if l.UntilMs > 0 {
 			f.evidence += ", until " + time.UnixMilli(l.UntilMs).UTC().Format(time.RFC3339)
 		}
-		switch {
-		case strings.Contains(l.Reason, "timestamps"):
-			f.fix = fmt.Sprintf("kctl config set topic %s message.timestamp.after.max.ms=3600000, or message.timestamp.type=LogAppendTime; `kctl topic trim` deletes what is there", l.Topic)
-		case strings.Contains(l.Reason, "transaction"):
+		switch cause := cmp.Or(l.HeldBy, l.Reason); { // brokers of level 1 send only the text
+		case strings.Contains(cause, "timestamps"):
+			f.fix = fmt.Sprintf("kctl config set topic %s message.timestamp.after.max.ms=3600000, or message.timestamp.type=LogAppendTime; %s", l.Topic, x.trimAdvice(l.Topic))
+		case strings.Contains(cause, "transaction"):
 			f.fix = "kctl txn hanging; then kctl txn abort"
-		case strings.Contains(l.Reason, "replicas"):
+		case strings.Contains(cause, "replicas"):
 			f.fix = fmt.Sprintf("kctl partition list %s shows who is behind", l.Topic)
 		default:
 			f.fix = "the broker's log says more"

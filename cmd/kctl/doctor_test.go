@@ -159,8 +159,8 @@ func TestDoctorJudgesTheHost(t *testing.T) {
 	}{
 		{"descriptors", judgeDescriptors(1024), []string{"warning this host"}},
 		{"many descriptors", judgeDescriptors(leastDescriptors), nil},
-		{"maps", judgeMaps(65_530), []string{"info this host"}},
-		{"many maps", judgeMaps(leastMaps), nil},
+		{"maps", judgeMaps(8192), []string{"info this host"}},
+		{"the default of Linux", judgeMaps(65_530), nil},
 		{"swap", judgeSwap(none+"/swapfile file 1 0 -2\n", 60), []string{"info this host"}},
 		{"swap that is not used", judgeSwap(none+"/swapfile file 1 0 -2\n", 1), nil},
 		{"no swap", judgeSwap(none, 60), nil},
@@ -209,7 +209,10 @@ func TestEveryFindingIsTriggered(t *testing.T) {
 		"too-few-brokers": "TestDoctorFindsWhatIsWrongWithPartitions", "no-slack": "TestDoctorFindsWhatIsWrongWithPartitions",
 		"unclean-elections": "TestDoctorFindsWhatIsWrongWithPartitions", "descriptor-limit": "TestDoctorJudgesTheHost",
 		"map-count": "TestDoctorJudgesTheHost", "swap": "TestDoctorJudgesTheHost", "file-system": "TestDoctorJudgesFileSystems",
-		"slow-sync": "TestDoctorJudgesTheHost",
+		"slow-sync": "TestDoctorJudgesTheHost", "under-replicated": "TestDoctorNamesTheDeadBroker",
+	}
+	for _, c := range brokerFaults {
+		triggered[c.id] = "TestDoctorReportsFaultsOfBrokers"
 	}
 	for _, c := range checks() {
 		if triggered[c.id] == "" {
