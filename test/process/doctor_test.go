@@ -1,0 +1,102 @@
+package process
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func healthyThree(t *testing.T) *proc.Cluster {
+	t.Helper()
+	c := proc.NewCluster(t, 3)
+	c.Start()
+	c.AwaitHealth()
+	return c
+}
+
+// The broker is suspended, so that its ports still accept connections.
+func TestDoctorNamesTheDeadBroker(t *testing.T) {
+	c := healthyThree(t)
+	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
+	c.MustKctl("topic", "create", "single", "-p", "3", "-r", "1")
+	c.Broker(2).Signal(syscall.SIGSTOP)
+	health := awaitKctl(t, c, "1 leaderless partitions wait for broker 2", "cluster", "health")
+	demandText(t, health, "kctl partition elect --all --unclean")
+
+	t.Setenv("COLUMNS", "80")
+	doctor, _, code := c.Kctl("doctor")
+	demandText(t, strings.Join(strings.Fields(doctor), " "), "critical broker-down broker 2", "dead for at least", "FIX start it",
+		"under-replicated broker 2 3 of its replicas", "the election waits for broker 2")
+	if code != 10 || strings.Contains(doctor, "too-few-brokers") {
+		t.Errorf("status %d:\n%s", code, doctor)
+	}
+	health, _, _ = c.Kctl("cluster", "health")
+	all := doctor + health + awaitKctl(t, c, "brokers 2/3 alive", "cluster", "status")
+	for line := range strings.SplitSeq(all, "\n") {
+		if len(line) > 80 {
+			t.Errorf("wider than the terminal: %s", line)
+		}
+	}
+}
+
+func TestBrokerOutlivesAStrangerAtItsJoinAddress(t *testing.T) {
+	c, stranger := proc.NewCluster(t, 1), proc.New(t, proc.Options{Together: true, Flags: []string{"--bootstrap"}})
+	stranger.Start() // it must have a cluster of its own before the two meet
+	stranger.Stop()
+	b := c.Broker(1)
+	b.SetFlags("--bootstrap", "--join", stranger.Gossip)
+	b.Start()
+	stranger.Start()
+	b.Await("report the stranger", func() bool {
+		out, _, _ := c.Kctl("doctor", "--only", "foreign-cluster")
+		return strings.Contains(out, stranger.Gossip)
+	})
+	c.MustKctl("topic", "create", "t")
+	b.Stop()
+}
+
+func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
+	c := healthyThree(t)
+	refuse := func(id int, cause string) {
+		t.Helper()
+		for _, flag := range []string{"--dry-run", "--yes"} {
+			_, said, code := c.Kctl("cluster", "decommission", strconv.Itoa(id), flag)
+			if code == 0 || !strings.Contains(strings.Join(strings.Fields(said), " "), cause) {
+				t.Errorf("%s: status %d, %s", flag, code, said)
+			}
+		}
+		if out := c.MustKctl("cluster", "status"); strings.Contains(out, "draining") {
+			t.Fatalf("after the refusal:\n%s", out)
+		}
+	}
+	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
+	refuse(3, "there is no other broker for the one on 3")
+	c.MustKctl("topic", "delete", "t", "--yes")
+
+	c.MustKctl("topic", "create", "u", "-p", "3", "-r", "1")
+	id := controller(t, c)
+	demandText(t, c.MustKctl("cluster", "decommission", strconv.Itoa(id), "--yes"), fmt.Sprintf("broker %d is out of the cluster", id))
+	adm := kadm.NewClient(client(t, c.Broker(id%3+1).Addr))
+	eventually(t, "clients see two brokers", func() bool {
+		brokers, err := adm.ListBrokers(within(t))
+		return err == nil && len(brokers) == 2
+	})
+
+	eventually(t, "one voter is left", func() bool { return voters(t, c) == 1 })
+	refuse(controller(t, c), "the only voter")
+}
+
+func TestDoctorSeesAFullDirectory(t *testing.T) {
+	c := proc.NewCluster(t, 1)
+	c.Broker(1).SetFlags("--bootstrap")
+	c.Start()
+	c.MustKctl("config", "set", "broker", "1", "karst.disk.reserve=1000000000000000000")
+	demandText(t, awaitKctl(t, c, "critical", "doctor", "--only", "dir-full"), c.Broker(1).Data)
+	demandText(t, c.MustKctl("cluster", "status"), " is full: ")
+}

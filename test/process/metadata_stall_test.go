@@ -1,0 +1,39 @@
+//go:build ostest
+
+package process
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A follower's metadata log hangs. The broker reports it and recovers; it exits only at karst.metadata.stall.ms.
+func TestOSStalledMetadataLog(t *testing.T) {
+	c := healthyThree(t)
+	lead := controller(t, c)
+	id := lead%3 + 1
+	b := c.Broker(id)
+	hang := func(topic string) *strace {
+		s := attach(t, b, "-P", filepath.Join(b.Data, "raft", "raft.db"), "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=120000000")
+		req := kmsg.NewPtrCreateTopicsRequest()
+		req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}}
+		dial(t, c.Broker(lead).Addr).ask(req)
+		return s
+	}
+	s := hang("a")
+	out := awaitKctl(t, c, "metadata-stalled", "doctor", "--only", "metadata-stalled,metadata-lag")
+	demandText(t, out, "metadata-lag", fmt.Sprint("broker ", id))
+	b.Await("outlast a second overdue write", func() bool { return b.Metric("karst_quorum_store_failures_total") >= 2 })
+	s.detach()
+	awaitKctl(t, c, "nothing to do", "doctor", "--only", "metadata-stalled,metadata-lag,broker-down")
+
+	c.MustKctl("config", "set", "broker", "default", "karst.metadata.stall.ms=10000")
+	defer hang("b").cmd.Process.Kill() // strace cannot detach from a process that exits in a delayed call
+	eventually(t, "the broker gives up", func() bool {
+		return strings.Contains(b.Log(), "did not end within 10s (the limit is karst.metadata.stall.ms)")
+	})
+}

@@ -1,0 +1,188 @@
+package process
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// levelTwoSettings are the cluster-wide settings that need level 2.
+var levelTwoSettings = []string{
+	"karst.metadata.stall.ms", "leader.replication.throttled.rate", "follower.replication.throttled.rate",
+	"replica.alter.log.dirs.io.max.bytes.per.second",
+}
+
+// awaitKctl runs a command until its output contains the text, whatever its exit status, and returns that output.
+func awaitKctl(t *testing.T, c *proc.Cluster, text string, args ...string) (out string) {
+	t.Helper()
+	defer func() {
+		if t.Failed() {
+			t.Logf("kctl last said:\n%s", out)
+		}
+	}()
+	eventually(t, fmt.Sprintf("kctl %v says %q", args, text), func() bool {
+		stdout, stderr, _ := c.Kctl(args...)
+		out = stdout + strings.Join(strings.Fields(stderr), " ") // errors are wrapped
+		return strings.Contains(out, text)
+	})
+	return out
+}
+
+func TestRollingUpgradeAndDowngrade(t *testing.T) {
+	old, current := proc.Released(t), proc.Binary(t)
+	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: old} })
+	c.Start()
+	c.AwaitHealth()
+	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
+	d := drive(t, c, "t", 3, 300)
+	restart := func(id int, binary string) {
+		t.Helper()
+		b := c.Broker(id)
+		if b.Running() {
+			b.Stop()
+		}
+		b.SetBinary(binary)
+		b.Start()
+		c.AwaitHealth()
+		d.progress(t, 50)
+	}
+	status := func(line string) {
+		t.Helper()
+		awaitKctl(t, c, "\n"+line+"\n", "cluster", "status")
+	}
+	refused := func(cause string) {
+		t.Helper()
+		for _, name := range levelTwoSettings {
+			eventually(t, name+" is refused with: "+cause, func() bool {
+				return strings.Contains(setDefault(t, c.Broker(1).Addr, name, "120000000"), cause)
+			})
+			if _, said, code := c.Kctl("config", "set", "broker", "default", name+"=120000000"); code == 0 || !strings.Contains(said, "level") {
+				t.Fatalf("kctl sets %s: status %d, %s", name, code, said)
+			}
+		}
+	}
+	d.progress(t, 50)
+	status("cluster level 1")
+
+	restart(1, current)
+	status("cluster level 1; level 2 is held back by broker 2 (older release), broker 3 (older release)")
+	refused("needs cluster level 2, and the cluster is at level 1: start broker 2 and broker 3 with")
+	restart(2, current)
+	c.Broker(3).Stop()
+	status("cluster level 1; level 2 is held back by broker 3 (dead)")
+	refused("start broker 3 with")
+	restart(3, current)
+	status("cluster level 2")
+	for _, name := range levelTwoSettings {
+		c.MustKctl("config", "set", "broker", "default", name+"=120000000")
+		demandText(t, c.MustKctl("config", "get", "broker", "2", name, "-o", "json"), "120000000")
+	}
+
+	joiner := proc.New(t, proc.Options{Together: true, Binary: old, Flags: []string{"--join", c.Seeds()}})
+	joiner.Launch()
+	joiner.Await("learn why it is refused", func() bool {
+		_, why := joiner.Ready()
+		return strings.Contains(why, "the cluster is at level 2 and the joining broker supports only level 1")
+	})
+	joiner.Kill()
+
+	// A member may go back only when no feature of level 2 is in use.
+	back := c.Broker(3)
+	back.Stop()
+	back.SetBinary(old)
+	back.Launch()
+	back.Await("be refused", func() bool {
+		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "uses the cluster-wide setting karst.metadata.stall.ms")
+	})
+	if back.Served() {
+		t.Fatal("the released broker serves in a cluster that depends on level 2")
+	}
+	back.Kill()
+	c.MustKctl(append([]string{"config", "unset", "broker", "default"}, levelTwoSettings...)...)
+	restart(3, old)
+	status("cluster level 1; level 2 is held back by broker 3 (older release)")
+	restart(2, old)
+	restart(1, old)
+	status("cluster level 1")
+	d.demandNoErrors(t)
+	d.stop(t, c.Bootstrap()[0], 3)
+}
+
+// setDefault asks one broker to set a cluster default that it must refuse, and returns the reason.
+func setDefault(t *testing.T, addr, name, value string) string {
+	t.Helper()
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeBroker, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
+	}}
+	conn := dial(t, addr)
+	defer conn.Close()
+	r := conn.ask(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
+	if r.ErrorCode == 0 {
+		t.Fatalf("%s was accepted", name)
+	}
+	return *r.ErrorMessage
+}
+
+// Each binary opens what the other has written, after a clean stop and after a kill, and adds to it.
+func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
+	const each = 300
+	old, current := proc.Released(t), proc.Binary(t)
+	b := proc.New(t, proc.Options{Settings: []string{"offsets.topic.num.partitions=2"}})
+	for i, binary := range []string{old, current, old, current, old, current} {
+		b.SetBinary(binary)
+		b.Start()
+		written := uint64(i * each)
+		cl := client(t, b.Addr)
+		if i == 0 {
+			create(t, cl, "t", 1, "segment.bytes=1048576")
+			create(t, cl, "txn", 1)
+		} else if at := committed(t, b.Addr, "g"); at != int64(written) {
+			t.Errorf("start %d: the group is at %d, want %d", i, at, written)
+		}
+		produce(t, cl, "t", written, written+each, 2000)
+		demandNumbers(t, read(t, b.Addr, "t"), written+each)
+		eventually(t, "the offset is committed", func() bool { return commitOnce(within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil })
+		cl.Close()
+		abortOneCommitOne(t, b.Addr, uint64(i))
+		if i < 2 {
+			b.Stop()
+		} else {
+			b.Kill()
+		}
+	}
+	if log := b.Log(); strings.Contains(log, "ERROR") || strings.Contains(log, "karst.cluster.level") {
+		t.Error("a broker logged an error, or stumbled over the level")
+	}
+}
+
+// abortOneCommitOne writes the number n in both kinds of transaction, and checks that 0 to n are each committed once.
+func abortOneCommitOne(t *testing.T, addr string, n uint64) {
+	t.Helper()
+	cl := client(t, addr, kgo.TransactionalID("x"), kgo.ConsumeTopics("txn"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	defer cl.Close()
+	for _, end := range []kgo.TransactionEndTry{kgo.TryAbort, kgo.TryCommit} {
+		if err := cl.BeginTransaction(); err != nil {
+			t.Fatal(err)
+		}
+		produce(t, cl, "txn", n, n+1, 20)
+		if err := cl.EndTransaction(within(t), end); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for want := uint64(0); want <= n; want++ {
+		fetches := cl.PollRecords(within(t), 1)
+		if err := fetches.Err(); err != nil {
+			t.Fatal(err)
+		}
+		if got := number(t, fetches.Records()[0].Value); got != want {
+			t.Fatalf("committed record %d is %d", want, got)
+		}
+	}
+}
