@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -48,12 +49,19 @@ func (n *Node) openMembership() error {
 	return err
 }
 
-// proof is what the recovered logs prove. A killed process leaves the page cache, a machine that lost power does not, and
-// any doubt about one log costs the broker its places in all: its replicas catch up and rejoin.
 func (n *Node) proof() metadata.Proof {
-	switch s := n.dirs.Start(); {
-	case len(s.Doubts) > 0:
+	s := n.dirs.Start()
+	if len(s.Doubts) > 0 {
 		n.log.Warn("logs may be incomplete; replicas rejoin their in-sync sets after catching up", "cause", s.Doubts[0])
+	}
+	return proofOf(s)
+}
+
+// proofOf is what the recovered logs prove. A killed process leaves the page cache, a machine that lost power does not, and
+// any doubt about one log costs the broker its places in all: its replicas catch up and rejoin.
+func proofOf(s storage.Start) metadata.Proof {
+	switch {
+	case len(s.Doubts) > 0 && !mutant.On(27):
 		return metadata.ProofNone
 	case s.Clean || s.SameBoot:
 		return metadata.ProofFull

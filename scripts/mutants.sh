@@ -6,11 +6,13 @@ cd "$(dirname "$0")/.."
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 caught=0 survived=0
+declare -A passes # tests that have passed without a mutant
 check() { # check MUTANT PACKAGE TESTS
   local binary=$dir/${2//\//_}.test
   touch "$dir/began"
   [ -x "$binary" ] || go test -c -tags mutant -o "$binary" "$2" || { survived=$((survived + 1)); return; }
-  if ! (cd "$2" && "$binary" -test.run "$3" >"$dir/out" 2>&1); then
+  [ -n "${passes["$2 $3"]:-}" ] || ! (cd "$2" && "$binary" -test.run "$3" >"$dir/out" 2>&1) || passes["$2 $3"]=yes
+  if [ -z "${passes["$2 $3"]:-}" ]; then
     echo "$1: the tests fail without the mutant"; tail -n 20 "$dir/out"; survived=$((survived + 1))
   elif (cd "$2" && KARST_MUTANT=$1 "$binary" -test.failfast -test.run "$3" >"$dir/out" 2>&1); then
     echo "$1 survived $2 $3"; survived=$((survived + 1))
@@ -43,5 +45,21 @@ check M10 ./group 'Test'
 check M10 ./group/coordinator 'TestCommitOfAnOldGenerationIsRefused'
 check M15 ./storage 'TestTombstonesStay|TestCleanKeepsTheLast|TestCompactionShows'
 check M16 ./protocol 'TestParkedRequestKeepsItsBytes'
+check M20 ./cluster/partition 'TestFollowerDecides'
+check M21 ./cluster/partition 'TestLeader'
+check M22 ./internal/sim 'TestDamagedReplica'
+check M23 ./cluster/partition 'TestLeader'
+check M24 ./internal/sim 'TestDeafLeaders'
+check M25 ./internal/sim 'TestDeafLeaders'
+check M26 ./cluster/partition 'TestUnverifiedLeaderDropsItsOwnAppendsOnce'
+check M27 ./node 'TestAnyDoubtVoidsTheProof'
+check M28 ./cluster/partition 'TestLeader'
+check M35 ./internal/sim 'TestFailedSyncs'
+check M50 ./broker 'TestClientsCannotDestroyCommittedOffsets'
+check M51 ./broker 'TestUnconfirmedCoordinatorRefusesGroupCalls'
+check M52 ./broker 'TestLaterCommitWinsOverAnEarlierTransaction'
+check M53 ./txn/coordinator 'TestStaleCoordinatorDoesNotDescribeFromMemory'
+check M54 ./group/coordinator 'TestClockJumpExpiresNoOffsets'
+check M55 ./broker 'TestClientsCannotDestroyCommittedOffsets'
 echo "$caught passed, $survived failed"
 [ "$survived" -eq 0 ]

@@ -273,7 +273,7 @@ func (w *World) afterLoss(n *node, wiped bool) {
 			continue
 		}
 		m, t := &topic.Partitions[p.index], w.truthOf(p)
-		if !wiped && isFsync(im, p.name) {
+		if !wiped && isFsync(im, p.name) && (t.victim == nil || !n.kept.doubts) {
 			continue // what counts was on disk
 		}
 		t.damaged[n] = true

@@ -44,7 +44,12 @@ func (w *World) damage() {
 }
 
 // victim picks the replica to damage, mostly the leader; nil if the partition could not afford the loss of one.
+// One broker is damaged at a time: doubts about any log cost a broker its place in all partitions.
 func (w *World) victim(p part) *replica {
+	if slices.ContainsFunc(w.parts, func(q part) bool { return w.exists(q) && w.truthOf(q).victim != nil }) ||
+		slices.ContainsFunc(w.nodes, func(n *node) bool { return n.kept.doubts }) {
+		return nil
+	}
 	topic, ok := w.newest().TopicByID(p.topic)
 	t := w.truthOf(p)
 	if !ok || len(t.damaged) > 0 || min(t.bar, minInsync(w.newest(), p.name)) < 2 {

@@ -141,7 +141,11 @@ func TestDeletedRecords(t *testing.T) {
 
 // TestDamagedReplica: one damaged replica of three and kill -9 of all lose nothing, in whichever order brokers return.
 func TestDamagedReplica(t *testing.T) {
-	biased(t, max(60, *seeds), func(o Options) Options { return o.Only(Damage) })
+	biased(t, max(60, *seeds), func(o Options) Options {
+		o = o.Only(Damage)
+		o.Brokers = 3 + 2*int(o.Seed%2) // of five, a quorum fences the sound replicas before they return
+		return o
+	})
 }
 
 // TestFailedSyncs: what a failed sync left in the page cache is not acknowledged after a restart.
