@@ -11,6 +11,7 @@ package karsttest
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,12 +46,20 @@ type topic struct {
 // Option changes how a broker is set up.
 type Option func(*options)
 
-// Topic creates a topic before Start returns. configs are pairs of name and value.
+// Topic creates a topic before Start returns. configs are pairs of name and value, or single strings "name=value".
 func Topic(name string, partitions int32, configs ...string) Option {
 	return func(o *options) {
 		t := topic{name, partitions, map[string]*string{}}
-		for i := 0; i+1 < len(configs); i += 2 {
-			t.configs[configs[i]] = &configs[i+1]
+		for i := 0; i < len(configs); i++ {
+			switch key, value, joined := strings.Cut(configs[i], "="); {
+			case joined:
+				t.configs[key] = &value
+			case i+1 < len(configs):
+				i++
+				t.configs[key] = &configs[i]
+			default:
+				t.configs[key] = nil // the broker refuses a name without a value, which fails the test
+			}
 		}
 		o.topics = append(o.topics, t)
 	}
@@ -66,7 +75,8 @@ func OnDisk(dir string) Option {
 	return func(o *options) { o.config.DataDir, o.config.InMemory = dir, false }
 }
 
-// Clock makes the broker's wall clock (record timestamps, retention) that of now.
+// Clock makes the broker's wall clock (record timestamps, retention) that of now. Retention and the expiry of offsets
+// ignore a step of more than an hour, as they do for a real clock.
 func Clock(now func() time.Time) Option {
 	return func(o *options) { o.config.Clock = now }
 }

@@ -557,3 +557,10 @@ func closesIdle(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 		t.Error("an idle connection stays open", err)
 	}
 }
+
+func TestTopicTakesSettingsInBothForms(t *testing.T) {
+	c := client(t, karsttest.Start(t, karsttest.Topic("t", 1, "cleanup.policy=compact", "retention.ms", "5000")))
+	if policy, age := topicConfig(t, c, "t", "cleanup.policy"), topicConfig(t, c, "t", "retention.ms"); policy != "compact" || age != "5000" {
+		t.Errorf("policy %q, retention %q", policy, age)
+	}
+}
