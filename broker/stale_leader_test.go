@@ -3,7 +3,10 @@ package broker
 import (
 	"context"
 	"net"
+	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -117,5 +120,25 @@ func TestBrokerZeroCanBeThePreferredReplica(t *testing.T) {
 	req.Rack = "rack-0"
 	if got := flatten(c.nodes[1].serveClients().ask(req).(*kmsg.FetchResponse))[0]; got.PreferredReadReplica != 0 {
 		t.Errorf("answer %+v", got)
+	}
+}
+
+func TestCoordinatorTakesUpALogThatIsOpenedLater(t *testing.T) {
+	c := newCell(t, 0, cellOptions{})
+	disk := vfs.NewFaulty(vfs.NewMem(1))
+	c.nodes[1] = &cellNode{c: c, id: 1, fs: disk, path: "/log"}
+	c.nodes[1].start()
+	cl := c.nodes[1].serveClients()
+	var attempts atomic.Int32
+	disk.SetHook(func(op vfs.Op) *vfs.Fault {
+		if op.Kind == vfs.Mkdir && strings.Contains(op.Path, coordinator.Topic) && attempts.Add(1) <= 2 {
+			return &vfs.Fault{Err: syscall.ENOSPC}
+		}
+		return nil
+	})
+	c.topic(coordinator.Topic, nil, 1)
+	c.until("the coordinator answers", func() bool { return cl.offsetFetchCode() == codeNone })
+	if attempts.Load() <= 2 {
+		t.Error("the disk was never full")
 	}
 }
