@@ -42,6 +42,7 @@ const (
 	valueOption                      // a value; repeated, the values are kept
 	optionalOption                   // a value if the next word is none of the flags
 	listOption                       // values up to the next flag
+	refusedOption                    // Kafka's tool has it and this one cannot; doc is the reason
 )
 
 // aliases are the tools that there are.
@@ -50,7 +51,8 @@ func aliases(s *session) []alias {
 		topicsAlias(s), configsAlias(s), consumerGroupsAlias(s), consoleProducerAlias(s), consoleConsumerAlias(s),
 		getOffsetsAlias(s), deleteRecordsAlias(s), logDirsAlias(s), reassignAlias(s), leaderElectionAlias(s),
 		serverStartAlias(), serverStopAlias(), storageAlias(),
-		toolsAlias(s),
+		apiVersionsAlias(), clusterAlias(), quorumAlias(), featuresAlias(), transactionsAlias(), groupsAlias(), streamsResetAlias(),
+		dumpLogAlias(), producerPerfAlias(), consumerPerfAlias(), latencyAlias(), runClassAlias(), toolsAlias(s),
 	}
 }
 
@@ -58,7 +60,7 @@ func aliases(s *session) []alias {
 func toolsAlias(s *session) alias {
 	return alias{
 		name: "kafka-tools", usage: "list the names of Kafka's tools that kctl answers to",
-		about:    "A link to kctl with one of these names, with or without .sh, runs that tool.",
+		about:    "A link to kctl with one of these names, with or without .sh, runs that tool. Tools that Karst cannot serve, such as kafka-acls, say why and exit with 1.",
 		examples: []string{"kctl kafka-tools", "kctl kafka-tools | grep console"},
 		run: func(a *aliasCall) error {
 			for _, tool := range aliases(s) {
@@ -66,6 +68,7 @@ func toolsAlias(s *session) alias {
 					a.print("%s", tool.name)
 				}
 			}
+			a.print("%s", strings.Join(sortedKeys(unservedTools), "\n"))
 			return nil
 		},
 	}
@@ -93,7 +96,7 @@ func aliasCommands(s *session) []*cli.Command {
 		for _, o := range a.options {
 			if o.kind == switchOption {
 				c.Flags = append(c.Flags, &cli.BoolFlag{Name: o.name, Usage: o.doc})
-			} else {
+			} else if o.kind != refusedOption {
 				c.Flags = append(c.Flags, &cli.StringSliceFlag{Name: o.name, Usage: o.doc})
 			}
 		}
@@ -121,7 +124,7 @@ func (s *session) aliasOf(argv []string) *alias {
 			return &a
 		}
 	}
-	return nil
+	return unservedAlias(strings.TrimSuffix(argv[0], ".sh"))
 }
 
 // execute runs a tool. Like Kafka's, it exits with 1 whatever goes wrong, and tells of it on stdout as well.
@@ -233,6 +236,8 @@ func (a *aliasCall) parse(args []string) error {
 			return err
 		}
 		switch {
+		case o.kind == refusedOption:
+			return usage("--%s is not available: %s", o.name, o.doc)
 		case o.kind == switchOption && given:
 			return usage("--%s takes no value", o.name)
 		case o.kind == switchOption:
