@@ -75,7 +75,7 @@ func checkWritable(fd int) error {
 	if s.Flags&unix.ST_RDONLY != 0 {
 		return unix.EROFS
 	}
-	return ignoringEINTR(func() error { return unix.Fsync(fd) }) // reports an aborted journal, which sets no flag
+	return nil
 }
 
 // usesExt2Driver reports whether f may be served by ext2's own driver. That driver has ext4's magic number, but its
