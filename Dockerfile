@@ -1,21 +1,47 @@
-# Two stages: a static binary, and nothing but that binary. Build for another platform with --platform.
+# Two images: the default target holds only the static binary; `--target compat` stands in for other Kafka images.
+# See docs/deployment.md. Build for another platform with --platform.
 FROM --platform=$BUILDPLATFORM golang:1.26 AS build
-ARG TARGETOS TARGETARCH VERSION=dev COMMIT=unknown DATE=unknown
+ARG TARGETOS
+ARG TARGETARCH
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
+ARG VERSION=dev
+ARG COMMIT=unknown
+ARG DATE=unknown
 RUN CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -trimpath \
-      -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT -X main.date=$DATE" -o /out/kctl ./cmd/kctl \
- && mkdir -p /out/data
+      -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT -X main.date=$DATE" -o /out/kctl ./cmd/kctl
+# A new named volume takes its owner from the image's directory, so the data paths of other Kafka images exist too.
+WORKDIR /out/dirs
+RUN mkdir -p data bitnami/kafka/data var/lib/kafka/data kafka tmp/kraft-combined-logs tmp/kafka-logs
 
-FROM scratch
+FROM debian:12-slim AS rootfs
+RUN apt-get update && apt-get install -y --no-install-recommends busybox-static ca-certificates curl netcat-openbsd procps
+COPY --from=build /out/kctl /rootfs/kctl
+COPY packaging/compat /compat
+RUN /compat/make-rootfs /rootfs
+
+FROM scratch AS compat
+COPY --from=rootfs /rootfs /
+ENV KARST_IMAGE=compat PATH=/usr/local/bin:/usr/bin:/usr/sbin KAFKA_HOME=/opt/kafka
+USER 1001:0
+WORKDIR /home/appuser
+VOLUME /data
+EXPOSE 9092
+STOPSIGNAL SIGTERM
+HEALTHCHECK --interval=2s --start-period=30s CMD ["/kctl", "check", "health"]
+ENTRYPOINT ["/usr/bin/karst-entrypoint"]
+CMD ["serve"]
+
+FROM scratch AS plain
 COPY --from=build /out/kctl /kctl
-COPY --from=build --chown=65532:65532 /out/data /data
+COPY --from=build --chown=65532:65532 /out/dirs /
+ENV KARST_IMAGE=plain
 USER 65532:65532
 VOLUME /data
-EXPOSE 9092 9093 7946/tcp 7946/udp 9644
+EXPOSE 9092 19092 9093 7946/tcp 7946/udp 9644
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=2s --start-period=30s CMD ["/kctl", "check", "health"]
 ENTRYPOINT ["/kctl"]
-CMD ["serve", "--data", "/data", "--listen", "PLAINTEXT://0.0.0.0:9092", "--advertise", "PLAINTEXT://localhost:9092", "--http-addr", "0.0.0.0:9644"]
+CMD ["serve"]
