@@ -7,27 +7,35 @@ TOOL     = go tool -modfile=internal/tools/go.mod
 FUZZTIME ?= 5s
 
 export CGO_ENABLED ?= 0
+# Builds, tests and the Dockerfile use the same flags, so that they share the build cache.
+export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
 SEEDS ?= 3000
 
-.PHONY: all build man run cluster clustertest test check lint race fuzz sim chaos mutants crash groupload ostest bench interop generate clean
+.PHONY: all build man run cluster clustertest test check lint race fuzz sim chaos mutants crash groupload ostest bench interop packagingtest dist generate clean
 
 all: build
 
 build: bin/kctl
 
 bin/kctl: FORCE
-	@go build -trimpath -ldflags '$(LDFLAGS)' -o $@ ./cmd/kctl
+	@go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/kctl
 FORCE:
 
 run: build ## a broker on 127.0.0.1:9092, data in ./karst-data
-	@./bin/kctl serve
+	@./bin/kctl serve --log-format text
 
 cluster: build ## three brokers on loopback until Ctrl-C, data in ./karst-cluster
 	@scripts/cluster.sh
 
 man: build ## man pages into build/man
 	@./bin/kctl man --dir build/man
+
+PLATFORMS ?= linux/amd64 linux/arm64 linux/386 darwin/amd64 darwin/arm64 windows/amd64
+DIST ?= dist
+
+dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, the Helm chart, checksums
+	@VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' scripts/dist.sh
 
 test: ## everything that needs Go alone
 	go test -timeout 20m $$(go list ./... | grep -v /test/)
@@ -40,10 +48,11 @@ lint: ## vet, staticcheck, formatting, dead code
 	go vet -tags ostest ./test/process ./test/chaos
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
 	$(TOOL) staticcheck ./...
+	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet . && $$staticcheck .
 	@out=$$($(TOOL) deadcode -test -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
 
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
-ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation|TestLeadersDieWhileTheInSyncSetChanges|TestLostDisks|TestLastReplicaStanding|TestSyncedRecordsSurvivePowerCuts|TestDeletedRecords
+ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation|TestLeadersDieWhileTheInSyncSetChanges|TestLostDisks|TestLastReplicaStanding|TestSyncedRecordsSurvivePowerCuts|TestDeletedRecords|TestDamagedReplica|TestFailedSyncs|TestDeafLeaders
 
 # Tests of whole processes run a binary that is built without it.
 race: ## the tests under the race detector (needs a C compiler)
@@ -85,11 +94,15 @@ ostest: ## full disks, failing syncs, few descriptors, system calls; as root, wi
 bench: ## the benchmarks beside the code
 	go test -run '^$$' -bench . -benchmem ./...
 
-interop: build ## clients in Go, C, Python, Node and Java, and other people's test suites
+interop: build ## clients in Go, C, Python, Node and Java, other people's test suites, then packagingtest
 	@scripts/interop.sh
+	@scripts/packaging.sh
+
+packagingtest: ## the images, the chart, the packages and the README's commands; as root on Debian
+	@scripts/packaging.sh
 
 generate: ## protobuf code; needs protoc on PATH
 	go generate ./...
 
 clean:
-	rm -rf bin build
+	rm -rf bin build dist

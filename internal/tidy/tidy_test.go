@@ -41,7 +41,7 @@ func sources(t *testing.T) []source {
 		rel, _ := filepath.Rel(root, path)
 		if d.IsDir() {
 			_, nested := os.Stat(filepath.Join(path, "go.mod"))
-			if rel != "." && (nested == nil || strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata") {
+			if rel != "." && (nested == nil || strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || rel == "build") {
 				return filepath.SkipDir
 			}
 			return nil

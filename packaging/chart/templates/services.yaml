@@ -1,0 +1,53 @@
+{{- $name := include "karst.name" . -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{ include "karst.labels" . }}
+spec:
+  # A broker with a full disk is not ready, but clients must still reach it to read and to delete.
+  publishNotReadyAddresses: true
+  selector: {{ include "karst.labels" . }}
+  ports:
+    - {name: kafka, port: 9092}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-headless
+  labels: {{ include "karst.labels" . }}
+spec:
+  clusterIP: None
+  # Brokers must find each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: {{ include "karst.labels" . }}
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: cluster, port: 9093}
+    - {name: gossip, port: 7946}
+    - {name: http, port: 9644}
+{{- range $listener := .Values.extraListeners }}
+{{- with $service := $listener.service }}
+{{- range $index := until (int $.Values.replicas) }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ $index }}-{{ lower $listener.name }}
+  labels: {{ include "karst.labels" $ }}
+  annotations: {{ $service.annotations | default dict | toJson | replace "{index}" (toString $index) }}
+spec:
+  type: {{ $service.type }}
+  # A terminating broker leads partitions until it has handed them over.
+  publishNotReadyAddresses: true
+  selector:
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $index }}
+  ports:
+    - name: kafka
+      port: {{ $listener.port }}
+      {{- with $service.nodePort }}
+      nodePort: {{ toString . | replace "{index}" (toString $index) }}
+      {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,37 @@
+# shellcheck shell=bash
+# Functions that install missing programs. Source this file from the root of the tree.
+TOOLS=${TOOLS:-$PWD/build/_tools} # the go command skips directories that begin with _
+PATH=$PATH:$TOOLS/bin
+
+# need_packages PACKAGE... installs Debian packages unless all of them are installed.
+need_packages() {
+  [ "$(dpkg-query -s "$@" 2>/dev/null | grep -c '^Status: install ok installed')" != $# ] || return 0
+  [ -n "${apt_updated:-}" ] || apt-get -qq update
+  apt_updated=yes
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" >/dev/null
+}
+
+# need COMMAND PACKAGE... installs Debian packages unless the command exists.
+need() {
+  command -v "$1" >/dev/null || need_packages "${@:2}"
+}
+
+# need_go COMMAND GO_PACKAGE VERSION [CONDA_PACKAGE] installs a Go program into $TOOLS unless the command exists.
+# With micromamba it takes conda-forge's build, which saves minutes of compiling.
+need_go() {
+  command -v "$1" >/dev/null && return
+  mkdir -p "$TOOLS/bin"
+  if [ -n "${4:-}" ] && command -v micromamba >/dev/null; then
+    micromamba create -q -y -p "$TOOLS/$1" -c conda-forge "$4=$3" >/dev/null
+    ln -sf "../$1/bin/$1" "$TOOLS/bin/$1"
+  else
+    GOBIN=$TOOLS/bin go install "$2@v$3"
+  fi
+}
+
+need_release_tools() {
+  need zip zip
+  need_go helm helm.sh/helm/v4/cmd/helm 4.2.0 kubernetes-helm
+  need_go syft github.com/anchore/syft/cmd/syft 1.44.0 syft
+  need_go nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm 2.43.0
+}
