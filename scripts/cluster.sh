@@ -60,8 +60,9 @@ try, in another terminal:
   $kctl topic create t -p 6 -r 3 -b $all
   seq 1000 | $kctl produce t -b $all
   $kctl consume t -s start --exit -o value -b $all | wc -l
-  kill -9 $pid2                       # and ask again: nothing is lost, others lead
-  $kctl cluster health -b $all
+  kill -9 $pid2   # broker 2: the others take over, and nothing is lost
+  $kctl consume t -s start --exit -o value -b $all | wc -l
+  $kctl cluster status -b $all
 
 Ctrl-C stops them; the data stays in $dir.
 END
