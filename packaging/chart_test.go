@@ -1,0 +1,171 @@
+package packaging
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	apps "k8s.io/api/apps/v1"
+	core "k8s.io/api/core/v1"
+	policy "k8s.io/api/policy/v1"
+	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"sigs.k8s.io/json"
+	"sigs.k8s.io/yaml"
+)
+
+// release is what the chart renders for the release "events" in the namespace "shop".
+type release struct {
+	set      apps.StatefulSet
+	config   core.ConfigMap
+	budget   policy.PodDisruptionBudget
+	services map[string]*core.Service
+}
+
+// render decodes as the API server does: unknown, repeated and wrongly capitalised fields are errors.
+func render(t *testing.T, chart string, flags ...string) *release {
+	r := &release{services: map[string]*core.Service{}}
+	out := run(t, append([]string{"helm", "template", "events", chart, "--namespace", "shop"}, flags...)...)
+	for doc := range strings.SplitSeq(out, "\n---\n") {
+		var head meta.PartialObjectMetadata
+		check(t, yaml.Unmarshal([]byte(doc), &head))
+		if head.Kind == "Service" {
+			r.services[head.Name] = &core.Service{}
+		}
+		object, known := map[string]any{
+			"apps/v1 StatefulSet": &r.set, "v1 ConfigMap": &r.config, "policy/v1 PodDisruptionBudget": &r.budget, "v1 Service": r.services[head.Name],
+		}[head.APIVersion+" "+head.Kind]
+		text, err := yaml.YAMLToJSONStrict([]byte(doc))
+		check(t, err)
+		if strict, err := json.UnmarshalStrict(text, object); !known || err != nil || len(strict) > 0 {
+			t.Fatalf("%v %v in:\n%s", err, strict, doc)
+		}
+	}
+	return r
+}
+
+func (r *release) container() core.Container { return r.set.Spec.Template.Spec.Containers[0] }
+
+func (r *release) host(i int) string {
+	return fmt.Sprintf("%s-%d.%s.shop.svc.cluster.local", r.set.Name, i, r.set.Spec.ServiceName)
+}
+
+// pods turns the StatefulSet into services, as a kubelet would run it on the node 172.18.0.1.
+func (r *release) pods(t *testing.T) services {
+	config := filepath.Join(t.TempDir(), "config")
+	for name, text := range r.config.Data {
+		write(t, filepath.Join(config, name), text)
+	}
+	all, c, security := services{}, r.container(), r.set.Spec.Template.Spec.SecurityContext
+	for i := range int(*r.set.Spec.Replicas) {
+		name := fmt.Sprintf("%s-%d", r.set.Name, i)
+		s := service{
+			Image: c.Image, Hostname: name, Command: c.Args, Environment: variables{},
+			User: fmt.Sprintf("%d:%d", *security.RunAsUser, *security.RunAsGroup),
+		}
+		fields := map[string]string{"metadata.name": name, "status.hostIP": "172.18.0.1", "metadata.labels['apps.kubernetes.io/pod-index']": fmt.Sprint(i)}
+		for _, e := range c.Env {
+			if e.ValueFrom != nil {
+				e.Value = fields[e.ValueFrom.FieldRef.FieldPath]
+			}
+			for earlier, value := range s.Environment {
+				e.Value = strings.ReplaceAll(e.Value, "$("+earlier+")", value)
+			}
+			s.Environment[e.Name] = e.Value
+		}
+		for _, m := range c.VolumeMounts {
+			source := m.Name + "-" + name
+			if m.Name == "config" {
+				source = config
+			}
+			s.Volumes = append(s.Volumes, source+":"+m.MountPath)
+		}
+		for _, service := range r.services {
+			if port := service.Spec.Ports[0]; service.Spec.Selector[apps.StatefulSetPodNameLabel] == name {
+				s.Ports = append(s.Ports, fmt.Sprintf("%d:%d", port.NodePort, port.Port))
+			}
+		}
+		all[r.host(i)] = s
+	}
+	return all
+}
+
+func TestChartObjectsFitTogether(t *testing.T) {
+	t.Parallel()
+	run(t, "helm", "lint", "--strict", "chart")
+	r := render(t, "chart")
+	headless := r.services[r.set.Spec.ServiceName].Spec
+	if headless.ClusterIP != core.ClusterIPNone || !headless.PublishNotReadyAddresses || r.set.Spec.PodManagementPolicy != apps.ParallelPodManagement {
+		t.Error("brokers that are not ready cannot find each other")
+	}
+	for _, selector := range []labels.Set{r.set.Spec.Selector.MatchLabels, r.budget.Spec.Selector.MatchLabels, headless.Selector, r.services[r.set.Name].Spec.Selector} {
+		if len(selector) == 0 || !selector.AsSelector().Matches(labels.Set(r.set.Spec.Template.Labels)) {
+			t.Errorf("%v does not select the pods", selector)
+		}
+	}
+	if n := r.budget.Spec.MaxUnavailable.IntValue(); n != 1 {
+		t.Errorf("%d pods may be evicted at once", n)
+	}
+	other := render(t, "chart", "--values", "testdata/values.yaml")
+	if claim := other.set.Spec.VolumeClaimTemplates[0]; claim.Name != "data" || *claim.Spec.StorageClassName != "fast" || claim.Spec.Resources.Requests.Storage().String() != "1Ti" {
+		t.Errorf("claim: %v", &claim)
+	}
+	if key := "checksum/config"; other.set.Spec.Template.Annotations[key] == r.set.Spec.Template.Annotations[key] {
+		t.Error("new settings do not restart the pods")
+	}
+}
+
+func TestChartRefusesWrongValues(t *testing.T) {
+	t.Parallel()
+	for value, cause := range map[string]string{
+		`replicaCount=3`:           "'replicaCount' not allowed",
+		`config={"listeners":"x"}`: "the chart sets listeners itself",
+		`extraListeners=[{"name":"A","port":9093,"advertised":"k{index}:1"}]`: "port 9093 of A is taken",
+		`extraListeners=[{"name":"A","port":9094,"advertised":"k:1"}]`:        "all brokers would advertise k:1",
+	} {
+		_, err := try("helm", "template", "chart", "--set-json", value)
+		contains(t, fmt.Sprint(err), cause)
+	}
+}
+
+func TestChartRunsAndRestartsPodByPod(t *testing.T) {
+	t.Parallel()
+	r := render(t, "chart", "--values", "testdata/values.yaml")
+	p := newProject(t, r.pods(t)).up()
+	const outside = "172.18.0.1:30090,172.18.0.1:30091,172.18.0.1:30092"
+	p.serves(outside, fmt.Sprintf("%s:9092,%s:9092,%s:9092", r.host(0), r.host(1), r.host(2)))
+	spec := r.container()
+	for i := range 3 {
+		c := p.containers[r.host(i)]
+		settings := run(t, c.exec(append([]string{"/kctl"}, append(spec.Args, "--strict-config", "--dry-run")...)...)...)
+		contains(t, settings, "log.retention.ms=604800000", fmt.Sprint("node.id=", i))
+		run(t, c.exec(spec.Lifecycle.PreStop.Exec.Command...)...)
+		c.signalAll(syscall.SIGTERM)
+		c.succeeds()
+		p.host.produce(outside, fmt.Sprint("without-", i))
+		c.process = nil
+		p.up()
+		for _, probe := range []*core.Probe{spec.LivenessProbe, spec.ReadinessProbe} {
+			c.until(func() error {
+				_, err := try(p.host.shell(fmt.Sprintf("curl -fs --noproxy '*' %s:%s%s", c.ip, &probe.HTTPGet.Port, probe.HTTPGet.Path))...)
+				return err
+			})
+		}
+	}
+	p.host.reads(outside, "outside", "inside", "without-0", "without-1", "without-2")
+}
+
+// New pods start while the first one still runs with its old settings.
+func TestChartGrowsFromOneBroker(t *testing.T) {
+	t.Parallel()
+	one, three := render(t, "chart", "--set", "replicas=1,storage.persistent=false"), render(t, "chart")
+	pods, first := three.pods(t), one.host(0)
+	pods[first] = one.pods(t)[first]
+	p := newProject(t, pods)
+	p.start(first).waitHealthy()
+	p.client.produce(first+":9092", "alone")
+	p.up().client.sees(first+":9092", three.host(1)+":9092", three.host(2)+":9092")
+	p.client.reads(three.host(2)+":9092", "alone")
+}

@@ -1,0 +1,197 @@
+package packaging
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// withInputs runs f on a file of testdata, and on the file of that name in the directory $INPUTS, if there is one.
+func withInputs(t *testing.T, name string, f func(t *testing.T, path string)) {
+	t.Parallel()
+	t.Run("own", func(t *testing.T) { f(t, filepath.Join("testdata", name)) })
+	if dir := os.Getenv("INPUTS"); dir != "" {
+		t.Run("inputs", func(t *testing.T) { f(t, filepath.Join(dir, name)) })
+	}
+}
+
+// single starts one service named kafka.
+func single(t *testing.T, s service) (*project, *container) {
+	p := newProject(t, services{"kafka": s})
+	return p, p.start("kafka")
+}
+
+// serves checks with kcat that the brokers have these addresses on the host and on the containers' network, and that
+// each side reads what the other wrote.
+func (p *project) serves(outside, inside string) {
+	p.t.Helper()
+	for _, c := range p.containers {
+		if len(c.Ports) > 0 {
+			c.waitHealthy()
+		}
+	}
+	out, in := strings.Split(outside, ","), strings.Split(inside, ",")
+	p.host.sees(out...)
+	p.client.sees(in...)
+	p.host.produce(out[0], "outside")
+	p.client.produce(in[len(in)-1], "inside")
+	p.host.reads(out[len(out)-1], "outside", "inside")
+	p.client.reads(in[0], "outside", "inside")
+}
+
+// keepsData replaces all containers, and reads the records that serves wrote.
+func (p *project) keepsData(outside string) {
+	p.t.Helper()
+	p.down().up()
+	p.host.sees(strings.Split(outside, ",")...)
+	p.host.reads(outside, "outside", "inside")
+}
+
+func TestImagesWithoutSettings(t *testing.T) {
+	t.Parallel()
+	for image, uid := range map[string]string{plainImage: "65532", compatImage: "1001"} {
+		t.Run(uid, func(t *testing.T) {
+			p, c := single(t, service{Image: image, Ports: []string{"9092:9092", "9644:9644"}, Volumes: []string{"data:/data"}})
+			p.serves("localhost:9092", c.Hostname+":19092")
+			c.runsAs(uid)
+			p.host.sh("curl -fs localhost:9644/readyz")
+			contains(t, run(t, c.exec(append(c.config.Entrypoint, "version")...)...), "v1.2.3")
+			p.keepsData("localhost:9092")
+		})
+	}
+}
+
+func (c *container) runsAs(uid string) {
+	c.t.Helper()
+	contains(c.t, read(c.t, fmt.Sprintf("/proc/%d/status", c.programs()[0])), "Uid:"+strings.Repeat("\t"+uid, 4))
+}
+
+// The released image had its addresses and --data in its command, so they won over the variables.
+func TestVolumesOfTheReleasedImage(t *testing.T) {
+	t.Parallel()
+	released := run(t, "../scripts/released.sh")
+	for name, env := range map[string]variables{
+		"no variables": nil,
+		"variables":    {"KAFKA_LOG_DIRS": "/data/elsewhere", "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9092"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p, c := single(t, service{
+				Image: plainImage, Ports: []string{"9092:9092"}, Environment: env, Volumes: []string{"data:/data", released + ":/kctl:ro"},
+				Command: strings.Fields("serve --data /data --listen PLAINTEXT://0.0.0.0:9092 --advertise PLAINTEXT://localhost:9092 --http-addr 0.0.0.0:9644"),
+			})
+			c.waitHealthy()
+			p.host.produce("localhost:9092", "old")
+			c.Command, c.Volumes = nil, c.Volumes[:1]
+			p.down().up()
+			c.waitHealthy()
+			p.host.reads("localhost:9092", "old")
+		})
+	}
+}
+
+func TestProjectComposeFile(t *testing.T) {
+	t.Parallel()
+	const outside = "localhost:9092,localhost:9093,localhost:9094"
+	p := newProject(t, readCompose(t, "../docker-compose.yml")).up()
+	p.serves(outside, "k1:19092,k2:19092,k3:19092")
+	p.keepsData(outside)
+	run(t, p.containers["k1"].exec("/kctl", "cluster", "health", "--wait", "--timeout", patience.String())...)
+	p.containers["k2"].signalAll(syscall.SIGKILL)
+	p.host.sees("localhost:9092", "localhost:9094")
+	p.host.produce("localhost:9092", "without-k2")
+	p.client.reads("k3:19092", "outside", "inside", "without-k2")
+	run(t, p.containers["k1"].exec("/kctl", "cluster", "status")...)
+}
+
+func TestApacheCluster(t *testing.T) {
+	withInputs(t, "compose-apache-3-nodes.yml", func(t *testing.T, path string) {
+		const outside = "localhost:29092,localhost:39092,localhost:49092"
+		p := newProject(t, readCompose(t, path)).up()
+		p.serves(outside, "kafka-1:19092,kafka-2:19092,kafka-3:19092")
+		if len(p.containers["kafka-1"].Volumes) > 0 {
+			p.keepsData(outside)
+		}
+	})
+}
+
+func TestBitnami(t *testing.T) {
+	withInputs(t, "compose-bitnami.yml", func(t *testing.T, path string) {
+		p := newProject(t, readCompose(t, path)).up()
+		p.containers["setup"].succeeds()
+		contains(t, p.host.sh("kcat -L -b localhost:9094"), `"orders" with 6 partitions`)
+		p.serves("localhost:9094", "kafka:9092")
+		p.keepsData("localhost:9094")
+	})
+}
+
+// Bitnami's chart writes server.properties in an init container, with shell functions of the image.
+func TestBitnamiInitContainer(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, readCompose(t, "testdata/compose-bitnami-init.yml")).up()
+	p.serves("localhost:9094", "kafka:9092")
+	p.keepsData("localhost:9094")
+	contains(t, p.containers["init"].output(), "node.id=100", "directory.id=")
+	contains(t, run(t, "ps", "-o", "args=", fmt.Sprint(p.containers["kafka"].programs()[0])), "kafka") // its liveness probe
+}
+
+func TestConfluent(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, readCompose(t, "testdata/compose-confluent.yml")).up()
+	p.serves("localhost:9092", "broker:29092")
+	p.keepsData("localhost:9092")
+}
+
+func TestWurstmeister(t *testing.T) {
+	withInputs(t, "compose-wurstmeister.env", func(t *testing.T, path string) {
+		p, c := single(t, service{
+			Image: compatImage, Command: words{"start-kafka.sh"}, Environment: readEnvFile(t, path),
+			Ports: []string{"9094:9094"}, Volumes: []string{"data:/kafka"},
+		})
+		if strings.HasPrefix(c.Environment["HOSTNAME_COMMAND"], "docker ") { // the image has no Docker client
+			c.refuses(2, "HOSTNAME_COMMAND")
+			c.Environment["HOSTNAME_COMMAND"] = "echo " + p.host.ip
+			p.up()
+		}
+		c.waitForOutput("Kafka Server started")
+		outside := p.host.ip + ":9094"
+		p.serves(outside, c.Hostname+":9092")
+		contains(t, p.host.sh("kcat -L -b "+outside), `"orders" with 6 partitions`, `"prices" with 1 partitions`, `"clicks"`)
+		contains(t, run(t, c.exec("sh", "-c", "$KAFKA_HOME/bin/kafka-topics.sh --bootstrap-server localhost:9092 --describe --topic prices")...), "cleanup.policy=compact")
+		c.Hostname = "kafka" // a new container has a new name
+		p.keepsData(outside)
+	})
+}
+
+// refuses checks that the container ends with this status and names the cause.
+func (c *container) refuses(status int, cause ...string) {
+	c.t.Helper()
+	if got := c.wait(); got != status {
+		c.t.Errorf("status %d, want %d", got, status)
+	}
+	contains(c.t, c.output(), cause...)
+	c.process = nil
+}
+
+func TestVolumeOfAnotherUser(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, services{"kafka": {Image: compatImage, Ports: []string{"9092:9092"}, Volumes: []string{"data:/bitnami/kafka"}}})
+	run(t, "install", "-d", "-m", "700", "-o", "1000", "-g", "1000", p.volume("data"))
+	c := p.start("kafka")
+	c.refuses(1, "/bitnami/kafka", "user: root")
+	c.User = "root"
+	p.up().serves("localhost:9092", c.Hostname+":19092")
+	c.runsAs("1001")
+	c.User = ""
+	p.keepsData("localhost:9092")
+}
+
+func TestHealthChecks(t *testing.T) {
+	withInputs(t, "healthchecks.sh", func(t *testing.T, path string) {
+		_, c := single(t, service{Image: compatImage, User: "1000650000:0"}) // any uid in group 0, as on OpenShift
+		c.waitHealthy()
+		run(t, c.exec("sh", "-exc", read(t, path))...)
+	})
+}

@@ -1,0 +1,33 @@
+#!/bin/bash
+# Tests the images, the chart, the packages and the README's commands. Needs root on Debian, and installs what is missing.
+#   scripts/packaging.sh [regexp of test names]
+#   scripts/packaging.sh --prepare   only install and compile
+#   INPUTS=dir            other people's files, named as in packaging/testdata (default ../shared/inputs, if it exists)
+#   TEST_PLATFORMS=list   what `make dist` builds in the test (default: each operating system once, and 32-bit Linux)
+set -eu
+cd "$(dirname "$0")/.."
+. scripts/tools.sh
+export TEST_PLATFORMS=${TEST_PLATFORMS:-linux/$(go env GOARCH) linux/386 darwin/arm64 windows/amd64}
+
+# The last five go into the -compat image.
+need_packages buildah iproute2 kcat nftables rpm systemd busybox-static ca-certificates curl netcat-openbsd procps
+need_release_tools
+
+if [ "${1:-}" = --prepare ]; then
+  go test -C packaging -c -o /dev/null .
+  for platform in $TEST_PLATFORMS; do
+    GOOS=${platform%/*} GOARCH=${platform#*/} go build ./cmd/kctl ./karsttest ./client/...
+  done
+  exit 0
+fi
+
+INPUTS=${INPUTS:-../shared/inputs}
+if [ -d "$INPUTS" ]; then
+  INPUTS=$(cd "$INPUTS" && pwd)
+else
+  echo "no files at $INPUTS: only the project's own are run"
+  INPUTS=
+fi
+export INPUTS
+# The tests mostly wait, so more of them run at once than there may be cores.
+go test -C packaging -count=1 -timeout 30m -parallel 3 ${1:+-run "$1"} .
