@@ -2,6 +2,7 @@
 # Runs clients in Go, C, Python, Node and Java against a broker process, then other people's test suites where they are
 # at hand. Installs what it needs with the ordinary package clients: Debian's packages, PyPI, npm, Maven, Go modules.
 #   scripts/interop.sh [regexp of test names]
+#   scripts/interop.sh --prepare     only install and compile
 #   SUITES=dir     the suites (default ../shared/suites beside this tree; absent: said in one line)
 #   BUILD=dir      where the clients are kept (default interop/build)
 set -eu
@@ -9,14 +10,10 @@ cd "$(dirname "$0")/.."
 BUILD=$(mkdir -p "${BUILD:-interop/build}" && cd "${BUILD:-interop/build}" && pwd)
 SUITES=${SUITES:-../shared/suites}
 export KCTL=${KCTL:-$PWD/bin/kctl}
-[ -x "$KCTL" ] || make build
 
-need() { # need COMMAND PACKAGE...
-  command -v "$1" >/dev/null && return
-  shift
-  apt-get -qq update && apt-get install -y -qq "$@" >/dev/null
-}
+. scripts/tools.sh
 need kcat kcat
+need ip iproute2
 need gcc gcc libc6-dev
 need java openjdk-17-jre-headless
 need mvn maven
@@ -61,6 +58,13 @@ for version in 0.10.2.2 0.11.0.3 1.1.1 2.0.1; do
       touch "$OLD_KAFKA_JARS/$version/.complete"; }
 done
 
+if [ "${1:-}" = --prepare ]; then
+  CGO_ENABLED=1 go vet -C interop .
+  CGO_ENABLED=1 go test -C interop -c -o /dev/null .
+  exit 0
+fi
+
+[ -x "$KCTL" ] || make build
 (cd interop && CGO_ENABLED=1 go test -count=1 -timeout 15m ${1:+-run "$1"} ./...)
 [ -z "${1:-}" ] || exit 0
 
