@@ -75,7 +75,7 @@ func decodeSnapshot(p []byte, maxIDs int) (ps *producers, earlier, ok bool) {
 	}
 	n := int(be.Uint32(p[6:]))
 	p = p[snapshotHeader:]
-	if n > len(p)/snapshotEntrySize {
+	if n < 0 || n > len(p)/snapshotEntrySize {
 		return nil, false, false
 	}
 	ps = newProducers(maxIDs)
