@@ -398,8 +398,12 @@ func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
 	r := newRig(t, 1)
 	d, l := r.written()
 	cleanLogAt(t, l, t0)
+	r.log(d, clicks, 2)
 	r.close(d)
 	r.removeSegments(23)
+	r.must(r.disk.RemoveAll("/d/clicks-3"))
+	_, err := Repair(r.disk, "/d/clicks-3", false) // the repair of another log must leave the evidence
+	r.must(err)
 	d = r.start()
 	r.refused(d)
 	r.close(d)

@@ -241,3 +241,20 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 		}
 	}
 }
+
+func TestMovedLogKeepsItsGapMarks(t *testing.T) {
+	r := newRig(t, 1, "/e", "/d")
+	d, l := r.written()
+	_, err := l.Copy(spec{at: 90}.build())
+	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+		if !strings.HasPrefix(op.Path, "/e/") {
+			return nil
+		}
+		return vfs.Overlay(r.disk)(op)
+	})
+	r.must(err, d.moveOne(t.Context(), moveJob{orders, d.dirs[1]}))
+	r.kill()
+	if l = r.log(r.start(), orders, 1); l.End() != 91 || r.exists("/e/orders-0") {
+		t.Errorf("end %d, left behind %v", l.End(), r.names("/e"))
+	}
+}

@@ -155,10 +155,14 @@ func (dir *directory) writeMarkers(logs map[TopicPartition]cleanLog) error {
 	if err := writeAtomic(dir.fs, filepath.Join(dir.path, kafkaStopFile), []byte(kafkaStop)); err != nil {
 		return err
 	}
-	roots, err := rootsChecksum(dir.fs, dir.path)
+	return writeStopRecord(dir.fs, dir.path, &dir.start, logs)
+}
+
+func writeStopRecord(fsys vfs.FS, dir string, run *startRecord, logs map[TopicPartition]cleanLog) error {
+	roots, err := rootsChecksum(fsys, dir)
 	if err != nil {
 		return err
 	}
-	r := stopRecord{incarnation: dir.start.incarnation, boot: dir.start.boot, roots: roots, logs: logs}
-	return writeAtomic(dir.fs, filepath.Join(dir.path, stopFile), r.encode())
+	r := stopRecord{incarnation: run.incarnation, boot: run.boot, roots: roots, logs: logs}
+	return writeAtomic(fsys, filepath.Join(dir, stopFile), r.encode())
 }

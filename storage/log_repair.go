@@ -48,7 +48,9 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
 		return out, nil
 	}
 	r := repair{survey: s, fs: fsys, dir: dir, root: filepath.Join(dir, "..")}
-	for _, step := range []func() error{r.announce, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.dropCaches} {
+	for _, step := range []func() error{
+		r.announce, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.dropCaches, r.restoreStopRecord,
+	} {
 		if err := step(); err != nil {
 			return out, err
 		}
@@ -124,6 +126,15 @@ func (r *repair) resetRecoveryPoint() error {
 	}
 	points[partitionOf(r.dir)] = 0
 	return WriteCheckpoint(r.fs, path, points)
+}
+
+// restoreStopRecord writes the marker of a clean stop again for the other logs: it may be the only evidence of their damage.
+func (r *repair) restoreStopRecord() error {
+	logs := r.state.clean.logs
+	if delete(logs, partitionOf(r.dir)); len(logs) == 0 {
+		return nil
+	}
+	return writeStopRecord(r.fs, r.root, r.state.start, logs)
 }
 
 // rewrite puts a file without the damage in the place of one that has it.

@@ -15,6 +15,7 @@ import (
 // mends exactly what Verify reports.
 type survey struct {
 	completeness
+	state    *DirState
 	entries  []fs.DirEntry
 	absent   bool       // the directory is missing
 	swapping bool       // a compaction was interrupted: segments are absent until Open completes it
@@ -45,7 +46,7 @@ func newSurvey(fsys vfs.FS, dir string, state *DirState) (s *survey, err error) 
 	}
 	hints := state.hints(partitionOf(dir))
 	o := hints.fill(Options{FS: fsys, Dir: dir, TopicID: state.missing[partitionOf(dir)]})
-	s = &survey{completeness: completeness{o: &o, gaps: newGapMarks()}, absent: hints.missing, end: tail{epoch: -1}}
+	s = &survey{completeness: completeness{o: &o, gaps: newGapMarks()}, state: state, absent: hints.missing, end: tail{epoch: -1}}
 	if s.entries, err = fsys.ReadDir(dir); err != nil && !s.absent {
 		return nil, err
 	}
