@@ -110,10 +110,7 @@ func (l *link) removeBroker(ctx context.Context, q private.RemoveRequest) error 
 	if err != nil {
 		return err
 	}
-	if sn.Controller < 0 {
-		return noController()
-	}
-	b, closeIt, err := l.broker(sn, sn.AnsweredBy)
+	b, closeIt, err := l.broker(sn, sn.AnsweredBy) // during an election it waits for the next controller
 	if err != nil {
 		return err
 	}
