@@ -30,7 +30,7 @@ func checkHealthCommand(s *session) *cli.Command {
 		Usage: "ask a broker whether it takes clients",
 		Description: describe("Asks /readyz. Meant for the broker on the same machine or in the same container.",
 			"kctl check health",
-			"kctl check health --http-addr 127.0.0.1:9744 --timeout 1s"),
+			"kctl check health --http-addr 127.0.0.1:9744 --timeout 10s"),
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "http-addr", Usage: "`HOST:PORT` of the broker's --http-addr (default: KARST_HTTP_ADDR, else 127.0.0.1:9644)"},
 			&cli.DurationFlag{Name: "timeout", Value: 5 * time.Second, Usage: "how long to wait for its answer"},

@@ -12,7 +12,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"kctl": func() { os.Exit(runMain()) }})
+	testscript.Main(m, map[string]func(){
+		"kctl":       func() { os.Exit(runMain()) },
+		"kctl-typed": func() { os.Exit(runTyped()) },
+	})
 }
 
 // TestScripts runs testdata/script/*.txt, each against a broker of its own. With KCTL_TEST_BOOTSTRAP they run against that

@@ -32,7 +32,7 @@ func txnAbortCommand(s *session) *cli.Command {
 		Description: describe("With --txn-id and --fence the id gets a new epoch: its producer is refused from then on. A transaction that no coordinator "+
 			"knows is ended in its partition alone. Asks first; scripts say --yes.",
 			"kctl txn abort --txn-id pay-3 --fence",
-			"kctl txn abort --topic orders --partition 1 --start-offset 17998"),
+			"kctl txn abort --topic orders --partition 1 --start-offset 1000"),
 		Flags: flagSet([]cli.Flag{
 			&cli.StringFlag{Name: "txn-id", Usage: "abort what `ID` has open"},
 			&cli.BoolFlag{Name: "fence", Usage: "with --txn-id: I know that its producer is refused from then on"},

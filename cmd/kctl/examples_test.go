@@ -1,0 +1,236 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rogpeppe/go-internal/txtar"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// These patterns sort the examples by what they need.
+var (
+	// They bind the default ports or signal processes, so they are tested with the server.
+	runsServer = regexp.MustCompile(`^kctl (serve|kafka-server-st(art|op))\b`)
+	// A person ends them with Ctrl-C.
+	runsLong = regexp.MustCompile(`--follow|group watch|bench (produce|e2e)|console-consumer.*--group`)
+	// They remove topics, records or offsets that later examples need.
+	destroys = regexp.MustCompile(`topic (create|delete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
+	// Their documented exit status reports a finding.
+	findings = map[string]int{"--detailed-exitcode": exitChanges, "kctl doctor": exitUnhealthy}
+)
+
+// examplePrelude stands in for the programs and shells that a test machine may lack.
+const examplePrelude = `set -eo pipefail
+kctl() { kctl-typed "$@"; }
+man() { grep -c '^\.TH'; }
+Out-String() { cat; }
+Invoke-Expression() { grep -c Register-ArgumentCompleter; }
+fpath=(. .)
+`
+
+// TestExamplesOfTheHelpRun takes the examples from each command's --help and runs them in bash against three brokers. Only
+// addresses and absolute paths are replaced, by those of the test. testdata/examples.txtar has the files they name.
+func TestExamplesOfTheHelpRun(t *testing.T) {
+	e := newExamples(t)
+	for _, p := range leafPaths(testTree(), nil) {
+		_, printed, _ := strings.Cut(must(t, "", append(p.names, "--help")...), examplesHeading+"\n")
+		lines := regexp.MustCompile(`\S(.*\\\n)*.*`).FindAllString(printed, -1)
+		if _, want := splitDescription(p.leaf); len(lines) != len(want) {
+			t.Fatalf("kctl %s prints %d of %d examples", p.names, len(lines), len(want))
+		}
+		for _, line := range lines {
+			if !runsServer.MatchString(line) {
+				e.try(line)
+			}
+		}
+	}
+}
+
+// examples is a cluster and a working directory with the things that the examples name.
+type examples struct {
+	witness
+	cluster *karsttest.Cluster
+	dir     string
+	stale   bool // topics and groups must be made again
+}
+
+func newExamples(t *testing.T) *examples {
+	e := &examples{witness: witness{T: t}, dir: t.TempDir()}
+	archive, err := txtar.ParseFile("testdata/examples.txtar")
+	e.check(err)
+	e.check(txtar.Write(archive, e.dir))
+	e.check(os.CopyFS(filepath.Join(e.dir, "var/lib/kafka"), os.DirFS(kafkaLogDir(t))))
+	e.stoppedBroker("karst-data")
+	e.stoppedBroker("var/lib/karst")
+	e.startCluster()
+	return e
+}
+
+func (e *examples) stoppedBroker(dir string) {
+	dir = filepath.Join(e.dir, dir)
+	e.check(os.RemoveAll(dir))
+	b := karsttest.Start(e.T, karsttest.OnDisk(dir), karsttest.Topic("orders", 1))
+	newWitness(e.T, b.Bootstrap()[0]).fill("orders", "v", 200)
+	b.Stop()
+}
+
+func (e *examples) startCluster() {
+	if e.cluster != nil {
+		e.cluster.Stop()
+	}
+	e.cluster = karsttest.StartCluster(e.T, 3, quickGroups(karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+		karsttest.Setting("default.replication.factor", "1"), karsttest.Setting("offsets.topic.replication.factor", "2"))...)
+	e.witness, e.stale = newWitness(e.T, e.cluster.Bootstrap()[0]), true
+}
+
+func (e *examples) restore() {
+	e.says("topic delete orders payments test-1 --if-exists --yes", 0)
+	e.says("topic create orders payments test-1 --assignments 0:1,2;1:2,3", 0)
+	e.cl.Close()
+	e.witness, e.stale = newWitness(e.T, e.addr), false // the old client knows the old topic ids
+	e.fill("orders", "refund", 1000, 1000)
+	e.commit("billing", "orders", 1000, 1000)
+}
+
+// arrange creates the situation that an example is meant for, and returns a function that ends it.
+func (e *examples) arrange(line string) (undo func()) {
+	const healthy = "cluster health --wait --timeout 1m"
+	has := func(pattern string) bool { return regexp.MustCompile(pattern).MatchString(line) }
+	switch {
+	case has(`topic create orders|--create --topic orders`):
+		e.says("topic delete orders --yes", 0)
+	case has(`bench produce load --create`):
+		e.says("topic delete load --yes", 0)
+	case has(`bench produce load`):
+		e.says("topic create load --if-not-exists", 0)
+	case has(`group wait.*--lag|check lag`):
+		e.says("group reset billing --to end --yes", 0)
+	case has(`-g billing|console-consumer.*--group`):
+		e.fill("orders", "new", 1)
+	case has(`--members 3`):
+		return e.members(3)
+	case has(`pay-3|--start-offset`):
+		e.restore()
+		return e.openTransaction()
+	case has(`cluster health$|raft transfer|broker drain 2$`):
+		e.says(healthy, 0)
+	case has(`decommission 3$`):
+		e.says(healthy, 0)
+		return e.startCluster
+	case has(`cluster remove 3`):
+		e.startCluster() // with no replicas on broker 3
+		e.says(healthy, 0)
+		e.cluster.Broker(3).Stop()
+		return e.startCluster
+	case has(`--forget-promise`):
+		id := uuid.UUID{1}
+		promise := &forming.Promise{ClusterID: id, From: id, Members: []forming.Candidate{{Directory: id, Node: 1, Addr: e.addr}}}
+		e.check(forming.Save(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"), forming.Record{Directory: id, Node: 1, Promise: promise}))
+		return func() { e.stoppedBroker("var/lib/karst") }
+	case has(`storage import`):
+		e.check(os.RemoveAll(filepath.Join(e.dir, "karst-data")))
+		from := filepath.Join(e.dir, regexp.MustCompile(`/\S+`).FindString(line))
+		e.check(os.CopyFS(from, os.DirFS(kafkaLogDir(e.T))))
+		return func() { e.stoppedBroker("karst-data") }
+	case has(`profile use`):
+		return func() { e.shell("kctl profile use local", nil) } // prod names brokers that do not exist
+	}
+	return func() {}
+}
+
+func (e *examples) members(n int) (leave func()) {
+	var clients []*kgo.Client
+	for range n {
+		clients = append(clients, e.client(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.HeartbeatInterval(100*time.Millisecond)))
+	}
+	return func() {
+		for _, cl := range clients {
+			cl.Close()
+		}
+	}
+}
+
+// openTransaction begins one at offset 1000 of orders-1.
+func (e *examples) openTransaction() (end func()) {
+	cl := e.client(kgo.TransactionalID("pay-3"))
+	e.check(cl.BeginTransaction())
+	e.check(cl.ProduceSync(e.Context(), &kgo.Record{Topic: "orders", Partition: 1}).FirstErr())
+	return func() { e.says("txn abort --txn-id pay-3 --fence --yes", 0) }
+}
+
+func (e *examples) try(printed string) {
+	if e.stale {
+		e.restore()
+	}
+	line := strings.Join(strings.Fields(strings.ReplaceAll(printed, "\\\n", "")), " ")
+	defer e.arrange(line)()
+	var also []int
+	for word, status := range findings {
+		if strings.Contains(line, word) {
+			also = append(also, status)
+		}
+	}
+	if runsLong.MatchString(line) {
+		printed, also = "export CTRL_C=1\n"+printed, append(also, exitInterrupt)
+	}
+	e.shell(printed, also)
+	e.stale = destroys.MatchString(line)
+}
+
+// shell runs a script that must exit with 0 or one of the given statuses.
+func (e *examples) shell(script string, also []int) {
+	ctx, cancel := context.WithTimeout(e.Context(), 2*time.Minute)
+	defer cancel()
+	httpAddr := e.cluster.Broker(1).Broker().HTTPAddr()
+	local := strings.NewReplacer("localhost:9092", e.addr, "127.0.0.1:9744", httpAddr, " /", " ./").Replace(script)
+	cmd := exec.CommandContext(ctx, "bash", "-c", examplePrelude+local)
+	cmd.Dir, cmd.Stdin, cmd.WaitDelay = e.dir, strings.NewReader("key:value\n"), 10*time.Second
+	cmd.Env = []string{
+		"PATH=" + os.Getenv("PATH"), "HOME=" + e.dir, "KCTL_BOOTSTRAP_SERVER=" + e.addr, "KARST_HTTP_ADDR=" + httpAddr,
+		"GORACE=atexit_sleep_ms=0",
+	}
+	if out, err := cmd.CombinedOutput(); err != nil && !slices.Contains(also, cmd.ProcessState.ExitCode()) {
+		e.Errorf("%s: %v\n%s", script, err, out[max(0, len(out)-1000):])
+	}
+}
+
+// runTyped is kctl with a person at the terminal, who confirms when asked and, with $CTRL_C, interrupts at the first output.
+func runTyped() int {
+	ctx, interrupt := context.WithCancel(context.Background())
+	defer interrupt()
+	s := newSession()
+	question := regexp.MustCompile(`Type (.*) to go on`)
+	watch := func(f *os.File) io.Writer {
+		return writerFunc(func(b []byte) (int, error) {
+			if m := question.FindSubmatch(b); m != nil {
+				s.in = strings.NewReader(string(m[1]) + "\n")
+			}
+			if os.Getenv("CTRL_C") != "" {
+				interrupt()
+			}
+			return f.Write(b)
+		})
+	}
+	s.inTTY, s.errTTY, s.out, s.errw = true, true, bufio.NewWriter(watch(os.Stdout)), watch(os.Stderr)
+	os.Setenv("NO_COLOR", "1")
+	return s.exit(run(ctx, s, os.Args[1:]))
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
