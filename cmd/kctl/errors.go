@@ -174,7 +174,7 @@ var codes = map[int16]code{
 	30:  {exitDenied, "this user has no right to the group"},
 	31:  {exitDenied, "this user has no right to the cluster resource"},
 	33:  {exitDenied, "the broker does not offer this sasl.mechanism"},
-	34:  {exitDenied, "this broker wants authentication: -X security.protocol=... -X sasl.mechanism=..."},
+	34:  {exitDenied, "only one side uses SASL; set security.protocol to that of the broker's listener"},
 	35:  {exitFailed, "the broker is too old or too new for this request"},
 	36:  {exitConflict, "choose another name, or add --if-not-exists"},
 	37:  {exitUsage, "partitions can only be added: give a number larger than now"},

@@ -205,7 +205,7 @@ func offsetOfRow(columns []string, row textfile.Row) (savedOffset, error) {
 
 // wholeNumber refuses separators and exponents: 1.200 is ambiguous, and 1.2E+11 has lost digits.
 func wholeNumber[T int32 | int64](cell string) (T, error) {
-	n, err := strconv.ParseInt(strings.TrimSpace(cell), 10, 64)
+	n, err := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(cell), ".0"), 10, 64)
 	if errors.Is(err, strconv.ErrRange) || int64(T(n)) != n {
 		return 0, fmt.Errorf("%.40s is too large", cell)
 	}

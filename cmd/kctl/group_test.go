@@ -73,8 +73,8 @@ func TestOffsetChangesReportWhatHappened(t *testing.T) {
 }
 
 var savedOffsets = map[string]string{
-	"t,0,5\nt,1,7":           "",
-	"t;0 ;5;\r\n \r\nt;1;7;": "",
+	"t,0,5\nt,1,7":             "",
+	"t;0 ;5.0;\r\n \r\nt;1;7;": "",
 	"Offsets of May\n\nOffset\tLag\tTOPIC\tPartition\n5\t1\tt\t0\n7\t1\tt\t1":         "",
 	"topic,partition,offset\nt,0,5\ntopic,partition,offset\nt,1,7\nTotal,,12":         "",
 	`[{"Topic":"t","partition":0,"offset":5},{"topic":"t","partition":1,"offset":7}]`: "",

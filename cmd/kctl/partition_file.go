@@ -80,7 +80,7 @@ func (l *link) checkPlan(ctx context.Context, plan reassignment) ([]partitionRow
 		if !ok {
 			mistakes = append(mistakes, missingPartition(tp))
 		}
-		for _, b := range without(plan.replicas[tp], brokers) {
+		for _, b := range slices.Compact(without(plan.replicas[tp], brokers)) {
 			mistakes = append(mistakes, usage("%s: Unknown broker id %d", tp, b))
 		}
 		rows = append(rows, r)

@@ -42,7 +42,7 @@ func newSource(form string, r io.Reader, warn textfile.Warn) (source, error) {
 	case "raw":
 		return rawSource(br), nil
 	case "jsonl":
-		return jsonSource(textfile.NewReader(br)), nil
+		return jsonSource(textfile.NewReader(br), warn), nil
 	case "csv":
 		return &tableSource{in: textfile.NewReader(br), warn: warn}, nil
 	case "len32":
@@ -154,7 +154,7 @@ func lineSource(r io.Reader, warn textfile.Warn) source {
 	})
 }
 
-func jsonSource(r io.Reader) source {
+func jsonSource(r io.Reader, warn textfile.Warn) source {
 	objects := textfile.NewObjects(r, maxInputRecord)
 	return sourceFunc(func() (*kgo.Record, error) {
 		text, err := objects.Next()
@@ -165,8 +165,16 @@ func jsonSource(r io.Reader) source {
 		if err != nil {
 			return nil, usage("line %d of the input: %s", objects.Line(), err)
 		}
+		checkTimestamp(r, warn)
 		return r, nil
 	})
+}
+
+// checkTimestamp warns of seconds, or a spreadsheet's day number, where milliseconds belong.
+func checkTimestamp(r *kgo.Record, warn textfile.Warn) {
+	if r.Timestamp.UTC().Year() == 1970 {
+		warn("timestamp %d is in 1970, so retention may delete the record at once; numbers are milliseconds, not seconds or days", r.Timestamp.UnixMilli())
+	}
 }
 
 func endOrUsage(err error) error {

@@ -80,6 +80,7 @@ func (s *tableSource) next() (*kgo.Record, error) {
 			return nil, usage("line %d, column %s: %s", row.Line, s.table.Headings[i], err)
 		}
 	}
+	checkTimestamp(r, s.warn)
 	return r, nil
 }
 

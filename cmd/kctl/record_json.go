@@ -241,7 +241,7 @@ func timestampFromJSON(raw json.RawMessage) (time.Time, error) {
 	if ms, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return time.UnixMilli(ms), nil
 	}
-	t, err := time.Parse(time.RFC3339Nano, text)
+	t, err := parseTime(strings.Replace(text, " ", "T", 1), time.Now())
 	if err != nil {
 		return time.Time{}, fmt.Errorf("want RFC 3339 or milliseconds since 1970, found %s", raw)
 	}

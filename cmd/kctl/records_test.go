@@ -21,11 +21,15 @@ func TestRecordsAsPeopleSaveThem(t *testing.T) {
 	w.says("produce t --input csv --file "+w.file("value,partition\nv,one"), exitUsage, "line 2, column partition: want a whole number")
 	w.says("produce t --input jsonl --file "+w.file(`{"id":7}`), exitUsage, "use --input lines")
 	w.says("produce t --input jsonl --file "+w.file(`{"headers":{"a":"b"}}`), exitUsage, "headers: want a list of pairs")
+	if t.Failed() {
+		return // readAll would wait for records that were refused
+	}
 	for _, r := range readAll(t, w.addr, "t", 4)[0] {
 		if string(r.Key) != "k" || string(r.Value) != "v" {
 			t.Errorf("key %q, value %q", r.Key, r.Value)
 		}
 	}
+	w.says("produce t --input csv --file "+w.file("value,timestamp\nv,46376"), 0, "timestamp 46376 is in 1970")
 	w.says(`produce t --parse %v\n --file `+w.file("v\r\n"), 0, "keeps every byte", "1 record, 2 ?B")
 }
 

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -13,6 +15,10 @@ func TestTrimSaysWhatItFrees(t *testing.T) {
 	w.commit("g", "t", 0)
 	w.says("topic trim t --before-offset 2 --dry-run", 0, `frees from 0 ?B to about 1(\.0+)? ?MiB`)
 	w.says("topic trim t --before-offset end --yes", 0, `frees 2(\.0+)? ?MiB`, "file.delete.delay.ms")
+	w.until("the broker reports the space as free", func() bool {
+		dirs, err := w.adm.DescribeBrokerLogDirs(t.Context(), 1, kadm.TopicsSet{"t": {0: {}}})
+		return err == nil && dirs.Size() == 0
+	})
 	w.says("topic trim __consumer_offsets --before-offset end --dry-run", exitCondition, "kctl group delete")
 	w.says("topic trim table --before-offset end --dry-run", exitCondition, "kctl topic alter table -c cleanup.policy=compact,delete")
 	w.says("topic alter table -c cleanup.policy=compact,delete", 0)
