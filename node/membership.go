@@ -83,11 +83,11 @@ func (n *Node) unservable(topic uuid.UUID, partition int32) bool {
 
 // logEnd is where a replica's log ends, for the choice of a leader among those that nobody vouches for.
 func (n *Node) logEnd(topic uuid.UUID, partition int32) (metadata.LeaderEpoch, int64, bool) {
-	t, ok := n.quorum.Image().TopicByID(topic)
-	if !ok {
+	p, err := n.set.ByID(topic, partition)
+	if err != nil || p.Offline() { // a log's epochs are checked only when it gets its role
 		return 0, 0, false
 	}
-	l, ok := n.dirs.Get(storage.TopicPartition{Topic: t.Name, Partition: partition})
+	l, ok := n.dirs.Get(storage.TopicPartition{Topic: p.Topic(), Partition: partition})
 	if !ok {
 		return 0, 0, false
 	}

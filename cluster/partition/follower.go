@@ -42,17 +42,16 @@ const (
 	Refuse                     // following would drop committed records from To on; report it, keep the log, and fetch again after a pause
 )
 
-// Begin is asked once when the leadership begins. The high watermark cuts a log only when it knows no epoch at all; any
-// other log keeps what it has until the leader's epochs prove it wrong (KIP-101).
+// Begin is asked before the first question, until it returns Ignore. The high watermark cuts a log only when it knows no
+// epoch at all; any other log keeps what it has until the leader's epochs prove it wrong (KIP-101).
 //
 // A replica that led without ever verifying its tail drops its own uncommitted appends. No eligible replica has copied
 // them, and their epoch would make a log that lacks committed records look like the longest.
 func (f Follower) Begin(log LogState, tail *Tail) Action {
-	led := tail.led
-	tail.led = false
-	if keep := max(tail.inherited.End, log.HighWatermark); led && log.End > keep && !mutant.On(26) {
+	if keep := max(tail.inherited.End, log.HighWatermark); tail.led && log.End > keep && !mutant.On(26) {
 		return Action{Kind: Truncate, To: keep}
 	}
+	tail.led = false
 	if log.LastEpoch < 0 && log.End > log.HighWatermark || mutant.On(4) && log.End > log.HighWatermark {
 		return Action{Kind: Truncate, To: log.HighWatermark}
 	}

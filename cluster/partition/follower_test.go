@@ -95,9 +95,12 @@ func TestUnverifiedLeaderDropsItsOwnAppendsOnce(t *testing.T) {
 	tail.lead(EpochEnd{4, 40})
 	tail.lead(EpochEnd{5, 45}) // elected again, with its own appends
 	f, log := Follower{Epoch: 9}, LogState{End: 50, HighWatermark: 30, LastEpoch: 6}
-	if a := f.Begin(log, &tail); a != (Action{Kind: Truncate, To: 40}) {
-		t.Errorf("after leading: %+v", a)
+	for range 2 { // the first truncation fails
+		if a := f.Begin(log, &tail); a != (Action{Kind: Truncate, To: 40}) {
+			t.Errorf("after leading: %+v", a)
+		}
 	}
+	f.Begin(LogState{End: 40, HighWatermark: 30, LastEpoch: 4}, &tail)
 	if a := f.Begin(log, &tail); a.Kind != Ignore || tail.Verified() {
 		t.Errorf("after following: %+v, %+v", a, tail)
 	}

@@ -62,9 +62,8 @@ type follower struct {
 
 	surplus   surplus
 	fetchedAt time.Time // when it last named this partition
-	session   Session   // nil until it fetched in this leadership
-	before    time.Time // when its earlier sessions were last active
-	left      bool      // its session has ended, or dropped this partition
+	session   Session   // nil until it fetched in this leadership, and after it left
+	before    Contact   // of its earlier sessions
 }
 
 // LeaderOptions is what a leadership begins with.
@@ -238,7 +237,14 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 }
 
 // Tick looks for followers that have fallen behind. The shell calls it a few times in replica.lag.time.max.ms.
-func (l *Leader) Tick(now time.Time) Effects { return l.effects(true, now) }
+func (l *Leader) Tick(now time.Time) Effects {
+	for i := range l.followers { // a session does not repeat an idle partition, but its follower is still caught up
+		if f := &l.followers[i]; f.counted >= l.end {
+			f.caughtUp = later(f.caughtUp, f.contact().Received)
+		}
+	}
+	return l.effects(true, now)
+}
 
 // Answered takes the outcome of the proposal that waits for it.
 func (l *Leader) Answered(p *Proposal, o Outcome, now time.Time) Effects {

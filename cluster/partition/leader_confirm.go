@@ -13,16 +13,19 @@ import (
 // Session is the fetch session through which a follower follows a partition. An idle partition is not repeated in each
 // fetch, so every fetch of the session counts for it.
 type Session interface {
-	// Active returns the latest time at which the follower certainly still followed. That is not when its fetch arrived: the
-	// fetch may have waited in a socket while this process stood still.
-	Active() time.Time
+	LastContact() Contact
 }
 
-// ActiveAt is a Session that consists of one fetch, or has ended.
-type ActiveAt time.Time
+// Contact is the time of a follower's latest fetch.
+type Contact struct {
+	// Sent is a time before which the follower cannot have sent it.
+	Sent time.Time
+	// Received is when it arrived. It equals Sent if the fetch may have waited in a socket while this process stood still.
+	Received time.Time
+}
 
-// Active implements Session.
-func (a ActiveAt) Active() time.Time { return time.Time(a) }
+// LastContact makes c a Session that consists of one fetch.
+func (c Contact) LastContact() Contact { return c }
 
 // confirmWindow returns how long a fetch confirms a leadership, given replica.fetch.wait.max.ms. Two seconds is the time
 // after which the controller fences a silent broker.
@@ -40,7 +43,7 @@ func (l *Leader) Confirmed(now time.Time) bool {
 	}
 	silent := 0
 	for i := range l.followers {
-		if f := &l.followers[i]; f.committed && !f.activeSince(since) {
+		if f := &l.followers[i]; f.committed && f.contact().Received.Before(since) {
 			silent++
 		}
 	}
@@ -55,7 +58,7 @@ func (l *Leader) ConfirmedSince(t time.Time) bool {
 	}
 	silent, mayLead := 0, false
 	for i := range l.followers {
-		if f := &l.followers[i]; !f.activeSince(t) {
+		if f := &l.followers[i]; !f.followedAt(t) {
 			silent++
 			mayLead = mayLead || f.proposed || l.view.Eligible(f.broker)
 		}
@@ -73,23 +76,39 @@ func (l *Leader) ConfirmsSoon(now time.Time) bool {
 // its log may have failed.
 func (l *Leader) Left(id metadata.BrokerID, s Session) {
 	if f := l.follower(id); f != nil && f.session == s {
-		f.session, f.left = ActiveAt(s.Active()), true
+		f.use(nil)
 	}
 }
 
-func (f *follower) activeSince(t time.Time) bool {
-	return f.session != nil && !f.session.Active().Before(t) || f.before.After(t)
-}
-
-// use switches to the session of a fetch. What an earlier session confirmed remains.
+// use switches to another session, or to none. What earlier sessions confirmed remains.
 func (f *follower) use(s Session) {
-	if f.session != nil && f.session != s && f.session.Active().After(f.before) {
-		f.before = f.session.Active()
+	if f.session != s {
+		f.before, f.session = f.contact(), s
 	}
-	f.session, f.left = s, false
+}
+
+func (f *follower) contact() Contact {
+	if f.session == nil {
+		return f.before
+	}
+	c := f.session.LastContact()
+	return Contact{Sent: later(c.Sent, f.before.Sent), Received: later(c.Received, f.before.Received)}
+}
+
+// followedAt reports whether the follower certainly followed this leader at t or later.
+func (f *follower) followedAt(t time.Time) bool {
+	sent := f.contact().Sent
+	return !sent.IsZero() && !sent.Before(t)
 }
 
 // silentFor reports whether nothing has come from the follower for longer than d.
 func (f *follower) silentFor(d time.Duration, now time.Time) bool {
-	return now.Sub(f.fetchedAt) > d && !f.activeSince(now.Add(-d))
+	return now.Sub(f.fetchedAt) > d && now.Sub(f.contact().Received) > d
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
 }

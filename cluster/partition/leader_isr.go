@@ -64,7 +64,7 @@ func (l *Leader) belongs(f *follower, now time.Time) bool {
 		}
 		return keepsUp && (f.end < 0 || f.end >= l.hw) // less: it lost what it had
 	}
-	if f.left && !mutant.On(28) || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin && !mutant.On(6) {
+	if f.session == nil && !mutant.On(28) || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin && !mutant.On(6) {
 		return false
 	}
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart

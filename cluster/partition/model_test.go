@@ -149,7 +149,7 @@ func (w *world) fetch(r, from *modelReplica) {
 	var records []entry
 	if a.Failure == None && a.Diverging == nil {
 		from.lead.Appended(end, end)
-		w.effects(from, from.lead.Fetched(Fetch{Member: w.member(r.id), End: q.From, Counted: q.From}, w.now))
+		w.effects(from, from.lead.Fetched(Fetch{Session: Contact{w.now, w.now}, Member: w.member(r.id), End: q.From, Counted: q.From}, w.now))
 		n := min(end, q.From+int64(rapid.IntRange(0, 3).Draw(w.t, "records")))
 		records = slices.Clone(from.log[q.From:n])
 		a.HighWatermark = from.lead.HighWatermark()

@@ -24,7 +24,7 @@ import (
 // answer applied|refused|unknown, state.
 //
 // For verification and confirmation: lead also takes elr and unverified=true, with a log of epoch 4; fetch takes age, the
-// seconds since it was sent, or polls=true for a session that stays active;
+// seconds since it was sent (with slow=true it arrives only now), or polls=true for a session that stays active;
 // ask from end [last] [hw] is a first fetch, compared by Serve; left from; status.
 func TestLeader(t *testing.T) {
 	for _, name := range []string{"leader", "verify", "confirm"} {
@@ -136,7 +136,11 @@ func (s *leaderScript) lead(a args) {
 
 func (s *leaderScript) fetch(a args) Fetch {
 	id, end := a.int("from", 0), a.int("end", 0)
-	var session Session = ActiveAt(s.now.Add(-time.Duration(a.int("age", 0)) * time.Second))
+	sent := s.now.Add(-time.Duration(a.int("age", 0)) * time.Second)
+	var session Session = Contact{sent, sent}
+	if a.of["slow"] == "true" {
+		session = Contact{sent, s.now}
+	}
 	if a.of["polls"] == "true" {
 		session = s
 	}
@@ -147,8 +151,8 @@ func (s *leaderScript) fetch(a args) Fetch {
 	}
 }
 
-// Active makes the script a session that keeps fetching.
-func (s *leaderScript) Active() time.Time { return s.now }
+// LastContact makes the script a session that keeps fetching.
+func (s *leaderScript) LastContact() Contact { return Contact{s.now, s.now} }
 
 func (s *leaderScript) ask(a args) {
 	x := s.fetch(a)

@@ -2,8 +2,9 @@ package partition
 
 import "github.com/karstlog/karst/internal/mutant"
 
-// Tail records whether the end of a replica's log has been compared with another replica's since an unclean stop.
-// Recovery cannot detect a file that was truncated exactly between two batches; only such a comparison can.
+// Tail records whether the end of a replica's log has been compared with another replica's since the broker started.
+// Recovery cannot detect a file that was truncated exactly between two batches; only such a comparison can. A clean stop
+// proves nothing here: the run that it ended may have begun with such a file.
 //
 // A Tail outlives leader epochs. The zero Tail is verified.
 type Tail struct {
@@ -12,7 +13,7 @@ type Tail struct {
 	inherited  EpochEnd // with led: the log's last epoch and end before the replica's own appends
 }
 
-// UnverifiedTail returns the Tail of a log that was recovered after an unclean stop, or recreated empty.
+// UnverifiedTail returns the Tail of a log that was found at a start, or recreated empty.
 func UnverifiedTail() Tail { return Tail{unverified: !mutant.On(22)} }
 
 // Verified reports whether the log is known to lack nothing at its end.

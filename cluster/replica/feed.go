@@ -33,7 +33,7 @@ type Feed struct {
 		urgent  int        // of ready: with records, or an error
 		wake    func(bool) // of the fetch that waits; nil: none
 		ended   bool
-		active  time.Time // see Active
+		contact partition.Contact
 	}
 }
 
@@ -159,16 +159,21 @@ func (f *Feed) Ended() bool {
 
 // Touch records a fetch that the follower sent at t or later. Call it after the fetch's questions and forgotten partitions.
 func (f *Feed) Touch(t time.Time) {
+	env := f.set.env
+	c := partition.Contact{Sent: t, Received: env.mono()}
+	if env.writable != nil && env.writable() != nil { // after a standstill
+		c.Received = t
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.active = t
+	f.mu.contact = c
 }
 
-// Active implements partition.Session.
-func (f *Feed) Active() time.Time {
+// LastContact implements partition.Session.
+func (f *Feed) LastContact() partition.Contact {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.active
+	return f.mu.contact
 }
 
 // answerNow ends the wait of a parked fetch.

@@ -81,11 +81,11 @@ type followed struct {
 	f       *fetcher
 	key     partitionKey
 	machine partition.Follower
+	begun   atomic.Bool // the machine's Begin is done
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 
 	// Guarded by f.mu.
 	listed bool               // in dirty
-	begun  bool               // the machine's Begin was done
 	asked  partition.Question // the last one sent
 	synced int64              // what the leader was told
 	delay  time.Duration
@@ -155,7 +155,7 @@ func (a *fetchers) synced(p *Partition) {
 		return
 	}
 	d.f.mu.Lock()
-	fresh := p.log.SyncedEnd() > d.synced && d.begun && !d.gone
+	fresh := p.log.SyncedEnd() > d.synced && d.begun.Load() && !d.gone
 	if fresh {
 		d.f.dirtyLocked(d)
 	}

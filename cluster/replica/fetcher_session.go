@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/protocol"
 )
 
@@ -179,16 +180,15 @@ func (s *session) build() bool {
 	return len(o.req.Topics) > 0 || len(forgotten) > 0
 }
 
-// start does what the machine wants before the first question.
+// start does what the machine wants before the first question. If that fails, the partition is tried again later.
 func (s *session) start(d *followed) {
-	s.f.mu.Lock()
-	begun := d.begun
-	d.begun = true
-	s.f.mu.Unlock()
-	if !begun {
-		if err := s.act(d, d.p.begin(d.machine), nil); err != nil {
+	for !d.begun.Load() {
+		a := d.p.begin(d.machine)
+		if err := s.act(d, a, nil); err != nil {
 			s.failed(d, err)
+			return
 		}
+		d.begun.Store(a.Kind == partition.Ignore)
 	}
 }
 
@@ -199,7 +199,7 @@ func (s *session) name() {
 	s.f.mu.Lock()
 	defer s.f.mu.Unlock()
 	for _, d := range s.took {
-		if d.gone {
+		if d.gone || !d.begun.Load() {
 			continue
 		}
 		d.asked = d.machine.Ask(d.p.logState())

@@ -189,7 +189,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	moved := m.LeaderEpoch != old.meta.LeaderEpoch || next.leads != old.leads
 	if moved && next.err == nil {
 		if err := p.log.SetEpoch(int32(m.LeaderEpoch)); err != nil {
-			next.err = offline(p, p.epochRefused(err))
+			next.err = offline(p, err)
 		}
 	}
 	var ended *CommitWait
@@ -218,17 +218,6 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	finish(ended)
 	finish(committed)
 	fire(more)
-}
-
-// epochRefused explains why the log refuses the leader epoch in force. An epoch that the cluster has not reached is
-// damage: no checksum covers that field, and in the last batch no later one contradicts it.
-func (p *Partition) epochRefused(err error) error {
-	if e, ok := errors.AsType[*storage.StaleEpochError](err); ok {
-		return &storage.CorruptError{
-			Path: p.log.Dir(), Pos: -1, Reason: "the last batch has a leader epoch above the cluster's", Want: int64(e.Epoch), Got: int64(e.Newest),
-		}
-	}
-	return err
 }
 
 // offline says that p cannot be used, keeping what storage says about it.

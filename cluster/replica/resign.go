@@ -158,7 +158,7 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 			requests = append(requests, p.openRequest())
 		}
 	}
-	_ = s.open(ctx, s.Image(), requests, s.crashed) // it fails only when ctx ends
+	_ = s.open(ctx, s.Image(), requests, true) // it fails only when ctx ends
 }
 
 func (p *Partition) openRequest() storage.OpenRequest {

@@ -62,12 +62,12 @@ type Options struct {
 
 // Set is all partitions of which this broker has a replica. It follows the metadata image: Run applies what changes.
 type Set struct {
-	self    metadata.BrokerID
-	dirs    *storage.Dirs
-	static  map[string]string
-	sub     func() Subscription
-	logger  *slog.Logger
-	crashed bool // the last run did not stop cleanly
+	self      metadata.BrokerID
+	dirs      *storage.Dirs
+	static    map[string]string
+	sub       func() Subscription
+	logger    *slog.Logger
+	restarted bool // an earlier run has used the log directories
 
 	byName *index[string]
 	byID   *index[uuid.UUID]
@@ -94,7 +94,7 @@ type Set struct {
 func NewSet(o Options) *Set {
 	s := &Set{
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, logger: o.Logger,
-		byName: newIndex[string](), byID: newIndex[uuid.UUID](), crashed: !o.Dirs.Start().Clean,
+		byName: newIndex[string](), byID: newIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
 	}
 	s.mu.changed = make(chan struct{})
 	s.replicate(o)

@@ -58,7 +58,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	if len(delta.Brokers) > 0 {
 		s.review(im, delta.Brokers)
 	}
-	if err := s.open(ctx, im, opens, first && s.crashed); err != nil {
+	if err := s.open(ctx, im, opens, first && s.restarted); err != nil {
 		return err
 	}
 	s.publish(im)
@@ -171,6 +171,10 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		}
 		if err == nil {
 			log.SetConfig(t.settings.Load().Log) // Recover may have opened it under older settings
+			// No checksum covers a batch's epoch, and no later batch contradicts that of the last.
+			if epoch := int32(m.Partitions[tp.Partition].LeaderEpoch); log.LastEpoch() > epoch {
+				err = log.DisputeEpoch(epoch)
+			}
 		}
 		if err != nil && ctx.Err() == nil { // else the start was called off
 			s.logger.Error("partition is offline", "topic", tp.Topic, "partition", tp.Partition, "err", err)

@@ -240,7 +240,6 @@ func (n *node) beginMembership() {
 		proof = metadata.ProofSynced
 	}
 	k.starts = append(slices.Clip(k.starts), n.incarnation)
-	n.crashed = len(k.starts) > 1 && !k.clean
 	n.kept.boot, n.kept.clean = n.boot, false
 	n.register(proof)
 }
@@ -302,7 +301,7 @@ func (n *node) serve(p part, m *metadata.Partition) {
 			return
 		}
 		n.replicas[p] = r
-		if n.crashed {
+		if n.life > 1 {
 			r.tail = partition.UnverifiedTail()
 		}
 		r.fsync = isFsync(n.image, p.name)

@@ -44,12 +44,19 @@ func (r *replica) ask() {
 	if f == nil || leader == nil || r.asking != 0 {
 		return
 	}
+	for !r.begun {
+		a := f.Begin(r.state(), &r.tail)
+		r.do(a, nil)
+		if r.begun = a.Kind == partition.Ignore; !r.begun && r.log.End() > a.To {
+			return // the disk refused; the next tick tries again
+		}
+	}
 	r.asked++
 	id, q, state := r.asked, f.Ask(r.state()), r.state()
 	r.asking = id
 	fetch := partition.Fetch{
 		Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start, HighWatermark: state.HighWatermark,
-		Session: partition.ActiveAt(r.n.mono()),
+		Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 	}
 	answered := func(a partition.Answer, p []byte) {
 		if r.asking == id && r.follower == f {

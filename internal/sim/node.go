@@ -46,7 +46,6 @@ type node struct {
 
 	incarnation uuid.UUID
 	confirmed   bool // the image had this incarnation, not fenced
-	crashed     bool // the run before did not stop cleanly
 	cache       *storage.FileCache
 	replicas    map[part]*replica
 	brain       *brain

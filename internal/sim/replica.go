@@ -28,6 +28,7 @@ type replica struct {
 	tail     partition.Tail
 	leader   *partition.Leader
 	follower *partition.Follower
+	begun    bool   // the follower's Begin is done
 	asking   uint64 // the question that is on its way, 0 for none
 	asked    uint64
 	waits    []*wait
@@ -245,7 +246,7 @@ func (r *replica) newRole() {
 	case metadata.NoBroker:
 	default:
 		r.follower = &partition.Follower{Epoch: r.view.LeaderEpoch}
-		r.do(r.follower.Begin(r.state(), &r.tail), nil)
+		r.begun = false
 		r.ask()
 	}
 }
