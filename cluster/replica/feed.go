@@ -161,7 +161,7 @@ func (f *Feed) Ended() bool {
 func (f *Feed) Touch(t time.Time) {
 	env := f.set.env
 	c := partition.Contact{Sent: t, Received: env.mono()}
-	if env.writable != nil && env.writable() != nil { // after a standstill
+	if env.resumed() {
 		c.Received = t
 	}
 	f.mu.Lock()

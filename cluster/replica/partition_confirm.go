@@ -10,16 +10,25 @@ import (
 // confirmTimeout is how long a client's request waits for the followers to confirm the leadership.
 const confirmTimeout = time.Second
 
+// resumedWindow is how old a confirmation may be after a standstill. A broker that gossip has given up too is replaced
+// after one second, before the usual window ends.
+const resumedWindow = 750 * time.Millisecond
+
 // Confirmed reports whether this broker leads and enough in-sync followers have fetched recently. An unconfirmed leader
 // may have been replaced: it must give no answer that could send a client back or leave it waiting.
 func (p *Partition) Confirmed() bool {
 	if r := p.role.Load(); len(r.meta.Replicas) == 1 {
 		return r.err == nil && r.leads
 	}
+	now, resumed := p.env.mono(), p.env.resumed()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.lead != nil && p.mu.lead.Confirmed(p.env.mono())
+	lead := p.mu.lead
+	return lead != nil && lead.Confirmed(now) && (!resumed || lead.ConfirmedSince(now.Add(-resumedWindow)))
 }
+
+// resumed reports whether the process stood still and the controller has not confirmed its leaderships since.
+func (e *env) resumed() bool { return e.writable != nil && e.writable() != nil }
 
 // unconfirmed is the refusal of a leader that cannot tell who leads.
 func (r *role) unconfirmed() error {
