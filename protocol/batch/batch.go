@@ -72,7 +72,7 @@ func PeekSize(p []byte) (int, bool) {
 		return 0, false
 	}
 	size := int32(binary.BigEndian.Uint32(p[posSize:]))
-	return int(size) + overhead, size >= 0
+	return int(size) + overhead, size >= 0 && int(size)+overhead > 0 // the sum overflows where int has 32 bits
 }
 
 // Check compares length, magic and CRC with the bytes. The error is a *CorruptError. It does not look at the records.
