@@ -97,13 +97,13 @@ func (s *stream) takeEntry() (entry, error) {
 			return nil, err
 		}
 		size := int(Batch(s.scratch).i32(posSize))
-		if size < minMessage {
+		if size < minMessage || overhead+size < 0 { // the sum overflows where int has 32 bits
 			return nil, errSmallInner()
 		}
 		return s.gather(overhead + size)
 	}
 	size := int(Batch(s.buf).i32(posSize))
-	if size < minMessage {
+	if size < minMessage || overhead+size < 0 { // the sum overflows where int has 32 bits
 		return nil, errSmallInner()
 	}
 	return s.take(overhead + size)
