@@ -40,6 +40,11 @@ func TestProduceNamesTheReasonOfItsRetries(t *testing.T) {
 		t.Log(stderr)
 		return status == exitTimeout && strings.Contains(stderr, "the last error was: KAFKA_STORAGE_ERROR (56)") && strings.Contains(stderr, "kctl doctor")
 	})
+	w.until("the console producer names the disk error", func() bool {
+		_, stderr, _ := execute(t, "v\n", w.argv("kafka-console-producer --topic t --producer-property delivery.timeout.ms=1000")...)
+		t.Log(stderr)
+		return strings.Contains(stderr, "KAFKA_STORAGE_ERROR")
+	})
 }
 
 func TestConsumeExplainsItsSilence(t *testing.T) {
