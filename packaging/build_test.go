@@ -17,7 +17,7 @@ const (
 
 func buildah(args ...string) []string {
 	return append([]string{
-		"env", "BUILDAH_ISOLATION=chroot", "BUILDAH_FORMAT=docker", "STORAGE_DRIVER=vfs",
+		"env", "BUILDAH_ISOLATION=chroot", "BUILDAH_FORMAT=docker", "STORAGE_DRIVER=vfs", "TMPDIR=" + scratch,
 		"buildah", "--root", filepath.Join(scratch, "store"), "--runroot", filepath.Join(scratch, "run"),
 	}, args...)
 }
