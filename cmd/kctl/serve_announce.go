@@ -66,7 +66,9 @@ func kafkaReadyLines(id int32) []string {
 	}
 }
 
-func (b banner) writeText(w io.Writer) {
+// summary is the part of the banner from which scripts take the addresses.
+func (b banner) summary() string {
+	w := &strings.Builder{}
 	fmt.Fprintln(w, b.headline)
 	for _, line := range b.clients {
 		fmt.Fprintf(w, "  clients   %s\n", line)
@@ -77,7 +79,12 @@ func (b banner) writeText(w io.Writer) {
 	if b.cluster != "" {
 		fmt.Fprintf(w, "  brokers   %s   gossip %s\n  others join with --join %[2]s\n", b.cluster, b.gossip)
 	}
-	fmt.Fprintf(w, "  partitions %d\nnext:\n  %s\n", b.partitions, strings.Join(b.next, "\n  "))
+	fmt.Fprintf(w, "  partitions %d\n", b.partitions)
+	return w.String()
+}
+
+func (b banner) writeText(w io.Writer) {
+	fmt.Fprintf(w, "%snext:\n  %s\n", b.summary(), strings.Join(b.next, "\n  "))
 	for _, line := range b.kafkaLines {
 		fmt.Fprintln(w, line)
 	}
@@ -86,7 +93,8 @@ func (b banner) writeText(w io.Writer) {
 // writeJSON uses the form of the log, for collectors that read stdout and stderr as one stream. It ignores the log level.
 func (b banner) writeJSON(w io.Writer) {
 	log := slog.New(slog.NewJSONHandler(w, nil))
-	log.Info(b.headline, "clients", b.clients, "http", b.http, "brokers", b.cluster, "gossip", b.gossip, "partitions", b.partitions, "next", b.next)
+	log.Info(strings.TrimSpace(strings.ReplaceAll(b.summary(), "\n", " ")),
+		"clients", b.clients, "http", b.http, "brokers", b.cluster, "gossip", b.gossip, "partitions", b.partitions, "next", b.next)
 	for _, line := range b.kafkaLines {
 		log.Info(line)
 	}
