@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 )
 
@@ -33,8 +34,49 @@ func dropRoot(dirs []string) error {
 	return nil
 }
 
-// chownTree follows no link out of the directory.
+// maxLinks is Linux's limit of symbolic links in one path.
+const maxLinks = 40
+
+// resolveRootsLinks returns a path without its symbolic links. They must belong to root: the broker's user can write to
+// the volume, and could point a link at any directory. The end of the path need not exist.
+func resolveRootsLinks(path string) (string, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	resolved, rest := "/", path
+	for links := 0; rest != ""; {
+		var name string
+		name, rest, _ = strings.Cut(rest, "/")
+		next := filepath.Join(resolved, name)
+		info, err := os.Lstat(next)
+		if err != nil || info.Mode()&fs.ModeSymlink == 0 { // creating the directory reports the error
+			resolved = next
+			continue
+		}
+		if info.Sys().(*syscall.Stat_t).Uid != 0 {
+			return "", fmt.Errorf("the symbolic link %s does not belong to root", next)
+		}
+		if links++; links > maxLinks {
+			return "", syscall.ELOOP
+		}
+		target, err := os.Readlink(next)
+		if err != nil {
+			return "", err
+		}
+		if rest = target + "/" + rest; filepath.IsAbs(target) {
+			resolved = "/"
+		}
+	}
+	return resolved, nil
+}
+
+// chownTree follows only root's links to the directory, and none inside it. Links keep their owner.
 func chownTree(dir string) error {
+	dir, err := resolveRootsLinks(dir)
+	if err != nil {
+		return err
+	}
 	if err := os.MkdirAll(dir, 0o775); err != nil {
 		return err
 	}
@@ -52,7 +94,7 @@ func chownTree(dir string) error {
 	}
 	defer root.Close()
 	return fs.WalkDir(root.FS(), ".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil {
+		if err != nil || d.Type()&fs.ModeSymlink != 0 {
 			return err
 		}
 		if info, err := d.Info(); err != nil || info.Sys().(*syscall.Stat_t).Uid == imageUID {

@@ -54,3 +54,25 @@ func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
 	produce(t, client(t, b.Addr), "t", 10, 20, 20)
 	demandNumbers(t, read(t, b.Addr, "t"), 20)
 }
+
+// The broker's user can replace its directories by links, which must not get it other files at the next start as root.
+func TestOSCompatImageFollowsOnlyRootsLinks(t *testing.T) {
+	for _, owner := range []int{0, 1001} {
+		target, volume := t.TempDir(), t.TempDir()
+		inner, link := filepath.Join(volume, "inner"), filepath.Join(volume, "data")
+		if err := errors.Join(os.Symlink(target, inner), os.Lchown(inner, owner, 0), os.Symlink("inner", link)); err != nil {
+			t.Fatal(err)
+		}
+		b := proc.New(t, proc.Options{Data: link, Env: []string{"KARST_IMAGE=compat"}})
+		b.Launch()
+		eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
+		b.Kill()
+		var st syscall.Stat_t
+		if err := syscall.Stat(target, &st); err != nil || (st.Uid == 1001) != (owner == 0) {
+			t.Errorf("the target of a link of uid %d belongs to uid %d (%v)", owner, st.Uid, err)
+		}
+		if owner != 0 {
+			demandText(t, b.Log(), inner, "does not belong to root")
+		}
+	}
+}
