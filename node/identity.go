@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/forming"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
@@ -71,6 +72,24 @@ func (n *Node) form(ctx context.Context) error {
 	}
 	n.clusterID = id
 	return nil
+}
+
+const importOnOne = "import on one that has a replica of every partition, with karst.import=true and karst.bootstrap=true, " +
+	"and start the others with empty directories and karst.join=THAT-HOST:7946"
+
+// refuseJointImport stops a broker that has logs from founding a cluster with others. The fastest founder would decide
+// which partitions exist, and the others would set theirs aside.
+func (n *Node) refuseJointImport(r forming.Record) error {
+	if r.Settled || r.Promise == nil || len(r.Promise.Members) == 1 {
+		return nil
+	}
+	c := n.o.Config
+	found, err := storage.ImportScan(n.o.FS, c.LogDirs)
+	if err != nil || len(found.Topics) == 0 {
+		return err
+	}
+	return fmt.Errorf("several brokers cannot form a new cluster over existing logs, and %s holds %d topics: restore the metadata in %s, "+
+		"or remove the new cluster.json and raft there and %s", strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, importOnOne)
 }
 
 func foreignError(dirs []string, found storage.Import) error {

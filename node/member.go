@@ -102,6 +102,9 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 	if err != nil {
 		return err
 	}
+	if err := n.refuseJointImport(m.forming.Record()); err != nil {
+		return err
+	}
 	n.id, n.clusterID, m.found, m.addrs = out.Node, out.ClusterID, out, out.Addrs
 	if err := n.refuseTwin(ctx, parts); err != nil {
 		return err

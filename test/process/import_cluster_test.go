@@ -1,0 +1,44 @@
+package process
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// The first import would decide where all partitions are, and the other broker would set its only copies aside.
+func TestSeveralBrokersDoNotFormAClusterOverExistingLogs(t *testing.T) {
+	c := proc.NewCluster(t, 2, "karst.import=true")
+	c.Start()
+	c.AwaitHealth()
+	c.MustKctl("topic", "create", "t", "-p", "4", "-r", "1")
+	for _, b := range c.Brokers {
+		b.Await("create its partitions", func() bool { return len(partitionDirs(b)) == 2 })
+	}
+	for _, b := range c.Brokers {
+		b.Kill()
+		if err := errors.Join(os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json"))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	one, two := c.Broker(1), c.Broker(2)
+	one.Launch()
+	two.Launch()
+	eventually(t, "a broker has exited or both serve", func() bool { return !one.Running() || !two.Running() || one.Served() && two.Served() })
+	demandText(t, strings.Join(strings.Fields(one.Log()+two.Log()), " "), "cannot form a new cluster over existing logs")
+	for _, b := range c.Brokers {
+		b.Kill()
+		if dirs := partitionDirs(b); len(dirs) != 2 {
+			t.Errorf("the partitions are now %v", dirs)
+		}
+	}
+}
+
+func partitionDirs(b *proc.Broker) []string {
+	dirs, _ := filepath.Glob(filepath.Join(b.Data, "log", "t-?")) // the pattern is valid
+	return dirs
+}
