@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/karstlog/karst/config"
 )
 
 // Karst's container images set KARST_IMAGE. It turns on defaults that are weaker than every other source of settings.
@@ -34,32 +36,48 @@ func (l *loader) detectImage() {
 	}
 	l.image, l.CompatImage = image, image == imageCompat
 	if i := slices.IndexFunc(imageConfigFiles, l.host.exists); i >= 0 && l.o.File == "" {
-		l.o.File = imageConfigFiles[i]
+		l.o.File, l.mountedFile = imageConfigFiles[i], true
 	}
 }
 
 // imageDirectories chooses the data directory in a container. Metadata goes to the volume that holds the logs: logs that
 // outlive their metadata cannot be served.
 func (l *loader) imageDirectories() {
-	if l.has("karst.data") {
-		// The first image passed --data /data, which won over the variable.
-		if l.raw["karst.data"].source == "KARST_DATA" && l.holdsBroker(imageData) && !l.holdsBroker(l.value("karst.data")) {
-			l.warn("not used, since this broker's data is in "+imageData+"; move the data or remove KARST_DATA", "karst.data")
-			l.rewrite("karst.data", imageData)
-		}
+	if l.holdsBroker(imageData) {
+		l.keepImageData()
 		return
 	}
-	logsGiven := l.has("log.dirs") || l.has("log.dir")
-	if !l.holdsBroker(imageData) {
-		if logsGiven {
-			return
-		}
-		if dir, ok := l.mountedLogDir(); ok {
-			l.derive("log.dirs", dir, "mounted volume")
-			return
-		}
+	// With a command of its own, the first image used the default in the working directory.
+	if slices.ContainsFunc([]string{"karst.data", "log.dirs", "log.dir"}, l.has) || l.holdsBroker(l.dataDir()) {
+		return
+	}
+	if dir, ok := l.mountedLogDir(); ok {
+		l.derive("log.dirs", dir, "mounted volume")
+	} else {
+		l.derive("karst.data", imageData, imageSource)
+	}
+}
+
+// keepImageData drops the settings that would take a broker away from its data in /data and that the first image did not
+// follow: it passed --data /data, which won over variables, and it read no mounted file.
+func (l *loader) keepImageData() {
+	drop := func(name string) {
+		l.warn("not used, since this broker's data is in "+imageData+"; move the data or remove the setting ("+l.raw[name].source+")", name)
+		delete(l.raw, name)
+	}
+	mounted := func(name string) bool { return l.mountedFile && l.raw[name].written != "" }
+	fromVariable := l.getenv(l.raw["karst.data"].source) != ""
+	if l.has("karst.data") && (fromVariable || mounted("karst.data")) && !l.holdsBroker(l.dataDir()) {
+		drop("karst.data")
 	}
 	l.derive("karst.data", imageData, imageSource)
+	const logs = imageData + "/log"
+	for _, name := range []string{"log.dirs", "log.dir"} {
+		listed := slices.ContainsFunc(config.SplitList(l.value(name)), func(dir string) bool { return path.Clean(dir) == logs })
+		if mounted(name) && !listed && l.dataDir() == imageData && l.host.exists(logs) {
+			drop(name)
+		}
+	}
 }
 
 // mountedLogDir returns the first of imageLogDirs that holds a broker, else the first that is on a volume.
@@ -94,11 +112,13 @@ func (l *loader) mountedLogDir() (string, bool) {
 
 // imageListeners makes a container reachable from the host and from other containers.
 func (l *loader) imageListeners() {
-	l.derive("karst.http.addr", "0.0.0.0:9644", imageSource)
 	if l.has("process.roles") || l.has(votersOption) {
 		l.derive(controllerNamesOption, "CONTROLLER", imageSource)
 	}
 	listeners, advertised := l.listeners("listeners"), l.listeners("advertised.listeners")
+	if len(listeners) == 0 || slices.ContainsFunc(listeners, func(own config.Listener) bool { return !isLoopback(own.Host) }) {
+		l.derive("karst.http.addr", "0.0.0.0:9644", imageSource)
+	}
 	switch {
 	case !l.has("listeners") && !l.has("advertised.listeners"):
 		const internal = "0.0.0.0:19092"

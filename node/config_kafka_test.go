@@ -44,6 +44,7 @@ type loadCase struct {
 	name, file, env string
 	dirs, mounts    string
 	asKafka         bool
+	embedded        bool
 	want            string   // lines of --dry-run; "!name" says that the option is not set
 	refused, warned []string // parts of the error and of the warnings
 }
@@ -54,7 +55,7 @@ func (c loadCase) options(t *testing.T) LoadOptions {
 		table.WriteString("36 35 98:0 /volume " + m + " rw - ext4 /dev/vda rw\n")
 	}
 	o := LoadOptions{
-		File: "f", Environ: strings.Fields(c.env), AsKafka: c.asKafka, host: testHost(),
+		File: "f", Environ: strings.Fields(c.env), AsKafka: c.asKafka, Embedded: c.embedded, host: testHost(),
 		ReadFile: files(map[string]string{"f": c.file, "/proc/self/mountinfo": table.String(), "/run/id": "4L6g3nShT-eMCtK--X86sw\n"}),
 	}
 	for _, dir := range strings.Fields(c.dirs) {
@@ -145,6 +146,7 @@ func TestImageDefaultsAreTheWeakest(t *testing.T) {
 		{name: "nothing set", env: plain, want: `karst.data=/data log.dirs=/data/log karst.http.addr=0.0.0.0:9644
 			listeners=PLAINTEXT://0.0.0.0:9092,INTERNAL://0.0.0.0:19092 advertised.listeners=PLAINTEXT://localhost:9092,INTERNAL://k1:19092`},
 		{name: "not an image", env: "KARST_IMAGE=karst/karst:1 KAFKA_PORT=9092", want: "listeners=PLAINTEXT://127.0.0.1:9092"},
+		{name: "loopback only", env: plain, file: "listeners=127.0.0.1:9092", want: "karst.http.addr=127.0.0.1:9644"},
 		{name: "a file wins", env: plain, file: "listeners=A://:1\nkarst.http.addr=", want: "advertised.listeners=A://k1:1 karst.http.addr="},
 		{name: "only advertised", env: plain + "KAFKA_ADVERTISED_LISTENERS=IN://k1:29092,OUT://localhost:9092", want: "listeners=IN://:29092,OUT://:9092"},
 		{name: "Bitnami's port stays", env: compat + "KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://localhost:29092", want: "listeners=PLAINTEXT://:9092"},
@@ -177,7 +179,16 @@ func TestImageKeepsMetadataOnTheVolumeOfTheLogs(t *testing.T) {
 		{name: "existing data", env: image, mounts: "/bitnami", dirs: "/data/raft", want: "karst.data=/data log.dirs=/data/log"},
 		{name: "existing data and log.dirs", env: image + "KAFKA_LOG_DIRS=/logs", dirs: "/data/raft", want: "karst.data=/data log.dirs=/logs"},
 		{name: "existing data and KARST_DATA", env: image + "KARST_DATA=/x", dirs: "/data/raft", want: "karst.data=/data", warned: []string{"move the data"}},
+		{name: "existing data and KARST_KARST_DATA", env: image + "KARST_KARST_DATA=/x", dirs: "/data/raft", want: "karst.data=/data"},
+		{name: "existing data in the working directory", env: image, dirs: "karst-data/raft", want: "karst.data=./karst-data"},
 	})
+	// The first image did not read mounted files.
+	for _, file := range []string{"log.dirs=/x", "log.dir=/x", "karst.data=/x"} {
+		c := loadCase{env: image, dirs: "/data/raft /data/log " + imageConfigFiles[0], want: "karst.data=/data log.dirs=/data/log", warned: []string{"move the data"}}
+		o := c.options(t)
+		o.File, o.ReadFile = "", files(map[string]string{imageConfigFiles[0]: file})
+		c.check(t, o)
+	}
 }
 
 func TestKafkasQuorumBecomesTheJoinList(t *testing.T) {
@@ -201,6 +212,7 @@ func TestKafkasQuorumBecomesTheJoinList(t *testing.T) {
 		{name: "another's bootstrap server", file: base + "controller.quorum.bootstrap.servers=k2:9093", want: "karst.join=k2:9093 !karst.bootstrap.expect"},
 		{name: "no voter", file: three + "node.id=4\nprocess.roles=broker\nlisteners=:9092", want: "karst.gossip.addr=:7946 !karst.bootstrap.expect", warned: []string{"no dedicated controllers"}},
 		{name: "existing data", file: three, dirs: "/d/raft", want: alone, warned: []string{"cannot be merged", "karst.bootstrap=true"}},
+		{name: "embedded", file: three + "listener.security.protocol.map=C:SSL,PLAINTEXT:PLAINTEXT", embedded: true, want: alone, warned: []string{"runs alone"}},
 		{name: "Kafka's data", file: three, dirs: "/d/log/__cluster_metadata-0", refused: []string{"karst.import=true"}},
 		{name: "controller only", file: three + "process.roles=controller", refused: []string{"write process.roles=broker,controller"}},
 		{name: "TLS", file: three + "listener.security.protocol.map=C:SSL,PLAINTEXT:PLAINTEXT", refused: []string{"karst.cluster.tls.cert"}},

@@ -19,10 +19,11 @@ type loader struct {
 	host *host
 	raw  map[string]setting // all sources merged, and the settings derived from them
 
-	image      string   // imagePlain or imageCompat; empty outside of an image
-	existing   bool     // the data directory holds a broker already
-	fromVoters bool     // see config.Together.FromVoters
-	optional   []string // see config.Broker.OptionalAddrs
+	image       string   // imagePlain or imageCompat; empty outside of an image
+	mountedFile bool     // o.File is one of imageConfigFiles, and nobody named it
+	existing    bool     // the data directory holds a broker already
+	fromVoters  bool     // see config.Together.FromVoters
+	optional    []string // see config.Broker.OptionalAddrs
 
 	used     map[string]bool   // settings that take effect through derived ones
 	rejected map[string]string // the reason, by setting

@@ -59,13 +59,15 @@ func (l *loader) translateQuorum() {
 	case record.FromVoters:
 	case soleVoter && (l.existing || !l.othersCanJoin(q)):
 		return
+	case l.o.Embedded:
+		l.refuseNew("not used by an embedded broker, which runs alone unless karst.join or karst.bootstrap is set", q.option)
+		return
 	case l.existing:
 		l.refuseNew("the data belongs to a cluster that was formed without this setting, and clusters cannot be merged; to get one cluster, "+
 			"keep one broker's data and set karst.bootstrap=true there, and start the others with empty directories and karst.join=THAT-HOST:7946", q.option)
 		return
 	case !soleVoter && l.holdsKafkaData():
-		l.refuse("several brokers cannot import Kafka's log directories together; import on one that has a replica of every partition, with "+
-			"karst.import=true and karst.bootstrap=true, and start the others with empty directories and karst.join=THAT-HOST:7946", q.option)
+		l.refuse("several brokers cannot import Kafka's log directories together; "+importOnOne, q.option)
 	}
 	l.checkQuorum(q)
 	l.deriveCluster(q)
