@@ -87,10 +87,7 @@ type DirsLimits struct {
 // which is two seconds away at most; a new interval for syncs counts within ten seconds for what was written before.
 func (d *Dirs) SetLimits(l DirsLimits) {
 	d.limits.Store(&l)
-	select {
-	case d.limited <- struct{}{}:
-	default: // whoever watches the disks has yet to see an earlier change, and reads the newest
-	}
+	notify(d.limited)
 }
 
 // DiskReserve is what stays free on a disk: appends are refused before it is used. Percent of the disk's size, but at
@@ -200,7 +197,9 @@ type slot struct {
 	syncing syncState
 	dirty   dirtyMark
 	wrote   atomic.Int64 // bytes of the log since a sync of it began
-	kept    checkpointed // what the checkpoints on disk say; guarded by dir.keeping
+	kept    checkpointed // what the checkpoints on disk say, noLimit if unknown; guarded by dir.keeping
+
+	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }
 
 // FoundLog is a partition's directory that was there at start.

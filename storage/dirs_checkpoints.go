@@ -129,13 +129,16 @@ func (d *Dirs) keepLocked(dir *directory, kind int, always bool) error {
 			b = appendCheckpointLine(b, s.tp, now[i])
 		}
 	}
-	if err := d.writeRoot(dir, checkpointFile(kind), appendChecksumLine(b)); err != nil {
-		return err
-	}
+	err := d.writeRoot(dir, checkpointFile(kind), appendChecksumLine(b))
 	for i, s := range slots {
-		s.kept[kind] = now[i]
+		switch {
+		case err == nil:
+			s.kept[kind] = now[i]
+		case noDescriptor(err) && now[i] != s.kept[kind]: // the rename may have happened without its sync
+			s.kept[kind] = noLimit
+		}
 	}
-	return nil
+	return err
 }
 
 // writeRoot replaces a file in the root of a directory. On a full disk it gives up the ballast for it.

@@ -1,12 +1,15 @@
 package storage
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -27,6 +30,10 @@ func (v *life) live() error {
 	if err != nil {
 		return err
 	}
+	return v.liveIn(d)
+}
+
+func (v *life) liveIn(d *Dirs) error {
 	l, err := d.Open(orders, v.r.id(1), small())
 	if err != nil {
 		return err
@@ -286,4 +293,49 @@ func TestKernelFaultsFromEveryOperation(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The disk stalls at any operation and then answers again. What comes too early is refused with a *StallError, the
+// directory returns to service, and a crash afterwards takes nothing that was synced.
+func TestStallThatEndsAtEveryOperation(t *testing.T) {
+	for _, end := range []func(*rig){(*rig).kill, (*rig).cut} {
+		for n, hit := 1, true; hit && !t.Failed(); n++ {
+			synctest.Test(t, func(t *testing.T) { hit = stallDirs(t, n, end) })
+		}
+	}
+}
+
+func stallDirs(t *testing.T, n int, end func(*rig)) (hit bool) {
+	r := newRig(t, uint64(n))
+	r.o.Stall = time.Second
+	v, d := &life{r: r, ends: map[byte]int64{}}, r.start()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	go d.watchDisks(ctx)
+	answers, lived, from := make(chan struct{}), make(chan error, 1), r.f.Count(vfs.Changes()...)+n
+	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+		if r.f.Count(vfs.Changes()...) < from {
+			return nil
+		}
+		return vfs.StallUntil(answers)(op)
+	})
+	go func() { lived <- v.liveIn(d) }()
+	after(2 * time.Second)
+	hit = r.f.Count(vfs.Changes()...) >= from
+	during := d.Problems()
+	close(answers)
+	if err := <-lived; err != nil && !errors.As(err, new(*StallError)) || hit && len(during) == 0 {
+		t.Fatalf("stall at %d: %v, problems %v", n, err, during)
+	}
+	after(time.Second)
+	if l, err := d.Open(orders, r.id(1), small()); !errors.Is(err, ErrClosed) { // a stop does not wait for the disk
+		r.must(err)
+		r.must(v.write(l, 1, 3), d.checkpointAll())
+	}
+	end(r)
+	r.o.FS = r.disk
+	if err := v.check(); err != nil {
+		t.Fatalf("stall at %d: %v", n, err)
+	}
+	return hit
 }

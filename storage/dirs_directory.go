@@ -133,7 +133,7 @@ func (d *Dirs) scan(dir *directory) (*DirState, error) {
 	}
 	dir.clean, last.failed = last.clean.clean, last.failed || d.markedInDataDir(dir)
 	for _, e := range last.entries {
-		if !e.IsDir() {
+		if !vfs.IsDir(dir.fs, dir.path, e) {
 			continue
 		}
 		path := filepath.Join(dir.path, e.Name())
@@ -188,7 +188,9 @@ func (d *Dirs) found(dir *directory, tp TopicPartition, last *DirState) error {
 		s.id = id
 	}
 	if first := d.mu.slots[tp]; first != nil {
-		if s.id == first.id && longerThan(s, first) { // a move was interrupted, and went on in the other one
+		base, _ := lastFile(first)
+		drained := base < 0 && first.id.IsZero()                   // by moveFiles
+		if (s.id == first.id || drained) && longerThan(s, first) { // a move was interrupted, and went on in the other one
 			d.mu.slots[tp] = s
 			first.dir.count--
 			dir.count++

@@ -12,6 +12,10 @@ import (
 // manifestFile lists the partitions of a log directory with their topic ids, which the checkpoints lack.
 const manifestFile = "karst.partitions"
 
+// largeManifest is the number of logs above which new ones wait for the next checkpoint to be listed. Creating topics
+// one by one would otherwise take quadratic time.
+const largeManifest = 1000
+
 // manifest is the content of that file.
 type manifest struct {
 	// runs are the run that wrote the file and the one before, since it is written ahead of karst.start. If karst.start
@@ -77,6 +81,8 @@ func (d *Dirs) keepManifest(dir *directory) error {
 	for _, s := range slots {
 		e := manifestEntry{s.tp, s.id, s.hint.logTrust}
 		switch l := s.log; {
+		case s.unlisted.Load():
+			continue
 		case l == nil && s.hint.created: // its name may not be durable yet
 			continue
 		case l != nil && max(s.kept[recoveryPoint], s.kept[highWatermark]) <= l.End():
@@ -100,17 +106,40 @@ func (d *Dirs) keepManifest(dir *directory) error {
 func (d *Dirs) recordOpened(jobs []openJob) {
 	for _, dir := range d.dirs {
 		var err error
-		opened := false
+		d.mu.RLock()
+		due, large := false, dir.count > largeManifest
+		d.mu.RUnlock()
 		for i := range jobs {
 			if j := &jobs[i]; j.log != nil && j.slot.dir == dir && j.slot.stall() == nil && err == nil {
-				opened, err = true, d.beforeCut(j.slot, j.log.End())
+				due, err = due || !j.made || !large, d.beforeCut(j.slot, j.log.End())
 			}
 		}
-		if opened && err == nil {
+		if due && err == nil {
 			err = d.keepManifest(dir)
 		}
 		if err != nil {
 			d.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
+		}
+	}
+}
+
+// unlist takes partitions out of the manifests, with one write for each directory. Where that is not possible now,
+// setAside does it for each partition.
+func (d *Dirs) unlist(tps []TopicPartition) {
+	slots := map[*directory][]*slot{}
+	d.mu.RLock()
+	for _, tp := range tps {
+		if s := d.mu.slots[tp]; !d.mu.closed && s != nil && s.dir != nil && s.stall() == nil {
+			s.unlisted.Store(true)
+			slots[s.dir] = append(slots[s.dir], s)
+		}
+	}
+	d.mu.RUnlock()
+	for _, dir := range d.dirs {
+		if len(slots[dir]) > 0 && d.keepManifest(dir) != nil {
+			for _, s := range slots[dir] {
+				s.unlisted.Store(false)
+			}
 		}
 	}
 }

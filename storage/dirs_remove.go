@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -19,9 +20,16 @@ const strayFile = "karst.stray"
 // directory Delete and Stray return at once and take effect when the stall ends.
 func (d *Dirs) Delete(tp TopicPartition) error { return d.retire(tp, suffixDelete) }
 
-// Stray sets a partition aside that the cluster does not know: its directory is renamed, kept for some days, and deleted
-// then. An unknown partition is no error.
-func (d *Dirs) Stray(tp TopicPartition) error { return d.retire(tp, suffixStray) }
+// Stray sets partitions aside that the cluster does not know: their directories are renamed, kept for some days, and
+// deleted then. An unknown partition is no error.
+func (d *Dirs) Stray(tps ...TopicPartition) error {
+	d.unlist(tps)
+	errs := make([]error, len(tps))
+	for i, tp := range tps {
+		errs[i] = d.retire(tp, suffixStray)
+	}
+	return errors.Join(errs...)
+}
 
 func (d *Dirs) retire(tp TopicPartition, suffix string) error {
 	s, err := d.claim(tp)
@@ -81,10 +89,14 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	if s.dir.offline() != nil {
 		return n, nil
 	}
-	if suffix == suffixStray || s.hint.missing { // a deleted one is known by its new name until the reaper comes
-		if err := unlessFull(d.keepManifest(s.dir)); err != nil || s.hint.missing {
+	// A deleted partition may stay in the manifest: it is known by its new name until the reaper comes.
+	if (suffix == suffixStray || s.hint.missing) && !s.unlisted.Load() {
+		if err := unlessFull(d.keepManifest(s.dir)); err != nil {
 			return n, err
 		}
+	}
+	if s.hint.missing {
+		return n, nil
 	}
 	return n, d.moveAside(s, suffix, delay)
 }

@@ -97,7 +97,7 @@ func (s *DirState) findMissing(fsys vfs.FS) {
 	stem := func(name string) string { return name[:strings.LastIndexByte(name, '.')] }
 	deleted := map[string][]string{}
 	for _, e := range s.entries {
-		if tp, kind := parseDirName(e.Name()); kind == "" {
+		if tp, kind := parseDirName(e.Name()); kind == "" && vfs.IsDir(fsys, s.path, e) {
 			delete(s.missing, tp)
 		} else if kind == suffixDelete {
 			deleted[stem(e.Name())] = append(deleted[stem(e.Name())], e.Name())

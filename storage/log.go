@@ -162,7 +162,8 @@ func (l *Log) loadOnce() error {
 	}
 	if err := l.load(); err != nil {
 		l.refuse(err)
-	} else if current := l.floor.Load() - 1; current >= 0 && l.LastEpoch() > current { // SetEpoch saw only the marker
+	} else if last, current := l.LastEpoch(), l.floor.Load()-1; current >= 0 && last > current {
+		// SetEpoch saw only the marker. The last epoch is read first: a newer leader may be appending already.
 		l.refuse(l.DisputeEpoch(current))
 	}
 	return l.check()

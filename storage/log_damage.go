@@ -21,6 +21,8 @@ type badTail struct {
 	zeros int64  // from here to its end the file holds only zeros
 	sound int64  // position of the next sound batch, or size
 	p     []byte // the bytes from pos to sound; of trailing zeros at most two pages
+	// sectors is p with the rest of its last sector: a hole may cover the leading zeros of the next sound batch.
+	sectors []byte
 }
 
 // maxJudged bounds badTail.p.
@@ -34,10 +36,12 @@ func readBadTail(s *segment, f vfs.File, t tail) (b *badTail, err error) {
 	if b.sound, err = nextSound(f, s.path, t.pos+1, b.size, t.next+1); err != nil {
 		return nil, err
 	}
-	b.p = make([]byte, min(b.sound, b.zeros+2*pageSize, t.pos+maxJudged)-t.pos)
-	if n, err := f.ReadAt(b.p, t.pos); n < len(b.p) {
+	end := min(b.sound, b.zeros+2*pageSize, t.pos+maxJudged)
+	b.sectors = make([]byte, min(b.size, roundUp(end, sectorSize))-t.pos)
+	if n, err := f.ReadAt(b.sectors, t.pos); n < len(b.sectors) {
 		return nil, err
 	}
+	b.p = b.sectors[:end-t.pos]
 	return b, nil
 }
 
@@ -138,7 +142,7 @@ const minHole = 64
 
 // hasHole looks in the bad batch for an aligned sector of zeros, or minHole zeros up to a page border.
 func (b *badTail) hasHole() bool {
-	last := min(b.pos+int64(len(b.p)), roundUp(b.batchEnd(), sectorSize))
+	last := min(b.pos+int64(len(b.sectors)), roundUp(b.batchEnd(), sectorSize))
 	for end := roundUp(b.pos+1, sectorSize); end <= last; end += sectorSize {
 		n := int64(sectorSize)
 		if end%pageSize == 0 {
@@ -147,7 +151,7 @@ func (b *badTail) hasHole() bool {
 		if mutant.On(36) {
 			n = 1
 		}
-		if end-n >= b.pos && allZero(b.p[end-n-b.pos:end-b.pos]) {
+		if end-n >= b.pos && allZero(b.sectors[end-n-b.pos:end-b.pos]) {
 			return true
 		}
 	}

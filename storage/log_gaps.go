@@ -19,7 +19,7 @@ type gapMarks struct {
 	skipped   gapMark // batches that begin here or below need not: they were copied from a compacted leader
 }
 
-// gapMark is an offset that is stored as the name of an empty file in the partition's directory, so that it changes
+// gapMark is an offset that is stored as the name of a file in the partition's directory, so that it changes
 // atomically and needs no room on a full disk. No file means 0. A mark is raised before its gap is made.
 type gapMark struct {
 	prefix  string
@@ -88,16 +88,36 @@ func (m *gapMark) set(fsys vfs.FS, dir string, offset int64) error {
 	if offset == m.get() {
 		return nil
 	}
-	path := func(offset int64) string { return filepath.Join(dir, m.prefix+strconv.FormatInt(offset, 10)) }
-	err := fsys.Rename(path(m.get()), path(offset))
+	err := fsys.Rename(m.path(dir, m.get()), m.path(dir, offset))
 	if errors.Is(err, fs.ErrNotExist) {
-		err = writePlain(fsys, path(offset), nil)
+		err = writePlain(fsys, m.path(dir, offset), nil)
 	}
-	if err == nil {
-		err = fsys.SyncDir(dir)
+	if err != nil {
+		return err
 	}
+	return m.commit(fsys, dir, offset)
+}
+
+// raiseWith is raise for a disk that is too full to create a file: it renames a spare one. The caller excludes other changes.
+func (m *gapMark) raiseWith(fsys vfs.FS, spare string, offset int64) error {
+	if offset <= m.get() {
+		return nil
+	}
+	dir := filepath.Dir(spare)
+	if err := fsys.Rename(spare, m.path(dir, offset)); err != nil {
+		return err
+	}
+	return m.commit(fsys, dir, offset)
+}
+
+func (m *gapMark) commit(fsys vfs.FS, dir string, offset int64) error {
+	err := fsys.SyncDir(dir)
 	if err == nil {
 		m.offset.Store(offset)
 	}
 	return err
+}
+
+func (m *gapMark) path(dir string, offset int64) string {
+	return filepath.Join(dir, m.prefix+strconv.FormatInt(offset, 10))
 }

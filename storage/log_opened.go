@@ -117,7 +117,8 @@ func (o *opened) checkRecovered() error {
 	if orphan, ok := o.orphanIn(o.leastStart(), noLimit); ok {
 		return o.doubt("%s is missing, though its index is there", o.path(orphan))
 	}
-	// A snapshot at the end comes from a clean stop, which also records the recovery point, or from a roll.
+	// A snapshot at the end and above the recovery point suggests a roll whose segment is gone. It is no proof: a kill
+	// shortly after a stop began, a move or a large sync leaves one too.
 	if n := len(o.snapshots); n > 0 && o.o.SameBoot {
 		if at := o.snapshots[n-1]; at > end || at == end && at > max(last.base, o.o.RecoveryPoint) {
 			return o.doubt("%s ends at offset %d, and no segment follows the snapshot at %d", last.path, end, at)

@@ -117,8 +117,8 @@ func (l *Log) retain(now time.Time) error {
 	return l.deleteOldest(segs, n, x.reasons, now)
 }
 
-// deleteOldest deletes the first n segments. On a full disk it frees their room first and writes what describes the
-// deletion afterwards.
+// deleteOldest deletes the first n segments. On a full disk one of their time indexes becomes the mark of the deletion,
+// and a missing snapshot is written when their room is free.
 func (l *Log) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
 	base := segs[n].base
 	snapshot, err := l.secureSnapshot(segs, base)
@@ -141,6 +141,12 @@ func (l *Log) deleteOldest(segs []*segment, n int, reasons []string, now time.Ti
 	l.raiseStartLocked(base)
 	l.segments.Store(&left)
 	l.mu.Unlock()
+	for _, s := range segs[:n] {
+		s.retireFully()
+		if noRoom != nil { // if this fails too, record reports it below
+			_ = l.gaps.deleted.raiseWith(l.fs(), s.stem+suffixTime, base)
+		}
+	}
 	if err := l.deleteSegments(segs[:n], reasons, now); err != nil || noRoom == nil {
 		return err
 	}
@@ -227,13 +233,12 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 	return now.UnixMilli()-t > age.Milliseconds(), nil
 }
 
-// deleteSegments renames the files of segments that are not in the list any more; they are unlinked later, so that a
+// deleteSegments renames the files of retired segments that have left the list; they are unlinked later, so that a
 // reader that is about to open one still finds it by its descriptor. What there is no descriptor for stays for the next
 // time.
 func (l *Log) deleteSegments(segs []*segment, reasons []string, now time.Time) error {
 	size := int64(0)
 	for _, s := range segs {
-		s.retireFully()
 		size += s.size.Load()
 	}
 	l.size.Add(-size)

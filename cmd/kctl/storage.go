@@ -165,7 +165,7 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 			if err := refuseInUse(fs, root); err != nil {
 				return nil, err
 			}
-		case e.IsDir() && partitionDirName.MatchString(e.Name()):
+		case vfs.IsDir(fs, root, e) && partitionDirName.MatchString(e.Name()):
 			out = append(out, filepath.Join(root, e.Name()))
 		case e.IsDir() && e.Name() == "log" && len(entries) < 20:
 			inner, err := partitionDirs(fs, filepath.Join(root, "log"))

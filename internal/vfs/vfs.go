@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"time"
 )
 
@@ -83,4 +84,13 @@ type File interface {
 type Mapping interface {
 	Bytes() []byte
 	Close() error
+}
+
+// IsDir reports whether an entry of dir is a directory or a symbolic link to one.
+func IsDir(fsys FS, dir string, e fs.DirEntry) bool {
+	if e.Type()&fs.ModeSymlink == 0 {
+		return e.IsDir()
+	}
+	info, err := fsys.Stat(filepath.Join(dir, e.Name()))
+	return err == nil && info.IsDir()
 }

@@ -1,0 +1,130 @@
+package storage
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// A full XFS, or any file system without free inodes, cannot create even an empty file.
+func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
+	for _, end := range []func(*rig){(*rig).kill, (*rig).cut} {
+		for n, crashed := 1, true; crashed; n++ {
+			r := newRig(t, uint64(n))
+			d, l := r.written()
+			r.must(d.checkpointAll(), l.AdvanceStart(46))
+			r.f.SetHook(failing(vfs.Create, syscall.ENOSPC))
+			r.f.CrashAt(n, vfs.Changes()...)
+			_ = l.Tend(t0)
+			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+suffixDeleted)) {
+				t.Fatal("no room was freed")
+			}
+			end(r)
+			_, l = r.restartSound()
+			r.ends(l, min(46, l.Start()), 80)
+		}
+	}
+}
+
+func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
+	r := newRig(t, 1)
+	d, l := r.written()
+	r.f.FailNth(1, syscall.EMFILE, vfs.SyncDir)
+	if d.keep(d.dirs[0], recoveryPoint) == nil {
+		t.Fatal("no error")
+	}
+	r.must(l.Truncate(30))
+	r.kill()
+	_, l = r.restartSound()
+	r.ends(l, 0, 30)
+}
+
+func TestInterruptedMoveIsNoDamage(t *testing.T) {
+	for _, overlay := range []bool{false, true} {
+		for how, end := range map[string]func(*rig){"kill": (*rig).kill, "power cut": (*rig).cut} {
+			for n, crashed := 1, true; crashed; n++ {
+				r := newRig(t, uint64(n), "/d", "/e")
+				d, l := r.written()
+				r.must(l.AdvanceStart(23), l.Tend(t0), d.checkpointAll())
+				r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+					if overlay && op.Path == ordersDir {
+						return vfs.Overlay(r.disk)(op)
+					}
+					return nil
+				})
+				r.f.CrashAt(n, vfs.Changes()...)
+				for _, to := range []*directory{d.dirs[1], d.dirs[0]} {
+					if err := d.moveOne(t.Context(), moveJob{orders, to}); !r.f.Crashed() {
+						r.must(err)
+					}
+				}
+				crashed = r.f.Crashed()
+				for range 2 {
+					end(r)
+					l, err := r.start().Open(orders, r.id(1), small())
+					if err != nil {
+						t.Fatalf("overlay %v, %s at %d: %v", overlay, how, n, err)
+					}
+					r.ends(l, 23, 80)
+				}
+			}
+		}
+	}
+}
+
+func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
+	root, elsewhere := t.TempDir(), join(t.TempDir(), "moved")
+	r := newRig(t, 1, root)
+	d := r.startOn(vfs.OS())
+	l := r.log(d, orders, 1)
+	r.fill(l, 3)
+	r.must(d.Close(), os.Rename(l.Dir(), elsewhere), os.Symlink(elsewhere, l.Dir()))
+	d = r.startOn(vfs.OS())
+	r.ends(r.log(d, orders, 1), 0, 3)
+	r.must(d.Close(), os.RemoveAll(elsewhere))
+	d = r.startOn(vfs.OS())
+	if _, err := d.Open(orders, r.id(1), small()); !isCorrupt(err) {
+		t.Errorf("link without a target: %v", err)
+	}
+	r.close(d)
+}
+
+// A batch begins with zeros, so it can be sound although its first bytes lie in a lost sector.
+func TestHoleMayReachIntoTheNextSoundBatch(t *testing.T) {
+	r := newRig(t, 1)
+	l := r.log(r.start(), orders, 1)
+	mustAppend(t, l, spec{size: 2*sectorSize - 4 - (batchBytes - 100)})
+	r.fill(l, 1)
+	r.edit(segmentPath(0), func(p []byte) []byte { clear(p[sectorSize : 2*sectorSize]); return p })
+	r.cut()
+	r.ends(r.log(r.start(), orders, 1), 0, 0)
+}
+
+func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
+	r := newRig(t, 1)
+	d := r.start()
+	var all []TopicPartition
+	var requests []OpenRequest
+	for i := range largeManifest + 10 {
+		all = append(all, TopicPartition{fmt.Sprint("t", i), 0})
+		requests = append(requests, OpenRequest{TopicPartition: all[i], TopicID: r.id(1), Config: small()})
+	}
+	r.must(d.OpenAll(t.Context(), requests[10:], func(_ TopicPartition, _ *Log, err error) { r.must(err) }))
+	r.f.Record(vfs.Rename)
+	for _, tp := range all[:10] {
+		r.log(d, tp, 1)
+	}
+	r.must(d.Stray(all[5:25]...))
+	if n := strings.Count(fmt.Sprint(r.f.Ops()), manifestFile+suffixTmp); n != 1 {
+		t.Errorf("written %d times", n)
+	}
+	r.cut()
+	state, err := ReadDirState(r.disk, "/d")
+	if r.must(err); len(state.Missing()) > 0 || len(state.listed) != len(all)-20 {
+		t.Errorf("%d listed, missing %v", len(state.listed), state.Missing())
+	}
+}
