@@ -83,6 +83,9 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 	l := r.log(d, orders, 1)
 	r.fill(l, 3)
 	r.must(d.Close(), os.Rename(l.Dir(), elsewhere), os.Symlink(elsewhere, l.Dir()))
+	if found, err := ImportScan(vfs.OS(), []string{root}); err != nil || len(found.Topics) != 1 {
+		t.Errorf("an import finds %+v, %v", found, err)
+	}
 	d = r.startOn(vfs.OS())
 	r.ends(r.log(d, orders, 1), 0, 3)
 	r.must(d.Close(), os.RemoveAll(elsewhere))

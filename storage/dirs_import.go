@@ -92,7 +92,7 @@ func (c *importScan) dir(path string) error {
 	}
 	for _, e := range entries {
 		tp, kind := parseDirName(e.Name())
-		if !e.IsDir() || kind != "" {
+		if kind != "" || !vfs.IsDir(c.fs, path, e) {
 			continue
 		}
 		p := ImportedPartition{Partition: tp.Partition, Start: starts[tp], End: -1, LastEpoch: -1}

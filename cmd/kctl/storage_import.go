@@ -93,7 +93,7 @@ func importDir(c *cli.Context, from, to string) error {
 	for _, e := range entries {
 		name := e.Name()
 		switch {
-		case e.IsDir() && partitionDirName.MatchString(name) && !strings.HasPrefix(name, "__"):
+		case vfs.IsDir(vfs.OS(), from, e) && partitionDirName.MatchString(name) && !strings.HasPrefix(name, "__"):
 			err = copyDir(c, filepath.Join(from, name), filepath.Join(to, name))
 		case !e.IsDir() && name == "meta.properties":
 			if err = copyFile(filepath.Join(from, name), filepath.Join(to, name)); errors.Is(err, fs.ErrExist) {
