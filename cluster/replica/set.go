@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -275,7 +274,7 @@ func elsewhere(t *metadata.Topic, partition int32) error {
 func (s *Set) SetStraysAside() error {
 	s.applying.Lock() // a newer image may give the broker what would be set aside
 	defer s.applying.Unlock()
-	var errs []error
+	var strays []storage.TopicPartition
 	im := s.Image()
 	for _, f := range s.dirs.Found() {
 		if metadata.IsKafkasOwn(f.Topic) {
@@ -286,9 +285,9 @@ func (s *Set) SetStraysAside() error {
 			continue // with another id it was set aside when the topic was opened
 		}
 		s.logger.Warn("log of an unknown partition is set aside", "topic", f.Topic, "partition", f.Partition, "dir", f.Dir)
-		errs = append(errs, s.dirs.Stray(f.TopicPartition))
+		strays = append(strays, f.TopicPartition)
 	}
-	return errors.Join(errs...)
+	return s.dirs.Stray(strays...)
 }
 
 // Synced tells the set that a log was synced: waits with karst.durability=fsync may end. It is to be called by
