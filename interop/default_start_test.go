@@ -111,3 +111,20 @@ func TestExamplesOfServeWorkAsPrinted(t *testing.T) {
 		t.Errorf("only %d examples in:\n%s", examples, help)
 	}
 }
+
+// Each example of kafka-server-start is ended by one of kafka-server-stop.
+func TestExamplesOfKafkasServerScriptsWorkAsPrinted(t *testing.T) {
+	examples := func(command string) []string {
+		_, text, _ := strings.Cut(run(t, nil, kctl(t), command, "--help"), "Examples:")
+		return lines(strings.TrimSpace(text))
+	}
+	starts, stops := examples("kafka-server-start"), examples("kafka-server-stop")
+	if len(starts) < 2 || len(starts) != len(stops) {
+		t.Fatalf("examples: %q and %q", starts, stops)
+	}
+	for i := range starts {
+		onNetwork(t, `export TMPDIR=$PWD; echo node.id=1 >k1/server.properties; start k1 '`+starts[i]+`'
+			until on k2 'kcat -L -m 1 -b k1'; do sleep 0.05; done; check k2 k1 k1; on k1 '`+stops[i]+`'
+			while on k2 'kcat -L -m 1 -b k1'; do sleep 0.05; done`)
+	}
+}
