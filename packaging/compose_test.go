@@ -77,6 +77,13 @@ func (p *project) start(name string) *container {
 		command = c.Command
 	}
 	c.process = background(p.t, name, c.exec(slices.Concat(entrypoint, command)...)...)
+	// Two runs of buildah must not create the container's mount points at the same time, so exec has to wait.
+	eventually(p.t, func() error {
+		if len(c.programs()) == 0 && !c.ended() {
+			return fmt.Errorf("%s does not start", name)
+		}
+		return nil
+	})
 	return c
 }
 
@@ -134,11 +141,12 @@ func (c *container) exec(argv ...string) []string {
 	return c.enter(buildah(slices.Concat(c.flags, []string{c.id, "--"}, argv)...)...)
 }
 
-// programs returns the ids of the container's processes, without buildah's own.
+// programs returns the ids of the container's processes, without those that start them.
 func (c *container) programs() []int {
 	return slices.DeleteFunc(c.pids(), func(pid int) bool {
 		exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
-		return err != nil || strings.Contains(filepath.Base(exe), "buildah")
+		name := filepath.Base(exe)
+		return err != nil || name == "nsenter" || name == "env" || strings.Contains(name, "buildah")
 	})
 }
 
