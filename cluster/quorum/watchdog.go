@@ -2,10 +2,12 @@ package quorum
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -117,10 +119,16 @@ func (w *watchdog) write(op func() error) error {
 }
 
 // retry makes a write whose failure Raft cannot handle. It fails only when Raft shuts down, at the latest after the limit.
+// An I/O error is fatal at once: waiting helps against a full disk, but after EIO a later success proves nothing.
 func (w *watchdog) retry(op func() error) error {
 	defer w.start(nil)()
 	for {
-		if err := w.record(op()); err == nil || w.stopping.Load() {
+		err := w.record(op())
+		if errors.Is(err, syscall.EIO) {
+			w.fatal(fmt.Errorf("the metadata log %s cannot be written: %w", w.path, err))
+			return err
+		}
+		if err == nil || w.stopping.Load() {
 			return err
 		}
 		time.Sleep(rewritePause)

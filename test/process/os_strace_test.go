@@ -217,7 +217,7 @@ func TestOSFailedSyncTakesTheDirectoryOffline(t *testing.T) {
 
 // The metadata log has no second try either: the process ends and says why. What was acknowledged is there afterwards.
 func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
-	b := proc.New(t, proc.Options{})
+	b := proc.New(t, proc.Options{Settings: []string{"karst.metadata.stall.ms=3600000"}})
 	b.Start()
 	cl := client(t, b.Addr)
 	for i := range 5 {
