@@ -54,9 +54,9 @@ lint: ## vet, staticcheck, formatting, dead code
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
 ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation|TestLeadersDieWhileTheInSyncSetChanges|TestLostDisks|TestLastReplicaStanding|TestSyncedRecordsSurvivePowerCuts|TestDeletedRecords|TestDamagedReplica|TestFailedSyncs|TestDeafLeaders
 
-# Tests of whole processes run a binary that is built without it.
+# Tests of whole processes run a binary that is built without it. By default each kctl that a script runs would sleep 1 s at its exit.
 race: ## the tests under the race detector (needs a C compiler)
-	CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' $$(go list ./... | grep -v /test/)
+	GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' $$(go list ./... | grep -v /test/)
 
 fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
