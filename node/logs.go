@@ -22,7 +22,7 @@ func (n *Node) describeLogs(context.Context, private.Empty) private.Logs {
 	for _, t := range n.set.Troubles() {
 		a.Logs = append(a.Logs, describeTrouble(t))
 	}
-	kinds := []string{private.LogDamaged, private.LogAhead, private.LogDiffers, private.LogHeld}
+	kinds := []string{private.LogDamaged, private.LogAhead, private.LogUnopened, private.LogDiffers, private.LogHeld}
 	slices.SortFunc(a.Logs, func(x, y private.Log) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
 	})
@@ -38,6 +38,8 @@ func describeTrouble(t replica.Trouble) private.Log {
 	switch {
 	case t.Damage != nil:
 		out.Kind, out.From, out.To, out.Reason = private.LogDamaged, t.Damage.From, t.Damage.To, t.Damage.Err.Error()
+	case t.Unopened != nil:
+		out.Kind, out.Reason = private.LogUnopened, t.Unopened.Error()
 	case t.Ahead != nil:
 		out.Kind, out.From, out.To = private.LogAhead, t.Ahead.From, t.Ahead.To
 		out.Reason = fmt.Sprintf("broker %d, the leader, lacks these committed records", t.Ahead.Leader)

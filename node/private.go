@@ -261,6 +261,7 @@ func (n *Node) describeNode() private.Node {
 	if err := n.quorum.WriteProblem(); err != nil {
 		out.MetadataError = err.Error()
 	}
+	out.OfflineReplicas, _ = n.set.Offline()
 	for _, p := range n.dirs.Problems() {
 		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
 	}

@@ -11,10 +11,11 @@ type Trouble struct {
 	Topic     string
 	Partition int32
 
-	Damage  *storage.Damage // its bytes are not those that were written
-	Differs *Difference     // nor the leader's
-	Ahead   *Difference     // it keeps committed records that its leader lacks
-	Held    *storage.Held   // it is not deleted or compacted although it should be
+	Damage   *storage.Damage // its bytes are not those that were written
+	Unopened error           // its log cannot be opened, for another reason than damage
+	Differs  *Difference     // nor the leader's
+	Ahead    *Difference     // it keeps committed records that its leader lacks
+	Held     *storage.Held   // it is not deleted or compacted although it should be
 }
 
 // Troubles lists what is wrong with replicas on this broker.
@@ -52,6 +53,8 @@ func (p *Partition) troubles() (all []Trouble) {
 		add(Trouble{Damage: p.log.Damaged()})
 	case errors.As(err, &damage):
 		add(Trouble{Damage: &storage.Damage{Err: err}})
+	case p.log == nil && p.Offline():
+		add(Trouble{Unopened: err})
 	case p.log != nil && err == nil && p.log.Held() != nil:
 		add(Trouble{Held: p.log.Held()})
 	}

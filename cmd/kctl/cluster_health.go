@@ -62,11 +62,14 @@ func (sn snapshot) noController() ailment {
 	}
 }
 
-// diskAilments are the log directories and metadata logs that refuse writes.
+// diskAilments are the log directories, replicas and metadata logs that refuse writes.
 func (sn snapshot) diskAilments() (out []ailment) {
 	for _, r := range sn.rows() {
 		for _, d := range r.dirProblems() {
 			out = append(out, ailment{"directory", fmt.Sprintf("broker %d: %s is %s: %s", r.ID, d.Path, d.Kind, d.Reason), dirFixes[d.Kind]})
+		}
+		if n := r.node.OfflineReplicas; n > 0 {
+			out = append(out, ailment{"offline", fmt.Sprintf("broker %d cannot serve %d of its replicas", r.ID, n), "kctl doctor"})
 		}
 		if r.node.MetadataError != "" {
 			out = append(out, ailment{"metadata", fmt.Sprintf("broker %d: %s", r.ID, r.node.MetadataError), metadataFix})

@@ -64,6 +64,7 @@ func checks() []check {
 		{"disk-filling", "a log directory is nearly full, and when it will be", false, checkDiskSpace},
 		{"disk-size-unknown", "a file system does not report its size", false, checkDiskSize},
 		{"log-damaged", "replicas whose bytes are not those that were written", false, checkDamaged},
+		{"log-unopened", "replicas whose logs cannot be opened", false, checkUnopened},
 		{"replicas-differ", "replicas with other records than their leader", false, checkDiffers},
 		{"replica-ahead", "in-sync replicas with committed records that their leader lacks", false, checkAhead},
 		{"retention-held", "logs that are not deleted or compacted although they should be, and why", false, checkHeld},

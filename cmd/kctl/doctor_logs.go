@@ -41,6 +41,12 @@ func (x *examination) troubled(kind string, describe func(l private.Log) finding
 	return out
 }
 
+func checkUnopened(x *examination) []finding {
+	return x.troubled(private.LogUnopened, func(l private.Log) finding {
+		return finding{severity: "critical", evidence: l.Reason, fix: "remove the cause, then restart the broker; a full or stalled disk needs no restart"}
+	})
+}
+
 func checkDamaged(x *examination) []finding {
 	return x.troubled(private.LogDamaged, func(l private.Log) finding {
 		f := finding{severity: "critical", evidence: l.Reason, fix: "it is the only copy: stop the broker, then `kctl storage verify` and `kctl storage repair`"}

@@ -199,10 +199,11 @@ func demandFindings(t *testing.T, name string, found []finding, want ...string) 
 	}
 }
 
-// Every check of the doctor's is triggered by one of the tests here.
+// Every check of the doctor's is triggered by a test, here or on processes.
 func TestEveryFindingIsTriggered(t *testing.T) {
 	triggered := map[string]string{
 		"listener-unreachable": "TestDoctorJudgesBrokers", "listener-loopback": "TestDoctorJudgesBrokers", "clock-skew": "TestDoctorComparesClocks",
+		"log-unopened": "TestDoctorNamesALogThatCannotBeOpened",
 		"disk-filling": "TestDoctorJudgesBrokers", "log-damaged": "TestDoctorTellsOfLogs", "replicas-differ": "TestDoctorTellsOfLogs",
 		"retention-held": "TestDoctorTellsOfLogs", "leaderless": "TestDoctorFindsWhatIsWrongWithPartitions",
 		"under-min-isr": "TestDoctorFindsWhatIsWrongWithPartitions", "single-replica": "TestDoctorFindsWhatIsWrongWithPartitions",

@@ -33,10 +33,11 @@ type Dir struct {
 
 // What is wrong with a log.
 const (
-	LogDamaged = "damaged" // bytes are not those that were written
-	LogDiffers = "differs" // bytes are not the leader's
-	LogHeld    = "held"    // it is not deleted or compacted although it should be
-	LogAhead   = "ahead"   // an in-sync follower refuses to truncate committed records (From to To) that its leader lacks
+	LogDamaged  = "damaged"  // bytes are not those that were written
+	LogUnopened = "unopened" // it cannot be opened, for another reason than damage
+	LogDiffers  = "differs"  // bytes are not the leader's
+	LogHeld     = "held"     // it is not deleted or compacted although it should be
+	LogAhead    = "ahead"    // an in-sync follower refuses to truncate committed records (From to To) that its leader lacks
 )
 
 // Log is what is wrong with one.

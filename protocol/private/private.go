@@ -99,6 +99,8 @@ type Node struct {
 	DirProblems   []Dir      `json:"log_dir_problems,omitempty"`
 	MetadataError string     `json:"metadata_error,omitempty"` // why its metadata log cannot be written
 	Strangers     []Stranger `json:"strangers,omitempty"`
+	// OfflineReplicas counts the replicas that it cannot serve. The last one of a partition still leads in the metadata.
+	OfflineReplicas int `json:"offline_replicas,omitempty"`
 }
 
 // Stranger is a broker of another cluster at an address where a member was expected.

@@ -119,6 +119,9 @@ func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
 			b.Launch()
 			b.Await("start", b.Served)
 			demandRecords(t, b, "sound", records)
+			if out, said := kctl(t, 10, "", "cluster", "health", "-b", b.Addr); !strings.Contains(out+said, "cannot serve") {
+				t.Errorf("health does not name the offline replicas:\n%s%s", out, said)
+			}
 			b.Stop()
 			_, said := kctl(t, 10, "", "storage", "verify", "--data", b.Data)
 			for name := range cases {
@@ -171,5 +174,17 @@ func TestGoingBackAndForwardIsNoDamage(t *testing.T) {
 	}
 	if strings.Contains(b.Log(), "damaged") {
 		t.Error("a broker reports damage")
+	}
+}
+
+func TestDoctorNamesALogThatCannotBeOpened(t *testing.T) {
+	b := proc.New(t, proc.Options{})
+	b.Start()
+	if err := os.MkdirAll(filepath.Join(b.Data, "log", "orders-0", "foreign"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	kctl(t, 0, "", "topic", "create", "orders", "-b", b.Addr)
+	if out, _ := kctl(t, 10, "", "doctor", "-b", b.Addr); !strings.Contains(out, "log-unopened") || !strings.Contains(out, "orders-0") {
+		t.Errorf("doctor says:\n%s", out)
 	}
 }
