@@ -72,6 +72,7 @@ type Gossip struct {
 	name    string // a random one for each process: an old address never stands in the way of a new one
 	opened  chan struct{}
 	list    *memberlist.Memberlist // set before opened is closed
+	addr    string                 // likewise
 	view    *view
 	metrics *metrics
 	renew   chan struct{}            // one slot: own metadata has changed
@@ -132,6 +133,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if g.list, err = memberlist.Create(conf); err != nil {
 		return fmt.Errorf("open gossip on %s: %w", g.o.BindAddr, err)
 	}
+	g.addr = g.list.LocalNode().Address() // once: memberlist rewrites its node at each change of metadata
 	close(g.opened)
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -268,10 +270,7 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 }
 
 // Addr is the address that the others are told.
-func (g *Gossip) Addr() string {
-	n := g.list.LocalNode()
-	return net.JoinHostPort(n.Addr.String(), strconv.Itoa(int(n.Port)))
-}
+func (g *Gossip) Addr() string { return g.addr }
 
 // Members are the others that are not known to be dead, in order of their names.
 func (g *Gossip) Members() []Member { return g.view.members() }
