@@ -13,6 +13,8 @@ const (
 	leavePatience = 10 * time.Second
 	// goodbyePatience bounds the last word of a broker that stops: others find out without it.
 	goodbyePatience = time.Second
+	// transferAttempts is how often the controller tries to hand over. Raft gives each attempt one election timeout.
+	transferAttempts = 3
 )
 
 // Leave prepares the end of this process: leaderships go to other members of the ISRs, this broker leaves the ISRs that are
@@ -34,7 +36,7 @@ func (c *Cluster) Leave(ctx context.Context) {
 	if len(stuck) > 0 {
 		c.o.Logger.Warn("nobody else can lead some partitions while this broker is away", "partitions", len(stuck), "first", stuck[0])
 	}
-	if c.o.Quorum.IsLeader() {
+	for try := 0; try < transferAttempts && c.o.Quorum.IsLeader() && ctx.Err() == nil; try++ {
 		if err := c.o.Quorum.TransferLeadership(ctx); err != nil {
 			c.o.Logger.Warn("the controller's place was not handed over", "err", err)
 		}
