@@ -27,6 +27,8 @@ type Call struct {
 	hasTurn bool                   // the only one with a big body
 	recycle recycler               // hot request to give back
 
+	throttle time.Duration
+
 	answered atomic.Bool
 	next     *Call  // in conn.mu.calls
 	done     bool   // answered, in conn.mu
@@ -70,6 +72,11 @@ func (c *Call) Reply(resp kmsg.Response) {
 		panic(fmt.Sprintf("protocol: request %d answered with response %d", c.api.Key, resp.Key()))
 	}
 	resp.SetVersion(c.version)
+	if c.throttle > 0 {
+		if r, ok := resp.(kmsg.SetThrottleResponse); ok {
+			r.SetThrottle(millis(c.throttle))
+		}
+	}
 	c.replyEncoded(resp)
 }
 
@@ -83,6 +90,10 @@ func (c *Call) replyEncoded(r kmsg.Response) {
 // ReplyProduce answers a Produce request. The response may be used again when it returns.
 func (c *Call) ReplyProduce(r *ProduceResponse) {
 	p := NewParts()
+	if c.throttle > 0 {
+		throttled := *r // the caller reuses r
+		throttled.ThrottleTime, r = c.throttle, &throttled
+	}
 	p.buf = AppendProduceResponse(p.buf, c.version, r)
 	c.ReplyParts(p)
 }
@@ -91,6 +102,10 @@ func (c *Call) ReplyProduce(r *ProduceResponse) {
 // response may be used again when it returns.
 func (c *Call) ReplyFetch(r *FetchResponse) {
 	p := NewParts()
+	if c.throttle > 0 {
+		throttled := *r // the caller reuses r
+		throttled.ThrottleTime, r = c.throttle, &throttled
+	}
 	EncodeFetch(c.version, r, p)
 	c.ReplyParts(p)
 }

@@ -33,6 +33,9 @@ type conn struct {
 	pulse   pulse
 	names   interner
 
+	identity   atomic.Pointer[Identity]
+	mutedUntil atomic.Int64 // in the time of Server.now; 0: not throttled
+
 	late    sync.WaitGroup // the second goroutine
 	hasLate bool
 
@@ -46,6 +49,7 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 	c := &conn{srv: s, l: l, nc: nc, stopped: func() bool { return ctx.Err() != nil }}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.info.Store(&ConnInfo{ID: s.nextID.Add(1), Listener: l.Name, Remote: addrPort(nc.RemoteAddr()), Local: addrPort(nc.LocalAddr())})
+	c.identity.Store(&Identity{Principal: Anonymous, Host: c.info.Load().Remote.Addr(), Listener: l.Name})
 	c.frames = frames{ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.idle, busy: c.pulse.work}
 	c.frames.open(nc)
 	c.replies.open(c)
@@ -79,6 +83,11 @@ func (c *conn) run() {
 
 // serve handles requests until one cannot be read or served; it says why.
 func (c *conn) serve() (reason error) {
+	if q := c.srv.opts.Quotas; q != nil && !q.Admit(c.ctx, c.l.Name, c.identity.Load().Host) {
+		c.srv.metrics.rejected.WithLabelValues("connection_rate").Inc()
+		c.reset()
+		return errNotAdmitted
+	}
 	for {
 		for requests, bytes := 0, 0; requests < turnRequests && bytes < turnBytes; requests++ {
 			if err := c.waitForRoom(); err != nil {
@@ -87,7 +96,7 @@ func (c *conn) serve() (reason error) {
 			if err := c.ctx.Err(); err != nil { // what has been read of somebody who is gone is not worth the work
 				return err
 			}
-			f, err := c.frames.next()
+			f, err := c.nextFrame()
 			if err != nil {
 				return err
 			}
@@ -153,7 +162,7 @@ func (c *conn) dispatch(f frame) error {
 	if err := c.allowed(call); err != nil {
 		call.Fail(err)
 	} else {
-		h.api.Serve(call)
+		c.handle(call)
 	}
 	return c.served(call)
 }

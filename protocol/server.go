@@ -42,6 +42,8 @@ type ServerOptions struct {
 	MaxConnectionsPerIP int
 	ConnectionsPerIP    map[netip.Addr]int // instead of MaxConnectionsPerIP, for these
 
+	Quotas Quotas // nil: none
+
 	SendBufferBytes, ReceiveBufferBytes int // of sockets; 0: the system decides and adapts
 
 	// Internal says that brokers are served, not clients: the table is not held against the facts about Kafka's APIs.

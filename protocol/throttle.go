@@ -1,0 +1,84 @@
+package protocol
+
+import (
+	"context"
+	"errors"
+	"math"
+	"net/netip"
+	"time"
+)
+
+var errNotAdmitted = errors.New("connection rate exceeded")
+
+// Quotas is how the server applies rate limits. All methods run on the connection's reading goroutine.
+type Quotas interface {
+	// Admit runs before the first byte of a connection is read, and may wait. False resets the connection.
+	Admit(ctx context.Context, listener string, host netip.Addr) bool
+	// Begin runs before the handler and may throttle the call. It returns whether Spent must be called.
+	Begin(*Call) (timed bool)
+	// Spent reports how long API.Serve ran. The time for which a call is parked afterwards is not included.
+	Spent(*Call, time.Duration)
+}
+
+// Throttle makes the response report a throttle time of d, and stops the connection from being read for d (KIP-219).
+// It does not wait. Call it before answering; the longest of several durations applies.
+func (c *Call) Throttle(d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	d = min(d, math.MaxInt32*time.Millisecond)
+	c.throttle = max(c.throttle, d)
+	until := int64(c.conn.srv.now() + d)
+	for {
+		old := c.conn.mutedUntil.Load()
+		if old >= until || c.conn.mutedUntil.CompareAndSwap(old, until) {
+			return
+		}
+	}
+}
+
+// Size is the request's size in bytes, with its header and length prefix.
+func (c *Call) Size() int { return c.size }
+
+// handle runs the call's handler.
+func (c *conn) handle(call *Call) {
+	quotas := c.srv.opts.Quotas
+	if quotas == nil || !quotas.Begin(call) {
+		call.api.Serve(call)
+		return
+	}
+	start := time.Now()
+	call.api.Serve(call)
+	quotas.Spent(call, time.Since(start))
+}
+
+// nextFrame reads a frame once the connection is not throttled. It checks twice, because a parked call may be throttled
+// while the reader already waits for the socket.
+func (c *conn) nextFrame() (frame, error) {
+	if err := c.waitWhileMuted(); err != nil {
+		return frame{}, err
+	}
+	if err := c.frames.need(4); err != nil {
+		return frame{}, err
+	}
+	if err := c.waitWhileMuted(); err != nil {
+		return frame{}, err
+	}
+	return c.frames.next()
+}
+
+func (c *conn) waitWhileMuted() error {
+	for until := c.mutedUntil.Load(); until != 0; until = c.mutedUntil.Load() {
+		c.frames.shrink()
+		if err := c.idle(readingRoom, 0); err != nil {
+			return err
+		}
+		if sleep(c.ctx, time.Duration(until)-c.srv.now()); c.ctx.Err() != nil {
+			return c.ctx.Err()
+		}
+		c.pulse.framed(c.srv.now()) // throttled time is not idle time
+		c.pulse.work()
+		c.mutedUntil.CompareAndSwap(until, 0)
+	}
+	return nil
+}
