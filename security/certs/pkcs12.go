@@ -1,0 +1,133 @@
+package certs
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/asn1"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"unicode/utf16"
+
+	"software.sslmate.com/src/go-pkcs12"
+)
+
+// go-pkcs12 implements all password-based ciphers, but only applies them to Java's trust stores and to files with a key
+// and a certificate. Other input is therefore repackaged in memory as such a file (RFC 7292).
+
+var (
+	oidData            = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 7, 1}
+	oidX509            = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 9, 22, 1}
+	oidKeyBag          = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 12, 10, 1, 1}
+	oidEncryptedKeyBag = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 12, 10, 1, 2}
+	oidCertBag         = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 12, 10, 1, 3}
+	oidSHA256          = asn1.ObjectIdentifier{2, 16, 840, 1, 101, 3, 4, 2, 1}
+)
+
+func (c *contents) readPKCS12(data []byte) error {
+	key, leaf, others, err := pkcs12.DecodeChain(data, c.password)
+	switch {
+	case err == nil:
+		c.keys = append(c.keys, key)
+	case errors.Is(err, pkcs12.ErrIncorrectPassword):
+		return errStorePassword
+	case err.Error() == "pkcs12: private key missing": // a trust store; its MAC has been verified
+		leaf, others, err = decodeWithoutKey(data, c.password)
+	case err.Error() == "pkcs12: expected exactly one key bag":
+		return c.readSeveralKeys(data)
+	}
+	if err != nil {
+		return fmt.Errorf("not a readable PKCS12 file: %w", err)
+	}
+	c.certs = append([]*x509.Certificate{leaf}, others...)
+	return nil
+}
+
+func (c *contents) readSeveralKeys(data []byte) error {
+	//lint:ignore SA1019 It is deprecated for mislabelling keys, and addKey ignores the label.
+	blocks, err := pkcs12.ToPEM(data, c.password)
+	if err != nil {
+		return fmt.Errorf("holds several keys; remove all but one: %w", err)
+	}
+	for _, block := range blocks {
+		if block.Type == "CERTIFICATE" {
+			err = errors.Join(err, c.addCertificate(block.Bytes))
+		} else {
+			err = errors.Join(err, c.addKey(block.Bytes))
+		}
+	}
+	return err
+}
+
+// decodeWithoutKey reads a store of certificates, marked as trusted (keytool) or not (openssl), by adding a placeholder key.
+func decodeWithoutKey(data []byte, password string) (*x509.Certificate, []*x509.Certificate, error) {
+	var file struct {
+		Version int
+		Safe    struct {
+			Type    asn1.ObjectIdentifier
+			Content []byte `asn1:"explicit,tag:0"`
+		}
+	}
+	var items asn1.RawValue
+	if _, err := asn1.Unmarshal(data, &file); err != nil {
+		return nil, nil, err
+	}
+	if _, err := asn1.Unmarshal(file.Safe.Content, &items); err != nil {
+		return nil, nil, err
+	}
+	key, err := x509.MarshalPKCS8PrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	if err != nil {
+		return nil, nil, err
+	}
+	_, first, others, err := pkcs12.DecodeChain(pack(password, items.Bytes, typed(oidKeyBag, key)), password)
+	return first, others, err
+}
+
+// addEncryptedKey decrypts a PKCS #8 key. At least one certificate must have been added.
+func (c *contents) addEncryptedKey(der []byte) error {
+	certificate := typed(oidCertBag, typed(oidX509, encode(c.certs[0].Raw)))
+	key, _, _, err := pkcs12.DecodeChain(pack(c.keyPassword, nil, typed(oidEncryptedKeyBag, der), certificate), c.keyPassword)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errKeyPassword, err)
+	}
+	c.keys = append(c.keys, key)
+	return nil
+}
+
+// pack builds a PKCS12 file from encoded items and one more item that holds bags.
+func pack(password string, items []byte, bags ...[]byte) []byte {
+	safe := sequence(items, typed(oidData, encode(sequence(bags...))))
+
+	// The MAC key by RFC 7292 appendix B, with one iteration and a salt of one block.
+	const block = sha256.BlockSize
+	var secret []byte
+	for _, unit := range utf16.Encode([]rune(password + "\x00")) {
+		secret = binary.BigEndian.AppendUint16(secret, unit)
+	}
+	secret = bytes.Repeat(secret, block)[:(len(secret)+block-1)/block*block]
+	salt := make([]byte, block)
+	key := sha256.Sum256(slices.Concat(bytes.Repeat([]byte{3}, block), salt, secret))
+	mac := hmac.New(sha256.New, key[:])
+	mac.Write(safe)
+
+	digest := sequence(sequence(encode(oidSHA256)), encode(mac.Sum(nil)))
+	return sequence(encode(3), typed(oidData, encode(safe)), sequence(digest, encode(salt), encode(1)))
+}
+
+// typed encodes SEQUENCE { kind, [0] value }.
+func typed(kind asn1.ObjectIdentifier, value []byte) []byte {
+	return sequence(encode(kind), encode(asn1.RawValue{Class: asn1.ClassContextSpecific, IsCompound: true, Bytes: value}))
+}
+
+func sequence(parts ...[]byte) []byte {
+	return encode(asn1.RawValue{Tag: asn1.TagSequence, IsCompound: true, Bytes: slices.Concat(parts...)})
+}
+
+func encode[T int | []byte | asn1.ObjectIdentifier | asn1.RawValue](value T) []byte {
+	der, _ := asn1.Marshal(value) // cannot fail for these types and the identifiers above
+	return der
+}

@@ -1,0 +1,192 @@
+// Package certs reads keys and certificates in the formats that Kafka accepts, reloads them when their files change,
+// and maps certificate subjects to user names. As in Java, the content decides the format, not the configured type.
+package certs
+
+import (
+	"bytes"
+	"cmp"
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	keystore "github.com/pavlo-v-chernykh/keystore-go/v4"
+)
+
+var (
+	errStorePassword = errors.New("the store's password is wrong or missing, or the file is damaged")
+	errKeyPassword   = errors.New("the key's password (ssl.key.password) is wrong or missing")
+)
+
+// contents collects the entries of a store.
+type contents struct {
+	password, keyPassword string
+	wantKeys              bool
+
+	keys  []crypto.PrivateKey
+	certs []*x509.Certificate
+}
+
+// ReadCertificates returns every certificate of a PEM, DER, JKS or PKCS12 file, at least one.
+func ReadCertificates(data []byte, password string) ([]*x509.Certificate, error) {
+	c := contents{password: password}
+	if err := c.read(data); err != nil {
+		return nil, err
+	}
+	return c.certs, nil
+}
+
+// ReadKeyPair returns the first key of a PEM, JKS or PKCS12 file that has a certificate, with its chain.
+// An empty keyPassword means the store's password. Concatenate a PEM key and chain that come separately.
+func ReadKeyPair(data []byte, password, keyPassword string) (*tls.Certificate, error) {
+	c := contents{password: password, keyPassword: cmp.Or(keyPassword, password), wantKeys: true}
+	if err := c.read(data); err != nil {
+		return nil, err
+	}
+	if len(c.keys) == 0 {
+		return nil, errors.New("holds no private key")
+	}
+	for _, key := range c.keys {
+		for _, leaf := range c.certs {
+			signer, canSign := key.(crypto.Signer)
+			public, known := leaf.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
+			if canSign && known && public.Equal(signer.Public()) {
+				return &tls.Certificate{PrivateKey: key, Leaf: leaf, Certificate: c.chain(leaf)}, nil
+			}
+		}
+	}
+	return nil, errors.New("the private key does not match the certificate")
+}
+
+// chain returns leaf and then its issuers. Stores hold them in any order, and among unrelated certificates.
+func (c *contents) chain(leaf *x509.Certificate) (der [][]byte) {
+	chain := []*x509.Certificate{leaf}
+	for i := 0; i < len(chain); i++ {
+		der = append(der, chain[i].Raw)
+		for _, issuer := range c.certs {
+			if issuer.Subject.String() == chain[i].Issuer.String() && !slices.ContainsFunc(chain, issuer.Equal) {
+				chain = append(chain, issuer)
+			}
+		}
+	}
+	return der
+}
+
+func (c *contents) read(data []byte) (err error) {
+	switch {
+	case bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")):
+		err = c.readJKS(data)
+	case bytes.Contains(data, []byte(pemBegin)):
+		err = c.readPEM(string(data))
+	case !bytes.HasPrefix(data, []byte("\x30")): // an ASN.1 sequence
+		err = errors.New("not a PEM, JKS or PKCS12 file")
+	case c.addCertificate(data) != nil:
+		err = c.readPKCS12(data)
+	}
+	if err == nil && len(c.certs) == 0 {
+		return errors.New("holds no certificate")
+	}
+	return err
+}
+
+func (c *contents) addCertificate(der []byte) error {
+	cert, err := x509.ParseCertificate(der)
+	if err == nil {
+		c.certs = append(c.certs, cert)
+	}
+	return err
+}
+
+func (c *contents) addKey(der []byte) error {
+	if key, err := x509.ParsePKCS8PrivateKey(der); err == nil {
+		c.keys = append(c.keys, key)
+	} else if key, err := x509.ParsePKCS1PrivateKey(der); err == nil {
+		c.keys = append(c.keys, key)
+	} else if key, err := x509.ParseECPrivateKey(der); err == nil {
+		c.keys = append(c.keys, key)
+	} else {
+		return errors.New("the private key is not an RSA, EC or Ed25519 key")
+	}
+	return nil
+}
+
+const pemBegin = "-----BEGIN "
+
+// encoding/pem needs real line ends. Settings and environment variables also bring spaces or a literal \n.
+var (
+	pemBlock = regexp.MustCompile(`(?s)` + pemBegin + `([A-Z0-9 ]+)-----(.*?)-----END [A-Z0-9 ]+-----`)
+	pemSpace = strings.NewReplacer(`\n`, "", `\r`, "", `\`, "", " ", "", "\t", "")
+)
+
+func (c *contents) readPEM(text string) error {
+	blocks := pemBlock.FindAllStringSubmatch(text, -1)
+	if len(blocks) != strings.Count(text, pemBegin) {
+		return errors.New("a PEM block has no END line")
+	}
+	var encrypted []byte
+	for _, block := range blocks {
+		kind, body := block[1], block[2]
+		der, err := base64.StdEncoding.DecodeString(pemSpace.Replace(body))
+		switch isKey := strings.HasSuffix(kind, "PRIVATE KEY"); {
+		case isKey && !c.wantKeys:
+			continue
+		case strings.Contains(body, "DEK-Info:"):
+			return errors.New("the key uses OpenSSL's legacy encryption; convert it with: openssl pkcs8 -topk8 -in KEY -out NEW")
+		case err != nil:
+		case kind == "CERTIFICATE":
+			err = c.addCertificate(der)
+		case kind == "ENCRYPTED PRIVATE KEY":
+			encrypted = der
+		case isKey:
+			err = c.addKey(der)
+		}
+		if err != nil {
+			return fmt.Errorf("PEM block %s: %w", kind, err)
+		}
+	}
+	if encrypted != nil && len(c.certs) > 0 {
+		return c.addEncryptedKey(encrypted)
+	}
+	return nil
+}
+
+func (c *contents) readJKS(data []byte) error {
+	store := keystore.New(keystore.WithOrderedAliases(), keystore.WithCaseExactAliases())
+	switch err := store.Load(bytes.NewReader(data), []byte(c.password)); {
+	case err == nil:
+	case err.Error() != "got invalid digest": // the library has no error value for it
+		return fmt.Errorf("damaged JKS file: %w", err)
+	case c.password != "": // Java skips the integrity check without a password
+		return errStorePassword
+	}
+	for _, alias := range store.Aliases() {
+		chain, _ := store.GetPrivateKeyEntryCertificateChain(alias) // fails for entries of the other kind
+		if entry, err := store.GetTrustedCertificateEntry(alias); err == nil {
+			chain = append(chain, entry.Certificate)
+		}
+		if !c.wantKeys {
+			chain = chain[:min(1, len(chain))] // Java trusts the certificate of a key, but not its issuers
+		}
+		for _, cert := range chain {
+			if err := c.addCertificate(cert.Content); err != nil {
+				return fmt.Errorf("entry %q: %w", alias, err)
+			}
+		}
+		if !c.wantKeys || !store.IsPrivateKeyEntry(alias) {
+			continue
+		}
+		entry, err := store.GetPrivateKeyEntry(alias, []byte(c.keyPassword))
+		if err != nil {
+			return errKeyPassword
+		}
+		if err := c.addKey(entry.PrivateKey); err != nil {
+			return err
+		}
+	}
+	return nil
+}

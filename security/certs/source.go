@@ -1,0 +1,167 @@
+package certs
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+const maxFileBytes = 16 << 20
+
+// Config says where a key and the trusted certificates are. A store is either a path or PEM text.
+type Config struct {
+	KeyStore         string // path
+	KeyFile          string // path of a PEM key, if KeyStore has only the chain
+	KeyPEM           string // the key and its chain
+	KeyStorePassword string
+	KeyPassword      string
+
+	TrustStore         string // path; with neither this nor TrustPEM, the system's certificates are trusted
+	TrustPEM           string
+	TrustStorePassword string
+
+	AllowDNChanges  bool // a renewal may change the subject
+	AllowSANChanges bool // a renewal may drop host names and addresses
+}
+
+// Material is one immutable version of a key and the trusted certificates.
+type Material struct {
+	Certificate *tls.Certificate // with Leaf
+	Pool        *x509.CertPool   // nil: the system's
+}
+
+// Load reads the stores once.
+func (c Config) Load() (*Material, error) {
+	files, err := c.read()
+	if err != nil {
+		return nil, err
+	}
+	return c.parse(files)
+}
+
+// stores is the content of the key store and the trust store.
+type stores struct{ key, trust string }
+
+func (c Config) read() (stores, error) {
+	chain, chainErr := readFile(c.KeyStore)
+	key, keyErr := readFile(c.KeyFile)
+	trust, trustErr := readFile(c.TrustStore)
+	return stores{key: chain + key + c.KeyPEM, trust: trust + c.TrustPEM}, cmp.Or(chainErr, keyErr, trustErr)
+}
+
+func readFile(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	if len(data) > maxFileBytes {
+		return "", fmt.Errorf("%s is larger than %d MiB", path, maxFileBytes>>20)
+	}
+	return string(data), err
+}
+
+func (c Config) parse(files stores) (*Material, error) {
+	pair, err := ReadKeyPair([]byte(files.key), c.KeyStorePassword, c.KeyPassword)
+	if err != nil {
+		return nil, fmt.Errorf("key store %s: %w", cmp.Or(c.KeyStore, "text"), err)
+	}
+	m := &Material{Certificate: pair}
+	if c.TrustStore == "" && c.TrustPEM == "" {
+		return m, nil
+	}
+	trusted, err := ReadCertificates([]byte(files.trust), c.TrustStorePassword)
+	if err != nil {
+		return nil, fmt.Errorf("trust store %s: %w", cmp.Or(c.TrustStore, "text"), err)
+	}
+	m.Pool = x509.NewCertPool()
+	for _, cert := range trusted {
+		m.Pool.AddCert(cert)
+	}
+	return m, nil
+}
+
+// checkRenewal returns an error if clients that accept old may reject renewed.
+func (c Config) checkRenewal(old, renewed *x509.Certificate, now time.Time) error {
+	switch {
+	case bytes.Equal(old.Raw, renewed.Raw):
+		return nil
+	case now.After(renewed.NotAfter):
+		return fmt.Errorf("the new certificate expired at %s", renewed.NotAfter.Format(time.RFC3339))
+	case now.Before(renewed.NotBefore):
+		return fmt.Errorf("the new certificate is not valid before %s", renewed.NotBefore.Format(time.RFC3339))
+	case !c.AllowDNChanges && old.Subject.String() != renewed.Subject.String():
+		return fmt.Errorf("the subject changes from %q to %q; set ssl.allow.dn.changes=true or restart", old.Subject, renewed.Subject)
+	}
+	for _, host := range hosts(old) {
+		if !c.AllowSANChanges && !slices.Contains(hosts(renewed), host) {
+			return fmt.Errorf("the new certificate lacks %s; set ssl.allow.san.changes=true or restart", host)
+		}
+	}
+	return nil
+}
+
+func hosts(cert *x509.Certificate) []string {
+	all := slices.Clone(cert.DNSNames)
+	for _, ip := range cert.IPAddresses {
+		all = append(all, ip.String())
+	}
+	return all
+}
+
+// Source provides the newest good Material of a Config. A Watcher keeps it up to date.
+type Source struct {
+	name    string
+	config  atomic.Pointer[Config]
+	current atomic.Pointer[Material]
+
+	// Guarded by the watcher's mutex.
+	last struct { // the last parse, which is slow for encrypted stores
+		config   Config
+		files    stores
+		material *Material
+		err      error
+	}
+	failure string // why the last reload failed
+	warned  time.Time
+}
+
+// Current returns the material for a new connection.
+func (s *Source) Current() *Material { return s.current.Load() }
+
+// Configure changes where the stores are. The watcher treats the change like a renewal.
+func (s *Source) Configure(c Config) { s.config.Store(&c) }
+
+// reload compares contents and not modification times, so it also notices a swapped symbolic link.
+func (s *Source) reload(now time.Time) error {
+	config, old, last := *s.config.Load(), s.Current(), &s.last
+	files, err := config.read()
+	if err != nil {
+		return err
+	}
+	if old == nil || files != last.files || config != last.config {
+		last.config, last.files = config, files
+		last.material, last.err = config.parse(files)
+	}
+	if last.err != nil {
+		return last.err
+	}
+	if old != nil {
+		if err := config.checkRenewal(old.Certificate.Leaf, last.material.Certificate.Leaf, now); err != nil {
+			return err
+		}
+	}
+	s.current.Store(last.material)
+	return nil
+}

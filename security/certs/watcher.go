@@ -1,0 +1,102 @@
+package certs
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
+
+const (
+	reloadInterval = 2 * time.Second
+	day            = 24 * time.Hour
+	expiryWarning  = 14 * day
+)
+
+// Watcher reloads sources, and reports bad renewals and expiry in the log and as metrics.
+type Watcher struct {
+	log            *slog.Logger
+	expiry, failed *prometheus.GaugeVec
+
+	mu      sync.Mutex
+	sources []*Source
+}
+
+// NewWatcher returns a watcher without sources. registry may be nil.
+func NewWatcher(log *slog.Logger, registry prometheus.Registerer) *Watcher {
+	gauge := func(name, help string) *prometheus.GaugeVec {
+		return promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, []string{"listener"})
+	}
+	return &Watcher{
+		log:    log,
+		expiry: gauge("karst_tls_certificate_expiry_days", "Days until the certificate in use expires."),
+		failed: gauge("karst_tls_reload_failed", "1 while a renewed key store or trust store is rejected."),
+	}
+}
+
+// Open reads the stores of the named listener and watches them from then on.
+func (w *Watcher) Open(name string, c Config) (*Source, error) {
+	s := &Source{name: name}
+	s.Configure(c)
+	if err := s.reload(time.Now()); err != nil {
+		return nil, err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.sources = append(w.sources, s)
+	w.report(s, nil, time.Now())
+	return s, nil
+}
+
+// Run reloads until ctx ends. It returns nil.
+func (w *Watcher) Run(ctx context.Context) error {
+	ticker := time.NewTicker(reloadInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case now := <-ticker.C:
+			w.reload(now)
+		}
+	}
+}
+
+func (w *Watcher) reload(now time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, s := range w.sources {
+		old := s.Current()
+		err := s.reload(now)
+		if m := s.Current(); m != old {
+			w.log.Info("TLS certificates reloaded", "listener", s.name, "expires", m.Certificate.Leaf.NotAfter)
+		}
+		w.report(s, err, now)
+	}
+}
+
+func (w *Watcher) report(s *Source, err error, now time.Time) {
+	if err == nil {
+		s.failure = ""
+		w.failed.WithLabelValues(s.name).Set(0)
+	} else if s.failure != err.Error() {
+		s.failure = err.Error()
+		w.failed.WithLabelValues(s.name).Set(1)
+		w.log.Error("TLS renewal rejected; the old certificates stay in use", "listener", s.name, "err", err)
+	}
+	expires := s.Current().Certificate.Leaf.NotAfter
+	left := expires.Sub(now)
+	w.expiry.WithLabelValues(s.name).Set(float64(left) / float64(day))
+	if left >= expiryWarning || now.Sub(s.warned) < day {
+		return
+	}
+	s.warned = now
+	if left < 0 {
+		w.log.Error("TLS certificate has expired", "listener", s.name, "expired", expires)
+	} else {
+		w.log.Warn("TLS certificate expires soon", "listener", s.name, "expires", expires)
+	}
+}
