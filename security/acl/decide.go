@@ -1,0 +1,121 @@
+package acl
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Policy is the part of authorization that comes from a broker's settings.
+type Policy struct {
+	SuperUsers   []string // super.users
+	AllowIfNoACL bool     // allow.everyone.if.no.acl.found
+}
+
+// Request asks whether a principal may perform an operation on a resource.
+type Request struct {
+	Principal string
+	Host      netip.Addr // the zero value matches only bindings for every host
+	Operation Operation
+	Type      ResourceType
+	Name      string
+}
+
+// Reason says why a decision was taken.
+type Reason string
+
+// The reasons. The first four are named as in Kafka's authorizer log.
+const (
+	SuperUser    Reason = "SuperUser"
+	MatchingACL  Reason = "MatchingAcl"
+	DefaultAllow Reason = "DefaultAllow" // no ACL covers the resource, and Policy.AllowIfNoACL is set
+	DefaultDeny  Reason = "DefaultDeny"
+	NoAuthorizer Reason = "NoAuthorizer"
+)
+
+// Decision is the answer to a Request.
+type Decision struct {
+	Allowed bool
+	Reason  Reason
+	ACL     *Binding // set for MatchingACL; read only
+}
+
+// Rule returns the deciding ACL as text, or the reason if no ACL decided.
+func (d Decision) Rule() string {
+	if d.ACL != nil {
+		return d.ACL.String()
+	}
+	return string(d.Reason)
+}
+
+// Decide answers a request. A super user is always allowed; otherwise a matching Deny wins over every Allow. A nil
+// policy stands for a broker without an authorizer and allows everything.
+func (p *Policy) Decide(s *Set, q Request) Decision {
+	if p == nil {
+		return Decision{Allowed: true, Reason: NoAuthorizer}
+	}
+	if slices.Contains(p.SuperUsers, q.Principal) {
+		return Decision{Allowed: true, Reason: SuperUser}
+	}
+	var decisive *rule
+	covered := false
+	s.covering(q.Type, q.Name, func(rs rules) {
+		covered = true
+		decisive = stronger(decisive, rs.match(&q))
+	})
+	switch {
+	case decisive != nil:
+		return Decision{Allowed: decisive.Permission == Allow, Reason: MatchingACL, ACL: &decisive.Binding}
+	case p.AllowIfNoACL && !covered:
+		return Decision{Allowed: true, Reason: DefaultAllow}
+	}
+	return Decision{Reason: DefaultDeny}
+}
+
+// AllowsAny reports whether the operation is allowed on at least one name of the resource type. It ignores q.Name.
+func (p *Policy) AllowsAny(s *Set, q Request) bool {
+	const unused = "\x00" // part of no real name, so only prefixes and the wildcard cover a name that ends with it
+	q.Name = unused
+	allowed := p.Decide(s, q).Allowed
+	if allowed {
+		return true
+	}
+	s.each(q.Type, func(rs rules) {
+		if allowed || rs.match(&q) == nil {
+			return
+		}
+		if q.Name = rs[0].Name; rs[0].Pattern == Prefixed {
+			q.Name += unused
+		}
+		allowed = p.Decide(s, q).Allowed
+	})
+	return allowed
+}
+
+// match returns the strongest rule that applies to the request's principal, host and operation, or nil.
+func (rs rules) match(q *Request) (best *rule) {
+	for _, principal := range [...]string{q.Principal, Everyone} {
+		i, _ := slices.BinarySearchFunc(rs, principal, func(r *rule, p string) int { return strings.Compare(r.Principal, p) })
+		for ; i < len(rs) && rs[i].Principal == principal; i++ {
+			if rs[i].applies(q) {
+				best = stronger(best, rs[i])
+			}
+		}
+	}
+	return best
+}
+
+func (r *rule) applies(q *Request) bool {
+	return (r.Operation == All || r.Operation == q.Operation || r.Permission == Allow && r.Operation.implies(q.Operation)) &&
+		(r.Host == Wildcard || r.network.Contains(q.Host.Unmap().WithZone("")))
+}
+
+// stronger prefers a Deny to an Allow, and otherwise the first rule. Either may be nil.
+func stronger(first, second *rule) *rule {
+	if first == nil || second != nil && first.Permission == Allow && second.Permission == Deny && !mutant.On(65) {
+		return second
+	}
+	return first
+}
