@@ -69,7 +69,7 @@ func New(c Config) (*Broker, error) {
 	for name, value := range c.Settings {
 		sets = append(sets, name+"="+value)
 	}
-	loaded, err := node.LoadConfig(node.LoadOptions{Flags: flags, Sets: sets, Embedded: true})
+	loaded, err := node.Load(node.LoadOptions{Flags: flags, Sets: sets, Embedded: true})
 	if err != nil {
 		return nil, err
 	}

@@ -68,7 +68,7 @@ type produce struct {
 	rules batch.Rules
 	opts  replica.AppendOptions
 	seen  map[*replica.Partition]struct{} // only in requests for several partitions
-	wakes replica.Wakes                   // followers to be woken when all partitions are appended
+	wakes replica.Wakeups                 // followers to be woken when all partitions are appended
 	first error                           // for acks=0, whose only answer is the end of the connection
 	asked []txnAsked                      // partitions whose transaction had to be asked about
 

@@ -39,7 +39,7 @@ func (h *followerAPI) apis() []protocol.API {
 // follower is a session with the fetch that waits in it.
 type follower struct {
 	api  *followerAPI
-	feed *replica.Feed
+	feed *replica.FollowerSession
 	wake func(urgent bool) // what the feed calls
 
 	mu struct {
@@ -113,7 +113,7 @@ func (h *followerAPI) session(c *protocol.Call, r *protocol.FetchRequest) (*foll
 }
 
 func (h *followerAPI) begin(c *protocol.Call, who replica.Follower) *follower {
-	s := &follower{api: h, feed: h.set.OpenFeed(who)}
+	s := &follower{api: h, feed: h.set.OpenFollowerSession(who)}
 	s.wake = s.woken
 	s.wait.timer = time.AfterFunc(time.Hour, func() { s.woken(true) })
 	s.wait.timer.Stop()
@@ -172,7 +172,7 @@ func (s *follower) take(r *protocol.FetchRequest) {
 			if p.HighWatermark == math.MaxInt64 { // not reported
 				p.HighWatermark = 0
 			}
-			s.feed.Ask(replica.FeedQuestion{
+			s.feed.Fetch(replica.FollowerFetch{
 				TopicID: t.ID, Partition: p.Index, Epoch: metadata.LeaderEpoch(p.CurrentEpoch), From: p.Offset,
 				LastEpoch: metadata.LeaderEpoch(p.LastFetchedEpoch), LogStart: p.LogStart, SyncedEnd: p.SyncedEnd, MaxBytes: p.MaxBytes,
 				HighWatermark: p.HighWatermark,
@@ -238,7 +238,7 @@ func (s *follower) resume(c *protocol.Call) {
 
 // unwait takes the waiting fetch out; nil: none.
 func (s *follower) unwait() *protocol.Call {
-	s.feed.Unwait()
+	s.feed.CancelWait()
 	w := &s.wait
 	w.Lock()
 	defer w.Unlock()
@@ -252,7 +252,7 @@ func (s *follower) unwait() *protocol.Call {
 func (s *follower) answer(c *protocol.Call) {
 	m := &s.mu
 	m.answered = [2]time.Time{time.Now(), m.answered[0]}
-	m.reads = s.feed.Take(m.maxBytes, m.reads[:0])
+	m.reads = s.feed.Read(m.maxBytes, m.reads[:0])
 	m.parts = resize(m.parts, len(m.reads))
 	m.resp = protocol.FetchResponse{SessionID: s.feed.ID(), Topics: m.resp.Topics[:0]}
 	first := 0

@@ -103,7 +103,7 @@ func (n *cellNode) start() {
 		Subscribe:   func() replica.Subscription { return n.c.subscribe() },
 		Incarnation: func() uuid.UUID { return inc }, Dial: n.c.dial, MaxLag: n.c.o.maxLag, RackAware: n.c.o.racks,
 		ChangeISR: func(ctx context.Context, cs []controller.ISRChange) []error { return n.c.changeISR(n.id, inc, cs) },
-		GiveUp:    func(_ context.Context, of []controller.Partition) error { return n.c.giveUp(n.id, of) },
+		Resign:    func(_ context.Context, of []controller.Partition) error { return n.c.giveUp(n.id, of) },
 	})
 	n.srv, err = protocol.NewServer(protocol.ServerOptions{
 		APIs:      InternalAPIs(InternalOptions{Set: n.set}),
@@ -193,7 +193,7 @@ func (c *cell) giveUp(self metadata.BrokerID, of []controller.Partition) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range of {
-		ch, ok := controller.View{Image: c.mu.im, Self: self}.GiveUp(self, p)
+		ch, ok := controller.View{Image: c.mu.im, Self: self}.Resign(self, p)
 		if !ok {
 			continue
 		}

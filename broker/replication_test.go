@@ -39,7 +39,7 @@ func TestALostSessionCostsOneRoundTrip(t *testing.T) {
 	c.mu.Unlock()
 	for range 10 {
 		for id := metadata.BrokerID(2); id <= 3; id++ {
-			c.nodes[1].set.OpenFeed(replica.Follower{Broker: id}).Close() // ends the one that was there
+			c.nodes[1].set.OpenFollowerSession(replica.Follower{Broker: id}).Close() // ends the one that was there
 		}
 		c.mustCommit(1, "t", 1) // both have it
 	}
@@ -440,9 +440,9 @@ func TestUncommittedRecordsGoToReplicasOnly(t *testing.T) {
 		{"a broker without a replica", replica.Follower{Broker: 3, Epoch: replica.BrokerEpoch(c.nodes[3].inc)}, new(*replica.NotReplicaError)},
 		{"a broker that does not exist", replica.Follower{Broker: 9, Epoch: 1}, new(*replica.NotReplicaError)},
 	} {
-		feed := c.nodes[1].set.OpenFeed(q.who)
-		feed.Ask(replica.FeedQuestion{TopicID: id, LastEpoch: -1, SyncedEnd: -1, MaxBytes: 1 << 20})
-		reads := feed.Take(1<<20, nil)
+		feed := c.nodes[1].set.OpenFollowerSession(q.who)
+		feed.Fetch(replica.FollowerFetch{TopicID: id, LastEpoch: -1, SyncedEnd: -1, MaxBytes: 1 << 20})
+		reads := feed.Read(1<<20, nil)
 		if len(reads) != 1 {
 			t.Fatalf("%s: %d answers", q.name, len(reads))
 		}

@@ -71,7 +71,7 @@ func TestInSyncFollowerKeepsItsLogFromALeaderThatBeginsBehindIt(t *testing.T) {
 	}
 	c.elect("t", 1)
 	c.until("the follower's report", func() bool {
-		troubles := c.nodes[2].set.Troubles()
+		troubles := c.nodes[2].set.Problems()
 		return len(troubles) == 1 && troubles[0].Ahead != nil && *troubles[0].Ahead == replica.Difference{From: 0, To: 10, Leader: 1}
 	})
 	if got := c.contents(2, "t"); !bytes.Equal(got, committed) {

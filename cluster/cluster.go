@@ -63,8 +63,8 @@ type Cluster struct {
 	ids      *producerIDs
 	metrics  *metrics
 	lease    *lease
-	signs    *signs
-	odd      chan error // one slot: this broker's image is not that of the others
+	liveness *liveness
+	diverged chan error // one slot: this broker's image is not that of the others
 	expelled expulsions
 	// unwritable are the brokers whose last heartbeat said that they cannot write.
 	unwritable brokerSet
@@ -93,7 +93,7 @@ func New(o Options) (*Cluster, error) {
 	}
 	c := &Cluster{
 		o: o, auto: newAutoCreator(), ids: newProducerIDs(), metrics: newMetrics(), lease: newLease(o.Mono),
-		signs: newSigns(o.Mono()), odd: make(chan error, 1),
+		liveness: newLiveness(o.Mono()), diverged: make(chan error, 1),
 	}
 	if o.Peers != nil {
 		o.Peers.OnGone(c.gone)
@@ -117,7 +117,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 		wg.Go(func() { c.lease.run(ctx) })
 		wg.Go(func() { c.runLease(ctx) })
 		wg.Go(func() { c.runController(ctx) })
-		for _, run := range []func(context.Context) error{c.runHeartbeats, c.runMembership, c.awaitOdd} {
+		for _, run := range []func(context.Context) error{c.runHeartbeats, c.runMembership, c.awaitDivergence} {
 			wg.Go(func() {
 				if err := run(ctx); err != nil {
 					fail(err)
@@ -132,9 +132,9 @@ func (c *Cluster) Run(ctx context.Context) error {
 	return nil
 }
 
-func (c *Cluster) awaitOdd(ctx context.Context) error {
+func (c *Cluster) awaitDivergence(ctx context.Context) error {
 	select {
-	case err := <-c.odd:
+	case err := <-c.diverged:
 		return err
 	case <-ctx.Done():
 		return nil
@@ -151,8 +151,8 @@ func (e *ForeignClusterError) Error() string {
 	return fmt.Sprintf("the data directories belong to cluster %s, the metadata log to cluster %s", e.Directories, e.Log)
 }
 
-// registerPatience is how long another process with this broker's id may take to be found dead.
-const registerPatience = 10 * time.Second
+// registerTimeout is how long another process with this broker's id may take to be found dead.
+const registerTimeout = 10 * time.Second
 
 // Register makes this broker known: its listeners, its rack and this start of the process (b.Incarnation, drawn when
 // neither it nor Options.Start has it). The first broker of a cluster also gives it its id. It waits for the quorum to
@@ -167,7 +167,7 @@ func (c *Cluster) Register(ctx context.Context, b metadata.Broker) error {
 		if err == nil {
 			break
 		}
-		if !errors.As(err, new(*metadata.BrokerInUseError)) || c.o.Mono().Sub(begin) > registerPatience {
+		if !errors.As(err, new(*metadata.BrokerInUseError)) || c.o.Mono().Sub(begin) > registerTimeout {
 			return err
 		}
 		// Who leads the metadata log with this id knows that nobody else has it.
@@ -177,7 +177,7 @@ func (c *Cluster) Register(ctx context.Context, b metadata.Broker) error {
 				continue
 			}
 		}
-		if !sleep(ctx, beatInterval) {
+		if !sleep(ctx, tickInterval) {
 			return err
 		}
 	}

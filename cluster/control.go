@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/internal/beat"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -42,7 +42,7 @@ const (
 	// lookInterval is how often the controller looks who lives while somebody has been silent for a while, calmInterval
 	// how often when all have said something just now. It hears at once of a process that has ended.
 	lookInterval = 25 * time.Millisecond
-	calmInterval = beatInterval
+	calmInterval = tickInterval
 	// standbyInterval is how often the others look whether they have become the controller, of which they are told as well.
 	standbyInterval = time.Second
 	// tidyInterval is how often the controller looks at what nobody waits for.
@@ -53,8 +53,8 @@ const (
 
 // runController makes the decisions of a cluster while this node leads its metadata log.
 func (c *Cluster) runController(ctx context.Context) {
-	tick := time.NewTicker(standbyInterval)
-	defer tick.Stop()
+	timer := time.NewTicker(standbyInterval)
+	defer timer.Stop()
 	for {
 		changed := c.o.Quorum.LeadershipChanged()
 		if c.o.Quorum.IsLeader() {
@@ -62,7 +62,7 @@ func (c *Cluster) runController(ctx context.Context) {
 		}
 		select {
 		case <-changed:
-		case <-tick.C:
+		case <-timer.C:
 		case <-ctx.Done():
 			return
 		}
@@ -77,13 +77,13 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 		return
 	}
 	c.o.Logger.Info("this broker is the controller", "term", term)
-	c.signs.begin(c.o.Mono())
+	c.liveness.begin(c.o.Mono())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	changes := make(chan metadata.Delta)
 	wg.Go(func() { c.watch(ctx, changes) })
-	t := newTenure(c, term, &wg)
+	t := newControllerTerm(c, term, &wg)
 	look, tidy := time.NewTimer(lookInterval), time.NewTicker(tidyInterval)
 	defer look.Stop()
 	defer tidy.Stop()
@@ -96,17 +96,17 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 		case <-changed:
 		case d := <-changes:
 			t.repair(ctx, d)
-		case <-c.signs.wake:
-			t.look(ctx)
+		case <-c.liveness.wake:
+			t.checkLiveness(ctx)
 		case <-look.C:
-			pause := beat.Until(time.Now(), calmInterval)
-			if t.look(ctx) {
+			pause := tick.Until(time.Now(), calmInterval)
+			if t.checkLiveness(ctx) {
 				pause = lookInterval
 			}
 			look.Reset(pause)
 			t.updateLevel(ctx)
 		case <-tidy.C:
-			t.tidy(ctx)
+			t.maintain(ctx)
 		case <-ctx.Done():
 			return
 		}
@@ -134,9 +134,9 @@ func (c *Cluster) watch(ctx context.Context, changes chan<- metadata.Delta) {
 	}
 }
 
-// tenure is one term as controller. Its methods are called by one goroutine, which waits for no other broker: who is dead
+// controllerTerm is one term as controller. Its methods are called by one goroutine, which waits for no other broker: who is dead
 // is found by looking often. What asks them runs beside it: ping, and chooseLongest.
-type tenure struct {
+type controllerTerm struct {
 	*Cluster
 	term        uint64
 	work        *sync.WaitGroup                 // of what runs beside
@@ -153,8 +153,8 @@ type tenure struct {
 	}
 }
 
-func newTenure(c *Cluster, term uint64, work *sync.WaitGroup) *tenure {
-	t := &tenure{
+func newControllerTerm(c *Cluster, term uint64, work *sync.WaitGroup) *controllerTerm {
+	t := &controllerTerm{
 		Cluster: c, term: term, work: work, there: map[metadata.BrokerID]time.Time{}, away: map[metadata.BrokerID]time.Time{},
 		rebalanced: c.o.Mono(), unproven: true,
 	}
@@ -164,7 +164,7 @@ func newTenure(c *Cluster, term uint64, work *sync.WaitGroup) *tenure {
 
 // decided proposes what was decided and says what was refused. Whoever decided it looks at the image again, so that
 // nothing is repeated here.
-func (t *tenure) decided(ctx context.Context, cmds []metadata.Command) {
+func (t *controllerTerm) decided(ctx context.Context, cmds []metadata.Command) {
 	if len(cmds) == 0 || !t.leads(t.term) {
 		return
 	}
@@ -189,7 +189,7 @@ func alter(changes []metadata.PartitionChange) []metadata.Command {
 }
 
 // repair looks at what changed: at all topics when it was a broker.
-func (t *tenure) repair(ctx context.Context, d metadata.Delta) {
+func (t *controllerTerm) repair(ctx context.Context, d metadata.Delta) {
 	v := t.View()
 	var changes []metadata.PartitionChange
 	if len(d.Brokers) > 0 {
@@ -214,7 +214,7 @@ func (t *tenure) repair(ctx context.Context, d metadata.Delta) {
 }
 
 // report logs elections that may have lost something.
-func (t *tenure) report(v controller.View, ch *metadata.PartitionChange) {
+func (t *controllerTerm) report(v controller.View, ch *metadata.PartitionChange) {
 	switch ch.Kind {
 	case metadata.ChangeUnclean:
 		topic, _ := v.Image.TopicByID(ch.TopicID)
@@ -229,12 +229,12 @@ func (t *tenure) report(v controller.View, ch *metadata.PartitionChange) {
 	}
 }
 
-// look fences who is dead and asks those who have been silent for a while. It says whether there are any.
-func (t *tenure) look(ctx context.Context) (silent bool) {
+// checkLiveness fences who is dead and asks those who have been silent for a while. It says whether there are any.
+func (t *controllerTerm) checkLiveness(ctx context.Context) (silent bool) {
 	now := t.o.Mono()
 	brokers := t.Image().Brokers()
 	self := metadata.Member{Broker: t.o.BrokerID, Incarnation: t.Incarnation()}
-	for _, verdict := range t.signs.tick(now, brokers, self) {
+	for _, verdict := range t.liveness.tick(now, brokers, self) {
 		cmd, ok := t.View().Fence(verdict.Member.Broker)
 		if !ok || cmd.Incarnation != verdict.Member.Incarnation {
 			continue
@@ -245,7 +245,7 @@ func (t *tenure) look(ctx context.Context) (silent bool) {
 	}
 	for _, b := range brokers {
 		m := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
-		if b.Fenced || b.ID == t.o.BrokerID || t.signs.quiet(m, now) < standstill {
+		if b.Fenced || b.ID == t.o.BrokerID || t.liveness.silence(m, now) < standstill {
 			continue
 		}
 		silent = true
@@ -260,7 +260,7 @@ func (t *tenure) look(ctx context.Context) (silent bool) {
 	return silent
 }
 
-func (t *tenure) beginPing(id metadata.BrokerID) bool {
+func (t *controllerTerm) beginPing(id metadata.BrokerID) bool {
 	t.pings.Lock()
 	defer t.pings.Unlock()
 	if t.pings.under[id] {
@@ -270,20 +270,20 @@ func (t *tenure) beginPing(id metadata.BrokerID) bool {
 	return true
 }
 
-func (t *tenure) endPing(id metadata.BrokerID) {
+func (t *controllerTerm) endPing(id metadata.BrokerID) {
 	t.pings.Lock()
 	defer t.pings.Unlock()
 	delete(t.pings.under, id)
 }
 
 // ping asks a silent broker over a connection of the controller's own.
-func (t *tenure) ping(ctx context.Context, m metadata.Member) {
-	a, err := t.beat(ctx, m.Broker)
+func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
+	a, err := t.sendHeartbeat(ctx, m.Broker)
 	if err != nil {
-		sleep(ctx, beatInterval)
+		sleep(ctx, tickInterval)
 		return
 	}
 	if who, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok && who == m {
-		t.signs.heard(m, t.o.Mono())
+		t.liveness.heard(m, t.o.Mono())
 	}
 }

@@ -7,15 +7,15 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/internal/beat"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 )
 
 const (
 	callTimeout = 500 * time.Millisecond
-	// sayInterval is how often a broker tells the controller that it lives. The controller asks those who have missed two.
-	sayInterval = 200 * time.Millisecond
+	// heartbeatInterval is how often a broker tells the controller that it lives. The controller asks those who have missed two.
+	heartbeatInterval = 200 * time.Millisecond
 )
 
 // APIs are the rows of the cluster port that are the cluster's own.
@@ -42,26 +42,26 @@ func (e *ReplacedError) Error() string {
 
 // runHeartbeats tells the controller that this process lives.
 func (c *Cluster) runHeartbeats(ctx context.Context) error {
-	tick := time.NewTimer(beat.Until(time.Now(), sayInterval))
-	defer tick.Stop()
+	timer := time.NewTimer(tick.Until(time.Now(), heartbeatInterval))
+	defer timer.Stop()
 	for {
 		select {
-		case <-tick.C:
+		case <-timer.C:
 		case <-ctx.Done():
 			return nil
 		}
-		tick.Reset(beat.Until(time.Now(), sayInterval))
+		timer.Reset(tick.Until(time.Now(), heartbeatInterval))
 		c.unwritable.set(c.o.BrokerID, c.cannotWrite())
 		leader, ok := c.Leader()
 		if !ok || leader == c.o.BrokerID || c.Incarnation().IsZero() {
 			continue
 		}
-		a, err := c.beat(ctx, leader)
+		a, err := c.sendHeartbeat(ctx, leader)
 		if err != nil {
 			continue
 		}
 		if m, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok {
-			c.signs.answered(m, c.o.Mono())
+			c.liveness.answered(m, c.o.Mono())
 		}
 		if a.GetLeads() {
 			c.adoptUnwritable(a.GetUnwritable())
@@ -72,8 +72,8 @@ func (c *Cluster) runHeartbeats(ctx context.Context) error {
 	}
 }
 
-// beat sends one heartbeat to a broker.
-func (c *Cluster) beat(ctx context.Context, to metadata.BrokerID) (*wire.PbHeartbeatAnswer, error) {
+// sendHeartbeat sends one heartbeat to a broker.
+func (c *Cluster) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire.PbHeartbeatAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	self, im := c.Incarnation(), c.Image()
@@ -88,10 +88,10 @@ func (c *Cluster) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	self := c.Incarnation()
 	a := &wire.PbHeartbeatAnswer{Broker: int32(c.o.BrokerID), Incarnation: self[:], Leads: c.o.Quorum.IsLeader()}
 	if m, ok := memberOf(q.GetBroker(), q.GetIncarnation()); ok {
-		c.signs.heard(m, c.o.Mono())
+		c.liveness.heard(m, c.o.Mono())
 		if b, registered := c.Image().Broker(m.Broker); registered && b.Incarnation == m.Incarnation {
 			level := max(metadata.FirstLevel, metadata.Level(q.GetLevel()))
-			c.signs.reached(progress{from: m, level: level, index: q.GetIndex(), at: c.o.Mono()})
+			c.liveness.reached(progress{from: m, level: level, index: q.GetIndex(), at: c.o.Mono()})
 			c.unwritable.set(m.Broker, q.GetCannotWrite())
 		}
 		if sum, known := c.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
@@ -116,14 +116,14 @@ func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {
 // one: when most others disagree, this one is, and gives up instead.
 func (c *Cluster) compare(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
 	same := q.GetChecksum() == own
-	differ, others := c.signs.compared(id, same), len(c.Image().Brokers())-1
+	differ, others := c.liveness.compared(id, same), len(c.Image().Brokers())-1
 	if same {
 		return false
 	}
 	c.o.Logger.Error("metadata differs", "broker", id, "index", q.GetIndex())
 	if others > 1 && 2*differ > others {
 		select {
-		case c.odd <- &DivergedError{q.GetIndex()}:
+		case c.diverged <- &DivergedError{q.GetIndex()}:
 		default:
 		}
 		return false
@@ -131,15 +131,15 @@ func (c *Cluster) compare(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64)
 	return others > 1
 }
 
-// GossipSays takes what gossip thinks of a broker's process. It only hastens what the controller finds out by itself.
-func (c *Cluster) GossipSays(id metadata.BrokerID, incarnation uuid.UUID, alive bool) {
-	c.signs.gossip(metadata.Member{Broker: id, Incarnation: incarnation}, alive, c.o.Mono())
+// ObserveGossip takes what gossip thinks of a broker's process. It only hastens what the controller finds out by itself.
+func (c *Cluster) ObserveGossip(id metadata.BrokerID, incarnation uuid.UUID, alive bool) {
+	c.liveness.gossip(metadata.Member{Broker: id, Incarnation: incarnation}, alive, c.o.Mono())
 }
 
 // gone takes the evidence that a process has ended. Every broker keeps it, since any may be the next controller.
 func (c *Cluster) gone(id metadata.BrokerID, incarnation uuid.UUID) {
-	c.signs.gone(metadata.Member{Broker: id, Incarnation: incarnation}, c.o.Mono())
-	c.o.Quorum.EvidenceOfDeath(id)
+	c.liveness.gone(metadata.Member{Broker: id, Incarnation: incarnation}, c.o.Mono())
+	c.o.Quorum.ReportDead(id)
 }
 
 // runMembership keeps this broker registered: one that finds itself fenced registers again. It also says to whom
@@ -155,7 +155,7 @@ func (c *Cluster) runMembership(ctx context.Context) error {
 		if len(d.Brokers) == 0 {
 			continue
 		}
-		c.signs.noteFenced(im.Brokers(), c.o.Mono())
+		c.liveness.noteFenced(im.Brokers(), c.o.Mono())
 		c.o.Peers.Keep(c.others(im))
 		if err := c.stayRegistered(ctx); err != nil {
 			return err

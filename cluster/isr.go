@@ -51,12 +51,12 @@ func passed(im *metadata.Image, ch *controller.ISRChange) bool {
 	return p.PartitionEpoch != ch.PartitionEpoch || p.LeaderEpoch != ch.LeaderEpoch
 }
 
-// GiveUp leaves ISR and leadership of partitions whose logs this broker cannot serve any more, where others can take over.
-func (c *Cluster) GiveUp(ctx context.Context, partitions []controller.Partition) error {
+// Resign leaves ISR and leadership of partitions whose logs this broker cannot serve any more, where others can take over.
+func (c *Cluster) Resign(ctx context.Context, partitions []controller.Partition) error {
 	return c.decideAll(ctx, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for _, p := range partitions {
-			if ch, ok := v.GiveUp(c.o.BrokerID, p); ok {
+			if ch, ok := v.Resign(c.o.BrokerID, p); ok {
 				changes = append(changes, ch)
 			}
 		}

@@ -5,12 +5,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/beat"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
-	// beatInterval is how often the process notes that it runs.
-	beatInterval = 100 * time.Millisecond
+	// tickInterval is how often the process notes that it runs.
+	tickInterval = 100 * time.Millisecond
 	// standstill is how long it may not have run before it asks whether it still leads what it led. Others may have taken
 	// it for dead meanwhile; its logs would diverge from theirs.
 	standstill = 500 * time.Millisecond
@@ -33,12 +33,12 @@ func newLease(mono func() time.Time) *lease {
 
 // valid may be asked at each append.
 func (l *lease) valid() bool {
-	l.look()
+	l.check()
 	return l.held.Load() == l.lost.Load()
 }
 
-// look ends the lease if the process stood still, and says when it looked. The one who notes the new time first counts it.
-func (l *lease) look() (now int64) {
+// check ends the lease if the process stood still, and says when it looked. The one who notes the new time first counts it.
+func (l *lease) check() (now int64) {
 	now = int64(l.mono().Sub(l.begin))
 	for {
 		last := l.beat.Load()
@@ -59,22 +59,22 @@ func (l *lease) look() (now int64) {
 // run notes that the process runs.
 func (l *lease) run(ctx context.Context) {
 	l.beat.CompareAndSwap(0, max(1, int64(l.mono().Sub(l.begin))))
-	tick := time.NewTimer(beat.Until(time.Now(), beatInterval))
-	defer tick.Stop()
+	timer := time.NewTimer(tick.Until(time.Now(), tickInterval))
+	defer timer.Stop()
 	for {
 		select {
-		case <-tick.C:
+		case <-timer.C:
 		case <-ctx.Done():
 			l.beat.Store(0) // nobody notes the time any more
 			return
 		}
 		l.note()
-		tick.Reset(beat.Until(time.Now(), beatInterval))
+		timer.Reset(tick.Until(time.Now(), tickInterval))
 	}
 }
 
 // note says that the process runs, at the time at which it looked: it may stand still between the two.
-func (l *lease) note() { l.beat.Store(l.look()) }
+func (l *lease) note() { l.beat.Store(l.check()) }
 
 // Writable says whether this broker may append as a leader. It is false from when the process stood still for longer than
 // 500 ms until the controller has confirmed that this start of it is registered and what it leads. It costs a look at the

@@ -31,7 +31,7 @@ func TestStandstillEndsTheLease(t *testing.T) {
 	h.now.Store(1)
 	l := h.lease(true)
 	for range 20 { // a process that runs
-		h.move(beatInterval)
+		h.move(tickInterval)
 		if !l.valid() {
 			t.Fatal("not valid while the process runs")
 		}
@@ -60,7 +60,7 @@ func TestStandstillWhileTheTimeIsNoted(t *testing.T) {
 	var h hands
 	h.now.Store(1)
 	l := h.lease(true)
-	h.move(beatInterval)
+	h.move(tickInterval)
 	looked := false
 	l.mono = func() time.Time {
 		now := h.mono()

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// leavePatience bounds how long a broker that stops waits for others to lead what it led.
-	leavePatience = 10 * time.Second
-	// goodbyePatience bounds the last word of a broker that stops: others find out without it.
-	goodbyePatience = time.Second
+	// leaveTimeout bounds how long a broker that stops waits for others to lead what it led.
+	leaveTimeout = 10 * time.Second
+	// deregisterTimeout bounds the last word of a broker that stops: others find out without it.
+	deregisterTimeout = time.Second
 	// transferAttempts is how often the controller tries to hand over. Raft gives each attempt one election timeout.
 	transferAttempts = 3
 )
@@ -27,7 +27,7 @@ func (c *Cluster) Leave(ctx context.Context) {
 	if c.alone() || len(c.Image().Brokers()) < 2 || !c.handsOver() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, leavePatience)
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	stuck, err := c.Drain(ctx, c.o.BrokerID, true)
 	if err != nil {
@@ -50,12 +50,12 @@ func (c *Cluster) handsOver() bool {
 	return !ok || v.Value != "false"
 }
 
-// Goodbye is the last word of a process whose partitions are closed: it is out of use from here on.
-func (c *Cluster) Goodbye(ctx context.Context) {
+// Deregister is the last word of a process whose partitions are closed: it is out of use from here on.
+func (c *Cluster) Deregister(ctx context.Context) {
 	if c.alone() || len(c.Image().Brokers()) < 2 || c.Incarnation().IsZero() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, goodbyePatience)
+	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
 	defer cancel()
 	err := c.decideAll(ctx, func(v controller.View) []metadata.Command {
 		me, ok := v.Image.Broker(c.o.BrokerID)

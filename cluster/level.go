@@ -19,7 +19,7 @@ func (c *Cluster) Support() metadata.Support {
 	}
 	for _, b := range c.Image().Brokers() {
 		m := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
-		s[b.ID] = c.signs.level(m)
+		s[b.ID] = c.liveness.level(m)
 		if s[b.ID] == metadata.UnknownLevel && !c.alone() { // only the controller receives heartbeats
 			s[b.ID] = c.o.Peers.LevelOf(m)
 		}
@@ -46,7 +46,7 @@ func (c *Cluster) levelChange() []metadata.Command {
 }
 
 // updateLevel stores the level that all members support.
-func (t *tenure) updateLevel(ctx context.Context) {
+func (t *controllerTerm) updateLevel(ctx context.Context) {
 	before := t.Image().Level()
 	t.decided(ctx, t.levelChange())
 	if after := t.Image().Level(); after != before {

@@ -64,7 +64,7 @@ func (c *Cluster) quorumInfo() QuorumInfo {
 	info := QuorumInfo{Leader: c.o.BrokerID, Term: stats.Term, CommitIndex: stats.CommitIndex}
 	servers, _ := c.o.Quorum.Servers()
 	for _, s := range servers {
-		p := c.signs.progress(s.Broker)
+		p := c.liveness.progress(s.Broker)
 		i := ServerInfo{s, p.index, -time.Millisecond} // stays negative on the wire
 		switch {
 		case s.Broker == c.o.BrokerID:
@@ -117,7 +117,7 @@ func (c *Cluster) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 				return &ExpelError{a.GetFailure()}
 			}
 		}
-		if !sleep(ctx, beatInterval) {
+		if !sleep(ctx, tickInterval) {
 			return &ExpelError{"the quorum has not agreed in time"}
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // recover finds leaders for partitions all of whose in-sync replicas came back without proof.
-func (t *tenure) recover(ctx context.Context) {
+func (t *controllerTerm) recover(ctx context.Context) {
 	if !t.unproven || !t.recovering.CompareAndSwap(false, true) {
 		return
 	}
@@ -39,7 +39,7 @@ func (t *tenure) recover(ctx context.Context) {
 }
 
 // chooseLongest elects the replicas with the longest logs. A partition waits while one of its candidates does not answer.
-func (t *tenure) chooseLongest(ctx context.Context, v controller.View, lost []controller.Partition) {
+func (t *controllerTerm) chooseLongest(ctx context.Context, v controller.View, lost []controller.Partition) {
 	ends := t.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID { return p.LastKnown })
 	var changes []metadata.PartitionChange
 	for _, l := range lost {

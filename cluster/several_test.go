@@ -320,9 +320,9 @@ func TestLeaveHandsOver(t *testing.T) {
 	if leaver.quorum.IsLeader() {
 		t.Error("still the controller")
 	}
-	leaver.Goodbye(s.within())
+	leaver.Deregister(s.within())
 	s.until(rest, "it fenced", func(im *metadata.Image) bool { return fenced(im, leaver.id) })
-	time.Sleep(5 * beatInterval) // it must not register again
+	time.Sleep(5 * tickInterval) // it must not register again
 	if !fenced(rest.Image(), leaver.id) {
 		t.Error("it registered again while leaving")
 	}
@@ -341,7 +341,7 @@ func TestLeaveHandsNothingOverUnlessItMay(t *testing.T) {
 	if !leaver.quorum.IsLeader() {
 		t.Error("it is not the controller any more")
 	}
-	leaver.Goodbye(s.within())
+	leaver.Deregister(s.within())
 	s.until(s.other(leaver), "another leader", func(im *metadata.Image) bool {
 		p := partition(im, mine)
 		return p.Leader != leaver.id && p.Leader != metadata.NoBroker

@@ -45,7 +45,7 @@ func (c *Cluster) adoptUnwritable(ids []int32) {
 }
 
 // moveToWriters takes leaderships away from brokers that cannot write.
-func (t *tenure) moveToWriters(ctx context.Context) {
+func (t *controllerTerm) moveToWriters(ctx context.Context) {
 	v := t.View()
 	if changes := v.WritableLeaders(); len(changes) > 0 {
 		t.o.Logger.Warn("leaderships move away from brokers whose disks are full or stalled", "brokers", v.Unwritable, "partitions", len(changes))

@@ -11,7 +11,7 @@ type Broker struct {
 
 	Listeners []Listener // listeners: at least one
 	// Advertised is what clients are told, one for each of Listeners in the same order (advertised.listeners). Where Host
-	// is empty nothing was said and the listener is on every interface: node.LoadConfig fills it in. Port 0: the one bound.
+	// is empty nothing was said and the listener is on every interface: node.Load fills it in. Port 0: the one bound.
 	Advertised []Listener
 	HTTPAddr   string // karst.http.addr, host:port; empty: not opened
 	Console    bool   // karst.console
@@ -32,7 +32,7 @@ type Broker struct {
 	Groups       Groups
 	Transactions Transactions
 	Process      Process
-	Together     Together
+	Cluster      Cluster
 }
 
 // Network bounds what clients may ask of the sockets.
@@ -149,11 +149,11 @@ type Process struct {
 	LogFormat   string // karst.log.format: text, json, or auto for text on a terminal and json elsewhere
 }
 
-// Together is about clusters of several brokers.
-type Together struct {
-	// Asked says that one of the settings below was given: the ports for other brokers are opened. Without, a broker whose
+// Cluster is about clusters of several brokers.
+type Cluster struct {
+	// Enabled says that one of the settings below was given: the ports for other brokers are opened. Without, a broker whose
 	// data belongs to no cluster of several is alone.
-	Asked                         bool
+	Enabled                       bool
 	Name                          string   // karst.cluster.name
 	ClusterAddr, ClusterAdvertise string   // karst.cluster.addr, karst.cluster.advertise; the first one is never empty
 	GossipAddr, GossipAdvertise   string   // karst.gossip.addr, karst.gossip.advertise; the first one is never empty

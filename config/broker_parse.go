@@ -36,7 +36,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	}
 	p.directories(b)
 	p.listeners(b)
-	b.Together = p.together(b.Listeners)
+	b.Cluster = p.together(b.Listeners)
 	var err error
 	b.InitialTopics, err = ParseInitialTopics(p.string("karst.create.topics"))
 	p.fail(err)
@@ -278,8 +278,8 @@ const (
 )
 
 // together reads the settings of a cluster.
-func (p *brokerParser) together(listeners []Listener) Together {
-	t := Together{
+func (p *brokerParser) together(listeners []Listener) Cluster {
+	t := Cluster{
 		Name:             p.string("karst.cluster.name"),
 		ClusterAddr:      p.string("karst.cluster.addr"),
 		ClusterAdvertise: p.string("karst.cluster.advertise"),
@@ -293,7 +293,7 @@ func (p *brokerParser) together(listeners []Listener) Together {
 		BootstrapExpect:  p.int32("karst.bootstrap.expect"),
 		Join:             p.list("karst.join"),
 	}
-	t.Asked = t.Bootstrap || t.BootstrapExpect > 0 || len(t.Join) > 0 || t.ClusterAddr != "" || t.GossipAddr != ""
+	t.Enabled = t.Bootstrap || t.BootstrapExpect > 0 || len(t.Join) > 0 || t.ClusterAddr != "" || t.GossipAddr != ""
 	host := ""
 	if len(listeners) > 0 {
 		host = listeners[0].Host

@@ -45,7 +45,7 @@ func TestParseBrokerDefaults(t *testing.T) {
 		},
 		Transactions: Transactions{MaxTimeout: 15 * time.Minute, AbortInterval: 10 * time.Second, Expiry: 7 * 24 * time.Hour, ExpireInterval: time.Hour, Verify: true},
 		Process:      Process{LogLevel: "info", LogFormat: "auto"},
-		Together:     Together{Name: "karst", ClusterAddr: "127.0.0.1:9093", GossipAddr: "127.0.0.1:7946"},
+		Cluster:      Cluster{Name: "karst", ClusterAddr: "127.0.0.1:9093", GossipAddr: "127.0.0.1:7946"},
 	}
 	if d := cmp.Diff(want, b); d != "" {
 		t.Error(d)

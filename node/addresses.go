@@ -16,7 +16,7 @@ import (
 func (n *Node) clientListeners() []config.Listener {
 	c := n.o.Config
 	return slices.DeleteFunc(slices.Clone(c.Listeners), func(l config.Listener) bool {
-		taken := slices.Contains(c.OptionalAddrs, l.Addr()) && addrInUse(l.Addr())
+		taken := slices.Contains(c.OptionalAddrs, l.Addr()) && AddrInUse(l.Addr())
 		if taken {
 			n.log.Warn("the address of a default listener is in use: starting without it", "listener", l.String())
 		}
@@ -28,23 +28,23 @@ func (n *Node) clientListeners() []config.Listener {
 // port of its last start, else the preferred one, else any. The data directory remembers the choice and gossip announces it.
 func (n *Node) listenCluster() (net.Listener, error) {
 	c := n.o.Config
-	if !c.Together.FromVoters {
-		return net.Listen("tcp", c.Together.ClusterAddr)
+	if !c.Cluster.FromVoters {
+		return net.Listen("tcp", c.Cluster.ClusterAddr)
 	}
 	record, err := forming.Open(n.o.FS, c.Data)
 	if err != nil {
 		return nil, err
 	}
-	host, port, err := net.SplitHostPort(c.Together.ClusterAddr)
+	host, port, err := net.SplitHostPort(c.Cluster.ClusterAddr)
 	if err != nil {
 		return nil, err
 	}
 	forClients := slices.ContainsFunc(c.Listeners, func(l config.Listener) bool { return int(l.Port) == record.ClusterPort })
-	if c.Together.AnyClusterPort && record.ClusterPort != 0 && !forClients {
+	if c.Cluster.AnyClusterPort && record.ClusterPort != 0 && !forClients {
 		port = strconv.Itoa(record.ClusterPort)
 	}
 	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
-	if c.Together.AnyClusterPort && errors.Is(err, syscall.EADDRINUSE) {
+	if c.Cluster.AnyClusterPort && errors.Is(err, syscall.EADDRINUSE) {
 		l, err = net.Listen("tcp", net.JoinHostPort(host, "0"))
 	}
 	if err != nil {
@@ -59,9 +59,9 @@ func (n *Node) listenCluster() (net.Listener, error) {
 	return l, nil
 }
 
-// advertisedCluster is the cluster port's address for other brokers: the given one, with the bound port for port 0. For a
+// AdvertisedCluster is the cluster port's address for other brokers: the given one, with the bound port for port 0. For a
 // wildcard without a given address it is this host's first global address.
-func (h *host) advertisedCluster(t config.Together, bound *net.TCPAddr) (string, error) {
+func (h *Host) AdvertisedCluster(t config.Cluster, bound *net.TCPAddr) (string, error) {
 	port := strconv.Itoa(bound.Port)
 	if name, given, err := net.SplitHostPort(t.ClusterAdvertise); err == nil && given == "0" {
 		return net.JoinHostPort(name, port), nil
@@ -72,23 +72,23 @@ func (h *host) advertisedCluster(t config.Together, bound *net.TCPAddr) (string,
 	if !bound.IP.IsUnspecified() {
 		return bound.String(), nil
 	}
-	addr, global := h.globalAddr()
+	addr, global := h.GlobalAddr()
 	if !global && len(t.Join) > 0 {
 		return "", fmt.Errorf("%s is every interface and none of them has an address that other brokers can reach: give --cluster-advertise", bound)
 	}
 	return net.JoinHostPort(addr, port), nil
 }
 
-// advertisedGossip keeps gossip on the network of the advertised cluster port. Left to itself, memberlist picks any private
+// AdvertisedGossip keeps gossip on the network of the advertised cluster port. Left to itself, memberlist picks any private
 // address and fails on a host that has none. The address of a proxy is not used: it may not forward gossip.
-func (h *host) advertisedGossip(t config.Together, clusterAddr string) string {
-	if bind, _, _ := net.SplitHostPort(t.GossipAddr); t.GossipAdvertise != "" || !isWildcard(bind) {
+func (h *Host) AdvertisedGossip(t config.Cluster, clusterAddr string) string {
+	if bind, _, _ := net.SplitHostPort(t.GossipAddr); t.GossipAdvertise != "" || !IsWildcard(bind) {
 		return t.GossipAdvertise
 	}
 	name, _, _ := net.SplitHostPort(clusterAddr)
-	addr, ok := h.ownAddr(name)
+	addr, ok := h.OwnAddr(name)
 	if !ok {
-		addr, _ = h.globalAddr()
+		addr, _ = h.GlobalAddr()
 	}
 	return net.JoinHostPort(addr, "0")
 }

@@ -39,10 +39,10 @@ type LoadOptions struct {
 	// Embedded is for a broker inside another program: doubtful settings are warnings, never errors.
 	Embedded bool
 
-	host *host // nil: this machine
+	host *Host // nil: this machine
 }
 
-// Loaded is the outcome of LoadConfig.
+// Loaded is the outcome of Load.
 type Loaded struct {
 	// Static are the settings in canonical form, by name: what config.Layers.Static takes. Names that are no options are
 	// left out; hidden ones are in it and are not shown by config.
@@ -100,15 +100,15 @@ type Entry struct {
 	Suggest     string // for an unknown name the nearest known one, if any
 }
 
-// LoadConfig reads and checks the settings; the precedence is flag, --set, KARST_*, KAFKA_*, file, default. On settings
+// Load reads and checks the settings; the precedence is flag, --set, KARST_*, KAFKA_*, file, default. On settings
 // that stop the start it returns both: all errors joined, one for each, and what was read, with Broker nil.
-func LoadConfig(o LoadOptions) (*Loaded, error) {
+func Load(o LoadOptions) (*Loaded, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = os.ReadFile
 	}
 	l := &loader{
 		Loaded: &Loaded{Static: map[string]string{}, Sources: map[string]string{}},
-		o:      o, host: cmp.Or(o.host, localHost()), used: map[string]bool{}, rejected: map[string]string{},
+		o:      o, host: cmp.Or(o.host, LocalHost()), used: map[string]bool{}, rejected: map[string]string{},
 	}
 	l.detectImage()
 	if err := l.read(); err != nil {
@@ -335,7 +335,7 @@ func (l *loader) parseBroker() *config.Broker {
 
 // complete adds what depends on this machine and on how the broker was started.
 func (l *loader) complete(b *config.Broker) {
-	name := sync.OnceValue(l.host.advertisedName)
+	name := sync.OnceValue(l.host.AdvertisedName)
 	for i := range b.Advertised {
 		if a := &b.Advertised[i]; a.Host == "" {
 			a.Host = name()
@@ -346,7 +346,7 @@ func (l *loader) complete(b *config.Broker) {
 	if !l.given("karst.http.addr") && (l.o.AsKafka || l.fromVoters || l.image != "") {
 		b.OptionalAddrs = append(b.OptionalAddrs, b.HTTPAddr)
 	}
-	b.Together.FromVoters, b.Together.AnyClusterPort = l.fromVoters, l.raw["karst.cluster.addr"].derived
+	b.Cluster.FromVoters, b.Cluster.AnyClusterPort = l.fromVoters, l.raw["karst.cluster.addr"].derived
 	l.Broker = b
 }
 

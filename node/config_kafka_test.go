@@ -22,15 +22,15 @@ func addrs(list string) []netip.Addr {
 }
 
 // testHost is the machine k1. It has two networks and shares the second with k2.
-func testHost() *host {
-	return &host{
-		name: "k1", files: vfs.NewMem(1),
-		addrs: func() []netip.Addr { return addrs("127.0.0.1 fe80::1 2001:db8::1 198.51.100.1 192.0.2.1") },
-		lookup: func(name string) []netip.Addr {
+func testHost() *Host {
+	return &Host{
+		Name: "k1", Files: vfs.NewMem(1),
+		Addrs: func() []netip.Addr { return addrs("127.0.0.1 fe80::1 2001:db8::1 198.51.100.1 192.0.2.1") },
+		Lookup: func(name string) []netip.Addr {
 			return addrs(map[string]string{"k1": "192.0.2.1", "k2": "192.0.2.2", "debian": "127.0.1.1"}[name])
 		},
-		inUse: func(string) bool { return false },
-		shell: func(command string) (string, error) {
+		InUse: func(string) bool { return false },
+		Shell: func(command string) (string, error) {
 			if out, ok := strings.CutPrefix(command, "echo:"); ok {
 				return out, nil
 			}
@@ -59,7 +59,7 @@ func (c loadCase) options(t *testing.T) LoadOptions {
 		ReadFile: files(map[string]string{"f": c.file, "/proc/self/mountinfo": table.String(), "/run/id": "4L6g3nShT-eMCtK--X86sw\n"}),
 	}
 	for _, dir := range strings.Fields(c.dirs) {
-		if err := o.host.files.MkdirAll(dir, 0o755); err != nil {
+		if err := o.host.Files.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -67,7 +67,7 @@ func (c loadCase) options(t *testing.T) LoadOptions {
 }
 
 func (c loadCase) check(t *testing.T, o LoadOptions) {
-	l, err := LoadConfig(o)
+	l, err := Load(o)
 	if l == nil || (err != nil) != (c.refused != nil) {
 		t.Fatalf("error %v, want %q", err, c.refused)
 	}
@@ -118,7 +118,7 @@ func TestWildcardListenerAdvertisesTheHost(t *testing.T) {
 		for _, file := range []string{"listeners=0.0.0.0:9092", "listeners=PLAINTEXT://:9092", "listeners=[::]:9092", "advertised.listeners=PLAINTEXT://:9092"} {
 			c := loadCase{file: file, want: "advertised.listeners=PLAINTEXT://" + want + ":9092"}
 			o := c.options(t)
-			o.host.name = name
+			o.host.Name = name
 			c.check(t, o)
 		}
 	}
@@ -134,7 +134,7 @@ func TestGossipAdvertisesTheNetworkOfTheClusterPort(t *testing.T) {
 		{":7946", "nat:1", "k1:9093", "nat:1"},
 		{"198.51.100.1:7946", "", "k1:9093", ""},
 	} {
-		if got := testHost().advertisedGossip(config.Together{GossipAddr: c.bind, GossipAdvertise: c.given}, c.cluster); got != c.want {
+		if got := testHost().AdvertisedGossip(config.Cluster{GossipAddr: c.bind, GossipAdvertise: c.given}, c.cluster); got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}
@@ -222,7 +222,7 @@ func TestKafkasQuorumBecomesTheJoinList(t *testing.T) {
 	})
 	restart := loadCase{file: three, dirs: "/d/raft", want: formed}
 	o := restart.options(t)
-	if err := forming.Save(o.host.files, "/d", forming.Record{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
+	if err := forming.Save(o.host.Files, "/d", forming.Record{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
 		t.Fatal(err)
 	}
 	restart.check(t, o)

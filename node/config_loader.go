@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// loader is one run of LoadConfig. It collects all problems, so that the operator can correct them in one round.
+// loader is one run of Load. It collects all problems, so that the operator can correct them in one round.
 type loader struct {
 	*Loaded
 	o    LoadOptions
-	host *host
+	host *Host
 	raw  map[string]setting // all sources merged, and the settings derived from them
 
 	image       string   // imagePlain or imageCompat; empty outside of an image
@@ -75,7 +75,7 @@ func (l *loader) dataDir() string {
 	return data
 }
 
-func (l *loader) holdsBroker(data string) bool { return l.host.exists(filepath.Join(data, "raft")) }
+func (l *loader) holdsBroker(data string) bool { return l.host.Exists(filepath.Join(data, "raft")) }
 
 func (l *loader) names() []string { return slices.Sorted(maps.Keys(l.raw)) }
 

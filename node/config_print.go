@@ -51,8 +51,8 @@ func (l *Loaded) resolved() map[string]string {
 		"listeners": joinListeners(b.Listeners), "advertised.listeners": joinListeners(b.Advertised),
 		"karst.http.addr": b.HTTPAddr, "karst.data": b.Data, "log.dirs": strings.Join(b.LogDirs, ","),
 	}
-	if b.Together.Asked {
-		out["karst.cluster.addr"], out["karst.gossip.addr"] = b.Together.ClusterAddr, b.Together.GossipAddr
+	if b.Cluster.Enabled {
+		out["karst.cluster.addr"], out["karst.gossip.addr"] = b.Cluster.ClusterAddr, b.Cluster.GossipAddr
 	}
 	if l.Static["karst.cluster.id"] != "" {
 		out["karst.cluster.id"] = b.ClusterID

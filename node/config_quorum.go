@@ -52,7 +52,7 @@ func (l *loader) translateQuorum() {
 	if !ok {
 		return
 	}
-	record, _, _ := forming.Load(l.host.files, l.dataDir()) // the start reports a damaged record
+	record, _, _ := forming.Load(l.host.Files, l.dataDir()) // the start reports a damaged record
 	soleVoter := len(q.voters) == 1 && q.self != nil
 	l.use(q.option, "process.roles")
 	switch {
@@ -67,7 +67,7 @@ func (l *loader) translateQuorum() {
 			"keep one broker's data and set karst.bootstrap=true there, and start the others with empty directories and karst.join=THAT-HOST:7946", q.option)
 		return
 	case !soleVoter && l.holdsKafkaData():
-		l.refuse("several brokers cannot import Kafka's log directories together; "+importOnOne, q.option)
+		l.refuse("several brokers cannot import Kafka's log directories together; "+ImportAdvice, q.option)
 	}
 	l.checkQuorum(q)
 	l.deriveCluster(q)
@@ -146,7 +146,7 @@ func (l *loader) findSelf(q kafkaQuorum) *voter {
 		advertised := slices.ContainsFunc(l.listeners("advertised.listeners"), func(a config.Listener) bool {
 			return a.Name == l.controllerName() && a.Host == v.Host
 		})
-		if advertised || isWildcard(v.Host) || l.host.isCalled(v.Host) {
+		if advertised || IsWildcard(v.Host) || l.host.IsCalled(v.Host) {
 			return &v
 		}
 	}
@@ -160,13 +160,13 @@ func (l *loader) othersCanJoin(q kafkaQuorum) bool {
 		return true
 	}
 	return !l.o.Embedded && q.listener != nil && l.controllerProtocol() == "PLAINTEXT" &&
-		!isLoopback(q.self.Host) && l.host.isCalled(q.self.Host) && !l.host.inUse(q.listener.Addr())
+		!IsLoopback(q.self.Host) && l.host.IsCalled(q.self.Host) && !l.host.InUse(q.listener.Addr())
 }
 
 func (l *loader) holdsKafkaData() bool {
 	_, logDirs := config.Directories(l.values())
 	return l.isTrue("karst.import") || slices.ContainsFunc(logDirs, func(dir string) bool {
-		return l.host.exists(filepath.Join(dir, "__cluster_metadata-0"))
+		return l.host.Exists(filepath.Join(dir, "__cluster_metadata-0"))
 	})
 }
 
@@ -208,8 +208,8 @@ func (l *loader) deriveCluster(q kafkaQuorum) {
 		return
 	}
 	l.derive("karst.cluster.addr", net.JoinHostPort(gossip.Host, l.preferredClusterPort(q, gossip)), source)
-	if q.self != nil && isWildcard(gossip.Host) {
-		if _, ok := l.host.ownAddr(q.self.Host); ok {
+	if q.self != nil && IsWildcard(gossip.Host) {
+		if _, ok := l.host.OwnAddr(q.self.Host); ok {
 			l.derive("karst.cluster.advertise", net.JoinHostPort(q.self.Host, "0"), source)
 		}
 	}
@@ -220,12 +220,12 @@ func (l *loader) gossipListener(q kafkaQuorum) config.Listener {
 		return *q.listener
 	}
 	gossip := config.Listener{Port: config.DefaultGossipPort}
-	if isLoopback(q.voters[0].Host) {
+	if IsLoopback(q.voters[0].Host) {
 		gossip.Host = "127.0.0.1"
 	}
 	if q.self != nil {
 		gossip.Port = q.self.Port
-	} else if gossip.Host != "" || l.host.inUse(gossip.Addr()) {
+	} else if gossip.Host != "" || l.host.InUse(gossip.Addr()) {
 		gossip.Port = 0 // no join list names this broker
 	}
 	return gossip
@@ -239,7 +239,7 @@ func (l *loader) preferredClusterPort(q kafkaQuorum, gossip config.Listener) str
 	}
 	needed := slices.ContainsFunc(own, func(o config.Listener) bool { return o.Port == config.DefaultClusterPort })
 	shared := slices.ContainsFunc(q.voters, func(v voter) bool {
-		return isLoopback(v.Host) || q.self != nil && v.Host == q.self.Host && v.Port != q.self.Port
+		return IsLoopback(v.Host) || q.self != nil && v.Host == q.self.Host && v.Port != q.self.Port
 	})
 	if needed || shared {
 		return "0"

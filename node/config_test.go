@@ -26,7 +26,7 @@ func files(m map[string]string) func(string) ([]byte, error) {
 func load(t *testing.T, o LoadOptions) *Loaded {
 	t.Helper()
 	o.host = testHost()
-	l, err := LoadConfig(o)
+	l, err := Load(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestEnvironmentOfKafkasImages(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l, err := LoadConfig(LoadOptions{Environ: c.environ, host: testHost()})
+			l, err := Load(LoadOptions{Environ: c.environ, host: testHost()})
 			if c.rejected != "" {
 				if err == nil || !strings.HasPrefix(err.Error(), c.rejected) {
 					t.Error(err)
@@ -185,7 +185,7 @@ func TestSpellingOfVariables(t *testing.T) {
 			t.Errorf("%s sets more than one: %v", c.variable, l.Static)
 		}
 	}
-	if _, err := LoadConfig(LoadOptions{Environ: []string{"KARST_SSL_KEY_PASSWORD_FILE=/none"}, ReadFile: files(nil)}); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := Load(LoadOptions{Environ: []string{"KARST_SSL_KEY_PASSWORD_FILE=/none"}, ReadFile: files(nil)}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a secret's file that is not there: %v", err)
 	}
 }
@@ -220,7 +220,7 @@ func TestUnknownNames(t *testing.T) {
 		t.Errorf("%d variables ignored", l.IgnoredVariables)
 	}
 	o.Strict = true
-	_, err := LoadConfig(o)
+	_, err := Load(o)
 	if err == nil || strings.Count(err.Error(), "no such option") != 4 || !strings.Contains(err.Error(), "my.own.thing: no such option (f:2)") {
 		t.Errorf("strict: %v", err)
 	}
@@ -232,7 +232,7 @@ func TestEveryLineIsClassified(t *testing.T) {
 		"sasl.enabled.mechanisms=PLAIN", "ssl.key.password=canary", "num.partitions=none", "log.segment.bytes=1",
 		"authorizer.class.name=com.acme.Rules", "inter.broker.protocol.version=3.9",
 	}, "\n")
-	l, err := LoadConfig(LoadOptions{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
+	l, err := Load(LoadOptions{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
 	if err == nil || !strings.Contains(err.Error(), "num.partitions") || !strings.Contains(err.Error(), "log.segment.bytes") {
 		t.Errorf("not all that is wrong is said at once: %v", err)
 	}
@@ -255,14 +255,14 @@ func TestEveryLineIsClassified(t *testing.T) {
 	}
 
 	text = "authorizer.class.name=com.acme.Rules\n"
-	l, err = LoadConfig(LoadOptions{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
+	l, err = Load(LoadOptions{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
 	if err == nil || l.Entries[0].Class != RejectedName {
 		t.Errorf("a foreign authorizer: %v %v", err, l.Entries)
 	}
 }
 
 func TestConfigProvidersAreRefused(t *testing.T) {
-	_, err := LoadConfig(LoadOptions{Sets: []string{"config.providers=file", "ssl.key.password=${file:/x:canary}"}})
+	_, err := Load(LoadOptions{Sets: []string{"config.providers=file", "ssl.key.password=${file:/x:canary}"}})
 	if err == nil || !strings.Contains(err.Error(), "KARST_SSL_KEY_PASSWORD_FILE") || strings.Contains(err.Error(), "canary") {
 		t.Error(err)
 	}
@@ -280,7 +280,7 @@ func TestLoadConfigErrors(t *testing.T) {
 		{LoadOptions{Flags: map[string]string{"listeners": "x"}}, "Invalid value x for configuration listeners"},
 		{LoadOptions{Sets: []string{"num.partitions=x"}}, "Invalid value x for configuration num.partitions: Not a number of type INT (--set)"},
 	} {
-		if _, err := LoadConfig(c.o); err == nil || !strings.HasPrefix(err.Error(), c.want) {
+		if _, err := Load(c.o); err == nil || !strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("%v, want %s", err, c.want)
 		}
 	}
@@ -319,7 +319,7 @@ func TestClusterID(t *testing.T) {
 		{"KARST_CLUSTER_ID", id, id},
 		{"KARST_CLUSTER_ID", "mine", "!"},
 	} {
-		l, err := LoadConfig(LoadOptions{Environ: []string{c.variable + "=" + c.value}})
+		l, err := Load(LoadOptions{Environ: []string{c.variable + "=" + c.value}})
 		if c.want == "!" {
 			if err == nil {
 				t.Errorf("%s=%s is admitted", c.variable, c.value)
@@ -359,7 +359,7 @@ func FuzzEnviron(f *testing.F) {
 	f.Add("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@k1:9093,2@[::1]:9093")
 	f.Add("KARST_", "tcp://")
 	f.Fuzz(func(t *testing.T, name, value string) {
-		l, err := LoadConfig(LoadOptions{Environ: []string{name + "=" + value}, ReadFile: files(nil), host: testHost()})
+		l, err := Load(LoadOptions{Environ: []string{name + "=" + value}, ReadFile: files(nil), host: testHost()})
 		if err != nil {
 			return
 		}

@@ -22,35 +22,35 @@ const (
 	commandTimeout = 30 * time.Second
 )
 
-// host is what configuration and start-up need to know about the machine. Tests supply their own.
-type host struct {
-	name   string
-	files  vfs.FS
-	addrs  func() []netip.Addr            // of the network interfaces
-	lookup func(name string) []netip.Addr // nil if the name does not resolve
-	inUse  func(addr string) bool         // another socket listens on HOST:PORT
-	shell  func(command string) (string, error)
+// Host is what configuration and start-up need to know about the machine. Tests supply their own.
+type Host struct {
+	Name   string
+	Files  vfs.FS
+	Addrs  func() []netip.Addr            // of the network interfaces
+	Lookup func(name string) []netip.Addr // nil if the name does not resolve
+	InUse  func(addr string) bool         // another socket listens on HOST:PORT
+	Shell  func(command string) (string, error)
 }
 
-func localHost() *host {
+func LocalHost() *Host {
 	name, _ := os.Hostname() // without a name, an address is advertised
-	return &host{name: name, files: vfs.OS(), addrs: sync.OnceValue(interfaceAddrs), lookup: lookupHost, inUse: addrInUse, shell: runShell}
+	return &Host{Name: name, Files: vfs.OS(), Addrs: sync.OnceValue(interfaceAddrs), Lookup: lookupHost, InUse: AddrInUse, Shell: runShell}
 }
 
-// advertisedName is what clients are told for a listener on every interface: the host's name if it resolves to an address
+// AdvertisedName is what clients are told for a listener on every interface: the host's name if it resolves to an address
 // other than loopback, else the first global address.
-func (h *host) advertisedName() string {
-	if slices.ContainsFunc(h.resolve(h.name), netip.Addr.IsGlobalUnicast) {
-		return h.name
+func (h *Host) AdvertisedName() string {
+	if slices.ContainsFunc(h.resolve(h.Name), netip.Addr.IsGlobalUnicast) {
+		return h.Name
 	}
-	addr, _ := h.globalAddr()
+	addr, _ := h.GlobalAddr()
 	return addr
 }
 
-// globalAddr returns the first address that other machines may reach, IPv4 before IPv6; without one, loopback and false.
-func (h *host) globalAddr() (string, bool) {
+// GlobalAddr returns the first address that other machines may reach, IPv4 before IPv6; without one, loopback and false.
+func (h *Host) GlobalAddr() (string, bool) {
 	for _, v4 := range []bool{true, false} {
-		for _, a := range h.addrs() {
+		for _, a := range h.Addrs() {
 			if a.IsGlobalUnicast() && a.Is4() == v4 {
 				return a.String(), true
 			}
@@ -59,44 +59,44 @@ func (h *host) globalAddr() (string, bool) {
 	return "127.0.0.1", false
 }
 
-// ownAddr returns the address of this machine that a name stands for. A host name that /etc/hosts maps to loopback, as on
+// OwnAddr returns the address of this machine that a name stands for. A host name that /etc/hosts maps to loopback, as on
 // Debian, has none: other machines resolve it differently.
-func (h *host) ownAddr(name string) (string, bool) {
+func (h *Host) OwnAddr(name string) (string, bool) {
 	for _, a := range h.resolve(name) {
-		if isLoopback(name) || a.IsGlobalUnicast() && slices.Contains(h.addrs(), a) {
+		if IsLoopback(name) || a.IsGlobalUnicast() && slices.Contains(h.Addrs(), a) {
 			return a.String(), true
 		}
 	}
 	return "", false
 }
 
-// isCalled reports whether a name or address refers to this machine. It does not rely on DNS alone, which learns of a new
+// IsCalled reports whether a name or address refers to this machine. It does not rely on DNS alone, which learns of a new
 // container late.
-func (h *host) isCalled(name string) bool {
-	if short, _, _ := strings.Cut(name, "."); name == h.name || short == h.name {
+func (h *Host) IsCalled(name string) bool {
+	if short, _, _ := strings.Cut(name, "."); name == h.Name || short == h.Name {
 		return true
 	}
-	return slices.ContainsFunc(h.resolve(name), func(a netip.Addr) bool { return a.IsLoopback() || slices.Contains(h.addrs(), a) })
+	return slices.ContainsFunc(h.resolve(name), func(a netip.Addr) bool { return a.IsLoopback() || slices.Contains(h.Addrs(), a) })
 }
 
-func (h *host) resolve(name string) []netip.Addr {
+func (h *Host) resolve(name string) []netip.Addr {
 	if name == "localhost" {
 		name = "127.0.0.1"
 	}
 	if a, err := netip.ParseAddr(name); err == nil {
 		return []netip.Addr{a}
 	}
-	return h.lookup(name)
+	return h.Lookup(name)
 }
 
-func (h *host) exists(path string) bool {
-	_, err := h.files.Stat(path)
+func (h *Host) Exists(path string) bool {
+	_, err := h.Files.Stat(path)
 	return err == nil
 }
 
-func isLoopback(name string) bool { return name == "localhost" || net.ParseIP(name).IsLoopback() }
+func IsLoopback(name string) bool { return name == "localhost" || net.ParseIP(name).IsLoopback() }
 
-func isWildcard(name string) bool { return name == "" || net.ParseIP(name).IsUnspecified() }
+func IsWildcard(name string) bool { return name == "" || net.ParseIP(name).IsUnspecified() }
 
 func interfaceAddrs() []netip.Addr {
 	var out []netip.Addr
@@ -124,7 +124,7 @@ func lookupHost(name string) []netip.Addr {
 	return addrs
 }
 
-func addrInUse(addr string) bool {
+func AddrInUse(addr string) bool {
 	l, err := net.Listen("tcp", addr)
 	if err == nil {
 		_ = l.Close()

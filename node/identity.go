@@ -74,7 +74,7 @@ func (n *Node) form(ctx context.Context) error {
 	return nil
 }
 
-const importOnOne = "import on one that has a replica of every partition, with karst.import=true and karst.bootstrap=true, " +
+const ImportAdvice = "import on one that has a replica of every partition, with karst.import=true and karst.bootstrap=true, " +
 	"and start the others with empty directories and karst.join=THAT-HOST:7946"
 
 // refuseJointImport stops a broker that has logs from founding a cluster with others. The fastest founder would decide
@@ -89,7 +89,7 @@ func (n *Node) refuseJointImport(r forming.Record) error {
 		return err
 	}
 	return fmt.Errorf("several brokers cannot form a new cluster over existing logs, and %s holds %d topics: restore the metadata in %s, "+
-		"or remove the new cluster.json and raft there and %s", strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, importOnOne)
+		"or remove the new cluster.json and raft there and %s", strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, ImportAdvice)
 }
 
 func foreignError(dirs []string, found storage.Import) error {

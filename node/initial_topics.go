@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// initialTopicsPatience is how long the start waits for the other brokers of a new cluster to register.
-	initialTopicsPatience = 3 * time.Second
-	initialTopicsRetry    = time.Second
+	// initialTopicsTimeout is how long the start waits for the other brokers of a new cluster to register.
+	initialTopicsTimeout = 3 * time.Second
+	initialTopicsRetry   = time.Second
 )
 
 // createInitialTopics creates the topics of karst.create.topics before clients are served, who might auto-create them with
@@ -26,9 +26,9 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 		return nil
 	}
 	n.enter("creating the topics of karst.create.topics")
-	limited, cancel := context.WithTimeout(ctx, initialTopicsPatience)
+	limited, cancel := context.WithTimeout(ctx, initialTopicsTimeout)
 	defer cancel()
-	for len(n.quorum.Image().Brokers()) < int(n.o.Config.Together.BootstrapExpect) && pause(limited, 20*time.Millisecond) {
+	for len(n.quorum.Image().Brokers()) < int(n.o.Config.Cluster.BootstrapExpect) && pause(limited, 20*time.Millisecond) {
 	}
 	pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool {
 		err := n.ensureTopic(ctx, t)

@@ -13,27 +13,27 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// maxTroubles is how many logs are named in one answer.
-const maxTroubles = 1000
+// maxProblems is how many logs are named in one answer.
+const maxProblems = 1000
 
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
 func (n *Node) describeLogs(context.Context, private.Empty) private.Logs {
 	a := private.Logs{Broker: int32(n.id), Logs: []private.Log{}, ClockJumpMs: n.dirs.ClockJump().Milliseconds()}
-	for _, t := range n.set.Troubles() {
-		a.Logs = append(a.Logs, describeTrouble(t))
+	for _, t := range n.set.Problems() {
+		a.Logs = append(a.Logs, describeProblem(t))
 	}
 	kinds := []string{private.LogDamaged, private.LogAhead, private.LogUnopened, private.LogDiffers, private.LogHeld}
 	slices.SortFunc(a.Logs, func(x, y private.Log) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
 	})
-	if len(a.Logs) > maxTroubles {
-		a.More = len(a.Logs) - maxTroubles
-		a.Logs = a.Logs[:maxTroubles]
+	if len(a.Logs) > maxProblems {
+		a.More = len(a.Logs) - maxProblems
+		a.Logs = a.Logs[:maxProblems]
 	}
 	return a
 }
 
-func describeTrouble(t replica.Trouble) private.Log {
+func describeProblem(t replica.Problem) private.Log {
 	out := private.Log{Topic: t.Topic, Partition: t.Partition}
 	switch {
 	case t.Damage != nil:

@@ -48,9 +48,9 @@ type member struct {
 	admissions chan admission
 }
 
-// together tells whether this node has other brokers: it was told so, or its data remembers it.
-func (n *Node) together() (bool, error) {
-	if n.o.Config.Together.Asked {
+// clustered tells whether this node has other brokers: it was told so, or its data remembers it.
+func (n *Node) clustered() (bool, error) {
+	if n.o.Config.Cluster.Enabled {
 		return true, nil
 	}
 	_, found, err := forming.Load(n.o.FS, n.o.Config.Data)
@@ -64,7 +64,7 @@ func (n *Node) openCluster(ctx context.Context, parts *stages) error {
 		return err
 	}
 	parts.onStop("data directory", lock.Close)
-	some, err := n.together()
+	some, err := n.clustered()
 	switch {
 	case err != nil:
 		return err
@@ -106,7 +106,7 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 		return err
 	}
 	n.id, n.clusterID, m.found, m.addrs = out.Node, out.ClusterID, out, out.Addrs
-	if err := n.refuseTwin(ctx, parts); err != nil {
+	if err := n.refuseDuplicate(ctx, parts); err != nil {
 		return err
 	}
 	return m.introduce(out.ClusterID, out.Node, n.incarnation)
@@ -131,7 +131,7 @@ func (n *Node) refuseLostMetadata() error {
 func (n *Node) catchUp(ctx context.Context) error {
 	m := n.member
 	m.quorum.Store(n.quorum)
-	m.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { n.quorum.EvidenceOfDeath(id) })
+	m.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { n.quorum.ReportDead(id) })
 	if m.found.Admit {
 		n.enter("waiting to be let into the cluster")
 		if err := m.forming.Admit(ctx, func() bool { return !n.quorum.Image().ClusterID().IsZero() }); err != nil {
@@ -170,13 +170,13 @@ func (n *Node) wasAlone(r forming.Record) (bool, error) {
 
 // openLink binds the cluster port.
 func (n *Node) openLink(m *member) error {
-	t := n.o.Config.Together
+	t := n.o.Config.Cluster
 	var err error
 	if m.listener, err = n.listenCluster(); err != nil {
 		return fmt.Errorf("cluster port: %w", err)
 	}
 	err = func() (err error) {
-		if m.addr, err = localHost().advertisedCluster(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
+		if m.addr, err = LocalHost().AdvertisedCluster(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
 			return err
 		}
 		secure, err := clusterTLS(t)
@@ -202,7 +202,7 @@ func (n *Node) openLink(m *member) error {
 }
 
 // clusterTLS makes the configuration for both directions of the cluster port, mutual; nil: plain text.
-func clusterTLS(t config.Together) (*tls.Config, error) {
+func clusterTLS(t config.Cluster) (*tls.Config, error) {
 	if t.TLSCert == "" {
 		return nil, nil
 	}
@@ -221,7 +221,7 @@ func clusterTLS(t config.Together) (*tls.Config, error) {
 
 // openForming reads what the data remembers, and starts gossip.
 func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error {
-	c, t := n.o.Config, n.o.Config.Together
+	c, t := n.o.Config, n.o.Config.Cluster
 	keys, err := gossipKeys(t.GossipKeyFile)
 	if err != nil {
 		return err
@@ -234,7 +234,7 @@ func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error 
 	if err != nil {
 		return err
 	}
-	wish := forming.Wish{Node: metadata.NoBroker, Expect: t.BootstrapExpect, Addr: m.addr, Bootstrap: t.Bootstrap || t.BootstrapExpect == 0 && len(t.Join) == 0}
+	wish := forming.JoinOptions{Node: metadata.NoBroker, Expect: t.BootstrapExpect, Addr: m.addr, Bootstrap: t.Bootstrap || t.BootstrapExpect == 0 && len(t.Join) == 0}
 	if c.NodeID >= 0 {
 		wish.Node = metadata.BrokerID(c.NodeID)
 	}
@@ -242,7 +242,7 @@ func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error 
 		return addr == t.GossipAddr || addr == t.GossipAdvertise
 	})
 	m.gossip, err = gossip.New(gossip.Options{
-		BindAddr: t.GossipAddr, Advertise: localHost().advertisedGossip(t, m.addr),
+		BindAddr: t.GossipAddr, Advertise: LocalHost().AdvertisedGossip(t, m.addr),
 		Label: t.Name, Keys: keys, Logger: n.log, Registry: n.registry, Missing: n.missing,
 		Registered: func() bool {
 			q := m.quorum.Load()
@@ -257,7 +257,7 @@ func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error 
 	if err != nil {
 		return err
 	}
-	m.gossip.OnChange(n.heard)
+	m.gossip.OnChange(n.observeGossip)
 	parts.start("gossip", m.gossip.Run, nil)
 	select {
 	case <-m.gossip.Opened():
@@ -265,7 +265,7 @@ func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error 
 		return context.Cause(ctx)
 	}
 	m.forming, err = forming.New(forming.Options{
-		FS: n.o.FS, Dir: c.Data, Wish: wish, Seeds: m.seeds, Gossip: m.gossip, Peers: peers{m}, Logger: n.log, ClusterID: own,
+		FS: n.o.FS, Dir: c.Data, Join: wish, Seeds: m.seeds, Gossip: m.gossip, Peers: peers{m}, Logger: n.log, ClusterID: own,
 		Waiting: func(reason string) {
 			if t.FromVoters {
 				reason += " (taken from Kafka's quorum settings: " + strings.Join(t.Join, ",") + ")"
@@ -277,7 +277,7 @@ func (n *Node) openForming(ctx context.Context, parts *stages, m *member) error 
 }
 
 // gossipID is the id that the others see: the one it has, else the one it was given.
-func gossipID(r forming.Record, w forming.Wish) metadata.BrokerID {
+func gossipID(r forming.Record, w forming.JoinOptions) metadata.BrokerID {
 	if !r.ClusterID.IsZero() || r.Promise != nil {
 		return r.Node
 	}
@@ -333,9 +333,9 @@ func certPool(name string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// lockPatience is how long a start waits for the process that has the data directory. One that was killed keeps it until
+// lockTimeout is how long a start waits for the process that has the data directory. One that was killed keeps it until
 // the kernel has let go of it, and a sync of gigabytes that is under way takes its time.
-const lockPatience = 10 * time.Second
+const lockTimeout = 10 * time.Second
 
 // lockData keeps another process away from the data directory: before the metadata log is open, which is locked, two
 // could find a cluster for the same data.
@@ -349,10 +349,10 @@ func (n *Node) lockData(ctx context.Context) (io.Closer, error) {
 		return lock, err
 	}
 	n.enter("waiting for another process to release " + data)
-	n.log.Warn("another process has the data directory: waiting for it to end", "dir", data, "most", lockPatience)
+	n.log.Warn("another process has the data directory: waiting for it to end", "dir", data, "most", lockTimeout)
 	again := time.NewTicker(50 * time.Millisecond)
 	defer again.Stop()
-	for end := time.Now().Add(lockPatience); time.Now().Before(end) && errors.Is(err, vfs.ErrLocked); {
+	for end := time.Now().Add(lockTimeout); time.Now().Before(end) && errors.Is(err, vfs.ErrLocked); {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -414,10 +414,10 @@ func (n *Node) addrOf(m *member, id metadata.BrokerID) (string, bool) {
 	return addr, ok
 }
 
-// heard takes what gossip says about another process.
-func (n *Node) heard(g gossip.Member, s gossip.State) {
+// observeGossip takes what gossip says about another process.
+func (n *Node) observeGossip(g gossip.Member, s gossip.State) {
 	if c := n.member.cluster.Load(); c != nil && g.Broker != gossip.NoBroker {
-		c.GossipSays(metadata.BrokerID(g.Broker), g.Incarnation, s == gossip.Alive)
+		c.ObserveGossip(metadata.BrokerID(g.Broker), g.Incarnation, s == gossip.Alive)
 	}
 	n.log.Debug("gossip", "broker", g.Broker, "addr", g.ClusterAddr, "state", s.String())
 }

@@ -115,7 +115,7 @@ func (n *Node) replicaOptions() replica.Options {
 	o.ChangeISR = func(ctx context.Context, changes []controller.ISRChange) []error {
 		return n.cluster.ChangeISR(ctx, changes)
 	}
-	o.GiveUp = func(ctx context.Context, of []controller.Partition) error { return n.cluster.GiveUp(ctx, of) }
+	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
 	o.LeaveISR = n.cluster.LeaveISR
 	o.SumOf = n.sumElsewhere
 	o.Writable = func() error {
@@ -146,7 +146,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 	parts.start("brokers", s.Run, nil)
 	n.member.cluster.Store(n.cluster)
 	for _, g := range n.member.gossip.Members() {
-		n.heard(g, gossip.Alive)
+		n.observeGossip(g, gossip.Alive)
 	}
 	parts.start("new brokers", n.admit, nil)
 	return n.member.introduce(n.clusterID, n.id, n.incarnation)
@@ -179,9 +179,9 @@ func (n *Node) leave() {
 	watch.Wait()
 }
 
-// goodbye tells the others when the partitions are closed, so that nobody waits for this broker.
-func (n *Node) goodbye() error {
-	n.cluster.Goodbye(context.Background())
+// deregister tells the others when the partitions are closed, so that nobody waits for this broker.
+func (n *Node) deregister() error {
+	n.cluster.Deregister(context.Background())
 	n.member.gossip.Leave()
 	return nil
 }

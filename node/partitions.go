@@ -77,7 +77,7 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 	if n.member != nil {
 		n.enter("registering")
 		b.ClusterAddr, b.RaftServer = n.member.addr, n.quorum.ServerID()
-		parts.onStop("cluster", n.goodbye)
+		parts.onStop("cluster", n.deregister)
 	}
 	if err := n.cluster.Register(ctx, b); err != nil {
 		return errors.Join(fmt.Errorf("register: %w", err), n.server.Close())

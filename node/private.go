@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	maxErrands     = 64 // requests of kctl that wait
-	errandWorkers  = 4
-	errandTimeout  = 10 * time.Second
-	quorumPatience = time.Second // for the leader to tell about its followers
+	maxErrands    = 64 // requests of kctl that wait
+	errandWorkers = 4
+	errandTimeout = 10 * time.Second
+	quorumTimeout = time.Second // for the leader to tell about its followers
 )
 
 // Kafka's numbers of the errors that private requests end with.
@@ -128,7 +128,7 @@ func (n *Node) describeCluster(ctx context.Context, listener string, _ private.E
 		leader = metadata.NoBroker
 	}
 	c := private.Cluster{
-		ClusterID: n.clusterID.String(), Name: n.o.Config.Together.Name, AnsweredBy: int32(n.id), Controller: int32(leader), Term: stats.Term,
+		ClusterID: n.clusterID.String(), Name: n.o.Config.Cluster.Name, AnsweredBy: int32(n.id), Controller: int32(leader), Term: stats.Term,
 		Commit: stats.CommitIndex, Applied: im.Index(), ContactMs: stats.LastContact.Milliseconds(),
 	}
 	c.Servers = n.servers(ctx, leader)
@@ -141,7 +141,7 @@ func (n *Node) describeCluster(ctx context.Context, listener string, _ private.E
 
 // servers asks the leader how far the others are; without one, only who they are is known.
 func (n *Node) servers(ctx context.Context, leader metadata.BrokerID) []private.Server {
-	ctx, cancel := context.WithTimeout(ctx, quorumPatience)
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	var out []private.Server
 	info, err := n.cluster.DescribeQuorum(ctx)
@@ -281,8 +281,8 @@ func (n *Node) describeNode() private.Node {
 	return out
 }
 
-// has counts what a broker leads and holds.
-func (n *Node) has(id metadata.BrokerID) (leaders, replicas int) {
+// countReplicas counts what a broker leads and holds.
+func (n *Node) countReplicas(id metadata.BrokerID) (leaders, replicas int) {
 	im := n.quorum.Image()
 	if b, ok := im.Broker(id); ok {
 		d := n.describeBroker(im, b, "", nil)
@@ -301,7 +301,7 @@ func (n *Node) drain(ctx context.Context, q private.DrainRequest) (a private.Don
 		_, err := n.cluster.Drain(ctx, id, !q.Undo)
 		a.Failure = failure(err)
 	}
-	a.Leaders, a.Replicas = n.has(id)
+	a.Leaders, a.Replicas = n.countReplicas(id)
 	return a
 }
 
@@ -342,7 +342,7 @@ func (n *Node) cancelMoves(ctx context.Context, id metadata.BrokerID) error {
 func (n *Node) remove(ctx context.Context, q private.RemoveRequest) (a private.Done) {
 	id := metadata.BrokerID(q.Broker)
 	_, known := n.quorum.Image().Broker(id)
-	a.Leaders, a.Replicas = n.has(id)
+	a.Leaders, a.Replicas = n.countReplicas(id)
 	switch {
 	case !known:
 		a.Failure = failure(&metadata.UnknownBrokerError{Broker: id})

@@ -23,7 +23,7 @@ const patience = time.Minute
 // startNode runs a node in memory until the test ends. settings are name=value.
 func startNode(t *testing.T, fs vfs.FS, settings ...string) *Node {
 	t.Helper()
-	loaded, err := LoadConfig(LoadOptions{
+	loaded, err := Load(LoadOptions{
 		Flags: map[string]string{"listeners": "127.0.0.1:0", "karst.http.addr": ""}, Sets: settings,
 		ReadFile: files(nil),
 	})

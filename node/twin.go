@@ -11,54 +11,54 @@ import (
 // A start waits this long for somebody who gossips, to learn of copies of its data before it takes part in anything; it goes
 // on looking for them, with this pause, until it is registered.
 const (
-	twinPatience = 500 * time.Millisecond
-	twinPause    = 50 * time.Millisecond
-	twinTimeout  = time.Second
+	firstPeerTimeout = 500 * time.Millisecond
+	duplicatePoll    = 50 * time.Millisecond
+	probeTimeout     = time.Second
 )
 
-// refuseTwin ends a start with a copy of the data of a broker that is alive: two servers under one id would vote twice, and
+// refuseDuplicate ends a start with a copy of the data of a broker that is alive: two servers under one id would vote twice, and
 // the others would send to one what the other has to get. When nobody is met in time, it goes on looking during the start.
-func (n *Node) refuseTwin(ctx context.Context, parts *stages) error {
+func (n *Node) refuseDuplicate(ctx context.Context, parts *stages) error {
 	if !n.member.forming.Record().Settled {
 		return nil // it begins with this data
 	}
 	if len(n.member.seeds) > 0 {
-		for end := time.Now().Add(twinPatience); len(n.member.gossip.Members()) == 0 && time.Now().Before(end); {
-			if !pause(ctx, twinPause) {
+		for end := time.Now().Add(firstPeerTimeout); len(n.member.gossip.Members()) == 0 && time.Now().Before(end); {
+			if !pause(ctx, duplicatePoll) {
 				return nil
 			}
 		}
 	}
-	if err := n.twin(ctx); err != nil {
+	if err := n.checkDuplicate(ctx); err != nil {
 		return err
 	}
-	parts.start("copies of the data", n.watchTwins, nil)
+	parts.start("copies of the data", n.watchDuplicates, nil)
 	return nil
 }
 
-// watchTwins looks until this broker is registered. Whoever is stays: it is the other that has to go.
-func (n *Node) watchTwins(ctx context.Context) error {
-	for pause(ctx, twinPause) {
+// watchDuplicates looks until this broker is registered. Whoever is stays: it is the other that has to go.
+func (n *Node) watchDuplicates(ctx context.Context) error {
+	for pause(ctx, duplicatePoll) {
 		if c := n.member.cluster.Load(); c != nil && !c.Incarnation().IsZero() {
 			return nil
 		}
-		if err := n.twin(ctx); err != nil {
+		if err := n.checkDuplicate(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// twin asks those who gossip about the same data directory. Its own earlier lives, which gossip remembers, answer no more,
+// checkDuplicate asks those who gossip about the same data directory. Its own earlier lives, which gossip remembers, answer no more,
 // or it is this process that answers.
-func (n *Node) twin(ctx context.Context) error {
+func (n *Node) checkDuplicate(ctx context.Context) error {
 	m := n.member
 	own := m.forming.Record().Directory
 	for _, g := range m.gossip.Members() {
 		if g.Directory != own || g.ClusterAddr == m.addr {
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, twinTimeout)
+		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		a, err := wire.Join.CallAddr(limited, m.link, g.ClusterAddr, &wire.PbJoin{Probe: true})
 		cancel()
 		if err == nil && toID(a.Directory) == own && a.Gossip != m.gossip.Addr() {

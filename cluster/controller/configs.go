@@ -62,7 +62,7 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 			return metadata.SetConfigs{}, err
 		}
 	}
-	if err := v.checkTogether(scope, after); err != nil {
+	if err := v.checkCombination(scope, after); err != nil {
 		return metadata.SetConfigs{}, err
 	}
 	if scope == config.ScopeTopic {
@@ -134,8 +134,8 @@ func checkOps(ops []ConfigOp) error {
 	return nil
 }
 
-// checkTogether checks the whole set that a resource would have.
-func (v View) checkTogether(scope config.Scope, set map[string]string) error {
+// checkCombination checks the whole set that a resource would have.
+func (v View) checkCombination(scope config.Scope, set map[string]string) error {
 	var err error
 	switch scope {
 	case config.ScopeTopic:

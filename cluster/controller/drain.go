@@ -62,9 +62,9 @@ func (v View) without(t *metadata.Topic, partition int32, id metadata.BrokerID) 
 	return c, c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR), false
 }
 
-// GiveUp is for replicas whose log a broker cannot serve any more: it leaves the ISR, and with it the leadership, where
+// Resign is for replicas whose log a broker cannot serve any more: it leaves the ISR, and with it the leadership, where
 // another one can take over. Unlike in Drain it leaves a small ISR too, and is not eligible afterwards.
-func (v View) GiveUp(id metadata.BrokerID, of Partition) (metadata.PartitionChange, bool) {
+func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)
 	if !ok || of.Partition < 0 || int(of.Partition) >= len(t.Partitions) {
 		return metadata.PartitionChange{}, false

@@ -236,9 +236,9 @@ func (v View) unclean(topic string) bool {
 
 const minInsync = "min.insync.replicas"
 
-// bar is how many members an ISR needs for the high watermark to move: min.insync.replicas of the topic, but never more
+// minISR is how many members an ISR needs for the high watermark to move: min.insync.replicas of the topic, but never more
 // than it has replicas.
-func (v View) bar(topic string, replicas int) int32 {
+func (v View) minISR(topic string, replicas int) int32 {
 	if m := v.minimum; m != nil && m.topic == topic {
 		return int32(max(1, min(m.value, replicas)))
 	}

@@ -50,7 +50,7 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 // others it stays: its log is sound, and nothing could be committed without it anyway.
 func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata.PartitionChange) {
 	for _, p := range of {
-		if c, ok := v.GiveUp(id, p); ok && len(c.ISR) >= int(c.MinInsync) {
+		if c, ok := v.Resign(id, p); ok && len(c.ISR) >= int(c.MinInsync) {
 			changes = append(changes, c)
 		}
 	}
@@ -63,7 +63,7 @@ func (v View) keep(t *metadata.Topic, partition int32) metadata.PartitionChange 
 	return metadata.PartitionChange{
 		TopicID: t.ID, Partition: partition, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
 		Leader: p.Leader, ISR: members(p.ISR), ELR: p.ELR, Replicas: p.Replicas, Adding: p.Adding, Removing: p.Removing,
-		MinInsync: v.bar(t.Name, len(p.Replicas)),
+		MinInsync: v.minISR(t.Name, len(p.Replicas)),
 	}
 }
 

@@ -39,13 +39,13 @@ type Verdict struct {
 // Liveness is what a controller knows about which processes live. Evidence of an end counts at once, silence after a
 // while; gossip alone proves nothing, it only shortens the wait. It is not safe for concurrent use.
 type Liveness struct {
-	of    map[metadata.Member]*signs
+	of    map[metadata.Member]*processLiveness
 	since time.Time // silence from before does not count
 	last  time.Time // of Tick
 }
 
-// signs is what is known of one start of a process.
-type signs struct {
+// processLiveness is what is known of one start of a process.
+type processLiveness struct {
 	heard, noted time.Time
 	gone, given  bool // ended; given up by gossip
 	asked        bool // and asked again all the time, until now
@@ -53,13 +53,13 @@ type signs struct {
 
 // NewLiveness begins at now: nobody is suspected.
 func NewLiveness(now time.Time) *Liveness {
-	return &Liveness{of: map[metadata.Member]*signs{}, since: now, last: now}
+	return &Liveness{of: map[metadata.Member]*processLiveness{}, since: now, last: now}
 }
 
-func (l *Liveness) sign(m metadata.Member, now time.Time) *signs {
+func (l *Liveness) sign(m metadata.Member, now time.Time) *processLiveness {
 	s, ok := l.of[m]
 	if !ok {
-		s = &signs{heard: now} // before this nothing could be heard
+		s = &processLiveness{heard: now} // before this nothing could be heard
 		l.of[m] = s
 	}
 	s.noted = now
@@ -108,7 +108,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		s := l.of[m]
 		if b.Fenced { // what is known of it counts no more when it registers again
 			if s != nil {
-				*s = signs{heard: now, noted: now}
+				*s = processLiveness{heard: now, noted: now}
 			}
 			continue
 		}
@@ -118,9 +118,9 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		switch {
 		case s.gone:
 			out = append(out, Verdict{m, ReasonGone})
-		case s.given && l.quiet(s, now) > suspected:
+		case s.given && l.silence(s, now) > suspected:
 			silent = append(silent, Verdict{m, ReasonGossip})
-		case l.quiet(s, now) > silence:
+		case l.silence(s, now) > silence:
 			silent = append(silent, Verdict{m, ReasonSilent})
 		}
 	}
@@ -133,20 +133,20 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		return append(out, silent...)
 	}
 	for _, v := range silent {
-		if l.quiet(l.of[v.Member], now) > silence+doubt {
+		if l.silence(l.of[v.Member], now) > silence+doubt {
 			out = append(out, v)
 		}
 	}
 	return out
 }
 
-// Quiet is how long nothing was heard of a process.
-func (l *Liveness) Quiet(m metadata.Member, now time.Time) time.Duration {
-	return l.quiet(l.of[m], now)
+// Silence is how long nothing was heard of a process.
+func (l *Liveness) Silence(m metadata.Member, now time.Time) time.Duration {
+	return l.silence(l.of[m], now)
 }
 
-// quiet is how long nothing was heard.
-func (l *Liveness) quiet(s *signs, now time.Time) time.Duration {
+// silence is how long nothing was heard.
+func (l *Liveness) silence(s *processLiveness, now time.Time) time.Duration {
 	if s == nil || s.heard.Before(l.since) && !s.asked {
 		return now.Sub(l.since)
 	}

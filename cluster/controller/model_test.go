@@ -167,7 +167,7 @@ func (w *world) check(c metadata.Command) {
 func (w *world) produce() {
 	for i := range w.topic().Partitions {
 		n, p := int32(i), &w.topic().Partitions[i]
-		bar := w.view().bar("t", len(p.Replicas))
+		bar := w.view().minISR("t", len(p.Replicas))
 		if p.Leader == metadata.NoBroker || len(p.ISR) < int(bar) || len(p.ELR) > 0 {
 			continue
 		}
@@ -265,7 +265,7 @@ func (w *world) step() {
 			_ = w.apply(c)
 		}
 	case "give-up":
-		if c, ok := v.GiveUp(id, Partition{"t", n}); ok {
+		if c, ok := v.Resign(id, Partition{"t", n}); ok {
 			w.change(c, nil)
 		}
 	case "elect":

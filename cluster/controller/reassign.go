@@ -39,7 +39,7 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	c.Adding, c.Removing = minus(target, old), minus(old, target)
 	c.Replicas = append(slices.Clone(target), c.Removing...)
 	c.NewEpoch = r.Replicas == nil
-	c.MinInsync = v.bar(t.Name, len(c.Replicas))
+	c.MinInsync = v.minISR(t.Name, len(c.Replicas))
 	if err := v.restrict(&c, t, p); err != nil {
 		return metadata.PartitionChange{}, err
 	}
@@ -117,7 +117,7 @@ func (v View) completed(c metadata.PartitionChange, t *metadata.Topic, p *metada
 	done := c
 	done.Replicas = minus(c.Replicas, c.Removing)
 	done.Adding, done.Removing, done.NewEpoch = nil, nil, true
-	done.MinInsync = v.bar(t.Name, len(done.Replicas))
+	done.MinInsync = v.minISR(t.Name, len(done.Replicas))
 	if err := v.restrict(&done, t, p); err != nil || done.Leader == metadata.NoBroker || len(done.ISR) < int(done.MinInsync) {
 		return c, false
 	}

@@ -147,7 +147,7 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 		c, stuck, err = v.Drain(metadata.BrokerID(number(bare[1])), true)
 		note = fmt.Sprintf("stuck %v ", stuck)
 	case "give-up":
-		ch, ok := v.GiveUp(metadata.BrokerID(number(bare[1])), part)
+		ch, ok := v.Resign(metadata.BrokerID(number(bare[1])), part)
 		if !ok {
 			return "nothing"
 		}

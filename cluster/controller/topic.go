@@ -212,7 +212,7 @@ func (v View) topicConfigs(values []ConfigValue) (map[string]string, error) {
 	if len(set) == 0 {
 		return nil, nil
 	}
-	return set, v.checkTogether(config.ScopeTopic, set)
+	return set, v.checkCombination(config.ScopeTopic, set)
 }
 
 // ImportTopic is a topic whose logs are there already, written by Kafka.

@@ -78,16 +78,16 @@ func wantedVoters(brokers int) int {
 	return 1
 }
 
-// constituency is the servers by what is to be thought of them.
-type constituency struct {
+// serverCensus is the servers by what is to be thought of them.
+type serverCensus struct {
 	members                int // brokers that take part
 	live                   int
 	liveVoters, deadVoters []Server
 	candidates, replaced   []Server
 }
 
-func (v View) sort(servers []Server, dead func(metadata.BrokerID) bool) constituency {
-	var q constituency
+func (v View) sort(servers []Server, dead func(metadata.BrokerID) bool) serverCensus {
+	var q serverCensus
 	members := map[metadata.BrokerID]bool{} // those that form or join a cluster register a little later
 	for _, b := range v.Image.Brokers() {
 		if b.RaftServer != "" {
@@ -121,7 +121,7 @@ func (v View) sort(servers []Server, dead func(metadata.BrokerID) bool) constitu
 }
 
 // mayPromote: not to an even number that would last.
-func (q *constituency) mayPromote() bool {
+func (q *serverCensus) mayPromote() bool {
 	after := q.live + len(q.deadVoters) + 1
 	return after%2 == 1 || len(q.candidates) > 1 || len(q.deadVoters) > 0
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Wish is what the operator asked for.
-type Wish struct {
+// JoinOptions is what the operator asked for.
+type JoinOptions struct {
 	Node      metadata.BrokerID // --id; NoBroker: not given
 	Bootstrap bool              // --bootstrap: begin a cluster with this broker alone
 	Expect    int32             // --bootstrap-expect
@@ -41,7 +41,7 @@ type step struct {
 
 // decide says what a broker without a cluster does, given what it remembers and whom it sees. dialled says that the
 // addresses of --join were tried.
-func decide(r Record, w Wish, seen []gossip.Member, dialled bool) step {
+func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 	if r.Promise != nil && !r.mine() {
 		return promised(r.Promise, seen)
 	}
@@ -90,7 +90,7 @@ func formed(seen []gossip.Member) (cluster uuid.UUID, addrs []string) {
 
 // expect waits for all who want to form a cluster of this size; the first of them, in an order that all agree on, asks the
 // others.
-func expect(r Record, w Wish, seen []gossip.Member) step {
+func expect(r Record, w JoinOptions, seen []gossip.Member) step {
 	all := []Candidate{{Directory: r.Directory, Node: w.Node, Addr: w.Addr}}
 	for _, m := range seen {
 		switch {
@@ -104,7 +104,7 @@ func expect(r Record, w Wish, seen []gossip.Member) step {
 		}
 	}
 	order(all)
-	if c, ok := twice(all); ok {
+	if c, ok := duplicate(all); ok {
 		return step{kind: refuse, reason: c}
 	}
 	if len(all) < int(w.Expect) {
@@ -127,7 +127,7 @@ func order(cs []Candidate) {
 	})
 }
 
-func twice(sorted []Candidate) (string, bool) {
+func duplicate(sorted []Candidate) (string, bool) {
 	for i, c := range sorted[1:] {
 		if before := sorted[i]; c.Node != metadata.NoBroker && c.Node == before.Node && c.Directory != before.Directory {
 			return fmt.Sprintf("the brokers at %s and %s were both started with --id %d: give one of them another id", before.Addr, c.Addr, c.Node), true

@@ -83,7 +83,7 @@ func (e *PromisedError) Error() string {
 type Options struct {
 	FS     vfs.FS
 	Dir    string // the data directory
-	Wish   Wish
+	Join   JoinOptions
 	Seeds  []string // gossip addresses of --join
 	Gossip Gossip
 	Peers  Peers
@@ -147,7 +147,7 @@ func New(o Options) (*Forming, error) {
 }
 
 func (f *Forming) checkID(r Record) error {
-	w := f.o.Wish.Node
+	w := f.o.Join.Node
 	if w != metadata.NoBroker && (!r.ClusterID.IsZero() || r.Promise != nil) && w != r.Node {
 		return fmt.Errorf("%s belongs to broker %d, not to --id %d: give the id it has, or another --data", f.o.Dir, r.Node, w)
 	}
@@ -164,7 +164,7 @@ func (f *Forming) Record() Record {
 // Answer is what this broker says of itself to one that asks to join.
 func (f *Forming) Answer() JoinAnswer {
 	r := f.Record()
-	a := JoinAnswer{Directory: r.Directory, ClusterID: r.ClusterID, Node: metadata.NoBroker, Wait: "the broker at " + f.o.Wish.Addr + " does not take part in a cluster yet"}
+	a := JoinAnswer{Directory: r.Directory, ClusterID: r.ClusterID, Node: metadata.NoBroker, Wait: "the broker at " + f.o.Join.Addr + " does not take part in a cluster yet"}
 	if r.Promise != nil {
 		a.Promise = r.Promise.ClusterID
 	}
@@ -204,15 +204,15 @@ func (f *Forming) Promise(p Promise) error {
 		me, ok := p.find(r.Directory)
 		switch {
 		case !ok:
-			return &RefusedError{"the broker at " + f.o.Wish.Addr + " is not the one that was seen there: it has other data"}
+			return &RefusedError{"the broker at " + f.o.Join.Addr + " is not the one that was seen there: it has other data"}
 		case !r.ClusterID.IsZero() && r.ClusterID != p.ClusterID:
-			return &RefusedError{fmt.Sprintf("the broker at %s belongs to cluster %s already", f.o.Wish.Addr, r.ClusterID)}
+			return &RefusedError{fmt.Sprintf("the broker at %s belongs to cluster %s already", f.o.Join.Addr, r.ClusterID)}
 		case r.Promise != nil && !r.Promise.same(&p):
-			return &PromisedError{f.o.Wish.Addr, r.Promise.ClusterID}
-		case r.Promise == nil && int(f.o.Wish.Expect) != len(p.Members):
-			return &RefusedError{fmt.Sprintf("the broker at %s was not started with --bootstrap-expect %d", f.o.Wish.Addr, len(p.Members))}
-		case f.o.Wish.Node != metadata.NoBroker && f.o.Wish.Node != me.Node:
-			return &RefusedError{fmt.Sprintf("the broker at %s has the id %d", f.o.Wish.Addr, f.o.Wish.Node)}
+			return &PromisedError{f.o.Join.Addr, r.Promise.ClusterID}
+		case r.Promise == nil && int(f.o.Join.Expect) != len(p.Members):
+			return &RefusedError{fmt.Sprintf("the broker at %s was not started with --bootstrap-expect %d", f.o.Join.Addr, len(p.Members))}
+		case f.o.Join.Node != metadata.NoBroker && f.o.Join.Node != me.Node:
+			return &RefusedError{fmt.Sprintf("the broker at %s has the id %d", f.o.Join.Addr, f.o.Join.Node)}
 		}
 		if r.Promise == nil {
 			r.Promise, r.Node = &p, me.Node
@@ -243,7 +243,7 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 			}
 			dialled, members = true, f.o.Gossip.Members()
 		}
-		out, reason, err := f.take(ctx, decide(r, f.o.Wish, members, dialled))
+		out, reason, err := f.take(ctx, decide(r, f.o.Join, members, dialled))
 		if err != nil || out != nil {
 			return *cmpOr(out, &Outcome{}), err
 		}
@@ -293,7 +293,7 @@ func (f *Forming) take(ctx context.Context, s step) (*Outcome, string, error) {
 // promise is void.
 func (f *Forming) follow(ctx context.Context, s step) (*Outcome, string, error) {
 	p := f.Record().Promise
-	a, err := f.one(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Wish.Node, Addr: f.o.Wish.Addr})
+	a, err := f.one(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	switch {
 	case err != nil || p == nil || a.Directory != p.From:
 		return nil, s.reason, nil
@@ -334,12 +334,12 @@ func (f *Forming) begin() (*Outcome, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	node := f.o.Wish.Node
+	node := f.o.Join.Node
 	if node == metadata.NoBroker {
 		node = 1
 	}
 	err = f.change(func(r *Record) error {
-		me := Candidate{Directory: r.Directory, Node: node, Addr: f.o.Wish.Addr}
+		me := Candidate{Directory: r.Directory, Node: node, Addr: f.o.Join.Addr}
 		r.Promise = &Promise{ClusterID: id, Members: []Candidate{me}, From: r.Directory}
 		r.ClusterID, r.Node = id, node
 		return nil
@@ -438,7 +438,7 @@ func (f *Forming) yield(p Promise, reason error) error {
 // join asks for an id.
 func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, error) {
 	r := f.Record()
-	a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: f.o.Wish.Node, Addr: f.o.Wish.Addr})
+	a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	if err != nil || a.Wait != "" {
 		return nil, a.Wait, err
 	}
@@ -501,7 +501,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 				addrs = append(addrs, m.ClusterAddr)
 			}
 		}
-		a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: r.Node, Addr: f.o.Wish.Addr, Admit: true})
+		a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: r.Node, Addr: f.o.Join.Addr, Admit: true})
 		if err != nil {
 			return err
 		}

@@ -37,7 +37,7 @@ type host struct {
 	town   *town
 	n      int
 	fs     *vfs.Mem
-	wish   Wish
+	wish   JoinOptions
 	seeds  []string
 	run    *life // nil: down
 	errs   []error
@@ -51,7 +51,7 @@ type life struct {
 	done    chan struct{}
 }
 
-func newTown(t *testing.T, seed uint64, n int, wish func(int) Wish) *town {
+func newTown(t *testing.T, seed uint64, n int, wish func(int) JoinOptions) *town {
 	w := &town{t: t, random: rand.New(rand.NewPCG(seed, 1)), begun: map[uuid.UUID]string{}}
 	for i := range n {
 		h := &host{town: w, n: i, fs: vfs.NewMem(seed), wish: wish(i)}
@@ -66,7 +66,7 @@ func newTown(t *testing.T, seed uint64, n int, wish func(int) Wish) *town {
 func (h *host) start() {
 	h.town.t.Helper()
 	l := &life{host: h, done: make(chan struct{})}
-	f, err := New(Options{FS: h.fs, Dir: "/data", Wish: h.wish, Seeds: h.seeds, Gossip: l, Peers: peers{l}})
+	f, err := New(Options{FS: h.fs, Dir: "/data", Join: h.wish, Seeds: h.seeds, Gossip: l, Peers: peers{l}})
 	if err != nil {
 		h.town.t.Fatalf("host %d: %v", h.n, err)
 	}
@@ -224,8 +224,8 @@ func TestOneClusterHoweverTheyStart(t *testing.T) {
 func race(t *testing.T, seed uint64) {
 	expect := []int32{2, 3, 5}[seed%3]
 	extra := int(seed / 3 % 2)
-	w := newTown(t, seed, int(expect)+extra, func(i int) Wish {
-		wish := Wish{Node: metadata.NoBroker, Expect: expect}
+	w := newTown(t, seed, int(expect)+extra, func(i int) JoinOptions {
+		wish := JoinOptions{Node: metadata.NoBroker, Expect: expect}
 		if seed%5 == 0 && i < int(expect) {
 			wish.Node = metadata.BrokerID(10 + i)
 		}
@@ -287,38 +287,38 @@ func TestDecisions(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		record  Record
-		wish    Wish
+		wish    JoinOptions
 		seen    []gossip.Member
 		dialled bool
 		want    kind
 		reason  string // part of it
 	}{
-		{"bootstrap alone", me, Wish{Node: none, Bootstrap: true}, nil, true, begin, ""},
-		{"bootstrap before the seeds were asked", me, Wish{Node: none, Bootstrap: true}, nil, false, wait, ""},
-		{"bootstrap beside a cluster", me, Wish{Node: none, Bootstrap: true}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, refuse, "leave --bootstrap out"},
-		{"join, nobody there", me, Wish{Node: none}, nil, true, wait, "no broker"},
-		{"join, only others that join", me, Wish{Node: none}, []gossip.Member{other(1, gossip.Meta{Broker: -1})}, true, wait, ""},
-		{"join a cluster", me, Wish{Node: none}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, join, ""},
-		{"expecting, a cluster is there", me, Wish{Node: none, Expect: 3}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, join, ""},
-		{"too few", me, Wish{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3})}, true, wait, "2 of the 3"},
-		{"an earlier life of the same broker", me, Wish{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3}), other(9, gossip.Meta{Broker: -1, Expect: 3}), other(5, gossip.Meta{Broker: -1, Expect: 3})}, true, wait, "2 of the 3"},
-		{"lowest directory", me, Wish{Node: none, Expect: 2}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 2})}, true, ask, ""},
-		{"not the lowest", me, Wish{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, wait, "host1 forms"},
-		{"an id wins over the directory", me, Wish{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, ask, ""},
-		{"same id twice", me, Wish{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: 7, Expect: 2})}, true, refuse, "--id 7"},
-		{"other size", me, Wish{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 3})}, true, refuse, "must be the same"},
+		{"bootstrap alone", me, JoinOptions{Node: none, Bootstrap: true}, nil, true, begin, ""},
+		{"bootstrap before the seeds were asked", me, JoinOptions{Node: none, Bootstrap: true}, nil, false, wait, ""},
+		{"bootstrap beside a cluster", me, JoinOptions{Node: none, Bootstrap: true}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, refuse, "leave --bootstrap out"},
+		{"join, nobody there", me, JoinOptions{Node: none}, nil, true, wait, "no broker"},
+		{"join, only others that join", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{Broker: -1})}, true, wait, ""},
+		{"join a cluster", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, join, ""},
+		{"expecting, a cluster is there", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, join, ""},
+		{"too few", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3})}, true, wait, "2 of the 3"},
+		{"an earlier life of the same broker", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3}), other(9, gossip.Meta{Broker: -1, Expect: 3}), other(5, gossip.Meta{Broker: -1, Expect: 3})}, true, wait, "2 of the 3"},
+		{"lowest directory", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 2})}, true, ask, ""},
+		{"not the lowest", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, wait, "host1 forms"},
+		{"an id wins over the directory", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, ask, ""},
+		{"same id twice", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: 7, Expect: 2})}, true, refuse, "--id 7"},
+		{"other size", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 3})}, true, refuse, "must be the same"},
 		{
 			"promised",
 			Record{Directory: id(5), Promise: &Promise{ClusterID: id(8), From: id(1), Members: []Candidate{{Directory: id(1), Addr: "host1"}}}},
-			Wish{Expect: 3},
+			JoinOptions{Expect: 3},
 			nil, true,
 			follow, "--forget-promise",
 		},
-		{"asked before", Record{Directory: id(5), Promise: &Promise{ClusterID: id(8), From: id(5)}}, Wish{Expect: 3}, nil, true, ask, ""},
+		{"asked before", Record{Directory: id(5), Promise: &Promise{ClusterID: id(8), From: id(5)}}, JoinOptions{Expect: 3}, nil, true, ask, ""},
 		{
 			"asked before, another cluster is there",
 			Record{Directory: id(5), Promise: &Promise{ClusterID: id(8), From: id(5)}},
-			Wish{Expect: 3},
+			JoinOptions{Expect: 3},
 			[]gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})},
 			true, join, "",
 		},
@@ -339,7 +339,7 @@ func TestIDsAreAllottedWhereNoneIsGiven(t *testing.T) {
 }
 
 func TestPromiseIsGivenOnce(t *testing.T) {
-	f, err := New(Options{FS: vfs.NewMem(1), Dir: "/d", Wish: Wish{Node: -1, Expect: 2, Addr: "me"}})
+	f, err := New(Options{FS: vfs.NewMem(1), Dir: "/d", Join: JoinOptions{Node: -1, Expect: 2, Addr: "me"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -367,7 +367,7 @@ func TestPromiseIsGivenOnce(t *testing.T) {
 func TestPromiseSurvivesEveryCrash(t *testing.T) {
 	for seed := range uint64(50) {
 		mem := vfs.NewMem(seed)
-		f, err := New(Options{FS: mem, Dir: "/d", Wish: Wish{Node: -1, Expect: 1}})
+		f, err := New(Options{FS: mem, Dir: "/d", Join: JoinOptions{Node: -1, Expect: 1}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -385,14 +385,14 @@ func TestPromiseSurvivesEveryCrash(t *testing.T) {
 
 func TestDataOfAnotherIDIsRefused(t *testing.T) {
 	mem := vfs.NewMem(1)
-	f, err := New(Options{FS: mem, Dir: "/d", Wish: Wish{Node: 4}})
+	f, err := New(Options{FS: mem, Dir: "/d", Join: JoinOptions{Node: 4}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Known(id(1), 4); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := New(Options{FS: mem, Dir: "/d", Wish: Wish{Node: 5}}); err == nil || !strings.Contains(err.Error(), "belongs to broker 4") {
+	if _, err := New(Options{FS: mem, Dir: "/d", Join: JoinOptions{Node: 5}}); err == nil || !strings.Contains(err.Error(), "belongs to broker 4") {
 		t.Errorf("another id: %v", err)
 	}
 	if err := f.Known(id(2), 4); err == nil {

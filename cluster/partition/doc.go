@@ -43,11 +43,11 @@ type Peer struct {
 	MayJoin bool // neither fenced nor draining: it may enter the in-sync set (KIP-841)
 }
 
-// bar is the size of the in-sync set that acks=all and the high watermark ask for: never more than there are replicas.
-func (v *View) bar() int { return min(v.MinInsync, len(v.Replicas)) }
+// minISR is the size of the in-sync set that acks=all and the high watermark ask for: never more than there are replicas.
+func (v *View) minISR() int { return min(v.MinInsync, len(v.Replicas)) }
 
-// enough tells whether the committed in-sync set has the size that the high watermark asks for.
-func (v *View) enough() bool { return len(v.ISR) >= v.bar() }
+// hasMinISR tells whether the committed in-sync set has the size that the high watermark asks for.
+func (v *View) hasMinISR() bool { return len(v.ISR) >= v.minISR() }
 
 // peer finds the registered start of a broker.
 func (v *View) peer(id metadata.BrokerID) (Peer, bool) {

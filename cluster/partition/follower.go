@@ -58,25 +58,25 @@ func (f Follower) Begin(log LogState, tail *Tail) Action {
 	return Action{Kind: Ignore}
 }
 
-// Question is what a follower asks its leader.
-type Question struct {
+// FetchRequest is what a follower asks its leader.
+type FetchRequest struct {
 	From      int64
 	LastEpoch metadata.LeaderEpoch // of its last batch, -1 for none
 	Epoch     metadata.LeaderEpoch // the leadership it believes in
 }
 
-// Ask returns the next question.
-func (f Follower) Ask(log LogState) Question {
-	q := Question{From: log.End, LastEpoch: log.LastEpoch, Epoch: f.Epoch}
+// NextFetch returns the next question.
+func (f Follower) NextFetch(log LogState) FetchRequest {
+	q := FetchRequest{From: log.End, LastEpoch: log.LastEpoch, Epoch: f.Epoch}
 	if mutant.On(4) {
 		q.LastEpoch = -1
 	}
 	return q
 }
 
-// Answer is the leader's answer to a Question.
-type Answer struct {
-	To      Question
+// FetchResponse is the leader's answer to a Question.
+type FetchResponse struct {
+	To      FetchRequest
 	Failure Failure
 	// Diverging is set when the leader's log leaves the follower's: the largest epoch at or below the follower's last one
 	// that the leader has, and where it ends there (KIP-595).
@@ -96,28 +96,28 @@ const (
 	Elsewhere          // not the leader, an older or newer epoch, an unknown topic, a broken disk
 )
 
-// Answered decides on an answer. endOf is the follower's own log: the largest epoch at or below the one asked for, and
+// HandleResponse decides on an answer. endOf is the follower's own log: the largest epoch at or below the one asked for, and
 // its end; -1, -1 when it has none.
-func (f Follower) Answered(a Answer, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
-	if a.To != f.Ask(log) {
+func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
+	if a.To != f.NextFetch(log) {
 		return Action{Kind: Ignore}
 	}
 	switch {
 	case a.Failure == Elsewhere:
 		return Action{Kind: Wait}
 	case a.Failure == OutOfRange:
-		return protect(f.outOfRange(a, log), log)
+		return protectCommitted(f.outOfRange(a, log), log)
 	case a.Diverging != nil:
-		to := cut(*a.Diverging, log, endOf)
+		to := divergencePoint(*a.Diverging, log, endOf)
 		deleted := a.Diverging.Epoch < 0 && a.Diverging.End >= log.HighWatermark
-		return protect(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
+		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
 	}
 	return Action{Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.LogStart}
 }
 
-// protect refuses an action that takes committed records from a replica in the ISR or the ELR. An unclean election and a
+// protectCommitted refuses an action that takes committed records from a replica in the ISR or the ELR. An unclean election and a
 // recovery by the longest log leave the leader alone in the ISR, so their followers do truncate.
-func protect(a Action, log LogState) Action {
+func protectCommitted(a Action, log LogState) Action {
 	switch {
 	case !log.Eligible || mutant.On(20):
 	case a.Kind == Truncate && a.To < log.HighWatermark:
@@ -128,9 +128,9 @@ func protect(a Action, log LogState) Action {
 	return a
 }
 
-// cut is where both logs still may agree: the smaller end of the epoch that the leader named. A follower that lacks the
+// divergencePoint is where both logs still may agree: the smaller end of the epoch that the leader named. A follower that lacks the
 // epoch cuts to the end of the one before and asks again (KIP-279); one that has nothing that old keeps nothing.
-func cut(leader EpochEnd, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) int64 {
+func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) int64 {
 	if leader.Epoch < 0 && log.Eligible && log.End > leader.End { // all below the leader's start was committed
 		return leader.End
 	}
@@ -144,7 +144,7 @@ func cut(leader EpochEnd, log LogState, endOf func(metadata.LeaderEpoch) EpochEn
 // outOfRange: below the leader's start the log begins anew there (KAFKA-9491). Above its end only epochs may cut
 // (KAFKA-7414), which the leader answers with Diverging; the end itself is used when no epoch is known. In between the
 // leader's log changed meanwhile, and nothing is done (KAFKA-2143).
-func (f Follower) outOfRange(a Answer, log LogState) Action {
+func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
 	switch {
 	case log.End < a.LogStart:
 		return Action{Kind: Restart, To: a.LogStart}

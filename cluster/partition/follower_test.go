@@ -23,8 +23,8 @@ func TestFollowerDecides(t *testing.T) {
 		return EpochEnd{6, 50}
 	}
 	f := Follower{Epoch: 9}
-	asked := f.Ask(log)
-	if want := (Question{From: 50, LastEpoch: 6, Epoch: 9}); asked != want {
+	asked := f.NextFetch(log)
+	if want := (FetchRequest{From: 50, LastEpoch: 6, Epoch: 9}); asked != want {
 		t.Fatalf("asks %+v", asked)
 	}
 	plain := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: -1} // of message sets without epochs
@@ -33,45 +33,45 @@ func TestFollowerDecides(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		log  LogState
-		a    Answer
+		a    FetchResponse
 		want Action
 	}{
-		{"records", log, Answer{HighWatermark: 45, LogStart: 3}, Action{Kind: Append, HighWatermark: 45, LogStart: 3}},
-		{"the leader has less of the epoch", log, Answer{Diverging: &EpochEnd{6, 44}}, Action{Kind: Truncate, To: 44}},
-		{"the leader lacks the epoch", log, Answer{Diverging: &EpochEnd{5, 45}}, Action{Kind: Truncate, To: 40}},
-		{"the follower lacks the leader's", log, Answer{Diverging: &EpochEnd{4, 33}}, Action{Kind: Truncate, To: 20, Loses: true}},
-		{"the leader has less of an older one", log, Answer{Diverging: &EpochEnd{2, 15}}, Action{Kind: Truncate, To: 15, Loses: true}},
-		{"nothing in common", log, Answer{Diverging: &EpochEnd{1, 7}}, Action{Kind: Truncate, To: 0, Loses: true}},
-		{"older than all the leader has", log, Answer{Diverging: &EpochEnd{-1, 60}}, Action{Kind: Truncate, To: 0}},
-		{"below the leader's start", log, Answer{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
+		{"records", log, FetchResponse{HighWatermark: 45, LogStart: 3}, Action{Kind: Append, HighWatermark: 45, LogStart: 3}},
+		{"the leader has less of the epoch", log, FetchResponse{Diverging: &EpochEnd{6, 44}}, Action{Kind: Truncate, To: 44}},
+		{"the leader lacks the epoch", log, FetchResponse{Diverging: &EpochEnd{5, 45}}, Action{Kind: Truncate, To: 40}},
+		{"the follower lacks the leader's", log, FetchResponse{Diverging: &EpochEnd{4, 33}}, Action{Kind: Truncate, To: 20, Loses: true}},
+		{"the leader has less of an older one", log, FetchResponse{Diverging: &EpochEnd{2, 15}}, Action{Kind: Truncate, To: 15, Loses: true}},
+		{"nothing in common", log, FetchResponse{Diverging: &EpochEnd{1, 7}}, Action{Kind: Truncate, To: 0, Loses: true}},
+		{"older than all the leader has", log, FetchResponse{Diverging: &EpochEnd{-1, 60}}, Action{Kind: Truncate, To: 0}},
+		{"below the leader's start", log, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
 		{
 			"above the leader's end, epochs decide", log,
-			Answer{Failure: OutOfRange, LogStart: 0, LeaderEnd: 30},
+			FetchResponse{Failure: OutOfRange, LogStart: 0, LeaderEnd: 30},
 			Action{Kind: Wait},
 		},
 		{
 			"above the leader's end without epochs", plain,
-			Answer{Failure: OutOfRange, LogStart: 0, LeaderEnd: 30},
+			FetchResponse{Failure: OutOfRange, LogStart: 0, LeaderEnd: 30},
 			Action{Kind: Truncate, To: 30},
 		},
-		{"inside the leader's log after all", log, Answer{Failure: OutOfRange, LogStart: 0, LeaderEnd: 90}, Action{Kind: Wait}},
-		{"in sync, down to the high watermark", inSync, Answer{Diverging: &EpochEnd{5, 30}}, Action{Kind: Truncate, To: 30}},
-		{"in sync, below the high watermark", inSync, Answer{Diverging: &EpochEnd{5, 29}}, Action{Kind: Refuse, To: 29}},
-		{"in sync, the leader is empty", inSync, Answer{Diverging: &EpochEnd{-1, 0}}, Action{Kind: Refuse, To: 0}},
-		{"in sync, the leader deleted its epochs", inSync, Answer{Diverging: &EpochEnd{-1, 45}}, Action{Kind: Truncate, To: 45}},
-		{"in sync, below the leader's start", inSync, Answer{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Refuse}},
-		{"in sync and empty", emptyInSync, Answer{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
-		{"not the leader", log, Answer{Failure: Elsewhere}, Action{Kind: Wait}},
+		{"inside the leader's log after all", log, FetchResponse{Failure: OutOfRange, LogStart: 0, LeaderEnd: 90}, Action{Kind: Wait}},
+		{"in sync, down to the high watermark", inSync, FetchResponse{Diverging: &EpochEnd{5, 30}}, Action{Kind: Truncate, To: 30}},
+		{"in sync, below the high watermark", inSync, FetchResponse{Diverging: &EpochEnd{5, 29}}, Action{Kind: Refuse, To: 29}},
+		{"in sync, the leader is empty", inSync, FetchResponse{Diverging: &EpochEnd{-1, 0}}, Action{Kind: Refuse, To: 0}},
+		{"in sync, the leader deleted its epochs", inSync, FetchResponse{Diverging: &EpochEnd{-1, 45}}, Action{Kind: Truncate, To: 45}},
+		{"in sync, below the leader's start", inSync, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Refuse}},
+		{"in sync and empty", emptyInSync, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
+		{"not the leader", log, FetchResponse{Failure: Elsewhere}, Action{Kind: Wait}},
 	} {
-		c.a.To = f.Ask(c.log)
-		if d := cmp.Diff(c.want, f.Answered(c.a, c.log, endOf)); d != "" {
+		c.a.To = f.NextFetch(c.log)
+		if d := cmp.Diff(c.want, f.HandleResponse(c.a, c.log, endOf)); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}
 	}
-	for name, old := range map[string]Question{
+	for name, old := range map[string]FetchRequest{
 		"offset": {From: 40, LastEpoch: 6, Epoch: 9}, "last epoch": {From: 50, LastEpoch: 5, Epoch: 9}, "leadership": {From: 50, LastEpoch: 6, Epoch: 8},
 	} {
-		if got := f.Answered(Answer{To: old, Diverging: &EpochEnd{2, 15}}, log, endOf); got.Kind != Ignore {
+		if got := f.HandleResponse(FetchResponse{To: old, Diverging: &EpochEnd{2, 15}}, log, endOf); got.Kind != Ignore {
 			t.Errorf("an answer about another %s: %+v", name, got)
 		}
 	}

@@ -246,8 +246,8 @@ func (l *Leader) Tick(now time.Time) Effects {
 	return l.effects(true, now)
 }
 
-// Answered takes the outcome of the proposal that waits for it.
-func (l *Leader) Answered(p *Proposal, o Outcome, now time.Time) Effects {
+// ProposalDone takes the outcome of the proposal that waits for it.
+func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 	l.asking = false
 	if o != Applied {
 		l.retryAt = now.Add(retryAfter)
@@ -285,7 +285,7 @@ func (l *Leader) effects(propose bool, now time.Time) Effects {
 
 // advance moves the high watermark to the smallest counted end of the maximal in-sync set, if it may move at all.
 func (l *Leader) advance() bool {
-	if (!l.view.enough() || len(l.view.ELR) > 0) && !mutant.On(13) {
+	if (!l.view.hasMinISR() || len(l.view.ELR) > 0) && !mutant.On(13) {
 		return false
 	}
 	to := l.counted

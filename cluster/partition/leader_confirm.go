@@ -47,7 +47,7 @@ func (l *Leader) Confirmed(now time.Time) bool {
 			silent++
 		}
 	}
-	return silent < max(1, l.view.bar())
+	return silent < max(1, l.view.minISR())
 }
 
 // ConfirmedSince reports whether no other leader can have committed anything before t. Either no other leader can exist,
@@ -63,7 +63,7 @@ func (l *Leader) ConfirmedSince(t time.Time) bool {
 			mayLead = mayLead || f.proposed || l.view.Eligible(f.broker)
 		}
 	}
-	return !mayLead || silent < l.view.bar() || mutant.On(25)
+	return !mayLead || silent < l.view.minISR() || mutant.On(25)
 }
 
 // ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile: the followers that it needs are fetching.

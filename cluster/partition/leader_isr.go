@@ -26,10 +26,10 @@ func (l *Leader) propose(now time.Time) *Proposal {
 	}
 	// An in-sync set that is large enough ends the eligibility of others: proposed as it is, if need be, when it became
 	// large enough by a change of min.insync.replicas.
-	changed := len(l.view.ELR) > 0 && l.view.enough()
+	changed := len(l.view.ELR) > 0 && l.view.hasMinISR()
 	for i := range l.followers {
 		f := &l.followers[i]
-		changed = changed || f.committed != l.belongs(f, now)
+		changed = changed || f.committed != l.belongsInISR(f, now)
 	}
 	if !changed && len(l.open) == 0 {
 		return nil
@@ -38,7 +38,7 @@ func (l *Leader) propose(now time.Time) *Proposal {
 	for _, id := range l.view.Replicas {
 		if id == l.self.Broker {
 			p.ISR = append(p.ISR, l.self)
-		} else if f := l.follower(id); l.belongs(f, now) {
+		} else if f := l.follower(id); l.belongsInISR(f, now) {
 			p.ISR = append(p.ISR, Member{Broker: id, Incarnation: f.incarnation})
 			f.proposed = true
 		}
@@ -50,13 +50,13 @@ func (l *Leader) propose(now time.Time) *Proposal {
 	return &p
 }
 
-// belongs tells whether a follower should be in the in-sync set. A member stays while it reached the leader's end within
+// belongsInISR tells whether a follower should be in the in-sync set. A member stays while it reached the leader's end within
 // replica.lag.time.max.ms (records behind do not matter), or has all there is. Another one joins when it has all that is
 // committed and has reached this leadership (KIP-101), its broker may, and it would not be sent away again at once.
 //
 // A member that has everything still leaves if its silence has kept the leader unconfirmed for as long. Otherwise an idle
 // partition would refuse its readers for ever.
-func (l *Leader) belongs(f *follower, now time.Time) bool {
+func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	keepsUp := f.counted >= l.end || now.Sub(f.caughtUp) <= l.maxLag
 	if f.committed {
 		if f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.Confirmed(now) {
@@ -78,7 +78,7 @@ func (l *Leader) HighWatermark() int64 { return l.hw }
 func (l *Leader) EpochStart() int64 { return l.epochStart }
 
 // InSync returns the size of the committed in-sync set, and how many acks=all asks for.
-func (l *Leader) InSync() (have, want int) { return len(l.view.ISR), l.view.bar() }
+func (l *Leader) InSync() (have, want int) { return len(l.view.ISR), l.view.minISR() }
 
 // Replica is what the leader knows of a follower, for readers.
 type Replica struct {

@@ -35,7 +35,7 @@ const (
 )
 
 // spares reports whether a follower must keep its log as it is for now. a is the answer that it would get otherwise.
-func (l *Leader) spares(f *follower, x Fetch, a Answer, now time.Time) bool {
+func (l *Leader) spares(f *follower, x Fetch, a FetchResponse, now time.Time) bool {
 	v := &l.verification
 	agreed := x.End // the offset up to which both logs may agree
 	switch {

@@ -143,7 +143,7 @@ func (w *world) fetch(r, from *modelReplica) {
 	if r.follow == nil || from.lead == nil || !r.up || !from.up {
 		return
 	}
-	q := r.follow.Ask(r.state())
+	q := r.follow.NextFetch(r.state())
 	end := int64(len(from.log))
 	a, _ := from.lead.Serve(Fetch{Member: w.member(r.id), End: q.From}, q, LeaderLog{End: end, EndOf: from.endOf}, w.now)
 	var records []entry
@@ -155,7 +155,7 @@ func (w *world) fetch(r, from *modelReplica) {
 		a.HighWatermark = from.lead.HighWatermark()
 	}
 	if rapid.IntRange(0, 9).Draw(w.t, "lost") > 0 {
-		w.act(r, r.follow.Answered(a, r.state(), r.endOf), records)
+		w.act(r, r.follow.HandleResponse(a, r.state(), r.endOf), records)
 	}
 }
 
@@ -253,7 +253,7 @@ func TestNothingCommittedIsLost(t *testing.T) {
 					w.open = append(w.open, &modelChange{c.by, nil, c.p}) // it may still be applied
 				}
 				if c.l != nil && c.by.lead == c.l {
-					w.effects(c.by, c.l.Answered(c.p, o, w.now))
+					w.effects(c.by, c.l.ProposalDone(c.p, o, w.now))
 				}
 			},
 			"elect": func(*rapid.T) { w.elect() },

@@ -99,7 +99,7 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		o := map[string]Outcome{"applied": Applied, "refused": Refused, "unknown": Unknown}[rest]
 		p := s.pending
 		s.pending = nil
-		s.took(s.l.Answered(p, o, s.now))
+		s.took(s.l.ProposalDone(p, o, s.now))
 	case "state":
 		fmt.Fprintf(&s.out, "end=%d hw=%d", s.l.end, s.l.hw)
 		for _, r := range s.l.Replicas() {
@@ -156,7 +156,7 @@ func (s *leaderScript) LastContact() Contact { return Contact{s.now, s.now} }
 
 func (s *leaderScript) ask(a args) {
 	x := s.fetch(a)
-	q := Question{From: x.End, LastEpoch: metadata.LeaderEpoch(a.int("last", 4)), Epoch: s.view.LeaderEpoch}
+	q := FetchRequest{From: x.End, LastEpoch: metadata.LeaderEpoch(a.int("last", 4)), Epoch: s.view.LeaderEpoch}
 	log := LeaderLog{End: s.l.end, EndOf: func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, s.l.epochStart} }}
 	answer, e := s.l.Serve(x, q, log, s.now)
 	switch {

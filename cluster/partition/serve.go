@@ -21,8 +21,8 @@ type LeaderLog struct {
 // and is not out of range (KAFKA-7414).
 //
 // A follower that is ahead of the leader is told Elsewhere, and the effects propose it as the next leader.
-func (l *Leader) Serve(x Fetch, q Question, log LeaderLog, now time.Time) (Answer, Effects) {
-	wait := Answer{To: q, Failure: Elsewhere}
+func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
+	wait := FetchResponse{To: q, Failure: Elsewhere}
 	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {
 		return wait, l.effects(false, now)
 	}
@@ -34,8 +34,8 @@ func (l *Leader) Serve(x Fetch, q Question, log LeaderLog, now time.Time) (Answe
 }
 
 // compare checks the end of a follower's log against the leader's log.
-func (log LeaderLog) compare(q Question, eligible bool) Answer {
-	a := Answer{To: q}
+func (log LeaderLog) compare(q FetchRequest, eligible bool) FetchResponse {
+	a := FetchResponse{To: q}
 	if q.LastEpoch >= 0 {
 		e := log.EndOf(q.LastEpoch)
 		if e.Epoch < 0 { // older than all that is here

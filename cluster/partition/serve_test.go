@@ -28,22 +28,22 @@ func TestServeComparesEpochsBeforeOffsets(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		from Member
-		q    Question
-		want Answer
+		q    FetchRequest
+		want FetchResponse
 	}{
-		{"up to the end", other, Question{30, 5, 5}, Answer{}},
-		{"in the epoch before", other, Question{20, 2, 5}, Answer{}},
-		{"longer in the epoch before", other, Question{25, 2, 5}, Answer{Diverging: &EpochEnd{2, 20}}},
-		{"an epoch that is not here", other, Question{18, 3, 5}, Answer{Diverging: &EpochEnd{2, 20}}},
-		{"older than all", other, Question{18, 1, 5}, Answer{Diverging: &EpochEnd{-1, 10}}},
-		{"in sync up to what was deleted", other, Question{10, 1, 5}, Answer{}},
-		{"longer and diverging is not out of range", other, Question{99, 3, 5}, Answer{Diverging: &EpochEnd{2, 20}}},
-		{"below the start", other, Question{5, -1, 5}, Answer{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
-		{"above the end without an epoch", other, Question{31, -1, 5}, Answer{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
-		{"an older leadership", other, Question{30, 5, 4}, Answer{Failure: Elsewhere}},
-		{"a newer leadership", other, Question{30, 5, 6}, Answer{Failure: Elsewhere}},
-		{"an earlier start of the broker", Member{Broker: 2, Incarnation: [16]byte{9}}, Question{30, 5, 5}, Answer{Failure: Elsewhere}},
-		{"not a replica", Member{Broker: 3, Incarnation: [16]byte{3}}, Question{30, 5, 5}, Answer{Failure: Elsewhere}},
+		{"up to the end", other, FetchRequest{30, 5, 5}, FetchResponse{}},
+		{"in the epoch before", other, FetchRequest{20, 2, 5}, FetchResponse{}},
+		{"longer in the epoch before", other, FetchRequest{25, 2, 5}, FetchResponse{Diverging: &EpochEnd{2, 20}}},
+		{"an epoch that is not here", other, FetchRequest{18, 3, 5}, FetchResponse{Diverging: &EpochEnd{2, 20}}},
+		{"older than all", other, FetchRequest{18, 1, 5}, FetchResponse{Diverging: &EpochEnd{-1, 10}}},
+		{"in sync up to what was deleted", other, FetchRequest{10, 1, 5}, FetchResponse{}},
+		{"longer and diverging is not out of range", other, FetchRequest{99, 3, 5}, FetchResponse{Diverging: &EpochEnd{2, 20}}},
+		{"below the start", other, FetchRequest{5, -1, 5}, FetchResponse{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
+		{"above the end without an epoch", other, FetchRequest{31, -1, 5}, FetchResponse{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
+		{"an older leadership", other, FetchRequest{30, 5, 4}, FetchResponse{Failure: Elsewhere}},
+		{"a newer leadership", other, FetchRequest{30, 5, 6}, FetchResponse{Failure: Elsewhere}},
+		{"an earlier start of the broker", Member{Broker: 2, Incarnation: [16]byte{9}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: Elsewhere}},
+		{"not a replica", Member{Broker: 3, Incarnation: [16]byte{3}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: Elsewhere}},
 	} {
 		c.want.To = c.q
 		got, _ := l.Serve(Fetch{Member: c.from, End: c.q.From}, c.q, log, time.Time{})

@@ -27,7 +27,7 @@ func (t *Tail) lead(log EpochEnd) {
 }
 
 // shorterThan reports whether the log behind q is longer than the inherited one: by last epoch, then by end offset.
-func (t Tail) shorterThan(q Question) bool {
+func (t Tail) shorterThan(q FetchRequest) bool {
 	return t.led && (q.LastEpoch > t.inherited.Epoch || q.LastEpoch == t.inherited.Epoch && q.From > t.inherited.End)
 }
 

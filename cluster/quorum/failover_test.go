@@ -30,7 +30,7 @@ func TestEvidenceReplacesALeaderAtOnce(t *testing.T) {
 				tr.isolate(leader.id, true)
 				if evidence {
 					for _, m := range others {
-						m.EvidenceOfDeath(leader.id)
+						m.ReportDead(leader.id)
 					}
 				}
 				for i, m := range others {
@@ -57,9 +57,9 @@ func TestWrongEvidenceCostsNothingCommitted(t *testing.T) {
 		leader.create(t, 0, 5)
 		term := leader.Term()
 		for _, m := range tr.all() {
-			m.EvidenceOfDeath(metadata.BrokerID(7))
+			m.ReportDead(metadata.BrokerID(7))
 			for _, other := range tr.followers() {
-				m.EvidenceOfDeath(other.id) // it does not lead
+				m.ReportDead(other.id) // it does not lead
 			}
 		}
 		time.Sleep(2 * time.Second)
@@ -67,7 +67,7 @@ func TestWrongEvidenceCostsNothingCommitted(t *testing.T) {
 			t.Errorf("node %d leads in term %d after evidence about others", got.id, got.Term())
 		}
 		for _, m := range tr.followers() {
-			m.EvidenceOfDeath(leader.id)
+			m.ReportDead(leader.id)
 		}
 		time.Sleep(2 * time.Second)
 		tr.leader().create(t, 5, 10)
@@ -197,7 +197,7 @@ func changingLeaders(t *testing.T, seed uint64) {
 		case 3:
 			leader := tr.leader()
 			for _, m := range tr.all() {
-				m.EvidenceOfDeath(leader.id)
+				m.ReportDead(leader.id)
 			}
 		}
 		time.Sleep(time.Duration(r.IntN(1200)) * time.Millisecond)

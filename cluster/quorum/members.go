@@ -80,13 +80,13 @@ func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) er
 		return node.RemoveServer(id, prevIndex, enqueueTimeout)
 	})
 	if node := q.node.Load(); err == nil && server != string(q.serverID) {
-		_ = within(ctx, func() error { q.farewell(node, raft.ServerID(server)); return nil }) // it may be gone
+		_ = within(ctx, func() error { q.notifyRemoved(node, raft.ServerID(server)); return nil }) // it may be gone
 	}
 	return err
 }
 
-// farewell sends a removed server what it lacks of the log: Raft may stop talking to it before it has sent the removal.
-func (q *Quorum) farewell(node *raft.Raft, to raft.ServerID) {
+// notifyRemoved sends a removed server what it lacks of the log: Raft may stop talking to it before it has sent the removal.
+func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 	trans := q.trans.Load()
 	if trans == nil || q.o.Network == nil {
 		return
@@ -163,7 +163,7 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	if !ok {
 		return &MembershipError{string(q.serverID), errors.New("no other voter answers")}
 	}
-	q.news() // nothing that is held back keeps it waiting
+	q.flushAppends() // nothing that is held back keeps it waiting
 	err := within(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })
 	if err != nil && node.State() == raft.Leader {
 		return fmt.Errorf("transfer leadership of the metadata log to %s: %w", to.ID, err)
@@ -192,9 +192,9 @@ func configuration(node *raft.Raft) raft.Configuration {
 // one would think.
 const evidencePause = 150 * time.Millisecond
 
-// EvidenceOfDeath says that a broker's process has ended. When it led, the voters do not wait for its silence to last: the
+// ReportDead says that a broker's process has ended. When it led, the voters do not wait for its silence to last: the
 // first of them becomes a candidate at once, the next 150 ms later, and so on. It does not wait.
-func (q *Quorum) EvidenceOfDeath(id metadata.BrokerID) {
+func (q *Quorum) ReportDead(id metadata.BrokerID) {
 	select {
 	case q.evidence <- id:
 	default: // so many are dead that the silence will tell
@@ -219,7 +219,7 @@ func (q *Quorum) followEvidence(stop <-chan struct{}) {
 			if votes && sleep(stop, delay) && node.CurrentTerm() == term && node.State() == raft.Follower {
 				acted = term
 				q.o.Logger.Debug("leader of the metadata log is gone", "broker", id, "epoch", term)
-				q.hasten(node)
+				q.campaignNow(node)
 			}
 		}
 	}
@@ -247,8 +247,8 @@ func sleep(stop <-chan struct{}, d time.Duration) bool {
 	}
 }
 
-// hasten makes this server a candidate at once: it gets what a leader sends to hand over its place.
-func (q *Quorum) hasten(node *raft.Raft) {
+// campaignNow makes this server a candidate at once: it gets what a leader sends to hand over its place.
+func (q *Quorum) campaignNow(node *raft.Raft) {
 	trans := q.trans.Load()
 	if trans == nil {
 		return

@@ -270,7 +270,7 @@ func promotedUnheard(t *testing.T, evidence, known bool) {
 	tr.isolate(leader.id, true)
 	for _, m := range []*member{third, promoted} {
 		if evidence {
-			m.EvidenceOfDeath(leader.id)
+			m.ReportDead(leader.id)
 		}
 	}
 	tr.kill(leader)

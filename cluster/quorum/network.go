@@ -221,10 +221,10 @@ func (q *Quorum) transport() raft.Transport {
 		// Pipelined replication does not recover from an append that was refused once (hashicorp/raft issue 612).
 		MaxRPCsInFlight: 1,
 	})
-	idle := newQuiet(s.closed)
+	idle := newCoalescer(s.closed)
 	idle.last, idle.committed = q.log.tail.last, q.committed
 	q.idle.Store(idle)
-	return &transport{trans, q.log, idle, q.ballots(trans.Consumer(), s.closed)}
+	return &transport{trans, q.log, idle, q.filterVotes(trans.Consumer(), s.closed)}
 }
 
 // committed is the index of the last entry that this node knows to be committed.
@@ -235,10 +235,10 @@ func (q *Quorum) committed() uint64 {
 	return 0
 }
 
-// news ends what is held back for want of it.
-func (q *Quorum) news() {
+// flushAppends ends what is held back for want of it.
+func (q *Quorum) flushAppends() {
 	if idle := q.idle.Load(); idle != nil {
-		idle.ring()
+		idle.flush()
 	}
 }
 
@@ -247,13 +247,13 @@ func (q *Quorum) news() {
 type transport struct {
 	*raft.NetworkTransport
 	log   *logStore
-	idle  *quiet
+	idle  *coalescer
 	asked <-chan raft.RPC
 }
 
 // AppendEntries is part of raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse) error {
-	t.idle.hold(id, q)
+	t.idle.delayEmpty(id, q)
 	err := t.NetworkTransport.AppendEntries(id, to, q, a)
 	t.idle.answered(id, q, a, err)
 	return err

@@ -39,7 +39,7 @@ func (q *Quorum) open() error {
 	path := filepath.Join(q.o.Dir, boltName)
 	q.log = &logStore{
 		watch: watchdog{path: path, timeout: q.o.StoreTimeout, fatal: q.fail, logger: q.o.Logger},
-		path:  path, stored: q.metrics.store, added: q.news,
+		path:  path, stored: q.metrics.store, added: q.flushAppends,
 		jobs: make(chan *storeJob), done: make(chan struct{}), exited: make(chan struct{}),
 	}
 	q.SetStallLimit(q.o.StallLimit)
@@ -134,7 +134,7 @@ func (q *Quorum) newMachine(snap restored) error {
 // applied follows what the machine has applied, which was committed just before.
 func (q *Quorum) applied(index uint64) {
 	q.log.applied(index)
-	q.news()
+	q.flushAppends()
 }
 
 // newestMembers is the configuration in the newest snapshot.

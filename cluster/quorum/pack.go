@@ -176,20 +176,20 @@ func (q *Quorum) pack() {
 		case len(items) > 0 && leading:
 			q.send(items)
 		case len(items) > 0:
-			q.turnAway(items)
+			q.reject(items)
 		default:
 			select {
 			case <-q.queue.wake:
 			case <-changed:
 			case <-q.queue.stop:
-				q.turnAway(q.queue.take())
+				q.reject(q.queue.take())
 				return
 			}
 		}
 		select {
 		case <-q.queue.stop:
 			for items := q.queue.take(); len(items) > 0; items = q.queue.take() {
-				q.turnAway(items)
+				q.reject(items)
 			}
 			return
 		default:
@@ -202,8 +202,8 @@ func (q *Quorum) mustOpen(term uint64) bool {
 	return q.o.Network != nil || q.machine.attempts.olderThan(term)
 }
 
-// turnAway answers proposals of which nothing was appended.
-func (q *Quorum) turnAway(items []*proposal) {
+// reject answers proposals of which nothing was appended.
+func (q *Quorum) reject(items []*proposal) {
 	answer := Answer{Outcome: OutcomeNotLeader, Term: q.Term()}
 	answer.Leader, _ = q.Leader()
 	for _, p := range items {
@@ -238,7 +238,7 @@ func (q *Quorum) send(items []*proposal) {
 	future := q.node.Load().Apply(appendEntry(make([]byte, 0, size+32*len(items)+8), runs, commands...), enqueueTimeout)
 	err := outcomeOf(future, halted)
 	if refused(err) {
-		q.turnAway(items)
+		q.reject(items)
 		return
 	}
 	answer := Answer{Outcome: OutcomeUnknown, Term: q.Term(), Leader: q.o.LocalID}

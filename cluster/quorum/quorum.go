@@ -83,7 +83,7 @@ type Quorum struct {
 	node     atomic.Pointer[raft.Raft]      // nil before Run
 	trans    atomic.Pointer[raft.Transport] // of node
 	streams  atomic.Pointer[streams]        // of trans; nil without a Network
-	idle     atomic.Pointer[quiet]          // of trans; nil without a Network
+	idle     atomic.Pointer[coalescer]      // of trans; nil without a Network
 	evidence chan metadata.BrokerID
 	halted   atomic.Pointer[chan struct{}] // closed when node has stopped
 	packed   chan struct{}                 // closed when nothing more is proposed
@@ -256,7 +256,7 @@ func (q *Quorum) start(notify chan<- bool, observed chan raft.Observation) (*raf
 	}
 	if len(voters) > 0 && voters[0] == q.serverID && (len(voters) == 1 || q.fresh) {
 		// Nobody else leads: do not wait for a heartbeat that nobody sends.
-		q.hasten(node)
+		q.campaignNow(node)
 	}
 	q.fresh = false
 	return node, nil

@@ -85,9 +85,9 @@ type followed struct {
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 
 	// Guarded by f.mu.
-	listed bool               // in dirty
-	asked  partition.Question // the last one sent
-	synced int64              // what the leader was told
+	listed bool                   // in dirty
+	asked  partition.FetchRequest // the last one sent
+	synced int64                  // what the leader was told
 	delay  time.Duration
 	until  time.Time // in delayed until then
 	gone   bool
@@ -110,7 +110,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 		f.mu.parts = map[partitionKey]*followed{}
 		a.mu.bySource[leader] = f
 		a.mu.fresh = append(a.mu.fresh, f)
-		note(a.more)
+		notify(a.more)
 	}
 	d := &followed{
 		p: p, f: f, key: partitionKey{p.TopicID(), p.Index()}, machine: partition.Follower{Epoch: epoch}, synced: -1,
@@ -124,7 +124,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 	f.mu.parts[d.key] = d
 	f.dirtyLocked(d)
 	f.mu.Unlock()
-	note(f.kick)
+	notify(f.kick)
 }
 
 // drop makes p follow nobody.
@@ -161,7 +161,7 @@ func (a *fetchers) synced(p *Partition) {
 	}
 	d.f.mu.Unlock()
 	if fresh {
-		note(d.f.kick)
+		notify(d.f.kick)
 	}
 }
 
@@ -201,7 +201,7 @@ func (f *fetcher) remove(d *followed) {
 		f.mu.forgotten = append(f.mu.forgotten, d.key)
 	}
 	f.mu.Unlock()
-	note(f.kick)
+	notify(f.kick)
 }
 
 // idle tells that there is nothing to follow.
@@ -211,16 +211,16 @@ func (f *fetcher) idle() bool {
 	return len(f.mu.parts) == 0
 }
 
-// again has a partition named in the next request.
-func (f *fetcher) again(d *followed) {
+// refetch has a partition named in the next request.
+func (f *fetcher) refetch(d *followed) {
 	f.mu.Lock()
 	d.delay = 0
 	f.dirtyLocked(d)
 	f.mu.Unlock()
 }
 
-// later has a partition named after a pause that grows from one to the next.
-func (f *fetcher) later(d *followed) {
+// backOff has a partition named after a pause that grows from one to the next.
+func (f *fetcher) backOff(d *followed) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.pauseLocked(d, min(max(2*d.delay, minBackoff), f.all.settings.MaxBackoff))
@@ -241,7 +241,7 @@ func (f *fetcher) pauseLocked(d *followed, pause time.Duration) {
 	d.delay = pause
 	d.until = time.Now().Add(pause)
 	f.mu.delayed = append(f.mu.delayed, d)
-	note(f.kick)
+	notify(f.kick)
 }
 
 // due moves what was delayed for long enough to what is dirty, and says when to look again; 0: never.

@@ -18,7 +18,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	f := s.f
 	f.mu.Lock()
 	d := f.mu.parts[partitionKey{res.TopicID, res.Index}]
-	var asked partition.Question
+	var asked partition.FetchRequest
 	if d != nil {
 		asked = d.asked
 	}
@@ -26,7 +26,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	if d == nil {
 		return
 	}
-	a := partition.Answer{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}
+	a := partition.FetchResponse{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}
 	switch {
 	case res.ErrorCode == kerr.OffsetOutOfRange.Code:
 		a.Failure = partition.OutOfRange
@@ -39,20 +39,20 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		}
 		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
 	}
-	action := d.machine.Answered(a, d.p.logState(), d.p.endOf)
+	action := d.machine.HandleResponse(a, d.p.logState(), d.p.endOf)
 	if action.Kind == partition.Refuse {
-		s.refuse(d, action.To)
+		s.reportRefusedTruncation(d, action.To)
 	}
 	if action.Kind == partition.Wait || action.Kind == partition.Refuse {
-		f.later(d)
+		f.backOff(d)
 		return
 	}
-	if err := s.act(d, action, res.Records); err != nil {
+	if err := s.applyAction(d, action, res.Records); err != nil {
 		s.failed(d, err)
 		return
 	}
 	d.refused.Store(false)
-	if len(res.Records) > 0 && d.p.slows() {
+	if len(res.Records) > 0 && d.p.isThrottled() {
 		t, now := &d.p.env.following, d.p.env.mono()
 		t.took(len(res.Records), now)
 		if pause := t.pause(now); pause > 0 {
@@ -61,12 +61,12 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		}
 	}
 	if len(res.Records) > 0 || action.Kind != partition.Append {
-		f.again(d)
+		f.refetch(d)
 	}
 }
 
-// refuse reports, once, that the leader lacks committed records from an offset on.
-func (s *session) refuse(d *followed, from int64) {
+// reportRefusedTruncation reports, once, that the leader lacks committed records from an offset on.
+func (s *session) reportRefusedTruncation(d *followed, from int64) {
 	hw := d.p.log.HighWatermark()
 	if d.p.ahead.Swap(&Difference{From: from, To: hw, Leader: s.f.source}) == nil {
 		s.logger(d).Error("in-sync follower refuses to truncate committed records that its leader lacks",
@@ -74,8 +74,8 @@ func (s *session) refuse(d *followed, from int64) {
 	}
 }
 
-// act does to the log what the machine decided.
-func (s *session) act(d *followed, a partition.Action, records []byte) error {
+// applyAction does to the log what the machine decided.
+func (s *session) applyAction(d *followed, a partition.Action, records []byte) error {
 	log, epoch := d.p.log, int32(d.machine.Epoch)
 	if d.p.ahead.Load() != nil {
 		d.p.ahead.Store(nil)
@@ -117,11 +117,11 @@ func (s *session) copy(d *followed, a partition.Action, records []byte) error {
 			d.p.env.requestSync(log)
 		}
 	}
-	if err := d.p.learned(d.machine, a, len(records)); err != nil {
+	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
 		return err
 	}
 	if log.Start() > start { // the leader waits for it
-		s.f.again(d)
+		s.f.refetch(d)
 	}
 	return nil
 }
@@ -144,17 +144,17 @@ func (s *session) failed(d *followed, err error) {
 		s.f.all.drop(d.p)
 		return
 	case errors.As(err, &late): // the answer to a question that was asked twice
-		s.f.again(d)
+		s.f.refetch(d)
 		return
 	case errors.As(err, &stale): // another leadership has begun; or the leader sends what is older than the log
 	case isTransient(err): // storage logs it once for the directory
 		if !d.refused.Swap(true) {
-			note(s.f.all.set.broken)
+			notify(s.f.all.set.broken)
 		}
 	case errors.As(err, &bad):
 		log.Error("leader sent a damaged batch", "err", err)
 	default:
 		log.Warn("replica cannot be written", "err", err)
 	}
-	s.f.later(d)
+	s.f.backOff(d)
 }

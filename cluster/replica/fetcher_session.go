@@ -173,7 +173,7 @@ func (s *session) build() bool {
 	if o.id == 0 {
 		o.req.MaxWait = 0 // so that the session's id is known before there is more to say
 	}
-	s.name()
+	s.addPartitions()
 	for _, k := range forgotten {
 		o.req.Forgotten = append(o.req.Forgotten, protocol.ForgottenTopic{ID: k.topic, Partitions: []int32{k.index}})
 	}
@@ -184,7 +184,7 @@ func (s *session) build() bool {
 func (s *session) start(d *followed) {
 	for !d.begun.Load() {
 		a := d.p.begin(d.machine)
-		if err := s.act(d, a, nil); err != nil {
+		if err := s.applyAction(d, a, nil); err != nil {
 			s.failed(d, err)
 			return
 		}
@@ -192,8 +192,8 @@ func (s *session) start(d *followed) {
 	}
 }
 
-// name writes the questions about the partitions in took.
-func (s *session) name() {
+// addPartitions writes the questions about the partitions in took.
+func (s *session) addPartitions() {
 	o := &s.send
 	o.parts = o.parts[:0]
 	s.f.mu.Lock()
@@ -202,7 +202,7 @@ func (s *session) name() {
 		if d.gone || !d.begun.Load() {
 			continue
 		}
-		d.asked = d.machine.Ask(d.p.logState())
+		d.asked = d.machine.NextFetch(d.p.logState())
 		synced := int64(-1)
 		if d.p.Settings().Log.Fsync {
 			synced = d.p.log.SyncedEnd()

@@ -22,8 +22,8 @@ const (
 	changers    = 2   // rounds at a time
 )
 
-// changes are the proposals of this broker's leaders on their way to the controller.
-type changes struct {
+// isrQueue are the proposals of this broker's leaders on their way to the controller.
+type isrQueue struct {
 	change func(context.Context, []controller.ISRChange) []error
 	logger *slog.Logger
 	mu     struct {
@@ -40,15 +40,15 @@ type pendingChange struct {
 }
 
 // add hands a proposal in. There is at most one of each partition.
-func (q *changes) add(p *Partition, c *partition.Proposal) {
+func (q *isrQueue) add(p *Partition, c *partition.Proposal) {
 	q.mu.Lock()
 	q.mu.waiting = append(q.mu.waiting, pendingChange{p, c})
 	q.mu.Unlock()
-	note(q.more)
+	notify(q.more)
 }
 
 // run proposes what is handed in, what gathered meanwhile together, until ctx ends. Several may run.
-func (q *changes) run(ctx context.Context) {
+func (q *isrQueue) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -61,7 +61,7 @@ func (q *changes) run(ctx context.Context) {
 	}
 }
 
-func (q *changes) take() []pendingChange {
+func (q *isrQueue) take() []pendingChange {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	n := min(len(q.mu.waiting), changeBatch)
@@ -70,12 +70,12 @@ func (q *changes) take() []pendingChange {
 	if len(q.mu.waiting) == 0 {
 		q.mu.waiting = nil
 	} else {
-		note(q.more)
+		notify(q.more)
 	}
 	return batch
 }
 
-func (q *changes) propose(ctx context.Context, batch []pendingChange) {
+func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 	all := make([]controller.ISRChange, len(batch))
 	for i, b := range batch {
 		all[i] = controller.ISRChange{
@@ -110,8 +110,8 @@ func outcome(err error) partition.Outcome {
 	return partition.Unknown
 }
 
-// note leaves a note in a channel of length one.
-func note(c chan struct{}) {
+// notify leaves a note in a channel of length one.
+func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:

@@ -21,7 +21,7 @@ type AppendOptions struct {
 	// Guard is set for a batch that begins a transaction about which the coordinator was asked after it was taken.
 	Guard *storage.TxnGuard
 	// Wakes, if set, gathers the followers to be woken; the caller fires it after its last append.
-	Wakes  *Wakes
+	Wakes  *Wakeups
 	marker bool // b ends a transaction
 }
 
@@ -94,7 +94,7 @@ func (p *Partition) appendFailed(err error) error {
 }
 
 // advance moves the high watermark after an append and reports whether it has passed end in the leadership of epoch.
-func (p *Partition) advance(epoch metadata.LeaderEpoch, end int64, w *Wakes) bool {
+func (p *Partition) advance(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
 	var space [8]*Waiter
 	p.mu.Lock()
 	done, woken := p.advanceLocked(space[:0], w)
@@ -108,7 +108,7 @@ func (p *Partition) advance(epoch metadata.LeaderEpoch, end int64, w *Wakes) boo
 
 // advanceLocked asks the leader's machine where the high watermark stands, offers the followers what is new, and returns
 // who is to be told after the lock.
-func (p *Partition) advanceLocked(woken []*Waiter, w *Wakes) (*CommitWait, []*Waiter) {
+func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*Waiter) {
 	if p.mu.lead == nil {
 		return nil, woken
 	}

@@ -65,7 +65,7 @@ func (p *Partition) solicitConfirmation(r *role, asked time.Time) (confirmed, pe
 		return false, false
 	}
 	for _, c := range p.mu.cursors {
-		c.feed.answerNow()
+		c.session.answerNow()
 	}
 	return false, true
 }
@@ -88,7 +88,7 @@ func (p *Partition) isVerifying() bool {
 	if !p.verifying.Load() {
 		return false
 	}
-	p.with(func(l *partition.Leader, now time.Time) partition.Effects {
+	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
 		p.verifying.Store(l.Verifying(now))
 		return partition.Effects{}
 	})

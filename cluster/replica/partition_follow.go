@@ -47,9 +47,9 @@ func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
 	return r.err == nil && !r.leads && r.meta.LeaderEpoch == epoch
 }
 
-// learned takes what the leader says about the high watermark and the log start, after bytes more were copied.
+// adoptLeaderOffsets takes what the leader says about the high watermark and the log start, after bytes more were copied.
 // Consumers who read here are woken.
-func (p *Partition) learned(f partition.Follower, a partition.Action, bytes int) error {
+func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action, bytes int) error {
 	p.mu.Lock()
 	if !p.follows(f.Epoch) {
 		p.mu.Unlock()

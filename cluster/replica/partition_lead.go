@@ -39,25 +39,25 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	return effects.Propose
 }
 
-// settled takes a change of the topic's settings: min.insync.replicas may be another one, and without fsync what was not
+// settingsChanged takes a change of the topic's settings: min.insync.replicas may be another one, and without fsync what was not
 // synced is committed.
-func (p *Partition) settled() {
-	p.with(func(l *partition.Leader, now time.Time) partition.Effects {
+func (p *Partition) settingsChanged() {
+	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
 		p.mu.view.MinInsync = int(p.Settings().Topic.Replication.MinInsyncReplicas)
 		return l.Update(p.mu.view, now)
 	})
 }
 
 // tick lets the leader look for followers that have fallen behind.
-func (p *Partition) tick() { p.with((*partition.Leader).Tick) }
+func (p *Partition) tick() { p.leaderEvent((*partition.Leader).Tick) }
 
 // answered takes the outcome of a proposal.
 func (p *Partition) answered(c *partition.Proposal, o partition.Outcome) {
-	p.with(func(l *partition.Leader, now time.Time) partition.Effects { return l.Answered(c, o, now) })
+	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
 }
 
-// with runs one event of the leader's machine, if this broker leads, and does what follows from it.
-func (p *Partition) with(event func(*partition.Leader, time.Time) partition.Effects) {
+// leaderEvent runs one event of the leader's machine, if this broker leads, and does what follows from it.
+func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partition.Effects) {
 	p.mu.Lock()
 	if p.mu.lead == nil {
 		p.mu.Unlock()
@@ -83,18 +83,18 @@ func BrokerEpoch(incarnation uuid.UUID) int64 {
 	return int64(binary.BigEndian.Uint64(incarnation[:8]) >> 1)
 }
 
-// question is a follower's fetch of one partition.
-type question struct {
-	partition.Question
+// fetchPosition is a follower's fetch of one partition.
+type fetchPosition struct {
+	partition.FetchRequest
 	maxBytes      int32
 	logStart      int64 // of the follower's log
 	syncedEnd     int64 // of the follower's log; -1: not said
 	highWatermark int64 // as far as the follower knows
 }
 
-// ask takes a follower's question: its log end counts, and its cursor waits for what comes behind it. The error, if there
+// handleFetch takes a follower's question: its log end counts, and its cursor waits for what comes behind it. The error, if there
 // is one, is the answer.
-func (p *Partition) ask(c *cursor, q question) error {
+func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	for {
 		r := p.role.Load()
 		if err := r.leading(); err != nil {
@@ -103,13 +103,13 @@ func (p *Partition) ask(c *cursor, q question) error {
 		if err := r.checkEpoch(q.Epoch); err != nil {
 			return err
 		}
-		proven, end := p.compare(r, q.Question)
+		proven, end := p.compare(r, q.FetchRequest)
 		if !proven && q.LastEpoch >= 0 && end.Epoch < 0 {
 			if err := p.loadable(); err != nil {
 				return p.readFailed(err)
 			}
 		}
-		done, err := p.askIn(r, c, q, proven, end)
+		done, err := p.handleFetchIn(r, c, q, proven, end)
 		if done || err != nil {
 			return err
 		}
@@ -119,7 +119,7 @@ func (p *Partition) ask(c *cursor, q question) error {
 // compare holds the end of a follower's log against this one's without looking into it, which is what happens nearly
 // always: the follower's last batch is of this leadership, or both logs end alike and were not used since the start. If
 // that says nothing, end is where this log leaves the follower's last epoch.
-func (p *Partition) compare(r *role, q partition.Question) (proven bool, end partition.EpochEnd) {
+func (p *Partition) compare(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
 		q.From == logEnd && int32(q.LastEpoch) == p.log.LastEpoch() && q.LastEpoch >= 0 {
@@ -128,34 +128,34 @@ func (p *Partition) compare(r *role, q partition.Question) (proven bool, end par
 	return false, p.endOf(q.LastEpoch)
 }
 
-// askIn takes the question in the leadership of r; false when that is over.
-func (p *Partition) askIn(r *role, c *cursor, q question, proven bool, epochEnd partition.EpochEnd) (done bool, err error) {
+// handleFetchIn takes the question in the leadership of r; false when that is over.
+func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bool, epochEnd partition.EpochEnd) (done bool, err error) {
 	p.mu.Lock()
 	if p.role.Load() != r || p.mu.lead == nil {
 		p.mu.Unlock()
 		return false, nil
 	}
-	if c.feed.Ended() { // a late request on a connection that was replaced must not undo what the new one said
+	if c.session.Ended() { // a late request on a connection that was replaced must not undo what the new one said
 		p.mu.Unlock()
 		return true, nil
 	}
-	m := partition.Member{Broker: c.feed.follower.Broker}
-	if m.Incarnation, err = p.registeredLocked(c.feed.follower); err != nil {
+	m := partition.Member{Broker: c.session.follower.Broker}
+	if m.Incarnation, err = p.registeredLocked(c.session.follower); err != nil {
 		p.mu.Unlock()
 		return false, err
 	}
 	p.keepLocked(c)
 	start, end := p.log.Start(), p.log.End()
 	p.mu.lead.Appended(end, p.counted(end))
-	c.from, c.maxBytes, c.asked, c.answer = q.From, q.maxBytes, false, partition.Answer{}
-	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.feed}
+	c.from, c.maxBytes, c.asked, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
+	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	if p.Settings().Log.Fsync {
 		f.Counted = q.syncedEnd
 	}
 	var effects partition.Effects
 	now := p.env.mono()
 	if !proven || q.From < start {
-		c.answer, effects = p.mu.lead.Serve(f, q.Question, partition.LeaderLog{
+		c.answer, effects = p.mu.lead.Serve(f, q.FetchRequest, partition.LeaderLog{
 			Start: start, End: end, EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
 		}, now)
 		p.verifying.Store(p.mu.lead.Verifying(now))
@@ -213,7 +213,7 @@ func (p *Partition) leave(c *cursor) {
 // leftLocked tells the leader's machine that a cursor's session no longer counts for this partition.
 func (p *Partition) leftLocked(c *cursor) {
 	if p.mu.lead != nil {
-		p.mu.lead.Left(c.feed.follower.Broker, c.feed)
+		p.mu.lead.Left(c.session.follower.Broker, c.session)
 	}
 }
 
@@ -221,7 +221,7 @@ func (p *Partition) leftLocked(c *cursor) {
 func (p *Partition) dropCursorsLocked(err error) {
 	for _, c := range p.mu.cursors {
 		c.kept, c.err = false, err
-		c.feed.ready(c, true)
+		c.session.ready(c, true)
 	}
 	p.mu.cursors = nil
 }
@@ -235,9 +235,9 @@ type FollowerRead struct {
 	Err       error // instead
 }
 
-// give reads what a cursor waits for. If that is more than ends, the follower has to ask again before it gets more of the
+// readForFollower reads what a cursor waits for. If that is more than ends, the follower has to ask again before it gets more of the
 // partition. It reports false when the follower still has to deal with the last answer.
-func (p *Partition) give(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
+func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
 	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index}
 	p.mu.Lock()
 	if c.asked {
@@ -257,7 +257,7 @@ func (p *Partition) give(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
 	res.HighWatermark, res.StableOffset, res.LogStart, res.LogEnd = hw, hw, p.log.Start(), end
 	from := c.from
 	if from < end {
-		if pause := p.slowed(c.feed.follower.Broker, p.mu.view.ISR); pause > 0 {
+		if pause := p.throttleDelay(c.session.follower.Broker, p.mu.view.ISR); pause > 0 {
 			c.pauseLocked(pause)
 			p.mu.Unlock()
 			return res, false
@@ -273,7 +273,7 @@ func (p *Partition) give(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
 	case c.answer.Failure != partition.None: // it was out of range when it was asked
 		res.Err = &storage.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
 	}
-	c.toldHW, c.toldStart = hw, res.LogStart
+	c.sentHW, c.sentStart = hw, res.LogStart
 	c.asked = res.Err != nil || res.Diverging != nil || from < end
 	maxBytes = min(maxBytes, int(c.maxBytes))
 	p.mu.Unlock()

@@ -254,12 +254,12 @@ func TestMinInsyncIsCheckedAtAppendAndAfter(t *testing.T) {
 	lower := *b.Settings()
 	lower.Topic.Replication.MinInsyncReplicas = 1
 	b.topic.settings.Store(&lower)
-	b.settled()
+	b.settingsChanged()
 	if done.calls.Load() != 1 || done.err != nil || b.log.HighWatermark() != 2 {
 		t.Errorf("told %d times, %v, high watermark %d", done.calls.Load(), done.err, b.log.HighWatermark())
 	}
 	b.topic.settings.Store(&s)
-	b.settled()
+	b.settingsChanged()
 	var late committed
 	b.Await(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &late})
 	var shrunk *ShrunkAfterAppendError

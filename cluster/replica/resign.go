@@ -128,7 +128,7 @@ func (p *Partition) isDamaged() bool {
 func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone() }
 
 // Damaged tells the set of damage that was found in a log: it is to be called by storage.DirsOptions.OnDamaged.
-func (s *Set) Damaged(*storage.Log, storage.Damage) { note(s.broken) }
+func (s *Set) Damaged(*storage.Log, storage.Damage) { notify(s.broken) }
 
 // rebuild sets a damaged log aside and begins a new one, which the leader fills.
 func (s *Set) rebuild(ctx context.Context, p *Partition) error {
@@ -172,6 +172,6 @@ func (s *Set) failedHere(_ *Partition, err error) {
 	var gone *metadata.UnknownTopicIDError
 	var moved *RemovedError
 	if !errors.As(err, &gone) && !errors.As(err, &moved) {
-		note(s.broken)
+		notify(s.broken)
 	}
 }

@@ -43,8 +43,8 @@ type Options struct {
 	Dial func(context.Context, metadata.BrokerID) (net.Conn, error)
 	// ChangeISR proposes in-sync sets of partitions that this broker leads: cluster.Cluster.ChangeISR.
 	ChangeISR func(context.Context, []controller.ISRChange) []error
-	// GiveUp leaves in-sync sets and leaderships of partitions whose logs cannot be served here: cluster.Cluster.GiveUp.
-	GiveUp func(context.Context, []controller.Partition) error
+	// Resign leaves in-sync sets and leaderships of partitions whose logs cannot be served here: cluster.Cluster.Resign.
+	Resign func(context.Context, []controller.Partition) error
 	// LeaveISR leaves in-sync sets that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
 	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
@@ -73,8 +73,8 @@ type Set struct {
 
 	env      *env
 	fetchers *fetchers
-	feeds    feeds
-	changes  *changes
+	sessions followerSessions
+	changes  *isrQueue
 	giveUp   func(context.Context, []controller.Partition) error
 	leaveISR func(context.Context, []controller.Partition) error
 	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (storage.Sum, error)
@@ -125,15 +125,15 @@ func (s *Set) replicate(o Options) {
 	if o.RackAware {
 		s.env.rackOf = s.rackOf
 	}
-	s.feeds.mu.byBroker = map[metadata.BrokerID]*Feed{}
+	s.sessions.mu.byBroker = map[metadata.BrokerID]*FollowerSession{}
 	s.fetchers = &fetchers{set: s, settings: o.Fetch, dial: o.Dial, more: make(chan struct{}, 1)}
 	s.fetchers.mu.bySource = map[metadata.BrokerID]*fetcher{}
 	s.fetchers.mu.of = map[*Partition]*followed{}
 	s.env.synced = s.fetchers.synced
 	s.env.failed = s.failedHere
-	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.GiveUp, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
+	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
 	if o.ChangeISR != nil {
-		s.changes = &changes{change: o.ChangeISR, logger: o.Logger, more: make(chan struct{}, 1)}
+		s.changes = &isrQueue{change: o.ChangeISR, logger: o.Logger, more: make(chan struct{}, 1)}
 		s.env.propose = s.changes.add
 	}
 }

@@ -70,7 +70,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 	p.Become(m, peers(im, m.Replicas)...)
 	r := p.role.Load()
 	if p.isBroken() {
-		note(s.broken)
+		notify(s.broken)
 	}
 	switch {
 	case r.err != nil || p.isBroken() || r.leads || r.meta.Leader < 0:
@@ -185,7 +185,7 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		s.become(p, im, m.Partitions[tp.Partition])
 		t.set(tp.Partition, p)
 		if err != nil {
-			note(s.broken)
+			notify(s.broken)
 		}
 	})
 }

@@ -95,7 +95,7 @@ func (s *Set) resettle(im *metadata.Image, t *topic) {
 	for _, slot := range *t.slots.Load() {
 		if p := slot.Load(); p != nil && p.log != nil {
 			p.log.SetConfig(next.Log)
-			p.settled()
+			p.settingsChanged()
 		}
 	}
 }

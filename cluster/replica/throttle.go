@@ -130,8 +130,8 @@ func (s *Set) rates(im *metadata.Image) {
 	s.env.following.set(read(followerRate))
 }
 
-// slowed is how long a throttled follower outside of the in-sync set must wait for records; 0: it need not.
-func (p *Partition) slowed(follower metadata.BrokerID, isr []metadata.BrokerID) time.Duration {
+// throttleDelay is how long a throttled follower outside of the in-sync set must wait for records; 0: it need not.
+func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) time.Duration {
 	t := &p.env.leading
 	if !t.limits() || slices.Contains(isr, follower) || !p.Settings().leaderThrottled.has(p.index, p.env.self) {
 		return 0
@@ -139,8 +139,8 @@ func (p *Partition) slowed(follower metadata.BrokerID, isr []metadata.BrokerID) 
 	return t.pause(p.env.mono())
 }
 
-// slows tells whether this broker, as a follower outside of the in-sync set, is throttled.
-func (p *Partition) slows() bool {
+// isThrottled tells whether this broker, as a follower outside of the in-sync set, is throttled.
+func (p *Partition) isThrottled() bool {
 	return p.env.following.limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
 		!slices.Contains(p.role.Load().meta.ISR, p.env.self)
 }

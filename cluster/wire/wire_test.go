@@ -68,7 +68,7 @@ func (bs *brokers) start(t testing.TB, id metadata.BrokerID, l net.Listener, ser
 		Listener: l, Hello: func() link.Hello { return hello }, Addr: bs.addr,
 		Check: func(peer link.Hello, _ byte) error { return b.CheckGeneration(peer.Generation) },
 	})
-	b.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { b.EvidenceOfDeath(id) })
+	b.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { b.ReportDead(id) })
 	var err error
 	b.Quorum, err = quorum.Open(quorum.Options{
 		Dir: t.TempDir(), LocalID: id, DirID: uuid.UUID{1, byte(id)}, Bootstrap: servers,

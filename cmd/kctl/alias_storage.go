@@ -84,11 +84,11 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 	if err != nil || cluster.IsZero() {
 		return usage("--cluster-id/-t needs an id as `kafka-storage random-uuid` prints it, not %q", a.value("cluster-id"))
 	}
-	if err := checkFormatOptions(a, b.Together); err != nil {
+	if err := checkFormatOptions(a, b.Cluster); err != nil {
 		return err
 	}
 	m := storage.MetaProperties{Version: 1, ClusterID: cluster.String(), NodeID: b.NodeID}
-	if m.NodeID < 0 && b.Together.Asked {
+	if m.NodeID < 0 && b.Cluster.Enabled {
 		return says("node.id must be set to format the directories of a broker in a cluster")
 	} else if m.NodeID < 0 {
 		m.NodeID = 1 // the id that a single broker takes
@@ -113,7 +113,7 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 }
 
 // checkFormatOptions refuses options that the first start would not follow: only the broker's settings decide how it forms a cluster.
-func checkFormatOptions(a *aliasCall, t config.Together) error {
+func checkFormatOptions(a *aliasCall, t config.Cluster) error {
 	expected := int(max(t.BootstrapExpect, 1))
 	switch controllers := len(config.SplitList(a.value("initial-controllers"))); {
 	case a.has("add-scram"):

@@ -7,9 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/urfave/cli/v2"
+
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/node"
-	"github.com/urfave/cli/v2"
 )
 
 func optionColumns() []column[config.Option] {
@@ -149,7 +150,7 @@ func (s *session) configValidate(c *cli.Context) ([]node.Entry, error) {
 	if err := needArgs(c, 1, 1, "file"); err != nil {
 		return nil, err
 	}
-	loaded, err := node.LoadConfig(node.LoadOptions{
+	loaded, err := node.Load(node.LoadOptions{
 		File: c.Args().First(), Strict: c.Bool("strict"),
 		ReadFile: func(name string) ([]byte, error) {
 			if name == "-" {

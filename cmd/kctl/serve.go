@@ -82,7 +82,7 @@ func serve(c *cli.Context, s *session) error {
 
 // loadBroker reads a broker's settings. With errors it prints the warnings too, so that one round corrects everything.
 func (s *session) loadBroker(o node.LoadOptions) (*node.Loaded, error) {
-	loaded, err := node.LoadConfig(o)
+	loaded, err := node.Load(o)
 	if err == nil {
 		return loaded, nil
 	}

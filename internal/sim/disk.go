@@ -209,7 +209,7 @@ func (n *node) resign() {
 			changes = append(changes, n.view().LeaveISR(n.id, []controller.Partition{name})...)
 		case !n.kept.unservable[p]:
 		case slices.Contains(m.ISR, n.id) || slices.Contains(m.ELR, n.id):
-			if c, ok := n.view().GiveUp(n.id, name); ok {
+			if c, ok := n.view().Resign(n.id, name); ok {
 				changes = append(changes, c)
 			}
 		case m.Leader != metadata.NoBroker:

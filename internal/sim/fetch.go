@@ -52,13 +52,13 @@ func (r *replica) ask() {
 		}
 	}
 	r.asked++
-	id, q, state := r.asked, f.Ask(r.state()), r.state()
+	id, q, state := r.asked, f.NextFetch(r.state()), r.state()
 	r.asking = id
 	fetch := partition.Fetch{
 		Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start, HighWatermark: state.HighWatermark,
 		Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 	}
-	answered := func(a partition.Answer, p []byte) {
+	answered := func(a partition.FetchResponse, p []byte) {
 		if r.asking == id && r.follower == f {
 			r.asking = 0
 			r.answered(a, p)
@@ -67,7 +67,7 @@ func (r *replica) ask() {
 	c, back := r.n.conn(leader, toReplica), leader.conn
 	r.n.w.net.send(c, func() {
 		leader.deliver(func() {
-			leader.serveFollower(r.part, fetch, q, func(a partition.Answer, p []byte) {
+			leader.serveFollower(r.part, fetch, q, func(a partition.FetchResponse, p []byte) {
 				r.n.w.net.send(back(r.n, toReplica), func() { r.n.deliver(func() { answered(a, p) }) })
 			})
 		})
@@ -82,18 +82,18 @@ func (r *replica) ask() {
 }
 
 // serveFollower answers a follower's question, as the leader.
-func (n *node) serveFollower(p part, x partition.Fetch, q partition.Question, reply func(partition.Answer, []byte)) {
+func (n *node) serveFollower(p part, x partition.Fetch, q partition.FetchRequest, reply func(partition.FetchResponse, []byte)) {
 	r := n.replicas[p]
 	if r == nil || r.leader == nil {
-		reply(partition.Answer{To: q, Failure: partition.Elsewhere}, nil)
+		reply(partition.FetchResponse{To: q, Failure: partition.Elsewhere}, nil)
 		return
 	}
 	r.serve(x, q, reply, false)
 }
 
-func (r *replica) serve(x partition.Fetch, q partition.Question, reply func(partition.Answer, []byte), waited bool) {
+func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(partition.FetchResponse, []byte), waited bool) {
 	if r.leader == nil {
-		reply(partition.Answer{To: q, Failure: partition.Elsewhere}, nil)
+		reply(partition.FetchResponse{To: q, Failure: partition.Elsewhere}, nil)
 		return
 	}
 	a, effects := r.leader.Serve(x, q, partition.LeaderLog{Start: r.log.Start(), End: r.log.End(), EndOf: r.endOf}, r.n.mono())
@@ -117,8 +117,8 @@ func (r *replica) serve(x partition.Fetch, q partition.Question, reply func(part
 }
 
 // answered does what the follower's machine makes of an answer.
-func (r *replica) answered(a partition.Answer, p []byte) {
-	action := r.follower.Answered(a, r.state(), r.endOf)
+func (r *replica) answered(a partition.FetchResponse, p []byte) {
+	action := r.follower.HandleResponse(a, r.state(), r.endOf)
 	r.do(action, p)
 	if action.Kind == partition.Wait || action.Kind == partition.Refuse || r.n.cannotWrite() {
 		return // the next tick asks again
@@ -176,7 +176,7 @@ func (n *node) changeISR(r *replica, p *partition.Proposal) {
 	}
 	n.proposeISR(r.part, p, func(o partition.Outcome) {
 		if r.leader == leader && leader != nil {
-			r.act(leader.Answered(p, o, n.mono()))
+			r.act(leader.ProposalDone(p, o, n.mono()))
 		}
 	})
 }

@@ -63,10 +63,10 @@ func stages() []stage {
 // the next one, and nothing holds readers back.
 func TestKilledAtEachStepOfATransaction(t *testing.T) {
 	holds := t.TempDir()
-	binary := proc.Tagged(t, "hold")
+	binary := proc.Tagged(t, "failpoint")
 	c := proc.NewClusterOf(t, 3, func(int) proc.Options {
 		return proc.Options{
-			Binary: binary, Env: []string{"KARST_TEST_HOLD=" + holds},
+			Binary: binary, Env: []string{"KARST_TEST_FAILPOINTS=" + holds},
 			Settings: []string{"offsets.topic.num.partitions=1", "offsets.topic.replication.factor=3"},
 		}
 	})

@@ -9,7 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/internal/hold"
+	"github.com/karstlog/karst/internal/failpoint"
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/txn"
 )
@@ -190,7 +190,7 @@ func (c *Coordinator) confirm(ctx context.Context) error {
 func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applied bool, err error) {
 	prepare, decides := cmd.(metadata.PrepareTxn)
 	if decides {
-		hold.At(hold.BeforePrepare, prepare.ID)
+		failpoint.At(failpoint.BeforePrepare, prepare.ID)
 	}
 	err = c.o.Quorum.ProposeEach(ctx, []metadata.Command{cmd})[0]
 	var refused *metadata.PreconditionError
@@ -205,7 +205,7 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 	}
 	if decides {
 		c.enqueue(prepare.ID)
-		hold.At(hold.AfterPrepare, prepare.ID)
+		failpoint.At(failpoint.AfterPrepare, prepare.ID)
 	}
 	return true, nil
 }

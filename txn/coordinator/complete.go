@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/beat"
-	"github.com/karstlog/karst/internal/hold"
+	"github.com/karstlog/karst/internal/failpoint"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/txn"
 )
@@ -71,7 +71,7 @@ func (c *Coordinator) complete(ctx context.Context, id string) {
 		}
 		im := c.o.Quorum.Image()
 		t, ok := im.Txn(id)
-		if !ok || !t.State.Prepared() || hold.Here(hold.BeforeMarkers, id) {
+		if !ok || !t.State.Prepared() || failpoint.Here(failpoint.BeforeMarkers, id) {
 			return
 		}
 		if t.Revision != decision {
@@ -93,7 +93,7 @@ func (c *Coordinator) complete(ctx context.Context, id string) {
 }
 
 func (c *Coordinator) finish(ctx context.Context, t *metadata.Txn) {
-	if hold.Here(hold.BeforeComplete, t.ID) {
+	if failpoint.Here(failpoint.BeforeComplete, t.ID) {
 		return
 	}
 	_, err := c.propose(ctx, metadata.CompleteTxn{ID: t.ID, Revision: t.Revision, NowMillis: c.wallMillis()})
@@ -125,7 +125,7 @@ func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.
 			continue
 		}
 		leader := topic.Partitions[p.Partition].Leader
-		if leader == metadata.NoBroker || hold.Marker(t.ID, topic.Name, p.Partition) {
+		if leader == metadata.NoBroker || failpoint.Marker(t.ID, topic.Name, p.Partition) {
 			continue
 		}
 		if _, ok := byBroker[leader]; !ok {
@@ -183,7 +183,7 @@ func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Mark
 
 // sweep looks for what nobody works on: decided transactions whose coordinator died, overdue ones, unused ids.
 func (c *Coordinator) sweep(ctx context.Context) {
-	look, abort, expire := time.NewTimer(beat.Until(time.Now(), lookInterval)), time.NewTicker(c.o.AbortInterval), time.NewTicker(c.o.ExpireInterval)
+	look, abort, expire := time.NewTimer(tick.Until(time.Now(), lookInterval)), time.NewTicker(c.o.AbortInterval), time.NewTicker(c.o.ExpireInterval)
 	defer look.Stop()
 	defer abort.Stop()
 	defer expire.Stop()
@@ -191,7 +191,7 @@ func (c *Coordinator) sweep(ctx context.Context) {
 	for {
 		select {
 		case <-look.C:
-			look.Reset(beat.Until(time.Now(), lookInterval))
+			look.Reset(tick.Until(time.Now(), lookInterval))
 			if !c.o.Quorum.IsLeader() {
 				clock = txn.Clock{} // another coordinator's time counts
 				continue

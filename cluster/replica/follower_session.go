@@ -18,10 +18,10 @@ type Follower struct {
 	Epoch  int64 // see BrokerEpoch
 }
 
-// Feed is the fetch session of one follower with this broker: what it follows, and where something has happened that it
+// FollowerSession is the fetch session of one follower with this broker: what it follows, and where something has happened that it
 // does not know yet. A fetch looks at the latter only, so that ten thousand idle partitions cost nothing (KIP-227 in
 // spirit; Karst's followers do not repeat a partition before they have dealt with the last answer about it).
-type Feed struct {
+type FollowerSession struct {
 	set      *Set
 	follower Follower
 	id       int32
@@ -45,20 +45,20 @@ type partitionKey struct {
 
 // cursor is one followed partition of a Feed.
 type cursor struct {
-	feed *Feed
-	key  partitionKey
-	p    *Partition // nil: not here; err says why
+	session *FollowerSession
+	key     partitionKey
+	p       *Partition // nil: not here; err says why
 
 	// Guarded by p.mu, or by the one who asks while p is nil.
 	kept      bool  // on the partition's list
 	asked     bool  // the last answer had something to deal with, and the follower has not asked again
 	from      int64 // what it asks for
 	maxBytes  int32
-	toldHW    int64 // what it knows
-	toldStart int64
-	answer    partition.Answer // what the machine said to the question
-	err       error            // instead
-	paused    bool             // throttled: it gets no records for a while
+	sentHW    int64 // what it knows
+	sentStart int64
+	answer    partition.FetchResponse // what the machine said to the question
+	err       error                   // instead
+	paused    bool                    // throttled: it gets no records for a while
 
 	// Guarded by feed.mu.
 	listed, urgent bool
@@ -90,17 +90,17 @@ func (l *cursorList) pop() *cursor {
 	return c
 }
 
-// feeds are the sessions of all followers, one for each broker: a newer one ends the older.
-type feeds struct {
+// followerSessions are the sessions of all followers, one for each broker: a newer one ends the older.
+type followerSessions struct {
 	lastID atomic.Int32
 	mu     struct {
 		sync.Mutex
-		byBroker map[metadata.BrokerID]*Feed
+		byBroker map[metadata.BrokerID]*FollowerSession
 	}
 }
 
 // nextID is a positive number that no other session has; 0 asks for a new one (KIP-227).
-func (f *feeds) nextID() int32 {
+func (f *followerSessions) nextID() int32 {
 	for {
 		if id := f.lastID.Add(1) & math.MaxInt32; id != 0 {
 			return id
@@ -108,14 +108,14 @@ func (f *feeds) nextID() int32 {
 	}
 }
 
-// OpenFeed begins a session, and ends the one that the broker had before.
-func (s *Set) OpenFeed(f Follower) *Feed {
-	feed := &Feed{set: s, follower: f, id: s.feeds.nextID()}
+// OpenFollowerSession begins a session, and ends the one that the broker had before.
+func (s *Set) OpenFollowerSession(f Follower) *FollowerSession {
+	feed := &FollowerSession{set: s, follower: f, id: s.sessions.nextID()}
 	feed.mu.cursors = map[partitionKey]*cursor{}
-	s.feeds.mu.Lock()
-	old := s.feeds.mu.byBroker[f.Broker]
-	s.feeds.mu.byBroker[f.Broker] = feed
-	s.feeds.mu.Unlock()
+	s.sessions.mu.Lock()
+	old := s.sessions.mu.byBroker[f.Broker]
+	s.sessions.mu.byBroker[f.Broker] = feed
+	s.sessions.mu.Unlock()
 	if old != nil {
 		old.Close()
 	}
@@ -123,18 +123,18 @@ func (s *Set) OpenFeed(f Follower) *Feed {
 }
 
 // ID is the session's id, not zero.
-func (f *Feed) ID() int32 { return f.id }
+func (f *FollowerSession) ID() int32 { return f.id }
 
 // Follower is whose session it is.
-func (f *Feed) Follower() Follower { return f.follower }
+func (f *FollowerSession) Follower() Follower { return f.follower }
 
 // Close ends the session. A fetch that waits is woken.
-func (f *Feed) Close() {
-	f.set.feeds.mu.Lock()
-	if f.set.feeds.mu.byBroker[f.follower.Broker] == f {
-		delete(f.set.feeds.mu.byBroker, f.follower.Broker)
+func (f *FollowerSession) Close() {
+	f.set.sessions.mu.Lock()
+	if f.set.sessions.mu.byBroker[f.follower.Broker] == f {
+		delete(f.set.sessions.mu.byBroker, f.follower.Broker)
 	}
-	f.set.feeds.mu.Unlock()
+	f.set.sessions.mu.Unlock()
 	f.mu.Lock()
 	cursors, wake := f.mu.cursors, f.mu.wake
 	f.mu.cursors, f.mu.wake, f.mu.ended = nil, nil, true
@@ -151,14 +151,14 @@ func (f *Feed) Close() {
 }
 
 // Ended tells that the session is over.
-func (f *Feed) Ended() bool {
+func (f *FollowerSession) Ended() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.ended
 }
 
 // Touch records a fetch that the follower sent at t or later. Call it after the fetch's questions and forgotten partitions.
-func (f *Feed) Touch(t time.Time) {
+func (f *FollowerSession) Touch(t time.Time) {
 	env := f.set.env
 	c := partition.Contact{Sent: t, Received: env.mono()}
 	if env.resumed() {
@@ -170,21 +170,21 @@ func (f *Feed) Touch(t time.Time) {
 }
 
 // LastContact implements partition.Session.
-func (f *Feed) LastContact() partition.Contact {
+func (f *FollowerSession) LastContact() partition.Contact {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.contact
 }
 
 // answerNow ends the wait of a parked fetch.
-func (f *Feed) answerNow() {
+func (f *FollowerSession) answerNow() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.wakeLocked(true)
 }
 
-// FeedQuestion is what a follower asks about one partition.
-type FeedQuestion struct {
+// FollowerFetch is what a follower asks about one partition.
+type FollowerFetch struct {
 	TopicID             uuid.UUID
 	Partition           int32
 	Epoch               metadata.LeaderEpoch // of the leader it believes in
@@ -195,8 +195,8 @@ type FeedQuestion struct {
 	MaxBytes            int32
 }
 
-// Ask takes a follower's question. One goroutine at a time.
-func (f *Feed) Ask(q FeedQuestion) {
+// Fetch takes a follower's question. One goroutine at a time.
+func (f *FollowerSession) Fetch(q FollowerFetch) {
 	key := partitionKey{q.TopicID, q.Partition}
 	p, err := f.set.ByID(q.TopicID, q.Partition)
 	f.mu.Lock()
@@ -209,7 +209,7 @@ func (f *Feed) Ask(q FeedQuestion) {
 	var stale *cursor
 	if fresh {
 		stale = c
-		c = &cursor{feed: f, key: key, p: p, toldHW: -1, toldStart: -1}
+		c = &cursor{session: f, key: key, p: p, sentHW: -1, sentStart: -1}
 		f.mu.cursors[key] = c
 	}
 	f.mu.Unlock()
@@ -224,9 +224,9 @@ func (f *Feed) Ask(q FeedQuestion) {
 	p.mu.Lock()
 	c.err = nil
 	p.mu.Unlock()
-	err = p.ask(c, question{
-		Question: partition.Question{From: q.From, LastEpoch: q.LastEpoch, Epoch: q.Epoch},
-		maxBytes: q.MaxBytes, logStart: q.LogStart, syncedEnd: q.SyncedEnd, highWatermark: q.HighWatermark,
+	err = p.handleFetch(c, fetchPosition{
+		FetchRequest: partition.FetchRequest{From: q.From, LastEpoch: q.LastEpoch, Epoch: q.Epoch},
+		maxBytes:     q.MaxBytes, logStart: q.LogStart, syncedEnd: q.SyncedEnd, highWatermark: q.HighWatermark,
 	})
 	if err != nil {
 		p.mu.Lock()
@@ -238,7 +238,7 @@ func (f *Feed) Ask(q FeedQuestion) {
 }
 
 // Forget takes a partition out of the session.
-func (f *Feed) Forget(topic uuid.UUID, index int32) {
+func (f *FollowerSession) Forget(topic uuid.UUID, index int32) {
 	f.mu.Lock()
 	c := f.mu.cursors[partitionKey{topic, index}]
 	delete(f.mu.cursors, partitionKey{topic, index})
@@ -249,16 +249,16 @@ func (f *Feed) Forget(topic uuid.UUID, index int32) {
 }
 
 // offerLocked is called with the partition's lock when its end, high watermark or log start may have moved.
-func (c *cursor) offerLocked(end, hw int64, w *Wakes) {
+func (c *cursor) offerLocked(end, hw int64, w *Wakeups) {
 	start := c.p.log.Start()
 	switch {
 	case c.asked || c.paused:
 	case c.answer.Diverging != nil || c.answer.Failure != partition.None || c.from != end || c.from < start:
-		if c.feed.line(c, true, w == nil) {
-			w.add(c.feed)
+		if c.session.enqueue(c, true, w == nil) {
+			w.add(c.session)
 		}
-	case hw > c.toldHW || start > c.toldStart:
-		c.feed.ready(c, false)
+	case hw > c.sentHW || start > c.sentStart:
+		c.session.ready(c, false)
 	}
 }
 
@@ -277,18 +277,18 @@ func (c *cursor) pauseLocked(pause time.Duration) {
 	})
 }
 
-// Wakes gathers the followers that appends have something for, so that what one request appends to several partitions
+// Wakeups gathers the followers that appends have something for, so that what one request appends to several partitions
 // reaches a follower in one answer. It belongs to one goroutine. Nil wakes at once.
-type Wakes struct{ feeds []*Feed }
+type Wakeups struct{ feeds []*FollowerSession }
 
-func (w *Wakes) add(f *Feed) {
+func (w *Wakeups) add(f *FollowerSession) {
 	if w != nil && !slices.Contains(w.feeds, f) {
 		w.feeds = append(w.feeds, f)
 	}
 }
 
 // Fire wakes them. It must be called after the last append.
-func (w *Wakes) Fire() {
+func (w *Wakeups) Fire() {
 	for _, f := range w.feeds {
 		f.mu.Lock()
 		if f.mu.urgent > 0 {
@@ -301,10 +301,10 @@ func (w *Wakes) Fire() {
 }
 
 // ready puts a cursor in line for the next answer, and wakes the fetch that waits if it is urgent. It never waits.
-func (f *Feed) ready(c *cursor, urgent bool) { f.line(c, urgent, true) }
+func (f *FollowerSession) ready(c *cursor, urgent bool) { f.enqueue(c, urgent, true) }
 
-// line puts a cursor in line. With wake unset it only tells whether a fetch is to be woken.
-func (f *Feed) line(c *cursor, urgent, wake bool) (waits bool) {
+// enqueue puts a cursor in line. With wake unset it only tells whether a fetch is to be woken.
+func (f *FollowerSession) enqueue(c *cursor, urgent, wake bool) (waits bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mu.ended {
@@ -324,7 +324,7 @@ func (f *Feed) line(c *cursor, urgent, wake bool) (waits bool) {
 	return f.mu.wake != nil
 }
 
-func (f *Feed) wakeLocked(urgent bool) {
+func (f *FollowerSession) wakeLocked(urgent bool) {
 	if wake := f.mu.wake; wake != nil {
 		if urgent {
 			f.mu.wake = nil
@@ -336,7 +336,7 @@ func (f *Feed) wakeLocked(urgent bool) {
 // Wait registers a fetch that found nothing urgent. wake is called under a lock and must not wait: with true, at most
 // once, when there is something urgent or the session ends; with false whenever there is something less urgent, which
 // may be gathered for a while. It reports false, and keeps nothing, when something urgent is there already.
-func (f *Feed) Wait(wake func(urgent bool)) (waits, lesser bool) {
+func (f *FollowerSession) Wait(wake func(urgent bool)) (waits, lesser bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mu.urgent > 0 || f.mu.ended {
@@ -346,8 +346,8 @@ func (f *Feed) Wait(wake func(urgent bool)) (waits, lesser bool) {
 	return true, f.mu.ready.head != nil
 }
 
-// Unwait ends a Wait without calling it.
-func (f *Feed) Unwait() {
+// CancelWait ends a Wait without calling it.
+func (f *FollowerSession) CancelWait() {
 	f.mu.Lock()
 	f.mu.wake = nil
 	f.mu.Unlock()
@@ -356,8 +356,8 @@ func (f *Feed) Unwait() {
 // maxGiven is how many partitions with records one answer has: each holds a file open until it has left.
 const maxGiven = 512
 
-// Take reads what is in line, up to maxBytes or a batch more, and appends it to into. What does not fit stays in line.
-func (f *Feed) Take(maxBytes int, into []FollowerRead) []FollowerRead {
+// Read reads what is in line, up to maxBytes or a batch more, and appends it to into. What does not fit stays in line.
+func (f *FollowerSession) Read(maxBytes int, into []FollowerRead) []FollowerRead {
 	given := 0
 	for maxBytes > 0 && given < maxGiven {
 		f.mu.Lock()
@@ -375,7 +375,7 @@ func (f *Feed) Take(maxBytes int, into []FollowerRead) []FollowerRead {
 		if !current {
 			continue
 		}
-		res, ok := c.take(maxBytes)
+		res, ok := c.read(maxBytes)
 		if !ok {
 			continue
 		}
@@ -388,10 +388,10 @@ func (f *Feed) Take(maxBytes int, into []FollowerRead) []FollowerRead {
 	return into
 }
 
-// take reads for one cursor; false when it was answered already.
-func (c *cursor) take(maxBytes int) (FollowerRead, bool) {
+// read reads for one cursor; false when it was answered already.
+func (c *cursor) read(maxBytes int) (FollowerRead, bool) {
 	if c.p == nil {
 		return FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Err: c.err}, true
 	}
-	return c.p.give(c, maxBytes)
+	return c.p.readForFollower(c, maxBytes)
 }

@@ -2,7 +2,7 @@ package quorum
 
 import "github.com/hashicorp/raft"
 
-// ballots hands on to Raft what others ask, and gives those a fair hearing that ask for a vote and are no voters yet by
+// filterVotes hands on to Raft what others ask, and gives those a fair hearing that ask for a vote and are no voters yet by
 // what this server knows. A change of members is committed once a majority has it. When the leader then dies for good, of
 // two servers left one may have the promotion of the other still to come, and Raft refuses by its own configuration: as
 // neither can do without the other, nobody would lead again. Raft as its author describes it votes by the logs alone, and
@@ -11,7 +11,7 @@ import "github.com/hashicorp/raft"
 //
 // Only a candidate with a newer log than this server's is heard so: it may know of a change that this one does not. One
 // that was taken out and was not told has an older one and goes on being refused.
-func (q *Quorum) ballots(in <-chan raft.RPC, done <-chan struct{}) <-chan raft.RPC {
+func (q *Quorum) filterVotes(in <-chan raft.RPC, done <-chan struct{}) <-chan raft.RPC {
 	out := make(chan raft.RPC)
 	go func() {
 		for {

@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// Trouble is a replica on this broker with which something is not as it should be. One of the fields is set.
-type Trouble struct {
+// Problem is a replica on this broker with which something is not as it should be. One of the fields is set.
+type Problem struct {
 	Topic     string
 	Partition int32
 
@@ -18,10 +18,10 @@ type Trouble struct {
 	Held     *storage.Held   // it is not deleted or compacted although it should be
 }
 
-// Troubles lists what is wrong with replicas on this broker.
-func (s *Set) Troubles() (all []Trouble) {
+// Problems lists what is wrong with replicas on this broker.
+func (s *Set) Problems() (all []Problem) {
 	for p := range s.partitions {
-		all = append(all, p.troubles()...)
+		all = append(all, p.problems()...)
 	}
 	return all
 }
@@ -36,27 +36,27 @@ func (s *Set) Offline() (n int, cause error) {
 	return n, cause
 }
 
-func (p *Partition) troubles() (all []Trouble) {
-	add := func(t Trouble) {
+func (p *Partition) problems() (all []Problem) {
+	add := func(t Problem) {
 		t.Topic, t.Partition = p.Topic(), p.index
 		all = append(all, t)
 	}
 	if d := p.Difference(); d != nil {
-		add(Trouble{Differs: d})
+		add(Problem{Differs: d})
 	}
 	if d := p.ahead.Load(); d != nil {
-		add(Trouble{Ahead: d})
+		add(Problem{Ahead: d})
 	}
 	var damage *storage.CorruptError
 	switch err := p.role.Load().err; {
 	case p.log != nil && p.log.Damaged() != nil:
-		add(Trouble{Damage: p.log.Damaged()})
+		add(Problem{Damage: p.log.Damaged()})
 	case errors.As(err, &damage):
-		add(Trouble{Damage: &storage.Damage{Err: err}})
+		add(Problem{Damage: &storage.Damage{Err: err}})
 	case p.log == nil && p.Offline():
-		add(Trouble{Unopened: err})
+		add(Problem{Unopened: err})
 	case p.log != nil && err == nil && p.log.Held() != nil:
-		add(Trouble{Held: p.log.Held()})
+		add(Problem{Held: p.log.Held()})
 	}
 	return all
 }

@@ -1,6 +1,6 @@
-//go:build hold
+//go:build failpoint
 
-package hold
+package failpoint
 
 import (
 	"os"
@@ -25,7 +25,7 @@ func At(step, id string) {
 
 // Here tells whether the id is held at the step.
 func Here(step, id string) bool {
-	dir := os.Getenv("KARST_TEST_HOLD")
+	dir := os.Getenv("KARST_TEST_FAILPOINTS")
 	if dir == "" {
 		return false
 	}

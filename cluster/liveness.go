@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// signs is what this broker has seen of the others' processes. Every broker keeps it, so that a new controller does not
+// liveness is what this broker has seen of the others' processes. Every broker keeps it, so that a new controller does not
 // begin without it.
-type signs struct {
+type liveness struct {
 	wake chan struct{} // one slot: there is evidence of an end
 	mu   struct {
 		sync.Mutex
@@ -30,61 +30,61 @@ type progress struct {
 	at    time.Time
 }
 
-func newSigns(now time.Time) *signs {
-	s := &signs{wake: make(chan struct{}, 1)}
+func newLiveness(now time.Time) *liveness {
+	s := &liveness{wake: make(chan struct{}, 1)}
 	s.mu.live = controller.NewLiveness(now)
 	s.mu.applied = map[metadata.BrokerID]progress{}
 	s.mu.differ = map[metadata.BrokerID]bool{}
 	return s
 }
 
-func (s *signs) begin(now time.Time) {
+func (s *liveness) begin(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Begin(now)
 	clear(s.mu.differ)
 }
 
-func (s *signs) heard(m metadata.Member, now time.Time) {
+func (s *liveness) heard(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Heard(m, now)
 }
 
-func (s *signs) answered(m metadata.Member, now time.Time) {
+func (s *liveness) answered(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Answered(m, now)
 }
 
 // reached notes how far a broker is. Only registered ones are asked about, so that the map is bounded by who may connect.
-func (s *signs) reached(p progress) {
+func (s *liveness) reached(p progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.applied[p.from.Broker] = p
 }
 
 // level is the level that this very process reported: the next start of a broker may be another release.
-func (s *signs) level(m metadata.Member) metadata.Level {
+func (s *liveness) level(m metadata.Member) metadata.Level {
 	if p := s.progress(m.Broker); p.from == m {
 		return p.level
 	}
 	return metadata.UnknownLevel
 }
 
-func (s *signs) progress(id metadata.BrokerID) progress {
+func (s *liveness) progress(id metadata.BrokerID) progress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.applied[id]
 }
 
-func (s *signs) gossip(m metadata.Member, alive bool, now time.Time) {
+func (s *liveness) gossip(m metadata.Member, alive bool, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Gossip(m, alive, now)
 }
 
-func (s *signs) gone(m metadata.Member, now time.Time) {
+func (s *liveness) gone(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	s.mu.live.Gone(m, now)
 	s.mu.Unlock()
@@ -94,20 +94,20 @@ func (s *signs) gone(m metadata.Member, now time.Time) {
 	}
 }
 
-func (s *signs) tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []controller.Verdict {
+func (s *liveness) tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []controller.Verdict {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.live.Tick(now, brokers, self)
 }
 
-func (s *signs) quiet(m metadata.Member, now time.Time) time.Duration {
+func (s *liveness) silence(m metadata.Member, now time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.live.Quiet(m, now)
+	return s.mu.live.Silence(m, now)
 }
 
 // compared notes whether a broker's image agrees, and counts those that do not.
-func (s *signs) compared(id metadata.BrokerID, same bool) (differ int) {
+func (s *liveness) compared(id metadata.BrokerID, same bool) (differ int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if same {
@@ -119,7 +119,7 @@ func (s *signs) compared(id metadata.BrokerID, same bool) (differ int) {
 }
 
 // noteFenced records since when each of the registered brokers is fenced.
-func (s *signs) noteFenced(brokers []*metadata.Broker, now time.Time) {
+func (s *liveness) noteFenced(brokers []*metadata.Broker, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fenced := map[metadata.BrokerID]time.Time{}
@@ -134,7 +134,7 @@ func (s *signs) noteFenced(brokers []*metadata.Broker, now time.Time) {
 // FencedFor is how long this process has known a broker to be fenced; 0 if it is not.
 func (c *Cluster) FencedFor(id metadata.BrokerID) time.Duration {
 	now := c.o.Mono()
-	c.signs.mu.Lock()
-	defer c.signs.mu.Unlock()
-	return now.Sub(cmp.Or(c.signs.mu.fenced[id], now))
+	c.liveness.mu.Lock()
+	defer c.liveness.mu.Unlock()
+	return now.Sub(cmp.Or(c.liveness.mu.fenced[id], now))
 }

@@ -27,8 +27,8 @@ func TestNothingIsGivenOfALaterLeadership(t *testing.T) {
 	for range 3 {
 		b.append(t, 1)
 	}
-	feed := &Feed{follower: Follower{Broker: 3, Epoch: BrokerEpoch(follower.Incarnation)}}
-	c := &cursor{feed: feed, p: b.Partition, from: 1, maxBytes: 1 << 20}
+	feed := &FollowerSession{follower: Follower{Broker: 3, Epoch: BrokerEpoch(follower.Incarnation)}}
+	c := &cursor{session: feed, p: b.Partition, from: 1, maxBytes: 1 << 20}
 
 	other := batchesOf(t, 3, 7)
 	moved := false
@@ -45,7 +45,7 @@ func TestNothingIsGivenOfALaterLeadership(t *testing.T) {
 		}
 		return nil
 	})
-	res, ok := b.give(c, 1<<20)
+	res, ok := b.readForFollower(c, 1<<20)
 	if !moved || !ok {
 		t.Fatalf("moved %v, answered %v", moved, ok)
 	}

@@ -1,7 +1,7 @@
-// Package beat gives the moments at which a process does what it does again and again, so that all of it is done together:
+// Package tick gives the moments at which a process does what it does again and again, so that all of it is done together:
 // an idle process is woken as rarely as can be, which is what it costs. The wall clock gives them, so that processes on one
 // machine share them.
-package beat
+package tick
 
 import "time"
 

@@ -29,13 +29,13 @@ const (
 	maxVoterSteps = 8
 )
 
-// tidy does what nobody waits for: preferred leaders, replicas of internal topics, voters, partitions to recover.
-func (t *tenure) tidy(ctx context.Context) {
+// maintain does what nobody waits for: preferred leaders, replicas of internal topics, voters, partitions to recover.
+func (t *controllerTerm) maintain(ctx context.Context) {
 	now := t.o.Mono()
 	t.keepTimes(now)
 	t.recover(ctx)
 	t.moveToWriters(ctx)
-	t.raise(ctx)
+	t.raiseReplication(ctx)
 	t.expel(ctx)
 	t.voters(ctx, now)
 	t.slowest(now)
@@ -67,7 +67,7 @@ func rebalancing(l config.Layers) (pause time.Duration, on bool) {
 }
 
 // keepTimes notes since when brokers are there, or fenced.
-func (t *tenure) keepTimes(now time.Time) {
+func (t *controllerTerm) keepTimes(now time.Time) {
 	seen := map[metadata.BrokerID]bool{}
 	for _, b := range t.Image().Brokers() {
 		seen[b.ID] = true
@@ -92,8 +92,8 @@ func (t *tenure) keepTimes(now time.Time) {
 	}
 }
 
-// raise gives internal topics more replicas when brokers have joined.
-func (t *tenure) raise(ctx context.Context) {
+// raiseReplication gives internal topics more replicas when brokers have joined.
+func (t *controllerTerm) raiseReplication(ctx context.Context) {
 	im := t.Image()
 	if im.Index() == t.raisedAt {
 		return
@@ -112,7 +112,7 @@ func (t *tenure) raise(ctx context.Context) {
 }
 
 // expel takes servers out of the quorum whose brokers are to be removed.
-func (t *tenure) expel(ctx context.Context) {
+func (t *controllerTerm) expel(ctx context.Context) {
 	ids := t.expelled.take()
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -134,7 +134,7 @@ func (t *tenure) expel(ctx context.Context) {
 
 // voters brings the quorum nearer to what it should be, step after step: what lies between two of them, such as an even
 // number of voters, is worse than either end.
-func (t *tenure) voters(ctx context.Context, now time.Time) {
+func (t *controllerTerm) voters(ctx context.Context, now time.Time) {
 	for range maxVoterSteps {
 		if !t.voterStep(ctx, now) {
 			return
@@ -142,11 +142,11 @@ func (t *tenure) voters(ctx context.Context, now time.Time) {
 	}
 }
 
-func (t *tenure) voterStep(ctx context.Context, now time.Time) (done bool) {
+func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done bool) {
 	servers, index := t.o.Quorum.Servers()
 	list := make([]controller.Server, len(servers))
 	for i, s := range servers {
-		p := t.signs.progress(s.Broker)
+		p := t.liveness.progress(s.Broker)
 		list[i] = controller.Server{
 			ID: s.ID, Broker: s.Broker, Voter: s.Suffrage == quorum.Voter,
 			CaughtUp: now.Sub(p.at) < time.Second && p.index+caughtUp >= t.Image().Index(),
@@ -180,8 +180,8 @@ func (t *tenure) voterStep(ctx context.Context, now time.Time) (done bool) {
 
 // slowest tells of the broker that is farthest behind in the metadata log: one that falls out of what the log keeps needs a
 // snapshot of everything.
-func (t *tenure) slowest(now time.Time) {
-	id, behind := farthestBehind(t.Image(), t.o.BrokerID, t.signs.progress)
+func (t *controllerTerm) slowest(now time.Time) {
+	id, behind := farthestBehind(t.Image(), t.o.BrokerID, t.liveness.progress)
 	t.metrics.behind.Set(float64(behind))
 	switch late := behind > quorum.KeptEntries/2; {
 	case late && now.Sub(t.warned) >= warnInterval:

@@ -71,7 +71,7 @@ func TestNewsIsNotHeld(t *testing.T) {
 		if err := leader.TransferLeadership(context.Background()); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(begin); took > maxQuiet/10 {
+		if took := time.Since(begin); took > maxCoalesceDelay/10 {
 			t.Errorf("the transfer of leadership took %s", took)
 		}
 	})
@@ -80,25 +80,25 @@ func TestNewsIsNotHeld(t *testing.T) {
 // TestFollowerThatBeganAnewIsTold: it has forgotten which commits it was told of, and must not wait for them.
 func TestFollowerThatBeganAnewIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newQuiet(nil)
+		q := newCoalescer(nil)
 		q.last, q.committed = func() uint64 { return 7 }, func() uint64 { return 7 }
 		nothing := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 7, LeaderCommitIndex: 7}
 		beat := &raft.AppendEntriesRequest{Term: 2}
-		if took := timed(func() { q.hold("b", nothing) }); took != 0 {
+		if took := timed(func() { q.delayEmpty("b", nothing) }); took != 0 {
 			t.Errorf("what was not told yet was held for %s", took)
 		}
 		q.answered("b", nothing, &raft.AppendEntriesResponse{Success: true}, nil)
-		if took := timed(func() { q.hold("b", nothing) }); took != maxQuiet {
+		if took := timed(func() { q.delayEmpty("b", nothing) }); took != maxCoalesceDelay {
 			t.Errorf("no news was held for %s", took)
 		}
 		go func() {
-			time.Sleep(maxQuiet / 10)
+			time.Sleep(maxCoalesceDelay / 10)
 			q.answered("b", beat, &raft.AppendEntriesResponse{}, errors.New("the connection broke"))
 		}()
-		if took := timed(func() { q.hold("b", nothing) }); took != maxQuiet/10 {
-			t.Errorf("held for %s, broken after %s", took, maxQuiet/10)
+		if took := timed(func() { q.delayEmpty("b", nothing) }); took != maxCoalesceDelay/10 {
+			t.Errorf("held for %s, broken after %s", took, maxCoalesceDelay/10)
 		}
-		if took := timed(func() { q.hold("b", nothing) }); took != 0 {
+		if took := timed(func() { q.delayEmpty("b", nothing) }); took != 0 {
 			t.Errorf("held for %s from one who may not know it", took)
 		}
 	})
@@ -107,11 +107,11 @@ func TestFollowerThatBeganAnewIsTold(t *testing.T) {
 // TestHeartbeatsLeaveTogether: those to all followers, and none later than without that.
 func TestHeartbeatsLeaveTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newQuiet(nil)
+		q := newCoalescer(nil)
 		beat := &raft.AppendEntriesRequest{Term: 2}
 		send := func(to raft.ServerID, after time.Duration) time.Time {
 			time.Sleep(after)
-			q.hold(to, beat)
+			q.delayEmpty(to, beat)
 			return time.Now()
 		}
 		time.Sleep(3 * time.Millisecond)
@@ -125,7 +125,7 @@ func TestHeartbeatsLeaveTogether(t *testing.T) {
 			together := make(chan time.Time)
 			go func() { together <- send("c", 60*time.Millisecond) }()
 			b, c := send("b", after*time.Millisecond), <-together
-			if !b.Equal(c) || b.Sub(at) > beatInterval {
+			if !b.Equal(c) || b.Sub(at) > heartbeatInterval {
 				t.Errorf("after %s and %s", b.Sub(at), c.Sub(at))
 			}
 			at = b
@@ -134,7 +134,7 @@ func TestHeartbeatsLeaveTogether(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 		q.answered("b", beat, &raft.AppendEntriesResponse{}, nil)
-		if took := timed(func() { send("b", beatInterval) }); took != beatInterval {
+		if took := timed(func() { send("b", heartbeatInterval) }); took != heartbeatInterval {
 			t.Errorf("a late one was held until %s", took)
 		}
 	})

@@ -1,11 +1,11 @@
-//go:build !hold
+//go:build !failpoint
 
-// Package hold stops the protocol of transactions between two steps, so that a test may kill processes exactly there. In
+// Package failpoint stops the protocol of transactions between two steps, so that a test may kill processes exactly there. In
 // an ordinary build nothing is ever held, and the compiler removes the calls.
 //
-// A build with tag "hold" looks into the directory that KARST_TEST_HOLD names: a file STEP.ID holds the transactional id at
+// A build with tag "failpoint" looks into the directory that KARST_TEST_FAILPOINTS names: a file STEP.ID holds the transactional id at
 // the step until it is removed. Each time that the step is come to, one byte is appended to STEP.ID.held.
-package hold
+package failpoint
 
 // The steps. Before a marker there is one for each partition: before-marker.TOPIC-PARTITION.
 const (
