@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
 )
 
 // Config is how a broker is set up. The zero Config keeps its data in ./karst-data and listens on 127.0.0.1:9092.
@@ -69,7 +70,7 @@ func New(c Config) (*Broker, error) {
 	for name, value := range c.Settings {
 		sets = append(sets, name+"="+value)
 	}
-	loaded, err := node.Load(node.LoadOptions{Flags: flags, Sets: sets, Embedded: true})
+	loaded, err := settings.Load(settings.Options{Flags: flags, Sets: sets, Embedded: true})
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage"
 )
@@ -66,16 +67,13 @@ type follower struct {
 const (
 	// lesserWait is how long a new high watermark or log start waits for records to travel with.
 	lesserWait = 3 * time.Millisecond
-	// beat: waits of some length end at a multiple of this by the wall clock, and not later than they should. Fetches that
-	// find nothing are then answered together, and when the process wakes for other reasons as well.
-	beat = 100 * time.Millisecond
 )
 
-// until is when a fetch that has waited is answered.
+// until is when a fetch that finds nothing is answered: on a tick, so that an idle process wakes once for all followers.
 func until(received time.Time, wait time.Duration) time.Time {
 	end := received.Add(wait)
-	if wait >= 2*beat {
-		end = end.Add(-time.Duration(end.UnixNano()) % beat)
+	if wait >= 2*tick.Base {
+		end = end.Add(-tick.Since(end, tick.Base))
 	}
 	return end
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/txn"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
@@ -95,6 +96,7 @@ const (
 	codeGroupSubscribed      int16 = 86
 	codeInvalidRecord        int16 = 87
 	codeUnstableOffset       int16 = 88
+	codeThrottled            int16 = 89
 	codeProducerFenced       int16 = 90
 	codeResourceNotFound     int16 = 91
 	codeInvalidUpdateVersion int16 = 95
@@ -263,6 +265,7 @@ var errorTable = []errorRow{
 	typed[*quorum.BusyError]("quorum.BusyError", codeRequestTimedOut, codeRequestTimedOut),
 	typed[*cluster.NotEmptyError]("cluster.NotEmptyError", codeInvalidRequest, codeInvalidRequest),
 	typed[*cluster.ExpelError]("cluster.ExpelError", codeRequestTimedOut, codeRequestTimedOut),
+	value("private.ErrBusy", private.ErrBusy, codeThrottled, codeThrottled),
 	// These stop a start or the process, and meet no client.
 	typed[*cluster.ReplacedError]("cluster.ReplacedError", codeUnknown, codeUnknown),
 	typed[*cluster.DivergedError]("cluster.DivergedError", codeUnknown, codeUnknown),

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -177,7 +178,7 @@ func (c *Cluster) Register(ctx context.Context, b metadata.Broker) error {
 				continue
 			}
 		}
-		if !sleep(ctx, tickInterval) {
+		if !tick.Sleep(ctx.Done(), tickInterval) {
 			return err
 		}
 	}

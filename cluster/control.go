@@ -280,7 +280,7 @@ func (t *controllerTerm) endPing(id metadata.BrokerID) {
 func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 	a, err := t.sendHeartbeat(ctx, m.Broker)
 	if err != nil {
-		sleep(ctx, tickInterval)
+		tick.Sleep(ctx.Done(), tickInterval)
 		return
 	}
 	if who, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok && who == m {

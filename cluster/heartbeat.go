@@ -196,7 +196,7 @@ func (c *Cluster) stayRegistered(ctx context.Context) error {
 			return nil
 		}
 		c.o.Logger.Debug("not registered", "err", err)
-		if !sleep(ctx, pause) {
+		if !tick.Sleep(ctx.Done(), pause) {
 			return nil
 		}
 	}

@@ -96,7 +96,7 @@ func (c *Cluster) runLease(ctx context.Context) {
 				c.lease.held.Store(lost)
 				break
 			}
-			sleep(ctx, retryPause)
+			tick.Sleep(ctx.Done(), retryPause)
 		}
 		if c.lease.held.Load() != c.lease.lost.Load() { // it stood still once more meanwhile
 			select {

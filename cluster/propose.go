@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -29,7 +30,7 @@ func (c *Cluster) propose(ctx context.Context, cs []metadata.Command) []error {
 				again = append(again, i)
 			}
 		}
-		if len(again) == 0 || !sleep(ctx, retryPause) {
+		if len(again) == 0 || !tick.Sleep(ctx.Done(), retryPause) {
 			return errs
 		}
 		part := make([]metadata.Command, len(again))
@@ -46,17 +47,6 @@ func (c *Cluster) propose(ctx context.Context, cs []metadata.Command) []error {
 			}
 			errs[i] = err
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

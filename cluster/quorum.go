@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
 )
 
@@ -117,7 +118,7 @@ func (c *Cluster) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 				return &ExpelError{a.GetFailure()}
 			}
 		}
-		if !sleep(ctx, tickInterval) {
+		if !tick.Sleep(ctx.Done(), tickInterval) {
 			return &ExpelError{"the quorum has not agreed in time"}
 		}
 	}

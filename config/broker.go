@@ -11,7 +11,7 @@ type Broker struct {
 
 	Listeners []Listener // listeners: at least one
 	// Advertised is what clients are told, one for each of Listeners in the same order (advertised.listeners). Where Host
-	// is empty nothing was said and the listener is on every interface: node.Load fills it in. Port 0: the one bound.
+	// is empty nothing was said and the listener is on every interface: settings.Load fills it in. Port 0: the one bound.
 	Advertised []Listener
 	HTTPAddr   string // karst.http.addr, host:port; empty: not opened
 	Console    bool   // karst.console

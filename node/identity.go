@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net"
-	"net/netip"
 	"slices"
 	"sort"
 	"strings"
@@ -15,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cluster/forming"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/storage"
 )
 
@@ -74,9 +73,6 @@ func (n *Node) form(ctx context.Context) error {
 	return nil
 }
 
-const ImportAdvice = "import on one that has a replica of every partition, with karst.import=true and karst.bootstrap=true, " +
-	"and start the others with empty directories and karst.join=THAT-HOST:7946"
-
 // refuseJointImport stops a broker that has logs from founding a cluster with others. The fastest founder would decide
 // which partitions exist, and the others would set theirs aside.
 func (n *Node) refuseJointImport(r forming.Record) error {
@@ -89,7 +85,7 @@ func (n *Node) refuseJointImport(r forming.Record) error {
 		return err
 	}
 	return fmt.Errorf("several brokers cannot form a new cluster over existing logs, and %s holds %d topics: restore the metadata in %s, "+
-		"or remove the new cluster.json and raft there and %s", strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, ImportAdvice)
+		"or remove the new cluster.json and raft there and %s", strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, settings.ImportAdvice)
 }
 
 func foreignError(dirs []string, found storage.Import) error {
@@ -154,21 +150,4 @@ func (n *Node) importTopics(found storage.Import) ([]metadata.Command, error) {
 		n.log.Info("topic imported", "topic", t.Name, "partitions", len(t.Partitions))
 	}
 	return commands, nil
-}
-
-// perIP resolves max.connections.per.ip.overrides; a name that does not resolve limits nobody.
-func perIP(overrides map[string]int32) map[netip.Addr]int {
-	out := make(map[netip.Addr]int, len(overrides))
-	for host, limit := range overrides {
-		addrs, err := net.LookupIP(host)
-		if err != nil {
-			continue
-		}
-		for _, a := range addrs {
-			if ip, ok := netip.AddrFromSlice(a); ok {
-				out[ip.Unmap()] = int(limit)
-			}
-		}
-	}
-	return out
 }

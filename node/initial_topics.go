@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -28,7 +29,7 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 	n.enter("creating the topics of karst.create.topics")
 	limited, cancel := context.WithTimeout(ctx, initialTopicsTimeout)
 	defer cancel()
-	for len(n.quorum.Image().Brokers()) < int(n.o.Config.Cluster.BootstrapExpect) && pause(limited, 20*time.Millisecond) {
+	for len(n.quorum.Image().Brokers()) < int(n.o.Config.Cluster.BootstrapExpect) && tick.Sleep(limited.Done(), 20*time.Millisecond) {
 	}
 	pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool {
 		err := n.ensureTopic(ctx, t)
@@ -38,7 +39,7 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 		return err == nil
 	})
 	parts.start("initial topics", func(ctx context.Context) error {
-		for wait := initialTopicsRetry; len(pending) > 0 && pause(ctx, wait); wait = min(2*wait, 10*initialTopicsRetry) {
+		for wait := initialTopicsRetry; len(pending) > 0 && tick.Sleep(ctx.Done(), wait); wait = min(2*wait, 10*initialTopicsRetry) {
 			pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool { return n.ensureTopic(ctx, t) == nil })
 		}
 		return nil

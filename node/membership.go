@@ -10,15 +10,15 @@ import (
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/controller"
-	"github.com/karstlog/karst/cluster/gossip"
 	"github.com/karstlog/karst/cluster/link"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage"
 )
 
@@ -42,7 +42,7 @@ func (n *Node) openMembership() error {
 		Applied: func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
 	}
 	if n.member != nil {
-		o.Peers = n.member.link
+		o.Peers = n.member.Link()
 	}
 	var err error
 	n.cluster, err = cluster.New(o)
@@ -110,14 +110,14 @@ func (n *Node) replicaOptions() replica.Options {
 		return o
 	}
 	o.Dial = func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
-		return n.member.link.Dial(ctx, to, link.Kafka)
+		return n.member.Link().Dial(ctx, to, link.Kafka)
 	}
 	o.ChangeISR = func(ctx context.Context, changes []controller.ISRChange) []error {
 		return n.cluster.ChangeISR(ctx, changes)
 	}
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
 	o.LeaveISR = n.cluster.LeaveISR
-	o.SumOf = n.sumElsewhere
+	o.SumOf = n.peers.Checksum
 	o.Writable = func() error {
 		if n.cluster.Writable() {
 			return nil
@@ -129,27 +129,21 @@ func (n *Node) replicaOptions() replica.Options {
 
 // serveBrokers serves the other brokers of the cluster, and lets new ones in.
 func (n *Node) serveBrokers(parts *stages) error {
-	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), wire.Mark.Route(n.serveMarks))
-	sums := newErrands()
-	parts.start("requests of brokers", sums.run, nil)
-	busy := private.ChecksumAnswer{Failure: private.Failure{Code: codeBusy, Reason: "many requests wait already"}}
-	apis = append(apis, private.Measure.Route(n.serveMeasure), later(sums, private.Checksum, busy, n.serveChecksum))
+	peers := peerapi.NewServer(n.set, n.groups, n.txns)
+	parts.start("requests of brokers", peers.Run, nil)
+	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum))
+	apis = append(apis, peers.APIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)
 	s, err := protocol.NewServer(protocol.ServerOptions{
 		APIs: apis, NodeID: int32(n.id), ClusterID: n.ClusterID, Internal: true, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
-		Listeners:     []protocol.ListenerOptions{{Name: "CLUSTER", Listener: n.member.link.Listener(link.Kafka), Unlimited: true}},
+		Listeners:     []protocol.ListenerOptions{{Name: "CLUSTER", Listener: n.member.Link().Listener(link.Kafka), Unlimited: true}},
 		MaxFrameBytes: int(n.o.Config.Network.MaxRequestBytes), MemoryBudget: n.o.Config.Network.QueuedMaxRequestBytes,
 	})
 	if err != nil {
 		return err
 	}
 	parts.start("brokers", s.Run, nil)
-	n.member.cluster.Store(n.cluster)
-	for _, g := range n.member.gossip.Members() {
-		n.observeGossip(g, gossip.Alive)
-	}
-	parts.start("new brokers", n.admit, nil)
-	return n.member.introduce(n.clusterID, n.id, n.incarnation)
+	return n.member.Serve(n.cluster)
 }
 
 // leave hands over what this broker leads while it still serves clients. Without a leader of the metadata log, when the
@@ -167,10 +161,7 @@ func (n *Node) leave() {
 			if _, known := n.quorum.Leader(); known {
 				lost = 0
 			}
-			select {
-			case <-time.After(leaderlessPause):
-			case <-ctx.Done():
-			}
+			tick.Sleep(ctx.Done(), leaderlessPause)
 		}
 		cancel()
 	})
@@ -182,6 +173,6 @@ func (n *Node) leave() {
 // deregister tells the others when the partitions are closed, so that nobody waits for this broker.
 func (n *Node) deregister() error {
 	n.cluster.Deregister(context.Background())
-	n.member.gossip.Leave()
+	n.member.Gossip().Leave()
 	return nil
 }

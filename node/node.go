@@ -1,3 +1,4 @@
+// Package node builds a broker from its parts, runs them and stops them in reverse order.
 package node
 
 import (
@@ -7,12 +8,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -23,10 +21,12 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/console"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/kctlapi"
+	"github.com/karstlog/karst/node/member"
+	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
@@ -62,7 +62,8 @@ type Node struct {
 	clusterID uuid.UUID
 	// incarnation is this start of the process.
 	incarnation uuid.UUID
-	member      *member // nil: this broker is alone
+	member      *member.Member // nil: this broker is alone
+	peers       peerapi.Client
 	quorum      *quorum.Quorum
 	dirs        *storage.Dirs
 	set         *replica.Set
@@ -113,7 +114,7 @@ func (n *Node) ClusterAddr() string {
 	if n.member == nil {
 		return ""
 	}
-	return n.member.addr
+	return n.member.Addr()
 }
 
 // GossipAddr is what others give as --join; empty when this broker is alone.
@@ -121,7 +122,7 @@ func (n *Node) GossipAddr() string {
 	if n.member == nil {
 		return ""
 	}
-	return n.member.gossip.Addr()
+	return n.member.Gossip().Addr()
 }
 
 // ID is this broker's node id, ClusterID the id of its cluster.
@@ -138,11 +139,6 @@ func (n *Node) Started() time.Duration { return time.Since(n.started) }
 
 // Gatherer has the node's metrics.
 func (n *Node) Gatherer() prometheus.Gatherer { return n.registry }
-
-// Handler is the console: health, readiness, metrics.
-func (n *Node) Handler() http.Handler {
-	return console.Handler(console.Options{Gatherer: n.registry, NotReady: n.notReady, Profiles: n.loopbackHTTP()})
-}
 
 func (n *Node) enter(phase string) { n.phase.Store(&phase) }
 
@@ -202,8 +198,8 @@ func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 	if !n.o.Memory {
 		o.Dir = filepath.Join(n.o.Config.Data, "raft")
 	}
-	if m := n.member; m != nil {
-		o.Network, o.Bootstrap, o.DirID = m.network(), firstServers(m.found), m.found.Directory
+	if n.member != nil {
+		n.member.ConfigureQuorum(&o)
 	}
 	q, err := quorum.Open(o)
 	if err != nil {
@@ -226,7 +222,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	var err error
 	n.groups = coordinator.New(coordinator.Options{
 		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
-		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.measureElsewhere,
+		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.peers.Measure,
 	})
 	n.txns = n.newTxns()
 	n.handlers = broker.New(broker.Options{
@@ -234,9 +230,12 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall, Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics,
 	})
-	kctl := newErrands()
+	kctl := kctlapi.New(kctlapi.Options{
+		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall,
+		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
+	})
 	o := protocol.ServerOptions{
-		APIs: append(n.handlers.APIs(), n.privateAPIs(kctl)...), NodeID: int32(n.id), ClusterID: n.ClusterID,
+		APIs: append(n.handlers.APIs(), kctl.APIs()...), NodeID: int32(n.id), ClusterID: n.ClusterID,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), MemoryBudget: c.Network.QueuedMaxRequestBytes, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
@@ -248,66 +247,14 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		return err
 	}
 	parts.start("cluster", n.cluster.Run, nil)
-	parts.start("requests of kctl", kctl.run, nil)
+	parts.start("requests of kctl", kctl.Run, nil)
 	if n.member != nil {
 		return n.serveBrokers(parts)
 	}
 	return nil
 }
 
-// endpoints are what clients are told, by listener; a port that was to be chosen is the chosen one.
-func (n *Node) endpoints() []metadata.Endpoint {
-	var out []metadata.Endpoint
-	for _, a := range n.o.Config.Advertised {
-		bound, open := n.server.Addr(a.Name).(*net.TCPAddr)
-		if !open {
-			continue
-		}
-		port := a.Port
-		if port == 0 {
-			port = int32(bound.Port)
-		}
-		out = append(out, metadata.Endpoint{Name: a.Name, Host: a.Host, Port: port, Security: a.Protocol})
-	}
-	return out
-}
-
 func (n *Node) serve(_ context.Context, parts *stages) error {
 	parts.start("clients", n.server.Run, nil)
 	return nil
-}
-
-func (n *Node) openConsole(ctx context.Context, parts *stages) error {
-	if n.o.Config.HTTPAddr == "" || n.http != nil {
-		return nil
-	}
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", n.o.Config.HTTPAddr)
-	if errors.Is(err, syscall.EADDRINUSE) && slices.Contains(n.o.Config.OptionalAddrs, n.o.Config.HTTPAddr) {
-		n.log.Warn("the default address for health checks and metrics is in use: starting without them; set karst.http.addr", "addr", n.o.Config.HTTPAddr)
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("console: %w", err)
-	}
-	n.http = l
-	server := &http.Server{Handler: n.Handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug)}
-	parts.start("console", func(ctx context.Context) error {
-		stop := context.AfterFunc(ctx, func() { _ = server.Close() })
-		defer stop()
-		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			return err
-		}
-		return nil
-	}, nil)
-	return nil
-}
-
-// loopbackHTTP: profiles show memory contents, so they are for people on this machine.
-func (n *Node) loopbackHTTP() bool {
-	host, _, err := net.SplitHostPort(n.o.Config.HTTPAddr)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
 }

@@ -76,7 +76,7 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 	b := metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.o.Config.Rack, Endpoints: n.endpoints()}
 	if n.member != nil {
 		n.enter("registering")
-		b.ClusterAddr, b.RaftServer = n.member.addr, n.quorum.ServerID()
+		b.ClusterAddr, b.RaftServer = n.member.Addr(), n.quorum.ServerID()
 		parts.onStop("cluster", n.deregister)
 	}
 	if err := n.cluster.Register(ctx, b); err != nil {
@@ -93,22 +93,4 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 	parts.start("transactions", n.txns.Run, nil)
 	// The image is that of the last commit: what it does not know was deleted.
 	return n.set.SetStraysAside()
-}
-
-// notReady lists the reasons for /readyz.
-func (n *Node) notReady() []string {
-	if p := n.phase.Load(); p != nil {
-		return []string{*p}
-	}
-	var reasons []string
-	for _, p := range n.dirs.Problems() {
-		reasons = append(reasons, fmt.Sprintf("log directory %s is %s", p.Path, p.Kind))
-	}
-	if offline, cause := n.set.Offline(); offline > 0 && len(reasons) == 0 {
-		reasons = append(reasons, fmt.Sprintf("offline replicas: %d (%v)", offline, cause))
-	}
-	if err := n.quorum.WriteProblem(); err != nil {
-		reasons = append(reasons, err.Error())
-	}
-	return reasons
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -21,7 +23,7 @@ const (
 
 // reportProgress logs what a slow start is waiting for, until the node is ready.
 func (n *Node) reportProgress(ctx context.Context) error {
-	for wait := firstProgressReport; pause(ctx, wait); wait = progressInterval {
+	for wait := firstProgressReport; tick.Sleep(ctx.Done(), wait); wait = progressInterval {
 		phase := n.phase.Load()
 		select {
 		case <-n.Ready():

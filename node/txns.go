@@ -11,7 +11,7 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 	c := n.o.Config.Transactions
 	var peers txncoordinator.Peers
 	if n.member != nil {
-		peers = txnPeers{link: n.member.link}
+		peers = n.peers
 	}
 	return txncoordinator.New(txncoordinator.Options{
 		BrokerID: n.id, Quorum: n.quorum, Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,

@@ -240,7 +240,7 @@ const minInsync = "min.insync.replicas"
 // than it has replicas.
 func (v View) minISR(topic string, replicas int) int32 {
 	if m := v.minimum; m != nil && m.topic == topic {
-		return int32(max(1, min(m.value, replicas)))
+		return int32(metadata.MinISR(m.value, replicas))
 	}
 	n, err := strconv.Atoi(v.topicValue(topic, minInsync))
 	if err != nil {
@@ -249,5 +249,5 @@ func (v View) minISR(topic string, replicas int) int32 {
 	if v.minimum != nil {
 		*v.minimum = minimumOf{topic, n}
 	}
-	return int32(max(1, min(n, replicas)))
+	return int32(metadata.MinISR(n, replicas))
 }

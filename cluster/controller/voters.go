@@ -50,7 +50,7 @@ type VoterStep struct {
 // registers, unless the registered one is there too.
 func (v View) NextVoterStep(servers []Server, self string, dead func(metadata.BrokerID) bool) (VoterStep, bool) {
 	q := v.sort(servers, dead)
-	want := wantedVoters(q.members)
+	want := metadata.Voters(q.members)
 	switch {
 	case len(q.replaced) > 0 && q.live > 0:
 		return VoterStep{Expel, q.replaced[0].ID}, true
@@ -66,16 +66,6 @@ func (v View) NextVoterStep(servers []Server, self string, dead func(metadata.Br
 		}
 	}
 	return VoterStep{}, false
-}
-
-func wantedVoters(brokers int) int {
-	switch {
-	case brokers >= 5:
-		return 5
-	case brokers >= 3:
-		return 3
-	}
-	return 1
 }
 
 // serverCensus is the servers by what is to be thought of them.

@@ -135,7 +135,7 @@ func TestVotersComeToRest(t *testing.T) {
 				voters++
 			}
 		}
-		if len(dead) == 0 && voters != wantedVoters(n) {
+		if len(dead) == 0 && voters != metadata.Voters(n) {
 			t.Fatalf("%d voters of %d brokers: %v", voters, n, list)
 		}
 	})

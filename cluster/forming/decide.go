@@ -155,14 +155,3 @@ func allot(sorted []Candidate) []Candidate {
 	slices.SortFunc(out, func(a, b Candidate) int { return cmp.Compare(a.Node, b.Node) })
 	return out
 }
-
-// Voters is how many of n brokers vote: an even number is no better than one less, and more than five only cost time.
-func Voters(n int) int {
-	switch {
-	case n >= 5:
-		return 5
-	case n >= 3:
-		return 3
-	}
-	return 1
-}

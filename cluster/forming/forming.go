@@ -100,7 +100,7 @@ type Outcome struct {
 	Node      metadata.BrokerID
 	Directory uuid.UUID
 	// Bootstrap is the first configuration of the metadata log, which this broker is to write unless the log has entries;
-	// nil: another one does. The first Voters(len(Bootstrap)) are the voters.
+	// nil: another one does. The first metadata.Voters(len(Bootstrap)) are the voters.
 	Bootstrap []Candidate
 	// Admit: the leader has to be asked to send the log here, see Forming.Admit.
 	Admit bool

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -171,7 +172,7 @@ func (l *Link) keep(c *control, dropped <-chan struct{}) {
 			case <-dropped:
 				return
 			}
-			if !l.sleep(minRedial, dropped) {
+			if !tick.SleepOr(l.stop, dropped, minRedial) {
 				return
 			}
 			continue
@@ -182,7 +183,7 @@ func (l *Link) keep(c *control, dropped <-chan struct{}) {
 			return
 		}
 		if p, _ := c.current(); p == nil {
-			if !l.sleep(pause, dropped) {
+			if !tick.SleepOr(l.stop, dropped, pause) {
 				return
 			}
 			pause = min(2*pause, maxRedial)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -68,7 +69,7 @@ func (l *Link) broke(id metadata.BrokerID, incarnation uuid.UUID) {
 // and nobody reads another connection to it yet: so the one that was made here is looked at for a while.
 func (l *Link) probe(id metadata.BrokerID) {
 	for _, pause := range probePauses {
-		if !l.sleep(pause, nil) {
+		if !tick.Sleep(l.stop, pause) {
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), helloTimeout)

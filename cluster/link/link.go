@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -172,19 +173,6 @@ func (l *Link) disown(c net.Conn) {
 	delete(l.mu.conns, c)
 }
 
-// sleep returns false when the link ends or done is closed first.
-func (l *Link) sleep(d time.Duration, done <-chan struct{}) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-l.stop:
-	case <-done:
-	}
-	return false
-}
-
 // accept takes connections until the listener is closed.
 func (l *Link) accept() error {
 	var pause time.Duration
@@ -201,7 +189,7 @@ func (l *Link) accept() error {
 		default:
 			pause = min(max(2*pause, minAcceptPause), maxAcceptPause)
 			l.o.Logger.Warn("cluster port cannot accept", "err", err)
-			l.sleep(pause, nil)
+			tick.Sleep(l.stop, pause)
 		}
 	}
 }

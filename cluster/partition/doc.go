@@ -44,7 +44,7 @@ type Peer struct {
 }
 
 // minISR is the size of the in-sync set that acks=all and the high watermark ask for: never more than there are replicas.
-func (v *View) minISR() int { return min(v.MinInsync, len(v.Replicas)) }
+func (v *View) minISR() int { return metadata.MinISR(v.MinInsync, len(v.Replicas)) }
 
 // hasMinISR tells whether the committed in-sync set has the size that the high watermark asks for.
 func (v *View) hasMinISR() bool { return len(v.ISR) >= v.minISR() }

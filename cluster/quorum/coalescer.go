@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // coalescer holds back requests that tell a follower nothing. Raft repeats what it said last every few milliseconds, so that a
@@ -73,17 +75,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
 	if q.last() > r.PrevLogEntry || q.committed() > r.LeaderCommitIndex { // before there was somebody to tell
 		return
 	}
-	q.sleep(maxCoalesceDelay, news)
-}
-
-func (q *coalescer) sleep(d time.Duration, news <-chan struct{}) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-news:
-	case <-t.C:
-	case <-q.closed:
-	}
+	tick.SleepOr(q.closed, news, maxCoalesceDelay)
 }
 
 // alignHeartbeat holds a heartbeat until the next of the moments at which those to all followers leave, which are those of the
@@ -95,9 +87,9 @@ func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	last := q.mu.lastHeartbeat[to]
 	q.mu.Unlock()
 	now := time.Now()
-	left := heartbeatInterval - time.Duration(now.UnixNano())%heartbeatInterval
+	left := heartbeatInterval - tick.Since(now, heartbeatInterval)
 	if now.Sub(last) <= heartbeatInterval+heartbeatInterval/20-left {
-		q.sleep(left, nil)
+		tick.Sleep(q.closed, left)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -216,7 +217,7 @@ func (q *Quorum) followEvidence(stop <-chan struct{}) {
 			}
 			term := node.CurrentTerm()
 			delay, votes := q.turn(node, id)
-			if votes && sleep(stop, delay) && node.CurrentTerm() == term && node.State() == raft.Follower {
+			if votes && tick.Sleep(stop, delay) && node.CurrentTerm() == term && node.State() == raft.Follower {
 				acted = term
 				q.o.Logger.Debug("leader of the metadata log is gone", "broker", id, "epoch", term)
 				q.campaignNow(node)
@@ -236,17 +237,6 @@ func (q *Quorum) turn(node *raft.Raft, dead metadata.BrokerID) (delay time.Durat
 	return time.Duration(i) * evidencePause, i >= 0
 }
 
-func sleep(stop <-chan struct{}, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-stop:
-		return false
-	}
-}
-
 // campaignNow makes this server a candidate at once: it gets what a leader sends to hand over its place.
 func (q *Quorum) campaignNow(node *raft.Raft) {
 	trans := q.trans.Load()
@@ -264,7 +254,7 @@ func (q *Quorum) campaignNow(node *raft.Raft) {
 // watchMembership ends this node's part when the leader has taken it out but not told that it is committed: a leader stops
 // talking to a server that it removes.
 func (q *Quorum) watchMembership(stop <-chan struct{}) {
-	for sleep(stop, removedAfter/3) {
+	for tick.Sleep(stop, removedAfter/3) {
 		node := q.node.Load()
 		if node == nil {
 			continue

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage"
 )
 
@@ -298,15 +299,6 @@ func (f *fetcher) run(ctx context.Context) {
 		}
 		f.all.interrupted.Add(1)
 		pause = min(max(2*pause, minBackoff), f.all.settings.MaxBackoff)
-		sleep(ctx, pause)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
+		tick.Sleep(ctx.Done(), pause)
 	}
 }

@@ -262,6 +262,6 @@ func (p *Partition) fail(err error) {
 // inSync returns the size of the in-sync set and how many members acks=all asks for: min.insync.replicas, but never more
 // than the partition has replicas.
 func (p *Partition) inSync(r *role) (have, want int) {
-	want = min(int(p.Settings().Topic.Replication.MinInsyncReplicas), len(r.meta.Replicas))
+	want = metadata.MinISR(int(p.Settings().Topic.Replication.MinInsyncReplicas), len(r.meta.Replicas))
 	return len(r.meta.ISR), want
 }

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
 )
 
 func serverStartAlias() alias {
@@ -34,7 +34,7 @@ func serverStart(a *aliasCall) error {
 	if len(a.operands) != 1 {
 		return usage("USAGE: kafka-server-start [-daemon] server.properties [--override property=value]*")
 	}
-	loaded, err := a.s.loadBroker(node.LoadOptions{File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), AsKafka: true})
+	loaded, err := a.s.loadBroker(settings.Options{File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), AsKafka: true})
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func serverStart(a *aliasCall) error {
 		return startDaemon(a)
 	}
 	if unregister, err := registerServer(loaded.Broker.NodeID); err != nil {
-		loaded.Warnings = append(loaded.Warnings, node.Warning{Names: []string{"TMPDIR"}, Text: "kafka-server-stop will not find this broker: " + err.Error()})
+		loaded.Warnings = append(loaded.Warnings, settings.Warning{Names: []string{"TMPDIR"}, Text: "kafka-server-stop will not find this broker: " + err.Error()})
 	} else {
 		defer unregister()
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/storage"
 )
 
@@ -54,7 +54,7 @@ func storageTool(a *aliasCall) error {
 	case !a.has("config"):
 		return usage("argument --config/-c is required")
 	}
-	loaded, err := a.s.loadBroker(node.LoadOptions{File: a.value("config"), Environ: os.Environ(), AsKafka: true})
+	loaded, err := a.s.loadBroker(settings.Options{File: a.value("config"), Environ: os.Environ(), AsKafka: true})
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
 )
 
 func optionColumns() []column[config.Option] {
@@ -120,12 +120,12 @@ func explainOption(s *session, o config.Option) {
 }
 
 func configValidateCommand(s *session) *cli.Command {
-	cols := []column[node.Entry]{
-		{key: "key", doc: "the setting", value: func(e node.Entry) any { return e.Name }},
-		{key: "source", doc: "file and line", value: func(e node.Entry) any { return e.Source }},
-		{key: "verdict", doc: "honoured; not yet (in effect in a later version); no effect (accepted); unknown; rejected", value: func(e node.Entry) any { return e.Class.String() }},
-		{key: "value", wide: true, doc: "what it says; secrets are hidden", value: func(e node.Entry) any { return e.Value }},
-		{key: "reason", doc: "why it has no effect or is wrong", value: func(e node.Entry) any {
+	cols := []column[settings.Entry]{
+		{key: "key", doc: "the setting", value: func(e settings.Entry) any { return e.Name }},
+		{key: "source", doc: "file and line", value: func(e settings.Entry) any { return e.Source }},
+		{key: "verdict", doc: "honoured; not yet (in effect in a later version); no effect (accepted); unknown; rejected", value: func(e settings.Entry) any { return e.Class.String() }},
+		{key: "value", wide: true, doc: "what it says; secrets are hidden", value: func(e settings.Entry) any { return e.Value }},
+		{key: "reason", doc: "why it has no effect or is wrong", value: func(e settings.Entry) any {
 			if e.Suggest != "" {
 				return strings.TrimPrefix(e.Reason+"; did you mean "+e.Suggest+"?", "; ")
 			}
@@ -146,11 +146,11 @@ func configValidateCommand(s *session) *cli.Command {
 	}
 }
 
-func (s *session) configValidate(c *cli.Context) ([]node.Entry, error) {
+func (s *session) configValidate(c *cli.Context) ([]settings.Entry, error) {
 	if err := needArgs(c, 1, 1, "file"); err != nil {
 		return nil, err
 	}
-	loaded, err := node.Load(node.LoadOptions{
+	loaded, err := settings.Load(settings.Options{
 		File: c.Args().First(), Strict: c.Bool("strict"),
 		ReadFile: func(name string) ([]byte, error) {
 			if name == "-" {
@@ -165,6 +165,6 @@ func (s *session) configValidate(c *cli.Context) ([]node.Entry, error) {
 	if loaded == nil {
 		return nil, err
 	}
-	s.sayWarnings(slices.DeleteFunc(loaded.Warnings, func(w node.Warning) bool { return w.InEntries }))
+	s.sayWarnings(slices.DeleteFunc(loaded.Warnings, func(w settings.Warning) bool { return w.InEntries }))
 	return loaded.Entries, err
 }

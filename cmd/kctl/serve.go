@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
 )
 
 // serveOptions are the flags that set an option each; the rest of the options go through --set.
@@ -81,8 +82,8 @@ func serve(c *cli.Context, s *session) error {
 }
 
 // loadBroker reads a broker's settings. With errors it prints the warnings too, so that one round corrects everything.
-func (s *session) loadBroker(o node.LoadOptions) (*node.Loaded, error) {
-	loaded, err := node.Load(o)
+func (s *session) loadBroker(o settings.Options) (*settings.Loaded, error) {
+	loaded, err := settings.Load(o)
 	if err == nil {
 		return loaded, nil
 	}
@@ -92,14 +93,14 @@ func (s *session) loadBroker(o node.LoadOptions) (*node.Loaded, error) {
 	return nil, &failure{status: exitUsage, text: err.Error(), advice: "`kctl config explain KEY` says what a setting accepts"}
 }
 
-func (s *session) sayWarnings(warnings []node.Warning) {
+func (s *session) sayWarnings(warnings []settings.Warning) {
 	for _, w := range warnings {
 		s.say("warning: %s", w)
 	}
 }
 
 // runBroker serves until ctx ends. With asKafka it also announces its start in the words of Kafka's log.
-func (s *session) runBroker(ctx context.Context, loaded *node.Loaded, asKafka bool) error {
+func (s *session) runBroker(ctx context.Context, loaded *settings.Loaded, asKafka bool) error {
 	log, level := newLogger(s, loaded)
 	loaded.LogWarnings(log)
 	if loaded.CompatImage {
@@ -150,8 +151,8 @@ func (s *session) runBroker(ctx context.Context, loaded *node.Loaded, asKafka bo
 	return nil
 }
 
-func loadOptions(c *cli.Context) node.LoadOptions {
-	o := node.LoadOptions{Flags: map[string]string{}, Sets: c.StringSlice("set"), Environ: os.Environ(), File: c.String("config"), Strict: c.Bool("strict-config")}
+func loadOptions(c *cli.Context) settings.Options {
+	o := settings.Options{Flags: map[string]string{}, Sets: c.StringSlice("set"), Environ: os.Environ(), File: c.String("config"), Strict: c.Bool("strict-config")}
 	for _, f := range serveOptions {
 		if c.IsSet(f.flag) {
 			o.Flags[f.option] = c.String(f.flag)
@@ -171,7 +172,7 @@ func loadOptions(c *cli.Context) node.LoadOptions {
 }
 
 // newLogger writes text for people and JSON for machines. The level may be changed at any time.
-func newLogger(s *session, l *node.Loaded) (*slog.Logger, *slog.LevelVar) {
+func newLogger(s *session, l *settings.Loaded) (*slog.Logger, *slog.LevelVar) {
 	level := &slog.LevelVar{}
 	_ = level.UnmarshalText([]byte(l.Broker.Process.LogLevel)) // checked when it was loaded
 	opts := &slog.HandlerOptions{Level: level}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
 )
 
 // What the broker logs, and how it is written, is as karst.log.level and karst.log.format say.
@@ -34,7 +34,7 @@ func TestLogOfServe(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out bytes.Buffer
-		log, level := newLogger(&session{errw: &out, errTTY: x.terminal}, &node.Loaded{Broker: b})
+		log, level := newLogger(&session{errw: &out, errTTY: x.terminal}, &settings.Loaded{Broker: b})
 		log.Info("a")
 		log.Warn("b")
 		if lines := strings.Split(out.String(), "\n"); !strings.Contains(lines[0], x.want) {

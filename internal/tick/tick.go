@@ -1,17 +1,40 @@
-// Package tick gives the moments at which a process does what it does again and again, so that all of it is done together:
-// an idle process is woken as rarely as can be, which is what it costs. The wall clock gives them, so that processes on one
-// machine share them.
+// Package tick has aligned timers for periodic work, and a sleep that can be interrupted. Periodic work runs at multiples
+// of its interval on the wall clock, so that an idle process wakes once for all of it.
 package tick
 
 import "time"
 
-// Until is how long to wait at now for the next multiple of interval, or for the one after it when the next is less than
-// an eighth of interval away: timers fire a little early by another clock, and what was just done would be done again. When
-// the wall clock steps, one wait is shorter or longer, by less than interval.
+// Base is the shortest interval of periodic work. All others are multiples of it.
+const Base = 100 * time.Millisecond
+
+// Since is the time from the last multiple of interval to now.
+func Since(now time.Time, interval time.Duration) time.Duration {
+	return time.Duration(now.UnixNano()) % interval
+}
+
+// Until is the time from now to the next multiple of interval. It skips a multiple that is less than an eighth of interval
+// away: a timer that fired early would otherwise repeat its work. A step of the wall clock changes one wait by less than
+// interval.
 func Until(now time.Time, interval time.Duration) time.Duration {
-	left := interval - time.Duration(now.UnixNano())%interval
+	left := interval - Since(now, interval)
 	if left < interval/8 {
 		left += interval
 	}
 	return left
+}
+
+// Sleep waits for d. It returns false as soon as stop is closed.
+func Sleep(stop <-chan struct{}, d time.Duration) bool { return SleepOr(stop, nil, d) }
+
+// SleepOr is Sleep that also returns false when it receives from wake.
+func SleepOr(stop, wake <-chan struct{}, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-stop:
+	case <-wake:
+	}
+	return false
 }

@@ -107,12 +107,18 @@ func table(t *testing.T) map[string]rule {
 	return rules
 }
 
+// covers reports whether pattern names pkg; "a/..." names a and the packages below it.
+func covers(pattern, pkg string) bool {
+	parent, tree := strings.CutSuffix(pattern, "/...")
+	return pkg == parent || tree && strings.HasPrefix(pkg, parent+"/")
+}
+
 func (r rule) allows(pkg string) bool {
-	if slices.Contains(r.imports, "everything") || slices.Contains(r.imports, pkg) {
+	if slices.Contains(r.imports, "everything") || slices.ContainsFunc(r.imports, func(p string) bool { return covers(p, pkg) }) {
 		return true
 	}
 	switch pkg { // every package may use the small internal ones
-	case "internal/uuid", "internal/mutant", "internal/vfs", "internal/properties":
+	case "internal/uuid", "internal/mutant", "internal/vfs", "internal/properties", "internal/tick":
 		return true
 	}
 	return false

@@ -85,7 +85,7 @@ func (c *Coordinator) complete(ctx context.Context, id string) {
 			c.finish(ctx, t)
 			return
 		}
-		if !sleep(ctx, pause) {
+		if !tick.Sleep(ctx.Done(), pause) {
 			return
 		}
 		pause = min(2*pause, maxRetryPause)
@@ -239,16 +239,5 @@ func (c *Coordinator) proposeAll(ctx context.Context, cs []metadata.Command) {
 				c.metrics.expired.Inc()
 			}
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

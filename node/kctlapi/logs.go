@@ -1,4 +1,4 @@
-package node
+package kctlapi
 
 import (
 	"cmp"
@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
-	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage"
 )
@@ -17,9 +15,9 @@ import (
 const maxProblems = 1000
 
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
-func (n *Node) describeLogs(context.Context, private.Empty) private.Logs {
-	a := private.Logs{Broker: int32(n.id), Logs: []private.Log{}, ClockJumpMs: n.dirs.ClockJump().Milliseconds()}
-	for _, t := range n.set.Problems() {
+func (h *Handlers) describeLogs(context.Context, private.Empty) private.Logs {
+	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, ClockJumpMs: h.o.Dirs.ClockJump().Milliseconds()}
+	for _, t := range h.o.Set.Problems() {
 		a.Logs = append(a.Logs, describeProblem(t))
 	}
 	kinds := []string{private.LogDamaged, private.LogAhead, private.LogUnopened, private.LogDiffers, private.LogHeld}
@@ -69,27 +67,4 @@ func heldBy(h *storage.Held) string {
 		return "compaction fails: " + h.Err.Error()
 	}
 	return string(h.Reason)
-}
-
-// sumElsewhere asks a leader for the sum of a range, for comparison.
-func (n *Node) sumElsewhere(ctx context.Context, leader metadata.BrokerID, q replica.SumRequest) (storage.Sum, error) {
-	a, err := private.Checksum.Call(ctx, peer{n, leader}, private.ChecksumRequest{
-		TopicID: q.TopicID.String(), Partition: q.Partition, Epoch: int32(q.Epoch), From: q.From, To: q.To,
-	})
-	if err == nil {
-		err = a.Err()
-	}
-	return storage.Sum{From: a.From, To: a.To, CRC: a.CRC, Whole: a.Whole}, err
-}
-
-// serveChecksum answers other brokers for partitions that are led here.
-func (n *Node) serveChecksum(ctx context.Context, q private.ChecksumRequest) private.ChecksumAnswer {
-	id, err := uuid.Parse(q.TopicID)
-	if err != nil {
-		return private.ChecksumAnswer{Failure: failure(err)}
-	}
-	s, err := n.set.Sum(ctx, replica.SumRequest{
-		TopicID: id, Partition: q.Partition, Epoch: metadata.LeaderEpoch(q.Epoch), From: q.From, To: q.To,
-	})
-	return private.ChecksumAnswer{From: s.From, To: s.To, CRC: s.CRC, Whole: s.Whole, Failure: failure(err)}
 }

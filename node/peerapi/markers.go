@@ -1,4 +1,4 @@
-package node
+package peerapi
 
 import (
 	"context"
@@ -13,9 +13,6 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// txnPeers asks other brokers for markers of transactions, over the cluster port.
-type txnPeers struct{ link wire.Caller }
-
 // Outcomes of a marker, as they stand in wire.PbMarked.
 const (
 	marked       = 0
@@ -24,12 +21,12 @@ const (
 )
 
 // Mark implements txncoordinator.Peers.
-func (p txnPeers) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinator.Marks) ([]error, error) {
+func (c Client) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinator.Marks) ([]error, error) {
 	q := &wire.PbMarks{Id: m.ID, Revision: m.Revision, CoordinatorEpoch: m.CoordinatorEpoch}
 	for _, at := range m.Partitions {
 		q.Partitions = append(q.Partitions, &wire.PbMarkPartition{Topic: at.Topic[:], Partition: at.Partition})
 	}
-	a, err := wire.Mark.Call(ctx, p.link, broker, q)
+	a, err := wire.Mark.Call(ctx, c.Link, broker, q)
 	if err != nil {
 		return nil, err
 	}
@@ -50,16 +47,16 @@ func (p txnPeers) Mark(ctx context.Context, broker metadata.BrokerID, m txncoord
 }
 
 // serveMarks writes markers that the coordinator of transactions asks for.
-func (n *Node) serveMarks(c *protocol.Call, q *wire.PbMarks) {
+func (s *Server) serveMarks(c *protocol.Call, q *wire.PbMarks) {
 	m := txncoordinator.Marks{ID: q.GetId(), Revision: q.GetRevision(), CoordinatorEpoch: q.GetCoordinatorEpoch()}
 	for _, at := range q.GetPartitions() {
 		if len(at.GetTopic()) != len(uuid.UUID{}) {
-			c.Fail(errors.New("a topic id that is none"))
+			c.Fail(errors.New("malformed topic id"))
 			return
 		}
 		m.Partitions = append(m.Partitions, metadata.TxnPartition{Topic: uuid.UUID(at.GetTopic()), Partition: at.GetPartition()})
 	}
-	n.txns.Mark(m, func(errs []error) {
+	s.txns.Mark(m, func(errs []error) {
 		a := &wire.PbMarked{Outcomes: make([]int32, len(errs))}
 		for i, err := range errs {
 			switch {

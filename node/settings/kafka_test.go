@@ -1,4 +1,4 @@
-package node
+package settings
 
 import (
 	"errors"
@@ -24,13 +24,13 @@ func addrs(list string) []netip.Addr {
 // testHost is the machine k1. It has two networks and shares the second with k2.
 func testHost() *Host {
 	return &Host{
-		Name: "k1", Files: vfs.NewMem(1),
-		Addrs: func() []netip.Addr { return addrs("127.0.0.1 fe80::1 2001:db8::1 198.51.100.1 192.0.2.1") },
-		Lookup: func(name string) []netip.Addr {
+		name: "k1", files: vfs.NewMem(1),
+		addrs: func() []netip.Addr { return addrs("127.0.0.1 fe80::1 2001:db8::1 198.51.100.1 192.0.2.1") },
+		lookup: func(name string) []netip.Addr {
 			return addrs(map[string]string{"k1": "192.0.2.1", "k2": "192.0.2.2", "debian": "127.0.1.1"}[name])
 		},
-		InUse: func(string) bool { return false },
-		Shell: func(command string) (string, error) {
+		inUse: func(string) bool { return false },
+		shell: func(command string) (string, error) {
 			if out, ok := strings.CutPrefix(command, "echo:"); ok {
 				return out, nil
 			}
@@ -49,24 +49,24 @@ type loadCase struct {
 	refused, warned []string // parts of the error and of the warnings
 }
 
-func (c loadCase) options(t *testing.T) LoadOptions {
+func (c loadCase) options(t *testing.T) Options {
 	var table strings.Builder
 	for _, m := range strings.Fields("/ /data " + c.mounts) {
 		table.WriteString("36 35 98:0 /volume " + m + " rw - ext4 /dev/vda rw\n")
 	}
-	o := LoadOptions{
+	o := Options{
 		File: "f", Environ: strings.Fields(c.env), AsKafka: c.asKafka, Embedded: c.embedded, host: testHost(),
 		ReadFile: files(map[string]string{"f": c.file, "/proc/self/mountinfo": table.String(), "/run/id": "4L6g3nShT-eMCtK--X86sw\n"}),
 	}
 	for _, dir := range strings.Fields(c.dirs) {
-		if err := o.host.Files.MkdirAll(dir, 0o755); err != nil {
+		if err := o.host.files.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
 	return o
 }
 
-func (c loadCase) check(t *testing.T, o LoadOptions) {
+func (c loadCase) check(t *testing.T, o Options) {
 	l, err := Load(o)
 	if l == nil || (err != nil) != (c.refused != nil) {
 		t.Fatalf("error %v, want %q", err, c.refused)
@@ -118,7 +118,7 @@ func TestWildcardListenerAdvertisesTheHost(t *testing.T) {
 		for _, file := range []string{"listeners=0.0.0.0:9092", "listeners=PLAINTEXT://:9092", "listeners=[::]:9092", "advertised.listeners=PLAINTEXT://:9092"} {
 			c := loadCase{file: file, want: "advertised.listeners=PLAINTEXT://" + want + ":9092"}
 			o := c.options(t)
-			o.host.Name = name
+			o.host.name = name
 			c.check(t, o)
 		}
 	}
@@ -222,7 +222,7 @@ func TestKafkasQuorumBecomesTheJoinList(t *testing.T) {
 	})
 	restart := loadCase{file: three, dirs: "/d/raft", want: formed}
 	o := restart.options(t)
-	if err := forming.Save(o.host.Files, "/d", forming.Record{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
+	if err := forming.Save(o.host.files, "/d", forming.Record{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
 		t.Fatal(err)
 	}
 	restart.check(t, o)
@@ -281,7 +281,7 @@ func TestOldFilesAreUnderstood(t *testing.T) {
 		{name: "metadata.log.dir", file: "log.dirs=/a\nmetadata.log.dir=/m", want: "karst.data=/m/.karst log.dirs=/a"},
 		{name: "metadata stays", file: "log.dirs=/a\nmetadata.log.dir=/m", dirs: "/a/.karst/raft", want: "karst.data=/a/.karst", warned: []string{"metadata.log.dir"}},
 	})
-	if b := load(t, LoadOptions{Sets: []string{"offsets.retention.minutes=2147483647"}}).Broker; b.Groups.Retention != 1<<63-1 {
+	if b := load(t, Options{Sets: []string{"offsets.retention.minutes=2147483647"}}).Broker; b.Groups.Retention != 1<<63-1 {
 		t.Errorf("the longest retention of offsets is %v", b.Groups.Retention)
 	}
 }
@@ -298,22 +298,8 @@ func TestAllProblemsComeInOneRound(t *testing.T) {
 	}})
 }
 
-func TestInitialTopicsExistWhenTheBrokerIsReady(t *testing.T) {
-	n := startNode(t, nil, "num.partitions=2", "karst.create.topics=wide:1:3,orders:6:1,prices:1:1:compact,delete,clicks")
-	adm := n.admin(t)
-	topics, err := adm.ListTopics(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, want := range map[string]int{"orders": 6, "prices": 1, "clicks": 2, "delete": 0, "wide": 0} {
-		if got := len(topics[name].Partitions); got != want {
-			t.Errorf("%s has %d partitions, want %d", name, got, want)
-		}
-	}
-	if got := n.set.Layers(n.quorum.Image(), "prices").Topic["cleanup.policy"]; got != "compact,delete" {
-		t.Errorf("cleanup.policy of prices is %q", got)
-	}
-	b := load(t, LoadOptions{Environ: []string{"KAFKA_CREATE_TOPICS=a:1:1;b:2:1", "KAFKA_CREATE_TOPICS_SEPARATOR=;"}}).Broker
+func TestSeparatorOfInitialTopics(t *testing.T) {
+	b := load(t, Options{Environ: []string{"KAFKA_CREATE_TOPICS=a:1:1;b:2:1", "KAFKA_CREATE_TOPICS_SEPARATOR=;"}}).Broker
 	if len(b.InitialTopics) != 2 {
 		t.Errorf("with a separator: %v", b.InitialTopics)
 	}

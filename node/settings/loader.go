@@ -1,4 +1,4 @@
-package node
+package settings
 
 import (
 	"errors"
@@ -15,7 +15,7 @@ import (
 // loader is one run of Load. It collects all problems, so that the operator can correct them in one round.
 type loader struct {
 	*Loaded
-	o    LoadOptions
+	o    Options
 	host *Host
 	raw  map[string]setting // all sources merged, and the settings derived from them
 
@@ -75,7 +75,7 @@ func (l *loader) dataDir() string {
 	return data
 }
 
-func (l *loader) holdsBroker(data string) bool { return l.host.Exists(filepath.Join(data, "raft")) }
+func (l *loader) holdsBroker(data string) bool { return l.host.exists(filepath.Join(data, "raft")) }
 
 func (l *loader) names() []string { return slices.Sorted(maps.Keys(l.raw)) }
 

@@ -1,4 +1,4 @@
-package node
+package settings
 
 import (
 	"cmp"
@@ -35,7 +35,7 @@ func (l *loader) detectImage() {
 		return
 	}
 	l.image, l.CompatImage = image, image == imageCompat
-	if i := slices.IndexFunc(imageConfigFiles, l.host.Exists); i >= 0 && l.o.File == "" {
+	if i := slices.IndexFunc(imageConfigFiles, l.host.exists); i >= 0 && l.o.File == "" {
 		l.o.File, l.mountedFile = imageConfigFiles[i], true
 	}
 }
@@ -74,7 +74,7 @@ func (l *loader) keepImageData() {
 	const logs = imageData + "/log"
 	for _, name := range []string{"log.dirs", "log.dir"} {
 		listed := slices.ContainsFunc(config.SplitList(l.value(name)), func(dir string) bool { return path.Clean(dir) == logs })
-		if mounted(name) && !listed && l.dataDir() == imageData && l.host.Exists(logs) {
+		if mounted(name) && !listed && l.dataDir() == imageData && l.host.exists(logs) {
 			drop(name)
 		}
 	}
@@ -83,9 +83,9 @@ func (l *loader) keepImageData() {
 // mountedLogDir returns the first of imageLogDirs that holds a broker, else the first that is on a volume.
 func (l *loader) mountedLogDir() (string, bool) {
 	dirs := slices.Clone(imageLogDirs)
-	entries, _ := l.host.Files.ReadDir("/kafka") // wurstmeister appends the host name; usually there is no such directory
+	entries, _ := l.host.files.ReadDir("/kafka") // wurstmeister appends the host name; usually there is no such directory
 	for _, e := range entries {
-		if e.Name() == "kafka-logs-"+l.host.Name || len(entries) == 1 && strings.HasPrefix(e.Name(), "kafka-logs-") {
+		if e.Name() == "kafka-logs-"+l.host.name || len(entries) == 1 && strings.HasPrefix(e.Name(), "kafka-logs-") {
 			dirs = slices.Insert(dirs, 0, "/kafka/"+e.Name())
 		}
 	}
@@ -123,7 +123,7 @@ func (l *loader) imageListeners() {
 	case !l.has("listeners") && !l.has("advertised.listeners"):
 		const internal = "0.0.0.0:19092"
 		l.derive("listeners", "PLAINTEXT://0.0.0.0:9092,INTERNAL://"+internal, imageSource)
-		l.derive("advertised.listeners", "PLAINTEXT://localhost:9092,INTERNAL://"+cmp.Or(l.getenv("HOSTNAME"), l.host.Name)+":19092", imageSource)
+		l.derive("advertised.listeners", "PLAINTEXT://localhost:9092,INTERNAL://"+cmp.Or(l.getenv("HOSTNAME"), l.host.name)+":19092", imageSource)
 		given := l.raw[protocolMapOption] // comes last, so its entries win
 		l.derive(protocolMapOption, "", imageSource)
 		l.rewrite(protocolMapOption, strings.TrimSuffix("PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,"+given.value, ","))
@@ -132,7 +132,7 @@ func (l *loader) imageListeners() {
 		l.derive("listeners", "PLAINTEXT://:9092", imageSource) // Bitnami's port does not follow the advertised one
 	case l.image == imagePlain && !l.has("karst.join") && len(listeners) == 1:
 		// A setting that only repeats the image's listener keeps the image's advertised address.
-		if only := listeners[0]; only.Name == "PLAINTEXT" && only.Port == 9092 && IsWildcard(only.Host) {
+		if only := listeners[0]; only.Name == "PLAINTEXT" && only.Port == 9092 && isWildcard(only.Host) {
 			l.derive("advertised.listeners", "PLAINTEXT://localhost:9092", imageSource)
 		}
 	}
@@ -184,7 +184,7 @@ func (l *loader) commandOutput(variable, option string) (string, bool) {
 	case !l.CompatImage:
 		problem = "needs the shell of the -compat image"
 	default:
-		out, err := l.host.Shell(command)
+		out, err := l.host.shell(command)
 		if err == nil {
 			return out, true
 		}

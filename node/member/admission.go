@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -52,13 +52,13 @@ func (a *addresses) put(id metadata.BrokerID, addr string) {
 }
 
 // serveForm promises, or says why not.
-func (n *Node) serveForm(c *protocol.Call, q *wire.PbForm) {
+func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 	p := forming.Promise{ClusterID: toID(q.ClusterId), From: toID(q.From)}
 	for _, m := range q.Members {
 		p.Members = append(p.Members, forming.Candidate{Directory: toID(m.Directory), Node: metadata.BrokerID(m.Node), Addr: m.Addr})
 	}
 	a := &wire.PbFormed{}
-	err := n.member.forming.Promise(p)
+	err := m.forming.Promise(p)
 	var promised *forming.PromisedError
 	if errors.As(err, &promised) {
 		a.Promised = fromID(promised.ClusterID)
@@ -70,37 +70,37 @@ func (n *Node) serveForm(c *protocol.Call, q *wire.PbForm) {
 }
 
 // serveJoin answers at once where it can; what needs the metadata log waits in line.
-func (n *Node) serveJoin(c *protocol.Call, q *wire.PbJoin) {
-	if q.Probe || n.member.cluster.Load() == nil {
-		wire.Join.Reply(c, n.aboutMe())
+func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
+	if q.Probe || m.cluster.Load() == nil {
+		wire.Join.Reply(c, m.aboutMe())
 		return
 	}
 	select {
-	case n.member.admissions <- admission{c, q}:
+	case m.admissions <- admission{c, q}:
 	default:
-		a := n.aboutMe()
+		a := m.aboutMe()
 		a.Wait = "many brokers join at once"
 		wire.Join.Reply(c, a)
 	}
 }
 
 // aboutMe is what any stranger may know.
-func (n *Node) aboutMe() *wire.PbJoined {
-	a := n.member.forming.Answer()
+func (m *Member) aboutMe() *wire.PbJoined {
+	a := m.forming.Answer()
 	return &wire.PbJoined{
 		Directory: fromID(a.Directory), ClusterId: fromID(a.ClusterID), Promise: fromID(a.Promise),
-		Node: int32(metadata.NoBroker), Wait: a.Wait, Gossip: n.member.gossip.Addr(),
+		Node: int32(metadata.NoBroker), Wait: a.Wait, Gossip: m.gossip.Addr(),
 	}
 }
 
 // admit lets brokers in, one after the other, until ctx ends.
-func (n *Node) admit(ctx context.Context) error {
+func (m *Member) admit(ctx context.Context) error {
 	for {
 		select {
-		case a := <-n.member.admissions:
-			answer := n.aboutMe()
+		case a := <-m.admissions:
+			answer := m.aboutMe()
 			limited, cancel := context.WithTimeout(ctx, admissionTimeout)
-			n.decideJoin(limited, a.q, answer)
+			m.decideJoin(limited, a.q, answer)
 			cancel()
 			wire.Join.Reply(a.call, answer)
 		case <-ctx.Done():
@@ -110,20 +110,20 @@ func (n *Node) admit(ctx context.Context) error {
 }
 
 // decideJoin fills in the answer: the leader's address, a reason to wait or to give up, or the id.
-func (n *Node) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoined) {
-	leader, known := n.quorum.Leader()
+func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoined) {
+	leader, known := m.quorum.Load().Leader()
 	switch {
-	case n.quorum.Image().ClusterID().IsZero():
+	case m.quorum.Load().Image().ClusterID().IsZero():
 		return
 	case !known:
 		a.Wait = "the cluster's metadata log has no leader: a majority of its voters must run"
 		return
-	case leader != n.id:
-		a.Leader, _ = n.addrOf(n.member, leader)
+	case leader != m.self.Load().Broker:
+		a.Leader, _ = m.addrOf(leader)
 		return
 	}
 	a.Wait = ""
-	id, err := n.takeIn(ctx, q)
+	id, err := m.takeIn(ctx, q)
 	var refused *forming.RefusedError
 	switch {
 	case errors.As(err, &refused):
@@ -135,57 +135,57 @@ func (n *Node) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoined)
 }
 
 // takeIn gives a broker its id and, when it is ready, the metadata log. Errors: *forming.RefusedError is final.
-func (n *Node) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
-	if err := n.quorum.Barrier(ctx); err != nil {
+func (m *Member) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
+	if err := m.quorum.Load().Barrier(ctx); err != nil {
 		return metadata.NoBroker, err
 	}
 	directory, want := toID(q.Directory), metadata.BrokerID(q.Node)
 	if directory.IsZero() || want < metadata.NoBroker {
 		return metadata.NoBroker, &forming.RefusedError{Reason: "the request to join says neither who nor what"}
 	}
-	if b, taken := n.quorum.Image().Broker(want); taken && b.RaftServer != quorum.ServerID(want, directory) && !b.Fenced {
-		return metadata.NoBroker, n.mayReplace(ctx, b)
+	if b, taken := m.quorum.Load().Image().Broker(want); taken && b.RaftServer != quorum.ServerID(want, directory) && !b.Fenced {
+		return metadata.NoBroker, m.mayReplace(ctx, b)
 	}
-	id, err := n.cluster.AllotID(ctx, directory, want)
+	id, err := m.cluster.Load().AllotID(ctx, directory, want)
 	if err != nil || !q.Admit {
 		return id, err
 	}
-	n.member.admitted.put(id, q.Addr)
-	return id, n.addServer(ctx, id, quorum.ServerID(id, directory))
+	m.admitted.put(id, q.Addr)
+	return id, m.addServer(ctx, id, quorum.ServerID(id, directory))
 }
 
 // mayReplace decides on other data under the id of a broker that is not known to be dead.
-func (n *Node) mayReplace(ctx context.Context, b *metadata.Broker) error {
-	conn, peer, err := n.member.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
+func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
+	conn, peer, err := m.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
 	if err != nil {
 		return fmt.Errorf("broker %d at %s is not known to be dead yet", b.ID, b.ClusterAddr)
 	}
 	_ = conn.Close()
-	if b.ID == n.id || peer.Broker == b.ID {
+	if b.ID == m.self.Load().Broker || peer.Broker == b.ID {
 		return &forming.RefusedError{Reason: fmt.Sprintf("broker %d at %s is alive: start this one with another --id, or without one", b.ID, b.ClusterAddr)}
 	}
 	return fmt.Errorf("broker %d at %s is not known to be dead yet", b.ID, b.ClusterAddr)
 }
 
 // addServer adds a nonvoter. A server of the same broker with other data is taken out first: it may not vote again.
-func (n *Node) addServer(ctx context.Context, id metadata.BrokerID, server string) error {
-	servers, index := n.quorum.Servers()
+func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server string) error {
+	servers, index := m.quorum.Load().Servers()
 	for _, s := range servers {
 		switch {
 		case s.ID == server:
 			return nil
 		case s.Broker == id:
-			if err := n.quorum.Remove(ctx, s.ID, index); err != nil {
+			if err := m.quorum.Load().Remove(ctx, s.ID, index); err != nil {
 				return err
 			}
-			_, index = n.quorum.Servers()
+			_, index = m.quorum.Load().Servers()
 		}
 	}
-	return n.quorum.AddNonvoter(ctx, server, index)
+	return m.quorum.Load().AddNonvoter(ctx, server, index)
 }
 
 // peers calls other brokers for package forming.
-type peers struct{ m *member }
+type peers struct{ m *Member }
 
 // Form is part of forming.Peers.
 func (p peers) Form(ctx context.Context, addr string, promise forming.Promise) error {

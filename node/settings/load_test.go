@@ -1,4 +1,4 @@
-package node
+package settings
 
 import (
 	"errors"
@@ -23,7 +23,7 @@ func files(m map[string]string) func(string) ([]byte, error) {
 	}
 }
 
-func load(t *testing.T, o LoadOptions) *Loaded {
+func load(t *testing.T, o Options) *Loaded {
 	t.Helper()
 	o.host = testHost()
 	l, err := Load(o)
@@ -34,7 +34,7 @@ func load(t *testing.T, o LoadOptions) *Loaded {
 }
 
 func TestPrecedenceOfSources(t *testing.T) {
-	o := LoadOptions{
+	o := Options{
 		Flags:    map[string]string{"num.partitions": "6"},
 		Sets:     []string{"num.partitions=4", "num.partitions=5"},
 		Environ:  []string{"KARST_NUM_PARTITIONS=3", "KAFKA_NUM_PARTITIONS=2", "KAFKA_CFG_NUM_PARTITIONS=9"},
@@ -64,7 +64,7 @@ func TestPrecedenceOfSources(t *testing.T) {
 }
 
 func TestAStrongerSourceWinsOverOtherNamesForTheSame(t *testing.T) {
-	l := load(t, LoadOptions{
+	l := load(t, Options{
 		Flags:    map[string]string{"node.id": "2"},
 		Environ:  []string{"KAFKA_LOG_RETENTION_HOURS=24", "KAFKA_LOG_DIRS=/b"},
 		File:     "f",
@@ -134,7 +134,7 @@ func TestEnvironmentOfKafkasImages(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l, err := Load(LoadOptions{Environ: c.environ, host: testHost()})
+			l, err := Load(Options{Environ: c.environ, host: testHost()})
 			if c.rejected != "" {
 				if err == nil || !strings.HasPrefix(err.Error(), c.rejected) {
 					t.Error(err)
@@ -177,7 +177,7 @@ func TestSpellingOfVariables(t *testing.T) {
 		{"KARST_TEST_CLOCK", "x", "test.clock", ""},
 		{"KARST_MUTANT", "7", "mutant", ""},
 	} {
-		l := load(t, LoadOptions{Environ: []string{c.variable + "=" + c.value}, ReadFile: files(map[string]string{"/run/secret": "hush\n"})})
+		l := load(t, Options{Environ: []string{c.variable + "=" + c.value}, ReadFile: files(map[string]string{"/run/secret": "hush\n"})})
 		if got := l.Static[c.name]; got != c.want || c.want == "" && len(l.Static)+len(l.Entries) != 0 {
 			t.Errorf("%s: %v, %v", c.variable, l.Static, l.Entries)
 		}
@@ -185,13 +185,13 @@ func TestSpellingOfVariables(t *testing.T) {
 			t.Errorf("%s sets more than one: %v", c.variable, l.Static)
 		}
 	}
-	if _, err := Load(LoadOptions{Environ: []string{"KARST_SSL_KEY_PASSWORD_FILE=/none"}, ReadFile: files(nil)}); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := Load(Options{Environ: []string{"KARST_SSL_KEY_PASSWORD_FILE=/none"}, ReadFile: files(nil)}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a secret's file that is not there: %v", err)
 	}
 }
 
 func TestUnknownNames(t *testing.T) {
-	o := LoadOptions{
+	o := Options{
 		Environ: []string{
 			"KARST_NUM_PARTITION=3", "KARST_CLUSTER_FLAG=x", "KAFKA_HEAP_OPTS=1", "KAFKA_NONSENSE=2",
 			"KARST_SERVICE_HOST=10.0.0.1", "KARST_PORT=tcp://10.0.0.1:9092", "KARST_PORT_9092_TCP_ADDR=10.0.0.1",
@@ -232,7 +232,7 @@ func TestEveryLineIsClassified(t *testing.T) {
 		"sasl.enabled.mechanisms=PLAIN", "ssl.key.password=canary", "num.partitions=none", "log.segment.bytes=1",
 		"authorizer.class.name=com.acme.Rules", "inter.broker.protocol.version=3.9",
 	}, "\n")
-	l, err := Load(LoadOptions{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
+	l, err := Load(Options{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
 	if err == nil || !strings.Contains(err.Error(), "num.partitions") || !strings.Contains(err.Error(), "log.segment.bytes") {
 		t.Errorf("not all that is wrong is said at once: %v", err)
 	}
@@ -255,14 +255,14 @@ func TestEveryLineIsClassified(t *testing.T) {
 	}
 
 	text = "authorizer.class.name=com.acme.Rules\n"
-	l, err = Load(LoadOptions{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
+	l, err = Load(Options{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
 	if err == nil || l.Entries[0].Class != RejectedName {
 		t.Errorf("a foreign authorizer: %v %v", err, l.Entries)
 	}
 }
 
 func TestConfigProvidersAreRefused(t *testing.T) {
-	_, err := Load(LoadOptions{Sets: []string{"config.providers=file", "ssl.key.password=${file:/x:canary}"}})
+	_, err := Load(Options{Sets: []string{"config.providers=file", "ssl.key.password=${file:/x:canary}"}})
 	if err == nil || !strings.Contains(err.Error(), "KARST_SSL_KEY_PASSWORD_FILE") || strings.Contains(err.Error(), "canary") {
 		t.Error(err)
 	}
@@ -270,15 +270,15 @@ func TestConfigProvidersAreRefused(t *testing.T) {
 
 func TestLoadConfigErrors(t *testing.T) {
 	for _, c := range []struct {
-		o    LoadOptions
+		o    Options
 		want string
 	}{
-		{LoadOptions{Sets: []string{"num.partitions"}}, `--set "num.partitions": expected name=value`},
-		{LoadOptions{Sets: []string{"=1"}}, `--set "=1": expected name=value`},
-		{LoadOptions{File: "none", ReadFile: files(nil)}, "read the configuration: open none"},
-		{LoadOptions{File: "f", ReadFile: files(map[string]string{"f": "a=\\u1"})}, "read the configuration f: line 1: malformed"},
-		{LoadOptions{Flags: map[string]string{"listeners": "x"}}, "Invalid value x for configuration listeners"},
-		{LoadOptions{Sets: []string{"num.partitions=x"}}, "Invalid value x for configuration num.partitions: Not a number of type INT (--set)"},
+		{Options{Sets: []string{"num.partitions"}}, `--set "num.partitions": expected name=value`},
+		{Options{Sets: []string{"=1"}}, `--set "=1": expected name=value`},
+		{Options{File: "none", ReadFile: files(nil)}, "read the configuration: open none"},
+		{Options{File: "f", ReadFile: files(map[string]string{"f": "a=\\u1"})}, "read the configuration f: line 1: malformed"},
+		{Options{Flags: map[string]string{"listeners": "x"}}, "Invalid value x for configuration listeners"},
+		{Options{Sets: []string{"num.partitions=x"}}, "Invalid value x for configuration num.partitions: Not a number of type INT (--set)"},
 	} {
 		if _, err := Load(c.o); err == nil || !strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("%v, want %s", err, c.want)
@@ -288,7 +288,7 @@ func TestLoadConfigErrors(t *testing.T) {
 
 // What is printed is a file that means the same, without the secrets.
 func TestPrintIsReadBack(t *testing.T) {
-	l := load(t, LoadOptions{
+	l := load(t, Options{
 		Flags: map[string]string{"listeners": "127.0.0.1:0", "karst.data": `C:\karst data`},
 		Sets: []string{
 			"log.retention.ms=7d", "ssl.key.password=canary", "process.roles=broker",
@@ -296,7 +296,7 @@ func TestPrintIsReadBack(t *testing.T) {
 		},
 	})
 	out := printed(t, l)
-	again := load(t, LoadOptions{File: "f", ReadFile: files(map[string]string{"f": out})})
+	again := load(t, Options{File: "f", ReadFile: files(map[string]string{"f": out})})
 	if d := cmp.Diff(l.Broker, again.Broker); d != "" {
 		t.Error(d)
 	}
@@ -319,7 +319,7 @@ func TestClusterID(t *testing.T) {
 		{"KARST_CLUSTER_ID", id, id},
 		{"KARST_CLUSTER_ID", "mine", "!"},
 	} {
-		l, err := Load(LoadOptions{Environ: []string{c.variable + "=" + c.value}})
+		l, err := Load(Options{Environ: []string{c.variable + "=" + c.value}})
 		if c.want == "!" {
 			if err == nil {
 				t.Errorf("%s=%s is admitted", c.variable, c.value)
@@ -338,7 +338,7 @@ func TestKafkasOwnFileIsEnough(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := load(t, LoadOptions{File: "server.properties", ReadFile: files(map[string]string{"server.properties": string(b)})})
+	l := load(t, Options{File: "server.properties", ReadFile: files(map[string]string{"server.properties": string(b)})})
 	if got := fmt.Sprint(l.Broker.NodeID, joinListeners(l.Broker.Listeners), joinListeners(l.Broker.Advertised), l.Broker.LogDirs, l.Broker.Data); got !=
 		"1PLAINTEXT://:9092PLAINTEXT://localhost:9092[/tmp/kraft-combined-logs]/tmp/kraft-combined-logs/.karst" {
 		t.Error(got)
@@ -359,7 +359,7 @@ func FuzzEnviron(f *testing.F) {
 	f.Add("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@k1:9093,2@[::1]:9093")
 	f.Add("KARST_", "tcp://")
 	f.Fuzz(func(t *testing.T, name, value string) {
-		l, err := Load(LoadOptions{Environ: []string{name + "=" + value}, ReadFile: files(nil), host: testHost()})
+		l, err := Load(Options{Environ: []string{name + "=" + value}, ReadFile: files(nil), host: testHost()})
 		if err != nil {
 			return
 		}

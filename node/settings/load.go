@@ -1,6 +1,6 @@
-// Package node builds a broker from its parts, runs it and stops it. Its files config*.go and environ.go
-// read what the operator says, in files, the environment and flags, into one set of settings.
-package node
+// Package settings reads the operator's files, environment and flags into one checked broker configuration. It also
+// translates the settings of Kafka's images and of Kafka's controller quorum.
+package settings
 
 import (
 	"cmp"
@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// LoadOptions is where the settings come from, strongest first.
-type LoadOptions struct {
+// Options is where the settings come from, strongest first.
+type Options struct {
 	// Flags are settings given by flags of their own, by option name ("listeners", "karst.data").
 	Flags map[string]string
 	// Sets are the arguments of --set, "name=value"; the last one of a name counts.
@@ -102,7 +102,7 @@ type Entry struct {
 
 // Load reads and checks the settings; the precedence is flag, --set, KARST_*, KAFKA_*, file, default. On settings
 // that stop the start it returns both: all errors joined, one for each, and what was read, with Broker nil.
-func Load(o LoadOptions) (*Loaded, error) {
+func Load(o Options) (*Loaded, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = os.ReadFile
 	}
@@ -149,7 +149,7 @@ func (l *loader) read() error {
 	return errors.Join(fileErr, envErr, setsErr)
 }
 
-func readProperties(o LoadOptions) ([]setting, error) {
+func readProperties(o Options) ([]setting, error) {
 	if o.File == "" {
 		return nil, nil
 	}
@@ -335,7 +335,7 @@ func (l *loader) parseBroker() *config.Broker {
 
 // complete adds what depends on this machine and on how the broker was started.
 func (l *loader) complete(b *config.Broker) {
-	name := sync.OnceValue(l.host.AdvertisedName)
+	name := sync.OnceValue(l.host.advertisedName)
 	for i := range b.Advertised {
 		if a := &b.Advertised[i]; a.Host == "" {
 			a.Host = name()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/storage"
 )
 
@@ -21,11 +22,10 @@ import (
 const patience = time.Minute
 
 // startNode runs a node in memory until the test ends. settings are name=value.
-func startNode(t *testing.T, fs vfs.FS, settings ...string) *Node {
+func startNode(t *testing.T, fs vfs.FS, sets ...string) *Node {
 	t.Helper()
-	loaded, err := Load(LoadOptions{
-		Flags: map[string]string{"listeners": "127.0.0.1:0", "karst.http.addr": ""}, Sets: settings,
-		ReadFile: files(nil),
+	loaded, err := settings.Load(settings.Options{
+		Flags: map[string]string{"listeners": "127.0.0.1:0", "karst.http.addr": ""}, Sets: sets,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -213,7 +213,7 @@ func TestOtherBrokersAreToldTheAdvertisedAddresses(t *testing.T) {
 		t.Errorf("the second broker knows the first as %+v", b)
 	}
 	until(t, "the first broker by gossip", func() bool {
-		m, ok := second.member.gossip.Find(1)
+		m, ok := second.member.Gossip().Find(1)
 		return ok && m.ClusterAddr == first.ClusterAddr()
 	})
 	if plain := second.ClusterAddr(); !strings.HasPrefix(plain, "127.0.0.1:") {

@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // A start waits this long for somebody who gossips, to learn of copies of its data before it takes part in anything; it goes
@@ -18,31 +19,31 @@ const (
 
 // refuseDuplicate ends a start with a copy of the data of a broker that is alive: two servers under one id would vote twice, and
 // the others would send to one what the other has to get. When nobody is met in time, it goes on looking during the start.
-func (n *Node) refuseDuplicate(ctx context.Context, parts *stages) error {
-	if !n.member.forming.Record().Settled {
+func (m *Member) refuseDuplicate(ctx context.Context) error {
+	if !m.forming.Record().Settled {
 		return nil // it begins with this data
 	}
-	if len(n.member.seeds) > 0 {
-		for end := time.Now().Add(firstPeerTimeout); len(n.member.gossip.Members()) == 0 && time.Now().Before(end); {
-			if !pause(ctx, duplicatePoll) {
+	if len(m.seeds) > 0 {
+		for end := time.Now().Add(firstPeerTimeout); len(m.gossip.Members()) == 0 && time.Now().Before(end); {
+			if !tick.Sleep(ctx.Done(), duplicatePoll) {
 				return nil
 			}
 		}
 	}
-	if err := n.checkDuplicate(ctx); err != nil {
+	if err := m.checkDuplicate(ctx); err != nil {
 		return err
 	}
-	parts.start("copies of the data", n.watchDuplicates, nil)
+	m.o.Start("copies of the data", m.watchDuplicates)
 	return nil
 }
 
 // watchDuplicates looks until this broker is registered. Whoever is stays: it is the other that has to go.
-func (n *Node) watchDuplicates(ctx context.Context) error {
-	for pause(ctx, duplicatePoll) {
-		if c := n.member.cluster.Load(); c != nil && !c.Incarnation().IsZero() {
+func (m *Member) watchDuplicates(ctx context.Context) error {
+	for tick.Sleep(ctx.Done(), duplicatePoll) {
+		if c := m.cluster.Load(); c != nil && !c.Incarnation().IsZero() {
 			return nil
 		}
-		if err := n.checkDuplicate(ctx); err != nil {
+		if err := m.checkDuplicate(ctx); err != nil {
 			return err
 		}
 	}
@@ -51,8 +52,7 @@ func (n *Node) watchDuplicates(ctx context.Context) error {
 
 // checkDuplicate asks those who gossip about the same data directory. Its own earlier lives, which gossip remembers, answer no more,
 // or it is this process that answers.
-func (n *Node) checkDuplicate(ctx context.Context) error {
-	m := n.member
+func (m *Member) checkDuplicate(ctx context.Context) error {
 	own := m.forming.Record().Directory
 	for _, g := range m.gossip.Members() {
 		if g.Directory != own || g.ClusterAddr == m.addr {
@@ -67,13 +67,4 @@ func (n *Node) checkDuplicate(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -1,4 +1,4 @@
-package node
+package settings
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 )
 
@@ -52,7 +53,7 @@ func (l *loader) translateQuorum() {
 	if !ok {
 		return
 	}
-	record, _, _ := forming.Load(l.host.Files, l.dataDir()) // the start reports a damaged record
+	record, _, _ := forming.Load(l.host.files, l.dataDir()) // the start reports a damaged record
 	soleVoter := len(q.voters) == 1 && q.self != nil
 	l.use(q.option, "process.roles")
 	switch {
@@ -146,7 +147,7 @@ func (l *loader) findSelf(q kafkaQuorum) *voter {
 		advertised := slices.ContainsFunc(l.listeners("advertised.listeners"), func(a config.Listener) bool {
 			return a.Name == l.controllerName() && a.Host == v.Host
 		})
-		if advertised || IsWildcard(v.Host) || l.host.IsCalled(v.Host) {
+		if advertised || isWildcard(v.Host) || l.host.isCalled(v.Host) {
 			return &v
 		}
 	}
@@ -160,13 +161,13 @@ func (l *loader) othersCanJoin(q kafkaQuorum) bool {
 		return true
 	}
 	return !l.o.Embedded && q.listener != nil && l.controllerProtocol() == "PLAINTEXT" &&
-		!IsLoopback(q.self.Host) && l.host.IsCalled(q.self.Host) && !l.host.InUse(q.listener.Addr())
+		!IsLoopback(q.self.Host) && l.host.isCalled(q.self.Host) && !l.host.inUse(q.listener.Addr())
 }
 
 func (l *loader) holdsKafkaData() bool {
 	_, logDirs := config.Directories(l.values())
 	return l.isTrue("karst.import") || slices.ContainsFunc(logDirs, func(dir string) bool {
-		return l.host.Exists(filepath.Join(dir, "__cluster_metadata-0"))
+		return l.host.exists(filepath.Join(dir, metadata.QuorumTopic+"-0"))
 	})
 }
 
@@ -208,8 +209,8 @@ func (l *loader) deriveCluster(q kafkaQuorum) {
 		return
 	}
 	l.derive("karst.cluster.addr", net.JoinHostPort(gossip.Host, l.preferredClusterPort(q, gossip)), source)
-	if q.self != nil && IsWildcard(gossip.Host) {
-		if _, ok := l.host.OwnAddr(q.self.Host); ok {
+	if q.self != nil && isWildcard(gossip.Host) {
+		if _, ok := l.host.ownAddr(q.self.Host); ok {
 			l.derive("karst.cluster.advertise", net.JoinHostPort(q.self.Host, "0"), source)
 		}
 	}
@@ -225,7 +226,7 @@ func (l *loader) gossipListener(q kafkaQuorum) config.Listener {
 	}
 	if q.self != nil {
 		gossip.Port = q.self.Port
-	} else if gossip.Host != "" || l.host.InUse(gossip.Addr()) {
+	} else if gossip.Host != "" || l.host.inUse(gossip.Addr()) {
 		gossip.Port = 0 // no join list names this broker
 	}
 	return gossip
@@ -267,3 +268,7 @@ func (l *loader) checkZooKeeper() {
 	}
 	l.warn("brokers do not find each other through ZooKeeper; "+advice, option)
 }
+
+// ImportAdvice ends the errors that refuse an import on several brokers.
+const ImportAdvice = "import on one that has a replica of every partition, with karst.import=true and karst.bootstrap=true, " +
+	"and start the others with empty directories and karst.join=THAT-HOST:7946"

@@ -1,0 +1,23 @@
+package broker
+
+import (
+	"context"
+	"errors"
+
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// PrivateFailure translates an error for a private request, by the same table as for Kafka's requests.
+func PrivateFailure(err error) private.Failure {
+	switch {
+	case err == nil:
+		return private.Failure{}
+	case errors.As(err, new(*quorum.NotLeaderError)), errors.Is(err, context.DeadlineExceeded):
+		return private.Failure{
+			Code:   codeNotController,
+			Reason: "the cluster's metadata log has no leader, so nothing can be changed: a majority of its voters must run",
+		}
+	}
+	return private.Failure{Code: codeOf(err), Reason: err.Error()}
+}

@@ -1,0 +1,17 @@
+package metadata
+
+// Voters is how many of n brokers vote in the metadata log. An even number tolerates no more failures than one less, and
+// more than five only add latency.
+func Voters(n int) int {
+	switch {
+	case n >= 5:
+		return 5
+	case n >= 3:
+		return 3
+	}
+	return 1
+}
+
+// MinISR is the size of the ISR that acks=all and the high watermark require: min.insync.replicas, but at most the number
+// of replicas.
+func MinISR(configured, replicas int) int { return max(1, min(configured, replicas)) }

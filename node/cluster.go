@@ -1,0 +1,107 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/node/member"
+	"github.com/karstlog/karst/node/peerapi"
+)
+
+// clustered tells whether this node has other brokers: it was told so, or its data remembers it.
+func (n *Node) clustered() (bool, error) {
+	if n.o.Config.Cluster.Enabled {
+		return true, nil
+	}
+	_, found, err := forming.Load(n.o.FS, n.o.Config.Data)
+	return found, err
+}
+
+// openCluster gives this node its id: its own to choose when it is alone, else its cluster's.
+func (n *Node) openCluster(ctx context.Context, parts *stages) error {
+	lock, err := n.lockData(ctx)
+	if err != nil {
+		return err
+	}
+	parts.onStop("data directory", lock.Close)
+	some, err := n.clustered()
+	switch {
+	case err != nil:
+		return err
+	case some:
+		return n.openMember(ctx, parts)
+	}
+	return n.identify()
+}
+
+// refuseLostMetadata stops a member whose metadata log is gone. Under its old identity it could vote twice in one term.
+func (n *Node) refuseLostMetadata() error {
+	data := n.o.Config.Data
+	r, _, err := forming.Load(n.o.FS, data)
+	if err != nil || !r.Settled || n.o.Memory {
+		return err
+	}
+	dir := filepath.Join(data, "raft")
+	if _, existing, err := quorum.Existing(dir); existing || err != nil {
+		return err
+	}
+	return fmt.Errorf("the metadata log in %s is gone, but cluster.json says that this is broker %d of cluster %s: restore the directory, "+
+		"or move cluster.json away and start with --id %[2]d and --join to get the log from the other brokers", dir, r.Node, r.ClusterID)
+}
+
+// wasAlone tells whether this data has been a broker's without others until now: its metadata log knows its cluster.
+func (n *Node) wasAlone(r forming.Record) (bool, error) {
+	if n.o.Memory || !r.ClusterID.IsZero() || r.Promise != nil {
+		return false, nil
+	}
+	_, existing, err := quorum.Existing(filepath.Join(n.o.Config.Data, "raft"))
+	return existing, err
+}
+
+// openMember opens the ports for other brokers and finds this broker's cluster and id.
+func (n *Node) openMember(ctx context.Context, parts *stages) error {
+	if err := n.refuseLostMetadata(); err != nil {
+		return err
+	}
+	n.enter("looking for the cluster")
+	if err := n.openConsole(ctx, parts); err != nil { // /readyz reports what the start waits for
+		return err
+	}
+	m, err := member.Open(ctx, member.Options{
+		Config: n.o.Config, FS: n.o.FS, Incarnation: n.incarnation, Logger: n.log, Registry: n.registry, Waiting: n.enter,
+		Start: func(name string, run func(context.Context) error) { parts.start(name, run, nil) },
+	})
+	if err != nil {
+		return err
+	}
+	n.member, n.peers = m, peerapi.Client{Link: m.Link()}
+	if alone, err := n.wasAlone(m.Record()); alone || err != nil {
+		return errors.Join(err, n.identify())
+	}
+	if n.clusterID, n.id, err = m.Find(ctx); err != nil {
+		return err
+	}
+	if err := n.refuseJointImport(m.Record()); err != nil {
+		return err
+	}
+	return m.Announce(ctx)
+}
+
+// catchUp waits until this broker is a server of the metadata log and has applied all that was committed before.
+func (n *Node) catchUp(ctx context.Context) error {
+	if err := n.member.JoinQuorum(ctx, n.quorum); err != nil {
+		return err
+	}
+	n.enter("waiting for a leader of the metadata log: a majority of its voters must run")
+	if err := n.quorum.Barrier(ctx); err != nil {
+		return fmt.Errorf("metadata log: %w", err)
+	}
+	if err := n.form(ctx); err != nil {
+		return err
+	}
+	return n.member.Settle(n.clusterID, n.id)
+}

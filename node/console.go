@@ -1,0 +1,70 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/karstlog/karst/console"
+	"github.com/karstlog/karst/node/settings"
+)
+
+// Handler is the console: health, readiness, metrics.
+func (n *Node) Handler() http.Handler {
+	return console.Handler(console.Options{Gatherer: n.registry, NotReady: n.notReady, Profiles: n.loopbackHTTP()})
+}
+
+func (n *Node) openConsole(ctx context.Context, parts *stages) error {
+	if n.o.Config.HTTPAddr == "" || n.http != nil {
+		return nil
+	}
+	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", n.o.Config.HTTPAddr)
+	if errors.Is(err, syscall.EADDRINUSE) && slices.Contains(n.o.Config.OptionalAddrs, n.o.Config.HTTPAddr) {
+		n.log.Warn("the default address for health checks and metrics is in use: starting without them; set karst.http.addr", "addr", n.o.Config.HTTPAddr)
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("console: %w", err)
+	}
+	n.http = l
+	server := &http.Server{Handler: n.Handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug)}
+	parts.start("console", func(ctx context.Context) error {
+		stop := context.AfterFunc(ctx, func() { _ = server.Close() })
+		defer stop()
+		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
+	}, nil)
+	return nil
+}
+
+// notReady lists the reasons for /readyz.
+func (n *Node) notReady() []string {
+	if p := n.phase.Load(); p != nil {
+		return []string{*p}
+	}
+	var reasons []string
+	for _, p := range n.dirs.Problems() {
+		reasons = append(reasons, fmt.Sprintf("log directory %s is %s", p.Path, p.Kind))
+	}
+	if offline, cause := n.set.Offline(); offline > 0 && len(reasons) == 0 {
+		reasons = append(reasons, fmt.Sprintf("offline replicas: %d (%v)", offline, cause))
+	}
+	if err := n.quorum.WriteProblem(); err != nil {
+		reasons = append(reasons, err.Error())
+	}
+	return reasons
+}
+
+// loopbackHTTP reports whether only this machine can reach the HTTP port.
+func (n *Node) loopbackHTTP() bool {
+	host, _, err := net.SplitHostPort(n.o.Config.HTTPAddr)
+	return err == nil && settings.IsLoopback(host)
+}

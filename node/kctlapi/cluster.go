@@ -1,0 +1,182 @@
+package kctlapi
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const (
+	quorumTimeout = time.Second // for the leader to describe its followers
+	notKnownIndex = -1
+)
+
+// describeCluster tells what this broker knows, whether or not there is a leader.
+func (h *Handlers) describeCluster(ctx context.Context, listener string, _ private.Empty) private.Cluster {
+	im, stats := h.o.Quorum.Image(), h.o.Quorum.Stats()
+	leader, known := h.o.Quorum.Leader()
+	if !known {
+		leader = metadata.NoBroker
+	}
+	c := private.Cluster{
+		ClusterID: im.ClusterID().String(), Name: h.o.Name, AnsweredBy: int32(h.o.ID), Controller: int32(leader), Term: stats.Term,
+		Commit: stats.CommitIndex, Applied: im.Index(), ContactMs: stats.LastContact.Milliseconds(),
+	}
+	c.Servers = h.servers(ctx, leader)
+	c.Partitions = h.countPartitions(im)
+	for _, b := range im.Brokers() {
+		c.Brokers = append(c.Brokers, h.describeBroker(im, b, listener, c.Servers))
+	}
+	return c
+}
+
+// servers asks the leader how far the others are; without one, only who they are is known.
+func (h *Handlers) servers(ctx context.Context, leader metadata.BrokerID) []private.Server {
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	var out []private.Server
+	info, err := h.o.Cluster.DescribeQuorum(ctx)
+	if err != nil {
+		list, _ := h.o.Quorum.Servers()
+		for _, s := range list {
+			out = append(out, h.describeServer(s, leader, notKnownIndex, 0, -1))
+		}
+		return out
+	}
+	for _, s := range info.Servers {
+		contact := s.Contact.Milliseconds()
+		if s.Broker == leader {
+			contact = 0
+		}
+		out = append(out, h.describeServer(s.Server, leader, int64(s.LogEnd), info.CommitIndex, contact))
+	}
+	return out
+}
+
+func (h *Handlers) describeServer(s quorum.Server, leader metadata.BrokerID, match int64, commit uint64, contact int64) private.Server {
+	out := private.Server{
+		ID: s.ID, Broker: int32(s.Broker), Voter: s.Suffrage == quorum.Voter, Leader: s.Broker == leader, Match: match, Lag: notKnownIndex, ContactMs: contact,
+	}
+	if match >= 0 {
+		out.Lag = max(0, int64(commit)-match)
+	}
+	if b, ok := h.o.Quorum.Image().Broker(s.Broker); ok {
+		out.Addr = b.ClusterAddr
+	}
+	return out
+}
+
+func (h *Handlers) describeBroker(im *metadata.Image, b *metadata.Broker, listener string, servers []private.Server) private.Broker {
+	out := private.Broker{ID: int32(b.ID), Rack: b.Rack, State: "alive", Gossip: "not seen", ClusterAddr: b.ClusterAddr}
+	for _, e := range b.Endpoints {
+		if out.Addr == "" || e.Name == listener { // the one that the client can reach, as Metadata does
+			out.Addr = net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
+		}
+	}
+	switch {
+	case b.Fenced:
+		out.State, out.FencedMs = "fenced", h.o.Cluster.FencedFor(b.ID).Milliseconds()
+		out.Awaited, out.AwaitedTopics = controller.View{Image: im}.Awaiting(b.ID)
+	case b.Draining:
+		out.State = "draining"
+	}
+	if b.ID == h.o.ID {
+		out.Gossip = "alive"
+	} else if h.o.Member != nil {
+		if _, ok := h.o.Member.Gossip().Find(int32(b.ID)); ok {
+			out.Gossip = "alive"
+		}
+	}
+	for _, s := range servers {
+		switch {
+		case s.Broker != out.ID:
+		case s.Leader:
+			out.Raft = "leader"
+		case s.Voter:
+			out.Raft = "voter"
+		default:
+			out.Raft = "nonvoter"
+		}
+	}
+	for t := range im.Topics() {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			if p.Leader == b.ID {
+				out.Leaders++
+			}
+			if slices.Contains(p.Replicas, b.ID) {
+				out.Replicas++
+				if !slices.Contains(p.ISR, b.ID) {
+					out.OutOfSync++
+				}
+			}
+		}
+	}
+	return out
+}
+
+func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
+	var out private.Partitions
+	for t := range im.Topics() {
+		need := 1
+		if c, err := config.ParseTopic(h.o.Set.Layers(im, t.Name)); err == nil {
+			need = int(c.Replication.MinInsyncReplicas)
+		}
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			out.Total++
+			if p.Leader == metadata.NoBroker {
+				out.Leaderless++
+			}
+			if len(p.ISR) < len(p.Replicas)-len(p.Adding) {
+				out.UnderReplicated++
+			}
+			if len(p.ISR) < metadata.MinISR(need, len(p.Replicas)) {
+				out.UnderMinISR++
+			}
+			if len(p.Adding)+len(p.Removing) > 0 {
+				out.Moving++
+			}
+		}
+	}
+	return out
+}
+
+func (h *Handlers) describeNode() private.Node {
+	stats := h.o.Quorum.Stats()
+	out := private.Node{
+		ID: int32(h.o.ID), Version: h.o.Version, UptimeMs: time.Since(h.o.Started).Milliseconds(), Raft: stats.State,
+		Applied: h.o.Quorum.Image().Index(), Snapshot: stats.LastIndex,
+		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(h.o.Cluster.Level()),
+	}
+	if err := h.o.Quorum.WriteProblem(); err != nil {
+		out.MetadataError = err.Error()
+	}
+	out.OfflineReplicas, _ = h.o.Set.Offline()
+	for _, p := range h.o.Dirs.Problems() {
+		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
+	}
+	if h.o.Member != nil {
+		strangers := h.o.Member.Gossip().Strangers()
+		for _, addr := range slices.Sorted(maps.Keys(strangers)) {
+			out.Strangers = append(out.Strangers, private.Stranger{Addr: addr, ClusterID: strangers[addr].String()})
+		}
+	}
+	for _, d := range h.o.Dirs.Describe() {
+		dir := private.Directory{Path: d.Path, Total: d.Total, Usable: d.Usable}
+		if d.Err != nil {
+			dir.Error = d.Err.Error()
+		}
+		out.Dirs = append(out.Dirs, dir)
+	}
+	return out
+}

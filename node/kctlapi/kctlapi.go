@@ -1,0 +1,56 @@
+// Package kctlapi answers the requests of kctl that Kafka's protocol lacks; package private defines them.
+package kctlapi
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/node/member"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage"
+)
+
+// Options names the parts that the handlers ask.
+type Options struct {
+	ID      metadata.BrokerID
+	Name    string // of the cluster
+	Version string
+	Started time.Time
+	Wall    func() time.Time
+	Quorum  *quorum.Quorum
+	Cluster *cluster.Cluster
+	Member  *member.Member // nil if the broker runs alone
+	Set     *replica.Set
+	Dirs    *storage.Dirs
+	Groups  *coordinator.Coordinator
+}
+
+// Handlers serves kctl on the client listeners.
+type Handlers struct {
+	*private.Workers
+	o Options
+}
+
+// New starts nothing; the caller runs the workers.
+func New(o Options) *Handlers { return &Handlers{Workers: private.NewWorkers(), o: o} }
+
+// APIs returns the rows for the client listeners.
+func (h *Handlers) APIs() []protocol.API {
+	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
+	return []protocol.API{
+		private.DescribeCluster.QueueByListener(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
+		private.DescribeNode.Route(func(c *protocol.Call, _ private.Empty) { private.DescribeNode.Reply(c, h.describeNode()) }),
+		private.Drain.Queue(w, private.Done{Failure: busy}, h.drain),
+		private.Decommission.Queue(w, private.Progress{Failure: busy}, h.decommission),
+		private.Remove.Queue(w, private.Done{Failure: busy}, h.remove),
+		private.DescribeGroups.Queue(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
+		private.DescribeLogs.Queue(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),
+		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
+	}
+}

@@ -1,0 +1,57 @@
+package node
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/settings"
+)
+
+// clientListeners returns the configured listeners without the optional ones whose address is in use.
+func (n *Node) clientListeners() []config.Listener {
+	c := n.o.Config
+	return slices.DeleteFunc(slices.Clone(c.Listeners), func(l config.Listener) bool {
+		taken := slices.Contains(c.OptionalAddrs, l.Addr()) && settings.AddrInUse(l.Addr())
+		if taken {
+			n.log.Warn("the address of a default listener is in use: starting without it", "listener", l.String())
+		}
+		return taken
+	})
+}
+
+// endpoints are what clients are told, by listener; a port that was to be chosen is the chosen one.
+func (n *Node) endpoints() []metadata.Endpoint {
+	var out []metadata.Endpoint
+	for _, a := range n.o.Config.Advertised {
+		bound, open := n.server.Addr(a.Name).(*net.TCPAddr)
+		if !open {
+			continue
+		}
+		port := a.Port
+		if port == 0 {
+			port = int32(bound.Port)
+		}
+		out = append(out, metadata.Endpoint{Name: a.Name, Host: a.Host, Port: port, Security: a.Protocol})
+	}
+	return out
+}
+
+// perIP resolves max.connections.per.ip.overrides; a name that does not resolve limits nobody.
+func perIP(overrides map[string]int32) map[netip.Addr]int {
+	out := make(map[netip.Addr]int, len(overrides))
+	for host, limit := range overrides {
+		addrs, err := net.LookupIP(host)
+		if err != nil {
+			continue
+		}
+		for _, a := range addrs {
+			if ip, ok := netip.AddrFromSlice(a); ok {
+				out[ip.Unmap()] = int(limit)
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,50 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// lockTimeout is how long a start waits for the process that has the data directory. One that was killed keeps it until
+// the kernel has let go of it, and a sync of gigabytes that is under way takes its time.
+const lockTimeout = 10 * time.Second
+
+// lockData keeps another process away from the data directory: before the metadata log is open, which is locked, two
+// could find a cluster for the same data.
+func (n *Node) lockData(ctx context.Context) (io.Closer, error) {
+	data := n.o.Config.Data
+	if err := n.o.FS.MkdirAll(data, 0o755); err != nil {
+		return nil, err
+	}
+	lock, err := lockDirectory(n.o.FS, data)
+	if !errors.Is(err, vfs.ErrLocked) {
+		return lock, err
+	}
+	n.enter("waiting for another process to release " + data)
+	n.log.Warn("another process has the data directory: waiting for it to end", "dir", data, "most", lockTimeout)
+	retry := time.NewTicker(50 * time.Millisecond)
+	defer retry.Stop()
+	for end := time.Now().Add(lockTimeout); time.Now().Before(end) && errors.Is(err, vfs.ErrLocked); {
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-retry.C:
+			lock, err = lockDirectory(n.o.FS, data)
+		}
+	}
+	return lock, err
+}
+
+func lockDirectory(files vfs.FS, data string) (io.Closer, error) {
+	lock, err := files.Lock(filepath.Join(data, "cluster.lock"))
+	if errors.Is(err, vfs.ErrLocked) {
+		return nil, fmt.Errorf("%s is used by another process: stop it, or give another --data (%w)", data, err)
+	}
+	return lock, err
+}

@@ -1,0 +1,157 @@
+package member
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/gossip"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/storage"
+)
+
+// openForming reads what the data remembers, and starts gossip.
+func (m *Member) openForming(ctx context.Context) error {
+	c, t := m.o.Config, m.o.Config.Cluster
+	keys, err := gossipKeys(t.GossipKeyFile)
+	if err != nil {
+		return err
+	}
+	own, err := m.clusterIDWanted()
+	if err != nil {
+		return err
+	}
+	r, err := forming.Open(m.o.FS, c.Data)
+	if err != nil {
+		return err
+	}
+	join := forming.JoinOptions{Node: metadata.NoBroker, Expect: t.BootstrapExpect, Addr: m.addr, Bootstrap: t.Bootstrap || t.BootstrapExpect == 0 && len(t.Join) == 0}
+	if c.NodeID >= 0 {
+		join.Node = metadata.BrokerID(c.NodeID)
+	}
+	m.seeds = slices.DeleteFunc(slices.Clone(t.Join), func(addr string) bool {
+		return addr == t.GossipAddr || addr == t.GossipAdvertise
+	})
+	m.gossip, err = gossip.New(gossip.Options{
+		BindAddr: t.GossipAddr, Advertise: settings.LocalHost().AdvertisedGossip(t, m.addr),
+		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.missing,
+		Registered: func() bool {
+			q := m.quorum.Load()
+			if q == nil || r.Settled {
+				return r.Settled
+			}
+			_, ok := q.Image().Broker(m.self.Load().Broker)
+			return ok
+		},
+		Meta: gossip.Meta{ClusterID: r.ClusterID, Broker: int32(gossipID(r, join)), Directory: r.Directory, ClusterAddr: m.addr, Expect: join.Expect},
+	})
+	if err != nil {
+		return err
+	}
+	m.gossip.OnChange(m.observeGossip)
+	m.o.Start("gossip", m.gossip.Run)
+	select {
+	case <-m.gossip.Opened():
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	m.forming, err = forming.New(forming.Options{
+		FS: m.o.FS, Dir: c.Data, Join: join, Seeds: m.seeds, Gossip: m.gossip, Peers: peers{m}, Logger: m.o.Logger, ClusterID: own,
+		Waiting: func(reason string) {
+			if t.FromVoters {
+				reason += " (taken from Kafka's quorum settings: " + strings.Join(t.Join, ",") + ")"
+			}
+			m.o.Waiting("looking for the cluster: " + reason)
+		},
+	})
+	return err
+}
+
+// gossipID is the id that the others see: the one it has, else the one it was given.
+func gossipID(r forming.Record, w forming.JoinOptions) metadata.BrokerID {
+	if !r.ClusterID.IsZero() || r.Promise != nil {
+		return r.Node
+	}
+	return w.Node
+}
+
+// clusterIDWanted is the id for a new cluster: that of formatted or imported log directories, else karst.cluster.id, else zero.
+func (m *Member) clusterIDWanted() (uuid.UUID, error) {
+	for _, dir := range m.o.Config.LogDirs {
+		m, _ := storage.ReadMetaProperties(m.o.FS, dir) // opening the directories reports damage
+		if id, err := uuid.Parse(m.ClusterID); err == nil {
+			return id, nil
+		}
+	}
+	if m.o.Config.ClusterID == "" {
+		return uuid.UUID{}, nil
+	}
+	return uuid.Parse(m.o.Config.ClusterID)
+}
+
+// gossipKeys reads a file with one key in base64 on each line.
+func gossipKeys(name string) ([][]byte, error) {
+	if name == "" {
+		return nil, nil
+	}
+	b, err := os.ReadFile(name)
+	if err != nil {
+		return nil, fmt.Errorf("karst.gossip.key.file: %w", err)
+	}
+	var keys [][]byte
+	for _, line := range strings.Fields(string(b)) {
+		key, err := base64.StdEncoding.DecodeString(line)
+		if err != nil {
+			return nil, fmt.Errorf("karst.gossip.key.file: line %d is no base64", len(keys)+1)
+		}
+		keys = append(keys, key)
+	}
+	if len(keys) == 0 {
+		return nil, fmt.Errorf("karst.gossip.key.file: %s has no key", name)
+	}
+	return keys, nil
+}
+
+// observeGossip takes what gossip says about another process.
+func (m *Member) observeGossip(g gossip.Member, s gossip.State) {
+	if c := m.cluster.Load(); c != nil && g.Broker != gossip.NoBroker {
+		c.ObserveGossip(metadata.BrokerID(g.Broker), g.Incarnation, s == gossip.Alive)
+	}
+	m.o.Logger.Debug("gossip", "broker", g.Broker, "addr", g.ClusterAddr, "state", s.String())
+}
+
+// missing are gossip addresses of registered brokers that gossip does not know, and of --join while it knows nobody.
+func (m *Member) missing(known []gossip.Member) []string {
+	var addrs []string
+	if len(known) == 0 {
+		addrs = append(addrs, m.seeds...)
+	}
+	q := m.quorum.Load()
+	if q == nil {
+		return addrs
+	}
+	there := map[int32]bool{int32(m.self.Load().Broker): true}
+	for _, g := range known {
+		there[g.Broker] = true
+	}
+	for _, b := range q.Image().Brokers() {
+		if there[int32(b.ID)] || b.ClusterAddr == "" {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		a, err := wire.Join.CallAddr(ctx, m.link, b.ClusterAddr, &wire.PbJoin{Probe: true})
+		cancel()
+		if err == nil && a.Gossip != "" {
+			addrs = append(addrs, a.Gossip)
+		}
+	}
+	return addrs
+}

@@ -1,0 +1,161 @@
+// Package member connects a broker to the others: it opens the cluster port and gossip, finds or forms the cluster, and
+// admits new brokers. A broker that runs alone has no Member.
+package member
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/gossip"
+	"github.com/karstlog/karst/cluster/link"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol"
+)
+
+// Options configures a Member.
+type Options struct {
+	Config      *config.Broker
+	FS          vfs.FS
+	Incarnation uuid.UUID // this start of the process
+	Logger      *slog.Logger
+	Registry    prometheus.Registerer
+	// Start runs a part until the node stops.
+	Start func(name string, run func(context.Context) error)
+	// Waiting reports what the start is waiting for.
+	Waiting func(reason string)
+}
+
+// Member is a broker's connection to its cluster. A start calls Open, Find, Announce, JoinQuorum, Settle and Serve in that
+// order. A broker that ran alone until now knows its cluster, and skips Find and Announce.
+type Member struct {
+	o          Options
+	listener   net.Listener // of the cluster port
+	link       *link.Link
+	gossip     *gossip.Gossip
+	forming    *forming.Forming
+	joinServer *protocol.Server // serves brokers that form a cluster or want to join one
+	addr       string
+	self       atomic.Pointer[link.Hello]
+	quorum     atomic.Pointer[quorum.Quorum]   // nil before JoinQuorum
+	cluster    atomic.Pointer[cluster.Cluster] // nil before Serve
+	seeds      []string                        // --join without this process
+	found      forming.Outcome
+	admitted   addresses
+	admissions chan admission
+}
+
+// Open binds the cluster port and starts gossip.
+func Open(ctx context.Context, o Options) (*Member, error) {
+	m := &Member{o: o, admissions: make(chan admission, maxAdmissions)}
+	m.self.Store(&link.Hello{Broker: metadata.NoBroker})
+	if err := m.openLink(); err != nil {
+		return nil, err
+	}
+	if err := m.openForming(ctx); err != nil {
+		return nil, errors.Join(err, m.listener.Close())
+	}
+	o.Start("cluster port", m.link.Run)
+	o.Start("cluster port for new brokers", m.joinServer.Run)
+	return m, nil
+}
+
+// Addr is the advertised address of the cluster port.
+func (m *Member) Addr() string { return m.addr }
+
+// Link carries calls to other brokers.
+func (m *Member) Link() *link.Link { return m.link }
+
+// Gossip tracks which processes are alive.
+func (m *Member) Gossip() *gossip.Gossip { return m.gossip }
+
+// Record is what the data directory stores about the cluster.
+func (m *Member) Record() forming.Record { return m.forming.Record() }
+
+// Find joins or forms a cluster, and returns the ids of the cluster and of this broker.
+func (m *Member) Find(ctx context.Context) (_ uuid.UUID, _ metadata.BrokerID, err error) {
+	m.found, err = m.forming.Find(ctx)
+	return m.found.ClusterID, m.found.Node, err
+}
+
+// Announce publishes the ids that Find returned, unless a running broker has a copy of this data directory.
+func (m *Member) Announce(ctx context.Context) error {
+	if err := m.refuseDuplicate(ctx); err != nil {
+		return err
+	}
+	return m.publish(m.found.ClusterID, m.found.Node)
+}
+
+// ConfigureQuorum sets the options that connect the metadata log to the other brokers.
+func (m *Member) ConfigureQuorum(o *quorum.Options) {
+	o.Bootstrap, o.DirID = firstServers(m.found), m.found.Directory
+	o.Network = &quorum.Network{
+		Listener: m.link.Listener(link.Raft),
+		Dial: func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
+			return m.link.Dial(ctx, to, link.Raft)
+		},
+		Forward: wire.Forward(m.link, link.NotSent),
+	}
+}
+
+// JoinQuorum returns when the leader replicates the metadata log to a new broker; at once for any other.
+func (m *Member) JoinQuorum(ctx context.Context, q *quorum.Quorum) error {
+	m.quorum.Store(q)
+	m.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { q.ReportDead(id) })
+	if !m.found.Admit {
+		return nil
+	}
+	m.o.Waiting("waiting to be let into the cluster")
+	return m.forming.Admit(ctx, func() bool { return !q.Image().ClusterID().IsZero() })
+}
+
+// Settle stores and publishes the ids that the metadata log has confirmed.
+func (m *Member) Settle(clusterID uuid.UUID, id metadata.BrokerID) error {
+	if err := m.forming.Known(clusterID, id); err != nil {
+		return err
+	}
+	return m.publish(clusterID, id)
+}
+
+// Serve passes gossip on to c and begins to admit new brokers.
+func (m *Member) Serve(c *cluster.Cluster) error {
+	m.cluster.Store(c)
+	for _, g := range m.gossip.Members() {
+		m.observeGossip(g, gossip.Alive)
+	}
+	m.o.Start("new brokers", m.admit)
+	self := m.self.Load()
+	return m.publish(self.ClusterID, self.Broker)
+}
+
+// publish sets this process's identity on the cluster port and in gossip.
+func (m *Member) publish(clusterID uuid.UUID, id metadata.BrokerID) error {
+	m.self.Store(&link.Hello{ClusterID: clusterID, Broker: id, Incarnation: m.o.Incarnation})
+	meta := m.gossip.Meta()
+	meta.ClusterID, meta.Broker, meta.Incarnation, meta.Expect = clusterID, int32(id), m.o.Incarnation, 0
+	return m.gossip.SetMeta(meta)
+}
+
+// firstServers is the first configuration of the metadata log, when this node writes it.
+func firstServers(out forming.Outcome) []quorum.Server {
+	var servers []quorum.Server
+	for i, c := range out.Bootstrap {
+		s := quorum.Server{ID: quorum.ServerID(c.Node, c.Directory), Broker: c.Node, Suffrage: quorum.Voter}
+		if i >= metadata.Voters(len(out.Bootstrap)) {
+			s.Suffrage = quorum.Nonvoter
+		}
+		servers = append(servers, s)
+	}
+	return servers
+}

@@ -1,0 +1,129 @@
+package member
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/link"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/protocol"
+)
+
+// listenCluster binds the cluster port. Kafka's settings name no port for it, so a broker that they configure takes the
+// port of its last start, else the preferred one, else any. The data directory remembers the choice and gossip announces it.
+func (m *Member) listenCluster() (net.Listener, error) {
+	c := m.o.Config
+	if !c.Cluster.FromVoters {
+		return net.Listen("tcp", c.Cluster.ClusterAddr)
+	}
+	record, err := forming.Open(m.o.FS, c.Data)
+	if err != nil {
+		return nil, err
+	}
+	host, port, err := net.SplitHostPort(c.Cluster.ClusterAddr)
+	if err != nil {
+		return nil, err
+	}
+	forClients := slices.ContainsFunc(c.Listeners, func(l config.Listener) bool { return int(l.Port) == record.ClusterPort })
+	if c.Cluster.AnyClusterPort && record.ClusterPort != 0 && !forClients {
+		port = strconv.Itoa(record.ClusterPort)
+	}
+	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
+	if c.Cluster.AnyClusterPort && errors.Is(err, syscall.EADDRINUSE) {
+		l, err = net.Listen("tcp", net.JoinHostPort(host, "0"))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if bound := l.Addr().(*net.TCPAddr).Port; bound != record.ClusterPort {
+		record.FromVoters, record.ClusterPort = true, bound
+		if err := forming.Save(m.o.FS, c.Data, record); err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
+	}
+	return l, nil
+}
+
+// openLink binds the cluster port.
+func (m *Member) openLink() error {
+	t := m.o.Config.Cluster
+	var err error
+	if m.listener, err = m.listenCluster(); err != nil {
+		return fmt.Errorf("cluster port: %w", err)
+	}
+	err = func() (err error) {
+		if m.addr, err = settings.LocalHost().AdvertisedCluster(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
+			return err
+		}
+		secure, err := clusterTLS(t)
+		if err != nil {
+			return err
+		}
+		m.link = link.New(link.Options{
+			Listener: m.listener, TLS: secure, Logger: m.o.Logger, Registry: m.o.Registry,
+			Hello: func() link.Hello { return m.hello() }, Check: func(peer link.Hello, _ byte) error { return m.checkPeer(peer) },
+			Addr: func(id metadata.BrokerID) (string, bool) { return m.addrOf(id) },
+		})
+		m.joinServer, err = protocol.NewServer(protocol.ServerOptions{
+			APIs:      []protocol.API{wire.Form.Route(m.serveForm), wire.Join.Route(m.serveJoin)},
+			Listeners: []protocol.ListenerOptions{{Name: "JOIN", Listener: m.link.Listener(link.Join), Unlimited: true}},
+			Internal:  true, MaxFrameBytes: 1 << 20, MemoryBudget: 8 << 20, ClusterID: func() string { return "" }, Logger: m.o.Logger,
+		})
+		return err
+	}()
+	if err != nil {
+		return errors.Join(err, m.listener.Close())
+	}
+	return nil
+}
+
+// hello is who this process is at the moment.
+func (m *Member) hello() link.Hello {
+	h := *m.self.Load()
+	if q := m.quorum.Load(); q != nil {
+		h.Generation = q.Generation()
+	}
+	return h
+}
+
+// checkPeer refuses what the link cannot know: another process with this broker's id, and members of an older generation.
+func (m *Member) checkPeer(peer link.Hello) error {
+	self := m.hello()
+	if peer.Broker == self.Broker && !peer.Incarnation.IsZero() && !self.Incarnation.IsZero() && peer.Incarnation != self.Incarnation {
+		return fmt.Errorf("broker %d at %s is alive: start this process with another --id, or without one and with data of its own", self.Broker, m.addr)
+	}
+	if q := m.quorum.Load(); q != nil {
+		return q.CheckGeneration(peer.Generation)
+	}
+	return nil
+}
+
+// addrOf is where a broker's cluster port is. Registered addresses count; one that gossip tells of a later start of the
+// broker is tried instead, since it may be its only way back: who answers there has to say who it is.
+func (m *Member) addrOf(id metadata.BrokerID) (string, bool) {
+	heard, alive := m.gossip.Find(int32(id))
+	if q := m.quorum.Load(); q != nil {
+		if b, ok := q.Image().Broker(id); ok && b.ClusterAddr != "" {
+			if alive && !heard.Incarnation.IsZero() && heard.Incarnation != b.Incarnation && heard.ClusterAddr != "" {
+				return heard.ClusterAddr, true
+			}
+			return b.ClusterAddr, true
+		}
+	}
+	if alive && heard.ClusterAddr != "" {
+		return heard.ClusterAddr, true
+	}
+	addr, ok := m.admitted.get(id)
+	if !ok {
+		addr, ok = m.found.Addrs[id]
+	}
+	return addr, ok
+}

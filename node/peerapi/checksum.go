@@ -1,0 +1,35 @@
+package peerapi
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage"
+)
+
+// Checksum asks a leader for the sum of a range, for comparison.
+func (c Client) Checksum(ctx context.Context, leader metadata.BrokerID, q replica.SumRequest) (storage.Sum, error) {
+	a, err := private.Checksum.Call(ctx, peer{c.Link, leader}, private.ChecksumRequest{
+		TopicID: q.TopicID.String(), Partition: q.Partition, Epoch: int32(q.Epoch), From: q.From, To: q.To,
+	})
+	if err == nil {
+		err = a.Err()
+	}
+	return storage.Sum{From: a.From, To: a.To, CRC: a.CRC, Whole: a.Whole}, err
+}
+
+// serveChecksum answers other brokers for partitions that are led here.
+func (s *Server) serveChecksum(ctx context.Context, q private.ChecksumRequest) private.ChecksumAnswer {
+	id, err := uuid.Parse(q.TopicID)
+	if err != nil {
+		return private.ChecksumAnswer{Failure: broker.PrivateFailure(err)}
+	}
+	sum, err := s.set.Sum(ctx, replica.SumRequest{
+		TopicID: id, Partition: q.Partition, Epoch: metadata.LeaderEpoch(q.Epoch), From: q.From, To: q.To,
+	})
+	return private.ChecksumAnswer{From: sum.From, To: sum.To, CRC: sum.CRC, Whole: sum.Whole, Failure: broker.PrivateFailure(err)}
+}

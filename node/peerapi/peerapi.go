@@ -1,0 +1,55 @@
+// Package peerapi has both ends of the calls between brokers that concern partitions: transaction markers, the lag of
+// groups, and checksums of logs.
+package peerapi
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	txncoordinator "github.com/karstlog/karst/txn/coordinator"
+)
+
+// Client calls other brokers. Link is nil on a broker that runs alone.
+type Client struct{ Link wire.Caller }
+
+// peer is one other broker.
+type peer struct {
+	link wire.Caller
+	id   metadata.BrokerID
+}
+
+// Request implements private.Requester.
+func (p peer) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	return p.link.Call(ctx, p.id, req)
+}
+
+// Server answers other brokers.
+type Server struct {
+	*private.Workers
+	set    *replica.Set
+	groups *coordinator.Coordinator
+	txns   *txncoordinator.Coordinator
+}
+
+// NewServer starts nothing; the caller runs its workers.
+func NewServer(set *replica.Set, groups *coordinator.Coordinator, txns *txncoordinator.Coordinator) *Server {
+	return &Server{Workers: private.NewWorkers(), set: set, groups: groups, txns: txns}
+}
+
+// APIs returns the rows for the cluster port.
+func (s *Server) APIs() []protocol.API {
+	busy := private.ChecksumAnswer{Failure: broker.PrivateFailure(private.ErrBusy)}
+	return []protocol.API{
+		wire.Mark.Route(s.serveMarks),
+		private.Measure.Route(s.serveMeasure),
+		private.Checksum.Queue(s.Workers, busy, s.serveChecksum),
+	}
+}

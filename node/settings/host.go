@@ -1,0 +1,190 @@
+package settings
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+const (
+	lookupTimeout  = 2 * time.Second
+	commandTimeout = 30 * time.Second
+)
+
+// Host is what configuration and start-up need to know about the machine. Tests supply their own.
+type Host struct {
+	name   string
+	files  vfs.FS
+	addrs  func() []netip.Addr            // of the network interfaces
+	lookup func(name string) []netip.Addr // nil if the name does not resolve
+	inUse  func(addr string) bool         // another socket listens on HOST:PORT
+	shell  func(command string) (string, error)
+}
+
+// LocalHost returns this machine.
+func LocalHost() *Host {
+	name, _ := os.Hostname() // without a name, an address is advertised
+	return &Host{name: name, files: vfs.OS(), addrs: sync.OnceValue(interfaceAddrs), lookup: lookupHost, inUse: AddrInUse, shell: runShell}
+}
+
+// advertisedName is what clients are told for a listener on every interface: the host's name if it resolves to an address
+// other than loopback, else the first global address.
+func (h *Host) advertisedName() string {
+	if slices.ContainsFunc(h.resolve(h.name), netip.Addr.IsGlobalUnicast) {
+		return h.name
+	}
+	addr, _ := h.globalAddr()
+	return addr
+}
+
+// globalAddr returns the first address that other machines may reach, IPv4 before IPv6; without one, loopback and false.
+func (h *Host) globalAddr() (string, bool) {
+	for _, v4 := range []bool{true, false} {
+		for _, a := range h.addrs() {
+			if a.IsGlobalUnicast() && a.Is4() == v4 {
+				return a.String(), true
+			}
+		}
+	}
+	return "127.0.0.1", false
+}
+
+// ownAddr returns the address of this machine that a name stands for. A host name that /etc/hosts maps to loopback, as on
+// Debian, has none: other machines resolve it differently.
+func (h *Host) ownAddr(name string) (string, bool) {
+	for _, a := range h.resolve(name) {
+		if IsLoopback(name) || a.IsGlobalUnicast() && slices.Contains(h.addrs(), a) {
+			return a.String(), true
+		}
+	}
+	return "", false
+}
+
+// isCalled reports whether a name or address refers to this machine. It does not rely on DNS alone, which learns of a new
+// container late.
+func (h *Host) isCalled(name string) bool {
+	if short, _, _ := strings.Cut(name, "."); name == h.name || short == h.name {
+		return true
+	}
+	return slices.ContainsFunc(h.resolve(name), func(a netip.Addr) bool { return a.IsLoopback() || slices.Contains(h.addrs(), a) })
+}
+
+func (h *Host) resolve(name string) []netip.Addr {
+	if name == "localhost" {
+		name = "127.0.0.1"
+	}
+	if a, err := netip.ParseAddr(name); err == nil {
+		return []netip.Addr{a}
+	}
+	return h.lookup(name)
+}
+
+func (h *Host) exists(path string) bool {
+	_, err := h.files.Stat(path)
+	return err == nil
+}
+
+// IsLoopback reports whether a host name or address is reachable from this machine only.
+func IsLoopback(name string) bool { return name == "localhost" || net.ParseIP(name).IsLoopback() }
+
+func isWildcard(name string) bool { return name == "" || net.ParseIP(name).IsUnspecified() }
+
+func interfaceAddrs() []netip.Addr {
+	var out []netip.Addr
+	interfaces, _ := net.Interfaces() // an error is treated like a machine without a network
+	for _, i := range interfaces {
+		addrs, _ := i.Addrs()
+		for _, a := range addrs {
+			if p, err := netip.ParsePrefix(a.String()); err == nil && i.Flags&net.FlagUp != 0 {
+				out = append(out, p.Addr())
+			}
+		}
+	}
+	return out
+}
+
+// lookupHost puts IPv4 addresses first.
+func lookupHost(name string) []netip.Addr {
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	defer cancel()
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+	for i := range addrs {
+		addrs[i] = addrs[i].Unmap()
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return addrs
+}
+
+// AddrInUse reports whether another socket listens on HOST:PORT.
+func AddrInUse(addr string) bool {
+	l, err := net.Listen("tcp", addr)
+	if err == nil {
+		_ = l.Close()
+	}
+	return errors.Is(err, syscall.EADDRINUSE)
+}
+
+// runShell returns a command's output. Empty output is an error, since a pipeline hides the failure of its first command.
+func runShell(command string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	defer cancel()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, "sh", "-c", command)
+	cmd.Stderr, cmd.WaitDelay = &stderr, time.Second
+	b, err := cmd.Output()
+	out := strings.TrimSpace(string(b))
+	if err == nil && out == "" {
+		err = errors.New("no output")
+	}
+	if err != nil && stderr.Len() > 0 {
+		err = fmt.Errorf("%w: %s", err, strings.TrimSpace(stderr.String()))
+	}
+	return out, err
+}
+
+// AdvertisedCluster is the cluster port's address for other brokers: the given one, with the bound port for port 0. For a
+// wildcard without a given address it is this host's first global address.
+func (h *Host) AdvertisedCluster(t config.Cluster, bound *net.TCPAddr) (string, error) {
+	port := strconv.Itoa(bound.Port)
+	if name, given, err := net.SplitHostPort(t.ClusterAdvertise); err == nil && given == "0" {
+		return net.JoinHostPort(name, port), nil
+	}
+	if t.ClusterAdvertise != "" {
+		return t.ClusterAdvertise, nil
+	}
+	if !bound.IP.IsUnspecified() {
+		return bound.String(), nil
+	}
+	addr, global := h.globalAddr()
+	if !global && len(t.Join) > 0 {
+		return "", fmt.Errorf("%s is every interface and none of them has an address that other brokers can reach: give --cluster-advertise", bound)
+	}
+	return net.JoinHostPort(addr, port), nil
+}
+
+// AdvertisedGossip keeps gossip on the network of the advertised cluster port. Left to itself, memberlist picks any private
+// address and fails on a host that has none. The address of a proxy is not used: it may not forward gossip.
+func (h *Host) AdvertisedGossip(t config.Cluster, clusterAddr string) string {
+	if bind, _, _ := net.SplitHostPort(t.GossipAddr); t.GossipAdvertise != "" || !isWildcard(bind) {
+		return t.GossipAdvertise
+	}
+	name, _, _ := net.SplitHostPort(clusterAddr)
+	addr, ok := h.ownAddr(name)
+	if !ok {
+		addr, _ = h.globalAddr()
+	}
+	return net.JoinHostPort(addr, "0")
+}

@@ -1,0 +1,67 @@
+package private
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/protocol"
+)
+
+// Timeout bounds the work on one queued request.
+const Timeout = 10 * time.Second
+
+const (
+	maxQueued   = 64
+	workerCount = 4
+)
+
+// ErrBusy refuses a request because the queue is full.
+var ErrBusy = errors.New("too many requests are waiting: try again")
+
+// Workers runs handlers that wait for the metadata log, a disk or another broker. A connection's goroutine must not wait.
+type Workers struct{ queue chan func(context.Context) }
+
+// NewWorkers returns an empty queue; Run serves it.
+func NewWorkers() *Workers { return &Workers{make(chan func(context.Context), maxQueued)} }
+
+// Run serves the queue until ctx ends.
+func (w *Workers) Run(ctx context.Context) error {
+	var workers sync.WaitGroup
+	for range workerCount {
+		workers.Go(func() { w.work(ctx) })
+	}
+	workers.Wait()
+	return nil
+}
+
+func (w *Workers) work(ctx context.Context) {
+	for {
+		select {
+		case f := <-w.queue:
+			limited, cancel := context.WithTimeout(ctx, Timeout)
+			f(limited)
+			cancel()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Queue is the row that serves the method on a worker. It answers with busy if the queue is full.
+func (m Method[Q, A]) Queue(w *Workers, busy A, serve func(context.Context, Q) A) protocol.API {
+	return m.QueueByListener(w, busy, func(ctx context.Context, _ string, q Q) A { return serve(ctx, q) })
+}
+
+// QueueByListener is Queue for an answer that depends on the listener's name.
+func (m Method[Q, A]) QueueByListener(w *Workers, busy A, serve func(context.Context, string, Q) A) protocol.API {
+	return m.Route(func(c *protocol.Call, q Q) {
+		listener := c.Conn().Listener
+		select {
+		case w.queue <- func(ctx context.Context) { m.Reply(c, serve(ctx, listener, q)) }:
+		default:
+			m.Reply(c, busy)
+		}
+	})
+}
