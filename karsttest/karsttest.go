@@ -10,6 +10,7 @@ package karsttest
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -19,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst"
+	"github.com/karstlog/karst/cluster/quorum"
 )
 
 // startLimit is how long a start or a stop may take before the test fails; it is for machines that do nothing else than
@@ -145,7 +147,8 @@ func (b *Broker) Stop() {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
 	defer cancel()
-	if err := b.broker.Shutdown(ctx); err != nil {
+	// A decommissioned broker stops by itself, which may coincide with this call.
+	if err := b.broker.Shutdown(ctx); err != nil && !errors.As(err, new(*quorum.RemovedError)) {
 		b.t.Errorf("karsttest: stop: %v", err)
 	}
 }

@@ -154,7 +154,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	parts := &stages{fail: fail}
 	defer func() {
 		n.enter("stopping")
-		err = errors.Join(err, parts.stop())
+		err = parts.stop(err)
 	}()
 	n.measure()
 	if n.incarnation, err = uuid.New(rand.Reader); err != nil {

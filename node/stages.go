@@ -42,14 +42,16 @@ func (s *stages) onStop(name string, last func() error) {
 	s.list = append(s.list, &stage{name: name, cancel: func() {}, done: done, last: last})
 }
 
-// stop ends the parts, the newest first, and waits for each.
-func (s *stages) stop() error {
-	var errs []error
+// stop ends the parts, the newest first, and waits for each. It returns cause joined with any other errors.
+func (s *stages) stop(cause error) error {
+	errs := []error{cause}
 	for i := len(s.list) - 1; i >= 0; i-- {
 		st := s.list[i]
 		st.cancel()
 		<-st.done
-		errs = append(errs, named(st.name, st.err))
+		if !errors.Is(cause, st.err) {
+			errs = append(errs, named(st.name, st.err))
+		}
 		if st.last != nil {
 			errs = append(errs, named(st.name, st.last()))
 		}
