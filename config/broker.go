@@ -30,6 +30,7 @@ type Broker struct {
 	Fetch        Fetch
 	Follow       Follow
 	Groups       Groups
+	Share        Share
 	Transactions Transactions
 	Process      Process
 	Cluster      Cluster

@@ -31,9 +31,11 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		Fetch:        p.fetch(),
 		Follow:       p.follow(),
 		Groups:       p.groups(),
+		Share:        p.share(),
 		Transactions: p.transactions(),
 		Process:      p.process(),
 	}
+	p.warnOfGroupDefaults()
 	p.directories(b)
 	p.listeners(b)
 	b.Cluster = p.together(b.Listeners)

@@ -50,6 +50,13 @@ func CheckGroup(l Layers, set map[string]string) error {
 	if err := checkKnown(ScopeGroup, set); err != nil {
 		return err
 	}
+	const deadLetters, assignor = "errors.deadletterqueue.topic.name", "streams.assignor.name"
+	if strings.HasPrefix(strings.TrimSpace(set[deadLetters]), "__") {
+		return &ValueError{Name: deadLetters, Value: set[deadLetters], Reason: "The name must not start with __"}
+	}
+	if name, ok := set[assignor]; ok && strings.TrimSpace(name) != "sticky" {
+		return &ValueError{Name: assignor, Value: name, Reason: "The only assignor is sticky"}
+	}
 	l.Group = set
 	for _, name := range sortedKeys(set) {
 		if err := l.checkBounds(name); err != nil {
@@ -86,17 +93,21 @@ var groupBounds = map[string][2]string{
 	"streams.num.standby.replicas":     {"", "group.streams.max.standby.replicas"},
 }
 
+// bounds returns the range of an option that is in groupBounds.
+func (l *Layers) bounds(name string) (lo, hi int64) {
+	b, names := parser{layers: l, scope: ScopeBroker}, groupBounds[name]
+	if names[0] != "" {
+		lo = b.int64(names[0])
+	}
+	return lo, b.int64(names[1])
+}
+
 func (l *Layers) checkBounds(name string) error {
-	bounds, ok := groupBounds[name]
-	if !ok {
+	if _, ok := groupBounds[name]; !ok {
 		return nil
 	}
-	b := parser{layers: l, scope: ScopeBroker}
 	g := parser{layers: l, scope: ScopeGroup}
-	lo, hi := int64(0), b.int64(bounds[1])
-	if bounds[0] != "" {
-		lo = b.int64(bounds[0])
-	}
+	lo, hi := l.bounds(name)
 	if n := g.int64(name); n < lo || n > hi {
 		return &ValueError{Name: name, Value: l.Group[name], Reason: "Value must be in the range " +
 			strconv.FormatInt(lo, 10) + " to " + strconv.FormatInt(hi, 10) + " inclusive"}

@@ -14,6 +14,7 @@ type TopicConfig struct {
 	Records     Records
 	Compaction  Compaction
 	Replication Replication
+	DeadLetters bool // errors.deadletterqueue.group.enable: share groups may write their dead letters here
 }
 
 // Retention says what is deleted and when.
@@ -82,6 +83,7 @@ func ParseTopic(l Layers) (TopicConfig, error) {
 		Records:     p.records(),
 		Compaction:  p.compaction(),
 		Replication: p.replication(),
+		DeadLetters: p.bool("errors.deadletterqueue.group.enable"),
 	}
 	if p.err == nil && c.Compaction.MinLag > c.Compaction.MaxLag {
 		p.err = &ConflictError{
