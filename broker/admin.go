@@ -35,6 +35,8 @@ type Admin interface {
 	View() controller.View
 	Leader() (metadata.BrokerID, bool)
 	Image() *metadata.Image
+	// Support is the cluster level that each broker supports.
+	Support() metadata.Support
 }
 
 // adminAPI is the handlers that look at the cluster or change it.

@@ -47,6 +47,7 @@ type Options struct {
 // Broker is the table of handlers.
 type Broker struct {
 	set    *replica.Set
+	admin  Admin
 	groups []handlers
 	verify *atomic.Bool // shared by the handlers that ask about transactions
 }
@@ -68,7 +69,7 @@ func New(o Options) *Broker {
 	m.watchFetches(fetches)
 	verify := new(atomic.Bool)
 	verify.Store(o.Transactions.Verify)
-	b := &Broker{set: o.Set, verify: verify, groups: []handlers{
+	b := &Broker{set: o.Set, admin: o.Admin, verify: verify, groups: []handlers{
 		&produceAPI{
 			set: o.Set, wall: o.Wall, hint: hint, metrics: m, pool: &sync.Pool{New: newProduce},
 			txns: txnGate{txns: o.Txns, verify: verify},

@@ -39,8 +39,12 @@ func (s *Server) serveAPIVersions(c *Call, req *kmsg.ApiVersionsRequest) {
 		if req.Version >= 3 {
 			c.introduce(req.ClientSoftwareName, req.ClientSoftwareVersion)
 		}
-		s.listAPIs(resp, req)
-		s.listFeatures(resp, req.Version)
+		features := Features{FinalizedEpoch: -1}
+		if s.opts.Features != nil {
+			features = s.opts.Features()
+		}
+		s.listAPIs(resp, req, features)
+		listFeatures(resp, req.Version, features)
 	}
 	c.Reply(resp)
 }
@@ -90,10 +94,33 @@ func (c *Call) introduce(name, version string) {
 	c.conn.info.Store(&info)
 }
 
-func (s *Server) listAPIs(resp *kmsg.ApiVersionsResponse, req *kmsg.ApiVersionsRequest) {
+// The features whose APIs are listed only while they are finalized. Clients choose their group protocol by the list.
+const (
+	FeatureConsumerGroups = "group.version"
+	FeatureShareGroups    = "share.version"
+	FeatureStreamsGroups  = "streams.version"
+)
+
+// offers reports whether the feature that an API belongs to, if any, is finalized.
+func (f Features) offers(key int16) bool {
+	var name string
+	switch key {
+	case 68, 69:
+		name = FeatureConsumerGroups
+	case 76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92:
+		name = FeatureShareGroups
+	case 88, 89, 93:
+		name = FeatureStreamsGroups
+	default:
+		return true
+	}
+	return slices.ContainsFunc(f.Finalized, func(f Feature) bool { return f.Name == name })
+}
+
+func (s *Server) listAPIs(resp *kmsg.ApiVersionsResponse, req *kmsg.ApiVersionsRequest, features Features) {
 	private := req.Version >= 3 && req.ClientSoftwareName == privateClient
 	for _, e := range s.table.sorted {
-		if e.Key >= firstPrivateKey && !private {
+		if e.Key >= firstPrivateKey && !private || !features.offers(e.Key) {
 			continue
 		}
 		resp.ApiKeys = append(resp.ApiKeys, listed(e))
@@ -107,11 +134,10 @@ func listed(e *entry) kmsg.ApiVersionsResponseApiKey {
 }
 
 // listFeatures leaves out what a v3 client would misread: features that may be off (KIP-584 as amended by KIP-1022).
-func (s *Server) listFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
-	if version < 3 || s.opts.Features == nil {
+func listFeatures(resp *kmsg.ApiVersionsResponse, version int16, all Features) {
+	if version < 3 {
 		return
 	}
-	all := s.opts.Features()
 	byName := func(a, b Feature) int { return cmp.Compare(a.Name, b.Name) }
 	for _, f := range slices.SortedFunc(slices.Values(all.Supported), byName) {
 		if f.Min == 0 && version == 3 {

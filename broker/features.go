@@ -1,0 +1,76 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol"
+)
+
+// groupLevel is the cluster level of consumer, share and streams groups. Below it, such a group would break when its
+// coordinator moved to an older broker.
+const groupLevel metadata.Level = 2
+
+// feature is one of Kafka's features (KIP-584). Its level follows from the cluster level and is not stored.
+type feature struct {
+	name      string
+	min, max  int16
+	finalized int16          // the level in force; 0: off
+	since     metadata.Level // below this cluster level it is off
+}
+
+var features = []feature{
+	{name: "metadata.version", min: 7, max: 33, finalized: 33},
+	{name: "kraft.version", max: 1},
+	{name: "eligible.leader.replicas.version", max: 1, finalized: 1},
+	// Producers go on with the next epoch after each transaction, and add partitions by writing to them (KIP-890).
+	{name: "transaction.version", max: 2, finalized: 2},
+	{name: protocol.FeatureConsumerGroups, max: 1, finalized: 1, since: groupLevel},
+	{name: protocol.FeatureShareGroups, max: 2, finalized: 2, since: groupLevel},
+	{name: protocol.FeatureStreamsGroups, max: 1, finalized: 1, since: groupLevel},
+}
+
+// Features is what ApiVersions says about features. The epoch is the image's index: a client that stays connected over
+// an upgrade accepts new levels only with a higher epoch.
+func (b *Broker) Features() protocol.Features {
+	all := protocol.Features{FinalizedEpoch: int64(b.set.Image().Index())}
+	level := metadata.FirstLevel
+	if b.admin != nil {
+		level = b.admin.Support().InForce(b.admin.Image())
+	}
+	for _, f := range features {
+		all.Supported = append(all.Supported, protocol.Feature{Name: f.name, Min: f.min, Max: f.max})
+		if f.finalized > 0 && level >= f.since {
+			all.Finalized = append(all.Finalized, protocol.Feature{Name: f.name, Min: f.finalized, Max: f.finalized})
+		}
+	}
+	return all
+}
+
+// checkFeature returns an error unless level is the feature's level in force.
+func checkFeature(admin Admin, name string, level int16) error {
+	i := slices.IndexFunc(features, func(f feature) bool { return f.name == name && f.min <= level && level <= f.max })
+	switch {
+	case i < 0:
+		return fmt.Errorf("feature %s is not known at level %d: %w", name, level, errFeatureLevel)
+	case level != features[i].finalized:
+		return fmt.Errorf("feature %s follows the release and cannot be set to %d: %w", name, level, errFeatureLevel)
+	}
+	return checkLevel(admin, "feature "+name, features[i].since, errFeatureLevel)
+}
+
+// checkGroupLevel refuses a kind of group, such as "a share group", with UNSUPPORTED_VERSION until every broker supports it.
+func checkGroupLevel(admin Admin, what string) error {
+	return checkLevel(admin, what, groupLevel, errTooOld)
+}
+
+// checkLevel wraps refusal with the brokers that keep the cluster below a level.
+func checkLevel(admin Admin, what string, need metadata.Level, refusal error) error {
+	support := admin.Support()
+	if have := support.InForce(admin.Image()); have < need {
+		cause := metadata.LevelError{Feature: what, Need: need, Have: have, HeldBy: support.Below(need)}
+		return fmt.Errorf("%w: %s", refusal, cause.Error())
+	}
+	return nil
+}
