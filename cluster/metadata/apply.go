@@ -60,6 +60,10 @@ func (im *Image) apply(c Command) (Delta, error) {
 		return im.completeTxn(c)
 	case ForgetTxn:
 		return im.forgetTxn(c)
+	case AlterSecurity:
+		return alterSecurity(im, c, featuresOf(c))
+	case UseFeature:
+		return alterSecurity(im, AlterSecurity{}, c.Feature)
 	case SyncTxns:
 		return Delta{}, nil
 	}

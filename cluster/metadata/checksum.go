@@ -35,6 +35,8 @@ const (
 	hashConfig     = 6
 	hashBrokerID   = 7
 	hashAllotment  = 8
+	hashSecurity   = 40
+	hashFeatures   = 41
 )
 
 func newHasher(kind uint64) hasher {

@@ -21,11 +21,12 @@ type Delta struct {
 	Configs   []Resource
 	ClusterID bool
 	Txns      bool // some transactional id: for what goes by the image's index
+	Security  bool // a user, ACL, quota or token, or the first use of a feature
 }
 
 // IsEmpty tells that nothing changed.
 func (d Delta) IsEmpty() bool {
-	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 && !d.ClusterID && !d.Txns
+	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 && !d.ClusterID && !d.Txns && !d.Security
 }
 
 // Merge is the change from before d to after next.
@@ -48,6 +49,7 @@ type Merger struct {
 	configAt  map[Resource]struct{}
 	clusterID bool
 	txns      bool
+	security  bool
 }
 
 // Add puts the next delta behind those that were added.
@@ -74,6 +76,7 @@ func (m *Merger) Add(d Delta) {
 	}
 	m.clusterID = m.clusterID || d.ClusterID
 	m.txns = m.txns || d.Txns
+	m.security = m.security || d.Security
 }
 
 func (m *Merger) addTopic(t TopicChange) {
@@ -106,7 +109,7 @@ func (m *Merger) Take() Delta {
 	if m.dropped > 0 {
 		m.compact()
 	}
-	d := Delta{Topics: m.topics, Brokers: m.brokers, Configs: m.configs, ClusterID: m.clusterID, Txns: m.txns}
+	d := Delta{Topics: m.topics, Brokers: m.brokers, Configs: m.configs, ClusterID: m.clusterID, Txns: m.txns, Security: m.security}
 	*m = Merger{}
 	return d
 }
@@ -148,6 +151,7 @@ func Diff(from, to *Image) Delta {
 	}
 	d.ClusterID = from.clusterID != to.clusterID
 	d.Txns = from.txns != to.txns && !sameTxns(from, to)
+	d.Security = from.security.checksum != to.security.checksum
 	return d
 }
 

@@ -92,6 +92,10 @@ func commandToProto(c Command) *PbCommand {
 			Type: int32(c.Resource.Type), Name: c.Resource.Name, Set: configsToProto(c.Set), Delete: c.Delete,
 			CheckVersion: c.CheckVersion, Version: c.Version,
 		}}}
+	case AlterSecurity:
+		return &PbCommand{Kind: &PbCommand_AlterSecurity{c.toProto()}}
+	case UseFeature:
+		return &PbCommand{Kind: &PbCommand_UseFeature{uint32(c.Feature)}}
 	case AllocateProducerIDs:
 		return &PbCommand{Kind: &PbCommand_AllocateProducerIds{&PbAllocateProducerIDs{
 			Broker: int32(c.Broker), Incarnation: c.Incarnation[:], Count: c.Count,
@@ -150,6 +154,11 @@ func commandFromProto(p *PbCommand) (Command, error) {
 		return CreatePartitions{id, c.GetCount(), replicasFromProto(c.GetNew())}, first(knows(c), err)
 	case *PbCommand_SetConfigs:
 		return setConfigsFromProto(k.SetConfigs)
+	case *PbCommand_AlterSecurity:
+		return alterSecurityFromProto(k.AlterSecurity)
+	case *PbCommand_UseFeature:
+		f, err := featureFromProto(k.UseFeature)
+		return UseFeature{f}, err
 	case *PbCommand_AllocateProducerIds:
 		c := k.AllocateProducerIds
 		id, err := idFromProto(c.GetIncarnation())

@@ -41,6 +41,7 @@ type Image struct {
 	configs        *iradix.Tree[*configSet]
 	txns           *iradix.Tree[*Txn]
 	busyTxns       *iradix.Tree[*Txn] // those of txns whose transaction is open or undecided
+	security       *Security
 	partitionCount int
 	nextProducerID int64
 	nextBrokerID   BrokerID
@@ -137,6 +138,7 @@ func Empty() *Image {
 		configs:  iradix.New[*configSet](),
 		txns:     iradix.New[*Txn](),
 		busyTxns: iradix.New[*Txn](),
+		security: newSecurity(),
 	}
 }
 

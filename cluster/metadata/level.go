@@ -44,6 +44,24 @@ var features = []feature{
 	clusterDefault(2, "leader.replication.throttled.rate"),
 	clusterDefault(2, "follower.replication.throttled.rate"),
 	clusterDefault(2, "replica.alter.log.dirs.io.max.bytes.per.second"),
+	// Level 1 cannot decode the commands or records of these.
+	recorded(2, "a SCRAM user", SCRAMUsers),
+	recorded(2, "an ACL", ACLs),
+	recorded(2, "a client quota", ClientQuotas),
+	recorded(2, "a delegation token", DelegationTokens),
+	recorded(2, "a group with the consumer protocol", ConsumerGroups),
+	recorded(2, "a share group", ShareGroups),
+	recorded(2, "a streams group", StreamsGroups),
+}
+
+// recorded is a feature that stays in use after its first use.
+func recorded(level Level, name string, f Feature) feature {
+	return feature{
+		level:  level,
+		name:   name,
+		usedBy: func(c Command) bool { return featuresOf(c)&f != 0 },
+		usedIn: func(im *Image) bool { return im.security.InUse(f) },
+	}
 }
 
 var allBrokers = Resource{Type: ResourceBroker}

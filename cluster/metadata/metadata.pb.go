@@ -87,6 +87,8 @@ type PbCommand struct {
 	//	*PbCommand_AllotBrokerId
 	//	*PbCommand_AlterPartitions
 	//	*PbCommand_Txn
+	//	*PbCommand_AlterSecurity
+	//	*PbCommand_UseFeature
 	Kind          isPbCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -246,6 +248,24 @@ func (x *PbCommand) GetTxn() *PbTxnCommand {
 	return nil
 }
 
+func (x *PbCommand) GetAlterSecurity() *PbAlterSecurity {
+	if x != nil {
+		if x, ok := x.Kind.(*PbCommand_AlterSecurity); ok {
+			return x.AlterSecurity
+		}
+	}
+	return nil
+}
+
+func (x *PbCommand) GetUseFeature() uint32 {
+	if x != nil {
+		if x, ok := x.Kind.(*PbCommand_UseFeature); ok {
+			return x.UseFeature
+		}
+	}
+	return 0
+}
+
 type isPbCommand_Kind interface {
 	isPbCommand_Kind()
 }
@@ -302,6 +322,14 @@ type PbCommand_Txn struct {
 	Txn *PbTxnCommand `protobuf:"bytes,30,opt,name=txn,oneof"`
 }
 
+type PbCommand_AlterSecurity struct {
+	AlterSecurity *PbAlterSecurity `protobuf:"bytes,40,opt,name=alter_security,json=alterSecurity,oneof"`
+}
+
+type PbCommand_UseFeature struct {
+	UseFeature uint32 `protobuf:"varint,41,opt,name=use_feature,json=useFeature,oneof"`
+}
+
 func (*PbCommand_SetClusterId) isPbCommand_Kind() {}
 
 func (*PbCommand_RegisterBroker) isPbCommand_Kind() {}
@@ -327,6 +355,10 @@ func (*PbCommand_AllotBrokerId) isPbCommand_Kind() {}
 func (*PbCommand_AlterPartitions) isPbCommand_Kind() {}
 
 func (*PbCommand_Txn) isPbCommand_Kind() {}
+
+func (*PbCommand_AlterSecurity) isPbCommand_Kind() {}
+
+func (*PbCommand_UseFeature) isPbCommand_Kind() {}
 
 type PbSetClusterID struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1498,6 +1530,8 @@ type PbSnapshotRecord struct {
 	//	*PbSnapshotRecord_ConfigSet
 	//	*PbSnapshotRecord_Allotment
 	//	*PbSnapshotRecord_Txn
+	//	*PbSnapshotRecord_Features
+	//	*PbSnapshotRecord_Security
 	//	*PbSnapshotRecord_End
 	Kind          isPbSnapshotRecord_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
@@ -1595,6 +1629,24 @@ func (x *PbSnapshotRecord) GetTxn() *PbTxn {
 	return nil
 }
 
+func (x *PbSnapshotRecord) GetFeatures() uint32 {
+	if x != nil {
+		if x, ok := x.Kind.(*PbSnapshotRecord_Features); ok {
+			return x.Features
+		}
+	}
+	return 0
+}
+
+func (x *PbSnapshotRecord) GetSecurity() *PbSecurityRecord {
+	if x != nil {
+		if x, ok := x.Kind.(*PbSnapshotRecord_Security); ok {
+			return x.Security
+		}
+	}
+	return nil
+}
+
 func (x *PbSnapshotRecord) GetEnd() *PbEnd {
 	if x != nil {
 		if x, ok := x.Kind.(*PbSnapshotRecord_End); ok {
@@ -1632,6 +1684,14 @@ type PbSnapshotRecord_Txn struct {
 	Txn *PbTxn `protobuf:"bytes,10,opt,name=txn,oneof"`
 }
 
+type PbSnapshotRecord_Features struct {
+	Features uint32 `protobuf:"varint,11,opt,name=features,oneof"`
+}
+
+type PbSnapshotRecord_Security struct {
+	Security *PbSecurityRecord `protobuf:"bytes,12,opt,name=security,oneof"`
+}
+
 type PbSnapshotRecord_End struct {
 	End *PbEnd `protobuf:"bytes,15,opt,name=end,oneof"`
 }
@@ -1647,6 +1707,10 @@ func (*PbSnapshotRecord_ConfigSet) isPbSnapshotRecord_Kind() {}
 func (*PbSnapshotRecord_Allotment) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_Txn) isPbSnapshotRecord_Kind() {}
+
+func (*PbSnapshotRecord_Features) isPbSnapshotRecord_Kind() {}
+
+func (*PbSnapshotRecord_Security) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_End) isPbSnapshotRecord_Kind() {}
 
@@ -2086,9 +2150,9 @@ var File_metadata_proto protoreflect.FileDescriptor
 
 const file_metadata_proto_rawDesc = "" +
 	"\n" +
-	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\ttxn.proto\"@\n" +
+	"\x0emetadata.proto\x12\x0ekarst.metadata\x1a\x0esecurity.proto\x1a\ttxn.proto\"@\n" +
 	"\aPbEntry\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xc1\a\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.karst.metadata.PbCommandR\bcommands\"\xae\b\n" +
 	"\tPbCommand\x12F\n" +
 	"\x0eset_cluster_id\x18\x01 \x01(\v2\x1e.karst.metadata.PbSetClusterIDH\x00R\fsetClusterId\x12C\n" +
 	"\x0fregister_broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x0eregisterBroker\x12B\n" +
@@ -2104,7 +2168,10 @@ const file_metadata_proto_rawDesc = "" +
 	" \x01(\v2\".karst.metadata.PbUnregisterBrokerH\x00R\x10unregisterBroker\x12I\n" +
 	"\x0fallot_broker_id\x18\v \x01(\v2\x1f.karst.metadata.PbAllotBrokerIDH\x00R\rallotBrokerId\x12N\n" +
 	"\x10alter_partitions\x18\f \x01(\v2!.karst.metadata.PbAlterPartitionsH\x00R\x0falterPartitions\x120\n" +
-	"\x03txn\x18\x1e \x01(\v2\x1c.karst.metadata.PbTxnCommandH\x00R\x03txnB\x06\n" +
+	"\x03txn\x18\x1e \x01(\v2\x1c.karst.metadata.PbTxnCommandH\x00R\x03txn\x12H\n" +
+	"\x0ealter_security\x18( \x01(\v2\x1f.karst.metadata.PbAlterSecurityH\x00R\ralterSecurity\x12!\n" +
+	"\vuse_feature\x18) \x01(\rH\x00R\n" +
+	"useFeatureB\x06\n" +
 	"\x04kind\" \n" +
 	"\x0ePbSetClusterID\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\"d\n" +
@@ -2198,7 +2265,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x15PbAllocateProducerIDs\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x05R\x05count\"\x84\x03\n" +
+	"\x05count\x18\x03 \x01(\x05R\x05count\"\xe2\x03\n" +
 	"\x10PbSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.karst.metadata.PbHeaderH\x00R\x06header\x122\n" +
 	"\x06broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x06broker\x12/\n" +
@@ -2207,7 +2274,9 @@ const file_metadata_proto_rawDesc = "" +
 	"config_set\x18\x04 \x01(\v2\x1b.karst.metadata.PbConfigSetH\x00R\tconfigSet\x12;\n" +
 	"\tallotment\x18\x05 \x01(\v2\x1b.karst.metadata.PbAllotmentH\x00R\tallotment\x12)\n" +
 	"\x03txn\x18\n" +
-	" \x01(\v2\x15.karst.metadata.PbTxnH\x00R\x03txn\x12)\n" +
+	" \x01(\v2\x15.karst.metadata.PbTxnH\x00R\x03txn\x12\x1c\n" +
+	"\bfeatures\x18\v \x01(\rH\x00R\bfeatures\x12>\n" +
+	"\bsecurity\x18\f \x01(\v2 .karst.metadata.PbSecurityRecordH\x00R\bsecurity\x12)\n" +
 	"\x03end\x18\x0f \x01(\v2\x15.karst.metadata.PbEndH\x00R\x03endB\x06\n" +
 	"\x04kind\"\xa9\x01\n" +
 	"\bPbHeader\x12\x18\n" +
@@ -2290,7 +2359,9 @@ var file_metadata_proto_goTypes = []any{
 	(*PbConfigSet)(nil),           // 24: karst.metadata.PbConfigSet
 	(*PbEnd)(nil),                 // 25: karst.metadata.PbEnd
 	(*PbTxnCommand)(nil),          // 26: karst.metadata.PbTxnCommand
-	(*PbTxn)(nil),                 // 27: karst.metadata.PbTxn
+	(*PbAlterSecurity)(nil),       // 27: karst.metadata.PbAlterSecurity
+	(*PbTxn)(nil),                 // 28: karst.metadata.PbTxn
+	(*PbSecurityRecord)(nil),      // 29: karst.metadata.PbSecurityRecord
 }
 var file_metadata_proto_depIdxs = []int32{
 	1,  // 0: karst.metadata.PbEntry.commands:type_name -> karst.metadata.PbCommand
@@ -2307,29 +2378,31 @@ var file_metadata_proto_depIdxs = []int32{
 	8,  // 11: karst.metadata.PbCommand.allot_broker_id:type_name -> karst.metadata.PbAllotBrokerID
 	9,  // 12: karst.metadata.PbCommand.alter_partitions:type_name -> karst.metadata.PbAlterPartitions
 	26, // 13: karst.metadata.PbCommand.txn:type_name -> karst.metadata.PbTxnCommand
-	3,  // 14: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
-	11, // 15: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 16: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
-	11, // 17: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
-	10, // 18: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
-	12, // 19: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
-	13, // 20: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
-	12, // 21: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
-	13, // 22: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
-	20, // 23: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
-	4,  // 24: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
-	22, // 25: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
-	24, // 26: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
-	21, // 27: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
-	27, // 28: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
-	25, // 29: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
-	23, // 30: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
-	13, // 31: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	27, // 14: karst.metadata.PbCommand.alter_security:type_name -> karst.metadata.PbAlterSecurity
+	3,  // 15: karst.metadata.PbBroker.endpoints:type_name -> karst.metadata.PbEndpoint
+	11, // 16: karst.metadata.PbFenceBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 17: karst.metadata.PbDrainBroker.changes:type_name -> karst.metadata.PbPartitionChange
+	11, // 18: karst.metadata.PbAlterPartitions.changes:type_name -> karst.metadata.PbPartitionChange
+	10, // 19: karst.metadata.PbPartitionChange.isr:type_name -> karst.metadata.PbMember
+	12, // 20: karst.metadata.PbCreateTopic.partitions:type_name -> karst.metadata.PbReplicas
+	13, // 21: karst.metadata.PbCreateTopic.configs:type_name -> karst.metadata.PbConfig
+	12, // 22: karst.metadata.PbCreatePartitions.new:type_name -> karst.metadata.PbReplicas
+	13, // 23: karst.metadata.PbSetConfigs.set:type_name -> karst.metadata.PbConfig
+	20, // 24: karst.metadata.PbSnapshotRecord.header:type_name -> karst.metadata.PbHeader
+	4,  // 25: karst.metadata.PbSnapshotRecord.broker:type_name -> karst.metadata.PbBroker
+	22, // 26: karst.metadata.PbSnapshotRecord.topic:type_name -> karst.metadata.PbTopic
+	24, // 27: karst.metadata.PbSnapshotRecord.config_set:type_name -> karst.metadata.PbConfigSet
+	21, // 28: karst.metadata.PbSnapshotRecord.allotment:type_name -> karst.metadata.PbAllotment
+	28, // 29: karst.metadata.PbSnapshotRecord.txn:type_name -> karst.metadata.PbTxn
+	29, // 30: karst.metadata.PbSnapshotRecord.security:type_name -> karst.metadata.PbSecurityRecord
+	25, // 31: karst.metadata.PbSnapshotRecord.end:type_name -> karst.metadata.PbEnd
+	23, // 32: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
+	13, // 33: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -2337,6 +2410,7 @@ func file_metadata_proto_init() {
 	if File_metadata_proto != nil {
 		return
 	}
+	file_security_proto_init()
 	file_txn_proto_init()
 	file_metadata_proto_msgTypes[1].OneofWrappers = []any{
 		(*PbCommand_SetClusterId)(nil),
@@ -2352,6 +2426,8 @@ func file_metadata_proto_init() {
 		(*PbCommand_AllotBrokerId)(nil),
 		(*PbCommand_AlterPartitions)(nil),
 		(*PbCommand_Txn)(nil),
+		(*PbCommand_AlterSecurity)(nil),
+		(*PbCommand_UseFeature)(nil),
 	}
 	file_metadata_proto_msgTypes[19].OneofWrappers = []any{
 		(*PbSnapshotRecord_Header)(nil),
@@ -2360,6 +2436,8 @@ func file_metadata_proto_init() {
 		(*PbSnapshotRecord_ConfigSet)(nil),
 		(*PbSnapshotRecord_Allotment)(nil),
 		(*PbSnapshotRecord_Txn)(nil),
+		(*PbSnapshotRecord_Features)(nil),
+		(*PbSnapshotRecord_Security)(nil),
 		(*PbSnapshotRecord_End)(nil),
 	}
 	type x struct{}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
 
 	"github.com/karstlog/karst/internal/uuid"
@@ -96,6 +97,7 @@ func TestFormatStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	got += fmt.Sprintf("snapshot of several\n%ssum %016x\n", hex.Dump(snapshots.Bytes()), several().Checksum())
+	got += securityFormat(t)
 	want, err := os.ReadFile("format.golden")
 	if err != nil || string(want) != got {
 		if os.Getenv("KARST_REWRITE") != "" {
@@ -170,7 +172,9 @@ func genCommand(t *rapid.T) Command {
 	values := rapid.MapOfN(rapid.SampledFrom([]string{"x", "y", "z"}), rapid.SampledFrom([]string{"", "1", "2"}), 0, 3)
 	broker := func(min int32) BrokerID { return BrokerID(rapid.Int32Range(min, 4).Draw(t, "broker")) }
 	changes := rapid.SliceOfN(rapid.Custom(genChange), 0, 3)
-	switch rapid.IntRange(0, 11).Draw(t, "kind") {
+	switch rapid.IntRange(0, 13).Draw(t, "kind") {
+	case 12, 13:
+		return genSecurityCommand(t)
 	case 7:
 		return FenceBroker{broker(0), id(2), changes.Draw(t, "changes")}
 	case 8:
@@ -335,6 +339,7 @@ func FuzzDecode(f *testing.F) {
 		f.Add(Encode([]Command{c}))
 	}
 	f.Add(Encode(commands()))
+	f.Add(Encode(securityCommands()))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		cs, err := Decode(b)
 		if err != nil {
@@ -344,7 +349,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		again, err := Decode(Encode(cs))
-		if err != nil || cmp.Diff(cs, again) != "" {
+		if err != nil || !cmp.Equal(cs, again, cmpopts.EquateNaNs()) {
 			t.Fatalf("%v: %s", err, cmp.Diff(cs, again))
 		}
 		im := Empty()
@@ -364,7 +369,7 @@ func FuzzDecode(f *testing.F) {
 
 func FuzzReadSnapshot(f *testing.F) {
 	im := Empty()
-	for i, c := range commands() {
+	for i, c := range append(commands(), securityCommands()...) {
 		im, _, _ = im.Apply(uint64(i+1), c)
 		var b bytes.Buffer
 		if err := im.WriteSnapshot(&b); err != nil {

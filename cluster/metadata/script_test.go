@@ -116,6 +116,10 @@ func throughSnapshot(t testing.TB, im *Image) *Image {
 // sumOfAll computes the checksum the slow way.
 func sumOfAll(im *Image) uint64 {
 	sum := sumClusterID(im.clusterID) ^ sumNextProducerID(im.nextProducerID) ^ sumNextBrokerID(im.nextBrokerID)
+	sum ^= im.security.used.sum()
+	for _, r := range im.security.records() {
+		sum ^= r.sum()
+	}
 	for _, a := range im.allotted {
 		sum ^= a.sum()
 	}

@@ -14,8 +14,8 @@ import (
 )
 
 // A snapshot is an image as a stream: a magic, then protobuf records, each with its length in front as a varint: a
-// header, the brokers, the ids allotted to others, the topics, the settings, and an end with the number of records, a CRC-32C of all bytes before
-// it and the image's checksum. A reader who does not find all three as promised has no image.
+// header, the brokers, the ids allotted to others, the topics, the settings, the transactions, the security records, and an
+// end with the number of records, a CRC-32C of all bytes before it and the image's checksum. The reader verifies all three.
 const (
 	snapshotMagic   = "KRSTMETA"
 	snapshotVersion = 1
@@ -48,6 +48,7 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	for t := range im.Txns() {
 		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Txn{txnToProto(t)}})
 	}
+	s.security(im.security)
 	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{&PbEnd{
 		Records: s.records, Crc: s.crc.Sum32(), Checksum: im.checksum,
 	}}})
@@ -208,6 +209,10 @@ func (s *snapshotReader) take(rec *PbSnapshotRecord) error {
 		return s.allotment(k.Allotment)
 	case *PbSnapshotRecord_Txn:
 		return s.txn(k.Txn)
+	case *PbSnapshotRecord_Features:
+		return s.features(k.Features)
+	case *PbSnapshotRecord_Security:
+		return s.security(k.Security)
 	}
 	return &CorruptError{"record of an unknown kind"}
 }

@@ -1,0 +1,185 @@
+package metadata
+
+import (
+	"iter"
+	"slices"
+
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
+
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/scram"
+)
+
+// Feature is a set of capabilities whose first use is recorded, because older brokers cannot read what they write.
+type Feature uint32
+
+// The recorded features. Their values are stored.
+const (
+	SCRAMUsers Feature = 1 << iota
+	ACLs
+	ClientQuotas
+	DelegationTokens
+	ConsumerGroups
+	ShareGroups
+	StreamsGroups
+
+	allFeatures = StreamsGroups<<1 - 1
+)
+
+// Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.
+type Security struct {
+	Users  Table[SCRAMCredential]
+	ACLs   *acl.Set
+	Quotas Table[Quota]
+	Tokens Table[DelegationToken]
+
+	used     Feature
+	checksum uint64
+}
+
+// Security returns the image's users, ACLs, quotas and tokens. Do not modify.
+func (im *Image) Security() *Security { return im.security }
+
+// InUse reports whether the cluster has ever used a feature.
+func (s *Security) InUse(f Feature) bool { return s.used&f == f }
+
+// Credential finds a user's credential for a mechanism.
+func (s *Security) Credential(user string, m scram.Mechanism) (scram.Credential, bool) {
+	c, ok := s.Users.Get(CredentialKey(user, m))
+	return c.Credential, ok
+}
+
+// Token finds a delegation token, which may have expired.
+func (s *Security) Token(id string) (DelegationToken, bool) {
+	return s.Tokens.Get(DelegationToken{ID: id})
+}
+
+// Table is an immutable set of records. Two tables that compare equal with == have the same contents.
+type Table[T Record] struct{ tree *iradix.Tree[Record] }
+
+// Len is the number of records.
+func (t Table[T]) Len() int { return t.tree.Len() }
+
+// Get finds the record that has the key fields of key.
+func (t Table[T]) Get(key T) (T, bool) {
+	r, _ := t.tree.Get(key.key())
+	found, ok := r.(T)
+	return found, ok
+}
+
+// All walks the records in the order of their keys.
+func (t Table[T]) All() iter.Seq[T] {
+	return func(yield func(T) bool) {
+		t.tree.Root().Walk(func(_ []byte, r Record) bool { return !yield(r.(T)) })
+	}
+}
+
+func newSecurity() *Security {
+	s, empty := &Security{}, iradix.New[Record]()
+	s.Users.tree, s.Quotas.tree, s.Tokens.tree = empty, empty, empty
+	return s
+}
+
+// AlterSecurity changes records atomically: Delete first, then Put. Except in Put, only a record's key fields count.
+type AlterSecurity struct {
+	Put, Delete         []Record
+	IfPresent, IfAbsent []Record // preconditions
+}
+
+// UseFeature records the first use of a feature that writes to another log than the metadata log.
+type UseFeature struct{ Feature Feature }
+
+func (AlterSecurity) isCommand() {}
+func (UseFeature) isCommand()    {}
+
+// featuresOf returns the recorded features that a command uses.
+func featuresOf(c Command) (f Feature) {
+	switch c := c.(type) {
+	case UseFeature:
+		return c.Feature
+	case AlterSecurity:
+		for _, r := range slices.Concat(c.Put, c.Delete) {
+			f |= r.feature()
+		}
+		return max(f, SCRAMUsers) // an older broker cannot decode an empty command either
+	}
+	return 0
+}
+
+// alterSecurity applies c to im, a fresh copy, and records the use of features.
+func alterSecurity(im *Image, c AlterSecurity, uses Feature) (Delta, error) {
+	s := *im.security
+	if slices.ContainsFunc(c.IfAbsent, s.has) || slices.ContainsFunc(c.IfPresent, func(r Record) bool { return !s.has(r) }) {
+		return Delta{}, refuse("another request changed the same user, ACL, quota or token")
+	}
+	for _, r := range c.Delete {
+		s.remove(r)
+	}
+	for _, r := range c.Put {
+		if a, ok := r.(ACL); ok && !a.storable() {
+			return Delta{}, refuse("an ACL with resource type %d and pattern type %d", a.Type, a.Pattern)
+		}
+		s.remove(r)
+		s.add(r)
+	}
+	s.checksum ^= s.used.sum() ^ (s.used | uses).sum()
+	s.used |= uses
+	im.checksum ^= im.security.checksum ^ s.checksum
+	im.security = &s
+	return Delta{Security: true}, nil
+}
+
+// treeOf returns the tree for a record that is not an ACL.
+func (s *Security) treeOf(r Record) **iradix.Tree[Record] {
+	switch r.(type) {
+	case SCRAMCredential:
+		return &s.Users.tree
+	case Quota:
+		return &s.Quotas.tree
+	}
+	return &s.Tokens.tree
+}
+
+func (s *Security) has(r Record) bool {
+	if a, ok := r.(ACL); ok {
+		return s.ACLs.Has(acl.Binding(a))
+	}
+	_, ok := (*s.treeOf(r)).Get(r.key())
+	return ok
+}
+
+func (s *Security) add(r Record) {
+	s.checksum ^= r.sum()
+	if a, ok := r.(ACL); ok {
+		s.ACLs = s.ACLs.With(acl.Binding(a))
+		return
+	}
+	tree := s.treeOf(r)
+	*tree, _, _ = (*tree).Insert(r.key(), r)
+}
+
+func (s *Security) remove(r Record) {
+	if a, ok := r.(ACL); ok {
+		if s.has(a) {
+			s.ACLs = s.ACLs.Without(acl.Binding(a))
+			s.checksum ^= a.sum()
+		}
+		return
+	}
+	tree := s.treeOf(r)
+	if next, old, ok := (*tree).Delete(r.key()); ok {
+		*tree = next
+		s.checksum ^= old.sum()
+	}
+}
+
+// records lists all records.
+func (s *Security) records() (all []Record) {
+	for b := range s.ACLs.All() {
+		all = append(all, ACL(b))
+	}
+	for _, tree := range []*iradix.Tree[Record]{s.Users.tree, s.Quotas.tree, s.Tokens.tree} {
+		all = slices.AppendSeq(all, Table[Record]{tree}.All())
+	}
+	return all
+}

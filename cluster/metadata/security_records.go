@@ -1,0 +1,147 @@
+package metadata
+
+import (
+	"math"
+	"strings"
+
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/scram"
+)
+
+// Record is a SCRAMCredential, an ACL, a Quota or a DelegationToken.
+type Record interface {
+	feature() Feature
+	key() []byte
+	sum() uint64
+	toProto() *PbSecurityRecord
+}
+
+// SCRAMCredential is one credential of a user. Its key is the user and the mechanism.
+type SCRAMCredential struct {
+	User string
+	scram.Credential
+}
+
+// CredentialKey identifies a user's credential.
+func CredentialKey(user string, m scram.Mechanism) SCRAMCredential {
+	return SCRAMCredential{user, scram.Credential{Mechanism: m}}
+}
+
+// ACL is one access rule. All fields form its key.
+type ACL acl.Binding
+
+// storable is weaker than acl.Binding.Check, which may change between releases while Apply must not.
+func (a ACL) storable() bool {
+	return a.Type >= acl.Topic && a.Type <= acl.User && (a.Pattern == acl.Literal || a.Pattern == acl.Prefixed)
+}
+
+// Quota is one limit of an entity. Its key is Entity and Key.
+type Quota struct {
+	Entity QuotaEntity
+	Key    string // producer_byte_rate, for example
+	Value  float64
+}
+
+// QuotaEntity says to whom a quota applies: a user, a client id, both, or an address.
+type QuotaEntity struct{ User, ClientID, IP QuotaName }
+
+// QuotaName is one part of an entity. Name is empty unless Scope is QuotaExact.
+type QuotaName struct {
+	Scope QuotaScope
+	Name  string
+}
+
+// QuotaScope says how a part of an entity is given.
+type QuotaScope int8
+
+// The scopes.
+const (
+	QuotaUnset   QuotaScope = 0 // the entity has no such part
+	QuotaDefault QuotaScope = 1
+	QuotaExact   QuotaScope = 2
+)
+
+// DelegationToken is a token without its HMAC, which brokers compute from ID, its key. Principals have the form
+// "User:name"; times are Unix milliseconds.
+type DelegationToken struct {
+	ID                                     string
+	Owner, Requester                       string
+	Renewers                               []string
+	IssuedMillis, ExpiresMillis, MaxMillis int64
+}
+
+func (SCRAMCredential) feature() Feature { return SCRAMUsers }
+func (ACL) feature() Feature             { return ACLs }
+func (Quota) feature() Feature           { return ClientQuotas }
+func (DelegationToken) feature() Feature { return DelegationTokens }
+
+// appendKey adds a number and a text to a key. The encoding is unambiguous and keeps the order of texts.
+func appendKey(key []byte, n int8, text string) []byte {
+	key = append(key, byte(n))
+	key = append(key, strings.ReplaceAll(text, "\x00", "\x00\x01")...)
+	return append(key, 0, 0)
+}
+
+func (c SCRAMCredential) key() []byte { return append(appendKey(nil, 0, c.User), byte(c.Mechanism)) }
+
+func (a ACL) key() []byte {
+	key := appendKey(nil, int8(a.Type), a.Name)
+	key = appendKey(key, int8(a.Pattern), a.Principal)
+	return append(appendKey(key, int8(a.Operation), a.Host), byte(a.Permission))
+}
+
+func (q Quota) key() (key []byte) {
+	for _, part := range []QuotaName{q.Entity.User, q.Entity.ClientID, q.Entity.IP} {
+		key = appendKey(key, int8(part.Scope), part.Name)
+	}
+	return append(key, q.Key...)
+}
+
+func (t DelegationToken) key() []byte { return []byte(t.ID) }
+
+// recordHasher starts a record's hash with its kind and its key.
+func recordHasher(r Record) *hasher {
+	h := newHasher(hashSecurity)
+	h.num(1, uint64(r.feature()))
+	h.text(2, string(r.key()))
+	return &h
+}
+
+func (c SCRAMCredential) sum() uint64 {
+	h := recordHasher(c)
+	h.signed(3, int64(c.Iterations))
+	h.text(4, string(c.Salt))
+	h.text(5, string(c.StoredKey))
+	h.text(6, string(c.ServerKey))
+	return h.sum()
+}
+
+func (a ACL) sum() uint64 { return recordHasher(a).sum() }
+
+func (q Quota) sum() uint64 {
+	h := recordHasher(q)
+	h.num(3, math.Float64bits(q.Value))
+	return h.sum()
+}
+
+func (t DelegationToken) sum() uint64 {
+	h := recordHasher(t)
+	h.text(3, t.Owner)
+	h.text(4, t.Requester)
+	for _, r := range t.Renewers {
+		h.text(5, r)
+	}
+	h.signed(6, t.IssuedMillis)
+	h.signed(7, t.ExpiresMillis)
+	h.signed(8, t.MaxMillis)
+	return h.sum()
+}
+
+func (f Feature) sum() uint64 {
+	if f == 0 {
+		return 0
+	}
+	h := newHasher(hashFeatures)
+	h.num(1, uint64(f))
+	return h.sum()
+}

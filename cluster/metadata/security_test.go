@@ -1,0 +1,100 @@
+package metadata
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/scram"
+)
+
+func securityRecords() []Record {
+	return []Record{
+		ACL{acl.Topic, "a", acl.Prefixed, "User:ann", "10.0.0.0/8", acl.Write, acl.Allow},
+		SCRAMCredential{"ann\xff", scram.Credential{
+			Mechanism: scram.SHA512, Iterations: 4096, Salt: []byte{1}, StoredKey: []byte{2}, ServerKey: []byte{3},
+		}},
+		Quota{QuotaEntity{User: QuotaName{QuotaExact, "ann"}, ClientID: QuotaName{Scope: QuotaDefault}}, "producer_byte_rate", 1000},
+		DelegationToken{"id", "User:ann", "User:bob", []string{"User:cy"}, 1, 2, 3},
+	}
+}
+
+func securityCommands() []Command {
+	all := securityRecords()
+	return []Command{
+		AlterSecurity{Put: all, IfAbsent: all[:1]},
+		AlterSecurity{Delete: []Record{DelegationToken{ID: "other"}}, IfPresent: all[3:]},
+		UseFeature{ShareGroups},
+	}
+}
+
+func genSecurityCommand(t *rapid.T) Command {
+	record := rapid.SampledFrom(append(securityRecords(), DelegationToken{ID: "id", ExpiresMillis: 9}, ACL{Name: "no type"}))
+	list := func(most int) []Record { return rapid.SliceOfN(record, 0, most).Draw(t, "records") }
+	return AlterSecurity{list(3), list(2), list(1), list(1)}
+}
+
+// securityFormat is the part of TestFormatStays about security.
+func securityFormat(t *testing.T) string {
+	im := Empty()
+	decoded, err := Decode(Encode(securityCommands()))
+	if diff := cmp.Diff(securityCommands(), decoded); err != nil || diff != "" {
+		t.Fatal(err, diff)
+	}
+	for _, c := range decoded {
+		if im, _, err = im.Apply(1, c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var snapshot bytes.Buffer
+	if err := im.WriteSnapshot(&snapshot); err != nil {
+		t.Fatal(err)
+	}
+	read, err := ReadSnapshot(bytes.NewReader(snapshot.Bytes()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(securityRecords(), read.security.records()); diff != "" || !read.security.InUse(ShareGroups) {
+		t.Errorf("after a snapshot: features %b, %s", read.security.used, diff)
+	}
+	return fmt.Sprintf("security entry\n%ssecurity snapshot\n%s", hex.Dump(Encode(decoded)), hex.Dump(snapshot.Bytes()))
+}
+
+func TestRecordedFeaturesNeedLevelTwoAndStayInUse(t *testing.T) {
+	cs := []Command{UseFeature{ConsumerGroups}, UseFeature{ShareGroups}, UseFeature{StreamsGroups}}
+	for _, r := range securityRecords() {
+		cs = append(cs, AlterSecurity{Put: []Record{r}})
+	}
+	raised, _, _ := Empty().Apply(1, SetLevel(2))
+	for _, c := range cs {
+		if err := raised.CheckLevel(c, func() Support { return Support{1: 2, 2: 1} }); !errors.As(err, new(*LevelError)) {
+			t.Errorf("%+v beside a broker of level 1: %v", c, err)
+		}
+		im, _, _ := raised.Apply(2, c)
+		if put, ok := c.(AlterSecurity); ok {
+			im, _, _ = im.Apply(3, AlterSecurity{Delete: put.Put})
+		}
+		if used := im.FeaturesAbove(FirstLevel); len(used) != 1 || len(im.security.records()) != 0 {
+			t.Errorf("after %+v: in use %q, records %v", c, used, im.security.records())
+		}
+	}
+}
+
+func TestSecurityPreconditions(t *testing.T) {
+	for _, r := range securityRecords() {
+		one := []Record{r}
+		if _, _, err := Empty().Apply(1, AlterSecurity{Put: one, IfPresent: one}); err == nil {
+			t.Errorf("a missing %T counts as present", r)
+		}
+		im, _, _ := Empty().Apply(1, AlterSecurity{Put: one})
+		if _, _, err := im.Apply(2, AlterSecurity{Put: one, IfAbsent: one}); err == nil {
+			t.Errorf("an existing %T counts as absent", r)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// UseFeature records that the cluster depends on a feature from now on, so that older brokers are refused. After the first
+// success it returns at once.
+func (c *Cluster) UseFeature(ctx context.Context, f metadata.Feature) error {
+	if c.Image().Security().InUse(f) {
+		return nil
+	}
+	return c.propose(ctx, []metadata.Command{metadata.UseFeature{Feature: f}})[0]
+}
+
+// Security changes the cluster's users, ACLs, quotas and delegation tokens. A change returns when this broker has applied it.
+type Security struct{ c *Cluster }
+
+// Security returns the verbs for users, ACLs, quotas and delegation tokens.
+func (c *Cluster) Security() Security { return Security{c} }
+
+// State is the state that this broker has applied.
+func (s Security) State() *metadata.Security { return s.c.Image().Security() }
+
+// Sync waits until this broker has applied every change that any broker has acknowledged.
+func (s Security) Sync(ctx context.Context) error { return s.c.catchUp(ctx) }
+
+// Check returns a *metadata.LevelError if the cluster's level does not allow a change.
+func (s Security) Check(cmd metadata.AlterSecurity) error {
+	if len(cmd.Put)+len(cmd.Delete) == 0 {
+		return nil
+	}
+	return s.c.Image().CheckLevel(cmd, s.c.Support)
+}
+
+// Alter proposes the change that decide derives from the current state. It calls decide again if a precondition fails. An
+// empty change writes nothing.
+func (s Security) Alter(ctx context.Context, decide func(*metadata.Security) (metadata.AlterSecurity, error)) error {
+	if err := s.Sync(ctx); err != nil {
+		return err
+	}
+	return s.c.decide(ctx, func(v controller.View) (metadata.Command, error) {
+		cmd, err := decide(v.Image.Security())
+		if err != nil || len(cmd.Put)+len(cmd.Delete) == 0 {
+			return nil, err
+		}
+		if len(metadata.Encode([]metadata.Command{cmd})) > maxSecurityChangeBytes {
+			return nil, &controller.RequestError{Reason: "The change is larger than 4 MiB; split it into several requests."}
+		}
+		return cmd, nil
+	})
+}
+
+// maxSecurityChangeBytes bounds one entry of the metadata log. It is room for about 50,000 ACLs.
+const maxSecurityChangeBytes = 4 << 20
+
+// CreateACLs adds the ACLs that do not exist yet, all or none.
+func (s Security) CreateACLs(ctx context.Context, acls []acl.Binding) error {
+	return s.Alter(ctx, func(state *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
+		for _, a := range acls {
+			if !state.ACLs.Has(a) {
+				cmd.Put = append(cmd.Put, metadata.ACL(a))
+			}
+		}
+		return cmd, nil
+	})
+}
+
+// DeleteACLs removes the matching ACLs and returns them.
+func (s Security) DeleteACLs(ctx context.Context, match func(acl.Binding) bool) ([]acl.Binding, error) {
+	var deleted []acl.Binding
+	err := s.Alter(ctx, func(state *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
+		for a := range state.ACLs.All() {
+			if match(a) {
+				cmd.Delete, deleted = append(cmd.Delete, metadata.ACL(a)), append(deleted, a)
+			}
+		}
+		return cmd, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return deleted, nil
+}
