@@ -1,7 +1,12 @@
 package group
 
 // ProtocolType is what kind of members the group has or had last: "consumer" for consumers, empty if it never had any.
-func (g *Group) ProtocolType() string { return g.class.protocolType }
+func (g *Group) ProtocolType() string {
+	if g.kind.members != nil {
+		return g.kind.typ.String()
+	}
+	return g.class.protocolType
+}
 
 // Description is what DescribeGroups tells.
 type Description struct {

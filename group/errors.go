@@ -23,6 +23,23 @@ var (
 	ErrSubscribed           = errors.New("group is subscribed to the topic whose offsets are to be deleted") // GROUP_SUBSCRIBED_TO_TOPIC
 )
 
+// Refusals in consumer, share and streams groups.
+var (
+	ErrInvalidRequest      = errors.New("invalid request")                                              // INVALID_REQUEST
+	ErrFencedEpoch         = errors.New("member epoch is fenced: give up all partitions and rejoin")    // FENCED_MEMBER_EPOCH
+	ErrStaleEpoch          = errors.New("member epoch is stale")                                        // STALE_MEMBER_EPOCH
+	ErrUnreleasedInstance  = errors.New("another member still uses this group instance id")             // UNRELEASED_INSTANCE_ID
+	ErrUnsupportedAssignor = errors.New("assignor is not supported")                                    // UNSUPPORTED_ASSIGNOR
+	ErrInvalidRegex        = errors.New("invalid regular expression")                                   // INVALID_REGULAR_EXPRESSION
+	ErrCommitVersion       = errors.New("a member with an epoch needs OffsetCommit version 9 or later") // UNSUPPORTED_VERSION
+)
+
+// NotFoundError is ErrNotFound with a reason, for a group that exists but has another type.
+type NotFoundError string
+
+func (e NotFoundError) Error() string { return string(e) }
+func (e NotFoundError) Unwrap() error { return ErrNotFound }
+
 // MemberIDRequiredError tells a new member the id to join with (KIP-394, MEMBER_ID_REQUIRED).
 type MemberIDRequiredError struct {
 	MemberID string
@@ -42,8 +59,8 @@ func (e *CorruptError) Error() string {
 	return fmt.Sprintf("%s of a group record: %s", e.Part, e.Reason)
 }
 
-// UnknownTypeError is a record of a type, or of a version of a type, that this package does not read: those of consumer,
-// share and streams groups, and whatever comes after them. A loader skips it; it stays in the log.
+// UnknownTypeError is a record of a type, or of a version of a type, that this package does not read.
+// A loader skips it; it stays in the log.
 type UnknownTypeError struct {
 	Type    int16 // the record's type, which is the version of its key
 	Version int16 // of the value; -1 when the type itself is unknown

@@ -10,7 +10,7 @@ package group
 // Offsets that are in flight, or that an open transaction has committed anew, stay.
 func (g *Group) Expire(now Now) Decision {
 	s := &step{now: now}
-	if !g.exists() || g.writes.deleting != 0 {
+	if !g.exists() || g.writes.deleting != 0 || g.kind.typ == Share {
 		return s.out
 	}
 	var tps []TopicPartition
@@ -20,7 +20,7 @@ func (g *Group) Expire(now Now) Decision {
 		}
 	}
 	f := &flight{offsets: tps}
-	if g.class.state == Empty && len(g.class.reserved) == 0 && len(tps) == g.commit.count && len(g.writes.open) == 0 {
+	if g.State() == Empty && len(g.class.reserved) == 0 && len(tps) == g.commit.count && len(g.writes.open) == 0 {
 		g.bury(s, f)
 	} else if len(tps) > 0 {
 		g.write(s, f, g.tombstones(tps)...)
@@ -43,7 +43,11 @@ func (g *Group) expired(o *CommittedOffset, now Now) bool {
 // unusedSince is the time from which the retention of an offset counts; false while it cannot expire.
 func (g *Group) unusedSince(o *CommittedOffset) (int64, bool) {
 	c := &g.class
-	switch {
+	switch m := g.kind.members; {
+	case m != nil && m.Len() > 0:
+		return o.CommitTime, true
+	case m != nil:
+		return max(m.EmptySince(), o.CommitTime), true
 	case c.state == Stable && c.protocolType == consumerType:
 		return o.CommitTime, true
 	case c.state != Empty:

@@ -10,6 +10,8 @@
 // The package is pure: no clock, no I/O, no goroutines. The shell calls one Group from one goroutine (or under one lock),
 // hands in both clocks with each call and asks NextDeadline after it.
 //
+// Consumer, share and streams groups replace the classic protocol with a Membership and keep the rest.
+//
 // Offsets committed inside of transactions: see TxnCommit, ApplyTxn and EndTxn.
 package group
 
@@ -25,12 +27,13 @@ type Now struct {
 
 // Config is what the broker's settings say about groups. It does not change while a Group uses it.
 type Config struct {
-	MinSession        time.Duration // group.min.session.timeout.ms
-	MaxSession        time.Duration // group.max.session.timeout.ms
-	InitialDelay      time.Duration // group.initial.rebalance.delay.ms
-	Retention         time.Duration // offsets.retention.minutes
-	MaxSize           int           // group.max.size, in members
-	MaxMetadataLength int           // offset.metadata.max.bytes; Kafka counts UTF-16 units
+	MinSession        time.Duration   // group.min.session.timeout.ms
+	MaxSession        time.Duration   // group.max.session.timeout.ms
+	InitialDelay      time.Duration   // group.initial.rebalance.delay.ms
+	Retention         time.Duration   // offsets.retention.minutes
+	MaxSize           int             // group.max.size, in members
+	MaxMetadataLength int             // offset.metadata.max.bytes; Kafka counts UTF-16 units
+	Kinds             map[Type]Loader // the types that are served besides Classic
 }
 
 // DefaultConfig is Kafka's.
@@ -56,6 +59,7 @@ type Decision struct {
 	// Producer is set when Records belong to its transaction: then the batch is that producer's, and once it is committed
 	// the shell calls ApplyTxn with each instead of Apply, and EndTxn when the transaction's marker is committed.
 	Producer *Producer
+	Job      *Job // not nil: call its Run outside the lock, then Finish
 }
 
 // Reply is the answer to one call: Answer, or Err when the call as a whole is refused.
@@ -80,17 +84,37 @@ type Group struct {
 	class  classic // what this coordinator knows
 	writes writes  // what it has decided and not seen applied
 	pend   pending // what was applied and awaits the end of its transaction
+	kind   kind    // the members, if the group is not classic
 }
 
 // stored is what the applied records say about the membership.
 type stored struct {
-	exists bool
-	meta   Metadata
+	exists  bool
+	meta    Metadata
+	typ     Type // of the newest record that is no tombstone
+	records Records
+}
+
+func (s *stored) apply(r Record) {
+	switch r := r.(type) {
+	case *MetadataRecord:
+		s.exists, s.meta = false, Metadata{}
+		if r.Metadata != nil {
+			s.exists, s.meta, s.typ = true, *r.Metadata, Classic
+		}
+	case *KindRecord:
+		s.records.set(r.Key, r.Value)
+		if r.Value != nil {
+			s.typ = recordTypes[r.Type].kind
+		}
+	}
 }
 
 // New returns a group that does not exist yet: calls are answered as for an unknown group until one creates it.
 func New(id string, c *Config) *Group {
-	return &Group{id: id, conf: c, commit: newOffsets(), class: newClassic(), writes: newWrites(), pend: newPending()}
+	g := &Group{id: id, conf: c, commit: newOffsets(), class: newClassic(), writes: newWrites(), pend: newPending()}
+	g.kind.g = g
+	return g
 }
 
 // ID is the group id.
@@ -104,22 +128,17 @@ func (g *Group) Apply(r Record) {
 		tp := TopicPartition{r.Topic, r.Partition}
 		g.commit.set(tp, r.Offset)
 		g.pend.supersede(tp)
-	case *MetadataRecord:
-		g.stored = stored{}
-		if r.Metadata != nil {
-			g.stored = stored{exists: true, meta: *r.Metadata}
-		}
+	default:
+		g.stored.apply(r)
 	}
 }
 
 // Resume makes this broker the coordinator, after Apply of everything that was in the log when it became the leader. The
 // sessions of the stored members start now: they did not see the old coordinator go.
-func (g *Group) Resume(now Now) {
-	g.class = newClassic()
-	if !g.stored.exists {
-		return
-	}
-	m := &g.stored.meta
+func (g *Group) Resume(now Now) { g.kind.load(now, &g.stored) }
+
+// resumeClassic starts the classic protocol at a stored generation.
+func (g *Group) resumeClassic(now Now, m *Metadata) {
 	c := &g.class
 	c.protocolType, c.protocol, c.leader, c.generation, c.since = m.ProtocolType, m.Protocol, m.Leader, m.Generation, m.StateTime
 	for i := range m.Members {
@@ -135,6 +154,9 @@ func (g *Group) Resume(now Now) {
 // Decide answers a request, or parks it, and says what must be written.
 func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	s := &step{now: now, ticket: t}
+	if g.kind.decide(s, r) {
+		return s.out
+	}
 	var err error
 	switch r := r.(type) {
 	case *Join:
@@ -170,11 +192,15 @@ func (g *Group) Committed(now Now, w Write) Decision {
 	return s.out
 }
 
-// Refused says that the log did not take the records of w: the calls that waited for them fail with err.
+// Refused says that the log did not take the records of w: the calls that waited for them fail with err. Later
+// writes that build on w fail too: the shell must drop those for which Writing has become false.
 func (g *Group) Refused(now Now, w Write, err error) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
 		g.abandon(s, w, f, err)
+		if f.kind {
+			g.kind.rollBack(s, w, err)
+		}
 	}
 	return s.out
 }
@@ -206,7 +232,7 @@ func (g *Group) Vacant() bool {
 
 // exists tells whether the group is there for a caller. One whose tombstone is being written is not.
 func (g *Group) exists() bool {
-	if len(g.class.members) > 0 || len(g.class.reserved) > 0 || g.class.state != Empty {
+	if g.kind.members != nil || len(g.class.members) > 0 || len(g.class.reserved) > 0 || g.class.state != Empty {
 		return true
 	}
 	return g.writes.deleting == 0 && (g.stored.exists || g.commit.count > 0)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// join decides on JoinGroup.
-func (g *Group) join(s *step, r *Join) error {
+// checkJoin refuses a JoinGroup that no group would accept.
+func (g *Group) checkJoin(r *Join) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
@@ -16,6 +16,14 @@ func (g *Group) join(s *step, r *Join) error {
 	}
 	if tooLong(r) {
 		return ErrTooLong
+	}
+	return nil
+}
+
+// join decides on JoinGroup.
+func (g *Group) join(s *step, r *Join) error {
+	if err := g.checkJoin(r); err != nil {
+		return err
 	}
 	if r.MemberID != "" && !g.exists() {
 		return ErrUnknownMember

@@ -247,6 +247,9 @@ func (c *classic) subscribe() {
 // Subscribed tells whether members read the topic, as far as the coordinator can tell: consumers whose subscription does
 // not parse may read anything; groups that are not consumers subscribe to nothing.
 func (g *Group) Subscribed(topic string) bool {
+	if m := g.kind.members; m != nil {
+		return m.Subscribed(topic)
+	}
 	c := &g.class
 	if !c.topics.known {
 		return c.protocolType == consumerType

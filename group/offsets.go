@@ -130,6 +130,9 @@ func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Du
 // joins again, for that is when members commit what they are about to lose; but not between joining and assignment, when
 // nobody owns anything.
 func (g *Group) mayCommit(s *step, r *Commit) error {
+	if g.kind.members != nil {
+		return g.kind.mayCommit(r)
+	}
 	c := &g.class
 	if !g.exists() {
 		if r.Generation >= 0 {
@@ -200,7 +203,7 @@ func (g *Group) mayDeleteOffsets(r *DeleteOffsets) error {
 		return nil
 	case g.id == "":
 		return ErrInvalidGroupID
-	case !g.exists():
+	case !g.exists() || g.kind.typ == Share:
 		return ErrNotFound
 	case g.class.state != Empty && g.class.protocolType != consumerType:
 		return ErrNonEmpty
@@ -228,7 +231,7 @@ func (g *Group) delete(s *step) error {
 	if !g.exists() {
 		return ErrNotFound
 	}
-	if g.class.state != Empty {
+	if g.State() != Empty {
 		return ErrNonEmpty
 	}
 	clear(g.class.reserved)
@@ -239,7 +242,15 @@ func (g *Group) delete(s *step) error {
 // bury writes the tombstones of the group and of the flight's offsets.
 func (g *Group) bury(s *step, f *flight) {
 	f.delete = true
-	g.write(s, f, append(g.tombstones(f.offsets), &MetadataRecord{Group: g.id})...)
+	rs := g.tombstones(f.offsets)
+	if g.kind.typ == Classic {
+		rs = append(rs, &MetadataRecord{Group: g.id})
+	}
+	if len(g.kind.ahead) == 0 {
+		g.write(s, f, rs...)
+		return
+	}
+	g.kind.write(s, f, append(rs, g.kind.reset()...))
 }
 
 // partitions lists those with an offset that is stored or in flight, in order.

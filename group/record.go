@@ -7,15 +7,14 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Types of the records in __consumer_offsets, which are the versions of their keys. The others (3 to 8 consumer groups,
-// 10 to 15 share groups, 16 resolved regular expressions, 17 and 19 to 23 streams groups) are not read here.
+// Types of the records in __consumer_offsets, which are the versions of their keys. See recordTypes for the others.
 const (
 	typeOffsetOld = 0 // of brokers before 0.9; read like typeOffset
 	typeOffset    = 1
 	typeGroup     = 2
 )
 
-// Record is something that __consumer_offsets says about a group: *OffsetRecord or *MetadataRecord.
+// Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *KindRecord.
 type Record interface {
 	GroupID() string
 	Tombstone() bool // the record says that there is nothing any more: its value is null
@@ -83,6 +82,8 @@ func AppendKey(dst []byte, r Record) []byte {
 	case *MetadataRecord:
 		dst = appendInt16(dst, typeGroup)
 		return appendString(dst, r.Group)
+	case *KindRecord:
+		return r.appendKey(dst)
 	}
 	return dst
 }
@@ -98,6 +99,8 @@ func AppendValue(dst []byte, r Record) []byte {
 		return appendOffset(dst, r.Offset)
 	case *MetadataRecord:
 		return appendMetadata(dst, r.Metadata)
+	case *KindRecord:
+		return append(dst, r.Value...)
 	}
 	return dst
 }

@@ -189,8 +189,7 @@ func TestUnknownRecordsAreToldApartFromBrokenOnes(t *testing.T) {
 		name, key, value string
 		want             error
 	}{
-		{"group epoch of a consumer group", "0006000a672d636f6e73756d6572", "0000000000020001000801a227b97d2a", &UnknownTypeError{Type: 6, Version: -1}},
-		{"streams topology", "0017000167", "0000", &UnknownTypeError{Type: 23, Version: -1}},
+		{"future type", "0063000167", "0000", &UnknownTypeError{Type: 99, Version: -1}},
 		{"negative type", "ffff000167", "0000", &UnknownTypeError{Type: -1, Version: -1}},
 		{"offset v5", "000100016700017400000001", "0005", &UnknownTypeError{Type: 1, Version: 5}},
 		{"group v5", "0002000167", "0005", &UnknownTypeError{Type: 2, Version: 5}},

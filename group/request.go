@@ -72,11 +72,12 @@ type Leaver struct {
 
 // Commit is OffsetCommit (8). Topics and partitions that do not exist have been answered before; they are not in it.
 type Commit struct {
-	MemberID   string // empty with Generation -1: a consumer that assigns itself, or a tool
-	InstanceID string
-	Generation int32
-	Retention  time.Duration // versions 2 to 4; negative: the broker's
-	Offsets    []CommitOffset
+	MemberID    string // empty with Generation -1: a consumer that assigns itself, or a tool
+	InstanceID  string
+	Generation  int32
+	KnowsEpochs bool          // version 9 and up: Generation may be a member epoch
+	Retention   time.Duration // versions 2 to 4; negative: the broker's
+	Offsets     []CommitOffset
 }
 
 // CommitOffset is the offset to commit for one partition.
@@ -113,9 +114,9 @@ func (*DeleteOffsets) isRequest() {}
 func (*Delete) isRequest()        {}
 
 // Answer is what a request is answered with when it is not refused as a whole: *JoinAnswer, *SyncAnswer,
-// *HeartbeatAnswer, *LeaveAnswer, *CommitAnswer, *DeleteOffsetsAnswer, *DeleteAnswer. Answers share byte slices with the
-// group: read only.
-type Answer interface{ isAnswer() }
+// *HeartbeatAnswer, *LeaveAnswer, *CommitAnswer, *DeleteOffsetsAnswer, *DeleteAnswer, or a type of a Membership.
+// Answers share byte slices with the group: read only.
+type Answer any
 
 // JoinAnswer answers Join. Members is empty for all but the leader.
 type JoinAnswer struct {
@@ -169,11 +170,3 @@ type DeleteOffsetsAnswer struct {
 
 // DeleteAnswer answers Delete.
 type DeleteAnswer struct{}
-
-func (*JoinAnswer) isAnswer()          {}
-func (*SyncAnswer) isAnswer()          {}
-func (*HeartbeatAnswer) isAnswer()     {}
-func (*LeaveAnswer) isAnswer()         {}
-func (*CommitAnswer) isAnswer()        {}
-func (*DeleteOffsetsAnswer) isAnswer() {}
-func (*DeleteAnswer) isAnswer()        {}

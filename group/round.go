@@ -41,6 +41,7 @@ const (
 	CauseSession   Cause = "session timed out"
 	CauseUnsynced  Cause = "member did not ask for its assignment in time"
 	CauseUnwritten Cause = "assignment could not be written"
+	CauseDowngrade Cause = "last member of the consumer protocol left"
 	maxHistory           = 16
 	maxReasonBytes       = 255
 )

@@ -3,13 +3,16 @@ package group
 // State is where a group stands between two generations, under Kafka's names.
 type State int8
 
-// The states of a classic group. A group that does not exist is Dead.
+// The states of groups. A group that does not exist is Dead.
 const (
 	Empty               State = iota // no members; there may be offsets
 	PreparingRebalance               // members are asked to join again
 	CompletingRebalance              // all have joined, the leader's assignments are awaited
 	Stable                           // members have their assignments
 	Dead
+	Assigning   // the target assignment is out of date
+	Reconciling // members are moving to the target assignment
+	NotReady    // a streams group lacks topics
 )
 
 // String is the name in DescribeGroups and ListGroups.
@@ -23,6 +26,12 @@ func (s State) String() string {
 		return "CompletingRebalance"
 	case Stable:
 		return "Stable"
+	case Assigning:
+		return "Assigning"
+	case Reconciling:
+		return "Reconciling"
+	case NotReady:
+		return "NotReady"
 	default:
 		return "Dead"
 	}
@@ -30,6 +39,9 @@ func (s State) String() string {
 
 // State is the group's state as clients are told.
 func (g *Group) State() State {
+	if m := g.kind.members; m != nil {
+		return m.State()
+	}
 	if !g.exists() {
 		return Dead
 	}
@@ -37,4 +49,9 @@ func (g *Group) State() State {
 }
 
 // Members is how many members the group has.
-func (g *Group) Members() int { return len(g.class.members) }
+func (g *Group) Members() int {
+	if m := g.kind.members; m != nil {
+		return m.Len()
+	}
+	return len(g.class.members)
+}

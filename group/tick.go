@@ -8,12 +8,19 @@ import (
 // NextDeadline is when Tick has something to do, on Now.Mono; it may be too early, then Tick does nothing and the next one
 // is exact. False: nothing ends by itself.
 func (g *Group) NextDeadline() (time.Duration, bool) {
+	if m := g.kind.members; m != nil {
+		return m.NextDeadline()
+	}
 	return g.class.wake, g.class.wake != never
 }
 
 // Tick ends what has ended by now: reserved ids, sessions, the time to sync, the time to join.
 func (g *Group) Tick(now Now) Decision {
 	s := &step{now: now}
+	if m := g.kind.members; m != nil {
+		g.kind.run(s, func(s *Step) error { m.Tick(s); return nil })
+		return s.out
+	}
 	if now.Mono < g.class.wake {
 		return s.out
 	}
@@ -96,6 +103,9 @@ func (g *Group) waiting() []Ticket {
 		for _, r := range f.held {
 			ts = append(ts, r.Ticket)
 		}
+	}
+	for _, j := range g.kind.jobs {
+		ts = append(ts, j.ticket)
 	}
 	slices.Sort(ts)
 	return slices.DeleteFunc(ts, func(t Ticket) bool { return t == 0 })

@@ -6,4 +6,9 @@ import (
 )
 
 // Subscriptions lists the topics that the members are known to subscribe to, sorted.
-func (g *Group) Subscriptions() []string { return slices.Sorted(maps.Keys(g.class.topics.names)) }
+func (g *Group) Subscriptions() []string {
+	if m := g.kind.members; m != nil {
+		return m.Subscriptions()
+	}
+	return slices.Sorted(maps.Keys(g.class.topics.names))
+}

@@ -88,6 +88,9 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 // mayCommitInTxn fences members of old generations, if the client says which one it is: its partitions may have gone to
 // another member, which goes on from what was committed before (KIP-447).
 func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
+	if g.kind.members != nil {
+		return g.kind.mayCommitInTxn(r)
+	}
 	if r.Generation < 0 && (g.class.state == Empty || r.MemberID == "" && r.InstanceID == "") {
 		return nil
 	}

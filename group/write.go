@@ -18,7 +18,10 @@ type flight struct {
 	assign  bool             // the leader's assignments are in them
 	delete  bool             // the group's tombstone is in them
 	offsets []TopicPartition // whose offsets they change
-	txn     bool             // they belong to a transaction: the offsets are unstable until it is over
+	records []Record
+	kind    bool  // they change a Membership, which is already ahead of them
+	failed  error // they are overdue
+	txn     bool  // they belong to a transaction: the offsets are unstable until it is over
 }
 
 // write makes records part of the decision. A decision has at most one write.
@@ -27,6 +30,7 @@ func (g *Group) write(s *step, f *flight, rs ...Record) {
 		panic("group: a second write in one decision")
 	}
 	w := &g.writes
+	f.records = rs
 	w.last++
 	w.open[w.last] = f
 	for _, tp := range f.offsets {
@@ -37,6 +41,9 @@ func (g *Group) write(s *step, f *flight, rs ...Record) {
 	}
 	s.out.Write, s.out.Records = w.last, rs
 }
+
+// Writing reports whether the group still waits for write w. See Refused.
+func (g *Group) Writing(w Write) bool { return g.writes.open[w] != nil }
 
 // endWrite takes a write off the list.
 func (g *Group) endWrite(id Write) *flight {
@@ -82,7 +89,7 @@ func (g *Group) abandon(s *step, id Write, f *flight, err error) {
 	for _, r := range f.held {
 		s.refuse(r.Ticket, err)
 	}
-	f.held = nil
+	f.held, f.failed = nil, err
 	if f.assign && g.class.round.assign == id {
 		g.dropSyncs(s, err)
 		g.rebalance(s, cause{kind: CauseUnwritten, member: g.class.leader})

@@ -40,6 +40,7 @@ type Options struct {
 	BrokerID metadata.BrokerID
 	Set      *replica.Set
 	Config   config.Groups
+	Static   map[string]string // the settings that the broker was started with
 	// Subscribe delivers the images that Set follows as well.
 	Subscribe func() replica.Subscription
 	Wall      func() time.Time // nil: time.Now
@@ -53,18 +54,19 @@ type Options struct {
 
 // Coordinator holds the shards of this broker.
 type Coordinator struct {
-	self   metadata.BrokerID
-	set    *replica.Set
-	sub    func() replica.Subscription
-	wall   func() time.Time
-	steady func() time.Time
-	logger *slog.Logger
-	conf   config.Groups
-	groups *group.Config
-	codec  batch.Codec
-	remote func(context.Context, metadata.BrokerID, []Place) []Distance
-	lags   atomic.Pointer[[]topicLag] // as of some seconds ago
-	start  time.Time                  // zero of the monotonic clock of the machines
+	self     metadata.BrokerID
+	set      *replica.Set
+	sub      func() replica.Subscription
+	wall     func() time.Time
+	steady   func() time.Time
+	logger   *slog.Logger
+	conf     config.Groups
+	groups   *group.Config
+	settings *Settings
+	codec    batch.Codec
+	remote   func(context.Context, metadata.BrokerID, []Place) []Distance
+	lags     atomic.Pointer[[]topicLag] // as of some seconds ago
+	start    time.Time                  // zero of the monotonic clock of the machines
 
 	shards   atomic.Pointer[[]*shard] // by partition; nil where another broker leads
 	poke     chan struct{}            // one slot: the scheduler looks again
@@ -99,6 +101,8 @@ func New(o Options) *Coordinator {
 		},
 		steady: o.Steady, start: time.Now(), poke: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
 	}
+	c.settings = NewSettings(o.BrokerID, o.Static)
+	c.groups.Kinds = c.kinds()
 	c.shards.Store(&[]*shard{})
 	c.lags.Store(&[]topicLag{})
 	c.metrics = newMetrics(c, o.Registry)

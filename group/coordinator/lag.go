@@ -61,7 +61,7 @@ func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	if err := c.View(id, func(g *group.Group) { out = places(g) }); err != nil {
 		return nil, err
 	}
-	c.measure(ctx, out)
+	c.MeasureAll(ctx, out)
 	return out, nil
 }
 
@@ -99,8 +99,8 @@ func wholeTopics(g *group.Group, im *metadata.Image) []Lag {
 	return lags
 }
 
-// measure fills in distances: of partitions led here from their logs, of others by asking their leaders.
-func (c *Coordinator) measure(ctx context.Context, lags []Lag) {
+// MeasureAll fills in distances: of partitions led here from their logs, of others by asking their leaders.
+func (c *Coordinator) MeasureAll(ctx context.Context, lags []Lag) {
 	elsewhere := map[metadata.BrokerID][]int{}
 	im := c.set.Image()
 	for i := range lags {
@@ -221,7 +221,7 @@ func (c *Coordinator) allLags(ctx context.Context) []topicLag {
 	now := c.wall()
 	var out []topicLag
 	for _, g := range groups {
-		c.measure(ctx, g.lags)
+		c.MeasureAll(ctx, g.lags)
 		for i, l := range g.lags {
 			if i == 0 || l.Topic != g.lags[i-1].Topic {
 				out = append(out, topicLag{group: g.id, topic: l.Topic})

@@ -148,6 +148,21 @@ func (s *shard) call(id string, r group.Request, guard *storage.TxnGuard, done D
 	return nil
 }
 
+// work runs a group's job outside the lock, on the goroutine of the call that caused it.
+func (s *shard) work(e *entry, j *group.Job) {
+	s.flush()
+	j.Run()
+	now := s.c.now()
+	var out outbox
+	s.mu.Lock()
+	if s.mu.phase == phaseActive {
+		out = s.takeLocked(out, e, e.Finish(now, j))
+		s.planLocked()
+	}
+	s.mu.Unlock()
+	out.send()
+}
+
 func (s *shard) view(id string, f func(*group.Group)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,6 +208,9 @@ func (s *shard) takeLocked(out outbox, e *entry, d group.Decision) outbox {
 	}
 	if d.Write != 0 {
 		s.mu.queue = append(s.mu.queue, write{of: e, id: d.Write, records: d.Records})
+	}
+	if d.Job != nil {
+		out = append(out, outgoing{done: func(group.Answer, error) { s.work(e, d.Job) }})
 	}
 	if e.Vacant() {
 		if s.mu.groups[e.ID()] == e {

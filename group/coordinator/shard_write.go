@@ -3,6 +3,7 @@ package coordinator
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
@@ -23,8 +24,7 @@ func (s *shard) flush() {
 		s.mu.queue = nil
 		s.mu.Unlock()
 		for len(ws) > 0 {
-			n := s.append(ws)
-			ws = ws[n:]
+			ws = s.append(ws)
 		}
 		s.mu.Lock()
 		s.mu.flushing = false
@@ -32,17 +32,16 @@ func (s *shard) flush() {
 	}
 }
 
-// append writes as many of ws as fit into one batch, at least one, and says how many these were. The records of one
+// append writes as many of ws as fit into one batch, at least one, and returns those still to write. The records of one
 // decision are never divided.
-func (s *shard) append(ws []write) int {
+func (s *shard) append(ws []write) []write {
 	if x := ws[0].txn; x != nil && x.mark != nil {
 		s.appendMarker(ws[0])
-		return 1
+		return ws[1:]
 	}
 	b, n, records, err := s.pack(ws)
 	if err != nil {
-		s.refused(ws[:n], err)
-		return n
+		return s.refused(ws[:n], ws[n:], err)
 	}
 	o := replica.AppendOptions{Acks: -1, Now: s.c.wall(), Records: records}
 	if x := ws[0].txn; x != nil {
@@ -50,11 +49,10 @@ func (s *shard) append(ws []write) int {
 	}
 	a, err := s.part.AppendIn(s.epoch, b, o)
 	if err != nil {
-		s.refused(ws[:n], err)
-		return n
+		return s.refused(ws[:n], ws[n:], err)
 	}
 	s.appended(ws[:n], a)
-	return n
+	return ws[n:]
 }
 
 // appended notes what is in the log and goes on with it once it is committed.
@@ -133,6 +131,8 @@ func sizeOf(rs []group.Record) int {
 			if r.Offset != nil {
 				n += len(r.Offset.Metadata)
 			}
+		case *group.KindRecord:
+			n += frame + len(r.Group) + len(r.Name) + len(r.Value)
 		case *group.MetadataRecord:
 			n += frame + 64 + len(r.Group)
 			if r.Metadata == nil {
@@ -148,8 +148,8 @@ func sizeOf(rs []group.Record) int {
 	return n
 }
 
-// refused tells the groups that the log did not take their records.
-func (s *shard) refused(ws []write, err error) {
+// refused tells the groups that the log did not take their records. It returns rest without the writes that build on them.
+func (s *shard) refused(ws, rest []write, err error) []write {
 	err = translate(err)
 	now := s.c.now()
 	var out outbox
@@ -160,8 +160,11 @@ func (s *shard) refused(ws []write, err error) {
 		}
 		s.planLocked()
 	}
+	cancelled := func(w write) bool { return w.of != nil && (s.mu.phase != phaseActive || !w.of.Writing(w.id)) }
+	rest, s.mu.queue = slices.DeleteFunc(rest, cancelled), slices.DeleteFunc(s.mu.queue, cancelled)
 	s.mu.Unlock()
 	out.send()
+	return rest
 }
 
 // translate says what a refused append means for a client of a group: look for the coordinator again, or try again

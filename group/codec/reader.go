@@ -1,0 +1,191 @@
+// Package codec reads and writes the field types of Kafka's coordinator records.
+package codec
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Reader takes fields from the front of a slice. The first error sticks; after it, everything reads as zero.
+type Reader struct {
+	Rest     []byte
+	Flexible bool // compact strings, bytes and arrays, and tagged fields (KIP-482)
+	Err      error
+}
+
+// ReadValue starts reading a flexible record value of version 0.
+func ReadValue(value []byte) *Reader {
+	r := ReadTag(value)
+	if r.Int16() != 0 {
+		r.Fail("unknown version")
+	}
+	return r
+}
+
+// ReadTag starts reading the content of a tagged field.
+func ReadTag(data []byte) *Reader { return &Reader{Rest: data, Flexible: true} }
+
+// Fail stops the reader with an error, unless it has one.
+func (r *Reader) Fail(reason string) {
+	if r.Err == nil {
+		r.Err = errors.New(reason)
+	}
+	r.Rest = nil
+}
+
+// take gives the next n bytes, nil when there are not so many.
+func (r *Reader) take(n int) []byte {
+	if n < 0 || n > len(r.Rest) {
+		r.Fail("cut off")
+		return nil
+	}
+	b := r.Rest[:n]
+	r.Rest = r.Rest[n:]
+	return b
+}
+
+// Int16 reads a big-endian integer.
+func (r *Reader) Int16() int16 {
+	if b := r.take(2); b != nil {
+		return int16(binary.BigEndian.Uint16(b))
+	}
+	return 0
+}
+
+// Int32 reads a big-endian integer.
+func (r *Reader) Int32() int32 {
+	if b := r.take(4); b != nil {
+		return int32(binary.BigEndian.Uint32(b))
+	}
+	return 0
+}
+
+// Int64 reads a big-endian integer.
+func (r *Reader) Int64() int64 {
+	if b := r.take(8); b != nil {
+		return int64(binary.BigEndian.Uint64(b))
+	}
+	return 0
+}
+
+func (r *Reader) uvarint() uint64 {
+	v, n := binary.Uvarint(r.Rest)
+	if n <= 0 {
+		r.Fail("bad varint")
+		return 0
+	}
+	r.Rest = r.Rest[n:]
+	return v
+}
+
+// millis reads a timeout; a negative one is none.
+func (r *Reader) Millis() time.Duration {
+	return time.Duration(max(r.Int32(), 0)) * time.Millisecond
+}
+
+// compact reads a length that is stored plus one; zero is null.
+func (r *Reader) compact() int {
+	n := r.uvarint()
+	if n > uint64(len(r.Rest))+1 {
+		r.Fail("length beyond the end")
+		return 0
+	}
+	return int(n) - 1
+}
+
+// string reads a string, nullable or not; null reads as empty.
+func (r *Reader) String() string {
+	n := 0
+	if r.Flexible {
+		n = r.compact()
+	} else {
+		n = int(r.Int16())
+	}
+	if n < -1 {
+		r.Fail("negative length")
+	}
+	return string(r.take(max(n, 0)))
+}
+
+// bytes reads a byte string into memory of its own; null reads as nil.
+func (r *Reader) Bytes() []byte {
+	n := 0
+	if r.Flexible {
+		n = r.compact()
+	} else {
+		n = int(r.Int32())
+	}
+	if n < -1 {
+		r.Fail("negative length")
+	}
+	if n < 0 {
+		return nil
+	}
+	return bytes.Clone(r.take(n))
+}
+
+// count reads the length of an array whose elements have at least so many bytes each.
+func (r *Reader) Count(smallest int) int {
+	n := 0
+	if r.Flexible {
+		n = r.compact()
+	} else {
+		n = int(r.Int32())
+	}
+	if n < -1 || n > len(r.Rest)/smallest {
+		r.Fail("impossible length of an array")
+		return 0
+	}
+	return max(n, 0)
+}
+
+// tags reads the tagged fields at the end of a structure, if the version has them.
+func (r *Reader) Tags(each func(tag uint64, data []byte)) {
+	if !r.Flexible {
+		return
+	}
+	for n := r.uvarint(); n > 0 && r.Err == nil; n-- {
+		tag, size := r.uvarint(), r.uvarint()
+		if size > uint64(len(r.Rest)) {
+			r.Fail("tagged field beyond the end")
+			return
+		}
+		if data := r.take(int(size)); r.Err == nil && each != nil {
+			each(tag, data)
+		}
+	}
+}
+
+// Int8 reads one byte.
+func (r *Reader) Int8() int8 {
+	if b := r.take(1); b != nil {
+		return int8(b[0])
+	}
+	return 0
+}
+
+// UUID reads 16 bytes.
+func (r *Reader) UUID() (id uuid.UUID) {
+	copy(id[:], r.take(len(id)))
+	return id
+}
+
+// Int32s reads an array of integers.
+func (r *Reader) Int32s() (vs []int32) {
+	for range r.Count(4) {
+		vs = append(vs, r.Int32())
+	}
+	return vs
+}
+
+// Strings reads an array of strings.
+func (r *Reader) Strings() (vs []string) {
+	for range r.Count(1) {
+		vs = append(vs, r.String())
+	}
+	return vs
+}

@@ -1,0 +1,14 @@
+package coordinator
+
+import (
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+)
+
+// kinds lists the group types that are served besides the classic one.
+func (c *Coordinator) kinds() map[group.Type]group.Loader {
+	return map[group.Type]group.Loader{}
+}
+
+// Config returns the settings in force for a group, which need not exist. The result must not be changed.
+func (c *Coordinator) Config(id string) *config.GroupConfig { return c.settings.Of(c.set.Image(), id) }

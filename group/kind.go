@@ -1,0 +1,233 @@
+package group
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// kind runs a group's Membership and changes the group's type.
+type kind struct {
+	g       *Group
+	typ     Type
+	members Membership // nil: Classic
+	ahead   Records    // the stored records with those in flight applied
+	last    Write      // the newest write that changed them
+	jobs    []*Job
+}
+
+// load sets the members to what records say. The newest record decides the type: a release that served classic groups only
+// may have written one over an imported consumer group.
+func (k *kind) load(now Now, st *stored) {
+	g := k.g
+	g.class = newClassic()
+	k.typ, k.members, k.ahead = Classic, nil, maps.Clone(st.records)
+	if load := g.conf.Kinds[st.typ]; load != nil && len(st.records) > 0 {
+		k.typ, k.members = st.typ, load(g.id, now, st.records)
+	} else if st.exists {
+		g.resumeClassic(now, &st.meta)
+	}
+}
+
+// decide reports false for requests that are left to the classic protocol or concern offsets.
+func (k *kind) decide(s *step, r Request) bool {
+	var body any = r
+	var err error
+	_, mixed := k.members.(Mixed)
+	switch r := r.(type) {
+	case *KindRequest:
+		body = r.Body
+		_, err = k.g.As(r.Type)
+		if err != nil && r.Create && k.typ == Classic && k.g.conf.Kinds[r.Type] != nil {
+			if err = k.create(s, r, err); err == nil {
+				return true
+			}
+		}
+	case *Join:
+		if k.members == nil {
+			return false
+		}
+		err = k.g.checkJoin(r)
+		if err == nil && k.members.Len() == 0 && k.typ != Share {
+			if err = k.replaceEmpty(s, r); err == nil {
+				return false
+			}
+		} else if err == nil && !mixed {
+			err = ErrInconsistentProtocol
+		}
+	case *Sync, *Heartbeat, *Leave:
+		if k.members == nil {
+			return false
+		}
+		if !mixed {
+			err = ErrUnknownMember
+		}
+	default:
+		return false
+	}
+	if err != nil {
+		s.refuse(s.ticket, err)
+	} else {
+		k.run(s, func(s *Step) error { return k.members.Decide(s, body) })
+	}
+	return true
+}
+
+func (k *kind) run(s *step, decide func(*Step) error) {
+	st := &Step{Now: s.now, kind: k, ticket: s.ticket}
+	if err := decide(st); err != nil {
+		st.reply(nil, err)
+	}
+	k.finish(s, st)
+}
+
+// finish turns a Step into the decision. Answers wait for the newest write, because they may depend on it.
+func (k *kind) finish(s *step, st *Step) {
+	g := k.g
+	if m := st.downgrade; m != nil {
+		st.records = append(append(st.records, k.reset()...), &MetadataRecord{Group: g.id, Metadata: m})
+		g.resumeClassic(s.now, m)
+		g.rebalance(s, cause{kind: CauseDowngrade})
+	}
+	if s.out.Job = st.job; st.job != nil {
+		k.jobs = append(k.jobs, st.job)
+	}
+	if len(st.records) > 0 {
+		k.write(s, &flight{}, st.records)
+	}
+	switch f := g.writes.open[k.last]; {
+	case f == nil || mutant.On(80):
+		s.out.Replies = append(s.out.Replies, st.replies...)
+	case f.failed == nil:
+		f.held = append(f.held, st.replies...)
+	default:
+		for _, r := range st.replies {
+			s.refuse(r.Ticket, f.failed)
+		}
+	}
+}
+
+func (k *kind) write(s *step, f *flight, rs []Record) {
+	f.kind = true
+	k.g.write(s, f, rs...)
+	k.last = s.out.Write
+}
+
+// reset discards the Membership and returns the tombstones of its records.
+func (k *kind) reset() (tombstones []Record) {
+	for _, key := range k.ahead.keys() {
+		tombstones = append(tombstones, &KindRecord{Group: k.g.id, Key: key})
+	}
+	k.typ, k.members, k.ahead = Classic, nil, nil
+	return tombstones
+}
+
+// create decides on the first request of a new Membership. It returns mismatch if a classic group is in the way.
+func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
+	g := k.g
+	if err := g.checkID(); err != nil {
+		return err
+	}
+	members := g.conf.Kinds[r.Type](g.id, s.now, nil)
+	mixed, ok := members.(Mixed)
+	if r.Type == Share && g.exists() || len(g.class.members) > 0 && !ok {
+		return mismatch
+	}
+	before := *k
+	st := &Step{Now: s.now, kind: k, ticket: s.ticket, records: k.reset()}
+	if g.exists() || len(g.writes.open) > 0 {
+		st.records = append(st.records, &MetadataRecord{Group: g.id})
+	}
+	k.typ, k.members = r.Type, members
+	var err error
+	if len(g.class.members) > 0 {
+		protocols := map[string][]Protocol{}
+		for id, m := range g.class.members {
+			protocols[id] = m.protocols
+		}
+		err = mixed.Upgrade(st, g.record(nil, s.now).Metadata, protocols)
+	}
+	if err == nil {
+		err = members.Decide(st, r.Body)
+	}
+	if err != nil {
+		*k = before
+		return err
+	}
+	if len(k.ahead) == 0 {
+		*k, st.records = before, nil
+	} else {
+		k.endClassic(s, ErrRebalanceInProgress)
+	}
+	k.finish(s, st)
+	return nil
+}
+
+// endClassic fails the parked calls of the classic protocol and forgets its members.
+func (k *kind) endClassic(s *step, err error) {
+	for _, m := range k.g.class.inOrder() {
+		s.refuse(m.join, err)
+		s.refuse(m.sync, err)
+	}
+	k.g.class = newClassic()
+}
+
+// replaceEmpty makes a group without members a classic one, for a member that is about to join.
+func (k *kind) replaceEmpty(s *step, r *Join) error {
+	switch {
+	case r.MemberID != "":
+		return ErrUnknownMember
+	case !k.g.class.admitsProtocols(r.ProtocolType, r.Protocols):
+		return ErrInconsistentProtocol
+	}
+	k.write(s, &flight{}, append(k.reset(), k.g.record(nil, s.now)))
+	return nil
+}
+
+// rollBack returns to the state before a refused write. Earlier writes are in the log; later ones are cancelled.
+func (k *kind) rollBack(s *step, refused Write, err error) {
+	g := k.g
+	k.endClassic(s, err)
+	for _, j := range k.jobs {
+		s.refuse(j.ticket, err)
+		j.ticket = 0
+	}
+	st := g.stored
+	st.records = maps.Clone(st.records)
+	for _, w := range slices.Sorted(maps.Keys(g.writes.open)) {
+		if w > refused {
+			g.abandon(s, w, g.endWrite(w), err)
+			continue
+		}
+		k.last = w
+		for _, r := range g.writes.open[w].records {
+			st.apply(r)
+		}
+	}
+	if !mutant.On(81) {
+		k.load(s.now, &st)
+	}
+}
+
+// mayCommit leaves members to the Membership. Tools may commit while the group is empty.
+func (k *kind) mayCommit(r *Commit) error {
+	c, ok := k.members.(Committer)
+	switch {
+	case !ok:
+		_, err := k.g.As(Consumer)
+		return err
+	case r.Generation < 0 && k.members.Len() == 0:
+		return nil
+	}
+	return c.MayCommit(r)
+}
+
+func (k *kind) mayCommitInTxn(r *TxnCommit) error {
+	if k.typ != Share && r.Generation < 0 && r.MemberID == "" && r.InstanceID == "" {
+		return nil
+	}
+	return k.mayCommit(&Commit{
+		MemberID: r.MemberID, InstanceID: r.InstanceID, Generation: r.Generation, KnowsEpochs: true, Offsets: r.Offsets,
+	})
+}

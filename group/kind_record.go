@@ -1,0 +1,103 @@
+package group
+
+import (
+	"bytes"
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/group/codec"
+)
+
+// recordTypes describes the records of consumer, share and streams groups.
+var recordTypes = map[int16]struct {
+	kind  Type
+	named bool // the key ends with a member id or a regular expression
+	rank  int  // Kafka replays the tombstones of a group only in this order
+}{
+	8: {Consumer, true, 0}, 14: {Share, true, 0}, 22: {Streams, true, 0}, // current assignment
+	7: {Consumer, true, 1}, 13: {Share, true, 1}, 21: {Streams, true, 1}, // target assignment
+	6: {Consumer, false, 2}, 12: {Share, false, 2}, 20: {Streams, false, 2}, // assignment epoch
+	5: {Consumer, true, 3}, 10: {Share, true, 3}, 19: {Streams, true, 3}, // member
+	16: {Consumer, true, 4}, 15: {Share, false, 4}, 23: {Streams, false, 4}, // regular expression, share partitions, topology
+	4: {Consumer, false, 5},                                                 // partition metadata of Kafka 4.0
+	3: {Consumer, false, 6}, 11: {Share, false, 6}, 17: {Streams, false, 6}, // group epoch
+}
+
+// Key names a record within its group.
+type Key struct {
+	Type int16
+	Name string // member id or regular expression; empty for records about the whole group
+}
+
+// KindRecord is a record of a consumer, share or streams group. Only the group's Membership decodes the value.
+type KindRecord struct {
+	Group string
+	Key
+	Value []byte // begins with its version; nil: a tombstone
+}
+
+// GroupID is the group that the record is about.
+func (r *KindRecord) GroupID() string { return r.Group }
+
+// Tombstone reports whether the record removes its key.
+func (r *KindRecord) Tombstone() bool { return r.Value == nil }
+
+func (r *KindRecord) appendKey(dst []byte) []byte {
+	dst = appendString(appendInt16(dst, r.Type), r.Group)
+	if recordTypes[r.Type].named {
+		dst = appendString(dst, r.Name)
+	}
+	return dst
+}
+
+func decodeKindRecord(typ int16, key *codec.Reader, value []byte) (Record, error) {
+	t, ok := recordTypes[typ]
+	if !ok {
+		return nil, &UnknownTypeError{Type: typ, Version: -1}
+	}
+	r := &KindRecord{Group: key.String(), Key: Key{Type: typ}, Value: bytes.Clone(value)}
+	if t.named {
+		r.Name = key.String()
+	}
+	if key.Err != nil {
+		return nil, &CorruptError{"key", key.Err.Error()}
+	}
+	return r, nil
+}
+
+// Records holds the newest value of each key of a group, as compaction would leave them.
+type Records map[Key][]byte
+
+// Of yields the names and values of one record type, sorted by name.
+func (rs Records) Of(typ int16) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for _, k := range rs.keys() {
+			if k.Type == typ && !yield(k.Name, rs[k]) {
+				return
+			}
+		}
+	}
+}
+
+// keys is in the order of tombstones.
+func (rs Records) keys() []Key {
+	return slices.SortedFunc(maps.Keys(rs), func(a, b Key) int {
+		if a.Type == b.Type {
+			return cmp.Compare(a.Name, b.Name)
+		}
+		return cmp.Or(recordTypes[a.Type].rank-recordTypes[b.Type].rank, int(a.Type-b.Type))
+	})
+}
+
+func (rs *Records) set(k Key, value []byte) {
+	switch {
+	case value == nil:
+		delete(*rs, k)
+	case *rs == nil:
+		*rs = Records{k: value}
+	default:
+		(*rs)[k] = value
+	}
+}

@@ -1,0 +1,148 @@
+package group
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Type is the protocol of a group. All types share one namespace of group ids.
+type Type int8
+
+// The group types.
+const (
+	Classic  Type = iota
+	Consumer      // KIP-848
+	Share         // KIP-932
+	Streams       // KIP-1071
+)
+
+// String is the name in ListGroups.
+func (t Type) String() string { return [...]string{"classic", "consumer", "share", "streams"}[t] }
+
+// Membership is the members of a consumer, share or streams group. It changes its state at once and describes each change
+// with Step.Put. The Group holds every answer back until all records so far are committed. If the log refuses a write, the
+// Group discards the Membership and loads a new one, as after a failover.
+type Membership interface {
+	// Decide handles the Body of a KindRequest. It calls Step.Answer or Step.Offload, or returns an error.
+	Decide(s *Step, request any) error
+	Tick(s *Step)
+	NextDeadline() (time.Duration, bool)
+	State() State
+	Len() int
+	// EmptySince is when the last member left, in milliseconds since 1970.
+	EmptySince() int64
+	// Subscriptions lists the topics that the members read, sorted.
+	Subscriptions() []string
+	Subscribed(topic string) bool
+}
+
+// Committer is a Membership whose group has committed offsets.
+type Committer interface {
+	MayCommit(r *Commit) error
+	MayFetch(memberID string, epoch int32) error
+}
+
+// Mixed is a Membership that also serves classic members: its Decide gets *Join, *Sync, *Heartbeat and *Leave.
+type Mixed interface {
+	// Upgrade takes over the members of a classic group. protocols is by member id.
+	Upgrade(s *Step, m *Metadata, protocols map[string][]Protocol) error
+}
+
+// Loader builds a Membership from the records of a group, which it must not keep; a new group has none. Sessions start now.
+type Loader func(id string, now Now, rs Records) Membership
+
+// KindRequest is a request to a Membership. A group of another type refuses it with ErrNotFound.
+type KindRequest struct {
+	Type Type
+	// Create makes the group, or converts a classic one. It has no effect if the request fails or puts no record.
+	Create bool
+	Body   any
+}
+
+func (*KindRequest) isRequest() {}
+
+// Type is the group's type; Classic if it does not exist.
+func (g *Group) Type() Type { return g.kind.typ }
+
+// As returns the group's Membership for reading, which is nil for Classic. It fails with ErrNotFound unless the group has type t.
+func (g *Group) As(t Type) (Membership, error) {
+	switch {
+	case !g.exists():
+		return nil, NotFoundError(fmt.Sprintf("Group %s not found.", g.id))
+	case g.kind.typ != t:
+		return nil, NotFoundError(fmt.Sprintf("Group %s is not a %s group.", g.id, t))
+	}
+	return g.kind.members, nil
+}
+
+// MayFetch checks the member that an OffsetFetch names, if it names one.
+func (g *Group) MayFetch(memberID string, epoch int32) error {
+	if c, ok := g.kind.members.(Committer); ok && (memberID != "" || epoch >= 0) {
+		return c.MayFetch(memberID, epoch)
+	}
+	return nil
+}
+
+// Step collects what one call of a Membership decides. It is valid during that call only.
+type Step struct {
+	Now Now
+
+	kind      *kind
+	ticket    Ticket // zero once answered
+	replies   []Reply
+	records   []Record
+	job       *Job
+	downgrade *Metadata
+}
+
+// Answer answers the request.
+func (s *Step) Answer(a Answer) { s.reply(a, nil) }
+
+func (s *Step) reply(a Answer, err error) {
+	if s.ticket != 0 {
+		s.replies = append(s.replies, Reply{Ticket: s.ticket, Answer: a, Err: err})
+	}
+	s.ticket = 0
+}
+
+// Put writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
+func (s *Step) Put(typ int16, name string, value []byte) {
+	k := Key{typ, name}
+	if !bytes.Equal(s.kind.ahead[k], value) {
+		s.kind.ahead.set(k, value)
+		s.records = append(s.records, &KindRecord{Group: s.kind.g.id, Key: k, Value: value})
+	}
+}
+
+// Offload ends the step with work that runs outside the lock and so must not touch the Membership. Other requests are
+// decided meanwhile. Afterwards then continues the request, unless the Membership was discarded.
+func (s *Step) Offload(work func(), then func(*Step) error) {
+	s.job = &Job{Run: work, then: then, ticket: s.ticket, of: s.kind.members}
+	s.ticket = 0
+}
+
+// Downgrade ends the step by making the group a classic one, whose members must rejoin.
+func (s *Step) Downgrade(m *Metadata) { s.downgrade = m }
+
+// Job is a long computation, such as an assignment.
+type Job struct {
+	Run func()
+
+	then   func(*Step) error
+	ticket Ticket
+	of     Membership
+}
+
+// Finish continues the request that waited for a job.
+func (g *Group) Finish(now Now, j *Job) Decision {
+	s, k := &step{now: now, ticket: j.ticket}, &g.kind
+	k.jobs = slices.DeleteFunc(k.jobs, func(other *Job) bool { return other == j })
+	if j.of == k.members {
+		k.run(s, j.then)
+	} else {
+		s.refuse(j.ticket, ErrUnknownMember)
+	}
+	return s.out
+}

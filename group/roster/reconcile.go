@@ -1,0 +1,211 @@
+package roster
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Progress is where a member stands on the way to its target. The values are those of a consumer group's records.
+type Progress int8
+
+// The steps of a member.
+const (
+	Reached    Progress = iota // it has the target of its epoch
+	Unrevoked                  // it must give up partitions
+	Unreleased                 // it waits for partitions that others hold
+)
+
+// Plan copies the assignor's input from the members. The function that it returns runs outside the lock and returns the
+// targets in the order of the members.
+type Plan[K comparable, D any] func(members []*Member[K, D]) func() []Set[K]
+
+// Retarget computes a new target if the group epoch calls for one, none is being computed, and the last one is at least
+// interval old. Either way it continues m's request with then.
+func (r *Roster[K, D]) Retarget(
+	s *group.Step, m *Member[K, D], interval time.Duration, plan Plan[K, D], then func(*group.Step) error,
+) error {
+	age := s.Now.Wall - r.targetTime // negative if the clock was set back
+	if r.Epoch == r.TargetEpoch || r.assigning || r.targetTime != 0 && age >= 0 && age < interval.Milliseconds() {
+		return then(s)
+	}
+	r.assigning = true
+	epoch, members, resume := r.Epoch, r.Members(), r.Resume(m, then)
+	assign := plan(members)
+	var targets []Set[K]
+	s.Offload(func() { targets = assign() }, func(s *group.Step) error {
+		r.assigning = false
+		if epoch > r.TargetEpoch {
+			r.setTarget(s, epoch, members, targets)
+		}
+		return resume(s)
+	})
+	return nil
+}
+
+// Resume guards the rest of a request that waits for a job: meanwhile the member may leave or send a newer request.
+func (r *Roster[K, D]) Resume(m *Member[K, D], then func(*group.Step) error) func(*group.Step) error {
+	requests := m.requests
+	return func(s *group.Step) error {
+		if r.members[m.ID] != m || m.requests != requests {
+			return group.ErrUnknownMember
+		}
+		return then(s)
+	}
+}
+
+func (r *Roster[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K, D], targets []Set[K]) {
+	for i, m := range members {
+		if r.members[m.ID] == m && (m.Target == nil || !m.Target.Equal(targets[i])) {
+			m.Target = targets[i]
+			r.put(s, m, r.schema.Target)
+		}
+	}
+	r.TargetEpoch, r.targetTime = epoch, s.Now.Wall
+	r.saveTargetEpoch(s)
+	for _, m := range r.members {
+		r.track(m)
+	}
+}
+
+func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) {
+	var stamp codec.Writer
+	if r.targetTime != 0 {
+		stamp = stamp.Int64(r.targetTime)
+	}
+	s.Put(r.schema.TargetEpochType, "", codec.Value().Int32(r.TargetEpoch).Tags(stamp))
+}
+
+// Reconcile moves a member toward its target: first it revokes what it must give up, then it gets the target epoch and the
+// partitions that are free. owned is nil if the heartbeat does not say what the member owns. Unless wanted is nil, the member
+// keeps and gets only keys for which it is true. The result says that the answer must carry m.Assigned.
+func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], wanted func(K) bool) (send bool) {
+	send, m.informed = !m.informed, true
+	if _, behind := r.behind[m]; !behind && wanted == nil {
+		return send
+	}
+	mayOwn := func(set Set[K]) bool {
+		return len(set) > 0 && !r.schema.Shared && (owned == nil && !mutant.On(85) || len(set.Filter(owned.Has)) > 0)
+	}
+	if mayOwn(m.Revoking) {
+		return send
+	}
+	before, target := m.Assigned, m.Target
+	if wanted != nil {
+		target = target.Filter(func(k K, _ int32) bool { return wanted(k) })
+	}
+	if surplus := before.Minus(target); mayOwn(surplus) {
+		r.move(s, m, Unrevoked, before.Minus(surplus), surplus)
+		return true
+	}
+	r.hold(m, before.Filter(target.Has), nil)
+	next := target.Filter(func(k K, p int32) bool { return before.Has(k, p) || !r.Blocked(m, k, p) })
+	if m.Epoch != r.TargetEpoch {
+		m.PreviousEpoch, m.Epoch = max(m.Epoch, JoinEpoch), r.TargetEpoch
+	}
+	progress := Reached
+	if !next.Equal(target) {
+		progress = Unreleased
+	}
+	r.move(s, m, progress, next, nil)
+	return send || !next.Equal(before)
+}
+
+// Blocked reports whether a member must wait for a partition that it does not hold.
+func (r *Roster[K, D]) Blocked(m *Member[K, D], k K, partition int32) bool {
+	if r.schema.Blocked != nil {
+		return r.schema.Blocked(m, k, partition)
+	}
+	return len(r.Holders(k, partition)) > 0 && !mutant.On(86)
+}
+
+// Holders lists the members that have a partition assigned or have yet to revoke it. A Shared roster has none.
+func (r *Roster[K, D]) Holders(k K, partition int32) []*Member[K, D] {
+	return r.holders[Unit[K]{k, partition}]
+}
+
+func (r *Roster[K, D]) move(s *group.Step, m *Member[K, D], p Progress, assigned, revoking Set[K]) {
+	m.Progress = p
+	r.hold(m, assigned, revoking)
+	r.track(m)
+	r.Await(s.Now, m, false)
+	r.Await(s.Now, m, p == Unrevoked)
+	r.put(s, m, r.schema.Current)
+}
+
+// hold sets what a member holds.
+func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
+	m.Assigned, m.Revoking = assigned, revoking
+	if r.schema.Shared {
+		return
+	}
+	if m.Since == nil {
+		m.Since = map[Unit[K]]int32{}
+	}
+	for u := range m.Since {
+		if assigned.Has(u.Key, u.Partition) || revoking.Has(u.Key, u.Partition) {
+			continue
+		}
+		delete(m.Since, u)
+		if r.holders[u] = slices.DeleteFunc(r.holders[u], func(h *Member[K, D]) bool { return h == m }); len(r.holders[u]) == 0 {
+			delete(r.holders, u)
+		}
+	}
+	for _, set := range []Set[K]{assigned, revoking} {
+		for k, p := range set.All() {
+			u := Unit[K]{k, p}
+			if _, ok := m.Since[u]; !ok {
+				m.Since[u] = max(m.Epoch, JoinEpoch)
+			}
+			if !slices.Contains(r.holders[u], m) {
+				r.holders[u] = append(r.holders[u], m)
+			}
+		}
+	}
+}
+
+func (r *Roster[K, D]) track(m *Member[K, D]) {
+	if m.Epoch == r.TargetEpoch && m.Progress == Reached {
+		delete(r.behind, m)
+	} else {
+		r.behind[m] = struct{}{}
+	}
+}
+
+// CheckCommit accepts a commit at the member's epoch. It accepts an older epoch for partitions that the member has held
+// since then, because a commit can cross the heartbeat that raises the epoch (KIP-1251). key finds the key of an offset.
+func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset) K) error {
+	m, err := r.Find(c.MemberID, "")
+	switch {
+	case err != nil:
+		return err
+	case !c.KnowsEpochs:
+		return group.ErrCommitVersion
+	case c.Generation == m.Epoch || mutant.On(87):
+		return nil
+	}
+	for i := range c.Offsets {
+		o := &c.Offsets[i]
+		if since, held := m.Since[Unit[K]{key(o), o.Partition}]; !held || c.Generation < since || c.Generation > m.Epoch {
+			return stale(c.Generation, m.Epoch)
+		}
+	}
+	return nil
+}
+
+// MayFetch accepts an OffsetFetch at the member's epoch.
+func (r *Roster[K, D]) MayFetch(memberID string, epoch int32) error {
+	m, err := r.Find(memberID, "")
+	if err == nil && epoch != m.Epoch {
+		return stale(epoch, m.Epoch)
+	}
+	return err
+}
+
+func stale(got, want int32) error {
+	return fmt.Errorf("%w (got %d, expected %d)", group.ErrStaleEpoch, got, want)
+}

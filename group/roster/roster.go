@@ -1,0 +1,368 @@
+// Package roster is what consumer, share and streams groups have in common: members and their sessions, epochs, the target
+// assignment, and the steps by which each member reaches it (KIP-848).
+//
+// The group epoch rises when the input of the assignor changes. The target epoch is the group epoch that the target was
+// computed for. A member's epoch is the newest target epoch for which it has nothing left to revoke.
+//
+// A heartbeat is Leave, or Admit, Save, Bump if the input changed, Retarget and Reconcile. The package is pure.
+package roster
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Member epochs with a special meaning in heartbeats.
+const (
+	JoinEpoch  = 0
+	LeaveEpoch = -1
+	AwayEpoch  = -2 // a static member leaves and keeps its assignment
+)
+
+const never = time.Duration(math.MaxInt64)
+
+// Member is a member of a group. D is what its type of group adds.
+type Member[K comparable, D any] struct {
+	ID, InstanceID               string
+	RackID, ClientID, ClientHost string
+	RebalanceTimeout             time.Duration
+	Data                         D
+
+	// Only the Roster and the decoders of a Schema set the rest.
+
+	Epoch, PreviousEpoch       int32
+	Progress                   Progress
+	Target, Assigned, Revoking Set[K]
+	Since                      map[Unit[K]]int32 // for Assigned and Revoking: the member epoch in which it got each
+
+	session, rebalance time.Duration // deadlines
+	requests           uint64        // counts Touch
+	informed           bool          // this coordinator has sent it Assigned
+}
+
+// Codec is the record type and the value format of one part of a member. Decode gets a reader behind the version.
+type Codec[K comparable, D any] struct {
+	Type   int16
+	Encode func(*Member[K, D]) []byte
+	Decode func(*Member[K, D], *codec.Reader)
+}
+
+// Schema is what differs between the types of groups.
+type Schema[K comparable, D any] struct {
+	Member, Target, Current Codec[K, D]
+	TargetEpochType         int16
+	// SaveGroup puts the record with the group epoch.
+	SaveGroup func(*group.Step)
+	// Session is the session timeout of a member.
+	Session func(*Member[K, D]) time.Duration
+
+	// The rest is optional.
+
+	// Shared says that members may hold the same partition, and so take their target at once.
+	Shared bool
+	// Blocked reports whether a member must wait for a partition. By default it waits while there are Holders.
+	Blocked func(m *Member[K, D], k K, partition int32) bool
+	// Replaceable reports whether a static member may be replaced although it has not left.
+	Replaceable func(*Member[K, D]) bool
+	// Removed is called after a member is removed, before the group epoch rises.
+	Removed func(*group.Step, *Member[K, D])
+}
+
+// Roster is the members of one group. Embedded, it provides most of group.Membership.
+type Roster[K comparable, D any] struct {
+	Epoch, TargetEpoch int32
+
+	schema     Schema[K, D]
+	members    map[string]*Member[K, D]
+	instances  map[string]*Member[K, D]
+	holders    map[Unit[K]][]*Member[K, D]
+	behind     map[*Member[K, D]]struct{} // members that have not reached the target
+	assigning  bool                       // a job computes the target
+	targetTime int64                      // when the target was computed, in milliseconds since 1970; 0: never
+	emptySince int64
+	changed    time.Duration // when the group epoch last rose
+	wake       time.Duration // no deadline is earlier
+}
+
+// Load builds the roster of a group whose stored group epoch is epoch, or 0. A member with an unreadable record is left out,
+// and so has to rejoin.
+func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, rs group.Records) *Roster[K, D] {
+	r := &Roster[K, D]{
+		schema: schema, members: map[string]*Member[K, D]{}, instances: map[string]*Member[K, D]{},
+		holders: map[Unit[K]][]*Member[K, D]{}, behind: map[*Member[K, D]]struct{}{}, changed: never, wake: never,
+	}
+	v := codec.ReadValue(rs[group.Key{Type: schema.TargetEpochType}])
+	r.TargetEpoch = max(v.Int32(), 1)
+	v.Tags(func(tag uint64, data []byte) {
+		if tag == 0 {
+			r.targetTime = codec.ReadTag(data).Int64()
+		}
+	})
+	r.Epoch, r.emptySince = max(epoch, r.TargetEpoch), cmp.Or(r.targetTime, now.Wall)
+	for id := range rs.Of(schema.Member.Type) {
+		m, readable := &Member[K, D]{ID: id, Since: map[Unit[K]]int32{}}, true
+		for _, c := range []Codec[K, D]{schema.Member, schema.Target, schema.Current} {
+			if value := rs[group.Key{Type: c.Type, Name: id}]; value != nil {
+				v := codec.ReadValue(value)
+				c.Decode(m, v)
+				readable = readable && v.Err == nil
+			}
+		}
+		if readable {
+			r.insert(now, m)
+		} else {
+			r.Epoch = max(r.Epoch, r.TargetEpoch+1)
+		}
+	}
+	if r.Len() == 0 {
+		r.targetTime = 0
+	}
+	return r
+}
+
+// Adopt fills a new roster with the members of a classic group at their generation.
+func (r *Roster[K, D]) Adopt(s *group.Step, epoch int32, members []*Member[K, D]) {
+	r.Epoch, r.TargetEpoch = epoch, epoch
+	r.schema.SaveGroup(s)
+	for _, m := range members {
+		r.insert(s.Now, m)
+		r.put(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
+	}
+	r.saveTargetEpoch(s)
+}
+
+func (r *Roster[K, D]) insert(now group.Now, m *Member[K, D]) {
+	r.members[m.ID] = m
+	if m.InstanceID != "" {
+		r.instances[m.InstanceID] = m
+	}
+	r.hold(m, m.Assigned, m.Revoking)
+	r.track(m)
+	r.Touch(now, m)
+	r.Await(now, m, false)
+	r.Await(now, m, m.Progress == Unrevoked)
+}
+
+func (r *Roster[K, D]) put(s *group.Step, m *Member[K, D], parts ...Codec[K, D]) {
+	for _, c := range parts {
+		s.Put(c.Type, m.ID, c.Encode(m))
+	}
+}
+
+// Len is the number of members.
+func (r *Roster[K, D]) Len() int { return len(r.members) }
+
+// EmptySince is when the last member left, in milliseconds since 1970.
+func (r *Roster[K, D]) EmptySince() int64 { return r.emptySince }
+
+// Members lists the members by id.
+func (r *Roster[K, D]) Members() []*Member[K, D] {
+	return slices.SortedFunc(maps.Values(r.members), func(a, b *Member[K, D]) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+// Static returns the member with an instance id, or nil.
+func (r *Roster[K, D]) Static(instanceID string) *Member[K, D] { return r.instances[instanceID] }
+
+// Find returns the member that a request names. The instance id may be empty.
+func (r *Roster[K, D]) Find(memberID, instanceID string) (*Member[K, D], error) {
+	m := r.members[memberID]
+	if instanceID != "" {
+		m = r.instances[instanceID]
+	}
+	switch {
+	case m == nil:
+		return nil, group.ErrUnknownMember
+	case m.ID != memberID:
+		return nil, group.ErrFencedInstance
+	}
+	return m, nil
+}
+
+// Caller is the sender of a heartbeat.
+type Caller struct {
+	MemberID, InstanceID string
+	Epoch                int32
+}
+
+// Admit finds the member of a heartbeat, or adds it at JoinEpoch, and renews its session. owned is nil if the heartbeat does
+// not say what the member owns. added is false for a static member that takes over the place and Data of its predecessor.
+// An error leaves the roster unchanged.
+func (r *Roster[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int) (m *Member[K, D], added bool, err error) {
+	if c.Epoch == JoinEpoch {
+		m, added, err = r.join(s, c, maxSize)
+	} else if m, err = r.Find(c.MemberID, c.InstanceID); err == nil && c.Epoch != m.Epoch {
+		// The answer that raised the epoch may have been lost.
+		lost := c.Epoch == m.PreviousEpoch && m.Epoch != AwayEpoch && (r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
+		if !lost && !mutant.On(82) {
+			err = fmt.Errorf("%w (got %d, expected %d)", group.ErrFencedEpoch, c.Epoch, m.Epoch)
+		}
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	m.informed = m.informed && c.Epoch == m.Epoch
+	r.Touch(s.Now, m)
+	return m, added, nil
+}
+
+func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, D], added bool, err error) {
+	m, old := r.members[c.MemberID], r.instances[c.InstanceID]
+	switch {
+	case len(c.MemberID) > math.MaxInt16 || len(c.InstanceID) > math.MaxInt16:
+		return nil, false, group.ErrTooLong
+	case m != nil && c.InstanceID != "" && m != old:
+		return nil, false, group.ErrFencedInstance
+	case m != nil:
+		return m, false, nil
+	case old != nil:
+		if old.Epoch != AwayEpoch && (r.schema.Replaceable == nil || !r.schema.Replaceable(old)) && !mutant.On(83) {
+			return nil, false, fmt.Errorf("%w: %s", group.ErrUnreleasedInstance, c.InstanceID)
+		}
+		r.Rename(s, old, c.MemberID)
+		return old, false, nil
+	case len(r.members) >= maxSize:
+		return nil, false, fmt.Errorf("%w: %d", group.ErrMaxSize, maxSize)
+	}
+	m = &Member[K, D]{ID: c.MemberID, InstanceID: c.InstanceID}
+	r.insert(s.Now, m)
+	return m, true, nil
+}
+
+// Rename gives the place of a static member to its successor, which fences the old member id.
+func (r *Roster[K, D]) Rename(s *group.Step, m *Member[K, D], id string) {
+	r.erase(s, m)
+	m.ID, m.Epoch, m.PreviousEpoch = id, JoinEpoch, JoinEpoch
+	r.members[id] = m
+	r.track(m)
+	r.put(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
+}
+
+func (r *Roster[K, D]) erase(s *group.Step, m *Member[K, D]) {
+	delete(r.members, m.ID)
+	for _, typ := range []int16{r.schema.Current.Type, r.schema.Target.Type, r.schema.Member.Type} {
+		s.Put(typ, m.ID, nil)
+	}
+}
+
+// Save writes the member's metadata if it changed.
+func (r *Roster[K, D]) Save(s *group.Step, m *Member[K, D]) { r.put(s, m, r.schema.Member) }
+
+// Bump raises the group epoch, which calls for a new target.
+func (r *Roster[K, D]) Bump(s *group.Step) {
+	r.Epoch++
+	r.changed = s.Now.Mono
+	r.schema.SaveGroup(s)
+}
+
+// Leave handles a heartbeat with LeaveEpoch or AwayEpoch.
+func (r *Roster[K, D]) Leave(s *group.Step, c Caller) error {
+	m, err := r.Find(c.MemberID, c.InstanceID)
+	if err != nil {
+		return err
+	}
+	if c.Epoch != AwayEpoch {
+		r.Remove(s, m)
+		return nil
+	}
+	r.Touch(s.Now, m)
+	m.Epoch = AwayEpoch
+	r.move(s, m, Unreleased, m.Assigned, nil)
+	return nil
+}
+
+// Remove takes members out of the group and frees their partitions.
+func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
+	if len(members) == 0 {
+		return
+	}
+	for _, m := range members {
+		r.erase(s, m)
+		r.hold(m, nil, nil)
+		delete(r.instances, m.InstanceID)
+		delete(r.behind, m)
+		if r.schema.Removed != nil {
+			r.schema.Removed(s, m)
+		}
+	}
+	if !mutant.On(84) {
+		r.Bump(s)
+	}
+	if len(r.members) == 0 {
+		r.TargetEpoch, r.targetTime, r.emptySince = r.Epoch, s.Now.Wall, s.Now.Wall
+		r.saveTargetEpoch(s)
+		r.targetTime = 0 // the next member need not wait for the assignment interval
+	}
+}
+
+// Touch renews a member's session.
+func (r *Roster[K, D]) Touch(now group.Now, m *Member[K, D]) {
+	m.requests++
+	m.session = now.Mono + r.schema.Session(m)
+	r.wake = min(r.wake, m.session)
+}
+
+// Await starts the member's rebalance timeout unless it is running, or stops it.
+func (r *Roster[K, D]) Await(now group.Now, m *Member[K, D], waiting bool) {
+	if !waiting {
+		m.rebalance = never
+		return
+	}
+	m.rebalance = min(m.rebalance, now.Mono+m.RebalanceTimeout)
+	r.wake = min(r.wake, m.rebalance)
+}
+
+// NextDeadline is when Tick may have something to do.
+func (r *Roster[K, D]) NextDeadline() (time.Duration, bool) { return r.wake, r.wake != never }
+
+// maxExpired keeps the tombstones of one Tick within a batch.
+const maxExpired = 200
+
+// Tick removes the members whose session or rebalance timeout has passed.
+func (r *Roster[K, D]) Tick(s *group.Step) {
+	if s.Now.Mono < r.wake {
+		return
+	}
+	var expired []*Member[K, D]
+	r.wake = never
+	for _, m := range r.Members() {
+		if due := min(m.session, m.rebalance); due <= s.Now.Mono && len(expired) < maxExpired {
+			expired = append(expired, m)
+		} else {
+			r.wake = min(r.wake, due)
+		}
+	}
+	r.Remove(s, expired...)
+}
+
+// State is the group's state.
+func (r *Roster[K, D]) State() group.State {
+	switch {
+	case len(r.members) == 0:
+		return group.Empty
+	case r.schema.Shared:
+		return group.Stable
+	case r.Epoch > r.TargetEpoch:
+		return group.Assigning
+	case len(r.behind) > 0:
+		return group.Reconciling
+	}
+	return group.Stable
+}
+
+// Interval is the heartbeat interval for an answer. Members learn of changes only through heartbeats, so it is short while
+// the group reconciles. It stays short for one configured interval after a change, because members tend to start together.
+func (r *Roster[K, D]) Interval(now group.Now, configured time.Duration) time.Duration {
+	if r.Epoch == r.TargetEpoch && len(r.behind) == 0 && (r.changed == never || now.Mono-r.changed >= configured) {
+		return configured
+	}
+	const shortest, perMember, longest = 100 * time.Millisecond, 2 * time.Millisecond, time.Second
+	return min(max(shortest, time.Duration(len(r.members))*perMember), longest, configured)
+}
