@@ -2,7 +2,6 @@ package link
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -61,6 +60,14 @@ func (l *Link) explain(to metadata.BrokerID, addr string, err error) error {
 func (l *Link) connect(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
+	c, peer, err := l.connectOnce(ctx, addr, kind, l.o.TLS != nil)
+	if l.o.AllowPlain && errors.Is(err, errNoTLS) {
+		return l.connectOnce(ctx, addr, kind, false)
+	}
+	return c, peer, err
+}
+
+func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure bool) (net.Conn, Hello, error) {
 	nc, err := (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, Hello{}, err
@@ -69,10 +76,16 @@ func (l *Link) connect(ctx context.Context, addr string, kind byte) (net.Conn, H
 		return nil, Hello{}, errors.Join(net.ErrClosed, nc.Close())
 	}
 	defer l.disown(nc)
-	c := l.secure(nc, addr)
-	cut := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) }) // ends the read below
-	peer, err := l.introduce(c, kind)
-	if !cut() {
+	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) }) // ends the read below
+	c := nc
+	if secure {
+		c, err = l.dialTLS(nc, addr)
+	}
+	var peer Hello
+	if err == nil {
+		peer, err = l.introduce(c, kind)
+	}
+	if !stop() {
 		err = errors.Join(ctx.Err(), err) // the caller knows its own end, not that of a read
 	}
 	if err == nil {
@@ -82,18 +95,6 @@ func (l *Link) connect(ctx context.Context, addr string, kind byte) (net.Conn, H
 		return nil, peer, errors.Join(err, nc.Close())
 	}
 	return c, peer, nil
-}
-
-func (l *Link) secure(c net.Conn, addr string) net.Conn {
-	if l.o.TLS == nil {
-		return c
-	}
-	config := l.o.TLS
-	if config.ServerName == "" {
-		config = config.Clone()
-		config.ServerName, _, _ = net.SplitHostPort(addr)
-	}
-	return tls.Client(c, config)
 }
 
 // watched is a stream whose end is evidence when nobody here has closed it.

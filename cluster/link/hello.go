@@ -1,7 +1,6 @@
 package link
 
 import (
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -109,22 +108,19 @@ func (l *Link) welcome(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, 0, err
 	}
-	if l.o.TLS != nil {
-		c = tls.Server(c, l.o.TLS)
-	}
-	var kind [1]byte
-	if _, err := io.ReadFull(c, kind[:]); err != nil {
+	c, kind, err := l.readKind(c)
+	if err != nil {
 		return nil, 0, err
 	}
-	if l.kinds[kind[0]] == nil {
-		return nil, 0, fmt.Errorf("stream of kind %q", kind[0])
+	if l.kinds[kind] == nil {
+		return nil, 0, fmt.Errorf("stream of kind %q", kind)
 	}
 	g, err := readGreeting(c)
 	if err != nil {
 		return nil, 0, err
 	}
 	own := l.hello()
-	refused := l.check(own, g.hello, kind[0])
+	refused := l.check(own, g.hello, kind)
 	answer := greeting{hello: own, refused: refused != nil}
 	if refused != nil {
 		answer.reason = refused.Error()
@@ -135,7 +131,7 @@ func (l *Link) welcome(c net.Conn) (net.Conn, byte, error) {
 	if refused != nil {
 		return nil, 0, refused
 	}
-	return c, kind[0], c.SetDeadline(time.Time{})
+	return c, kind, c.SetDeadline(time.Time{})
 }
 
 // introduce is the dialer's part; whoever calls ends it in time.

@@ -1,13 +1,8 @@
 package link
 
 import (
-	"time"
-
 	"github.com/karstlog/karst/cluster/metadata"
 )
-
-// refusalInterval is the time between two equal warnings about peers of too low a level, which retry many times a second.
-const refusalInterval = 10 * time.Second
 
 // LevelOf is the cluster level that a process reported in its greeting; metadata.UnknownLevel if it was never dialled.
 func (l *Link) LevelOf(m metadata.Member) metadata.Level {
@@ -33,16 +28,7 @@ func (l *Link) checkLevel(own, peer Hello) error {
 	if err == nil {
 		return nil
 	}
-	l.mu.Lock()
-	if time.Since(l.mu.warnedSince) >= refusalInterval {
-		l.mu.warnedSince, l.mu.warned = time.Now(), map[string]bool{}
-	}
-	warn := !l.mu.warned[err.Error()]
-	l.mu.warned[err.Error()] = true
-	l.mu.Unlock()
-	if warn {
-		l.o.Logger.Warn("a broker of an older release is refused", "err", err)
-	}
+	l.warnOnce("a broker of an older release is refused", err)
 	return &IdentityError{Want: own, Have: peer, Reason: err.Error()}
 }
 

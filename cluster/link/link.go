@@ -49,10 +49,12 @@ type Options struct {
 	Check func(peer Hello, kind byte) error
 	// Addr is where a broker's cluster port is.
 	Addr func(metadata.BrokerID) (string, bool)
-	// TLS is used for both directions when it is not nil; ClientAuth, ClientCAs and RootCAs in it make it mutual.
-	TLS      *tls.Config
-	Logger   *slog.Logger          // nil: discarded
-	Registry prometheus.Registerer // nil: metrics are not registered
+	// TLS returns the configuration for a new connection in either direction; nil: plain text.
+	TLS func() *tls.Config
+	// AllowPlain also accepts brokers without TLS, and dials in plain text those that do not speak it.
+	AllowPlain bool
+	Logger     *slog.Logger          // nil: discarded
+	Registry   prometheus.Registerer // nil: metrics are not registered
 }
 
 // Link is the cluster port. Its methods may be called from any goroutine.
@@ -75,7 +77,7 @@ type Link struct {
 		peers    map[metadata.BrokerID]*standing
 		onGone   []func(metadata.BrokerID, uuid.UUID)
 
-		warned      map[string]bool // reasons for refusing a level that were logged
+		warned      map[string]bool // warnings logged since warnedSince
 		warnedSince time.Time
 	}
 }

@@ -44,7 +44,7 @@ func newAuthority(t testing.TB) *authority {
 }
 
 // config is mutual: both sides show a certificate of this authority.
-func (a *authority) config(t testing.TB) *tls.Config {
+func (a *authority) config(t testing.TB) func() *tls.Config {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -60,10 +60,11 @@ func (a *authority) config(t testing.TB) *tls.Config {
 	}
 	pool := x509.NewCertPool()
 	pool.AddCert(a.cert)
-	return &tls.Config{
+	config := &tls.Config{
 		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
 		RootCAs:      pool, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert,
 	}
+	return func() *tls.Config { return config }
 }
 
 // TestMutualTLS: brokers with a certificate of the same authority talk; others, with another one or none, do not get as
@@ -85,7 +86,7 @@ func TestMutualTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = stream.Close()
-	for name, config := range map[string]*tls.Config{"another authority": theirs.config(t), "none": nil} {
+	for name, config := range map[string]func() *tls.Config{"another authority": theirs.config(t), "none": nil} {
 		c := w.start(t, setup{id: 3, options: Options{TLS: config}})
 		if _, err := c.Call(within(t), 1, beat(1)); !errors.As(err, new(*UnreachableError)) {
 			t.Errorf("%s: %v", name, err)
@@ -98,5 +99,33 @@ func TestMutualTLS(t *testing.T) {
 	b.end()
 	if got := <-told; got.Broker != 2 {
 		t.Errorf("told of %+v", got)
+	}
+}
+
+// Neighbouring steps of a rolling change talk to each other. A bad certificate is no reason to fall back to plain text.
+func TestAllowPlainBridgesOffAndRequire(t *testing.T) {
+	w, ours := &world{}, newAuthority(t)
+	off := w.start(t, setup{id: 1})
+	allow := w.start(t, setup{id: 2, options: Options{TLS: ours.config(t), AllowPlain: true}})
+	other := w.start(t, setup{id: 3, options: Options{TLS: ours.config(t), AllowPlain: true}})
+	require := w.start(t, setup{id: 4, options: Options{TLS: ours.config(t)}})
+	foreign := w.start(t, setup{id: 5, options: Options{TLS: newAuthority(t).config(t), AllowPlain: true}})
+	for _, c := range []struct {
+		a, b *node
+		want string
+	}{{off, allow, "plain"}, {allow, other, "TLS"}, {allow, require, "TLS"}, {off, require, "refused"}, {allow, foreign, "refused"}} {
+		for from, to := range map[*node]*node{c.a: c.b, c.b: c.a} {
+			got := "refused"
+			if stream, err := from.Dial(within(t), to.hello.Broker, Kafka); err == nil {
+				got = "plain"
+				if _, secure := stream.(*watched).Conn.(*tls.Conn); secure {
+					got = "TLS"
+				}
+				_ = stream.Close()
+			}
+			if got != c.want {
+				t.Errorf("%d to %d: %s, want %s", from.hello.Broker, to.hello.Broker, got, c.want)
+			}
+		}
 	}
 }

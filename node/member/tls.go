@@ -10,7 +10,7 @@ import (
 )
 
 // clusterTLS makes the configuration for both directions of the cluster port, mutual; nil: plain text.
-func clusterTLS(t config.Cluster) (*tls.Config, error) {
+func clusterTLS(t config.Cluster) (func() *tls.Config, error) {
 	if t.TLSCert == "" {
 		return nil, nil
 	}
@@ -22,9 +22,10 @@ func clusterTLS(t config.Cluster) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("karst.cluster.tls.ca: %w", err)
 	}
-	return &tls.Config{
+	config := &tls.Config{
 		Certificates: []tls.Certificate{cert}, RootCAs: pool, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS13,
-	}, nil
+	}
+	return func() *tls.Config { return config }, nil
 }
 
 func certPool(name string) (*x509.CertPool, error) {

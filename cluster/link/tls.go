@@ -1,0 +1,71 @@
+package link
+
+import (
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"syscall"
+)
+
+// tlsHandshake is the first byte of a TLS connection. No kind of stream has this value.
+const tlsHandshake = 0x16
+
+var (
+	errNoTLS = errors.New("the peer closed the connection during the TLS handshake; does it have karst.cluster.tls.cert?")
+	errPlain = errors.New("the peer does not use TLS, and karst.cluster.tls is require")
+)
+
+// dialTLS is the dialer's handshake. A broker without TLS closes the connection after the first byte.
+func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
+	config := l.o.TLS().Clone()
+	config.ServerName, _, _ = net.SplitHostPort(addr)
+	c := tls.Client(nc, config)
+	err := c.Handshake()
+	switch {
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		return nil, errNoTLS
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		l.warnOnce("cluster port: the certificate of "+addr+" is refused", err)
+	}
+	return c, err
+}
+
+// readKind reads the kind of an accepted stream, after the TLS handshake if the peer begins one.
+func (l *Link) readKind(c net.Conn) (net.Conn, byte, error) {
+	first, err := readByte(c)
+	switch {
+	case err != nil, l.o.TLS == nil:
+	case first == tlsHandshake:
+		c = tls.Server(&unread{Conn: c, pending: []byte{first}}, l.o.TLS())
+		first, err = readByte(c)
+	case !l.o.AllowPlain:
+		err = errPlain
+		if l.kinds[first] != nil {
+			host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+			l.warnOnce("cluster port: a broker at "+host+" is refused", err)
+		}
+	}
+	return c, first, err
+}
+
+func readByte(r io.Reader) (byte, error) {
+	var b [1]byte
+	_, err := io.ReadFull(r, b[:])
+	return b[0], err
+}
+
+// unread is a connection whose first bytes have been read already.
+type unread struct {
+	net.Conn
+	pending []byte
+}
+
+func (u *unread) Read(b []byte) (int, error) {
+	if len(u.pending) == 0 {
+		return u.Conn.Read(b)
+	}
+	n := copy(b, u.pending)
+	u.pending = u.pending[n:]
+	return n, nil
+}
