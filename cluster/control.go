@@ -96,6 +96,9 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 		case <-changed:
 		case d := <-changes:
 			t.repair(ctx, d)
+			if len(d.Brokers) > 0 {
+				t.updateLevel(ctx)
+			}
 		case <-c.liveness.wake:
 			t.checkLiveness(ctx)
 		case <-look.C:

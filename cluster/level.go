@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // Level is the cluster level in force: features up to it may be used.
@@ -51,5 +52,21 @@ func (t *controllerTerm) updateLevel(ctx context.Context) {
 	t.decided(ctx, t.levelChange())
 	if after := t.Image().Level(); after != before {
 		t.o.Logger.Info("cluster level changed", "from", before, "to", after)
+	}
+}
+
+// AwaitLevel waits until the level of this build is in force, or a member is known to hold it back, or ctx ends. A broker
+// calls it before it serves clients, because they read ApiVersions only once per connection.
+func (c *Cluster) AwaitLevel(ctx context.Context) {
+	for c.Level() < metadata.SupportedLevel() {
+		for id, level := range c.Support() {
+			b, registered := c.Image().Broker(id)
+			if level < metadata.SupportedLevel() && (level != metadata.UnknownLevel || registered && b.Fenced) {
+				return
+			}
+		}
+		if !tick.Sleep(ctx.Done(), retryPause) {
+			return
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
@@ -68,6 +69,9 @@ func reserve(r config.Reserve) storage.DiskReserve {
 	return storage.DiskReserve{MaxBytes: -1}
 }
 
+// levelTimeout bounds how long a founder of a cluster waits for the other founders to register.
+const levelTimeout = 10 * time.Second
+
 // join recovers the logs, registers this broker, and waits until its partitions are in their roles.
 func (n *Node) join(ctx context.Context, parts *stages) error {
 	if err := n.set.Recover(ctx, n.quorum.Image()); err != nil {
@@ -79,11 +83,17 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 		b.ClusterAddr, b.RaftServer = n.member.Addr(), n.quorum.ServerID()
 		parts.onStop("cluster", n.deregister)
 	}
+	_, known := n.quorum.Image().Broker(n.id)
 	if err := n.cluster.Register(ctx, b); err != nil {
 		return errors.Join(fmt.Errorf("register: %w", err), n.server.Close())
 	}
 	n.enter("recovering partitions")
 	parts.start("partitions", n.set.Run, nil)
+	if !known { // a restarted broker may lead partitions, and must not keep their clients waiting
+		limited, cancel := context.WithTimeout(ctx, levelTimeout)
+		n.cluster.AwaitLevel(limited)
+		cancel()
+	}
 	if err := n.set.WaitApplied(ctx, n.quorum.Image().Index()); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
