@@ -43,6 +43,10 @@ func TestParseBrokerDefaults(t *testing.T) {
 			MaxMetadataBytes: 4096, Retention: 7 * 24 * time.Hour, RetentionCheck: 10 * time.Minute, CommitTimeout: 5 * time.Second,
 			LoadBufferBytes: 5 << 20, Partitions: 50, SegmentBytes: 100 << 20, ReplicationFactor: 3,
 		},
+		Share: Share{
+			MaxSessions: 2000, Partitions: 50, ReplicationFactor: 3, MinISR: 2, SegmentBytes: 100 << 20, LoadBufferBytes: 5 << 20,
+			WriteTimeout: 5 * time.Second,
+		},
 		Transactions: Transactions{MaxTimeout: 15 * time.Minute, AbortInterval: 10 * time.Second, Expiry: 7 * 24 * time.Hour, ExpireInterval: time.Hour, Verify: true},
 		Process:      Process{LogLevel: "info", LogFormat: "auto"},
 		Cluster:      Cluster{Name: "karst", ClusterAddr: "127.0.0.1:9093", GossipAddr: "127.0.0.1:7946"},
