@@ -36,14 +36,6 @@ func fileText(t *testing.T, path string) string {
 	return string(text)
 }
 
-// The file has the names that the tool of Apache Kafka 4.4 prints.
-func TestAPIsHaveTheirJavaNames(t *testing.T) {
-	got := strings.ReplaceAll(strings.Join(apiLines(nil), ""), ": UNSUPPORTED", "\n")
-	if d := cmp.Diff(fileText(t, "testdata/api-names.txt"), got); d != "" {
-		t.Error(d)
-	}
-}
-
 // A health check inside a container often cannot reach the address that is advertised to the host.
 func TestHealthCheckNeedsOnlyTheBootstrapAddress(t *testing.T) {
 	dead, err := net.Listen("tcp", "127.0.0.1:0")
@@ -151,14 +143,5 @@ func TestDumpLogPrintsWhatKafkaPrints(t *testing.T) {
 	}
 	if got, _, status := execute(t, "", "kafka-dump-log", "--files", path); status != 1 || strings.Count(got, "isvalid: false") != 1 {
 		t.Errorf("a damaged segment: status %d\n%s", status, got)
-	}
-}
-
-func TestEveryClassHasItsTool(t *testing.T) {
-	s := newSession()
-	for class, tool := range toolOfClass {
-		if s.aliasOf([]string{tool}) == nil {
-			t.Errorf("%s: there is no %s", class, tool)
-		}
 	}
 }

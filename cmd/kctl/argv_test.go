@@ -1,48 +1,41 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"io"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/urfave/cli/v2"
 	"pgregory.net/rapid"
-)
 
-// testSession has no terminal and an environment of its own.
-func testSession(stdin string, env map[string]string) (s *session, out, errOut *bytes.Buffer) {
-	out, errOut = &bytes.Buffer{}, &bytes.Buffer{}
-	return &session{
-		in: strings.NewReader(stdin), out: bufio.NewWriter(out), errw: errOut,
-		getenv: func(k string) string { return env[k] }, now: time.Now,
-	}, out, errOut
-}
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
 
 // execute runs a command line in this process and returns what it printed and its exit status.
 func execute(t *testing.T, stdin string, argv ...string) (stdout, stderr string, status int) {
 	t.Helper()
-	s, out, errOut := testSession(stdin, nil)
-	status = s.exit(run(t.Context(), s, argv))
+	s, out, errOut := testkit.Session(stdin, nil)
+	status = s.Exit(run(t.Context(), s, argv))
 	return out.String(), errOut.String(), status
 }
 
 func testTree() []*cli.Command {
-	s, _, _ := testSession("", nil)
+	s, _, _ := testkit.Session("", nil)
 	return commands(s)
 }
 
 func TestFlagsMayStandAnywhere(t *testing.T) {
 	tree := testTree()
-	want := invocation{
-		flags: []flagValue{{"partitions", "3"}, {"config", "a=b"}, {"if-not-exists", "true"}, {"bootstrap-server", "h:1"}},
-		args:  []string{"t"},
+	want := cmdline.Invocation{
+		Flags: []cmdline.FlagValue{{Name: "partitions", Value: "3"}, {Name: "config", Value: "a=b"}, {Name: "if-not-exists", Value: "true"}, {Name: "bootstrap-server", Value: "h:1"}},
+		Args:  []string{"t"},
 	}
 	for _, line := range []string{
 		"topic create t -p 3 -c a=b --if-not-exists -b h:1",
@@ -52,15 +45,15 @@ func TestFlagsMayStandAnywhere(t *testing.T) {
 		"topic create --partitions=3 --config=a=b -if-not-exists --bootstrap-server h:1 -- t",
 		"topic create -p3 -ca=b --if-not-exists=true -bh:1 t",
 	} {
-		got, err := normalise(tree, strings.Fields(line))
+		got, err := cmdline.Normalise(tree, strings.Fields(line))
 		if err != nil {
 			t.Errorf("%s: %v", line, err)
 			continue
 		}
-		if d := cmp.Diff([]string{"topic", "create"}, got.names()); d != "" {
+		if d := cmp.Diff([]string{"topic", "create"}, got.Names()); d != "" {
 			t.Errorf("%s: %s", line, d)
 		}
-		if d := cmp.Diff(want, got, cmp.AllowUnexported(invocation{}, flagValue{}), cmp.FilterPath(func(p cmp.Path) bool { return p.String() == "path" }, cmp.Ignore())); d != "" {
+		if d := cmp.Diff(want, got, cmp.AllowUnexported(cmdline.Invocation{}, cmdline.FlagValue{}), cmp.FilterPath(func(p cmp.Path) bool { return p.String() == "Path" }, cmp.Ignore())); d != "" {
 			t.Errorf("%s: %s", line, d)
 		}
 	}
@@ -82,15 +75,15 @@ func TestAnyInterleavingParsesAlike(t *testing.T) {
 		}
 		// The flags keep their order and so do the words; only how they are mixed differs.
 		mixed := mix(t, words, groups)
-		plain, err := normalise(tree, slices.Concat(words, slices.Concat(groups...)))
+		plain, err := cmdline.Normalise(tree, slices.Concat(words, slices.Concat(groups...)))
 		if err != nil {
 			t.Fatalf("%q: %v", words, err)
 		}
-		got, err := normalise(tree, mixed)
+		got, err := cmdline.Normalise(tree, mixed)
 		if err != nil {
 			t.Fatalf("%q: %v", mixed, err)
 		}
-		if d := cmp.Diff(plain.argv(), got.argv()); d != "" {
+		if d := cmp.Diff(plain.Argv(), got.Argv()); d != "" {
 			t.Fatalf("%q: %s", mixed, d)
 		}
 	})
@@ -106,7 +99,7 @@ func drawFlag(t *rapid.T, leaf *cli.Command) []string {
 	if len(name) == 1 {
 		dash = "-"
 	}
-	if !takesValue(f) {
+	if !cmdline.TakesValue(f) {
 		return []string{dash + name}
 	}
 	value := rapid.StringMatching(`-?[a-z0-9=:,/ ]{1,6}`).Draw(t, "value")
@@ -156,8 +149,8 @@ func TestFlagsOfTwoKindsInFrontOfTheCommand(t *testing.T) {
 		"bench --records 5 -b h:1 produce t":     "kctl bench produce --records=5 --bootstrap-server=h:1 -- t",
 		"topic -y --partitions describe t -o id": "",
 	} {
-		inv, err := normalise(tree, strings.Fields(line))
-		if got := strings.Join(inv.argv(), " "); (err == nil) != (want != "") || err == nil && got != want {
+		inv, err := cmdline.Normalise(tree, strings.Fields(line))
+		if got := strings.Join(inv.Argv(), " "); (err == nil) != (want != "") || err == nil && got != want {
 			t.Errorf("%s: %s, %v", line, got, err)
 		}
 	}
@@ -181,31 +174,31 @@ func TestMistakesInTheLineAreUsageErrors(t *testing.T) {
 		{"version --no-such", "unknown flag --no-such"},
 	} {
 		_, stderr, status := execute(t, "", strings.Fields(tt.line)...)
-		if status != exitUsage || !strings.Contains(stderr, tt.want) {
-			t.Errorf("kctl %s: status %d, %q; want %d and %q", tt.line, status, stderr, exitUsage, tt.want)
+		if status != exit.Usage || !strings.Contains(stderr, tt.want) {
+			t.Errorf("kctl %s: status %d, %q; want %d and %q", tt.line, status, stderr, exit.Usage, tt.want)
 		}
 	}
 }
 
 func TestArgumentsBehindDashesAreNotFlags(t *testing.T) {
-	inv, err := normalise(testTree(), []string{"produce", "-k", "--", "--", "--weird"})
+	inv, err := cmdline.Normalise(testTree(), []string{"produce", "-k", "--", "--", "--weird"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if inv.value("key") != "--" || !slices.Equal(inv.args, []string{"--weird"}) {
-		t.Errorf("key %q, args %q", inv.value("key"), inv.args)
+	if inv.Value("key") != "--" || !slices.Equal(inv.Args, []string{"--weird"}) {
+		t.Errorf("key %q, args %q", inv.Value("key"), inv.Args)
 	}
 }
 
 func TestHelpShowsExamplesOfEveryCommand(t *testing.T) {
 	for _, p := range leafPaths(testTree(), nil) {
-		_, examples := splitDescription(p.leaf)
+		_, examples := cmdline.SplitDescription(p.leaf)
 		if len(examples) < 2 || len(examples) > 4 {
 			t.Errorf("kctl %s has %d examples, want 2 to 4", strings.Join(p.names, " "), len(examples))
 		}
 		for _, argv := range [][]string{append(slices.Clone(p.names), "--help"), append([]string{"help"}, p.names...)} {
 			stdout, _, status := execute(t, "", argv...)
-			if status != 0 || !strings.Contains(stdout, examplesHeading) {
+			if status != 0 || !strings.Contains(stdout, cmdline.ExamplesHeading) {
 				t.Errorf("kctl %s: status %d, %q", strings.Join(argv, " "), status, stdout)
 			}
 		}
@@ -216,10 +209,10 @@ func TestHelpShowsExamplesOfEveryCommand(t *testing.T) {
 func TestExamplesParse(t *testing.T) {
 	tree := testTree()
 	for _, p := range leafPaths(tree, nil) {
-		_, examples := splitDescription(p.leaf)
+		_, examples := cmdline.SplitDescription(p.leaf)
 		for _, e := range examples {
 			for _, argv := range kctlCalls(t, e) {
-				if inv, err := normalise(tree, argv); err != nil || inv.leaf() == nil || len(inv.leaf().Subcommands) > 0 {
+				if inv, err := cmdline.Normalise(tree, argv); err != nil || inv.Leaf() == nil || len(inv.Leaf().Subcommands) > 0 {
 					t.Errorf("%s: %v", e, err)
 				}
 			}
@@ -276,8 +269,8 @@ func kctlCalls(t *testing.T, line string) (calls [][]string) {
 func TestOfflineCommandsStartQuickly(t *testing.T) {
 	// No wall clock here: what makes a start slow is reading and dialling, and these commands do neither.
 	for _, argv := range [][]string{{"version"}, {"explain", "error", "3"}, {"completion", "bash"}, {}, {"config", "explain", "retention.ms"}} {
-		s, _, _ := testSession("", nil)
-		s.in = failingReader{t}
+		s, _, _ := testkit.Session("", nil)
+		s.In = failingReader{t}
 		if err := run(context.Background(), s, argv); err != nil {
 			t.Errorf("kctl %s: %v", strings.Join(argv, " "), err)
 		}
@@ -297,23 +290,23 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 		err    error
 		status int
 	}{
-		{"nothing", nil, exitOK},
-		{"unknown topic", missingTopic("t"), exitNotFound},
-		{"interrupted", context.Canceled, exitInterrupt},
-		{"too late", about("x", context.DeadlineExceeded), exitTimeout},
-		{"exists", about("topic t", kafkaError(36, nil)), exitConflict},
-		{"not authorised", kafkaError(29, nil), exitDenied},
-		{"group not empty", kafkaError(68, nil), exitCondition},
-		{"other code", kafkaError(56, nil), exitFailed},
-		{"plain", errors.New("x"), exitFailed},
+		{"nothing", nil, exit.OK},
+		{"unknown topic", admin.MissingTopic("t"), exit.NotFound},
+		{"interrupted", context.Canceled, exit.Interrupted},
+		{"too late", exit.About("x", context.DeadlineExceeded), exit.Timeout},
+		{"exists", exit.About("topic t", exit.KafkaError(36, nil)), exit.Conflict},
+		{"not authorised", exit.KafkaError(29, nil), exit.Denied},
+		{"group not empty", exit.KafkaError(68, nil), exit.Precondition},
+		{"other code", exit.KafkaError(56, nil), exit.Failed},
+		{"plain", errors.New("x"), exit.Failed},
 	} {
-		s, _, errOut := testSession("", nil)
-		if got := s.exit(tt.err); got != tt.status {
+		s, _, errOut := testkit.Session("", nil)
+		if got := s.Exit(tt.err); got != tt.status {
 			t.Errorf("%s: exit status %d, want %d (%s)", tt.name, got, tt.status, errOut)
 		}
 	}
 	message := "Topic 't' already exists."
-	if got := errorText(about("topic t", kafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' already exists." {
+	if got := exit.Text(exit.About("topic t", exit.KafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' already exists." {
 		t.Error(got)
 	}
 }

@@ -4,8 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/karsttest"
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/karstlog/karst/karsttest"
 )
 
 // TestClusterScripts runs testdata/cluster/*.txt, each against three brokers of its own.

@@ -6,8 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/karsttest"
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/karstlog/karst/karsttest"
 )
 
 // TestCommandsOfTheDocsRun runs the shell blocks of pages that say so, in order, against a broker.

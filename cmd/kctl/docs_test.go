@@ -10,6 +10,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
 var update = flag.Bool("update", false, "write docs/kctl.md anew from the tree of commands")
@@ -69,12 +73,12 @@ An error names Kafka's error and its number, and one line of what to do.
 func docs(t *testing.T) []byte {
 	var b bytes.Buffer
 	b.WriteString(docsHead + "| exit status | meaning |\n|---|---|\n")
-	for _, e := range exitStatuses() {
-		fmt.Fprintf(&b, "| %d | %s |\n", e.status, e.meaning)
+	for _, e := range exit.Statuses() {
+		fmt.Fprintf(&b, "| %d | %s |\n", e.Status, e.Meaning)
 	}
 	b.WriteString(docsErrors)
 	var names []string
-	for _, p := range propertyNames() {
+	for _, p := range admin.PropertyNames() {
 		names = append(names, "`"+p+"`")
 	}
 	fmt.Fprintf(&b, "Client properties that have a meaning here: %s. Others of Kafka's clients are accepted and have none.\n\n## Commands\n\n", strings.Join(names, ", "))
@@ -95,24 +99,24 @@ func docs(t *testing.T) []byte {
 
 func writeDocs(t *testing.T, b *bytes.Buffer, p leafPath) {
 	name := "kctl " + strings.Join(p.names, " ")
-	fmt.Fprintf(b, "\n##%s %s\n\n%s\n\n```\n%s\n```\n", strings.Repeat("#", len(p.names)-1), name, sentence(p.leaf.Usage), usageLine(name, p.leaf))
-	text, examples := splitDescription(p.leaf)
+	fmt.Fprintf(b, "\n##%s %s\n\n%s\n\n```\n%s\n```\n", strings.Repeat("#", len(p.names)-1), name, sentence(p.leaf.Usage), cmdline.UsageLine(name, p.leaf))
+	text, examples := cmdline.SplitDescription(p.leaf)
 	if text != "" {
 		fmt.Fprintf(b, "\n%s\n", text)
 	}
-	for _, g := range flagGroups(p.leaf) {
-		if g.title != "Flags" {
+	for _, g := range cmdline.FlagGroups(p.leaf) {
+		if g.Title != "Flags" {
 			continue
 		}
 		b.WriteString("\n| flag | |\n|---|---|\n")
-		for _, f := range g.flags {
-			fmt.Fprintf(b, "| `%s` | %s |\n", flagSpelling(f), strings.ReplaceAll(flagUsage(f), "|", `\|`))
+		for _, f := range g.Flags {
+			fmt.Fprintf(b, "| `%s` | %s |\n", cmdline.FlagSpelling(f), strings.ReplaceAll(cmdline.FlagUsage(f), "|", `\|`))
 		}
 	}
 	var more []string
-	for _, g := range flagGroups(p.leaf) {
-		if g.title != "Flags" {
-			for _, f := range g.flags {
+	for _, g := range cmdline.FlagGroups(p.leaf) {
+		if g.Title != "Flags" {
+			for _, f := range g.Flags {
 				more = append(more, "`--"+f.(cli.Flag).Names()[0]+"`")
 			}
 		}
@@ -120,7 +124,7 @@ func writeDocs(t *testing.T, b *bytes.Buffer, p leafPath) {
 	if len(more) > 0 {
 		fmt.Fprintf(b, "\nAlso %s.\n", strings.Join(more, ", "))
 	}
-	if findFlag(p.leaf.Flags, "no-headers") != nil {
+	if cmdline.FindFlag(p.leaf.Flags, "no-headers") != nil {
 		stdout, _, _ := execute(t, "", append(p.names, "-o", "schema")...)
 		b.WriteString("\nKeys of json:\n\n")
 		for line := range strings.Lines(stdout) {

@@ -17,6 +17,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/karsttest"
@@ -31,7 +34,7 @@ var (
 	// They remove topics, records or offsets that later examples need.
 	destroys = regexp.MustCompile(`topic (create|delete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
 	// Their documented exit status reports a finding.
-	findings = map[string]int{"--detailed-exitcode": exitChanges, "kctl doctor": exitUnhealthy}
+	findings = map[string]int{"--detailed-exitcode": exit.Changes, "kctl doctor": exit.Unhealthy}
 )
 
 // examplePrelude stands in for the programs and shells that a test machine may lack.
@@ -48,9 +51,9 @@ fpath=(. .)
 func TestExamplesOfTheHelpRun(t *testing.T) {
 	e := newExamples(t)
 	for _, p := range leafPaths(testTree(), nil) {
-		_, printed, _ := strings.Cut(must(t, "", append(p.names, "--help")...), examplesHeading+"\n")
+		_, printed, _ := strings.Cut(must(t, "", append(p.names, "--help")...), cmdline.ExamplesHeading+"\n")
 		lines := regexp.MustCompile(`\S(.*\\\n)*.*`).FindAllString(printed, -1)
-		if _, want := splitDescription(p.leaf); len(lines) != len(want) {
+		if _, want := cmdline.SplitDescription(p.leaf); len(lines) != len(want) {
 			t.Fatalf("kctl %s prints %d of %d examples", p.names, len(lines), len(want))
 		}
 		for _, line := range lines {
@@ -186,7 +189,7 @@ func (e *examples) try(printed string) {
 		}
 	}
 	if runsLong.MatchString(line) {
-		printed, also = "export CTRL_C=1\n"+printed, append(also, exitInterrupt)
+		printed, also = "export CTRL_C=1\n"+printed, append(also, exit.Interrupted)
 	}
 	e.shell(printed, also)
 	e.stale = destroys.MatchString(line)
@@ -213,12 +216,12 @@ func (e *examples) shell(script string, also []int) {
 func runTyped() int {
 	ctx, interrupt := context.WithCancel(context.Background())
 	defer interrupt()
-	s := newSession()
+	s := ui.NewSession(buildInfo())
 	question := regexp.MustCompile(`Type (.*) to go on`)
 	watch := func(f *os.File) io.Writer {
 		return writerFunc(func(b []byte) (int, error) {
 			if m := question.FindSubmatch(b); m != nil {
-				s.in = strings.NewReader(string(m[1]) + "\n")
+				s.In = strings.NewReader(string(m[1]) + "\n")
 			}
 			if os.Getenv("CTRL_C") != "" {
 				interrupt()
@@ -226,9 +229,9 @@ func runTyped() int {
 			return f.Write(b)
 		})
 	}
-	s.inTTY, s.errTTY, s.out, s.errw = true, true, bufio.NewWriter(watch(os.Stdout)), watch(os.Stderr)
+	s.InTTY, s.ErrTTY, s.Out, s.Stderr = true, true, bufio.NewWriter(watch(os.Stdout)), watch(os.Stderr)
 	os.Setenv("NO_COLOR", "1")
-	return s.exit(run(ctx, s, os.Args[1:]))
+	return s.Exit(run(ctx, s, os.Args[1:]))
 }
 
 type writerFunc func([]byte) (int, error)

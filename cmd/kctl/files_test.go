@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -98,11 +100,11 @@ func TestDamageIsFoundAndIsAnExitStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	stdout, stderr, status := execute(t, "", "storage", "verify", dir, "-o", "json")
-	if status != exitUnhealthy || !strings.Contains(stdout, `"repairable": false`) || !strings.Contains(stderr, "damaged:") {
+	if status != exit.Unhealthy || !strings.Contains(stdout, `"repairable": false`) || !strings.Contains(stderr, "damaged:") {
 		t.Errorf("verify: %d %s %s", status, stdout, stderr)
 	}
 	stdout, stderr, status = execute(t, "", "log", "dump", path)
-	if status != exitUnhealthy || !strings.Contains(stdout, "crc=bad") {
+	if status != exit.Unhealthy || !strings.Contains(stdout, "crc=bad") {
 		t.Errorf("dump: %d %s %s", status, stdout, stderr)
 	}
 }
@@ -110,7 +112,7 @@ func TestDamageIsFoundAndIsAnExitStatus(t *testing.T) {
 func TestDataOfARunningBrokerIsNotVerified(t *testing.T) {
 	dir := t.TempDir()
 	b := karsttest.Start(t, karsttest.OnDisk(dir), karsttest.Topic("t", 1))
-	if _, stderr, status := execute(t, "", "storage", "verify", "--data", dir); status != exitCondition || !strings.Contains(stderr, "in use") {
+	if _, stderr, status := execute(t, "", "storage", "verify", "--data", dir); status != exit.Precondition || !strings.Contains(stderr, "in use") {
 		t.Errorf("running: %d %s", status, stderr)
 	}
 	must(t, "one\ntwo\n", "produce", "t", "-b", b.Bootstrap()[0])
@@ -124,11 +126,11 @@ func TestDataOfARunningBrokerIsNotVerified(t *testing.T) {
 func TestAProducerGivesUpWhenNobodyAnswers(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	r, w := io.Pipe()
-	s, out, errOut := testSession("", nil)
-	s.in = r
+	s, out, errOut := testkit.Session("", nil)
+	s.In = r
 	status := make(chan int, 1)
 	go func() {
-		status <- s.exit(run(t.Context(), s, []string{"produce", "t", "-b", b.Bootstrap()[0], "--timeout", "500ms"}))
+		status <- s.Exit(run(t.Context(), s, []string{"produce", "t", "-b", b.Bootstrap()[0], "--timeout", "500ms"}))
 		r.Close()
 	}()
 	if _, err := io.WriteString(w, "one\n"); err != nil {
@@ -143,7 +145,7 @@ func TestAProducerGivesUpWhenNobodyAnswers(t *testing.T) {
 			break
 		}
 	}
-	if got := <-status; got != exitTimeout || !strings.Contains(errOut.String(), "no acknowledgement") {
+	if got := <-status; got != exit.Timeout || !strings.Contains(errOut.String(), "no acknowledgement") {
 		t.Errorf("%d %s%s", got, out, errOut)
 	}
 }

@@ -1,13 +1,13 @@
 package main
 
 import (
-	"bytes"
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -37,8 +37,8 @@ func TestRestoredOffsetsStayWithTheirGroups(t *testing.T) {
 			w.hasOffsets(g, want[i])
 		}
 	}
-	w.says("group import newer --yes --file "+backup, exitUsage, "lines 1 and 2 give group newer two offsets")
-	w.says("group import newer --yes --file "+w.file("t,0,1\nt,0,2\n"), exitUsage, "two offsets")
+	w.says("group import newer --yes --file "+backup, exit.Usage, "lines 1 and 2 give group newer two offsets")
+	w.says("group import newer --yes --file "+w.file("t,0,1\nt,0,2\n"), exit.Usage, "two offsets")
 	w.says(reset+"--execute --all-groups --from-file "+w.file("t,0,1\n"), 1, "exactly one --group")
 	w.says(reset+"--execute --dry-run --group newer --all-topics --to-latest", 1)
 	w.hasOffsets("newer", "3")
@@ -57,62 +57,19 @@ func TestOffsetChangesReportWhatHappened(t *testing.T) {
 	w.commit("a", "t", 1, 1)
 	w.commit("busy", "t", 1, 1)
 	for _, mode := range []string{"--yes", "--dry-run"} {
-		w.says("group import a "+mode+" --file "+w.file("nosuch,0,5\nt,0,5\n"), exitNotFound, "nosuch .*failed", "skipped", "!done|planned")
+		w.says("group import a "+mode+" --file "+w.file("nosuch,0,5\nt,0,5\n"), exit.NotFound, "nosuch .*failed", "skipped", "!done|planned")
 	}
-	w.says("group import a --yes --file "+w.file("t,0,1.200\nt,1,9\n"), exitUsage, `line 1: offset: .*"1.200"`)
+	w.says("group import a --yes --file "+w.file("t,0,1.200\nt,1,9\n"), exit.Usage, `line 1: offset: .*"1.200"`)
 	w.client(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
 	w.says("group wait busy --state Stable", 0)
-	w.says("group import --yes --file "+w.file("a,t,0,5\nbusy,t,0,5\n"), exitCondition, "busy has members", "!done")
+	w.says("group import --yes --file "+w.file("a,t,0,5\nbusy,t,0,5\n"), exit.Precondition, "busy has members", "!done")
 	w.says("kafka-consumer-groups --reset-offsets --all-groups --all-topics --to-latest --execute", 1, "inactive")
-	w.says("group delete-offsets busy --topic t --yes", exitCondition, "failed", "!done")
+	w.says("group delete-offsets busy --topic t --yes", exit.Precondition, "failed", "!done")
 	w.hasOffsets("a", "1 1")
 	w.hasOffsets("busy", "1 1")
 
-	w.says("group import --yes --file "+w.file("a,t,0,99999\na,t,1,5,-1,"+strings.Repeat("m", 5000)), exitFailed, "99999 is beyond the end +done", "METADATA_TOO_LARGE.*failed")
+	w.says("group import --yes --file "+w.file("a,t,0,99999\na,t,1,5,-1,"+strings.Repeat("m", 5000)), exit.Failed, "99999 is beyond the end +done", "METADATA_TOO_LARGE.*failed")
 	w.hasOffsets("a", "10 1")
-}
-
-var savedOffsets = map[string]string{
-	"t,0,5\nt,1,7":             "",
-	"t;0 ;5.0;\r\n \r\nt;1;7;": "",
-	"Offsets of May\n\nOffset\tLag\tTOPIC\tPartition\n5\t1\tt\t0\n7\t1\tt\t1":         "",
-	"topic,partition,offset\nt,0,5\ntopic,partition,offset\nt,1,7\nTotal,,12":         "",
-	`[{"Topic":"t","partition":0,"offset":5},{"topic":"t","partition":1,"offset":7}]`: "",
-	"t,O,5\nt,1,7":                  `line 1: partition: want a whole number in digits only, found "O"`,
-	"t,0,n/a\nt,1,7":                `line 1: offset`,
-	"t,0,\nt,1,7":                   `the first line is "t,0,"`,
-	"t,0,5\nt,1,-7":                 "line 2: want",
-	"t,4294967296,5":                "too large",
-	"topic,offset\nt,5":             "no column partition",
-	"topic,partition,offset,Offset": "two columns",
-	`{"topic":"t","offset":5}`:      "line 1: partition is missing",
-}
-
-func TestOffsetFilesAsPeopleSaveThem(t *testing.T) {
-	for text, refusal := range savedOffsets {
-		rows, err := parseOffsets([]byte(text), t.Logf)
-		got := fmt.Sprint(err)
-		for _, r := range rows {
-			got += fmt.Sprintf(" %s%s@%d", r.Group, r.place(), r.Offset)
-		}
-		if !strings.Contains(got+".", first(refusal, "<nil> t-0@5 t-1@7.")) {
-			t.Errorf("%q: %s", text, got)
-		}
-	}
-}
-
-func FuzzOffsetsFile(f *testing.F) {
-	for text := range savedOffsets {
-		f.Add([]byte(text))
-	}
-	f.Fuzz(func(t *testing.T, text []byte) {
-		rows, _ := parseOffsets(text, func(string, ...any) {})
-		for _, r := range rows {
-			if r.Topic == "" || r.Partition < 0 || !bytes.Contains(text, fmt.Append(nil, r.Offset)) {
-				t.Fatalf("%+v is not in the file", r)
-			}
-		}
-	})
 }
 
 func TestLagCountsPartitionsWithoutAnOffset(t *testing.T) {
@@ -122,8 +79,8 @@ func TestLagCountsPartitionsWithoutAnOffset(t *testing.T) {
 	w.commit("g", "t", 200)
 	w.says("group list -o jsonl", 0, `"lag":350`)
 	w.says("group describe g", 0, "total lag 350", `t +2 +no offset +200 +150 +\d`)
-	w.says("check lag g --crit 300", checkCritical, "lag=350")
-	w.says("group wait g --lag 0 --timeout 500ms", exitTimeout)
+	w.says("check lag g --crit 300", checkcmd.Critical, "lag=350")
+	w.says("group wait g --lag 0 --timeout 500ms", exit.Timeout)
 	w.says("group reset g --to end", 0, "left out 2 partitions")
 	w.says("consume t -g h -s start -n 100", 0)
 	w.says("group describe h", 0, "total lag 450", "!no offset")
@@ -140,7 +97,7 @@ func TestUnknownLagIsNotZero(t *testing.T) {
 		_, stderr, status := execute(t, "", w.argv("group list")...)
 		return status == 0 && strings.Contains(stderr, "leaves out 1 partitions")
 	})
-	w.says("check lag g --crit 1", checkUnknown)
+	w.says("check lag g --crit 1", checkcmd.Unknown)
 }
 
 func TestInterruptedConsumerSkipsNothing(t *testing.T) {

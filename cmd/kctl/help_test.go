@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 )
 
 func TestHelpFitsEightyColumns(t *testing.T) {
@@ -23,11 +25,11 @@ func TestHelpFitsEightyColumns(t *testing.T) {
 	}
 	fits([]string{"explain", "error", "20", "87"})
 	for _, p := range leafPaths(testTree(), nil) {
-		text, examples := splitDescription(p.leaf)
+		text, examples := cmdline.SplitDescription(p.leaf)
 		texts := append(examples, text, p.leaf.Usage)
-		for _, g := range flagGroups(p.leaf) {
-			for _, f := range g.flags {
-				texts = append(texts, flagSpelling(f)+" "+flagUsage(f))
+		for _, g := range cmdline.FlagGroups(p.leaf) {
+			for _, f := range g.Flags {
+				texts = append(texts, cmdline.FlagSpelling(f)+" "+cmdline.FlagUsage(f))
 			}
 		}
 		fits(append(p.names, "--help"), texts...)

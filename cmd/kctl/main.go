@@ -1,8 +1,8 @@
 // Command kctl is the broker (kctl serve) and the tool that works with one: topics, records, settings, files, load.
 //
 // Every command but serve, log, storage, config validate and explain speaks Apache Kafka's public protocol and nothing
-// else, so it works against any Kafka-compatible cluster. Each noun has a file of its own. Results go to stdout,
-// everything said about them to stderr; what an exit status means stands in errors.go.
+// else, so it works against any Kafka-compatible cluster. Each noun has a package under internal. Results go to stdout,
+// everything said about them to stderr; package exit defines the exit statuses.
 package main
 
 import (
@@ -13,6 +13,26 @@ import (
 	"syscall"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/applycmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/bench"
+	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/clustercmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/doctor"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/filecmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/helpcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/kafkatools"
+	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/topiccmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
 func main() {
@@ -24,63 +44,63 @@ func runMain() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal kills
-	s := newSession()
-	return s.exit(run(ctx, s, calledAs(os.Args[0], os.Args[1:])))
+	s := ui.NewSession(buildInfo())
+	return s.Exit(run(ctx, s, kafkatools.CalledAs(os.Args[0], os.Args[1:])))
 }
 
 // commands is the whole tree. A command is added here and nowhere else: help, completion, docs/kctl.md and the tests of
 // the conventions walk this list.
-func commands(s *session) []*cli.Command {
+func commands(s *ui.Session) []*cli.Command {
 	return append([]*cli.Command{
-		serveCommand(s),
-		clusterCommand(s),
-		brokerCommand(s),
-		topicCommand(s),
-		produceCommand(s),
-		consumeCommand(s),
-		groupCommand(s),
-		txnCommand(s),
-		partitionCommand(s),
-		configCommand(s),
-		logCommand(s),
-		storageCommand(s),
-		checkCommand(s),
-		doctorCommand(s),
-		applyCommand(s),
-		profileCommand(s),
-		benchCommand(s),
-		explainCommand(s),
-		completionCommand(s),
-		manCommand(s),
+		servecmd.Command(s),
+		clustercmd.Command(s),
+		clustercmd.BrokerCommand(s),
+		topiccmd.Command(s),
+		records.ProduceCommand(s),
+		records.ConsumeCommand(s),
+		groupcmd.Command(s),
+		txncmd.Command(s),
+		partitioncmd.Command(s),
+		configcmd.Command(s),
+		filecmd.LogCommand(s),
+		filecmd.StorageCommand(s),
+		checkcmd.Command(s),
+		doctor.Command(s),
+		applycmd.Command(s),
+		profilecmd.Command(s),
+		bench.Command(s),
+		helpcmd.ExplainCommand(s),
+		helpcmd.CompletionCommand(s),
+		helpcmd.ManCommand(s, commands),
 		versionCommand(s),
-	}, aliasCommands(s)...)
+	}, kafkatools.Commands(s)...)
 }
 
 // run executes one command line (without the program's name).
-func run(ctx context.Context, s *session, argv []string) error {
+func run(ctx context.Context, s *ui.Session, argv []string) error {
 	tree := commands(s)
-	if len(argv) > 0 && argv[0] == completeWord {
-		return s.complete(ctx, tree, argv[1:])
+	if len(argv) > 0 && argv[0] == helpcmd.CompleteWord {
+		return helpcmd.Complete(ctx, s, tree, argv[1:])
 	}
-	if a := s.aliasOf(argv); a != nil {
-		return a.execute(ctx, s, argv[1:])
+	if a := kafkatools.Find(s, argv); a != nil {
+		return a.Execute(ctx, s, argv[1:])
 	}
-	inv, err := normalise(tree, expandShortForms(argv))
+	inv, err := cmdline.Normalise(tree, cmdline.ExpandShortForms(argv))
 	if err == nil {
-		err = inv.refuseUnused()
+		err = inv.RefuseUnused()
 	}
-	if err != nil && len(inv.path) > 0 && inv.path[0].Name == "check" {
-		return unknown(err)
+	if err != nil && len(inv.Path) > 0 && inv.Path[0].Name == "check" {
+		return checkcmd.AsUnknown(err)
 	}
 	if err != nil {
 		return err
 	}
-	s.colour(inv)
-	if done, err := s.help(tree, inv); done {
+	cmdline.ChooseColours(s, inv)
+	if done, err := cmdline.Help(s, tree, inv); done {
 		return err
 	}
-	if name := inv.leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
-		return usage("write %s first, then its options", name)
+	if name := inv.Leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
+		return exit.Usagef("write %s first, then its options", name)
 	}
 	app := &cli.App{
 		Name:                      "kctl",
@@ -88,15 +108,15 @@ func run(ctx context.Context, s *session, argv []string) error {
 		HideHelp:                  true,
 		HideVersion:               true,
 		DisableSliceFlagSeparator: true, // cleanup.policy=compact,delete is one value
-		Reader:                    s.in,
-		Writer:                    s.out,
-		ErrWriter:                 s.errw,
+		Reader:                    s.In,
+		Writer:                    s.Out,
+		ErrWriter:                 s.Stderr,
 		ExitErrHandler:            func(*cli.Context, error) {},
 	}
-	if err := app.RunContext(ctx, inv.argv()); err != nil {
+	if err := app.RunContext(ctx, inv.Argv()); err != nil {
 		return err
 	}
-	return s.flush()
+	return s.Flush()
 }
 
 // prepared switches off what cli does by itself and this program does in one place: help and usage errors.
@@ -104,7 +124,7 @@ func prepared(tree []*cli.Command, wrong func(error) error) []*cli.Command {
 	for _, c := range tree {
 		wrong := wrong
 		if c.Name == "check" {
-			wrong = unknown
+			wrong = checkcmd.AsUnknown
 		}
 		c.HideHelp, c.HideHelpCommand = true, true
 		c.OnUsageError = func(_ *cli.Context, err error, _ bool) error { return wrong(err) }
@@ -113,4 +133,4 @@ func prepared(tree []*cli.Command, wrong func(error) error) []*cli.Command {
 	return tree
 }
 
-func wrongly(err error) error { return usage("%s", err) }
+func wrongly(err error) error { return exit.Usagef("%s", err) }

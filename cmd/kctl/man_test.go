@@ -7,6 +7,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/helpcmd"
 )
 
 // TestManPagesSayWhatTheHelpSays: every command has a page with its flags and examples, in macros that man(7) knows.
@@ -23,7 +27,7 @@ func TestManPagesSayWhatTheHelpSays(t *testing.T) {
 			t.Fatal(err)
 		}
 		pages[c.Name] = string(b)
-		if !strings.Contains(overview, `"kctl\-`+roffText(c.Name)+`(1)"`) {
+		if !strings.Contains(overview, `"kctl\-`+helpcmd.RoffText(c.Name)+`(1)"`) {
 			t.Errorf("kctl.1 does not name %s", c.Name)
 		}
 		if one, _, status := execute(t, "", "man", c.Name); status != 0 || one != pages[c.Name] {
@@ -32,16 +36,16 @@ func TestManPagesSayWhatTheHelpSays(t *testing.T) {
 	}
 	for _, p := range leafPaths(testTree(), nil) {
 		page := pages[p.names[0]]
-		for _, g := range flagGroups(p.leaf) {
-			for _, f := range g.flags {
-				if !strings.Contains(page, roffText(flagSpelling(f))) {
-					t.Errorf("the page of %s has no %s", p.names[0], flagSpelling(f))
+		for _, g := range cmdline.FlagGroups(p.leaf) {
+			for _, f := range g.Flags {
+				if !strings.Contains(page, helpcmd.RoffText(cmdline.FlagSpelling(f))) {
+					t.Errorf("the page of %s has no %s", p.names[0], cmdline.FlagSpelling(f))
 				}
 			}
 		}
-		_, examples := splitDescription(p.leaf)
+		_, examples := cmdline.SplitDescription(p.leaf)
 		for _, e := range examples {
-			if !strings.Contains(page, "\n"+roffText(e)+"\n") {
+			if !strings.Contains(page, "\n"+helpcmd.RoffText(e)+"\n") {
 				t.Errorf("the page of %s has no %q", p.names[0], e)
 			}
 		}
@@ -62,17 +66,7 @@ func TestManPagesSayWhatTheHelpSays(t *testing.T) {
 }
 
 func TestNoManPageOfNoCommand(t *testing.T) {
-	if _, stderr, status := execute(t, "", "man", "topics"); status != exitNotFound || !strings.Contains(stderr, `"topics"`) {
+	if _, stderr, status := execute(t, "", "man", "topics"); status != exit.NotFound || !strings.Contains(stderr, `"topics"`) {
 		t.Errorf("status %d: %s", status, stderr)
-	}
-}
-
-func TestRoffTakesNoTextForItsOwn(t *testing.T) {
-	for in, want := range map[string]string{
-		`a\b`: `a\(rsb`, ".x": `\&.x`, "'x": `\&'x`, "a-b `C`": `a\-b C`, "two\nlines": "two lines",
-	} {
-		if got := roffText(in); got != want {
-			t.Errorf("%q becomes %q, want %q", in, got, want)
-		}
 	}
 }

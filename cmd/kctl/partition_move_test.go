@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -19,9 +21,9 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	has := func(topic, replicas string, moves int) {
 		t.Helper()
 		w.until(topic+" has replicas "+replicas, func() bool {
-			resp, err := metadataRequest([]string{topic}).RequestWith(t.Context(), w.cl)
+			resp, err := admin.MetadataRequest([]string{topic}).RequestWith(t.Context(), w.cl)
 			running, err2 := w.adm.ListPartitionReassignments(t.Context(), kadm.TopicsSet{topic: {0: {}}})
-			return err == nil && err2 == nil && joinInts(resp.Topics[0].Partitions[0].Replicas) == replicas && len(running[topic]) == moves
+			return err == nil && err2 == nil && output.JoinInts(resp.Topics[0].Partitions[0].Replicas) == replicas && len(running[topic]) == moves
 		})
 	}
 	plan := func(topic string, to int) string {
@@ -31,14 +33,14 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	has("big", "2,1", 1)
 
 	w.says("partition reassign --status", 0, `big +0 +1 +2 +2 +running`)
-	w.says("partition reassign --status bgi", exitNotFound)
+	w.says("partition reassign --status bgi", exit.NotFound)
 	w.says("partition list --moving -o jsonl", 0, `"adding":\[2\],"removing":\[1\]`, "!small")
 	w.says("kafka-reassign-partitions --list", 0, `big-0: replicas: 2,1. adding: 2. removing: 1.`)
 	w.says("kafka-topics --describe --topic big", 0, "ReplicationFactor: 1", "Adding Replicas: 2\tRemoving Replicas: 1")
 	w.says(plan("big", 2)+" --verify", 0, "still in progress", "!Clearing")
 	w.says(plan("small", 1)+" --verify", 0, "is completed", "!Clearing")
 	w.says(plan("small", 3)+" --execute", 1, "--additional")
-	w.says("partition reassign big --to 2 --yes --wait --timeout 2s", exitTimeout, "!done")
+	w.says("partition reassign big --to 2 --yes --wait --timeout 2s", exit.Timeout, "!done")
 	w.says("partition reassign big --to 3", 0, `big +0 +1 +3 +3 +planned`) // one replica, though it has two for now
 	w.says("apply -f "+w.file("topics: [{name: big, replication_factor: 1}]"), 0, "nothing to change")
 	w.says("partition reassign --cancel", 0, "dry run")
@@ -60,21 +62,6 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	}
 }
 
-func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
-	tp, now := topicPartition{"t", 0}, time.Now()
-	w := moveWatch{moves: []replicaMove{{tp, []int32{1}, []int32{2}, "started"}}, stopped: map[topicPartition]time.Time{}}
-	old, moving := partitionRow{replicas: []int32{1}}, partitionRow{replicas: []int32{2, 1}, adding: []int32{2}, removing: []int32{1}}
-	var got string
-	for _, r := range []partitionRow{old, moving, old, old} { // the first look is stale
-		now = now.Add(failoverPatience)
-		left := w.update(map[topicPartition]partitionRow{tp: r}, now)
-		got += fmt.Sprintf("%s %d, ", w.moves[0].status, left)
-	}
-	if got != "started 1, running 1, running 1, failed 0, " || len(w.errs) != 1 {
-		t.Error(got, w.errs)
-	}
-}
-
 func TestBadPlanNamesEveryErrorAndMovesNothing(t *testing.T) {
 	w := newWitness(t, karsttest.StartCluster(t, 2).Bootstrap()[0])
 	w.says("topic create t --assignments 0:1;1:1;2:1;3:1", 0)
@@ -82,10 +69,10 @@ func TestBadPlanNamesEveryErrorAndMovesNothing(t *testing.T) {
 		{"topic":"t","partition":1,"replicas":[1,2],"log_dirs":["any"]}, {"topic":"t","partition":2,"replicas":[77]},
 		{"topic":"t","partition":3,"replicas":[2]}, {"topic":"t","partition":9,"replicas":[2]}]}`)
 	all := []string{"t-0 names broker 2 twice", "t-1 has 2 replicas and 1 log_dirs", "t-2: Unknown broker id 77", "t-9: UNKNOWN_TOPIC"}
-	w.says("partition reassign --yes --file "+file, exitUsage, all...)
+	w.says("partition reassign --yes --file "+file, exit.Usage, all...)
 	w.says("kafka-reassign-partitions --execute --throttle 5 --reassignment-json-file "+file, 1, all...)
 	w.says("kafka-reassign-partitions --verify --reassignment-json-file "+file, 1, all...)
-	w.says("partition reassign --yes --file "+w.file(`{"partitions":[{"topic":"t","partiton":3,"replicas":[2]}]}`), exitUsage, "line 1: partition is missing")
+	w.says("partition reassign --yes --file "+w.file(`{"partitions":[{"topic":"t","partiton":3,"replicas":[2]}]}`), exit.Usage, "line 1: partition is missing")
 	w.says("partition list t -o go={{.replicas}}", 0, "!2")
 	w.says("config list", 0, "!throttled")
 

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -17,10 +19,10 @@ func TestRecordsAsPeopleSaveThem(t *testing.T) {
 	} {
 		w.says("produce t --input "+form+" --file "+w.file(text), 0, "1 record,")
 	}
-	w.says("produce t --input csv --file "+w.file("key;value;note\nk;v;n"), exitUsage, `unknown column "note"`)
-	w.says("produce t --input csv --file "+w.file("value,partition\nv,one"), exitUsage, "line 2, column partition: want a whole number")
-	w.says("produce t --input jsonl --file "+w.file(`{"id":7}`), exitUsage, "use --input lines")
-	w.says("produce t --input jsonl --file "+w.file(`{"headers":{"a":"b"}}`), exitUsage, "headers: want a list of pairs")
+	w.says("produce t --input csv --file "+w.file("key;value;note\nk;v;n"), exit.Usage, `unknown column "note"`)
+	w.says("produce t --input csv --file "+w.file("value,partition\nv,one"), exit.Usage, "line 2, column partition: want a whole number")
+	w.says("produce t --input jsonl --file "+w.file(`{"id":7}`), exit.Usage, "use --input lines")
+	w.says("produce t --input jsonl --file "+w.file(`{"headers":{"a":"b"}}`), exit.Usage, "headers: want a list of pairs")
 	if t.Failed() {
 		return // readAll would wait for records that were refused
 	}
@@ -38,7 +40,7 @@ func TestProduceNamesTheReasonOfItsRetries(t *testing.T) {
 	w.until("produce names the disk error", func() bool { // on a busy machine the timeout may come before the first answer
 		_, stderr, status := execute(t, "v\n", w.argv("produce t --timeout 1s")...)
 		t.Log(stderr)
-		return status == exitTimeout && strings.Contains(stderr, "the last error was: KAFKA_STORAGE_ERROR (56)") && strings.Contains(stderr, "kctl doctor")
+		return status == exit.Timeout && strings.Contains(stderr, "the last error was: KAFKA_STORAGE_ERROR (56)") && strings.Contains(stderr, "kctl doctor")
 	})
 	w.until("the console producer names the disk error", func() bool {
 		_, stderr, _ := execute(t, "v\n", w.argv("kafka-console-producer --topic t --producer-property delivery.timeout.ms=1000")...)
@@ -55,13 +57,6 @@ func TestConsumeExplainsItsSilence(t *testing.T) {
 	w.says("consume t --isolation read_committed", 0, "open transaction holds back t-0 from offset 0")
 	w.says("consume t --isolation read_committed -g g -s end", 0, "open transaction holds back t-0")
 	w.hasOffsets("g", "0") // the end for this reader is the stable offset
-
-	out := recordOutput{q: consumption{num: 100}, written: 20}
-	for from, want := range map[int64]string{0: "20 of 100 so far, --exit stops at the end", 5: "-s start also reads the 5 earlier ones"} {
-		if got := out.waiting([]span{{log: partitionLog{end: from + 20}, from: from}}); !strings.HasSuffix(got, want) {
-			t.Error(got)
-		}
-	}
 }
 
 func TestControlCharactersDoNotReachATerminal(t *testing.T) {
@@ -70,9 +65,9 @@ func TestControlCharactersDoNotReachATerminal(t *testing.T) {
 	w.fill("t", hostile, 1)
 	w.commit(hostile, "t", 0)
 	for _, line := range []string{"consume t", "consume t -f %v", "consume t -o jsonl", "kafka-console-consumer --topic t --from-beginning --max-messages 1", "group list"} {
-		s, out, _ := testSession("", nil)
-		s.outTTY = true
-		if status := s.exit(run(t.Context(), s, w.argv(line))); status != 0 || !strings.Contains(out.String(), `ü\u001b[2J\u009b`) {
+		s, out, _ := testkit.Session("", nil)
+		s.OutTTY = true
+		if status := s.Exit(run(t.Context(), s, w.argv(line))); status != 0 || !strings.Contains(out.String(), `ü\u001b[2J\u009b`) {
 			t.Errorf("%s: status %d, %q", line, status, out)
 		}
 	}

@@ -11,8 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/karsttest"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
 )
 
 // testCluster is a broker for this test, or what KCTL_TEST_BOOTSTRAP names.
@@ -50,7 +53,7 @@ func TestConsumedRecordsCanBeProducedAgain(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	want := map[int32][]*kgo.Record{}
 	for range 10_000 {
-		r := randomRecord(rng)
+		r := testkit.RandomRecord(rng)
 		r.Topic = from
 		want[r.Partition] = append(want[r.Partition], r)
 		cl.Produce(t.Context(), r, func(_ *kgo.Record, err error) {
@@ -75,7 +78,7 @@ func TestConsumedRecordsCanBeProducedAgain(t *testing.T) {
 				t.Fatalf("%s-%d has %d records, want %d", topic, p, len(got[p]), len(records))
 			}
 			for i, r := range records {
-				if d := sameRecord(r, got[p][i]); d != "" || got[p][i].Offset != first+int64(i) {
+				if d := testkit.SameRecord(r, got[p][i]); d != "" || got[p][i].Offset != first+int64(i) {
 					t.Fatalf("%s-%d@%d: %s", topic, p, got[p][i].Offset, d)
 				}
 			}
@@ -121,15 +124,15 @@ func TestSomebodyAtATerminalIsAsked(t *testing.T) {
 	for _, tt := range []struct {
 		answer string
 		status int
-	}{{"yes\n", exitFailed}, {"", exitFailed}, {topic + "\n", exitOK}} {
-		s, out, errOut := testSession(tt.answer, nil)
-		s.inTTY = true
-		status := s.exit(run(t.Context(), s, []string{"topic", "delete", topic, "-b", bootstrap}))
+	}{{"yes\n", exit.Failed}, {"", exit.Failed}, {topic + "\n", exit.OK}} {
+		s, out, errOut := testkit.Session(tt.answer, nil)
+		s.InTTY = true
+		status := s.Exit(run(t.Context(), s, []string{"topic", "delete", topic, "-b", bootstrap}))
 		if status != tt.status || !strings.Contains(errOut.String(), "Type "+topic) || !strings.Contains(errOut.String(), "1 partitions") {
 			t.Errorf("%q: %d %s%s", tt.answer, status, out, errOut)
 		}
 	}
-	if _, _, status := execute(t, "", "topic", "describe", topic, "-b", bootstrap); status != exitNotFound {
+	if _, _, status := execute(t, "", "topic", "describe", topic, "-b", bootstrap); status != exit.NotFound {
 		t.Errorf("after the name was typed the topic is still there: %d", status)
 	}
 }
@@ -142,9 +145,9 @@ func TestATerminalSeesTheLastTenRecords(t *testing.T) {
 	for i := range 12 { // one at a time, so that timestamps say the order
 		must(t, fmt.Sprintf("n%d\n", i), "produce", topic, "-p", fmt.Sprint(i%3), "-b", bootstrap, "--timestamp", fmt.Sprint(time.Now().UnixMilli()+int64(i)))
 	}
-	s, out, errOut := testSession("", nil)
-	s.outTTY = true
-	if status := s.exit(run(t.Context(), s, []string{"consume", topic, "-b", bootstrap})); status != 0 {
+	s, out, errOut := testkit.Session("", nil)
+	s.OutTTY = true
+	if status := s.Exit(run(t.Context(), s, []string{"consume", topic, "-b", bootstrap})); status != 0 {
 		t.Fatal(status, errOut)
 	}
 	if want := "n2\nn3\nn4\nn5\nn6\nn7\nn8\nn9\nn10\nn11\n"; out.String() != want || !strings.Contains(errOut.String(), "the last 10 of 37") {
@@ -161,16 +164,16 @@ func TestFollowingEndsWithTheInterrupt(t *testing.T) {
 	must(t, "old\n", "produce", topic, "-b", bootstrap)
 	ctx, interrupt := context.WithTimeout(t.Context(), time.Minute)
 	defer interrupt()
-	s, _, errOut := testSession("", nil)
-	begin := s.now()
+	s, _, errOut := testkit.Session("", nil)
+	begin := s.Now()
 	calls := 0
-	s.now = func() time.Time { // every look at the clock is a second later
+	s.Now = func() time.Time { // every look at the clock is a second later
 		calls++
 		return begin.Add(time.Duration(calls) * time.Second)
 	}
 	hinted := &waitingWriter{after: "-s start also reads the 1 earlier ones", then: interrupt, out: errOut}
-	s.errw = hinted
-	if status := s.exit(run(ctx, s, []string{"consume", topic, "--follow", "-b", bootstrap})); status != exitInterrupt {
+	s.Stderr = hinted
+	if status := s.Exit(run(ctx, s, []string{"consume", topic, "--follow", "-b", bootstrap})); status != exit.Interrupted {
 		t.Errorf("status %d: %s", status, errOut)
 	}
 	if !strings.Contains(errOut.String(), hinted.after) {
@@ -221,8 +224,8 @@ func TestTheEndIsSeenBehindAbortedRecords(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for _, isolation := range []string{"read_committed", "read_uncommitted"} {
-		s, out, errOut := testSession("", nil)
-		status := s.exit(run(ctx, s, []string{"consume", topic, "-b", bootstrap, "-s", "start", "--isolation", isolation}))
+		s, out, errOut := testkit.Session("", nil)
+		status := s.Exit(run(ctx, s, []string{"consume", topic, "-b", bootstrap, "-s", "start", "--isolation", isolation}))
 		want := map[string]string{"read_committed": "seen\n", "read_uncommitted": "seen\na\nb\na\nb\n"}[isolation]
 		if status != 0 || out.String() != want {
 			t.Errorf("%s: %d %q %s", isolation, status, out, errOut)

@@ -7,8 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/karsttest"
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/karstlog/karst/karsttest"
 )
 
 func TestMain(m *testing.M) {

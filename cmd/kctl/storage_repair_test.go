@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -30,7 +31,7 @@ func TestRepairOfTheOnlyCopy(t *testing.T) {
 	if !strings.Contains(out, `,1,2,"batch CRC`) {
 		t.Error(out)
 	}
-	if _, stderr, status := execute(t, "", "storage", "repair", "--data", dir); status != exitUsage || !strings.Contains(stderr, "--yes") {
+	if _, stderr, status := execute(t, "", "storage", "repair", "--data", dir); status != exit.Usage || !strings.Contains(stderr, "--yes") {
 		t.Errorf("without a yes: %d %s", status, stderr)
 	}
 	must(t, "", "storage", "repair", "--yes", "--data", dir)
@@ -53,7 +54,7 @@ func TestImportOfKafkasDirectory(t *testing.T) {
 		t.Error(out)
 	}
 	must(t, "", "storage", "import", "--data", data, root)
-	if _, stderr, status := execute(t, "", "storage", "import", "--data", data, root); status != exitCondition {
+	if _, stderr, status := execute(t, "", "storage", "import", "--data", data, root); status != exit.Precondition {
 		t.Errorf("twice: %d %s", status, stderr)
 	}
 	must(t, "", "storage", "verify", "--deep", "--strict", "--data", data)

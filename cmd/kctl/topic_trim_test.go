@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -19,8 +20,8 @@ func TestTrimSaysWhatItFrees(t *testing.T) {
 		dirs, err := w.adm.DescribeBrokerLogDirs(t.Context(), 1, kadm.TopicsSet{"t": {0: {}}})
 		return err == nil && dirs.Size() == 0
 	})
-	w.says("topic trim __consumer_offsets --before-offset end --dry-run", exitCondition, "kctl group delete")
-	w.says("topic trim table --before-offset end --dry-run", exitCondition, "kctl topic alter table -c cleanup.policy=compact,delete")
+	w.says("topic trim __consumer_offsets --before-offset end --dry-run", exit.Precondition, "kctl group delete")
+	w.says("topic trim table --before-offset end --dry-run", exit.Precondition, "kctl topic alter table -c cleanup.policy=compact,delete")
 	w.says("topic alter table -c cleanup.policy=compact,delete", 0)
 	w.says("produce table --gen keys=1", 0)
 	w.says("topic trim table --before-offset end --yes", 0, "done")

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -51,7 +52,7 @@ func TestTransactionsAreListedAndAborted(t *testing.T) {
 	if status, out := at("txn", "find-hanging"); status != 0 {
 		t.Errorf("its coordinator knows it: %d %s", status, out)
 	}
-	if status, out := at("txn", "abort", "--txn-id", "pay-3", "--yes"); status != exitUsage {
+	if status, out := at("txn", "abort", "--txn-id", "pay-3", "--yes"); status != exit.Usage {
 		t.Errorf("abort without --fence: %d %s", status, out)
 	}
 	if status, out := at("txn", "abort", "--txn-id", "pay-3", "--fence", "--yes"); status != 0 {
@@ -73,10 +74,10 @@ func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
 		stdout, stderr, status := execute(t, "", append(args, "-b", b.Bootstrap()[0])...)
 		return status, stdout + stderr
 	}
-	if status, out := at("txn", "find-hanging", "--topic", "t"); status != exitUnhealthy || !strings.Contains(out, "4711") {
+	if status, out := at("txn", "find-hanging", "--topic", "t"); status != exit.Unhealthy || !strings.Contains(out, "4711") {
 		t.Errorf("find-hanging: %d %s", status, out)
 	}
-	if status, out := at("txn", "abort", "--topic", "t", "--partition", "0", "--start-offset", strconv.Itoa(5), "--yes"); status != exitNotFound {
+	if status, out := at("txn", "abort", "--topic", "t", "--partition", "0", "--start-offset", strconv.Itoa(5), "--yes"); status != exit.NotFound {
 		t.Errorf("abort of none: %d %s", status, out)
 	}
 	if status, out := at("txn", "abort", "--topic", "t", "--partition", "0", "--start-offset", "0", "--yes"); status != 0 {

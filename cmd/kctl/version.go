@@ -5,18 +5,17 @@ import (
 	"runtime/debug"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
 // Set by the linker (see Makefile); without it the Go tool's record of the working tree is used.
 var version, commit, date string
 
-type build struct {
-	Version, Commit, Date string
-	Modified              bool // built from a tree with changes that are not committed
-}
-
-func buildInfo() build {
-	b := build{Version: version, Commit: commit, Date: date}
+func buildInfo() ui.Build {
+	b := ui.Build{Version: version, Commit: commit, Date: date}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		info = &debug.BuildInfo{}
@@ -42,22 +41,22 @@ func buildInfo() build {
 	return b
 }
 
-func versionCommand(s *session) *cli.Command {
-	cols := []column[build]{
-		{key: "version", doc: "the release, or the nearest tag and the distance from it", value: func(b build) any { return b.Version }},
-		{key: "commit", doc: "the commit this was built from", value: func(b build) any { return b.Commit }},
-		{key: "date", doc: "when that commit was made", value: func(b build) any { return b.Date }},
-		{key: "modified", doc: "whether the tree had changes that were not committed", wide: true, value: func(b build) any { return b.Modified }},
-		{key: "go", doc: "the Go release it was built with", value: func(build) any { return runtime.Version() }},
-		{key: "platform", doc: "operating system and processor", value: func(build) any { return runtime.GOOS + "/" + runtime.GOARCH }},
+func versionCommand(s *ui.Session) *cli.Command {
+	cols := []output.Column[ui.Build]{
+		{Key: "version", Doc: "the release, or the nearest tag and the distance from it", Value: func(b ui.Build) any { return b.Version }},
+		{Key: "commit", Doc: "the commit this was built from", Value: func(b ui.Build) any { return b.Commit }},
+		{Key: "date", Doc: "when that commit was made", Value: func(b ui.Build) any { return b.Date }},
+		{Key: "modified", Doc: "whether the tree had changes that were not committed", Wide: true, Value: func(b ui.Build) any { return b.Modified }},
+		{Key: "go", Doc: "the Go release it was built with", Value: func(ui.Build) any { return runtime.Version() }},
+		{Key: "platform", Doc: "operating system and processor", Value: func(ui.Build) any { return runtime.GOOS + "/" + runtime.GOARCH }},
 	}
 	return &cli.Command{
 		Name:  "version",
 		Usage: "say which build this is",
-		Description: describe("",
+		Description: cmdline.Describe("",
 			"kctl version",
 			"kctl version -o json"),
-		Flags:  outputFlags(),
-		Action: single(s, cols, func(*cli.Context) (build, error) { return buildInfo(), nil }),
+		Flags:  output.Flags(),
+		Action: output.Single(s, cols, func(*ui.Session, *cli.Context) (ui.Build, error) { return buildInfo(), nil }),
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -77,7 +78,7 @@ func (w witness) says(line string, status int, patterns ...string) (stdout strin
 // background starts a command; the function it returns interrupts it.
 func (w witness) background(line string) (interrupt func()) {
 	ctx, cancel := context.WithCancel(w.Context())
-	s, _, _ := testSession("", nil)
+	s, _, _ := testkit.Session("", nil)
 	done := make(chan error, 1)
 	go func() { done <- run(ctx, s, w.argv(line)) }()
 	return func() { cancel(); <-done }

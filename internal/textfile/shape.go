@@ -138,7 +138,7 @@ func (s *shape) fieldsOf(t reflect.Type) (names []string, fields []reflect.Struc
 		return nil, nil
 	}
 	for f := range t.Fields() {
-		if name, _, _ := strings.Cut(f.Tag.Get(s.tag), ","); name != "" {
+		if name, _, _ := strings.Cut(f.Tag.Get(s.tag), ","); name != "" && name != "-" {
 			names, fields = append(names, name), append(fields, f)
 		}
 	}

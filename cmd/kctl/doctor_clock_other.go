@@ -1,6 +1,0 @@
-//go:build !linux
-
-package main
-
-// unsynchronised finds nothing: only Linux is asked for the state of its clock.
-func unsynchronised() (finding, bool) { return finding{}, false }

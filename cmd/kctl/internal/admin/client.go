@@ -1,0 +1,299 @@
+// Package admin is kctl's client: connection settings, login, and queries about topics, offsets and configs.
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+const DefaultBootstrap = "localhost:9092"
+
+func Flags() []cli.Flag {
+	const where = "Connection"
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "bootstrap-server", Aliases: []string{"b"}, Category: where, Usage: "`HOST:PORT` of a broker; repeat it or separate by commas (default: KCTL_BOOTSTRAP_SERVER, else localhost:9092)"},
+		&cli.StringSliceFlag{Name: "property", Aliases: []string{"X"}, Category: where, Usage: "`KEY=VALUE`: a client property of Kafka or librdkafka, such as security.protocol=SASL_SSL or sasl.password=@FILE"},
+		&cli.StringFlag{Name: "command-config", Category: where, Usage: "`FILE` of client properties, as Kafka's own tools take it (default: KCTL_COMMAND_CONFIG)"},
+		&cli.StringFlag{Name: "profile", Category: where, Usage: "the cluster that kctl profile calls `NAME` (default: KCTL_PROFILE, else the current one)"},
+		&cli.StringFlag{Name: "timeout", Category: where, Usage: "`DURATION` to wait for brokers, and for a change to be visible (default: 30s)"},
+	}
+}
+
+// Client is a connection to a cluster.
+type Client struct {
+	Session *ui.Session
+	Kafka   *kgo.Client
+	Admin   *kadm.Client
+	Seeds   []string
+	Timeout time.Duration
+	Props   *Properties
+	Opts    []kgo.Opt // of the client, for more clients like it
+	dialer  *dialer
+}
+
+// Connect opens a client with the command's connection flags and makes sure that a broker answers.
+func Connect(s *ui.Session, c *cli.Context, extra ...kgo.Opt) (*Client, error) {
+	l, opts, err := Prepare(s, c)
+	if err != nil {
+		return nil, err
+	}
+	if len(l.Seeds) > 1 {
+		opts = append(opts, kgo.SeedBrokers(l.responsiveSeeds(c.Context)...))
+	} else {
+		l.dialer.trust(l.Seeds...)
+	}
+	if l.Kafka, err = kgo.NewClient(slices.Concat(opts, extra)...); err != nil {
+		return nil, exit.Usagef("%s", err)
+	}
+	l.Admin = kadm.NewClient(l.Kafka)
+	l.Admin.SetTimeoutMillis(int32(l.Timeout.Milliseconds()))
+	ctx, cancel := context.WithTimeout(c.Context, min(l.Timeout, 10*time.Second))
+	defer cancel()
+	if err := l.Kafka.Ping(ctx); err != nil {
+		l.Close()
+		return nil, l.unreachable(c.Context, err)
+	}
+	return l, nil
+}
+
+// responsiveSeeds are the brokers among several that answer, so that one that is stopped, whose port still takes connections, holds
+// up nothing. All of them, when none does: the error that follows says more.
+func (l *Client) responsiveSeeds(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout, probeTimeout))
+	defer cancel()
+	answers := make(chan int, len(l.Seeds))
+	for i, seed := range l.Seeds {
+		go func() {
+			if err := l.dialer.probe(ctx, "tcp", seed); err != nil {
+				i = -1
+			}
+			answers <- i
+		}()
+	}
+	var awake []string
+	for range l.Seeds {
+		if i := <-answers; i >= 0 {
+			awake = append(awake, l.Seeds[i])
+			time.AfterFunc(20*time.Millisecond, cancel) // the others may be as quick
+		}
+	}
+	if len(awake) == 0 {
+		l.dialer.trust(l.Seeds...) // it may take them longer
+		return l.Seeds
+	}
+	return awake
+}
+
+// Prepare reads the connection flags without opening anything.
+func Prepare(s *ui.Session, c *cli.Context) (*Client, []kgo.Opt, error) {
+	l := &Client{Session: s, Timeout: 30 * time.Second}
+	var err error
+	if t := cmp.Or(c.String("timeout"), s.Getenv("KCTL_TIMEOUT")); t != "" {
+		if l.Timeout, err = units.ParseDuration(t); err != nil {
+			return nil, nil, err
+		}
+	}
+	if l.Props, err = loadProperties(s, c); err != nil {
+		return nil, nil, err
+	}
+	if l.Seeds, err = bootstrap(s, c, l.Props); err != nil {
+		return nil, nil, err
+	}
+	opts := []kgo.Opt{
+		kgo.SeedBrokers(l.Seeds...),
+		kgo.MaxVersions(nil), // the newest that both sides know, also of keys that are not Kafka's
+		kgo.SoftwareNameAndVersion("kctl", SoftwareVersion(s)),
+		kgo.ClientID("kctl"),
+		kgo.RequestRetries(5),
+		kgo.RetryTimeout(l.Timeout),
+		kgo.RequestTimeoutOverhead(min(l.Timeout, 10*time.Second)),
+		kgo.MetadataMinAge(100 * time.Millisecond),
+	}
+	more, d, err := l.Props.options(min(l.Timeout, 5*time.Second))
+	if err != nil {
+		return nil, nil, err
+	}
+	l.Opts, l.dialer = append(opts, more...), d
+	return l, l.Opts, nil
+}
+
+// SoftwareVersion is the version in the form that ApiVersions allows (KIP-511).
+func SoftwareVersion(s *ui.Session) string {
+	v := strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '-' {
+			return r
+		}
+		return '-'
+	}, s.Build.Version)
+	return strings.Trim(v, ".-")
+}
+
+func bootstrap(s *ui.Session, c *cli.Context, p *Properties) ([]string, error) {
+	given := c.StringSlice("bootstrap-server")
+	named := strings.Join(p.profile.Bootstrap, ",")
+	texts := []string{s.Getenv("KCTL_BOOTSTRAP_SERVER"), s.Getenv("KCTL_BOOTSTRAP_SERVERS"), p.Values["bootstrap.servers"], named, DefaultBootstrap}
+	if c.String("profile") != "" { // a flag wins over the environment
+		texts = []string{named}
+	}
+	for _, text := range texts {
+		if len(given) == 0 && text != "" {
+			given = []string{text}
+		}
+	}
+	var seeds []string
+	for _, g := range given {
+		for _, seed := range strings.Split(g, ",") {
+			if seed = strings.TrimSpace(seed); seed == "" {
+				continue
+			}
+			if _, rest, ok := strings.Cut(seed, "://"); ok { // PLAINTEXT://host:port, as a broker prints it
+				seed = rest
+			}
+			seeds = append(seeds, seed)
+		}
+	}
+	if len(seeds) == 0 {
+		return nil, exit.Usagef("--bootstrap-server names no broker")
+	}
+	return seeds, nil
+}
+
+func (l *Client) Close() { l.Kafka.Close() }
+
+// WithTimeout is the command's context bounded by --timeout.
+func (l *Client) WithTimeout(c *cli.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(c.Context, l.Timeout)
+}
+
+func (l *Client) unreachable(parent context.Context, err error) error {
+	if parent.Err() != nil {
+		return parent.Err()
+	}
+	if status, _ := exit.ClassifyCause(err); status == exit.Denied {
+		return err
+	}
+	advice := "check the port, security.protocol (TLS and SASL, or not) and the firewall"
+	const refusedOnWindows = syscall.Errno(10061) // WSAECONNREFUSED
+	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, refusedOnWindows) {
+		advice = "is the broker running? `kctl serve` starts one here; -b HOST:PORT names another"
+	}
+	return &exit.Error{Status: exit.Timeout, Text: "cannot reach " + strings.Join(l.Seeds, ", "), Err: err, Advice: advice}
+}
+
+// Brokers lists the ids of the live brokers.
+func (l *Client) Brokers(ctx context.Context) ([]int32, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{}
+	resp, err := req.RequestWith(ctx, l.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	var ids []int32
+	for _, b := range resp.Brokers {
+		ids = append(ids, b.NodeID)
+	}
+	slices.Sort(ids)
+	return ids, nil
+}
+
+// loadProperties collects client properties: those of the profile, over them --command-config, over it KCTL_* of the environment, over it -X.
+func loadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
+	p := &Properties{Values: map[string]string{}, getenv: s.Getenv}
+	var err error
+	if p.profile, err = chosenProfile(s, c); err != nil {
+		return nil, err
+	}
+	maps.Copy(p.Values, p.profile.Properties)
+	fromFile, err := CommandConfig(s, c)
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(p.Values, fromFile)
+	for name := range ClientProperties {
+		if v := s.Getenv("KCTL_" + strings.ToUpper(strings.ReplaceAll(name, ".", "_"))); v != "" {
+			p.Values[name] = v
+		}
+	}
+	for _, x := range c.StringSlice("property") {
+		key, value, ok := strings.Cut(x, "=")
+		if !ok {
+			return nil, exit.Usagef("-X %s: want KEY=VALUE", x)
+		}
+		if _, known := ClientProperties[key]; !known && !foreignProperty(key) {
+			return nil, exit.Usagef("-X: unknown client property %s%s", key, exit.DidYouMean(key, PropertyNames()))
+		}
+		if strings.HasSuffix(key, "password") && !IsReference(value) {
+			s.Say("%s a password on the command line is visible to others on this machine; use %s=@FILE or %s=env:NAME",
+				s.Paint("33", "warning:"), key, key)
+		}
+		p.Values[key] = value
+	}
+	return p, nil
+}
+
+// CommandConfig returns the properties of --command-config. It reads the file once, since it may be a pipe.
+func CommandConfig(s *ui.Session, c *cli.Context) (map[string]string, error) {
+	if file := cmp.Or(c.String("command-config"), s.Getenv("KCTL_COMMAND_CONFIG")); file != "" && s.ClientFile == nil {
+		values, err := s.ReadProperties(file)
+		if err != nil {
+			return nil, err
+		}
+		s.ClientFile = map[string]string{}
+		for _, written := range slices.Sorted(maps.Keys(values)) {
+			name := strings.ToLower(written)
+			s.ClientFile[name] = strings.TrimRight(values[written], " \t") // Java keeps blanks at the end; nobody means them
+			if _, known := ClientProperties[name]; !known && !foreignProperty(name) {
+				s.Warn("%s: unknown property %s%s", file, written, exit.DidYouMean(name, PropertyNames()))
+			}
+		}
+	}
+	return maps.Collect(maps.All(s.ClientFile)), nil
+}
+
+func PropertyNames() []string { return slices.Sorted(maps.Keys(ClientProperties)) }
+
+// Open connects for a command that has until --timeout; closeClient ends both.
+func Open(s *ui.Session, c *cli.Context) (l *Client, ctx context.Context, closeClient func(), err error) {
+	if l, err = Connect(s, c); err != nil {
+		return nil, nil, nil, err
+	}
+	ctx, cancel := l.WithTimeout(c)
+	return l, ctx, func() { cancel(); l.Close() }, nil
+}
+
+// NewClient makes a client and asks nobody: whether somebody answers is what these commands are about.
+func NewClient(s *ui.Session, c *cli.Context) (*Client, error) {
+	l, opts, err := Prepare(s, c)
+	if err != nil {
+		return nil, err
+	}
+	if l.Kafka, err = kgo.NewClient(opts...); err != nil {
+		return nil, exit.Usagef("%s", err)
+	}
+	return l, nil
+}
+
+// OpenLazy connects for a command that changes something.
+func OpenLazy(s *ui.Session, c *cli.Context) (*Client, context.Context, func(), error) {
+	l, err := NewClient(s, c)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	ctx, cancel := l.WithTimeout(c)
+	return l, ctx, func() { cancel(); l.Close() }, nil
+}

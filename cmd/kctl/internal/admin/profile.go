@@ -1,0 +1,130 @@
+package admin
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+	"gopkg.in/yaml.v3"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+// Profiles is a file of named clusters: .kctl.yaml of a project, else config.yaml of the user.
+type Profiles struct {
+	Current  string             `yaml:"current,omitempty"`
+	Profiles map[string]Profile `yaml:"profiles,omitempty"`
+	Path     string             `yaml:"-"`
+}
+
+// Profile is how to reach one cluster.
+type Profile struct {
+	Bootstrap  []string          `yaml:"bootstrap"`
+	Properties map[string]string `yaml:"properties,omitempty"`
+}
+
+// UserProfiles is where profiles are written.
+func UserProfiles(s *ui.Session) (string, error) {
+	if f := s.Getenv("KCTL_CONFIG"); f != "" {
+		return f, nil
+	}
+	if dir := cmp.Or(s.Getenv("XDG_CONFIG_HOME")); dir != "" {
+		return filepath.Join(dir, "kctl", "config.yaml"), nil
+	}
+	home := s.Getenv("HOME")
+	if home == "" {
+		return "", exit.Usagef("neither KCTL_CONFIG nor HOME is set, so there is no place for profiles")
+	}
+	return filepath.Join(home, ".config", "kctl", "config.yaml"), nil
+}
+
+// ProjectProfiles is the nearest .kctl.yaml from here up to the root of the git tree; "" when there is none.
+func ProjectProfiles() string {
+	dir, err := os.Getwd()
+	for err == nil {
+		file := filepath.Join(dir, ".kctl.yaml")
+		if _, err := os.Stat(file); err == nil {
+			return file
+		}
+		if _, err := os.Stat(filepath.Join(dir, ".git")); err == nil || filepath.Dir(dir) == dir {
+			return ""
+		}
+		dir = filepath.Dir(dir)
+	}
+	return ""
+}
+
+func ReadProfiles(path string) (*Profiles, error) {
+	p := &Profiles{Profiles: map[string]Profile{}, Path: path}
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return p, nil
+	}
+	if err != nil {
+		return nil, exit.Usagef("%s", err)
+	}
+	if b, err = textfile.Decode(b); err != nil {
+		return nil, ui.BadInput(path, err)
+	}
+	documents, err := textfile.YAML[Profiles](b)
+	if err != nil {
+		return nil, ui.BadInput(path, err)
+	}
+	if len(documents) > 1 {
+		return nil, exit.Usagef("%s has %d YAML documents; put all profiles into one", path, len(documents))
+	}
+	if len(documents) == 1 {
+		p, documents[0].Path = &documents[0], path
+	}
+	if p.Profiles == nil {
+		p.Profiles = map[string]Profile{}
+	}
+	return p, nil
+}
+
+// Write replaces the file; it may hold secrets, so only its owner reads it.
+func (p *Profiles) Write() error {
+	b, err := yaml.Marshal(p)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(p.Path), 0o700); err != nil {
+		return err
+	}
+	next := p.Path + ".new"
+	if err := os.WriteFile(next, b, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(next, p.Path)
+}
+
+// chosenProfile finds the profile of a command: --profile, KCTL_PROFILE, the current one of the project's file, that of the user's.
+// No profile is an empty one.
+func chosenProfile(s *ui.Session, c *cli.Context) (Profile, error) {
+	name := cmp.Or(c.String("profile"), s.Getenv("KCTL_PROFILE"))
+	var files []string
+	if f := ProjectProfiles(); f != "" {
+		files = append(files, f)
+	}
+	if f, err := UserProfiles(s); err == nil {
+		files = append(files, f)
+	}
+	for _, f := range files {
+		p, err := ReadProfiles(f)
+		if err != nil {
+			return Profile{}, err
+		}
+		if found, ok := p.Profiles[cmp.Or(name, p.Current)]; ok {
+			return found, nil
+		}
+	}
+	if name != "" {
+		return Profile{}, &exit.Error{Status: exit.NotFound, Text: "there is no profile " + name, Advice: "`kctl profile list` shows what exists"}
+	}
+	return Profile{}, nil
+}

@@ -1,0 +1,46 @@
+package admin
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+)
+
+func TestJAASInEachOfKafkasForms(t *testing.T) {
+	for options, want := range map[string]string{
+		`username="a" password="b\"c\\";`:                "\x00a\x00b\"c\\",
+		`username='a' password='p=s;s"w' ;`:              "\x00a\x00p=s;s\"w",
+		`username=a password=b-c;`:                       "\x00a\x00b-c",
+		`password = 'username="x"' /* old */ username=a`: "\x00a\x00username=\"x\"",
+		`username=a password='secret;`:                   "a quote is not closed",
+		`username=a password=my secret;`:                 "quote a value that contains spaces, = or ;",
+		`username=a;`:                                    "needs both username=... and password=...",
+	} {
+		p := &Properties{Values: map[string]string{"sasl.mechanism": "PLAIN", "sasl.jaas.config": "org.example.Module required " + options}}
+		opt, err := p.sasl()
+		got := fmt.Sprint(err)
+		if err == nil {
+			cl, _ := kgo.NewClient(opt)
+			_, login, _ := cl.OptValue(kgo.SASL).([]sasl.Mechanism)[0].Authenticate(t.Context(), "")
+			cl.Close()
+			got = string(login)
+		}
+		if !strings.HasSuffix(got, want) || strings.Contains(got, "secret") {
+			t.Errorf("%s: %q", options, got)
+		}
+	}
+}
+
+func FuzzJAAS(f *testing.F) {
+	f.Add(`M required username='a' password="b\"c" /* d */;`)
+	f.Fuzz(func(t *testing.T, text string) {
+		_, _ = jaasOptions(text)
+		got, err := jaasOptions("M required password='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(text) + "';")
+		if err != nil || got["password"] != text {
+			t.Fatalf("%q, %v", got, err)
+		}
+	})
+}

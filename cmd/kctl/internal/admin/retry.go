@@ -1,0 +1,34 @@
+package admin
+
+import (
+	"context"
+	"time"
+)
+
+// Retry is how a question is repeated whose answer was an error that passes.
+type Retry struct {
+	Retriable       func(error) bool
+	Pause, maxPause time.Duration // the first pause; each is twice the one before, up to longest
+	Timeout         time.Duration // 0: until the context ends
+}
+
+// Do calls f until its error does not pass, or patience or the context ends. It returns the last error of f.
+func (a Retry) Do(ctx context.Context, f func() error) error {
+	var end <-chan time.Time
+	if a.Timeout > 0 {
+		end = time.After(a.Timeout)
+	}
+	for pause := a.Pause; ; pause = min(2*pause, max(a.Pause, a.maxPause)) {
+		err := f()
+		if err == nil || !a.Retriable(err) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-end:
+			return err
+		case <-time.After(pause):
+		}
+	}
+}

@@ -1,0 +1,129 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// WaitEverywhere asks every live broker until it answers yes or the time of the command is over. A command returns when
+// its change is visible wherever the next one may ask.
+func (l *Client) WaitEverywhere(ctx context.Context, what string, seen func(context.Context, int32, *kgo.Broker) (bool, error)) error {
+	brokers, err := l.Brokers(ctx)
+	if err != nil {
+		return err
+	}
+	pause := 5 * time.Millisecond
+	for _, id := range brokers {
+		for {
+			ok, err := seen(ctx, id, l.Kafka.Broker(int(id)))
+			if ok {
+				break
+			}
+			if err != nil {
+				if live, listErr := l.Brokers(ctx); listErr == nil && !slices.Contains(live, id) {
+					break // it has died since; it catches up before it serves again
+				}
+			}
+			if err != nil && !kerr.IsRetriable(err) && !LostBroker(err) && ctx.Err() == nil {
+				return err
+			}
+			select {
+			case <-ctx.Done():
+				if errors.Is(ctx.Err(), context.Canceled) {
+					return ctx.Err()
+				}
+				return &exit.Error{
+					Status: exit.Timeout, Text: fmt.Sprintf("the change was made, but broker %d does not show %s after %s", id, what, l.Timeout),
+					Advice: "raise --timeout, or give --no-wait",
+				}
+			case <-time.After(pause):
+				pause = min(2*pause, 250*time.Millisecond)
+			}
+		}
+	}
+	return nil
+}
+
+// WaitForTopics waits until the topics have at least that many partitions, all with a leader, on every broker.
+func (l *Client) WaitForTopics(ctx context.Context, names []string, partitions int) error {
+	return l.WaitEverywhere(ctx, "the topic with its leaders", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		resp, err := MetadataOf(ctx, b, names)
+		if err != nil {
+			return false, err
+		}
+		for _, t := range resp.Topics {
+			if t.ErrorCode != 0 || len(t.Partitions) < partitions {
+				return false, nil
+			}
+			if slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }) {
+				return false, nil
+			}
+		}
+		return len(resp.Topics) == len(names), nil
+	})
+}
+
+// WaitForAbsence waits until no broker knows the topics. A topic made anew under the same name counts as gone.
+func (l *Client) WaitForAbsence(ctx context.Context, ids map[string][16]byte) error {
+	return l.WaitEverywhere(ctx, "that the topic is gone", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		resp, err := MetadataOf(ctx, b, slices.Sorted(maps.Keys(ids)))
+		if err != nil {
+			return false, err
+		}
+		for _, t := range resp.Topics {
+			if t.ErrorCode != kerr.UnknownTopicOrPartition.Code && t.Topic != nil && t.TopicID == ids[*t.Topic] {
+				return false, nil
+			}
+		}
+		return true, nil
+	})
+}
+
+func MetadataOf(ctx context.Context, b *kgo.Broker, names []string) (*kmsg.MetadataResponse, error) {
+	resp, err := b.RetriableRequest(ctx, MetadataRequest(names))
+	if err != nil {
+		return nil, err
+	}
+	return resp.(*kmsg.MetadataResponse), nil
+}
+
+// WaitForConfigs waits until every broker shows the values; nil stands for a value that is not set on the resource.
+func (l *Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]*string) error {
+	return l.WaitEverywhere(ctx, "the new settings", func(ctx context.Context, id int32, b *kgo.Broker) (bool, error) {
+		if r.Kind == kmsg.ConfigResourceTypeBroker && r.Name != "" && r.Name != fmt.Sprint(id) {
+			return true, nil // only the broker itself answers for its settings
+		}
+		resp, err := b.RetriableRequest(ctx, r.Describe(slices.Sorted(maps.Keys(want))))
+		if err != nil {
+			return false, err
+		}
+		for _, res := range resp.(*kmsg.DescribeConfigsResponse).Resources {
+			if res.ErrorCode != 0 {
+				return false, nil
+			}
+			for _, c := range res.Configs {
+				if v, asked := want[c.Name]; asked && !c.IsSensitive && !shows(c, v, r) {
+					return false, nil
+				}
+			}
+		}
+		return true, nil
+	})
+}
+
+func shows(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r Resource) bool {
+	if want == nil {
+		return c.Source != r.Source()
+	}
+	return c.Value != nil && Canonical(r.Scope(), c.Name, *c.Value) == Canonical(r.Scope(), c.Name, *want)
+}

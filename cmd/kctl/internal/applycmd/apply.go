@@ -1,0 +1,412 @@
+// Package applycmd implements `kctl apply`.
+package applycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+	"gopkg.in/yaml.v3"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+// manifest is what apply -f reads.
+type manifest struct {
+	Topics  []manifestTopic  `yaml:"topics"`
+	Configs []manifestConfig `yaml:"configs"`
+}
+
+type manifestTopic struct {
+	Name              string               `yaml:"name"`
+	Partitions        int32                `yaml:"partitions"`
+	ReplicationFactor int16                `yaml:"replication_factor"`
+	Configs           map[string]yaml.Node `yaml:"configs"`
+}
+
+type manifestConfig struct {
+	Resource string               `yaml:"resource"` // "broker default", "broker 1", "group billing"
+	Set      map[string]yaml.Node `yaml:"set"`
+}
+
+// step is one difference between what a file says and what there is.
+type step struct {
+	resource, action, key string
+	from, to              *string
+	status                string
+}
+
+func stepColumns() []output.Column[step] {
+	show := func(v *string) string {
+		if v == nil {
+			return ""
+		}
+		return *v
+	}
+	return []output.Column[step]{
+		{Key: "resource", Doc: "what is changed", Value: func(s step) any { return s.resource }},
+		{Key: "action", Doc: "create, add-partitions, set, unset", Value: func(s step) any { return s.action }},
+		{Key: "key", Doc: "the setting, or partitions", Value: func(s step) any { return s.key }},
+		{Key: "from", Doc: "before; null: none", Value: func(s step) any { return s.from }, Text: func(s step) string { return show(s.from) }},
+		{Key: "to", Doc: "after; null: none", Value: func(s step) any { return s.to }, Text: func(s step) string { return show(s.to) }},
+		{Key: "status", Doc: "done; planned with --dry-run; failed", Value: func(s step) any { return s.status }},
+	}
+}
+
+func Command(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:  "apply",
+		Usage: "make topics and settings what a file says",
+		Description: cmdline.Describe("The file is yaml (one or several documents) or json: topics with name, partitions, replication_factor and configs; configs with a resource (broker default, broker 1, group NAME) and what to set. "+
+			"What is so already is left alone; topics that are not in the file are too. Partitions are added, never taken away; replicas are moved by kctl partition reassign. "+
+			"The brokers check a dry run too. A resource that they refuse does not stop the others.\n\n"+
+			"  topics:\n  - name: orders\n    partitions: 6\n    replication_factor: 3\n    configs: {retention.ms: 7d, cleanup.policy: compact}\n  configs:\n  - resource: broker default\n    set: {log.retention.ms: 3d}",
+			"kctl apply -f cluster.yaml --dry-run",
+			"kctl apply -f cluster.yaml --prune"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` to read; - is stdin"},
+			&cli.BoolFlag{Name: "prune", Usage: "settings of these topics and resources that the file does not name go back to their defaults"},
+			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"},
+			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, stepColumns(), apply),
+	}
+}
+
+func apply(s *ui.Session, c *cli.Context) ([]step, error) {
+	m, err := readManifest(s, c.String("file"))
+	if err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	p := &applyPlan{l: l, ctx: ctx, prune: c.Bool("prune"), how: configcmd.AlterOptions{Dry: c.Bool("dry-run"), NoWait: c.Bool("no-wait") || c.Bool("dry-run")}}
+	if err := p.compare(m); err != nil {
+		return nil, err
+	}
+	if len(p.steps) == 0 {
+		s.Say("nothing to change")
+		return nil, nil
+	}
+	err = p.carryOut()
+	if err == nil && p.how.Dry && c.Bool("detailed-exitcode") {
+		err = &exit.Error{Status: exit.Changes, Text: fmt.Sprintf("%d changes", len(p.steps))}
+	}
+	return p.steps, err
+}
+
+func readManifest(s *ui.Session, file string) (*manifest, error) {
+	if file == "" {
+		return nil, exit.Usagef("missing -f FILE")
+	}
+	text, err := s.ReadText(file)
+	if err != nil {
+		return nil, err
+	}
+	documents, err := textfile.YAML[manifest](text)
+	if err != nil {
+		return nil, ui.BadInput(file, err)
+	}
+	var m manifest
+	for _, d := range documents {
+		m.Topics, m.Configs = append(m.Topics, d.Topics...), append(m.Configs, d.Configs...)
+	}
+	if len(m.Topics)+len(m.Configs) == 0 {
+		s.Warn("%s names no topic and no settings", ui.InputName(file))
+	}
+	seen := map[string]bool{}
+	for _, t := range m.Topics {
+		if t.Name == "" || seen[t.Name] {
+			return nil, exit.Usagef("-f %s: every topic needs a name of its own (%q)", file, t.Name)
+		}
+		if t.Partitions < 0 || t.ReplicationFactor < 0 {
+			return nil, exit.Usagef("-f %s: topic %s: partitions and replication_factor are at least 1", file, t.Name)
+		}
+		if err := checkValues(t.Configs); err != nil {
+			return nil, exit.Usagef("-f %s: topic %s: %s", file, t.Name, err)
+		}
+		seen[t.Name] = true
+	}
+	for _, c := range m.Configs {
+		if err := checkValues(c.Set); err != nil {
+			return nil, exit.Usagef("-f %s: %s: %s", file, c.Resource, err)
+		}
+	}
+	return &m, nil
+}
+
+// checkValues turns lists into Kafka's form, and refuses what is no value of a setting: nothing and a map would silently be
+// the empty value.
+func checkValues(values map[string]yaml.Node) error {
+	for _, k := range slices.Sorted(maps.Keys(values)) {
+		n := values[k]
+		if n.Kind == yaml.AliasNode {
+			n = *n.Alias
+			values[k] = n
+		}
+		if n.Kind == yaml.SequenceNode {
+			var list []string
+			if err := n.Decode(&list); err != nil {
+				return fmt.Errorf("%s: want a value or a list of values", k)
+			}
+			n = yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: strings.Join(list, ",")}
+			values[k] = n
+		}
+		if n.Kind != yaml.ScalarNode || n.Tag == "!!null" {
+			return fmt.Errorf("%s: want a value; \"\" is the empty one, and --prune takes settings back that are not named", k)
+		}
+	}
+	return nil
+}
+
+// applyPlan is the steps and the requests that take them.
+type applyPlan struct {
+	l        *admin.Client
+	ctx      context.Context
+	prune    bool
+	how      configcmd.AlterOptions
+	accepted map[acceptance]bool
+	steps    []step
+	create   []kmsg.CreateTopicsRequestTopic
+	grow     []kmsg.CreatePartitionsRequestTopic
+	changes  []configcmd.Alteration
+}
+
+func (p *applyPlan) compare(m *manifest) error {
+	resp, err := p.l.Metadata(p.ctx, nil)
+	if err != nil {
+		return err
+	}
+	have := map[string]kmsg.MetadataResponseTopic{}
+	for _, t := range resp.Topics {
+		have[*t.Topic] = t
+	}
+	settings, order, err := m.settings()
+	if err != nil {
+		return err
+	}
+	topicsErr := exit.Each(m.Topics, func(t manifestTopic) error {
+		t.Configs = settings[admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}]
+		if old, ok := have[t.Name]; ok {
+			return p.planTopic(t, old)
+		}
+		p.planCreate(t)
+		return nil
+	})
+	return exit.AllOf(topicsErr, exit.Each(order, func(r admin.Resource) error { return p.planConfigs(r, settings[r]) }))
+}
+
+// settings merges the entries for each resource; otherwise --prune would let one entry remove what another sets. others
+// are the resources that are not under topics.
+func (m *manifest) settings() (all map[admin.Resource]map[string]yaml.Node, others []admin.Resource, _ error) {
+	all = map[admin.Resource]map[string]yaml.Node{}
+	for _, t := range m.Topics {
+		all[admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}] = maps.Collect(maps.All(t.Configs))
+	}
+	for _, c := range m.Configs {
+		kind, name, _ := strings.Cut(c.Resource, " ")
+		r, _, err := admin.ParseResource([]string{strings.ToLower(kind), name})
+		if err != nil {
+			return nil, nil, exit.Usagef("resource %q: want %s", c.Resource, admin.ResourceUsage)
+		}
+		if all[r] == nil {
+			all[r], others = map[string]yaml.Node{}, append(others, r)
+		}
+		for key, value := range c.Set {
+			if old, twice := all[r][key]; twice && old.Value != value.Value {
+				return nil, nil, exit.Usagef("%s: %s is given twice, with different values", r, key)
+			}
+			all[r][key] = value
+		}
+	}
+	return all, others, nil
+}
+
+func (p *applyPlan) planCreate(t manifestTopic) {
+	req := kmsg.NewCreateTopicsRequestTopic()
+	req.Topic, req.NumPartitions, req.ReplicationFactor = t.Name, -1, -1
+	if t.Partitions > 0 {
+		req.NumPartitions = t.Partitions
+	}
+	if t.ReplicationFactor > 0 {
+		req.ReplicationFactor = t.ReplicationFactor
+	}
+	name := "topic " + t.Name
+	made := step{resource: name, action: "create", key: "partitions"}
+	if t.Partitions > 0 { // else num.partitions of the brokers
+		made.to = new(fmt.Sprint(t.Partitions))
+	}
+	p.steps = append(p.steps, made)
+	for _, k := range slices.Sorted(maps.Keys(t.Configs)) {
+		node := t.Configs[k]
+		v := admin.Canonical(config.ScopeTopic, k, node.Value)
+		cfg := kmsg.NewCreateTopicsRequestTopicConfig()
+		cfg.Name, cfg.Value = k, &v
+		req.Configs = append(req.Configs, cfg)
+		p.steps = append(p.steps, step{resource: name, action: "set", key: k, to: &v})
+	}
+	p.create = append(p.create, req)
+}
+
+func (p *applyPlan) planTopic(t manifestTopic, old kmsg.MetadataResponseTopic) error {
+	n := int32(len(old.Partitions))
+	switch {
+	case t.Partitions > 0 && t.Partitions < n:
+		return &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf("topic %s has %d partitions, the file says %d: partitions cannot be taken away", t.Name, n, t.Partitions)}
+	case t.Partitions > n:
+		r := kmsg.NewCreatePartitionsRequestTopic()
+		r.Topic, r.Count = t.Name, t.Partitions
+		p.grow = append(p.grow, r)
+		p.steps = append(p.steps, step{resource: "topic " + t.Name, action: "add-partitions", key: "partitions", from: new(strconv.Itoa(int(n))), to: new(fmt.Sprint(t.Partitions))})
+	}
+	rows := partitioncmd.PartitionsIn([]kmsg.MetadataResponseTopic{old})
+	if len(rows) == 0 {
+		return exit.About("topic "+t.Name, kerr.LeaderNotAvailable)
+	}
+	if t.ReplicationFactor > 0 && int(t.ReplicationFactor) < len(rows[0].Replicas) { // a running move adds replicas for a while
+		rows = partitioncmd.WithMoves(rows, partitioncmd.KnownReassignments(p.ctx, p.l))
+	}
+	if rf := len(rows[0].Target()); t.ReplicationFactor > 0 && int(t.ReplicationFactor) != rf {
+		return &exit.Error{
+			Status: exit.Precondition, Text: fmt.Sprintf("topic %s has %d replicas, the file says %d", t.Name, rf, t.ReplicationFactor),
+			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", t.Name, t.ReplicationFactor),
+		}
+	}
+	return p.planConfigs(admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}, t.Configs)
+}
+
+func (p *applyPlan) planConfigs(r admin.Resource, want map[string]yaml.Node) error {
+	rows, err := p.l.ConfigRows(p.ctx, r, nil)
+	if err != nil {
+		return err
+	}
+	own := map[string]*string{}
+	for _, row := range admin.ChangedOnly(rows) {
+		own[row.Key] = row.Value
+	}
+	for _, k := range slices.Sorted(maps.Keys(want)) {
+		node := want[k]
+		v := admin.Canonical(r.Scope(), k, node.Value)
+		old, set := own[k]
+		if set && old != nil && admin.Canonical(r.Scope(), k, *old) == v {
+			continue
+		}
+		p.changes = append(p.changes, configcmd.Alteration{Resource: r, Key: k, From: old, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
+		p.steps = append(p.steps, step{resource: r.String(), action: "set", key: k, from: old, to: &v})
+	}
+	if !p.prune {
+		return nil
+	}
+	for _, k := range slices.Sorted(maps.Keys(own)) {
+		if _, named := want[k]; !named {
+			p.changes = append(p.changes, configcmd.Alteration{Resource: r, Key: k, From: own[k], Op: kmsg.IncrementalAlterConfigOpDelete})
+			p.steps = append(p.steps, step{resource: r.String(), action: "unset", key: k, from: own[k]})
+		}
+	}
+	return nil
+}
+
+// acceptance is a kind of change to a resource that the brokers accepted.
+type acceptance struct{ resource, action string }
+
+// carryOut sends all changes, or has them validated, and sets each step's status from the answers. A failure for one
+// resource does not stop the others.
+func (p *applyPlan) carryOut() error {
+	p.accepted = map[acceptance]bool{}
+	err := exit.AllOf(p.createTopics(), p.addPartitions(), p.alterConfigs())
+	for i, s := range p.steps {
+		if p.steps[i].status = "failed"; p.accepted[acceptance{s.resource, s.action}] {
+			p.steps[i].status = cmdline.Status(p.how.Dry)
+		} else if err == nil {
+			err = exit.About(s.resource, exit.ErrNoAnswer)
+		}
+	}
+	return err
+}
+
+func (p *applyPlan) accept(resource string, actions ...string) {
+	for _, action := range actions {
+		p.accepted[acceptance{resource, action}] = true
+	}
+}
+
+func (p *applyPlan) createTopics() error {
+	if len(p.create) == 0 {
+		return nil
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.TimeoutMillis, req.Topics = int32(p.l.Timeout.Milliseconds()), p.create
+	req.ValidateOnly = p.how.Dry
+	resp, err := req.RequestWith(p.ctx, p.l.Kafka)
+	if err != nil {
+		return err
+	}
+	var made []string
+	err = exit.Each(resp.Topics, func(t kmsg.CreateTopicsResponseTopic) error {
+		if t.ErrorCode == kerr.TopicAlreadyExists.Code { // created since the comparison, perhaps with other settings
+			return &exit.Error{Text: "topic " + t.Topic, Err: exit.KafkaError(t.ErrorCode, t.ErrorMessage), Advice: "run the command again"}
+		}
+		if t.ErrorCode != 0 {
+			return exit.About("topic "+t.Topic, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
+		}
+		p.accept("topic "+t.Topic, "create", "set")
+		made = append(made, t.Topic)
+		return nil
+	})
+	if p.how.NoWait || len(made) == 0 {
+		return err
+	}
+	return errors.Join(err, p.l.WaitForTopics(p.ctx, made, 1))
+}
+
+func (p *applyPlan) addPartitions() error {
+	if len(p.grow) == 0 {
+		return nil
+	}
+	req := kmsg.NewPtrCreatePartitionsRequest()
+	req.TimeoutMillis, req.Topics = int32(p.l.Timeout.Milliseconds()), p.grow
+	req.ValidateOnly = p.how.Dry
+	resp, err := req.RequestWith(p.ctx, p.l.Kafka)
+	if err != nil {
+		return err
+	}
+	return exit.Each(resp.Topics, func(t kmsg.CreatePartitionsResponseTopic) error {
+		if t.ErrorCode != 0 {
+			return exit.About("topic "+t.Topic, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
+		}
+		p.accept("topic "+t.Topic, "add-partitions")
+		if i := slices.IndexFunc(p.grow, func(g kmsg.CreatePartitionsRequestTopic) bool { return g.Topic == t.Topic }); i >= 0 && !p.how.NoWait {
+			return p.l.WaitForTopics(p.ctx, []string{t.Topic}, int(p.grow[i].Count))
+		}
+		return nil
+	})
+}
+
+func (p *applyPlan) alterConfigs() error {
+	if len(p.changes) == 0 {
+		return nil
+	}
+	done, err := configcmd.AlterConfigs(p.ctx, p.l, p.changes, p.how)
+	for _, a := range done {
+		p.accept(a.Resource.String(), "set", "unset")
+	}
+	return err
+}

@@ -1,0 +1,96 @@
+package checkcmd
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+// The other statuses of Nagios' convention.
+const (
+	Warning = 1
+	Unknown = 3
+)
+
+// AsUnknown is a check whose outcome is not known, as of one that is called wrongly: status 2 would be an alarm.
+func AsUnknown(err error) error { return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err} }
+
+func checkLagCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "lag",
+		Usage:     "check how far a group is behind",
+		ArgsUsage: "GROUP",
+		Description: cmdline.Describe("Status 0 is good, 1 a warning, 2 critical, 3 not known. Prints performance data behind a bar.",
+			"kctl check lag billing --warn 1000 --crit 10000",
+			"kctl check lag billing --time-lag 60s"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.Int64Flag{Name: "warn", Usage: "`N` records behind are a warning"},
+			&cli.Int64Flag{Name: "crit", Usage: "`N` records behind are critical"},
+			&cli.StringFlag{Name: "time-lag", Usage: "`DURATION` behind is critical, half of it a warning"},
+			output.ColorFlag(),
+		}, admin.Flags()),
+		Action: s.Action(checkLag),
+	}
+}
+
+func checkLag(s *ui.Session, c *cli.Context) error {
+	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+		return AsUnknown(err)
+	}
+	var limit time.Duration
+	if t := c.String("time-lag"); t != "" {
+		var err error
+		if limit, err = units.ParseDuration(t); err != nil {
+			return AsUnknown(err)
+		}
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return AsUnknown(err)
+	}
+	defer closeClient()
+	groups, err := groupcmd.FullGroups(ctx, l, c.Args().Slice())
+	if err != nil {
+		return AsUnknown(err)
+	}
+	g := &groups[0]
+	if g.Lag() == nil {
+		return AsUnknown(fmt.Errorf("group %s has committed nothing, or how far it is behind is not known", g.ID))
+	}
+	lag, behind := *g.Lag(), 0.0
+	if t := g.TimeLag(); t != nil {
+		behind = *t
+	}
+	status, word := exit.OK, "OK"
+	if c.IsSet("warn") && lag >= c.Int64("warn") || limit > 0 && behind >= limit.Seconds()/2 {
+		status, word = Warning, "WARNING"
+	}
+	if c.IsSet("crit") && lag >= c.Int64("crit") || limit > 0 && behind >= limit.Seconds() {
+		status, word = Critical, "CRITICAL"
+	}
+	if n := g.Unmeasured(); n > 0 && status == exit.OK {
+		return AsUnknown(fmt.Errorf("group %s has an unknown lag in %d partitions: their leader did not answer", g.ID, n))
+	}
+	bound := func(name string) string {
+		if c.IsSet(name) {
+			return fmt.Sprint(c.Int64(name))
+		}
+		return ""
+	}
+	text := fmt.Sprintf("%s: %s is %d records and %.1fs behind, %s | lag=%d;%s;%s time_lag=%.3fs", word, g.ID, lag, behind, strings.ToLower(g.State), lag, bound("warn"), bound("crit"), behind)
+	if status != exit.OK {
+		return &exit.Error{Status: status, Text: text}
+	}
+	_, err = fmt.Fprintln(s.Out, text)
+	return err
+}

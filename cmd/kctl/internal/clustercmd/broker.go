@@ -1,0 +1,88 @@
+package clustercmd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func BrokerCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:  "broker",
+		Usage: "list brokers, take leaderships off one",
+		Subcommands: []*cli.Command{
+			{
+				Name:        "list",
+				Usage:       "list the brokers with their load",
+				ArgsUsage:   "[ID...]",
+				Description: cmdline.Describe("", "kctl broker list", "kctl broker list -o json"),
+				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
+				Action: output.Listing(s, nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk"), func(s *ui.Session, c *cli.Context) ([]NodeRow, error) {
+					return listMembers(s, c)
+				}),
+			},
+			{
+				Name:      "drain",
+				Usage:     "move leaderships off a broker, and keep them off until it starts again",
+				ArgsUsage: "ID",
+				Description: cmdline.Describe("For work on a machine: the broker leads nothing, joins no ISR and gets no new replicas. SIGTERM does the same by itself before it stops.",
+					"kctl broker drain 2",
+					"kctl broker drain 2 --undo"),
+				Flags: cmdline.FlagSet([]cli.Flag{
+					&cli.BoolFlag{Name: "undo", Usage: "let it lead again"}, cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+				}, admin.Flags()),
+				Action: s.Action(drain),
+			},
+		},
+	}
+}
+
+func drain(s *ui.Session, c *cli.Context) error {
+	id, err := oneBroker(c)
+	if err != nil {
+		return err
+	}
+	l, ctx, closeClient, err := admin.OpenLazy(s, c)
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	b, closeIt, err := anyBroker(ctx, l)
+	if err != nil {
+		return err
+	}
+	defer closeIt()
+	q := private.DrainRequest{Broker: id, Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
+	a, err := private.Drain.Call(ctx, b, q)
+	if err = refusalError(err, a.Failure); err != nil {
+		return err
+	}
+	switch {
+	case q.DryRun:
+		_, err = fmt.Fprintf(s.Out, "would move %d leaderships off broker %d\n", a.Leaders, id)
+		return err
+	case q.Undo:
+		_, err = fmt.Fprintf(s.Out, "broker %d may lead again\n", id)
+		return err
+	}
+	for a.Leaders > 0 && !c.Bool("no-wait") {
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d still leads %d partitions that nobody else can lead", id, a.Leaders), Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id)}
+		}
+		if a, err = private.Drain.Call(ctx, b, q); refusalError(err, a.Failure) != nil {
+			return refusalError(err, a.Failure)
+		}
+	}
+	_, err = fmt.Fprintf(s.Out, "broker %d leads %d partitions\n", id, a.Leaders)
+	return err
+}

@@ -1,0 +1,111 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func clusterRaftCommand(s *ui.Session) *cli.Command {
+	cols := []output.Column[private.Server]{
+		{Key: "id", Head: "SERVER", Doc: "server id: the broker's and that of its directory", Value: func(r private.Server) any { return r.ID }},
+		{Key: "broker", Right: true, Doc: "node id", Value: func(r private.Server) any { return r.Broker }},
+		{Key: "address", Doc: "of its cluster port", Value: func(r private.Server) any { return r.Addr }},
+		{Key: "role", Doc: "leader, voter or nonvoter", Value: func(r private.Server) any {
+			switch {
+			case r.Leader:
+				return "leader"
+			case r.Voter:
+				return "voter"
+			}
+			return "nonvoter"
+		}},
+		{Key: "match_index", Head: "MATCH", Right: true, Doc: "last entry it is known to have; -1: not known", Value: func(r private.Server) any { return r.Match }},
+		{Key: "lag", Right: true, Doc: "entries it lacks; -1: not known", Value: func(r private.Server) any { return r.Lag }},
+		{Key: "last_contact_ms", Head: "LAST CONTACT", Right: true, Doc: "since the leader heard from it; -1: not known", Value: func(r private.Server) any { return r.ContactMs }, Text: func(r private.Server) string {
+			if r.ContactMs < 0 {
+				return "-"
+			}
+			return units.ShortDuration(time.Duration(r.ContactMs) * time.Millisecond)
+		}},
+	}
+	return &cli.Command{
+		Name:  "raft",
+		Usage: "the metadata log's quorum",
+		Subcommands: []*cli.Command{
+			{
+				Name:        "list",
+				Usage:       "list its servers",
+				Description: cmdline.Describe("", "kctl cluster raft list", "kctl cluster raft list -o json"),
+				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
+				Action: output.Listing(s, cols, func(s *ui.Session, c *cli.Context) ([]private.Server, error) {
+					sn, err := snapshotOnce(s, c)
+					if err == nil && sn.Controller < 0 {
+						s.Say("the metadata log has no leader: roles are as broker %d last knew them", sn.AnsweredBy)
+					}
+					return sn.Servers, err
+				}),
+			},
+			{
+				Name:        "transfer",
+				Usage:       "let another voter be the controller",
+				Description: cmdline.Describe("", "kctl cluster raft transfer", "kctl cluster raft transfer --timeout 5s"),
+				Flags:       admin.Flags(),
+				Action:      s.Action(raftTransfer),
+			},
+		},
+	}
+}
+
+func raftTransfer(s *ui.Session, c *cli.Context) error {
+	l, ctx, closeClient, err := admin.OpenLazy(s, c)
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	sn, err := TakeSnapshot(ctx, l)
+	if err != nil {
+		return err
+	}
+	if sn.Controller < 0 {
+		return noController()
+	}
+	if sn, err = transferController(ctx, l, sn); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(s.Out, "controller %d (term %d)\n", sn.Controller, sn.Term)
+	return err
+}
+
+// transferController makes the controller hand over, and returns the cluster once the election has ended.
+func transferController(ctx context.Context, l *admin.Client, before Snapshot) (Snapshot, error) {
+	b, closeIt, err := dialBroker(l, before, before.Controller)
+	if err != nil {
+		return before, err
+	}
+	defer closeIt()
+	a, err := private.TransferRaft.Call(ctx, b, private.Empty{})
+	if err = refusalError(err, a.Failure); err != nil {
+		return before, err
+	}
+	for {
+		sn, err := TakeSnapshot(ctx, l)
+		if err != nil || sn.Controller >= 0 && sn.Term > before.Term {
+			return sn, err
+		}
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-ctx.Done():
+			return sn, noController()
+		}
+	}
+}

@@ -1,0 +1,125 @@
+package clustercmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+func clusterStatusCommand(s *ui.Session) *cli.Command {
+	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version", "supported_level", "cluster_level")
+	return &cli.Command{
+		Name:  "status",
+		Usage: "show the cluster: its controller, its brokers, its partitions",
+		Description: cmdline.Describe("Says what the brokers that answer know. Without a controller that may be old, and it says so. "+
+			"During an upgrade it names the brokers that hold the cluster level back. A narrow terminal gets fewer columns; -o wide shows all.",
+			"kctl cluster status",
+			"kctl cluster status -o json"),
+		Flags: cmdline.FlagSet(output.Flags(), admin.Flags()),
+		Action: func(c *cli.Context) error {
+			p, err := output.NewPrinter(s, c)
+			if err != nil {
+				return err
+			}
+			if p.Format == "schema" {
+				return output.PrintSchema(p, cols)
+			}
+			sn, err := snapshotOnce(s, c)
+			if err != nil {
+				return err
+			}
+			if p.Format != "table" && p.Format != "wide" {
+				return output.PrintRows(p, cols, sn.Rows())
+			}
+			return sn.print(s, p, cols)
+		},
+	}
+}
+
+// UnlimitedWidth is the width of pipes and files: scripts need every column, and each fact on one line.
+const UnlimitedWidth = 1 << 30
+
+// ReportWidth is the width that reports on standard output must fit.
+func ReportWidth(s *ui.Session) int {
+	if !s.OutTTY && s.Getenv("COLUMNS") == "" {
+		return UnlimitedWidth
+	}
+	return s.Width()
+}
+
+func (sn Snapshot) print(s *ui.Session, p *output.Printer, cols []output.Column[NodeRow]) error {
+	width := ReportWidth(s)
+	controller := "none"
+	if sn.Controller >= 0 {
+		controller = fmt.Sprintf("%d (term %d)", sn.Controller, sn.Term)
+	}
+	fmt.Fprintln(s.Out, flow(width, fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
+		fmt.Sprintf("brokers %d/%d alive", sn.count("alive")+sn.count("draining"), len(sn.Brokers)), "controller "+controller))
+	if p.Format == "table" {
+		cols = fitColumns(cols, sn.Rows(), width, "rack", "uptime_ms", "version", "replicas", "disk", "leaders", "voter")
+	}
+	if err := output.PrintRows(p, cols, sn.Rows()); err != nil {
+		return err
+	}
+	x := sn.Partitions
+	fmt.Fprintln(s.Out, flow(width, fmt.Sprint("partitions ", x.Total), fmt.Sprint("leaderless ", x.Leaderless),
+		fmt.Sprint("under-replicated ", x.UnderReplicated), fmt.Sprint("under-min-isr ", x.UnderMinISR), fmt.Sprint("moving ", x.Moving)))
+	for _, note := range sn.notes() {
+		fmt.Fprintln(s.Out, ui.Wrap("", note, width))
+	}
+	return nil
+}
+
+// flow joins items with three spaces and breaks lines between items only.
+func flow(width int, items ...string) string {
+	lines := []string{items[0]}
+	for _, item := range items[1:] {
+		if joined := lines[len(lines)-1] + "   " + item; utf8.RuneCountInString(joined) <= width {
+			lines[len(lines)-1] = joined
+		} else {
+			lines = append(lines, item)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// fitColumns drops the optional columns in the given order until the table fits the width.
+func fitColumns[T any](cols []output.Column[T], rows []T, width int, optional ...string) []output.Column[T] {
+	for _, key := range optional {
+		var table strings.Builder
+		_ = output.PrintTable(&output.Printer{W: &table}, cols, rows) // a Builder does not fail
+		if !slices.ContainsFunc(strings.Split(table.String(), "\n"), func(line string) bool { return utf8.RuneCountInString(line) > width }) {
+			break
+		}
+		cols = slices.DeleteFunc(slices.Clone(cols), func(c output.Column[T]) bool { return c.Key == key })
+	}
+	return cols
+}
+
+// notes are sentences about what the table cannot say.
+func (sn Snapshot) notes() []string {
+	level := fmt.Sprint("cluster level ", sn.level())
+	if text := sn.LevelHeldBack(); text != "" {
+		level += "; " + text
+	}
+	out := []string{level}
+	if sn.Controller < 0 {
+		out = append(out, fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew (%d of %d voters answer)",
+			sn.AnsweredBy, sn.liveVoters(), len(sn.voters())))
+	}
+	if len(sn.Brokers) == 2 && len(sn.voters()) == 1 {
+		out = append(out, "two brokers have one voter: without it metadata cannot be changed. A third broker makes three voters, of which any one may fail")
+	}
+	for _, a := range sn.diskIssues() {
+		out = append(out, a.Text)
+	}
+	return out
+}

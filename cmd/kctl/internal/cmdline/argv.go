@@ -1,0 +1,293 @@
+// Package cmdline parses the command line, prints the help and defines the flags that many commands share.
+package cmdline
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// Invocation is a command line taken apart: which command, which flags, which arguments. Flags may stand anywhere, also
+// before the command's name and after its arguments; "--" ends them. cli itself stops at the first argument, and
+// `kctl topic create t --partitions 3` would then make one partition in silence.
+type Invocation struct {
+	Path  []*cli.Command // from the noun to the verb; empty for kctl alone
+	Flags []FlagValue    // in the order given
+	Args  []string
+	help  bool // --help, -h or the word help
+}
+
+type FlagValue struct{ Name, Value string }
+
+// Argv is the command line as cli parses it without surprises: names, then --flag=value, then the arguments behind "--".
+func (inv Invocation) Argv() []string {
+	out := []string{"kctl"}
+	for _, c := range inv.Path {
+		out = append(out, c.Name)
+	}
+	for _, f := range inv.Flags {
+		out = append(out, "--"+f.Name+"="+f.Value)
+	}
+	if len(inv.Args) > 0 {
+		out = append(append(out, "--"), inv.Args...)
+	}
+	return out
+}
+
+// Value is the last value given for a flag, or "".
+func (inv Invocation) Value(name string) string {
+	for _, f := range slices.Backward(inv.Flags) {
+		if f.Name == name {
+			return f.Value
+		}
+	}
+	return ""
+}
+
+// Leaf is the command to run, nil for kctl alone.
+func (inv Invocation) Leaf() *cli.Command {
+	if len(inv.Path) == 0 {
+		return nil
+	}
+	return inv.Path[len(inv.Path)-1]
+}
+
+// Normalise takes argv (without the program's name) apart by the tree of commands.
+//
+// A flag in front of the command's name is read before it is known whose it is. Where its name takes a value in one command
+// and none in another (--partitions), the line is tried both ways; the way counts in which the command found agrees.
+func Normalise(tree []*cli.Command, argv []string) (Invocation, error) {
+	plain, err := attempt(tree, argv, false)
+	if err == nil {
+		return plain, nil
+	}
+	valued, err2 := attempt(tree, argv, true)
+	if err2 == nil || len(valued.Path) > len(plain.Path) {
+		return valued, err2
+	}
+	return plain, err
+}
+
+func attempt(tree []*cli.Command, argv []string, valued bool) (Invocation, error) {
+	n := NewNormaliser(tree, argv)
+	n.valued = valued
+	for len(n.Rest) > 0 {
+		word := n.Rest[0]
+		n.Rest = n.Rest[1:]
+		if err := n.Take(word); err != nil {
+			return n.Inv, err
+		}
+	}
+	if n.Inv.help { // whatever else is wrong with the line, help helps
+		return n.Inv, nil
+	}
+	leaf := n.Inv.Leaf()
+	for i, g := range n.Inv.Flags {
+		var f cli.Flag
+		if leaf != nil {
+			f = FindFlag(leaf.Flags, g.Name)
+		}
+		if f == nil || i < len(n.early) && TakesValue(f) != n.early[i] {
+			return n.Inv, unknownFlag(leaf, "--"+g.Name)
+		}
+		n.Inv.Flags[i].Name = f.Names()[0]
+	}
+	return n.Inv, nil
+}
+
+type Normaliser struct {
+	Rest   []string
+	Level  []*cli.Command // what the next word may name; nil once the verb is known
+	known  flagNames
+	valued bool   // how to take flags that are known both ways
+	early  []bool // of the flags in front of the verb, whether a value was taken
+	Inv    Invocation
+	plain  bool // behind "--"
+}
+
+func NewNormaliser(tree []*cli.Command, argv []string) *Normaliser {
+	return &Normaliser{Rest: argv, Level: tree, known: namesOf(tree)}
+}
+
+func (n *Normaliser) Take(word string) error {
+	switch {
+	case n.plain:
+		return n.word(word)
+	case word == "--":
+		n.plain = true
+		return nil
+	case word == "-h" || word == "--help" || word == "-help":
+		n.Inv.help = true
+		return nil
+	case len(word) > 1 && word[0] == '-' && !(n.Level == nil && isNumber(word)):
+		return n.flag(word)
+	}
+	return n.word(word)
+}
+
+func (n *Normaliser) word(word string) error {
+	if n.Level == nil {
+		n.Inv.Args = append(n.Inv.Args, word)
+		return nil
+	}
+	if word == "help" {
+		n.Inv.help = true
+		return nil
+	}
+	if c := findCommand(n.Level, word); c != nil {
+		n.Inv.Path = append(n.Inv.Path, c)
+		n.Level = c.Subcommands
+		if len(c.Subcommands) == 0 {
+			n.Level = nil
+		}
+		return nil
+	}
+	var names []string
+	for _, c := range n.Level {
+		if !c.Hidden {
+			names = append(names, c.Name)
+		}
+	}
+	hint := exit.DidYouMean(word, names)
+	if hint == "" && len(n.Inv.Path) > 0 {
+		hint = "; there are " + strings.Join(names, ", ")
+	}
+	return exit.Usagef("unknown command %q%s", strings.Join(append(n.Inv.Names(), word), " "), hint)
+}
+
+func (inv Invocation) Names() []string {
+	var names []string
+	for _, c := range inv.Path {
+		names = append(names, c.Name)
+	}
+	return names
+}
+
+// flag reads a word that begins with a dash, and its value from the next word when it needs one.
+func (n *Normaliser) flag(word string) error {
+	name, value, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	f := n.Find(name)
+	if f == nil && !strings.HasPrefix(word, "--") && len(word) > 2 { // -n10, -Xkey=value
+		if short := n.Find(word[1:2]); short != nil && TakesValue(short) {
+			f, name, value, given = short, word[1:2], word[2:], true
+		}
+	}
+	if f == nil {
+		return unknownFlag(n.Inv.Leaf(), strings.TrimSuffix(word, "="+value))
+	}
+	switch {
+	case given:
+	case !TakesValue(f):
+		value = "true"
+	case len(n.Rest) == 0:
+		return exit.Usagef("flag %s needs a value", word)
+	default: // whatever the next word is: -s -10 means ten before the end
+		value, n.Rest = n.Rest[0], n.Rest[1:]
+	}
+	if n.Level == nil {
+		name = f.Names()[0]
+	} else {
+		n.early = append(n.early, TakesValue(f))
+	}
+	n.Inv.Flags = append(n.Inv.Flags, FlagValue{name, value})
+	return nil
+}
+
+// Find looks a flag up in the command once it is known, before that in all of them.
+func (n *Normaliser) Find(name string) cli.Flag {
+	if name == "" {
+		return nil
+	}
+	if n.Level == nil {
+		return FindFlag(n.Inv.Leaf().Flags, name)
+	}
+	if f := n.known[n.valued][name]; f != nil {
+		return f
+	}
+	return n.known[!n.valued][name]
+}
+
+func FindFlag(flags []cli.Flag, name string) cli.Flag {
+	for _, f := range flags {
+		if slices.Contains(f.Names(), name) {
+			return f
+		}
+	}
+	return nil
+}
+
+func TakesValue(f cli.Flag) bool {
+	d, ok := f.(cli.DocGenerationFlag)
+	return ok && d.TakesValue()
+}
+
+// flagNames maps the names of all flags in the tree to a flag that has it, apart for those that take a value.
+type flagNames map[bool]map[string]cli.Flag
+
+func namesOf(tree []*cli.Command) flagNames {
+	names := flagNames{false: {}, true: {}}
+	for _, c := range leaves(tree) {
+		for _, f := range c.Flags {
+			for _, name := range f.Names() {
+				names[TakesValue(f)][name] = f
+			}
+		}
+	}
+	return names
+}
+
+// leaves lists the commands that do something, in the order of the tree.
+func leaves(tree []*cli.Command) []*cli.Command {
+	var out []*cli.Command
+	for _, c := range tree {
+		if len(c.Subcommands) == 0 {
+			out = append(out, c)
+		}
+		out = append(out, leaves(c.Subcommands)...)
+	}
+	return out
+}
+
+func unknownFlag(leaf *cli.Command, word string) error {
+	if leaf == nil || len(leaf.Subcommands) > 0 {
+		return exit.Usagef("unknown flag %s", word)
+	}
+	var names []string
+	for _, f := range leaf.Flags {
+		for _, name := range f.Names() {
+			if len(name) > 1 {
+				names = append(names, "--"+name)
+			}
+		}
+	}
+	return exit.Usagef("unknown flag %s of %s%s", word, leaf.Name, exit.DidYouMean(word, names))
+}
+
+func isNumber(word string) bool {
+	return strings.Trim(word[1:], "0123456789") == ""
+}
+
+// ChooseColours decides whether stderr may carry colours: --color, then NO_COLOR (https://no-color.org), then the terminal.
+func ChooseColours(s *ui.Session, inv Invocation) {
+	switch inv.Value("color") {
+	case "always":
+		s.Colours = true
+	case "never":
+		s.Colours = false
+	default:
+		s.Colours = s.ErrTTY && s.Getenv("NO_COLOR") == "" && s.Getenv("TERM") != "dumb"
+	}
+}
+
+// WantsValue says whether a word is a flag whose value comes next.
+func (n *Normaliser) WantsValue(word string) bool {
+	if n.plain || len(word) < 2 || word[0] != '-' || strings.Contains(word, "=") {
+		return false
+	}
+	f := n.Find(strings.TrimLeft(word, "-"))
+	return f != nil && TakesValue(f)
+}

@@ -1,0 +1,72 @@
+package cmdline
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+)
+
+// ConfigPairs reads repeated -c KEY=VALUE.
+func ConfigPairs(given []string) ([]output.Member, error) {
+	var out []output.Member
+	for _, g := range given {
+		key, value, ok := strings.Cut(g, "=")
+		if key = strings.TrimSpace(key); !ok || key == "" {
+			return nil, exit.Usagef("%q: want KEY=VALUE", g)
+		}
+		for _, m := range out {
+			if m.Key == key {
+				return nil, exit.Usagef("%s is given twice", key)
+			}
+		}
+		out = append(out, output.Member{Key: key, Value: value})
+	}
+	return out, nil
+}
+
+// NeedArgs checks the number of arguments; most < 0 is any number.
+func NeedArgs(c *cli.Context, least, most int, what string) error {
+	switch n := c.Args().Len(); {
+	case n < least:
+		return exit.Usagef("missing %s", what)
+	case most >= 0 && n > most:
+		return exit.Usagef("too many arguments: %s", strings.Join(c.Args().Slice()[most:], " "))
+	}
+	return nil
+}
+
+// FlagSet joins groups of flags.
+func FlagSet(own []cli.Flag, groups ...[]cli.Flag) []cli.Flag {
+	return slices.Concat(append([][]cli.Flag{own}, groups...)...)
+}
+
+func DryRunFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "dry-run", Usage: "say what would happen, change nothing"}
+}
+
+func NoWaitFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "no-wait", Usage: "do not wait until every live broker shows the change"}
+}
+
+func ConfigFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "config", Aliases: []string{"c"}, Usage: "`KEY=VALUE`: a setting of the topic; values may carry units (7d, 512MiB); repeatable"}
+}
+
+func Status(dryRun bool) string {
+	if dryRun {
+		return "planned"
+	}
+	return "done"
+}
+
+// CheckDryRun is for commands that are dry runs unless --yes is given.
+func CheckDryRun(c *cli.Context) error {
+	if c.Bool("yes") && c.Bool("dry-run") {
+		return exit.Usagef("--yes and --dry-run contradict each other")
+	}
+	return nil
+}

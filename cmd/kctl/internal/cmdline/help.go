@@ -1,0 +1,202 @@
+package cmdline
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+const ExamplesHeading = "Examples:"
+
+// Describe is a command's Description: text, then examples, one command line each. Tests parse the examples.
+func Describe(text string, examples ...string) string {
+	var b strings.Builder
+	if text != "" {
+		b.WriteString(strings.TrimSpace(text) + "\n\n")
+	}
+	b.WriteString(ExamplesHeading + "\n")
+	for _, e := range examples {
+		b.WriteString("  " + e + "\n")
+	}
+	return b.String()
+}
+
+// Help prints help when it was asked for, or when the line stops at a noun; done says that this was all.
+func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err error) {
+	leaf := inv.Leaf()
+	switch {
+	case leaf == nil:
+		writeTree(s.Out, tree, s.Width())
+		return true, s.Flush()
+	case inv.help:
+		writeCommand(s.Out, inv.Names(), leaf, s.Width())
+		return true, s.Flush()
+	case len(leaf.Subcommands) > 0:
+		writeCommand(s.Stderr, inv.Names(), leaf, s.Width())
+		return true, exit.Usagef("%s what?", strings.Join(inv.Names(), " "))
+	}
+	return false, nil
+}
+
+func writeTree(w io.Writer, tree []*cli.Command, width int) {
+	fmt.Fprint(w, ui.Wrap("", "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\nUsage: kctl COMMAND [FLAGS] [ARGUMENTS], in any order\n\nCommands:\n", width))
+	var lines [][]string
+	for _, c := range tree {
+		if !c.Hidden {
+			lines = append(lines, []string{"  " + c.Name, c.Usage})
+		}
+	}
+	writeTerms(w, lines, width)
+	fmt.Fprint(w, ui.Wrap("", "\nkctl help COMMAND shows flags and examples. `kctl explain error 3` explains what a broker answered.\n"+
+		"Where: -b HOST:PORT, else KCTL_BOOTSTRAP_SERVER, else localhost:9092.\n", width))
+}
+
+func writeCommand(w io.Writer, path []string, c *cli.Command, width int) {
+	name := "kctl " + strings.Join(path, " ")
+	fmt.Fprintf(w, "%s\n\n", ui.Wrap("", name+": "+c.Usage, width))
+	if len(c.Subcommands) > 0 {
+		fmt.Fprintf(w, "Usage: %s COMMAND\n\nCommands:\n", name)
+		var lines [][]string
+		for _, sub := range c.Subcommands {
+			lines = append(lines, []string{"  " + sub.Name, sub.Usage})
+		}
+		writeTerms(w, lines, width)
+		return
+	}
+	fmt.Fprintln(w, ui.Wrap("Usage: ", UsageLine(name, c), width))
+	text, examples := SplitDescription(c)
+	if text != "" {
+		fmt.Fprintf(w, "\n%s\n", ui.Wrap("", text, width))
+	}
+	for _, g := range FlagGroups(c) {
+		fmt.Fprintf(w, "\n%s:\n", g.Title)
+		var lines [][]string
+		for _, f := range g.Flags {
+			lines = append(lines, []string{"  " + FlagSpelling(f), FlagUsage(f)})
+		}
+		writeTerms(w, lines, width)
+	}
+	if len(examples) > 0 {
+		fmt.Fprintf(w, "\n%s\n", ExamplesHeading)
+		for _, e := range examples {
+			fmt.Fprintln(w, wrapExample(e, width))
+		}
+	}
+}
+
+// writeTerms writes pairs of a term and its wrapped description. A long term gets a line of its own.
+func writeTerms(w io.Writer, pairs [][]string, width int) {
+	margin := 6
+	for _, p := range pairs {
+		if n := len(p[0]) + 2; n <= width*2/5 {
+			margin = max(margin, n)
+		}
+	}
+	for _, p := range pairs {
+		term := p[0]
+		if len(term)+2 > margin {
+			fmt.Fprintln(w, term)
+			term = ""
+		}
+		fmt.Fprintln(w, ui.Wrap(fmt.Sprintf("%-*s", margin, term), p[1], width))
+	}
+}
+
+// shellUnit is a word of the shell, quotes included, together with the flag in front of it.
+var shellUnit = regexp.MustCompile(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
+
+// wrapExample breaks a command line with backslashes, so that it can be pasted into a shell as printed.
+func wrapExample(example string, width int) string {
+	if len(example)+2 <= width {
+		return "  " + example
+	}
+	done, line := "", " "
+	for i, unit := range shellUnit.FindAllString(example, -1) {
+		if i > 0 && len(line)+len(unit)+3 > width {
+			done, line = done+line+" \\\n", "     "
+		}
+		line += " " + unit
+	}
+	return done + line
+}
+
+func UsageLine(name string, c *cli.Command) string {
+	line := name
+	if c.ArgsUsage != "" {
+		line += " " + c.ArgsUsage
+	}
+	if len(c.Flags) > 0 {
+		line += " [FLAGS]"
+	}
+	return line
+}
+
+func SplitDescription(c *cli.Command) (text string, examples []string) {
+	text, rest, _ := strings.Cut(c.Description, ExamplesHeading+"\n")
+	for line := range strings.Lines(rest) {
+		if e := strings.TrimSpace(line); e != "" {
+			examples = append(examples, e)
+		}
+	}
+	return strings.TrimSpace(text), examples
+}
+
+type FlagGroup struct {
+	Title string
+	Flags []cli.DocGenerationFlag
+}
+
+// FlagGroups sorts a command's flags into its own, those about the output and those about the connection.
+func FlagGroups(c *cli.Command) []FlagGroup {
+	groups := []FlagGroup{{Title: "Flags"}, {Title: "Output"}, {Title: "Connection"}}
+	for _, f := range c.Flags {
+		d, ok := f.(cli.DocGenerationFlag)
+		if v, hides := f.(cli.VisibleFlag); !ok || hides && !v.IsVisible() {
+			continue
+		}
+		i := 0
+		if cat, ok := f.(cli.CategorizableFlag); ok {
+			i = max(0, slices.IndexFunc(groups, func(g FlagGroup) bool { return g.Title == cat.GetCategory() }))
+		}
+		groups[i].Flags = append(groups[i].Flags, d)
+	}
+	return slices.DeleteFunc(groups, func(g FlagGroup) bool { return len(g.Flags) == 0 })
+}
+
+// FlagSpelling is "-p, --partitions N".
+func FlagSpelling(f cli.DocGenerationFlag) string {
+	var names []string
+	for _, n := range f.(cli.Flag).Names() {
+		if len(n) == 1 {
+			names = slices.Insert(names, 0, "-"+n)
+		} else {
+			names = append(names, "--"+n)
+		}
+	}
+	s := strings.Join(names, ", ")
+	if !f.TakesValue() {
+		return s
+	}
+	if _, word, ok := strings.Cut(f.GetUsage(), "`"); ok {
+		word, _, _ = strings.Cut(word, "`")
+		return s + " " + word
+	}
+	return s + " VALUE"
+}
+
+func FlagUsage(f cli.DocGenerationFlag) string {
+	u := f.GetUsage()
+	if rest, ok := strings.CutPrefix(u, "`"); ok { // "`FORMAT`: a, b": the word stands in the spelling already
+		if _, after, ok := strings.Cut(rest, "`: "); ok {
+			u = after
+		}
+	}
+	return strings.ReplaceAll(u, "`", "")
+}

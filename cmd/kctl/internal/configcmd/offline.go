@@ -1,0 +1,175 @@
+package configcmd
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/settings"
+)
+
+func optionColumns() []output.Column[config.Option] {
+	return []output.Column[config.Option]{
+		{Key: "name", Doc: "name of the setting", Value: func(o config.Option) any { return o.Name }},
+		{Key: "scope", Doc: "topic, broker or group", Value: func(o config.Option) any { return o.Scope.String() }},
+		{Key: "type", Doc: "kind of value", Value: func(o config.Option) any { return strings.ToLower(o.Type.String()) }},
+		{Key: "default", Doc: "value when nobody sets it; null when there is none", Value: func(o config.Option) any {
+			if o.Null {
+				return nil
+			}
+			return o.Default
+		}},
+		{Key: "valid", Doc: "what is accepted", Wide: true, Value: func(o config.Option) any { return o.Valid }},
+		{Key: "update", Doc: "where it can be changed: read-only, per-broker, cluster-wide, per-resource", Wide: true, Value: func(o config.Option) any { return o.Update.String() }},
+		{Key: "treatment", Doc: "honoured; later (kept, and in effect once its part is served); no effect (kept and shown only)", Value: func(o config.Option) any { return o.Treatment.String() }},
+		{Key: "reason", Doc: "why it is later or without effect", Head: "-", Value: func(o config.Option) any { return o.Reason }},
+		{Key: "doc", Doc: "what it does", Head: "-", Value: func(o config.Option) any { return o.Doc }},
+	}
+}
+
+func ExplainCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "explain",
+		Usage:     "explain settings, offline",
+		ArgsUsage: "[KEY...]",
+		Description: cmdline.Describe("Without a key it lists every setting that this build knows.",
+			"kctl config explain retention.ms",
+			"kctl config explain -o wide",
+			"kctl config explain -o jsonl"),
+		Flags:  output.Flags(),
+		Action: s.Action(configExplain),
+	}
+}
+
+func configExplain(s *ui.Session, c *cli.Context) error {
+	p, err := output.NewPrinter(s, c)
+	if err != nil {
+		return err
+	}
+	if p.Format == "schema" {
+		return output.PrintSchema(p, optionColumns())
+	}
+	if c.Args().Len() == 0 {
+		var all []config.Option
+		for _, scope := range config.Scopes() {
+			all = append(all, config.Options(scope)...)
+		}
+		return output.PrintRows(p, optionColumns(), all)
+	}
+	var found []config.Option
+	for _, name := range c.Args().Slice() {
+		before := len(found)
+		for _, scope := range config.Scopes() {
+			if o, ok := config.Lookup(scope, name); ok {
+				found = append(found, o)
+			}
+		}
+		if len(found) == before {
+			return &exit.Error{Status: exit.NotFound, Text: "unknown setting " + name + suggestion(name)}
+		}
+	}
+	if p.Format != "table" && p.Format != "wide" {
+		return output.PrintRows(p, optionColumns(), found)
+	}
+	for i, o := range found {
+		if i > 0 {
+			fmt.Fprintln(s.Out)
+		}
+		explainOption(s, o)
+	}
+	return nil
+}
+
+func suggestion(name string) string {
+	for _, scope := range config.Scopes() {
+		if near := config.Suggest(scope, name); near != "" {
+			return "; did you mean " + near + "?"
+		}
+	}
+	return ""
+}
+
+func explainOption(s *ui.Session, o config.Option) {
+	fmt.Fprintf(s.Out, "%s (%s, %s)\n", o.Name, o.Scope, strings.ToLower(o.Type.String()))
+	if o.Doc != "" {
+		fmt.Fprintf(s.Out, "  %s\n", o.Doc)
+	}
+	value := o.Default
+	switch {
+	case o.Null:
+		value = "none"
+	case value == "":
+		value = "empty"
+	}
+	fmt.Fprintf(s.Out, "  default   %s\n", value)
+	if o.Valid != "" {
+		fmt.Fprintf(s.Out, "  accepts   %s\n", o.Valid)
+	}
+	fmt.Fprintf(s.Out, "  change    %s\n", o.Update)
+	if o.Treatment != config.Honour {
+		fmt.Fprintf(s.Out, "  here      %s: %s\n", o.Treatment, o.Reason)
+	}
+	if len(o.Synonyms) > 0 {
+		fmt.Fprintf(s.Out, "  also      %s\n", strings.Join(o.Synonyms, ", "))
+	}
+}
+
+func configValidateCommand(s *ui.Session) *cli.Command {
+	cols := []output.Column[settings.Entry]{
+		{Key: "key", Doc: "the setting", Value: func(e settings.Entry) any { return e.Name }},
+		{Key: "source", Doc: "file and line", Value: func(e settings.Entry) any { return e.Source }},
+		{Key: "verdict", Doc: "honoured; not yet (in effect in a later version); no effect (accepted); unknown; rejected", Value: func(e settings.Entry) any { return e.Class.String() }},
+		{Key: "value", Wide: true, Doc: "what it says; secrets are hidden", Value: func(e settings.Entry) any { return e.Value }},
+		{Key: "reason", Doc: "why it has no effect or is wrong", Value: func(e settings.Entry) any {
+			if e.Suggest != "" {
+				return strings.TrimPrefix(e.Reason+"; did you mean "+e.Suggest+"?", "; ")
+			}
+			return e.Reason
+		}},
+	}
+	return &cli.Command{
+		Name:      "validate",
+		Usage:     "check a server.properties file, offline",
+		ArgsUsage: "FILE | -",
+		Description: cmdline.Describe("Says of every key whether it is honoured, has no effect here and why, or is unknown. Exit status 2 when the broker would not start with it, with --strict also for unknown keys.",
+			"kctl config validate server.properties",
+			"kctl config validate --strict -o json server.properties"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "strict", Usage: "an unknown key is an error too"},
+		}, output.Flags()),
+		Action: output.Listing(s, cols, configValidate),
+	}
+}
+
+func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {
+	if err := cmdline.NeedArgs(c, 1, 1, "file"); err != nil {
+		return nil, err
+	}
+	loaded, err := settings.Load(settings.Options{
+		File: c.Args().First(), Strict: c.Bool("strict"),
+		ReadFile: func(name string) ([]byte, error) {
+			if name == "-" {
+				return io.ReadAll(s.In)
+			}
+			return os.ReadFile(name)
+		},
+	})
+	if err != nil {
+		err = &exit.Error{Status: exit.Usage, Text: err.Error(), Advice: "`kctl config explain KEY` says what a setting accepts"}
+	}
+	if loaded == nil {
+		return nil, err
+	}
+	servecmd.SayWarnings(s, slices.DeleteFunc(loaded.Warnings, func(w settings.Warning) bool { return w.InEntries }))
+	return loaded.Entries, err
+}

@@ -1,0 +1,300 @@
+// Package exit maps errors to exit statuses and to advice for the user.
+package exit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// The exit statuses. Scripts depend on them; they never change their meaning.
+const (
+	OK           = 0
+	Failed       = 1
+	Usage        = 2
+	NotFound     = 3
+	Conflict     = 4 // exists already, or changed by somebody else meanwhile
+	Denied       = 5
+	Timeout      = 6 // too slow or unreachable
+	Precondition = 7 // something else has to be done first
+	Unhealthy    = 10
+	Interrupted  = 130
+)
+
+// Error is an error with its exit status and one line of what to do about it.
+type Error struct {
+	Status int
+	Text   string
+	Advice string
+	Err    error
+}
+
+func (f *Error) Error() string {
+	switch {
+	case f.Err == nil:
+		return f.Text
+	case f.Text == "":
+		return f.Err.Error()
+	}
+	return f.Text + ": " + f.Err.Error()
+}
+
+func (f *Error) Unwrap() error { return f.Err }
+
+// Usagef is an error in the command line.
+func Usagef(format string, args ...any) error {
+	return &Error{Status: Usage, Text: fmt.Sprintf(format, args...)}
+}
+
+// About says which thing an error is about; status and advice come from the error.
+func About(thing string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &Error{Text: thing, Err: err}
+}
+
+// Classify finds the exit status of an error and what to do about it: the outermost failure that knows, else Kafka's code,
+// else the kind of network trouble.
+func Classify(err error) (status int, advice string) {
+	for e := err; e != nil; e = cause(e) {
+		if f, ok := e.(*Error); ok {
+			if advice == "" {
+				advice = f.Advice
+			}
+			if status == 0 {
+				status = f.Status
+			}
+		}
+	}
+	s, a := ClassifyCause(err)
+	if status == 0 {
+		status = s
+	}
+	if advice == "" {
+		advice = a
+	}
+	if status == Usage && advice == "" {
+		advice = "add --help for the flags and examples"
+	}
+	return status, advice
+}
+
+// cause is errors.Unwrap, for errors that were joined their first.
+func cause(err error) error {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) > 0 {
+		return joined.Unwrap()[0]
+	}
+	return errors.Unwrap(err)
+}
+
+func ClassifyCause(err error) (status int, advice string) {
+	var k *kerr.Error
+	var dns *net.DNSError
+	var op *net.OpError
+	switch {
+	case errors.As(err, &k):
+		c := Codes[k.Code]
+		if c.status == 0 {
+			c.status = Failed
+		}
+		return c.status, c.Advice
+	case errors.Is(err, context.Canceled):
+		return Interrupted, ""
+	case errors.Is(err, context.DeadlineExceeded):
+		return Timeout, "raise --timeout, or look at the broker's log"
+	case errors.Is(err, syscall.EADDRINUSE):
+		return Precondition, "another process has that port: `ss -ltnp` names it; --listen, --http-addr, --cluster-addr and --gossip-addr choose others"
+	case errors.As(err, &dns):
+		return Timeout, "the name does not resolve here; check -b, and advertised.listeners of the broker"
+	case errors.As(err, &op):
+		return Timeout, "check -b and that the broker runs; it may advertise an address that cannot be reached from here"
+	}
+	return Failed, ""
+}
+
+// Text is the error with Kafka's name and number in it: UNKNOWN_TOPIC_OR_PARTITION (3).
+func Text(err error) string {
+	text := err.Error()
+	var k *kerr.Error
+	if !errors.As(err, &k) {
+		return text
+	}
+	named := fmt.Sprintf("%s (%d)", k.Message, k.Code)
+	if strings.Contains(text, named) {
+		return text
+	}
+	return strings.Replace(text, k.Message, named, 1)
+}
+
+// Code is what this program knows about an error code beyond Kafka's own sentence.
+type Code struct {
+	status int
+	Advice string
+}
+
+// Codes gives the exit status (failed when absent) and advice for Kafka's error codes.
+var Codes = map[int16]Code{
+	1:   {Failed, "the offset is not in the log any more or not yet; `kctl topic describe TOPIC --partitions` shows start and end"},
+	2:   {Failed, "the batch was damaged on the way or on disk; `kctl storage verify --data DIR` checks the files of a stopped broker"},
+	3:   {NotFound, "`kctl topic list` shows what exists; `kctl topic create NAME` makes a topic"},
+	5:   {Timeout, "the partition has no leader now; `kctl topic describe TOPIC --partitions` shows which"},
+	6:   {Timeout, "leadership moved; run the command again"},
+	7:   {Timeout, "raise --timeout; the change may still happen, look before repeating it"},
+	10:  {Failed, "raise max.message.bytes of the topic, or send smaller records"},
+	15:  {Timeout, "the coordinator is not up yet or not served by this broker"},
+	16:  {Timeout, "run the command again"},
+	17:  {Usage, "topic names have 1 to 249 of the characters a-z A-Z 0-9 . _ - and do not collide in . and _"},
+	18:  {Failed, "send smaller batches"},
+	19:  {Precondition, "fewer in-sync replicas than min.insync.replicas; bring brokers back or lower it"},
+	20:  {Precondition, "fewer in-sync replicas than min.insync.replicas; the record is in the log and may be there twice after a retry"},
+	29:  {Denied, "this user has no right to the topic"},
+	30:  {Denied, "this user has no right to the group"},
+	31:  {Denied, "this user has no right to the cluster resource"},
+	33:  {Denied, "the broker does not offer this sasl.mechanism"},
+	34:  {Denied, "only one side uses SASL; set security.protocol to that of the broker's listener"},
+	35:  {Failed, "the broker is too old or too new for this request"},
+	36:  {Conflict, "choose another name, or add --if-not-exists"},
+	37:  {Usage, "partitions can only be added: give a number larger than now"},
+	38:  {Usage, "the replication factor is at least 1 and at most the number of live brokers"},
+	39:  {Usage, "an assignment names for each partition, from 0 on, different brokers that exist"},
+	40:  {Usage, "`kctl explain config NAME` says what a setting accepts"},
+	41:  {Timeout, "the controller moved; run the command again"},
+	42:  {Usage, ""},
+	44:  {Failed, "a policy of the cluster forbids this"},
+	45:  {Failed, "producers with gaps in their sequence cannot continue; start a new producer"},
+	48:  {Precondition, ""},
+	53:  {Denied, "this user has no right to the transactional id"},
+	56:  {Failed, "the broker's disk is full, stalled or broken; `kctl doctor` names it"},
+	58:  {Denied, "check user name, password and sasl.mechanism"},
+	60:  {Conflict, "wait until the running reassignment is done"},
+	65:  {Denied, "this user has no right to delegation tokens"},
+	68:  {Precondition, "stop the members of the group first"},
+	69:  {NotFound, ""},
+	72:  {Failed, "the listener does not lead there; check advertised.listeners"},
+	73:  {Failed, "the topic may not be deleted (delete.topic.enable)"},
+	84:  {Precondition, "the preferred leader is not there"},
+	85:  {NotFound, ""},
+	86:  {Precondition, "a consumer is still subscribed to the topic"},
+	87:  {Usage, "the records break a rule of the topic: a null key in a compacted topic, a bad header, a timestamp out of range"},
+	89:  {Timeout, "too many changes at once; try again later"},
+	94:  {Denied, ""},
+	100: {NotFound, "the topic was deleted, and perhaps made anew under the same name"},
+	117: {Usage, ""},
+}
+
+// BrokerError is an error code with the broker's own words, which say more than the code's general sentence.
+type BrokerError struct {
+	code    *kerr.Error
+	Message string
+}
+
+func (a *BrokerError) Error() string { return a.code.Message + ": " + a.Message }
+
+func (a *BrokerError) Unwrap() error { return a.code }
+
+// KafkaError is the error of a response's code and message, nil for code 0.
+func KafkaError(code int16, message *string) error {
+	err := kerr.ErrorForCode(code)
+	var k *kerr.Error
+	if err == nil || message == nil || *message == "" || !errors.As(err, &k) {
+		return err
+	}
+	return &BrokerError{k, *message}
+}
+
+var ErrNoAnswer = errors.New("the broker's answer does not mention it")
+
+// ItemError is the outcome for one item of a request. An item that is missing from the answer has failed: with the
+// request's error, if there is one.
+func ItemError(found bool, own, request error) error {
+	if found {
+		return own
+	}
+	return cmp.Or(request, ErrNoAnswer)
+}
+
+// AllOf combines the errors that are not nil. The first decides the exit status.
+func AllOf(errs ...error) error { return Each(errs, func(err error) error { return err }) }
+
+// Outcome is the status of a row after the broker has answered.
+func Outcome(err error, success string) string {
+	if err != nil {
+		return "failed"
+	}
+	return success
+}
+
+// Each collects the errors of independent things, so that one missing topic does not hide the others.
+func Each[T any](things []T, do func(T) error) error {
+	var errs []error
+	for _, t := range things {
+		if err := do(t); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	if len(errs) < 2 {
+		return errors.Join(errs...)
+	}
+	status, advice := Classify(errs[0])
+	var texts []string
+	for _, e := range errs {
+		texts = append(texts, Text(e))
+	}
+	return &Error{Status: status, Advice: advice, Text: fmt.Sprintf("%d errors:\n  %s", len(errs), strings.Join(texts, "\n  "))}
+}
+
+// Changes is the status of a dry run that found something to do, with --detailed-exitcode.
+const Changes = 11
+
+// ErrorsNamed finds Kafka's errors by name or number; all of them without words.
+func ErrorsNamed(words []string) []*kerr.Error {
+	var found []*kerr.Error
+	for code := int16(-1); code < LastErrorCode; code++ {
+		if e := kerr.TypedErrorForCode(code); e != nil && e.Code == code && (len(words) == 0 || wantsError(words, e)) {
+			found = append(found, e)
+		}
+	}
+	return found
+}
+
+// LastErrorCode bounds the walk over Kafka's error codes, which are dense.
+const LastErrorCode = 200
+
+func wantsError(words []string, e *kerr.Error) bool {
+	for _, w := range words {
+		if n, err := strconv.ParseInt(w, 10, 16); err == nil && int16(n) == e.Code || strings.EqualFold(w, e.Message) {
+			return true
+		}
+	}
+	return false
+}
+
+// Statuses say what the program's exit means.
+func Statuses() []struct {
+	Status  int
+	Meaning string
+} {
+	return []struct {
+		Status  int
+		Meaning string
+	}{
+		{OK, "done"},
+		{Failed, "failed"},
+		{Usage, "the command line or a value in it is wrong"},
+		{NotFound, "not found"},
+		{Conflict, "exists already"},
+		{Denied, "not authorised"},
+		{Timeout, "timeout, or nobody to reach"},
+		{Precondition, "something else has to be done first"},
+		{Unhealthy, "unhealthy: data is damaged"},
+		{Interrupted, "interrupted"},
+	}
+}

@@ -1,0 +1,264 @@
+package filecmd
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage"
+)
+
+func LogCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:        "log",
+		Usage:       "read the files of a log, without a broker",
+		Subcommands: []*cli.Command{logDumpCommand(s)},
+	}
+}
+
+func logDumpCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "dump",
+		Usage:     "show what is in a file of a partition",
+		ArgsUsage: "FILE | DIRECTORY...",
+		Description: cmdline.Describe("Reads .log, .index, .timeindex, .txnindex, .snapshot, leader-epoch-checkpoint, partition.metadata and the checkpoints of a log directory, whether Karst or Apache Kafka wrote them. "+
+			"Of a directory it shows the .log files. A line for each batch or entry; -o jsonl has the same as json. Exit status 10 when something is damaged.",
+			"kctl log dump karst-data/log/orders-0/00000000000000000000.log",
+			"kctl log dump karst-data/log/orders-0 --records --from 100",
+			"kctl log dump karst-data/log/orders-0/leader-epoch-checkpoint -o jsonl"),
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "records", Usage: "also the records in each batch"},
+			&cli.Int64Flag{Name: "from", Usage: "leave out batches that end before `OFFSET`"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Category: "Output", Usage: "`FORMAT`: text (default) or jsonl"},
+			output.ColorFlag(),
+		},
+		Action: s.Action(logDump),
+	}
+}
+
+// dumper prints entries of one file after the other.
+type dumper struct {
+	s       *ui.Session
+	jsonl   bool
+	records bool
+	from    int64
+	file    string
+	bad     int
+	reader  *batch.Reader
+}
+
+// MaxRecordsBytes bounds what the records of one batch may become when they are unpacked.
+const MaxRecordsBytes = 1 << 30
+
+func logDump(s *ui.Session, c *cli.Context) error {
+	if err := cmdline.NeedArgs(c, 1, -1, "file"); err != nil {
+		return err
+	}
+	d := &dumper{s: s, records: c.Bool("records"), from: c.Int64("from"), reader: batch.NewReader(MaxRecordsBytes)}
+	defer d.reader.Close()
+	switch o := c.String("output"); o {
+	case "", "text", "table":
+	case "json", "jsonl":
+		d.jsonl = true
+	default:
+		return exit.Usagef("unknown output format %q; there are text and jsonl", o)
+	}
+	files, err := logFiles(c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	for _, f := range files {
+		d.file = f
+		if !d.jsonl && len(files) > 1 {
+			fmt.Fprintf(s.Out, "%s\n", f)
+		}
+		if err := storage.Dump(vfs.OS(), f, d.show); err != nil {
+			return exit.About(f, err)
+		}
+	}
+	if d.bad > 0 {
+		return &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d damaged places", d.bad), Advice: "`kctl storage verify` checks whole directories"}
+	}
+	return nil
+}
+
+// logFiles replaces directories by the .log files in them.
+func logFiles(names []string) ([]string, error) {
+	var out []string
+	for _, name := range names {
+		info, err := vfs.OS().Stat(name)
+		if err != nil {
+			return nil, &exit.Error{Status: exit.NotFound, Err: err}
+		}
+		if !info.IsDir() {
+			out = append(out, name)
+			continue
+		}
+		found, err := filepath.Glob(filepath.Join(name, "*.log"))
+		if err != nil {
+			return nil, err
+		}
+		if len(found) == 0 {
+			return nil, &exit.Error{Status: exit.NotFound, Text: name + " has no .log files", Advice: "name a partition's directory, such as karst-data/log/orders-0"}
+		}
+		slices.Sort(found)
+		out = append(out, found...)
+	}
+	return out, nil
+}
+
+func (d *dumper) show(e storage.DumpEntry) error {
+	if e.Batch != nil && e.Bad == nil && e.Batch.LastOffset() < d.from {
+		return nil
+	}
+	if e.Bad != nil {
+		d.bad++
+	}
+	o := append(output.Object{}, entryMembers(e)...)
+	if err := d.print(o); err != nil {
+		return err
+	}
+	if e.Batch != nil && e.Bad == nil && d.records {
+		return d.showRecords(e.Batch)
+	}
+	return nil
+}
+
+func (d *dumper) print(o output.Object) error {
+	if d.jsonl {
+		b, err := output.JSONBytes(append(output.Object{{Key: "file", Value: d.file}}, o...))
+		if err != nil {
+			return err
+		}
+		_, err = d.s.Out.Write(append(b, '\n'))
+		return err
+	}
+	var words []string
+	for _, m := range o {
+		if m.Key == "kind" {
+			continue
+		}
+		words = append(words, m.Key+"="+cmp.Or(output.PlainText(m.Value), "-"))
+	}
+	_, err := fmt.Fprintln(d.s.Out, strings.Join(words, " "))
+	return err
+}
+
+func entryMembers(e storage.DumpEntry) output.Object {
+	switch {
+	case e.Batch != nil:
+		return batchMembers(e)
+	case e.Bad != nil:
+		return output.Object{{Key: "kind", Value: "damage"}, {Key: "position", Value: e.Pos}, {Key: "damage", Value: e.Bad.Error()}}
+	case e.Offset != nil:
+		return output.Object{{Key: "kind", Value: "index"}, {Key: "offset", Value: e.Offset.Offset}, {Key: "position", Value: e.Offset.Position}}
+	case e.Time != nil:
+		return output.Object{{Key: "kind", Value: "timeindex"}, {Key: "timestamp", Value: units.FormatMillis(e.Time.Timestamp)}, {Key: "offset", Value: e.Time.Offset}}
+	case e.Aborted != nil:
+		return output.Object{{Key: "kind", Value: "aborted"}, {Key: "producer_id", Value: e.Aborted.ProducerID}, {Key: "first_offset", Value: e.Aborted.First}, {Key: "last_offset", Value: e.Aborted.Last}}
+	case e.Producer != nil:
+		p := e.Producer
+		return output.Object{
+			{Key: "kind", Value: "producer"},
+			{Key: "producer_id", Value: p.ID},
+			{Key: "producer_epoch", Value: p.Epoch},
+			{Key: "last_sequence", Value: p.LastSequence},
+			{Key: "last_timestamp", Value: units.FormatMillis(p.LastTimestamp)},
+			{Key: "coordinator_epoch", Value: p.CoordinatorEpoch},
+			{Key: "txn_first_offset", Value: p.TxnFirst},
+		}
+	case e.Epoch != nil:
+		return output.Object{{Key: "kind", Value: "epoch"}, {Key: "epoch", Value: e.Epoch.Epoch}, {Key: "start_offset", Value: e.Epoch.Start}}
+	case e.TopicID != nil:
+		return output.Object{{Key: "kind", Value: "topic"}, {Key: "topic_id", Value: e.TopicID.TopicID.String()}}
+	}
+	o := output.Object{{Key: "kind", Value: "checkpoint"}}
+	for _, tp := range sortedPartitions(e.Ends) {
+		o = append(o, output.Member{Key: fmt.Sprintf("%s-%d", tp.Topic, tp.Partition), Value: e.Ends[tp]})
+	}
+	return o
+}
+
+func sortedPartitions(m map[storage.TopicPartition]int64) []storage.TopicPartition {
+	var out []storage.TopicPartition
+	for tp := range m {
+		out = append(out, tp)
+	}
+	slices.SortFunc(out, func(a, b storage.TopicPartition) int {
+		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return out
+}
+
+func batchMembers(e storage.DumpEntry) output.Object {
+	b := e.Batch
+	stamped := "CreateTime"
+	if b.LogAppendTime() {
+		stamped = "LogAppendTime"
+	}
+	o := output.Object{
+		{Key: "kind", Value: "batch"},
+		{Key: "position", Value: e.Pos},
+		{Key: "base_offset", Value: b.BaseOffset()},
+		{Key: "last_offset", Value: b.LastOffset()},
+		{Key: "count", Value: b.RecordCount()},
+		{Key: "epoch", Value: b.LeaderEpoch()},
+		{Key: "producer_id", Value: b.ProducerID()},
+		{Key: "producer_epoch", Value: b.ProducerEpoch()},
+		{Key: "sequence", Value: b.BaseSequence()},
+		{Key: "transactional", Value: b.Transactional()},
+		{Key: "control", Value: b.Control()},
+		{Key: "codec", Value: b.Codec().String()},
+		{Key: "timestamp_type", Value: stamped},
+		{Key: "max_timestamp", Value: units.FormatMillis(b.MaxTimestamp())},
+		{Key: "size", Value: b.Size()},
+		{Key: "crc", Value: "ok"},
+	}
+	if e.Bad != nil {
+		o[len(o)-1].Value = "bad"
+		o = append(o, output.Member{Key: "damage", Value: e.Bad.Error()})
+	}
+	return o
+}
+
+func (d *dumper) showRecords(b batch.Batch) error {
+	if err := d.reader.Reset(b); err != nil {
+		d.bad++
+		return d.print(output.Object{{Key: "kind", Value: "damage"}, {Key: "base_offset", Value: b.BaseOffset()}, {Key: "damage", Value: err.Error()}})
+	}
+	for d.reader.Next() {
+		r := d.reader.Record()
+		rec := &kgo.Record{Offset: r.Offset, Key: r.Key, Value: r.Value}
+		for _, h := range r.Headers {
+			rec.Headers = append(rec.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
+		}
+		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, units.FormatMillis(r.Timestamp),
+			records.AppendBytes(nil, r.Key), records.AppendHeaders(nil, rec.Headers), records.AppendBytes(nil, r.Value))
+		if d.jsonl {
+			line = records.AppendString([]byte(`{"file":`), []byte(d.file))
+			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, units.FormatMillis(r.Timestamp),
+				records.AppendBytes(nil, r.Key), records.AppendHeaders(nil, rec.Headers), records.AppendBytes(nil, r.Value))
+		}
+		if _, err := d.s.Out.Write(line); err != nil {
+			return err
+		}
+	}
+	if err := d.reader.Err(); err != nil {
+		d.bad++
+		return d.print(output.Object{{Key: "kind", Value: "damage"}, {Key: "base_offset", Value: b.BaseOffset()}, {Key: "damage", Value: err.Error()}})
+	}
+	return nil
+}

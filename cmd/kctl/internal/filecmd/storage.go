@@ -1,0 +1,210 @@
+// Package filecmd implements `kctl log` and `kctl storage`, which work on a broker's files.
+package filecmd
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"runtime"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage"
+)
+
+func StorageCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:        "storage",
+		Usage:       "check, repair and import the data directories of a stopped broker",
+		Subcommands: []*cli.Command{storageVerifyCommand(s), storageRepairCommand(s), storageImportCommand(s)},
+	}
+}
+
+// verdict is what was found in one partition's directory.
+type verdict struct {
+	dir    string
+	report storage.Report
+}
+
+type problemJSON struct {
+	File       string `json:"file"`
+	Position   int64  `json:"position"`
+	Reason     string `json:"reason"`
+	Repairable bool   `json:"repairable"`
+}
+
+func verdictColumns() []output.Column[verdict] {
+	return []output.Column[verdict]{
+		{Key: "directory", Doc: "the partition's directory", Value: func(v verdict) any { return v.dir }},
+		{Key: "segments", Right: true, Doc: "number of .log files", Value: func(v verdict) any { return v.report.Segments }},
+		{Key: "batches", Right: true, Doc: "batches in them", Value: func(v verdict) any { return v.report.Batches }},
+		{Key: "records", Right: true, Doc: "records in them", Value: func(v verdict) any { return v.report.Records }},
+		{Key: "start", Right: true, Doc: "offset of the first batch", Value: func(v verdict) any { return v.report.Start }},
+		{Key: "end", Right: true, Doc: "offset behind the last batch", Value: func(v verdict) any { return v.report.End }},
+		{Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes of the .log files", Value: func(v verdict) any { return v.report.Bytes }, Text: func(v verdict) string { return units.FormatSize(v.report.Bytes) }},
+		{Key: "problems", Doc: "what is wrong: file, position (-1: all of it), reason, and whether it is made anew from the log by itself", Value: func(v verdict) any {
+			out := []problemJSON{}
+			for _, p := range v.report.Problems {
+				out = append(out, problemJSON{p.File, p.Pos, p.Reason, p.Cache})
+			}
+			return out
+		}, Text: func(v verdict) string { return fmt.Sprint(len(v.report.Problems)) }},
+	}
+}
+
+func storageVerifyCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "verify",
+		Usage:     "read every file and say what is damaged, changing nothing",
+		ArgsUsage: "[DIRECTORY...]",
+		Description: cmdline.Describe("Checks length and CRC of every batch, offsets, indexes, epochs and snapshots, and that no segment, partition or end of a log is missing, in directories that Karst or Apache Kafka wrote. A directory is Karst's --data, a log directory, or one "+
+			"partition's. The broker must not be running. Exit status 10 when records are damaged; with --strict also for what a broker makes anew from the log when it starts.",
+			"kctl storage verify --data karst-data",
+			"kctl storage verify --deep -o json /var/lib/kafka",
+			"kctl storage verify karst-data/log/orders-0"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringSliceFlag{Name: "data", Usage: "`DIRECTORY` to check; repeatable (default: karst-data)"},
+			&cli.BoolFlag{Name: "deep", Usage: "also unpack every batch and read its records"},
+			&cli.BoolFlag{Name: "strict", Usage: "exit status 10 also for files that are made anew"},
+		}, output.Flags()),
+		Action: output.Listing(s, verdictColumns(), storageVerify),
+	}
+}
+
+func storageVerify(s *ui.Session, c *cli.Context) ([]verdict, error) {
+	dirs, err := dataDirs(c)
+	if err != nil {
+		return nil, err
+	}
+	states := dirStates{}
+	var out []verdict
+	var damaged, repairable int
+	for _, dir := range dirs {
+		if c.Context.Err() != nil {
+			return out, c.Context.Err()
+		}
+		report, err := states.verify(dir, c.Bool("deep"))
+		if err != nil {
+			return out, exit.About(dir, err)
+		}
+		out = append(out, verdict{dir, report})
+		for _, p := range report.Problems {
+			kind := s.Paint("31", "damaged:")
+			if p.Cache {
+				kind = s.Paint("33", "made anew at the next start:")
+				repairable++
+			} else {
+				damaged++
+			}
+			place := filepath.Join(dir, p.File)
+			if p.Pos >= 0 {
+				place += fmt.Sprintf(" at %d", p.Pos)
+			}
+			s.Say("%s %s: %s", kind, place, p.Reason)
+		}
+	}
+	s.Say("%d partitions, %d damaged places, %d files to be made anew", len(out), damaged, repairable)
+	if damaged > 0 || repairable > 0 && c.Bool("strict") {
+		return out, &exit.Error{
+			Status: exit.Unhealthy, Text: "the data is not clean",
+			Advice: "`kctl log dump FILE` shows what is around a position; keep a copy before anything else; `kctl storage repair --dry-run` shows what a repair would give up",
+		}
+	}
+	return out, nil
+}
+
+// dirStates caches what each log directory records about its partitions.
+type dirStates map[string]*storage.DirState
+
+func (m dirStates) verify(dir string, deep bool) (_ storage.Report, err error) {
+	root := filepath.Join(dir, "..")
+	if m[root] == nil {
+		if m[root], err = storage.ReadDirState(vfs.OS(), root); err != nil {
+			return storage.Report{}, err
+		}
+	}
+	return storage.Verify(vfs.OS(), dir, storage.VerifyOptions{Deep: deep, State: m[root]})
+}
+
+// dataDirs are the partitions' directories in what --data and the arguments name.
+func dataDirs(c *cli.Context) ([]string, error) {
+	roots := append(c.StringSlice("data"), c.Args().Slice()...)
+	if len(roots) == 0 {
+		roots = []string{"karst-data"}
+	}
+	var dirs []string
+	for _, root := range roots {
+		found, err := partitionDirs(vfs.OS(), root)
+		if err != nil {
+			return nil, err
+		}
+		dirs = append(dirs, found...)
+	}
+	return dirs, nil
+}
+
+var partitionDirName = regexp.MustCompile(`^.+-[0-9]+$`)
+
+// partitionDirs finds the directories of partitions in a data directory, a log directory, or the directory itself. It
+// includes those that a log directory records and does not hold.
+func partitionDirs(fs vfs.FS, root string) ([]string, error) {
+	parent := filepath.Join(root, "..")
+	if state, err := storage.ReadDirState(fs, parent); err == nil && state.Records(root) {
+		return []string{root}, nil
+	}
+	entries, err := fs.ReadDir(root)
+	if err != nil {
+		return nil, &exit.Error{Status: exit.NotFound, Err: err, Advice: "name the data directory: --data DIR"}
+	}
+	var out []string
+	for _, e := range entries {
+		switch {
+		case !e.IsDir() && filepath.Ext(e.Name()) == ".log" && partitionDirName.MatchString(filepath.Base(filepath.Clean(root))):
+			return []string{root}, nil
+		case !e.IsDir() && e.Name() == ".lock":
+			if err := refuseInUse(fs, root); err != nil {
+				return nil, err
+			}
+		case vfs.IsDir(fs, root, e) && partitionDirName.MatchString(e.Name()):
+			out = append(out, filepath.Join(root, e.Name()))
+		case e.IsDir() && e.Name() == "log" && len(entries) < 20:
+			inner, err := partitionDirs(fs, filepath.Join(root, "log"))
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, inner...)
+		}
+	}
+	state, err := storage.ReadDirState(fs, root)
+	if err != nil {
+		return nil, exit.About(root, err)
+	}
+	return append(out, state.Missing()...), nil
+}
+
+// refuseInUse stops where a broker is at work: what it is writing would look torn.
+func refuseInUse(fs vfs.FS, root string) error {
+	lock, err := fs.Lock(filepath.Join(root, ".lock"))
+	if errors.Is(err, vfs.ErrLocked) {
+		return &exit.Error{Status: exit.Precondition, Text: root + " is in use by a running broker", Advice: "stop it first"}
+	}
+	if err != nil {
+		return nil // not ours to lock (read-only): look anyway
+	}
+	return lock.Close()
+}
+
+// refuseOnWindows stops the commands that change log files: Windows neither syncs directories nor renames open files.
+func refuseOnWindows(c *cli.Context) error {
+	if runtime.GOOS == "windows" && !c.Bool("dry-run") {
+		return &exit.Error{Status: exit.Usage, Text: "log files cannot be changed on Windows", Advice: "use WSL or the container image"}
+	}
+	return nil
+}

@@ -1,0 +1,107 @@
+package filecmd
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage"
+)
+
+// repaired is a range that was given up in one partition's directory.
+type repaired struct {
+	dir string
+	storage.Repaired
+}
+
+func repairColumns() []output.Column[repaired] {
+	return []output.Column[repaired]{
+		{Key: "directory", Doc: "the partition's directory", Value: func(r repaired) any { return r.dir }},
+		{Key: "file", Doc: "name of the damaged file", Value: func(r repaired) any { return r.File }},
+		{Key: "position", Right: true, Doc: "where the damage begins", Value: func(r repaired) any { return r.Pos }},
+		{Key: "bytes", Right: true, Doc: "bytes of it", Value: func(r repaired) any { return r.Bytes }},
+		{Key: "from", Right: true, Doc: "first offset that is given up", Value: func(r repaired) any { return r.From }},
+		{Key: "to", Right: true, Doc: "first offset behind; the same as from where a torn end is cut off", Value: func(r repaired) any { return r.To }},
+		{Key: "reason", Doc: "what is wrong", Value: func(r repaired) any { return r.Reason }},
+	}
+}
+
+func storageRepairCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "repair",
+		Usage:     "give up the damaged records of logs that have no other copy",
+		ArgsUsage: "[DIRECTORY...]",
+		Description: cmdline.Describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. All else stays. The damaged files are kept beside the new ones, "+
+			"ending in .damaged. Where the cluster has another replica, do not repair: delete the partition's directory and let the broker copy it. The broker must not be running.",
+			"kctl storage repair --dry-run --data karst-data",
+			"kctl storage repair --yes karst-data/log/orders-0"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringSliceFlag{Name: "data", Usage: "`DIRECTORY` to repair; repeatable (default: karst-data)"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "show what would be given up, and change nothing"},
+			ui.YesFlag(),
+		}, output.Flags()),
+		Before: refuseOnWindows,
+		Action: output.Listing(s, repairColumns(), storageRepair),
+	}
+}
+
+func storageRepair(s *ui.Session, c *cli.Context) ([]repaired, error) {
+	dirs, err := dataDirs(c)
+	if err != nil {
+		return nil, err
+	}
+	found, err := repairAll(c, dirs, true)
+	if err != nil || len(found) == 0 || c.Bool("dry-run") {
+		s.Say("%d damaged places in %d partitions", len(found), len(dirs))
+		return found, err
+	}
+	var losses []string
+	for _, r := range found {
+		loss := fmt.Sprintf("%d records at most, offsets %d to %d", r.To-r.From, r.From, r.To-1)
+		if r.To == r.From {
+			loss = "an unknown number of records: " + r.Reason
+		}
+		losses = append(losses, filepath.Join(r.dir, r.File)+": "+loss)
+	}
+	if err := s.Confirm(c, losses, "repair"); err != nil {
+		return nil, err
+	}
+	found, err = repairAll(c, dirs, false)
+	s.Say("%d damaged places given up in %d partitions", len(found), len(dirs))
+	return found, err
+}
+
+func repairAll(c *cli.Context, dirs []string, check bool) ([]repaired, error) {
+	var out []repaired
+	states := dirStates{}
+	for _, dir := range dirs {
+		if c.Context.Err() != nil {
+			return out, c.Context.Err()
+		}
+		if report, err := states.verify(dir, false); err != nil {
+			return out, exit.About(dir, err)
+		} else if !report.Damaged() {
+			continue
+		}
+		if _, err := os.Stat(filepath.Join(dir, "..", ".lock")); err == nil && !check {
+			if err := refuseInUse(vfs.OS(), filepath.Join(dir, "..")); err != nil {
+				return out, err
+			}
+		}
+		rs, err := storage.Repair(vfs.OS(), dir, check)
+		for _, r := range rs {
+			out = append(out, repaired{dir, r})
+		}
+		if err != nil {
+			return out, exit.About(dir, err)
+		}
+	}
+	return out, nil
+}

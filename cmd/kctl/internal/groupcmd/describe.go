@@ -1,0 +1,382 @@
+package groupcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+func groupDetailColumns() []output.Column[ConsumerGroup] {
+	return append(groupColumns(),
+		output.Column[ConsumerGroup]{Key: "partitions", Doc: "each partition: topic, partition, committed (null: no offset), leader_epoch and metadata of the commit, committed_at (null: not told), start, end, lag, time_lag_seconds (age of the " +
+			"next record to read), member_id, client_id and host of who has it", Value: func(g ConsumerGroup) any { return output.NotNil(g.Partitions) }},
+		output.Column[ConsumerGroup]{Key: "rebalances", Doc: "the last rebalances, oldest first: generation, cause, member_id, reason (the client's, KIP-800), started_ms, took_ms, members, removed; empty when the " +
+			"coordinator does not tell", Value: func(g ConsumerGroup) any { return output.NotNil(g.rebalances) }},
+		output.Column[ConsumerGroup]{Key: "member_details", Doc: "each member: member_id, instance_id, client_id, host, assignment (partitions by topic)", Value: func(g ConsumerGroup) any { return output.NotNil(g.Members) }},
+	)
+}
+
+func groupPartitionColumns(rates bool) []output.Column[GroupPartition] {
+	number := func(n *int64) string {
+		if n == nil {
+			return ""
+		}
+		return fmt.Sprint(*n)
+	}
+	cols := []output.Column[GroupPartition]{
+		{Key: "topic", Value: func(p GroupPartition) any { return p.Topic }},
+		{Key: "partition", Head: "P", Right: true, Value: func(p GroupPartition) any { return p.Partition }},
+		{Key: "committed", Right: true, Value: func(p GroupPartition) any { return p.Committed }, Text: func(p GroupPartition) string { return cmp.Or(number(p.Committed), "no offset") }},
+		{Key: "end", Right: true, Value: func(p GroupPartition) any { return p.End }, Text: func(p GroupPartition) string { return number(p.End) }},
+		{Key: "lag", Right: true, Value: func(p GroupPartition) any { return p.Lag }, Text: func(p GroupPartition) string { return number(p.Lag) }},
+		{Key: "time_lag_seconds", Head: "TIME LAG", Right: true, Value: func(p GroupPartition) any { return p.TimeLag }, Text: func(p GroupPartition) string { return output.SecondsOrNothing(p.TimeLag) }},
+		{Key: "start", Wide: true, Right: true, Value: func(p GroupPartition) any { return p.Start }, Text: func(p GroupPartition) string { return number(p.Start) }},
+		{Key: "metadata", Wide: true, Value: func(p GroupPartition) any { return p.Metadata }},
+	}
+	if rates {
+		cols = append(
+			cols,
+			output.Column[GroupPartition]{Key: "rate", Head: "RATE/s", Right: true, Value: func(p GroupPartition) any { return p.rate }, Text: GroupPartition.rateText},
+			output.Column[GroupPartition]{Key: "eta", Head: "ETA", Right: true, Value: func(p GroupPartition) any { return p.eta() }, Text: GroupPartition.eta},
+		)
+	}
+	return append(
+		cols,
+		output.Column[GroupPartition]{Key: "member_id", Head: "MEMBER", Value: func(p GroupPartition) any { return p.Member }},
+		output.Column[GroupPartition]{Key: "client_id", Head: "CLIENT", Wide: true, Value: func(p GroupPartition) any { return p.Client }},
+		output.Column[GroupPartition]{Key: "host", Value: func(p GroupPartition) any { return p.Host }},
+	)
+}
+
+func (p GroupPartition) rateText() string {
+	if p.rate == nil {
+		return ""
+	}
+	return units.FormatCount(int64(math.Round(*p.rate)))
+}
+
+// eta is how long the group takes to reach the end at its rate; it says nothing of what is written meanwhile.
+func (p GroupPartition) eta() string {
+	switch {
+	case p.rate == nil || p.Lag == nil || *p.Lag == 0:
+		return ""
+	case *p.rate <= 0:
+		return "never"
+	}
+	return units.ShortDuration(time.Duration(float64(*p.Lag) / *p.rate * float64(time.Second)))
+}
+
+// summary is the group in one line.
+func (g *ConsumerGroup) summary() string {
+	parts := []string{ui.Printable(g.ID)}
+	if g.kind != "" {
+		parts = append(parts, g.kind)
+	}
+	parts = append(parts, g.State, fmt.Sprintf("coordinator %d", g.Coordinator))
+	if g.Assignor != "" {
+		parts = append(parts, "assignor "+g.Assignor)
+	}
+	parts = append(parts, fmt.Sprintf("members %d", len(g.Members)))
+	if lag := g.Lag(); lag != nil {
+		var most int64
+		for _, p := range g.Partitions {
+			if p.Lag != nil {
+				most = max(most, *p.Lag)
+			}
+		}
+		parts = append(parts, fmt.Sprintf("total lag %s (max %s)", units.FormatCount(*lag), units.FormatCount(most)))
+	}
+	if n := g.Unmeasured(); n > 0 {
+		parts = append(parts, fmt.Sprintf("lag unknown in %d partitions", n))
+	}
+	if t := g.TimeLag(); t != nil {
+		parts = append(parts, "time lag "+output.SecondsOrNothing(t))
+	}
+	return strings.Join(parts, "  ")
+}
+
+func groupDescribeCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "describe",
+		Usage:     "show groups with their offsets, lag and time lag",
+		ArgsUsage: "GROUP...",
+		Description: cmdline.Describe("Lag is the number of records between the committed offset and the end. Time lag is the age of the record that is read next: a group that keeps up has 0. "+
+			"In the topics that the group reads, a partition without an offset counts from its log start. "+
+			"Offsets are those the group committed; what a member has read and not committed is not in them.",
+			"kctl group describe billing",
+			"kctl group describe billing --members --history",
+			"kctl group describe billing -o json"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "members", Usage: "also a line for each member"},
+			&cli.BoolFlag{Name: "history", Usage: "also the last rebalances and why they came; Karst's coordinators remember them"},
+		}, output.Flags(), admin.Flags()),
+		Action: s.Action(groupDescribe),
+	}
+}
+
+func groupDescribe(s *ui.Session, c *cli.Context) error {
+	p, err := output.NewPrinter(s, c)
+	if err != nil {
+		return err
+	}
+	if p.Format == "schema" {
+		return output.PrintSchema(p, groupDetailColumns())
+	}
+	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
+		return err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	groups, err := FullGroups(ctx, l, c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	if p.Format != "table" && p.Format != "wide" {
+		warnOfUnmeasured(s, groups)
+		p.Single = len(groups) == 1 && (p.Format == "json" || p.Format == "yaml")
+		return output.PrintRows(p, groupDetailColumns(), groups)
+	}
+	for i, g := range groups {
+		if i > 0 {
+			fmt.Fprintln(s.Out)
+		}
+		if err := g.print(s, p, c.Bool("members"), false); err != nil {
+			return err
+		}
+		if c.Bool("history") {
+			if err := g.printHistory(s, p); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func FullGroups(ctx context.Context, l *admin.Client, names []string) ([]ConsumerGroup, error) {
+	groups, err := DescribeGroups(ctx, l, names)
+	if err != nil {
+		return nil, err
+	}
+	if err := fillPartitions(ctx, l, groups); err != nil {
+		return nil, err
+	}
+	fillHistory(ctx, l, groups)
+	return groups, nil
+}
+
+func (g *ConsumerGroup) print(s *ui.Session, p *output.Printer, members, rates bool) error {
+	fmt.Fprintln(s.Out, g.summary())
+	if len(g.Partitions) > 0 {
+		if err := output.PrintRows(p, groupPartitionColumns(rates), g.Partitions); err != nil {
+			return err
+		}
+	}
+	if !members {
+		return nil
+	}
+	fmt.Fprintln(s.Out)
+	return output.PrintRows(p, memberColumns(), g.Members)
+}
+
+func groupWatchCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "watch",
+		Usage:     "show a group again and again, with the rate at which it reads",
+		ArgsUsage: "GROUP",
+		Description: cmdline.Describe("On a terminal each look replaces the one before. -o jsonl writes an object for each look.",
+			"kctl group watch billing",
+			"kctl group watch billing --every 10s -n 6 -o jsonl"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "every", Usage: "`DURATION` between two looks (default: 2s)"},
+			&cli.IntFlag{Name: "num", Aliases: []string{"n"}, Usage: "stop after `N` looks (default: go on until Ctrl-C)"},
+		}, output.Flags(), admin.Flags()),
+		Action: s.Action(groupWatch),
+	}
+}
+
+func groupWatch(s *ui.Session, c *cli.Context) error {
+	p, err := output.NewPrinter(s, c)
+	if err != nil {
+		return err
+	}
+	if p.Format == "schema" {
+		return output.PrintSchema(p, groupDetailColumns())
+	}
+	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+		return err
+	}
+	every, err := units.ParseDuration(cmp.Or(c.String("every"), "2s"))
+	if err != nil {
+		return err
+	}
+	if every == 0 || c.IsSet("num") && c.Int("num") < 1 {
+		return exit.Usagef("--every is more than 0, and -n at least 1")
+	}
+	l, err := admin.Connect(s, c)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	p.Single = true
+	var before *ConsumerGroup
+	var at time.Time
+	for n := 1; ; n++ {
+		ctx, cancel := l.WithTimeout(c)
+		groups, err := FullGroups(ctx, l, c.Args().Slice())
+		cancel()
+		if err != nil {
+			return err
+		}
+		g, now := &groups[0], s.Now()
+		g.compare(before, now.Sub(at))
+		if err := showLook(s, p, g); err != nil {
+			return err
+		}
+		if n == c.Int("num") {
+			return nil
+		}
+		before, at = g, now
+		select {
+		case <-c.Context.Done():
+			return c.Context.Err()
+		case <-time.After(every):
+		}
+	}
+}
+
+func showLook(s *ui.Session, p *output.Printer, g *ConsumerGroup) error {
+	if p.Format != "table" && p.Format != "wide" {
+		if err := output.PrintRows(p, groupDetailColumns(), []ConsumerGroup{*g}); err != nil {
+			return err
+		}
+		return s.Flush()
+	}
+	if s.OutTTY {
+		fmt.Fprint(s.Out, "\x1b[H\x1b[2J") // home, clear
+	}
+	table := *p
+	table.Single = false
+	if err := g.print(s, &table, false, true); err != nil {
+		return err
+	}
+	return s.Flush()
+}
+
+// compare fills in the rates between two looks.
+func (g *ConsumerGroup) compare(before *ConsumerGroup, took time.Duration) {
+	if before == nil || took <= 0 {
+		return
+	}
+	old := map[admin.TopicPartition]*int64{}
+	for _, p := range before.Partitions {
+		old[p.place()] = p.Committed
+	}
+	for i := range g.Partitions {
+		p := &g.Partitions[i]
+		if o := old[p.place()]; o != nil && p.Committed != nil {
+			r := float64(*p.Committed-*o) / took.Seconds()
+			p.rate = &r
+		}
+	}
+}
+
+func groupWaitCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "wait",
+		Usage:     "wait until a group has caught up, or is in a state",
+		ArgsUsage: "GROUP",
+		Description: cmdline.Describe("All conditions that are given must hold at once. Exits with 6 when they do not within --timeout. A group that does not exist yet is waited for.",
+			"kctl group wait billing --lag 0 --timeout 5m",
+			"kctl group wait billing --state Stable --members 3",
+			"kctl group wait billing --state Empty"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.Int64Flag{Name: "lag", Usage: "at most `N` records behind in all partitions together (default, when nothing else is asked: 0)"},
+			&cli.StringFlag{Name: "time-lag", Usage: "at most `DURATION` behind in each partition"},
+			&cli.StringFlag{Name: "state", Usage: "in `STATE`: Stable, Empty, ..."},
+			&cli.IntFlag{Name: "members", Usage: "with at least `N` members"},
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, groupColumns(), groupWait),
+	}
+}
+
+func groupWait(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
+	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+		return nil, err
+	}
+	missing, err := waitCondition(c)
+	if err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	lacks := "does not exist"
+	for {
+		groups, err := FullGroups(ctx, l, c.Args().Slice())
+		if status, _ := exit.Classify(err); err != nil && status != exit.NotFound && ctx.Err() == nil {
+			return nil, err
+		}
+		if err == nil {
+			if lacks = missing(&groups[0]); lacks == "" {
+				return groups, nil
+			}
+		}
+		select {
+		case <-c.Context.Done():
+			return nil, c.Context.Err()
+		case <-ctx.Done():
+			return nil, &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("group %s %s after %s", c.Args().First(), lacks, l.Timeout), Advice: "raise --timeout, or look with `kctl group describe`"}
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// waitCondition makes a function that says what a group lacks, "" when it lacks nothing.
+func waitCondition(c *cli.Context) (func(*ConsumerGroup) string, error) {
+	var limit time.Duration
+	if c.IsSet("time-lag") {
+		var err error
+		if limit, err = units.ParseDuration(c.String("time-lag")); err != nil {
+			return nil, err
+		}
+	}
+	if c.Int64("lag") < 0 || c.Int("members") < 0 {
+		return nil, exit.Usagef("--lag and --members are not negative")
+	}
+	wantLag := c.IsSet("lag") || !c.IsSet("time-lag") && !c.IsSet("state") && !c.IsSet("members")
+	return func(g *ConsumerGroup) string {
+		lag, behind := g.Lag(), g.TimeLag()
+		switch {
+		case c.IsSet("state") && !strings.EqualFold(g.State, c.String("state")):
+			return "is " + g.State
+		case len(g.Members) < c.Int("members"):
+			return fmt.Sprintf("has %d members", len(g.Members))
+		case (wantLag || c.IsSet("time-lag")) && g.Unmeasured() > 0:
+			return fmt.Sprintf("has an unknown lag in %d partitions", g.Unmeasured())
+		case (wantLag || limit > 0) && lag == nil:
+			return "has committed nothing"
+		case wantLag && *lag > c.Int64("lag"):
+			return fmt.Sprintf("is %s records behind", units.FormatCount(*lag))
+		case c.IsSet("time-lag") && (behind == nil || *behind > limit.Seconds()):
+			return fmt.Sprintf("is %s behind", cmp.Or(output.SecondsOrNothing(behind), "an unknown time"))
+		}
+		return ""
+	}, nil
+}

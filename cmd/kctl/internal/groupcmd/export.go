@@ -1,0 +1,164 @@
+package groupcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+func groupExportCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "export",
+		Usage:     "write the offsets of groups, to be read by import",
+		ArgsUsage: "GROUP...",
+		Description: cmdline.Describe("A line of json for each partition unless -o says otherwise; import and kctl kafka-consumer-groups --from-file also read -o json and -o csv.",
+			"kctl group export billing > offsets.jsonl",
+			"kctl group export billing -o csv --no-headers"),
+		Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
+		Action: func(c *cli.Context) error {
+			if c.String("output") == "" {
+				if err := c.Set("output", "jsonl"); err != nil {
+					return err
+				}
+			}
+			return output.Listing(s, offsetColumns(), groupExport)(c)
+		},
+	}
+}
+
+func offsetColumns() []output.Column[SavedOffset] {
+	return []output.Column[SavedOffset]{
+		{Key: "group", Doc: "the group", Value: func(o SavedOffset) any { return o.Group }},
+		{Key: "topic", Doc: "the topic", Value: func(o SavedOffset) any { return o.Topic }},
+		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(o SavedOffset) any { return o.Partition }},
+		{Key: "offset", Right: true, Doc: "the offset that is read next", Value: func(o SavedOffset) any { return o.Offset }},
+		{Key: "leader_epoch", Wide: true, Right: true, Doc: "leader epoch of the record before it, -1 unknown", Value: func(o SavedOffset) any { return o.LeaderEpoch }},
+		{Key: "metadata", Doc: "what the consumer stored with it", Value: func(o SavedOffset) any { return o.Metadata }},
+	}
+}
+
+func groupExport(s *ui.Session, c *cli.Context) ([]SavedOffset, error) {
+	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	var out []SavedOffset
+	err = exit.Each(c.Args().Slice(), func(group string) error {
+		fetched, err := offsetsOf(ctx, l, group)
+		if err != nil {
+			return exit.About("group "+group, err)
+		}
+		n := len(out)
+		for _, o := range fetched.Sorted() {
+			if o.Err == nil && o.At >= 0 {
+				out = append(out, SavedOffset{Group: group, Topic: o.Topic, Partition: o.Partition, Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata})
+			}
+		}
+		if len(out) == n {
+			return &exit.Error{Status: exit.NotFound, Text: "group " + group + " has no offsets"}
+		}
+		return nil
+	})
+	return out, err
+}
+
+func groupImportCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "import",
+		Usage:     "give groups the offsets of an export; a dry run unless --yes is given",
+		ArgsUsage: "[GROUP]",
+		Description: cmdline.Describe("Reads what export writes, or Kafka's csv (topic,partition,offset or group,topic,partition,offset), also with headings and as spreadsheets save it. "+
+			"With GROUP, only that group changes: it gets its own rows if the file names it, else a copy of all rows.\n\n"+
+			"Offsets outside a partition's log are moved to its start or end, with a note. Nothing changes if a partition does not exist or a group has members.",
+			"kctl group import --file offsets.jsonl",
+			"kctl group import billing-copy --file offsets.jsonl --yes"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "file", Usage: "read `FILE` instead of stdin (- is stdin)"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "say what would happen, change nothing (the default)"},
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, slices.Concat([]output.Column[OffsetMove]{
+			{Key: "group", Doc: "the group", Value: func(m OffsetMove) any { return m.Group }},
+		}, moveColumns()), groupImport),
+	}
+}
+
+func groupImport(s *ui.Session, c *cli.Context) ([]OffsetMove, error) {
+	if err := cmp.Or(cmdline.NeedArgs(c, 0, 1, "group"), cmdline.CheckDryRun(c)); err != nil {
+		return nil, err
+	}
+	file, err := ReadOffsets(s, cmp.Or(c.String("file"), "-"))
+	if err != nil {
+		return nil, err
+	}
+	groups := slices.Sorted(maps.Keys(file))
+	if c.Args().First() != "" {
+		groups = c.Args().Slice()
+	} else if file[""] != nil {
+		return nil, exit.Usagef("line %d of the input names no group: give one", file[""][0].Line)
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	moves, err := PlanImport(ctx, l, file, groups)
+	if err != nil {
+		return moves, err
+	}
+	return moves, finishMoves(ctx, l, moves, c.Bool("yes"))
+}
+
+// PlanImport checks the groups' rows against the logs. It returns all rows, and an error for each that cannot be imported.
+func PlanImport(ctx context.Context, l *admin.Client, file OffsetsFile, groups []string) ([]OffsetMove, error) {
+	topics := map[string]bool{}
+	for _, rows := range file {
+		for _, r := range rows {
+			topics[r.Topic] = true
+		}
+	}
+	logs, counts, err := reachableLogs(ctx, l, slices.Sorted(maps.Keys(topics)))
+	if err != nil {
+		return nil, err
+	}
+	var moves []OffsetMove
+	var errs []error
+	for _, group := range groups {
+		rows, err := file.of(group)
+		if err != nil {
+			return nil, err
+		}
+		have, err := CommittedOffsets(ctx, l, group)
+		if err != nil {
+			return nil, err
+		}
+		for _, tp := range admin.SortedPlaces(rows) {
+			m := newMove(group, tp, have, rows[tp].Offset)
+			m.epoch, m.metadata, m.restored = rows[tp].LeaderEpoch, rows[tp].Metadata, true
+			if g, ok := logs[tp]; ok {
+				m = m.within(g)
+			} else if tp.Partition < counts[tp.Topic] {
+				m.Note = "not checked: no leader answered"
+			} else {
+				m.Status, m.Note = "failed", "no such topic or partition"
+				errs = append(errs, exit.About(fmt.Sprintf("line %d", rows[tp].Line), admin.MissingPartition(tp)))
+			}
+			moves = append(moves, m)
+		}
+	}
+	return moves, exit.About("nothing changed", exit.AllOf(errs...))
+}

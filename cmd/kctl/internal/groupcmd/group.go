@@ -1,0 +1,346 @@
+// Package groupcmd implements `kctl group`: members, lag and committed offsets.
+package groupcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func Command(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:  "group",
+		Usage: "list, describe, watch and wait for consumer groups; move, save and delete their offsets",
+		Subcommands: []*cli.Command{
+			groupListCommand(s),
+			groupDescribeCommand(s),
+			groupMembersCommand(s),
+			groupWatchCommand(s),
+			groupWaitCommand(s),
+			groupResetCommand(s),
+			groupExportCommand(s),
+			groupImportCommand(s),
+			groupDeleteCommand(s),
+			groupDeleteOffsetsCommand(s),
+		},
+	}
+}
+
+// ConsumerGroup is a group as its coordinator shows it.
+type ConsumerGroup struct {
+	ID           string
+	kind         string // classic, consumer, share; "" when the broker is too old to tell
+	State        string
+	protocolType string
+	Assignor     string
+	Coordinator  int32
+	Members      []GroupMember
+	Partitions   []GroupPartition
+	rebalances   []private.Rebalance
+	topics       int // topics with an offset or an assignment
+}
+
+// GroupMember is a member of a group.
+type GroupMember struct {
+	ID       string                 `json:"member_id"`
+	Instance *string                `json:"instance_id"`
+	Client   string                 `json:"client_id"`
+	Host     string                 `json:"host"`
+	Topics   map[string][]int       `json:"assignment"`
+	Assigned []admin.TopicPartition `json:"-"`
+	group    string
+}
+
+// Lag is the records that the group has yet to read, as far as they are known; nil: of no partition.
+func (g *ConsumerGroup) Lag() *int64 {
+	var sum *int64
+	for _, p := range g.Partitions {
+		if p.Lag != nil {
+			if sum == nil {
+				sum = new(int64)
+			}
+			*sum += *p.Lag
+		}
+	}
+	return sum
+}
+
+// Unmeasured counts the partitions whose leader did not answer. Their lag is missing from the total.
+func (g *ConsumerGroup) Unmeasured() (n int) {
+	for _, p := range g.Partitions {
+		if p.exists && p.Lag == nil {
+			n++
+		}
+	}
+	return n
+}
+
+func warnOfUnmeasured(s *ui.Session, groups []ConsumerGroup) {
+	for _, g := range groups {
+		if n := g.Unmeasured(); n > 0 {
+			s.Warn("the lag of group %s leaves out %d partitions whose leader did not answer", g.ID, n)
+		}
+	}
+}
+
+// TimeLag is that of the partition that is farthest behind, in seconds.
+func (g *ConsumerGroup) TimeLag() *float64 {
+	var most *float64
+	for _, p := range g.Partitions {
+		if p.TimeLag != nil && (most == nil || *p.TimeLag > *most) {
+			most = p.TimeLag
+		}
+	}
+	return most
+}
+
+func groupColumns() []output.Column[ConsumerGroup] {
+	return []output.Column[ConsumerGroup]{
+		{Key: "group", Doc: "the group", Value: func(g ConsumerGroup) any { return g.ID }},
+		{Key: "type", Doc: "classic, consumer (KIP-848) or share; null when the broker is too old to tell", Value: func(g ConsumerGroup) any { return output.TextOrNull(g.kind) }},
+		{Key: "state", Doc: "Empty, PreparingRebalance, CompletingRebalance, Stable, Dead, and others of newer groups", Value: func(g ConsumerGroup) any { return g.State }},
+		{Key: "members", Right: true, Doc: "number of members", Value: func(g ConsumerGroup) any { return len(g.Members) }},
+		{Key: "topics", Right: true, Doc: "topics with an offset or an assignment", Value: func(g ConsumerGroup) any { return g.topics }},
+		{Key: "lag", Right: true, Doc: "records to read in all partitions; one without an offset counts from its log start; null when no partition can be measured", Value: func(g ConsumerGroup) any { return g.Lag() }, Text: func(g ConsumerGroup) string { return countOrNothing(g.Lag()) }},
+		{Key: "time_lag_seconds", Head: "TIME LAG", Right: true, Doc: "age of the oldest record that is still to be read; 0 without lag; null when it is not known", Value: func(g ConsumerGroup) any { return g.TimeLag() }, Text: func(g ConsumerGroup) string { return output.SecondsOrNothing(g.TimeLag()) }},
+		{Key: "protocol_type", Wide: true, Doc: "what the members are: consumer, connect, ...", Value: func(g ConsumerGroup) any { return g.protocolType }},
+		{Key: "assignor", Wide: true, Doc: "how partitions are divided; null without members", Value: func(g ConsumerGroup) any { return output.TextOrNull(g.Assignor) }},
+		{Key: "coordinator", Right: true, Doc: "the broker that coordinates it", Value: func(g ConsumerGroup) any { return g.Coordinator }},
+	}
+}
+
+func countOrNothing(n *int64) string {
+	if n == nil {
+		return ""
+	}
+	return units.FormatCount(*n)
+}
+
+func groupListCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "list groups with their lag",
+		ArgsUsage: "[GROUP...]",
+		Description: cmdline.Describe("",
+			"kctl group list",
+			"kctl group list --state Empty -o name",
+			"kctl group list --type consumer -o json"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringSliceFlag{Name: "state", Usage: "only groups in `STATE`: Empty, Stable, ...; repeatable"},
+			&cli.StringSliceFlag{Name: "type", Usage: "only groups of `TYPE`: classic, consumer, share; repeatable"},
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, groupColumns(), groupList),
+	}
+}
+
+func groupList(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	named := c.Args().Slice()
+	groups, err := DescribeGroups(ctx, l, named)
+	if err != nil {
+		return nil, err
+	}
+	groups = slices.DeleteFunc(groups, func(g ConsumerGroup) bool {
+		return !IsOneOf(g.State, c.StringSlice("state")) || !IsOneOf(g.kind, c.StringSlice("type"))
+	})
+	err = fillPartitions(ctx, l, groups)
+	warnOfUnmeasured(s, groups)
+	return groups, err
+}
+
+func IsOneOf(word string, wanted []string) bool {
+	return len(wanted) == 0 || slices.ContainsFunc(wanted, func(w string) bool { return strings.EqualFold(w, word) })
+}
+
+// DescribeGroups finds the named groups, or all, with their members, sorted. A name that no broker knows is an error.
+func DescribeGroups(ctx context.Context, l *admin.Client, names []string) ([]ConsumerGroup, error) {
+	listed, err := ListGroups(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	var out []ConsumerGroup
+	var classic, modern []string
+	for _, g := range listed.Sorted() {
+		if len(names) > 0 && !slices.Contains(names, g.Group) {
+			continue
+		}
+		out = append(out, ConsumerGroup{
+			ID: g.Group, kind: strings.ToLower(g.GroupType), State: g.State, protocolType: g.ProtocolType, Coordinator: g.Coordinator,
+		})
+		switch strings.ToLower(g.GroupType) {
+		case "consumer":
+			modern = append(modern, g.Group)
+		case "", "classic":
+			classic = append(classic, g.Group)
+		}
+	}
+	for _, n := range names {
+		if !slices.ContainsFunc(out, func(g ConsumerGroup) bool { return g.ID == n }) {
+			return nil, missingGroup(n)
+		}
+	}
+	if err := describeClassic(ctx, l, out, classic); err != nil {
+		return nil, err
+	}
+	return out, describeModern(ctx, l, out, modern)
+}
+
+// ListGroups asks every broker. It waits for a coordinator that is taking over, and for a lost broker to leave the metadata.
+func ListGroups(ctx context.Context, l *admin.Client) (listed kadm.ListedGroups, err error) {
+	err = retryCoordinator(ctx, func() error {
+		listed, err = admin.RetryLostBroker(ctx, l, func() (kadm.ListedGroups, error) { return l.Admin.ListGroups(ctx) })
+		return err
+	})
+	return listed, err
+}
+
+func missingGroup(name string) error {
+	return &exit.Error{Text: "group " + name, Err: kerr.GroupIDNotFound, Advice: "`kctl group list` shows what exists"}
+}
+
+func describeClassic(ctx context.Context, l *admin.Client, groups []ConsumerGroup, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	described, err := l.Admin.DescribeGroups(ctx, names...)
+	if err != nil {
+		return err
+	}
+	for i := range groups {
+		d, ok := described[groups[i].ID]
+		if !ok || !slices.Contains(names, groups[i].ID) {
+			continue
+		}
+		if d.Err != nil {
+			return exit.About("group "+d.Group, d.Err)
+		}
+		g := &groups[i]
+		g.State, g.protocolType, g.Assignor = d.State, cmp.Or(d.ProtocolType, g.protocolType), d.Protocol
+		for _, m := range d.Members {
+			member := GroupMember{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/"), group: g.ID}
+			if a, ok := m.Assigned.AsConsumer(); ok {
+				for _, t := range a.Topics {
+					member.add(t.Topic, t.Partitions...)
+				}
+			}
+			g.Members = append(g.Members, member.sorted())
+		}
+	}
+	return nil
+}
+
+func describeModern(ctx context.Context, l *admin.Client, groups []ConsumerGroup, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	described, err := l.Admin.DescribeConsumerGroups(ctx, names...)
+	if err != nil {
+		return err
+	}
+	for i := range groups {
+		d, ok := described[groups[i].ID]
+		if !ok || !slices.Contains(names, groups[i].ID) {
+			continue
+		}
+		if d.Err != nil {
+			return exit.About("group "+d.Group, d.Err)
+		}
+		g := &groups[i]
+		g.State, g.protocolType, g.Assignor = d.State, cmp.Or(g.protocolType, "consumer"), d.AssignorName
+		for _, m := range d.Members {
+			member := GroupMember{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/"), group: g.ID}
+			for _, t := range m.Assignment.Sorted() {
+				member.add(t.Topic, t.Partitions...)
+			}
+			g.Members = append(g.Members, member.sorted())
+		}
+	}
+	return nil
+}
+
+func (m *GroupMember) add(topic string, partitions ...int32) {
+	for _, p := range partitions {
+		m.Assigned = append(m.Assigned, admin.TopicPartition{Topic: topic, Partition: p})
+	}
+}
+
+func (m GroupMember) sorted() GroupMember {
+	slices.SortFunc(m.Assigned, admin.TopicPartition.Compare)
+	m.Topics = map[string][]int{}
+	for _, tp := range m.Assigned {
+		m.Topics[tp.Topic] = append(m.Topics[tp.Topic], int(tp.Partition))
+	}
+	return m
+}
+
+// PartitionsText is "orders:0,1 payments:0".
+func (m GroupMember) PartitionsText() string {
+	var parts []string
+	for _, t := range slices.Sorted(maps.Keys(m.Topics)) {
+		var numbers []string
+		for _, p := range m.Topics[t] {
+			numbers = append(numbers, fmt.Sprint(p))
+		}
+		parts = append(parts, t+":"+strings.Join(numbers, ","))
+	}
+	return strings.Join(parts, " ")
+}
+
+func memberColumns() []output.Column[GroupMember] {
+	return []output.Column[GroupMember]{
+		{Key: "member_id", Head: "MEMBER", Doc: "the member", Value: func(m GroupMember) any { return m.ID }},
+		{Key: "group", Wide: true, Doc: "its group", Value: func(m GroupMember) any { return m.group }},
+		{Key: "instance_id", Head: "INSTANCE", Doc: "group.instance.id of a static member, else null", Value: func(m GroupMember) any { return m.Instance }},
+		{Key: "client_id", Head: "CLIENT", Doc: "client.id", Value: func(m GroupMember) any { return m.Client }},
+		{Key: "host", Doc: "where it connects from", Value: func(m GroupMember) any { return m.Host }},
+		{Key: "partitions", Right: true, Doc: "number of partitions it has", Value: func(m GroupMember) any { return len(m.Assigned) }},
+		{Key: "assignment", Doc: "its partitions, by topic", Value: func(m GroupMember) any { return m.Topics }, Text: GroupMember.PartitionsText},
+	}
+}
+
+func groupMembersCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "members",
+		Usage:     "list the members of groups and what they have",
+		ArgsUsage: "GROUP...",
+		Description: cmdline.Describe("",
+			"kctl group members billing",
+			"kctl group members billing -o jsonl"),
+		Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, memberColumns(), func(s *ui.Session, c *cli.Context) ([]GroupMember, error) {
+			if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
+				return nil, err
+			}
+			l, ctx, closeClient, err := admin.Open(s, c)
+			if err != nil {
+				return nil, err
+			}
+			defer closeClient()
+			groups, err := DescribeGroups(ctx, l, c.Args().Slice())
+			var out []GroupMember
+			for _, g := range groups {
+				out = append(out, g.Members...)
+			}
+			return out, err
+		}),
+	}
+}

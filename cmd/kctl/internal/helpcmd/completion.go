@@ -1,0 +1,313 @@
+package helpcmd
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
+)
+
+// CompleteWord is the hidden first word with which the shells' scripts ask: kctl __complete WORD... CURRENT. The answer is
+// a candidate a line, with a tab before what it means.
+const CompleteWord = "__complete"
+
+// emptyWord stands for an empty current word where a shell cannot pass one.
+const emptyWord = "__empty"
+
+var completionScripts = map[string]string{
+	"bash": `# bash completion of kctl: source <(kctl completion bash)
+_kctl() {
+	local IFS=$'\n' cur="${COMP_WORDS[COMP_CWORD]}"
+	COMPREPLY=($(compgen -W "$(kctl __complete "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null | cut -f1)" -- "$cur"))
+	[[ ${#COMPREPLY[@]} -eq 1 && ${COMPREPLY[0]} == *= ]] && compopt -o nospace
+}
+complete -o default -F _kctl kctl
+`,
+	"zsh": `#compdef kctl
+# zsh completion of kctl: kctl completion zsh > "${fpath[1]}/_kctl"
+_kctl() {
+	local -a found
+	local line
+	for line in "${(@f)$(kctl __complete "${(@)words[2,CURRENT]}" 2>/dev/null)}"; do
+		[[ -n $line ]] && found+=("${${line//:/\\:}/$'\t'/:}")
+	done
+	if (( ${#found} )); then _describe kctl found; else _files; fi
+}
+if [[ ${funcstack[1]} == _kctl ]]; then _kctl "$@"; else compdef _kctl kctl; fi
+`,
+	"fish": `# fish completion of kctl: kctl completion fish > ~/.config/fish/completions/kctl.fish
+function __kctl_complete
+	set -l words (commandline -opc) (commandline -ct)
+	kctl __complete $words[2..-1] 2>/dev/null
+end
+complete -c kctl -f -a '(__kctl_complete)'
+complete -c kctl -l file -r -F
+complete -c kctl -l command-config -r -F
+`,
+	"powershell": `# PowerShell completion of kctl: kctl completion powershell | Out-String | Invoke-Expression
+Register-ArgumentCompleter -Native -CommandName kctl -ScriptBlock {
+	param($word, $ast, $cursor)
+	$words = @($ast.CommandElements | Select-Object -Skip 1 | ForEach-Object { "$_" })
+	if ($word -eq '') { $words += '__empty' }
+	kctl __complete @words 2>$null | ForEach-Object {
+		$name, $text = $_ -split "` + "`" + `t", 2
+		if (-not $text) { $text = $name }
+		[System.Management.Automation.CompletionResult]::new($name, $name, 'ParameterValue', $text)
+	}
+}
+`,
+}
+
+func CompletionCommand(s *ui.Session) *cli.Command {
+	shells := slices.Sorted(maps.Keys(completionScripts))
+	return &cli.Command{
+		Name:      "completion",
+		Usage:     "print the script that completes commands, flags, topics and settings in a shell",
+		ArgsUsage: strings.Join(shells, " | "),
+		Description: cmdline.Describe("Topic names are asked of the cluster that -b or KCTL_BOOTSTRAP_SERVER names, for at most half a second, and remembered for 30 seconds.",
+			"source <(kctl completion bash)",
+			`kctl completion zsh > "${fpath[1]}/_kctl"`,
+			"kctl completion fish > ~/.config/fish/completions/kctl.fish",
+			"kctl completion powershell | Out-String | Invoke-Expression"),
+		Action: func(c *cli.Context) error {
+			script, ok := completionScripts[c.Args().First()]
+			if c.Args().Len() != 1 || !ok {
+				return exit.Usagef("which shell? %s", strings.Join(shells, ", "))
+			}
+			_, err := s.Out.WriteString(script)
+			return err
+		},
+	}
+}
+
+// candidate is one way to go on.
+type candidate struct{ word, meaning string }
+
+// Complete answers a shell. It never fails loudly: no candidates are an answer too.
+func Complete(ctx context.Context, s *ui.Session, tree []*cli.Command, words []string) error {
+	current := ""
+	if len(words) > 0 {
+		current, words = words[len(words)-1], words[:len(words)-1]
+	}
+	if current == emptyWord {
+		current = ""
+	}
+	for _, c := range candidates(ctx, s, tree, words, current) {
+		if strings.HasPrefix(c.word, current) {
+			fmt.Fprintf(s.Out, "%s\t%s\n", c.word, c.meaning)
+		}
+	}
+	return s.Flush()
+}
+
+func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words []string, current string) []candidate {
+	n := cmdline.NewNormaliser(tree, words)
+	for len(n.Rest) > 0 {
+		word := n.Rest[0]
+		n.Rest = n.Rest[1:]
+		if len(n.Rest) == 0 && n.WantsValue(word) {
+			return flagValues(n, strings.TrimLeft(word, "-"))
+		}
+		if n.Take(word) != nil {
+			return nil
+		}
+	}
+	var out []candidate
+	switch {
+	case strings.HasPrefix(current, "-") && n.Level == nil:
+		for _, f := range n.Inv.Leaf().Flags {
+			if d, ok := f.(cli.DocGenerationFlag); ok {
+				out = append(out, candidate{"--" + f.Names()[0], cmdline.FlagUsage(d)})
+			}
+		}
+	case n.Level != nil:
+		for _, c := range n.Level {
+			if !c.Hidden {
+				out = append(out, candidate{c.Name, c.Usage})
+			}
+		}
+	default:
+		out = arguments(ctx, s, n.Inv)
+	}
+	return out
+}
+
+func flagValues(n *cmdline.Normaliser, name string) []candidate {
+	f := n.Find(name)
+	words := map[string][]string{
+		"output": output.Formats, "color": {"auto", "always", "never"}, "compression": {"none", "gzip", "snappy", "lz4", "zstd"},
+		"acks": {"all", "1", "0"}, "isolation": {"read_uncommitted", "read_committed"},
+		"input": {"lines", "raw", "jsonl", "csv", "nul", "fixed:", "len32"}, "start": {"start", "end"}, "end": {"end"},
+	}
+	if leaf := n.Inv.Leaf(); leaf != nil && leaf.Name == "consume" {
+		words["output"] = []string{"value", "json", "jsonl", "hex"}
+	}
+	var out []candidate
+	switch name := f.Names()[0]; name {
+	case "config", "unset":
+		end := map[string]string{"config": "="}[name]
+		for _, o := range config.Options(config.ScopeTopic) {
+			out = append(out, candidate{o.Name + end, o.Doc})
+		}
+	case "property":
+		for _, p := range admin.PropertyNames() {
+			out = append(out, candidate{p + "=", ""})
+		}
+	default:
+		for _, w := range words[name] {
+			out = append(out, candidate{w, ""})
+		}
+	}
+	return out
+}
+
+// arguments are candidates for what is neither command nor flag.
+func arguments(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
+	path := inv.Names()
+	switch {
+	case path[0] == "config" && slices.Contains([]string{"get", "set", "unset"}, path[1]):
+		return configArguments(ctx, s, inv, path[1])
+	case path[len(path)-1] == "config" || path[len(path)-1] == "explain":
+		return optionCandidates("", config.Scopes()...)
+	case path[len(path)-1] == "error":
+		var out []candidate
+		for code := int16(-1); code < exit.LastErrorCode; code++ {
+			if e := kerr.TypedErrorForCode(code); e != nil && e.Code == code {
+				out = append(out, candidate{e.Message, e.Description})
+			}
+		}
+		return out
+	case path[0] == "completion":
+		var out []candidate
+		for _, shell := range slices.Sorted(maps.Keys(completionScripts)) {
+			out = append(out, candidate{shell, ""})
+		}
+		return out
+	case path[0] == "produce" || path[0] == "bench":
+		if len(inv.Args) > 0 {
+			return nil
+		}
+		return topicCandidates(ctx, s, inv)
+	case path[0] == "consume" || path[0] == "topic" && path[1] != "create":
+		return topicCandidates(ctx, s, inv)
+	}
+	return nil
+}
+
+func configArguments(ctx context.Context, s *ui.Session, inv cmdline.Invocation, verb string) []candidate {
+	switch len(inv.Args) {
+	case 0:
+		var out []candidate
+		for _, k := range admin.ResourceKinds {
+			out = append(out, candidate{k.Word, ""})
+		}
+		return out
+	case 1:
+		if inv.Args[0] == "topic" {
+			return topicCandidates(ctx, s, inv)
+		}
+		return []candidate{{"default", "the setting of all brokers"}}
+	}
+	r, _, err := admin.ParseResource(inv.Args[:2])
+	if err != nil || r.Scope() == 0 {
+		return nil
+	}
+	return optionCandidates(map[string]string{"set": "="}[verb], r.Scope())
+}
+
+func optionCandidates(end string, scopes ...config.Scope) []candidate {
+	var out []candidate
+	for _, scope := range scopes {
+		for _, o := range config.Options(scope) {
+			out = append(out, candidate{o.Name + end, o.Doc})
+		}
+	}
+	return out
+}
+
+const (
+	completionLimit = 500 * time.Millisecond
+	completionAge   = 30 * time.Second
+)
+
+// topicCandidates asks the cluster that the rest of the line names, or remembers what it said a moment ago.
+func topicCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
+	argv := []string{"kctl"}
+	own := admin.Flags()
+	for _, f := range inv.Flags {
+		if cmdline.FindFlag(own, f.Name) != nil && f.Name != "timeout" {
+			argv = append(argv, "--"+f.Name+"="+f.Value)
+		}
+	}
+	var names []string
+	cache := completionCache(s, argv)
+	if info, err := os.Stat(cache); err == nil && s.Now().Sub(info.ModTime()) < completionAge {
+		if b, err := os.ReadFile(cache); err == nil && json.Unmarshal(b, &names) == nil {
+			return topicWords(names)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, completionLimit)
+	defer cancel()
+	app := &cli.App{
+		Name: "kctl", HideHelp: true, DisableSliceFlagSeparator: true, Writer: s.Stderr, Flags: own, ExitErrHandler: func(*cli.Context, error) {},
+		Action: func(c *cli.Context) error {
+			l, err := admin.Connect(s, c)
+			if err != nil {
+				return err
+			}
+			defer l.Close()
+			topics, err := l.Topics(c.Context, nil, "", false)
+			for _, t := range topics {
+				names = append(names, *t.Topic)
+			}
+			return err
+		},
+	}
+	if app.RunContext(ctx, argv) != nil {
+		return nil
+	}
+	if b, err := json.Marshal(names); err == nil && cache != "" && os.MkdirAll(filepath.Dir(cache), 0o700) == nil {
+		_ = os.WriteFile(cache, b, 0o600) // without a cache it is asked again
+	}
+	return topicWords(names)
+}
+
+func topicWords(names []string) []candidate {
+	var out []candidate
+	for _, n := range names {
+		out = append(out, candidate{n, "topic"})
+	}
+	return out
+}
+
+// completionCache is the file that remembers the topics of one set of connection flags, "" when there is no place for it.
+func completionCache(s *ui.Session, argv []string) string {
+	dir := s.Getenv("XDG_CACHE_HOME")
+	if home := s.Getenv("HOME"); dir == "" && home != "" {
+		dir = filepath.Join(home, ".cache")
+	}
+	if dir == "" {
+		return ""
+	}
+	h := fnv.New64a()
+	for _, part := range append(argv, s.Getenv("KCTL_BOOTSTRAP_SERVER"), s.Getenv("KCTL_BOOTSTRAP_SERVERS"), s.Getenv("KCTL_COMMAND_CONFIG")) {
+		h.Write([]byte(part + "\x00"))
+	}
+	return filepath.Join(dir, "kctl", fmt.Sprintf("topics-%x.json", h.Sum64()))
+}

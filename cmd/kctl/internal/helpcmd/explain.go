@@ -1,0 +1,129 @@
+// Package helpcmd implements `kctl explain`, `kctl man` and shell completion.
+package helpcmd
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+func ExplainCommand(s *ui.Session) *cli.Command {
+	explainConfig := configcmd.ExplainCommand(s)
+	explainConfig.Name = "config"
+	explainConfig.Description = cmdline.Describe("The same as kctl config explain.", "kctl explain config retention.ms", "kctl explain config min.insync.replicas cleanup.policy")
+	return &cli.Command{
+		Name:  "explain",
+		Usage: "explain an error code, a setting or a request type, offline",
+		Subcommands: []*cli.Command{
+			explainErrorCommand(s),
+			explainConfig,
+			explainAPICommand(s),
+		},
+	}
+}
+
+func explainErrorCommand(s *ui.Session) *cli.Command {
+	cols := []output.Column[*kerr.Error]{
+		{Key: "name", Doc: "Kafka's name of the error", Value: func(e *kerr.Error) any { return e.Message }},
+		{Key: "code", Right: true, Doc: "its number", Value: func(e *kerr.Error) any { return e.Code }},
+		{Key: "retriable", Doc: "whether trying again may help", Value: func(e *kerr.Error) any { return e.Retriable }},
+		{Key: "meaning", Doc: "what it says", Value: func(e *kerr.Error) any { return e.Description }},
+		{Key: "advice", Doc: "what to do", Head: "-", Value: func(e *kerr.Error) any { return exit.Codes[e.Code].Advice }},
+	}
+	return &cli.Command{
+		Name:      "error",
+		Usage:     "explain Kafka's error codes",
+		ArgsUsage: "[CODE | NAME]...",
+		Description: cmdline.Describe("",
+			"kctl explain error 22",
+			"kctl explain error NOT_ENOUGH_REPLICAS",
+			"kctl explain error -o jsonl"),
+		Flags: output.Flags(),
+		Action: func(c *cli.Context) error {
+			for _, word := range c.Args().Slice() {
+				if len(exit.ErrorsNamed([]string{word})) == 0 {
+					return &exit.Error{Status: exit.NotFound, Text: "no such error: " + word, Advice: "`kctl explain error` lists all"}
+				}
+			}
+			found := exit.ErrorsNamed(c.Args().Slice())
+			if format := c.String("output"); format == "" && c.Args().Len() > 0 {
+				for _, e := range found {
+					explainCode(s, e)
+				}
+				return nil
+			}
+			return output.Listing(s, cols, func(*ui.Session, *cli.Context) ([]*kerr.Error, error) { return found, nil })(c)
+		},
+	}
+}
+
+func explainCode(s *ui.Session, e *kerr.Error) {
+	retriable := "not retriable"
+	if e.Retriable {
+		retriable = "retriable"
+	}
+	fmt.Fprintf(s.Out, "%s (%d), %s\n%s\n", e.Message, e.Code, retriable, ui.Wrap("  ", e.Description, s.Width()))
+	if advice := exit.Codes[e.Code].Advice; advice != "" {
+		fmt.Fprintln(s.Out, ui.Wrap("  try: ", advice, s.Width()))
+	}
+}
+
+type apiRow struct {
+	key    int16
+	name   string
+	newest int16
+}
+
+func explainAPICommand(s *ui.Session) *cli.Command {
+	cols := []output.Column[apiRow]{
+		{Key: "key", Right: true, Doc: "the number of the request type", Value: func(a apiRow) any { return a.key }},
+		{Key: "name", Doc: "its name", Value: func(a apiRow) any { return a.name }},
+		{Key: "newest", Right: true, Doc: "the newest version this kctl can speak", Value: func(a apiRow) any { return a.newest }},
+	}
+	return &cli.Command{
+		Name:      "api",
+		Usage:     "name the request types of the protocol",
+		ArgsUsage: "[KEY | NAME]...",
+		Description: cmdline.Describe("",
+			"kctl explain api 1",
+			"kctl explain api Produce",
+			"kctl explain api"),
+		Flags: output.Flags(),
+		Action: output.Listing(s, cols, func(s *ui.Session, c *cli.Context) ([]apiRow, error) {
+			var out []apiRow
+			for key := int16(0); key <= kmsg.MaxKey; key++ {
+				r := kmsg.RequestForKey(key)
+				if r == nil {
+					continue
+				}
+				row := apiRow{key, kmsg.NameForKey(key), r.MaxVersion()}
+				if c.Args().Len() == 0 || wantsAPI(c.Args().Slice(), row) {
+					out = append(out, row)
+				}
+			}
+			if len(out) == 0 {
+				return nil, &exit.Error{Status: exit.NotFound, Text: "no such request type: " + strings.Join(c.Args().Slice(), " ")}
+			}
+			return out, nil
+		}),
+	}
+}
+
+func wantsAPI(words []string, a apiRow) bool {
+	for _, w := range words {
+		if w == strconv.Itoa(int(a.key)) || strings.EqualFold(w, a.name) {
+			return true
+		}
+	}
+	return false
+}

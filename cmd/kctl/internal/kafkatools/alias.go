@@ -1,0 +1,367 @@
+// Package kafkatools implements Apache Kafka's command-line tools with their flags, output and exit statuses.
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// An Alias is one of Apache Kafka's command-line tools under its own name, with its own flags, output and exit status, so
+// that runbooks run unchanged: kctl kafka-topics --bootstrap-server ..., or a link to kctl that is named kafka-topics.sh.
+type Alias struct {
+	name     string
+	usage    string
+	about    string // replaces the standard description in the help
+	failed   string // how the tool begins its line about an error
+	options  []aliasOption
+	short    map[string]string // options with one dash, and their long names
+	operands bool              // takes words that are not options: subcommands, files
+	raw      bool              // every word is an operand, options included
+	examples []string
+	run      func(*aliasCall) error
+}
+
+type aliasOption struct {
+	name string
+	kind optionKind
+	doc  string
+}
+
+type optionKind int8
+
+const (
+	switchOption   optionKind = iota // no value
+	valueOption                      // a value; repeated, the values are kept
+	optionalOption                   // a value if the next word is none of the flags
+	listOption                       // values up to the next flag
+	refusedOption                    // Kafka's tool has it and this one cannot; doc is the reason
+)
+
+// aliases are the tools that there are.
+func aliases(s *ui.Session) []Alias {
+	return []Alias{
+		topicsAlias(s), configsAlias(s), consumerGroupsAlias(s), consoleProducerAlias(s), consoleConsumerAlias(s),
+		getOffsetsAlias(s), deleteRecordsAlias(s), logDirsAlias(s), reassignAlias(s), leaderElectionAlias(s),
+		serverStartAlias(), serverStopAlias(), storageAlias(),
+		apiVersionsAlias(), clusterAlias(), quorumAlias(), featuresAlias(), transactionsAlias(), groupsAlias(), streamsResetAlias(),
+		dumpLogAlias(), producerPerfAlias(), consumerPerfAlias(), latencyAlias(), runClassAlias(), toolsAlias(s),
+	}
+}
+
+// toolsAlias lists the other aliases, for scripts that create the links.
+func toolsAlias(s *ui.Session) Alias {
+	return Alias{
+		name: "kafka-tools", usage: "list the names of Kafka's tools that kctl answers to",
+		about:    "A link to kctl with one of these names, with or without .sh, runs that tool. Tools that Karst cannot serve, such as kafka-acls, say why and exit with 1.",
+		examples: []string{"kctl kafka-tools", "kctl kafka-tools | grep console"},
+		run: func(a *aliasCall) error {
+			for _, tool := range aliases(s) {
+				if tool.name != a.tool.name {
+					a.print("%s", tool.name)
+				}
+			}
+			a.print("%s", strings.Join(slices.Sorted(maps.Keys(unservedTools)), "\n"))
+			return nil
+		},
+	}
+}
+
+// commonOptions are those of every tool.
+func commonOptions(own ...aliasOption) []aliasOption {
+	return append(own,
+		aliasOption{"bootstrap-server", valueOption, "`HOST:PORT` of brokers, separated by commas"},
+		aliasOption{"command-config", valueOption, "`FILE` of client properties"},
+		aliasOption{"version", switchOption, "print the version"},
+	)
+}
+
+// Commands are the tools as commands, for help, completion and the reference. Their command lines are not taken apart
+// by the rules of the other commands, so they are run before.
+func Commands(s *ui.Session) []*cli.Command {
+	var out []*cli.Command
+	for _, a := range aliases(s) {
+		about := cmp.Or(a.about, "As Apache Kafka's tool of this name, also when kctl is called by it ("+a.name+" or "+a.name+".sh).")
+		c := &cli.Command{
+			Name: a.name, Usage: a.usage, Description: cmdline.Describe(about, a.examples...),
+			Action: func(*cli.Context) error { return nil },
+		}
+		for _, o := range a.options {
+			if o.kind == switchOption {
+				c.Flags = append(c.Flags, &cli.BoolFlag{Name: o.name, Usage: o.doc})
+			} else if o.kind != refusedOption {
+				c.Flags = append(c.Flags, &cli.StringSliceFlag{Name: o.name, Usage: o.doc})
+			}
+		}
+		out = append(out, c)
+	}
+	return out
+}
+
+// CalledAs gives the arguments that a link's name stands for.
+func CalledAs(argv0 string, args []string) []string {
+	name := strings.TrimSuffix(strings.TrimSuffix(filepath.Base(argv0), ".exe"), ".sh")
+	if strings.HasPrefix(name, "kafka-") {
+		return append([]string{name}, args...)
+	}
+	return args
+}
+
+// Find finds the tool that a command line names; nil: none.
+func Find(s *ui.Session, argv []string) *Alias {
+	if len(argv) == 0 || !strings.HasPrefix(argv[0], "kafka-") {
+		return nil
+	}
+	for _, a := range aliases(s) {
+		if a.name == strings.TrimSuffix(argv[0], ".sh") && !slices.Contains(argv[1:], "--help") && !slices.Contains(argv[1:], "-h") {
+			return &a
+		}
+	}
+	return unservedAlias(strings.TrimSuffix(argv[0], ".sh"))
+}
+
+// Execute runs a tool. Like Kafka's, it exits with 1 whatever goes wrong, and tells of it on stdout as well.
+func (a *Alias) Execute(ctx context.Context, s *ui.Session, args []string) error {
+	call := &aliasCall{s: s, ctx: ctx, tool: a, values: map[string][]string{}}
+	err := call.parse(args)
+	if err == nil && call.has("version") {
+		s.Say("kctl %s", s.Build.Version)
+		return nil
+	}
+	if err == nil {
+		err = errors.Join(a.run(call), s.Flush())
+	}
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	status, _ := exit.Classify(err)
+	if answered := errors.As(err, new(*kerr.Error)); a.failed != "" && (answered || status != exit.Usage) {
+		fmt.Fprintf(s.Out, "%s : %s\n", a.failed, kafkaText(err))
+	}
+	return &exit.Error{Status: exit.Failed, Err: err}
+}
+
+// toolError is an error in the words of Kafka's tools, which scripts look for.
+func toolError(format string, args ...any) error {
+	return &exit.Error{Text: fmt.Sprintf(format, args...)}
+}
+
+// kafkaText is an error in the words of Kafka's clients, with the name of their exception.
+func kafkaText(err error) string {
+	var k *kerr.Error
+	if !errors.As(err, &k) {
+		return err.Error()
+	}
+	text := err.Error()
+	var a *exit.BrokerError
+	if errors.As(err, &a) {
+		text = a.Message
+	}
+	return exceptionName(k) + ": " + text
+}
+
+// exceptionName is what Kafka's Java client calls an error; scripts search for these names.
+func exceptionName(k *kerr.Error) string {
+	special := map[int16]string{
+		3: "UnknownTopicOrPartitionException", 17: "InvalidTopicException", 36: "TopicExistsException", 40: "InvalidConfigurationException",
+		1: "OffsetOutOfRangeException", 41: "NotControllerException", 35: "UnsupportedVersionException", 29: "TopicAuthorizationException",
+		30: "GroupAuthorizationException", 31: "ClusterAuthorizationException", 68: "GroupNotEmptyException", 85: "NoReassignmentInProgressException",
+	}
+	if name := special[k.Code]; name != "" {
+		return name
+	}
+	var b strings.Builder
+	for _, word := range strings.Split(strings.ToLower(k.Message), "_") {
+		if word != "" {
+			b.WriteString(strings.ToUpper(word[:1]) + word[1:])
+		}
+	}
+	return b.String() + "Exception"
+}
+
+// aliasCall is one call of a tool.
+type aliasCall struct {
+	s      *ui.Session
+	ctx    context.Context
+	tool   *Alias
+	values map[string][]string // of the options that were given; a switch has one empty value
+
+	operands []string // the words that are not options
+}
+
+func (a *aliasCall) has(name string) bool { return a.values[name] != nil }
+
+// value is the last value of an option, or "".
+func (a *aliasCall) value(name string) string {
+	v := a.values[name]
+	if len(v) == 0 {
+		return ""
+	}
+	return v[len(v)-1]
+}
+
+// first is the value of the first of some options that was given.
+func (a *aliasCall) first(names ...string) string {
+	for _, n := range names {
+		if a.has(n) {
+			return a.value(n)
+		}
+	}
+	return ""
+}
+
+// parse reads --name value and --name=value; names may be cut short as long as they are clear.
+func (a *aliasCall) parse(args []string) error {
+	for len(args) > 0 {
+		word := args[0]
+		args = args[1:]
+		if long, ok := a.tool.short[word]; ok {
+			word = "--" + long
+		}
+		if a.tool.raw || a.tool.operands && !strings.HasPrefix(word, "-") {
+			a.operands = append(a.operands, word)
+			continue
+		}
+		if !strings.HasPrefix(word, "--") {
+			return exit.Usagef("%s: %q is not an option", a.tool.name, word)
+		}
+		name, value, given := strings.Cut(word[2:], "=")
+		o, err := a.option(name)
+		if err != nil {
+			return err
+		}
+		switch {
+		case o.kind == refusedOption:
+			return exit.Usagef("--%s is not available: %s", o.name, o.doc)
+		case o.kind == switchOption && given:
+			return exit.Usagef("--%s takes no value", o.name)
+		case o.kind == switchOption:
+			a.values[o.name] = append(a.values[o.name], "")
+		case given:
+			a.values[o.name] = append(a.values[o.name], value)
+		case o.kind == listOption || o.kind == optionalOption:
+			list := []string{}
+			for len(args) > 0 && !strings.HasPrefix(args[0], "--") && (o.kind == listOption || len(list) == 0) {
+				list, args = append(list, args[0]), args[1:]
+			}
+			a.values[o.name] = append(append([]string{}, a.values[o.name]...), list...)
+		case len(args) == 0:
+			return exit.Usagef("--%s needs a value", o.name)
+		default:
+			a.values[o.name] = append(a.values[o.name], args[0])
+			args = args[1:]
+		}
+	}
+	return nil
+}
+
+func (a *aliasCall) option(name string) (aliasOption, error) {
+	var found []aliasOption
+	var names []string
+	for _, o := range a.tool.options {
+		if o.name == name {
+			return o, nil
+		}
+		if strings.HasPrefix(o.name, name) {
+			found = append(found, o)
+		}
+		names = append(names, "--"+o.name)
+	}
+	if len(found) == 1 {
+		return found[0], nil
+	}
+	return aliasOption{}, exit.Usagef("--%s is not an option of %s%s", name, a.tool.name, exit.DidYouMean("--"+name, names))
+}
+
+// only checks that exactly one of some actions was asked for, and returns it.
+func (a *aliasCall) only(actions ...string) (string, error) {
+	var given []string
+	for _, n := range actions {
+		if a.has(n) {
+			given = append(given, n)
+		}
+	}
+	if len(given) != 1 {
+		return "", exit.Usagef("Command must include exactly one action: --%s", strings.Join(actions, ", --"))
+	}
+	return given[0], nil
+}
+
+// connect opens the cluster that the call names. Properties given on the command line win over those of the file.
+func (a *aliasCall) connect(properties ...string) (*admin.Client, error) {
+	c, err := a.context(properties...)
+	if err != nil {
+		return nil, err
+	}
+	return admin.Connect(a.s, c)
+}
+
+// open connects for as long as a call may take; closeClient ends both.
+func (a *aliasCall) open() (l *admin.Client, ctx context.Context, closeClient func(), err error) {
+	if l, err = a.connect(); err != nil {
+		return nil, nil, nil, err
+	}
+	ctx, cancel := context.WithTimeout(a.ctx, l.Timeout)
+	return l, ctx, func() { cancel(); l.Close() }, nil
+}
+
+// context makes what the other commands get from their flags.
+func (a *aliasCall) context(properties ...string) (*cli.Context, error) {
+	server := a.first("bootstrap-server", "broker-list")
+	if server == "" {
+		return nil, exit.Usagef("--bootstrap-server must be specified")
+	}
+	set := flag.NewFlagSet(a.tool.name, flag.ContinueOnError)
+	for _, f := range admin.Flags() {
+		if err := f.Apply(set); err != nil {
+			return nil, err
+		}
+	}
+	words := []string{"--bootstrap-server", server}
+	if file := a.first("command-config", "admin.config", "producer.config", "consumer.config"); file != "" {
+		words = append(words, "--command-config", file)
+	}
+	if ms := a.value("timeout"); ms != "" && a.tool.name == "kafka-consumer-groups" {
+		words = append(words, "--timeout", ms+"ms")
+	}
+	for _, p := range properties {
+		if name, _, _ := strings.Cut(p, "="); slices.Contains(admin.PropertyNames(), name) {
+			words = append(words, "--property", p)
+		}
+	}
+	if err := set.Parse(words); err != nil {
+		return nil, exit.Usagef("%s", err)
+	}
+	c := cli.NewContext(cli.NewApp(), set, nil)
+	c.Context = a.ctx
+	return c, nil
+}
+
+func (a *aliasCall) print(format string, args ...any) { fmt.Fprintf(a.s.Out, format+"\n", args...) }
+
+// int reads a number.
+func (a *aliasCall) int(name string, otherwise int) (int, error) {
+	v := a.value(name)
+	if v == "" {
+		return otherwise, nil
+	}
+	var n int
+	if _, err := fmt.Sscanf(v, "%d", &n); err != nil || fmt.Sprint(n) != strings.TrimPrefix(v, "+") {
+		return 0, exit.Usagef("--%s %s: want a number", name, v)
+	}
+	return n, nil
+}

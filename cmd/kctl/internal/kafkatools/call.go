@@ -1,0 +1,101 @@
+package kafkatools
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// subcommands are the actions of a tool that takes the action as an operand.
+type subcommands map[string]func(context.Context, *aliasCall, *admin.Client) error
+
+// dispatch connects and runs the subcommand that the call names.
+func (a *aliasCall) dispatch(all subcommands) error {
+	if len(a.operands) != 1 || all[a.operands[0]] == nil {
+		return exit.Usagef("%s takes one of these commands: %s", a.tool.name, strings.Join(slices.Sorted(maps.Keys(all)), ", "))
+	}
+	return a.connected(all[a.operands[0]])
+}
+
+// connected runs do with a connection and the call's timeout.
+func (a *aliasCall) connected(do func(context.Context, *aliasCall, *admin.Client) error) error {
+	l, ctx, closeClient, err := a.open()
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	return do(ctx, a, l)
+}
+
+// orElse gives an option a value, unless it has one or the value is empty.
+func (a *aliasCall) orElse(name, value string) {
+	if !a.has(name) && value != "" {
+		a.values[name] = []string{value}
+	}
+}
+
+// need checks that options were given.
+func (a *aliasCall) need(names ...string) error {
+	for _, n := range names {
+		if a.value(n) == "" {
+			return exit.Usagef("argument --%s is required", n)
+		}
+	}
+	return nil
+}
+
+// required reads a number that must be given and must fit into T.
+func required[T int16 | int32 | int64](a *aliasCall, name string) (T, error) {
+	if err := a.need(name); err != nil {
+		return 0, err
+	}
+	n, err := strconv.ParseInt(a.value(name), 10, 64)
+	if err != nil || int64(T(n)) != n {
+		return 0, exit.Usagef("--%s %s: want a number that fits into %T", name, a.value(name), T(0))
+	}
+	return T(n), nil
+}
+
+// commaList returns the elements of an option's values, which are separated by commas.
+func (a *aliasCall) commaList(name string) []string {
+	var out []string
+	for e := range strings.SplitSeq(strings.Join(a.values[name], ","), ",") {
+		if e = strings.TrimSpace(e); e != "" {
+			out = append(out, e)
+		}
+	}
+	return out
+}
+
+// padded prints rows with every cell padded to its column's width and followed by sep. least are the smallest widths
+// of the first columns.
+func (a *aliasCall) padded(rows [][]any, sep string, least ...int) {
+	widths := make([]int, len(rows[0]))
+	copy(widths, least)
+	for _, row := range rows {
+		for i, cell := range row {
+			widths[i] = max(widths[i], len(fmt.Sprint(cell)))
+		}
+	}
+	for _, row := range rows {
+		for i, cell := range row {
+			fmt.Fprintf(a.s.Out, "%-*v%s", widths[i], cell, sep)
+		}
+		a.print("")
+	}
+}
+
+// readJSONOption reads the file named by a required option of one of Kafka's tools.
+func readJSONOption[T any](a *aliasCall, option string, v *T) error {
+	if a.value(option) == "" {
+		return exit.Usagef("Missing required option --%s", option)
+	}
+	return ui.ReadJSONFile(a.s, a.value(option), v)
+}

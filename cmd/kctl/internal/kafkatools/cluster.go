@@ -1,0 +1,163 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+func apiVersionsAlias() Alias {
+	return Alias{
+		name: "kafka-broker-api-versions", usage: "as Kafka's tool: the API versions of each broker",
+		options: commonOptions(),
+		examples: []string{
+			"kctl kafka-broker-api-versions --bootstrap-server localhost:9092",
+			"kctl kafka-broker-api-versions --bootstrap-server localhost:9092 | grep Produce",
+		},
+		run: func(a *aliasCall) error { return a.connected(apiVersions) },
+	}
+}
+
+// apiVersions succeeds even if an advertised address cannot be reached, as Kafka's tool does. Health checks inside
+// containers depend on that.
+func apiVersions(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	cluster, err := describeCluster(ctx, l, false)
+	if err != nil {
+		return err
+	}
+	for _, b := range cluster.Brokers {
+		node := fmt.Sprintf("%s (id: %d rack: %s isFenced: false)", net.JoinHostPort(b.Host, fmt.Sprint(b.Port)), b.NodeID, rackOrNull(b.Rack))
+		resp, err := apiVersionsRequest(a.s).RequestWith(ctx, l.Kafka.Broker(int(b.NodeID)))
+		if err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		if err != nil {
+			a.print("%s -> ERROR: %s", node, kafkaText(err))
+			continue
+		}
+		a.print("%s -> (\n\t%s\n)", node, strings.Join(apiLines(resp.ApiKeys), ",\n\t"))
+	}
+	return nil
+}
+
+// apiVersionsRequest names other software than kctl, so that Karst's private APIs are not listed.
+func apiVersionsRequest(s *ui.Session) *kmsg.ApiVersionsRequest {
+	req := kmsg.NewPtrApiVersionsRequest()
+	req.ClientSoftwareName, req.ClientSoftwareVersion = "kctl-alias", admin.SoftwareVersion(s)
+	return req
+}
+
+func rackOrNull(rack *string) string { return *cmp.Or(rack, new("null")) }
+
+// controllerKeys are the APIs that Kafka does not serve to clients.
+var controllerKeys = []int16{4, 5, 6, 7, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82}
+
+// apiLines has a line for each API that clients know, served or not.
+func apiLines(served []kmsg.ApiVersionsResponseApiKey) []string {
+	javaName := strings.NewReplacer("SASL", "Sasl", "ACLs", "Acls", "SCRAM", "Scram", "ID", "Id", "PartitionAssignments", "PartitionReassignments")
+	var lines []string
+	for key := range int16(kmsg.MaxKey + 1) {
+		known := kmsg.RequestForKey(key)
+		if known == nil || slices.Contains(controllerKeys, key) {
+			continue
+		}
+		versions := "UNSUPPORTED"
+		if i := slices.IndexFunc(served, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == key }); i >= 0 {
+			k := served[i]
+			versions = fmt.Sprintf("%d [usable: %d]", k.MaxVersion, min(k.MaxVersion, known.MaxVersion()))
+			if k.MinVersion < k.MaxVersion {
+				versions = fmt.Sprintf("%d to %s", k.MinVersion, versions)
+			}
+		}
+		lines = append(lines, fmt.Sprintf("%s(%d): %s", javaName.Replace(kmsg.NameForKey(key)), key, versions))
+	}
+	return lines
+}
+
+// describeCluster asks the bootstrap server for the cluster's id and its brokers, sorted by id.
+func describeCluster(ctx context.Context, l *admin.Client, fenced bool) (*kmsg.DescribeClusterResponse, error) {
+	req := kmsg.NewPtrDescribeClusterRequest()
+	req.IncludeFencedBrokers = fenced
+	resp, err := req.RequestWith(ctx, l.Kafka.SeedBrokers()[0])
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(resp.Brokers, func(a, b kmsg.DescribeClusterResponseBroker) int { return cmp.Compare(a.NodeID, b.NodeID) })
+	return resp, exit.KafkaError(resp.ErrorCode, resp.ErrorMessage)
+}
+
+var bootstrapController = aliasOption{"bootstrap-controller", refusedOption, "Karst has no separate controllers; name a broker with --bootstrap-server"}
+
+func clusterAlias() Alias {
+	return Alias{
+		name: "kafka-cluster", usage: "as Kafka's tool: cluster-id, list-endpoints, api-versions, unregister", operands: true,
+		options: commonOptions(
+			aliasOption{"id", valueOption, "`ID` of the broker to unregister"},
+			aliasOption{"include-fenced-brokers", switchOption, "list fenced brokers too"},
+			aliasOption{"config", valueOption, "`FILE`, as --command-config"},
+			bootstrapController,
+		),
+		short: map[string]string{"-b": "bootstrap-server", "-C": "bootstrap-controller", "-c": "command-config", "-i": "id"},
+		examples: []string{
+			"kctl kafka-cluster cluster-id --bootstrap-server localhost:9092",
+			"kctl kafka-cluster list-endpoints --bootstrap-server localhost:9092",
+		},
+		run: func(a *aliasCall) error {
+			a.orElse("command-config", a.value("config"))
+			return a.dispatch(subcommands{
+				"cluster-id": clusterID, "list-endpoints": listEndpoints, "api-versions": apiVersions,
+				"unregister": unregister, "unregister-controller": votersAreManaged,
+			})
+		},
+	}
+}
+
+func clusterID(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	cluster, err := describeCluster(ctx, l, false)
+	if err == nil {
+		a.print("Cluster ID: %s", cluster.ClusterID)
+	}
+	return err
+}
+
+func listEndpoints(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	cluster, err := describeCluster(ctx, l, a.has("include-fenced-brokers"))
+	if err != nil {
+		return err
+	}
+	rows := [][]any{{"ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"}}
+	for _, b := range cluster.Brokers {
+		state := "unfenced"
+		if b.IsFenced {
+			state = "fenced"
+		}
+		rows = append(rows, []any{b.NodeID, b.Host, b.Port, rackOrNull(b.Rack), state, "broker"})
+	}
+	a.padded(rows, " ", 10, 0, 10, 0, 10)
+	return nil
+}
+
+func unregister(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	id, err := required[int32](a, "id")
+	if err != nil {
+		return err
+	}
+	resp, err := (&kmsg.UnregisterBrokerRequest{BrokerID: id}).RequestWith(ctx, l.Kafka)
+	if err == nil {
+		err = exit.KafkaError(resp.ErrorCode, resp.ErrorMessage)
+	}
+	if err == nil {
+		a.print("Broker %d is no longer registered.", id)
+	}
+	return err
+}

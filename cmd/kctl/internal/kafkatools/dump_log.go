@@ -1,0 +1,270 @@
+package kafkatools
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/filecmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage"
+)
+
+func dumpLogAlias() Alias {
+	const noDecoders = "kctl runs no Java decoders; keys and values are printed as text"
+	return Alias{
+		name: "kafka-dump-log", usage: "as Kafka's tool: print segments, indexes and producer snapshots",
+		about: "As Apache Kafka's tool of this name, but it exits with 1 when a file is damaged. It leaves out the stable offset of " +
+			"aborted transactions, the last batch of producers, and the subscriptions and assignments of group members.",
+		options: []aliasOption{
+			{"files", valueOption, "`FILES` to print, separated by commas"},
+			{"deep-iteration", switchOption, "a line for each record"},
+			{"print-data-log", switchOption, "a line for each record, with key and value"},
+			{"skip-record-metadata", switchOption, "only keys and values in these lines"},
+			{"offsets-decoder", switchOption, "decode the records of __consumer_offsets"},
+			{"max-bytes", valueOption, "stop after `N` bytes of a segment"},
+			{"index-sanity-check", switchOption, "check the format of an index and print no entries"},
+			{"verify-index-only", refusedOption, "use kctl storage verify"},
+			{"cluster-metadata-decoder", refusedOption, "Karst's metadata log is not in Kafka's format"},
+			{"transaction-log-decoder", refusedOption, "Karst keeps transactions in its metadata log; use kafka-transactions"},
+			{"key-decoder-class", refusedOption, noDecoders},
+			{"value-decoder-class", refusedOption, noDecoders},
+		},
+		examples: []string{
+			"kctl kafka-dump-log --files karst-data/log/orders-0/00000000000000000000.log",
+			"kctl kafka-dump-log --files karst-data/log/orders-0/00000000000000000000.log --print-data-log",
+		},
+		run: func(a *aliasCall) error {
+			if err := a.need("files"); err != nil {
+				return err
+			}
+			limit, err := a.int("max-bytes", math.MaxInt)
+			if err != nil {
+				return err
+			}
+			d := &javaDump{aliasCall: a, maxBytes: int64(limit), reader: batch.NewReader(filecmd.MaxRecordsBytes), data: a.has("print-data-log") || a.has("offsets-decoder")}
+			defer d.reader.Close()
+			return exit.Each(a.commaList("files"), func(file string) error { return exit.About(file, d.file(file)) })
+		},
+	}
+}
+
+// javaDump prints files in the format of Kafka's DumpLogSegments.
+type javaDump struct {
+	*aliasCall
+	maxBytes int64
+	data     bool // print keys and values
+	reader   *batch.Reader
+}
+
+var errDumpedEnough = errors.New("--max-bytes reached")
+
+func (d *javaDump) file(path string) error {
+	d.print("Dumping %s", path)
+	name, kind, _ := strings.Cut(filepath.Base(path), ".")
+	if base, err := strconv.ParseInt(name, 10, 64); err == nil && kind == "log" {
+		d.print("Log starting offset: %d", base)
+	}
+	checkOnly := d.has("index-sanity-check") && (kind == "index" || kind == "timeindex")
+	var damage error
+	entries := 0
+	err := storage.Dump(vfs.OS(), path, func(e storage.DumpEntry) error {
+		if e.Batch != nil && e.Pos+int64(e.Batch.Size()) > d.maxBytes {
+			return errDumpedEnough
+		}
+		if entries++; damage == nil {
+			damage = e.Bad
+		}
+		if checkOnly {
+			return nil
+		}
+		return d.entry(e)
+	})
+	switch {
+	case err != nil && !errors.Is(err, errDumpedEnough):
+		return err
+	case entries == 0 && kind == "index":
+		d.print("%s is empty.", path)
+	case checkOnly && damage == nil:
+		d.print("%s passed sanity check.", path)
+	}
+	return damage
+}
+
+func (d *javaDump) entry(e storage.DumpEntry) error {
+	switch {
+	case e.Batch != nil:
+		return d.batch(e)
+	case e.Offset != nil:
+		d.print("offset: %d position: %d", e.Offset.Offset, e.Offset.Position)
+	case e.Time != nil:
+		d.print("timestamp: %d offset: %d", e.Time.Timestamp, e.Time.Offset)
+	case e.Aborted != nil:
+		d.print("version: 0 producerId: %d firstOffset: %d lastOffset: %d", e.Aborted.ProducerID, e.Aborted.First, e.Aborted.Last)
+	case e.Producer != nil:
+		p := e.Producer
+		d.print("producerId: %d producerEpoch: %d coordinatorEpoch: %d currentTxnFirstOffset: %s lastTimestamp: %d",
+			p.ID, p.Epoch, p.CoordinatorEpoch, optionalLong(p.TxnFirst, p.TxnFirst >= 0), p.LastTimestamp)
+	case e.Bad == nil:
+		return toolError("not a segment, index or snapshot; `kctl log dump` reads it")
+	}
+	return nil
+}
+
+func optionalLong(n int64, present bool) string {
+	if !present {
+		return "OptionalLong.empty"
+	}
+	return fmt.Sprintf("OptionalLong[%d]", n)
+}
+
+func timestampKind(b batch.Batch) string {
+	if b.LogAppendTime() {
+		return "LogAppendTime"
+	}
+	return "CreateTime"
+}
+
+func (d *javaDump) batch(e storage.DumpEntry) error {
+	b := e.Batch
+	d.print("baseOffset: %d lastOffset: %d count: %d baseSequence: %d lastSequence: %d producerId: %d producerEpoch: %d "+
+		"partitionLeaderEpoch: %d isTransactional: %t isControl: %t deleteHorizonMs: %s "+
+		"position: %d %s: %d size: %d magic: %d compresscodec: %s crc: %d isvalid: %t",
+		b.BaseOffset(), b.LastOffset(), b.RecordCount(), b.BaseSequence(), b.LastSequence(), b.ProducerID(), b.ProducerEpoch(),
+		b.LeaderEpoch(), b.Transactional(), b.Control(), optionalLong(b.DeleteHorizon()),
+		e.Pos, timestampKind(b), b.MaxTimestamp(), b.Size(), b.Magic(), b.Codec(), b.CRC(), e.Bad == nil)
+	if e.Bad != nil || b.RecordCount() == 0 || !d.data && !d.has("deep-iteration") {
+		return nil
+	}
+	if err := d.reader.Reset(b); err != nil {
+		return err
+	}
+	for d.reader.Next() {
+		r, line := d.reader.Record(), ""
+		if !d.has("skip-record-metadata") {
+			line = recordMetadata(b, r)
+		}
+		if d.data && !b.Control() {
+			line += d.recordData(r.Key, r.Value)
+		}
+		if line != "" {
+			line = "|" + line
+		}
+		d.print("%s", line)
+	}
+	return d.reader.Err()
+}
+
+func recordMetadata(b batch.Batch, r *batch.Record) string {
+	size := func(p []byte) int {
+		if p == nil {
+			return -1
+		}
+		return len(p)
+	}
+	sequence := int64(b.BaseSequence())
+	if sequence >= 0 {
+		sequence = (sequence + r.Offset - b.BaseOffset()) & math.MaxInt32
+	}
+	var headers []string
+	for _, h := range r.Headers {
+		headers = append(headers, string(h.Key))
+	}
+	line := fmt.Sprintf(" offset: %d %s: %d keySize: %d valueSize: %d sequence: %d headerKeys: [%s]",
+		r.Offset, timestampKind(b), r.Timestamp, size(r.Key), size(r.Value), sequence, strings.Join(headers, ","))
+	if !b.Control() {
+		return line
+	}
+	switch kind, epoch, err := batch.ParseControl(b); {
+	case err == nil && kind == batch.ControlCommit:
+		line += fmt.Sprint(" endTxnMarker: COMMIT coordinatorEpoch: ", epoch)
+	case err == nil && kind == batch.ControlAbort:
+		line += fmt.Sprint(" endTxnMarker: ABORT coordinatorEpoch: ", epoch)
+	}
+	return line
+}
+
+func (d *javaDump) recordData(key, value []byte) (line string) {
+	if d.has("offsets-decoder") {
+		key, value = groupRecordJSON(key, value)
+	}
+	if key != nil {
+		line += " key: " + string(key)
+	}
+	if value != nil {
+		line += " payload: " + string(value)
+	}
+	return line
+}
+
+// groupRecordJSON decodes a record of __consumer_offsets: an offset, or a generation of a classic group.
+func groupRecordJSON(key, value []byte) (keyText, valueText []byte) {
+	var offset kmsg.OffsetCommitKey
+	var group kmsg.GroupMetadataKey
+	var err error
+	switch {
+	case offset.ReadFrom(key) == nil && offset.Version < 2:
+		keyText = versionedJSON("type", offset.Version, output.Object{{Key: "group", Value: offset.Group}, {Key: "topic", Value: offset.Topic}, {Key: "partition", Value: offset.Partition}})
+		valueText, err = committedOffsetJSON(value)
+	case group.ReadFrom(key) == nil && group.Version == 2:
+		keyText = versionedJSON("type", group.Version, output.Object{{Key: "group", Value: group.Group}})
+		valueText, err = generationJSON(value)
+	default:
+		return []byte("Unknown record type, skipping."), nil
+	}
+	if value == nil {
+		return keyText, []byte("<DELETE>")
+	}
+	if err != nil {
+		return keyText, []byte("Error, skipping: " + err.Error())
+	}
+	return keyText, valueText
+}
+
+func versionedJSON(name string, version int16, data output.Object) []byte {
+	text, _ := output.JSONBytes(output.Object{{Key: name, Value: fmt.Sprint(version)}, {Key: "data", Value: data}}) // strings and integers always encode
+	return text
+}
+
+func committedOffsetJSON(value []byte) ([]byte, error) {
+	v := kmsg.OffsetCommitValue{LeaderEpoch: -1}
+	err := v.ReadFrom(value)
+	data := output.Object{{Key: "offset", Value: v.Offset}, {Key: "leaderEpoch", Value: v.LeaderEpoch}, {Key: "metadata", Value: v.Metadata}, {Key: "commitTimestamp", Value: v.CommitTimestamp}}
+	if id := uuid.UUID(v.TopicID); !id.IsZero() {
+		data = append(data, output.Member{Key: "topicId", Value: id.String()})
+	}
+	return versionedJSON("version", v.Version, data), err
+}
+
+func generationJSON(value []byte) ([]byte, error) {
+	var v kmsg.GroupMetadataValue
+	err := v.ReadFrom(value)
+	members := []output.Object{}
+	for _, m := range v.Members {
+		members = append(members, output.Object{
+			{Key: "memberId", Value: m.MemberID},
+			{Key: "groupInstanceId", Value: m.InstanceID},
+			{Key: "clientId", Value: m.ClientID},
+			{Key: "clientHost", Value: m.ClientHost},
+			{Key: "rebalanceTimeout", Value: m.RebalanceTimeoutMillis},
+			{Key: "sessionTimeout", Value: m.SessionTimeoutMillis},
+		})
+	}
+	return versionedJSON("version", v.Version, output.Object{
+		{Key: "protocolType", Value: v.ProtocolType},
+		{Key: "generation", Value: v.Generation},
+		{Key: "protocol", Value: v.Protocol},
+		{Key: "leader", Value: v.Leader},
+		{Key: "currentStateTimestamp", Value: v.CurrentStateTimestamp},
+		{Key: "members", Value: members},
+	}), err
+}

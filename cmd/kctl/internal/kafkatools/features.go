@@ -1,0 +1,176 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+func featuresAlias() Alias {
+	return Alias{
+		name: "kafka-features", usage: "as Kafka's tool: describe, upgrade, downgrade or disable features", operands: true,
+		about: "As Apache Kafka's tool of this name. In Karst the levels follow the release: a change to any other level is refused.",
+		options: commonOptions(
+			aliasOption{"feature", valueOption, "`NAME=LEVEL`, or NAME to disable; repeat it for several"},
+			aliasOption{"metadata", valueOption, "`VERSION` for metadata.version, such as 4.4-IV2"},
+			aliasOption{"release-version", valueOption, "`VERSION`, as --metadata; other features stay as they are"},
+			aliasOption{"unsafe", switchOption, "allow a downgrade that loses metadata"},
+			aliasOption{"dry-run", switchOption, "only validate"},
+			aliasOption{"node-id", valueOption, "`ID` of the broker to describe"},
+			bootstrapController,
+		),
+		examples: []string{
+			"kctl kafka-features --bootstrap-server localhost:9092 describe",
+			"kctl kafka-features --bootstrap-server localhost:9092 upgrade --feature transaction.version=2 --dry-run",
+		},
+		run: func(a *aliasCall) error {
+			return a.dispatch(subcommands{
+				"describe": describeFeatures, "upgrade": updateFeatures, "downgrade": updateFeatures, "disable": updateFeatures,
+			})
+		},
+	}
+}
+
+const (
+	metadataVersion    = "metadata.version"
+	firstMetadataLevel = 7
+)
+
+// metadataLevels are the names of the levels of metadata.version, from firstMetadataLevel on.
+var metadataLevels = []string{
+	"3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0", "3.7-IV1", "3.7-IV2", "3.7-IV3",
+	"3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0", "4.0-IV1", "4.0-IV2", "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0",
+	"4.4-IV0", "4.4-IV1", "4.4-IV2",
+}
+
+func featureLevelName(feature string, level int16) string {
+	if i := int(level) - firstMetadataLevel; feature == metadataVersion && i >= 0 && i < len(metadataLevels) {
+		return metadataLevels[i]
+	}
+	return fmt.Sprint(level)
+}
+
+// metadataLevel reads the name of a level; a bare release ("4.0") is its last level.
+func metadataLevel(version string) (int16, error) {
+	for i, name := range slices.Backward(metadataLevels) {
+		if release, _, _ := strings.Cut(name, "-"); version == name || strings.HasPrefix(version+".", release+".") {
+			return int16(firstMetadataLevel + i), nil
+		}
+	}
+	return 0, exit.Usagef("Unknown metadata.version '%s'. Supported metadata.version are: %s", version, strings.Join(metadataLevels, ", "))
+}
+
+func describeFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	var to kmsg.Requestor = l.Kafka
+	if a.has("node-id") {
+		id, err := required[int32](a, "node-id")
+		if err != nil {
+			return err
+		}
+		to = l.Kafka.Broker(int(id))
+	}
+	resp, err := apiVersionsRequest(a.s).RequestWith(ctx, to)
+	if err != nil {
+		return err
+	}
+	inForce := map[string]int16{}
+	for _, f := range resp.FinalizedFeatures {
+		inForce[f.Name] = f.MaxVersionLevel
+	}
+	slices.SortFunc(resp.SupportedFeatures, func(a, b kmsg.ApiVersionsResponseSupportedFeature) int { return cmp.Compare(a.Name, b.Name) })
+	for _, f := range resp.SupportedFeatures {
+		a.print("Feature: %-40s  SupportedMinVersion: %-15s  SupportedMaxVersion: %-15s  FinalizedVersionLevel: %-15s  Epoch: %d", f.Name,
+			featureLevelName(f.Name, f.MinVersion), featureLevelName(f.Name, f.MaxVersion), featureLevelName(f.Name, inForce[f.Name]),
+			resp.FinalizedFeaturesEpoch)
+	}
+	return kerr.ErrorForCode(resp.ErrorCode)
+}
+
+// wantedLevels reads the features to change.
+func wantedLevels(a *aliasCall, verb string) (map[string]int16, error) {
+	levels := map[string]int16{}
+	for _, f := range a.values["feature"] {
+		if verb == "disable" {
+			f += "=0"
+		}
+		name, text, _ := strings.Cut(f, "=")
+		level, err := strconv.ParseInt(text, 10, 16)
+		if err != nil {
+			return nil, exit.Usagef("--feature %s: want NAME=LEVEL, or NAME to disable", name)
+		}
+		levels[name] = int16(level)
+	}
+	if version := a.first("release-version", "metadata"); version != "" && verb != "disable" {
+		level, err := metadataLevel(version)
+		if err != nil {
+			return nil, err
+		}
+		levels[metadataVersion] = level
+	}
+	if len(levels) == 0 {
+		return nil, exit.Usagef("You must specify at least one feature to %s", verb)
+	}
+	return levels, nil
+}
+
+func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	verb := a.operands[0]
+	levels, err := wantedLevels(a, verb)
+	if err != nil {
+		return err
+	}
+	const upgrade, safeDowngrade, unsafeDowngrade = 1, 2, 3
+	kind := int8(safeDowngrade)
+	if verb == "upgrade" {
+		kind = upgrade
+	} else if a.has("unsafe") {
+		kind = unsafeDowngrade
+	}
+	req := kmsg.NewPtrUpdateFeaturesRequest()
+	req.ValidateOnly = a.has("dry-run")
+	for _, name := range slices.Sorted(maps.Keys(levels)) {
+		req.FeatureUpdates = append(req.FeatureUpdates, kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: name, MaxVersionLevel: levels[name], UpgradeType: kind})
+	}
+	resp, err := req.RequestWith(ctx, l.Kafka)
+	if err != nil {
+		return err
+	}
+	return reportFeatures(a, verb, levels, resp)
+}
+
+func reportFeatures(a *aliasCall, verb string, levels map[string]int16, resp *kmsg.UpdateFeaturesResponse) error {
+	errs := map[string]error{}
+	for _, r := range resp.Results {
+		errs[r.Feature] = exit.KafkaError(r.ErrorCode, r.ErrorMessage)
+	}
+	done, refused, failed := "was", "Could not", 0
+	if a.has("dry-run") {
+		done, refused = "can be", "Can not"
+	}
+	for _, name := range slices.Sorted(maps.Keys(levels)) {
+		to := ""
+		if verb != "disable" {
+			to = fmt.Sprint(" to ", levels[name])
+		}
+		if err := cmp.Or(errs[name], exit.KafkaError(resp.ErrorCode, resp.ErrorMessage)); err != nil {
+			a.print("%s %s %s%s. %s", refused, verb, name, to, kafkaText(err))
+			failed++
+		} else {
+			a.print("%s %s %sd%s.", name, done, verb, to)
+		}
+	}
+	if failed > 0 {
+		return toolError("%d out of %d operation(s) failed.", failed, len(levels))
+	}
+	return nil
+}

@@ -1,0 +1,58 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+)
+
+func groupsAlias() Alias {
+	return Alias{
+		name: "kafka-groups", usage: "as Kafka's tool: list groups of every type",
+		options: commonOptions(
+			aliasOption{"list", switchOption, "list the groups"},
+			aliasOption{"group-type", valueOption, "only groups of `TYPE`: classic, consumer, share or streams"},
+			aliasOption{"protocol", valueOption, "only groups with protocol type `NAME`"},
+			aliasOption{"consumer", switchOption, "only consumer groups, classic or not"},
+			aliasOption{"share", switchOption, "only share groups"},
+			aliasOption{"streams", switchOption, "only streams groups"},
+		),
+		examples: []string{
+			"kctl kafka-groups --bootstrap-server localhost:9092 --list",
+			"kctl kafka-groups --bootstrap-server localhost:9092 --list --consumer",
+		},
+		run: func(a *aliasCall) error {
+			if _, err := a.only("list"); err != nil {
+				return err
+			}
+			if kind := a.value("group-type"); kind != "" && !groupcmd.IsOneOf(kind, []string{"classic", "consumer", "share", "streams"}) {
+				return exit.Usagef("--group-type %s: want classic, consumer, share or streams", kind)
+			}
+			return a.connected(listAllGroups)
+		},
+	}
+}
+
+func listAllGroups(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	listed, err := l.Admin.ListGroups(ctx)
+	if err != nil {
+		return err
+	}
+	rows := [][]any{{"GROUP", "TYPE", "PROTOCOL"}}
+	for _, g := range listed.Sorted() {
+		switch kind := strings.ToLower(cmp.Or(g.GroupType, "classic")); {
+		case a.has("group-type") && !strings.EqualFold(a.value("group-type"), kind):
+		case a.has("protocol") && a.value("protocol") != g.ProtocolType:
+		case a.has("consumer") && g.ProtocolType != "consumer" && g.ProtocolType != "":
+		case a.has("share") && kind != "share", a.has("streams") && kind != "streams":
+		default:
+			rows = append(rows, []any{g.Group, strings.ToUpper(kind[:1]) + kind[1:], g.ProtocolType})
+		}
+	}
+	a.padded(rows, " ", 24, 24)
+	return nil
+}

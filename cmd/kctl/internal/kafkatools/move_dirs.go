@@ -1,0 +1,149 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+)
+
+// replicaDir is the directory that a replica lies in and, while it moves to another, that one.
+type replicaDir struct{ now, next string }
+
+// replicaDirs finds the directories of all replicas; those of a broker that does not answer are missing.
+func replicaDirs(ctx context.Context, l *admin.Client) map[partitioncmd.ReplicaPlace]replicaDir {
+	out := map[partitioncmd.ReplicaPlace]replicaDir{}
+	all, _ := l.Admin.DescribeAllLogDirs(ctx, nil)
+	all.Each(func(d kadm.DescribedLogDir) {
+		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
+			place := partitioncmd.ReplicaPlace{TopicPartition: admin.TopicPartition{Topic: p.Topic, Partition: p.Partition}, Broker: d.Broker}
+			dir := out[place]
+			if p.IsFuture {
+				dir.next = d.Dir
+			} else {
+				dir.now = d.Dir
+			}
+			out[place] = dir
+		})
+	})
+	return out
+}
+
+// moveDirs asks the brokers to take replicas to directories, until each has begun to. A replica that a reassignment is only
+// bringing to its broker is not there yet, so it is asked for again.
+func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partitioncmd.ReplicaPlace]string) error {
+	millis, err := a.int("timeout", 10_000)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(millis)*time.Millisecond)
+	defer cancel()
+	for {
+		for _, r := range sortedReplicas(to) {
+			switch err := moveDir(ctx, l, r, to[r]); {
+			case err == nil:
+				a.print("Successfully started moving log directory to %s for replica %s-%d with broker %d ", to[r], r.Topic, r.Partition, r.Broker)
+				delete(to, r)
+			case ctx.Err() == nil && !errors.Is(err, kerr.ReplicaNotAvailable):
+				return toolError("Failed to alter dir for %s: %s", r, err)
+			}
+		}
+		if len(to) == 0 {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return toolError("Timed out before log directory move%s could be started for: %s", plural(len(to)), joinReplicas(to))
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+// moveDir asks one broker to take one replica to another of its directories.
+func moveDir(ctx context.Context, l *admin.Client, r partitioncmd.ReplicaPlace, dir string) error {
+	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
+	req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{
+		Dir:    dir,
+		Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: r.Topic, Partitions: []int32{r.Partition}}},
+	}}
+	resp, err := l.Kafka.Broker(int(r.Broker)).RetriableRequest(ctx, req)
+	if err != nil {
+		return err
+	}
+	for _, t := range resp.(*kmsg.AlterReplicaLogDirsResponse).Topics {
+		for _, p := range t.Partitions {
+			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// verifyDirs says how far the moves between directories are, and whether all have ended.
+func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitioncmd.ReplicaPlace]string) (ended bool) {
+	if len(wanted) == 0 {
+		return true
+	}
+	have := replicaDirs(ctx, l)
+	ended = true
+	for _, r := range sortedReplicas(wanted) {
+		switch dir := have[r]; {
+		case dir.now == "":
+			a.print("Partition %s-%d cannot be found in any live log directory on broker %d.", r.Topic, r.Partition, r.Broker)
+		case dir.next == wanted[r]:
+			ended = false
+			a.print("Reassignment of replica %s is still in progress.", r)
+		case dir.next != "":
+			ended = false
+			a.print("Partition %s-%d on broker %d is being moved to log dir %s instead of %s.", r.Topic, r.Partition, r.Broker, dir.next, wanted[r])
+		case dir.now != wanted[r]:
+			a.print("Partition %s-%d on broker %d is not being moved from log dir %s to %s.", r.Topic, r.Partition, r.Broker, dir.now, wanted[r])
+		default:
+			a.print("Reassignment of replica %s completed successfully.", r)
+		}
+	}
+	return ended
+}
+
+// cancelDirs takes the replicas that move back to where they are.
+func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitioncmd.ReplicaPlace]string) error {
+	back := map[partitioncmd.ReplicaPlace]string{}
+	if len(wanted) > 0 {
+		have := replicaDirs(ctx, l)
+		for r := range wanted {
+			if have[r].next != "" && have[r].now != "" {
+				back[r] = have[r].now
+			}
+		}
+	}
+	if len(back) == 0 {
+		a.print("None of the specified partition moves are active.")
+		return nil
+	}
+	return moveDirs(ctx, a, l, back)
+}
+
+func sortedReplicas(m map[partitioncmd.ReplicaPlace]string) []partitioncmd.ReplicaPlace {
+	return slices.SortedFunc(maps.Keys(m), func(a, b partitioncmd.ReplicaPlace) int {
+		return cmp.Or(a.Compare(b.TopicPartition), cmp.Compare(a.Broker, b.Broker))
+	})
+}
+
+func joinReplicas(m map[partitioncmd.ReplicaPlace]string) string {
+	var names []string
+	for _, r := range sortedReplicas(m) {
+		names = append(names, r.String())
+	}
+	return strings.Join(names, ",")
+}

@@ -1,0 +1,389 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+func reassignAlias(*ui.Session) Alias {
+	return Alias{
+		name: "kafka-reassign-partitions", usage: "as Kafka's tool: move partitions between brokers", failed: "Error",
+		options: commonOptions(
+			aliasOption{"generate", switchOption, "propose a reassignment"},
+			aliasOption{"execute", switchOption, "start a reassignment"},
+			aliasOption{"verify", switchOption, "say how far a reassignment is"},
+			aliasOption{"cancel", switchOption, "stop a reassignment"},
+			aliasOption{"list", switchOption, "list the reassignments that run"},
+			aliasOption{"reassignment-json-file", valueOption, "`FILE` of the reassignment"},
+			aliasOption{"topics-to-move-json-file", valueOption, "`FILE`: {\"topics\":[{\"topic\":\"t\"}],\"version\":1}"},
+			aliasOption{"broker-list", valueOption, "`ID,ID` of brokers to move to"},
+			aliasOption{"additional", switchOption, "while others run"},
+			aliasOption{"preserve-throttles", switchOption, "leave --throttle's limits in force"},
+			aliasOption{"disable-rack-aware", switchOption, "do not look at racks"},
+			aliasOption{"throttle", valueOption, "`BYTES` a second that a broker copies at most, until --verify or --cancel takes the limit back"},
+			aliasOption{"replica-alter-log-dirs-throttle", valueOption, "`BYTES` a second that a broker copies at most between its directories, until --verify or --cancel takes the limit back"},
+			aliasOption{"disallow-replication-factor-change", switchOption, "refuse another number of replicas"},
+			aliasOption{"timeout", valueOption, "`MILLISECONDS` that --execute tries to start moves between directories, default 10000"},
+		),
+		examples: []string{
+			"kctl kafka-reassign-partitions --bootstrap-server localhost:9092 --reassignment-json-file move.json --execute",
+			"kctl kafka-reassign-partitions --bootstrap-server localhost:9092 --list",
+		},
+		run: runReassign,
+	}
+}
+
+func runReassign(a *aliasCall) error {
+	action, err := a.only("generate", "execute", "verify", "cancel", "list")
+	if err != nil {
+		return err
+	}
+	for _, option := range []string{"throttle", "replica-alter-log-dirs-throttle", "timeout"} { // before anything changes
+		if _, err := a.int(option, 0); err != nil {
+			return err
+		}
+	}
+	brokers := a.value("broker-list")
+	delete(a.values, "broker-list")
+	l, ctx, closeClient, err := a.open()
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	switch action {
+	case "list":
+		return listReassignments(ctx, a, l)
+	case "generate":
+		return generateReassignment(ctx, a, l, brokers)
+	}
+	var file partitioncmd.ReassignmentFile
+	if err := readJSONOption(a, "reassignment-json-file", &file); err != nil {
+		return err
+	}
+	wanted := file.Plan()
+	var rows []partitioncmd.PartitionRow
+	if action == "execute" || len(wanted.Mistakes) > 0 { // --verify and --cancel accept topics and brokers that are gone
+		if rows, err = partitioncmd.CheckPlan(ctx, l, wanted); err != nil {
+			return &exit.Error{Status: exit.Failed, Err: err}
+		}
+	}
+	switch action {
+	case "execute":
+		return executeReassignment(ctx, a, l, wanted, rows)
+	case "verify":
+		return verifyReassignment(ctx, a, l, wanted)
+	}
+	return cancelReassignment(ctx, a, l, wanted)
+}
+
+func listReassignments(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	running, err := partitioncmd.ListReassignments(ctx, l)
+	if err != nil {
+		return err
+	}
+	if len(running) == 0 {
+		a.print("No partition reassignments found.")
+		return nil
+	}
+	a.print("Current partition reassignments:")
+	for _, tp := range admin.SortedPlaces(running) {
+		r := running[tp]
+		text := fmt.Sprintf("%s-%d: replicas: %s.", tp.Topic, tp.Partition, output.JoinInts(r.Replicas))
+		if len(r.AddingReplicas) > 0 {
+			text += fmt.Sprintf(" adding: %s.", output.JoinInts(r.AddingReplicas))
+		}
+		if len(r.RemovingReplicas) > 0 {
+			text += fmt.Sprintf(" removing: %s.", output.JoinInts(r.RemovingReplicas))
+		}
+		a.print("%s", text)
+	}
+	return nil
+}
+
+func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, list string) error {
+	ids, err := admin.ParsePartitions(list)
+	if err != nil || len(ids) == 0 {
+		return exit.Usagef("Missing required option --broker-list")
+	}
+	var file struct {
+		Version int `json:"version"`
+		Topics  []struct {
+			Topic string `json:"topic" required:"true"`
+		} `json:"topics" required:"true"`
+	}
+	if err := readJSONOption(a, "topics-to-move-json-file", &file); err != nil {
+		return err
+	}
+	if len(file.Topics) == 0 {
+		return exit.Usagef("--topics-to-move-json-file names no topic")
+	}
+	only := map[string][]int32{}
+	for _, t := range file.Topics {
+		only[t.Topic] = nil
+	}
+	rows, err := partitioncmd.PartitionRows(ctx, l, slices.Sorted(maps.Keys(only)), true)
+	if err != nil {
+		return err
+	}
+	brokers, err := partitioncmd.BrokerPlaces(ctx, l)
+	if err != nil {
+		return err
+	}
+	for _, id := range ids {
+		if !slices.ContainsFunc(brokers, func(p partitioncmd.BrokerPlace) bool { return p.ID == id }) {
+			return toolError("Unknown broker id %d", id)
+		}
+	}
+	brokers = slices.DeleteFunc(brokers, func(p partitioncmd.BrokerPlace) bool { return !slices.Contains(ids, p.ID) })
+	if a.has("disable-rack-aware") {
+		for i := range brokers {
+			brokers[i].Rack = ""
+		}
+	}
+	current := describeReplicas(rows, replicaDirs(ctx, l))
+	rows = partitioncmd.AfterMoves(rows)
+	p := partitioncmd.NewPlanner(brokers, nil)
+	for i := range rows {
+		to := p.Place(partitioncmd.PartitionRow{Replicas: nil}, func(int32) bool { return true }, len(rows[i].Replicas))
+		if len(to) < len(rows[i].Replicas) {
+			return fmt.Errorf("InvalidReplicationFactorException: Replication factor: %d larger than available brokers: %d", len(rows[i].Replicas), len(brokers))
+		}
+		rows[i].Replicas = to
+	}
+	a.print("Current partition replica assignment")
+	a.print("%s\n", current)
+	a.print("Proposed partition reassignment configuration")
+	a.print("%s", describeReplicas(rows, nil))
+	return nil
+}
+
+// describeReplicas is a reassignment in Kafka's json; a directory that is not in dirs is any.
+func describeReplicas(rows []partitioncmd.PartitionRow, dirs map[partitioncmd.ReplicaPlace]replicaDir) string {
+	f := partitioncmd.ReassignmentFile{Version: 1, Partitions: []partitioncmd.ReassignmentPartition{}}
+	for _, r := range rows {
+		p := partitioncmd.ReassignmentPartition{Topic: r.Topic, Partition: r.Partition, Replicas: output.NotNull(r.Origin())}
+		for _, b := range p.Replicas {
+			p.LogDirs = append(p.LogDirs, cmp.Or(dirs[partitioncmd.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].now, "any"))
+		}
+		f.Partitions = append(f.Partitions, p)
+	}
+	b, _ := json.Marshal(f) // strings and numbers
+	return string(b)
+}
+
+func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitioncmd.Reassignment, rows []partitioncmd.PartitionRow) error {
+	running, err := partitioncmd.ListReassignments(ctx, l)
+	if err != nil {
+		return err
+	}
+	if len(running) > 0 && !a.has("additional") {
+		return toolError("Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a new partition assignment in addition to the existing one.")
+	}
+	var moves []partitioncmd.ReplicaMove
+	var names []string
+	for _, r := range rows {
+		to := wanted.Replicas[r.TopicPartition]
+		if a.has("disallow-replication-factor-change") && len(to) != len(r.Target()) {
+			return fmt.Errorf("%s-%d would get another replication factor", r.Topic, r.Partition)
+		}
+		moves = append(moves, partitioncmd.ReplicaMove{TopicPartition: r.TopicPartition, From: r.Replicas, To: to})
+		names = append(names, fmt.Sprintf("%s-%d", r.Topic, r.Partition))
+	}
+	a.print("Current partition replica assignment\n\n%s\n\nSave this to use as the --reassignment-json-file option during rollback", describeReplicas(rows, replicaDirs(ctx, l)))
+	if err := setThrottles(ctx, a, l, copies(running, moves), wanted.Dirs); err != nil {
+		return err
+	}
+	if err := partitioncmd.StartMoves(ctx, l, moves); err != nil {
+		return err
+	}
+	a.print("Successfully started partition reassignment%s for %s", plural(len(names)), strings.Join(names, ","))
+	return moveDirs(ctx, a, l, wanted.Dirs)
+}
+
+func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitioncmd.Reassignment) error {
+	running, err := partitioncmd.ListReassignments(ctx, l)
+	if err != nil {
+		return err
+	}
+	rows, err := partitioncmd.PartitionRows(ctx, l, nil, true)
+	if err != nil {
+		return err
+	}
+	have := map[admin.TopicPartition][]int32{}
+	for _, r := range rows {
+		have[r.TopicPartition] = r.Replicas
+	}
+	a.print("Status of partition reassignment:")
+	for _, tp := range admin.SortedPlaces(wanted.Replicas) {
+		_, moving := running[tp]
+		switch {
+		case moving:
+			a.print("Reassignment of partition %s-%d is still in progress.", tp.Topic, tp.Partition)
+		case have[tp] == nil:
+			a.print("Reassignment of partition %s-%d is completed, but the partition does not exist.", tp.Topic, tp.Partition)
+		case slices.Equal(have[tp], wanted.Replicas[tp]):
+			a.print("Reassignment of partition %s-%d is completed.", tp.Topic, tp.Partition)
+		default:
+			a.print("There is no active reassignment of partition %s-%d, but replica set is %s rather than %s.", tp.Topic, tp.Partition, output.JoinInts(have[tp]), output.JoinInts(wanted.Replicas[tp]))
+		}
+	}
+	if verifyDirs(ctx, a, l, wanted.Dirs) && len(running) == 0 { // other plans' moves share the brokers' throttles
+		a.print("")
+		return clearThrottles(ctx, a, l, wanted.Replicas)
+	}
+	return nil
+}
+
+func plural(n int) string {
+	if n == 1 {
+		return ""
+	}
+	return "s"
+}
+
+func cancelReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitioncmd.Reassignment) error {
+	running, err := partitioncmd.ListReassignments(ctx, l)
+	if err != nil {
+		return err
+	}
+	var moves []partitioncmd.ReplicaMove
+	var names []string
+	for _, tp := range admin.SortedPlaces(wanted.Replicas) {
+		if r, ok := running[tp]; ok {
+			moves = append(moves, partitioncmd.ReplicaMove{TopicPartition: tp, From: partitioncmd.Without(r.Replicas, r.AddingReplicas)})
+			names = append(names, fmt.Sprintf("%s-%d", tp.Topic, tp.Partition))
+		}
+	}
+	if len(moves) == 0 {
+		a.print("None of the specified partition reassignments are active.")
+	} else {
+		if err := partitioncmd.CancelMoves(ctx, l, moves); err != nil {
+			return err
+		}
+		a.print("Successfully cancelled partition reassignment%s for: %s", plural(len(names)), strings.Join(names, ","))
+	}
+	if err := cancelDirs(ctx, a, l, wanted.Dirs); err != nil {
+		return err
+	}
+	return clearThrottles(ctx, a, l, wanted.Replicas)
+}
+
+func leaderElectionAlias(*ui.Session) Alias {
+	return Alias{
+		name: "kafka-leader-election", usage: "as Kafka's tool: elect preferred or unclean leaders", failed: "Error",
+		options: commonOptions(
+			aliasOption{"admin.config", valueOption, "`FILE` of client properties"},
+			aliasOption{"election-type", valueOption, "`TYPE`: preferred or unclean"},
+			aliasOption{"topic", valueOption, "`TOPIC` of the partition"},
+			aliasOption{"partition", valueOption, "`N`: the partition"},
+			aliasOption{"all-topic-partitions", switchOption, "all partitions"},
+			aliasOption{"path-to-json-file", valueOption, "`FILE`: {\"partitions\":[{\"topic\":\"t\",\"partition\":0}]}"},
+		),
+		examples: []string{
+			"kctl kafka-leader-election --bootstrap-server localhost:9092 --election-type preferred --all-topic-partitions",
+			"kctl kafka-leader-election --bootstrap-server localhost:9092 --election-type preferred --topic orders --partition 0",
+		},
+		run: runLeaderElection,
+	}
+}
+
+func runLeaderElection(a *aliasCall) error {
+	how := kadm.ElectPreferredReplica
+	kind := strings.ToUpper(a.value("election-type"))
+	switch kind {
+	case "PREFERRED":
+	case "UNCLEAN":
+		how = kadm.ElectLiveReplica
+	default:
+		return exit.Usagef("Missing required option(s): election-type, which is preferred or unclean")
+	}
+	set, err := electionSet(a)
+	if err != nil {
+		return err
+	}
+	l, ctx, closeClient, err := a.open()
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	results, err := partitioncmd.ElectLeaders(ctx, l, how, set)
+	if err != nil {
+		return err
+	}
+	var done, needless []string
+	failed := map[admin.TopicPartition]error{}
+	for tp, err := range results {
+		switch {
+		case err == nil:
+			done = append(done, tp.String())
+		case errors.Is(err, kerr.ElectionNotNeeded):
+			needless = append(needless, tp.String())
+		default:
+			failed[tp] = err
+		}
+	}
+	slices.Sort(done)
+	slices.Sort(needless)
+	if len(done) > 0 {
+		a.print("Successfully completed leader election (%s) for partitions %s", kind, strings.Join(done, ", "))
+	}
+	if len(needless) > 0 {
+		a.print("Valid replica already elected for partitions %s", strings.Join(needless, ", "))
+	}
+	for _, tp := range admin.SortedPlaces(failed) {
+		a.print("Error completing leader election (%s) for partition: %s-%d: %s", kind, tp.Topic, tp.Partition, kafkaText(failed[tp]))
+	}
+	if len(failed) > 0 {
+		return fmt.Errorf("%d replica(s) could not be elected", len(failed))
+	}
+	return nil
+}
+
+// electionSet is the partitions to elect leaders of; nil is all.
+func electionSet(a *aliasCall) (kadm.TopicsSet, error) {
+	set := kadm.TopicsSet{}
+	_, err := a.only("topic", "all-topic-partitions", "path-to-json-file")
+	switch {
+	case err != nil:
+	case a.has("all-topic-partitions"):
+		return nil, nil
+	case a.has("path-to-json-file"):
+		var file struct {
+			Version    int `json:"version"`
+			Partitions []struct {
+				Topic     string `json:"topic" required:"true"`
+				Partition int32  `json:"partition" required:"true"`
+			} `json:"partitions" required:"true"`
+		}
+		if err := readJSONOption(a, "path-to-json-file", &file); err != nil {
+			return nil, err
+		}
+		if len(file.Partitions) == 0 { // an empty set would mean all partitions
+			return nil, exit.Usagef("--path-to-json-file names no partition")
+		}
+		for _, p := range file.Partitions {
+			set.Add(p.Topic, p.Partition)
+		}
+		return set, nil
+	case a.value("topic") != "" && a.value("partition") != "":
+		p, err := a.int("partition", -1)
+		set.Add(a.value("topic"), int32(p))
+		return set, err
+	}
+	return nil, exit.Usagef("One and only one of the following options is required: topic, all-topic-partitions, path-to-json-file")
+}

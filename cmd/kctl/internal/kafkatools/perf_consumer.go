@@ -1,0 +1,149 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func consumerPerfAlias() Alias {
+	return Alias{
+		name: "kafka-consumer-perf-test", usage: "as Kafka's tool: measure a consumer", about: perfAbout,
+		options: commonOptions(
+			aliasOption{"broker-list", valueOption, "`HOST:PORT`, as --bootstrap-server"},
+			aliasOption{"topic", valueOption, "`TOPIC` to read"},
+			aliasOption{"include", valueOption, "read the topics that match `REGEX`"},
+			aliasOption{"num-records", valueOption, "stop after `N` records"},
+			aliasOption{"messages", valueOption, "`N`, as --num-records"},
+			aliasOption{"group", valueOption, "`GROUP` to join (default: a new one)"},
+			aliasOption{"from-latest", switchOption, "begin at the end where the group has no offset"},
+			aliasOption{"fetch-size", valueOption, "`BYTES` of one partition in one fetch"},
+			aliasOption{"timeout", valueOption, "stop after `MILLISECONDS` without a record (default: 10000)"},
+			aliasOption{"show-detailed-stats", switchOption, "a line for each interval, in place of the summary"},
+			aliasOption{"reporting-interval", valueOption, "`MILLISECONDS` of an interval (default: 5000)"},
+			aliasOption{"hide-header", switchOption, "print no headings"},
+			aliasOption{"command-property", listOption, "`KEY=VALUE` of the consumer"},
+			aliasOption{"consumer.config", valueOption, "`FILE`, as --command-config"},
+			aliasOption{"threads", valueOption, "`N`, ignored as by Kafka's tool"},
+			printMetrics,
+		),
+		examples: []string{
+			"kctl kafka-consumer-perf-test --bootstrap-server localhost:9092 --topic orders --num-records 1",
+			"kctl kafka-consumer-perf-test --bootstrap-server localhost:9092 --topic orders --num-records 100000 --timeout 1000",
+		},
+		run: runConsumerPerf,
+	}
+}
+
+// consumerPerf is one run of the tool.
+type consumerPerf struct {
+	*aliasCall
+	joined atomic.Pointer[time.Time] // when the first assignment came
+}
+
+// readSoFar is what a consumer had read at one moment.
+type readSoFar struct {
+	at             time.Time
+	records, bytes int64
+}
+
+func runConsumerPerf(a *aliasCall) error {
+	a.orElse("num-records", a.value("messages"))
+	p := &consumerPerf{aliasCall: a}
+	records, errRecords := required[int64](a, "num-records")
+	timeout, errTimeout := a.int("timeout", 10_000)
+	report, errReport := a.int("reporting-interval", 5000)
+	opts, errOptions := p.clientOptions()
+	if err := cmp.Or(errRecords, errTimeout, errReport, errOptions); err != nil {
+		return err
+	}
+	l, err := perfConnect(a, opts...)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	if head := "start.time, end.time"; !a.has("hide-header") {
+		if a.has("show-detailed-stats") {
+			head = "time, threadId"
+		}
+		a.print("%s, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec", head)
+	}
+	if err := p.read(l.Kafka, records, time.Duration(timeout)*time.Millisecond, time.Duration(report)*time.Millisecond); err != nil {
+		return err
+	}
+	return l.Kafka.CommitUncommittedOffsets(a.ctx)
+}
+
+func (p *consumerPerf) clientOptions() ([]kgo.Opt, error) {
+	source, errSource := p.only("topic", "include")
+	props, err := perfProperties(p.aliasCall)
+	opts := []kgo.Opt{
+		kgo.ConsumerGroup(cmp.Or(p.value("group"), fmt.Sprint("perf-consumer-", rand.Int32()))),
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { p.joined.CompareAndSwap(nil, new(time.Now())) }),
+	}
+	if source == "include" {
+		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^(?:"+p.value(source)+")$"))
+	} else {
+		opts = append(opts, kgo.ConsumeTopics(p.value(source)))
+	}
+	if p.has("from-latest") {
+		opts = append(opts, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	}
+	if props["isolation.level"] == "read_committed" {
+		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
+	if p.has("fetch-size") {
+		p.values["command-property"] = append(p.values["command-property"], "max.partition.fetch.bytes="+p.value("fetch-size"))
+	}
+	return opts, cmp.Or(errSource, err)
+}
+
+func (p *consumerPerf) read(cl *kgo.Client, records int64, timeout, report time.Duration) error {
+	now := readSoFar{at: time.Now()}
+	reported := now
+	for now.records < records {
+		ctx, cancel := context.WithTimeout(p.ctx, timeout)
+		fetches := cl.PollRecords(ctx, int(min(records-now.records, 1<<20)))
+		cancel()
+		if err := fetches.Err(); errors.Is(err, context.DeadlineExceeded) {
+			p.print("WARNING: Exiting before consuming the expected number of records: timeout (%d ms) exceeded. "+
+				"You can use the --timeout option to increase the timeout.", timeout.Milliseconds())
+			break
+		} else if err != nil {
+			return err
+		}
+		fetches.EachRecord(func(r *kgo.Record) {
+			now.records++
+			now.bytes += int64(len(r.Key) + len(r.Value))
+		})
+		if now.at = time.Now(); p.has("show-detailed-stats") && now.at.Sub(reported.at) >= report && now.records < records {
+			p.line(reported, now)
+			reported = now
+		}
+	}
+	p.line(reported, now)
+	return nil
+}
+
+// line prints the totals at to, and the rates since from.
+func (p *consumerPerf) line(from, to readSoFar) {
+	stamp := func(t time.Time) string { return strings.Replace(t.Format("2006-01-02 15:04:05.000"), ".", ":", 1) }
+	head := stamp(from.at) + ", " + stamp(to.at)
+	if p.has("show-detailed-stats") {
+		head = stamp(to.at) + ", 0"
+	}
+	all := max(to.at.Sub(from.at), time.Millisecond)
+	joining := max(cmp.Or(p.joined.Load(), &to.at).Sub(from.at), 0)
+	fetching := max(all-joining, time.Millisecond)
+	mb, n := float64(to.bytes-from.bytes)/(1<<20), float64(to.records-from.records)
+	p.print("%s, %.4f, %.4f, %d, %.4f, %d, %d, %.4f, %.4f", head, float64(to.bytes)/(1<<20), mb/all.Seconds(), to.records, n/all.Seconds(),
+		joining.Milliseconds(), fetching.Milliseconds(), mb/fetching.Seconds(), n/fetching.Seconds())
+	_ = p.s.Flush() // a failure shows at the last flush
+}

@@ -1,0 +1,91 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+func latencyAlias() Alias {
+	return Alias{
+		name: "kafka-e2e-latency", usage: "as Kafka's tool: measure the time from producer to consumer", operands: true,
+		about: perfAbout + " It writes to partition 0. The older form BROKERS TOPIC RECORDS ACKS BYTES [FILE] works too.",
+		options: commonOptions(
+			aliasOption{"topic", valueOption, "`TOPIC` to write to and read from"},
+			aliasOption{"num-records", valueOption, "`N` records, one at a time"},
+			aliasOption{"producer-acks", valueOption, "`ACKS`: 1 or all"},
+			aliasOption{"record-size", valueOption, "`BYTES` in each record"},
+		),
+		examples: []string{
+			"kctl kafka-e2e-latency --bootstrap-server localhost:9092 --topic orders --num-records 100 --producer-acks all --record-size 100",
+			"kctl kafka-e2e-latency localhost:9092 orders 100 1 100",
+		},
+		run: runLatency,
+	}
+}
+
+func runLatency(a *aliasCall) error {
+	names := []string{"bootstrap-server", "topic", "num-records", "producer-acks", "record-size", "command-config"}
+	if len(a.operands) > len(names) {
+		return exit.Usagef("too many arguments")
+	}
+	for i, word := range a.operands {
+		a.orElse(names[i], word)
+	}
+	records, errRecords := required[int64](a, "num-records")
+	payload, errPayload := perfValues(a)
+	if err := cmp.Or(a.need(names[:5]...), errRecords, errPayload); err != nil {
+		return err
+	}
+	acks := a.value("producer-acks")
+	if acks != "1" && acks != "all" || records < 1 {
+		return exit.Usagef("--producer-acks must be 1 or all, and --num-records at least 1")
+	}
+	opts, err := producerOptions(a, map[string]string{"acks": acks})
+	if err != nil {
+		return err
+	}
+	l, err := perfConnect(a, append(opts, kgo.DefaultProduceTopic(a.value("topic")), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	var stats sendStats
+	for i := range records {
+		sent := time.Now()
+		if err := roundTrip(a.ctx, l, payload(i), i == 0); err != nil {
+			return err
+		}
+		if stats.add(sent, time.Now(), 0); i%1000 == 0 {
+			a.print("%d\t%f", i, 1000*stats.last.Sub(sent).Seconds())
+		}
+	}
+	a.print("Avg latency: %.4f ms", stats.meanMillis())
+	a.print("Percentiles: 50th = %.0f, 99th = %.0f, 99.9th = %.0f", stats.millis(0.5), stats.millis(0.99), stats.millis(0.999))
+	return nil
+}
+
+// roundTrip writes a record and waits until it is read. Reading begins at the first record that is written.
+func roundTrip(ctx context.Context, l *admin.Client, value []byte, first bool) error {
+	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
+	defer cancel()
+	sent, err := l.Kafka.ProduceSync(ctx, kgo.SliceRecord(value)).First()
+	if err != nil {
+		return err
+	}
+	if first {
+		l.Kafka.AddConsumePartitions(map[string]map[int32]kgo.Offset{sent.Topic: {sent.Partition: kgo.NewOffset().At(sent.Offset)}})
+	}
+	for {
+		fetches := l.Kafka.PollFetches(ctx)
+		if err := fetches.Err(); err != nil || slices.ContainsFunc(fetches.Records(), func(r *kgo.Record) bool { return r.Offset >= sent.Offset }) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,296 @@
+package kafkatools
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"maps"
+	mathrand "math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/bench"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/records"
+)
+
+const perfAbout = "As Apache Kafka's tool of this name. The client is franz-go: compare its figures only with those of this same tool."
+
+var printMetrics = aliasOption{"print-metrics", switchOption, "only warns: these are metrics of the Java client"}
+
+func producerPerfAlias() Alias {
+	return Alias{
+		name: "kafka-producer-perf-test", usage: "as Kafka's tool: measure a producer", about: perfAbout,
+		options: commonOptions(
+			aliasOption{"topic", valueOption, "`TOPIC` to write to"},
+			aliasOption{"num-records", valueOption, "`N` records in all"},
+			aliasOption{"throughput", valueOption, "at most `N` records a second; -1: no limit"},
+			aliasOption{"record-size", valueOption, "`BYTES` of random letters in each record"},
+			aliasOption{"payload-file", valueOption, "`FILE` of values to choose from"},
+			aliasOption{"payload-delimiter", valueOption, "`TEXT` between the values of the file (default: a line break)"},
+			aliasOption{"payload-monotonic", switchOption, "the values are 0, 1, 2 and so on"},
+			aliasOption{"command-property", listOption, "`KEY=VALUE` of the producer"},
+			aliasOption{"producer-props", listOption, "`KEY=VALUE`, as --command-property"},
+			aliasOption{"producer.config", valueOption, "`FILE`, as --command-config"},
+			aliasOption{"transactional-id", valueOption, "write in transactions of `ID`"},
+			aliasOption{"transaction-duration-ms", valueOption, "commit every `MILLISECONDS` (default: 3000)"},
+			aliasOption{"warmup-records", valueOption, "print a second summary without the first `N` records"},
+			aliasOption{"reporting-interval", valueOption, "`MILLISECONDS` between progress lines (default: 5000)"},
+			printMetrics,
+		),
+		examples: []string{
+			"kctl kafka-producer-perf-test --bootstrap-server localhost:9092 --topic orders --num-records 1000 --record-size 100 --throughput -1",
+			"kctl kafka-producer-perf-test --topic orders --num-records 100 --record-size 100 --throughput 1000 --producer-props bootstrap.servers=localhost:9092 acks=1",
+		},
+		run: runProducerPerf,
+	}
+}
+
+// perfProperties merges the client properties of the file and the command line. It warns of those that would change a
+// measurement of the Java client and do not change this one.
+func perfProperties(a *aliasCall) (map[string]string, error) {
+	props := map[string]string{}
+	if file := a.first("command-config", "producer.config", "consumer.config"); file != "" {
+		read, err := a.s.ReadProperties(file)
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(props, read)
+	}
+	given, err := optionPairs(a, "producer-props", "command-property")
+	maps.Copy(props, given)
+	for _, name := range slices.Sorted(maps.Keys(props)) {
+		if _, known := admin.ClientProperties[name]; !known && name != "transactional.id" {
+			a.s.Warn("%s has no effect on this client", name)
+		}
+	}
+	if a.has("print-metrics") {
+		a.s.Warn("--print-metrics has no effect on this client")
+	}
+	a.orElse("bootstrap-server", cmp.Or(a.value("broker-list"), props["bootstrap.servers"]))
+	return props, err
+}
+
+// perfConnect connects with the properties of the command line over those of the file.
+func perfConnect(a *aliasCall, opts ...kgo.Opt) (*admin.Client, error) {
+	c, err := a.context(slices.Concat(a.values["producer-props"], a.values["command-property"])...)
+	if err != nil {
+		return nil, err
+	}
+	return admin.Connect(a.s, c, append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))...)
+}
+
+// randomLetters returns values of one size. They are windows into a pool that is larger than a batch, so that they compress
+// like fresh ones.
+func randomLetters(size int32) func(int64) []byte {
+	const choices = 16 << 20
+	pool := make([]byte, choices+int(size))
+	_, _ = rand.Read(pool) // never fails
+	for i, b := range pool {
+		pool[i] = 'A' + b%26
+	}
+	return func(i int64) []byte { return pool[i*int64(size)%choices:][:size] }
+}
+
+// perfValues returns the function that gives the value of each record.
+func perfValues(a *aliasCall) (func(i int64) []byte, error) {
+	source, err := a.only("record-size", "payload-file", "payload-monotonic")
+	switch source {
+	case "payload-monotonic":
+		return func(i int64) []byte { return strconv.AppendInt(nil, i, 10) }, nil
+	case "record-size":
+		size, err := required[int32](a, source)
+		if err != nil || size < 0 || size > 100<<20 {
+			return nil, exit.Usagef("--record-size %s: want 0 to 104857600 bytes", a.value(source))
+		}
+		return randomLetters(size), nil
+	case "payload-file":
+		text, err := os.ReadFile(a.value(source))
+		sep := []byte(cmp.Or(strings.ReplaceAll(a.value("payload-delimiter"), `\n`, "\n"), "\n"))
+		if err != nil || len(text) == 0 {
+			return nil, cmp.Or(err, exit.Usagef("%s is empty", a.value(source)))
+		}
+		values := bytes.Split(bytes.TrimSuffix(text, sep), sep)
+		return func(int64) []byte { return values[mathrand.IntN(len(values))] }, nil
+	}
+	return nil, err
+}
+
+// producerPerf is one run of the tool.
+type producerPerf struct {
+	*aliasCall
+	records, warmup int64
+	perSecond       float64 // 0 or less: no limit
+	payload         func(i int64) []byte
+	report          time.Duration
+	txnDuration     time.Duration // 0: no transactions
+
+	// The client calls back from one goroutine at a time; only the callbacks touch these before the last flush.
+	all, steady, window sendStats
+}
+
+func newProducerPerf(a *aliasCall) (*producerPerf, error) {
+	records, errRecords := required[int64](a, "num-records")
+	warmup, errWarmup := a.int("warmup-records", 0)
+	report, errReport := a.int("reporting-interval", 5000)
+	txn, errTxn := a.int("transaction-duration-ms", 0)
+	payload, errPayload := perfValues(a)
+	if err := cmp.Or(a.need("topic", "throughput"), errRecords, errWarmup, errReport, errTxn, errPayload); err != nil {
+		return nil, err
+	}
+	perSecond, err := strconv.ParseFloat(a.value("throughput"), 64)
+	if err != nil {
+		return nil, exit.Usagef("--throughput %s: want a number", a.value("throughput"))
+	}
+	if records <= int64(max(warmup, 0)) {
+		return nil, exit.Usagef("--num-records must be larger than 0 and than --warmup-records")
+	}
+	return &producerPerf{
+		aliasCall: a, records: records, warmup: int64(warmup), perSecond: perSecond, payload: payload,
+		report: time.Duration(report) * time.Millisecond, txnDuration: time.Duration(max(txn, 0)) * time.Millisecond,
+	}, nil
+}
+
+func runProducerPerf(a *aliasCall) error {
+	p, err := newProducerPerf(a)
+	if err != nil {
+		return err
+	}
+	props, err := perfProperties(a)
+	if err != nil {
+		return err
+	}
+	opts, err := p.clientOptions(props)
+	if err != nil {
+		return err
+	}
+	l, err := perfConnect(a, append(opts, kgo.DefaultProduceTopic(a.value("topic")), kgo.RecordDeliveryTimeout(2*time.Minute))...)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	if err := p.send(l.Kafka); err != nil {
+		return err
+	}
+	a.print("%s", p.all.summary(""))
+	if p.warmup > 0 {
+		a.print("%s", p.steady.summary(" steady state"))
+	}
+	return nil
+}
+
+// clientOptions also decides whether the run uses transactions.
+func (p *producerPerf) clientOptions(props map[string]string) ([]kgo.Opt, error) {
+	id := cmp.Or(p.value("transactional-id"), props["transactional.id"])
+	if id == "" && p.txnDuration == 0 {
+		return producerOptions(p.aliasCall, props)
+	}
+	if props["acks"] == "0" || props["acks"] == "1" {
+		return nil, exit.Usagef("transactions need acks=all")
+	}
+	p.txnDuration = cmp.Or(p.txnDuration, 3*time.Second)
+	codec, err := records.CompressionCodec(cmp.Or(props["compression.type"], "none"))
+	return []kgo.Opt{kgo.TransactionalID(cmp.Or(id, "performance-producer-"+rand.Text())), kgo.ProducerBatchCompression(codec)}, err
+}
+
+// send produces all records, and stops at the first that fails.
+func (p *producerPerf) send(cl *kgo.Client) error {
+	ctx, fail := context.WithCancelCause(p.ctx)
+	defer fail(nil)
+	check := func(err error) {
+		if err != nil {
+			fail(err)
+		}
+	}
+	start, inTxn := time.Now(), p.txnDuration > 0
+	for next := int64(0); next < p.records && ctx.Err() == nil; {
+		if inTxn {
+			check(cl.BeginTransaction())
+		}
+		for began := time.Now(); next < p.records && ctx.Err() == nil && (!inTxn || time.Since(began) < p.txnDuration); next++ {
+			p.pace(ctx, start, next)
+			sent, steady := time.Now(), next >= p.warmup
+			cl.Produce(ctx, kgo.SliceRecord(p.payload(next)), func(r *kgo.Record, err error) {
+				if check(err); ctx.Err() == nil {
+					p.acknowledged(sent, len(r.Value), steady)
+				}
+			})
+		}
+		if check(cl.Flush(ctx)); inTxn && ctx.Err() == nil {
+			check(cl.EndTransaction(ctx, kgo.TryCommit))
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// pace waits until record i is due.
+func (p *producerPerf) pace(ctx context.Context, start time.Time, i int64) {
+	if p.perSecond <= 0 {
+		return
+	}
+	if wait := time.Duration(float64(i)/p.perSecond*float64(time.Second)) - time.Since(start); wait > 0 {
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (p *producerPerf) acknowledged(sent time.Time, size int, steady bool) {
+	now := time.Now()
+	p.all.add(sent, now, size)
+	if steady && p.warmup > 0 {
+		p.steady.add(sent, now, size)
+	}
+	w := &p.window
+	if w.add(sent, now, size); now.Sub(w.first) >= p.report {
+		records, mb := w.rates()
+		p.print("%d records sent, %.1f records/sec (%.2f MB/sec), %.1f ms avg latency, %.1f ms max latency.",
+			w.latency.Count(), records, mb, w.meanMillis(), w.millis(1))
+		_ = p.s.Flush() // a failure shows at the last flush
+		*w = sendStats{first: now}
+	}
+}
+
+// sendStats sums up acknowledged records.
+type sendStats struct {
+	first, last time.Time
+	bytes       int64
+	waited      time.Duration
+	latency     bench.Histogram
+}
+
+func (s *sendStats) add(sent, acked time.Time, size int) {
+	s.first, s.last = cmp.Or(s.first, sent), acked
+	s.bytes += int64(size)
+	s.waited += acked.Sub(sent)
+	s.latency.Add(acked.Sub(sent))
+}
+
+func (s *sendStats) rates() (records, megabytes float64) {
+	seconds := s.last.Sub(s.first).Seconds()
+	return float64(s.latency.Count()) / seconds, float64(s.bytes) / (1 << 20) / seconds
+}
+
+func (s *sendStats) meanMillis() float64 {
+	return 1000 * s.waited.Seconds() / float64(s.latency.Count())
+}
+
+func (s *sendStats) millis(quantile float64) float64 {
+	return 1000 * s.latency.Quantile(quantile).Seconds()
+}
+
+func (s *sendStats) summary(kind string) string {
+	records, mb := s.rates()
+	return fmt.Sprintf("%d%s records sent, %f records/sec (%.2f MB/sec), %.2f ms avg latency, %.2f ms max latency, "+
+		"%.0f ms 50th, %.0f ms 95th, %.0f ms 99th, %.0f ms 99.9th.", s.latency.Count(), kind, records, mb, s.meanMillis(), s.millis(1),
+		s.millis(0.5), s.millis(0.95), s.millis(0.99), s.millis(0.999))
+}

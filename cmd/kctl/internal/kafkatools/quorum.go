@@ -1,0 +1,167 @@
+package kafkatools
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+func quorumAlias() Alias {
+	return Alias{
+		name: "kafka-metadata-quorum", usage: "as Kafka's tool: describe the metadata quorum", operands: true,
+		options: commonOptions(
+			aliasOption{"status", switchOption, "a summary of the quorum"},
+			aliasOption{"replication", switchOption, "a line for each voter and observer"},
+			aliasOption{"human-readable", switchOption, "with --replication: ages in place of timestamps"},
+			aliasOption{"controller-id", refusedOption, managedVoters},
+			aliasOption{"controller-directory-id", refusedOption, managedVoters},
+			bootstrapController,
+		),
+		examples: []string{
+			"kctl kafka-metadata-quorum --bootstrap-server localhost:9092 describe --status",
+			"kctl kafka-metadata-quorum --bootstrap-server localhost:9092 describe --replication",
+		},
+		run: func(a *aliasCall) error {
+			return a.dispatch(subcommands{"describe": describeQuorum, "add-controller": votersAreManaged, "remove-controller": votersAreManaged})
+		},
+	}
+}
+
+const managedVoters = "Karst chooses its voters among the brokers; start or decommission a broker instead"
+
+func votersAreManaged(context.Context, *aliasCall, *admin.Client) error {
+	return toolError(managedVoters)
+}
+
+type quorumReplica = kmsg.DescribeQuorumResponseTopicPartitionReplicaState
+
+// fetchQuorum is the answer to DescribeQuorum.
+type describedQuorum struct {
+	kmsg.DescribeQuorumResponseTopicPartition
+	leader quorumReplica
+	nodes  []kmsg.DescribeQuorumResponseNode
+}
+
+func fetchQuorum(ctx context.Context, l *admin.Client) (*describedQuorum, error) {
+	req := kmsg.NewPtrDescribeQuorumRequest()
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
+	resp, err := req.RequestWith(ctx, l.Kafka)
+	if err == nil {
+		err = exit.KafkaError(resp.ErrorCode, resp.ErrorMessage)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if err := exit.KafkaError(p.ErrorCode, p.ErrorMessage); err != nil {
+				return nil, err
+			}
+			if i := slices.IndexFunc(p.CurrentVoters, func(r quorumReplica) bool { return r.ReplicaID == p.LeaderID }); i >= 0 {
+				return &describedQuorum{p, p.CurrentVoters[i], resp.Nodes}, nil
+			}
+		}
+	}
+	return nil, toolError("the metadata quorum has no leader")
+}
+
+func describeQuorum(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	view, err := a.only("status", "replication")
+	if err != nil {
+		return err
+	}
+	q, err := fetchQuorum(ctx, l)
+	if err != nil {
+		return err
+	}
+	if view == "replication" {
+		quorumReplication(a, q)
+		return nil
+	}
+	cluster, err := describeCluster(ctx, l, false)
+	if err == nil {
+		quorumStatus(a, cluster.ClusterID, q)
+	}
+	return err
+}
+
+func quorumStatus(a *aliasCall, clusterID string, q *describedQuorum) {
+	slowest := q.leader
+	for _, v := range q.CurrentVoters {
+		if v.LogEndOffset < slowest.LogEndOffset {
+			slowest = v
+		}
+	}
+	lagMillis := max(q.leader.LastCaughtUpTimestamp-slowest.LastCaughtUpTimestamp, 0)
+	if slowest.ReplicaID != q.LeaderID && slowest.LastCaughtUpTimestamp < 0 {
+		lagMillis = -1
+	}
+	line := func(name string, value any) { a.print("%-24s%v", name+":", value) }
+	line("ClusterId", clusterID)
+	line("LeaderId", q.LeaderID)
+	line("LeaderEpoch", q.LeaderEpoch)
+	line("HighWatermark", q.HighWatermark)
+	line("MaxFollowerLag", q.leader.LogEndOffset-slowest.LogEndOffset)
+	line("MaxFollowerLagTimeMs", lagMillis)
+	line("CurrentVoters", q.list(q.CurrentVoters))
+	line("CurrentObservers", q.list(q.Observers))
+}
+
+// list writes replicas as JSON, with the spaces that Kafka's tool has.
+func (q *describedQuorum) list(replicas []quorumReplica) string {
+	var all []string
+	for _, r := range replicas {
+		text := fmt.Sprintf(`"id": %d`, r.ReplicaID)
+		if dir := uuid.UUID(r.ReplicaDirectoryID); !dir.IsZero() {
+			text += fmt.Sprintf(`, "directoryId": %q`, dir)
+		}
+		var endpoints []string
+		for _, n := range q.nodes {
+			for _, e := range n.Listeners {
+				if n.NodeID == r.ReplicaID {
+					endpoints = append(endpoints, strconv.Quote(e.Name+"://"+net.JoinHostPort(e.Host, fmt.Sprint(e.Port))))
+				}
+			}
+		}
+		if len(endpoints) > 0 {
+			text += `, "endpoints": [` + strings.Join(endpoints, ", ") + "]"
+		}
+		all = append(all, "{"+text+"}")
+	}
+	return "[" + strings.Join(all, ", ") + "]"
+}
+
+func quorumReplication(a *aliasCall, q *describedQuorum) {
+	when := func(ms int64) any {
+		if ms >= 0 && a.has("human-readable") {
+			return fmt.Sprintf("%d ms ago", max(a.s.Now().UnixMilli()-ms, 0))
+		}
+		return ms
+	}
+	rows := [][]any{{"NodeId", "DirectoryId", "LogEndOffset", "Lag", "LastFetchTimestamp", "LastCaughtUpTimestamp", "Status"}}
+	add := func(r quorumReplica, status string) {
+		rows = append(rows, []any{
+			r.ReplicaID, uuid.UUID(r.ReplicaDirectoryID), r.LogEndOffset, max(q.leader.LogEndOffset-r.LogEndOffset, 0),
+			when(r.LastFetchTimestamp), when(r.LastCaughtUpTimestamp), status,
+		})
+	}
+	add(q.leader, "Leader")
+	for _, r := range q.CurrentVoters {
+		if r.ReplicaID != q.LeaderID {
+			add(r, "Follower")
+		}
+	}
+	for _, r := range q.Observers {
+		add(r, "Observer")
+	}
+	a.padded(rows, "\t")
+}

@@ -1,0 +1,70 @@
+package kafkatools
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// toolOfClass maps the main classes of Kafka's tools to the tools. Packages are left out: most classes have moved.
+var toolOfClass = map[string]string{
+	"AclCommand":                "kafka-acls",
+	"BrokerApiVersionsCommand":  "kafka-broker-api-versions",
+	"ClusterTool":               "kafka-cluster",
+	"ConfigCommand":             "kafka-configs",
+	"ConsoleConsumer":           "kafka-console-consumer",
+	"ConsoleProducer":           "kafka-console-producer",
+	"ConsumerGroupCommand":      "kafka-consumer-groups",
+	"ConsumerPerformance":       "kafka-consumer-perf-test",
+	"DeleteRecordsCommand":      "kafka-delete-records",
+	"DumpLogSegments":           "kafka-dump-log",
+	"EndToEndLatency":           "kafka-e2e-latency",
+	"FeatureCommand":            "kafka-features",
+	"GetOffsetShell":            "kafka-get-offsets",
+	"GroupsCommand":             "kafka-groups",
+	"JmxTool":                   "kafka-jmx",
+	"Kafka":                     "kafka-server-start",
+	"LeaderElectionCommand":     "kafka-leader-election",
+	"LogDirsCommand":            "kafka-log-dirs",
+	"MetadataQuorumCommand":     "kafka-metadata-quorum",
+	"MirrorMaker":               "kafka-mirror-maker",
+	"ProducerPerformance":       "kafka-producer-perf-test",
+	"ReassignPartitionsCommand": "kafka-reassign-partitions",
+	"StorageTool":               "kafka-storage",
+	"StreamsResetter":           "kafka-streams-application-reset",
+	"TopicCommand":              "kafka-topics",
+	"TransactionsCommand":       "kafka-transactions",
+}
+
+func runClassAlias() Alias {
+	return Alias{
+		name: "kafka-run-class", usage: "as Kafka's script, for the classes of Kafka's own tools", raw: true,
+		about: "Runs the tool whose main class is named, with the arguments that follow. It runs no Java.",
+		// Only for the help: the tool that is run reads the options.
+		options: []aliasOption{{"bootstrap-server", valueOption, "`HOST:PORT`; this and all other options go to the tool"}},
+		examples: []string{
+			"kctl kafka-run-class kafka.tools.GetOffsetShell --bootstrap-server localhost:9092",
+			"kctl kafka-run-class kafka.admin.BrokerApiVersionsCommand --bootstrap-server localhost:9092",
+		},
+		run: runClass,
+	}
+}
+
+func runClass(a *aliasCall) error {
+	// Of the script's own options before the class, -name and -loggc are about the JVM's log files.
+	at := slices.IndexFunc(a.operands, func(w string) bool {
+		return strings.HasPrefix(w, "kafka.") || strings.HasPrefix(w, "org.apache.kafka.")
+	})
+	if at >= 0 {
+		class, args := a.operands[at], a.operands[at+1:]
+		if slices.Contains(a.operands[:at], "-daemon") {
+			args = append([]string{"-daemon"}, args...)
+		}
+		if tool := Find(a.s, []string{toolOfClass[class[strings.LastIndexByte(class, '.')+1:]]}); tool != nil {
+			return tool.Execute(a.ctx, a.s, args)
+		}
+	}
+	return exit.Usagef("kafka-run-class runs no Java, only these classes of Kafka: %s", strings.Join(slices.Sorted(maps.Keys(toolOfClass)), ", "))
+}

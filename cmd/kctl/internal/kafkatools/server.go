@@ -1,0 +1,147 @@
+package kafkatools
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
+	"github.com/karstlog/karst/node/settings"
+)
+
+func serverStartAlias() Alias {
+	return Alias{
+		name: "kafka-server-start", usage: "run a broker from a server.properties file",
+		operands: true, short: map[string]string{"-daemon": "daemon"},
+		options: []aliasOption{
+			{"override", valueOption, "`NAME=VALUE` that wins over the file; repeat for more"},
+			{"daemon", switchOption, "run in the background, with the output in kafkaServer.out in $LOG_DIR (default ./logs)"},
+			{"version", switchOption, "print the version"},
+		},
+		examples: []string{
+			"kctl kafka-server-start server.properties",
+			"kctl kafka-server-start -daemon server.properties --override num.partitions=6",
+		},
+		run: serverStart,
+	}
+}
+
+func serverStart(a *aliasCall) error {
+	if len(a.operands) != 1 {
+		return exit.Usagef("USAGE: kafka-server-start [-daemon] server.properties [--override property=value]*")
+	}
+	loaded, err := servecmd.LoadBroker(a.s, settings.Options{File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), AsKafka: true})
+	if err != nil {
+		return err
+	}
+	if a.has("daemon") {
+		return startDaemon(a)
+	}
+	if unregister, err := registerServer(loaded.Broker.NodeID); err != nil {
+		loaded.Warnings = append(loaded.Warnings, settings.Warning{Names: []string{"TMPDIR"}, Text: "kafka-server-stop will not find this broker: " + err.Error()})
+	} else {
+		defer unregister()
+	}
+	return servecmd.RunBroker(a.ctx, a.s, loaded, true)
+}
+
+// startDaemon runs the same call without -daemon in a session of its own.
+func startDaemon(a *aliasCall) error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	dir := cmp.Or(a.s.Getenv("LOG_DIR"), "logs")
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return fmt.Errorf("%w; set LOG_DIR to a directory for the broker's output", err)
+	}
+	out, err := os.OpenFile(filepath.Join(dir, "kafkaServer.out"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	defer out.Close()
+	cmd := exec.Cmd{Path: program, Args: []string{a.tool.name, a.operands[0]}, Stdout: out, Stderr: out, SysProcAttr: servecmd.Detached()}
+	for _, setting := range a.values["override"] {
+		cmd.Args = append(cmd.Args, "--override", setting)
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	a.s.Say("started process %d; its output goes to %s", cmd.Process.Pid, out.Name())
+	return cmd.Process.Release()
+}
+
+// serverLockPattern names the files in the temporary directory by which kafka-server-stop finds brokers. A broker holds a
+// lock on its file and the kernel names the holder, so a stale file never leads to another process.
+func serverLockPattern(nodeID string) string { return "karst-server." + nodeID + ".*.lock" }
+
+func registerServer(nodeID int32) (unregister func(), err error) {
+	f, err := os.CreateTemp("", serverLockPattern(strconv.Itoa(int(nodeID))))
+	if err != nil {
+		return nil, err
+	}
+	unregister = func() {
+		_ = os.Remove(f.Name())
+		_ = f.Close()
+	}
+	_ = f.Chmod(0o644 | os.ModeSticky) // systemd-tmpfiles spares sticky files; not every system allows the bit
+	if err := servecmd.HoldLock(f); err != nil {
+		unregister()
+		return nil, err
+	}
+	return unregister, nil
+}
+
+func serverStopAlias() Alias {
+	return Alias{
+		name: "kafka-server-stop", usage: "stop the brokers that kafka-server-start runs on this machine",
+		options: []aliasOption{
+			{"node-id", valueOption, "stop only the broker with this `ID`"},
+			{"process-role", valueOption, "`ROLE` broker or controller; every Karst broker has both"},
+		},
+		examples: []string{"kctl kafka-server-stop", "kctl kafka-server-stop --node-id=1"},
+		run:      serverStop,
+	}
+}
+
+func serverStop(a *aliasCall) error {
+	if _, err := a.int("node-id", 0); err != nil {
+		return err
+	}
+	switch role := a.value("process-role"); role {
+	case "", "broker", "controller", "broker,controller", "controller,broker":
+	default:
+		return exit.Usagef("--process-role %s: want broker or controller", role)
+	}
+	locks, err := filepath.Glob(filepath.Join(os.TempDir(), serverLockPattern(cmp.Or(a.value("node-id"), "*"))))
+	if err != nil {
+		return err
+	}
+	var results []error
+	for _, name := range locks {
+		if pid, held := servecmd.LockHolder(name); held {
+			results = append(results, terminate(pid))
+		}
+	}
+	if len(results) == 0 {
+		return toolError("No kafka server to stop")
+	}
+	return errors.Join(results...)
+}
+
+func terminate(pid int) error {
+	p, err := os.FindProcess(pid)
+	if err == nil {
+		err = p.Signal(syscall.SIGTERM)
+	}
+	if err != nil {
+		return fmt.Errorf("stop process %d: %w", pid, err)
+	}
+	return nil
+}

@@ -1,0 +1,154 @@
+package kafkatools
+
+import (
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/storage"
+)
+
+func storageAlias() Alias {
+	const unused = "accepted and not needed"
+	return Alias{
+		name: "kafka-storage", usage: "make a cluster id, format log directories, show their ids",
+		about:    "Kafka's tool of this name, with the commands random-uuid, format and info. A broker starts without formatting; format fixes the id of its cluster in advance.",
+		operands: true,
+		short: map[string]string{
+			"-c": "config", "-t": "cluster-id", "-g": "ignore-formatted", "-s": "standalone", "-N": "no-initial-controllers",
+			"-I": "initial-controllers", "-r": "release-version", "-f": "feature", "-S": "add-scram",
+		},
+		options: []aliasOption{
+			{"config", valueOption, "the broker's server.properties `FILE`"},
+			{"cluster-id", valueOption, "`ID` of the cluster, from random-uuid"},
+			{"ignore-formatted", switchOption, "skip directories that are formatted already"},
+			{"standalone", switchOption, "check that the file lets this broker start a cluster alone"},
+			{"initial-controllers", valueOption, "check that the file names as many voters as this `LIST`"},
+			{"no-initial-controllers", switchOption, unused},
+			{"release-version", valueOption, "`VERSION`; " + unused},
+			{"feature", valueOption, "`NAME=LEVEL`; " + unused},
+			{"add-scram", valueOption, "`CREDENTIAL`; refused, since this build has no logins"},
+		},
+		examples: []string{"kctl kafka-storage random-uuid", "kctl kafka-storage format --cluster-id 4L6g3nShT-eMCtK--X86sw --config server.properties"},
+		run:      storageTool,
+	}
+}
+
+func storageTool(a *aliasCall) error {
+	command := strings.Join(a.operands, " ")
+	switch {
+	case command == "random-uuid":
+		id, err := uuid.New(rand.Reader)
+		if err == nil {
+			a.print("%s", id)
+		}
+		return err
+	case command != "format" && command != "info":
+		return exit.Usagef("kafka-storage has the commands random-uuid, format and info, not %q", command)
+	case !a.has("config"):
+		return exit.Usagef("argument --config/-c is required")
+	}
+	loaded, err := servecmd.LoadBroker(a.s, settings.Options{File: a.value("config"), Environ: os.Environ(), AsKafka: true})
+	if err != nil {
+		return err
+	}
+	if command == "info" {
+		return showLogDirIDs(a, loaded.Broker)
+	}
+	return formatLogDirs(a, loaded.Broker)
+}
+
+func showLogDirIDs(a *aliasCall, b *config.Broker) error {
+	var problems []error
+	for _, dir := range b.LogDirs {
+		m, err := storage.ReadMetaProperties(vfs.OS(), dir)
+		if errors.Is(err, fs.ErrNotExist) {
+			err = toolError("%s is not formatted.", dir)
+		}
+		if problems = append(problems, err); err == nil {
+			a.print("Found log directory:\n  %s\n\nFound metadata: {cluster.id=%s, directory.id=%s, node.id=%d, version=%d}\n", dir, m.ClusterID, m.DirectoryID, m.NodeID, m.Version)
+		}
+	}
+	return errors.Join(problems...)
+}
+
+// formatLogDirs writes meta.properties, from which the first start takes the cluster id. It checks everything first.
+func formatLogDirs(a *aliasCall, b *config.Broker) error {
+	cluster, err := uuid.Parse(strings.TrimSuffix(a.value("cluster-id"), "=="))
+	if err != nil || cluster.IsZero() {
+		return exit.Usagef("--cluster-id/-t needs an id as `kafka-storage random-uuid` prints it, not %q", a.value("cluster-id"))
+	}
+	if err := checkFormatOptions(a, b.Cluster); err != nil {
+		return err
+	}
+	m := storage.MetaProperties{Version: 1, ClusterID: cluster.String(), NodeID: b.NodeID}
+	if m.NodeID < 0 && b.Cluster.Enabled {
+		return toolError("node.id must be set to format the directories of a broker in a cluster")
+	} else if m.NodeID < 0 {
+		m.NodeID = 1 // the id that a single broker takes
+	}
+	dirs, err := unformattedDirs(a, b, m.ClusterID)
+	if err != nil {
+		return err
+	}
+	for _, dir := range dirs {
+		if m.DirectoryID, err = uuid.New(rand.Reader); err != nil {
+			return err
+		}
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return err
+		}
+		if err := storage.WriteMetaProperties(vfs.OS(), dir, m, a.s.Now()); err != nil {
+			return err
+		}
+		a.print("Formatting %s with cluster id %s.", dir, m.ClusterID)
+	}
+	return nil
+}
+
+// checkFormatOptions refuses options that the first start would not follow: only the broker's settings decide how it forms a cluster.
+func checkFormatOptions(a *aliasCall, t config.Cluster) error {
+	expected := int(max(t.BootstrapExpect, 1))
+	switch controllers := len(config.SplitList(a.value("initial-controllers"))); {
+	case a.has("add-scram"):
+		return toolError("--add-scram: this build has no SASL logins")
+	case controllers > 0 && controllers != expected:
+		return toolError("--initial-controllers names %d controllers, but the settings form a cluster of %d; list them all in controller.quorum.bootstrap.servers", controllers, expected)
+	case a.has("standalone") && expected > 1:
+		a.s.Say("warning: the broker will wait for all %d controllers that its settings name; to start alone, name only this one in controller.quorum.bootstrap.servers", expected)
+	}
+	return nil
+}
+
+func unformattedDirs(a *aliasCall, b *config.Broker, cluster string) ([]string, error) {
+	var dirs []string
+	for _, dir := range b.LogDirs {
+		m, err := storage.ReadMetaProperties(vfs.OS(), dir)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			dirs = append(dirs, dir)
+		case err != nil:
+			return nil, err
+		case !a.has("ignore-formatted"):
+			return nil, toolError("Log directory %s is already formatted. Use --ignore-formatted to ignore this directory and format the others.", dir)
+		case m.ClusterID != cluster:
+			return nil, toolError("Invalid cluster.id in: %s/meta.properties. Expected %s, but read %s", dir, cluster, m.ClusterID)
+		}
+	}
+	if len(dirs) == 0 {
+		a.print("All of the log directories are already formatted.")
+	} else if _, err := os.Stat(b.Data + "/raft"); err == nil {
+		// Formatting would make a disk that is not mounted look like a valid empty one.
+		a.print("%s holds a broker already, which formats new log directories itself.", b.Data)
+		return nil, nil
+	}
+	return dirs, nil
+}

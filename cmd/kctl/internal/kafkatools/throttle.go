@@ -1,0 +1,157 @@
+package kafkatools
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+)
+
+// The settings that slow a reassignment down (KIP-73): brokers have rates, topics say which replicas they are for.
+const (
+	leaderThrottleRate       = "leader.replication.throttled.rate"
+	followerThrottleRate     = "follower.replication.throttled.rate"
+	leaderThrottleReplicas   = "leader.replication.throttled.replicas"
+	followerThrottleReplicas = "follower.replication.throttled.replicas"
+	dirsThrottleRate         = "replica.alter.log.dirs.io.max.bytes.per.second"
+)
+
+// copying is between which brokers a partition is copied.
+type copying struct{ from, to []int32 }
+
+// setThrottles limits the replication of the partitions that are to move and of those that move already, and the copying
+// between directories. Below 0, as -1, which is Kafka's default, no limit is set.
+func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map[admin.TopicPartition]copying, dirs map[partitioncmd.ReplicaPlace]string) error {
+	const between, within = "throttle", "replica-alter-log-dirs-throttle"
+	for _, option := range []string{between, within} {
+		rate, err := a.int(option, -1)
+		if err != nil {
+			return err
+		}
+		if a.has(option) && (option == between || !a.has(between)) {
+			a.print("Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is removed.")
+		}
+		if rate < 0 {
+			continue
+		}
+		changes, what := throttleSettings(moving, int64(rate)), "inter-broker"
+		if option == within {
+			changes, what = dirThrottleSettings(dirs, int64(rate)), "replica-alter-dir"
+		}
+		if _, err := configcmd.AlterConfigs(ctx, l, changes, configcmd.AlterOptions{}); err != nil {
+			return err
+		}
+		a.print("The %s throttle limit was set to %d B/s", what, rate)
+	}
+	return nil
+}
+
+// dirThrottleSettings are the changes that slow the brokers' own copies down.
+func dirThrottleSettings(dirs map[partitioncmd.ReplicaPlace]string, rate int64) []configcmd.Alteration {
+	brokers := map[int32]bool{}
+	for r := range dirs {
+		brokers[r.Broker] = true
+	}
+	value := fmt.Sprint(rate)
+	var out []configcmd.Alteration
+	for _, id := range slices.Sorted(maps.Keys(brokers)) {
+		r := admin.Resource{Kind: kmsg.ConfigResourceTypeBroker, Name: fmt.Sprint(id)}
+		out = append(out, configcmd.Alteration{Resource: r, Key: dirsThrottleRate, To: &value, Op: kmsg.IncrementalAlterConfigOpSet})
+	}
+	return out
+}
+
+// copies finds where records are copied from and to when the moves have begun.
+func copies(running map[admin.TopicPartition]kadm.ListPartitionReassignmentsResponse, moves []partitioncmd.ReplicaMove) map[admin.TopicPartition]copying {
+	out := map[admin.TopicPartition]copying{}
+	for tp, r := range running {
+		out[tp] = copying{partitioncmd.Without(r.Replicas, r.AddingReplicas), r.AddingReplicas}
+	}
+	for _, m := range moves {
+		c, moving := out[m.TopicPartition]
+		if !moving {
+			c.from = m.From
+		}
+		c.to = partitioncmd.Without(slices.Concat(c.to, m.To), c.from)
+		out[m.TopicPartition] = c
+	}
+	return out
+}
+
+// throttleSettings are the changes that slow copies to a rate.
+func throttleSettings(all map[admin.TopicPartition]copying, rate int64) []configcmd.Alteration {
+	brokers := map[int32]bool{}
+	leaders, followers := map[string]map[string]bool{}, map[string]map[string]bool{}
+	note := func(in map[string]map[string]bool, tp admin.TopicPartition, ids []int32) {
+		if in[tp.Topic] == nil {
+			in[tp.Topic] = map[string]bool{}
+		}
+		for _, id := range ids {
+			in[tp.Topic][fmt.Sprintf("%d:%d", tp.Partition, id)] = true
+			brokers[id] = true
+		}
+	}
+	for tp, c := range all {
+		note(leaders, tp, c.from)
+		note(followers, tp, c.to)
+	}
+	var out []configcmd.Alteration
+	set := func(kind kmsg.ConfigResourceType, name, key, value string) {
+		out = append(out, configcmd.Alteration{Resource: admin.Resource{Kind: kind, Name: name}, Key: key, To: &value, Op: kmsg.IncrementalAlterConfigOpSet})
+	}
+	for _, topic := range slices.Sorted(maps.Keys(leaders)) {
+		set(kmsg.ConfigResourceTypeTopic, topic, leaderThrottleReplicas, strings.Join(slices.Sorted(maps.Keys(leaders[topic])), ","))
+		set(kmsg.ConfigResourceTypeTopic, topic, followerThrottleReplicas, strings.Join(slices.Sorted(maps.Keys(followers[topic])), ","))
+	}
+	for _, id := range slices.Sorted(maps.Keys(brokers)) {
+		set(kmsg.ConfigResourceTypeBroker, fmt.Sprint(id), leaderThrottleRate, fmt.Sprint(rate))
+		set(kmsg.ConfigResourceTypeBroker, fmt.Sprint(id), followerThrottleRate, fmt.Sprint(rate))
+	}
+	return out
+}
+
+// clearThrottles takes the limits back, from all live brokers and the topics of a reassignment.
+func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[admin.TopicPartition][]int32) error {
+	if a.has("preserve-throttles") {
+		return nil
+	}
+	brokers, err := l.Brokers(ctx)
+	if err != nil {
+		return err
+	}
+	known, err := l.Topics(ctx, nil, "", true)
+	if err != nil {
+		return err
+	}
+	topics := map[string]bool{}
+	for tp := range wanted {
+		topics[tp.Topic] = true
+	}
+	var changes []configcmd.Alteration
+	remove := func(kind kmsg.ConfigResourceType, name string, keys ...string) {
+		for _, key := range keys {
+			changes = append(changes, configcmd.Alteration{Resource: admin.Resource{Kind: kind, Name: name}, Key: key, Op: kmsg.IncrementalAlterConfigOpDelete})
+		}
+	}
+	a.print("Clearing broker-level throttles on broker%s %s", plural(len(brokers)), output.JoinInts(brokers))
+	for _, id := range brokers {
+		remove(kmsg.ConfigResourceTypeBroker, fmt.Sprint(id), leaderThrottleRate, followerThrottleRate, dirsThrottleRate)
+	}
+	a.print("Clearing topic-level throttles on topic%s %s", plural(len(topics)), strings.Join(slices.Sorted(maps.Keys(topics)), ","))
+	for _, t := range known {
+		if topics[*t.Topic] {
+			remove(kmsg.ConfigResourceTypeTopic, *t.Topic, leaderThrottleReplicas, followerThrottleReplicas)
+		}
+	}
+	_, err = configcmd.AlterConfigs(ctx, l, changes, configcmd.AlterOptions{})
+	return err
+}

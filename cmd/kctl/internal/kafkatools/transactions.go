@@ -1,0 +1,211 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
+)
+
+func transactionsAlias() Alias {
+	return Alias{
+		name: "kafka-transactions", usage: "as Kafka's tool: list, describe and abort transactions", operands: true,
+		about: "As Apache Kafka's tool of this name. Commands: list, describe, describe-producers, find-hanging, abort, forceTerminateTransaction.",
+		options: commonOptions(
+			aliasOption{"duration-filter", valueOption, "list: only transactions open for longer than `MILLISECONDS`"},
+			aliasOption{"transactional-id-pattern", valueOption, "list: only ids that match `REGEX`"},
+			aliasOption{"transactional-id", valueOption, "`ID` to describe or terminate"},
+			aliasOption{"transactionalId", valueOption, "`ID`, as --transactional-id"},
+			aliasOption{"topic", valueOption, "`TOPIC` for describe-producers, find-hanging and abort"},
+			aliasOption{"partition", valueOption, "`PARTITION` of that topic"},
+			aliasOption{"broker-id", valueOption, "only partitions that broker `ID` leads"},
+			aliasOption{"max-transaction-timeout", valueOption, "find-hanging: `MINUTES` since the producer's last write (default: 15)"},
+			aliasOption{"start-offset", valueOption, "abort: the `OFFSET` at which the transaction begins"},
+			aliasOption{"producer-id", valueOption, "abort without --start-offset: the producer's `ID`"},
+			aliasOption{"producer-epoch", valueOption, "with --producer-id: the producer's `EPOCH`"},
+			aliasOption{"coordinator-epoch", valueOption, "with --producer-id: the coordinator's `EPOCH`"},
+		),
+		examples: []string{
+			"kctl kafka-transactions --bootstrap-server localhost:9092 list",
+			"kctl kafka-transactions --bootstrap-server localhost:9092 find-hanging --topic orders",
+		},
+		run: func(a *aliasCall) error {
+			a.orElse("transactional-id", a.value("transactionalId"))
+			return a.dispatch(subcommands{
+				"list": listTransactions, "describe": describeTransaction, "describe-producers": describeProducers,
+				"find-hanging": findHanging, "abort": abortTransaction, "forceTerminateTransaction": terminateTransaction,
+			})
+		},
+	}
+}
+
+func listTransactions(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	open, err := a.int("duration-filter", -1)
+	if err != nil {
+		return err
+	}
+	req := kmsg.NewPtrListTransactionsRequest()
+	req.DurationFilterMillis, req.TransactionalIDPattern = int64(open), output.TextOrNull(a.value("transactional-id-pattern"))
+	rows := [][]any{{"TransactionalId", "Coordinator", "ProducerId", "TransactionState"}}
+	for _, shard := range l.Kafka.RequestSharded(ctx, req) {
+		if shard.Err != nil {
+			return shard.Err
+		}
+		resp := shard.Resp.(*kmsg.ListTransactionsResponse)
+		if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
+			return err
+		}
+		for _, t := range resp.TransactionStates {
+			rows = append(rows, []any{t.TransactionalID, shard.Meta.NodeID, t.ProducerID, t.TransactionState})
+		}
+	}
+	a.padded(rows, "\t")
+	return nil
+}
+
+func describeTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	if err := a.need("transactional-id"); err != nil {
+		return err
+	}
+	id := a.value("transactional-id")
+	described, err := l.Admin.DescribeTransactions(ctx, id)
+	t := described[id]
+	if err := cmp.Or(err, t.Err); err != nil {
+		return exit.About(id, err)
+	}
+	var partitions []string
+	t.Topics.Sorted().Each(func(topic string, p int32) { partitions = append(partitions, fmt.Sprintf("%s-%d", topic, p)) })
+	open := int64(-1)
+	if t.StartTimestamp >= 0 {
+		open = max(a.s.Now().UnixMilli()-t.StartTimestamp, 0)
+	}
+	a.padded([][]any{{
+		"CoordinatorId", "TransactionalId", "ProducerId", "ProducerEpoch", "TransactionState", "TransactionTimeoutMs",
+		"CurrentTransactionStartTimeMs", "TransactionDurationMs", "TopicPartitions",
+	}, {
+		t.Coordinator, id, t.ProducerID, t.ProducerEpoch, t.State, t.TimeoutMillis,
+		numberOrNone(t.StartTimestamp), numberOrNone(open), strings.Join(partitions, ","),
+	}}, "\t")
+	return nil
+}
+
+func numberOrNone(n int64) string {
+	if n < 0 {
+		return "None"
+	}
+	return fmt.Sprint(n)
+}
+
+// namedPartition reads --topic and --partition.
+func namedPartition(a *aliasCall) (admin.TopicPartition, error) {
+	p, err := required[int32](a, "partition")
+	return admin.TopicPartition{Topic: a.value("topic"), Partition: p}, cmp.Or(a.need("topic"), err)
+}
+
+func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	at, err := namedPartition(a)
+	if err != nil {
+		return err
+	}
+	found, err := txncmd.DescribeProducers(ctx, l, []string{at.Topic}, []int{int(at.Partition)})
+	if err != nil {
+		return err
+	}
+	rows := [][]any{{"ProducerId", "ProducerEpoch", "LatestCoordinatorEpoch", "LastSequence", "LastTimestamp", "CurrentTransactionStartOffset"}}
+	for _, p := range found {
+		if a.has("broker-id") && a.value("broker-id") != fmt.Sprint(p.Leader) {
+			return toolError("only the partition's leader, broker %d, describes its producers", p.Leader)
+		}
+		rows = append(rows, []any{p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch, p.LastSequence, p.LastTimestamp, numberOrNone(p.CurrentTxnStartOffset)})
+	}
+	a.padded(rows, "\t")
+	return nil
+}
+
+func findHanging(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	if !a.has("topic") && !a.has("broker-id") {
+		return exit.Usagef("The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search")
+	}
+	broker, errBroker := a.int("broker-id", -1)
+	partition, errPartition := a.int("partition", -1)
+	minutes, errMinutes := a.int("max-transaction-timeout", 15)
+	if err := cmp.Or(errBroker, errPartition, errMinutes); err != nil {
+		return err
+	}
+	topics, err := l.Admin.ListTopicsWithInternal(ctx, a.values["topic"]...)
+	var found []txncmd.Producer
+	if err == nil && len(topics) > 0 {
+		found, err = txncmd.FindHanging(ctx, l, topics.Names())
+	}
+	if err != nil {
+		return err
+	}
+	rows := [][]any{{"Topic", "Partition", "ProducerId", "ProducerEpoch", "CoordinatorEpoch", "StartOffset", "LastTimestamp", "Duration(min)"}}
+	for _, p := range found {
+		idle := int(a.s.Now().Sub(time.UnixMilli(p.LastTimestamp)).Minutes())
+		if idle >= minutes && (broker < 0 || broker == int(p.Leader)) && (partition < 0 || partition == int(p.Partition)) {
+			rows = append(rows, []any{p.Topic, p.Partition, p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch, p.CurrentTxnStartOffset, p.LastTimestamp, idle})
+		}
+	}
+	a.padded(rows, "\t")
+	return nil
+}
+
+func abortTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	at, err := namedPartition(a)
+	if err != nil {
+		return err
+	}
+	p, err := producerToAbort(ctx, a, l, at)
+	if err != nil {
+		return err
+	}
+	marker := kadm.TxnMarkers{ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch, CoordinatorEpoch: max(p.CoordinatorEpoch, 0)}
+	marker.Topics.Add(at.Topic, at.Partition)
+	written, err := l.Admin.WriteTxnMarkers(ctx, marker)
+	written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = cmp.Or(err, r.Err) })
+	return err
+}
+
+// producerToAbort takes the producer from the command line, or finds the one whose transaction begins at --start-offset.
+func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client, at admin.TopicPartition) (p kadm.DescribedProducer, err error) {
+	if a.has("producer-id") && !a.has("start-offset") {
+		var errEpoch, errCoordinator error
+		p.ProducerID, err = required[int64](a, "producer-id")
+		p.ProducerEpoch, errEpoch = required[int16](a, "producer-epoch")
+		p.CoordinatorEpoch, errCoordinator = required[int32](a, "coordinator-epoch")
+		return p, cmp.Or(err, errEpoch, errCoordinator)
+	}
+	start, err := required[int64](a, "start-offset")
+	if err != nil {
+		return p, err
+	}
+	found, err := txncmd.DescribeProducers(ctx, l, []string{at.Topic}, []int{int(at.Partition)})
+	if i := slices.IndexFunc(found, func(p txncmd.Producer) bool { return p.Open() && p.CurrentTxnStartOffset == start }); i >= 0 {
+		return found[i].DescribedProducer, nil
+	}
+	return p, cmp.Or(err, toolError("Could not find any open transactions starting at offset %d on partition %s-%d", start, at.Topic, at.Partition))
+}
+
+func terminateTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	if err := a.need("transactional-id"); err != nil {
+		return err
+	}
+	flags := flag.NewFlagSet(a.tool.name, flag.ContinueOnError)
+	flags.Bool("yes", true, "") // Kafka's tool does not ask
+	_, err := txncmd.FenceTxn(ctx, a.s, cli.NewContext(cli.NewApp(), flags, nil), l, a.value("transactional-id"))
+	return err
+}

@@ -1,0 +1,422 @@
+// Package output prints rows as a table, JSON, YAML, CSV or through a template.
+package output
+
+import (
+	"bytes"
+	"encoding/csv"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"text/template"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+	"gopkg.in/yaml.v3"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// Column is one property of the rows a command prints: the key in json, yaml, csv and templates, and a column of the
+// table. Keys are snake_case and stay; heads and texts may change.
+type Column[T any] struct {
+	Key   string
+	Head  string // of the table; "" is the key in capitals, "-" is not in tables
+	Wide  bool   // only in -o wide
+	Right bool   // numbers
+	Doc   string // for -o schema and docs/kctl.md
+	Value func(T) any
+	Text  func(T) string // in tables; nil: the value as it is
+}
+
+// Formats are the values of -o. go=TEMPLATE and schema come on top.
+var Formats = []string{"table", "wide", "json", "jsonl", "yaml", "csv", "name"}
+
+func Flags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Category: "Output", Usage: "`FORMAT`: " + strings.Join(Formats, ", ") +
+			", go=TEMPLATE, or schema for what the keys mean (default: table)"},
+		&cli.BoolFlag{Name: "no-headers", Category: "Output", Usage: "tables and csv without the line of headings"},
+		ColorFlag(),
+	}
+}
+
+func ColorFlag() cli.Flag {
+	return &cli.StringFlag{Name: "color", Category: "Output", Usage: "`WHEN`: auto, always or never (default: auto; NO_COLOR is honoured)"}
+}
+
+// Printer knows how rows are wanted.
+type Printer struct {
+	W         io.Writer
+	Format    string
+	tmpl      *template.Template // with format "go"
+	noHeaders bool
+	Single    bool // one object, not a list
+}
+
+func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
+	p := &Printer{W: s.Out, Format: c.String("output"), noHeaders: c.Bool("no-headers")}
+	if p.Format == "" {
+		p.Format = s.Getenv("KCTL_OUTPUT")
+	}
+	if p.Format == "" {
+		p.Format = "table"
+	}
+	if text, ok := strings.CutPrefix(p.Format, "go="); ok {
+		if !strings.HasSuffix(text, "\n") {
+			text += "\n"
+		}
+		tmpl, err := template.New("-o").Option("missingkey=error").Parse(strings.ReplaceAll(text, `\t`, "\t"))
+		if err != nil {
+			return nil, exit.Usagef("bad template: %s", err)
+		}
+		p.tmpl, p.Format = tmpl, "go"
+		return p, nil
+	}
+	for _, f := range append(Formats, "schema") {
+		if p.Format == f {
+			return p, nil
+		}
+	}
+	return nil, exit.Usagef("unknown output format %q%s; there are %s and go=TEMPLATE", p.Format, exit.DidYouMean(p.Format, Formats), strings.Join(Formats, ", "))
+}
+
+// Listing makes an action of a function that finds rows. Rows found before an error are printed, then the error.
+func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		p, err := NewPrinter(s, c)
+		if err != nil {
+			return err
+		}
+		if p.Format == "schema" {
+			return PrintSchema(p, cols)
+		}
+		rows, err := find(s, c)
+		if len(rows) > 0 || err == nil {
+			if err := PrintRows(p, cols, rows); err != nil {
+				return err
+			}
+		}
+		return err
+	}
+}
+
+// Single is listing for exactly one row: json without the brackets, a table of keys and values.
+func Single[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) (T, error)) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		p, err := NewPrinter(s, c)
+		if err != nil {
+			return err
+		}
+		if p.Format == "schema" {
+			return PrintSchema(p, cols)
+		}
+		row, err := find(s, c)
+		if err != nil {
+			return err
+		}
+		p.Single = true
+		return PrintRows(p, cols, []T{row})
+	}
+}
+
+func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
+	switch p.Format {
+	case "json", "yaml":
+		return p.document(objects(cols, rows))
+	case "jsonl":
+		for _, o := range objects(cols, rows) {
+			if err := p.line(o); err != nil {
+				return err
+			}
+		}
+		return nil
+	case "go":
+		return p.template(objects(cols, rows))
+	case "csv":
+		return printCSV(p, cols, rows)
+	case "name":
+		for _, r := range rows {
+			fmt.Fprintln(p.W, PlainText(cols[0].Value(r)))
+		}
+		return nil
+	}
+	if p.Single {
+		return printPairs(p, cols, rows[0])
+	}
+	return PrintTable(p, cols, rows)
+}
+
+// Object is a row with its keys in order.
+type Object []Member
+
+type Member struct {
+	Key   string
+	Value any
+}
+
+// MarshalJSON writes the members in their order; a map would sort them.
+func (o Object) MarshalJSON() ([]byte, error) {
+	b := []byte{'{'}
+	for i, m := range o {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		v, err := JSONBytes(m.Value)
+		if err != nil {
+			return nil, err
+		}
+		b = append(append(strconv.AppendQuote(b, m.Key), ':'), v...)
+	}
+	return append(b, '}'), nil
+}
+
+// JSONBytes is json.Marshal without the escapes meant for HTML.
+func JSONBytes(v any) ([]byte, error) {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(v); err != nil {
+		return nil, err
+	}
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
+}
+
+func objects[T any](cols []Column[T], rows []T) []Object {
+	out := make([]Object, 0, len(rows))
+	for _, r := range rows {
+		o := make(Object, 0, len(cols))
+		for _, c := range cols {
+			o = append(o, Member{c.Key, c.Value(r)})
+		}
+		out = append(out, o)
+	}
+	return out
+}
+
+func (p *Printer) document(rows []Object) error {
+	var v any = rows
+	if p.Single {
+		v = rows[0]
+	}
+	b, err := JSONBytes(v)
+	if err != nil {
+		return err
+	}
+	if p.Format == "yaml" {
+		return writeYAML(p.W, b)
+	}
+	var indented bytes.Buffer
+	if err := json.Indent(&indented, b, "", "  "); err != nil {
+		return err
+	}
+	indented.WriteByte('\n')
+	_, err = p.W.Write(indented.Bytes())
+	return err
+}
+
+func (p *Printer) line(o Object) error {
+	b, err := JSONBytes(o)
+	if err != nil {
+		return err
+	}
+	_, err = p.W.Write(append(b, '\n'))
+	return err
+}
+
+// writeYAML turns json into yaml by reading it as what it is, a subset, and writing it in block style. Order stays.
+func writeYAML(w io.Writer, b []byte) error {
+	var n yaml.Node
+	if err := yaml.Unmarshal(b, &n); err != nil {
+		return err
+	}
+	blockStyle(&n)
+	e := yaml.NewEncoder(w)
+	e.SetIndent(2)
+	if err := e.Encode(&n); err != nil {
+		return err
+	}
+	return e.Close()
+}
+
+func blockStyle(n *yaml.Node) {
+	if n.Kind != yaml.ScalarNode || !needsQuotes(n) {
+		n.Style = 0
+	}
+	if (n.Kind == yaml.SequenceNode || n.Kind == yaml.MappingNode) && len(n.Content) == 0 {
+		n.Style = yaml.FlowStyle
+	}
+	for _, c := range n.Content {
+		blockStyle(c)
+	}
+}
+
+// needsQuotes says whether a string would become something else without them ("true", "7", "").
+func needsQuotes(n *yaml.Node) bool {
+	if n.Tag != "!!str" {
+		return false
+	}
+	var v any
+	return yaml.Unmarshal([]byte(n.Value), &v) != nil || v != any(n.Value)
+}
+
+// template runs -o go=TEMPLATE over each row; it sees what json shows.
+func (p *Printer) template(rows []Object) error {
+	for _, o := range rows {
+		b, err := JSONBytes(o)
+		if err != nil {
+			return err
+		}
+		var v map[string]any
+		d := json.NewDecoder(bytes.NewReader(b))
+		d.UseNumber() // offsets do not fit a float
+		if err := d.Decode(&v); err != nil {
+			return err
+		}
+		if err := p.tmpl.Execute(p.W, v); err != nil {
+			return exit.Usagef("%s", err)
+		}
+	}
+	return nil
+}
+
+func printCSV[T any](p *Printer, cols []Column[T], rows []T) error {
+	w := csv.NewWriter(p.W)
+	if !p.noHeaders {
+		var head []string
+		for _, c := range cols {
+			head = append(head, c.Key)
+		}
+		w.Write(head)
+	}
+	for _, r := range rows {
+		var cells []string
+		for _, c := range cols {
+			cells = append(cells, PlainText(c.Value(r)))
+		}
+		w.Write(cells)
+	}
+	w.Flush()
+	return w.Error()
+}
+
+// PlainText is a value as csv and name show it: null is empty, what is nested is json.
+func PlainText(v any) string {
+	switch v := v.(type) {
+	case nil:
+		return ""
+	case string:
+		return v
+	case *string:
+		if v == nil {
+			return ""
+		}
+		return *v
+	}
+	b, err := JSONBytes(v)
+	if err != nil {
+		return fmt.Sprint(v)
+	}
+	if s := string(b); s != "null" {
+		return s
+	}
+	return ""
+}
+
+func tableCell[T any](c Column[T], r T) string {
+	var s string
+	if c.Text != nil {
+		s = c.Text(r)
+	} else {
+		s = PlainText(c.Value(r))
+	}
+	if s == "" {
+		return "-"
+	}
+	return ui.Printable(s)
+}
+
+func (c Column[T]) heading() string {
+	if c.Head != "" {
+		return c.Head
+	}
+	return strings.ToUpper(strings.ReplaceAll(c.Key, "_", " "))
+}
+
+func PrintTable[T any](p *Printer, cols []Column[T], rows []T) error {
+	var heads []string
+	var right []bool
+	var shown []Column[T]
+	for _, c := range cols {
+		if c.Head == "-" || c.Wide && p.Format != "wide" {
+			continue
+		}
+		shown, heads, right = append(shown, c), append(heads, c.heading()), append(right, c.Right)
+	}
+	var lines [][]string
+	if !p.noHeaders {
+		lines = append(lines, heads)
+	}
+	for _, r := range rows {
+		var line []string
+		for _, c := range shown {
+			line = append(line, tableCell(c, r))
+		}
+		lines = append(lines, line)
+	}
+	return WriteLines(p.W, lines, right)
+}
+
+func printPairs[T any](p *Printer, cols []Column[T], row T) error {
+	var lines [][]string
+	for _, c := range cols {
+		if c.Head == "-" || c.Wide && p.Format != "wide" {
+			continue
+		}
+		lines = append(lines, []string{strings.ToLower(c.heading()), tableCell(c, row)})
+	}
+	return WriteLines(p.W, lines, nil)
+}
+
+// WriteLines aligns cells by the number of characters, two blanks between columns, none at the end of a line.
+func WriteLines(w io.Writer, lines [][]string, right []bool) error {
+	var widths []int
+	for _, l := range lines {
+		for i, cell := range l {
+			if i == len(widths) {
+				widths = append(widths, 0)
+			}
+			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+		}
+	}
+	var b strings.Builder
+	for _, l := range lines {
+		b.Reset()
+		for i, cell := range l {
+			if i > 0 {
+				b.WriteString("  ")
+			}
+			pad := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
+			if i < len(right) && right[i] {
+				b.WriteString(pad + cell)
+			} else {
+				b.WriteString(cell + pad)
+			}
+		}
+		if _, err := fmt.Fprintln(w, strings.TrimRight(b.String(), " ")); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// PrintSchema says what the keys of a command's json mean.
+func PrintSchema[T any](p *Printer, cols []Column[T]) error {
+	var lines [][]string
+	for _, c := range cols {
+		lines = append(lines, []string{c.Key, c.Doc})
+	}
+	return WriteLines(p.W, lines, nil)
+}

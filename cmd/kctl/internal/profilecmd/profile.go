@@ -1,0 +1,177 @@
+// Package profilecmd implements `kctl profile`.
+package profilecmd
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// profileRow is a profile in a list.
+type profileRow struct {
+	name string
+	admin.Profile
+	current bool
+	file    string
+}
+
+func profileColumns() []output.Column[profileRow] {
+	return []output.Column[profileRow]{
+		{Key: "name", Doc: "the profile", Value: func(p profileRow) any { return p.name }},
+		{Key: "current", Doc: "whether it is used when no other is named", Value: func(p profileRow) any { return p.current }},
+		{Key: "bootstrap", Doc: "brokers", Value: func(p profileRow) any { return output.NotNil(p.Bootstrap) }, Text: func(p profileRow) string { return strings.Join(p.Bootstrap, ",") }},
+		{Key: "properties", Doc: "names of its client properties; values may be secret", Value: func(p profileRow) any { return output.NotNil(slices.Sorted(maps.Keys(p.Properties))) }, Text: func(p profileRow) string { return strings.Join(slices.Sorted(maps.Keys(p.Properties)), ",") }},
+		{Key: "file", Wide: true, Doc: "where it stands", Value: func(p profileRow) any { return p.file }},
+	}
+}
+
+func Command(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:  "profile",
+		Usage: "name clusters and switch between them",
+		Subcommands: []*cli.Command{
+			{
+				Name: "list", Usage: "list profiles",
+				Description: cmdline.Describe("Profiles stand in .kctl.yaml of a project (searched from here up to the root of the git tree) and in ~/.config/kctl/config.yaml (or KCTL_CONFIG).",
+					"kctl profile list", "kctl profile list -o wide"),
+				Flags: cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) { return profileRows(s) }),
+			},
+			{
+				Name: "current", Usage: "print the name of the profile in use, for a prompt",
+				Description: cmdline.Describe("", "kctl profile current -o name", "kctl profile current -o 'go={{.name}}'"),
+				Flags:       cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileCurrent),
+			},
+			{
+				Name: "add", Usage: "add or replace a profile", ArgsUsage: "NAME",
+				Description: cmdline.Describe("Takes brokers from -b and client properties from -X. Secrets are better named than written: -X sasl.password=@FILE or env:NAME. The first profile becomes the current one.",
+					"kctl profile add local -b localhost:9092", "kctl profile add prod -b k1:9092,k2:9092 -X security.protocol=SASL_SSL -X sasl.password=env:PROD_PASSWORD"),
+				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, profileColumns(), profileAdd),
+			},
+			{
+				Name: "use", Usage: "make a profile the current one", ArgsUsage: "NAME",
+				Description: cmdline.Describe("", "kctl profile use prod", "kctl profile use local"),
+				Flags:       cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileUse),
+			},
+			{
+				Name: "delete", Usage: "forget a profile", ArgsUsage: "NAME",
+				Description: cmdline.Describe("", "kctl profile delete local", "kctl profile delete prod"),
+				Flags:       cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileDelete),
+			},
+		},
+	}
+}
+
+func profileRows(s *ui.Session) ([]profileRow, error) {
+	var files []string
+	if f := admin.ProjectProfiles(); f != "" {
+		files = append(files, f)
+	}
+	user, err := admin.UserProfiles(s)
+	if err != nil {
+		return nil, err
+	}
+	var rows []profileRow
+	current := s.Getenv("KCTL_PROFILE")
+	for _, f := range append(files, user) {
+		p, err := admin.ReadProfiles(f)
+		if err != nil {
+			return nil, err
+		}
+		current = cmp.Or(current, p.Current)
+		for _, name := range slices.Sorted(maps.Keys(p.Profiles)) {
+			if !slices.ContainsFunc(rows, func(r profileRow) bool { return r.name == name }) {
+				rows = append(rows, profileRow{name: name, Profile: p.Profiles[name], file: f})
+			}
+		}
+	}
+	for i := range rows {
+		rows[i].current = rows[i].name == current
+	}
+	return rows, nil
+}
+
+func profileCurrent(s *ui.Session, _ *cli.Context) ([]profileRow, error) {
+	rows, err := profileRows(s)
+	return slices.DeleteFunc(rows, func(r profileRow) bool { return !r.current }), err
+}
+
+// editProfiles changes the user's file.
+func editProfiles(s *ui.Session, c *cli.Context, edit func(p *admin.Profiles, name string) error) ([]profileRow, error) {
+	if err := cmdline.NeedArgs(c, 1, 1, "name"); err != nil {
+		return nil, err
+	}
+	file, err := admin.UserProfiles(s)
+	if err != nil {
+		return nil, err
+	}
+	p, err := admin.ReadProfiles(file)
+	if err != nil {
+		return nil, err
+	}
+	if err := edit(p, c.Args().First()); err != nil {
+		return nil, err
+	}
+	if err := p.Write(); err != nil {
+		return nil, fmt.Errorf("write %s: %w", file, err)
+	}
+	return profileRows(s)
+}
+
+func profileAdd(s *ui.Session, c *cli.Context) ([]profileRow, error) {
+	return editProfiles(s, c, func(p *admin.Profiles, name string) error {
+		added := admin.Profile{Properties: map[string]string{}}
+		for _, b := range c.StringSlice("bootstrap-server") {
+			added.Bootstrap = append(added.Bootstrap, strings.Split(b, ",")...)
+		}
+		if len(added.Bootstrap) == 0 {
+			return exit.Usagef("missing -b HOST:PORT")
+		}
+		for _, x := range c.StringSlice("property") {
+			key, value, ok := strings.Cut(x, "=")
+			if !ok {
+				return exit.Usagef("-X %s: want KEY=VALUE", x)
+			}
+			added.Properties[key] = value
+		}
+		p.Profiles[name] = added
+		p.Current = cmp.Or(p.Current, name)
+		return nil
+	})
+}
+
+func profileUse(s *ui.Session, c *cli.Context) ([]profileRow, error) {
+	rows, err := profileRows(s)
+	if err != nil {
+		return nil, err
+	}
+	return editProfiles(s, c, func(p *admin.Profiles, name string) error {
+		if !slices.ContainsFunc(rows, func(r profileRow) bool { return r.name == name }) {
+			return &exit.Error{Status: exit.NotFound, Text: "there is no profile " + name}
+		}
+		p.Current = name
+		return nil
+	})
+}
+
+func profileDelete(s *ui.Session, c *cli.Context) ([]profileRow, error) {
+	return editProfiles(s, c, func(p *admin.Profiles, name string) error {
+		if _, ok := p.Profiles[name]; !ok {
+			return &exit.Error{Status: exit.NotFound, Text: "there is no profile " + name + " in " + p.Path}
+		}
+		delete(p.Profiles, name)
+		if p.Current == name {
+			p.Current = ""
+		}
+		return nil
+	})
+}

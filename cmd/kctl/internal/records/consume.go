@@ -1,0 +1,407 @@
+package records
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+func ConsumeCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "consume",
+		Usage:     "read records and write them to stdout",
+		ArgsUsage: "TOPIC... | --regex REGEX",
+		Description: cmdline.Describe("Without -s, -n, --tail or --follow: on a terminal the last 10 records, otherwise everything that is there now. It ends at the end, but "+
+			"with --follow it goes on, and with -n it waits for that many records unless --exit is given.\n\n"+
+			"Positions (-s, -e): "+admin.PositionGrammar+". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
+			"Formats (-f): "+formatVerbs+".\n\n"+
+			"What -o jsonl writes, produce --input jsonl reads back byte for byte. On a terminal, control characters in records are shown escaped.",
+			"kctl consume orders -s @-2h -f '%d{rfc3339} %p/%o %k %v'",
+			"kctl consume orders --follow --grep refund -o jsonl",
+			"kctl consume orders -g billing --follow",
+			"kctl consume orders -s start -o jsonl | kctl produce copy --input jsonl"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "start", Aliases: []string{"s"}, Usage: "`POS` to begin at"},
+			&cli.StringFlag{Name: "end", Aliases: []string{"e"}, Usage: "`POS` to stop before"},
+			&cli.IntFlag{Name: "num", Aliases: []string{"n"}, Usage: "stop after `N` records"},
+			&cli.IntFlag{Name: "tail", Usage: "begin with the last `N` records of all partitions together, in the order of their timestamps"},
+			&cli.StringFlag{Name: "partitions", Aliases: []string{"p"}, Usage: "only `PARTITIONS`: 0,2-4"},
+			&cli.StringFlag{Name: "regex", Usage: "topics with a match of `REGEX` in their name"},
+			&cli.BoolFlag{Name: "follow", Usage: "go on with new records (without -s: begin with them)"},
+			&cli.BoolFlag{Name: "exit", Usage: "stop at the end as it is at the beginning, whatever -n says"},
+			&cli.StringFlag{Name: "grep", Usage: "only records with a match of `REGEX` in key or value"},
+			&cli.StringFlag{Name: "group", Aliases: []string{"g"}, Usage: "as a member of `GROUP`, from where it is; -s start or end says where partitions begin that it has no offset of"},
+			&cli.StringFlag{Name: "commit", Usage: "`WHEN` the group's offsets are committed: every (default: after each batch that was written), end or none"},
+			&cli.StringFlag{Name: "isolation", Usage: "`LEVEL`: read_uncommitted (default) or read_committed"},
+			&cli.BoolFlag{Name: "meta-only", Usage: "sizes instead of key, value and headers"},
+			&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Usage: "`FORMAT` of each record, see above"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: value (default), json, jsonl, hex", Category: "Output"},
+			output.ColorFlag(),
+		}, admin.Flags()),
+		Action: s.Action(consume),
+	}
+}
+
+func indentJSON(compact []byte) []byte {
+	var b bytes.Buffer
+	if json.Indent(&b, compact, "", "  ") != nil {
+		return compact
+	}
+	return b.Bytes()
+}
+
+// consumption is what the flags of one consume ask for.
+type consumption struct {
+	topics     []string
+	regex      string
+	start, end *admin.Position
+	num, tail  int // records; 0: no limit
+	partitions []int32
+	follow     bool // no end
+	implied    bool // the tail is our choice, since a terminal is watching
+	grep       *regexp.Regexp
+	isolation  kgo.IsolationLevel
+	write      recordWriter
+	group      string
+	hinted     bool
+}
+
+func parseConsumption(s *ui.Session, c *cli.Context) (q consumption, err error) {
+	q.topics, q.regex = slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))), c.String("regex")
+	if (len(q.topics) == 0) == (q.regex == "") {
+		return q, exit.Usagef("give topics or --regex")
+	}
+	for _, p := range []struct {
+		flag string
+		to   **admin.Position
+	}{{"start", &q.start}, {"end", &q.end}} {
+		if c.IsSet(p.flag) {
+			pos, err := admin.ParsePosition(c.String(p.flag))
+			if err != nil {
+				return q, err
+			}
+			*p.to = &pos
+		}
+	}
+	for _, f := range []string{"num", "tail"} {
+		if c.IsSet(f) && c.Int(f) < 1 {
+			return q, exit.Usagef("--%s is at least 1", f)
+		}
+	}
+	q.num, q.tail = c.Int("num"), c.Int("tail")
+	if q.partitions, err = admin.ParsePartitions(c.String("partitions")); err != nil {
+		return q, err
+	}
+	if g := c.String("grep"); g != "" {
+		if q.grep, err = regexp.Compile(g); err != nil {
+			return q, exit.Usagef("--grep: %s", err)
+		}
+	}
+	if q.write, err = newRecordWriter(c.String("format"), c.String("output"), c.Bool("meta-only")); err != nil {
+		return q, err
+	}
+	if q.group = c.String("group"); q.group != "" {
+		if err := q.checkGroup(c); err != nil {
+			return q, err
+		}
+	} else if c.IsSet("commit") {
+		return q, exit.Usagef("--commit needs --group")
+	}
+	return q, q.decideEnds(c, s.OutTTY && q.group == "")
+}
+
+// decideEnds fills in where to begin and whether to stop when the flags do not say.
+func (q *consumption) decideEnds(c *cli.Context, terminal bool) error {
+	follow, exitAtEnd := c.Bool("follow"), c.Bool("exit")
+	switch {
+	case follow && exitAtEnd:
+		return exit.Usagef("--follow and --exit contradict each other")
+	case follow && q.end != nil:
+		return exit.Usagef("--follow and -e contradict each other")
+	case q.tail > 0 && (q.start != nil || q.end != nil):
+		return exit.Usagef("--tail and -s or -e contradict each other")
+	}
+	q.follow = follow || q.num > 0 && !exitAtEnd && q.end == nil
+	if q.start == nil && q.tail == 0 {
+		switch {
+		case follow:
+			q.start = &admin.Position{Kind: admin.AtEnd}
+		case terminal && q.num == 0 && q.end == nil:
+			q.tail, q.implied = 10, true
+		default:
+			q.start = &admin.Position{Kind: admin.AtStart}
+		}
+	}
+	if q.end == nil && !q.follow {
+		q.end = &admin.Position{Kind: admin.AtEnd}
+	}
+	return nil
+}
+
+func IsolationLevel(c *cli.Context, p *admin.Properties) (kgo.IsolationLevel, error) {
+	switch v := cmp.Or(c.String("isolation"), p.Values["isolation.level"], "read_uncommitted"); v {
+	case "read_uncommitted":
+		return kgo.ReadUncommitted(), nil
+	case "read_committed":
+		return kgo.ReadCommitted(), nil
+	default:
+		return kgo.IsolationLevel{}, exit.Usagef("--isolation %s: want read_uncommitted or read_committed", v)
+	}
+}
+
+func consume(s *ui.Session, c *cli.Context) error {
+	q, err := parseConsumption(s, c)
+	if err != nil {
+		return err
+	}
+	if q.group != "" {
+		return consumeGroup(s, c, q)
+	}
+	l, err := admin.Connect(s, c)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	if q.isolation, err = IsolationLevel(c, l.Props); err != nil {
+		return err
+	}
+	spans, err := planSpans(l, c, q)
+	if err != nil {
+		return err
+	}
+	if q.implied {
+		noteMoreRecords(s, spans, q.tail)
+	}
+	out := &recordOutput{s: s, q: q}
+	if q.tail > 0 {
+		if err := tail(c.Context, l, q, spans, out); err != nil || !q.follow {
+			return err
+		}
+		for i := range spans {
+			spans[i].From, spans[i].End = spans[i].Log.End, NoEnd
+		}
+	}
+	if out.full() {
+		return nil
+	}
+	hint := func() { s.Say("%s", out.waiting(spans)) }
+	return Read(c.Context, l, Reading{Spans: spans, Isolation: q.isolation, hint: hint}, out.take, s.Flush)
+}
+
+// noteMoreRecords says that a terminal sees the last records only.
+func noteMoreRecords(s *ui.Session, spans []Span, shown int) {
+	var all int64
+	for _, sp := range spans {
+		all += sp.Log.End - sp.Log.Start
+	}
+	if all > int64(shown) {
+		s.Say("the last %d of %s; -s start shows all, --follow goes on", shown, units.FormatCount(all))
+	}
+}
+
+// planSpans finds out what to read of each partition.
+func planSpans(l *admin.Client, c *cli.Context, q consumption) ([]Span, error) {
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	topics := q.topics
+	if q.regex != "" {
+		found, err := l.Topics(ctx, nil, q.regex, false)
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range found {
+			topics = append(topics, *t.Topic)
+		}
+		if len(topics) == 0 {
+			return nil, &exit.Error{Status: exit.NotFound, Text: "no topic matches " + q.regex}
+		}
+	}
+	logs, err := l.Logs(ctx, topics, q.isolation)
+	if err != nil {
+		return nil, err
+	}
+	if logs, err = admin.OfPartitions(logs, q.partitions); err != nil {
+		return nil, err
+	}
+	noteOpenTransactions(ctx, l, q.isolation, logs)
+	starts := map[admin.TopicPartition]int64{}
+	if q.start != nil {
+		if starts, err = l.Resolve(ctx, *q.start, logs); err != nil {
+			return nil, err
+		}
+	} else {
+		for _, g := range logs {
+			starts[g.TopicPartition] = g.Start
+		}
+	}
+	var ends map[admin.TopicPartition]int64
+	if q.end != nil && q.end.Kind != admin.AfterStart {
+		if ends, err = l.Resolve(ctx, *q.end, logs); err != nil {
+			return nil, err
+		}
+	}
+	return makeSpans(l, q, logs, starts, ends), nil
+}
+
+// noteOpenTransactions explains why read_committed stops before the end.
+func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.IsolationLevel, logs []admin.PartitionLog) {
+	if isolation != kgo.ReadCommitted() || len(logs) == 0 {
+		return
+	}
+	set := kadm.TopicsSet{}
+	for _, g := range logs {
+		set.Add(g.Topic, g.Partition)
+	}
+	// Only a hint, so errors are ignored. The stable offsets come second, or new records would look held back.
+	ends, _ := l.Admin.ListEndOffsets(ctx, set.Topics()...)
+	stables, _ := l.Admin.ListCommittedOffsets(ctx, set.Topics()...)
+	for _, g := range logs {
+		end, _ := ends.Lookup(g.Topic, g.Partition)
+		if stable, ok := stables.Lookup(g.Topic, g.Partition); ok && stable.Err == nil && stable.Offset < end.Offset {
+			l.Session.Say("an open transaction holds back %s from offset %d on; `kctl txn producers %s` lists all that are open", g, stable.Offset, g.Topic)
+			return
+		}
+	}
+}
+
+func makeSpans(l *admin.Client, q consumption, logs []admin.PartitionLog, starts, ends map[admin.TopicPartition]int64) []Span {
+	var out []Span
+	for _, g := range logs {
+		from, ok := starts[g.TopicPartition]
+		if !ok {
+			continue
+		}
+		if from < g.Start || from > g.End {
+			if q.start.Kind != admin.AtStart && from != 0 {
+				l.Session.Say("%s has offsets %d to %d; reading from %d", g, g.Start, g.End, min(max(from, g.Start), g.End))
+			}
+			from = min(max(from, g.Start), g.End)
+		}
+		sp := Span{Log: g, From: from, End: NoEnd}
+		if q.end != nil {
+			end, ok := ends[g.TopicPartition]
+			switch {
+			case q.end.Kind == admin.AfterStart:
+				end = from + q.end.N
+			case !ok:
+				continue // -e named other partitions
+			}
+			sp.End = end
+		}
+		out = append(out, sp)
+	}
+	return out
+}
+
+// recordOutput filters, counts and writes records.
+type recordOutput struct {
+	s       *ui.Session
+	q       consumption
+	written int
+	buf     []byte
+}
+
+func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num }
+
+// waiting says why nothing is printed, and which flag would change that.
+func (o *recordOutput) waiting(spans []Span) string {
+	text := fmt.Sprintf("at the end of %d partitions, waiting for new records", len(spans))
+	if o.q.num > 0 {
+		text += fmt.Sprintf("; %d of %d so far, --exit stops at the end", o.written, o.q.num)
+	}
+	var earlier int64
+	for _, sp := range spans {
+		earlier += sp.From - sp.Log.Start
+	}
+	if earlier > 0 && o.q.tail == 0 {
+		text += fmt.Sprintf("; -s start also reads the %s earlier ones", units.FormatCount(earlier))
+	}
+	return text
+}
+
+// take writes a record and says whether more are wanted.
+func (o *recordOutput) take(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
+	if !o.wants(r) {
+		return true, nil
+	}
+	o.buf = o.q.write(o.buf[:0], p, r)
+	if err := o.s.WriteRecord(r, o.buf); err != nil {
+		return false, err
+	}
+	o.written++
+	return !o.full(), nil
+}
+
+func (o *recordOutput) wants(r *kgo.Record) bool {
+	return o.q.grep == nil || o.q.grep.Match(r.Key) || o.q.grep.Match(r.Value)
+}
+
+type taken struct {
+	p *kgo.FetchPartition
+	r *kgo.Record
+}
+
+// tail writes the last records of all partitions together. Markers, compaction and --grep leave gaps, so it looks further
+// back until it has enough or has seen everything.
+func tail(ctx context.Context, l *admin.Client, q consumption, spans []Span, out *recordOutput) error {
+	var found []taken
+	for back := int64(q.tail); ; back *= 8 {
+		all := true
+		var part []Span
+		for _, sp := range spans {
+			from := max(sp.Log.Start, sp.Log.End-back)
+			all = all && from == sp.Log.Start
+			part = append(part, Span{Log: sp.Log, From: from, End: sp.Log.End})
+		}
+		found = found[:0]
+		err := Read(ctx, l, Reading{Spans: part, Isolation: q.isolation}, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
+			if out.wants(r) {
+				found = append(found, taken{p, r})
+			}
+			if len(found) > 4*q.tail+1024 {
+				found = lastOf(found, q.tail)
+			}
+			return true, nil
+		}, func() error { return nil })
+		if err != nil {
+			return err
+		}
+		if len(found) >= q.tail || all {
+			break
+		}
+	}
+	for _, f := range lastOf(found, q.tail) {
+		if more, err := out.take(f.p, f.r); err != nil || !more {
+			return errors.Join(err, l.Session.Flush())
+		}
+	}
+	return l.Session.Flush()
+}
+
+// lastOf keeps the n newest.
+func lastOf(found []taken, n int) []taken {
+	slices.SortStableFunc(found, func(a, b taken) int {
+		return cmp.Or(a.r.Timestamp.Compare(b.r.Timestamp), admin.TopicPartition{Topic: a.r.Topic, Partition: a.r.Partition}.Compare(admin.TopicPartition{Topic: b.r.Topic, Partition: b.r.Partition}),
+			cmp.Compare(a.r.Offset, b.r.Offset))
+	})
+	if len(found) <= n {
+		return found
+	}
+	return append(found[:0], found[len(found)-n:]...)
+}

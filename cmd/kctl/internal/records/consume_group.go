@@ -1,0 +1,259 @@
+package records
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/groupstart"
+)
+
+// groupReading is a consume as a member of a group. It goes on where the group is; -s says where a partition without an
+// offset begins.
+type groupReading struct {
+	s      *ui.Session
+	cl     *kgo.Client
+	q      consumption
+	out    *recordOutput
+	commit string                         // every, end, none
+	ends   map[admin.TopicPartition]int64 // as they were at the beginning; nil: no end
+	mu     struct {
+		sync.Mutex
+		assigned map[admin.TopicPartition]bool // true once its start position is known
+		joined   bool
+	}
+	next  map[admin.TopicPartition]int64 // the offset after the last one read, or the group's
+	quiet time.Time
+}
+
+// checkGroup refuses flags that a group has no use for.
+func (q *consumption) checkGroup(c *cli.Context) error {
+	for _, f := range []string{"end", "tail", "partitions"} {
+		if c.IsSet(f) {
+			return exit.Usagef("--%s and --group contradict each other: the group says where to begin and divides the partitions", f)
+		}
+	}
+	if q.regex != "" {
+		return exit.Usagef("name topics: --regex does not go with --group")
+	}
+	if q.start != nil && q.start.Kind != admin.AtStart && q.start.Kind != admin.AtEnd {
+		return exit.Usagef("with --group, -s is start or end: where partitions begin that the group has no offset of. `kctl group reset` moves a group")
+	}
+	switch c.String("commit") {
+	case "", "every", "end", "none":
+	default:
+		return exit.Usagef("--commit %s: want every, end or none", c.String("commit"))
+	}
+	return nil
+}
+
+func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
+	l, err := admin.Connect(s, c)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	if q.isolation, err = IsolationLevel(c, l.Props); err != nil {
+		return err
+	}
+	r := &groupReading{s: s, q: q, out: &recordOutput{s: s, q: q}, commit: cmp.Or(c.String("commit"), "every"), next: map[admin.TopicPartition]int64{}, quiet: s.Now()}
+	r.mu.assigned = map[admin.TopicPartition]bool{}
+	if err := r.findEnds(c, l); err != nil {
+		return err
+	}
+	begin := kgo.NewOffset().AtStart()
+	if q.start != nil && q.start.Kind == admin.AtEnd {
+		begin = kgo.NewOffset().AtEnd()
+	}
+	opts := append(l.Opts[:len(l.Opts):len(l.Opts)],
+		kgo.ConsumerGroup(q.group), kgo.ConsumeTopics(q.topics...), kgo.ConsumeStartOffset(begin), kgo.DisableAutoCommit(),
+		kgo.FetchIsolationLevel(q.isolation), kgo.KeepControlRecords(), kgo.BlockRebalanceOnPoll(),
+		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) { r.assign(got, true) }),
+		kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { r.assign(lost, false) }),
+		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { r.assign(lost, false) }),
+	)
+	if r.cl, err = kgo.NewClient(append(opts, groupstart.Hook(r.positioned)...)...); err != nil {
+		return exit.Usagef("%s", err)
+	}
+	defer r.cl.CloseAllowingRebalance()
+	err = r.run(c.Context)
+	if r.commit != "none" && (err == nil || errors.Is(err, context.Canceled)) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), 5*time.Second)
+		defer cancel()
+		if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
+			return fmt.Errorf("commit: %w", err) // not hidden behind the interrupt
+		}
+		if !r.started() {
+			s.Warn("stopped while joining group %s; partitions without an offset still have none", q.group)
+		}
+	}
+	return err
+}
+
+// findEnds notes where the group's partitions end and where it is, when the reading is to stop at the end.
+func (r *groupReading) findEnds(c *cli.Context, l *admin.Client) error {
+	if r.q.follow && r.q.isolation != kgo.ReadCommitted() {
+		return nil
+	}
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	logs, err := l.Logs(ctx, r.q.topics, r.q.isolation)
+	noteOpenTransactions(ctx, l, r.q.isolation, logs)
+	if r.q.follow {
+		return nil // it waits for missing topics and leaders
+	}
+	if err != nil {
+		return err
+	}
+	have, err := groupcmd.CommittedOffsets(ctx, l, r.q.group)
+	if err != nil {
+		return err
+	}
+	r.ends = map[admin.TopicPartition]int64{}
+	for _, g := range logs {
+		r.ends[g.TopicPartition] = g.End
+		r.next[g.TopicPartition] = g.Start
+		if r.q.start != nil && r.q.start.Kind == admin.AtEnd {
+			r.next[g.TopicPartition] = g.End
+		}
+	}
+	maps.Copy(r.next, have)
+	return nil
+}
+
+func (r *groupReading) assign(partitions map[string][]int32, have bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for topic, ps := range partitions {
+		for _, p := range ps {
+			if have {
+				r.mu.assigned[admin.TopicPartition{Topic: topic, Partition: p}] = false
+			} else {
+				delete(r.mu.assigned, admin.TopicPartition{Topic: topic, Partition: p})
+			}
+		}
+	}
+	if have {
+		r.mu.joined = true
+	}
+}
+
+// positioned runs after each assignment, before fetching begins.
+func (r *groupReading) positioned(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
+	if r.commit != "none" {
+		CommitStarts(ctx, r.s, cl, starts, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for tp := range r.mu.assigned {
+		r.mu.assigned[tp] = true
+	}
+}
+
+func CommitStarts(ctx context.Context, s *ui.Session, cl *kgo.Client, starts groupstart.Offsets, unresolved error) {
+	if err := errors.Join(unresolved, groupstart.Commit(ctx, cl, starts)); err != nil {
+		s.Warn("the start position was not committed: %s", exit.Text(err))
+	}
+}
+
+// started reports whether the member has joined and has a position in each of its partitions.
+func (r *groupReading) started() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.joined && !slices.Contains(slices.Collect(maps.Values(r.mu.assigned)), false)
+}
+
+func (r *groupReading) run(ctx context.Context) error {
+	for {
+		if r.finished() {
+			return r.s.Flush()
+		}
+		wait, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
+		fetches := r.cl.PollFetches(wait)
+		cancel()
+		more, err := r.deliver(fetches) // also after an interrupt: the final commit covers all that was polled
+		if err = cmp.Or(errors.Join(err, r.s.Flush()), ctx.Err()); err != nil {
+			return err
+		}
+		if r.commit == "every" && !fetches.Empty() && more {
+			if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
+				return fmt.Errorf("commit: %w", err)
+			}
+		}
+		r.cl.AllowRebalance()
+		if !more {
+			return nil
+		}
+		r.hint(fetches.Empty())
+	}
+}
+
+// deliver writes records. Once enough are written, the position of the client is put back to behind the last one.
+func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
+	fetches.EachError(func(topic string, partition int32, e error) {
+		if !errors.Is(e, context.DeadlineExceeded) && !errors.Is(e, context.Canceled) && err == nil {
+			err = exit.About(fmt.Sprintf("%s-%d", topic, partition), e)
+		}
+	})
+	more = true
+	back := map[string]map[int32]kgo.EpochOffset{}
+	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
+		for _, rec := range f.Records {
+			if !more && err == nil { // the group reads it next time
+				if back[f.Topic] == nil {
+					back[f.Topic] = map[int32]kgo.EpochOffset{}
+				}
+				back[f.Topic][f.Partition] = kgo.EpochOffset{Epoch: -1, Offset: rec.Offset}
+				return
+			}
+			if err != nil {
+				return
+			}
+			r.next[admin.TopicPartition{Topic: f.Topic, Partition: f.Partition}] = rec.Offset + 1
+			if !rec.Attrs.IsControl() {
+				more, err = r.out.take(&f.FetchPartition, rec)
+			}
+		}
+	})
+	if len(back) > 0 {
+		r.cl.SetOffsets(back)
+	}
+	return more, err
+}
+
+// finished says whether all assigned partitions are read to where they ended.
+func (r *groupReading) finished() bool {
+	if r.ends == nil || r.out.full() {
+		return r.out.full()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for tp, positioned := range r.mu.assigned {
+		if !positioned || r.next[tp] < r.ends[tp] {
+			return false
+		}
+	}
+	return r.mu.joined
+}
+
+func (r *groupReading) hint(silent bool) {
+	if !silent {
+		r.quiet = r.s.Now()
+	}
+	if !r.q.hinted && r.s.Now().Sub(r.quiet) >= silence {
+		r.q.hinted = true
+		r.s.Say("group %s waits for records or for its turn in a rebalance; `kctl group describe %s` shows it", r.q.group, r.q.group)
+	}
+}

@@ -1,0 +1,309 @@
+package records
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+// maxInputRecord bounds what one record of the input may hold, so that a wrong --input does not eat the memory.
+const maxInputRecord = 1 << 30
+
+// source yields records until io.EOF. Partition is -1 where the input names none.
+type source interface {
+	Next() (*kgo.Record, error)
+}
+
+// sourceFunc is a source.
+type sourceFunc func() (*kgo.Record, error)
+
+func (f sourceFunc) Next() (*kgo.Record, error) { return f() }
+
+// newSource reads the input in the given form.
+func newSource(form string, r io.Reader, warn textfile.Warn) (source, error) {
+	br := bufio.NewReaderSize(r, 64<<10)
+	name, arg, _ := strings.Cut(form, ":")
+	switch name {
+	case "", "lines":
+		return lineSource(textfile.NewReader(br), warn), nil
+	case "nul":
+		return valuesOf(func() ([]byte, error) { return readDelimited(br, 0) }), nil
+	case "raw":
+		return rawSource(br), nil
+	case "jsonl":
+		return jsonSource(textfile.NewReader(br), warn), nil
+	case "csv":
+		return &tableSource{in: textfile.NewReader(br), warn: warn}, nil
+	case "len32":
+		return valuesOf(func() ([]byte, error) { return readLength32(br) }), nil
+	case "fixed":
+		n, err := units.ParseSize(arg)
+		if err != nil || n < 1 || n > maxInputRecord {
+			return nil, exit.Usagef("--input fixed:N wants the size of each record")
+		}
+		return valuesOf(func() ([]byte, error) { return readFixed(br, int(n)) }), nil
+	}
+	known := []string{"lines", "raw", "jsonl", "csv", "nul", "fixed:N", "len32"}
+	return nil, exit.Usagef("unknown --input %q%s; there are %s", form, exit.DidYouMean(form, known), strings.Join(known, ", "))
+}
+
+func valuesOf(read func() ([]byte, error)) source {
+	return sourceFunc(func() (*kgo.Record, error) {
+		v, err := read()
+		if err != nil {
+			return nil, err
+		}
+		return &kgo.Record{Value: v, Partition: -1}, nil
+	})
+}
+
+// readDelimited reads up to the delimiter, which is dropped. What follows the last one counts when it is not empty.
+func readDelimited(br *bufio.Reader, delimiter byte) ([]byte, error) {
+	var out []byte
+	for {
+		part, err := br.ReadSlice(delimiter)
+		if len(out)+len(part) > maxInputRecord {
+			return nil, exit.Usagef("a record of the input is larger than %s; is --input right?", units.FormatSize(maxInputRecord))
+		}
+		out = append(out, part...)
+		switch {
+		case err == nil:
+			return out[: len(out)-1 : len(out)-1], nil
+		case errors.Is(err, bufio.ErrBufferFull):
+		case errors.Is(err, io.EOF) && len(out) > 0:
+			return out, nil
+		default:
+			return nil, err
+		}
+	}
+}
+
+// rawSource is the whole input as one record.
+func rawSource(r io.Reader) source {
+	done := false
+	return valuesOf(func() ([]byte, error) {
+		if done {
+			return nil, io.EOF
+		}
+		done = true
+		v, err := io.ReadAll(io.LimitReader(r, maxInputRecord))
+		return v, err
+	})
+}
+
+// readLength32 reads four bytes of length, most significant first, and so many bytes.
+func readLength32(br *bufio.Reader) ([]byte, error) {
+	var head [4]byte
+	if _, err := io.ReadFull(br, head[:]); err != nil {
+		return nil, cutShort(err)
+	}
+	n := binary.BigEndian.Uint32(head[:])
+	if n > maxInputRecord {
+		return nil, exit.Usagef("a length of %d in the input; is --input right?", n)
+	}
+	return readExactly(br, int(n))
+}
+
+// readExactly grows with what arrives and not with what a length promises.
+func readExactly(r io.Reader, n int) ([]byte, error) {
+	v := make([]byte, 0, min(n, 64<<10))
+	b := bytes.NewBuffer(v)
+	got, err := io.CopyN(b, r, int64(n))
+	if err != nil && got < int64(n) {
+		return nil, cutShort(io.ErrUnexpectedEOF)
+	}
+	return b.Bytes(), err
+}
+
+func readFixed(br *bufio.Reader, n int) ([]byte, error) {
+	if _, err := br.Peek(1); err != nil {
+		return nil, err
+	}
+	return readExactly(br, n)
+}
+
+func cutShort(err error) error {
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return exit.Usagef("the input ends within a record")
+	}
+	return err
+}
+
+// lineSource reads a value from each line. Lines end with LF or CRLF.
+func lineSource(r io.Reader, warn textfile.Warn) source {
+	br, isFirst := bufio.NewReaderSize(r, 64<<10), true
+	return valuesOf(func() ([]byte, error) {
+		line, err := readDelimited(br, '\n')
+		line = bytes.TrimSuffix(line, []byte("\r"))
+		if isFirst && bytes.ContainsRune(line, '\r') {
+			warn(`the first line contains carriage returns; if they end lines, use --parse '%%v\r'`)
+		}
+		isFirst = false
+		return line, err
+	})
+}
+
+func jsonSource(r io.Reader, warn textfile.Warn) source {
+	objects := textfile.NewObjects(r, maxInputRecord)
+	return sourceFunc(func() (*kgo.Record, error) {
+		text, err := objects.Next()
+		if err != nil {
+			return nil, endOrUsage(err)
+		}
+		r, err := parseRecordJSON(text)
+		if err != nil {
+			return nil, exit.Usagef("line %d of the input: %s", objects.Line(), err)
+		}
+		checkTimestamp(r, warn)
+		return r, nil
+	})
+}
+
+// checkTimestamp warns of seconds, or a spreadsheet's day number, where milliseconds belong.
+func checkTimestamp(r *kgo.Record, warn textfile.Warn) {
+	if r.Timestamp.UTC().Year() == 1970 {
+		warn("timestamp %d is in 1970, so retention may delete the record at once; numbers are milliseconds, not seconds or days", r.Timestamp.UnixMilli())
+	}
+}
+
+func endOrUsage(err error) error {
+	if errors.Is(err, io.EOF) {
+		return io.EOF
+	}
+	return exit.Usagef("%s", err)
+}
+
+// parseSource reads by a format of the client library, which is also rpk's, with kcat's %s for the value.
+func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error) {
+	plain, special, _ := cutSpecial(format)
+	if special != nil {
+		return nil, exit.Usagef("--parse cannot use {json} at the end of a verb here; use --input jsonl")
+	}
+	br, checked := bufio.NewReader(r), !strings.HasSuffix(plain, `\n`) || strings.HasSuffix(plain, `\r\n`)
+	rr, err := kgo.NewRecordReader(br, plain)
+	if err != nil {
+		return nil, exit.Usagef("--parse: %s", err)
+	}
+	return sourceFunc(func() (*kgo.Record, error) {
+		if !checked && isWindowsText(br) {
+			warn(`--parse keeps every byte, including this input's byte order mark or carriage returns; save it as plain UTF-8, and end the format with \r\n for CRLF`)
+		}
+		checked = true
+		rec := &kgo.Record{Partition: -1}
+		if err := rr.ReadRecordInto(rec); err != nil {
+			if errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+				return nil, io.EOF
+			}
+			return nil, exit.Usagef("the input does not match --parse: %s", err)
+		}
+		return rec, nil
+	}), nil
+}
+
+// isWindowsText looks for a byte order mark or CRLF in the input that has arrived so far.
+func isWindowsText(br *bufio.Reader) bool {
+	_, _ = br.Peek(1) // the next read reports an error again
+	head, _ := br.Peek(br.Buffered())
+	return bytes.HasPrefix(head, []byte("\ufeff")) || bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.Contains(head, []byte("\r\n"))
+}
+
+// Generator makes records: "size=1KiB keys=1000 seed=1". With keys=0 there is no key.
+type Generator struct {
+	size, keys int64
+	rng        *rand.Rand
+	pool       []byte
+}
+
+func NewGenerator(text string) (*Generator, error) {
+	g := &Generator{size: 100}
+	seed := int64(1)
+	for _, part := range strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || r == ',' }) {
+		name, value, _ := strings.Cut(part, "=")
+		target := map[string]*int64{"size": &g.size, "keys": &g.keys, "seed": &seed}[name]
+		n, err := units.ParseSize(value)
+		if target == nil || err != nil {
+			return nil, exit.Usagef("--gen %s: want size=1KiB keys=1000 seed=1", part)
+		}
+		*target = n
+	}
+	if g.size > maxInputRecord {
+		return nil, exit.Usagef("--gen: size is at most %s", units.FormatSize(maxInputRecord))
+	}
+	g.rng = rand.New(rand.NewPCG(uint64(seed), 0))
+	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
+	g.pool = make([]byte, g.size+1<<16)
+	for i := range g.pool {
+		g.pool[i] = letters[g.rng.IntN(len(letters))]
+	}
+	return g, nil
+}
+
+func (g *Generator) Next() (*kgo.Record, error) {
+	at := g.rng.IntN(len(g.pool) - int(g.size))
+	r := &kgo.Record{Value: g.pool[at : at+int(g.size) : at+int(g.size)], Partition: -1}
+	if g.keys > 0 {
+		r.Key = fmt.Appendf(nil, "key-%d", g.rng.Int64N(g.keys))
+	}
+	return r, nil
+}
+
+// repeated yields every record of a source n times in a row; a generator, n records in all. n 0 is without end.
+func repeated(src source, n int) source {
+	if _, ok := src.(*Generator); ok {
+		made := 0
+		return sourceFunc(func() (*kgo.Record, error) {
+			if n > 0 && made >= n {
+				return nil, io.EOF
+			}
+			made++
+			return src.Next()
+		})
+	}
+	if n == 1 {
+		return src
+	}
+	var last *kgo.Record
+	left := 0
+	return sourceFunc(func() (*kgo.Record, error) {
+		if left == 0 {
+			r, err := src.Next()
+			if err != nil {
+				return nil, err
+			}
+			last, left = r, n
+		}
+		if n > 0 {
+			left--
+		} else {
+			left = 1
+		}
+		clone := *last
+		return &clone, nil
+	})
+}
+
+// decoder turns the text of a key or value into its bytes.
+func decoder(flag, encoding string) (func([]byte) ([]byte, error), error) {
+	switch encoding {
+	case "", "utf8", "raw":
+		return func(v []byte) ([]byte, error) { return v, nil }, nil
+	case "hex":
+		return func(v []byte) ([]byte, error) { return hex.AppendDecode(v[:0:0], bytes.TrimSpace(v)) }, nil
+	case "base64":
+		return func(v []byte) ([]byte, error) { return base64.StdEncoding.AppendDecode(v[:0:0], bytes.TrimSpace(v)) }, nil
+	}
+	return nil, exit.Usagef("--%s %s: want utf8, hex or base64", flag, encoding)
+}

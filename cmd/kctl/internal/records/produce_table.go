@@ -1,0 +1,106 @@
+package records
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+const (
+	headerColumn      = "header."
+	wantRecordColumns = "the columns are key, value, partition, timestamp, headers and header.NAME; --input lines sends each line as it is"
+)
+
+// tableSource reads a table whose headings name the columns: key, value, partition, timestamp, headers (json), or
+// header.NAME for one header each. An empty key or value is empty; any other empty cell is left out.
+type tableSource struct {
+	in    io.Reader
+	warn  textfile.Warn
+	table *textfile.Table // nil before the first record
+}
+
+func recordColumn(heading string) string {
+	if n := len(headerColumn); len(heading) >= n && strings.EqualFold(heading[:n], headerColumn) {
+		return headerColumn + heading[n:]
+	}
+	switch name := strings.ToLower(heading); name {
+	case "key", "value", "partition", "timestamp", "headers", "topic", "offset", "epoch": // the last three come from consume
+		return name
+	}
+	return ""
+}
+
+func (s *tableSource) readHeadings() (err error) {
+	s.table, err = textfile.NewTable(s.in, textfile.Layout{Column: recordColumn}, s.warn)
+	if errors.Is(err, textfile.ErrNoHeadings) {
+		return fmt.Errorf("%w; %s", err, wantRecordColumns)
+	}
+	if err != nil {
+		return err
+	}
+	for i, name := range s.table.Columns {
+		if name == "" {
+			return fmt.Errorf("unknown column %q; %s", s.table.Headings[i], wantRecordColumns)
+		}
+		if !strings.HasPrefix(name, "header") && slices.Index(s.table.Columns, name) < i {
+			return fmt.Errorf("column %s is there twice", name)
+		}
+	}
+	return nil
+}
+
+func (s *tableSource) Next() (*kgo.Record, error) {
+	if s.table == nil {
+		if err := s.readHeadings(); err != nil {
+			return nil, endOrUsage(err)
+		}
+	}
+	row, err := s.table.Next()
+	if err != nil {
+		return nil, endOrUsage(err)
+	}
+	// Any text is a valid key, so these rows are sent.
+	if row.IsTotal() || s.table.RepeatsHeadings(row) {
+		s.warn("line %d looks like a total or like headings, and is sent as a record", row.Line)
+	}
+	r := &kgo.Record{Partition: -1}
+	for i, cell := range row.Cells {
+		if !utf8.ValidString(cell) {
+			s.warn("line %d is not UTF-8; its bytes are sent as they are", row.Line)
+		}
+		if err := setField(r, s.table.Columns[i], cell); err != nil {
+			return nil, exit.Usagef("line %d, column %s: %s", row.Line, s.table.Headings[i], err)
+		}
+	}
+	checkTimestamp(r, s.warn)
+	return r, nil
+}
+
+func setField(r *kgo.Record, column, cell string) (err error) {
+	switch {
+	case column == "key":
+		r.Key = []byte(cell)
+	case column == "value":
+		r.Value = []byte(cell)
+	case cell == "":
+	case column == "partition":
+		r.Partition, err = units.WholeNumber[int32](cell)
+	case column == "timestamp":
+		r.Timestamp, err = units.ParseTime(strings.TrimSpace(cell), time.Now())
+	case column == "headers":
+		err = addHeaders(r, []byte(cell))
+	case strings.HasPrefix(column, headerColumn):
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: column[len(headerColumn):], Value: []byte(cell)})
+	}
+	return err
+}

@@ -1,0 +1,188 @@
+// Package servecmd implements `kctl serve`.
+package servecmd
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
+)
+
+// serveOptions are the flags that set an option each; the rest of the options go through --set.
+var serveOptions = []struct{ flag, option, usage string }{
+	{"id", "node.id", "this broker's id, 0 and up (default: what the data says, else the cluster allots one)"},
+	{"data", "karst.data", "directory for everything the broker keeps (default ./karst-data)"},
+	{"http-addr", "karst.http.addr", "address of /healthz, /readyz, /metrics; empty: none (default 127.0.0.1:9644)"},
+	{"rack", "broker.rack", "rack or zone of this broker"},
+	{"cluster-name", "karst.cluster.name", "name of the cluster, so that two on one network do not mix (default karst)"},
+	{"cluster-addr", "karst.cluster.addr", "address for other brokers (default in a cluster: port 9093 of the first listener's host)"},
+	{"cluster-advertise", "karst.cluster.advertise", "address that other brokers are told for --cluster-addr"},
+	{"gossip-addr", "karst.gossip.addr", "address for gossip, TCP and UDP (default in a cluster: port 7946 of the first listener's host)"},
+	{"gossip-advertise", "karst.gossip.advertise", "address that other brokers are told for --gossip-addr"},
+	{"gossip-key", "karst.gossip.key.file", "file with gossip keys in base64, one a line; the first is for sending"},
+	{"cluster-tls-cert", "karst.cluster.tls.cert", "PEM file of this broker's certificate for mutual TLS among brokers"},
+	{"cluster-tls-key", "karst.cluster.tls.key", "PEM file of its key"},
+	{"cluster-tls-ca", "karst.cluster.tls.ca", "PEM file of the authorities that sign brokers' certificates"},
+	{"bootstrap-expect", "karst.bootstrap.expect", "number of brokers that form a new cluster together: the same on all of them"},
+	{"log-level", "karst.log.level", "debug, info, warn or error (default info)"},
+	{"log-format", "karst.log.format", "text, json, or auto: text on a terminal, else json"},
+	{"memory-limit", "karst.memory.limit", "bytes the process tries to stay below, 512MiB for example (default: 60 % of the container's)"},
+}
+
+func Command(s *ui.Session) *cli.Command {
+	flags := []cli.Flag{
+		&cli.StringSliceFlag{Name: "listen", Aliases: []string{"listeners"}, Usage: "address for clients, [NAME://]HOST:PORT; repeat or separate by commas (default 127.0.0.1:9092)"},
+		&cli.StringSliceFlag{Name: "advertise", Aliases: []string{"advertised-listeners"}, Usage: "address that clients are told, [NAME://]HOST:PORT (default: the listener's address; for 0.0.0.0 this host's name or address)"},
+		&cli.StringFlag{Name: "config", Usage: "a server.properties of Karst or Apache Kafka"},
+		&cli.StringSliceFlag{Name: "set", Usage: "an option, NAME=VALUE; repeat for more"},
+		&cli.BoolFlag{Name: "strict-config", Usage: "refuse unknown options instead of warning of them"},
+		&cli.BoolFlag{Name: "import", Usage: "take over the topics of log directories that Apache Kafka wrote, at the first start"},
+		&cli.BoolFlag{Name: "bootstrap", Usage: "begin a new cluster with this broker alone, and open the ports for others; data that belongs to a cluster keeps it"},
+		&cli.StringSliceFlag{Name: "join", Usage: "HOST:PORT of gossip of brokers to join; repeat or separate by commas, the own address is ignored"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "print the configuration in force, defaults included, and exit"},
+	}
+	for _, o := range serveOptions {
+		flags = append(flags, &cli.StringFlag{Name: o.flag, Usage: o.usage})
+	}
+	return &cli.Command{
+		Name:  "serve",
+		Usage: "run a broker",
+		Description: cmdline.Describe("Without flags: data in ./karst-data, clients on 127.0.0.1:9092, health and metrics on 127.0.0.1:9644. "+
+			"SIGTERM stops it cleanly; kill -9 loses nothing that was acknowledged. Settings come from flags, --set, KARST_* and KAFKA_* variables and "+
+			"--config, in this order. A first broker with --bootstrap and others with --join, or all of them with --bootstrap-expect N and --join, are a cluster.",
+			"kctl serve",
+			"kctl serve --bootstrap-expect 3 --join k1:7946,k2:7946,k3:7946 --listen 0.0.0.0:9092",
+			"kctl serve --config server.properties --set num.partitions=6",
+			"kctl serve --config kafka/server.properties --import"),
+		Flags:  flags,
+		Action: func(c *cli.Context) error { return serve(c, s) },
+	}
+}
+
+func serve(c *cli.Context, s *ui.Session) error {
+	if c.NArg() > 0 {
+		return exit.Usagef("serve takes no arguments, got %q", c.Args().First())
+	}
+	loaded, err := LoadBroker(s, loadOptions(c))
+	if err != nil {
+		return err
+	}
+	if c.Bool("dry-run") {
+		SayWarnings(s, loaded.Warnings)
+		return loaded.Print(s.Out)
+	}
+	return RunBroker(c.Context, s, loaded, loaded.CompatImage)
+}
+
+// LoadBroker reads a broker's settings. With errors it prints the warnings too, so that one round corrects everything.
+func LoadBroker(s *ui.Session, o settings.Options) (*settings.Loaded, error) {
+	loaded, err := settings.Load(o)
+	if err == nil {
+		return loaded, nil
+	}
+	if loaded != nil {
+		SayWarnings(s, loaded.Warnings)
+	}
+	return nil, &exit.Error{Status: exit.Usage, Text: err.Error(), Advice: "`kctl config explain KEY` says what a setting accepts"}
+}
+
+func SayWarnings(s *ui.Session, warnings []settings.Warning) {
+	for _, w := range warnings {
+		s.Say("warning: %s", w)
+	}
+}
+
+// RunBroker serves until ctx ends. With asKafka it also announces its start in the words of Kafka's log.
+func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKafka bool) error {
+	log, level := newLogger(s, loaded)
+	loaded.LogWarnings(log)
+	if loaded.CompatImage {
+		if err := dropRoot(slices.Concat(loaded.Broker.LogDirs, []string{loaded.Broker.Data})); err != nil {
+			return err
+		}
+	}
+	tuneMemory(loaded.Broker.Process.MemoryLimit)
+	n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version, Fatal: func(err error) {
+		log.Error("this broker cannot go on", "err", err)
+		os.Exit(1) // what hangs in I/O would keep the sockets open
+	}})
+	done := make(chan error, 1)
+	go func() { done <- n.Run(ctx) }()
+	select {
+	case err := <-done:
+		if loaded.CompatImage && errors.Is(err, fs.ErrPermission) {
+			return &exit.Error{Err: err, Advice: "start the container as root once (user: root): it takes over the volume and then changes to uid 1001"}
+		}
+		return err
+	case <-n.Ready():
+	}
+	b := newBanner(n, loaded.Broker, s.Build.Version, typedName(os.Args[0], os.Executable))
+	if asKafka {
+		b.kafkaLines = kafkaReadyLines(n.ID())
+	}
+	if _, json := log.Handler().(*slog.JSONHandler); json && !s.OutTTY {
+		b.writeJSON(s.Out)
+	} else {
+		b.writeText(s.Out)
+	}
+	if err := s.Flush(); err != nil {
+		log.Warn("cannot announce the start", "err", err)
+	}
+	notifySystemd(s.Getenv("NOTIFY_SOCKET"), "READY=1", log)
+	var err error
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		notifySystemd(s.Getenv("NOTIFY_SOCKET"), "STOPPING=1", log)
+		err = <-done
+	}
+	if err != nil {
+		log.Error("stopped", "err", err)
+		return err
+	}
+	log.Info("stopped")
+	return nil
+}
+
+func loadOptions(c *cli.Context) settings.Options {
+	o := settings.Options{Flags: map[string]string{}, Sets: c.StringSlice("set"), Environ: os.Environ(), File: c.String("config"), Strict: c.Bool("strict-config")}
+	for _, f := range serveOptions {
+		if c.IsSet(f.flag) {
+			o.Flags[f.option] = c.String(f.flag)
+		}
+	}
+	for flag, option := range map[string]string{"listen": "listeners", "advertise": "advertised.listeners", "join": "karst.join"} {
+		if c.IsSet(flag) {
+			o.Flags[option] = strings.Join(c.StringSlice(flag), ",")
+		}
+	}
+	for flag, option := range map[string]string{"import": "karst.import", "bootstrap": "karst.bootstrap"} {
+		if c.Bool(flag) {
+			o.Flags[option] = "true"
+		}
+	}
+	return o
+}
+
+// newLogger writes text for people and JSON for machines. The level may be changed at any time.
+func newLogger(s *ui.Session, l *settings.Loaded) (*slog.Logger, *slog.LevelVar) {
+	level := &slog.LevelVar{}
+	_ = level.UnmarshalText([]byte(l.Broker.Process.LogLevel)) // checked when it was loaded
+	opts := &slog.HandlerOptions{Level: level}
+	format := l.Broker.Process.LogFormat
+	if format == "text" || format == "auto" && s.ErrTTY {
+		return slog.New(slog.NewTextHandler(s.Stderr, opts)), level
+	}
+	return slog.New(slog.NewJSONHandler(s.Stderr, opts)), level
+}

@@ -1,0 +1,21 @@
+// Package testkit holds the fixtures that the tests of several kctl packages share.
+package testkit
+
+import (
+	"bufio"
+	"bytes"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// Session has no terminal and an environment of its own.
+func Session(stdin string, env map[string]string) (s *ui.Session, out, errOut *bytes.Buffer) {
+	out, errOut = &bytes.Buffer{}, &bytes.Buffer{}
+	return &ui.Session{
+		In: strings.NewReader(stdin), Out: bufio.NewWriter(out), Stderr: errOut,
+		Getenv: func(k string) string { return env[k] }, Now: time.Now,
+		Build: ui.Build{Version: "unknown", Commit: "unknown", Date: "unknown"},
+	}, out, errOut
+}

@@ -1,0 +1,57 @@
+package topiccmd
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
+)
+
+func topicAlterCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "alter",
+		Usage:     "change settings of topics",
+		ArgsUsage: "TOPIC...",
+		Description: cmdline.Describe("Settings that are not named stay as they are. `kctl config set topic` does the same for one topic.",
+			"kctl topic alter orders -c retention.ms=3d",
+			"kctl topic alter orders payments --unset compression.type -c max.message.bytes=2MiB",
+			"kctl topic alter orders -c cleanup.policy=compact --dry-run"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			cmdline.ConfigFlag(),
+			&cli.StringSliceFlag{Name: "unset", Usage: "take setting `KEY` back to what holds without it; repeatable"},
+			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, configcmd.AlterationColumns(), topicAlter),
+	}
+}
+
+func topicAlter(s *ui.Session, c *cli.Context) ([]configcmd.Alteration, error) {
+	if err := cmdline.NeedArgs(c, 1, -1, "topic"); err != nil {
+		return nil, err
+	}
+	pairs, err := cmdline.ConfigPairs(c.StringSlice("config"))
+	if err != nil {
+		return nil, err
+	}
+	if len(pairs)+len(c.StringSlice("unset")) == 0 {
+		return nil, exit.Usagef("nothing to change: give -c KEY=VALUE or --unset KEY")
+	}
+	var changes []configcmd.Alteration
+	for _, topic := range c.Args().Slice() {
+		r := admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic}
+		for _, p := range pairs {
+			v := admin.Canonical(config.ScopeTopic, p.Key, p.Value.(string))
+			changes = append(changes, configcmd.Alteration{Resource: r, Key: p.Key, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
+		}
+		for _, k := range c.StringSlice("unset") {
+			changes = append(changes, configcmd.Alteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
+		}
+	}
+	return configcmd.Alter(s, c, changes)
+}

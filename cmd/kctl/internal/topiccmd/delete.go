@@ -1,0 +1,135 @@
+package topiccmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+func topicDeleteCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "delete",
+		Usage:     "delete topics with their records",
+		ArgsUsage: "TOPIC... | --regex REGEX",
+		Description: cmdline.Describe("",
+			"kctl topic delete orders",
+			"kctl topic delete --regex '^test-' --dry-run",
+			"kctl topic delete orders --yes --if-exists"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "regex", Usage: "all topics with a match of `REGEX` in their name (never the internal ones)"},
+			&cli.BoolFlag{Name: "if-exists", Usage: "no error for a topic that is not there"},
+			ui.YesFlag(), cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, changeColumns(
+			detail("partitions", "", "number of partitions", output.PlainText),
+			detail("size_bytes", "SIZE", "bytes on the leaders' disks", sizeText),
+		), topicDelete),
+	}
+}
+
+func sizeText(v any) string { return units.FormatSize(v.(int64)) }
+
+func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	topics, missing, err := chosenTopics(ctx, l, c)
+	if err != nil {
+		return nil, err
+	}
+	if len(missing) > 0 && !c.Bool("if-exists") {
+		return nil, exit.Each(missing, admin.MissingTopic)
+	}
+	plan, losses, err := deletionPlan(ctx, l, topics, c.Bool("dry-run"))
+	if err != nil || len(plan) == 0 {
+		return unchanged(missing, "delete"), err
+	}
+	if c.Bool("dry-run") {
+		return slices.Concat(plan, unchanged(missing, "delete")), nil
+	}
+	name := plan[0].topic
+	if len(plan) > 1 {
+		name = fmt.Sprintf("%d topics", len(plan))
+	}
+	if err := s.Confirm(c, losses, name); err != nil {
+		return nil, err
+	}
+	ctx, cancel := l.WithTimeout(c) // thinking about the question does not count
+	defer cancel()
+	done, err := deleteTopics(ctx, l, topics, plan, !c.Bool("no-wait"))
+	return append(done, unchanged(missing, "delete")...), err
+}
+
+func unchanged(topics []string, action string) []change {
+	var out []change
+	for _, t := range topics {
+		out = append(out, change{topic: t, action: action, status: "unchanged"})
+	}
+	return out
+}
+
+func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, dryRun bool) (plan []change, losses []string, err error) {
+	rows, err := topicRows(ctx, l, topics, "")
+	for _, r := range rows {
+		details := output.Object{{Key: "partitions", Value: r.partitions}}
+		loss := fmt.Sprintf("%s: %d partitions", r.name, r.partitions)
+		if r.size != nil {
+			details = append(details, output.Member{Key: "size_bytes", Value: *r.size})
+			loss += ", " + units.FormatSize(*r.size)
+		}
+		plan = append(plan, change{r.name, "delete", cmdline.Status(dryRun), details})
+		losses = append(losses, loss)
+	}
+	return plan, losses, err
+}
+
+func deleteTopics(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, plan []change, wait bool) ([]change, error) {
+	req := kmsg.NewPtrDeleteTopicsRequest()
+	req.TimeoutMillis = int32(l.Timeout.Milliseconds())
+	ids := map[string][16]byte{}
+	for _, t := range topics {
+		ids[*t.Topic] = t.TopicID
+		r := kmsg.NewDeleteTopicsRequestTopic()
+		r.Topic = t.Topic
+		req.Topics, req.TopicNames = append(req.Topics, r), append(req.TopicNames, *t.Topic)
+	}
+	resp, err := req.RequestWith(ctx, l.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	var done []change
+	err = exit.Each(resp.Topics, func(t kmsg.DeleteTopicsResponseTopic) error {
+		name := ""
+		if t.Topic != nil {
+			name = *t.Topic
+		}
+		if t.ErrorCode != 0 {
+			delete(ids, name)
+			return exit.About("topic "+name, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
+		}
+		for _, p := range plan {
+			if p.topic == name {
+				done = append(done, p)
+			}
+		}
+		return nil
+	})
+	if wait && len(ids) > 0 {
+		if waitErr := l.WaitForAbsence(ctx, ids); waitErr != nil && err == nil {
+			err = waitErr
+		}
+	}
+	return done, err
+}

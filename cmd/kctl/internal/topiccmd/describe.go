@@ -1,0 +1,265 @@
+package topiccmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+// topicDetail is everything about one topic. The json tags of its parts are the keys that users see.
+type topicDetail struct {
+	topicRow
+	configs    []admin.ConfigRow
+	partitions []partitionDetail
+}
+
+type partitionDetail struct {
+	Partition   int32   `json:"partition"`
+	Leader      int32   `json:"leader"`
+	LeaderEpoch int32   `json:"leader_epoch"`
+	Replicas    []int32 `json:"replicas"`
+	ISR         []int32 `json:"isr"`
+	ELR         []int32 `json:"elr"`
+	Offline     []int32 `json:"offline_replicas"`
+	Start       *int64  `json:"start"`
+	Stable      *int64  `json:"stable_end"`
+	End         *int64  `json:"end"`
+	Size        *int64  `json:"size_bytes"`
+	LastWrite   *string `json:"last_timestamp"`
+	lastMillis  int64
+}
+
+func topicDetailColumns() []output.Column[topicDetail] {
+	var cols []output.Column[topicDetail]
+	for _, c := range topicColumns() {
+		cols = append(cols, output.Column[topicDetail]{Key: c.Key, Doc: c.Doc, Value: func(t topicDetail) any { return c.Value(t.topicRow) }})
+	}
+	return append(cols,
+		output.Column[topicDetail]{Key: "configs", Doc: "settings of the topic itself, as name and value", Value: func(t topicDetail) any {
+			o := output.Object{}
+			for _, r := range t.configs {
+				o = append(o, output.Member{Key: r.Key, Value: r.Value})
+			}
+			return o
+		}},
+		output.Column[topicDetail]{Key: "partition_details", Doc: "each partition: leader (-1 none), leader_epoch, replicas, isr, elr (may lead though out of sync; null: unknown), offline_replicas, start, " +
+			"stable_end (the end that read_committed sees), end, size_bytes, last_timestamp", Value: func(t topicDetail) any { return t.partitions }},
+	)
+}
+
+func topicDescribeCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "describe",
+		Usage:     "show topics in detail",
+		ArgsUsage: "TOPIC...",
+		Description: cmdline.Describe("",
+			"kctl topic describe orders",
+			"kctl topic describe orders --partitions",
+			"kctl topic describe orders -o 'go={{.name}} {{.partitions}}'"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "partitions", Usage: "also a line for each partition"},
+			&cli.BoolFlag{Name: "configs", Usage: "also the settings of the topic, with the default ones under -o wide"},
+		}, output.Flags(), admin.Flags()),
+		Action: s.Action(topicDescribe),
+	}
+}
+
+func topicDescribe(s *ui.Session, c *cli.Context) error {
+	p, err := output.NewPrinter(s, c)
+	if err != nil {
+		return err
+	}
+	if p.Format == "schema" {
+		return output.PrintSchema(p, topicDetailColumns())
+	}
+	if err := cmdline.NeedArgs(c, 1, -1, "topic"); err != nil {
+		return err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	details, err := topicDetails(ctx, l, slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))))
+	if err != nil {
+		return err
+	}
+	if p.Format != "table" && p.Format != "wide" {
+		p.Single = len(details) == 1 && (p.Format == "json" || p.Format == "yaml")
+		return output.PrintRows(p, topicDetailColumns(), details)
+	}
+	for i, d := range details {
+		if i > 0 {
+			fmt.Fprintln(s.Out)
+		}
+		fmt.Fprintln(s.Out, d.summary())
+		if c.Bool("configs") {
+			if err := d.printConfigs(p); err != nil {
+				return err
+			}
+		}
+		if c.Bool("partitions") {
+			if err := output.PrintRows(p, partitionColumns(s.Now()), d.partitions); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topicDetail, error) {
+	topics, err := l.Topics(ctx, names, "", true)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := topicRows(ctx, l, topics, "json")
+	if err != nil {
+		return nil, err
+	}
+	facts := loadPartitionFacts(ctx, l, topics)
+	var out []topicDetail
+	for i, t := range topics {
+		d := topicDetail{topicRow: rows[i]}
+		if d.configs, err = l.ConfigRows(ctx, admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}, nil); err != nil {
+			d.configs = nil // not allowed to see them
+		}
+		for _, p := range t.Partitions {
+			d.partitions = append(d.partitions, facts.of(*t.Topic, p))
+		}
+		d.configs = admin.ChangedOnly(d.configs)
+		out = append(out, d)
+	}
+	return out, nil
+}
+
+// loadPartitionFacts is what several requests say about partitions; a broker that does not answer leaves gaps.
+type partitionFacts struct {
+	start, stable, end kadm.ListedOffsets
+	last               map[admin.TopicPartition]int64
+	elr                map[admin.TopicPartition][]int32
+	sizes              map[admin.TopicPartition]int64
+}
+
+func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) partitionFacts {
+	var names []string
+	for _, t := range topics {
+		names = append(names, *t.Topic)
+	}
+	var f partitionFacts
+	if len(names) == 0 {
+		return f
+	}
+	f.start, _ = admin.RetryLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return l.Admin.ListStartOffsets(ctx, names...) })
+	f.stable, _ = l.Admin.ListCommittedOffsets(ctx, names...)
+	f.end, _ = l.Admin.ListEndOffsets(ctx, names...)
+	f.last = l.LatestRecords(ctx, names...)
+	f.elr = l.EligibleLeaders(ctx, names)
+	f.sizes = leaderSizes(ctx, l, topics)
+	return f
+}
+
+func (f partitionFacts) of(topic string, p kmsg.MetadataResponseTopicPartition) partitionDetail {
+	d := partitionDetail{
+		Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch,
+		Replicas: output.NotNull(p.Replicas), ISR: output.NotNull(p.ISR), Offline: output.NotNull(p.OfflineReplicas),
+		lastMillis: -1,
+	}
+	offset := func(l kadm.ListedOffsets) *int64 {
+		if o, ok := l.Lookup(topic, p.Partition); ok && o.Err == nil {
+			return &o.Offset
+		}
+		return nil
+	}
+	d.Start, d.Stable, d.End = offset(f.start), offset(f.stable), offset(f.end)
+	tp := admin.TopicPartition{Topic: topic, Partition: p.Partition}
+	if n, ok := f.sizes[tp]; ok {
+		d.Size = &n
+	}
+	if ms, ok := f.last[tp]; ok {
+		text := units.FormatMillis(ms)
+		d.LastWrite, d.lastMillis = &text, ms
+	}
+	if f.elr != nil {
+		d.ELR = output.NotNull(f.elr[tp])
+	}
+	return d
+}
+
+// summary is the topic in one line.
+func (d topicDetail) summary() string {
+	parts := []string{d.name, "id " + d.id, fmt.Sprintf("%d partitions", d.topicRow.partitions), fmt.Sprintf("rf %d", d.replication)}
+	for _, c := range d.configs {
+		if c.Key == "min.insync.replicas" && c.Value != nil {
+			parts = append(parts, "min.insync "+*c.Value)
+		}
+	}
+	if d.cleanup != nil {
+		parts = append(parts, *d.cleanup)
+	}
+	if d.size != nil {
+		parts = append(parts, units.FormatSize(*d.size))
+	}
+	if d.internal {
+		parts = append(parts, "internal")
+	}
+	if d.leaderless > 0 {
+		parts = append(parts, fmt.Sprintf("%d WITHOUT LEADER", d.leaderless))
+	}
+	if d.underReplicated > 0 {
+		parts = append(parts, fmt.Sprintf("%d under-replicated", d.underReplicated))
+	}
+	return strings.Join(parts, "  ")
+}
+
+func (d topicDetail) printConfigs(p *output.Printer) error {
+	if len(d.configs) == 0 {
+		_, err := fmt.Fprintln(p.W, "no settings of its own")
+		return err
+	}
+	return output.PrintRows(p, configcmd.ConfigColumns(), d.configs)
+}
+
+func partitionColumns(now time.Time) []output.Column[partitionDetail] {
+	number := func(n *int64) string {
+		if n == nil {
+			return ""
+		}
+		return fmt.Sprint(*n)
+	}
+	return []output.Column[partitionDetail]{
+		{Key: "partition", Head: "P", Right: true, Value: func(p partitionDetail) any { return p.Partition }},
+		{Key: "leader", Right: true, Value: func(p partitionDetail) any { return p.Leader }, Text: func(p partitionDetail) string {
+			if p.Leader < 0 {
+				return "none"
+			}
+			return fmt.Sprint(p.Leader)
+		}},
+		{Key: "leader_epoch", Head: "EPOCH", Right: true, Value: func(p partitionDetail) any { return p.LeaderEpoch }},
+		{Key: "replicas", Value: func(p partitionDetail) any { return p.Replicas }, Text: func(p partitionDetail) string { return output.JoinInts(p.Replicas) }},
+		{Key: "isr", Value: func(p partitionDetail) any { return p.ISR }, Text: func(p partitionDetail) string { return output.JoinInts(p.ISR) }},
+		{Key: "elr", Value: func(p partitionDetail) any { return p.ELR }, Text: func(p partitionDetail) string { return output.JoinInts(p.ELR) }},
+		{Key: "start", Right: true, Value: func(p partitionDetail) any { return p.Start }, Text: func(p partitionDetail) string { return number(p.Start) }},
+		{Key: "stable_end", Head: "LSO", Right: true, Value: func(p partitionDetail) any { return p.Stable }, Text: func(p partitionDetail) string { return number(p.Stable) }},
+		{Key: "end", Right: true, Value: func(p partitionDetail) any { return p.End }, Text: func(p partitionDetail) string { return number(p.End) }},
+		{Key: "size_bytes", Head: "SIZE", Right: true, Value: func(p partitionDetail) any { return p.Size }, Text: func(p partitionDetail) string { return sizeOrNothing(p.Size) }},
+		{Key: "last_timestamp", Head: "LAST RECORD", Value: func(p partitionDetail) any { return p.LastWrite }, Text: func(p partitionDetail) string {
+			if p.lastMillis < 0 {
+				return ""
+			}
+			return units.FormatAgo(time.UnixMilli(p.lastMillis), now)
+		}},
+	}
+}

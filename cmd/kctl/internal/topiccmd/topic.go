@@ -1,0 +1,258 @@
+// Package topiccmd implements `kctl topic`.
+package topiccmd
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+func Command(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:  "topic",
+		Usage: "list, create, describe, alter, delete topics; add partitions; delete records",
+		Subcommands: []*cli.Command{
+			topicListCommand(s),
+			topicCreateCommand(s),
+			topicDescribeCommand(s),
+			topicAlterCommand(s),
+			topicDeleteCommand(s),
+			topicAddPartitionsCommand(s),
+			topicTrimCommand(s),
+		},
+	}
+}
+
+// topicRow is a topic in a list.
+type topicRow struct {
+	name            string
+	id              string
+	internal        bool
+	partitions      int
+	replication     int
+	size            *int64 // nil: the brokers did not say
+	leaderless      int
+	underReplicated int
+	cleanup         *string
+}
+
+func topicColumns() []output.Column[topicRow] {
+	return []output.Column[topicRow]{
+		{Key: "name", Doc: "the topic", Value: func(t topicRow) any { return t.name }},
+		{Key: "id", Wide: true, Doc: "its id, which a topic made anew under the same name does not have", Value: func(t topicRow) any { return t.id }},
+		{Key: "partitions", Right: true, Doc: "number of partitions", Value: func(t topicRow) any { return t.partitions }},
+		{Key: "replication_factor", Head: "RF", Right: true, Doc: "replicas of partition 0", Value: func(t topicRow) any { return t.replication }},
+		{Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes on the leaders' disks, null when the brokers do not say", Value: func(t topicRow) any { return t.size }, Text: func(t topicRow) string { return sizeOrNothing(t.size) }},
+		{Key: "leaderless", Right: true, Doc: "partitions that nobody leads", Value: func(t topicRow) any { return t.leaderless }},
+		{Key: "under_replicated", Head: "UNDER-REPL", Right: true, Doc: "partitions with replicas out of sync", Value: func(t topicRow) any { return t.underReplicated }},
+		{Key: "cleanup_policy", Head: "CLEANUP", Wide: true, Doc: "delete, compact or both, null when the brokers do not say", Value: func(t topicRow) any { return t.cleanup }},
+		{Key: "internal", Wide: true, Doc: "whether it belongs to the brokers", Value: func(t topicRow) any { return t.internal }},
+	}
+}
+
+func sizeOrNothing(n *int64) string {
+	if n == nil {
+		return ""
+	}
+	return units.FormatSize(*n)
+}
+
+func topicListCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "list topics",
+		ArgsUsage: "[TOPIC...]",
+		Description: cmdline.Describe("",
+			"kctl topic list",
+			"kctl topic list --regex '^orders' -o wide",
+			"kctl topic list -o name"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "internal", Usage: "also the topics of the brokers themselves"},
+			&cli.StringFlag{Name: "regex", Usage: "only topics with a match of `REGEX` in their name"},
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, topicColumns(), func(s *ui.Session, c *cli.Context) ([]topicRow, error) {
+			l, ctx, closeClient, err := admin.Open(s, c)
+			if err != nil {
+				return nil, err
+			}
+			defer closeClient()
+			topics, err := l.Topics(ctx, c.Args().Slice(), c.String("regex"), c.Bool("internal"))
+			if err != nil {
+				return nil, err
+			}
+			return topicRows(ctx, l, topics, cmp.Or(c.String("output"), s.Getenv("KCTL_OUTPUT")))
+		}),
+	}
+}
+
+// topicRows adds what metadata does not know. Sizes and settings are extras: without the right to ask, they are missing.
+func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, format string) ([]topicRow, error) {
+	var rows []topicRow
+	sizes := leaderSizes(ctx, l, topics)
+	cleanup := map[string]*string{}
+	if slices.Contains([]string{"wide", "json", "jsonl", "yaml", "csv"}, format) || strings.HasPrefix(format, "go=") {
+		cleanup = cleanupPolicies(ctx, l, topics)
+	}
+	for _, t := range topics {
+		row := topicRow{name: *t.Topic, id: admin.TopicID(t.TopicID), internal: t.IsInternal, partitions: len(t.Partitions), cleanup: cleanup[*t.Topic]}
+		for _, p := range t.Partitions {
+			if p.Leader < 0 {
+				row.leaderless++
+			}
+			if len(p.ISR) < len(p.Replicas) {
+				row.underReplicated++
+			}
+			if p.Partition == 0 {
+				row.replication = len(p.Replicas)
+			}
+			if n, ok := sizes[admin.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok {
+				if row.size == nil {
+					row.size = new(int64)
+				}
+				*row.size += n
+			}
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
+}
+
+// leaderSizes asks every broker how large its replicas are, and keeps those it leads.
+func leaderSizes(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[admin.TopicPartition]int64 {
+	set := kadm.TopicsSet{}
+	leader := map[admin.TopicPartition]int32{}
+	for _, t := range topics {
+		for _, p := range t.Partitions {
+			set.Add(*t.Topic, p.Partition)
+			leader[admin.TopicPartition{Topic: *t.Topic, Partition: p.Partition}] = p.Leader
+		}
+	}
+	sizes := map[admin.TopicPartition]int64{}
+	if len(set) == 0 {
+		return sizes
+	}
+	dirs, _ := l.Admin.DescribeAllLogDirs(ctx, set)
+	dirs.Each(func(d kadm.DescribedLogDir) {
+		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
+			tp := admin.TopicPartition{Topic: p.Topic, Partition: p.Partition}
+			if leader[tp] == d.Broker && !p.IsFuture {
+				sizes[tp] = p.Size
+			}
+		})
+	})
+	return sizes
+}
+
+func cleanupPolicies(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[string]*string {
+	out := map[string]*string{}
+	if len(topics) == 0 {
+		return out
+	}
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, t := range topics {
+		r := kmsg.NewDescribeConfigsRequestResource()
+		r.ResourceType, r.ResourceName, r.ConfigNames = kmsg.ConfigResourceTypeTopic, *t.Topic, []string{"cleanup.policy"}
+		req.Resources = append(req.Resources, r)
+	}
+	resp, err := req.RequestWith(ctx, l.Kafka)
+	if err != nil {
+		return out
+	}
+	for _, r := range resp.Resources {
+		for _, c := range r.Configs {
+			out[r.ResourceName] = c.Value
+		}
+	}
+	return out
+}
+
+// chosenTopics are the topics of a command that changes them: named, or by --regex, never all by accident.
+func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.MetadataResponseTopic, []string, error) {
+	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
+	regex := c.String("regex")
+	switch {
+	case len(names) > 0 && regex != "":
+		return nil, nil, exit.Usagef("give topics or --regex, not both")
+	case len(names) == 0 && regex == "":
+		return nil, nil, exit.Usagef("missing topic")
+	case regex != "":
+		topics, err := l.Topics(ctx, nil, regex, false)
+		if err == nil && len(topics) == 0 {
+			err = &exit.Error{Status: exit.NotFound, Text: "no topic matches " + regex}
+		}
+		return topics, nil, err
+	}
+	resp, err := l.Metadata(ctx, names)
+	if err != nil {
+		return nil, nil, err
+	}
+	var missing []string
+	var found []kmsg.MetadataResponseTopic
+	for _, t := range resp.Topics {
+		switch {
+		case t.Topic == nil:
+		case t.ErrorCode == kerr.UnknownTopicOrPartition.Code:
+			missing = append(missing, *t.Topic)
+		case t.ErrorCode != 0 && t.ErrorCode != kerr.LeaderNotAvailable.Code:
+			return nil, nil, exit.About("topic "+*t.Topic, exit.KafkaError(t.ErrorCode, nil))
+		default:
+			found = append(found, t)
+		}
+	}
+	slices.Sort(missing)
+	slices.SortFunc(found, func(a, b kmsg.MetadataResponseTopic) int { return strings.Compare(*a.Topic, *b.Topic) })
+	return found, missing, nil
+}
+
+// change is one line of what a command did or, with --dry-run, would do.
+type change struct {
+	topic   string
+	action  string        // create, delete, ...
+	status  string        // done, planned, unchanged
+	details output.Object // action's own keys
+}
+
+func changeColumns(details ...output.Column[change]) []output.Column[change] {
+	return slices.Concat([]output.Column[change]{
+		{Key: "topic", Doc: "the topic", Value: func(c change) any { return c.topic }},
+		{Key: "action", Doc: "what is done to it", Value: func(c change) any { return c.action }},
+	}, details, []output.Column[change]{
+		{Key: "status", Doc: "done; planned with --dry-run; unchanged when there was nothing to do", Value: func(c change) any { return c.status }},
+	})
+}
+
+// detail is a column for one key of change.details.
+func detail(key, head, doc string, format func(any) string) output.Column[change] {
+	get := func(c change) any {
+		for _, m := range c.details {
+			if m.Key == key {
+				return m.Value
+			}
+		}
+		return nil
+	}
+	col := output.Column[change]{Key: key, Head: head, Doc: doc, Value: get}
+	if format != nil {
+		col.Right = true
+		col.Text = func(c change) string {
+			if v := get(c); v != nil {
+				return format(v)
+			}
+			return ""
+		}
+	}
+	return col
+}

@@ -1,0 +1,217 @@
+package topiccmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+// trimRow is a partition whose first records are deleted.
+type trimRow struct {
+	topic           string
+	partition       int32
+	start, newStart int64
+	end             int64
+	status          string
+}
+
+func topicTrimCommand(s *ui.Session) *cli.Command {
+	cols := []output.Column[trimRow]{
+		{Key: "topic", Doc: "the topic", Value: func(t trimRow) any { return t.topic }},
+		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(t trimRow) any { return t.partition }},
+		{Key: "start", Right: true, Doc: "first offset before", Value: func(t trimRow) any { return t.start }},
+		{Key: "new_start", Right: true, Doc: "first offset after", Value: func(t trimRow) any { return t.newStart }},
+		{Key: "end", Right: true, Doc: "the offset that the next record gets", Value: func(t trimRow) any { return t.end }},
+		{Key: "offsets", Right: true, Doc: "how many offsets go; records, unless compaction or transactions left gaps", Value: func(t trimRow) any { return t.newStart - t.start }},
+		{Key: "status", Doc: "done; planned with --dry-run; unchanged; failed", Value: func(t trimRow) any { return t.status }},
+	}
+	return &cli.Command{
+		Name:      "trim",
+		Usage:     "delete the oldest records of a topic",
+		ArgsUsage: "TOPIC",
+		Description: cmdline.Describe("Moves the start of partitions forward (DeleteRecords). Only whole segments free space; a partition that is trimmed to its end frees all of it. "+
+			"Compacted and internal topics cannot be trimmed.",
+			"kctl topic trim orders --before 2026-01-01 --dry-run",
+			"kctl topic trim orders --before -7d --yes",
+			"kctl topic trim orders --before-offset 0:1000,1:900",
+			"kctl topic trim orders --before-offset end --yes"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "before", Usage: "delete what is older than `TIME`: 2026-01-31, 2026-01-31T14:00Z, -7d"},
+			&cli.StringFlag{Name: "before-offset", Usage: "delete what lies before `OFFSET`: P:OFFSET,P:OFFSET, or one offset (or end) for all partitions"},
+			ui.YesFlag(), cmdline.DryRunFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, cols, topicTrim),
+	}
+}
+
+func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
+	if err := cmdline.NeedArgs(c, 1, 1, "topic"); err != nil {
+		return nil, err
+	}
+	where, err := trimPosition(c)
+	if err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	topic := c.Args().First()
+	topics, err := l.Topics(ctx, []string{topic}, "", true)
+	if err != nil {
+		return nil, err
+	}
+	if err := refuseTrim(topics[0], output.OrEmpty(cleanupPolicies(ctx, l, topics)[topic])); err != nil {
+		return nil, err
+	}
+	rows, err := trimPlan(ctx, l, topic, where)
+	if err != nil {
+		return nil, err
+	}
+	sizes := leaderSizes(ctx, l, topics)
+	if !c.Bool("dry-run") {
+		rows, err = confirmAndTrim(l, c, rows)
+	}
+	noteFreedSpace(s, rows, sizes)
+	return rows, err
+}
+
+// refuseTrim applies the brokers' rule ahead of them, so that a dry run fails too, and says what frees space instead.
+func refuseTrim(t kmsg.MetadataResponseTopic, policy string) error {
+	switch {
+	case t.IsInternal:
+		return &exit.Error{
+			Status: exit.Precondition, Text: "topic " + *t.Topic + " is internal and cannot be trimmed",
+			Advice: "compaction shrinks it; `kctl group delete` removes the offsets of unused groups",
+		}
+	case strings.Contains(policy, "compact") && !strings.Contains(policy, "delete"):
+		return &exit.Error{
+			Status: exit.Precondition, Text: "topic " + *t.Topic + " is compacted and cannot be trimmed: that would delete the last value of keys",
+			Advice: "write tombstones, or allow deletion with `kctl topic alter " + *t.Topic + " -c cleanup.policy=compact,delete`, which also turns on retention.ms",
+		}
+	}
+	return nil
+}
+
+// noteFreedSpace says how much space the trim frees, and when. The protocol does not show where segments end, so the figure for
+// a partly trimmed partition is an estimate.
+func noteFreedSpace(s *ui.Session, rows []trimRow, sizes map[admin.TopicPartition]int64) {
+	var whole, partial int64
+	for _, r := range rows {
+		switch size := sizes[admin.TopicPartition{Topic: r.topic, Partition: r.partition}]; {
+		case r.newStart == r.start:
+		case r.newStart >= r.end:
+			whole += size
+		default:
+			partial += int64(float64(size) * float64(r.newStart-r.start) / float64(r.end-r.start))
+		}
+	}
+	switch {
+	case partial > 0:
+		s.Say("this frees from %s to about %s per replica %s; a segment stays while it has a record that is kept", units.FormatSize(whole), units.FormatSize(whole+partial), whenFreed)
+	case whole > 0:
+		s.Say("this frees %s per replica %s", units.FormatSize(whole), whenFreed)
+	}
+}
+
+const whenFreed = "after file.delete.delay.ms (default 1m), at once if the disk is full"
+
+func confirmAndTrim(l *admin.Client, c *cli.Context, rows []trimRow) ([]trimRow, error) {
+	var losses []string
+	for _, r := range rows {
+		if r.newStart > r.start {
+			losses = append(losses, fmt.Sprintf("%s-%d: offsets %d to %d, %s in all", r.topic, r.partition, r.start, r.newStart-1, units.FormatCount(r.newStart-r.start)))
+		}
+	}
+	if len(losses) == 0 {
+		return rows, nil
+	}
+	if err := l.Session.Confirm(c, losses, rows[0].topic); err != nil {
+		return nil, err
+	}
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	return trim(ctx, l, rows)
+}
+
+// trimPosition reads --before and --before-offset as the position where the log shall begin.
+func trimPosition(c *cli.Context) (admin.Position, error) {
+	before, offset := c.String("before"), c.String("before-offset")
+	if (before == "") == (offset == "") {
+		return admin.Position{}, exit.Usagef("give either --before TIME or --before-offset")
+	}
+	if before != "" {
+		return admin.ParsePosition("@" + before)
+	}
+	pos, err := admin.ParsePosition(offset)
+	if err == nil && pos.Kind != admin.AtOffset && pos.Kind != admin.AtEnd && pos.Kind != admin.PerPartition {
+		err = exit.Usagef("--before-offset %s: want P:OFFSET,P:OFFSET, one offset, or end", offset)
+	}
+	return pos, err
+}
+
+func trimPlan(ctx context.Context, l *admin.Client, topic string, where admin.Position) ([]trimRow, error) {
+	logs, err := l.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
+	if err != nil {
+		return nil, err
+	}
+	targets, err := l.Resolve(ctx, where, logs)
+	if err != nil {
+		return nil, err
+	}
+	var rows []trimRow
+	for _, g := range logs {
+		to, ok := targets[g.TopicPartition]
+		if !ok {
+			continue
+		}
+		if to > g.End {
+			return nil, &exit.Error{
+				Status: exit.Usage, Text: fmt.Sprintf("%s-%d ends at %d, before %d", g.Topic, g.Partition, g.End, to),
+				Advice: "`kctl topic describe " + topic + " --partitions` shows start and end",
+			}
+		}
+		row := trimRow{topic: g.Topic, partition: g.Partition, start: g.Start, newStart: max(to, g.Start), end: g.End, status: "planned"}
+		if row.newStart == row.start {
+			row.status = "unchanged"
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
+}
+
+func trim(ctx context.Context, l *admin.Client, rows []trimRow) ([]trimRow, error) {
+	offsets := kadm.Offsets{}
+	for _, r := range rows {
+		if r.status == "planned" {
+			offsets.AddOffset(r.topic, r.partition, r.newStart, -1)
+		}
+	}
+	resp, requestErr := l.Admin.DeleteRecords(ctx, offsets)
+	var errs []error
+	for i, r := range rows {
+		if r.status != "planned" {
+			continue
+		}
+		answer, ok := resp.Lookup(r.topic, r.partition)
+		rows[i].status, rows[i].newStart = "done", answer.LowWatermark
+		if err := exit.ItemError(ok, answer.Err, requestErr); err != nil {
+			rows[i].status, rows[i].newStart = "failed", r.start
+			errs = append(errs, exit.About(admin.TopicPartition{Topic: r.topic, Partition: r.partition}.String(), err))
+		}
+	}
+	return rows, exit.AllOf(errs...)
+}

@@ -1,0 +1,151 @@
+package txncmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// txnAborted is what came of an abort.
+type txnAborted struct {
+	what   string
+	status string
+}
+
+func txnAbortedColumns() []output.Column[txnAborted] {
+	return []output.Column[txnAborted]{
+		{Key: "transaction", Doc: "the transactional id, or the partition and where the transaction begins", Value: func(t txnAborted) any { return t.what }},
+		{Key: "status", Doc: "aborted; planned with --dry-run; failed", Value: func(t txnAborted) any { return t.status }},
+	}
+}
+
+func txnAbortCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name:  "abort",
+		Usage: "abort the open transaction of a transactional id, or one that hangs in a partition",
+		Description: cmdline.Describe("With --txn-id and --fence the id gets a new epoch: its producer is refused from then on. A transaction that no coordinator "+
+			"knows is ended in its partition alone. Asks first; scripts say --yes.",
+			"kctl txn abort --txn-id pay-3 --fence",
+			"kctl txn abort --topic orders --partition 1 --start-offset 1000"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "txn-id", Usage: "abort what `ID` has open"},
+			&cli.BoolFlag{Name: "fence", Usage: "with --txn-id: I know that its producer is refused from then on"},
+			&cli.StringFlag{Name: "topic", Usage: "the `TOPIC` of a hanging transaction"},
+			&cli.IntFlag{Name: "partition", Value: -1, Usage: "its `PARTITION`"},
+			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "the `OFFSET` at which it begins"},
+			ui.YesFlag(), cmdline.DryRunFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, txnAbortedColumns(), txnAbort),
+	}
+}
+
+func txnAbort(s *ui.Session, c *cli.Context) ([]txnAborted, error) {
+	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+		return nil, err
+	}
+	id, topic := c.String("txn-id"), c.String("topic")
+	switch {
+	case (id == "") == (topic == ""):
+		return nil, exit.Usagef("say either --txn-id or --topic, --partition and --start-offset")
+	case id != "" && !c.Bool("fence"):
+		return nil, exit.Usagef("--txn-id needs --fence: the producer of %s will be refused", id)
+	case topic != "" && (c.Int("partition") < 0 || c.Int64("start-offset") < 0):
+		return nil, exit.Usagef("--topic needs --partition and --start-offset; `kctl txn producers %s` shows them", topic)
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	if id != "" {
+		return FenceTxn(ctx, s, c, l, id)
+	}
+	return abortHanging(ctx, s, c, l, topic)
+}
+
+// FenceTxn takes the transactional id over and gives it up at once: that aborts what is open.
+func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, id string) ([]txnAborted, error) {
+	found, err := listTransactions(ctx, l, []string{id})
+	if err != nil {
+		return nil, err
+	}
+	t := found[0]
+	if c.Bool("dry-run") {
+		return []txnAborted{{id, "planned"}}, nil
+	}
+	losses := []string{fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted", id, t.producer, t.state, t.count)}
+	if err := s.Confirm(c, losses, id); err != nil {
+		return nil, err
+	}
+	ctx, cancel := l.WithTimeout(c) // the time to answer the question does not count
+	defer cancel()
+	req := kmsg.NewPtrInitProducerIDRequest()
+	req.TransactionalID, req.TransactionTimeoutMillis = &id, int32(t.timeout.Milliseconds())
+	for {
+		resp, err := req.RequestWith(ctx, l.Kafka)
+		if err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		if err == nil {
+			return []txnAborted{{id, "aborted"}}, nil
+		}
+		if !errors.Is(err, kerr.ConcurrentTransactions) {
+			return nil, exit.About(id, err)
+		}
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func abortHanging(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, topic string) ([]txnAborted, error) {
+	partition, start := int32(c.Int("partition")), c.Int64("start-offset")
+	what := fmt.Sprintf("%s-%d at offset %d", topic, partition, start)
+	all, err := DescribeProducers(ctx, l, []string{topic}, []int{int(partition)})
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range all {
+		if p.CurrentTxnStartOffset != start {
+			continue
+		}
+		if c.Bool("dry-run") {
+			return []txnAborted{{what, "planned"}}, nil
+		}
+		losses := []string{fmt.Sprintf("%s: what producer %d has written there since becomes aborted", what, p.ProducerID)}
+		if err := s.Confirm(c, losses, topic); err != nil {
+			return nil, err
+		}
+		ctx, cancel := l.WithTimeout(c) // the time to answer the question does not count
+		defer cancel()
+		set := kadm.TopicsSet{}
+		set.Add(topic, partition)
+		written, err := l.Admin.WriteTxnMarkers(ctx, kadm.TxnMarkers{
+			ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch, CoordinatorEpoch: max(0, p.CoordinatorEpoch), Topics: set,
+		})
+		if err != nil {
+			return nil, err
+		}
+		err = exit.ErrNoAnswer
+		written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
+		return []txnAborted{{what, exit.Outcome(err, "aborted")}}, exit.About(what, err)
+	}
+	return nil, &exit.Error{
+		Status: exit.NotFound, Text: "no open transaction begins at " + what,
+		Advice: "`kctl txn producers " + topic + "` shows those that are open",
+	}
+}

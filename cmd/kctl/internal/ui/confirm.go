@@ -1,0 +1,38 @@
+package ui
+
+import (
+	"bufio"
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+func YesFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}
+}
+
+// Confirm asks before something is destroyed: it says what will go and wants the name typed. Without a terminal there is
+// nobody to ask, and only --yes will do.
+func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
+	if c.Bool("yes") {
+		return nil
+	}
+	if !s.InTTY {
+		return &exit.Error{
+			Status: exit.Usage, Text: "this destroys data and needs a yes, and stdin is not a terminal",
+			Advice: "look at it with --dry-run, then add --yes",
+		}
+	}
+	for _, l := range losses {
+		s.Say("  %s", l)
+	}
+	fmt.Fprintf(s.Stderr, "This cannot be undone. Type %s to go on: ", s.Paint("1", name))
+	line, _ := bufio.NewReader(s.In).ReadString('\n')
+	if strings.TrimSpace(line) != name {
+		return &exit.Error{Status: exit.Failed, Text: "not confirmed, nothing was changed"}
+	}
+	return nil
+}

@@ -1,0 +1,84 @@
+package ui
+
+import (
+	"io"
+	"os"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	javaproperties "github.com/karstlog/karst/internal/properties"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+// MaxInputFile bounds files that are read whole: plans, offsets, manifests and properties.
+const MaxInputFile = 256 << 20
+
+// ReadText reads a file, or stdin for "-", as UTF-8 without a byte order mark.
+func (s *Session) ReadText(file string) ([]byte, error) {
+	in := s.In
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return nil, exit.Usagef("%s", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	b, err := io.ReadAll(io.LimitReader(in, MaxInputFile+1))
+	if len(b) > MaxInputFile {
+		return nil, exit.Usagef("%s is larger than %s", InputName(file), units.FormatSize(MaxInputFile))
+	}
+	if err == nil {
+		b, err = textfile.Decode(b)
+	}
+	return b, BadInput(file, err)
+}
+
+func InputName(file string) string {
+	if file == "-" {
+		return "the input"
+	}
+	return file
+}
+
+// BadInput turns a problem in a file into a usage error; nil stays nil.
+func BadInput(file string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return exit.Usagef("%s: %s", InputName(file), strings.ReplaceAll(err.Error(), "\n", "\n  "))
+}
+
+// WarnAbout returns a function that prints warnings about a file, each kind at most once.
+func (s *Session) WarnAbout(file string) textfile.Warn {
+	said := map[string]bool{}
+	return func(format string, args ...any) {
+		if !said[format] {
+			said[format] = true
+			s.Warn("%s: "+format, append([]any{InputName(file)}, args...)...)
+		}
+	}
+}
+
+func ReadJSONFile[T any](s *Session, file string, v *T) error {
+	text, err := s.ReadText(file)
+	if err != nil {
+		return err
+	}
+	return BadInput(file, textfile.JSON(text, 1, v, s.WarnAbout(file)))
+}
+
+// ReadProperties reads a file in Java's format. As in Java, the last value of a name wins.
+func (s *Session) ReadProperties(file string) (map[string]string, error) {
+	text, err := s.ReadText(file)
+	if err != nil {
+		return nil, err
+	}
+	lines, err := javaproperties.Parse(string(text))
+	values := map[string]string{}
+	for _, l := range lines {
+		values[l.Name] = l.Value
+	}
+	return values, BadInput(file, err)
+}

@@ -1,0 +1,107 @@
+// Package ui holds a command's view of the outside: streams, terminal, environment, clock and input files.
+package ui
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// Session is what a command has of the outside: streams, environment and clock. Tests make their own.
+type Session struct {
+	In       io.Reader
+	Out      *bufio.Writer // results; flushed at the end and whenever a stream of records pauses
+	Stderr   io.Writer     // progress, warnings, errors
+	stderrMu sync.Mutex    // the client's callbacks write to errw too
+	InTTY    bool
+	OutTTY   bool
+	ErrTTY   bool
+	columns  int  // of the terminal; 0 without one
+	Colours  bool // colours on errw
+	Getenv   func(string) string
+	Now      func() time.Time
+	Build    Build
+
+	ClientFile map[string]string // of --command-config; nil until it is read
+}
+
+// NewSession returns the session of this process.
+func NewSession(build Build) *Session {
+	return &Session{
+		Build:   build,
+		In:      os.Stdin,
+		Out:     bufio.NewWriterSize(os.Stdout, 64<<10),
+		Stderr:  os.Stderr,
+		InTTY:   isTerminal(os.Stdin),
+		OutTTY:  isTerminal(os.Stdout),
+		ErrTTY:  isTerminal(os.Stderr),
+		columns: max(terminalColumns(os.Stdout), terminalColumns(os.Stderr)),
+		Getenv:  os.Getenv,
+		Now:     time.Now,
+	}
+}
+
+func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
+
+// Flush hands what was printed to stdout. A reader that went away (kctl ... | head) is an end, not a failure.
+func (s *Session) Flush() error {
+	if err := s.Out.Flush(); err != nil {
+		return fmt.Errorf("write to stdout: %w", err)
+	}
+	return nil
+}
+
+// Say writes one line about the work, not a result of it, to stderr. On a terminal it is wrapped.
+func (s *Session) Say(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	if s.ErrTTY {
+		text = Wrap("", text, s.Width())
+	}
+	s.stderrMu.Lock()
+	defer s.stderrMu.Unlock()
+	fmt.Fprintln(s.Stderr, text)
+}
+
+func (s *Session) Warn(format string, args ...any) {
+	s.Say("%s %s", s.Paint("33", "warning:"), fmt.Sprintf(format, args...))
+}
+
+// Paint wraps a word in an SGR colour when colours are on.
+func (s *Session) Paint(sgr, word string) string {
+	if !s.Colours {
+		return word
+	}
+	return "\x1b[" + sgr + "m" + word + "\x1b[0m"
+}
+
+// Exit prints an error and returns the status of the process.
+func (s *Session) Exit(err error) int {
+	s.Out.Flush()
+	if err == nil || errors.Is(err, syscall.EPIPE) {
+		return exit.OK
+	}
+	status, advice := exit.Classify(err)
+	if status == exit.Interrupted {
+		return status
+	}
+	s.Say("%s %s", s.Paint("31", "error:"), exit.Text(err))
+	if advice != "" {
+		s.Say("%s %s", s.Paint("36", "try:"), advice)
+	}
+	return status
+}
+
+// Action binds a command's function to the session.
+func (s *Session) Action(run func(*Session, *cli.Context) error) cli.ActionFunc {
+	return func(c *cli.Context) error { return run(s, c) }
+}

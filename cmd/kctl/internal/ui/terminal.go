@@ -1,0 +1,109 @@
+package ui
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/term"
+)
+
+const (
+	defaultWidth = 80
+	minWidth     = 40
+)
+
+// terminalColumns returns the width of the terminal behind f, or 0 if f is not a terminal.
+func terminalColumns(f *os.File) int {
+	columns, _, err := term.GetSize(int(f.Fd()))
+	if err != nil {
+		return 0
+	}
+	return columns
+}
+
+// Width is the number of columns to wrap text at: $COLUMNS, else the terminal's width, else 80.
+func (s *Session) Width() int {
+	if n, err := strconv.Atoi(s.Getenv("COLUMNS")); err == nil && n > 0 {
+		return max(n, minWidth)
+	}
+	if s.columns > 0 {
+		return max(s.columns, minWidth)
+	}
+	return defaultWidth
+}
+
+// Wrap breaks text at spaces into lines of at most width columns. The first line starts with prefix; the others are
+// indented to match. Line breaks in text are kept, and a word that does not fit is never split. There is no final newline.
+func Wrap(prefix, text string, width int) string {
+	margin := utf8.RuneCountInString(prefix)
+	var lines []string
+	for paragraph := range strings.SplitSeq(text, "\n") {
+		for _, line := range wrapLine(paragraph, width-margin) {
+			lines = append(lines, strings.TrimRight(prefix+line, " "))
+			prefix = strings.Repeat(" ", margin)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// wrapLine breaks one line. Continuation lines keep its indentation.
+func wrapLine(text string, width int) []string {
+	if utf8.RuneCountInString(text) <= width {
+		return []string{text}
+	}
+	indent := text[:len(text)-len(strings.TrimLeft(text, " "))]
+	var lines []string
+	line := indent
+	for word := range strings.FieldsSeq(text) {
+		switch {
+		case line == indent:
+			line += word
+		case utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) <= width:
+			line += " " + word
+		default:
+			lines, line = append(lines, line), indent+word
+		}
+	}
+	return append(lines, line)
+}
+
+// isControl reports whether a terminal would act on a character instead of showing it. Newlines and tabs are harmless.
+func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }
+
+// Printable escapes control characters, so that text chosen by a client cannot recolour or clear the terminal.
+func Printable(text string) string {
+	if !strings.ContainsFunc(text, isControl) {
+		return text
+	}
+	var b strings.Builder
+	for _, r := range text {
+		if isControl(r) {
+			fmt.Fprintf(&b, `\u%04x`, r) // also valid inside a JSON string
+		} else {
+			b.WriteRune(r)
+		}
+	}
+	return b.String()
+}
+
+// WriteRecord writes a formatted record to stdout. On a terminal, a record with control characters is escaped; the test is
+// on the record, so that colours in the user's own format work.
+func (s *Session) WriteRecord(r *kgo.Record, formatted []byte) error {
+	unsafe := func(h kgo.RecordHeader) bool {
+		return strings.ContainsFunc(h.Key, isControl) || bytes.ContainsFunc(h.Value, isControl)
+	}
+	if s.OutTTY && (bytes.ContainsFunc(r.Key, isControl) || bytes.ContainsFunc(r.Value, isControl) || slices.ContainsFunc(r.Headers, unsafe)) {
+		formatted = []byte(Printable(string(formatted)))
+	}
+	if _, err := s.Out.Write(formatted); err != nil {
+		return fmt.Errorf("write to stdout: %w", err)
+	}
+	return nil
+}

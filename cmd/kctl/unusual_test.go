@@ -1,0 +1,130 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// TestUnusualCommandLines: what is asked for wrongly, or does not exist, ends with the status that scripts look at and a
+// sentence that says why.
+func TestUnusualCommandLines(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1))
+	at := []string{"-b", b.Bootstrap()[0], "--timeout", "60s"}
+	file := func(text string) string {
+		name := filepath.Join(t.TempDir(), "f")
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return name
+	}
+	topic := func(text string) string { return file("topics:\n- name: odd\n" + text) }
+	for _, c := range []struct {
+		line   string
+		status int
+		want   string // on stdout or stderr
+	}{
+		{"group wait g --lag=-1", exit.Usage, "not negative"},
+		{"group wait g --members=-1", exit.Usage, "not negative"},
+		{"group watch g --every 0", exit.Usage, "more than 0"},
+		{"group watch g -n 0", exit.Usage, "at least 1"},
+		{"group watch", exit.Usage, "missing group"},
+		{"group describe none", exit.NotFound, "group list"},
+		{"group export none", exit.NotFound, "has no offsets"},
+		{"group delete none --yes", exit.NotFound, "group list"},
+		{"group delete none --dry-run", exit.NotFound, "group list"},
+		{"group delete none --dry-run --if-exists", exit.OK, "unchanged"},
+		{"group delete-offsets none --topic t --yes", exit.NotFound, "no such offsets"},
+		{"group delete-offsets none", exit.Usage, "missing --topic"},
+		{"group import", exit.Usage, "no offsets"},
+		{"group import --yes --dry-run", exit.Usage, "contradict"},
+		{"group reset none --to start", exit.NotFound, "--allow-new-topics"},
+		{"group reset none", exit.Usage, "missing --to"},
+		{"group reset none --to 9223372036854775808 --topic t --allow-new-topics", exit.Usage, "want start, end"},
+		{"partition reassign t", exit.Usage, "where to?"},
+		{"partition reassign -r 1", exit.Usage, "--all"},
+		{"partition reassign t --all -r 1", exit.Usage, "contradict"},
+		{"partition reassign t -r 0", exit.Usage, "at least 1"},
+		{"partition reassign t -r=-1", exit.Usage, "at least 1"},
+		{"partition reassign t -r 99999", exit.Usage, "at least 1"},
+		{"partition reassign t -r 2", exit.Precondition, "do not fit"},
+		{"partition reassign --status --cancel", exit.Usage, "exclude each other"},
+		{"partition reassign t --to 1 --cancel", exit.Usage, "exclude each other"},
+		{"partition reassign t -r 1 --yes --dry-run", exit.Usage, "contradict"},
+		{"partition reassign t --to 77", exit.NotFound, "no live broker 77"},
+		{"partition reassign none -r 1", exit.NotFound, "UNKNOWN_TOPIC_OR_PARTITION (3)"},
+		{"partition reassign t:9 -r 1", exit.NotFound, "no partition 9"},
+		{"partition reassign --cancel t", exit.OK, ""},
+		{"partition rebalance t", exit.Usage, "too many arguments"},
+		{"partition elect", exit.Usage, "--all"},
+		{"partition elect t:9", exit.NotFound, "no partition 9"},
+		{"check lag", checkcmd.Unknown, "UNKNOWN"},
+		{"check lag none", checkcmd.Unknown, "UNKNOWN"},
+		{"check lag none --nonsense", checkcmd.Unknown, "--nonsense"},
+		{"check lag none --time-lag soon", checkcmd.Unknown, "not a duration"},
+		{"doctor --only leaderless,leaderless", exit.OK, "nothing to do"},
+		{"config get", exit.Usage, "whose settings?"},
+		{"config get broker one", exit.Usage, "no broker id"},
+		{"config set topic t", exit.Usage, "missing KEY=VALUE"},
+		{"config set topic t =1", exit.Usage, "want KEY=VALUE"},
+		{"config set topic t retention.ms=99999999999999999999", exit.Usage, "INVALID_CONFIG (40)"},
+		{"topic describe none", exit.NotFound, "UNKNOWN_TOPIC_OR_PARTITION (3)"},
+		{"apply", exit.Usage, "missing -f"},
+		{"apply -f " + topic("  partitions: -1\n"), exit.Usage, "at least 1"},
+		{"apply -f " + topic("  configs: {retention.ms: }\n"), exit.Usage, "retention.ms: want a value"},
+		{"apply -f " + topic("  configs: {cleanup.policy: {a: b}}\n"), exit.Usage, "cleanup.policy: want a value"},
+		{"apply -f " + topic("  configs: {retention.ms: soon}\n"), exit.Usage, "INVALID_CONFIG (40)"},
+		{"apply -f " + topic("  configs: {cleanup.policy: [compact, delete]}\n"), exit.OK, "compact,delete"},
+		{"config get topic odd cleanup.policy -o jsonl", exit.OK, `"value":"compact,delete"`},
+	} {
+		stdout, stderr, status := execute(t, "", append(strings.Fields(c.line), at...)...)
+		if status != c.status || !strings.Contains(stdout+stderr, c.want) {
+			t.Errorf("kctl %s: status %d, %q; want %d and %q", c.line, status, stdout+stderr, c.status, c.want)
+		}
+		if status != exit.OK && !strings.HasPrefix(stderr, "error:") {
+			t.Errorf("kctl %s: no error on stderr: %q", c.line, stderr)
+		}
+	}
+	if _, stderr, status := execute(t, "", "check", "health", "--timeout", "soon"); status != checkcmd.Unknown {
+		t.Errorf("check health with a wrong flag: status %d, %s", status, stderr)
+	}
+	if _, stderr, status := execute(t, "", "group", "list", "-b", "127.0.0.1:1", "--timeout", "2s"); status != exit.Timeout || !strings.Contains(stderr, "kctl serve") {
+		t.Errorf("nobody there: status %d, %s", status, stderr)
+	}
+}
+
+// A group that is moved by more than there is goes to the end, or to the start.
+func TestShiftsBeyondEveryNumber(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1))
+	at := func(stdin string, line ...string) string {
+		t.Helper()
+		stdout, stderr, status := execute(t, stdin, append(line, "-b", b.Bootstrap()[0])...)
+		if status != exit.OK {
+			t.Fatalf("kctl %v: status %d, %s", line, status, stderr)
+		}
+		return stdout
+	}
+	at("a\nb\nc\n", "produce", "t")
+	at("", "group", "reset", "g", "--to", "1", "--topic", "t", "--allow-new-topics", "--yes")
+	for to, want := range map[string]string{"+9223372036854775807": `"to":3`, "-9223372036854775808": `"to":0`, "9223372036854775807": `"to":3`} {
+		if out := at("", "group", "reset", "g", "--to="+to, "-o", "jsonl"); !strings.Contains(out, want) {
+			t.Errorf("--to %s: %s", to, out)
+		}
+	}
+}
+
+// The tools of Kafka's names wait for what brokers show, which is a setting's canonical form.
+func TestSettingsInOtherWordsThanBrokersShow(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1))
+	for _, pair := range []string{"cleanup.policy=[compact, delete]", "retention.ms= 5000 "} {
+		stdout, stderr, status := execute(t, "", "kafka-configs", "--bootstrap-server", b.Bootstrap()[0], "--alter", "--topic", "t", "--add-config", pair)
+		if status != exit.OK || !strings.Contains(stdout, "Completed updating config for topic t.") {
+			t.Errorf("%s: status %d, %s%s", pair, status, stdout, stderr)
+		}
+	}
+}
