@@ -23,6 +23,8 @@ type Membership struct {
 	HeartbeatInterval  time.Duration // KIND.heartbeat.interval.ms
 	AssignmentInterval time.Duration // KIND.assignment.interval.ms
 	MaxSize            int           // group.KIND.max.size, in members
+	// AssignmentIntervalSet is false for the built-in default, which small groups shorten.
+	AssignmentIntervalSet bool
 }
 
 // ConsumerGroup configures a group of the consumer protocol (KIP-848).
@@ -98,6 +100,8 @@ func (p *groupParser) membership(kind string) Membership {
 		HeartbeatInterval:  millis(p.bounded(kind + ".heartbeat.interval.ms")),
 		AssignmentInterval: millis(p.bounded(kind + ".assignment.interval.ms")),
 		MaxSize:            int(p.broker.int32("group." + kind + ".max.size")),
+
+		AssignmentIntervalSet: p.group.isSet(kind + ".assignment.interval.ms"),
 	}
 }
 
