@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // Produce, key 0, versions 0-13. Appends inline, in the order of the requests of a connection; acks=all answers when the
@@ -28,6 +29,7 @@ type produceAPI struct {
 	hint    leaderHint
 	metrics *metrics
 	txns    txnGate
+	guard   *Guard
 	pool    *sync.Pool
 }
 
@@ -44,6 +46,7 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	p.call, p.api = c, h
 	p.begin(r)
 	if r.HasTransactionalID {
+		p.denied = p.checkTxnID(r)
 		p.askAll(r)
 	}
 	p.appendAll(r)
@@ -64,6 +67,9 @@ type produce struct {
 	call *protocol.Call
 	resp protocol.ProduceResponse
 	all  []protocol.ProducePartitionResult // what resp's topics are cut from
+
+	access topicAccess
+	denied error // the caller may not use the transactional id
 
 	rules batch.Rules
 	opts  replica.AppendOptions
@@ -101,7 +107,8 @@ func (p *produce) begin(r *protocol.ProduceRequest) {
 	p.resp.Topics = p.resp.Topics[:0]
 	p.resp.Endpoints = p.resp.Endpoints[:0]
 	p.all = resize(p.all, n)
-	p.first = nil
+	p.first, p.denied = nil, nil
+	p.access = topicAccess{guard: p.api.guard, set: p.api.set, op: acl.Write}
 	p.opts = replica.AppendOptions{Acks: r.Acks, Now: p.api.wall()}
 }
 
@@ -136,8 +143,8 @@ func (p *produce) appendAll(r *protocol.ProduceRequest) {
 }
 
 func (p *produce) find(t *protocol.ProduceTopic, partition int32) (*replica.Partition, error) {
-	if p.opts.Acks < -1 || p.opts.Acks > 1 {
-		return nil, errInvalidAcks
+	if p.denied != nil {
+		return nil, p.denied
 	}
 	var part *replica.Partition
 	var err error
@@ -145,6 +152,12 @@ func (p *produce) find(t *protocol.ProduceTopic, partition int32) (*replica.Part
 		part, err = p.api.set.ByID(t.ID, partition)
 	} else {
 		part, err = p.api.set.Get(t.Name, partition)
+	}
+	if denied := p.access.check(p.call, part, t.Name, t.ID); denied != nil {
+		return nil, denied
+	}
+	if p.opts.Acks < -1 || p.opts.Acks > 1 {
+		return nil, errInvalidAcks
 	}
 	if err == nil && metadata.IsInternal(part.Topic()) {
 		return nil, errInternalTopic

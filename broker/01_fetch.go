@@ -7,7 +7,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // Fetch, key 1, versions 0-18. Answers at once when min bytes are there, an error is due or max wait is 0; else it waits
@@ -22,6 +24,7 @@ type fetchAPI struct {
 	hint     leaderHint
 	sessions *sessionCache
 	metrics  *metrics
+	guard    *Guard
 	maxBytes int // fetch.max.bytes: of one answer, whatever the client asks for
 
 	converting *conversions
@@ -137,9 +140,15 @@ func (f *fetch) attempt() (reuse bool) {
 func (f *fetch) read() (bytes int, due bool) {
 	left := f.maxBytes
 	whole := f.version >= 3
+	// Every attempt authorizes again, so that a revoked right also stops a session and a parked fetch.
+	access := topicAccess{guard: f.api.guard, set: f.api.set, op: acl.Read}
 	for i := range f.items {
 		it := &f.items[i]
-		if it.find(f); it.err != nil {
+		it.find(f)
+		if denied := f.authorize(&access, it); denied != nil {
+			it.err = denied
+		}
+		if it.err != nil {
 			due = true
 			continue
 		}
@@ -157,6 +166,18 @@ func (f *fetch) read() (bytes int, due bool) {
 		}
 	}
 	return bytes, due
+}
+
+// authorize requires Read on the topic, or ClusterAction from a client that claims to be a broker.
+func (f *fetch) authorize(access *topicAccess, it *fetchItem) error {
+	switch {
+	case mutant.On(66) && !f.full:
+	case !f.follower:
+		return access.check(f.call, it.part, it.name, it.id)
+	case f.api.guard.cluster(f.call, acl.ClusterAction) != nil:
+		return errTopicDenied
+	}
+	return nil
 }
 
 // find looks the partition up, unless an earlier fetch of the session did and it is still there.

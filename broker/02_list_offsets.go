@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // ListOffsets, key 2, versions 0-11.
@@ -27,7 +28,10 @@ const (
 )
 
 // offsetsAPI answers and moves the ends of partitions.
-type offsetsAPI struct{ set *replica.Set }
+type offsetsAPI struct {
+	set   *replica.Set
+	guard *Guard
+}
 
 func (h *offsetsAPI) apis() []protocol.API {
 	return []protocol.API{
@@ -50,11 +54,12 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 		t := &r.Topics[i]
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
+		denied := h.guard.check(c, acl.Describe, acl.Topic, t.Topic)
 		for j := range t.Partitions {
 			q := &t.Partitions[j]
 			var a kmsg.ListOffsetsResponseTopicPartition
-			var err error = errTwice
-			if twice[fetchKey{name: t.Topic, partition: q.Partition}] == 1 {
+			err := cmp.Or(denied, errTwice)
+			if denied == nil && twice[fetchKey{name: t.Topic, partition: q.Partition}] == 1 {
 				a, err = h.listOffset(r, t.Topic, q)
 			}
 			if err != nil {

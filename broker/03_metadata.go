@@ -6,8 +6,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // Metadata, key 3, versions 0-13. Answered from the image that this broker has applied.
@@ -20,7 +22,7 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	clusterID := im.ClusterID().String()
 	resp.ClusterID = &clusterID
 	resp.ControllerID = a.controllerID()
-	resp.AuthorizedOperations = operations(req.IncludeClusterAuthorizedOperations, clusterOperations)
+	resp.AuthorizedOperations = a.guard.operations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster, acl.ClusterName)
 	for _, b := range im.Brokers() {
 		if e, ok := endpoint(b, c.Conn().Listener); ok && !b.Fenced {
 			rb := kmsg.NewMetadataResponseBroker()
@@ -32,14 +34,16 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	switch {
 	case all:
 		for t := range im.Topics() {
-			resp.Topics = append(resp.Topics, describe(im, t, req.IncludeTopicAuthorizedOperations))
+			if a.guard.allows(c, acl.Describe, acl.Topic, t.Name) {
+				resp.Topics = append(resp.Topics, describe(im, t, a.guard.operations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, t.Name)))
+			}
 		}
 	case byIDTooEarly(req):
 		for _, t := range req.Topics {
 			resp.Topics = append(resp.Topics, unknownTopic(t.Topic, t.TopicID, codeInvalidRequest))
 		}
 	default:
-		resp.Topics = a.asked(im, req)
+		resp.Topics = a.asked(c, im, req)
 	}
 	c.Reply(resp)
 }
@@ -58,7 +62,7 @@ func byIDTooEarly(req *kmsg.MetadataRequest) bool {
 }
 
 // asked describes the topics that the request names, each once.
-func (a *adminAPI) asked(im *metadata.Image, req *kmsg.MetadataRequest) []kmsg.MetadataResponseTopic {
+func (a *adminAPI) asked(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest) []kmsg.MetadataResponseTopic {
 	out := []kmsg.MetadataResponseTopic{}
 	type wanted struct {
 		name string
@@ -75,30 +79,19 @@ func (a *adminAPI) asked(im *metadata.Image, req *kmsg.MetadataRequest) []kmsg.M
 			continue
 		}
 		seen[w] = struct{}{}
-		var t *metadata.Topic
-		var ok bool
-		code := codeUnknownTopicID
+		var t kmsg.MetadataResponseTopic
 		switch {
 		case !w.id.IsZero():
-			t, ok = im.TopicByID(w.id)
+			t = a.topicByID(c, im, req, w.id)
 		case r.Topic == nil:
-			code = codeUnknown
+			t = unknownTopic(nil, w.id, codeUnknown)
 		default:
-			t, ok = im.Topic(w.name)
-			code = codeUnknownTopic
-			if metadata.CheckTopicName(w.name) != nil {
-				code = codeInvalidTopic
-			} else if !ok && a.mayCreate(req) {
+			t = a.topicByName(c, im, req, w.name)
+			if t.ErrorCode == codeUnknownTopic && a.mayCreate(req) {
 				create = append(create, w.name)
 			}
 		}
-		if ok {
-			out = append(out, describe(im, t, req.IncludeTopicAuthorizedOperations))
-		} else if w.id.IsZero() {
-			out = append(out, unknownTopic(r.Topic, w.id, code))
-		} else {
-			out = append(out, unknownTopic(nil, w.id, code))
-		}
+		out = append(out, t)
 	}
 	if i := slices.Index(create, metadata.OffsetsTopic); i >= 0 { // it has defaults of its own
 		create = slices.Delete(create, i, i+1)
@@ -108,6 +101,35 @@ func (a *adminAPI) asked(im *metadata.Image, req *kmsg.MetadataRequest) []kmsg.M
 		a.admin.AutoCreate(create)
 	}
 	return out
+}
+
+func (a *adminAPI) topicByID(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest, id uuid.UUID) kmsg.MetadataResponseTopic {
+	t, ok := im.TopicByID(id)
+	if !ok {
+		return unknownTopic(nil, id, codeUnknownTopicID)
+	}
+	out := a.topicByName(c, im, req, t.Name)
+	if out.ErrorCode != codeNone {
+		return unknownTopic(nil, id, out.ErrorCode)
+	}
+	return out
+}
+
+// topicByName refuses a missing topic that the request would create unless the caller may create it.
+func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest, name string) kmsg.MetadataResponseTopic {
+	t, exists := im.Topic(name)
+	code := codeUnknownTopic
+	switch {
+	case a.guard.check(c, acl.Describe, acl.Topic, name) != nil:
+		code = codeTopicNotAuthorized
+	case exists:
+		return describe(im, t, a.guard.operations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, name))
+	case metadata.CheckTopicName(name) != nil:
+		code = codeInvalidTopic
+	case a.mayCreate(req) && !mutant.On(67) && a.guard.createTopic(c, name, "auto-creation") != nil:
+		code = codeTopicNotAuthorized
+	}
+	return unknownTopic(&name, uuid.UUID{}, code)
 }
 
 // mayCreate: before version 4 a client could not say that it does not want topics created.
@@ -124,11 +146,11 @@ func unknownTopic(name *string, id uuid.UUID, code int16) kmsg.MetadataResponseT
 	return t
 }
 
-func describe(im *metadata.Image, t *metadata.Topic, withOperations bool) kmsg.MetadataResponseTopic {
+func describe(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	name := t.Name
 	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, metadata.IsInternal(t.Name)
-	out.AuthorizedOperations = operations(withOperations, topicOperations)
+	out.AuthorizedOperations = operations
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {
 		rp := kmsg.NewMetadataResponseTopicPartition()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // OffsetCommit, key 8, versions 0-10. Answered when the offsets are below the high watermark.
@@ -18,6 +19,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 		return
 	}
 	o := &offsetCommit{call: c, resp: kmsg.NewPtrOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 10}}
+	o.set.guard, o.set.denied = h.guard, h.guard.check(c, acl.Read, acl.Group, req.Group)
 	r := &group.Commit{
 		MemberID: req.MemberID, InstanceID: text(req.InstanceID), Generation: req.Generation, Retention: -1,
 	}
@@ -47,7 +49,7 @@ type offsetCommit struct {
 // topic answers for partitions that do not exist and leaves the others to the group.
 func (o *offsetCommit) topic(t *kmsg.OffsetCommitRequestTopic) {
 	out := kmsg.NewOffsetCommitResponseTopic()
-	name, missing := o.set.name(t.Topic, t.TopicID)
+	name, missing := o.set.name(o.call, t.Topic, t.TopicID)
 	out.Topic, out.TopicID = name, t.TopicID
 	for _, p := range t.Partitions {
 		a := kmsg.NewOffsetCommitResponseTopicPartition()

@@ -1,11 +1,14 @@
 package broker
 
 import (
+	"errors"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // OffsetFetch, key 9, versions 0-10. A partition without a commit has offset -1 and no error, in groups that do not exist
@@ -20,7 +23,7 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 	im := h.set.Image()
 	resp := kmsg.NewPtrOffsetFetchResponse()
 	if req.Version < 8 {
-		h.fetchOne(im, req, resp)
+		h.fetchOne(c, im, req, resp)
 		c.Reply(resp)
 		return
 	}
@@ -29,13 +32,13 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 		if !proper(c, req.Groups[i].Group) {
 			return
 		}
-		resp.Groups = append(resp.Groups, h.fetchGroup(im, req, &req.Groups[i]))
+		resp.Groups = append(resp.Groups, h.fetchGroup(c, im, req, &req.Groups[i]))
 	}
 	c.Reply(resp)
 }
 
 // fetchOne answers the versions for one group, by way of those for several.
-func (h *groupAPI) fetchOne(im *metadata.Image, req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
+func (h *groupAPI) fetchOne(c *protocol.Call, im *metadata.Image, req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
 	q := kmsg.OffsetFetchRequestGroup{Group: req.Group}
 	if req.Topics != nil {
 		q.Topics = make([]kmsg.OffsetFetchRequestGroupTopic, len(req.Topics))
@@ -43,7 +46,7 @@ func (h *groupAPI) fetchOne(im *metadata.Image, req *kmsg.OffsetFetchRequest, re
 	for i, t := range req.Topics {
 		q.Topics[i] = kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions}
 	}
-	g := h.fetchGroup(im, req, &q)
+	g := h.fetchGroup(c, im, req, &q)
 	resp.ErrorCode = g.ErrorCode
 	for _, t := range g.Topics {
 		out := kmsg.OffsetFetchResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.OffsetFetchResponseTopicPartition, len(t.Partitions))}
@@ -57,12 +60,13 @@ func (h *groupAPI) fetchOne(im *metadata.Image, req *kmsg.OffsetFetchRequest, re
 }
 
 // fetchGroup answers for one group. Versions 0 and 1 have no place for the error of a group but its partitions.
-func (h *groupAPI) fetchGroup(im *metadata.Image, req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
+func (h *groupAPI) fetchGroup(c *protocol.Call, im *metadata.Image, req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup,
+) kmsg.OffsetFetchResponseGroup {
 	version := req.Version
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = q.Group
-	f := &offsetFetch{image: im, version: version, out: &out}
-	err := h.groups.View(q.Group, func(g *group.Group) {
+	f := &offsetFetch{call: c, guard: h.guard, image: im, version: version, out: &out}
+	err := h.view(c, q.Group, func(g *group.Group) {
 		if version >= 7 && req.RequireStable {
 			f.unstable = g.Unstable
 		}
@@ -78,7 +82,7 @@ func (h *groupAPI) fetchGroup(im *metadata.Image, req *kmsg.OffsetFetchRequest, 
 		return out
 	}
 	out.ErrorCode = offsetFetchCode(err)
-	if h.groups.Partitions() == 0 {
+	if h.groups.Partitions() == 0 && !errors.Is(err, errGroupDenied) {
 		h.ensureTopic()
 	}
 	if version < 2 {
@@ -92,6 +96,8 @@ func (h *groupAPI) fetchGroup(im *metadata.Image, req *kmsg.OffsetFetchRequest, 
 
 // offsetFetch makes the answer for one group.
 type offsetFetch struct {
+	call    *protocol.Call
+	guard   *Guard
 	image   *metadata.Image
 	version int16
 	out     *kmsg.OffsetFetchResponseGroup
@@ -118,7 +124,7 @@ func (f *offsetFetch) all(g *group.Group) {
 			}
 			offsets = offsets[1:]
 		}
-		if len(t.Partitions) > 0 && (exists || f.version < 10) {
+		if len(t.Partitions) > 0 && (exists || f.version < 10) && f.guard.allows(f.call, acl.Describe, acl.Topic, name) {
 			f.out.Topics = append(f.out.Topics, t)
 		}
 	}
@@ -137,6 +143,9 @@ func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(st
 		} else {
 			failed = codeUnknownTopicID
 		}
+	}
+	if failed == codeNone {
+		failed = codeOf(f.guard.check(f.call, acl.Describe, acl.Topic, t.Topic))
 	}
 	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, len(q.Partitions))
 	for i, p := range q.Partitions {

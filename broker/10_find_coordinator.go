@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // FindCoordinator, key 10, versions 0-6: who coordinates a group. The first one has the topic of the groups created and
@@ -50,6 +51,10 @@ func (h *groupAPI) locate(c *protocol.Call, kind int8, key string) kmsg.FindCoor
 	k.Key, k.NodeID, k.Port = key, -1, -1
 	none := ""
 	k.ErrorMessage = &none
+	if err := h.mayLocate(c, kind, key); err != nil {
+		k.ErrorCode, k.ErrorMessage = codeOf(err), message(err)
+		return k
+	}
 	id, at, err := h.coordinatorOf(c.Conn().Listener, kind, key)
 	if err != nil {
 		k.ErrorCode, k.ErrorMessage = codeOf(err), message(err)
@@ -57,6 +62,16 @@ func (h *groupAPI) locate(c *protocol.Call, kind int8, key string) kmsg.FindCoor
 	}
 	k.NodeID, k.Host, k.Port = int32(id), at.Host, at.Port
 	return k
+}
+
+func (h *groupAPI) mayLocate(c *protocol.Call, kind int8, key string) error {
+	switch kind {
+	case keyGroup:
+		return h.guard.check(c, acl.Describe, acl.Group, key)
+	case keyTxn:
+		return h.guard.check(c, acl.Describe, acl.TransactionalID, key)
+	}
+	return h.guard.cluster(c, acl.ClusterAction)
 }
 
 func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metadata.BrokerID, metadata.Endpoint, error) {

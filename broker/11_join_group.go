@@ -19,8 +19,8 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 	if !proper(c, req.Group, req.MemberID, req.ProtocolType, text(req.InstanceID), text(req.Reason)) {
 		return
 	}
-	if req.Group == "" { // also while no coordinator is there
-		h.joinRefused(c, req, group.ErrInvalidGroupID)
+	if err := h.admitMember(c, req.Group); err != nil {
+		h.joinRefused(c, req, err)
 		return
 	}
 	fresh, err := freshID()

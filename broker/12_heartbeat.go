@@ -18,8 +18,8 @@ func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
 		resp.ErrorCode = heartbeatCode(err)
 		c.Reply(resp)
 	}
-	if req.Group == "" { // by every broker: no group of this name has a coordinator
-		answer(nil, group.ErrInvalidGroupID)
+	if err := h.admitMember(c, req.Group); err != nil {
+		answer(nil, err)
 		return
 	}
 	r := &group.Heartbeat{MemberID: req.MemberID, InstanceID: text(req.InstanceID), Generation: req.Generation}

@@ -13,9 +13,9 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 	if !proper(c, req.Group, req.MemberID) {
 		return
 	}
-	if req.Group == "" {
+	if err := h.admitMember(c, req.Group); err != nil {
 		resp := kmsg.NewPtrLeaveGroupResponse()
-		resp.ErrorCode = codeOf(group.ErrInvalidGroupID)
+		resp.ErrorCode = codeOf(err)
 		c.Reply(resp)
 		return
 	}

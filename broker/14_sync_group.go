@@ -33,8 +33,8 @@ func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
 		answer(nil, group.ErrInconsistentProtocol)
 		return
 	}
-	if req.Group == "" {
-		answer(nil, group.ErrInvalidGroupID)
+	if err := h.admitMember(c, req.Group); err != nil {
+		answer(nil, err)
 		return
 	}
 	h.call(req.Group, r, answer)

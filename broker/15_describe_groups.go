@@ -1,10 +1,13 @@
 package broker
 
 import (
+	"errors"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DescribeGroups, key 15, versions 0-6. A group that does not exist is described as dead.
@@ -17,14 +20,17 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, 0, len(req.Groups))
 	for _, id := range req.Groups {
 		g := kmsg.NewDescribeGroupsResponseGroup()
-		g.Group, g.AuthorizedOperations = id, operations(req.IncludeAuthorizedOperations, groupOperations)
+		g.Group, g.AuthorizedOperations = id, h.guard.operations(c, req.IncludeAuthorizedOperations, acl.Group, id)
 		var d group.Description
-		err := h.groups.View(id, func(x *group.Group) { d = x.Describe() })
+		err := h.view(c, id, func(x *group.Group) { d = x.Describe() })
 		if err == nil && d.State == group.Dead && req.Version >= 6 {
 			err = errNoSuchGroup
 		}
 		if err != nil {
 			g.ErrorCode, g.ErrorMessage, g.State = codeOf(err), message(err), group.Dead.String()
+			if errors.Is(err, errGroupDenied) {
+				g.State, g.AuthorizedOperations = "", notAsked
+			}
 			resp.Groups = append(resp.Groups, g)
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // ListGroups, key 16, versions 0-5: the groups that this broker coordinates, by id.
@@ -24,6 +25,10 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 		out.Group, out.ProtocolType, out.GroupState, out.GroupType = g.ID(), g.ProtocolType(), state, classicType
 		resp.Groups = append(resp.Groups, out)
 	})
+	if !h.guard.allows(c, acl.Describe, acl.Cluster, acl.ClusterName) {
+		visible := h.guard.filter(c, acl.Describe, acl.Group)
+		resp.Groups = slices.DeleteFunc(resp.Groups, func(g kmsg.ListGroupsResponseGroup) bool { return !visible(g.Group) })
+	}
 	slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return cmp.Compare(a.Group, b.Group) })
 	resp.ErrorCode = codeOf(err)
 	c.Reply(resp)

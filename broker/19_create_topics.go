@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -11,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // CreateTopics, key 19, versions 0-7. Answers when the partitions take writes on this broker.
@@ -28,6 +30,11 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 		t := &req.Topics[i]
 		switch n := names[t.Topic]; {
 		case n == 1:
+			detail := fmt.Sprintf("%d partitions, replication factor %d", t.NumPartitions, t.ReplicationFactor)
+			if err := a.guard.createTopic(c, t.Topic, dryRun(req.ValidateOnly, detail)); err != nil {
+				resp.Topics = append(resp.Topics, createdTopic(t.Topic, err))
+				continue
+			}
 			topics = append(topics, newTopic(t))
 		case n > 1: // answered once
 			names[t.Topic] = 0
@@ -42,7 +49,7 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 		for i, r := range results {
 			t := createdTopic(topics[i].Name, r.Err)
 			if r.Err == nil {
-				a.fillCreated(&t, r.Topic, topics[i], req.ValidateOnly)
+				a.fillCreated(c, &t, r.Topic, topics[i], req.ValidateOnly)
 			}
 			resp.Topics = append(resp.Topics, t)
 		}
@@ -77,9 +84,15 @@ func createdTopic(name string, err error) kmsg.CreateTopicsResponseTopic {
 	return t
 }
 
-func (a *adminAPI) fillCreated(out *kmsg.CreateTopicsResponseTopic, t *metadata.Topic, asked controller.NewTopic, validateOnly bool) {
+func (a *adminAPI) fillCreated(c *protocol.Call, out *kmsg.CreateTopicsResponseTopic, t *metadata.Topic, asked controller.NewTopic,
+	validateOnly bool,
+) {
 	if !validateOnly {
 		out.TopicID = t.ID
+	}
+	if !a.guard.allows(c, acl.DescribeConfigs, acl.Topic, asked.Name) {
+		out.ConfigErrorCode, out.Configs = codeTopicNotAuthorized, []kmsg.CreateTopicsResponseTopicConfig{}
+		return
 	}
 	out.NumPartitions, out.ReplicationFactor = int32(len(t.Partitions)), int16(len(t.Partitions[0].Replicas))
 	layers := a.admin.View().Layers()

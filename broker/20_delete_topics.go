@@ -1,11 +1,14 @@
 package broker
 
 import (
+	"errors"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DeleteTopics, key 20, versions 0-6. The topic is gone from Metadata when this answers; its files go later.
@@ -25,7 +28,10 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 		row := len(resp.Topics)
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		rt.Topic, rt.TopicID = t.Topic, t.TopicID
-		topic, err := a.deletable(im, t)
+		topic, err := a.deletable(c, im, t)
+		if topic != nil && errors.Is(err, errTopicDenied) && a.guard.allows(c, acl.Describe, acl.Topic, topic.Name) {
+			rt.Topic = &topic.Name
+		}
 		if err == nil && metadata.IsInternal(topic.Name) {
 			err = errInternalTopic
 		}
@@ -70,7 +76,7 @@ func refuse(t *kmsg.DeleteTopicsResponseTopic, err error) {
 	t.ErrorCode, t.ErrorMessage = codeOf(err), message(err)
 }
 
-func (a *adminAPI) deletable(im *metadata.Image, t kmsg.DeleteTopicsRequestTopic) (*metadata.Topic, error) {
+func (a *adminAPI) deletable(c *protocol.Call, im *metadata.Image, t kmsg.DeleteTopicsRequestTopic) (*metadata.Topic, error) {
 	if !a.deleteEnabled {
 		return nil, errDeletionDisabled
 	}
@@ -83,11 +89,14 @@ func (a *adminAPI) deletable(im *metadata.Image, t kmsg.DeleteTopicsRequestTopic
 		if !ok {
 			return nil, &metadata.UnknownTopicIDError{ID: id}
 		}
-		return topic, nil
+		return topic, a.guard.check(c, acl.Delete, acl.Topic, topic.Name)
+	}
+	if err := a.guard.check(c, acl.Describe, acl.Topic, *t.Topic); err != nil {
+		return nil, err
 	}
 	topic, ok := im.Topic(*t.Topic)
 	if !ok {
 		return nil, &metadata.UnknownTopicError{Name: *t.Topic}
 	}
-	return topic, nil
+	return topic, a.guard.check(c, acl.Delete, acl.Topic, topic.Name)
 }

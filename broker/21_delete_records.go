@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DeleteRecords, key 21, versions 0-2 (KIP-107): moves the start of partitions. Offset -1 is the high watermark; an offset
@@ -29,9 +31,14 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 		out.Topic = t.Topic
 		out.Partitions = make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
 		for j := range t.Partitions {
-			left.Add(1)
 			a := &out.Partitions[j]
 			a.Partition = t.Partitions[j].Partition
+			detail := fmt.Sprintf("partition %d before offset %d", a.Partition, t.Partitions[j].Offset)
+			if err := h.guard.checkChange(c, acl.Delete, acl.Topic, t.Topic, detail); err != nil {
+				a.LowWatermark, a.ErrorCode = -1, codeOf(err)
+				continue
+			}
+			left.Add(1)
 			h.deleteTo(t.Topic, &t.Partitions[j], time.Duration(r.TimeoutMillis)*time.Millisecond, func(low int64, err error) {
 				a.LowWatermark, a.ErrorCode = low, codeOf(err)
 				done()

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -36,6 +37,9 @@ func (h *txnAPI) initProducerID(c *protocol.Call, r *kmsg.InitProducerIDRequest)
 }
 
 func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (txn.Producer, error) {
+	if err := h.mayInit(c, r.TransactionalID); err != nil {
+		return txn.Producer{}, err
+	}
 	timeout := time.Duration(r.TransactionTimeoutMillis) * time.Millisecond
 	switch {
 	case r.TransactionalID != nil && *r.TransactionalID == "":
@@ -61,6 +65,13 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 		return txn.Producer{}, errNoIDs
 	}
 	return txn.Producer{ID: id}, nil
+}
+
+func (h *txnAPI) mayInit(c *protocol.Call, txnID *string) error {
+	if txnID == nil {
+		return h.guard.idempotentWrite(c)
+	}
+	return h.guard.check(c, acl.Write, acl.TransactionalID, *txnID)
 }
 
 // logRefusedTimeout logs the two values, which the answer has no field for. It logs at most once a second.

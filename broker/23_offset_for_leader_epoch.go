@@ -5,6 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage"
 )
 
@@ -13,12 +14,20 @@ import (
 // v1 the epoch in the answer · v2 current leader epoch (KIP-320)
 func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLeaderEpochRequest) {
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
+	isBroker := h.guard.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName)
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		out.Topic = t.Topic
+		var denied error
+		if !isBroker {
+			denied = h.guard.check(c, acl.Describe, acl.Topic, t.Topic)
+		}
 		for _, q := range t.Partitions {
-			e, err := h.endOf(t.Topic, q)
+			e, err := storage.EpochEnd{Epoch: -1, End: -1}, denied
+			if err == nil {
+				e, err = h.endOf(t.Topic, q)
+			}
 			a := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 			a.Partition, a.ErrorCode = q.Partition, codeOf(err)
 			a.LeaderEpoch, a.EndOffset = e.Epoch, e.End

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -17,6 +18,11 @@ import (
 func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) {
 	resp := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version >= 4 {
+		if err := h.guard.cluster(c, acl.ClusterAction); err != nil {
+			resp.ErrorCode = codeOf(err)
+			c.Reply(resp)
+			return
+		}
 		for i := range req.Transactions {
 			t := &req.Transactions[i]
 			if !proper(c, t.TransactionalID) {
@@ -30,15 +36,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 	if !proper(c, req.TransactionalID) {
 		return
 	}
-	a := newTxnAdd(h.set.Image())
-	for _, t := range req.Topics {
-		if metadata.IsInternal(t.Topic) { // only AddOffsetsToTxn leads there
-			a.refuse(len(t.Partitions), errInternalInTxn)
-			continue
-		}
-		a.topic(t.Topic, t.Partitions)
-	}
-	h.add(c, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, a)
+	a := h.addForClient(c, req)
 	for i, t := range req.Topics {
 		out := kmsg.NewAddPartitionsToTxnResponseTopic()
 		out.Topic = t.Topic
@@ -50,6 +48,34 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 		resp.Topics = append(resp.Topics, out)
 	}
 	c.Reply(resp)
+}
+
+// addForClient adds nothing, and reveals nothing about the producer, if the caller lacks a right.
+func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) *txnAdd {
+	a := newTxnAdd(h.set.Image())
+	idDenied := h.guard.check(c, acl.Write, acl.TransactionalID, req.TransactionalID)
+	allowed := idDenied == nil
+	for _, t := range req.Topics {
+		denied := idDenied
+		if denied == nil {
+			denied = h.guard.check(c, acl.Write, acl.Topic, t.Topic)
+		}
+		switch {
+		case denied != nil:
+			allowed = false
+			a.refuse(len(t.Partitions), denied)
+		case metadata.IsInternal(t.Topic): // only AddOffsetsToTxn leads there
+			a.refuse(len(t.Partitions), errInternalInTxn)
+		default:
+			a.topic(t.Topic, t.Partitions)
+		}
+	}
+	if allowed {
+		h.add(c, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, a)
+	} else {
+		a.fail(errNotAttempted)
+	}
+	return a
 }
 
 // addBatched adds to, or asks about, one of several transactions.

@@ -21,6 +21,9 @@ func (h *txnAPI) addOffsetsToTxn(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequ
 }
 
 func (h *txnAPI) addOffsets(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequest) error {
+	if err := h.mayCommitOffsets(c, req.TransactionalID, req.Group); err != nil {
+		return err
+	}
 	if req.TransactionalID == "" {
 		return errInvalidRequest
 	}

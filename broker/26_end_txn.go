@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -24,6 +25,9 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 }
 
 func (h *txnAPI) end(c *protocol.Call, req *kmsg.EndTxnRequest) (txn.Producer, error) {
+	if err := h.guard.check(c, acl.Write, acl.TransactionalID, req.TransactionalID); err != nil {
+		return txn.Producer{}, err
+	}
 	if req.TransactionalID == "" {
 		return txn.Producer{}, errInvalidRequest
 	}

@@ -1,12 +1,14 @@
 package broker
 
 import (
+	"fmt"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // WriteTxnMarkers, key 27, versions 0-2: markers as an admin asks for them, to end a transaction that holds a partition back
@@ -22,11 +24,21 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 		}
 	}
 	w.open.Store(n)
+	op := acl.Alter
+	if h.guard.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName) {
+		op = acl.ClusterAction
+	}
 	for i := range req.Markers {
 		m := &req.Markers[i]
 		for j, t := range m.Topics {
 			for k, p := range t.Partitions {
 				at := &w.resp.Markers[i].Topics[j].Partitions[k]
+				detail := fmt.Sprintf("%.249s-%d: producer %d, commit %t", t.Topic, p, m.ProducerID, m.Committed)
+				if err := h.guard.checkChange(c, op, acl.Cluster, acl.ClusterName, detail); err != nil {
+					at.ErrorCode = codeOf(err)
+					w.end()
+					continue
+				}
 				h.txns.Write(t.Topic, p, batch.Marker{
 					ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
 				}, func(err error) {

@@ -20,6 +20,7 @@ func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequ
 		return
 	}
 	o := &txnOffsetCommit{call: c, resp: kmsg.NewPtrTxnOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 6}}
+	o.set.guard, o.set.denied = h.guard, h.mayCommitOffsets(c, req.TransactionalID, req.Group)
 	p := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
 	r := &group.TxnCommit{Producer: group.Producer(p), MemberID: req.MemberID, InstanceID: text(req.InstanceID), Generation: req.Generation}
 	if req.Version < 3 {
@@ -76,7 +77,7 @@ type txnOffsetCommit struct {
 // topic answers for partitions that do not exist and leaves the others to the group.
 func (o *txnOffsetCommit) topic(t *kmsg.TxnOffsetCommitRequestTopic) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
-	name, missing := o.set.name(t.Topic, t.TopicID)
+	name, missing := o.set.name(o.call, t.Topic, t.TopicID)
 	out.Topic, out.TopicID = name, t.TopicID
 	for _, p := range t.Partitions {
 		a := kmsg.NewTxnOffsetCommitResponseTopicPartition()

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DescribeConfigs, key 32, versions 0-4.
@@ -23,11 +24,26 @@ func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRe
 	for _, r := range req.Resources {
 		out := kmsg.NewDescribeConfigsResponseResource()
 		out.ResourceType, out.ResourceName = r.ResourceType, r.ResourceName
-		configs, err := a.configs(&r, req)
-		out.ErrorCode, out.ErrorMessage, out.Configs = codeOf(err), message(err), configs
+		kind, name := configOwner(resourceOf(r.ResourceType, r.ResourceName))
+		err := a.guard.check(c, acl.DescribeConfigs, kind, name)
+		if err == nil {
+			out.Configs, err = a.configs(&r, req)
+		}
+		out.ErrorCode, out.ErrorMessage = codeOf(err), message(err)
 		resp.Resources = append(resp.Resources, out)
 	}
 	c.Reply(resp)
+}
+
+// configOwner returns the resource whose ACLs protect a set of settings.
+func configOwner(r metadata.Resource) (acl.ResourceType, string) {
+	switch r.Type {
+	case metadata.ResourceTopic:
+		return acl.Topic, r.Name
+	case metadata.ResourceGroup:
+		return acl.Group, r.Name
+	}
+	return acl.Cluster, acl.ClusterName
 }
 
 type configEntry = kmsg.DescribeConfigsResponseResourceConfig

@@ -2,12 +2,15 @@ package broker
 
 import (
 	"context"
+	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // AlterConfigs, key 33, versions 0-2: replaces the whole set, what is not given goes back to its default.
@@ -22,7 +25,7 @@ func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest)
 			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.OpSet, Value: s.Value})
 		}
 	}
-	for i, err := range a.alter(ctx, changes, req.ValidateOnly) {
+	for i, err := range a.alter(ctx, c, changes, req.ValidateOnly) {
 		r := kmsg.NewAlterConfigsResponseResource()
 		r.ResourceType, r.ResourceName = req.Resources[i].ResourceType, req.Resources[i].ResourceName
 		r.ErrorCode, r.ErrorMessage = codeOf(err), message(err)
@@ -35,8 +38,17 @@ func resourceOf(kind kmsg.ConfigResourceType, name string) metadata.Resource {
 	return metadata.Resource{Type: metadata.ResourceType(kind), Name: name}
 }
 
+// changedSettings describes a change for the audit log. It omits the values, because any of them may be a secret.
+func changedSettings(c controller.ConfigChange) string {
+	names := make([]string, len(c.Ops))
+	for i, op := range c.Ops {
+		names[i] = op.Name
+	}
+	return fmt.Sprintf("%s %q: %s", kmsg.ConfigResourceType(c.Resource.Type), c.Resource.Name, strings.Join(names, ", "))
+}
+
 // alter changes settings and waits until they are in force here. A resource that the request names twice is not changed.
-func (a *adminAPI) alter(ctx context.Context, changes []controller.ConfigChange, validateOnly bool) []error {
+func (a *adminAPI) alter(ctx context.Context, call *protocol.Call, changes []controller.ConfigChange, validateOnly bool) []error {
 	errs := make([]error, len(changes))
 	times := make(map[metadata.Resource]int, len(changes))
 	for _, c := range changes {
@@ -45,6 +57,10 @@ func (a *adminAPI) alter(ctx context.Context, changes []controller.ConfigChange,
 	var once []controller.ConfigChange
 	var rows []int
 	for i, c := range changes {
+		kind, name := configOwner(c.Resource)
+		if errs[i] = a.guard.checkChange(call, acl.AlterConfigs, kind, name, dryRun(validateOnly, changedSettings(c))); errs[i] != nil {
+			continue
+		}
 		if times[c.Resource] > 1 {
 			errs[i] = &controller.RequestError{Reason: "Each resource must appear at most once."}
 			continue

@@ -28,7 +28,7 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 			for _, n := range t.Partitions {
 				p := kmsg.NewAlterReplicaLogDirsResponseTopicPartition()
 				p.Partition = n
-				p.ErrorCode = codeOf(h.move(t.Topic, n, d.Dir))
+				p.ErrorCode = codeOf(h.move(c, t.Topic, n, d.Dir))
 				resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
 			}
 		}
@@ -37,7 +37,10 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 }
 
 // move distinguishes a partition that does not exist from one without a replica on this broker.
-func (h *logDirsAPI) move(topic string, partition int32, dir string) error {
+func (h *logDirsAPI) move(c *protocol.Call, topic string, partition int32, dir string) error {
+	if err := h.guard.alterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
+		return err
+	}
 	err := h.dirs.Move(storage.TopicPartition{Topic: topic, Partition: partition}, dir)
 	if codeOf(err) != codeReplicaNotHere {
 		return err

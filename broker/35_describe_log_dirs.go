@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage"
 )
 
@@ -21,8 +22,9 @@ type LogDirs interface {
 }
 
 type logDirsAPI struct {
-	dirs LogDirs
-	set  *replica.Set
+	dirs  LogDirs
+	guard *Guard
+	set   *replica.Set
 }
 
 func (h *logDirsAPI) apis() []protocol.API {
@@ -32,6 +34,11 @@ func (h *logDirsAPI) apis() []protocol.API {
 func (h *logDirsAPI) describeLogDirs(c *protocol.Call, r *kmsg.DescribeLogDirsRequest) {
 	wanted := wantedPartitions(r)
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
+	if err := h.guard.cluster(c, acl.Describe); err != nil {
+		resp.ErrorCode = codeOf(err)
+		c.Reply(resp)
+		return
+	}
 	for _, d := range h.dirs.Describe() {
 		out := kmsg.NewDescribeLogDirsResponseDir()
 		out.Dir, out.ErrorCode = d.Path, codeOf(d.Err)

@@ -1,11 +1,15 @@
 package broker
 
 import (
+	"cmp"
+	"fmt"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // CreatePartitions, key 37, versions 0-3. Count is that of all partitions afterwards.
@@ -19,11 +23,12 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 	}
 	var more []controller.MorePartitions
 	for _, t := range req.Topics {
-		if names[t.Topic] == 1 && metadata.IsInternal(t.Topic) {
-			resp.Topics = append(resp.Topics, grownTopic(t.Topic, errInternalPartitions))
-			continue
-		}
 		if names[t.Topic] == 1 {
+			err := a.guard.checkChange(c, acl.Alter, acl.Topic, t.Topic, dryRun(req.ValidateOnly, fmt.Sprintf("%d partitions", t.Count)))
+			if err != nil || metadata.IsInternal(t.Topic) {
+				resp.Topics = append(resp.Topics, grownTopic(t.Topic, cmp.Or(err, errInternalPartitions)))
+				continue
+			}
 			more = append(more, morePartitions(t))
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DeleteGroups, key 42, versions 0-3 (KIP-229): groups without members, with their offsets.
@@ -34,6 +35,11 @@ func (h *groupAPI) deleteGroups(c *protocol.Call, req *kmsg.DeleteGroupsRequest)
 	}
 	for i := range resp.Groups {
 		g := &resp.Groups[i]
+		if err := h.guard.check(c, acl.Delete, acl.Group, g.Group); err != nil {
+			g.ErrorCode, g.ErrorMessage = codeOf(err), message(err)
+			ended()
+			continue
+		}
 		h.call(g.Group, &group.Delete{}, func(_ group.Answer, err error) {
 			g.ErrorCode, g.ErrorMessage = codeOf(err), message(err)
 			ended()

@@ -1,10 +1,12 @@
 package broker
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/protocol"
 )
@@ -35,8 +37,16 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 			of = append(of, controller.Partition{Topic: t.Topic, Partition: p})
 		}
 	}
-	elections := a.admin.ElectLeaders(ctx, of, req.ElectionType == electUnclean)
-	a.settled(ctx)
+	var elections []cluster.Election
+	if err := a.guard.alterCluster(c, "unclean %t, %s", req.ElectionType == electUnclean, partitionList(of)); err != nil {
+		resp.ErrorCode = codeOf(err)
+		for _, p := range of {
+			elections = append(elections, cluster.Election{Partition: p, Err: err})
+		}
+	} else {
+		elections = a.admin.ElectLeaders(ctx, of, req.ElectionType == electUnclean)
+		a.settled(ctx)
+	}
 	for _, e := range elections {
 		t := electedTopic(resp, e.Topic)
 		rp := kmsg.NewElectLeadersResponseTopicPartition()
@@ -44,6 +54,14 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 		t.Partitions = append(t.Partitions, rp)
 	}
 	c.Reply(resp)
+}
+
+// partitionList describes the scope of an election for the audit log.
+func partitionList(of []controller.Partition) string {
+	if of == nil {
+		return "all partitions"
+	}
+	return fmt.Sprintf("%d partitions: %v", len(of), of[:min(len(of), 10)])
 }
 
 // electedTopic finds or adds the answer for a topic.

@@ -1,11 +1,15 @@
 package broker
 
 import (
+	"fmt"
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // AlterPartitionReassignments, key 45, versions 0-1 (KIP-455). Answers when the reassignments have begun. Null replicas
@@ -29,8 +33,13 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 			rs = append(rs, r)
 		}
 	}
-	errs := a.admin.Reassign(ctx, rs)
-	a.settled(ctx)
+	denied := a.guard.alterCluster(c, "%d partitions", len(rs))
+	resp.ErrorCode, resp.ErrorMessage = codeOf(denied), message(denied)
+	errs := slices.Repeat([]error{denied}, len(rs))
+	if denied == nil {
+		errs = a.admin.Reassign(ctx, rs)
+		a.settled(ctx)
+	}
 	for i := 0; len(req.Topics) > 0; req.Topics = req.Topics[1:] {
 		rt := kmsg.NewAlterPartitionAssignmentsResponseTopic()
 		rt.Topic = req.Topics[0].Topic
@@ -38,6 +47,9 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 			rp := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
 			rp.Partition, rp.ErrorCode, rp.ErrorMessage = p.Partition, codeOf(errs[i]), message(errs[i])
 			rt.Partitions = append(rt.Partitions, rp)
+			if errs[i] == nil {
+				a.guard.changed(c, acl.Topic, rt.Topic, fmt.Sprintf("partition %d to brokers %v", p.Partition, p.Replicas), true)
+			}
 			i++
 		}
 		resp.Topics = append(resp.Topics, rt)

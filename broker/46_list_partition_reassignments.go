@@ -6,12 +6,18 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // ListPartitionReassignments, key 46, version 0 (KIP-455). Null topics mean all; partitions that are not being reassigned,
 // and unknown ones, are left out.
 func (a *adminAPI) listReassignments(c *protocol.Call, req *kmsg.ListPartitionReassignmentsRequest) {
 	resp := req.ResponseKind().(*kmsg.ListPartitionReassignmentsResponse)
+	if err := a.guard.cluster(c, acl.Describe); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		c.Reply(resp)
+		return
+	}
 	im := a.set.Image()
 	add := func(t *metadata.Topic, wanted func(int32) bool) {
 		rt := kmsg.NewListPartitionReassignmentsResponseTopic()

@@ -1,10 +1,13 @@
 package broker
 
 import (
+	"cmp"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // OffsetDelete, key 47, version 0 (KIP-496): single offsets of a group, of topics that nobody in it subscribes to.
@@ -14,17 +17,23 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 	}
 	im := h.set.Image()
 	resp := kmsg.NewPtrOffsetDeleteResponse()
+	if err := h.guard.check(c, acl.Delete, acl.Group, req.Group); err != nil {
+		resp.ErrorCode = codeOf(err)
+		c.Reply(resp)
+		return
+	}
 	r := &group.DeleteOffsets{}
 	type place struct{ topic, partition int }
 	var at []place // of r.Partitions in resp
 	for i, t := range req.Topics {
 		out := kmsg.NewOffsetDeleteResponseTopic()
 		out.Topic = t.Topic
+		denied := h.guard.check(c, acl.Read, acl.Topic, t.Topic)
 		for j, p := range t.Partitions {
 			a := kmsg.NewOffsetDeleteResponseTopicPartition()
 			a.Partition = p.Partition
 			_, err := known(im, t.Topic, p.Partition)
-			if a.ErrorCode = codeOf(err); err == nil {
+			if a.ErrorCode = codeOf(cmp.Or(denied, err)); a.ErrorCode == codeNone {
 				r.Partitions = append(r.Partitions, group.TopicPartition{Topic: t.Topic, Partition: p.Partition})
 				at = append(at, place{i, j})
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DescribeQuorum, key 55, versions 0-2 (KIP-595, KIP-836): Raft's servers, in the words of Kafka's tools. Offsets are indexes of
@@ -21,6 +22,11 @@ func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequ
 	ctx, cancel := within(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.DescribeQuorumResponse)
+	if err := a.guard.cluster(c, acl.Describe); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		c.Reply(resp)
+		return
+	}
 	if len(req.Topics) != 1 || req.Topics[0].Topic != metadata.QuorumTopic || len(req.Topics[0].Partitions) != 1 || req.Topics[0].Partitions[0].Partition != 0 {
 		for _, t := range req.Topics {
 			rt := kmsg.NewDescribeQuorumResponseTopic()

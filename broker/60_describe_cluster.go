@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DescribeCluster, key 60, versions 0-2 (KIP-700).
@@ -11,7 +12,7 @@ import (
 func (a *adminAPI) describeCluster(c *protocol.Call, req *kmsg.DescribeClusterRequest) {
 	resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)
 	resp.EndpointType = req.EndpointType
-	resp.ClusterAuthorizedOperations = operations(req.IncludeClusterAuthorizedOperations, clusterOperations)
+	resp.ClusterAuthorizedOperations = a.guard.operations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster, acl.ClusterName)
 	resp.ControllerID = -1
 	if req.Version >= 1 && req.EndpointType != 1 {
 		resp.ErrorCode, resp.ErrorMessage = codeOf(errEndpointType), message(errEndpointType)

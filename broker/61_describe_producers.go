@@ -1,10 +1,13 @@
 package broker
 
 import (
+	"cmp"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DescribeProducers, key 61, version 0 (KIP-664): the producers that a partition's leader remembers.
@@ -14,19 +17,20 @@ func (h *offsetsAPI) describeProducers(c *protocol.Call, r *kmsg.DescribeProduce
 		t := &r.Topics[i]
 		out := kmsg.NewDescribeProducersResponseTopic()
 		out.Topic = t.Topic
+		denied := h.guard.check(c, acl.Read, acl.Topic, t.Topic)
 		for _, partition := range t.Partitions {
-			out.Partitions = append(out.Partitions, h.producers(t.Topic, partition))
+			out.Partitions = append(out.Partitions, h.producers(t.Topic, partition, denied))
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
 	c.Reply(resp)
 }
 
-func (h *offsetsAPI) producers(topic string, partition int32) kmsg.DescribeProducersResponseTopicPartition {
+func (h *offsetsAPI) producers(topic string, partition int32, denied error) kmsg.DescribeProducersResponseTopicPartition {
 	out := kmsg.NewDescribeProducersResponseTopicPartition()
 	out.Partition = partition
 	p, err := h.set.Get(topic, partition)
-	if err == nil {
+	if err = cmp.Or(denied, err); err == nil {
 		err = fillProducers(p, &out)
 	}
 	if out.ErrorCode = codeOf(err); err != nil {

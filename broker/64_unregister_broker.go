@@ -12,6 +12,11 @@ func (a *adminAPI) unregisterBroker(c *protocol.Call, req *kmsg.UnregisterBroker
 	ctx, cancel := within(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.UnregisterBrokerResponse)
+	if err := a.guard.alterCluster(c, "broker %d", req.BrokerID); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		c.Reply(resp)
+		return
+	}
 	err := a.admin.RemoveBroker(ctx, metadata.BrokerID(req.BrokerID))
 	resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
 	a.settled(ctx)

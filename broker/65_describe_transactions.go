@@ -5,6 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -17,20 +18,22 @@ func (h *txnAPI) describeTransactions(c *protocol.Call, req *kmsg.DescribeTransa
 	for _, id := range req.TransactionalIDs {
 		out := kmsg.NewDescribeTransactionsResponseTransactionState()
 		out.TransactionalID, out.ProducerID, out.ProducerEpoch, out.StartTimestamp = id, -1, -1, -1
-		switch {
+		switch denied := h.guard.check(c, acl.Describe, acl.TransactionalID, id); {
+		case denied != nil:
+			out.ErrorCode = codeOf(denied)
 		case id == "":
 			out.ErrorCode = codeOf(errInvalidRequest)
 		case unavailable != nil:
 			out.ErrorCode = codeOf(unavailable)
 		default:
-			describeTxn(im, &out)
+			describeTxn(im, &out, h.guard.filter(c, acl.Describe, acl.Topic))
 		}
 		resp.TransactionStates = append(resp.TransactionStates, out)
 	}
 	c.Reply(resp)
 }
 
-func describeTxn(im *metadata.Image, out *kmsg.DescribeTransactionsResponseTransactionState) {
+func describeTxn(im *metadata.Image, out *kmsg.DescribeTransactionsResponseTransactionState, visible func(topic string) bool) {
 	t, ok := im.Txn(out.TransactionalID)
 	if !ok {
 		out.ErrorCode = codeOf(txn.ErrNotFound)
@@ -40,7 +43,7 @@ func describeTxn(im *metadata.Image, out *kmsg.DescribeTransactionsResponseTrans
 	out.ProducerID, out.ProducerEpoch = t.ProducerID, t.Epoch
 	for _, p := range t.Partitions {
 		topic, ok := im.TopicByID(p.Topic)
-		if !ok { // deleted
+		if !ok || !visible(topic.Name) {
 			continue
 		}
 		if n := len(out.Topics); n == 0 || out.Topics[n-1].Topic != topic.Name {

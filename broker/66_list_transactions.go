@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // ListTransactions, key 66, versions 0-2 (KIP-664): the transactional ids that this broker coordinates, which is all of them
@@ -34,7 +35,7 @@ func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRe
 		return
 	}
 	for t := range im.Txns() {
-		if !f.takes(t) {
+		if !f.takes(t) || !h.guard.allows(c, acl.Describe, acl.TransactionalID, t.ID) {
 			continue
 		}
 		out := kmsg.NewListTransactionsResponseTransactionState()

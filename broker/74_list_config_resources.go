@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // Types of config resources as the protocol numbers them.
@@ -23,6 +24,11 @@ const (
 // v0 lists client metrics only · v1 any types, none given means all
 func (a *adminAPI) listConfigResources(c *protocol.Call, req *kmsg.ListConfigResourcesRequest) {
 	resp := req.ResponseKind().(*kmsg.ListConfigResourcesResponse)
+	if err := a.guard.cluster(c, acl.DescribeConfigs); err != nil {
+		resp.ErrorCode = codeOf(err)
+		c.Reply(resp)
+		return
+	}
 	types := req.ResourceTypes
 	switch {
 	case req.Version == 0:

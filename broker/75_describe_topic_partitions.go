@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // DescribeTopicPartitions, key 75, version 0 (KIP-966): topics by name, a bounded number of partitions in one answer,
@@ -35,14 +36,19 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 				from = req.Cursor.Partition
 			}
 		}
+		if len(req.Topics) == 0 && !a.guard.allows(c, acl.Describe, acl.Topic, name) {
+			continue // before the cursor can name it
+		}
 		if left <= 0 {
 			resp.NextCursor = cursor(name, from)
 			break
 		}
 		t := kmsg.NewDescribeTopicPartitionsResponseTopic()
-		t.Topic, t.IsInternal, t.AuthorizedOperations = &name, metadata.IsInternal(name), topicOperations
+		t.Topic, t.IsInternal, t.AuthorizedOperations = &name, metadata.IsInternal(name), a.guard.operations(c, true, acl.Topic, name)
 		topic, ok := im.Topic(name)
 		switch {
+		case a.guard.check(c, acl.Describe, acl.Topic, name) != nil:
+			t.ErrorCode, t.AuthorizedOperations = codeTopicNotAuthorized, notAsked
 		case metadata.CheckTopicName(name) != nil:
 			t.ErrorCode = codeInvalidTopic
 		case !ok:

@@ -44,6 +44,7 @@ type adminAPI struct {
 	id     metadata.BrokerID
 	set    *replica.Set
 	admin  Admin
+	guard  *Guard
 	groups config.Groups
 
 	autoCreate    bool  // auto.create.topics.enable
@@ -55,7 +56,7 @@ type adminAPI struct {
 func newAdminAPI(o Options) *adminAPI {
 	return &adminAPI{
 		id: o.ID, set: o.Set, admin: o.Admin, autoCreate: o.Topics.AutoCreate, deleteEnabled: o.Topics.DeleteEnable,
-		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig,
+		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig, guard: o.Guard,
 	}
 }
 
@@ -78,21 +79,6 @@ func (a *adminAPI) apis() []protocol.API {
 		protocol.Route(0, 1, a.listConfigResources),
 		protocol.Route(0, 0, a.describeTopicPartitions),
 	}
-}
-
-// Authorized operations as bit sets (KIP-430): what a client may do when nobody restricts it.
-const (
-	notAsked        = -2147483648
-	topicOperations = 1<<3 | 1<<4 | 1<<5 | 1<<6 | 1<<7 | 1<<8 | 1<<10 | 1<<11
-	// create, alter, describe, cluster action, describe configs, alter configs, idempotent write
-	clusterOperations = 1<<5 | 1<<7 | 1<<8 | 1<<9 | 1<<10 | 1<<11 | 1<<12
-)
-
-func operations(asked bool, all int32) int32 {
-	if !asked {
-		return notAsked
-	}
-	return all
 }
 
 // controllerID is the broker that admin requests end at; any broker may be asked.

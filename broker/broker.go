@@ -27,6 +27,7 @@ type Options struct {
 	Set    *replica.Set
 	IDs    ProducerIDs
 	Dirs   LogDirs
+	Guard  *Guard        // nil: everything is allowed and nothing is audited
 	Admin  Admin         // nil: the cluster is neither described nor changed
 	Topics config.Topics // rules for creating, deleting and describing topics
 	// Groups runs the consumer groups; nil: they are not served. It needs Admin too.
@@ -63,7 +64,7 @@ func New(o Options) *Broker {
 	m := newMetrics(o.Registry)
 	hint := leaderHint{set: o.Set}
 	fetches := &fetchAPI{
-		set: o.Set, hint: hint, sessions: newSessionCache(o.SessionSlots, maxSessionPartitions), metrics: m,
+		set: o.Set, hint: hint, sessions: newSessionCache(o.SessionSlots, maxSessionPartitions), metrics: m, guard: o.Guard,
 		maxBytes: o.FetchMaxBytes, converting: newConversions(), check: connectionCheck, pool: &sync.Pool{New: newFetch},
 	}
 	m.watchFetches(fetches)
@@ -72,12 +73,12 @@ func New(o Options) *Broker {
 	b := &Broker{set: o.Set, admin: o.Admin, verify: verify, groups: []handlers{
 		&produceAPI{
 			set: o.Set, wall: o.Wall, hint: hint, metrics: m, pool: &sync.Pool{New: newProduce},
-			txns: txnGate{txns: o.Txns, verify: verify},
+			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard,
 		},
 		fetches,
-		&offsetsAPI{set: o.Set},
+		&offsetsAPI{set: o.Set, guard: o.Guard},
 		newTxnAPI(o, verify),
-		&logDirsAPI{dirs: o.Dirs, set: o.Set},
+		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
 		saslAPI{},
 		securityOffAPI{},
 	}}
@@ -129,6 +130,9 @@ func (b *Broker) APIs() []protocol.API {
 	var all []protocol.API
 	for _, g := range b.groups {
 		all = append(all, g.apis()...)
+	}
+	for _, api := range all {
+		mustHaveRights(api.Key)
 	}
 	slices.SortFunc(all, func(x, y protocol.API) int { return int(x.Key) - int(y.Key) })
 	return all

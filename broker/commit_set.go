@@ -3,6 +3,8 @@ package broker
 import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // commitSet is the offsets of an OffsetCommit or TxnOffsetCommit that the group decides on, and where they stand in the
@@ -10,18 +12,24 @@ import (
 type commitSet struct {
 	im      *metadata.Image
 	byID    bool // topics have ids instead of names
+	guard   *Guard
+	denied  error // the caller lacks a right to the group or the transactional id
 	at      []commitPlace
 	offsets []group.CommitOffset
 }
 
 type commitPlace struct{ topic, partition int }
 
-// name is what a topic of the request is called; an error: there is none with this id.
-func (s *commitSet) name(topic string, id [16]byte) (string, error) {
-	if s.byID {
-		return nameOf(s.im, id)
+// name returns the name of a topic of the request, and an error if its id is unknown or the caller may not commit to it.
+func (s *commitSet) name(c *protocol.Call, topic string, id [16]byte) (string, error) {
+	err := s.denied
+	if err == nil && s.byID {
+		topic, err = nameOf(s.im, id)
 	}
-	return topic, nil
+	if err != nil {
+		return topic, err
+	}
+	return topic, s.guard.check(c, acl.Read, acl.Topic, topic)
 }
 
 // add takes an offset whose topic and partition exist, and otherwise returns the code that says why not. missing is what

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/txn"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
@@ -51,6 +52,8 @@ const (
 	codeInvalidSession       int16 = 26
 	codeRebalance            int16 = 27
 	codeTopicNotAuthorized   int16 = 29
+	codeGroupNotAuthorized   int16 = 30
+	codeClusterNotAuthorized int16 = 31
 	codeInvalidTimestamp     int16 = 32
 	codeUnsupportedMechanism int16 = 33
 	codeIllegalSASLState     int16 = 34
@@ -75,6 +78,7 @@ const (
 	codeStorage              int16 = 56
 	codeLogDirNotFound       int16 = 57
 	codeTokensDisabled       int16 = 61
+	codeTokenNotAuthorized   int16 = 65
 	codeNonEmptyGroup        int16 = 68
 	codeGroupNotFound        int16 = 69
 	codeSessionNotFound      int16 = 70
@@ -159,7 +163,14 @@ func value(name string, target error, code, old int16) errorRow {
 
 // errorTable is the only place that knows which code stands for which error. The first row that matches wins.
 var errorTable = []errorRow{
-	// First: they wrap why the partition of a group could not be written, which is not for its members.
+	value("errTopicDenied", errTopicDenied, codeTopicNotAuthorized, codeTopicNotAuthorized),
+	value("errGroupDenied", errGroupDenied, codeGroupNotAuthorized, codeGroupNotAuthorized),
+	value("errClusterDenied", errClusterDenied, codeClusterNotAuthorized, codeClusterNotAuthorized),
+	value("errTxnIDDenied", errTxnIDDenied, codeTxnIDNotAuthorized, codeTxnIDNotAuthorized),
+	value("errTokenDenied", errTokenDenied, codeTokenNotAuthorized, codeTokenNotAuthorized),
+	value("acl.ErrInvalid", acl.ErrInvalid, codeInvalidRequest, codeInvalidRequest),
+
+	// Before the errors of storage: they wrap why the partition of a group could not be written, which is not for its members.
 	value("coordinator.ErrNotCoordinator", coordinator.ErrNotCoordinator, codeNotCoordinator, codeNotCoordinator),
 	value("coordinator.ErrLoading", coordinator.ErrLoading, codeLoading, codeLoading),
 	value("coordinator.ErrNotAvailable", coordinator.ErrNotAvailable, codeNoCoordinator, codeNoCoordinator),

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // groupAPI is the handlers of consumer groups. A call that waits for others (JoinGroup, SyncGroup) or for a write holds
@@ -23,12 +24,13 @@ type groupAPI struct {
 	groups *coordinator.Coordinator
 	set    *replica.Set
 	admin  Admin
+	guard  *Guard
 	conf   config.Groups
 	txns   bool // transactions are served
 }
 
 func newGroupAPI(o Options) *groupAPI {
-	return &groupAPI{id: o.ID, groups: o.Groups, set: o.Set, admin: o.Admin, conf: o.GroupConfig, txns: o.Txns != nil}
+	return &groupAPI{id: o.ID, groups: o.Groups, set: o.Set, admin: o.Admin, guard: o.Guard, conf: o.GroupConfig, txns: o.Txns != nil}
 }
 
 func (h *groupAPI) apis() []protocol.API {
@@ -52,9 +54,14 @@ func (h *groupAPI) apis() []protocol.API {
 // assignment. What cannot be stored is refused.
 const maxGroupBody = 16 << 20
 
-// groupOperations is what a client may do to a group when nobody restricts it (KIP-430): read, delete, describe,
-// describe configs, alter configs.
-const groupOperations = 1<<3 | 1<<6 | 1<<8 | 1<<10 | 1<<11
+// admitMember checks that the caller may be a member of the group. Every broker refuses the empty id, which has no
+// coordinator.
+func (h *groupAPI) admitMember(c *protocol.Call, id string) error {
+	if err := h.guard.check(c, acl.Read, acl.Group, id); err != nil || id != "" {
+		return err
+	}
+	return group.ErrInvalidGroupID
+}
 
 var (
 	errNoTxnCoordinator   = errors.New("transactions are not served by this broker")
@@ -106,6 +113,14 @@ func (h *groupAPI) call(id string, r group.Request, done coordinator.Done) {
 		h.ensureTopic()
 	}
 	h.groups.Call(id, r, done)
+}
+
+// view shows a group to a caller who may describe it.
+func (h *groupAPI) view(c *protocol.Call, id string, look func(*group.Group)) error {
+	if err := h.guard.check(c, acl.Describe, acl.Group, id); err != nil {
+		return err
+	}
+	return h.groups.View(id, look)
 }
 
 // freshID is the random part of a member id, in the form of Kafka's: clients and people know it.

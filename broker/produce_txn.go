@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/txn"
 )
@@ -25,6 +26,16 @@ type txnAsked struct {
 	producer txn.Producer
 	guard    storage.TxnGuard
 	err      error
+}
+
+// checkTxnID authorizes the transactional id if any batch of the request is transactional.
+func (p *produce) checkTxnID(r *protocol.ProduceRequest) error {
+	for i := range r.Topics {
+		if slices.ContainsFunc(r.Topics[i].Partitions, func(in protocol.ProducePartition) bool { return transactional(in.Records) }) {
+			return p.api.guard.check(p.call, acl.Write, acl.TransactionalID, r.TransactionalID)
+		}
+	}
+	return nil
 }
 
 // askAll asks about the transactions of a request's batches, once for all that one producer sends. Nobody is asked about

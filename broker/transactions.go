@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/txn"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
@@ -23,6 +24,7 @@ import (
 type txnAPI struct {
 	txns   *txncoordinator.Coordinator
 	ids    ProducerIDs
+	guard  *Guard
 	set    *replica.Set
 	groups *coordinator.Coordinator // nil: there are no groups
 	conf   config.Transactions
@@ -34,11 +36,22 @@ type txnAPI struct {
 }
 
 func newTxnAPI(o Options, verify *atomic.Bool) *txnAPI {
-	h := &txnAPI{txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify, ensure: func() {}, logger: o.Logger}
+	h := &txnAPI{
+		txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify, ensure: func() {},
+		logger: o.Logger, guard: o.Guard,
+	}
 	if o.Admin != nil {
 		h.ensure = func() { ensureGroupTopic(o.Admin, o.GroupConfig) }
 	}
 	return h
+}
+
+// mayCommitOffsets checks the rights to commit a group's offsets in a transaction.
+func (h *txnAPI) mayCommitOffsets(c *protocol.Call, txnID, group string) error {
+	if err := h.guard.check(c, acl.Write, acl.TransactionalID, txnID); err != nil {
+		return err
+	}
+	return h.guard.check(c, acl.Read, acl.Group, group)
 }
 
 // groupPartition is the partition that the offsets of a group go to. A producer may be the first who asks about a group.

@@ -50,12 +50,8 @@ func (d Decision) Rule() string {
 	return string(d.Reason)
 }
 
-// Decide answers a request. A super user is always allowed; otherwise a matching Deny wins over every Allow. A nil
-// policy stands for a broker without an authorizer and allows everything.
+// Decide answers a request. A super user is always allowed; otherwise a matching Deny wins over every Allow.
 func (p *Policy) Decide(s *Set, q Request) Decision {
-	if p == nil {
-		return Decision{Allowed: true, Reason: NoAuthorizer}
-	}
 	if slices.Contains(p.SuperUsers, q.Principal) {
 		return Decision{Allowed: true, Reason: SuperUser}
 	}

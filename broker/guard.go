@@ -1,0 +1,217 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+)
+
+// Guard authorizes requests and audits refusals and changes. A nil Guard allows everything and records nothing.
+// Handlers ask it before they validate a request, so that a refusal does not reveal whether a resource exists.
+type Guard struct {
+	Policy *acl.Policy     // nil: there is no authorizer
+	ACLs   func() *acl.Set // the current ones; takes no lock
+	Audit  *audit.Logger
+}
+
+// The refusals, one per error code.
+var (
+	errTopicDenied   = errors.New("topic authorization failed")
+	errGroupDenied   = errors.New("group authorization failed")
+	errClusterDenied = errors.New("cluster authorization failed")
+	errTxnIDDenied   = errors.New("transactional id authorization failed")
+	errTokenDenied   = errors.New("delegation token authorization failed")
+
+	refusals = [...]error{
+		acl.Topic: errTopicDenied, acl.Group: errGroupDenied, acl.Cluster: errClusterDenied, acl.TransactionalID: errTxnIDDenied,
+		acl.DelegationToken: errTokenDenied, acl.User: errTokenDenied,
+	}
+)
+
+// enforces reports whether there is an authorizer.
+func (g *Guard) enforces() bool { return g != nil && g.Policy != nil }
+
+// Decide answers a request from the current ACLs. It records nothing.
+func (g *Guard) Decide(q acl.Request) acl.Decision {
+	if !g.enforces() {
+		return acl.Decision{Allowed: true, Reason: acl.NoAuthorizer}
+	}
+	return g.Policy.Decide(g.ACLs(), q)
+}
+
+func accessBy(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name string) acl.Request {
+	return acl.Request{Principal: who.Principal, Host: who.Host, Operation: op, Type: t, Name: name}
+}
+
+// allows is for resources that the client did not name, such as the entries of a list. It records nothing.
+func (g *Guard) allows(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string) bool {
+	return !g.enforces() || g.Decide(accessBy(c.Identity(), op, t, name)).Allowed
+}
+
+// filter returns allows as a function that may outlive the call. It always uses the current ACLs.
+func (g *Guard) filter(c *protocol.Call, op acl.Operation, t acl.ResourceType) func(name string) bool {
+	who := c.Identity()
+	return func(name string) bool { return g.Decide(accessBy(who, op, t, name)).Allowed }
+}
+
+// check returns an error unless the caller has the right. It audits a refusal, and also an allowed change.
+func (g *Guard) check(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string) error {
+	return g.checkChange(c, op, t, name, "")
+}
+
+// cluster is check for the cluster resource.
+func (g *Guard) cluster(c *protocol.Call, op acl.Operation) error {
+	return g.check(c, op, acl.Cluster, acl.ClusterName)
+}
+
+// alterCluster is checkChange for Alter on the cluster.
+func (g *Guard) alterCluster(c *protocol.Call, format string, args ...any) error {
+	if g == nil {
+		return nil
+	}
+	return g.checkChange(c, acl.Alter, acl.Cluster, acl.ClusterName, fmt.Sprintf(format, args...))
+}
+
+// checkChange is check with a description of the change for the audit log.
+func (g *Guard) checkChange(c *protocol.Call, op acl.Operation, t acl.ResourceType, name, detail string) error {
+	if g == nil {
+		return nil
+	}
+	q := accessBy(c.Identity(), op, t, name)
+	return g.enforce(c, q, g.Decide(q), detail)
+}
+
+// createTopic accepts Create on the cluster or on the topic.
+func (g *Guard) createTopic(c *protocol.Call, name, detail string) error {
+	if g == nil {
+		return nil
+	}
+	q := accessBy(c.Identity(), acl.Create, acl.Topic, name)
+	d := g.Decide(accessBy(c.Identity(), acl.Create, acl.Cluster, acl.ClusterName))
+	if !d.Allowed {
+		d = g.Decide(q)
+	}
+	return g.enforce(c, q, d, detail)
+}
+
+// idempotentWrite accepts IdempotentWrite on the cluster or Write on any topic (KIP-679).
+func (g *Guard) idempotentWrite(c *protocol.Call) error {
+	if g.allows(c, acl.IdempotentWrite, acl.Cluster, acl.ClusterName) ||
+		g.Policy.AllowsAny(g.ACLs(), accessBy(c.Identity(), acl.Write, acl.Topic, "")) {
+		return nil
+	}
+	return g.cluster(c, acl.IdempotentWrite)
+}
+
+// enforce audits a decision and turns a refusal into an error. The error omits the resource's name, because a client
+// that sent a topic id must not learn it.
+func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail string) error {
+	if change := isChange(c.Key(), q); g.Audit != nil && (change || !d.Allowed) {
+		e := auditEvent(c, q.Type, q.Name, detail, d.Allowed)
+		e.Operation, e.Rule = q.Operation.String(), d.Rule()
+		if !change {
+			e.Kind = audit.Access
+		}
+		g.Audit.Log(e)
+	}
+	if d.Allowed {
+		return nil
+	}
+	return fmt.Errorf("%w: %s lacks the %s permission", refusals[q.Type], q.Principal, q.Operation)
+}
+
+// changed audits a change that no ACL decides on.
+func (g *Guard) changed(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
+	if g != nil {
+		g.Audit.Log(auditEvent(c, t, name, detail, allowed))
+	}
+}
+
+func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) audit.Event {
+	who := c.Identity()
+	return audit.Event{
+		Kind: audit.Change, Allowed: allowed, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
+		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: rights[c.Key()].name, ResourceType: t.String(), Resource: name,
+		Detail: detail,
+	}
+}
+
+// isChange reports whether a request uses the right for an administrative change.
+func isChange(key int16, q acl.Request) bool {
+	switch q.Operation {
+	case acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs, acl.CreateTokens:
+		return true
+	}
+	return key == int16(kmsg.WriteTxnMarkers) || key == int16(kmsg.AlterShareGroupOffsets) && q.Type == acl.Group
+}
+
+// dryRun marks the description of a change that is only validated.
+func dryRun(validateOnly bool, detail string) string {
+	if validateOnly {
+		return "validate only: " + detail
+	}
+	return detail
+}
+
+// notAsked is the value of an authorized-operations field that the client did not request.
+const notAsked = -1 << 31
+
+var operationsOf = [...][]acl.Operation{
+	acl.Topic:   {acl.Read, acl.Write, acl.Create, acl.Delete, acl.Alter, acl.Describe, acl.DescribeConfigs, acl.AlterConfigs},
+	acl.Group:   {acl.Read, acl.Delete, acl.Describe, acl.DescribeConfigs, acl.AlterConfigs},
+	acl.Cluster: {acl.Create, acl.Alter, acl.Describe, acl.ClusterAction, acl.DescribeConfigs, acl.AlterConfigs, acl.IdempotentWrite},
+}
+
+// operations returns the caller's authorized operations as a bit set (KIP-430). It is empty without Describe.
+func (g *Guard) operations(c *protocol.Call, asked bool, t acl.ResourceType, name string) (bits int32) {
+	if !asked {
+		return notAsked
+	}
+	for _, op := range operationsOf[t] {
+		if g.allows(c, op, t, name) {
+			bits |= 1 << op
+		} else if op == acl.Describe {
+			return 0
+		}
+	}
+	return bits
+}
+
+// topicAccess authorizes the partitions of a Produce or Fetch, with one decision for a run of the same topic.
+type topicAccess struct {
+	guard *Guard
+	set   *replica.Set
+	op    acl.Operation
+
+	decided bool
+	name    string
+	err     error
+}
+
+// check authorizes a partition that the request gave by name or by id; part is nil if it was not found. An unknown id
+// has no name to check, and keeps the error of the lookup.
+func (a *topicAccess) check(c *protocol.Call, part *replica.Partition, name string, id uuid.UUID) error {
+	switch {
+	case !a.guard.enforces():
+		return nil
+	case part != nil:
+		name = part.Topic()
+	case !id.IsZero():
+		t, ok := a.set.Image().TopicByID(id)
+		if !ok {
+			return nil
+		}
+		name = t.Name
+	}
+	if !a.decided || name != a.name {
+		a.decided, a.name, a.err = true, name, a.guard.check(c, a.op, acl.Topic, name)
+	}
+	return a.err
+}
