@@ -3,16 +3,17 @@ package broker
 import (
 	"errors"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
 )
 
-// SaslHandshake, key 17, versions 0-1, and SaslAuthenticate, key 36, versions 0-2, on listeners without SASL: both are
-// out of place there, and a client that expects SASL is told so instead of being cut off (KIP-43, KIP-152).
+// SaslHandshake, key 17, versions 0-1: after v0 the login's messages come without request headers (KIP-43, KIP-152).
+// SaslAuthenticate, key 36, versions 0-2: v1 session lifetime (KIP-368) · v2 flexible.
+// Package protocol keeps the state of the login.
 
-// errNoSASL is their answer.
-var errNoSASL = errors.New("SASL is not enabled on this listener")
+var errNoSASL = protocol.ErrNoSASL
 
 type saslAPI struct{}
 
@@ -20,15 +21,35 @@ func (saslAPI) apis() []protocol.API {
 	return []protocol.API{protocol.Route(0, 1, saslHandshake), protocol.Route(0, 2, saslAuthenticate)}
 }
 
-func saslHandshake(c *protocol.Call, _ *kmsg.SASLHandshakeRequest) {
+func saslHandshake(c *protocol.Call, req *kmsg.SASLHandshakeRequest) {
 	resp := kmsg.NewPtrSASLHandshakeResponse()
-	resp.ErrorCode = codeOf(errNoSASL)
+	mechanisms, err := c.SASLHandshake(req.Mechanism)
+	resp.ErrorCode, resp.SupportedMechanisms = saslCode(err), mechanisms
 	c.Reply(resp)
 }
 
-func saslAuthenticate(c *protocol.Call, _ *kmsg.SASLAuthenticateRequest) {
+func saslAuthenticate(c *protocol.Call, req *kmsg.SASLAuthenticateRequest) {
+	reply, lifetime, err := c.SASLAuthenticate(req.SASLAuthBytes)
+	if ended := c.Ctx().Err(); ended != nil { // clients retry after a disconnect, but not after an error code
+		c.Fail(ended)
+		return
+	}
 	resp := kmsg.NewPtrSASLAuthenticateResponse()
-	text := errNoSASL.Error()
-	resp.ErrorCode, resp.ErrorMessage = codeOf(errNoSASL), &text
+	resp.SASLAuthBytes, resp.SessionLifetimeMillis = reply, lifetime.Milliseconds()
+	if err != nil {
+		resp.ErrorCode, resp.ErrorMessage = saslCode(err), new(err.Error())
+	}
 	c.Reply(resp)
+}
+
+func saslCode(err error) int16 {
+	switch {
+	case err == nil:
+		return codeNone
+	case errors.Is(err, protocol.ErrNoSASL), errors.Is(err, protocol.ErrSASLState):
+		return codeIllegalSASLState
+	case errors.Is(err, protocol.ErrSASLMechanism):
+		return codeUnsupportedMechanism
+	}
+	return kerr.SaslAuthenticationFailed.Code
 }

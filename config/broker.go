@@ -17,6 +17,7 @@ type Broker struct {
 	Console    bool   // karst.console
 	// OptionalAddrs are default addresses among Listeners and HTTPAddr: if one is in use, the broker starts without it.
 	OptionalAddrs []string
+	Logins        map[string]Login // by listener name; a PLAINTEXT listener has no entry
 
 	Data    string   // karst.data: holds raft/, and log/ unless LogDirs is set
 	LogDirs []string // log.dirs or log.dir, else Data/log
@@ -43,6 +44,7 @@ type Network struct {
 	MaxConnections        int32            // max.connections, per broker
 	MaxConnectionsPerIP   int32            // max.connections.per.ip
 	PerIPOverrides        map[string]int32 // max.connections.per.ip.overrides, by host or address
+	PerListener           map[string]int   // listener.name.NAME.max.connections, by listener name
 	IdleTimeout           time.Duration    // connections.max.idle.ms; -1: never
 }
 

@@ -38,6 +38,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p.warnOfGroupDefaults()
 	p.directories(b)
 	p.listeners(b)
+	p.logins(b)
 	b.Cluster = p.together(b.Listeners)
 	var err error
 	b.InitialTopics, err = ParseInitialTopics(p.string("karst.create.topics"))
@@ -103,7 +104,7 @@ func (p *brokerParser) refuseForeign() {
 		p.conflict(builder+": "+v+" cannot run here; principals would be others than you expect", builder)
 	}
 	const handler = "sasl.server.callback.handler.class"
-	if v := p.string(handler); v != "" {
+	if v := p.string(handler); v != "" && !strings.HasPrefix(v, "org.apache.kafka.common.security.") {
 		p.conflict(handler+": "+v+" cannot run here; who may log in would be decided otherwise than you expect", handler)
 	}
 	const selector = "replica.selector.class"

@@ -83,10 +83,10 @@ func TestParseBrokerListeners(t *testing.T) {
 			protocol: "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT", want: "PLAINTEXT://:9092 | PLAINTEXT://:9092",
 		},
 		{name: "lower case", listeners: "plaintext://k:1", want: "PLAINTEXT://k:1 | PLAINTEXT://k:1"},
-		{name: "SSL", listeners: "SSL://:9093", want: "!listeners: SSL asks for SSL, which this build does not serve yet"},
+		{name: "SSL", listeners: "SSL://:9093", want: "SSL://:9093 | SSL://:9093"},
 		{
 			name: "SASL by map", listeners: "CLIENT://:9093", protocol: "CLIENT:SASL_PLAINTEXT",
-			want: "!listeners: CLIENT asks for SASL_PLAINTEXT, which this build does not serve yet",
+			want: "CLIENT://:9093 | CLIENT://:9093",
 		},
 		{
 			name: "not in the map", listeners: "CLIENT://:9093", protocol: "OTHER:PLAINTEXT",

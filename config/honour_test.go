@@ -19,6 +19,8 @@ import (
 var others = map[string]string{
 	"cleanup.policy": "compact", "log.cleanup.policy": "compact", "compression.type": "zstd", "message.timestamp.type": "LogAppendTime",
 	"log.message.timestamp.type": "LogAppendTime", "karst.durability": "fsync", "karst.record.validation": "header",
+	"connections.max.reauth.ms": "5",
+	"ssl.client.auth":           "required", "sasl.server.callback.handler.class": "org.apache.kafka.common.security.Handler",
 	"compression.gzip.level": "3", "compression.lz4.level": "3", "compression.zstd.level": "7",
 	"leader.replication.throttled.replicas": "0:1", "follower.replication.throttled.replicas": "0:1",
 	"listeners": "PLAINTEXT://127.0.0.1:1234", "advertised.listeners": "PLAINTEXT://example.org:1234",
@@ -122,6 +124,9 @@ func TestHonouredBrokerSettingsAreParsed(t *testing.T) {
 			continue
 		}
 		static := map[string]string{}
+		if perListener(o.Name) || strings.Contains(o.Name, "authentication") {
+			static["listeners"] = "SSL://:1,SASL_PLAINTEXT://:2"
+		}
 		for k, v := range together[o.Name] {
 			static[k] = v
 		}
@@ -212,6 +217,23 @@ var changedBy = map[string]string{
 	"producer.id.expiration.ms":                      "TestSettingsOfTheBrokerTakeEffect",
 	"replica.alter.log.dirs.io.max.bytes.per.second": "TestMoveKeepsToItsRate",
 	"transaction.partition.verification.enable":      "TestVerificationOfTransactionsIsSwitchedOff",
+
+	"karst.ssl.key.location":         "TestListenerSecurityChangesAtRunTime",
+	"sasl.enabled.mechanisms":        "TestListenerSecurityChangesAtRunTime",
+	"sasl.jaas.config":               "TestListenerSecurityChangesAtRunTime",
+	"ssl.cipher.suites":              "TestListenerSecurityChangesAtRunTime",
+	"ssl.client.auth":                "TestListenerSecurityChangesAtRunTime",
+	"ssl.enabled.protocols":          "TestListenerSecurityChangesAtRunTime",
+	"ssl.key.password":               "TestListenerSecurityChangesAtRunTime",
+	"ssl.keystore.certificate.chain": "TestListenerSecurityChangesAtRunTime",
+	"ssl.keystore.key":               "TestListenerSecurityChangesAtRunTime",
+	"ssl.keystore.location":          "TestListenerSecurityChangesAtRunTime",
+	"ssl.keystore.password":          "TestListenerSecurityChangesAtRunTime",
+	"ssl.keystore.type":              "TestListenerSecurityChangesAtRunTime",
+	"ssl.truststore.certificates":    "TestListenerSecurityChangesAtRunTime",
+	"ssl.truststore.location":        "TestListenerSecurityChangesAtRunTime",
+	"ssl.truststore.password":        "TestListenerSecurityChangesAtRunTime",
+	"ssl.truststore.type":            "TestListenerSecurityChangesAtRunTime",
 }
 
 // TestSettingsThatMayChangeAreSeenToChange: a setting that is said to take effect at run time does, in a test.

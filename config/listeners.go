@@ -81,10 +81,6 @@ func (p *brokerParser) listeners(b *Broker) {
 	for i := range b.Listeners {
 		l := &b.Listeners[i]
 		l.Protocol = p.protocol(l.Name, protocols)
-		if l.Protocol != "" && l.Protocol != "PLAINTEXT" {
-			p.conflict("listeners: "+l.Name+" asks for "+l.Protocol+", which this build does not serve yet; it is not"+
-				" opened as PLAINTEXT instead: remove the listener, or map it to PLAINTEXT", "listeners", "listener.security.protocol.map")
-		}
 	}
 	p.advertise(b, advertised)
 }

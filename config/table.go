@@ -76,10 +76,10 @@ func Lookup(s Scope, name string) (Option, bool) {
 // baseName resolves listener.name.<listener>.[<mechanism>.]<option> (KIP-103, KIP-86) to the option it overrides.
 func baseName(name string) (string, bool) {
 	rest, ok := strings.CutPrefix(name, listenerPrefix)
-	if !ok {
+	if !ok || strings.Contains(rest, listenerPrefix) {
 		return "", false
 	}
-	for range 2 { // the listener, then perhaps a mechanism
+	for { // the listener, then perhaps a mechanism; from a variable, both may contain dots
 		if _, rest, ok = strings.Cut(rest, "."); !ok {
 			return "", false
 		}
@@ -87,7 +87,6 @@ func baseName(name string) (string, bool) {
 			return rest, true
 		}
 	}
-	return "", false
 }
 
 const listenerPrefix = "listener.name."
@@ -101,6 +100,7 @@ func (o Option) tableName() string {
 }
 
 func perListener(name string) bool {
+	name = strings.TrimPrefix(name, "karst.")
 	return strings.HasPrefix(name, "ssl.") || strings.HasPrefix(name, "sasl.") || slices.Contains(listenerOnly, name)
 }
 

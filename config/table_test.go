@@ -81,7 +81,7 @@ func TestLookupOfAListenersOption(t *testing.T) {
 		"listener.name.external.ssl.keystore.location":            "ssl.keystore.location",
 		"listener.name.sasl.scram-sha-256.sasl.jaas.config":       "sasl.jaas.config",
 		"listener.name.a.max.connections":                         "max.connections",
-		"listener.name.a.b.c.sasl.jaas.config":                    "",
+		"listener.name.a.b.c.sasl.jaas.config":                    "sasl.jaas.config",
 		"listener.name.ssl.keystore.location":                     "",
 		"listener.name.external.log.dirs":                         "",
 		"listener.name.":                                          "",

@@ -41,6 +41,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 		return
 	}
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
+	n.logins.Apply(b)
 	n.dirs.SetCleaner(cleaner(b.Storage.Cleaner))
 	n.quorum.SetStallLimit(b.Storage.MetadataStall)
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)
@@ -72,5 +73,6 @@ func (n *Node) effectiveSettings(im *metadata.Image) (*config.Broker, error) {
 func connectionLimits(c config.Network) protocol.ConnectionLimits {
 	return protocol.ConnectionLimits{
 		Max: connectionLimit(int(c.MaxConnections), descriptors()), MaxPerIP: int(c.MaxConnectionsPerIP), PerIP: perIP(c.PerIPOverrides),
+		PerListener: c.PerListener,
 	}
 }

@@ -25,9 +25,11 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/kctlapi"
+	"github.com/karstlog/karst/node/login"
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
@@ -71,6 +73,8 @@ type Node struct {
 	groups      *coordinator.Coordinator
 	txns        *txncoordinator.Coordinator
 	handlers    *broker.Broker
+	certs       *certs.Watcher
+	logins      *login.Listeners
 	server      *protocol.Server
 	http        net.Listener
 	phase       atomic.Pointer[string] // why the node is not ready; nil: it is
@@ -161,11 +165,13 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		return err
 	}
 	parts.start("start-up progress", n.reportProgress, nil)
+	n.certs = certs.NewWatcher(n.log, n.registry)
+	parts.start("certificates", n.certs.Run, nil)
 	storage.MakeRoom(n.o.FS, n.o.Config.LogDirs, n.log)
 	// The console comes before the partitions, so that /readyz tells why a long recovery keeps clients out, and after the
 	// data, so that a second process is told whose data it is and not which port is taken.
 	for _, step := range []func(context.Context, *stages) error{
-		n.openCluster, n.openMetadata, n.openLogs, n.openConsole, n.listen, n.join, n.createInitialTopics, n.serve,
+		n.openCluster, n.openMetadata, n.openLogs, n.openLogins, n.openConsole, n.listen, n.join, n.createInitialTopics, n.serve,
 	} {
 		if err := step(ctx, parts); err != nil {
 			if cause := context.Cause(ctx); cause != nil && errors.Is(err, context.Canceled) {
@@ -241,10 +247,13 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
 	}
 	for _, l := range n.clientListeners() {
-		o.Listeners = append(o.Listeners, protocol.ListenerOptions{Name: l.Name, Addr: l.Addr()})
+		o.Listeners = append(o.Listeners, protocol.ListenerOptions{Name: l.Name, Addr: l.Addr(), Security: n.logins.Security(l.Name)})
 	}
 	if n.server, err = protocol.NewServer(o); err != nil {
 		return err
+	}
+	for _, l := range o.Listeners {
+		n.logins.WarnIfOpen(l.Name, n.server.Addr(l.Name))
 	}
 	parts.start("cluster", n.cluster.Run, nil)
 	parts.start("requests of kctl", kctl.Run, nil)

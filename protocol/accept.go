@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // Pauses of the accept loop while the process has no descriptors left, or the system no memory.
@@ -39,17 +41,8 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 			}
 			pause = min(max(2*pause, minAcceptPause), maxAcceptPause)
 			l.metrics.failed.Inc()
-			sleep(ctx, pause)
+			tick.Sleep(ctx.Done(), pause)
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
 	}
 }
 
@@ -62,6 +55,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 		c := newConn(ctx, s, l, nc)
 		s.mu.conns[c] = struct{}{}
 		s.mu.perIP[ip]++
+		l.open++
 		if !l.Unlimited {
 			s.mu.limited++
 		}
@@ -86,6 +80,9 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 // refuseLocked says which limit is reached, "" for none.
 func (s *Server) refuseLocked(l *listener, ip netip.Addr) string {
 	if limit := s.opts.MaxConnections; limit > 0 && !l.Unlimited && s.mu.limited >= limit {
+		return "max_connections"
+	}
+	if limit, ok := s.mu.perListener[l.Name]; ok && l.open >= limit {
 		return "max_connections"
 	}
 	limit, ok := s.opts.ConnectionsPerIP[ip]
@@ -118,6 +115,7 @@ func (s *Server) forget(c *conn, reason error) {
 	ip := c.info.Load().Remote.Addr()
 	s.mu.Lock()
 	delete(s.mu.conns, c)
+	c.l.open--
 	if s.mu.perIP[ip]--; s.mu.perIP[ip] <= 0 {
 		delete(s.mu.perIP, ip)
 	}

@@ -33,6 +33,10 @@ type conn struct {
 	pulse   pulse
 	names   interner
 
+	tls     atomic.Pointer[tlsSocket] // nil: plain text, or still in the handshake
+	sasl    *saslSession              // nil: the listener has no SASL
+	loginBy atomic.Int64              // deadline for the TLS handshake and the first login, in the time of Server.now; 0: none
+
 	identity   atomic.Pointer[Identity]
 	mutedUntil atomic.Int64 // in the time of Server.now; 0: not throttled
 
@@ -75,6 +79,7 @@ func addrPort(a net.Addr) netip.AddrPort {
 func (c *conn) run() {
 	c.pulse.framed(c.srv.now())
 	reason := c.serve()
+	c.explain(reason)
 	_ = c.replies.flush() // what is ready still leaves, if it can; the reason stays the first one
 	c.end(reason)
 	c.late.Wait()
@@ -87,6 +92,9 @@ func (c *conn) serve() (reason error) {
 		c.srv.metrics.rejected.WithLabelValues("connection_rate").Inc()
 		c.reset()
 		return errNotAdmitted
+	}
+	if err := c.secure(); err != nil {
+		return err
 	}
 	for {
 		for requests, bytes := 0, 0; requests < turnRequests && bytes < turnBytes; requests++ {
@@ -143,12 +151,15 @@ func (c *conn) waitForRoom() error {
 
 // dispatch orders one request and runs its handler.
 func (c *conn) dispatch(f frame) error {
+	now := time.Now()
 	h, err := c.header(f.bytes)
+	if err == nil && c.sasl != nil {
+		err = c.sasl.admit(h, now)
+	}
 	if err != nil {
 		f.buf.release()
 		return err
 	}
-	now := time.Now()
 	c.pulse.framed(now.Sub(c.srv.started))
 	call := &Call{conn: c, api: h.api, version: h.version, corr: h.corr, clientID: h.clientID, received: now, size: len(f.bytes) + 4, body: h.rest}
 	call.frame.Store(f.buf)
@@ -164,7 +175,10 @@ func (c *conn) dispatch(f frame) error {
 	} else {
 		c.handle(call)
 	}
-	return c.served(call)
+	if err := c.served(call); err != nil || c.sasl == nil {
+		return err
+	}
+	return c.sasl.advance()
 }
 
 func (c *conn) allowed(call *Call) error {
@@ -177,9 +191,7 @@ func (c *conn) allowed(call *Call) error {
 // served starts the second goroutine when there is something for it.
 func (c *conn) served(call *Call) error {
 	late, failed := c.replies.served(call)
-	if call.hasTurn {
-		<-c.srv.bigBodies
-	}
+	c.endTurn(call)
 	if failed != nil {
 		return failed
 	}
@@ -207,6 +219,13 @@ func (c *conn) takeTurn(call *Call) error {
 	}
 }
 
+func (c *conn) endTurn(call *Call) {
+	if call.hasTurn {
+		call.hasTurn = false
+		<-c.srv.bigBodies
+	}
+}
+
 // finish, fail and later are what a Call hands in.
 func (c *conn) finish(call *Call, p *Parts) { c.replies.finish(call, p) }
 func (c *conn) later(f func())              { c.replies.later(f) }
@@ -221,6 +240,8 @@ func (c *conn) end(reason error) {
 		c.cancel()
 		if answered := c.replies.end(); !answered && c.stopped() {
 			c.reset()
+		} else if s := c.tls.Load(); s != nil {
+			s.notifyClose()
 		}
 		c.nc.Close()
 		c.srv.forget(c, reason)
@@ -247,6 +268,9 @@ func (c *conn) check(now time.Duration, allow patience) {
 	end, ask := c.pulse.check(now, c.replies.busy(), allow)
 	if ask && c.hungUp() {
 		end = errors.New("peer hung up")
+	}
+	if by := c.loginBy.Load(); by != 0 && now > time.Duration(by) {
+		end = ErrStalled
 	}
 	if end != nil {
 		c.end(end)

@@ -27,9 +27,12 @@ type frames struct {
 	nc       net.Conn
 	raw      syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
 	buffers  *buffers
+	minBytes int
 	maxBytes int
 	idle     func(reading, int) error // called before the socket, or memory, is waited for; must not close the socket
 	busy     func()                   // called after the socket was
+
+	readSocket func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
 
 	buf   *buffer // nil between requests
 	r, w  int     // the bytes that are there
@@ -53,7 +56,7 @@ type frame struct {
 }
 
 func (f *frames) open(nc net.Conn) {
-	f.nc = nc
+	f.nc, f.readSocket, f.minBytes = nc, readSocket, minFrameBytes
 	if tcp, ok := nc.(*net.TCPConn); ok && rawSockets {
 		f.raw, _ = tcp.SyscallConn()
 	}
@@ -66,7 +69,7 @@ func (f *frames) next() (frame, error) {
 		return frame{}, err
 	}
 	n := int32(binary.BigEndian.Uint32(f.buf.bytes[f.r:]))
-	if n < minFrameBytes || int(n) > f.maxBytes {
+	if int(n) < f.minBytes || int(n) > f.maxBytes {
 		return frame{}, &FrameSizeError{Size: n, MaxBytes: f.maxBytes}
 	}
 	total := 4 + int(n)
@@ -263,7 +266,7 @@ func (f *frames) tryRead(fd uintptr) bool {
 		return true
 	}
 	for {
-		n, err := readSocket(fd, dst)
+		n, err := f.readSocket(fd, dst)
 		switch {
 		case err == syscall.EINTR:
 			continue

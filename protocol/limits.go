@@ -7,6 +7,8 @@ type ConnectionLimits struct {
 	Max      int                // of the server (max.connections)
 	MaxPerIP int                // from one address (max.connections.per.ip)
 	PerIP    map[netip.Addr]int // instead of MaxPerIP, for these (max.connections.per.ip.overrides)
+
+	PerListener map[string]int // in addition to Max, by name (listener.name.NAME.max.connections)
 }
 
 // SetConnectionLimits changes the limits while the server runs. Connections that are open stay, also above a limit.
@@ -14,4 +16,5 @@ func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.opts.MaxConnections, s.opts.MaxConnectionsPerIP, s.opts.ConnectionsPerIP = l.Max, l.MaxPerIP, l.PerIP
+	s.mu.perListener = l.PerListener
 }

@@ -137,6 +137,10 @@ func endLabel(reason error) string {
 	switch {
 	case reason == nil, errors.Is(reason, io.EOF):
 		return "closed_by_peer"
+	case errors.Is(reason, errLogin):
+		return "login_failed"
+	case errors.Is(reason, errSessionExpired):
+		return "session_expired"
 	case errors.Is(reason, ErrIdle):
 		return "idle"
 	case errors.Is(reason, ErrStalled):

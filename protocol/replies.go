@@ -29,7 +29,7 @@ type replies struct {
 		serving    *Call // whose Serve is running: the reader writes its answer
 		laters     []func()
 		writing    bool
-		answered   bool // something is written besides the versions of requests, which clients ask for first
+		answered   bool // a response other than those to ApiVersions and the login has been written
 		ended      bool
 		failed     error // the first reason to close the connection
 	}
@@ -131,7 +131,7 @@ func (r *replies) takeLocked() (batch *Call, bytes int) {
 		if c.out != nil {
 			bytes += c.out.Len()
 			r.mu.bytes -= c.out.Len()
-			r.mu.answered = r.mu.answered || c.Key() != keyAPIVersions
+			r.mu.answered = r.mu.answered || c.Key() != keyAPIVersions && c.Key() != keySASLHandshake && c.Key() != keySASLAuthenticate
 		}
 	}
 	if last == nil {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -61,6 +62,9 @@ type ListenerOptions struct {
 	Addr     string // host:port; port 0 chooses one
 	Listener net.Listener
 
+	// Security returns the current settings for TLS and SASL; nil: the listener has neither.
+	Security func() *Security
+
 	// Unlimited leaves this listener out of MaxConnections, as Kafka does for the inter-broker listener.
 	Unlimited bool
 }
@@ -90,14 +94,19 @@ type Server struct {
 	started   time.Time
 	nextID    atomic.Uint64
 
+	loginBuffers *buffers      // for connections that have not logged in
+	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
+	failureLines lineLimit
+
 	bigBodies   chan struct{} // a token for the one big body that may be decoded
 	askedTooNew *entry        // answers ApiVersions in a version that does not exist
 
 	mu struct {
 		sync.Mutex
-		conns   map[*conn]struct{}
-		perIP   map[netip.Addr]int
-		limited int // connections that count for MaxConnections
+		conns       map[*conn]struct{}
+		perIP       map[netip.Addr]int
+		perListener map[string]int // see ConnectionLimits
+		limited     int            // connections that count for MaxConnections
 	}
 }
 
@@ -105,6 +114,7 @@ type Server struct {
 type listener struct {
 	ListenerOptions
 	metrics *listenerMetrics
+	open    int // connections; guarded by Server.mu
 }
 
 // NewServer checks the table and opens the listeners; connections wait in the backlog until Run. A server that is never
@@ -117,6 +127,8 @@ func NewServer(o ServerOptions) (*Server, error) {
 	s.bigBodies = make(chan struct{}, 1)
 	s.budget = newBudget(o.MemoryBudget)
 	s.buffers = newBuffers(s.budget, o.Poison)
+	s.loginBuffers = newBuffers(newBudget(loginBudget), o.Poison)
+	s.handshakes = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	var err error
 	if !o.Internal {
 		err = checkServed(o.APIs)

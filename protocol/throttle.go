@@ -6,6 +6,8 @@ import (
 	"math"
 	"net/netip"
 	"time"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 var errNotAdmitted = errors.New("connection rate exceeded")
@@ -73,7 +75,7 @@ func (c *conn) waitWhileMuted() error {
 		if err := c.idle(readingRoom, 0); err != nil {
 			return err
 		}
-		if sleep(c.ctx, time.Duration(until)-c.srv.now()); c.ctx.Err() != nil {
+		if tick.Sleep(c.ctx.Done(), time.Duration(until)-c.srv.now()); c.ctx.Err() != nil {
 			return c.ctx.Err()
 		}
 		c.pulse.framed(c.srv.now()) // throttled time is not idle time

@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"net"
@@ -22,6 +23,7 @@ const (
 type answerWriter struct {
 	nc  net.Conn        // a bare *net.TCPConn for sendfile to work
 	raw syscall.RawConn // of nc; nil if it is something else
+	tls *tlsSocket      // below nc; nil for plain text
 }
 
 var collectPool = sync.Pool{New: func() any { return new(collector) }}
@@ -36,6 +38,15 @@ type collector struct {
 
 // write sends a list of finished calls.
 func (w *answerWriter) write(batch *Call) error {
+	if w.tls == nil {
+		return w.writeCalls(batch)
+	}
+	w.tls.cork()
+	err := w.writeCalls(batch)
+	return cmp.Or(err, w.tls.uncork())
+}
+
+func (w *answerWriter) writeCalls(batch *Call) error {
 	if p := batch.out; batch.next == nil {
 		if p == nil {
 			return nil

@@ -291,7 +291,7 @@ func TestAllProblemsComeInOneRound(t *testing.T) {
 		file: "num.partitions=3 # per topic\nlisteners=A://:1,B://:2\nlistener.security.protocol.map=A:SSL,B:SASL_SSL\n" +
 			"config.providers=x\nlistener.name.a-1.ssl.keystore.key=${x:y}\nnode.id=1\nbroker.id=2\nlog.dirs=~\ndelete.topic.enble=true",
 		refused: []string{
-			"write num.partitions=3 and", "A asks for SSL", "B asks for SASL_SSL", "KARST_LISTENER_NAME_A___1_SSL_KEYSTORE_KEY_FILE",
+			"write num.partitions=3 and", "KARST_LISTENER_NAME_A___1_SSL_KEYSTORE_KEY_FILE",
 			"node.id and broker.id", "~ is not expanded",
 		},
 		warned: []string{"did you mean delete.topic.enable?"},

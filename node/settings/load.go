@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/properties"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/node/login"
 )
 
 // Options is where the settings come from, strongest first.
@@ -320,6 +321,8 @@ func (l *loader) parseBroker() *config.Broker {
 	errs := []error{err}
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		errs = joined.Unwrap()
+	} else if err == nil {
+		errs = login.Check(b)
 	}
 	for _, err := range errs {
 		if conflict, ok := errors.AsType[*config.ConflictError](err); ok {

@@ -128,9 +128,9 @@ func TestEnvironmentOfKafkasImages(t *testing.T) {
 			static: map[string]string{"node.id": "0", "karst.cluster.id": "abcdefghijklmnopqrstug", "auto.create.topics.enable": "false"},
 		},
 		{
-			name:     "Bitnami with SASL is not opened as plaintext",
-			environ:  []string{"KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092"},
-			rejected: "listeners: SASL_PLAINTEXT asks for SASL_PLAINTEXT, which this build does not serve yet",
+			name:     "Bitnami with TLS and no key is not opened as plaintext",
+			environ:  []string{"KAFKA_CFG_LISTENERS=SASL_SSL://:9092"},
+			rejected: "ssl.keystore.location: listener SASL_SSL: TLS needs a key",
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -229,7 +229,7 @@ func TestUnknownNames(t *testing.T) {
 func TestEveryLineIsClassified(t *testing.T) {
 	text := strings.Join([]string{
 		"process.roles=broker,controller", "num.io.threads=8", "log.retention.hours=24", "log.retention.hour=24",
-		"sasl.enabled.mechanisms=PLAIN", "ssl.key.password=canary", "num.partitions=none", "log.segment.bytes=1",
+		"karst.delete.grace=1000", "ssl.key.password=canary", "num.partitions=none", "log.segment.bytes=1",
 		"authorizer.class.name=com.acme.Rules", "inter.broker.protocol.version=3.9",
 	}, "\n")
 	l, err := Load(Options{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
@@ -246,7 +246,7 @@ func TestEveryLineIsClassified(t *testing.T) {
 	want := map[string]string{
 		"process.roles": "no effect s.properties:1", "num.io.threads": "no effect s.properties:2",
 		"log.retention.hours": "honoured s.properties:3", "log.retention.hour": "unknown s.properties:4",
-		"sasl.enabled.mechanisms": "not yet s.properties:5", "ssl.key.password": "not yet s.properties:6",
+		"karst.delete.grace": "not yet s.properties:5", "ssl.key.password": "honoured s.properties:6",
 		"num.partitions": "rejected s.properties:7", "log.segment.bytes": "rejected s.properties:8",
 		"authorizer.class.name": "rejected s.properties:9", "inter.broker.protocol.version": "no effect s.properties:10",
 	}

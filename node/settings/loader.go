@@ -53,6 +53,7 @@ func (l *loader) translate() {
 		l.derive("listeners", "PLAINTEXT://:9092", "default of Kafka")
 	}
 	l.translateQuorum()
+	l.translateLogins()
 }
 
 // translateMetadataDir puts the data directory into metadata.log.dir, unless the metadata is somewhere else already.

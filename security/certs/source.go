@@ -77,19 +77,35 @@ func (c Config) parse(files stores) (*Material, error) {
 	if err != nil {
 		return nil, fmt.Errorf("key store %s: %w", cmp.Or(c.KeyStore, "text"), err)
 	}
-	m := &Material{Certificate: pair}
-	if c.TrustStore == "" && c.TrustPEM == "" {
-		return m, nil
+	pool, err := c.parseTrust(files.trust)
+	if err != nil {
+		return nil, err
 	}
-	trusted, err := ReadCertificates([]byte(files.trust), c.TrustStorePassword)
+	return &Material{Certificate: pair, Pool: pool}, nil
+}
+
+// LoadTrust reads only the trust store. It returns nil if there is none.
+func (c Config) LoadTrust() (*x509.CertPool, error) {
+	files, err := c.read()
+	if err != nil {
+		return nil, err
+	}
+	return c.parseTrust(files.trust)
+}
+
+func (c Config) parseTrust(store string) (*x509.CertPool, error) {
+	if c.TrustStore == "" && c.TrustPEM == "" {
+		return nil, nil
+	}
+	trusted, err := ReadCertificates([]byte(store), c.TrustStorePassword)
 	if err != nil {
 		return nil, fmt.Errorf("trust store %s: %w", cmp.Or(c.TrustStore, "text"), err)
 	}
-	m.Pool = x509.NewCertPool()
+	pool := x509.NewCertPool()
 	for _, cert := range trusted {
-		m.Pool.AddCert(cert)
+		pool.AddCert(cert)
 	}
-	return m, nil
+	return pool, nil
 }
 
 // checkRenewal returns an error if clients that accept old may reject renewed.
@@ -123,11 +139,11 @@ func hosts(cert *x509.Certificate) []string {
 // Source provides the newest good Material of a Config. A Watcher keeps it up to date.
 type Source struct {
 	name    string
-	config  atomic.Pointer[Config]
 	current atomic.Pointer[Material]
 
 	// Guarded by the watcher's mutex.
-	last struct { // the last parse, which is slow for encrypted stores
+	config Config
+	last   struct { // the last parse, which is slow for encrypted stores
 		config   Config
 		files    stores
 		material *Material
@@ -140,12 +156,9 @@ type Source struct {
 // Current returns the material for a new connection.
 func (s *Source) Current() *Material { return s.current.Load() }
 
-// Configure changes where the stores are. The watcher treats the change like a renewal.
-func (s *Source) Configure(c Config) { s.config.Store(&c) }
-
 // reload compares contents and not modification times, so it also notices a swapped symbolic link.
-func (s *Source) reload(now time.Time) error {
-	config, old, last := *s.config.Load(), s.Current(), &s.last
+func (s *Source) reload(config Config, now time.Time) error {
+	old, last := s.Current(), &s.last
 	files, err := config.read()
 	if err != nil {
 		return err
@@ -162,6 +175,7 @@ func (s *Source) reload(now time.Time) error {
 			return err
 		}
 	}
+	s.config = config
 	s.current.Store(last.material)
 	return nil
 }

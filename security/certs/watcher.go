@@ -21,6 +21,8 @@ type Watcher struct {
 	log            *slog.Logger
 	expiry, failed *prometheus.GaugeVec
 
+	opened chan struct{} // closed by the first Open: a broker without TLS needs no timer
+
 	mu      sync.Mutex
 	sources []*Source
 }
@@ -32,6 +34,7 @@ func NewWatcher(log *slog.Logger, registry prometheus.Registerer) *Watcher {
 	}
 	return &Watcher{
 		log:    log,
+		opened: make(chan struct{}),
 		expiry: gauge("karst_tls_certificate_expiry_days", "Days until the certificate in use expires."),
 		failed: gauge("karst_tls_reload_failed", "1 while a renewed key store or trust store is rejected."),
 	}
@@ -40,19 +43,31 @@ func NewWatcher(log *slog.Logger, registry prometheus.Registerer) *Watcher {
 // Open reads the stores of the named listener and watches them from then on.
 func (w *Watcher) Open(name string, c Config) (*Source, error) {
 	s := &Source{name: name}
-	s.Configure(c)
-	if err := s.reload(time.Now()); err != nil {
+	if err := s.reload(c, time.Now()); err != nil {
 		return nil, err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.sources = append(w.sources, s)
+	if w.sources = append(w.sources, s); len(w.sources) == 1 {
+		close(w.opened)
+	}
 	w.report(s, nil, time.Now())
 	return s, nil
 }
 
+// Reconfigure switches a source to other stores, under the rules for a renewal. After an error nothing has changed.
+func (w *Watcher) Reconfigure(s *Source, c Config) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return s.reload(c, time.Now())
+}
+
 // Run reloads until ctx ends. It returns nil.
 func (w *Watcher) Run(ctx context.Context) error {
+	select {
+	case <-w.opened:
+	case <-ctx.Done():
+	}
 	ticker := time.NewTicker(reloadInterval)
 	defer ticker.Stop()
 	for {
@@ -70,7 +85,7 @@ func (w *Watcher) reload(now time.Time) {
 	defer w.mu.Unlock()
 	for _, s := range w.sources {
 		old := s.Current()
-		err := s.reload(now)
+		err := s.reload(s.config, now)
 		if m := s.Current(); m != old {
 			w.log.Info("TLS certificates reloaded", "listener", s.name, "expires", m.Certificate.Leaf.NotAfter)
 		}

@@ -1,0 +1,233 @@
+package config
+
+import (
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Login is the security settings of one listener. Package node/login checks that they fit together.
+type Login struct {
+	TLS     *TLS              // nil: plain text
+	SASL    *SASL             // nil: no SASL
+	Classes map[string]string // the Java classes that are set for this listener, by option
+}
+
+// TLS is the ssl.* settings of a listener.
+type TLS struct {
+	KeyStore, ChainPEM string // ssl.keystore.location, ssl.keystore.certificate.chain
+	KeyFile, KeyPEM    string // karst.ssl.key.location, ssl.keystore.key
+	TrustStore         string // ssl.truststore.location
+	TrustPEM           string // ssl.truststore.certificates
+
+	KeyStoreType, TrustStoreType                      string
+	KeyStorePassword, KeyPassword, TrustStorePassword string
+
+	ClientAuth                      string // none, requested or required
+	PrincipalRules                  string
+	Protocols, CipherSuites         []string
+	AllowDNChanges, AllowSANChanges bool
+}
+
+// SASL is the sasl.* settings of a listener.
+type SASL struct {
+	Mechanisms      []Mechanism
+	JAASFile        string        // karst.sasl.jaas.file
+	MaxReceiveBytes int           // sasl.server.max.receive.size
+	FailureDelay    time.Duration // connection.failed.authentication.delay.ms
+	OAuth           OAuth
+}
+
+// Mechanism is the settings of one SASL mechanism on one listener.
+type Mechanism struct {
+	Name             string
+	JAAS, JAASOption string        // sasl.jaas.config, and the full name under which it is set
+	Handler          string        // sasl.server.callback.handler.class
+	MaxReauth        time.Duration // connections.max.reauth.ms; 0: never
+}
+
+// OAuth is the sasl.oauthbearer.* settings of a listener.
+type OAuth struct {
+	KeySetURL                    string
+	AllowedURLs                  []string
+	Refresh, Backoff, MaxBackoff time.Duration
+	Issuer                       string
+	Audiences                    []string
+	AnyIssuer, AnyAudience       bool
+	SubjectClaim                 string
+	ClockSkew                    time.Duration
+	Unsecured                    bool
+}
+
+// Authenticates reports whether a client can log in on any listener, by SASL or with a certificate.
+func (b *Broker) Authenticates() bool {
+	for _, l := range b.Logins {
+		if l.SASL != nil || l.TLS.ClientAuth != "none" {
+			return true
+		}
+	}
+	return false
+}
+
+// ListenerPrefix starts the names of the settings for one listener.
+func ListenerPrefix(listener string) string { return listenerPrefix + strings.ToLower(listener) + "." }
+
+// CutListenerPrefix splits the name of a listener's setting into its prefix and the option that it overrides.
+func CutListenerPrefix(name string) (prefix, option string, ok bool) {
+	option, ok = baseName(name)
+	return strings.TrimSuffix(name, option), option, ok
+}
+
+// prefixed reads options under the first of several prefixes that sets them, or else in their general form.
+type prefixed struct {
+	p        *brokerParser
+	prefixes []string
+}
+
+// lookup returns the value in force and the name under which it is set.
+func (s prefixed) lookup(option string) (value, name string) {
+	for _, prefix := range s.prefixes {
+		for _, layer := range s.p.layers.brokerLayers() {
+			if raw, set := layer.values[prefix+option]; set {
+				return canonical(s.p.option(option), raw), prefix + option
+			}
+		}
+	}
+	return s.p.string(option), option
+}
+
+func (s prefixed) overrides(option string) bool {
+	_, name := s.lookup(option)
+	return name != option
+}
+
+func (s prefixed) string(option string) string {
+	value, _ := s.lookup(option)
+	return value
+}
+
+func (s prefixed) bool(option string) bool { return s.string(option) == "true" }
+
+func (s prefixed) int(option string) int {
+	n, _ := strconv.Atoi(s.string(option)) // checked already
+	return n
+}
+
+func (s prefixed) duration(option string, unit time.Duration) time.Duration {
+	const century = 100 * 365 * 24 * time.Hour
+	return min(time.Duration(max(0, s.int(option))), century/unit) * unit
+}
+
+// unless reads an option, but drops its general value if the listener sets one of the alternatives.
+func (s prefixed) unless(option string, alternatives ...string) string {
+	for _, other := range alternatives {
+		if s.overrides(other) && s.string(other) != "" && !s.overrides(option) {
+			return ""
+		}
+	}
+	return s.string(option)
+}
+
+// logins reads the settings of each listener into b.
+func (p *brokerParser) logins(b *Broker) {
+	for _, l := range b.Listeners {
+		s := prefixed{p, []string{ListenerPrefix(l.Name)}}
+		if s.overrides("max.connections") {
+			put(&b.Network.PerListener, l.Name, s.int("max.connections"))
+		}
+		var login Login
+		class := func(s prefixed, option string) {
+			if value, name := s.lookup(option); value != "" && value != p.option(option).Default {
+				put(&login.Classes, name, value)
+			}
+		}
+		if strings.HasPrefix(l.Protocol, "SASL_") {
+			login.SASL = s.sasl()
+			class(s.mechanism("OAUTHBEARER"), "sasl.oauthbearer.jwt.validator.class")
+		}
+		if strings.HasSuffix(l.Protocol, "SSL") {
+			login.TLS = s.tls(login.SASL != nil)
+			class(s, "ssl.engine.factory.class")
+		}
+		if login.TLS != nil || login.SASL != nil {
+			class(s, "principal.builder.class")
+			put(&b.Logins, l.Name, login)
+		}
+	}
+}
+
+func put[V any](m *map[string]V, key string, value V) {
+	if *m == nil {
+		*m = map[string]V{}
+	}
+	(*m)[key] = value
+}
+
+func (s prefixed) tls(withSASL bool) *TLS {
+	const store, chain = "ssl.keystore.location", "ssl.keystore.certificate.chain"
+	const keyFile, key = "karst.ssl.key.location", "ssl.keystore.key"
+	const trustStore, trusted, clientAuth = "ssl.truststore.location", "ssl.truststore.certificates", "ssl.client.auth"
+	t := &TLS{
+		KeyStore: s.unless(store, chain), ChainPEM: s.unless(chain, store),
+		KeyFile: s.unless(keyFile, key, store), KeyPEM: s.unless(key, keyFile, store),
+		TrustStore: s.unless(trustStore, trusted), TrustPEM: s.unless(trusted, trustStore),
+
+		KeyStoreType:       s.string("ssl.keystore.type"),
+		TrustStoreType:     s.string("ssl.truststore.type"),
+		KeyStorePassword:   s.string("ssl.keystore.password"),
+		KeyPassword:        s.string("ssl.key.password"),
+		TrustStorePassword: s.string("ssl.truststore.password"),
+		ClientAuth:         s.string(clientAuth),
+		PrincipalRules:     s.string("ssl.principal.mapping.rules"),
+		Protocols:          SplitList(s.string("ssl.enabled.protocols")),
+		CipherSuites:       SplitList(s.string("ssl.cipher.suites")),
+		AllowDNChanges:     s.bool("ssl.allow.dn.changes"),
+		AllowSANChanges:    s.bool("ssl.allow.san.changes"),
+	}
+	if withSASL && t.ClientAuth != "none" && !s.overrides(clientAuth) { // KIP-684
+		s.p.warn("as in Kafka, a SASL_SSL listener asks for certificates only with "+s.prefixes[0]+clientAuth+"="+t.ClientAuth, clientAuth)
+		t.ClientAuth = "none"
+	}
+	if t.ClientAuth != "none" && t.TrustStore == "" && t.TrustPEM == "" {
+		s.p.warn("without "+trustStore+", client certificates of every CA that the system trusts are accepted", clientAuth)
+	}
+	return t
+}
+
+func (s prefixed) mechanism(name string) prefixed {
+	return prefixed{s.p, []string{s.prefixes[0] + strings.ToLower(name) + ".", s.prefixes[0]}}
+}
+
+func (s prefixed) sasl() *SASL {
+	o := s.mechanism("OAUTHBEARER")
+	out := &SASL{
+		JAASFile:        s.string("karst.sasl.jaas.file"),
+		MaxReceiveBytes: s.int("sasl.server.max.receive.size"),
+		FailureDelay:    s.p.duration("connection.failed.authentication.delay.ms"),
+		OAuth: OAuth{
+			KeySetURL:    o.string("sasl.oauthbearer.jwks.endpoint.url"),
+			AllowedURLs:  SplitList(o.string("karst.sasl.oauthbearer.allowed.urls")),
+			Refresh:      o.duration("sasl.oauthbearer.jwks.endpoint.refresh.ms", time.Millisecond),
+			Backoff:      o.duration("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", time.Millisecond),
+			MaxBackoff:   o.duration("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", time.Millisecond),
+			Issuer:       o.string("sasl.oauthbearer.expected.issuer"),
+			Audiences:    SplitList(o.string("sasl.oauthbearer.expected.audience")),
+			AnyIssuer:    o.bool("sasl.oauthbearer.allow.unverified.issuer"),
+			AnyAudience:  o.bool("sasl.oauthbearer.allow.unverified.audience"),
+			SubjectClaim: o.string("sasl.oauthbearer.sub.claim.name"),
+			ClockSkew:    o.duration("sasl.oauthbearer.clock.skew.seconds", time.Second),
+			Unsecured:    o.bool("karst.sasl.oauthbearer.unsecured"),
+		},
+	}
+	for _, name := range SplitList(strings.ToUpper(s.string("sasl.enabled.mechanisms"))) {
+		own := s.mechanism(name)
+		m := Mechanism{
+			Name:      name,
+			Handler:   own.string("sasl.server.callback.handler.class"),
+			MaxReauth: own.duration("connections.max.reauth.ms", time.Millisecond),
+		}
+		m.JAAS, m.JAASOption = own.lookup("sasl.jaas.config")
+		out.Mechanisms = append(out.Mechanisms, m)
+	}
+	return out
+}

@@ -1,0 +1,232 @@
+// Package login turns the ssl.* and sasl.* settings into the security of each listener, and keeps it up to date.
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/audit"
+	"github.com/karstlog/karst/security/certs"
+	"github.com/karstlog/karst/security/sasl"
+)
+
+// Options is what Listeners needs from the node.
+type Options struct {
+	Store     sasl.Store
+	ClusterID string
+	Certs     *certs.Watcher
+	Audit     *audit.Logger
+	Logger    *slog.Logger
+	Registry  prometheus.Registerer
+}
+
+// Listeners holds the security of all listeners that have TLS or SASL.
+type Listeners struct {
+	o        Options
+	accounts *sasl.Accounts
+	logins   *prometheus.CounterVec
+	byName   map[string]*listener
+
+	ctx       context.Context // of the key sets; Close ends it
+	cancel    context.CancelFunc
+	refreshes sync.WaitGroup
+
+	applying sync.Mutex
+}
+
+type listener struct {
+	name    string
+	current atomic.Pointer[state]
+	source  *certs.Source
+	keys    *sasl.KeySet
+}
+
+// state is the immutable result of one version of a listener's settings.
+type state struct {
+	protocol.Security
+	settings config.Login
+	users    map[string]string // passwords from JAAS
+}
+
+// Check returns what is wrong with the settings, as *config.ConflictError. It reads no file.
+func Check(b *config.Broker) (errs []error) {
+	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
+		errs = append(errs, check(name, b.Logins[name])...)
+	}
+	return errs
+}
+
+func check(name string, settings config.Login) []error {
+	p := &problems{listener: name}
+	for _, option := range slices.Sorted(maps.Keys(settings.Classes)) {
+		p.checkClass(option, settings.Classes[option], "BrokerJwtValidator")
+	}
+	if settings.TLS != nil {
+		p.checkTLS(settings.TLS)
+	}
+	if settings.SASL != nil {
+		p.checkSASL(settings.SASL)
+	}
+	return p.errs
+}
+
+// problems collects the errors in one listener's settings.
+type problems struct {
+	listener string
+	errs     []error
+}
+
+func (p *problems) add(option, format string, args ...any) {
+	p.errs = append(p.errs, &config.ConflictError{
+		Names:  []string{config.ListenerPrefix(p.listener) + option, option},
+		Reason: fmt.Sprintf("%s: listener %s: %s", option, p.listener, fmt.Sprintf(format, args...)),
+	})
+}
+
+func (p *problems) checkClass(option, class string, builtIn ...string) {
+	if class != "" && !slices.Contains(builtIn, kafkaClass(class)) {
+		p.add(option, "the Java class %s cannot run here; remove it to use the built-in logins", class)
+	}
+}
+
+// kafkaClass returns the simple name of one of Kafka's own classes, and any other name unchanged.
+func kafkaClass(class string) string {
+	if !strings.HasPrefix(class, "org.apache.kafka.") {
+		return class
+	}
+	return class[strings.LastIndexByte(class, '.')+1:]
+}
+
+// Open loads the keys and users of all listeners. effective includes the settings that were changed at run time. A
+// listener for which they are unusable starts with static: only a running broker can correct them.
+func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
+	ls := &Listeners{
+		o: o, accounts: sasl.NewAccounts(o.Store, o.ClusterID, time.Now), byName: map[string]*listener{},
+		logins: promauto.With(o.Registry).NewCounterVec(prometheus.CounterOpts{
+			Name: "karst_logins_total", Help: "Logins and re-authentications, by result: ok or failed.",
+		}, []string{"listener", "mechanism", "result"}),
+	}
+	ls.ctx, ls.cancel = context.WithCancel(context.Background())
+	for name, settings := range static.Logins {
+		l := &listener{name: name}
+		ls.byName[name] = l
+		if changed, ok := effective.Logins[name]; ok && !reflect.DeepEqual(changed, settings) && ls.change(l, changed) {
+			continue
+		}
+		if err := ls.configure(l, settings); err != nil {
+			return nil, errors.Join(err, ls.Close())
+		}
+	}
+	return ls, nil
+}
+
+// Close stops refreshing key sets. It returns nil.
+func (ls *Listeners) Close() error {
+	ls.cancel()
+	ls.refreshes.Wait()
+	return nil
+}
+
+// Apply takes over settings that were changed at run time. Open connections are not affected.
+func (ls *Listeners) Apply(b *config.Broker) {
+	ls.applying.Lock()
+	defer ls.applying.Unlock()
+	for name, l := range ls.byName {
+		if settings, ok := b.Logins[name]; ok && !reflect.DeepEqual(settings, l.current.Load().settings) {
+			ls.change(l, settings)
+		}
+	}
+}
+
+func (ls *Listeners) change(l *listener, settings config.Login) bool {
+	err := ls.configure(l, settings)
+	if err != nil {
+		ls.o.Logger.Error("security settings changed at run time are not usable and not applied", "listener", l.name, "err", err)
+	}
+	return err == nil
+}
+
+func (ls *Listeners) configure(l *listener, settings config.Login) error {
+	err := errors.Join(check(l.name, settings)...)
+	if err != nil {
+		return err
+	}
+	s := &state{settings: settings, Security: protocol.Security{Report: ls.report}}
+	if settings.SASL != nil {
+		err = ls.configureSASL(l, s)
+	}
+	if settings.TLS != nil && err == nil {
+		err = ls.configureTLS(l, s)
+	}
+	if err != nil {
+		return fmt.Errorf("listener %s: %w", l.name, err)
+	}
+	l.current.Store(s)
+	return nil
+}
+
+// Security returns the value for protocol.ListenerOptions: nil for a PLAINTEXT listener.
+func (ls *Listeners) Security(name string) func() *protocol.Security {
+	l := ls.byName[name]
+	if l == nil {
+		return nil
+	}
+	return func() *protocol.Security { return &l.current.Load().Security }
+}
+
+// WarnIfOpen logs a listener that other machines can use without a login.
+func (ls *Listeners) WarnIfOpen(name string, bound net.Addr) {
+	if l := ls.byName[name]; l != nil {
+		if s := l.current.Load().settings; s.SASL != nil || s.TLS.ClientAuth == "required" {
+			return
+		}
+	}
+	if tcp, ok := bound.(*net.TCPAddr); ok && !tcp.IP.IsLoopback() {
+		ls.o.Logger.Warn("listener accepts clients from other machines without authentication; see docs/security.md",
+			"listener", name, "addr", bound.String())
+	}
+}
+
+// CheckPassword verifies a password as PLAIN does: against the JAAS users of the listeners, or else the stored user.
+func (ls *Listeners) CheckPassword(ctx context.Context, user, password string) bool {
+	static := false
+	for _, l := range ls.byName {
+		users := l.current.Load().users
+		if _, listed := users[user]; listed {
+			if static = true; ls.accounts.CheckPassword(ctx, users, user, password) {
+				return true
+			}
+		}
+	}
+	return !static && ls.accounts.CheckPassword(ctx, nil, user, password)
+}
+
+func (ls *Listeners) report(who protocol.Identity, clientID string, failure error) {
+	event := audit.Event{
+		Kind: audit.Login, Allowed: failure == nil, Principal: who.Principal, Host: who.Host.String(),
+		Listener: who.Listener, Mechanism: who.Mechanism, ClientID: clientID,
+	}
+	result := "ok"
+	if failure != nil {
+		result, event.Detail = "failed", failure.Error()
+	} else if who.ViaToken {
+		event.Detail = "delegation token"
+	}
+	ls.logins.WithLabelValues(who.Listener, who.Mechanism, result).Inc()
+	ls.o.Audit.Log(event)
+}

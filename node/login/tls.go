@@ -1,0 +1,141 @@
+package login
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/security/certs"
+)
+
+var clientAuth = map[string]tls.ClientAuthType{
+	"none": tls.NoClientCert, "requested": tls.VerifyClientCertIfGiven, "required": tls.RequireAndVerifyClientCert,
+}
+
+func (p *problems) checkTLS(t *config.TLS) {
+	switch {
+	case t.KeyStore == "" && t.ChainPEM == "":
+		p.add("ssl.keystore.location", "TLS needs a key and a certificate; name a PEM, PKCS12 or JKS file")
+	case t.KeyStore != "" && t.ChainPEM != "":
+		p.add("ssl.keystore.location", "ssl.keystore.certificate.chain is set too; remove one")
+	case t.KeyFile != "" && t.KeyPEM != "":
+		p.add("karst.ssl.key.location", "ssl.keystore.key is set too; remove one")
+	}
+	if t.TrustStore != "" && t.TrustPEM != "" {
+		p.add("ssl.truststore.location", "ssl.truststore.certificates is set too; remove one")
+	}
+	for _, store := range [][2]string{{"ssl.keystore.type", t.KeyStoreType}, {"ssl.truststore.type", t.TrustStoreType}} {
+		if !slices.Contains([]string{"", "PEM", "PKCS12", "JKS"}, strings.ToUpper(store[1])) {
+			p.add(store[0], "%s is not supported; convert the store to PEM, PKCS12 or JKS", store[1])
+		}
+	}
+	if _, err := certs.ParseRules(t.PrincipalRules); err != nil {
+		p.add("ssl.principal.mapping.rules", "%v", err)
+	}
+	if len(tlsVersions(t)) == 0 {
+		p.add("ssl.enabled.protocols", "name TLSv1.2, TLSv1.3 or both")
+	} else if _, _, err := tlsConfig(t); err != nil {
+		p.add("ssl.cipher.suites", "%v", err)
+	}
+}
+
+// tlsVersions leaves out older versions even if they are listed, as Java does.
+func tlsVersions(t *config.TLS) (versions []uint16) {
+	for name, version := range map[string]uint16{"TLSv1.2": tls.VersionTLS12, "TLSv1.3": tls.VersionTLS13} {
+		if len(t.Protocols) == 0 || slices.Contains(t.Protocols, name) {
+			versions = append(versions, version)
+		}
+	}
+	return versions
+}
+
+// tlsConfig returns a configuration without certificates, and the listed cipher suites that it cannot offer.
+func tlsConfig(t *config.TLS) (c *tls.Config, skipped []string, err error) {
+	// Small first records help browsers. A Kafka client waits for the whole response anyway.
+	c = &tls.Config{ClientAuth: clientAuth[t.ClientAuth], DynamicRecordSizingDisabled: true}
+	versions := tlsVersions(t)
+	if len(t.CipherSuites) > 0 {
+		var usable []uint16
+		safe := tls.CipherSuites()
+		for _, name := range t.CipherSuites {
+			if i := slices.IndexFunc(safe, func(s *tls.CipherSuite) bool { return s.Name == name }); i >= 0 {
+				c.CipherSuites, usable = append(c.CipherSuites, safe[i].ID), append(usable, safe[i].SupportedVersions...)
+			} else {
+				skipped = append(skipped, name)
+			}
+		}
+		if versions = slices.DeleteFunc(versions, func(v uint16) bool { return !slices.Contains(usable, v) }); len(versions) == 0 {
+			return nil, nil, errors.New("none of these is a safe, supported suite for ssl.enabled.protocols; remove the setting")
+		}
+		// crypto/tls chooses among the suites of TLS 1.3 by itself, so the list can only be enforced afterwards.
+		if slices.Contains(versions, tls.VersionTLS13) && !slices.Contains(c.CipherSuites, tls.TLS_AES_128_GCM_SHA256) {
+			return nil, nil, errors.New("TLS 1.3 always prefers TLS_AES_128_GCM_SHA256 here; add it, or list only suites of TLS 1.2")
+		}
+		c.VerifyConnection = func(s tls.ConnectionState) error {
+			if !slices.Contains(c.CipherSuites, s.CipherSuite) {
+				return fmt.Errorf("%s is not in ssl.cipher.suites", tls.CipherSuiteName(s.CipherSuite))
+			}
+			return nil
+		}
+	}
+	c.MinVersion, c.MaxVersion = slices.Min(versions), slices.Max(versions)
+	return c, skipped, nil
+}
+
+func (ls *Listeners) configureTLS(l *listener, s *state) error {
+	t := s.settings.TLS
+	rules, err := certs.ParseRules(t.PrincipalRules)
+	if err != nil {
+		return err
+	}
+	base, skipped, err := tlsConfig(t)
+	if err != nil {
+		return err
+	}
+	if len(skipped) > 0 {
+		ls.o.Logger.Warn("unknown or unsafe suites in ssl.cipher.suites are not offered", "listener", l.name, "suites", skipped)
+	}
+	stores := certs.Config{
+		KeyStore: t.KeyStore, KeyFile: t.KeyFile, KeyPEM: t.ChainPEM + t.KeyPEM, KeyStorePassword: t.KeyStorePassword,
+		KeyPassword: t.KeyPassword, TrustStore: t.TrustStore, TrustPEM: t.TrustPEM, TrustStorePassword: t.TrustStorePassword,
+		AllowDNChanges: t.AllowDNChanges, AllowSANChanges: t.AllowSANChanges,
+	}
+	if l.source != nil {
+		err = ls.o.Certs.Reconfigure(l.source, stores)
+	} else {
+		l.source, err = ls.o.Certs.Open(l.name, stores)
+	}
+	s.TLS = withCertificates(base, l.source)
+	s.Principal = func(cert *x509.Certificate) (string, error) {
+		user, err := rules.User(cert.RawSubject)
+		if err != nil {
+			return "", err
+		}
+		return "User:" + user, nil
+	}
+	return err
+}
+
+// withCertificates returns one configuration per version of the certificates. Each has its own session ticket keys, so
+// sessions resume, but not after the trust store has changed.
+func withCertificates(base *tls.Config, source *certs.Source) func() *tls.Config {
+	var (
+		mu       sync.Mutex
+		material *certs.Material
+		current  *tls.Config
+	)
+	return func() *tls.Config {
+		mu.Lock()
+		defer mu.Unlock()
+		if m := source.Current(); m != material {
+			material, current = m, base.Clone()
+			current.Certificates, current.ClientCAs = []tls.Certificate{*m.Certificate}, m.Pool
+		}
+		return current
+	}
+}

@@ -1,0 +1,205 @@
+package protocol
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+)
+
+const (
+	keySASLHandshake    = 17
+	keySASLAuthenticate = 36
+)
+
+// minReauthInterval separates two re-authentications of a connection, as in Kafka.
+const minReauthInterval = time.Second
+
+// Errors of SASLHandshake and SASLAuthenticate, besides *LoginError.
+var (
+	ErrNoSASL        = errors.New("SASL is not enabled on this listener")
+	ErrSASLState     = errors.New("SASL request received after successful authentication")
+	ErrSASLMechanism = errors.New("unsupported SASL mechanism")
+)
+
+var errSessionExpired = errors.New("SASL session expired")
+
+// saslSession is the login state of a connection (KIP-43, KIP-152, KIP-368). Only the reading goroutine uses it.
+type saslSession struct {
+	conn       *conn
+	loggedIn   bool
+	expires    time.Time // zero: never, and re-authentication is off
+	lastReauth time.Time
+
+	// The login in progress.
+	exchange    Exchange // nil: none
+	mechanism   string
+	maxLifetime time.Duration
+	clientID    string
+	bare        bool        // handshake v0: messages come without request headers
+	failure     *LoginError // reported; the client learns of it with its next message
+
+	closing bool // after the response that is due
+}
+
+// admit returns an error if the request must close the connection.
+func (s *saslSession) admit(h header, now time.Time) error {
+	switch key := h.api.Key; {
+	case s.exchange != nil:
+		if key == keySASLAuthenticate {
+			return nil
+		}
+	case key == keySASLHandshake:
+		return nil
+	case s.loggedIn && !s.expires.IsZero() && now.After(s.expires):
+		return errSessionExpired
+	case s.loggedIn || key == keyAPIVersions:
+		return nil
+	}
+	return s.conn.loginFailed(s.identity(""), h.clientID, fmt.Errorf("%s request before the SASL login", h.api.name))
+}
+
+// advance does what must happen between two requests.
+func (s *saslSession) advance() error {
+	if s.bare {
+		if err := s.exchangeBare(); err != nil {
+			return err
+		}
+	}
+	if s.closing {
+		return errLogin
+	}
+	// The right to exceed a budget passes from buffer to buffer, so it must end before the budget changes.
+	f, srv := &s.conn.frames, s.conn.srv
+	if f.buffers != srv.buffers && s.loggedIn && (f.buf == nil || !f.buf.over) {
+		f.buffers = srv.buffers
+	}
+	return nil
+}
+
+// SASLHandshake starts a login or a re-authentication and returns the listener's mechanisms. Call it within API.Serve.
+// After ErrSASLMechanism the connection closes once the response is written.
+func (c *Call) SASLHandshake(mechanism string) ([]string, error) {
+	s := c.conn.sasl
+	if s == nil {
+		return nil, ErrNoSASL
+	}
+	if s.loggedIn {
+		if s.expires.IsZero() || c.version == 0 || c.received.Sub(s.lastReauth) < minReauthInterval {
+			return nil, ErrSASLState
+		}
+		s.lastReauth = c.received
+	}
+	enabled := c.conn.l.Security().SASL
+	names := slices.Sorted(maps.Keys(enabled))
+	m, ok := enabled[mechanism]
+	if !ok {
+		_ = c.conn.loginFailed(s.identity(""), c.clientID, fmt.Errorf("%w %.40q", ErrSASLMechanism, mechanism))
+		s.closing = true
+		return names, ErrSASLMechanism
+	}
+	s.exchange, s.mechanism, s.maxLifetime, s.clientID, s.bare = m.Start(), mechanism, m.MaxLifetime, c.clientID, c.version == 0
+	if before := c.Identity(); s.loggedIn && mechanism != before.Mechanism {
+		s.fail(before.Principal, &LoginError{
+			Message: fmt.Sprintf("Cannot change the SASL mechanism during re-authentication from %s to %s", before.Mechanism, mechanism),
+		})
+	}
+	return names, nil
+}
+
+// SASLAuthenticate takes the client's next message. Call it within API.Serve. The lifetime is 0 unless a session that
+// expires has begun. After a *LoginError the connection closes once the response is written.
+func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Duration, err error) {
+	switch s := c.conn.sasl; {
+	case s == nil:
+		return nil, 0, ErrNoSASL
+	case s.exchange == nil:
+		return nil, 0, ErrSASLState
+	default:
+		c.conn.endTurn(c) // a login may wait
+		return s.step(message)
+	}
+}
+
+func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration, err error) {
+	c := s.conn
+	if s.failure == nil {
+		step := s.exchange(c.ctx, message)
+		switch before := c.identity.Load().Principal; {
+		case c.ctx.Err() != nil: // the exchange was interrupted, which is no failed login
+			return nil, 0, c.ctx.Err()
+		case step.Failure != nil:
+			if s.fail(step.Principal, step.Failure); step.Reply != nil {
+				return step.Reply, 0, nil
+			}
+		case !step.Done:
+			return step.Reply, 0, nil
+		case s.loggedIn && step.Principal != before:
+			s.fail(step.Principal, &LoginError{
+				Message: fmt.Sprintf("Cannot change principals during re-authentication from %s: %s", before, step.Principal),
+			})
+		default:
+			return step.Reply, s.succeed(step), nil
+		}
+	}
+	s.closing = true
+	c.frames.drop()
+	tick.Sleep(c.ctx.Done(), c.l.Security().FailureDelay)
+	return nil, 0, s.failure
+}
+
+func (s *saslSession) identity(principal string) Identity {
+	return Identity{Principal: principal, Host: s.conn.identity.Load().Host, Listener: s.conn.l.Name, Mechanism: s.mechanism}
+}
+
+func (s *saslSession) fail(principal string, failure *LoginError) {
+	s.failure = failure
+	_ = s.conn.loginFailed(s.identity(principal), s.clientID, errors.New(cmp.Or(failure.Cause, failure.Message)))
+}
+
+func (s *saslSession) succeed(step Step) (lifetime time.Duration) {
+	c, now := s.conn, time.Now()
+	lifetime = s.maxLifetime
+	if left := step.Expires.Sub(now); !step.Expires.IsZero() && (lifetime == 0 || left < lifetime) {
+		lifetime = max(left, time.Millisecond)
+	}
+	s.loggedIn, s.exchange, s.bare, s.expires = true, nil, false, time.Time{}
+	if lifetime > 0 {
+		s.expires = now.Add(lifetime)
+	}
+	c.loginBy.Store(0)
+	c.frames.minBytes, c.frames.maxBytes = minFrameBytes, c.srv.opts.MaxFrameBytes
+	who := s.identity(step.Principal)
+	who.ViaToken = step.ViaToken
+	c.loggedIn(who, s.clientID)
+	return lifetime
+}
+
+// exchangeBare runs the login after a handshake v0. A failure closes the connection without a response.
+func (s *saslSession) exchangeBare() error {
+	c := s.conn
+	if err := c.replies.flush(); err != nil {
+		return err
+	}
+	for c.frames.minBytes = 0; s.bare; {
+		f, err := c.frames.next()
+		if err != nil {
+			return err
+		}
+		c.pulse.framed(c.srv.now())
+		reply, _, err := s.step(f.bytes)
+		f.buf.release()
+		if err != nil {
+			return errLogin
+		}
+		if _, err := c.replies.writer.nc.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(reply))), reply...)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

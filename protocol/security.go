@@ -1,0 +1,121 @@
+package protocol
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// loginBudget is the memory for frames of connections that have not logged in. They cannot use up the main budget.
+const loginBudget = 8 << 20
+
+var errLogin = errors.New("login failed")
+
+// Security is how a listener encrypts and authenticates. It is immutable.
+type Security struct {
+	TLS       func() *tls.Config                      // nil: plain text
+	Principal func(*x509.Certificate) (string, error) // of a verified client certificate
+
+	SASL          map[string]Mechanism // by name; nil: no SASL
+	MaxLoginBytes int                  // of a frame before the SASL login
+	FailureDelay  time.Duration        // before a failed SASL login is answered
+
+	// Report receives every login. After a failure the principal is the claimed one, or empty.
+	Report func(who Identity, clientID string, failure error)
+}
+
+// Mechanism is a SASL mechanism of one listener.
+type Mechanism struct {
+	Start       func() Exchange
+	MaxLifetime time.Duration // of a session; 0: unlimited
+}
+
+// Exchange takes the messages of one login in order. It may wait, and must not keep the message.
+type Exchange func(ctx context.Context, message []byte) Step
+
+// Step is the result of one SASL message.
+type Step struct {
+	Reply     []byte
+	Principal string // only claimed unless Done
+	Done      bool
+	ViaToken  bool
+	Expires   time.Time // of the credential; zero: never
+
+	// Failure ends the login. With a Reply, the client receives that first and fails at its next message (RFC 7628).
+	Failure *LoginError
+}
+
+// LoginError is a failed SASL login.
+type LoginError struct {
+	Message string // for the client
+	Cause   string // for the logs only; may be empty
+}
+
+func (e *LoginError) Error() string { return e.Message }
+
+// secure runs the TLS handshake and prepares the SASL login, as far as the listener has them.
+func (c *conn) secure() error {
+	if c.l.Security == nil {
+		return nil
+	}
+	security := c.l.Security()
+	c.loginBy.Store(int64(c.srv.now() + c.srv.opts.StallTimeout))
+	if security.TLS != nil {
+		if err := c.startTLS(security); err != nil {
+			return err
+		}
+	}
+	if security.SASL == nil {
+		c.loginBy.Store(0)
+		return nil
+	}
+	c.sasl = &saslSession{conn: c}
+	c.frames.buffers, c.frames.maxBytes = c.srv.loginBuffers, security.MaxLoginBytes
+	return nil
+}
+
+func (c *conn) loggedIn(who Identity, clientID string) {
+	c.identity.Store(&who)
+	c.l.Security().Report(who, clientID, nil)
+}
+
+// loginFailed reports a failure and returns the reason to close the connection.
+func (c *conn) loginFailed(who Identity, clientID string, cause error) error {
+	if c.l.Security != nil {
+		c.l.Security().Report(who, clientID, cause)
+	}
+	if c.srv.failureLines.allow(c.srv.now()) {
+		c.srv.log.Info("failed authentication", "listener", who.Listener, "host", who.Host, "mechanism", who.Mechanism,
+			"principal", fmt.Sprintf("%.200s", who.Principal), "err", fmt.Sprintf("%.500s", cause))
+	}
+	return errLogin
+}
+
+// explain logs a TLS client on a plain listener, whose first bytes read as an impossible frame size.
+func (c *conn) explain(reason error) {
+	const tlsHandshakeRecord = 0x1603
+	if size, ok := errors.AsType[*FrameSizeError](reason); ok && size.Size>>16 == tlsHandshakeRecord && c.tls.Load() == nil {
+		_ = c.loginFailed(*c.identity.Load(), "", errTLSOnPlain)
+	}
+}
+
+// lineLimit allows 20 log lines in 10 seconds.
+type lineLimit struct {
+	mu    sync.Mutex
+	until time.Duration
+	left  int
+}
+
+func (l *lineLimit) allow(now time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now >= l.until {
+		l.until, l.left = now+10*time.Second, 20
+	}
+	l.left--
+	return l.left >= 0
+}

@@ -1,0 +1,81 @@
+// Package certstest issues certificates for tests.
+package certstest
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+// Pair is a key with its certificate.
+type Pair struct {
+	Key             *ecdsa.PrivateKey
+	Cert            *x509.Certificate
+	KeyPEM, CertPEM string
+}
+
+// NewCA returns a self-signed authority.
+func NewCA(name string) *Pair {
+	return (*Pair)(nil).Issue(name, func(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true })
+}
+
+// Issue returns a client and server certificate for 127.0.0.1 that is valid for 30 days.
+func (ca *Pair) Issue(name string, edits ...func(*x509.Certificate)) *Pair {
+	p := &Pair{Key: Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), Cert: &x509.Certificate{
+		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(30 * 24 * time.Hour),
+	}}
+	for _, edit := range edits {
+		edit(p.Cert)
+	}
+	if ca == nil {
+		ca = p
+	}
+	p.Cert = Must(x509.ParseCertificate(Must(x509.CreateCertificate(rand.Reader, p.Cert, ca.Cert, p.Key.Public(), ca.Key))))
+	p.CertPEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Cert.Raw}))
+	p.KeyPEM = string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: Must(x509.MarshalPKCS8PrivateKey(p.Key))}))
+	return p
+}
+
+// Pool returns a pool that trusts only ca.
+func (ca *Pair) Pool() *x509.CertPool {
+	pool := x509.NewCertPool()
+	pool.AddCert(ca.Cert)
+	return pool
+}
+
+// File writes a temporary file and returns its path.
+func File(t testing.TB, content string) string {
+	path := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// Swap replaces path with a symbolic link to a new file in one step, as Kubernetes does.
+func Swap(t testing.TB, path, content string) {
+	err := os.Symlink(File(t, content), path+".new")
+	if err == nil {
+		err = os.Rename(path+".new", path)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Must panics on an error in the set-up of a test.
+func Must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
