@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -66,7 +67,13 @@ func (h *groupAPI) fetchGroup(c *protocol.Call, im *metadata.Image, req *kmsg.Of
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = q.Group
 	f := &offsetFetch{call: c, guard: h.guard, image: im, version: version, out: &out}
+	var fenced error
 	err := h.view(c, q.Group, func(g *group.Group) {
+		if version >= 9 {
+			if fenced = g.MayFetch(text(q.MemberID), q.MemberEpoch); fenced != nil {
+				return
+			}
+		}
 		if version >= 7 && req.RequireStable {
 			f.unstable = g.Unstable
 		}
@@ -78,7 +85,7 @@ func (h *groupAPI) fetchGroup(c *protocol.Call, im *metadata.Image, req *kmsg.Of
 			f.topic(&q.Topics[i], func(name string, p int32) (group.Offset, bool) { return g.Offset(name, p) })
 		}
 	})
-	if err == nil {
+	if err = cmp.Or(err, fenced); err == nil {
 		return out
 	}
 	out.ErrorCode = offsetFetchCode(err)

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// DescribeGroups, key 15, versions 0-6. A group that does not exist is described as dead.
+// DescribeGroups, key 15, versions 0-6. A group that does not exist or is not classic is described as dead.
 // v3 authorised operations (KIP-430) · v4 static members (KIP-345) · v6 GROUP_ID_NOT_FOUND instead of a dead group
 func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequest) {
 	if !proper(c, req.Groups...) {
@@ -21,10 +21,15 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 	for _, id := range req.Groups {
 		g := kmsg.NewDescribeGroupsResponseGroup()
 		g.Group, g.AuthorizedOperations = id, h.guard.operations(c, req.IncludeAuthorizedOperations, acl.Group, id)
-		var d group.Description
-		err := h.view(c, id, func(x *group.Group) { d = x.Describe() })
-		if err == nil && d.State == group.Dead && req.Version >= 6 {
-			err = errNoSuchGroup
+		d := group.Description{State: group.Dead}
+		var missing error
+		err := h.view(c, id, func(x *group.Group) {
+			if _, missing = x.As(group.Classic); missing == nil {
+				d = x.Describe()
+			}
+		})
+		if err == nil && req.Version >= 6 {
+			err = missing
 		}
 		if err != nil {
 			g.ErrorCode, g.ErrorMessage, g.State = codeOf(err), message(err), group.Dead.String()

@@ -17,12 +17,12 @@ import (
 func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	resp := kmsg.NewPtrListGroupsResponse()
 	err := h.groups.Each(func(g *group.Group) {
-		state := g.State().String()
-		if !wanted(req.StatesFilter, state) || !wanted(req.TypesFilter, classicType) {
+		state, typ := g.State().String(), g.Type().String()
+		if !wanted(req.StatesFilter, state) || !wanted(req.TypesFilter, typ) {
 			return
 		}
 		out := kmsg.NewListGroupsResponseGroup()
-		out.Group, out.ProtocolType, out.GroupState, out.GroupType = g.ID(), g.ProtocolType(), state, classicType
+		out.Group, out.ProtocolType, out.GroupState, out.GroupType = g.ID(), g.ProtocolType(), state, typ
 		resp.Groups = append(resp.Groups, out)
 	})
 	if !h.guard.allows(c, acl.Describe, acl.Cluster, acl.ClusterName) {
@@ -33,9 +33,6 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	resp.ErrorCode = codeOf(err)
 	c.Reply(resp)
 }
-
-// classicType is what groups of the classic protocol are.
-const classicType = "classic"
 
 // wanted tells whether a filter lets a value through; an empty one lets all.
 func wanted(filter []string, value string) bool {

@@ -37,6 +37,8 @@ type Admin interface {
 	Image() *metadata.Image
 	// Support is the cluster level that each broker supports.
 	Support() metadata.Support
+	// UseFeature records the first use of a feature, after which older brokers cannot join.
+	UseFeature(ctx context.Context, f metadata.Feature) error
 }
 
 // adminAPI is the handlers that look at the cluster or change it.

@@ -42,7 +42,7 @@ func offsetFetchCode(err error) int16 {
 }
 
 func txnOffsetCommitCode(err error, version int16) int16 {
-	if errors.Is(err, group.ErrGenerationOfNoGroup) {
+	if errors.Is(err, group.ErrGenerationOfNoGroup) || errors.Is(err, group.ErrStaleEpoch) {
 		return codeSince(err, version, 6)
 	}
 	code := codeOf(err)

@@ -111,6 +111,10 @@ const (
 	codeTxnIDNotFound        int16 = 105
 	codeSessionTopicIDs      int16 = 106
 	codeIneligibleReplica    int16 = 107
+	codeFencedMemberEpoch    int16 = 110
+	codeUnreleasedInstance   int16 = 111
+	codeUnsupportedAssignor  int16 = 112
+	codeStaleMemberEpoch     int16 = 113
 	codeEndpointType         int16 = 114
 	codeTransactionAbortable int16 = 120
 	codeInvalidRegex         int16 = 128
@@ -200,6 +204,14 @@ var errorTable = []errorRow{
 	value("group.ErrMaxSize", group.ErrMaxSize, codeGroupMaxSize, codeGroupMaxSize),
 	value("group.ErrFencedInstance", group.ErrFencedInstance, codeFencedInstance, codeFencedInstance),
 	value("group.ErrSubscribed", group.ErrSubscribed, codeGroupSubscribed, codeGroupSubscribed),
+	value("group.ErrInvalidRequest", group.ErrInvalidRequest, codeInvalidRequest, codeInvalidRequest),
+	value("group.ErrFencedEpoch", group.ErrFencedEpoch, codeFencedMemberEpoch, codeFencedMemberEpoch),
+	value("group.ErrStaleEpoch", group.ErrStaleEpoch, codeStaleMemberEpoch, codeIllegalGeneration),
+	value("group.ErrUnreleasedInstance", group.ErrUnreleasedInstance, codeUnreleasedInstance, codeUnreleasedInstance),
+	value("group.ErrUnsupportedAssignor", group.ErrUnsupportedAssignor, codeUnsupportedAssignor, codeUnsupportedAssignor),
+	value("group.ErrInvalidRegex", group.ErrInvalidRegex, codeInvalidRegex, codeInvalidRegex),
+	value("group.ErrCommitVersion", group.ErrCommitVersion, codeUnsupportedVersion, codeUnsupportedVersion),
+	typed[group.NotFoundError]("group.NotFoundError", codeGroupNotFound, codeGroupNotFound),
 	typed[*group.MemberIDRequiredError]("group.MemberIDRequiredError", codeMemberIDRequired, codeMemberIDRequired),
 	typed[*group.CorruptError]("group.CorruptError", codeUnknown, codeUnknown), // met by the loader only
 	typed[*group.UnknownTypeError]("group.UnknownTypeError", codeUnknown, codeUnknown),
@@ -308,7 +320,6 @@ var errorTable = []errorRow{
 	value("errNoTxnCoordinator", errNoTxnCoordinator, codeNoCoordinator, codeNoCoordinator),
 	value("errNoShareCoordinator", errNoShareCoordinator, codeNoCoordinator, codeNoCoordinator),
 	value("errShareKey", errShareKey, codeInvalidRequest, codeInvalidRequest),
-	value("errNoSuchGroup", errNoSuchGroup, codeGroupNotFound, codeGroupNotFound),
 	value("errInternalPartitions", errInternalPartitions, codeInvalidPartitions, codeInvalidPartitions),
 	value("errNameTooLong", errNameTooLong, codeInvalidRequest, codeInvalidRequest),
 	value("errEndpointType", errEndpointType, codeEndpointType, codeEndpointType),

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
@@ -47,6 +48,8 @@ func (h *groupAPI) apis() []protocol.API {
 		protocol.Route(0, 5, h.listGroups),
 		protocol.Route(0, 3, h.deleteGroups),
 		protocol.Route(0, 0, h.offsetDelete),
+		protocol.Route(0, 1, h.consumerGroupHeartbeat),
+		protocol.Route(0, 1, h.consumerGroupDescribe),
 	}
 }
 
@@ -69,7 +72,6 @@ var (
 	errShareKey           = errors.New("the key of a share coordinator is group:topicId:partition")
 	errNameTooLong        = errors.New("a string is longer than 32767 bytes")
 	errInternalPartitions = errors.New("the number of partitions of the broker's own topics is fixed: it says where a group is kept")
-	errNoSuchGroup        = errors.New("the group does not exist")
 )
 
 // maxName is the longest string that the protocol's types allow. Compact strings could say more; Kafka closes the
@@ -121,6 +123,26 @@ func (h *groupAPI) view(c *protocol.Call, id string, look func(*group.Group)) er
 		return err
 	}
 	return h.groups.View(id, look)
+}
+
+// useGroupType records the first use of a group type before r writes records that an older broker would skip. That is when
+// r creates a group or reaches an imported one.
+func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string, r *group.KindRequest) error {
+	if h.admin.Image().Security().InUse(f) {
+		return nil
+	}
+	if !r.Create {
+		imported := false
+		if err := h.groups.View(id, func(g *group.Group) { imported = g.Type() == r.Type }); !imported {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(c.Ctx(), h.conf.CommitTimeout)
+	defer cancel()
+	if err := h.admin.UseFeature(ctx, f); err != nil {
+		return fmt.Errorf("%w: %w", coordinator.ErrNotAvailable, err)
+	}
+	return nil
 }
 
 // freshID is the random part of a member id, in the form of Kafka's: clients and people know it.

@@ -17,6 +17,8 @@ package group
 
 import (
 	"time"
+
+	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Now is one reading of both clocks.
@@ -148,6 +150,9 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 		c.state = Stable
 	}
 	c.subscribe()
+	if len(c.members) > 0 && c.leader == "" && !mutant.On(89) { // see Step.Downgrade
+		g.rebalance(&step{now: now}, cause{kind: CauseDowngrade})
+	}
 	g.wakeAgain()
 }
 

@@ -88,7 +88,6 @@ func (k *kind) finish(s *step, st *Step) {
 	if m := st.downgrade; m != nil {
 		st.records = append(append(st.records, k.reset()...), &MetadataRecord{Group: g.id, Metadata: m})
 		g.resumeClassic(s.now, m)
-		g.rebalance(s, cause{kind: CauseDowngrade})
 	}
 	if s.out.Job = st.job; st.job != nil {
 		k.jobs = append(k.jobs, st.job)
@@ -146,7 +145,10 @@ func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
 		for id, m := range g.class.members {
 			protocols[id] = m.protocols
 		}
-		err = mixed.Upgrade(st, g.record(nil, s.now).Metadata, protocols)
+		// A member in its first round owns nothing and may not know its id. It joins again as a new one.
+		old := g.record(nil, s.now).Metadata
+		old.Members = slices.DeleteFunc(old.Members, func(m MemberRecord) bool { return g.class.members[m.ID].fresh })
+		err = mixed.Upgrade(st, old, protocols)
 	}
 	if err == nil {
 		err = members.Decide(st, r.Body)

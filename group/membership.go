@@ -123,7 +123,8 @@ func (s *Step) Offload(work func(), then func(*Step) error) {
 	s.ticket = 0
 }
 
-// Downgrade ends the step by making the group a classic one, whose members must rejoin.
+// Downgrade ends the step by making the group a classic one. m has no leader, which tells this coordinator and any
+// later one that the assignments are incomplete and the members must rejoin.
 func (s *Step) Downgrade(m *Metadata) { s.downgrade = m }
 
 // Job is a long computation, such as an assignment.

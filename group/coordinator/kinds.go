@@ -3,11 +3,14 @@ package coordinator
 import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/consumer"
 )
 
 // kinds lists the group types that are served besides the classic one.
 func (c *Coordinator) kinds() map[group.Type]group.Loader {
-	return map[group.Type]group.Loader{}
+	return map[group.Type]group.Loader{
+		group.Consumer: consumer.Cluster{Image: c.set.Image, Config: c.Config}.Load,
+	}
 }
 
 // Config returns the settings in force for a group, which need not exist. The result must not be changed.

@@ -29,15 +29,21 @@ func newMetrics(c *Coordinator, r prometheus.Registerer) *metrics {
 			Name: "karst_group_load_records_total", Help: "Records that were read to load groups.",
 		}),
 	}
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc(name, help, labels, nil)
+	}
 	if r != nil {
 		r.MustRegister(m.loadFailures, m.loadSeconds, m.loadRecords, &collector{
-			c:          c,
-			groups:     prometheus.NewDesc("karst_group_groups", "Groups that this broker coordinates, by state.", []string{"state"}, nil),
-			members:    prometheus.NewDesc("karst_group_members", "Members of the groups that this broker coordinates.", nil, nil),
-			partitions: prometheus.NewDesc("karst_group_partitions", "Partitions of the offsets topic that this broker coordinates, by phase.", []string{"phase"}, nil),
-			lag:        prometheus.NewDesc("karst_group_lag", "Records between a group's offsets and the ends of a topic's partitions.", []string{"group", "topic"}, nil),
-			behind:     prometheus.NewDesc("karst_group_time_lag_seconds", "Age of the oldest record of a topic that a group has yet to read; 0 when it has read all.", []string{"group", "topic"}, nil),
-			waiting:    prometheus.NewDesc("karst_group_waiting_calls", "Calls that wait for a rebalance or a write.", nil, nil),
+			c:       c,
+			groups:  desc("karst_group_groups", "Groups that this broker coordinates, by state.", "state"),
+			types:   desc("karst_group_groups_by_type", "Groups that this broker coordinates, by protocol.", "type"),
+			members: desc("karst_group_members", "Members of the groups that this broker coordinates."),
+			partitions: desc("karst_group_partitions", "Partitions of the offsets topic that this broker coordinates, by phase.",
+				"phase"),
+			lag: desc("karst_group_lag", "Records between a group's offsets and the ends of a topic's partitions.", "group", "topic"),
+			behind: desc("karst_group_time_lag_seconds", "Age of the oldest record of a topic that a group has yet to read; 0 when it has read all.",
+				"group", "topic"),
+			waiting: desc("karst_group_waiting_calls", "Calls that wait for a rebalance or a write."),
 		})
 	}
 	return m
@@ -52,12 +58,12 @@ func (m *metrics) loaded(took time.Duration, records int) {
 type collector struct {
 	c                                    *Coordinator
 	groups, members, partitions, waiting *prometheus.Desc
-	lag, behind                          *prometheus.Desc
+	types, lag, behind                   *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
 func (k *collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{k.groups, k.members, k.partitions, k.waiting, k.lag, k.behind} {
+	for _, d := range []*prometheus.Desc{k.groups, k.types, k.members, k.partitions, k.waiting, k.lag, k.behind} {
 		out <- d
 	}
 }
@@ -65,6 +71,7 @@ func (k *collector) Describe(out chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (k *collector) Collect(out chan<- prometheus.Metric) {
 	states := map[group.State]int{}
+	types := map[group.Type]int{}
 	phases := map[phase]int{}
 	members, waiting := 0, 0
 	for _, s := range *k.c.shards.Load() {
@@ -76,6 +83,9 @@ func (k *collector) Collect(out chan<- prometheus.Metric) {
 		waiting += len(s.mu.calls)
 		for _, e := range s.mu.groups {
 			states[e.State()]++
+			if e.State() != group.Dead {
+				types[e.Type()]++
+			}
 			members += e.Members()
 		}
 		s.mu.Unlock()
@@ -83,8 +93,13 @@ func (k *collector) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, n int, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(n), labels...)
 	}
-	for _, st := range []group.State{group.Empty, group.PreparingRebalance, group.CompletingRebalance, group.Stable} {
+	for _, st := range []group.State{
+		group.Empty, group.PreparingRebalance, group.CompletingRebalance, group.Stable, group.Assigning, group.Reconciling, group.NotReady,
+	} {
 		gauge(k.groups, states[st], st.String())
+	}
+	for t := group.Classic; t <= group.Streams; t++ {
+		gauge(k.types, types[t], t.String())
 	}
 	gauge(k.partitions, phases[phaseLoading], "loading")
 	gauge(k.partitions, phases[phaseActive], "active")

@@ -94,6 +94,7 @@ func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], w
 	if mayOwn(m.Revoking) {
 		return send
 	}
+	m.PreviousEpoch = max(m.Epoch, JoinEpoch)
 	before, target := m.Assigned, m.Target
 	if wanted != nil {
 		target = target.Filter(func(k K, _ int32) bool { return wanted(k) })
@@ -104,9 +105,7 @@ func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], w
 	}
 	r.hold(m, before.Filter(target.Has), nil)
 	next := target.Filter(func(k K, p int32) bool { return before.Has(k, p) || !r.Blocked(m, k, p) })
-	if m.Epoch != r.TargetEpoch {
-		m.PreviousEpoch, m.Epoch = max(m.Epoch, JoinEpoch), r.TargetEpoch
-	}
+	m.Epoch = r.TargetEpoch
 	progress := Reached
 	if !next.Equal(target) {
 		progress = Unreleased

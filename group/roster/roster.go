@@ -208,7 +208,7 @@ func (r *Roster[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int)
 	if err != nil {
 		return nil, false, err
 	}
-	m.informed = m.informed && c.Epoch == m.Epoch
+	m.informed = m.informed && c.Epoch == m.Epoch && c.Epoch != JoinEpoch
 	r.Touch(s.Now, m)
 	return m, added, nil
 }
@@ -274,7 +274,10 @@ func (r *Roster[K, D]) Leave(s *group.Step, c Caller) error {
 	}
 	r.Touch(s.Now, m)
 	m.Epoch = AwayEpoch
-	r.move(s, m, Unreleased, m.Assigned, nil)
+	for u := range m.Since {
+		m.Since[u] = JoinEpoch
+	}
+	r.move(s, m, Reached, m.Assigned, nil)
 	return nil
 }
 

@@ -71,6 +71,15 @@ func (s Set[K]) Minus(other Set[K]) Set[K] {
 	return s.Filter(func(k K, p int32) bool { return !other.Has(k, p) })
 }
 
+// Union returns the elements of both sets.
+func (s Set[K]) Union(other Set[K]) Set[K] {
+	out := s.Minus(other)
+	for k, ps := range other {
+		out.Add(k, ps...)
+	}
+	return out
+}
+
 // Equal reports whether both sets have the same elements.
 func (s Set[K]) Equal(other Set[K]) bool { return maps.EqualFunc(s, other, slices.Equal) }
 

@@ -1,0 +1,115 @@
+package broker
+
+import (
+	"crypto/rand"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/consumer"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// ConsumerGroupHeartbeat, key 68, versions 0-1 (KIP-848). Answered when the group's changes so far are committed.
+// v1 regular expressions; the client makes its member id (KIP-1082)
+func (h *groupAPI) consumerGroupHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) {
+	if !proper(c, req.Group, req.MemberID, text(req.InstanceID), text(req.RackID), text(req.SubscribedTopicRegex), text(req.ServerAssignor)) ||
+		!proper(c, req.SubscribedTopicNames...) {
+		return
+	}
+	done := func(a group.Answer, err error) {
+		resp := kmsg.NewPtrConsumerGroupHeartbeatResponse()
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		if a, ok := a.(*consumer.HeartbeatAnswer); ok {
+			resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
+			resp.Assignment = consumerAssignment(a.Assignment)
+		}
+		c.Reply(resp)
+	}
+	r, err := h.admitConsumer(c, req)
+	if err != nil {
+		done(nil, err)
+		return
+	}
+	h.call(req.Group, r, done)
+}
+
+// admitConsumer authorizes and validates a heartbeat. It fills in the member id of a version 0 join.
+func (h *groupAPI) admitConsumer(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) (*group.KindRequest, error) {
+	if err := h.guard.check(c, acl.Read, acl.Group, req.Group); err != nil {
+		return nil, err
+	}
+	for _, name := range req.SubscribedTopicNames {
+		if err := h.guard.check(c, acl.Describe, acl.Topic, name); err != nil {
+			return nil, err
+		}
+	}
+	if err := h.servesConsumerGroups(); err != nil {
+		return nil, err
+	}
+	for _, id := range []*string{&req.Group, req.InstanceID, req.RackID} {
+		if id != nil && strings.TrimSpace(*id) == "" {
+			return nil, fmt.Errorf("%w: the group id, instance id and rack id cannot be empty", errInvalidRequest)
+		}
+	}
+	if req.Version == 0 && req.MemberID == "" && req.MemberEpoch == roster.JoinEpoch {
+		id, err := uuid.New(rand.Reader)
+		if err != nil {
+			return nil, err
+		}
+		req.MemberID = id.String()
+	}
+	r, err := h.consumerHeartbeat(c, req).Request(&h.groups.Config(req.Group).Consumer)
+	if err != nil {
+		return nil, err
+	}
+	return r, h.useGroupType(c, metadata.ConsumerGroups, req.Group, r)
+}
+
+func (h *groupAPI) servesConsumerGroups() error {
+	if !h.groups.Config("").Consumer.Enabled {
+		return fmt.Errorf("%w: group.coordinator.rebalance.protocols does not list consumer", errTooOld)
+	}
+	return checkGroupLevel(h.admin, "a consumer group")
+}
+
+func (h *groupAPI) consumerHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *consumer.Heartbeat {
+	remote := c.Conn().Remote
+	r := &consumer.Heartbeat{
+		Caller: roster.Caller{MemberID: req.MemberID, InstanceID: text(req.InstanceID), Epoch: req.MemberEpoch},
+		RackID: text(req.RackID), ClientID: c.ClientID(), ClientHost: "/" + remote.Addr().Unmap().String(), Connection: remote.String(),
+		RebalanceTimeout: millis(req.RebalanceTimeoutMillis), Topics: req.SubscribedTopicNames, Regex: req.SubscribedTopicRegex,
+		Assignor: req.ServerAssignor, Rights: consumer.Rights{MayDescribe: h.guard.filter(c, acl.Describe, acl.Topic)},
+	}
+	if h.guard.enforces() {
+		r.Rights.Holder = c.Identity().Principal + r.ClientHost
+	}
+	if req.Topics != nil {
+		lists := map[uuid.UUID][]int32{}
+		for _, t := range req.Topics {
+			lists[t.TopicID] = append(lists[t.TopicID], t.Partitions...)
+		}
+		r.Owned = roster.Partitions{}
+		for id, partitions := range lists {
+			r.Owned.Add(id, partitions...)
+		}
+	}
+	return r
+}
+
+func consumerAssignment(set roster.Partitions) *kmsg.ConsumerGroupHeartbeatResponseAssignment {
+	if set == nil {
+		return nil
+	}
+	out := &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
+	for _, id := range roster.TopicIDs(set) {
+		out.Topics = append(out.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: id, Partitions: set[id]})
+	}
+	return out
+}

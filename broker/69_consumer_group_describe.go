@@ -1,0 +1,82 @@
+package broker
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/consumer"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// ConsumerGroupDescribe, key 69, versions 0-1 (KIP-848). Clients fall back to DescribeGroups on GROUP_ID_NOT_FOUND.
+// v1 member type (KIP-1099)
+func (h *groupAPI) consumerGroupDescribe(c *protocol.Call, req *kmsg.ConsumerGroupDescribeRequest) {
+	if !proper(c, req.Groups...) {
+		return
+	}
+	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
+	for _, id := range req.Groups {
+		g, err := h.describeConsumerGroup(c, id)
+		if err != nil {
+			g = kmsg.ConsumerGroupDescribeResponseGroup{ErrorCode: codeOf(err), ErrorMessage: message(err)}
+		}
+		g.Group, g.AuthorizedOperations = id, h.guard.operations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
+		resp.Groups = append(resp.Groups, g)
+	}
+	c.Reply(resp)
+}
+
+func (h *groupAPI) describeConsumerGroup(c *protocol.Call, id string) (out kmsg.ConsumerGroupDescribeResponseGroup, err error) {
+	if err := cmp.Or(h.guard.check(c, acl.Describe, acl.Group, id), h.servesConsumerGroups()); err != nil {
+		return out, err
+	}
+	if id == "" {
+		return out, group.ErrInvalidGroupID
+	}
+	var members []consumer.MemberDescription
+	unavailable := h.groups.View(id, func(g *group.Group) {
+		var m group.Membership
+		if m, err = g.As(group.Consumer); err == nil {
+			cg := m.(*consumer.Group)
+			out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = cg.State().String(), cg.Epoch, cg.TargetEpoch, cg.Assignor()
+			members = cg.Describe()
+		}
+	})
+	im := h.set.Image()
+	for i := range members {
+		m := describedConsumer(im, &members[i])
+		for _, t := range slices.Concat(m.Assignment.TopicPartitions, m.TargetAssignment.TopicPartitions) {
+			if err := h.guard.check(c, acl.Describe, acl.Topic, t.Topic); err != nil {
+				return out, err
+			}
+		}
+		out.Members = append(out.Members, m)
+	}
+	return out, cmp.Or(unavailable, err)
+}
+
+func describedConsumer(im *metadata.Image, m *consumer.MemberDescription) kmsg.ConsumerGroupDescribeResponseGroupMember {
+	named := func(set roster.Partitions) (a kmsg.Assignment) {
+		for _, id := range roster.TopicIDs(set) {
+			if t, ok := im.TopicByID(id); ok {
+				a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{TopicID: id, Topic: t.Name, Partitions: set[id]})
+			}
+		}
+		return a
+	}
+	out := kmsg.ConsumerGroupDescribeResponseGroupMember{
+		MemberID: m.ID, InstanceID: optional(m.InstanceID), RackID: optional(m.RackID), MemberEpoch: m.Epoch,
+		ClientID: m.ClientID, ClientHost: m.ClientHost, SubscribedTopics: m.Topics, SubscribedTopicRegex: &m.Regex,
+		Assignment: named(m.Assigned), TargetAssignment: named(m.Target),
+	}
+	if !m.Classic {
+		out.MemberType = 1
+	}
+	return out
+}

@@ -1,0 +1,47 @@
+package assignor
+
+func (p *partition) localTo(m *member) bool { return p.racks&m.rack != 0 }
+
+// localize moves and swaps partitions so that more are read in a rack that has a replica, and reports whether it found any.
+// It prefers to swap with partitions that change their owner anyway.
+func localize(all []*partition) bool {
+	var moving []*partition
+	for _, p := range all {
+		if p.owner != p.previous {
+			moving = append(moving, p)
+		}
+	}
+	return localizeAmong(moving) || localizeAmong(all)
+}
+
+func localizeAmong(all []*partition) (improved bool) {
+	// Partitions in the same situation need the same partners, so they share one scan. That keeps a pass linear.
+	type situation struct{ owner, replicas rackSet }
+	scanned := map[situation]int{}
+	for _, p := range all {
+		from := p.owner
+		if p.racks == 0 || p.localTo(from) {
+			continue
+		}
+		if to := p.topic.leastLoaded(p.racks); to != nil && to.load < from.load {
+			p.giveTo(to)
+			improved = true
+			continue
+		}
+		key := situation{from.rack, p.racks}
+		i := scanned[key]
+		for i < len(all) && !worthSwapping(p, all[i]) {
+			i++
+		}
+		if scanned[key] = i; i < len(all) {
+			p.owner, all[i].owner, improved = all[i].owner, from, true
+		}
+	}
+	return improved
+}
+
+// worthSwapping reports whether p becomes local by a swap in which q loses nothing.
+func worthSwapping(p, q *partition) bool {
+	return p.localTo(q.owner) && (q.localTo(p.owner) || !q.localTo(q.owner)) &&
+		q.owner.Subscription.Has(p.topic.Name) && p.owner.Subscription.Has(q.topic.Name)
+}

@@ -1,0 +1,65 @@
+package assignor
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/group/roster"
+)
+
+// Uniform spreads all partitions evenly: no member has two more than another member that could take one of them. With equal
+// subscriptions and no racks, it moves the fewest partitions possible.
+func Uniform(topics []Topic, members []Member) []roster.Partitions {
+	pr := newProblem(topics, members)
+	var all []*partition
+	for _, t := range pr.topics {
+		all = append(all, t.partitions...)
+	}
+	for _, p := range all {
+		if p.previous != nil {
+			p.giveTo(p.previous)
+		}
+	}
+	for _, p := range all { // topics with few subscribers come first
+		if p.owner == nil {
+			p.giveTo(p.topic.leastLoaded(0))
+		}
+	}
+	// This ends: level makes the loads more even, and localize improves locality without making them less even.
+	for len(all) > 0 && (level(pr.members, all) || localize(all)) {
+		continue
+	}
+	return pr.targets()
+}
+
+// level offers each partition once to a member with at least two fewer, always from the most loaded member. It reports
+// whether one moved.
+func level(members []*member, all []*partition) (moved bool) {
+	offers := map[*member][]*partition{} // taken from the end, where those are that move anyway
+	for _, kept := range []bool{true, false} {
+		for _, p := range all {
+			if (p.owner == p.previous) == kept {
+				offers[p.owner] = append(offers[p.owner], p)
+			}
+		}
+	}
+	byLoad := func(a, b *member) int { return a.load - b.load }
+	lowest := slices.MinFunc(members, byLoad).load
+	for donors := slices.Clone(members); len(donors) > 0; {
+		from := slices.MaxFunc(donors, byLoad)
+		if from.load <= lowest+1 {
+			break
+		}
+		list := offers[from]
+		if len(list) == 0 {
+			donors = slices.DeleteFunc(donors, func(m *member) bool { return m == from })
+			continue
+		}
+		p := list[len(list)-1]
+		offers[from] = list[:len(list)-1]
+		if to := p.topic.leastLoaded(0); to.load+1 < from.load {
+			p.giveTo(to)
+			moved = true
+		}
+	}
+	return moved
+}

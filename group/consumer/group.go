@@ -1,0 +1,229 @@
+// Package consumer is the membership of a group with the consumer protocol (KIP-848), in which the broker assigns the
+// partitions. The group also serves members of the classic protocol, so an application can change protocols while it runs.
+//
+// The package is pure. See group.Membership for how its decisions reach the log, and package roster for the epochs.
+package consumer
+
+import (
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/assignor"
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Cluster gives groups the current metadata and settings. Its functions must not block.
+type Cluster struct {
+	Image  func() *metadata.Image
+	Config func(groupID string) *config.GroupConfig
+}
+
+// Group is the members of one consumer group.
+type Group struct {
+	*roster.Roster[uuid.UUID, details]
+
+	id        string
+	cluster   Cluster
+	topics    topics
+	patterns  map[string]*pattern // by regular expression
+	votes     counts              // by assignor: the members that ask for it
+	protocols counts              // by name: the classic members that support it
+	classics  int                 // members of the classic protocol
+}
+
+type member = roster.Member[uuid.UUID, details]
+
+// details is what a member of a consumer group has beyond those of other groups.
+type details struct {
+	choices
+	subscription *assignor.Subscription // names and matched together
+	matched      []string               // the topics that regex matches and the member may describe
+	resolved     bool                   // matched is for this regex and these rights
+	rights       Rights
+	connection   string // of its last heartbeat
+}
+
+// choices is the part of details that the member asks for, and that is stored.
+type choices struct {
+	names    []string // sorted
+	regex    string
+	assignor string
+	classic  *classicMember // nil: it uses the consumer protocol
+}
+
+// counts holds no zeros.
+type counts map[string]int
+
+func (c counts) add(name string, n int) {
+	if c[name] += n; c[name] == 0 {
+		delete(c, name)
+	}
+}
+
+// Load is the group.Loader of consumer groups.
+func (c Cluster) Load(id string, now group.Now, rs group.Records) group.Membership {
+	g := &Group{id: id, cluster: c, topics: newTopics(), patterns: map[string]*pattern{}, votes: counts{}, protocols: counts{}}
+	var epoch int32
+	epoch, g.topics.hash = decodeGroup(rs[group.Key{Type: typeGroup}])
+	g.Roster = roster.Load(roster.Schema[uuid.UUID, details]{
+		Member: memberCodec, Target: targetCodec, Current: currentCodec, TargetEpochType: typeTargetEpoch,
+		SaveGroup: g.save, Session: g.session,
+		Replaceable: func(m *member) bool { return m.Data.classic != nil },
+		Removed: func(s *group.Step, m *member) {
+			g.choose(s, m, choices{})
+			g.topics.release(m.Data.subscription)
+		},
+	}, now, epoch, rs)
+	matches := map[string][]string{}
+	for regex, value := range rs.Of(typeRegex) {
+		matches[regex] = sorted(codec.ReadValue(value).Strings())
+	}
+	for _, m := range g.Members() {
+		m.Data.matched = matches[m.Data.regex]
+		g.count(m.Data.choices, 1)
+		g.topics.subscribe(m)
+	}
+	for regex, p := range g.patterns {
+		p.stored = matches[regex]
+	}
+	return g
+}
+
+func (g *Group) config() *config.ConsumerGroup { return &g.cluster.Config(g.id).Consumer }
+
+func (g *Group) session(m *member) time.Duration {
+	if c := m.Data.classic; c != nil {
+		return c.session
+	}
+	return g.config().SessionTimeout
+}
+
+// save writes the group epoch with the hash of the topics that the next assignment is for.
+func (g *Group) save(s *group.Step) {
+	g.topics.refresh(s.Now, g.cluster.Image())
+	s.Put(typeGroup, "", encodeGroup(g.Epoch, g.topics.hash))
+}
+
+// count adds a member's choices to the group's tallies, or removes them; n is 1 or -1.
+func (g *Group) count(c choices, n int) {
+	g.votes.add(c.assignor, n)
+	if c.regex != "" {
+		if g.patterns[c.regex] == nil {
+			g.patterns[c.regex] = &pattern{}
+		}
+		g.patterns[c.regex].users += n
+	}
+	if c.classic != nil {
+		g.classics += n
+		for _, name := range c.classic.names() {
+			g.protocols.add(name, n)
+		}
+	}
+}
+
+// choose replaces a member's choices.
+func (g *Group) choose(s *group.Step, m *member, c choices) {
+	d := &m.Data
+	g.count(c, 1)
+	g.count(d.choices, -1)
+	if p := g.patterns[d.regex]; p != nil && p.users == 0 {
+		delete(g.patterns, d.regex)
+		s.Put(typeRegex, d.regex, nil)
+	}
+	if c.regex == "" {
+		d.matched = nil
+	}
+	d.choices, d.resolved = c, d.resolved && c.regex == d.regex
+}
+
+// Assignor is the assignor that most members ask for. The order of group.consumer.assignors breaks a tie.
+func (g *Group) Assignor() string {
+	names := g.config().Assignors
+	best := names[0]
+	for _, name := range names {
+		if g.votes[name] > g.votes[best] {
+			best = name
+		}
+	}
+	return best
+}
+
+// Decide implements group.Membership.
+func (g *Group) Decide(s *group.Step, request any) error {
+	switch r := request.(type) {
+	case *Heartbeat:
+		return g.heartbeat(s, r)
+	case *group.Join:
+		return g.classicJoin(s, r)
+	case *group.Sync:
+		return g.classicSync(s, r)
+	case *group.Heartbeat:
+		return g.classicHeartbeat(s, r)
+	case *group.Leave:
+		g.classicLeave(s, r)
+		return nil
+	}
+	return group.ErrInvalidRequest
+}
+
+// Tick implements group.Membership.
+func (g *Group) Tick(s *group.Step) {
+	g.Roster.Tick(s)
+	g.maybeDowngrade(s)
+}
+
+// MayCommit implements group.Committer.
+func (g *Group) MayCommit(c *group.Commit) error {
+	topic := func(o *group.CommitOffset) uuid.UUID { return o.TopicID }
+	m, err := g.Find(c.MemberID, "")
+	if err != nil || m.Data.classic == nil {
+		return g.CheckCommit(c, topic)
+	}
+	anyVersion := *c
+	anyVersion.KnowsEpochs = true
+	return inOwnProtocol(m, g.CheckCommit(&anyVersion, topic))
+}
+
+// MayFetch implements group.Committer.
+func (g *Group) MayFetch(memberID string, epoch int32) error {
+	m, err := g.Find(memberID, "")
+	if err != nil {
+		return err
+	}
+	return inOwnProtocol(m, g.Roster.MayFetch(memberID, epoch))
+}
+
+// inOwnProtocol gives a classic member an error that it knows.
+func inOwnProtocol(m *member, err error) error {
+	if m.Data.classic != nil && errors.Is(err, group.ErrStaleEpoch) {
+		return group.ErrIllegalGeneration
+	}
+	return err
+}
+
+// MemberDescription is a member as ConsumerGroupDescribe shows it. Its lists and sets are read only.
+type MemberDescription struct {
+	ID, InstanceID, RackID, ClientID, ClientHost string
+	Epoch                                        int32
+	Classic                                      bool
+	Topics                                       []string
+	Regex                                        string
+	Assigned, Target                             roster.Partitions
+}
+
+// Describe lists the members by id.
+func (g *Group) Describe() []MemberDescription {
+	var out []MemberDescription
+	for _, m := range g.Members() {
+		out = append(out, MemberDescription{
+			ID: m.ID, InstanceID: m.InstanceID, RackID: m.RackID, ClientID: m.ClientID, ClientHost: m.ClientHost, Epoch: m.Epoch,
+			Classic: m.Data.classic != nil, Topics: m.Data.names, Regex: m.Data.regex, Assigned: m.Assigned.Union(m.Revoking), Target: m.Target,
+		})
+	}
+	return out
+}

@@ -1,0 +1,186 @@
+package consumer
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/assignor"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Heartbeat is ConsumerGroupHeartbeat (68). Fields that are nil, empty strings or negative are unchanged.
+type Heartbeat struct {
+	roster.Caller
+	RackID, ClientID, ClientHost string
+	Connection                   string // differs between connections
+	Rights                       Rights
+	RebalanceTimeout             time.Duration
+	Topics                       []string
+	Regex, Assignor              *string
+	Owned                        roster.Partitions
+}
+
+// HeartbeatAnswer answers Heartbeat.
+type HeartbeatAnswer struct {
+	Epoch      int32
+	Interval   time.Duration
+	Assignment roster.Partitions // nil: unchanged
+}
+
+// Request checks what does not depend on the group, outside its lock, and wraps the heartbeat for group.Group.Decide.
+func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.KindRequest, error) {
+	if problem := r.problem(); problem != "" {
+		return nil, fmt.Errorf("%w: %s", group.ErrInvalidRequest, problem)
+	}
+	if r.Assignor != nil && !slices.Contains(c.Assignors, *r.Assignor) {
+		return nil, fmt.Errorf("%w: %q; supported assignors: %s", group.ErrUnsupportedAssignor, *r.Assignor, strings.Join(c.Assignors, ", "))
+	}
+	if r.Regex != nil {
+		if _, err := compile(*r.Regex); err != nil {
+			return nil, err
+		}
+	}
+	r.Topics = sorted(r.Topics)
+	return &group.KindRequest{Type: group.Consumer, Create: r.Epoch == roster.JoinEpoch, Body: r}, nil
+}
+
+func (r *Heartbeat) problem() string {
+	switch {
+	case strings.TrimSpace(r.MemberID) == "":
+		return "the member id is empty"
+	case r.Epoch < roster.AwayEpoch:
+		return "the member epoch is below -2"
+	case r.Epoch != roster.JoinEpoch:
+		return ""
+	case r.RebalanceTimeout < 0:
+		return "a joining member must give its rebalance timeout"
+	case r.Owned == nil || len(r.Owned) > 0:
+		return "a joining member must give an empty list of owned partitions"
+	case r.Topics == nil && r.Regex == nil:
+		return "a joining member must give topic names or a regular expression"
+	}
+	return ""
+}
+
+// full reports whether the member sends everything, as it does after an error.
+func (r *Heartbeat) full() bool {
+	return r.RebalanceTimeout >= 0 && (r.Topics != nil || r.Regex != nil) && r.Owned != nil
+}
+
+// over lays the heartbeat over the member's earlier choices. A join starts from nothing.
+func (r *Heartbeat) over(c choices) choices {
+	if r.Epoch == roster.JoinEpoch {
+		c = choices{}
+	}
+	if r.Topics != nil {
+		c.names = r.Topics
+	}
+	if r.Regex != nil {
+		c.regex = *r.Regex
+	}
+	if r.Assignor != nil {
+		c.assignor = *r.Assignor
+	}
+	return c
+}
+
+func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
+	known, _ := g.Find(r.MemberID, "")
+	switch {
+	case known != nil && known.Data.classic != nil && r.Epoch != roster.JoinEpoch:
+		return group.ErrUnknownMember
+	case r.Epoch == roster.AwayEpoch && r.InstanceID == "" && (known == nil || known.InstanceID == ""):
+		// Kafka also refuses a static member that omits its instance id here, as franz-go does.
+		return fmt.Errorf("%w: only a static member can leave with epoch -2", group.ErrInvalidRequest)
+	case r.Epoch < 0:
+		return g.leave(s, r)
+	}
+	conf := g.config()
+	m, _, err := g.Admit(s, r.Caller, r.Owned, conf.MaxSize)
+	if err != nil {
+		return err
+	}
+	// The last answer may be lost with its connection, and franz-go then repeats its request as it was.
+	reconnected := m.Data.connection != r.Connection
+	m.Data.resolved = m.Data.resolved && m.Data.rights.Holder == r.Rights.Holder
+	m.Data.connection, m.Data.rights = r.Connection, r.Rights
+	if r.RebalanceTimeout >= 0 {
+		m.RebalanceTimeout = r.RebalanceTimeout
+	}
+	if reconnected || r.RebalanceTimeout >= 0 || r.RackID != "" || r.Topics != nil || r.Regex != nil || r.Assignor != nil {
+		m.ClientID, m.ClientHost = r.ClientID, r.ClientHost
+		g.update(s, m, r.over(m.Data.choices), cmp.Or(r.RackID, m.RackID))
+	}
+	return g.resolve(s, m, func(s *group.Step) error {
+		g.followTopics(s)
+		interval := conf.AssignmentInterval
+		if !conf.AssignmentIntervalSet {
+			interval = g.Interval(s.Now, interval)
+		}
+		return g.Retarget(s, m, interval, g.plan, func(s *group.Step) error {
+			send := g.reconcile(s, m, r.Owned)
+			a := &HeartbeatAnswer{Epoch: m.Epoch, Interval: g.Interval(s.Now, conf.HeartbeatInterval)}
+			if send || reconnected || r.full() {
+				a.Assignment = m.Assigned
+			}
+			s.Answer(a)
+			return nil
+		})
+	})
+}
+
+func (g *Group) leave(s *group.Step, r *Heartbeat) error {
+	if err := g.Leave(s, r.Caller); err != nil {
+		return err
+	}
+	s.Answer(&HeartbeatAnswer{Epoch: r.Epoch})
+	g.maybeDowngrade(s)
+	return nil
+}
+
+// update stores a member's metadata, and raises the group epoch if the assignor's input changed.
+func (g *Group) update(s *group.Step, m *member, c choices, rack string) {
+	before, chosen := m.Data.choices, g.Assignor()
+	changed := rack != m.RackID || c.regex != before.regex
+	m.RackID = rack
+	g.choose(s, m, c)
+	g.Touch(s.Now, m) // the session timeout depends on the protocol
+	g.Save(s, m)
+	if g.topics.subscribe(m) || changed || chosen != g.Assignor() {
+		g.Bump(s)
+	}
+}
+
+// followTopics raises the group epoch if subscribed topics were created, deleted, enlarged or moved to other racks.
+func (g *Group) followTopics(s *group.Step) {
+	if g.topics.refresh(s.Now, g.cluster.Image()) {
+		g.Bump(s)
+	}
+}
+
+// reconcile does not wait for the next target to take away topics that the member no longer subscribes to.
+func (g *Group) reconcile(s *group.Step, m *member, owned roster.Partitions) (send bool) {
+	if g.Epoch == g.TargetEpoch {
+		return g.Reconcile(s, m, owned, nil)
+	}
+	im := g.cluster.Image()
+	return g.Reconcile(s, m, owned, func(id uuid.UUID) bool {
+		t, ok := im.TopicByID(id)
+		return ok && m.Data.subscription.Has(t.Name)
+	})
+}
+
+func (g *Group) plan(members []*member) func() []roster.Partitions {
+	in := make([]assignor.Member, len(members))
+	for i, m := range members {
+		in[i] = assignor.Member{ID: m.ID, InstanceID: m.InstanceID, Rack: m.RackID, Subscription: m.Data.subscription, Previous: m.Target}
+	}
+	assign, topics := assignor.ByName[g.Assignor()], g.topics.snapshot()
+	return func() []roster.Partitions { return assign(topics, in) }
+}

@@ -1,0 +1,116 @@
+package consumer
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Upgrade implements group.Mixed. Members keep their ids, their generation as the epoch, and their partitions.
+func (g *Group) Upgrade(s *group.Step, old *group.Metadata, protocols map[string][]group.Protocol) error {
+	members, err := g.convert(old, protocols)
+	if err != nil {
+		return group.NotFoundError(fmt.Sprintf("Cannot upgrade classic group %s to a consumer group: %v.", g.id, err))
+	}
+	for _, m := range members {
+		g.count(m.Data.choices, 1)
+		g.topics.subscribe(m)
+	}
+	g.Adopt(s, max(old.Generation, 1), members)
+	if !g.targetIsComplete() {
+		g.Bump(s)
+	}
+	return nil
+}
+
+func (g *Group) convert(old *group.Metadata, protocols map[string][]group.Protocol) (members []*member, _ error) {
+	switch {
+	case !g.config().Upgrade:
+		return nil, errors.New("online upgrade is disabled by group.consumer.migration.policy")
+	case old.ProtocolType != protocolType:
+		return nil, fmt.Errorf("its protocol type is %q", old.ProtocolType)
+	}
+	im, taken := g.cluster.Image(), map[roster.Unit[uuid.UUID]]bool{}
+	for _, r := range old.Members {
+		classic := &classicMember{session: r.Session, protocols: protocols[r.ID]}
+		sub, err := decodeSubscription(classic.metadata(old.Protocol), im)
+		if err != nil {
+			return nil, err
+		}
+		assigned, err := decodeAssignment(r.Assignment, im)
+		if err != nil {
+			return nil, err
+		}
+		m := &member{
+			ID: r.ID, InstanceID: r.InstanceID, RackID: sub.rack, ClientID: r.ClientID, ClientHost: r.ClientHost, RebalanceTimeout: r.Rebalance,
+			Epoch: old.Generation, PreviousEpoch: old.Generation, Data: details{choices: choices{names: sub.topics, classic: classic}},
+		}
+		// If the leader assigned a partition twice, the first member keeps it and the other must revoke it (KAFKA-21684).
+		m.Assigned = assigned.Filter(func(topic uuid.UUID, p int32) bool {
+			u := roster.Unit[uuid.UUID]{Key: topic, Partition: p}
+			free := !taken[u]
+			taken[u] = true
+			return free
+		})
+		// A cooperative member may still read what it owned when it last joined.
+		if !mutant.On(88) {
+			assigned = assigned.Union(sub.owned)
+		}
+		if m.Target, m.Revoking = m.Assigned, assigned.Minus(m.Assigned); len(m.Revoking) > 0 {
+			m.Progress = roster.Unrevoked
+		}
+		members = append(members, m)
+	}
+	return members, nil
+}
+
+// targetIsComplete reports whether the targets are exactly the subscribed partitions, each with a subscriber. They are not
+// if the classic group was in a rebalance.
+func (g *Group) targetIsComplete() bool {
+	im, missing := g.cluster.Image(), 0
+	for _, t := range g.topics.known {
+		missing += len(t.Racks)
+	}
+	for _, m := range g.Members() {
+		for id, p := range m.Target.All() {
+			if t, ok := im.TopicByID(id); !ok || !m.Data.subscription.Has(t.Name) || p < 0 || int(p) >= len(t.Partitions) {
+				return false
+			}
+			missing--
+		}
+	}
+	return missing == 0
+}
+
+// maxDowngradeBytes keeps a downgrade within a batch of the default size. A larger group stays a consumer group.
+const maxDowngradeBytes = 900 << 10
+
+// maybeDowngrade makes the group classic once it has only classic members. It waits until they have the same epoch, because
+// a classic group has one generation and would refuse the commits of the others.
+func (g *Group) maybeDowngrade(s *group.Step) {
+	if g.classics == 0 || g.classics < g.Len() || !g.config().Downgrade {
+		return
+	}
+	members, size := g.Members(), 0
+	protocol, ok := g.commonProtocol(members[0].Data.classic.protocols)
+	next := &group.Metadata{ProtocolType: protocolType, Protocol: protocol, Generation: members[0].Epoch, StateTime: s.Now.Wall}
+	for _, m := range members {
+		c := m.Data.classic
+		if m.Epoch != next.Generation || m.Progress == roster.Unrevoked || c.joining {
+			return
+		}
+		next.Members = append(next.Members, group.MemberRecord{
+			ID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, ClientHost: m.ClientHost, Rebalance: m.RebalanceTimeout,
+			Session: c.session, Subscription: c.metadata(protocol), Assignment: encodeAssignment(m, g.cluster.Image()),
+		})
+		const tombstones, frame = 3, 20
+		size += tombstones * (frame + len(g.id) + len(m.ID))
+	}
+	if ok && size+len(group.AppendValue(nil, &group.MetadataRecord{Metadata: next})) <= maxDowngradeBytes {
+		s.Downgrade(next)
+	}
+}

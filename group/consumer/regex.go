@@ -1,0 +1,115 @@
+package consumer
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/codec"
+)
+
+// Rights says which topics a member's regular expression may match.
+type Rights struct {
+	Holder      string                  // equal for members with equal rights
+	MayDescribe func(topic string) bool // called outside the lock; nil until this coordinator has had a heartbeat
+}
+
+// pattern is a regular expression that members subscribe to.
+type pattern struct {
+	users  int
+	stored []string // the topics in its record
+
+	// The image that it was last resolved against for all its users, and when.
+	index      uint64
+	topicCount int
+	resolved   time.Duration
+}
+
+// stale limits how often a pattern is matched against all topics. Most new images change neither topics nor rights.
+func (p *pattern) stale(now group.Now, im *metadata.Image) bool {
+	pause := 10 * time.Second
+	if im.TopicCount() != p.topicCount {
+		pause = time.Second
+	}
+	return p.index == 0 || p.index != im.Index() && now.Mono-p.resolved >= pause
+}
+
+func compile(regex string) (*regexp.Regexp, error) {
+	re, err := regexp.Compile(regex)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", group.ErrInvalidRegex, err)
+	}
+	re.Longest()
+	return re, nil
+}
+
+// match lists the topics whose whole name matches, sorted. An imported expression that does not compile matches none.
+func match(regex string, im *metadata.Image) (names []string) {
+	re, err := compile(regex)
+	if err != nil {
+		return nil
+	}
+	for t := range im.Topics() {
+		if re.FindString(t.Name) == t.Name {
+			names = append(names, t.Name)
+		}
+	}
+	return sorted(names)
+}
+
+func filter(names []string, keep func(string) bool) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
+}
+
+// resolve brings the matches of m's regular expression up to date, outside the lock, and continues with then. Each member
+// gets the matches that it may describe itself.
+func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) error {
+	regex, im := m.Data.regex, g.cluster.Image()
+	p := g.patterns[regex]
+	if p == nil || m.Data.resolved && !p.stale(s.Now, im) {
+		return then(s)
+	}
+	rights := map[string]Rights{m.Data.rights.Holder: m.Data.rights}
+	users := func() []*member {
+		return slices.DeleteFunc(g.Members(), func(u *member) bool { return u.Data.regex != regex || u.Data.rights.MayDescribe == nil })
+	}
+	everyone := p.stale(s.Now, im)
+	if everyone {
+		p.index, p.topicCount, p.resolved = im.Index(), im.TopicCount(), s.Now.Mono
+		for _, u := range users() {
+			rights[u.Data.rights.Holder] = u.Data.rights
+		}
+	}
+	var all []string
+	visible, resume := map[string][]string{}, g.Resume(m, then)
+	s.Offload(func() {
+		all = match(regex, im)
+		for holder, r := range rights {
+			visible[holder] = filter(all, r.MayDescribe)
+		}
+	}, func(s *group.Step) error {
+		if g.patterns[regex] != p || p.index > im.Index() {
+			return resume(s)
+		}
+		changed := false
+		for _, u := range users() {
+			if names, ok := visible[u.Data.rights.Holder]; ok && (everyone || u == m) {
+				same := slices.Equal(u.Data.matched, names)
+				u.Data.matched, u.Data.resolved = names, true
+				changed = !same && g.topics.subscribe(u) || changed
+			}
+		}
+		if used := filter(all, g.Subscribed); !slices.Equal(used, p.stored) {
+			p.stored = used
+			s.Put(typeRegex, regex, codec.Value().Strings(used).Int64(int64(im.Index())).Int64(s.Now.Wall).Tags())
+		}
+		if changed {
+			g.Bump(s)
+		}
+		return resume(s)
+	})
+	return nil
+}
