@@ -2,33 +2,14 @@ package storage
 
 import (
 	"cmp"
+	"context"
 	"errors"
-	"io/fs"
-	"log/slog"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"github.com/karstlog/karst/internal/mutant"
-	"github.com/karstlog/karst/internal/vfs"
 )
-
-// The offsets that checkpoints keep of a log; indexes into checkpointed.
-const (
-	recoveryPoint = iota
-	highWatermark
-	logStart
-	cleanerPoint
-	checkpointKinds
-)
-
-// checkpointed is what the checkpoint files of a directory say about one log, -1 where they do not mention it.
-type checkpointed [checkpointKinds]int64
-
-func absentOffsets() checkpointed { return checkpointed{-1, -1, -1, -1} }
-
-func checkpointFile(kind int) string {
-	return [checkpointKinds]string{recoveryPointFile, highWatermarkFile, logStartFile, cleanerPointFile}[kind]
-}
 
 // pointAfterBytes is after how many synced bytes of a directory its recovery points are written, without waiting for
 // RecoveryPointInterval: a start after a crash reads what lies behind them. A sixteenth of it is enough for the round in
@@ -55,31 +36,6 @@ func (p *syncProgress) take(n int64) bool {
 	}
 	p.bytes.Store(0)
 	return true
-}
-
-// readCheckpoints reads the checkpoints of a directory. A damaged one is as good as missing: what it saved is found out
-// again from the logs.
-func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[TopicPartition]checkpointed, error) {
-	all := map[TopicPartition]checkpointed{}
-	for kind := range checkpointKinds {
-		m, err := ReadCheckpoint(fsys, filepath.Join(dir, checkpointFile(kind)))
-		var damaged *CorruptError
-		switch {
-		case errors.As(err, &damaged):
-			logger.Warn("damaged checkpoint counts as missing", "dir", dir, "err", err)
-		case err != nil && !errors.Is(err, fs.ErrNotExist):
-			return nil, err
-		}
-		for tp, offset := range m {
-			c, ok := all[tp]
-			if !ok {
-				c = absentOffsets()
-			}
-			c[kind] = offset
-			all[tp] = c
-		}
-	}
-	return all, nil
 }
 
 // offsetNow is what a checkpoint should say about a slot now, -1 for no line. Called with directory.keeping held.
@@ -150,18 +106,6 @@ func (d *Dirs) writeRoot(dir *directory, name string, b []byte) error {
 	return err
 }
 
-// openIn lists the partitions of a directory with their logs, nil where not open.
-func (d *Dirs) openIn(dir *directory) ([]*slot, []*Log) {
-	slots := d.slotsOf(dir)
-	logs := make([]*Log, len(slots))
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	for i, s := range slots {
-		logs[i] = s.log
-	}
-	return slots, logs
-}
-
 // beforeCut rewrites the checkpoints that lie above offset to, where a log is about to end. After a crash the truncation
 // would otherwise look like damage, and later records would be neither recovered (KAFKA-10101) nor compacted.
 func (d *Dirs) beforeCut(s *slot, to int64) error {
@@ -200,4 +144,42 @@ func (dir *directory) haunt(tp TopicPartition) {
 	dir.keeping.Lock()
 	defer dir.keeping.Unlock()
 	dir.ghosts[tp] = true
+}
+
+// keeper writes the checkpoints of a directory and looks how full its disk is.
+func (d *Dirs) keeper(ctx context.Context, dir *directory) {
+	often, seldom := time.NewTicker(d.o.HighWatermarkInterval), time.NewTicker(d.o.RecoveryPointInterval)
+	defer often.Stop()
+	defer seldom.Stop()
+	look := time.NewTimer(dir.nextMeasure())
+	defer look.Stop()
+	for {
+		var err error
+		select {
+		case <-ctx.Done():
+			return
+		case <-often.C:
+			err = errors.Join(d.keep(dir, highWatermark), d.keep(dir, logStart), d.keepManifest(dir))
+			if dir.progress.take(pointAfterBytes / 16) {
+				err = errors.Join(err, d.keep(dir, recoveryPoint))
+			}
+		case <-seldom.C:
+			dir.progress.take(0)
+			err = d.keep(dir, recoveryPoint)
+		case <-dir.progress.wake:
+			if dir.progress.take(pointAfterBytes) {
+				err = d.keep(dir, recoveryPoint)
+			}
+		case <-look.C:
+			d.measure(dir)
+			look.Reset(dir.nextMeasure())
+		}
+		var offline *OfflineError
+		if errors.As(err, &offline) {
+			return
+		}
+		if err != nil {
+			d.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
+		}
+	}
 }

@@ -100,44 +100,6 @@ func (d *Dirs) dirtiest(ctx context.Context, running map[*Log]bool, o *CleanerOp
 	return best
 }
 
-// needsCleaning tells how much a log needs compaction: 0 not at all, its dirty ratio, or 2 when records are overdue.
-// A log whose active segment holds overdue records is rolled first (KIP-354).
-func (l *Log) needsCleaning(now time.Time) (need, ratio float64, err error) {
-	if l.Damaged() != nil || l.segments.Load() == nil && l.size.Load() == 0 {
-		return 0, 0, nil
-	}
-	if err := l.ready(); err != nil {
-		return 0, 0, err
-	}
-	if l.config.Load().MaxCompactionLag != math.MaxInt64 {
-		if err := l.rollAged(now); err != nil {
-			return 0, 0, err
-		}
-	}
-	c, err := l.cleanable(now)
-	if err != nil || c.dirtyBytes == 0 {
-		return 0, 0, replaced(err)
-	}
-	switch ratio := c.ratio(); {
-	case c.forced:
-		return 2, ratio, nil
-	case ratio > l.config.Load().MinDirtyRatio:
-		return ratio, ratio, nil
-	default:
-		return 0, ratio, nil
-	}
-}
-
-// rollAged rolls the active segment when it is as old as it may get.
-func (l *Log) rollAged(now time.Time) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := l.check(); err != nil {
-		return err
-	}
-	return l.rollAgedLocked(now)
-}
-
 // cleanOne makes one pass over a log and notes how far it came.
 func (d *Dirs) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
 	began := d.o.Mono()
@@ -175,17 +137,6 @@ func (d *Dirs) cleanFailed(l *Log, err error, o *CleanerOptions) {
 	default:
 		l.cleanFailure.Store(&err)
 		d.o.Logger.Warn("compaction failed", "topic", l.o.Topic, "partition", l.o.Partition, "err", err)
-	}
-}
-
-// damaged notes that a log is damaged and tells whoever can do something about it, once.
-func (d *Dirs) damaged(l *Log, dmg Damage) {
-	if !l.damage.CompareAndSwap(nil, &dmg) {
-		return
-	}
-	d.o.Logger.Error("log is damaged", "topic", l.o.Topic, "partition", l.o.Partition, "offset", dmg.From, "end", dmg.To, "err", dmg.Err)
-	if d.o.OnDamaged != nil {
-		d.o.OnDamaged(l, dmg)
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
@@ -36,80 +35,6 @@ func (e *EmptyDirError) Error() string {
 
 // newFile, made by hand in an empty directory, says that it is empty on purpose.
 const newFile = "karst.new"
-
-// startFile holds the startRecord in the root of a log directory. Kafka has no such file and ignores it.
-const startFile = "karst.start"
-
-// startRecord is written into each directory at each start. Besides naming the run, it repeats meta.properties under a
-// checksum, and it knows the other directories, so that one which comes up empty is noticed.
-type startRecord struct {
-	meta        MetaProperties
-	incarnation uuid.UUID            // random, of this run
-	boot        string               // id of the machine's boot, under which this run wrote
-	siblings    map[string]uuid.UUID // path to id of all directories of the node, this one included
-	known       []uuid.UUID          // earlier runs: the last one that was confirmed, and all since
-	broken      bool                 // since the one that was confirmed, what was not synced may have been lost
-	before      *startRecord         // of the run before; not written
-}
-
-const brokenLine = "broken yes"
-
-func (r startRecord) encode() []byte {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s 1\ncluster %s\nnode %d\ndirectory %s\nincarnation %s\nboot %s\n",
-		startFile, strconv.Quote(r.meta.ClusterID), r.meta.NodeID, r.meta.DirectoryID, r.incarnation, strconv.Quote(r.boot))
-	for _, id := range r.known {
-		fmt.Fprintf(&b, "known %s\n", id)
-	}
-	if r.broken {
-		fmt.Fprintln(&b, brokenLine)
-	}
-	for _, path := range slices.Sorted(maps.Keys(r.siblings)) {
-		fmt.Fprintf(&b, "sibling %s %s\n", r.siblings[path], strconv.Quote(path))
-	}
-	return seal(b.String())
-}
-
-func parseStartRecord(b []byte) (startRecord, error) {
-	text, err := unseal(b)
-	if err != nil {
-		return startRecord{}, err
-	}
-	r := startRecord{meta: MetaProperties{Version: 1}, siblings: map[string]uuid.UUID{}}
-	f := sealedFields{rest: text}
-	f.word(startFile, func(s string) error { return expect(s, "1") })
-	f.word("cluster", func(s string) (err error) { r.meta.ClusterID, err = strconv.Unquote(s); return err })
-	f.word("node", func(s string) error {
-		n, err := number(s, 32)
-		r.meta.NodeID = int32(n)
-		return err
-	})
-	f.word("directory", func(s string) (err error) { r.meta.DirectoryID, err = parseID(s); return err })
-	f.word("incarnation", func(s string) (err error) { r.incarnation, err = parseID(s); return err })
-	f.word("boot", func(s string) (err error) { r.boot, err = strconv.Unquote(s); return err })
-	for strings.HasPrefix(f.rest, "known ") && f.err == nil {
-		f.word("known", func(s string) error {
-			id, err := parseID(s)
-			r.known = append(r.known, id)
-			return err
-		})
-	}
-	if rest, ok := strings.CutPrefix(f.rest, brokenLine+"\n"); ok {
-		f.rest, r.broken = rest, true
-	}
-	for f.rest != "" && f.err == nil {
-		f.word("sibling", func(s string) error {
-			id, quoted, _ := strings.Cut(s, " ")
-			path, err := strconv.Unquote(quoted)
-			if err != nil {
-				return err
-			}
-			r.siblings[path], err = parseID(id)
-			return err
-		})
-	}
-	return r, f.err
-}
 
 // identify locks all directories and settles whose they are. What it returns stops the start; a directory that cannot be
 // used is failed instead.
@@ -305,63 +230,4 @@ func (d *Dirs) lostSibling(last *startRecord) string {
 		}
 	}
 	return ""
-}
-
-// readStart reads the record of the last run; nil when there is none or it is damaged.
-func readStart(fsys vfs.FS, dir string) (*startRecord, error) {
-	b, err := readFile(fsys, filepath.Join(dir, startFile), maxMetaBytes)
-	var damaged *CorruptError
-	if errors.Is(err, fs.ErrNotExist) || errors.As(err, &damaged) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	r, err := parseStartRecord(b)
-	if err != nil {
-		return nil, nil
-	}
-	return &r, nil
-}
-
-// seal puts a line with a CRC-32C of all before it behind a text, unseal checks it and takes it off.
-func seal(text string) []byte {
-	return fmt.Appendf(nil, "%scrc %08x\n", text, checksum([]byte(text)))
-}
-
-func unseal(b []byte) (string, error) {
-	const tail = len("crc 01234567\n")
-	if len(b) < tail {
-		return "", errors.New("no checksum")
-	}
-	text := string(b[:len(b)-tail])
-	if string(seal(text)) != string(b) {
-		return "", errors.New("checksum does not match")
-	}
-	return text, nil
-}
-
-// sealedFields takes lines of a keyword and its value off a text, in order. The first error stays.
-type sealedFields struct {
-	rest string
-	err  error
-}
-
-func (f *sealedFields) word(key string, take func(string) error) {
-	if f.err != nil {
-		return
-	}
-	line, rest, _ := strings.Cut(f.rest, "\n")
-	f.rest = rest
-	k, v, _ := strings.Cut(line, " ")
-	if f.err = expect(k, key); f.err == nil {
-		f.err = take(v)
-	}
-}
-
-func expect(got, want string) error {
-	if got != want {
-		return fmt.Errorf("%.40q instead of %q", got, want)
-	}
-	return nil
 }

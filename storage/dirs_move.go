@@ -341,16 +341,3 @@ func (d *Dirs) exchange(s, n *slot, tmp string) error {
 	s.dir.reap.add(doomedDir{path: old, due: d.o.Mono().Add(time.Minute)})
 	return nil
 }
-
-// replaceMoved puts the slot in the new directory in the place of the old one.
-func (d *Dirs) replaceMoved(s, n *slot) {
-	d.mu.Lock()
-	s.log = nil
-	s.dir.count--
-	n.dir.count++
-	s.dir.slots.Store(nil)
-	n.dir.slots.Store(nil)
-	d.mu.slots[s.tp] = n
-	d.mu.Unlock()
-	d.slotOf.Store(n.log, n)
-}

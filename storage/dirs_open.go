@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
-	"path/filepath"
 	"runtime"
 	"sync"
 
@@ -19,12 +18,6 @@ type OpenRequest struct {
 	TopicID uuid.UUID
 	Config  Config
 	New     bool // the partition was made just now: it cannot be in a directory that is offline
-}
-
-func newSlot(tp TopicPartition) *slot {
-	s := &slot{tp: tp}
-	s.hint.offsets, s.kept = absentOffsets(), absentOffsets()
-	return s
 }
 
 // Open returns the log of tp, with topic id id. One that is on disk is opened, and recovered if the last run crashed. If
@@ -116,40 +109,6 @@ func inParallel(workers, n int, f func(i int)) {
 	wg.Wait()
 }
 
-// claim takes the slot of tp, made if it is missing, for the caller alone; it waits while somebody else has it.
-func (d *Dirs) claim(tp TopicPartition) (*slot, error) {
-	for {
-		d.mu.Lock()
-		if d.mu.closed {
-			d.mu.Unlock()
-			return nil, ErrClosed
-		}
-		s := d.mu.slots[tp]
-		if s == nil {
-			s = newSlot(tp)
-			d.mu.slots[tp] = s
-		}
-		if s.busy == nil {
-			s.busy = make(chan struct{})
-			d.mu.Unlock()
-			return s, nil
-		}
-		wait := s.busy
-		d.mu.Unlock()
-		<-wait
-	}
-}
-
-func (d *Dirs) release(s *slot) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	close(s.busy)
-	s.busy = nil
-	if s.dir == nil && d.mu.slots[s.tp] == s {
-		delete(d.mu.slots, s.tp)
-	}
-}
-
 // prepare claims the slot and sees to it that the right directory is there, with its partition.metadata. Of a new one
 // neither name is durable yet.
 func (d *Dirs) prepare(ctx context.Context, j *openJob) {
@@ -206,33 +165,6 @@ func flippedID(got, want uuid.UUID) bool {
 		differ += bits.OnesCount8(got[i] ^ want[i])
 	}
 	return random && !got.IsZero() && differ > 0 && differ <= 8
-}
-
-func (s *slot) path() string { return filepath.Join(s.dir.path, s.tp.String()) }
-
-// settleSlot sets, once, where a slot's directory is, and whose. The caller has the slot.
-func (d *Dirs) settleSlot(s *slot, dir *directory, id uuid.UUID) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if s.dir == nil {
-		s.dir = dir
-		dir.count++
-		dir.slots.Store(nil)
-	}
-	s.id = id
-}
-
-// replaceSlot puts a new slot without directory in the place of s. The claim on s goes over to it.
-func (d *Dirs) replaceSlot(s *slot) *slot {
-	n := newSlot(s.tp)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	n.busy, n.twins = s.busy, s.twins
-	s.log = nil
-	s.dir.count--
-	s.dir.slots.Store(nil)
-	d.mu.slots[s.tp] = n
-	return n
 }
 
 // changeTopic sets aside a log whose topic was deleted and made anew under its name, and returns the slot for the new

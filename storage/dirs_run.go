@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
 )
 
 // runDirectory does the work of one directory until ctx ends.
@@ -26,44 +25,6 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	}()
 	<-ctx.Done()
 	d.await(dir, ended)
-}
-
-// keeper writes the checkpoints of a directory and looks how full its disk is.
-func (d *Dirs) keeper(ctx context.Context, dir *directory) {
-	often, seldom := time.NewTicker(d.o.HighWatermarkInterval), time.NewTicker(d.o.RecoveryPointInterval)
-	defer often.Stop()
-	defer seldom.Stop()
-	look := time.NewTimer(dir.nextMeasure())
-	defer look.Stop()
-	for {
-		var err error
-		select {
-		case <-ctx.Done():
-			return
-		case <-often.C:
-			err = errors.Join(d.keep(dir, highWatermark), d.keep(dir, logStart), d.keepManifest(dir))
-			if dir.progress.take(pointAfterBytes / 16) {
-				err = errors.Join(err, d.keep(dir, recoveryPoint))
-			}
-		case <-seldom.C:
-			dir.progress.take(0)
-			err = d.keep(dir, recoveryPoint)
-		case <-dir.progress.wake:
-			if dir.progress.take(pointAfterBytes) {
-				err = d.keep(dir, recoveryPoint)
-			}
-		case <-look.C:
-			d.measure(dir)
-			look.Reset(dir.nextMeasure())
-		}
-		var offline *OfflineError
-		if errors.As(err, &offline) {
-			return
-		}
-		if err != nil {
-			d.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
-		}
-	}
 }
 
 // Close is the clean stop, after Run has returned: all logs are synced and closed, checkpoints and the markers that make

@@ -3,7 +3,6 @@ package storage
 import (
 	"context"
 	"errors"
-	"io"
 	"time"
 )
 
@@ -13,24 +12,8 @@ type ScrubOptions struct {
 	BytesPerSecond int64         // of each directory; 0 does not scrub
 }
 
-// Damage is what was found wrong in a log: its bytes from a position on are not what was written.
-type Damage struct {
-	From, To int64 // offsets that cannot be trusted; To is the end of the segment
-	Err      error // a *CorruptError
-}
-
-// Damaged is what the scrubber, the cleaner or a read found wrong in the log, nil when nothing was. TruncateAll, after which the
-// log is copied from another replica, forgets it.
-func (l *Log) Damaged() *Damage { return l.damage.Load() }
-
 // scrubDelay is from the start of the process to the first round.
 const scrubDelay = time.Minute
-
-// scrubber is what a walk over segments calls.
-type scrubber struct {
-	pace  func(bytes int64) error // returns when the next bytes may be read
-	sound func(Sum)               // told of ranges that are as they were written
-}
 
 // scrub reads all closed segments of a directory again, slowly, and compares checksums: sending a file to a client
 // never looks at its bytes, so that a flipped bit would be served for years.
@@ -94,46 +77,13 @@ func (d *Dirs) scrubLog(ctx context.Context, l *Log, w scrubber) {
 	}
 }
 
-// endOfSegment is the offset behind a segment.
-func (l *Log) endOfSegment(s *segment) int64 {
-	segs := *l.segments.Load()
-	for i := range segs[:len(segs)-1] {
-		if segs[i] == s {
-			return segs[i+1].base
-		}
+// damaged notes that a log is damaged and tells whoever can do something about it, once.
+func (d *Dirs) damaged(l *Log, dmg Damage) {
+	if !l.damage.CompareAndSwap(nil, &dmg) {
+		return
 	}
-	return l.End()
-}
-
-// scrub checks every batch of a closed segment, which ends before offset end.
-func (s *segment) scrub(end int64, w scrubber) (*Damage, error) {
-	f, err := s.file.acquire()
-	if err != nil {
-		return nil, err
-	}
-	defer s.file.release()
-	sc := newScan(f, s.path, 0, s.size.Load(), s.base, recoverChunk)
-	defer sc.close()
-	sum, from := newSum(s.base), int64(0)
-	for {
-		h, err := sc.checkedBelow(end)
-		if sc.pos > from && (err == io.EOF || sc.pos-from >= sumBytes) {
-			w.sound(sum)
-			sum, from = newSum(sum.To), sc.pos
-		}
-		if err == io.EOF {
-			return nil, nil
-		}
-		if isCorrupt(err) {
-			return &Damage{From: sc.next, To: end, Err: err}, nil
-		}
-		if err == nil {
-			err = w.pace(int64(len(h)))
-		}
-		if err != nil {
-			return nil, err
-		}
-		sum.add(h)
-		sc.skip(h)
+	d.o.Logger.Error("log is damaged", "topic", l.o.Topic, "partition", l.o.Partition, "offset", dmg.From, "end", dmg.To, "err", dmg.Err)
+	if d.o.OnDamaged != nil {
+		d.o.OnDamaged(l, dmg)
 	}
 }

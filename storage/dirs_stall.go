@@ -2,21 +2,9 @@ package storage
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 )
-
-// StallError refuses a write while an earlier operation on the same disk is overdue. Nothing was written, and the caller
-// may retry: the stall ends when the overdue operations return.
-type StallError struct {
-	Dir   string
-	After time.Duration
-}
-
-func (e *StallError) Error() string {
-	return fmt.Sprintf("disk of %s does not answer: a write or sync has taken longer than %s", e.Dir, e.After)
-}
 
 // stallPoll is the interval for checking a disk that is stalled, or that a shutdown waits for.
 const stallPoll = 50 * time.Millisecond

@@ -57,11 +57,6 @@ func (d *Dirs) Start() Start {
 	return s
 }
 
-// sameBoot tells that the machine has not been started again since the run before.
-func (r *startRecord) sameBoot() bool {
-	return r.before != nil && r.before.boot == r.boot && r.boot != ""
-}
-
 // ConfirmStart forgets the runs before this one, and all doubts: it is the one on record now.
 func (d *Dirs) ConfirmStart() error {
 	d.confirmed.Store(true)

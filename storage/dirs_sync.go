@@ -142,12 +142,6 @@ func (d *Dirs) syncOne(s *slot) {
 	s.afterSync(l)
 }
 
-func (d *Dirs) logOf(s *slot) *Log {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	return s.log
-}
-
 // afterSync sees to it that what was written or asked for during a sync gets another one.
 func (s *slot) afterSync(l *Log) {
 	if l != nil && s.dir.offline() == nil && !l.OldestUnsynced().IsZero() {

@@ -120,11 +120,6 @@ func (w *diskWatch) judge(err error) error {
 	return err
 }
 
-// noDescriptor tells that a file could not be opened because too many are: the disk was not asked.
-func noDescriptor(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
-}
-
 // timed runs an operation that may hang.
 func (w *diskWatch) timed(f func() error) error {
 	if err := w.refuse(); err != nil {

@@ -1,10 +1,6 @@
 package storage
 
 import (
-	"errors"
-	"fmt"
-	"io"
-	"log/slog"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -76,130 +72,9 @@ type Log struct {
 	leftover []*segment // out of the list, but their files could not be renamed; guarded by syncing
 }
 
-// failure is why a log refuses everything: damage, a failed sync, or that it was given up.
-type failure struct {
-	err      error
-	offline  bool        // the directory is not trusted: Options.Offline is told
-	reported atomic.Bool // it was
-}
-
-// Open opens the log in o.Dir, or makes one that begins at o.LogStart. After an unclean stop it reads the log from the
-// recovery point on: a torn tail is cut; damage is a *CorruptError, and then nothing was changed. With o.CleanEnd the
-// directory is only listed: if the sizes are right, no file is opened until the log is used.
-func Open(o Options) (*Log, error) {
-	l := newLog(o)
-	if l.o.Clean && l.o.CleanEnd != nil {
-		l.trust(*l.o.CleanEnd)
-		if unchangedSinceStop(&l.o) {
-			return l, nil
-		}
-	}
-	err := l.load()
-	if err != nil {
-		l.Abandon()
-	}
-	l.report()
-	if err != nil {
-		return nil, fmt.Errorf("open log %s: %w", o.Dir, err)
-	}
-	return l, nil
-}
-
-func newLog(o Options) *Log {
-	if o.Cache == nil {
-		o.Cache = NewFileCache(1024)
-	}
-	if o.Wall == nil {
-		o.Wall = time.Now
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
-	}
-	o.Logger = o.Logger.With("topic", o.Topic, "partition", o.Partition)
-	l := &Log{o: o, gaps: newGapMarks()}
-	l.tracked.Store(o.Tracked)
-	l.ceiling.Store(noLimit)
-	l.config.Store(o.Config.filled())
-	l.home.Store(l.newHome(&l.o))
-	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: -1})
-	l.txns.Store(newTxnList())
-	l.cleaned.Store(max(0, o.Cleaned))
-	return l
-}
-
-// trust takes the ends from the marker of a clean stop.
-func (l *Log) trust(e Ends) {
-	l.start.Store(e.Start)
-	l.setEnd(e.End)
-	l.hw.Store(min(max(e.HighWatermark, e.Start), e.End))
-	l.synced.Store(e.End)
-	l.size.Store(e.Size)
-	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: e.Epoch})
-	l.txns.Load().first.Store(e.Stable)
-}
-
 func (l *Log) setEnd(end int64) {
 	l.ending.Store(end)
 	l.end.Store(end)
-}
-
-// ready loads the log at its first use, and refuses when it failed or was closed.
-func (l *Log) ready() error {
-	if f := l.failed.Load(); f != nil {
-		return f.err
-	}
-	if l.segments.Load() != nil {
-		return nil
-	}
-	return l.loadOnce()
-}
-
-func (l *Log) loadOnce() error {
-	l.loading.Lock()
-	defer l.loading.Unlock()
-	if l.segments.Load() != nil || l.failed.Load() != nil {
-		return l.check()
-	}
-	if err := l.load(); err != nil {
-		l.refuse(err)
-	} else if last, current := l.LastEpoch(), l.floor.Load()-1; current >= 0 && last > current {
-		// SetEpoch saw only the marker. The last epoch is read first: a newer leader may be appending already.
-		l.refuse(l.DisputeEpoch(current))
-	}
-	return l.check()
-}
-
-// check refuses when the log failed or was closed.
-func (l *Log) check() error {
-	if f := l.failed.Load(); f != nil {
-		return f.err
-	}
-	return nil
-}
-
-// refuse makes err the answer to everything from here on, without blame for the directory.
-func (l *Log) refuse(err error) { l.failed.CompareAndSwap(nil, &failure{err: err}) }
-
-// fail takes the log offline after an I/O error that makes the directory untrusted. The caller calls report as soon as
-// it holds no lock.
-func (l *Log) fail(err error) error {
-	var already *OfflineError // of the whole directory
-	if !errors.As(err, &already) {
-		already = &OfflineError{Dir: l.dir(), Err: err}
-	}
-	l.failed.CompareAndSwap(nil, &failure{err: already, offline: true})
-	return l.check()
-}
-
-// report tells the owner of the directory, once, that it is untrusted.
-func (l *Log) report() {
-	f := l.failed.Load()
-	if f == nil || !f.offline || f.reported.Swap(true) {
-		return
-	}
-	if offline := l.home.Load().offline; offline != nil {
-		offline(f.err)
-	}
 }
 
 // SetConfig replaces the settings, for what is written from here on.
@@ -309,16 +184,6 @@ func (l *Log) Segments() []SegmentInfo {
 	return infos
 }
 
-// ProducerInfo is what DescribeProducers tells of a producer.
-type ProducerInfo struct {
-	ID               int64
-	Epoch            int16
-	LastSequence     int32 // -1 when no batch is remembered
-	LastTimestamp    int64 // ms
-	CoordinatorEpoch int32 // -1 when it never ended a transaction here
-	TxnFirst         int64 // first offset of its open transaction, -1 for none
-}
-
 // Producers lists the producers that are remembered, by id.
 func (l *Log) Producers() []ProducerInfo {
 	if l.ready() != nil {
@@ -327,35 +192,6 @@ func (l *Log) Producers() []ProducerInfo {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.producers.infos()
-}
-
-func (ps *producers) infos() []ProducerInfo {
-	var infos []ProducerInfo
-	for _, p := range ps.sorted() {
-		last, _ := p.last()
-		infos = append(infos, ProducerInfo{p.id, p.epoch, last.lastSeq, p.timestamp, p.coordinatorEpoch, p.txnFirst})
-	}
-	return infos
-}
-
-// active is the segment that is written to.
-func (l *Log) active() *segment {
-	segs := *l.segments.Load()
-	return segs[len(segs)-1]
-}
-
-// segmentOf is the index of the segment that holds offset, or would.
-func segmentOf(segs []*segment, offset int64) int {
-	lo, hi := 0, len(segs)
-	for lo < hi {
-		mid := int(uint(lo+hi) >> 1)
-		if segs[mid].base <= offset {
-			lo = mid + 1
-		} else {
-			hi = mid
-		}
-	}
-	return max(0, lo-1)
 }
 
 // noLimit as ReadOptions.Before reads to the end.

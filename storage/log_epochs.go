@@ -6,8 +6,6 @@ import (
 	"sort"
 )
 
-const epochFileName = "leader-epoch-checkpoint"
-
 // epochList is under which leader epochs the log was written (KIP-101). It does not change: the log replaces it.
 type epochList struct {
 	starts []EpochStart // with data, ascending by both
@@ -132,13 +130,6 @@ func (l *Log) SetEpoch(epoch int32) error {
 	return nil
 }
 
-// leadLocked lets the epoch of SetEpoch begin where the log ends. Whatever writes calls it first.
-func (l *Log) leadLocked() {
-	if e, epoch := l.epochs.Load(), l.floor.Load()-1; epoch > e.lead.Epoch {
-		l.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{epoch, l.end.Load()}, last: e.last})
-	}
-}
-
 func (l *Log) epochPath() string { return filepath.Join(l.dir(), epochFileName) }
 
 // writeEpochs brings the epoch file up to date. It is called before the recovery point moves: behind it nobody looks at
@@ -192,17 +183,6 @@ func epochsMatch(es []EpochStart, segs []*segment, start int64, lastEpoch int32)
 		}
 	}
 	return true, nil
-}
-
-// findAt looks for the first batch that ends behind offset in a list of segments that nobody writes to.
-func findAt(segs []*segment, offset int64) (located, bool, error) {
-	for i := segmentOf(segs, offset); i < len(segs); i++ {
-		b, ok, err := segs[i].find(offset, segs[i].size.Load())
-		if ok || err != nil {
-			return b, ok, err
-		}
-	}
-	return located{}, false, nil
 }
 
 // epochsFromHeaders reads the epochs from every batch: the last resort when the epoch file is missing or damaged

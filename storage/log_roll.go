@@ -1,12 +1,11 @@
 package storage
 
 import (
-	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
+	"hash/fnv"
 	"slices"
 	"time"
+
+	"github.com/karstlog/karst/protocol/batch"
 )
 
 // rollLocked closes the active segment and begins a new one at base.
@@ -44,31 +43,6 @@ func (l *Log) rollLocked(base int64, now time.Time) error {
 	return nil
 }
 
-// trimForGood trims a segment that is about to be closed. If the last sync made what overhangs durable and nothing was
-// written since, no other one will come: the recovery point stands behind the segment, where nobody looks for zeros.
-func (l *Log) trimForGood(s *segment) error {
-	if err := l.trim(s); err != nil {
-		return l.writeFailed(err)
-	}
-	if s.unsynced.Swap(true) {
-		return nil
-	}
-	if err := s.sync(); err != nil {
-		return l.fail(fmt.Errorf("sync after trimming: %w", err))
-	}
-	return nil
-}
-
-// trim gives back what was preallocated or reserved behind the last batch.
-func (l *Log) trim(s *segment) error {
-	f, err := s.file.acquire()
-	if err != nil {
-		return err
-	}
-	defer s.file.release()
-	return f.Truncate(s.size.Load())
-}
-
 // close ends the segment's index, which goes from memory to its files. If they cannot be written it stays in memory.
 func (s *segment) close() error {
 	s.mu.Lock()
@@ -86,65 +60,76 @@ func (s *segment) close() error {
 	return nil
 }
 
-// writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
-func (l *Log) writeSnapshotLocked(offset int64) error {
-	err := writePlain(l.fs(), l.snapshotPath(offset), encodeSnapshot(l.mu.producers))
-	if err == nil {
-		l.mu.snapshotAt, l.mu.snapshotSize = offset, 0
+// fits tells whether a batch with that last offset can go to the active segment, behind pending bytes that are about to
+// be written. Kafka: LogSegment.shouldRoll.
+func (l *Log) fits(s *segment, pending int, b batch.Batch, last int64, now time.Time) bool {
+	c, have := l.config.Load(), s.size.Load()+int64(pending)
+	if last-s.base > maxRel {
+		return false
 	}
-	return err
+	if have == 0 {
+		return true
+	}
+	return have+int64(len(b)) <= int64(c.SegmentBytes) && !l.aged(s, b.MaxTimestamp(), now) &&
+		!s.mem.Load().full(c.SegmentIndexBytes)
 }
 
-func (l *Log) snapshotPath(offset int64) string {
-	return filepath.Join(l.dir(), segmentName(offset)+suffixSnapshot)
+// aged tells whether the active segment is older than segment.ms: by record time when its first batch and the next one
+// have one, by the clock otherwise.
+func (l *Log) aged(s *segment, maxTime int64, now time.Time) bool {
+	c := l.config.Load()
+	limit := c.segmentAge(s).Milliseconds()
+	if s.firstTime >= 0 && maxTime >= 0 {
+		return maxTime-s.firstTime > limit
+	}
+	return now.UnixMilli()-s.created > limit
 }
 
-// writeMarkerLocked writes a marker whose offset is stamped. The entry of an abort in the transaction index comes first:
-// one without a marker is taken away again, but a marker without one would turn aborted data into committed data.
-func (l *Log) writeMarkerLocked(b []byte, m marker, now time.Time) error {
-	s, e := l.active(), abortedEntry{}
-	p := l.mu.producers.byID[m.producerID]
-	aborts := !m.commit && p != nil && p.txnFirst >= 0
-	if aborts {
-		e = abortedEntry{m.producerID, p.txnFirst, m.offset, l.mu.producers.txns.stableAfter(m.producerID, m.offset)}
-		if err := s.writeAborted(e); err != nil {
-			return l.writeFailed(errors.Join(err, l.unwriteAborted(s)))
-		}
+// segmentAge is how old an active segment may become: of a compacted log no older than max.compaction.lag.ms, since only
+// closed segments are compacted (KIP-354).
+func (c *Config) segmentAge(s *segment) time.Duration {
+	age := c.SegmentAge - jitter(s, c.SegmentJitter)
+	if c.Compact {
+		return min(age, c.MaxCompactionLag)
 	}
-	if err := l.writeLocked(b, now); err != nil {
-		if aborts {
-			err = errors.Join(err, l.unwriteAborted(s))
-		}
+	return age
+}
+
+// jitter spreads the rolls of segments that began at the same time. It depends on the file's name alone, so that every
+// replica and every run agree.
+func jitter(s *segment, most time.Duration) time.Duration {
+	if most <= 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(s.stem))
+	return time.Duration(h.Sum64() % uint64(most))
+}
+
+// rollAged rolls the active segment when it is as old as it may get.
+func (l *Log) rollAged(now time.Time) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.check(); err != nil {
 		return err
 	}
-	if aborts {
-		s.mem.Load().aborted.add(e)
-		s.hasAborted.Store(true)
-	}
-	l.mu.producers.applyMarker(m, now.UnixMilli())
-	return nil
+	return l.rollAgedLocked(now)
 }
 
-// writeAborted writes an entry behind those that the active segment's transaction index has.
-func (s *segment) writeAborted(e abortedEntry) error {
-	f, err := s.env.fs.OpenFile(s.stem+suffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
-	if err != nil {
-		return err
+// rollAgedLocked rolls the active segment when it is older than segment.ms by the clock. Old record timestamps do not
+// make it older: a replay of history would get a new segment with every check.
+func (l *Log) rollAgedLocked(now time.Time) error {
+	s := l.active()
+	if s.size.Load() == 0 {
+		return nil
 	}
-	s.abortedSync.Store(true)
-	_, err = f.WriteAt(encodeAborted(nil, []abortedEntry{e}), int64(len(s.mem.Load().aborted.view())*abortedEntrySize))
-	return errors.Join(err, f.Close())
-}
-
-// unwriteAborted takes an entry away whose marker was not written. While it is there, the transaction counts as aborted
-// though it may yet be committed; so if this fails the log is not trusted any more.
-func (l *Log) unwriteAborted(s *segment) error {
-	f, err := l.fs().OpenFile(s.stem+suffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
-	if err == nil {
-		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*abortedEntrySize)), f.Close())
+	first := s.created
+	if s.firstTime > first && s.firstTime < now.UnixMilli() {
+		first = s.firstTime
 	}
-	if err != nil {
-		return l.fail(fmt.Errorf("take back a transaction index entry: %w", err))
+	c := l.config.Load()
+	if now.UnixMilli()-first <= c.segmentAge(s).Milliseconds() {
+		return nil
 	}
-	return nil
+	return l.rollLocked(l.end.Load(), now)
 }

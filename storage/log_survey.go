@@ -63,12 +63,6 @@ func newSurvey(fsys vfs.FS, dir string, state *DirState) (s *survey, err error) 
 	return s, nil
 }
 
-// partitionOf is the partition that a directory's name stands for; zero if there is none.
-func partitionOf(dir string) TopicPartition {
-	tp, _ := parseDirName(filepath.Base(dir))
-	return tp
-}
-
 // add records damage of n bytes at t in the segment at base. The log goes on at offset to.
 func (s *survey) add(bad *CorruptError, base int64, t tail, to, n int64) {
 	r := Repaired{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.what()}
@@ -237,5 +231,50 @@ func (s *survey) finish() {
 		s.add(bad, last, s.end, to, 0)
 	} else if bad := s.checkSize(); bad != nil && len(s.found) == 0 {
 		s.add(bad, -1, s.end, 0, 0)
+	}
+}
+
+// Repaired is a range of offsets whose records Repair gave up.
+type Repaired struct {
+	File     string // name within the directory; empty for the directory itself
+	Pos      int64  // where the damage begins
+	Bytes    int64  // of it
+	From, To int64  // offsets, To exclusive; equal when only a torn tail was cut off
+	Reason   string
+}
+
+func dumpLog(fsys vfs.FS, path string, base int64, visit func(DumpEntry) error) error {
+	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	size, err := f.Size()
+	if err != nil {
+		return err
+	}
+	sc := newScan(f, path, 0, size, base, recoverChunk)
+	defer sc.close()
+	for {
+		h, err := sc.header()
+		if err == nil {
+			h, err = sc.whole(h)
+		}
+		if err == io.EOF {
+			return nil
+		}
+		if isCorrupt(err) {
+			if zero, zerr := zeroFrom(f, sc.pos, size); zerr == nil && zero {
+				return nil
+			}
+			return visit(DumpEntry{Pos: sc.pos, Bad: err})
+		}
+		if err != nil {
+			return err
+		}
+		if err := visit(DumpEntry{Pos: sc.pos, Batch: h, Bad: sc.checksum(h)}); err != nil {
+			return err
+		}
+		sc.skip(h)
 	}
 }

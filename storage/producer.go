@@ -153,48 +153,6 @@ func (ps *producers) get(id int64, epoch int16, nowMs int64) *producer {
 	return p
 }
 
-// marker is the end of a transaction: the decoded control record and where it stands.
-type marker struct {
-	producerID       int64
-	epoch            int16
-	commit           bool
-	coordinatorEpoch int32
-	offset           int64
-	timestamp        int64
-}
-
-// checkMarker decides whether the log takes a marker. A marker for a transaction that is finished already is taken: the
-// coordinator repeats it until it has an answer (KAFKA-19999).
-func (ps *producers) checkMarker(m marker) error {
-	p := ps.byID[m.producerID]
-	if p == nil {
-		return nil
-	}
-	if m.epoch < p.epoch {
-		return &ProducerEpochError{p.id, m.epoch, p.epoch}
-	}
-	if mutant.On(14) && p.txnFirst < 0 { // a repeated marker is refused
-		return &TxnStateError{p.id, "marker without a transaction"}
-	}
-	if m.coordinatorEpoch < p.coordinatorEpoch {
-		return &CoordinatorEpochError{p.id, m.coordinatorEpoch, p.coordinatorEpoch}
-	}
-	return nil
-}
-
-// applyMarker ends the producer's transaction. first is where it began, -1 when none was open.
-func (ps *producers) applyMarker(m marker, nowMs int64) (first int64) {
-	p := ps.get(m.producerID, m.epoch, nowMs)
-	p.coordinatorEpoch = max(p.coordinatorEpoch, m.coordinatorEpoch)
-	p.timestamp, p.touched, p.marker = m.timestamp, nowMs, m.offset
-	first, p.txnFirst = p.txnFirst, -1
-	if first < 0 {
-		return -1
-	}
-	ps.txns.end(m.producerID, doneTxn{first, m.offset})
-	return first
-}
-
 // expire forgets producers that did not write for age, unless they have a transaction open. Only time does this:
 // deleting the segments with a producer's data does not, since its retry may still be under way.
 func (ps *producers) expire(now time.Time, age time.Duration) {
@@ -242,4 +200,23 @@ func (ps *producers) reopen() {
 			ps.txns.begin(openTxn{p.txnFirst, p.id})
 		}
 	}
+}
+
+// ProducerInfo is what DescribeProducers tells of a producer.
+type ProducerInfo struct {
+	ID               int64
+	Epoch            int16
+	LastSequence     int32 // -1 when no batch is remembered
+	LastTimestamp    int64 // ms
+	CoordinatorEpoch int32 // -1 when it never ended a transaction here
+	TxnFirst         int64 // first offset of its open transaction, -1 for none
+}
+
+func (ps *producers) infos() []ProducerInfo {
+	var infos []ProducerInfo
+	for _, p := range ps.sorted() {
+		last, _ := p.last()
+		infos = append(infos, ProducerInfo{p.id, p.epoch, last.lastSeq, p.timestamp, p.coordinatorEpoch, p.txnFirst})
+	}
+	return infos
 }

@@ -7,12 +7,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kernelBootID is the id that macOS draws at each boot; empty if it cannot be read.
-func kernelBootID() string {
-	id, _ := unix.Sysctl("kern.bootsessionuuid")
-	return id
-}
-
 // timeSuspended is how long the machine has slept since it booted. Go's monotonic clock leaves that time out.
 func timeSuspended() time.Duration {
 	var awake, total unix.Timespec

@@ -2,21 +2,10 @@ package storage
 
 import (
 	"errors"
-	"os"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
-
-// kernelBootID is the id that Linux draws at each boot; empty where there is none.
-func kernelBootID() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(b))
-}
 
 // timeSuspended is how long the machine has slept since it booted. Go's monotonic clock leaves that time out.
 func timeSuspended() time.Duration {

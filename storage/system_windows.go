@@ -4,6 +4,6 @@ import "time"
 
 // Only a broker needs these, and none runs on Windows.
 
-func kernelBootID() string         { return "" }
+// Only a broker needs these, and none runs on Windows.
 func timeSuspended() time.Duration { return 0 }
 func systemDiskFault(error) bool   { return false }

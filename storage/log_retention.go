@@ -3,11 +3,9 @@ package storage
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -71,24 +69,6 @@ func (l *Log) Tend(now time.Time) error {
 		l.lookWhatHolds(now)
 	}
 	return errors.Join(err, l.unlinkDoomed(now))
-}
-
-// rollAgedLocked rolls the active segment when it is older than segment.ms by the clock. Old record timestamps do not
-// make it older: a replay of history would get a new segment with every check.
-func (l *Log) rollAgedLocked(now time.Time) error {
-	s := l.active()
-	if s.size.Load() == 0 {
-		return nil
-	}
-	first := s.created
-	if s.firstTime > first && s.firstTime < now.UnixMilli() {
-		first = s.firstTime
-	}
-	c := l.config.Load()
-	if now.UnixMilli()-first <= c.segmentAge(s).Milliseconds() {
-		return nil
-	}
-	return l.rollLocked(l.end.Load(), now)
 }
 
 // retain deletes what need not be kept.
@@ -274,57 +254,6 @@ func (l *Log) dropOldSnapshots() error {
 	files, err := l.snapshotFiles(0, (*l.segments.Load())[0].base)
 	for _, f := range files {
 		err = errors.Join(err, l.fs().Remove(filepath.Join(l.dir(), f)))
-	}
-	return err
-}
-
-// doomedFiles wait for being unlinked.
-type doomedFiles struct {
-	sync.Mutex
-	files []doomedFile
-}
-
-type doomedFile struct {
-	name string
-	due  time.Time
-}
-
-func (d *doomedFiles) add(name string, due time.Time) {
-	d.Lock()
-	d.files = append(d.files, doomedFile{name, due})
-	d.Unlock()
-}
-
-func (d *doomedFiles) waiting() bool {
-	d.Lock()
-	defer d.Unlock()
-	return len(d.files) > 0
-}
-
-// take returns the files that are due at now; all of them when now is zero.
-func (d *doomedFiles) take(now time.Time) (due []doomedFile) {
-	d.Lock()
-	defer d.Unlock()
-	d.files = slices.DeleteFunc(d.files, func(f doomedFile) bool {
-		if now.IsZero() || !now.Before(f.due) {
-			due = append(due, f)
-			return true
-		}
-		return false
-	})
-	return due
-}
-
-// unlinkDoomed unlinks the files that are due, and on a full disk all. The next Open removes those that fail.
-func (l *Log) unlinkDoomed(now time.Time) error {
-	if l.home.Load().fullError() != nil {
-		now = time.Time{}
-	}
-	var err error
-	for _, f := range l.doomed.take(now) {
-		if rerr := l.fs().Remove(f.name); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
-			err = errors.Join(err, rerr)
-		}
 	}
 	return err
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -224,19 +223,6 @@ func (l *Log) loadProducers(o *opened) error {
 	return l.mendAborted(o, from, derived)
 }
 
-// dropSnapshots removes those above the end. They are of a log that was cut: once this one has grown beyond them, they
-// could not be told from its own.
-func (l *Log) dropSnapshots(at []int64, end int64) ([]int64, error) {
-	n := len(at)
-	for n > 0 && at[n-1] > end {
-		n--
-		if err := l.fs().Remove(l.snapshotPath(at[n])); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-	}
-	return at[:n], nil
-}
-
 // loadEpochs reads the epoch file, completes it with what was read of the log, and holds it against the batches. What is
 // damaged or missing is made anew from their headers.
 func (l *Log) loadEpochs(o *opened) error {
@@ -343,45 +329,6 @@ func (l *Log) syncOpened(o *opened) error {
 	return l.fs().SyncDir(l.dir())
 }
 
-// install makes the opened log the one that everybody sees.
-func (l *Log) install(o *opened) error {
-	epochsDirty := o.epochsNew && l.o.Durable // left to the next sync, which many logs share
-	if o.epochsNew && !epochsDirty {
-		err := WriteEpochFile(l.fs(), l.epochPath(), o.epochs)
-		if epochsDirty = diskFull(err); err != nil && !epochsDirty { // without room the recovery point stays where it was
-			return err
-		}
-	}
-	active := o.segs[len(o.segs)-1]
-	if err := active.readFirstTime(); err != nil {
-		return err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	size := int64(0)
-	for _, s := range o.segs {
-		size += s.size.Load()
-	}
-	l.size.Store(size)
-	l.mu.producers, l.mu.snapshotAt, l.mu.epochsDirty = o.producers, o.snapshotAt, epochsDirty
-	l.epochs.Store(&epochList{starts: o.epochs, lead: l.epochs.Load().lead, last: o.tail.epoch})
-	if l.o.CleanEnd == nil || !l.o.Clean {
-		start := l.openedStart(o)
-		l.start.Store(start)
-		l.setEnd(o.tail.next)
-		l.hw.Store(min(max(l.o.HighWatermark, start), o.tail.next))
-		l.synced.Store(o.tail.next)
-		if epochsDirty {
-			l.synced.Store(min(o.fromPoint, o.tail.next))
-			l.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
-		}
-	}
-	o.producers.txns.replicated(l.hw.Load())
-	l.txns.Store(o.producers.txns)
-	l.segments.Store(&o.segs)
-	return nil
-}
-
 // readFirstTime reads the timestamp by which the segment's age is told.
 func (s *segment) readFirstTime() error {
 	if s.size.Load() == 0 {
@@ -392,15 +339,4 @@ func (s *segment) readFirstTime() error {
 		s.firstTime = b.maxTime
 	}
 	return err
-}
-
-// removeFiles removes all files of the segment at base but its snapshot. The indexes go first: one without its log
-// file is a sign of damage.
-func removeFiles(fsys vfs.FS, dir string, base int64) error {
-	for _, suffix := range []string{suffixIndex, suffixTime, suffixLog, suffixTxn} {
-		if rerr := fsys.Remove(filepath.Join(dir, segmentName(base)+suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
-			return rerr
-		}
-	}
-	return nil
 }

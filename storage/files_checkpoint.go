@@ -1,19 +1,13 @@
 package storage
 
 import (
-	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 )
 
@@ -31,23 +25,6 @@ const checksumName = "karst:crc32c"
 
 // maxCheckpointBytes bounds what is read of a file that should be small: a million partitions with the longest names.
 const maxCheckpointBytes = 512 << 20
-
-// TopicPartition names a partition.
-type TopicPartition struct {
-	Topic     string
-	Partition int32
-}
-
-// String is topic-partition, the name of the partition's directory.
-func (tp TopicPartition) String() string { return tp.Topic + "-" + strconv.Itoa(int(tp.Partition)) }
-
-// Compare orders by topic, then partition.
-func (tp TopicPartition) Compare(o TopicPartition) int {
-	if c := strings.Compare(tp.Topic, o.Topic); c != 0 {
-		return c
-	}
-	return cmp.Compare(tp.Partition, o.Partition)
-}
 
 // ReadCheckpoint reads an offset checkpoint file (Kafka's OffsetCheckpointFile, version 0): per partition an offset. An
 // empty file has no entries, as Kafka leaves it before the first write. Anything that does not parse to the last byte,
@@ -234,67 +211,4 @@ func number(s string, bits int) (int64, error) {
 		return 0, strconv.ErrSyntax
 	}
 	return strconv.ParseInt(s, 10, bits)
-}
-
-// readFile reads a small file whole.
-func readFile(fs vfs.FS, path string, maxBytes int64) ([]byte, error) {
-	f, err := fs.OpenFile(path, os.O_RDONLY, 0)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	size, err := f.Size()
-	if err != nil {
-		return nil, err
-	}
-	if size > maxBytes {
-		return nil, &CorruptError{Path: path, Pos: -1, Reason: "file is too large", Want: maxBytes, Got: size}
-	}
-	b := make([]byte, size)
-	n, err := f.ReadAt(b, 0)
-	if err != nil && err != io.EOF {
-		return nil, err
-	}
-	return b[:n], nil
-}
-
-// writeAtomic replaces path with b: written beside it, synced, renamed, directory synced. After a crash the file has
-// either its old or its new content; after a nil error, the new one.
-func writeAtomic(fs vfs.FS, path string, b []byte) error {
-	if err := putAtomic(fs, path, b); err != nil {
-		return err
-	}
-	return fs.SyncDir(filepath.Dir(path))
-}
-
-// putAtomic is writeAtomic without the directory's sync: after a crash the file has its old or its new content, or is
-// missing as it was before.
-func putAtomic(fs vfs.FS, path string, b []byte) error {
-	tmp := path + ".tmp"
-	if err := writeSynced(fs, tmp, b); err != nil {
-		return fmt.Errorf("write %s: %w", filepath.Base(path), err)
-	}
-	return fs.Rename(tmp, path)
-}
-
-func writeSynced(fs vfs.FS, path string, b []byte) error {
-	f, err := fs.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(b, 0)
-	if err == nil && !mutant.On(2) {
-		err = f.Sync()
-	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	return err
-}
-
-// validTopic tells whether a name can be a topic's: 1 to 249 of letters, digits, dot, underscore and dash, and not a
-// directory's own name. Nothing else becomes part of a path.
-func validTopic(name string) bool {
-	const set = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
-	return name != "" && len(name) <= 249 && name != "." && name != ".." && len(bytes.Trim([]byte(name), set)) == 0
 }

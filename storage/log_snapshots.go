@@ -1,12 +1,84 @@
 package storage
 
 import (
+	"errors"
+	"io/fs"
 	"math"
 	"path/filepath"
 	"slices"
 
 	"github.com/karstlog/karst/internal/mutant"
 )
+
+// writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
+func (l *Log) writeSnapshotLocked(offset int64) error {
+	err := writePlain(l.fs(), l.snapshotPath(offset), encodeSnapshot(l.mu.producers))
+	if err == nil {
+		l.mu.snapshotAt, l.mu.snapshotSize = offset, 0
+	}
+	return err
+}
+
+// snapshotBytes is how much of an active segment is replayed at most, or about, to rebuild the producers after a crash.
+const snapshotBytes = 64 << 20
+
+// dueSnapshotLocked returns the producer state when the last snapshot lies far behind, else nil.
+func (l *Log) dueSnapshotLocked() []byte {
+	if s := l.active(); s.size.Load()-max(0, l.mu.snapshotSize) < snapshotBytes {
+		return nil
+	}
+	return encodeSnapshot(l.mu.producers)
+}
+
+// keepSnapshot writes a snapshot between those of the rolls, in place of the one before. It helps only: it is not synced,
+// and that it cannot be written is no failure.
+func (l *Log) keepSnapshot(end int64, p []byte) {
+	if p == nil {
+		return
+	}
+	if err := writePlain(l.fs(), l.snapshotPath(end), p); err != nil {
+		l.o.Logger.Warn("producer snapshot not written", "offset", end, "err", err)
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s := l.active(); s.base < end {
+		old := l.mu.snapshotAt
+		l.mu.snapshotAt, l.mu.snapshotSize = end, s.size.Load()
+		if old > s.base {
+			_ = l.fs().Remove(l.snapshotPath(old))
+		}
+	}
+}
+
+func (l *Log) snapshotPath(offset int64) string {
+	return filepath.Join(l.dir(), segmentName(offset)+suffixSnapshot)
+}
+
+// snapshotFiles lists the names of the snapshots that belong to offsets in [from, to).
+func (l *Log) snapshotFiles(from, to int64) ([]string, error) {
+	names, err := l.names()
+	var files []string
+	for _, at := range snapshotsIn(names) {
+		if at >= from && at < to {
+			files = append(files, filepath.Base(l.snapshotPath(at)))
+		}
+	}
+	return files, err
+}
+
+// dropSnapshots removes those above the end. They are of a log that was cut: once this one has grown beyond them, they
+// could not be told from its own.
+func (l *Log) dropSnapshots(at []int64, end int64) ([]int64, error) {
+	n := len(at)
+	for n > 0 && at[n-1] > end {
+		n--
+		if err := l.fs().Remove(l.snapshotPath(at[n])); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+	}
+	return at[:n], nil
+}
 
 // replay makes the producer state as of offset to, from the newest sound snapshot at or below atMost and the batches
 // behind it. each is called with every transaction that is found aborted on the way, and the index of the segment with

@@ -3,7 +3,6 @@ package storage
 import (
 	"bytes"
 	"errors"
-	"path/filepath"
 	"slices"
 )
 
@@ -107,15 +106,6 @@ func (s *segment) storeAborted(entries []abortedEntry) error {
 	return err
 }
 
-func (l *Log) names() ([]string, error) {
-	entries, err := l.fs().ReadDir(l.dir())
-	names := make([]string, len(entries))
-	for i, e := range entries {
-		names[i] = e.Name()
-	}
-	return names, err
-}
-
 // abortedFrom is from which offset on the transaction indexes of an opened log are made anew: the point from which the
 // log was read, or the base of a segment there whose index is damaged.
 func (l *Log) abortedFrom(o *opened) (int64, error) {
@@ -168,16 +158,4 @@ func (l *Log) mendAborted(o *opened, from int64, derived map[int][]abortedEntry)
 		}
 	}
 	return nil
-}
-
-// snapshotFiles lists the names of the snapshots that belong to offsets in [from, to).
-func (l *Log) snapshotFiles(from, to int64) ([]string, error) {
-	names, err := l.names()
-	var files []string
-	for _, at := range snapshotsIn(names) {
-		if at >= from && at < to {
-			files = append(files, filepath.Base(l.snapshotPath(at)))
-		}
-	}
-	return files, err
 }

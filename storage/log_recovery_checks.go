@@ -28,16 +28,6 @@ type opened struct {
 	thinned               bool // a batch was seen that compaction has shrunk or left behind a gap
 }
 
-// unchangedSinceStop reports whether the segments of a cleanly closed log still have their size. It opens no file.
-func unchangedSinceStop(o *Options) bool {
-	entries, err := o.FS.ReadDir(o.Dir)
-	if err != nil {
-		return false
-	}
-	y, err := readLayout(entries)
-	return err == nil && y.size == o.CleanEnd.Size && !y.disputed
-}
-
 // doubt reports that the log may have lost records. The caller destroys the evidence only after it has returned nil.
 func (o *opened) doubt(format string, args ...any) error {
 	reason := fmt.Sprintf(format, args...)

@@ -52,15 +52,6 @@ func (l *Log) swapIn(w *cleanWriter, now time.Time) error {
 	return nil
 }
 
-// runOf finds a run of segments in a list, -1 when they do not stand there one behind the other.
-func runOf(segs, run []*segment) int {
-	at := slices.Index(segs, run[0])
-	if at < 0 || at+len(run) > len(segs) || !slices.Equal(segs[at:at+len(run)], run) {
-		return -1
-	}
-	return at
-}
-
 // nameSwaps is step 2. When it fails, the old segments stay, and no .swap file must.
 func (l *Log) nameSwaps(outs []*cleanOut) error {
 	err := l.renameAll(outs, suffixCleaned, suffixSwap)
@@ -156,39 +147,6 @@ func (l *Log) finishReplace(w *cleanWriter, now time.Time) error {
 		s.file.release()
 	}
 	return l.syncDir()
-}
-
-// doom renames a file that is not needed any more; it is unlinked when due. A missing one is no error.
-func (l *Log) doom(path string, due time.Time) error {
-	err := l.fs().Rename(path, path+suffixDeleted)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil {
-		l.doomed.add(path+suffixDeleted, due)
-	}
-	return err
-}
-
-// syncDir makes the names in the log's directory durable. When there is no descriptor for it, files that are idle are
-// closed: a sync of the directory that did not happen would leave a rename undone.
-func (l *Log) syncDir() error {
-	err := l.fs().SyncDir(l.dir())
-	for range 16 {
-		if err == nil || !noDescriptor(err) || !l.o.Cache.shed() {
-			break
-		}
-		err = l.fs().SyncDir(l.dir())
-	}
-	return err
-}
-
-// syncDirFailed takes the log offline, unless the disk was not even asked.
-func (l *Log) syncDirFailed(err error) error {
-	if err == nil || noDescriptor(err) {
-		return err
-	}
-	return l.fail(err)
 }
 
 // finishSwap completes a compaction that was interrupted in step 3 or 4, and undoes one that was interrupted before. It

@@ -7,38 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 )
-
-// Suffixes of a segment's files, as Kafka names them.
-const (
-	suffixLog      = ".log"
-	suffixIndex    = ".index"
-	suffixTime     = ".timeindex"
-	suffixTxn      = ".txnindex"
-	suffixSnapshot = ".snapshot"
-	suffixDeleted  = ".deleted" // waits for being unlinked
-	suffixCleaned  = ".cleaned" // half-made output of compaction
-	suffixSwap     = ".swap"    // whole output of compaction, being put in place
-	suffixTmp      = ".tmp"     // half-written file, or the copy that replaces a cut segment
-)
-
-// segmentName is the file name stem of base: 20 digits.
-func segmentName(base int64) string { return fmt.Sprintf("%020d", base) }
-
-// parseSegmentName reads the offset in a file name, of which it also returns the suffix with its dot.
-func parseSegmentName(name string) (base int64, suffix string, ok bool) {
-	if len(name) < 21 || name[20] != '.' {
-		return 0, "", false
-	}
-	base, err := strconv.ParseInt(name[:20], 10, 64)
-	return base, name[20:], err == nil && base >= 0
-}
 
 // segment is a stretch of a log in one file, from offset base on. Its bytes below size never change: who holds its file
 // may read them for as long as he likes. A segment is not cut, but replaced by another one (see Log.Truncate).
@@ -188,14 +162,6 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 	}
 }
 
-func isCorrupt(err error) bool {
-	if err == nil { // the way of every read: without the allocation below
-		return false
-	}
-	var c *CorruptError
-	return errors.As(err, &c)
-}
-
 // lookup searches the index for the last entry at or before the relative offset.
 func (s *segment) lookup(rel int64) (e offsetEntry, ok bool, err error) {
 	if x := s.mem.Load(); x != nil {
@@ -293,14 +259,6 @@ func (s *segment) sync() error {
 	}
 	s.abortedSync.Store(false)
 	return errors.Join(syncFile(s.env.fs, s.stem+suffixTxn), s.env.fs.SyncDir(s.env.dir))
-}
-
-func syncFile(fsys vfs.FS, name string) error {
-	f, err := fsys.OpenFile(name, os.O_RDWR, 0o644)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // retire lets go of the segment's files; who is reading keeps them open until he is done. It tells whether nobody is.

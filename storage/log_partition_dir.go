@@ -1,7 +1,9 @@
 package storage
 
 import (
-	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
@@ -47,17 +49,35 @@ func (h *home) fullError() error {
 	return nil
 }
 
-// Unwritable returns a *StallError or a *FullError while the log's directory refuses appends. It takes no lock, and the
-// condition clears without an append.
-func (l *Log) Unwritable() error {
-	h := l.home.Load()
-	return cmp.Or(h.stallError(), h.fullError())
+func (l *Log) names() ([]string, error) {
+	entries, err := l.fs().ReadDir(l.dir())
+	names := make([]string, len(entries))
+	for i, e := range entries {
+		names[i] = e.Name()
+	}
+	return names, err
 }
 
-// readyToWrite is ready for writers. It refuses during a stall, before they wait for a lock that a hung write holds.
-func (l *Log) readyToWrite() error {
-	if err := l.home.Load().stallError(); err != nil {
-		return cmp.Or(l.check(), err)
+// syncDir makes the names in the log's directory durable. When there is no descriptor for it, files that are idle are
+// closed: a sync of the directory that did not happen would leave a rename undone.
+func (l *Log) syncDir() error {
+	err := l.fs().SyncDir(l.dir())
+	for range 16 {
+		if err == nil || !noDescriptor(err) || !l.o.Cache.shed() {
+			break
+		}
+		err = l.fs().SyncDir(l.dir())
 	}
-	return l.ready()
+	return err
+}
+
+// removeFiles removes all files of the segment at base but its snapshot. The indexes go first: one without its log
+// file is a sign of damage.
+func removeFiles(fsys vfs.FS, dir string, base int64) error {
+	for _, suffix := range []string{suffixIndex, suffixTime, suffixLog, suffixTxn} {
+		if rerr := fsys.Remove(filepath.Join(dir, segmentName(base)+suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
+			return rerr
+		}
+	}
+	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"io/fs"
 	"os"
 	"sort"
 
@@ -314,36 +313,4 @@ func (s *segment) syncIndex() error {
 	}
 	s.indexDirty.Store(false)
 	return errors.Join(syncFile(s.env.fs, s.stem+suffixIndex), syncFile(s.env.fs, s.stem+suffixTime), s.env.fs.SyncDir(s.env.dir))
-}
-
-// readWhole reads a file that may be large; nil when there is none.
-func readWhole(fsys vfs.FS, name string) ([]byte, error) {
-	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	n, err := f.Size()
-	p := make([]byte, n)
-	if err == nil && n > 0 {
-		_, err = f.ReadAt(p, 0)
-	}
-	if err == io.EOF { // it shrank: what is there is what counts
-		err = nil
-	}
-	return p, errors.Join(err, f.Close())
-}
-
-// writePlain makes a file with content p, not synced.
-func writePlain(fsys vfs.FS, name string, p []byte) error {
-	f, err := fsys.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
-	if err != nil {
-		return err
-	}
-	if len(p) > 0 {
-		_, err = f.WriteAt(p, 0)
-	}
-	return errors.Join(err, f.Close())
 }

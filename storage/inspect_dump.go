@@ -2,8 +2,6 @@ package storage
 
 import (
 	"fmt"
-	"io"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -84,42 +82,6 @@ func dumpEpochs(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 		}
 	}
 	return nil
-}
-
-func dumpLog(fsys vfs.FS, path string, base int64, visit func(DumpEntry) error) error {
-	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }()
-	size, err := f.Size()
-	if err != nil {
-		return err
-	}
-	sc := newScan(f, path, 0, size, base, recoverChunk)
-	defer sc.close()
-	for {
-		h, err := sc.header()
-		if err == nil {
-			h, err = sc.whole(h)
-		}
-		if err == io.EOF {
-			return nil
-		}
-		if isCorrupt(err) {
-			if zero, zerr := zeroFrom(f, sc.pos, size); zerr == nil && zero {
-				return nil
-			}
-			return visit(DumpEntry{Pos: sc.pos, Bad: err})
-		}
-		if err != nil {
-			return err
-		}
-		if err := visit(DumpEntry{Pos: sc.pos, Batch: h, Bad: sc.checksum(h)}); err != nil {
-			return err
-		}
-		sc.skip(h)
-	}
 }
 
 func dumpIndex(suffix string, p []byte, base int64, path string, visit func(DumpEntry) error) error {

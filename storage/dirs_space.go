@@ -6,10 +6,48 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"syscall"
+	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
+
+// unlimitedBudget is the budget of a disk whose size is not known.
+const unlimitedBudget = 1 << 62
+
+// measure looks at the disk and sets the budget until the reserve. Appends are refused from the reserve on and admitted
+// again when a little more than it is free, so that the two do not alternate.
+func (d *Dirs) measure(dir *directory) {
+	total, free, err := dir.fs.Space(dir.path)
+	if err != nil {
+		return
+	}
+	if total == 0 { // ramfs and some FUSE servers report no size: only a failed write shows that they are full
+		dir.watch.budget.Store(unlimitedBudget)
+		dir.watch.full.Store(false)
+		return
+	}
+	dir.total.Store(total)
+	dir.free.Store(free)
+	reserve := d.limits.Load().Reserve.of(total)
+	room := free - reserve
+	if dir.watch.full.Load() {
+		room -= max(min(reserve/20, 64<<20), min(total/400, 1<<20))
+	}
+	dir.watch.budget.Store(room)
+	d.ballast(dir, free, room)
+	full := room < 0
+	if dir.watch.full.Store(full); full != dir.toldFull {
+		dir.toldFull = full
+		d.o.Logger.Warn("disk reserve", "dir", dir.path, "reached", full, "free", free, "reserve", reserve)
+	}
+}
+
+// nextMeasure is when to look again: before a fast disk could fill what is left twice over.
+func (dir *directory) nextMeasure() time.Duration {
+	const fastest = 1 << 30 // bytes a second
+	left := time.Duration(float64(max(0, dir.watch.budget.Load())) / fastest * float64(time.Second) / 2)
+	return min(max(left, 250*time.Millisecond), 2*time.Second)
+}
 
 // ballastFile takes room on the disk only to give it up: when others have filled the disk, the checkpoints and the
 // metadata log can still be written.
@@ -76,19 +114,6 @@ func makeBallast(dir *directory, size int64) error {
 		if rerr := dir.fs.Remove(filepath.Join(dir.path, ballastFile)); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 			err = errors.Join(err, rerr)
 		}
-	}
-	return err
-}
-
-// diskFull tells that there was no room for a write.
-func diskFull(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-}
-
-// unlessFull drops the error of a write that may be left out when there is no room for it.
-func unlessFull(err error) error {
-	if diskFull(err) {
-		return nil
 	}
 	return err
 }

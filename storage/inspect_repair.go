@@ -13,18 +13,6 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// suffixDamaged ends the name under which Repair keeps a file that it replaced.
-const suffixDamaged = ".damaged"
-
-// Repaired is a range of offsets whose records Repair gave up.
-type Repaired struct {
-	File     string // name within the directory; empty for the directory itself
-	Pos      int64  // where the damage begins
-	Bytes    int64  // of it
-	From, To int64  // offsets, To exclusive; equal when only a torn tail was cut off
-	Reason   string
-}
-
 // Repair gives up what cannot be read of a partition's log, so that the rest is served again: for a log of which there is
 // no other copy. An empty batch takes the offsets of damaged or missing batches, up to the recorded end of the log, so
 // that they are not assigned twice. A file that is rewritten stays beside the new one with the ending .damaged. The next

@@ -167,7 +167,3 @@ func (h *slotHints) fill(o Options) Options {
 	o.Clean, o.CleanEnd, o.SameBoot, o.Tracked = h.clean, h.ends, h.sameBoot, h.tracked
 	return o
 }
-
-func missingDirectory(path string) *CorruptError {
-	return &CorruptError{Path: path, Pos: -1, Reason: "the partition's directory is missing"}
-}

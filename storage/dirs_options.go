@@ -1,0 +1,140 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"io"
+	"log/slog"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// DirsOptions says which log directories there are and how they are kept.
+type DirsOptions struct {
+	FS    vfs.FS
+	Paths []string // log.dirs
+	// DataDir is the node's data directory. A log directory that fails is marked there, since its own disk may accept
+	// nothing any more. It may be empty.
+	DataDir string
+
+	ClusterID string // a directory of another cluster is refused
+	NodeID    int32  // a directory of another node is refused
+	// Existing says that this node ran before. A directory that comes up empty then is a disk that is not mounted, and
+	// offline, unless the other directories know that its path is new.
+	Existing bool
+
+	Incarnation uuid.UUID // of this run of the process; zero: drawn
+
+	Wall, Mono func() time.Time // nil is time.Now
+	Uptime     func() time.Time // like Mono, but it also runs during suspend; nil is Mono if that is set, else the system's
+	Logger     *slog.Logger     // nil discards
+	Registerer prometheus.Registerer
+	BootID     func() string // changes with every start of the machine; nil reads the kernel's
+	Rand       io.Reader     // for ids; nil is crypto/rand
+
+	MaxOpenFiles    int // cap on open files and maps of all logs; 0 is half of the descriptor limit, at most 10,000
+	RecoveryThreads int // num.recovery.threads.per.data.dir; 0 is 2. All directories together leave one processor free
+	// ManyLogs is from how many logs on one sync of the whole filesystem takes the place of one for each log; 0 is 200. It
+	// also waits for what others have written there.
+	ManyLogs              int
+	SyncWorkers           int           // most syncs at a time in one directory; 0 is 8
+	RetentionInterval     time.Duration // log.retention.check.interval.ms; 0 is 5 minutes
+	HighWatermarkInterval time.Duration // replica.high.watermark.checkpoint.interval.ms; 0 is 5 s. Log starts are written with it
+	RecoveryPointInterval time.Duration // log.flush.offset.checkpoint.interval.ms; 0 is 1 minute
+	StrayKeep             time.Duration // how long the log of an unknown partition is kept; 0 is 7 days
+	DirsLimits
+	// Ballast is the size of a file in each directory that is given up when the disk is all but full, so that the
+	// checkpoints and what else must be written finds room; 0 is none.
+	Ballast int64
+
+	Cleaner CleanerOptions // of compacted logs
+	Scrub   ScrubOptions   // re-reads what lies on disk
+
+	// OnSynced is called, without locks, after a sync of a log, with the end that is now on disk.
+	OnSynced func(l *Log, end int64)
+	// OnDamaged is called, without locks, when the scrubber, the cleaner or a read found bytes in a log that are not what was
+	// written: once for each log, until it is rebuilt (TruncateAll) or opened again. A leader resigns and a follower
+	// rebuilds; nil only reports it.
+	OnDamaged func(l *Log, d Damage)
+	// OnSound is called by the scrubber, without locks, with ranges that it found as they were written, save those of
+	// compacted logs: they may be compared with other replicas'. The scrubber goes on when it returns.
+	OnSound func(ctx context.Context, l *Log, s Sum)
+}
+
+// DirsLimits are the options that may be changed while the directories are in use; see Dirs.SetLimits.
+type DirsLimits struct {
+	FlushInterval time.Duration // karst.flush.interval.ms: how old an unsynced byte may get; 0 leaves it to the system
+	Stall         time.Duration // karst.disk.stall.ms: a write or sync that takes longer stalls the directory; 0 never
+	Reserve       DiskReserve   // karst.disk.reserve
+	Cordoned      []string      // cordoned.log.dirs: paths that get no new logs
+}
+
+// SetLimits replaces the limits of directories that are in use. A new reserve counts from the next look at the disk on,
+// which is two seconds away at most; a new interval for syncs counts within ten seconds for what was written before.
+func (d *Dirs) SetLimits(l DirsLimits) {
+	d.limits.Store(&l)
+	notify(d.limited)
+}
+
+// DiskReserve is what stays free on a disk: appends are refused before it is used. Percent of the disk's size, but at
+// most MaxBytes; without Percent just MaxBytes. The zero value means 5 %, at most 10 GiB; a negative MaxBytes, nothing.
+type DiskReserve struct {
+	Percent  float64
+	MaxBytes int64
+}
+
+// of is the reserve of a disk of that size.
+func (r DiskReserve) of(total int64) int64 {
+	switch {
+	case r == DiskReserve{}:
+		r = DiskReserve{Percent: 5, MaxBytes: 10 << 30}
+	case r.MaxBytes < 0:
+		return 0
+	}
+	if r.Percent > 0 {
+		return min(int64(float64(total)*r.Percent/100), cmp.Or(r.MaxBytes, total))
+	}
+	return r.MaxBytes
+}
+
+func (o *DirsOptions) fill() {
+	if o.FS == nil {
+		o.FS = vfs.OS()
+	}
+	if o.Wall == nil {
+		o.Wall = time.Now
+	}
+	if o.Uptime == nil {
+		o.Uptime = o.Mono
+	}
+	if o.Uptime == nil {
+		o.Uptime = func() time.Time { return time.Now().Add(timeSuspended()) }
+	}
+	if o.Mono == nil {
+		o.Mono = time.Now
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.BootID == nil {
+		o.BootID = func() string { return bootID(o.FS) }
+	}
+	if o.Rand == nil {
+		o.Rand = rand.Reader
+	}
+	if o.MaxOpenFiles == 0 {
+		o.MaxOpenFiles = openFilesCap()
+	}
+	o.RecoveryThreads = cmp.Or(o.RecoveryThreads, 2)
+	o.SyncWorkers = cmp.Or(o.SyncWorkers, 8)
+	o.ManyLogs = cmp.Or(o.ManyLogs, 200)
+	o.RetentionInterval = cmp.Or(o.RetentionInterval, 5*time.Minute)
+	o.HighWatermarkInterval = cmp.Or(o.HighWatermarkInterval, 5*time.Second)
+	o.RecoveryPointInterval = cmp.Or(o.RecoveryPointInterval, time.Minute)
+	o.StrayKeep = cmp.Or(o.StrayKeep, 7*24*time.Hour)
+}

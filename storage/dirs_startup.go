@@ -1,0 +1,190 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+func (d *Dirs) start() error {
+	if err := d.identify(); err != nil {
+		return err
+	}
+	states := make([]*DirState, len(d.dirs))
+	for i, dir := range d.dirs {
+		var err error
+		if states[i], err = d.scan(dir); err != nil {
+			dir.watch.fail(err)
+		}
+	}
+	var errs []error
+	for i, dir := range d.dirs {
+		if err := dir.offline(); err != nil {
+			dir.gone.Store(true)
+			errs = append(errs, err)
+			continue
+		}
+		if err := d.enter(dir, states[i]); err != nil {
+			dir.watch.fail(err)
+			dir.gone.Store(true)
+			errs = append(errs, dir.offline())
+		}
+	}
+	for _, err := range errs {
+		if len(errs) == len(d.dirs) {
+			return fmt.Errorf("no usable log directory: %w", errors.Join(errs...))
+		}
+		d.o.Logger.Error("log directory is offline", "err", err)
+	}
+	return nil
+}
+
+// scan lists the partitions in a directory and takes what its checkpoints say about them.
+func (d *Dirs) scan(dir *directory) (*DirState, error) {
+	last, err := readDirState(dir.fs, dir.path, d.o.BootID(), d.o.Logger)
+	if err != nil {
+		return nil, err
+	}
+	dir.clean, last.failed = last.clean.clean, last.failed || d.markedInDataDir(dir)
+	for _, e := range last.entries {
+		if !vfs.IsDir(dir.fs, dir.path, e) {
+			continue
+		}
+		path := filepath.Join(dir.path, e.Name())
+		tp, kind := parseDirName(e.Name())
+		switch kind {
+		case suffixDelete, suffixFuture: // the log that a copy was being made of is in another directory
+			dir.reap.add(doomedDir{path: path, due: d.o.Mono()})
+		case suffixStray:
+			dir.reap.add(d.strayFound(dir, path))
+		case "":
+			if err := d.found(dir, tp, last); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return last, nil
+}
+
+// found makes the slot of a partition that is on disk.
+func (d *Dirs) found(dir *directory, tp TopicPartition, last *DirState) error {
+	s := &slot{tp: tp, dir: dir, hint: last.hints(tp), kept: last.checkpointed(tp)}
+	if known, ok := last.clean.logs[tp]; ok {
+		s.id = known.id
+	} else {
+		id, err := d.topicIDOf(dir, tp)
+		if err != nil {
+			return err
+		}
+		if _, listed := last.listed[tp]; id.IsZero() && !listed && dir.fs.Remove(s.path()) == nil {
+			return nil // it was empty, the rest of a creation or a deletion: a new topic must not inherit its checkpoints
+		}
+		s.id = id
+	}
+	if first := d.mu.slots[tp]; first != nil {
+		base, _ := lastFile(first)
+		drained := base < 0 && first.id.IsZero()                   // by moveFiles
+		if (s.id == first.id || drained) && longerThan(s, first) { // a move was interrupted, and went on in the other one
+			d.mu.slots[tp] = s
+			first.dir.count--
+			dir.count++
+			first, s = s, first
+			first.twins = append(s.twins, s)
+		} else {
+			first.twins = append(first.twins, s)
+		}
+		d.o.Logger.Error("partition is in two log directories; the longer log is used if it is of the right topic",
+			"topic", tp.Topic, "partition", tp.Partition, "dir", first.dir.path, "second", s.dir.path)
+		return nil
+	}
+	dir.count++
+	d.mu.slots[tp] = s
+	return nil
+}
+
+// longerThan tells whether the log of a goes further than that of b, as the names and sizes of the files have it.
+func longerThan(a, b *slot) bool {
+	baseA, sizeA := lastFile(a)
+	baseB, sizeB := lastFile(b)
+	return baseA > baseB || baseA == baseB && sizeA > sizeB
+}
+
+// lastFile is the base offset and the size of a partition's last segment; -1 when there is none.
+func lastFile(s *slot) (base, size int64) {
+	base = -1
+	entries, err := s.dir.fs.ReadDir(s.path())
+	if err != nil {
+		return -1, 0
+	}
+	for _, e := range entries { // in order
+		if b, suffix, ok := parseSegmentName(e.Name()); ok && suffix == suffixLog {
+			if i, err := e.Info(); err == nil {
+				base, size = b, i.Size()
+			}
+		}
+	}
+	return base, size
+}
+
+// topicIDOf reads whose records a partition's directory holds; zero when that is not known.
+func (d *Dirs) topicIDOf(dir *directory, tp TopicPartition) (uuid.UUID, error) {
+	m, err := ReadPartitionMetadata(dir.fs, filepath.Join(dir.path, tp.String()))
+	var damaged *CorruptError
+	switch {
+	case errors.As(err, &damaged):
+		d.o.Logger.Warn("damaged file is made anew", "topic", tp.Topic, "partition", tp.Partition, "err", err)
+		return uuid.UUID{}, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return uuid.UUID{}, nil
+	}
+	return m.TopicID, err
+}
+
+// enter begins this run in a scanned directory: a new incarnation is written, then the marker of a clean stop is removed,
+// and both are on disk before any log is opened. A marker that cannot be removed would declare a later crash clean
+// (KAFKA-10101), so the directory is offline then.
+func (d *Dirs) enter(dir *directory, last *DirState) (err error) {
+	d.addAbsent(dir, last)
+	if dir.disk, err = dir.fs.OpenDisk(dir.path); dir.offline() != nil {
+		return err
+	} else if err != nil {
+		d.o.Logger.Debug("logs are synced one by one", "dir", dir.path, "err", err)
+		dir.disk = nil
+	}
+	if err := d.beginRun(dir, last); err != nil {
+		return err
+	}
+	if err := removeMarkers(dir.fs, dir.path); err != nil {
+		return err
+	}
+	dir.scanned = true
+	if _, err := dir.fs.Stat(filepath.Join(dir.path, ballastFile)); err == nil {
+		dir.ballasted.Store(true)
+	}
+	d.measure(dir)
+	return nil
+}
+
+// addAbsent notes the recorded partitions that a directory does not hold. One that no other directory holds either keeps
+// its slot, and so its checkpoints, until it is deleted or repaired.
+func (d *Dirs) addAbsent(dir *directory, last *DirState) {
+	for tp, id := range last.missing {
+		if d.mu.slots[tp] == nil {
+			d.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.hints(tp), kept: last.checkpointed(tp)}
+			dir.count++
+		}
+	}
+	for tp, offsets := range last.points {
+		s := d.mu.slots[tp]
+		if s == nil || s.dir != dir {
+			dir.ghosts[tp] = true
+		}
+		if s == nil && last.listed == nil && !dir.clean && offsets[highWatermark] > 0 {
+			d.unaccounted[tp] = true
+		}
+	}
+}

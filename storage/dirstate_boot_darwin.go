@@ -1,0 +1,9 @@
+package storage
+
+import "golang.org/x/sys/unix"
+
+// kernelBootID is the id that macOS draws at each boot; empty if it cannot be read.
+func kernelBootID() string {
+	id, _ := unix.Sysctl("kern.bootsessionuuid")
+	return id
+}

@@ -1,0 +1,3 @@
+package storage
+
+func kernelBootID() string { return "" }

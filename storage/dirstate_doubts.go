@@ -1,0 +1,70 @@
+package storage
+
+import (
+	"cmp"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// doubtsFile holds, one a line, the reasons why the logs of a directory may be incomplete. Its existence is what counts.
+const doubtsFile = "karst.doubts"
+
+// maxDoubts bounds the reasons that are kept for a directory. One is enough to take effect.
+const maxDoubts = 16
+
+// doubts are the reasons of one directory since the last confirmed start.
+type doubts struct {
+	writing sync.Mutex
+	reasons atomic.Pointer[[]string]
+}
+
+func (x *doubts) list() []string {
+	if p := x.reasons.Load(); p != nil {
+		return *p
+	}
+	return nil
+}
+
+func (x *doubts) load(fsys vfs.FS, dir string) error {
+	b, err := readWhole(fsys, filepath.Join(dir, doubtsFile))
+	if b != nil {
+		reasons := strings.Split(cmp.Or(strings.Trim(string(b), "\n\x00"), "an earlier start found signs of loss in "+dir), "\n")
+		x.reasons.Store(&reasons)
+	}
+	return err
+}
+
+// add records a reason durably. On a full disk the file may stay empty.
+func (x *doubts) add(fsys vfs.FS, dir, reason string) error {
+	x.writing.Lock()
+	defer x.writing.Unlock()
+	reasons := x.list()
+	if len(reasons) >= maxDoubts || slices.Contains(reasons, reason) {
+		return nil
+	}
+	reasons = append(slices.Clip(reasons), reason)
+	x.reasons.Store(&reasons)
+	err := writeSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
+	return errors.Join(unlessFull(err), fsys.SyncDir(dir))
+}
+
+// clear forgets the reasons. The caller syncs the directory.
+func (x *doubts) clear(fsys vfs.FS, dir string) error {
+	x.writing.Lock()
+	defer x.writing.Unlock()
+	if x.reasons.Swap(nil) == nil {
+		return nil
+	}
+	return fsys.RemoveAll(filepath.Join(dir, doubtsFile))
+}
+
+// failureMark names the empty file that says that a log directory had an I/O error. The kernel may then have dropped
+// pages, as a power cut does. The mark needs no sync: it matters only within one boot.
+func failureMark(dir uuid.UUID) string { return "karst.failed-" + dir.String() }

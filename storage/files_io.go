@@ -1,0 +1,130 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// readFile reads a small file whole.
+func readFile(fs vfs.FS, path string, maxBytes int64) ([]byte, error) {
+	f, err := fs.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	size, err := f.Size()
+	if err != nil {
+		return nil, err
+	}
+	if size > maxBytes {
+		return nil, &CorruptError{Path: path, Pos: -1, Reason: "file is too large", Want: maxBytes, Got: size}
+	}
+	b := make([]byte, size)
+	n, err := f.ReadAt(b, 0)
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	return b[:n], nil
+}
+
+// readWhole reads a file that may be large; nil when there is none.
+func readWhole(fsys vfs.FS, name string) ([]byte, error) {
+	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	n, err := f.Size()
+	p := make([]byte, n)
+	if err == nil && n > 0 {
+		_, err = f.ReadAt(p, 0)
+	}
+	if err == io.EOF { // it shrank: what is there is what counts
+		err = nil
+	}
+	return p, errors.Join(err, f.Close())
+}
+
+// writeAtomic replaces path with b: written beside it, synced, renamed, directory synced. After a crash the file has
+// either its old or its new content; after a nil error, the new one.
+func writeAtomic(fs vfs.FS, path string, b []byte) error {
+	if err := putAtomic(fs, path, b); err != nil {
+		return err
+	}
+	return fs.SyncDir(filepath.Dir(path))
+}
+
+// putAtomic is writeAtomic without the directory's sync: after a crash the file has its old or its new content, or is
+// missing as it was before.
+func putAtomic(fs vfs.FS, path string, b []byte) error {
+	tmp := path + ".tmp"
+	if err := writeSynced(fs, tmp, b); err != nil {
+		return fmt.Errorf("write %s: %w", filepath.Base(path), err)
+	}
+	return fs.Rename(tmp, path)
+}
+
+func writeSynced(fs vfs.FS, path string, b []byte) error {
+	f, err := fs.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(b, 0)
+	if err == nil && !mutant.On(2) {
+		err = f.Sync()
+	}
+	if cerr := f.Close(); err == nil {
+		err = cerr
+	}
+	return err
+}
+
+// writePlain makes a file with content p, not synced.
+func writePlain(fsys vfs.FS, name string, p []byte) error {
+	f, err := fsys.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	if err != nil {
+		return err
+	}
+	if len(p) > 0 {
+		_, err = f.WriteAt(p, 0)
+	}
+	return errors.Join(err, f.Close())
+}
+
+func syncFile(fsys vfs.FS, name string) error {
+	f, err := fsys.OpenFile(name, os.O_RDWR, 0o644)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// makeDir makes a directory and makes its name and those of its parents durable.
+func makeDir(fsys vfs.FS, path string) error {
+	if err := fsys.MkdirAll(path, 0o755); err != nil {
+		return err
+	}
+	for p := filepath.Dir(path); ; p = filepath.Dir(p) {
+		if err := fsys.SyncDir(p); err != nil && !notOurs(err) {
+			return err
+		}
+		if p == filepath.Dir(p) {
+			return nil
+		}
+	}
+}
+
+// notOurs tells errors of directories that belong to somebody else: we did not make anything in there.
+func notOurs(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
+}

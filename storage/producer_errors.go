@@ -1,0 +1,52 @@
+package storage
+
+import "fmt"
+
+// OutOfOrderSequenceError refuses a batch of an idempotent producer that leaves a gap, goes back further than the five
+// batches that are remembered, or overlaps one of them in part.
+type OutOfOrderSequenceError struct {
+	ProducerID int64
+	Epoch      int16
+	Sequence   int32 // first of the batch
+	Last       int32 // last one stored, -1 when there is none in this epoch
+}
+
+func (e *OutOfOrderSequenceError) Error() string {
+	return fmt.Sprintf("producer %d epoch %d sends sequence %d after %d", e.ProducerID, e.Epoch, e.Sequence, e.Last)
+}
+
+// ProducerEpochError refuses a batch of a producer that was fenced by a newer epoch of the same id.
+type ProducerEpochError struct {
+	ProducerID    int64
+	Epoch, Newest int16
+}
+
+func (e *ProducerEpochError) Error() string {
+	return fmt.Sprintf("producer %d epoch %d is fenced by epoch %d", e.ProducerID, e.Epoch, e.Newest)
+}
+
+// TxnStateError refuses a batch that does not fit the state of its producer's transaction in this log: outside a
+// transaction while one is open, or a control batch of the wrong kind.
+type TxnStateError struct {
+	ProducerID int64
+	Reason     string
+}
+
+func (e *TxnStateError) Error() string { return fmt.Sprintf("producer %d: %s", e.ProducerID, e.Reason) }
+
+// CoordinatorEpochError refuses a transaction marker of a coordinator that has a successor (KAFKA-16352).
+type CoordinatorEpochError struct {
+	ProducerID    int64
+	Epoch, Newest int32
+}
+
+func (e *CoordinatorEpochError) Error() string {
+	return fmt.Sprintf("marker of producer %d from coordinator epoch %d, newest is %d", e.ProducerID, e.Epoch, e.Newest)
+}
+
+// TxnMovedError refuses what was decided before the producer's transaction in this log went on.
+type TxnMovedError struct{ Producer int64 }
+
+func (e *TxnMovedError) Error() string {
+	return fmt.Sprintf("the transaction of producer %d has gone on in this log", e.Producer)
+}
