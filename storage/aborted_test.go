@@ -4,7 +4,7 @@ package storage
 func (l *Log) Aborted(from, before int64) []AbortedTxn {
 	all, err := l.AbortedTxns(from, before)
 	if err != nil {
-		l.refuse(err)
+		l.health.refuse(err)
 	}
 	return all
 }

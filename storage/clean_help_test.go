@@ -83,13 +83,13 @@ func endTxnOf(t testing.TB, l *Log, pid int64, commit bool) {
 
 // settleLog makes all that was written cleanable: closed, replicated, on disk.
 func settleLog(l *Log) error {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return err
 	}
 	l.SetHighWatermark(l.End())
-	l.mu.Lock()
-	err := l.rollLocked(l.end.Load(), t0)
-	l.mu.Unlock()
+	l.writer.mu.Lock()
+	err := l.writer.rollLocked(l.end.Load(), t0)
+	l.writer.mu.Unlock()
 	return errors.Join(err, l.Sync())
 }
 
@@ -98,7 +98,7 @@ func cleanLogAt(t testing.TB, l *Log, now time.Time) CleanStats {
 	if err := settleLog(l); err != nil {
 		t.Fatal(err)
 	}
-	stats, err := l.clean(context.Background(), cleanOptions{now: now, maxBytes: 1 << 20})
+	stats, err := l.compactor.clean(context.Background(), cleanOptions{now: now, maxBytes: 1 << 20})
 	if err != nil {
 		t.Fatalf("clean: %v", err)
 	}

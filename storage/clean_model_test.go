@@ -164,7 +164,7 @@ func (m *kvModel) checkLog(l *Log, tombstonesStay bool) error {
 // checkProducers: the last batch of each is known as a duplicate, and the next one is taken.
 func (m *kvModel) checkProducers(l *Log) error {
 	for pid, w := range m.windows {
-		p := l.mu.producers.byID[pid]
+		p := l.writer.mu.producers.byID[pid]
 		if p == nil {
 			return fmt.Errorf("producer %d is forgotten", pid)
 		}
@@ -199,7 +199,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 				stop := readBeside(m, l, tombstonesStay)
 				cleaned := make(chan error, 1)
 				go func() { // beside the appends below
-					_, err := l.clean(t.Context(), cleanOptions{now: now, maxBytes: 64 * keySlotBytes})
+					_, err := l.compactor.clean(t.Context(), cleanOptions{now: now, maxBytes: 64 * keySlotBytes})
 					cleaned <- err
 				}()
 				for range rapid.IntRange(1, 30).Draw(t, "steps") {
@@ -210,7 +210,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 				if err := errors.Join(<-cleaned, m.endAll(l)); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := l.clean(t.Context(), cleanOptions{now: now, maxBytes: 1 << 20}); err != nil {
+				if _, err := l.compactor.clean(t.Context(), cleanOptions{now: now, maxBytes: 1 << 20}); err != nil {
 					t.Fatal(err)
 				}
 				if !tombstonesStay {
@@ -350,7 +350,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	r := rand.New(rand.NewPCG(1, 2))
 	now := t0
 	pass := func(l *Log) error {
-		_, err := l.clean(t.Context(), cleanOptions{now: now, maxBytes: 1 << 20, maxFile: maxFile})
+		_, err := l.compactor.clean(t.Context(), cleanOptions{now: now, maxBytes: 1 << 20, maxFile: maxFile})
 		return err
 	}
 	write := func(l *Log) {

@@ -214,7 +214,7 @@ func TestCleanInSeveralPasses(t *testing.T) {
 	}
 	passes, last := 0, int64(0)
 	for last < 400 {
-		s, err := l.clean(t.Context(), cleanOptions{now: t0, maxBytes: 1})
+		s, err := l.compactor.clean(t.Context(), cleanOptions{now: t0, maxBytes: 1})
 		if err != nil || s.To <= last {
 			t.Fatalf("%+v %v", s, err)
 		}
@@ -224,7 +224,7 @@ func TestCleanInSeveralPasses(t *testing.T) {
 	if got := mustConsume(t, l); passes < 4 || len(got) > 400-130 {
 		t.Fatalf("%d passes, %d records left", passes, len(got))
 	}
-	c, err := l.cleanable(t0)
+	c, err := l.compactor.cleanable(t0)
 	if err != nil || c.ratio() != 0 {
 		t.Fatalf("%v %v", c.ratio(), err)
 	}
@@ -247,12 +247,12 @@ func TestWhatIsCleanable(t *testing.T) {
 	}{
 		{59 * time.Second, 0, false}, {time.Minute, 1, false}, {2 * time.Minute, 2, false}, {time.Hour, 2, false}, {time.Hour + time.Second, 2, true},
 	} {
-		if c, err := l.cleanable(t0.Add(x.at)); err != nil || c.n != x.n || c.forced != x.forced {
+		if c, err := l.compactor.cleanable(t0.Add(x.at)); err != nil || c.n != x.n || c.forced != x.forced {
 			t.Errorf("after %s: %d segments forced=%v %v, want %d %v", x.at, c.n, c.forced, err, x.n, x.forced)
 		}
 	}
 	cleanLogAt(t, l, t0.Add(2*time.Minute))
-	if c, err := l.cleanable(t0.Add(3 * time.Hour)); err != nil || c.dirtyBytes != 0 || c.forced {
+	if c, err := l.compactor.cleanable(t0.Add(3 * time.Hour)); err != nil || c.dirtyBytes != 0 || c.forced {
 		t.Errorf("%+v %v", c, err)
 	}
 }

@@ -37,7 +37,7 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 	if d.keep(d.dirs[0], recoveryPoint) == nil {
 		t.Fatal("no error")
 	}
-	r.must(l.Truncate(30))
+	r.must(l.TruncateIn(anyEpoch, 30))
 	r.kill()
 	_, l = r.restartSound()
 	r.ends(l, 0, 30)

@@ -43,7 +43,7 @@ func (d *Dirs) offsetNow(s *slot, l *Log, kind int) int64 {
 	if l == nil {
 		return s.hint.offsets[kind] // not opened in this run: what was known stays
 	}
-	ceiling := l.ceiling.Load() // first: a truncation lifts it after it has lowered the offsets
+	ceiling := l.truncator.ceiling.Load() // first: a truncation lifts it after it has lowered the offsets
 	switch kind {
 	case recoveryPoint:
 		return min(ceiling, l.RecoveryPoint())

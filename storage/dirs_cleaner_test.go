@@ -83,7 +83,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		if got := l.cleaned.Load(); got != 50 {
 			t.Errorf("compacted up to %d after a restart", got)
 		}
-		if err := l.Truncate(10); err != nil {
+		if err := l.TruncateIn(anyEpoch, 10); err != nil {
 			t.Fatal(err)
 		}
 		r.kill()

@@ -61,7 +61,7 @@ func (v *life) liveIn(d *Dirs) error {
 	if err := d.checkpointAll(); err != nil {
 		return err
 	}
-	if err := c.Truncate(c.End() - 2); err != nil {
+	if err := c.TruncateIn(anyEpoch, c.End()-2); err != nil {
 		return err
 	}
 	v.ends[3] = min(v.ends[3], c.End())

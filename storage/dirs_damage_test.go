@@ -68,7 +68,7 @@ func (r *rig) restartSound() (*Dirs, *Log) {
 	}
 	d := r.start()
 	l := r.log(d, orders, 1)
-	r.must(l.ready())
+	r.must(l.Load())
 	if doubts := d.Start().Doubts; len(doubts) > 0 {
 		r.t.Fatalf("doubts: %q", doubts)
 	}
@@ -290,17 +290,17 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 
 func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 	for name, remove := range map[string]func(*Dirs, *Log) error{
-		"truncate":      func(_ *Dirs, l *Log) error { return l.Truncate(30) },
-		"begin later":   func(_ *Dirs, l *Log) error { return l.TruncateAll(500) },
-		"begin earlier": func(_ *Dirs, l *Log) error { return l.TruncateAll(10) },
+		"truncate":      func(_ *Dirs, l *Log) error { return l.TruncateIn(anyEpoch, 30) },
+		"begin later":   func(_ *Dirs, l *Log) error { return l.TruncateAllIn(anyEpoch, 500) },
+		"begin earlier": func(_ *Dirs, l *Log) error { return l.TruncateAllIn(anyEpoch, 10) },
 		"trim":          func(_ *Dirs, l *Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(t0)) },
 		"roll":          func(_ *Dirs, l *Log) error { return fill(l, 14) },
 		"copy gaps": func(_ *Dirs, l *Log) error {
-			_, err := l.Copy(append(spec{at: 90}.build(), spec{at: 1 << 33}.build()...))
+			_, err := l.CopyIn(anyEpoch, append(spec{at: 90}.build(), spec{at: 1 << 33}.build()...))
 			return err
 		},
 		"compact": func(_ *Dirs, l *Log) error { // it is opened again as a log that is not compacted
-			_, err := l.clean(t.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
+			_, err := l.compactor.clean(t.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
 			return err
 		},
 		"delete":    func(d *Dirs, _ *Log) error { return d.Delete(orders) },

@@ -54,7 +54,7 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		r.must(d.Delete(clicks))
 		_, created := d.Open(TopicPartition{"new", 0}, r.id(3), small())
 		_, reopened := d.Open(clicks, r.id(2), small())
-		for i, err := range []error{l.Unwritable(), fill(l, 1), l.Truncate(0), created, reopened, d.Problems()[0].Err} {
+		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateIn(anyEpoch, 0), created, reopened, d.Problems()[0].Err} {
 			if !errors.As(err, new(*StallError)) {
 				t.Errorf("call %d during the stall: %v", i, err)
 			}
@@ -245,7 +245,7 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 func TestMovedLogKeepsItsGapMarks(t *testing.T) {
 	r := newRig(t, 1, "/e", "/d")
 	d, l := r.written()
-	_, err := l.Copy(spec{at: 90}.build())
+	_, err := l.CopyIn(anyEpoch, spec{at: 90}.build())
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if !strings.HasPrefix(op.Path, "/e/") {
 			return nil

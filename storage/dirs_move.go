@@ -226,7 +226,7 @@ func (d *Dirs) moveOne(ctx context.Context, j moveJob) error {
 	if !ok {
 		return &NoSuchLogError{j.tp}
 	}
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return err
 	}
 	if room := j.to.watch.budget.Load(); room < l.Size() {
@@ -240,8 +240,8 @@ func (d *Dirs) moveOne(ctx context.Context, j moveJob) error {
 	if err := j.to.fs.MkdirAll(tmp, 0o755); err != nil {
 		return err
 	}
-	l.cleaning.Lock()
-	defer l.cleaning.Unlock()
+	l.compactor.cleaning.Lock()
+	defer l.compactor.cleaning.Unlock()
 	m := &move{l: l, to: j.to.fs, tmp: tmp, copied: map[*segment]int64{}}
 	m.pace = func(n int64) error { return d.moves.pace(ctx, n, d.o.Mono) }
 	err = d.copyOver(ctx, m)
@@ -261,7 +261,7 @@ func (d *Dirs) copyOver(ctx context.Context, m *move) error {
 	for i := 0; i < moveRounds || d.moves.limited(); i++ {
 		d.moves.report(m.lag(), m.l.Size()-m.behind())
 		err := m.catchUp(ctx)
-		if errors.Is(err, errRetired) && m.l.check() == nil {
+		if errors.Is(err, errRetired) && m.l.health.check() == nil {
 			continue
 		}
 		if err != nil || m.behind() <= moveSlack {
@@ -309,9 +309,9 @@ func (d *Dirs) settleMove(ctx context.Context, j moveJob, m *move) error {
 }
 
 // homeIn is what a log is told by the directory it moves to.
-func (d *Dirs) homeIn(n *slot, l *Log) *home {
+func (d *Dirs) homeIn(n *slot, l *Log) *partitionDir {
 	o := d.logOptions(n, l.Config())
-	return l.newHome(&o)
+	return newPartitionDir(l, &o)
 }
 
 // exchange gives the copy the partition's name and takes it from the old directory, both durably. Until the second step

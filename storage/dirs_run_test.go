@@ -384,7 +384,7 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 	}
 	dir := d.dirs[0]
 	s := d.slotsOf(dir)[0]
-	l.ceiling.Store(10)
+	l.truncator.ceiling.Store(10)
 	if err := d.beforeCut(s, 10); err != nil {
 		t.Fatal(err)
 	}
@@ -401,7 +401,7 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 	if err := d.keep(dir, recoveryPoint); err != nil || on() != 10 { // the log is not cut yet: its own point is 30
 		t.Errorf("on record, written while the cut is under way: %d, %v", on(), err)
 	}
-	if err := l.Truncate(10); err != nil {
+	if err := l.TruncateIn(anyEpoch, 10); err != nil {
 		t.Fatal(err)
 	}
 	r.fill(l, 15)

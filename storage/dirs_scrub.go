@@ -56,14 +56,14 @@ func (d *Dirs) scrub(ctx context.Context, dir *directory) {
 }
 
 func (d *Dirs) scrubLog(ctx context.Context, l *Log, w scrubber) {
-	if l.size.Load() == 0 || l.Damaged() != nil || l.ready() != nil {
+	if l.segments.bytes.Load() == 0 || l.Damaged() != nil || l.Load() != nil {
 		return
 	}
-	for _, s := range *l.segments.Load() {
-		if s.mem.Load() != nil && s == l.active() {
+	for _, s := range l.segments.all() {
+		if s.mem.Load() != nil && s == l.segments.active() {
 			return
 		}
-		dmg, err := s.scrub(l.endOfSegment(s), w)
+		dmg, err := s.scrub(l.segments.endOf(s, l.End()), w)
 		switch {
 		case dmg != nil && !s.file.retired():
 			d.damaged(l, *dmg)

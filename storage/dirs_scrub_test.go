@@ -47,7 +47,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 		if dmg := l.Damaged(); dmg == nil || other.Damaged() != nil {
 			t.Error("the wrong log is marked")
 		}
-		if err := l.TruncateAll(0); err != nil || l.Damaged() != nil {
+		if err := l.TruncateAllIn(anyEpoch, 0); err != nil || l.Damaged() != nil {
 			t.Errorf("rebuilt: %v, %v", err, l.Damaged())
 		}
 		stop()

@@ -96,7 +96,7 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 		d = r.start()
 		for i, l := range r.many(d, 30) {
 			r.ends(l, 0, int64(1+i%3))
-			if starts, err := ReadEpochFile(r.disk, l.epochPath()); err != nil || len(starts) != 1 {
+			if starts, err := ReadEpochFile(r.disk, l.dir().epochPath()); err != nil || len(starts) != 1 {
 				t.Errorf("log %d has the epochs %v, %v", i, starts, err)
 			}
 		}

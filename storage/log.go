@@ -2,79 +2,34 @@ package storage
 
 import (
 	"math"
-	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
-// Log is one partition's log: record batches in offset order, in segments of bounded size, with an index each, the
-// state of the producers that write to it, and the leader epochs it was written under.
+// Log is one partition's log: record batches in offset order, in indexed segments of bounded size, with the state of its
+// producers and its leader epochs. Its methods check their arguments, take the locks and leave the work to its parts.
 //
-// One goroutine writes at a time; the append lock sees to that. Readers take no lock: what they see is a list of
-// segments that is replaced as a whole, and ends that move after the last byte below them was written.
+// One goroutine writes at a time, under the append lock (writer.mu). Readers take no lock: the list of segments is
+// replaced as a whole, and an end offset moves only after the bytes below it were written.
 //
 // Invariants:
 //  1. Start <= HighWatermark <= End, and SyncedEnd <= End.
-//  2. bytes below a segment's size never change; a cut replaces the segment.
-//  3. the recovery point moves only after a sync that covered everything below it.
-//  4. after the first failed sync nothing is written, and the directory is given up (Options.Offline).
+//  2. Bytes below a segment's size never change; a truncation replaces the segment.
+//  3. The recovery point moves only after a sync that covered everything below it.
+//  4. After a failed sync nothing is written, and the directory goes offline (Options.Offline).
+//
+// Lock order: Compactor.mu, state.syncing, loader.mu, writer.mu.
 type Log struct {
-	o      Options
-	home   atomic.Pointer[home]
-	config atomic.Pointer[Config]
-
-	// segments is ascending by base; the last one is written to. nil until the log is first used after a clean stop.
-	segments atomic.Pointer[[]*segment]
-	epochs   atomic.Pointer[epochList]
-	floor    atomic.Int32 // one more than the epoch that SetEpoch was told last: older ones write no more
-	txns     atomic.Pointer[txnList]
-
-	start  atomic.Int64
-	end    atomic.Int64 // what readers see
-	ending atomic.Int64 // set before the active segment's size changes; equal to end when size and end agree
-	hw     atomic.Int64
-	synced atomic.Int64 // the recovery point too
-	size   atomic.Int64
-
-	// Wall clock of the oldest append that no sync has begun to cover, and of the oldest that one is covering; ns, 0 none.
-	unsyncedSince, syncingSince atomic.Int64
-
-	gaps    *gapMarks
-	tracked atomic.Bool  // gaps explains every gap
-	ceiling atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
-
-	hints   hints
-	repeats repeatedReads
-	failed  atomic.Pointer[failure]
-	closed  atomic.Bool
-
-	loading sync.Mutex // the first use loads; the others wait for it
-	syncing sync.Mutex // one sync, cut, deletion or close at a time. Taken before mu
-
-	cleaning sync.Mutex   // one pass of compaction at a time. Taken before syncing
-	cleaned  atomic.Int64 // compaction has seen everything below
-	damage   atomic.Pointer[Damage]
-
-	held         atomic.Pointer[Held]
-	cleanFailure atomic.Pointer[error] // why the last pass of compaction came to nothing
-
-	mu struct { // the append lock
-		sync.Mutex
-		producers   *producers
-		epochsDirty bool // the epoch file lacks what epochs has
-
-		snapshotAt   int64 // offset of the newest snapshot, -1 when none is known
-		snapshotSize int64 // size of the active segment then
-	}
-	doomed   doomedFiles
-	leftover []*segment // out of the list, but their files could not be renamed; guarded by syncing
-}
-
-func (l *Log) setEnd(end int64) {
-	l.ending.Store(end)
-	l.end.Store(end)
+	state
+	loader    loader
+	writer    writer
+	reader    reader
+	syncer    syncer
+	truncator truncator
+	retention retention
+	compactor Compactor
+	trash     Trash
+	closed    atomic.Bool
 }
 
 // SetConfig replaces the settings, for what is written from here on.
@@ -84,7 +39,7 @@ func (l *Log) SetConfig(c Config) { l.config.Store(c.filled()) }
 func (l *Log) Config() Config { return *l.config.Load() }
 
 // Dir is the partition's directory.
-func (l *Log) Dir() string { return l.dir() }
+func (l *Log) Dir() string { return l.path() }
 
 // TopicPartition says whose log this is.
 func (l *Log) TopicPartition() TopicPartition {
@@ -123,22 +78,13 @@ func (l *Log) SetHighWatermark(hw int64) {
 
 // StableOffset is the last stable offset: the first one that is not decided yet, because it lies at or above the high
 // watermark or belongs to a transaction whose marker is missing or not replicated. Readers at read_committed stop here.
-func (l *Log) StableOffset() int64 {
-	hw := l.hw.Load() // first: a transaction that begins after this lies above it
-	if mutant.On(11) {
-		return hw
-	}
-	if first := l.txns.Load().firstUndecided(); first >= 0 && first < hw {
-		return max(first, l.start.Load())
-	}
-	return hw
-}
+func (l *Log) StableOffset() int64 { return l.stableOffset() }
 
 // OldestUnsynced is when the oldest append was that is not on disk; zero when everything is.
 func (l *Log) OldestUnsynced() time.Time {
-	at := l.syncingSince.Load()
+	at := l.syncer.syncingSince.Load()
 	if at == 0 {
-		at = l.unsyncedSince.Load()
+		at = l.writer.unsyncedSince.Load()
 	}
 	if at == 0 {
 		return time.Time{}
@@ -147,13 +93,13 @@ func (l *Log) OldestUnsynced() time.Time {
 }
 
 // Size is the bytes of all segments.
-func (l *Log) Size() int64 { return l.size.Load() }
+func (l *Log) Size() int64 { return l.segments.bytes.Load() }
 
 // Ends is what to keep about the log when it was closed without an error, for the next Open.
 func (l *Log) Ends() Ends {
 	return Ends{
 		Start: l.start.Load(), End: l.end.Load(), HighWatermark: l.hw.Load(), Stable: l.txns.Load().firstUndecided(),
-		Epoch: l.LastEpoch(), Size: l.size.Load(),
+		Epoch: l.LastEpoch(), Size: l.segments.bytes.Load(),
 	}
 }
 
@@ -167,10 +113,10 @@ type SegmentInfo struct {
 
 // Segments lists the segments in offset order; nil when the log cannot be read.
 func (l *Log) Segments() []SegmentInfo {
-	if l.ready() != nil {
+	if l.Load() != nil {
 		return nil
 	}
-	segs := *l.segments.Load()
+	segs := l.segments.all()
 	infos := make([]SegmentInfo, len(segs))
 	for i, s := range segs {
 		infos[i] = SegmentInfo{Base: s.base, End: l.End(), Size: s.size.Load(), MaxTimestamp: -1}
@@ -186,12 +132,12 @@ func (l *Log) Segments() []SegmentInfo {
 
 // Producers lists the producers that are remembered, by id.
 func (l *Log) Producers() []ProducerInfo {
-	if l.ready() != nil {
+	if l.Load() != nil {
 		return nil
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.mu.producers.infos()
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	return l.writer.mu.producers.infos()
 }
 
 // noLimit as ReadOptions.Before reads to the end.

@@ -29,9 +29,9 @@ func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error
 	if b.Control() {
 		return Appended{}, &TxnStateError{b.ProducerID(), "control batch from a client"}
 	}
-	l.mu.Lock()
-	a, err := l.appendLocked(b, epoch, now)
-	l.mu.Unlock()
+	l.writer.mu.Lock()
+	a, err := l.writer.appendLocked(b, epoch, now)
+	l.writer.mu.Unlock()
 	return l.afterAppend(a, err)
 }
 
@@ -47,73 +47,73 @@ func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended,
 	if !ok {
 		return Appended{}, &TxnStateError{b.ProducerID(), "not a transaction marker"}
 	}
-	l.mu.Lock()
-	a, err := l.appendMarkerLocked(b, m, epoch, now)
-	l.mu.Unlock()
+	l.writer.mu.Lock()
+	a, err := l.writer.appendMarkerLocked(b, m, epoch, now)
+	l.writer.mu.Unlock()
 	return l.afterAppend(a, err)
 }
 
 // TxnGuard returns how far the transactions of a producer have come.
 func (l *Log) TxnGuard(producer int64) (TxnGuard, error) {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return TxnGuard{}, err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.mu.producers.guard(producer), nil
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	return l.writer.mu.producers.guard(producer), nil
 }
 
 // AppendGuarded is Append for a batch that begins a transaction in this log, about which the coordinator was asked after g
 // was taken. That another batch began it meanwhile does not matter: no other transaction of the producer can begin here
 // before a marker has ended the one that was asked about. Further error: *TxnMovedError.
 func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g TxnGuard) (Appended, error) {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return Appended{}, err
 	}
 	if b.Control() {
 		return Appended{}, &TxnStateError{b.ProducerID(), "control batch from a client"}
 	}
-	l.mu.Lock()
-	a, err := Appended{}, l.mu.producers.moved(b.ProducerID(), g)
+	l.writer.mu.Lock()
+	a, err := Appended{}, l.writer.mu.producers.moved(b.ProducerID(), g)
 	if err == nil {
-		a, err = l.appendLocked(b, epoch, now)
+		a, err = l.writer.appendLocked(b, epoch, now)
 	}
-	l.mu.Unlock()
+	l.writer.mu.Unlock()
 	return l.afterAppend(a, err)
 }
 
 // AppendMarkerGuarded is AppendMarker for a transaction that was found undecided here after g was taken. Further error:
 // *TxnMovedError.
 func (l *Log) AppendMarkerGuarded(b batch.Batch, epoch int32, now time.Time, g TxnGuard) (Appended, error) {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return Appended{}, err
 	}
 	m, ok := parseMarker(b)
 	if !ok {
 		return Appended{}, &TxnStateError{b.ProducerID(), "not a transaction marker"}
 	}
-	l.mu.Lock()
-	a, err := Appended{}, l.mu.producers.movedOrBegun(m.producerID, g)
+	l.writer.mu.Lock()
+	a, err := Appended{}, l.writer.mu.producers.movedOrBegun(m.producerID, g)
 	if err == nil {
-		a, err = l.appendMarkerLocked(b, m, epoch, now)
+		a, err = l.writer.appendMarkerLocked(b, m, epoch, now)
 	}
-	l.mu.Unlock()
+	l.writer.mu.Unlock()
 	return l.afterAppend(a, err)
 }
 
 // Unwritable returns a *StallError or a *FullError while the log's directory refuses appends. It takes no lock, and the
 // condition clears without an append.
 func (l *Log) Unwritable() error {
-	h := l.home.Load()
+	h := l.dir()
 	return cmp.Or(h.stallError(), h.fullError())
 }
 
 // readyToWrite is ready for writers. It refuses during a stall, before they wait for a lock that a hung write holds.
 func (l *Log) readyToWrite() error {
-	if err := l.home.Load().stallError(); err != nil {
-		return cmp.Or(l.check(), err)
+	if err := l.dir().stallError(); err != nil {
+		return cmp.Or(l.health.check(), err)
 	}
-	return l.ready()
+	return l.Load()
 }
 
 // afterAppend does, without the lock, what may take long: flush.messages, and telling of a failed directory.
@@ -122,7 +122,7 @@ func (l *Log) afterAppend(a Appended, err error) (Appended, error) {
 		err = l.Sync()
 	}
 	if err != nil {
-		l.report()
+		l.health.report()
 		return Appended{First: -1, Last: -1, AppendTime: -1, LogStart: l.start.Load(), End: l.end.Load()}, err
 	}
 	return a, nil

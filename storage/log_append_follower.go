@@ -1,14 +1,10 @@
 package storage
 
 import (
-	"math"
 	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
 )
-
-// Copy is CopyIn whatever leadership the log was told of.
-func (l *Log) Copy(p []byte) (end int64, err error) { return l.CopyIn(math.MaxInt32, p) }
 
 // CopyIn appends, as a follower in the given leader epoch, batches that the leader sent: offsets and epochs are theirs.
 // They must continue the log; gaps are taken, since compaction leaves them on the leader. A batch that p cuts off at its
@@ -21,24 +17,24 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 	if err := l.readyToWrite(); err != nil {
 		return l.end.Load(), err
 	}
-	if base, inside := l.startsInside(p); inside {
+	if base, inside := l.writer.startsInside(p); inside {
 		if err := l.TruncateAllIn(epoch, base); err != nil {
 			return l.end.Load(), err
 		}
 	}
 	now := l.o.Wall()
-	l.mu.Lock()
-	l.leadLocked()
-	batches, err := l.splitLocked(epoch, p)
+	l.writer.mu.Lock()
+	l.writer.leadLocked()
+	batches, err := l.writer.splitLocked(epoch, p)
 	if newest := l.epochs.Load().lead.Epoch; err == nil && epoch < newest {
 		err = &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
 	if err == nil {
-		err = l.writeFailed(l.gaps.skipped.raise(l.fs(), l.dir(), lastJump(l.end.Load(), batches)))
+		err = l.health.writeFailed(l.gaps.skipped.raise(l.fs(), l.path(), lastJump(l.end.Load(), batches)))
 	}
 	for err == nil && len(batches) > 0 {
 		var n int
-		n, err = l.copyRunLocked(p, batches, now)
+		n, err = l.writer.copyRunLocked(p, batches, now)
 		for _, b := range batches[:n] {
 			p = p[len(b):]
 		}
@@ -47,7 +43,7 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 	if e := l.epochs.Load(); e.lead.Epoch > e.last && e.lead.Start < l.end.Load() { // it begins behind what came from older ones
 		l.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{e.lead.Epoch, l.end.Load()}, last: e.last})
 	}
-	l.mu.Unlock()
+	l.writer.mu.Unlock()
 	a, err := l.afterAppend(Appended{}, err)
 	if err == nil {
 		a.End = l.end.Load()
@@ -69,9 +65,9 @@ func lastJump(end int64, batches []batch.Batch) (base int64) {
 // startsInside tells that an empty log starts inside the first batch of p, and where that batch begins: the leader's log
 // start may lie there, after DeleteRecords, and it sends the whole batch. The log begins anew with it, and its start moves
 // up again with the next word of the leader about it.
-func (l *Log) startsInside(p []byte) (base int64, inside bool) {
-	start := l.start.Load()
-	if start != l.end.Load() {
+func (w *writer) startsInside(p []byte) (base int64, inside bool) {
+	start := w.start.Load()
+	if start != w.end.Load() {
 		return 0, false
 	}
 	b, _, err := batch.Next(p)
@@ -83,12 +79,12 @@ func (l *Log) startsInside(p []byte) (base int64, inside bool) {
 
 // splitLocked checks every batch before the first one is written. None is of a later leadership than the one that is
 // followed: its leader had none when it was asked, and where such a batch follows another the leader's log may not.
-func (l *Log) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
-	if err := l.check(); err != nil {
+func (w *writer) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
+	if err := w.health.check(); err != nil {
 		return nil, err
 	}
 	var all []batch.Batch
-	next, epoch := l.end.Load(), l.epochs.Load().last
+	next, epoch := w.end.Load(), w.epochs.Load().last
 	for {
 		b, rest, err := batch.Next(p)
 		if err == batch.ErrShort {
@@ -114,32 +110,32 @@ func (l *Log) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
 }
 
 // copyRunLocked writes as many batches as fit into one segment with one system call, and tells how many.
-func (l *Log) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
-	if err := l.makeRoomLocked(batches[0], batches[0].BaseOffset(), now); err != nil {
+func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
+	if err := w.makeRoomLocked(batches[0], batches[0].BaseOffset(), now); err != nil {
 		return 0, err
 	}
-	s, size := l.active(), 0
+	s, size := w.segments.active(), 0
 	for n < len(batches) {
 		b := batches[n]
-		if n > 0 && (b.Control() || batches[n-1].Control() || !l.fits(s, size, b, b.LastOffset(), now)) {
+		if n > 0 && (b.Control() || batches[n-1].Control() || !w.fits(s, size, b, b.LastOffset(), now)) {
 			break
 		}
 		size += len(b)
 		n++
 	}
 	if m, ok := parseMarker(batches[0]); ok {
-		err = l.writeMarkerLocked(p[:size], m, now)
+		err = w.writeMarkerLocked(p[:size], m, now)
 	} else {
-		err = l.writeLocked(p[:size], now)
+		err = w.writeLocked(p[:size], now)
 	}
 	if err != nil {
 		return 0, err
 	}
 	for _, b := range batches[:n] {
 		if !b.Control() {
-			l.mu.producers.apply(b, now.UnixMilli())
+			w.mu.producers.apply(b, now.UnixMilli())
 		}
-		l.publishLocked(b)
+		w.publishLocked(b)
 	}
 	return n, nil
 }

@@ -34,7 +34,7 @@ func BenchmarkAppend(b *testing.B) {
 					}
 					if l.Size() > 1<<30 { // keep the temporary directory small
 						b.StopTimer()
-						if err := l.TruncateAll(l.End()); err != nil {
+						if err := l.TruncateAllIn(anyEpoch, l.End()); err != nil {
 							b.Fatal(err)
 						}
 						b.StartTimer()
@@ -144,7 +144,7 @@ func BenchmarkClean(b *testing.B) {
 				size := l.Size()
 				b.SetBytes(size)
 				b.StartTimer()
-				s, err := l.clean(b.Context(), cleanOptions{now: t0, maxBytes: 128 << 20})
+				s, err := l.compactor.clean(b.Context(), cleanOptions{now: t0, maxBytes: 128 << 20})
 				if err != nil || s.Keys != 40_000 {
 					b.Fatal(s, err)
 				}

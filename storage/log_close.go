@@ -12,35 +12,35 @@ func (l *Log) Close() error {
 	if l.closed.Swap(true) {
 		return nil
 	}
-	defer l.report()
+	defer l.health.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	l.loading.Lock()
-	defer l.loading.Unlock()
-	if l.segments.Load() == nil || l.failed.Load() != nil {
-		err := l.check()
+	l.loader.loading.Lock()
+	defer l.loader.loading.Unlock()
+	if !l.segments.loaded() || l.health.failed.Load() != nil {
+		err := l.health.check()
 		l.abandonLocked()
 		return err
 	}
-	l.mu.Lock() // waits for an append that is under way; later ones are refused
-	l.refuse(&OfflineError{Dir: l.dir(), Err: errClosed})
-	l.mu.Unlock()
-	err := l.closeFiles()
+	l.writer.mu.Lock() // waits for an append that is under way; later ones are refused
+	l.health.refuse(&OfflineError{Dir: l.path(), Err: errClosed})
+	l.writer.mu.Unlock()
+	err := l.syncer.closeFiles()
 	if err == nil {
 		l.synced.Store(l.end.Load())
 	}
-	err = errors.Join(err, l.unlinkDoomed(time.Time{}))
+	err = errors.Join(err, l.trash.unlinkDoomed(time.Time{}))
 	l.abandonLocked()
 	return err
 }
 
 var errClosed = errors.New("log is closed")
 
-func (l *Log) closeFiles() error {
-	segs := *l.segments.Load()
+func (sy *syncer) closeFiles() error {
+	segs := sy.segments.all()
 	active := segs[len(segs)-1]
 	if active.overhangs() {
-		if err := l.trim(active); err != nil {
+		if err := active.trim(); err != nil {
 			return err
 		}
 		active.unsynced.Store(true)
@@ -48,18 +48,18 @@ func (l *Log) closeFiles() error {
 	if x := active.mem.Load(); x != nil {
 		x.noteTime()
 	}
-	for _, s := range segs[segmentOf(segs, l.synced.Load()):] {
+	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := errors.Join(s.flushIndex(), s.sync(), s.syncIndex()); err != nil {
 			return err
 		}
 	}
-	if err := l.writeEpochs(); err != nil {
+	if err := sy.writer.writeEpochs(); err != nil {
 		return err
 	}
 	// The snapshot and the last entries of the index are not synced: ten thousand logs stop in seconds. If a power cut
 	// takes them, their checksum or the log shows it, and they are made anew.
-	if end := l.end.Load(); l.mu.snapshotAt != end {
-		return l.writeSnapshotLocked(end)
+	if end := sy.end.Load(); sy.writer.mu.snapshotAt != end {
+		return sy.writer.writeSnapshotLocked(end)
 	}
 	return nil
 }
@@ -68,16 +68,16 @@ func (l *Log) closeFiles() error {
 // way end by themselves.
 func (l *Log) Abandon() {
 	l.closed.Store(true)
-	l.refuse(&OfflineError{Dir: l.dir(), Err: errClosed})
+	l.health.refuse(&OfflineError{Dir: l.path(), Err: errClosed})
 	l.abandonLocked()
 }
 
 func (l *Log) abandonLocked() {
-	l.refuse(&OfflineError{Dir: l.dir(), Err: errClosed})
-	if segs := l.segments.Load(); segs != nil {
-		for _, s := range *segs {
+	l.health.refuse(&OfflineError{Dir: l.path(), Err: errClosed})
+	if l.segments.loaded() {
+		for _, s := range l.segments.all() {
 			s.retire()
 		}
 	}
-	l.hints.forget()
+	l.reader.hints.forget()
 }

@@ -4,8 +4,22 @@ import (
 	"context"
 	"errors"
 	"math"
+	"sync"
+	"sync/atomic"
 	"time"
 )
+
+// Compactor compacts one log: it keeps the last record of each key.
+type Compactor struct {
+	*state
+	writer *writer
+	reader *reader
+	trash  *Trash
+	load   func() error
+
+	cleaning     sync.Mutex            // held by a pass or a move
+	cleanFailure atomic.Pointer[error] // why the last pass failed
+}
 
 // CleanStats says what one pass over a log did.
 type CleanStats struct {
@@ -27,26 +41,26 @@ type cleanOptions struct {
 
 // needsCleaning tells how much a log needs compaction: 0 not at all, its dirty ratio, or 2 when records are overdue.
 // A log whose active segment holds overdue records is rolled first (KIP-354).
-func (l *Log) needsCleaning(now time.Time) (need, ratio float64, err error) {
-	if l.Damaged() != nil || l.segments.Load() == nil && l.size.Load() == 0 {
+func (cp *Compactor) needsCleaning(now time.Time) (need, ratio float64, err error) {
+	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
 		return 0, 0, nil
 	}
-	if err := l.ready(); err != nil {
+	if err := cp.load(); err != nil {
 		return 0, 0, err
 	}
-	if l.config.Load().MaxCompactionLag != math.MaxInt64 {
-		if err := l.rollAged(now); err != nil {
+	if cp.config.Load().MaxCompactionLag != math.MaxInt64 {
+		if err := cp.writer.rollAged(now); err != nil {
 			return 0, 0, err
 		}
 	}
-	c, err := l.cleanable(now)
+	c, err := cp.cleanable(now)
 	if err != nil || c.dirtyBytes == 0 {
 		return 0, 0, replaced(err)
 	}
 	switch ratio := c.ratio(); {
 	case c.forced:
 		return 2, ratio, nil
-	case ratio > l.config.Load().MinDirtyRatio:
+	case ratio > cp.config.Load().MinDirtyRatio:
 		return ratio, ratio, nil
 	default:
 		return 0, ratio, nil
@@ -58,33 +72,33 @@ func (l *Log) needsCleaning(now time.Time) (need, ratio float64, err error) {
 // appends and reads. What it fails at leaves the log as it is, save for segments that are done.
 //
 // Errors: *CorruptError for damage, ctx's, errReplaced when the log was cut or deleted meanwhile, I/O errors.
-func (l *Log) clean(ctx context.Context, o cleanOptions) (CleanStats, error) {
-	l.cleaning.Lock()
-	defer l.cleaning.Unlock()
-	if err := l.ready(); err != nil {
+func (cp *Compactor) clean(ctx context.Context, o cleanOptions) (CleanStats, error) {
+	cp.cleaning.Lock()
+	defer cp.cleaning.Unlock()
+	if err := cp.load(); err != nil {
 		return CleanStats{}, err
 	}
-	defer l.report()
-	c, err := l.cleanable(o.now)
+	defer cp.health.report()
+	c, err := cp.cleanable(o.now)
 	if err != nil || c.dirtyBytes == 0 {
 		return CleanStats{}, err
 	}
-	p := &cleanPass{l: l, ctx: ctx, o: o, c: c, horizon: o.now.Add(l.config.Load().DeleteRetention).UnixMilli()}
+	p := &cleanPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.now.Add(cp.config.Load().DeleteRetention).UnixMilli()}
 	p.stats.From = c.dirty
-	if p.aborted, err = l.abortedAmong(c.segs, c.end); err != nil {
+	if p.aborted, err = cp.reader.abortedAmong(c.segs, c.end); err != nil {
 		return p.stats, err
 	}
 	if err := p.collectKeys(); err != nil || p.upper <= c.dirty {
 		return p.stats, err
 	}
-	p.lastOf = l.lastBatches()
+	p.lastOf = cp.writer.lastBatches()
 	p.txns = newCleanTxns(p.aborted)
 	for _, g := range p.groups() {
 		if err := p.cleanGroup(g); err != nil {
 			return p.stats, err
 		}
 	}
-	l.cleaned.Store(p.upper)
+	cp.cleaned.Store(p.upper)
 	p.stats.To, p.stats.Keys = p.upper, p.keys.n
 	return p.stats, nil
 }
@@ -113,10 +127,10 @@ func (c *cleanable) ratio() float64 {
 
 // cleanable finds out what may be cleaned now: whole segments below the last stable offset, older than
 // min.compaction.lag.ms, on disk, and not the active one (Kafka: LogCleanerManager.cleanableOffsets).
-func (l *Log) cleanable(now time.Time) (cleanable, error) {
-	c := cleanable{segs: *l.segments.Load()}
-	limit := min(l.StableOffset(), l.synced.Load())
-	minLag := l.config.Load().MinCompactionLag.Milliseconds()
+func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
+	c := cleanable{segs: cp.segments.all()}
+	limit := min(cp.stableOffset(), cp.synced.Load())
+	minLag := cp.config.Load().MinCompactionLag.Milliseconds()
 	for c.n+1 < len(c.segs) && c.segs[c.n+1].base <= limit {
 		if minLag > 0 {
 			t, _, err := c.segs[c.n].maxTime()
@@ -130,8 +144,8 @@ func (l *Log) cleanable(now time.Time) (cleanable, error) {
 		c.n++
 	}
 	c.end = c.segs[c.n].base
-	c.dirty = max(l.cleaned.Load(), l.start.Load(), c.segs[0].base)
-	if c.dirty > l.end.Load() {
+	c.dirty = max(cp.cleaned.Load(), cp.start.Load(), c.segs[0].base)
+	if c.dirty > cp.end.Load() {
 		c.dirty = c.segs[0].base
 	}
 	for _, s := range c.segs[:c.n] {
@@ -146,13 +160,13 @@ func (l *Log) cleanable(now time.Time) (cleanable, error) {
 		c.dirtyBytes += c.segs[first].size.Load()
 	}
 	var err error
-	c.forced, err = l.overdue(&c, now)
+	c.forced, err = cp.overdue(&c, now)
 	return c, err
 }
 
 // overdue tells whether the oldest record that was not cleaned is older than max.compaction.lag.ms.
-func (l *Log) overdue(c *cleanable, now time.Time) (bool, error) {
-	most := l.config.Load().MaxCompactionLag
+func (cp *Compactor) overdue(c *cleanable, now time.Time) (bool, error) {
+	most := cp.config.Load().MaxCompactionLag
 	if most == math.MaxInt64 || c.dirtyBytes == 0 {
 		return false, nil
 	}

@@ -43,9 +43,9 @@ func newCleanWriter(p *cleanPass, group []*segment) (*cleanWriter, error) {
 
 // begin opens the next output file.
 func (w *cleanWriter) begin(base int64) error {
-	l := w.p.l
-	o := &cleanOut{segment: newSegment(l.env(), base), x: newMemIndex(), next: base}
-	f, err := l.fs().OpenFile(o.segment.path+suffixCleaned, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	dir := w.p.cp.dir()
+	o := &cleanOut{segment: newSegment(dir, base), x: newMemIndex(), next: base}
+	f, err := dir.fs.OpenFile(o.segment.path+suffixCleaned, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (w *cleanWriter) write(b batch.Batch) error {
 		}
 	}
 	o := w.cur
-	o.x.note(int32(b.LastOffset()-o.segment.base), o.size, len(b), b.MaxTimestamp(), int(w.p.l.config.Load().IndexIntervalBytes))
+	o.x.note(int32(b.LastOffset()-o.segment.base), o.size, len(b), b.MaxTimestamp(), int(w.p.cp.config.Load().IndexIntervalBytes))
 	o.buf = append(o.buf, b...)
 	o.size += int64(len(b))
 	o.next = b.NextOffset()
@@ -144,7 +144,7 @@ func (w *cleanWriter) complete(o *cleanOut, written time.Time) error {
 	}
 	o.buf = nil
 	o.x.noteTime()
-	s, fsys := o.segment, w.p.l.fs()
+	s, fsys := o.segment, w.p.cp.fs()
 	s.size.Store(o.size)
 	s.hasAborted.Store(len(o.aborted) > 0)
 	s.created = written.UnixMilli()
@@ -176,7 +176,7 @@ func (w *cleanWriter) end() {
 	for _, o := range w.outs {
 		_ = o.file.Close()
 		for _, suffix := range segmentSuffixes() {
-			_ = w.p.l.fs().Remove(o.segment.stem + suffix + suffixCleaned)
+			_ = w.p.cp.fs().Remove(o.segment.stem + suffix + suffixCleaned)
 		}
 	}
 }

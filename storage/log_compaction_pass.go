@@ -14,7 +14,7 @@ import (
 
 // cleanPass is one pass.
 type cleanPass struct {
-	l       *Log
+	cp      *Compactor
 	ctx     context.Context // of this one call of clean
 	o       cleanOptions
 	c       cleanable
@@ -35,11 +35,11 @@ type lastBatch struct {
 }
 
 // lastBatches is the last batch of each producer that is remembered.
-func (l *Log) lastBatches() map[int64]lastBatch {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	all := make(map[int64]lastBatch, len(l.mu.producers.byID))
-	for id, p := range l.mu.producers.byID {
+func (w *writer) lastBatches() map[int64]lastBatch {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	all := make(map[int64]lastBatch, len(w.mu.producers.byID))
+	for id, p := range w.mu.producers.byID {
 		last, _ := p.last()
 		all[id] = lastBatch{last.lastOffset, p.epoch}
 	}
@@ -47,13 +47,13 @@ func (l *Log) lastBatches() map[int64]lastBatch {
 }
 
 // abortedAmong lists the aborted transactions that began below end.
-func (l *Log) abortedAmong(segs []*segment, end int64) ([]abortedEntry, error) {
+func (r *reader) abortedAmong(segs []*segment, end int64) ([]abortedEntry, error) {
 	var all []abortedEntry
 	for i, s := range segs {
 		if !s.hasAborted.Load() {
 			continue
 		}
-		entries, err := l.abortedIn(segs, i)
+		entries, err := r.abortedIn(segs, i)
 		if errors.Is(err, errRetired) {
 			err = errReplaced
 		}
@@ -191,7 +191,7 @@ func replaced(err error) error {
 // groups cuts the segments into runs that become one segment each: no larger than a segment may be even if nothing is
 // removed (Kafka: Cleaner.groupSegmentsBySize).
 func (p *cleanPass) groups() [][]*segment {
-	cfg := p.l.config.Load()
+	cfg := p.cp.config.Load()
 	segs := p.c.segs
 	n := p.c.n
 	for n > 1 && segs[n-1].base >= p.upper { // behind what the map knows
@@ -254,17 +254,14 @@ func (p *cleanPass) cleanGroup(g []*segment) error {
 	if err := w.finish(); err != nil {
 		return err
 	}
-	before := int64(0)
-	for _, s := range g {
-		before += s.size.Load()
-	}
+	before := totalSize(g)
 	p.stats.Before += before
 	if w.unchanged() {
 		p.stats.After += before
 		return nil
 	}
 	p.stats.After += w.size()
-	return p.l.swapIn(w, p.o.now)
+	return p.cp.swapIn(w, p.o.now)
 }
 
 // left decides what is left of a batch: nothing, itself, or a new one with fewer records. entry is what the transaction

@@ -24,39 +24,39 @@ import (
 // output reaches into the last of the old segments, so that its range covers them.
 
 // swapIn replaces the old segments of a group by w's output.
-func (l *Log) swapIn(w *cleanWriter, now time.Time) error {
-	l.syncing.Lock()
-	defer l.syncing.Unlock()
-	if err := l.check(); err != nil {
+func (cp *Compactor) swapIn(w *cleanWriter, now time.Time) error {
+	cp.syncing.Lock()
+	defer cp.syncing.Unlock()
+	if err := cp.health.check(); err != nil {
 		return err
 	}
-	segs := *l.segments.Load()
+	segs := cp.segments.all()
 	at := runOf(segs, w.group)
 	if at < 0 {
 		return errReplaced
 	}
-	if err := l.gaps.compacted.raise(l.fs(), l.dir(), segs[at+len(w.group)].base); err != nil {
+	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {
 		return err
 	}
-	if err := l.syncDir(); err != nil {
-		return l.syncDirFailed(err)
+	if err := cp.dir().syncDir(); err != nil {
+		return cp.health.syncDirFailed(err)
 	}
-	if err := l.nameSwaps(w.outs); err != nil {
+	if err := cp.nameSwaps(w.outs); err != nil {
 		return err
 	}
 	w.done = true
-	l.showOutput(w)
-	if err := l.finishReplace(w, now); err != nil { // what is on disk is not what memory has
-		return l.fail(err)
+	cp.showOutput(w)
+	if err := cp.finishReplace(w, now); err != nil { // what is on disk is not what memory has
+		return cp.health.fail(err)
 	}
 	return nil
 }
 
 // nameSwaps is step 2. When it fails, the old segments stay, and no .swap file must.
-func (l *Log) nameSwaps(outs []*cleanOut) error {
-	err := l.renameAll(outs, suffixCleaned, suffixSwap)
+func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
+	err := cp.dir().renameAll(outs, suffixCleaned, suffixSwap)
 	if err == nil {
-		err = l.syncDir()
+		err = cp.dir().syncDir()
 	}
 	if err == nil {
 		return nil
@@ -64,25 +64,25 @@ func (l *Log) nameSwaps(outs []*cleanOut) error {
 	var undo error
 	for _, o := range outs { // the lowest first: without it nothing counts
 		for _, suffix := range []string{suffixLog, suffixIndex, suffixTime, suffixTxn} {
-			if rerr := l.fs().Remove(o.segment.stem + suffix + suffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
+			if rerr := cp.fs().Remove(o.segment.stem + suffix + suffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 				undo = errors.Join(undo, rerr)
 			}
 		}
 	}
 	if undo != nil {
-		return l.fail(errors.Join(err, undo))
+		return cp.health.fail(errors.Join(err, undo))
 	}
-	return l.syncDirFailed(err)
+	return cp.health.syncDirFailed(err)
 }
 
 // renameAll changes the ending of all files of some outputs.
-func (l *Log) renameAll(outs []*cleanOut, from, to string) error {
+func (d *partitionDir) renameAll(outs []*cleanOut, from, to string) error {
 	for _, o := range slices.Backward(outs) {
 		for _, suffix := range segmentSuffixes() {
 			if suffix == suffixTxn && len(o.aborted) == 0 {
 				continue
 			}
-			if err := l.fs().Rename(o.segment.stem+suffix+from, o.segment.stem+suffix+to); err != nil {
+			if err := d.fs.Rename(o.segment.stem+suffix+from, o.segment.stem+suffix+to); err != nil {
 				return err
 			}
 		}
@@ -92,7 +92,7 @@ func (l *Log) renameAll(outs []*cleanOut, from, to string) error {
 
 // showOutput makes readers see the output. Its files do not have their names yet: the log file is held open, and its
 // indexes are in memory.
-func (l *Log) showOutput(w *cleanWriter) {
+func (cp *Compactor) showOutput(w *cleanWriter) {
 	after := int64(0)
 	news := make([]*segment, len(w.outs))
 	for i, o := range w.outs {
@@ -103,38 +103,38 @@ func (l *Log) showOutput(w *cleanWriter) {
 		_, _ = s.file.acquire() // keeps it open until it has its name; nobody else can have retired it
 		news[i], after = s, after+o.size
 	}
-	l.mu.Lock()
-	segs := *l.segments.Load()
+	cp.writer.mu.Lock()
+	segs := cp.segments.all()
 	at := runOf(segs, w.group) // only who holds syncing takes segments away
 	list := slices.Concat(segs[:at], news, segs[at+len(w.group):])
-	l.segments.Store(&list)
-	l.mu.Unlock()
+	cp.segments.replace(list)
+	cp.writer.mu.Unlock()
 	for _, s := range w.group {
 		after -= s.size.Load()
 		s.retireFully()
 	}
-	l.size.Add(after)
-	l.hints.forget()
+	cp.segments.bytes.Add(after)
+	cp.reader.hints.forget()
 }
 
 // finishReplace does steps 3 and 4.
-func (l *Log) finishReplace(w *cleanWriter, now time.Time) error {
-	due := now.Add(l.config.Load().FileDeleteDelay)
+func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
+	due := now.Add(cp.config.Load().FileDeleteDelay)
 	for i, s := range w.group {
 		suffixes := segmentSuffixes()
 		if i > 0 { // a replay may still begin at the first one
 			suffixes = append(suffixes, suffixSnapshot)
 		}
 		for _, suffix := range suffixes {
-			if err := l.doom(s.stem+suffix, due); err != nil {
+			if err := cp.trash.doom(s.stem+suffix, due); err != nil {
 				return err
 			}
 		}
 	}
-	if err := l.syncDir(); err != nil {
+	if err := cp.dir().syncDir(); err != nil {
 		return err
 	}
-	if err := l.renameAll(w.outs, suffixSwap, ""); err != nil {
+	if err := cp.dir().renameAll(w.outs, suffixSwap, ""); err != nil {
 		return err
 	}
 	for _, o := range w.outs {
@@ -146,24 +146,24 @@ func (l *Log) finishReplace(w *cleanWriter, now time.Time) error {
 		s.carried.Store(nil)
 		s.file.release()
 	}
-	return l.syncDir()
+	return cp.dir().syncDir()
 }
 
 // finishSwap completes a compaction that was interrupted in step 3 or 4, and undoes one that was interrupted before. It
 // returns the directory as it is then.
-func (l *Log) finishSwap(entries []fs.DirEntry) ([]fs.DirEntry, error) {
+func (d *partitionDir) finishSwap(entries []fs.DirEntry) ([]fs.DirEntry, error) {
 	swaps, undo := swapsIn(entries)
 	if len(swaps) == 0 {
 		return entries, nil
 	}
-	change := l.completeSwap
+	change := d.completeSwap
 	if undo {
-		change = l.undoSwap
+		change = d.undoSwap
 	}
 	if err := change(entries, swaps); err != nil {
 		return nil, err
 	}
-	return l.fs().ReadDir(l.dir())
+	return d.fs.ReadDir(d.path)
 }
 
 // swapsIn lists the .swap files, and tells whether they do not count: not all of the output has got that name.
@@ -185,14 +185,14 @@ func swapsIn(entries []fs.DirEntry) (swaps []string, undo bool) {
 
 // undoSwap removes .swap files. Those of .log files go first, and before any .cleaned file does: what is left must not
 // look whole after another crash.
-func (l *Log) undoSwap(_ []fs.DirEntry, swaps []string) error {
+func (d *partitionDir) undoSwap(_ []fs.DirEntry, swaps []string) error {
 	slices.SortStableFunc(swaps, func(a, b string) int { return isLogSwap(b) - isLogSwap(a) })
 	for _, name := range swaps {
-		if err := l.fs().Remove(filepath.Join(l.dir(), name)); err != nil {
+		if err := d.fs.Remove(filepath.Join(d.path, name)); err != nil {
 			return err
 		}
 	}
-	return l.fs().SyncDir(l.dir())
+	return d.fs.SyncDir(d.path)
 }
 
 func isLogSwap(name string) int {
@@ -202,7 +202,7 @@ func isLogSwap(name string) int {
 	return 0
 }
 
-func (l *Log) completeSwap(entries []fs.DirEntry, swaps []string) error {
+func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error {
 	first, end := int64(-1), int64(0)
 	bases := map[int64]bool{}
 	for _, name := range swaps {
@@ -210,7 +210,7 @@ func (l *Log) completeSwap(entries []fs.DirEntry, swaps []string) error {
 		if isLogSwap(name) == 0 {
 			continue
 		}
-		e, err := endOfFile(l.fs(), filepath.Join(l.dir(), name), base)
+		e, err := endOfFile(d.fs, filepath.Join(d.path, name), base)
 		if err != nil {
 			return err
 		}
@@ -219,37 +219,37 @@ func (l *Log) completeSwap(entries []fs.DirEntry, swaps []string) error {
 		}
 		end, bases[base] = max(end, e), true
 	}
-	if err := l.removeReplaced(entries, first, end); err != nil {
+	if err := d.removeReplaced(entries, first, end); err != nil {
 		return err
 	}
 	for _, name := range swaps {
-		from := filepath.Join(l.dir(), name)
+		from := filepath.Join(d.path, name)
 		base, _, _ := parseSegmentName(name)
 		var err error
 		if bases[base] {
-			err = l.fs().Rename(from, strings.TrimSuffix(from, suffixSwap))
+			err = d.fs.Rename(from, strings.TrimSuffix(from, suffixSwap))
 		} else { // of an output that has got its name: made anew
-			err = l.fs().Remove(from)
+			err = d.fs.Remove(from)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return l.fs().SyncDir(l.dir())
+	return d.fs.SyncDir(d.path)
 }
 
 // removeReplaced removes the files of the segments that begin in [first, end) and are not the output.
-func (l *Log) removeReplaced(entries []fs.DirEntry, first, end int64) error {
+func (d *partitionDir) removeReplaced(entries []fs.DirEntry, first, end int64) error {
 	for _, e := range entries {
 		b, suffix, ok := parseSegmentName(e.Name())
 		if !ok || b < first || b >= end || !slices.Contains(segmentSuffixes(), suffix) {
 			continue
 		}
-		if err := l.fs().Remove(filepath.Join(l.dir(), e.Name())); err != nil {
+		if err := d.fs.Remove(filepath.Join(d.path, e.Name())); err != nil {
 			return err
 		}
 	}
-	return l.fs().SyncDir(l.dir())
+	return d.fs.SyncDir(d.path)
 }
 
 // endOfFile is the offset behind the last batch of a segment's file.

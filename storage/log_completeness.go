@@ -142,7 +142,7 @@ func (c *completeness) checkSize() *CorruptError {
 
 // segmentEnd finds the end of a closed segment, from its last index entry if that leads to offset want. It loads nothing.
 func segmentEnd(s *segment, want int64) (tail, error) {
-	f, err := s.env.fs.OpenFile(s.path, os.O_RDONLY, 0)
+	f, err := s.dir.fs.OpenFile(s.path, os.O_RDONLY, 0)
 	if err != nil {
 		return tail{}, err
 	}
@@ -162,7 +162,7 @@ func segmentEnd(s *segment, want int64) (tail, error) {
 
 // lastIndexed is the position in the last entry of a segment's index file, or 0 if that cannot be read.
 func lastIndexed(s *segment) int64 {
-	f, err := s.env.fs.OpenFile(s.stem+suffixIndex, os.O_RDONLY, 0)
+	f, err := s.dir.fs.OpenFile(s.stem+suffixIndex, os.O_RDONLY, 0)
 	if err != nil {
 		return 0
 	}

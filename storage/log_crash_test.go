@@ -68,7 +68,7 @@ func (h *history) mark(l *Log, commit bool) error {
 
 // cut cuts a log and its history.
 func (h *history) cut(l *Log, to int64) error {
-	if err := l.Truncate(to); err != nil {
+	if err := l.TruncateIn(anyEpoch, to); err != nil {
 		return err
 	}
 	h.batches = slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= to })
@@ -109,7 +109,7 @@ func (h *history) run(l *Log, r *rand.Rand, steps int) error {
 				h.synced = l.SyncedEnd()
 			}
 		case 2:
-			h.point = l.RecoveryPoint() // the checkpoint is written, synced
+			h.point = l.SyncedEnd() // the checkpoint is written, synced
 		default:
 			err = h.append(l, h.nextBatch(r))
 		}
@@ -167,11 +167,11 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 	if want := epochs.cutStart(l.Start()).starts; !slices.Equal(want, l.epochs.Load().starts) && l.Start() < l.End() {
 		return fmt.Errorf("epochs %v, want %v", l.epochs.Load().starts, want)
 	}
-	if len(l.mu.producers.byID) != len(state.byID) {
-		return fmt.Errorf("%d producers, want %d", len(l.mu.producers.byID), len(state.byID))
+	if len(l.writer.mu.producers.byID) != len(state.byID) {
+		return fmt.Errorf("%d producers, want %d", len(l.writer.mu.producers.byID), len(state.byID))
 	}
 	for i, p := range state.sorted() {
-		have := *l.mu.producers.sorted()[i]
+		have := *l.writer.mu.producers.sorted()[i]
 		for i := range p.window { // a snapshot has one timestamp for the last batch and a marker behind it
 			p.window[i].timestamp, have.window[i].timestamp = 0, 0
 		}

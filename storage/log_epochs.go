@@ -91,7 +91,7 @@ func (l *Log) LastEpoch() int32 { return l.epochs.Load().last }
 // truncates to the smaller of the two ends. Truncating to the high watermark instead loses committed records (KIP-101,
 // KIP-279). -1, -1: the log knows no such epoch, or the one asked for is newer than all it knows.
 func (l *Log) EndOf(epoch int32) EpochEnd {
-	if l.ready() != nil {
+	if l.Load() != nil {
 		return EpochEnd{-1, -1}
 	}
 	return l.epochs.Load().endOf(epoch, l.End())
@@ -99,7 +99,7 @@ func (l *Log) EndOf(epoch int32) EpochEnd {
 
 // EpochAt is the leader epoch under which offset was written, -1 when it is not known.
 func (l *Log) EpochAt(offset int64) int32 {
-	if l.ready() != nil || offset >= l.End() {
+	if l.Load() != nil || offset >= l.End() {
 		return -1
 	}
 	return l.epochs.Load().at(offset)
@@ -111,42 +111,42 @@ func (l *Log) EpochAt(offset int64) int32 {
 // It does not load the log: a broker that starts becomes the leader of thousands of partitions that nobody uses yet. Nor
 // does it wait for a write that hangs: then that write is the last one of the leadership before.
 func (l *Log) SetEpoch(epoch int32) error {
-	if err := l.check(); err != nil {
+	if err := l.health.check(); err != nil {
 		return err
 	}
 	for {
-		floor := l.floor.Load()
+		floor := l.writer.floor.Load()
 		if newest := max(floor-1, l.epochs.Load().newest()); epoch < newest {
 			return &StaleEpochError{Epoch: epoch, Newest: newest}
 		}
-		if l.floor.CompareAndSwap(floor, max(floor, epoch+1)) {
+		if l.writer.floor.CompareAndSwap(floor, max(floor, epoch+1)) {
 			break
 		}
 	}
-	if l.mu.TryLock() { // else whoever has the lock next does it
-		l.leadLocked()
-		l.mu.Unlock()
+	if l.writer.mu.TryLock() { // else whoever has the lock next does it
+		l.writer.leadLocked()
+		l.writer.mu.Unlock()
 	}
 	return nil
 }
 
-func (l *Log) epochPath() string { return filepath.Join(l.dir(), epochFileName) }
+func (d *partitionDir) epochPath() string { return filepath.Join(d.path, epochFileName) }
 
 // writeEpochs brings the epoch file up to date. It is called before the recovery point moves: behind it nobody looks at
 // the headers for epochs again. The caller holds syncing.
-func (l *Log) writeEpochs() error {
-	l.mu.Lock()
-	dirty := l.mu.epochsDirty
-	l.mu.epochsDirty = false
-	l.mu.Unlock()
+func (w *writer) writeEpochs() error {
+	w.mu.Lock()
+	dirty := w.mu.epochsDirty
+	w.mu.epochsDirty = false
+	w.mu.Unlock()
 	if !dirty {
 		return nil
 	}
-	err := WriteEpochFile(l.fs(), l.epochPath(), l.epochs.Load().starts)
+	err := WriteEpochFile(w.fs(), w.dir().epochPath(), w.epochs.Load().starts)
 	if err != nil {
-		l.mu.Lock()
-		l.mu.epochsDirty = true
-		l.mu.Unlock()
+		w.mu.Lock()
+		w.mu.epochsDirty = true
+		w.mu.Unlock()
 	}
 	return err
 }

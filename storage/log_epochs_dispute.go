@@ -13,17 +13,17 @@ const disputedFile = "karst.disputed-epoch"
 // No checksum covers that field, so only the caller can know. DisputeEpoch leaves a note for Verify and Repair, and
 // returns a *CorruptError with file and position, or the error that kept it from reading the log.
 func (l *Log) DisputeEpoch(newest int32) error {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return err
 	}
-	segs, offset := *l.segments.Load(), l.End()-1
+	segs, offset := l.segments.all(), l.End()-1
 	last, _, err := findAt(segs, offset)
 	if err != nil {
 		return err
 	}
 	// If the batch before is ahead too, the metadata is older than the log, and a repair would not help.
 	if last.epoch > newest && (last.base <= l.Start() || l.epochs.Load().at(last.base-1) <= newest) {
-		err = writePlain(l.fs(), filepath.Join(l.dir(), disputedFile), nil)
+		err = writePlain(l.fs(), filepath.Join(l.path(), disputedFile), nil)
 	}
 	return errors.Join(err, &CorruptError{
 		Path: segs[segmentOf(segs, offset)].path, Pos: last.pos,

@@ -54,7 +54,7 @@ func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
 // The leader's log start may lie inside a batch. A follower that begins there is sent all of the batch.
 func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
 	l := openTest(t, newDisk(1))
-	if err := l.TruncateAll(22); err != nil {
+	if err := l.TruncateAllIn(anyEpoch, 22); err != nil {
 		t.Fatal(err)
 	}
 	p := append(spec{at: 20, n: 4}.build(), spec{at: 24}.build()...)
@@ -80,14 +80,14 @@ func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
 	if err := l.SetEpoch(4); err != nil {
 		t.Fatal(err)
 	}
-	l.mu.Lock() // as a write does
+	l.writer.mu.Lock() // as a write does
 	if err := l.SetEpoch(5); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.SetEpoch(4); !errors.As(err, new(*StaleEpochError)) {
 		t.Errorf("back to the older one: %v", err)
 	}
-	l.mu.Unlock()
+	l.writer.mu.Unlock()
 	if _, err := l.Append(spec{}.build(), 4, t0); !errors.As(err, new(*StaleEpochError)) {
 		t.Errorf("append of the older one: %v", err)
 	}

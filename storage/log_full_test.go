@@ -100,7 +100,7 @@ func (f *fullDisk) step(i int32) {
 	f.tolerate("sync", l.Sync())
 	f.tolerate("tend", l.Tend(t0.Add(time.Duration(i)*time.Minute)))
 	if i%3 == 2 {
-		_, err := l.clean(f.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
+		_, err := l.compactor.clean(f.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
 		f.tolerate("clean", err)
 	}
 }
@@ -140,7 +140,7 @@ func (f *fullDisk) live(crash bool) {
 		f.step(6 + i)
 		f.check()
 	}
-	point := f.l.RecoveryPoint()
+	point := f.l.SyncedEnd()
 	if crash {
 		f.l.Abandon()
 		f.disk.KillProcess()
@@ -155,8 +155,8 @@ func (f *fullDisk) live(crash bool) {
 	for i := range int32(6) {
 		f.step(18 + i)
 	}
-	if err := f.l.Sync(); err != nil || f.l.RecoveryPoint() != f.l.End() {
-		f.Errorf("with room again: %v, synced up to %d of %d", err, f.l.RecoveryPoint(), f.l.End())
+	if err := f.l.Sync(); err != nil || f.l.SyncedEnd() != f.l.End() {
+		f.Errorf("with room again: %v, synced up to %d of %d", err, f.l.SyncedEnd(), f.l.End())
 	}
 	ends := mustClose(f.T, f.l)
 	if f.open(cleanly(ends)) {

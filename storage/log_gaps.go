@@ -17,6 +17,8 @@ type gapMarks struct {
 	deleted   gapMark // the first segment may begin here or below: retention
 	compacted gapMark // segments that begin here or below need not touch the previous one
 	skipped   gapMark // batches that begin here or below need not: they were copied from a compacted leader
+
+	tracked atomic.Bool // the marks explain every gap
 }
 
 // gapMark is an offset that is stored as the name of a file in the partition's directory, so that it changes

@@ -6,6 +6,12 @@ import (
 	"sync/atomic"
 )
 
+// health holds the error that ended a log's service, and decides which I/O errors do so.
+type health struct {
+	failed atomic.Pointer[failure]
+	dir    func() *partitionDir
+}
+
 // failure is why a log refuses everything: damage, a failed sync, or that it was given up.
 type failure struct {
 	err      error
@@ -14,53 +20,53 @@ type failure struct {
 }
 
 // check refuses when the log failed or was closed.
-func (l *Log) check() error {
-	if f := l.failed.Load(); f != nil {
+func (h *health) check() error {
+	if f := h.failed.Load(); f != nil {
 		return f.err
 	}
 	return nil
 }
 
 // refuse makes err the answer to everything from here on, without blame for the directory.
-func (l *Log) refuse(err error) { l.failed.CompareAndSwap(nil, &failure{err: err}) }
+func (h *health) refuse(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
 
 // fail takes the log offline after an I/O error that makes the directory untrusted. The caller calls report as soon as
 // it holds no lock.
-func (l *Log) fail(err error) error {
+func (h *health) fail(err error) error {
 	var already *OfflineError // of the whole directory
 	if !errors.As(err, &already) {
-		already = &OfflineError{Dir: l.dir(), Err: err}
+		already = &OfflineError{Dir: h.dir().path, Err: err}
 	}
-	l.failed.CompareAndSwap(nil, &failure{err: already, offline: true})
-	return l.check()
+	h.failed.CompareAndSwap(nil, &failure{err: already, offline: true})
+	return h.check()
 }
 
 // report tells the owner of the directory, once, that it is untrusted.
-func (l *Log) report() {
-	f := l.failed.Load()
+func (h *health) report() {
+	f := h.failed.Load()
 	if f == nil || !f.offline || f.reported.Swap(true) {
 		return
 	}
-	if offline := l.home.Load().offline; offline != nil {
+	if offline := h.dir().offline; offline != nil {
 		offline(f.err)
 	}
 }
 
 // writeFailed makes a full disk a refusal; other errors stay what they are.
-func (l *Log) writeFailed(err error) error {
+func (h *health) writeFailed(err error) error {
 	if err == nil || errors.Is(err, errRetired) {
-		return l.check()
+		return h.check()
 	}
 	if diskFull(err) {
-		return &FullError{Dir: l.dir(), Err: err}
+		return &FullError{Dir: h.dir().path, Err: err}
 	}
-	return fmt.Errorf("append to %s: %w", l.dir(), err)
+	return fmt.Errorf("append to %s: %w", h.dir().path, err)
 }
 
 // syncDirFailed takes the log offline, unless the disk was not even asked.
-func (l *Log) syncDirFailed(err error) error {
+func (h *health) syncDirFailed(err error) error {
 	if err == nil || noDescriptor(err) {
 		return err
 	}
-	return l.fail(err)
+	return h.fail(err)
 }

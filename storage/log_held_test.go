@@ -56,7 +56,7 @@ func TestWhatHoldsALog(t *testing.T) {
 		{"a cleaner that fails", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
 			fill(t, l, 3, now)
 			err := errors.New("no")
-			l.cleanFailure.Store(&err)
+			l.compactor.cleanFailure.Store(&err)
 		}, now, &Held{Reason: HeldByFailure, From: 0, To: 3}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"testing"
 	"time"
 
@@ -175,3 +176,6 @@ func firstBatch(p []byte) (b batch.Batch, rest []byte, ok bool) {
 	b, rest, err := batch.Next(p)
 	return b, rest, err == nil
 }
+
+// anyEpoch is a leader epoch that no log refuses as stale.
+const anyEpoch = math.MaxInt32

@@ -135,7 +135,7 @@ func TestIndexesAreKafkas(t *testing.T) {
 			_ = disk.Remove(stem + suffix)
 		}
 		l := openKafka(t, disk, d.Name())
-		s := (*l.segments.Load())[0]
+		s := l.segments.all()[0]
 		x := s.mem.Load()
 		if x == nil {
 			continue
@@ -164,13 +164,13 @@ func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	known := map[int64][]sequenced{}
-	for id, p := range l.mu.producers.byID {
+	for id, p := range l.writer.mu.producers.byID {
 		known[id] = p.batches()
 	}
 	for id, p := range known {
 		want := newProducer(id, 0)
 		for _, b := range all {
-			if b.ProducerID() == id && !b.Control() && b.ProducerEpoch() == l.mu.producers.byID[id].epoch {
+			if b.ProducerID() == id && !b.Control() && b.ProducerEpoch() == l.writer.mu.producers.byID[id].epoch {
 				want.remember(sequenced{b.BaseSequence(), b.LastSequence(), b.LastOffset(), b.LastOffsetDelta(), b.MaxTimestamp()})
 			}
 		}
@@ -266,10 +266,10 @@ func TestEndOfEpoch(t *testing.T) {
 	if err := l.SetEpoch(4); err == nil {
 		t.Error("older leadership")
 	}
-	if err := l.Truncate(20); err != nil { // cuts no batch
+	if err := l.TruncateIn(anyEpoch, 20); err != nil { // cuts no batch
 		t.Fatal(err)
 	}
-	if err := l.Truncate(10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
+	if err := l.TruncateIn(anyEpoch, 10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
 		t.Errorf("after the cut: %+v %+v %v", l.EndOf(3), l.EndOf(1), err)
 	}
 }

@@ -85,7 +85,7 @@ func (x *logMachine) CopyBatches(t *rapid.T) {
 		bs, p, at = append(bs, b), append(p, b...), b.NextOffset()
 	}
 	p = append(p, bs[0][:rapid.IntRange(0, 60).Draw(t, "rest")]...)
-	end, err := x.log.Copy(p)
+	end, err := x.log.CopyIn(anyEpoch, p)
 	if err != nil || end != at {
 		t.Fatalf("copy: %d, %v; want %d", end, err, at)
 	}
@@ -94,7 +94,7 @@ func (x *logMachine) CopyBatches(t *rapid.T) {
 
 func (x *logMachine) Truncate(t *rapid.T) {
 	to := rapid.Int64Range(x.m.start, x.m.end+1).Draw(t, "to")
-	if err := x.log.Truncate(to); err != nil {
+	if err := x.log.TruncateIn(anyEpoch, to); err != nil {
 		t.Fatalf("truncate: %v", err)
 	}
 	if to < x.m.end {
@@ -155,7 +155,7 @@ func (x *logMachine) TruncateAll(t *rapid.T) {
 		t.Skip()
 	}
 	to := rapid.Int64Range(0, x.m.end+10).Draw(t, "to")
-	if err := x.log.TruncateAll(to); err != nil {
+	if err := x.log.TruncateAllIn(anyEpoch, to); err != nil {
 		t.Fatalf("truncate all: %v", err)
 	}
 	x.m = model{first: to, start: to, end: to, hw: to, epoch: x.m.epoch}
@@ -216,11 +216,11 @@ func TestLateCopyOfAnOldAnswerChangesNothing(t *testing.T) {
 		if i == 0 {
 			first = slices.Clone(b)
 		}
-		if _, err := l.Copy(b); err != nil {
+		if _, err := l.CopyIn(anyEpoch, b); err != nil {
 			t.Fatal(err)
 		}
 	}
-	end, err := l.Copy(first)
+	end, err := l.CopyIn(anyEpoch, first)
 	if !errors.As(err, new(*ContinuityError)) || end != 20 || l.End() != 20 {
 		t.Fatalf("end %d, %v", end, err)
 	}
@@ -231,13 +231,13 @@ func TestCopyRefusesDamageAndOldEpochs(t *testing.T) {
 	good := spec{leader: 5}.build()
 	bad := spec{at: 1, leader: 5, size: 10}.build()
 	bad[len(bad)-3] ^= 1
-	if _, err := l.Copy(append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
+	if _, err := l.CopyIn(anyEpoch, append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
 		t.Fatalf("damaged: %v, end %d", err, l.End())
 	}
-	if _, err := l.Copy(good); err != nil {
+	if _, err := l.CopyIn(anyEpoch, good); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Copy(spec{at: 1, leader: 4}.build()); !errors.As(err, new(*StaleEpochError)) {
+	if _, err := l.CopyIn(anyEpoch, spec{at: 1, leader: 4}.build()); !errors.As(err, new(*StaleEpochError)) {
 		t.Fatalf("older epoch: %v", err)
 	}
 }
@@ -250,7 +250,7 @@ func TestOffsetsFarApartGoToAnotherSegment(t *testing.T) {
 	l := openTest(t, mem, compact)
 	want := []int64{0, far, far + 1<<31}
 	for _, at := range want {
-		if _, err := l.Copy(spec{at: at}.build()); err != nil {
+		if _, err := l.CopyIn(anyEpoch, spec{at: at}.build()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -26,7 +26,7 @@ type move struct {
 
 // catchUp copies what the log has now and the copy has not, and makes it durable.
 func (m *move) catchUp(ctx context.Context) error {
-	for _, s := range *m.l.segments.Load() {
+	for _, s := range m.l.segments.all() {
 		if err := m.copySegment(ctx, s); err != nil {
 			return err
 		}
@@ -36,7 +36,7 @@ func (m *move) catchUp(ctx context.Context) error {
 
 // behind is how many bytes the copy lacks.
 func (m *move) behind() (n int64) {
-	for _, s := range *m.l.segments.Load() {
+	for _, s := range m.l.segments.all() {
 		n += s.size.Load() - m.copied[s]
 	}
 	return n
@@ -44,7 +44,7 @@ func (m *move) behind() (n int64) {
 
 // lag is how many offsets the copy lacks, as far as whole segments tell.
 func (m *move) lag() int64 {
-	for _, s := range *m.l.segments.Load() {
+	for _, s := range m.l.segments.all() {
 		if s.size.Load() > m.copied[s] {
 			return m.l.End() - max(s.base, m.l.Start())
 		}
@@ -138,16 +138,16 @@ func (m *move) besides() error {
 // settle completes the copy, calls change, which puts it in the place of the log's directory, and makes the log live
 // there. Appends wait meanwhile: for the last bytes, and for the names of both directories to be durable, since a record
 // that is acknowledged after this must not be looked for in the old one. When change fails, the log stays where it is.
-func (m *move) settle(ctx context.Context, h *home, change func() error) error {
+func (m *move) settle(ctx context.Context, d *partitionDir, change func() error) error {
 	l := m.l
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	if err := errors.Join(l.check(), m.catchUp(ctx), m.besides()); err != nil {
+	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.besides()); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := errors.Join(l.check(), m.catchUp(ctx), m.dropOthers()); err != nil {
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.dropOthers()); err != nil {
 		return err
 	}
 	if err := errors.Join(m.snapshot(), l.gaps.copyTo(m.to, m.tmp)); err != nil {
@@ -156,13 +156,13 @@ func (m *move) settle(ctx context.Context, h *home, change func() error) error {
 	if err := change(); err != nil {
 		return err
 	}
-	m.enter(h)
+	m.enter(d)
 	return nil
 }
 
 // dropOthers removes the copies of segments that the log does not have any more.
 func (m *move) dropOthers() error {
-	segs := *m.l.segments.Load()
+	segs := m.l.segments.all()
 	bases := map[int64]bool{}
 	for _, s := range segs {
 		bases[s.base] = true
@@ -185,16 +185,16 @@ func (m *move) dropOthers() error {
 
 func (m *move) snapshot() error {
 	end := m.l.end.Load()
-	return writePlain(m.to, filepath.Join(m.tmp, segmentName(end)+suffixSnapshot), encodeSnapshot(m.l.mu.producers))
+	return writePlain(m.to, filepath.Join(m.tmp, segmentName(end)+suffixSnapshot), encodeSnapshot(m.l.writer.mu.producers))
 }
 
 // enter makes the log live at its new place. Whoever reads from the old files goes on until he is done.
-func (m *move) enter(h *home) {
+func (m *move) enter(d *partitionDir) {
 	l := m.l
-	old := *l.segments.Load()
+	old := l.segments.all()
 	segs := make([]*segment, len(old))
 	for i, s := range old {
-		n := newSegment(h.env, s.base)
+		n := newSegment(d, s.base)
 		n.size.Store(s.size.Load())
 		n.hasAborted.Store(s.hasAborted.Load())
 		n.created, n.firstTime = s.created, s.firstTime
@@ -208,12 +208,12 @@ func (m *move) enter(h *home) {
 		}
 		segs[i] = n
 	}
-	l.home.Store(h)
-	l.segments.Store(&segs)
-	l.mu.epochsDirty = true
-	l.leftover = nil
-	_ = l.doomed.take(time.Time{})
-	l.hints.forget()
+	l.home.Store(d)
+	l.segments.replace(segs)
+	l.writer.mu.epochsDirty = true
+	l.retention.leftover = nil
+	_ = l.trash.take(time.Time{})
+	l.reader.hints.forget()
 	for _, s := range old {
 		s.retireFully()
 	}

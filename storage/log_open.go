@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"sync"
 	"time"
 )
 
@@ -13,16 +14,16 @@ import (
 func Open(o Options) (*Log, error) {
 	l := newLog(o)
 	if l.o.Clean && l.o.CleanEnd != nil {
-		l.trust(*l.o.CleanEnd)
+		l.loader.trust(*l.o.CleanEnd)
 		if unchangedSinceStop(&l.o) {
 			return l, nil
 		}
 	}
-	err := l.load()
+	err := l.loader.load()
 	if err != nil {
 		l.Abandon()
 	}
-	l.report()
+	l.health.report()
 	if err != nil {
 		return nil, fmt.Errorf("open log %s: %w", o.Dir, err)
 	}
@@ -40,24 +41,42 @@ func newLog(o Options) *Log {
 		o.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	}
 	o.Logger = o.Logger.With("topic", o.Topic, "partition", o.Partition)
-	l := &Log{o: o, gaps: newGapMarks()}
-	l.tracked.Store(o.Tracked)
-	l.ceiling.Store(noLimit)
+	l := &Log{state: state{o: o, gaps: newGapMarks()}}
+	st := &l.state
+	l.health.dir = l.dir
+	l.loader = loader{log: l}
+	l.writer = writer{state: st}
+	l.reader = reader{state: st, onDamaged: func(d Damage) { l.o.OnDamaged(l, d) }}
+	l.trash = Trash{state: st}
+	l.syncer = syncer{state: st, writer: &l.writer}
+	l.compactor = Compactor{state: st, writer: &l.writer, reader: &l.reader, trash: &l.trash, load: l.Load}
+	l.retention = retention{state: st, writer: &l.writer, trash: &l.trash, compactor: &l.compactor}
+	l.truncator = truncator{state: st, writer: &l.writer, reader: &l.reader, retention: &l.retention}
+
+	l.gaps.tracked.Store(o.Tracked)
+	l.truncator.ceiling.Store(noLimit)
 	l.config.Store(o.Config.filled())
-	l.home.Store(l.newHome(&l.o))
+	l.home.Store(newPartitionDir(l, &l.o))
 	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: -1})
 	l.txns.Store(newTxnList())
 	l.cleaned.Store(max(0, o.Cleaned))
 	return l
 }
 
+// loader fills a log's state from its files. After a clean shutdown that waits until the log is first used.
+type loader struct {
+	log     *Log
+	loading sync.Mutex // the first user loads; the others wait
+}
+
 // trust takes the ends from the marker of a clean stop.
-func (l *Log) trust(e Ends) {
+func (ld *loader) trust(e Ends) {
+	l := ld.log
 	l.start.Store(e.Start)
 	l.setEnd(e.End)
 	l.hw.Store(min(max(e.HighWatermark, e.Start), e.End))
 	l.synced.Store(e.End)
-	l.size.Store(e.Size)
+	l.segments.bytes.Store(e.Size)
 	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: e.Epoch})
 	l.txns.Load().first.Store(e.Stable)
 }
@@ -72,67 +91,75 @@ func unchangedSinceStop(o *Options) bool {
 	return err == nil && y.size == o.CleanEnd.Size && !y.disputed
 }
 
-// ready loads the log at its first use, and refuses when it failed or was closed.
-func (l *Log) ready() error {
-	if f := l.failed.Load(); f != nil {
+// Load loads the log at its first use, and refuses when it failed or was closed.
+func (l *Log) Load() error {
+	if f := l.health.failed.Load(); f != nil {
 		return f.err
 	}
-	if l.segments.Load() != nil {
+	if l.segments.loaded() {
 		return nil
 	}
-	return l.loadOnce()
+	return l.loader.loadOnce()
 }
 
-func (l *Log) loadOnce() error {
-	l.loading.Lock()
-	defer l.loading.Unlock()
-	if l.segments.Load() != nil || l.failed.Load() != nil {
-		return l.check()
+func (ld *loader) loadOnce() error {
+	l := ld.log
+	ld.loading.Lock()
+	defer ld.loading.Unlock()
+	if l.segments.loaded() || l.health.failed.Load() != nil {
+		return l.health.check()
 	}
-	if err := l.load(); err != nil {
-		l.refuse(err)
-	} else if last, current := l.LastEpoch(), l.floor.Load()-1; current >= 0 && last > current {
+	if err := ld.load(); err != nil {
+		l.health.refuse(err)
+	} else if last, current := l.LastEpoch(), l.writer.floor.Load()-1; current >= 0 && last > current {
 		// SetEpoch saw only the marker. The last epoch is read first: a newer leader may be appending already.
-		l.refuse(l.DisputeEpoch(current))
+		l.health.refuse(l.DisputeEpoch(current))
 	}
-	return l.check()
+	return l.health.check()
+}
+
+// load recovers the log and publishes the result.
+func (ld *loader) load() error {
+	l := ld.log
+	r, err := recoverLog(&l.o, l.dir(), l.gaps, &l.health)
+	if err != nil {
+		return err
+	}
+	return ld.install(r)
 }
 
 // install makes the opened log the one that everybody sees.
-func (l *Log) install(o *opened) error {
-	epochsDirty := o.epochsNew && l.o.Durable // left to the next sync, which many logs share
-	if o.epochsNew && !epochsDirty {
-		err := WriteEpochFile(l.fs(), l.epochPath(), o.epochs)
+func (ld *loader) install(r *recovery) error {
+	l := ld.log
+	epochsDirty := r.epochsNew && l.o.Durable // left to the next sync, which many logs share
+	if r.epochsNew && !epochsDirty {
+		err := WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
 		if epochsDirty = diskFull(err); err != nil && !epochsDirty { // without room the recovery point stays where it was
 			return err
 		}
 	}
-	active := o.segs[len(o.segs)-1]
+	active := r.segs[len(r.segs)-1]
 	if err := active.readFirstTime(); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	size := int64(0)
-	for _, s := range o.segs {
-		size += s.size.Load()
-	}
-	l.size.Store(size)
-	l.mu.producers, l.mu.snapshotAt, l.mu.epochsDirty = o.producers, o.snapshotAt, epochsDirty
-	l.epochs.Store(&epochList{starts: o.epochs, lead: l.epochs.Load().lead, last: o.tail.epoch})
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	l.segments.bytes.Store(totalSize(r.segs))
+	l.writer.mu.producers, l.writer.mu.snapshotAt, l.writer.mu.epochsDirty = r.producers, r.snapshotAt, epochsDirty
+	l.epochs.Store(&epochList{starts: r.epochs, lead: l.epochs.Load().lead, last: r.tail.epoch})
 	if l.o.CleanEnd == nil || !l.o.Clean {
-		start := l.openedStart(o)
+		start := r.openedStart()
 		l.start.Store(start)
-		l.setEnd(o.tail.next)
-		l.hw.Store(min(max(l.o.HighWatermark, start), o.tail.next))
-		l.synced.Store(o.tail.next)
+		l.setEnd(r.tail.next)
+		l.hw.Store(min(max(l.o.HighWatermark, start), r.tail.next))
+		l.synced.Store(r.tail.next)
 		if epochsDirty {
-			l.synced.Store(min(o.fromPoint, o.tail.next))
-			l.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
+			l.synced.Store(min(r.fromPoint, r.tail.next))
+			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
 		}
 	}
-	o.producers.txns.replicated(l.hw.Load())
-	l.txns.Store(o.producers.txns)
-	l.segments.Store(&o.segs)
+	r.producers.txns.replicated(l.hw.Load())
+	l.txns.Store(r.producers.txns)
+	l.segments.replace(r.segs)
 	return nil
 }

@@ -2,55 +2,71 @@ package storage
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// home is where a log lives: it may move to another directory, and then the whole of it is replaced.
-type home struct {
-	env       *segmentEnv
+// partitionDir is the directory that holds a log's files, with the hooks of the log directory around it. It is
+// immutable: a move to another log directory replaces it.
+type partitionDir struct {
+	fs     vfs.FS
+	path   string
+	cache  *FileCache
+	config *atomic.Pointer[Config]
+	logger *slog.Logger
+	wall   func() time.Time
+	fail   func(error) // takes the log offline
+
+	// From Options; each may be nil.
 	full      *atomic.Bool
 	stalled   *atomic.Pointer[StallError]
-	beforeCut func(l *Log, to int64) error
-	trimmed   func(*Log)
+	beforeCut func(to int64) error
+	trimmed   func()
 	offline   func(error)
 }
 
-func (l *Log) newHome(o *Options) *home {
-	h := &home{full: o.Full, stalled: o.Stalled, beforeCut: o.BeforeCut, offline: o.Offline, trimmed: o.OnTrimmed}
-	h.env = &segmentEnv{fs: o.FS, dir: o.Dir, cache: l.o.Cache, config: &l.config, fail: func(err error) {
-		if l.home.Load() == h { // a log that has moved does not care
-			_ = l.fail(err)
+func newPartitionDir(l *Log, o *Options) *partitionDir {
+	d := &partitionDir{
+		fs: o.FS, path: o.Dir, cache: l.o.Cache, config: &l.config, logger: l.o.Logger, wall: l.o.Wall,
+		full: o.Full, stalled: o.Stalled, offline: o.Offline,
+	}
+	d.fail = func(err error) {
+		if l.dir() == d { // otherwise the log has moved away
+			_ = l.health.fail(err)
 		}
-	}}
-	return h
+	}
+	if hook := o.BeforeCut; hook != nil {
+		d.beforeCut = func(to int64) error { return hook(l, to) }
+	}
+	if hook := o.OnTrimmed; hook != nil {
+		d.trimmed = func() { hook(l) }
+	}
+	return d
 }
 
-func (l *Log) env() *segmentEnv { return l.home.Load().env }
-func (l *Log) fs() vfs.FS       { return l.home.Load().env.fs }
-func (l *Log) dir() string      { return l.home.Load().env.dir }
-
-func (h *home) stallError() error {
-	if h.stalled != nil {
-		if err := h.stalled.Load(); err != nil {
+func (d *partitionDir) stallError() error {
+	if d.stalled != nil {
+		if err := d.stalled.Load(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (h *home) fullError() error {
-	if h.full != nil && h.full.Load() {
-		return &FullError{Dir: h.env.dir}
+func (d *partitionDir) fullError() error {
+	if d.full != nil && d.full.Load() {
+		return &FullError{Dir: d.path}
 	}
 	return nil
 }
 
-func (l *Log) names() ([]string, error) {
-	entries, err := l.fs().ReadDir(l.dir())
+func (d *partitionDir) names() ([]string, error) {
+	entries, err := d.fs.ReadDir(d.path)
 	names := make([]string, len(entries))
 	for i, e := range entries {
 		names[i] = e.Name()
@@ -60,13 +76,13 @@ func (l *Log) names() ([]string, error) {
 
 // syncDir makes the names in the log's directory durable. When there is no descriptor for it, files that are idle are
 // closed: a sync of the directory that did not happen would leave a rename undone.
-func (l *Log) syncDir() error {
-	err := l.fs().SyncDir(l.dir())
+func (d *partitionDir) syncDir() error {
+	err := d.fs.SyncDir(d.path)
 	for range 16 {
-		if err == nil || !noDescriptor(err) || !l.o.Cache.shed() {
+		if err == nil || !noDescriptor(err) || !d.cache.shed() {
 			break
 		}
-		err = l.fs().SyncDir(l.dir())
+		err = d.fs.SyncDir(d.path)
 	}
 	return err
 }

@@ -26,26 +26,26 @@ func (s *segment) reserve(f vfs.File, n int) {
 
 // overhangs tells that there may be room behind the last byte which nothing will be written to.
 func (s *segment) overhangs() bool {
-	return s.env.config.Load().Preallocate || s.size.Load() >= reserveFrom
+	return s.dir.config.Load().Preallocate || s.size.Load() >= reserveFrom
 }
 
 // trimForGood trims a segment that is about to be closed. If the last sync made what overhangs durable and nothing was
 // written since, no other one will come: the recovery point stands behind the segment, where nobody looks for zeros.
-func (l *Log) trimForGood(s *segment) error {
-	if err := l.trim(s); err != nil {
-		return l.writeFailed(err)
+func (w *writer) trimForGood(s *segment) error {
+	if err := s.trim(); err != nil {
+		return w.health.writeFailed(err)
 	}
 	if s.unsynced.Swap(true) {
 		return nil
 	}
 	if err := s.sync(); err != nil {
-		return l.fail(fmt.Errorf("sync after trimming: %w", err))
+		return w.health.fail(fmt.Errorf("sync after trimming: %w", err))
 	}
 	return nil
 }
 
-// trim gives back what was preallocated or reserved behind the last batch.
-func (l *Log) trim(s *segment) error {
+// trim releases the space that was preallocated or reserved after the last batch.
+func (s *segment) trim() error {
 	f, err := s.file.acquire()
 	if err != nil {
 		return err

@@ -18,62 +18,70 @@ type ReadOptions struct {
 //
 // Errors: *OffsetRangeError when From lies outside [Start, End]; *OfflineError; *CorruptError; I/O errors.
 func (l *Log) Read(o ReadOptions) (Slice, error) {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return Slice{}, err
 	}
 	for {
-		s, err := l.readOnce(o)
+		s, err := l.reader.readOnce(o)
 		if errors.Is(err, errRetired) { // a segment was cut or deleted under our feet: look again
-			if err := l.check(); err != nil {
+			if err := l.health.check(); err != nil {
 				return Slice{}, err
 			}
 			continue
 		}
-		l.report()
+		l.health.report()
 		return s, err
 	}
 }
 
-func (l *Log) readOnce(o ReadOptions) (Slice, error) {
-	segs := *l.segments.Load()
-	end := l.end.Load()
-	if start := l.start.Load(); o.From < start || o.From > end {
+// reader finds batches by offset or time. It never takes the append lock.
+type reader struct {
+	*state
+	hints     hints
+	repeats   repeatedReads
+	onDamaged func(Damage)
+}
+
+func (r *reader) readOnce(o ReadOptions) (Slice, error) {
+	segs := r.segments.all()
+	end := r.end.Load()
+	if start := r.start.Load(); o.From < start || o.From > end {
 		return Slice{}, &OffsetRangeError{Offset: o.From, Start: start, End: end}
 	}
 	before := min(o.Before, end)
 	if o.From >= before {
 		return Slice{}, nil
 	}
-	if l.repeats.note(o.From) {
-		l.recheck(o.From)
+	if r.repeats.note(o.From) {
+		r.recheck(o.From)
 	}
 	for i := segmentOf(segs, o.From); i < len(segs); i++ {
-		limit, err := l.limit(segs, i, before, end)
+		limit, err := r.limit(segs, i, before, end)
 		if err != nil {
 			return Slice{}, err
 		}
-		if pos, ok := l.hints.get(segs[i], o.From); ok && pos < limit && limit-pos <= int64(o.MaxBytes) {
-			return l.slice(segs[i], located{pos: pos}, limit, before, o) // all there is, from where a batch begins
+		if pos, ok := r.hints.get(segs[i], o.From); ok && pos < limit && limit-pos <= int64(o.MaxBytes) {
+			return r.slice(segs[i], located{pos: pos}, limit, before, o) // all there is, from where a batch begins
 		}
-		b, ok, err := l.locate(segs[i], o.From, limit)
+		b, ok, err := r.locate(segs[i], o.From, limit)
 		if err != nil {
 			return Slice{}, err
 		}
-		if ok && b.base > o.From && !l.gaps.allowsJump(b.base) {
-			l.recheck(o.From)
+		if ok && b.base > o.From && !r.gaps.allowsJump(b.base) {
+			r.recheck(o.From)
 		}
 		if ok && b.base >= before {
 			return Slice{}, nil
 		}
 		if ok {
-			return l.slice(segs[i], b, limit, before, o)
+			return r.slice(segs[i], b, limit, before, o)
 		}
 	}
 	return Slice{}, nil
 }
 
 // slice takes hold of the bytes from b on, as far as they may be read.
-func (l *Log) slice(s *segment, b located, limit, before int64, o ReadOptions) (Slice, error) {
+func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions) (Slice, error) {
 	n := min(limit-b.pos, int64(max(0, o.MaxBytes)))
 	if o.WholeFirst {
 		n = max(n, min(b.size, limit-b.pos))
@@ -89,35 +97,35 @@ func (l *Log) slice(s *segment, b located, limit, before int64, o ReadOptions) (
 		return Slice{}, err
 	}
 	if n == limit-b.pos { // read to the end: the reader comes back here
-		l.hints.put(s, before, limit)
+		r.hints.put(s, before, limit)
 	}
 	return Slice{file: s.file, pos: b.pos, n: int(n)}, nil
 }
 
 // limit is the position in segment i behind the last batch that lies below before as a whole.
-func (l *Log) limit(segs []*segment, i int, before, end int64) (int64, error) {
+func (r *reader) limit(segs []*segment, i int, before, end int64) (int64, error) {
 	s := segs[i]
 	if i+1 < len(segs) && before >= segs[i+1].base {
 		return s.size.Load(), nil
 	}
 	size := s.size.Load()
-	if before == end && i+1 == len(segs) && l.ending.Load() == end {
+	if before == end && i+1 == len(segs) && r.ending.Load() == end {
 		return size, nil // size belongs to end: no append has begun to change it
 	}
-	if pos, ok := l.hints.get(s, before); ok {
+	if pos, ok := r.hints.get(s, before); ok {
 		return pos, nil
 	}
 	b, ok, err := s.find(before, size)
 	if err != nil || !ok {
 		return size, err
 	}
-	l.hints.put(s, before, b.pos)
+	r.hints.put(s, before, b.pos)
 	return b.pos, nil
 }
 
 // locate finds the batch that holds offset, first where somebody stopped reading before.
-func (l *Log) locate(s *segment, offset, limit int64) (located, bool, error) {
-	if pos, ok := l.hints.get(s, offset); ok && pos < limit {
+func (r *reader) locate(s *segment, offset, limit int64) (located, bool, error) {
+	if pos, ok := r.hints.get(s, offset); ok && pos < limit {
 		b, ok, err := s.batchAt(pos, limit)
 		if err != nil || ok && b.base <= offset && offset < b.next {
 			return b, ok, err
@@ -195,25 +203,25 @@ func (h *hints) forget() {
 // markers. With an error nothing is known of them, and nothing may be sent to a reader at read_committed. A damaged
 // transaction index is made anew from the log.
 func (l *Log) AbortedTxns(from, before int64) ([]AbortedTxn, error) {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return nil, err
 	}
 	for {
-		all, err := l.abortedOnce(from, before)
-		if errors.Is(err, errRetired) && l.check() == nil {
+		all, err := l.reader.abortedOnce(from, before)
+		if errors.Is(err, errRetired) && l.health.check() == nil {
 			continue
 		}
 		return all, err
 	}
 }
 
-func (l *Log) abortedOnce(from, before int64) (all []AbortedTxn, err error) {
-	segs := *l.segments.Load()
+func (r *reader) abortedOnce(from, before int64) (all []AbortedTxn, err error) {
+	segs := r.segments.all()
 	for i := segmentOf(segs, from); i < len(segs); i++ {
 		if !segs[i].hasAborted.Load() {
 			continue
 		}
-		entries, err := l.abortedIn(segs, i)
+		entries, err := r.abortedIn(segs, i)
 		if err != nil {
 			return nil, err
 		}

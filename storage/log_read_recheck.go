@@ -31,18 +31,18 @@ func (r *repeatedReads) note(offset int64) bool {
 }
 
 // recheck verifies the batches from offset on and reports damage to the log's owner.
-func (l *Log) recheck(offset int64) {
-	interval := l.o.Wall().UnixNano() / int64(recheckInterval)
-	if l.o.OnDamaged == nil || l.Damaged() != nil || l.repeats.checked.Swap(interval) == interval {
+func (r *reader) recheck(offset int64) {
+	interval := r.o.Wall().UnixNano() / int64(recheckInterval)
+	if r.o.OnDamaged == nil || r.damage.Load() != nil || r.repeats.checked.Swap(interval) == interval {
 		return
 	}
-	segs := *l.segments.Load()
+	segs := r.segments.all()
 	i, end := segmentOf(segs, offset), int64(noLimit)
 	if i+1 < len(segs) {
 		end = segs[i+1].base
 	}
 	if from, err := segs[i].checkFrom(offset, end); isCorrupt(err) && !segs[i].file.retired() {
-		l.o.OnDamaged(l, Damage{From: from, To: min(end, l.End()), Err: err})
+		r.onDamaged(Damage{From: from, To: min(end, r.end.Load()), Err: err})
 	}
 }
 

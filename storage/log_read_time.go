@@ -23,23 +23,23 @@ const maxUnpacked = 0
 // OffsetForTime finds the first record below before whose timestamp is at least timestamp; false when there is none.
 // The answer is that record, not the batch it is in.
 func (l *Log) OffsetForTime(timestamp, before int64) (TimeOffset, bool, error) {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return TimeOffset{}, false, err
 	}
-	return l.retryRetired(func() (TimeOffset, bool, error) {
-		return l.search(timestamp, l.start.Load(), min(before, l.end.Load()))
+	return l.reader.retryRetired(func() (TimeOffset, bool, error) {
+		return l.reader.search(timestamp, l.start.Load(), min(before, l.end.Load()))
 	})
 }
 
 // MaxTimestamp finds the first record that has the log's largest timestamp; false for a log without timestamps.
 func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return TimeOffset{}, false, err
 	}
-	return l.retryRetired(func() (TimeOffset, bool, error) {
+	return l.reader.retryRetired(func() (TimeOffset, bool, error) {
 		start, end := l.start.Load(), l.end.Load()
 		largest := int64(-1)
-		segs := *l.segments.Load()
+		segs := l.segments.all()
 		for _, s := range segs[segmentOf(segs, start):] {
 			t, offset, err := s.maxTime()
 			if err != nil {
@@ -56,7 +56,7 @@ func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
 		if largest < 0 {
 			return TimeOffset{}, false, nil
 		}
-		return l.search(largest, start, end)
+		return l.reader.search(largest, start, end)
 	})
 }
 
@@ -70,21 +70,21 @@ func maxTimeFrom(s *segment, start int64) (largest int64, err error) {
 	return largest, err
 }
 
-func (l *Log) retryRetired(f func() (TimeOffset, bool, error)) (TimeOffset, bool, error) {
+func (r *reader) retryRetired(f func() (TimeOffset, bool, error)) (TimeOffset, bool, error) {
 	for {
 		t, ok, err := f()
 		if !errors.Is(err, errRetired) {
-			l.report()
+			r.health.report()
 			return t, ok, err
 		}
-		if err := l.check(); err != nil {
+		if err := r.health.check(); err != nil {
 			return TimeOffset{}, false, err
 		}
 	}
 }
 
-func (l *Log) search(timestamp, start, before int64) (TimeOffset, bool, error) {
-	segs := *l.segments.Load()
+func (r *reader) search(timestamp, start, before int64) (TimeOffset, bool, error) {
+	segs := r.segments.all()
 	for i := segmentOf(segs, start); i < len(segs) && segs[i].base < before; i++ {
 		largest, _, err := segs[i].maxTime()
 		if err != nil {

@@ -40,14 +40,14 @@ func TestReadersDuringCutsAndDeletions(t *testing.T) {
 		var err error
 		switch {
 		case i%37 == 36:
-			err = l.Truncate(l.End() - 20)
+			err = l.TruncateIn(anyEpoch, l.End()-20)
 		case i%53 == 52:
 			l.SetHighWatermark(l.End() - 30)
 			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.Tend(t0.Add(time.Duration(i)*time.Minute)))
 		case i%10 == 9:
 			err = l.Sync()
 		case i%97 == 96:
-			err = l.TruncateAll(l.End() + 5)
+			err = l.TruncateAllIn(anyEpoch, l.End()+5)
 		}
 		if err != nil {
 			t.Fatalf("step %d: %v", i, err)
@@ -117,7 +117,7 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	if len(wantFirst) == 0 || len(wantLast) == 0 {
 		t.Fatal("nothing read")
 	}
-	if err := errors.Join(l.AdvanceStart(40), l.Tend(t0), l.Truncate(50)); err != nil {
+	if err := errors.Join(l.AdvanceStart(40), l.Tend(t0), l.TruncateIn(anyEpoch, 50)); err != nil {
 		t.Fatal(err)
 	}
 	for range 20 {
@@ -139,10 +139,10 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 // A search that has an index mapped goes on in it while the segment is cut so short that nothing of the index is left.
 func TestMappedIndexOutlivesACut(t *testing.T) {
 	l := onDisk(t)
-	for len(*l.segments.Load()) < 2 {
+	for len(l.segments.all()) < 2 {
 		mustAppend(t, l, spec{size: 200})
 	}
-	s := (*l.segments.Load())[0]
+	s := l.segments.all()[0]
 	d, err := s.diskIndex()
 	if err != nil {
 		t.Fatal(err)
@@ -157,7 +157,7 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.times.release()
-	if err := l.Truncate(1); err != nil {
+	if err := l.TruncateIn(anyEpoch, 1); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
@@ -182,17 +182,17 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 // Who loads the index of a segment for the first time while it is cut away leaves no files under its name.
 func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 	l := onDisk(t)
-	for len(*l.segments.Load()) < 3 {
+	for len(l.segments.all()) < 3 {
 		mustAppend(t, l, spec{size: 200})
 	}
-	s := (*l.segments.Load())[1]
+	s := l.segments.all()[1]
 	s.mu.Lock() // as the reader who loads it
 	f, err := s.file.acquire()
 	if err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- l.Truncate(s.base - 1) }()
+	go func() { done <- l.TruncateIn(anyEpoch, s.base-1) }()
 	gone := func() bool { _, err := os.Stat(s.path); return err != nil }
 	for until := time.Now().Add(50 * time.Millisecond); !gone() && time.Now().Before(until); { // it should not go
 		runtime.Gosched()
@@ -214,11 +214,11 @@ func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 // Nor one that found its transaction index damaged.
 func TestNoTransactionIndexOfARetiredSegment(t *testing.T) {
 	l := onDisk(t)
-	for len(*l.segments.Load()) < 3 {
+	for len(l.segments.all()) < 3 {
 		mustAppend(t, l, spec{size: 200})
 	}
-	s := (*l.segments.Load())[1]
-	if err := l.Truncate(s.base - 1); err != nil {
+	s := l.segments.all()[1]
+	if err := l.TruncateIn(anyEpoch, s.base-1); err != nil {
 		t.Fatal(err)
 	}
 	err := s.storeAborted([]abortedEntry{{producerID: 1, first: s.base, last: s.base + 1}})
@@ -378,7 +378,7 @@ func TestOperationsOnDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("nothing to sync")
-	if err := l.Truncate(2); err != nil {
+	if err := l.TruncateIn(anyEpoch, 2); err != nil {
 		t.Fatal(err)
 	}
 	check("cut: later segments first, then the file, synced",

@@ -11,55 +11,77 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// load opens the files: all that is needed to write and read. After a clean stop that is the tail of the last segment.
-func (l *Log) load() error {
-	o, err := l.list()
-	if err != nil {
-		return err
+// recovery is a log while it is being opened: nobody else sees it yet.
+type recovery struct {
+	completeness
+	dir    *partitionDir
+	health *health
+
+	segs      []*segment
+	snapshots []int64
+	tail      tail // of the last segment
+	producers *producers
+	epochs    []EpochStart
+
+	snapshotAt int64 // offset of the snapshot that was used
+	epochsNew  bool  // the epoch file has to be written
+	unsynced   bool  // the files hold bytes that may not be on disk
+	renamed    bool  // the directory's names may not be on disk
+	fromPoint  int64 // from here on the log was read batch by batch
+
+	// Gaps that were accepted in a log that is not tracked yet. They become its marks.
+	lastSeamGap, lastJump int64
+	thinned               bool // a batch was seen that compaction has shrunk or left behind a gap
+}
+
+// recoverLog reads from a partition's directory what is needed to append and read. After a clean shutdown that is the
+// tail of the last segment; after a crash, everything from the recovery point on.
+func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
+	r := &recovery{completeness: completeness{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable}
+	if err := r.list(); err != nil {
+		return nil, err
 	}
-	if l.o.Clean {
-		err = l.loadTail(o)
-	} else {
-		err = l.recover(o)
+	findEnd := r.recover
+	if o.Clean {
+		findEnd = r.loadTail
 	}
-	if err != nil {
-		return err
+	if err := findEnd(); err != nil {
+		return nil, err
 	}
-	err = o.track()
+	err := r.track()
 	if unlessFull(err) != nil {
-		return err
+		return nil, err
 	}
-	l.tracked.Store(err == nil)
-	if err := l.loadProducers(o); err != nil {
-		return err
+	gaps.tracked.Store(err == nil)
+	if err := r.loadProducers(); err != nil {
+		return nil, err
 	}
-	if err := l.loadEpochs(o); err != nil {
-		return err
+	if err := r.loadEpochs(); err != nil {
+		return nil, err
 	}
-	if !l.o.Clean {
-		if err := l.syncOpened(o); err != nil {
-			return l.fail(err)
+	if !o.Clean {
+		if err := r.syncOpened(); err != nil {
+			return nil, h.fail(err)
 		}
 	}
-	return l.install(o)
+	return r, nil
 }
 
 // list finds the segments, makes the first one in a new directory, and removes what an interrupted change left behind.
-func (l *Log) list() (*opened, error) {
-	entries, err := l.fs().ReadDir(l.dir())
+func (r *recovery) list() error {
+	entries, err := r.dir.fs.ReadDir(r.dir.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = l.fs().MkdirAll(l.dir(), 0o755)
+		err = r.dir.fs.MkdirAll(r.dir.path, 0o755)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if entries, err = l.finishSwap(entries); err != nil {
-		return nil, err
+	if entries, err = r.dir.finishSwap(entries); err != nil {
+		return err
 	}
-	l.gaps.read(entries)
-	o := &opened{completeness: completeness{o: &l.o, gaps: l.gaps}, renamed: !l.o.Durable}
-	if o.layout, err = readLayout(entries); err != nil {
-		return nil, err
+	r.gaps.read(entries)
+	if r.layout, err = readLayout(entries); err != nil {
+		return err
 	}
 	aborted := map[int64]bool{}
 	for _, e := range entries {
@@ -67,43 +89,43 @@ func (l *Log) list() (*opened, error) {
 		switch {
 		case !ok:
 		case leftover(suffix):
-			err = errors.Join(err, l.fs().Remove(filepath.Join(l.dir(), e.Name())))
-			o.renamed = true
+			err = errors.Join(err, r.dir.fs.Remove(filepath.Join(r.dir.path, e.Name())))
+			r.renamed = true
 		case suffix == suffixSnapshot:
-			o.snapshots = append(o.snapshots, base)
+			r.snapshots = append(r.snapshots, base)
 		case suffix == suffixTxn:
 			aborted[base] = true
 		case suffix == suffixLog:
-			s, serr := l.found(base, e)
+			s, serr := r.dir.found(base, e)
 			err = errors.Join(err, serr)
-			o.segs = append(o.segs, s)
+			r.segs = append(r.segs, s)
 		}
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	slices.SortFunc(o.segs, func(a, b *segment) int { return int(min(1, max(-1, a.base-b.base))) })
-	slices.Sort(o.snapshots)
-	for _, s := range o.segs {
+	slices.SortFunc(r.segs, func(a, b *segment) int { return int(min(1, max(-1, a.base-b.base))) })
+	slices.Sort(r.snapshots)
+	for _, s := range r.segs {
 		s.hasAborted.Store(aborted[s.base])
 	}
-	if len(o.segs) == 0 {
-		if err := o.checkEmpty(); err != nil {
-			return nil, err
+	if len(r.segs) == 0 {
+		if err := r.checkEmpty(); err != nil {
+			return err
 		}
-		if !l.o.Named { // nothing is in the directory before its own name is durable
-			if err := l.fs().SyncDir(filepath.Dir(l.dir())); err != nil {
-				return nil, err
+		if !r.o.Named { // nothing is in the directory before its own name is durable
+			if err := r.dir.fs.SyncDir(filepath.Dir(r.dir.path)); err != nil {
+				return err
 			}
 		}
-		s, err := createSegment(l.env(), max(0, l.o.LogStart))
+		s, err := createSegment(r.dir, max(0, r.o.LogStart))
 		if err != nil {
-			return nil, err
+			return err
 		}
-		s.created = l.o.Wall().UnixMilli()
-		o.segs = []*segment{s}
+		s.created = r.o.Wall().UnixMilli()
+		r.segs = []*segment{s}
 	}
-	return o, nil
+	return nil
 }
 
 // leftover tells a file that an interrupted change left behind by its suffix.
@@ -111,8 +133,8 @@ func leftover(suffix string) bool {
 	return strings.HasSuffix(suffix, suffixDeleted) || strings.HasSuffix(suffix, suffixTmp) || strings.HasSuffix(suffix, suffixCleaned)
 }
 
-func (l *Log) found(base int64, e fs.DirEntry) (*segment, error) {
-	s := newSegment(l.env(), base)
+func (d *partitionDir) found(base int64, e fs.DirEntry) (*segment, error) {
+	s := newSegment(d, base)
 	i, err := e.Info()
 	if err != nil {
 		return s, err
@@ -135,30 +157,30 @@ type tail struct {
 }
 
 // loadTail opens the last segment after a clean stop.
-func (l *Log) loadTail(o *opened) error {
-	if err := o.checkClosed(len(o.segs) - 1); err != nil {
+func (r *recovery) loadTail() error {
+	if err := r.checkClosed(len(r.segs) - 1); err != nil {
 		return err
 	}
-	s := o.segs[len(o.segs)-1]
-	t, err := l.readTail(s)
+	s := r.segs[len(r.segs)-1]
+	t, err := r.readTail(s)
 	if err != nil {
 		return err
 	}
-	if want := l.o.CleanEnd; want != nil && want.End != t.next {
+	if want := r.o.CleanEnd; want != nil && want.End != t.next {
 		return &CorruptError{
 			Path: s.path, Pos: t.pos, Reason: "log does not end where it was closed", Want: want.End, Got: t.next,
 		}
 	}
-	if bad := cmp.Or(o.checkEnd(s.base, t), o.checkSize()); bad != nil {
+	if bad := cmp.Or(r.checkEnd(s.base, t), r.checkSize()); bad != nil {
 		return bad
 	}
-	o.tail, o.fromPoint = t, t.next
+	r.tail, r.fromPoint = t, t.next
 	return nil
 }
 
 // readTail loads the index of a segment that will be written to, and finds the segment's end. Zeros that were allocated
 // in advance and never written are cut off.
-func (l *Log) readTail(s *segment) (tail, error) {
+func (r *recovery) readTail(s *segment) (tail, error) {
 	f, err := s.file.acquire()
 	if err != nil {
 		return tail{}, err
@@ -194,24 +216,24 @@ func zeroFrom(f vfs.File, pos, end int64) (bool, error) {
 }
 
 // loadProducers makes the producer state as of the log's end.
-func (l *Log) loadProducers(o *opened) error {
-	end := o.tail.next
-	snapshots, err := l.dropSnapshots(o.snapshots, end)
+func (r *recovery) loadProducers() error {
+	end := r.tail.next
+	snapshots, err := r.dir.dropSnapshots(r.snapshots, end)
 	if err != nil {
 		return err
 	}
-	o.renamed = o.renamed || len(snapshots) < len(o.snapshots)
-	o.snapshots = snapshots
+	r.renamed = r.renamed || len(snapshots) < len(r.snapshots)
+	r.snapshots = snapshots
 	atMost := end
-	if o.fromPoint < end {
-		atMost = o.fromPoint
+	if r.fromPoint < end {
+		atMost = r.fromPoint
 	}
 	derived := map[int][]abortedEntry{}
-	from, err := l.abortedFrom(o)
+	from, err := r.abortedFrom()
 	if err != nil {
 		return err
 	}
-	ps, at, err := l.replay(o.segs, o.snapshots, min(atMost, from), end, func(i int, e abortedEntry) {
+	ps, at, err := r.dir.replay(r.segs, r.snapshots, min(atMost, from), end, func(i int, e abortedEntry) {
 		if e.last >= from {
 			derived[i] = append(derived[i], e)
 		}
@@ -219,39 +241,39 @@ func (l *Log) loadProducers(o *opened) error {
 	if err != nil {
 		return err
 	}
-	o.producers, o.snapshotAt = ps, at
-	return l.mendAborted(o, from, derived)
+	r.producers, r.snapshotAt = ps, at
+	return r.mendAborted(from, derived)
 }
 
 // loadEpochs reads the epoch file, completes it with what was read of the log, and holds it against the batches. What is
 // damaged or missing is made anew from their headers.
-func (l *Log) loadEpochs(o *opened) error {
-	last, err := lastEpoch(o)
+func (r *recovery) loadEpochs() error {
+	last, err := r.lastEpoch()
 	if err != nil {
 		return err
 	}
-	stored, err := ReadEpochFile(l.fs(), l.epochPath())
+	stored, err := ReadEpochFile(r.dir.fs, r.dir.epochPath())
 	whole := err == nil
 	if err != nil && !isCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	start := l.openedStart(o)
+	start := r.openedStart()
 	list := &epochList{starts: stored, lead: EpochStart{Epoch: -1}, last: -1}
 	if whole {
-		list = list.cutEnd(min(o.fromPoint, o.tail.next))
-		for _, e := range o.epochs {
+		list = list.cutEnd(min(r.fromPoint, r.tail.next))
+		for _, e := range r.epochs {
 			list = list.with(e.Epoch, e.Start)
 		}
 		list = list.cutStart(start)
-		if whole, err = epochsMatch(list.starts, o.segs, start, last); err != nil {
+		if whole, err = epochsMatch(list.starts, r.segs, start, last); err != nil {
 			return err
 		}
 	}
 	if !whole {
 		if stored != nil || isCorrupt(err) {
-			l.o.Logger.Warn("leader epochs are made anew from the batches", "file", l.epochPath())
+			r.o.Logger.Warn("leader epochs are made anew from the batches", "file", r.dir.epochPath())
 		}
-		starts, err := epochsFromHeaders(o.segs, start)
+		starts, err := epochsFromHeaders(r.segs, start)
 		if err != nil {
 			return err
 		}
@@ -260,15 +282,15 @@ func (l *Log) loadEpochs(o *opened) error {
 		}
 		list = &epochList{starts: starts}
 	}
-	o.epochsNew = !slices.Equal(list.starts, stored)
-	o.epochs, o.tail.epoch = list.starts, last
+	r.epochsNew = !slices.Equal(list.starts, stored)
+	r.epochs, r.tail.epoch = list.starts, last
 	return nil
 }
 
 // lastEpoch is the leader epoch of the log's last batch, -1 for none.
-func lastEpoch(o *opened) (int32, error) {
-	for i := len(o.segs) - 1; i >= 0; i-- {
-		s := o.segs[i]
+func (r *recovery) lastEpoch() (int32, error) {
+	for i := len(r.segs) - 1; i >= 0; i-- {
+		s := r.segs[i]
 		if s.size.Load() == 0 {
 			continue
 		}
@@ -299,34 +321,34 @@ func (s *segment) eachFromLastEntry(visit func(located)) error {
 }
 
 // openedStart is the log start: what DeleteRecords set, unless that is nonsense.
-func (l *Log) openedStart(o *opened) int64 {
-	first := o.segs[0].base
-	if l.o.CleanEnd != nil {
-		return max(first, min(l.o.CleanEnd.Start, o.tail.next))
+func (r *recovery) openedStart() int64 {
+	first := r.segs[0].base
+	if r.o.CleanEnd != nil {
+		return max(first, min(r.o.CleanEnd.Start, r.tail.next))
 	}
-	if l.o.LogStart > o.tail.next {
-		l.o.Logger.Warn("log start lies behind the log's end and is ignored", "offset", l.o.LogStart, "end", o.tail.next)
+	if r.o.LogStart > r.tail.next {
+		r.o.Logger.Warn("log start lies behind the log's end and is ignored", "offset", r.o.LogStart, "end", r.tail.next)
 		return first
 	}
-	return max(first, l.o.LogStart)
+	return max(first, r.o.LogStart)
 }
 
 // syncOpened makes durable what recovery found or changed, before anybody can read it: a second crash must not take away
 // what was served in between.
-func (l *Log) syncOpened(o *opened) error {
-	for _, s := range o.segs[segmentOf(o.segs, o.fromPoint):] {
-		s.unsynced.Store(o.unsynced)
-		if l.o.Durable { // the transaction index that was left as it is
+func (r *recovery) syncOpened() error {
+	for _, s := range r.segs[segmentOf(r.segs, r.fromPoint):] {
+		s.unsynced.Store(r.unsynced)
+		if r.o.Durable { // the transaction index that was left as it is
 			s.abortedSync.Store(false)
 		}
 		if err := errors.Join(s.sync(), s.syncIndex()); err != nil {
 			return err
 		}
 	}
-	if !o.renamed {
+	if !r.renamed {
 		return nil
 	}
-	return l.fs().SyncDir(l.dir())
+	return r.dir.fs.SyncDir(r.dir.path)
 }
 
 // readFirstTime reads the timestamp by which the segment's age is told.

@@ -8,133 +8,113 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// opened is a log while it is being opened: nobody else sees it yet.
-type opened struct {
-	completeness
-	segs      []*segment
-	snapshots []int64
-	tail      tail // of the last segment
-	producers *producers
-	epochs    []EpochStart
-
-	snapshotAt int64 // offset of the snapshot that was used
-	epochsNew  bool  // the epoch file has to be written
-	unsynced   bool  // the files hold bytes that may not be on disk
-	renamed    bool  // the directory's names may not be on disk
-	fromPoint  int64 // from here on the log was read batch by batch
-
-	// Gaps that were accepted in a log that is not tracked yet. They become its marks.
-	lastSeamGap, lastJump int64
-	thinned               bool // a batch was seen that compaction has shrunk or left behind a gap
-}
-
 // doubt reports that the log may have lost records. The caller destroys the evidence only after it has returned nil.
-func (o *opened) doubt(format string, args ...any) error {
+func (r *recovery) doubt(format string, args ...any) error {
 	reason := fmt.Sprintf(format, args...)
-	o.o.Logger.Warn("log may be incomplete", "reason", reason)
-	if o.o.OnDoubt == nil || mutant.On(34) {
+	r.o.Logger.Warn("log may be incomplete", "reason", reason)
+	if r.o.OnDoubt == nil || mutant.On(34) {
 		return nil
 	}
-	return o.o.OnDoubt(reason)
+	return r.o.OnDoubt(reason)
 }
 
 // excused reports whether compaction may have left gaps without marks.
-func (o *opened) excused() bool {
-	return !o.o.Tracked && (o.o.Config.Compact || o.o.Cleaned > 0 || o.thinned)
+func (r *recovery) excused() bool {
+	return !r.o.Tracked && (r.o.Config.Compact || r.o.Cleaned > 0 || r.thinned)
 }
 
 // checkEmpty decides whether a directory without segments may get a new log.
-func (o *opened) checkEmpty() error {
-	start := max(0, o.o.LogStart)
-	if bad := o.checkEnd(start, tail{next: start}); bad != nil {
+func (r *recovery) checkEmpty() error {
+	start := max(0, r.o.LogStart)
+	if bad := r.checkEnd(start, tail{next: start}); bad != nil {
 		return bad
 	}
-	if o.used || len(o.orphans) > 0 {
-		return o.doubt("%s has no segment", o.o.Dir)
+	if r.used || len(r.orphans) > 0 {
+		return r.doubt("%s has no segment", r.o.Dir)
 	}
 	return nil
 }
 
 // checkClosed checks that the log begins where it should, and that its first n segments each touch the next one.
-func (o *opened) checkClosed(n int) error {
-	if bad := o.checkStart(); bad != nil {
+func (r *recovery) checkClosed(n int) error {
+	if bad := r.checkStart(); bad != nil {
 		return bad
 	}
-	if e := o.o.CleanEnd; e != nil && e.Size == o.size && o.o.Tracked {
+	if e := r.o.CleanEnd; e != nil && e.Size == r.size && r.o.Tracked {
 		return nil
 	}
-	for i, s := range o.segs[:n] {
-		if err := o.checkClosedSegment(s, o.segs[i+1].base); err != nil {
+	for i, s := range r.segs[:n] {
+		if err := r.checkClosedSegment(s, r.segs[i+1].base); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (o *opened) checkClosedSegment(s *segment, next int64) error {
-	if orphan, ok := o.orphanIn(s.base, next); ok && o.o.Tracked {
-		return o.missing(orphan, next)
-	} else if !ok && (o.excused() || next <= max(o.gaps.compacted.get(), o.leastStart())) {
-		o.lastSeamGap = next
+func (r *recovery) checkClosedSegment(s *segment, next int64) error {
+	if orphan, ok := r.orphanIn(s.base, next); ok && r.o.Tracked {
+		return r.missing(orphan, next)
+	} else if !ok && (r.excused() || next <= max(r.gaps.compacted.get(), r.leastStart())) {
+		r.lastSeamGap = next
 		return nil
 	}
 	t, err := segmentEnd(s, next)
-	if err != nil && (o.o.Tracked || !isCorrupt(err)) {
+	if err != nil && (r.o.Tracked || !isCorrupt(err)) {
 		return err
 	}
-	if bad := o.checkSeam(s.base, t, next, !o.o.Tracked); bad != nil {
+	if bad := r.checkSeam(s.base, t, next, !r.o.Tracked); bad != nil {
 		return bad
 	}
 	if t.next == next {
 		return nil
 	}
 	// The topic may once have been compacted, and nothing records that.
-	if o.lastSeamGap = next; o.o.Clean || o.excused() {
+	if r.lastSeamGap = next; r.o.Clean || r.excused() {
 		return nil
 	}
-	return o.doubt("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
+	return r.doubt("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
 }
 
 // checkRecovered checks the end that recovery found, and reports signs of loss that are no proof of it.
-func (o *opened) checkRecovered() error {
-	last, end := o.segs[len(o.segs)-1], o.tail.next
-	if bad := o.checkEnd(last.base, o.tail); bad != nil {
+func (r *recovery) checkRecovered() error {
+	last, end := r.segs[len(r.segs)-1], r.tail.next
+	if bad := r.checkEnd(last.base, r.tail); bad != nil {
 		return bad
 	}
-	if want, record := o.recordedEnd(); end < want {
-		return o.doubt("%s ends at offset %d, below its %s %d", last.path, end, record, want)
+	if want, record := r.recordedEnd(); end < want {
+		return r.doubt("%s ends at offset %d, below its %s %d", last.path, end, record, want)
 	}
-	if orphan, ok := o.orphanIn(o.leastStart(), noLimit); ok {
-		return o.doubt("%s is missing, though its index is there", o.path(orphan))
+	if orphan, ok := r.orphanIn(r.leastStart(), noLimit); ok {
+		return r.doubt("%s is missing, though its index is there", r.path(orphan))
 	}
 	// A snapshot at the end and above the recovery point suggests a roll whose segment is gone. It is no proof: a kill
 	// shortly after a stop began, a move or a large sync leaves one too.
-	if n := len(o.snapshots); n > 0 && o.o.SameBoot {
-		if at := o.snapshots[n-1]; at > end || at == end && at > max(last.base, o.o.RecoveryPoint) {
-			return o.doubt("%s ends at offset %d, and no segment follows the snapshot at %d", last.path, end, at)
+	if n := len(r.snapshots); n > 0 && r.o.SameBoot {
+		if at := r.snapshots[n-1]; at > end || at == end && at > max(last.base, r.o.RecoveryPoint) {
+			return r.doubt("%s ends at offset %d, and no segment follows the snapshot at %d", last.path, end, at)
 		}
 	}
 	return nil
 }
 
 // track removes stale files and marks the gaps that the log has now. From then on any other gap is damage.
-func (o *opened) track() error {
-	fsys, dir := o.o.FS, o.o.Dir
-	first, last := o.segs[0].base, o.segs[len(o.segs)-1].base
+func (r *recovery) track() error {
+	fsys, dir := r.o.FS, r.o.Dir
+	first, last := r.segs[0].base, r.segs[len(r.segs)-1].base
 	var err error
-	if o.disputed {
+	if r.disputed {
 		err = fsys.Remove(filepath.Join(dir, disputedFile))
 	}
-	for _, base := range o.orphans {
+	for _, base := range r.orphans {
 		if base != first { // else the segment was made just now
 			err = errors.Join(err, removeFiles(fsys, dir, base), fsys.SyncDir(dir))
 		}
 	}
-	if !o.o.Tracked {
-		if o.excused() {
-			o.lastJump = o.tail.next
+	if !r.o.Tracked {
+		if r.excused() {
+			r.lastJump = r.tail.next
 		}
-		err = errors.Join(err, o.gaps.compacted.raise(fsys, dir, o.lastSeamGap), o.gaps.skipped.raise(fsys, dir, o.lastJump))
+		err = errors.Join(err, r.gaps.compacted.raise(fsys, dir, r.lastSeamGap), r.gaps.skipped.raise(fsys, dir, r.lastJump))
 	}
-	return errors.Join(err, o.gaps.deleted.raise(fsys, dir, first), o.gaps.lowerTo(fsys, dir, first, last))
+	return errors.Join(err, r.gaps.deleted.raise(fsys, dir, first), r.gaps.lowerTo(fsys, dir, first, last))
 }

@@ -15,37 +15,37 @@ import (
 // recover reads the log from the recovery point on, after a stop that was not clean. What lies below was on disk, so it
 // is not read, and nothing there is ever cut. Behind it, bytes that never reached the disk are cut off; bytes that did
 // and changed since are damage: see badTail.
-func (l *Log) recover(o *opened) error {
-	point := max(l.o.RecoveryPoint, o.segs[0].base)
-	o.fromPoint = point
-	if err := o.checkClosed(segmentOf(o.segs, point)); err != nil {
+func (r *recovery) recover() error {
+	point := max(r.o.RecoveryPoint, r.segs[0].base)
+	r.fromPoint = point
+	if err := r.checkClosed(segmentOf(r.segs, point)); err != nil {
 		return err
 	}
-	for i := segmentOf(o.segs, point); i < len(o.segs); i++ {
-		t, err := l.recoverSegment(o, i, point)
+	for i := segmentOf(r.segs, point); i < len(r.segs); i++ {
+		t, err := r.recoverSegment(i, point)
 		if err != nil {
 			return err
 		}
-		o.tail = t
-		if i+1 == len(o.segs) {
+		r.tail = t
+		if i+1 == len(r.segs) {
 			break
 		}
-		if err := l.recoverSeam(o, i); err != nil {
+		if err := r.recoverSeam(i); err != nil {
 			return err
 		}
-		if i+1 < len(o.segs) {
-			if err := o.segs[i].close(); err != nil { // it stays in memory
-				l.o.Logger.Warn("index of a closed segment not written", "segment", o.segs[i].stem, "err", err)
+		if i+1 < len(r.segs) {
+			if err := r.segs[i].close(); err != nil { // it stays in memory
+				r.o.Logger.Warn("index of a closed segment not written", "segment", r.segs[i].stem, "err", err)
 			}
 		}
 	}
-	o.fromPoint = min(point, o.tail.next)
-	return o.checkRecovered()
+	r.fromPoint = min(point, r.tail.next)
+	return r.checkRecovered()
 }
 
 // recoverSegment checks the batches of segment i from point on, cuts what may be cut, and loads its index.
-func (l *Log) recoverSegment(o *opened, i int, point int64) (tail, error) {
-	s := o.segs[i]
+func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
+	s := r.segs[i]
 	f, err := s.file.acquire()
 	if err != nil {
 		return tail{}, err
@@ -56,12 +56,12 @@ func (l *Log) recoverSegment(o *opened, i int, point int64) (tail, error) {
 	if err != nil {
 		return tail{}, err
 	}
-	if err := bypassCache(s, f, pos, point, l.o.Durable); err != nil {
-		return tail{}, l.syncDirFailed(err)
+	if err := bypassCache(s, f, pos, point, r.o.Durable); err != nil {
+		return tail{}, r.health.syncDirFailed(err)
 	}
-	t, err := l.checkBatches(o, s, x, f, pos, point)
+	t, err := r.checkBatches(s, x, f, pos, point)
 	if isCorrupt(err) {
-		err = l.cutTorn(o, i, f, t, err)
+		err = r.cutTorn(i, f, t, err)
 	}
 	if err != nil {
 		return tail{}, err
@@ -94,7 +94,7 @@ func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
 	if err := drop(f, sc.pos); err != nil || !s.hasAborted.Load() {
 		return err
 	}
-	txns, err := s.env.fs.OpenFile(s.stem+suffixTxn, os.O_RDWR, 0)
+	txns, err := s.dir.fs.OpenFile(s.stem+suffixTxn, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
@@ -102,11 +102,11 @@ func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
 }
 
 // checkBatches walks a segment from pos on, with checksums from offset point on, and notes what it finds.
-func (l *Log) checkBatches(o *opened, s *segment, x *memIndex, f vfs.File, pos, point int64) (tail, error) {
+func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point int64) (tail, error) {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
-	interval := int(l.config.Load().IndexIntervalBytes)
+	interval := int(r.dir.config.Load().IndexIntervalBytes)
 	t := tail{pos: pos, next: s.base, epoch: -1}
 	for {
 		h, err := sc.header()
@@ -115,7 +115,7 @@ func (l *Log) checkBatches(o *opened, s *segment, x *memIndex, f vfs.File, pos, 
 		}
 		if err == nil && h.NextOffset() > point {
 			sc.sparse = false
-			h, err = o.checkBatch(sc, h, t)
+			h, err = r.checkBatch(sc, h, t)
 		}
 		if err != nil {
 			return t, err
@@ -130,7 +130,7 @@ func (l *Log) checkBatches(o *opened, s *segment, x *memIndex, f vfs.File, pos, 
 }
 
 // checkBatch checks the batch at hand: its checksum, and what that does not cover.
-func (o *opened) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
+func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
 	b, err := sc.whole(h)
 	if err == nil {
 		err = sc.checksum(b)
@@ -138,13 +138,13 @@ func (o *opened) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error
 	if err != nil {
 		return nil, err
 	}
-	o.thinned = o.thinned || thinned(b)
-	if base := b.BaseOffset(); base > t.next && !o.gaps.allowsJump(base) && !o.excused() {
+	r.thinned = r.thinned || thinned(b)
+	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsJump(base) && !r.excused() {
 		// Compaction shifts all batches that follow a gap. Damage to a base offset shifts one.
 		b = slices.Clone(b[:batch.HeaderSize]) // peek moves the buffer
 		next, ok, err := sc.peek(b)
-		if i := segmentOf(o.segs, t.next) + 1; !ok && i < len(o.segs) {
-			next.base, ok = o.segs[i].base, true
+		if i := segmentOf(r.segs, t.next) + 1; !ok && i < len(r.segs) {
+			next.base, ok = r.segs[i].base, true
 		}
 		if err != nil {
 			return nil, err
@@ -152,16 +152,16 @@ func (o *opened) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error
 		if !ok || next.base < b.NextOffset() {
 			return nil, sc.bad("offset jumps", t.next, base)
 		}
-		o.thinned = true
+		r.thinned = true
 	}
-	if n := len(o.epochs); n > 0 && b.LeaderEpoch() >= 0 && b.LeaderEpoch() < o.epochs[n-1].Epoch {
+	if n := len(r.epochs); n > 0 && b.LeaderEpoch() >= 0 && b.LeaderEpoch() < r.epochs[n-1].Epoch {
 		return nil, &CorruptError{
 			Path: sc.path, Pos: sc.pos, Reason: "leader epoch goes back",
-			Want: int64(o.epochs[n-1].Epoch), Got: int64(b.LeaderEpoch()), sound: true,
+			Want: int64(r.epochs[n-1].Epoch), Got: int64(b.LeaderEpoch()), sound: true,
 		}
 	}
-	if n := len(o.epochs); b.LeaderEpoch() >= 0 && (n == 0 || b.LeaderEpoch() > o.epochs[n-1].Epoch) {
-		o.epochs = append(o.epochs, EpochStart{b.LeaderEpoch(), b.BaseOffset()})
+	if n := len(r.epochs); b.LeaderEpoch() >= 0 && (n == 0 || b.LeaderEpoch() > r.epochs[n-1].Epoch) {
+		r.epochs = append(r.epochs, EpochStart{b.LeaderEpoch(), b.BaseOffset()})
 	}
 	return b, nil
 }
@@ -171,55 +171,55 @@ func thinned(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta()
 
 // recoverSeam handles a gap behind segment i. After a power cut, and above the recovery point, it is the tail of a file
 // that did not reach the disk although the next file did.
-func (l *Log) recoverSeam(o *opened, i int) error {
-	next, end := o.segs[i+1].base, o.tail.next
-	bad := o.checkSeam(o.segs[i].base, o.tail, next, o.excused() || next-end > maxRel)
+func (r *recovery) recoverSeam(i int) error {
+	next, end := r.segs[i+1].base, r.tail.next
+	bad := r.checkSeam(r.segs[i].base, r.tail, next, r.excused() || next-end > maxRel)
 	if bad == nil {
 		if end < next {
-			o.lastSeamGap = next
+			r.lastSeamGap = next
 		}
 		return nil
 	}
-	if _, orphan := o.orphanIn(end, next); orphan || l.o.SameBoot || end > next || end < o.fromPoint {
+	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.fromPoint {
 		return bad
 	}
-	return l.dropOpened(o, i+1)
+	return r.dropOpened(i + 1)
 }
 
 // cutTorn truncates segment i behind its last sound batch and drops all later segments, if the rest was never written
 // completely. Otherwise it returns bad, the error of the batch at t.
-func (l *Log) cutTorn(o *opened, i int, f vfs.File, t tail, bad error) error {
-	s, later := o.segs[i], o.segs[i+1:]
+func (r *recovery) cutTorn(i int, f vfs.File, t tail, bad error) error {
+	s, later := r.segs[i], r.segs[i+1:]
 	rest, err := readBadTail(s, f, t)
 	if err != nil {
 		return err
 	}
 	if complete := rest.unused() && len(later) > 0 && later[0].base == t.next; !complete {
-		if err := o.mayCut(rest, later, bad); err != nil && !mutant.On(7) {
+		if err := r.mayCut(rest, later, bad); err != nil && !mutant.On(7) {
 			return err
 		}
-		if err := l.dropOpened(o, i+1); err != nil {
+		if err := r.dropOpened(i + 1); err != nil {
 			return err
 		}
 	}
 	if !rest.unused() {
-		l.o.Logger.Warn("torn tail is cut off", "file", s.path, "pos", t.pos, "bytes", s.size.Load()-t.pos)
+		r.o.Logger.Warn("torn tail is cut off", "file", s.path, "pos", t.pos, "bytes", s.size.Load()-t.pos)
 	}
 	if err := f.Truncate(t.pos); err != nil {
 		return err
 	}
 	s.size.Store(t.pos)
-	o.unsynced = true
+	r.unsynced = true
 	return nil
 }
 
 // mayCut returns nil if rest and the later segments may be removed.
-func (o *opened) mayCut(rest *badTail, later []*segment, bad error) error {
+func (r *recovery) mayCut(rest *badTail, later []*segment, bad error) error {
 	var c *CorruptError
-	if rest.next < o.fromPoint || errors.As(bad, &c) && c.sound {
+	if rest.next < r.fromPoint || errors.As(bad, &c) && c.sound {
 		return bad
 	}
-	if !o.o.SameBoot || mutant.On(30) {
+	if !r.o.SameBoot || mutant.On(30) {
 		if lost, err := rest.lostInPowerCut(later); err != nil || !lost {
 			return cmp.Or(err, bad)
 		}
@@ -228,26 +228,26 @@ func (o *opened) mayCut(rest *badTail, later []*segment, bad error) error {
 	if len(later) > 0 || !rest.interrupted() {
 		return bad
 	}
-	if short := o.checkEnd(rest.s.base, rest.tail); short != nil {
+	if short := r.checkEnd(rest.s.base, rest.tail); short != nil {
 		return short
 	}
 	if rest.unused() || rest.endsAtPage() {
 		return nil
 	}
-	return o.doubt("%s ends inside the batch at position %d", rest.s.path, rest.pos)
+	return r.doubt("%s ends inside the batch at position %d", rest.s.path, rest.pos)
 }
 
 // dropOpened removes the segments from i on, the last one first, so that a crash in between leaves no gap.
-func (l *Log) dropOpened(o *opened, i int) error {
-	for n := len(o.segs) - 1; n >= i; n-- {
-		s := o.segs[n]
-		l.o.Logger.Warn("segment behind a torn tail is removed", "file", s.path, "bytes", s.size.Load())
+func (r *recovery) dropOpened(i int) error {
+	for n := len(r.segs) - 1; n >= i; n-- {
+		s := r.segs[n]
+		r.o.Logger.Warn("segment behind a torn tail is removed", "file", s.path, "bytes", s.size.Load())
 		s.retire()
-		if err := errors.Join(removeFiles(l.fs(), l.dir(), s.base), l.fs().SyncDir(l.dir())); err != nil {
+		if err := errors.Join(removeFiles(r.dir.fs, r.dir.path, s.base), r.dir.fs.SyncDir(r.dir.path)); err != nil {
 			return err
 		}
-		o.unsynced = true
+		r.unsynced = true
 	}
-	o.segs = o.segs[:i]
+	r.segs = r.segs[:i]
 	return nil
 }

@@ -185,23 +185,23 @@ func TestFullDiskForTheEpochFile(t *testing.T) {
 			t.Fatalf("sync on a full disk: %v", err)
 		}
 		served(l)
-		if p := l.RecoveryPoint(); p != 0 || l.OldestUnsynced().IsZero() {
+		if p := l.SyncedEnd(); p != 0 || l.OldestUnsynced().IsZero() {
 			t.Fatalf("recovery point %d, unsynced since %v", p, l.OldestUnsynced())
 		}
 	}
 	l.Abandon()
 	l = openTest(t, disk)
 	served(l)
-	if p := l.RecoveryPoint(); p != 0 || l.End() != 1 {
+	if p := l.SyncedEnd(); p != 0 || l.End() != 1 {
 		t.Fatalf("opened on a full disk: recovery point %d, end %d", p, l.End())
 	}
-	if err := l.TruncateAll(1); err != nil {
+	if err := l.TruncateAllIn(anyEpoch, 1); err != nil {
 		t.Fatalf("cut on a full disk: %v", err)
 	}
 	room(1 << 20)
 	mustAppend(t, l, spec{})
-	if err := l.Sync(); err != nil || l.RecoveryPoint() != 2 {
-		t.Fatalf("sync with room again: %v, recovery point %d", err, l.RecoveryPoint())
+	if err := l.Sync(); err != nil || l.SyncedEnd() != 2 {
+		t.Fatalf("sync with room again: %v, recovery point %d", err, l.SyncedEnd())
 	}
 	if es, err := ReadEpochFile(disk, testDir+"/"+epochFileName); err != nil || len(es) != 1 || es[0].Start != 1 {
 		t.Fatalf("epoch file: %v, %v", es, err)
@@ -238,7 +238,7 @@ func TestReserveRefusesAppends(t *testing.T) {
 	if _, err := l.Append(idem(0, 1, 1).build(), 0, t0); !errors.As(err, new(*FullError)) {
 		t.Fatalf("%v", err)
 	}
-	if _, err := l.Copy(spec{at: 1}.build()); !errors.As(err, new(*FullError)) {
+	if _, err := l.CopyIn(anyEpoch, spec{at: 1}.build()); !errors.As(err, new(*FullError)) {
 		t.Fatalf("%v", err)
 	}
 	if a, err := l.Append(idem(0, 0, 1).build(), 0, t0); err != nil || !a.Duplicate {

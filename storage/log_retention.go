@@ -6,8 +6,19 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
+
+// retention deletes old segments: by age, by size, or because the log start offset has passed them.
+type retention struct {
+	*state
+	writer    *writer
+	trash     *Trash
+	compactor *Compactor
+	leftover  []*segment // removed from the list, but their files are not renamed yet; guarded by state.syncing
+	held      atomic.Pointer[Held]
+}
 
 // AdvanceStart makes to the first offset of the log (DeleteRecords): at most the high watermark. It never goes back, and
 // what lies below is deleted, segment by segment, by Tend.
@@ -15,28 +26,28 @@ func (l *Log) AdvanceStart(to int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
 	if to < 0 || to > l.hw.Load() {
 		return &OffsetRangeError{Offset: to, Start: l.start.Load(), End: l.hw.Load()}
 	}
-	l.raiseStartLocked(to)
-	first := (*l.segments.Load())[0]
-	if trimmed := l.home.Load().trimmed; trimmed != nil && to > first.base && to >= l.endOfSegment(first) {
-		trimmed(l)
+	l.writer.raiseStartLocked(to)
+	first := l.segments.all()[0]
+	if trimmed := l.dir().trimmed; trimmed != nil && to > first.base && to >= l.segments.endOf(first, l.End()) {
+		trimmed()
 	}
 	return nil
 }
 
-func (l *Log) raiseStartLocked(to int64) {
-	if to <= l.start.Load() {
+func (w *writer) raiseStartLocked(to int64) {
+	if to <= w.start.Load() {
 		return
 	}
-	l.start.Store(to)
-	e := l.epochs.Load()
+	w.start.Store(to)
+	e := w.epochs.Load()
 	if c := e.cutStart(to); c != e {
-		l.epochs.Store(c)
-		l.mu.epochsDirty = true
+		w.epochs.Store(c)
+		w.mu.epochsDirty = true
 	}
 }
 
@@ -47,68 +58,68 @@ func (l *Log) raiseStartLocked(to int64) {
 // the last write (KAFKA-6482). Nothing at or above the high watermark is deleted; the size bound never takes the active
 // segment.
 func (l *Log) Tend(now time.Time) error {
-	if l.segments.Load() == nil && l.size.Load() == 0 {
-		return l.check()
+	if !l.segments.loaded() && l.segments.bytes.Load() == 0 {
+		return l.health.check()
 	}
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return err
 	}
-	defer l.report()
-	err := l.retain(now)
+	defer l.health.report()
+	err := l.retention.retain(now)
 	c := l.config.Load()
-	l.mu.Lock()
-	if err == nil && l.check() == nil {
-		err = l.rollAgedLocked(now)
-		l.mu.producers.expire(now, c.ProducerExpiry)
+	l.writer.mu.Lock()
+	if err == nil && l.health.check() == nil {
+		err = l.writer.rollAgedLocked(now)
+		l.writer.mu.producers.expire(now, c.ProducerExpiry)
 	}
-	l.mu.Unlock()
+	l.writer.mu.Unlock()
 	if at := l.OldestUnsynced(); err == nil && c.FlushInterval > 0 && !at.IsZero() && now.Sub(at) >= c.FlushInterval {
 		err = l.Sync()
 	}
 	if err == nil {
-		l.lookWhatHolds(now)
+		l.retention.lookWhatHolds(now)
 	}
-	return errors.Join(err, l.unlinkDoomed(now))
+	return errors.Join(err, l.trash.unlinkDoomed(now))
 }
 
 // retain deletes what need not be kept.
-func (l *Log) retain(now time.Time) error {
-	l.syncing.Lock()
-	defer l.syncing.Unlock()
-	if len(l.leftover) > 0 {
-		if err := l.deleteLeftover(now); err != nil {
+func (r *retention) retain(now time.Time) error {
+	r.syncing.Lock()
+	defer r.syncing.Unlock()
+	if len(r.leftover) > 0 {
+		if err := r.deleteLeftover(now); err != nil {
 			return err
 		}
 	}
-	x, err := l.deletable(now)
+	x, err := r.deletable(now)
 	if err != nil || x.segments == 0 {
 		return err
 	}
-	l.mu.Lock()
-	if err = l.check(); err == nil && x.end == l.end.Load() { // the active segment goes too
-		err = unlessFull(l.rollLocked(x.end, now))
+	r.writer.mu.Lock()
+	if err = r.health.check(); err == nil && x.end == r.end.Load() { // the active segment goes too
+		err = unlessFull(r.writer.rollLocked(x.end, now))
 	}
-	segs := *l.segments.Load()
-	l.mu.Unlock()
+	segs := r.segments.all()
+	r.writer.mu.Unlock()
 	n := min(x.segments, segmentOf(segs, x.end)) // not a segment that was appended to meanwhile
 	if err != nil || n == 0 {
 		return err
 	}
-	return l.deleteOldest(segs, n, x.reasons, now)
+	return r.deleteOldest(segs, n, x.reasons, now)
 }
 
 // deleteOldest deletes the first n segments. On a full disk one of their time indexes becomes the mark of the deletion,
 // and a missing snapshot is written when their room is free.
-func (l *Log) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
+func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
 	base := segs[n].base
-	snapshot, err := l.secureSnapshot(segs, base)
+	snapshot, err := r.secureSnapshot(segs, base)
 	if err != nil {
 		return err
 	}
 	record := func() error {
-		err := l.gaps.deleted.raise(l.fs(), l.dir(), base)
+		err := r.gaps.deleted.raise(r.fs(), r.path(), base)
 		if err == nil && snapshot != nil {
-			err = writeAtomic(l.fs(), l.snapshotPath(base), snapshot)
+			err = writeAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
 		}
 		return err
 	}
@@ -116,39 +127,39 @@ func (l *Log) deleteOldest(segs []*segment, n int, reasons []string, now time.Ti
 	if err := unlessFull(noRoom); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	left := slices.Clone((*l.segments.Load())[n:]) // it may have grown
-	l.raiseStartLocked(base)
-	l.segments.Store(&left)
-	l.mu.Unlock()
+	r.writer.mu.Lock()
+	left := slices.Clone(r.segments.all()[n:]) // it may have grown
+	r.writer.raiseStartLocked(base)
+	r.segments.replace(left)
+	r.writer.mu.Unlock()
 	for _, s := range segs[:n] {
 		s.retireFully()
 		if noRoom != nil { // if this fails too, record reports it below
-			_ = l.gaps.deleted.raiseWith(l.fs(), s.stem+suffixTime, base)
+			_ = r.gaps.deleted.raiseWith(r.fs(), s.stem+suffixTime, base)
 		}
 	}
-	if err := l.deleteSegments(segs[:n], reasons, now); err != nil || noRoom == nil {
+	if err := r.deleteSegments(segs[:n], reasons, now); err != nil || noRoom == nil {
 		return err
 	}
-	return errors.Join(l.unlinkDoomed(time.Time{}), record())
+	return errors.Join(r.trash.unlinkDoomed(time.Time{}), record())
 }
 
 // secureSnapshot syncs the producer snapshot at base before the batches that it came from go: only time makes a log forget
 // a producer. If that file is missing or damaged, it returns the content for the caller to write.
-func (l *Log) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
-	path := l.snapshotPath(base)
-	p, err := readWhole(l.fs(), path)
+func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
+	path := r.dir().snapshotPath(base)
+	p, err := readWhole(r.fs(), path)
 	if err != nil {
 		return nil, err
 	}
 	if _, _, ok := decodeSnapshot(p, defaultMaxProducers); ok {
-		return nil, errors.Join(syncFile(l.fs(), path), l.fs().SyncDir(l.dir()))
+		return nil, errors.Join(syncFile(r.fs(), path), r.fs().SyncDir(r.path()))
 	}
-	names, err := l.names()
+	names, err := r.dir().names()
 	if err != nil {
 		return nil, err
 	}
-	ps, _, err := l.replay(segs, snapshotsIn(names), base, base, nil)
+	ps, _, err := r.dir().replay(segs, snapshotsIn(names), base, base, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -162,24 +173,24 @@ type expired struct {
 	reasons  []string
 }
 
-func (l *Log) deletable(now time.Time) (x expired, err error) {
-	logEnd := l.end.Load() // first: it must not include records that are not looked at
-	segs, c := *l.segments.Load(), l.config.Load()
+func (r *retention) deletable(now time.Time) (x expired, err error) {
+	logEnd := r.end.Load() // first: it must not include records that are not looked at
+	segs, c := r.segments.all(), r.config.Load()
 	excess := int64(-1)
 	if c.Delete && c.RetentionBytes >= 0 {
-		excess = l.size.Load() - c.RetentionBytes
+		excess = r.segments.bytes.Load() - c.RetentionBytes
 	}
 	for i, s := range segs {
 		last, end := i+1 == len(segs), logEnd
 		if !last {
 			end = segs[i+1].base
 		}
-		if end > l.hw.Load() || end <= s.base {
+		if end > r.hw.Load() || end <= s.base {
 			break
 		}
 		var reason string
 		switch excess -= s.size.Load(); {
-		case end <= l.start.Load():
+		case end <= r.start.Load():
 			reason = "below the log start offset"
 		case !last && excess >= 0:
 			reason = fmt.Sprintf("retention.bytes=%d", c.RetentionBytes)
@@ -216,44 +227,41 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 // deleteSegments renames the files of retired segments that have left the list; they are unlinked later, so that a
 // reader that is about to open one still finds it by its descriptor. What there is no descriptor for stays for the next
 // time.
-func (l *Log) deleteSegments(segs []*segment, reasons []string, now time.Time) error {
-	size := int64(0)
-	for _, s := range segs {
-		size += s.size.Load()
-	}
-	l.size.Add(-size)
-	l.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", (*l.segments.Load())[0].base-1,
+func (r *retention) deleteSegments(segs []*segment, reasons []string, now time.Time) error {
+	size := totalSize(segs)
+	r.segments.bytes.Add(-size)
+	r.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", r.segments.all()[0].base-1,
 		"segments", len(segs), "bytes", size, "reason", strings.Join(reasons, ", "))
-	l.leftover = append(l.leftover, segs...)
-	return l.deleteLeftover(now)
+	r.leftover = append(r.leftover, segs...)
+	return r.deleteLeftover(now)
 }
 
-func (l *Log) deleteLeftover(now time.Time) error {
-	due := now.Add(l.config.Load().FileDeleteDelay)
-	for ; len(l.leftover) > 0; l.leftover = l.leftover[1:] {
-		s := l.leftover[0]
+func (r *retention) deleteLeftover(now time.Time) error {
+	due := now.Add(r.config.Load().FileDeleteDelay)
+	for ; len(r.leftover) > 0; r.leftover = r.leftover[1:] {
+		s := r.leftover[0]
 		files := []string{s.path, s.stem + suffixIndex, s.stem + suffixTime, s.stem + suffixTxn}
-		if s.base < l.start.Load() {
+		if s.base < r.start.Load() {
 			files = append(files, s.stem+suffixSnapshot)
 		}
 		for _, f := range files {
-			if err := l.doom(f, due); err != nil {
-				return l.fail(err)
+			if err := r.trash.doom(f, due); err != nil {
+				return r.health.fail(err)
 			}
 		}
 		// One by one, the oldest first: whatever a power cut leaves is the end of the log, without a gap.
-		if err := l.syncDir(); err != nil {
-			return l.syncDirFailed(err)
+		if err := r.dir().syncDir(); err != nil {
+			return r.health.syncDirFailed(err)
 		}
 	}
-	return l.dropOldSnapshots()
+	return r.dropOldSnapshots()
 }
 
 // dropOldSnapshots removes snapshots in front of the first segment: no replay can begin there.
-func (l *Log) dropOldSnapshots() error {
-	files, err := l.snapshotFiles(0, (*l.segments.Load())[0].base)
+func (r *retention) dropOldSnapshots() error {
+	files, err := r.dir().snapshotFiles(0, r.segments.all()[0].base)
 	for _, f := range files {
-		err = errors.Join(err, l.fs().Remove(filepath.Join(l.dir(), f)))
+		err = errors.Join(err, r.fs().Remove(filepath.Join(r.path(), f)))
 	}
 	return err
 }

@@ -33,30 +33,30 @@ const (
 const heldTransaction = time.Hour
 
 // Held is what keeps the log larger than it should be, nil when nothing does.
-func (l *Log) Held() *Held { return l.held.Load() }
+func (l *Log) Held() *Held { return l.retention.held.Load() }
 
 // lookWhatHolds is to be called after retention did what it could. When segments go meanwhile it leaves that to the next
 // time.
-func (l *Log) lookWhatHolds(now time.Time) {
-	c, segs := l.config.Load(), *l.segments.Load()
+func (r *retention) lookWhatHolds(now time.Time) {
+	c, segs := r.config.Load(), r.segments.all()
 	var h *Held
 	var err error
 	if c.Delete {
-		h, err = l.heldFromDeletion(segs, now)
+		h, err = r.heldFromDeletion(segs, now)
 	}
 	if h == nil && err == nil && c.Compact {
-		h, err = l.heldFromCompaction(segs, now)
+		h, err = r.compactor.heldFromCompaction(segs, now)
 	}
 	if err == nil {
-		l.held.Store(h)
+		r.held.Store(h)
 	}
 }
 
-func (l *Log) heldFromDeletion(segs []*segment, now time.Time) (h *Held, err error) {
-	c := l.config.Load()
+func (r *retention) heldFromDeletion(segs []*segment, now time.Time) (h *Held, err error) {
+	c := r.config.Load()
 	excess := int64(-1)
 	if c.RetentionBytes >= 0 {
-		excess = l.size.Load() - c.RetentionBytes
+		excess = r.segments.bytes.Load() - c.RetentionBytes
 	}
 	for i, s := range segs {
 		last, size := i+1 == len(segs), s.size.Load()
@@ -74,12 +74,12 @@ func (l *Log) heldFromDeletion(segs []*segment, now time.Time) (h *Held, err err
 		if !over {
 			break
 		}
-		end := l.end.Load()
+		end := r.end.Load()
 		if !last {
 			end = segs[i+1].base
 		}
 		if h == nil {
-			if h, err = l.whyKept(s, end, now); h == nil {
+			if h, err = r.whyKept(s, end, now); h == nil {
 				return nil, err
 			}
 		}
@@ -90,23 +90,23 @@ func (l *Log) heldFromDeletion(segs []*segment, now time.Time) (h *Held, err err
 }
 
 // whyKept says why a segment that ends before offset end was not deleted; nil when it will be.
-func (l *Log) whyKept(s *segment, end int64, now time.Time) (*Held, error) {
-	if end > l.hw.Load() {
+func (r *retention) whyKept(s *segment, end int64, now time.Time) (*Held, error) {
+	if end > r.hw.Load() {
 		return &Held{Reason: HeldByReplicas, From: s.base}, nil
 	}
 	t, _, err := s.maxTime()
-	until := time.UnixMilli(t).Add(l.config.Load().RetentionAge)
+	until := time.UnixMilli(t).Add(r.config.Load().RetentionAge)
 	if err != nil || t < 0 || !until.After(now) {
 		return nil, err
 	}
 	return &Held{Reason: HeldByTimestamps, From: s.base, Until: until}, nil
 }
 
-func (l *Log) heldFromCompaction(segs []*segment, now time.Time) (h *Held, err error) {
-	if err := l.cleanFailure.Load(); err != nil {
-		return &Held{Reason: HeldByFailure, From: segs[0].base, To: l.end.Load(), Bytes: l.size.Load(), Err: *err}, nil
+func (cp *Compactor) heldFromCompaction(segs []*segment, now time.Time) (h *Held, err error) {
+	if err := cp.cleanFailure.Load(); err != nil {
+		return &Held{Reason: HeldByFailure, From: segs[0].base, To: cp.end.Load(), Bytes: cp.segments.bytes.Load(), Err: *err}, nil
 	}
-	stable, hw := l.StableOffset(), l.hw.Load()
+	stable, hw := cp.stableOffset(), cp.hw.Load()
 	for i, s := range segs[:len(segs)-1] {
 		end := segs[i+1].base
 		if end <= stable {

@@ -12,33 +12,33 @@ import (
 //
 // What is kept beside the log (index, snapshot) may fail to be written: it is made anew when it is missing. Only the new
 // log file must be there.
-func (l *Log) rollLocked(base int64, now time.Time) error {
-	old := l.active()
+func (w *writer) rollLocked(base int64, now time.Time) error {
+	old := w.segments.active()
 	if base == old.base { // empty, and its name is taken
 		return nil
 	}
-	if err := l.writeSnapshotLocked(base); err != nil {
-		l.o.Logger.Warn("producer snapshot not written", "offset", base, "err", err)
+	if err := w.writeSnapshotLocked(base); err != nil {
+		w.o.Logger.Warn("producer snapshot not written", "offset", base, "err", err)
 	}
 	if old.overhangs() {
-		if err := l.trimForGood(old); err != nil {
+		if err := w.trimForGood(old); err != nil {
 			return err
 		}
 	}
-	if base > l.end.Load() { // a follower copies a gap that is wider than a segment can be
-		if err := l.gaps.compacted.raise(l.fs(), l.dir(), base); err != nil {
-			return l.writeFailed(err)
+	if base > w.end.Load() { // a follower copies a gap that is wider than a segment can be
+		if err := w.gaps.compacted.raise(w.fs(), w.path(), base); err != nil {
+			return w.health.writeFailed(err)
 		}
 	}
-	s, err := createSegment(l.env(), base)
+	s, err := createSegment(w.dir(), base)
 	if err != nil {
-		return l.writeFailed(err)
+		return w.health.writeFailed(err)
 	}
 	s.created = now.UnixMilli()
-	segs := append(slices.Clip(*l.segments.Load()), s)
-	l.segments.Store(&segs)
+	segs := append(slices.Clip(w.segments.all()), s)
+	w.segments.replace(segs)
 	if err := old.close(); err != nil {
-		l.o.Logger.Warn("index of a closed segment not written", "segment", old.stem, "err", err)
+		w.o.Logger.Warn("index of a closed segment not written", "segment", old.stem, "err", err)
 	}
 	return nil
 }
@@ -62,22 +62,22 @@ func (s *segment) close() error {
 
 // fits tells whether a batch with that last offset can go to the active segment, behind pending bytes that are about to
 // be written. Kafka: LogSegment.shouldRoll.
-func (l *Log) fits(s *segment, pending int, b batch.Batch, last int64, now time.Time) bool {
-	c, have := l.config.Load(), s.size.Load()+int64(pending)
+func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now time.Time) bool {
+	c, have := w.config.Load(), s.size.Load()+int64(pending)
 	if last-s.base > maxRel {
 		return false
 	}
 	if have == 0 {
 		return true
 	}
-	return have+int64(len(b)) <= int64(c.SegmentBytes) && !l.aged(s, b.MaxTimestamp(), now) &&
+	return have+int64(len(b)) <= int64(c.SegmentBytes) && !w.aged(s, b.MaxTimestamp(), now) &&
 		!s.mem.Load().full(c.SegmentIndexBytes)
 }
 
 // aged tells whether the active segment is older than segment.ms: by record time when its first batch and the next one
 // have one, by the clock otherwise.
-func (l *Log) aged(s *segment, maxTime int64, now time.Time) bool {
-	c := l.config.Load()
+func (w *writer) aged(s *segment, maxTime int64, now time.Time) bool {
+	c := w.config.Load()
 	limit := c.segmentAge(s).Milliseconds()
 	if s.firstTime >= 0 && maxTime >= 0 {
 		return maxTime-s.firstTime > limit
@@ -107,19 +107,19 @@ func jitter(s *segment, most time.Duration) time.Duration {
 }
 
 // rollAged rolls the active segment when it is as old as it may get.
-func (l *Log) rollAged(now time.Time) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := l.check(); err != nil {
+func (w *writer) rollAged(now time.Time) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err := w.health.check(); err != nil {
 		return err
 	}
-	return l.rollAgedLocked(now)
+	return w.rollAgedLocked(now)
 }
 
 // rollAgedLocked rolls the active segment when it is older than segment.ms by the clock. Old record timestamps do not
 // make it older: a replay of history would get a new segment with every check.
-func (l *Log) rollAgedLocked(now time.Time) error {
-	s := l.active()
+func (w *writer) rollAgedLocked(now time.Time) error {
+	s := w.segments.active()
 	if s.size.Load() == 0 {
 		return nil
 	}
@@ -127,9 +127,9 @@ func (l *Log) rollAgedLocked(now time.Time) error {
 	if s.firstTime > first && s.firstTime < now.UnixMilli() {
 		first = s.firstTime
 	}
-	c := l.config.Load()
+	c := w.config.Load()
 	if now.UnixMilli()-first <= c.segmentAge(s).Milliseconds() {
 		return nil
 	}
-	return l.rollLocked(l.end.Load(), now)
+	return w.rollLocked(w.end.Load(), now)
 }

@@ -17,7 +17,7 @@ import (
 // segment is a stretch of a log in one file, from offset base on. Its bytes below size never change: who holds its file
 // may read them for as long as he likes. A segment is not cut, but replaced by another one (see Log.Truncate).
 type segment struct {
-	env  *segmentEnv
+	dir  *partitionDir
 	base int64
 	stem string // path without suffix
 	path string // of the .log file
@@ -42,15 +42,6 @@ type segment struct {
 	created   int64 // wall clock, ms
 }
 
-// segmentEnv is what the segments of a log share.
-type segmentEnv struct {
-	fs     vfs.FS
-	dir    string
-	cache  *FileCache
-	config *atomic.Pointer[Config]
-	fail   func(error) // takes the log offline
-}
-
 // diskIndex is the index of a closed segment: mapped files and the numbers of entries in them.
 type diskIndex struct {
 	offsets, times   *resource[vfs.Mapping]
@@ -58,15 +49,15 @@ type diskIndex struct {
 	max              timeEntry // largest timestamp, -1 for none
 }
 
-func newSegment(env *segmentEnv, base int64) *segment {
-	s := &segment{env: env, base: base, stem: filepath.Join(env.dir, segmentName(base)), firstTime: -1}
+func newSegment(dir *partitionDir, base int64) *segment {
+	s := &segment{dir: dir, base: base, stem: filepath.Join(dir.path, segmentName(base)), firstTime: -1}
 	s.path = s.stem + suffixLog
-	s.file = newResource(env.cache, func() (vfs.File, error) { return env.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
+	s.file = newResource(dir.cache, func() (vfs.File, error) { return dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
 	s.file.dirty = s.unsynced.Load
 	s.file.before = func(f vfs.File) {
 		if s.unsynced.Load() { // an error that nobody is told of would be lost with the descriptor
 			if err := f.Sync(); err != nil {
-				env.fail(fmt.Errorf("sync before closing: %w", err))
+				dir.fail(fmt.Errorf("sync before closing: %w", err))
 			}
 		}
 	}
@@ -75,20 +66,20 @@ func newSegment(env *segmentEnv, base int64) *segment {
 
 // createSegment makes the file of a new active segment and makes its name durable before anything is written to it:
 // a power cut may leave a segment short, but never one missing between two others.
-func createSegment(env *segmentEnv, base int64) (*segment, error) {
-	s := newSegment(env, base)
-	f, err := env.fs.OpenFile(s.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+func createSegment(dir *partitionDir, base int64) (*segment, error) {
+	s := newSegment(dir, base)
+	f, err := dir.fs.OpenFile(s.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return nil, err
 	}
-	if c := env.config.Load(); c.Preallocate {
+	if c := dir.config.Load(); c.Preallocate {
 		err = f.Truncate(int64(c.SegmentBytes))
 	}
 	if err == nil {
-		err = env.fs.SyncDir(env.dir)
+		err = dir.fs.SyncDir(dir.path)
 	}
 	if err != nil {
-		return nil, errors.Join(err, f.Close(), env.fs.Remove(s.path))
+		return nil, errors.Join(err, f.Close(), dir.fs.Remove(s.path))
 	}
 	s.mem.Store(newMemIndex())
 	s.file.adopt(f)
@@ -234,7 +225,7 @@ func (s *segment) maxTime() (timestamp, offset int64, err error) {
 
 // modified is when the log file was written last, ms.
 func (s *segment) modified() (int64, error) {
-	i, err := s.env.fs.Stat(s.path)
+	i, err := s.dir.fs.Stat(s.path)
 	if err != nil {
 		return 0, err
 	}
@@ -258,7 +249,7 @@ func (s *segment) sync() error {
 		return nil
 	}
 	s.abortedSync.Store(false)
-	return errors.Join(syncFile(s.env.fs, s.stem+suffixTxn), s.env.fs.SyncDir(s.env.dir))
+	return errors.Join(syncFile(s.dir.fs, s.stem+suffixTxn), s.dir.fs.SyncDir(s.dir.path))
 }
 
 // retire lets go of the segment's files; who is reading keeps them open until he is done. It tells whether nobody is.

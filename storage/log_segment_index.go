@@ -117,12 +117,12 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 	if point <= s.base {
 		return x, 0, nil
 	}
-	p, err := readWhole(s.env.fs, s.stem+suffixIndex)
+	p, err := readWhole(s.dir.fs, s.stem+suffixIndex)
 	if err != nil {
 		return nil, 0, err
 	}
 	offsets, _ := decodeOffsets(p, size)
-	if p, err = readWhole(s.env.fs, s.stem+suffixTime); err != nil {
+	if p, err = readWhole(s.dir.fs, s.stem+suffixTime); err != nil {
 		return nil, 0, err
 	}
 	times, _ := decodeTimes(p, maxRel)
@@ -176,7 +176,7 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 	sc := newScan(f, s.path, pos, size, next, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
-	interval := int(s.env.config.Load().IndexIntervalBytes)
+	interval := int(s.dir.config.Load().IndexIntervalBytes)
 	t := tail{pos: pos, next: next, epoch: -1}
 	for {
 		h, err := sc.header()
@@ -227,7 +227,7 @@ func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
 
 // ensureFile makes the file hold exactly p. It is replaced, not written over: somebody may have it mapped.
 func (s *segment) ensureFile(suffix string, p []byte) (changed bool, err error) {
-	old, err := readWhole(s.env.fs, s.stem+suffix)
+	old, err := readWhole(s.dir.fs, s.stem+suffix)
 	if err != nil {
 		return false, err
 	}
@@ -235,15 +235,15 @@ func (s *segment) ensureFile(suffix string, p []byte) (changed bool, err error) 
 		return false, nil
 	}
 	tmp := s.stem + suffix + suffixTmp
-	if err := writePlain(s.env.fs, tmp, p); err != nil {
+	if err := writePlain(s.dir.fs, tmp, p); err != nil {
 		return false, err
 	}
-	return true, s.env.fs.Rename(tmp, s.stem+suffix)
+	return true, s.dir.fs.Rename(tmp, s.stem+suffix)
 }
 
 func (s *segment) mapped(suffix string, size int) *resource[vfs.Mapping] {
-	return newResource(s.env.cache, func() (vfs.Mapping, error) {
-		f, err := s.env.fs.OpenFile(s.stem+suffix, os.O_RDONLY, 0)
+	return newResource(s.dir.cache, func() (vfs.Mapping, error) {
+		f, err := s.dir.fs.OpenFile(s.stem+suffix, os.O_RDONLY, 0)
 		if err != nil {
 			return nil, err
 		}
@@ -293,7 +293,7 @@ func (s *segment) flushIndexLocked(x *memIndex) error {
 
 // writeEntries writes p at pos, where the file ends then.
 func (s *segment) writeEntries(suffix string, p []byte, pos int) error {
-	f, err := s.env.fs.OpenFile(s.stem+suffix, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := s.dir.fs.OpenFile(s.stem+suffix, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
@@ -312,5 +312,5 @@ func (s *segment) syncIndex() error {
 		return nil
 	}
 	s.indexDirty.Store(false)
-	return errors.Join(syncFile(s.env.fs, s.stem+suffixIndex), syncFile(s.env.fs, s.stem+suffixTime), s.env.fs.SyncDir(s.env.dir))
+	return errors.Join(syncFile(s.dir.fs, s.stem+suffixIndex), syncFile(s.dir.fs, s.stem+suffixTime), s.dir.fs.SyncDir(s.dir.path))
 }

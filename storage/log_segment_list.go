@@ -1,22 +1,40 @@
 package storage
 
-import "slices"
+import (
+	"slices"
+	"sync/atomic"
+)
 
-// active is the segment that is written to.
-func (l *Log) active() *segment {
-	segs := *l.segments.Load()
+// segmentList holds a log's segments by ascending base offset. The last one is the active segment, which takes appends.
+// The slice is immutable and is replaced under the append lock.
+type segmentList struct {
+	list  atomic.Pointer[[]*segment] // nil until the log is loaded
+	bytes atomic.Int64               // of all segments; known before the log is loaded
+}
+
+func (sl *segmentList) loaded() bool            { return sl.list.Load() != nil }
+func (sl *segmentList) all() []*segment         { return *sl.list.Load() }
+func (sl *segmentList) replace(segs []*segment) { sl.list.Store(&segs) }
+
+func (sl *segmentList) active() *segment {
+	segs := sl.all()
 	return segs[len(segs)-1]
 }
 
-// endOfSegment is the offset behind a segment.
-func (l *Log) endOfSegment(s *segment) int64 {
-	segs := *l.segments.Load()
-	for i := range segs[:len(segs)-1] {
-		if segs[i] == s {
-			return segs[i+1].base
-		}
+// endOf returns the base offset of the segment after s, or logEnd if there is none.
+func (sl *segmentList) endOf(s *segment, logEnd int64) int64 {
+	segs := sl.all()
+	if i := slices.Index(segs[:len(segs)-1], s); i >= 0 {
+		return segs[i+1].base
 	}
-	return l.End()
+	return logEnd
+}
+
+func totalSize(segs []*segment) (bytes int64) {
+	for _, s := range segs {
+		bytes += s.size.Load()
+	}
+	return bytes
 }
 
 // segmentOf is the index of the segment that holds offset, or would.

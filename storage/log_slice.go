@@ -96,7 +96,7 @@ func (s *Slice) copyTo(w io.Writer) (int64, error) {
 // SliceEnd returns an offset that no record in s reaches, for a slice that was read from offset from and below before. It
 // is as exact as the sparse offset index, and never above before.
 func (l *Log) SliceEnd(s Slice, from, before int64) int64 {
-	segs := *l.segments.Load()
+	segs := l.segments.all()
 	for i := segmentOf(segs, from); i < len(segs); i++ {
 		if segs[i].file != s.file {
 			continue

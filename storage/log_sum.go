@@ -36,26 +36,26 @@ func (s *Sum) add(h batch.Batch) {
 //
 // Errors: *OffsetRangeError when the log does not hold all of it; ctx's; those of Read.
 func (l *Log) Sum(ctx context.Context, from, to int64) (Sum, error) {
-	if err := l.ready(); err != nil {
+	if err := l.Load(); err != nil {
 		return Sum{}, err
 	}
 	for {
-		sum, err := l.sumOnce(ctx, from, to)
-		if errors.Is(err, errRetired) && l.check() == nil {
+		sum, err := l.reader.sumOnce(ctx, from, to)
+		if errors.Is(err, errRetired) && l.health.check() == nil {
 			continue // a segment was replaced: look again
 		}
 		return sum, err
 	}
 }
 
-func (l *Log) sumOnce(ctx context.Context, from, to int64) (Sum, error) {
-	segs, end := *l.segments.Load(), l.end.Load()
-	if start := l.start.Load(); from < start || from >= to || to > end {
+func (r *reader) sumOnce(ctx context.Context, from, to int64) (Sum, error) {
+	segs, end := r.segments.all(), r.end.Load()
+	if start := r.start.Load(); from < start || from >= to || to > end {
 		return Sum{}, &OffsetRangeError{Offset: from, Start: start, End: end}
 	}
 	sum := newSum(from)
 	for i := segmentOf(segs, from); i < len(segs) && sum.To < to; i++ {
-		limit, err := l.limit(segs, i, to, end)
+		limit, err := r.limit(segs, i, to, end)
 		if err != nil {
 			return sum, err
 		}

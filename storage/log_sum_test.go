@@ -103,7 +103,7 @@ func TestSumOfACompactedRangeIsNotWhole(t *testing.T) {
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.clean(t.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9}); err != nil {
+	if _, err := l.compactor.clean(t.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9}); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := l.Sum(t.Context(), 0, 30); err != nil || s.Whole {

@@ -21,41 +21,43 @@ type sharedSync struct {
 // shareSync writes what a sync of the log in dir has to make durable. nil when the log needs no sync, or one of its own:
 // while it is cut, closed or moved, or when a file could not be written.
 func (l *Log) shareSync(dir string) *sharedSync {
-	if l.segments.Load() == nil || !l.syncing.TryLock() {
+	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil
 	}
-	p := l.shareSyncLocked(dir)
+	p := l.syncer.shareSyncLocked(dir)
 	if p == nil {
 		l.syncing.Unlock()
+		return nil
 	}
+	p.l = l
 	return p
 }
 
-func (l *Log) shareSyncLocked(dir string) *sharedSync {
-	if l.check() != nil || l.dir() != dir {
+func (sy *syncer) shareSyncLocked(dir string) *sharedSync {
+	if sy.health.check() != nil || sy.path() != dir {
 		return nil
 	}
-	l.mu.Lock()
-	p := &sharedSync{l: l, end: l.end.Load(), epochs: l.mu.epochsDirty}
-	segs, starts := *l.segments.Load(), l.epochs.Load().starts
-	if p.since = l.unsyncedSince.Load(); p.since == 0 && p.end == l.synced.Load() {
-		l.mu.Unlock()
+	sy.writer.mu.Lock()
+	p := &sharedSync{end: sy.end.Load(), epochs: sy.writer.mu.epochsDirty}
+	segs, starts := sy.segments.all(), sy.epochs.Load().starts
+	if p.since = sy.writer.unsyncedSince.Load(); p.since == 0 && p.end == sy.synced.Load() {
+		sy.writer.mu.Unlock()
 		return nil
 	}
-	l.unsyncedSince.Store(0)
-	l.mu.epochsDirty = false
-	p.snapshot = l.dueSnapshotLocked()
-	l.mu.Unlock()
+	sy.writer.unsyncedSince.Store(0)
+	sy.writer.mu.epochsDirty = false
+	p.snapshot = sy.writer.dueSnapshotLocked()
+	sy.writer.mu.Unlock()
 	if p.epochs {
-		if err := writePlain(l.fs(), l.epochPath()+suffixTmp, appendEpochs(nil, starts)); err != nil {
-			p.giveBack()
+		if err := writePlain(sy.fs(), sy.dir().epochPath()+suffixTmp, appendEpochs(nil, starts)); err != nil {
+			sy.giveBack(p)
 			return nil
 		}
 	}
-	l.syncingSince.Store(p.since)
-	for _, s := range segs[segmentOf(segs, l.synced.Load()):] {
+	sy.syncingSince.Store(p.since)
+	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := s.flushIndex(); err != nil {
-			l.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
+			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}
 		// Before the sync: what is written during it is for the next one.
 		s.unsynced.Store(false)
@@ -68,39 +70,39 @@ func (l *Log) shareSyncLocked(dir string) *sharedSync {
 }
 
 // giveBack leaves to the next sync what this one could not do.
-func (p *sharedSync) giveBack() {
-	p.l.unsyncedSince.CompareAndSwap(0, p.since)
+func (sy *syncer) giveBack(p *sharedSync) {
+	sy.writer.unsyncedSince.CompareAndSwap(0, p.since)
 	if p.epochs {
-		p.l.mu.Lock()
-		p.l.mu.epochsDirty = true
-		p.l.mu.Unlock()
+		sy.writer.mu.Lock()
+		sy.writer.mu.epochsDirty = true
+		sy.writer.mu.Unlock()
 	}
 }
 
 // renameEpochs puts the new epoch file, whose content is durable, in its place.
 func (p *sharedSync) renameEpochs() {
-	p.err = p.l.fs().Rename(p.l.epochPath()+suffixTmp, p.l.epochPath())
+	p.err = p.l.fs().Rename(p.l.dir().epochPath()+suffixTmp, p.l.dir().epochPath())
 }
 
 // finish moves the recovery point, or takes the log offline when the sync failed.
 func (p *sharedSync) finish(err error) {
 	l := p.l
 	defer l.syncing.Unlock()
-	defer l.syncingSince.Store(0)
+	defer l.syncer.syncingSince.Store(0)
 	switch {
 	case err == nil && p.err == nil:
 		l.synced.Store(p.end)
-		l.keepSnapshot(p.end, p.snapshot)
+		l.writer.keepSnapshot(p.end, p.snapshot)
 	case err == nil && diskFull(p.err): // as in syncLocked
-		p.giveBack()
+		l.syncer.giveBack(p)
 	default:
-		p.err = l.fail(errors.Join(err, p.err))
+		p.err = l.health.fail(errors.Join(err, p.err))
 	}
 }
 
 // tell tells the outcome.
 func (p *sharedSync) tell() {
-	p.l.report()
+	p.l.health.report()
 	if p.err == nil && p.l.o.OnSynced != nil {
 		p.l.o.OnSynced(p.l, p.l.synced.Load())
 	}

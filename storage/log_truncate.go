@@ -3,22 +3,28 @@ package storage
 import (
 	"errors"
 	"io"
-	"math"
 	"os"
 	"slices"
+	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// Truncate cuts the log behind the last batch that lies below offset to as a whole. Epochs, producer state, indexes
-// and snapshots go with it, even when no batch does: an epoch that begins at the end is removed too (KAFKA-10706). It is
-// for followers; the high watermark moves down if it lay above. A cut below the log start drops everything.
-//
-// It is durable when Truncate returns. A reader that holds a Slice goes on reading what was there.
-func (l *Log) Truncate(to int64) error { return l.TruncateIn(math.MaxInt32, to) }
+// truncator removes the end of a log. Its methods need state.syncing.
+type truncator struct {
+	*state
+	writer    *writer
+	reader    *reader
+	retention *retention
+	ceiling   atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
+}
 
-// TruncateIn is Truncate as the follower in the given leader epoch: once SetEpoch told the log of a later leadership,
-// which may be this broker's own, nothing is cut and the error is a *StaleEpochError.
+// TruncateIn removes the batches that reach offset to or beyond. A follower whose log has diverged from its leader's calls
+// it with the leader epoch that it follows. If SetEpoch has announced a newer one, the error is a *StaleEpochError.
+//
+// Epochs, producer state, indexes, snapshots and the high watermark are truncated too, even if no batch is: an epoch that
+// starts at the end is removed (KAFKA-10706). An offset below the log start empties the log. The result is durable on
+// return. A reader that holds a Slice still reads the old bytes.
 func (l *Log) TruncateIn(epoch int32, to int64) error {
 	if to < 0 {
 		return &OffsetRangeError{Offset: to, Start: l.Start(), End: l.End()}
@@ -29,14 +35,14 @@ func (l *Log) TruncateIn(epoch int32, to int64) error {
 	if to < l.Start() {
 		return l.TruncateAllIn(epoch, to)
 	}
-	defer l.report()
+	defer l.health.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	c, err := l.findCut(to)
+	c, err := l.truncator.findCut(to)
 	if err != nil {
 		return err
 	}
-	return l.cut(epoch, c.end, func() error { return l.truncateLocked(c) })
+	return l.truncator.cut(epoch, c.end, func() error { return l.truncator.truncateLocked(c) })
 }
 
 // cutPoint is where a log is going to end.
@@ -48,8 +54,8 @@ type cutPoint struct {
 }
 
 // findCut looks for the batch that the cut takes first. Nothing moves below the end meanwhile: the caller holds syncing.
-func (l *Log) findCut(to int64) (cutPoint, error) {
-	segs, end := *l.segments.Load(), l.end.Load()
+func (t *truncator) findCut(to int64) (cutPoint, error) {
+	segs, end := t.segments.all(), t.end.Load()
 	if to >= end {
 		return cutPoint{to: to, end: end}, nil
 	}
@@ -92,11 +98,8 @@ func (s *segment) endBefore(pos, offset int64) (int64, error) {
 	}
 }
 
-// TruncateAll drops everything and begins anew at newStart, which may lie anywhere: a follower whose leader's log begins
-// behind its own end does this (KAFKA-9491).
-func (l *Log) TruncateAll(newStart int64) error { return l.TruncateAllIn(math.MaxInt32, newStart) }
-
-// TruncateAllIn is TruncateAll as the follower in the given leader epoch, with the error of TruncateIn.
+// TruncateAllIn empties the log and restarts it at any offset. A follower calls it when its leader's log starts after
+// its own end (KAFKA-9491). The epoch is checked as in TruncateIn.
 func (l *Log) TruncateAllIn(epoch int32, newStart int64) error {
 	if newStart < 0 {
 		return &OffsetRangeError{Offset: newStart, Start: l.Start(), End: l.End()}
@@ -104,75 +107,75 @@ func (l *Log) TruncateAllIn(epoch int32, newStart int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}
-	defer l.report()
+	defer l.health.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
 	// A crash may leave any prefix of the segments, or none: the checkpoints go down to 0.
-	return l.cut(epoch, 0, func() error { return l.truncateAllLocked(newStart) })
+	return l.truncator.cut(epoch, 0, func() error { return l.truncator.truncateAllLocked(newStart) })
 }
 
 // cut runs f with the append lock, after the checkpoints were moved down to to, unless a leadership after
 // epoch has begun. The caller holds syncing.
-func (l *Log) cut(epoch int32, to int64, f func() error) error {
-	l.ceiling.Store(to)
+func (t *truncator) cut(epoch int32, to int64, f func() error) error {
+	t.ceiling.Store(to)
 	defer func() {
-		if l.check() == nil {
-			l.ceiling.Store(noLimit)
+		if t.health.check() == nil {
+			t.ceiling.Store(noLimit)
 		}
 	}()
-	if before := l.home.Load().beforeCut; before != nil && to < l.end.Load() {
-		if err := before(l, to); err != nil {
+	if before := t.dir().beforeCut; before != nil && to < t.end.Load() {
+		if err := before(to); err != nil {
 			return err
 		}
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := l.check(); err != nil {
+	t.writer.mu.Lock()
+	defer t.writer.mu.Unlock()
+	if err := t.health.check(); err != nil {
 		return err
 	}
-	l.leadLocked()
-	if newest := l.epochs.Load().lead.Epoch; epoch < newest {
+	t.writer.leadLocked()
+	if newest := t.epochs.Load().lead.Epoch; epoch < newest {
 		return &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
 	if err := f(); err != nil { // half a cut: what is in memory and what is on disk may differ
-		return l.fail(err)
+		return t.health.fail(err)
 	}
-	return l.syncDirFailed(l.gaps.lowerTo(l.fs(), l.dir(), (*l.segments.Load())[0].base, l.active().base))
+	return t.health.syncDirFailed(t.gaps.lowerTo(t.fs(), t.path(), t.segments.all()[0].base, t.segments.active().base))
 }
 
-func (l *Log) truncateLocked(c cutPoint) error {
-	if c.to >= c.end && c.end == l.end.Load() {
-		return l.cutEpochsLocked(c.to)
+func (t *truncator) truncateLocked(c cutPoint) error {
+	if c.to >= c.end && c.end == t.end.Load() {
+		return t.cutEpochsLocked(c.to)
 	}
-	segs := *l.segments.Load()
-	l.lowerEnds(c.end)
+	segs := t.segments.all()
+	t.lowerEnds(c.end)
 	for n := len(segs) - 1; n > c.index; n-- { // the last one first, so that a crash in between leaves no gap
 		segs[n].retireFully()
-		if err := errors.Join(removeFiles(l.fs(), l.dir(), segs[n].base), l.fs().SyncDir(l.dir())); err != nil {
+		if err := errors.Join(removeFiles(t.fs(), t.path(), segs[n].base), t.fs().SyncDir(t.path())); err != nil {
 			return err
 		}
 	}
-	s, err := l.cutSegment(segs[c.index], c.size, c.end)
+	s, err := t.dir().cutSegment(segs[c.index], c.size, c.end)
 	if err != nil {
 		return err
 	}
-	return l.resumeLocked(append(slices.Clone(segs[:c.index]), s), c.end)
+	return t.resumeLocked(append(slices.Clone(segs[:c.index]), s), c.end)
 }
 
 // lowerEnds hides what is about to be cut.
-func (l *Log) lowerEnds(end int64) {
-	l.setEnd(end)
-	l.hw.Store(min(l.hw.Load(), end))
-	l.synced.Store(min(l.synced.Load(), end))
-	l.start.Store(min(l.start.Load(), end))
-	l.cleaned.Store(min(l.cleaned.Load(), end))
-	l.hints.forget()
+func (t *truncator) lowerEnds(end int64) {
+	t.setEnd(end)
+	t.hw.Store(min(t.hw.Load(), end))
+	t.synced.Store(min(t.synced.Load(), end))
+	t.start.Store(min(t.start.Load(), end))
+	t.cleaned.Store(min(t.cleaned.Load(), end))
+	t.reader.hints.forget()
 }
 
 // cutSegment puts a shorter segment in the place of s. Its file is cut, unless somebody reads from it: then it is
 // replaced by a copy, and the readers keep the old one.
-func (l *Log) cutSegment(s *segment, size, end int64) (*segment, error) {
-	n := newSegment(l.env(), s.base)
+func (d *partitionDir) cutSegment(s *segment, size, end int64) (*segment, error) {
+	n := newSegment(d, s.base)
 	n.size.Store(size)
 	n.created, n.firstTime = s.created, s.firstTime
 	n.hasAborted.Store(s.hasAborted.Load())
@@ -180,14 +183,14 @@ func (l *Log) cutSegment(s *segment, size, end int64) (*segment, error) {
 		n.firstTime = -1
 	}
 	idle := s.retireFully()
-	f, err := l.fs().OpenFile(n.path, os.O_RDWR, 0o644)
+	f, err := d.fs.OpenFile(n.path, os.O_RDWR, 0o644)
 	if err != nil {
 		return nil, err
 	}
 	if idle {
 		err = errors.Join(f.Truncate(size), f.Sync())
 	} else {
-		err = l.copyStart(f, n.path, size)
+		err = d.copyStart(f, n.path, size)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -195,12 +198,12 @@ func (l *Log) cutSegment(s *segment, size, end int64) (*segment, error) {
 	if err := f.Close(); err != nil {
 		return nil, err
 	}
-	return n, l.cutIndex(n, size, end)
+	return n, d.cutIndex(n, size, end)
 }
 
 // copyStart replaces the file at path by its own first size bytes.
-func (l *Log) copyStart(from vfs.File, path string, size int64) error {
-	to, err := l.fs().OpenFile(path+suffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+func (d *partitionDir) copyStart(from vfs.File, path string, size int64) error {
+	to, err := d.fs.OpenFile(path+suffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
 	}
@@ -216,15 +219,15 @@ func (l *Log) copyStart(from vfs.File, path string, size int64) error {
 	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
 		return err
 	}
-	if err := l.fs().Rename(path+suffixTmp, path); err != nil {
+	if err := d.fs.Rename(path+suffixTmp, path); err != nil {
 		return err
 	}
-	return l.fs().SyncDir(l.dir())
+	return d.fs.SyncDir(d.path)
 }
 
 // cutIndex loads the index of a cut segment as that of an active one, and makes new files for it: who reads in the segment
 // as it was has the old ones mapped.
-func (l *Log) cutIndex(s *segment, size, end int64) error {
+func (d *partitionDir) cutIndex(s *segment, size, end int64) error {
 	f, err := s.file.acquire()
 	if err != nil {
 		return err
@@ -249,7 +252,7 @@ func (l *Log) cutIndex(s *segment, size, end int64) error {
 		x.aborted.set(entries)
 	}
 	for _, suffix := range []string{suffixIndex, suffixTime} { // stale entries would be believed after a clean stop
-		if err := l.fs().Remove(s.stem + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := d.fs.Remove(s.stem + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
@@ -261,76 +264,72 @@ func (l *Log) cutIndex(s *segment, size, end int64) error {
 }
 
 // resumeLocked makes segs the log's segments after a cut, and the rest of the log's state fit to them.
-func (l *Log) resumeLocked(segs []*segment, end int64) error {
-	names, err := l.names()
+func (t *truncator) resumeLocked(segs []*segment, end int64) error {
+	names, err := t.dir().names()
 	if err != nil {
 		return err
 	}
-	snapshots, err := l.dropSnapshots(snapshotsIn(names), end)
+	snapshots, err := t.dir().dropSnapshots(snapshotsIn(names), end)
 	if err != nil {
 		return err
 	}
-	ps, at, err := l.replay(segs, snapshots, end, end, nil)
+	ps, at, err := t.dir().replay(segs, snapshots, end, end, nil)
 	if err != nil {
 		return err
 	}
-	ps.txns.replicated(l.hw.Load())
-	l.mu.producers, l.mu.snapshotAt, l.mu.snapshotSize = ps, at, 0
-	l.txns.Store(ps.txns)
-	size := int64(0)
-	for _, s := range segs {
-		size += s.size.Load()
-	}
-	l.size.Store(size)
-	l.segments.Store(&segs)
-	return l.cutEpochsLocked(end)
+	ps.txns.replicated(t.hw.Load())
+	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = ps, at, 0
+	t.txns.Store(ps.txns)
+	t.segments.bytes.Store(totalSize(segs))
+	t.segments.replace(segs)
+	return t.cutEpochsLocked(end)
 }
 
-func (l *Log) cutEpochsLocked(end int64) error {
-	e := l.epochs.Load().cutEnd(end)
-	l.epochs.Store(e)
-	err := WriteEpochFile(l.fs(), l.epochPath(), e.starts)
-	l.mu.epochsDirty = diskFull(err) // then the recovery point stays in front of the cut until there is room
-	if l.mu.epochsDirty {
+func (t *truncator) cutEpochsLocked(end int64) error {
+	e := t.epochs.Load().cutEnd(end)
+	t.epochs.Store(e)
+	err := WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
+	t.writer.mu.epochsDirty = diskFull(err) // then the recovery point stays in front of the cut until there is room
+	if t.writer.mu.epochsDirty {
 		return nil
 	}
 	return err
 }
 
-func (l *Log) truncateAllLocked(newStart int64) error {
-	old := append(slices.Clone(l.leftover), *l.segments.Load()...)
-	l.leftover = nil
-	l.lowerEnds(min(newStart, l.end.Load()))
+func (t *truncator) truncateAllLocked(newStart int64) error {
+	old := append(slices.Clone(t.retention.leftover), t.segments.all()...)
+	t.retention.leftover = nil
+	t.lowerEnds(min(newStart, t.end.Load()))
 	for n := len(old) - 1; n >= 0; n-- {
 		old[n].retireFully()
-		if err := errors.Join(removeFiles(l.fs(), l.dir(), old[n].base), l.fs().SyncDir(l.dir())); err != nil {
+		if err := errors.Join(removeFiles(t.fs(), t.path(), old[n].base), t.fs().SyncDir(t.path())); err != nil {
 			return err
 		}
 	}
-	if err := l.gaps.deleted.raise(l.fs(), l.dir(), newStart); err != nil {
+	if err := t.gaps.deleted.raise(t.fs(), t.path(), newStart); err != nil {
 		return err
 	}
-	s, err := createSegment(l.env(), newStart)
+	s, err := createSegment(t.dir(), newStart)
 	if err != nil {
 		return err
 	}
-	s.created = l.o.Wall().UnixMilli()
-	names, err := l.names()
+	s.created = t.o.Wall().UnixMilli()
+	names, err := t.dir().names()
 	if err != nil {
 		return err
 	}
-	if _, err := l.dropSnapshots(snapshotsIn(names), -1); err != nil {
+	if _, err := t.dir().dropSnapshots(snapshotsIn(names), -1); err != nil {
 		return err
 	}
-	l.mu.producers, l.mu.snapshotAt, l.mu.snapshotSize = newProducers(l.config.Load().MaxProducers), -1, 0
-	l.txns.Store(l.mu.producers.txns)
+	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = newProducers(t.config.Load().MaxProducers), -1, 0
+	t.txns.Store(t.writer.mu.producers.txns)
 	segs := []*segment{s}
-	l.segments.Store(&segs)
-	l.damage.Store(nil)
-	l.size.Store(0)
-	l.start.Store(newStart)
-	l.setEnd(newStart)
-	l.hw.Store(newStart)
-	l.synced.Store(newStart)
-	return l.cutEpochsLocked(0)
+	t.segments.replace(segs)
+	t.damage.Store(nil)
+	t.segments.bytes.Store(0)
+	t.start.Store(newStart)
+	t.setEnd(newStart)
+	t.hw.Store(newStart)
+	t.synced.Store(newStart)
+	return t.cutEpochsLocked(0)
 }

@@ -81,7 +81,7 @@ func (p *txnPair) must(err error) {
 
 func (p *txnPair) restart(i int, end func(int)) {
 	l := p.logs[i]
-	rp, hw := l.RecoveryPoint(), l.HighWatermark()
+	rp, hw := l.SyncedEnd(), l.HighWatermark()
 	end(i)
 	p.logs[i] = p.open[i](point(p.rand.Int64N(rp+1)), func(o *Options) { o.HighWatermark = hw })
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // abortedIn returns the entries of a segment's transaction index.
-func (l *Log) abortedIn(segs []*segment, i int) ([]abortedEntry, error) {
+func (r *reader) abortedIn(segs []*segment, i int) ([]abortedEntry, error) {
 	s := segs[i]
 	if c := s.carried.Load(); c != nil {
 		return *c, nil
@@ -26,13 +26,13 @@ func (l *Log) abortedIn(segs []*segment, i int) ([]abortedEntry, error) {
 	if err != nil || whole {
 		return entries, err
 	}
-	l.o.Logger.Warn("damaged transaction index is made anew", "file", s.stem+suffixTxn)
-	return l.remakeAborted(segs, i)
+	r.o.Logger.Warn("damaged transaction index is made anew", "file", s.stem+suffixTxn)
+	return r.remakeAborted(segs, i)
 }
 
 // readAborted reads the transaction index of a closed segment that has one.
 func (s *segment) readAborted() (entries []abortedEntry, whole bool, err error) {
-	p, err := readWhole(s.env.fs, s.stem+suffixTxn)
+	p, err := readWhole(s.dir.fs, s.stem+suffixTxn)
 	if err != nil {
 		return nil, false, err
 	}
@@ -65,14 +65,14 @@ func abortedMatch(entries []abortedEntry, segs []*segment) (bool, error) {
 }
 
 // remakeAborted makes the transaction index of a closed segment anew from the log.
-func (l *Log) remakeAborted(segs []*segment, i int) ([]abortedEntry, error) {
+func (r *reader) remakeAborted(segs []*segment, i int) ([]abortedEntry, error) {
 	s := segs[i]
-	names, err := l.names()
+	names, err := r.dir().names()
 	if err != nil {
 		return nil, err
 	}
 	var entries []abortedEntry
-	_, _, err = l.replay(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e abortedEntry) {
+	_, _, err = r.dir().replay(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e abortedEntry) {
 		if at == i {
 			entries = append(entries, e)
 		}
@@ -92,15 +92,15 @@ func (s *segment) storeAborted(entries []abortedEntry) error {
 		return errRetired
 	}
 	p := encodeAborted(nil, entries)
-	old, err := readWhole(s.env.fs, s.stem+suffixTxn)
+	old, err := readWhole(s.dir.fs, s.stem+suffixTxn)
 	switch {
 	case err != nil || old == nil && len(p) == 0:
 	case len(p) == 0:
-		err = errors.Join(s.env.fs.Remove(s.stem+suffixTxn), s.env.fs.SyncDir(s.env.dir))
+		err = errors.Join(s.dir.fs.Remove(s.stem+suffixTxn), s.dir.fs.SyncDir(s.dir.path))
 	case bytes.Equal(old, p):
 		s.abortedSync.Store(true)
 	default:
-		err = writeAtomic(s.env.fs, s.stem+suffixTxn, p)
+		err = writeAtomic(s.dir.fs, s.stem+suffixTxn, p)
 	}
 	s.hasAborted.Store(len(entries) > 0)
 	return err
@@ -108,22 +108,22 @@ func (s *segment) storeAborted(entries []abortedEntry) error {
 
 // abortedFrom is from which offset on the transaction indexes of an opened log are made anew: the point from which the
 // log was read, or the base of a segment there whose index is damaged.
-func (l *Log) abortedFrom(o *opened) (int64, error) {
-	from := min(o.fromPoint, o.tail.next)
-	for i := segmentOf(o.segs, from); i < len(o.segs); i++ {
-		s := o.segs[i]
+func (r *recovery) abortedFrom() (int64, error) {
+	from := min(r.fromPoint, r.tail.next)
+	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
+		s := r.segs[i]
 		if !s.hasAborted.Load() {
 			continue
 		}
 		entries, whole, err := s.readAborted()
-		if n := len(entries); n > 0 && entries[n-1].last >= o.tail.next { // its marker was never written, or it is wrong
+		if n := len(entries); n > 0 && entries[n-1].last >= r.tail.next { // its marker was never written, or it is wrong
 			whole = false
 		}
 		if n := slices.IndexFunc(entries, func(e abortedEntry) bool { return e.last >= from }); n >= 0 {
 			entries = entries[:n]
 		}
 		if err == nil && whole {
-			whole, err = abortedMatch(entries, o.segs)
+			whole, err = abortedMatch(entries, r.segs)
 		}
 		if err != nil {
 			return 0, err
@@ -136,9 +136,9 @@ func (l *Log) abortedFrom(o *opened) (int64, error) {
 }
 
 // mendAborted puts what was derived from the log in place of what the transaction indexes have from that offset on.
-func (l *Log) mendAborted(o *opened, from int64, derived map[int][]abortedEntry) error {
-	for i := segmentOf(o.segs, from); i < len(o.segs); i++ {
-		s := o.segs[i]
+func (r *recovery) mendAborted(from int64, derived map[int][]abortedEntry) error {
+	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
+		s := r.segs[i]
 		var entries []abortedEntry
 		if s.hasAborted.Load() {
 			stored, _, err := s.readAborted()

@@ -4,111 +4,131 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func (l *Log) appendLocked(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
-	if err := l.admitLocked(b, epoch); err != nil {
+// writer appends to the active segment. It owns the append lock and the state that changes with each batch.
+//
+// An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may roll the segment
+// (roll.go), writeLocked writes it (preallocate.go reserves the space), and publishLocked shows it to readers.
+type writer struct {
+	*state
+	floor         atomic.Int32 // the epoch of the last SetEpoch plus one; older epochs may not write
+	unsyncedSince atomic.Int64 // wall clock, ns, of the oldest append that no sync has started to cover; 0 for none
+
+	mu struct { // the append lock
+		sync.Mutex
+		producers    *producers
+		epochsDirty  bool  // the epoch file is out of date
+		snapshotAt   int64 // offset of the newest producer snapshot, -1 if unknown
+		snapshotSize int64 // size of the active segment at that snapshot
+	}
+}
+
+func (w *writer) appendLocked(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
+	if err := w.admitLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}
-	dup, isDup, err := l.mu.producers.check(b)
+	dup, isDup, err := w.mu.producers.check(b)
 	if err != nil {
 		return Appended{}, err
 	}
 	if isDup {
 		return Appended{
 			First: dup.firstOffset(), Last: dup.lastOffset, Duplicate: true, AppendTime: dup.timestamp,
-			LogStart: l.start.Load(), End: l.end.Load(),
+			LogStart: w.start.Load(), End: w.end.Load(),
 		}, nil
 	}
-	if err := l.putLocked(b, epoch, now); err != nil {
+	if err := w.putLocked(b, epoch, now); err != nil {
 		return Appended{}, err
 	}
-	l.mu.producers.apply(b, now.UnixMilli())
-	l.publishLocked(b)
-	return l.appended(b), nil
+	w.mu.producers.apply(b, now.UnixMilli())
+	w.publishLocked(b)
+	return w.appended(b), nil
 }
 
-func (l *Log) appendMarkerLocked(b batch.Batch, m marker, epoch int32, now time.Time) (Appended, error) {
-	if err := l.admitLocked(b, epoch); err != nil {
+func (w *writer) appendMarkerLocked(b batch.Batch, m marker, epoch int32, now time.Time) (Appended, error) {
+	if err := w.admitLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}
-	if err := l.mu.producers.checkMarker(m); err != nil {
+	if err := w.mu.producers.checkMarker(m); err != nil {
 		return Appended{}, err
 	}
-	if err := l.makeRoomLocked(b, l.end.Load(), now); err != nil {
+	if err := w.makeRoomLocked(b, w.end.Load(), now); err != nil {
 		return Appended{}, err
 	}
-	m.offset = l.end.Load()
+	m.offset = w.end.Load()
 	b.SetBaseOffset(m.offset)
 	b.SetLeaderEpoch(epoch)
-	if err := l.writeMarkerLocked(b, m, now); err != nil {
+	if err := w.writeMarkerLocked(b, m, now); err != nil {
 		return Appended{}, err
 	}
-	l.publishLocked(b)
-	return l.appended(b), nil
+	w.publishLocked(b)
+	return w.appended(b), nil
 }
 
 // admitLocked refuses what no state of a producer could make right.
-func (l *Log) admitLocked(b batch.Batch, epoch int32) error {
-	if err := l.check(); err != nil {
+func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
+	if err := w.health.check(); err != nil {
 		return err
 	}
-	l.leadLocked()
-	if newest := l.epochs.Load().newest(); epoch < newest {
+	w.leadLocked()
+	if newest := w.epochs.Load().newest(); epoch < newest {
 		return &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
-	if c := l.config.Load(); len(b) > int(c.SegmentBytes) {
+	if c := w.config.Load(); len(b) > int(c.SegmentBytes) {
 		return &SegmentTooSmallError{Size: len(b), SegmentBytes: int(c.SegmentBytes)}
 	}
 	return nil
 }
 
 // leadLocked lets the epoch of SetEpoch begin where the log ends. Whatever writes calls it first.
-func (l *Log) leadLocked() {
-	if e, epoch := l.epochs.Load(), l.floor.Load()-1; epoch > e.lead.Epoch {
-		l.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{epoch, l.end.Load()}, last: e.last})
+func (w *writer) leadLocked() {
+	if e, epoch := w.epochs.Load(), w.floor.Load()-1; epoch > e.lead.Epoch {
+		w.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{epoch, w.end.Load()}, last: e.last})
 	}
 }
 
 // putLocked stamps b with the next offset and the epoch, and writes it to the active segment, a new one if need be.
 // Nothing can be read of it before publishLocked.
-func (l *Log) putLocked(b batch.Batch, epoch int32, now time.Time) error {
-	end := l.end.Load()
-	if err := l.makeRoomLocked(b, end, now); err != nil {
+func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
+	end := w.end.Load()
+	if err := w.makeRoomLocked(b, end, now); err != nil {
 		return err
 	}
 	b.SetBaseOffset(end)
 	b.SetLeaderEpoch(epoch)
-	return l.writeLocked(b, now)
+	return w.writeLocked(b, now)
 }
 
 // makeRoomLocked refuses when the disk is as full as it may be, and rolls the active segment when b does not fit.
-func (l *Log) makeRoomLocked(b batch.Batch, first int64, now time.Time) error {
-	if err := l.home.Load().fullError(); err != nil {
+func (w *writer) makeRoomLocked(b batch.Batch, first int64, now time.Time) error {
+	if err := w.dir().fullError(); err != nil {
 		return err
 	}
-	s := l.active()
+	s := w.segments.active()
 	last := first + int64(b.LastOffsetDelta())
-	if !l.fits(s, 0, b, last, now) {
-		return l.rollLocked(max(l.end.Load(), min(first, last-maxRel)), now)
+	if !w.fits(s, 0, b, last, now) {
+		return w.rollLocked(max(w.end.Load(), min(first, last-maxRel)), now)
 	}
 	return nil
 }
 
 // writeLocked writes p, whole batches, behind the last byte of the active segment. What a failed write left is cut off
 // before anything else can be written there; if that fails too, the log cannot tell any more what it holds.
-func (l *Log) writeLocked(p []byte, now time.Time) error {
-	s := l.active()
+func (w *writer) writeLocked(p []byte, now time.Time) error {
+	s := w.segments.active()
 	f, err := s.file.acquire()
 	if err != nil {
-		return l.writeFailed(err)
+		return w.health.writeFailed(err)
 	}
 	defer s.file.release()
 	s.unsynced.Store(true)
-	l.unsyncedSince.CompareAndSwap(0, max(1, now.UnixNano()))
+	w.unsyncedSince.CompareAndSwap(0, max(1, now.UnixNano()))
 	s.reserve(f, len(p))
 	n, err := f.WriteAt(p, s.size.Load())
 	if err == nil && n == len(p) {
@@ -118,36 +138,36 @@ func (l *Log) writeLocked(p []byte, now time.Time) error {
 		err = fmt.Errorf("wrote %d of %d bytes", n, len(p))
 	}
 	if terr := f.Truncate(s.size.Load()); terr != nil {
-		return l.fail(fmt.Errorf("cut a failed write back: %w", errors.Join(terr, err)))
+		return w.health.fail(fmt.Errorf("cut a failed write back: %w", errors.Join(terr, err)))
 	}
 	// Remains of the failed write must not come back under what is written here next.
 	if serr := f.Sync(); serr != nil {
-		return l.fail(fmt.Errorf("sync after a failed write: %w", errors.Join(serr, err)))
+		return w.health.fail(fmt.Errorf("sync after a failed write: %w", errors.Join(serr, err)))
 	}
-	return l.writeFailed(err)
+	return w.health.writeFailed(err)
 }
 
 // publishLocked makes a batch that was written to the active segment visible.
-func (l *Log) publishLocked(b batch.Batch) {
-	s, epochs := l.active(), l.epochs.Load()
+func (w *writer) publishLocked(b batch.Batch) {
+	s, epochs := w.segments.active(), w.epochs.Load()
 	pos := s.size.Load()
-	s.mem.Load().note(int32(b.LastOffset()-s.base), pos, len(b), b.MaxTimestamp(), int(l.config.Load().IndexIntervalBytes))
+	s.mem.Load().note(int32(b.LastOffset()-s.base), pos, len(b), b.MaxTimestamp(), int(w.config.Load().IndexIntervalBytes))
 	if s.firstTime < 0 {
 		s.firstTime = b.MaxTimestamp()
 	}
 	if e := epochs.with(b.LeaderEpoch(), b.BaseOffset()); e != epochs {
-		l.epochs.Store(e)
-		l.mu.epochsDirty = true
+		w.epochs.Store(e)
+		w.mu.epochsDirty = true
 	}
-	l.ending.Store(b.NextOffset())
+	w.ending.Store(b.NextOffset())
 	s.size.Store(pos + int64(len(b)))
-	l.size.Add(int64(len(b)))
-	l.end.Store(b.NextOffset())
+	w.segments.bytes.Add(int64(len(b)))
+	w.end.Store(b.NextOffset())
 }
 
-func (l *Log) appended(b batch.Batch) Appended {
+func (w *writer) appended(b batch.Batch) Appended {
 	a := Appended{
-		First: b.BaseOffset(), Last: b.LastOffset(), AppendTime: -1, LogStart: l.start.Load(), End: l.end.Load(),
+		First: b.BaseOffset(), Last: b.LastOffset(), AppendTime: -1, LogStart: w.start.Load(), End: w.end.Load(),
 	}
 	if b.LogAppendTime() {
 		a.AppendTime = b.MaxTimestamp()
@@ -157,19 +177,19 @@ func (l *Log) appended(b batch.Batch) Appended {
 
 // writeMarkerLocked writes a marker whose offset is stamped. The entry of an abort in the transaction index comes first:
 // one without a marker is taken away again, but a marker without one would turn aborted data into committed data.
-func (l *Log) writeMarkerLocked(b []byte, m marker, now time.Time) error {
-	s, e := l.active(), abortedEntry{}
-	p := l.mu.producers.byID[m.producerID]
+func (w *writer) writeMarkerLocked(b []byte, m marker, now time.Time) error {
+	s, e := w.segments.active(), abortedEntry{}
+	p := w.mu.producers.byID[m.producerID]
 	aborts := !m.commit && p != nil && p.txnFirst >= 0
 	if aborts {
-		e = abortedEntry{m.producerID, p.txnFirst, m.offset, l.mu.producers.txns.stableAfter(m.producerID, m.offset)}
+		e = abortedEntry{m.producerID, p.txnFirst, m.offset, w.mu.producers.txns.stableAfter(m.producerID, m.offset)}
 		if err := s.writeAborted(e); err != nil {
-			return l.writeFailed(errors.Join(err, l.unwriteAborted(s)))
+			return w.health.writeFailed(errors.Join(err, w.unwriteAborted(s)))
 		}
 	}
-	if err := l.writeLocked(b, now); err != nil {
+	if err := w.writeLocked(b, now); err != nil {
 		if aborts {
-			err = errors.Join(err, l.unwriteAborted(s))
+			err = errors.Join(err, w.unwriteAborted(s))
 		}
 		return err
 	}
@@ -177,26 +197,26 @@ func (l *Log) writeMarkerLocked(b []byte, m marker, now time.Time) error {
 		s.mem.Load().aborted.add(e)
 		s.hasAborted.Store(true)
 	}
-	l.mu.producers.applyMarker(m, now.UnixMilli())
+	w.mu.producers.applyMarker(m, now.UnixMilli())
 	return nil
 }
 
 // unwriteAborted takes an entry away whose marker was not written. While it is there, the transaction counts as aborted
 // though it may yet be committed; so if this fails the log is not trusted any more.
-func (l *Log) unwriteAborted(s *segment) error {
-	f, err := l.fs().OpenFile(s.stem+suffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+func (w *writer) unwriteAborted(s *segment) error {
+	f, err := w.fs().OpenFile(s.stem+suffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
 		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*abortedEntrySize)), f.Close())
 	}
 	if err != nil {
-		return l.fail(fmt.Errorf("take back a transaction index entry: %w", err))
+		return w.health.fail(fmt.Errorf("take back a transaction index entry: %w", err))
 	}
 	return nil
 }
 
 // writeAborted writes an entry behind those that the active segment's transaction index has.
 func (s *segment) writeAborted(e abortedEntry) error {
-	f, err := s.env.fs.OpenFile(s.stem+suffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := s.dir.fs.OpenFile(s.stem+suffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}

@@ -109,7 +109,7 @@ func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
 	}
 	for _, restart := range []bool{false, true} {
 		if restart {
-			rp := l.RecoveryPoint()
+			rp := l.SyncedEnd()
 			mem.KillProcess()
 			l = openTest(t, mem, point(rp), func(o *Options) { o.LogStart, o.HighWatermark = 22, 22 })
 		}
@@ -300,7 +300,7 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 	mem.KillProcess()
 	l = openTest(t, mem)
 	same("crash", l)
-	rp := l.RecoveryPoint()
+	rp := l.SyncedEnd()
 	mem.KillProcess()
 	l = openTest(t, mem, point(rp))
 	same("crash with recovery point", l)
@@ -310,14 +310,14 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 	damageEach(t, mem, suffixTxn)
 	l = openTest(t, mem, cleanly(e))
 	same("damaged, clean", l)
-	rp = l.RecoveryPoint()
+	rp = l.SyncedEnd()
 	mem.KillProcess()
 	damageEach(t, mem, suffixTxn)
 	l = openTest(t, mem, point(rp))
 	same("damaged, crash", l)
 
 	cut := want[len(want)-2].Last + 1
-	if err := l.Truncate(cut); err != nil {
+	if err := l.TruncateIn(anyEpoch, cut); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want[:len(want)-1], l.Aborted(0, l.End())); diff != "" {
@@ -346,7 +346,7 @@ func TestRecoveryMakesAbortedDurable(t *testing.T) {
 	}
 	mem.KillProcess()
 	l = openTest(t, mem)
-	rp := l.RecoveryPoint()
+	rp := l.SyncedEnd()
 	mem.LoseUnsynced()
 	l = openTest(t, mem, point(rp))
 	if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" {
@@ -367,10 +367,10 @@ func TestCutKeepsAbortedToBeSynced(t *testing.T) {
 	}
 	want := l.Aborted(0, l.End())
 	mustAppend(t, l, spec{})
-	if err := errors.Join(l.Truncate(4), l.Sync()); err != nil || len(want) != 2 {
+	if err := errors.Join(l.TruncateIn(anyEpoch, 4), l.Sync()); err != nil || len(want) != 2 {
 		t.Fatal(want, err)
 	}
-	rp := l.RecoveryPoint()
+	rp := l.SyncedEnd()
 	mem.LoseUnsynced()
 	l = openTest(t, mem, point(rp))
 	if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" || l.End() != 4 {
