@@ -6,6 +6,7 @@ package storage
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math"
 	"slices"
 	"sync"
@@ -208,4 +209,10 @@ func (d *Dirs) Run(ctx context.Context) error {
 	wg.Go(func() { d.runMoves(ctx) })
 	wg.Wait()
 	return nil
+}
+
+// logger returns a logger that names the partition of l.
+func (d *Dirs) logger(l *Log) *slog.Logger {
+	tp := l.TopicPartition()
+	return d.o.Logger.With("topic", tp.Topic, "partition", tp.Partition)
 }

@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"path/filepath"
 	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/internal/mutant"
 )
+
+// unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
+const unknownOffset = math.MaxInt64
 
 // pointAfterBytes is after how many synced bytes of a directory its recovery points are written, without waiting for
 // RecoveryPointInterval: a start after a crash reads what lies behind them. A sixteenth of it is enough for the round in
@@ -39,20 +43,14 @@ func (p *syncProgress) take(n int64) bool {
 }
 
 // offsetNow is what a checkpoint should say about a slot now, -1 for no line. Called with directory.keeping held.
-func (d *Dirs) offsetNow(s *slot, l *Log, kind int) int64 {
+func (s *slot) offsetNow(l *Log, kind int) int64 {
 	if l == nil {
 		return s.hint.offsets[kind] // not opened in this run: what was known stays
 	}
-	ceiling := l.truncator.ceiling.Load() // first: a truncation lifts it after it has lowered the offsets
-	switch kind {
-	case recoveryPoint:
-		return min(ceiling, l.RecoveryPoint())
-	case highWatermark:
-		return min(ceiling, l.HighWatermark(), l.End())
-	case cleanerPoint:
-		return cmp.Or(min(ceiling, l.cleaned.Load()), -1)
-	}
-	return cmp.Or(l.Start(), -1)
+	p := l.Checkpoint()
+	return checkpointed{
+		recoveryPoint: p.RecoveryPoint, highWatermark: p.HighWatermark, logStart: cmp.Or(p.Start, -1), cleanerPoint: cmp.Or(p.Cleaned, -1),
+	}[kind]
 }
 
 // keep writes one checkpoint of a directory if it is not true any more.
@@ -70,7 +68,7 @@ func (d *Dirs) keepLocked(dir *directory, kind int, always bool) error {
 	now := make([]int64, len(slots))
 	changed, lines := always, 0
 	for i, s := range slots {
-		now[i] = d.offsetNow(s, logs[i], kind)
+		now[i] = s.offsetNow(logs[i], kind)
 		changed = changed || now[i] != s.kept[kind]
 		if now[i] >= 0 {
 			lines++
@@ -79,19 +77,19 @@ func (d *Dirs) keepLocked(dir *directory, kind int, always bool) error {
 	if !changed {
 		return nil
 	}
-	b := checkpointHeader(make([]byte, 0, 64+40*lines), lines+1)
+	entries := make([]CheckpointEntry, 0, lines)
 	for i, s := range slots {
 		if now[i] >= 0 {
-			b = appendCheckpointLine(b, s.tp, now[i])
+			entries = append(entries, CheckpointEntry{s.tp, now[i]})
 		}
 	}
-	err := d.writeRoot(dir, checkpointFile(kind), appendChecksumLine(b))
+	err := d.writeRoot(dir, checkpointFile(kind), EncodeCheckpoint(entries))
 	for i, s := range slots {
 		switch {
 		case err == nil:
 			s.kept[kind] = now[i]
 		case noDescriptor(err) && now[i] != s.kept[kind]: // the rename may have happened without its sync
-			s.kept[kind] = noLimit
+			s.kept[kind] = unknownOffset
 		}
 	}
 	return err

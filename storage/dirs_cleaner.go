@@ -83,10 +83,10 @@ func (d *Dirs) dirtiest(ctx context.Context, running map[*Log]bool, o *CleanerOp
 			if ctx.Err() != nil {
 				return nil
 			}
-			if !l.config.Load().Compact || running[l] || dir.offline() != nil || d.cleaner.waits(l, d.o.Mono()) {
+			if !l.Config().Compact || running[l] || dir.offline() != nil || d.cleaner.waits(l, d.o.Mono()) {
 				continue
 			}
-			need, ratio, err := l.compactor.needsCleaning(now)
+			need, ratio, err := l.Compactor().needsCleaning(now)
 			if err != nil {
 				d.cleanFailed(l, err, o)
 			}
@@ -103,7 +103,7 @@ func (d *Dirs) dirtiest(ctx context.Context, running map[*Log]bool, o *CleanerOp
 // cleanOne makes one pass over a log and notes how far it came.
 func (d *Dirs) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
 	began := d.o.Mono()
-	stats, err := l.compactor.clean(ctx, cleanOptions{
+	stats, err := l.Compactor().clean(ctx, cleanOptions{
 		now: d.SteadyNow(), maxBytes: o.DedupeBytes / int64(max(1, o.Threads)), factor: o.LoadFactor,
 		throttle: func(ctx context.Context, n int64) error { return d.cleaner.throttle.wait(ctx, n, o.BytesPerSecond) },
 	})
@@ -115,8 +115,8 @@ func (d *Dirs) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
 		d.cleanFailed(l, err, o)
 		return
 	}
-	l.compactor.cleanFailure.Store(nil)
-	d.o.Logger.Debug("log compacted", "topic", l.o.Topic, "partition", l.o.Partition, "offset", stats.From, "end", stats.To,
+	l.Compactor().SetFailure(nil)
+	d.logger(l).Debug("log compacted", "offset", stats.From, "end", stats.To,
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
 	if s, ok := d.slotOf.Load(l); ok {
 		dir := s.(*slot).dir
@@ -133,10 +133,10 @@ func (d *Dirs) cleanFailed(l *Log, err error, o *CleanerOptions) {
 	switch {
 	case errors.As(err, &bad):
 		d.damaged(l, Damage{From: l.Start(), To: l.End(), Err: bad})
-	case errors.Is(err, errReplaced), errors.Is(err, context.Canceled), l.health.check() != nil:
+	case errors.Is(err, errReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
 	default:
-		l.compactor.cleanFailure.Store(&err)
-		d.o.Logger.Warn("compaction failed", "topic", l.o.Topic, "partition", l.o.Partition, "err", err)
+		l.Compactor().SetFailure(err)
+		d.logger(l).Warn("compaction failed", "err", err)
 	}
 }
 

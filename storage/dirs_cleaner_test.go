@@ -80,7 +80,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		r.close(d)
 		d = r.start()
 		l := r.compactedLog(d, TopicPartition{"t", 1}, 0)
-		if got := l.cleaned.Load(); got != 50 {
+		if got := l.Checkpoint().Cleaned; got != 50 {
 			t.Errorf("compacted up to %d after a restart", got)
 		}
 		if err := l.TruncateIn(anyEpoch, 10); err != nil {
@@ -89,7 +89,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		r.kill()
 		d = r.start()
 		l = r.compactedLog(d, TopicPartition{"t", 1}, 0)
-		if got := l.cleaned.Load(); got > 10 {
+		if got := l.Checkpoint().Cleaned; got > 10 {
 			t.Errorf("compacted up to %d after a cut to 10 and a crash", got)
 		}
 		r.close(d)
@@ -106,11 +106,11 @@ func TestCleanerIsThrottled(t *testing.T) {
 		d.SetCleaner(CleanerOptions{Threads: 1, BytesPerSecond: float64(size) / 50, Backoff: time.Second})
 		stop := r.run(d)
 		after(90 * time.Second)
-		if l.cleaned.Load() != 0 {
+		if l.Checkpoint().Cleaned != 0 {
 			t.Error("done in less than the time for reading it twice")
 		}
 		after(20 * time.Second)
-		if l.cleaned.Load() == 0 {
+		if l.Checkpoint().Cleaned == 0 {
 			t.Error("not done in time")
 		}
 		stop()

@@ -300,7 +300,7 @@ func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 			return err
 		},
 		"compact": func(_ *Dirs, l *Log) error { // it is opened again as a log that is not compacted
-			_, err := l.compactor.clean(t.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
+			_, err := l.Compactor().clean(t.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
 			return err
 		},
 		"delete":    func(d *Dirs, _ *Log) error { return d.Delete(orders) },

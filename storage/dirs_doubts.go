@@ -80,7 +80,7 @@ func (s *slot) doubtLateRecovery() error {
 // doubtUnopened records that a log failed to open. A doubt that cannot be stored still counts in this run.
 func (s *slot) doubtUnopened(err error) {
 	if s.stall() != nil {
-		s.dir.doubts.reasons.CompareAndSwap(nil, &[]string{err.Error()})
+		s.dir.doubts.addInMemory(err.Error())
 		return
 	}
 	_ = s.dir.doubt(err.Error())

@@ -209,7 +209,7 @@ func (d *Dirs) beginRun(dir *directory, last *DirState) error {
 	if err := d.recordTrust(dir, last); err != nil {
 		return err
 	}
-	return writeAtomic(dir.fs, filepath.Join(dir.path, startFile), dir.start.encode())
+	return dir.start.write(dir.fs, dir.path)
 }
 
 // lostSibling finds a directory that the last run had and this one has not: its path, or "". One that is offline is not

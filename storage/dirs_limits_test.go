@@ -152,7 +152,7 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 		}
 		d.SetCleaner(c.o)
 		d.cleanOne(context.Background(), l, d.cleaner.options.Load())
-		if got := int(l.cleaned.Load()); got < c.least || got > c.most {
+		if got := int(l.Checkpoint().Cleaned); got < c.least || got > c.most {
 			t.Errorf("%s: a pass comes to %d of %d", c.name, got, keys)
 		}
 		r.close(d)

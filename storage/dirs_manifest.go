@@ -29,7 +29,7 @@ func (d *Dirs) keepManifest(dir *directory) error {
 		case l == nil && s.hint.created: // its name may not be durable yet
 			continue
 		case l != nil && max(s.kept[recoveryPoint], s.kept[highWatermark]) <= l.End():
-			e.logTrust = logTrust{tracked: l.gaps.tracked.Load(), sameBoot: true}
+			e.logTrust = logTrust{tracked: l.Checkpoint().Tracked, sameBoot: true}
 		}
 		m.logs = append(m.logs, e)
 	}

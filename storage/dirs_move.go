@@ -215,12 +215,6 @@ func (d *Dirs) runMoves(ctx context.Context) {
 	}
 }
 
-// moveRounds is how often a move tries to come close to the end of a log that is written to before it holds up appends.
-const moveRounds = 20
-
-// moveSlack is how many bytes are copied while appends wait.
-const moveSlack = 1 << 20
-
 func (d *Dirs) moveOne(ctx context.Context, j moveJob) error {
 	l, ok := d.Get(j.tp)
 	if !ok {
@@ -240,14 +234,15 @@ func (d *Dirs) moveOne(ctx context.Context, j moveJob) error {
 	if err := j.to.fs.MkdirAll(tmp, 0o755); err != nil {
 		return err
 	}
-	l.compactor.cleaning.Lock()
-	defer l.compactor.cleaning.Unlock()
-	m := &move{l: l, to: j.to.fs, tmp: tmp, copied: map[*segment]int64{}}
-	m.pace = func(n int64) error { return d.moves.pace(ctx, n, d.o.Mono) }
-	err = d.copyOver(ctx, m)
-	m.pace = nil // what is left is copied while others wait
+	m := NewMove(l, j.to.fs, tmp)
+	defer m.Close()
+	err = m.Copy(ctx, MoveHooks{
+		Pace:      func(n int64) error { return d.moves.pace(ctx, n, d.o.Mono) },
+		Throttled: d.moves.limited,
+		Progress:  d.moves.report,
+	})
 	if err == nil {
-		err = d.settleMove(ctx, j, m)
+		err = d.settleMove(ctx, j, l, m, tmp)
 	}
 	if err != nil {
 		j.to.reap.add(doomedDir{path: tmp, due: d.o.Mono()})
@@ -255,41 +250,24 @@ func (d *Dirs) moveOne(ctx context.Context, j moveJob) error {
 	return err
 }
 
-// copyOver copies until little is missing, or it has tried often enough; with a bound on its rate for as long as it takes. A
-// segment that was deleted while it was copied is no failure.
-func (d *Dirs) copyOver(ctx context.Context, m *move) error {
-	for i := 0; i < moveRounds || d.moves.limited(); i++ {
-		d.moves.report(m.lag(), m.l.Size()-m.behind())
-		err := m.catchUp(ctx)
-		if errors.Is(err, errRetired) && m.l.health.check() == nil {
-			continue
-		}
-		if err != nil || m.behind() <= moveSlack {
-			return err
-		}
-	}
-	return nil
-}
-
 // settleMove puts the copy in service. The slot is claimed, so that nobody opens or deletes the partition meanwhile.
-func (d *Dirs) settleMove(ctx context.Context, j moveJob, m *move) error {
+func (d *Dirs) settleMove(ctx context.Context, j moveJob, l *Log, m *move, tmp string) error {
 	s, err := d.claim(j.tp)
 	if err != nil {
 		return err
 	}
-	if s.log != m.l || s.dir == j.to {
+	if s.log != l || s.dir == j.to {
 		d.release(s)
 		return errReplaced
 	}
 	n := newSlot(j.tp)
-	n.dir, n.id, n.log, n.hint, n.twins, n.busy = j.to, s.id, m.l, s.hint, s.twins, s.busy
+	n.dir, n.id, n.log, n.hint, n.twins, n.busy = j.to, s.id, l, s.hint, s.twins, s.busy
 	n.hint.ends = nil
-	m.id = s.id
 	if err := d.exorcise(j.to, j.tp); err != nil {
 		d.release(s)
 		return err
 	}
-	err = m.settle(ctx, d.homeIn(n, m.l), func() error { return d.exchange(s, n, m.tmp) })
+	err = m.settle(ctx, d.logOptions(n, l.Config()), func() error { return d.exchange(s, n, tmp) })
 	if err != nil {
 		d.release(s)
 		return err
@@ -306,12 +284,6 @@ func (d *Dirs) settleMove(ctx context.Context, j moveJob, m *move) error {
 	n.requestSync() // for who asked for one at the old place
 	d.release(n)
 	return nil
-}
-
-// homeIn is what a log is told by the directory it moves to.
-func (d *Dirs) homeIn(n *slot, l *Log) *partitionDir {
-	o := d.logOptions(n, l.Config())
-	return newPartitionDir(l, &o)
 }
 
 // exchange gives the copy the partition's name and takes it from the old directory, both durably. Until the second step

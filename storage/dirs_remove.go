@@ -78,7 +78,7 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 		d.slotOf.Delete(log)
 		delay = log.Config().FileDeleteDelay
 		if suffix == suffixDelete && log.Size() > 0 {
-			log.o.Logger.Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
+			d.logger(log).Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
 				"reason", "the topic was deleted or the replica was reassigned")
 		}
 		if suffix == suffixDelete || log.Close() != nil {

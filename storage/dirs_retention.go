@@ -44,7 +44,7 @@ func (d *Dirs) tender(ctx context.Context, dir *directory) {
 			if err := l.Tend(d.SteadyNow()); err != nil && !errors.Is(err, errClosed) {
 				d.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
 			}
-			if l.trash.waiting() {
+			if l.Trash().waiting() {
 				waiting[l] = true
 			}
 		}
@@ -70,11 +70,11 @@ func (d *Dirs) tender(ctx context.Context, dir *directory) {
 
 // unlinkDue unlinks the files of a log whose delay is over, and reports whether none are left.
 func (d *Dirs) unlinkDue(l *Log) (done bool) {
-	if l.health.check() != nil {
+	if l.Err() != nil {
 		return true
 	}
-	if err := l.trash.unlinkDoomed(d.SteadyNow()); err != nil {
+	if err := l.Trash().unlinkDoomed(d.SteadyNow()); err != nil {
 		d.o.Logger.Warn("cannot unlink a deleted segment", "dir", l.Dir(), "err", err)
 	}
-	return !l.trash.waiting()
+	return !l.Trash().waiting()
 }

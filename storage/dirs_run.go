@@ -91,7 +91,7 @@ func (d *Dirs) leave(dir *directory) error {
 			clean[s.tp] = cleanLog{s.id, *s.hint.ends} // not touched in this run
 		}
 	}
-	return dir.writeMarkers(clean)
+	return writeMarkers(dir.fs, dir.path, &dir.start, clean)
 }
 
 // notify wakes the goroutine that waits on a channel of capacity 1, unless a wake-up is pending.

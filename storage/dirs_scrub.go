@@ -2,7 +2,6 @@ package storage
 
 import (
 	"context"
-	"errors"
 	"time"
 )
 
@@ -45,7 +44,7 @@ func (d *Dirs) scrub(ctx context.Context, dir *directory) {
 					return pace.wait(ctx, n, float64(o.BytesPerSecond))
 				},
 				sound: func(s Sum) {
-					if d.o.OnSound != nil && !l.config.Load().Compact {
+					if d.o.OnSound != nil && !l.Config().Compact {
 						d.o.OnSound(ctx, l, s)
 					}
 				},
@@ -56,33 +55,19 @@ func (d *Dirs) scrub(ctx context.Context, dir *directory) {
 }
 
 func (d *Dirs) scrubLog(ctx context.Context, l *Log, w scrubber) {
-	if l.segments.bytes.Load() == 0 || l.Damaged() != nil || l.Load() != nil {
-		return
-	}
-	for _, s := range l.segments.all() {
-		if s.mem.Load() != nil && s == l.segments.active() {
-			return
-		}
-		dmg, err := s.scrub(l.segments.endOf(s, l.End()), w)
-		switch {
-		case dmg != nil && !s.file.retired():
-			d.damaged(l, *dmg)
-			return
-		case ctx.Err() != nil:
-			return
-		case err != nil && !errors.Is(err, errRetired):
-			d.o.Logger.Warn("log could not be checked", "topic", l.o.Topic, "partition", l.o.Partition, "err", err)
-			return
-		}
+	if dmg, err := l.Scrub(ctx, w); dmg != nil {
+		d.damaged(l, *dmg)
+	} else if err != nil {
+		d.logger(l).Warn("cannot verify the log", "err", err)
 	}
 }
 
 // damaged notes that a log is damaged and tells whoever can do something about it, once.
 func (d *Dirs) damaged(l *Log, dmg Damage) {
-	if !l.damage.CompareAndSwap(nil, &dmg) {
+	if !l.MarkDamaged(dmg) {
 		return
 	}
-	d.o.Logger.Error("log is damaged", "topic", l.o.Topic, "partition", l.o.Partition, "offset", dmg.From, "end", dmg.To, "err", dmg.Err)
+	d.logger(l).Error("log is damaged", "offset", dmg.From, "end", dmg.To, "err", dmg.Err)
 	if d.o.OnDamaged != nil {
 		d.o.OnDamaged(l, dmg)
 	}

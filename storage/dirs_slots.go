@@ -25,7 +25,7 @@ type slot struct {
 	syncing syncState
 	dirty   dirtyMark
 	wrote   atomic.Int64 // bytes of the log since a sync of it began
-	kept    checkpointed // what the checkpoints on disk say, noLimit if unknown; guarded by dir.keeping
+	kept    checkpointed // what the checkpoints on disk say, or unknownOffset; guarded by dir.keeping
 
 	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"errors"
-	"path/filepath"
 	"slices"
 
 	"github.com/karstlog/karst/internal/uuid"
@@ -66,7 +65,7 @@ func (d *Dirs) ConfirmStart() error {
 			continue
 		}
 		dir.start.known = nil
-		errs = append(errs, dir.doubts.clear(dir.fs, dir.path), writeAtomic(dir.fs, filepath.Join(dir.path, startFile), dir.start.encode()))
+		errs = append(errs, dir.doubts.clear(dir.fs, dir.path), dir.start.write(dir.fs, dir.path))
 	}
 	return errors.Join(errs...)
 }

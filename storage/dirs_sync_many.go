@@ -13,19 +13,26 @@ func (d *Dirs) manyIn(dir *directory) int {
 // syncMany syncs the logs of slots, which were taken from the queue, by one sync of the whole filesystem.
 func (d *Dirs) syncMany(dir *directory, slots []*slot) {
 	began := d.o.Mono()
+	type member struct {
+		slot  *slot
+		log   *Log
+		wrote int64 // at least the bytes that the sync covers
+	}
 	var shares []*sharedSync
+	var members []member // one for each share
 	var alone []*slot
 	for _, s := range slots {
 		s.syncing.at.Store(syncRunning)
 		var share *sharedSync
-		if l := d.logOf(s); l != nil {
-			share = l.shareSync(s.path())
+		l := d.logOf(s)
+		if l != nil {
+			share = NewSharedSync(l, s.path())
 		}
 		if share == nil {
 			alone = append(alone, s)
 			continue
 		}
-		share.slot, share.wrote = s, s.wrote.Swap(0)
+		members = append(members, member{s, l, s.wrote.Swap(0)})
 		shares = append(shares, share)
 	}
 	if len(shares) > 0 {
@@ -34,12 +41,11 @@ func (d *Dirs) syncMany(dir *directory, slots []*slot) {
 		for _, share := range shares {
 			share.finish(err)
 		}
-		for _, share := range shares { // without the locks of any
-			share.tell()
-			if share.err == nil {
-				dir.progress.add(share.wrote)
+		for i, m := range members { // no log is locked now
+			if shares[i].tell() == nil {
+				dir.progress.add(m.wrote)
 			}
-			share.slot.afterSync(share.l)
+			m.slot.afterSync(m.log)
 		}
 	}
 	for _, s := range alone {

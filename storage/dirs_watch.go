@@ -333,9 +333,11 @@ func (f *watchedFile) Sendfile() *os.File {
 	return f.File.Sendfile()
 }
 
-// disableSendfile makes all readers of the directory copy through a buffer.
-func (w *diskWatch) disableSendfile(err error) {
-	if !w.noSendfile.Swap(true) {
-		w.logger.Warn("the file system does not support sendfile: records are copied instead", "dir", w.path, "err", err)
+var _ SendfileDisabler = (*watchedFile)(nil)
+
+// DisableSendfile makes all readers of the directory copy through a buffer.
+func (f *watchedFile) DisableSendfile(err error) {
+	if !f.w.noSendfile.Swap(true) {
+		f.w.logger.Warn("the file system does not support sendfile: records are copied instead", "dir", f.w.path, "err", err)
 	}
 }

@@ -55,6 +55,9 @@ func (x *doubts) add(fsys vfs.FS, dir, reason string) error {
 	return errors.Join(unlessFull(err), fsys.SyncDir(dir))
 }
 
+// addInMemory records a reason for this run only, unless there is one already. It never waits for the disk.
+func (x *doubts) addInMemory(reason string) { x.reasons.CompareAndSwap(nil, &[]string{reason}) }
+
 // clear forgets the reasons. The caller syncs the directory.
 func (x *doubts) clear(fsys vfs.FS, dir string) error {
 	x.writing.Lock()

@@ -151,11 +151,11 @@ func removeMarkers(fsys vfs.FS, dir string) error {
 }
 
 // writeMarkers declares the run's end clean. It is the last thing that is written.
-func (dir *directory) writeMarkers(logs map[TopicPartition]cleanLog) error {
-	if err := writeAtomic(dir.fs, filepath.Join(dir.path, kafkaStopFile), []byte(kafkaStop)); err != nil {
+func writeMarkers(fsys vfs.FS, dir string, run *startRecord, logs map[TopicPartition]cleanLog) error {
+	if err := writeAtomic(fsys, filepath.Join(dir, kafkaStopFile), []byte(kafkaStop)); err != nil {
 		return err
 	}
-	return writeStopRecord(dir.fs, dir.path, &dir.start, logs)
+	return writeStopRecord(fsys, dir, run, logs)
 }
 
 func writeStopRecord(fsys vfs.FS, dir string, run *startRecord, logs map[TopicPartition]cleanLog) error {

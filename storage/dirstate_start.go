@@ -105,6 +105,11 @@ func readStart(fsys vfs.FS, dir string) (*startRecord, error) {
 	return &r, nil
 }
 
+// write replaces the record in dir durably.
+func (r *startRecord) write(fsys vfs.FS, dir string) error {
+	return writeAtomic(fsys, filepath.Join(dir, startFile), r.encode())
+}
+
 // sameBoot tells that the machine has not been started again since the run before.
 func (r *startRecord) sameBoot() bool {
 	return r.before != nil && r.before.boot == r.boot && r.boot != ""

@@ -127,6 +127,13 @@ func (s *DirState) Records(dir string) bool {
 	return listed || closed
 }
 
+// LogOptions returns what is recorded about the partition in dir, and whether that directory is missing.
+func (s *DirState) LogOptions(fsys vfs.FS, dir string) (o Options, missing bool) {
+	tp := partitionOf(dir)
+	h := s.hints(tp)
+	return h.fill(Options{FS: fsys, Dir: dir, TopicID: s.missing[tp]}), h.missing
+}
+
 // hints is all that is recorded about one partition.
 func (s *DirState) hints(tp TopicPartition) slotHints {
 	h := slotHints{offsets: s.checkpointed(tp), clean: s.clean.clean && s.clean.logs == nil} // Kafka's marker covers all

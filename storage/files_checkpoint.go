@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 
@@ -44,16 +46,26 @@ func ReadCheckpoint(fs vfs.FS, path string) (map[TopicPartition]int64, error) {
 
 // WriteCheckpoint replaces the file atomically and durably.
 func WriteCheckpoint(fs vfs.FS, path string, offsets map[TopicPartition]int64) error {
-	tps := make([]TopicPartition, 0, len(offsets))
-	for tp := range offsets {
-		tps = append(tps, tp)
+	entries := make([]CheckpointEntry, 0, len(offsets))
+	for _, tp := range slices.SortedFunc(maps.Keys(offsets), TopicPartition.Compare) {
+		entries = append(entries, CheckpointEntry{tp, offsets[tp]})
 	}
-	slices.SortFunc(tps, TopicPartition.Compare)
-	b := checkpointHeader(nil, len(tps)+1)
-	for _, tp := range tps {
-		b = appendCheckpointLine(b, tp, offsets[tp])
+	return writeAtomic(fs, path, EncodeCheckpoint(entries))
+}
+
+// CheckpointEntry is one line of an offset checkpoint.
+type CheckpointEntry struct {
+	Partition TopicPartition
+	Offset    int64
+}
+
+// EncodeCheckpoint returns the content of an offset checkpoint, with Karst's checksum line.
+func EncodeCheckpoint(entries []CheckpointEntry) []byte {
+	b := checkpointHeader(make([]byte, 0, 64+40*len(entries)), len(entries)+1)
+	for _, e := range entries {
+		b = appendCheckpointLine(b, e.Partition, e.Offset)
 	}
-	return writeAtomic(fs, path, appendChecksumLine(b))
+	return appendChecksumLine(b)
 }
 
 func checkpointHeader(b []byte, entries int) []byte {
@@ -110,6 +122,15 @@ func parseCheckpoint(b []byte) (map[TopicPartition]int64, error) {
 type EpochStart struct {
 	Epoch int32
 	Start int64
+}
+
+// EpochAt returns the leader epoch of offset, or -1 if it lies before the first entry.
+func EpochAt(es []EpochStart, offset int64) int32 {
+	n := sort.Search(len(es), func(i int) bool { return es[i].Start > offset })
+	if n == 0 {
+		return -1
+	}
+	return es[n-1].Epoch
 }
 
 // ReadEpochFile reads a leader-epoch-checkpoint: epochs and starts, both strictly increasing. An empty file has none.

@@ -20,6 +20,9 @@ const (
 	maxRel          = math.MaxInt32
 )
 
+// maxBatchSize is the largest size of a .log file: an index stores positions as int32.
+const maxBatchSize = 1<<31 - 1
+
 type offsetEntry struct{ rel, pos int32 }
 
 type timeEntry struct {

@@ -56,6 +56,11 @@ const epochFileName = "leader-epoch-checkpoint"
 // segmentName is the file name stem of base: 20 digits.
 func segmentName(base int64) string { return fmt.Sprintf("%020d", base) }
 
+// segmentFile is the path of the file with that suffix of the segment at base.
+func segmentFile(dir string, base int64, suffix string) string {
+	return filepath.Join(dir, segmentName(base)+suffix)
+}
+
 // parseSegmentName reads the offset in a file name, of which it also returns the suffix with its dot.
 func parseSegmentName(name string) (base int64, suffix string, ok bool) {
 	if len(name) < 21 || name[20] != '.' {

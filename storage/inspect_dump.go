@@ -2,6 +2,7 @@ package storage
 
 import (
 	"fmt"
+	"math"
 	"path/filepath"
 	"strings"
 
@@ -37,7 +38,7 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	switch {
 	case name == epochFileName:
 		return dumpEpochs(fsys, path, visit)
-	case name == "partition.metadata":
+	case name == partitionMetadataFile:
 		m, err := ReadPartitionMetadata(fsys, filepath.Dir(path))
 		if err != nil {
 			return err
@@ -57,7 +58,9 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	suffix, _, _ = strings.Cut(suffix[1:], ".") // a .deleted or .swap file is what it was
 	switch "." + suffix {
 	case suffixLog:
-		return dumpLog(fsys, path, base, visit)
+		return dumpLog(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
+			return visit(DumpEntry{Pos: pos, Batch: b, Bad: bad})
+		})
 	case suffixIndex, suffixTime, suffixTxn, suffixSnapshot:
 		p, err := readWhole(fsys, path)
 		if err == nil && p == nil {
@@ -108,7 +111,7 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 		}
 	case suffixSnapshot:
 		var ps *producers
-		if ps, _, whole = decodeSnapshot(p, defaultMaxProducers); whole {
+		if ps, _, whole = decodeSnapshot(p, math.MaxInt); whole {
 			for _, i := range ps.infos() {
 				all = append(all, DumpEntry{Producer: &i})
 			}

@@ -18,7 +18,13 @@ import (
 // that they are not assigned twice. A file that is rewritten stays beside the new one with the ending .damaged. The next
 // start reads the whole log and rebuilds its indexes. With check nothing is changed. The log must not be in use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
-	s, err := newSurvey(fsys, dir, nil)
+	root := filepath.Join(dir, "..")
+	state, err := ReadDirState(fsys, root)
+	if err != nil {
+		return nil, err
+	}
+	o, missing := state.LogOptions(fsys, dir)
+	s, err := newSurvey(o, missing)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +41,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
 	if check || len(out) == 0 {
 		return out, nil
 	}
-	r := repair{survey: s, fs: fsys, dir: dir, root: filepath.Join(dir, "..")}
+	r := repair{survey: s, state: state, o: o, bases: s.bases, fs: fsys, dir: dir, root: root}
 	for _, step := range []func() error{
 		r.announce, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.dropCaches, r.restoreStopRecord,
 	} {
@@ -48,19 +54,15 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
 
 // repair changes the files according to a survey. If it is interrupted, it can be run again.
 type repair struct {
-	*survey
+	survey    *survey
+	state     *DirState
+	o         Options
+	bases     []int64 // of the segments
 	fs        vfs.FS
 	dir, root string // of the partition, and the log directory
 }
 
-// announce tells the next start that the log is neither complete nor as a clean stop left it.
-func (r *repair) announce() error {
-	if _, err := r.fs.Stat(filepath.Join(r.root, metaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
-		return nil // a copy outside of any log directory
-	}
-	var d doubts
-	return errors.Join(d.load(r.fs, r.root), d.add(r.fs, r.root, r.dir+" was repaired"), removeMarkers(r.fs, r.root))
-}
+func (r *repair) announce() error { return r.state.BeginRepair(r.fs, r.dir) }
 
 // ensureSegment gives a log that lost all its segments an empty one at its recorded end.
 func (r *repair) ensureSegment() error {
@@ -75,31 +77,24 @@ func (r *repair) ensureSegment() error {
 			return err
 		}
 	}
-	r.bases = []int64{r.found[0].To}
-	return writeAtomic(r.fs, r.path(r.bases[0]), nil)
+	r.bases = []int64{r.survey.found[0].To}
+	return writeAtomic(r.fs, segmentFile(r.dir, r.bases[0], suffixLog), nil)
 }
 
 func (r *repair) rewriteAll() error {
-	for i, base := range r.bases {
-		damage := slices.DeleteFunc(slices.Clone(r.found), func(f finding) bool { return f.in != base })
+	for _, base := range r.bases {
+		damage := slices.DeleteFunc(slices.Clone(r.survey.found), func(f finding) bool { return f.in != base })
 		if len(damage) == 0 {
 			continue
 		}
-		if err := r.scan(i, headerChunk, func(sc *scan) error { return r.rewrite(sc.f, sc.path, sc.end, damage) }); err != nil {
+		if err := r.rewrite(segmentFile(r.dir, base, suffixLog), damage); err != nil {
 			return fmt.Errorf("repair %s: %w", segmentName(base), err)
 		}
 	}
 	return nil
 }
 
-// markGaps makes Open accept the gaps that remain.
-func (r *repair) markGaps() error {
-	err := errors.Join(r.gaps.deleted.raise(r.fs, r.dir, r.bases[0]), r.gaps.compacted.raise(r.fs, r.dir, r.lastSeamGap))
-	if r.thinned {
-		err = errors.Join(err, r.gaps.skipped.raise(r.fs, r.dir, r.end.next))
-	}
-	return err
-}
+func (r *repair) markGaps() error { return r.survey.markGaps(r.bases[0]) }
 
 // resetRecoveryPoint makes the next start read the whole log. Transaction indexes are rebuilt only from the recovery
 // point on, and without them aborted records would count as committed.
@@ -116,17 +111,19 @@ func (r *repair) resetRecoveryPoint() error {
 	return WriteCheckpoint(r.fs, path, points)
 }
 
-// restoreStopRecord writes the marker of a clean stop again for the other logs: it may be the only evidence of their damage.
-func (r *repair) restoreStopRecord() error {
-	logs := r.state.clean.logs
-	if delete(logs, partitionOf(r.dir)); len(logs) == 0 {
-		return nil
-	}
-	return writeStopRecord(r.fs, r.root, r.state.start, logs)
-}
+func (r *repair) restoreStopRecord() error { return r.state.EndRepair(r.fs, r.dir) }
 
 // rewrite puts a file without the damage in the place of one that has it.
-func (r *repair) rewrite(f vfs.File, path string, size int64, damage []finding) error {
+func (r *repair) rewrite(path string, damage []finding) error {
+	f, err := r.fs.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	size, err := f.Size()
+	if err != nil {
+		return err
+	}
 	to, err := r.fs.OpenFile(path+suffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
@@ -177,7 +174,7 @@ func keepCopy(fsys vfs.FS, f vfs.File, path string, size int64) error {
 
 // copyShifted copies [from, end) of a file to position at of another one.
 func copyShifted(f, to vfs.File, from, end, at int64) error {
-	buf := make([]byte, recoverChunk)
+	buf := make([]byte, 256<<10)
 	for from < end {
 		p := buf[:min(int64(len(buf)), end-from)]
 		if n, err := f.ReadAt(p, from); n < len(p) {
@@ -204,7 +201,7 @@ func emptyBatch(from, to int64, epoch int32) batch.Batch {
 
 // dropCaches removes what is made anew from the log. The snapshot at the first segment is not: it describes deleted ones.
 func (r *repair) dropCaches() error {
-	for _, e := range r.entries {
+	for _, e := range r.survey.entries {
 		base, suffix, ok := parseSegmentName(e.Name())
 		cache := ok && (suffix == suffixIndex || suffix == suffixTime || suffix == suffixTxn || suffix == suffixSnapshot && base != r.bases[0])
 		if !cache && e.Name() != epochFileName {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"path/filepath"
 	"slices"
 
@@ -47,12 +48,17 @@ func (r *Report) Damaged() bool {
 // that the log reaches its checkpoints, and indexes, epochs and snapshots. The error is of reading; what is wrong with
 // the files is in the Report. The log should not be in use: what is being written meanwhile looks torn.
 func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
-	s, err := newSurvey(fsys, dir, o.State)
+	if o.State == nil {
+		var err error
+		if o.State, err = ReadDirState(fsys, filepath.Join(dir, "..")); err != nil {
+			return Report{}, err
+		}
+	}
+	s, err := newSurvey(o.State.LogOptions(fsys, dir))
 	if err != nil {
 		return Report{}, err
 	}
 	v := &verifier{fs: fsys, dir: dir, o: o, open: map[int64]int64{}}
-	v.epochs = &epochList{lead: EpochStart{Epoch: -1}, last: -1}
 	s.visit = v.batch
 	for _, e := range s.entries {
 		_, suffix, ok := parseSegmentName(e.Name())
@@ -81,7 +87,7 @@ type verifier struct {
 	dir    string
 	o      VerifyOptions
 	r      Report
-	epochs *epochList
+	epochs []EpochStart    // as the batches have them
 	open   map[int64]int64 // first offset of open transactions by producer id
 
 	// Of the segment at hand.
@@ -152,7 +158,9 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	v.r.Batches++
 	v.r.Records += int64(b.RecordCount())
 	v.maxTime = max(v.maxTime, b.MaxTimestamp())
-	v.epochs = v.epochs.with(b.LeaderEpoch(), b.BaseOffset())
+	if b.LeaderEpoch() > EpochAt(v.epochs, math.MaxInt64) {
+		v.epochs = append(v.epochs, EpochStart{b.LeaderEpoch(), b.BaseOffset()})
+	}
 	if len(v.offsets) > 0 && int64(v.offsets[0].pos) == pos && base+int64(v.offsets[0].rel) == b.LastOffset() {
 		v.offsets = v.offsets[1:]
 	}
@@ -163,7 +171,7 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	if !v.o.Deep {
 		return
 	}
-	r := batch.NewReader(maxUnpacked)
+	r := batch.NewReader(0) // no limit
 	defer r.Close()
 	err := r.Reset(b)
 	for err == nil && r.Next() {
@@ -195,7 +203,7 @@ func (v *verifier) snapshot(name string) error {
 	if err != nil {
 		return err
 	}
-	if _, _, ok := decodeSnapshot(p, defaultMaxProducers); !ok {
+	if _, _, ok := decodeSnapshot(p, math.MaxInt); !ok {
 		v.problem(name, -1, true, "damaged snapshot")
 	}
 	return nil
@@ -204,7 +212,7 @@ func (v *verifier) snapshot(name string) error {
 func (v *verifier) epochFile() error {
 	es, err := ReadEpochFile(v.fs, filepath.Join(v.dir, epochFileName))
 	if errors.Is(err, fs.ErrNotExist) {
-		if v.epochs.last >= 0 {
+		if len(v.epochs) > 0 {
 			v.problem(epochFileName, -1, true, "missing")
 		}
 		return nil
@@ -216,9 +224,8 @@ func (v *verifier) epochFile() error {
 	if err != nil {
 		return err
 	}
-	list := &epochList{starts: es, lead: EpochStart{Epoch: -1}}
-	for _, e := range v.epochs.starts {
-		if got := list.at(e.Start); got != e.Epoch && len(es) > 0 && e.Start >= es[0].Start {
+	for _, e := range v.epochs {
+		if got := EpochAt(es, e.Start); got != e.Epoch && len(es) > 0 && e.Start >= es[0].Start {
 			v.problem(epochFileName, -1, true, "offset %d has epoch %d, the file says %d", e.Start, e.Epoch, got)
 		}
 	}

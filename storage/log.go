@@ -103,6 +103,24 @@ func (l *Log) Ends() Ends {
 	}
 }
 
+// Checkpoint is what a log directory may record about an open log.
+type Checkpoint struct {
+	RecoveryPoint, HighWatermark, Start, Cleaned int64
+	Tracked                                      bool // see Options.Tracked
+}
+
+// Checkpoint returns the offsets to record now. During a truncation they do not exceed the new end.
+func (l *Log) Checkpoint() Checkpoint {
+	ceiling := l.truncator.ceiling.Load() // first: a truncation lifts it after it has lowered the offsets
+	return Checkpoint{
+		RecoveryPoint: min(ceiling, l.SyncedEnd()),
+		HighWatermark: min(ceiling, l.HighWatermark(), l.End()),
+		Start:         l.Start(),
+		Cleaned:       min(ceiling, l.cleaned.Load()),
+		Tracked:       l.gaps.tracked.Load(),
+	}
+}
+
 // SegmentInfo describes one segment.
 type SegmentInfo struct {
 	Base         int64

@@ -21,6 +21,18 @@ type Compactor struct {
 	cleanFailure atomic.Pointer[error] // why the last pass failed
 }
 
+// Compactor returns the log's compactor.
+func (l *Log) Compactor() *Compactor { return &l.compactor }
+
+// SetFailure records why compaction fails, for Log.Held to report. nil clears it.
+func (cp *Compactor) SetFailure(err error) {
+	if err == nil {
+		cp.cleanFailure.Store(nil)
+		return
+	}
+	cp.cleanFailure.Store(&err)
+}
+
 // CleanStats says what one pass over a log did.
 type CleanStats struct {
 	From, To      int64 // offsets that had not been cleaned before, and where the next pass begins

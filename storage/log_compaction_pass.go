@@ -27,23 +27,11 @@ type cleanPass struct {
 	stats   CleanStats
 }
 
-// lastBatch is what must stay of a producer, so that its next batch is known to follow (KAFKA-5490): the batch that ends
-// at offset or, when it has none, a marker of that epoch.
-type lastBatch struct {
-	offset int64
-	epoch  int16
-}
-
 // lastBatches is the last batch of each producer that is remembered.
 func (w *writer) lastBatches() map[int64]lastBatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	all := make(map[int64]lastBatch, len(w.mu.producers.byID))
-	for id, p := range w.mu.producers.byID {
-		last, _ := p.last()
-		all[id] = lastBatch{last.lastOffset, p.epoch}
-	}
-	return all
+	return w.mu.producers.lastBatches()
 }
 
 // abortedAmong lists the aborted transactions that began below end.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/karstlog/karst/internal/mutant"
@@ -64,7 +63,7 @@ type completeness struct {
 }
 
 func (c *completeness) path(base int64) string {
-	return filepath.Join(c.o.Dir, segmentName(base)+suffixLog)
+	return segmentFile(c.o.Dir, base, suffixLog)
 }
 
 func (c *completeness) missing(from, to int64) *CorruptError {

@@ -75,14 +75,7 @@ func (e *epochList) endOf(epoch int32, logEnd int64) EpochEnd {
 	return EpochEnd{e.starts[n-1].Epoch, logEnd}
 }
 
-// at is the epoch of offset, -1 when it is not known.
-func (e *epochList) at(offset int64) int32 {
-	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start > offset })
-	if n == 0 {
-		return -1
-	}
-	return e.starts[n-1].Epoch
-}
+func (e *epochList) at(offset int64) int32 { return EpochAt(e.starts, offset) }
 
 // LastEpoch is the leader epoch of the last batch, -1 for an empty log.
 func (l *Log) LastEpoch() int32 { return l.epochs.Load().last }

@@ -6,6 +6,9 @@ import (
 	"sync/atomic"
 )
 
+// Err returns the error with which a failed or closed log refuses every call, or nil.
+func (l *Log) Err() error { return l.health.check() }
+
 // health holds the error that ended a log's service, and decides which I/O errors do so.
 type health struct {
 	failed atomic.Pointer[failure]

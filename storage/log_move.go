@@ -19,9 +19,49 @@ type move struct {
 	l      *Log
 	to     vfs.FS
 	tmp    string // where the copy grows
-	id     uuid.UUID
 	copied map[*segment]int64
 	pace   func(n int64) error // called with the bytes that were copied; nil: nobody waits for that
+}
+
+// moveRounds is how often a move tries to come close to the end of a log that is written to before it holds up appends.
+const moveRounds = 20
+
+// moveSlack is how many bytes are copied while appends wait.
+const moveSlack = 1 << 20
+
+// NewMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
+// calls Copy, Complete and, in any case, Close.
+func NewMove(l *Log, to vfs.FS, tmp string) *move {
+	l.compactor.cleaning.Lock()
+	return &move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
+}
+
+// Close allows compaction again.
+func (m *move) Close() { m.l.compactor.cleaning.Unlock() }
+
+// MoveHooks throttle and observe Move.Copy.
+type MoveHooks struct {
+	Pace      func(bytes int64) error // returns when more may be copied
+	Throttled func() bool
+	Progress  func(lagOffsets, copiedBytes int64)
+}
+
+// Copy copies until little is missing or moveRounds have passed. A throttled move has no limit of rounds. A segment
+// that is deleted meanwhile is no error.
+func (m *move) Copy(ctx context.Context, h MoveHooks) error {
+	m.pace = h.Pace
+	defer func() { m.pace = nil }() // appends wait while the rest is copied
+	for i := 0; i < moveRounds || h.Throttled(); i++ {
+		h.Progress(m.lag(), m.l.Size()-m.behind())
+		err := m.catchUp(ctx)
+		if errors.Is(err, errRetired) && m.l.Err() == nil {
+			continue
+		}
+		if err != nil || m.behind() <= moveSlack {
+			return err
+		}
+	}
+	return nil
 }
 
 // catchUp copies what the log has now and the copy has not, and makes it durable.
@@ -96,7 +136,7 @@ func (m *move) copyAborted(s *segment) error {
 }
 
 func (m *move) path(s *segment, suffix string) string {
-	return filepath.Join(m.tmp, segmentName(s.base)+suffix)
+	return segmentFile(m.tmp, s.base, suffix)
 }
 
 func (m *move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64) error {
@@ -124,25 +164,25 @@ func (m *move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64)
 }
 
 // besides writes what stands beside the segments: epochs, and the newest snapshot of the producers.
-func (m *move) besides() error {
+func (m *move) besides(id uuid.UUID) error {
 	l := m.l
 	if err := WriteEpochFile(m.to, filepath.Join(m.tmp, epochFileName), l.epochs.Load().starts); err != nil {
 		return err
 	}
-	if m.id.IsZero() {
+	if id.IsZero() {
 		return nil
 	}
-	return WritePartitionMetadata(m.to, m.tmp, PartitionMetadata{m.id})
+	return WritePartitionMetadata(m.to, m.tmp, PartitionMetadata{id})
 }
 
 // settle completes the copy, calls change, which puts it in the place of the log's directory, and makes the log live
 // there. Appends wait meanwhile: for the last bytes, and for the names of both directories to be durable, since a record
 // that is acknowledged after this must not be looked for in the old one. When change fails, the log stays where it is.
-func (m *move) settle(ctx context.Context, d *partitionDir, change func() error) error {
+func (m *move) settle(ctx context.Context, o Options, change func() error) error {
 	l := m.l
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.besides()); err != nil {
+	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.besides(o.TopicID)); err != nil {
 		return err
 	}
 	l.writer.mu.Lock()
@@ -156,7 +196,7 @@ func (m *move) settle(ctx context.Context, d *partitionDir, change func() error)
 	if err := change(); err != nil {
 		return err
 	}
-	m.enter(d)
+	m.enter(newPartitionDir(l, &o))
 	return nil
 }
 
@@ -185,7 +225,7 @@ func (m *move) dropOthers() error {
 
 func (m *move) snapshot() error {
 	end := m.l.end.Load()
-	return writePlain(m.to, filepath.Join(m.tmp, segmentName(end)+suffixSnapshot), encodeSnapshot(m.l.writer.mu.producers))
+	return writePlain(m.to, segmentFile(m.tmp, end, suffixSnapshot), encodeSnapshot(m.l.writer.mu.producers))
 }
 
 // enter makes the log live at its new place. Whoever reads from the old files goes on until he is done.

@@ -58,7 +58,7 @@ func newLog(o Options) *Log {
 	l.config.Store(o.Config.filled())
 	l.home.Store(newPartitionDir(l, &l.o))
 	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: -1})
-	l.txns.Store(newTxnList())
+	l.txns.Store(newTxnList(-1))
 	l.cleaned.Store(max(0, o.Cleaned))
 	return l
 }
@@ -78,7 +78,7 @@ func (ld *loader) trust(e Ends) {
 	l.synced.Store(e.End)
 	l.segments.bytes.Store(e.Size)
 	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: e.Epoch})
-	l.txns.Load().first.Store(e.Stable)
+	l.txns.Store(newTxnList(e.Stable))
 }
 
 // unchangedSinceStop reports whether the segments of a cleanly closed log still have their size. It opens no file.

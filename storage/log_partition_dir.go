@@ -4,7 +4,6 @@ import (
 	"errors"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -91,7 +90,7 @@ func (d *partitionDir) syncDir() error {
 // file is a sign of damage.
 func removeFiles(fsys vfs.FS, dir string, base int64) error {
 	for _, suffix := range []string{suffixIndex, suffixTime, suffixLog, suffixTxn} {
-		if rerr := fsys.Remove(filepath.Join(dir, segmentName(base)+suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
+		if rerr := fsys.Remove(segmentFile(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
 			return rerr
 		}
 	}

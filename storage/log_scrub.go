@@ -1,6 +1,10 @@
 package storage
 
-import "io"
+import (
+	"context"
+	"errors"
+	"io"
+)
 
 // Damage is what was found wrong in a log: its bytes from a position on are not what was written.
 type Damage struct {
@@ -12,10 +16,36 @@ type Damage struct {
 // log is copied from another replica, forgets it.
 func (l *Log) Damaged() *Damage { return l.damage.Load() }
 
+// MarkDamaged records damage and reports whether it is the first.
+func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &d) }
+
 // scrubber is what a walk over segments calls.
 type scrubber struct {
 	pace  func(bytes int64) error // returns when the next bytes may be read
 	sound func(Sum)               // told of ranges that are as they were written
+}
+
+// Scrub verifies the checksums of all closed segments and returns the first damage. It skips a log that has failed or is
+// known to be damaged, and stops without an error when ctx ends.
+func (l *Log) Scrub(ctx context.Context, w scrubber) (*Damage, error) {
+	if l.Size() == 0 || l.Damaged() != nil || l.Load() != nil {
+		return nil, nil
+	}
+	for _, s := range l.segments.all() {
+		if s.mem.Load() != nil && s == l.segments.active() {
+			break
+		}
+		dmg, err := s.scrub(l.segments.endOf(s, l.End()), w)
+		switch {
+		case dmg != nil && !s.file.retired():
+			return dmg, nil
+		case ctx.Err() != nil:
+			return nil, nil
+		case err != nil && !errors.Is(err, errRetired):
+			return nil, err
+		}
+	}
+	return nil, nil
 }
 
 // scrub checks every batch of a closed segment, which ends before offset end.

@@ -14,7 +14,6 @@ const (
 	lookupChunk  = 256       // first read when a batch is looked for; each next one is larger, up to
 	lookupMost   = 16 << 10  // this
 	recoverChunk = 256 << 10 // and when a whole segment is walked
-	maxBatchSize = 1<<31 - 1 // positions are int32
 )
 
 // scan walks the batches of a segment's file from a position to the end of what may be seen. It reads in chunks by

@@ -2,7 +2,9 @@ package storage
 
 import (
 	"io"
+	"os"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -59,5 +61,42 @@ func walkSegment(s *segment, index int, from, to int64, visit func(*walked) erro
 			return err
 		}
 		w.sc.pos, w.sc.next, w.sc.stride = w.sc.pos+size, next, size
+	}
+}
+
+// dumpLog visits the batches of a .log file. bad is set for a wrong checksum, and without a batch for an unreadable rest.
+func dumpLog(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch.Batch, bad error) error) error {
+	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	size, err := f.Size()
+	if err != nil {
+		return err
+	}
+	sc := newScan(f, path, 0, size, base, recoverChunk)
+	defer sc.close()
+	for {
+		h, err := sc.header()
+		if err == nil {
+			h, err = sc.whole(h)
+		}
+		if err == io.EOF {
+			return nil
+		}
+		if isCorrupt(err) {
+			if zero, zerr := zeroFrom(f, sc.pos, size); zerr == nil && zero {
+				return nil
+			}
+			return visit(sc.pos, nil, err)
+		}
+		if err != nil {
+			return err
+		}
+		if err := visit(sc.pos, h, sc.checksum(h)); err != nil {
+			return err
+		}
+		sc.skip(h)
 	}
 }

@@ -61,13 +61,16 @@ func (s *Slice) WriteTo(w io.Writer) (int64, error) {
 			if n > 0 || !errors.Is(err, syscall.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
 				return n, err
 			}
-			if watched, ok := s.file.v.(*watchedFile); ok {
-				watched.w.disableSendfile(err)
+			if f, ok := s.file.v.(SendfileDisabler); ok {
+				f.DisableSendfile(err)
 			}
 		}
 	}
 	return s.copyTo(w)
 }
+
+// SendfileDisabler is a vfs.File that wants to know when its file system refuses sendfile.
+type SendfileDisabler interface{ DisableSendfile(cause error) }
 
 var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 

@@ -3,11 +3,11 @@ package storage
 import (
 	"errors"
 	"io/fs"
-	"math"
 	"path/filepath"
 	"slices"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/protocol/batch"
 )
 
 // writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
@@ -52,7 +52,7 @@ func (w *writer) keepSnapshot(end int64, p []byte) {
 }
 
 func (d *partitionDir) snapshotPath(offset int64) string {
-	return filepath.Join(d.path, segmentName(offset)+suffixSnapshot)
+	return segmentFile(d.path, offset, suffixSnapshot)
 }
 
 // snapshotFiles lists the names of the snapshots that belong to offsets in [from, to).
@@ -88,9 +88,7 @@ func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int
 		return nil, 0, err
 	}
 	now := d.wall().UnixMilli()
-	for _, p := range ps.byID {
-		p.touched = now // when it wrote last is not known; it lives a full term from here on
-	}
+	ps.touch(now)
 	if from >= to || mutant.On(8) {
 		return ps, from, nil
 	}
@@ -107,8 +105,8 @@ func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int
 		if !ok {
 			return nil
 		}
-		if p := ps.byID[m.producerID]; p != nil && p.txnFirst >= 0 && !m.commit && each != nil {
-			each(w.index, abortedEntry{m.producerID, p.txnFirst, m.offset, ps.txns.stableAfter(m.producerID, m.offset)})
+		if e, ok := ps.aborts(m); ok && each != nil {
+			each(w.index, e)
 		}
 		ps.applyMarker(m, now)
 		return nil
@@ -132,36 +130,15 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 			d.logger.Warn("damaged producer snapshot: using an older one", "file", d.snapshotPath(at))
 			continue
 		}
-		if !earlier && len(ps.byID) > 0 {
-			d.recallEarlier(ps, segs, at)
+		if !earlier {
+			i := segmentOf(segs, max(0, at-1))
+			ps.backfill(func(visit func(batch.Batch)) error {
+				return walkSegment(segs[i], i, segs[i].base, at, func(w *walked) error { visit(w.header); return nil })
+			})
 		}
 		return ps, at, nil
 	}
 	return newProducers(d.config.Load().MaxProducers), segs[0].base, nil
-}
-
-// recallEarlier completes a snapshot of Apache Kafka, which has one batch per producer, with the batches before it, as far
-// as the segment in front of it has them.
-func (d *partitionDir) recallEarlier(ps *producers, segs []*segment, at int64) {
-	i := segmentOf(segs, max(0, at-1))
-	seen := newProducers(math.MaxInt)
-	err := walkSegment(segs[i], i, segs[i].base, at, func(w *walked) error {
-		if p := ps.byID[w.header.ProducerID()]; p != nil && !w.header.Control() {
-			seen.apply(w.header, 0)
-		}
-		return nil
-	})
-	if err != nil { // what cannot be read is not remembered
-		return
-	}
-	for id, p := range seen.byID {
-		known := ps.byID[id]
-		last, ok := known.last()
-		mine, _ := p.last()
-		if ok && p.epoch == known.epoch && mine.lastOffset == last.lastOffset {
-			known.window, known.n = p.window, p.n
-		}
-	}
 }
 
 // snapshotsIn lists the offsets of the snapshots in a directory listing, ascending.

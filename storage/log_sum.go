@@ -95,3 +95,5 @@ func (s *segment) sum(ctx context.Context, sum *Sum, limit int64) error {
 		sc.skip(h)
 	}
 }
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)

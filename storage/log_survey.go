@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -15,7 +14,6 @@ import (
 // mends exactly what Verify reports.
 type survey struct {
 	completeness
-	state    *DirState
 	entries  []fs.DirEntry
 	absent   bool       // the directory is missing
 	swapping bool       // a compaction was interrupted: segments are absent until Open completes it
@@ -29,6 +27,15 @@ type survey struct {
 	found       []finding
 }
 
+// Repaired is a range of offsets whose records Repair gave up.
+type Repaired struct {
+	File     string // name within the directory; empty for the directory itself
+	Pos      int64  // where the damage begins
+	Bytes    int64  // of it
+	From, To int64  // offsets, To exclusive; equal when only a torn tail was cut off
+	Reason   string
+}
+
 // finding is one damaged place.
 type finding struct {
 	Repaired
@@ -37,16 +44,10 @@ type finding struct {
 	epoch int32 // of the batch in front of it
 }
 
-// newSurvey lists a partition's directory. state is that of its parent; nil reads it.
-func newSurvey(fsys vfs.FS, dir string, state *DirState) (s *survey, err error) {
-	if state == nil {
-		if state, err = ReadDirState(fsys, filepath.Join(dir, "..")); err != nil {
-			return nil, err
-		}
-	}
-	hints := state.hints(partitionOf(dir))
-	o := hints.fill(Options{FS: fsys, Dir: dir, TopicID: state.missing[partitionOf(dir)]})
-	s = &survey{completeness: completeness{o: &o, gaps: newGapMarks()}, state: state, absent: hints.missing, end: tail{epoch: -1}}
+// newSurvey lists the partition's directory. absent says that it is known to be missing.
+func newSurvey(o Options, absent bool) (s *survey, err error) {
+	fsys, dir := o.FS, o.Dir
+	s = &survey{completeness: completeness{o: &o, gaps: newGapMarks()}, absent: absent, end: tail{epoch: -1}}
 	if s.entries, err = fsys.ReadDir(dir); err != nil && !s.absent {
 		return nil, err
 	}
@@ -234,47 +235,11 @@ func (s *survey) finish() {
 	}
 }
 
-// Repaired is a range of offsets whose records Repair gave up.
-type Repaired struct {
-	File     string // name within the directory; empty for the directory itself
-	Pos      int64  // where the damage begins
-	Bytes    int64  // of it
-	From, To int64  // offsets, To exclusive; equal when only a torn tail was cut off
-	Reason   string
-}
-
-func dumpLog(fsys vfs.FS, path string, base int64, visit func(DumpEntry) error) error {
-	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
-	if err != nil {
-		return err
+// markGaps makes Open accept the gaps that remain.
+func (s *survey) markGaps(first int64) error {
+	err := errors.Join(s.gaps.deleted.raise(s.o.FS, s.o.Dir, first), s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSeamGap))
+	if s.thinned {
+		err = errors.Join(err, s.gaps.skipped.raise(s.o.FS, s.o.Dir, s.end.next))
 	}
-	defer func() { _ = f.Close() }()
-	size, err := f.Size()
-	if err != nil {
-		return err
-	}
-	sc := newScan(f, path, 0, size, base, recoverChunk)
-	defer sc.close()
-	for {
-		h, err := sc.header()
-		if err == nil {
-			h, err = sc.whole(h)
-		}
-		if err == io.EOF {
-			return nil
-		}
-		if isCorrupt(err) {
-			if zero, zerr := zeroFrom(f, sc.pos, size); zerr == nil && zero {
-				return nil
-			}
-			return visit(DumpEntry{Pos: sc.pos, Bad: err})
-		}
-		if err != nil {
-			return err
-		}
-		if err := visit(DumpEntry{Pos: sc.pos, Batch: h, Bad: sc.checksum(h)}); err != nil {
-			return err
-		}
-		sc.skip(h)
-	}
+	return err
 }

@@ -6,21 +6,19 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// sharedSync is a log's part in a sync of the whole filesystem. From shareSync to finish it holds the log's syncing lock,
+// sharedSync is a log's part in a sync of the whole filesystem. From NewSharedSync to finish it holds the log's syncing lock,
 // as Log.Sync does.
 type sharedSync struct {
 	l          *Log
-	slot       *slot
 	end, since int64
-	wrote      int64 // bytes of the log that it covers, or more
 	snapshot   []byte
 	epochs     bool  // a new epoch file waits under its temporary name
 	err        error // why the recovery point stays where it is
 }
 
-// shareSync writes what a sync of the log in dir has to make durable. nil when the log needs no sync, or one of its own:
+// NewSharedSync writes what a sync of the log in dir has to make durable. nil when the log needs no sync, or one of its own:
 // while it is cut, closed or moved, or when a file could not be written.
-func (l *Log) shareSync(dir string) *sharedSync {
+func NewSharedSync(l *Log, dir string) *sharedSync {
 	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil
 	}
@@ -101,11 +99,12 @@ func (p *sharedSync) finish(err error) {
 }
 
 // tell tells the outcome.
-func (p *sharedSync) tell() {
+func (p *sharedSync) tell() error {
 	p.l.health.report()
 	if p.err == nil && p.l.o.OnSynced != nil {
 		p.l.o.OnSynced(p.l, p.l.synced.Load())
 	}
+	return p.err
 }
 
 // syncShares makes everything durable, then gives the new epoch files their names, and makes those durable.

@@ -18,6 +18,9 @@ type Trash struct {
 	}
 }
 
+// Trash returns the log's deleted files.
+func (l *Log) Trash() *Trash { return &l.trash }
+
 type doomedFile struct {
 	name string
 	due  time.Time

@@ -39,7 +39,7 @@ func (w *writer) appendLocked(b batch.Batch, epoch int32, now time.Time) (Append
 	}
 	if isDup {
 		return Appended{
-			First: dup.firstOffset(), Last: dup.lastOffset, Duplicate: true, AppendTime: dup.timestamp,
+			First: dup.First, Last: dup.Last, Duplicate: true, AppendTime: dup.Timestamp,
 			LogStart: w.start.Load(), End: w.end.Load(),
 		}, nil
 	}
@@ -178,11 +178,9 @@ func (w *writer) appended(b batch.Batch) Appended {
 // writeMarkerLocked writes a marker whose offset is stamped. The entry of an abort in the transaction index comes first:
 // one without a marker is taken away again, but a marker without one would turn aborted data into committed data.
 func (w *writer) writeMarkerLocked(b []byte, m marker, now time.Time) error {
-	s, e := w.segments.active(), abortedEntry{}
-	p := w.mu.producers.byID[m.producerID]
-	aborts := !m.commit && p != nil && p.txnFirst >= 0
+	s := w.segments.active()
+	e, aborts := w.mu.producers.aborts(m)
 	if aborts {
-		e = abortedEntry{m.producerID, p.txnFirst, m.offset, w.mu.producers.txns.stableAfter(m.producerID, m.offset)}
 		if err := s.writeAborted(e); err != nil {
 			return w.health.writeFailed(errors.Join(err, w.unwriteAborted(s)))
 		}

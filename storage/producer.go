@@ -68,46 +68,52 @@ type producers struct {
 }
 
 func newProducers(maxIDs int) *producers {
-	return &producers{byID: map[int64]*producer{}, txns: newTxnList(), max: maxIDs}
+	return &producers{byID: map[int64]*producer{}, txns: newTxnList(-1), max: maxIDs}
+}
+
+// Duplicate describes the stored batch that a retry repeats.
+type Duplicate struct {
+	First, Last int64 // offsets
+	Timestamp   int64 // the largest of the batch, ms
 }
 
 // check decides whether the log takes b. For a retry of one of the last five batches it returns that batch.
 //
 // The order matters: a fenced producer must learn that before anything about its sequence or transaction (KAFKA-19690).
 // An unknown id may begin anywhere: its state may have expired (KIP-360).
-func (ps *producers) check(b batch.Batch) (dup sequenced, isDup bool, err error) {
+func (ps *producers) check(b batch.Batch) (dup Duplicate, isDup bool, err error) {
 	if b.ProducerID() < 0 || mutant.On(8) {
-		return sequenced{}, false, nil
+		return Duplicate{}, false, nil
 	}
 	p := ps.byID[b.ProducerID()]
 	if p == nil {
-		return sequenced{}, false, nil
+		return Duplicate{}, false, nil
 	}
 	epoch, first := b.ProducerEpoch(), b.BaseSequence()
 	if epoch < p.epoch {
-		return sequenced{}, false, &ProducerEpochError{p.id, epoch, p.epoch}
+		return Duplicate{}, false, &ProducerEpochError{p.id, epoch, p.epoch}
 	}
 	if epoch == p.epoch && first >= 0 {
 		for _, s := range p.batches() {
 			if s.firstSeq == first && s.lastSeq == b.LastSequence() {
-				return s, true, nil
+				return Duplicate{s.firstOffset(), s.lastOffset, s.timestamp}, true, nil
 			}
 		}
 	}
 	if p.txnFirst >= 0 && !b.Transactional() {
-		return sequenced{}, false, &TxnStateError{p.id, "batch outside a transaction while one is open in this partition"}
+		return Duplicate{}, false, &TxnStateError{p.id, "batch outside a transaction while one is open in this partition"}
 	}
 	if first < 0 { // written by a coordinator, whose batches have an epoch but no sequence
-		return sequenced{}, false, nil
+		return Duplicate{}, false, nil
 	}
 	last := int32(-1)
 	if s, ok := p.last(); ok && epoch == p.epoch {
 		last = s.lastSeq
 	}
 	if first != nextSequence(last) {
-		return sequenced{}, false, &OutOfOrderSequenceError{p.id, epoch, first, last}
+		return Duplicate{}, false, &OutOfOrderSequenceError{p.id, epoch, first, last}
 	}
-	return sequenced{}, false, nil
+	return Duplicate{}, false, nil
 }
 
 // nextSequence wraps: the sequence after 2147483647 is 0.
@@ -151,6 +157,13 @@ func (ps *producers) get(id int64, epoch int16, nowMs int64) *producer {
 		p.epoch, p.n = epoch, 0
 	}
 	return p
+}
+
+// touch restarts the expiry of all producers. A snapshot does not say when they last wrote.
+func (ps *producers) touch(nowMs int64) {
+	for _, p := range ps.byID {
+		p.touched = nowMs
+	}
 }
 
 // expire forgets producers that did not write for age, unless they have a transaction open. Only time does this:
@@ -219,4 +232,21 @@ func (ps *producers) infos() []ProducerInfo {
 		infos = append(infos, ProducerInfo{p.id, p.epoch, last.lastSeq, p.timestamp, p.coordinatorEpoch, p.txnFirst})
 	}
 	return infos
+}
+
+// lastBatch is what must stay of a producer, so that its next batch is known to follow (KAFKA-5490): the batch that ends
+// at offset or, when it has none, a marker of that epoch.
+type lastBatch struct {
+	offset int64
+	epoch  int16
+}
+
+// lastBatches returns the last batch of each producer, by id.
+func (ps *producers) lastBatches() map[int64]lastBatch {
+	all := make(map[int64]lastBatch, len(ps.byID))
+	for id, p := range ps.byID {
+		last, _ := p.last()
+		all[id] = lastBatch{last.lastOffset, p.epoch}
+	}
+	return all
 }

@@ -49,6 +49,15 @@ func (ps *producers) checkMarker(m marker) error {
 	return nil
 }
 
+// aborts returns the transaction index entry for m, if m aborts an open transaction. Call it before applyMarker.
+func (ps *producers) aborts(m marker) (abortedEntry, bool) {
+	p := ps.byID[m.producerID]
+	if m.commit || p == nil || p.txnFirst < 0 {
+		return abortedEntry{}, false
+	}
+	return abortedEntry{m.producerID, p.txnFirst, m.offset, ps.txns.stableAfter(m.producerID, m.offset)}, true
+}
+
 // applyMarker ends the producer's transaction. first is where it began, -1 when none was open.
 func (ps *producers) applyMarker(m marker, nowMs int64) (first int64) {
 	p := ps.get(m.producerID, m.epoch, nowMs)

@@ -2,10 +2,10 @@ package storage
 
 import (
 	"encoding/binary"
-	"hash/crc32"
 	"math"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/protocol/batch"
 )
 
 // A .snapshot file is the producer state at the offset in its name (Kafka: ProducerStateManager.writeSnapshot):
@@ -25,8 +25,6 @@ const (
 	earlierVersion    = 1
 	earlierEntrySize  = 24
 )
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // encodeSnapshot is the content of a .snapshot file.
 func encodeSnapshot(ps *producers) []byte {
@@ -55,7 +53,7 @@ func encodeSnapshot(ps *producers) []byte {
 			p = appendSequenced(p, s, s.timestamp)
 		}
 	}
-	be.PutUint32(p[2:], crc32.Checksum(p[6:], castagnoli))
+	be.PutUint32(p[2:], checksum(p[6:]))
 	return p
 }
 
@@ -70,7 +68,7 @@ func appendSequenced(p []byte, s sequenced, timestamp int64) []byte {
 // a file that Apache Kafka wrote. ok is false when the file is damaged.
 func decodeSnapshot(p []byte, maxIDs int) (ps *producers, earlier, ok bool) {
 	be := binary.BigEndian
-	if len(p) < snapshotHeader || be.Uint16(p) != snapshotVersion || be.Uint32(p[2:]) != crc32.Checksum(p[6:], castagnoli) {
+	if len(p) < snapshotHeader || be.Uint16(p) != snapshotVersion || be.Uint32(p[2:]) != checksum(p[6:]) {
 		return nil, false, false
 	}
 	n := int(be.Uint32(p[6:]))
@@ -143,4 +141,29 @@ func decodeEarlier(p []byte, order []*producer) bool {
 		p = p[n*earlierEntrySize:]
 	}
 	return true
+}
+
+// backfill adds the earlier batches to a state that came from Kafka's snapshot, which has one batch per producer. walk
+// visits batch headers up to the snapshot's offset. If it fails, the state stays as it is.
+func (ps *producers) backfill(walk func(visit func(batch.Batch)) error) {
+	if len(ps.byID) == 0 {
+		return
+	}
+	seen := newProducers(math.MaxInt)
+	err := walk(func(h batch.Batch) {
+		if ps.byID[h.ProducerID()] != nil && !h.Control() {
+			seen.apply(h, 0)
+		}
+	})
+	if err != nil {
+		return
+	}
+	for id, p := range seen.byID {
+		known := ps.byID[id]
+		last, ok := known.last()
+		mine, _ := p.last()
+		if ok && p.epoch == known.epoch && mine.lastOffset == last.lastOffset {
+			known.window, known.n = p.window, p.n
+		}
+	}
 }

@@ -25,9 +25,11 @@ type txnList struct {
 	}
 }
 
-func newTxnList() *txnList {
+// newTxnList returns an empty list. first is what firstUndecided reports until the list changes: -1, or the value
+// from the last clean shutdown.
+func newTxnList(first int64) *txnList {
 	t := &txnList{}
-	t.first.Store(-1)
+	t.first.Store(first)
 	return t
 }
 
