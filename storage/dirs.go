@@ -15,36 +15,29 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Dirs keeps the logs of a broker in one or several directories: finds, opens, places, syncs, tends and deletes them. A
-// directory whose disk fails goes offline with its logs; the others go on.
-//
-// Lock order: Dirs.mu is taken last and never held over I/O or a callback. Appends take no lock of Dirs.
+// Dirs keeps a broker's logs in one or more log directories. It places, opens and deletes logs and runs their background
+// work. A directory whose disk fails goes offline with its logs; the others continue. Appends take no lock of Dirs.
 type Dirs struct {
-	incarnation uuid.UUID // of this run; set by OpenDirs
+	env
+	cache   *FileCache
+	cleaner cleaner
+	mover   mover
+
+	confirmed   atomic.Bool             // ConfirmStart was called
+	unaccounted map[TopicPartition]bool // see startup.unaccounted
+	limited     chan struct{}           // wakes watchDisks after SetLimits
+	failures    chan *directory         // failed directories, for watchDisks to take offline
+}
+
+// env is what the parts of Dirs share.
+type env struct {
 	o           DirsOptions
-	cache       *FileCache
+	limits      atomic.Pointer[DirsLimits]
+	incarnation uuid.UUID // of this run
 	clock       *steadyClock
-	dirs        []*directory
 	meter       *dirsMetrics
-
-	confirmed atomic.Bool // ConfirmStart was called
-	// unaccounted are in a checkpoint, have no directory, and no manifest says whether they were deleted. Set by OpenDirs.
-	unaccounted map[TopicPartition]bool
-
-	cleaner cleanerState
-	moves   moves
-	limits  atomic.Pointer[DirsLimits]
-	limited chan struct{} // the limits were replaced, which who watches the disks has to know
-
-	slotOf   sync.Map        // *Log to *slot, for callers on the hot path
-	failures chan *directory // directories whose watch noticed a failure; Run takes them offline
-
-	mu struct {
-		sync.RWMutex
-		slots     map[TopicPartition]*slot
-		closed    bool
-		onOffline []func(path string, err error, lost []TopicPartition)
-	}
+	dirs        []*directory
+	table       slotTable
 }
 
 // FoundLog is a partition's directory that was there at start.
@@ -81,17 +74,24 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	if len(o.Paths) == 0 {
 		return nil, errors.New("no log directory is configured")
 	}
-	d := &Dirs{o: o, incarnation: o.Incarnation, cache: NewFileCache(o.MaxOpenFiles), clock: newSteadyClock(o.Wall, o.Uptime), failures: make(chan *directory, len(o.Paths))}
-	d.mu.slots, d.unaccounted = map[TopicPartition]*slot{}, map[TopicPartition]bool{}
-	d.moves.wake, d.limited = make(chan struct{}, 1), make(chan struct{}, 1)
+	d := &Dirs{
+		env:         env{o: o, incarnation: o.Incarnation, clock: newSteadyClock(o.Wall, o.Uptime, o.Logger)},
+		cache:       NewFileCache(o.MaxOpenFiles),
+		unaccounted: map[TopicPartition]bool{},
+		limited:     make(chan struct{}, 1),
+		failures:    make(chan *directory, len(o.Paths)),
+	}
+	d.table.mu.slots = map[TopicPartition]*slot{}
+	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
 	d.limits.Store(&o.DirsLimits)
 	d.SetMoveRate(math.MaxInt64)
-	d.cleaner.wake, d.cleaner.throttle.mono = make(chan struct{}, 1), o.Mono
+	d.cleaner = cleaner{env: &d.env, wake: make(chan struct{}, 1), throttle: throttle{mono: o.Mono}}
 	d.cleaner.options.Store(o.Cleaner.filled())
 	for _, path := range o.Paths {
 		d.dirs = append(d.dirs, newDirectory(d, path))
 	}
-	if err := d.start(); err != nil {
+	st := startup{env: &d.env, unaccounted: d.unaccounted}
+	if err := st.start(); err != nil {
 		for _, dir := range d.dirs {
 			dir.unlock()
 		}
@@ -103,10 +103,10 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 
 // Found lists the partitions that were on disk at start and are not deleted or set aside since, in order.
 func (d *Dirs) Found() []FoundLog {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
+	d.table.mu.RLock()
+	defer d.table.mu.RUnlock()
 	var out []FoundLog
-	for tp, s := range d.mu.slots {
+	for tp, s := range d.table.mu.slots {
 		if s.dir == nil {
 			continue
 		}
@@ -121,14 +121,7 @@ func (d *Dirs) Found() []FoundLog {
 }
 
 // Get returns an open log.
-func (d *Dirs) Get(tp TopicPartition) (*Log, bool) {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	if s := d.mu.slots[tp]; s != nil && s.log != nil {
-		return s.log, true
-	}
-	return nil, false
-}
+func (d *Dirs) Get(tp TopicPartition) (*Log, bool) { return d.table.get(tp) }
 
 // SetConfig replaces the settings of a log, if it is open.
 func (d *Dirs) SetConfig(tp TopicPartition, c Config) {
@@ -141,9 +134,9 @@ func (d *Dirs) SetConfig(tp TopicPartition, c Config) {
 func (d *Dirs) Describe() []DirInfo {
 	out := make([]DirInfo, 0, len(d.dirs))
 	for _, dir := range d.dirs {
-		slots := d.slotsOf(dir)
+		slots := d.table.slotsOf(dir)
 		i := DirInfo{Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load()}
-		d.mu.RLock()
+		d.table.mu.RLock()
 		for _, s := range slots {
 			size := int64(0)
 			if s.log != nil {
@@ -153,8 +146,8 @@ func (d *Dirs) Describe() []DirInfo {
 			}
 			i.Logs = append(i.Logs, LogInfo{TopicPartition: s.tp, TopicID: s.id, Size: size})
 		}
-		d.mu.RUnlock()
-		i.Logs = append(i.Logs, d.future(dir)...)
+		d.table.mu.RUnlock()
+		i.Logs = append(i.Logs, d.mover.future(dir)...)
 		out = append(out, i)
 	}
 	return out
@@ -163,9 +156,9 @@ func (d *Dirs) Describe() []DirInfo {
 // OnOffline adds a function that is called, without locks, when a directory goes offline after OpenDirs: with its path,
 // the first error and the partitions it held.
 func (d *Dirs) OnOffline(f func(path string, err error, lost []TopicPartition)) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.mu.onOffline = append(d.mu.onOffline, f)
+	d.table.mu.Lock()
+	defer d.table.mu.Unlock()
+	d.table.mu.onOffline = append(d.table.mu.onOffline, f)
 }
 
 // takeOffline gives a directory up: nothing is written to it any more, its logs are abandoned and whoever wants to know
@@ -175,16 +168,16 @@ func (d *Dirs) takeOffline(dir *directory, err error) {
 	if dir.gone.Swap(true) {
 		return
 	}
-	d.markFailed(dir)
+	dir.markFailed()
 	err = dir.offline()
-	logs := d.logsOf(dir)
+	logs := d.table.logsOf(dir)
 	var lost []TopicPartition
-	for _, s := range d.slotsOf(dir) {
+	for _, s := range d.table.slotsOf(dir) {
 		lost = append(lost, s.tp)
 	}
-	d.mu.RLock()
-	tell := slices.Clone(d.mu.onOffline)
-	d.mu.RUnlock()
+	d.table.mu.RLock()
+	tell := slices.Clone(d.table.mu.onOffline)
+	d.table.mu.RUnlock()
 	d.o.Logger.Error("log directory goes offline with all its partitions", "dir", dir.path, "partitions", len(lost), "err", err)
 	for _, f := range tell {
 		f(dir.path, err, lost)
@@ -205,14 +198,14 @@ func (d *Dirs) Run(ctx context.Context) error {
 		wg.Go(func() { d.runDirectory(ctx, dir) })
 	}
 	wg.Go(func() { d.watchDisks(ctx) })
-	wg.Go(func() { d.runCleaner(ctx) })
-	wg.Go(func() { d.runMoves(ctx) })
+	wg.Go(func() { d.cleaner.runCleaner(ctx) })
+	wg.Go(func() { d.mover.runMoves(ctx) })
 	wg.Wait()
 	return nil
 }
 
 // logger returns a logger that names the partition of l.
-func (d *Dirs) logger(l *Log) *slog.Logger {
+func (e *env) logger(l *Log) *slog.Logger {
 	tp := l.TopicPartition()
-	return d.o.Logger.With("topic", tp.Topic, "partition", tp.Partition)
+	return e.o.Logger.With("topic", tp.Topic, "partition", tp.Partition)
 }

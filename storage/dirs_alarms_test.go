@@ -34,7 +34,7 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 	r := newRig(t, 1)
 	d, l := r.written()
 	r.f.FailNth(1, syscall.EMFILE, vfs.SyncDir)
-	if d.keep(d.dirs[0], recoveryPoint) == nil {
+	if d.dirs[0].checkpoints.keep(recoveryPoint) == nil {
 		t.Fatal("no error")
 	}
 	r.must(l.TruncateIn(anyEpoch, 30))
@@ -58,7 +58,7 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 				})
 				r.f.CrashAt(n, vfs.Changes()...)
 				for _, to := range []*directory{d.dirs[1], d.dirs[0]} {
-					if err := d.moveOne(t.Context(), moveJob{orders, to}); !r.f.Crashed() {
+					if err := d.mover.moveOne(t.Context(), moveJob{orders, to}); !r.f.Crashed() {
 						r.must(err)
 					}
 				}

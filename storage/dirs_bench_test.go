@@ -67,7 +67,7 @@ func BenchmarkRecoverManyLogs(b *testing.B) {
 				b.StopTimer()
 				o := DirsOptions{Paths: []string{filepath.Join(b.TempDir(), "d")}, ClusterID: "c", NodeID: 1, ManyLogs: many}
 				d := openLogs(b, o, rs)
-				for _, l := range d.logsOf(d.dirs[0]) {
+				for _, l := range d.table.logsOf(d.dirs[0]) {
 					if err := fill(l, 1); err != nil {
 						b.Fatal(err)
 					}

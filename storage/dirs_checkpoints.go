@@ -6,11 +6,23 @@ import (
 	"errors"
 	"math"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/internal/mutant"
 )
+
+// checkpointer writes the offset checkpoints and the manifest of one directory.
+type checkpointer struct {
+	*env
+	dir      *directory
+	progress syncProgress
+
+	keeping sync.Mutex              // guards the fields below; held during I/O, never by an append
+	ghosts  map[TopicPartition]bool // in a checkpoint on disk, but not in the directory
+	listed  []manifestEntry         // what this run last wrote to the manifest
+}
 
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
 const unknownOffset = math.MaxInt64
@@ -54,17 +66,17 @@ func (s *slot) offsetNow(l *Log, kind int) int64 {
 }
 
 // keep writes one checkpoint of a directory if it is not true any more.
-func (d *Dirs) keep(dir *directory, kind int) error {
-	if err := dir.offline(); err != nil {
+func (c *checkpointer) keep(kind int) error {
+	if err := c.dir.offline(); err != nil {
 		return err
 	}
-	dir.keeping.Lock()
-	defer dir.keeping.Unlock()
-	return d.keepLocked(dir, kind, false)
+	c.keeping.Lock()
+	defer c.keeping.Unlock()
+	return c.keepLocked(kind, false)
 }
 
-func (d *Dirs) keepLocked(dir *directory, kind int, always bool) error {
-	slots, logs := d.openIn(dir)
+func (c *checkpointer) keepLocked(kind int, always bool) error {
+	slots, logs := c.table.openIn(c.dir)
 	now := make([]int64, len(slots))
 	changed, lines := always, 0
 	for i, s := range slots {
@@ -83,7 +95,7 @@ func (d *Dirs) keepLocked(dir *directory, kind int, always bool) error {
 			entries = append(entries, CheckpointEntry{s.tp, now[i]})
 		}
 	}
-	err := d.writeRoot(dir, checkpointFile(kind), EncodeCheckpoint(entries))
+	err := c.dir.writeRoot(checkpointFile(kind), EncodeCheckpoint(entries))
 	for i, s := range slots {
 		switch {
 		case err == nil:
@@ -96,9 +108,9 @@ func (d *Dirs) keepLocked(dir *directory, kind int, always bool) error {
 }
 
 // writeRoot replaces a file in the root of a directory. On a full disk it gives up the ballast for it.
-func (d *Dirs) writeRoot(dir *directory, name string, b []byte) error {
+func (dir *directory) writeRoot(name string, b []byte) error {
 	err := writeAtomic(dir.fs, filepath.Join(dir.path, name), b)
-	if diskFull(err) && d.dropBallast(dir) {
+	if diskFull(err) && dir.dropBallast() {
 		err = writeAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	}
 	return err
@@ -106,14 +118,14 @@ func (d *Dirs) writeRoot(dir *directory, name string, b []byte) error {
 
 // beforeCut rewrites the checkpoints that lie above offset to, where a log is about to end. After a crash the truncation
 // would otherwise look like damage, and later records would be neither recovered (KAFKA-10101) nor compacted.
-func (d *Dirs) beforeCut(s *slot, to int64) error {
-	s.dir.keeping.Lock()
-	defer s.dir.keeping.Unlock()
+func (c *checkpointer) beforeCut(s *slot, to int64) error {
+	c.keeping.Lock()
+	defer c.keeping.Unlock()
 	for _, kind := range []int{cleanerPoint, recoveryPoint, highWatermark} {
 		if s.kept[kind] <= to || kind == highWatermark && mutant.On(37) {
 			continue
 		}
-		if err := d.keepLocked(s.dir, kind, false); err != nil {
+		if err := c.keepLocked(kind, false); err != nil {
 			return err
 		}
 	}
@@ -122,34 +134,34 @@ func (d *Dirs) beforeCut(s *slot, to int64) error {
 
 // exorcise writes the checkpoints anew when they mention tp though the directory does not have it: a new log under that
 // name would inherit the log start and recovery point of the old one.
-func (d *Dirs) exorcise(dir *directory, tp TopicPartition) error {
-	dir.keeping.Lock()
-	defer dir.keeping.Unlock()
-	if !dir.ghosts[tp] {
+func (c *checkpointer) exorcise(tp TopicPartition) error {
+	c.keeping.Lock()
+	defer c.keeping.Unlock()
+	if !c.ghosts[tp] {
 		return nil
 	}
 	for kind := range checkpointKinds {
-		if err := d.keepLocked(dir, kind, true); err != nil {
+		if err := c.keepLocked(kind, true); err != nil {
 			return err
 		}
 	}
-	clear(dir.ghosts)
+	clear(c.ghosts)
 	return nil
 }
 
 // haunt notes that the checkpoints on disk mention a partition that leaves the directory.
-func (dir *directory) haunt(tp TopicPartition) {
-	dir.keeping.Lock()
-	defer dir.keeping.Unlock()
-	dir.ghosts[tp] = true
+func (c *checkpointer) haunt(tp TopicPartition) {
+	c.keeping.Lock()
+	defer c.keeping.Unlock()
+	c.ghosts[tp] = true
 }
 
 // keeper writes the checkpoints of a directory and looks how full its disk is.
-func (d *Dirs) keeper(ctx context.Context, dir *directory) {
-	often, seldom := time.NewTicker(d.o.HighWatermarkInterval), time.NewTicker(d.o.RecoveryPointInterval)
+func (c *checkpointer) keeper(ctx context.Context) {
+	often, seldom := time.NewTicker(c.o.HighWatermarkInterval), time.NewTicker(c.o.RecoveryPointInterval)
 	defer often.Stop()
 	defer seldom.Stop()
-	look := time.NewTimer(dir.nextMeasure())
+	look := time.NewTimer(c.dir.nextMeasure())
 	defer look.Stop()
 	for {
 		var err error
@@ -157,27 +169,27 @@ func (d *Dirs) keeper(ctx context.Context, dir *directory) {
 		case <-ctx.Done():
 			return
 		case <-often.C:
-			err = errors.Join(d.keep(dir, highWatermark), d.keep(dir, logStart), d.keepManifest(dir))
-			if dir.progress.take(pointAfterBytes / 16) {
-				err = errors.Join(err, d.keep(dir, recoveryPoint))
+			err = errors.Join(c.keep(highWatermark), c.keep(logStart), c.keepManifest())
+			if c.progress.take(pointAfterBytes / 16) {
+				err = errors.Join(err, c.keep(recoveryPoint))
 			}
 		case <-seldom.C:
-			dir.progress.take(0)
-			err = d.keep(dir, recoveryPoint)
-		case <-dir.progress.wake:
-			if dir.progress.take(pointAfterBytes) {
-				err = d.keep(dir, recoveryPoint)
+			c.progress.take(0)
+			err = c.keep(recoveryPoint)
+		case <-c.progress.wake:
+			if c.progress.take(pointAfterBytes) {
+				err = c.keep(recoveryPoint)
 			}
 		case <-look.C:
-			d.measure(dir)
-			look.Reset(dir.nextMeasure())
+			c.dir.measure()
+			look.Reset(c.dir.nextMeasure())
 		}
 		var offline *OfflineError
 		if errors.As(err, &offline) {
 			return
 		}
 		if err != nil {
-			d.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
+			c.o.Logger.Warn("checkpoint not written", "dir", c.dir.path, "err", err)
 		}
 	}
 }

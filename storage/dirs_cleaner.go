@@ -31,28 +31,39 @@ func (o CleanerOptions) filled() *CleanerOptions {
 // SetCleaner replaces the options of the cleaner, for the passes that begin from here on.
 func (d *Dirs) SetCleaner(o CleanerOptions) {
 	d.cleaner.options.Store(o.filled())
-	select {
-	case d.cleaner.wake <- struct{}{}:
-	default:
+	notify(d.cleaner.wake)
+}
+
+// cleaner is what the cleaner's goroutines share.
+type cleaner struct {
+	*env
+	options  atomic.Pointer[CleanerOptions]
+	wake     chan struct{}
+	throttle throttle
+	dirty    atomic.Uint64 // largest dirty ratio of the last look
+
+	mu struct {
+		sync.Mutex
+		notBefore map[*Log]time.Time // by the monotonic clock: logs that failed
 	}
 }
 
 // runCleaner compacts logs, several at a time, the dirtiest first, until ctx ends.
-func (d *Dirs) runCleaner(ctx context.Context) {
+func (c *cleaner) runCleaner(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	done := make(chan *Log)
 	running := map[*Log]bool{}
 	for {
-		o := d.cleaner.options.Load()
+		o := c.options.Load()
 		for len(running) < o.Threads {
-			l := d.dirtiest(ctx, running, o)
+			l := c.dirtiest(ctx, running, o)
 			if l == nil {
 				break
 			}
 			running[l] = true
 			wg.Go(func() {
-				d.cleanOne(ctx, l, o)
+				c.cleanOne(ctx, l, o)
 				select {
 				case done <- l:
 				case <-ctx.Done():
@@ -66,7 +77,7 @@ func (d *Dirs) runCleaner(ctx context.Context) {
 			return
 		case l := <-done:
 			delete(running, l)
-		case <-d.cleaner.wake:
+		case <-c.wake:
 		case <-pause.C:
 		}
 		pause.Stop()
@@ -75,20 +86,20 @@ func (d *Dirs) runCleaner(ctx context.Context) {
 
 // dirtiest is the log that needs compaction most, nil when none does: one with records that are overdue, otherwise the
 // one with the largest share of uncleaned bytes above its min.cleanable.dirty.ratio.
-func (d *Dirs) dirtiest(ctx context.Context, running map[*Log]bool, o *CleanerOptions) *Log {
+func (c *cleaner) dirtiest(ctx context.Context, running map[*Log]bool, o *CleanerOptions) *Log {
 	var best *Log
-	most, largest, now := 0.0, 0.0, d.SteadyNow()
-	for _, dir := range d.dirs {
-		for _, l := range d.logsOf(dir) {
+	most, largest, now := 0.0, 0.0, c.clock.checkedNow()
+	for _, dir := range c.dirs {
+		for _, l := range c.table.logsOf(dir) {
 			if ctx.Err() != nil {
 				return nil
 			}
-			if !l.Config().Compact || running[l] || dir.offline() != nil || d.cleaner.waits(l, d.o.Mono()) {
+			if !l.Config().Compact || running[l] || dir.offline() != nil || c.waits(l, c.o.Mono()) {
 				continue
 			}
 			need, ratio, err := l.Compactor().needsCleaning(now)
 			if err != nil {
-				d.cleanFailed(l, err, o)
+				c.cleanFailed(l, err, o)
 			}
 			largest = max(largest, ratio)
 			if need > most {
@@ -96,64 +107,51 @@ func (d *Dirs) dirtiest(ctx context.Context, running map[*Log]bool, o *CleanerOp
 			}
 		}
 	}
-	d.cleaner.dirty.Store(math.Float64bits(largest))
+	c.dirty.Store(math.Float64bits(largest))
 	return best
 }
 
 // cleanOne makes one pass over a log and notes how far it came.
-func (d *Dirs) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
-	began := d.o.Mono()
+func (c *cleaner) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
+	began := c.o.Mono()
 	stats, err := l.Compactor().clean(ctx, cleanOptions{
-		now: d.SteadyNow(), maxBytes: o.DedupeBytes / int64(max(1, o.Threads)), factor: o.LoadFactor,
-		throttle: func(ctx context.Context, n int64) error { return d.cleaner.throttle.wait(ctx, n, o.BytesPerSecond) },
+		now: c.clock.checkedNow(), maxBytes: o.DedupeBytes / int64(max(1, o.Threads)), factor: o.LoadFactor,
+		throttle: func(ctx context.Context, n int64) error { return c.throttle.wait(ctx, n, o.BytesPerSecond) },
 	})
-	d.meter.cleaned(stats, d.o.Mono().Sub(began), err)
+	c.meter.cleaned(stats, c.o.Mono().Sub(began), err)
 	if err == nil && stats.To <= stats.From {
 		err = errReplaced // nothing came of it: not again at once
 	}
 	if err != nil {
-		d.cleanFailed(l, err, o)
+		c.cleanFailed(l, err, o)
 		return
 	}
 	l.Compactor().SetFailure(nil)
-	d.logger(l).Debug("log compacted", "offset", stats.From, "end", stats.To,
+	c.logger(l).Debug("log compacted", "offset", stats.From, "end", stats.To,
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
-	if s, ok := d.slotOf.Load(l); ok {
+	if s, ok := c.table.slotOf.Load(l); ok {
 		dir := s.(*slot).dir
-		if err := d.keep(dir, cleanerPoint); err != nil && dir.offline() == nil {
-			d.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
+		if err := dir.checkpoints.keep(cleanerPoint); err != nil && dir.offline() == nil {
+			c.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
 		}
 	}
 }
 
 // cleanFailed sets a log aside for some time; a damaged one until it is rebuilt or opened again. The others go on.
-func (d *Dirs) cleanFailed(l *Log, err error, o *CleanerOptions) {
-	d.cleaner.postpone(l, d.o.Mono().Add(max(o.Backoff, time.Second)))
+func (c *cleaner) cleanFailed(l *Log, err error, o *CleanerOptions) {
+	c.postpone(l, c.o.Mono().Add(max(o.Backoff, time.Second)))
 	var bad *CorruptError
 	switch {
 	case errors.As(err, &bad):
-		d.damaged(l, Damage{From: l.Start(), To: l.End(), Err: bad})
+		c.damaged(l, Damage{From: l.Start(), To: l.End(), Err: bad})
 	case errors.Is(err, errReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
 	default:
 		l.Compactor().SetFailure(err)
-		d.logger(l).Warn("compaction failed", "err", err)
+		c.logger(l).Warn("compaction failed", "err", err)
 	}
 }
 
-// cleanerState is what the cleaner's goroutines share.
-type cleanerState struct {
-	options  atomic.Pointer[CleanerOptions]
-	wake     chan struct{}
-	throttle throttle
-	dirty    atomic.Uint64 // largest dirty ratio of the last look
-
-	mu struct {
-		sync.Mutex
-		notBefore map[*Log]time.Time // by the monotonic clock: logs that failed
-	}
-}
-
-func (c *cleanerState) postpone(l *Log, until time.Time) {
+func (c *cleaner) postpone(l *Log, until time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.notBefore == nil {
@@ -163,7 +161,7 @@ func (c *cleanerState) postpone(l *Log, until time.Time) {
 }
 
 // waits tells whether a log that failed is to be left alone for now.
-func (c *cleanerState) waits(l *Log, now time.Time) bool {
+func (c *cleaner) waits(l *Log, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	until, ok := c.mu.notBefore[l]

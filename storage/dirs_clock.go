@@ -1,19 +1,13 @@
 package storage
 
 import (
+	"log/slog"
 	"sync"
 	"time"
 )
 
 // SteadyNow is the wall clock, protected from jumps. Use it for everything that deletes data by age.
-func (d *Dirs) SteadyNow() time.Time {
-	now := d.clock.now()
-	if jump, news := d.clock.jumped(); news {
-		d.o.Logger.Error("the wall clock jumped: retention by time goes by the monotonic clock until it is back, or for a day",
-			"jump", jump)
-	}
-	return now
-}
+func (d *Dirs) SteadyNow() time.Time { return d.clock.checkedNow() }
 
 // ClockJump is how far the wall clock is off while it is not believed: retention by time then goes by the monotonic
 // clock.
@@ -23,6 +17,7 @@ func (d *Dirs) ClockJump() time.Duration { return d.clock.off() }
 // believed for a day: a clock that is set forward by mistake must not delete everything.
 type steadyClock struct {
 	wall, mono func() time.Time
+	logger     *slog.Logger
 	mu         struct {
 		sync.Mutex
 		at, monoAt time.Time     // what now returned last, and when
@@ -37,10 +32,20 @@ const (
 	trustAfter  = 24 * time.Hour
 )
 
-func newSteadyClock(wall, mono func() time.Time) *steadyClock {
-	c := &steadyClock{wall: wall, mono: mono}
+func newSteadyClock(wall, mono func() time.Time, logger *slog.Logger) *steadyClock {
+	c := &steadyClock{wall: wall, mono: mono, logger: logger}
 	c.mu.at, c.mu.monoAt = wall().Round(0), mono()
 	return c
+}
+
+// checkedNow is now, and logs each jump once.
+func (c *steadyClock) checkedNow() time.Time {
+	now := c.now()
+	if jump, news := c.jumped(); news {
+		c.logger.Error("the wall clock jumped: retention by time goes by the monotonic clock until it is back, or for a day",
+			"jump", jump)
+	}
+	return now
 }
 
 func (c *steadyClock) now() time.Time {

@@ -94,7 +94,7 @@ func (v *life) replace(d *Dirs) error {
 func (d *Dirs) checkpointAll() error {
 	var errs []error
 	for kind := range checkpointKinds {
-		errs = append(errs, d.keep(d.dirs[0], kind))
+		errs = append(errs, d.dirs[0].checkpoints.keep(kind))
 	}
 	return errors.Join(errs...)
 }
@@ -248,11 +248,11 @@ func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
 			r.fill(l, 1+rng.IntN(5))
 			if rng.IntN(4) == 0 {
 				d.RequestSync(l)
-				s := d.dirs[0].queue.pop(100)
+				s := d.dirs[0].syncs.queue.pop(100)
 				if s == nil {
-					s = d.dirs[1].queue.pop(100)
+					s = d.dirs[1].syncs.queue.pop(100)
 				}
-				d.syncOne(s)
+				s.dir.syncs.syncOne(s)
 			}
 		}
 		r.f.Crash()

@@ -29,7 +29,7 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 			return err
 		}
 	}
-	if err := d.exorcise(dir, r.TopicPartition); err != nil {
+	if err := dir.checkpoints.exorcise(r.TopicPartition); err != nil {
 		return err
 	}
 	path := filepath.Join(dir.path, r.TopicPartition.String())
@@ -44,14 +44,14 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 		}
 	}
 	s.hint = slotHints{offsets: absentOffsets(), clean: true, created: true, logTrust: logTrust{tracked: true, sameBoot: true}}
-	d.settleSlot(s, dir, r.TopicID)
+	d.table.settleSlot(s, dir, r.TopicID)
 	return nil
 }
 
 // place chooses the directory for a new log: the one with the fewest logs of those that have room; the first of equals.
 func (d *Dirs) place(r OpenRequest) (*directory, error) {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
+	d.table.mu.RLock()
+	defer d.table.mu.RUnlock()
 	var best *directory
 	for _, dir := range d.candidates() {
 		if err := dir.offline(); err != nil {

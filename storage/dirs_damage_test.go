@@ -126,7 +126,7 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 	}
 	stops := map[string]func(*rig, *Dirs){
 		"clean stop": (*rig).close,
-		"kill":       func(r *rig, d *Dirs) { r.must(d.keep(d.dirs[0], highWatermark)); r.kill() },
+		"kill":       func(r *rig, d *Dirs) { r.must(d.dirs[0].checkpoints.keep(highWatermark)); r.kill() },
 		"late kill":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
 		"power cut":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.cut() },
 	}

@@ -14,6 +14,7 @@ const lockFile = ".lock"
 
 // directory is one log directory.
 type directory struct {
+	*env
 	path  string // as configured
 	key   string // absolute: what siblings know it by
 	fs    watchedFS
@@ -29,23 +30,18 @@ type directory struct {
 	marking sync.Once   // of markFailed
 	start   startRecord // of this run
 
-	count         int                     // guarded by Dirs.mu: of its slots
+	count         int                     // guarded by slotTable.mu: of its slots
 	slots         atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
 	total, free   atomic.Int64            // bytes of the disk at the last look; -1 not known
 	ballasted     atomic.Bool             // the ballast file is there
 	toldNoBallast bool                    // the log says that the ballast cannot be made; of measure alone
 	toldFull      bool                    // the log says that the reserve is reached; of measure alone
 
-	keeping sync.Mutex              // one checkpoint at a time is written; held over I/O, never by an append
-	ghosts  map[TopicPartition]bool // guarded by keeping: in a checkpoint on disk, but not in the directory
-	listed  []manifestEntry         // guarded by keeping: what this run last wrote to the manifest
-
-	progress syncProgress
-	queue    syncQueue
-	flushes  dirtyStack
-	reap     reaper
-	trims    trimQueue
-	naming   sync.Mutex // held from the check that a name is free until its directory is made
+	checkpoints checkpointer
+	syncs       syncScheduler
+	reap        reaper
+	trims       trimQueue
+	naming      sync.Mutex // held from the check that a name is free until its directory is made
 }
 
 func newDirectory(d *Dirs, path string) *directory {
@@ -54,14 +50,16 @@ func newDirectory(d *Dirs, path string) *directory {
 	if err != nil {
 		key = filepath.Clean(path)
 	}
-	dir := &directory{path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}, ghosts: map[TopicPartition]bool{}}
+	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
+	dir.checkpoints = checkpointer{env: &d.env, dir: dir, ghosts: map[TopicPartition]bool{}}
+	dir.syncs = syncScheduler{env: &d.env, dir: dir}
 	w.notify = func() { d.failures <- dir } // has room for one of each
 	w.budget.Store(unlimitedBudget)
 	dir.total.Store(-1)
 	dir.free.Store(-1)
-	dir.progress.wake = make(chan struct{}, 1)
-	dir.queue.wake = make(chan struct{}, d.o.SyncWorkers)
-	dir.flushes.wake = make(chan struct{}, 1)
+	dir.checkpoints.progress.wake = make(chan struct{}, 1)
+	dir.syncs.queue.wake = make(chan struct{}, d.o.SyncWorkers)
+	dir.syncs.flushes.wake = make(chan struct{}, 1)
 	dir.trims.wake = make(chan struct{}, 1)
 	dir.reap.wake = make(chan struct{}, 1)
 	return dir

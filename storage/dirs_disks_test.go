@@ -166,7 +166,7 @@ func TestSyncOfAReadOnlyDiskAcknowledgesNothing(t *testing.T) {
 		}
 		return vfs.ReadOnly(op)
 	})
-	d.syncMany(d.dirs[0], d.slotsOf(d.dirs[0]))
+	d.dirs[0].syncs.syncMany(d.table.slotsOf(d.dirs[0]))
 	if l.SyncedEnd() != 80 || len(d.Offline()) != 1 {
 		t.Errorf("synced to %d, %v", l.SyncedEnd(), d.Problems())
 	}
@@ -198,7 +198,7 @@ func TestUnsupportedCallsAreWorkedAround(t *testing.T) {
 		f.SetHook(failing(c.kind, c.err))
 		d := r.startOn(f)
 		r.fill(r.log(d, orders, 1), 50)
-		d.measure(d.dirs[0])
+		d.dirs[0].measure()
 		r.close(d)
 		if strings.Count(lines.String(), "WARN") != c.warnings || r.exists("/d/"+ballastFile) != c.ballast {
 			t.Errorf("%+v: %s", c, lines)
@@ -252,7 +252,7 @@ func TestMovedLogKeepsItsGapMarks(t *testing.T) {
 		}
 		return vfs.Overlay(r.disk)(op)
 	})
-	r.must(err, d.moveOne(t.Context(), moveJob{orders, d.dirs[1]}))
+	r.must(err, d.mover.moveOne(t.Context(), moveJob{orders, d.dirs[1]}))
 	r.kill()
 	if l = r.log(r.start(), orders, 1); l.End() != 91 || r.exists("/e/orders-0") {
 		t.Errorf("end %d, left behind %v", l.End(), r.names("/e"))

@@ -12,16 +12,16 @@ func (dir *directory) doubt(reason string) error { return dir.doubts.add(dir.fs,
 const markTimeout = time.Second
 
 // markPaths are the places of a directory's failure mark.
-func (d *Dirs) markPaths(dir *directory) []string {
+func (dir *directory) markPaths() []string {
 	own := filepath.Join(dir.path, failureMark(dir.id))
-	if d.o.DataDir == "" {
+	if dir.o.DataDir == "" {
 		return []string{own}
 	}
-	return []string{filepath.Join(d.o.DataDir, failureMark(dir.id)), own}
+	return []string{filepath.Join(dir.o.DataDir, failureMark(dir.id)), own}
 }
 
 // markFailed writes the failure mark of a directory that failed in this run, once.
-func (d *Dirs) markFailed(dir *directory) {
+func (dir *directory) markFailed() {
 	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*StallError)) {
 		return
 	}
@@ -29,9 +29,9 @@ func (d *Dirs) markFailed(dir *directory) {
 		done := make(chan struct{})
 		go func() { // ends when the disk answers
 			defer close(done)
-			for _, path := range d.markPaths(dir) {
-				if err := writePlain(d.o.FS, path, nil); err != nil {
-					d.o.Logger.Warn("cannot mark the log directory as failed", "dir", dir.path, "err", err)
+			for _, path := range dir.markPaths() {
+				if err := writePlain(dir.o.FS, path, nil); err != nil {
+					dir.o.Logger.Warn("cannot mark the log directory as failed", "dir", dir.path, "err", err)
 				}
 			}
 		}()
@@ -43,16 +43,16 @@ func (d *Dirs) markFailed(dir *directory) {
 }
 
 // markedInDataDir reports whether the data directory holds the failure mark of a log directory.
-func (d *Dirs) markedInDataDir(dir *directory) bool {
-	if d.o.DataDir == "" {
+func (dir *directory) markedInDataDir() bool {
+	if dir.o.DataDir == "" {
 		return false
 	}
-	_, err := d.o.FS.Stat(filepath.Join(d.o.DataDir, failureMark(dir.id)))
+	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, failureMark(dir.id)))
 	return err == nil
 }
 
 // recordTrust stores what the last run's end means for the logs, before this run overwrites the evidence.
-func (d *Dirs) recordTrust(dir *directory, last *DirState) error {
+func (dir *directory) recordTrust(last *DirState) error {
 	err := dir.doubts.load(dir.fs, dir.path)
 	if err == nil && last.failed {
 		err = dir.doubt(dir.path + " had an I/O error in the last run")
@@ -60,11 +60,11 @@ func (d *Dirs) recordTrust(dir *directory, last *DirState) error {
 	if err != nil {
 		return err
 	}
-	if err := d.keepManifest(dir); err != nil || !last.failed {
+	if err := dir.checkpoints.keepManifest(); err != nil || !last.failed {
 		return unlessFull(err)
 	}
-	for _, path := range d.markPaths(dir) {
-		err = errors.Join(err, d.o.FS.RemoveAll(path), dir.fs.SyncDir(filepath.Dir(path)))
+	for _, path := range dir.markPaths() {
+		err = errors.Join(err, dir.o.FS.RemoveAll(path), dir.fs.SyncDir(filepath.Dir(path)))
 	}
 	return err
 }

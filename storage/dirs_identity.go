@@ -38,14 +38,14 @@ const newFile = "karst.new"
 
 // identify locks all directories and settles whose they are. What it returns stops the start; a directory that cannot be
 // used is failed instead.
-func (d *Dirs) identify() error {
-	records := make([]*startRecord, len(d.dirs))
+func (st *startup) identify() error {
+	records := make([]*startRecord, len(st.dirs))
 	var empty []*directory
-	for i, dir := range d.dirs {
-		if slices.ContainsFunc(d.dirs[:i], func(o *directory) bool { return o.key == dir.key }) {
+	for i, dir := range st.dirs {
+		if slices.ContainsFunc(st.dirs[:i], func(o *directory) bool { return o.key == dir.key }) {
 			return fmt.Errorf("log directory %s is configured twice", dir.path)
 		}
-		fresh, err := d.settle(dir, &records[i])
+		fresh, err := st.settle(dir, &records[i])
 		var foreign *ForeignDirError
 		switch {
 		case errors.As(err, &foreign), errors.Is(err, vfs.ErrLocked):
@@ -57,20 +57,20 @@ func (d *Dirs) identify() error {
 		}
 	}
 	for _, dir := range empty {
-		err := d.adopt(dir, records)
+		err := st.adopt(dir, records)
 		if err != nil {
 			dir.watch.fail(err)
 		}
 	}
-	return d.refuseCopies()
+	return st.refuseCopies()
 }
 
 // settle locks one directory and reads whose it is; fresh when it has never belonged to anybody.
-func (d *Dirs) settle(dir *directory, record **startRecord) (fresh bool, err error) {
-	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && d.o.Existing && len(d.dirs) == 1 {
+func (st *startup) settle(dir *directory, record **startRecord) (fresh bool, err error) {
+	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.Existing && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
 	}
-	if err := makeDir(d.o.FS, dir.path); err != nil {
+	if err := makeDir(st.o.FS, dir.path); err != nil {
 		return false, err
 	}
 	if dir.lock, err = dir.fs.Lock(filepath.Join(dir.path, lockFile)); err != nil {
@@ -83,37 +83,37 @@ func (d *Dirs) settle(dir *directory, record **startRecord) (fresh bool, err err
 	var damaged *CorruptError
 	missing := errors.Is(merr, fs.ErrNotExist)
 	switch {
-	case merr == nil && d.mine(dir, m) == nil && !m.DirectoryID.IsZero():
+	case merr == nil && st.mine(dir, m) == nil && !m.DirectoryID.IsZero():
 		dir.id = m.DirectoryID
 		return false, nil
 	case merr != nil && !missing && !errors.As(merr, &damaged):
 		return false, merr
 	}
-	if r := *record; r != nil && d.mine(dir, r.meta) == nil {
-		d.o.Logger.Warn("meta.properties is missing or damaged and written anew", "dir", dir.path, "err", merr)
+	if r := *record; r != nil && st.mine(dir, r.meta) == nil {
+		st.o.Logger.Warn("meta.properties is missing or damaged and written anew", "dir", dir.path, "err", merr)
 		dir.id = r.meta.DirectoryID
-		return false, WriteMetaProperties(dir.fs, dir.path, r.meta, d.o.Wall())
+		return false, WriteMetaProperties(dir.fs, dir.path, r.meta, st.o.Wall())
 	}
 	switch {
-	case merr == nil && d.mine(dir, m) == nil:
-		return false, d.name(dir) // Kafka's, from before directories had ids
+	case merr == nil && st.mine(dir, m) == nil:
+		return false, st.name(dir) // Kafka's, from before directories had ids
 	case merr == nil:
-		return false, d.mine(dir, m)
+		return false, st.mine(dir, m)
 	case missing && *record == nil:
 		return dir.vacant()
 	case missing:
-		return false, d.mine(dir, (*record).meta)
+		return false, st.mine(dir, (*record).meta)
 	}
 	return false, merr
 }
 
 // mine refuses a directory of another cluster or node.
-func (d *Dirs) mine(dir *directory, m MetaProperties) error {
-	if m.ClusterID != d.o.ClusterID && m.ClusterID != "" {
-		return &ForeignDirError{dir.path, "cluster", d.o.ClusterID, m.ClusterID}
+func (st *startup) mine(dir *directory, m MetaProperties) error {
+	if m.ClusterID != st.o.ClusterID && m.ClusterID != "" {
+		return &ForeignDirError{dir.path, "cluster", st.o.ClusterID, m.ClusterID}
 	}
-	if m.NodeID != d.o.NodeID {
-		return &ForeignDirError{dir.path, "node", strconv.Itoa(int(d.o.NodeID)), strconv.Itoa(int(m.NodeID))}
+	if m.NodeID != st.o.NodeID {
+		return &ForeignDirError{dir.path, "node", strconv.Itoa(int(st.o.NodeID)), strconv.Itoa(int(m.NodeID))}
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (dir *directory) vacant() (bool, error) {
 }
 
 // adopt makes an empty directory one of this node's, unless it was one before under that path.
-func (d *Dirs) adopt(dir *directory, records []*startRecord) error {
+func (st *startup) adopt(dir *directory, records []*startRecord) error {
 	known, asked := false, false
 	for _, r := range records {
 		if r != nil {
@@ -143,34 +143,34 @@ func (d *Dirs) adopt(dir *directory, records []*startRecord) error {
 	}
 	note := filepath.Join(dir.path, newFile)
 	_, err := dir.fs.Stat(note)
-	if d.o.Existing && (known || !asked) && err != nil {
+	if st.o.Existing && (known || !asked) && err != nil {
 		return &EmptyDirError{dir.path}
 	}
-	if nerr := d.name(dir); nerr != nil {
+	if nerr := st.name(dir); nerr != nil {
 		return nerr
 	}
 	if err == nil {
-		d.o.Logger.Warn("an empty log directory is taken as new", "dir", dir.path)
+		st.o.Logger.Warn("an empty log directory is taken as new", "dir", dir.path)
 		return dir.fs.Remove(note)
 	}
 	return nil
 }
 
 // name gives the directory an id.
-func (d *Dirs) name(dir *directory) error {
-	id, err := uuid.New(d.o.Rand)
+func (st *startup) name(dir *directory) error {
+	id, err := uuid.New(st.o.Rand)
 	if err != nil {
 		return err
 	}
 	dir.id = id
-	m := MetaProperties{Version: 1, ClusterID: d.o.ClusterID, NodeID: d.o.NodeID, DirectoryID: id}
-	return WriteMetaProperties(dir.fs, dir.path, m, d.o.Wall())
+	m := MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: id}
+	return WriteMetaProperties(dir.fs, dir.path, m, st.o.Wall())
 }
 
 // refuseCopies takes a directory offline that has the id of another one: it was copied.
-func (d *Dirs) refuseCopies() error {
-	for i, dir := range d.dirs {
-		for _, other := range d.dirs[:i] {
+func (st *startup) refuseCopies() error {
+	for i, dir := range st.dirs {
+		for _, other := range st.dirs[:i] {
 			if dir.offline() == nil && other.offline() == nil && dir.id == other.id {
 				dir.watch.fail(fmt.Errorf("log directory %s is a copy of %s: both have id %s", dir.path, other.path, dir.id))
 			}
@@ -180,17 +180,17 @@ func (d *Dirs) refuseCopies() error {
 }
 
 // beginRun writes the record of this run into a directory.
-func (d *Dirs) beginRun(dir *directory, last *DirState) error {
-	if d.incarnation.IsZero() {
-		id, err := uuid.New(d.o.Rand)
+func (st *startup) beginRun(dir *directory, last *DirState) error {
+	if st.incarnation.IsZero() {
+		id, err := uuid.New(st.o.Rand)
 		if err != nil {
 			return err
 		}
-		d.incarnation = id
+		st.incarnation = id
 	}
 	siblings := map[string]uuid.UUID{}
 	old := last.start
-	for _, other := range d.dirs {
+	for _, other := range st.dirs {
 		if other.offline() == nil {
 			siblings[other.key] = other.id
 		} else if old != nil && !old.siblings[other.key].IsZero() {
@@ -198,15 +198,15 @@ func (d *Dirs) beginRun(dir *directory, last *DirState) error {
 		}
 	}
 	dir.start = startRecord{
-		meta:        MetaProperties{Version: 1, ClusterID: d.o.ClusterID, NodeID: d.o.NodeID, DirectoryID: dir.id},
-		incarnation: d.incarnation, boot: d.o.BootID(), siblings: siblings, known: startsAfter(old), before: old,
+		meta:        MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
+		incarnation: st.incarnation, boot: st.o.BootID(), siblings: siblings, known: startsAfter(old), before: old,
 	}
-	if lost := d.lostSibling(old); lost != "" {
-		d.o.Logger.Warn("log directory is gone with what was in it: this broker has to catch up with others", "dir", lost)
+	if lost := st.lostSibling(old); lost != "" {
+		st.o.Logger.Warn("log directory is gone with what was in it: this broker has to catch up with others", "dir", lost)
 		dir.start.known = nil
 	}
 	dir.start.broken = old != nil && (len(old.known) > 0 && old.broken || !dir.clean && !dir.start.sameBoot())
-	if err := d.recordTrust(dir, last); err != nil {
+	if err := dir.recordTrust(last); err != nil {
 		return err
 	}
 	return dir.start.write(dir.fs, dir.path)
@@ -214,12 +214,12 @@ func (d *Dirs) beginRun(dir *directory, last *DirState) error {
 
 // lostSibling finds a directory that the last run had and this one has not: its path, or "". One that is offline is not
 // lost; who asks for its logs is told.
-func (d *Dirs) lostSibling(last *startRecord) string {
+func (st *startup) lostSibling(last *startRecord) string {
 	if last == nil {
 		return ""
 	}
 	for _, path := range slices.Sorted(maps.Keys(last.siblings)) {
-		here := slices.ContainsFunc(d.dirs, func(dir *directory) bool {
+		here := slices.ContainsFunc(st.dirs, func(dir *directory) bool {
 			if dir.offline() != nil {
 				return dir.key == path
 			}

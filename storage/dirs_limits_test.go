@@ -151,7 +151,7 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		d.SetCleaner(c.o)
-		d.cleanOne(context.Background(), l, d.cleaner.options.Load())
+		d.cleaner.cleanOne(context.Background(), l, d.cleaner.options.Load())
 		if got := int(l.Checkpoint().Cleaned); got < c.least || got > c.most {
 			t.Errorf("%s: a pass comes to %d of %d", c.name, got, keys)
 		}

@@ -11,16 +11,16 @@ import (
 const largeManifest = 1000
 
 // keepManifest writes the manifest of a directory if it has changed.
-func (d *Dirs) keepManifest(dir *directory) error {
-	dir.keeping.Lock()
-	defer dir.keeping.Unlock()
-	m := manifest{runs: [2]uuid.UUID{d.incarnation}}
-	if before := dir.start.before; before != nil {
+func (c *checkpointer) keepManifest() error {
+	c.keeping.Lock()
+	defer c.keeping.Unlock()
+	m := manifest{runs: [2]uuid.UUID{c.incarnation}}
+	if before := c.dir.start.before; before != nil {
 		m.runs[1] = before.incarnation
 	}
-	slots := d.slotsOf(dir)
+	slots := c.table.slotsOf(c.dir)
 	m.logs = make([]manifestEntry, 0, len(slots))
-	d.mu.RLock()
+	c.table.mu.RLock()
 	for _, s := range slots {
 		e := manifestEntry{s.tp, s.id, s.hint.logTrust}
 		switch l := s.log; {
@@ -33,14 +33,14 @@ func (d *Dirs) keepManifest(dir *directory) error {
 		}
 		m.logs = append(m.logs, e)
 	}
-	d.mu.RUnlock()
-	if dir.listed != nil && slices.Equal(dir.listed, m.logs) {
+	c.table.mu.RUnlock()
+	if c.listed != nil && slices.Equal(c.listed, m.logs) {
 		return nil
 	}
-	if err := d.writeRoot(dir, manifestFile, m.encode()); err != nil {
+	if err := c.dir.writeRoot(manifestFile, m.encode()); err != nil {
 		return err
 	}
-	dir.listed = m.logs
+	c.listed = m.logs
 	return nil
 }
 
@@ -49,16 +49,16 @@ func (d *Dirs) keepManifest(dir *directory) error {
 func (d *Dirs) recordOpened(jobs []openJob) {
 	for _, dir := range d.dirs {
 		var err error
-		d.mu.RLock()
+		d.table.mu.RLock()
 		due, large := false, dir.count > largeManifest
-		d.mu.RUnlock()
+		d.table.mu.RUnlock()
 		for i := range jobs {
 			if j := &jobs[i]; j.log != nil && j.slot.dir == dir && j.slot.stall() == nil && err == nil {
-				due, err = due || !j.made || !large, d.beforeCut(j.slot, j.log.End())
+				due, err = due || !j.made || !large, j.slot.dir.checkpoints.beforeCut(j.slot, j.log.End())
 			}
 		}
 		if due && err == nil {
-			err = d.keepManifest(dir)
+			err = dir.checkpoints.keepManifest()
 		}
 		if err != nil {
 			d.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
@@ -70,16 +70,16 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 // setAside does it for each partition.
 func (d *Dirs) unlist(tps []TopicPartition) {
 	slots := map[*directory][]*slot{}
-	d.mu.RLock()
+	d.table.mu.RLock()
 	for _, tp := range tps {
-		if s := d.mu.slots[tp]; !d.mu.closed && s != nil && s.dir != nil && s.stall() == nil {
+		if s := d.table.mu.slots[tp]; !d.table.mu.closed && s != nil && s.dir != nil && s.stall() == nil {
 			s.unlisted.Store(true)
 			slots[s.dir] = append(slots[s.dir], s)
 		}
 	}
-	d.mu.RUnlock()
+	d.table.mu.RUnlock()
 	for _, dir := range d.dirs {
-		if len(slots[dir]) > 0 && d.keepManifest(dir) != nil {
+		if len(slots[dir]) > 0 && dir.checkpoints.keepManifest() != nil {
 			for _, s := range slots[dir] {
 				s.unlisted.Store(false)
 			}

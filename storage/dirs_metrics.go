@@ -14,7 +14,7 @@ type dirsMetrics struct {
 	syncs      prometheus.Histogram
 	syncErrors prometheus.Counter
 	scrubbed   prometheus.Counter
-	cleaner    cleanerMetrics
+	compaction cleanerMetrics
 	registered []prometheus.Collector
 }
 
@@ -29,14 +29,14 @@ func newDirsMetrics(d *Dirs) *dirsMetrics {
 			Name: "karst_storage_sync_errors_total", Help: "Syncs of logs that failed; each takes its directory offline.",
 		}),
 	}
-	m.cleaner = newCleanerMetrics()
+	m.compaction = newCleanerMetrics()
 	m.scrubbed = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "karst_storage_scrubbed_bytes_total", Help: "Bytes of closed segments that were read again to check them.",
 	})
 	if m.registry == nil {
 		return m
 	}
-	for _, c := range append(m.cleaner.all(), m.scrubbed, m.syncs, m.syncErrors, m) {
+	for _, c := range append(m.compaction.all(), m.scrubbed, m.syncs, m.syncErrors, m) {
 		if m.registry.Register(c) == nil {
 			m.registered = append(m.registered, c)
 		}
@@ -85,7 +85,7 @@ func (m *cleanerMetrics) all() []prometheus.Collector {
 }
 
 func (m *dirsMetrics) cleaned(s CleanStats, took time.Duration, err error) {
-	c := &m.cleaner
+	c := &m.compaction
 	c.read.Add(float64(s.Read))
 	c.written.Add(float64(s.Written))
 	if err != nil {
@@ -100,11 +100,11 @@ func (m *dirsMetrics) cleaned(s CleanStats, took time.Duration, err error) {
 // dirGauge is one figure per directory.
 type dirGauge struct {
 	desc  *prometheus.Desc
-	value func(*Dirs, *directory) float64
+	value func(*directory) float64
 }
 
 func dirGauges() []dirGauge {
-	gauge := func(name, help string, value func(*Dirs, *directory) float64) dirGauge {
+	gauge := func(name, help string, value func(*directory) float64) dirGauge {
 		return dirGauge{prometheus.NewDesc("karst_storage_"+name, help, []string{"dir"}, nil), value}
 	}
 	flag := func(b bool) float64 {
@@ -115,33 +115,33 @@ func dirGauges() []dirGauge {
 	}
 	return []dirGauge{
 		gauge("dir_offline", "1 when the log directory is offline.",
-			func(_ *Dirs, dir *directory) float64 { return flag(dir.offline() != nil) }),
+			func(dir *directory) float64 { return flag(dir.offline() != nil) }),
 		gauge("disk_full", "1 when appends are refused because the disk's reserve is reached.",
-			func(_ *Dirs, dir *directory) float64 { return flag(dir.watch.full.Load()) }),
+			func(dir *directory) float64 { return flag(dir.watch.full.Load()) }),
 		gauge("disk_total_bytes", "Size of the disk that holds the log directory.",
-			func(_ *Dirs, dir *directory) float64 { return float64(dir.total.Load()) }),
+			func(dir *directory) float64 { return float64(dir.total.Load()) }),
 		gauge("disk_free_bytes", "What is free on it.",
-			func(_ *Dirs, dir *directory) float64 { return float64(dir.free.Load()) }),
+			func(dir *directory) float64 { return float64(dir.free.Load()) }),
 		gauge("logs", "Partitions in the log directory.",
-			func(d *Dirs, dir *directory) float64 { return float64(len(d.slotsOf(dir))) }),
+			func(dir *directory) float64 { return float64(len(dir.table.slotsOf(dir))) }),
 		gauge("damaged_logs", "Partitions in it that are known to be damaged; compaction leaves them alone.",
-			func(d *Dirs, dir *directory) float64 { return float64(d.damagedIn(dir)) }),
+			func(dir *directory) float64 { return float64(dir.damagedIn()) }),
 		gauge("held_logs", "Partitions in it that are not deleted or compacted as their settings ask.",
-			func(d *Dirs, dir *directory) float64 { n, _ := d.heldIn(dir); return float64(n) }),
+			func(dir *directory) float64 { n, _ := dir.heldIn(); return float64(n) }),
 		gauge("held_bytes", "Bytes of them that would be gone.",
-			func(d *Dirs, dir *directory) float64 { _, n := d.heldIn(dir); return float64(n) }),
+			func(dir *directory) float64 { _, n := dir.heldIn(); return float64(n) }),
 		gauge("strays", "Directories of unknown partitions that are set aside.",
-			func(_ *Dirs, dir *directory) float64 { return float64(dir.reap.strays()) }),
+			func(dir *directory) float64 { return float64(dir.reap.strays()) }),
 		gauge("unsynced_age_seconds", "Age of the oldest byte that is not on disk; 0 when all is.",
-			func(d *Dirs, dir *directory) float64 { return d.unsyncedAge(dir).Seconds() }),
+			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
 		gauge("slowest_write_seconds", "How long the longest write or sync that is running has taken so far.",
-			func(_ *Dirs, dir *directory) float64 { return dir.watch.longest().Seconds() }),
+			func(dir *directory) float64 { return dir.watch.longest().Seconds() }),
 	}
 }
 
 // damagedIn is how many logs of a directory are known to be damaged.
-func (d *Dirs) damagedIn(dir *directory) (n int) {
-	for _, l := range d.logsOf(dir) {
+func (dir *directory) damagedIn() (n int) {
+	for _, l := range dir.table.logsOf(dir) {
 		if l.Damaged() != nil {
 			n++
 		}
@@ -150,8 +150,8 @@ func (d *Dirs) damagedIn(dir *directory) (n int) {
 }
 
 // heldIn counts the logs of a directory that something keeps larger than they should be.
-func (d *Dirs) heldIn(dir *directory) (logs, bytes int64) {
-	for _, l := range d.logsOf(dir) {
+func (dir *directory) heldIn() (logs, bytes int64) {
+	for _, l := range dir.table.logsOf(dir) {
 		if h := l.Held(); h != nil {
 			logs++
 			bytes += h.Bytes
@@ -161,9 +161,9 @@ func (d *Dirs) heldIn(dir *directory) (logs, bytes int64) {
 }
 
 // unsyncedAge is how long ago the oldest byte was written that is not on disk.
-func (d *Dirs) unsyncedAge(dir *directory) time.Duration {
+func (dir *directory) unsyncedAge() time.Duration {
 	var oldest time.Time
-	for _, l := range d.logsOf(dir) {
+	for _, l := range dir.table.logsOf(dir) {
 		if at := l.OldestUnsynced(); !at.IsZero() && (oldest.IsZero() || at.Before(oldest)) {
 			oldest = at
 		}
@@ -171,7 +171,7 @@ func (d *Dirs) unsyncedAge(dir *directory) time.Duration {
 	if oldest.IsZero() {
 		return 0
 	}
-	return max(0, d.o.Wall().Sub(oldest))
+	return max(0, dir.o.Wall().Sub(oldest))
 }
 
 // Describe implements prometheus.Collector.
@@ -187,7 +187,7 @@ func (m *dirsMetrics) Describe(out chan<- *prometheus.Desc) {
 func (m *dirsMetrics) Collect(out chan<- prometheus.Metric) {
 	for _, g := range dirGauges() {
 		for _, dir := range m.d.dirs {
-			out <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, g.value(m.d, dir), dir.path)
+			out <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, g.value(dir), dir.path)
 		}
 	}
 	out <- prometheus.MustNewConstMetric(openFilesDesc(), prometheus.GaugeValue, float64(m.d.cache.Open()))

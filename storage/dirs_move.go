@@ -23,8 +23,11 @@ type NoSuchLogError struct{ TopicPartition TopicPartition }
 
 func (e *NoSuchLogError) Error() string { return "there is no log of " + e.TopicPartition.String() }
 
-// moves is the queue of partitions that go to another directory.
-type moves struct {
+// mover is the queue of partitions that go to another directory.
+type mover struct {
+	*env
+	logOptions func(*slot, Config) Options
+
 	mu struct {
 		sync.Mutex
 		waiting []moveJob
@@ -43,9 +46,9 @@ const unlimitedMoves = 1 << 50
 
 // SetMoveRate bounds the bytes a second that moves between directories copy, also of one that is running. A move to which
 // this leaves less than what is appended meanwhile does not come to its end.
-func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.moves.rate.Store(bytesPerSecond) }
+func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.mover.rate.Store(bytesPerSecond) }
 
-func (m *moves) limited() bool { return m.rate.Load() < unlimitedMoves }
+func (mv *mover) limited() bool { return mv.rate.Load() < unlimitedMoves }
 
 // Pauses shorter than the first are saved up; after the second the rate is looked at again.
 const (
@@ -54,17 +57,17 @@ const (
 )
 
 // pace counts n bytes as copied and returns when more may be. Only the one goroutine that moves calls it.
-func (m *moves) pace(ctx context.Context, n int64, mono func() time.Time) error {
-	for left := float64(n); left > 0 && m.limited(); {
-		rate := float64(max(m.rate.Load(), 1))
-		now := mono()
-		if m.free.Before(now) {
-			m.free = now
+func (mv *mover) pace(ctx context.Context, n int64) error {
+	for left := float64(n); left > 0 && mv.limited(); {
+		rate := float64(max(mv.rate.Load(), 1))
+		now := mv.o.Mono()
+		if mv.free.Before(now) {
+			mv.free = now
 		}
 		part := min(left, rate*longestMovePause.Seconds())
-		m.free = m.free.Add(time.Duration(part / rate * float64(time.Second)))
+		mv.free = mv.free.Add(time.Duration(part / rate * float64(time.Second)))
 		left -= part
-		if pause := m.free.Sub(now); pause >= shortestMovePause {
+		if pause := mv.free.Sub(now); pause >= shortestMovePause {
 			if err := sleep(ctx, pause); err != nil {
 				return err
 			}
@@ -108,84 +111,84 @@ func (d *Dirs) Move(tp TopicPartition, path string) error {
 	if err := to.offline(); err != nil {
 		return err
 	}
-	d.mu.RLock()
-	s := d.mu.slots[tp]
+	d.table.mu.RLock()
+	s := d.table.mu.slots[tp]
 	here := s != nil && s.log != nil
-	closed := d.mu.closed
-	d.mu.RUnlock()
+	closed := d.table.mu.closed
+	d.table.mu.RUnlock()
 	switch {
 	case closed:
 		return ErrClosed
 	case !here:
 		return &NoSuchLogError{tp}
 	}
-	d.moves.drop(tp)
+	d.mover.drop(tp)
 	if s.dir != to {
-		d.moves.add(moveJob{tp, to})
+		d.mover.add(moveJob{tp, to})
 	}
 	return nil
 }
 
-func (m *moves) add(j moveJob) {
-	m.mu.Lock()
-	m.mu.waiting = append(m.mu.waiting, j)
-	m.mu.Unlock()
-	notify(m.wake)
+func (mv *mover) add(j moveJob) {
+	mv.mu.Lock()
+	mv.mu.waiting = append(mv.mu.waiting, j)
+	mv.mu.Unlock()
+	notify(mv.wake)
 }
 
 // drop calls off what was asked for before.
-func (m *moves) drop(tp TopicPartition) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	left := m.mu.waiting[:0]
-	for _, j := range m.mu.waiting {
+func (mv *mover) drop(tp TopicPartition) {
+	mv.mu.Lock()
+	defer mv.mu.Unlock()
+	left := mv.mu.waiting[:0]
+	for _, j := range mv.mu.waiting {
 		if j.tp != tp {
 			left = append(left, j)
 		}
 	}
-	m.mu.waiting = left
-	if m.mu.running != nil && m.mu.running.tp == tp {
-		m.mu.cancel()
+	mv.mu.waiting = left
+	if mv.mu.running != nil && mv.mu.running.tp == tp {
+		mv.mu.cancel()
 	}
 }
 
 // next takes the first job; the context is for this one.
-func (m *moves) next(ctx context.Context) (moveJob, context.Context, bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.mu.waiting) == 0 {
+func (mv *mover) next(ctx context.Context) (moveJob, context.Context, bool) {
+	mv.mu.Lock()
+	defer mv.mu.Unlock()
+	if len(mv.mu.waiting) == 0 {
 		return moveJob{}, nil, false
 	}
-	j := m.mu.waiting[0]
-	m.mu.waiting = m.mu.waiting[1:]
-	ctx, m.mu.cancel = context.WithCancel(ctx)
-	m.mu.running = &j
+	j := mv.mu.waiting[0]
+	mv.mu.waiting = mv.mu.waiting[1:]
+	ctx, mv.mu.cancel = context.WithCancel(ctx)
+	mv.mu.running = &j
 	return j, ctx, true
 }
 
-func (m *moves) done() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.mu.cancel()
-	m.mu.running, m.mu.lag, m.mu.size = nil, 0, 0
+func (mv *mover) done() {
+	mv.mu.Lock()
+	defer mv.mu.Unlock()
+	mv.mu.cancel()
+	mv.mu.running, mv.mu.lag, mv.mu.size = nil, 0, 0
 }
 
-func (m *moves) report(lag, size int64) {
-	m.mu.Lock()
-	m.mu.lag, m.mu.size = lag, size
-	m.mu.Unlock()
+func (mv *mover) report(lag, size int64) {
+	mv.mu.Lock()
+	mv.mu.lag, mv.mu.size = lag, size
+	mv.mu.Unlock()
 }
 
 // future lists the logs that are on their way to a directory.
-func (d *Dirs) future(dir *directory) []LogInfo {
-	d.moves.mu.Lock()
-	defer d.moves.mu.Unlock()
+func (mv *mover) future(dir *directory) []LogInfo {
+	mv.mu.Lock()
+	defer mv.mu.Unlock()
 	var out []LogInfo
-	if r := d.moves.mu.running; r != nil && r.to == dir {
-		out = append(out, LogInfo{TopicPartition: r.tp, Size: d.moves.mu.size, Future: true, Lag: d.moves.mu.lag})
+	if r := mv.mu.running; r != nil && r.to == dir {
+		out = append(out, LogInfo{TopicPartition: r.tp, Size: mv.mu.size, Future: true, Lag: mv.mu.lag})
 	}
-	for _, j := range d.moves.mu.waiting {
-		if l, ok := d.Get(j.tp); ok && j.to == dir {
+	for _, j := range mv.mu.waiting {
+		if l, ok := mv.table.get(j.tp); ok && j.to == dir {
 			out = append(out, LogInfo{TopicPartition: j.tp, Future: true, Lag: l.End() - l.Start()})
 		}
 	}
@@ -193,30 +196,30 @@ func (d *Dirs) future(dir *directory) []LogInfo {
 }
 
 // runMoves moves logs, one after the other, until ctx ends.
-func (d *Dirs) runMoves(ctx context.Context) {
+func (mv *mover) runMoves(ctx context.Context) {
 	for {
-		j, jctx, ok := d.moves.next(ctx)
+		j, jctx, ok := mv.next(ctx)
 		if !ok {
 			select {
 			case <-ctx.Done():
 				return
-			case <-d.moves.wake:
+			case <-mv.wake:
 			}
 			continue
 		}
-		err := d.moveOne(jctx, j)
-		d.moves.done()
+		err := mv.moveOne(jctx, j)
+		mv.done()
 		switch {
 		case err == nil:
-			d.o.Logger.Info("log has moved", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path)
+			mv.o.Logger.Info("log has moved", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path)
 		case !errors.Is(err, context.Canceled):
-			d.o.Logger.Warn("log was not moved and stays where it is", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path, "err", err)
+			mv.o.Logger.Warn("log was not moved and stays where it is", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path, "err", err)
 		}
 	}
 }
 
-func (d *Dirs) moveOne(ctx context.Context, j moveJob) error {
-	l, ok := d.Get(j.tp)
+func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
+	l, ok := mv.table.get(j.tp)
 	if !ok {
 		return &NoSuchLogError{j.tp}
 	}
@@ -226,7 +229,7 @@ func (d *Dirs) moveOne(ctx context.Context, j moveJob) error {
 	if room := j.to.watch.budget.Load(); room < l.Size() {
 		return &FullError{Dir: j.to.path, Err: fmt.Errorf("the log has %d bytes, %d are left above the reserve", l.Size(), room)}
 	}
-	unique, err := uuid.New(d.o.Rand)
+	unique, err := uuid.New(mv.o.Rand)
 	if err != nil {
 		return err
 	}
@@ -237,59 +240,59 @@ func (d *Dirs) moveOne(ctx context.Context, j moveJob) error {
 	m := NewMove(l, j.to.fs, tmp)
 	defer m.Close()
 	err = m.Copy(ctx, MoveHooks{
-		Pace:      func(n int64) error { return d.moves.pace(ctx, n, d.o.Mono) },
-		Throttled: d.moves.limited,
-		Progress:  d.moves.report,
+		Pace:      func(n int64) error { return mv.pace(ctx, n) },
+		Throttled: mv.limited,
+		Progress:  mv.report,
 	})
 	if err == nil {
-		err = d.settleMove(ctx, j, l, m, tmp)
+		err = mv.settleMove(ctx, j, l, m, tmp)
 	}
 	if err != nil {
-		j.to.reap.add(doomedDir{path: tmp, due: d.o.Mono()})
+		j.to.reap.add(doomedDir{path: tmp, due: mv.o.Mono()})
 	}
 	return err
 }
 
 // settleMove puts the copy in service. The slot is claimed, so that nobody opens or deletes the partition meanwhile.
-func (d *Dirs) settleMove(ctx context.Context, j moveJob, l *Log, m *move, tmp string) error {
-	s, err := d.claim(j.tp)
+func (mv *mover) settleMove(ctx context.Context, j moveJob, l *Log, m *move, tmp string) error {
+	s, err := mv.table.claim(j.tp)
 	if err != nil {
 		return err
 	}
 	if s.log != l || s.dir == j.to {
-		d.release(s)
+		mv.table.release(s)
 		return errReplaced
 	}
 	n := newSlot(j.tp)
 	n.dir, n.id, n.log, n.hint, n.twins, n.busy = j.to, s.id, l, s.hint, s.twins, s.busy
 	n.hint.ends = nil
-	if err := d.exorcise(j.to, j.tp); err != nil {
-		d.release(s)
+	if err := j.to.checkpoints.exorcise(j.tp); err != nil {
+		mv.table.release(s)
 		return err
 	}
-	err = m.settle(ctx, d.logOptions(n, l.Config()), func() error { return d.exchange(s, n, tmp) })
+	err = m.settle(ctx, mv.logOptions(n, l.Config()), func() error { return mv.exchange(s, n, tmp) })
 	if err != nil {
-		d.release(s)
+		mv.table.release(s)
 		return err
 	}
-	d.replaceMoved(s, n)
-	s.dir.haunt(j.tp)
+	mv.table.replaceMoved(s, n)
+	s.dir.checkpoints.haunt(j.tp)
 	for kind := range checkpointKinds { // before the old ones are forgotten
-		err = errors.Join(err, d.keep(j.to, kind))
+		err = errors.Join(err, j.to.checkpoints.keep(kind))
 	}
-	if err = errors.Join(err, d.keepManifest(j.to), d.keepManifest(s.dir)); err != nil {
-		d.o.Logger.Warn("checkpoint not written", "dir", j.to.path, "err", err)
+	if err = errors.Join(err, j.to.checkpoints.keepManifest(), s.dir.checkpoints.keepManifest()); err != nil {
+		mv.o.Logger.Warn("checkpoint not written", "dir", j.to.path, "err", err)
 	}
 	n.markDirty()
 	n.requestSync() // for who asked for one at the old place
-	d.release(n)
+	mv.table.release(n)
 	return nil
 }
 
 // exchange gives the copy the partition's name and takes it from the old directory, both durably. Until the second step
 // is done, both directories have the same records.
-func (d *Dirs) exchange(s, n *slot, tmp string) error {
-	aside, err := uuid.New(d.o.Rand)
+func (mv *mover) exchange(s, n *slot, tmp string) error {
+	aside, err := uuid.New(mv.o.Rand)
 	if err != nil {
 		return err
 	}
@@ -310,6 +313,6 @@ func (d *Dirs) exchange(s, n *slot, tmp string) error {
 	if err != nil {
 		return errors.Join(err, n.dir.fs.Rename(n.path(), tmp), n.dir.fs.SyncDir(n.dir.path))
 	}
-	s.dir.reap.add(doomedDir{path: old, due: d.o.Mono().Add(time.Minute)})
+	s.dir.reap.add(doomedDir{path: old, due: mv.o.Mono().Add(time.Minute)})
 	return nil
 }

@@ -200,7 +200,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 	}
 	l.SetHighWatermark(60)
 	r.f.CrashAt(n, vfs.Changes()...)
-	err := d.moveOne(t.Context(), moveJob{orders, d.dirs[1]})
+	err := d.mover.moveOne(t.Context(), moveJob{orders, d.dirs[1]})
 	written := int64(60)
 	if err == nil && !r.f.Crashed() {
 		done = true
@@ -245,7 +245,7 @@ func TestMoveThatFailsLeavesTheLog(t *testing.T) {
 		l := r.log(d, orders, 1)
 		r.fill(l, 60)
 		r.f.FailNth(n, io.ErrNoProgress, vfs.Create, vfs.Write, vfs.Rename, vfs.Truncate, vfs.Mkdir)
-		err := d.moveOne(t.Context(), moveJob{orders, d.dirs[1]})
+		err := d.mover.moveOne(t.Context(), moveJob{orders, d.dirs[1]})
 		if want := "/a/orders-0"; err != nil && l.Dir() != want {
 			t.Fatalf("operation %d: in %s after %v", n, l.Dir(), err)
 		}

@@ -87,7 +87,7 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 				ask = append(ask, j.slot)
 			}
 		}
-		dir.queue.push(ask...)
+		dir.syncs.queue.push(ask...)
 	}
 }
 
@@ -115,7 +115,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
 	}
-	if j.slot, j.err = d.claim(j.r.TopicPartition); j.err != nil {
+	if j.slot, j.err = d.table.claim(j.r.TopicPartition); j.err != nil {
 		return
 	}
 	s := j.slot
@@ -131,7 +131,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 	}
 	if s.dir != nil && s.log == nil && flippedID(s.id, j.r.TopicID) {
 		d.o.Logger.Warn("damaged topic id is made anew", "topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
-		d.settleSlot(s, s.dir, uuid.UUID{})
+		d.table.settleSlot(s, s.dir, uuid.UUID{})
 	}
 	if s.dir != nil && !s.id.IsZero() && !j.r.TopicID.IsZero() && s.id != j.r.TopicID {
 		if s, j.err = d.changeTopic(s, j.r.TopicID); j.err != nil {
@@ -151,7 +151,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
 		// Of Kafka before 2.8, interrupted when it was made, or damaged.
 		if j.err = WritePartitionMetadata(s.dir.fs, s.path(), PartitionMetadata{j.r.TopicID}); j.err == nil {
-			d.settleSlot(s, s.dir, j.r.TopicID)
+			d.table.settleSlot(s, s.dir, j.r.TopicID)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	for _, twin := range s.twins {
 		if twin.id == id && twin.dir.offline() == nil {
 			n.hint, n.kept = twin.hint, twin.kept
-			d.settleSlot(n, twin.dir, id)
+			d.table.settleSlot(n, twin.dir, id)
 			break
 		}
 	}
@@ -205,7 +205,7 @@ func (d *Dirs) syncDisks(jobs []openJob) {
 		}
 	}
 	for _, dir := range d.dirs {
-		if len(of[dir]) < d.manyIn(dir) {
+		if len(of[dir]) < dir.manyIn() {
 			continue
 		}
 		err := dir.disk.Sync()
@@ -232,7 +232,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 	if j.slot == nil {
 		return
 	}
-	defer d.release(j.slot)
+	defer d.table.release(j.slot)
 	defer func() {
 		if j.err != nil && j.slot.dir != nil && ctx.Err() == nil && !d.confirmed.Load() {
 			j.slot.doubtUnopened(j.err)
@@ -260,10 +260,10 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 	if j.log, j.err = Open(o); j.err != nil {
 		return
 	}
-	d.mu.Lock()
+	d.table.mu.Lock()
 	s.log = j.log
-	d.mu.Unlock()
-	d.slotOf.Store(j.log, s)
+	d.table.mu.Unlock()
+	d.table.slotOf.Store(j.log, s)
 }
 
 // logOptions is everything a log is told by its directory.
@@ -274,7 +274,7 @@ func (d *Dirs) logOptions(s *slot, c Config) Options {
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
 		Cache: d.cache, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,
 		OnSynced:  d.o.OnSynced,
-		BeforeCut: func(_ *Log, to int64) error { return d.beforeCut(s, to) },
+		BeforeCut: func(_ *Log, to int64) error { return s.dir.checkpoints.beforeCut(s, to) },
 		Offline:   func(err error) { d.takeOffline(dir, err) },
 		OnDoubt:   dir.doubt, OnTrimmed: dir.trims.add, OnDamaged: d.damaged,
 	})

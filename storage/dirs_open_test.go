@@ -348,7 +348,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	open()
 	for _, dir := range d.dirs {
 		for kind := range checkpointKinds {
-			if err := d.keep(dir, kind); err != nil {
+			if err := dir.checkpoints.keep(kind); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -32,7 +32,7 @@ func (d *Dirs) Stray(tps ...TopicPartition) error {
 }
 
 func (d *Dirs) retire(tp TopicPartition, suffix string) error {
-	s, err := d.claim(tp)
+	s, err := d.table.claim(tp)
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (d *Dirs) retire(tp TopicPartition, suffix string) error {
 	} else if s.dir != nil {
 		s, err = d.setAside(s, suffix)
 	}
-	d.release(s)
+	d.table.release(s)
 	return err
 }
 
@@ -52,14 +52,14 @@ func (d *Dirs) retirePostponed(dir *directory) (waiting bool) {
 		return true
 	}
 	for _, tp := range dir.reap.takePostponed() {
-		s, err := d.claim(tp)
+		s, err := d.table.claim(tp)
 		if err != nil {
 			break
 		}
 		if s.leaving != "" { // else OpenAll came first
 			s, err = d.setAside(s, s.leaving)
 		}
-		d.release(s)
+		d.table.release(s)
 		if err != nil {
 			d.o.Logger.Warn("cannot delete partition", "topic", tp.Topic, "partition", tp.Partition, "err", err)
 		}
@@ -72,10 +72,10 @@ func (d *Dirs) retirePostponed(dir *directory) (waiting bool) {
 // one that is returned, which has no directory.
 func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	log := s.log
-	n := d.replaceSlot(s)
+	n := d.table.replaceSlot(s)
 	delay := DefaultConfig().FileDeleteDelay
 	if log != nil {
-		d.slotOf.Delete(log)
+		d.table.slotOf.Delete(log)
 		delay = log.Config().FileDeleteDelay
 		if suffix == suffixDelete && log.Size() > 0 {
 			d.logger(log).Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
@@ -85,13 +85,13 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 			log.Abandon()
 		}
 	}
-	s.dir.haunt(s.tp)
+	s.dir.checkpoints.haunt(s.tp)
 	if s.dir.offline() != nil {
 		return n, nil
 	}
 	// A deleted partition may stay in the manifest: it is known by its new name until the reaper comes.
 	if (suffix == suffixStray || s.hint.missing) && !s.unlisted.Load() {
-		if err := unlessFull(d.keepManifest(s.dir)); err != nil {
+		if err := unlessFull(s.dir.checkpoints.keepManifest()); err != nil {
 			return n, err
 		}
 	}
@@ -109,13 +109,13 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	}
 	aside := filepath.Join(dir.path, asideName(s.tp, unique, suffix))
 	if dir.fs.Rename(s.path(), aside) != nil {
-		_ = d.keepManifest(dir) // so that a half-moved log is no damage; the keeper retries and reports
+		_ = dir.checkpoints.keepManifest() // so that a half-moved log is no damage; the keeper retries and reports
 		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
 			return d.retireInPlace(s, suffix, err)
 		}
 	}
 	if suffix == suffixStray {
-		dir.reap.add(d.strayFound(dir, aside))
+		dir.reap.add(dir.strayFound(aside))
 		return dir.fs.SyncDir(dir.path)
 	}
 	// Not synced: topics have thousands of partitions, and a name that comes back after a power cut is that of a topic
@@ -135,18 +135,18 @@ func (d *Dirs) retireInPlace(s *slot, suffix string, cause error) error {
 }
 
 // strayFound says when a directory that was set aside is to be deleted. One without a note of the time gets one.
-func (d *Dirs) strayFound(dir *directory, path string) doomedDir {
-	now := d.clock.now()
+func (dir *directory) strayFound(path string) doomedDir {
+	now := dir.clock.now()
 	since := now
 	note := filepath.Join(path, strayFile)
 	b, err := readFile(dir.fs, note, maxMetaBytes)
 	if ms, perr := number(string(b), 64); err == nil && perr == nil {
 		since = time.UnixMilli(ms)
 	} else if err := writeAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
-		d.o.Logger.Warn("cannot note when a log was set aside", "dir", path, "err", err)
+		dir.o.Logger.Warn("cannot note when a log was set aside", "dir", path, "err", err)
 	}
-	left := min(max(0, since.Add(d.o.StrayKeep).Sub(now)), d.o.StrayKeep)
-	return doomedDir{path: path, due: d.o.Mono().Add(left), stray: true}
+	left := min(max(0, since.Add(dir.o.StrayKeep).Sub(now)), dir.o.StrayKeep)
+	return doomedDir{path: path, due: dir.o.Mono().Add(left), stray: true}
 }
 
 // doomedDir is a directory that will be unlinked.
@@ -225,7 +225,7 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 	for {
 		due, wait := dir.reap.take(d.o.Mono())
 		if len(due) > 0 {
-			_ = d.keepManifest(dir) // it must not list what is unlinked now; the keeper retries and reports
+			_ = dir.checkpoints.keepManifest() // it must not list what is unlinked now; the keeper retries and reports
 		}
 		for i, x := range due {
 			if ctx.Err() != nil {

@@ -32,8 +32,8 @@ func (q *trimQueue) take() (logs []*Log) {
 
 // tender applies retention to all logs of a directory once per interval, the first time soon after the start, and to a
 // trimmed log at once. It unlinks deleted segments when their delay is over.
-func (d *Dirs) tender(ctx context.Context, dir *directory) {
-	round := time.After(min(30*time.Second, d.o.RetentionInterval))
+func (dir *directory) tender(ctx context.Context) {
+	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink <-chan time.Time
 	waiting := map[*Log]bool{} // logs with files to unlink
 	tend := func(logs []*Log) {
@@ -41,8 +41,8 @@ func (d *Dirs) tender(ctx context.Context, dir *directory) {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			if err := l.Tend(d.SteadyNow()); err != nil && !errors.Is(err, errClosed) {
-				d.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
+			if err := l.Tend(dir.clock.checkedNow()); err != nil && !errors.Is(err, errClosed) {
+				dir.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
 			}
 			if l.Trash().waiting() {
 				waiting[l] = true
@@ -54,13 +54,13 @@ func (d *Dirs) tender(ctx context.Context, dir *directory) {
 		case <-ctx.Done():
 			return
 		case <-round:
-			tend(d.logsOf(dir))
-			round = time.After(d.o.RetentionInterval)
+			tend(dir.table.logsOf(dir))
+			round = time.After(dir.o.RetentionInterval)
 		case <-dir.trims.wake:
 			tend(dir.trims.take())
 		case <-unlink:
 			unlink = nil
-			maps.DeleteFunc(waiting, func(l *Log, _ bool) bool { return d.unlinkDue(l) })
+			maps.DeleteFunc(waiting, func(l *Log, _ bool) bool { return dir.unlinkDue(l) })
 		}
 		if unlink == nil && len(waiting) > 0 {
 			unlink = time.After(unlinkInterval)
@@ -69,12 +69,12 @@ func (d *Dirs) tender(ctx context.Context, dir *directory) {
 }
 
 // unlinkDue unlinks the files of a log whose delay is over, and reports whether none are left.
-func (d *Dirs) unlinkDue(l *Log) (done bool) {
+func (dir *directory) unlinkDue(l *Log) (done bool) {
 	if l.Err() != nil {
 		return true
 	}
-	if err := l.Trash().unlinkDoomed(d.SteadyNow()); err != nil {
-		d.o.Logger.Warn("cannot unlink a deleted segment", "dir", l.Dir(), "err", err)
+	if err := l.Trash().unlinkDoomed(dir.clock.checkedNow()); err != nil {
+		dir.o.Logger.Warn("cannot unlink a deleted segment", "dir", l.Dir(), "err", err)
 	}
 	return !l.Trash().waiting()
 }

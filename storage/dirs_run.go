@@ -13,41 +13,42 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	}
 	var wg sync.WaitGroup
 	for range d.o.SyncWorkers {
-		wg.Go(func() { d.syncWorker(ctx, dir) })
+		wg.Go(func() { dir.syncs.syncWorker(ctx) })
 	}
-	for _, work := range []func(context.Context, *directory){d.flusher, d.keeper, d.tender, d.runReaper, d.scrub} {
-		wg.Go(func() { work(ctx, dir) })
+	for _, work := range []func(context.Context){dir.syncs.flusher, dir.checkpoints.keeper, dir.tender, dir.scrub} {
+		wg.Go(func() { work(ctx) })
 	}
+	wg.Go(func() { d.runReaper(ctx, dir) })
 	ended := make(chan struct{})
 	go func() {
 		wg.Wait()
 		close(ended)
 	}()
 	<-ctx.Done()
-	d.await(dir, ended)
+	dir.await(ended)
 }
 
 // Close is the clean stop, after Run has returned: all logs are synced and closed, checkpoints and the markers that make
 // recovery unnecessary are written. A directory in which anything fails is left without marker, and recovered next time.
 func (d *Dirs) Close() error {
-	d.mu.Lock()
-	if d.mu.closed {
-		d.mu.Unlock()
+	d.table.mu.Lock()
+	if d.table.mu.closed {
+		d.table.mu.Unlock()
 		return nil
 	}
-	d.mu.closed = true
-	d.mu.Unlock()
+	d.table.mu.closed = true
+	d.table.mu.Unlock()
 	errs := make([]error, len(d.dirs))
 	inParallel(len(d.dirs), len(d.dirs), func(i int) {
-		errs[i] = d.leaveInTime(d.dirs[i])
-		d.markFailed(d.dirs[i])
+		errs[i] = d.dirs[i].leaveInTime()
+		d.dirs[i].markFailed()
 	})
 	d.meter.unregister()
 	return errors.Join(errs...)
 }
 
 // leaveInTime gives up on a disk that hangs.
-func (d *Dirs) leaveInTime(dir *directory) error {
+func (dir *directory) leaveInTime() error {
 	if stall := dir.watch.stalled.Load(); stall != nil && dir.watch.longest() > stall.After {
 		dir.watch.fail(stall)
 	}
@@ -57,29 +58,29 @@ func (d *Dirs) leaveInTime(dir *directory) error {
 	}
 	ended, left := make(chan struct{}), error(nil)
 	go func() {
-		left = d.leave(dir)
+		left = dir.leave()
 		close(ended)
 	}()
-	if !d.await(dir, ended) {
+	if !dir.await(ended) {
 		return dir.offline()
 	}
 	return left
 }
 
-func (d *Dirs) leave(dir *directory) error {
+func (dir *directory) leave() error {
 	defer dir.unlock()
-	slots, logs := d.openIn(dir)
-	d.syncAllOf(dir, slots)
+	slots, logs := dir.table.openIn(dir)
+	dir.syncs.syncAllOf(slots)
 	errs := make([]error, len(slots))
-	inParallel(d.o.SyncWorkers, len(slots), func(i int) {
+	inParallel(dir.o.SyncWorkers, len(slots), func(i int) {
 		if logs[i] != nil {
 			errs[i] = logs[i].Close()
 		}
 	})
 	for kind := range checkpointKinds {
-		errs = append(errs, d.keep(dir, kind))
+		errs = append(errs, dir.checkpoints.keep(kind))
 	}
-	if err := errors.Join(append(errs, d.keepManifest(dir))...); err != nil {
+	if err := errors.Join(append(errs, dir.checkpoints.keepManifest())...); err != nil {
 		return err
 	}
 	clean := make(map[TopicPartition]cleanLog, len(slots))

@@ -324,7 +324,7 @@ func TestDiskFilledByOthersRefusesAppends(t *testing.T) {
 		t.Errorf("append: %v", err)
 	}
 	r.disk.SetCapacity(1 << 40)
-	d.measure(d.dirs[0])
+	d.dirs[0].measure()
 	r.fill(l, 5)
 	if err := l.Sync(); err != nil || len(d.Offline()) != 0 {
 		t.Errorf("sync: %v, offline %v", err, d.Offline())
@@ -383,9 +383,9 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := d.dirs[0]
-	s := d.slotsOf(dir)[0]
+	s := d.table.slotsOf(dir)[0]
 	l.truncator.ceiling.Store(10)
-	if err := d.beforeCut(s, 10); err != nil {
+	if err := s.dir.checkpoints.beforeCut(s, 10); err != nil {
 		t.Fatal(err)
 	}
 	on := func() int64 {
@@ -398,17 +398,17 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 	if on() != 10 {
 		t.Errorf("on record: %d", on())
 	}
-	if err := d.keep(dir, recoveryPoint); err != nil || on() != 10 { // the log is not cut yet: its own point is 30
+	if err := dir.checkpoints.keep(recoveryPoint); err != nil || on() != 10 { // the log is not cut yet: its own point is 30
 		t.Errorf("on record, written while the cut is under way: %d, %v", on(), err)
 	}
 	if err := l.TruncateIn(anyEpoch, 10); err != nil {
 		t.Fatal(err)
 	}
 	r.fill(l, 15)
-	if err := errors.Join(l.Sync(), d.keep(dir, recoveryPoint)); err != nil {
+	if err := errors.Join(l.Sync(), dir.checkpoints.keep(recoveryPoint)); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.keep(dir, recoveryPoint); err != nil || on() != 25 {
+	if err := dir.checkpoints.keep(recoveryPoint); err != nil || on() != 25 {
 		t.Errorf("on record in the end: %d, %v", on(), err)
 	}
 	r.close(d)
@@ -550,7 +550,7 @@ func TestRecoveryPointsFollowTheBytes(t *testing.T) {
 		}
 		r.fill(l, 10)
 		after(time.Second)
-		p := &d.dirs[0].progress
+		p := &d.dirs[0].checkpoints.progress
 		if got := p.bytes.Load(); got != l.Size() || onRecord() != -1 {
 			t.Fatalf("%d bytes count as synced of %d, recovery point %d", got, l.Size(), onRecord())
 		}

@@ -16,15 +16,15 @@ const scrubDelay = time.Minute
 
 // scrub reads all closed segments of a directory again, slowly, and compares checksums: sending a file to a client
 // never looks at its bytes, so that a flipped bit would be served for years.
-func (d *Dirs) scrub(ctx context.Context, dir *directory) {
-	o := d.o.Scrub
+func (dir *directory) scrub(ctx context.Context) {
+	o := dir.o.Scrub
 	if o.BytesPerSecond <= 0 {
 		return
 	}
 	if o.Interval <= 0 {
 		o.Interval = 7 * 24 * time.Hour
 	}
-	pace := throttle{mono: d.o.Mono}
+	pace := throttle{mono: dir.o.Mono}
 	timer := time.NewTimer(min(scrubDelay, o.Interval))
 	defer timer.Stop()
 	for {
@@ -33,42 +33,42 @@ func (d *Dirs) scrub(ctx context.Context, dir *directory) {
 			return
 		case <-timer.C:
 		}
-		began := d.o.Mono()
-		for _, l := range d.logsOf(dir) {
+		began := dir.o.Mono()
+		for _, l := range dir.table.logsOf(dir) {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			d.scrubLog(ctx, l, scrubber{
+			dir.scrubLog(ctx, l, scrubber{
 				pace: func(n int64) error {
-					d.meter.scrubbed.Add(float64(n))
+					dir.meter.scrubbed.Add(float64(n))
 					return pace.wait(ctx, n, float64(o.BytesPerSecond))
 				},
 				sound: func(s Sum) {
-					if d.o.OnSound != nil && !l.Config().Compact {
-						d.o.OnSound(ctx, l, s)
+					if dir.o.OnSound != nil && !l.Config().Compact {
+						dir.o.OnSound(ctx, l, s)
 					}
 				},
 			})
 		}
-		timer.Reset(max(time.Second, o.Interval-d.o.Mono().Sub(began)))
+		timer.Reset(max(time.Second, o.Interval-dir.o.Mono().Sub(began)))
 	}
 }
 
-func (d *Dirs) scrubLog(ctx context.Context, l *Log, w scrubber) {
+func (dir *directory) scrubLog(ctx context.Context, l *Log, w scrubber) {
 	if dmg, err := l.Scrub(ctx, w); dmg != nil {
-		d.damaged(l, *dmg)
+		dir.damaged(l, *dmg)
 	} else if err != nil {
-		d.logger(l).Warn("cannot verify the log", "err", err)
+		dir.logger(l).Warn("cannot verify the log", "err", err)
 	}
 }
 
 // damaged notes that a log is damaged and tells whoever can do something about it, once.
-func (d *Dirs) damaged(l *Log, dmg Damage) {
+func (e *env) damaged(l *Log, dmg Damage) {
 	if !l.MarkDamaged(dmg) {
 		return
 	}
-	d.logger(l).Error("log is damaged", "offset", dmg.From, "end", dmg.To, "err", dmg.Err)
-	if d.o.OnDamaged != nil {
-		d.o.OnDamaged(l, dmg)
+	e.logger(l).Error("log is damaged", "offset", dmg.From, "end", dmg.To, "err", dmg.Err)
+	if e.o.OnDamaged != nil {
+		e.o.OnDamaged(l, dmg)
 	}
 }

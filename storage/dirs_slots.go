@@ -3,6 +3,7 @@ package storage
 import (
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/uuid"
@@ -12,20 +13,20 @@ import (
 // does not change then: a partition that leaves its directory leaves its slot.
 type slot struct {
 	tp    TopicPartition
-	dir   *directory // guarded by Dirs.mu until settled
-	id    uuid.UUID  // guarded by Dirs.mu; zero when not known
+	dir   *directory // guarded by slotTable.mu until settled
+	id    uuid.UUID  // guarded by slotTable.mu; zero when not known
 	hint  slotHints  // of who has the slot
 	twins []*slot    // the same partition in other directories, found at start
 
-	busy chan struct{} // guarded by Dirs.mu: not nil while somebody has the slot to open or remove the partition
-	log  *Log          // guarded by Dirs.mu
+	busy chan struct{} // guarded by slotTable.mu: not nil while somebody has the slot to open or remove the partition
+	log  *Log          // guarded by slotTable.mu
 
 	leaving string // of who has the slot: the suffix of a Delete or Stray that waits for a stall to end
 
 	syncing syncState
 	dirty   dirtyMark
 	wrote   atomic.Int64 // bytes of the log since a sync of it began
-	kept    checkpointed // what the checkpoints on disk say, or unknownOffset; guarded by dir.keeping
+	kept    checkpointed // what the checkpoints on disk say, or unknownOffset; guarded by dir.checkpoints.keeping
 
 	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }
@@ -38,15 +39,36 @@ func newSlot(tp TopicPartition) *slot {
 
 func (s *slot) path() string { return filepath.Join(s.dir.path, s.tp.String()) }
 
+// slotTable maps partitions to their slots. Its lock is taken last and is never held during I/O or a callback.
+type slotTable struct {
+	slotOf sync.Map // *Log to *slot, for the hot path
+	mu     struct {
+		sync.RWMutex
+		slots     map[TopicPartition]*slot
+		closed    bool
+		onOffline []func(path string, err error, lost []TopicPartition)
+	}
+}
+
+// get returns an open log.
+func (t *slotTable) get(tp TopicPartition) (*Log, bool) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if s := t.mu.slots[tp]; s != nil && s.log != nil {
+		return s.log, true
+	}
+	return nil, false
+}
+
 // slotsOf lists the partitions of a directory in order. The list belongs to the directory and is not to be changed.
-func (d *Dirs) slotsOf(dir *directory) []*slot {
+func (t *slotTable) slotsOf(dir *directory) []*slot {
 	if list := dir.slots.Load(); list != nil {
 		return *list
 	}
-	d.mu.RLock()
-	defer d.mu.RUnlock()
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	list := []*slot{}
-	for _, s := range d.mu.slots {
+	for _, s := range t.mu.slots {
 		if s.dir == dir {
 			list = append(list, s)
 		}
@@ -57,10 +79,10 @@ func (d *Dirs) slotsOf(dir *directory) []*slot {
 }
 
 // logsOf lists the open logs of a directory.
-func (d *Dirs) logsOf(dir *directory) []*Log {
-	slots := d.slotsOf(dir)
-	d.mu.RLock()
-	defer d.mu.RUnlock()
+func (t *slotTable) logsOf(dir *directory) []*Log {
+	slots := t.slotsOf(dir)
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	logs := make([]*Log, 0, len(slots))
 	for _, s := range slots {
 		if s.log != nil {
@@ -71,61 +93,61 @@ func (d *Dirs) logsOf(dir *directory) []*Log {
 }
 
 // openIn lists the partitions of a directory with their logs, nil where not open.
-func (d *Dirs) openIn(dir *directory) ([]*slot, []*Log) {
-	slots := d.slotsOf(dir)
+func (t *slotTable) openIn(dir *directory) ([]*slot, []*Log) {
+	slots := t.slotsOf(dir)
 	logs := make([]*Log, len(slots))
-	d.mu.RLock()
-	defer d.mu.RUnlock()
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	for i, s := range slots {
 		logs[i] = s.log
 	}
 	return slots, logs
 }
 
-func (d *Dirs) logOf(s *slot) *Log {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
+func (t *slotTable) logOf(s *slot) *Log {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	return s.log
 }
 
 // claim takes the slot of tp, made if it is missing, for the caller alone; it waits while somebody else has it.
-func (d *Dirs) claim(tp TopicPartition) (*slot, error) {
+func (t *slotTable) claim(tp TopicPartition) (*slot, error) {
 	for {
-		d.mu.Lock()
-		if d.mu.closed {
-			d.mu.Unlock()
+		t.mu.Lock()
+		if t.mu.closed {
+			t.mu.Unlock()
 			return nil, ErrClosed
 		}
-		s := d.mu.slots[tp]
+		s := t.mu.slots[tp]
 		if s == nil {
 			s = newSlot(tp)
-			d.mu.slots[tp] = s
+			t.mu.slots[tp] = s
 		}
 		if s.busy == nil {
 			s.busy = make(chan struct{})
-			d.mu.Unlock()
+			t.mu.Unlock()
 			return s, nil
 		}
 		wait := s.busy
-		d.mu.Unlock()
+		t.mu.Unlock()
 		<-wait
 	}
 }
 
-func (d *Dirs) release(s *slot) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (t *slotTable) release(s *slot) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	close(s.busy)
 	s.busy = nil
-	if s.dir == nil && d.mu.slots[s.tp] == s {
-		delete(d.mu.slots, s.tp)
+	if s.dir == nil && t.mu.slots[s.tp] == s {
+		delete(t.mu.slots, s.tp)
 	}
 }
 
 // settleSlot sets, once, where a slot's directory is, and whose. The caller has the slot.
-func (d *Dirs) settleSlot(s *slot, dir *directory, id uuid.UUID) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (t *slotTable) settleSlot(s *slot, dir *directory, id uuid.UUID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if s.dir == nil {
 		s.dir = dir
 		dir.count++
@@ -135,27 +157,27 @@ func (d *Dirs) settleSlot(s *slot, dir *directory, id uuid.UUID) {
 }
 
 // replaceSlot puts a new slot without directory in the place of s. The claim on s goes over to it.
-func (d *Dirs) replaceSlot(s *slot) *slot {
+func (t *slotTable) replaceSlot(s *slot) *slot {
 	n := newSlot(s.tp)
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	n.busy, n.twins = s.busy, s.twins
 	s.log = nil
 	s.dir.count--
 	s.dir.slots.Store(nil)
-	d.mu.slots[s.tp] = n
+	t.mu.slots[s.tp] = n
 	return n
 }
 
 // replaceMoved puts the slot in the new directory in the place of the old one.
-func (d *Dirs) replaceMoved(s, n *slot) {
-	d.mu.Lock()
+func (t *slotTable) replaceMoved(s, n *slot) {
+	t.mu.Lock()
 	s.log = nil
 	s.dir.count--
 	n.dir.count++
 	s.dir.slots.Store(nil)
 	n.dir.slots.Store(nil)
-	d.mu.slots[s.tp] = n
-	d.mu.Unlock()
-	d.slotOf.Store(n.log, n)
+	t.mu.slots[s.tp] = n
+	t.mu.Unlock()
+	t.slotOf.Store(n.log, n)
 }

@@ -16,7 +16,7 @@ const unlimitedBudget = 1 << 62
 
 // measure looks at the disk and sets the budget until the reserve. Appends are refused from the reserve on and admitted
 // again when a little more than it is free, so that the two do not alternate.
-func (d *Dirs) measure(dir *directory) {
+func (dir *directory) measure() {
 	total, free, err := dir.fs.Space(dir.path)
 	if err != nil {
 		return
@@ -28,17 +28,17 @@ func (d *Dirs) measure(dir *directory) {
 	}
 	dir.total.Store(total)
 	dir.free.Store(free)
-	reserve := d.limits.Load().Reserve.of(total)
+	reserve := dir.limits.Load().Reserve.of(total)
 	room := free - reserve
 	if dir.watch.full.Load() {
 		room -= max(min(reserve/20, 64<<20), min(total/400, 1<<20))
 	}
 	dir.watch.budget.Store(room)
-	d.ballast(dir, free, room)
+	dir.ballast(free, room)
 	full := room < 0
 	if dir.watch.full.Store(full); full != dir.toldFull {
 		dir.toldFull = full
-		d.o.Logger.Warn("disk reserve", "dir", dir.path, "reached", full, "free", free, "reserve", reserve)
+		dir.o.Logger.Warn("disk reserve", "dir", dir.path, "reached", full, "free", free, "reserve", reserve)
 	}
 }
 
@@ -54,16 +54,16 @@ func (dir *directory) nextMeasure() time.Duration {
 const ballastFile = "karst.ballast"
 
 // ballast keeps the file of a directory as the disk has room for it. Called by measure alone.
-func (d *Dirs) ballast(dir *directory, free, room int64) {
-	size := d.o.Ballast
+func (dir *directory) ballast(free, room int64) {
+	size := dir.o.Ballast
 	switch {
 	case size <= 0 || dir.offline() != nil:
 	case dir.ballasted.Load() && free < size/2:
-		d.dropBallast(dir)
+		dir.dropBallast()
 	case !dir.ballasted.Load() && room > 4*size:
 		err := makeBallast(dir, size)
 		if err != nil && !dir.toldNoBallast {
-			d.o.Logger.Warn("no room is kept for checkpoints", "dir", dir.path, "err", err)
+			dir.o.Logger.Warn("no room is kept for checkpoints", "dir", dir.path, "err", err)
 		}
 		dir.toldNoBallast = err != nil
 		dir.ballasted.Store(err == nil)
@@ -71,12 +71,12 @@ func (d *Dirs) ballast(dir *directory, free, room int64) {
 }
 
 // dropBallast gives the room up. It tells whether there was any.
-func (d *Dirs) dropBallast(dir *directory) bool {
+func (dir *directory) dropBallast() bool {
 	if !dir.ballasted.Swap(false) {
 		return false
 	}
 	err := dir.fs.Remove(filepath.Join(dir.path, ballastFile))
-	d.o.Logger.Warn("disk is all but full: the room that was kept for checkpoints is given up", "dir", dir.path, "err", err)
+	dir.o.Logger.Warn("disk is all but full: the room that was kept for checkpoints is given up", "dir", dir.path, "err", err)
 	return err == nil
 }
 

@@ -45,15 +45,15 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 		case <-clock.after(d.stallCheck()):
 		}
 		for _, dir := range d.dirs {
-			d.updateStall(dir, &clock)
+			dir.updateStall(&clock)
 		}
 	}
 }
 
 // updateStall begins or ends the stall of a directory. Its logs stay open: a write that returns late must not land in a
 // file that was reopened meanwhile.
-func (d *Dirs) updateStall(dir *directory, clock *runClock) {
-	w, limit := dir.watch, d.limits.Load().Stall
+func (dir *directory) updateStall(clock *runClock) {
+	w, limit := dir.watch, dir.limits.Load().Stall
 	age := w.longest()
 	overdue := clock.limit(age) > limit && limit > 0
 	switch stalled := w.stalled.Load() != nil; {
@@ -61,10 +61,10 @@ func (d *Dirs) updateStall(dir *directory, clock *runClock) {
 		w.stalled.Store(nil)
 	case !stalled && overdue:
 		w.stalled.Store(&StallError{dir.path, limit})
-		d.o.Logger.Error("log directory is stalled: writes are refused until its disk answers", "dir", dir.path, "limit", limit)
+		dir.o.Logger.Error("log directory is stalled: writes are refused until its disk answers", "dir", dir.path, "limit", limit)
 	case stalled && (limit <= 0 || age <= limit/4 && w.unmeasured.Load() == 0):
 		w.stalled.Store(nil)
-		d.o.Logger.Info("log directory answers again", "dir", dir.path)
+		dir.o.Logger.Info("log directory answers again", "dir", dir.path)
 	}
 }
 
@@ -80,15 +80,15 @@ func (d *Dirs) stallCheck() time.Duration {
 }
 
 // await waits for ended during a shutdown. It fails a directory whose disk hangs, and then returns false.
-func (d *Dirs) await(dir *directory, ended <-chan struct{}) bool {
-	clock := runClock{mono: d.o.Mono}
+func (dir *directory) await(ended <-chan struct{}) bool {
+	clock := runClock{mono: dir.o.Mono}
 	for {
 		select {
 		case <-ended:
 			return true
 		case <-clock.after(stallPoll):
 		}
-		if stall := d.limits.Load().Stall; stall > 0 && clock.limit(dir.watch.longestOfAll()) > stall {
+		if stall := dir.limits.Load().Stall; stall > 0 && clock.limit(dir.watch.longestOfAll()) > stall {
 			dir.watch.fail(&StallError{dir.path, stall})
 		}
 		if dir.offline() != nil && dir.watch.longestOfAll() > stallPoll {

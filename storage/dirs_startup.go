@@ -10,46 +10,53 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-func (d *Dirs) start() error {
-	if err := d.identify(); err != nil {
+// startup locks, identifies and scans the directories for OpenDirs. Nothing else runs yet, so it needs no mutex.
+type startup struct {
+	*env
+	// unaccounted partitions are in a checkpoint and have no directory, and no manifest says whether they were deleted.
+	unaccounted map[TopicPartition]bool
+}
+
+func (st *startup) start() error {
+	if err := st.identify(); err != nil {
 		return err
 	}
-	states := make([]*DirState, len(d.dirs))
-	for i, dir := range d.dirs {
+	states := make([]*DirState, len(st.dirs))
+	for i, dir := range st.dirs {
 		var err error
-		if states[i], err = d.scan(dir); err != nil {
+		if states[i], err = st.scan(dir); err != nil {
 			dir.watch.fail(err)
 		}
 	}
 	var errs []error
-	for i, dir := range d.dirs {
+	for i, dir := range st.dirs {
 		if err := dir.offline(); err != nil {
 			dir.gone.Store(true)
 			errs = append(errs, err)
 			continue
 		}
-		if err := d.enter(dir, states[i]); err != nil {
+		if err := st.enter(dir, states[i]); err != nil {
 			dir.watch.fail(err)
 			dir.gone.Store(true)
 			errs = append(errs, dir.offline())
 		}
 	}
 	for _, err := range errs {
-		if len(errs) == len(d.dirs) {
+		if len(errs) == len(st.dirs) {
 			return fmt.Errorf("no usable log directory: %w", errors.Join(errs...))
 		}
-		d.o.Logger.Error("log directory is offline", "err", err)
+		st.o.Logger.Error("log directory is offline", "err", err)
 	}
 	return nil
 }
 
 // scan lists the partitions in a directory and takes what its checkpoints say about them.
-func (d *Dirs) scan(dir *directory) (*DirState, error) {
-	last, err := readDirState(dir.fs, dir.path, d.o.BootID(), d.o.Logger)
+func (st *startup) scan(dir *directory) (*DirState, error) {
+	last, err := readDirState(dir.fs, dir.path, st.o.BootID(), st.o.Logger)
 	if err != nil {
 		return nil, err
 	}
-	dir.clean, last.failed = last.clean.clean, last.failed || d.markedInDataDir(dir)
+	dir.clean, last.failed = last.clean.clean, last.failed || dir.markedInDataDir()
 	for _, e := range last.entries {
 		if !vfs.IsDir(dir.fs, dir.path, e) {
 			continue
@@ -58,11 +65,11 @@ func (d *Dirs) scan(dir *directory) (*DirState, error) {
 		tp, kind := parseDirName(e.Name())
 		switch kind {
 		case suffixDelete, suffixFuture: // the log that a copy was being made of is in another directory
-			dir.reap.add(doomedDir{path: path, due: d.o.Mono()})
+			dir.reap.add(doomedDir{path: path, due: st.o.Mono()})
 		case suffixStray:
-			dir.reap.add(d.strayFound(dir, path))
+			dir.reap.add(dir.strayFound(path))
 		case "":
-			if err := d.found(dir, tp, last); err != nil {
+			if err := st.found(dir, tp, last); err != nil {
 				return nil, err
 			}
 		}
@@ -71,12 +78,12 @@ func (d *Dirs) scan(dir *directory) (*DirState, error) {
 }
 
 // found makes the slot of a partition that is on disk.
-func (d *Dirs) found(dir *directory, tp TopicPartition, last *DirState) error {
+func (st *startup) found(dir *directory, tp TopicPartition, last *DirState) error {
 	s := &slot{tp: tp, dir: dir, hint: last.hints(tp), kept: last.checkpointed(tp)}
 	if known, ok := last.clean.logs[tp]; ok {
 		s.id = known.id
 	} else {
-		id, err := d.topicIDOf(dir, tp)
+		id, err := dir.topicIDOf(tp)
 		if err != nil {
 			return err
 		}
@@ -85,11 +92,11 @@ func (d *Dirs) found(dir *directory, tp TopicPartition, last *DirState) error {
 		}
 		s.id = id
 	}
-	if first := d.mu.slots[tp]; first != nil {
+	if first := st.table.mu.slots[tp]; first != nil {
 		base, _ := lastFile(first)
 		drained := base < 0 && first.id.IsZero()                   // by moveFiles
 		if (s.id == first.id || drained) && longerThan(s, first) { // a move was interrupted, and went on in the other one
-			d.mu.slots[tp] = s
+			st.table.mu.slots[tp] = s
 			first.dir.count--
 			dir.count++
 			first, s = s, first
@@ -97,12 +104,12 @@ func (d *Dirs) found(dir *directory, tp TopicPartition, last *DirState) error {
 		} else {
 			first.twins = append(first.twins, s)
 		}
-		d.o.Logger.Error("partition is in two log directories; the longer log is used if it is of the right topic",
+		st.o.Logger.Error("partition is in two log directories; the longer log is used if it is of the right topic",
 			"topic", tp.Topic, "partition", tp.Partition, "dir", first.dir.path, "second", s.dir.path)
 		return nil
 	}
 	dir.count++
-	d.mu.slots[tp] = s
+	st.table.mu.slots[tp] = s
 	return nil
 }
 
@@ -131,12 +138,12 @@ func lastFile(s *slot) (base, size int64) {
 }
 
 // topicIDOf reads whose records a partition's directory holds; zero when that is not known.
-func (d *Dirs) topicIDOf(dir *directory, tp TopicPartition) (uuid.UUID, error) {
+func (dir *directory) topicIDOf(tp TopicPartition) (uuid.UUID, error) {
 	m, err := ReadPartitionMetadata(dir.fs, filepath.Join(dir.path, tp.String()))
 	var damaged *CorruptError
 	switch {
 	case errors.As(err, &damaged):
-		d.o.Logger.Warn("damaged file is made anew", "topic", tp.Topic, "partition", tp.Partition, "err", err)
+		dir.o.Logger.Warn("damaged file is made anew", "topic", tp.Topic, "partition", tp.Partition, "err", err)
 		return uuid.UUID{}, nil
 	case errors.Is(err, fs.ErrNotExist):
 		return uuid.UUID{}, nil
@@ -147,15 +154,15 @@ func (d *Dirs) topicIDOf(dir *directory, tp TopicPartition) (uuid.UUID, error) {
 // enter begins this run in a scanned directory: a new incarnation is written, then the marker of a clean stop is removed,
 // and both are on disk before any log is opened. A marker that cannot be removed would declare a later crash clean
 // (KAFKA-10101), so the directory is offline then.
-func (d *Dirs) enter(dir *directory, last *DirState) (err error) {
-	d.addAbsent(dir, last)
+func (st *startup) enter(dir *directory, last *DirState) (err error) {
+	st.addAbsent(dir, last)
 	if dir.disk, err = dir.fs.OpenDisk(dir.path); dir.offline() != nil {
 		return err
 	} else if err != nil {
-		d.o.Logger.Debug("logs are synced one by one", "dir", dir.path, "err", err)
+		st.o.Logger.Debug("logs are synced one by one", "dir", dir.path, "err", err)
 		dir.disk = nil
 	}
-	if err := d.beginRun(dir, last); err != nil {
+	if err := st.beginRun(dir, last); err != nil {
 		return err
 	}
 	if err := removeMarkers(dir.fs, dir.path); err != nil {
@@ -165,26 +172,26 @@ func (d *Dirs) enter(dir *directory, last *DirState) (err error) {
 	if _, err := dir.fs.Stat(filepath.Join(dir.path, ballastFile)); err == nil {
 		dir.ballasted.Store(true)
 	}
-	d.measure(dir)
+	dir.measure()
 	return nil
 }
 
 // addAbsent notes the recorded partitions that a directory does not hold. One that no other directory holds either keeps
 // its slot, and so its checkpoints, until it is deleted or repaired.
-func (d *Dirs) addAbsent(dir *directory, last *DirState) {
+func (st *startup) addAbsent(dir *directory, last *DirState) {
 	for tp, id := range last.missing {
-		if d.mu.slots[tp] == nil {
-			d.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.hints(tp), kept: last.checkpointed(tp)}
+		if st.table.mu.slots[tp] == nil {
+			st.table.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.hints(tp), kept: last.checkpointed(tp)}
 			dir.count++
 		}
 	}
 	for tp, offsets := range last.points {
-		s := d.mu.slots[tp]
+		s := st.table.mu.slots[tp]
 		if s == nil || s.dir != dir {
-			dir.ghosts[tp] = true
+			dir.checkpoints.ghosts[tp] = true
 		}
 		if s == nil && last.listed == nil && !dir.clean && offsets[highWatermark] > 0 {
-			d.unaccounted[tp] = true
+			st.unaccounted[tp] = true
 		}
 	}
 }

@@ -8,6 +8,14 @@ import (
 	"time"
 )
 
+// syncScheduler decides when the logs of one directory are synced, and runs the syncs.
+type syncScheduler struct {
+	*env
+	dir     *directory
+	queue   syncQueue
+	flushes dirtyStack
+}
+
 // syncState says where a slot stands with the sync workers.
 type syncState struct{ at atomic.Int32 }
 
@@ -77,14 +85,14 @@ func (q *syncQueue) pop(many int) *slot {
 // it. Requests that come while one is waiting or running share the next (group commit). OnSynced tells the outcome; a
 // failure takes the directory offline.
 func (d *Dirs) RequestSync(l *Log) {
-	if s, ok := d.slotOf.Load(l); ok {
+	if s, ok := d.table.slotOf.Load(l); ok {
 		s.(*slot).requestSync()
 	}
 }
 
 func (s *slot) requestSync() {
 	if s.wantsSync() {
-		s.dir.queue.push(s)
+		s.dir.syncs.queue.push(s)
 	}
 }
 
@@ -107,34 +115,34 @@ func (s *slot) wantsSync() bool {
 }
 
 // syncWorker syncs what is queued in one directory until ctx ends.
-func (d *Dirs) syncWorker(ctx context.Context, dir *directory) {
-	many := d.manyIn(dir)
+func (sc *syncScheduler) syncWorker(ctx context.Context) {
+	many := sc.dir.manyIn()
 	for ctx.Err() == nil {
-		if all := dir.queue.takeAll(many); all != nil {
-			d.syncMany(dir, all)
-			dir.queue.shared()
+		if all := sc.queue.takeAll(many); all != nil {
+			sc.syncMany(all)
+			sc.queue.shared()
 			continue
 		}
-		if s := dir.queue.pop(many); s != nil {
-			d.syncOne(s)
+		if s := sc.queue.pop(many); s != nil {
+			sc.syncOne(s)
 			continue
 		}
 		select {
 		case <-ctx.Done():
-		case <-dir.queue.wake:
+		case <-sc.queue.wake:
 		}
 	}
 }
 
-func (d *Dirs) syncOne(s *slot) {
+func (sc *syncScheduler) syncOne(s *slot) {
 	s.syncing.at.Store(syncRunning)
-	l := d.logOf(s)
+	l := sc.table.logOf(s)
 	if l != nil {
-		began, wrote := d.o.Mono(), s.wrote.Swap(0)
+		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
 		err := l.Sync() // a failure reports itself: Options.Offline
-		d.meter.synced(d.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
+		sc.meter.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
 		if err == nil {
-			s.dir.progress.add(wrote)
+			s.dir.checkpoints.progress.add(wrote)
 		} else {
 			s.wrote.Add(wrote)
 		}
@@ -149,7 +157,7 @@ func (s *slot) afterSync(l *Log) {
 	}
 	if !s.syncing.at.CompareAndSwap(syncRunning, syncIdle) {
 		s.syncing.at.Store(syncQueued)
-		s.dir.queue.push(s)
+		s.dir.syncs.queue.push(s)
 	}
 }
 
@@ -170,7 +178,7 @@ func (s *slot) markDirty() {
 	if s.dirty.on.Load() || s.dirty.on.Swap(true) {
 		return
 	}
-	st := &s.dir.flushes
+	st := &s.dir.syncs.flushes
 	for {
 		top := st.top.Load()
 		s.dirty.next = top
@@ -183,23 +191,23 @@ func (s *slot) markDirty() {
 
 // flusher bounds the age of unsynced bytes in one directory: half an interval after the first write to a clean log it
 // asks for a sync, which leaves the other half for the sync itself. Clean logs cost nothing.
-func (d *Dirs) flusher(ctx context.Context, dir *directory) {
+func (sc *syncScheduler) flusher(ctx context.Context) {
 	var due dueHeap
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		now := d.o.Mono()
-		for s := dir.flushes.top.Swap(nil); s != nil; {
+		now := sc.o.Mono()
+		for s := sc.flushes.top.Swap(nil); s != nil; {
 			next := s.dirty.next
-			heap.Push(&due, dueSlot{slot: s, since: now, look: now.Add(min(d.flushAfter(s), flushReview))})
+			heap.Push(&due, dueSlot{slot: s, since: now, look: now.Add(min(sc.flushAfter(s), flushReview))})
 			s = next
 		}
-		timer.Reset(d.flushDue(dir, &due, now))
+		timer.Reset(sc.flushDue(&due, now))
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-		case <-dir.flushes.wake:
+		case <-sc.flushes.wake:
 		}
 	}
 }
@@ -209,10 +217,10 @@ const flushReview = 10 * time.Second
 
 // flushDue asks for a sync of what is due and returns how long the next one has time. When a log is due among many that
 // were written to, those that will be due soon come along: one sync is for all of them.
-func (d *Dirs) flushDue(dir *directory, due *dueHeap, now time.Time) time.Duration {
+func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 	ahead := time.Duration(0)
-	if len(*due) >= d.manyIn(dir) && !(*due)[0].look.After(now) {
-		ahead = min(d.limits.Load().FlushInterval, flushReview) / 2
+	if len(*due) >= sc.dir.manyIn() && !(*due)[0].look.After(now) {
+		ahead = min(sc.limits.Load().FlushInterval, flushReview) / 2
 	}
 	wait := time.Hour
 	var ask []*slot
@@ -222,7 +230,7 @@ func (d *Dirs) flushDue(dir *directory, due *dueHeap, now time.Time) time.Durati
 		}
 		wait = time.Hour
 		e := heap.Pop(due).(dueSlot)
-		if left := e.since.Add(d.flushAfter(e.slot)).Sub(now); left > ahead {
+		if left := e.since.Add(sc.flushAfter(e.slot)).Sub(now); left > ahead {
 			e.look = now.Add(min(left, flushReview))
 			heap.Push(due, e)
 			continue
@@ -232,7 +240,7 @@ func (d *Dirs) flushDue(dir *directory, due *dueHeap, now time.Time) time.Durati
 			ask = append(ask, e.slot)
 		}
 	}
-	dir.queue.push(ask...)
+	sc.queue.push(ask...)
 	return wait
 }
 
@@ -241,9 +249,9 @@ const never = 100 * 365 * 24 * time.Hour
 
 // flushAfter is how long after the first write a log is synced: half of flush.ms if the topic has it, of
 // karst.flush.interval.ms otherwise.
-func (d *Dirs) flushAfter(s *slot) time.Duration {
-	interval := d.limits.Load().FlushInterval
-	if l, ok := d.Get(s.tp); ok {
+func (sc *syncScheduler) flushAfter(s *slot) time.Duration {
+	interval := sc.limits.Load().FlushInterval
+	if l, ok := sc.table.get(s.tp); ok {
 		if c := l.Config().FlushInterval; c > 0 && c < never {
 			interval = c
 		}

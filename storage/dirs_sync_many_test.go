@@ -112,11 +112,11 @@ func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
 	var slots []*slot
 	for _, l := range logs {
 		r.fill(l, 3)
-		s, _ := d.slotOf.Load(l)
+		s, _ := d.table.slotOf.Load(l)
 		slots = append(slots, s.(*slot))
 	}
 	r.f.FailNth(1, eio, vfs.SyncDisk)
-	d.syncMany(d.dirs[0], slots)
+	d.dirs[0].syncs.syncMany(slots)
 	for _, l := range logs {
 		if l.SyncedEnd() != 0 || r.synced[l.TopicPartition()] != 0 {
 			t.Error("counts as synced")
@@ -143,14 +143,14 @@ func TestLogInTheMiddleOfACutIsSyncedAlone(t *testing.T) {
 	var slots []*slot
 	for _, l := range logs {
 		r.fill(l, 3)
-		s, _ := d.slotOf.Load(l)
+		s, _ := d.table.slotOf.Load(l)
 		slots = append(slots, s.(*slot))
 	}
 	busy := slots[1]
 	logs[1].syncing.Lock()
 	done := make(chan struct{})
 	go func() {
-		d.syncMany(d.dirs[0], slots)
+		d.dirs[0].syncs.syncMany(slots)
 		close(done)
 	}()
 	for logs[0].SyncedEnd() != 3 || logs[2].SyncedEnd() != 3 {

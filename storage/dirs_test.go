@@ -222,7 +222,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 					r.close(d)
 				} else {
 					for kind := range checkpointKinds {
-						if err := d.keep(d.dirs[0], kind); err != nil {
+						if err := d.dirs[0].checkpoints.keep(kind); err != nil {
 							t.Fatal(err)
 						}
 					}
