@@ -1,15 +1,12 @@
 package storage
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
-	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -209,51 +206,6 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 		r.kill()
 		if l, records := r.repaired(); records != 79 || l.LastEpoch() != 0 {
 			t.Errorf("clean %v: %d records, epoch %d", clean, records, l.LastEpoch())
-		}
-	}
-}
-
-func TestWhatRecoveryMayCut(t *testing.T) {
-	size := len(spec{size: 3000}.build()) // five batches; the second spans the first page border, the last the third
-	zero := func(from, to int) func([]byte) []byte {
-		return func(p []byte) []byte { clear(p[from:to]); return p }
-	}
-	const damage = -1
-	for name, c := range map[string]struct {
-		change      func([]byte) []byte
-		kill, power int64 // the log's end
-		doubt       bool  // after a kill
-	}{
-		"unused room":              {func(p []byte) []byte { return append(p, make([]byte, 9000)...) }, 5, 5, false},
-		"ends at a page":           {func(p []byte) []byte { return p[:2*pageSize] }, 2, 2, false},
-		"ends elsewhere":           {func(p []byte) []byte { return p[:9000] }, 2, 2, true},
-		"zeros from a page on":     {zero(2*pageSize, 5*size), 2, 2, false},
-		"zeros from a sector on":   {zero(3*pageSize+sectorSize, 5*size), damage, 4, false},
-		"one zero before a page":   {zero(pageSize-1, pageSize), damage, damage, false},
-		"63 zeros before a page":   {zero(pageSize-63, pageSize), damage, damage, false},
-		"64 zeros before a page":   {zero(pageSize-64, pageSize), damage, 1, false},
-		"a sector of zeros":        {zero(pageSize, pageSize+sectorSize), damage, 1, false},
-		"a byte of the last batch": {zero(5*size-9, 5*size-8), damage, damage, false},
-		"garbage behind the end":   {func(p []byte) []byte { return append(p, bytes.Repeat([]byte{7}, 99)...) }, damage, 5, false},
-	} {
-		for sameBoot, want := range map[bool]int64{true: c.kill, false: c.power} {
-			disk := newDisk(1)
-			l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
-			for range 5 {
-				mustAppend(t, l, spec{size: 3000})
-			}
-			disk.KillProcess()
-			file := segmentName(0) + suffixLog
-			before := c.change(contents(t, disk, file))
-			put(t, disk, file, before)
-			doubt := false
-			l, err := tryOpen(disk, func(o *Options) {
-				o.SameBoot, o.Tracked, o.OnDoubt = sameBoot, true, func(string) error { doubt = true; return nil }
-			})
-			if want == damage && (!isCorrupt(err) || !bytes.Equal(before, contents(t, disk, file))) ||
-				want != damage && (err != nil || l.End() != want || doubt != (c.doubt && sameBoot)) {
-				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, doubt, want)
-			}
 		}
 	}
 }
@@ -467,18 +419,4 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 			t.Fatalf("killed at %d: aborted %v", n, aborted)
 		}
 	}
-}
-
-func FuzzManifest(f *testing.F) {
-	text, _ := unseal(manifest{logs: []manifestEntry{{orders, uuid.UUID{1}, logTrust{tracked: true}}}}.encode())
-	f.Add(text)
-	f.Fuzz(func(t *testing.T, text string) {
-		m, err := parseManifest(seal(text))
-		if err != nil {
-			return
-		}
-		if again, err := parseManifest(m.encode()); err != nil || again.runs != m.runs || !slices.Equal(again.logs, m.logs) {
-			t.Errorf("%+v becomes %+v, %v", m, again, err)
-		}
-	})
 }

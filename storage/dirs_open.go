@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/bits"
 	"runtime"
 	"sync"
 
@@ -154,17 +153,6 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 			d.table.settleSlot(s, s.dir, j.r.TopicID)
 		}
 	}
-}
-
-// flippedID tells whether the id that was read can only be the wanted one with a character or two damaged: random ids
-// differ in half of their bits. Taken for another topic's, the log would be set aside.
-func flippedID(got, want uuid.UUID) bool {
-	random := want[6]>>4 == 4 && want[8]>>6 == 2 // version 4: not a made-up id that lies close to others
-	differ := 0
-	for i := range got {
-		differ += bits.OnesCount8(got[i] ^ want[i])
-	}
-	return random && !got.IsZero() && differ > 0 && differ <= 8
 }
 
 // changeTopic sets aside a log whose topic was deleted and made anew under its name, and returns the slot for the new

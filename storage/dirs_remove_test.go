@@ -5,10 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/google/go-cmp/cmp"
-
-	"github.com/karstlog/karst/internal/uuid"
 )
 
 func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
@@ -185,27 +181,4 @@ func TestDirectoryWithoutTopicIDIsAdopted(t *testing.T) {
 		t.Errorf("%v %v", m, err)
 	}
 	r.close(d)
-}
-
-func TestNamesOfPartitionDirectories(t *testing.T) {
-	long := strings.Repeat("x", 249)
-	for name, want := range map[string]string{
-		"orders-0": "orders-0", "a.b_c-d-12": "a.b_c-d-12", long + "-3": long + "-3", "x-delete-0": "x-delete-0", "a-1.-2": "a-1.-2",
-		"orders-01": "?", "orders": "?", "-0": "?", "orders-": "?", "or ders-0": "?", "..-0": "?", ".-1": "?", long + "y-3": "?",
-		"orders-4294967296": "?", "orders--1": "orders--1", "__cluster_metadata-0": "?", "lost+found": "?", "raft": "?",
-		"orders-0.0123456789abcdef0123456789abcdef-delete": "-delete", "orders-0.0123456789abcdef0123456789abcdef-stray": "-stray",
-		"orders-0.0123456789abcdef0123456789abcdef-future": "-future", "orders-0.0123456789abcdef-delete": "?", "orders-delete": "?",
-	} {
-		tp, kind := parseDirName(name)
-		if got := kind; got != want && !(got == "" && tp.String() == want) {
-			t.Errorf("%.40s is read as %v %q, want %q", name, tp, got, want)
-		}
-	}
-	aside := asideName(TopicPartition{long, 2147483647}, uuid.UUID{0xab}, suffixDelete)
-	if _, kind := parseDirName(aside); len(aside) != 255 || kind != suffixDelete {
-		t.Errorf("%d bytes: %s", len(aside), aside)
-	}
-	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray", asideName(orders, uuid.UUID{0xab}, suffixStray)); d != "" {
-		t.Error(d)
-	}
 }

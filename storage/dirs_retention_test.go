@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/karstlog/karst/internal/vfs"
 )
 
 func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
@@ -60,33 +58,6 @@ func TestDeletionIsLoggedWithItsReason(t *testing.T) {
 		r.must(l.Tend(t0.Add(time.Hour)), l.Tend(t0.Add(time.Hour)))
 		if got := lines.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, reason) {
 			t.Errorf("%s: %s", reason, got)
-		}
-	}
-}
-
-func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
-	disk := vfs.NewFaulty(newDisk(1))
-	l := openTest(t, disk, with(func(c *Config) { c.RetentionAge = time.Hour }))
-	mustAppend(t, l, spec{ts: -1}) // without a timestamp retention asks for the file's age
-	l.SetHighWatermark(1)
-	later := time.Now().Add(2 * time.Hour)
-	disk.SetHook(func(vfs.Op) *vfs.Fault {
-		disk.Heal()
-		mustAppend(t, l, spec{ts: later.UnixMilli()})
-		return nil
-	})
-	if err := l.Tend(later); err != nil || l.End() != 2 || l.Start() > 1 {
-		t.Errorf("log is %d-%d, %v", l.Start(), l.End(), err)
-	}
-}
-
-func TestOldTimestampsDoNotRollSegments(t *testing.T) {
-	l := openTest(t, newDisk(1))
-	for i := range 10 {
-		now := t0.Add(time.Duration(i) * time.Minute)
-		mustAppend(t, l, spec{ts: now.AddDate(-1, 0, 0).UnixMilli()})
-		if err := l.Tend(now); err != nil || len(l.Segments()) != 1 {
-			t.Fatalf("%d segments, %v", len(l.Segments()), err)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"fmt"
+	"math/bits"
 	"path/filepath"
 	"strings"
 	"time"
@@ -187,4 +188,15 @@ func escapeProperty(s string) string {
 		}
 	}
 	return b.String()
+}
+
+// flippedID tells whether the id that was read can only be the wanted one with a character or two damaged: random ids
+// differ in half of their bits. Taken for another topic's, the log would be set aside.
+func flippedID(got, want uuid.UUID) bool {
+	random := want[6]>>4 == 4 && want[8]>>6 == 2 // version 4: not a made-up id that lies close to others
+	differ := 0
+	for i := range got {
+		differ += bits.OnesCount8(got[i] ^ want[i])
+	}
+	return random && !got.IsZero() && differ > 0 && differ <= 8
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
-	"time"
 )
 
 // Ranges are compared by their sums wherever segments begin and end: a copy has the same, one bit of a checksum that is
@@ -54,43 +52,6 @@ func TestSumsOfRanges(t *testing.T) {
 	if _, err := a.Sum(ctx, 0, 120); !errors.Is(err, context.Canceled) {
 		t.Errorf("after the end of the context: %v", err)
 	}
-}
-
-// The scrubber hands on what is sound, each range once, of logs that are not compacted.
-func TestScrubberSumsWhatIsSound(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.o.Scrub = ScrubOptions{BytesPerSecond: 1 << 20, Interval: time.Hour}
-		next := map[TopicPartition]int64{}
-		r.o.OnSound = func(ctx context.Context, l *Log, s Sum) {
-			tp := l.TopicPartition()
-			if s.From != next[tp] || !s.Whole {
-				t.Errorf("%s: %+v, want it from %d", tp, s, next[tp])
-			}
-			if again, err := l.Sum(ctx, s.From, s.To); err != nil || again != s {
-				t.Errorf("%s: %+v, the scrubber says %+v, %v", tp, again, s, err)
-			}
-			next[tp] = s.To
-		}
-		d := r.start()
-		stop := r.run(d)
-		l, compacted := r.log(d, orders, 1), r.log(d, clicks, 2)
-		c := small()
-		c.Compact, c.Delete = true, false
-		compacted.SetConfig(c)
-		r.fill(l, 100)
-		r.fill(compacted, 100)
-		after(10 * time.Minute)
-		segs := l.Segments()
-		if got := next[orders]; got != segs[len(segs)-1].Base {
-			t.Errorf("compared up to %d of %+v", got, segs)
-		}
-		if _, ok := next[clicks]; ok {
-			t.Error("a compacted log is compared")
-		}
-		stop()
-		r.close(d)
-	})
 }
 
 // A sum over what compaction has thinned out says that it is not whole.

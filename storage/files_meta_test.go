@@ -14,15 +14,6 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-func parseUUID(t testing.TB, s string) uuid.UUID {
-	t.Helper()
-	id, err := uuid.Parse(s)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return id
-}
-
 func TestKafkaMetaFilesAreReadAndWrittenByteForByte(t *testing.T) {
 	m := vfs.NewMem(1)
 	kafkaDir(t, m, "/k")

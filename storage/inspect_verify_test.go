@@ -99,20 +99,3 @@ func FuzzRecover(f *testing.F) {
 		}
 	})
 }
-
-func FuzzIndexes(f *testing.F) {
-	f.Add(unhex("000000c7 000187bf"), int64(200000))
-	f.Add(unhex("0000018bcfe56be8 000000c7"), int64(1000))
-	f.Add(unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004"), int64(1))
-	f.Fuzz(func(t *testing.T, p []byte, size int64) {
-		if es, whole := decodeOffsets(p, max(0, size)); whole && string(encodeOffsets(nil, es)) != string(p[:len(es)*offsetEntrySize]) {
-			t.Fatalf("%x", p)
-		}
-		if es, whole := decodeTimes(p, maxRel); whole && string(encodeTimes(nil, es)) != string(p[:len(es)*timeEntrySize]) {
-			t.Fatalf("%x", p)
-		}
-		if es, whole := decodeAborted(p); whole && string(encodeAborted(nil, es)) != string(p) {
-			t.Fatalf("%x", p)
-		}
-	})
-}

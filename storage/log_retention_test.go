@@ -339,3 +339,30 @@ func TestSegmentTooSmall(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
+	disk := vfs.NewFaulty(newDisk(1))
+	l := openTest(t, disk, with(func(c *Config) { c.RetentionAge = time.Hour }))
+	mustAppend(t, l, spec{ts: -1}) // without a timestamp retention asks for the file's age
+	l.SetHighWatermark(1)
+	later := time.Now().Add(2 * time.Hour)
+	disk.SetHook(func(vfs.Op) *vfs.Fault {
+		disk.Heal()
+		mustAppend(t, l, spec{ts: later.UnixMilli()})
+		return nil
+	})
+	if err := l.Tend(later); err != nil || l.End() != 2 || l.Start() > 1 {
+		t.Errorf("log is %d-%d, %v", l.Start(), l.End(), err)
+	}
+}
+
+func TestOldTimestampsDoNotRollSegments(t *testing.T) {
+	l := openTest(t, newDisk(1))
+	for i := range 10 {
+		now := t0.Add(time.Duration(i) * time.Minute)
+		mustAppend(t, l, spec{ts: now.AddDate(-1, 0, 0).UnixMilli()})
+		if err := l.Tend(now); err != nil || len(l.Segments()) != 1 {
+			t.Fatalf("%d segments, %v", len(l.Segments()), err)
+		}
+	}
+}

@@ -1,0 +1,79 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// compacting has small segments that are compacted as soon as there is anything to do.
+func compacting(c *Config) {
+	c.Delete, c.Compact, c.MinDirtyRatio, c.DeleteRetention = false, true, 0, time.Hour
+}
+
+// putAll appends records without a producer, each in a batch of its own.
+func putAll(t testing.TB, l *Log, records ...kv) {
+	t.Helper()
+	for _, r := range records {
+		putBatch(t, l, kvBatch{records: []kv{r}})
+	}
+}
+
+func putBatch(t testing.TB, l *Log, k kvBatch) Appended {
+	t.Helper()
+	a, err := l.Append(k.build(), 0, t0)
+	if err != nil {
+		t.Fatalf("append: %v", err)
+	}
+	return a
+}
+
+func endTxnOf(t testing.TB, l *Log, pid int64, commit bool) {
+	t.Helper()
+	if _, err := l.AppendMarker(endTxn(pid, 0, commit, 1), 0, t0); err != nil {
+		t.Fatalf("marker: %v", err)
+	}
+}
+
+// settleLog makes all that was written cleanable: closed, replicated, on disk.
+func settleLog(l *Log) error {
+	if err := l.Load(); err != nil {
+		return err
+	}
+	l.SetHighWatermark(l.End())
+	l.writer.mu.Lock()
+	err := l.writer.rollLocked(l.end.Load(), t0)
+	l.writer.mu.Unlock()
+	return errors.Join(err, l.Sync())
+}
+
+func cleanLogAt(t testing.TB, l *Log, now time.Time) CleanStats {
+	t.Helper()
+	if err := settleLog(l); err != nil {
+		t.Fatal(err)
+	}
+	stats, err := l.compactor.clean(context.Background(), cleanOptions{now: now, maxBytes: 1 << 20})
+	if err != nil {
+		t.Fatalf("clean: %v", err)
+	}
+	return stats
+}
+
+// deleteFiles removes the files of a partition with that ending, as if they had been lost.
+func deleteFiles(t testing.TB, disk vfs.FS, suffix string) {
+	t.Helper()
+	es, err := disk.ReadDir(testDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range es {
+		if _, s, ok := parseSegmentName(e.Name()); ok && s == suffix {
+			if err := disk.Remove(join(testDir, e.Name())); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
