@@ -110,8 +110,8 @@ func (d *Dirs) Found() []FoundLog {
 		if s.dir == nil {
 			continue
 		}
-		f := FoundLog{TopicPartition: tp, TopicID: s.id, Dir: s.dir.path, Start: max(0, s.hint.offsets[logStart]), End: -1}
-		if e := s.hint.ends; e != nil {
+		f := FoundLog{TopicPartition: tp, TopicID: s.id, Dir: s.dir.path, Start: max(0, s.hint.Offsets[LogStart]), End: -1}
+		if e := s.hint.Ends; e != nil {
 			f.Start, f.End = e.Start, e.End
 		}
 		out = append(out, f)
@@ -141,8 +141,8 @@ func (d *Dirs) Describe() []DirInfo {
 			size := int64(0)
 			if s.log != nil {
 				size = s.log.Size()
-			} else if s.hint.ends != nil {
-				size = s.hint.ends.Size
+			} else if s.hint.Ends != nil {
+				size = s.hint.Ends.Size
 			}
 			i.Logs = append(i.Logs, LogInfo{TopicPartition: s.tp, TopicID: s.id, Size: size})
 		}

@@ -19,8 +19,8 @@ func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
 			r.must(d.checkpointAll(), l.AdvanceStart(46))
 			r.f.SetHook(failing(vfs.Create, syscall.ENOSPC))
 			r.f.CrashAt(n, vfs.Changes()...)
-			_ = l.Tend(t0)
-			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+suffixDeleted)) {
+			_ = l.Tend(T0)
+			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+SuffixDeleted)) {
 				t.Fatal("no room was freed")
 			}
 			end(r)
@@ -34,10 +34,10 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 	r := newRig(t, 1)
 	d, l := r.written()
 	r.f.FailNth(1, syscall.EMFILE, vfs.SyncDir)
-	if d.dirs[0].checkpoints.keep(recoveryPoint) == nil {
+	if d.dirs[0].checkpoints.keep(RecoveryPoint) == nil {
 		t.Fatal("no error")
 	}
-	r.must(l.TruncateIn(anyEpoch, 30))
+	r.must(l.TruncateIn(AnyEpoch, 30))
 	r.kill()
 	_, l = r.restartSound()
 	r.ends(l, 0, 30)
@@ -49,7 +49,7 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 			for n, crashed := 1, true; crashed; n++ {
 				r := newRig(t, uint64(n), "/d", "/e")
 				d, l := r.written()
-				r.must(l.AdvanceStart(23), l.Tend(t0), d.checkpointAll())
+				r.must(l.AdvanceStart(23), l.Tend(T0), d.checkpointAll())
 				r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 					if overlay && op.Path == ordersDir {
 						return vfs.Overlay(r.disk)(op)
@@ -65,7 +65,7 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 				crashed = r.f.Crashed()
 				for range 2 {
 					end(r)
-					l, err := r.start().Open(orders, r.id(1), small())
+					l, err := r.start().Open(orders, r.id(1), small_S())
 					if err != nil {
 						t.Fatalf("overlay %v, %s at %d: %v", overlay, how, n, err)
 					}
@@ -90,7 +90,7 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 	r.ends(r.log(d, orders, 1), 0, 3)
 	r.must(d.Close(), os.RemoveAll(elsewhere))
 	d = r.startOn(vfs.OS())
-	if _, err := d.Open(orders, r.id(1), small()); !isCorrupt(err) {
+	if _, err := d.Open(orders, r.id(1), small_S()); !IsCorrupt(err) {
 		t.Errorf("link without a target: %v", err)
 	}
 	r.close(d)
@@ -98,9 +98,10 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 
 // A batch begins with zeros, so it can be sound although its first bytes lie in a lost sector.
 func TestHoleMayReachIntoTheNextSoundBatch(t *testing.T) {
+	const sectorSize = 512
 	r := newRig(t, 1)
 	l := r.log(r.start(), orders, 1)
-	mustAppend(t, l, spec{size: 2*sectorSize - 4 - (batchBytes - 100)})
+	mustAppend_S(t, l, Spec{Size: 2*sectorSize - 4 - (batchBytes - 100)})
 	r.fill(l, 1)
 	r.edit(segmentPath(0), func(p []byte) []byte { clear(p[sectorSize : 2*sectorSize]); return p })
 	r.cut()
@@ -113,8 +114,8 @@ func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 	var all []TopicPartition
 	var requests []OpenRequest
 	for i := range largeManifest + 10 {
-		all = append(all, TopicPartition{fmt.Sprint("t", i), 0})
-		requests = append(requests, OpenRequest{TopicPartition: all[i], TopicID: r.id(1), Config: small()})
+		all = append(all, TopicPartition{Topic: fmt.Sprint("t", i), Partition: 0})
+		requests = append(requests, OpenRequest{TopicPartition: all[i], TopicID: r.id(1), Config: small_S()})
 	}
 	r.must(d.OpenAll(t.Context(), requests[10:], func(_ TopicPartition, _ *Log, err error) { r.must(err) }))
 	r.f.Record(vfs.Rename)
@@ -122,12 +123,12 @@ func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 		r.log(d, tp, 1)
 	}
 	r.must(d.Stray(all[5:25]...))
-	if n := strings.Count(fmt.Sprint(r.f.Ops()), manifestFile+suffixTmp); n != 1 {
+	if n := strings.Count(fmt.Sprint(r.f.Ops()), ManifestFile+SuffixTmp); n != 1 {
 		t.Errorf("written %d times", n)
 	}
 	r.cut()
 	state, err := ReadDirState(r.disk, "/d")
-	if r.must(err); len(state.Missing()) > 0 || len(state.listed) != len(all)-20 {
-		t.Errorf("%d listed, missing %v", len(state.listed), state.Missing())
+	if r.must(err); len(state.Missing()) > 0 || len(state.Listed) != len(all)-20 {
+		t.Errorf("%d listed, missing %v", len(state.Listed), state.Missing())
 	}
 }

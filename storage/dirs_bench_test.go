@@ -30,7 +30,7 @@ func openLogs(b *testing.B, o DirsOptions, rs []OpenRequest) *Dirs {
 func BenchmarkThousandPartitions(b *testing.B) {
 	var rs []OpenRequest
 	for i := range int32(1000) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{"t", i}, TopicID: uuid.UUID{1}, Config: DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: DefaultConfig(), New: true})
 	}
 	open := func(o DirsOptions) *Dirs { return openLogs(b, o, rs) }
 	var make_, start, stop time.Duration
@@ -59,7 +59,7 @@ func BenchmarkRecoverManyLogs(b *testing.B) {
 	const n = 2000
 	rs := make([]OpenRequest, n)
 	for i := range rs {
-		rs[i] = OpenRequest{TopicPartition: TopicPartition{"t", int32(i)}, TopicID: uuid.UUID{1}, Config: DefaultConfig()}
+		rs[i] = OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: int32(i)}, TopicID: uuid.UUID{1}, Config: DefaultConfig()}
 	}
 	for name, many := range map[string]int{"together": 200, "each": math.MaxInt} {
 		b.Run(name, func(b *testing.B) {

@@ -21,7 +21,7 @@ type checkpointer struct {
 
 	keeping sync.Mutex              // guards the fields below; held during I/O, never by an append
 	ghosts  map[TopicPartition]bool // in a checkpoint on disk, but not in the directory
-	listed  []manifestEntry         // what this run last wrote to the manifest
+	listed  []ManifestEntry         // what this run last wrote to the manifest
 }
 
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
@@ -57,11 +57,11 @@ func (p *syncProgress) take(n int64) bool {
 // offsetNow is what a checkpoint should say about a slot now, -1 for no line. Called with directory.keeping held.
 func (s *slot) offsetNow(l *Log, kind int) int64 {
 	if l == nil {
-		return s.hint.offsets[kind] // not opened in this run: what was known stays
+		return s.hint.Offsets[kind] // not opened in this run: what was known stays
 	}
 	p := l.Checkpoint()
-	return checkpointed{
-		recoveryPoint: p.RecoveryPoint, highWatermark: p.HighWatermark, logStart: cmp.Or(p.Start, -1), cleanerPoint: cmp.Or(p.Cleaned, -1),
+	return Offsets{
+		RecoveryPoint: p.RecoveryPoint, HighWatermark: p.HighWatermark, LogStart: cmp.Or(p.Start, -1), CleanerPoint: cmp.Or(p.Cleaned, -1),
 	}[kind]
 }
 
@@ -92,15 +92,15 @@ func (c *checkpointer) keepLocked(kind int, always bool) error {
 	entries := make([]CheckpointEntry, 0, lines)
 	for i, s := range slots {
 		if now[i] >= 0 {
-			entries = append(entries, CheckpointEntry{s.tp, now[i]})
+			entries = append(entries, CheckpointEntry{Partition: s.tp, Offset: now[i]})
 		}
 	}
-	err := c.dir.writeRoot(checkpointFile(kind), EncodeCheckpoint(entries))
+	err := c.dir.writeRoot(CheckpointFile(kind), EncodeCheckpoint(entries))
 	for i, s := range slots {
 		switch {
 		case err == nil:
 			s.kept[kind] = now[i]
-		case noDescriptor(err) && now[i] != s.kept[kind]: // the rename may have happened without its sync
+		case IsOutOfDescriptors(err) && now[i] != s.kept[kind]: // the rename may have happened without its sync
 			s.kept[kind] = unknownOffset
 		}
 	}
@@ -109,9 +109,9 @@ func (c *checkpointer) keepLocked(kind int, always bool) error {
 
 // writeRoot replaces a file in the root of a directory. On a full disk it gives up the ballast for it.
 func (dir *directory) writeRoot(name string, b []byte) error {
-	err := writeAtomic(dir.fs, filepath.Join(dir.path, name), b)
-	if diskFull(err) && dir.dropBallast() {
-		err = writeAtomic(dir.fs, filepath.Join(dir.path, name), b)
+	err := WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
+	if IsDiskFull(err) && dir.dropBallast() {
+		err = WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	}
 	return err
 }
@@ -121,8 +121,8 @@ func (dir *directory) writeRoot(name string, b []byte) error {
 func (c *checkpointer) beforeCut(s *slot, to int64) error {
 	c.keeping.Lock()
 	defer c.keeping.Unlock()
-	for _, kind := range []int{cleanerPoint, recoveryPoint, highWatermark} {
-		if s.kept[kind] <= to || kind == highWatermark && mutant.On(37) {
+	for _, kind := range []int{CleanerPoint, RecoveryPoint, HighWatermark} {
+		if s.kept[kind] <= to || kind == HighWatermark && mutant.On(37) {
 			continue
 		}
 		if err := c.keepLocked(kind, false); err != nil {
@@ -140,7 +140,7 @@ func (c *checkpointer) exorcise(tp TopicPartition) error {
 	if !c.ghosts[tp] {
 		return nil
 	}
-	for kind := range checkpointKinds {
+	for kind := range CheckpointKinds {
 		if err := c.keepLocked(kind, true); err != nil {
 			return err
 		}
@@ -169,16 +169,16 @@ func (c *checkpointer) keeper(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-often.C:
-			err = errors.Join(c.keep(highWatermark), c.keep(logStart), c.keepManifest())
+			err = errors.Join(c.keep(HighWatermark), c.keep(LogStart), c.keepManifest())
 			if c.progress.take(pointAfterBytes / 16) {
-				err = errors.Join(err, c.keep(recoveryPoint))
+				err = errors.Join(err, c.keep(RecoveryPoint))
 			}
 		case <-seldom.C:
 			c.progress.take(0)
-			err = c.keep(recoveryPoint)
+			err = c.keep(RecoveryPoint)
 		case <-c.progress.wake:
 			if c.progress.take(pointAfterBytes) {
-				err = c.keep(recoveryPoint)
+				err = c.keep(RecoveryPoint)
 			}
 		case <-look.C:
 			c.dir.measure()

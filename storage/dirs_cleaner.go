@@ -97,7 +97,7 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*Log]bool, o *Cleane
 			if !l.Config().Compact || running[l] || dir.offline() != nil || c.waits(l, c.o.Mono()) {
 				continue
 			}
-			need, ratio, err := l.Compactor().needsCleaning(now)
+			need, ratio, err := l.Compactor().Urgency(now)
 			if err != nil {
 				c.cleanFailed(l, err, o)
 			}
@@ -114,13 +114,13 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*Log]bool, o *Cleane
 // cleanOne makes one pass over a log and notes how far it came.
 func (c *cleaner) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
 	began := c.o.Mono()
-	stats, err := l.Compactor().clean(ctx, cleanOptions{
-		now: c.clock.checkedNow(), maxBytes: o.DedupeBytes / int64(max(1, o.Threads)), factor: o.LoadFactor,
-		throttle: func(ctx context.Context, n int64) error { return c.throttle.wait(ctx, n, o.BytesPerSecond) },
+	stats, err := l.Compactor().Run(ctx, CompactOptions{
+		Now: c.clock.checkedNow(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
+		Throttle: func(ctx context.Context, n int64) error { return c.throttle.wait(ctx, n, o.BytesPerSecond) },
 	})
 	c.meter.cleaned(stats, c.o.Mono().Sub(began), err)
 	if err == nil && stats.To <= stats.From {
-		err = errReplaced // nothing came of it: not again at once
+		err = ErrReplaced // nothing came of it: not again at once
 	}
 	if err != nil {
 		c.cleanFailed(l, err, o)
@@ -131,7 +131,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
 	if s, ok := c.table.slotOf.Load(l); ok {
 		dir := s.(*slot).dir
-		if err := dir.checkpoints.keep(cleanerPoint); err != nil && dir.offline() == nil {
+		if err := dir.checkpoints.keep(CleanerPoint); err != nil && dir.offline() == nil {
 			c.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
 		}
 	}
@@ -144,7 +144,7 @@ func (c *cleaner) cleanFailed(l *Log, err error, o *CleanerOptions) {
 	switch {
 	case errors.As(err, &bad):
 		c.damaged(l, Damage{From: l.Start(), To: l.End(), Err: bad})
-	case errors.Is(err, errReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
+	case errors.Is(err, ErrReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
 	default:
 		l.Compactor().SetFailure(err)
 		c.logger(l).Warn("compaction failed", "err", err)

@@ -10,19 +10,19 @@ import (
 // compactedLog opens a compacted log of a rig with n settled records of two keys.
 func (r *rig) compactedLog(d *Dirs, tp TopicPartition, n int) *Log {
 	r.t.Helper()
-	c := small()
-	compacting(&c)
+	c := small_S()
+	compacting_S(&c)
 	c.MinDirtyRatio = 0.5
 	l, err := d.Open(tp, r.id(9), c)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	for i := range n {
-		if _, err := l.Append(kvBatch{records: []kv{{fmt.Sprint(i % 2), fmt.Sprint(i)}}, ts: time.Now()}.build(), 0, time.Now()); err != nil {
+		if _, err := l.Append(KVBatch{Records: []KV{{Key: fmt.Sprint(i % 2), Value: fmt.Sprint(i)}}, Time: time.Now()}.Build(), 0, time.Now()); err != nil {
 			r.t.Fatal(err)
 		}
 	}
-	if err := settleLog(l); err != nil {
+	if err := settleLog_S(l); err != nil {
 		r.t.Fatal(err)
 	}
 	return l
@@ -45,48 +45,48 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		stop := r.run(d)
 		var logs []*Log
 		for i := range 5 {
-			logs = append(logs, r.compactedLog(d, TopicPartition{"t", int32(i)}, 50))
+			logs = append(logs, r.compactedLog(d, TopicPartition{Topic: "t", Partition: int32(i)}, 50))
 		}
 		bad := r.compactedLog(d, orders, 50)
-		r.flip(join("/d", orders.String(), segmentName(0)+suffixLog), 8*100)
+		r.flip(join("/d", orders.String(), SegmentName(0)+SuffixLog), 8*100)
 		plain := r.log(d, clicks, 1)
 		r.fill(plain, 50)
 		after(16 * time.Second)
 		for _, l := range logs {
-			if got := len(readAll(t, l, 0)); got != 2 {
+			if got := len(ReadAll(t, l, 0)); got != 2 {
 				t.Errorf("%d batches are left of %s", got, l.Dir())
 			}
 		}
-		if got, _ := tryReadAll(plain, 0, 1<<20); len(got) != 50 {
+		if got, _ := TryReadAll(plain, 0, 1<<20); len(got) != 50 {
 			t.Error("a log without the policy was compacted")
 		}
 		if len(damaged) != 1 || damaged[0] != orders || bad.Damaged() == nil {
 			t.Errorf("damaged: %v", damaged)
 		}
-		if _, err := logs[0].Append(kvBatch{records: []kv{{"0", "last"}}}.build(), 0, time.Now()); err != nil {
+		if _, err := logs[0].Append(KVBatch{Records: []KV{{Key: "0", Value: "last"}}}.Build(), 0, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		logs[0].SetConfig(func() Config { c := logs[0].Config(); c.Compact, c.Delete = false, true; return c }())
-		if err := settleLog(logs[0]); err != nil {
+		if err := settleLog_S(logs[0]); err != nil {
 			t.Fatal(err)
 		}
 		after(time.Minute)
-		if got := len(readAll(t, logs[0], 0)); got != 3 {
+		if got := len(ReadAll(t, logs[0], 0)); got != 3 {
 			t.Errorf("%d batches: it was compacted though the policy was changed", got)
 		}
 		stop()
 		r.close(d)
 		d = r.start()
-		l := r.compactedLog(d, TopicPartition{"t", 1}, 0)
+		l := r.compactedLog(d, TopicPartition{Topic: "t", Partition: 1}, 0)
 		if got := l.Checkpoint().Cleaned; got != 50 {
 			t.Errorf("compacted up to %d after a restart", got)
 		}
-		if err := l.TruncateIn(anyEpoch, 10); err != nil {
+		if err := l.TruncateIn(AnyEpoch, 10); err != nil {
 			t.Fatal(err)
 		}
 		r.kill()
 		d = r.start()
-		l = r.compactedLog(d, TopicPartition{"t", 1}, 0)
+		l = r.compactedLog(d, TopicPartition{Topic: "t", Partition: 1}, 0)
 		if got := l.Checkpoint().Cleaned; got > 10 {
 			t.Errorf("compacted up to %d after a cut to 10 and a crash", got)
 		}
@@ -123,12 +123,12 @@ func TestOffsetsTopicShrinks(t *testing.T) {
 		r.o.Cleaner = CleanerOptions{Threads: 1}
 		d := r.start()
 		stop := r.run(d)
-		l := r.compactedLog(d, TopicPartition{"__consumer_offsets", 0}, 0)
+		l := r.compactedLog(d, TopicPartition{Topic: "__consumer_offsets", Partition: 0}, 0)
 		largest, settled := int64(0), int64(0)
 		for round := range 20 {
 			for i := range 200 {
-				k := kvBatch{records: []kv{{fmt.Sprint("group", i%10), fmt.Sprint(round, i)}}, ts: time.Now()}
-				if _, err := l.Append(k.build(), 0, time.Now()); err != nil {
+				k := KVBatch{Records: []KV{{Key: fmt.Sprint("group", i%10), Value: fmt.Sprint(round, i)}}, Time: time.Now()}
+				if _, err := l.Append(k.Build(), 0, time.Now()); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -34,7 +34,7 @@ func (v *life) live() error {
 }
 
 func (v *life) liveIn(d *Dirs) error {
-	l, err := d.Open(orders, v.r.id(1), small())
+	l, err := d.Open(orders, v.r.id(1), small_S())
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (v *life) liveIn(d *Dirs) error {
 			return err
 		}
 	}
-	c, err := d.Open(clicks, v.r.id(3), small())
+	c, err := d.Open(clicks, v.r.id(3), small_S())
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (v *life) liveIn(d *Dirs) error {
 	if err := d.checkpointAll(); err != nil {
 		return err
 	}
-	if err := c.TruncateIn(anyEpoch, c.End()-2); err != nil {
+	if err := c.TruncateIn(AnyEpoch, c.End()-2); err != nil {
 		return err
 	}
 	v.ends[3] = min(v.ends[3], c.End())
@@ -73,7 +73,7 @@ func (v *life) liveIn(d *Dirs) error {
 
 // replace makes clicks with one id, a log start and a high recovery point, and deletes it.
 func (v *life) replace(d *Dirs) error {
-	c, err := d.Open(clicks, v.r.id(2), small())
+	c, err := d.Open(clicks, v.r.id(2), small_S())
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (v *life) replace(d *Dirs) error {
 
 func (d *Dirs) checkpointAll() error {
 	var errs []error
-	for kind := range checkpointKinds {
+	for kind := range CheckpointKinds {
 		errs = append(errs, d.dirs[0].checkpoints.keep(kind))
 	}
 	return errors.Join(errs...)
@@ -116,22 +116,22 @@ func (v *life) check() error {
 	if err != nil {
 		return err
 	}
-	l, err := d.Open(orders, v.r.id(1), small())
+	l, err := d.Open(orders, v.r.id(1), small_S())
 	if err != nil {
 		return err
 	}
-	if _, err := tryReadAll(l, l.Start(), 1<<20); err != nil || l.Start() > 5 || l.End() < v.ends[1] {
+	if _, err := TryReadAll(l, l.Start(), 1<<20); err != nil || l.Start() > 5 || l.End() < v.ends[1] {
 		return fmt.Errorf("orders: %d-%d, %d was synced, %w", l.Start(), l.End(), v.ends[1], err)
 	}
 	id := byte(2)
 	if v.made || v.gone {
 		id = 3
 	}
-	c, err := d.Open(clicks, v.r.id(id), small())
+	c, err := d.Open(clicks, v.r.id(id), small_S())
 	if err != nil {
 		return err
 	}
-	got, err := tryReadAll(c, c.Start(), 1<<20)
+	got, err := TryReadAll(c, c.Start(), 1<<20)
 	switch {
 	case err != nil || c.End() < v.ends[id]:
 		return fmt.Errorf("clicks: %d-%d, %d was synced, %w", c.Start(), c.End(), v.ends[id], err)
@@ -328,7 +328,7 @@ func stallDirs(t *testing.T, n int, end func(*rig)) (hit bool) {
 		t.Fatalf("stall at %d: %v, problems %v", n, err, during)
 	}
 	after(time.Second)
-	if l, err := d.Open(orders, r.id(1), small()); !errors.Is(err, ErrClosed) { // a stop does not wait for the disk
+	if l, err := d.Open(orders, r.id(1), small_S()); !errors.Is(err, ErrClosed) { // a stop does not wait for the disk
 		r.must(err)
 		r.must(v.write(l, 1, 3), d.checkpointAll())
 	}

@@ -14,7 +14,7 @@ import (
 
 // create makes the directory of a new partition.
 func (d *Dirs) create(s *slot, r OpenRequest) error {
-	if !validTopic(r.Topic) || r.Partition < 0 {
+	if !ValidTopic(r.Topic) || r.Partition < 0 {
 		return fmt.Errorf("%q is no name for a partition's directory", r.TopicPartition)
 	}
 	dir, err := d.place(r)
@@ -38,12 +38,12 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 	}
 	if !r.TopicID.IsZero() {
 		// Durable with the first segment, before there is a record; lost until then, it is written again.
-		m := PartitionMetadata{r.TopicID}
-		if err := putAtomic(dir.fs, filepath.Join(path, partitionMetadataFile), m.encode()); err != nil {
+		m := PartitionMetadata{TopicID: r.TopicID}
+		if err := Replace(dir.fs, filepath.Join(path, PartitionMetadataFile), m.Encode()); err != nil {
 			return err
 		}
 	}
-	s.hint = slotHints{offsets: absentOffsets(), clean: true, created: true, logTrust: logTrust{tracked: true, sameBoot: true}}
+	s.hint = Hints{Offsets: NoOffsets(), Clean: true, Created: true, Trust: Trust{Tracked: true, SameBoot: true}}
 	d.table.settleSlot(s, dir, r.TopicID)
 	return nil
 }
@@ -110,7 +110,7 @@ func (dir *directory) makePartitionDir(r OpenRequest) error {
 	defer dir.naming.Unlock()
 	name := r.TopicPartition.String()
 	path := filepath.Join(dir.path, name)
-	files, err := dir.fs.ReadDir(path)
+	names, err := dir.fs.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) || mutant.On(39) {
 		return dir.fs.MkdirAll(path, 0o755)
 	}
@@ -125,8 +125,8 @@ func (dir *directory) makePartitionDir(r OpenRequest) error {
 	}
 	m, err := ReadPartitionMetadata(dir.fs, path)
 	sameTopic := err == nil && m.TopicID == r.TopicID
-	for _, e := range files {
-		if _, _, segment := parseSegmentName(e.Name()); segment || !sameTopic && e.Name() != partitionMetadataFile+suffixTmp {
+	for _, e := range names {
+		if _, _, segment := ParseSegmentName(e.Name()); segment || !sameTopic && e.Name() != PartitionMetadataFile+SuffixTmp {
 			return fmt.Errorf("cannot create a log in %s: it holds %s of an earlier log; move the directory away", path, e.Name())
 		}
 	}

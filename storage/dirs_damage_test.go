@@ -16,7 +16,7 @@ const ordersDir = "/d/orders-0"
 // batchBytes is the size of a batch of fill. A segment of small holds 23.
 const batchBytes = 171
 
-func segmentPath(base int64) string { return join(ordersDir, segmentName(base)+suffixLog) }
+func segmentPath(base int64) string { return join(ordersDir, SegmentName(base)+SuffixLog) }
 
 func (r *rig) must(errs ...error) {
 	r.t.Helper()
@@ -28,8 +28,8 @@ func (r *rig) must(errs ...error) {
 // edit changes a file behind the broker's back.
 func (r *rig) edit(path string, change func([]byte) []byte) {
 	r.t.Helper()
-	p, err := readWhole(r.disk, path)
-	r.must(err, writeSynced(r.disk, path, change(p)))
+	p, err := ReadIfExists(r.disk, path)
+	r.must(err, WriteSynced(r.disk, path, change(p)))
 }
 
 func (r *rig) shorten(path string, by int) {
@@ -43,7 +43,14 @@ func (r *rig) xor(path string, pos int, mask byte) {
 // removeSegments removes all files of some segments.
 func (r *rig) removeSegments(bases ...int64) {
 	for _, base := range bases {
-		r.must(removeFiles(r.disk, ordersDir, base), r.disk.RemoveAll(join(ordersDir, segmentName(base)+suffixSnapshot)))
+		r.removeAllButSnapshot(base)
+		r.must(r.disk.RemoveAll(join(ordersDir, SegmentName(base)+SuffixSnapshot)))
+	}
+}
+
+func (r *rig) removeAllButSnapshot(base int64) {
+	for _, suffix := range []string{SuffixIndex, SuffixTime, SuffixLog, SuffixTxn} {
+		r.must(r.disk.RemoveAll(SegmentPath(ordersDir, base, suffix)))
 	}
 }
 
@@ -75,7 +82,7 @@ func (r *rig) restartSound() (*Dirs, *Log) {
 func (r *rig) refused(d *Dirs) {
 	r.t.Helper()
 	var bad *CorruptError
-	if _, err := d.Open(orders, r.id(1), small()); !errors.As(err, &bad) || !strings.HasPrefix(bad.Path, ordersDir) {
+	if _, err := d.Open(orders, r.id(1), small_S()); !errors.As(err, &bad) || !strings.HasPrefix(bad.Path, ordersDir) {
 		r.t.Fatalf("open of a damaged log: %v", err)
 	}
 	if len(d.Start().Doubts) == 0 {
@@ -99,7 +106,7 @@ func (r *rig) repaired() (l *Log, records int) {
 	r.must(d.ConfirmStart())
 	r.kill()
 	_, l = r.restartSound()
-	for _, b := range readAll(r.t, l, l.Start()) {
+	for _, b := range ReadAll(r.t, l, l.Start()) {
 		records += int(b.RecordCount())
 	}
 	return l, records
@@ -123,7 +130,7 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 	}
 	stops := map[string]func(*rig, *Dirs){
 		"clean stop": (*rig).close,
-		"kill":       func(r *rig, d *Dirs) { r.must(d.dirs[0].checkpoints.keep(highWatermark)); r.kill() },
+		"kill":       func(r *rig, d *Dirs) { r.must(d.dirs[0].checkpoints.keep(HighWatermark)); r.kill() },
 		"late kill":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
 		"power cut":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.cut() },
 	}
@@ -214,7 +221,7 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 	for name, lose := range map[string]func(*rig){
 		"file cut":       func(r *rig) { r.shorten(segmentPath(69), 200) },
-		"snapshot alone": func(r *rig) { r.must(removeFiles(r.disk, ordersDir, 69)) },
+		"snapshot alone": func(r *rig) { r.removeAllButSnapshot(69) },
 		"no segment":     func(r *rig) { r.removeSegments(0, 23, 46, 69) },
 	} {
 		for n, crashed := 1, true; crashed; n++ { // the first recovery is killed at every operation
@@ -224,7 +231,7 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 			lose(r)
 			d := r.start()
 			r.f.CrashAt(n, vfs.Changes()...)
-			_, _ = d.Open(orders, r.id(1), small())
+			_, _ = d.Open(orders, r.id(1), small_S())
 			crashed = r.f.Crashed()
 			r.kill()
 			d = r.start()
@@ -242,17 +249,17 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 
 func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 	for name, remove := range map[string]func(*Dirs, *Log) error{
-		"truncate":      func(_ *Dirs, l *Log) error { return l.TruncateIn(anyEpoch, 30) },
-		"begin later":   func(_ *Dirs, l *Log) error { return l.TruncateAllIn(anyEpoch, 500) },
-		"begin earlier": func(_ *Dirs, l *Log) error { return l.TruncateAllIn(anyEpoch, 10) },
-		"trim":          func(_ *Dirs, l *Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(t0)) },
+		"truncate":      func(_ *Dirs, l *Log) error { return l.TruncateIn(AnyEpoch, 30) },
+		"begin later":   func(_ *Dirs, l *Log) error { return l.TruncateAllIn(AnyEpoch, 500) },
+		"begin earlier": func(_ *Dirs, l *Log) error { return l.TruncateAllIn(AnyEpoch, 10) },
+		"trim":          func(_ *Dirs, l *Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(T0)) },
 		"roll":          func(_ *Dirs, l *Log) error { return fill(l, 14) },
 		"copy gaps": func(_ *Dirs, l *Log) error {
-			_, err := l.CopyIn(anyEpoch, append(spec{at: 90}.build(), spec{at: 1 << 33}.build()...))
+			_, err := l.CopyIn(AnyEpoch, append(Spec{At: 90}.Build(), Spec{At: 1 << 33}.Build()...))
 			return err
 		},
 		"compact": func(_ *Dirs, l *Log) error { // it is opened again as a log that is not compacted
-			_, err := l.Compactor().clean(t.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
+			_, err := l.Compactor().Run(t.Context(), CompactOptions{Now: T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
 			return err
 		},
 		"delete":    func(d *Dirs, _ *Log) error { return d.Delete(orders) },
@@ -271,7 +278,7 @@ func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 					}
 					end(r)
 					d = r.start()
-					if _, err := d.Open(orders, r.id(1), small()); err != nil || !crashed && len(d.Start().Doubts) > 0 {
+					if _, err := d.Open(orders, r.id(1), small_S()); err != nil || !crashed && len(d.Start().Doubts) > 0 {
 						t.Fatalf("crash at %d: %v, doubts %q", n, err, d.Start().Doubts)
 					}
 					r.must(d.ConfirmStart(), d.checkpointAll())
@@ -305,13 +312,13 @@ func TestPowerCutIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 
 // An earlier version, or Kafka, deletes and truncates without marks and without lowering the high watermark.
 func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
-	for name, run := range map[string]func(*rig, startRecord){
-		"earlier version": func(r *rig, s startRecord) {
-			s.incarnation = r.id(9)
-			r.must(writeAtomic(r.disk, "/d/"+startFile, s.encode()))
+	for name, run := range map[string]func(*rig, StartRecord){
+		"earlier version": func(r *rig, s StartRecord) {
+			s.Incarnation = r.id(9)
+			r.must(s.Write(r.disk, "/d"))
 		},
-		"Kafka": func(r *rig, _ startRecord) {
-			r.must(writeAtomic(r.disk, "/d/"+highWatermarkFile, []byte("0\n1\norders 0 80\n")))
+		"Kafka": func(r *rig, _ StartRecord) {
+			r.must(WriteAtomic(r.disk, "/d/"+HighWatermarkFile, []byte("0\n1\norders 0 80\n")))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -349,12 +356,14 @@ func TestMissingDirectoryOfAnEarlierTopicIsNoDamage(t *testing.T) {
 func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
 	r := newRig(t, 1)
 	d, l := r.written()
-	cleanLogAt(t, l, t0)
+	r.must(settleLog_S(l))
+	_, err := l.Compactor().Run(t.Context(), CompactOptions{Now: T0, MaxBytes: 1 << 20})
+	r.must(err)
 	r.log(d, clicks, 2)
 	r.close(d)
 	r.removeSegments(23)
 	r.must(r.disk.RemoveAll("/d/clicks-3"))
-	_, err := Repair(r.disk, "/d/clicks-3", false) // the repair of another log must leave the evidence
+	_, err = Repair(r.disk, "/d/clicks-3", false) // the repair of another log must leave the evidence
 	r.must(err)
 	d = r.start()
 	r.refused(d)
@@ -404,8 +413,8 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 3)
-		mustAppend(t, l, txnal(spec{id: true, pid: 1, leader: 1}))
-		_, err := l.AppendMarker(endTxn(1, 0, false, 1), 1, t0)
+		mustAppend_S(t, l, Transactional(Spec{Idempotent: true, PID: 1, Leader: 1}))
+		_, err := l.AppendMarker(EndTxn(1, 0, false, 1), 1, T0)
 		r.must(err, d.Close())
 		r.xor(segmentPath(0), batchBytes+100, 0x55)
 		r.f.CrashAt(n, vfs.Changes()...)
@@ -415,7 +424,7 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 		r.must(err)
 		l = r.log(r.start(), orders, 1)
 		r.ends(l, 0, 5)
-		if aborted := l.Aborted(0, 5); len(aborted) != 1 {
+		if aborted, err := l.AbortedTxns(0, 5); err != nil || len(aborted) != 1 {
 			t.Fatalf("killed at %d: aborted %v", n, aborted)
 		}
 	}

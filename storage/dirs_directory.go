@@ -26,9 +26,9 @@ type directory struct {
 
 	scanned bool // what it holds is known: it was usable at start
 	clean   bool // the last run ended with a clean stop
-	doubts  doubts
+	doubts  Doubts
 	marking sync.Once   // of markFailed
-	start   startRecord // of this run
+	start   StartRecord // of this run
 
 	count         int                     // guarded by slotTable.mu: of its slots
 	slots         atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"log/slog"
+	"math"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -52,9 +53,9 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		go func() { written <- fill(l, 1) }()
 		after(20 * time.Second)
 		r.must(d.Delete(clicks))
-		_, created := d.Open(TopicPartition{"new", 0}, r.id(3), small())
-		_, reopened := d.Open(clicks, r.id(2), small())
-		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateIn(anyEpoch, 0), created, reopened, d.Problems()[0].Err} {
+		_, created := d.Open(TopicPartition{Topic: "new", Partition: 0}, r.id(3), small_S())
+		_, reopened := d.Open(clicks, r.id(2), small_S())
+		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateIn(AnyEpoch, 0), created, reopened, d.Problems()[0].Err} {
 			if !errors.As(err, new(*StallError)) {
 				t.Errorf("call %d during the stall: %v", i, err)
 			}
@@ -97,8 +98,8 @@ func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 
 func TestSuspendIsNoClockJump(t *testing.T) {
 	r := newRig(t, 1)
-	now := t0
-	r.o.Wall, r.o.Uptime, r.o.Mono = func() time.Time { return now }, func() time.Time { return now }, func() time.Time { return t0 }
+	now := T0
+	r.o.Wall, r.o.Uptime, r.o.Mono = func() time.Time { return now }, func() time.Time { return now }, func() time.Time { return T0 }
 	d := r.start()
 	if now = now.Add(8 * time.Hour); !d.SteadyNow().Equal(now) || d.ClockJump() != 0 {
 		t.Errorf("%v, jump %v", d.SteadyNow(), d.ClockJump())
@@ -106,25 +107,25 @@ func TestSuspendIsNoClockJump(t *testing.T) {
 }
 
 func TestDirectoryThatCannotBeRenamed(t *testing.T) {
-	for _, files := range []bool{true, false} { // whether its files can
-		for _, suffix := range []string{suffixDelete, suffixStray} {
+	for _, names := range []bool{true, false} { // whether its files can
+		for _, suffix := range []string{SuffixDelete, SuffixStray} {
 			r := newRig(t, 1)
 			d, _ := r.written()
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-				if !files && op.Kind == vfs.Rename && op.Path == segmentPath(23) {
+				if !names && op.Kind == vfs.Rename && op.Path == segmentPath(23) {
 					return &vfs.Fault{Err: syscall.EXDEV}
 				}
 				return vfs.Overlay(r.disk)(op)
 			})
 			r.must(d.retire(orders, suffix))
-			if suffix == suffixStray {
+			if suffix == SuffixStray {
 				if report, err := Verify(r.disk, join("/d", r.names("/d")[0]), VerifyOptions{}); err != nil || report.Records != 80 {
-					t.Errorf("files %v: the stray has %d records, %v", files, report.Records, err)
+					t.Errorf("files %v: the stray has %d records, %v", names, report.Records, err)
 				}
 			}
-			if files || suffix == suffixDelete {
+			if names || suffix == SuffixDelete {
 				r.ends(r.log(d, orders, 2), 0, 0)
-			} else if _, err := d.Open(orders, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "of an earlier log") {
+			} else if _, err := d.Open(orders, r.id(2), small_S()); err == nil || !strings.Contains(err.Error(), "of an earlier log") {
 				t.Errorf("a new topic in the place of a stray: %v", err)
 			}
 		}
@@ -135,8 +136,8 @@ func TestNamesThatDifferInCaseShareNoDirectory(t *testing.T) {
 	r := newRig(t, 1)
 	r.disk.IgnoreCase()
 	d, _ := r.written()
-	upper := TopicPartition{"Orders", 0}
-	if _, err := d.Open(upper, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "Orders-0 and orders-0 are one directory") {
+	upper := TopicPartition{Topic: "Orders", Partition: 0}
+	if _, err := d.Open(upper, r.id(2), small_S()); err == nil || !strings.Contains(err.Error(), "Orders-0 and orders-0 are one directory") {
 		t.Fatalf("open: %v", err)
 	}
 	r.must(d.Delete(upper), d.Close())
@@ -149,7 +150,7 @@ func TestFailedCreationCanBeRepeated(t *testing.T) {
 		r := newRig(t, 1)
 		d := r.start()
 		r.f.FailNth(n, syscall.ENOSPC, vfs.Mkdir, vfs.Create, vfs.Write, vfs.Rename)
-		if _, err := d.Open(orders, r.id(1), small()); err == nil {
+		if _, err := d.Open(orders, r.id(1), small_S()); err == nil {
 			return
 		}
 		r.ends(r.log(d, orders, 1), 0, 0)
@@ -218,15 +219,16 @@ func TestErrorsOfABrokenFileSystemTakeTheDirectoryOffline(t *testing.T) {
 }
 
 func TestRepeatedReadsFindDamage(t *testing.T) {
+	const recheckAfter, recheckInterval = 8, time.Second
 	for name, c := range map[string]struct{ pos, reads int }{"record": {100, recheckAfter}, "base offset": {5, 1}} {
 		r := newRig(t, 1)
 		var found []Damage
-		now := t0
+		now := T0
 		r.o.Wall, r.o.OnDamaged = func() time.Time { return now }, func(_ *Log, d Damage) { found = append(found, d) }
 		_, l := r.written()
 		read := func(times int) {
 			for range times {
-				s, err := l.Read(ReadOptions{From: 23, Before: noLimit, MaxBytes: 1 << 20})
+				s, err := l.Read(ReadOptions{From: 23, Before: math.MaxInt64, MaxBytes: 1 << 20})
 				r.must(err)
 				s.Release()
 			}
@@ -245,7 +247,7 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 func TestMovedLogKeepsItsGapMarks(t *testing.T) {
 	r := newRig(t, 1, "/e", "/d")
 	d, l := r.written()
-	_, err := l.CopyIn(anyEpoch, spec{at: 90}.build())
+	_, err := l.CopyIn(AnyEpoch, Spec{At: 90}.Build())
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if !strings.HasPrefix(op.Path, "/e/") {
 			return nil

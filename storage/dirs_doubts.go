@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-func (dir *directory) doubt(reason string) error { return dir.doubts.add(dir.fs, dir.path, reason) }
+func (dir *directory) doubt(reason string) error { return dir.doubts.Add(dir.fs, dir.path, reason) }
 
 // markTimeout bounds the wait for a mark, whose disk may hang.
 const markTimeout = time.Second
 
 // markPaths are the places of a directory's failure mark.
 func (dir *directory) markPaths() []string {
-	own := filepath.Join(dir.path, failureMark(dir.id))
+	own := filepath.Join(dir.path, FailureMark(dir.id))
 	if dir.o.DataDir == "" {
 		return []string{own}
 	}
-	return []string{filepath.Join(dir.o.DataDir, failureMark(dir.id)), own}
+	return []string{filepath.Join(dir.o.DataDir, FailureMark(dir.id)), own}
 }
 
 // markFailed writes the failure mark of a directory that failed in this run, once.
@@ -30,7 +30,7 @@ func (dir *directory) markFailed() {
 		go func() { // ends when the disk answers
 			defer close(done)
 			for _, path := range dir.markPaths() {
-				if err := writePlain(dir.o.FS, path, nil); err != nil {
+				if err := WriteUnsynced(dir.o.FS, path, nil); err != nil {
 					dir.o.Logger.Warn("cannot mark the log directory as failed", "dir", dir.path, "err", err)
 				}
 			}
@@ -47,21 +47,21 @@ func (dir *directory) markedInDataDir() bool {
 	if dir.o.DataDir == "" {
 		return false
 	}
-	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, failureMark(dir.id)))
+	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, FailureMark(dir.id)))
 	return err == nil
 }
 
 // recordTrust stores what the last run's end means for the logs, before this run overwrites the evidence.
 func (dir *directory) recordTrust(last *DirState) error {
-	err := dir.doubts.load(dir.fs, dir.path)
-	if err == nil && last.failed {
+	err := dir.doubts.Load(dir.fs, dir.path)
+	if err == nil && last.Failed {
 		err = dir.doubt(dir.path + " had an I/O error in the last run")
 	}
 	if err != nil {
 		return err
 	}
-	if err := dir.checkpoints.keepManifest(); err != nil || !last.failed {
-		return unlessFull(err)
+	if err := dir.checkpoints.keepManifest(); err != nil || !last.Failed {
+		return IgnoreDiskFull(err)
 	}
 	for _, path := range dir.markPaths() {
 		err = errors.Join(err, dir.o.FS.RemoveAll(path), dir.fs.SyncDir(filepath.Dir(path)))
@@ -71,7 +71,7 @@ func (dir *directory) recordTrust(last *DirState) error {
 
 // doubtLateRecovery records a doubt if a log may have holes although Start reports a clean stop or the same boot.
 func (s *slot) doubtLateRecovery() error {
-	if run := &s.dir.start; s.hint.sameBoot || run.before == nil || run.broken || len(s.dir.doubts.list()) > 0 {
+	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.Broken || len(s.dir.doubts.List()) > 0 {
 		return nil
 	}
 	return s.dir.doubt(s.path() + " may not have been recovered since a power cut or an I/O error")
@@ -80,7 +80,7 @@ func (s *slot) doubtLateRecovery() error {
 // doubtUnopened records that a log failed to open. A doubt that cannot be stored still counts in this run.
 func (s *slot) doubtUnopened(err error) {
 	if s.stall() != nil {
-		s.dir.doubts.addInMemory(err.Error())
+		s.dir.doubts.AddInMemory(err.Error())
 		return
 	}
 	_ = s.dir.doubt(err.Error())

@@ -43,9 +43,9 @@ func drainDir(fsys vfs.FS, dir string, take func(name string) error) error {
 	var others, last []string
 	for _, e := range slices.Backward(entries) {
 		switch name := e.Name(); {
-		case strings.HasSuffix(name, suffixLog):
+		case strings.HasSuffix(name, SuffixLog):
 			steps = append(steps, []string{name})
-		case name == partitionMetadataFile:
+		case name == PartitionMetadataFile:
 			last = append(last, name)
 		default:
 			others = append(others, name)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -26,8 +27,8 @@ type rig struct {
 }
 
 var (
-	orders = TopicPartition{"orders", 0}
-	clicks = TopicPartition{"clicks", 3}
+	orders = TopicPartition{Topic: "orders", Partition: 0}
+	clicks = TopicPartition{Topic: "clicks", Partition: 3}
 )
 
 func newRig(t testing.TB, seed uint64, paths ...string) *rig {
@@ -78,7 +79,7 @@ func (r *rig) run(d *Dirs) (stop func()) {
 
 func (r *rig) log(d *Dirs, tp TopicPartition, id byte) *Log {
 	r.t.Helper()
-	l, err := d.Open(tp, r.id(id), small())
+	l, err := d.Open(tp, r.id(id), small_S())
 	if err != nil {
 		r.t.Fatalf("open %s: %v", tp, err)
 	}
@@ -106,7 +107,7 @@ func (r *rig) cut() {
 // fill appends n batches of one record.
 func fill(l *Log, n int) error {
 	for range n {
-		if _, err := l.Append(spec{size: 100}.build(), 0, time.Now()); err != nil {
+		if _, err := l.Append(Spec{Size: 100}.Build(), 0, time.Now()); err != nil {
 			return err
 		}
 	}
@@ -122,7 +123,7 @@ func (r *rig) fill(l *Log, n int) {
 
 func (r *rig) ends(l *Log, start, end int64) {
 	r.t.Helper()
-	got, err := tryReadAll(l, l.Start(), 1<<20)
+	got, err := TryReadAll(l, l.Start(), 1<<20)
 	if err != nil {
 		r.t.Fatalf("read: %v", err)
 	}
@@ -191,4 +192,52 @@ func (d *Dirs) Offline() []string {
 		}
 	}
 	return out
+}
+
+// small has tiny limits, so that few batches show every edge.
+func small_S() Config {
+	c := DefaultConfig()
+	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1
+	return c
+}
+
+// compacting has small segments that are compacted as soon as there is anything to do.
+func compacting_S(c *Config) {
+	c.Delete, c.Compact, c.MinDirtyRatio, c.DeleteRetention = false, true, 0, time.Hour
+}
+
+func mustAppend_S(t testing.TB, l *Log, s Spec) Appended {
+	t.Helper()
+	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), T0)
+	if err != nil {
+		t.Fatalf("append: %v", err)
+	}
+	return a
+}
+
+const kafkaStop_S = `{"version":0,"brokerEpoch":-1}`
+
+// settleLog makes all records eligible for compaction: in closed segments, replicated and synced.
+func settleLog_S(l *Log) error {
+	l.SetHighWatermark(l.End())
+	c := l.Config()
+	defer l.SetConfig(c)
+	c.Delete, c.SegmentAge = false, 1
+	l.SetConfig(c)
+	return errors.Join(l.Tend(time.Now().Add(time.Millisecond)), l.Sync())
+}
+
+// pauseTruncation starts to truncate l and stops it at the lock of the checkpoints, which the caller holds until resume.
+func (r *rig) pauseTruncation(d *Dirs, l *Log, to int64) (resume func()) {
+	l.SetHighWatermark(l.End())
+	d.dirs[0].checkpoints.keeping.Lock()
+	done := make(chan error)
+	go func() { done <- l.TruncateIn(AnyEpoch, to) }()
+	for l.Checkpoint().HighWatermark > to {
+		runtime.Gosched()
+	}
+	return func() {
+		d.dirs[0].checkpoints.keeping.Unlock()
+		r.must(<-done)
+	}
 }

@@ -39,7 +39,7 @@ const newFile = "karst.new"
 // identify locks all directories and settles whose they are. What it returns stops the start; a directory that cannot be
 // used is failed instead.
 func (st *startup) identify() error {
-	records := make([]*startRecord, len(st.dirs))
+	records := make([]*StartRecord, len(st.dirs))
 	var empty []*directory
 	for i, dir := range st.dirs {
 		if slices.ContainsFunc(st.dirs[:i], func(o *directory) bool { return o.key == dir.key }) {
@@ -66,17 +66,17 @@ func (st *startup) identify() error {
 }
 
 // settle locks one directory and reads whose it is; fresh when it has never belonged to anybody.
-func (st *startup) settle(dir *directory, record **startRecord) (fresh bool, err error) {
+func (st *startup) settle(dir *directory, record **StartRecord) (fresh bool, err error) {
 	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.Existing && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
 	}
-	if err := makeDir(st.o.FS, dir.path); err != nil {
+	if err := MakeDir(st.o.FS, dir.path); err != nil {
 		return false, err
 	}
 	if dir.lock, err = dir.fs.Lock(filepath.Join(dir.path, lockFile)); err != nil {
 		return false, fmt.Errorf("lock log directory %s: %w", dir.path, err)
 	}
-	if *record, err = readStart(dir.fs, dir.path); err != nil {
+	if *record, err = ReadStart(dir.fs, dir.path); err != nil {
 		return false, err
 	}
 	m, merr := ReadMetaProperties(dir.fs, dir.path)
@@ -89,10 +89,10 @@ func (st *startup) settle(dir *directory, record **startRecord) (fresh bool, err
 	case merr != nil && !missing && !errors.As(merr, &damaged):
 		return false, merr
 	}
-	if r := *record; r != nil && st.mine(dir, r.meta) == nil {
+	if r := *record; r != nil && st.mine(dir, r.Meta) == nil {
 		st.o.Logger.Warn("meta.properties is missing or damaged and written anew", "dir", dir.path, "err", merr)
-		dir.id = r.meta.DirectoryID
-		return false, WriteMetaProperties(dir.fs, dir.path, r.meta, st.o.Wall())
+		dir.id = r.Meta.DirectoryID
+		return false, WriteMetaProperties(dir.fs, dir.path, r.Meta, st.o.Wall())
 	}
 	switch {
 	case merr == nil && st.mine(dir, m) == nil:
@@ -102,7 +102,7 @@ func (st *startup) settle(dir *directory, record **startRecord) (fresh bool, err
 	case missing && *record == nil:
 		return dir.vacant()
 	case missing:
-		return false, st.mine(dir, (*record).meta)
+		return false, st.mine(dir, (*record).Meta)
 	}
 	return false, merr
 }
@@ -125,19 +125,19 @@ func (dir *directory) vacant() (bool, error) {
 		return false, err
 	}
 	for _, e := range entries {
-		if _, kind := parseDirName(e.Name()); e.IsDir() && kind != "?" {
-			return false, fmt.Errorf("log directory %s holds partitions (%s) but no %s that says whose they are", dir.path, e.Name(), metaPropertiesFile)
+		if _, kind := ParseDirName(e.Name()); e.IsDir() && kind != "?" {
+			return false, fmt.Errorf("log directory %s holds partitions (%s) but no %s that says whose they are", dir.path, e.Name(), MetaPropertiesFile)
 		}
 	}
 	return true, nil
 }
 
 // adopt makes an empty directory one of this node's, unless it was one before under that path.
-func (st *startup) adopt(dir *directory, records []*startRecord) error {
+func (st *startup) adopt(dir *directory, records []*StartRecord) error {
 	known, asked := false, false
 	for _, r := range records {
 		if r != nil {
-			_, has := r.siblings[dir.key]
+			_, has := r.Siblings[dir.key]
 			known, asked = known || has, true
 		}
 	}
@@ -189,41 +189,41 @@ func (st *startup) beginRun(dir *directory, last *DirState) error {
 		st.incarnation = id
 	}
 	siblings := map[string]uuid.UUID{}
-	old := last.start
+	old := last.Start
 	for _, other := range st.dirs {
 		if other.offline() == nil {
 			siblings[other.key] = other.id
-		} else if old != nil && !old.siblings[other.key].IsZero() {
-			siblings[other.key] = old.siblings[other.key]
+		} else if old != nil && !old.Siblings[other.key].IsZero() {
+			siblings[other.key] = old.Siblings[other.key]
 		}
 	}
-	dir.start = startRecord{
-		meta:        MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
-		incarnation: st.incarnation, boot: st.o.BootID(), siblings: siblings, known: startsAfter(old), before: old,
+	dir.start = StartRecord{
+		Meta:        MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
+		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, Known: startsAfter(old), Previous: old,
 	}
 	if lost := st.lostSibling(old); lost != "" {
 		st.o.Logger.Warn("log directory is gone with what was in it: this broker has to catch up with others", "dir", lost)
-		dir.start.known = nil
+		dir.start.Known = nil
 	}
-	dir.start.broken = old != nil && (len(old.known) > 0 && old.broken || !dir.clean && !dir.start.sameBoot())
+	dir.start.Broken = old != nil && (len(old.Known) > 0 && old.Broken || !dir.clean && !dir.start.SameBoot())
 	if err := dir.recordTrust(last); err != nil {
 		return err
 	}
-	return dir.start.write(dir.fs, dir.path)
+	return dir.start.Write(dir.fs, dir.path)
 }
 
 // lostSibling finds a directory that the last run had and this one has not: its path, or "". One that is offline is not
 // lost; who asks for its logs is told.
-func (st *startup) lostSibling(last *startRecord) string {
+func (st *startup) lostSibling(last *StartRecord) string {
 	if last == nil {
 		return ""
 	}
-	for _, path := range slices.Sorted(maps.Keys(last.siblings)) {
+	for _, path := range slices.Sorted(maps.Keys(last.Siblings)) {
 		here := slices.ContainsFunc(st.dirs, func(dir *directory) bool {
 			if dir.offline() != nil {
 				return dir.key == path
 			}
-			return dir.id == last.siblings[path]
+			return dir.id == last.Siblings[path]
 		})
 		if !here {
 			return path

@@ -20,7 +20,7 @@ func TestStallIsChangedAtRunTime(t *testing.T) {
 		stop := r.run(d)
 		open := make(chan struct{})
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Write && op.Path == join("/d", orders.String(), segmentName(0)+suffixLog) {
+			if op.Kind == vfs.Write && op.Path == join("/d", orders.String(), SegmentName(0)+SuffixLog) {
 				<-open
 			}
 			return nil
@@ -107,7 +107,7 @@ func TestDirectoriesAreCordonedAtRunTime(t *testing.T) {
 	d := r.start()
 	d.SetLimits(DirsLimits{Cordoned: []string{"/a"}})
 	for i := range 4 {
-		if l := r.log(d, TopicPartition{"t", int32(i)}, 1); l.Dir() != join("/b", TopicPartition{"t", int32(i)}.String()) {
+		if l := r.log(d, TopicPartition{Topic: "t", Partition: int32(i)}, 1); l.Dir() != join("/b", TopicPartition{Topic: "t", Partition: int32(i)}.String()) {
 			t.Errorf("log %d is %s", i, l.Dir())
 		}
 	}
@@ -121,6 +121,7 @@ func TestDirectoriesAreCordonedAtRunTime(t *testing.T) {
 // log.cleaner.dedupe.buffer.size and log.cleaner.io.buffer.load.factor bound how many keys a pass has room for, and with it
 // how far it comes; both may be changed at run time.
 func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
+	const keySlotBytes = 24
 	const keys = 1000
 	for _, c := range []struct {
 		name  string
@@ -136,18 +137,18 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 	} {
 		r := newRig(t, 1)
 		d := r.start()
-		config := small()
-		compacting(&config)
+		config := small_S()
+		compacting_S(&config)
 		l, err := d.Open(orders, r.id(1), config)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i := range keys {
-			if _, err := l.Append(kvBatch{records: []kv{{string(rune('a'+i%26)) + string(rune(0x4e00+i)), "v"}}, ts: time.Now()}.build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(KVBatch{Records: []KV{{Key: string(rune('a'+i%26)) + string(rune(0x4e00+i)), Value: "v"}}, Time: time.Now()}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := settleLog(l); err != nil {
+		if err := settleLog_S(l); err != nil {
 			t.Fatal(err)
 		}
 		d.SetCleaner(c.o)

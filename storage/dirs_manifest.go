@@ -14,33 +14,33 @@ const largeManifest = 1000
 func (c *checkpointer) keepManifest() error {
 	c.keeping.Lock()
 	defer c.keeping.Unlock()
-	m := manifest{runs: [2]uuid.UUID{c.incarnation}}
-	if before := c.dir.start.before; before != nil {
-		m.runs[1] = before.incarnation
+	m := Manifest{Runs: [2]uuid.UUID{c.incarnation}}
+	if before := c.dir.start.Previous; before != nil {
+		m.Runs[1] = before.Incarnation
 	}
 	slots := c.table.slotsOf(c.dir)
-	m.logs = make([]manifestEntry, 0, len(slots))
+	m.Logs = make([]ManifestEntry, 0, len(slots))
 	c.table.mu.RLock()
 	for _, s := range slots {
-		e := manifestEntry{s.tp, s.id, s.hint.logTrust}
+		e := ManifestEntry{Partition: s.tp, ID: s.id, Trust: s.hint.Trust}
 		switch l := s.log; {
 		case s.unlisted.Load():
 			continue
-		case l == nil && s.hint.created: // its name may not be durable yet
+		case l == nil && s.hint.Created: // its name may not be durable yet
 			continue
-		case l != nil && max(s.kept[recoveryPoint], s.kept[highWatermark]) <= l.End():
-			e.logTrust = logTrust{tracked: l.Checkpoint().Tracked, sameBoot: true}
+		case l != nil && max(s.kept[RecoveryPoint], s.kept[HighWatermark]) <= l.End():
+			e.Trust = Trust{Tracked: l.Checkpoint().Tracked, SameBoot: true}
 		}
-		m.logs = append(m.logs, e)
+		m.Logs = append(m.Logs, e)
 	}
 	c.table.mu.RUnlock()
-	if c.listed != nil && slices.Equal(c.listed, m.logs) {
+	if c.listed != nil && slices.Equal(c.listed, m.Logs) {
 		return nil
 	}
-	if err := c.dir.writeRoot(manifestFile, m.encode()); err != nil {
+	if err := c.dir.writeRoot(ManifestFile, m.Encode()); err != nil {
 		return err
 	}
-	c.listed = m.logs
+	c.listed = m.Logs
 	return nil
 }
 

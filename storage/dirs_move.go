@@ -233,7 +233,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	if err != nil {
 		return err
 	}
-	tmp := filepath.Join(j.to.path, asideName(j.tp, unique, suffixFuture))
+	tmp := filepath.Join(j.to.path, AsideName(j.tp, unique, SuffixFuture))
 	if err := j.to.fs.MkdirAll(tmp, 0o755); err != nil {
 		return err
 	}
@@ -254,30 +254,30 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 }
 
 // settleMove puts the copy in service. The slot is claimed, so that nobody opens or deletes the partition meanwhile.
-func (mv *mover) settleMove(ctx context.Context, j moveJob, l *Log, m *move, tmp string) error {
+func (mv *mover) settleMove(ctx context.Context, j moveJob, l *Log, m *Move, tmp string) error {
 	s, err := mv.table.claim(j.tp)
 	if err != nil {
 		return err
 	}
 	if s.log != l || s.dir == j.to {
 		mv.table.release(s)
-		return errReplaced
+		return ErrReplaced
 	}
 	n := newSlot(j.tp)
 	n.dir, n.id, n.log, n.hint, n.twins, n.busy = j.to, s.id, l, s.hint, s.twins, s.busy
-	n.hint.ends = nil
+	n.hint.Ends = nil
 	if err := j.to.checkpoints.exorcise(j.tp); err != nil {
 		mv.table.release(s)
 		return err
 	}
-	err = m.settle(ctx, mv.logOptions(n, l.Config()), func() error { return mv.exchange(s, n, tmp) })
+	err = m.Complete(ctx, mv.logOptions(n, l.Config()), func() error { return mv.exchange(s, n, tmp) })
 	if err != nil {
 		mv.table.release(s)
 		return err
 	}
 	mv.table.replaceMoved(s, n)
 	s.dir.checkpoints.haunt(j.tp)
-	for kind := range checkpointKinds { // before the old ones are forgotten
+	for kind := range CheckpointKinds { // before the old ones are forgotten
 		err = errors.Join(err, j.to.checkpoints.keep(kind))
 	}
 	if err = errors.Join(err, j.to.checkpoints.keepManifest(), s.dir.checkpoints.keepManifest()); err != nil {
@@ -302,7 +302,7 @@ func (mv *mover) exchange(s, n *slot, tmp string) error {
 	if err := n.dir.fs.SyncDir(n.dir.path); err != nil {
 		return errors.Join(err, n.dir.fs.Rename(n.path(), tmp))
 	}
-	old := filepath.Join(s.dir.path, asideName(s.tp, aside, suffixDelete))
+	old := filepath.Join(s.dir.path, AsideName(s.tp, aside, SuffixDelete))
 	err = s.dir.fs.Rename(s.path(), old)
 	if errors.Is(err, syscall.EXDEV) {
 		err = moveFiles(s.dir.fs, s.path(), old)

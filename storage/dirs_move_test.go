@@ -27,7 +27,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 		if err := l.AdvanceStart(3); err != nil {
 			t.Fatal(err)
 		}
-		held, err := l.Read(ReadOptions{From: 3, Before: noLimit, MaxBytes: 1000})
+		held, err := l.Read(ReadOptions{From: 3, Before: math.MaxInt64, MaxBytes: 1000})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -90,11 +90,11 @@ func TestMoveKeepsToItsRate(t *testing.T) {
 		d := r.start()
 		stop := r.run(d)
 		l := r.log(d, orders, 1)
-		large := small()
+		large := small_S()
 		large.SegmentBytes = 1 << 20
 		l.SetConfig(large)
 		for l.Size() < 3<<20 {
-			if _, err := l.Append(spec{size: 100_000}.build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(Spec{Size: 100_000}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -218,11 +218,11 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 	if l.End() < written {
 		t.Fatalf("crash at %d (power %v): ends at %d, want %d (%v)", n, power, l.End(), written, err)
 	}
-	if _, rerr := tryReadAll(l, 0, 1<<20); rerr != nil {
+	if _, rerr := TryReadAll(l, 0, 1<<20); rerr != nil {
 		t.Fatalf("crash at %d: %v", n, rerr)
 	}
 	for _, name := range append(r.names("/a"), r.names("/b")...) {
-		if strings.HasSuffix(name, suffixFuture) && d.dirs[1].reap.pending() == 0 {
+		if strings.HasSuffix(name, SuffixFuture) && d.dirs[1].reap.pending() == 0 {
 			t.Fatalf("crash at %d: %s stays", n, name)
 		}
 	}

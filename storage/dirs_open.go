@@ -122,13 +122,13 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 		j.err = stall
 		return
 	}
-	if s.leaving != "" || s.hint.missing && (j.r.New || s.id != j.r.TopicID) {
-		s, j.err = d.setAside(s, cmp.Or(s.leaving, suffixStray))
+	if s.leaving != "" || s.hint.Missing && (j.r.New || s.id != j.r.TopicID) {
+		s, j.err = d.setAside(s, cmp.Or(s.leaving, SuffixStray))
 		if j.slot = s; j.err != nil {
 			return
 		}
 	}
-	if s.dir != nil && s.log == nil && flippedID(s.id, j.r.TopicID) {
+	if s.dir != nil && s.log == nil && IsDamagedID(s.id, j.r.TopicID) {
 		d.o.Logger.Warn("damaged topic id is made anew", "topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
 		d.table.settleSlot(s, s.dir, uuid.UUID{})
 	}
@@ -145,11 +145,11 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 		j.err = d.create(s, j.r)
 	case s.dir.offline() != nil:
 		j.err = s.dir.offline()
-	case s.hint.missing:
-		j.err = missingDirectory(s.path())
+	case s.hint.Missing:
+		j.err = MissingDirectory(s.path())
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
 		// Of Kafka before 2.8, interrupted when it was made, or damaged.
-		if j.err = WritePartitionMetadata(s.dir.fs, s.path(), PartitionMetadata{j.r.TopicID}); j.err == nil {
+		if j.err = WritePartitionMetadata(s.dir.fs, s.path(), PartitionMetadata{TopicID: j.r.TopicID}); j.err == nil {
 			d.table.settleSlot(s, s.dir, j.r.TopicID)
 		}
 	}
@@ -160,7 +160,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	d.o.Logger.Warn("log of an earlier topic of that name is set aside",
 		"topic", s.tp.Topic, "partition", s.tp.Partition, "dir", s.dir.path, "id", s.id, "want", id)
-	n, err := d.setAside(s, suffixStray)
+	n, err := d.setAside(s, SuffixStray)
 	if err != nil {
 		return n, err
 	}
@@ -188,7 +188,7 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 func (d *Dirs) syncDisks(jobs []openJob) {
 	of := map[*directory][]*openJob{}
 	for i := range jobs {
-		if j := &jobs[i]; j.err == nil && j.slot != nil && j.slot.log == nil && !j.slot.hint.clean {
+		if j := &jobs[i]; j.err == nil && j.slot != nil && j.slot.log == nil && !j.slot.hint.Clean {
 			of[j.slot.dir] = append(of[j.slot.dir], j)
 		}
 	}
@@ -234,7 +234,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 		j.log = s.log
 		return
 	}
-	if !s.hint.clean {
+	if !s.hint.Clean {
 		for _, gate := range []chan struct{}{gates[s.dir], gates[nil]} {
 			gate <- struct{}{}
 			defer func() { <-gate }()
@@ -257,7 +257,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 // logOptions is everything a log is told by its directory.
 func (d *Dirs) logOptions(s *slot, c Config) Options {
 	dir := s.dir
-	return s.hint.fill(Options{
+	return s.hint.Apply(Options{
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
 		Cache: d.cache, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,

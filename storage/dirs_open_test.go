@@ -21,13 +21,13 @@ import (
 func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		r := newRig(t, 1)
-		kafkaDir(t, r.disk, "/k")
+		KafkaDir(t, r.disk, "/k")
 		if !clean {
-			if err := r.disk.Remove("/k/" + kafkaStopFile); err != nil {
+			if err := r.disk.Remove("/k/" + KafkaShutdownFile); err != nil {
 				t.Fatal(err)
 			}
 		}
-		r.o.Paths, r.o.ClusterID = []string{"/k"}, kafkaCluster
+		r.o.Paths, r.o.ClusterID = []string{"/k"}, KafkaCluster
 		d := r.start()
 		if n := len(d.Found()); n != 59 {
 			t.Errorf("%d partitions", n)
@@ -38,27 +38,27 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 			found[f.Topic] = f.TopicID
 		}
 		for topic, want := range ends {
-			l, err := d.Open(TopicPartition{topic, 0}, found[topic], DefaultConfig())
+			l, err := d.Open(TopicPartition{Topic: topic, Partition: 0}, found[topic], DefaultConfig())
 			if err != nil {
 				t.Fatalf("clean %v: %s: %v", clean, topic, err)
 			}
 			if l.Start() != want[0] || l.End() != want[1] || l.HighWatermark() != want[1] {
 				t.Errorf("clean %v: %s is %d-%d, high watermark %d", clean, topic, l.Start(), l.End(), l.HighWatermark())
 			}
-			if _, err := l.Append(spec{n: 3}.build(), 5, t0); err != nil {
+			if _, err := l.Append(Spec{N: 3}.Build(), 5, T0); err != nil {
 				t.Errorf("clean %v: %s: %v", clean, topic, err)
 			}
 		}
 		r.close(d)
 		d = r.start()
 		for topic, want := range ends {
-			l, err := d.Open(TopicPartition{topic, 0}, found[topic], DefaultConfig())
+			l, err := d.Open(TopicPartition{Topic: topic, Partition: 0}, found[topic], DefaultConfig())
 			if err != nil || l.End() != want[1]+3 || l.Start() != want[0] {
 				t.Errorf("clean %v: %s again: %v", clean, topic, err)
 			}
 		}
 		r.close(d)
-		if slurp(t, r.disk, "/k/"+kafkaStopFile) != kafkaStop {
+		if ReadFile(t, r.disk, "/k/"+KafkaShutdownFile) != kafkaStop_S {
 			t.Error("Kafka would recover what was closed")
 		}
 	}
@@ -67,9 +67,9 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 func TestOpenAllTellsOfEachLog(t *testing.T) {
 	r := newRig(t, 1, "/a", "/b")
 	d := r.start()
-	rs := []OpenRequest{{TopicPartition: TopicPartition{"../evil", 0}, Config: small()}, {TopicPartition: orders, Config: small()}, {TopicPartition: orders, Config: small()}}
+	rs := []OpenRequest{{TopicPartition: TopicPartition{Topic: "../evil", Partition: 0}, Config: small_S()}, {TopicPartition: orders, Config: small_S()}, {TopicPartition: orders, Config: small_S()}}
 	for i := range int32(50) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{"t", i}, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S()})
 	}
 	got, failed := map[TopicPartition]*Log{}, 0
 	err := d.OpenAll(context.Background(), rs, func(tp TopicPartition, l *Log, err error) {
@@ -115,7 +115,7 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	const n = 20
 	var rs []OpenRequest
 	for i := range int32(n) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{"t", i}, TopicID: r.id(1), Config: small(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S(), New: true})
 	}
 	if err := d.OpenAll(context.Background(), rs, func(_ TopicPartition, _ *Log, err error) {
 		if err != nil {
@@ -126,10 +126,10 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	}
 	after := map[vfs.Kind]int{}
 	count(after)
-	if files, dirs := after[vfs.Sync]-before[vfs.Sync], after[vfs.SyncDir]-before[vfs.SyncDir]; files != n+1 || dirs != n+2 { // one of each is for the manifest
-		t.Errorf("%d files and %d directories synced for %d logs", files, dirs, n)
+	if names, dirs := after[vfs.Sync]-before[vfs.Sync], after[vfs.SyncDir]-before[vfs.SyncDir]; names != n+1 || dirs != n+2 { // one of each is for the manifest
+		t.Errorf("%d files and %d directories synced for %d logs", names, dirs, n)
 	}
-	l, _ := d.Get(TopicPartition{"t", 3})
+	l, _ := d.Get(TopicPartition{Topic: "t", Partition: 3})
 	r.fill(l, 10)
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
 	for g := range 8 {
 		wg.Go(func() {
 			for i := range 50 {
-				tp := TopicPartition{"t", int32(i % 3)}
+				tp := TopicPartition{Topic: "t", Partition: int32(i % 3)}
 				switch (g + i) % 4 {
 				case 0:
 					_ = d.Delete(tp)
@@ -163,7 +163,7 @@ func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
 					_ = d.Describe()
 					_ = d.Found()
 				default:
-					l, err := d.Open(tp, r.id(byte(1+i%2)), small())
+					l, err := d.Open(tp, r.id(byte(1+i%2)), small_S())
 					if err != nil {
 						t.Errorf("open: %v", err)
 						return
@@ -190,7 +190,7 @@ func TestRecoveryIsBounded(t *testing.T) {
 	r.o.RecoveryThreads = 2
 	d := r.start()
 	for i := range int32(40) {
-		r.fill(r.log(d, TopicPartition{"t", i}, 1), 5)
+		r.fill(r.log(d, TopicPartition{Topic: "t", Partition: i}, 1), 5)
 	}
 	r.kill()
 	d = r.start()
@@ -215,7 +215,7 @@ func TestRecoveryIsBounded(t *testing.T) {
 	})
 	var rs []OpenRequest
 	for i := range int32(40) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{"t", i}, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S()})
 	}
 	err := d.OpenAll(context.Background(), rs, func(_ TopicPartition, l *Log, err error) {
 		if err != nil || l.End() != 5 {
@@ -243,7 +243,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	}
 	var rs []OpenRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{"t", i}, TopicID: r.id(1), Config: DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: DefaultConfig(), New: true})
 	}
 	open := func() {
 		t.Helper()
@@ -271,7 +271,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	}
 	open()
 	for _, dir := range d.dirs {
-		for kind := range checkpointKinds {
+		for kind := range CheckpointKinds {
 			if err := dir.checkpoints.keep(kind); err != nil {
 				t.Fatal(err)
 			}
@@ -289,7 +289,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 			t.Fatal(err)
 		}
 		for p := range int32(4) {
-			l, err := d.Open(TopicPartition{"t", p}, uuid.UUID{1}, small())
+			l, err := d.Open(TopicPartition{Topic: "t", Partition: p}, uuid.UUID{1}, small_S())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -299,7 +299,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 			if err := fill(l, 50); err != nil {
 				t.Fatal(err)
 			}
-			if got, err := tryReadAll(l, 0, 1000); err != nil || int64(len(got)) != l.End() {
+			if got, err := TryReadAll(l, 0, 1000); err != nil || int64(len(got)) != l.End() {
 				t.Fatalf("%d batches, %v", len(got), err)
 			}
 		}
@@ -313,7 +313,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if b, err := os.ReadFile(filepath.Join(root, "a", kafkaStopFile)); err != nil || string(b) != kafkaStop {
+	if b, err := os.ReadFile(filepath.Join(root, "a", KafkaShutdownFile)); err != nil || string(b) != kafkaStop_S {
 		t.Error(string(b), err)
 	}
 }
@@ -331,7 +331,7 @@ func TestDescriptorLimitIsNotReached(t *testing.T) {
 	o := DirsOptions{Paths: []string{t.TempDir()}, ClusterID: "c", NodeID: 1}
 	var rs []OpenRequest
 	for i := range int32(300) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{"t", i}, TopicID: uuid.UUID{1}, Config: DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: DefaultConfig(), New: true})
 	}
 	for range 2 {
 		d, err := OpenDirs(o)

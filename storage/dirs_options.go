@@ -122,7 +122,7 @@ func (o *DirsOptions) fill() {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.BootID == nil {
-		o.BootID = func() string { return bootID(o.FS) }
+		o.BootID = func() string { return BootID(o.FS) }
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader

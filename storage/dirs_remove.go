@@ -18,7 +18,7 @@ const strayFile = "karst.stray"
 // Delete removes a partition: its log refuses everything, the directory is renamed, and unlinked when
 // file.delete.delay.ms is over. Readers that hold a Slice finish. An unknown partition is no error. In a stalled
 // directory Delete and Stray return at once and take effect when the stall ends.
-func (d *Dirs) Delete(tp TopicPartition) error { return d.retire(tp, suffixDelete) }
+func (d *Dirs) Delete(tp TopicPartition) error { return d.retire(tp, SuffixDelete) }
 
 // Stray sets partitions aside that the cluster does not know: their directories are renamed, kept for some days, and
 // deleted then. An unknown partition is no error.
@@ -26,7 +26,7 @@ func (d *Dirs) Stray(tps ...TopicPartition) error {
 	d.unlist(tps)
 	errs := make([]error, len(tps))
 	for i, tp := range tps {
-		errs[i] = d.retire(tp, suffixStray)
+		errs[i] = d.retire(tp, SuffixStray)
 	}
 	return errors.Join(errs...)
 }
@@ -77,11 +77,11 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	if log != nil {
 		d.table.slotOf.Delete(log)
 		delay = log.Config().FileDeleteDelay
-		if suffix == suffixDelete && log.Size() > 0 {
+		if suffix == SuffixDelete && log.Size() > 0 {
 			d.logger(log).Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
 				"reason", "the topic was deleted or the replica was reassigned")
 		}
-		if suffix == suffixDelete || log.Close() != nil {
+		if suffix == SuffixDelete || log.Close() != nil {
 			log.Abandon()
 		}
 	}
@@ -90,12 +90,12 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 		return n, nil
 	}
 	// A deleted partition may stay in the manifest: it is known by its new name until the reaper comes.
-	if (suffix == suffixStray || s.hint.missing) && !s.unlisted.Load() {
-		if err := unlessFull(s.dir.checkpoints.keepManifest()); err != nil {
+	if (suffix == SuffixStray || s.hint.Missing) && !s.unlisted.Load() {
+		if err := IgnoreDiskFull(s.dir.checkpoints.keepManifest()); err != nil {
 			return n, err
 		}
 	}
-	if s.hint.missing {
+	if s.hint.Missing {
 		return n, nil
 	}
 	return n, d.moveAside(s, suffix, delay)
@@ -107,14 +107,14 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	if err != nil {
 		return err
 	}
-	aside := filepath.Join(dir.path, asideName(s.tp, unique, suffix))
+	aside := filepath.Join(dir.path, AsideName(s.tp, unique, suffix))
 	if dir.fs.Rename(s.path(), aside) != nil {
 		_ = dir.checkpoints.keepManifest() // so that a half-moved log is no damage; the keeper retries and reports
 		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
 			return d.retireInPlace(s, suffix, err)
 		}
 	}
-	if suffix == suffixStray {
+	if suffix == SuffixStray {
 		dir.reap.add(dir.strayFound(aside))
 		return dir.fs.SyncDir(dir.path)
 	}
@@ -126,7 +126,7 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 
 // retireInPlace handles a directory that cannot be moved. A stray is left alone: it may be somebody's only copy.
 func (d *Dirs) retireInPlace(s *slot, suffix string, cause error) error {
-	if suffix == suffixStray {
+	if suffix == SuffixStray {
 		d.o.Logger.Warn("log cannot be set aside and stays where it is", "dir", s.path(), "err", cause)
 		return nil
 	}
@@ -139,10 +139,10 @@ func (dir *directory) strayFound(path string) doomedDir {
 	now := dir.clock.now()
 	since := now
 	note := filepath.Join(path, strayFile)
-	b, err := readFile(dir.fs, note, maxMetaBytes)
-	if ms, perr := number(string(b), 64); err == nil && perr == nil {
+	b, err := Read(dir.fs, note, MaxMetaBytes)
+	if ms, perr := ParseNumber(string(b), 64); err == nil && perr == nil {
 		since = time.UnixMilli(ms)
-	} else if err := writeAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
+	} else if err := WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
 		dir.o.Logger.Warn("cannot note when a log was set aside", "dir", path, "err", err)
 	}
 	left := min(max(0, since.Add(dir.o.StrayKeep).Sub(now)), dir.o.StrayKeep)

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"math"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,7 +14,7 @@ func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 10)
-		s, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1 << 20})
+		s, err := l.Read(ReadOptions{From: 0, Before: math.MaxInt64, MaxBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +112,7 @@ func TestStrayLogIsKeptForDays(t *testing.T) {
 		if len(names) != 1 || !strings.HasSuffix(names[0], "-stray") {
 			t.Fatalf("renamed to %v", names)
 		}
-		if _, err := Open(Options{FS: r.disk, Dir: "/d/" + names[0], Topic: "orders", Config: small()}); err != nil {
+		if _, err := Open(Options{FS: r.disk, Dir: "/d/" + names[0], Topic: "orders", Config: small_S()}); err != nil {
 			t.Errorf("its records: %v", err)
 		}
 		after(3 * 24 * time.Hour)
@@ -172,7 +173,7 @@ func TestDirectoryWithoutTopicIDIsAdopted(t *testing.T) {
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 10)
 	r.kill()
-	if err := r.disk.Remove("/d/orders-0/" + partitionMetadataFile); err != nil {
+	if err := r.disk.Remove("/d/orders-0/" + PartitionMetadataFile); err != nil {
 		t.Fatal(err)
 	}
 	d = r.start()

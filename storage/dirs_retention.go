@@ -41,10 +41,10 @@ func (dir *directory) tender(ctx context.Context) {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			if err := l.Tend(dir.clock.checkedNow()); err != nil && !errors.Is(err, errClosed) {
+			if err := l.Tend(dir.clock.checkedNow()); err != nil && !errors.Is(err, ErrClosed_S) {
 				dir.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
 			}
-			if l.Trash().waiting() {
+			if l.Trash().Pending() {
 				waiting[l] = true
 			}
 		}
@@ -73,8 +73,8 @@ func (dir *directory) unlinkDue(l *Log) (done bool) {
 	if l.Err() != nil {
 		return true
 	}
-	if err := l.Trash().unlinkDoomed(dir.clock.checkedNow()); err != nil {
+	if err := l.Trash().Unlink(dir.clock.checkedNow()); err != nil {
 		dir.o.Logger.Warn("cannot unlink a deleted segment", "dir", l.Dir(), "err", err)
 	}
-	return !l.Trash().waiting()
+	return !l.Trash().Pending()
 }

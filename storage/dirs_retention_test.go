@@ -15,12 +15,12 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 			r.o.Reserve = DiskReserve{MaxBytes: -1}
 			lines := r.logged()
 			d, l := r.written()
-			mustAppend(t, l, spec{id: true, pid: 7})
+			mustAppend_S(t, l, Spec{Idempotent: true, PID: 7})
 			l.SetHighWatermark(81)
 			stop := r.run(d)
 			after(40 * time.Second) // the first round of retention is over
 			used := func() int64 { total, free, _ := r.disk.Space("/"); return total - free }
-			wait := small().FileDeleteDelay + unlinkInterval
+			wait := small_S().FileDeleteDelay + unlinkInterval
 			if full {
 				r.disk.SetCapacity(used())
 				_ = fill(l, 1)
@@ -51,11 +51,11 @@ func TestDeletionIsLoggedWithItsReason(t *testing.T) {
 		"retention.bytes=5000": func(c *Config) { c.RetentionBytes = 5000 },
 	} {
 		r := newRig(t, 1)
-		lines, c := r.logged(), small()
+		lines, c := r.logged(), small_S()
 		_, l := r.written()
 		set(&c)
 		l.SetConfig(c)
-		r.must(l.Tend(t0.Add(time.Hour)), l.Tend(t0.Add(time.Hour)))
+		r.must(l.Tend(T0.Add(time.Hour)), l.Tend(T0.Add(time.Hour)))
 		if got := lines.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, reason) {
 			t.Errorf("%s: %s", reason, got)
 		}

@@ -77,22 +77,22 @@ func (dir *directory) leave() error {
 			errs[i] = logs[i].Close()
 		}
 	})
-	for kind := range checkpointKinds {
+	for kind := range CheckpointKinds {
 		errs = append(errs, dir.checkpoints.keep(kind))
 	}
 	if err := errors.Join(append(errs, dir.checkpoints.keepManifest())...); err != nil {
 		return err
 	}
-	clean := make(map[TopicPartition]cleanLog, len(slots))
+	clean := make(map[TopicPartition]ClosedLog, len(slots))
 	for i, s := range slots {
 		switch {
 		case logs[i] != nil:
-			clean[s.tp] = cleanLog{s.id, logs[i].Ends()}
-		case s.hint.clean && s.hint.ends != nil:
-			clean[s.tp] = cleanLog{s.id, *s.hint.ends} // not touched in this run
+			clean[s.tp] = ClosedLog{ID: s.id, Ends: logs[i].Ends()}
+		case s.hint.Clean && s.hint.Ends != nil:
+			clean[s.tp] = ClosedLog{ID: s.id, Ends: *s.hint.Ends} // not touched in this run
 		}
 	}
-	return writeMarkers(dir.fs, dir.path, &dir.start, clean)
+	return WriteShutdownMarkers(dir.fs, dir.path, &dir.start, clean)
 }
 
 // notify wakes the goroutine that waits on a channel of capacity 1, unless a wake-up is pending.

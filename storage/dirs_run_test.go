@@ -36,7 +36,7 @@ func TestFlusherBoundsTheAgeOfUnsyncedBytes(t *testing.T) {
 		r := newRig(t, 1)
 		d := r.start()
 		l, slow := r.log(d, orders, 1), r.log(d, clicks, 2)
-		c := small()
+		c := small_S()
 		c.FlushInterval = 20 * time.Second
 		d.SetConfig(clicks, c)
 		stop := r.run(d)
@@ -168,7 +168,7 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		if err := l.Sync(); !errors.As(err, &offline) {
 			t.Errorf("sync: %v", err)
 		}
-		if _, err := d.Open(orders, r.id(1), small()); !errors.As(err, &offline) {
+		if _, err := d.Open(orders, r.id(1), small_S()); !errors.As(err, &offline) {
 			t.Errorf("open: %v", err)
 		}
 		after(2 * time.Minute)
@@ -186,10 +186,10 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		if err := d.Describe()[0].Err; !errors.Is(err, syscall.EIO) || len(d.Offline()) != 1 {
 			t.Errorf("described as %v, offline %v", err, d.Offline())
 		}
-		r.log(d, TopicPartition{"more", 0}, 3) // goes to the other one: what the failed one holds is known
+		r.log(d, TopicPartition{Topic: "more", Partition: 0}, 3) // goes to the other one: what the failed one holds is known
 		stop()
 		r.close(d)
-		if r.exists("/a/" + stopFile) {
+		if r.exists("/a/" + ShutdownFile) {
 			t.Error("the failed directory has a marker of a clean stop")
 		}
 		d = r.start() // a restart reads it again
@@ -269,14 +269,14 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 		r.o.Reserve = DiskReserve{Percent: 25, MaxBytes: 1 << 30}
 		d := r.start()
 		l := r.log(d, orders, 1)
-		c := small()
+		c := small_S()
 		c.SegmentBytes, c.RetentionBytes = 64<<10, -1
 		l.SetConfig(c)
 		stop := r.run(d)
 		var full *FullError
 		var err error
 		for err == nil { // faster than anybody looks at the disk
-			_, err = l.Append(spec{size: 1000}.build(), 0, time.Now())
+			_, err = l.Append(Spec{Size: 1000}.Build(), 0, time.Now())
 		}
 		if !errors.As(err, &full) || full.Err != nil {
 			t.Fatalf("append: %v", err)
@@ -350,17 +350,17 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 		}
 		after(6 * time.Second)
 		read := func(kind int) int64 {
-			m, err := ReadCheckpoint(r.disk, "/d/"+checkpointFile(kind))
+			m, err := ReadCheckpoint(r.disk, "/d/"+CheckpointFile(kind))
 			if err != nil {
 				return -1
 			}
 			return m[orders]
 		}
-		if hw, start := read(highWatermark), read(logStart); hw != 20 || start != 8 {
+		if hw, start := read(HighWatermark), read(LogStart); hw != 20 || start != 8 {
 			t.Errorf("after 6 s: high watermark %d, log start %d", hw, start)
 		}
 		after(time.Minute)
-		if p := read(recoveryPoint); p != 30 {
+		if p := read(RecoveryPoint); p != 30 {
 			t.Errorf("after a minute: recovery point %d", p)
 		}
 		r.f.Record(vfs.Changes()...)
@@ -383,32 +383,29 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := d.dirs[0]
-	s := d.table.slotsOf(dir)[0]
-	l.truncator.ceiling.Store(10)
-	if err := s.dir.checkpoints.beforeCut(s, 10); err != nil {
+	if err := l.TruncateIn(AnyEpoch, 20); err != nil {
 		t.Fatal(err)
 	}
 	on := func() int64 {
-		m, err := ReadCheckpoint(r.disk, "/d/"+recoveryPointFile)
+		m, err := ReadCheckpoint(r.disk, "/d/"+RecoveryPointFile)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return m[orders]
 	}
-	if on() != 10 {
+	if on() != 20 {
 		t.Errorf("on record: %d", on())
 	}
-	if err := dir.checkpoints.keep(recoveryPoint); err != nil || on() != 10 { // the log is not cut yet: its own point is 30
+	resume := r.pauseTruncation(d, l, 10)
+	if err := dir.checkpoints.keepLocked(RecoveryPoint, false); err != nil || on() != 10 { // the log's own point is still 20
 		t.Errorf("on record, written while the cut is under way: %d, %v", on(), err)
 	}
-	if err := l.TruncateIn(anyEpoch, 10); err != nil {
-		t.Fatal(err)
-	}
+	resume()
 	r.fill(l, 15)
-	if err := errors.Join(l.Sync(), dir.checkpoints.keep(recoveryPoint)); err != nil {
+	if err := errors.Join(l.Sync(), dir.checkpoints.keep(RecoveryPoint)); err != nil {
 		t.Fatal(err)
 	}
-	if err := dir.checkpoints.keep(recoveryPoint); err != nil || on() != 25 {
+	if err := dir.checkpoints.keep(RecoveryPoint); err != nil || on() != 25 {
 		t.Errorf("on record in the end: %d, %v", on(), err)
 	}
 	r.close(d)
@@ -419,11 +416,11 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 		r := newRig(t, 1)
 		d := r.start()
 		l := r.log(d, orders, 1)
-		c := small()
+		c := small_S()
 		c.RetentionAge = 10 * time.Minute
 		l.SetConfig(c)
 		for range 50 {
-			if _, err := l.Append(spec{size: 500, ts: time.Now().UnixMilli()}.build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -449,11 +446,11 @@ func TestClockStepForwardDeletesNothing(t *testing.T) {
 		r.o.Wall = func() time.Time { return time.Now().Add(time.Duration(step.Load())) }
 		d := r.start()
 		l := r.log(d, orders, 1)
-		c := small()
+		c := small_S()
 		c.RetentionAge = 7 * 24 * time.Hour
 		l.SetConfig(c)
 		for range 50 {
-			if _, err := l.Append(spec{size: 500, ts: time.Now().UnixMilli()}.build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -501,7 +498,7 @@ func TestRunEndsAndLeavesNothing(t *testing.T) {
 		if err := d.Close(); err != nil {
 			t.Errorf("second close: %v", err)
 		}
-		if _, err := d.Open(orders, r.id(1), small()); !errors.Is(err, ErrClosed) {
+		if _, err := d.Open(orders, r.id(1), small_S()); !errors.Is(err, ErrClosed) {
 			t.Errorf("open after close: %v", err)
 		}
 	})
@@ -539,7 +536,7 @@ func TestRecoveryPointsFollowTheBytes(t *testing.T) {
 		stop := r.run(d)
 		defer stop()
 		onRecord := func() int64 {
-			points, err := ReadCheckpoint(r.disk, "/d/"+recoveryPointFile)
+			points, err := ReadCheckpoint(r.disk, "/d/"+RecoveryPointFile)
 			if errors.Is(err, fs.ErrNotExist) {
 				return -1
 			}

@@ -38,12 +38,12 @@ func (dir *directory) scrub(ctx context.Context) {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			dir.scrubLog(ctx, l, scrubber{
-				pace: func(n int64) error {
+			dir.scrubLog(ctx, l, ScrubHooks{
+				Pace: func(n int64) error {
 					dir.meter.scrubbed.Add(float64(n))
 					return pace.wait(ctx, n, float64(o.BytesPerSecond))
 				},
-				sound: func(s Sum) {
+				Verified: func(s Sum) {
 					if dir.o.OnSound != nil && !l.Config().Compact {
 						dir.o.OnSound(ctx, l, s)
 					}
@@ -54,7 +54,7 @@ func (dir *directory) scrub(ctx context.Context) {
 	}
 }
 
-func (dir *directory) scrubLog(ctx context.Context, l *Log, w scrubber) {
+func (dir *directory) scrubLog(ctx context.Context, l *Log, w ScrubHooks) {
 	if dmg, err := l.Scrub(ctx, w); dmg != nil {
 		dir.damaged(l, *dmg)
 	} else if err != nil {

@@ -22,7 +22,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 		var told []found
 		r.o.OnDamaged = func(l *Log, dmg Damage) {
 			told = append(told, found{l.TopicPartition(), dmg.From, dmg.To})
-			if !isCorrupt(dmg.Err) {
+			if !IsCorrupt(dmg.Err) {
 				t.Error(dmg.Err)
 			}
 		}
@@ -36,7 +36,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 			t.Fatalf("%+v though nothing is wrong", told)
 		}
 		info := l.Segments()[1]
-		r.flip(join("/d", orders.String(), segmentName(info.Base)+suffixLog), 8*(int(info.Size)-20))
+		r.flip(join("/d", orders.String(), SegmentName(info.Base)+SuffixLog), 8*(int(info.Size)-20))
 		began := time.Now()
 		after(2 * time.Hour)
 		if len(told) != 1 || told[0].tp != orders || told[0].from != info.End-1 || told[0].to != info.End {
@@ -48,7 +48,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 		if dmg := l.Damaged(); dmg == nil || other.Damaged() != nil {
 			t.Error("the wrong log is marked")
 		}
-		if err := l.TruncateAllIn(anyEpoch, 0); err != nil || l.Damaged() != nil {
+		if err := l.TruncateAllIn(AnyEpoch, 0); err != nil || l.Damaged() != nil {
 			t.Errorf("rebuilt: %v, %v", err, l.Damaged())
 		}
 		stop()
@@ -82,13 +82,13 @@ func TestBallastMakesRoomForCheckpoints(t *testing.T) {
 		l.SetHighWatermark(10)
 		after(time.Minute)
 		var full *FullError
-		if _, err := l.Append(spec{}.build(), 0, time.Now()); !errors.As(err, &full) {
+		if _, err := l.Append(Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
 			t.Errorf("append to a full disk: %v", err)
 		}
 		if r.exists("/d/"+ballastFile) || len(d.Offline()) > 0 {
 			t.Error("the ballast was not given up, or the directory")
 		}
-		if m, err := ReadCheckpoint(r.disk, "/d/"+highWatermarkFile); err != nil || m[orders] != 10 {
+		if m, err := ReadCheckpoint(r.disk, "/d/"+HighWatermarkFile); err != nil || m[orders] != 10 {
 			t.Errorf("checkpoint %v, %v", m, err)
 		}
 		if err := other.Truncate(0); err != nil {
@@ -137,7 +137,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 			l = r.log(d, orders, 1)
 			r.ends(l, 0, 60)
 			var full *FullError
-			if _, err := l.Append(spec{}.build(), 0, time.Now()); !errors.As(err, &full) {
+			if _, err := l.Append(Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
 				t.Errorf("append to a full disk: %v", err)
 			}
 			after(10 * time.Minute)
@@ -163,7 +163,7 @@ func TestCordonedDirectoriesGetNoNewLogs(t *testing.T) {
 	r.o.Cordoned = []string{"/a/"}
 	d := r.start()
 	for i := range int32(3) {
-		if l := r.log(d, TopicPartition{"t", i}, 1); l.Dir()[:2] != "/b" {
+		if l := r.log(d, TopicPartition{Topic: "t", Partition: i}, 1); l.Dir()[:2] != "/b" {
 			t.Errorf("made in %s", l.Dir())
 		}
 	}
@@ -189,7 +189,7 @@ func TestScrubberSumsWhatIsSound(t *testing.T) {
 		d := r.start()
 		stop := r.run(d)
 		l, compacted := r.log(d, orders, 1), r.log(d, clicks, 2)
-		c := small()
+		c := small_S()
 		c.Compact, c.Delete = true, false
 		compacted.SetConfig(c)
 		r.fill(l, 100)

@@ -15,7 +15,7 @@ type slot struct {
 	tp    TopicPartition
 	dir   *directory // guarded by slotTable.mu until settled
 	id    uuid.UUID  // guarded by slotTable.mu; zero when not known
-	hint  slotHints  // of who has the slot
+	hint  Hints      // of who has the slot
 	twins []*slot    // the same partition in other directories, found at start
 
 	busy chan struct{} // guarded by slotTable.mu: not nil while somebody has the slot to open or remove the partition
@@ -26,14 +26,14 @@ type slot struct {
 	syncing syncState
 	dirty   dirtyMark
 	wrote   atomic.Int64 // bytes of the log since a sync of it began
-	kept    checkpointed // what the checkpoints on disk say, or unknownOffset; guarded by dir.checkpoints.keeping
+	kept    Offsets      // what the checkpoints on disk say, or unknownOffset; guarded by dir.checkpoints.keeping
 
 	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }
 
 func newSlot(tp TopicPartition) *slot {
 	s := &slot{tp: tp}
-	s.hint.offsets, s.kept = absentOffsets(), absentOffsets()
+	s.hint.Offsets, s.kept = NoOffsets(), NoOffsets()
 	return s
 }
 

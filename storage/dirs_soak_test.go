@@ -19,11 +19,11 @@ func TestADayAtAStableSize(t *testing.T) {
 		d := r.start()
 		stop := r.run(d)
 		open := func(name string, change func(*Config)) *Log {
-			c := small()
+			c := small_S()
 			c.SegmentBytes, c.SegmentAge, c.SegmentJitter, c.FileDeleteDelay = 32<<10, 20*time.Minute, 5*time.Minute, time.Minute
 			c.DeleteRetention, c.MinDirtyRatio = 30*time.Minute, 0.3
 			change(&c)
-			l, err := d.Open(TopicPartition{name, 0}, uuid.UUID{byte(len(name))}, c)
+			l, err := d.Open(TopicPartition{Topic: name, Partition: 0}, uuid.UUID{byte(len(name))}, c)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -41,17 +41,17 @@ func TestADayAtAStableSize(t *testing.T) {
 		began := time.Now()
 		for i := 0; time.Since(began) < 24*time.Hour; i++ {
 			for _, l := range append(logs, future) {
-				k := kvBatch{records: []kv{{fmt.Sprint("key", i%50), fmt.Sprintf("%0200d", i)}}, ts: time.Now()}
+				k := KVBatch{Records: []KV{{Key: fmt.Sprint("key", i%50), Value: fmt.Sprintf("%0200d", i)}}, Time: time.Now()}
 				if l == logs[3] { // keys that are never written again: compaction keeps them, retention does not
-					k.records[0].key += fmt.Sprint("/", i/360)
+					k.Records[0].Key += fmt.Sprint("/", i/360)
 				}
 				if i%7 == 0 {
-					k.records[0].value = ""
+					k.Records[0].Value = ""
 				}
 				if l == future {
-					k.ts = time.Now().Add(1000 * time.Hour)
+					k.Time = time.Now().Add(1000 * time.Hour)
 				}
-				if _, err := l.Append(k.build(), 0, time.Now()); err != nil {
+				if _, err := l.Append(k.Build(), 0, time.Now()); err != nil {
 					t.Fatal(err)
 				}
 				l.SetHighWatermark(l.End())
@@ -74,7 +74,7 @@ func TestADayAtAStableSize(t *testing.T) {
 			if l.Damaged() != nil || l.Start() == 0 && l.Config().Delete {
 				t.Errorf("%s starts at %d, damage %v", l.Dir(), l.Start(), l.Damaged())
 			}
-			if got, err := tryReadAll(l, l.Start(), 1<<20); err != nil || len(got) == 0 {
+			if got, err := TryReadAll(l, l.Start(), 1<<20); err != nil || len(got) == 0 {
 				t.Errorf("%s: %d batches, %v", l.Dir(), len(got), err)
 			}
 		}

@@ -60,7 +60,7 @@ func (dir *directory) updateStall(clock *runClock) {
 	case dir.offline() != nil:
 		w.stalled.Store(nil)
 	case !stalled && overdue:
-		w.stalled.Store(&StallError{dir.path, limit})
+		w.stalled.Store(&StallError{Dir: dir.path, After: limit})
 		dir.o.Logger.Error("log directory is stalled: writes are refused until its disk answers", "dir", dir.path, "limit", limit)
 	case stalled && (limit <= 0 || age <= limit/4 && w.unmeasured.Load() == 0):
 		w.stalled.Store(nil)
@@ -89,7 +89,7 @@ func (dir *directory) await(ended <-chan struct{}) bool {
 		case <-clock.after(stallPoll):
 		}
 		if stall := dir.limits.Load().Stall; stall > 0 && clock.limit(dir.watch.longestOfAll()) > stall {
-			dir.watch.fail(&StallError{dir.path, stall})
+			dir.watch.fail(&StallError{Dir: dir.path, After: stall})
 		}
 		if dir.offline() != nil && dir.watch.longestOfAll() > stallPoll {
 			return false

@@ -33,24 +33,24 @@ func (d *Dirs) Start() Start {
 	s := Start{Incarnation: d.incarnation, Clean: true, SameBoot: true}
 	first := true
 	for _, dir := range d.dirs {
-		s.Doubts = append(s.Doubts, dir.doubts.list()...)
+		s.Doubts = append(s.Doubts, dir.doubts.List()...)
 		if err := dir.offline(); err != nil {
 			s.Doubts = append(s.Doubts, err.Error())
 		}
-		if dir.start.incarnation.IsZero() {
+		if dir.start.Incarnation.IsZero() {
 			s.Clean, s.SameBoot = false, false // what it holds is not known
 			continue
 		}
-		if dir.start.before == nil {
+		if dir.start.Previous == nil {
 			continue // new
 		}
-		s.Clean = s.Clean && dir.clean && !dir.start.broken
-		s.SameBoot = s.SameBoot && dir.start.sameBoot() && !dir.start.broken
+		s.Clean = s.Clean && dir.clean && !dir.start.Broken
+		s.SameBoot = s.SameBoot && dir.start.SameBoot() && !dir.start.Broken
 		if first {
-			s.Known, first = slices.Clone(dir.start.known), false
+			s.Known, first = slices.Clone(dir.start.Known), false
 			continue
 		}
-		s.Known = slices.DeleteFunc(s.Known, func(id uuid.UUID) bool { return !slices.Contains(dir.start.known, id) })
+		s.Known = slices.DeleteFunc(s.Known, func(id uuid.UUID) bool { return !slices.Contains(dir.start.Known, id) })
 	}
 	s.Known = append(s.Known, s.Incarnation)
 	return s
@@ -61,21 +61,21 @@ func (d *Dirs) ConfirmStart() error {
 	d.confirmed.Store(true)
 	var errs []error
 	for _, dir := range d.dirs {
-		if dir.offline() != nil || len(dir.start.known)+len(dir.doubts.list()) == 0 {
+		if dir.offline() != nil || len(dir.start.Known)+len(dir.doubts.List()) == 0 {
 			continue
 		}
-		dir.start.known = nil
-		errs = append(errs, dir.doubts.clear(dir.fs, dir.path), dir.start.write(dir.fs, dir.path))
+		dir.start.Known = nil
+		errs = append(errs, dir.doubts.Clear(dir.fs, dir.path), dir.start.Write(dir.fs, dir.path))
 	}
 	return errors.Join(errs...)
 }
 
 // startsAfter are the runs that the record of this one names, given the record of the last one.
-func startsAfter(last *startRecord) []uuid.UUID {
+func startsAfter(last *StartRecord) []uuid.UUID {
 	if last == nil {
 		return nil
 	}
-	known := append(slices.Clone(last.known), last.incarnation)
+	known := append(slices.Clone(last.Known), last.Incarnation)
 	if n := len(known); n > maxStarts {
 		known = slices.Delete(known, 1, n-maxStarts+1) // the first one may be the one on record
 	}

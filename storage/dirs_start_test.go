@@ -63,9 +63,9 @@ func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
 }
 
 func TestListOfStartsIsBoundedAndKeepsTheOneOnRecord(t *testing.T) {
-	r := &startRecord{incarnation: uuid.UUID{1}}
+	r := &StartRecord{Incarnation: uuid.UUID{1}}
 	for n := range byte(100) {
-		r = &startRecord{incarnation: uuid.UUID{n + 2}, known: startsAfter(r)}
+		r = &StartRecord{Incarnation: uuid.UUID{n + 2}, Known: startsAfter(r)}
 	}
 	if known := startsAfter(r); len(known) != maxStarts || known[0] != (uuid.UUID{1}) || known[maxStarts-1] != (uuid.UUID{101}) {
 		t.Errorf("%d: %v", len(known), known)
@@ -90,7 +90,7 @@ func TestRunsBeforeALostDirectoryAreNotKnown(t *testing.T) {
 		}, []string{"/a", "/elsewhere"}, false},
 		"removed": {func(*testing.T, *vfs.Mem) {}, []string{"/a"}, true},
 		"replaced": {func(t *testing.T, disk *vfs.Mem) {
-			if err := errors.Join(disk.RemoveAll("/b"), disk.MkdirAll("/b", 0o755), writeAtomic(disk, "/b/"+newFile, nil)); err != nil {
+			if err := errors.Join(disk.RemoveAll("/b"), disk.MkdirAll("/b", 0o755), WriteAtomic(disk, "/b/"+newFile, nil)); err != nil {
 				t.Fatal(err)
 			}
 		}, []string{"/a", "/b"}, true},

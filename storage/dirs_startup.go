@@ -52,21 +52,21 @@ func (st *startup) start() error {
 
 // scan lists the partitions in a directory and takes what its checkpoints say about them.
 func (st *startup) scan(dir *directory) (*DirState, error) {
-	last, err := readDirState(dir.fs, dir.path, st.o.BootID(), st.o.Logger)
+	last, err := Load(dir.fs, dir.path, st.o.BootID(), st.o.Logger)
 	if err != nil {
 		return nil, err
 	}
-	dir.clean, last.failed = last.clean.clean, last.failed || dir.markedInDataDir()
-	for _, e := range last.entries {
+	dir.clean, last.Failed = last.Shutdown.Clean, last.Failed || dir.markedInDataDir()
+	for _, e := range last.Entries {
 		if !vfs.IsDir(dir.fs, dir.path, e) {
 			continue
 		}
 		path := filepath.Join(dir.path, e.Name())
-		tp, kind := parseDirName(e.Name())
+		tp, kind := ParseDirName(e.Name())
 		switch kind {
-		case suffixDelete, suffixFuture: // the log that a copy was being made of is in another directory
+		case SuffixDelete, SuffixFuture: // the log that a copy was being made of is in another directory
 			dir.reap.add(doomedDir{path: path, due: st.o.Mono()})
-		case suffixStray:
+		case SuffixStray:
 			dir.reap.add(dir.strayFound(path))
 		case "":
 			if err := st.found(dir, tp, last); err != nil {
@@ -79,15 +79,15 @@ func (st *startup) scan(dir *directory) (*DirState, error) {
 
 // found makes the slot of a partition that is on disk.
 func (st *startup) found(dir *directory, tp TopicPartition, last *DirState) error {
-	s := &slot{tp: tp, dir: dir, hint: last.hints(tp), kept: last.checkpointed(tp)}
-	if known, ok := last.clean.logs[tp]; ok {
-		s.id = known.id
+	s := &slot{tp: tp, dir: dir, hint: last.Hints(tp), kept: last.Offsets(tp)}
+	if known, ok := last.Shutdown.Logs[tp]; ok {
+		s.id = known.ID
 	} else {
 		id, err := dir.topicIDOf(tp)
 		if err != nil {
 			return err
 		}
-		if _, listed := last.listed[tp]; id.IsZero() && !listed && dir.fs.Remove(s.path()) == nil {
+		if _, listed := last.Listed[tp]; id.IsZero() && !listed && dir.fs.Remove(s.path()) == nil {
 			return nil // it was empty, the rest of a creation or a deletion: a new topic must not inherit its checkpoints
 		}
 		s.id = id
@@ -128,7 +128,7 @@ func lastFile(s *slot) (base, size int64) {
 		return -1, 0
 	}
 	for _, e := range entries { // in order
-		if b, suffix, ok := parseSegmentName(e.Name()); ok && suffix == suffixLog {
+		if b, suffix, ok := ParseSegmentName(e.Name()); ok && suffix == SuffixLog {
 			if i, err := e.Info(); err == nil {
 				base, size = b, i.Size()
 			}
@@ -165,7 +165,7 @@ func (st *startup) enter(dir *directory, last *DirState) (err error) {
 	if err := st.beginRun(dir, last); err != nil {
 		return err
 	}
-	if err := removeMarkers(dir.fs, dir.path); err != nil {
+	if err := RemoveShutdownMarkers(dir.fs, dir.path); err != nil {
 		return err
 	}
 	dir.scanned = true
@@ -179,18 +179,18 @@ func (st *startup) enter(dir *directory, last *DirState) (err error) {
 // addAbsent notes the recorded partitions that a directory does not hold. One that no other directory holds either keeps
 // its slot, and so its checkpoints, until it is deleted or repaired.
 func (st *startup) addAbsent(dir *directory, last *DirState) {
-	for tp, id := range last.missing {
+	for tp, id := range last.Absent {
 		if st.table.mu.slots[tp] == nil {
-			st.table.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.hints(tp), kept: last.checkpointed(tp)}
+			st.table.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), kept: last.Offsets(tp)}
 			dir.count++
 		}
 	}
-	for tp, offsets := range last.points {
+	for tp, offsets := range last.Checkpoints {
 		s := st.table.mu.slots[tp]
 		if s == nil || s.dir != dir {
 			dir.checkpoints.ghosts[tp] = true
 		}
-		if s == nil && last.listed == nil && !dir.clean && offsets[highWatermark] > 0 {
+		if s == nil && last.Listed == nil && !dir.clean && offsets[HighWatermark] > 0 {
 			st.unaccounted[tp] = true
 		}
 	}

@@ -18,12 +18,12 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 		log   *Log
 		wrote int64 // at least the bytes that the sync covers
 	}
-	var shares []*sharedSync
+	var shares []*SharedSync
 	var members []member // one for each share
 	var alone []*slot
 	for _, s := range slots {
 		s.syncing.at.Store(syncRunning)
-		var share *sharedSync
+		var share *SharedSync
 		l := sc.table.logOf(s)
 		if l != nil {
 			share = NewSharedSync(l, s.path())
@@ -36,13 +36,13 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 		shares = append(shares, share)
 	}
 	if len(shares) > 0 {
-		err := syncShares(sc.dir.disk, shares)
+		err := SyncTogether(sc.dir.disk, shares)
 		sc.meter.synced(sc.o.Mono().Sub(began), err != nil)
 		for _, share := range shares {
-			share.finish(err)
+			share.Finish(err)
 		}
 		for i, m := range members { // no log is locked now
-			if shares[i].tell() == nil {
+			if shares[i].Notify() == nil {
 				sc.dir.checkpoints.progress.add(m.wrote)
 			}
 			m.slot.afterSync(m.log)

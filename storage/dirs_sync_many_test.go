@@ -15,7 +15,7 @@ import (
 func (r *rig) manyOf(d *Dirs, n int32) ([]*Log, error) {
 	var rs []OpenRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{"many", i}, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "many", Partition: i}, TopicID: r.id(1), Config: small_S()})
 	}
 	logs, err := make([]*Log, n), error(nil)
 	oerr := d.OpenAll(context.Background(), rs, func(tp TopicPartition, l *Log, e error) {
@@ -96,7 +96,7 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 		d = r.start()
 		for i, l := range r.many(d, 30) {
 			r.ends(l, 0, int64(1+i%3))
-			if starts, err := ReadEpochFile(r.disk, l.dir().epochPath()); err != nil || len(starts) != 1 {
+			if starts, err := ReadEpochFile(r.disk, join(l.Dir(), EpochFile)); err != nil || len(starts) != 1 {
 				t.Errorf("log %d has the epochs %v, %v", i, starts, err)
 			}
 		}
@@ -147,7 +147,8 @@ func TestLogInTheMiddleOfACutIsSyncedAlone(t *testing.T) {
 		slots = append(slots, s.(*slot))
 	}
 	busy := slots[1]
-	logs[1].syncing.Lock()
+	r.fill(logs[1], 1)
+	resume := r.pauseTruncation(d, logs[1], 3)
 	done := make(chan struct{})
 	go func() {
 		d.dirs[0].syncs.syncMany(slots)
@@ -159,7 +160,7 @@ func TestLogInTheMiddleOfACutIsSyncedAlone(t *testing.T) {
 	if logs[1].SyncedEnd() != 0 || busy.syncing.at.Load() != syncRunning {
 		t.Error("synced while it was cut")
 	}
-	logs[1].syncing.Unlock()
+	resume()
 	<-done
 	if logs[1].SyncedEnd() != 3 {
 		t.Error("not synced")

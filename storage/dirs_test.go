@@ -17,12 +17,12 @@ func TestNewLogsGoWhereTheFewestAre(t *testing.T) {
 	r := newRig(t, 1, "/a", "/b")
 	d := r.start()
 	for i := range int32(6) {
-		r.log(d, TopicPartition{"t", i}, 1)
+		r.log(d, TopicPartition{Topic: "t", Partition: i}, 1)
 	}
-	if err := d.Delete(TopicPartition{"t", 1}); err != nil { // in /b
+	if err := d.Delete(TopicPartition{Topic: "t", Partition: 1}); err != nil { // in /b
 		t.Fatal(err)
 	}
-	r.log(d, TopicPartition{"t", 9}, 1)
+	r.log(d, TopicPartition{Topic: "t", Partition: 9}, 1)
 	got := map[string][]string{}
 	for _, i := range d.Describe() {
 		for _, l := range i.Logs {
@@ -120,7 +120,7 @@ func TestStaleMarkerAfterAPowerCutDoesNotCount(t *testing.T) {
 			r.o.FS = r.f
 			d, err := OpenDirs(r.o)
 			if err == nil {
-				if l, err = d.Open(orders, r.id(1), small()); err == nil {
+				if l, err = d.Open(orders, r.id(1), small_S()); err == nil {
 					_ = fill(l, 30)
 					err = l.Sync()
 				}
@@ -153,14 +153,14 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 	r.fill(r.log(d, orders, 1), 10)
 	r.close(d)
 	old := map[string]string{}
-	for _, name := range []string{stopFile, kafkaStopFile} {
-		old[name] = slurp(t, r.disk, "/d/"+name)
+	for _, name := range []string{ShutdownFile, KafkaShutdownFile} {
+		old[name] = ReadFile(t, r.disk, "/d/"+name)
 	}
 	d = r.start()
 	r.fill(r.log(d, orders, 1), 10)
 	r.kill()
 	for name, text := range old {
-		if err := writeAtomic(r.disk, "/d/"+name, []byte(text)); err != nil {
+		if err := WriteAtomic(r.disk, "/d/"+name, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -171,11 +171,11 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 // Kafka does not know Karst's marker and leaves it where it is; what it rewrites beside it tells that it ran.
 func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 	for _, change := range []func(r *rig) error{
-		func(r *rig) error { return r.disk.Remove("/d/" + kafkaStopFile) },
+		func(r *rig) error { return r.disk.Remove("/d/" + KafkaShutdownFile) },
 		func(r *rig) error {
-			return writeAtomic(r.disk, "/d/"+kafkaStopFile, []byte(`{"version":0,"brokerEpoch":7}`))
+			return WriteAtomic(r.disk, "/d/"+KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
 		},
-		func(r *rig) error { return writeAtomic(r.disk, "/d/"+recoveryPointFile, []byte("0\n1\norders 0 11\n")) },
+		func(r *rig) error { return WriteAtomic(r.disk, "/d/"+RecoveryPointFile, []byte("0\n1\norders 0 11\n")) },
 	} {
 		r := newRig(t, 1)
 		d := r.start()
@@ -195,12 +195,12 @@ func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 
 // Any bit of the small files may flip, after a clean stop or a crash: every record that was synced is there.
 func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
-	files := []string{
-		startFile, stopFile, kafkaStopFile, recoveryPointFile, highWatermarkFile, logStartFile, metaPropertiesFile,
-		"orders-0/" + partitionMetadataFile,
+	names := []string{
+		StartFile, ShutdownFile, KafkaShutdownFile, RecoveryPointFile, HighWatermarkFile, LogStartFile, MetaPropertiesFile,
+		"orders-0/" + PartitionMetadataFile,
 	}
 	for _, clean := range []bool{true, false} {
-		for _, file := range files {
+		for _, file := range names {
 			for bit := 0; ; bit += 3 + bit%8 {
 				r := newRig(t, uint64(bit))
 				d := r.start()
@@ -208,7 +208,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				open := func(d *Dirs) (*Log, error) { return d.Open(orders, id, small()) }
+				open := func(d *Dirs) (*Log, error) { return d.Open(orders, id, small_S()) }
 				l, err := open(d)
 				if err != nil {
 					t.Fatal(err)
@@ -221,7 +221,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 				if clean {
 					r.close(d)
 				} else {
-					for kind := range checkpointKinds {
+					for kind := range CheckpointKinds {
 						if err := d.dirs[0].checkpoints.keep(kind); err != nil {
 							t.Fatal(err)
 						}
@@ -240,7 +240,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 				if l, err = open(d); err != nil {
 					t.Fatalf("clean %v, bit %d of %s: %v", clean, bit, file, err)
 				}
-				if got, err := tryReadAll(l, l.Start(), 1<<20); err != nil || l.Start() > 5 || l.End() < 60 || int64(len(got)) != l.End()-l.Start() {
+				if got, err := TryReadAll(l, l.Start(), 1<<20); err != nil || l.Start() > 5 || l.End() < 60 || int64(len(got)) != l.End()-l.Start() {
 					t.Fatalf("clean %v, bit %d of %s: %d-%d, %v", clean, bit, file, l.Start(), l.End(), err)
 				}
 				r.close(d)
@@ -295,10 +295,10 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 		t.Errorf("reason: %v", err)
 	}
 	var offline *OfflineError
-	if _, err := d.Open(clicks, r.id(2), small()); !errors.As(err, &offline) {
+	if _, err := d.Open(clicks, r.id(2), small_S()); !errors.As(err, &offline) {
 		t.Errorf("a log that may lie in the missing directory was made anew: %v", err)
 	}
-	err := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: TopicPartition{"fresh", 0}, TopicID: r.id(3), Config: small(), New: true}},
+	err := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: TopicPartition{Topic: "fresh", Partition: 0}, TopicID: r.id(3), Config: small_S(), New: true}},
 		func(_ TopicPartition, _ *Log, err error) {
 			if err != nil {
 				t.Errorf("new partition: %v", err)
@@ -308,14 +308,14 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.close(d)
-	if r.exists("/b/" + metaPropertiesFile) {
+	if r.exists("/b/" + MetaPropertiesFile) {
 		t.Error("the empty directory was claimed")
 	}
 	r.o.Paths = []string{"/b"}
 	if _, err := r.tryStart(); !errors.As(err, &empty) {
 		t.Errorf("only the empty one: %v", err)
 	}
-	if err := writeAtomic(r.disk, "/b/"+newFile, nil); err != nil { // replaced on purpose
+	if err := WriteAtomic(r.disk, "/b/"+newFile, nil); err != nil { // replaced on purpose
 		t.Fatal(err)
 	}
 	r.close(r.start())
@@ -337,7 +337,7 @@ func TestDirectoryWithPartitionsButWithoutOwnerIsNotTouched(t *testing.T) {
 func TestCopiedDirectoryIsOffline(t *testing.T) {
 	r := newRig(t, 1, "/a")
 	r.close(r.start())
-	if err := errors.Join(r.disk.MkdirAll("/b", 0o755), writeAtomic(r.disk, "/b/meta.properties", []byte(slurp(t, r.disk, "/a/meta.properties")))); err != nil {
+	if err := errors.Join(r.disk.MkdirAll("/b", 0o755), WriteAtomic(r.disk, "/b/meta.properties", []byte(ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
 		t.Fatal(err)
 	}
 	r.o.Paths = []string{"/a", "/b"}

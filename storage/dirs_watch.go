@@ -196,7 +196,7 @@ func (f watchedFS) SyncDir(name string) error {
 		}
 		return nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && !noDescriptor(err) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !IsOutOfDescriptors(err) {
 		f.w.fail(err)
 	}
 	return err
@@ -230,7 +230,7 @@ func (d watchedDisk) Sync() error {
 	err := d.Disk.Sync()
 	d.w.whole.Store(0)
 	if err == nil { // syncfs succeeds on a file system that has given up; an fsync does not
-		if err = d.fs.SyncDir(d.w.path); noDescriptor(err) {
+		if err = d.fs.SyncDir(d.w.path); IsOutOfDescriptors(err) {
 			err = nil
 		}
 	}
@@ -288,7 +288,7 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 
 func (f *watchedFile) written(n int, err error) error {
 	f.w.wrote(n)
-	if err != nil && f.slot != nil && diskFull(err) { // before the reserve: a quota, or another program
+	if err != nil && f.slot != nil && IsDiskFull(err) { // before the reserve: a quota, or another program
 		f.w.full.Store(true)
 	}
 	if f.slot != nil {

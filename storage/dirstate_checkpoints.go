@@ -11,28 +11,28 @@ import (
 
 // The offsets that checkpoints keep of a log; indexes into checkpointed.
 const (
-	recoveryPoint = iota
-	highWatermark
-	logStart
-	cleanerPoint
-	checkpointKinds
+	RecoveryPoint = iota
+	HighWatermark
+	LogStart
+	CleanerPoint
+	CheckpointKinds
 )
 
-// checkpointed is what the checkpoint files of a directory say about one log, -1 where they do not mention it.
-type checkpointed [checkpointKinds]int64
+// Offsets is what the checkpoint files of a directory say about one log, -1 where they do not mention it.
+type Offsets [CheckpointKinds]int64
 
-func absentOffsets() checkpointed { return checkpointed{-1, -1, -1, -1} }
+func NoOffsets() Offsets { return Offsets{-1, -1, -1, -1} }
 
-func checkpointFile(kind int) string {
-	return [checkpointKinds]string{recoveryPointFile, highWatermarkFile, logStartFile, cleanerPointFile}[kind]
+func CheckpointFile(kind int) string {
+	return [CheckpointKinds]string{RecoveryPointFile, HighWatermarkFile, LogStartFile, CleanerPointFile}[kind]
 }
 
 // readCheckpoints reads the checkpoints of a directory. A damaged one is as good as missing: what it saved is found out
 // again from the logs.
-func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[TopicPartition]checkpointed, error) {
-	all := map[TopicPartition]checkpointed{}
-	for kind := range checkpointKinds {
-		m, err := ReadCheckpoint(fsys, filepath.Join(dir, checkpointFile(kind)))
+func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[TopicPartition]Offsets, error) {
+	all := map[TopicPartition]Offsets{}
+	for kind := range CheckpointKinds {
+		m, err := ReadCheckpoint(fsys, filepath.Join(dir, CheckpointFile(kind)))
 		var damaged *CorruptError
 		switch {
 		case errors.As(err, &damaged):
@@ -43,7 +43,7 @@ func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[TopicPar
 		for tp, offset := range m {
 			c, ok := all[tp]
 			if !ok {
-				c = absentOffsets()
+				c = NoOffsets()
 			}
 			c[kind] = offset
 			all[tp] = c

@@ -19,21 +19,21 @@ const doubtsFile = "karst.doubts"
 // maxDoubts bounds the reasons that are kept for a directory. One is enough to take effect.
 const maxDoubts = 16
 
-// doubts are the reasons of one directory since the last confirmed start.
-type doubts struct {
+// Doubts are the reasons of one directory since the last confirmed start.
+type Doubts struct {
 	writing sync.Mutex
 	reasons atomic.Pointer[[]string]
 }
 
-func (x *doubts) list() []string {
+func (x *Doubts) List() []string {
 	if p := x.reasons.Load(); p != nil {
 		return *p
 	}
 	return nil
 }
 
-func (x *doubts) load(fsys vfs.FS, dir string) error {
-	b, err := readWhole(fsys, filepath.Join(dir, doubtsFile))
+func (x *Doubts) Load(fsys vfs.FS, dir string) error {
+	b, err := ReadIfExists(fsys, filepath.Join(dir, doubtsFile))
 	if b != nil {
 		reasons := strings.Split(cmp.Or(strings.Trim(string(b), "\n\x00"), "an earlier start found signs of loss in "+dir), "\n")
 		x.reasons.Store(&reasons)
@@ -41,25 +41,25 @@ func (x *doubts) load(fsys vfs.FS, dir string) error {
 	return err
 }
 
-// add records a reason durably. On a full disk the file may stay empty.
-func (x *doubts) add(fsys vfs.FS, dir, reason string) error {
+// Add records a reason durably. On a full disk the file may stay empty.
+func (x *Doubts) Add(fsys vfs.FS, dir, reason string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
-	reasons := x.list()
+	reasons := x.List()
 	if len(reasons) >= maxDoubts || slices.Contains(reasons, reason) {
 		return nil
 	}
 	reasons = append(slices.Clip(reasons), reason)
 	x.reasons.Store(&reasons)
-	err := writeSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
-	return errors.Join(unlessFull(err), fsys.SyncDir(dir))
+	err := WriteSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
+	return errors.Join(IgnoreDiskFull(err), fsys.SyncDir(dir))
 }
 
-// addInMemory records a reason for this run only, unless there is one already. It never waits for the disk.
-func (x *doubts) addInMemory(reason string) { x.reasons.CompareAndSwap(nil, &[]string{reason}) }
+// AddInMemory records a reason for this run only, unless there is one already. It never waits for the disk.
+func (x *Doubts) AddInMemory(reason string) { x.reasons.CompareAndSwap(nil, &[]string{reason}) }
 
-// clear forgets the reasons. The caller syncs the directory.
-func (x *doubts) clear(fsys vfs.FS, dir string) error {
+// Clear forgets the reasons. The caller syncs the directory.
+func (x *Doubts) Clear(fsys vfs.FS, dir string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
 	if x.reasons.Swap(nil) == nil {
@@ -68,6 +68,6 @@ func (x *doubts) clear(fsys vfs.FS, dir string) error {
 	return fsys.RemoveAll(filepath.Join(dir, doubtsFile))
 }
 
-// failureMark names the empty file that says that a log directory had an I/O error. The kernel may then have dropped
+// FailureMark names the empty file that says that a log directory had an I/O error. The kernel may then have dropped
 // pages, as a power cut does. The mark needs no sync: it matters only within one boot.
-func failureMark(dir uuid.UUID) string { return "karst.failed-" + dir.String() }
+func FailureMark(dir uuid.UUID) string { return "karst.failed-" + dir.String() }

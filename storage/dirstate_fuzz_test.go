@@ -10,7 +10,7 @@ import (
 )
 
 func FuzzStartRecord(f *testing.F) {
-	r := startRecord{MetaProperties{1, "c", 1, uuid.UUID{1}}, uuid.UUID{2}, "boot", map[string]uuid.UUID{"/a": {1}}, []uuid.UUID{{3}}, true, nil}
+	r := StartRecord{MetaProperties{Version: 1, ClusterID: "c", NodeID: 1, DirectoryID: uuid.UUID{1}}, uuid.UUID{2}, "boot", map[string]uuid.UUID{"/a": {1}}, []uuid.UUID{{3}}, true, nil}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
 		for _, b := range [][]byte{[]byte(s), seal(s), seal(strings.TrimSuffix(s, "x"))} {
@@ -24,7 +24,7 @@ func FuzzStartRecord(f *testing.F) {
 }
 
 func FuzzStopRecord(f *testing.F) {
-	r := stopRecord{uuid.UUID{2}, "boot", 7, map[TopicPartition]cleanLog{orders: {uuid.UUID{3}, Ends{0, 10, 9, -1, 4, 999}}}}
+	r := stopRecord{uuid.UUID{2}, "boot", 7, map[TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {uuid.UUID{3}, Ends{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999}}}}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
 		for _, b := range [][]byte{[]byte(s), seal(s)} {
@@ -38,14 +38,14 @@ func FuzzStopRecord(f *testing.F) {
 }
 
 func FuzzManifest(f *testing.F) {
-	text, _ := unseal(manifest{logs: []manifestEntry{{orders, uuid.UUID{1}, logTrust{tracked: true}}}}.encode())
+	text, _ := unseal(Manifest{Logs: []ManifestEntry{{TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, Trust{Tracked: true}}}}.Encode())
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, text string) {
 		m, err := parseManifest(seal(text))
 		if err != nil {
 			return
 		}
-		if again, err := parseManifest(m.encode()); err != nil || again.runs != m.runs || !slices.Equal(again.logs, m.logs) {
+		if again, err := parseManifest(m.Encode()); err != nil || again.Runs != m.Runs || !slices.Equal(again.Logs, m.Logs) {
 			t.Errorf("%+v becomes %+v, %v", m, again, err)
 		}
 	})

@@ -10,18 +10,18 @@ import (
 
 // BeginRepair tells the next start that the log is neither complete nor as a clean stop left it.
 func (s *DirState) BeginRepair(fsys vfs.FS, dir string) error {
-	if _, err := fsys.Stat(filepath.Join(s.path, metaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
+	if _, err := fsys.Stat(filepath.Join(s.path, MetaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil // a copy outside of any log directory
 	}
-	var d doubts
-	return errors.Join(d.load(fsys, s.path), d.add(fsys, s.path, dir+" was repaired"), removeMarkers(fsys, s.path))
+	var d Doubts
+	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+" was repaired"), RemoveShutdownMarkers(fsys, s.path))
 }
 
 // EndRepair writes the marker of a clean stop again for the other logs: it may be the only evidence of their damage.
 func (s *DirState) EndRepair(fsys vfs.FS, dir string) error {
-	logs := s.clean.logs
-	if delete(logs, partitionOf(dir)); len(logs) == 0 {
+	logs := s.Shutdown.Logs
+	if delete(logs, PartitionOf(dir)); len(logs) == 0 {
 		return nil
 	}
-	return writeStopRecord(fsys, s.path, s.start, logs)
+	return writeStopRecord(fsys, s.path, s.Start, logs)
 }

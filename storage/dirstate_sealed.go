@@ -8,7 +8,7 @@ import (
 
 // seal puts a line with a CRC-32C of all before it behind a text, unseal checks it and takes it off.
 func seal(text string) []byte {
-	return fmt.Appendf(nil, "%scrc %08x\n", text, checksum([]byte(text)))
+	return fmt.Appendf(nil, "%scrc %08x\n", text, Checksum([]byte(text)))
 }
 
 func unseal(b []byte) (string, error) {

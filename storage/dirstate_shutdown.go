@@ -19,23 +19,23 @@ import (
 // Markers of a clean stop in the root of a log directory. Kafka's is written too, so that Kafka need not recover what
 // Karst wrote; the one that is trusted is Karst's own.
 const (
-	stopFile      = "karst.cleanshutdown"
-	kafkaStopFile = ".kafka_cleanshutdown"
+	ShutdownFile      = "karst.cleanshutdown"
+	KafkaShutdownFile = ".kafka_cleanshutdown"
 )
 
 // kafkaStop is Kafka's content (CleanShutdownFileHandler). The broker epoch is not known to it.
 const kafkaStop = `{"version":0,"brokerEpoch":-1}`
 
-// cleanStop is what the last run in a directory left. The zero value is a crash.
-type cleanStop struct {
-	clean bool
-	logs  map[TopicPartition]cleanLog // nil when only Kafka's marker is there: it covers all logs and names none
+// Shutdown is what the last run in a directory left. The zero value is a crash.
+type Shutdown struct {
+	Clean bool
+	Logs  map[TopicPartition]ClosedLog // nil when only Kafka's marker is there: it covers all logs and names none
 }
 
-// cleanLog is one log as a clean stop left it.
-type cleanLog struct {
-	id   uuid.UUID
-	ends Ends
+// ClosedLog is one log as a clean stop left it.
+type ClosedLog struct {
+	ID   uuid.UUID
+	Ends Ends
 }
 
 // stopRecord is the content of Karst's marker.
@@ -43,16 +43,16 @@ type stopRecord struct {
 	incarnation uuid.UUID // of the run that stopped; another one in karst.start means that a later run crashed
 	boot        string
 	roots       uint32 // checksum of the files beside it: they differ when Kafka ran here since
-	logs        map[TopicPartition]cleanLog
+	logs        map[TopicPartition]ClosedLog
 }
 
 func (r stopRecord) encode() []byte {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n", stopFile, r.incarnation, strconv.Quote(r.boot), r.roots)
+	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n", ShutdownFile, r.incarnation, strconv.Quote(r.boot), r.roots)
 	for _, tp := range slices.SortedFunc(maps.Keys(r.logs), TopicPartition.Compare) {
 		l := r.logs[tp]
-		fmt.Fprintf(&b, "log %s %d %s %d %d %d %d %d %d\n", tp.Topic, tp.Partition, l.id,
-			l.ends.Start, l.ends.End, l.ends.HighWatermark, l.ends.Stable, l.ends.Epoch, l.ends.Size)
+		fmt.Fprintf(&b, "log %s %d %s %d %d %d %d %d %d\n", tp.Topic, tp.Partition, l.ID,
+			l.Ends.Start, l.Ends.End, l.Ends.HighWatermark, l.Ends.Stable, l.Ends.Epoch, l.Ends.Size)
 	}
 	return seal(b.String())
 }
@@ -62,10 +62,10 @@ func parseStopRecord(b []byte) (stopRecord, error) {
 	if err != nil {
 		return stopRecord{}, err
 	}
-	r := stopRecord{logs: map[TopicPartition]cleanLog{}}
+	r := stopRecord{logs: map[TopicPartition]ClosedLog{}}
 	f := sealedFields{rest: text}
-	f.word(stopFile, func(s string) error { return expect(s, "1") })
-	f.word("incarnation", func(s string) (err error) { r.incarnation, err = parseID(s); return err })
+	f.word(ShutdownFile, func(s string) error { return expect(s, "1") })
+	f.word("incarnation", func(s string) (err error) { r.incarnation, err = ParseID(s); return err })
 	f.word("boot", func(s string) (err error) { r.boot, err = strconv.Unquote(s); return err })
 	f.word("roots", func(s string) error {
 		n, err := strconv.ParseUint(s, 16, 32)
@@ -80,7 +80,7 @@ func parseStopRecord(b []byte) (stopRecord, error) {
 
 func (r *stopRecord) addLog(line string) error {
 	w := strings.Split(line, " ")
-	if len(w) != 9 || !validTopic(w[0]) {
+	if len(w) != 9 || !ValidTopic(w[0]) {
 		return fmt.Errorf("log line %.60q", line)
 	}
 	id, err := uuid.Parse(w[2])
@@ -90,8 +90,8 @@ func (r *stopRecord) addLog(line string) error {
 		errs = append(errs, err)
 		return n
 	}
-	tp := TopicPartition{strings.Clone(w[0]), int32(num(1, 32))}
-	r.logs[tp] = cleanLog{id, Ends{
+	tp := TopicPartition{Topic: strings.Clone(w[0]), Partition: int32(num(1, 32))}
+	r.logs[tp] = ClosedLog{id, Ends{
 		Start: num(3, 64), End: num(4, 64), HighWatermark: num(5, 64), Stable: num(6, 64), Epoch: int32(num(7, 32)), Size: num(8, 64),
 	}}
 	return errors.Join(errs...)
@@ -100,38 +100,38 @@ func (r *stopRecord) addLog(line string) error {
 // readCleanStop finds out whether the last run in a directory ended with a clean stop. Karst's marker counts when it is
 // whole, of the last run that began here, and nobody changed the files beside it since. Kafka's marker counts where
 // Karst never ran. Otherwise the last run crashed, as far as we know.
-func readCleanStop(fsys vfs.FS, dir string, start *startRecord, logger *slog.Logger) (cleanStop, error) {
-	b, err := readFile(fsys, filepath.Join(dir, stopFile), maxCheckpointBytes)
+func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Logger) (Shutdown, error) {
+	b, err := Read(fsys, filepath.Join(dir, ShutdownFile), MaxCheckpointBytes)
 	if errors.Is(err, fs.ErrNotExist) && start == nil {
-		_, err := fsys.Stat(filepath.Join(dir, kafkaStopFile))
+		_, err := fsys.Stat(filepath.Join(dir, KafkaShutdownFile))
 		if errors.Is(err, fs.ErrNotExist) {
-			return cleanStop{}, nil
+			return Shutdown{}, nil
 		}
-		return cleanStop{clean: err == nil}, err
+		return Shutdown{Clean: err == nil}, err
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return cleanStop{}, nil
+		return Shutdown{}, nil
 	}
 	if err != nil {
-		return cleanStop{}, err
+		return Shutdown{}, err
 	}
 	stop, perr := parseStopRecord(b)
 	roots, err := rootsChecksum(fsys, dir)
 	if err != nil {
-		return cleanStop{}, err
+		return Shutdown{}, err
 	}
-	if perr != nil || start == nil || stop.incarnation != start.incarnation || stop.roots != roots {
+	if perr != nil || start == nil || stop.incarnation != start.Incarnation || stop.roots != roots {
 		logger.Warn("marker of a clean stop does not count: logs are recovered", "dir", dir, "err", perr)
-		return cleanStop{}, nil
+		return Shutdown{}, nil
 	}
-	return cleanStop{true, stop.logs}, nil
+	return Shutdown{true, stop.logs}, nil
 }
 
 // rootsChecksum is a checksum over the files beside the marker that Kafka rewrites at each stop.
 func rootsChecksum(fsys vfs.FS, dir string) (uint32, error) {
 	sum := uint32(0)
-	for _, name := range []string{recoveryPointFile, highWatermarkFile, logStartFile, kafkaStopFile} {
-		b, err := readFile(fsys, filepath.Join(dir, name), maxCheckpointBytes)
+	for _, name := range []string{RecoveryPointFile, HighWatermarkFile, LogStartFile, KafkaShutdownFile} {
+		b, err := Read(fsys, filepath.Join(dir, name), MaxCheckpointBytes)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return 0, err
 		}
@@ -140,9 +140,9 @@ func rootsChecksum(fsys vfs.FS, dir string) (uint32, error) {
 	return sum, nil
 }
 
-// removeMarkers removes both markers and makes that durable.
-func removeMarkers(fsys vfs.FS, dir string) error {
-	for _, name := range []string{stopFile, kafkaStopFile} {
+// RemoveShutdownMarkers removes both markers and makes that durable.
+func RemoveShutdownMarkers(fsys vfs.FS, dir string) error {
+	for _, name := range []string{ShutdownFile, KafkaShutdownFile} {
 		if err := fsys.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -150,19 +150,19 @@ func removeMarkers(fsys vfs.FS, dir string) error {
 	return fsys.SyncDir(dir)
 }
 
-// writeMarkers declares the run's end clean. It is the last thing that is written.
-func writeMarkers(fsys vfs.FS, dir string, run *startRecord, logs map[TopicPartition]cleanLog) error {
-	if err := writeAtomic(fsys, filepath.Join(dir, kafkaStopFile), []byte(kafkaStop)); err != nil {
+// WriteShutdownMarkers declares the run's end clean. It is the last thing that is written.
+func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartRecord, logs map[TopicPartition]ClosedLog) error {
+	if err := WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaStop)); err != nil {
 		return err
 	}
 	return writeStopRecord(fsys, dir, run, logs)
 }
 
-func writeStopRecord(fsys vfs.FS, dir string, run *startRecord, logs map[TopicPartition]cleanLog) error {
+func writeStopRecord(fsys vfs.FS, dir string, run *StartRecord, logs map[TopicPartition]ClosedLog) error {
 	roots, err := rootsChecksum(fsys, dir)
 	if err != nil {
 		return err
 	}
-	r := stopRecord{incarnation: run.incarnation, boot: run.boot, roots: roots, logs: logs}
-	return writeAtomic(fsys, filepath.Join(dir, stopFile), r.encode())
+	r := stopRecord{incarnation: run.Incarnation, boot: run.Boot, roots: roots, logs: logs}
+	return WriteAtomic(fsys, filepath.Join(dir, ShutdownFile), r.encode())
 }

@@ -14,65 +14,65 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// startFile holds the startRecord in the root of a log directory. Kafka has no such file and ignores it.
-const startFile = "karst.start"
+// StartFile holds the StartRecord in the root of a log directory. Kafka has no such file and ignores it.
+const StartFile = "karst.start"
 
-// startRecord is written into each directory at each start. Besides naming the run, it repeats meta.properties under a
+// StartRecord is written into each directory at each start. Besides naming the run, it repeats meta.properties under a
 // checksum, and it knows the other directories, so that one which comes up empty is noticed.
-type startRecord struct {
-	meta        MetaProperties
-	incarnation uuid.UUID            // random, of this run
-	boot        string               // id of the machine's boot, under which this run wrote
-	siblings    map[string]uuid.UUID // path to id of all directories of the node, this one included
-	known       []uuid.UUID          // earlier runs: the last one that was confirmed, and all since
-	broken      bool                 // since the one that was confirmed, what was not synced may have been lost
-	before      *startRecord         // of the run before; not written
+type StartRecord struct {
+	Meta        MetaProperties
+	Incarnation uuid.UUID            // random, of this run
+	Boot        string               // id of the machine's boot, under which this run wrote
+	Siblings    map[string]uuid.UUID // path to id of all directories of the node, this one included
+	Known       []uuid.UUID          // earlier runs: the last one that was confirmed, and all since
+	Broken      bool                 // since the one that was confirmed, what was not synced may have been lost
+	Previous    *StartRecord         // of the run before; not written
 }
 
 const brokenLine = "broken yes"
 
-func (r startRecord) encode() []byte {
+func (r StartRecord) encode() []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s 1\ncluster %s\nnode %d\ndirectory %s\nincarnation %s\nboot %s\n",
-		startFile, strconv.Quote(r.meta.ClusterID), r.meta.NodeID, r.meta.DirectoryID, r.incarnation, strconv.Quote(r.boot))
-	for _, id := range r.known {
+		StartFile, strconv.Quote(r.Meta.ClusterID), r.Meta.NodeID, r.Meta.DirectoryID, r.Incarnation, strconv.Quote(r.Boot))
+	for _, id := range r.Known {
 		fmt.Fprintf(&b, "known %s\n", id)
 	}
-	if r.broken {
+	if r.Broken {
 		fmt.Fprintln(&b, brokenLine)
 	}
-	for _, path := range slices.Sorted(maps.Keys(r.siblings)) {
-		fmt.Fprintf(&b, "sibling %s %s\n", r.siblings[path], strconv.Quote(path))
+	for _, path := range slices.Sorted(maps.Keys(r.Siblings)) {
+		fmt.Fprintf(&b, "sibling %s %s\n", r.Siblings[path], strconv.Quote(path))
 	}
 	return seal(b.String())
 }
 
-func parseStartRecord(b []byte) (startRecord, error) {
+func parseStartRecord(b []byte) (StartRecord, error) {
 	text, err := unseal(b)
 	if err != nil {
-		return startRecord{}, err
+		return StartRecord{}, err
 	}
-	r := startRecord{meta: MetaProperties{Version: 1}, siblings: map[string]uuid.UUID{}}
+	r := StartRecord{Meta: MetaProperties{Version: 1}, Siblings: map[string]uuid.UUID{}}
 	f := sealedFields{rest: text}
-	f.word(startFile, func(s string) error { return expect(s, "1") })
-	f.word("cluster", func(s string) (err error) { r.meta.ClusterID, err = strconv.Unquote(s); return err })
+	f.word(StartFile, func(s string) error { return expect(s, "1") })
+	f.word("cluster", func(s string) (err error) { r.Meta.ClusterID, err = strconv.Unquote(s); return err })
 	f.word("node", func(s string) error {
-		n, err := number(s, 32)
-		r.meta.NodeID = int32(n)
+		n, err := ParseNumber(s, 32)
+		r.Meta.NodeID = int32(n)
 		return err
 	})
-	f.word("directory", func(s string) (err error) { r.meta.DirectoryID, err = parseID(s); return err })
-	f.word("incarnation", func(s string) (err error) { r.incarnation, err = parseID(s); return err })
-	f.word("boot", func(s string) (err error) { r.boot, err = strconv.Unquote(s); return err })
+	f.word("directory", func(s string) (err error) { r.Meta.DirectoryID, err = ParseID(s); return err })
+	f.word("incarnation", func(s string) (err error) { r.Incarnation, err = ParseID(s); return err })
+	f.word("boot", func(s string) (err error) { r.Boot, err = strconv.Unquote(s); return err })
 	for strings.HasPrefix(f.rest, "known ") && f.err == nil {
 		f.word("known", func(s string) error {
-			id, err := parseID(s)
-			r.known = append(r.known, id)
+			id, err := ParseID(s)
+			r.Known = append(r.Known, id)
 			return err
 		})
 	}
 	if rest, ok := strings.CutPrefix(f.rest, brokenLine+"\n"); ok {
-		f.rest, r.broken = rest, true
+		f.rest, r.Broken = rest, true
 	}
 	for f.rest != "" && f.err == nil {
 		f.word("sibling", func(s string) error {
@@ -81,16 +81,16 @@ func parseStartRecord(b []byte) (startRecord, error) {
 			if err != nil {
 				return err
 			}
-			r.siblings[path], err = parseID(id)
+			r.Siblings[path], err = ParseID(id)
 			return err
 		})
 	}
 	return r, f.err
 }
 
-// readStart reads the record of the last run; nil when there is none or it is damaged.
-func readStart(fsys vfs.FS, dir string) (*startRecord, error) {
-	b, err := readFile(fsys, filepath.Join(dir, startFile), maxMetaBytes)
+// ReadStart reads the record of the last run; nil when there is none or it is damaged.
+func ReadStart(fsys vfs.FS, dir string) (*StartRecord, error) {
+	b, err := Read(fsys, filepath.Join(dir, StartFile), MaxMetaBytes)
 	var damaged *CorruptError
 	if errors.Is(err, fs.ErrNotExist) || errors.As(err, &damaged) {
 		return nil, nil
@@ -105,12 +105,12 @@ func readStart(fsys vfs.FS, dir string) (*startRecord, error) {
 	return &r, nil
 }
 
-// write replaces the record in dir durably.
-func (r *startRecord) write(fsys vfs.FS, dir string) error {
-	return writeAtomic(fsys, filepath.Join(dir, startFile), r.encode())
+// Write replaces the record in dir durably.
+func (r *StartRecord) Write(fsys vfs.FS, dir string) error {
+	return WriteAtomic(fsys, filepath.Join(dir, StartFile), r.encode())
 }
 
-// sameBoot tells that the machine has not been started again since the run before.
-func (r *startRecord) sameBoot() bool {
-	return r.before != nil && r.before.boot == r.boot && r.boot != ""
+// SameBoot tells that the machine has not been started again since the run before.
+func (r *StartRecord) SameBoot() bool {
+	return r.Previous != nil && r.Previous.Boot == r.Boot && r.Boot != ""
 }

@@ -15,25 +15,25 @@ import (
 
 // Names of the checkpoint files in the root of a log directory, as in Apache Kafka.
 const (
-	recoveryPointFile = "recovery-point-offset-checkpoint"
-	highWatermarkFile = "replication-offset-checkpoint"
-	logStartFile      = "log-start-offset-checkpoint"
-	cleanerPointFile  = "cleaner-offset-checkpoint"
+	RecoveryPointFile = "recovery-point-offset-checkpoint"
+	HighWatermarkFile = "replication-offset-checkpoint"
+	LogStartFile      = "log-start-offset-checkpoint"
+	CleanerPointFile  = "cleaner-offset-checkpoint"
 )
 
-// checksumName stands where a topic would in the last line of an offset checkpoint that Karst wrote; the line's offset is
+// ChecksumName stands where a topic would in the last line of an offset checkpoint that Karst wrote; the line's offset is
 // a CRC-32C of all bytes before it. Kafka reads it as a partition that it does not have, and it cannot be a topic's name.
-const checksumName = "karst:crc32c"
+const ChecksumName = "karst:crc32c"
 
-// maxCheckpointBytes bounds what is read of a file that should be small: a million partitions with the longest names.
-const maxCheckpointBytes = 512 << 20
+// MaxCheckpointBytes bounds what is read of a file that should be small: a million partitions with the longest names.
+const MaxCheckpointBytes = 512 << 20
 
 // ReadCheckpoint reads an offset checkpoint file (Kafka's OffsetCheckpointFile, version 0): per partition an offset. An
 // empty file has no entries, as Kafka leaves it before the first write. Anything that does not parse to the last byte,
 // or does not match the checksum that Karst adds, is a *CorruptError, which callers treat like a missing file
 // (fs.ErrNotExist): a checkpoint only saves work.
 func ReadCheckpoint(fs vfs.FS, path string) (map[TopicPartition]int64, error) {
-	b, err := readFile(fs, path, maxCheckpointBytes)
+	b, err := Read(fs, path, MaxCheckpointBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func WriteCheckpoint(fs vfs.FS, path string, offsets map[TopicPartition]int64) e
 	for _, tp := range slices.SortedFunc(maps.Keys(offsets), TopicPartition.Compare) {
 		entries = append(entries, CheckpointEntry{tp, offsets[tp]})
 	}
-	return writeAtomic(fs, path, EncodeCheckpoint(entries))
+	return WriteAtomic(fs, path, EncodeCheckpoint(entries))
 }
 
 // CheckpointEntry is one line of an offset checkpoint.
@@ -81,10 +81,10 @@ func appendCheckpointLine(b []byte, tp TopicPartition, offset int64) []byte {
 
 // appendChecksumLine ends a checkpoint; its header counts this line too.
 func appendChecksumLine(b []byte) []byte {
-	return appendCheckpointLine(b, TopicPartition{Topic: checksumName}, int64(checksum(b)))
+	return appendCheckpointLine(b, TopicPartition{Topic: ChecksumName}, int64(Checksum(b)))
 }
 
-func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+func Checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 func parseCheckpoint(b []byte) (map[TopicPartition]int64, error) {
 	if len(b) == 0 {
@@ -98,15 +98,15 @@ func parseCheckpoint(b []byte) (map[TopicPartition]int64, error) {
 	for rows.next() {
 		topic, rest, _ := strings.Cut(rows.line, " ")
 		partition, offset, _ := strings.Cut(rest, " ")
-		p, perr := number(partition, 32)
-		o, oerr := number(offset, 64)
-		if topic == checksumName {
-			if before := b[:len(b)-len(rows.rest)-len(rows.line)-1]; rows.rest != "" || o != int64(checksum(before)) {
+		p, perr := ParseNumber(partition, 32)
+		o, oerr := ParseNumber(offset, 64)
+		if topic == ChecksumName {
+			if before := b[:len(b)-len(rows.rest)-len(rows.line)-1]; rows.rest != "" || o != int64(Checksum(before)) {
 				return nil, errors.New("checksum does not match")
 			}
 			continue
 		}
-		if !validTopic(topic) || perr != nil || oerr != nil {
+		if !ValidTopic(topic) || perr != nil || oerr != nil {
 			return nil, fmt.Errorf("line %d is %.60q, want topic, partition and offset", rows.at, rows.line)
 		}
 		tp := TopicPartition{strings.Clone(topic), int32(p)}
@@ -136,7 +136,7 @@ func EpochAt(es []EpochStart, offset int64) int32 {
 // ReadEpochFile reads a leader-epoch-checkpoint: epochs and starts, both strictly increasing. An empty file has none.
 // Damage is a *CorruptError; callers then rebuild the list from the batch headers, which carry the epoch.
 func ReadEpochFile(fs vfs.FS, path string) ([]EpochStart, error) {
-	b, err := readFile(fs, path, maxCheckpointBytes)
+	b, err := Read(fs, path, MaxCheckpointBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -149,10 +149,10 @@ func ReadEpochFile(fs vfs.FS, path string) ([]EpochStart, error) {
 
 // WriteEpochFile replaces the file atomically and durably.
 func WriteEpochFile(fs vfs.FS, path string, es []EpochStart) error {
-	return writeAtomic(fs, path, appendEpochs(nil, es))
+	return WriteAtomic(fs, path, EncodeEpochs(nil, es))
 }
 
-func appendEpochs(b []byte, es []EpochStart) []byte {
+func EncodeEpochs(b []byte, es []EpochStart) []byte {
 	b = checkpointHeader(b, len(es))
 	for _, e := range es {
 		b = append(strconv.AppendInt(b, int64(e.Epoch), 10), ' ')
@@ -172,8 +172,8 @@ func parseEpochs(b []byte) ([]EpochStart, error) {
 	es := make([]EpochStart, 0, min(rows.count, len(b)/4))
 	for rows.next() {
 		epoch, start, _ := strings.Cut(rows.line, " ")
-		e, eerr := number(epoch, 32)
-		s, serr := number(start, 64)
+		e, eerr := ParseNumber(epoch, 32)
+		s, serr := ParseNumber(start, 64)
 		if eerr != nil || serr != nil {
 			return nil, fmt.Errorf("line %d is %.60q, want epoch and start offset", rows.at, rows.line)
 		}
@@ -201,7 +201,7 @@ func newRows(b []byte) (*rows, error) {
 		return nil, fmt.Errorf("version is %.20q, want 0", version)
 	}
 	count, rest, ok := strings.Cut(rest, "\n")
-	n, err := number(count, 32)
+	n, err := ParseNumber(count, 32)
 	if !ok || err != nil {
 		return nil, fmt.Errorf("number of entries is %.20q", count)
 	}
@@ -226,8 +226,8 @@ func (r *rows) next() bool {
 	return true
 }
 
-// number reads a decimal that is not negative, in the one form that we and Kafka write: no sign, no leading zeros.
-func number(s string, bits int) (int64, error) {
+// ParseNumber reads a decimal that is not negative, in the one form that we and Kafka write: no sign, no leading zeros.
+func ParseNumber(s string, bits int) (int64, error) {
 	if s == "" || s[0] < '0' || s[0] > '9' || s[0] == '0' && len(s) > 1 {
 		return 0, strconv.ErrSyntax
 	}

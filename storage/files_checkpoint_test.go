@@ -17,12 +17,12 @@ import (
 
 func TestKafkaCheckpointsAreRead(t *testing.T) {
 	m := vfs.NewMem(1)
-	kafkaDir(t, m, "/k")
-	points, err := ReadCheckpoint(m, "/k/"+recoveryPointFile)
+	KafkaDir(t, m, "/k")
+	points, err := ReadCheckpoint(m, "/k/"+RecoveryPointFile)
 	if err != nil || len(points) != 59 || points[TopicPartition{"plain", 0}] != 3000 || points[TopicPartition{"txn", 0}] != 36 {
 		t.Errorf("%d recovery points, %v, %v", len(points), points, err)
 	}
-	starts, err := ReadCheckpoint(m, "/k/"+logStartFile)
+	starts, err := ReadCheckpoint(m, "/k/"+LogStartFile)
 	if d := cmp.Diff(map[TopicPartition]int64{{"trimmed", 0}: 60}, starts); d != "" || err != nil {
 		t.Error(d, err)
 	}
@@ -33,7 +33,7 @@ func TestKafkaCheckpointsAreRead(t *testing.T) {
 	if d := cmp.Diff([]EpochStart{{0, 60}}, epochs); d != "" || err != nil {
 		t.Error(d, err)
 	}
-	if got, want := string(appendEpochs(nil, epochs)), slurp(t, m, "/k/trimmed-0/leader-epoch-checkpoint"); got != want {
+	if got, want := string(EncodeEpochs(nil, epochs)), ReadFile(t, m, "/k/trimmed-0/leader-epoch-checkpoint"); got != want {
 		t.Errorf("wrote %q, Kafka %q", got, want)
 	}
 }
@@ -45,13 +45,13 @@ func TestCheckpointIsWrittenAsKafkaReadsIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "0\n4\na 2 4611686018427387904\na 10 0\nb 1 7\nkarst:crc32c 0 3154195271\n"
-	if d := cmp.Diff(want, slurp(t, m, "/c")); d != "" {
+	if d := cmp.Diff(want, ReadFile(t, m, "/c")); d != "" {
 		t.Error(d)
 	}
 }
 
 func TestCheckpointsSurviveARoundTrip(t *testing.T) {
-	topics := rapid.StringMatching(`[a-zA-Z0-9._-]{1,30}`).Filter(validTopic)
+	topics := rapid.StringMatching(`[a-zA-Z0-9._-]{1,30}`).Filter(ValidTopic)
 	rapid.Check(t, func(t *rapid.T) {
 		m, want := vfs.NewMem(1), map[TopicPartition]int64{}
 		for range rapid.IntRange(0, 20).Draw(t, "n") {
@@ -88,12 +88,12 @@ func TestDamagedCheckpointsAreNoticed(t *testing.T) {
 	if err := WriteCheckpoint(m, "/c", want); err != nil {
 		t.Fatal(err)
 	}
-	good := []byte(slurp(t, m, "/c"))
+	good := []byte(ReadFile(t, m, "/c"))
 	for i := range len(good) * 8 {
 		bad := bytes.Clone(good)
 		bad[i/8] ^= 1 << (i % 8)
 		if got, err := parseCheckpoint(bad); err == nil && !cmp.Equal(got, want) {
-			if _, renamed := strings.CutPrefix(string(bad), string(good[:bytes.Index(good, []byte(checksumName))])); !renamed {
+			if _, renamed := strings.CutPrefix(string(bad), string(good[:bytes.Index(good, []byte(ChecksumName))])); !renamed {
 				t.Fatalf("bit %d: %q passes", i, bad)
 			}
 		}
@@ -129,7 +129,7 @@ func TestDamageIsTyped(t *testing.T) {
 	if _, err := ReadCheckpoint(m, "/c"); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)
 	}
-	if err := writeAtomic(m, "/c", []byte("0\n1\nhalf a li")); err != nil {
+	if err := WriteAtomic(m, "/c", []byte("0\n1\nhalf a li")); err != nil {
 		t.Fatal(err)
 	}
 	var damage *CorruptError
@@ -141,20 +141,20 @@ func TestDamageIsTyped(t *testing.T) {
 	}
 }
 
-// writeAtomic leaves the old content or the new one, whatever operation fails or is the last before a power cut, and the
+// WriteAtomic leaves the old content or the new one, whatever operation fails or is the last before a power cut, and the
 // new one once it has returned without an error.
 func TestAtomicWriteAtEveryCrash(t *testing.T) {
 	for n := 1; ; n++ {
 		for seed := range uint64(20) {
 			m := vfs.NewMem(seed)
-			if err := writeAtomic(m, "/c", []byte("old")); err != nil {
+			if err := WriteAtomic(m, "/c", []byte("old")); err != nil {
 				t.Fatal(err)
 			}
 			f := vfs.NewFaulty(m)
 			f.CrashAt(n, vfs.Changes()...)
-			err := writeAtomic(f, "/c", bytes.Repeat([]byte("new"), 5000))
+			err := WriteAtomic(f, "/c", bytes.Repeat([]byte("new"), 5000))
 			m.PowerCut()
-			got := slurp(t, m, "/c")
+			got := ReadFile(t, m, "/c")
 			if got != "old" && len(got) != 15000 || err == nil && got == "old" {
 				t.Fatalf("crash at %d, seed %d: %d bytes, %v", n, seed, len(got), err)
 			}
@@ -190,7 +190,7 @@ func FuzzCheckpoint(f *testing.F) {
 func FuzzEpochFile(f *testing.F) {
 	f.Add([]byte("0\n2\n0 0\n3 60\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if es, err := parseEpochs(b); err == nil && len(b) > 0 && !bytes.Equal(appendEpochs(nil, es), b) {
+		if es, err := parseEpochs(b); err == nil && len(b) > 0 && !bytes.Equal(EncodeEpochs(nil, es), b) {
 			t.Fatalf("%q is read as %v", b, es)
 		}
 	})

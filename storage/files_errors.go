@@ -18,7 +18,7 @@ type CorruptError struct {
 	Want   int64  // what should be there (offset, checksum ...), and
 	Got    int64  // what is; both zero when the reason says it all
 
-	sound bool // the bytes at Pos are whole, so this is no torn write
+	Intact bool // the bytes at Pos are whole, so this is no torn write
 }
 
 func (e *CorruptError) Error() string {
@@ -26,18 +26,18 @@ func (e *CorruptError) Error() string {
 	if e.Pos >= 0 {
 		s += fmt.Sprintf(" at %d", e.Pos)
 	}
-	return s + ": " + e.what()
+	return s + ": " + e.Detail()
 }
 
-// what is wrong, without the place.
-func (e *CorruptError) what() string {
+// Detail is wrong, without the place.
+func (e *CorruptError) Detail() string {
 	if e.Want == 0 && e.Got == 0 {
 		return e.Reason
 	}
 	return fmt.Sprintf("%s (want %d, got %d)", e.Reason, e.Want, e.Got)
 }
 
-func isCorrupt(err error) bool {
+func IsCorrupt(err error) bool {
 	if err == nil { // the way of every read: without the allocation below
 		return false
 	}
@@ -45,7 +45,7 @@ func isCorrupt(err error) bool {
 	return errors.As(err, &c)
 }
 
-func missingDirectory(path string) *CorruptError {
+func MissingDirectory(path string) *CorruptError {
 	return &CorruptError{Path: path, Pos: -1, Reason: "the partition's directory is missing"}
 }
 
@@ -104,20 +104,20 @@ func (e *StallError) Error() string {
 	return fmt.Sprintf("disk of %s does not answer: a write or sync has taken longer than %s", e.Dir, e.After)
 }
 
-// diskFull tells that there was no room for a write.
-func diskFull(err error) bool {
+// IsDiskFull tells that there was no room for a write.
+func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// unlessFull drops the error of a write that may be left out when there is no room for it.
-func unlessFull(err error) error {
-	if diskFull(err) {
+// IgnoreDiskFull drops the error of a write that may be left out when there is no room for it.
+func IgnoreDiskFull(err error) error {
+	if IsDiskFull(err) {
 		return nil
 	}
 	return err
 }
 
-// noDescriptor tells that a file could not be opened because too many are: the disk was not asked.
-func noDescriptor(err error) bool {
+// IsOutOfDescriptors tells that a file could not be opened because too many are: the disk was not asked.
+func IsOutOfDescriptors(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }

@@ -15,86 +15,86 @@ import (
 // begins; the timestamp is the largest of the segment up to and including that batch. Indexes are caches: what is wrong
 // in them is found by comparing with the log, and they are rebuilt from it.
 const (
-	offsetEntrySize = 8
-	timeEntrySize   = 12
-	maxRel          = math.MaxInt32
+	OffsetEntrySize = 8
+	TimeEntrySize   = 12
+	MaxRelOffset    = math.MaxInt32
 )
 
-// maxBatchSize is the largest size of a .log file: an index stores positions as int32.
-const maxBatchSize = 1<<31 - 1
+// MaxSegmentBytes is the largest size of a .log file: an index stores positions as int32.
+const MaxSegmentBytes = 1<<31 - 1
 
-type offsetEntry struct{ rel, pos int32 }
+type OffsetEntry struct{ Rel, Pos int32 }
 
-type timeEntry struct {
-	timestamp int64 // ms
-	rel       int32
+type TimeEntry struct {
+	Timestamp int64 // ms
+	Rel       int32
 }
 
-func encodeOffsets(dst []byte, es []offsetEntry) []byte {
+func EncodeOffsets(dst []byte, es []OffsetEntry) []byte {
 	for _, e := range es {
-		dst = binary.BigEndian.AppendUint32(dst, uint32(e.rel))
-		dst = binary.BigEndian.AppendUint32(dst, uint32(e.pos))
+		dst = binary.BigEndian.AppendUint32(dst, uint32(e.Rel))
+		dst = binary.BigEndian.AppendUint32(dst, uint32(e.Pos))
 	}
 	return dst
 }
 
-func encodeTimes(dst []byte, es []timeEntry) []byte {
+func EncodeTimes(dst []byte, es []TimeEntry) []byte {
 	for _, e := range es {
-		dst = binary.BigEndian.AppendUint64(dst, uint64(e.timestamp))
-		dst = binary.BigEndian.AppendUint32(dst, uint32(e.rel))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(e.Timestamp))
+		dst = binary.BigEndian.AppendUint32(dst, uint32(e.Rel))
 	}
 	return dst
 }
 
-func offsetAt(p []byte, i int) offsetEntry {
-	p = p[i*offsetEntrySize:]
-	return offsetEntry{rel: int32(binary.BigEndian.Uint32(p)), pos: int32(binary.BigEndian.Uint32(p[4:]))}
+func offsetAt(p []byte, i int) OffsetEntry {
+	p = p[i*OffsetEntrySize:]
+	return OffsetEntry{Rel: int32(binary.BigEndian.Uint32(p)), Pos: int32(binary.BigEndian.Uint32(p[4:]))}
 }
 
-func timeAt(p []byte, i int) timeEntry {
-	p = p[i*timeEntrySize:]
-	return timeEntry{timestamp: int64(binary.BigEndian.Uint64(p)), rel: int32(binary.BigEndian.Uint32(p[8:]))}
+func timeAt(p []byte, i int) TimeEntry {
+	p = p[i*TimeEntrySize:]
+	return TimeEntry{Timestamp: int64(binary.BigEndian.Uint64(p)), Rel: int32(binary.BigEndian.Uint32(p[8:]))}
 }
 
-// decodeOffsets reads an offset index as far as it makes sense: entries grow and stay inside a log of logSize bytes.
+// DecodeOffsets reads an offset index as far as it makes sense: entries grow and stay inside a log of logSize bytes.
 // whole is false when something other than preallocated zeros follows.
-func decodeOffsets(p []byte, logSize int64) (es []offsetEntry, whole bool) {
-	n := len(p) / offsetEntrySize
-	es = make([]offsetEntry, 0, min(n, 1+int(logSize/64)))
-	last := offsetEntry{rel: -1, pos: -1}
+func DecodeOffsets(p []byte, logSize int64) (es []OffsetEntry, whole bool) {
+	n := len(p) / OffsetEntrySize
+	es = make([]OffsetEntry, 0, min(n, 1+int(logSize/64)))
+	last := OffsetEntry{Rel: -1, Pos: -1}
 	for i := range n {
 		e := offsetAt(p, i)
-		if e == (offsetEntry{}) && allZero(p[i*offsetEntrySize:]) { // an entry is never at position 0: the first comes after a batch
+		if e == (OffsetEntry{}) && AllZero(p[i*OffsetEntrySize:]) { // an entry is never at position 0: the first comes after a batch
 			return es, true
 		}
-		if e.rel <= last.rel || e.pos <= last.pos || int64(e.pos) >= logSize {
+		if e.Rel <= last.Rel || e.Pos <= last.Pos || int64(e.Pos) >= logSize {
 			return es, false
 		}
 		es = append(es, e)
 		last = e
 	}
-	return es, len(p)%offsetEntrySize == 0
+	return es, len(p)%OffsetEntrySize == 0
 }
 
-// decodeTimes is the same for a time index whose segment has offsets up to maxRel.
-func decodeTimes(p []byte, maxRel int64) (es []timeEntry, whole bool) {
-	n := len(p) / timeEntrySize
-	last := timeEntry{timestamp: math.MinInt64, rel: -1}
+// DecodeTimes is the same for a time index whose segment has offsets up to MaxRelOffset.
+func DecodeTimes(p []byte, maxRel int64) (es []TimeEntry, whole bool) {
+	n := len(p) / TimeEntrySize
+	last := TimeEntry{Timestamp: math.MinInt64, Rel: -1}
 	for i := range n {
 		e := timeAt(p, i)
-		if e == (timeEntry{}) && allZero(p[i*timeEntrySize:]) {
+		if e == (TimeEntry{}) && AllZero(p[i*TimeEntrySize:]) {
 			return es, true
 		}
-		if e.timestamp <= last.timestamp || e.rel <= last.rel || int64(e.rel) > maxRel {
+		if e.Timestamp <= last.Timestamp || e.Rel <= last.Rel || int64(e.Rel) > maxRel {
 			return es, false
 		}
 		es = append(es, e)
 		last = e
 	}
-	return es, len(p)%timeEntrySize == 0
+	return es, len(p)%TimeEntrySize == 0
 }
 
-func allZero(p []byte) bool {
+func AllZero(p []byte) bool {
 	for len(p) >= 8 {
 		if binary.NativeEndian.Uint64(p) != 0 {
 			return false
@@ -109,19 +109,19 @@ func allZero(p []byte) bool {
 	return true
 }
 
-// searchMappedOffsets and searchMappedTimes search an index file's bytes as searchOffsets and searchTimes do.
-func searchMappedOffsets(p []byte, n int, rel int64) (offsetEntry, bool) {
-	i := sort.Search(n, func(i int) bool { return int64(offsetAt(p, i).rel) > rel })
+// SearchOffsets and SearchTimes search an index file's bytes as searchOffsets and searchTimes do.
+func SearchOffsets(p []byte, n int, rel int64) (OffsetEntry, bool) {
+	i := sort.Search(n, func(i int) bool { return int64(offsetAt(p, i).Rel) > rel })
 	if i == 0 {
-		return offsetEntry{}, false
+		return OffsetEntry{}, false
 	}
 	return offsetAt(p, i-1), true
 }
 
-func searchMappedTimes(p []byte, n int, timestamp int64) (timeEntry, bool) {
-	i := sort.Search(n, func(i int) bool { return timeAt(p, i).timestamp >= timestamp })
+func SearchTimes(p []byte, n int, timestamp int64) (TimeEntry, bool) {
+	i := sort.Search(n, func(i int) bool { return timeAt(p, i).Timestamp >= timestamp })
 	if i == 0 {
-		return timeEntry{}, false
+		return TimeEntry{}, false
 	}
 	return timeAt(p, i-1), true
 }

@@ -6,36 +6,36 @@ import (
 )
 
 func TestTransactionIndexOfKafka(t *testing.T) {
-	p := unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004")
-	es, whole := decodeAborted(p)
-	if !whole || len(es) != 1 || es[0] != (abortedEntry{1, 2, 3, 4}) || !slices.Equal(encodeAborted(nil, es), p) {
+	p := Unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004")
+	es, whole := DecodeTxns(p)
+	if !whole || len(es) != 1 || es[0] != (TxnEntry{1, 2, 3, 4}) || !slices.Equal(EncodeTxns(nil, es), p) {
 		t.Fatalf("%+v %v", es, whole)
 	}
 }
 
 func TestZerosEndAnIndex(t *testing.T) {
-	p := append(unhex("000000c7 000187bf"), make([]byte, 80)...)
-	if es, whole := decodeOffsets(p, 1<<20); !whole || len(es) != 1 {
+	p := append(Unhex("000000c7 000187bf"), make([]byte, 80)...)
+	if es, whole := DecodeOffsets(p, 1<<20); !whole || len(es) != 1 {
 		t.Errorf("%v %v", es, whole)
 	}
 	p = append(p, 1)
-	if _, whole := decodeOffsets(p, 1<<20); whole {
+	if _, whole := DecodeOffsets(p, 1<<20); whole {
 		t.Error("bytes behind the zeros are not noticed")
 	}
 }
 
 func FuzzIndexes(f *testing.F) {
-	f.Add(unhex("000000c7 000187bf"), int64(200000))
-	f.Add(unhex("0000018bcfe56be8 000000c7"), int64(1000))
-	f.Add(unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004"), int64(1))
+	f.Add(Unhex("000000c7 000187bf"), int64(200000))
+	f.Add(Unhex("0000018bcfe56be8 000000c7"), int64(1000))
+	f.Add(Unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004"), int64(1))
 	f.Fuzz(func(t *testing.T, p []byte, size int64) {
-		if es, whole := decodeOffsets(p, max(0, size)); whole && string(encodeOffsets(nil, es)) != string(p[:len(es)*offsetEntrySize]) {
+		if es, whole := DecodeOffsets(p, max(0, size)); whole && string(EncodeOffsets(nil, es)) != string(p[:len(es)*OffsetEntrySize]) {
 			t.Fatalf("%x", p)
 		}
-		if es, whole := decodeTimes(p, maxRel); whole && string(encodeTimes(nil, es)) != string(p[:len(es)*timeEntrySize]) {
+		if es, whole := DecodeTimes(p, MaxRelOffset); whole && string(EncodeTimes(nil, es)) != string(p[:len(es)*TimeEntrySize]) {
 			t.Fatalf("%x", p)
 		}
-		if es, whole := decodeAborted(p); whole && string(encodeAborted(nil, es)) != string(p) {
+		if es, whole := DecodeTxns(p); whole && string(EncodeTxns(nil, es)) != string(p) {
 			t.Fatalf("%x", p)
 		}
 	})

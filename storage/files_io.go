@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// readFile reads a small file whole.
-func readFile(fs vfs.FS, path string, maxBytes int64) ([]byte, error) {
+// Read reads a small file whole.
+func Read(fs vfs.FS, path string, maxBytes int64) ([]byte, error) {
 	f, err := fs.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
@@ -35,8 +35,8 @@ func readFile(fs vfs.FS, path string, maxBytes int64) ([]byte, error) {
 	return b[:n], nil
 }
 
-// readWhole reads a file that may be large; nil when there is none.
-func readWhole(fsys vfs.FS, name string) ([]byte, error) {
+// ReadIfExists reads a file that may be large; nil when there is none.
+func ReadIfExists(fsys vfs.FS, name string) ([]byte, error) {
 	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -55,26 +55,26 @@ func readWhole(fsys vfs.FS, name string) ([]byte, error) {
 	return p, errors.Join(err, f.Close())
 }
 
-// writeAtomic replaces path with b: written beside it, synced, renamed, directory synced. After a crash the file has
+// WriteAtomic replaces path with b: written beside it, synced, renamed, directory synced. After a crash the file has
 // either its old or its new content; after a nil error, the new one.
-func writeAtomic(fs vfs.FS, path string, b []byte) error {
-	if err := putAtomic(fs, path, b); err != nil {
+func WriteAtomic(fs vfs.FS, path string, b []byte) error {
+	if err := Replace(fs, path, b); err != nil {
 		return err
 	}
 	return fs.SyncDir(filepath.Dir(path))
 }
 
-// putAtomic is writeAtomic without the directory's sync: after a crash the file has its old or its new content, or is
+// Replace is WriteAtomic without the directory's sync: after a crash the file has its old or its new content, or is
 // missing as it was before.
-func putAtomic(fs vfs.FS, path string, b []byte) error {
+func Replace(fs vfs.FS, path string, b []byte) error {
 	tmp := path + ".tmp"
-	if err := writeSynced(fs, tmp, b); err != nil {
+	if err := WriteSynced(fs, tmp, b); err != nil {
 		return fmt.Errorf("write %s: %w", filepath.Base(path), err)
 	}
 	return fs.Rename(tmp, path)
 }
 
-func writeSynced(fs vfs.FS, path string, b []byte) error {
+func WriteSynced(fs vfs.FS, path string, b []byte) error {
 	f, err := fs.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
@@ -89,8 +89,8 @@ func writeSynced(fs vfs.FS, path string, b []byte) error {
 	return err
 }
 
-// writePlain makes a file with content p, not synced.
-func writePlain(fsys vfs.FS, name string, p []byte) error {
+// WriteUnsynced makes a file with content p, not synced.
+func WriteUnsynced(fsys vfs.FS, name string, p []byte) error {
 	f, err := fsys.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func writePlain(fsys vfs.FS, name string, p []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-func syncFile(fsys vfs.FS, name string) error {
+func Sync(fsys vfs.FS, name string) error {
 	f, err := fsys.OpenFile(name, os.O_RDWR, 0o644)
 	if err != nil {
 		return err
@@ -109,8 +109,8 @@ func syncFile(fsys vfs.FS, name string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// makeDir makes a directory and makes its name and those of its parents durable.
-func makeDir(fsys vfs.FS, path string) error {
+// MakeDir makes a directory and makes its name and those of its parents durable.
+func MakeDir(fsys vfs.FS, path string) error {
 	if err := fsys.MkdirAll(path, 0o755); err != nil {
 		return err
 	}

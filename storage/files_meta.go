@@ -16,11 +16,11 @@ import (
 
 // Names of the identity files, as in Apache Kafka.
 const (
-	metaPropertiesFile    = "meta.properties"    // in the root of a log directory
-	partitionMetadataFile = "partition.metadata" // in a partition's directory
+	MetaPropertiesFile    = "meta.properties"    // in the root of a log directory
+	PartitionMetadataFile = "partition.metadata" // in a partition's directory
 )
 
-const maxMetaBytes = 64 << 10
+const MaxMetaBytes = 64 << 10
 
 // PartitionMetadata is the content of partition.metadata: whose records a directory holds (KIP-516). A topic that is
 // deleted and made again under its name has another id.
@@ -29,8 +29,8 @@ type PartitionMetadata struct{ TopicID uuid.UUID }
 // ReadPartitionMetadata reads dir's partition.metadata. It is missing (fs.ErrNotExist) in directories of Kafka before
 // 2.8 and in one whose creation was interrupted; damage is a *CorruptError and treated alike.
 func ReadPartitionMetadata(fs vfs.FS, dir string) (PartitionMetadata, error) {
-	path := filepath.Join(dir, partitionMetadataFile)
-	b, err := readFile(fs, path, maxMetaBytes)
+	path := filepath.Join(dir, PartitionMetadataFile)
+	b, err := Read(fs, path, MaxMetaBytes)
 	if err != nil {
 		return PartitionMetadata{}, err
 	}
@@ -43,11 +43,11 @@ func ReadPartitionMetadata(fs vfs.FS, dir string) (PartitionMetadata, error) {
 
 // WritePartitionMetadata replaces dir's partition.metadata atomically and durably.
 func WritePartitionMetadata(fs vfs.FS, dir string, m PartitionMetadata) error {
-	return writeAtomic(fs, filepath.Join(dir, partitionMetadataFile), m.encode())
+	return WriteAtomic(fs, filepath.Join(dir, PartitionMetadataFile), m.Encode())
 }
 
-// encode gives Kafka's 43 bytes; there is no final newline.
-func (m PartitionMetadata) encode() []byte {
+// Encode gives Kafka's 43 bytes; there is no final newline.
+func (m PartitionMetadata) Encode() []byte {
 	return []byte("version: 0\ntopic_id: " + m.TopicID.String())
 }
 
@@ -56,16 +56,16 @@ func parsePartitionMetadata(s string) (PartitionMetadata, error) {
 	if !ok {
 		return PartitionMetadata{}, fmt.Errorf("content is %.60q", s)
 	}
-	id, err := parseID(text)
+	id, err := ParseID(text)
 	if err != nil {
 		return PartitionMetadata{}, err
 	}
 	return PartitionMetadata{id}, nil
 }
 
-// parseID reads an id in its one canonical form. The 22nd character has four bits that base64 ignores and a damaged byte
+// ParseID reads an id in its one canonical form. The 22nd character has four bits that base64 ignores and a damaged byte
 // could hide in.
-func parseID(text string) (uuid.UUID, error) {
+func ParseID(text string) (uuid.UUID, error) {
 	id, err := uuid.Parse(text)
 	if err != nil {
 		return uuid.UUID{}, err
@@ -86,8 +86,8 @@ type MetaProperties struct {
 
 // ReadMetaProperties reads the meta.properties of a log directory.
 func ReadMetaProperties(fs vfs.FS, dir string) (MetaProperties, error) {
-	path := filepath.Join(dir, metaPropertiesFile)
-	b, err := readFile(fs, path, maxMetaBytes)
+	path := filepath.Join(dir, MetaPropertiesFile)
+	b, err := Read(fs, path, MaxMetaBytes)
 	if err != nil {
 		return MetaProperties{}, err
 	}
@@ -100,7 +100,7 @@ func ReadMetaProperties(fs vfs.FS, dir string) (MetaProperties, error) {
 
 // WriteMetaProperties replaces the meta.properties of a log directory atomically and durably. now goes into the comment.
 func WriteMetaProperties(fs vfs.FS, dir string, m MetaProperties, now time.Time) error {
-	return writeAtomic(fs, filepath.Join(dir, metaPropertiesFile), m.encode(now))
+	return WriteAtomic(fs, filepath.Join(dir, MetaPropertiesFile), m.encode(now))
 }
 
 // encode writes what java.util.Properties would, in Kafka's order; ids need no escapes, a chosen cluster id might.
@@ -137,7 +137,7 @@ func parseMetaProperties(b []byte) (MetaProperties, error) {
 	default:
 		return MetaProperties{}, fmt.Errorf("version is %.20q, want 0 or 1", ps["version"])
 	}
-	node, err := number(ps[idKey], 32)
+	node, err := ParseNumber(ps[idKey], 32)
 	if err != nil {
 		return MetaProperties{}, fmt.Errorf("%s is %.20q", idKey, ps[idKey])
 	}
@@ -146,7 +146,7 @@ func parseMetaProperties(b []byte) (MetaProperties, error) {
 		return MetaProperties{}, fmt.Errorf("cluster.id is missing")
 	}
 	if text, ok := ps["directory.id"]; ok {
-		if m.DirectoryID, err = parseID(text); err != nil {
+		if m.DirectoryID, err = ParseID(text); err != nil {
 			return MetaProperties{}, fmt.Errorf("directory.id: %w", err)
 		}
 	}
@@ -190,9 +190,9 @@ func escapeProperty(s string) string {
 	return b.String()
 }
 
-// flippedID tells whether the id that was read can only be the wanted one with a character or two damaged: random ids
+// IsDamagedID tells whether the id that was read can only be the wanted one with a character or two damaged: random ids
 // differ in half of their bits. Taken for another topic's, the log would be set aside.
-func flippedID(got, want uuid.UUID) bool {
+func IsDamagedID(got, want uuid.UUID) bool {
 	random := want[6]>>4 == 4 && want[8]>>6 == 2 // version 4: not a made-up id that lies close to others
 	differ := 0
 	for i := range got {

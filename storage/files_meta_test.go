@@ -16,20 +16,20 @@ import (
 
 func TestKafkaMetaFilesAreReadAndWrittenByteForByte(t *testing.T) {
 	m := vfs.NewMem(1)
-	kafkaDir(t, m, "/k")
+	KafkaDir(t, m, "/k")
 	meta, err := ReadMetaProperties(m, "/k")
-	want := MetaProperties{Version: 1, ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: parseUUID(t, "2zlywZe3jBHgzrbVHmA-LQ")}
+	want := MetaProperties{Version: 1, ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: ParseUUID(t, "2zlywZe3jBHgzrbVHmA-LQ")}
 	if d := cmp.Diff(want, meta); d != "" || err != nil {
 		t.Error(d, err)
 	}
-	if d := cmp.Diff(slurp(t, m, "/k/meta.properties"), string(want.encode(time.Date(2026, 11, 29, 17, 38, 43, 0, time.UTC)))); d != "" {
+	if d := cmp.Diff(ReadFile(t, m, "/k/meta.properties"), string(want.encode(time.Date(2026, 11, 29, 17, 38, 43, 0, time.UTC)))); d != "" {
 		t.Error(d)
 	}
 	p, err := ReadPartitionMetadata(m, "/k/trimmed-0")
 	if err != nil || p.TopicID.String() != "OVz3UowMR8u_lC0Ktg94OQ" {
 		t.Error(p, err)
 	}
-	if d := cmp.Diff(slurp(t, m, "/k/trimmed-0/partition.metadata"), string(p.encode())); d != "" || len(p.encode()) != 43 {
+	if d := cmp.Diff(ReadFile(t, m, "/k/trimmed-0/partition.metadata"), string(p.Encode())); d != "" || len(p.Encode()) != 43 {
 		t.Error(d)
 	}
 }
@@ -40,7 +40,7 @@ func TestMetaPropertiesForms(t *testing.T) {
 		"version=0\nbroker.id=3\ncluster.id=abc\n":                                   {0, "abc", 3, uuid.UUID{}},
 		"version = 0\r\nbroker.id : 3\r\n":                                           {0, "", 3, uuid.UUID{}},
 		"! note\n  version=1\ncluster.id=my\\ \\\n   id\nnode.id 2":                  {1, "my id", 2, uuid.UUID{}},
-		"version=1\ncluster.id=\\u00e9\\uD83D\\uDE00\nnode.id=0\ndirectory.id=" + id: {1, "é😀", 0, parseUUID(t, id)},
+		"version=1\ncluster.id=\\u00e9\\uD83D\\uDE00\nnode.id=0\ndirectory.id=" + id: {1, "é😀", 0, ParseUUID(t, id)},
 	} {
 		got, err := parseMetaProperties([]byte(text))
 		if d := cmp.Diff(want, got); d != "" || err != nil {
@@ -65,7 +65,7 @@ func TestMetaPropertiesSurviveARoundTrip(t *testing.T) {
 			Version: 1, ClusterID: rapid.StringN(1, 30, -1).Draw(t, "cluster"), NodeID: rapid.Int32Min(0).Draw(t, "node"),
 			DirectoryID: uuid.UUID(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "id")),
 		}
-		if err := WriteMetaProperties(m, "/", want, t0); err != nil {
+		if err := WriteMetaProperties(m, "/", want, T0); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := ReadMetaProperties(m, "/"); err != nil || got != want {
@@ -75,13 +75,13 @@ func TestMetaPropertiesSurviveARoundTrip(t *testing.T) {
 }
 
 func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
-	id := parseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ")
-	good := PartitionMetadata{id}.encode()
+	id := ParseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ")
+	good := PartitionMetadata{id}.Encode()
 	for i := range len(good) * 8 {
 		bad := append([]byte(nil), good...)
 		bad[i/8] ^= 1 << (i % 8)
 		got, err := parsePartitionMetadata(string(bad))
-		if err == nil && (got.TopicID == id || !flippedID(got.TopicID, id)) {
+		if err == nil && (got.TopicID == id || !IsDamagedID(got.TopicID, id)) {
 			t.Errorf("bit %d: %q passes as another topic", i, bad)
 		}
 	}
@@ -94,7 +94,7 @@ func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
 	if _, err := ReadPartitionMetadata(m, "/"); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)
 	}
-	if flippedID(uuid.UUID{1}, uuid.UUID{2}) || flippedID(id, id) || flippedID(uuid.UUID{}, id) {
+	if IsDamagedID(uuid.UUID{1}, uuid.UUID{2}) || IsDamagedID(id, id) || IsDamagedID(uuid.UUID{}, id) {
 		t.Error("ids that are no damage of each other")
 	}
 }
@@ -106,7 +106,7 @@ func FuzzMetaProperties(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if back, err := parseMetaProperties(m.encode(t0)); err != nil || back != m {
+		if back, err := parseMetaProperties(m.encode(T0)); err != nil || back != m {
 			t.Fatalf("%+v comes back as %+v: %v", m, back, err)
 		}
 	})
@@ -115,7 +115,7 @@ func FuzzMetaProperties(f *testing.F) {
 func FuzzPartitionMetadata(f *testing.F) {
 	f.Add("version: 0\ntopic_id: OVz3UowMR8u_lC0Ktg94OQ")
 	f.Fuzz(func(t *testing.T, s string) {
-		if m, err := parsePartitionMetadata(s); err == nil && string(m.encode()) != strings.TrimSuffix(s, "\n") {
+		if m, err := parsePartitionMetadata(s); err == nil && string(m.Encode()) != strings.TrimSuffix(s, "\n") {
 			t.Fatalf("%q is read as %v", s, m)
 		}
 	})

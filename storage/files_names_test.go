@@ -18,16 +18,16 @@ func TestNamesOfPartitionDirectories(t *testing.T) {
 		"orders-0.0123456789abcdef0123456789abcdef-delete": "-delete", "orders-0.0123456789abcdef0123456789abcdef-stray": "-stray",
 		"orders-0.0123456789abcdef0123456789abcdef-future": "-future", "orders-0.0123456789abcdef-delete": "?", "orders-delete": "?",
 	} {
-		tp, kind := parseDirName(name)
+		tp, kind := ParseDirName(name)
 		if got := kind; got != want && !(got == "" && tp.String() == want) {
 			t.Errorf("%.40s is read as %v %q, want %q", name, tp, got, want)
 		}
 	}
-	aside := asideName(TopicPartition{long, 2147483647}, uuid.UUID{0xab}, suffixDelete)
-	if _, kind := parseDirName(aside); len(aside) != 255 || kind != suffixDelete {
+	aside := AsideName(TopicPartition{long, 2147483647}, uuid.UUID{0xab}, SuffixDelete)
+	if _, kind := ParseDirName(aside); len(aside) != 255 || kind != SuffixDelete {
 		t.Errorf("%d bytes: %s", len(aside), aside)
 	}
-	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray", asideName(orders, uuid.UUID{0xab}, suffixStray)); d != "" {
+	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray", AsideName(TopicPartition{"orders", 0}, uuid.UUID{0xab}, SuffixStray)); d != "" {
 		t.Error(d)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path"
 	"strings"
@@ -15,10 +16,14 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// kafkaDir is a log directory that Apache Kafka 4.4 wrote and closed, unpacked to dir.
-func kafkaDir(t testing.TB, fsys vfs.FS, dir string) {
+// KafkaDir is a log directory that Apache Kafka 4.4 wrote and closed, unpacked to dir.
+func KafkaDir(t testing.TB, fsys vfs.FS, dir string) {
 	t.Helper()
-	f, err := os.Open("testdata/kafka-4.4-logdir.tgz")
+	const archive = "testdata/kafka-4.4-logdir.tgz"
+	f, err := os.Open(archive)
+	if errors.Is(err, fs.ErrNotExist) { // the test is in a package below storage
+		f, err = os.Open("../" + archive)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +49,7 @@ func kafkaDir(t testing.TB, fsys vfs.FS, dir string) {
 		} else {
 			var b []byte
 			if b, err = io.ReadAll(r); err == nil {
-				err = errors.Join(fsys.MkdirAll(path.Dir(name), 0o755), writeSynced(fsys, name, b), fsys.SyncDir(path.Dir(name)))
+				err = errors.Join(fsys.MkdirAll(path.Dir(name), 0o755), writeFile(fsys, name, b), fsys.SyncDir(path.Dir(name)))
 			}
 		}
 		if err != nil {
@@ -53,7 +58,16 @@ func kafkaDir(t testing.TB, fsys vfs.FS, dir string) {
 	}
 }
 
-func unhex(s string) []byte {
+func writeFile(fsys vfs.FS, name string, b []byte) error {
+	f, err := fsys.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(b, 0)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+func Unhex(s string) []byte {
 	p, err := hex.DecodeString(strings.ReplaceAll(s, " ", ""))
 	if err != nil {
 		panic(err)
@@ -61,7 +75,7 @@ func unhex(s string) []byte {
 	return p
 }
 
-func parseUUID(t testing.TB, s string) uuid.UUID {
+func ParseUUID(t testing.TB, s string) uuid.UUID {
 	t.Helper()
 	id, err := uuid.Parse(s)
 	if err != nil {
@@ -70,4 +84,4 @@ func parseUUID(t testing.TB, s string) uuid.UUID {
 	return id
 }
 
-const kafkaCluster = "MkU3OEVBNTcwNTJENDM2Qg"
+const KafkaCluster = "MkU3OEVBNTcwNTJENDM2Qg"

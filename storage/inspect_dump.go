@@ -36,9 +36,9 @@ type TimeIndexEntry struct{ Timestamp, Offset int64 }
 func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	name := filepath.Base(path)
 	switch {
-	case name == epochFileName:
+	case name == EpochFile:
 		return dumpEpochs(fsys, path, visit)
-	case name == partitionMetadataFile:
+	case name == PartitionMetadataFile:
 		m, err := ReadPartitionMetadata(fsys, filepath.Dir(path))
 		if err != nil {
 			return err
@@ -51,18 +51,18 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 		}
 		return visit(DumpEntry{Ends: m})
 	}
-	base, suffix, ok := parseSegmentName(name)
+	base, suffix, ok := ParseSegmentName(name)
 	if !ok {
 		return fmt.Errorf("%s is no file of a log", name)
 	}
 	suffix, _, _ = strings.Cut(suffix[1:], ".") // a .deleted or .swap file is what it was
 	switch "." + suffix {
-	case suffixLog:
-		return dumpLog(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
+	case SuffixLog:
+		return WalkFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
 			return visit(DumpEntry{Pos: pos, Batch: b, Bad: bad})
 		})
-	case suffixIndex, suffixTime, suffixTxn, suffixSnapshot:
-		p, err := readWhole(fsys, path)
+	case SuffixIndex, SuffixTime, SuffixTxn, SuffixSnapshot:
+		p, err := ReadIfExists(fsys, path)
 		if err == nil && p == nil {
 			_, err = fsys.Stat(path)
 		}
@@ -91,28 +91,28 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 	var all []DumpEntry
 	whole := true
 	switch suffix {
-	case suffixIndex:
-		var es []offsetEntry
-		es, whole = decodeOffsets(p, maxBatchSize)
+	case SuffixIndex:
+		var es []OffsetEntry
+		es, whole = DecodeOffsets(p, MaxSegmentBytes)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * offsetEntrySize), Offset: &IndexEntry{base + int64(e.rel), int64(e.pos)}})
+			all = append(all, DumpEntry{Pos: int64(i * OffsetEntrySize), Offset: &IndexEntry{base + int64(e.Rel), int64(e.Pos)}})
 		}
-	case suffixTime:
-		var es []timeEntry
-		es, whole = decodeTimes(p, maxRel)
+	case SuffixTime:
+		var es []TimeEntry
+		es, whole = DecodeTimes(p, MaxRelOffset)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * timeEntrySize), Time: &TimeIndexEntry{e.timestamp, base + int64(e.rel)}})
+			all = append(all, DumpEntry{Pos: int64(i * TimeEntrySize), Time: &TimeIndexEntry{e.Timestamp, base + int64(e.Rel)}})
 		}
-	case suffixTxn:
-		var es []abortedEntry
-		es, whole = decodeAborted(p)
+	case SuffixTxn:
+		var es []TxnEntry
+		es, whole = DecodeTxns(p)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * abortedEntrySize), Aborted: &AbortedTxn{e.producerID, e.first, e.last}})
+			all = append(all, DumpEntry{Pos: int64(i * TxnEntrySize), Aborted: &AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last}})
 		}
-	case suffixSnapshot:
-		var ps *producers
-		if ps, _, whole = decodeSnapshot(p, math.MaxInt); whole {
-			for _, i := range ps.infos() {
+	case SuffixSnapshot:
+		var ps *State
+		if ps, _, whole = DecodeSnapshot(p, math.MaxInt); whole {
+			for _, i := range ps.Infos() {
 				all = append(all, DumpEntry{Producer: &i})
 			}
 		}

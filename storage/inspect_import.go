@@ -76,22 +76,22 @@ func (c *importScan) dir(path string) error {
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
-	starts, err := hintsOf(c.fs, path, logStartFile)
+	starts, err := hintsOf(c.fs, path, LogStartFile)
 	if err != nil {
 		return err
 	}
-	cleaned, err := hintsOf(c.fs, path, cleanerPointFile)
+	cleaned, err := hintsOf(c.fs, path, CleanerPointFile)
 	if err != nil {
 		return err
 	}
 	ends := map[TopicPartition]int64{}
-	if _, err := c.fs.Stat(filepath.Join(path, kafkaStopFile)); err == nil {
-		if ends, err = hintsOf(c.fs, path, recoveryPointFile); err != nil { // after a clean stop these are the ends
+	if _, err := c.fs.Stat(filepath.Join(path, KafkaShutdownFile)); err == nil {
+		if ends, err = hintsOf(c.fs, path, RecoveryPointFile); err != nil { // after a clean stop these are the ends
 			return err
 		}
 	}
 	for _, e := range entries {
-		tp, kind := parseDirName(e.Name())
+		tp, kind := ParseDirName(e.Name())
 		if kind != "" || !vfs.IsDir(c.fs, path, e) {
 			continue
 		}
@@ -152,7 +152,7 @@ func (c *importScan) partition(path, topic string, p ImportedPartition) error {
 	if slices.ContainsFunc(t.Partitions, func(o ImportedPartition) bool { return o.Partition == p.Partition }) {
 		return fmt.Errorf("partition %s-%d is in two log directories", topic, p.Partition)
 	}
-	epochs, err := ReadEpochFile(c.fs, filepath.Join(path, epochFileName))
+	epochs, err := ReadEpochFile(c.fs, filepath.Join(path, EpochFile))
 	var damaged *CorruptError
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.As(err, &damaged) {
 		return err
@@ -181,7 +181,7 @@ func (c *importScan) firstBase(path string) (int64, error) {
 			continue
 		}
 		if digits := strings.TrimLeft(stem, "0"); digits != "" {
-			return number(digits, 64)
+			return ParseNumber(digits, 64)
 		}
 		return 0, nil
 	}

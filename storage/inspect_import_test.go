@@ -12,10 +12,10 @@ import (
 )
 
 func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
-	r := newRig(t, 1)
-	kafkaDir(t, r.disk, "/k")
-	f := vfs.NewFaulty(r.disk)
-	if err := WriteCheckpoint(r.disk, "/k/"+cleanerPointFile, map[TopicPartition]int64{{"compacted", 0}: 10}); err != nil {
+	disk := vfs.NewMem(1)
+	KafkaDir(t, disk, "/k")
+	f := vfs.NewFaulty(disk)
+	if err := WriteCheckpoint(disk, "/k/"+CleanerPointFile, map[TopicPartition]int64{{Topic: "compacted", Partition: 0}: 10}); err != nil {
 		t.Fatal(err)
 	}
 	got, err := ImportScan(f, []string{"/missing", "/k"})
@@ -25,7 +25,7 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	if ops := f.Ops(); len(ops) != 0 {
 		t.Errorf("the scan changed something: %v", ops)
 	}
-	if got.ClusterID != kafkaCluster || got.NodeID != 1 || len(got.Topics) != 10 {
+	if got.ClusterID != KafkaCluster || got.NodeID != 1 || len(got.Topics) != 10 {
 		t.Errorf("cluster %s, node %d, %d topics", got.ClusterID, got.NodeID, len(got.Topics))
 	}
 	var names []string
@@ -44,17 +44,17 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	if !byName["compacted"].Compacted || byName["plain"].Compacted {
 		t.Error("which topics were compacted is not known")
 	}
-	trimmed := ImportedTopic{"trimmed", parseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ"), []ImportedPartition{{0, 60, 100, 0}}, false}
+	trimmed := ImportedTopic{"trimmed", ParseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ"), []ImportedPartition{{0, 60, 100, 0}}, false}
 	if d := cmp.Diff(trimmed, byName["trimmed"]); d != "" {
 		t.Error(d)
 	}
 	if d := cmp.Diff([]ImportedPartition{{0, 0, 3000, 0}}, byName["plain"].Partitions); d != "" {
 		t.Error(d)
 	}
-	if err := r.disk.Remove("/k/" + kafkaStopFile); err != nil {
+	if err := disk.Remove("/k/" + KafkaShutdownFile); err != nil {
 		t.Fatal(err)
 	}
-	if got, _ := ImportScan(r.disk, []string{"/k"}); got.Topics[4].Partitions[0].End != -1 {
+	if got, _ := ImportScan(disk, []string{"/k"}); got.Topics[4].Partitions[0].End != -1 {
 		t.Error("an end is claimed after a crash")
 	}
 }
@@ -64,16 +64,16 @@ func TestImportScanRefusesWhatDoesNotFit(t *testing.T) {
 		return MetaProperties{Version: 1, ClusterID: cluster, NodeID: node}
 	}
 	for name, break_ := range map[string]func(m *vfs.Mem) error{
-		"other cluster": func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta("x", 1), t0) },
-		"other node":    func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta(kafkaCluster, 2), t0) },
-		"damaged":       func(m *vfs.Mem) error { return writeAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
+		"other cluster": func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta("x", 1), T0) },
+		"other node":    func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta(KafkaCluster, 2), T0) },
+		"damaged":       func(m *vfs.Mem) error { return WriteAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
 		"two ids": func(m *vfs.Mem) error {
-			return errors.Join(m.MkdirAll("/l/plain-1", 0o755), WritePartitionMetadata(m, "/l/plain-1", PartitionMetadata{uuid.UUID{7}}))
+			return errors.Join(m.MkdirAll("/l/plain-1", 0o755), WritePartitionMetadata(m, "/l/plain-1", PartitionMetadata{TopicID: uuid.UUID{7}}))
 		},
 		"two places": func(m *vfs.Mem) error { return m.MkdirAll("/l/plain-0", 0o755) },
 	} {
 		m := vfs.NewMem(1)
-		kafkaDir(t, m, "/k")
+		KafkaDir(t, m, "/k")
 		if err := errors.Join(m.MkdirAll("/l", 0o755), break_(m)); err != nil {
 			t.Fatal(err)
 		}

@@ -24,24 +24,24 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
 		return nil, err
 	}
 	o, missing := state.LogOptions(fsys, dir)
-	s, err := newSurvey(o, missing)
+	s, err := NewSurvey(o, missing)
 	if err != nil {
 		return nil, err
 	}
-	for i, base := range s.bases {
-		if err := s.segment(i); err != nil {
-			return nil, fmt.Errorf("read %s: %w", segmentName(base), err)
+	for i, base := range s.Bases {
+		if err := s.Segment(i); err != nil {
+			return nil, fmt.Errorf("read %s: %w", SegmentName(base), err)
 		}
 	}
-	s.finish()
+	s.Finish()
 	var out []Repaired
-	for _, f := range s.found {
+	for _, f := range s.Found {
 		out = append(out, f.Repaired)
 	}
 	if check || len(out) == 0 {
 		return out, nil
 	}
-	r := repair{survey: s, state: state, o: o, bases: s.bases, fs: fsys, dir: dir, root: root}
+	r := repair{survey: s, state: state, o: o, bases: s.Bases, fs: fsys, dir: dir, root: root}
 	for _, step := range []func() error{
 		r.announce, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.dropCaches, r.restoreStopRecord,
 	} {
@@ -54,7 +54,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
 
 // repair changes the files according to a survey. If it is interrupted, it can be run again.
 type repair struct {
-	survey    *survey
+	survey    *Survey
 	state     *DirState
 	o         Options
 	bases     []int64 // of the segments
@@ -69,32 +69,32 @@ func (r *repair) ensureSegment() error {
 	if len(r.bases) > 0 {
 		return nil
 	}
-	if err := makeDir(r.fs, r.dir); err != nil {
+	if err := MakeDir(r.fs, r.dir); err != nil {
 		return err
 	}
 	if !r.o.TopicID.IsZero() {
-		if err := WritePartitionMetadata(r.fs, r.dir, PartitionMetadata{r.o.TopicID}); err != nil {
+		if err := WritePartitionMetadata(r.fs, r.dir, PartitionMetadata{TopicID: r.o.TopicID}); err != nil {
 			return err
 		}
 	}
-	r.bases = []int64{r.survey.found[0].To}
-	return writeAtomic(r.fs, segmentFile(r.dir, r.bases[0], suffixLog), nil)
+	r.bases = []int64{r.survey.Found[0].To}
+	return WriteAtomic(r.fs, SegmentPath(r.dir, r.bases[0], SuffixLog), nil)
 }
 
 func (r *repair) rewriteAll() error {
 	for _, base := range r.bases {
-		damage := slices.DeleteFunc(slices.Clone(r.survey.found), func(f finding) bool { return f.in != base })
+		damage := slices.DeleteFunc(slices.Clone(r.survey.Found), func(f Finding) bool { return f.Segment != base })
 		if len(damage) == 0 {
 			continue
 		}
-		if err := r.rewrite(segmentFile(r.dir, base, suffixLog), damage); err != nil {
-			return fmt.Errorf("repair %s: %w", segmentName(base), err)
+		if err := r.rewrite(SegmentPath(r.dir, base, SuffixLog), damage); err != nil {
+			return fmt.Errorf("repair %s: %w", SegmentName(base), err)
 		}
 	}
 	return nil
 }
 
-func (r *repair) markGaps() error { return r.survey.markGaps(r.bases[0]) }
+func (r *repair) markGaps() error { return r.survey.MarkGaps(r.bases[0]) }
 
 // resetRecoveryPoint makes the next start read the whole log. Transaction indexes are rebuilt only from the recovery
 // point on, and without them aborted records would count as committed.
@@ -102,19 +102,19 @@ func (r *repair) resetRecoveryPoint() error {
 	if r.o.RecoveryPoint == 0 {
 		return nil
 	}
-	path := filepath.Join(r.root, recoveryPointFile)
+	path := filepath.Join(r.root, RecoveryPointFile)
 	points, err := ReadCheckpoint(r.fs, path)
 	if err != nil {
 		return err
 	}
-	points[partitionOf(r.dir)] = 0
+	points[PartitionOf(r.dir)] = 0
 	return WriteCheckpoint(r.fs, path, points)
 }
 
 func (r *repair) restoreStopRecord() error { return r.state.EndRepair(r.fs, r.dir) }
 
 // rewrite puts a file without the damage in the place of one that has it.
-func (r *repair) rewrite(path string, damage []finding) error {
+func (r *repair) rewrite(path string, damage []Finding) error {
 	f, err := r.fs.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (r *repair) rewrite(path string, damage []finding) error {
 	if err != nil {
 		return err
 	}
-	to, err := r.fs.OpenFile(path+suffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	to, err := r.fs.OpenFile(path+SuffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
 	}
@@ -135,17 +135,17 @@ func (r *repair) rewrite(path string, damage []finding) error {
 		return err
 	}
 	for _, d := range damage {
-		if err = copyTo(d.at); err != nil {
+		if err = copyTo(d.At); err != nil {
 			break
 		}
 		if d.To > d.From {
-			empty := emptyBatch(d.From, d.To, d.epoch)
+			empty := emptyBatch(d.From, d.To, d.Epoch)
 			if _, err = to.WriteAt(empty, at); err != nil {
 				break
 			}
 			at += int64(len(empty))
 		}
-		from = d.at + d.Bytes
+		from = d.At + d.Bytes
 	}
 	if err == nil {
 		err = copyTo(size)
@@ -153,10 +153,10 @@ func (r *repair) rewrite(path string, damage []finding) error {
 	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
 		return err
 	}
-	if err := keepCopy(r.fs, f, path+suffixDamaged, size); err != nil {
+	if err := keepCopy(r.fs, f, path+SuffixDamaged, size); err != nil {
 		return err
 	}
-	if err := r.fs.Rename(path+suffixTmp, path); err != nil {
+	if err := r.fs.Rename(path+SuffixTmp, path); err != nil {
 		return err
 	}
 	return r.fs.SyncDir(r.dir)
@@ -201,10 +201,10 @@ func emptyBatch(from, to int64, epoch int32) batch.Batch {
 
 // dropCaches removes what is made anew from the log. The snapshot at the first segment is not: it describes deleted ones.
 func (r *repair) dropCaches() error {
-	for _, e := range r.survey.entries {
-		base, suffix, ok := parseSegmentName(e.Name())
-		cache := ok && (suffix == suffixIndex || suffix == suffixTime || suffix == suffixTxn || suffix == suffixSnapshot && base != r.bases[0])
-		if !cache && e.Name() != epochFileName {
+	for _, e := range r.survey.Entries {
+		base, suffix, ok := ParseSegmentName(e.Name())
+		cache := ok && (suffix == SuffixIndex || suffix == SuffixTime || suffix == SuffixTxn || suffix == SuffixSnapshot && base != r.bases[0])
+		if !cache && e.Name() != EpochFile {
 			continue
 		}
 		if err := r.fs.Remove(filepath.Join(r.dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {

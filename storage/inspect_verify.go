@@ -54,30 +54,30 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 			return Report{}, err
 		}
 	}
-	s, err := newSurvey(o.State.LogOptions(fsys, dir))
+	s, err := NewSurvey(o.State.LogOptions(fsys, dir))
 	if err != nil {
 		return Report{}, err
 	}
 	v := &verifier{fs: fsys, dir: dir, o: o, open: map[int64]int64{}}
-	s.visit = v.batch
-	for _, e := range s.entries {
-		_, suffix, ok := parseSegmentName(e.Name())
+	s.Visit = v.batch
+	for _, e := range s.Entries {
+		_, suffix, ok := ParseSegmentName(e.Name())
 		switch {
-		case ok && suffix == suffixLog:
+		case ok && suffix == SuffixLog:
 			err = v.segment(s, e)
-		case ok && suffix == suffixSnapshot:
+		case ok && suffix == SuffixSnapshot:
 			err = v.snapshot(e.Name())
 		}
 		if err != nil {
 			return v.r, err
 		}
 	}
-	s.finish()
+	s.Finish()
 	var damage []Problem
-	for _, f := range s.found {
+	for _, f := range s.Found {
 		damage = append(damage, Problem{File: f.File, Pos: f.Pos, Reason: f.Reason})
 	}
-	v.r.Bytes, v.r.Problems = s.size, append(damage, v.r.Problems...)
+	v.r.Bytes, v.r.Problems = s.Size, append(damage, v.r.Problems...)
 	err = v.epochFile()
 	return v.r, err
 }
@@ -92,9 +92,9 @@ type verifier struct {
 
 	// Of the segment at hand.
 	name    string
-	offsets []offsetEntry
-	times   []timeEntry
-	aborted []abortedEntry
+	offsets []OffsetEntry
+	times   []TimeEntry
+	aborted []TxnEntry
 	maxTime int64
 }
 
@@ -102,53 +102,53 @@ func (v *verifier) problem(file string, pos int64, cache bool, format string, ar
 	v.r.Problems = append(v.r.Problems, Problem{file, pos, fmt.Sprintf(format, args...), cache})
 }
 
-func (v *verifier) segment(s *survey, file fs.DirEntry) error {
+func (v *verifier) segment(s *Survey, file fs.DirEntry) error {
 	info, err := file.Info()
 	if err != nil {
 		return err
 	}
-	base := s.bases[v.r.Segments]
-	v.name, v.maxTime, v.r.Start, v.r.End = segmentName(base), -1, s.bases[0], base
+	base := s.Bases[v.r.Segments]
+	v.name, v.maxTime, v.r.Start, v.r.End = SegmentName(base), -1, s.Bases[0], base
 	if err := v.readIndexes(info.Size()); err != nil {
 		return err
 	}
-	if err := s.segment(v.r.Segments); err != nil {
+	if err := s.Segment(v.r.Segments); err != nil {
 		return err
 	}
 	v.r.Segments++
 	for _, e := range v.offsets {
-		v.problem(v.name+suffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.rel), e.pos)
+		v.problem(v.name+SuffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.Rel), e.Pos)
 	}
 	for _, e := range v.times {
-		v.problem(v.name+suffixTime, -1, true, "timestamp %d is not the largest up to offset %d", e.timestamp, base+int64(e.rel))
+		v.problem(v.name+SuffixTime, -1, true, "timestamp %d is not the largest up to offset %d", e.Timestamp, base+int64(e.Rel))
 	}
 	for _, e := range v.aborted {
-		v.problem(v.name+suffixTxn, -1, true, "producer %d aborted no transaction from offset %d to %d", e.producerID, e.first, e.last)
+		v.problem(v.name+SuffixTxn, -1, true, "producer %d aborted no transaction from offset %d to %d", e.ProducerID, e.First, e.Last)
 	}
 	return nil
 }
 
 func (v *verifier) readIndexes(size int64) error {
 	stem := filepath.Join(v.dir, v.name)
-	p, err := readWhole(v.fs, stem+suffixIndex)
+	p, err := ReadIfExists(v.fs, stem+SuffixIndex)
 	if err != nil {
 		return err
 	}
 	var whole bool
-	if v.offsets, whole = decodeOffsets(p, size); !whole {
-		v.problem(v.name+suffixIndex, int64(len(v.offsets)*offsetEntrySize), true, "entries do not grow or lie outside the log")
+	if v.offsets, whole = DecodeOffsets(p, size); !whole {
+		v.problem(v.name+SuffixIndex, int64(len(v.offsets)*OffsetEntrySize), true, "entries do not grow or lie outside the log")
 	}
-	if p, err = readWhole(v.fs, stem+suffixTime); err != nil {
+	if p, err = ReadIfExists(v.fs, stem+SuffixTime); err != nil {
 		return err
 	}
-	if v.times, whole = decodeTimes(p, maxRel); !whole {
-		v.problem(v.name+suffixTime, int64(len(v.times)*timeEntrySize), true, "entries do not grow")
+	if v.times, whole = DecodeTimes(p, MaxRelOffset); !whole {
+		v.problem(v.name+SuffixTime, int64(len(v.times)*TimeEntrySize), true, "entries do not grow")
 	}
-	if p, err = readWhole(v.fs, stem+suffixTxn); err != nil {
+	if p, err = ReadIfExists(v.fs, stem+SuffixTxn); err != nil {
 		return err
 	}
-	if v.aborted, whole = decodeAborted(p); !whole {
-		v.problem(v.name+suffixTxn, int64(len(v.aborted)*abortedEntrySize), true, "damaged entry")
+	if v.aborted, whole = DecodeTxns(p); !whole {
+		v.problem(v.name+SuffixTxn, int64(len(v.aborted)*TxnEntrySize), true, "damaged entry")
 	}
 	return nil
 }
@@ -159,12 +159,12 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	v.r.Records += int64(b.RecordCount())
 	v.maxTime = max(v.maxTime, b.MaxTimestamp())
 	if b.LeaderEpoch() > EpochAt(v.epochs, math.MaxInt64) {
-		v.epochs = append(v.epochs, EpochStart{b.LeaderEpoch(), b.BaseOffset()})
+		v.epochs = append(v.epochs, EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
 	}
-	if len(v.offsets) > 0 && int64(v.offsets[0].pos) == pos && base+int64(v.offsets[0].rel) == b.LastOffset() {
+	if len(v.offsets) > 0 && int64(v.offsets[0].Pos) == pos && base+int64(v.offsets[0].Rel) == b.LastOffset() {
 		v.offsets = v.offsets[1:]
 	}
-	if len(v.times) > 0 && base+int64(v.times[0].rel) <= b.LastOffset() && v.times[0].timestamp == b.MaxTimestamp() {
+	if len(v.times) > 0 && base+int64(v.times[0].Rel) <= b.LastOffset() && v.times[0].Timestamp == b.MaxTimestamp() {
 		v.times = v.times[1:]
 	}
 	v.transaction(b)
@@ -177,7 +177,7 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	for err == nil && r.Next() {
 	}
 	if err = errors.Join(err, r.Err()); err != nil {
-		v.problem(v.name+suffixLog, pos, false, "records cannot be read: %v", err)
+		v.problem(v.name+SuffixLog, pos, false, "records cannot be read: %v", err)
 	}
 }
 
@@ -190,8 +190,8 @@ func (v *verifier) transaction(b batch.Batch) {
 	case !b.Control() && !open:
 		v.open[id] = b.BaseOffset()
 	case b.Control():
-		if len(v.aborted) > 0 && v.aborted[0].last == b.BaseOffset() && v.aborted[0].producerID == id &&
-			(!open || v.aborted[0].first <= first) { // compaction may have taken the first batches
+		if len(v.aborted) > 0 && v.aborted[0].Last == b.BaseOffset() && v.aborted[0].ProducerID == id &&
+			(!open || v.aborted[0].First <= first) { // compaction may have taken the first batches
 			v.aborted = v.aborted[1:]
 		}
 		delete(v.open, id)
@@ -199,26 +199,26 @@ func (v *verifier) transaction(b batch.Batch) {
 }
 
 func (v *verifier) snapshot(name string) error {
-	p, err := readWhole(v.fs, filepath.Join(v.dir, name))
+	p, err := ReadIfExists(v.fs, filepath.Join(v.dir, name))
 	if err != nil {
 		return err
 	}
-	if _, _, ok := decodeSnapshot(p, math.MaxInt); !ok {
+	if _, _, ok := DecodeSnapshot(p, math.MaxInt); !ok {
 		v.problem(name, -1, true, "damaged snapshot")
 	}
 	return nil
 }
 
 func (v *verifier) epochFile() error {
-	es, err := ReadEpochFile(v.fs, filepath.Join(v.dir, epochFileName))
+	es, err := ReadEpochFile(v.fs, filepath.Join(v.dir, EpochFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		if len(v.epochs) > 0 {
-			v.problem(epochFileName, -1, true, "missing")
+			v.problem(EpochFile, -1, true, "missing")
 		}
 		return nil
 	}
-	if isCorrupt(err) {
-		v.problem(epochFileName, -1, true, "%v", err)
+	if IsCorrupt(err) {
+		v.problem(EpochFile, -1, true, "%v", err)
 		return nil
 	}
 	if err != nil {
@@ -226,7 +226,7 @@ func (v *verifier) epochFile() error {
 	}
 	for _, e := range v.epochs {
 		if got := EpochAt(es, e.Start); got != e.Epoch && len(es) > 0 && e.Start >= es[0].Start {
-			v.problem(epochFileName, -1, true, "offset %d has epoch %d, the file says %d", e.Start, e.Epoch, got)
+			v.problem(EpochFile, -1, true, "offset %d has epoch %d, the file says %d", e.Start, e.Epoch, got)
 		}
 	}
 	return nil

@@ -73,7 +73,7 @@ func (l *Log) SetHighWatermark(hw int64) {
 			break
 		}
 	}
-	l.txns.Load().replicated(hw)
+	l.txns.Load().Replicated(hw)
 }
 
 // StableOffset is the last stable offset: the first one that is not decided yet, because it lies at or above the high
@@ -98,7 +98,7 @@ func (l *Log) Size() int64 { return l.segments.bytes.Load() }
 // Ends is what to keep about the log when it was closed without an error, for the next Open.
 func (l *Log) Ends() Ends {
 	return Ends{
-		Start: l.start.Load(), End: l.end.Load(), HighWatermark: l.hw.Load(), Stable: l.txns.Load().firstUndecided(),
+		Start: l.start.Load(), End: l.end.Load(), HighWatermark: l.hw.Load(), Stable: l.txns.Load().FirstUndecided(),
 		Epoch: l.LastEpoch(), Size: l.segments.bytes.Load(),
 	}
 }
@@ -155,7 +155,7 @@ func (l *Log) Producers() []ProducerInfo {
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	return l.writer.mu.producers.infos()
+	return l.writer.mu.producers.Infos()
 }
 
 // noLimit as ReadOptions.Before reads to the end.

@@ -27,7 +27,7 @@ func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error
 		return Appended{}, err
 	}
 	if b.Control() {
-		return Appended{}, &TxnStateError{b.ProducerID(), "control batch from a client"}
+		return Appended{}, &TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
 	}
 	l.writer.mu.Lock()
 	a, err := l.writer.appendLocked(b, epoch, now)
@@ -43,9 +43,9 @@ func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended,
 	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
 	}
-	m, ok := parseMarker(b)
+	m, ok := ParseMarker(b)
 	if !ok {
-		return Appended{}, &TxnStateError{b.ProducerID(), "not a transaction marker"}
+		return Appended{}, &TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
 	}
 	l.writer.mu.Lock()
 	a, err := l.writer.appendMarkerLocked(b, m, epoch, now)
@@ -54,13 +54,13 @@ func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended,
 }
 
 // TxnGuard returns how far the transactions of a producer have come.
-func (l *Log) TxnGuard(producer int64) (TxnGuard, error) {
+func (l *Log) TxnGuard(producerID int64) (TxnGuard, error) {
 	if err := l.Load(); err != nil {
 		return TxnGuard{}, err
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	return l.writer.mu.producers.guard(producer), nil
+	return l.writer.mu.producers.Guard(producerID), nil
 }
 
 // AppendGuarded is Append for a batch that begins a transaction in this log, about which the coordinator was asked after g
@@ -71,10 +71,10 @@ func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g TxnGuar
 		return Appended{}, err
 	}
 	if b.Control() {
-		return Appended{}, &TxnStateError{b.ProducerID(), "control batch from a client"}
+		return Appended{}, &TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
 	}
 	l.writer.mu.Lock()
-	a, err := Appended{}, l.writer.mu.producers.moved(b.ProducerID(), g)
+	a, err := Appended{}, l.writer.mu.producers.CheckNotEnded(b.ProducerID(), g)
 	if err == nil {
 		a, err = l.writer.appendLocked(b, epoch, now)
 	}
@@ -88,12 +88,12 @@ func (l *Log) AppendMarkerGuarded(b batch.Batch, epoch int32, now time.Time, g T
 	if err := l.Load(); err != nil {
 		return Appended{}, err
 	}
-	m, ok := parseMarker(b)
+	m, ok := ParseMarker(b)
 	if !ok {
-		return Appended{}, &TxnStateError{b.ProducerID(), "not a transaction marker"}
+		return Appended{}, &TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
 	}
 	l.writer.mu.Lock()
-	a, err := Appended{}, l.writer.mu.producers.movedOrBegun(m.producerID, g)
+	a, err := Appended{}, l.writer.mu.producers.CheckUnchanged(m.ProducerID, g)
 	if err == nil {
 		a, err = l.writer.appendMarkerLocked(b, m, epoch, now)
 	}

@@ -41,7 +41,7 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 		batches = batches[n:]
 	}
 	if e := l.epochs.Load(); e.lead.Epoch > e.last && e.lead.Start < l.end.Load() { // it begins behind what came from older ones
-		l.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{e.lead.Epoch, l.end.Load()}, last: e.last})
+		l.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{Epoch: e.lead.Epoch, Start: l.end.Load()}, last: e.last})
 	}
 	l.writer.mu.Unlock()
 	a, err := l.afterAppend(Appended{}, err)
@@ -123,7 +123,7 @@ func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (
 		size += len(b)
 		n++
 	}
-	if m, ok := parseMarker(batches[0]); ok {
+	if m, ok := ParseMarker(batches[0]); ok {
 		err = w.writeMarkerLocked(p[:size], m, now)
 	} else {
 		err = w.writeLocked(p[:size], now)
@@ -133,7 +133,7 @@ func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (
 	}
 	for _, b := range batches[:n] {
 		if !b.Control() {
-			w.mu.producers.apply(b, now.UnixMilli())
+			w.mu.producers.Apply(b, now.UnixMilli())
 		}
 		w.publishLocked(b)
 	}

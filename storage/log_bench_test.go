@@ -10,7 +10,7 @@ import (
 
 // sized is a batch of about that many bytes in records of 100 bytes.
 func sized(bytes int) batch.Batch {
-	return spec{n: max(1, bytes/108), size: min(100, bytes-61)}.build()
+	return Spec{N: max(1, bytes/108), Size: min(100, bytes-61)}.Build()
 }
 
 func BenchmarkAppend(b *testing.B) {
@@ -20,7 +20,7 @@ func BenchmarkAppend(b *testing.B) {
 				l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 256 << 20 }))
 				p := sized(size)
 				if idempotent {
-					p = spec{n: max(1, size/108), size: 100, id: true, pid: 7}.build()
+					p = Spec{N: max(1, size/108), Size: 100, Idempotent: true, PID: 7}.Build()
 				}
 				l.SetHighWatermark(0)
 				b.SetBytes(int64(len(p)))
@@ -29,12 +29,12 @@ func BenchmarkAppend(b *testing.B) {
 					if idempotent {
 						setSequence(p, i)
 					}
-					if _, err := l.Append(p, 0, t0); err != nil {
+					if _, err := l.Append(p, 0, T0); err != nil {
 						b.Fatal(err)
 					}
 					if l.Size() > 1<<30 { // keep the temporary directory small
 						b.StopTimer()
-						if err := l.TruncateAllIn(anyEpoch, l.End()); err != nil {
+						if err := l.TruncateAllIn(AnyEpoch, l.End()); err != nil {
 							b.Fatal(err)
 						}
 						b.StartTimer()
@@ -55,7 +55,7 @@ func BenchmarkRead(b *testing.B) {
 	l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 64 << 20 }))
 	p := sized(16 << 10)
 	for l.Size() < 128<<20 {
-		if _, err := l.Append(p, 0, t0); err != nil {
+		if _, err := l.Append(p, 0, T0); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -90,7 +90,7 @@ func BenchmarkRead(b *testing.B) {
 func BenchmarkSliceToSocket(b *testing.B) {
 	l := onDisk(b, with(func(c *Config) { c.SegmentBytes = 64 << 20 }))
 	for l.Size() < 8<<20 {
-		mustAppend(b, l, spec{size: 15 << 10})
+		mustAppend(b, l, Spec{Size: 15 << 10})
 	}
 	for _, how := range []string{"sendfile", "copy"} {
 		for _, size := range []int{16 << 10, 64 << 10, 1 << 20} {
@@ -129,11 +129,11 @@ func BenchmarkClean(b *testing.B) {
 				raw := 0
 				value := fmt.Sprintf("%0100d", 7)
 				for i := 0; raw < 64<<20; i++ {
-					k := kvBatch{codec: codec}
+					k := KVBatch{Codec: codec}
 					for j := range 100 {
-						k.records = append(k.records, kv{fmt.Sprint("key-", (i*100+j)*7919%40_000), value})
+						k.Records = append(k.Records, KV{Key: fmt.Sprint("key-", (i*100+j)*7919%40_000), Value: value})
 					}
-					if _, err := l.Append(k.build(), 0, t0); err != nil {
+					if _, err := l.Append(k.Build(), 0, T0); err != nil {
 						b.Fatal(err)
 					}
 					raw += 100 * 115
@@ -144,7 +144,7 @@ func BenchmarkClean(b *testing.B) {
 				size := l.Size()
 				b.SetBytes(size)
 				b.StartTimer()
-				s, err := l.compactor.clean(b.Context(), cleanOptions{now: t0, maxBytes: 128 << 20})
+				s, err := l.compactor.Run(b.Context(), CompactOptions{Now: T0, MaxBytes: 128 << 20})
 				if err != nil || s.Keys != 40_000 {
 					b.Fatal(s, err)
 				}

@@ -23,18 +23,18 @@ func (l *Log) Close() error {
 		return err
 	}
 	l.writer.mu.Lock() // waits for an append that is under way; later ones are refused
-	l.health.refuse(&OfflineError{Dir: l.path(), Err: errClosed})
+	l.health.refuse(&OfflineError{Dir: l.path(), Err: ErrClosed_S})
 	l.writer.mu.Unlock()
 	err := l.syncer.closeFiles()
 	if err == nil {
 		l.synced.Store(l.end.Load())
 	}
-	err = errors.Join(err, l.trash.unlinkDoomed(time.Time{}))
+	err = errors.Join(err, l.trash.Unlink(time.Time{}))
 	l.abandonLocked()
 	return err
 }
 
-var errClosed = errors.New("log is closed")
+var ErrClosed_S = errors.New("log is closed")
 
 func (sy *syncer) closeFiles() error {
 	segs := sy.segments.all()
@@ -68,12 +68,12 @@ func (sy *syncer) closeFiles() error {
 // way end by themselves.
 func (l *Log) Abandon() {
 	l.closed.Store(true)
-	l.health.refuse(&OfflineError{Dir: l.path(), Err: errClosed})
+	l.health.refuse(&OfflineError{Dir: l.path(), Err: ErrClosed_S})
 	l.abandonLocked()
 }
 
 func (l *Log) abandonLocked() {
-	l.health.refuse(&OfflineError{Dir: l.path(), Err: errClosed})
+	l.health.refuse(&OfflineError{Dir: l.path(), Err: ErrClosed_S})
 	if l.segments.loaded() {
 		for _, s := range l.segments.all() {
 			s.retire()

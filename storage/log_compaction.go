@@ -42,18 +42,18 @@ type CleanStats struct {
 	Full          bool  // memory ended before the log did
 }
 
-// cleanOptions is what a pass may use.
-type cleanOptions struct {
-	now      time.Time
-	maxBytes int64                                    // of the map of keys
-	factor   float64                                  // how full it may become
-	throttle func(ctx context.Context, n int64) error // called with the bytes that were read or written; nil for none
-	maxFile  int64                                    // bytes of an output segment; 0 is the format's limit
+// CompactOptions is what a pass may use.
+type CompactOptions struct {
+	Now        time.Time
+	MaxBytes   int64                                    // of the map of keys
+	LoadFactor float64                                  // how full it may become
+	Throttle   func(ctx context.Context, n int64) error // called with the bytes that were read or written; nil for none
+	maxFile    int64                                    // bytes of an output segment; 0 is the format's limit
 }
 
-// needsCleaning tells how much a log needs compaction: 0 not at all, its dirty ratio, or 2 when records are overdue.
+// Urgency tells how much a log needs compaction: 0 not at all, its dirty ratio, or 2 when records are overdue.
 // A log whose active segment holds overdue records is rolled first (KIP-354).
-func (cp *Compactor) needsCleaning(now time.Time) (need, ratio float64, err error) {
+func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
 		return 0, 0, nil
 	}
@@ -79,23 +79,23 @@ func (cp *Compactor) needsCleaning(now time.Time) (need, ratio float64, err erro
 	}
 }
 
-// clean makes one pass over the log: of the records that lie below To, only the last one of each key stays, records of
+// Run makes one pass over the log: of the records that lie below To, only the last one of each key stays, records of
 // aborted transactions go, and so do tombstones and markers whose time is over. Offsets do not change. It runs beside
 // appends and reads. What it fails at leaves the log as it is, save for segments that are done.
 //
-// Errors: *CorruptError for damage, ctx's, errReplaced when the log was cut or deleted meanwhile, I/O errors.
-func (cp *Compactor) clean(ctx context.Context, o cleanOptions) (CleanStats, error) {
+// Errors: *CorruptError for damage, ctx's, ErrReplaced when the log was cut or deleted meanwhile, I/O errors.
+func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CleanStats, error) {
 	cp.cleaning.Lock()
 	defer cp.cleaning.Unlock()
 	if err := cp.load(); err != nil {
 		return CleanStats{}, err
 	}
 	defer cp.health.report()
-	c, err := cp.cleanable(o.now)
+	c, err := cp.cleanable(o.Now)
 	if err != nil || c.dirtyBytes == 0 {
 		return CleanStats{}, err
 	}
-	p := &cleanPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.now.Add(cp.config.Load().DeleteRetention).UnixMilli()}
+	p := &cleanPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.Now.Add(cp.config.Load().DeleteRetention).UnixMilli()}
 	p.stats.From = c.dirty
 	if p.aborted, err = cp.reader.abortedAmong(c.segs, c.end); err != nil {
 		return p.stats, err
@@ -115,8 +115,8 @@ func (cp *Compactor) clean(ctx context.Context, o cleanOptions) (CleanStats, err
 	return p.stats, nil
 }
 
-// errReplaced says that the segments a pass worked on are not the log's any more.
-var errReplaced = errors.New("segments were replaced while they were cleaned")
+// ErrReplaced says that the segments a pass worked on are not the log's any more.
+var ErrReplaced = errors.New("segments were replaced while they were cleaned")
 
 // cleanable is what a pass over a log could do.
 type cleanable struct {

@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -15,16 +16,16 @@ func compacting(c *Config) {
 }
 
 // putAll appends records without a producer, each in a batch of its own.
-func putAll(t testing.TB, l *Log, records ...kv) {
+func putAll(t testing.TB, l *Log, records ...KV) {
 	t.Helper()
 	for _, r := range records {
-		putBatch(t, l, kvBatch{records: []kv{r}})
+		putBatch(t, l, KVBatch{Records: []KV{r}})
 	}
 }
 
-func putBatch(t testing.TB, l *Log, k kvBatch) Appended {
+func putBatch(t testing.TB, l *Log, k KVBatch) Appended {
 	t.Helper()
-	a, err := l.Append(k.build(), 0, t0)
+	a, err := l.Append(k.Build(), 0, T0)
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -33,7 +34,7 @@ func putBatch(t testing.TB, l *Log, k kvBatch) Appended {
 
 func endTxnOf(t testing.TB, l *Log, pid int64, commit bool) {
 	t.Helper()
-	if _, err := l.AppendMarker(endTxn(pid, 0, commit, 1), 0, t0); err != nil {
+	if _, err := l.AppendMarker(EndTxn(pid, 0, commit, 1), 0, T0); err != nil {
 		t.Fatalf("marker: %v", err)
 	}
 }
@@ -45,7 +46,7 @@ func settleLog(l *Log) error {
 	}
 	l.SetHighWatermark(l.End())
 	l.writer.mu.Lock()
-	err := l.writer.rollLocked(l.end.Load(), t0)
+	err := l.writer.rollLocked(l.end.Load(), T0)
 	l.writer.mu.Unlock()
 	return errors.Join(err, l.Sync())
 }
@@ -55,7 +56,7 @@ func cleanLogAt(t testing.TB, l *Log, now time.Time) CleanStats {
 	if err := settleLog(l); err != nil {
 		t.Fatal(err)
 	}
-	stats, err := l.compactor.clean(context.Background(), cleanOptions{now: now, maxBytes: 1 << 20})
+	stats, err := l.compactor.Run(context.Background(), CompactOptions{Now: now, MaxBytes: 1 << 20})
 	if err != nil {
 		t.Fatalf("clean: %v", err)
 	}
@@ -65,13 +66,13 @@ func cleanLogAt(t testing.TB, l *Log, now time.Time) CleanStats {
 // deleteFiles removes the files of a partition with that ending, as if they had been lost.
 func deleteFiles(t testing.TB, disk vfs.FS, suffix string) {
 	t.Helper()
-	es, err := disk.ReadDir(testDir)
+	es, err := disk.ReadDir(Dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range es {
-		if _, s, ok := parseSegmentName(e.Name()); ok && s == suffix {
-			if err := disk.Remove(join(testDir, e.Name())); err != nil {
+		if _, s, ok := ParseSegmentName(e.Name()); ok && s == suffix {
+			if err := disk.Remove(filepath.Join(Dir, e.Name())); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -25,7 +25,7 @@ const (
 	minKeySlots  = 64
 )
 
-// newKeyMap makes a map for at most keys keys that takes at most maxBytes, and is filled up to factor.
+// newKeyMap makes a map for at most keys keys that takes at most MaxBytes, and is filled up to factor.
 func newKeyMap(keys int64, maxBytes int64, factor float64) *keyMap {
 	if factor <= 0 || factor > 1 {
 		factor = 0.9

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -20,8 +21,8 @@ import (
 // kvModel is a compacted log as what was written to it: what a reader may and must see follows from that.
 type kvModel struct {
 	mu      sync.Mutex
-	records []seen // committed ones, by offset; appended only
-	pending map[int64][]seen
+	records []Record // committed ones, by offset; appended only
+	pending map[int64][]Record
 	seqs    map[int64]int32
 	windows map[int64]seq // last batch of each producer
 }
@@ -32,40 +33,40 @@ type seq struct {
 }
 
 func newKVModel() *kvModel {
-	return &kvModel{pending: map[int64][]seen{}, seqs: map[int64]int32{}, windows: map[int64]seq{}}
+	return &kvModel{pending: map[int64][]Record{}, seqs: map[int64]int32{}, windows: map[int64]seq{}}
 }
 
 // check holds what a consumer read, from the first offset up to a time when all of m.records[:n] was committed, against
 // the model: only committed records as they were written, in order, and of each key the final state.
-func (m *kvModel) check(got []seen, n int, tombstonesStay bool) error {
+func (m *kvModel) check(got []Record, n int, tombstonesStay bool) error {
 	m.mu.Lock()
 	all := slices.Clone(m.records)
 	m.mu.Unlock()
-	byOffset := map[int64]seen{}
-	final := map[string]seen{}
+	byOffset := map[int64]Record{}
+	final := map[string]Record{}
 	for i, r := range all {
-		byOffset[r.offset] = r
+		byOffset[r.Offset] = r
 		if i < n {
-			final[r.key] = r
+			final[r.Key] = r
 		}
 	}
-	last := map[string]seen{}
+	last := map[string]Record{}
 	next := int64(0)
 	for _, r := range got {
-		if byOffset[r.offset] != r {
-			return fmt.Errorf("read %v, written was %v", r, byOffset[r.offset])
+		if byOffset[r.Offset] != r {
+			return fmt.Errorf("read %v, written was %v", r, byOffset[r.Offset])
 		}
-		if r.offset < next {
-			return fmt.Errorf("offset %d after %d", r.offset, next-1)
+		if r.Offset < next {
+			return fmt.Errorf("offset %d after %d", r.Offset, next-1)
 		}
-		next = r.offset + 1
-		last[r.key] = r
+		next = r.Offset + 1
+		last[r.Key] = r
 	}
 	for key, want := range final {
 		have, ok := last[key]
 		switch {
-		case ok && have.offset >= want.offset:
-		case !ok && want.value == "" && !tombstonesStay:
+		case ok && have.Offset >= want.Offset:
+		case !ok && want.Value == "" && !tombstonesStay:
 		default:
 			return fmt.Errorf("of key %s the last is %v, want %v or later", key, have, want)
 		}
@@ -79,11 +80,11 @@ func (m *kvModel) committed() int {
 	return len(m.records)
 }
 
-func (m *kvModel) commit(rs []seen) {
+func (m *kvModel) commit(rs []Record) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.records = append(m.records, rs...)
-	slices.SortFunc(m.records, func(a, b seen) int { return int(a.offset - b.offset) })
+	slices.SortFunc(m.records, func(a, b Record) int { return int(a.Offset - b.Offset) })
 }
 
 // step does one random thing to the log, and to the model what it does to that. An error leaves the model as of before,
@@ -100,30 +101,30 @@ func (m *kvModel) step(l *Log, r *rand.Rand) error {
 			return m.end(l, pid, r.IntN(2) == 0)
 		}
 	}
-	k := kvBatch{codec: batch.Codec(r.IntN(5)), pid: int64(r.IntN(5))}
+	k := KVBatch{Codec: batch.Codec(r.IntN(5)), PID: int64(r.IntN(5))}
 	for range 1 + r.IntN(4) {
 		value := ""
 		if r.IntN(4) > 0 {
 			value = fmt.Sprint(r.Uint64())
 		}
-		k.records = append(k.records, kv{fmt.Sprint("k", r.IntN(12)), value})
+		k.Records = append(k.Records, KV{Key: fmt.Sprint("k", r.IntN(12)), Value: value})
 	}
-	k.txn = k.pid >= 3
-	k.seq = m.seqs[k.pid]
-	a, err := l.Append(k.build(), 0, t0)
+	k.Txn = k.PID >= 3
+	k.Seq = m.seqs[k.PID]
+	a, err := l.Append(k.Build(), 0, T0)
 	if err != nil {
 		return err
 	}
-	if k.pid > 0 {
-		m.seqs[k.pid] += int32(len(k.records))
-		m.windows[k.pid] = seq{k.seq, k.seq + int32(len(k.records)) - 1, a.Last}
+	if k.PID > 0 {
+		m.seqs[k.PID] += int32(len(k.Records))
+		m.windows[k.PID] = seq{k.Seq, k.Seq + int32(len(k.Records)) - 1, a.Last}
 	}
-	var rs []seen
-	for i, rec := range k.records {
-		rs = append(rs, seen{a.First + int64(i), rec.key, rec.value})
+	var rs []Record
+	for i, rec := range k.Records {
+		rs = append(rs, Record{Offset: a.First + int64(i), Key: rec.Key, Value: rec.Value})
 	}
-	if k.txn {
-		m.pending[k.pid] = append(m.pending[k.pid], rs...)
+	if k.Txn {
+		m.pending[k.PID] = append(m.pending[k.PID], rs...)
 		return nil
 	}
 	m.commit(rs)
@@ -131,7 +132,7 @@ func (m *kvModel) step(l *Log, r *rand.Rand) error {
 }
 
 func (m *kvModel) end(l *Log, pid int64, commit bool) error {
-	if _, err := l.AppendMarker(endTxn(pid, 0, commit, 1), 0, t0); err != nil {
+	if _, err := l.AppendMarker(EndTxn(pid, 0, commit, 1), 0, T0); err != nil {
 		return err
 	}
 	if commit {
@@ -154,7 +155,7 @@ func (m *kvModel) endAll(l *Log) error {
 
 // checkLog reads the log and holds it against the model; everything must be decided and replicated.
 func (m *kvModel) checkLog(l *Log, tombstonesStay bool) error {
-	got, err := consume(l, l.Start())
+	got, err := Consume(l, l.Start())
 	if err != nil {
 		return err
 	}
@@ -164,13 +165,13 @@ func (m *kvModel) checkLog(l *Log, tombstonesStay bool) error {
 // checkProducers: the last batch of each is known as a duplicate, and the next one is taken.
 func (m *kvModel) checkProducers(l *Log) error {
 	for pid, w := range m.windows {
-		p := l.writer.mu.producers.byID[pid]
-		if p == nil {
+		recent := l.writer.mu.producers.Recent(pid)
+		if len(recent) == 0 {
 			return fmt.Errorf("producer %d is forgotten", pid)
 		}
-		last, _ := p.last()
-		if last.lastSeq != w.last || last.lastOffset != w.offset {
-			return fmt.Errorf("producer %d has sequence %d at %d, want %d at %d", pid, last.lastSeq, last.lastOffset, w.last, w.offset)
+		last := recent[len(recent)-1]
+		if last.LastSeq != w.last || last.LastOffset != w.offset {
+			return fmt.Errorf("producer %d has sequence %d at %d, want %d at %d", pid, last.LastSeq, last.LastOffset, w.last, w.offset)
 		}
 	}
 	return nil
@@ -183,8 +184,8 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 1))
 		tombstonesStay := rapid.Bool().Draw(t, "tombstones stay")
-		now := t0
-		disk := newDisk(r.Uint64())
+		now := T0
+		disk := NewDisk(r.Uint64())
 		config := func(c *Config) {
 			compacting(c)
 			c.SegmentBytes, c.FileDeleteDelay = int32(rapid.IntRange(400, 3000).Draw(t, "segment")), 0
@@ -199,7 +200,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 				stop := readBeside(m, l, tombstonesStay)
 				cleaned := make(chan error, 1)
 				go func() { // beside the appends below
-					_, err := l.compactor.clean(t.Context(), cleanOptions{now: now, maxBytes: 64 * keySlotBytes})
+					_, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 64 * keySlotBytes})
 					cleaned <- err
 				}()
 				for range rapid.IntRange(1, 30).Draw(t, "steps") {
@@ -210,7 +211,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 				if err := errors.Join(<-cleaned, m.endAll(l)); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := l.compactor.clean(t.Context(), cleanOptions{now: now, maxBytes: 1 << 20}); err != nil {
+				if _, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 1 << 20}); err != nil {
 					t.Fatal(err)
 				}
 				if !tombstonesStay {
@@ -227,7 +228,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 				t.Fatal(err)
 			}
 			if rapid.Bool().Draw(t, "lose snapshots") {
-				removeAll(disk, suffixSnapshot)
+				removeAll(disk, SuffixSnapshot)
 			}
 			end := l.End()
 			if l, err = tryOpen(disk, with(config), point(end), func(o *Options) { o.HighWatermark = end }); err != nil {
@@ -249,11 +250,11 @@ func readBeside(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
 			n := 0 // what lies below the stable offset now must be seen in its final state
 			stable := l.StableOffset()
 			m.mu.Lock()
-			for n < len(m.records) && m.records[n].offset < stable {
+			for n < len(m.records) && m.records[n].Offset < stable {
 				n++
 			}
 			m.mu.Unlock()
-			got, err := consume(l, l.Start())
+			got, err := Consume(l, l.Start())
 			for err == nil && !ended.Load() && m.behind(got) {
 				time.Sleep(10 * time.Microsecond) // the writer has not told the model yet
 			}
@@ -274,31 +275,31 @@ func readBeside(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
 }
 
 // behind tells that the model does not know yet of something that was read.
-func (m *kvModel) behind(got []seen) bool {
+func (m *kvModel) behind(got []Record) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	known := map[int64]bool{}
 	for _, r := range m.records {
-		known[r.offset] = true
+		known[r.Offset] = true
 	}
-	return slices.ContainsFunc(got, func(r seen) bool { return !known[r.offset] })
+	return slices.ContainsFunc(got, func(r Record) bool { return !known[r.Offset] })
 }
 
 func removeAll(disk vfs.FS, suffix string) {
-	es, _ := disk.ReadDir(testDir)
+	es, _ := disk.ReadDir(Dir)
 	for _, e := range es {
-		if _, s, ok := parseSegmentName(e.Name()); ok && s == suffix {
-			_ = disk.Remove(join(testDir, e.Name()))
+		if _, s, ok := ParseSegmentName(e.Name()); ok && s == suffix {
+			_ = disk.Remove(filepath.Join(Dir, e.Name()))
 		}
 	}
 }
 
 // verified: kctl storage verify finds nothing wrong.
 func verified(disk vfs.FS) error {
-	r, err := Verify(disk, testDir, VerifyOptions{Deep: true})
-	for _, p := range r.Problems {
-		if !strings.HasSuffix(p.File, suffixSnapshot) { // those are not synced
-			err = errors.Join(err, fmt.Errorf("verify: %+v", p))
+	_, problems, err := DeepVerify(disk, Dir)
+	for file, reason := range problems {
+		if !strings.HasSuffix(file, SuffixSnapshot) { // those are not synced
+			err = errors.Join(err, fmt.Errorf("verify: %s: %s", file, reason))
 		}
 	}
 	return err
@@ -333,7 +334,7 @@ func TestCrashAtEveryOperationOfASplit(t *testing.T) {
 
 func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) (done bool) {
 	t.Helper()
-	disk := newDisk(uint64(n))
+	disk := NewDisk(uint64(n))
 	end := func() {
 		if power {
 			disk.PowerCut()
@@ -348,9 +349,9 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	l := openTest(t, disk, with(config))
 	m := newKVModel()
 	r := rand.New(rand.NewPCG(1, 2))
-	now := t0
+	now := T0
 	pass := func(l *Log) error {
-		_, err := l.compactor.clean(t.Context(), cleanOptions{now: now, maxBytes: 1 << 20, maxFile: maxFile})
+		_, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 1 << 20, maxFile: maxFile})
 		return err
 	}
 	write := func(l *Log) {
@@ -416,9 +417,9 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 
 // leftovers: no file of an unfinished change stays behind.
 func leftovers(disk vfs.FS) error {
-	es, err := disk.ReadDir(testDir)
+	es, err := disk.ReadDir(Dir)
 	for _, e := range es {
-		if _, s, ok := parseSegmentName(e.Name()); ok && (leftover(s) || s != suffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
+		if _, s, ok := ParseSegmentName(e.Name()); ok && (leftover(s) || s != SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
 			err = errors.Join(err, fmt.Errorf("%s is left", e.Name()))
 		}
 	}

@@ -16,40 +16,40 @@ import (
 type cleanPass struct {
 	cp      *Compactor
 	ctx     context.Context // of this one call of clean
-	o       cleanOptions
+	o       CompactOptions
 	c       cleanable
 	keys    *keyMap
 	upper   int64 // the map holds all keys of [c.dirty, upper)
-	aborted []abortedEntry
+	aborted []TxnEntry
 	txns    *cleanTxns
-	lastOf  map[int64]lastBatch // by producer id
+	lastOf  map[int64]LastBatch // by producer id
 	horizon int64               // ms: when tombstones that are met for the first time may go
 	stats   CleanStats
 }
 
-// lastBatches is the last batch of each producer that is remembered.
-func (w *writer) lastBatches() map[int64]lastBatch {
+// LastBatches is the last batch of each producer that is remembered.
+func (w *writer) lastBatches() map[int64]LastBatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mu.producers.lastBatches()
+	return w.mu.producers.LastBatches()
 }
 
 // abortedAmong lists the aborted transactions that began below end.
-func (r *reader) abortedAmong(segs []*segment, end int64) ([]abortedEntry, error) {
-	var all []abortedEntry
+func (r *reader) abortedAmong(segs []*segment, end int64) ([]TxnEntry, error) {
+	var all []TxnEntry
 	for i, s := range segs {
 		if !s.hasAborted.Load() {
 			continue
 		}
 		entries, err := r.abortedIn(segs, i)
 		if errors.Is(err, errRetired) {
-			err = errReplaced
+			err = ErrReplaced
 		}
 		if err != nil {
 			return nil, err
 		}
 		for _, e := range entries {
-			if e.first < end {
+			if e.First < end {
 				all = append(all, e)
 			}
 		}
@@ -71,7 +71,7 @@ func (p *cleanPass) collectKeys() error {
 			return replaced(err)
 		}
 	}
-	p.keys = newKeyMap(records, p.o.maxBytes, p.o.factor)
+	p.keys = newKeyMap(records, p.o.MaxBytes, p.o.LoadFactor)
 	txns := newCleanTxns(p.aborted)
 	p.upper = p.c.end
 	for _, s := range dirty {
@@ -162,16 +162,16 @@ func (p *cleanPass) batches(s *segment, from int64, visit func(batch.Batch) erro
 // moved counts bytes and waits when there were too many of late.
 func (p *cleanPass) moved(n int64, counter *int64) error {
 	*counter += n
-	if p.o.throttle == nil {
+	if p.o.Throttle == nil {
 		return nil
 	}
-	return p.o.throttle(p.ctx, n)
+	return p.o.Throttle(p.ctx, n)
 }
 
 // replaced: a segment that is gone means that the log was cut or deleted.
 func replaced(err error) error {
 	if errors.Is(err, errRetired) {
-		return errReplaced
+		return ErrReplaced
 	}
 	return err
 }
@@ -192,7 +192,7 @@ func (p *cleanPass) groups() [][]*segment {
 		for j < n {
 			size += segs[j].size.Load()
 			index += segs[j].indexSize()
-			fits := size <= int64(cfg.SegmentBytes) && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= maxRel
+			fits := size <= int64(cfg.SegmentBytes) && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= MaxRelOffset
 			if j > i && (!fits || cfg.spans(segs[i], segs[j])) {
 				break
 			}
@@ -218,10 +218,10 @@ func (c *Config) spans(first, last *segment) bool {
 // indexSize is the size of the larger of the two index files.
 func (s *segment) indexSize() int {
 	if x := s.mem.Load(); x != nil {
-		return max(len(x.offsets.view())*offsetEntrySize, len(x.times.view())*timeEntrySize)
+		return max(len(x.offsets.view())*OffsetEntrySize, len(x.times.view())*TimeEntrySize)
 	}
 	if d := s.disk.Load(); d != nil {
-		return max(d.nOffsets*offsetEntrySize, d.nTimes*timeEntrySize)
+		return max(d.nOffsets*OffsetEntrySize, d.nTimes*TimeEntrySize)
 	}
 	return 0
 }
@@ -249,17 +249,17 @@ func (p *cleanPass) cleanGroup(g []*segment) error {
 		return nil
 	}
 	p.stats.After += w.size()
-	return p.cp.swapIn(w, p.o.now)
+	return p.cp.swapIn(w, p.o.Now)
 }
 
 // left decides what is left of a batch: nothing, itself, or a new one with fewer records. entry is what the transaction
 // index has to keep for it (Kafka: Cleaner.cleanInto).
-func (p *cleanPass) left(b batch.Batch) (batch.Batch, *abortedEntry, error) {
+func (p *cleanPass) left(b batch.Batch) (batch.Batch, *TxnEntry, error) {
 	gone, idle, entry := p.txns.read(b)
 	needed := p.needed(b)
 	if b.Control() {
 		h, ok := b.DeleteHorizon()
-		gone = idle && (ok && h <= p.o.now.UnixMilli() || mutant.On(15))
+		gone = idle && (ok && h <= p.o.Now.UnixMilli() || mutant.On(15))
 	}
 	if gone && b.Control() {
 		entry = nil
@@ -308,16 +308,16 @@ func (p *cleanPass) needed(b batch.Batch) bool {
 	if !ok || b.ProducerID() < 0 || mutant.On(15) {
 		return false
 	}
-	if last.offset >= 0 {
-		return !b.Control() && b.LastOffset() == last.offset
+	if last.Offset >= 0 {
+		return !b.Control() && b.LastOffset() == last.Offset
 	}
-	return b.Control() && b.ProducerEpoch() == last.epoch
+	return b.Control() && b.ProducerEpoch() == last.Epoch
 }
 
 // judge looks at each record of a batch: which are kept, and whether there are tombstones among those.
 func (p *cleanPass) judge(b batch.Batch) (keep recordSet, tombstones bool, err error) {
 	h, marked := b.DeleteHorizon()
-	expired := marked && h <= p.o.now.UnixMilli() || mutant.On(15)
+	expired := marked && h <= p.o.Now.UnixMilli() || mutant.On(15)
 	r := batch.NewReader(maxUnpacked)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {

@@ -33,7 +33,7 @@ func (cp *Compactor) swapIn(w *cleanWriter, now time.Time) error {
 	segs := cp.segments.all()
 	at := runOf(segs, w.group)
 	if at < 0 {
-		return errReplaced
+		return ErrReplaced
 	}
 	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {
 		return err
@@ -54,7 +54,7 @@ func (cp *Compactor) swapIn(w *cleanWriter, now time.Time) error {
 
 // nameSwaps is step 2. When it fails, the old segments stay, and no .swap file must.
 func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
-	err := cp.dir().renameAll(outs, suffixCleaned, suffixSwap)
+	err := cp.dir().renameAll(outs, SuffixCleaned, SuffixSwap)
 	if err == nil {
 		err = cp.dir().syncDir()
 	}
@@ -63,8 +63,8 @@ func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
 	}
 	var undo error
 	for _, o := range outs { // the lowest first: without it nothing counts
-		for _, suffix := range []string{suffixLog, suffixIndex, suffixTime, suffixTxn} {
-			if rerr := cp.fs().Remove(o.segment.stem + suffix + suffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
+		for _, suffix := range []string{SuffixLog, SuffixIndex, SuffixTime, SuffixTxn} {
+			if rerr := cp.fs().Remove(o.segment.stem + suffix + SuffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 				undo = errors.Join(undo, rerr)
 			}
 		}
@@ -79,7 +79,7 @@ func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
 func (d *partitionDir) renameAll(outs []*cleanOut, from, to string) error {
 	for _, o := range slices.Backward(outs) {
 		for _, suffix := range segmentSuffixes() {
-			if suffix == suffixTxn && len(o.aborted) == 0 {
+			if suffix == SuffixTxn && len(o.aborted) == 0 {
 				continue
 			}
 			if err := d.fs.Rename(o.segment.stem+suffix+from, o.segment.stem+suffix+to); err != nil {
@@ -123,7 +123,7 @@ func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
 	for i, s := range w.group {
 		suffixes := segmentSuffixes()
 		if i > 0 { // a replay may still begin at the first one
-			suffixes = append(suffixes, suffixSnapshot)
+			suffixes = append(suffixes, SuffixSnapshot)
 		}
 		for _, suffix := range suffixes {
 			if err := cp.trash.doom(s.stem+suffix, due); err != nil {
@@ -134,7 +134,7 @@ func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
 	if err := cp.dir().syncDir(); err != nil {
 		return err
 	}
-	if err := cp.dir().renameAll(w.outs, suffixSwap, ""); err != nil {
+	if err := cp.dir().renameAll(w.outs, SuffixSwap, ""); err != nil {
 		return err
 	}
 	for _, o := range w.outs {
@@ -170,13 +170,13 @@ func (d *partitionDir) finishSwap(entries []fs.DirEntry) ([]fs.DirEntry, error) 
 func swapsIn(entries []fs.DirEntry) (swaps []string, undo bool) {
 	whole := false
 	for _, e := range entries {
-		_, suffix, ok := parseSegmentName(e.Name())
+		_, suffix, ok := ParseSegmentName(e.Name())
 		switch {
 		case !ok:
-		case strings.HasSuffix(suffix, suffixSwap):
+		case strings.HasSuffix(suffix, SuffixSwap):
 			swaps = append(swaps, e.Name())
-			whole = whole || suffix == suffixLog+suffixSwap
-		case suffix == suffixLog+suffixCleaned:
+			whole = whole || suffix == SuffixLog+SuffixSwap
+		case suffix == SuffixLog+SuffixCleaned:
 			undo = true
 		}
 	}
@@ -196,7 +196,7 @@ func (d *partitionDir) undoSwap(_ []fs.DirEntry, swaps []string) error {
 }
 
 func isLogSwap(name string) int {
-	if strings.HasSuffix(name, suffixLog+suffixSwap) {
+	if strings.HasSuffix(name, SuffixLog+SuffixSwap) {
 		return 1
 	}
 	return 0
@@ -206,7 +206,7 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 	first, end := int64(-1), int64(0)
 	bases := map[int64]bool{}
 	for _, name := range swaps {
-		base, _, _ := parseSegmentName(name)
+		base, _, _ := ParseSegmentName(name)
 		if isLogSwap(name) == 0 {
 			continue
 		}
@@ -224,10 +224,10 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 	}
 	for _, name := range swaps {
 		from := filepath.Join(d.path, name)
-		base, _, _ := parseSegmentName(name)
+		base, _, _ := ParseSegmentName(name)
 		var err error
 		if bases[base] {
-			err = d.fs.Rename(from, strings.TrimSuffix(from, suffixSwap))
+			err = d.fs.Rename(from, strings.TrimSuffix(from, SuffixSwap))
 		} else { // of an output that has got its name: made anew
 			err = d.fs.Remove(from)
 		}
@@ -241,7 +241,7 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 // removeReplaced removes the files of the segments that begin in [first, end) and are not the output.
 func (d *partitionDir) removeReplaced(entries []fs.DirEntry, first, end int64) error {
 	for _, e := range entries {
-		b, suffix, ok := parseSegmentName(e.Name())
+		b, suffix, ok := ParseSegmentName(e.Name())
 		if !ok || b < first || b >= end || !slices.Contains(segmentSuffixes(), suffix) {
 			continue
 		}

@@ -11,28 +11,28 @@ import (
 // markers nobody needs any more (Kafka: CleanedTransactionMetadata). All transactions it meets are decided, since
 // nothing above the last stable offset is cleaned.
 type cleanTxns struct {
-	aborted []abortedEntry         // by first offset: those that did not begin yet
+	aborted []TxnEntry             // by first offset: those that did not begin yet
 	open    map[int64]*abortedSeen // by producer: aborted transactions that began and whose marker did not come yet
 	decided map[int64]bool         // producers with committed records since their last marker
 }
 
 type abortedSeen struct {
-	entry   abortedEntry
+	entry   TxnEntry
 	batches bool // there are batches of it, emptied ones too
 }
 
-func newCleanTxns(aborted []abortedEntry) *cleanTxns {
+func newCleanTxns(aborted []TxnEntry) *cleanTxns {
 	all := slices.Clone(aborted)
-	slices.SortStableFunc(all, func(a, b abortedEntry) int { return cmp.Compare(a.first, b.first) })
+	slices.SortStableFunc(all, func(a, b TxnEntry) int { return cmp.Compare(a.First, b.First) })
 	return &cleanTxns{aborted: all, open: map[int64]*abortedSeen{}, decided: map[int64]bool{}}
 }
 
 // read takes the next batch. gone tells that its records are of an aborted transaction; idle, of a marker, that no batch
 // of its transaction is left; entry is what the transaction index must keep with an abort marker.
-func (t *cleanTxns) read(b batch.Batch) (gone, idle bool, entry *abortedEntry) {
-	for len(t.aborted) > 0 && t.aborted[0].first <= b.LastOffset() {
-		if e := t.aborted[0]; e.last >= b.BaseOffset() { // otherwise it ended before the first batch that is read
-			t.open[e.producerID] = &abortedSeen{entry: e}
+func (t *cleanTxns) read(b batch.Batch) (gone, idle bool, entry *TxnEntry) {
+	for len(t.aborted) > 0 && t.aborted[0].First <= b.LastOffset() {
+		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // otherwise it ended before the first batch that is read
+			t.open[e.ProducerID] = &abortedSeen{entry: e}
 		}
 		t.aborted = t.aborted[1:]
 	}
@@ -52,18 +52,18 @@ func (t *cleanTxns) read(b batch.Batch) (gone, idle bool, entry *abortedEntry) {
 	return false, false, nil
 }
 
-func (t *cleanTxns) marker(b batch.Batch) (idle bool, entry *abortedEntry) {
-	m, ok := parseMarker(b)
+func (t *cleanTxns) marker(b batch.Batch) (idle bool, entry *TxnEntry) {
+	m, ok := ParseMarker(b)
 	if !ok {
 		return false, nil // of another kind: it stays
 	}
-	if m.commit {
-		idle = !t.decided[m.producerID]
-		delete(t.decided, m.producerID)
+	if m.Commit {
+		idle = !t.decided[m.ProducerID]
+		delete(t.decided, m.ProducerID)
 		return idle, nil
 	}
-	a := t.open[m.producerID]
-	delete(t.open, m.producerID)
+	a := t.open[m.ProducerID]
+	delete(t.open, m.ProducerID)
 	if a == nil {
 		return true, nil
 	}

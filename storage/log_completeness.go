@@ -12,9 +12,9 @@ import (
 
 // layout is what the names and sizes of a partition's files say.
 type layout struct {
-	bases    []int64 // of the .log files, ascending
+	Bases    []int64 // of the .log files, ascending
 	orphans  []int64 // bases of indexes without a .log file, ascending
-	size     int64   // of all .log files
+	Size     int64   // of all .log files
 	used     bool    // there is an epoch file: the log has held records
 	disputed bool    // see disputedFile
 	repaired bool    // Repair has replaced a file
@@ -23,24 +23,24 @@ type layout struct {
 func readLayout(entries []fs.DirEntry) (layout, error) {
 	var y layout
 	for _, e := range entries {
-		y.used = y.used || e.Name() == epochFileName
+		y.used = y.used || e.Name() == EpochFile
 		y.disputed = y.disputed || e.Name() == disputedFile
-		switch base, suffix, ok := parseSegmentName(e.Name()); {
+		switch base, suffix, ok := ParseSegmentName(e.Name()); {
 		case !ok:
-		case suffix == suffixLog:
+		case suffix == SuffixLog:
 			info, err := e.Info()
 			if err != nil {
 				return y, err
 			}
-			y.bases, y.size = append(y.bases, base), y.size+info.Size()
-		case suffix == suffixIndex || suffix == suffixTime:
+			y.Bases, y.Size = append(y.Bases, base), y.Size+info.Size()
+		case suffix == SuffixIndex || suffix == SuffixTime:
 			y.orphans = append(y.orphans, base)
-		case suffix == suffixLog+suffixDamaged:
+		case suffix == SuffixLog+SuffixDamaged:
 			y.repaired = true
 		}
 	}
 	y.orphans = slices.DeleteFunc(slices.Compact(y.orphans), func(base int64) bool {
-		_, found := slices.BinarySearch(y.bases, base)
+		_, found := slices.BinarySearch(y.Bases, base)
 		return found
 	})
 	return y, nil
@@ -63,7 +63,7 @@ type completeness struct {
 }
 
 func (c *completeness) path(base int64) string {
-	return segmentFile(c.o.Dir, base, suffixLog)
+	return SegmentPath(c.o.Dir, base, SuffixLog)
 }
 
 func (c *completeness) missing(from, to int64) *CorruptError {
@@ -94,8 +94,8 @@ func (c *completeness) recordedEnd() (int64, string) {
 func (c *completeness) binding() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
 func (c *completeness) checkStart() *CorruptError {
-	if start := c.leastStart(); c.binding() && len(c.bases) > 0 && c.bases[0] > start && !mutant.On(32) {
-		return c.missing(start, c.bases[0])
+	if start := c.leastStart(); c.binding() && len(c.Bases) > 0 && c.Bases[0] > start && !mutant.On(32) {
+		return c.missing(start, c.Bases[0])
 	}
 	return nil
 }
@@ -133,8 +133,8 @@ func (c *completeness) checkEnd(base int64, t tail) *CorruptError {
 // checkSize finds what no offset shows after a clean stop: a loss in the compacted part of a log. The repair of earlier
 // versions shrank files without removing the marker of the stop.
 func (c *completeness) checkSize() *CorruptError {
-	if e := c.o.CleanEnd; e != nil && c.size < e.Size && (c.o.Tracked || !c.repaired) {
-		return &CorruptError{Path: c.o.Dir, Pos: -1, Reason: "segments have fewer bytes than at the last clean stop", Want: e.Size, Got: c.size}
+	if e := c.o.CleanEnd; e != nil && c.Size < e.Size && (c.o.Tracked || !c.repaired) {
+		return &CorruptError{Path: c.o.Dir, Pos: -1, Reason: "segments have fewer bytes than at the last clean stop", Want: e.Size, Got: c.Size}
 	}
 	return nil
 }
@@ -153,7 +153,7 @@ func segmentEnd(s *segment, want int64) (tail, error) {
 		}
 	}
 	t, err := s.extend(newMemIndex(), f, 0, s.base, size)
-	if isCorrupt(err) && t.next == want { // all records are there; unused room follows
+	if IsCorrupt(err) && t.next == want { // all records are there; unused room follows
 		err = nil
 	}
 	return t, err
@@ -161,14 +161,14 @@ func segmentEnd(s *segment, want int64) (tail, error) {
 
 // lastIndexed is the position in the last entry of a segment's index file, or 0 if that cannot be read.
 func lastIndexed(s *segment) int64 {
-	f, err := s.dir.fs.OpenFile(s.stem+suffixIndex, os.O_RDONLY, 0)
+	f, err := s.dir.fs.OpenFile(s.stem+SuffixIndex, os.O_RDONLY, 0)
 	if err != nil {
 		return 0
 	}
 	defer func() { _ = f.Close() }()
 	var pos [4]byte
 	size, err := f.Size()
-	if err != nil || size < offsetEntrySize {
+	if err != nil || size < OffsetEntrySize {
 		return 0
 	}
 	if n, _ := f.ReadAt(pos[:], size-4); n < len(pos) {

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"syscall"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
 	"github.com/karstlog/karst/internal/vfs"
@@ -29,21 +31,21 @@ const txnProducer = 9 // the one of these producers that has transactions
 
 // nextBatch makes a batch of one of three idempotent producers, or of none.
 func (h *history) nextBatch(r *rand.Rand) batch.Batch {
-	s := spec{n: 1 + r.IntN(4), size: r.IntN(400), content: fmt.Sprint(r.Uint64())}
+	s := Spec{N: 1 + r.IntN(4), Size: r.IntN(400), Content: fmt.Sprint(r.Uint64())}
 	if pid := int64(r.IntN(4)); pid > 0 {
-		s.id, s.pid, s.seq = true, pid, h.seqs[pid]
+		s.Idempotent, s.PID, s.Seq = true, pid, h.seqs[pid]
 	}
 	if r.IntN(6) == 0 {
-		s.id, s.pid, s.seq, s.txn = true, txnProducer, h.seqs[txnProducer], true
+		s.Idempotent, s.PID, s.Seq, s.Txn = true, txnProducer, h.seqs[txnProducer], true
 	}
 	if r.IntN(20) == 0 {
-		s.n, s.size = 2, 1500
+		s.N, s.Size = 2, 1500
 	}
-	return s.build()
+	return s.Build()
 }
 
 func (h *history) append(l *Log, b batch.Batch) error {
-	_, err := l.Append(b, h.leader(), t0)
+	_, err := l.Append(b, h.leader(), T0)
 	if err != nil {
 		h.pending = append(h.pending, slices.Clone(b))
 		return err
@@ -56,8 +58,8 @@ func (h *history) append(l *Log, b batch.Batch) error {
 }
 
 func (h *history) mark(l *Log, commit bool) error {
-	b := endTxn(txnProducer, 0, commit, 1)
-	_, err := l.AppendMarker(b, h.leader(), t0)
+	b := EndTxn(txnProducer, 0, commit, 1)
+	_, err := l.AppendMarker(b, h.leader(), T0)
 	if err != nil {
 		h.pending = append(h.pending, slices.Clone(b))
 		return err
@@ -68,7 +70,7 @@ func (h *history) mark(l *Log, commit bool) error {
 
 // cut cuts a log and its history.
 func (h *history) cut(l *Log, to int64) error {
-	if err := l.TruncateIn(anyEpoch, to); err != nil {
+	if err := l.TruncateIn(AnyEpoch, to); err != nil {
 		return err
 	}
 	h.batches = slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= to })
@@ -84,7 +86,7 @@ func (h *history) trim(l *Log, to int64) error {
 		return err
 	}
 	h.start = l.Start()
-	return l.Tend(t0)
+	return l.Tend(T0)
 }
 
 func (h *history) leader() int32 { return int32(len(h.batches) / 15) }
@@ -122,7 +124,7 @@ func (h *history) run(l *Log, r *rand.Rand, steps int) error {
 
 // check holds a log that was opened after a crash against the history: a prefix that has all that was synced.
 func (h *history) check(l *Log) error {
-	got, err := tryReadAll(l, l.Start(), 700)
+	got, err := TryReadAll(l, l.Start(), 700)
 	if err != nil {
 		return err
 	}
@@ -154,31 +156,21 @@ func (h *history) check(l *Log) error {
 // checkState: epochs, producers and transactions are those of the batches that are there.
 func (h *history) checkState(l *Log, got []batch.Batch) error {
 	epochs := &epochList{last: -1}
-	state := newProducers(100)
+	state := NewState(100)
 	aborted := map[int64]int64{} // first offset by that of the marker
 	for _, b := range got {
 		epochs = epochs.with(b.LeaderEpoch(), b.BaseOffset())
-		if m, ok := parseMarker(b); !ok {
-			state.apply(b, t0.UnixMilli())
-		} else if first := state.applyMarker(m, t0.UnixMilli()); first >= 0 && !m.commit {
-			aborted[m.offset] = first
+		if m, ok := ParseMarker(b); !ok {
+			state.Apply(b, T0.UnixMilli())
+		} else if first := state.ApplyMarker(m, T0.UnixMilli()); first >= 0 && !m.Commit {
+			aborted[m.Offset] = first
 		}
 	}
 	if want := epochs.cutStart(l.Start()).starts; !slices.Equal(want, l.epochs.Load().starts) && l.Start() < l.End() {
 		return fmt.Errorf("epochs %v, want %v", l.epochs.Load().starts, want)
 	}
-	if len(l.writer.mu.producers.byID) != len(state.byID) {
-		return fmt.Errorf("%d producers, want %d", len(l.writer.mu.producers.byID), len(state.byID))
-	}
-	for i, p := range state.sorted() {
-		have := *l.writer.mu.producers.sorted()[i]
-		for i := range p.window { // a snapshot has one timestamp for the last batch and a marker behind it
-			p.window[i].timestamp, have.window[i].timestamp = 0, 0
-		}
-		have.marker = p.marker // since the log was opened
-		if have != *p {
-			return fmt.Errorf("producer %+v, want %+v", have, p)
-		}
+	if diff := cmp.Diff(state, l.writer.mu.producers, persistentState()); diff != "" {
+		return fmt.Errorf("producers (-want +got): %s", diff)
 	}
 	known := l.Aborted(l.Start(), l.End())
 	for _, a := range known {
@@ -195,11 +187,21 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 	return nil
 }
 
+// persistentState compares all that is known of each producer, except what a restart loses: the offset of its last
+// marker, and batch timestamps (a snapshot has one for the last batch and a marker after it).
+func persistentState() cmp.Option {
+	ignored := []string{"Txns", "max", "byID.marker", "byID.window.Timestamp"}
+	return cmp.Options{
+		cmp.Exporter(func(reflect.Type) bool { return true }),
+		cmp.FilterPath(func(p cmp.Path) bool { return slices.Contains(ignored, p.String()) }, cmp.Ignore()),
+	}
+}
+
 // settle makes what is there after a crash the new beginning.
 func (h *history) settle(l *Log) {
-	got, err := tryReadAll(l, l.Start(), 1<<20)
+	got, err := TryReadAll(l, l.Start(), 1<<20)
 	if err != nil { // a read that failed
-		got, _ = tryReadAll(l, l.Start(), 1<<20)
+		got, _ = TryReadAll(l, l.Start(), 1<<20)
 	}
 	gone := slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= l.Start() })
 	h.batches, h.pending = append(gone, got...), nil
@@ -249,7 +251,7 @@ type failer interface {
 
 func powerCuts(t failer, seed uint64, crashes, steps int) {
 	t.Helper()
-	mem := newDisk(seed)
+	mem := NewDisk(seed)
 	r := rand.New(rand.NewPCG(seed, 1))
 	h := &history{seqs: map[int64]int32{}}
 	for c := range crashes {
@@ -305,7 +307,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 }
 
 func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
-	mem := newDisk(uint64(n))
+	mem := NewDisk(uint64(n))
 	faulty := vfs.NewFaulty(mem)
 	faulty.CrashAt(n, vfs.Changes()...)
 	h := &history{seqs: map[int64]int32{}}
@@ -373,7 +375,7 @@ func TestEveryOperationFailsOnce(t *testing.T) {
 }
 
 func failAt(t *testing.T, n int, cause error) (done bool) {
-	mem := newDisk(uint64(n))
+	mem := NewDisk(uint64(n))
 	faulty := vfs.NewFaulty(mem)
 	faulty.FailNth(n, cause)
 	h := &history{seqs: map[int64]int32{}}

@@ -28,14 +28,14 @@ func (e *epochList) with(epoch int32, offset int64) *epochList {
 		return e
 	}
 	n := len(e.starts)
-	return &epochList{starts: append(e.starts[:n:n], EpochStart{epoch, offset}), lead: e.lead, last: epoch}
+	return &epochList{starts: append(e.starts[:n:n], EpochStart{Epoch: epoch, Start: offset}), lead: e.lead, last: epoch}
 }
 
 // cutEnd drops the epochs that begin at or behind end. Even a cut that removes no batch may have to remove an epoch
 // (KAFKA-10706).
 func (e *epochList) cutEnd(end int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start >= end })
-	c := &epochList{starts: e.starts[:n:n], lead: EpochStart{e.lead.Epoch, min(e.lead.Start, end)}, last: -1}
+	c := &epochList{starts: e.starts[:n:n], lead: EpochStart{Epoch: e.lead.Epoch, Start: min(e.lead.Start, end)}, last: -1}
 	if n > 0 {
 		c.last = e.starts[n-1].Epoch
 	}
@@ -123,7 +123,7 @@ func (l *Log) SetEpoch(epoch int32) error {
 	return nil
 }
 
-func (d *partitionDir) epochPath() string { return filepath.Join(d.path, epochFileName) }
+func (d *partitionDir) epochPath() string { return filepath.Join(d.path, EpochFile) }
 
 // writeEpochs brings the epoch file up to date. It is called before the recovery point moves: behind it nobody looks at
 // the headers for epochs again. The caller holds syncing.

@@ -23,7 +23,7 @@ func (l *Log) DisputeEpoch(newest int32) error {
 	}
 	// If the batch before is ahead too, the metadata is older than the log, and a repair would not help.
 	if last.epoch > newest && (last.base <= l.Start() || l.epochs.Load().at(last.base-1) <= newest) {
-		err = writePlain(l.fs(), filepath.Join(l.path(), disputedFile), nil)
+		err = WriteUnsynced(l.fs(), filepath.Join(l.path(), disputedFile), nil)
 	}
 	return errors.Join(err, &CorruptError{
 		Path: segs[segmentOf(segs, offset)].path, Pos: last.pos,

@@ -15,11 +15,11 @@ import (
 func damageEach(t *testing.T, fs vfs.FS, suffix string) {
 	t.Helper()
 	n := 0
-	for _, name := range listed(t, fs) {
+	for _, name := range ListFiles(t, fs) {
 		if strings.HasSuffix(name, suffix) {
-			p := contents(t, fs, name)
+			p := Contents(t, fs, name)
 			if len(p) > 0 {
-				flip(t, fs, name, int64(len(p)/2), 4)
+				Flip(t, fs, name, int64(len(p)/2), 4)
 				n++
 			}
 		}
@@ -32,16 +32,8 @@ func damageEach(t *testing.T, fs vfs.FS, suffix string) {
 // flipLog is a log with every kind of file: three segments, epochs, transactions.
 func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []EpochStart, aborted []AbortedTxn, e Ends) {
 	l := openTest(t, mem)
-	for i := range 24 {
-		mustAppend(t, l, txnal(spec{id: true, pid: int64(i % 3), seq: int32(i/3) * 2, n: 2, size: 180, leader: int32(i / 8), ts: t0.UnixMilli() + int64(i)*1000}))
-		if i%6 == 5 {
-			if _, err := l.AppendMarker(endTxn(int64(i%3), 0, false, 1), int32(i/8), t0); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	l.SetHighWatermark(l.End())
-	want, epochs, aborted = readAll(t, l, 0), l.epochs.Load().starts, l.Aborted(0, l.End())
+	FillSample(t, l)
+	want, epochs, aborted = ReadAll(t, l, 0), l.epochs.Load().starts, l.Aborted(0, l.End())
 	if len(l.Segments()) < 3 || len(aborted) < 4 {
 		t.Fatalf("%d segments, %d aborted", len(l.Segments()), len(aborted))
 	}
@@ -53,10 +45,10 @@ func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []EpochStar
 func TestEveryFlippedBit(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprintf("clean=%v", clean), func(t *testing.T) {
-			mem := newDisk(1)
+			mem := NewDisk(1)
 			want, epochs, aborted, e := flipLog(t, mem)
-			for _, name := range listed(t, mem) {
-				if !strings.HasSuffix(name, suffixLog) {
+			for _, name := range ListFiles(t, mem) {
+				if !strings.HasSuffix(name, SuffixLog) {
 					flipBeside(t, mem, name, clean, func(l *Log) error { return sameLog(l, want, epochs, aborted) }, e)
 				}
 			}
@@ -66,12 +58,12 @@ func TestEveryFlippedBit(t *testing.T) {
 }
 
 func sameLog(l *Log, want []batch.Batch, epochs []EpochStart, aborted []AbortedTxn) error {
-	got, err := tryReadAll(l, 0, 1000)
+	got, err := TryReadAll(l, 0, 1000)
 	if err != nil {
 		return err
 	}
 	if !slices.EqualFunc(want, got, func(a, b batch.Batch) bool { return slices.Equal(a, b) }) {
-		return fmt.Errorf("other batches: %v", bases(got))
+		return fmt.Errorf("other batches: %v", Bases(got))
 	}
 	if got := l.epochs.Load().starts; !slices.Equal(got, epochs) {
 		return fmt.Errorf("epochs %v, want %v", got, epochs)
@@ -89,7 +81,7 @@ func sameLog(l *Log, want []batch.Batch, epochs []EpochStart, aborted []AbortedT
 			return fmt.Errorf("time %d: %+v %v %v, want %d", b.MaxTimestamp(), at, ok, err, b.LastOffset())
 		}
 	}
-	a, err := l.Append(slices.Clone(last), 9, t0)
+	a, err := l.Append(slices.Clone(last), 9, T0)
 	if err != nil || !a.Duplicate || a.First != last.BaseOffset() {
 		return fmt.Errorf("retry: %+v, %v", a, err)
 	}
@@ -97,17 +89,17 @@ func sameLog(l *Log, want []batch.Batch, epochs []EpochStart, aborted []AbortedT
 }
 
 func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*Log) error, e Ends) {
-	p := contents(t, mem, name)
+	p := Contents(t, mem, name)
 	saved := map[string][]byte{}
-	for _, n := range listed(t, mem) {
-		saved[n] = contents(t, mem, n)
+	for _, n := range ListFiles(t, mem) {
+		saved[n] = Contents(t, mem, n)
 	}
 	for at := range p {
 		for bit := range 8 {
 			if len(p) > 70 && bit != at%8 {
 				continue
 			}
-			flip(t, mem, name, int64(at), bit)
+			Flip(t, mem, name, int64(at), bit)
 			how := point(e.End)
 			if clean {
 				how = cleanly(e)
@@ -120,29 +112,29 @@ func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*
 				t.Fatalf("%s byte %d bit %d: %v", name, at, bit, err)
 			}
 			mem.KillProcess()
-			for _, n := range listed(t, mem) {
+			for _, n := range ListFiles(t, mem) {
 				if saved[n] == nil {
-					_ = mem.Remove(testDir + "/" + n)
+					_ = mem.Remove(Dir + "/" + n)
 				}
 			}
 			for n, p := range saved {
-				put(t, mem, n, p)
+				Put(t, mem, n, p)
 			}
 		}
 	}
 }
 
 func flipInLog(t *testing.T) {
-	mem := newDisk(1)
+	mem := NewDisk(1)
 	want, _, _, _ := flipLog(t, mem)
-	for _, name := range listed(t, mem) {
-		if !strings.HasSuffix(name, suffixLog) {
+	for _, name := range ListFiles(t, mem) {
+		if !strings.HasSuffix(name, SuffixLog) {
 			continue
 		}
-		p := contents(t, mem, name)
+		p := Contents(t, mem, name)
 		saved := map[string][]byte{}
-		for _, n := range listed(t, mem) {
-			saved[n] = contents(t, mem, n)
+		for _, n := range ListFiles(t, mem) {
+			saved[n] = Contents(t, mem, n)
 		}
 		headers := map[int]bool{}
 		for rest := p; len(rest) > 0; {
@@ -156,16 +148,16 @@ func flipInLog(t *testing.T) {
 			if !headers[at] && at%7 != 0 {
 				continue
 			}
-			flip(t, mem, name, int64(at), at%8)
+			Flip(t, mem, name, int64(at), at%8)
 			checkFlipped(t, mem, fmt.Sprintf("%s byte %d", name, at), want)
 			mem.KillProcess()
-			for _, n := range listed(t, mem) {
+			for _, n := range ListFiles(t, mem) {
 				if saved[n] == nil {
-					_ = mem.Remove(testDir + "/" + n)
+					_ = mem.Remove(Dir + "/" + n)
 				}
 			}
 			for n, p := range saved {
-				put(t, mem, n, p)
+				Put(t, mem, n, p)
 			}
 		}
 	}
@@ -182,7 +174,7 @@ func checkFlipped(t *testing.T, mem *vfs.Mem, where string, want []batch.Batch) 
 	if err != nil {
 		t.Fatalf("%s: %v", where, err)
 	}
-	got, err := tryReadAll(l, 0, 1<<20)
+	got, err := TryReadAll(l, 0, 1<<20)
 	if err != nil || len(got) < len(want)-1 {
 		t.Fatalf("%s: %d of %d batches are left, %v", where, len(got), len(want), err)
 	}

@@ -17,7 +17,7 @@ import (
 func TestFullDiskAtAnyMoment(t *testing.T) {
 	for room := int64(0); room < 9000; room += 151 {
 		for _, crash := range []bool{false, true} {
-			f := &fullDisk{T: t, disk: newDisk(uint64(room)), room: room, want: map[int64]string{}}
+			f := &fullDisk{T: t, disk: NewDisk(uint64(room)), room: room, want: map[int64]string{}}
 			f.live(crash)
 			if t.Failed() {
 				t.Fatalf("with room for %d bytes, crash %v", room, crash)
@@ -58,22 +58,22 @@ func (f *fullDisk) open(change ...func(*Options)) bool {
 // tolerate tells whether an operation went well, and complains unless it failed for want of room.
 func (f *fullDisk) tolerate(what string, err error) bool {
 	f.Helper()
-	if err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, errReplaced) {
+	if err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, ErrReplaced) {
 		f.Errorf("%s: %v", what, err)
 	}
 	return err == nil
 }
 
-func (f *fullDisk) put(k kvBatch) bool {
+func (f *fullDisk) put(k KVBatch) bool {
 	f.n++
 	key := fmt.Sprint("key-", f.n)
-	k.records = []kv{{key, fmt.Sprintf("%0100d", f.n)}}
-	a, err := f.l.Append(k.build(), f.epoch, t0)
+	k.Records = []KV{{Key: key, Value: fmt.Sprintf("%0100d", f.n)}}
+	a, err := f.l.Append(k.Build(), f.epoch, T0)
 	if !f.tolerate("append", err) {
 		return false
 	}
 	f.want[a.First] = key
-	if k.txn {
+	if k.Txn {
 		f.pending = append(f.pending, a.First)
 	}
 	return true
@@ -82,15 +82,15 @@ func (f *fullDisk) put(k kvBatch) bool {
 // step does a bit of everything that takes room.
 func (f *fullDisk) step(i int32) {
 	l := f.l
-	f.put(kvBatch{})
+	f.put(KVBatch{})
 	if i%4 == 1 && f.tolerate("epoch", l.SetEpoch(i)) {
 		f.epoch = i
 	}
-	if f.put(kvBatch{pid: 9, seq: f.seq, txn: true}) {
+	if f.put(KVBatch{PID: 9, Seq: f.seq, Txn: true}) {
 		f.seq++
 	}
 	commit := i%2 == 0
-	if _, err := l.AppendMarker(endTxn(9, 0, commit, 1), f.epoch, t0); f.tolerate("marker", err) {
+	if _, err := l.AppendMarker(EndTxn(9, 0, commit, 1), f.epoch, T0); f.tolerate("marker", err) {
 		if !commit {
 			f.aborted = append(f.aborted, f.pending...)
 		}
@@ -98,9 +98,9 @@ func (f *fullDisk) step(i int32) {
 	}
 	l.SetHighWatermark(l.End())
 	f.tolerate("sync", l.Sync())
-	f.tolerate("tend", l.Tend(t0.Add(time.Duration(i)*time.Minute)))
+	f.tolerate("tend", l.Tend(T0.Add(time.Duration(i)*time.Minute)))
 	if i%3 == 2 {
-		_, err := l.compactor.clean(f.Context(), cleanOptions{now: t0, maxBytes: 1 << 20, factor: 0.9})
+		_, err := l.compactor.Run(f.Context(), CompactOptions{Now: T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
 		f.tolerate("clean", err)
 	}
 }
@@ -108,14 +108,14 @@ func (f *fullDisk) step(i int32) {
 // check reads what was acknowledged, as a client at read_committed does.
 func (f *fullDisk) check() {
 	f.Helper()
-	all, err := consume(f.l, f.l.Start())
+	all, err := Consume(f.l, f.l.Start())
 	if err != nil {
 		f.Errorf("read: %v", err)
 		return
 	}
 	got := map[int64]string{}
 	for _, s := range all {
-		got[s.offset] = s.key
+		got[s.Offset] = s.Key
 	}
 	for at, key := range f.want {
 		if slices.Contains(f.aborted, at) || at >= f.l.StableOffset() {

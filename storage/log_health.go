@@ -60,7 +60,7 @@ func (h *health) writeFailed(err error) error {
 	if err == nil || errors.Is(err, errRetired) {
 		return h.check()
 	}
-	if diskFull(err) {
+	if IsDiskFull(err) {
 		return &FullError{Dir: h.dir().path, Err: err}
 	}
 	return fmt.Errorf("append to %s: %w", h.dir().path, err)
@@ -68,7 +68,7 @@ func (h *health) writeFailed(err error) error {
 
 // syncDirFailed takes the log offline, unless the disk was not even asked.
 func (h *health) syncDirFailed(err error) error {
-	if err == nil || noDescriptor(err) {
+	if err == nil || IsOutOfDescriptors(err) {
 		return err
 	}
 	return h.fail(err)

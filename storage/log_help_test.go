@@ -25,7 +25,7 @@ func openTest(t testing.TB, fs vfs.FS, change ...func(*Options)) *Log {
 }
 
 func tryOpen(fs vfs.FS, change ...func(*Options)) (*Log, error) {
-	o := Options{FS: fs, Dir: testDir, Topic: "t", Config: small(), Wall: func() time.Time { return t0 }}
+	o := Options{FS: fs, Dir: Dir, Topic: "t", Config: small(), Wall: func() time.Time { return T0 }}
 	for _, f := range change {
 		f(&o)
 	}
@@ -40,9 +40,9 @@ func cleanly(e Ends) func(*Options) {
 
 func with(f func(*Config)) func(*Options) { return func(o *Options) { f(&o.Config) } }
 
-func mustAppend(t testing.TB, l *Log, s spec) Appended {
+func mustAppend(t testing.TB, l *Log, s Spec) Appended {
 	t.Helper()
-	a, err := l.Append(s.build(), max(s.leader, l.epochs.Load().newest(), 0), t0)
+	a, err := l.Append(s.Build(), max(s.Leader, l.epochs.Load().newest(), 0), T0)
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -70,3 +70,6 @@ func (l *Log) Aborted(from, before int64) []AbortedTxn {
 	}
 	return all
 }
+
+// DeepVerify runs inspect.Verify and returns the problems by file. Package inspect imports this one, so TestMain sets it.
+var DeepVerify func(fsys vfs.FS, dir string) (end int64, problems map[string]string, err error)

@@ -29,8 +29,8 @@ func openKafka(t *testing.T, fs vfs.FS, name string, change ...func(*Options)) *
 // indexes, epochs and snapshots are right as they are.
 func TestDirectoriesOfKafkaOpen(t *testing.T) {
 	for _, clean := range []bool{true, false} {
-		disk := newDisk(1)
-		kafkaDir(t, disk, "/kafka")
+		disk := NewDisk(1)
+		KafkaDir(t, disk, "/kafka")
 		dirs, err := disk.ReadDir("/kafka")
 		if err != nil {
 			t.Fatal(err)
@@ -41,11 +41,11 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 				continue
 			}
 			opened++
-			r, err := Verify(disk, path.Join("/kafka", d.Name()), VerifyOptions{Deep: true})
-			if err != nil || len(r.Problems) != 0 {
-				t.Fatalf("%s: %+v, %v", d.Name(), r.Problems, err)
+			end, problems, err := DeepVerify(disk, path.Join("/kafka", d.Name()))
+			if err != nil || len(problems) != 0 {
+				t.Fatalf("%s: %+v, %v", d.Name(), problems, err)
 			}
-			before, err := ReadEpochFile(disk, path.Join("/kafka", d.Name(), epochFileName))
+			before, err := ReadEpochFile(disk, path.Join("/kafka", d.Name(), EpochFile))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -57,10 +57,10 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 			l := openKafka(t, faulty, d.Name(), func(o *Options) {
 				o.Clean, o.LogStart, o.Config.Compact = clean, start, strings.HasPrefix(d.Name(), "compacted")
 			})
-			if l.End() != r.End {
-				t.Fatalf("%s: ends at %d, want %d", d.Name(), l.End(), r.End)
+			if l.End() != end {
+				t.Fatalf("%s: ends at %d, want %d", d.Name(), l.End(), end)
 			}
-			got, err := tryReadAll(l, l.Start(), 1<<20)
+			got, err := TryReadAll(l, l.Start(), 1<<20)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -80,7 +80,7 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 					t.Fatalf("%s: %+v %v %v", d.Name(), at, ok, err)
 				}
 			}
-			if a, err := l.Append(spec{}.build(), 100, t0); err != nil || a.First != r.End {
+			if a, err := l.Append(Spec{}.Build(), 100, T0); err != nil || a.First != end {
 				t.Fatalf("%s: %+v, %v", d.Name(), a, err)
 			}
 		}
@@ -93,15 +93,15 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 // What Kafka leaves after a crash: indexes of 10 MiB that end in zeros, and a preallocated log.
 func TestPreallocatedFilesOfKafka(t *testing.T) {
 	for _, clean := range []bool{false, true} {
-		disk := newDisk(1)
-		kafkaDir(t, disk, "/kafka")
-		dir := "/kafka/txn-0/" + segmentName(0)
-		for suffix, size := range map[string]int{suffixIndex: 10485760, suffixTime: 10485756, suffixLog: 1 << 20} {
-			p, err := readWhole(disk, dir+suffix)
+		disk := NewDisk(1)
+		KafkaDir(t, disk, "/kafka")
+		dir := "/kafka/txn-0/" + SegmentName(0)
+		for suffix, size := range map[string]int{SuffixIndex: 10485760, SuffixTime: 10485756, SuffixLog: 1 << 20} {
+			p, err := ReadIfExists(disk, dir+suffix)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := writePlain(disk, dir+suffix, append(p, make([]byte, size-len(p))...)); err != nil {
+			if err := WriteUnsynced(disk, dir+suffix, append(p, make([]byte, size-len(p))...)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -110,7 +110,7 @@ func TestPreallocatedFilesOfKafka(t *testing.T) {
 			t.Fatalf("ends at %d", l.End())
 		}
 		e := mustClose(t, l)
-		for suffix, want := range map[string]int64{suffixIndex: 8 * 100, suffixTime: 12 * 100, suffixLog: e.Size} {
+		for suffix, want := range map[string]int64{SuffixIndex: 8 * 100, SuffixTime: 12 * 100, SuffixLog: e.Size} {
 			if i, err := disk.Stat(dir + suffix); err != nil || i.Size() > want {
 				t.Fatalf("%s has %d bytes after a clean stop, %v", suffix, i.Size(), err)
 			}
@@ -120,18 +120,18 @@ func TestPreallocatedFilesOfKafka(t *testing.T) {
 
 // The index bytes are Kafka's: made anew from Kafka's log they are the same.
 func TestIndexesAreKafkas(t *testing.T) {
-	disk := newDisk(1)
-	kafkaDir(t, disk, "/kafka")
+	disk := NewDisk(1)
+	KafkaDir(t, disk, "/kafka")
 	dirs, _ := disk.ReadDir("/kafka")
 	compared := 0
 	for _, d := range dirs {
-		stem := path.Join("/kafka", d.Name(), segmentName(0))
+		stem := path.Join("/kafka", d.Name(), SegmentName(0))
 		if !d.IsDir() || strings.HasPrefix(d.Name(), "compacted") || strings.HasPrefix(d.Name(), "__cluster") {
 			continue // what was there before is not there any more; the controller's log is written in other steps
 		}
 		want := map[string][]byte{}
-		for _, suffix := range []string{suffixIndex, suffixTime} {
-			want[suffix], _ = readWhole(disk, stem+suffix)
+		for _, suffix := range []string{SuffixIndex, SuffixTime} {
+			want[suffix], _ = ReadIfExists(disk, stem+suffix)
 			_ = disk.Remove(stem + suffix)
 		}
 		l := openKafka(t, disk, d.Name())
@@ -141,7 +141,7 @@ func TestIndexesAreKafkas(t *testing.T) {
 			continue
 		}
 		x.noteTime() // as Kafka does when it closes
-		got := map[string][]byte{suffixIndex: encodeOffsets(nil, x.offsets.view()), suffixTime: encodeTimes(nil, x.times.view())}
+		got := map[string][]byte{SuffixIndex: EncodeOffsets(nil, x.offsets.view()), SuffixTime: EncodeTimes(nil, x.times.view())}
 		for suffix, p := range want {
 			if !slices.Equal(p, got[suffix]) {
 				t.Errorf("%s%s\n got %x\nwant %x", d.Name(), suffix, got[suffix], p)
@@ -156,26 +156,22 @@ func TestIndexesAreKafkas(t *testing.T) {
 
 // Transactions, and what a snapshot of Kafka's lacks: the batches before the last one.
 func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
-	disk := newDisk(1)
-	kafkaDir(t, disk, "/kafka")
+	disk := NewDisk(1)
+	KafkaDir(t, disk, "/kafka")
 	l := openKafka(t, disk, "txn-0", func(o *Options) { o.Clean = true })
-	all, err := tryReadAll(l, 0, 1<<20)
+	all, err := TryReadAll(l, 0, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
-	known := map[int64][]sequenced{}
-	for id, p := range l.writer.mu.producers.byID {
-		known[id] = p.batches()
-	}
-	for id, p := range known {
-		want := newProducer(id, 0)
+	for _, p := range l.Producers() {
+		want := 0
 		for _, b := range all {
-			if b.ProducerID() == id && !b.Control() && b.ProducerEpoch() == l.writer.mu.producers.byID[id].epoch {
-				want.remember(sequenced{b.BaseSequence(), b.LastSequence(), b.LastOffset(), b.LastOffsetDelta(), b.MaxTimestamp()})
+			if b.ProducerID() == p.ID && !b.Control() && b.ProducerEpoch() == p.Epoch {
+				want = min(want+1, 5)
 			}
 		}
-		if len(p) > 0 && len(p) < len(want.batches()) {
-			t.Errorf("producer %d: %d batches known, the log has %d", id, len(p), len(want.batches()))
+		if known := len(l.writer.mu.producers.Recent(p.ID)); known > 0 && known < want {
+			t.Errorf("producer %d: %d batches known, the log has %d", p.ID, known, want)
 		}
 	}
 	l.SetHighWatermark(l.End())
@@ -185,10 +181,10 @@ func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
 }
 
 func TestOffsetForTimeIsRecordExact(t *testing.T) {
-	l := openTest(t, newDisk(1))
+	l := openTest(t, NewDisk(1))
 	stamps := [][]int64{{100, 200}, {150, 400, 300}, {10, 99, 20}, {500}, {500, 450}}
 	for _, s := range stamps {
-		mustAppend(t, l, spec{stamps: s, size: 1200})
+		mustAppend(t, l, Spec{Stamps: s, Size: 1200})
 	}
 	tests := []struct {
 		ts, before int64
@@ -225,26 +221,26 @@ func TestOffsetForTimeIsRecordExact(t *testing.T) {
 }
 
 func TestLargestTimestampInOneCompressedBatch(t *testing.T) {
-	l := openTest(t, newDisk(1))
+	l := openTest(t, NewDisk(1))
 	if _, ok, err := l.MaxTimestamp(); ok || err != nil {
 		t.Fatal("an empty log has a largest timestamp", err)
 	}
 	if _, ok, err := l.OffsetForTime(1, noLimit); ok || err != nil {
 		t.Fatal("an empty log has a record", err)
 	}
-	mustAppend(t, l, spec{stamps: []int64{10, 99, 20}, codec: 4})
+	mustAppend(t, l, Spec{Stamps: []int64{10, 99, 20}, Codec: 4})
 	if got, ok, err := l.MaxTimestamp(); err != nil || !ok || got != (TimeOffset{1, 99, 0}) {
 		t.Fatalf("%+v %v %v", got, ok, err)
 	}
 }
 
 func TestEndOfEpoch(t *testing.T) {
-	l := openTest(t, newDisk(1))
+	l := openTest(t, NewDisk(1))
 	for range 10 {
-		mustAppend(t, l, spec{leader: 1})
+		mustAppend(t, l, Spec{Leader: 1})
 	}
 	for range 10 {
-		mustAppend(t, l, spec{leader: 3})
+		mustAppend(t, l, Spec{Leader: 3})
 	}
 	for _, tt := range []struct {
 		epoch int32
@@ -260,16 +256,16 @@ func TestEndOfEpoch(t *testing.T) {
 	if a, b := l.EndOf(5), l.EndOf(4); a != (EpochEnd{5, 20}) || b != (EpochEnd{3, 20}) || l.LastEpoch() != 3 {
 		t.Errorf("%+v %+v", a, b)
 	}
-	if _, err := l.Append(spec{}.build(), 4, t0); err == nil {
+	if _, err := l.Append(Spec{}.Build(), 4, T0); err == nil {
 		t.Error("append of a deposed leader")
 	}
 	if err := l.SetEpoch(4); err == nil {
 		t.Error("older leadership")
 	}
-	if err := l.TruncateIn(anyEpoch, 20); err != nil { // cuts no batch
+	if err := l.TruncateIn(AnyEpoch, 20); err != nil { // cuts no batch
 		t.Fatal(err)
 	}
-	if err := l.TruncateIn(anyEpoch, 10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
+	if err := l.TruncateIn(AnyEpoch, 10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
 		t.Errorf("after the cut: %+v %+v %v", l.EndOf(3), l.EndOf(1), err)
 	}
 }

@@ -63,7 +63,7 @@ func (x *logMachine) open(t *rapid.T, change ...func(*Options)) {
 }
 
 func (x *logMachine) Append(t *rapid.T) {
-	b := spec{n: rapid.IntRange(1, 5).Draw(t, "n"), size: rapid.IntRange(0, 500).Draw(t, "size")}.build()
+	b := Spec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 500).Draw(t, "size")}.Build()
 	if rapid.IntRange(0, 5).Draw(t, "newEpoch") == 0 {
 		x.m.epoch++
 	}
@@ -81,11 +81,11 @@ func (x *logMachine) CopyBatches(t *rapid.T) {
 	at := x.m.end
 	for range rapid.IntRange(1, 8).Draw(t, "batches") {
 		at += int64(max(0, rapid.IntRange(-20, 3).Draw(t, "gap")))
-		b := spec{n: rapid.IntRange(1, 5).Draw(t, "n"), size: rapid.IntRange(0, 700).Draw(t, "size"), at: at, leader: x.m.epoch}.build()
+		b := Spec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 700).Draw(t, "size"), At: at, Leader: x.m.epoch}.Build()
 		bs, p, at = append(bs, b), append(p, b...), b.NextOffset()
 	}
 	p = append(p, bs[0][:rapid.IntRange(0, 60).Draw(t, "rest")]...)
-	end, err := x.log.CopyIn(anyEpoch, p)
+	end, err := x.log.CopyIn(AnyEpoch, p)
 	if err != nil || end != at {
 		t.Fatalf("copy: %d, %v; want %d", end, err, at)
 	}
@@ -94,7 +94,7 @@ func (x *logMachine) CopyBatches(t *rapid.T) {
 
 func (x *logMachine) Truncate(t *rapid.T) {
 	to := rapid.Int64Range(x.m.start, x.m.end+1).Draw(t, "to")
-	if err := x.log.TruncateIn(anyEpoch, to); err != nil {
+	if err := x.log.TruncateIn(AnyEpoch, to); err != nil {
 		t.Fatalf("truncate: %v", err)
 	}
 	if to < x.m.end {
@@ -155,7 +155,7 @@ func (x *logMachine) TruncateAll(t *rapid.T) {
 		t.Skip()
 	}
 	to := rapid.Int64Range(0, x.m.end+10).Draw(t, "to")
-	if err := x.log.TruncateAllIn(anyEpoch, to); err != nil {
+	if err := x.log.TruncateAllIn(AnyEpoch, to); err != nil {
 		t.Fatalf("truncate all: %v", err)
 	}
 	x.m = model{first: to, start: to, end: to, hw: to, epoch: x.m.epoch}
@@ -171,11 +171,11 @@ func (x *logMachine) Check(t *rapid.T) {
 	}
 	from := rapid.Int64Range(x.m.start, x.m.end-1).Draw(t, "from")
 	want := x.m.from(from)
-	got, err := tryReadAll(l, from, rapid.SampledFrom([]int{1, 300, 5000, 1 << 20}).Draw(t, "max"))
+	got, err := TryReadAll(l, from, rapid.SampledFrom([]int{1, 300, 5000, 1 << 20}).Draw(t, "max"))
 	if err != nil && len(want) > 0 { // behind the last batch there may be a gap left by a copy that was cut
 		t.Fatalf("read from %d: %v", from, err)
 	}
-	if diff := cmp.Diff(bases(want), bases(got)); diff != "" {
+	if diff := cmp.Diff(Bases(want), Bases(got)); diff != "" {
 		t.Fatalf("from %d: %s", from, diff)
 	}
 	for i := range got {
@@ -197,7 +197,7 @@ func (x *logMachine) checkEpochs(t *rapid.T) {
 // Whatever is done to a log, it has what a list of batches would have.
 func TestLogEqualsItsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		x := &logMachine{fs: newDisk(1), now: t0, opt: with(func(c *Config) {
+		x := &logMachine{fs: NewDisk(1), now: T0, opt: with(func(c *Config) {
 			c.FileDeleteDelay, c.SegmentAge = 30*time.Minute, time.Hour
 		})}
 		x.open(t)
@@ -209,35 +209,35 @@ func TestLogEqualsItsModel(t *testing.T) {
 }
 
 func TestLateCopyOfAnOldAnswerChangesNothing(t *testing.T) {
-	l := openTest(t, newDisk(1))
+	l := openTest(t, NewDisk(1))
 	var first []byte
 	for i := range 2 {
-		b := spec{n: 10, at: int64(10 * i)}.build()
+		b := Spec{N: 10, At: int64(10 * i)}.Build()
 		if i == 0 {
 			first = slices.Clone(b)
 		}
-		if _, err := l.CopyIn(anyEpoch, b); err != nil {
+		if _, err := l.CopyIn(AnyEpoch, b); err != nil {
 			t.Fatal(err)
 		}
 	}
-	end, err := l.CopyIn(anyEpoch, first)
+	end, err := l.CopyIn(AnyEpoch, first)
 	if !errors.As(err, new(*ContinuityError)) || end != 20 || l.End() != 20 {
 		t.Fatalf("end %d, %v", end, err)
 	}
 }
 
 func TestCopyRefusesDamageAndOldEpochs(t *testing.T) {
-	l := openTest(t, newDisk(1))
-	good := spec{leader: 5}.build()
-	bad := spec{at: 1, leader: 5, size: 10}.build()
+	l := openTest(t, NewDisk(1))
+	good := Spec{Leader: 5}.Build()
+	bad := Spec{At: 1, Leader: 5, Size: 10}.Build()
 	bad[len(bad)-3] ^= 1
-	if _, err := l.CopyIn(anyEpoch, append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
+	if _, err := l.CopyIn(AnyEpoch, append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
 		t.Fatalf("damaged: %v, end %d", err, l.End())
 	}
-	if _, err := l.CopyIn(anyEpoch, good); err != nil {
+	if _, err := l.CopyIn(AnyEpoch, good); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.CopyIn(anyEpoch, spec{at: 1, leader: 4}.build()); !errors.As(err, new(*StaleEpochError)) {
+	if _, err := l.CopyIn(AnyEpoch, Spec{At: 1, Leader: 4}.Build()); !errors.As(err, new(*StaleEpochError)) {
 		t.Fatalf("older epoch: %v", err)
 	}
 }
@@ -245,21 +245,21 @@ func TestCopyRefusesDamageAndOldEpochs(t *testing.T) {
 // A follower of a compacted topic may get a batch that lies more than 2^31 offsets behind the last one.
 func TestOffsetsFarApartGoToAnotherSegment(t *testing.T) {
 	far := int64(1<<31 + 10)
-	mem := newDisk(1)
+	mem := NewDisk(1)
 	compact := with(func(c *Config) { c.Compact = true })
 	l := openTest(t, mem, compact)
 	want := []int64{0, far, far + 1<<31}
 	for _, at := range want {
-		if _, err := l.CopyIn(anyEpoch, spec{at: at}.build()); err != nil {
+		if _, err := l.CopyIn(AnyEpoch, Spec{At: at}.Build()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	mem.KillProcess()
 	l = openTest(t, mem, compact)
-	if diff := cmp.Diff(want, bases(readAll(t, l, 0))); diff != "" || len(l.Segments()) != 3 {
+	if diff := cmp.Diff(want, Bases(ReadAll(t, l, 0))); diff != "" || len(l.Segments()) != 3 {
 		t.Fatal(diff, l.Segments())
 	}
-	if got, _ := tryReadAll(l, 5, 100); len(got) != 2 {
-		t.Fatalf("from inside the gap: %v", bases(got))
+	if got, _ := TryReadAll(l, 5, 100); len(got) != 2 {
+		t.Fatalf("from inside the gap: %v", Bases(got))
 	}
 }

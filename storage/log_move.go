@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// move copies a log to another directory while it is written to and read from. It holds cleaning from begin to end, so
+// Move copies a log to another directory while it is written to and read from. It holds cleaning from begin to end, so
 // that only retention and cuts take segments away meanwhile; the last bytes are copied with appends held up.
-type move struct {
+type Move struct {
 	l      *Log
 	to     vfs.FS
 	tmp    string // where the copy grows
@@ -31,13 +31,13 @@ const moveSlack = 1 << 20
 
 // NewMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
 // calls Copy, Complete and, in any case, Close.
-func NewMove(l *Log, to vfs.FS, tmp string) *move {
+func NewMove(l *Log, to vfs.FS, tmp string) *Move {
 	l.compactor.cleaning.Lock()
-	return &move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
+	return &Move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
 }
 
 // Close allows compaction again.
-func (m *move) Close() { m.l.compactor.cleaning.Unlock() }
+func (m *Move) Close() { m.l.compactor.cleaning.Unlock() }
 
 // MoveHooks throttle and observe Move.Copy.
 type MoveHooks struct {
@@ -48,7 +48,7 @@ type MoveHooks struct {
 
 // Copy copies until little is missing or moveRounds have passed. A throttled move has no limit of rounds. A segment
 // that is deleted meanwhile is no error.
-func (m *move) Copy(ctx context.Context, h MoveHooks) error {
+func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	m.pace = h.Pace
 	defer func() { m.pace = nil }() // appends wait while the rest is copied
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
@@ -65,7 +65,7 @@ func (m *move) Copy(ctx context.Context, h MoveHooks) error {
 }
 
 // catchUp copies what the log has now and the copy has not, and makes it durable.
-func (m *move) catchUp(ctx context.Context) error {
+func (m *Move) catchUp(ctx context.Context) error {
 	for _, s := range m.l.segments.all() {
 		if err := m.copySegment(ctx, s); err != nil {
 			return err
@@ -75,7 +75,7 @@ func (m *move) catchUp(ctx context.Context) error {
 }
 
 // behind is how many bytes the copy lacks.
-func (m *move) behind() (n int64) {
+func (m *Move) behind() (n int64) {
 	for _, s := range m.l.segments.all() {
 		n += s.size.Load() - m.copied[s]
 	}
@@ -83,7 +83,7 @@ func (m *move) behind() (n int64) {
 }
 
 // lag is how many offsets the copy lacks, as far as whole segments tell.
-func (m *move) lag() int64 {
+func (m *Move) lag() int64 {
 	for _, s := range m.l.segments.all() {
 		if s.size.Load() > m.copied[s] {
 			return m.l.End() - max(s.base, m.l.Start())
@@ -92,7 +92,7 @@ func (m *move) lag() int64 {
 	return 0
 }
 
-func (m *move) copySegment(ctx context.Context, s *segment) error {
+func (m *Move) copySegment(ctx context.Context, s *segment) error {
 	size, have := s.size.Load(), m.copied[s]
 	if _, known := m.copied[s]; known && size == have {
 		return nil
@@ -102,7 +102,7 @@ func (m *move) copySegment(ctx context.Context, s *segment) error {
 		return err
 	}
 	defer s.file.release()
-	to, err := m.to.OpenFile(m.path(s, suffixLog), os.O_RDWR|os.O_CREATE, 0o644)
+	to, err := m.to.OpenFile(m.path(s, SuffixLog), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
@@ -114,32 +114,32 @@ func (m *move) copySegment(ctx context.Context, s *segment) error {
 		return err
 	}
 	if t, err := m.l.fs().Stat(s.path); err == nil { // retention may go by it
-		_ = m.to.SetModTime(m.path(s, suffixLog), t.ModTime())
+		_ = m.to.SetModTime(m.path(s, SuffixLog), t.ModTime())
 	}
 	m.copied[s] = size
 	return m.copyAborted(s)
 }
 
 // copyAborted copies the transaction index; the other indexes are made anew.
-func (m *move) copyAborted(s *segment) error {
+func (m *Move) copyAborted(s *segment) error {
 	if !s.hasAborted.Load() {
 		return nil
 	}
-	p, err := readWhole(m.l.fs(), s.stem+suffixTxn)
+	p, err := ReadIfExists(m.l.fs(), s.stem+SuffixTxn)
 	if err != nil {
 		return err
 	}
 	if s.file.retired() {
 		return errRetired
 	}
-	return writeSynced(m.to, m.path(s, suffixTxn), p)
+	return WriteSynced(m.to, m.path(s, SuffixTxn), p)
 }
 
-func (m *move) path(s *segment, suffix string) string {
-	return segmentFile(m.tmp, s.base, suffix)
+func (m *Move) path(s *segment, suffix string) string {
+	return SegmentPath(m.tmp, s.base, suffix)
 }
 
-func (m *move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64) error {
+func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64) error {
 	buf := make([]byte, recoverChunk)
 	for pos < end {
 		if err := ctx.Err(); err != nil {
@@ -164,21 +164,21 @@ func (m *move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64)
 }
 
 // besides writes what stands beside the segments: epochs, and the newest snapshot of the producers.
-func (m *move) besides(id uuid.UUID) error {
+func (m *Move) besides(id uuid.UUID) error {
 	l := m.l
-	if err := WriteEpochFile(m.to, filepath.Join(m.tmp, epochFileName), l.epochs.Load().starts); err != nil {
+	if err := WriteEpochFile(m.to, filepath.Join(m.tmp, EpochFile), l.epochs.Load().starts); err != nil {
 		return err
 	}
 	if id.IsZero() {
 		return nil
 	}
-	return WritePartitionMetadata(m.to, m.tmp, PartitionMetadata{id})
+	return WritePartitionMetadata(m.to, m.tmp, PartitionMetadata{TopicID: id})
 }
 
-// settle completes the copy, calls change, which puts it in the place of the log's directory, and makes the log live
+// Complete completes the copy, calls change, which puts it in the place of the log's directory, and makes the log live
 // there. Appends wait meanwhile: for the last bytes, and for the names of both directories to be durable, since a record
 // that is acknowledged after this must not be looked for in the old one. When change fails, the log stays where it is.
-func (m *move) settle(ctx context.Context, o Options, change func() error) error {
+func (m *Move) Complete(ctx context.Context, o Options, change func() error) error {
 	l := m.l
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
@@ -201,7 +201,7 @@ func (m *move) settle(ctx context.Context, o Options, change func() error) error
 }
 
 // dropOthers removes the copies of segments that the log does not have any more.
-func (m *move) dropOthers() error {
+func (m *Move) dropOthers() error {
 	segs := m.l.segments.all()
 	bases := map[int64]bool{}
 	for _, s := range segs {
@@ -212,7 +212,7 @@ func (m *move) dropOthers() error {
 			continue
 		}
 		if bases[s.base] { // replaced: what is there is the copy of another file, with maybe a longer tail
-			return errReplaced
+			return ErrReplaced
 		}
 		for _, suffix := range segmentSuffixes() {
 			if err := m.to.Remove(m.path(s, suffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -223,13 +223,13 @@ func (m *move) dropOthers() error {
 	return nil
 }
 
-func (m *move) snapshot() error {
+func (m *Move) snapshot() error {
 	end := m.l.end.Load()
-	return writePlain(m.to, segmentFile(m.tmp, end, suffixSnapshot), encodeSnapshot(m.l.writer.mu.producers))
+	return WriteUnsynced(m.to, SegmentPath(m.tmp, end, SuffixSnapshot), EncodeSnapshot(m.l.writer.mu.producers))
 }
 
 // enter makes the log live at its new place. Whoever reads from the old files goes on until he is done.
-func (m *move) enter(d *partitionDir) {
+func (m *Move) enter(d *partitionDir) {
 	l := m.l
 	old := l.segments.all()
 	segs := make([]*segment, len(old))

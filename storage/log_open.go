@@ -58,7 +58,7 @@ func newLog(o Options) *Log {
 	l.config.Store(o.Config.filled())
 	l.home.Store(newPartitionDir(l, &l.o))
 	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: -1})
-	l.txns.Store(newTxnList(-1))
+	l.txns.Store(NewTxns(-1))
 	l.cleaned.Store(max(0, o.Cleaned))
 	return l
 }
@@ -78,7 +78,7 @@ func (ld *loader) trust(e Ends) {
 	l.synced.Store(e.End)
 	l.segments.bytes.Store(e.Size)
 	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: e.Epoch})
-	l.txns.Store(newTxnList(e.Stable))
+	l.txns.Store(NewTxns(e.Stable))
 }
 
 // unchangedSinceStop reports whether the segments of a cleanly closed log still have their size. It opens no file.
@@ -88,7 +88,7 @@ func unchangedSinceStop(o *Options) bool {
 		return false
 	}
 	y, err := readLayout(entries)
-	return err == nil && y.size == o.CleanEnd.Size && !y.disputed
+	return err == nil && y.Size == o.CleanEnd.Size && !y.disputed
 }
 
 // Load loads the log at its first use, and refuses when it failed or was closed.
@@ -134,7 +134,7 @@ func (ld *loader) install(r *recovery) error {
 	epochsDirty := r.epochsNew && l.o.Durable // left to the next sync, which many logs share
 	if r.epochsNew && !epochsDirty {
 		err := WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
-		if epochsDirty = diskFull(err); err != nil && !epochsDirty { // without room the recovery point stays where it was
+		if epochsDirty = IsDiskFull(err); err != nil && !epochsDirty { // without room the recovery point stays where it was
 			return err
 		}
 	}
@@ -158,8 +158,8 @@ func (ld *loader) install(r *recovery) error {
 			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
 		}
 	}
-	r.producers.txns.replicated(l.hw.Load())
-	l.txns.Store(r.producers.txns)
+	r.producers.Txns.Replicated(l.hw.Load())
+	l.txns.Store(r.producers.Txns)
 	l.segments.replace(r.segs)
 	return nil
 }

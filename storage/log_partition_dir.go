@@ -78,7 +78,7 @@ func (d *partitionDir) names() ([]string, error) {
 func (d *partitionDir) syncDir() error {
 	err := d.fs.SyncDir(d.path)
 	for range 16 {
-		if err == nil || !noDescriptor(err) || !d.cache.shed() {
+		if err == nil || !IsOutOfDescriptors(err) || !d.cache.shed() {
 			break
 		}
 		err = d.fs.SyncDir(d.path)
@@ -89,8 +89,8 @@ func (d *partitionDir) syncDir() error {
 // removeFiles removes all files of the segment at base but its snapshot. The indexes go first: one without its log
 // file is a sign of damage.
 func removeFiles(fsys vfs.FS, dir string, base int64) error {
-	for _, suffix := range []string{suffixIndex, suffixTime, suffixLog, suffixTxn} {
-		if rerr := fsys.Remove(segmentFile(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
+	for _, suffix := range []string{SuffixIndex, SuffixTime, SuffixLog, SuffixTxn} {
+		if rerr := fsys.Remove(SegmentPath(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
 			return rerr
 		}
 	}

@@ -226,10 +226,10 @@ func (r *reader) abortedOnce(from, before int64) (all []AbortedTxn, err error) {
 			return nil, err
 		}
 		for _, e := range entries {
-			if e.last >= from && e.first < before {
-				all = append(all, AbortedTxn{e.producerID, e.first, e.last})
+			if e.Last >= from && e.First < before {
+				all = append(all, AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last})
 			}
-			if e.stable >= before {
+			if e.Stable >= before {
 				return all, nil
 			}
 		}

@@ -156,13 +156,13 @@ func (s *segment) timePosition(timestamp, start int64) (int64, error) {
 	}
 	from := start
 	if ok {
-		from = max(start, s.base+int64(e.rel))
+		from = max(start, s.base+int64(e.Rel))
 	}
 	b, found, err := s.find(from, s.size.Load())
 	if err != nil || !found {
 		return s.size.Load(), err
 	}
-	if ok && from > start && (b.base > from || b.maxTime != e.timestamp) {
+	if ok && from > start && (b.base > from || b.maxTime != e.Timestamp) {
 		return 0, errIndexWrong // the batch that the entry is about has another timestamp
 	}
 	return b.pos, nil

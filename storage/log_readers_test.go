@@ -36,18 +36,18 @@ func TestReadersDuringCutsAndDeletions(t *testing.T) {
 		wg.Go(func() { readUntil(t, l, stop) })
 	}
 	for i := range 400 {
-		mustAppend(t, l, spec{n: 1 + i%3, size: 200})
+		mustAppend(t, l, Spec{N: 1 + i%3, Size: 200})
 		var err error
 		switch {
 		case i%37 == 36:
-			err = l.TruncateIn(anyEpoch, l.End()-20)
+			err = l.TruncateIn(AnyEpoch, l.End()-20)
 		case i%53 == 52:
 			l.SetHighWatermark(l.End() - 30)
-			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.Tend(t0.Add(time.Duration(i)*time.Minute)))
+			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.Tend(T0.Add(time.Duration(i)*time.Minute)))
 		case i%10 == 9:
 			err = l.Sync()
 		case i%97 == 96:
-			err = l.TruncateAllIn(anyEpoch, l.End()+5)
+			err = l.TruncateAllIn(AnyEpoch, l.End()+5)
 		}
 		if err != nil {
 			t.Fatalf("step %d: %v", i, err)
@@ -101,7 +101,7 @@ func readUntil(t *testing.T, l *Log, stop chan struct{}) {
 func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.FileDeleteDelay = 0 }))
 	for range 60 {
-		mustAppend(t, l, spec{size: 200})
+		mustAppend(t, l, Spec{Size: 200})
 	}
 	l.SetHighWatermark(50)
 	first, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 3000})
@@ -117,11 +117,11 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	if len(wantFirst) == 0 || len(wantLast) == 0 {
 		t.Fatal("nothing read")
 	}
-	if err := errors.Join(l.AdvanceStart(40), l.Tend(t0), l.TruncateIn(anyEpoch, 50)); err != nil {
+	if err := errors.Join(l.AdvanceStart(40), l.Tend(T0), l.TruncateIn(AnyEpoch, 50)); err != nil {
 		t.Fatal(err)
 	}
 	for range 20 {
-		mustAppend(t, l, spec{size: 200, content: "other"})
+		mustAppend(t, l, Spec{Size: 200, Content: "other"})
 	}
 	if got, err := first.Append(nil); err != nil || !bytes.Equal(got, wantFirst) {
 		t.Fatalf("deleted: %v", err)
@@ -131,7 +131,7 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	}
 	first.Release()
 	last.Release()
-	if n := len(readAll(t, l, l.Start())); n < 30 {
+	if n := len(ReadAll(t, l, l.Start())); n < 30 {
 		t.Fatalf("%d batches", n)
 	}
 }
@@ -140,7 +140,7 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 func TestMappedIndexOutlivesACut(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 2 {
-		mustAppend(t, l, spec{size: 200})
+		mustAppend(t, l, Spec{Size: 200})
 	}
 	s := l.segments.all()[0]
 	d, err := s.diskIndex()
@@ -157,20 +157,20 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.times.release()
-	if err := l.TruncateIn(anyEpoch, 1); err != nil {
+	if err := l.TruncateIn(AnyEpoch, 1); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
-		mustAppend(t, l, spec{size: 200})
+		mustAppend(t, l, Spec{Size: 200})
 	}
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
 	err = vfs.Guard(func() {
-		if e, ok := searchMappedOffsets(offsets.Bytes(), d.nOffsets, maxRel); !ok || int64(e.rel) < 5 {
+		if e, ok := SearchOffsets(offsets.Bytes(), d.nOffsets, MaxRelOffset); !ok || int64(e.Rel) < 5 {
 			t.Errorf("last offset entry: %+v, %v", e, ok)
 		}
-		if e, ok := searchMappedTimes(times.Bytes(), d.nTimes, d.max.timestamp+1); !ok || e != d.max {
+		if e, ok := SearchTimes(times.Bytes(), d.nTimes, d.max.Timestamp+1); !ok || e != d.max {
 			t.Errorf("last time entry: %+v, %v, want %+v", e, ok, d.max)
 		}
 	})
@@ -183,7 +183,7 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
-		mustAppend(t, l, spec{size: 200})
+		mustAppend(t, l, Spec{Size: 200})
 	}
 	s := l.segments.all()[1]
 	s.mu.Lock() // as the reader who loads it
@@ -192,7 +192,7 @@ func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- l.TruncateIn(anyEpoch, s.base-1) }()
+	go func() { done <- l.TruncateIn(AnyEpoch, s.base-1) }()
 	gone := func() bool { _, err := os.Stat(s.path); return err != nil }
 	for until := time.Now().Add(50 * time.Millisecond); !gone() && time.Now().Before(until); { // it should not go
 		runtime.Gosched()
@@ -215,13 +215,13 @@ func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 func TestNoTransactionIndexOfARetiredSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
-		mustAppend(t, l, spec{size: 200})
+		mustAppend(t, l, Spec{Size: 200})
 	}
 	s := l.segments.all()[1]
-	if err := l.TruncateIn(anyEpoch, s.base-1); err != nil {
+	if err := l.TruncateIn(AnyEpoch, s.base-1); err != nil {
 		t.Fatal(err)
 	}
-	err := s.storeAborted([]abortedEntry{{producerID: 1, first: s.base, last: s.base + 1}})
+	err := s.storeAborted([]TxnEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
 	if !errors.Is(err, errRetired) {
 		t.Errorf("stored: %v", err)
 	}
@@ -253,7 +253,7 @@ func tcpPair(t testing.TB) (client, server *net.TCPConn) {
 func TestSliceToASocket(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.SegmentBytes = 64 << 20 }))
 	for range 40 {
-		mustAppend(t, l, spec{size: 100_000})
+		mustAppend(t, l, Spec{Size: 100_000})
 	}
 	s, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1 << 30})
 	if err != nil || s.Len() < 4_000_000 {
@@ -282,7 +282,7 @@ func TestSliceToASocket(t *testing.T) {
 // A file that is shorter than what was promised is an error, not success.
 func TestShortFileIsAnError(t *testing.T) {
 	l := onDisk(t)
-	mustAppend(t, l, spec{size: 2000})
+	mustAppend(t, l, Spec{Size: 2000})
 	s, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
@@ -306,7 +306,7 @@ func TestShortFileIsAnError(t *testing.T) {
 // Ten logs with ten segments each run with eight files open, and lose nothing.
 func TestFewDescriptorsForManySegments(t *testing.T) {
 	cache := NewFileCache(8)
-	disk := newDisk(1)
+	disk := NewDisk(1)
 	var logs []*Log
 	for i := range 10 {
 		logs = append(logs, openTest(t, disk, func(o *Options) {
@@ -315,11 +315,11 @@ func TestFewDescriptorsForManySegments(t *testing.T) {
 	}
 	for range 30 {
 		for _, l := range logs {
-			mustAppend(t, l, spec{size: 1200})
+			mustAppend(t, l, Spec{Size: 1200})
 		}
 	}
 	for _, l := range logs {
-		if n := len(readAll(t, l, 0)); n != 30 || len(l.Segments()) != 10 {
+		if n := len(ReadAll(t, l, 0)); n != 30 || len(l.Segments()) != 10 {
 			t.Fatalf("%d batches in %d segments", n, len(l.Segments()))
 		}
 		if _, _, err := l.OffsetForTime(0, noLimit); err != nil {
@@ -339,13 +339,13 @@ func TestFewDescriptorsForManySegments(t *testing.T) {
 
 // What is done to the disk, step by step: a lost sync would be a difference here.
 func TestOperationsOnDisk(t *testing.T) {
-	faulty := vfs.NewFaulty(newDisk(1))
+	faulty := vfs.NewFaulty(NewDisk(1))
 	l := openTest(t, faulty)
 	faulty.Record(vfs.Changes()...)
 	ops := func() []string {
 		var all []string
 		for _, op := range faulty.Ops() {
-			all = append(all, strings.ReplaceAll(strings.ReplaceAll(op.String(), testDir, "D"), "000000000000000000", "~"))
+			all = append(all, strings.ReplaceAll(strings.ReplaceAll(op.String(), Dir, "D"), "000000000000000000", "~"))
 		}
 		faulty.Record(vfs.Changes()...)
 		return all
@@ -357,10 +357,10 @@ func TestOperationsOnDisk(t *testing.T) {
 		}
 	}
 	for range 3 {
-		mustAppend(t, l, spec{size: 1200})
+		mustAppend(t, l, Spec{Size: 1200})
 	}
 	check("append is one write", "write D/~00.log 0+1271", "write D/~00.log 1271+1271", "write D/~00.log 2542+1271")
-	mustAppend(t, l, spec{size: 1200})
+	mustAppend(t, l, Spec{Size: 1200})
 	check("roll: the new name is durable before it is written to",
 		"create D/~03.snapshot", "write D/~03.snapshot 0+16",
 		"create D/~03.log", "syncdir D",
@@ -378,7 +378,7 @@ func TestOperationsOnDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("nothing to sync")
-	if err := l.TruncateIn(anyEpoch, 2); err != nil {
+	if err := l.TruncateIn(AnyEpoch, 2); err != nil {
 		t.Fatal(err)
 	}
 	check("cut: later segments first, then the file, synced",

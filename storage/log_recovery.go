@@ -20,7 +20,7 @@ type recovery struct {
 	segs      []*segment
 	snapshots []int64
 	tail      tail // of the last segment
-	producers *producers
+	producers *State
 	epochs    []EpochStart
 
 	snapshotAt int64 // offset of the snapshot that was used
@@ -49,7 +49,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 		return nil, err
 	}
 	err := r.track()
-	if unlessFull(err) != nil {
+	if IgnoreDiskFull(err) != nil {
 		return nil, err
 	}
 	gaps.tracked.Store(err == nil)
@@ -85,17 +85,17 @@ func (r *recovery) list() error {
 	}
 	aborted := map[int64]bool{}
 	for _, e := range entries {
-		base, suffix, ok := parseSegmentName(e.Name())
+		base, suffix, ok := ParseSegmentName(e.Name())
 		switch {
 		case !ok:
 		case leftover(suffix):
 			err = errors.Join(err, r.dir.fs.Remove(filepath.Join(r.dir.path, e.Name())))
 			r.renamed = true
-		case suffix == suffixSnapshot:
+		case suffix == SuffixSnapshot:
 			r.snapshots = append(r.snapshots, base)
-		case suffix == suffixTxn:
+		case suffix == SuffixTxn:
 			aborted[base] = true
-		case suffix == suffixLog:
+		case suffix == SuffixLog:
 			s, serr := r.dir.found(base, e)
 			err = errors.Join(err, serr)
 			r.segs = append(r.segs, s)
@@ -130,7 +130,7 @@ func (r *recovery) list() error {
 
 // leftover tells a file that an interrupted change left behind by its suffix.
 func leftover(suffix string) bool {
-	return strings.HasSuffix(suffix, suffixDeleted) || strings.HasSuffix(suffix, suffixTmp) || strings.HasSuffix(suffix, suffixCleaned)
+	return strings.HasSuffix(suffix, SuffixDeleted) || strings.HasSuffix(suffix, SuffixTmp) || strings.HasSuffix(suffix, SuffixCleaned)
 }
 
 func (d *partitionDir) found(base int64, e fs.DirEntry) (*segment, error) {
@@ -141,9 +141,9 @@ func (d *partitionDir) found(base int64, e fs.DirEntry) (*segment, error) {
 	}
 	s.size.Store(i.Size())
 	s.created = i.ModTime().UnixMilli()
-	if i.Size() > maxBatchSize {
+	if i.Size() > MaxSegmentBytes {
 		return s, &CorruptError{
-			Path: s.path, Pos: -1, Reason: "file is larger than a segment can be", Want: maxBatchSize, Got: i.Size(),
+			Path: s.path, Pos: -1, Reason: "file is larger than a segment can be", Want: MaxSegmentBytes, Got: i.Size(),
 		}
 	}
 	return s, nil
@@ -192,7 +192,7 @@ func (r *recovery) readTail(s *segment) (tail, error) {
 		return tail{}, err
 	}
 	t, err := s.extend(x, f, pos, s.base, size)
-	if isCorrupt(err) {
+	if IsCorrupt(err) {
 		zero, zerr := zeroFrom(f, t.pos, size)
 		if zerr != nil || !zero {
 			return tail{}, errors.Join(err, zerr)
@@ -228,13 +228,13 @@ func (r *recovery) loadProducers() error {
 	if r.fromPoint < end {
 		atMost = r.fromPoint
 	}
-	derived := map[int][]abortedEntry{}
+	derived := map[int][]TxnEntry{}
 	from, err := r.abortedFrom()
 	if err != nil {
 		return err
 	}
-	ps, at, err := r.dir.replay(r.segs, r.snapshots, min(atMost, from), end, func(i int, e abortedEntry) {
-		if e.last >= from {
+	ps, at, err := r.dir.replay(r.segs, r.snapshots, min(atMost, from), end, func(i int, e TxnEntry) {
+		if e.Last >= from {
 			derived[i] = append(derived[i], e)
 		}
 	})
@@ -254,7 +254,7 @@ func (r *recovery) loadEpochs() error {
 	}
 	stored, err := ReadEpochFile(r.dir.fs, r.dir.epochPath())
 	whole := err == nil
-	if err != nil && !isCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !IsCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	start := r.openedStart()
@@ -270,7 +270,7 @@ func (r *recovery) loadEpochs() error {
 		}
 	}
 	if !whole {
-		if stored != nil || isCorrupt(err) {
+		if stored != nil || IsCorrupt(err) {
 			r.o.Logger.Warn("leader epochs are made anew from the batches", "file", r.dir.epochPath())
 		}
 		starts, err := epochsFromHeaders(r.segs, start)
@@ -278,7 +278,7 @@ func (r *recovery) loadEpochs() error {
 			return err
 		}
 		if len(starts) == 0 && last >= 0 { // all batches lie below the log start
-			starts = []EpochStart{{last, start}}
+			starts = []EpochStart{{Epoch: last, Start: start}}
 		}
 		list = &epochList{starts: starts}
 	}
@@ -304,13 +304,13 @@ func (r *recovery) lastEpoch() (int32, error) {
 // eachFromLastEntry visits the batches from the index's last entry on.
 func (s *segment) eachFromLastEntry(visit func(located)) error {
 	size := s.size.Load()
-	e, ok, err := s.lookup(maxRel)
+	e, ok, err := s.lookup(MaxRelOffset)
 	if err != nil {
 		return err
 	}
 	from := s.base
 	if ok {
-		from += int64(e.rel)
+		from += int64(e.Rel)
 	}
 	return walkSegment(s, 0, from, 1<<62, func(w *walked) error {
 		if w.pos < size {

@@ -40,7 +40,7 @@ func (r *recovery) checkClosed(n int) error {
 	if bad := r.checkStart(); bad != nil {
 		return bad
 	}
-	if e := r.o.CleanEnd; e != nil && e.Size == r.size && r.o.Tracked {
+	if e := r.o.CleanEnd; e != nil && e.Size == r.Size && r.o.Tracked {
 		return nil
 	}
 	for i, s := range r.segs[:n] {
@@ -59,7 +59,7 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 		return nil
 	}
 	t, err := segmentEnd(s, next)
-	if err != nil && (r.o.Tracked || !isCorrupt(err)) {
+	if err != nil && (r.o.Tracked || !IsCorrupt(err)) {
 		return err
 	}
 	if bad := r.checkSeam(s.base, t, next, !r.o.Tracked); bad != nil {

@@ -6,7 +6,7 @@ import (
 )
 
 func TestWhatRecoveryMayCut(t *testing.T) {
-	size := len(spec{size: 3000}.build()) // five batches; the second spans the first page border, the last the third
+	size := len(Spec{Size: 3000}.Build()) // five batches; the second spans the first page border, the last the third
 	zero := func(from, to int) func([]byte) []byte {
 		return func(p []byte) []byte { clear(p[from:to]); return p }
 	}
@@ -29,20 +29,20 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 		"garbage behind the end":   {func(p []byte) []byte { return append(p, bytes.Repeat([]byte{7}, 99)...) }, damage, 5, false},
 	} {
 		for sameBoot, want := range map[bool]int64{true: c.kill, false: c.power} {
-			disk := newDisk(1)
+			disk := NewDisk(1)
 			l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
 			for range 5 {
-				mustAppend(t, l, spec{size: 3000})
+				mustAppend(t, l, Spec{Size: 3000})
 			}
 			disk.KillProcess()
-			file := segmentName(0) + suffixLog
-			before := c.change(contents(t, disk, file))
-			put(t, disk, file, before)
+			file := SegmentName(0) + SuffixLog
+			before := c.change(Contents(t, disk, file))
+			Put(t, disk, file, before)
 			doubt := false
 			l, err := tryOpen(disk, func(o *Options) {
 				o.SameBoot, o.Tracked, o.OnDoubt = sameBoot, true, func(string) error { doubt = true; return nil }
 			})
-			if want == damage && (!isCorrupt(err) || !bytes.Equal(before, contents(t, disk, file))) ||
+			if want == damage && (!IsCorrupt(err) || !bytes.Equal(before, Contents(t, disk, file))) ||
 				want != damage && (err != nil || l.End() != want || doubt != (c.doubt && sameBoot)) {
 				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, doubt, want)
 			}

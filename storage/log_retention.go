@@ -70,7 +70,7 @@ func (l *Log) Tend(now time.Time) error {
 	l.writer.mu.Lock()
 	if err == nil && l.health.check() == nil {
 		err = l.writer.rollAgedLocked(now)
-		l.writer.mu.producers.expire(now, c.ProducerExpiry)
+		l.writer.mu.producers.Expire(now, c.ProducerExpiry)
 	}
 	l.writer.mu.Unlock()
 	if at := l.OldestUnsynced(); err == nil && c.FlushInterval > 0 && !at.IsZero() && now.Sub(at) >= c.FlushInterval {
@@ -79,7 +79,7 @@ func (l *Log) Tend(now time.Time) error {
 	if err == nil {
 		l.retention.lookWhatHolds(now)
 	}
-	return errors.Join(err, l.trash.unlinkDoomed(now))
+	return errors.Join(err, l.trash.Unlink(now))
 }
 
 // retain deletes what need not be kept.
@@ -97,7 +97,7 @@ func (r *retention) retain(now time.Time) error {
 	}
 	r.writer.mu.Lock()
 	if err = r.health.check(); err == nil && x.end == r.end.Load() { // the active segment goes too
-		err = unlessFull(r.writer.rollLocked(x.end, now))
+		err = IgnoreDiskFull(r.writer.rollLocked(x.end, now))
 	}
 	segs := r.segments.all()
 	r.writer.mu.Unlock()
@@ -119,12 +119,12 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	record := func() error {
 		err := r.gaps.deleted.raise(r.fs(), r.path(), base)
 		if err == nil && snapshot != nil {
-			err = writeAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
+			err = WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
 		}
 		return err
 	}
 	noRoom := record()
-	if err := unlessFull(noRoom); err != nil {
+	if err := IgnoreDiskFull(noRoom); err != nil {
 		return err
 	}
 	r.writer.mu.Lock()
@@ -135,25 +135,25 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	for _, s := range segs[:n] {
 		s.retireFully()
 		if noRoom != nil { // if this fails too, record reports it below
-			_ = r.gaps.deleted.raiseWith(r.fs(), s.stem+suffixTime, base)
+			_ = r.gaps.deleted.raiseWith(r.fs(), s.stem+SuffixTime, base)
 		}
 	}
 	if err := r.deleteSegments(segs[:n], reasons, now); err != nil || noRoom == nil {
 		return err
 	}
-	return errors.Join(r.trash.unlinkDoomed(time.Time{}), record())
+	return errors.Join(r.trash.Unlink(time.Time{}), record())
 }
 
 // secureSnapshot syncs the producer snapshot at base before the batches that it came from go: only time makes a log forget
 // a producer. If that file is missing or damaged, it returns the content for the caller to write.
 func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
 	path := r.dir().snapshotPath(base)
-	p, err := readWhole(r.fs(), path)
+	p, err := ReadIfExists(r.fs(), path)
 	if err != nil {
 		return nil, err
 	}
-	if _, _, ok := decodeSnapshot(p, defaultMaxProducers); ok {
-		return nil, errors.Join(syncFile(r.fs(), path), r.fs().SyncDir(r.path()))
+	if _, _, ok := DecodeSnapshot(p, defaultMaxProducers); ok {
+		return nil, errors.Join(Sync(r.fs(), path), r.fs().SyncDir(r.path()))
 	}
 	names, err := r.dir().names()
 	if err != nil {
@@ -163,7 +163,7 @@ func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	return encodeSnapshot(ps), nil
+	return EncodeSnapshot(ps), nil
 }
 
 // expired describes the segments at the front of a log that may be deleted.
@@ -240,11 +240,11 @@ func (r *retention) deleteLeftover(now time.Time) error {
 	due := now.Add(r.config.Load().FileDeleteDelay)
 	for ; len(r.leftover) > 0; r.leftover = r.leftover[1:] {
 		s := r.leftover[0]
-		files := []string{s.path, s.stem + suffixIndex, s.stem + suffixTime, s.stem + suffixTxn}
+		names := []string{s.path, s.stem + SuffixIndex, s.stem + SuffixTime, s.stem + SuffixTxn}
 		if s.base < r.start.Load() {
-			files = append(files, s.stem+suffixSnapshot)
+			names = append(names, s.stem+SuffixSnapshot)
 		}
-		for _, f := range files {
+		for _, f := range names {
 			if err := r.trash.doom(f, due); err != nil {
 				return r.health.fail(err)
 			}
@@ -259,8 +259,8 @@ func (r *retention) deleteLeftover(now time.Time) error {
 
 // dropOldSnapshots removes snapshots in front of the first segment: no replay can begin there.
 func (r *retention) dropOldSnapshots() error {
-	files, err := r.dir().snapshotFiles(0, r.segments.all()[0].base)
-	for _, f := range files {
+	names, err := r.dir().snapshotFiles(0, r.segments.all()[0].base)
+	for _, f := range names {
 		err = errors.Join(err, r.fs().Remove(filepath.Join(r.path(), f)))
 	}
 	return err

@@ -64,7 +64,7 @@ func (s *segment) close() error {
 // be written. Kafka: LogSegment.shouldRoll.
 func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now time.Time) bool {
 	c, have := w.config.Load(), s.size.Load()+int64(pending)
-	if last-s.base > maxRel {
+	if last-s.base > MaxRelOffset {
 		return false
 	}
 	if have == 0 {

@@ -19,15 +19,15 @@ func (l *Log) Damaged() *Damage { return l.damage.Load() }
 // MarkDamaged records damage and reports whether it is the first.
 func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &d) }
 
-// scrubber is what a walk over segments calls.
-type scrubber struct {
-	pace  func(bytes int64) error // returns when the next bytes may be read
-	sound func(Sum)               // told of ranges that are as they were written
+// ScrubHooks is what a walk over segments calls.
+type ScrubHooks struct {
+	Pace     func(bytes int64) error // returns when the next bytes may be read
+	Verified func(Sum)               // told of ranges that are as they were written
 }
 
 // Scrub verifies the checksums of all closed segments and returns the first damage. It skips a log that has failed or is
 // known to be damaged, and stops without an error when ctx ends.
-func (l *Log) Scrub(ctx context.Context, w scrubber) (*Damage, error) {
+func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
 	if l.Size() == 0 || l.Damaged() != nil || l.Load() != nil {
 		return nil, nil
 	}
@@ -49,7 +49,7 @@ func (l *Log) Scrub(ctx context.Context, w scrubber) (*Damage, error) {
 }
 
 // scrub checks every batch of a closed segment, which ends before offset end.
-func (s *segment) scrub(end int64, w scrubber) (*Damage, error) {
+func (s *segment) scrub(end int64, w ScrubHooks) (*Damage, error) {
 	f, err := s.file.acquire()
 	if err != nil {
 		return nil, err
@@ -61,17 +61,17 @@ func (s *segment) scrub(end int64, w scrubber) (*Damage, error) {
 	for {
 		h, err := sc.checkedBelow(end)
 		if sc.pos > from && (err == io.EOF || sc.pos-from >= sumBytes) {
-			w.sound(sum)
+			w.Verified(sum)
 			sum, from = newSum(sum.To), sc.pos
 		}
 		if err == io.EOF {
 			return nil, nil
 		}
-		if isCorrupt(err) {
+		if IsCorrupt(err) {
 			return &Damage{From: sc.next, To: end, Err: err}, nil
 		}
 		if err == nil {
-			err = w.pace(int64(len(h)))
+			err = w.Pace(int64(len(h)))
 		}
 		if err != nil {
 			return nil, err

@@ -29,12 +29,12 @@ type segment struct {
 	disk atomic.Pointer[diskIndex]
 	mu   sync.Mutex // loading disk, and writing index files
 
-	unsynced    atomic.Bool                    // bytes of the log file
-	indexDirty  atomic.Bool                    // entries that are only in memory, or written and not synced
-	hasAborted  atomic.Bool                    // there is a transaction index
-	abortedSync atomic.Bool                    // which has unsynced entries
-	abortedGood atomic.Bool                    // which was held against the log
-	carried     atomic.Pointer[[]abortedEntry] // its entries, while its file does not have its name yet; otherwise nil
+	unsynced    atomic.Bool                // bytes of the log file
+	indexDirty  atomic.Bool                // entries that are only in memory, or written and not synced
+	hasAborted  atomic.Bool                // there is a transaction index
+	abortedSync atomic.Bool                // which has unsynced entries
+	abortedGood atomic.Bool                // which was held against the log
+	carried     atomic.Pointer[[]TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
 
 	// For the writer alone: what the age of an active segment goes by.
 	reserved  int64 // end of the room on the disk that was asked for
@@ -46,12 +46,12 @@ type segment struct {
 type diskIndex struct {
 	offsets, times   *resource[vfs.Mapping]
 	nOffsets, nTimes int
-	max              timeEntry // largest timestamp, -1 for none
+	max              TimeEntry // largest timestamp, -1 for none
 }
 
 func newSegment(dir *partitionDir, base int64) *segment {
-	s := &segment{dir: dir, base: base, stem: filepath.Join(dir.path, segmentName(base)), firstTime: -1}
-	s.path = s.stem + suffixLog
+	s := &segment{dir: dir, base: base, stem: filepath.Join(dir.path, SegmentName(base)), firstTime: -1}
+	s.path = s.stem + SuffixLog
 	s.file = newResource(dir.cache, func() (vfs.File, error) { return dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
 	s.file.dirty = s.unsynced.Load
 	s.file.before = func(f vfs.File) {
@@ -129,10 +129,10 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 	if err != nil {
 		return located{}, false, err
 	}
-	if indexed && int64(e.pos) >= limit {
-		e, indexed = offsetEntry{}, false
+	if indexed && int64(e.Pos) >= limit {
+		e, indexed = OffsetEntry{}, false
 	}
-	sc := newScan(f, s.path, int64(e.pos), limit, s.base, lookupChunk)
+	sc := newScan(f, s.path, int64(e.Pos), limit, s.base, lookupChunk)
 	defer sc.close()
 	sc.sparse = true
 	for first := true; ; first = false {
@@ -140,7 +140,7 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 		if err == io.EOF {
 			return located{}, false, nil
 		}
-		if first && indexed && (isCorrupt(err) || err == nil && h.LastOffset() != s.base+int64(e.rel)) {
+		if first && indexed && (IsCorrupt(err) || err == nil && h.LastOffset() != s.base+int64(e.Rel)) {
 			return located{}, false, errIndexWrong
 		}
 		if err != nil {
@@ -154,7 +154,7 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 }
 
 // lookup searches the index for the last entry at or before the relative offset.
-func (s *segment) lookup(rel int64) (e offsetEntry, ok bool, err error) {
+func (s *segment) lookup(rel int64) (e OffsetEntry, ok bool, err error) {
 	if x := s.mem.Load(); x != nil {
 		e, ok = searchOffsets(x.offsets.view(), rel)
 		return e, ok, nil
@@ -164,14 +164,14 @@ func (s *segment) lookup(rel int64) (e offsetEntry, ok bool, err error) {
 		return s.lookup(rel)
 	}
 	if err != nil || d.nOffsets == 0 {
-		return offsetEntry{}, false, err
+		return OffsetEntry{}, false, err
 	}
 	m, err := d.offsets.acquire()
 	if err != nil {
-		return offsetEntry{}, false, indexErr(err)
+		return OffsetEntry{}, false, indexErr(err)
 	}
 	defer d.offsets.release()
-	err = vfs.Guard(func() { e, ok = searchMappedOffsets(m.Bytes(), d.nOffsets, rel) })
+	err = vfs.Guard(func() { e, ok = SearchOffsets(m.Bytes(), d.nOffsets, rel) })
 	return e, ok, err
 }
 
@@ -184,7 +184,7 @@ func indexErr(err error) error {
 }
 
 // lookupTime searches the time index for the last entry below timestamp.
-func (s *segment) lookupTime(timestamp int64) (e timeEntry, ok bool, err error) {
+func (s *segment) lookupTime(timestamp int64) (e TimeEntry, ok bool, err error) {
 	if x := s.mem.Load(); x != nil {
 		e, ok = searchTimes(x.times.view(), timestamp)
 		return e, ok, nil
@@ -194,20 +194,20 @@ func (s *segment) lookupTime(timestamp int64) (e timeEntry, ok bool, err error) 
 		return s.lookupTime(timestamp)
 	}
 	if err != nil || d.nTimes == 0 {
-		return timeEntry{}, false, err
+		return TimeEntry{}, false, err
 	}
 	m, err := d.times.acquire()
 	if err != nil {
-		return timeEntry{}, false, indexErr(err)
+		return TimeEntry{}, false, indexErr(err)
 	}
 	defer d.times.release()
-	err = vfs.Guard(func() { e, ok = searchMappedTimes(m.Bytes(), d.nTimes, timestamp) })
+	err = vfs.Guard(func() { e, ok = SearchTimes(m.Bytes(), d.nTimes, timestamp) })
 	return e, ok, err
 }
 
 // maxTime is the segment's largest timestamp and the last offset of the first batch that has it; -1 for an empty segment.
 func (s *segment) maxTime() (timestamp, offset int64, err error) {
-	var t timeEntry
+	var t TimeEntry
 	if x := s.mem.Load(); x != nil {
 		t = x.maxTime()
 	} else if d, err := s.diskIndex(); err != nil {
@@ -217,10 +217,10 @@ func (s *segment) maxTime() (timestamp, offset int64, err error) {
 	} else {
 		t = d.max
 	}
-	if t.timestamp < 0 {
+	if t.Timestamp < 0 {
 		return -1, -1, nil
 	}
-	return t.timestamp, s.base + int64(t.rel), nil
+	return t.Timestamp, s.base + int64(t.Rel), nil
 }
 
 // modified is when the log file was written last, ms.
@@ -249,7 +249,7 @@ func (s *segment) sync() error {
 		return nil
 	}
 	s.abortedSync.Store(false)
-	return errors.Join(syncFile(s.dir.fs, s.stem+suffixTxn), s.dir.fs.SyncDir(s.dir.path))
+	return errors.Join(Sync(s.dir.fs, s.stem+SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 }
 
 // retire lets go of the segment's files; who is reading keeps them open until he is done. It tells whether nobody is.

@@ -117,26 +117,26 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 	if point <= s.base {
 		return x, 0, nil
 	}
-	p, err := readWhole(s.dir.fs, s.stem+suffixIndex)
+	p, err := ReadIfExists(s.dir.fs, s.stem+SuffixIndex)
 	if err != nil {
 		return nil, 0, err
 	}
-	offsets, _ := decodeOffsets(p, size)
-	if p, err = readWhole(s.dir.fs, s.stem+suffixTime); err != nil {
+	offsets, _ := DecodeOffsets(p, size)
+	if p, err = ReadIfExists(s.dir.fs, s.stem+SuffixTime); err != nil {
 		return nil, 0, err
 	}
-	times, _ := decodeTimes(p, maxRel)
-	offsets = offsets[:sort.Search(len(offsets), func(i int) bool { return s.base+int64(offsets[i].rel) >= point })]
+	times, _ := DecodeTimes(p, MaxRelOffset)
+	offsets = offsets[:sort.Search(len(offsets), func(i int) bool { return s.base+int64(offsets[i].Rel) >= point })]
 	if len(offsets) == 0 {
 		return x, 0, nil
 	}
-	last := offsets[len(offsets)-1].rel
-	times = times[:sort.Search(len(times), func(i int) bool { return times[i].rel > last })]
+	last := offsets[len(offsets)-1].Rel
+	times = times[:sort.Search(len(times), func(i int) bool { return times[i].Rel > last })]
 	if len(times) == 0 {
 		return x, 0, nil
 	}
 	t := times[len(times)-1]
-	offsets = offsets[:1+sort.Search(len(offsets), func(i int) bool { return offsets[i].rel >= t.rel })]
+	offsets = offsets[:1+sort.Search(len(offsets), func(i int) bool { return offsets[i].Rel >= t.Rel })]
 	x.offsets.set(offsets)
 	x.times.set(times)
 	x.max.entry = t
@@ -144,27 +144,27 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 		return newMemIndex(), 0, nil
 	}
 	end := offsets[len(offsets)-1]
-	return x, int64(end.pos), nil
+	return x, int64(end.Pos), nil
 }
 
 // confirm holds the last offset entry, and a time entry, against the log.
-func (s *segment) confirm(f vfs.File, offsets []offsetEntry, size int64, t timeEntry) bool {
+func (s *segment) confirm(f vfs.File, offsets []OffsetEntry, size int64, t TimeEntry) bool {
 	last := offsets[len(offsets)-1]
-	sc := newScan(f, s.path, int64(last.pos), size, s.base, lookupChunk)
+	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
 	defer sc.close()
 	h, err := sc.header()
-	if err != nil || h.LastOffset() != s.base+int64(last.rel) {
+	if err != nil || h.LastOffset() != s.base+int64(last.Rel) {
 		return false
 	}
-	e, _ := searchOffsets(offsets, int64(t.rel))
-	sc.pos, sc.next = int64(e.pos), s.base
+	e, _ := searchOffsets(offsets, int64(t.Rel))
+	sc.pos, sc.next = int64(e.Pos), s.base
 	for {
 		h, err := sc.header()
 		if err != nil {
 			return false
 		}
-		if h.LastOffset() >= s.base+int64(t.rel) {
-			return h.BaseOffset() <= s.base+int64(t.rel) && h.MaxTimestamp() == t.timestamp
+		if h.LastOffset() >= s.base+int64(t.Rel) {
+			return h.BaseOffset() <= s.base+int64(t.Rel) && h.MaxTimestamp() == t.Timestamp
 		}
 		sc.skip(h)
 	}
@@ -186,7 +186,7 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 		if err != nil {
 			return t, err
 		}
-		if h.LastOffset()-s.base > maxRel {
+		if h.LastOffset()-s.base > MaxRelOffset {
 			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
 		}
 		x.note(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
@@ -201,11 +201,11 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 	x.noteTime()
 	offsets, times := x.offsets.view(), x.times.view()
-	changed, err := s.ensureFile(suffixIndex, encodeOffsets(nil, offsets))
+	changed, err := s.ensureFile(SuffixIndex, EncodeOffsets(nil, offsets))
 	if err != nil {
 		return nil, err
 	}
-	changedTimes, err := s.ensureFile(suffixTime, encodeTimes(nil, times))
+	changedTimes, err := s.ensureFile(SuffixTime, EncodeTimes(nil, times))
 	if err != nil {
 		return nil, err
 	}
@@ -218,8 +218,8 @@ func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 // useDiskLocked makes searches go to the index files, which hold exactly x.
 func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
 	d := &diskIndex{nOffsets: len(x.offsets.view()), nTimes: len(x.times.view()), max: x.maxTime()}
-	d.offsets = s.mapped(suffixIndex, d.nOffsets*offsetEntrySize)
-	d.times = s.mapped(suffixTime, d.nTimes*timeEntrySize)
+	d.offsets = s.mapped(SuffixIndex, d.nOffsets*OffsetEntrySize)
+	d.times = s.mapped(SuffixTime, d.nTimes*TimeEntrySize)
 	s.disk.Store(d)
 	s.mem.Store(nil)
 	return d
@@ -227,15 +227,15 @@ func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
 
 // ensureFile makes the file hold exactly p. It is replaced, not written over: somebody may have it mapped.
 func (s *segment) ensureFile(suffix string, p []byte) (changed bool, err error) {
-	old, err := readWhole(s.dir.fs, s.stem+suffix)
+	old, err := ReadIfExists(s.dir.fs, s.stem+suffix)
 	if err != nil {
 		return false, err
 	}
 	if old != nil && bytes.Equal(old, p) {
 		return false, nil
 	}
-	tmp := s.stem + suffix + suffixTmp
-	if err := writePlain(s.dir.fs, tmp, p); err != nil {
+	tmp := s.stem + suffix + SuffixTmp
+	if err := WriteUnsynced(s.dir.fs, tmp, p); err != nil {
 		return false, err
 	}
 	return true, s.dir.fs.Rename(tmp, s.stem+suffix)
@@ -276,14 +276,14 @@ func (s *segment) flushIndexLocked(x *memIndex) error {
 	offsets, times := x.offsets.view(), x.times.view()
 	w := x.written
 	if len(offsets) > w.offsets || !w.made {
-		p := encodeOffsets(nil, offsets[min(w.offsets, len(offsets)):])
-		if err := s.writeEntries(suffixIndex, p, w.offsets*offsetEntrySize); err != nil {
+		p := EncodeOffsets(nil, offsets[min(w.offsets, len(offsets)):])
+		if err := s.writeEntries(SuffixIndex, p, w.offsets*OffsetEntrySize); err != nil {
 			return err
 		}
 	}
 	if len(times) > w.times || !w.made {
-		p := encodeTimes(nil, times[min(w.times, len(times)):])
-		if err := s.writeEntries(suffixTime, p, w.times*timeEntrySize); err != nil {
+		p := EncodeTimes(nil, times[min(w.times, len(times)):])
+		if err := s.writeEntries(SuffixTime, p, w.times*TimeEntrySize); err != nil {
 			return err
 		}
 	}
@@ -312,5 +312,5 @@ func (s *segment) syncIndex() error {
 		return nil
 	}
 	s.indexDirty.Store(false)
-	return errors.Join(syncFile(s.dir.fs, s.stem+suffixIndex), syncFile(s.dir.fs, s.stem+suffixTime), s.dir.fs.SyncDir(s.dir.path))
+	return errors.Join(Sync(s.dir.fs, s.stem+SuffixIndex), Sync(s.dir.fs, s.stem+SuffixTime), s.dir.fs.SyncDir(s.dir.path))
 }

@@ -55,13 +55,13 @@ func (a *appendOnly[T]) set(v []T) {
 
 // memIndex is the index of the active segment. The segment's writer extends it; readers search it without a lock.
 type memIndex struct {
-	offsets appendOnly[offsetEntry]
-	times   appendOnly[timeEntry]
-	aborted appendOnly[abortedEntry]
+	offsets appendOnly[OffsetEntry]
+	times   appendOnly[TimeEntry]
+	aborted appendOnly[TxnEntry]
 
 	max struct { // held for a moment only, so readers may take it
 		sync.Mutex
-		entry timeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
+		entry TimeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
 	}
 
 	sinceEntry int            // log bytes since the last offset entry; for the writer alone
@@ -70,12 +70,12 @@ type memIndex struct {
 
 func newMemIndex() *memIndex {
 	x := &memIndex{}
-	x.max.entry.timestamp = -1
+	x.max.entry.Timestamp = -1
 	return x
 }
 
 // maxTime is the largest timestamp, -1 for none, and the last offset of the first batch that has it.
-func (x *memIndex) maxTime() timeEntry {
+func (x *memIndex) maxTime() TimeEntry {
 	x.max.Lock()
 	defer x.max.Unlock()
 	return x.max.entry
@@ -84,12 +84,12 @@ func (x *memIndex) maxTime() timeEntry {
 // note extends the index by a batch that stands at pos. Kafka: LogSegment.append.
 func (x *memIndex) note(rel int32, pos int64, size int, maxTime int64, interval int) {
 	x.max.Lock()
-	if maxTime > x.max.entry.timestamp {
-		x.max.entry = timeEntry{maxTime, rel}
+	if maxTime > x.max.entry.Timestamp {
+		x.max.entry = TimeEntry{Timestamp: maxTime, Rel: rel}
 	}
 	x.max.Unlock()
 	if x.sinceEntry > interval {
-		x.offsets.add(offsetEntry{rel: rel, pos: int32(pos)})
+		x.offsets.add(OffsetEntry{Rel: rel, Pos: int32(pos)})
 		x.noteTime()
 		x.sinceEntry = 0
 	}
@@ -99,7 +99,7 @@ func (x *memIndex) note(rel int32, pos int64, size int, maxTime int64, interval 
 // noteTime adds the segment's largest timestamp when it has grown since the last entry.
 func (x *memIndex) noteTime() {
 	ts, e := x.times.view(), x.maxTime()
-	if e.timestamp < 0 || len(ts) > 0 && ts[len(ts)-1].timestamp >= e.timestamp {
+	if e.Timestamp < 0 || len(ts) > 0 && ts[len(ts)-1].Timestamp >= e.Timestamp {
 		return
 	}
 	x.times.add(e)
@@ -107,24 +107,24 @@ func (x *memIndex) noteTime() {
 
 // full tells whether another entry would exceed segment.index.bytes.
 func (x *memIndex) full(maxBytes int32) bool {
-	return (len(x.offsets.view())+1)*offsetEntrySize > int(maxBytes) || (len(x.times.view())+2)*timeEntrySize > int(maxBytes)
+	return (len(x.offsets.view())+1)*OffsetEntrySize > int(maxBytes) || (len(x.times.view())+2)*TimeEntrySize > int(maxBytes)
 }
 
 // searchOffsets returns the position of the last batch that ends at or before rel, and that end. ok is false when the
 // search has to begin at the start of the segment.
-func searchOffsets(es []offsetEntry, rel int64) (offsetEntry, bool) {
-	i := sort.Search(len(es), func(i int) bool { return int64(es[i].rel) > rel })
+func searchOffsets(es []OffsetEntry, rel int64) (OffsetEntry, bool) {
+	i := sort.Search(len(es), func(i int) bool { return int64(es[i].Rel) > rel })
 	if i == 0 {
-		return offsetEntry{}, false
+		return OffsetEntry{}, false
 	}
 	return es[i-1], true
 }
 
 // searchTimes returns the last entry below timestamp: whatever reaches it stands behind that entry's batch.
-func searchTimes(es []timeEntry, timestamp int64) (timeEntry, bool) {
-	i := sort.Search(len(es), func(i int) bool { return es[i].timestamp >= timestamp })
+func searchTimes(es []TimeEntry, timestamp int64) (TimeEntry, bool) {
+	i := sort.Search(len(es), func(i int) bool { return es[i].Timestamp >= timestamp })
 	if i == 0 {
-		return timeEntry{}, false
+		return TimeEntry{}, false
 	}
 	return es[i-1], true
 }

@@ -70,7 +70,7 @@ func (s *scan) header() (batch.Batch, error) {
 	h := batch.Batch(p)
 	size := s.size(p)
 	switch {
-	case size < batch.MinSize || size > maxBatchSize:
+	case size < batch.MinSize || size > MaxSegmentBytes:
 		return nil, s.bad("impossible batch length", batch.MinSize, size)
 	case h.Magic() != 2:
 		return nil, s.bad("not a batch of format 2", 2, int64(h.Magic()))
@@ -171,7 +171,7 @@ func (s *scan) peek(b batch.Batch) (located, bool, error) {
 	if err == nil {
 		return locate(h, s.pos), true, nil
 	}
-	if err == io.EOF || isCorrupt(err) {
+	if err == io.EOF || IsCorrupt(err) {
 		err = nil
 	}
 	return located{}, false, err

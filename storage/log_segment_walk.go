@@ -64,8 +64,8 @@ func walkSegment(s *segment, index int, from, to int64, visit func(*walked) erro
 	}
 }
 
-// dumpLog visits the batches of a .log file. bad is set for a wrong checksum, and without a batch for an unreadable rest.
-func dumpLog(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch.Batch, bad error) error) error {
+// WalkFile visits the batches of a .log file. bad is set for a wrong checksum, and without a batch for an unreadable rest.
+func WalkFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch.Batch, bad error) error) error {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func dumpLog(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch
 		if err == io.EOF {
 			return nil
 		}
-		if isCorrupt(err) {
+		if IsCorrupt(err) {
 			if zero, zerr := zeroFrom(f, sc.pos, size); zerr == nil && zero {
 				return nil
 			}

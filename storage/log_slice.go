@@ -125,7 +125,7 @@ func (s *segment) offsetBehind(pos, from, before int64) int64 {
 		switch {
 		case err != nil:
 			return before
-		case indexed && int64(e.pos) >= pos:
+		case indexed && int64(e.Pos) >= pos:
 			end = mid
 		default:
 			from = mid + 1

@@ -12,7 +12,7 @@ import (
 
 // writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
 func (w *writer) writeSnapshotLocked(offset int64) error {
-	err := writePlain(w.fs(), w.dir().snapshotPath(offset), encodeSnapshot(w.mu.producers))
+	err := WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), EncodeSnapshot(w.mu.producers))
 	if err == nil {
 		w.mu.snapshotAt, w.mu.snapshotSize = offset, 0
 	}
@@ -27,7 +27,7 @@ func (w *writer) dueSnapshotLocked() []byte {
 	if s := w.segments.active(); s.size.Load()-max(0, w.mu.snapshotSize) < snapshotBytes {
 		return nil
 	}
-	return encodeSnapshot(w.mu.producers)
+	return EncodeSnapshot(w.mu.producers)
 }
 
 // keepSnapshot writes a snapshot between those of the rolls, in place of the one before. It helps only: it is not synced,
@@ -36,7 +36,7 @@ func (w *writer) keepSnapshot(end int64, p []byte) {
 	if p == nil {
 		return
 	}
-	if err := writePlain(w.fs(), w.dir().snapshotPath(end), p); err != nil {
+	if err := WriteUnsynced(w.fs(), w.dir().snapshotPath(end), p); err != nil {
 		w.o.Logger.Warn("producer snapshot not written", "offset", end, "err", err)
 		return
 	}
@@ -52,19 +52,19 @@ func (w *writer) keepSnapshot(end int64, p []byte) {
 }
 
 func (d *partitionDir) snapshotPath(offset int64) string {
-	return segmentFile(d.path, offset, suffixSnapshot)
+	return SegmentPath(d.path, offset, SuffixSnapshot)
 }
 
 // snapshotFiles lists the names of the snapshots that belong to offsets in [from, to).
 func (d *partitionDir) snapshotFiles(from, to int64) ([]string, error) {
 	names, err := d.names()
-	var files []string
+	var found []string
 	for _, at := range snapshotsIn(names) {
 		if at >= from && at < to {
-			files = append(files, filepath.Base(d.snapshotPath(at)))
+			found = append(found, filepath.Base(d.snapshotPath(at)))
 		}
 	}
-	return files, err
+	return found, err
 }
 
 // dropSnapshots removes those above the end. They are of a log that was cut: once this one has grown beyond them, they
@@ -83,32 +83,32 @@ func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 // replay makes the producer state as of offset to, from the newest sound snapshot at or below atMost and the batches
 // behind it. each is called with every transaction that is found aborted on the way, and the index of the segment with
 // its marker.
-func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e abortedEntry)) (ps *producers, from int64, err error) {
+func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e TxnEntry)) (ps *State, from int64, err error) {
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost); err != nil {
 		return nil, 0, err
 	}
 	now := d.wall().UnixMilli()
-	ps.touch(now)
+	ps.Touch(now)
 	if from >= to || mutant.On(8) {
 		return ps, from, nil
 	}
 	err = walk(segs, from, to, func(w *walked) error {
 		if !w.header.Control() {
-			ps.apply(w.header, now)
+			ps.Apply(w.header, now)
 			return nil
 		}
 		b, err := w.whole()
 		if err != nil {
 			return err
 		}
-		m, ok := parseMarker(b)
+		m, ok := ParseMarker(b)
 		if !ok {
 			return nil
 		}
-		if e, ok := ps.aborts(m); ok && each != nil {
+		if e, ok := ps.Aborts(m); ok && each != nil {
 			each(w.index, e)
 		}
-		ps.applyMarker(m, now)
+		ps.ApplyMarker(m, now)
 		return nil
 	})
 	return ps, from, err
@@ -116,36 +116,36 @@ func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int
 
 // newestSnapshot reads the newest snapshot at or below atMost that is not damaged; without one the state is empty, as of
 // the start of the first segment.
-func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost int64) (*producers, int64, error) {
+func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost int64) (*State, int64, error) {
 	for _, at := range slices.Backward(snapshots) {
 		if at > atMost {
 			continue
 		}
-		p, err := readWhole(d.fs, d.snapshotPath(at))
+		p, err := ReadIfExists(d.fs, d.snapshotPath(at))
 		if err != nil {
 			return nil, 0, err
 		}
-		ps, earlier, ok := decodeSnapshot(p, d.config.Load().MaxProducers)
+		ps, earlier, ok := DecodeSnapshot(p, d.config.Load().MaxProducers)
 		if !ok {
 			d.logger.Warn("damaged producer snapshot: using an older one", "file", d.snapshotPath(at))
 			continue
 		}
 		if !earlier {
 			i := segmentOf(segs, max(0, at-1))
-			ps.backfill(func(visit func(batch.Batch)) error {
+			ps.Backfill(func(visit func(batch.Batch)) error {
 				return walkSegment(segs[i], i, segs[i].base, at, func(w *walked) error { visit(w.header); return nil })
 			})
 		}
 		return ps, at, nil
 	}
-	return newProducers(d.config.Load().MaxProducers), segs[0].base, nil
+	return NewState(d.config.Load().MaxProducers), segs[0].base, nil
 }
 
 // snapshotsIn lists the offsets of the snapshots in a directory listing, ascending.
 func snapshotsIn(names []string) []int64 {
 	var at []int64
 	for _, n := range names {
-		if base, suffix, ok := parseSegmentName(filepath.Base(n)); ok && suffix == suffixSnapshot {
+		if base, suffix, ok := ParseSegmentName(filepath.Base(n)); ok && suffix == SuffixSnapshot {
 			at = append(at, base)
 		}
 	}

@@ -19,7 +19,7 @@ type state struct {
 	segments segmentList
 	gaps     *gapMarks
 	epochs   atomic.Pointer[epochList]
-	txns     atomic.Pointer[txnList]
+	txns     atomic.Pointer[Txns]
 	offsets
 
 	syncing sync.Mutex // serializes syncs, Close and everything that removes segments
@@ -49,7 +49,7 @@ func (s *state) stableOffset() int64 {
 	if mutant.On(11) {
 		return hw
 	}
-	if first := s.txns.Load().firstUndecided(); first >= 0 && first < hw {
+	if first := s.txns.Load().FirstUndecided(); first >= 0 && first < hw {
 		return max(first, s.start.Load())
 	}
 	return hw

@@ -10,21 +10,21 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// survey reads every batch of a log that is not in use and lists the damage. Verify and Repair share it, so that Repair
+// Survey reads every batch of a log that is not in use and lists the damage. Verify and Repair share it, so that Repair
 // mends exactly what Verify reports.
-type survey struct {
+type Survey struct {
 	completeness
-	entries  []fs.DirEntry
+	Entries  []fs.DirEntry
 	absent   bool       // the directory is missing
 	swapping bool       // a compaction was interrupted: segments are absent until Open completes it
 	stored   *epochList // from the epoch file; may be empty
 
-	visit func(b batch.Batch, base, pos int64) // called with each sound batch; may be nil
+	Visit func(b batch.Batch, base, pos int64) // called with each sound batch; may be nil
 
 	end         tail  // behind the last sound batch or damage; the epoch is that of the last sound batch
 	thinned     bool  // compaction has left traces
 	lastSeamGap int64 // base of the last segment with a legitimate gap in front of it
-	found       []finding
+	Found       []Finding
 }
 
 // Repaired is a range of offsets whose records Repair gave up.
@@ -36,50 +36,50 @@ type Repaired struct {
 	Reason   string
 }
 
-// finding is one damaged place.
-type finding struct {
+// Finding is one damaged place.
+type Finding struct {
 	Repaired
-	in    int64 // base of the segment that is rewritten for it; -1 for none
-	at    int64 // position in that segment
-	epoch int32 // of the batch in front of it
+	Segment int64 // base of the segment that is rewritten for it; -1 for none
+	At      int64 // position in that segment
+	Epoch   int32 // of the batch in front of it
 }
 
-// newSurvey lists the partition's directory. absent says that it is known to be missing.
-func newSurvey(o Options, absent bool) (s *survey, err error) {
+// NewSurvey lists the partition's directory. absent says that it is known to be missing.
+func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	fsys, dir := o.FS, o.Dir
-	s = &survey{completeness: completeness{o: &o, gaps: newGapMarks()}, absent: absent, end: tail{epoch: -1}}
-	if s.entries, err = fsys.ReadDir(dir); err != nil && !s.absent {
+	s = &Survey{completeness: completeness{o: &o, gaps: newGapMarks()}, absent: absent, end: tail{epoch: -1}}
+	if s.Entries, err = fsys.ReadDir(dir); err != nil && !s.absent {
 		return nil, err
 	}
-	s.gaps.read(s.entries)
-	swaps, _ := swapsIn(s.entries)
-	starts, _ := ReadEpochFile(fsys, filepath.Join(dir, epochFileName)) // it only helps to tell which batch is damaged
+	s.gaps.read(s.Entries)
+	swaps, _ := swapsIn(s.Entries)
+	starts, _ := ReadEpochFile(fsys, filepath.Join(dir, EpochFile)) // it only helps to tell which batch is damaged
 	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, lead: EpochStart{Epoch: -1}}
-	if s.layout, err = readLayout(s.entries); err != nil {
+	if s.layout, err = readLayout(s.Entries); err != nil {
 		return nil, err
 	}
 	if bad := s.checkStart(); bad != nil && !s.swapping {
-		s.add(bad, -1, tail{next: s.leastStart()}, s.bases[0], 0)
+		s.add(bad, -1, tail{next: s.leastStart()}, s.Bases[0], 0)
 	}
 	return s, nil
 }
 
 // add records damage of n bytes at t in the segment at base. The log goes on at offset to.
-func (s *survey) add(bad *CorruptError, base int64, t tail, to, n int64) {
-	r := Repaired{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.what()}
+func (s *Survey) add(bad *CorruptError, base int64, t tail, to, n int64) {
+	r := Repaired{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
 		r.File = filepath.Base(bad.Path)
 	}
-	s.found = append(s.found, finding{r, base, t.pos, t.epoch})
+	s.Found = append(s.Found, Finding{r, base, t.pos, t.epoch})
 }
 
 // excused reports whether compaction may have left gaps without marks.
-func (s *survey) excused() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.thinned) }
+func (s *Survey) excused() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.thinned) }
 
 // limit is the offset up to which segment i should reach; 0 if that is not known.
-func (s *survey) limit(i int) int64 {
-	if i+1 < len(s.bases) {
-		return s.bases[i+1]
+func (s *Survey) limit(i int) int64 {
+	if i+1 < len(s.Bases) {
+		return s.Bases[i+1]
 	}
 	if end, _ := s.recordedEnd(); s.binding() {
 		return end
@@ -88,8 +88,8 @@ func (s *survey) limit(i int) int64 {
 }
 
 // scan opens segment i for the time of use.
-func (s *survey) scan(i, chunk int, use func(*scan) error) error {
-	path := s.path(s.bases[i])
+func (s *Survey) scan(i, chunk int, use func(*scan) error) error {
+	path := s.path(s.Bases[i])
 	f, err := s.o.FS.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -99,37 +99,37 @@ func (s *survey) scan(i, chunk int, use func(*scan) error) error {
 	if err != nil {
 		return err
 	}
-	sc := newScan(f, path, 0, size, s.bases[i], chunk)
+	sc := newScan(f, path, 0, size, s.Bases[i], chunk)
 	defer sc.close()
 	return use(sc)
 }
 
-// segment surveys segment i. The caller goes through the segments in order and then calls finish.
-func (s *survey) segment(i int) error {
+// Segment surveys segment i. The caller goes through the segments in order and then calls finish.
+func (s *Survey) Segment(i int) error {
 	if err := s.scan(i, recoverChunk, func(sc *scan) error { return s.batches(i, sc) }); err != nil {
 		return err
 	}
-	if i+1 == len(s.bases) || s.swapping {
+	if i+1 == len(s.Bases) || s.swapping {
 		return nil
 	}
-	next := s.bases[i+1]
-	if bad := s.checkSeam(s.bases[i], s.end, next, s.excused()); bad != nil {
-		s.add(bad, s.bases[i], s.end, next, 0)
+	next := s.Bases[i+1]
+	if bad := s.checkSeam(s.Bases[i], s.end, next, s.excused()); bad != nil {
+		s.add(bad, s.Bases[i], s.end, next, 0)
 	} else if s.end.next < next {
 		s.lastSeamGap = next
 	}
 	return nil
 }
 
-func (s *survey) batches(i int, sc *scan) error {
+func (s *Survey) batches(i int, sc *scan) error {
 	for {
 		s.end.pos, s.end.next = sc.pos, sc.next
 		b, err := s.nextBatch(i, sc)
 		var bad *CorruptError
 		switch {
 		case err == nil:
-			if s.visit != nil {
-				s.visit(b, s.bases[i], sc.pos)
+			if s.Visit != nil {
+				s.Visit(b, s.Bases[i], sc.pos)
 			}
 			s.thinned = s.thinned || b.BaseOffset() > sc.next
 			s.end.epoch = max(s.end.epoch, b.LeaderEpoch())
@@ -151,10 +151,10 @@ func (s *survey) batches(i int, sc *scan) error {
 
 // nextBatch returns the batch at hand if it is sound. The checksum covers neither base offset nor leader epoch, so these
 // are compared with the neighbours.
-func (s *survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
+func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	end := int64(noLimit)
-	if i+1 < len(s.bases) && !s.swapping {
-		end = s.bases[i+1]
+	if i+1 < len(s.Bases) && !s.swapping {
+		end = s.Bases[i+1]
 	}
 	b, err := sc.checkedBelow(end)
 	if err != nil {
@@ -184,11 +184,11 @@ func (s *survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 }
 
 // following describes the batch behind b, which may be in the next segment.
-func (s *survey) following(i int, sc *scan, b batch.Batch) (after located, ok bool, err error) {
-	if sc.pos+int64(len(b)) < sc.end || i+1 == len(s.bases) {
+func (s *Survey) following(i int, sc *scan, b batch.Batch) (after located, ok bool, err error) {
+	if sc.pos+int64(len(b)) < sc.end || i+1 == len(s.Bases) {
 		return sc.peek(b)
 	}
-	after = located{base: s.bases[i+1], epoch: -1}
+	after = located{base: s.Bases[i+1], epoch: -1}
 	err = s.scan(i+1, headerChunk, func(next *scan) error {
 		if h, err := next.header(); err == nil { // its own turn reports errors
 			after.epoch = h.LeaderEpoch()
@@ -199,7 +199,7 @@ func (s *survey) following(i int, sc *scan, b batch.Batch) (after located, ok bo
 }
 
 // skipDamage records the damage at hand and moves on to the next sound batch.
-func (s *survey) skipDamage(i int, sc *scan, bad *CorruptError) (err error) {
+func (s *Survey) skipDamage(i int, sc *scan, bad *CorruptError) (err error) {
 	if sc.pos, err = nextSound(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
 		return err
 	}
@@ -211,32 +211,32 @@ func (s *survey) skipDamage(i int, sc *scan, bad *CorruptError) (err error) {
 		}
 		to = h.BaseOffset()
 	}
-	s.add(bad, s.bases[i], s.end, to, sc.pos-s.end.pos)
+	s.add(bad, s.Bases[i], s.end, to, sc.pos-s.end.pos)
 	sc.next = max(sc.next, to)
 	return nil
 }
 
-// finish compares the end of the log with what is recorded.
-func (s *survey) finish() {
+// Finish compares the end of the log with what is recorded.
+func (s *Survey) Finish() {
 	last, named := int64(-1), s.o.LogStart
-	if n := len(s.bases); n > 0 {
-		last, named = s.bases[n-1], s.bases[n-1]
+	if n := len(s.Bases); n > 0 {
+		last, named = s.Bases[n-1], s.Bases[n-1]
 	} else {
 		s.end.next = named
 	}
-	bad, to := s.checkEnd(named, s.end), s.limit(len(s.bases))
+	bad, to := s.checkEnd(named, s.end), s.limit(len(s.Bases))
 	if s.absent {
-		bad, to = missingDirectory(s.o.Dir), max(to, s.o.HighWatermark)
+		bad, to = MissingDirectory(s.o.Dir), max(to, s.o.HighWatermark)
 	}
 	if bad != nil {
 		s.add(bad, last, s.end, to, 0)
-	} else if bad := s.checkSize(); bad != nil && len(s.found) == 0 {
+	} else if bad := s.checkSize(); bad != nil && len(s.Found) == 0 {
 		s.add(bad, -1, s.end, 0, 0)
 	}
 }
 
-// markGaps makes Open accept the gaps that remain.
-func (s *survey) markGaps(first int64) error {
+// MarkGaps makes Open accept the gaps that remain.
+func (s *Survey) MarkGaps(first int64) error {
 	err := errors.Join(s.gaps.deleted.raise(s.o.FS, s.o.Dir, first), s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSeamGap))
 	if s.thinned {
 		err = errors.Join(err, s.gaps.skipped.raise(s.o.FS, s.o.Dir, s.end.next))

@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// sharedSync is a log's part in a sync of the whole filesystem. From NewSharedSync to finish it holds the log's syncing lock,
+// SharedSync is a log's part in a sync of the whole filesystem. From NewSharedSync to finish it holds the log's syncing lock,
 // as Log.Sync does.
-type sharedSync struct {
+type SharedSync struct {
 	l          *Log
 	end, since int64
 	snapshot   []byte
@@ -18,7 +18,7 @@ type sharedSync struct {
 
 // NewSharedSync writes what a sync of the log in dir has to make durable. nil when the log needs no sync, or one of its own:
 // while it is cut, closed or moved, or when a file could not be written.
-func NewSharedSync(l *Log, dir string) *sharedSync {
+func NewSharedSync(l *Log, dir string) *SharedSync {
 	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil
 	}
@@ -31,12 +31,12 @@ func NewSharedSync(l *Log, dir string) *sharedSync {
 	return p
 }
 
-func (sy *syncer) shareSyncLocked(dir string) *sharedSync {
+func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 	if sy.health.check() != nil || sy.path() != dir {
 		return nil
 	}
 	sy.writer.mu.Lock()
-	p := &sharedSync{end: sy.end.Load(), epochs: sy.writer.mu.epochsDirty}
+	p := &SharedSync{end: sy.end.Load(), epochs: sy.writer.mu.epochsDirty}
 	segs, starts := sy.segments.all(), sy.epochs.Load().starts
 	if p.since = sy.writer.unsyncedSince.Load(); p.since == 0 && p.end == sy.synced.Load() {
 		sy.writer.mu.Unlock()
@@ -47,7 +47,7 @@ func (sy *syncer) shareSyncLocked(dir string) *sharedSync {
 	p.snapshot = sy.writer.dueSnapshotLocked()
 	sy.writer.mu.Unlock()
 	if p.epochs {
-		if err := writePlain(sy.fs(), sy.dir().epochPath()+suffixTmp, appendEpochs(nil, starts)); err != nil {
+		if err := WriteUnsynced(sy.fs(), sy.dir().epochPath()+SuffixTmp, EncodeEpochs(nil, starts)); err != nil {
 			sy.giveBack(p)
 			return nil
 		}
@@ -68,7 +68,7 @@ func (sy *syncer) shareSyncLocked(dir string) *sharedSync {
 }
 
 // giveBack leaves to the next sync what this one could not do.
-func (sy *syncer) giveBack(p *sharedSync) {
+func (sy *syncer) giveBack(p *SharedSync) {
 	sy.writer.unsyncedSince.CompareAndSwap(0, p.since)
 	if p.epochs {
 		sy.writer.mu.Lock()
@@ -78,12 +78,12 @@ func (sy *syncer) giveBack(p *sharedSync) {
 }
 
 // renameEpochs puts the new epoch file, whose content is durable, in its place.
-func (p *sharedSync) renameEpochs() {
-	p.err = p.l.fs().Rename(p.l.dir().epochPath()+suffixTmp, p.l.dir().epochPath())
+func (p *SharedSync) renameEpochs() {
+	p.err = p.l.fs().Rename(p.l.dir().epochPath()+SuffixTmp, p.l.dir().epochPath())
 }
 
-// finish moves the recovery point, or takes the log offline when the sync failed.
-func (p *sharedSync) finish(err error) {
+// Finish moves the recovery point, or takes the log offline when the sync failed.
+func (p *SharedSync) Finish(err error) {
 	l := p.l
 	defer l.syncing.Unlock()
 	defer l.syncer.syncingSince.Store(0)
@@ -91,15 +91,15 @@ func (p *sharedSync) finish(err error) {
 	case err == nil && p.err == nil:
 		l.synced.Store(p.end)
 		l.writer.keepSnapshot(p.end, p.snapshot)
-	case err == nil && diskFull(p.err): // as in syncLocked
+	case err == nil && IsDiskFull(p.err): // as in syncLocked
 		l.syncer.giveBack(p)
 	default:
 		p.err = l.health.fail(errors.Join(err, p.err))
 	}
 }
 
-// tell tells the outcome.
-func (p *sharedSync) tell() error {
+// Notify tells the outcome.
+func (p *SharedSync) Notify() error {
 	p.l.health.report()
 	if p.err == nil && p.l.o.OnSynced != nil {
 		p.l.o.OnSynced(p.l, p.l.synced.Load())
@@ -107,8 +107,8 @@ func (p *sharedSync) tell() error {
 	return p.err
 }
 
-// syncShares makes everything durable, then gives the new epoch files their names, and makes those durable.
-func syncShares(disk vfs.Disk, shares []*sharedSync) error {
+// SyncTogether makes everything durable, then gives the new epoch files their names, and makes those durable.
+func SyncTogether(disk vfs.Disk, shares []*SharedSync) error {
 	if err := disk.Sync(); err != nil {
 		return err
 	}

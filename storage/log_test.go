@@ -12,11 +12,11 @@ import (
 )
 
 func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
-	l := openTest(t, newDisk(1))
+	l := openTest(t, NewDisk(1))
 	var want []batch.Batch
 	for i := range 50 {
-		b := spec{n: 1 + i%3, size: 100}.build()
-		a, err := l.Append(b, 7, t0)
+		b := Spec{N: 1 + i%3, Size: 100}.Build()
+		a, err := l.Append(b, 7, T0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -28,23 +28,23 @@ func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
 	if n := len(l.Segments()); n < 2 {
 		t.Fatalf("%d segments, want several", n)
 	}
-	if diff := cmp.Diff(want, readAll(t, l, 0)); diff != "" {
+	if diff := cmp.Diff(want, ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
 	for from := range l.End() { // every offset finds its batch
-		got, err := tryReadAll(l, from, 1)
+		got, err := TryReadAll(l, from, 1)
 		if err != nil || got[0].BaseOffset() > from || got[0].LastOffset() < from {
-			t.Fatalf("from %d: %v, %v", from, bases(got), err)
+			t.Fatalf("from %d: %v, %v", from, Bases(got), err)
 		}
 	}
 }
 
 func TestReadBounds(t *testing.T) {
-	l := openTest(t, newDisk(1))
+	l := openTest(t, NewDisk(1))
 	for range 6 {
-		mustAppend(t, l, spec{n: 2, size: 100})
+		mustAppend(t, l, Spec{N: 2, Size: 100})
 	}
-	size := spec{n: 2, size: 100}.build().Size()
+	size := Spec{N: 2, Size: 100}.Build().Size()
 	tests := []struct {
 		name string
 		o    ReadOptions
@@ -82,13 +82,13 @@ func TestReadBounds(t *testing.T) {
 }
 
 func TestCleanCloseOpensLazily(t *testing.T) {
-	mem := newDisk(1)
+	mem := NewDisk(1)
 	l := openTest(t, mem)
 	for range 40 {
-		mustAppend(t, l, spec{n: 3, size: 100, id: true, pid: 5, seq: int32(l.End())})
+		mustAppend(t, l, Spec{N: 3, Size: 100, Idempotent: true, PID: 5, Seq: int32(l.End())})
 	}
 	l.SetHighWatermark(60)
-	want := readAll(t, l, 0)
+	want := ReadAll(t, l, 0)
 	e := mustClose(t, l)
 	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*OfflineError)) {
 		t.Fatalf("read of a closed log: %v", err)
@@ -109,29 +109,29 @@ func TestCleanCloseOpensLazily(t *testing.T) {
 	if n := faulty.Count(); n != 1 || faulty.Count(vfs.ReadDir) != 1 {
 		t.Fatalf("%d operations on disk before the log was used: %v", n, faulty.Ops())
 	}
-	if diff := cmp.Diff(want, readAll(t, l, 0)); diff != "" {
+	if diff := cmp.Diff(want, ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
-	a, err := l.Append(spec{n: 3, id: true, pid: 5, seq: 120 - 3*4}.build(), 3, t0)
+	a, err := l.Append(Spec{N: 3, Idempotent: true, PID: 5, Seq: 120 - 3*4}.Build(), 3, T0)
 	if err != nil || !a.Duplicate || a.First != 108 {
 		t.Fatalf("retry after restart: %+v, %v", a, err)
 	}
-	if a := mustAppend(t, l, spec{leader: 3}); a.First != 120 || l.LastEpoch() != 3 {
+	if a := mustAppend(t, l, Spec{Leader: 3}); a.First != 120 || l.LastEpoch() != 3 {
 		t.Fatalf("%+v epoch %d", a, l.LastEpoch())
 	}
 }
 
 func TestCrashRecoversWithoutCheckpoints(t *testing.T) {
-	mem := newDisk(1)
+	mem := NewDisk(1)
 	l := openTest(t, mem)
 	for i := range 40 {
-		mustAppend(t, l, spec{n: 3, size: 100, leader: int32(i / 10)})
+		mustAppend(t, l, Spec{N: 3, Size: 100, Leader: int32(i / 10)})
 	}
-	want := readAll(t, l, 0)
+	want := ReadAll(t, l, 0)
 	epochs := l.epochs.Load().starts
 	mem.KillProcess()
 	l = openTest(t, mem)
-	if diff := cmp.Diff(want, readAll(t, l, 0)); diff != "" {
+	if diff := cmp.Diff(want, ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
 	if diff := cmp.Diff(epochs, l.epochs.Load().starts); diff != "" {

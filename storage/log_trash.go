@@ -14,7 +14,7 @@ type Trash struct {
 	*state
 	mu struct {
 		sync.Mutex
-		files []doomedFile
+		entries []doomedFile
 	}
 }
 
@@ -28,33 +28,33 @@ type doomedFile struct {
 
 // doom renames a file that is not needed any more; it is unlinked when due. A missing one is no error.
 func (t *Trash) doom(path string, due time.Time) error {
-	err := t.fs().Rename(path, path+suffixDeleted)
+	err := t.fs().Rename(path, path+SuffixDeleted)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
-		t.add(path+suffixDeleted, due)
+		t.add(path+SuffixDeleted, due)
 	}
 	return err
 }
 
 func (t *Trash) add(name string, due time.Time) {
 	t.mu.Lock()
-	t.mu.files = append(t.mu.files, doomedFile{name, due})
+	t.mu.entries = append(t.mu.entries, doomedFile{name, due})
 	t.mu.Unlock()
 }
 
-func (t *Trash) waiting() bool {
+func (t *Trash) Pending() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.mu.files) > 0
+	return len(t.mu.entries) > 0
 }
 
 // take returns the files that are due at now; all of them when now is zero.
 func (t *Trash) take(now time.Time) (due []doomedFile) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.mu.files = slices.DeleteFunc(t.mu.files, func(f doomedFile) bool {
+	t.mu.entries = slices.DeleteFunc(t.mu.entries, func(f doomedFile) bool {
 		if now.IsZero() || !now.Before(f.due) {
 			due = append(due, f)
 			return true
@@ -64,8 +64,8 @@ func (t *Trash) take(now time.Time) (due []doomedFile) {
 	return due
 }
 
-// unlinkDoomed unlinks the files that are due, and on a full disk all. The next Open removes those that fail.
-func (t *Trash) unlinkDoomed(now time.Time) error {
+// Unlink unlinks the files that are due, and on a full disk all. The next Open removes those that fail.
+func (t *Trash) Unlink(now time.Time) error {
 	if t.dir().fullError() != nil {
 		now = time.Time{}
 	}

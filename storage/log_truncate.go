@@ -84,7 +84,7 @@ func (s *segment) endBefore(pos, offset int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	sc := newScan(f, s.path, min(int64(e.pos), pos), pos, s.base, lookupChunk)
+	sc := newScan(f, s.path, min(int64(e.Pos), pos), pos, s.base, lookupChunk)
 	defer sc.close()
 	for {
 		h, err := sc.header()
@@ -203,7 +203,7 @@ func (d *partitionDir) cutSegment(s *segment, size, end int64) (*segment, error)
 
 // copyStart replaces the file at path by its own first size bytes.
 func (d *partitionDir) copyStart(from vfs.File, path string, size int64) error {
-	to, err := d.fs.OpenFile(path+suffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	to, err := d.fs.OpenFile(path+SuffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (d *partitionDir) copyStart(from vfs.File, path string, size int64) error {
 	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
 		return err
 	}
-	if err := d.fs.Rename(path+suffixTmp, path); err != nil {
+	if err := d.fs.Rename(path+SuffixTmp, path); err != nil {
 		return err
 	}
 	return d.fs.SyncDir(d.path)
@@ -245,19 +245,19 @@ func (d *partitionDir) cutIndex(s *segment, size, end int64) error {
 		if err != nil {
 			return err
 		}
-		entries = slices.DeleteFunc(entries, func(e abortedEntry) bool { return e.last >= end })
+		entries = slices.DeleteFunc(entries, func(e TxnEntry) bool { return e.Last >= end })
 		if err := s.storeAborted(entries); err != nil {
 			return err
 		}
 		x.aborted.set(entries)
 	}
-	for _, suffix := range []string{suffixIndex, suffixTime} { // stale entries would be believed after a clean stop
+	for _, suffix := range []string{SuffixIndex, SuffixTime} { // stale entries would be believed after a clean stop
 		if err := d.fs.Remove(s.stem + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
 	s.mem.Store(x)
-	if err := s.flushIndex(); !diskFull(err) { // without room the index stays in memory
+	if err := s.flushIndex(); !IsDiskFull(err) { // without room the index stays in memory
 		return err
 	}
 	return nil
@@ -277,9 +277,9 @@ func (t *truncator) resumeLocked(segs []*segment, end int64) error {
 	if err != nil {
 		return err
 	}
-	ps.txns.replicated(t.hw.Load())
+	ps.Txns.Replicated(t.hw.Load())
 	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = ps, at, 0
-	t.txns.Store(ps.txns)
+	t.txns.Store(ps.Txns)
 	t.segments.bytes.Store(totalSize(segs))
 	t.segments.replace(segs)
 	return t.cutEpochsLocked(end)
@@ -289,7 +289,7 @@ func (t *truncator) cutEpochsLocked(end int64) error {
 	e := t.epochs.Load().cutEnd(end)
 	t.epochs.Store(e)
 	err := WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
-	t.writer.mu.epochsDirty = diskFull(err) // then the recovery point stays in front of the cut until there is room
+	t.writer.mu.epochsDirty = IsDiskFull(err) // then the recovery point stays in front of the cut until there is room
 	if t.writer.mu.epochsDirty {
 		return nil
 	}
@@ -321,8 +321,8 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 	if _, err := t.dir().dropSnapshots(snapshotsIn(names), -1); err != nil {
 		return err
 	}
-	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = newProducers(t.config.Load().MaxProducers), -1, 0
-	t.txns.Store(t.writer.mu.producers.txns)
+	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = NewState(t.config.Load().MaxProducers), -1, 0
+	t.txns.Store(t.writer.mu.producers.Txns)
 	segs := []*segment{s}
 	t.segments.replace(segs)
 	t.damage.Store(nil)

@@ -40,7 +40,7 @@ type txnPair struct {
 func newTxnPair(t *testing.T, seed uint64) *txnPair {
 	p := &txnPair{t: t, rand: rand.New(rand.NewPCG(seed, 3)), epoch: 1}
 	for i := range p.logs {
-		disk := newDisk(seed)
+		disk := NewDisk(seed)
 		p.disks[i] = disk
 		p.open[i] = func(change ...func(*Options)) *Log { return openTest(t, disk, change...) }
 		p.logs[i] = p.open[i]()
@@ -92,7 +92,7 @@ func (p *txnPair) write(l *Log) {
 	g, err := l.TxnGuard(pid)
 	p.must(err)
 	if g.First >= 0 && p.rand.IntN(2) == 0 {
-		_, err := l.AppendMarker(endTxn(pid, g.Epoch+1, p.rand.IntN(2) == 0, 1), p.epoch, t0)
+		_, err := l.AppendMarker(EndTxn(pid, g.Epoch+1, p.rand.IntN(2) == 0, 1), p.epoch, T0)
 		p.must(err)
 		return
 	}
@@ -102,7 +102,7 @@ func (p *txnPair) write(l *Log) {
 			seq = x.LastSequence + 1
 		}
 	}
-	_, err = l.Append(txnal(spec{id: true, pid: pid, epoch: max(g.Epoch, 0), seq: seq, size: p.rand.IntN(700)}).build(), p.epoch, t0)
+	_, err = l.Append(Transactional(Spec{Idempotent: true, PID: pid, Epoch: max(g.Epoch, 0), Seq: seq, Size: p.rand.IntN(700)}).Build(), p.epoch, T0)
 	p.must(err)
 }
 
@@ -124,7 +124,7 @@ func (p *txnPair) copy(from, to *Log) {
 func (p *txnPair) check() {
 	for i, l := range p.logs {
 		open, aborted := map[int64]int64{}, []AbortedTxn(nil)
-		for _, b := range readAll(p.t, l, 0) {
+		for _, b := range ReadAll(p.t, l, 0) {
 			id := b.ProducerID()
 			if first, ok := open[id]; !b.Control() && !ok {
 				open[id] = b.BaseOffset()
@@ -132,7 +132,7 @@ func (p *txnPair) check() {
 				if kind, _, err := batch.ParseControl(b); err != nil {
 					p.t.Error(err)
 				} else if ok && kind == batch.ControlAbort {
-					aborted = append(aborted, AbortedTxn{id, first, b.BaseOffset()})
+					aborted = append(aborted, AbortedTxn{ProducerID: id, First: first, Last: b.BaseOffset()})
 				}
 				delete(open, id)
 			}

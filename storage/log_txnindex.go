@@ -7,7 +7,7 @@ import (
 )
 
 // abortedIn returns the entries of a segment's transaction index.
-func (r *reader) abortedIn(segs []*segment, i int) ([]abortedEntry, error) {
+func (r *reader) abortedIn(segs []*segment, i int) ([]TxnEntry, error) {
 	s := segs[i]
 	if c := s.carried.Load(); c != nil {
 		return *c, nil
@@ -26,38 +26,38 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]abortedEntry, error) {
 	if err != nil || whole {
 		return entries, err
 	}
-	r.o.Logger.Warn("damaged transaction index is made anew", "file", s.stem+suffixTxn)
+	r.o.Logger.Warn("damaged transaction index is made anew", "file", s.stem+SuffixTxn)
 	return r.remakeAborted(segs, i)
 }
 
 // readAborted reads the transaction index of a closed segment that has one.
-func (s *segment) readAborted() (entries []abortedEntry, whole bool, err error) {
-	p, err := readWhole(s.dir.fs, s.stem+suffixTxn)
+func (s *segment) readAborted() (entries []TxnEntry, whole bool, err error) {
+	p, err := ReadIfExists(s.dir.fs, s.stem+SuffixTxn)
 	if err != nil {
 		return nil, false, err
 	}
-	entries, whole = decodeAborted(p)
+	entries, whole = DecodeTxns(p)
 	return entries, whole && len(entries) > 0, nil
 }
 
 // abortedMatch holds the entries of a transaction index against the log: they have no checksum. What was deleted or
 // compacted away cannot be checked.
-func abortedMatch(entries []abortedEntry, segs []*segment) (bool, error) {
+func abortedMatch(entries []TxnEntry, segs []*segment) (bool, error) {
 	for _, e := range entries {
-		b, ok, err := findAt(segs, e.last)
+		b, ok, err := findAt(segs, e.Last)
 		if err != nil {
 			return false, err
 		}
-		if !ok || b.base <= e.last && (b.base != e.last || b.producerID != e.producerID || !b.control) {
+		if !ok || b.base <= e.Last && (b.base != e.Last || b.producerID != e.ProducerID || !b.control) {
 			return false, nil
 		}
-		if e.first < segs[0].base {
+		if e.First < segs[0].base {
 			continue
 		}
-		if b, ok, err = findAt(segs, e.first); err != nil {
+		if b, ok, err = findAt(segs, e.First); err != nil {
 			return false, err
 		}
-		if !ok || b.base <= e.first && (b.base != e.first || b.producerID != e.producerID || b.control) {
+		if !ok || b.base <= e.First && (b.base != e.First || b.producerID != e.ProducerID || b.control) {
 			return false, nil
 		}
 	}
@@ -65,14 +65,14 @@ func abortedMatch(entries []abortedEntry, segs []*segment) (bool, error) {
 }
 
 // remakeAborted makes the transaction index of a closed segment anew from the log.
-func (r *reader) remakeAborted(segs []*segment, i int) ([]abortedEntry, error) {
+func (r *reader) remakeAborted(segs []*segment, i int) ([]TxnEntry, error) {
 	s := segs[i]
 	names, err := r.dir().names()
 	if err != nil {
 		return nil, err
 	}
-	var entries []abortedEntry
-	_, _, err = r.dir().replay(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e abortedEntry) {
+	var entries []TxnEntry
+	_, _, err = r.dir().replay(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e TxnEntry) {
 		if at == i {
 			entries = append(entries, e)
 		}
@@ -85,22 +85,22 @@ func (r *reader) remakeAborted(segs []*segment, i int) ([]abortedEntry, error) {
 
 // storeAborted makes the transaction index hold exactly these entries. One that does already may still have to be synced:
 // the process before wrote it, or the segment before it was cut.
-func (s *segment) storeAborted(entries []abortedEntry) error {
+func (s *segment) storeAborted(entries []TxnEntry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file.retired() { // a reader that found it damaged: the file under its name may be that of what took its place
 		return errRetired
 	}
-	p := encodeAborted(nil, entries)
-	old, err := readWhole(s.dir.fs, s.stem+suffixTxn)
+	p := EncodeTxns(nil, entries)
+	old, err := ReadIfExists(s.dir.fs, s.stem+SuffixTxn)
 	switch {
 	case err != nil || old == nil && len(p) == 0:
 	case len(p) == 0:
-		err = errors.Join(s.dir.fs.Remove(s.stem+suffixTxn), s.dir.fs.SyncDir(s.dir.path))
+		err = errors.Join(s.dir.fs.Remove(s.stem+SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 	case bytes.Equal(old, p):
 		s.abortedSync.Store(true)
 	default:
-		err = writeAtomic(s.dir.fs, s.stem+suffixTxn, p)
+		err = WriteAtomic(s.dir.fs, s.stem+SuffixTxn, p)
 	}
 	s.hasAborted.Store(len(entries) > 0)
 	return err
@@ -116,10 +116,10 @@ func (r *recovery) abortedFrom() (int64, error) {
 			continue
 		}
 		entries, whole, err := s.readAborted()
-		if n := len(entries); n > 0 && entries[n-1].last >= r.tail.next { // its marker was never written, or it is wrong
+		if n := len(entries); n > 0 && entries[n-1].Last >= r.tail.next { // its marker was never written, or it is wrong
 			whole = false
 		}
-		if n := slices.IndexFunc(entries, func(e abortedEntry) bool { return e.last >= from }); n >= 0 {
+		if n := slices.IndexFunc(entries, func(e TxnEntry) bool { return e.Last >= from }); n >= 0 {
 			entries = entries[:n]
 		}
 		if err == nil && whole {
@@ -136,16 +136,16 @@ func (r *recovery) abortedFrom() (int64, error) {
 }
 
 // mendAborted puts what was derived from the log in place of what the transaction indexes have from that offset on.
-func (r *recovery) mendAborted(from int64, derived map[int][]abortedEntry) error {
+func (r *recovery) mendAborted(from int64, derived map[int][]TxnEntry) error {
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
 		s := r.segs[i]
-		var entries []abortedEntry
+		var entries []TxnEntry
 		if s.hasAborted.Load() {
 			stored, _, err := s.readAborted()
 			if err != nil {
 				return err
 			}
-			entries = slices.DeleteFunc(stored, func(e abortedEntry) bool { return e.last >= from || e.last < s.base })
+			entries = slices.DeleteFunc(stored, func(e TxnEntry) bool { return e.Last >= from || e.Last < s.base })
 		}
 		entries = append(entries, derived[i]...)
 		if s.hasAborted.Load() || len(entries) > 0 {

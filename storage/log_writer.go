@@ -22,7 +22,7 @@ type writer struct {
 
 	mu struct { // the append lock
 		sync.Mutex
-		producers    *producers
+		producers    *State
 		epochsDirty  bool  // the epoch file is out of date
 		snapshotAt   int64 // offset of the newest producer snapshot, -1 if unknown
 		snapshotSize int64 // size of the active segment at that snapshot
@@ -33,36 +33,36 @@ func (w *writer) appendLocked(b batch.Batch, epoch int32, now time.Time) (Append
 	if err := w.admitLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}
-	dup, isDup, err := w.mu.producers.check(b)
+	dup, isDup, err := w.mu.producers.Check(b)
 	if err != nil {
 		return Appended{}, err
 	}
 	if isDup {
 		return Appended{
-			First: dup.First, Last: dup.Last, Duplicate: true, AppendTime: dup.Timestamp,
+			First: dup.FirstOffset(), Last: dup.LastOffset, Duplicate: true, AppendTime: dup.Timestamp,
 			LogStart: w.start.Load(), End: w.end.Load(),
 		}, nil
 	}
 	if err := w.putLocked(b, epoch, now); err != nil {
 		return Appended{}, err
 	}
-	w.mu.producers.apply(b, now.UnixMilli())
+	w.mu.producers.Apply(b, now.UnixMilli())
 	w.publishLocked(b)
 	return w.appended(b), nil
 }
 
-func (w *writer) appendMarkerLocked(b batch.Batch, m marker, epoch int32, now time.Time) (Appended, error) {
+func (w *writer) appendMarkerLocked(b batch.Batch, m Marker, epoch int32, now time.Time) (Appended, error) {
 	if err := w.admitLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}
-	if err := w.mu.producers.checkMarker(m); err != nil {
+	if err := w.mu.producers.CheckMarker(m); err != nil {
 		return Appended{}, err
 	}
 	if err := w.makeRoomLocked(b, w.end.Load(), now); err != nil {
 		return Appended{}, err
 	}
-	m.offset = w.end.Load()
-	b.SetBaseOffset(m.offset)
+	m.Offset = w.end.Load()
+	b.SetBaseOffset(m.Offset)
 	b.SetLeaderEpoch(epoch)
 	if err := w.writeMarkerLocked(b, m, now); err != nil {
 		return Appended{}, err
@@ -89,7 +89,7 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 // leadLocked lets the epoch of SetEpoch begin where the log ends. Whatever writes calls it first.
 func (w *writer) leadLocked() {
 	if e, epoch := w.epochs.Load(), w.floor.Load()-1; epoch > e.lead.Epoch {
-		w.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{epoch, w.end.Load()}, last: e.last})
+		w.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
 	}
 }
 
@@ -113,7 +113,7 @@ func (w *writer) makeRoomLocked(b batch.Batch, first int64, now time.Time) error
 	s := w.segments.active()
 	last := first + int64(b.LastOffsetDelta())
 	if !w.fits(s, 0, b, last, now) {
-		return w.rollLocked(max(w.end.Load(), min(first, last-maxRel)), now)
+		return w.rollLocked(max(w.end.Load(), min(first, last-MaxRelOffset)), now)
 	}
 	return nil
 }
@@ -177,9 +177,9 @@ func (w *writer) appended(b batch.Batch) Appended {
 
 // writeMarkerLocked writes a marker whose offset is stamped. The entry of an abort in the transaction index comes first:
 // one without a marker is taken away again, but a marker without one would turn aborted data into committed data.
-func (w *writer) writeMarkerLocked(b []byte, m marker, now time.Time) error {
+func (w *writer) writeMarkerLocked(b []byte, m Marker, now time.Time) error {
 	s := w.segments.active()
-	e, aborts := w.mu.producers.aborts(m)
+	e, aborts := w.mu.producers.Aborts(m)
 	if aborts {
 		if err := s.writeAborted(e); err != nil {
 			return w.health.writeFailed(errors.Join(err, w.unwriteAborted(s)))
@@ -195,16 +195,16 @@ func (w *writer) writeMarkerLocked(b []byte, m marker, now time.Time) error {
 		s.mem.Load().aborted.add(e)
 		s.hasAborted.Store(true)
 	}
-	w.mu.producers.applyMarker(m, now.UnixMilli())
+	w.mu.producers.ApplyMarker(m, now.UnixMilli())
 	return nil
 }
 
 // unwriteAborted takes an entry away whose marker was not written. While it is there, the transaction counts as aborted
 // though it may yet be committed; so if this fails the log is not trusted any more.
 func (w *writer) unwriteAborted(s *segment) error {
-	f, err := w.fs().OpenFile(s.stem+suffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := w.fs().OpenFile(s.stem+SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
-		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*abortedEntrySize)), f.Close())
+		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*TxnEntrySize)), f.Close())
 	}
 	if err != nil {
 		return w.health.fail(fmt.Errorf("take back a transaction index entry: %w", err))
@@ -213,12 +213,12 @@ func (w *writer) unwriteAborted(s *segment) error {
 }
 
 // writeAborted writes an entry behind those that the active segment's transaction index has.
-func (s *segment) writeAborted(e abortedEntry) error {
-	f, err := s.dir.fs.OpenFile(s.stem+suffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+func (s *segment) writeAborted(e TxnEntry) error {
+	f, err := s.dir.fs.OpenFile(s.stem+SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
 	s.abortedSync.Store(true)
-	_, err = f.WriteAt(encodeAborted(nil, []abortedEntry{e}), int64(len(s.mem.Load().aborted.view())*abortedEntrySize))
+	_, err = f.WriteAt(EncodeTxns(nil, []TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*TxnEntrySize))
 	return errors.Join(err, f.Close())
 }

@@ -3,31 +3,55 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// readAll reads [from, end) and returns the batches, checked.
-func readAll(t testing.TB, l *Log, from int64) []batch.Batch {
+// Reader is the reading side of a log.
+type Reader[O readOptions, S any] interface {
+	Read(O) (S, error)
+	AbortedTxns(from, before int64) ([]AbortedTxn, error)
+	Start() int64
+	End() int64
+	StableOffset() int64
+}
+
+type readOptions interface {
+	~struct {
+		From, Before int64
+		MaxBytes     int
+		WholeFirst   bool
+	}
+}
+
+type slice[S any] interface {
+	*S
+	Append([]byte) ([]byte, error)
+	Release()
+}
+
+// ReadAll reads [from, end) and returns the batches, checked.
+func ReadAll[O readOptions, S any, P slice[S]](t testing.TB, l Reader[O, S], from int64) []batch.Batch {
 	t.Helper()
-	all, err := tryReadAll(l, from, 1<<20)
+	all, err := TryReadAll[O, S, P](l, from, 1<<20)
 	if err != nil {
 		t.Fatalf("read: %v", err)
 	}
 	return all
 }
 
-func tryReadAll(l *Log, from int64, maxBytes int) ([]batch.Batch, error) {
+func TryReadAll[O readOptions, S any, P slice[S]](l Reader[O, S], from int64, maxBytes int) ([]batch.Batch, error) {
 	var all []batch.Batch
 	for from < l.End() {
-		s, err := l.Read(ReadOptions{From: from, Before: noLimit, MaxBytes: maxBytes, WholeFirst: true})
+		s, err := l.Read(O{From: from, Before: math.MaxInt64, MaxBytes: maxBytes, WholeFirst: true})
 		if err != nil {
 			return nil, err
 		}
-		p, err := s.Append(nil)
-		s.Release()
+		p, err := P(&s).Append(nil)
+		P(&s).Release()
 		if err != nil {
 			return nil, err
 		}
@@ -54,7 +78,7 @@ func tryReadAll(l *Log, from int64, maxBytes int) ([]batch.Batch, error) {
 	return all, nil
 }
 
-func bases(bs []batch.Batch) []int64 {
+func Bases(bs []batch.Batch) []int64 {
 	var at []int64
 	for _, b := range bs {
 		at = append(at, b.BaseOffset())
@@ -62,34 +86,34 @@ func bases(bs []batch.Batch) []int64 {
 	return at
 }
 
-// seen is a record as a consumer gets it.
-type seen struct {
-	offset     int64
-	key, value string
+// Record is a record as a consumer gets it.
+type Record struct {
+	Offset     int64
+	Key, Value string
 }
 
-func (s seen) String() string { return fmt.Sprintf("%d:%s=%s", s.offset, s.key, s.value) }
+func (s Record) String() string { return fmt.Sprintf("%d:%s=%s", s.Offset, s.Key, s.Value) }
 
-// consume reads the log as a client at read_committed does: it leaves out control batches, and batches of a producer
+// Consume reads the log as a client at read_committed does: it leaves out control batches, and batches of a producer
 // while one of its transactions on the list is open.
-func consume(l *Log, from int64) ([]seen, error) {
-	var out []seen
+func Consume[O readOptions, S any, P slice[S]](l Reader[O, S], from int64) ([]Record, error) {
+	var out []Record
 	for {
 		stable := l.StableOffset() // each time anew: what superseded a record may have been written meanwhile
 		if from >= stable {
 			return out, nil
 		}
-		s, err := l.Read(ReadOptions{From: from, Before: stable, MaxBytes: 2000, WholeFirst: true})
+		s, err := l.Read(O{From: from, Before: stable, MaxBytes: 2000, WholeFirst: true})
 		if err != nil {
 			return nil, err
 		}
 		aborted, err := l.AbortedTxns(from, stable)
 		if err != nil {
-			s.Release()
+			P(&s).Release()
 			return nil, err
 		}
-		p, err := s.Append(nil)
-		s.Release()
+		p, err := P(&s).Append(nil)
+		P(&s).Release()
 		if err != nil {
 			return nil, err
 		}
@@ -103,7 +127,7 @@ func consume(l *Log, from int64) ([]seen, error) {
 	}
 }
 
-func consumeBytes(out []seen, p []byte, from int64, aborted []AbortedTxn) ([]seen, int64, error) {
+func consumeBytes(out []Record, p []byte, from int64, aborted []AbortedTxn) ([]Record, int64, error) {
 	slices.SortFunc(aborted, func(a, b AbortedTxn) int { return int(a.First - b.First) })
 	open := map[int64]bool{}
 	r := batch.NewReader(0)
@@ -124,8 +148,8 @@ func consumeBytes(out []seen, p []byte, from int64, aborted []AbortedTxn) ([]see
 			open[aborted[0].ProducerID] = true
 			aborted = aborted[1:]
 		}
-		if m, ok := parseMarker(b); ok && !m.commit {
-			delete(open, m.producerID)
+		if m, ok := ParseMarker(b); ok && !m.Commit {
+			delete(open, m.ProducerID)
 		}
 		start := from
 		from = b.NextOffset()
@@ -137,7 +161,7 @@ func consumeBytes(out []seen, p []byte, from int64, aborted []AbortedTxn) ([]see
 		}
 		for r.Next() {
 			if rec := r.Record(); rec.Offset >= start {
-				out = append(out, seen{rec.Offset, string(rec.Key), string(rec.Value)})
+				out = append(out, Record{rec.Offset, string(rec.Key), string(rec.Value)})
 			}
 		}
 		if r.Err() != nil {
@@ -146,9 +170,9 @@ func consumeBytes(out []seen, p []byte, from int64, aborted []AbortedTxn) ([]see
 	}
 }
 
-func mustConsume(t testing.TB, l *Log) []seen {
+func MustConsume[O readOptions, S any, P slice[S]](t testing.TB, l Reader[O, S]) []Record {
 	t.Helper()
-	all, err := consume(l, l.Start())
+	all, err := Consume[O, S, P](l, l.Start())
 	if err != nil {
 		t.Fatalf("consume: %v", err)
 	}

@@ -9,26 +9,26 @@ type TxnGuard struct {
 	Marker int64 // offset of its last marker, -1 for none since the log was opened
 }
 
-func (ps *producers) guard(producer int64) TxnGuard {
-	p := ps.byID[producer]
+func (ps *State) Guard(producerID int64) TxnGuard {
+	p := ps.byID[producerID]
 	if p == nil {
 		return TxnGuard{Epoch: -1, First: -1, Marker: -1}
 	}
 	return TxnGuard{Epoch: p.epoch, First: p.txnFirst, Marker: p.marker}
 }
 
-// moved tells whether a transaction of the producer has ended since.
-func (ps *producers) moved(producer int64, g TxnGuard) error {
-	if ps.guard(producer).Marker != g.Marker {
-		return &TxnMovedError{producer}
+// CheckNotEnded tells whether a transaction of the producer has ended since.
+func (ps *State) CheckNotEnded(producerID int64, g TxnGuard) error {
+	if ps.Guard(producerID).Marker != g.Marker {
+		return &TxnMovedError{producerID}
 	}
 	return nil
 }
 
-// movedOrBegun tells whether a transaction of the producer has ended or begun since.
-func (ps *producers) movedOrBegun(producer int64, g TxnGuard) error {
-	if ps.guard(producer).First != g.First {
-		return &TxnMovedError{producer}
+// CheckUnchanged tells whether a transaction of the producer has ended or begun since.
+func (ps *State) CheckUnchanged(producerID int64, g TxnGuard) error {
+	if ps.Guard(producerID).First != g.First {
+		return &TxnMovedError{producerID}
 	}
-	return ps.moved(producer, g)
+	return ps.CheckNotEnded(producerID, g)
 }

@@ -16,7 +16,7 @@ import (
 //
 // That is one batch per producer, and a retry of an older one would be refused after a restart. So Karst appends a block
 // that Kafka does not read: "KARST", version int8 = 1, then for each producer in the same order: count int8 (0 to 4) and
-// that many earlier batches, oldest first: lastSequence int32, lastOffset int64, offsetDelta int32, timestamp int64.
+// that many earlier batches, oldest first: lastSequence int32, LastOffset int64, OffsetDelta int32, timestamp int64.
 const (
 	snapshotVersion   = 1
 	snapshotHeader    = 2 + 4 + 4
@@ -26,8 +26,8 @@ const (
 	earlierEntrySize  = 24
 )
 
-// encodeSnapshot is the content of a .snapshot file.
-func encodeSnapshot(ps *producers) []byte {
+// EncodeSnapshot is the content of a .snapshot file.
+func EncodeSnapshot(ps *State) []byte {
 	all := ps.sorted()
 	if mutant.On(8) {
 		all = nil
@@ -50,25 +50,25 @@ func encodeSnapshot(ps *producers) []byte {
 		earlier := e.window[:max(0, e.n-1)]
 		p = append(p, byte(len(earlier)))
 		for _, s := range earlier {
-			p = appendSequenced(p, s, s.timestamp)
+			p = appendSequenced(p, s, s.Timestamp)
 		}
 	}
-	be.PutUint32(p[2:], checksum(p[6:]))
+	be.PutUint32(p[2:], Checksum(p[6:]))
 	return p
 }
 
-func appendSequenced(p []byte, s sequenced, timestamp int64) []byte {
-	p = binary.BigEndian.AppendUint32(p, uint32(s.lastSeq))
-	p = binary.BigEndian.AppendUint64(p, uint64(s.lastOffset))
-	p = binary.BigEndian.AppendUint32(p, uint32(s.offsetDelta))
+func appendSequenced(p []byte, s Batch, timestamp int64) []byte {
+	p = binary.BigEndian.AppendUint32(p, uint32(s.LastSeq))
+	p = binary.BigEndian.AppendUint64(p, uint64(s.LastOffset))
+	p = binary.BigEndian.AppendUint32(p, uint32(s.OffsetDelta))
 	return binary.BigEndian.AppendUint64(p, uint64(timestamp))
 }
 
-// decodeSnapshot reads a .snapshot file. earlier is false when the block with the earlier batches is missing, as in
+// DecodeSnapshot reads a .snapshot file. earlier is false when the block with the earlier batches is missing, as in
 // a file that Apache Kafka wrote. ok is false when the file is damaged.
-func decodeSnapshot(p []byte, maxIDs int) (ps *producers, earlier, ok bool) {
+func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 	be := binary.BigEndian
-	if len(p) < snapshotHeader || be.Uint16(p) != snapshotVersion || be.Uint32(p[2:]) != checksum(p[6:]) {
+	if len(p) < snapshotHeader || be.Uint16(p) != snapshotVersion || be.Uint32(p[2:]) != Checksum(p[6:]) {
 		return nil, false, false
 	}
 	n := int(be.Uint32(p[6:]))
@@ -76,8 +76,8 @@ func decodeSnapshot(p []byte, maxIDs int) (ps *producers, earlier, ok bool) {
 	if n < 0 || n > len(p)/snapshotEntrySize {
 		return nil, false, false
 	}
-	ps = newProducers(maxIDs)
-	order := make([]*producer, n)
+	ps = NewState(maxIDs)
+	order := make([]*entry, n)
 	for i := range order {
 		e := decodeProducer(p[i*snapshotEntrySize:])
 		if ps.byID[e.id] != nil {
@@ -89,10 +89,10 @@ func decodeSnapshot(p []byte, maxIDs int) (ps *producers, earlier, ok bool) {
 	return ps, decodeEarlier(p[n*snapshotEntrySize:], order), true
 }
 
-func decodeProducer(p []byte) *producer {
+func decodeProducer(p []byte) *entry {
 	be := binary.BigEndian
-	e := newProducer(int64(be.Uint64(p)), int16(be.Uint16(p[8:])))
-	if s := decodeSequenced(p[10:]); s.lastSeq >= 0 {
+	e := newEntry(int64(be.Uint64(p)), int16(be.Uint16(p[8:])))
+	if s := decodeSequenced(p[10:]); s.LastSeq >= 0 {
 		e.remember(s)
 	}
 	e.timestamp = int64(be.Uint64(p[26:]))
@@ -101,13 +101,13 @@ func decodeProducer(p []byte) *producer {
 	return e
 }
 
-func decodeSequenced(p []byte) sequenced {
+func decodeSequenced(p []byte) Batch {
 	be := binary.BigEndian
-	s := sequenced{
-		lastSeq: int32(be.Uint32(p)), lastOffset: int64(be.Uint64(p[4:])),
-		offsetDelta: int32(be.Uint32(p[12:])), timestamp: int64(be.Uint64(p[16:])),
+	s := Batch{
+		LastSeq: int32(be.Uint32(p)), LastOffset: int64(be.Uint64(p[4:])),
+		OffsetDelta: int32(be.Uint32(p[12:])), Timestamp: int64(be.Uint64(p[16:])),
 	}
-	s.firstSeq = firstSequence(s.lastSeq, s.offsetDelta)
+	s.FirstSeq = firstSequence(s.LastSeq, s.OffsetDelta)
 	return s
 }
 
@@ -119,7 +119,7 @@ func firstSequence(last, delta int32) int32 {
 	return math.MaxInt32 - (delta - last) + 1
 }
 
-func decodeEarlier(p []byte, order []*producer) bool {
+func decodeEarlier(p []byte, order []*entry) bool {
 	if len(p) < len(earlierMark)+1 || string(p[:len(earlierMark)]) != earlierMark || p[len(earlierMark)] != earlierVersion {
 		return false
 	}
@@ -143,16 +143,16 @@ func decodeEarlier(p []byte, order []*producer) bool {
 	return true
 }
 
-// backfill adds the earlier batches to a state that came from Kafka's snapshot, which has one batch per producer. walk
+// Backfill adds the earlier batches to a state that came from Kafka's snapshot, which has one batch per producer. walk
 // visits batch headers up to the snapshot's offset. If it fails, the state stays as it is.
-func (ps *producers) backfill(walk func(visit func(batch.Batch)) error) {
+func (ps *State) Backfill(walk func(visit func(batch.Batch)) error) {
 	if len(ps.byID) == 0 {
 		return
 	}
-	seen := newProducers(math.MaxInt)
+	seen := NewState(math.MaxInt)
 	err := walk(func(h batch.Batch) {
 		if ps.byID[h.ProducerID()] != nil && !h.Control() {
-			seen.apply(h, 0)
+			seen.Apply(h, 0)
 		}
 	})
 	if err != nil {
@@ -162,7 +162,7 @@ func (ps *producers) backfill(walk func(visit func(batch.Batch)) error) {
 		known := ps.byID[id]
 		last, ok := known.last()
 		mine, _ := p.last()
-		if ok && p.epoch == known.epoch && mine.lastOffset == last.lastOffset {
+		if ok && p.epoch == known.epoch && mine.LastOffset == last.LastOffset {
 			known.window, known.n = p.window, p.n
 		}
 	}

@@ -14,10 +14,10 @@ type openTxn struct{ first, producerID int64 }
 // doneTxn is a transaction whose marker may not have reached all replicas: it still holds back the stable offset.
 type doneTxn struct{ first, marker int64 }
 
-// txnList holds what keeps the stable offset of a log back. It has a lock of its own, held for moments only, so that the
+// Txns holds what keeps the stable offset of a log back. It has a lock of its own, held for moments only, so that the
 // high watermark can move while the log is being written to.
-type txnList struct {
-	first atomic.Int64 // see firstUndecided
+type Txns struct {
+	first atomic.Int64 // see FirstUndecided
 	mu    struct {
 		sync.Mutex
 		open []openTxn // by first offset
@@ -25,19 +25,19 @@ type txnList struct {
 	}
 }
 
-// newTxnList returns an empty list. first is what firstUndecided reports until the list changes: -1, or the value
+// NewTxns returns an empty list. first is what FirstUndecided reports until the list changes: -1, or the value
 // from the last clean shutdown.
-func newTxnList(first int64) *txnList {
-	t := &txnList{}
+func NewTxns(first int64) *Txns {
+	t := &Txns{}
 	t.first.Store(first)
 	return t
 }
 
-// firstUndecided is the first offset whose fate is open, because its transaction is or because its marker may yet be
+// FirstUndecided is the first offset whose fate is open, because its transaction is or because its marker may yet be
 // lost; -1 when there is none. Kafka: ProducerStateManager.firstUnstableOffset.
-func (t *txnList) firstUndecided() int64 { return t.first.Load() }
+func (t *Txns) FirstUndecided() int64 { return t.first.Load() }
 
-func (t *txnList) begin(o openTxn) {
+func (t *Txns) begin(o openTxn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i, _ := slices.BinarySearchFunc(t.mu.open, o, func(a, b openTxn) int { return cmp.Compare(a.first, b.first) })
@@ -45,7 +45,7 @@ func (t *txnList) begin(o openTxn) {
 	t.settleLocked()
 }
 
-func (t *txnList) end(producerID int64, d doneTxn) {
+func (t *Txns) end(producerID int64, d doneTxn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.open = slices.DeleteFunc(t.mu.open, func(o openTxn) bool { return o.producerID == producerID })
@@ -53,8 +53,8 @@ func (t *txnList) end(producerID int64, d doneTxn) {
 	t.settleLocked()
 }
 
-// replicated drops transactions whose marker lies below the high watermark.
-func (t *txnList) replicated(highWatermark int64) {
+// Replicated drops transactions whose marker lies below the high watermark.
+func (t *Txns) Replicated(highWatermark int64) {
 	if t.first.Load() < 0 {
 		return
 	}
@@ -70,7 +70,7 @@ func (t *txnList) replicated(highWatermark int64) {
 
 // stableAfter is the stable offset as an aborted transaction's index entry names it: the first offset of another open
 // transaction, or one past the marker (ProducerStateManager.lastStableOffset).
-func (t *txnList) stableAfter(producerID, marker int64) int64 {
+func (t *Txns) stableAfter(producerID, marker int64) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, o := range t.mu.open {
@@ -81,7 +81,7 @@ func (t *txnList) stableAfter(producerID, marker int64) int64 {
 	return marker + 1
 }
 
-func (t *txnList) settleLocked() {
+func (t *Txns) settleLocked() {
 	first := int64(math.MaxInt64)
 	if len(t.mu.open) > 0 {
 		first = t.mu.open[0].first

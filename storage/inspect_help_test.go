@@ -1,0 +1,62 @@
+package storage
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// small has tiny limits, so that few batches show every edge.
+func small_I() Config {
+	c := DefaultConfig()
+	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1
+	return c
+}
+
+func openTest_I(t testing.TB, fs vfs.FS, change ...func(*Options)) *Log {
+	t.Helper()
+	l, err := tryOpen_I(fs, change...)
+	if err != nil {
+		t.Fatalf("open: %v", err)
+	}
+	return l
+}
+
+func tryOpen_I(fs vfs.FS, change ...func(*Options)) (*Log, error) {
+	o := Options{FS: fs, Dir: Dir, Topic: "t", Config: small_I(), Wall: func() time.Time { return T0 }}
+	for _, f := range change {
+		f(&o)
+	}
+	return Open(o)
+}
+
+func point_I(at int64) func(*Options) { return func(o *Options) { o.RecoveryPoint = at } }
+
+func mustAppend_I(t testing.TB, l *Log, s Spec) Appended {
+	t.Helper()
+	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), T0)
+	if err != nil {
+		t.Fatalf("append: %v", err)
+	}
+	return a
+}
+
+func mustClose_I(t testing.TB, l *Log) Ends {
+	t.Helper()
+	if err := l.Close(); err != nil {
+		t.Fatalf("close: %v", err)
+	}
+	return l.Ends()
+}
+
+func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []AbortedTxn, Ends) {
+	l := openTest_I(t, mem)
+	FillSample(t, l)
+	aborted, err := l.AbortedTxns(0, l.End())
+	if err != nil || len(l.Segments()) < 3 || len(aborted) < 4 {
+		t.Fatalf("%d segments, %d aborted, %v", len(l.Segments()), len(aborted), err)
+	}
+	return ReadAll(t, l, 0), aborted, mustClose_I(t, l)
+}

@@ -1,0 +1,54 @@
+package storage
+
+import (
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+func ListFiles(t testing.TB, fs vfs.FS) []string {
+	t.Helper()
+	entries, err := fs.ReadDir(Dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names
+}
+
+func Contents(t testing.TB, fs vfs.FS, name string) []byte {
+	t.Helper()
+	p, err := ReadIfExists(fs, Dir+"/"+name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// Put replaces a file, synced.
+func Put(t testing.TB, fs vfs.FS, name string, p []byte) {
+	t.Helper()
+	if err := WriteSynced(fs, Dir+"/"+name, p); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func Flip(t testing.TB, fs vfs.FS, name string, at int64, bit int) {
+	t.Helper()
+	f, err := fs.OpenFile(Dir+"/"+name, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b [1]byte
+	_, rerr := f.ReadAt(b[:], at)
+	b[0] ^= 1 << bit
+	_, werr := f.WriteAt(b[:], at)
+	if err := errors.Join(rerr, werr, f.Sync(), f.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
