@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // A full XFS, or any file system without free inodes, cannot create even an empty file.
@@ -19,7 +20,7 @@ func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
 			r.must(d.checkpointAll(), l.AdvanceStart(46))
 			r.f.SetHook(failing(vfs.Create, syscall.ENOSPC))
 			r.f.CrashAt(n, vfs.Changes()...)
-			_ = l.Tend(T0)
+			_ = l.Tend(fixture.T0)
 			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+SuffixDeleted)) {
 				t.Fatal("no room was freed")
 			}
@@ -37,7 +38,7 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 	if d.dirs[0].checkpoints.keep(RecoveryPoint) == nil {
 		t.Fatal("no error")
 	}
-	r.must(l.TruncateIn(AnyEpoch, 30))
+	r.must(l.TruncateIn(fixture.AnyEpoch, 30))
 	r.kill()
 	_, l = r.restartSound()
 	r.ends(l, 0, 30)
@@ -49,7 +50,7 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 			for n, crashed := 1, true; crashed; n++ {
 				r := newRig(t, uint64(n), "/d", "/e")
 				d, l := r.written()
-				r.must(l.AdvanceStart(23), l.Tend(T0), d.checkpointAll())
+				r.must(l.AdvanceStart(23), l.Tend(fixture.T0), d.checkpointAll())
 				r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 					if overlay && op.Path == ordersDir {
 						return vfs.Overlay(r.disk)(op)
@@ -101,7 +102,7 @@ func TestHoleMayReachIntoTheNextSoundBatch(t *testing.T) {
 	const sectorSize = 512
 	r := newRig(t, 1)
 	l := r.log(r.start(), orders, 1)
-	mustAppend_S(t, l, Spec{Size: 2*sectorSize - 4 - (batchBytes - 100)})
+	mustAppend_S(t, l, fixture.Spec{Size: 2*sectorSize - 4 - (batchBytes - 100)})
 	r.fill(l, 1)
 	r.edit(segmentPath(0), func(p []byte) []byte { clear(p[sectorSize : 2*sectorSize]); return p })
 	r.cut()

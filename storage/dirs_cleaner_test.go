@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // compactedLog opens a compacted log of a rig with n settled records of two keys.
@@ -18,7 +20,7 @@ func (r *rig) compactedLog(d *Dirs, tp TopicPartition, n int) *Log {
 		r.t.Fatal(err)
 	}
 	for i := range n {
-		if _, err := l.Append(KVBatch{Records: []KV{{Key: fmt.Sprint(i % 2), Value: fmt.Sprint(i)}}, Time: time.Now()}.Build(), 0, time.Now()); err != nil {
+		if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{{Key: fmt.Sprint(i % 2), Value: fmt.Sprint(i)}}, Time: time.Now()}.Build(), 0, time.Now()); err != nil {
 			r.t.Fatal(err)
 		}
 	}
@@ -63,7 +65,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		if len(damaged) != 1 || damaged[0] != orders || bad.Damaged() == nil {
 			t.Errorf("damaged: %v", damaged)
 		}
-		if _, err := logs[0].Append(KVBatch{Records: []KV{{Key: "0", Value: "last"}}}.Build(), 0, time.Now()); err != nil {
+		if _, err := logs[0].Append(fixture.KVBatch{Records: []fixture.KV{{Key: "0", Value: "last"}}}.Build(), 0, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		logs[0].SetConfig(func() Config { c := logs[0].Config(); c.Compact, c.Delete = false, true; return c }())
@@ -81,7 +83,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		if got := l.Checkpoint().Cleaned; got != 50 {
 			t.Errorf("compacted up to %d after a restart", got)
 		}
-		if err := l.TruncateIn(AnyEpoch, 10); err != nil {
+		if err := l.TruncateIn(fixture.AnyEpoch, 10); err != nil {
 			t.Fatal(err)
 		}
 		r.kill()
@@ -127,7 +129,7 @@ func TestOffsetsTopicShrinks(t *testing.T) {
 		largest, settled := int64(0), int64(0)
 		for round := range 20 {
 			for i := range 200 {
-				k := KVBatch{Records: []KV{{Key: fmt.Sprint("group", i%10), Value: fmt.Sprint(round, i)}}, Time: time.Now()}
+				k := fixture.KVBatch{Records: []fixture.KV{{Key: fmt.Sprint("group", i%10), Value: fmt.Sprint(round, i)}}, Time: time.Now()}
 				if _, err := l.Append(k.Build(), 0, time.Now()); err != nil {
 					t.Fatal(err)
 				}

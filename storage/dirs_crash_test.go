@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 const eio = syscall.EIO
@@ -61,7 +62,7 @@ func (v *life) liveIn(d *Dirs) error {
 	if err := d.checkpointAll(); err != nil {
 		return err
 	}
-	if err := c.TruncateIn(AnyEpoch, c.End()-2); err != nil {
+	if err := c.TruncateIn(fixture.AnyEpoch, c.End()-2); err != nil {
 		return err
 	}
 	v.ends[3] = min(v.ends[3], c.End())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 const ordersDir = "/d/orders-0"
@@ -249,17 +250,17 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 
 func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 	for name, remove := range map[string]func(*Dirs, *Log) error{
-		"truncate":      func(_ *Dirs, l *Log) error { return l.TruncateIn(AnyEpoch, 30) },
-		"begin later":   func(_ *Dirs, l *Log) error { return l.TruncateAllIn(AnyEpoch, 500) },
-		"begin earlier": func(_ *Dirs, l *Log) error { return l.TruncateAllIn(AnyEpoch, 10) },
-		"trim":          func(_ *Dirs, l *Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(T0)) },
+		"truncate":      func(_ *Dirs, l *Log) error { return l.TruncateIn(fixture.AnyEpoch, 30) },
+		"begin later":   func(_ *Dirs, l *Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 500) },
+		"begin earlier": func(_ *Dirs, l *Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 10) },
+		"trim":          func(_ *Dirs, l *Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(fixture.T0)) },
 		"roll":          func(_ *Dirs, l *Log) error { return fill(l, 14) },
 		"copy gaps": func(_ *Dirs, l *Log) error {
-			_, err := l.CopyIn(AnyEpoch, append(Spec{At: 90}.Build(), Spec{At: 1 << 33}.Build()...))
+			_, err := l.CopyIn(fixture.AnyEpoch, append(fixture.Spec{At: 90}.Build(), fixture.Spec{At: 1 << 33}.Build()...))
 			return err
 		},
 		"compact": func(_ *Dirs, l *Log) error { // it is opened again as a log that is not compacted
-			_, err := l.Compactor().Run(t.Context(), CompactOptions{Now: T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
+			_, err := l.Compactor().Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
 			return err
 		},
 		"delete":    func(d *Dirs, _ *Log) error { return d.Delete(orders) },
@@ -357,7 +358,7 @@ func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
 	r := newRig(t, 1)
 	d, l := r.written()
 	r.must(settleLog_S(l))
-	_, err := l.Compactor().Run(t.Context(), CompactOptions{Now: T0, MaxBytes: 1 << 20})
+	_, err := l.Compactor().Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20})
 	r.must(err)
 	r.log(d, clicks, 2)
 	r.close(d)
@@ -413,8 +414,8 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 3)
-		mustAppend_S(t, l, Transactional(Spec{Idempotent: true, PID: 1, Leader: 1}))
-		_, err := l.AppendMarker(EndTxn(1, 0, false, 1), 1, T0)
+		mustAppend_S(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Leader: 1}))
+		_, err := l.AppendMarker(fixture.EndTxn(1, 0, false, 1), 1, fixture.T0)
 		r.must(err, d.Close())
 		r.xor(segmentPath(0), batchBytes+100, 0x55)
 		r.f.CrashAt(n, vfs.Changes()...)

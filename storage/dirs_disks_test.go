@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // logged collects the log lines of the rig's processes. Read it only while they are idle.
@@ -55,7 +56,7 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		r.must(d.Delete(clicks))
 		_, created := d.Open(TopicPartition{Topic: "new", Partition: 0}, r.id(3), small_S())
 		_, reopened := d.Open(clicks, r.id(2), small_S())
-		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateIn(AnyEpoch, 0), created, reopened, d.Problems()[0].Err} {
+		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateIn(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err} {
 			if !errors.As(err, new(*StallError)) {
 				t.Errorf("call %d during the stall: %v", i, err)
 			}
@@ -98,8 +99,8 @@ func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 
 func TestSuspendIsNoClockJump(t *testing.T) {
 	r := newRig(t, 1)
-	now := T0
-	r.o.Wall, r.o.Uptime, r.o.Mono = func() time.Time { return now }, func() time.Time { return now }, func() time.Time { return T0 }
+	now := fixture.T0
+	r.o.Wall, r.o.Uptime, r.o.Mono = func() time.Time { return now }, func() time.Time { return now }, func() time.Time { return fixture.T0 }
 	d := r.start()
 	if now = now.Add(8 * time.Hour); !d.SteadyNow().Equal(now) || d.ClockJump() != 0 {
 		t.Errorf("%v, jump %v", d.SteadyNow(), d.ClockJump())
@@ -223,7 +224,7 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 	for name, c := range map[string]struct{ pos, reads int }{"record": {100, recheckAfter}, "base offset": {5, 1}} {
 		r := newRig(t, 1)
 		var found []Damage
-		now := T0
+		now := fixture.T0
 		r.o.Wall, r.o.OnDamaged = func() time.Time { return now }, func(_ *Log, d Damage) { found = append(found, d) }
 		_, l := r.written()
 		read := func(times int) {
@@ -247,7 +248,7 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 func TestMovedLogKeepsItsGapMarks(t *testing.T) {
 	r := newRig(t, 1, "/e", "/d")
 	d, l := r.written()
-	_, err := l.CopyIn(AnyEpoch, Spec{At: 90}.Build())
+	_, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: 90}.Build())
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if !strings.HasPrefix(op.Path, "/e/") {
 			return nil

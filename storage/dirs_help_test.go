@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // rig is a machine with a disk, on which log directories are opened again and again.
@@ -107,7 +108,7 @@ func (r *rig) cut() {
 // fill appends n batches of one record.
 func fill(l *Log, n int) error {
 	for range n {
-		if _, err := l.Append(Spec{Size: 100}.Build(), 0, time.Now()); err != nil {
+		if _, err := l.Append(fixture.Spec{Size: 100}.Build(), 0, time.Now()); err != nil {
 			return err
 		}
 	}
@@ -206,9 +207,9 @@ func compacting_S(c *Config) {
 	c.Delete, c.Compact, c.MinDirtyRatio, c.DeleteRetention = false, true, 0, time.Hour
 }
 
-func mustAppend_S(t testing.TB, l *Log, s Spec) Appended {
+func mustAppend_S(t testing.TB, l *Log, s fixture.Spec) Appended {
 	t.Helper()
-	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), T0)
+	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), fixture.T0)
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -232,7 +233,7 @@ func (r *rig) pauseTruncation(d *Dirs, l *Log, to int64) (resume func()) {
 	l.SetHighWatermark(l.End())
 	d.dirs[0].checkpoints.keeping.Lock()
 	done := make(chan error)
-	go func() { done <- l.TruncateIn(AnyEpoch, to) }()
+	go func() { done <- l.TruncateIn(fixture.AnyEpoch, to) }()
 	for l.Checkpoint().HighWatermark > to {
 		runtime.Gosched()
 	}

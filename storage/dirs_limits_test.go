@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // karst.disk.stall.ms, changed while the directories are in use: from then on a disk that hangs is stalled by it.
@@ -144,7 +145,7 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range keys {
-			if _, err := l.Append(KVBatch{Records: []KV{{Key: string(rune('a'+i%26)) + string(rune(0x4e00+i)), Value: "v"}}, Time: time.Now()}.Build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{{Key: string(rune('a'+i%26)) + string(rune(0x4e00+i)), Value: "v"}}, Time: time.Now()}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // A log moves while it is written to and read from: nothing is lost, who reads goes on, and a restart finds it there.
@@ -94,7 +95,7 @@ func TestMoveKeepsToItsRate(t *testing.T) {
 		large.SegmentBytes = 1 << 20
 		l.SetConfig(large)
 		for l.Size() < 3<<20 {
-			if _, err := l.Append(Spec{Size: 100_000}.Build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(fixture.Spec{Size: 100_000}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}

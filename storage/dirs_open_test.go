@@ -15,19 +15,20 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // A directory that Kafka closed is opened without recovery, and written to; one that it did not close is recovered.
 func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		r := newRig(t, 1)
-		KafkaDir(t, r.disk, "/k")
+		fixture.KafkaDir(t, r.disk, "/k")
 		if !clean {
 			if err := r.disk.Remove("/k/" + KafkaShutdownFile); err != nil {
 				t.Fatal(err)
 			}
 		}
-		r.o.Paths, r.o.ClusterID = []string{"/k"}, KafkaCluster
+		r.o.Paths, r.o.ClusterID = []string{"/k"}, fixture.KafkaCluster
 		d := r.start()
 		if n := len(d.Found()); n != 59 {
 			t.Errorf("%d partitions", n)
@@ -45,7 +46,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 			if l.Start() != want[0] || l.End() != want[1] || l.HighWatermark() != want[1] {
 				t.Errorf("clean %v: %s is %d-%d, high watermark %d", clean, topic, l.Start(), l.End(), l.HighWatermark())
 			}
-			if _, err := l.Append(Spec{N: 3}.Build(), 5, T0); err != nil {
+			if _, err := l.Append(fixture.Spec{N: 3}.Build(), 5, fixture.T0); err != nil {
 				t.Errorf("clean %v: %s: %v", clean, topic, err)
 			}
 		}
@@ -58,7 +59,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 			}
 		}
 		r.close(d)
-		if ReadFile(t, r.disk, "/k/"+KafkaShutdownFile) != kafkaStop_S {
+		if fixture.ReadFile(t, r.disk, "/k/"+KafkaShutdownFile) != kafkaStop_S {
 			t.Error("Kafka would recover what was closed")
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
@@ -15,7 +17,7 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 			r.o.Reserve = DiskReserve{MaxBytes: -1}
 			lines := r.logged()
 			d, l := r.written()
-			mustAppend_S(t, l, Spec{Idempotent: true, PID: 7})
+			mustAppend_S(t, l, fixture.Spec{Idempotent: true, PID: 7})
 			l.SetHighWatermark(81)
 			stop := r.run(d)
 			after(40 * time.Second) // the first round of retention is over
@@ -55,7 +57,7 @@ func TestDeletionIsLoggedWithItsReason(t *testing.T) {
 		_, l := r.written()
 		set(&c)
 		l.SetConfig(c)
-		r.must(l.Tend(T0.Add(time.Hour)), l.Tend(T0.Add(time.Hour)))
+		r.must(l.Tend(fixture.T0.Add(time.Hour)), l.Tend(fixture.T0.Add(time.Hour)))
 		if got := lines.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, reason) {
 			t.Errorf("%s: %s", reason, got)
 		}

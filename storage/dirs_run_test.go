@@ -18,6 +18,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // syncs counts how often the files of a partition's log were synced.
@@ -276,7 +277,7 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 		var full *FullError
 		var err error
 		for err == nil { // faster than anybody looks at the disk
-			_, err = l.Append(Spec{Size: 1000}.Build(), 0, time.Now())
+			_, err = l.Append(fixture.Spec{Size: 1000}.Build(), 0, time.Now())
 		}
 		if !errors.As(err, &full) || full.Err != nil {
 			t.Fatalf("append: %v", err)
@@ -383,7 +384,7 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := d.dirs[0]
-	if err := l.TruncateIn(AnyEpoch, 20); err != nil {
+	if err := l.TruncateIn(fixture.AnyEpoch, 20); err != nil {
 		t.Fatal(err)
 	}
 	on := func() int64 {
@@ -420,7 +421,7 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 		c.RetentionAge = 10 * time.Minute
 		l.SetConfig(c)
 		for range 50 {
-			if _, err := l.Append(Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(fixture.Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -450,7 +451,7 @@ func TestClockStepForwardDeletesNothing(t *testing.T) {
 		c.RetentionAge = 7 * 24 * time.Hour
 		l.SetConfig(c)
 		for range 50 {
-			if _, err := l.Append(Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(fixture.Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // A bit that flips in a closed segment is found within one round, and told once; what is read goes on being read.
@@ -48,7 +50,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 		if dmg := l.Damaged(); dmg == nil || other.Damaged() != nil {
 			t.Error("the wrong log is marked")
 		}
-		if err := l.TruncateAllIn(AnyEpoch, 0); err != nil || l.Damaged() != nil {
+		if err := l.TruncateAllIn(fixture.AnyEpoch, 0); err != nil || l.Damaged() != nil {
 			t.Errorf("rebuilt: %v, %v", err, l.Damaged())
 		}
 		stop()
@@ -82,7 +84,7 @@ func TestBallastMakesRoomForCheckpoints(t *testing.T) {
 		l.SetHighWatermark(10)
 		after(time.Minute)
 		var full *FullError
-		if _, err := l.Append(Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
+		if _, err := l.Append(fixture.Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
 			t.Errorf("append to a full disk: %v", err)
 		}
 		if r.exists("/d/"+ballastFile) || len(d.Offline()) > 0 {
@@ -137,7 +139,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 			l = r.log(d, orders, 1)
 			r.ends(l, 0, 60)
 			var full *FullError
-			if _, err := l.Append(Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
+			if _, err := l.Append(fixture.Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
 				t.Errorf("append to a full disk: %v", err)
 			}
 			after(10 * time.Minute)

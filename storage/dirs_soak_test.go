@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // A day passes in which logs with every policy are written to all the time: once retention and compaction have caught up,
@@ -41,7 +42,7 @@ func TestADayAtAStableSize(t *testing.T) {
 		began := time.Now()
 		for i := 0; time.Since(began) < 24*time.Hour; i++ {
 			for _, l := range append(logs, future) {
-				k := KVBatch{Records: []KV{{Key: fmt.Sprint("key", i%50), Value: fmt.Sprintf("%0200d", i)}}, Time: time.Now()}
+				k := fixture.KVBatch{Records: []fixture.KV{{Key: fmt.Sprint("key", i%50), Value: fmt.Sprintf("%0200d", i)}}, Time: time.Now()}
 				if l == logs[3] { // keys that are never written again: compaction keeps them, retention does not
 					k.Records[0].Key += fmt.Sprint("/", i/360)
 				}

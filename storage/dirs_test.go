@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestNewLogsGoWhereTheFewestAre(t *testing.T) {
@@ -154,7 +155,7 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 	r.close(d)
 	old := map[string]string{}
 	for _, name := range []string{ShutdownFile, KafkaShutdownFile} {
-		old[name] = ReadFile(t, r.disk, "/d/"+name)
+		old[name] = fixture.ReadFile(t, r.disk, "/d/"+name)
 	}
 	d = r.start()
 	r.fill(r.log(d, orders, 1), 10)
@@ -337,7 +338,7 @@ func TestDirectoryWithPartitionsButWithoutOwnerIsNotTouched(t *testing.T) {
 func TestCopiedDirectoryIsOffline(t *testing.T) {
 	r := newRig(t, 1, "/a")
 	r.close(r.start())
-	if err := errors.Join(r.disk.MkdirAll("/b", 0o755), WriteAtomic(r.disk, "/b/meta.properties", []byte(ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
+	if err := errors.Join(r.disk.MkdirAll("/b", 0o755), WriteAtomic(r.disk, "/b/meta.properties", []byte(fixture.ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
 		t.Fatal(err)
 	}
 	r.o.Paths = []string{"/a", "/b"}

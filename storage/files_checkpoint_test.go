@@ -13,11 +13,12 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestKafkaCheckpointsAreRead(t *testing.T) {
 	m := vfs.NewMem(1)
-	KafkaDir(t, m, "/k")
+	fixture.KafkaDir(t, m, "/k")
 	points, err := ReadCheckpoint(m, "/k/"+RecoveryPointFile)
 	if err != nil || len(points) != 59 || points[TopicPartition{"plain", 0}] != 3000 || points[TopicPartition{"txn", 0}] != 36 {
 		t.Errorf("%d recovery points, %v, %v", len(points), points, err)
@@ -33,7 +34,7 @@ func TestKafkaCheckpointsAreRead(t *testing.T) {
 	if d := cmp.Diff([]EpochStart{{0, 60}}, epochs); d != "" || err != nil {
 		t.Error(d, err)
 	}
-	if got, want := string(EncodeEpochs(nil, epochs)), ReadFile(t, m, "/k/trimmed-0/leader-epoch-checkpoint"); got != want {
+	if got, want := string(EncodeEpochs(nil, epochs)), fixture.ReadFile(t, m, "/k/trimmed-0/leader-epoch-checkpoint"); got != want {
 		t.Errorf("wrote %q, Kafka %q", got, want)
 	}
 }
@@ -45,7 +46,7 @@ func TestCheckpointIsWrittenAsKafkaReadsIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "0\n4\na 2 4611686018427387904\na 10 0\nb 1 7\nkarst:crc32c 0 3154195271\n"
-	if d := cmp.Diff(want, ReadFile(t, m, "/c")); d != "" {
+	if d := cmp.Diff(want, fixture.ReadFile(t, m, "/c")); d != "" {
 		t.Error(d)
 	}
 }
@@ -88,7 +89,7 @@ func TestDamagedCheckpointsAreNoticed(t *testing.T) {
 	if err := WriteCheckpoint(m, "/c", want); err != nil {
 		t.Fatal(err)
 	}
-	good := []byte(ReadFile(t, m, "/c"))
+	good := []byte(fixture.ReadFile(t, m, "/c"))
 	for i := range len(good) * 8 {
 		bad := bytes.Clone(good)
 		bad[i/8] ^= 1 << (i % 8)
@@ -154,7 +155,7 @@ func TestAtomicWriteAtEveryCrash(t *testing.T) {
 			f.CrashAt(n, vfs.Changes()...)
 			err := WriteAtomic(f, "/c", bytes.Repeat([]byte("new"), 5000))
 			m.PowerCut()
-			got := ReadFile(t, m, "/c")
+			got := fixture.ReadFile(t, m, "/c")
 			if got != "old" && len(got) != 15000 || err == nil && got == "old" {
 				t.Fatalf("crash at %d, seed %d: %d bytes, %v", n, seed, len(got), err)
 			}

@@ -3,10 +3,12 @@ package storage
 import (
 	"slices"
 	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestTransactionIndexOfKafka(t *testing.T) {
-	p := Unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004")
+	p := fixture.Unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004")
 	es, whole := DecodeTxns(p)
 	if !whole || len(es) != 1 || es[0] != (TxnEntry{1, 2, 3, 4}) || !slices.Equal(EncodeTxns(nil, es), p) {
 		t.Fatalf("%+v %v", es, whole)
@@ -14,7 +16,7 @@ func TestTransactionIndexOfKafka(t *testing.T) {
 }
 
 func TestZerosEndAnIndex(t *testing.T) {
-	p := append(Unhex("000000c7 000187bf"), make([]byte, 80)...)
+	p := append(fixture.Unhex("000000c7 000187bf"), make([]byte, 80)...)
 	if es, whole := DecodeOffsets(p, 1<<20); !whole || len(es) != 1 {
 		t.Errorf("%v %v", es, whole)
 	}
@@ -25,9 +27,9 @@ func TestZerosEndAnIndex(t *testing.T) {
 }
 
 func FuzzIndexes(f *testing.F) {
-	f.Add(Unhex("000000c7 000187bf"), int64(200000))
-	f.Add(Unhex("0000018bcfe56be8 000000c7"), int64(1000))
-	f.Add(Unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004"), int64(1))
+	f.Add(fixture.Unhex("000000c7 000187bf"), int64(200000))
+	f.Add(fixture.Unhex("0000018bcfe56be8 000000c7"), int64(1000))
+	f.Add(fixture.Unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004"), int64(1))
 	f.Fuzz(func(t *testing.T, p []byte, size int64) {
 		if es, whole := DecodeOffsets(p, max(0, size)); whole && string(EncodeOffsets(nil, es)) != string(p[:len(es)*OffsetEntrySize]) {
 			t.Fatalf("%x", p)

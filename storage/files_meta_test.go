@@ -12,24 +12,25 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestKafkaMetaFilesAreReadAndWrittenByteForByte(t *testing.T) {
 	m := vfs.NewMem(1)
-	KafkaDir(t, m, "/k")
+	fixture.KafkaDir(t, m, "/k")
 	meta, err := ReadMetaProperties(m, "/k")
-	want := MetaProperties{Version: 1, ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: ParseUUID(t, "2zlywZe3jBHgzrbVHmA-LQ")}
+	want := MetaProperties{Version: 1, ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: fixture.ParseUUID(t, "2zlywZe3jBHgzrbVHmA-LQ")}
 	if d := cmp.Diff(want, meta); d != "" || err != nil {
 		t.Error(d, err)
 	}
-	if d := cmp.Diff(ReadFile(t, m, "/k/meta.properties"), string(want.encode(time.Date(2026, 11, 29, 17, 38, 43, 0, time.UTC)))); d != "" {
+	if d := cmp.Diff(fixture.ReadFile(t, m, "/k/meta.properties"), string(want.encode(time.Date(2026, 11, 29, 17, 38, 43, 0, time.UTC)))); d != "" {
 		t.Error(d)
 	}
 	p, err := ReadPartitionMetadata(m, "/k/trimmed-0")
 	if err != nil || p.TopicID.String() != "OVz3UowMR8u_lC0Ktg94OQ" {
 		t.Error(p, err)
 	}
-	if d := cmp.Diff(ReadFile(t, m, "/k/trimmed-0/partition.metadata"), string(p.Encode())); d != "" || len(p.Encode()) != 43 {
+	if d := cmp.Diff(fixture.ReadFile(t, m, "/k/trimmed-0/partition.metadata"), string(p.Encode())); d != "" || len(p.Encode()) != 43 {
 		t.Error(d)
 	}
 }
@@ -40,7 +41,7 @@ func TestMetaPropertiesForms(t *testing.T) {
 		"version=0\nbroker.id=3\ncluster.id=abc\n":                                   {0, "abc", 3, uuid.UUID{}},
 		"version = 0\r\nbroker.id : 3\r\n":                                           {0, "", 3, uuid.UUID{}},
 		"! note\n  version=1\ncluster.id=my\\ \\\n   id\nnode.id 2":                  {1, "my id", 2, uuid.UUID{}},
-		"version=1\ncluster.id=\\u00e9\\uD83D\\uDE00\nnode.id=0\ndirectory.id=" + id: {1, "é😀", 0, ParseUUID(t, id)},
+		"version=1\ncluster.id=\\u00e9\\uD83D\\uDE00\nnode.id=0\ndirectory.id=" + id: {1, "é😀", 0, fixture.ParseUUID(t, id)},
 	} {
 		got, err := parseMetaProperties([]byte(text))
 		if d := cmp.Diff(want, got); d != "" || err != nil {
@@ -65,7 +66,7 @@ func TestMetaPropertiesSurviveARoundTrip(t *testing.T) {
 			Version: 1, ClusterID: rapid.StringN(1, 30, -1).Draw(t, "cluster"), NodeID: rapid.Int32Min(0).Draw(t, "node"),
 			DirectoryID: uuid.UUID(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "id")),
 		}
-		if err := WriteMetaProperties(m, "/", want, T0); err != nil {
+		if err := WriteMetaProperties(m, "/", want, fixture.T0); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := ReadMetaProperties(m, "/"); err != nil || got != want {
@@ -75,7 +76,7 @@ func TestMetaPropertiesSurviveARoundTrip(t *testing.T) {
 }
 
 func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
-	id := ParseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ")
+	id := fixture.ParseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ")
 	good := PartitionMetadata{id}.Encode()
 	for i := range len(good) * 8 {
 		bad := append([]byte(nil), good...)
@@ -106,7 +107,7 @@ func FuzzMetaProperties(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if back, err := parseMetaProperties(m.encode(T0)); err != nil || back != m {
+		if back, err := parseMetaProperties(m.encode(fixture.T0)); err != nil || back != m {
 			t.Fatalf("%+v comes back as %+v: %v", m, back, err)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // small has tiny limits, so that few batches show every edge.
@@ -25,7 +26,7 @@ func openTest_I(t testing.TB, fs vfs.FS, change ...func(*Options)) *Log {
 }
 
 func tryOpen_I(fs vfs.FS, change ...func(*Options)) (*Log, error) {
-	o := Options{FS: fs, Dir: Dir, Topic: "t", Config: small_I(), Wall: func() time.Time { return T0 }}
+	o := Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small_I(), Wall: func() time.Time { return fixture.T0 }}
 	for _, f := range change {
 		f(&o)
 	}
@@ -34,9 +35,9 @@ func tryOpen_I(fs vfs.FS, change ...func(*Options)) (*Log, error) {
 
 func point_I(at int64) func(*Options) { return func(o *Options) { o.RecoveryPoint = at } }
 
-func mustAppend_I(t testing.TB, l *Log, s Spec) Appended {
+func mustAppend_I(t testing.TB, l *Log, s fixture.Spec) Appended {
 	t.Helper()
-	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), T0)
+	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), fixture.T0)
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}

@@ -9,11 +9,12 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	disk := vfs.NewMem(1)
-	KafkaDir(t, disk, "/k")
+	fixture.KafkaDir(t, disk, "/k")
 	f := vfs.NewFaulty(disk)
 	if err := WriteCheckpoint(disk, "/k/"+CleanerPointFile, map[TopicPartition]int64{{Topic: "compacted", Partition: 0}: 10}); err != nil {
 		t.Fatal(err)
@@ -25,7 +26,7 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	if ops := f.Ops(); len(ops) != 0 {
 		t.Errorf("the scan changed something: %v", ops)
 	}
-	if got.ClusterID != KafkaCluster || got.NodeID != 1 || len(got.Topics) != 10 {
+	if got.ClusterID != fixture.KafkaCluster || got.NodeID != 1 || len(got.Topics) != 10 {
 		t.Errorf("cluster %s, node %d, %d topics", got.ClusterID, got.NodeID, len(got.Topics))
 	}
 	var names []string
@@ -44,7 +45,7 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	if !byName["compacted"].Compacted || byName["plain"].Compacted {
 		t.Error("which topics were compacted is not known")
 	}
-	trimmed := ImportedTopic{"trimmed", ParseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ"), []ImportedPartition{{0, 60, 100, 0}}, false}
+	trimmed := ImportedTopic{"trimmed", fixture.ParseUUID(t, "OVz3UowMR8u_lC0Ktg94OQ"), []ImportedPartition{{0, 60, 100, 0}}, false}
 	if d := cmp.Diff(trimmed, byName["trimmed"]); d != "" {
 		t.Error(d)
 	}
@@ -64,8 +65,8 @@ func TestImportScanRefusesWhatDoesNotFit(t *testing.T) {
 		return MetaProperties{Version: 1, ClusterID: cluster, NodeID: node}
 	}
 	for name, break_ := range map[string]func(m *vfs.Mem) error{
-		"other cluster": func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta("x", 1), T0) },
-		"other node":    func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta(KafkaCluster, 2), T0) },
+		"other cluster": func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta("x", 1), fixture.T0) },
+		"other node":    func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta(fixture.KafkaCluster, 2), fixture.T0) },
 		"damaged":       func(m *vfs.Mem) error { return WriteAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
 		"two ids": func(m *vfs.Mem) error {
 			return errors.Join(m.MkdirAll("/l/plain-1", 0o755), WritePartitionMetadata(m, "/l/plain-1", PartitionMetadata{TopicID: uuid.UUID{7}}))
@@ -73,7 +74,7 @@ func TestImportScanRefusesWhatDoesNotFit(t *testing.T) {
 		"two places": func(m *vfs.Mem) error { return m.MkdirAll("/l/plain-0", 0o755) },
 	} {
 		m := vfs.NewMem(1)
-		KafkaDir(t, m, "/k")
+		fixture.KafkaDir(t, m, "/k")
 		if err := errors.Join(m.MkdirAll("/l", 0o755), break_(m)); err != nil {
 			t.Fatal(err)
 		}

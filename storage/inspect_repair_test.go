@@ -9,19 +9,20 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // A log with damage in the middle, at the end of a segment and at the end is served again after a repair, with all that
 // was sound, and the damaged files are kept.
 func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	l := openTest_I(t, disk)
 	for i := range 20 {
-		mustAppend_I(t, l, Spec{N: 2, Size: 400, Leader: int32(i / 10)})
+		mustAppend_I(t, l, fixture.Spec{N: 2, Size: 400, Leader: int32(i / 10)})
 	}
 	mustClose_I(t, l)
 	flip := func(base, pos int64) {
-		f, err := disk.OpenFile(filepath.Join(Dir, SegmentName(base)+SuffixLog), 2, 0)
+		f, err := disk.OpenFile(filepath.Join(fixture.Dir, SegmentName(base)+SuffixLog), 2, 0)
 		var b [1]byte
 		if err == nil {
 			_, err = f.ReadAt(b[:], pos)
@@ -41,7 +42,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 		}
 	}
 	sizes := func(base int64) int64 {
-		i, err := disk.Stat(filepath.Join(Dir, SegmentName(base)+SuffixLog))
+		i, err := disk.Stat(filepath.Join(fixture.Dir, SegmentName(base)+SuffixLog))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,17 +51,17 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 	flip(bases[0], sizes(bases[0])/2)                        // in the middle
 	flip(bases[1], sizes(bases[1])-10)                       // the last batch of a closed segment
 	flip(bases[len(bases)-1], sizes(bases[len(bases)-1])-10) // the last batch of all
-	found, err := Repair(disk, Dir, true)
+	found, err := Repair(disk, fixture.Dir, true)
 	if err != nil || len(found) != 3 || len(ListFiles(t, disk)) != len(names) {
 		t.Fatalf("%+v %v", found, err)
 	}
-	if found, err = Repair(disk, Dir, false); err != nil || len(found) != 3 {
+	if found, err = Repair(disk, fixture.Dir, false); err != nil || len(found) != 3 {
 		t.Fatalf("%+v %v", found, err)
 	}
 	if found[0].To-found[0].From != 2 || found[1].To != bases[2] || found[2].To != found[2].From {
 		t.Fatalf("%+v", found)
 	}
-	if r, err := Verify(disk, Dir, VerifyOptions{Deep: true}); err != nil || r.Damaged() {
+	if r, err := Verify(disk, fixture.Dir, VerifyOptions{Deep: true}); err != nil || r.Damaged() {
 		t.Fatalf("%+v %v", r.Problems, err)
 	}
 	kept := 0
@@ -86,17 +87,17 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 		}
 		l.Abandon()
 	}
-	if found, err := Repair(disk, Dir, false); err != nil || len(found) != 0 {
+	if found, err := Repair(disk, fixture.Dir, false); err != nil || len(found) != 0 {
 		t.Errorf("again: %+v %v", found, err)
 	}
 }
 
 // What was reserved and never written is no damage, unless records are missing in front of the next segment.
 func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	l := openTest_I(t, disk)
 	for range 20 {
-		mustAppend_I(t, l, Spec{N: 2, Size: 400})
+		mustAppend_I(t, l, fixture.Spec{N: 2, Size: 400})
 	}
 	mustClose_I(t, l)
 	first, last := int64(-1), int64(-1)
@@ -110,7 +111,7 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 	}
 	resize := func(base, by int64) {
 		t.Helper()
-		f, err := disk.OpenFile(filepath.Join(Dir, SegmentName(base)+SuffixLog), 2, 0)
+		f, err := disk.OpenFile(filepath.Join(fixture.Dir, SegmentName(base)+SuffixLog), 2, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,7 +123,7 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 	resize(first, 3000)
 	resize(last, 1<<20)
 	names := ListFiles(t, disk)
-	if found, err := Repair(disk, Dir, false); err != nil || len(found) != 0 {
+	if found, err := Repair(disk, fixture.Dir, false); err != nil || len(found) != 0 {
 		t.Errorf("zeros count as damage: %+v %v", found, err)
 	}
 	if d := cmp.Diff(names, ListFiles(t, disk)); d != "" {
@@ -130,7 +131,7 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 	}
 	resize(first, -3010) // the zeros, and the end of the last batch
 	resize(first, 3000)
-	found, err := Repair(disk, Dir, true)
+	found, err := Repair(disk, fixture.Dir, true)
 	if err != nil || len(found) != 1 || found[0].To <= found[0].From {
 		t.Errorf("records that are missing behind zeros: %+v %v", found, err)
 	}

@@ -5,12 +5,14 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestVerifyFindsDamageInEveryFile(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	want, _, e := sampleLog(t, mem)
-	r, err := Verify(mem, Dir, VerifyOptions{Deep: true})
+	r, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true})
 	if err != nil || len(r.Problems) != 0 || r.Batches != int64(len(want)) || r.Records != e.End || r.End != e.End || r.Bytes != e.Size {
 		t.Fatalf("%+v, %v", r, err)
 	}
@@ -20,7 +22,7 @@ func TestVerifyFindsDamageInEveryFile(t *testing.T) {
 			continue
 		}
 		Flip(t, mem, name, int64(len(p)/2), 3)
-		r, err := Verify(mem, Dir, VerifyOptions{})
+		r, err := Verify(mem, fixture.Dir, VerifyOptions{})
 		if err != nil || len(r.Problems) == 0 || r.Problems[0].File != name || r.Damaged() != strings.HasSuffix(name, SuffixLog) {
 			t.Fatalf("%s: %+v, %v", name, r, err)
 		}
@@ -29,11 +31,11 @@ func TestVerifyFindsDamageInEveryFile(t *testing.T) {
 }
 
 func TestDumpShowsEveryFile(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	want, aborted, _ := sampleLog(t, mem)
 	counts := map[string]int{}
 	for _, name := range ListFiles(t, mem) {
-		err := Dump(mem, Dir+"/"+name, func(e DumpEntry) error {
+		err := Dump(mem, fixture.Dir+"/"+name, func(e DumpEntry) error {
 			switch {
 			case e.Bad != nil:
 				return e.Bad
@@ -60,14 +62,14 @@ func TestDumpShowsEveryFile(t *testing.T) {
 		counts["offset"] < 10 || counts["time"] < 10 {
 		t.Fatal(counts)
 	}
-	if err := Dump(mem, Dir+"/x", func(DumpEntry) error { return nil }); err == nil {
+	if err := Dump(mem, fixture.Dir+"/x", func(DumpEntry) error { return nil }); err == nil {
 		t.Fatal("dumped a file that is no log's")
 	}
 }
 
 // Nothing in a partition's directory makes opening it panic or lose what is sound in front.
 func FuzzRecover(f *testing.F) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	sampleLog(f, mem)
 	for _, name := range ListFiles(f, mem) {
 		if name == SegmentName(0)+SuffixLog {
@@ -75,14 +77,14 @@ func FuzzRecover(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, log, index, times []byte) {
-		mem := NewDisk(1)
-		if err := mem.MkdirAll(Dir, 0o755); err != nil {
+		mem := fixture.NewDisk(1)
+		if err := mem.MkdirAll(fixture.Dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 		Put(t, mem, SegmentName(0)+SuffixLog, log)
 		Put(t, mem, SegmentName(0)+SuffixIndex, index)
 		Put(t, mem, SegmentName(0)+SuffixTime, times)
-		if _, err := Verify(mem, Dir, VerifyOptions{Deep: true}); err != nil {
+		if _, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true}); err != nil {
 			t.Fatal(err)
 		}
 		for _, how := range []func(*Options){point_I(0), point_I(5), func(o *Options) { o.Clean = true }} {
@@ -94,7 +96,7 @@ func FuzzRecover(f *testing.F) {
 				continue
 			}
 			_, _ = TryReadAll(l, l.Start(), 1000)
-			_, _, _ = l.OffsetForTime(T0.UnixMilli(), math.MaxInt64)
+			_, _, _ = l.OffsetForTime(fixture.T0.UnixMilli(), math.MaxInt64)
 			_, _, _ = l.MaxTimestamp()
 			mem.KillProcess()
 		}

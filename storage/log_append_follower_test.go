@@ -3,12 +3,14 @@ package storage
 import (
 	"errors"
 	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // What a follower is about to do in an old leadership must not happen to the log of a later one, which may be its own.
 func TestFollowersOfAnOldLeadershipChangeNothing(t *testing.T) {
-	l := openTest(t, NewDisk(1))
-	if _, err := l.CopyIn(3, Spec{At: 0, Leader: 3}.Build()); err != nil {
+	l := openTest(t, fixture.NewDisk(1))
+	if _, err := l.CopyIn(3, fixture.Spec{At: 0, Leader: 3}.Build()); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.SetEpoch(4); err != nil {
@@ -16,7 +18,7 @@ func TestFollowersOfAnOldLeadershipChangeNothing(t *testing.T) {
 	}
 	end := l.End()
 	for name, f := range map[string]func() error{
-		"copy":     func() error { _, err := l.CopyIn(3, Spec{At: end, Leader: 3}.Build()); return err },
+		"copy":     func() error { _, err := l.CopyIn(3, fixture.Spec{At: end, Leader: 3}.Build()); return err },
 		"truncate": func() error { return l.TruncateIn(3, 0) },
 		"restart":  func() error { return l.TruncateAllIn(3, 100) },
 	} {
@@ -31,13 +33,13 @@ func TestFollowersOfAnOldLeadershipChangeNothing(t *testing.T) {
 
 // A follower that catches up copies batches of older epochs after it was told of the newest: they end where the log ends.
 func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	if err := l.SetEpoch(7); err != nil {
 		t.Fatal(err)
 	}
 	var at int64
 	for _, epoch := range []int32{5, 5, 6} {
-		end, err := l.CopyIn(7, Spec{At: at, Leader: epoch}.Build())
+		end, err := l.CopyIn(7, fixture.Spec{At: at, Leader: epoch}.Build())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,11 +55,11 @@ func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
 
 // The leader's log start may lie inside a batch. A follower that begins there is sent all of the batch.
 func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
-	l := openTest(t, NewDisk(1))
-	if err := l.TruncateAllIn(AnyEpoch, 22); err != nil {
+	l := openTest(t, fixture.NewDisk(1))
+	if err := l.TruncateAllIn(fixture.AnyEpoch, 22); err != nil {
 		t.Fatal(err)
 	}
-	p := append(Spec{At: 20, N: 4}.Build(), Spec{At: 24}.Build()...)
+	p := append(fixture.Spec{At: 20, N: 4}.Build(), fixture.Spec{At: 24}.Build()...)
 	if end, err := l.CopyIn(0, p); err != nil || end != 25 || l.Start() != 20 {
 		t.Fatalf("log %d to %d, %v", l.Start(), end, err)
 	}
@@ -69,14 +71,14 @@ func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
 		t.Errorf("batches at %v", got)
 	}
 	// With something in the log it is a late answer.
-	if _, err := l.CopyIn(0, Spec{At: 23, N: 4}.Build()); !errors.As(err, new(*ContinuityError)) {
+	if _, err := l.CopyIn(0, fixture.Spec{At: 23, N: 4}.Build()); !errors.As(err, new(*ContinuityError)) {
 		t.Errorf("a batch that overlaps the end: %v", err)
 	}
 }
 
 // A leadership ends while a write of it hangs: who takes part in the cluster must not hang with it.
 func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	if err := l.SetEpoch(4); err != nil {
 		t.Fatal(err)
 	}
@@ -88,10 +90,10 @@ func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
 		t.Errorf("back to the older one: %v", err)
 	}
 	l.writer.mu.Unlock()
-	if _, err := l.Append(Spec{}.Build(), 4, T0); !errors.As(err, new(*StaleEpochError)) {
+	if _, err := l.Append(fixture.Spec{}.Build(), 4, fixture.T0); !errors.As(err, new(*StaleEpochError)) {
 		t.Errorf("append of the older one: %v", err)
 	}
-	if _, err := l.Append(Spec{}.Build(), 5, T0); err != nil {
+	if _, err := l.Append(fixture.Spec{}.Build(), 5, fixture.T0); err != nil {
 		t.Fatal(err)
 	}
 	if got := l.EndOf(5); got != (EpochEnd{5, l.End()}) || l.LastEpoch() != 5 {
@@ -103,12 +105,12 @@ func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
 // follower knows nothing yet, may not continue its log at all, and would hide from the next leader where the two part
 // (KAFKA-18723).
 func TestFollowersTakeNothingFromALaterLeadership(t *testing.T) {
-	l := openTest(t, NewDisk(1))
-	end, err := l.CopyIn(5, Spec{At: 0, Leader: 5}.Build())
+	l := openTest(t, fixture.NewDisk(1))
+	end, err := l.CopyIn(5, fixture.Spec{At: 0, Leader: 5}.Build())
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := append(Spec{At: end, Leader: 5}.Build(), Spec{At: end + 1, Leader: 6}.Build()...)
+	p := append(fixture.Spec{At: end, Leader: 5}.Build(), fixture.Spec{At: end + 1, Leader: 6}.Build()...)
 	if _, err := l.CopyIn(5, p); !errors.As(err, new(*StaleEpochError)) || l.End() != end || l.LastEpoch() != 5 {
 		t.Errorf("%v, log end %d of %d, last epoch %d", err, l.End(), end, l.LastEpoch())
 	}

@@ -6,11 +6,12 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // sized is a batch of about that many bytes in records of 100 bytes.
 func sized(bytes int) batch.Batch {
-	return Spec{N: max(1, bytes/108), Size: min(100, bytes-61)}.Build()
+	return fixture.Spec{N: max(1, bytes/108), Size: min(100, bytes-61)}.Build()
 }
 
 func BenchmarkAppend(b *testing.B) {
@@ -20,7 +21,7 @@ func BenchmarkAppend(b *testing.B) {
 				l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 256 << 20 }))
 				p := sized(size)
 				if idempotent {
-					p = Spec{N: max(1, size/108), Size: 100, Idempotent: true, PID: 7}.Build()
+					p = fixture.Spec{N: max(1, size/108), Size: 100, Idempotent: true, PID: 7}.Build()
 				}
 				l.SetHighWatermark(0)
 				b.SetBytes(int64(len(p)))
@@ -29,12 +30,12 @@ func BenchmarkAppend(b *testing.B) {
 					if idempotent {
 						setSequence(p, i)
 					}
-					if _, err := l.Append(p, 0, T0); err != nil {
+					if _, err := l.Append(p, 0, fixture.T0); err != nil {
 						b.Fatal(err)
 					}
 					if l.Size() > 1<<30 { // keep the temporary directory small
 						b.StopTimer()
-						if err := l.TruncateAllIn(AnyEpoch, l.End()); err != nil {
+						if err := l.TruncateAllIn(fixture.AnyEpoch, l.End()); err != nil {
 							b.Fatal(err)
 						}
 						b.StartTimer()
@@ -55,7 +56,7 @@ func BenchmarkRead(b *testing.B) {
 	l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 64 << 20 }))
 	p := sized(16 << 10)
 	for l.Size() < 128<<20 {
-		if _, err := l.Append(p, 0, T0); err != nil {
+		if _, err := l.Append(p, 0, fixture.T0); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -90,7 +91,7 @@ func BenchmarkRead(b *testing.B) {
 func BenchmarkSliceToSocket(b *testing.B) {
 	l := onDisk(b, with(func(c *Config) { c.SegmentBytes = 64 << 20 }))
 	for l.Size() < 8<<20 {
-		mustAppend(b, l, Spec{Size: 15 << 10})
+		mustAppend(b, l, fixture.Spec{Size: 15 << 10})
 	}
 	for _, how := range []string{"sendfile", "copy"} {
 		for _, size := range []int{16 << 10, 64 << 10, 1 << 20} {
@@ -129,11 +130,11 @@ func BenchmarkClean(b *testing.B) {
 				raw := 0
 				value := fmt.Sprintf("%0100d", 7)
 				for i := 0; raw < 64<<20; i++ {
-					k := KVBatch{Codec: codec}
+					k := fixture.KVBatch{Codec: codec}
 					for j := range 100 {
-						k.Records = append(k.Records, KV{Key: fmt.Sprint("key-", (i*100+j)*7919%40_000), Value: value})
+						k.Records = append(k.Records, fixture.KV{Key: fmt.Sprint("key-", (i*100+j)*7919%40_000), Value: value})
 					}
-					if _, err := l.Append(k.Build(), 0, T0); err != nil {
+					if _, err := l.Append(k.Build(), 0, fixture.T0); err != nil {
 						b.Fatal(err)
 					}
 					raw += 100 * 115
@@ -144,7 +145,7 @@ func BenchmarkClean(b *testing.B) {
 				size := l.Size()
 				b.SetBytes(size)
 				b.StartTimer()
-				s, err := l.compactor.Run(b.Context(), CompactOptions{Now: T0, MaxBytes: 128 << 20})
+				s, err := l.compactor.Run(b.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 128 << 20})
 				if err != nil || s.Keys != 40_000 {
 					b.Fatal(s, err)
 				}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // compacting has small segments that are compacted as soon as there is anything to do.
@@ -16,16 +17,16 @@ func compacting(c *Config) {
 }
 
 // putAll appends records without a producer, each in a batch of its own.
-func putAll(t testing.TB, l *Log, records ...KV) {
+func putAll(t testing.TB, l *Log, records ...fixture.KV) {
 	t.Helper()
 	for _, r := range records {
-		putBatch(t, l, KVBatch{Records: []KV{r}})
+		putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{r}})
 	}
 }
 
-func putBatch(t testing.TB, l *Log, k KVBatch) Appended {
+func putBatch(t testing.TB, l *Log, k fixture.KVBatch) Appended {
 	t.Helper()
-	a, err := l.Append(k.Build(), 0, T0)
+	a, err := l.Append(k.Build(), 0, fixture.T0)
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -34,7 +35,7 @@ func putBatch(t testing.TB, l *Log, k KVBatch) Appended {
 
 func endTxnOf(t testing.TB, l *Log, pid int64, commit bool) {
 	t.Helper()
-	if _, err := l.AppendMarker(EndTxn(pid, 0, commit, 1), 0, T0); err != nil {
+	if _, err := l.AppendMarker(fixture.EndTxn(pid, 0, commit, 1), 0, fixture.T0); err != nil {
 		t.Fatalf("marker: %v", err)
 	}
 }
@@ -46,7 +47,7 @@ func settleLog(l *Log) error {
 	}
 	l.SetHighWatermark(l.End())
 	l.writer.mu.Lock()
-	err := l.writer.rollLocked(l.end.Load(), T0)
+	err := l.writer.rollLocked(l.end.Load(), fixture.T0)
 	l.writer.mu.Unlock()
 	return errors.Join(err, l.Sync())
 }
@@ -66,13 +67,13 @@ func cleanLogAt(t testing.TB, l *Log, now time.Time) CleanStats {
 // deleteFiles removes the files of a partition with that ending, as if they had been lost.
 func deleteFiles(t testing.TB, disk vfs.FS, suffix string) {
 	t.Helper()
-	es, err := disk.ReadDir(Dir)
+	es, err := disk.ReadDir(fixture.Dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range es {
 		if _, s, ok := ParseSegmentName(e.Name()); ok && s == suffix {
-			if err := disk.Remove(filepath.Join(Dir, e.Name())); err != nil {
+			if err := disk.Remove(filepath.Join(fixture.Dir, e.Name())); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // kvModel is a compacted log as what was written to it: what a reader may and must see follows from that.
@@ -101,17 +102,17 @@ func (m *kvModel) step(l *Log, r *rand.Rand) error {
 			return m.end(l, pid, r.IntN(2) == 0)
 		}
 	}
-	k := KVBatch{Codec: batch.Codec(r.IntN(5)), PID: int64(r.IntN(5))}
+	k := fixture.KVBatch{Codec: batch.Codec(r.IntN(5)), PID: int64(r.IntN(5))}
 	for range 1 + r.IntN(4) {
 		value := ""
 		if r.IntN(4) > 0 {
 			value = fmt.Sprint(r.Uint64())
 		}
-		k.Records = append(k.Records, KV{Key: fmt.Sprint("k", r.IntN(12)), Value: value})
+		k.Records = append(k.Records, fixture.KV{Key: fmt.Sprint("k", r.IntN(12)), Value: value})
 	}
 	k.Txn = k.PID >= 3
 	k.Seq = m.seqs[k.PID]
-	a, err := l.Append(k.Build(), 0, T0)
+	a, err := l.Append(k.Build(), 0, fixture.T0)
 	if err != nil {
 		return err
 	}
@@ -132,7 +133,7 @@ func (m *kvModel) step(l *Log, r *rand.Rand) error {
 }
 
 func (m *kvModel) end(l *Log, pid int64, commit bool) error {
-	if _, err := l.AppendMarker(EndTxn(pid, 0, commit, 1), 0, T0); err != nil {
+	if _, err := l.AppendMarker(fixture.EndTxn(pid, 0, commit, 1), 0, fixture.T0); err != nil {
 		return err
 	}
 	if commit {
@@ -184,8 +185,8 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 1))
 		tombstonesStay := rapid.Bool().Draw(t, "tombstones stay")
-		now := T0
-		disk := NewDisk(r.Uint64())
+		now := fixture.T0
+		disk := fixture.NewDisk(r.Uint64())
 		config := func(c *Config) {
 			compacting(c)
 			c.SegmentBytes, c.FileDeleteDelay = int32(rapid.IntRange(400, 3000).Draw(t, "segment")), 0
@@ -286,17 +287,17 @@ func (m *kvModel) behind(got []Record) bool {
 }
 
 func removeAll(disk vfs.FS, suffix string) {
-	es, _ := disk.ReadDir(Dir)
+	es, _ := disk.ReadDir(fixture.Dir)
 	for _, e := range es {
 		if _, s, ok := ParseSegmentName(e.Name()); ok && s == suffix {
-			_ = disk.Remove(filepath.Join(Dir, e.Name()))
+			_ = disk.Remove(filepath.Join(fixture.Dir, e.Name()))
 		}
 	}
 }
 
 // verified: kctl storage verify finds nothing wrong.
 func verified(disk vfs.FS) error {
-	_, problems, err := DeepVerify(disk, Dir)
+	_, problems, err := DeepVerify(disk, fixture.Dir)
 	for file, reason := range problems {
 		if !strings.HasSuffix(file, SuffixSnapshot) { // those are not synced
 			err = errors.Join(err, fmt.Errorf("verify: %s: %s", file, reason))
@@ -334,7 +335,7 @@ func TestCrashAtEveryOperationOfASplit(t *testing.T) {
 
 func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) (done bool) {
 	t.Helper()
-	disk := NewDisk(uint64(n))
+	disk := fixture.NewDisk(uint64(n))
 	end := func() {
 		if power {
 			disk.PowerCut()
@@ -349,7 +350,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	l := openTest(t, disk, with(config))
 	m := newKVModel()
 	r := rand.New(rand.NewPCG(1, 2))
-	now := T0
+	now := fixture.T0
 	pass := func(l *Log) error {
 		_, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 1 << 20, maxFile: maxFile})
 		return err
@@ -417,7 +418,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 
 // leftovers: no file of an unfinished change stays behind.
 func leftovers(disk vfs.FS) error {
-	es, err := disk.ReadDir(Dir)
+	es, err := disk.ReadDir(fixture.Dir)
 	for _, e := range es {
 		if _, s, ok := ParseSegmentName(e.Name()); ok && (leftover(s) || s != SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
 			err = errors.Join(err, fmt.Errorf("%s is left", e.Name()))

@@ -4,34 +4,36 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // What Apache Kafka makes of an interrupted swap, Karst does too: a directory as it is left between the steps.
 func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 	whole := func(t *testing.T) (names map[string][]byte, out []byte) {
-		disk := NewDisk(1)
+		disk := fixture.NewDisk(1)
 		l := openTest(t, disk, with(compacting))
-		putAll(t, l, KV{Key: "a", Value: "1"}, KV{Key: "a", Value: "2"})
+		putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "a", Value: "2"})
 		if err := settleLog(l); err != nil {
 			t.Fatal(err)
 		}
-		putAll(t, l, KV{Key: "b", Value: "1"}, KV{Key: "a", Value: "3"})
+		putAll(t, l, fixture.KV{Key: "b", Value: "1"}, fixture.KV{Key: "a", Value: "3"})
 		if err := settleLog(l); err != nil {
 			t.Fatal(err)
 		}
-		putAll(t, l, KV{Key: "c", Value: "1"})
+		putAll(t, l, fixture.KV{Key: "c", Value: "1"})
 		mustClose(t, l)
 		names = map[string][]byte{}
 		for _, name := range ListFiles(t, disk) {
-			p, err := ReadIfExists(disk, filepath.Join(Dir, name))
+			p, err := ReadIfExists(disk, filepath.Join(fixture.Dir, name))
 			if err != nil {
 				t.Fatal(err)
 			}
 			names[name] = p
 		}
 		l = openTest(t, disk, with(compacting), point(5), func(o *Options) { o.HighWatermark = 5 })
-		cleanLogAt(t, l, T0)
-		out, err := ReadIfExists(disk, filepath.Join(Dir, SegmentName(0)+SuffixLog))
+		cleanLogAt(t, l, fixture.T0)
+		out, err := ReadIfExists(disk, filepath.Join(fixture.Dir, SegmentName(0)+SuffixLog))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,12 +55,12 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			names, out := whole(t)
-			disk := NewDisk(2)
-			if err := disk.MkdirAll(Dir, 0o755); err != nil {
+			disk := fixture.NewDisk(2)
+			if err := disk.MkdirAll(fixture.Dir, 0o755); err != nil {
 				t.Fatal(err)
 			}
 			write := func(name string, p []byte) {
-				f, err := disk.OpenFile(filepath.Join(Dir, name), os.O_RDWR|os.O_CREATE, 0o644)
+				f, err := disk.OpenFile(filepath.Join(fixture.Dir, name), os.O_RDWR|os.O_CREATE, 0o644)
 				if err == nil {
 					_, err = f.WriteAt(p, 0)
 				}
@@ -77,7 +79,7 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 				}
 			}
 			for _, name := range x.remove {
-				if err := disk.Remove(filepath.Join(Dir, name)); err != nil {
+				if err := disk.Remove(filepath.Join(fixture.Dir, name)); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // history is what was done to a log, for comparing with what a crash left.
@@ -31,7 +32,7 @@ const txnProducer = 9 // the one of these producers that has transactions
 
 // nextBatch makes a batch of one of three idempotent producers, or of none.
 func (h *history) nextBatch(r *rand.Rand) batch.Batch {
-	s := Spec{N: 1 + r.IntN(4), Size: r.IntN(400), Content: fmt.Sprint(r.Uint64())}
+	s := fixture.Spec{N: 1 + r.IntN(4), Size: r.IntN(400), Content: fmt.Sprint(r.Uint64())}
 	if pid := int64(r.IntN(4)); pid > 0 {
 		s.Idempotent, s.PID, s.Seq = true, pid, h.seqs[pid]
 	}
@@ -45,7 +46,7 @@ func (h *history) nextBatch(r *rand.Rand) batch.Batch {
 }
 
 func (h *history) append(l *Log, b batch.Batch) error {
-	_, err := l.Append(b, h.leader(), T0)
+	_, err := l.Append(b, h.leader(), fixture.T0)
 	if err != nil {
 		h.pending = append(h.pending, slices.Clone(b))
 		return err
@@ -58,8 +59,8 @@ func (h *history) append(l *Log, b batch.Batch) error {
 }
 
 func (h *history) mark(l *Log, commit bool) error {
-	b := EndTxn(txnProducer, 0, commit, 1)
-	_, err := l.AppendMarker(b, h.leader(), T0)
+	b := fixture.EndTxn(txnProducer, 0, commit, 1)
+	_, err := l.AppendMarker(b, h.leader(), fixture.T0)
 	if err != nil {
 		h.pending = append(h.pending, slices.Clone(b))
 		return err
@@ -70,7 +71,7 @@ func (h *history) mark(l *Log, commit bool) error {
 
 // cut cuts a log and its history.
 func (h *history) cut(l *Log, to int64) error {
-	if err := l.TruncateIn(AnyEpoch, to); err != nil {
+	if err := l.TruncateIn(fixture.AnyEpoch, to); err != nil {
 		return err
 	}
 	h.batches = slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= to })
@@ -86,7 +87,7 @@ func (h *history) trim(l *Log, to int64) error {
 		return err
 	}
 	h.start = l.Start()
-	return l.Tend(T0)
+	return l.Tend(fixture.T0)
 }
 
 func (h *history) leader() int32 { return int32(len(h.batches) / 15) }
@@ -161,8 +162,8 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 	for _, b := range got {
 		epochs = epochs.with(b.LeaderEpoch(), b.BaseOffset())
 		if m, ok := ParseMarker(b); !ok {
-			state.Apply(b, T0.UnixMilli())
-		} else if first := state.ApplyMarker(m, T0.UnixMilli()); first >= 0 && !m.Commit {
+			state.Apply(b, fixture.T0.UnixMilli())
+		} else if first := state.ApplyMarker(m, fixture.T0.UnixMilli()); first >= 0 && !m.Commit {
 			aborted[m.Offset] = first
 		}
 	}
@@ -251,7 +252,7 @@ type failer interface {
 
 func powerCuts(t failer, seed uint64, crashes, steps int) {
 	t.Helper()
-	mem := NewDisk(seed)
+	mem := fixture.NewDisk(seed)
 	r := rand.New(rand.NewPCG(seed, 1))
 	h := &history{seqs: map[int64]int32{}}
 	for c := range crashes {
@@ -307,7 +308,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 }
 
 func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
-	mem := NewDisk(uint64(n))
+	mem := fixture.NewDisk(uint64(n))
 	faulty := vfs.NewFaulty(mem)
 	faulty.CrashAt(n, vfs.Changes()...)
 	h := &history{seqs: map[int64]int32{}}
@@ -375,7 +376,7 @@ func TestEveryOperationFailsOnce(t *testing.T) {
 }
 
 func failAt(t *testing.T, n int, cause error) (done bool) {
-	mem := NewDisk(uint64(n))
+	mem := fixture.NewDisk(uint64(n))
 	faulty := vfs.NewFaulty(mem)
 	faulty.FailNth(n, cause)
 	h := &history{seqs: map[int64]int32{}}

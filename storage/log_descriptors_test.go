@@ -6,16 +6,17 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // A reader of many partitions that holds on to what it got leaves files for others, and gets the rest later.
 func TestReadersHoldAShareOfTheFiles(t *testing.T) {
 	cache := NewFileCache(16)
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	var logs []*Log
 	for i := range 40 {
 		l := openTest(t, disk, func(o *Options) { o.Dir, o.Cache = fmt.Sprintf("/logs/t-%d", i), cache })
-		mustAppend(t, l, Spec{Size: 100})
+		mustAppend(t, l, fixture.Spec{Size: 100})
 		logs = append(logs, l)
 	}
 	left := logs
@@ -39,7 +40,7 @@ func TestReadersHoldAShareOfTheFiles(t *testing.T) {
 		if len(held) == 0 || round > 10 {
 			t.Fatalf("round %d: %d of %d logs could not be read", round, len(rest), len(left))
 		}
-		mustAppend(t, logs[0], Spec{Size: 100}) // there is a file for a writer
+		mustAppend(t, logs[0], fixture.Spec{Size: 100}) // there is a file for a writer
 		for i := range held {
 			held[i].Release()
 		}
@@ -58,10 +59,10 @@ func TestReadersHoldAShareOfTheFiles(t *testing.T) {
 func TestSyncWithoutADescriptorIsTriedAgain(t *testing.T) {
 	failed := 0
 	for n := 1; ; n++ {
-		disk := NewDisk(uint64(n))
+		disk := fixture.NewDisk(uint64(n))
 		faulty := vfs.NewFaulty(disk)
 		l := openTest(t, faulty)
-		mustAppend(t, l, Spec{Size: 100, Leader: 1})
+		mustAppend(t, l, fixture.Spec{Size: 100, Leader: 1})
 		kinds := []vfs.Kind{vfs.Open, vfs.Create, vfs.SyncDir}
 		before := faulty.Count(kinds...)
 		faulty.FailNth(n, syscall.EMFILE, kinds...)
@@ -76,7 +77,7 @@ func TestSyncWithoutADescriptorIsTriedAgain(t *testing.T) {
 		if l.OldestUnsynced().IsZero() {
 			t.Errorf("operation %d: what was not synced counts as synced", n)
 		}
-		mustAppend(t, l, Spec{Size: 100, Leader: 2}) // not offline
+		mustAppend(t, l, fixture.Spec{Size: 100, Leader: 2}) // not offline
 		if err := l.Sync(); err != nil {
 			t.Fatalf("operation %d: the next sync: %v", n, err)
 		}
@@ -98,10 +99,10 @@ func TestSyncWithoutADescriptorIsTriedAgain(t *testing.T) {
 func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
 	failed := 0
 	for n := 1; ; n++ {
-		faulty := vfs.NewFaulty(NewDisk(uint64(n)))
+		faulty := vfs.NewFaulty(fixture.NewDisk(uint64(n)))
 		l := openTest(t, faulty, with(func(c *Config) { c.RetentionBytes, c.FileDeleteDelay = 5000, 0 }))
 		for range 12 {
-			mustAppend(t, l, Spec{Size: 1200})
+			mustAppend(t, l, fixture.Spec{Size: 1200})
 		}
 		l.SetHighWatermark(12)
 		kinds := []vfs.Kind{vfs.Open, vfs.Create, vfs.SyncDir}
@@ -109,7 +110,7 @@ func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
 		for i := range 40 { // more often than there are files that could be closed instead
 			faulty.FailNth(n+i, syscall.EMFILE, kinds...)
 		}
-		err := l.Tend(T0)
+		err := l.Tend(fixture.T0)
 		faulty.Heal()
 		if faulty.Count(kinds...)-before < n {
 			break
@@ -118,14 +119,14 @@ func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
 			failed++
 		}
 		for range 2 { // the second one unlinks
-			if err := l.Tend(T0); err != nil {
+			if err := l.Tend(fixture.T0); err != nil {
 				t.Fatalf("operation %d: the next time: %v", n, err)
 			}
 		}
 		if got := ListFiles(t, faulty); len(got) > 2*4+1 || l.Start() != 6 || got[0] < SegmentName(6) {
 			t.Fatalf("operation %d: starts at %d, %v", n, l.Start(), got)
 		}
-		mustAppend(t, l, Spec{Size: 100}) // not offline
+		mustAppend(t, l, fixture.Spec{Size: 100}) // not offline
 	}
 	if failed < 2 {
 		t.Errorf("%d operations of retention can fail for want of a descriptor: the test shows nothing", failed)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // damageEach flips a bit in the middle of every file with that suffix.
@@ -45,7 +46,7 @@ func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []EpochStar
 func TestEveryFlippedBit(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprintf("clean=%v", clean), func(t *testing.T) {
-			mem := NewDisk(1)
+			mem := fixture.NewDisk(1)
 			want, epochs, aborted, e := flipLog(t, mem)
 			for _, name := range ListFiles(t, mem) {
 				if !strings.HasSuffix(name, SuffixLog) {
@@ -81,7 +82,7 @@ func sameLog(l *Log, want []batch.Batch, epochs []EpochStart, aborted []AbortedT
 			return fmt.Errorf("time %d: %+v %v %v, want %d", b.MaxTimestamp(), at, ok, err, b.LastOffset())
 		}
 	}
-	a, err := l.Append(slices.Clone(last), 9, T0)
+	a, err := l.Append(slices.Clone(last), 9, fixture.T0)
 	if err != nil || !a.Duplicate || a.First != last.BaseOffset() {
 		return fmt.Errorf("retry: %+v, %v", a, err)
 	}
@@ -114,7 +115,7 @@ func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*
 			mem.KillProcess()
 			for _, n := range ListFiles(t, mem) {
 				if saved[n] == nil {
-					_ = mem.Remove(Dir + "/" + n)
+					_ = mem.Remove(fixture.Dir + "/" + n)
 				}
 			}
 			for n, p := range saved {
@@ -125,7 +126,7 @@ func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*
 }
 
 func flipInLog(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	want, _, _, _ := flipLog(t, mem)
 	for _, name := range ListFiles(t, mem) {
 		if !strings.HasSuffix(name, SuffixLog) {
@@ -153,7 +154,7 @@ func flipInLog(t *testing.T) {
 			mem.KillProcess()
 			for _, n := range ListFiles(t, mem) {
 				if saved[n] == nil {
-					_ = mem.Remove(Dir + "/" + n)
+					_ = mem.Remove(fixture.Dir + "/" + n)
 				}
 			}
 			for n, p := range saved {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // The disk is full at whatever moment, for the log or any file beside it: the index, a snapshot, the epochs, the
@@ -17,7 +18,7 @@ import (
 func TestFullDiskAtAnyMoment(t *testing.T) {
 	for room := int64(0); room < 9000; room += 151 {
 		for _, crash := range []bool{false, true} {
-			f := &fullDisk{T: t, disk: NewDisk(uint64(room)), room: room, want: map[int64]string{}}
+			f := &fullDisk{T: t, disk: fixture.NewDisk(uint64(room)), room: room, want: map[int64]string{}}
 			f.live(crash)
 			if t.Failed() {
 				t.Fatalf("with room for %d bytes, crash %v", room, crash)
@@ -64,11 +65,11 @@ func (f *fullDisk) tolerate(what string, err error) bool {
 	return err == nil
 }
 
-func (f *fullDisk) put(k KVBatch) bool {
+func (f *fullDisk) put(k fixture.KVBatch) bool {
 	f.n++
 	key := fmt.Sprint("key-", f.n)
-	k.Records = []KV{{Key: key, Value: fmt.Sprintf("%0100d", f.n)}}
-	a, err := f.l.Append(k.Build(), f.epoch, T0)
+	k.Records = []fixture.KV{{Key: key, Value: fmt.Sprintf("%0100d", f.n)}}
+	a, err := f.l.Append(k.Build(), f.epoch, fixture.T0)
 	if !f.tolerate("append", err) {
 		return false
 	}
@@ -82,15 +83,15 @@ func (f *fullDisk) put(k KVBatch) bool {
 // step does a bit of everything that takes room.
 func (f *fullDisk) step(i int32) {
 	l := f.l
-	f.put(KVBatch{})
+	f.put(fixture.KVBatch{})
 	if i%4 == 1 && f.tolerate("epoch", l.SetEpoch(i)) {
 		f.epoch = i
 	}
-	if f.put(KVBatch{PID: 9, Seq: f.seq, Txn: true}) {
+	if f.put(fixture.KVBatch{PID: 9, Seq: f.seq, Txn: true}) {
 		f.seq++
 	}
 	commit := i%2 == 0
-	if _, err := l.AppendMarker(EndTxn(9, 0, commit, 1), f.epoch, T0); f.tolerate("marker", err) {
+	if _, err := l.AppendMarker(fixture.EndTxn(9, 0, commit, 1), f.epoch, fixture.T0); f.tolerate("marker", err) {
 		if !commit {
 			f.aborted = append(f.aborted, f.pending...)
 		}
@@ -98,9 +99,9 @@ func (f *fullDisk) step(i int32) {
 	}
 	l.SetHighWatermark(l.End())
 	f.tolerate("sync", l.Sync())
-	f.tolerate("tend", l.Tend(T0.Add(time.Duration(i)*time.Minute)))
+	f.tolerate("tend", l.Tend(fixture.T0.Add(time.Duration(i)*time.Minute)))
 	if i%3 == 2 {
-		_, err := l.compactor.Run(f.Context(), CompactOptions{Now: T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
+		_, err := l.compactor.Run(f.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
 		f.tolerate("clean", err)
 	}
 }

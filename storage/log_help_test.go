@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // small has tiny limits, so that few batches show every edge.
@@ -25,7 +26,7 @@ func openTest(t testing.TB, fs vfs.FS, change ...func(*Options)) *Log {
 }
 
 func tryOpen(fs vfs.FS, change ...func(*Options)) (*Log, error) {
-	o := Options{FS: fs, Dir: Dir, Topic: "t", Config: small(), Wall: func() time.Time { return T0 }}
+	o := Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small(), Wall: func() time.Time { return fixture.T0 }}
 	for _, f := range change {
 		f(&o)
 	}
@@ -40,9 +41,9 @@ func cleanly(e Ends) func(*Options) {
 
 func with(f func(*Config)) func(*Options) { return func(o *Options) { f(&o.Config) } }
 
-func mustAppend(t testing.TB, l *Log, s Spec) Appended {
+func mustAppend(t testing.TB, l *Log, s fixture.Spec) Appended {
 	t.Helper()
-	a, err := l.Append(s.Build(), max(s.Leader, l.epochs.Load().newest(), 0), T0)
+	a, err := l.Append(s.Build(), max(s.Leader, l.epochs.Load().newest(), 0), fixture.T0)
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func openKafka(t *testing.T, fs vfs.FS, name string, change ...func(*Options)) *Log {
@@ -29,8 +30,8 @@ func openKafka(t *testing.T, fs vfs.FS, name string, change ...func(*Options)) *
 // indexes, epochs and snapshots are right as they are.
 func TestDirectoriesOfKafkaOpen(t *testing.T) {
 	for _, clean := range []bool{true, false} {
-		disk := NewDisk(1)
-		KafkaDir(t, disk, "/kafka")
+		disk := fixture.NewDisk(1)
+		fixture.KafkaDir(t, disk, "/kafka")
 		dirs, err := disk.ReadDir("/kafka")
 		if err != nil {
 			t.Fatal(err)
@@ -80,7 +81,7 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 					t.Fatalf("%s: %+v %v %v", d.Name(), at, ok, err)
 				}
 			}
-			if a, err := l.Append(Spec{}.Build(), 100, T0); err != nil || a.First != end {
+			if a, err := l.Append(fixture.Spec{}.Build(), 100, fixture.T0); err != nil || a.First != end {
 				t.Fatalf("%s: %+v, %v", d.Name(), a, err)
 			}
 		}
@@ -93,8 +94,8 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 // What Kafka leaves after a crash: indexes of 10 MiB that end in zeros, and a preallocated log.
 func TestPreallocatedFilesOfKafka(t *testing.T) {
 	for _, clean := range []bool{false, true} {
-		disk := NewDisk(1)
-		KafkaDir(t, disk, "/kafka")
+		disk := fixture.NewDisk(1)
+		fixture.KafkaDir(t, disk, "/kafka")
 		dir := "/kafka/txn-0/" + SegmentName(0)
 		for suffix, size := range map[string]int{SuffixIndex: 10485760, SuffixTime: 10485756, SuffixLog: 1 << 20} {
 			p, err := ReadIfExists(disk, dir+suffix)
@@ -120,8 +121,8 @@ func TestPreallocatedFilesOfKafka(t *testing.T) {
 
 // The index bytes are Kafka's: made anew from Kafka's log they are the same.
 func TestIndexesAreKafkas(t *testing.T) {
-	disk := NewDisk(1)
-	KafkaDir(t, disk, "/kafka")
+	disk := fixture.NewDisk(1)
+	fixture.KafkaDir(t, disk, "/kafka")
 	dirs, _ := disk.ReadDir("/kafka")
 	compared := 0
 	for _, d := range dirs {
@@ -156,8 +157,8 @@ func TestIndexesAreKafkas(t *testing.T) {
 
 // Transactions, and what a snapshot of Kafka's lacks: the batches before the last one.
 func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
-	disk := NewDisk(1)
-	KafkaDir(t, disk, "/kafka")
+	disk := fixture.NewDisk(1)
+	fixture.KafkaDir(t, disk, "/kafka")
 	l := openKafka(t, disk, "txn-0", func(o *Options) { o.Clean = true })
 	all, err := TryReadAll(l, 0, 1<<20)
 	if err != nil {
@@ -181,10 +182,10 @@ func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
 }
 
 func TestOffsetForTimeIsRecordExact(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	stamps := [][]int64{{100, 200}, {150, 400, 300}, {10, 99, 20}, {500}, {500, 450}}
 	for _, s := range stamps {
-		mustAppend(t, l, Spec{Stamps: s, Size: 1200})
+		mustAppend(t, l, fixture.Spec{Stamps: s, Size: 1200})
 	}
 	tests := []struct {
 		ts, before int64
@@ -221,26 +222,26 @@ func TestOffsetForTimeIsRecordExact(t *testing.T) {
 }
 
 func TestLargestTimestampInOneCompressedBatch(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	if _, ok, err := l.MaxTimestamp(); ok || err != nil {
 		t.Fatal("an empty log has a largest timestamp", err)
 	}
 	if _, ok, err := l.OffsetForTime(1, noLimit); ok || err != nil {
 		t.Fatal("an empty log has a record", err)
 	}
-	mustAppend(t, l, Spec{Stamps: []int64{10, 99, 20}, Codec: 4})
+	mustAppend(t, l, fixture.Spec{Stamps: []int64{10, 99, 20}, Codec: 4})
 	if got, ok, err := l.MaxTimestamp(); err != nil || !ok || got != (TimeOffset{1, 99, 0}) {
 		t.Fatalf("%+v %v %v", got, ok, err)
 	}
 }
 
 func TestEndOfEpoch(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	for range 10 {
-		mustAppend(t, l, Spec{Leader: 1})
+		mustAppend(t, l, fixture.Spec{Leader: 1})
 	}
 	for range 10 {
-		mustAppend(t, l, Spec{Leader: 3})
+		mustAppend(t, l, fixture.Spec{Leader: 3})
 	}
 	for _, tt := range []struct {
 		epoch int32
@@ -256,16 +257,16 @@ func TestEndOfEpoch(t *testing.T) {
 	if a, b := l.EndOf(5), l.EndOf(4); a != (EpochEnd{5, 20}) || b != (EpochEnd{3, 20}) || l.LastEpoch() != 3 {
 		t.Errorf("%+v %+v", a, b)
 	}
-	if _, err := l.Append(Spec{}.Build(), 4, T0); err == nil {
+	if _, err := l.Append(fixture.Spec{}.Build(), 4, fixture.T0); err == nil {
 		t.Error("append of a deposed leader")
 	}
 	if err := l.SetEpoch(4); err == nil {
 		t.Error("older leadership")
 	}
-	if err := l.TruncateIn(AnyEpoch, 20); err != nil { // cuts no batch
+	if err := l.TruncateIn(fixture.AnyEpoch, 20); err != nil { // cuts no batch
 		t.Fatal(err)
 	}
-	if err := l.TruncateIn(AnyEpoch, 10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
+	if err := l.TruncateIn(fixture.AnyEpoch, 10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
 		t.Errorf("after the cut: %+v %+v %v", l.EndOf(3), l.EndOf(1), err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // model is a log as a list of batches.
@@ -63,7 +64,7 @@ func (x *logMachine) open(t *rapid.T, change ...func(*Options)) {
 }
 
 func (x *logMachine) Append(t *rapid.T) {
-	b := Spec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 500).Draw(t, "size")}.Build()
+	b := fixture.Spec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 500).Draw(t, "size")}.Build()
 	if rapid.IntRange(0, 5).Draw(t, "newEpoch") == 0 {
 		x.m.epoch++
 	}
@@ -81,11 +82,11 @@ func (x *logMachine) CopyBatches(t *rapid.T) {
 	at := x.m.end
 	for range rapid.IntRange(1, 8).Draw(t, "batches") {
 		at += int64(max(0, rapid.IntRange(-20, 3).Draw(t, "gap")))
-		b := Spec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 700).Draw(t, "size"), At: at, Leader: x.m.epoch}.Build()
+		b := fixture.Spec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 700).Draw(t, "size"), At: at, Leader: x.m.epoch}.Build()
 		bs, p, at = append(bs, b), append(p, b...), b.NextOffset()
 	}
 	p = append(p, bs[0][:rapid.IntRange(0, 60).Draw(t, "rest")]...)
-	end, err := x.log.CopyIn(AnyEpoch, p)
+	end, err := x.log.CopyIn(fixture.AnyEpoch, p)
 	if err != nil || end != at {
 		t.Fatalf("copy: %d, %v; want %d", end, err, at)
 	}
@@ -94,7 +95,7 @@ func (x *logMachine) CopyBatches(t *rapid.T) {
 
 func (x *logMachine) Truncate(t *rapid.T) {
 	to := rapid.Int64Range(x.m.start, x.m.end+1).Draw(t, "to")
-	if err := x.log.TruncateIn(AnyEpoch, to); err != nil {
+	if err := x.log.TruncateIn(fixture.AnyEpoch, to); err != nil {
 		t.Fatalf("truncate: %v", err)
 	}
 	if to < x.m.end {
@@ -155,7 +156,7 @@ func (x *logMachine) TruncateAll(t *rapid.T) {
 		t.Skip()
 	}
 	to := rapid.Int64Range(0, x.m.end+10).Draw(t, "to")
-	if err := x.log.TruncateAllIn(AnyEpoch, to); err != nil {
+	if err := x.log.TruncateAllIn(fixture.AnyEpoch, to); err != nil {
 		t.Fatalf("truncate all: %v", err)
 	}
 	x.m = model{first: to, start: to, end: to, hw: to, epoch: x.m.epoch}
@@ -197,7 +198,7 @@ func (x *logMachine) checkEpochs(t *rapid.T) {
 // Whatever is done to a log, it has what a list of batches would have.
 func TestLogEqualsItsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		x := &logMachine{fs: NewDisk(1), now: T0, opt: with(func(c *Config) {
+		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.T0, opt: with(func(c *Config) {
 			c.FileDeleteDelay, c.SegmentAge = 30*time.Minute, time.Hour
 		})}
 		x.open(t)
@@ -209,35 +210,35 @@ func TestLogEqualsItsModel(t *testing.T) {
 }
 
 func TestLateCopyOfAnOldAnswerChangesNothing(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	var first []byte
 	for i := range 2 {
-		b := Spec{N: 10, At: int64(10 * i)}.Build()
+		b := fixture.Spec{N: 10, At: int64(10 * i)}.Build()
 		if i == 0 {
 			first = slices.Clone(b)
 		}
-		if _, err := l.CopyIn(AnyEpoch, b); err != nil {
+		if _, err := l.CopyIn(fixture.AnyEpoch, b); err != nil {
 			t.Fatal(err)
 		}
 	}
-	end, err := l.CopyIn(AnyEpoch, first)
+	end, err := l.CopyIn(fixture.AnyEpoch, first)
 	if !errors.As(err, new(*ContinuityError)) || end != 20 || l.End() != 20 {
 		t.Fatalf("end %d, %v", end, err)
 	}
 }
 
 func TestCopyRefusesDamageAndOldEpochs(t *testing.T) {
-	l := openTest(t, NewDisk(1))
-	good := Spec{Leader: 5}.Build()
-	bad := Spec{At: 1, Leader: 5, Size: 10}.Build()
+	l := openTest(t, fixture.NewDisk(1))
+	good := fixture.Spec{Leader: 5}.Build()
+	bad := fixture.Spec{At: 1, Leader: 5, Size: 10}.Build()
 	bad[len(bad)-3] ^= 1
-	if _, err := l.CopyIn(AnyEpoch, append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
+	if _, err := l.CopyIn(fixture.AnyEpoch, append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
 		t.Fatalf("damaged: %v, end %d", err, l.End())
 	}
-	if _, err := l.CopyIn(AnyEpoch, good); err != nil {
+	if _, err := l.CopyIn(fixture.AnyEpoch, good); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.CopyIn(AnyEpoch, Spec{At: 1, Leader: 4}.Build()); !errors.As(err, new(*StaleEpochError)) {
+	if _, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: 1, Leader: 4}.Build()); !errors.As(err, new(*StaleEpochError)) {
 		t.Fatalf("older epoch: %v", err)
 	}
 }
@@ -245,12 +246,12 @@ func TestCopyRefusesDamageAndOldEpochs(t *testing.T) {
 // A follower of a compacted topic may get a batch that lies more than 2^31 offsets behind the last one.
 func TestOffsetsFarApartGoToAnotherSegment(t *testing.T) {
 	far := int64(1<<31 + 10)
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	compact := with(func(c *Config) { c.Compact = true })
 	l := openTest(t, mem, compact)
 	want := []int64{0, far, far + 1<<31}
 	for _, at := range want {
-		if _, err := l.CopyIn(AnyEpoch, Spec{At: at}.Build()); err != nil {
+		if _, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: at}.Build()); err != nil {
 			t.Fatal(err)
 		}
 	}

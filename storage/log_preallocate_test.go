@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func preallocated(o *Options) {
@@ -16,10 +18,10 @@ func preallocated(o *Options) {
 // back into the middle of the log, where the recovery point says that nothing needs to be looked at.
 func TestZerosDoNotComeBackIntoAClosedSegment(t *testing.T) {
 	for seed := range uint64(20) {
-		disk := NewDisk(seed)
+		disk := fixture.NewDisk(seed)
 		l := openTest(t, disk, preallocated)
 		for l.Size()+1100 < 16<<10 {
-			mustAppend(t, l, Spec{Size: 1000})
+			mustAppend(t, l, fixture.Spec{Size: 1000})
 		}
 		if i, err := disk.Stat(l.Dir() + "/" + SegmentName(0) + SuffixLog); err != nil || i.Size() == l.Size() {
 			t.Fatalf("no zeros behind the end (%v)", err)
@@ -28,7 +30,7 @@ func TestZerosDoNotComeBackIntoAClosedSegment(t *testing.T) {
 			t.Fatal(err)
 		}
 		at := l.End()
-		mustAppend(t, l, Spec{Size: 5000})
+		mustAppend(t, l, fixture.Spec{Size: 5000})
 		if len(l.Segments()) != 2 {
 			t.Fatal("not rolled")
 		}
@@ -37,16 +39,16 @@ func TestZerosDoNotComeBackIntoAClosedSegment(t *testing.T) {
 		if n := int64(len(ReadAll(t, l, 0))); n < at {
 			t.Fatalf("seed %d: %d batches of %d can be read", seed, n, at)
 		}
-		mustAppend(t, l, Spec{Size: 1000})
+		mustAppend(t, l, fixture.Spec{Size: 1000})
 	}
 }
 
 // After a kill the zeros are cut off without a word.
 func TestZerosAfterAKillAreNoDamage(t *testing.T) {
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, preallocated)
 	for l.Size() < 8<<10 {
-		mustAppend(t, l, Spec{Size: 1000})
+		mustAppend(t, l, fixture.Spec{Size: 1000})
 	}
 	end, size := l.End(), l.Size()
 	disk.KillProcess()
@@ -58,7 +60,7 @@ func TestZerosAfterAKillAreNoDamage(t *testing.T) {
 	if strings.Contains(said.String(), "torn") {
 		t.Errorf("said %s", said.String())
 	}
-	mustAppend(t, l, Spec{Size: 1000})
+	mustAppend(t, l, fixture.Spec{Size: 1000})
 	if n := int64(len(ReadAll(t, l, 0))); n != end+1 {
 		t.Errorf("%d batches, want %d", n, end+1)
 	}

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestSequences(t *testing.T) {
 	type step struct {
-		s     Spec
+		s     fixture.Spec
 		first int64 // of the answer; -1: refused
 		dup   bool
 		err   error
@@ -22,33 +24,33 @@ func TestSequences(t *testing.T) {
 		name  string
 		steps []step
 	}{
-		{"unknown id begins anywhere", []step{{s: Idempotent(0, 5, 2)}, {s: Idempotent(0, 7, 1), first: 2}}},
-		{"next must follow", []step{{s: Idempotent(0, 0, 2)}, {s: Idempotent(0, 3, 1), err: ooo}, {s: Idempotent(0, 2, 1), first: 2}}},
-		{"retry gets its first offset", []step{{s: Idempotent(0, 0, 10)}, {s: Spec{N: 3}, first: 10}, {s: Idempotent(0, 0, 10), dup: true}}},
+		{"unknown id begins anywhere", []step{{s: fixture.Idempotent(0, 5, 2)}, {s: fixture.Idempotent(0, 7, 1), first: 2}}},
+		{"next must follow", []step{{s: fixture.Idempotent(0, 0, 2)}, {s: fixture.Idempotent(0, 3, 1), err: ooo}, {s: fixture.Idempotent(0, 2, 1), first: 2}}},
+		{"retry gets its first offset", []step{{s: fixture.Idempotent(0, 0, 10)}, {s: fixture.Spec{N: 3}, first: 10}, {s: fixture.Idempotent(0, 0, 10), dup: true}}},
 		{"fifth last is known, sixth last is not", []step{
-			{s: Idempotent(0, 0, 1)},
-			{s: Idempotent(0, 1, 1), first: 1},
-			{s: Idempotent(0, 2, 1), first: 2},
-			{s: Idempotent(0, 3, 1), first: 3},
-			{s: Idempotent(0, 4, 1), first: 4},
-			{s: Idempotent(0, 0, 1), dup: true},
-			{s: Idempotent(0, 5, 1), first: 5},
-			{s: Idempotent(0, 0, 1), err: ooo},
-			{s: Idempotent(0, 1, 1), first: 1, dup: true},
+			{s: fixture.Idempotent(0, 0, 1)},
+			{s: fixture.Idempotent(0, 1, 1), first: 1},
+			{s: fixture.Idempotent(0, 2, 1), first: 2},
+			{s: fixture.Idempotent(0, 3, 1), first: 3},
+			{s: fixture.Idempotent(0, 4, 1), first: 4},
+			{s: fixture.Idempotent(0, 0, 1), dup: true},
+			{s: fixture.Idempotent(0, 5, 1), first: 5},
+			{s: fixture.Idempotent(0, 0, 1), err: ooo},
+			{s: fixture.Idempotent(0, 1, 1), first: 1, dup: true},
 		}},
-		{"partial overlap", []step{{s: Idempotent(0, 0, 4)}, {s: Idempotent(0, 2, 4), err: ooo}, {s: Idempotent(0, 0, 3), err: ooo}}},
-		{"sequence wraps", []step{{s: Idempotent(0, math.MaxInt32-1, 2)}, {s: Idempotent(0, 0, 1), first: 2}}},
+		{"partial overlap", []step{{s: fixture.Idempotent(0, 0, 4)}, {s: fixture.Idempotent(0, 2, 4), err: ooo}, {s: fixture.Idempotent(0, 0, 3), err: ooo}}},
+		{"sequence wraps", []step{{s: fixture.Idempotent(0, math.MaxInt32-1, 2)}, {s: fixture.Idempotent(0, 0, 1), first: 2}}},
 		{"batch over the wrap", []step{
-			{s: Idempotent(0, math.MaxInt32-1, 4)}, {s: Idempotent(0, 2, 1), first: 4}, {s: Idempotent(0, math.MaxInt32-1, 4), dup: true},
+			{s: fixture.Idempotent(0, math.MaxInt32-1, 4)}, {s: fixture.Idempotent(0, 2, 1), first: 4}, {s: fixture.Idempotent(0, math.MaxInt32-1, 4), dup: true},
 		}},
-		{"new epoch begins at 0", []step{{s: Idempotent(0, 0, 3)}, {s: Idempotent(1, 3, 1), err: ooo}, {s: Idempotent(2, 0, 1), first: 3}}},
-		{"older epoch is fenced", []step{{s: Idempotent(3, 0, 1)}, {s: Idempotent(2, 1, 1), err: fenced}, {s: Idempotent(2, 0, 1), err: fenced}}},
+		{"new epoch begins at 0", []step{{s: fixture.Idempotent(0, 0, 3)}, {s: fixture.Idempotent(1, 3, 1), err: ooo}, {s: fixture.Idempotent(2, 0, 1), first: 3}}},
+		{"older epoch is fenced", []step{{s: fixture.Idempotent(3, 0, 1)}, {s: fixture.Idempotent(2, 1, 1), err: fenced}, {s: fixture.Idempotent(2, 0, 1), err: fenced}}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			l := openTest(t, NewDisk(1))
+			l := openTest(t, fixture.NewDisk(1))
 			for i, st := range tt.steps {
-				a, err := l.Append(st.s.Build(), 0, T0)
+				a, err := l.Append(st.s.Build(), 0, fixture.T0)
 				if st.err != nil {
 					if fmt.Sprintf("%T", err) != fmt.Sprintf("%T", st.err) {
 						t.Fatalf("step %d: %v, want %T", i, err, st.err)
@@ -64,29 +66,29 @@ func TestSequences(t *testing.T) {
 }
 
 func TestProducersExpireByTimeAlone(t *testing.T) {
-	l := openTest(t, NewDisk(1), with(func(c *Config) { c.ProducerExpiry = time.Hour }))
-	mustAppend(t, l, Idempotent(0, 0, 2)) // its timestamps lie far from the clock, which does not count
-	if err := l.Tend(T0.Add(time.Hour)); err != nil {
+	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.ProducerExpiry = time.Hour }))
+	mustAppend(t, l, fixture.Idempotent(0, 0, 2)) // its timestamps lie far from the clock, which does not count
+	if err := l.Tend(fixture.T0.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Append(Idempotent(0, 9, 1).Build(), 0, T0); !errors.As(err, new(*OutOfOrderSequenceError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 9, 1).Build(), 0, fixture.T0); !errors.As(err, new(*OutOfOrderSequenceError)) {
 		t.Fatalf("forgotten too early: %v", err)
 	}
-	if err := l.Tend(T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
+	if err := l.Tend(fixture.T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
 		t.Fatal(err)
 	}
-	mustAppend(t, l, Idempotent(0, 9, 1))
+	mustAppend(t, l, fixture.Idempotent(0, 9, 1))
 }
 
 func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
-	mustAppend(t, l, Idempotent(0, 0, 2))
+	mustAppend(t, l, fixture.Idempotent(0, 0, 2))
 	for range 20 {
-		mustAppend(t, l, Spec{Size: 1000})
+		mustAppend(t, l, fixture.Spec{Size: 1000})
 	}
 	l.SetHighWatermark(l.End())
-	if err := errors.Join(l.AdvanceStart(l.End()), l.Tend(T0), l.Sync()); err != nil {
+	if err := errors.Join(l.AdvanceStart(l.End()), l.Tend(fixture.T0), l.Sync()); err != nil {
 		t.Fatal(err)
 	}
 	if n := len(l.Segments()); n != 1 {
@@ -98,17 +100,17 @@ func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
 			mem.KillProcess()
 			l = openTest(t, mem, point(rp), func(o *Options) { o.LogStart, o.HighWatermark = 22, 22 })
 		}
-		if a, err := l.Append(Idempotent(0, 0, 2).Build(), 0, T0); err != nil || !a.Duplicate || a.First != 0 {
+		if a, err := l.Append(fixture.Idempotent(0, 0, 2).Build(), 0, fixture.T0); err != nil || !a.Duplicate || a.First != 0 {
 			t.Fatalf("restart %v: %+v, %v", restart, a, err)
 		}
 	}
 }
 
 func TestProducersAreBounded(t *testing.T) {
-	l := openTest(t, NewDisk(1), with(func(c *Config) { c.MaxProducers = 100 }))
-	mustAppend(t, l, Transactional(Spec{Idempotent: true, PID: 9999}))
+	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.MaxProducers = 100 }))
+	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 9999}))
 	for i := range 1000 {
-		if _, err := l.Append(Spec{Idempotent: true, PID: int64(i)}.Build(), 0, T0.Add(time.Duration(i)*time.Second)); err != nil {
+		if _, err := l.Append(fixture.Spec{Idempotent: true, PID: int64(i)}.Build(), 0, fixture.T0.Add(time.Duration(i)*time.Second)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -121,7 +123,7 @@ func TestProducersAreBounded(t *testing.T) {
 // mark appends the end of the transaction of a producer.
 func mark(t *testing.T, l *Log, pid int64, epoch int16, commit bool) Appended {
 	t.Helper()
-	a, err := l.AppendMarker(EndTxn(pid, epoch, commit, 1), 0, T0)
+	a, err := l.AppendMarker(fixture.EndTxn(pid, epoch, commit, 1), 0, fixture.T0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,11 +131,11 @@ func mark(t *testing.T, l *Log, pid int64, epoch int16, commit bool) Appended {
 }
 
 func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
-	l := openTest(t, NewDisk(1))
-	mustAppend(t, l, Spec{})                                        // 0
-	mustAppend(t, l, Transactional(Spec{Idempotent: true, PID: 1})) // 1
-	mustAppend(t, l, Transactional(Spec{Idempotent: true, PID: 2})) // 2
-	mustAppend(t, l, Spec{})                                        // 3
+	l := openTest(t, fixture.NewDisk(1))
+	mustAppend(t, l, fixture.Spec{})                                                // 0
+	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1})) // 1
+	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 2})) // 2
+	mustAppend(t, l, fixture.Spec{})                                                // 3
 	steps := []struct {
 		do   func()
 		want int64
@@ -163,26 +165,26 @@ func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 }
 
 func TestTransactionRules(t *testing.T) {
-	l := openTest(t, NewDisk(1))
-	mustAppend(t, l, Transactional(Idempotent(1, 0, 1)))
-	if _, err := l.Append(Idempotent(1, 1, 1).Build(), 0, T0); !errors.As(err, new(*TxnStateError)) {
+	l := openTest(t, fixture.NewDisk(1))
+	mustAppend(t, l, fixture.Transactional(fixture.Idempotent(1, 0, 1)))
+	if _, err := l.Append(fixture.Idempotent(1, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*TxnStateError)) {
 		t.Fatalf("batch outside the open transaction: %v", err)
 	}
-	if _, err := l.Append(Idempotent(0, 1, 1).Build(), 0, T0); !errors.As(err, new(*ProducerEpochError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*ProducerEpochError)) {
 		t.Fatalf("the epoch counts before the transaction: %v", err)
 	}
-	if _, err := l.AppendMarker(EndTxn(1, 0, true, 1), 0, T0); !errors.As(err, new(*ProducerEpochError)) {
+	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, true, 1), 0, fixture.T0); !errors.As(err, new(*ProducerEpochError)) {
 		t.Fatalf("marker of an older epoch: %v", err)
 	}
-	if _, err := l.Append(EndTxn(1, 1, true, 1), 0, T0); !errors.As(err, new(*TxnStateError)) {
+	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), 0, fixture.T0); !errors.As(err, new(*TxnStateError)) {
 		t.Fatalf("marker by way of Append: %v", err)
 	}
 	mark(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
 	mark(t, l, 1, 2, true) // once more: it is taken, and ends nothing
-	if _, err := l.AppendMarker(EndTxn(1, 2, true, 0), 0, T0); !errors.As(err, new(*CoordinatorEpochError)) {
+	if _, err := l.AppendMarker(fixture.EndTxn(1, 2, true, 0), 0, fixture.T0); !errors.As(err, new(*CoordinatorEpochError)) {
 		t.Fatalf("marker of a deposed coordinator: %v", err)
 	}
-	if a := mustAppend(t, l, Transactional(Idempotent(2, 0, 1))); a.First != 3 {
+	if a := mustAppend(t, l, fixture.Transactional(fixture.Idempotent(2, 0, 1))); a.First != 3 {
 		t.Fatalf("%+v", a)
 	}
 }
@@ -190,11 +192,11 @@ func TestTransactionRules(t *testing.T) {
 // A mix of transactions in several segments reads the same after a crash, a clean restart, a cut, and with every
 // transaction index damaged.
 func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range 60 {
 		pid := int64(i % 7)
-		mustAppend(t, l, Transactional(Spec{Idempotent: true, PID: pid, Seq: int32(i / 7), Size: 300}))
+		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: pid, Seq: int32(i / 7), Size: 300}))
 		if i%3 == 2 {
 			mark(t, l, pid, 0, i%2 == 0)
 		}
@@ -231,7 +233,7 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 	same("damaged, crash", l)
 
 	cut := want[len(want)-2].Last + 1
-	if err := l.TruncateIn(AnyEpoch, cut); err != nil {
+	if err := l.TruncateIn(fixture.AnyEpoch, cut); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want[:len(want)-1], l.Aborted(0, l.End())); diff != "" {
@@ -242,10 +244,10 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 // A process is killed before it syncs the second entry of a transaction index. The next one counts what it finds there as
 // recovered, so it makes it durable: the power cut after that must not turn aborted records into committed ones.
 func TestRecoveryMakesAbortedDurable(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range int32(8) {
-		mustAppend(t, l, Transactional(Spec{Idempotent: true, PID: 1, Seq: i, Size: 900}))
+		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Seq: i, Size: 900}))
 		mark(t, l, 1, 0, false)
 		if i%4 != 0 {
 			continue
@@ -270,18 +272,18 @@ func TestRecoveryMakesAbortedDurable(t *testing.T) {
 
 // The same where the process goes on, with a segment that was cut behind what was not synced.
 func TestCutKeepsAbortedToBeSynced(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range int32(2) {
-		mustAppend(t, l, Transactional(Spec{Idempotent: true, PID: 1, Seq: i}))
+		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Seq: i}))
 		if err := l.Sync(); err != nil {
 			t.Fatal(err)
 		}
 		mark(t, l, 1, 0, false)
 	}
 	want := l.Aborted(0, l.End())
-	mustAppend(t, l, Spec{})
-	if err := errors.Join(l.TruncateIn(AnyEpoch, 4), l.Sync()); err != nil || len(want) != 2 {
+	mustAppend(t, l, fixture.Spec{})
+	if err := errors.Join(l.TruncateIn(fixture.AnyEpoch, 4), l.Sync()); err != nil || len(want) != 2 {
 		t.Fatal(want, err)
 	}
 	rp := l.SyncedEnd()
@@ -295,10 +297,10 @@ func TestCutKeepsAbortedToBeSynced(t *testing.T) {
 // A retry after a crash is recognised whatever the crash left of the snapshots.
 func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
 	for _, damage := range []bool{false, true} {
-		mem := NewDisk(1)
+		mem := fixture.NewDisk(1)
 		l := openTest(t, mem)
 		for i := range 30 {
-			mustAppend(t, l, Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200})
+			mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200})
 		}
 		mem.KillProcess()
 		if damage {
@@ -306,11 +308,11 @@ func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
 		}
 		l = openTest(t, mem)
 		for i := 25; i < 30; i++ {
-			a, err := l.Append(Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200}.Build(), 0, T0)
+			a, err := l.Append(fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200}.Build(), 0, fixture.T0)
 			if err != nil || !a.Duplicate || a.First != int64(3*i) {
 				t.Fatalf("damage %v, batch %d: %+v, %v", damage, i, a, err)
 			}
 		}
-		mustAppend(t, l, Spec{Idempotent: true, PID: 1, Seq: 90})
+		mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 1, Seq: 90})
 	}
 }

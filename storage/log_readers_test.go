@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // onDisk opens a log in a temporary directory of the real filesystem.
@@ -36,18 +37,18 @@ func TestReadersDuringCutsAndDeletions(t *testing.T) {
 		wg.Go(func() { readUntil(t, l, stop) })
 	}
 	for i := range 400 {
-		mustAppend(t, l, Spec{N: 1 + i%3, Size: 200})
+		mustAppend(t, l, fixture.Spec{N: 1 + i%3, Size: 200})
 		var err error
 		switch {
 		case i%37 == 36:
-			err = l.TruncateIn(AnyEpoch, l.End()-20)
+			err = l.TruncateIn(fixture.AnyEpoch, l.End()-20)
 		case i%53 == 52:
 			l.SetHighWatermark(l.End() - 30)
-			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.Tend(T0.Add(time.Duration(i)*time.Minute)))
+			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.Tend(fixture.T0.Add(time.Duration(i)*time.Minute)))
 		case i%10 == 9:
 			err = l.Sync()
 		case i%97 == 96:
-			err = l.TruncateAllIn(AnyEpoch, l.End()+5)
+			err = l.TruncateAllIn(fixture.AnyEpoch, l.End()+5)
 		}
 		if err != nil {
 			t.Fatalf("step %d: %v", i, err)
@@ -101,7 +102,7 @@ func readUntil(t *testing.T, l *Log, stop chan struct{}) {
 func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.FileDeleteDelay = 0 }))
 	for range 60 {
-		mustAppend(t, l, Spec{Size: 200})
+		mustAppend(t, l, fixture.Spec{Size: 200})
 	}
 	l.SetHighWatermark(50)
 	first, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 3000})
@@ -117,11 +118,11 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	if len(wantFirst) == 0 || len(wantLast) == 0 {
 		t.Fatal("nothing read")
 	}
-	if err := errors.Join(l.AdvanceStart(40), l.Tend(T0), l.TruncateIn(AnyEpoch, 50)); err != nil {
+	if err := errors.Join(l.AdvanceStart(40), l.Tend(fixture.T0), l.TruncateIn(fixture.AnyEpoch, 50)); err != nil {
 		t.Fatal(err)
 	}
 	for range 20 {
-		mustAppend(t, l, Spec{Size: 200, Content: "other"})
+		mustAppend(t, l, fixture.Spec{Size: 200, Content: "other"})
 	}
 	if got, err := first.Append(nil); err != nil || !bytes.Equal(got, wantFirst) {
 		t.Fatalf("deleted: %v", err)
@@ -140,7 +141,7 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 func TestMappedIndexOutlivesACut(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 2 {
-		mustAppend(t, l, Spec{Size: 200})
+		mustAppend(t, l, fixture.Spec{Size: 200})
 	}
 	s := l.segments.all()[0]
 	d, err := s.diskIndex()
@@ -157,11 +158,11 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.times.release()
-	if err := l.TruncateIn(AnyEpoch, 1); err != nil {
+	if err := l.TruncateIn(fixture.AnyEpoch, 1); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
-		mustAppend(t, l, Spec{Size: 200})
+		mustAppend(t, l, fixture.Spec{Size: 200})
 	}
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
@@ -183,7 +184,7 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
-		mustAppend(t, l, Spec{Size: 200})
+		mustAppend(t, l, fixture.Spec{Size: 200})
 	}
 	s := l.segments.all()[1]
 	s.mu.Lock() // as the reader who loads it
@@ -192,7 +193,7 @@ func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- l.TruncateIn(AnyEpoch, s.base-1) }()
+	go func() { done <- l.TruncateIn(fixture.AnyEpoch, s.base-1) }()
 	gone := func() bool { _, err := os.Stat(s.path); return err != nil }
 	for until := time.Now().Add(50 * time.Millisecond); !gone() && time.Now().Before(until); { // it should not go
 		runtime.Gosched()
@@ -215,10 +216,10 @@ func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 func TestNoTransactionIndexOfARetiredSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
-		mustAppend(t, l, Spec{Size: 200})
+		mustAppend(t, l, fixture.Spec{Size: 200})
 	}
 	s := l.segments.all()[1]
-	if err := l.TruncateIn(AnyEpoch, s.base-1); err != nil {
+	if err := l.TruncateIn(fixture.AnyEpoch, s.base-1); err != nil {
 		t.Fatal(err)
 	}
 	err := s.storeAborted([]TxnEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
@@ -253,7 +254,7 @@ func tcpPair(t testing.TB) (client, server *net.TCPConn) {
 func TestSliceToASocket(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.SegmentBytes = 64 << 20 }))
 	for range 40 {
-		mustAppend(t, l, Spec{Size: 100_000})
+		mustAppend(t, l, fixture.Spec{Size: 100_000})
 	}
 	s, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1 << 30})
 	if err != nil || s.Len() < 4_000_000 {
@@ -282,7 +283,7 @@ func TestSliceToASocket(t *testing.T) {
 // A file that is shorter than what was promised is an error, not success.
 func TestShortFileIsAnError(t *testing.T) {
 	l := onDisk(t)
-	mustAppend(t, l, Spec{Size: 2000})
+	mustAppend(t, l, fixture.Spec{Size: 2000})
 	s, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
@@ -306,7 +307,7 @@ func TestShortFileIsAnError(t *testing.T) {
 // Ten logs with ten segments each run with eight files open, and lose nothing.
 func TestFewDescriptorsForManySegments(t *testing.T) {
 	cache := NewFileCache(8)
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	var logs []*Log
 	for i := range 10 {
 		logs = append(logs, openTest(t, disk, func(o *Options) {
@@ -315,7 +316,7 @@ func TestFewDescriptorsForManySegments(t *testing.T) {
 	}
 	for range 30 {
 		for _, l := range logs {
-			mustAppend(t, l, Spec{Size: 1200})
+			mustAppend(t, l, fixture.Spec{Size: 1200})
 		}
 	}
 	for _, l := range logs {
@@ -339,13 +340,13 @@ func TestFewDescriptorsForManySegments(t *testing.T) {
 
 // What is done to the disk, step by step: a lost sync would be a difference here.
 func TestOperationsOnDisk(t *testing.T) {
-	faulty := vfs.NewFaulty(NewDisk(1))
+	faulty := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, faulty)
 	faulty.Record(vfs.Changes()...)
 	ops := func() []string {
 		var all []string
 		for _, op := range faulty.Ops() {
-			all = append(all, strings.ReplaceAll(strings.ReplaceAll(op.String(), Dir, "D"), "000000000000000000", "~"))
+			all = append(all, strings.ReplaceAll(strings.ReplaceAll(op.String(), fixture.Dir, "D"), "000000000000000000", "~"))
 		}
 		faulty.Record(vfs.Changes()...)
 		return all
@@ -357,10 +358,10 @@ func TestOperationsOnDisk(t *testing.T) {
 		}
 	}
 	for range 3 {
-		mustAppend(t, l, Spec{Size: 1200})
+		mustAppend(t, l, fixture.Spec{Size: 1200})
 	}
 	check("append is one write", "write D/~00.log 0+1271", "write D/~00.log 1271+1271", "write D/~00.log 2542+1271")
-	mustAppend(t, l, Spec{Size: 1200})
+	mustAppend(t, l, fixture.Spec{Size: 1200})
 	check("roll: the new name is durable before it is written to",
 		"create D/~03.snapshot", "write D/~03.snapshot 0+16",
 		"create D/~03.log", "syncdir D",
@@ -378,7 +379,7 @@ func TestOperationsOnDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("nothing to sync")
-	if err := l.TruncateIn(AnyEpoch, 2); err != nil {
+	if err := l.TruncateIn(fixture.AnyEpoch, 2); err != nil {
 		t.Fatal(err)
 	}
 	check("cut: later segments first, then the file, synced",

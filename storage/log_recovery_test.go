@@ -3,10 +3,12 @@ package storage
 import (
 	"bytes"
 	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestWhatRecoveryMayCut(t *testing.T) {
-	size := len(Spec{Size: 3000}.Build()) // five batches; the second spans the first page border, the last the third
+	size := len(fixture.Spec{Size: 3000}.Build()) // five batches; the second spans the first page border, the last the third
 	zero := func(from, to int) func([]byte) []byte {
 		return func(p []byte) []byte { clear(p[from:to]); return p }
 	}
@@ -29,10 +31,10 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 		"garbage behind the end":   {func(p []byte) []byte { return append(p, bytes.Repeat([]byte{7}, 99)...) }, damage, 5, false},
 	} {
 		for sameBoot, want := range map[bool]int64{true: c.kill, false: c.power} {
-			disk := NewDisk(1)
+			disk := fixture.NewDisk(1)
 			l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
 			for range 5 {
-				mustAppend(t, l, Spec{Size: 3000})
+				mustAppend(t, l, fixture.Spec{Size: 3000})
 			}
 			disk.KillProcess()
 			file := SegmentName(0) + SuffixLog

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // What keeps a log larger than its settings ask for is named, with how much it is and when it ends.
@@ -11,7 +13,7 @@ func TestWhatHoldsALog(t *testing.T) {
 	const day = 24 * time.Hour
 	fill := func(t *testing.T, l *Log, n int, stamp time.Time) {
 		for range n {
-			mustAppend(t, l, Spec{Size: 1200, Time: stamp.UnixMilli()})
+			mustAppend(t, l, fixture.Spec{Size: 1200, Time: stamp.UnixMilli()})
 		}
 	}
 	now := time.Now() // files have this time
@@ -44,12 +46,12 @@ func TestWhatHoldsALog(t *testing.T) {
 		}, now, &Held{Reason: HeldByReplicas, From: 0, To: 6}},
 		{"an open transaction", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
 			fill(t, l, 3, now)
-			mustAppend(t, l, Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
+			mustAppend(t, l, fixture.Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
 			fill(t, l, 9, now)
 			l.SetHighWatermark(13)
 		}, now.Add(2 * time.Hour), &Held{Reason: HeldByTransaction, From: 3, To: 10}},
 		{"an open transaction that is young", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
-			mustAppend(t, l, Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
+			mustAppend(t, l, fixture.Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
 			fill(t, l, 9, now)
 			l.SetHighWatermark(10)
 		}, now.Add(time.Minute), nil},
@@ -60,7 +62,7 @@ func TestWhatHoldsALog(t *testing.T) {
 		}, now, &Held{Reason: HeldByFailure, From: 0, To: 3}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			l := openTest(t, NewDisk(1), with(tt.config), with(func(c *Config) { c.SegmentAge = 10000 * day }))
+			l := openTest(t, fixture.NewDisk(1), with(tt.config), with(func(c *Config) { c.SegmentAge = 10000 * day }))
 			tt.do(t, l)
 			if err := l.Tend(tt.tend); err != nil {
 				t.Fatal(err)

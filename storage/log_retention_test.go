@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestRetention(t *testing.T) {
 	day := 24 * time.Hour
 	fill := func(t *testing.T, l *Log, n int, at time.Time) {
 		for range n {
-			b := Spec{Size: 1200, Time: at.UnixMilli()}.Build()
+			b := fixture.Spec{Size: 1200, Time: at.UnixMilli()}.Build()
 			if _, err := l.Append(b, 0, at); err != nil {
 				t.Fatal(err)
 			}
@@ -29,32 +30,32 @@ func TestRetention(t *testing.T) {
 		start  int64
 		left   int // segments
 	}{
-		{"nothing is too old", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) { fill(t, l, 9, T0) }, 9, 0, 3},
+		{"nothing is too old", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) { fill(t, l, 9, fixture.T0) }, 9, 0, 3},
 		{"older than retention.ms", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
-			fill(t, l, 6, T0.Add(-2*day))
-			fill(t, l, 6, T0)
+			fill(t, l, 6, fixture.T0.Add(-2*day))
+			fill(t, l, 6, fixture.T0)
 		}, 12, 6, 2},
 		{"the active segment too, after a roll", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
-			fill(t, l, 8, T0.Add(-2*day))
+			fill(t, l, 8, fixture.T0.Add(-2*day))
 		}, 8, 8, 1},
 		{"nothing above the high watermark", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
-			fill(t, l, 8, T0.Add(-2*day))
+			fill(t, l, 8, fixture.T0.Add(-2*day))
 		}, 5, 3, 2},
 		{"retention.bytes leaves at least that", func(c *Config) { c.RetentionBytes = 5000 }, func(t *testing.T, l *Log) {
-			fill(t, l, 10, T0)
+			fill(t, l, 10, fixture.T0)
 		}, 10, 6, 2},
 		{"retention.bytes never takes the active segment", func(c *Config) { c.RetentionBytes = 0 }, func(t *testing.T, l *Log) {
-			fill(t, l, 10, T0)
+			fill(t, l, 10, fixture.T0)
 		}, 10, 9, 1},
 		{"not without the policy", func(c *Config) { c.RetentionBytes, c.Delete = 0, false }, func(t *testing.T, l *Log) {
-			fill(t, l, 10, T0)
+			fill(t, l, 10, fixture.T0)
 		}, 10, 0, 4},
 		{"a timestamp in the future counts as the last write", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
 			fill(t, l, 3, time.Now().Add(1000*day))
 			fill(t, l, 1, time.Now())
 		}, 4, 0, 2},
 		{"below the log start", func(c *Config) {}, func(t *testing.T, l *Log) {
-			fill(t, l, 10, T0)
+			fill(t, l, 10, fixture.T0)
 			l.SetHighWatermark(10)
 			if err := l.AdvanceStart(7); err != nil {
 				t.Fatal(err)
@@ -63,11 +64,11 @@ func TestRetention(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			disk := NewDisk(1)
+			disk := fixture.NewDisk(1)
 			l := openTest(t, disk, with(tt.config), with(func(c *Config) { c.SegmentAge = 10000 * day }))
 			tt.do(t, l)
 			l.SetHighWatermark(tt.hw)
-			now := T0
+			now := fixture.T0
 			if strings.Contains(tt.name, "future") {
 				now = time.Now().Add(time.Minute)
 			}
@@ -92,10 +93,10 @@ func TestRetention(t *testing.T) {
 }
 
 func TestFilesGoAfterTheirDelay(t *testing.T) {
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(func(c *Config) { c.RetentionBytes, c.FileDeleteDelay = 0, time.Minute }))
 	for range 10 {
-		mustAppend(t, l, Spec{Size: 1200})
+		mustAppend(t, l, fixture.Spec{Size: 1200})
 	}
 	l.SetHighWatermark(10)
 	count := func(suffix string) (n int) {
@@ -110,7 +111,7 @@ func TestFilesGoAfterTheirDelay(t *testing.T) {
 		at   time.Duration
 		left bool
 	}{{0, true}, {59 * time.Second, true}, {time.Minute, false}} {
-		if err := l.Tend(T0.Add(step.at)); err != nil {
+		if err := l.Tend(fixture.T0.Add(step.at)); err != nil {
 			t.Fatal(err)
 		}
 		if n := count(SuffixDeleted); (n > 0) != step.left {
@@ -126,23 +127,23 @@ func TestRolls(t *testing.T) {
 	tests := []struct {
 		name   string
 		config func(*Config)
-		second Spec
+		second fixture.Spec
 		at     time.Duration
 		rolled bool
 	}{
-		{"fits", func(c *Config) {}, Spec{}, 0, false},
-		{"too large", func(c *Config) {}, Spec{Size: 4000}, 0, true},
-		{"old by record time", func(c *Config) { c.SegmentAge = time.Hour }, Spec{Time: T0.Add(time.Hour+2).UnixMilli() + 1}, 0, true},
-		{"young by record time, old by the clock", func(c *Config) { c.SegmentAge = time.Hour }, Spec{}, 2 * time.Hour, false},
-		{"old by the clock, without timestamps", func(c *Config) { c.SegmentAge = time.Hour }, Spec{Time: -1}, 2 * time.Hour, true},
-		{"jitter makes it earlier", func(c *Config) { c.SegmentAge, c.SegmentJitter = time.Hour, time.Hour }, Spec{Time: T0.Add(time.Hour).UnixMilli()}, 0, true},
-		{"index full", func(c *Config) { c.SegmentIndexBytes = 4 }, Spec{}, 0, true},
+		{"fits", func(c *Config) {}, fixture.Spec{}, 0, false},
+		{"too large", func(c *Config) {}, fixture.Spec{Size: 4000}, 0, true},
+		{"old by record time", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{Time: fixture.T0.Add(time.Hour+2).UnixMilli() + 1}, 0, true},
+		{"young by record time, old by the clock", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{}, 2 * time.Hour, false},
+		{"old by the clock, without timestamps", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{Time: -1}, 2 * time.Hour, true},
+		{"jitter makes it earlier", func(c *Config) { c.SegmentAge, c.SegmentJitter = time.Hour, time.Hour }, fixture.Spec{Time: fixture.T0.Add(time.Hour).UnixMilli()}, 0, true},
+		{"index full", func(c *Config) { c.SegmentIndexBytes = 4 }, fixture.Spec{}, 0, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			l := openTest(t, NewDisk(1), with(tt.config))
-			mustAppend(t, l, Spec{})
-			if _, err := l.Append(tt.second.Build(), 0, T0.Add(tt.at)); err != nil {
+			l := openTest(t, fixture.NewDisk(1), with(tt.config))
+			mustAppend(t, l, fixture.Spec{})
+			if _, err := l.Append(tt.second.Build(), 0, fixture.T0.Add(tt.at)); err != nil {
 				t.Fatal(err)
 			}
 			if got := len(l.Segments()) == 2; got != tt.rolled {
@@ -151,10 +152,10 @@ func TestRolls(t *testing.T) {
 		})
 	}
 	t.Run("by Tend", func(t *testing.T) {
-		l := openTest(t, NewDisk(1), with(func(c *Config) { c.SegmentAge = time.Hour }))
-		mustAppend(t, l, Spec{})
+		l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.SegmentAge = time.Hour }))
+		mustAppend(t, l, fixture.Spec{})
 		for _, want := range []int{1, 2, 2} {
-			if err := l.Tend(T0.Add(time.Duration(want) * 59 * time.Minute)); err != nil || len(l.Segments()) != want {
+			if err := l.Tend(fixture.T0.Add(time.Duration(want) * 59 * time.Minute)); err != nil || len(l.Segments()) != want {
 				t.Fatalf("%d segments, want %d; %v", len(l.Segments()), want, err)
 			}
 		}
@@ -164,9 +165,9 @@ func TestRolls(t *testing.T) {
 // What is written beside the batches finds no room. That takes nothing offline: the batches are read, the recovery point
 // waits, and a crash costs nothing.
 func TestFullDiskForTheEpochFile(t *testing.T) {
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	mustAppend(t, l, Spec{})
+	mustAppend(t, l, fixture.Spec{})
 	room := func(bytes int64) {
 		total, free, _ := disk.Space("/")
 		disk.SetCapacity(total - free + bytes)
@@ -195,15 +196,15 @@ func TestFullDiskForTheEpochFile(t *testing.T) {
 	if p := l.SyncedEnd(); p != 0 || l.End() != 1 {
 		t.Fatalf("opened on a full disk: recovery point %d, end %d", p, l.End())
 	}
-	if err := l.TruncateAllIn(AnyEpoch, 1); err != nil {
+	if err := l.TruncateAllIn(fixture.AnyEpoch, 1); err != nil {
 		t.Fatalf("cut on a full disk: %v", err)
 	}
 	room(1 << 20)
-	mustAppend(t, l, Spec{})
+	mustAppend(t, l, fixture.Spec{})
 	if err := l.Sync(); err != nil || l.SyncedEnd() != 2 {
 		t.Fatalf("sync with room again: %v, recovery point %d", err, l.SyncedEnd())
 	}
-	if es, err := ReadEpochFile(disk, Dir+"/"+EpochFile); err != nil || len(es) != 1 || es[0].Start != 1 {
+	if es, err := ReadEpochFile(disk, fixture.Dir+"/"+EpochFile); err != nil || len(es) != 1 || es[0].Start != 1 {
 		t.Fatalf("epoch file: %v, %v", es, err)
 	}
 }
@@ -211,20 +212,20 @@ func TestFullDiskForTheEpochFile(t *testing.T) {
 // The disk fills up under an append. The batch is refused and gone; when there is room again the log goes on, without a
 // restart, and nothing is lost or there twice.
 func TestFullDisk(t *testing.T) {
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	mustAppend(t, l, Spec{Size: 1000})
+	mustAppend(t, l, fixture.Spec{Size: 1000})
 	total, free, _ := disk.Space("/")
 	disk.SetCapacity(total - free + 500)
-	_, err := l.Append(Spec{Size: 1000}.Build(), 0, T0)
+	_, err := l.Append(fixture.Spec{Size: 1000}.Build(), 0, fixture.T0)
 	if full := new(FullError); !errors.As(err, &full) || !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("append to a full disk: %v", err)
 	}
-	if i, _ := disk.Stat(Dir + "/" + SegmentName(0) + SuffixLog); i.Size() != l.Size() || l.End() != 1 {
+	if i, _ := disk.Stat(fixture.Dir + "/" + SegmentName(0) + SuffixLog); i.Size() != l.Size() || l.End() != 1 {
 		t.Fatalf("file has %d bytes, log %d", i.Size(), l.Size())
 	}
 	disk.SetCapacity(1 << 30)
-	mustAppend(t, l, Spec{Size: 1000})
+	mustAppend(t, l, fixture.Spec{Size: 1000})
 	if got := Bases(ReadAll(t, l, 0)); len(got) != 2 {
 		t.Fatal(got)
 	}
@@ -232,37 +233,37 @@ func TestFullDisk(t *testing.T) {
 
 func TestReserveRefusesAppends(t *testing.T) {
 	full := new(atomic.Bool)
-	l := openTest(t, NewDisk(1), func(o *Options) { o.Full = full })
-	mustAppend(t, l, Idempotent(0, 0, 1))
+	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Full = full })
+	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
 	full.Store(true)
-	if _, err := l.Append(Idempotent(0, 1, 1).Build(), 0, T0); !errors.As(err, new(*FullError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*FullError)) {
 		t.Fatalf("%v", err)
 	}
-	if _, err := l.CopyIn(AnyEpoch, Spec{At: 1}.Build()); !errors.As(err, new(*FullError)) {
+	if _, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: 1}.Build()); !errors.As(err, new(*FullError)) {
 		t.Fatalf("%v", err)
 	}
-	if a, err := l.Append(Idempotent(0, 0, 1).Build(), 0, T0); err != nil || !a.Duplicate {
+	if a, err := l.Append(fixture.Idempotent(0, 0, 1).Build(), 0, fixture.T0); err != nil || !a.Duplicate {
 		t.Fatalf("a retry needs no room: %+v, %v", a, err)
 	}
 	full.Store(false)
-	mustAppend(t, l, Idempotent(0, 1, 1))
+	mustAppend(t, l, fixture.Idempotent(0, 1, 1))
 }
 
 // A sync fails once: everything is refused from then on, the owner of the directory is told once, and no second sync
 // is tried, which would succeed.
 func TestFailedSyncIsFinal(t *testing.T) {
-	faulty := vfs.NewFaulty(NewDisk(1))
+	faulty := vfs.NewFaulty(fixture.NewDisk(1))
 	var told []error
 	synced := int64(-1)
 	l := openTest(t, faulty, func(o *Options) {
 		o.Offline = func(err error) { told = append(told, err) }
 		o.OnSynced = func(_ *Log, end int64) { synced = end }
 	})
-	mustAppend(t, l, Spec{})
+	mustAppend(t, l, fixture.Spec{})
 	if err := l.Sync(); err != nil || synced != 1 {
 		t.Fatal(err, synced)
 	}
-	mustAppend(t, l, Spec{})
+	mustAppend(t, l, fixture.Spec{})
 	faulty.FailNth(1, syscall.EIO, vfs.Sync)
 	before := faulty.Count(vfs.Sync)
 	for range 3 {
@@ -273,7 +274,7 @@ func TestFailedSyncIsFinal(t *testing.T) {
 	if n := faulty.Count(vfs.Sync) - before; n != 1 {
 		t.Fatalf("%d syncs", n)
 	}
-	if _, err := l.Append(Spec{}.Build(), 0, T0); !errors.As(err, new(*OfflineError)) {
+	if _, err := l.Append(fixture.Spec{}.Build(), 0, fixture.T0); !errors.As(err, new(*OfflineError)) {
 		t.Fatalf("append: %v", err)
 	}
 	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*OfflineError)) {
@@ -285,20 +286,20 @@ func TestFailedSyncIsFinal(t *testing.T) {
 }
 
 func TestFlushSettings(t *testing.T) {
-	l := openTest(t, NewDisk(1), with(func(c *Config) { c.FlushMessages = 3; c.FlushInterval = time.Minute }))
+	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.FlushMessages = 3; c.FlushInterval = time.Minute }))
 	for want := range []int{0, 1, 2, 3} {
-		if a := mustAppend(t, l, Spec{}); a.End%3 == 0 && l.SyncedEnd() != a.End {
+		if a := mustAppend(t, l, fixture.Spec{}); a.End%3 == 0 && l.SyncedEnd() != a.End {
 			t.Fatalf("append %d: synced %d", want, l.SyncedEnd())
 		}
 	}
-	if l.SyncedEnd() != 3 || !l.OldestUnsynced().Equal(T0) {
+	if l.SyncedEnd() != 3 || !l.OldestUnsynced().Equal(fixture.T0) {
 		t.Fatalf("synced %d, oldest %v", l.SyncedEnd(), l.OldestUnsynced())
 	}
 	for _, step := range []struct {
 		after time.Duration
 		want  int64
 	}{{59 * time.Second, 3}, {time.Minute, 4}} {
-		if err := l.Tend(T0.Add(step.after)); err != nil || l.SyncedEnd() != step.want {
+		if err := l.Tend(fixture.T0.Add(step.after)); err != nil || l.SyncedEnd() != step.want {
 			t.Fatalf("%v: synced %d, %v", step.after, l.SyncedEnd(), err)
 		}
 	}
@@ -308,17 +309,17 @@ func TestFlushSettings(t *testing.T) {
 }
 
 func TestPreallocatedSegmentIsTrimmed(t *testing.T) {
-	disk := NewDisk(1)
+	disk := fixture.NewDisk(1)
 	pre := with(func(c *Config) { c.Preallocate = true })
 	size := func() int64 {
-		i, err := disk.Stat(Dir + "/" + SegmentName(0) + SuffixLog)
+		i, err := disk.Stat(fixture.Dir + "/" + SegmentName(0) + SuffixLog)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return i.Size()
 	}
 	l := openTest(t, disk, pre)
-	mustAppend(t, l, Spec{Size: 100})
+	mustAppend(t, l, fixture.Spec{Size: 100})
 	if size() != 4096 {
 		t.Fatalf("%d bytes", size())
 	}
@@ -334,21 +335,21 @@ func TestPreallocatedSegmentIsTrimmed(t *testing.T) {
 }
 
 func TestSegmentTooSmall(t *testing.T) {
-	l := openTest(t, NewDisk(1))
-	if _, err := l.Append(Spec{Size: 5000}.Build(), 0, T0); !errors.As(err, new(*SegmentTooSmallError)) {
+	l := openTest(t, fixture.NewDisk(1))
+	if _, err := l.Append(fixture.Spec{Size: 5000}.Build(), 0, fixture.T0); !errors.As(err, new(*SegmentTooSmallError)) {
 		t.Fatal(err)
 	}
 }
 
 func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
-	disk := vfs.NewFaulty(NewDisk(1))
+	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk, with(func(c *Config) { c.RetentionAge = time.Hour }))
-	mustAppend(t, l, Spec{Time: -1}) // without a timestamp retention asks for the file's age
+	mustAppend(t, l, fixture.Spec{Time: -1}) // without a timestamp retention asks for the file's age
 	l.SetHighWatermark(1)
 	later := time.Now().Add(2 * time.Hour)
 	disk.SetHook(func(vfs.Op) *vfs.Fault {
 		disk.Heal()
-		mustAppend(t, l, Spec{Time: later.UnixMilli()})
+		mustAppend(t, l, fixture.Spec{Time: later.UnixMilli()})
 		return nil
 	})
 	if err := l.Tend(later); err != nil || l.End() != 2 || l.Start() > 1 {
@@ -357,10 +358,10 @@ func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
 }
 
 func TestOldTimestampsDoNotRollSegments(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	for i := range 10 {
-		now := T0.Add(time.Duration(i) * time.Minute)
-		mustAppend(t, l, Spec{Time: now.AddDate(-1, 0, 0).UnixMilli()})
+		now := fixture.T0.Add(time.Duration(i) * time.Minute)
+		mustAppend(t, l, fixture.Spec{Time: now.AddDate(-1, 0, 0).UnixMilli()})
 		if err := l.Tend(now); err != nil || len(l.Segments()) != 1 {
 			t.Fatalf("%d segments, %v", len(l.Segments()), err)
 		}

@@ -3,6 +3,8 @@ package storage
 import (
 	"slices"
 	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // What a reader has seen of an array stays as it is while the array grows.
@@ -30,10 +32,10 @@ func TestIndexEntriesOfKafka(t *testing.T) {
 	x := newMemIndex()
 	x.note(99, 0, 100287, 0x18bcfe56be8-100, 4096)
 	x.note(199, 100287, 100287, 0x18bcfe56be8, 4096)
-	if got := EncodeOffsets(nil, x.offsets.view()); !slices.Equal(got, Unhex("000000c7 000187bf")) {
+	if got := EncodeOffsets(nil, x.offsets.view()); !slices.Equal(got, fixture.Unhex("000000c7 000187bf")) {
 		t.Errorf("offset index %x", got)
 	}
-	if got := EncodeTimes(nil, x.times.view()); !slices.Equal(got, Unhex("0000018bcfe56be8 000000c7")) {
+	if got := EncodeTimes(nil, x.times.view()); !slices.Equal(got, fixture.Unhex("0000018bcfe56be8 000000c7")) {
 		t.Errorf("time index %x", got)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // Ranges are compared by their sums wherever segments begin and end: a copy has the same, one bit of a checksum that is
@@ -11,16 +13,16 @@ import (
 func TestSumsOfRanges(t *testing.T) {
 	fill := func(l *Log, n int, odd int) {
 		for i := range n {
-			s := Spec{Size: 300, N: 1 + i%3}
+			s := fixture.Spec{Size: 300, N: 1 + i%3}
 			if i == odd {
 				s.Content = "another"
 			}
 			mustAppend(t, l, s)
 		}
 	}
-	a := openTest(t, NewDisk(1))
-	b := openTest(t, NewDisk(2), with(func(c *Config) { c.SegmentBytes = 1500 }))
-	c := openTest(t, NewDisk(3))
+	a := openTest(t, fixture.NewDisk(1))
+	b := openTest(t, fixture.NewDisk(2), with(func(c *Config) { c.SegmentBytes = 1500 }))
+	c := openTest(t, fixture.NewDisk(3))
 	fill(a, 60, -1)
 	fill(b, 60, -1)
 	fill(c, 60, 41)
@@ -56,15 +58,15 @@ func TestSumsOfRanges(t *testing.T) {
 
 // A sum over what compaction has thinned out says that it is not whole.
 func TestSumOfACompactedRangeIsNotWhole(t *testing.T) {
-	l := openTest(t, NewDisk(1), with(func(c *Config) { c.Compact, c.Delete, c.MinDirtyRatio = true, false, 0 }))
+	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.Compact, c.Delete, c.MinDirtyRatio = true, false, 0 }))
 	for range 30 {
-		mustAppend(t, l, Spec{Size: 500})
+		mustAppend(t, l, fixture.Spec{Size: 500})
 	}
 	l.SetHighWatermark(30)
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.compactor.Run(t.Context(), CompactOptions{Now: T0, MaxBytes: 1 << 20, LoadFactor: 0.9}); err != nil {
+	if _, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9}); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := l.Sum(t.Context(), 0, 30); err != nil || s.Whole {

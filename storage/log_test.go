@@ -9,14 +9,15 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	var want []batch.Batch
 	for i := range 50 {
-		b := Spec{N: 1 + i%3, Size: 100}.Build()
-		a, err := l.Append(b, 7, T0)
+		b := fixture.Spec{N: 1 + i%3, Size: 100}.Build()
+		a, err := l.Append(b, 7, fixture.T0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -40,11 +41,11 @@ func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
 }
 
 func TestReadBounds(t *testing.T) {
-	l := openTest(t, NewDisk(1))
+	l := openTest(t, fixture.NewDisk(1))
 	for range 6 {
-		mustAppend(t, l, Spec{N: 2, Size: 100})
+		mustAppend(t, l, fixture.Spec{N: 2, Size: 100})
 	}
-	size := Spec{N: 2, Size: 100}.Build().Size()
+	size := fixture.Spec{N: 2, Size: 100}.Build().Size()
 	tests := []struct {
 		name string
 		o    ReadOptions
@@ -82,10 +83,10 @@ func TestReadBounds(t *testing.T) {
 }
 
 func TestCleanCloseOpensLazily(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for range 40 {
-		mustAppend(t, l, Spec{N: 3, Size: 100, Idempotent: true, PID: 5, Seq: int32(l.End())})
+		mustAppend(t, l, fixture.Spec{N: 3, Size: 100, Idempotent: true, PID: 5, Seq: int32(l.End())})
 	}
 	l.SetHighWatermark(60)
 	want := ReadAll(t, l, 0)
@@ -112,20 +113,20 @@ func TestCleanCloseOpensLazily(t *testing.T) {
 	if diff := cmp.Diff(want, ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
-	a, err := l.Append(Spec{N: 3, Idempotent: true, PID: 5, Seq: 120 - 3*4}.Build(), 3, T0)
+	a, err := l.Append(fixture.Spec{N: 3, Idempotent: true, PID: 5, Seq: 120 - 3*4}.Build(), 3, fixture.T0)
 	if err != nil || !a.Duplicate || a.First != 108 {
 		t.Fatalf("retry after restart: %+v, %v", a, err)
 	}
-	if a := mustAppend(t, l, Spec{Leader: 3}); a.First != 120 || l.LastEpoch() != 3 {
+	if a := mustAppend(t, l, fixture.Spec{Leader: 3}); a.First != 120 || l.LastEpoch() != 3 {
 		t.Fatalf("%+v epoch %d", a, l.LastEpoch())
 	}
 }
 
 func TestCrashRecoversWithoutCheckpoints(t *testing.T) {
-	mem := NewDisk(1)
+	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range 40 {
-		mustAppend(t, l, Spec{N: 3, Size: 100, Leader: int32(i / 10)})
+		mustAppend(t, l, fixture.Spec{N: 3, Size: 100, Leader: int32(i / 10)})
 	}
 	want := ReadAll(t, l, 0)
 	epochs := l.epochs.Load().starts

@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // TestTxnStateFollowsTheLog: two replicas take turns to lead, the other cuts what it has more and copies; both are killed, and
@@ -40,7 +41,7 @@ type txnPair struct {
 func newTxnPair(t *testing.T, seed uint64) *txnPair {
 	p := &txnPair{t: t, rand: rand.New(rand.NewPCG(seed, 3)), epoch: 1}
 	for i := range p.logs {
-		disk := NewDisk(seed)
+		disk := fixture.NewDisk(seed)
 		p.disks[i] = disk
 		p.open[i] = func(change ...func(*Options)) *Log { return openTest(t, disk, change...) }
 		p.logs[i] = p.open[i]()
@@ -92,7 +93,7 @@ func (p *txnPair) write(l *Log) {
 	g, err := l.TxnGuard(pid)
 	p.must(err)
 	if g.First >= 0 && p.rand.IntN(2) == 0 {
-		_, err := l.AppendMarker(EndTxn(pid, g.Epoch+1, p.rand.IntN(2) == 0, 1), p.epoch, T0)
+		_, err := l.AppendMarker(fixture.EndTxn(pid, g.Epoch+1, p.rand.IntN(2) == 0, 1), p.epoch, fixture.T0)
 		p.must(err)
 		return
 	}
@@ -102,7 +103,7 @@ func (p *txnPair) write(l *Log) {
 			seq = x.LastSequence + 1
 		}
 	}
-	_, err = l.Append(Transactional(Spec{Idempotent: true, PID: pid, Epoch: max(g.Epoch, 0), Seq: seq, Size: p.rand.IntN(700)}).Build(), p.epoch, T0)
+	_, err = l.Append(fixture.Transactional(fixture.Spec{Idempotent: true, PID: pid, Epoch: max(g.Epoch, 0), Seq: seq, Size: p.rand.IntN(700)}).Build(), p.epoch, fixture.T0)
 	p.must(err)
 }
 

@@ -6,11 +6,12 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func ListFiles(t testing.TB, fs vfs.FS) []string {
 	t.Helper()
-	entries, err := fs.ReadDir(Dir)
+	entries, err := fs.ReadDir(fixture.Dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +24,7 @@ func ListFiles(t testing.TB, fs vfs.FS) []string {
 
 func Contents(t testing.TB, fs vfs.FS, name string) []byte {
 	t.Helper()
-	p, err := ReadIfExists(fs, Dir+"/"+name)
+	p, err := ReadIfExists(fs, fixture.Dir+"/"+name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,14 +34,14 @@ func Contents(t testing.TB, fs vfs.FS, name string) []byte {
 // Put replaces a file, synced.
 func Put(t testing.TB, fs vfs.FS, name string, p []byte) {
 	t.Helper()
-	if err := WriteSynced(fs, Dir+"/"+name, p); err != nil {
+	if err := WriteSynced(fs, fixture.Dir+"/"+name, p); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func Flip(t testing.TB, fs vfs.FS, name string, at int64, bit int) {
 	t.Helper()
-	f, err := fs.OpenFile(Dir+"/"+name, os.O_RDWR, 0)
+	f, err := fs.OpenFile(fixture.Dir+"/"+name, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,13 +5,15 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // The example of a snapshot that Apache Kafka 4.4 wrote.
 const kafkaSnapshot = "0001 c6f4a307 00000001 0000000000000002 0000 000003e7 00000000000003e7 00000063 0000018bcfe58b28 ffffffff ffffffffffffffff"
 
 func TestSnapshotOfKafka(t *testing.T) {
-	ps, earlier, ok := DecodeSnapshot(Unhex(kafkaSnapshot), 10)
+	ps, earlier, ok := DecodeSnapshot(fixture.Unhex(kafkaSnapshot), 10)
 	if !ok || earlier {
 		t.Fatalf("ok %v, earlier batches %v", ok, earlier)
 	}
@@ -23,10 +25,10 @@ func TestSnapshotOfKafka(t *testing.T) {
 	}
 	p := EncodeSnapshot(ps)
 	// Kafka's part is byte for byte the same, but for the checksum, which covers the block behind it too.
-	if got, want := p[6:56], Unhex(kafkaSnapshot)[6:]; !slices.Equal(got, want) {
+	if got, want := p[6:56], fixture.Unhex(kafkaSnapshot)[6:]; !slices.Equal(got, want) {
 		t.Fatalf("%x\n%x", got, want)
 	}
-	if diff := cmp.Diff(Unhex("4b41525354 01 00"), p[56:]); diff != "" {
+	if diff := cmp.Diff(fixture.Unhex("4b41525354 01 00"), p[56:]); diff != "" {
 		t.Fatal(diff)
 	}
 }
@@ -35,7 +37,7 @@ func TestSnapshotKeepsFiveBatchesAndTransactions(t *testing.T) {
 	ps := NewState(10)
 	at := int64(0)
 	for i := range 7 {
-		b := Transactional(Idempotent(3, int32(i*2), 2)).Build()
+		b := fixture.Transactional(fixture.Idempotent(3, int32(i*2), 2)).Build()
 		b.SetBaseOffset(at)
 		at = b.NextOffset()
 		ps.Apply(b, 0)
@@ -65,9 +67,9 @@ func TestSnapshotKeepsFiveBatchesAndTransactions(t *testing.T) {
 }
 
 func FuzzSnapshot(f *testing.F) {
-	f.Add(Unhex(kafkaSnapshot))
+	f.Add(fixture.Unhex(kafkaSnapshot))
 	ps := NewState(10)
-	ps.Apply(Transactional(Idempotent(3, 4, 2)).Build(), 0)
+	ps.Apply(fixture.Transactional(fixture.Idempotent(3, 4, 2)).Build(), 0)
 	f.Add(EncodeSnapshot(ps))
 	f.Fuzz(func(t *testing.T, p []byte) {
 		ps, _, ok := DecodeSnapshot(p, 10)
