@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Dirs keeps a broker's logs in one or more log directories. It places, opens and deletes logs and runs their background
@@ -23,10 +24,10 @@ type Dirs struct {
 	cleaner cleaner
 	mover   mover
 
-	confirmed   atomic.Bool             // ConfirmStart was called
-	unaccounted map[TopicPartition]bool // see startup.unaccounted
-	limited     chan struct{}           // wakes watchDisks after SetLimits
-	failures    chan *directory         // failed directories, for watchDisks to take offline
+	confirmed   atomic.Bool                   // ConfirmStart was called
+	unaccounted map[files.TopicPartition]bool // see startup.unaccounted
+	limited     chan struct{}                 // wakes watchDisks after SetLimits
+	failures    chan *directory               // failed directories, for watchDisks to take offline
 }
 
 // env is what the parts of Dirs share.
@@ -42,7 +43,7 @@ type env struct {
 
 // FoundLog is a partition's directory that was there at start.
 type FoundLog struct {
-	TopicPartition
+	files.TopicPartition
 	TopicID    uuid.UUID // zero when partition.metadata is missing or damaged
 	Dir        string    // path of the log directory that holds it
 	Start, End int64     // from the clean marker or the checkpoints; End -1 when not known without opening
@@ -59,7 +60,7 @@ type DirInfo struct {
 
 // LogInfo describes one log in it.
 type LogInfo struct {
-	TopicPartition
+	files.TopicPartition
 	TopicID uuid.UUID
 	Size    int64
 	Future  bool  // on its way here from another directory
@@ -77,11 +78,11 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	d := &Dirs{
 		env:         env{o: o, incarnation: o.Incarnation, clock: newSteadyClock(o.Wall, o.Uptime, o.Logger)},
 		cache:       NewFileCache(o.MaxOpenFiles),
-		unaccounted: map[TopicPartition]bool{},
+		unaccounted: map[files.TopicPartition]bool{},
 		limited:     make(chan struct{}, 1),
 		failures:    make(chan *directory, len(o.Paths)),
 	}
-	d.table.mu.slots = map[TopicPartition]*slot{}
+	d.table.mu.slots = map[files.TopicPartition]*slot{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
 	d.limits.Store(&o.DirsLimits)
 	d.SetMoveRate(math.MaxInt64)
@@ -121,10 +122,10 @@ func (d *Dirs) Found() []FoundLog {
 }
 
 // Get returns an open log.
-func (d *Dirs) Get(tp TopicPartition) (*Log, bool) { return d.table.get(tp) }
+func (d *Dirs) Get(tp files.TopicPartition) (*Log, bool) { return d.table.get(tp) }
 
 // SetConfig replaces the settings of a log, if it is open.
-func (d *Dirs) SetConfig(tp TopicPartition, c Config) {
+func (d *Dirs) SetConfig(tp files.TopicPartition, c Config) {
 	if l, ok := d.Get(tp); ok {
 		l.SetConfig(c)
 	}
@@ -155,7 +156,7 @@ func (d *Dirs) Describe() []DirInfo {
 
 // OnOffline adds a function that is called, without locks, when a directory goes offline after OpenDirs: with its path,
 // the first error and the partitions it held.
-func (d *Dirs) OnOffline(f func(path string, err error, lost []TopicPartition)) {
+func (d *Dirs) OnOffline(f func(path string, err error, lost []files.TopicPartition)) {
 	d.table.mu.Lock()
 	defer d.table.mu.Unlock()
 	d.table.mu.onOffline = append(d.table.mu.onOffline, f)
@@ -171,7 +172,7 @@ func (d *Dirs) takeOffline(dir *directory, err error) {
 	dir.markFailed()
 	err = dir.offline()
 	logs := d.table.logsOf(dir)
-	var lost []TopicPartition
+	var lost []files.TopicPartition
 	for _, s := range d.table.slotsOf(dir) {
 		lost = append(lost, s.tp)
 	}

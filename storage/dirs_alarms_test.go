@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -21,7 +22,7 @@ func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
 			r.f.SetHook(failing(vfs.Create, syscall.ENOSPC))
 			r.f.CrashAt(n, vfs.Changes()...)
 			_ = l.Tend(fixture.T0)
-			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+SuffixDeleted)) {
+			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+files.SuffixDeleted)) {
 				t.Fatal("no room was freed")
 			}
 			end(r)
@@ -91,7 +92,7 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 	r.ends(r.log(d, orders, 1), 0, 3)
 	r.must(d.Close(), os.RemoveAll(elsewhere))
 	d = r.startOn(vfs.OS())
-	if _, err := d.Open(orders, r.id(1), small_S()); !IsCorrupt(err) {
+	if _, err := d.Open(orders, r.id(1), small_S()); !files.IsCorrupt(err) {
 		t.Errorf("link without a target: %v", err)
 	}
 	r.close(d)
@@ -112,19 +113,19 @@ func TestHoleMayReachIntoTheNextSoundBatch(t *testing.T) {
 func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 	r := newRig(t, 1)
 	d := r.start()
-	var all []TopicPartition
+	var all []files.TopicPartition
 	var requests []OpenRequest
 	for i := range largeManifest + 10 {
-		all = append(all, TopicPartition{Topic: fmt.Sprint("t", i), Partition: 0})
+		all = append(all, files.TopicPartition{Topic: fmt.Sprint("t", i), Partition: 0})
 		requests = append(requests, OpenRequest{TopicPartition: all[i], TopicID: r.id(1), Config: small_S()})
 	}
-	r.must(d.OpenAll(t.Context(), requests[10:], func(_ TopicPartition, _ *Log, err error) { r.must(err) }))
+	r.must(d.OpenAll(t.Context(), requests[10:], func(_ files.TopicPartition, _ *Log, err error) { r.must(err) }))
 	r.f.Record(vfs.Rename)
 	for _, tp := range all[:10] {
 		r.log(d, tp, 1)
 	}
 	r.must(d.Stray(all[5:25]...))
-	if n := strings.Count(fmt.Sprint(r.f.Ops()), ManifestFile+SuffixTmp); n != 1 {
+	if n := strings.Count(fmt.Sprint(r.f.Ops()), ManifestFile+files.SuffixTmp); n != 1 {
 		t.Errorf("written %d times", n)
 	}
 	r.cut()

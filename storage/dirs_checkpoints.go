@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // checkpointer writes the offset checkpoints and the manifest of one directory.
@@ -19,9 +20,9 @@ type checkpointer struct {
 	dir      *directory
 	progress syncProgress
 
-	keeping sync.Mutex              // guards the fields below; held during I/O, never by an append
-	ghosts  map[TopicPartition]bool // in a checkpoint on disk, but not in the directory
-	listed  []ManifestEntry         // what this run last wrote to the manifest
+	keeping sync.Mutex                    // guards the fields below; held during I/O, never by an append
+	ghosts  map[files.TopicPartition]bool // in a checkpoint on disk, but not in the directory
+	listed  []ManifestEntry               // what this run last wrote to the manifest
 }
 
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
@@ -89,18 +90,18 @@ func (c *checkpointer) keepLocked(kind int, always bool) error {
 	if !changed {
 		return nil
 	}
-	entries := make([]CheckpointEntry, 0, lines)
+	entries := make([]files.CheckpointEntry, 0, lines)
 	for i, s := range slots {
 		if now[i] >= 0 {
-			entries = append(entries, CheckpointEntry{Partition: s.tp, Offset: now[i]})
+			entries = append(entries, files.CheckpointEntry{Partition: s.tp, Offset: now[i]})
 		}
 	}
-	err := c.dir.writeRoot(CheckpointFile(kind), EncodeCheckpoint(entries))
+	err := c.dir.writeRoot(CheckpointFile(kind), files.EncodeCheckpoint(entries))
 	for i, s := range slots {
 		switch {
 		case err == nil:
 			s.kept[kind] = now[i]
-		case IsOutOfDescriptors(err) && now[i] != s.kept[kind]: // the rename may have happened without its sync
+		case files.IsOutOfDescriptors(err) && now[i] != s.kept[kind]: // the rename may have happened without its sync
 			s.kept[kind] = unknownOffset
 		}
 	}
@@ -109,9 +110,9 @@ func (c *checkpointer) keepLocked(kind int, always bool) error {
 
 // writeRoot replaces a file in the root of a directory. On a full disk it gives up the ballast for it.
 func (dir *directory) writeRoot(name string, b []byte) error {
-	err := WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
-	if IsDiskFull(err) && dir.dropBallast() {
-		err = WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
+	err := files.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
+	if files.IsDiskFull(err) && dir.dropBallast() {
+		err = files.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	}
 	return err
 }
@@ -134,7 +135,7 @@ func (c *checkpointer) beforeCut(s *slot, to int64) error {
 
 // exorcise writes the checkpoints anew when they mention tp though the directory does not have it: a new log under that
 // name would inherit the log start and recovery point of the old one.
-func (c *checkpointer) exorcise(tp TopicPartition) error {
+func (c *checkpointer) exorcise(tp files.TopicPartition) error {
 	c.keeping.Lock()
 	defer c.keeping.Unlock()
 	if !c.ghosts[tp] {
@@ -150,7 +151,7 @@ func (c *checkpointer) exorcise(tp TopicPartition) error {
 }
 
 // haunt notes that the checkpoints on disk mention a partition that leaves the directory.
-func (c *checkpointer) haunt(tp TopicPartition) {
+func (c *checkpointer) haunt(tp files.TopicPartition) {
 	c.keeping.Lock()
 	defer c.keeping.Unlock()
 	c.ghosts[tp] = true
@@ -184,7 +185,7 @@ func (c *checkpointer) keeper(ctx context.Context) {
 			c.dir.measure()
 			look.Reset(c.dir.nextMeasure())
 		}
-		var offline *OfflineError
+		var offline *files.OfflineError
 		if errors.As(err, &offline) {
 			return
 		}

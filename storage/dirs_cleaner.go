@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // CleanerOptions say how compacted logs are cleaned. The zero value cleans nothing.
@@ -140,7 +142,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
 // cleanFailed sets a log aside for some time; a damaged one until it is rebuilt or opened again. The others go on.
 func (c *cleaner) cleanFailed(l *Log, err error, o *CleanerOptions) {
 	c.postpone(l, c.o.Mono().Add(max(o.Backoff, time.Second)))
-	var bad *CorruptError
+	var bad *files.CorruptError
 	switch {
 	case errors.As(err, &bad):
 		c.damaged(l, Damage{From: l.Start(), To: l.End(), Err: bad})

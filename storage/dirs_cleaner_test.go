@@ -6,11 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // compactedLog opens a compacted log of a rig with n settled records of two keys.
-func (r *rig) compactedLog(d *Dirs, tp TopicPartition, n int) *Log {
+func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *Log {
 	r.t.Helper()
 	c := small_S()
 	compacting_S(&c)
@@ -36,7 +37,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		r.o.Cleaner = CleanerOptions{Threads: 2, Backoff: 15 * time.Second}
-		var damaged []TopicPartition
+		var damaged []files.TopicPartition
 		r.o.OnDamaged = func(l *Log, dmg Damage) {
 			if dmg.Err == nil || dmg.To != l.End() {
 				t.Errorf("%+v", dmg)
@@ -47,10 +48,10 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		stop := r.run(d)
 		var logs []*Log
 		for i := range 5 {
-			logs = append(logs, r.compactedLog(d, TopicPartition{Topic: "t", Partition: int32(i)}, 50))
+			logs = append(logs, r.compactedLog(d, files.TopicPartition{Topic: "t", Partition: int32(i)}, 50))
 		}
 		bad := r.compactedLog(d, orders, 50)
-		r.flip(join("/d", orders.String(), SegmentName(0)+SuffixLog), 8*100)
+		r.flip(join("/d", orders.String(), files.SegmentName(0)+files.SuffixLog), 8*100)
 		plain := r.log(d, clicks, 1)
 		r.fill(plain, 50)
 		after(16 * time.Second)
@@ -79,7 +80,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		stop()
 		r.close(d)
 		d = r.start()
-		l := r.compactedLog(d, TopicPartition{Topic: "t", Partition: 1}, 0)
+		l := r.compactedLog(d, files.TopicPartition{Topic: "t", Partition: 1}, 0)
 		if got := l.Checkpoint().Cleaned; got != 50 {
 			t.Errorf("compacted up to %d after a restart", got)
 		}
@@ -88,7 +89,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		}
 		r.kill()
 		d = r.start()
-		l = r.compactedLog(d, TopicPartition{Topic: "t", Partition: 1}, 0)
+		l = r.compactedLog(d, files.TopicPartition{Topic: "t", Partition: 1}, 0)
 		if got := l.Checkpoint().Cleaned; got > 10 {
 			t.Errorf("compacted up to %d after a cut to 10 and a crash", got)
 		}
@@ -125,7 +126,7 @@ func TestOffsetsTopicShrinks(t *testing.T) {
 		r.o.Cleaner = CleanerOptions{Threads: 1}
 		d := r.start()
 		stop := r.run(d)
-		l := r.compactedLog(d, TopicPartition{Topic: "__consumer_offsets", Partition: 0}, 0)
+		l := r.compactedLog(d, files.TopicPartition{Topic: "__consumer_offsets", Partition: 0}, 0)
 		largest, settled := int64(0), int64(0)
 		for round := range 20 {
 			for i := range 200 {

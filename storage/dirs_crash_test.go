@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -259,7 +260,7 @@ func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
 		r.f.Crash()
 		r.disk.LoseUnsynced()
 		d = r.start()
-		for i, tp := range []TopicPartition{orders, clicks} {
+		for i, tp := range []files.TopicPartition{orders, clicks} {
 			l := r.log(d, tp, byte(i+1))
 			if l.End() < r.synced[tp] || r.synced[tp] == 0 {
 				t.Fatalf("seed %d: %s ends at %d, %d was synced", seed, tp, l.End(), r.synced[tp])
@@ -325,7 +326,7 @@ func stallDirs(t *testing.T, n int, end func(*rig)) (hit bool) {
 	hit = r.f.Count(vfs.Changes()...) >= from
 	during := d.Problems()
 	close(answers)
-	if err := <-lived; err != nil && !errors.As(err, new(*StallError)) || hit && len(during) == 0 {
+	if err := <-lived; err != nil && !errors.As(err, new(*files.StallError)) || hit && len(during) == 0 {
 		t.Fatalf("stall at %d: %v, problems %v", n, err, during)
 	}
 	after(time.Second)

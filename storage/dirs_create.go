@@ -10,11 +10,12 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // create makes the directory of a new partition.
 func (d *Dirs) create(s *slot, r OpenRequest) error {
-	if !ValidTopic(r.Topic) || r.Partition < 0 {
+	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
 		return fmt.Errorf("%q is no name for a partition's directory", r.TopicPartition)
 	}
 	dir, err := d.place(r)
@@ -38,8 +39,8 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 	}
 	if !r.TopicID.IsZero() {
 		// Durable with the first segment, before there is a record; lost until then, it is written again.
-		m := PartitionMetadata{TopicID: r.TopicID}
-		if err := Replace(dir.fs, filepath.Join(path, PartitionMetadataFile), m.Encode()); err != nil {
+		m := files.PartitionMetadata{TopicID: r.TopicID}
+		if err := files.Replace(dir.fs, filepath.Join(path, files.PartitionMetadataFile), m.Encode()); err != nil {
 			return err
 		}
 	}
@@ -123,10 +124,10 @@ func (dir *directory) makePartitionDir(r OpenRequest) error {
 		return fmt.Errorf("%s and %s are one directory here: the file system of %s ignores case; use another topic name",
 			name, siblings[0].Name(), dir.path)
 	}
-	m, err := ReadPartitionMetadata(dir.fs, path)
+	m, err := files.ReadPartitionMetadata(dir.fs, path)
 	sameTopic := err == nil && m.TopicID == r.TopicID
 	for _, e := range names {
-		if _, _, segment := ParseSegmentName(e.Name()); segment || !sameTopic && e.Name() != PartitionMetadataFile+SuffixTmp {
+		if _, _, segment := files.ParseSegmentName(e.Name()); segment || !sameTopic && e.Name() != files.PartitionMetadataFile+files.SuffixTmp {
 			return fmt.Errorf("cannot create a log in %s: it holds %s of an earlier log; move the directory away", path, e.Name())
 		}
 	}

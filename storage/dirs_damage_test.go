@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -17,7 +18,7 @@ const ordersDir = "/d/orders-0"
 // batchBytes is the size of a batch of fill. A segment of small holds 23.
 const batchBytes = 171
 
-func segmentPath(base int64) string { return join(ordersDir, SegmentName(base)+SuffixLog) }
+func segmentPath(base int64) string { return join(ordersDir, files.SegmentName(base)+files.SuffixLog) }
 
 func (r *rig) must(errs ...error) {
 	r.t.Helper()
@@ -29,8 +30,8 @@ func (r *rig) must(errs ...error) {
 // edit changes a file behind the broker's back.
 func (r *rig) edit(path string, change func([]byte) []byte) {
 	r.t.Helper()
-	p, err := ReadIfExists(r.disk, path)
-	r.must(err, WriteSynced(r.disk, path, change(p)))
+	p, err := files.ReadIfExists(r.disk, path)
+	r.must(err, files.WriteSynced(r.disk, path, change(p)))
 }
 
 func (r *rig) shorten(path string, by int) {
@@ -45,13 +46,13 @@ func (r *rig) xor(path string, pos int, mask byte) {
 func (r *rig) removeSegments(bases ...int64) {
 	for _, base := range bases {
 		r.removeAllButSnapshot(base)
-		r.must(r.disk.RemoveAll(join(ordersDir, SegmentName(base)+SuffixSnapshot)))
+		r.must(r.disk.RemoveAll(join(ordersDir, files.SegmentName(base)+files.SuffixSnapshot)))
 	}
 }
 
 func (r *rig) removeAllButSnapshot(base int64) {
-	for _, suffix := range []string{SuffixIndex, SuffixTime, SuffixLog, SuffixTxn} {
-		r.must(r.disk.RemoveAll(SegmentPath(ordersDir, base, suffix)))
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime, files.SuffixLog, files.SuffixTxn} {
+		r.must(r.disk.RemoveAll(files.SegmentPath(ordersDir, base, suffix)))
 	}
 }
 
@@ -82,7 +83,7 @@ func (r *rig) restartSound() (*Dirs, *Log) {
 
 func (r *rig) refused(d *Dirs) {
 	r.t.Helper()
-	var bad *CorruptError
+	var bad *files.CorruptError
 	if _, err := d.Open(orders, r.id(1), small_S()); !errors.As(err, &bad) || !strings.HasPrefix(bad.Path, ordersDir) {
 		r.t.Fatalf("open of a damaged log: %v", err)
 	}
@@ -207,7 +208,7 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 		} else {
 			err = fill(l, 1)
 		}
-		var bad *CorruptError
+		var bad *files.CorruptError
 		if !errors.As(err, &bad) || bad.Path != segmentPath(69) || bad.Pos != 10*batchBytes {
 			t.Fatalf("clean %v: %v", clean, err)
 		}
@@ -319,7 +320,7 @@ func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
 			r.must(s.Write(r.disk, "/d"))
 		},
 		"Kafka": func(r *rig, _ StartRecord) {
-			r.must(WriteAtomic(r.disk, "/d/"+HighWatermarkFile, []byte("0\n1\norders 0 80\n")))
+			r.must(files.WriteAtomic(r.disk, "/d/"+files.HighWatermarkFile, []byte("0\n1\norders 0 80\n")))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 const lockFile = ".lock"
@@ -51,7 +52,7 @@ func newDirectory(d *Dirs, path string) *directory {
 		key = filepath.Clean(path)
 	}
 	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
-	dir.checkpoints = checkpointer{env: &d.env, dir: dir, ghosts: map[TopicPartition]bool{}}
+	dir.checkpoints = checkpointer{env: &d.env, dir: dir, ghosts: map[files.TopicPartition]bool{}}
 	dir.syncs = syncScheduler{env: &d.env, dir: dir}
 	w.notify = func() { d.failures <- dir } // has room for one of each
 	w.budget.Store(unlimitedBudget)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -54,10 +55,10 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		go func() { written <- fill(l, 1) }()
 		after(20 * time.Second)
 		r.must(d.Delete(clicks))
-		_, created := d.Open(TopicPartition{Topic: "new", Partition: 0}, r.id(3), small_S())
+		_, created := d.Open(files.TopicPartition{Topic: "new", Partition: 0}, r.id(3), small_S())
 		_, reopened := d.Open(clicks, r.id(2), small_S())
 		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateIn(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err} {
-			if !errors.As(err, new(*StallError)) {
+			if !errors.As(err, new(*files.StallError)) {
 				t.Errorf("call %d during the stall: %v", i, err)
 			}
 		}
@@ -109,7 +110,7 @@ func TestSuspendIsNoClockJump(t *testing.T) {
 
 func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 	for _, names := range []bool{true, false} { // whether its files can
-		for _, suffix := range []string{SuffixDelete, SuffixStray} {
+		for _, suffix := range []string{files.SuffixDelete, files.SuffixStray} {
 			r := newRig(t, 1)
 			d, _ := r.written()
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -119,12 +120,12 @@ func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 				return vfs.Overlay(r.disk)(op)
 			})
 			r.must(d.retire(orders, suffix))
-			if suffix == SuffixStray {
+			if suffix == files.SuffixStray {
 				if report, err := Verify(r.disk, join("/d", r.names("/d")[0]), VerifyOptions{}); err != nil || report.Records != 80 {
 					t.Errorf("files %v: the stray has %d records, %v", names, report.Records, err)
 				}
 			}
-			if names || suffix == SuffixDelete {
+			if names || suffix == files.SuffixDelete {
 				r.ends(r.log(d, orders, 2), 0, 0)
 			} else if _, err := d.Open(orders, r.id(2), small_S()); err == nil || !strings.Contains(err.Error(), "of an earlier log") {
 				t.Errorf("a new topic in the place of a stray: %v", err)
@@ -137,7 +138,7 @@ func TestNamesThatDifferInCaseShareNoDirectory(t *testing.T) {
 	r := newRig(t, 1)
 	r.disk.IgnoreCase()
 	d, _ := r.written()
-	upper := TopicPartition{Topic: "Orders", Partition: 0}
+	upper := files.TopicPartition{Topic: "Orders", Partition: 0}
 	if _, err := d.Open(upper, r.id(2), small_S()); err == nil || !strings.Contains(err.Error(), "Orders-0 and orders-0 are one directory") {
 		t.Fatalf("open: %v", err)
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"path/filepath"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 func (dir *directory) doubt(reason string) error { return dir.doubts.Add(dir.fs, dir.path, reason) }
@@ -22,7 +24,7 @@ func (dir *directory) markPaths() []string {
 
 // markFailed writes the failure mark of a directory that failed in this run, once.
 func (dir *directory) markFailed() {
-	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*StallError)) {
+	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*files.StallError)) {
 		return
 	}
 	dir.marking.Do(func() {
@@ -30,7 +32,7 @@ func (dir *directory) markFailed() {
 		go func() { // ends when the disk answers
 			defer close(done)
 			for _, path := range dir.markPaths() {
-				if err := WriteUnsynced(dir.o.FS, path, nil); err != nil {
+				if err := files.WriteUnsynced(dir.o.FS, path, nil); err != nil {
 					dir.o.Logger.Warn("cannot mark the log directory as failed", "dir", dir.path, "err", err)
 				}
 			}
@@ -61,7 +63,7 @@ func (dir *directory) recordTrust(last *DirState) error {
 		return err
 	}
 	if err := dir.checkpoints.keepManifest(); err != nil || !last.Failed {
-		return IgnoreDiskFull(err)
+		return files.IgnoreDiskFull(err)
 	}
 	for _, path := range dir.markPaths() {
 		err = errors.Join(err, dir.o.FS.RemoveAll(path), dir.fs.SyncDir(filepath.Dir(path)))

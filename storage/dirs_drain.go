@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // moveFiles renames a partition's directory file by file: overlayfs cannot rename a directory that came with the image.
@@ -43,9 +44,9 @@ func drainDir(fsys vfs.FS, dir string, take func(name string) error) error {
 	var others, last []string
 	for _, e := range slices.Backward(entries) {
 		switch name := e.Name(); {
-		case strings.HasSuffix(name, SuffixLog):
+		case strings.HasSuffix(name, files.SuffixLog):
 			steps = append(steps, []string{name})
-		case name == PartitionMetadataFile:
+		case name == files.PartitionMetadataFile:
 			last = append(last, name)
 		default:
 			others = append(others, name)

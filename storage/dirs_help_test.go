@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -24,19 +25,19 @@ type rig struct {
 	f    *vfs.Faulty // what the running process sees
 
 	mu     sync.Mutex
-	synced map[TopicPartition]int64
+	synced map[files.TopicPartition]int64
 }
 
 var (
-	orders = TopicPartition{Topic: "orders", Partition: 0}
-	clicks = TopicPartition{Topic: "clicks", Partition: 3}
+	orders = files.TopicPartition{Topic: "orders", Partition: 0}
+	clicks = files.TopicPartition{Topic: "clicks", Partition: 3}
 )
 
 func newRig(t testing.TB, seed uint64, paths ...string) *rig {
 	if len(paths) == 0 {
 		paths = []string{"/d"}
 	}
-	r := &rig{t: t, disk: vfs.NewMem(seed), synced: map[TopicPartition]int64{}}
+	r := &rig{t: t, disk: vfs.NewMem(seed), synced: map[files.TopicPartition]int64{}}
 	r.o = DirsOptions{
 		Paths: paths, ClusterID: "c", NodeID: 1, Wall: time.Now,
 		Rand: rand.NewChaCha8([32]byte{byte(seed), 1}), DirsLimits: DirsLimits{FlushInterval: time.Second}, SyncWorkers: 2,
@@ -78,7 +79,7 @@ func (r *rig) run(d *Dirs) (stop func()) {
 	}
 }
 
-func (r *rig) log(d *Dirs, tp TopicPartition, id byte) *Log {
+func (r *rig) log(d *Dirs, tp files.TopicPartition, id byte) *Log {
 	r.t.Helper()
 	l, err := d.Open(tp, r.id(id), small_S())
 	if err != nil {

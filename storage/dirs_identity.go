@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // ForeignDirError refuses a log directory of another cluster or node.
@@ -70,7 +71,7 @@ func (st *startup) settle(dir *directory, record **StartRecord) (fresh bool, err
 	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.Existing && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
 	}
-	if err := MakeDir(st.o.FS, dir.path); err != nil {
+	if err := files.MakeDir(st.o.FS, dir.path); err != nil {
 		return false, err
 	}
 	if dir.lock, err = dir.fs.Lock(filepath.Join(dir.path, lockFile)); err != nil {
@@ -79,8 +80,8 @@ func (st *startup) settle(dir *directory, record **StartRecord) (fresh bool, err
 	if *record, err = ReadStart(dir.fs, dir.path); err != nil {
 		return false, err
 	}
-	m, merr := ReadMetaProperties(dir.fs, dir.path)
-	var damaged *CorruptError
+	m, merr := files.ReadMetaProperties(dir.fs, dir.path)
+	var damaged *files.CorruptError
 	missing := errors.Is(merr, fs.ErrNotExist)
 	switch {
 	case merr == nil && st.mine(dir, m) == nil && !m.DirectoryID.IsZero():
@@ -92,7 +93,7 @@ func (st *startup) settle(dir *directory, record **StartRecord) (fresh bool, err
 	if r := *record; r != nil && st.mine(dir, r.Meta) == nil {
 		st.o.Logger.Warn("meta.properties is missing or damaged and written anew", "dir", dir.path, "err", merr)
 		dir.id = r.Meta.DirectoryID
-		return false, WriteMetaProperties(dir.fs, dir.path, r.Meta, st.o.Wall())
+		return false, files.WriteMetaProperties(dir.fs, dir.path, r.Meta, st.o.Wall())
 	}
 	switch {
 	case merr == nil && st.mine(dir, m) == nil:
@@ -108,7 +109,7 @@ func (st *startup) settle(dir *directory, record **StartRecord) (fresh bool, err
 }
 
 // mine refuses a directory of another cluster or node.
-func (st *startup) mine(dir *directory, m MetaProperties) error {
+func (st *startup) mine(dir *directory, m files.MetaProperties) error {
 	if m.ClusterID != st.o.ClusterID && m.ClusterID != "" {
 		return &ForeignDirError{dir.path, "cluster", st.o.ClusterID, m.ClusterID}
 	}
@@ -125,8 +126,8 @@ func (dir *directory) vacant() (bool, error) {
 		return false, err
 	}
 	for _, e := range entries {
-		if _, kind := ParseDirName(e.Name()); e.IsDir() && kind != "?" {
-			return false, fmt.Errorf("log directory %s holds partitions (%s) but no %s that says whose they are", dir.path, e.Name(), MetaPropertiesFile)
+		if _, kind := files.ParseDirName(e.Name()); e.IsDir() && kind != "?" {
+			return false, fmt.Errorf("log directory %s holds partitions (%s) but no %s that says whose they are", dir.path, e.Name(), files.MetaPropertiesFile)
 		}
 	}
 	return true, nil
@@ -163,8 +164,8 @@ func (st *startup) name(dir *directory) error {
 		return err
 	}
 	dir.id = id
-	m := MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: id}
-	return WriteMetaProperties(dir.fs, dir.path, m, st.o.Wall())
+	m := files.MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: id}
+	return files.WriteMetaProperties(dir.fs, dir.path, m, st.o.Wall())
 }
 
 // refuseCopies takes a directory offline that has the id of another one: it was copied.
@@ -198,7 +199,7 @@ func (st *startup) beginRun(dir *directory, last *DirState) error {
 		}
 	}
 	dir.start = StartRecord{
-		Meta:        MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
+		Meta:        files.MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
 		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, Known: startsAfter(old), Previous: old,
 	}
 	if lost := st.lostSibling(old); lost != "" {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -21,7 +22,7 @@ func TestStallIsChangedAtRunTime(t *testing.T) {
 		stop := r.run(d)
 		open := make(chan struct{})
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Write && op.Path == join("/d", orders.String(), SegmentName(0)+SuffixLog) {
+			if op.Kind == vfs.Write && op.Path == join("/d", orders.String(), files.SegmentName(0)+files.SuffixLog) {
 				<-open
 			}
 			return nil
@@ -39,7 +40,7 @@ func TestStallIsChangedAtRunTime(t *testing.T) {
 		}
 		d.SetLimits(DirsLimits{Stall: 10 * time.Second})
 		after(4 * time.Second)
-		var stall *StallError
+		var stall *files.StallError
 		if err := l.Unwritable(); !errors.As(err, &stall) || stall.After != 10*time.Second {
 			t.Errorf("not stalled: %v", err)
 		}
@@ -61,7 +62,7 @@ func TestReserveIsChangedAtRunTime(t *testing.T) {
 		r.fill(l, 1)
 		d.SetLimits(DirsLimits{Reserve: DiskReserve{MaxBytes: 100 << 20}})
 		after(3 * time.Second)
-		var full *FullError
+		var full *files.FullError
 		if err := fill(l, 1); !errors.As(err, &full) {
 			t.Errorf("append within the reserve: %v", err)
 		}
@@ -108,7 +109,7 @@ func TestDirectoriesAreCordonedAtRunTime(t *testing.T) {
 	d := r.start()
 	d.SetLimits(DirsLimits{Cordoned: []string{"/a"}})
 	for i := range 4 {
-		if l := r.log(d, TopicPartition{Topic: "t", Partition: int32(i)}, 1); l.Dir() != join("/b", TopicPartition{Topic: "t", Partition: int32(i)}.String()) {
+		if l := r.log(d, files.TopicPartition{Topic: "t", Partition: int32(i)}, 1); l.Dir() != join("/b", files.TopicPartition{Topic: "t", Partition: int32(i)}.String()) {
 			t.Errorf("log %d is %s", i, l.Dir())
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // largeManifest is the number of logs above which new ones wait for the next checkpoint to be listed. Creating topics
@@ -68,7 +69,7 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 
 // unlist takes partitions out of the manifests, with one write for each directory. Where that is not possible now,
 // setAside does it for each partition.
-func (d *Dirs) unlist(tps []TopicPartition) {
+func (d *Dirs) unlist(tps []files.TopicPartition) {
 	slots := map[*directory][]*slot{}
 	d.table.mu.RLock()
 	for _, tp := range tps {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // NoSuchDirError refuses a move to a directory that is not one of log.dirs.
@@ -19,7 +20,7 @@ type NoSuchDirError struct{ Path string }
 func (e *NoSuchDirError) Error() string { return e.Path + " is none of the log directories" }
 
 // NoSuchLogError refuses to move a partition that has no log here.
-type NoSuchLogError struct{ TopicPartition TopicPartition }
+type NoSuchLogError struct{ TopicPartition files.TopicPartition }
 
 func (e *NoSuchLogError) Error() string { return "there is no log of " + e.TopicPartition.String() }
 
@@ -89,7 +90,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 type moveJob struct {
-	tp TopicPartition
+	tp files.TopicPartition
 	to *directory
 }
 
@@ -98,7 +99,7 @@ type moveJob struct {
 // was asked for before. A move that a stop of the process interrupts is forgotten.
 //
 // Errors: *NoSuchDirError, *NoSuchLogError, *OfflineError, ErrClosed.
-func (d *Dirs) Move(tp TopicPartition, path string) error {
+func (d *Dirs) Move(tp files.TopicPartition, path string) error {
 	var to *directory
 	for _, dir := range d.dirs {
 		if filepath.Clean(dir.path) == filepath.Clean(path) {
@@ -137,7 +138,7 @@ func (mv *mover) add(j moveJob) {
 }
 
 // drop calls off what was asked for before.
-func (mv *mover) drop(tp TopicPartition) {
+func (mv *mover) drop(tp files.TopicPartition) {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
 	left := mv.mu.waiting[:0]
@@ -227,13 +228,13 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 		return err
 	}
 	if room := j.to.watch.budget.Load(); room < l.Size() {
-		return &FullError{Dir: j.to.path, Err: fmt.Errorf("the log has %d bytes, %d are left above the reserve", l.Size(), room)}
+		return &files.FullError{Dir: j.to.path, Err: fmt.Errorf("the log has %d bytes, %d are left above the reserve", l.Size(), room)}
 	}
 	unique, err := uuid.New(mv.o.Rand)
 	if err != nil {
 		return err
 	}
-	tmp := filepath.Join(j.to.path, AsideName(j.tp, unique, SuffixFuture))
+	tmp := filepath.Join(j.to.path, files.AsideName(j.tp, unique, files.SuffixFuture))
 	if err := j.to.fs.MkdirAll(tmp, 0o755); err != nil {
 		return err
 	}
@@ -302,7 +303,7 @@ func (mv *mover) exchange(s, n *slot, tmp string) error {
 	if err := n.dir.fs.SyncDir(n.dir.path); err != nil {
 		return errors.Join(err, n.dir.fs.Rename(n.path(), tmp))
 	}
-	old := filepath.Join(s.dir.path, AsideName(s.tp, aside, SuffixDelete))
+	old := filepath.Join(s.dir.path, files.AsideName(s.tp, aside, files.SuffixDelete))
 	err = s.dir.fs.Rename(s.path(), old)
 	if errors.Is(err, syscall.EXDEV) {
 		err = moveFiles(s.dir.fs, s.path(), old)

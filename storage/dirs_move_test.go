@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -223,7 +224,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 		t.Fatalf("crash at %d: %v", n, rerr)
 	}
 	for _, name := range append(r.names("/a"), r.names("/b")...) {
-		if strings.HasSuffix(name, SuffixFuture) && d.dirs[1].reap.pending() == 0 {
+		if strings.HasSuffix(name, files.SuffixFuture) && d.dirs[1].reap.pending() == 0 {
 			t.Fatalf("crash at %d: %s stays", n, name)
 		}
 	}

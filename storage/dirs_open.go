@@ -9,11 +9,12 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // OpenRequest asks for one partition's log.
 type OpenRequest struct {
-	TopicPartition
+	files.TopicPartition
 	TopicID uuid.UUID
 	Config  Config
 	New     bool // the partition was made just now: it cannot be in a directory that is offline
@@ -22,11 +23,11 @@ type OpenRequest struct {
 // Open returns the log of tp, with topic id id. One that is on disk is opened, and recovered if the last run crashed. If
 // it is of another topic with that name, it is set aside. Otherwise the log is made, in the directory with the fewest.
 // But a log that may lie in a directory that is offline is not made anew: *OfflineError.
-func (d *Dirs) Open(tp TopicPartition, id uuid.UUID, c Config) (*Log, error) {
+func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c Config) (*Log, error) {
 	var log *Log
 	var err error
 	oerr := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: tp, TopicID: id, Config: c}},
-		func(_ TopicPartition, l *Log, e error) { log, err = l, e })
+		func(_ files.TopicPartition, l *Log, e error) { log, err = l, e })
 	return log, errors.Join(oerr, err)
 }
 
@@ -43,9 +44,9 @@ type openJob struct {
 // OpenAll opens many logs at a time and hands over each as soon as it is there, on the caller's goroutine. Logs that must
 // be recovered are read by as many goroutines as RecoveryThreads says per directory, but never by all processors. What
 // is wrong with one log, a *StallError included, is given to each; OpenAll itself fails only when ctx ends, and then each has heard of all.
-func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(TopicPartition, *Log, error)) error {
+func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *Log, error)) error {
 	jobs := make([]openJob, len(rs))
-	seen := make(map[TopicPartition]bool, len(rs))
+	seen := make(map[files.TopicPartition]bool, len(rs))
 	for i, r := range rs {
 		jobs[i] = openJob{r: r}
 		if seen[r.TopicPartition] {
@@ -123,12 +124,12 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 		return
 	}
 	if s.leaving != "" || s.hint.Missing && (j.r.New || s.id != j.r.TopicID) {
-		s, j.err = d.setAside(s, cmp.Or(s.leaving, SuffixStray))
+		s, j.err = d.setAside(s, cmp.Or(s.leaving, files.SuffixStray))
 		if j.slot = s; j.err != nil {
 			return
 		}
 	}
-	if s.dir != nil && s.log == nil && IsDamagedID(s.id, j.r.TopicID) {
+	if s.dir != nil && s.log == nil && files.IsDamagedID(s.id, j.r.TopicID) {
 		d.o.Logger.Warn("damaged topic id is made anew", "topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
 		d.table.settleSlot(s, s.dir, uuid.UUID{})
 	}
@@ -146,10 +147,10 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 	case s.dir.offline() != nil:
 		j.err = s.dir.offline()
 	case s.hint.Missing:
-		j.err = MissingDirectory(s.path())
+		j.err = files.MissingDirectory(s.path())
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
 		// Of Kafka before 2.8, interrupted when it was made, or damaged.
-		if j.err = WritePartitionMetadata(s.dir.fs, s.path(), PartitionMetadata{TopicID: j.r.TopicID}); j.err == nil {
+		if j.err = files.WritePartitionMetadata(s.dir.fs, s.path(), files.PartitionMetadata{TopicID: j.r.TopicID}); j.err == nil {
 			d.table.settleSlot(s, s.dir, j.r.TopicID)
 		}
 	}
@@ -160,7 +161,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	d.o.Logger.Warn("log of an earlier topic of that name is set aside",
 		"topic", s.tp.Topic, "partition", s.tp.Partition, "dir", s.dir.path, "id", s.id, "want", id)
-	n, err := d.setAside(s, SuffixStray)
+	n, err := d.setAside(s, files.SuffixStray)
 	if err != nil {
 		return n, err
 	}

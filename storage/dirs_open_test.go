@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -39,7 +40,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 			found[f.Topic] = f.TopicID
 		}
 		for topic, want := range ends {
-			l, err := d.Open(TopicPartition{Topic: topic, Partition: 0}, found[topic], DefaultConfig())
+			l, err := d.Open(files.TopicPartition{Topic: topic, Partition: 0}, found[topic], DefaultConfig())
 			if err != nil {
 				t.Fatalf("clean %v: %s: %v", clean, topic, err)
 			}
@@ -53,7 +54,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 		r.close(d)
 		d = r.start()
 		for topic, want := range ends {
-			l, err := d.Open(TopicPartition{Topic: topic, Partition: 0}, found[topic], DefaultConfig())
+			l, err := d.Open(files.TopicPartition{Topic: topic, Partition: 0}, found[topic], DefaultConfig())
 			if err != nil || l.End() != want[1]+3 || l.Start() != want[0] {
 				t.Errorf("clean %v: %s again: %v", clean, topic, err)
 			}
@@ -68,12 +69,12 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 func TestOpenAllTellsOfEachLog(t *testing.T) {
 	r := newRig(t, 1, "/a", "/b")
 	d := r.start()
-	rs := []OpenRequest{{TopicPartition: TopicPartition{Topic: "../evil", Partition: 0}, Config: small_S()}, {TopicPartition: orders, Config: small_S()}, {TopicPartition: orders, Config: small_S()}}
+	rs := []OpenRequest{{TopicPartition: files.TopicPartition{Topic: "../evil", Partition: 0}, Config: small_S()}, {TopicPartition: orders, Config: small_S()}, {TopicPartition: orders, Config: small_S()}}
 	for i := range int32(50) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S()})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S()})
 	}
-	got, failed := map[TopicPartition]*Log{}, 0
-	err := d.OpenAll(context.Background(), rs, func(tp TopicPartition, l *Log, err error) {
+	got, failed := map[files.TopicPartition]*Log{}, 0
+	err := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *Log, err error) {
 		if err != nil {
 			failed++
 			return
@@ -84,7 +85,7 @@ func TestOpenAllTellsOfEachLog(t *testing.T) {
 		t.Errorf("%d opened, %d failed, %v", len(got), failed, err)
 	}
 	again := 0
-	err = d.OpenAll(context.Background(), rs[3:], func(tp TopicPartition, l *Log, err error) {
+	err = d.OpenAll(context.Background(), rs[3:], func(tp files.TopicPartition, l *Log, err error) {
 		if l == got[tp] {
 			again++
 		}
@@ -95,7 +96,7 @@ func TestOpenAllTellsOfEachLog(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	told := 0
-	if err := d.OpenAll(ctx, rs, func(TopicPartition, *Log, error) { told++ }); !errors.Is(err, context.Canceled) || told != len(rs) {
+	if err := d.OpenAll(ctx, rs, func(files.TopicPartition, *Log, error) { told++ }); !errors.Is(err, context.Canceled) || told != len(rs) {
 		t.Errorf("told %d times, %v", told, err)
 	}
 	r.close(d)
@@ -116,9 +117,9 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	const n = 20
 	var rs []OpenRequest
 	for i := range int32(n) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S(), New: true})
 	}
-	if err := d.OpenAll(context.Background(), rs, func(_ TopicPartition, _ *Log, err error) {
+	if err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, _ *Log, err error) {
 		if err != nil {
 			t.Error(err)
 		}
@@ -130,7 +131,7 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	if names, dirs := after[vfs.Sync]-before[vfs.Sync], after[vfs.SyncDir]-before[vfs.SyncDir]; names != n+1 || dirs != n+2 { // one of each is for the manifest
 		t.Errorf("%d files and %d directories synced for %d logs", names, dirs, n)
 	}
-	l, _ := d.Get(TopicPartition{Topic: "t", Partition: 3})
+	l, _ := d.Get(files.TopicPartition{Topic: "t", Partition: 3})
 	r.fill(l, 10)
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
@@ -156,7 +157,7 @@ func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
 	for g := range 8 {
 		wg.Go(func() {
 			for i := range 50 {
-				tp := TopicPartition{Topic: "t", Partition: int32(i % 3)}
+				tp := files.TopicPartition{Topic: "t", Partition: int32(i % 3)}
 				switch (g + i) % 4 {
 				case 0:
 					_ = d.Delete(tp)
@@ -191,7 +192,7 @@ func TestRecoveryIsBounded(t *testing.T) {
 	r.o.RecoveryThreads = 2
 	d := r.start()
 	for i := range int32(40) {
-		r.fill(r.log(d, TopicPartition{Topic: "t", Partition: i}, 1), 5)
+		r.fill(r.log(d, files.TopicPartition{Topic: "t", Partition: i}, 1), 5)
 	}
 	r.kill()
 	d = r.start()
@@ -216,9 +217,9 @@ func TestRecoveryIsBounded(t *testing.T) {
 	})
 	var rs []OpenRequest
 	for i := range int32(40) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S()})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S()})
 	}
-	err := d.OpenAll(context.Background(), rs, func(_ TopicPartition, l *Log, err error) {
+	err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *Log, err error) {
 		if err != nil || l.End() != 5 {
 			t.Errorf("open: %v", err)
 		}
@@ -244,12 +245,12 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	}
 	var rs []OpenRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: DefaultConfig(), New: true})
 	}
 	open := func() {
 		t.Helper()
 		most := 0
-		err := d.OpenAll(context.Background(), rs, func(_ TopicPartition, l *Log, err error) {
+		err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *Log, err error) {
 			if err == nil {
 				err = fill(l, 1)
 			}
@@ -290,7 +291,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 			t.Fatal(err)
 		}
 		for p := range int32(4) {
-			l, err := d.Open(TopicPartition{Topic: "t", Partition: p}, uuid.UUID{1}, small_S())
+			l, err := d.Open(files.TopicPartition{Topic: "t", Partition: p}, uuid.UUID{1}, small_S())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -332,14 +333,14 @@ func TestDescriptorLimitIsNotReached(t *testing.T) {
 	o := DirsOptions{Paths: []string{t.TempDir()}, ClusterID: "c", NodeID: 1}
 	var rs []OpenRequest
 	for i := range int32(300) {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: DefaultConfig(), New: true})
 	}
 	for range 2 {
 		d, err := OpenDirs(o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = d.OpenAll(context.Background(), rs, func(tp TopicPartition, l *Log, err error) {
+		err = d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *Log, err error) {
 			if err == nil {
 				err = fill(l, 2)
 			}

@@ -1,5 +1,7 @@
 package storage
 
+import "github.com/karstlog/karst/storage/files"
+
 // Kinds of DirProblem.
 const (
 	DirOffline = "offline" // after an I/O error, until a restart
@@ -23,7 +25,7 @@ func (d *Dirs) Problems() []DirProblem {
 		} else if stall := dir.watch.stalled.Load(); stall != nil {
 			out = append(out, DirProblem{dir.path, DirStalled, stall})
 		} else if dir.watch.full.Load() {
-			out = append(out, DirProblem{dir.path, DirFull, &FullError{Dir: dir.path}})
+			out = append(out, DirProblem{dir.path, DirFull, &files.FullError{Dir: dir.path}})
 		}
 	}
 	return out

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // strayFile is put into a directory that is set aside and says when, in ms, so that it can be deleted days later.
@@ -18,20 +19,20 @@ const strayFile = "karst.stray"
 // Delete removes a partition: its log refuses everything, the directory is renamed, and unlinked when
 // file.delete.delay.ms is over. Readers that hold a Slice finish. An unknown partition is no error. In a stalled
 // directory Delete and Stray return at once and take effect when the stall ends.
-func (d *Dirs) Delete(tp TopicPartition) error { return d.retire(tp, SuffixDelete) }
+func (d *Dirs) Delete(tp files.TopicPartition) error { return d.retire(tp, files.SuffixDelete) }
 
 // Stray sets partitions aside that the cluster does not know: their directories are renamed, kept for some days, and
 // deleted then. An unknown partition is no error.
-func (d *Dirs) Stray(tps ...TopicPartition) error {
+func (d *Dirs) Stray(tps ...files.TopicPartition) error {
 	d.unlist(tps)
 	errs := make([]error, len(tps))
 	for i, tp := range tps {
-		errs[i] = d.retire(tp, SuffixStray)
+		errs[i] = d.retire(tp, files.SuffixStray)
 	}
 	return errors.Join(errs...)
 }
 
-func (d *Dirs) retire(tp TopicPartition, suffix string) error {
+func (d *Dirs) retire(tp files.TopicPartition, suffix string) error {
 	s, err := d.table.claim(tp)
 	if err != nil {
 		return err
@@ -77,11 +78,11 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	if log != nil {
 		d.table.slotOf.Delete(log)
 		delay = log.Config().FileDeleteDelay
-		if suffix == SuffixDelete && log.Size() > 0 {
+		if suffix == files.SuffixDelete && log.Size() > 0 {
 			d.logger(log).Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
 				"reason", "the topic was deleted or the replica was reassigned")
 		}
-		if suffix == SuffixDelete || log.Close() != nil {
+		if suffix == files.SuffixDelete || log.Close() != nil {
 			log.Abandon()
 		}
 	}
@@ -90,8 +91,8 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 		return n, nil
 	}
 	// A deleted partition may stay in the manifest: it is known by its new name until the reaper comes.
-	if (suffix == SuffixStray || s.hint.Missing) && !s.unlisted.Load() {
-		if err := IgnoreDiskFull(s.dir.checkpoints.keepManifest()); err != nil {
+	if (suffix == files.SuffixStray || s.hint.Missing) && !s.unlisted.Load() {
+		if err := files.IgnoreDiskFull(s.dir.checkpoints.keepManifest()); err != nil {
 			return n, err
 		}
 	}
@@ -107,14 +108,14 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	if err != nil {
 		return err
 	}
-	aside := filepath.Join(dir.path, AsideName(s.tp, unique, suffix))
+	aside := filepath.Join(dir.path, files.AsideName(s.tp, unique, suffix))
 	if dir.fs.Rename(s.path(), aside) != nil {
 		_ = dir.checkpoints.keepManifest() // so that a half-moved log is no damage; the keeper retries and reports
 		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
 			return d.retireInPlace(s, suffix, err)
 		}
 	}
-	if suffix == SuffixStray {
+	if suffix == files.SuffixStray {
 		dir.reap.add(dir.strayFound(aside))
 		return dir.fs.SyncDir(dir.path)
 	}
@@ -126,7 +127,7 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 
 // retireInPlace handles a directory that cannot be moved. A stray is left alone: it may be somebody's only copy.
 func (d *Dirs) retireInPlace(s *slot, suffix string, cause error) error {
-	if suffix == SuffixStray {
+	if suffix == files.SuffixStray {
 		d.o.Logger.Warn("log cannot be set aside and stays where it is", "dir", s.path(), "err", cause)
 		return nil
 	}
@@ -139,10 +140,10 @@ func (dir *directory) strayFound(path string) doomedDir {
 	now := dir.clock.now()
 	since := now
 	note := filepath.Join(path, strayFile)
-	b, err := Read(dir.fs, note, MaxMetaBytes)
-	if ms, perr := ParseNumber(string(b), 64); err == nil && perr == nil {
+	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
+	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil {
 		since = time.UnixMilli(ms)
-	} else if err := WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
+	} else if err := files.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
 		dir.o.Logger.Warn("cannot note when a log was set aside", "dir", path, "err", err)
 	}
 	left := min(max(0, since.Add(dir.o.StrayKeep).Sub(now)), dir.o.StrayKeep)
@@ -161,7 +162,7 @@ type reaper struct {
 	mu struct {
 		sync.Mutex
 		doomed    []doomedDir
-		postponed []TopicPartition
+		postponed []files.TopicPartition
 	}
 	wake chan struct{}
 }
@@ -173,14 +174,14 @@ func (r *reaper) add(x doomedDir) {
 	notify(r.wake)
 }
 
-func (r *reaper) postpone(tp TopicPartition) {
+func (r *reaper) postpone(tp files.TopicPartition) {
 	r.mu.Lock()
 	r.mu.postponed = append(r.mu.postponed, tp)
 	r.mu.Unlock()
 	notify(r.wake)
 }
 
-func (r *reaper) takePostponed() (all []TopicPartition) {
+func (r *reaper) takePostponed() (all []files.TopicPartition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all, r.mu.postponed = r.mu.postponed, nil

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
@@ -173,12 +175,12 @@ func TestDirectoryWithoutTopicIDIsAdopted(t *testing.T) {
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 10)
 	r.kill()
-	if err := r.disk.Remove("/d/orders-0/" + PartitionMetadataFile); err != nil {
+	if err := r.disk.Remove("/d/orders-0/" + files.PartitionMetadataFile); err != nil {
 		t.Fatal(err)
 	}
 	d = r.start()
 	r.ends(r.log(d, orders, 7), 0, 10)
-	if m, err := ReadPartitionMetadata(r.disk, "/d/orders-0"); err != nil || m.TopicID != r.id(7) {
+	if m, err := files.ReadPartitionMetadata(r.disk, "/d/orders-0"); err != nil || m.TopicID != r.id(7) {
 		t.Errorf("%v %v", m, err)
 	}
 	r.close(d)

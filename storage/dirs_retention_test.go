@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -26,7 +27,7 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 			if full {
 				r.disk.SetCapacity(used())
 				_ = fill(l, 1)
-				if after(5 * time.Second); !errors.As(l.Unwritable(), new(*FullError)) {
+				if after(5 * time.Second); !errors.As(l.Unwritable(), new(*files.FullError)) {
 					t.Errorf("on a full disk: %v", l.Unwritable())
 				}
 				wait = time.Second

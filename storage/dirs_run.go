@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // runDirectory does the work of one directory until ctx ends.
@@ -83,7 +85,7 @@ func (dir *directory) leave() error {
 	if err := errors.Join(append(errs, dir.checkpoints.keepManifest())...); err != nil {
 		return err
 	}
-	clean := make(map[TopicPartition]ClosedLog, len(slots))
+	clean := make(map[files.TopicPartition]ClosedLog, len(slots))
 	for i, s := range slots {
 		switch {
 		case logs[i] != nil:

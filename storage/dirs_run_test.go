@@ -18,11 +18,12 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 // syncs counts how often the files of a partition's log were synced.
-func (r *rig) syncs(tp TopicPartition) int {
+func (r *rig) syncs(tp files.TopicPartition) int {
 	n := 0
 	for _, op := range r.f.Ops() {
 		if op.Kind == vfs.Sync && strings.Contains(op.Path, "/"+tp.String()+"/") && strings.HasSuffix(op.Path, ".log") {
@@ -144,7 +145,7 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		d := r.start()
 		l, other := r.log(d, orders, 1), r.log(d, clicks, 2)
 		var told []string
-		d.OnOffline(func(path string, err error, lost []TopicPartition) {
+		d.OnOffline(func(path string, err error, lost []files.TopicPartition) {
 			told = append(told, fmt.Sprint(path, lost, errors.Is(err, syscall.EIO)))
 		})
 		stop := r.run(d)
@@ -162,7 +163,7 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		}
 		r.f.Heal() // the next sync would succeed, and lie
 		r.f.Record(vfs.Changes()...)
-		var offline *OfflineError
+		var offline *files.OfflineError
 		if err := fill(l, 1); !errors.As(err, &offline) {
 			t.Errorf("append: %v", err)
 		}
@@ -187,7 +188,7 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		if err := d.Describe()[0].Err; !errors.Is(err, syscall.EIO) || len(d.Offline()) != 1 {
 			t.Errorf("described as %v, offline %v", err, d.Offline())
 		}
-		r.log(d, TopicPartition{Topic: "more", Partition: 0}, 3) // goes to the other one: what the failed one holds is known
+		r.log(d, files.TopicPartition{Topic: "more", Partition: 0}, 3) // goes to the other one: what the failed one holds is known
 		stop()
 		r.close(d)
 		if r.exists("/a/" + ShutdownFile) {
@@ -243,7 +244,7 @@ func TestDiskThatHangsHoldsUpNobodyElse(t *testing.T) {
 			t.Errorf("stalled early: %v", err)
 		}
 		after(4 * time.Second)
-		var stall *StallError
+		var stall *files.StallError
 		if err := fill(l, 1); !errors.As(err, &stall) || stall.Dir != "/a" {
 			t.Errorf("not stalled: %v", err)
 		}
@@ -274,7 +275,7 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 		c.SegmentBytes, c.RetentionBytes = 64<<10, -1
 		l.SetConfig(c)
 		stop := r.run(d)
-		var full *FullError
+		var full *files.FullError
 		var err error
 		for err == nil { // faster than anybody looks at the disk
 			_, err = l.Append(fixture.Spec{Size: 1000}.Build(), 0, time.Now())
@@ -320,7 +321,7 @@ func TestDiskFilledByOthersRefusesAppends(t *testing.T) {
 	r.fill(l, 20)
 	_, free, _ := r.disk.Space("/d")
 	r.disk.SetCapacity(1<<40 - free + 100)
-	var full *FullError
+	var full *files.FullError
 	if err := fill(l, 5); !errors.As(err, &full) || full.Err == nil {
 		t.Errorf("append: %v", err)
 	}
@@ -351,7 +352,7 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 		}
 		after(6 * time.Second)
 		read := func(kind int) int64 {
-			m, err := ReadCheckpoint(r.disk, "/d/"+CheckpointFile(kind))
+			m, err := files.ReadCheckpoint(r.disk, "/d/"+CheckpointFile(kind))
 			if err != nil {
 				return -1
 			}
@@ -388,7 +389,7 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	on := func() int64 {
-		m, err := ReadCheckpoint(r.disk, "/d/"+RecoveryPointFile)
+		m, err := files.ReadCheckpoint(r.disk, "/d/"+files.RecoveryPointFile)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -537,7 +538,7 @@ func TestRecoveryPointsFollowTheBytes(t *testing.T) {
 		stop := r.run(d)
 		defer stop()
 		onRecord := func() int64 {
-			points, err := ReadCheckpoint(r.disk, "/d/"+RecoveryPointFile)
+			points, err := files.ReadCheckpoint(r.disk, "/d/"+files.RecoveryPointFile)
 			if errors.Is(err, fs.ErrNotExist) {
 				return -1
 			}

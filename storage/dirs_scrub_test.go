@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -18,13 +19,13 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 		r := newRig(t, 1)
 		r.o.Scrub = ScrubOptions{BytesPerSecond: 10_000, Interval: time.Hour}
 		type found struct {
-			tp       TopicPartition
+			tp       files.TopicPartition
 			from, to int64
 		}
 		var told []found
 		r.o.OnDamaged = func(l *Log, dmg Damage) {
 			told = append(told, found{l.TopicPartition(), dmg.From, dmg.To})
-			if !IsCorrupt(dmg.Err) {
+			if !files.IsCorrupt(dmg.Err) {
 				t.Error(dmg.Err)
 			}
 		}
@@ -38,7 +39,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 			t.Fatalf("%+v though nothing is wrong", told)
 		}
 		info := l.Segments()[1]
-		r.flip(join("/d", orders.String(), SegmentName(info.Base)+SuffixLog), 8*(int(info.Size)-20))
+		r.flip(join("/d", orders.String(), files.SegmentName(info.Base)+files.SuffixLog), 8*(int(info.Size)-20))
 		began := time.Now()
 		after(2 * time.Hour)
 		if len(told) != 1 || told[0].tp != orders || told[0].from != info.End-1 || told[0].to != info.End {
@@ -83,14 +84,14 @@ func TestBallastMakesRoomForCheckpoints(t *testing.T) {
 		}
 		l.SetHighWatermark(10)
 		after(time.Minute)
-		var full *FullError
+		var full *files.FullError
 		if _, err := l.Append(fixture.Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
 			t.Errorf("append to a full disk: %v", err)
 		}
 		if r.exists("/d/"+ballastFile) || len(d.Offline()) > 0 {
 			t.Error("the ballast was not given up, or the directory")
 		}
-		if m, err := ReadCheckpoint(r.disk, "/d/"+HighWatermarkFile); err != nil || m[orders] != 10 {
+		if m, err := files.ReadCheckpoint(r.disk, "/d/"+files.HighWatermarkFile); err != nil || m[orders] != 10 {
 			t.Errorf("checkpoint %v, %v", m, err)
 		}
 		if err := other.Truncate(0); err != nil {
@@ -138,7 +139,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 			stop = r.run(d)
 			l = r.log(d, orders, 1)
 			r.ends(l, 0, 60)
-			var full *FullError
+			var full *files.FullError
 			if _, err := l.Append(fixture.Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
 				t.Errorf("append to a full disk: %v", err)
 			}
@@ -165,7 +166,7 @@ func TestCordonedDirectoriesGetNoNewLogs(t *testing.T) {
 	r.o.Cordoned = []string{"/a/"}
 	d := r.start()
 	for i := range int32(3) {
-		if l := r.log(d, TopicPartition{Topic: "t", Partition: i}, 1); l.Dir()[:2] != "/b" {
+		if l := r.log(d, files.TopicPartition{Topic: "t", Partition: i}, 1); l.Dir()[:2] != "/b" {
 			t.Errorf("made in %s", l.Dir())
 		}
 	}
@@ -177,7 +178,7 @@ func TestScrubberSumsWhatIsSound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		r.o.Scrub = ScrubOptions{BytesPerSecond: 1 << 20, Interval: time.Hour}
-		next := map[TopicPartition]int64{}
+		next := map[files.TopicPartition]int64{}
 		r.o.OnSound = func(ctx context.Context, l *Log, s Sum) {
 			tp := l.TopicPartition()
 			if s.From != next[tp] || !s.Whole {

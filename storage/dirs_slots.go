@@ -7,12 +7,13 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // slot is the place of one partition: its directory on disk and, when open, its log. dir is nil until it is settled, and
 // does not change then: a partition that leaves its directory leaves its slot.
 type slot struct {
-	tp    TopicPartition
+	tp    files.TopicPartition
 	dir   *directory // guarded by slotTable.mu until settled
 	id    uuid.UUID  // guarded by slotTable.mu; zero when not known
 	hint  Hints      // of who has the slot
@@ -31,7 +32,7 @@ type slot struct {
 	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }
 
-func newSlot(tp TopicPartition) *slot {
+func newSlot(tp files.TopicPartition) *slot {
 	s := &slot{tp: tp}
 	s.hint.Offsets, s.kept = NoOffsets(), NoOffsets()
 	return s
@@ -44,14 +45,14 @@ type slotTable struct {
 	slotOf sync.Map // *Log to *slot, for the hot path
 	mu     struct {
 		sync.RWMutex
-		slots     map[TopicPartition]*slot
+		slots     map[files.TopicPartition]*slot
 		closed    bool
-		onOffline []func(path string, err error, lost []TopicPartition)
+		onOffline []func(path string, err error, lost []files.TopicPartition)
 	}
 }
 
 // get returns an open log.
-func (t *slotTable) get(tp TopicPartition) (*Log, bool) {
+func (t *slotTable) get(tp files.TopicPartition) (*Log, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if s := t.mu.slots[tp]; s != nil && s.log != nil {
@@ -111,7 +112,7 @@ func (t *slotTable) logOf(s *slot) *Log {
 }
 
 // claim takes the slot of tp, made if it is missing, for the caller alone; it waits while somebody else has it.
-func (t *slotTable) claim(tp TopicPartition) (*slot, error) {
+func (t *slotTable) claim(tp files.TopicPartition) (*slot, error) {
 	for {
 		t.mu.Lock()
 		if t.mu.closed {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -24,7 +25,7 @@ func TestADayAtAStableSize(t *testing.T) {
 			c.SegmentBytes, c.SegmentAge, c.SegmentJitter, c.FileDeleteDelay = 32<<10, 20*time.Minute, 5*time.Minute, time.Minute
 			c.DeleteRetention, c.MinDirtyRatio = 30*time.Minute, 0.3
 			change(&c)
-			l, err := d.Open(TopicPartition{Topic: name, Partition: 0}, uuid.UUID{byte(len(name))}, c)
+			l, err := d.Open(files.TopicPartition{Topic: name, Partition: 0}, uuid.UUID{byte(len(name))}, c)
 			if err != nil {
 				t.Fatal(err)
 			}

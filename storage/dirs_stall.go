@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // stallPoll is the interval for checking a disk that is stalled, or that a shutdown waits for.
@@ -60,7 +62,7 @@ func (dir *directory) updateStall(clock *runClock) {
 	case dir.offline() != nil:
 		w.stalled.Store(nil)
 	case !stalled && overdue:
-		w.stalled.Store(&StallError{Dir: dir.path, After: limit})
+		w.stalled.Store(&files.StallError{Dir: dir.path, After: limit})
 		dir.o.Logger.Error("log directory is stalled: writes are refused until its disk answers", "dir", dir.path, "limit", limit)
 	case stalled && (limit <= 0 || age <= limit/4 && w.unmeasured.Load() == 0):
 		w.stalled.Store(nil)
@@ -89,7 +91,7 @@ func (dir *directory) await(ended <-chan struct{}) bool {
 		case <-clock.after(stallPoll):
 		}
 		if stall := dir.limits.Load().Stall; stall > 0 && clock.limit(dir.watch.longestOfAll()) > stall {
-			dir.watch.fail(&StallError{Dir: dir.path, After: stall})
+			dir.watch.fail(&files.StallError{Dir: dir.path, After: stall})
 		}
 		if dir.offline() != nil && dir.watch.longestOfAll() > stallPoll {
 			return false
@@ -98,7 +100,7 @@ func (dir *directory) await(ended <-chan struct{}) bool {
 }
 
 // stall is the stall of the slot's directory, or nil.
-func (s *slot) stall() *StallError {
+func (s *slot) stall() *files.StallError {
 	if s.dir == nil {
 		return nil
 	}

@@ -8,13 +8,14 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // startup locks, identifies and scans the directories for OpenDirs. Nothing else runs yet, so it needs no mutex.
 type startup struct {
 	*env
 	// unaccounted partitions are in a checkpoint and have no directory, and no manifest says whether they were deleted.
-	unaccounted map[TopicPartition]bool
+	unaccounted map[files.TopicPartition]bool
 }
 
 func (st *startup) start() error {
@@ -62,11 +63,11 @@ func (st *startup) scan(dir *directory) (*DirState, error) {
 			continue
 		}
 		path := filepath.Join(dir.path, e.Name())
-		tp, kind := ParseDirName(e.Name())
+		tp, kind := files.ParseDirName(e.Name())
 		switch kind {
-		case SuffixDelete, SuffixFuture: // the log that a copy was being made of is in another directory
+		case files.SuffixDelete, files.SuffixFuture: // the log that a copy was being made of is in another directory
 			dir.reap.add(doomedDir{path: path, due: st.o.Mono()})
-		case SuffixStray:
+		case files.SuffixStray:
 			dir.reap.add(dir.strayFound(path))
 		case "":
 			if err := st.found(dir, tp, last); err != nil {
@@ -78,7 +79,7 @@ func (st *startup) scan(dir *directory) (*DirState, error) {
 }
 
 // found makes the slot of a partition that is on disk.
-func (st *startup) found(dir *directory, tp TopicPartition, last *DirState) error {
+func (st *startup) found(dir *directory, tp files.TopicPartition, last *DirState) error {
 	s := &slot{tp: tp, dir: dir, hint: last.Hints(tp), kept: last.Offsets(tp)}
 	if known, ok := last.Shutdown.Logs[tp]; ok {
 		s.id = known.ID
@@ -128,7 +129,7 @@ func lastFile(s *slot) (base, size int64) {
 		return -1, 0
 	}
 	for _, e := range entries { // in order
-		if b, suffix, ok := ParseSegmentName(e.Name()); ok && suffix == SuffixLog {
+		if b, suffix, ok := files.ParseSegmentName(e.Name()); ok && suffix == files.SuffixLog {
 			if i, err := e.Info(); err == nil {
 				base, size = b, i.Size()
 			}
@@ -138,9 +139,9 @@ func lastFile(s *slot) (base, size int64) {
 }
 
 // topicIDOf reads whose records a partition's directory holds; zero when that is not known.
-func (dir *directory) topicIDOf(tp TopicPartition) (uuid.UUID, error) {
-	m, err := ReadPartitionMetadata(dir.fs, filepath.Join(dir.path, tp.String()))
-	var damaged *CorruptError
+func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
+	m, err := files.ReadPartitionMetadata(dir.fs, filepath.Join(dir.path, tp.String()))
+	var damaged *files.CorruptError
 	switch {
 	case errors.As(err, &damaged):
 		dir.o.Logger.Warn("damaged file is made anew", "topic", tp.Topic, "partition", tp.Partition, "err", err)

@@ -9,16 +9,17 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // manyOf opens n logs at once.
 func (r *rig) manyOf(d *Dirs, n int32) ([]*Log, error) {
 	var rs []OpenRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{TopicPartition: TopicPartition{Topic: "many", Partition: i}, TopicID: r.id(1), Config: small_S()})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "many", Partition: i}, TopicID: r.id(1), Config: small_S()})
 	}
 	logs, err := make([]*Log, n), error(nil)
-	oerr := d.OpenAll(context.Background(), rs, func(tp TopicPartition, l *Log, e error) {
+	oerr := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *Log, e error) {
 		logs[tp.Partition], err = l, errors.Join(err, e)
 	})
 	return logs, errors.Join(oerr, err)
@@ -96,7 +97,7 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 		d = r.start()
 		for i, l := range r.many(d, 30) {
 			r.ends(l, 0, int64(1+i%3))
-			if starts, err := ReadEpochFile(r.disk, join(l.Dir(), EpochFile)); err != nil || len(starts) != 1 {
+			if starts, err := files.ReadEpochFile(r.disk, join(l.Dir(), files.EpochFile)); err != nil || len(starts) != 1 {
 				t.Errorf("log %d has the epochs %v, %v", i, starts, err)
 			}
 		}
@@ -121,7 +122,7 @@ func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
 		if l.SyncedEnd() != 0 || r.synced[l.TopicPartition()] != 0 {
 			t.Error("counts as synced")
 		}
-		var offline *OfflineError
+		var offline *files.OfflineError
 		if err := fill(l, 1); !errors.As(err, &offline) {
 			t.Errorf("an append after it: %v", err)
 		}
@@ -129,7 +130,7 @@ func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
 	r.kill()
 	d = r.start()
 	r.f.FailNth(1, eio, vfs.SyncDisk)
-	var offline *OfflineError
+	var offline *files.OfflineError
 	if _, err := r.manyOf(d, 5); !errors.As(err, &offline) {
 		t.Errorf("logs are opened although it is not known what is on disk: %v", err)
 	}

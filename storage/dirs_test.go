@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -18,12 +19,12 @@ func TestNewLogsGoWhereTheFewestAre(t *testing.T) {
 	r := newRig(t, 1, "/a", "/b")
 	d := r.start()
 	for i := range int32(6) {
-		r.log(d, TopicPartition{Topic: "t", Partition: i}, 1)
+		r.log(d, files.TopicPartition{Topic: "t", Partition: i}, 1)
 	}
-	if err := d.Delete(TopicPartition{Topic: "t", Partition: 1}); err != nil { // in /b
+	if err := d.Delete(files.TopicPartition{Topic: "t", Partition: 1}); err != nil { // in /b
 		t.Fatal(err)
 	}
-	r.log(d, TopicPartition{Topic: "t", Partition: 9}, 1)
+	r.log(d, files.TopicPartition{Topic: "t", Partition: 9}, 1)
 	got := map[string][]string{}
 	for _, i := range d.Describe() {
 		for _, l := range i.Logs {
@@ -161,7 +162,7 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 	r.fill(r.log(d, orders, 1), 10)
 	r.kill()
 	for name, text := range old {
-		if err := WriteAtomic(r.disk, "/d/"+name, []byte(text)); err != nil {
+		if err := files.WriteAtomic(r.disk, "/d/"+name, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -174,9 +175,11 @@ func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 	for _, change := range []func(r *rig) error{
 		func(r *rig) error { return r.disk.Remove("/d/" + KafkaShutdownFile) },
 		func(r *rig) error {
-			return WriteAtomic(r.disk, "/d/"+KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
+			return files.WriteAtomic(r.disk, "/d/"+KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
 		},
-		func(r *rig) error { return WriteAtomic(r.disk, "/d/"+RecoveryPointFile, []byte("0\n1\norders 0 11\n")) },
+		func(r *rig) error {
+			return files.WriteAtomic(r.disk, "/d/"+files.RecoveryPointFile, []byte("0\n1\norders 0 11\n"))
+		},
 	} {
 		r := newRig(t, 1)
 		d := r.start()
@@ -197,8 +200,8 @@ func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 // Any bit of the small files may flip, after a clean stop or a crash: every record that was synced is there.
 func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 	names := []string{
-		StartFile, ShutdownFile, KafkaShutdownFile, RecoveryPointFile, HighWatermarkFile, LogStartFile, MetaPropertiesFile,
-		"orders-0/" + PartitionMetadataFile,
+		StartFile, ShutdownFile, KafkaShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.MetaPropertiesFile,
+		"orders-0/" + files.PartitionMetadataFile,
 	}
 	for _, clean := range []bool{true, false} {
 		for _, file := range names {
@@ -295,12 +298,12 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 	if err := d.Describe()[1].Err; !errors.As(err, &empty) {
 		t.Errorf("reason: %v", err)
 	}
-	var offline *OfflineError
+	var offline *files.OfflineError
 	if _, err := d.Open(clicks, r.id(2), small_S()); !errors.As(err, &offline) {
 		t.Errorf("a log that may lie in the missing directory was made anew: %v", err)
 	}
-	err := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: TopicPartition{Topic: "fresh", Partition: 0}, TopicID: r.id(3), Config: small_S(), New: true}},
-		func(_ TopicPartition, _ *Log, err error) {
+	err := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: files.TopicPartition{Topic: "fresh", Partition: 0}, TopicID: r.id(3), Config: small_S(), New: true}},
+		func(_ files.TopicPartition, _ *Log, err error) {
 			if err != nil {
 				t.Errorf("new partition: %v", err)
 			}
@@ -309,14 +312,14 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.close(d)
-	if r.exists("/b/" + MetaPropertiesFile) {
+	if r.exists("/b/" + files.MetaPropertiesFile) {
 		t.Error("the empty directory was claimed")
 	}
 	r.o.Paths = []string{"/b"}
 	if _, err := r.tryStart(); !errors.As(err, &empty) {
 		t.Errorf("only the empty one: %v", err)
 	}
-	if err := WriteAtomic(r.disk, "/b/"+newFile, nil); err != nil { // replaced on purpose
+	if err := files.WriteAtomic(r.disk, "/b/"+newFile, nil); err != nil { // replaced on purpose
 		t.Fatal(err)
 	}
 	r.close(r.start())
@@ -338,7 +341,7 @@ func TestDirectoryWithPartitionsButWithoutOwnerIsNotTouched(t *testing.T) {
 func TestCopiedDirectoryIsOffline(t *testing.T) {
 	r := newRig(t, 1, "/a")
 	r.close(r.start())
-	if err := errors.Join(r.disk.MkdirAll("/b", 0o755), WriteAtomic(r.disk, "/b/meta.properties", []byte(fixture.ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
+	if err := errors.Join(r.disk.MkdirAll("/b", 0o755), files.WriteAtomic(r.disk, "/b/meta.properties", []byte(fixture.ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
 		t.Fatal(err)
 	}
 	r.o.Paths = []string{"/a", "/b"}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // diskWatch sees every file operation in one log directory. After the first I/O error, or when it is told to fail, no
@@ -19,7 +20,7 @@ import (
 // the data (Linux drops the pages it could not write). It also measures how long operations take and how much is written.
 type diskWatch struct {
 	path   string
-	failed atomic.Pointer[OfflineError]
+	failed atomic.Pointer[files.OfflineError]
 	notify func() // called once, maybe under locks of a log: must not block
 	mono   func() time.Time
 	base   time.Time
@@ -33,8 +34,8 @@ type diskWatch struct {
 	next    atomic.Uint32
 	whole   atomic.Int64 // the same of a sync of the whole filesystem
 
-	unmeasured atomic.Int32               // running operations that found no place
-	stalled    atomic.Pointer[StallError] // set while an operation is overdue
+	unmeasured atomic.Int32                     // running operations that found no place
+	stalled    atomic.Pointer[files.StallError] // set while an operation is overdue
 
 	// budget is how many bytes may be written until the disk's reserve is touched, counted down from the last look at the
 	// disk; full says that there are none.
@@ -44,9 +45,9 @@ type diskWatch struct {
 
 // fail makes err the answer to everything from now on. Only the first call counts.
 func (w *diskWatch) fail(err error) {
-	var already *OfflineError
+	var already *files.OfflineError
 	if !errors.As(err, &already) {
-		already = &OfflineError{Dir: w.path, Err: err}
+		already = &files.OfflineError{Dir: w.path, Err: err}
 	}
 	if w.failed.CompareAndSwap(nil, already) {
 		w.notify()
@@ -196,7 +197,7 @@ func (f watchedFS) SyncDir(name string) error {
 		}
 		return nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && !IsOutOfDescriptors(err) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !files.IsOutOfDescriptors(err) {
 		f.w.fail(err)
 	}
 	return err
@@ -230,7 +231,7 @@ func (d watchedDisk) Sync() error {
 	err := d.Disk.Sync()
 	d.w.whole.Store(0)
 	if err == nil { // syncfs succeeds on a file system that has given up; an fsync does not
-		if err = d.fs.SyncDir(d.w.path); IsOutOfDescriptors(err) {
+		if err = d.fs.SyncDir(d.w.path); files.IsOutOfDescriptors(err) {
 			err = nil
 		}
 	}
@@ -288,7 +289,7 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 
 func (f *watchedFile) written(n int, err error) error {
 	f.w.wrote(n)
-	if err != nil && f.slot != nil && IsDiskFull(err) { // before the reserve: a quota, or another program
+	if err != nil && f.slot != nil && files.IsDiskFull(err) { // before the reserve: a quota, or another program
 		f.w.full.Store(true)
 	}
 	if f.slot != nil {

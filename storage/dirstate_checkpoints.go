@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // The offsets that checkpoints keep of a log; indexes into checkpointed.
@@ -24,16 +25,16 @@ type Offsets [CheckpointKinds]int64
 func NoOffsets() Offsets { return Offsets{-1, -1, -1, -1} }
 
 func CheckpointFile(kind int) string {
-	return [CheckpointKinds]string{RecoveryPointFile, HighWatermarkFile, LogStartFile, CleanerPointFile}[kind]
+	return [CheckpointKinds]string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.CleanerPointFile}[kind]
 }
 
 // readCheckpoints reads the checkpoints of a directory. A damaged one is as good as missing: what it saved is found out
 // again from the logs.
-func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[TopicPartition]Offsets, error) {
-	all := map[TopicPartition]Offsets{}
+func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[files.TopicPartition]Offsets, error) {
+	all := map[files.TopicPartition]Offsets{}
 	for kind := range CheckpointKinds {
-		m, err := ReadCheckpoint(fsys, filepath.Join(dir, CheckpointFile(kind)))
-		var damaged *CorruptError
+		m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, CheckpointFile(kind)))
+		var damaged *files.CorruptError
 		switch {
 		case errors.As(err, &damaged):
 			logger.Warn("damaged checkpoint counts as missing", "dir", dir, "err", err)

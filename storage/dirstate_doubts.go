@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // doubtsFile holds, one a line, the reasons why the logs of a directory may be incomplete. Its existence is what counts.
@@ -33,7 +34,7 @@ func (x *Doubts) List() []string {
 }
 
 func (x *Doubts) Load(fsys vfs.FS, dir string) error {
-	b, err := ReadIfExists(fsys, filepath.Join(dir, doubtsFile))
+	b, err := files.ReadIfExists(fsys, filepath.Join(dir, doubtsFile))
 	if b != nil {
 		reasons := strings.Split(cmp.Or(strings.Trim(string(b), "\n\x00"), "an earlier start found signs of loss in "+dir), "\n")
 		x.reasons.Store(&reasons)
@@ -51,8 +52,8 @@ func (x *Doubts) Add(fsys vfs.FS, dir, reason string) error {
 	}
 	reasons = append(slices.Clip(reasons), reason)
 	x.reasons.Store(&reasons)
-	err := WriteSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
-	return errors.Join(IgnoreDiskFull(err), fsys.SyncDir(dir))
+	err := files.WriteSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
+	return errors.Join(files.IgnoreDiskFull(err), fsys.SyncDir(dir))
 }
 
 // AddInMemory records a reason for this run only, unless there is one already. It never waits for the disk.

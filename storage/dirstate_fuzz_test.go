@@ -7,10 +7,11 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 )
 
 func FuzzStartRecord(f *testing.F) {
-	r := StartRecord{MetaProperties{Version: 1, ClusterID: "c", NodeID: 1, DirectoryID: uuid.UUID{1}}, uuid.UUID{2}, "boot", map[string]uuid.UUID{"/a": {1}}, []uuid.UUID{{3}}, true, nil}
+	r := StartRecord{files.MetaProperties{Version: 1, ClusterID: "c", NodeID: 1, DirectoryID: uuid.UUID{1}}, uuid.UUID{2}, "boot", map[string]uuid.UUID{"/a": {1}}, []uuid.UUID{{3}}, true, nil}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
 		for _, b := range [][]byte{[]byte(s), seal(s), seal(strings.TrimSuffix(s, "x"))} {
@@ -24,7 +25,7 @@ func FuzzStartRecord(f *testing.F) {
 }
 
 func FuzzStopRecord(f *testing.F) {
-	r := stopRecord{uuid.UUID{2}, "boot", 7, map[TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {uuid.UUID{3}, Ends{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999}}}}
+	r := stopRecord{uuid.UUID{2}, "boot", 7, map[files.TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {uuid.UUID{3}, Ends{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999}}}}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
 		for _, b := range [][]byte{[]byte(s), seal(s)} {
@@ -38,7 +39,7 @@ func FuzzStopRecord(f *testing.F) {
 }
 
 func FuzzManifest(f *testing.F) {
-	text, _ := unseal(Manifest{Logs: []ManifestEntry{{TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, Trust{Tracked: true}}}}.Encode())
+	text, _ := unseal(Manifest{Logs: []ManifestEntry{{files.TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, Trust{Tracked: true}}}}.Encode())
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, text string) {
 		m, err := parseManifest(seal(text))

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // ManifestFile lists the partitions of a log directory with their topic ids, which the checkpoints lack.
@@ -20,7 +21,7 @@ type Manifest struct {
 }
 
 type ManifestEntry struct {
-	Partition TopicPartition
+	Partition files.TopicPartition
 	ID        uuid.UUID
 	Trust
 }
@@ -50,12 +51,12 @@ func parseManifest(b []byte) (m Manifest, err error) {
 	for f.rest != "" && f.err == nil {
 		f.word("log", func(line string) error {
 			w := strings.Split(line, " ")
-			if len(w) != 5 || !ValidTopic(w[0]) {
+			if len(w) != 5 || !files.ValidTopic(w[0]) {
 				return fmt.Errorf("log line %.60q", line)
 			}
-			partition, perr := ParseNumber(w[1], 32)
+			partition, perr := files.ParseNumber(w[1], 32)
 			id, err := uuid.Parse(w[2])
-			m.Logs = append(m.Logs, ManifestEntry{TopicPartition{Topic: w[0], Partition: int32(partition)}, id, Trust{w[3] == "true", w[4] == "true"}})
+			m.Logs = append(m.Logs, ManifestEntry{files.TopicPartition{Topic: w[0], Partition: int32(partition)}, id, Trust{w[3] == "true", w[4] == "true"}})
 			return errors.Join(perr, err)
 		})
 	}

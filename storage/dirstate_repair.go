@@ -6,11 +6,12 @@ import (
 	"path/filepath"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // BeginRepair tells the next start that the log is neither complete nor as a clean stop left it.
 func (s *DirState) BeginRepair(fsys vfs.FS, dir string) error {
-	if _, err := fsys.Stat(filepath.Join(s.path, MetaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
+	if _, err := fsys.Stat(filepath.Join(s.path, files.MetaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil // a copy outside of any log directory
 	}
 	var d Doubts
@@ -20,7 +21,7 @@ func (s *DirState) BeginRepair(fsys vfs.FS, dir string) error {
 // EndRepair writes the marker of a clean stop again for the other logs: it may be the only evidence of their damage.
 func (s *DirState) EndRepair(fsys vfs.FS, dir string) error {
 	logs := s.Shutdown.Logs
-	if delete(logs, PartitionOf(dir)); len(logs) == 0 {
+	if delete(logs, files.PartitionOf(dir)); len(logs) == 0 {
 		return nil
 	}
 	return writeStopRecord(fsys, s.path, s.Start, logs)

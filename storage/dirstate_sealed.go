@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // seal puts a line with a CRC-32C of all before it behind a text, unseal checks it and takes it off.
 func seal(text string) []byte {
-	return fmt.Appendf(nil, "%scrc %08x\n", text, Checksum([]byte(text)))
+	return fmt.Appendf(nil, "%scrc %08x\n", text, files.Checksum([]byte(text)))
 }
 
 func unseal(b []byte) (string, error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Markers of a clean stop in the root of a log directory. Kafka's is written too, so that Kafka need not recover what
@@ -29,7 +30,7 @@ const kafkaStop = `{"version":0,"brokerEpoch":-1}`
 // Shutdown is what the last run in a directory left. The zero value is a crash.
 type Shutdown struct {
 	Clean bool
-	Logs  map[TopicPartition]ClosedLog // nil when only Kafka's marker is there: it covers all logs and names none
+	Logs  map[files.TopicPartition]ClosedLog // nil when only Kafka's marker is there: it covers all logs and names none
 }
 
 // ClosedLog is one log as a clean stop left it.
@@ -43,13 +44,13 @@ type stopRecord struct {
 	incarnation uuid.UUID // of the run that stopped; another one in karst.start means that a later run crashed
 	boot        string
 	roots       uint32 // checksum of the files beside it: they differ when Kafka ran here since
-	logs        map[TopicPartition]ClosedLog
+	logs        map[files.TopicPartition]ClosedLog
 }
 
 func (r stopRecord) encode() []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n", ShutdownFile, r.incarnation, strconv.Quote(r.boot), r.roots)
-	for _, tp := range slices.SortedFunc(maps.Keys(r.logs), TopicPartition.Compare) {
+	for _, tp := range slices.SortedFunc(maps.Keys(r.logs), files.TopicPartition.Compare) {
 		l := r.logs[tp]
 		fmt.Fprintf(&b, "log %s %d %s %d %d %d %d %d %d\n", tp.Topic, tp.Partition, l.ID,
 			l.Ends.Start, l.Ends.End, l.Ends.HighWatermark, l.Ends.Stable, l.Ends.Epoch, l.Ends.Size)
@@ -62,10 +63,10 @@ func parseStopRecord(b []byte) (stopRecord, error) {
 	if err != nil {
 		return stopRecord{}, err
 	}
-	r := stopRecord{logs: map[TopicPartition]ClosedLog{}}
+	r := stopRecord{logs: map[files.TopicPartition]ClosedLog{}}
 	f := sealedFields{rest: text}
 	f.word(ShutdownFile, func(s string) error { return expect(s, "1") })
-	f.word("incarnation", func(s string) (err error) { r.incarnation, err = ParseID(s); return err })
+	f.word("incarnation", func(s string) (err error) { r.incarnation, err = files.ParseID(s); return err })
 	f.word("boot", func(s string) (err error) { r.boot, err = strconv.Unquote(s); return err })
 	f.word("roots", func(s string) error {
 		n, err := strconv.ParseUint(s, 16, 32)
@@ -80,7 +81,7 @@ func parseStopRecord(b []byte) (stopRecord, error) {
 
 func (r *stopRecord) addLog(line string) error {
 	w := strings.Split(line, " ")
-	if len(w) != 9 || !ValidTopic(w[0]) {
+	if len(w) != 9 || !files.ValidTopic(w[0]) {
 		return fmt.Errorf("log line %.60q", line)
 	}
 	id, err := uuid.Parse(w[2])
@@ -90,7 +91,7 @@ func (r *stopRecord) addLog(line string) error {
 		errs = append(errs, err)
 		return n
 	}
-	tp := TopicPartition{Topic: strings.Clone(w[0]), Partition: int32(num(1, 32))}
+	tp := files.TopicPartition{Topic: strings.Clone(w[0]), Partition: int32(num(1, 32))}
 	r.logs[tp] = ClosedLog{id, Ends{
 		Start: num(3, 64), End: num(4, 64), HighWatermark: num(5, 64), Stable: num(6, 64), Epoch: int32(num(7, 32)), Size: num(8, 64),
 	}}
@@ -101,7 +102,7 @@ func (r *stopRecord) addLog(line string) error {
 // whole, of the last run that began here, and nobody changed the files beside it since. Kafka's marker counts where
 // Karst never ran. Otherwise the last run crashed, as far as we know.
 func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Logger) (Shutdown, error) {
-	b, err := Read(fsys, filepath.Join(dir, ShutdownFile), MaxCheckpointBytes)
+	b, err := files.Read(fsys, filepath.Join(dir, ShutdownFile), files.MaxCheckpointBytes)
 	if errors.Is(err, fs.ErrNotExist) && start == nil {
 		_, err := fsys.Stat(filepath.Join(dir, KafkaShutdownFile))
 		if errors.Is(err, fs.ErrNotExist) {
@@ -130,8 +131,8 @@ func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Log
 // rootsChecksum is a checksum over the files beside the marker that Kafka rewrites at each stop.
 func rootsChecksum(fsys vfs.FS, dir string) (uint32, error) {
 	sum := uint32(0)
-	for _, name := range []string{RecoveryPointFile, HighWatermarkFile, LogStartFile, KafkaShutdownFile} {
-		b, err := Read(fsys, filepath.Join(dir, name), MaxCheckpointBytes)
+	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, KafkaShutdownFile} {
+		b, err := files.Read(fsys, filepath.Join(dir, name), files.MaxCheckpointBytes)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return 0, err
 		}
@@ -151,18 +152,18 @@ func RemoveShutdownMarkers(fsys vfs.FS, dir string) error {
 }
 
 // WriteShutdownMarkers declares the run's end clean. It is the last thing that is written.
-func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartRecord, logs map[TopicPartition]ClosedLog) error {
-	if err := WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaStop)); err != nil {
+func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
+	if err := files.WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaStop)); err != nil {
 		return err
 	}
 	return writeStopRecord(fsys, dir, run, logs)
 }
 
-func writeStopRecord(fsys vfs.FS, dir string, run *StartRecord, logs map[TopicPartition]ClosedLog) error {
+func writeStopRecord(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
 	roots, err := rootsChecksum(fsys, dir)
 	if err != nil {
 		return err
 	}
 	r := stopRecord{incarnation: run.Incarnation, boot: run.Boot, roots: roots, logs: logs}
-	return WriteAtomic(fsys, filepath.Join(dir, ShutdownFile), r.encode())
+	return files.WriteAtomic(fsys, filepath.Join(dir, ShutdownFile), r.encode())
 }

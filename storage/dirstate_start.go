@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // StartFile holds the StartRecord in the root of a log directory. Kafka has no such file and ignores it.
@@ -20,7 +21,7 @@ const StartFile = "karst.start"
 // StartRecord is written into each directory at each start. Besides naming the run, it repeats meta.properties under a
 // checksum, and it knows the other directories, so that one which comes up empty is noticed.
 type StartRecord struct {
-	Meta        MetaProperties
+	Meta        files.MetaProperties
 	Incarnation uuid.UUID            // random, of this run
 	Boot        string               // id of the machine's boot, under which this run wrote
 	Siblings    map[string]uuid.UUID // path to id of all directories of the node, this one included
@@ -52,21 +53,21 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 	if err != nil {
 		return StartRecord{}, err
 	}
-	r := StartRecord{Meta: MetaProperties{Version: 1}, Siblings: map[string]uuid.UUID{}}
+	r := StartRecord{Meta: files.MetaProperties{Version: 1}, Siblings: map[string]uuid.UUID{}}
 	f := sealedFields{rest: text}
 	f.word(StartFile, func(s string) error { return expect(s, "1") })
 	f.word("cluster", func(s string) (err error) { r.Meta.ClusterID, err = strconv.Unquote(s); return err })
 	f.word("node", func(s string) error {
-		n, err := ParseNumber(s, 32)
+		n, err := files.ParseNumber(s, 32)
 		r.Meta.NodeID = int32(n)
 		return err
 	})
-	f.word("directory", func(s string) (err error) { r.Meta.DirectoryID, err = ParseID(s); return err })
-	f.word("incarnation", func(s string) (err error) { r.Incarnation, err = ParseID(s); return err })
+	f.word("directory", func(s string) (err error) { r.Meta.DirectoryID, err = files.ParseID(s); return err })
+	f.word("incarnation", func(s string) (err error) { r.Incarnation, err = files.ParseID(s); return err })
 	f.word("boot", func(s string) (err error) { r.Boot, err = strconv.Unquote(s); return err })
 	for strings.HasPrefix(f.rest, "known ") && f.err == nil {
 		f.word("known", func(s string) error {
-			id, err := ParseID(s)
+			id, err := files.ParseID(s)
 			r.Known = append(r.Known, id)
 			return err
 		})
@@ -81,7 +82,7 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 			if err != nil {
 				return err
 			}
-			r.Siblings[path], err = ParseID(id)
+			r.Siblings[path], err = files.ParseID(id)
 			return err
 		})
 	}
@@ -90,8 +91,8 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 
 // ReadStart reads the record of the last run; nil when there is none or it is damaged.
 func ReadStart(fsys vfs.FS, dir string) (*StartRecord, error) {
-	b, err := Read(fsys, filepath.Join(dir, StartFile), MaxMetaBytes)
-	var damaged *CorruptError
+	b, err := files.Read(fsys, filepath.Join(dir, StartFile), files.MaxMetaBytes)
+	var damaged *files.CorruptError
 	if errors.Is(err, fs.ErrNotExist) || errors.As(err, &damaged) {
 		return nil, nil
 	}
@@ -107,7 +108,7 @@ func ReadStart(fsys vfs.FS, dir string) (*StartRecord, error) {
 
 // Write replaces the record in dir durably.
 func (r *StartRecord) Write(fsys vfs.FS, dir string) error {
-	return WriteAtomic(fsys, filepath.Join(dir, StartFile), r.encode())
+	return files.WriteAtomic(fsys, filepath.Join(dir, StartFile), r.encode())
 }
 
 // SameBoot tells that the machine has not been started again since the run before.

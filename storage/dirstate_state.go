@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // DirState is what the files in the root of a log directory record about its partitions.
@@ -20,9 +21,9 @@ type DirState struct {
 	path        string
 	Start       *StartRecord // of the last run; nil if Karst never ran here
 	Shutdown    Shutdown
-	Checkpoints map[TopicPartition]Offsets
-	Listed      map[TopicPartition]ManifestEntry // nil without a valid manifest
-	Absent      map[TopicPartition]uuid.UUID     // recorded, not deleted, and without a directory
+	Checkpoints map[files.TopicPartition]Offsets
+	Listed      map[files.TopicPartition]ManifestEntry // nil without a valid manifest
+	Absent      map[files.TopicPartition]uuid.UUID     // recorded, not deleted, and without a directory
 	Entries     []fs.DirEntry
 	sameBoot    bool // as the last run
 	Failed      bool // the last run had an I/O error here
@@ -61,7 +62,7 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *DirState, err
 
 // readManifest reads the manifest, unless an earlier version or Kafka has used the directory since it was written.
 func (s *DirState) readManifest(fsys vfs.FS, logger *slog.Logger) error {
-	b, err := ReadIfExists(fsys, filepath.Join(s.path, ManifestFile))
+	b, err := files.ReadIfExists(fsys, filepath.Join(s.path, ManifestFile))
 	if err != nil || b == nil {
 		return err
 	}
@@ -70,13 +71,13 @@ func (s *DirState) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 		logger.Warn("damaged file is made anew", "file", filepath.Join(s.path, ManifestFile), "err", err)
 		return nil
 	}
-	for _, name := range []string{RecoveryPointFile, HighWatermarkFile} { // Kafka writes them without a checksum
-		if b, err := ReadIfExists(fsys, filepath.Join(s.path, name)); err != nil || len(b) > 0 && !bytes.Contains(b, []byte(ChecksumName)) {
+	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile} { // Kafka writes them without a checksum
+		if b, err := files.ReadIfExists(fsys, filepath.Join(s.path, name)); err != nil || len(b) > 0 && !bytes.Contains(b, []byte(files.ChecksumName)) {
 			return err
 		}
 	}
 	if slices.Contains(m.Runs[:], s.Start.Incarnation) {
-		s.Listed = make(map[TopicPartition]ManifestEntry, len(m.Logs))
+		s.Listed = make(map[files.TopicPartition]ManifestEntry, len(m.Logs))
 		for _, e := range m.Logs {
 			s.Listed[e.Partition] = e
 		}
@@ -87,7 +88,7 @@ func (s *DirState) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 // findMissing finds the recorded partitions without a directory. A deleted partition may still be listed while its
 // renamed directory waits for the reaper.
 func (s *DirState) findMissing(fsys vfs.FS) {
-	s.Absent = map[TopicPartition]uuid.UUID{}
+	s.Absent = map[files.TopicPartition]uuid.UUID{}
 	for tp, e := range s.Listed {
 		s.Absent[tp] = e.ID
 	}
@@ -97,15 +98,15 @@ func (s *DirState) findMissing(fsys vfs.FS) {
 	stem := func(name string) string { return name[:strings.LastIndexByte(name, '.')] }
 	deleted := map[string][]string{}
 	for _, e := range s.Entries {
-		if tp, kind := ParseDirName(e.Name()); kind == "" && vfs.IsDir(fsys, s.path, e) {
+		if tp, kind := files.ParseDirName(e.Name()); kind == "" && vfs.IsDir(fsys, s.path, e) {
 			delete(s.Absent, tp)
-		} else if kind == SuffixDelete {
+		} else if kind == files.SuffixDelete {
 			deleted[stem(e.Name())] = append(deleted[stem(e.Name())], e.Name())
 		}
 	}
-	maps.DeleteFunc(s.Absent, func(tp TopicPartition, id uuid.UUID) bool {
-		return mutant.On(38) || slices.ContainsFunc(deleted[stem(AsideName(tp, id, SuffixDelete))], func(name string) bool {
-			m, err := ReadPartitionMetadata(fsys, filepath.Join(s.path, name))
+	maps.DeleteFunc(s.Absent, func(tp files.TopicPartition, id uuid.UUID) bool {
+		return mutant.On(38) || slices.ContainsFunc(deleted[stem(files.AsideName(tp, id, files.SuffixDelete))], func(name string) bool {
+			m, err := files.ReadPartitionMetadata(fsys, filepath.Join(s.path, name))
 			return err != nil || m.TopicID == id
 		})
 	})
@@ -114,7 +115,7 @@ func (s *DirState) findMissing(fsys vfs.FS) {
 // Missing lists the paths of the partition directories that should exist and do not, in order.
 func (s *DirState) Missing() []string {
 	var out []string
-	for _, tp := range slices.SortedFunc(maps.Keys(s.Absent), TopicPartition.Compare) {
+	for _, tp := range slices.SortedFunc(maps.Keys(s.Absent), files.TopicPartition.Compare) {
 		out = append(out, filepath.Join(s.path, tp.String()))
 	}
 	return out
@@ -122,20 +123,20 @@ func (s *DirState) Missing() []string {
 
 // Records reports whether dir is the directory of a recorded partition, whether it exists or not.
 func (s *DirState) Records(dir string) bool {
-	_, listed := s.Listed[PartitionOf(dir)]
-	_, closed := s.Shutdown.Logs[PartitionOf(dir)]
+	_, listed := s.Listed[files.PartitionOf(dir)]
+	_, closed := s.Shutdown.Logs[files.PartitionOf(dir)]
 	return listed || closed
 }
 
 // LogOptions returns what is recorded about the partition in dir, and whether that directory is missing.
 func (s *DirState) LogOptions(fsys vfs.FS, dir string) (o Options, missing bool) {
-	tp := PartitionOf(dir)
+	tp := files.PartitionOf(dir)
 	h := s.Hints(tp)
 	return h.Apply(Options{FS: fsys, Dir: dir, TopicID: s.Absent[tp]}), h.Missing
 }
 
 // Hints is all that is recorded about one partition.
-func (s *DirState) Hints(tp TopicPartition) Hints {
+func (s *DirState) Hints(tp files.TopicPartition) Hints {
 	h := Hints{Offsets: s.Offsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil} // Kafka's marker covers all
 	if known, ok := s.Shutdown.Logs[tp]; ok {
 		h.Clean, h.Ends = true, &known.Ends
@@ -150,7 +151,7 @@ func (s *DirState) Hints(tp TopicPartition) Hints {
 	return h
 }
 
-func (s *DirState) Offsets(tp TopicPartition) Offsets {
+func (s *DirState) Offsets(tp files.TopicPartition) Offsets {
 	if p, ok := s.Checkpoints[tp]; ok {
 		return p
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // DumpEntry is one thing in a file of a log: the field for its kind is set, the others are nil.
@@ -18,11 +19,11 @@ type DumpEntry struct {
 	Bad      error       // with Batch: its checksum is wrong. Alone: the rest of the file cannot be read
 	Offset   *IndexEntry
 	Time     *TimeIndexEntry
-	Aborted  *AbortedTxn
+	Aborted  *files.AbortedTxn
 	Producer *ProducerInfo
-	Epoch    *EpochStart
-	TopicID  *PartitionMetadata
-	Ends     map[TopicPartition]int64 // a whole checkpoint
+	Epoch    *files.EpochStart
+	TopicID  *files.PartitionMetadata
+	Ends     map[files.TopicPartition]int64 // a whole checkpoint
 }
 
 // IndexEntry is an entry of an offset index.
@@ -36,33 +37,33 @@ type TimeIndexEntry struct{ Timestamp, Offset int64 }
 func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	name := filepath.Base(path)
 	switch {
-	case name == EpochFile:
+	case name == files.EpochFile:
 		return dumpEpochs(fsys, path, visit)
-	case name == PartitionMetadataFile:
-		m, err := ReadPartitionMetadata(fsys, filepath.Dir(path))
+	case name == files.PartitionMetadataFile:
+		m, err := files.ReadPartitionMetadata(fsys, filepath.Dir(path))
 		if err != nil {
 			return err
 		}
 		return visit(DumpEntry{TopicID: &m})
 	case strings.HasSuffix(name, "-checkpoint"):
-		m, err := ReadCheckpoint(fsys, path)
+		m, err := files.ReadCheckpoint(fsys, path)
 		if err != nil {
 			return err
 		}
 		return visit(DumpEntry{Ends: m})
 	}
-	base, suffix, ok := ParseSegmentName(name)
+	base, suffix, ok := files.ParseSegmentName(name)
 	if !ok {
 		return fmt.Errorf("%s is no file of a log", name)
 	}
 	suffix, _, _ = strings.Cut(suffix[1:], ".") // a .deleted or .swap file is what it was
 	switch "." + suffix {
-	case SuffixLog:
+	case files.SuffixLog:
 		return WalkFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
 			return visit(DumpEntry{Pos: pos, Batch: b, Bad: bad})
 		})
-	case SuffixIndex, SuffixTime, SuffixTxn, SuffixSnapshot:
-		p, err := ReadIfExists(fsys, path)
+	case files.SuffixIndex, files.SuffixTime, files.SuffixTxn, files.SuffixSnapshot:
+		p, err := files.ReadIfExists(fsys, path)
 		if err == nil && p == nil {
 			_, err = fsys.Stat(path)
 		}
@@ -75,7 +76,7 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 }
 
 func dumpEpochs(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
-	es, err := ReadEpochFile(fsys, path)
+	es, err := files.ReadEpochFile(fsys, path)
 	if err != nil {
 		return err
 	}
@@ -91,25 +92,25 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 	var all []DumpEntry
 	whole := true
 	switch suffix {
-	case SuffixIndex:
-		var es []OffsetEntry
-		es, whole = DecodeOffsets(p, MaxSegmentBytes)
+	case files.SuffixIndex:
+		var es []files.OffsetEntry
+		es, whole = files.DecodeOffsets(p, files.MaxSegmentBytes)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * OffsetEntrySize), Offset: &IndexEntry{base + int64(e.Rel), int64(e.Pos)}})
+			all = append(all, DumpEntry{Pos: int64(i * files.OffsetEntrySize), Offset: &IndexEntry{base + int64(e.Rel), int64(e.Pos)}})
 		}
-	case SuffixTime:
-		var es []TimeEntry
-		es, whole = DecodeTimes(p, MaxRelOffset)
+	case files.SuffixTime:
+		var es []files.TimeEntry
+		es, whole = files.DecodeTimes(p, files.MaxRelOffset)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * TimeEntrySize), Time: &TimeIndexEntry{e.Timestamp, base + int64(e.Rel)}})
+			all = append(all, DumpEntry{Pos: int64(i * files.TimeEntrySize), Time: &TimeIndexEntry{e.Timestamp, base + int64(e.Rel)}})
 		}
-	case SuffixTxn:
-		var es []TxnEntry
-		es, whole = DecodeTxns(p)
+	case files.SuffixTxn:
+		var es []files.TxnEntry
+		es, whole = files.DecodeTxns(p)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * TxnEntrySize), Aborted: &AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last}})
+			all = append(all, DumpEntry{Pos: int64(i * files.TxnEntrySize), Aborted: &files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last}})
 		}
-	case SuffixSnapshot:
+	case files.SuffixSnapshot:
 		var ps *State
 		if ps, _, whole = DecodeSnapshot(p, math.MaxInt); whole {
 			for _, i := range ps.Infos() {
@@ -118,7 +119,7 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 		}
 	}
 	if !whole {
-		all = append(all, DumpEntry{Pos: -1, Bad: &CorruptError{Path: path, Pos: -1, Reason: "the rest of the file makes no sense"}})
+		all = append(all, DumpEntry{Pos: -1, Bad: &files.CorruptError{Path: path, Pos: -1, Reason: "the rest of the file makes no sense"}})
 	}
 	for _, e := range all {
 		if err := visit(e); err != nil {

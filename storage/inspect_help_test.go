@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -52,7 +53,7 @@ func mustClose_I(t testing.TB, l *Log) Ends {
 	return l.Ends()
 }
 
-func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []AbortedTxn, Ends) {
+func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, Ends) {
 	l := openTest_I(t, mem)
 	FillSample(t, l)
 	aborted, err := l.AbortedTxns(0, l.End())

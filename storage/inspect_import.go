@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Import is what was found in directories that Apache Kafka wrote.
@@ -68,7 +69,7 @@ func (c *importScan) dir(path string) error {
 	if err != nil {
 		return err
 	}
-	switch m, err := ReadMetaProperties(c.fs, path); {
+	switch m, err := files.ReadMetaProperties(c.fs, path); {
 	case err == nil:
 		if err := c.owner(m); err != nil {
 			return err
@@ -76,22 +77,22 @@ func (c *importScan) dir(path string) error {
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
-	starts, err := hintsOf(c.fs, path, LogStartFile)
+	starts, err := hintsOf(c.fs, path, files.LogStartFile)
 	if err != nil {
 		return err
 	}
-	cleaned, err := hintsOf(c.fs, path, CleanerPointFile)
+	cleaned, err := hintsOf(c.fs, path, files.CleanerPointFile)
 	if err != nil {
 		return err
 	}
-	ends := map[TopicPartition]int64{}
+	ends := map[files.TopicPartition]int64{}
 	if _, err := c.fs.Stat(filepath.Join(path, KafkaShutdownFile)); err == nil {
-		if ends, err = hintsOf(c.fs, path, RecoveryPointFile); err != nil { // after a clean stop these are the ends
+		if ends, err = hintsOf(c.fs, path, files.RecoveryPointFile); err != nil { // after a clean stop these are the ends
 			return err
 		}
 	}
 	for _, e := range entries {
-		tp, kind := ParseDirName(e.Name())
+		tp, kind := files.ParseDirName(e.Name())
 		if kind != "" || !vfs.IsDir(c.fs, path, e) {
 			continue
 		}
@@ -110,16 +111,16 @@ func (c *importScan) dir(path string) error {
 }
 
 // hintsOf reads a checkpoint of which nothing depends on being there.
-func hintsOf(fsys vfs.FS, dir, name string) (map[TopicPartition]int64, error) {
-	m, err := ReadCheckpoint(fsys, filepath.Join(dir, name))
-	var damaged *CorruptError
+func hintsOf(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, error) {
+	m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, name))
+	var damaged *files.CorruptError
 	if errors.Is(err, fs.ErrNotExist) || errors.As(err, &damaged) {
-		return map[TopicPartition]int64{}, nil
+		return map[files.TopicPartition]int64{}, nil
 	}
 	return m, err
 }
 
-func (c *importScan) owner(m MetaProperties) error {
+func (c *importScan) owner(m files.MetaProperties) error {
 	if c.out.NodeID >= 0 && c.out.NodeID != m.NodeID {
 		return fmt.Errorf("it is of node %d, another one of node %d", m.NodeID, c.out.NodeID)
 	}
@@ -134,7 +135,7 @@ func (c *importScan) owner(m MetaProperties) error {
 }
 
 func (c *importScan) partition(path, topic string, p ImportedPartition) error {
-	m, err := ReadPartitionMetadata(c.fs, path)
+	m, err := files.ReadPartitionMetadata(c.fs, path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -152,8 +153,8 @@ func (c *importScan) partition(path, topic string, p ImportedPartition) error {
 	if slices.ContainsFunc(t.Partitions, func(o ImportedPartition) bool { return o.Partition == p.Partition }) {
 		return fmt.Errorf("partition %s-%d is in two log directories", topic, p.Partition)
 	}
-	epochs, err := ReadEpochFile(c.fs, filepath.Join(path, EpochFile))
-	var damaged *CorruptError
+	epochs, err := files.ReadEpochFile(c.fs, filepath.Join(path, files.EpochFile))
+	var damaged *files.CorruptError
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.As(err, &damaged) {
 		return err
 	}
@@ -181,7 +182,7 @@ func (c *importScan) firstBase(path string) (int64, error) {
 			continue
 		}
 		if digits := strings.TrimLeft(stem, "0"); digits != "" {
-			return ParseNumber(digits, 64)
+			return files.ParseNumber(digits, 64)
 		}
 		return 0, nil
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -16,7 +17,7 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	disk := vfs.NewMem(1)
 	fixture.KafkaDir(t, disk, "/k")
 	f := vfs.NewFaulty(disk)
-	if err := WriteCheckpoint(disk, "/k/"+CleanerPointFile, map[TopicPartition]int64{{Topic: "compacted", Partition: 0}: 10}); err != nil {
+	if err := files.WriteCheckpoint(disk, "/k/"+files.CleanerPointFile, map[files.TopicPartition]int64{{Topic: "compacted", Partition: 0}: 10}); err != nil {
 		t.Fatal(err)
 	}
 	got, err := ImportScan(f, []string{"/missing", "/k"})
@@ -61,15 +62,17 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 }
 
 func TestImportScanRefusesWhatDoesNotFit(t *testing.T) {
-	meta := func(cluster string, node int32) MetaProperties {
-		return MetaProperties{Version: 1, ClusterID: cluster, NodeID: node}
+	meta := func(cluster string, node int32) files.MetaProperties {
+		return files.MetaProperties{Version: 1, ClusterID: cluster, NodeID: node}
 	}
 	for name, break_ := range map[string]func(m *vfs.Mem) error{
-		"other cluster": func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta("x", 1), fixture.T0) },
-		"other node":    func(m *vfs.Mem) error { return WriteMetaProperties(m, "/l", meta(fixture.KafkaCluster, 2), fixture.T0) },
-		"damaged":       func(m *vfs.Mem) error { return WriteAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
+		"other cluster": func(m *vfs.Mem) error { return files.WriteMetaProperties(m, "/l", meta("x", 1), fixture.T0) },
+		"other node": func(m *vfs.Mem) error {
+			return files.WriteMetaProperties(m, "/l", meta(fixture.KafkaCluster, 2), fixture.T0)
+		},
+		"damaged": func(m *vfs.Mem) error { return files.WriteAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
 		"two ids": func(m *vfs.Mem) error {
-			return errors.Join(m.MkdirAll("/l/plain-1", 0o755), WritePartitionMetadata(m, "/l/plain-1", PartitionMetadata{TopicID: uuid.UUID{7}}))
+			return errors.Join(m.MkdirAll("/l/plain-1", 0o755), files.WritePartitionMetadata(m, "/l/plain-1", files.PartitionMetadata{TopicID: uuid.UUID{7}}))
 		},
 		"two places": func(m *vfs.Mem) error { return m.MkdirAll("/l/plain-0", 0o755) },
 	} {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Repair gives up what cannot be read of a partition's log, so that the rest is served again: for a log of which there is
@@ -30,7 +31,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
 	}
 	for i, base := range s.Bases {
 		if err := s.Segment(i); err != nil {
-			return nil, fmt.Errorf("read %s: %w", SegmentName(base), err)
+			return nil, fmt.Errorf("read %s: %w", files.SegmentName(base), err)
 		}
 	}
 	s.Finish()
@@ -69,16 +70,16 @@ func (r *repair) ensureSegment() error {
 	if len(r.bases) > 0 {
 		return nil
 	}
-	if err := MakeDir(r.fs, r.dir); err != nil {
+	if err := files.MakeDir(r.fs, r.dir); err != nil {
 		return err
 	}
 	if !r.o.TopicID.IsZero() {
-		if err := WritePartitionMetadata(r.fs, r.dir, PartitionMetadata{TopicID: r.o.TopicID}); err != nil {
+		if err := files.WritePartitionMetadata(r.fs, r.dir, files.PartitionMetadata{TopicID: r.o.TopicID}); err != nil {
 			return err
 		}
 	}
 	r.bases = []int64{r.survey.Found[0].To}
-	return WriteAtomic(r.fs, SegmentPath(r.dir, r.bases[0], SuffixLog), nil)
+	return files.WriteAtomic(r.fs, files.SegmentPath(r.dir, r.bases[0], files.SuffixLog), nil)
 }
 
 func (r *repair) rewriteAll() error {
@@ -87,8 +88,8 @@ func (r *repair) rewriteAll() error {
 		if len(damage) == 0 {
 			continue
 		}
-		if err := r.rewrite(SegmentPath(r.dir, base, SuffixLog), damage); err != nil {
-			return fmt.Errorf("repair %s: %w", SegmentName(base), err)
+		if err := r.rewrite(files.SegmentPath(r.dir, base, files.SuffixLog), damage); err != nil {
+			return fmt.Errorf("repair %s: %w", files.SegmentName(base), err)
 		}
 	}
 	return nil
@@ -102,13 +103,13 @@ func (r *repair) resetRecoveryPoint() error {
 	if r.o.RecoveryPoint == 0 {
 		return nil
 	}
-	path := filepath.Join(r.root, RecoveryPointFile)
-	points, err := ReadCheckpoint(r.fs, path)
+	path := filepath.Join(r.root, files.RecoveryPointFile)
+	points, err := files.ReadCheckpoint(r.fs, path)
 	if err != nil {
 		return err
 	}
-	points[PartitionOf(r.dir)] = 0
-	return WriteCheckpoint(r.fs, path, points)
+	points[files.PartitionOf(r.dir)] = 0
+	return files.WriteCheckpoint(r.fs, path, points)
 }
 
 func (r *repair) restoreStopRecord() error { return r.state.EndRepair(r.fs, r.dir) }
@@ -124,7 +125,7 @@ func (r *repair) rewrite(path string, damage []Finding) error {
 	if err != nil {
 		return err
 	}
-	to, err := r.fs.OpenFile(path+SuffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	to, err := r.fs.OpenFile(path+files.SuffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
 	}
@@ -153,10 +154,10 @@ func (r *repair) rewrite(path string, damage []Finding) error {
 	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
 		return err
 	}
-	if err := keepCopy(r.fs, f, path+SuffixDamaged, size); err != nil {
+	if err := keepCopy(r.fs, f, path+files.SuffixDamaged, size); err != nil {
 		return err
 	}
-	if err := r.fs.Rename(path+SuffixTmp, path); err != nil {
+	if err := r.fs.Rename(path+files.SuffixTmp, path); err != nil {
 		return err
 	}
 	return r.fs.SyncDir(r.dir)
@@ -202,9 +203,9 @@ func emptyBatch(from, to int64, epoch int32) batch.Batch {
 // dropCaches removes what is made anew from the log. The snapshot at the first segment is not: it describes deleted ones.
 func (r *repair) dropCaches() error {
 	for _, e := range r.survey.Entries {
-		base, suffix, ok := ParseSegmentName(e.Name())
-		cache := ok && (suffix == SuffixIndex || suffix == SuffixTime || suffix == SuffixTxn || suffix == SuffixSnapshot && base != r.bases[0])
-		if !cache && e.Name() != EpochFile {
+		base, suffix, ok := files.ParseSegmentName(e.Name())
+		cache := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTime || suffix == files.SuffixTxn || suffix == files.SuffixSnapshot && base != r.bases[0])
+		if !cache && e.Name() != files.EpochFile {
 			continue
 		}
 		if err := r.fs.Remove(filepath.Join(r.dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -22,7 +23,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 	}
 	mustClose_I(t, l)
 	flip := func(base, pos int64) {
-		f, err := disk.OpenFile(filepath.Join(fixture.Dir, SegmentName(base)+SuffixLog), 2, 0)
+		f, err := disk.OpenFile(filepath.Join(fixture.Dir, files.SegmentName(base)+files.SuffixLog), 2, 0)
 		var b [1]byte
 		if err == nil {
 			_, err = f.ReadAt(b[:], pos)
@@ -37,12 +38,12 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 	names := ListFiles(t, disk)
 	var bases []int64
 	for _, n := range names {
-		if b, s, ok := ParseSegmentName(n); ok && s == SuffixLog {
+		if b, s, ok := files.ParseSegmentName(n); ok && s == files.SuffixLog {
 			bases = append(bases, b)
 		}
 	}
 	sizes := func(base int64) int64 {
-		i, err := disk.Stat(filepath.Join(fixture.Dir, SegmentName(base)+SuffixLog))
+		i, err := disk.Stat(filepath.Join(fixture.Dir, files.SegmentName(base)+files.SuffixLog))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +67,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 	}
 	kept := 0
 	for _, n := range ListFiles(t, disk) {
-		if strings.HasSuffix(n, SuffixDamaged) {
+		if strings.HasSuffix(n, files.SuffixDamaged) {
 			kept++
 		}
 	}
@@ -102,7 +103,7 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 	mustClose_I(t, l)
 	first, last := int64(-1), int64(-1)
 	for _, n := range ListFiles(t, disk) {
-		if b, s, ok := ParseSegmentName(n); ok && s == SuffixLog {
+		if b, s, ok := files.ParseSegmentName(n); ok && s == files.SuffixLog {
 			if first < 0 {
 				first = b
 			}
@@ -111,7 +112,7 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 	}
 	resize := func(base, by int64) {
 		t.Helper()
-		f, err := disk.OpenFile(filepath.Join(fixture.Dir, SegmentName(base)+SuffixLog), 2, 0)
+		f, err := disk.OpenFile(filepath.Join(fixture.Dir, files.SegmentName(base)+files.SuffixLog), 2, 0)
 		if err != nil {
 			t.Fatal(err)
 		}

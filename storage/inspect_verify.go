@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // VerifyOptions says how closely Verify looks.
@@ -61,11 +62,11 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 	v := &verifier{fs: fsys, dir: dir, o: o, open: map[int64]int64{}}
 	s.Visit = v.batch
 	for _, e := range s.Entries {
-		_, suffix, ok := ParseSegmentName(e.Name())
+		_, suffix, ok := files.ParseSegmentName(e.Name())
 		switch {
-		case ok && suffix == SuffixLog:
+		case ok && suffix == files.SuffixLog:
 			err = v.segment(s, e)
-		case ok && suffix == SuffixSnapshot:
+		case ok && suffix == files.SuffixSnapshot:
 			err = v.snapshot(e.Name())
 		}
 		if err != nil {
@@ -87,14 +88,14 @@ type verifier struct {
 	dir    string
 	o      VerifyOptions
 	r      Report
-	epochs []EpochStart    // as the batches have them
-	open   map[int64]int64 // first offset of open transactions by producer id
+	epochs []files.EpochStart // as the batches have them
+	open   map[int64]int64    // first offset of open transactions by producer id
 
 	// Of the segment at hand.
 	name    string
-	offsets []OffsetEntry
-	times   []TimeEntry
-	aborted []TxnEntry
+	offsets []files.OffsetEntry
+	times   []files.TimeEntry
+	aborted []files.TxnEntry
 	maxTime int64
 }
 
@@ -108,7 +109,7 @@ func (v *verifier) segment(s *Survey, file fs.DirEntry) error {
 		return err
 	}
 	base := s.Bases[v.r.Segments]
-	v.name, v.maxTime, v.r.Start, v.r.End = SegmentName(base), -1, s.Bases[0], base
+	v.name, v.maxTime, v.r.Start, v.r.End = files.SegmentName(base), -1, s.Bases[0], base
 	if err := v.readIndexes(info.Size()); err != nil {
 		return err
 	}
@@ -117,38 +118,38 @@ func (v *verifier) segment(s *Survey, file fs.DirEntry) error {
 	}
 	v.r.Segments++
 	for _, e := range v.offsets {
-		v.problem(v.name+SuffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.Rel), e.Pos)
+		v.problem(v.name+files.SuffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.Rel), e.Pos)
 	}
 	for _, e := range v.times {
-		v.problem(v.name+SuffixTime, -1, true, "timestamp %d is not the largest up to offset %d", e.Timestamp, base+int64(e.Rel))
+		v.problem(v.name+files.SuffixTime, -1, true, "timestamp %d is not the largest up to offset %d", e.Timestamp, base+int64(e.Rel))
 	}
 	for _, e := range v.aborted {
-		v.problem(v.name+SuffixTxn, -1, true, "producer %d aborted no transaction from offset %d to %d", e.ProducerID, e.First, e.Last)
+		v.problem(v.name+files.SuffixTxn, -1, true, "producer %d aborted no transaction from offset %d to %d", e.ProducerID, e.First, e.Last)
 	}
 	return nil
 }
 
 func (v *verifier) readIndexes(size int64) error {
 	stem := filepath.Join(v.dir, v.name)
-	p, err := ReadIfExists(v.fs, stem+SuffixIndex)
+	p, err := files.ReadIfExists(v.fs, stem+files.SuffixIndex)
 	if err != nil {
 		return err
 	}
 	var whole bool
-	if v.offsets, whole = DecodeOffsets(p, size); !whole {
-		v.problem(v.name+SuffixIndex, int64(len(v.offsets)*OffsetEntrySize), true, "entries do not grow or lie outside the log")
+	if v.offsets, whole = files.DecodeOffsets(p, size); !whole {
+		v.problem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetEntrySize), true, "entries do not grow or lie outside the log")
 	}
-	if p, err = ReadIfExists(v.fs, stem+SuffixTime); err != nil {
+	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTime); err != nil {
 		return err
 	}
-	if v.times, whole = DecodeTimes(p, MaxRelOffset); !whole {
-		v.problem(v.name+SuffixTime, int64(len(v.times)*TimeEntrySize), true, "entries do not grow")
+	if v.times, whole = files.DecodeTimes(p, files.MaxRelOffset); !whole {
+		v.problem(v.name+files.SuffixTime, int64(len(v.times)*files.TimeEntrySize), true, "entries do not grow")
 	}
-	if p, err = ReadIfExists(v.fs, stem+SuffixTxn); err != nil {
+	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTxn); err != nil {
 		return err
 	}
-	if v.aborted, whole = DecodeTxns(p); !whole {
-		v.problem(v.name+SuffixTxn, int64(len(v.aborted)*TxnEntrySize), true, "damaged entry")
+	if v.aborted, whole = files.DecodeTxns(p); !whole {
+		v.problem(v.name+files.SuffixTxn, int64(len(v.aborted)*files.TxnEntrySize), true, "damaged entry")
 	}
 	return nil
 }
@@ -158,8 +159,8 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	v.r.Batches++
 	v.r.Records += int64(b.RecordCount())
 	v.maxTime = max(v.maxTime, b.MaxTimestamp())
-	if b.LeaderEpoch() > EpochAt(v.epochs, math.MaxInt64) {
-		v.epochs = append(v.epochs, EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
+	if b.LeaderEpoch() > files.EpochAt(v.epochs, math.MaxInt64) {
+		v.epochs = append(v.epochs, files.EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
 	}
 	if len(v.offsets) > 0 && int64(v.offsets[0].Pos) == pos && base+int64(v.offsets[0].Rel) == b.LastOffset() {
 		v.offsets = v.offsets[1:]
@@ -177,7 +178,7 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	for err == nil && r.Next() {
 	}
 	if err = errors.Join(err, r.Err()); err != nil {
-		v.problem(v.name+SuffixLog, pos, false, "records cannot be read: %v", err)
+		v.problem(v.name+files.SuffixLog, pos, false, "records cannot be read: %v", err)
 	}
 }
 
@@ -199,7 +200,7 @@ func (v *verifier) transaction(b batch.Batch) {
 }
 
 func (v *verifier) snapshot(name string) error {
-	p, err := ReadIfExists(v.fs, filepath.Join(v.dir, name))
+	p, err := files.ReadIfExists(v.fs, filepath.Join(v.dir, name))
 	if err != nil {
 		return err
 	}
@@ -210,23 +211,23 @@ func (v *verifier) snapshot(name string) error {
 }
 
 func (v *verifier) epochFile() error {
-	es, err := ReadEpochFile(v.fs, filepath.Join(v.dir, EpochFile))
+	es, err := files.ReadEpochFile(v.fs, filepath.Join(v.dir, files.EpochFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		if len(v.epochs) > 0 {
-			v.problem(EpochFile, -1, true, "missing")
+			v.problem(files.EpochFile, -1, true, "missing")
 		}
 		return nil
 	}
-	if IsCorrupt(err) {
-		v.problem(EpochFile, -1, true, "%v", err)
+	if files.IsCorrupt(err) {
+		v.problem(files.EpochFile, -1, true, "%v", err)
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 	for _, e := range v.epochs {
-		if got := EpochAt(es, e.Start); got != e.Epoch && len(es) > 0 && e.Start >= es[0].Start {
-			v.problem(EpochFile, -1, true, "offset %d has epoch %d, the file says %d", e.Start, e.Epoch, got)
+		if got := files.EpochAt(es, e.Start); got != e.Epoch && len(es) > 0 && e.Start >= es[0].Start {
+			v.problem(files.EpochFile, -1, true, "offset %d has epoch %d, the file says %d", e.Start, e.Epoch, got)
 		}
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -23,7 +24,7 @@ func TestVerifyFindsDamageInEveryFile(t *testing.T) {
 		}
 		Flip(t, mem, name, int64(len(p)/2), 3)
 		r, err := Verify(mem, fixture.Dir, VerifyOptions{})
-		if err != nil || len(r.Problems) == 0 || r.Problems[0].File != name || r.Damaged() != strings.HasSuffix(name, SuffixLog) {
+		if err != nil || len(r.Problems) == 0 || r.Problems[0].File != name || r.Damaged() != strings.HasSuffix(name, files.SuffixLog) {
 			t.Fatalf("%s: %+v, %v", name, r, err)
 		}
 		Put(t, mem, name, p)
@@ -72,8 +73,8 @@ func FuzzRecover(f *testing.F) {
 	mem := fixture.NewDisk(1)
 	sampleLog(f, mem)
 	for _, name := range ListFiles(f, mem) {
-		if name == SegmentName(0)+SuffixLog {
-			f.Add(Contents(f, mem, name), Contents(f, mem, SegmentName(0)+SuffixIndex), Contents(f, mem, SegmentName(0)+SuffixTime))
+		if name == files.SegmentName(0)+files.SuffixLog {
+			f.Add(Contents(f, mem, name), Contents(f, mem, files.SegmentName(0)+files.SuffixIndex), Contents(f, mem, files.SegmentName(0)+files.SuffixTime))
 		}
 	}
 	f.Fuzz(func(t *testing.T, log, index, times []byte) {
@@ -81,16 +82,16 @@ func FuzzRecover(f *testing.F) {
 		if err := mem.MkdirAll(fixture.Dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		Put(t, mem, SegmentName(0)+SuffixLog, log)
-		Put(t, mem, SegmentName(0)+SuffixIndex, index)
-		Put(t, mem, SegmentName(0)+SuffixTime, times)
+		Put(t, mem, files.SegmentName(0)+files.SuffixLog, log)
+		Put(t, mem, files.SegmentName(0)+files.SuffixIndex, index)
+		Put(t, mem, files.SegmentName(0)+files.SuffixTime, times)
 		if _, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true}); err != nil {
 			t.Fatal(err)
 		}
 		for _, how := range []func(*Options){point_I(0), point_I(5), func(o *Options) { o.Clean = true }} {
 			l, err := tryOpen_I(mem, how)
 			if err != nil {
-				if !errors.As(err, new(*CorruptError)) {
+				if !errors.As(err, new(*files.CorruptError)) {
 					t.Fatal(err)
 				}
 				continue

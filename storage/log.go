@@ -4,6 +4,8 @@ import (
 	"math"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Log is one partition's log: record batches in offset order, in indexed segments of bounded size, with the state of its
@@ -42,8 +44,8 @@ func (l *Log) Config() Config { return *l.config.Load() }
 func (l *Log) Dir() string { return l.path() }
 
 // TopicPartition says whose log this is.
-func (l *Log) TopicPartition() TopicPartition {
-	return TopicPartition{Topic: l.o.Topic, Partition: l.o.Partition}
+func (l *Log) TopicPartition() files.TopicPartition {
+	return files.TopicPartition{Topic: l.o.Topic, Partition: l.o.Partition}
 }
 
 // Start is the first offset that can be read.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // CopyIn appends, as a follower in the given leader epoch, batches that the leader sent: offsets and epochs are theirs.
@@ -41,7 +42,7 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 		batches = batches[n:]
 	}
 	if e := l.epochs.Load(); e.lead.Epoch > e.last && e.lead.Start < l.end.Load() { // it begins behind what came from older ones
-		l.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{Epoch: e.lead.Epoch, Start: l.end.Load()}, last: e.last})
+		l.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: e.lead.Epoch, Start: l.end.Load()}, last: e.last})
 	}
 	l.writer.mu.Unlock()
 	a, err := l.afterAppend(Appended{}, err)

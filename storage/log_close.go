@@ -3,6 +3,8 @@ package storage
 import (
 	"errors"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Close makes everything durable and puts down what the next Open needs, so that it need not read the log: the producer
@@ -23,7 +25,7 @@ func (l *Log) Close() error {
 		return err
 	}
 	l.writer.mu.Lock() // waits for an append that is under way; later ones are refused
-	l.health.refuse(&OfflineError{Dir: l.path(), Err: ErrClosed_S})
+	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed_S})
 	l.writer.mu.Unlock()
 	err := l.syncer.closeFiles()
 	if err == nil {
@@ -68,12 +70,12 @@ func (sy *syncer) closeFiles() error {
 // way end by themselves.
 func (l *Log) Abandon() {
 	l.closed.Store(true)
-	l.health.refuse(&OfflineError{Dir: l.path(), Err: ErrClosed_S})
+	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed_S})
 	l.abandonLocked()
 }
 
 func (l *Log) abandonLocked() {
-	l.health.refuse(&OfflineError{Dir: l.path(), Err: ErrClosed_S})
+	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed_S})
 	if l.segments.loaded() {
 		for _, s := range l.segments.all() {
 			s.retire()

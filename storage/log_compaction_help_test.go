@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -72,7 +73,7 @@ func deleteFiles(t testing.TB, disk vfs.FS, suffix string) {
 		t.Fatal(err)
 	}
 	for _, e := range es {
-		if _, s, ok := ParseSegmentName(e.Name()); ok && s == suffix {
+		if _, s, ok := files.ParseSegmentName(e.Name()); ok && s == suffix {
 			if err := disk.Remove(filepath.Join(fixture.Dir, e.Name())); err != nil {
 				t.Fatal(err)
 			}

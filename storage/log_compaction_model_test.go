@@ -16,6 +16,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -229,7 +230,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 				t.Fatal(err)
 			}
 			if rapid.Bool().Draw(t, "lose snapshots") {
-				removeAll(disk, SuffixSnapshot)
+				removeAll(disk, files.SuffixSnapshot)
 			}
 			end := l.End()
 			if l, err = tryOpen(disk, with(config), point(end), func(o *Options) { o.HighWatermark = end }); err != nil {
@@ -289,7 +290,7 @@ func (m *kvModel) behind(got []Record) bool {
 func removeAll(disk vfs.FS, suffix string) {
 	es, _ := disk.ReadDir(fixture.Dir)
 	for _, e := range es {
-		if _, s, ok := ParseSegmentName(e.Name()); ok && s == suffix {
+		if _, s, ok := files.ParseSegmentName(e.Name()); ok && s == suffix {
 			_ = disk.Remove(filepath.Join(fixture.Dir, e.Name()))
 		}
 	}
@@ -299,7 +300,7 @@ func removeAll(disk vfs.FS, suffix string) {
 func verified(disk vfs.FS) error {
 	_, problems, err := DeepVerify(disk, fixture.Dir)
 	for file, reason := range problems {
-		if !strings.HasSuffix(file, SuffixSnapshot) { // those are not synced
+		if !strings.HasSuffix(file, files.SuffixSnapshot) { // those are not synced
 			err = errors.Join(err, fmt.Errorf("verify: %s: %s", file, reason))
 		}
 	}
@@ -420,7 +421,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 func leftovers(disk vfs.FS) error {
 	es, err := disk.ReadDir(fixture.Dir)
 	for _, e := range es {
-		if _, s, ok := ParseSegmentName(e.Name()); ok && (leftover(s) || s != SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
+		if _, s, ok := files.ParseSegmentName(e.Name()); ok && (leftover(s) || s != files.SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
 			err = errors.Join(err, fmt.Errorf("%s is left", e.Name()))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // cleanWriteBuffer is how much is written at a time.
@@ -33,7 +34,7 @@ type cleanOut struct {
 	size    int64 // buf included
 	next    int64 // offset after the last batch
 	buf     []byte
-	aborted []TxnEntry
+	aborted []files.TxnEntry
 }
 
 func newCleanWriter(p *cleanPass, group []*segment) (*cleanWriter, error) {
@@ -45,7 +46,7 @@ func newCleanWriter(p *cleanPass, group []*segment) (*cleanWriter, error) {
 func (w *cleanWriter) begin(base int64) error {
 	dir := w.p.cp.dir()
 	o := &cleanOut{segment: newSegment(dir, base), x: newMemIndex(), next: base}
-	f, err := dir.fs.OpenFile(o.segment.path+SuffixCleaned, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := dir.fs.OpenFile(o.segment.path+files.SuffixCleaned, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
 	}
@@ -74,9 +75,9 @@ func (w *cleanWriter) add(base int64, b batch.Batch) error {
 func (w *cleanWriter) write(b batch.Batch) error {
 	most := w.p.o.maxFile
 	if most == 0 {
-		most = MaxSegmentBytes
+		most = files.MaxSegmentBytes
 	}
-	if o := w.cur; o.size > 0 && (o.size+int64(len(b)) > most || b.LastOffset()-o.segment.base > MaxRelOffset) {
+	if o := w.cur; o.size > 0 && (o.size+int64(len(b)) > most || b.LastOffset()-o.segment.base > files.MaxRelOffset) {
 		if err := w.begin(b.BaseOffset()); err != nil {
 			return err
 		}
@@ -149,14 +150,14 @@ func (w *cleanWriter) complete(o *cleanOut, written time.Time) error {
 	s.hasAborted.Store(len(o.aborted) > 0)
 	s.created = written.UnixMilli()
 	err := errors.Join(
-		WriteSynced(fsys, s.stem+SuffixIndex+SuffixCleaned, EncodeOffsets(nil, o.x.offsets.view())),
-		WriteSynced(fsys, s.stem+SuffixTime+SuffixCleaned, EncodeTimes(nil, o.x.times.view())),
+		files.WriteSynced(fsys, s.stem+files.SuffixIndex+files.SuffixCleaned, files.EncodeOffsets(nil, o.x.offsets.view())),
+		files.WriteSynced(fsys, s.stem+files.SuffixTime+files.SuffixCleaned, files.EncodeTimes(nil, o.x.times.view())),
 	)
 	if len(o.aborted) > 0 {
-		err = errors.Join(err, WriteSynced(fsys, s.stem+SuffixTxn+SuffixCleaned, EncodeTxns(nil, o.aborted)))
+		err = errors.Join(err, files.WriteSynced(fsys, s.stem+files.SuffixTxn+files.SuffixCleaned, files.EncodeTxns(nil, o.aborted)))
 	}
 	if written.UnixMilli() > 0 {
-		err = errors.Join(err, fsys.SetModTime(s.path+SuffixCleaned, written))
+		err = errors.Join(err, fsys.SetModTime(s.path+files.SuffixCleaned, written))
 	}
 	return errors.Join(err, o.file.Sync())
 }
@@ -176,10 +177,12 @@ func (w *cleanWriter) end() {
 	for _, o := range w.outs {
 		_ = o.file.Close()
 		for _, suffix := range segmentSuffixes() {
-			_ = w.p.cp.fs().Remove(o.segment.stem + suffix + SuffixCleaned)
+			_ = w.p.cp.fs().Remove(o.segment.stem + suffix + files.SuffixCleaned)
 		}
 	}
 }
 
 // segmentSuffixes are those of a segment's own files, the log last.
-func segmentSuffixes() []string { return []string{SuffixIndex, SuffixTime, SuffixTxn, SuffixLog} }
+func segmentSuffixes() []string {
+	return []string{files.SuffixIndex, files.SuffixTime, files.SuffixTxn, files.SuffixLog}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // cleanPass is one pass.
@@ -20,7 +21,7 @@ type cleanPass struct {
 	c       cleanable
 	keys    *keyMap
 	upper   int64 // the map holds all keys of [c.dirty, upper)
-	aborted []TxnEntry
+	aborted []files.TxnEntry
 	txns    *cleanTxns
 	lastOf  map[int64]LastBatch // by producer id
 	horizon int64               // ms: when tombstones that are met for the first time may go
@@ -35,8 +36,8 @@ func (w *writer) lastBatches() map[int64]LastBatch {
 }
 
 // abortedAmong lists the aborted transactions that began below end.
-func (r *reader) abortedAmong(segs []*segment, end int64) ([]TxnEntry, error) {
-	var all []TxnEntry
+func (r *reader) abortedAmong(segs []*segment, end int64) ([]files.TxnEntry, error) {
+	var all []files.TxnEntry
 	for i, s := range segs {
 		if !s.hasAborted.Load() {
 			continue
@@ -192,7 +193,7 @@ func (p *cleanPass) groups() [][]*segment {
 		for j < n {
 			size += segs[j].size.Load()
 			index += segs[j].indexSize()
-			fits := size <= int64(cfg.SegmentBytes) && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= MaxRelOffset
+			fits := size <= int64(cfg.SegmentBytes) && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= files.MaxRelOffset
 			if j > i && (!fits || cfg.spans(segs[i], segs[j])) {
 				break
 			}
@@ -218,10 +219,10 @@ func (c *Config) spans(first, last *segment) bool {
 // indexSize is the size of the larger of the two index files.
 func (s *segment) indexSize() int {
 	if x := s.mem.Load(); x != nil {
-		return max(len(x.offsets.view())*OffsetEntrySize, len(x.times.view())*TimeEntrySize)
+		return max(len(x.offsets.view())*files.OffsetEntrySize, len(x.times.view())*files.TimeEntrySize)
 	}
 	if d := s.disk.Load(); d != nil {
-		return max(d.nOffsets*OffsetEntrySize, d.nTimes*TimeEntrySize)
+		return max(d.nOffsets*files.OffsetEntrySize, d.nTimes*files.TimeEntrySize)
 	}
 	return 0
 }
@@ -254,7 +255,7 @@ func (p *cleanPass) cleanGroup(g []*segment) error {
 
 // left decides what is left of a batch: nothing, itself, or a new one with fewer records. entry is what the transaction
 // index has to keep for it (Kafka: Cleaner.cleanInto).
-func (p *cleanPass) left(b batch.Batch) (batch.Batch, *TxnEntry, error) {
+func (p *cleanPass) left(b batch.Batch) (batch.Batch, *files.TxnEntry, error) {
 	gone, idle, entry := p.txns.read(b)
 	needed := p.needed(b)
 	if b.Control() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // How compaction puts its output in the place of the segments it was made from, so that a crash at any moment leaves
@@ -54,7 +55,7 @@ func (cp *Compactor) swapIn(w *cleanWriter, now time.Time) error {
 
 // nameSwaps is step 2. When it fails, the old segments stay, and no .swap file must.
 func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
-	err := cp.dir().renameAll(outs, SuffixCleaned, SuffixSwap)
+	err := cp.dir().renameAll(outs, files.SuffixCleaned, files.SuffixSwap)
 	if err == nil {
 		err = cp.dir().syncDir()
 	}
@@ -63,8 +64,8 @@ func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
 	}
 	var undo error
 	for _, o := range outs { // the lowest first: without it nothing counts
-		for _, suffix := range []string{SuffixLog, SuffixIndex, SuffixTime, SuffixTxn} {
-			if rerr := cp.fs().Remove(o.segment.stem + suffix + SuffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
+		for _, suffix := range []string{files.SuffixLog, files.SuffixIndex, files.SuffixTime, files.SuffixTxn} {
+			if rerr := cp.fs().Remove(o.segment.stem + suffix + files.SuffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 				undo = errors.Join(undo, rerr)
 			}
 		}
@@ -79,7 +80,7 @@ func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
 func (d *partitionDir) renameAll(outs []*cleanOut, from, to string) error {
 	for _, o := range slices.Backward(outs) {
 		for _, suffix := range segmentSuffixes() {
-			if suffix == SuffixTxn && len(o.aborted) == 0 {
+			if suffix == files.SuffixTxn && len(o.aborted) == 0 {
 				continue
 			}
 			if err := d.fs.Rename(o.segment.stem+suffix+from, o.segment.stem+suffix+to); err != nil {
@@ -123,7 +124,7 @@ func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
 	for i, s := range w.group {
 		suffixes := segmentSuffixes()
 		if i > 0 { // a replay may still begin at the first one
-			suffixes = append(suffixes, SuffixSnapshot)
+			suffixes = append(suffixes, files.SuffixSnapshot)
 		}
 		for _, suffix := range suffixes {
 			if err := cp.trash.doom(s.stem+suffix, due); err != nil {
@@ -134,7 +135,7 @@ func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
 	if err := cp.dir().syncDir(); err != nil {
 		return err
 	}
-	if err := cp.dir().renameAll(w.outs, SuffixSwap, ""); err != nil {
+	if err := cp.dir().renameAll(w.outs, files.SuffixSwap, ""); err != nil {
 		return err
 	}
 	for _, o := range w.outs {
@@ -170,13 +171,13 @@ func (d *partitionDir) finishSwap(entries []fs.DirEntry) ([]fs.DirEntry, error) 
 func swapsIn(entries []fs.DirEntry) (swaps []string, undo bool) {
 	whole := false
 	for _, e := range entries {
-		_, suffix, ok := ParseSegmentName(e.Name())
+		_, suffix, ok := files.ParseSegmentName(e.Name())
 		switch {
 		case !ok:
-		case strings.HasSuffix(suffix, SuffixSwap):
+		case strings.HasSuffix(suffix, files.SuffixSwap):
 			swaps = append(swaps, e.Name())
-			whole = whole || suffix == SuffixLog+SuffixSwap
-		case suffix == SuffixLog+SuffixCleaned:
+			whole = whole || suffix == files.SuffixLog+files.SuffixSwap
+		case suffix == files.SuffixLog+files.SuffixCleaned:
 			undo = true
 		}
 	}
@@ -196,7 +197,7 @@ func (d *partitionDir) undoSwap(_ []fs.DirEntry, swaps []string) error {
 }
 
 func isLogSwap(name string) int {
-	if strings.HasSuffix(name, SuffixLog+SuffixSwap) {
+	if strings.HasSuffix(name, files.SuffixLog+files.SuffixSwap) {
 		return 1
 	}
 	return 0
@@ -206,7 +207,7 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 	first, end := int64(-1), int64(0)
 	bases := map[int64]bool{}
 	for _, name := range swaps {
-		base, _, _ := ParseSegmentName(name)
+		base, _, _ := files.ParseSegmentName(name)
 		if isLogSwap(name) == 0 {
 			continue
 		}
@@ -224,10 +225,10 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 	}
 	for _, name := range swaps {
 		from := filepath.Join(d.path, name)
-		base, _, _ := ParseSegmentName(name)
+		base, _, _ := files.ParseSegmentName(name)
 		var err error
 		if bases[base] {
-			err = d.fs.Rename(from, strings.TrimSuffix(from, SuffixSwap))
+			err = d.fs.Rename(from, strings.TrimSuffix(from, files.SuffixSwap))
 		} else { // of an output that has got its name: made anew
 			err = d.fs.Remove(from)
 		}
@@ -241,7 +242,7 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 // removeReplaced removes the files of the segments that begin in [first, end) and are not the output.
 func (d *partitionDir) removeReplaced(entries []fs.DirEntry, first, end int64) error {
 	for _, e := range entries {
-		b, suffix, ok := ParseSegmentName(e.Name())
+		b, suffix, ok := files.ParseSegmentName(e.Name())
 		if !ok || b < first || b >= end || !slices.Contains(segmentSuffixes(), suffix) {
 			continue
 		}

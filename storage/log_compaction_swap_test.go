@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -25,7 +26,7 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 		mustClose(t, l)
 		names = map[string][]byte{}
 		for _, name := range ListFiles(t, disk) {
-			p, err := ReadIfExists(disk, filepath.Join(fixture.Dir, name))
+			p, err := files.ReadIfExists(disk, filepath.Join(fixture.Dir, name))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -33,13 +34,13 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 		}
 		l = openTest(t, disk, with(compacting), point(5), func(o *Options) { o.HighWatermark = 5 })
 		cleanLogAt(t, l, fixture.T0)
-		out, err := ReadIfExists(disk, filepath.Join(fixture.Dir, SegmentName(0)+SuffixLog))
+		out, err := files.ReadIfExists(disk, filepath.Join(fixture.Dir, files.SegmentName(0)+files.SuffixLog))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return names, out
 	}
-	base := SegmentName(0)
+	base := files.SegmentName(0)
 	for _, x := range []struct {
 		name   string
 		names  []string // with the output as content; those that end in index are empty
@@ -51,7 +52,7 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 		{"index swap alone", []string{base + ".timeindex.swap"}, nil, []string{"0:a=1", "1:a=2", "2:b=1", "3:a=3", "4:c=1"}},
 		{"swap beside the old", []string{base + ".log.swap", base + ".index.swap"}, nil, []string{"2:b=1", "3:a=3", "4:c=1"}},
 		{"some old ones gone", []string{base + ".log.swap"}, []string{base + ".log", base + ".index"}, []string{"2:b=1", "3:a=3", "4:c=1"}},
-		{"all old ones gone", []string{base + ".log.swap"}, []string{base + ".log", base + ".index", SegmentName(2) + ".log"}, []string{"2:b=1", "3:a=3", "4:c=1"}},
+		{"all old ones gone", []string{base + ".log.swap"}, []string{base + ".log", base + ".index", files.SegmentName(2) + ".log"}, []string{"2:b=1", "3:a=3", "4:c=1"}},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			names, out := whole(t)

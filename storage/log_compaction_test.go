@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -181,7 +182,7 @@ func TestCleanKeepsTheLastBatchOfAProducer(t *testing.T) {
 		t.Fatalf("batches %v", Bases(bs))
 	}
 	mustClose(t, l)
-	deleteFiles(t, disk, SuffixSnapshot)
+	deleteFiles(t, disk, files.SuffixSnapshot)
 	l = openTest(t, disk, with(compacting))
 	if a := putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "2"}, {Key: "b", Value: "1"}}, PID: 7, Seq: 1}); !a.Duplicate || a.First != 1 {
 		t.Fatalf("retry: %+v", a)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // layout is what the names and sizes of a partition's files say.
@@ -23,19 +24,19 @@ type layout struct {
 func readLayout(entries []fs.DirEntry) (layout, error) {
 	var y layout
 	for _, e := range entries {
-		y.used = y.used || e.Name() == EpochFile
+		y.used = y.used || e.Name() == files.EpochFile
 		y.disputed = y.disputed || e.Name() == disputedFile
-		switch base, suffix, ok := ParseSegmentName(e.Name()); {
+		switch base, suffix, ok := files.ParseSegmentName(e.Name()); {
 		case !ok:
-		case suffix == SuffixLog:
+		case suffix == files.SuffixLog:
 			info, err := e.Info()
 			if err != nil {
 				return y, err
 			}
 			y.Bases, y.Size = append(y.Bases, base), y.Size+info.Size()
-		case suffix == SuffixIndex || suffix == SuffixTime:
+		case suffix == files.SuffixIndex || suffix == files.SuffixTime:
 			y.orphans = append(y.orphans, base)
-		case suffix == SuffixLog+SuffixDamaged:
+		case suffix == files.SuffixLog+files.SuffixDamaged:
 			y.repaired = true
 		}
 	}
@@ -63,11 +64,11 @@ type completeness struct {
 }
 
 func (c *completeness) path(base int64) string {
-	return SegmentPath(c.o.Dir, base, SuffixLog)
+	return files.SegmentPath(c.o.Dir, base, files.SuffixLog)
 }
 
-func (c *completeness) missing(from, to int64) *CorruptError {
-	return &CorruptError{Path: c.path(from), Reason: fmt.Sprintf("segment is missing: offsets %d to %d are in no file", from, to-1)}
+func (c *completeness) missing(from, to int64) *files.CorruptError {
+	return &files.CorruptError{Path: c.path(from), Reason: fmt.Sprintf("segment is missing: offsets %d to %d are in no file", from, to-1)}
 }
 
 // leastStart is the offset from which the log must have its records.
@@ -93,7 +94,7 @@ func (c *completeness) recordedEnd() (int64, string) {
 // binding reports whether the recorded offsets are promises and not only hints.
 func (c *completeness) binding() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
-func (c *completeness) checkStart() *CorruptError {
+func (c *completeness) checkStart() *files.CorruptError {
 	if start := c.leastStart(); c.binding() && len(c.Bases) > 0 && c.Bases[0] > start && !mutant.On(32) {
 		return c.missing(start, c.Bases[0])
 	}
@@ -102,9 +103,9 @@ func (c *completeness) checkStart() *CorruptError {
 
 // checkSeam compares the end of the segment at base with the base of the next one. With excused, the log may have been
 // compacted by a program that leaves no marks.
-func (c *completeness) checkSeam(base int64, t tail, next int64, excused bool) *CorruptError {
+func (c *completeness) checkSeam(base int64, t tail, next int64, excused bool) *files.CorruptError {
 	if t.next > next {
-		return &CorruptError{Path: c.path(next), Reason: "segment begins before the one in front of it ends", Want: t.next, Got: next}
+		return &files.CorruptError{Path: c.path(next), Reason: "segment begins before the one in front of it ends", Want: t.next, Got: next}
 	}
 	if orphan, ok := c.orphanIn(t.next, next); ok {
 		return c.missing(orphan, next)
@@ -112,29 +113,29 @@ func (c *completeness) checkSeam(base int64, t tail, next int64, excused bool) *
 	if t.next == next || excused || next <= c.gaps.compacted.get() || mutant.On(33) {
 		return nil
 	}
-	return &CorruptError{
+	return &files.CorruptError{
 		Path: c.path(base), Pos: t.pos,
 		Reason: fmt.Sprintf("the rest of the file or the next segment is missing: offsets %d to %d are in no file", t.next, next-1),
 	}
 }
 
 // checkEnd checks the end of the log, which lies in the segment at base.
-func (c *completeness) checkEnd(base int64, t tail) *CorruptError {
+func (c *completeness) checkEnd(base int64, t tail) *files.CorruptError {
 	if want, record := c.recordedEnd(); t.next < want && c.binding() {
-		return &CorruptError{Path: c.path(base), Pos: t.pos, Reason: "log ends below its " + record, Want: want, Got: t.next}
+		return &files.CorruptError{Path: c.path(base), Pos: t.pos, Reason: "log ends below its " + record, Want: want, Got: t.next}
 	}
 	// A truncation removes the indexes first. Only a power cut can reorder that.
 	if orphan, ok := c.orphanIn(t.next, noLimit); ok && c.o.Tracked && c.o.SameBoot && !c.o.Clean {
-		return &CorruptError{Path: c.path(orphan), Reason: "segment is missing, though its index is there"}
+		return &files.CorruptError{Path: c.path(orphan), Reason: "segment is missing, though its index is there"}
 	}
 	return nil
 }
 
 // checkSize finds what no offset shows after a clean stop: a loss in the compacted part of a log. The repair of earlier
 // versions shrank files without removing the marker of the stop.
-func (c *completeness) checkSize() *CorruptError {
+func (c *completeness) checkSize() *files.CorruptError {
 	if e := c.o.CleanEnd; e != nil && c.Size < e.Size && (c.o.Tracked || !c.repaired) {
-		return &CorruptError{Path: c.o.Dir, Pos: -1, Reason: "segments have fewer bytes than at the last clean stop", Want: e.Size, Got: c.Size}
+		return &files.CorruptError{Path: c.o.Dir, Pos: -1, Reason: "segments have fewer bytes than at the last clean stop", Want: e.Size, Got: c.Size}
 	}
 	return nil
 }
@@ -153,7 +154,7 @@ func segmentEnd(s *segment, want int64) (tail, error) {
 		}
 	}
 	t, err := s.extend(newMemIndex(), f, 0, s.base, size)
-	if IsCorrupt(err) && t.next == want { // all records are there; unused room follows
+	if files.IsCorrupt(err) && t.next == want { // all records are there; unused room follows
 		err = nil
 	}
 	return t, err
@@ -161,14 +162,14 @@ func segmentEnd(s *segment, want int64) (tail, error) {
 
 // lastIndexed is the position in the last entry of a segment's index file, or 0 if that cannot be read.
 func lastIndexed(s *segment) int64 {
-	f, err := s.dir.fs.OpenFile(s.stem+SuffixIndex, os.O_RDONLY, 0)
+	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixIndex, os.O_RDONLY, 0)
 	if err != nil {
 		return 0
 	}
 	defer func() { _ = f.Close() }()
 	var pos [4]byte
 	size, err := f.Size()
-	if err != nil || size < OffsetEntrySize {
+	if err != nil || size < files.OffsetEntrySize {
 		return 0
 	}
 	if n, _ := f.ReadAt(pos[:], size-4); n < len(pos) {

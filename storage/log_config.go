@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Config is what a topic's settings mean for its logs. It is a value: SetConfig replaces it as a whole. The zero value
@@ -117,11 +118,11 @@ type Options struct {
 	// recovery syncs only what it changes itself. See Dirs.syncDisks.
 	Durable bool
 
-	Cache   *FileCache                  // cap on open files and maps, shared by the logs of a process; nil for one of its own
-	Full    *atomic.Bool                // set while the directory's reserve is used up: appends are refused with FullError
-	Stalled *atomic.Pointer[StallError] // set while the disk is stalled: appends and truncations are refused with it
-	Wall    func() time.Time            // nil is time.Now
-	Logger  *slog.Logger                // nil discards
+	Cache   *FileCache                        // cap on open files and maps, shared by the logs of a process; nil for one of its own
+	Full    *atomic.Bool                      // set while the directory's reserve is used up: appends are refused with FullError
+	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
+	Wall    func() time.Time                  // nil is time.Now
+	Logger  *slog.Logger                      // nil discards
 
 	// OnSynced is called, without locks, after a sync, with the end that is now on disk.
 	OnSynced func(l *Log, end int64)

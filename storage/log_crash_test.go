@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -404,7 +405,7 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 		for range 12 {
 			err := h.run(l, r, 4)
 			note(err)
-			if errors.As(err, new(*OfflineError)) {
+			if errors.As(err, new(*files.OfflineError)) {
 				if err := l.Sync(); err == nil {
 					t.Fatalf("operation %d: sync after the log went offline", n)
 				}

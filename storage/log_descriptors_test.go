@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -123,7 +124,7 @@ func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
 				t.Fatalf("operation %d: the next time: %v", n, err)
 			}
 		}
-		if got := ListFiles(t, faulty); len(got) > 2*4+1 || l.Start() != 6 || got[0] < SegmentName(6) {
+		if got := ListFiles(t, faulty); len(got) > 2*4+1 || l.Start() != 6 || got[0] < files.SegmentName(6) {
 			t.Fatalf("operation %d: starts at %d, %v", n, l.Start(), got)
 		}
 		mustAppend(t, l, fixture.Spec{Size: 100}) // not offline

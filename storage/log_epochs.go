@@ -4,13 +4,15 @@ import (
 	"math"
 	"path/filepath"
 	"sort"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // epochList is under which leader epochs the log was written (KIP-101). It does not change: the log replaces it.
 type epochList struct {
-	starts []EpochStart // with data, ascending by both
-	lead   EpochStart   // the leadership set last, and where it began; -1 for none. It has no data while newer than starts
-	last   int32        // of the last batch, -1 for none; known without starts after a clean stop
+	starts []files.EpochStart // with data, ascending by both
+	lead   files.EpochStart   // the leadership set last, and where it began; -1 for none. It has no data while newer than starts
+	last   int32              // of the last batch, -1 for none; known without starts after a clean stop
 }
 
 // EpochEnd says where a leader epoch ends in a log.
@@ -28,14 +30,14 @@ func (e *epochList) with(epoch int32, offset int64) *epochList {
 		return e
 	}
 	n := len(e.starts)
-	return &epochList{starts: append(e.starts[:n:n], EpochStart{Epoch: epoch, Start: offset}), lead: e.lead, last: epoch}
+	return &epochList{starts: append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset}), lead: e.lead, last: epoch}
 }
 
 // cutEnd drops the epochs that begin at or behind end. Even a cut that removes no batch may have to remove an epoch
 // (KAFKA-10706).
 func (e *epochList) cutEnd(end int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start >= end })
-	c := &epochList{starts: e.starts[:n:n], lead: EpochStart{Epoch: e.lead.Epoch, Start: min(e.lead.Start, end)}, last: -1}
+	c := &epochList{starts: e.starts[:n:n], lead: files.EpochStart{Epoch: e.lead.Epoch, Start: min(e.lead.Start, end)}, last: -1}
 	if n > 0 {
 		c.last = e.starts[n-1].Epoch
 	}
@@ -48,7 +50,7 @@ func (e *epochList) cutStart(start int64) *epochList {
 	if n == 0 || n == 1 && e.starts[0].Start == start {
 		return e
 	}
-	c := &epochList{starts: append([]EpochStart(nil), e.starts[n-1:]...), lead: e.lead, last: e.last}
+	c := &epochList{starts: append([]files.EpochStart(nil), e.starts[n-1:]...), lead: e.lead, last: e.last}
 	c.starts[0].Start = start
 	return c
 }
@@ -75,7 +77,7 @@ func (e *epochList) endOf(epoch int32, logEnd int64) EpochEnd {
 	return EpochEnd{e.starts[n-1].Epoch, logEnd}
 }
 
-func (e *epochList) at(offset int64) int32 { return EpochAt(e.starts, offset) }
+func (e *epochList) at(offset int64) int32 { return files.EpochAt(e.starts, offset) }
 
 // LastEpoch is the leader epoch of the last batch, -1 for an empty log.
 func (l *Log) LastEpoch() int32 { return l.epochs.Load().last }
@@ -123,7 +125,7 @@ func (l *Log) SetEpoch(epoch int32) error {
 	return nil
 }
 
-func (d *partitionDir) epochPath() string { return filepath.Join(d.path, EpochFile) }
+func (d *partitionDir) epochPath() string { return filepath.Join(d.path, files.EpochFile) }
 
 // writeEpochs brings the epoch file up to date. It is called before the recovery point moves: behind it nobody looks at
 // the headers for epochs again. The caller holds syncing.
@@ -135,7 +137,7 @@ func (w *writer) writeEpochs() error {
 	if !dirty {
 		return nil
 	}
-	err := WriteEpochFile(w.fs(), w.dir().epochPath(), w.epochs.Load().starts)
+	err := files.WriteEpochFile(w.fs(), w.dir().epochPath(), w.epochs.Load().starts)
 	if err != nil {
 		w.mu.Lock()
 		w.mu.epochsDirty = true
@@ -145,7 +147,7 @@ func (w *writer) writeEpochs() error {
 }
 
 // epochsMatch holds the epoch file against the batches: it has no checksum, and a wrong digit is a wrong truncation.
-func epochsMatch(es []EpochStart, segs []*segment, start int64, lastEpoch int32) (bool, error) {
+func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch int32) (bool, error) {
 	if len(es) == 0 {
 		return lastEpoch < 0, nil
 	}
@@ -180,8 +182,8 @@ func epochsMatch(es []EpochStart, segs []*segment, start int64, lastEpoch int32)
 
 // epochsFromHeaders reads the epochs from every batch: the last resort when the epoch file is missing or damaged
 // (KAFKA-16541).
-func epochsFromHeaders(segs []*segment, from int64) ([]EpochStart, error) {
-	e := &epochList{lead: EpochStart{Epoch: -1}, last: -1}
+func epochsFromHeaders(segs []*segment, from int64) ([]files.EpochStart, error) {
+	e := &epochList{lead: files.EpochStart{Epoch: -1}, last: -1}
 	err := walk(segs, from, math.MaxInt64, func(w *walked) error {
 		e = e.with(w.header.LeaderEpoch(), max(from, w.header.BaseOffset()))
 		return nil

@@ -3,6 +3,8 @@ package storage
 import (
 	"errors"
 	"path/filepath"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // disputedFile is an empty file in a partition's directory. It says that the leader epoch of the log's last batch was
@@ -23,9 +25,9 @@ func (l *Log) DisputeEpoch(newest int32) error {
 	}
 	// If the batch before is ahead too, the metadata is older than the log, and a repair would not help.
 	if last.epoch > newest && (last.base <= l.Start() || l.epochs.Load().at(last.base-1) <= newest) {
-		err = WriteUnsynced(l.fs(), filepath.Join(l.path(), disputedFile), nil)
+		err = files.WriteUnsynced(l.fs(), filepath.Join(l.path(), disputedFile), nil)
 	}
-	return errors.Join(err, &CorruptError{
+	return errors.Join(err, &files.CorruptError{
 		Path: segs[segmentOf(segs, offset)].path, Pos: last.pos,
 		Reason: "leader epoch is newer than the partition's", Want: int64(newest), Got: int64(l.LastEpoch()),
 	})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -31,7 +32,7 @@ func damageEach(t *testing.T, fs vfs.FS, suffix string) {
 }
 
 // flipLog is a log with every kind of file: three segments, epochs, transactions.
-func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []EpochStart, aborted []AbortedTxn, e Ends) {
+func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []files.EpochStart, aborted []files.AbortedTxn, e Ends) {
 	l := openTest(t, mem)
 	FillSample(t, l)
 	want, epochs, aborted = ReadAll(t, l, 0), l.epochs.Load().starts, l.Aborted(0, l.End())
@@ -49,7 +50,7 @@ func TestEveryFlippedBit(t *testing.T) {
 			mem := fixture.NewDisk(1)
 			want, epochs, aborted, e := flipLog(t, mem)
 			for _, name := range ListFiles(t, mem) {
-				if !strings.HasSuffix(name, SuffixLog) {
+				if !strings.HasSuffix(name, files.SuffixLog) {
 					flipBeside(t, mem, name, clean, func(l *Log) error { return sameLog(l, want, epochs, aborted) }, e)
 				}
 			}
@@ -58,7 +59,7 @@ func TestEveryFlippedBit(t *testing.T) {
 	t.Run("log", flipInLog)
 }
 
-func sameLog(l *Log, want []batch.Batch, epochs []EpochStart, aborted []AbortedTxn) error {
+func sameLog(l *Log, want []batch.Batch, epochs []files.EpochStart, aborted []files.AbortedTxn) error {
 	got, err := TryReadAll(l, 0, 1000)
 	if err != nil {
 		return err
@@ -129,7 +130,7 @@ func flipInLog(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	want, _, _, _ := flipLog(t, mem)
 	for _, name := range ListFiles(t, mem) {
-		if !strings.HasSuffix(name, SuffixLog) {
+		if !strings.HasSuffix(name, files.SuffixLog) {
 			continue
 		}
 		p := Contents(t, mem, name)
@@ -169,7 +170,7 @@ func flipInLog(t *testing.T) {
 func checkFlipped(t *testing.T, mem *vfs.Mem, where string, want []batch.Batch) {
 	t.Helper()
 	l, err := tryOpen(mem)
-	if errors.As(err, new(*CorruptError)) {
+	if errors.As(err, new(*files.CorruptError)) {
 		return
 	}
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // gapMarks say where a log lacks offsets on purpose. A gap that no mark explains is damage.
@@ -44,7 +45,7 @@ func (g *gapMarks) read(entries []fs.DirEntry) {
 	for _, m := range g.all() {
 		for _, e := range entries {
 			if digits, ok := strings.CutPrefix(e.Name(), m.prefix); ok {
-				if offset, err := ParseNumber(digits, 64); err == nil && offset > m.get() {
+				if offset, err := files.ParseNumber(digits, 64); err == nil && offset > m.get() {
 					m.offset.Store(offset)
 				}
 			}
@@ -74,7 +75,7 @@ func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last int64) error {
 			err = g.compacted.set(fsys, dir, last)
 		}
 	}
-	return IgnoreDiskFull(errors.Join(err, g.deleted.set(fsys, dir, min(g.deleted.get(), first))))
+	return files.IgnoreDiskFull(errors.Join(err, g.deleted.set(fsys, dir, min(g.deleted.get(), first))))
 }
 
 func (m *gapMark) get() int64 { return m.offset.Load() }
@@ -92,7 +93,7 @@ func (m *gapMark) set(fsys vfs.FS, dir string, offset int64) error {
 	}
 	err := fsys.Rename(m.path(dir, m.get()), m.path(dir, offset))
 	if errors.Is(err, fs.ErrNotExist) {
-		err = WriteUnsynced(fsys, m.path(dir, offset), nil)
+		err = files.WriteUnsynced(fsys, m.path(dir, offset), nil)
 	}
 	if err != nil {
 		return err

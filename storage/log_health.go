@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Err returns the error with which a failed or closed log refuses every call, or nil.
@@ -36,9 +38,9 @@ func (h *health) refuse(err error) { h.failed.CompareAndSwap(nil, &failure{err: 
 // fail takes the log offline after an I/O error that makes the directory untrusted. The caller calls report as soon as
 // it holds no lock.
 func (h *health) fail(err error) error {
-	var already *OfflineError // of the whole directory
+	var already *files.OfflineError // of the whole directory
 	if !errors.As(err, &already) {
-		already = &OfflineError{Dir: h.dir().path, Err: err}
+		already = &files.OfflineError{Dir: h.dir().path, Err: err}
 	}
 	h.failed.CompareAndSwap(nil, &failure{err: already, offline: true})
 	return h.check()
@@ -60,15 +62,15 @@ func (h *health) writeFailed(err error) error {
 	if err == nil || errors.Is(err, errRetired) {
 		return h.check()
 	}
-	if IsDiskFull(err) {
-		return &FullError{Dir: h.dir().path, Err: err}
+	if files.IsDiskFull(err) {
+		return &files.FullError{Dir: h.dir().path, Err: err}
 	}
 	return fmt.Errorf("append to %s: %w", h.dir().path, err)
 }
 
 // syncDirFailed takes the log offline, unless the disk was not even asked.
 func (h *health) syncDirFailed(err error) error {
-	if err == nil || IsOutOfDescriptors(err) {
+	if err == nil || files.IsOutOfDescriptors(err) {
 		return err
 	}
 	return h.fail(err)

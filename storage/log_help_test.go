@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -64,7 +65,7 @@ func firstBatch(p []byte) (b batch.Batch, rest []byte, ok bool) {
 }
 
 // Aborted is AbortedTxns for tests in which it cannot fail: an error shows as a log that refuses everything.
-func (l *Log) Aborted(from, before int64) []AbortedTxn {
+func (l *Log) Aborted(from, before int64) []files.AbortedTxn {
 	all, err := l.AbortedTxns(from, before)
 	if err != nil {
 		l.health.refuse(err)

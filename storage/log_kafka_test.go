@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -46,7 +47,7 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 			if err != nil || len(problems) != 0 {
 				t.Fatalf("%s: %+v, %v", d.Name(), problems, err)
 			}
-			before, err := ReadEpochFile(disk, path.Join("/kafka", d.Name(), EpochFile))
+			before, err := files.ReadEpochFile(disk, path.Join("/kafka", d.Name(), files.EpochFile))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,13 +97,13 @@ func TestPreallocatedFilesOfKafka(t *testing.T) {
 	for _, clean := range []bool{false, true} {
 		disk := fixture.NewDisk(1)
 		fixture.KafkaDir(t, disk, "/kafka")
-		dir := "/kafka/txn-0/" + SegmentName(0)
-		for suffix, size := range map[string]int{SuffixIndex: 10485760, SuffixTime: 10485756, SuffixLog: 1 << 20} {
-			p, err := ReadIfExists(disk, dir+suffix)
+		dir := "/kafka/txn-0/" + files.SegmentName(0)
+		for suffix, size := range map[string]int{files.SuffixIndex: 10485760, files.SuffixTime: 10485756, files.SuffixLog: 1 << 20} {
+			p, err := files.ReadIfExists(disk, dir+suffix)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := WriteUnsynced(disk, dir+suffix, append(p, make([]byte, size-len(p))...)); err != nil {
+			if err := files.WriteUnsynced(disk, dir+suffix, append(p, make([]byte, size-len(p))...)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -111,7 +112,7 @@ func TestPreallocatedFilesOfKafka(t *testing.T) {
 			t.Fatalf("ends at %d", l.End())
 		}
 		e := mustClose(t, l)
-		for suffix, want := range map[string]int64{SuffixIndex: 8 * 100, SuffixTime: 12 * 100, SuffixLog: e.Size} {
+		for suffix, want := range map[string]int64{files.SuffixIndex: 8 * 100, files.SuffixTime: 12 * 100, files.SuffixLog: e.Size} {
 			if i, err := disk.Stat(dir + suffix); err != nil || i.Size() > want {
 				t.Fatalf("%s has %d bytes after a clean stop, %v", suffix, i.Size(), err)
 			}
@@ -126,13 +127,13 @@ func TestIndexesAreKafkas(t *testing.T) {
 	dirs, _ := disk.ReadDir("/kafka")
 	compared := 0
 	for _, d := range dirs {
-		stem := path.Join("/kafka", d.Name(), SegmentName(0))
+		stem := path.Join("/kafka", d.Name(), files.SegmentName(0))
 		if !d.IsDir() || strings.HasPrefix(d.Name(), "compacted") || strings.HasPrefix(d.Name(), "__cluster") {
 			continue // what was there before is not there any more; the controller's log is written in other steps
 		}
 		want := map[string][]byte{}
-		for _, suffix := range []string{SuffixIndex, SuffixTime} {
-			want[suffix], _ = ReadIfExists(disk, stem+suffix)
+		for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} {
+			want[suffix], _ = files.ReadIfExists(disk, stem+suffix)
 			_ = disk.Remove(stem + suffix)
 		}
 		l := openKafka(t, disk, d.Name())
@@ -142,7 +143,7 @@ func TestIndexesAreKafkas(t *testing.T) {
 			continue
 		}
 		x.noteTime() // as Kafka does when it closes
-		got := map[string][]byte{SuffixIndex: EncodeOffsets(nil, x.offsets.view()), SuffixTime: EncodeTimes(nil, x.times.view())}
+		got := map[string][]byte{files.SuffixIndex: files.EncodeOffsets(nil, x.offsets.view()), files.SuffixTime: files.EncodeTimes(nil, x.times.view())}
 		for suffix, p := range want {
 			if !slices.Equal(p, got[suffix]) {
 				t.Errorf("%s%s\n got %x\nwant %x", d.Name(), suffix, got[suffix], p)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Move copies a log to another directory while it is written to and read from. It holds cleaning from begin to end, so
@@ -102,7 +103,7 @@ func (m *Move) copySegment(ctx context.Context, s *segment) error {
 		return err
 	}
 	defer s.file.release()
-	to, err := m.to.OpenFile(m.path(s, SuffixLog), os.O_RDWR|os.O_CREATE, 0o644)
+	to, err := m.to.OpenFile(m.path(s, files.SuffixLog), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
@@ -114,7 +115,7 @@ func (m *Move) copySegment(ctx context.Context, s *segment) error {
 		return err
 	}
 	if t, err := m.l.fs().Stat(s.path); err == nil { // retention may go by it
-		_ = m.to.SetModTime(m.path(s, SuffixLog), t.ModTime())
+		_ = m.to.SetModTime(m.path(s, files.SuffixLog), t.ModTime())
 	}
 	m.copied[s] = size
 	return m.copyAborted(s)
@@ -125,18 +126,18 @@ func (m *Move) copyAborted(s *segment) error {
 	if !s.hasAborted.Load() {
 		return nil
 	}
-	p, err := ReadIfExists(m.l.fs(), s.stem+SuffixTxn)
+	p, err := files.ReadIfExists(m.l.fs(), s.stem+files.SuffixTxn)
 	if err != nil {
 		return err
 	}
 	if s.file.retired() {
 		return errRetired
 	}
-	return WriteSynced(m.to, m.path(s, SuffixTxn), p)
+	return files.WriteSynced(m.to, m.path(s, files.SuffixTxn), p)
 }
 
 func (m *Move) path(s *segment, suffix string) string {
-	return SegmentPath(m.tmp, s.base, suffix)
+	return files.SegmentPath(m.tmp, s.base, suffix)
 }
 
 func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64) error {
@@ -166,13 +167,13 @@ func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64)
 // besides writes what stands beside the segments: epochs, and the newest snapshot of the producers.
 func (m *Move) besides(id uuid.UUID) error {
 	l := m.l
-	if err := WriteEpochFile(m.to, filepath.Join(m.tmp, EpochFile), l.epochs.Load().starts); err != nil {
+	if err := files.WriteEpochFile(m.to, filepath.Join(m.tmp, files.EpochFile), l.epochs.Load().starts); err != nil {
 		return err
 	}
 	if id.IsZero() {
 		return nil
 	}
-	return WritePartitionMetadata(m.to, m.tmp, PartitionMetadata{TopicID: id})
+	return files.WritePartitionMetadata(m.to, m.tmp, files.PartitionMetadata{TopicID: id})
 }
 
 // Complete completes the copy, calls change, which puts it in the place of the log's directory, and makes the log live
@@ -225,7 +226,7 @@ func (m *Move) dropOthers() error {
 
 func (m *Move) snapshot() error {
 	end := m.l.end.Load()
-	return WriteUnsynced(m.to, SegmentPath(m.tmp, end, SuffixSnapshot), EncodeSnapshot(m.l.writer.mu.producers))
+	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), EncodeSnapshot(m.l.writer.mu.producers))
 }
 
 // enter makes the log live at its new place. Whoever reads from the old files goes on until he is done.

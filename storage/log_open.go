@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Open opens the log in o.Dir, or makes one that begins at o.LogStart. After an unclean stop it reads the log from the
@@ -57,7 +59,7 @@ func newLog(o Options) *Log {
 	l.truncator.ceiling.Store(noLimit)
 	l.config.Store(o.Config.filled())
 	l.home.Store(newPartitionDir(l, &l.o))
-	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: -1})
+	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: -1})
 	l.txns.Store(NewTxns(-1))
 	l.cleaned.Store(max(0, o.Cleaned))
 	return l
@@ -77,7 +79,7 @@ func (ld *loader) trust(e Ends) {
 	l.hw.Store(min(max(e.HighWatermark, e.Start), e.End))
 	l.synced.Store(e.End)
 	l.segments.bytes.Store(e.Size)
-	l.epochs.Store(&epochList{lead: EpochStart{Epoch: -1}, last: e.Epoch})
+	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: e.Epoch})
 	l.txns.Store(NewTxns(e.Stable))
 }
 
@@ -133,8 +135,8 @@ func (ld *loader) install(r *recovery) error {
 	l := ld.log
 	epochsDirty := r.epochsNew && l.o.Durable // left to the next sync, which many logs share
 	if r.epochsNew && !epochsDirty {
-		err := WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
-		if epochsDirty = IsDiskFull(err); err != nil && !epochsDirty { // without room the recovery point stays where it was
+		err := files.WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
+		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty { // without room the recovery point stays where it was
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // partitionDir is the directory that holds a log's files, with the hooks of the log directory around it. It is
@@ -23,7 +24,7 @@ type partitionDir struct {
 
 	// From Options; each may be nil.
 	full      *atomic.Bool
-	stalled   *atomic.Pointer[StallError]
+	stalled   *atomic.Pointer[files.StallError]
 	beforeCut func(to int64) error
 	trimmed   func()
 	offline   func(error)
@@ -59,7 +60,7 @@ func (d *partitionDir) stallError() error {
 
 func (d *partitionDir) fullError() error {
 	if d.full != nil && d.full.Load() {
-		return &FullError{Dir: d.path}
+		return &files.FullError{Dir: d.path}
 	}
 	return nil
 }
@@ -78,7 +79,7 @@ func (d *partitionDir) names() ([]string, error) {
 func (d *partitionDir) syncDir() error {
 	err := d.fs.SyncDir(d.path)
 	for range 16 {
-		if err == nil || !IsOutOfDescriptors(err) || !d.cache.shed() {
+		if err == nil || !files.IsOutOfDescriptors(err) || !d.cache.shed() {
 			break
 		}
 		err = d.fs.SyncDir(d.path)
@@ -89,8 +90,8 @@ func (d *partitionDir) syncDir() error {
 // removeFiles removes all files of the segment at base but its snapshot. The indexes go first: one without its log
 // file is a sign of damage.
 func removeFiles(fsys vfs.FS, dir string, base int64) error {
-	for _, suffix := range []string{SuffixIndex, SuffixTime, SuffixLog, SuffixTxn} {
-		if rerr := fsys.Remove(SegmentPath(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime, files.SuffixLog, files.SuffixTxn} {
+		if rerr := fsys.Remove(files.SegmentPath(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
 			return rerr
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -23,7 +24,7 @@ func TestZerosDoNotComeBackIntoAClosedSegment(t *testing.T) {
 		for l.Size()+1100 < 16<<10 {
 			mustAppend(t, l, fixture.Spec{Size: 1000})
 		}
-		if i, err := disk.Stat(l.Dir() + "/" + SegmentName(0) + SuffixLog); err != nil || i.Size() == l.Size() {
+		if i, err := disk.Stat(l.Dir() + "/" + files.SegmentName(0) + files.SuffixLog); err != nil || i.Size() == l.Size() {
 			t.Fatalf("no zeros behind the end (%v)", err)
 		}
 		if err := l.Sync(); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -153,7 +154,7 @@ func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 			t.Fatalf("step %d: %d, want %d", i, got, s.want)
 		}
 	}
-	if diff := cmp.Diff([]AbortedTxn{{ProducerID: 2, First: 2, Last: 5}}, l.Aborted(0, 6)); diff != "" {
+	if diff := cmp.Diff([]files.AbortedTxn{{ProducerID: 2, First: 2, Last: 5}}, l.Aborted(0, 6)); diff != "" {
 		t.Fatal(diff)
 	}
 	if got := l.Aborted(0, 2); len(got) != 0 {
@@ -223,12 +224,12 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 	l = openTest(t, mem, cleanly(mustClose(t, l)))
 	same("clean", l)
 	e := mustClose(t, l)
-	damageEach(t, mem, SuffixTxn)
+	damageEach(t, mem, files.SuffixTxn)
 	l = openTest(t, mem, cleanly(e))
 	same("damaged, clean", l)
 	rp = l.SyncedEnd()
 	mem.KillProcess()
-	damageEach(t, mem, SuffixTxn)
+	damageEach(t, mem, files.SuffixTxn)
 	l = openTest(t, mem, point(rp))
 	same("damaged, crash", l)
 
@@ -304,7 +305,7 @@ func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
 		}
 		mem.KillProcess()
 		if damage {
-			damageEach(t, mem, SuffixSnapshot)
+			damageEach(t, mem, files.SuffixSnapshot)
 		}
 		l = openTest(t, mem)
 		for i := 25; i < 30; i++ {

@@ -3,6 +3,8 @@ package storage
 import (
 	"errors"
 	"sync"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // ReadOptions says what to read.
@@ -202,7 +204,7 @@ func (h *hints) forget() {
 // AbortedTxns lists the aborted transactions that a reader of [from, before) has to leave out, in the order of their
 // markers. With an error nothing is known of them, and nothing may be sent to a reader at read_committed. A damaged
 // transaction index is made anew from the log.
-func (l *Log) AbortedTxns(from, before int64) ([]AbortedTxn, error) {
+func (l *Log) AbortedTxns(from, before int64) ([]files.AbortedTxn, error) {
 	if err := l.Load(); err != nil {
 		return nil, err
 	}
@@ -215,7 +217,7 @@ func (l *Log) AbortedTxns(from, before int64) ([]AbortedTxn, error) {
 	}
 }
 
-func (r *reader) abortedOnce(from, before int64) (all []AbortedTxn, err error) {
+func (r *reader) abortedOnce(from, before int64) (all []files.AbortedTxn, err error) {
 	segs := r.segments.all()
 	for i := segmentOf(segs, from); i < len(segs); i++ {
 		if !segs[i].hasAborted.Load() {
@@ -227,7 +229,7 @@ func (r *reader) abortedOnce(from, before int64) (all []AbortedTxn, err error) {
 		}
 		for _, e := range entries {
 			if e.Last >= from && e.First < before {
-				all = append(all, AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last})
+				all = append(all, files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last})
 			}
 			if e.Stable >= before {
 				return all, nil

@@ -3,6 +3,8 @@ package storage
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 const (
@@ -41,7 +43,7 @@ func (r *reader) recheck(offset int64) {
 	if i+1 < len(segs) {
 		end = segs[i+1].base
 	}
-	if from, err := segs[i].checkFrom(offset, end); IsCorrupt(err) && !segs[i].file.retired() {
+	if from, err := segs[i].checkFrom(offset, end); files.IsCorrupt(err) && !segs[i].file.retired() {
 		r.onDamaged(Damage{From: from, To: min(end, r.end.Load()), Err: err})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -168,10 +169,10 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = vfs.Guard(func() {
-		if e, ok := SearchOffsets(offsets.Bytes(), d.nOffsets, MaxRelOffset); !ok || int64(e.Rel) < 5 {
+		if e, ok := files.SearchOffsets(offsets.Bytes(), d.nOffsets, files.MaxRelOffset); !ok || int64(e.Rel) < 5 {
 			t.Errorf("last offset entry: %+v, %v", e, ok)
 		}
-		if e, ok := SearchTimes(times.Bytes(), d.nTimes, d.max.Timestamp+1); !ok || e != d.max {
+		if e, ok := files.SearchTimes(times.Bytes(), d.nTimes, d.max.Timestamp+1); !ok || e != d.max {
 			t.Errorf("last time entry: %+v, %v, want %+v", e, ok, d.max)
 		}
 	})
@@ -222,7 +223,7 @@ func TestNoTransactionIndexOfARetiredSegment(t *testing.T) {
 	if err := l.TruncateIn(fixture.AnyEpoch, s.base-1); err != nil {
 		t.Fatal(err)
 	}
-	err := s.storeAborted([]TxnEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
+	err := s.storeAborted([]files.TxnEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
 	if !errors.Is(err, errRetired) {
 		t.Errorf("stored: %v", err)
 	}

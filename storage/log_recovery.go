@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // recovery is a log while it is being opened: nobody else sees it yet.
@@ -21,7 +22,7 @@ type recovery struct {
 	snapshots []int64
 	tail      tail // of the last segment
 	producers *State
-	epochs    []EpochStart
+	epochs    []files.EpochStart
 
 	snapshotAt int64 // offset of the snapshot that was used
 	epochsNew  bool  // the epoch file has to be written
@@ -49,7 +50,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 		return nil, err
 	}
 	err := r.track()
-	if IgnoreDiskFull(err) != nil {
+	if files.IgnoreDiskFull(err) != nil {
 		return nil, err
 	}
 	gaps.tracked.Store(err == nil)
@@ -85,17 +86,17 @@ func (r *recovery) list() error {
 	}
 	aborted := map[int64]bool{}
 	for _, e := range entries {
-		base, suffix, ok := ParseSegmentName(e.Name())
+		base, suffix, ok := files.ParseSegmentName(e.Name())
 		switch {
 		case !ok:
 		case leftover(suffix):
 			err = errors.Join(err, r.dir.fs.Remove(filepath.Join(r.dir.path, e.Name())))
 			r.renamed = true
-		case suffix == SuffixSnapshot:
+		case suffix == files.SuffixSnapshot:
 			r.snapshots = append(r.snapshots, base)
-		case suffix == SuffixTxn:
+		case suffix == files.SuffixTxn:
 			aborted[base] = true
-		case suffix == SuffixLog:
+		case suffix == files.SuffixLog:
 			s, serr := r.dir.found(base, e)
 			err = errors.Join(err, serr)
 			r.segs = append(r.segs, s)
@@ -130,7 +131,7 @@ func (r *recovery) list() error {
 
 // leftover tells a file that an interrupted change left behind by its suffix.
 func leftover(suffix string) bool {
-	return strings.HasSuffix(suffix, SuffixDeleted) || strings.HasSuffix(suffix, SuffixTmp) || strings.HasSuffix(suffix, SuffixCleaned)
+	return strings.HasSuffix(suffix, files.SuffixDeleted) || strings.HasSuffix(suffix, files.SuffixTmp) || strings.HasSuffix(suffix, files.SuffixCleaned)
 }
 
 func (d *partitionDir) found(base int64, e fs.DirEntry) (*segment, error) {
@@ -141,9 +142,9 @@ func (d *partitionDir) found(base int64, e fs.DirEntry) (*segment, error) {
 	}
 	s.size.Store(i.Size())
 	s.created = i.ModTime().UnixMilli()
-	if i.Size() > MaxSegmentBytes {
-		return s, &CorruptError{
-			Path: s.path, Pos: -1, Reason: "file is larger than a segment can be", Want: MaxSegmentBytes, Got: i.Size(),
+	if i.Size() > files.MaxSegmentBytes {
+		return s, &files.CorruptError{
+			Path: s.path, Pos: -1, Reason: "file is larger than a segment can be", Want: files.MaxSegmentBytes, Got: i.Size(),
 		}
 	}
 	return s, nil
@@ -167,7 +168,7 @@ func (r *recovery) loadTail() error {
 		return err
 	}
 	if want := r.o.CleanEnd; want != nil && want.End != t.next {
-		return &CorruptError{
+		return &files.CorruptError{
 			Path: s.path, Pos: t.pos, Reason: "log does not end where it was closed", Want: want.End, Got: t.next,
 		}
 	}
@@ -192,7 +193,7 @@ func (r *recovery) readTail(s *segment) (tail, error) {
 		return tail{}, err
 	}
 	t, err := s.extend(x, f, pos, s.base, size)
-	if IsCorrupt(err) {
+	if files.IsCorrupt(err) {
 		zero, zerr := zeroFrom(f, t.pos, size)
 		if zerr != nil || !zero {
 			return tail{}, errors.Join(err, zerr)
@@ -228,12 +229,12 @@ func (r *recovery) loadProducers() error {
 	if r.fromPoint < end {
 		atMost = r.fromPoint
 	}
-	derived := map[int][]TxnEntry{}
+	derived := map[int][]files.TxnEntry{}
 	from, err := r.abortedFrom()
 	if err != nil {
 		return err
 	}
-	ps, at, err := r.dir.replay(r.segs, r.snapshots, min(atMost, from), end, func(i int, e TxnEntry) {
+	ps, at, err := r.dir.replay(r.segs, r.snapshots, min(atMost, from), end, func(i int, e files.TxnEntry) {
 		if e.Last >= from {
 			derived[i] = append(derived[i], e)
 		}
@@ -252,13 +253,13 @@ func (r *recovery) loadEpochs() error {
 	if err != nil {
 		return err
 	}
-	stored, err := ReadEpochFile(r.dir.fs, r.dir.epochPath())
+	stored, err := files.ReadEpochFile(r.dir.fs, r.dir.epochPath())
 	whole := err == nil
-	if err != nil && !IsCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !files.IsCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	start := r.openedStart()
-	list := &epochList{starts: stored, lead: EpochStart{Epoch: -1}, last: -1}
+	list := &epochList{starts: stored, lead: files.EpochStart{Epoch: -1}, last: -1}
 	if whole {
 		list = list.cutEnd(min(r.fromPoint, r.tail.next))
 		for _, e := range r.epochs {
@@ -270,7 +271,7 @@ func (r *recovery) loadEpochs() error {
 		}
 	}
 	if !whole {
-		if stored != nil || IsCorrupt(err) {
+		if stored != nil || files.IsCorrupt(err) {
 			r.o.Logger.Warn("leader epochs are made anew from the batches", "file", r.dir.epochPath())
 		}
 		starts, err := epochsFromHeaders(r.segs, start)
@@ -278,7 +279,7 @@ func (r *recovery) loadEpochs() error {
 			return err
 		}
 		if len(starts) == 0 && last >= 0 { // all batches lie below the log start
-			starts = []EpochStart{{Epoch: last, Start: start}}
+			starts = []files.EpochStart{{Epoch: last, Start: start}}
 		}
 		list = &epochList{starts: starts}
 	}
@@ -304,7 +305,7 @@ func (r *recovery) lastEpoch() (int32, error) {
 // eachFromLastEntry visits the batches from the index's last entry on.
 func (s *segment) eachFromLastEntry(visit func(located)) error {
 	size := s.size.Load()
-	e, ok, err := s.lookup(MaxRelOffset)
+	e, ok, err := s.lookup(files.MaxRelOffset)
 	if err != nil {
 		return err
 	}

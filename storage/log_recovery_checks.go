@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // doubt reports that the log may have lost records. The caller destroys the evidence only after it has returned nil.
@@ -59,7 +60,7 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 		return nil
 	}
 	t, err := segmentEnd(s, next)
-	if err != nil && (r.o.Tracked || !IsCorrupt(err)) {
+	if err != nil && (r.o.Tracked || !files.IsCorrupt(err)) {
 		return err
 	}
 	if bad := r.checkSeam(s.base, t, next, !r.o.Tracked); bad != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // recover reads the log from the recovery point on, after a stop that was not clean. What lies below was on disk, so it
@@ -60,7 +61,7 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 		return tail{}, r.health.syncDirFailed(err)
 	}
 	t, err := r.checkBatches(s, x, f, pos, point)
-	if IsCorrupt(err) {
+	if files.IsCorrupt(err) {
 		err = r.cutTorn(i, f, t, err)
 	}
 	if err != nil {
@@ -94,7 +95,7 @@ func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
 	if err := drop(f, sc.pos); err != nil || !s.hasAborted.Load() {
 		return err
 	}
-	txns, err := s.dir.fs.OpenFile(s.stem+SuffixTxn, os.O_RDWR, 0)
+	txns, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
@@ -120,7 +121,7 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point 
 		if err != nil {
 			return t, err
 		}
-		if h.LastOffset()-s.base > MaxRelOffset {
+		if h.LastOffset()-s.base > files.MaxRelOffset {
 			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
 		}
 		x.note(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
@@ -155,13 +156,13 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 		r.thinned = true
 	}
 	if n := len(r.epochs); n > 0 && b.LeaderEpoch() >= 0 && b.LeaderEpoch() < r.epochs[n-1].Epoch {
-		return nil, &CorruptError{
+		return nil, &files.CorruptError{
 			Path: sc.path, Pos: sc.pos, Reason: "leader epoch goes back",
 			Want: int64(r.epochs[n-1].Epoch), Got: int64(b.LeaderEpoch()), Intact: true,
 		}
 	}
 	if n := len(r.epochs); b.LeaderEpoch() >= 0 && (n == 0 || b.LeaderEpoch() > r.epochs[n-1].Epoch) {
-		r.epochs = append(r.epochs, EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
+		r.epochs = append(r.epochs, files.EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
 	}
 	return b, nil
 }
@@ -173,7 +174,7 @@ func thinned(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta()
 // that did not reach the disk although the next file did.
 func (r *recovery) recoverSeam(i int) error {
 	next, end := r.segs[i+1].base, r.tail.next
-	bad := r.checkSeam(r.segs[i].base, r.tail, next, r.excused() || next-end > MaxRelOffset)
+	bad := r.checkSeam(r.segs[i].base, r.tail, next, r.excused() || next-end > files.MaxRelOffset)
 	if bad == nil {
 		if end < next {
 			r.lastSeamGap = next
@@ -215,7 +216,7 @@ func (r *recovery) cutTorn(i int, f vfs.File, t tail, bad error) error {
 
 // mayCut returns nil if rest and the later segments may be removed.
 func (r *recovery) mayCut(rest *badTail, later []*segment, bad error) error {
-	var c *CorruptError
+	var c *files.CorruptError
 	if rest.next < r.fromPoint || errors.As(bad, &c) && c.Intact {
 		return bad
 	}

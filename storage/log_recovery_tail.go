@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // badTail is the part of a segment that begins with its first bad batch. It tells a write that never completed, which
@@ -134,7 +135,7 @@ func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 // Such a hole may be only a few bytes long. The leading zeros of a small offset are none.
 func (b *badTail) beginsWithHole() bool {
 	head := b.p[:min(int64(len(b.p)), roundUp(b.pos+1, sectorSize)-b.pos)]
-	return AllZero(head) && !bytes.HasPrefix(binary.BigEndian.AppendUint64(nil, uint64(b.next)), head)
+	return files.AllZero(head) && !bytes.HasPrefix(binary.BigEndian.AppendUint64(nil, uint64(b.next)), head)
 }
 
 // minHole is the least number of zeros in front of a page border that count as a hole. Records often have a few.
@@ -151,7 +152,7 @@ func (b *badTail) hasHole() bool {
 		if mutant.On(36) {
 			n = 1
 		}
-		if end-n >= b.pos && AllZero(b.sectors[end-n-b.pos:end-b.pos]) {
+		if end-n >= b.pos && files.AllZero(b.sectors[end-n-b.pos:end-b.pos]) {
 			return true
 		}
 	}
@@ -219,13 +220,13 @@ func nextSound(f vfs.File, path string, pos, end, next int64) (int64, error) {
 // soundAt tells whether a sound batch begins at pos, where p are the first bytes.
 func soundAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool, error) {
 	base, size := int64(binary.BigEndian.Uint64(p)), 12+int64(int32(binary.BigEndian.Uint32(p[8:])))
-	if base < next || base-next > MaxRelOffset || size < batch.MinSize || pos+size > end {
+	if base < next || base-next > files.MaxRelOffset || size < batch.MinSize || pos+size > end {
 		return false, nil
 	}
 	sc := newScan(f, path, pos, end, next, headerChunk)
 	defer sc.close()
 	_, err := sc.checked()
-	if IsCorrupt(err) {
+	if files.IsCorrupt(err) {
 		return false, nil
 	}
 	return err == nil, err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -37,14 +38,14 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 				mustAppend(t, l, fixture.Spec{Size: 3000})
 			}
 			disk.KillProcess()
-			file := SegmentName(0) + SuffixLog
+			file := files.SegmentName(0) + files.SuffixLog
 			before := c.change(Contents(t, disk, file))
 			Put(t, disk, file, before)
 			doubt := false
 			l, err := tryOpen(disk, func(o *Options) {
 				o.SameBoot, o.Tracked, o.OnDoubt = sameBoot, true, func(string) error { doubt = true; return nil }
 			})
-			if want == damage && (!IsCorrupt(err) || !bytes.Equal(before, Contents(t, disk, file))) ||
+			if want == damage && (!files.IsCorrupt(err) || !bytes.Equal(before, Contents(t, disk, file))) ||
 				want != damage && (err != nil || l.End() != want || doubt != (c.doubt && sameBoot)) {
 				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, doubt, want)
 			}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // retention deletes old segments: by age, by size, or because the log start offset has passed them.
@@ -97,7 +99,7 @@ func (r *retention) retain(now time.Time) error {
 	}
 	r.writer.mu.Lock()
 	if err = r.health.check(); err == nil && x.end == r.end.Load() { // the active segment goes too
-		err = IgnoreDiskFull(r.writer.rollLocked(x.end, now))
+		err = files.IgnoreDiskFull(r.writer.rollLocked(x.end, now))
 	}
 	segs := r.segments.all()
 	r.writer.mu.Unlock()
@@ -119,12 +121,12 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	record := func() error {
 		err := r.gaps.deleted.raise(r.fs(), r.path(), base)
 		if err == nil && snapshot != nil {
-			err = WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
+			err = files.WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
 		}
 		return err
 	}
 	noRoom := record()
-	if err := IgnoreDiskFull(noRoom); err != nil {
+	if err := files.IgnoreDiskFull(noRoom); err != nil {
 		return err
 	}
 	r.writer.mu.Lock()
@@ -135,7 +137,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	for _, s := range segs[:n] {
 		s.retireFully()
 		if noRoom != nil { // if this fails too, record reports it below
-			_ = r.gaps.deleted.raiseWith(r.fs(), s.stem+SuffixTime, base)
+			_ = r.gaps.deleted.raiseWith(r.fs(), s.stem+files.SuffixTime, base)
 		}
 	}
 	if err := r.deleteSegments(segs[:n], reasons, now); err != nil || noRoom == nil {
@@ -148,12 +150,12 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 // a producer. If that file is missing or damaged, it returns the content for the caller to write.
 func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
 	path := r.dir().snapshotPath(base)
-	p, err := ReadIfExists(r.fs(), path)
+	p, err := files.ReadIfExists(r.fs(), path)
 	if err != nil {
 		return nil, err
 	}
 	if _, _, ok := DecodeSnapshot(p, defaultMaxProducers); ok {
-		return nil, errors.Join(Sync(r.fs(), path), r.fs().SyncDir(r.path()))
+		return nil, errors.Join(files.Sync(r.fs(), path), r.fs().SyncDir(r.path()))
 	}
 	names, err := r.dir().names()
 	if err != nil {
@@ -240,9 +242,9 @@ func (r *retention) deleteLeftover(now time.Time) error {
 	due := now.Add(r.config.Load().FileDeleteDelay)
 	for ; len(r.leftover) > 0; r.leftover = r.leftover[1:] {
 		s := r.leftover[0]
-		names := []string{s.path, s.stem + SuffixIndex, s.stem + SuffixTime, s.stem + SuffixTxn}
+		names := []string{s.path, s.stem + files.SuffixIndex, s.stem + files.SuffixTime, s.stem + files.SuffixTxn}
 		if s.base < r.start.Load() {
-			names = append(names, s.stem+SuffixSnapshot)
+			names = append(names, s.stem+files.SuffixSnapshot)
 		}
 		for _, f := range names {
 			if err := r.trash.doom(f, due); err != nil {

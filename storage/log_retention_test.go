@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -114,11 +115,11 @@ func TestFilesGoAfterTheirDelay(t *testing.T) {
 		if err := l.Tend(fixture.T0.Add(step.at)); err != nil {
 			t.Fatal(err)
 		}
-		if n := count(SuffixDeleted); (n > 0) != step.left {
+		if n := count(files.SuffixDeleted); (n > 0) != step.left {
 			t.Fatalf("after %v: %d files wait", step.at, n)
 		}
 	}
-	if n := count(SuffixLog); n != 1 {
+	if n := count(files.SuffixLog); n != 1 {
 		t.Fatalf("%d logs", n)
 	}
 }
@@ -204,7 +205,7 @@ func TestFullDiskForTheEpochFile(t *testing.T) {
 	if err := l.Sync(); err != nil || l.SyncedEnd() != 2 {
 		t.Fatalf("sync with room again: %v, recovery point %d", err, l.SyncedEnd())
 	}
-	if es, err := ReadEpochFile(disk, fixture.Dir+"/"+EpochFile); err != nil || len(es) != 1 || es[0].Start != 1 {
+	if es, err := files.ReadEpochFile(disk, fixture.Dir+"/"+files.EpochFile); err != nil || len(es) != 1 || es[0].Start != 1 {
 		t.Fatalf("epoch file: %v, %v", es, err)
 	}
 }
@@ -218,10 +219,10 @@ func TestFullDisk(t *testing.T) {
 	total, free, _ := disk.Space("/")
 	disk.SetCapacity(total - free + 500)
 	_, err := l.Append(fixture.Spec{Size: 1000}.Build(), 0, fixture.T0)
-	if full := new(FullError); !errors.As(err, &full) || !errors.Is(err, syscall.ENOSPC) {
+	if full := new(files.FullError); !errors.As(err, &full) || !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("append to a full disk: %v", err)
 	}
-	if i, _ := disk.Stat(fixture.Dir + "/" + SegmentName(0) + SuffixLog); i.Size() != l.Size() || l.End() != 1 {
+	if i, _ := disk.Stat(fixture.Dir + "/" + files.SegmentName(0) + files.SuffixLog); i.Size() != l.Size() || l.End() != 1 {
 		t.Fatalf("file has %d bytes, log %d", i.Size(), l.Size())
 	}
 	disk.SetCapacity(1 << 30)
@@ -236,10 +237,10 @@ func TestReserveRefusesAppends(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Full = full })
 	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
 	full.Store(true)
-	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*FullError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
-	if _, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: 1}.Build()); !errors.As(err, new(*FullError)) {
+	if _, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: 1}.Build()); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
 	if a, err := l.Append(fixture.Idempotent(0, 0, 1).Build(), 0, fixture.T0); err != nil || !a.Duplicate {
@@ -267,17 +268,17 @@ func TestFailedSyncIsFinal(t *testing.T) {
 	faulty.FailNth(1, syscall.EIO, vfs.Sync)
 	before := faulty.Count(vfs.Sync)
 	for range 3 {
-		if err := l.Sync(); !errors.As(err, new(*OfflineError)) || !errors.Is(err, syscall.EIO) {
+		if err := l.Sync(); !errors.As(err, new(*files.OfflineError)) || !errors.Is(err, syscall.EIO) {
 			t.Fatalf("sync: %v", err)
 		}
 	}
 	if n := faulty.Count(vfs.Sync) - before; n != 1 {
 		t.Fatalf("%d syncs", n)
 	}
-	if _, err := l.Append(fixture.Spec{}.Build(), 0, fixture.T0); !errors.As(err, new(*OfflineError)) {
+	if _, err := l.Append(fixture.Spec{}.Build(), 0, fixture.T0); !errors.As(err, new(*files.OfflineError)) {
 		t.Fatalf("append: %v", err)
 	}
-	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*OfflineError)) {
+	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*files.OfflineError)) {
 		t.Fatalf("read: %v", err)
 	}
 	if err := l.Close(); err == nil || len(told) != 1 || synced != 1 || l.SyncedEnd() != 1 {
@@ -312,7 +313,7 @@ func TestPreallocatedSegmentIsTrimmed(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	pre := with(func(c *Config) { c.Preallocate = true })
 	size := func() int64 {
-		i, err := disk.Stat(fixture.Dir + "/" + SegmentName(0) + SuffixLog)
+		i, err := disk.Stat(fixture.Dir + "/" + files.SegmentName(0) + files.SuffixLog)
 		if err != nil {
 			t.Fatal(err)
 		}

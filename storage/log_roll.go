@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // rollLocked closes the active segment and begins a new one at base.
@@ -64,7 +65,7 @@ func (s *segment) close() error {
 // be written. Kafka: LogSegment.shouldRoll.
 func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now time.Time) bool {
 	c, have := w.config.Load(), s.size.Load()+int64(pending)
-	if last-s.base > MaxRelOffset {
+	if last-s.base > files.MaxRelOffset {
 		return false
 	}
 	if have == 0 {

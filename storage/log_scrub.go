@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Damage is what was found wrong in a log: its bytes from a position on are not what was written.
@@ -67,7 +69,7 @@ func (s *segment) scrub(end int64, w ScrubHooks) (*Damage, error) {
 		if err == io.EOF {
 			return nil, nil
 		}
-		if IsCorrupt(err) {
+		if files.IsCorrupt(err) {
 			return &Damage{From: sc.next, To: end, Err: err}, nil
 		}
 		if err == nil {

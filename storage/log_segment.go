@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // segment is a stretch of a log in one file, from offset base on. Its bytes below size never change: who holds its file
@@ -29,12 +30,12 @@ type segment struct {
 	disk atomic.Pointer[diskIndex]
 	mu   sync.Mutex // loading disk, and writing index files
 
-	unsynced    atomic.Bool                // bytes of the log file
-	indexDirty  atomic.Bool                // entries that are only in memory, or written and not synced
-	hasAborted  atomic.Bool                // there is a transaction index
-	abortedSync atomic.Bool                // which has unsynced entries
-	abortedGood atomic.Bool                // which was held against the log
-	carried     atomic.Pointer[[]TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
+	unsynced    atomic.Bool                      // bytes of the log file
+	indexDirty  atomic.Bool                      // entries that are only in memory, or written and not synced
+	hasAborted  atomic.Bool                      // there is a transaction index
+	abortedSync atomic.Bool                      // which has unsynced entries
+	abortedGood atomic.Bool                      // which was held against the log
+	carried     atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
 
 	// For the writer alone: what the age of an active segment goes by.
 	reserved  int64 // end of the room on the disk that was asked for
@@ -46,12 +47,12 @@ type segment struct {
 type diskIndex struct {
 	offsets, times   *resource[vfs.Mapping]
 	nOffsets, nTimes int
-	max              TimeEntry // largest timestamp, -1 for none
+	max              files.TimeEntry // largest timestamp, -1 for none
 }
 
 func newSegment(dir *partitionDir, base int64) *segment {
-	s := &segment{dir: dir, base: base, stem: filepath.Join(dir.path, SegmentName(base)), firstTime: -1}
-	s.path = s.stem + SuffixLog
+	s := &segment{dir: dir, base: base, stem: filepath.Join(dir.path, files.SegmentName(base)), firstTime: -1}
+	s.path = s.stem + files.SuffixLog
 	s.file = newResource(dir.cache, func() (vfs.File, error) { return dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
 	s.file.dirty = s.unsynced.Load
 	s.file.before = func(f vfs.File) {
@@ -130,7 +131,7 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 		return located{}, false, err
 	}
 	if indexed && int64(e.Pos) >= limit {
-		e, indexed = OffsetEntry{}, false
+		e, indexed = files.OffsetEntry{}, false
 	}
 	sc := newScan(f, s.path, int64(e.Pos), limit, s.base, lookupChunk)
 	defer sc.close()
@@ -140,7 +141,7 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 		if err == io.EOF {
 			return located{}, false, nil
 		}
-		if first && indexed && (IsCorrupt(err) || err == nil && h.LastOffset() != s.base+int64(e.Rel)) {
+		if first && indexed && (files.IsCorrupt(err) || err == nil && h.LastOffset() != s.base+int64(e.Rel)) {
 			return located{}, false, errIndexWrong
 		}
 		if err != nil {
@@ -154,7 +155,7 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 }
 
 // lookup searches the index for the last entry at or before the relative offset.
-func (s *segment) lookup(rel int64) (e OffsetEntry, ok bool, err error) {
+func (s *segment) lookup(rel int64) (e files.OffsetEntry, ok bool, err error) {
 	if x := s.mem.Load(); x != nil {
 		e, ok = searchOffsets(x.offsets.view(), rel)
 		return e, ok, nil
@@ -164,14 +165,14 @@ func (s *segment) lookup(rel int64) (e OffsetEntry, ok bool, err error) {
 		return s.lookup(rel)
 	}
 	if err != nil || d.nOffsets == 0 {
-		return OffsetEntry{}, false, err
+		return files.OffsetEntry{}, false, err
 	}
 	m, err := d.offsets.acquire()
 	if err != nil {
-		return OffsetEntry{}, false, indexErr(err)
+		return files.OffsetEntry{}, false, indexErr(err)
 	}
 	defer d.offsets.release()
-	err = vfs.Guard(func() { e, ok = SearchOffsets(m.Bytes(), d.nOffsets, rel) })
+	err = vfs.Guard(func() { e, ok = files.SearchOffsets(m.Bytes(), d.nOffsets, rel) })
 	return e, ok, err
 }
 
@@ -184,7 +185,7 @@ func indexErr(err error) error {
 }
 
 // lookupTime searches the time index for the last entry below timestamp.
-func (s *segment) lookupTime(timestamp int64) (e TimeEntry, ok bool, err error) {
+func (s *segment) lookupTime(timestamp int64) (e files.TimeEntry, ok bool, err error) {
 	if x := s.mem.Load(); x != nil {
 		e, ok = searchTimes(x.times.view(), timestamp)
 		return e, ok, nil
@@ -194,20 +195,20 @@ func (s *segment) lookupTime(timestamp int64) (e TimeEntry, ok bool, err error) 
 		return s.lookupTime(timestamp)
 	}
 	if err != nil || d.nTimes == 0 {
-		return TimeEntry{}, false, err
+		return files.TimeEntry{}, false, err
 	}
 	m, err := d.times.acquire()
 	if err != nil {
-		return TimeEntry{}, false, indexErr(err)
+		return files.TimeEntry{}, false, indexErr(err)
 	}
 	defer d.times.release()
-	err = vfs.Guard(func() { e, ok = SearchTimes(m.Bytes(), d.nTimes, timestamp) })
+	err = vfs.Guard(func() { e, ok = files.SearchTimes(m.Bytes(), d.nTimes, timestamp) })
 	return e, ok, err
 }
 
 // maxTime is the segment's largest timestamp and the last offset of the first batch that has it; -1 for an empty segment.
 func (s *segment) maxTime() (timestamp, offset int64, err error) {
-	var t TimeEntry
+	var t files.TimeEntry
 	if x := s.mem.Load(); x != nil {
 		t = x.maxTime()
 	} else if d, err := s.diskIndex(); err != nil {
@@ -249,7 +250,7 @@ func (s *segment) sync() error {
 		return nil
 	}
 	s.abortedSync.Store(false)
-	return errors.Join(Sync(s.dir.fs, s.stem+SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
+	return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 }
 
 // retire lets go of the segment's files; who is reading keeps them open until he is done. It tells whether nobody is.

@@ -8,6 +8,7 @@ import (
 	"sort"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 var errShortIndex = errors.New("index file is shorter than it was")
@@ -117,15 +118,15 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 	if point <= s.base {
 		return x, 0, nil
 	}
-	p, err := ReadIfExists(s.dir.fs, s.stem+SuffixIndex)
+	p, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixIndex)
 	if err != nil {
 		return nil, 0, err
 	}
-	offsets, _ := DecodeOffsets(p, size)
-	if p, err = ReadIfExists(s.dir.fs, s.stem+SuffixTime); err != nil {
+	offsets, _ := files.DecodeOffsets(p, size)
+	if p, err = files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTime); err != nil {
 		return nil, 0, err
 	}
-	times, _ := DecodeTimes(p, MaxRelOffset)
+	times, _ := files.DecodeTimes(p, files.MaxRelOffset)
 	offsets = offsets[:sort.Search(len(offsets), func(i int) bool { return s.base+int64(offsets[i].Rel) >= point })]
 	if len(offsets) == 0 {
 		return x, 0, nil
@@ -148,7 +149,7 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 }
 
 // confirm holds the last offset entry, and a time entry, against the log.
-func (s *segment) confirm(f vfs.File, offsets []OffsetEntry, size int64, t TimeEntry) bool {
+func (s *segment) confirm(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
 	last := offsets[len(offsets)-1]
 	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
 	defer sc.close()
@@ -186,7 +187,7 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 		if err != nil {
 			return t, err
 		}
-		if h.LastOffset()-s.base > MaxRelOffset {
+		if h.LastOffset()-s.base > files.MaxRelOffset {
 			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
 		}
 		x.note(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
@@ -201,11 +202,11 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 	x.noteTime()
 	offsets, times := x.offsets.view(), x.times.view()
-	changed, err := s.ensureFile(SuffixIndex, EncodeOffsets(nil, offsets))
+	changed, err := s.ensureFile(files.SuffixIndex, files.EncodeOffsets(nil, offsets))
 	if err != nil {
 		return nil, err
 	}
-	changedTimes, err := s.ensureFile(SuffixTime, EncodeTimes(nil, times))
+	changedTimes, err := s.ensureFile(files.SuffixTime, files.EncodeTimes(nil, times))
 	if err != nil {
 		return nil, err
 	}
@@ -218,8 +219,8 @@ func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 // useDiskLocked makes searches go to the index files, which hold exactly x.
 func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
 	d := &diskIndex{nOffsets: len(x.offsets.view()), nTimes: len(x.times.view()), max: x.maxTime()}
-	d.offsets = s.mapped(SuffixIndex, d.nOffsets*OffsetEntrySize)
-	d.times = s.mapped(SuffixTime, d.nTimes*TimeEntrySize)
+	d.offsets = s.mapped(files.SuffixIndex, d.nOffsets*files.OffsetEntrySize)
+	d.times = s.mapped(files.SuffixTime, d.nTimes*files.TimeEntrySize)
 	s.disk.Store(d)
 	s.mem.Store(nil)
 	return d
@@ -227,15 +228,15 @@ func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
 
 // ensureFile makes the file hold exactly p. It is replaced, not written over: somebody may have it mapped.
 func (s *segment) ensureFile(suffix string, p []byte) (changed bool, err error) {
-	old, err := ReadIfExists(s.dir.fs, s.stem+suffix)
+	old, err := files.ReadIfExists(s.dir.fs, s.stem+suffix)
 	if err != nil {
 		return false, err
 	}
 	if old != nil && bytes.Equal(old, p) {
 		return false, nil
 	}
-	tmp := s.stem + suffix + SuffixTmp
-	if err := WriteUnsynced(s.dir.fs, tmp, p); err != nil {
+	tmp := s.stem + suffix + files.SuffixTmp
+	if err := files.WriteUnsynced(s.dir.fs, tmp, p); err != nil {
 		return false, err
 	}
 	return true, s.dir.fs.Rename(tmp, s.stem+suffix)
@@ -276,14 +277,14 @@ func (s *segment) flushIndexLocked(x *memIndex) error {
 	offsets, times := x.offsets.view(), x.times.view()
 	w := x.written
 	if len(offsets) > w.offsets || !w.made {
-		p := EncodeOffsets(nil, offsets[min(w.offsets, len(offsets)):])
-		if err := s.writeEntries(SuffixIndex, p, w.offsets*OffsetEntrySize); err != nil {
+		p := files.EncodeOffsets(nil, offsets[min(w.offsets, len(offsets)):])
+		if err := s.writeEntries(files.SuffixIndex, p, w.offsets*files.OffsetEntrySize); err != nil {
 			return err
 		}
 	}
 	if len(times) > w.times || !w.made {
-		p := EncodeTimes(nil, times[min(w.times, len(times)):])
-		if err := s.writeEntries(SuffixTime, p, w.times*TimeEntrySize); err != nil {
+		p := files.EncodeTimes(nil, times[min(w.times, len(times)):])
+		if err := s.writeEntries(files.SuffixTime, p, w.times*files.TimeEntrySize); err != nil {
 			return err
 		}
 	}
@@ -312,5 +313,5 @@ func (s *segment) syncIndex() error {
 		return nil
 	}
 	s.indexDirty.Store(false)
-	return errors.Join(Sync(s.dir.fs, s.stem+SuffixIndex), Sync(s.dir.fs, s.stem+SuffixTime), s.dir.fs.SyncDir(s.dir.path))
+	return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixIndex), files.Sync(s.dir.fs, s.stem+files.SuffixTime), s.dir.fs.SyncDir(s.dir.path))
 }

@@ -4,6 +4,8 @@ import (
 	"sort"
 	"sync"
 	"sync/atomic"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // appendOnly is an array that one goroutine extends while others read it: what was added never changes.
@@ -55,13 +57,13 @@ func (a *appendOnly[T]) set(v []T) {
 
 // memIndex is the index of the active segment. The segment's writer extends it; readers search it without a lock.
 type memIndex struct {
-	offsets appendOnly[OffsetEntry]
-	times   appendOnly[TimeEntry]
-	aborted appendOnly[TxnEntry]
+	offsets appendOnly[files.OffsetEntry]
+	times   appendOnly[files.TimeEntry]
+	aborted appendOnly[files.TxnEntry]
 
 	max struct { // held for a moment only, so readers may take it
 		sync.Mutex
-		entry TimeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
+		entry files.TimeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
 	}
 
 	sinceEntry int            // log bytes since the last offset entry; for the writer alone
@@ -75,7 +77,7 @@ func newMemIndex() *memIndex {
 }
 
 // maxTime is the largest timestamp, -1 for none, and the last offset of the first batch that has it.
-func (x *memIndex) maxTime() TimeEntry {
+func (x *memIndex) maxTime() files.TimeEntry {
 	x.max.Lock()
 	defer x.max.Unlock()
 	return x.max.entry
@@ -85,11 +87,11 @@ func (x *memIndex) maxTime() TimeEntry {
 func (x *memIndex) note(rel int32, pos int64, size int, maxTime int64, interval int) {
 	x.max.Lock()
 	if maxTime > x.max.entry.Timestamp {
-		x.max.entry = TimeEntry{Timestamp: maxTime, Rel: rel}
+		x.max.entry = files.TimeEntry{Timestamp: maxTime, Rel: rel}
 	}
 	x.max.Unlock()
 	if x.sinceEntry > interval {
-		x.offsets.add(OffsetEntry{Rel: rel, Pos: int32(pos)})
+		x.offsets.add(files.OffsetEntry{Rel: rel, Pos: int32(pos)})
 		x.noteTime()
 		x.sinceEntry = 0
 	}
@@ -107,24 +109,24 @@ func (x *memIndex) noteTime() {
 
 // full tells whether another entry would exceed segment.index.bytes.
 func (x *memIndex) full(maxBytes int32) bool {
-	return (len(x.offsets.view())+1)*OffsetEntrySize > int(maxBytes) || (len(x.times.view())+2)*TimeEntrySize > int(maxBytes)
+	return (len(x.offsets.view())+1)*files.OffsetEntrySize > int(maxBytes) || (len(x.times.view())+2)*files.TimeEntrySize > int(maxBytes)
 }
 
 // searchOffsets returns the position of the last batch that ends at or before rel, and that end. ok is false when the
 // search has to begin at the start of the segment.
-func searchOffsets(es []OffsetEntry, rel int64) (OffsetEntry, bool) {
+func searchOffsets(es []files.OffsetEntry, rel int64) (files.OffsetEntry, bool) {
 	i := sort.Search(len(es), func(i int) bool { return int64(es[i].Rel) > rel })
 	if i == 0 {
-		return OffsetEntry{}, false
+		return files.OffsetEntry{}, false
 	}
 	return es[i-1], true
 }
 
 // searchTimes returns the last entry below timestamp: whatever reaches it stands behind that entry's batch.
-func searchTimes(es []TimeEntry, timestamp int64) (TimeEntry, bool) {
+func searchTimes(es []files.TimeEntry, timestamp int64) (files.TimeEntry, bool) {
 	i := sort.Search(len(es), func(i int) bool { return es[i].Timestamp >= timestamp })
 	if i == 0 {
-		return TimeEntry{}, false
+		return files.TimeEntry{}, false
 	}
 	return es[i-1], true
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -32,10 +33,10 @@ func TestIndexEntriesOfKafka(t *testing.T) {
 	x := newMemIndex()
 	x.note(99, 0, 100287, 0x18bcfe56be8-100, 4096)
 	x.note(199, 100287, 100287, 0x18bcfe56be8, 4096)
-	if got := EncodeOffsets(nil, x.offsets.view()); !slices.Equal(got, fixture.Unhex("000000c7 000187bf")) {
+	if got := files.EncodeOffsets(nil, x.offsets.view()); !slices.Equal(got, fixture.Unhex("000000c7 000187bf")) {
 		t.Errorf("offset index %x", got)
 	}
-	if got := EncodeTimes(nil, x.times.view()); !slices.Equal(got, fixture.Unhex("0000018bcfe56be8 000000c7")) {
+	if got := files.EncodeTimes(nil, x.times.view()); !slices.Equal(got, fixture.Unhex("0000018bcfe56be8 000000c7")) {
 		t.Errorf("time index %x", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 const (
@@ -70,7 +71,7 @@ func (s *scan) header() (batch.Batch, error) {
 	h := batch.Batch(p)
 	size := s.size(p)
 	switch {
-	case size < batch.MinSize || size > MaxSegmentBytes:
+	case size < batch.MinSize || size > files.MaxSegmentBytes:
 		return nil, s.bad("impossible batch length", batch.MinSize, size)
 	case h.Magic() != 2:
 		return nil, s.bad("not a batch of format 2", 2, int64(h.Magic()))
@@ -132,7 +133,7 @@ func (s *scan) fill(n int) ([]byte, error) {
 }
 
 func (s *scan) bad(reason string, want, got int64) error {
-	return &CorruptError{Path: s.path, Pos: s.pos, Reason: reason, Want: want, Got: got}
+	return &files.CorruptError{Path: s.path, Pos: s.pos, Reason: reason, Want: want, Got: got}
 }
 
 func (s *scan) checksum(b batch.Batch) error {
@@ -171,7 +172,7 @@ func (s *scan) peek(b batch.Batch) (located, bool, error) {
 	if err == nil {
 		return locate(h, s.pos), true, nil
 	}
-	if err == io.EOF || IsCorrupt(err) {
+	if err == io.EOF || files.IsCorrupt(err) {
 		err = nil
 	}
 	return located{}, false, err

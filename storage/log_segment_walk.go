@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // walked is a batch that walk has come to.
@@ -85,7 +86,7 @@ func WalkFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batc
 		if err == io.EOF {
 			return nil
 		}
-		if IsCorrupt(err) {
+		if files.IsCorrupt(err) {
 			if zero, zerr := zeroFrom(f, sc.pos, size); zerr == nil && zero {
 				return nil
 			}

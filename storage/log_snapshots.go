@@ -8,11 +8,12 @@ import (
 
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
 func (w *writer) writeSnapshotLocked(offset int64) error {
-	err := WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), EncodeSnapshot(w.mu.producers))
+	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), EncodeSnapshot(w.mu.producers))
 	if err == nil {
 		w.mu.snapshotAt, w.mu.snapshotSize = offset, 0
 	}
@@ -36,7 +37,7 @@ func (w *writer) keepSnapshot(end int64, p []byte) {
 	if p == nil {
 		return
 	}
-	if err := WriteUnsynced(w.fs(), w.dir().snapshotPath(end), p); err != nil {
+	if err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(end), p); err != nil {
 		w.o.Logger.Warn("producer snapshot not written", "offset", end, "err", err)
 		return
 	}
@@ -52,7 +53,7 @@ func (w *writer) keepSnapshot(end int64, p []byte) {
 }
 
 func (d *partitionDir) snapshotPath(offset int64) string {
-	return SegmentPath(d.path, offset, SuffixSnapshot)
+	return files.SegmentPath(d.path, offset, files.SuffixSnapshot)
 }
 
 // snapshotFiles lists the names of the snapshots that belong to offsets in [from, to).
@@ -83,7 +84,7 @@ func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 // replay makes the producer state as of offset to, from the newest sound snapshot at or below atMost and the batches
 // behind it. each is called with every transaction that is found aborted on the way, and the index of the segment with
 // its marker.
-func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e TxnEntry)) (ps *State, from int64, err error) {
+func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry)) (ps *State, from int64, err error) {
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost); err != nil {
 		return nil, 0, err
 	}
@@ -121,7 +122,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		if at > atMost {
 			continue
 		}
-		p, err := ReadIfExists(d.fs, d.snapshotPath(at))
+		p, err := files.ReadIfExists(d.fs, d.snapshotPath(at))
 		if err != nil {
 			return nil, 0, err
 		}
@@ -145,7 +146,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 func snapshotsIn(names []string) []int64 {
 	var at []int64
 	for _, n := range names {
-		if base, suffix, ok := ParseSegmentName(filepath.Base(n)); ok && suffix == SuffixSnapshot {
+		if base, suffix, ok := files.ParseSegmentName(filepath.Base(n)); ok && suffix == files.SuffixSnapshot {
 			at = append(at, base)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Survey reads every batch of a log that is not in use and lists the damage. Verify and Repair share it, so that Repair
@@ -53,8 +54,8 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	}
 	s.gaps.read(s.Entries)
 	swaps, _ := swapsIn(s.Entries)
-	starts, _ := ReadEpochFile(fsys, filepath.Join(dir, EpochFile)) // it only helps to tell which batch is damaged
-	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, lead: EpochStart{Epoch: -1}}
+	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile)) // it only helps to tell which batch is damaged
+	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, lead: files.EpochStart{Epoch: -1}}
 	if s.layout, err = readLayout(s.Entries); err != nil {
 		return nil, err
 	}
@@ -65,7 +66,7 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 }
 
 // add records damage of n bytes at t in the segment at base. The log goes on at offset to.
-func (s *Survey) add(bad *CorruptError, base int64, t tail, to, n int64) {
+func (s *Survey) add(bad *files.CorruptError, base int64, t tail, to, n int64) {
 	r := Repaired{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
 		r.File = filepath.Base(bad.Path)
@@ -125,7 +126,7 @@ func (s *Survey) batches(i int, sc *scan) error {
 	for {
 		s.end.pos, s.end.next = sc.pos, sc.next
 		b, err := s.nextBatch(i, sc)
-		var bad *CorruptError
+		var bad *files.CorruptError
 		switch {
 		case err == nil:
 			if s.Visit != nil {
@@ -199,7 +200,7 @@ func (s *Survey) following(i int, sc *scan, b batch.Batch) (after located, ok bo
 }
 
 // skipDamage records the damage at hand and moves on to the next sound batch.
-func (s *Survey) skipDamage(i int, sc *scan, bad *CorruptError) (err error) {
+func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error) {
 	if sc.pos, err = nextSound(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
 		return err
 	}
@@ -226,7 +227,7 @@ func (s *Survey) Finish() {
 	}
 	bad, to := s.checkEnd(named, s.end), s.limit(len(s.Bases))
 	if s.absent {
-		bad, to = MissingDirectory(s.o.Dir), max(to, s.o.HighWatermark)
+		bad, to = files.MissingDirectory(s.o.Dir), max(to, s.o.HighWatermark)
 	}
 	if bad != nil {
 		s.add(bad, last, s.end, to, 0)

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // syncer makes appends durable and moves the recovery point. Its methods need state.syncing.
@@ -52,7 +53,7 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 		return false, sy.syncFailed(since, err)
 	}
 	if err := sy.writer.writeEpochs(); err != nil && !mutant.On(2) {
-		if IsDiskFull(err) { // only a new file found no room: the one there was and the batches are whole, and the point stays
+		if files.IsDiskFull(err) { // only a new file found no room: the one there was and the batches are whole, and the point stays
 			return false, sy.syncLater(since, err)
 		}
 		return false, sy.syncFailed(since, err)
@@ -64,7 +65,7 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 
 // syncFailed takes the log offline, unless the disk was not even asked: then the next sync tries again.
 func (sy *syncer) syncFailed(since int64, err error) error {
-	if IsOutOfDescriptors(err) {
+	if files.IsOutOfDescriptors(err) {
 		return sy.syncLater(since, err)
 	}
 	return sy.health.fail(err)

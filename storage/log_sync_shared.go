@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // SharedSync is a log's part in a sync of the whole filesystem. From NewSharedSync to finish it holds the log's syncing lock,
@@ -47,7 +48,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 	p.snapshot = sy.writer.dueSnapshotLocked()
 	sy.writer.mu.Unlock()
 	if p.epochs {
-		if err := WriteUnsynced(sy.fs(), sy.dir().epochPath()+SuffixTmp, EncodeEpochs(nil, starts)); err != nil {
+		if err := files.WriteUnsynced(sy.fs(), sy.dir().epochPath()+files.SuffixTmp, files.EncodeEpochs(nil, starts)); err != nil {
 			sy.giveBack(p)
 			return nil
 		}
@@ -79,7 +80,7 @@ func (sy *syncer) giveBack(p *SharedSync) {
 
 // renameEpochs puts the new epoch file, whose content is durable, in its place.
 func (p *SharedSync) renameEpochs() {
-	p.err = p.l.fs().Rename(p.l.dir().epochPath()+SuffixTmp, p.l.dir().epochPath())
+	p.err = p.l.fs().Rename(p.l.dir().epochPath()+files.SuffixTmp, p.l.dir().epochPath())
 }
 
 // Finish moves the recovery point, or takes the log offline when the sync failed.
@@ -91,7 +92,7 @@ func (p *SharedSync) Finish(err error) {
 	case err == nil && p.err == nil:
 		l.synced.Store(p.end)
 		l.writer.keepSnapshot(p.end, p.snapshot)
-	case err == nil && IsDiskFull(p.err): // as in syncLocked
+	case err == nil && files.IsDiskFull(p.err): // as in syncLocked
 		l.syncer.giveBack(p)
 	default:
 		p.err = l.health.fail(errors.Join(err, p.err))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -91,7 +92,7 @@ func TestCleanCloseOpensLazily(t *testing.T) {
 	l.SetHighWatermark(60)
 	want := ReadAll(t, l, 0)
 	e := mustClose(t, l)
-	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*OfflineError)) {
+	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*files.OfflineError)) {
 		t.Fatalf("read of a closed log: %v", err)
 	}
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Trash holds the files of deleted segments until file.delete.delay.ms has passed.
@@ -28,12 +30,12 @@ type doomedFile struct {
 
 // doom renames a file that is not needed any more; it is unlinked when due. A missing one is no error.
 func (t *Trash) doom(path string, due time.Time) error {
-	err := t.fs().Rename(path, path+SuffixDeleted)
+	err := t.fs().Rename(path, path+files.SuffixDeleted)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
-		t.add(path+SuffixDeleted, due)
+		t.add(path+files.SuffixDeleted, due)
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // truncator removes the end of a log. Its methods need state.syncing.
@@ -203,7 +204,7 @@ func (d *partitionDir) cutSegment(s *segment, size, end int64) (*segment, error)
 
 // copyStart replaces the file at path by its own first size bytes.
 func (d *partitionDir) copyStart(from vfs.File, path string, size int64) error {
-	to, err := d.fs.OpenFile(path+SuffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	to, err := d.fs.OpenFile(path+files.SuffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
 	}
@@ -219,7 +220,7 @@ func (d *partitionDir) copyStart(from vfs.File, path string, size int64) error {
 	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
 		return err
 	}
-	if err := d.fs.Rename(path+SuffixTmp, path); err != nil {
+	if err := d.fs.Rename(path+files.SuffixTmp, path); err != nil {
 		return err
 	}
 	return d.fs.SyncDir(d.path)
@@ -245,19 +246,19 @@ func (d *partitionDir) cutIndex(s *segment, size, end int64) error {
 		if err != nil {
 			return err
 		}
-		entries = slices.DeleteFunc(entries, func(e TxnEntry) bool { return e.Last >= end })
+		entries = slices.DeleteFunc(entries, func(e files.TxnEntry) bool { return e.Last >= end })
 		if err := s.storeAborted(entries); err != nil {
 			return err
 		}
 		x.aborted.set(entries)
 	}
-	for _, suffix := range []string{SuffixIndex, SuffixTime} { // stale entries would be believed after a clean stop
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} { // stale entries would be believed after a clean stop
 		if err := d.fs.Remove(s.stem + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
 	s.mem.Store(x)
-	if err := s.flushIndex(); !IsDiskFull(err) { // without room the index stays in memory
+	if err := s.flushIndex(); !files.IsDiskFull(err) { // without room the index stays in memory
 		return err
 	}
 	return nil
@@ -288,8 +289,8 @@ func (t *truncator) resumeLocked(segs []*segment, end int64) error {
 func (t *truncator) cutEpochsLocked(end int64) error {
 	e := t.epochs.Load().cutEnd(end)
 	t.epochs.Store(e)
-	err := WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
-	t.writer.mu.epochsDirty = IsDiskFull(err) // then the recovery point stays in front of the cut until there is room
+	err := files.WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
+	t.writer.mu.epochsDirty = files.IsDiskFull(err) // then the recovery point stays in front of the cut until there is room
 	if t.writer.mu.epochsDirty {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -124,7 +125,7 @@ func (p *txnPair) copy(from, to *Log) {
 
 func (p *txnPair) check() {
 	for i, l := range p.logs {
-		open, aborted := map[int64]int64{}, []AbortedTxn(nil)
+		open, aborted := map[int64]int64{}, []files.AbortedTxn(nil)
 		for _, b := range ReadAll(p.t, l, 0) {
 			id := b.ProducerID()
 			if first, ok := open[id]; !b.Control() && !ok {
@@ -133,7 +134,7 @@ func (p *txnPair) check() {
 				if kind, _, err := batch.ParseControl(b); err != nil {
 					p.t.Error(err)
 				} else if ok && kind == batch.ControlAbort {
-					aborted = append(aborted, AbortedTxn{ProducerID: id, First: first, Last: b.BaseOffset()})
+					aborted = append(aborted, files.AbortedTxn{ProducerID: id, First: first, Last: b.BaseOffset()})
 				}
 				delete(open, id)
 			}

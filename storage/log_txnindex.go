@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+
+	"github.com/karstlog/karst/storage/files"
 )
 
 // abortedIn returns the entries of a segment's transaction index.
-func (r *reader) abortedIn(segs []*segment, i int) ([]TxnEntry, error) {
+func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	s := segs[i]
 	if c := s.carried.Load(); c != nil {
 		return *c, nil
@@ -26,23 +28,23 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]TxnEntry, error) {
 	if err != nil || whole {
 		return entries, err
 	}
-	r.o.Logger.Warn("damaged transaction index is made anew", "file", s.stem+SuffixTxn)
+	r.o.Logger.Warn("damaged transaction index is made anew", "file", s.stem+files.SuffixTxn)
 	return r.remakeAborted(segs, i)
 }
 
 // readAborted reads the transaction index of a closed segment that has one.
-func (s *segment) readAborted() (entries []TxnEntry, whole bool, err error) {
-	p, err := ReadIfExists(s.dir.fs, s.stem+SuffixTxn)
+func (s *segment) readAborted() (entries []files.TxnEntry, whole bool, err error) {
+	p, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTxn)
 	if err != nil {
 		return nil, false, err
 	}
-	entries, whole = DecodeTxns(p)
+	entries, whole = files.DecodeTxns(p)
 	return entries, whole && len(entries) > 0, nil
 }
 
 // abortedMatch holds the entries of a transaction index against the log: they have no checksum. What was deleted or
 // compacted away cannot be checked.
-func abortedMatch(entries []TxnEntry, segs []*segment) (bool, error) {
+func abortedMatch(entries []files.TxnEntry, segs []*segment) (bool, error) {
 	for _, e := range entries {
 		b, ok, err := findAt(segs, e.Last)
 		if err != nil {
@@ -65,14 +67,14 @@ func abortedMatch(entries []TxnEntry, segs []*segment) (bool, error) {
 }
 
 // remakeAborted makes the transaction index of a closed segment anew from the log.
-func (r *reader) remakeAborted(segs []*segment, i int) ([]TxnEntry, error) {
+func (r *reader) remakeAborted(segs []*segment, i int) ([]files.TxnEntry, error) {
 	s := segs[i]
 	names, err := r.dir().names()
 	if err != nil {
 		return nil, err
 	}
-	var entries []TxnEntry
-	_, _, err = r.dir().replay(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e TxnEntry) {
+	var entries []files.TxnEntry
+	_, _, err = r.dir().replay(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e files.TxnEntry) {
 		if at == i {
 			entries = append(entries, e)
 		}
@@ -85,22 +87,22 @@ func (r *reader) remakeAborted(segs []*segment, i int) ([]TxnEntry, error) {
 
 // storeAborted makes the transaction index hold exactly these entries. One that does already may still have to be synced:
 // the process before wrote it, or the segment before it was cut.
-func (s *segment) storeAborted(entries []TxnEntry) error {
+func (s *segment) storeAborted(entries []files.TxnEntry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file.retired() { // a reader that found it damaged: the file under its name may be that of what took its place
 		return errRetired
 	}
-	p := EncodeTxns(nil, entries)
-	old, err := ReadIfExists(s.dir.fs, s.stem+SuffixTxn)
+	p := files.EncodeTxns(nil, entries)
+	old, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTxn)
 	switch {
 	case err != nil || old == nil && len(p) == 0:
 	case len(p) == 0:
-		err = errors.Join(s.dir.fs.Remove(s.stem+SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
+		err = errors.Join(s.dir.fs.Remove(s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 	case bytes.Equal(old, p):
 		s.abortedSync.Store(true)
 	default:
-		err = WriteAtomic(s.dir.fs, s.stem+SuffixTxn, p)
+		err = files.WriteAtomic(s.dir.fs, s.stem+files.SuffixTxn, p)
 	}
 	s.hasAborted.Store(len(entries) > 0)
 	return err
@@ -119,7 +121,7 @@ func (r *recovery) abortedFrom() (int64, error) {
 		if n := len(entries); n > 0 && entries[n-1].Last >= r.tail.next { // its marker was never written, or it is wrong
 			whole = false
 		}
-		if n := slices.IndexFunc(entries, func(e TxnEntry) bool { return e.Last >= from }); n >= 0 {
+		if n := slices.IndexFunc(entries, func(e files.TxnEntry) bool { return e.Last >= from }); n >= 0 {
 			entries = entries[:n]
 		}
 		if err == nil && whole {
@@ -136,16 +138,16 @@ func (r *recovery) abortedFrom() (int64, error) {
 }
 
 // mendAborted puts what was derived from the log in place of what the transaction indexes have from that offset on.
-func (r *recovery) mendAborted(from int64, derived map[int][]TxnEntry) error {
+func (r *recovery) mendAborted(from int64, derived map[int][]files.TxnEntry) error {
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
 		s := r.segs[i]
-		var entries []TxnEntry
+		var entries []files.TxnEntry
 		if s.hasAborted.Load() {
 			stored, _, err := s.readAborted()
 			if err != nil {
 				return err
 			}
-			entries = slices.DeleteFunc(stored, func(e TxnEntry) bool { return e.Last >= from || e.Last < s.base })
+			entries = slices.DeleteFunc(stored, func(e files.TxnEntry) bool { return e.Last >= from || e.Last < s.base })
 		}
 		entries = append(entries, derived[i]...)
 		if s.hasAborted.Load() || len(entries) > 0 {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // writer appends to the active segment. It owns the append lock and the state that changes with each batch.
@@ -89,7 +90,7 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 // leadLocked lets the epoch of SetEpoch begin where the log ends. Whatever writes calls it first.
 func (w *writer) leadLocked() {
 	if e, epoch := w.epochs.Load(), w.floor.Load()-1; epoch > e.lead.Epoch {
-		w.epochs.Store(&epochList{starts: e.starts, lead: EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
+		w.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
 	}
 }
 
@@ -113,7 +114,7 @@ func (w *writer) makeRoomLocked(b batch.Batch, first int64, now time.Time) error
 	s := w.segments.active()
 	last := first + int64(b.LastOffsetDelta())
 	if !w.fits(s, 0, b, last, now) {
-		return w.rollLocked(max(w.end.Load(), min(first, last-MaxRelOffset)), now)
+		return w.rollLocked(max(w.end.Load(), min(first, last-files.MaxRelOffset)), now)
 	}
 	return nil
 }
@@ -202,9 +203,9 @@ func (w *writer) writeMarkerLocked(b []byte, m Marker, now time.Time) error {
 // unwriteAborted takes an entry away whose marker was not written. While it is there, the transaction counts as aborted
 // though it may yet be committed; so if this fails the log is not trusted any more.
 func (w *writer) unwriteAborted(s *segment) error {
-	f, err := w.fs().OpenFile(s.stem+SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
-		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*TxnEntrySize)), f.Close())
+		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())
 	}
 	if err != nil {
 		return w.health.fail(fmt.Errorf("take back a transaction index entry: %w", err))
@@ -213,12 +214,12 @@ func (w *writer) unwriteAborted(s *segment) error {
 }
 
 // writeAborted writes an entry behind those that the active segment's transaction index has.
-func (s *segment) writeAborted(e TxnEntry) error {
-	f, err := s.dir.fs.OpenFile(s.stem+SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+func (s *segment) writeAborted(e files.TxnEntry) error {
+	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
 	s.abortedSync.Store(true)
-	_, err = f.WriteAt(EncodeTxns(nil, []TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*TxnEntrySize))
+	_, err = f.WriteAt(files.EncodeTxns(nil, []files.TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize))
 	return errors.Join(err, f.Close())
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -24,7 +25,7 @@ func ListFiles(t testing.TB, fs vfs.FS) []string {
 
 func Contents(t testing.TB, fs vfs.FS, name string) []byte {
 	t.Helper()
-	p, err := ReadIfExists(fs, fixture.Dir+"/"+name)
+	p, err := files.ReadIfExists(fs, fixture.Dir+"/"+name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +35,7 @@ func Contents(t testing.TB, fs vfs.FS, name string) []byte {
 // Put replaces a file, synced.
 func Put(t testing.TB, fs vfs.FS, name string, p []byte) {
 	t.Helper()
-	if err := WriteSynced(fs, fixture.Dir+"/"+name, p); err != nil {
+	if err := files.WriteSynced(fs, fixture.Dir+"/"+name, p); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -8,12 +8,13 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Reader is the reading side of a log.
 type Reader[O readOptions, S any] interface {
 	Read(O) (S, error)
-	AbortedTxns(from, before int64) ([]AbortedTxn, error)
+	AbortedTxns(from, before int64) ([]files.AbortedTxn, error)
 	Start() int64
 	End() int64
 	StableOffset() int64
@@ -127,8 +128,8 @@ func Consume[O readOptions, S any, P slice[S]](l Reader[O, S], from int64) ([]Re
 	}
 }
 
-func consumeBytes(out []Record, p []byte, from int64, aborted []AbortedTxn) ([]Record, int64, error) {
-	slices.SortFunc(aborted, func(a, b AbortedTxn) int { return int(a.First - b.First) })
+func consumeBytes(out []Record, p []byte, from int64, aborted []files.AbortedTxn) ([]Record, int64, error) {
+	slices.SortFunc(aborted, func(a, b files.AbortedTxn) int { return int(a.First - b.First) })
 	open := map[int64]bool{}
 	r := batch.NewReader(0)
 	defer r.Close()

@@ -3,6 +3,7 @@ package storage
 import (
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Marker is the end of a transaction: the decoded control record and where it stands.
@@ -50,12 +51,12 @@ func (ps *State) CheckMarker(m Marker) error {
 }
 
 // Aborts returns the transaction index entry for m, if m aborts an open transaction. Call it before ApplyMarker.
-func (ps *State) Aborts(m Marker) (TxnEntry, bool) {
+func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
 	p := ps.byID[m.ProducerID]
 	if m.Commit || p == nil || p.txnFirst < 0 {
-		return TxnEntry{}, false
+		return files.TxnEntry{}, false
 	}
-	return TxnEntry{ProducerID: m.ProducerID, First: p.txnFirst, Last: m.Offset, Stable: ps.Txns.stableAfter(m.ProducerID, m.Offset)}, true
+	return files.TxnEntry{ProducerID: m.ProducerID, First: p.txnFirst, Last: m.Offset, Stable: ps.Txns.stableAfter(m.ProducerID, m.Offset)}, true
 }
 
 // ApplyMarker ends the producer's transaction. first is where it began, -1 when none was open.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // A .snapshot file is the producer state at the offset in its name (Kafka: ProducerStateManager.writeSnapshot):
@@ -53,7 +54,7 @@ func EncodeSnapshot(ps *State) []byte {
 			p = appendSequenced(p, s, s.Timestamp)
 		}
 	}
-	be.PutUint32(p[2:], Checksum(p[6:]))
+	be.PutUint32(p[2:], files.Checksum(p[6:]))
 	return p
 }
 
@@ -68,7 +69,7 @@ func appendSequenced(p []byte, s Batch, timestamp int64) []byte {
 // a file that Apache Kafka wrote. ok is false when the file is damaged.
 func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 	be := binary.BigEndian
-	if len(p) < snapshotHeader || be.Uint16(p) != snapshotVersion || be.Uint32(p[2:]) != Checksum(p[6:]) {
+	if len(p) < snapshotHeader || be.Uint16(p) != snapshotVersion || be.Uint32(p[2:]) != files.Checksum(p[6:]) {
 		return nil, false, false
 	}
 	n := int(be.Uint32(p[6:]))
