@@ -1,6 +1,9 @@
 package storage
 
-import "github.com/karstlog/karst/storage/files"
+import (
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
 
 type (
 	AbortedTxn        = files.AbortedTxn
@@ -29,4 +32,14 @@ var (
 	WriteEpochFile         = files.WriteEpochFile
 	WriteMetaProperties    = files.WriteMetaProperties
 	WritePartitionMetadata = files.WritePartitionMetadata
+)
+
+type (
+	CoordinatorEpochError   = producer.CoordinatorEpochError
+	OutOfOrderSequenceError = producer.OutOfOrderSequenceError
+	ProducerEpochError      = producer.ProducerEpochError
+	ProducerInfo            = producer.ProducerInfo
+	TxnGuard                = producer.TxnGuard
+	TxnMovedError           = producer.TxnMovedError
+	TxnStateError           = producer.TxnStateError
 )

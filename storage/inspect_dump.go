@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // DumpEntry is one thing in a file of a log: the field for its kind is set, the others are nil.
@@ -20,7 +21,7 @@ type DumpEntry struct {
 	Offset   *IndexEntry
 	Time     *TimeIndexEntry
 	Aborted  *files.AbortedTxn
-	Producer *ProducerInfo
+	Producer *producer.ProducerInfo
 	Epoch    *files.EpochStart
 	TopicID  *files.PartitionMetadata
 	Ends     map[files.TopicPartition]int64 // a whole checkpoint
@@ -111,8 +112,8 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 			all = append(all, DumpEntry{Pos: int64(i * files.TxnEntrySize), Aborted: &files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last}})
 		}
 	case files.SuffixSnapshot:
-		var ps *State
-		if ps, _, whole = DecodeSnapshot(p, math.MaxInt); whole {
+		var ps *producer.State
+		if ps, _, whole = producer.DecodeSnapshot(p, math.MaxInt); whole {
 			for _, i := range ps.Infos() {
 				all = append(all, DumpEntry{Producer: &i})
 			}

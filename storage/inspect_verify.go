@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // VerifyOptions says how closely Verify looks.
@@ -204,7 +205,7 @@ func (v *verifier) snapshot(name string) error {
 	if err != nil {
 		return err
 	}
-	if _, _, ok := DecodeSnapshot(p, math.MaxInt); !ok {
+	if _, _, ok := producer.DecodeSnapshot(p, math.MaxInt); !ok {
 		v.problem(name, -1, true, "damaged snapshot")
 	}
 	return nil

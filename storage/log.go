@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Log is one partition's log: record batches in offset order, in indexed segments of bounded size, with the state of its
@@ -151,7 +152,7 @@ func (l *Log) Segments() []SegmentInfo {
 }
 
 // Producers lists the producers that are remembered, by id.
-func (l *Log) Producers() []ProducerInfo {
+func (l *Log) Producers() []producer.ProducerInfo {
 	if l.Load() != nil {
 		return nil
 	}

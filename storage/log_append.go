@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Appended says where an append went.
@@ -27,7 +28,7 @@ func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error
 		return Appended{}, err
 	}
 	if b.Control() {
-		return Appended{}, &TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
+		return Appended{}, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
 	}
 	l.writer.mu.Lock()
 	a, err := l.writer.appendLocked(b, epoch, now)
@@ -43,9 +44,9 @@ func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended,
 	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
 	}
-	m, ok := ParseMarker(b)
+	m, ok := producer.ParseMarker(b)
 	if !ok {
-		return Appended{}, &TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
+		return Appended{}, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
 	}
 	l.writer.mu.Lock()
 	a, err := l.writer.appendMarkerLocked(b, m, epoch, now)
@@ -54,9 +55,9 @@ func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended,
 }
 
 // TxnGuard returns how far the transactions of a producer have come.
-func (l *Log) TxnGuard(producerID int64) (TxnGuard, error) {
+func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	if err := l.Load(); err != nil {
-		return TxnGuard{}, err
+		return producer.TxnGuard{}, err
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
@@ -66,12 +67,12 @@ func (l *Log) TxnGuard(producerID int64) (TxnGuard, error) {
 // AppendGuarded is Append for a batch that begins a transaction in this log, about which the coordinator was asked after g
 // was taken. That another batch began it meanwhile does not matter: no other transaction of the producer can begin here
 // before a marker has ended the one that was asked about. Further error: *TxnMovedError.
-func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g TxnGuard) (Appended, error) {
+func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
 	if err := l.Load(); err != nil {
 		return Appended{}, err
 	}
 	if b.Control() {
-		return Appended{}, &TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
+		return Appended{}, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
 	}
 	l.writer.mu.Lock()
 	a, err := Appended{}, l.writer.mu.producers.CheckNotEnded(b.ProducerID(), g)
@@ -84,13 +85,13 @@ func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g TxnGuar
 
 // AppendMarkerGuarded is AppendMarker for a transaction that was found undecided here after g was taken. Further error:
 // *TxnMovedError.
-func (l *Log) AppendMarkerGuarded(b batch.Batch, epoch int32, now time.Time, g TxnGuard) (Appended, error) {
+func (l *Log) AppendMarkerGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
 	if err := l.Load(); err != nil {
 		return Appended{}, err
 	}
-	m, ok := ParseMarker(b)
+	m, ok := producer.ParseMarker(b)
 	if !ok {
-		return Appended{}, &TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
+		return Appended{}, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
 	}
 	l.writer.mu.Lock()
 	a, err := Appended{}, l.writer.mu.producers.CheckUnchanged(m.ProducerID, g)

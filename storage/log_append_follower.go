@@ -5,6 +5,7 @@ import (
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // CopyIn appends, as a follower in the given leader epoch, batches that the leader sent: offsets and epochs are theirs.
@@ -124,7 +125,7 @@ func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (
 		size += len(b)
 		n++
 	}
-	if m, ok := ParseMarker(batches[0]); ok {
+	if m, ok := producer.ParseMarker(batches[0]); ok {
 		err = w.writeMarkerLocked(p[:size], m, now)
 	} else {
 		err = w.writeLocked(p[:size], now)

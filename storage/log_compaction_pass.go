@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // cleanPass is one pass.
@@ -23,13 +24,13 @@ type cleanPass struct {
 	upper   int64 // the map holds all keys of [c.dirty, upper)
 	aborted []files.TxnEntry
 	txns    *cleanTxns
-	lastOf  map[int64]LastBatch // by producer id
-	horizon int64               // ms: when tombstones that are met for the first time may go
+	lastOf  map[int64]producer.LastBatch // by producer id
+	horizon int64                        // ms: when tombstones that are met for the first time may go
 	stats   CleanStats
 }
 
 // LastBatches is the last batch of each producer that is remembered.
-func (w *writer) lastBatches() map[int64]LastBatch {
+func (w *writer) lastBatches() map[int64]producer.LastBatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.mu.producers.LastBatches()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // cleanTxns follows the transactions of a log from its first batch on, to tell which records were aborted and which
@@ -54,7 +55,7 @@ func (t *cleanTxns) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry)
 }
 
 func (t *cleanTxns) marker(b batch.Batch) (idle bool, entry *files.TxnEntry) {
-	m, ok := ParseMarker(b)
+	m, ok := producer.ParseMarker(b)
 	if !ok {
 		return false, nil // of another kind: it stays
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // history is what was done to a log, for comparing with what a crash left.
@@ -158,11 +159,11 @@ func (h *history) check(l *Log) error {
 // checkState: epochs, producers and transactions are those of the batches that are there.
 func (h *history) checkState(l *Log, got []batch.Batch) error {
 	epochs := &epochList{last: -1}
-	state := NewState(100)
+	state := producer.NewState(100)
 	aborted := map[int64]int64{} // first offset by that of the marker
 	for _, b := range got {
 		epochs = epochs.with(b.LeaderEpoch(), b.BaseOffset())
-		if m, ok := ParseMarker(b); !ok {
+		if m, ok := producer.ParseMarker(b); !ok {
 			state.Apply(b, fixture.T0.UnixMilli())
 		} else if first := state.ApplyMarker(m, fixture.T0.UnixMilli()); first >= 0 && !m.Commit {
 			aborted[m.Offset] = first

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Move copies a log to another directory while it is written to and read from. It holds cleaning from begin to end, so
@@ -226,7 +227,7 @@ func (m *Move) dropOthers() error {
 
 func (m *Move) snapshot() error {
 	end := m.l.end.Load()
-	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), EncodeSnapshot(m.l.writer.mu.producers))
+	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
 }
 
 // enter makes the log live at its new place. Whoever reads from the old files goes on until he is done.

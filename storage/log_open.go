@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Open opens the log in o.Dir, or makes one that begins at o.LogStart. After an unclean stop it reads the log from the
@@ -60,7 +61,7 @@ func newLog(o Options) *Log {
 	l.config.Store(o.Config.filled())
 	l.home.Store(newPartitionDir(l, &l.o))
 	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: -1})
-	l.txns.Store(NewTxns(-1))
+	l.txns.Store(producer.NewTxns(-1))
 	l.cleaned.Store(max(0, o.Cleaned))
 	return l
 }
@@ -80,7 +81,7 @@ func (ld *loader) trust(e Ends) {
 	l.synced.Store(e.End)
 	l.segments.bytes.Store(e.Size)
 	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: e.Epoch})
-	l.txns.Store(NewTxns(e.Stable))
+	l.txns.Store(producer.NewTxns(e.Stable))
 }
 
 // unchangedSinceStop reports whether the segments of a cleanly closed log still have their size. It opens no file.

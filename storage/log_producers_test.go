@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 func TestSequences(t *testing.T) {
@@ -20,7 +21,7 @@ func TestSequences(t *testing.T) {
 		dup   bool
 		err   error
 	}
-	ooo, fenced := &OutOfOrderSequenceError{}, &ProducerEpochError{}
+	ooo, fenced := &producer.OutOfOrderSequenceError{}, &producer.ProducerEpochError{}
 	tests := []struct {
 		name  string
 		steps []step
@@ -72,7 +73,7 @@ func TestProducersExpireByTimeAlone(t *testing.T) {
 	if err := l.Tend(fixture.T0.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Append(fixture.Idempotent(0, 9, 1).Build(), 0, fixture.T0); !errors.As(err, new(*OutOfOrderSequenceError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 9, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
 		t.Fatalf("forgotten too early: %v", err)
 	}
 	if err := l.Tend(fixture.T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
@@ -168,21 +169,21 @@ func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 func TestTransactionRules(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Transactional(fixture.Idempotent(1, 0, 1)))
-	if _, err := l.Append(fixture.Idempotent(1, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*TxnStateError)) {
+	if _, err := l.Append(fixture.Idempotent(1, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.TxnStateError)) {
 		t.Fatalf("batch outside the open transaction: %v", err)
 	}
-	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*ProducerEpochError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.ProducerEpochError)) {
 		t.Fatalf("the epoch counts before the transaction: %v", err)
 	}
-	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, true, 1), 0, fixture.T0); !errors.As(err, new(*ProducerEpochError)) {
+	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.ProducerEpochError)) {
 		t.Fatalf("marker of an older epoch: %v", err)
 	}
-	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), 0, fixture.T0); !errors.As(err, new(*TxnStateError)) {
+	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.TxnStateError)) {
 		t.Fatalf("marker by way of Append: %v", err)
 	}
 	mark(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
 	mark(t, l, 1, 2, true) // once more: it is taken, and ends nothing
-	if _, err := l.AppendMarker(fixture.EndTxn(1, 2, true, 0), 0, fixture.T0); !errors.As(err, new(*CoordinatorEpochError)) {
+	if _, err := l.AppendMarker(fixture.EndTxn(1, 2, true, 0), 0, fixture.T0); !errors.As(err, new(*producer.CoordinatorEpochError)) {
 		t.Fatalf("marker of a deposed coordinator: %v", err)
 	}
 	if a := mustAppend(t, l, fixture.Transactional(fixture.Idempotent(2, 0, 1))); a.First != 3 {

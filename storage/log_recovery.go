@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // recovery is a log while it is being opened: nobody else sees it yet.
@@ -21,7 +22,7 @@ type recovery struct {
 	segs      []*segment
 	snapshots []int64
 	tail      tail // of the last segment
-	producers *State
+	producers *producer.State
 	epochs    []files.EpochStart
 
 	snapshotAt int64 // offset of the snapshot that was used

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // retention deletes old segments: by age, by size, or because the log start offset has passed them.
@@ -154,7 +155,7 @@ func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	if _, _, ok := DecodeSnapshot(p, defaultMaxProducers); ok {
+	if _, _, ok := producer.DecodeSnapshot(p, defaultMaxProducers); ok {
 		return nil, errors.Join(files.Sync(r.fs(), path), r.fs().SyncDir(r.path()))
 	}
 	names, err := r.dir().names()
@@ -165,7 +166,7 @@ func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	return EncodeSnapshot(ps), nil
+	return producer.EncodeSnapshot(ps), nil
 }
 
 // expired describes the segments at the front of a log that may be deleted.

@@ -9,11 +9,12 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
 func (w *writer) writeSnapshotLocked(offset int64) error {
-	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), EncodeSnapshot(w.mu.producers))
+	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), producer.EncodeSnapshot(w.mu.producers))
 	if err == nil {
 		w.mu.snapshotAt, w.mu.snapshotSize = offset, 0
 	}
@@ -28,7 +29,7 @@ func (w *writer) dueSnapshotLocked() []byte {
 	if s := w.segments.active(); s.size.Load()-max(0, w.mu.snapshotSize) < snapshotBytes {
 		return nil
 	}
-	return EncodeSnapshot(w.mu.producers)
+	return producer.EncodeSnapshot(w.mu.producers)
 }
 
 // keepSnapshot writes a snapshot between those of the rolls, in place of the one before. It helps only: it is not synced,
@@ -84,7 +85,7 @@ func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 // replay makes the producer state as of offset to, from the newest sound snapshot at or below atMost and the batches
 // behind it. each is called with every transaction that is found aborted on the way, and the index of the segment with
 // its marker.
-func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry)) (ps *State, from int64, err error) {
+func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry)) (ps *producer.State, from int64, err error) {
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost); err != nil {
 		return nil, 0, err
 	}
@@ -102,7 +103,7 @@ func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int
 		if err != nil {
 			return err
 		}
-		m, ok := ParseMarker(b)
+		m, ok := producer.ParseMarker(b)
 		if !ok {
 			return nil
 		}
@@ -117,7 +118,7 @@ func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int
 
 // newestSnapshot reads the newest snapshot at or below atMost that is not damaged; without one the state is empty, as of
 // the start of the first segment.
-func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost int64) (*State, int64, error) {
+func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost int64) (*producer.State, int64, error) {
 	for _, at := range slices.Backward(snapshots) {
 		if at > atMost {
 			continue
@@ -126,7 +127,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		if err != nil {
 			return nil, 0, err
 		}
-		ps, earlier, ok := DecodeSnapshot(p, d.config.Load().MaxProducers)
+		ps, earlier, ok := producer.DecodeSnapshot(p, d.config.Load().MaxProducers)
 		if !ok {
 			d.logger.Warn("damaged producer snapshot: using an older one", "file", d.snapshotPath(at))
 			continue
@@ -139,7 +140,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		}
 		return ps, at, nil
 	}
-	return NewState(d.config.Load().MaxProducers), segs[0].base, nil
+	return producer.NewState(d.config.Load().MaxProducers), segs[0].base, nil
 }
 
 // snapshotsIn lists the offsets of the snapshots in a directory listing, ascending.

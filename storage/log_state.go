@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // state is what the parts of a Log share. All of it can be read without a lock.
@@ -19,7 +20,7 @@ type state struct {
 	segments segmentList
 	gaps     *gapMarks
 	epochs   atomic.Pointer[epochList]
-	txns     atomic.Pointer[Txns]
+	txns     atomic.Pointer[producer.Txns]
 	offsets
 
 	syncing sync.Mutex // serializes syncs, Close and everything that removes segments

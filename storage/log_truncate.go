@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // truncator removes the end of a log. Its methods need state.syncing.
@@ -322,7 +323,7 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 	if _, err := t.dir().dropSnapshots(snapshotsIn(names), -1); err != nil {
 		return err
 	}
-	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = NewState(t.config.Load().MaxProducers), -1, 0
+	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = producer.NewState(t.config.Load().MaxProducers), -1, 0
 	t.txns.Store(t.writer.mu.producers.Txns)
 	segs := []*segment{s}
 	t.segments.replace(segs)

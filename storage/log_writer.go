@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // writer appends to the active segment. It owns the append lock and the state that changes with each batch.
@@ -23,7 +24,7 @@ type writer struct {
 
 	mu struct { // the append lock
 		sync.Mutex
-		producers    *State
+		producers    *producer.State
 		epochsDirty  bool  // the epoch file is out of date
 		snapshotAt   int64 // offset of the newest producer snapshot, -1 if unknown
 		snapshotSize int64 // size of the active segment at that snapshot
@@ -52,7 +53,7 @@ func (w *writer) appendLocked(b batch.Batch, epoch int32, now time.Time) (Append
 	return w.appended(b), nil
 }
 
-func (w *writer) appendMarkerLocked(b batch.Batch, m Marker, epoch int32, now time.Time) (Appended, error) {
+func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, epoch int32, now time.Time) (Appended, error) {
 	if err := w.admitLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}
@@ -178,7 +179,7 @@ func (w *writer) appended(b batch.Batch) Appended {
 
 // writeMarkerLocked writes a marker whose offset is stamped. The entry of an abort in the transaction index comes first:
 // one without a marker is taken away again, but a marker without one would turn aborted data into committed data.
-func (w *writer) writeMarkerLocked(b []byte, m Marker, now time.Time) error {
+func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) error {
 	s := w.segments.active()
 	e, aborts := w.mu.producers.Aborts(m)
 	if aborts {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Reader is the reading side of a log.
@@ -149,7 +150,7 @@ func consumeBytes(out []Record, p []byte, from int64, aborted []files.AbortedTxn
 			open[aborted[0].ProducerID] = true
 			aborted = aborted[1:]
 		}
-		if m, ok := ParseMarker(b); ok && !m.Commit {
+		if m, ok := producer.ParseMarker(b); ok && !m.Commit {
 			delete(open, m.ProducerID)
 		}
 		start := from

@@ -1,4 +1,4 @@
-package storage
+package producer
 
 // TxnGuard is how far a producer's transactions have come in a log. Whoever asks the transaction coordinator about a
 // producer takes the guard first and appends with it afterwards: if the log went on meanwhile, a marker was written or a

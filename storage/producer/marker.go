@@ -1,4 +1,4 @@
-package storage
+package producer
 
 import (
 	"github.com/karstlog/karst/internal/mutant"
