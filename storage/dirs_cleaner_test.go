@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // compactedLog opens a compacted log of a rig with n settled records of two keys.
@@ -56,11 +57,11 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		r.fill(plain, 50)
 		after(16 * time.Second)
 		for _, l := range logs {
-			if got := len(ReadAll(t, l, 0)); got != 2 {
+			if got := len(logtest.ReadAll(t, l, 0)); got != 2 {
 				t.Errorf("%d batches are left of %s", got, l.Dir())
 			}
 		}
-		if got, _ := TryReadAll(plain, 0, 1<<20); len(got) != 50 {
+		if got, _ := logtest.TryReadAll(plain, 0, 1<<20); len(got) != 50 {
 			t.Error("a log without the policy was compacted")
 		}
 		if len(damaged) != 1 || damaged[0] != orders || bad.Damaged() == nil {
@@ -74,7 +75,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 			t.Fatal(err)
 		}
 		after(time.Minute)
-		if got := len(ReadAll(t, logs[0], 0)); got != 3 {
+		if got := len(logtest.ReadAll(t, logs[0], 0)); got != 3 {
 			t.Errorf("%d batches: it was compacted though the policy was changed", got)
 		}
 		stop()

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 const eio = syscall.EIO
@@ -122,7 +123,7 @@ func (v *life) check() error {
 	if err != nil {
 		return err
 	}
-	if _, err := TryReadAll(l, l.Start(), 1<<20); err != nil || l.Start() > 5 || l.End() < v.ends[1] {
+	if _, err := logtest.TryReadAll(l, l.Start(), 1<<20); err != nil || l.Start() > 5 || l.End() < v.ends[1] {
 		return fmt.Errorf("orders: %d-%d, %d was synced, %w", l.Start(), l.End(), v.ends[1], err)
 	}
 	id := byte(2)
@@ -133,7 +134,7 @@ func (v *life) check() error {
 	if err != nil {
 		return err
 	}
-	got, err := TryReadAll(c, c.Start(), 1<<20)
+	got, err := logtest.TryReadAll(c, c.Start(), 1<<20)
 	switch {
 	case err != nil || c.End() < v.ends[id]:
 		return fmt.Errorf("clicks: %d-%d, %d was synced, %w", c.Start(), c.End(), v.ends[id], err)

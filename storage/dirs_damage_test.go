@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 const ordersDir = "/d/orders-0"
@@ -108,7 +109,7 @@ func (r *rig) repaired() (l *Log, records int) {
 	r.must(d.ConfirmStart())
 	r.kill()
 	_, l = r.restartSound()
-	for _, b := range ReadAll(r.t, l, l.Start()) {
+	for _, b := range logtest.ReadAll(r.t, l, l.Start()) {
 		records += int(b.RecordCount())
 	}
 	return l, records

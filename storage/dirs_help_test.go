@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // rig is a machine with a disk, on which log directories are opened again and again.
@@ -125,7 +126,7 @@ func (r *rig) fill(l *Log, n int) {
 
 func (r *rig) ends(l *Log, start, end int64) {
 	r.t.Helper()
-	got, err := TryReadAll(l, l.Start(), 1<<20)
+	got, err := logtest.TryReadAll(l, l.Start(), 1<<20)
 	if err != nil {
 		r.t.Fatalf("read: %v", err)
 	}

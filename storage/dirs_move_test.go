@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // A log moves while it is written to and read from: nothing is lost, who reads goes on, and a restart finds it there.
@@ -220,7 +221,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 	if l.End() < written {
 		t.Fatalf("crash at %d (power %v): ends at %d, want %d (%v)", n, power, l.End(), written, err)
 	}
-	if _, rerr := TryReadAll(l, 0, 1<<20); rerr != nil {
+	if _, rerr := logtest.TryReadAll(l, 0, 1<<20); rerr != nil {
 		t.Fatalf("crash at %d: %v", n, rerr)
 	}
 	for _, name := range append(r.names("/a"), r.names("/b")...) {

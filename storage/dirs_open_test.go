@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // A directory that Kafka closed is opened without recovery, and written to; one that it did not close is recovered.
@@ -301,7 +302,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 			if err := fill(l, 50); err != nil {
 				t.Fatal(err)
 			}
-			if got, err := TryReadAll(l, 0, 1000); err != nil || int64(len(got)) != l.End() {
+			if got, err := logtest.TryReadAll(l, 0, 1000); err != nil || int64(len(got)) != l.End() {
 				t.Fatalf("%d batches, %v", len(got), err)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // A day passes in which logs with every policy are written to all the time: once retention and compaction have caught up,
@@ -76,7 +77,7 @@ func TestADayAtAStableSize(t *testing.T) {
 			if l.Damaged() != nil || l.Start() == 0 && l.Config().Delete {
 				t.Errorf("%s starts at %d, damage %v", l.Dir(), l.Start(), l.Damaged())
 			}
-			if got, err := TryReadAll(l, l.Start(), 1<<20); err != nil || len(got) == 0 {
+			if got, err := logtest.TryReadAll(l, l.Start(), 1<<20); err != nil || len(got) == 0 {
 				t.Errorf("%s: %d batches, %v", l.Dir(), len(got), err)
 			}
 		}

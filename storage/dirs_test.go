@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 func TestNewLogsGoWhereTheFewestAre(t *testing.T) {
@@ -244,7 +245,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 				if l, err = open(d); err != nil {
 					t.Fatalf("clean %v, bit %d of %s: %v", clean, bit, file, err)
 				}
-				if got, err := TryReadAll(l, l.Start(), 1<<20); err != nil || l.Start() > 5 || l.End() < 60 || int64(len(got)) != l.End()-l.Start() {
+				if got, err := logtest.TryReadAll(l, l.Start(), 1<<20); err != nil || l.Start() > 5 || l.End() < 60 || int64(len(got)) != l.End()-l.Start() {
 					t.Fatalf("clean %v, bit %d of %s: %d-%d, %v", clean, bit, file, l.Start(), l.End(), err)
 				}
 				r.close(d)

@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // small has tiny limits, so that few batches show every edge.
@@ -55,10 +56,10 @@ func mustClose_I(t testing.TB, l *Log) Ends {
 
 func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, Ends) {
 	l := openTest_I(t, mem)
-	FillSample(t, l)
+	logtest.FillSample(t, l)
 	aborted, err := l.AbortedTxns(0, l.End())
 	if err != nil || len(l.Segments()) < 3 || len(aborted) < 4 {
 		t.Fatalf("%d segments, %d aborted, %v", len(l.Segments()), len(aborted), err)
 	}
-	return ReadAll(t, l, 0), aborted, mustClose_I(t, l)
+	return logtest.ReadAll(t, l, 0), aborted, mustClose_I(t, l)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // A log with damage in the middle, at the end of a segment and at the end is served again after a repair, with all that
@@ -35,7 +36,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	names := ListFiles(t, disk)
+	names := logtest.ListFiles(t, disk)
 	var bases []int64
 	for _, n := range names {
 		if b, s, ok := files.ParseSegmentName(n); ok && s == files.SuffixLog {
@@ -53,7 +54,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 	flip(bases[1], sizes(bases[1])-10)                       // the last batch of a closed segment
 	flip(bases[len(bases)-1], sizes(bases[len(bases)-1])-10) // the last batch of all
 	found, err := Repair(disk, fixture.Dir, true)
-	if err != nil || len(found) != 3 || len(ListFiles(t, disk)) != len(names) {
+	if err != nil || len(found) != 3 || len(logtest.ListFiles(t, disk)) != len(names) {
 		t.Fatalf("%+v %v", found, err)
 	}
 	if found, err = Repair(disk, fixture.Dir, false); err != nil || len(found) != 3 {
@@ -66,7 +67,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 		t.Fatalf("%+v %v", r.Problems, err)
 	}
 	kept := 0
-	for _, n := range ListFiles(t, disk) {
+	for _, n := range logtest.ListFiles(t, disk) {
 		if strings.HasSuffix(n, files.SuffixDamaged) {
 			kept++
 		}
@@ -80,7 +81,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 		records := int32(0)
-		for _, b := range ReadAll(t, l, 0) {
+		for _, b := range logtest.ReadAll(t, l, 0) {
 			records += b.RecordCount()
 		}
 		if records != 34 || l.End() != 38 {
@@ -102,7 +103,7 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 	}
 	mustClose_I(t, l)
 	first, last := int64(-1), int64(-1)
-	for _, n := range ListFiles(t, disk) {
+	for _, n := range logtest.ListFiles(t, disk) {
 		if b, s, ok := files.ParseSegmentName(n); ok && s == files.SuffixLog {
 			if first < 0 {
 				first = b
@@ -123,11 +124,11 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 	}
 	resize(first, 3000)
 	resize(last, 1<<20)
-	names := ListFiles(t, disk)
+	names := logtest.ListFiles(t, disk)
 	if found, err := Repair(disk, fixture.Dir, false); err != nil || len(found) != 0 {
 		t.Errorf("zeros count as damage: %+v %v", found, err)
 	}
-	if d := cmp.Diff(names, ListFiles(t, disk)); d != "" {
+	if d := cmp.Diff(names, logtest.ListFiles(t, disk)); d != "" {
 		t.Error(d)
 	}
 	resize(first, -3010) // the zeros, and the end of the last batch

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 func TestVerifyFindsDamageInEveryFile(t *testing.T) {
@@ -17,17 +18,17 @@ func TestVerifyFindsDamageInEveryFile(t *testing.T) {
 	if err != nil || len(r.Problems) != 0 || r.Batches != int64(len(want)) || r.Records != e.End || r.End != e.End || r.Bytes != e.Size {
 		t.Fatalf("%+v, %v", r, err)
 	}
-	for _, name := range ListFiles(t, mem) {
-		p := Contents(t, mem, name)
+	for _, name := range logtest.ListFiles(t, mem) {
+		p := logtest.Contents(t, mem, name)
 		if len(p) == 0 {
 			continue
 		}
-		Flip(t, mem, name, int64(len(p)/2), 3)
+		logtest.Flip(t, mem, name, int64(len(p)/2), 3)
 		r, err := Verify(mem, fixture.Dir, VerifyOptions{})
 		if err != nil || len(r.Problems) == 0 || r.Problems[0].File != name || r.Damaged() != strings.HasSuffix(name, files.SuffixLog) {
 			t.Fatalf("%s: %+v, %v", name, r, err)
 		}
-		Put(t, mem, name, p)
+		logtest.Put(t, mem, name, p)
 	}
 }
 
@@ -35,7 +36,7 @@ func TestDumpShowsEveryFile(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	want, aborted, _ := sampleLog(t, mem)
 	counts := map[string]int{}
-	for _, name := range ListFiles(t, mem) {
+	for _, name := range logtest.ListFiles(t, mem) {
 		err := Dump(mem, fixture.Dir+"/"+name, func(e DumpEntry) error {
 			switch {
 			case e.Bad != nil:
@@ -72,9 +73,9 @@ func TestDumpShowsEveryFile(t *testing.T) {
 func FuzzRecover(f *testing.F) {
 	mem := fixture.NewDisk(1)
 	sampleLog(f, mem)
-	for _, name := range ListFiles(f, mem) {
+	for _, name := range logtest.ListFiles(f, mem) {
 		if name == files.SegmentName(0)+files.SuffixLog {
-			f.Add(Contents(f, mem, name), Contents(f, mem, files.SegmentName(0)+files.SuffixIndex), Contents(f, mem, files.SegmentName(0)+files.SuffixTime))
+			f.Add(logtest.Contents(f, mem, name), logtest.Contents(f, mem, files.SegmentName(0)+files.SuffixIndex), logtest.Contents(f, mem, files.SegmentName(0)+files.SuffixTime))
 		}
 	}
 	f.Fuzz(func(t *testing.T, log, index, times []byte) {
@@ -82,9 +83,9 @@ func FuzzRecover(f *testing.F) {
 		if err := mem.MkdirAll(fixture.Dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		Put(t, mem, files.SegmentName(0)+files.SuffixLog, log)
-		Put(t, mem, files.SegmentName(0)+files.SuffixIndex, index)
-		Put(t, mem, files.SegmentName(0)+files.SuffixTime, times)
+		logtest.Put(t, mem, files.SegmentName(0)+files.SuffixLog, log)
+		logtest.Put(t, mem, files.SegmentName(0)+files.SuffixIndex, index)
+		logtest.Put(t, mem, files.SegmentName(0)+files.SuffixTime, times)
 		if _, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true}); err != nil {
 			t.Fatal(err)
 		}
@@ -96,7 +97,7 @@ func FuzzRecover(f *testing.F) {
 				}
 				continue
 			}
-			_, _ = TryReadAll(l, l.Start(), 1000)
+			_, _ = logtest.TryReadAll(l, l.Start(), 1000)
 			_, _, _ = l.OffsetForTime(fixture.T0.UnixMilli(), math.MaxInt64)
 			_, _, _ = l.MaxTimestamp()
 			mem.KillProcess()

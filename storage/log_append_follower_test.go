@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // What a follower is about to do in an old leadership must not happen to the log of a later one, which may be its own.
@@ -67,7 +68,7 @@ func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
 	if err := l.AdvanceStart(22); err != nil || l.Start() != 22 {
 		t.Fatalf("log start %d, %v", l.Start(), err)
 	}
-	if got := Bases(ReadAll(t, l, 22)); len(got) != 2 || got[0] != 20 {
+	if got := logtest.Bases(logtest.ReadAll(t, l, 22)); len(got) != 2 || got[0] != 20 {
 		t.Errorf("batches at %v", got)
 	}
 	// With something in the log it is a late answer.

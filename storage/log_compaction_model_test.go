@@ -18,13 +18,14 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // kvModel is a compacted log as what was written to it: what a reader may and must see follows from that.
 type kvModel struct {
 	mu      sync.Mutex
-	records []Record // committed ones, by offset; appended only
-	pending map[int64][]Record
+	records []logtest.Record // committed ones, by offset; appended only
+	pending map[int64][]logtest.Record
 	seqs    map[int64]int32
 	windows map[int64]seq // last batch of each producer
 }
@@ -35,24 +36,24 @@ type seq struct {
 }
 
 func newKVModel() *kvModel {
-	return &kvModel{pending: map[int64][]Record{}, seqs: map[int64]int32{}, windows: map[int64]seq{}}
+	return &kvModel{pending: map[int64][]logtest.Record{}, seqs: map[int64]int32{}, windows: map[int64]seq{}}
 }
 
 // check holds what a consumer read, from the first offset up to a time when all of m.records[:n] was committed, against
 // the model: only committed records as they were written, in order, and of each key the final state.
-func (m *kvModel) check(got []Record, n int, tombstonesStay bool) error {
+func (m *kvModel) check(got []logtest.Record, n int, tombstonesStay bool) error {
 	m.mu.Lock()
 	all := slices.Clone(m.records)
 	m.mu.Unlock()
-	byOffset := map[int64]Record{}
-	final := map[string]Record{}
+	byOffset := map[int64]logtest.Record{}
+	final := map[string]logtest.Record{}
 	for i, r := range all {
 		byOffset[r.Offset] = r
 		if i < n {
 			final[r.Key] = r
 		}
 	}
-	last := map[string]Record{}
+	last := map[string]logtest.Record{}
 	next := int64(0)
 	for _, r := range got {
 		if byOffset[r.Offset] != r {
@@ -82,11 +83,11 @@ func (m *kvModel) committed() int {
 	return len(m.records)
 }
 
-func (m *kvModel) commit(rs []Record) {
+func (m *kvModel) commit(rs []logtest.Record) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.records = append(m.records, rs...)
-	slices.SortFunc(m.records, func(a, b Record) int { return int(a.Offset - b.Offset) })
+	slices.SortFunc(m.records, func(a, b logtest.Record) int { return int(a.Offset - b.Offset) })
 }
 
 // step does one random thing to the log, and to the model what it does to that. An error leaves the model as of before,
@@ -121,9 +122,9 @@ func (m *kvModel) step(l *Log, r *rand.Rand) error {
 		m.seqs[k.PID] += int32(len(k.Records))
 		m.windows[k.PID] = seq{k.Seq, k.Seq + int32(len(k.Records)) - 1, a.Last}
 	}
-	var rs []Record
+	var rs []logtest.Record
 	for i, rec := range k.Records {
-		rs = append(rs, Record{Offset: a.First + int64(i), Key: rec.Key, Value: rec.Value})
+		rs = append(rs, logtest.Record{Offset: a.First + int64(i), Key: rec.Key, Value: rec.Value})
 	}
 	if k.Txn {
 		m.pending[k.PID] = append(m.pending[k.PID], rs...)
@@ -157,7 +158,7 @@ func (m *kvModel) endAll(l *Log) error {
 
 // checkLog reads the log and holds it against the model; everything must be decided and replicated.
 func (m *kvModel) checkLog(l *Log, tombstonesStay bool) error {
-	got, err := Consume(l, l.Start())
+	got, err := logtest.Consume(l, l.Start())
 	if err != nil {
 		return err
 	}
@@ -256,7 +257,7 @@ func readBeside(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
 				n++
 			}
 			m.mu.Unlock()
-			got, err := Consume(l, l.Start())
+			got, err := logtest.Consume(l, l.Start())
 			for err == nil && !ended.Load() && m.behind(got) {
 				time.Sleep(10 * time.Microsecond) // the writer has not told the model yet
 			}
@@ -277,14 +278,14 @@ func readBeside(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
 }
 
 // behind tells that the model does not know yet of something that was read.
-func (m *kvModel) behind(got []Record) bool {
+func (m *kvModel) behind(got []logtest.Record) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	known := map[int64]bool{}
 	for _, r := range m.records {
 		known[r.Offset] = true
 	}
-	return slices.ContainsFunc(got, func(r Record) bool { return !known[r.Offset] })
+	return slices.ContainsFunc(got, func(r logtest.Record) bool { return !known[r.Offset] })
 }
 
 func removeAll(disk vfs.FS, suffix string) {

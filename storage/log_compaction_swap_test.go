@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // What Apache Kafka makes of an interrupted swap, Karst does too: a directory as it is left between the steps.
@@ -25,7 +26,7 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 		putAll(t, l, fixture.KV{Key: "c", Value: "1"})
 		mustClose(t, l)
 		names = map[string][]byte{}
-		for _, name := range ListFiles(t, disk) {
+		for _, name := range logtest.ListFiles(t, disk) {
 			p, err := files.ReadIfExists(disk, filepath.Join(fixture.Dir, name))
 			if err != nil {
 				t.Fatal(err)

@@ -10,9 +10,10 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-func show(all []Record) []string {
+func show(all []logtest.Record) []string {
 	var out []string
 	for _, s := range all {
 		out = append(out, s.String())
@@ -22,7 +23,7 @@ func show(all []Record) []string {
 
 func wantSeen(t *testing.T, l *Log, want ...string) {
 	t.Helper()
-	if d := cmp.Diff(want, show(MustConsume(t, l))); d != "" {
+	if d := cmp.Diff(want, show(logtest.MustConsume(t, l))); d != "" {
 		t.Fatalf("(-want +got)\n%s", d)
 	}
 }
@@ -36,10 +37,10 @@ func TestCleanKeepsTheLastRecordOfEachKey(t *testing.T) {
 			putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "b", Value: "3"}}, Codec: codec})
 			cleanLogAt(t, l, fixture.T0)
 			wantSeen(t, l, "2:a=2", "3:c=1", "5:b=3")
-			bs := ReadAll(t, l, 0)
+			bs := logtest.ReadAll(t, l, 0)
 			if len(bs) != 3 || bs[0].Codec() != codec || bs[0].BaseOffset() != 0 || bs[0].LastOffsetDelta() != 2 || bs[0].RecordCount() != 1 ||
 				bs[1].LastOffset() != 4 || bs[1].BaseTimestamp() != fixture.T0.UnixMilli() {
-				t.Fatalf("batches %v", Bases(bs))
+				t.Fatalf("batches %v", logtest.Bases(bs))
 			}
 			putAll(t, l, fixture.KV{Key: "a", Value: "3"})
 			cleanLogAt(t, l, fixture.T0)
@@ -75,19 +76,19 @@ func TestTombstonesStayForTheirTime(t *testing.T) {
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "b", Value: "1"}, fixture.KV{Key: "a", Value: ""})
 	cleanLogAt(t, l, fixture.T0)
 	wantSeen(t, l, "1:b=1", "2:a=")
-	if h, ok := ReadAll(t, l, 2)[0].DeleteHorizon(); !ok || h != fixture.T0.Add(time.Hour).UnixMilli() {
+	if h, ok := logtest.ReadAll(t, l, 2)[0].DeleteHorizon(); !ok || h != fixture.T0.Add(time.Hour).UnixMilli() {
 		t.Fatalf("horizon %d %v", h, ok)
 	}
 	putAll(t, l, fixture.KV{Key: "x", Value: "1"})
 	cleanLogAt(t, l, fixture.T0.Add(59*time.Minute))
 	wantSeen(t, l, "1:b=1", "2:a=", "3:x=1")
-	if h, _ := ReadAll(t, l, 2)[0].DeleteHorizon(); h != fixture.T0.Add(time.Hour).UnixMilli() {
+	if h, _ := logtest.ReadAll(t, l, 2)[0].DeleteHorizon(); h != fixture.T0.Add(time.Hour).UnixMilli() {
 		t.Fatalf("horizon moved to %d", h)
 	}
 	putAll(t, l, fixture.KV{Key: "y", Value: "1"})
 	cleanLogAt(t, l, fixture.T0.Add(time.Hour))
 	wantSeen(t, l, "1:b=1", "3:x=1", "4:y=1")
-	if rec := ReadAll(t, l, 1)[0]; rec.MaxTimestamp() != fixture.T0.UnixMilli() {
+	if rec := logtest.ReadAll(t, l, 1)[0]; rec.MaxTimestamp() != fixture.T0.UnixMilli() {
 		t.Fatalf("timestamp %d", rec.MaxTimestamp())
 	}
 }
@@ -97,7 +98,7 @@ func TestDeleteHorizonKeepsTimestamps(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}, {Key: "b", Value: ""}}, Time: fixture.T0.Add(-time.Minute)})
 	cleanLogAt(t, l, fixture.T0)
-	b := ReadAll(t, l, 0)[0]
+	b := logtest.ReadAll(t, l, 0)[0]
 	r := batch.NewReader(0)
 	if err := r.Reset(b); err != nil {
 		t.Fatal(err)
@@ -122,13 +123,13 @@ func TestCleanRemovesAbortedRecords(t *testing.T) {
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "c", Value: "1"}}, PID: 7, Seq: 1, Txn: true})
 	endTxnOf(t, l, 7, true)
 	l.SetHighWatermark(l.End())
-	before := show(MustConsume(t, l))
+	before := show(logtest.MustConsume(t, l))
 	cleanLogAt(t, l, fixture.T0)
-	if d := cmp.Diff(before, show(MustConsume(t, l))); d != "" {
+	if d := cmp.Diff(before, show(logtest.MustConsume(t, l))); d != "" {
 		t.Fatal(d)
 	}
 	kinds := func() (out []string) {
-		for _, b := range ReadAll(t, l, 0) {
+		for _, b := range logtest.ReadAll(t, l, 0) {
 			out = append(out, fmt.Sprintf("%d n=%d control=%v", b.BaseOffset(), b.RecordCount(), b.Control()))
 		}
 		return out
@@ -140,7 +141,7 @@ func TestCleanRemovesAbortedRecords(t *testing.T) {
 	// The marker of the aborted transaction has nothing to mark any more: the next pass gives it a horizon, a later one drops it.
 	putAll(t, l, fixture.KV{Key: "x", Value: "1"})
 	cleanLogAt(t, l, fixture.T0)
-	if _, ok := ReadAll(t, l, 3)[0].DeleteHorizon(); !ok {
+	if _, ok := logtest.ReadAll(t, l, 3)[0].DeleteHorizon(); !ok {
 		t.Fatal("no horizon")
 	}
 	putAll(t, l, fixture.KV{Key: "x", Value: "2"})
@@ -177,9 +178,9 @@ func TestCleanKeepsTheLastBatchOfAProducer(t *testing.T) {
 	putAll(t, l, fixture.KV{Key: "a", Value: "3"}, fixture.KV{Key: "b", Value: "2"})
 	cleanLogAt(t, l, fixture.T0)
 	wantSeen(t, l, "3:a=3", "4:b=2")
-	bs := ReadAll(t, l, 0)
+	bs := logtest.ReadAll(t, l, 0)
 	if len(bs) != 3 || len(bs[0]) != batch.HeaderSize || bs[0].BaseOffset() != 1 || bs[0].LastSequence() != 2 || bs[0].ProducerID() != 7 {
-		t.Fatalf("batches %v", Bases(bs))
+		t.Fatalf("batches %v", logtest.Bases(bs))
 	}
 	mustClose(t, l)
 	deleteFiles(t, disk, files.SuffixSnapshot)
@@ -189,8 +190,8 @@ func TestCleanKeepsTheLastBatchOfAProducer(t *testing.T) {
 	}
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "4"}}, PID: 7, Seq: 3})
 	cleanLogAt(t, l, fixture.T0)
-	if bs := ReadAll(t, l, 0); bs[0].BaseOffset() != 4 {
-		t.Fatalf("batches %v: the old last batch is not needed", Bases(bs))
+	if bs := logtest.ReadAll(t, l, 0); bs[0].BaseOffset() != 4 {
+		t.Fatalf("batches %v: the old last batch is not needed", logtest.Bases(bs))
 	}
 }
 
@@ -223,7 +224,7 @@ func TestCleanInSeveralPasses(t *testing.T) {
 		last = s.To
 		passes++
 	}
-	if got := MustConsume(t, l); passes < 4 || len(got) > 400-130 {
+	if got := logtest.MustConsume(t, l); passes < 4 || len(got) > 400-130 {
 		t.Fatalf("%d passes, %d records left", passes, len(got))
 	}
 	c, err := l.compactor.cleanable(fixture.T0)

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -127,7 +128,7 @@ func (h *history) run(l *Log, r *rand.Rand, steps int) error {
 
 // check holds a log that was opened after a crash against the history: a prefix that has all that was synced.
 func (h *history) check(l *Log) error {
-	got, err := TryReadAll(l, l.Start(), 700)
+	got, err := logtest.TryReadAll(l, l.Start(), 700)
 	if err != nil {
 		return err
 	}
@@ -202,9 +203,9 @@ func persistentState() cmp.Option {
 
 // settle makes what is there after a crash the new beginning.
 func (h *history) settle(l *Log) {
-	got, err := TryReadAll(l, l.Start(), 1<<20)
+	got, err := logtest.TryReadAll(l, l.Start(), 1<<20)
 	if err != nil { // a read that failed
-		got, _ = TryReadAll(l, l.Start(), 1<<20)
+		got, _ = logtest.TryReadAll(l, l.Start(), 1<<20)
 	}
 	gone := slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= l.Start() })
 	h.batches, h.pending = append(gone, got...), nil

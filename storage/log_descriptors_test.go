@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // A reader of many partitions that holds on to what it got leaves files for others, and gets the rest later.
@@ -84,7 +85,7 @@ func TestSyncWithoutADescriptorIsTriedAgain(t *testing.T) {
 		}
 		disk.LoseUnsynced()
 		again := openTest(t, disk, point(2))
-		if got := len(ReadAll(t, again, 0)); got != 2 {
+		if got := len(logtest.ReadAll(t, again, 0)); got != 2 {
 			t.Errorf("operation %d: %d of 2 batches after a power cut", n, got)
 		}
 		if e := again.epochs.Load().newest(); e != 2 {
@@ -124,7 +125,7 @@ func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
 				t.Fatalf("operation %d: the next time: %v", n, err)
 			}
 		}
-		if got := ListFiles(t, faulty); len(got) > 2*4+1 || l.Start() != 6 || got[0] < files.SegmentName(6) {
+		if got := logtest.ListFiles(t, faulty); len(got) > 2*4+1 || l.Start() != 6 || got[0] < files.SegmentName(6) {
 			t.Fatalf("operation %d: starts at %d, %v", n, l.Start(), got)
 		}
 		mustAppend(t, l, fixture.Spec{Size: 100}) // not offline

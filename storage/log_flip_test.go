@@ -11,17 +11,18 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // damageEach flips a bit in the middle of every file with that suffix.
 func damageEach(t *testing.T, fs vfs.FS, suffix string) {
 	t.Helper()
 	n := 0
-	for _, name := range ListFiles(t, fs) {
+	for _, name := range logtest.ListFiles(t, fs) {
 		if strings.HasSuffix(name, suffix) {
-			p := Contents(t, fs, name)
+			p := logtest.Contents(t, fs, name)
 			if len(p) > 0 {
-				Flip(t, fs, name, int64(len(p)/2), 4)
+				logtest.Flip(t, fs, name, int64(len(p)/2), 4)
 				n++
 			}
 		}
@@ -34,8 +35,8 @@ func damageEach(t *testing.T, fs vfs.FS, suffix string) {
 // flipLog is a log with every kind of file: three segments, epochs, transactions.
 func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []files.EpochStart, aborted []files.AbortedTxn, e Ends) {
 	l := openTest(t, mem)
-	FillSample(t, l)
-	want, epochs, aborted = ReadAll(t, l, 0), l.epochs.Load().starts, l.Aborted(0, l.End())
+	logtest.FillSample(t, l)
+	want, epochs, aborted = logtest.ReadAll(t, l, 0), l.epochs.Load().starts, l.Aborted(0, l.End())
 	if len(l.Segments()) < 3 || len(aborted) < 4 {
 		t.Fatalf("%d segments, %d aborted", len(l.Segments()), len(aborted))
 	}
@@ -49,7 +50,7 @@ func TestEveryFlippedBit(t *testing.T) {
 		t.Run(fmt.Sprintf("clean=%v", clean), func(t *testing.T) {
 			mem := fixture.NewDisk(1)
 			want, epochs, aborted, e := flipLog(t, mem)
-			for _, name := range ListFiles(t, mem) {
+			for _, name := range logtest.ListFiles(t, mem) {
 				if !strings.HasSuffix(name, files.SuffixLog) {
 					flipBeside(t, mem, name, clean, func(l *Log) error { return sameLog(l, want, epochs, aborted) }, e)
 				}
@@ -60,12 +61,12 @@ func TestEveryFlippedBit(t *testing.T) {
 }
 
 func sameLog(l *Log, want []batch.Batch, epochs []files.EpochStart, aborted []files.AbortedTxn) error {
-	got, err := TryReadAll(l, 0, 1000)
+	got, err := logtest.TryReadAll(l, 0, 1000)
 	if err != nil {
 		return err
 	}
 	if !slices.EqualFunc(want, got, func(a, b batch.Batch) bool { return slices.Equal(a, b) }) {
-		return fmt.Errorf("other batches: %v", Bases(got))
+		return fmt.Errorf("other batches: %v", logtest.Bases(got))
 	}
 	if got := l.epochs.Load().starts; !slices.Equal(got, epochs) {
 		return fmt.Errorf("epochs %v, want %v", got, epochs)
@@ -91,17 +92,17 @@ func sameLog(l *Log, want []batch.Batch, epochs []files.EpochStart, aborted []fi
 }
 
 func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*Log) error, e Ends) {
-	p := Contents(t, mem, name)
+	p := logtest.Contents(t, mem, name)
 	saved := map[string][]byte{}
-	for _, n := range ListFiles(t, mem) {
-		saved[n] = Contents(t, mem, n)
+	for _, n := range logtest.ListFiles(t, mem) {
+		saved[n] = logtest.Contents(t, mem, n)
 	}
 	for at := range p {
 		for bit := range 8 {
 			if len(p) > 70 && bit != at%8 {
 				continue
 			}
-			Flip(t, mem, name, int64(at), bit)
+			logtest.Flip(t, mem, name, int64(at), bit)
 			how := point(e.End)
 			if clean {
 				how = cleanly(e)
@@ -114,13 +115,13 @@ func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*
 				t.Fatalf("%s byte %d bit %d: %v", name, at, bit, err)
 			}
 			mem.KillProcess()
-			for _, n := range ListFiles(t, mem) {
+			for _, n := range logtest.ListFiles(t, mem) {
 				if saved[n] == nil {
 					_ = mem.Remove(fixture.Dir + "/" + n)
 				}
 			}
 			for n, p := range saved {
-				Put(t, mem, n, p)
+				logtest.Put(t, mem, n, p)
 			}
 		}
 	}
@@ -129,14 +130,14 @@ func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*
 func flipInLog(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	want, _, _, _ := flipLog(t, mem)
-	for _, name := range ListFiles(t, mem) {
+	for _, name := range logtest.ListFiles(t, mem) {
 		if !strings.HasSuffix(name, files.SuffixLog) {
 			continue
 		}
-		p := Contents(t, mem, name)
+		p := logtest.Contents(t, mem, name)
 		saved := map[string][]byte{}
-		for _, n := range ListFiles(t, mem) {
-			saved[n] = Contents(t, mem, n)
+		for _, n := range logtest.ListFiles(t, mem) {
+			saved[n] = logtest.Contents(t, mem, n)
 		}
 		headers := map[int]bool{}
 		for rest := p; len(rest) > 0; {
@@ -150,16 +151,16 @@ func flipInLog(t *testing.T) {
 			if !headers[at] && at%7 != 0 {
 				continue
 			}
-			Flip(t, mem, name, int64(at), at%8)
+			logtest.Flip(t, mem, name, int64(at), at%8)
 			checkFlipped(t, mem, fmt.Sprintf("%s byte %d", name, at), want)
 			mem.KillProcess()
-			for _, n := range ListFiles(t, mem) {
+			for _, n := range logtest.ListFiles(t, mem) {
 				if saved[n] == nil {
 					_ = mem.Remove(fixture.Dir + "/" + n)
 				}
 			}
 			for n, p := range saved {
-				Put(t, mem, n, p)
+				logtest.Put(t, mem, n, p)
 			}
 		}
 	}
@@ -176,7 +177,7 @@ func checkFlipped(t *testing.T, mem *vfs.Mem, where string, want []batch.Batch) 
 	if err != nil {
 		t.Fatalf("%s: %v", where, err)
 	}
-	got, err := TryReadAll(l, 0, 1<<20)
+	got, err := logtest.TryReadAll(l, 0, 1<<20)
 	if err != nil || len(got) < len(want)-1 {
 		t.Fatalf("%s: %d of %d batches are left, %v", where, len(got), len(want), err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // The disk is full at whatever moment, for the log or any file beside it: the index, a snapshot, the epochs, the
@@ -109,7 +110,7 @@ func (f *fullDisk) step(i int32) {
 // check reads what was acknowledged, as a client at read_committed does.
 func (f *fullDisk) check() {
 	f.Helper()
-	all, err := Consume(f.l, f.l.Start())
+	all, err := logtest.Consume(f.l, f.l.Start())
 	if err != nil {
 		f.Errorf("read: %v", err)
 		return

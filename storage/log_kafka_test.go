@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 func openKafka(t *testing.T, fs vfs.FS, name string, change ...func(*Options)) *Log {
@@ -62,7 +63,7 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 			if l.End() != end {
 				t.Fatalf("%s: ends at %d, want %d", d.Name(), l.End(), end)
 			}
-			got, err := TryReadAll(l, l.Start(), 1<<20)
+			got, err := logtest.TryReadAll(l, l.Start(), 1<<20)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -161,7 +162,7 @@ func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	fixture.KafkaDir(t, disk, "/kafka")
 	l := openKafka(t, disk, "txn-0", func(o *Options) { o.Clean = true })
-	all, err := TryReadAll(l, 0, 1<<20)
+	all, err := logtest.TryReadAll(l, 0, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // model is a log as a list of batches.
@@ -172,11 +173,11 @@ func (x *logMachine) Check(t *rapid.T) {
 	}
 	from := rapid.Int64Range(x.m.start, x.m.end-1).Draw(t, "from")
 	want := x.m.from(from)
-	got, err := TryReadAll(l, from, rapid.SampledFrom([]int{1, 300, 5000, 1 << 20}).Draw(t, "max"))
+	got, err := logtest.TryReadAll(l, from, rapid.SampledFrom([]int{1, 300, 5000, 1 << 20}).Draw(t, "max"))
 	if err != nil && len(want) > 0 { // behind the last batch there may be a gap left by a copy that was cut
 		t.Fatalf("read from %d: %v", from, err)
 	}
-	if diff := cmp.Diff(Bases(want), Bases(got)); diff != "" {
+	if diff := cmp.Diff(logtest.Bases(want), logtest.Bases(got)); diff != "" {
 		t.Fatalf("from %d: %s", from, diff)
 	}
 	for i := range got {
@@ -257,10 +258,10 @@ func TestOffsetsFarApartGoToAnotherSegment(t *testing.T) {
 	}
 	mem.KillProcess()
 	l = openTest(t, mem, compact)
-	if diff := cmp.Diff(want, Bases(ReadAll(t, l, 0))); diff != "" || len(l.Segments()) != 3 {
+	if diff := cmp.Diff(want, logtest.Bases(logtest.ReadAll(t, l, 0))); diff != "" || len(l.Segments()) != 3 {
 		t.Fatal(diff, l.Segments())
 	}
-	if got, _ := TryReadAll(l, 5, 100); len(got) != 2 {
-		t.Fatalf("from inside the gap: %v", Bases(got))
+	if got, _ := logtest.TryReadAll(l, 5, 100); len(got) != 2 {
+		t.Fatalf("from inside the gap: %v", logtest.Bases(got))
 	}
 }

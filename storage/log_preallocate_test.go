@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 func preallocated(o *Options) {
@@ -37,7 +38,7 @@ func TestZerosDoNotComeBackIntoAClosedSegment(t *testing.T) {
 		}
 		disk.PowerCut()
 		l = openTest(t, disk, preallocated, point(at))
-		if n := int64(len(ReadAll(t, l, 0))); n < at {
+		if n := int64(len(logtest.ReadAll(t, l, 0))); n < at {
 			t.Fatalf("seed %d: %d batches of %d can be read", seed, n, at)
 		}
 		mustAppend(t, l, fixture.Spec{Size: 1000})
@@ -62,7 +63,7 @@ func TestZerosAfterAKillAreNoDamage(t *testing.T) {
 		t.Errorf("said %s", said.String())
 	}
 	mustAppend(t, l, fixture.Spec{Size: 1000})
-	if n := int64(len(ReadAll(t, l, 0))); n != end+1 {
+	if n := int64(len(logtest.ReadAll(t, l, 0))); n != end+1 {
 		t.Errorf("%d batches, want %d", n, end+1)
 	}
 }

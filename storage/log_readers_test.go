@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // onDisk opens a log in a temporary directory of the real filesystem.
@@ -133,7 +134,7 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	}
 	first.Release()
 	last.Release()
-	if n := len(ReadAll(t, l, l.Start())); n < 30 {
+	if n := len(logtest.ReadAll(t, l, l.Start())); n < 30 {
 		t.Fatalf("%d batches", n)
 	}
 }
@@ -321,7 +322,7 @@ func TestFewDescriptorsForManySegments(t *testing.T) {
 		}
 	}
 	for _, l := range logs {
-		if n := len(ReadAll(t, l, 0)); n != 30 || len(l.Segments()) != 10 {
+		if n := len(logtest.ReadAll(t, l, 0)); n != 30 || len(l.Segments()) != 10 {
 			t.Fatalf("%d batches in %d segments", n, len(l.Segments()))
 		}
 		if _, _, err := l.OffsetForTime(0, noLimit); err != nil {

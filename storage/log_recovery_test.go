@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 func TestWhatRecoveryMayCut(t *testing.T) {
@@ -39,13 +40,13 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 			}
 			disk.KillProcess()
 			file := files.SegmentName(0) + files.SuffixLog
-			before := c.change(Contents(t, disk, file))
-			Put(t, disk, file, before)
+			before := c.change(logtest.Contents(t, disk, file))
+			logtest.Put(t, disk, file, before)
 			doubt := false
 			l, err := tryOpen(disk, func(o *Options) {
 				o.SameBoot, o.Tracked, o.OnDoubt = sameBoot, true, func(string) error { doubt = true; return nil }
 			})
-			if want == damage && (!files.IsCorrupt(err) || !bytes.Equal(before, Contents(t, disk, file))) ||
+			if want == damage && (!files.IsCorrupt(err) || !bytes.Equal(before, logtest.Contents(t, disk, file))) ||
 				want != damage && (err != nil || l.End() != want || doubt != (c.doubt && sameBoot)) {
 				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, doubt, want)
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 func TestRetention(t *testing.T) {
@@ -79,7 +80,7 @@ func TestRetention(t *testing.T) {
 			if l.Start() != tt.start || len(l.Segments()) != tt.left {
 				t.Fatalf("start %d, %d segments; want %d, %d", l.Start(), len(l.Segments()), tt.start, tt.left)
 			}
-			if got := ReadAll(t, l, l.Start()); int64(len(got)) != l.End()-l.Start() {
+			if got := logtest.ReadAll(t, l, l.Start()); int64(len(got)) != l.End()-l.Start() {
 				t.Fatalf("%d batches left", len(got))
 			}
 			size := int64(0)
@@ -101,7 +102,7 @@ func TestFilesGoAfterTheirDelay(t *testing.T) {
 	}
 	l.SetHighWatermark(10)
 	count := func(suffix string) (n int) {
-		for _, name := range ListFiles(t, disk) {
+		for _, name := range logtest.ListFiles(t, disk) {
 			if strings.HasSuffix(name, suffix) {
 				n++
 			}
@@ -227,7 +228,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	disk.SetCapacity(1 << 30)
 	mustAppend(t, l, fixture.Spec{Size: 1000})
-	if got := Bases(ReadAll(t, l, 0)); len(got) != 2 {
+	if got := logtest.Bases(logtest.ReadAll(t, l, 0)); len(got) != 2 {
 		t.Fatal(got)
 	}
 }
@@ -326,7 +327,7 @@ func TestPreallocatedSegmentIsTrimmed(t *testing.T) {
 	}
 	disk.KillProcess()
 	l = openTest(t, disk, pre)
-	if l.End() != 1 || len(ReadAll(t, l, 0)) != 1 {
+	if l.End() != 1 || len(logtest.ReadAll(t, l, 0)) != 1 {
 		t.Fatalf("ends at %d after a crash", l.End())
 	}
 	e := mustClose(t, l)

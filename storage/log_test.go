@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
@@ -30,13 +31,13 @@ func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
 	if n := len(l.Segments()); n < 2 {
 		t.Fatalf("%d segments, want several", n)
 	}
-	if diff := cmp.Diff(want, ReadAll(t, l, 0)); diff != "" {
+	if diff := cmp.Diff(want, logtest.ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
 	for from := range l.End() { // every offset finds its batch
-		got, err := TryReadAll(l, from, 1)
+		got, err := logtest.TryReadAll(l, from, 1)
 		if err != nil || got[0].BaseOffset() > from || got[0].LastOffset() < from {
-			t.Fatalf("from %d: %v, %v", from, Bases(got), err)
+			t.Fatalf("from %d: %v, %v", from, logtest.Bases(got), err)
 		}
 	}
 }
@@ -90,7 +91,7 @@ func TestCleanCloseOpensLazily(t *testing.T) {
 		mustAppend(t, l, fixture.Spec{N: 3, Size: 100, Idempotent: true, PID: 5, Seq: int32(l.End())})
 	}
 	l.SetHighWatermark(60)
-	want := ReadAll(t, l, 0)
+	want := logtest.ReadAll(t, l, 0)
 	e := mustClose(t, l)
 	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*files.OfflineError)) {
 		t.Fatalf("read of a closed log: %v", err)
@@ -111,7 +112,7 @@ func TestCleanCloseOpensLazily(t *testing.T) {
 	if n := faulty.Count(); n != 1 || faulty.Count(vfs.ReadDir) != 1 {
 		t.Fatalf("%d operations on disk before the log was used: %v", n, faulty.Ops())
 	}
-	if diff := cmp.Diff(want, ReadAll(t, l, 0)); diff != "" {
+	if diff := cmp.Diff(want, logtest.ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
 	a, err := l.Append(fixture.Spec{N: 3, Idempotent: true, PID: 5, Seq: 120 - 3*4}.Build(), 3, fixture.T0)
@@ -129,11 +130,11 @@ func TestCrashRecoversWithoutCheckpoints(t *testing.T) {
 	for i := range 40 {
 		mustAppend(t, l, fixture.Spec{N: 3, Size: 100, Leader: int32(i / 10)})
 	}
-	want := ReadAll(t, l, 0)
+	want := logtest.ReadAll(t, l, 0)
 	epochs := l.epochs.Load().starts
 	mem.KillProcess()
 	l = openTest(t, mem)
-	if diff := cmp.Diff(want, ReadAll(t, l, 0)); diff != "" {
+	if diff := cmp.Diff(want, logtest.ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
 	if diff := cmp.Diff(epochs, l.epochs.Load().starts); diff != "" {

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // TestTxnStateFollowsTheLog: two replicas take turns to lead, the other cuts what it has more and copies; both are killed, and
@@ -126,7 +127,7 @@ func (p *txnPair) copy(from, to *Log) {
 func (p *txnPair) check() {
 	for i, l := range p.logs {
 		open, aborted := map[int64]int64{}, []files.AbortedTxn(nil)
-		for _, b := range ReadAll(p.t, l, 0) {
+		for _, b := range logtest.ReadAll(p.t, l, 0) {
 			id := b.ProducerID()
 			if first, ok := open[id]; !b.Control() && !ok {
 				open[id] = b.BaseOffset()
