@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -42,4 +43,51 @@ type (
 	TxnGuard                = producer.TxnGuard
 	TxnMovedError           = producer.TxnMovedError
 	TxnStateError           = producer.TxnStateError
+)
+
+type (
+	Appended        = commitlog.Appended
+	CleanStats      = commitlog.CleanStats
+	Config          = commitlog.Config
+	ContinuityError = commitlog.ContinuityError
+	Damage          = commitlog.Damage
+)
+
+var DefaultConfig = commitlog.DefaultConfig
+
+type (
+	Ends      = commitlog.Ends
+	EpochEnd  = commitlog.EpochEnd
+	FileCache = commitlog.FileCache
+	Held      = commitlog.Held
+)
+
+const (
+	HeldByFailure     = commitlog.HeldByFailure
+	HeldByReplicas    = commitlog.HeldByReplicas
+	HeldByTimestamps  = commitlog.HeldByTimestamps
+	HeldByTransaction = commitlog.HeldByTransaction
+)
+
+type (
+	HeldReason = commitlog.HeldReason
+	Log        = commitlog.Log
+)
+
+var NewFileCache = commitlog.NewFileCache
+
+type OffsetRangeError = commitlog.OffsetRangeError
+
+var Open = commitlog.Open
+
+type (
+	Options              = commitlog.Options
+	ReadOptions          = commitlog.ReadOptions
+	Repaired             = commitlog.Repaired
+	SegmentInfo          = commitlog.SegmentInfo
+	SegmentTooSmallError = commitlog.SegmentTooSmallError
+	Slice                = commitlog.Slice
+	StaleEpochError      = commitlog.StaleEpochError
+	Sum                  = commitlog.Sum
+	TimeOffset           = commitlog.TimeOffset
 )

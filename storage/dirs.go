@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -20,7 +21,7 @@ import (
 // work. A directory whose disk fails goes offline with its logs; the others continue. Appends take no lock of Dirs.
 type Dirs struct {
 	env
-	cache   *FileCache
+	cache   *commitlog.FileCache
 	cleaner cleaner
 	mover   mover
 
@@ -77,7 +78,7 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	}
 	d := &Dirs{
 		env:         env{o: o, incarnation: o.Incarnation, clock: newSteadyClock(o.Wall, o.Uptime, o.Logger)},
-		cache:       NewFileCache(o.MaxOpenFiles),
+		cache:       commitlog.NewFileCache(o.MaxOpenFiles),
 		unaccounted: map[files.TopicPartition]bool{},
 		limited:     make(chan struct{}, 1),
 		failures:    make(chan *directory, len(o.Paths)),
@@ -122,10 +123,10 @@ func (d *Dirs) Found() []FoundLog {
 }
 
 // Get returns an open log.
-func (d *Dirs) Get(tp files.TopicPartition) (*Log, bool) { return d.table.get(tp) }
+func (d *Dirs) Get(tp files.TopicPartition) (*commitlog.Log, bool) { return d.table.get(tp) }
 
 // SetConfig replaces the settings of a log, if it is open.
-func (d *Dirs) SetConfig(tp files.TopicPartition, c Config) {
+func (d *Dirs) SetConfig(tp files.TopicPartition, c commitlog.Config) {
 	if l, ok := d.Get(tp); ok {
 		l.SetConfig(c)
 	}
@@ -206,7 +207,7 @@ func (d *Dirs) Run(ctx context.Context) error {
 }
 
 // logger returns a logger that names the partition of l.
-func (e *env) logger(l *Log) *slog.Logger {
+func (e *env) logger(l *commitlog.Log) *slog.Logger {
 	tp := l.TopicPartition()
 	return e.o.Logger.With("topic", tp.Topic, "partition", tp.Partition)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
@@ -67,7 +68,7 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 				crashed = r.f.Crashed()
 				for range 2 {
 					end(r)
-					l, err := r.start().Open(orders, r.id(1), small_S())
+					l, err := r.start().Open(orders, r.id(1), small())
 					if err != nil {
 						t.Fatalf("overlay %v, %s at %d: %v", overlay, how, n, err)
 					}
@@ -92,7 +93,7 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 	r.ends(r.log(d, orders, 1), 0, 3)
 	r.must(d.Close(), os.RemoveAll(elsewhere))
 	d = r.startOn(vfs.OS())
-	if _, err := d.Open(orders, r.id(1), small_S()); !files.IsCorrupt(err) {
+	if _, err := d.Open(orders, r.id(1), small()); !files.IsCorrupt(err) {
 		t.Errorf("link without a target: %v", err)
 	}
 	r.close(d)
@@ -103,7 +104,7 @@ func TestHoleMayReachIntoTheNextSoundBatch(t *testing.T) {
 	const sectorSize = 512
 	r := newRig(t, 1)
 	l := r.log(r.start(), orders, 1)
-	mustAppend_S(t, l, fixture.Spec{Size: 2*sectorSize - 4 - (batchBytes - 100)})
+	mustAppend(t, l, fixture.Spec{Size: 2*sectorSize - 4 - (batchBytes - 100)})
 	r.fill(l, 1)
 	r.edit(segmentPath(0), func(p []byte) []byte { clear(p[sectorSize : 2*sectorSize]); return p })
 	r.cut()
@@ -117,9 +118,9 @@ func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 	var requests []OpenRequest
 	for i := range largeManifest + 10 {
 		all = append(all, files.TopicPartition{Topic: fmt.Sprint("t", i), Partition: 0})
-		requests = append(requests, OpenRequest{TopicPartition: all[i], TopicID: r.id(1), Config: small_S()})
+		requests = append(requests, OpenRequest{TopicPartition: all[i], TopicID: r.id(1), Config: small()})
 	}
-	r.must(d.OpenAll(t.Context(), requests[10:], func(_ files.TopicPartition, _ *Log, err error) { r.must(err) }))
+	r.must(d.OpenAll(t.Context(), requests[10:], func(_ files.TopicPartition, _ *commitlog.Log, err error) { r.must(err) }))
 	r.f.Record(vfs.Rename)
 	for _, tp := range all[:10] {
 		r.log(d, tp, 1)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -16,7 +17,7 @@ func openLogs(b *testing.B, o DirsOptions, rs []OpenRequest) *Dirs {
 	if err != nil {
 		b.Fatal(err)
 	}
-	err = d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, _ *Log, err error) {
+	err = d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, _ *commitlog.Log, err error) {
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -31,7 +32,7 @@ func openLogs(b *testing.B, o DirsOptions, rs []OpenRequest) *Dirs {
 func BenchmarkThousandPartitions(b *testing.B) {
 	var rs []OpenRequest
 	for i := range int32(1000) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig(), New: true})
 	}
 	open := func(o DirsOptions) *Dirs { return openLogs(b, o, rs) }
 	var make_, start, stop time.Duration
@@ -60,7 +61,7 @@ func BenchmarkRecoverManyLogs(b *testing.B) {
 	const n = 2000
 	rs := make([]OpenRequest, n)
 	for i := range rs {
-		rs[i] = OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: int32(i)}, TopicID: uuid.UUID{1}, Config: DefaultConfig()}
+		rs[i] = OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: int32(i)}, TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig()}
 	}
 	for name, many := range map[string]int{"together": 200, "each": math.MaxInt} {
 		b.Run(name, func(b *testing.B) {

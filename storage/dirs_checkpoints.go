@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -56,7 +57,7 @@ func (p *syncProgress) take(n int64) bool {
 }
 
 // offsetNow is what a checkpoint should say about a slot now, -1 for no line. Called with directory.keeping held.
-func (s *slot) offsetNow(l *Log, kind int) int64 {
+func (s *slot) offsetNow(l *commitlog.Log, kind int) int64 {
 	if l == nil {
 		return s.hint.Offsets[kind] // not opened in this run: what was known stays
 	}

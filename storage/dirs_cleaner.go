@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -46,7 +47,7 @@ type cleaner struct {
 
 	mu struct {
 		sync.Mutex
-		notBefore map[*Log]time.Time // by the monotonic clock: logs that failed
+		notBefore map[*commitlog.Log]time.Time // by the monotonic clock: logs that failed
 	}
 }
 
@@ -54,8 +55,8 @@ type cleaner struct {
 func (c *cleaner) runCleaner(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	done := make(chan *Log)
-	running := map[*Log]bool{}
+	done := make(chan *commitlog.Log)
+	running := map[*commitlog.Log]bool{}
 	for {
 		o := c.options.Load()
 		for len(running) < o.Threads {
@@ -88,8 +89,8 @@ func (c *cleaner) runCleaner(ctx context.Context) {
 
 // dirtiest is the log that needs compaction most, nil when none does: one with records that are overdue, otherwise the
 // one with the largest share of uncleaned bytes above its min.cleanable.dirty.ratio.
-func (c *cleaner) dirtiest(ctx context.Context, running map[*Log]bool, o *CleanerOptions) *Log {
-	var best *Log
+func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool, o *CleanerOptions) *commitlog.Log {
+	var best *commitlog.Log
 	most, largest, now := 0.0, 0.0, c.clock.checkedNow()
 	for _, dir := range c.dirs {
 		for _, l := range c.table.logsOf(dir) {
@@ -114,15 +115,15 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*Log]bool, o *Cleane
 }
 
 // cleanOne makes one pass over a log and notes how far it came.
-func (c *cleaner) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
+func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOptions) {
 	began := c.o.Mono()
-	stats, err := l.Compactor().Run(ctx, CompactOptions{
+	stats, err := l.Compactor().Run(ctx, commitlog.CompactOptions{
 		Now: c.clock.checkedNow(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
 		Throttle: func(ctx context.Context, n int64) error { return c.throttle.wait(ctx, n, o.BytesPerSecond) },
 	})
 	c.meter.cleaned(stats, c.o.Mono().Sub(began), err)
 	if err == nil && stats.To <= stats.From {
-		err = ErrReplaced // nothing came of it: not again at once
+		err = commitlog.ErrReplaced // nothing came of it: not again at once
 	}
 	if err != nil {
 		c.cleanFailed(l, err, o)
@@ -140,30 +141,30 @@ func (c *cleaner) cleanOne(ctx context.Context, l *Log, o *CleanerOptions) {
 }
 
 // cleanFailed sets a log aside for some time; a damaged one until it is rebuilt or opened again. The others go on.
-func (c *cleaner) cleanFailed(l *Log, err error, o *CleanerOptions) {
+func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
 	c.postpone(l, c.o.Mono().Add(max(o.Backoff, time.Second)))
 	var bad *files.CorruptError
 	switch {
 	case errors.As(err, &bad):
-		c.damaged(l, Damage{From: l.Start(), To: l.End(), Err: bad})
-	case errors.Is(err, ErrReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
+		c.damaged(l, commitlog.Damage{From: l.Start(), To: l.End(), Err: bad})
+	case errors.Is(err, commitlog.ErrReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
 	default:
 		l.Compactor().SetFailure(err)
 		c.logger(l).Warn("compaction failed", "err", err)
 	}
 }
 
-func (c *cleaner) postpone(l *Log, until time.Time) {
+func (c *cleaner) postpone(l *commitlog.Log, until time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.notBefore == nil {
-		c.mu.notBefore = map[*Log]time.Time{}
+		c.mu.notBefore = map[*commitlog.Log]time.Time{}
 	}
 	c.mu.notBefore[l] = until
 }
 
 // waits tells whether a log that failed is to be left alone for now.
-func (c *cleaner) waits(l *Log, now time.Time) bool {
+func (c *cleaner) waits(l *commitlog.Log, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	until, ok := c.mu.notBefore[l]

@@ -6,16 +6,17 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // compactedLog opens a compacted log of a rig with n settled records of two keys.
-func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *Log {
+func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.Log {
 	r.t.Helper()
-	c := small_S()
-	compacting_S(&c)
+	c := small()
+	compacting(&c)
 	c.MinDirtyRatio = 0.5
 	l, err := d.Open(tp, r.id(9), c)
 	if err != nil {
@@ -26,7 +27,7 @@ func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *Log {
 			r.t.Fatal(err)
 		}
 	}
-	if err := settleLog_S(l); err != nil {
+	if err := settleLog(l); err != nil {
 		r.t.Fatal(err)
 	}
 	return l
@@ -39,7 +40,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		r := newRig(t, 1)
 		r.o.Cleaner = CleanerOptions{Threads: 2, Backoff: 15 * time.Second}
 		var damaged []files.TopicPartition
-		r.o.OnDamaged = func(l *Log, dmg Damage) {
+		r.o.OnDamaged = func(l *commitlog.Log, dmg commitlog.Damage) {
 			if dmg.Err == nil || dmg.To != l.End() {
 				t.Errorf("%+v", dmg)
 			}
@@ -47,7 +48,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		}
 		d := r.start()
 		stop := r.run(d)
-		var logs []*Log
+		var logs []*commitlog.Log
 		for i := range 5 {
 			logs = append(logs, r.compactedLog(d, files.TopicPartition{Topic: "t", Partition: int32(i)}, 50))
 		}
@@ -70,8 +71,8 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		if _, err := logs[0].Append(fixture.KVBatch{Records: []fixture.KV{{Key: "0", Value: "last"}}}.Build(), 0, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		logs[0].SetConfig(func() Config { c := logs[0].Config(); c.Compact, c.Delete = false, true; return c }())
-		if err := settleLog_S(logs[0]); err != nil {
+		logs[0].SetConfig(func() commitlog.Config { c := logs[0].Config(); c.Compact, c.Delete = false, true; return c }())
+		if err := settleLog(logs[0]); err != nil {
 			t.Fatal(err)
 		}
 		after(time.Minute)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -37,7 +38,7 @@ func (v *life) live() error {
 }
 
 func (v *life) liveIn(d *Dirs) error {
-	l, err := d.Open(orders, v.r.id(1), small_S())
+	l, err := d.Open(orders, v.r.id(1), small())
 	if err != nil {
 		return err
 	}
@@ -53,7 +54,7 @@ func (v *life) liveIn(d *Dirs) error {
 			return err
 		}
 	}
-	c, err := d.Open(clicks, v.r.id(3), small_S())
+	c, err := d.Open(clicks, v.r.id(3), small())
 	if err != nil {
 		return err
 	}
@@ -76,7 +77,7 @@ func (v *life) liveIn(d *Dirs) error {
 
 // replace makes clicks with one id, a log start and a high recovery point, and deletes it.
 func (v *life) replace(d *Dirs) error {
-	c, err := d.Open(clicks, v.r.id(2), small_S())
+	c, err := d.Open(clicks, v.r.id(2), small())
 	if err != nil {
 		return err
 	}
@@ -102,7 +103,7 @@ func (d *Dirs) checkpointAll() error {
 	return errors.Join(errs...)
 }
 
-func (v *life) write(l *Log, id byte, n int) error {
+func (v *life) write(l *commitlog.Log, id byte, n int) error {
 	if err := fill(l, n); err != nil {
 		return err
 	}
@@ -119,7 +120,7 @@ func (v *life) check() error {
 	if err != nil {
 		return err
 	}
-	l, err := d.Open(orders, v.r.id(1), small_S())
+	l, err := d.Open(orders, v.r.id(1), small())
 	if err != nil {
 		return err
 	}
@@ -130,7 +131,7 @@ func (v *life) check() error {
 	if v.made || v.gone {
 		id = 3
 	}
-	c, err := d.Open(clicks, v.r.id(id), small_S())
+	c, err := d.Open(clicks, v.r.id(id), small())
 	if err != nil {
 		return err
 	}
@@ -245,7 +246,7 @@ func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
 		r := newRig(t, seed, "/a", "/b")
 		d := r.start()
 		rng := rand.New(rand.NewPCG(seed, 1))
-		logs := []*Log{r.log(d, orders, 1), r.log(d, clicks, 2)}
+		logs := []*commitlog.Log{r.log(d, orders, 1), r.log(d, clicks, 2)}
 		for range 40 {
 			l := logs[rng.IntN(2)]
 			r.fill(l, 1+rng.IntN(5))
@@ -331,7 +332,7 @@ func stallDirs(t *testing.T, n int, end func(*rig)) (hit bool) {
 		t.Fatalf("stall at %d: %v, problems %v", n, err, during)
 	}
 	after(time.Second)
-	if l, err := d.Open(orders, r.id(1), small_S()); !errors.Is(err, ErrClosed) { // a stop does not wait for the disk
+	if l, err := d.Open(orders, r.id(1), small()); !errors.Is(err, ErrClosed) { // a stop does not wait for the disk
 		r.must(err)
 		r.must(v.write(l, 1, 3), d.checkpointAll())
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -58,7 +59,7 @@ func (r *rig) removeAllButSnapshot(base int64) {
 }
 
 // written starts a process that has 80 committed records in the segments 0, 23, 46 and 69.
-func (r *rig) written() (*Dirs, *Log) {
+func (r *rig) written() (*Dirs, *commitlog.Log) {
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.fill(l, 80)
@@ -68,7 +69,7 @@ func (r *rig) written() (*Dirs, *Log) {
 }
 
 // restartSound starts a process that must open the log without a doubt.
-func (r *rig) restartSound() (*Dirs, *Log) {
+func (r *rig) restartSound() (*Dirs, *commitlog.Log) {
 	r.t.Helper()
 	if report, err := Verify(r.disk, ordersDir, VerifyOptions{}); err != nil || report.Damaged() {
 		r.t.Fatalf("verify: %+v, %v", report.Problems, err)
@@ -85,7 +86,7 @@ func (r *rig) restartSound() (*Dirs, *Log) {
 func (r *rig) refused(d *Dirs) {
 	r.t.Helper()
 	var bad *files.CorruptError
-	if _, err := d.Open(orders, r.id(1), small_S()); !errors.As(err, &bad) || !strings.HasPrefix(bad.Path, ordersDir) {
+	if _, err := d.Open(orders, r.id(1), small()); !errors.As(err, &bad) || !strings.HasPrefix(bad.Path, ordersDir) {
 		r.t.Fatalf("open of a damaged log: %v", err)
 	}
 	if len(d.Start().Doubts) == 0 {
@@ -94,7 +95,7 @@ func (r *rig) refused(d *Dirs) {
 }
 
 // repaired repairs a log in which Verify must find damage, and returns it with the number of its records.
-func (r *rig) repaired() (l *Log, records int) {
+func (r *rig) repaired() (l *commitlog.Log, records int) {
 	r.t.Helper()
 	if report, err := Verify(r.disk, ordersDir, VerifyOptions{}); err != nil || !report.Damaged() {
 		r.t.Fatalf("verify finds no damage: %v", err)
@@ -234,7 +235,7 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 			lose(r)
 			d := r.start()
 			r.f.CrashAt(n, vfs.Changes()...)
-			_, _ = d.Open(orders, r.id(1), small_S())
+			_, _ = d.Open(orders, r.id(1), small())
 			crashed = r.f.Crashed()
 			r.kill()
 			d = r.start()
@@ -251,22 +252,22 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 }
 
 func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
-	for name, remove := range map[string]func(*Dirs, *Log) error{
-		"truncate":      func(_ *Dirs, l *Log) error { return l.TruncateIn(fixture.AnyEpoch, 30) },
-		"begin later":   func(_ *Dirs, l *Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 500) },
-		"begin earlier": func(_ *Dirs, l *Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 10) },
-		"trim":          func(_ *Dirs, l *Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(fixture.T0)) },
-		"roll":          func(_ *Dirs, l *Log) error { return fill(l, 14) },
-		"copy gaps": func(_ *Dirs, l *Log) error {
+	for name, remove := range map[string]func(*Dirs, *commitlog.Log) error{
+		"truncate":      func(_ *Dirs, l *commitlog.Log) error { return l.TruncateIn(fixture.AnyEpoch, 30) },
+		"begin later":   func(_ *Dirs, l *commitlog.Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 500) },
+		"begin earlier": func(_ *Dirs, l *commitlog.Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 10) },
+		"trim":          func(_ *Dirs, l *commitlog.Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(fixture.T0)) },
+		"roll":          func(_ *Dirs, l *commitlog.Log) error { return fill(l, 14) },
+		"copy gaps": func(_ *Dirs, l *commitlog.Log) error {
 			_, err := l.CopyIn(fixture.AnyEpoch, append(fixture.Spec{At: 90}.Build(), fixture.Spec{At: 1 << 33}.Build()...))
 			return err
 		},
-		"compact": func(_ *Dirs, l *Log) error { // it is opened again as a log that is not compacted
-			_, err := l.Compactor().Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
+		"compact": func(_ *Dirs, l *commitlog.Log) error { // it is opened again as a log that is not compacted
+			_, err := l.Compactor().Run(t.Context(), commitlog.CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
 			return err
 		},
-		"delete":    func(d *Dirs, _ *Log) error { return d.Delete(orders) },
-		"set aside": func(d *Dirs, _ *Log) error { return d.Stray(orders) },
+		"delete":    func(d *Dirs, _ *commitlog.Log) error { return d.Delete(orders) },
+		"set aside": func(d *Dirs, _ *commitlog.Log) error { return d.Stray(orders) },
 	} {
 		for how, end := range map[string]func(*rig){"kill": (*rig).kill, "power cut": (*rig).cut} {
 			t.Run(name+"/"+how, func(t *testing.T) {
@@ -281,7 +282,7 @@ func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 					}
 					end(r)
 					d = r.start()
-					if _, err := d.Open(orders, r.id(1), small_S()); err != nil || !crashed && len(d.Start().Doubts) > 0 {
+					if _, err := d.Open(orders, r.id(1), small()); err != nil || !crashed && len(d.Start().Doubts) > 0 {
 						t.Fatalf("crash at %d: %v, doubts %q", n, err, d.Start().Doubts)
 					}
 					r.must(d.ConfirmStart(), d.checkpointAll())
@@ -359,8 +360,8 @@ func TestMissingDirectoryOfAnEarlierTopicIsNoDamage(t *testing.T) {
 func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
 	r := newRig(t, 1)
 	d, l := r.written()
-	r.must(settleLog_S(l))
-	_, err := l.Compactor().Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20})
+	r.must(settleLog(l))
+	_, err := l.Compactor().Run(t.Context(), commitlog.CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20})
 	r.must(err)
 	r.log(d, clicks, 2)
 	r.close(d)
@@ -416,7 +417,7 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 3)
-		mustAppend_S(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Leader: 1}))
+		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Leader: 1}))
 		_, err := l.AppendMarker(fixture.EndTxn(1, 0, false, 1), 1, fixture.T0)
 		r.must(err, d.Close())
 		r.xor(segmentPath(0), batchBytes+100, 0x55)

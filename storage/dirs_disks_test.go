@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
@@ -55,8 +56,8 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		go func() { written <- fill(l, 1) }()
 		after(20 * time.Second)
 		r.must(d.Delete(clicks))
-		_, created := d.Open(files.TopicPartition{Topic: "new", Partition: 0}, r.id(3), small_S())
-		_, reopened := d.Open(clicks, r.id(2), small_S())
+		_, created := d.Open(files.TopicPartition{Topic: "new", Partition: 0}, r.id(3), small())
+		_, reopened := d.Open(clicks, r.id(2), small())
 		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateIn(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err} {
 			if !errors.As(err, new(*files.StallError)) {
 				t.Errorf("call %d during the stall: %v", i, err)
@@ -127,7 +128,7 @@ func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 			}
 			if names || suffix == files.SuffixDelete {
 				r.ends(r.log(d, orders, 2), 0, 0)
-			} else if _, err := d.Open(orders, r.id(2), small_S()); err == nil || !strings.Contains(err.Error(), "of an earlier log") {
+			} else if _, err := d.Open(orders, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "of an earlier log") {
 				t.Errorf("a new topic in the place of a stray: %v", err)
 			}
 		}
@@ -139,7 +140,7 @@ func TestNamesThatDifferInCaseShareNoDirectory(t *testing.T) {
 	r.disk.IgnoreCase()
 	d, _ := r.written()
 	upper := files.TopicPartition{Topic: "Orders", Partition: 0}
-	if _, err := d.Open(upper, r.id(2), small_S()); err == nil || !strings.Contains(err.Error(), "Orders-0 and orders-0 are one directory") {
+	if _, err := d.Open(upper, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "Orders-0 and orders-0 are one directory") {
 		t.Fatalf("open: %v", err)
 	}
 	r.must(d.Delete(upper), d.Close())
@@ -152,7 +153,7 @@ func TestFailedCreationCanBeRepeated(t *testing.T) {
 		r := newRig(t, 1)
 		d := r.start()
 		r.f.FailNth(n, syscall.ENOSPC, vfs.Mkdir, vfs.Create, vfs.Write, vfs.Rename)
-		if _, err := d.Open(orders, r.id(1), small_S()); err == nil {
+		if _, err := d.Open(orders, r.id(1), small()); err == nil {
 			return
 		}
 		r.ends(r.log(d, orders, 1), 0, 0)
@@ -224,13 +225,13 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 	const recheckAfter, recheckInterval = 8, time.Second
 	for name, c := range map[string]struct{ pos, reads int }{"record": {100, recheckAfter}, "base offset": {5, 1}} {
 		r := newRig(t, 1)
-		var found []Damage
+		var found []commitlog.Damage
 		now := fixture.T0
-		r.o.Wall, r.o.OnDamaged = func() time.Time { return now }, func(_ *Log, d Damage) { found = append(found, d) }
+		r.o.Wall, r.o.OnDamaged = func() time.Time { return now }, func(_ *commitlog.Log, d commitlog.Damage) { found = append(found, d) }
 		_, l := r.written()
 		read := func(times int) {
 			for range times {
-				s, err := l.Read(ReadOptions{From: 23, Before: math.MaxInt64, MaxBytes: 1 << 20})
+				s, err := l.Read(commitlog.ReadOptions{From: 23, Before: math.MaxInt64, MaxBytes: 1 << 20})
 				r.must(err)
 				s.Release()
 			}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -42,7 +43,7 @@ func newRig(t testing.TB, seed uint64, paths ...string) *rig {
 	r.o = DirsOptions{
 		Paths: paths, ClusterID: "c", NodeID: 1, Wall: time.Now,
 		Rand: rand.NewChaCha8([32]byte{byte(seed), 1}), DirsLimits: DirsLimits{FlushInterval: time.Second}, SyncWorkers: 2,
-		OnSynced: func(l *Log, end int64) {
+		OnSynced: func(l *commitlog.Log, end int64) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			r.synced[l.TopicPartition()] = end
@@ -80,9 +81,9 @@ func (r *rig) run(d *Dirs) (stop func()) {
 	}
 }
 
-func (r *rig) log(d *Dirs, tp files.TopicPartition, id byte) *Log {
+func (r *rig) log(d *Dirs, tp files.TopicPartition, id byte) *commitlog.Log {
 	r.t.Helper()
-	l, err := d.Open(tp, r.id(id), small_S())
+	l, err := d.Open(tp, r.id(id), small())
 	if err != nil {
 		r.t.Fatalf("open %s: %v", tp, err)
 	}
@@ -108,7 +109,7 @@ func (r *rig) cut() {
 }
 
 // fill appends n batches of one record.
-func fill(l *Log, n int) error {
+func fill(l *commitlog.Log, n int) error {
 	for range n {
 		if _, err := l.Append(fixture.Spec{Size: 100}.Build(), 0, time.Now()); err != nil {
 			return err
@@ -117,14 +118,14 @@ func fill(l *Log, n int) error {
 	return nil
 }
 
-func (r *rig) fill(l *Log, n int) {
+func (r *rig) fill(l *commitlog.Log, n int) {
 	r.t.Helper()
 	if err := fill(l, n); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) ends(l *Log, start, end int64) {
+func (r *rig) ends(l *commitlog.Log, start, end int64) {
 	r.t.Helper()
 	got, err := logtest.TryReadAll(l, l.Start(), 1<<20)
 	if err != nil {
@@ -198,18 +199,18 @@ func (d *Dirs) Offline() []string {
 }
 
 // small has tiny limits, so that few batches show every edge.
-func small_S() Config {
-	c := DefaultConfig()
+func small() commitlog.Config {
+	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1
 	return c
 }
 
 // compacting has small segments that are compacted as soon as there is anything to do.
-func compacting_S(c *Config) {
+func compacting(c *commitlog.Config) {
 	c.Delete, c.Compact, c.MinDirtyRatio, c.DeleteRetention = false, true, 0, time.Hour
 }
 
-func mustAppend_S(t testing.TB, l *Log, s fixture.Spec) Appended {
+func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appended {
 	t.Helper()
 	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), fixture.T0)
 	if err != nil {
@@ -218,10 +219,10 @@ func mustAppend_S(t testing.TB, l *Log, s fixture.Spec) Appended {
 	return a
 }
 
-const kafkaStop_S = `{"version":0,"brokerEpoch":-1}`
+const kafkaMarker = `{"version":0,"brokerEpoch":-1}`
 
 // settleLog makes all records eligible for compaction: in closed segments, replicated and synced.
-func settleLog_S(l *Log) error {
+func settleLog(l *commitlog.Log) error {
 	l.SetHighWatermark(l.End())
 	c := l.Config()
 	defer l.SetConfig(c)
@@ -231,7 +232,7 @@ func settleLog_S(l *Log) error {
 }
 
 // pauseTruncation starts to truncate l and stops it at the lock of the checkpoints, which the caller holds until resume.
-func (r *rig) pauseTruncation(d *Dirs, l *Log, to int64) (resume func()) {
+func (r *rig) pauseTruncation(d *Dirs, l *commitlog.Log, to int64) (resume func()) {
 	l.SetHighWatermark(l.End())
 	d.dirs[0].checkpoints.keeping.Lock()
 	done := make(chan error)

@@ -139,8 +139,8 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 	} {
 		r := newRig(t, 1)
 		d := r.start()
-		config := small_S()
-		compacting_S(&config)
+		config := small()
+		compacting(&config)
 		l, err := d.Open(orders, r.id(1), config)
 		if err != nil {
 			t.Fatal(err)
@@ -150,7 +150,7 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := settleLog_S(l); err != nil {
+		if err := settleLog(l); err != nil {
 			t.Fatal(err)
 		}
 		d.SetCleaner(c.o)

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // dirsMetrics counts what happens in the log directories. What can be looked up is looked up when somebody asks.
@@ -84,7 +86,7 @@ func (m *cleanerMetrics) all() []prometheus.Collector {
 	return []prometheus.Collector{m.passes, m.errors, m.read, m.written, m.removed, m.seconds}
 }
 
-func (m *dirsMetrics) cleaned(s CleanStats, took time.Duration, err error) {
+func (m *dirsMetrics) cleaned(s commitlog.CleanStats, took time.Duration, err error) {
 	c := &m.compaction
 	c.read.Add(float64(s.Read))
 	c.written.Add(float64(s.Written))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -27,7 +28,7 @@ func (e *NoSuchLogError) Error() string { return "there is no log of " + e.Topic
 // mover is the queue of partitions that go to another directory.
 type mover struct {
 	*env
-	logOptions func(*slot, Config) Options
+	logOptions func(*slot, commitlog.Config) commitlog.Options
 
 	mu struct {
 		sync.Mutex
@@ -238,9 +239,9 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	if err := j.to.fs.MkdirAll(tmp, 0o755); err != nil {
 		return err
 	}
-	m := NewMove(l, j.to.fs, tmp)
+	m := commitlog.NewMove(l, j.to.fs, tmp)
 	defer m.Close()
-	err = m.Copy(ctx, MoveHooks{
+	err = m.Copy(ctx, commitlog.MoveHooks{
 		Pace:      func(n int64) error { return mv.pace(ctx, n) },
 		Throttled: mv.limited,
 		Progress:  mv.report,
@@ -255,14 +256,14 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 }
 
 // settleMove puts the copy in service. The slot is claimed, so that nobody opens or deletes the partition meanwhile.
-func (mv *mover) settleMove(ctx context.Context, j moveJob, l *Log, m *Move, tmp string) error {
+func (mv *mover) settleMove(ctx context.Context, j moveJob, l *commitlog.Log, m *commitlog.Move, tmp string) error {
 	s, err := mv.table.claim(j.tp)
 	if err != nil {
 		return err
 	}
 	if s.log != l || s.dir == j.to {
 		mv.table.release(s)
-		return ErrReplaced
+		return commitlog.ErrReplaced
 	}
 	n := newSlot(j.tp)
 	n.dir, n.id, n.log, n.hint, n.twins, n.busy = j.to, s.id, l, s.hint, s.twins, s.busy

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -30,7 +31,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 		if err := l.AdvanceStart(3); err != nil {
 			t.Fatal(err)
 		}
-		held, err := l.Read(ReadOptions{From: 3, Before: math.MaxInt64, MaxBytes: 1000})
+		held, err := l.Read(commitlog.ReadOptions{From: 3, Before: math.MaxInt64, MaxBytes: 1000})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -93,7 +94,7 @@ func TestMoveKeepsToItsRate(t *testing.T) {
 		d := r.start()
 		stop := r.run(d)
 		l := r.log(d, orders, 1)
-		large := small_S()
+		large := small()
 		large.SegmentBytes = 1 << 20
 		l.SetConfig(large)
 		for l.Size() < 3<<20 {

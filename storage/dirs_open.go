@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -16,18 +17,18 @@ import (
 type OpenRequest struct {
 	files.TopicPartition
 	TopicID uuid.UUID
-	Config  Config
+	Config  commitlog.Config
 	New     bool // the partition was made just now: it cannot be in a directory that is offline
 }
 
 // Open returns the log of tp, with topic id id. One that is on disk is opened, and recovered if the last run crashed. If
 // it is of another topic with that name, it is set aside. Otherwise the log is made, in the directory with the fewest.
 // But a log that may lie in a directory that is offline is not made anew: *OfflineError.
-func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c Config) (*Log, error) {
-	var log *Log
+func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (*commitlog.Log, error) {
+	var log *commitlog.Log
 	var err error
 	oerr := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: tp, TopicID: id, Config: c}},
-		func(_ files.TopicPartition, l *Log, e error) { log, err = l, e })
+		func(_ files.TopicPartition, l *commitlog.Log, e error) { log, err = l, e })
 	return log, errors.Join(oerr, err)
 }
 
@@ -37,14 +38,14 @@ type openJob struct {
 	slot *slot // claimed from prepare to the end
 	made bool
 	done bool // what the directory holds is on disk
-	log  *Log
+	log  *commitlog.Log
 	err  error
 }
 
 // OpenAll opens many logs at a time and hands over each as soon as it is there, on the caller's goroutine. Logs that must
 // be recovered are read by as many goroutines as RecoveryThreads says per directory, but never by all processors. What
 // is wrong with one log, a *StallError included, is given to each; OpenAll itself fails only when ctx ends, and then each has heard of all.
-func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *Log, error)) error {
+func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
 	jobs := make([]openJob, len(rs))
 	seen := make(map[files.TopicPartition]bool, len(rs))
 	for i, r := range rs {
@@ -246,7 +247,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 	}
 	o := d.logOptions(s, j.r.Config)
 	o.Named, o.Durable = j.made, j.done
-	if j.log, j.err = Open(o); j.err != nil {
+	if j.log, j.err = commitlog.Open(o); j.err != nil {
 		return
 	}
 	d.table.mu.Lock()
@@ -256,14 +257,14 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 }
 
 // logOptions is everything a log is told by its directory.
-func (d *Dirs) logOptions(s *slot, c Config) Options {
+func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 	dir := s.dir
-	return s.hint.Apply(Options{
+	return s.hint.Apply(commitlog.Options{
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
 		Cache: d.cache, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,
 		OnSynced:  d.o.OnSynced,
-		BeforeCut: func(_ *Log, to int64) error { return s.dir.checkpoints.beforeCut(s, to) },
+		BeforeCut: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeCut(s, to) },
 		Offline:   func(err error) { d.takeOffline(dir, err) },
 		OnDoubt:   dir.doubt, OnTrimmed: dir.trims.add, OnDamaged: d.damaged,
 	})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -41,7 +42,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 			found[f.Topic] = f.TopicID
 		}
 		for topic, want := range ends {
-			l, err := d.Open(files.TopicPartition{Topic: topic, Partition: 0}, found[topic], DefaultConfig())
+			l, err := d.Open(files.TopicPartition{Topic: topic, Partition: 0}, found[topic], commitlog.DefaultConfig())
 			if err != nil {
 				t.Fatalf("clean %v: %s: %v", clean, topic, err)
 			}
@@ -55,13 +56,13 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 		r.close(d)
 		d = r.start()
 		for topic, want := range ends {
-			l, err := d.Open(files.TopicPartition{Topic: topic, Partition: 0}, found[topic], DefaultConfig())
+			l, err := d.Open(files.TopicPartition{Topic: topic, Partition: 0}, found[topic], commitlog.DefaultConfig())
 			if err != nil || l.End() != want[1]+3 || l.Start() != want[0] {
 				t.Errorf("clean %v: %s again: %v", clean, topic, err)
 			}
 		}
 		r.close(d)
-		if fixture.ReadFile(t, r.disk, "/k/"+KafkaShutdownFile) != kafkaStop_S {
+		if fixture.ReadFile(t, r.disk, "/k/"+KafkaShutdownFile) != kafkaMarker {
 			t.Error("Kafka would recover what was closed")
 		}
 	}
@@ -70,12 +71,12 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 func TestOpenAllTellsOfEachLog(t *testing.T) {
 	r := newRig(t, 1, "/a", "/b")
 	d := r.start()
-	rs := []OpenRequest{{TopicPartition: files.TopicPartition{Topic: "../evil", Partition: 0}, Config: small_S()}, {TopicPartition: orders, Config: small_S()}, {TopicPartition: orders, Config: small_S()}}
+	rs := []OpenRequest{{TopicPartition: files.TopicPartition{Topic: "../evil", Partition: 0}, Config: small()}, {TopicPartition: orders, Config: small()}, {TopicPartition: orders, Config: small()}}
 	for i := range int32(50) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S()})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small()})
 	}
-	got, failed := map[files.TopicPartition]*Log{}, 0
-	err := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *Log, err error) {
+	got, failed := map[files.TopicPartition]*commitlog.Log{}, 0
+	err := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, err error) {
 		if err != nil {
 			failed++
 			return
@@ -86,7 +87,7 @@ func TestOpenAllTellsOfEachLog(t *testing.T) {
 		t.Errorf("%d opened, %d failed, %v", len(got), failed, err)
 	}
 	again := 0
-	err = d.OpenAll(context.Background(), rs[3:], func(tp files.TopicPartition, l *Log, err error) {
+	err = d.OpenAll(context.Background(), rs[3:], func(tp files.TopicPartition, l *commitlog.Log, err error) {
 		if l == got[tp] {
 			again++
 		}
@@ -97,7 +98,7 @@ func TestOpenAllTellsOfEachLog(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	told := 0
-	if err := d.OpenAll(ctx, rs, func(files.TopicPartition, *Log, error) { told++ }); !errors.Is(err, context.Canceled) || told != len(rs) {
+	if err := d.OpenAll(ctx, rs, func(files.TopicPartition, *commitlog.Log, error) { told++ }); !errors.Is(err, context.Canceled) || told != len(rs) {
 		t.Errorf("told %d times, %v", told, err)
 	}
 	r.close(d)
@@ -118,9 +119,9 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	const n = 20
 	var rs []OpenRequest
 	for i := range int32(n) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small(), New: true})
 	}
-	if err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, _ *Log, err error) {
+	if err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, _ *commitlog.Log, err error) {
 		if err != nil {
 			t.Error(err)
 		}
@@ -166,7 +167,7 @@ func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
 					_ = d.Describe()
 					_ = d.Found()
 				default:
-					l, err := d.Open(tp, r.id(byte(1+i%2)), small_S())
+					l, err := d.Open(tp, r.id(byte(1+i%2)), small())
 					if err != nil {
 						t.Errorf("open: %v", err)
 						return
@@ -218,9 +219,9 @@ func TestRecoveryIsBounded(t *testing.T) {
 	})
 	var rs []OpenRequest
 	for i := range int32(40) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small_S()})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small()})
 	}
-	err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *Log, err error) {
+	err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *commitlog.Log, err error) {
 		if err != nil || l.End() != 5 {
 			t.Errorf("open: %v", err)
 		}
@@ -246,12 +247,12 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	}
 	var rs []OpenRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: commitlog.DefaultConfig(), New: true})
 	}
 	open := func() {
 		t.Helper()
 		most := 0
-		err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *Log, err error) {
+		err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *commitlog.Log, err error) {
 			if err == nil {
 				err = fill(l, 1)
 			}
@@ -292,7 +293,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 			t.Fatal(err)
 		}
 		for p := range int32(4) {
-			l, err := d.Open(files.TopicPartition{Topic: "t", Partition: p}, uuid.UUID{1}, small_S())
+			l, err := d.Open(files.TopicPartition{Topic: "t", Partition: p}, uuid.UUID{1}, small())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -316,7 +317,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if b, err := os.ReadFile(filepath.Join(root, "a", KafkaShutdownFile)); err != nil || string(b) != kafkaStop_S {
+	if b, err := os.ReadFile(filepath.Join(root, "a", KafkaShutdownFile)); err != nil || string(b) != kafkaMarker {
 		t.Error(string(b), err)
 	}
 }
@@ -334,14 +335,14 @@ func TestDescriptorLimitIsNotReached(t *testing.T) {
 	o := DirsOptions{Paths: []string{t.TempDir()}, ClusterID: "c", NodeID: 1}
 	var rs []OpenRequest
 	for i := range int32(300) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig(), New: true})
 	}
 	for range 2 {
 		d, err := OpenDirs(o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *Log, err error) {
+		err = d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, err error) {
 			if err == nil {
 				err = fill(l, 2)
 			}

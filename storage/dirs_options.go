@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // DirsOptions says which log directories there are and how they are kept.
@@ -56,14 +57,14 @@ type DirsOptions struct {
 	Scrub   ScrubOptions   // re-reads what lies on disk
 
 	// OnSynced is called, without locks, after a sync of a log, with the end that is now on disk.
-	OnSynced func(l *Log, end int64)
+	OnSynced func(l *commitlog.Log, end int64)
 	// OnDamaged is called, without locks, when the scrubber, the cleaner or a read found bytes in a log that are not what was
 	// written: once for each log, until it is rebuilt (TruncateAll) or opened again. A leader resigns and a follower
 	// rebuilds; nil only reports it.
-	OnDamaged func(l *Log, d Damage)
+	OnDamaged func(l *commitlog.Log, d commitlog.Damage)
 	// OnSound is called by the scrubber, without locks, with ranges that it found as they were written, save those of
 	// compacted logs: they may be compared with other replicas'. The scrubber goes on when it returns.
-	OnSound func(ctx context.Context, l *Log, s Sum)
+	OnSound func(ctx context.Context, l *commitlog.Log, s commitlog.Sum)
 }
 
 // DirsLimits are the options that may be changed while the directories are in use; see Dirs.SetLimits.

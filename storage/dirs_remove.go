@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -74,7 +75,7 @@ func (d *Dirs) retirePostponed(dir *directory) (waiting bool) {
 func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	log := s.log
 	n := d.table.replaceSlot(s)
-	delay := DefaultConfig().FileDeleteDelay
+	delay := commitlog.DefaultConfig().FileDeleteDelay
 	if log != nil {
 		d.table.slotOf.Delete(log)
 		delay = log.Config().FileDeleteDelay

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -16,7 +17,7 @@ func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 10)
-		s, err := l.Read(ReadOptions{From: 0, Before: math.MaxInt64, MaxBytes: 1 << 20})
+		s, err := l.Read(commitlog.ReadOptions{From: 0, Before: math.MaxInt64, MaxBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -114,7 +115,7 @@ func TestStrayLogIsKeptForDays(t *testing.T) {
 		if len(names) != 1 || !strings.HasSuffix(names[0], "-stray") {
 			t.Fatalf("renamed to %v", names)
 		}
-		if _, err := Open(Options{FS: r.disk, Dir: "/d/" + names[0], Topic: "orders", Config: small_S()}); err != nil {
+		if _, err := commitlog.Open(commitlog.Options{FS: r.disk, Dir: "/d/" + names[0], Topic: "orders", Config: small()}); err != nil {
 			t.Errorf("its records: %v", err)
 		}
 		after(3 * 24 * time.Hour)

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // unlinkInterval is how often deleted segments are checked for the end of their delay, while there are any.
@@ -17,15 +19,15 @@ type trimQueue struct {
 	wake chan struct{}
 }
 
-func (q *trimQueue) add(l *Log) {
+func (q *trimQueue) add(l *commitlog.Log) {
 	q.logs.Store(l, nil)
 	notify(q.wake)
 }
 
-func (q *trimQueue) take() (logs []*Log) {
+func (q *trimQueue) take() (logs []*commitlog.Log) {
 	for l := range q.logs.Range {
 		q.logs.Delete(l)
-		logs = append(logs, l.(*Log))
+		logs = append(logs, l.(*commitlog.Log))
 	}
 	return logs
 }
@@ -35,13 +37,13 @@ func (q *trimQueue) take() (logs []*Log) {
 func (dir *directory) tender(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink <-chan time.Time
-	waiting := map[*Log]bool{} // logs with files to unlink
-	tend := func(logs []*Log) {
+	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
+	tend := func(logs []*commitlog.Log) {
 		for _, l := range logs {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			if err := l.Tend(dir.clock.checkedNow()); err != nil && !errors.Is(err, ErrClosed_S) {
+			if err := l.Tend(dir.clock.checkedNow()); err != nil && !errors.Is(err, commitlog.ErrClosed) {
 				dir.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
 			}
 			if l.Trash().Pending() {
@@ -60,7 +62,7 @@ func (dir *directory) tender(ctx context.Context) {
 			tend(dir.trims.take())
 		case <-unlink:
 			unlink = nil
-			maps.DeleteFunc(waiting, func(l *Log, _ bool) bool { return dir.unlinkDue(l) })
+			maps.DeleteFunc(waiting, func(l *commitlog.Log, _ bool) bool { return dir.unlinkDue(l) })
 		}
 		if unlink == nil && len(waiting) > 0 {
 			unlink = time.After(unlinkInterval)
@@ -69,7 +71,7 @@ func (dir *directory) tender(ctx context.Context) {
 }
 
 // unlinkDue unlinks the files of a log whose delay is over, and reports whether none are left.
-func (dir *directory) unlinkDue(l *Log) (done bool) {
+func (dir *directory) unlinkDue(l *commitlog.Log) (done bool) {
 	if l.Err() != nil {
 		return true
 	}

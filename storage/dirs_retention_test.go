@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
@@ -18,12 +19,12 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 			r.o.Reserve = DiskReserve{MaxBytes: -1}
 			lines := r.logged()
 			d, l := r.written()
-			mustAppend_S(t, l, fixture.Spec{Idempotent: true, PID: 7})
+			mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 7})
 			l.SetHighWatermark(81)
 			stop := r.run(d)
 			after(40 * time.Second) // the first round of retention is over
 			used := func() int64 { total, free, _ := r.disk.Space("/"); return total - free }
-			wait := small_S().FileDeleteDelay + unlinkInterval
+			wait := small().FileDeleteDelay + unlinkInterval
 			if full {
 				r.disk.SetCapacity(used())
 				_ = fill(l, 1)
@@ -49,12 +50,12 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 }
 
 func TestDeletionIsLoggedWithItsReason(t *testing.T) {
-	for reason, set := range map[string]func(*Config){
-		"retention.ms=2000":    func(c *Config) { c.RetentionAge = 2 * time.Second },
-		"retention.bytes=5000": func(c *Config) { c.RetentionBytes = 5000 },
+	for reason, set := range map[string]func(*commitlog.Config){
+		"retention.ms=2000":    func(c *commitlog.Config) { c.RetentionAge = 2 * time.Second },
+		"retention.bytes=5000": func(c *commitlog.Config) { c.RetentionBytes = 5000 },
 	} {
 		r := newRig(t, 1)
-		lines, c := r.logged(), small_S()
+		lines, c := r.logged(), small()
 		_, l := r.written()
 		set(&c)
 		l.SetConfig(c)

@@ -38,7 +38,7 @@ func TestFlusherBoundsTheAgeOfUnsyncedBytes(t *testing.T) {
 		r := newRig(t, 1)
 		d := r.start()
 		l, slow := r.log(d, orders, 1), r.log(d, clicks, 2)
-		c := small_S()
+		c := small()
 		c.FlushInterval = 20 * time.Second
 		d.SetConfig(clicks, c)
 		stop := r.run(d)
@@ -170,7 +170,7 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		if err := l.Sync(); !errors.As(err, &offline) {
 			t.Errorf("sync: %v", err)
 		}
-		if _, err := d.Open(orders, r.id(1), small_S()); !errors.As(err, &offline) {
+		if _, err := d.Open(orders, r.id(1), small()); !errors.As(err, &offline) {
 			t.Errorf("open: %v", err)
 		}
 		after(2 * time.Minute)
@@ -271,7 +271,7 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 		r.o.Reserve = DiskReserve{Percent: 25, MaxBytes: 1 << 30}
 		d := r.start()
 		l := r.log(d, orders, 1)
-		c := small_S()
+		c := small()
 		c.SegmentBytes, c.RetentionBytes = 64<<10, -1
 		l.SetConfig(c)
 		stop := r.run(d)
@@ -418,7 +418,7 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 		r := newRig(t, 1)
 		d := r.start()
 		l := r.log(d, orders, 1)
-		c := small_S()
+		c := small()
 		c.RetentionAge = 10 * time.Minute
 		l.SetConfig(c)
 		for range 50 {
@@ -448,7 +448,7 @@ func TestClockStepForwardDeletesNothing(t *testing.T) {
 		r.o.Wall = func() time.Time { return time.Now().Add(time.Duration(step.Load())) }
 		d := r.start()
 		l := r.log(d, orders, 1)
-		c := small_S()
+		c := small()
 		c.RetentionAge = 7 * 24 * time.Hour
 		l.SetConfig(c)
 		for range 50 {
@@ -500,7 +500,7 @@ func TestRunEndsAndLeavesNothing(t *testing.T) {
 		if err := d.Close(); err != nil {
 			t.Errorf("second close: %v", err)
 		}
-		if _, err := d.Open(orders, r.id(1), small_S()); !errors.Is(err, ErrClosed) {
+		if _, err := d.Open(orders, r.id(1), small()); !errors.Is(err, ErrClosed) {
 			t.Errorf("open after close: %v", err)
 		}
 	})

@@ -3,6 +3,8 @@ package storage
 import (
 	"context"
 	"time"
+
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // ScrubOptions say how fast what lies on disk is read again to find bytes that rotted. The zero value reads nothing.
@@ -38,12 +40,12 @@ func (dir *directory) scrub(ctx context.Context) {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			dir.scrubLog(ctx, l, ScrubHooks{
+			dir.scrubLog(ctx, l, commitlog.ScrubHooks{
 				Pace: func(n int64) error {
 					dir.meter.scrubbed.Add(float64(n))
 					return pace.wait(ctx, n, float64(o.BytesPerSecond))
 				},
-				Verified: func(s Sum) {
+				Verified: func(s commitlog.Sum) {
 					if dir.o.OnSound != nil && !l.Config().Compact {
 						dir.o.OnSound(ctx, l, s)
 					}
@@ -54,7 +56,7 @@ func (dir *directory) scrub(ctx context.Context) {
 	}
 }
 
-func (dir *directory) scrubLog(ctx context.Context, l *Log, w ScrubHooks) {
+func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, w commitlog.ScrubHooks) {
 	if dmg, err := l.Scrub(ctx, w); dmg != nil {
 		dir.damaged(l, *dmg)
 	} else if err != nil {
@@ -63,7 +65,7 @@ func (dir *directory) scrubLog(ctx context.Context, l *Log, w ScrubHooks) {
 }
 
 // damaged notes that a log is damaged and tells whoever can do something about it, once.
-func (e *env) damaged(l *Log, dmg Damage) {
+func (e *env) damaged(l *commitlog.Log, dmg commitlog.Damage) {
 	if !l.MarkDamaged(dmg) {
 		return
 	}

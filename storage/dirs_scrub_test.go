@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
@@ -23,7 +24,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 			from, to int64
 		}
 		var told []found
-		r.o.OnDamaged = func(l *Log, dmg Damage) {
+		r.o.OnDamaged = func(l *commitlog.Log, dmg commitlog.Damage) {
 			told = append(told, found{l.TopicPartition(), dmg.From, dmg.To})
 			if !files.IsCorrupt(dmg.Err) {
 				t.Error(dmg.Err)
@@ -179,7 +180,7 @@ func TestScrubberSumsWhatIsSound(t *testing.T) {
 		r := newRig(t, 1)
 		r.o.Scrub = ScrubOptions{BytesPerSecond: 1 << 20, Interval: time.Hour}
 		next := map[files.TopicPartition]int64{}
-		r.o.OnSound = func(ctx context.Context, l *Log, s Sum) {
+		r.o.OnSound = func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) {
 			tp := l.TopicPartition()
 			if s.From != next[tp] || !s.Whole {
 				t.Errorf("%s: %+v, want it from %d", tp, s, next[tp])
@@ -192,7 +193,7 @@ func TestScrubberSumsWhatIsSound(t *testing.T) {
 		d := r.start()
 		stop := r.run(d)
 		l, compacted := r.log(d, orders, 1), r.log(d, clicks, 2)
-		c := small_S()
+		c := small()
 		c.Compact, c.Delete = true, false
 		compacted.SetConfig(c)
 		r.fill(l, 100)

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -19,8 +20,8 @@ type slot struct {
 	hint  Hints      // of who has the slot
 	twins []*slot    // the same partition in other directories, found at start
 
-	busy chan struct{} // guarded by slotTable.mu: not nil while somebody has the slot to open or remove the partition
-	log  *Log          // guarded by slotTable.mu
+	busy chan struct{}  // guarded by slotTable.mu: not nil while somebody has the slot to open or remove the partition
+	log  *commitlog.Log // guarded by slotTable.mu
 
 	leaving string // of who has the slot: the suffix of a Delete or Stray that waits for a stall to end
 
@@ -52,7 +53,7 @@ type slotTable struct {
 }
 
 // get returns an open log.
-func (t *slotTable) get(tp files.TopicPartition) (*Log, bool) {
+func (t *slotTable) get(tp files.TopicPartition) (*commitlog.Log, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if s := t.mu.slots[tp]; s != nil && s.log != nil {
@@ -80,11 +81,11 @@ func (t *slotTable) slotsOf(dir *directory) []*slot {
 }
 
 // logsOf lists the open logs of a directory.
-func (t *slotTable) logsOf(dir *directory) []*Log {
+func (t *slotTable) logsOf(dir *directory) []*commitlog.Log {
 	slots := t.slotsOf(dir)
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	logs := make([]*Log, 0, len(slots))
+	logs := make([]*commitlog.Log, 0, len(slots))
 	for _, s := range slots {
 		if s.log != nil {
 			logs = append(logs, s.log)
@@ -94,9 +95,9 @@ func (t *slotTable) logsOf(dir *directory) []*Log {
 }
 
 // openIn lists the partitions of a directory with their logs, nil where not open.
-func (t *slotTable) openIn(dir *directory) ([]*slot, []*Log) {
+func (t *slotTable) openIn(dir *directory) ([]*slot, []*commitlog.Log) {
 	slots := t.slotsOf(dir)
-	logs := make([]*Log, len(slots))
+	logs := make([]*commitlog.Log, len(slots))
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for i, s := range slots {
@@ -105,7 +106,7 @@ func (t *slotTable) openIn(dir *directory) ([]*slot, []*Log) {
 	return slots, logs
 }
 
-func (t *slotTable) logOf(s *slot) *Log {
+func (t *slotTable) logOf(s *slot) *commitlog.Log {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return s.log

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -21,8 +22,8 @@ func TestADayAtAStableSize(t *testing.T) {
 		r.o.RetentionInterval = time.Minute
 		d := r.start()
 		stop := r.run(d)
-		open := func(name string, change func(*Config)) *Log {
-			c := small_S()
+		open := func(name string, change func(*commitlog.Config)) *commitlog.Log {
+			c := small()
 			c.SegmentBytes, c.SegmentAge, c.SegmentJitter, c.FileDeleteDelay = 32<<10, 20*time.Minute, 5*time.Minute, time.Minute
 			c.DeleteRetention, c.MinDirtyRatio = 30*time.Minute, 0.3
 			change(&c)
@@ -32,13 +33,13 @@ func TestADayAtAStableSize(t *testing.T) {
 			}
 			return l
 		}
-		logs := []*Log{
-			open("time", func(c *Config) { c.RetentionAge = time.Hour }),
-			open("size", func(c *Config) { c.RetentionBytes = 200 << 10 }),
-			open("keys", func(c *Config) { c.Delete, c.Compact, c.MaxCompactionLag = false, true, time.Hour }),
-			open("both-at-once", func(c *Config) { c.Compact, c.RetentionAge = true, 2*time.Hour }),
+		logs := []*commitlog.Log{
+			open("time", func(c *commitlog.Config) { c.RetentionAge = time.Hour }),
+			open("size", func(c *commitlog.Config) { c.RetentionBytes = 200 << 10 }),
+			open("keys", func(c *commitlog.Config) { c.Delete, c.Compact, c.MaxCompactionLag = false, true, time.Hour }),
+			open("both-at-once", func(c *commitlog.Config) { c.Compact, c.RetentionAge = true, 2*time.Hour }),
 		}
-		future := open("future-stamps", func(c *Config) { c.RetentionAge = time.Hour })
+		future := open("future-stamps", func(c *commitlog.Config) { c.RetentionAge = time.Hour })
 
 		largest := map[string]int64{}
 		began := time.Now()

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // syncScheduler decides when the logs of one directory are synced, and runs the syncs.
@@ -84,7 +86,7 @@ func (q *syncQueue) pop(many int) *slot {
 // RequestSync asks for a sync of l soon: everything appended before the call will be covered by one that begins after
 // it. Requests that come while one is waiting or running share the next (group commit). OnSynced tells the outcome; a
 // failure takes the directory offline.
-func (d *Dirs) RequestSync(l *Log) {
+func (d *Dirs) RequestSync(l *commitlog.Log) {
 	if s, ok := d.table.slotOf.Load(l); ok {
 		s.(*slot).requestSync()
 	}
@@ -151,7 +153,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 }
 
 // afterSync sees to it that what was written or asked for during a sync gets another one.
-func (s *slot) afterSync(l *Log) {
+func (s *slot) afterSync(l *commitlog.Log) {
 	if l != nil && s.dir.offline() == nil && !l.OldestUnsynced().IsZero() {
 		s.markDirty() // written meanwhile, or to be tried again
 	}

@@ -1,6 +1,10 @@
 package storage
 
-import "math"
+import (
+	"math"
+
+	"github.com/karstlog/karst/storage/commitlog"
+)
 
 // manyIn is from how many logs on one sync of the whole filesystem takes their place, in a directory.
 func (dir *directory) manyIn() int {
@@ -15,18 +19,18 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	began := sc.o.Mono()
 	type member struct {
 		slot  *slot
-		log   *Log
+		log   *commitlog.Log
 		wrote int64 // at least the bytes that the sync covers
 	}
-	var shares []*SharedSync
+	var shares []*commitlog.SharedSync
 	var members []member // one for each share
 	var alone []*slot
 	for _, s := range slots {
 		s.syncing.at.Store(syncRunning)
-		var share *SharedSync
+		var share *commitlog.SharedSync
 		l := sc.table.logOf(s)
 		if l != nil {
-			share = NewSharedSync(l, s.path())
+			share = commitlog.NewSharedSync(l, s.path())
 		}
 		if share == nil {
 			alone = append(alone, s)
@@ -36,7 +40,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 		shares = append(shares, share)
 	}
 	if len(shares) > 0 {
-		err := SyncTogether(sc.dir.disk, shares)
+		err := commitlog.SyncTogether(sc.dir.disk, shares)
 		sc.meter.synced(sc.o.Mono().Sub(began), err != nil)
 		for _, share := range shares {
 			share.Finish(err)

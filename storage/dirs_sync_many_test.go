@@ -9,23 +9,24 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
 // manyOf opens n logs at once.
-func (r *rig) manyOf(d *Dirs, n int32) ([]*Log, error) {
+func (r *rig) manyOf(d *Dirs, n int32) ([]*commitlog.Log, error) {
 	var rs []OpenRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "many", Partition: i}, TopicID: r.id(1), Config: small_S()})
+		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "many", Partition: i}, TopicID: r.id(1), Config: small()})
 	}
-	logs, err := make([]*Log, n), error(nil)
-	oerr := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *Log, e error) {
+	logs, err := make([]*commitlog.Log, n), error(nil)
+	oerr := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, e error) {
 		logs[tp.Partition], err = l, errors.Join(err, e)
 	})
 	return logs, errors.Join(oerr, err)
 }
 
-func (r *rig) many(d *Dirs, n int32) []*Log {
+func (r *rig) many(d *Dirs, n int32) []*commitlog.Log {
 	r.t.Helper()
 	logs, err := r.manyOf(d, n)
 	if err != nil {

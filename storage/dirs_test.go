@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -123,7 +124,7 @@ func TestStaleMarkerAfterAPowerCutDoesNotCount(t *testing.T) {
 			r.o.FS = r.f
 			d, err := OpenDirs(r.o)
 			if err == nil {
-				if l, err = d.Open(orders, r.id(1), small_S()); err == nil {
+				if l, err = d.Open(orders, r.id(1), small()); err == nil {
 					_ = fill(l, 30)
 					err = l.Sync()
 				}
@@ -213,7 +214,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				open := func(d *Dirs) (*Log, error) { return d.Open(orders, id, small_S()) }
+				open := func(d *Dirs) (*commitlog.Log, error) { return d.Open(orders, id, small()) }
 				l, err := open(d)
 				if err != nil {
 					t.Fatal(err)
@@ -300,11 +301,11 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 		t.Errorf("reason: %v", err)
 	}
 	var offline *files.OfflineError
-	if _, err := d.Open(clicks, r.id(2), small_S()); !errors.As(err, &offline) {
+	if _, err := d.Open(clicks, r.id(2), small()); !errors.As(err, &offline) {
 		t.Errorf("a log that may lie in the missing directory was made anew: %v", err)
 	}
-	err := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: files.TopicPartition{Topic: "fresh", Partition: 0}, TopicID: r.id(3), Config: small_S(), New: true}},
-		func(_ files.TopicPartition, _ *Log, err error) {
+	err := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: files.TopicPartition{Topic: "fresh", Partition: 0}, TopicID: r.id(3), Config: small(), New: true}},
+		func(_ files.TopicPartition, _ *commitlog.Log, err error) {
 			if err != nil {
 				t.Errorf("new partition: %v", err)
 			}

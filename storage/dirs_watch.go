@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -334,7 +335,7 @@ func (f *watchedFile) Sendfile() *os.File {
 	return f.File.Sendfile()
 }
 
-var _ SendfileDisabler = (*watchedFile)(nil)
+var _ commitlog.SendfileDisabler = (*watchedFile)(nil)
 
 // DisableSendfile makes all readers of the directory copy through a buffer.
 func (f *watchedFile) DisableSendfile(err error) {

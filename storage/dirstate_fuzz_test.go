@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -25,7 +26,7 @@ func FuzzStartRecord(f *testing.F) {
 }
 
 func FuzzStopRecord(f *testing.F) {
-	r := stopRecord{uuid.UUID{2}, "boot", 7, map[files.TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {uuid.UUID{3}, Ends{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999}}}}
+	r := stopRecord{uuid.UUID{2}, "boot", 7, map[files.TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {uuid.UUID{3}, commitlog.Ends{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999}}}}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
 		for _, b := range [][]byte{[]byte(s), seal(s)} {

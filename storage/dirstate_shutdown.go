@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -36,7 +37,7 @@ type Shutdown struct {
 // ClosedLog is one log as a clean stop left it.
 type ClosedLog struct {
 	ID   uuid.UUID
-	Ends Ends
+	Ends commitlog.Ends
 }
 
 // stopRecord is the content of Karst's marker.
@@ -92,7 +93,7 @@ func (r *stopRecord) addLog(line string) error {
 		return n
 	}
 	tp := files.TopicPartition{Topic: strings.Clone(w[0]), Partition: int32(num(1, 32))}
-	r.logs[tp] = ClosedLog{id, Ends{
+	r.logs[tp] = ClosedLog{id, commitlog.Ends{
 		Start: num(3, 64), End: num(4, 64), HighWatermark: num(5, 64), Stable: num(6, 64), Epoch: int32(num(7, 32)), Size: num(8, 64),
 	}}
 	return errors.Join(errs...)

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -129,10 +130,10 @@ func (s *DirState) Records(dir string) bool {
 }
 
 // LogOptions returns what is recorded about the partition in dir, and whether that directory is missing.
-func (s *DirState) LogOptions(fsys vfs.FS, dir string) (o Options, missing bool) {
+func (s *DirState) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missing bool) {
 	tp := files.PartitionOf(dir)
 	h := s.Hints(tp)
-	return h.Apply(Options{FS: fsys, Dir: dir, TopicID: s.Absent[tp]}), h.Missing
+	return h.Apply(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.Absent[tp]}), h.Missing
 }
 
 // Hints is all that is recorded about one partition.
@@ -161,15 +162,15 @@ func (s *DirState) Offsets(tp files.TopicPartition) Offsets {
 // Hints is what the directory's files say about a log before it is opened.
 type Hints struct {
 	Offsets Offsets
-	Clean   bool  // the last stop was clean
-	Ends    *Ends // with clean, when the marker has them
+	Clean   bool            // the last stop was clean
+	Ends    *commitlog.Ends // with clean, when the marker has them
 	Trust
 	Missing bool // its directory is gone
 	Created bool // in this run
 }
 
 // Apply copies the hints into the options of a log.
-func (h *Hints) Apply(o Options) Options {
+func (h *Hints) Apply(o commitlog.Options) commitlog.Options {
 	o.RecoveryPoint, o.HighWatermark = max(0, h.Offsets[RecoveryPoint]), max(0, h.Offsets[HighWatermark])
 	o.LogStart, o.Cleaned = max(0, h.Offsets[LogStart]), max(0, h.Offsets[CleanerPoint])
 	o.Clean, o.CleanEnd, o.SameBoot, o.Tracked = h.Clean, h.Ends, h.SameBoot, h.Tracked

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -60,7 +61,7 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	suffix, _, _ = strings.Cut(suffix[1:], ".") // a .deleted or .swap file is what it was
 	switch "." + suffix {
 	case files.SuffixLog:
-		return WalkFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
+		return commitlog.WalkFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
 			return visit(DumpEntry{Pos: pos, Batch: b, Bad: bad})
 		})
 	case files.SuffixIndex, files.SuffixTime, files.SuffixTxn, files.SuffixSnapshot:

@@ -6,19 +6,20 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
 // small has tiny limits, so that few batches show every edge.
-func small_I() Config {
-	c := DefaultConfig()
+func small_I() commitlog.Config {
+	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1
 	return c
 }
 
-func openTest_I(t testing.TB, fs vfs.FS, change ...func(*Options)) *Log {
+func openTest_I(t testing.TB, fs vfs.FS, change ...func(*commitlog.Options)) *commitlog.Log {
 	t.Helper()
 	l, err := tryOpen_I(fs, change...)
 	if err != nil {
@@ -27,17 +28,19 @@ func openTest_I(t testing.TB, fs vfs.FS, change ...func(*Options)) *Log {
 	return l
 }
 
-func tryOpen_I(fs vfs.FS, change ...func(*Options)) (*Log, error) {
-	o := Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small_I(), Wall: func() time.Time { return fixture.T0 }}
+func tryOpen_I(fs vfs.FS, change ...func(*commitlog.Options)) (*commitlog.Log, error) {
+	o := commitlog.Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small_I(), Wall: func() time.Time { return fixture.T0 }}
 	for _, f := range change {
 		f(&o)
 	}
-	return Open(o)
+	return commitlog.Open(o)
 }
 
-func point_I(at int64) func(*Options) { return func(o *Options) { o.RecoveryPoint = at } }
+func point_I(at int64) func(*commitlog.Options) {
+	return func(o *commitlog.Options) { o.RecoveryPoint = at }
+}
 
-func mustAppend_I(t testing.TB, l *Log, s fixture.Spec) Appended {
+func mustAppend_I(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appended {
 	t.Helper()
 	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), fixture.T0)
 	if err != nil {
@@ -46,7 +49,7 @@ func mustAppend_I(t testing.TB, l *Log, s fixture.Spec) Appended {
 	return a
 }
 
-func mustClose_I(t testing.TB, l *Log) Ends {
+func mustClose_I(t testing.TB, l *commitlog.Log) commitlog.Ends {
 	t.Helper()
 	if err := l.Close(); err != nil {
 		t.Fatalf("close: %v", err)
@@ -54,7 +57,7 @@ func mustClose_I(t testing.TB, l *Log) Ends {
 	return l.Ends()
 }
 
-func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, Ends) {
+func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, commitlog.Ends) {
 	l := openTest_I(t, mem)
 	logtest.FillSample(t, l)
 	aborted, err := l.AbortedTxns(0, l.End())

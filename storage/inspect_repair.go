@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -18,14 +19,14 @@ import (
 // no other copy. An empty batch takes the offsets of damaged or missing batches, up to the recorded end of the log, so
 // that they are not assigned twice. A file that is rewritten stays beside the new one with the ending .damaged. The next
 // start reads the whole log and rebuilds its indexes. With check nothing is changed. The log must not be in use.
-func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
+func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.Repaired, error) {
 	root := filepath.Join(dir, "..")
 	state, err := ReadDirState(fsys, root)
 	if err != nil {
 		return nil, err
 	}
 	o, missing := state.LogOptions(fsys, dir)
-	s, err := NewSurvey(o, missing)
+	s, err := commitlog.NewSurvey(o, missing)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +36,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
 		}
 	}
 	s.Finish()
-	var out []Repaired
+	var out []commitlog.Repaired
 	for _, f := range s.Found {
 		out = append(out, f.Repaired)
 	}
@@ -55,9 +56,9 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]Repaired, error) {
 
 // repair changes the files according to a survey. If it is interrupted, it can be run again.
 type repair struct {
-	survey    *Survey
+	survey    *commitlog.Survey
 	state     *DirState
-	o         Options
+	o         commitlog.Options
 	bases     []int64 // of the segments
 	fs        vfs.FS
 	dir, root string // of the partition, and the log directory
@@ -84,7 +85,7 @@ func (r *repair) ensureSegment() error {
 
 func (r *repair) rewriteAll() error {
 	for _, base := range r.bases {
-		damage := slices.DeleteFunc(slices.Clone(r.survey.Found), func(f Finding) bool { return f.Segment != base })
+		damage := slices.DeleteFunc(slices.Clone(r.survey.Found), func(f commitlog.Finding) bool { return f.Segment != base })
 		if len(damage) == 0 {
 			continue
 		}
@@ -115,7 +116,7 @@ func (r *repair) resetRecoveryPoint() error {
 func (r *repair) restoreStopRecord() error { return r.state.EndRepair(r.fs, r.dir) }
 
 // rewrite puts a file without the damage in the place of one that has it.
-func (r *repair) rewrite(path string, damage []Finding) error {
+func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 	f, err := r.fs.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -76,7 +77,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 		t.Errorf("%d damaged files are kept", kept)
 	}
 	for _, point := range []int64{0, 40} {
-		l, err = tryOpen_I(vfs.NewFaulty(disk), func(o *Options) { o.RecoveryPoint = point })
+		l, err = tryOpen_I(vfs.NewFaulty(disk), func(o *commitlog.Options) { o.RecoveryPoint = point })
 		if err != nil {
 			t.Fatal(err)
 		}

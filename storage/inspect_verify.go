@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -56,7 +57,7 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 			return Report{}, err
 		}
 	}
-	s, err := NewSurvey(o.State.LogOptions(fsys, dir))
+	s, err := commitlog.NewSurvey(o.State.LogOptions(fsys, dir))
 	if err != nil {
 		return Report{}, err
 	}
@@ -104,7 +105,7 @@ func (v *verifier) problem(file string, pos int64, cache bool, format string, ar
 	v.r.Problems = append(v.r.Problems, Problem{file, pos, fmt.Sprintf(format, args...), cache})
 }
 
-func (v *verifier) segment(s *Survey, file fs.DirEntry) error {
+func (v *verifier) segment(s *commitlog.Survey, file fs.DirEntry) error {
 	info, err := file.Info()
 	if err != nil {
 		return err

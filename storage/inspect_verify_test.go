@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -89,7 +90,7 @@ func FuzzRecover(f *testing.F) {
 		if _, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true}); err != nil {
 			t.Fatal(err)
 		}
-		for _, how := range []func(*Options){point_I(0), point_I(5), func(o *Options) { o.Clean = true }} {
+		for _, how := range []func(*commitlog.Options){point_I(0), point_I(5), func(o *commitlog.Options) { o.Clean = true }} {
 			l, err := tryOpen_I(mem, how)
 			if err != nil {
 				if !errors.As(err, new(*files.CorruptError)) {

@@ -1,0 +1,121 @@
+package commitlog
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
+)
+
+// What a follower is about to do in an old leadership must not happen to the log of a later one, which may be its own.
+func TestFollowersOfAnOldLeadershipChangeNothing(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	if _, err := l.CopyIn(3, fixture.Spec{At: 0, Leader: 3}.Build()); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.SetEpoch(4); err != nil {
+		t.Fatal(err)
+	}
+	end := l.End()
+	for name, f := range map[string]func() error{
+		"copy":     func() error { _, err := l.CopyIn(3, fixture.Spec{At: end, Leader: 3}.Build()); return err },
+		"truncate": func() error { return l.TruncateIn(3, 0) },
+		"restart":  func() error { return l.TruncateAllIn(3, 100) },
+	} {
+		if err := f(); !errors.As(err, new(*StaleEpochError)) || l.End() != end {
+			t.Errorf("%s: %v, log end %d of %d", name, err, l.End(), end)
+		}
+	}
+	if err := l.TruncateIn(4, 0); err != nil || l.End() != 0 {
+		t.Errorf("in its own leadership: %v, log end %d", err, l.End())
+	}
+}
+
+// A follower that catches up copies batches of older epochs after it was told of the newest: they end where the log ends.
+func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	if err := l.SetEpoch(7); err != nil {
+		t.Fatal(err)
+	}
+	var at int64
+	for _, epoch := range []int32{5, 5, 6} {
+		end, err := l.CopyIn(7, fixture.Spec{At: at, Leader: epoch}.Build())
+		if err != nil {
+			t.Fatal(err)
+		}
+		at = end
+	}
+	if got := l.EndOf(6); got != (EpochEnd{6, at}) {
+		t.Errorf("end of epoch 6: %+v, log end %d", got, at)
+	}
+	if got := l.EndOf(7); got != (EpochEnd{7, at}) {
+		t.Errorf("end of epoch 7: %+v, log end %d", got, at)
+	}
+}
+
+// The leader's log start may lie inside a batch. A follower that begins there is sent all of the batch.
+func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	if err := l.TruncateAllIn(fixture.AnyEpoch, 22); err != nil {
+		t.Fatal(err)
+	}
+	p := append(fixture.Spec{At: 20, N: 4}.Build(), fixture.Spec{At: 24}.Build()...)
+	if end, err := l.CopyIn(0, p); err != nil || end != 25 || l.Start() != 20 {
+		t.Fatalf("log %d to %d, %v", l.Start(), end, err)
+	}
+	l.SetHighWatermark(25)
+	if err := l.AdvanceStart(22); err != nil || l.Start() != 22 {
+		t.Fatalf("log start %d, %v", l.Start(), err)
+	}
+	if got := logtest.Bases(logtest.ReadAll(t, l, 22)); len(got) != 2 || got[0] != 20 {
+		t.Errorf("batches at %v", got)
+	}
+	// With something in the log it is a late answer.
+	if _, err := l.CopyIn(0, fixture.Spec{At: 23, N: 4}.Build()); !errors.As(err, new(*ContinuityError)) {
+		t.Errorf("a batch that overlaps the end: %v", err)
+	}
+}
+
+// A leadership ends while a write of it hangs: who takes part in the cluster must not hang with it.
+func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	if err := l.SetEpoch(4); err != nil {
+		t.Fatal(err)
+	}
+	l.writer.mu.Lock() // as a write does
+	if err := l.SetEpoch(5); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.SetEpoch(4); !errors.As(err, new(*StaleEpochError)) {
+		t.Errorf("back to the older one: %v", err)
+	}
+	l.writer.mu.Unlock()
+	if _, err := l.Append(fixture.Spec{}.Build(), 4, fixture.T0); !errors.As(err, new(*StaleEpochError)) {
+		t.Errorf("append of the older one: %v", err)
+	}
+	if _, err := l.Append(fixture.Spec{}.Build(), 5, fixture.T0); err != nil {
+		t.Fatal(err)
+	}
+	if got := l.EndOf(5); got != (EpochEnd{5, l.End()}) || l.LastEpoch() != 5 {
+		t.Errorf("end of the new one: %+v", got)
+	}
+}
+
+// No leader has batches of a leadership after its own. What was asked for in one and read in a later one, of which the
+// follower knows nothing yet, may not continue its log at all, and would hide from the next leader where the two part
+// (KAFKA-18723).
+func TestFollowersTakeNothingFromALaterLeadership(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	end, err := l.CopyIn(5, fixture.Spec{At: 0, Leader: 5}.Build())
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := append(fixture.Spec{At: end, Leader: 5}.Build(), fixture.Spec{At: end + 1, Leader: 6}.Build()...)
+	if _, err := l.CopyIn(5, p); !errors.As(err, new(*StaleEpochError)) || l.End() != end || l.LastEpoch() != 5 {
+		t.Errorf("%v, log end %d of %d, last epoch %d", err, l.End(), end, l.LastEpoch())
+	}
+	if _, err := l.CopyIn(6, p); err != nil || l.LastEpoch() != 6 {
+		t.Errorf("in its own leadership: %v, last epoch %d", err, l.LastEpoch())
+	}
+}

@@ -1,0 +1,188 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Compactor compacts one log: it keeps the last record of each key.
+type Compactor struct {
+	*state
+	writer *writer
+	reader *reader
+	trash  *Trash
+	load   func() error
+
+	cleaning     sync.Mutex            // held by a pass or a move
+	cleanFailure atomic.Pointer[error] // why the last pass failed
+}
+
+// Compactor returns the log's compactor.
+func (l *Log) Compactor() *Compactor { return &l.compactor }
+
+// SetFailure records why compaction fails, for Log.Held to report. nil clears it.
+func (cp *Compactor) SetFailure(err error) {
+	if err == nil {
+		cp.cleanFailure.Store(nil)
+		return
+	}
+	cp.cleanFailure.Store(&err)
+}
+
+// CleanStats says what one pass over a log did.
+type CleanStats struct {
+	From, To      int64 // offsets that had not been cleaned before, and where the next pass begins
+	Read, Written int64 // bytes, the pass that looks for keys included
+	Before, After int64 // bytes of the segments that were cleaned
+	Keys          int   // that were written in [From, To)
+	Full          bool  // memory ended before the log did
+}
+
+// CompactOptions is what a pass may use.
+type CompactOptions struct {
+	Now        time.Time
+	MaxBytes   int64                                    // of the map of keys
+	LoadFactor float64                                  // how full it may become
+	Throttle   func(ctx context.Context, n int64) error // called with the bytes that were read or written; nil for none
+	maxFile    int64                                    // bytes of an output segment; 0 is the format's limit
+}
+
+// Urgency tells how much a log needs compaction: 0 not at all, its dirty ratio, or 2 when records are overdue.
+// A log whose active segment holds overdue records is rolled first (KIP-354).
+func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
+	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
+		return 0, 0, nil
+	}
+	if err := cp.load(); err != nil {
+		return 0, 0, err
+	}
+	if cp.config.Load().MaxCompactionLag != math.MaxInt64 {
+		if err := cp.writer.rollAged(now); err != nil {
+			return 0, 0, err
+		}
+	}
+	c, err := cp.cleanable(now)
+	if err != nil || c.dirtyBytes == 0 {
+		return 0, 0, replaced(err)
+	}
+	switch ratio := c.ratio(); {
+	case c.forced:
+		return 2, ratio, nil
+	case ratio > cp.config.Load().MinDirtyRatio:
+		return ratio, ratio, nil
+	default:
+		return 0, ratio, nil
+	}
+}
+
+// Run makes one pass over the log: of the records that lie below To, only the last one of each key stays, records of
+// aborted transactions go, and so do tombstones and markers whose time is over. Offsets do not change. It runs beside
+// appends and reads. What it fails at leaves the log as it is, save for segments that are done.
+//
+// Errors: *CorruptError for damage, ctx's, ErrReplaced when the log was cut or deleted meanwhile, I/O errors.
+func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CleanStats, error) {
+	cp.cleaning.Lock()
+	defer cp.cleaning.Unlock()
+	if err := cp.load(); err != nil {
+		return CleanStats{}, err
+	}
+	defer cp.health.report()
+	c, err := cp.cleanable(o.Now)
+	if err != nil || c.dirtyBytes == 0 {
+		return CleanStats{}, err
+	}
+	p := &cleanPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.Now.Add(cp.config.Load().DeleteRetention).UnixMilli()}
+	p.stats.From = c.dirty
+	if p.aborted, err = cp.reader.abortedAmong(c.segs, c.end); err != nil {
+		return p.stats, err
+	}
+	if err := p.collectKeys(); err != nil || p.upper <= c.dirty {
+		return p.stats, err
+	}
+	p.lastOf = cp.writer.lastBatches()
+	p.txns = newCleanTxns(p.aborted)
+	for _, g := range p.groups() {
+		if err := p.cleanGroup(g); err != nil {
+			return p.stats, err
+		}
+	}
+	cp.cleaned.Store(p.upper)
+	p.stats.To, p.stats.Keys = p.upper, p.keys.n
+	return p.stats, nil
+}
+
+// ErrReplaced says that the segments a pass worked on are not the log's any more.
+var ErrReplaced = errors.New("segments were replaced while they were cleaned")
+
+// cleanable is what a pass over a log could do.
+type cleanable struct {
+	segs  []*segment // the log's, all of them
+	n     int        // of them at the front may be cleaned
+	dirty int64      // first offset that was not cleaned yet
+	end   int64      // base of segment n: nothing from there on is touched
+
+	cleanBytes, dirtyBytes int64 // at the front, and of what may be cleaned behind
+	forced                 bool  // by max.compaction.lag.ms
+}
+
+// ratio is the share of what may be cleaned that was not (min.cleanable.dirty.ratio).
+func (c *cleanable) ratio() float64 {
+	if c.dirtyBytes == 0 {
+		return 0
+	}
+	return float64(c.dirtyBytes) / float64(c.cleanBytes+c.dirtyBytes)
+}
+
+// cleanable finds out what may be cleaned now: whole segments below the last stable offset, older than
+// min.compaction.lag.ms, on disk, and not the active one (Kafka: LogCleanerManager.cleanableOffsets).
+func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
+	c := cleanable{segs: cp.segments.all()}
+	limit := min(cp.stableOffset(), cp.synced.Load())
+	minLag := cp.config.Load().MinCompactionLag.Milliseconds()
+	for c.n+1 < len(c.segs) && c.segs[c.n+1].base <= limit {
+		if minLag > 0 {
+			t, _, err := c.segs[c.n].maxTime()
+			if err != nil {
+				return c, err
+			}
+			if t > now.UnixMilli()-minLag {
+				break
+			}
+		}
+		c.n++
+	}
+	c.end = c.segs[c.n].base
+	c.dirty = max(cp.cleaned.Load(), cp.start.Load(), c.segs[0].base)
+	if c.dirty > cp.end.Load() {
+		c.dirty = c.segs[0].base
+	}
+	for _, s := range c.segs[:c.n] {
+		if s.base < c.dirty {
+			c.cleanBytes += s.size.Load()
+		} else {
+			c.dirtyBytes += s.size.Load()
+		}
+	}
+	if first := segmentOf(c.segs, c.dirty); first < c.n && c.segs[first].base < c.dirty { // a pass ended inside it
+		c.cleanBytes -= c.segs[first].size.Load()
+		c.dirtyBytes += c.segs[first].size.Load()
+	}
+	var err error
+	c.forced, err = cp.overdue(&c, now)
+	return c, err
+}
+
+// overdue tells whether the oldest record that was not cleaned is older than max.compaction.lag.ms.
+func (cp *Compactor) overdue(c *cleanable, now time.Time) (bool, error) {
+	most := cp.config.Load().MaxCompactionLag
+	if most == math.MaxInt64 || c.dirtyBytes == 0 {
+		return false, nil
+	}
+	s := c.segs[segmentOf(c.segs, c.dirty)]
+	b, ok, err := s.find(c.dirty, s.size.Load())
+	return ok && b.maxTime >= 0 && now.UnixMilli()-b.maxTime > most.Milliseconds(), err
+}

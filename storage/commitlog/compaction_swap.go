@@ -1,0 +1,280 @@
+package commitlog
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// How compaction puts its output in the place of the segments it was made from, so that a crash at any moment leaves
+// either the one or the other (Kafka: UnifiedLog.replaceSegments, with the steps that KAFKA-6264 and KAFKA-12520 taught):
+//
+//  1. the output is written to files ending in .cleaned and synced, and the directory too;
+//  2. they are renamed to .swap, .log files last, of several the one with the lowest base last; the directory is synced.
+//     From here on the output counts: before, a .log.cleaned is still there, and recovery removes all of it;
+//  3. the old segments' files are renamed to .deleted; the directory is synced;
+//  4. the .swap files get their names; the directory is synced.
+//
+// Recovery finds .log.swap files without .log.cleaned ones, and finishes: whatever begins inside their range is old. The
+// output reaches into the last of the old segments, so that its range covers them.
+
+// swapIn replaces the old segments of a group by w's output.
+func (cp *Compactor) swapIn(w *cleanWriter, now time.Time) error {
+	cp.syncing.Lock()
+	defer cp.syncing.Unlock()
+	if err := cp.health.check(); err != nil {
+		return err
+	}
+	segs := cp.segments.all()
+	at := runOf(segs, w.group)
+	if at < 0 {
+		return ErrReplaced
+	}
+	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {
+		return err
+	}
+	if err := cp.dir().syncDir(); err != nil {
+		return cp.health.syncDirFailed(err)
+	}
+	if err := cp.nameSwaps(w.outs); err != nil {
+		return err
+	}
+	w.done = true
+	cp.showOutput(w)
+	if err := cp.finishReplace(w, now); err != nil { // what is on disk is not what memory has
+		return cp.health.fail(err)
+	}
+	return nil
+}
+
+// nameSwaps is step 2. When it fails, the old segments stay, and no .swap file must.
+func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
+	err := cp.dir().renameAll(outs, files.SuffixCleaned, files.SuffixSwap)
+	if err == nil {
+		err = cp.dir().syncDir()
+	}
+	if err == nil {
+		return nil
+	}
+	var undo error
+	for _, o := range outs { // the lowest first: without it nothing counts
+		for _, suffix := range []string{files.SuffixLog, files.SuffixIndex, files.SuffixTime, files.SuffixTxn} {
+			if rerr := cp.fs().Remove(o.segment.stem + suffix + files.SuffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
+				undo = errors.Join(undo, rerr)
+			}
+		}
+	}
+	if undo != nil {
+		return cp.health.fail(errors.Join(err, undo))
+	}
+	return cp.health.syncDirFailed(err)
+}
+
+// renameAll changes the ending of all files of some outputs.
+func (d *partitionDir) renameAll(outs []*cleanOut, from, to string) error {
+	for _, o := range slices.Backward(outs) {
+		for _, suffix := range segmentSuffixes() {
+			if suffix == files.SuffixTxn && len(o.aborted) == 0 {
+				continue
+			}
+			if err := d.fs.Rename(o.segment.stem+suffix+from, o.segment.stem+suffix+to); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// showOutput makes readers see the output. Its files do not have their names yet: the log file is held open, and its
+// indexes are in memory.
+func (cp *Compactor) showOutput(w *cleanWriter) {
+	after := int64(0)
+	news := make([]*segment, len(w.outs))
+	for i, o := range w.outs {
+		s := o.segment
+		s.mem.Store(o.x)
+		s.carried.Store(&o.aborted)
+		s.file.adopt(o.file)
+		_, _ = s.file.acquire() // keeps it open until it has its name; nobody else can have retired it
+		news[i], after = s, after+o.size
+	}
+	cp.writer.mu.Lock()
+	segs := cp.segments.all()
+	at := runOf(segs, w.group) // only who holds syncing takes segments away
+	list := slices.Concat(segs[:at], news, segs[at+len(w.group):])
+	cp.segments.replace(list)
+	cp.writer.mu.Unlock()
+	for _, s := range w.group {
+		after -= s.size.Load()
+		s.retireFully()
+	}
+	cp.segments.bytes.Add(after)
+	cp.reader.hints.forget()
+}
+
+// finishReplace does steps 3 and 4.
+func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
+	due := now.Add(cp.config.Load().FileDeleteDelay)
+	for i, s := range w.group {
+		suffixes := segmentSuffixes()
+		if i > 0 { // a replay may still begin at the first one
+			suffixes = append(suffixes, files.SuffixSnapshot)
+		}
+		for _, suffix := range suffixes {
+			if err := cp.trash.doom(s.stem+suffix, due); err != nil {
+				return err
+			}
+		}
+	}
+	if err := cp.dir().syncDir(); err != nil {
+		return err
+	}
+	if err := cp.dir().renameAll(w.outs, files.SuffixSwap, ""); err != nil {
+		return err
+	}
+	for _, o := range w.outs {
+		s := o.segment
+		s.mu.Lock()
+		s.useDiskLocked(o.x)
+		s.mu.Unlock()
+		s.abortedGood.Store(true)
+		s.carried.Store(nil)
+		s.file.release()
+	}
+	return cp.dir().syncDir()
+}
+
+// finishSwap completes a compaction that was interrupted in step 3 or 4, and undoes one that was interrupted before. It
+// returns the directory as it is then.
+func (d *partitionDir) finishSwap(entries []fs.DirEntry) ([]fs.DirEntry, error) {
+	swaps, undo := swapsIn(entries)
+	if len(swaps) == 0 {
+		return entries, nil
+	}
+	change := d.completeSwap
+	if undo {
+		change = d.undoSwap
+	}
+	if err := change(entries, swaps); err != nil {
+		return nil, err
+	}
+	return d.fs.ReadDir(d.path)
+}
+
+// swapsIn lists the .swap files, and tells whether they do not count: not all of the output has got that name.
+func swapsIn(entries []fs.DirEntry) (swaps []string, undo bool) {
+	whole := false
+	for _, e := range entries {
+		_, suffix, ok := files.ParseSegmentName(e.Name())
+		switch {
+		case !ok:
+		case strings.HasSuffix(suffix, files.SuffixSwap):
+			swaps = append(swaps, e.Name())
+			whole = whole || suffix == files.SuffixLog+files.SuffixSwap
+		case suffix == files.SuffixLog+files.SuffixCleaned:
+			undo = true
+		}
+	}
+	return swaps, undo || !whole
+}
+
+// undoSwap removes .swap files. Those of .log files go first, and before any .cleaned file does: what is left must not
+// look whole after another crash.
+func (d *partitionDir) undoSwap(_ []fs.DirEntry, swaps []string) error {
+	slices.SortStableFunc(swaps, func(a, b string) int { return isLogSwap(b) - isLogSwap(a) })
+	for _, name := range swaps {
+		if err := d.fs.Remove(filepath.Join(d.path, name)); err != nil {
+			return err
+		}
+	}
+	return d.fs.SyncDir(d.path)
+}
+
+func isLogSwap(name string) int {
+	if strings.HasSuffix(name, files.SuffixLog+files.SuffixSwap) {
+		return 1
+	}
+	return 0
+}
+
+func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error {
+	first, end := int64(-1), int64(0)
+	bases := map[int64]bool{}
+	for _, name := range swaps {
+		base, _, _ := files.ParseSegmentName(name)
+		if isLogSwap(name) == 0 {
+			continue
+		}
+		e, err := endOfFile(d.fs, filepath.Join(d.path, name), base)
+		if err != nil {
+			return err
+		}
+		if first < 0 || base < first {
+			first = base
+		}
+		end, bases[base] = max(end, e), true
+	}
+	if err := d.removeReplaced(entries, first, end); err != nil {
+		return err
+	}
+	for _, name := range swaps {
+		from := filepath.Join(d.path, name)
+		base, _, _ := files.ParseSegmentName(name)
+		var err error
+		if bases[base] {
+			err = d.fs.Rename(from, strings.TrimSuffix(from, files.SuffixSwap))
+		} else { // of an output that has got its name: made anew
+			err = d.fs.Remove(from)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return d.fs.SyncDir(d.path)
+}
+
+// removeReplaced removes the files of the segments that begin in [first, end) and are not the output.
+func (d *partitionDir) removeReplaced(entries []fs.DirEntry, first, end int64) error {
+	for _, e := range entries {
+		b, suffix, ok := files.ParseSegmentName(e.Name())
+		if !ok || b < first || b >= end || !slices.Contains(segmentSuffixes(), suffix) {
+			continue
+		}
+		if err := d.fs.Remove(filepath.Join(d.path, e.Name())); err != nil {
+			return err
+		}
+	}
+	return d.fs.SyncDir(d.path)
+}
+
+// endOfFile is the offset behind the last batch of a segment's file.
+func endOfFile(fsys vfs.FS, path string, base int64) (end int64, err error) {
+	f, err := fsys.OpenFile(path, 0, 0)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	size, err := f.Size()
+	if err != nil {
+		return 0, err
+	}
+	sc := newScan(f, path, 0, size, base, recoverChunk)
+	defer sc.close()
+	sc.sparse = true
+	for {
+		h, err := sc.header()
+		if err != nil {
+			if sc.pos == size {
+				err = nil
+			}
+			return max(sc.next, base+1), err
+		}
+		sc.skip(h)
+	}
+}

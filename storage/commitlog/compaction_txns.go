@@ -1,0 +1,74 @@
+package commitlog
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// cleanTxns follows the transactions of a log from its first batch on, to tell which records were aborted and which
+// markers nobody needs any more (Kafka: CleanedTransactionMetadata). All transactions it meets are decided, since
+// nothing above the last stable offset is cleaned.
+type cleanTxns struct {
+	aborted []files.TxnEntry       // by first offset: those that did not begin yet
+	open    map[int64]*abortedSeen // by producer: aborted transactions that began and whose marker did not come yet
+	decided map[int64]bool         // producers with committed records since their last marker
+}
+
+type abortedSeen struct {
+	entry   files.TxnEntry
+	batches bool // there are batches of it, emptied ones too
+}
+
+func newCleanTxns(aborted []files.TxnEntry) *cleanTxns {
+	all := slices.Clone(aborted)
+	slices.SortStableFunc(all, func(a, b files.TxnEntry) int { return cmp.Compare(a.First, b.First) })
+	return &cleanTxns{aborted: all, open: map[int64]*abortedSeen{}, decided: map[int64]bool{}}
+}
+
+// read takes the next batch. gone tells that its records are of an aborted transaction; idle, of a marker, that no batch
+// of its transaction is left; entry is what the transaction index must keep with an abort marker.
+func (t *cleanTxns) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry) {
+	for len(t.aborted) > 0 && t.aborted[0].First <= b.LastOffset() {
+		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // otherwise it ended before the first batch that is read
+			t.open[e.ProducerID] = &abortedSeen{entry: e}
+		}
+		t.aborted = t.aborted[1:]
+	}
+	id := b.ProducerID()
+	switch {
+	case b.Control():
+		idle, entry = t.marker(b)
+		return false, idle, entry
+	case !b.Transactional():
+		return false, false, nil
+	}
+	if a := t.open[id]; a != nil {
+		a.batches = true
+		return true, false, nil
+	}
+	t.decided[id] = true
+	return false, false, nil
+}
+
+func (t *cleanTxns) marker(b batch.Batch) (idle bool, entry *files.TxnEntry) {
+	m, ok := producer.ParseMarker(b)
+	if !ok {
+		return false, nil // of another kind: it stays
+	}
+	if m.Commit {
+		idle = !t.decided[m.ProducerID]
+		delete(t.decided, m.ProducerID)
+		return idle, nil
+	}
+	a := t.open[m.ProducerID]
+	delete(t.open, m.ProducerID)
+	if a == nil {
+		return true, nil
+	}
+	// The entry goes with the marker: who read the records before they went may ask for it after.
+	return !a.batches, &a.entry
+}

@@ -1,0 +1,179 @@
+package commitlog
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// layout is what the names and sizes of a partition's files say.
+type layout struct {
+	Bases    []int64 // of the .log files, ascending
+	orphans  []int64 // bases of indexes without a .log file, ascending
+	Size     int64   // of all .log files
+	used     bool    // there is an epoch file: the log has held records
+	disputed bool    // see disputedFile
+	repaired bool    // Repair has replaced a file
+}
+
+func readLayout(entries []fs.DirEntry) (layout, error) {
+	var y layout
+	for _, e := range entries {
+		y.used = y.used || e.Name() == files.EpochFile
+		y.disputed = y.disputed || e.Name() == disputedFile
+		switch base, suffix, ok := files.ParseSegmentName(e.Name()); {
+		case !ok:
+		case suffix == files.SuffixLog:
+			info, err := e.Info()
+			if err != nil {
+				return y, err
+			}
+			y.Bases, y.Size = append(y.Bases, base), y.Size+info.Size()
+		case suffix == files.SuffixIndex || suffix == files.SuffixTime:
+			y.orphans = append(y.orphans, base)
+		case suffix == files.SuffixLog+files.SuffixDamaged:
+			y.repaired = true
+		}
+	}
+	y.orphans = slices.DeleteFunc(slices.Compact(y.orphans), func(base int64) bool {
+		_, found := slices.BinarySearch(y.Bases, base)
+		return found
+	})
+	return y, nil
+}
+
+// orphanIn returns the first orphan in [from, to).
+func (y *layout) orphanIn(from, to int64) (base int64, ok bool) {
+	if i, _ := slices.BinarySearch(y.orphans, from); i < len(y.orphans) && y.orphans[i] < to {
+		return y.orphans[i], true
+	}
+	return 0, false
+}
+
+// completeness compares a log's files with what is recorded about them. Its checks do no I/O and return nil or the
+// damage. Open, Verify and Repair share them.
+type completeness struct {
+	layout
+	o    *Options
+	gaps *gapMarks
+}
+
+func (c *completeness) path(base int64) string {
+	return files.SegmentPath(c.o.Dir, base, files.SuffixLog)
+}
+
+func (c *completeness) missing(from, to int64) *files.CorruptError {
+	return &files.CorruptError{Path: c.path(from), Reason: fmt.Sprintf("segment is missing: offsets %d to %d are in no file", from, to-1)}
+}
+
+// leastStart is the offset from which the log must have its records.
+func (c *completeness) leastStart() int64 {
+	if c.o.CleanEnd != nil {
+		return c.o.CleanEnd.Start
+	}
+	return max(c.o.LogStart, c.gaps.deleted.get())
+}
+
+// recordedEnd is the offset that the log had reached, and the record that says so. A power cut may take records below
+// the high watermark, which need not be synced.
+func (c *completeness) recordedEnd() (int64, string) {
+	switch o := c.o; {
+	case o.CleanEnd != nil:
+		return o.CleanEnd.End, "end at the last clean stop"
+	case o.SameBoot && o.HighWatermark > o.RecoveryPoint && !mutant.On(31):
+		return o.HighWatermark, "recorded high watermark"
+	}
+	return c.o.RecoveryPoint, "recovery point"
+}
+
+// binding reports whether the recorded offsets are promises and not only hints.
+func (c *completeness) binding() bool { return c.o.Tracked || c.o.CleanEnd != nil }
+
+func (c *completeness) checkStart() *files.CorruptError {
+	if start := c.leastStart(); c.binding() && len(c.Bases) > 0 && c.Bases[0] > start && !mutant.On(32) {
+		return c.missing(start, c.Bases[0])
+	}
+	return nil
+}
+
+// checkSeam compares the end of the segment at base with the base of the next one. With excused, the log may have been
+// compacted by a program that leaves no marks.
+func (c *completeness) checkSeam(base int64, t tail, next int64, excused bool) *files.CorruptError {
+	if t.next > next {
+		return &files.CorruptError{Path: c.path(next), Reason: "segment begins before the one in front of it ends", Want: t.next, Got: next}
+	}
+	if orphan, ok := c.orphanIn(t.next, next); ok {
+		return c.missing(orphan, next)
+	}
+	if t.next == next || excused || next <= c.gaps.compacted.get() || mutant.On(33) {
+		return nil
+	}
+	return &files.CorruptError{
+		Path: c.path(base), Pos: t.pos,
+		Reason: fmt.Sprintf("the rest of the file or the next segment is missing: offsets %d to %d are in no file", t.next, next-1),
+	}
+}
+
+// checkEnd checks the end of the log, which lies in the segment at base.
+func (c *completeness) checkEnd(base int64, t tail) *files.CorruptError {
+	if want, record := c.recordedEnd(); t.next < want && c.binding() {
+		return &files.CorruptError{Path: c.path(base), Pos: t.pos, Reason: "log ends below its " + record, Want: want, Got: t.next}
+	}
+	// A truncation removes the indexes first. Only a power cut can reorder that.
+	if orphan, ok := c.orphanIn(t.next, noLimit); ok && c.o.Tracked && c.o.SameBoot && !c.o.Clean {
+		return &files.CorruptError{Path: c.path(orphan), Reason: "segment is missing, though its index is there"}
+	}
+	return nil
+}
+
+// checkSize finds what no offset shows after a clean stop: a loss in the compacted part of a log. The repair of earlier
+// versions shrank files without removing the marker of the stop.
+func (c *completeness) checkSize() *files.CorruptError {
+	if e := c.o.CleanEnd; e != nil && c.Size < e.Size && (c.o.Tracked || !c.repaired) {
+		return &files.CorruptError{Path: c.o.Dir, Pos: -1, Reason: "segments have fewer bytes than at the last clean stop", Want: e.Size, Got: c.Size}
+	}
+	return nil
+}
+
+// segmentEnd finds the end of a closed segment, from its last index entry if that leads to offset want. It loads nothing.
+func segmentEnd(s *segment, want int64) (tail, error) {
+	f, err := s.dir.fs.OpenFile(s.path, os.O_RDONLY, 0)
+	if err != nil {
+		return tail{}, err
+	}
+	defer func() { _ = f.Close() }()
+	size := s.size.Load()
+	if pos := lastIndexed(s); pos > 0 && pos < size {
+		if t, err := s.extend(newMemIndex(), f, pos, s.base, size); err == nil && t.next == want {
+			return t, nil
+		}
+	}
+	t, err := s.extend(newMemIndex(), f, 0, s.base, size)
+	if files.IsCorrupt(err) && t.next == want { // all records are there; unused room follows
+		err = nil
+	}
+	return t, err
+}
+
+// lastIndexed is the position in the last entry of a segment's index file, or 0 if that cannot be read.
+func lastIndexed(s *segment) int64 {
+	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixIndex, os.O_RDONLY, 0)
+	if err != nil {
+		return 0
+	}
+	defer func() { _ = f.Close() }()
+	var pos [4]byte
+	size, err := f.Size()
+	if err != nil || size < files.OffsetEntrySize {
+		return 0
+	}
+	if n, _ := f.ReadAt(pos[:], size-4); n < len(pos) {
+		return 0
+	}
+	return int64(binary.BigEndian.Uint32(pos[:]))
+}

@@ -1,0 +1,35 @@
+package commitlog
+
+import "fmt"
+
+// OffsetRangeError is the refusal of a read or a cut outside the log.
+type OffsetRangeError struct {
+	Offset int64 // what was asked for
+	Start  int64 // first offset of the log
+	End    int64 // one past its last offset
+}
+
+func (e *OffsetRangeError) Error() string {
+	return fmt.Sprintf("offset %d is outside the log, which runs from %d to %d", e.Offset, e.Start, e.End)
+}
+
+// StaleEpochError refuses an append, or a leadership, of an epoch older than one the log has seen.
+type StaleEpochError struct{ Epoch, Newest int32 }
+
+func (e *StaleEpochError) Error() string {
+	return fmt.Sprintf("leader epoch %d is older than %d, which this log has seen", e.Epoch, e.Newest)
+}
+
+// SegmentTooSmallError refuses a batch that is larger than a whole segment (segment.bytes).
+type SegmentTooSmallError struct{ Size, SegmentBytes int }
+
+func (e *SegmentTooSmallError) Error() string {
+	return fmt.Sprintf("batch of %d bytes is larger than a segment of %d", e.Size, e.SegmentBytes)
+}
+
+// ContinuityError refuses batches from a leader that do not continue the log: a late or repeated answer.
+type ContinuityError struct{ End, Got int64 }
+
+func (e *ContinuityError) Error() string {
+	return fmt.Sprintf("batch at offset %d does not continue the log, which ends at %d", e.Got, e.End)
+}

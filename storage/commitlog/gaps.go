@@ -1,0 +1,126 @@
+package commitlog
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// gapMarks say where a log lacks offsets on purpose. A gap that no mark explains is damage.
+type gapMarks struct {
+	deleted   gapMark // the first segment may begin here or below: retention
+	compacted gapMark // segments that begin here or below need not touch the previous one
+	skipped   gapMark // batches that begin here or below need not: they were copied from a compacted leader
+
+	tracked atomic.Bool // the marks explain every gap
+}
+
+// gapMark is an offset that is stored as the name of a file in the partition's directory, so that it changes
+// atomically and needs no room on a full disk. No file means 0. A mark is raised before its gap is made.
+type gapMark struct {
+	prefix  string
+	offset  atomic.Int64
+	raising sync.Mutex
+}
+
+func newGapMarks() *gapMarks {
+	return &gapMarks{
+		deleted:   gapMark{prefix: "karst.deleted-below-"},
+		compacted: gapMark{prefix: "karst.compacted-below-"},
+		skipped:   gapMark{prefix: "karst.skipped-below-"},
+	}
+}
+
+func (g *gapMarks) all() []*gapMark { return []*gapMark{&g.deleted, &g.compacted, &g.skipped} }
+
+// read takes the marks from the listing of a partition's directory.
+func (g *gapMarks) read(entries []fs.DirEntry) {
+	for _, m := range g.all() {
+		for _, e := range entries {
+			if digits, ok := strings.CutPrefix(e.Name(), m.prefix); ok {
+				if offset, err := files.ParseNumber(digits, 64); err == nil && offset > m.get() {
+					m.offset.Store(offset)
+				}
+			}
+		}
+	}
+}
+
+// allowsJump reports whether a batch that begins at base may leave a gap in front of it.
+func (g *gapMarks) allowsJump(base int64) bool {
+	return base <= max(g.compacted.get(), g.skipped.get())
+}
+
+// copyTo writes the marks into a directory that has none.
+func (g *gapMarks) copyTo(fsys vfs.FS, dir string) error {
+	var err error
+	for _, m := range g.all() {
+		err = errors.Join(err, (&gapMark{prefix: m.prefix}).set(fsys, dir, m.get()))
+	}
+	return err
+}
+
+// lowerTo makes the marks of a truncated log fit its first and last segment.
+func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last int64) error {
+	var err error
+	if old := g.compacted.get(); old > last {
+		if err = g.skipped.raise(fsys, dir, old); err == nil { // the last segment keeps the gaps inside it
+			err = g.compacted.set(fsys, dir, last)
+		}
+	}
+	return files.IgnoreDiskFull(errors.Join(err, g.deleted.set(fsys, dir, min(g.deleted.get(), first))))
+}
+
+func (m *gapMark) get() int64 { return m.offset.Load() }
+
+func (m *gapMark) raise(fsys vfs.FS, dir string, offset int64) error {
+	m.raising.Lock()
+	defer m.raising.Unlock()
+	return m.set(fsys, dir, max(offset, m.get()))
+}
+
+// set changes the mark durably. The caller excludes other changes.
+func (m *gapMark) set(fsys vfs.FS, dir string, offset int64) error {
+	if offset == m.get() {
+		return nil
+	}
+	err := fsys.Rename(m.path(dir, m.get()), m.path(dir, offset))
+	if errors.Is(err, fs.ErrNotExist) {
+		err = files.WriteUnsynced(fsys, m.path(dir, offset), nil)
+	}
+	if err != nil {
+		return err
+	}
+	return m.commit(fsys, dir, offset)
+}
+
+// raiseWith is raise for a disk that is too full to create a file: it renames a spare one. The caller excludes other changes.
+func (m *gapMark) raiseWith(fsys vfs.FS, spare string, offset int64) error {
+	if offset <= m.get() {
+		return nil
+	}
+	dir := filepath.Dir(spare)
+	if err := fsys.Rename(spare, m.path(dir, offset)); err != nil {
+		return err
+	}
+	return m.commit(fsys, dir, offset)
+}
+
+func (m *gapMark) commit(fsys vfs.FS, dir string, offset int64) error {
+	err := fsys.SyncDir(dir)
+	if err == nil {
+		m.offset.Store(offset)
+	}
+	return err
+}
+
+func (m *gapMark) path(dir string, offset int64) string {
+	return filepath.Join(dir, m.prefix+strconv.FormatInt(offset, 10))
+}

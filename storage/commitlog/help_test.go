@@ -1,0 +1,77 @@
+package commitlog
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+)
+
+// small has tiny limits, so that few batches show every edge.
+func small() Config {
+	c := DefaultConfig()
+	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1
+	return c
+}
+
+func openTest(t testing.TB, fs vfs.FS, change ...func(*Options)) *Log {
+	t.Helper()
+	l, err := tryOpen(fs, change...)
+	if err != nil {
+		t.Fatalf("open: %v", err)
+	}
+	return l
+}
+
+func tryOpen(fs vfs.FS, change ...func(*Options)) (*Log, error) {
+	o := Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small(), Wall: func() time.Time { return fixture.T0 }}
+	for _, f := range change {
+		f(&o)
+	}
+	return Open(o)
+}
+
+func point(at int64) func(*Options) { return func(o *Options) { o.RecoveryPoint = at } }
+
+func cleanly(e Ends) func(*Options) {
+	return func(o *Options) { o.Clean, o.CleanEnd = true, &e }
+}
+
+func with(f func(*Config)) func(*Options) { return func(o *Options) { f(&o.Config) } }
+
+func mustAppend(t testing.TB, l *Log, s fixture.Spec) Appended {
+	t.Helper()
+	a, err := l.Append(s.Build(), max(s.Leader, l.epochs.Load().newest(), 0), fixture.T0)
+	if err != nil {
+		t.Fatalf("append: %v", err)
+	}
+	return a
+}
+
+func mustClose(t testing.TB, l *Log) Ends {
+	t.Helper()
+	if err := l.Close(); err != nil {
+		t.Fatalf("close: %v", err)
+	}
+	return l.Ends()
+}
+
+func firstBatch(p []byte) (b batch.Batch, rest []byte, ok bool) {
+	b, rest, err := batch.Next(p)
+	return b, rest, err == nil
+}
+
+// Aborted is AbortedTxns for tests in which it cannot fail: an error shows as a log that refuses everything.
+func (l *Log) Aborted(from, before int64) []files.AbortedTxn {
+	all, err := l.AbortedTxns(from, before)
+	if err != nil {
+		l.health.refuse(err)
+	}
+	return all
+}
+
+// DeepVerify runs inspect.Verify and returns the problems by file. Package inspect imports this one, so TestMain sets it.
+var DeepVerify func(fsys vfs.FS, dir string) (end int64, problems map[string]string, err error)

@@ -1,0 +1,165 @@
+package commitlog
+
+import (
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// Log is one partition's log: record batches in offset order, in indexed segments of bounded size, with the state of its
+// producers and its leader epochs. Its methods check their arguments, take the locks and leave the work to its parts.
+//
+// One goroutine writes at a time, under the append lock (writer.mu). Readers take no lock: the list of segments is
+// replaced as a whole, and an end offset moves only after the bytes below it were written.
+//
+// Invariants:
+//  1. Start <= HighWatermark <= End, and SyncedEnd <= End.
+//  2. Bytes below a segment's size never change; a truncation replaces the segment.
+//  3. The recovery point moves only after a sync that covered everything below it.
+//  4. After a failed sync nothing is written, and the directory goes offline (Options.Offline).
+//
+// Lock order: Compactor.mu, state.syncing, loader.mu, writer.mu.
+type Log struct {
+	state
+	loader    loader
+	writer    writer
+	reader    reader
+	syncer    syncer
+	truncator truncator
+	retention retention
+	compactor Compactor
+	trash     Trash
+	closed    atomic.Bool
+}
+
+// SetConfig replaces the settings, for what is written from here on.
+func (l *Log) SetConfig(c Config) { l.config.Store(c.filled()) }
+
+// Config is the settings in force.
+func (l *Log) Config() Config { return *l.config.Load() }
+
+// Dir is the partition's directory.
+func (l *Log) Dir() string { return l.path() }
+
+// TopicPartition says whose log this is.
+func (l *Log) TopicPartition() files.TopicPartition {
+	return files.TopicPartition{Topic: l.o.Topic, Partition: l.o.Partition}
+}
+
+// Start is the first offset that can be read.
+func (l *Log) Start() int64 { return l.start.Load() }
+
+// End is one past the last offset.
+func (l *Log) End() int64 { return l.end.Load() }
+
+// SyncedEnd is the end that is on disk for certain.
+func (l *Log) SyncedEnd() int64 { return l.synced.Load() }
+
+// RecoveryPoint is the offset from which the log has to be read after a crash.
+func (l *Log) RecoveryPoint() int64 { return l.synced.Load() }
+
+// HighWatermark is one past the last offset that every in-sync replica has, as far as this one knows.
+func (l *Log) HighWatermark() int64 { return l.hw.Load() }
+
+// SetHighWatermark moves the high watermark up to hw, at most to the end. It never moves down but by Truncate.
+func (l *Log) SetHighWatermark(hw int64) {
+	hw = min(hw, l.end.Load())
+	for {
+		old := l.hw.Load()
+		if hw <= old {
+			return
+		}
+		if l.hw.CompareAndSwap(old, hw) {
+			break
+		}
+	}
+	l.txns.Load().Replicated(hw)
+}
+
+// StableOffset is the last stable offset: the first one that is not decided yet, because it lies at or above the high
+// watermark or belongs to a transaction whose marker is missing or not replicated. Readers at read_committed stop here.
+func (l *Log) StableOffset() int64 { return l.stableOffset() }
+
+// OldestUnsynced is when the oldest append was that is not on disk; zero when everything is.
+func (l *Log) OldestUnsynced() time.Time {
+	at := l.syncer.syncingSince.Load()
+	if at == 0 {
+		at = l.writer.unsyncedSince.Load()
+	}
+	if at == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, at)
+}
+
+// Size is the bytes of all segments.
+func (l *Log) Size() int64 { return l.segments.bytes.Load() }
+
+// Ends is what to keep about the log when it was closed without an error, for the next Open.
+func (l *Log) Ends() Ends {
+	return Ends{
+		Start: l.start.Load(), End: l.end.Load(), HighWatermark: l.hw.Load(), Stable: l.txns.Load().FirstUndecided(),
+		Epoch: l.LastEpoch(), Size: l.segments.bytes.Load(),
+	}
+}
+
+// Checkpoint is what a log directory may record about an open log.
+type Checkpoint struct {
+	RecoveryPoint, HighWatermark, Start, Cleaned int64
+	Tracked                                      bool // see Options.Tracked
+}
+
+// Checkpoint returns the offsets to record now. During a truncation they do not exceed the new end.
+func (l *Log) Checkpoint() Checkpoint {
+	ceiling := l.truncator.ceiling.Load() // first: a truncation lifts it after it has lowered the offsets
+	return Checkpoint{
+		RecoveryPoint: min(ceiling, l.SyncedEnd()),
+		HighWatermark: min(ceiling, l.HighWatermark(), l.End()),
+		Start:         l.Start(),
+		Cleaned:       min(ceiling, l.cleaned.Load()),
+		Tracked:       l.gaps.tracked.Load(),
+	}
+}
+
+// SegmentInfo describes one segment.
+type SegmentInfo struct {
+	Base         int64
+	End          int64 // base of the next one, or the log's end
+	Size         int64 // bytes
+	MaxTimestamp int64 // ms, -1 when there is none or it cannot be read
+}
+
+// Segments lists the segments in offset order; nil when the log cannot be read.
+func (l *Log) Segments() []SegmentInfo {
+	if l.Load() != nil {
+		return nil
+	}
+	segs := l.segments.all()
+	infos := make([]SegmentInfo, len(segs))
+	for i, s := range segs {
+		infos[i] = SegmentInfo{Base: s.base, End: l.End(), Size: s.size.Load(), MaxTimestamp: -1}
+		if i+1 < len(segs) {
+			infos[i].End = segs[i+1].base
+		}
+		if t, _, err := s.maxTime(); err == nil {
+			infos[i].MaxTimestamp = t
+		}
+	}
+	return infos
+}
+
+// Producers lists the producers that are remembered, by id.
+func (l *Log) Producers() []producer.ProducerInfo {
+	if l.Load() != nil {
+		return nil
+	}
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	return l.writer.mu.producers.Infos()
+}
+
+// noLimit as ReadOptions.Before reads to the end.
+const noLimit = math.MaxInt64

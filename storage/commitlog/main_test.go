@@ -1,0 +1,21 @@
+package commitlog_test
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+func TestMain(m *testing.M) {
+	commitlog.DeepVerify = func(fsys vfs.FS, dir string) (int64, map[string]string, error) {
+		r, err := storage.Verify(fsys, dir, storage.VerifyOptions{Deep: true})
+		problems := map[string]string{}
+		for _, p := range r.Problems {
+			problems[p.File] = p.Reason
+		}
+		return r.End, problems, err
+	}
+	m.Run()
+}

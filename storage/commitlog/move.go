@@ -1,0 +1,262 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// Move copies a log to another directory while it is written to and read from. It holds cleaning from begin to end, so
+// that only retention and cuts take segments away meanwhile; the last bytes are copied with appends held up.
+type Move struct {
+	l      *Log
+	to     vfs.FS
+	tmp    string // where the copy grows
+	copied map[*segment]int64
+	pace   func(n int64) error // called with the bytes that were copied; nil: nobody waits for that
+}
+
+// moveRounds is how often a move tries to come close to the end of a log that is written to before it holds up appends.
+const moveRounds = 20
+
+// moveSlack is how many bytes are copied while appends wait.
+const moveSlack = 1 << 20
+
+// NewMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
+// calls Copy, Complete and, in any case, Close.
+func NewMove(l *Log, to vfs.FS, tmp string) *Move {
+	l.compactor.cleaning.Lock()
+	return &Move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
+}
+
+// Close allows compaction again.
+func (m *Move) Close() { m.l.compactor.cleaning.Unlock() }
+
+// MoveHooks throttle and observe Move.Copy.
+type MoveHooks struct {
+	Pace      func(bytes int64) error // returns when more may be copied
+	Throttled func() bool
+	Progress  func(lagOffsets, copiedBytes int64)
+}
+
+// Copy copies until little is missing or moveRounds have passed. A throttled move has no limit of rounds. A segment
+// that is deleted meanwhile is no error.
+func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
+	m.pace = h.Pace
+	defer func() { m.pace = nil }() // appends wait while the rest is copied
+	for i := 0; i < moveRounds || h.Throttled(); i++ {
+		h.Progress(m.lag(), m.l.Size()-m.behind())
+		err := m.catchUp(ctx)
+		if errors.Is(err, errRetired) && m.l.Err() == nil {
+			continue
+		}
+		if err != nil || m.behind() <= moveSlack {
+			return err
+		}
+	}
+	return nil
+}
+
+// catchUp copies what the log has now and the copy has not, and makes it durable.
+func (m *Move) catchUp(ctx context.Context) error {
+	for _, s := range m.l.segments.all() {
+		if err := m.copySegment(ctx, s); err != nil {
+			return err
+		}
+	}
+	return m.to.SyncDir(m.tmp)
+}
+
+// behind is how many bytes the copy lacks.
+func (m *Move) behind() (n int64) {
+	for _, s := range m.l.segments.all() {
+		n += s.size.Load() - m.copied[s]
+	}
+	return n
+}
+
+// lag is how many offsets the copy lacks, as far as whole segments tell.
+func (m *Move) lag() int64 {
+	for _, s := range m.l.segments.all() {
+		if s.size.Load() > m.copied[s] {
+			return m.l.End() - max(s.base, m.l.Start())
+		}
+	}
+	return 0
+}
+
+func (m *Move) copySegment(ctx context.Context, s *segment) error {
+	size, have := s.size.Load(), m.copied[s]
+	if _, known := m.copied[s]; known && size == have {
+		return nil
+	}
+	from, err := s.file.acquire()
+	if err != nil {
+		return err
+	}
+	defer s.file.release()
+	to, err := m.to.OpenFile(m.path(s, files.SuffixLog), os.O_RDWR|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	err = m.copyRange(ctx, from, to, have, size)
+	if err == nil {
+		err = to.Truncate(size)
+	}
+	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
+		return err
+	}
+	if t, err := m.l.fs().Stat(s.path); err == nil { // retention may go by it
+		_ = m.to.SetModTime(m.path(s, files.SuffixLog), t.ModTime())
+	}
+	m.copied[s] = size
+	return m.copyAborted(s)
+}
+
+// copyAborted copies the transaction index; the other indexes are made anew.
+func (m *Move) copyAborted(s *segment) error {
+	if !s.hasAborted.Load() {
+		return nil
+	}
+	p, err := files.ReadIfExists(m.l.fs(), s.stem+files.SuffixTxn)
+	if err != nil {
+		return err
+	}
+	if s.file.retired() {
+		return errRetired
+	}
+	return files.WriteSynced(m.to, m.path(s, files.SuffixTxn), p)
+}
+
+func (m *Move) path(s *segment, suffix string) string {
+	return files.SegmentPath(m.tmp, s.base, suffix)
+}
+
+func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64) error {
+	buf := make([]byte, recoverChunk)
+	for pos < end {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		p := buf[:min(int64(len(buf)), end-pos)]
+		if n, err := from.ReadAt(p, pos); n < len(p) {
+			return errors.Join(err, io.ErrUnexpectedEOF)
+		}
+		if _, err := to.WriteAt(p, pos); err != nil {
+			return err
+		}
+		pos += int64(len(p))
+		if m.pace == nil {
+			continue
+		}
+		if err := m.pace(int64(len(p))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// besides writes what stands beside the segments: epochs, and the newest snapshot of the producers.
+func (m *Move) besides(id uuid.UUID) error {
+	l := m.l
+	if err := files.WriteEpochFile(m.to, filepath.Join(m.tmp, files.EpochFile), l.epochs.Load().starts); err != nil {
+		return err
+	}
+	if id.IsZero() {
+		return nil
+	}
+	return files.WritePartitionMetadata(m.to, m.tmp, files.PartitionMetadata{TopicID: id})
+}
+
+// Complete completes the copy, calls change, which puts it in the place of the log's directory, and makes the log live
+// there. Appends wait meanwhile: for the last bytes, and for the names of both directories to be durable, since a record
+// that is acknowledged after this must not be looked for in the old one. When change fails, the log stays where it is.
+func (m *Move) Complete(ctx context.Context, o Options, change func() error) error {
+	l := m.l
+	l.syncing.Lock()
+	defer l.syncing.Unlock()
+	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.besides(o.TopicID)); err != nil {
+		return err
+	}
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.dropOthers()); err != nil {
+		return err
+	}
+	if err := errors.Join(m.snapshot(), l.gaps.copyTo(m.to, m.tmp)); err != nil {
+		return err
+	}
+	if err := change(); err != nil {
+		return err
+	}
+	m.enter(newPartitionDir(l, &o))
+	return nil
+}
+
+// dropOthers removes the copies of segments that the log does not have any more.
+func (m *Move) dropOthers() error {
+	segs := m.l.segments.all()
+	bases := map[int64]bool{}
+	for _, s := range segs {
+		bases[s.base] = true
+	}
+	for s := range m.copied {
+		if slices.Contains(segs, s) {
+			continue
+		}
+		if bases[s.base] { // replaced: what is there is the copy of another file, with maybe a longer tail
+			return ErrReplaced
+		}
+		for _, suffix := range segmentSuffixes() {
+			if err := m.to.Remove(m.path(s, suffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (m *Move) snapshot() error {
+	end := m.l.end.Load()
+	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
+}
+
+// enter makes the log live at its new place. Whoever reads from the old files goes on until he is done.
+func (m *Move) enter(d *partitionDir) {
+	l := m.l
+	old := l.segments.all()
+	segs := make([]*segment, len(old))
+	for i, s := range old {
+		n := newSegment(d, s.base)
+		n.size.Store(s.size.Load())
+		n.hasAborted.Store(s.hasAborted.Load())
+		n.created, n.firstTime = s.created, s.firstTime
+		if i == len(old)-1 {
+			x := s.mem.Load()
+			s.mu.Lock()
+			x.written = writtenEntries{}
+			s.mu.Unlock()
+			n.mem.Store(x)
+			n.unsynced.Store(s.unsynced.Load())
+		}
+		segs[i] = n
+	}
+	l.home.Store(d)
+	l.segments.replace(segs)
+	l.writer.mu.epochsDirty = true
+	l.retention.leftover = nil
+	_ = l.trash.take(time.Time{})
+	l.reader.hints.forget()
+	for _, s := range old {
+		s.retireFully()
+	}
+}

@@ -1,0 +1,168 @@
+package commitlog
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// Open opens the log in o.Dir, or makes one that begins at o.LogStart. After an unclean stop it reads the log from the
+// recovery point on: a torn tail is cut; damage is a *CorruptError, and then nothing was changed. With o.CleanEnd the
+// directory is only listed: if the sizes are right, no file is opened until the log is used.
+func Open(o Options) (*Log, error) {
+	l := newLog(o)
+	if l.o.Clean && l.o.CleanEnd != nil {
+		l.loader.trust(*l.o.CleanEnd)
+		if unchangedSinceStop(&l.o) {
+			return l, nil
+		}
+	}
+	err := l.loader.load()
+	if err != nil {
+		l.Abandon()
+	}
+	l.health.report()
+	if err != nil {
+		return nil, fmt.Errorf("open log %s: %w", o.Dir, err)
+	}
+	return l, nil
+}
+
+func newLog(o Options) *Log {
+	if o.Cache == nil {
+		o.Cache = NewFileCache(1024)
+	}
+	if o.Wall == nil {
+		o.Wall = time.Now
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
+	}
+	o.Logger = o.Logger.With("topic", o.Topic, "partition", o.Partition)
+	l := &Log{state: state{o: o, gaps: newGapMarks()}}
+	st := &l.state
+	l.health.dir = l.dir
+	l.loader = loader{log: l}
+	l.writer = writer{state: st}
+	l.reader = reader{state: st, onDamaged: func(d Damage) { l.o.OnDamaged(l, d) }}
+	l.trash = Trash{state: st}
+	l.syncer = syncer{state: st, writer: &l.writer}
+	l.compactor = Compactor{state: st, writer: &l.writer, reader: &l.reader, trash: &l.trash, load: l.Load}
+	l.retention = retention{state: st, writer: &l.writer, trash: &l.trash, compactor: &l.compactor}
+	l.truncator = truncator{state: st, writer: &l.writer, reader: &l.reader, retention: &l.retention}
+
+	l.gaps.tracked.Store(o.Tracked)
+	l.truncator.ceiling.Store(noLimit)
+	l.config.Store(o.Config.filled())
+	l.home.Store(newPartitionDir(l, &l.o))
+	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: -1})
+	l.txns.Store(producer.NewTxns(-1))
+	l.cleaned.Store(max(0, o.Cleaned))
+	return l
+}
+
+// loader fills a log's state from its files. After a clean shutdown that waits until the log is first used.
+type loader struct {
+	log     *Log
+	loading sync.Mutex // the first user loads; the others wait
+}
+
+// trust takes the ends from the marker of a clean stop.
+func (ld *loader) trust(e Ends) {
+	l := ld.log
+	l.start.Store(e.Start)
+	l.setEnd(e.End)
+	l.hw.Store(min(max(e.HighWatermark, e.Start), e.End))
+	l.synced.Store(e.End)
+	l.segments.bytes.Store(e.Size)
+	l.epochs.Store(&epochList{lead: files.EpochStart{Epoch: -1}, last: e.Epoch})
+	l.txns.Store(producer.NewTxns(e.Stable))
+}
+
+// unchangedSinceStop reports whether the segments of a cleanly closed log still have their size. It opens no file.
+func unchangedSinceStop(o *Options) bool {
+	entries, err := o.FS.ReadDir(o.Dir)
+	if err != nil {
+		return false
+	}
+	y, err := readLayout(entries)
+	return err == nil && y.Size == o.CleanEnd.Size && !y.disputed
+}
+
+// Load loads the log at its first use, and refuses when it failed or was closed.
+func (l *Log) Load() error {
+	if f := l.health.failed.Load(); f != nil {
+		return f.err
+	}
+	if l.segments.loaded() {
+		return nil
+	}
+	return l.loader.loadOnce()
+}
+
+func (ld *loader) loadOnce() error {
+	l := ld.log
+	ld.loading.Lock()
+	defer ld.loading.Unlock()
+	if l.segments.loaded() || l.health.failed.Load() != nil {
+		return l.health.check()
+	}
+	if err := ld.load(); err != nil {
+		l.health.refuse(err)
+	} else if last, current := l.LastEpoch(), l.writer.floor.Load()-1; current >= 0 && last > current {
+		// SetEpoch saw only the marker. The last epoch is read first: a newer leader may be appending already.
+		l.health.refuse(l.DisputeEpoch(current))
+	}
+	return l.health.check()
+}
+
+// load recovers the log and publishes the result.
+func (ld *loader) load() error {
+	l := ld.log
+	r, err := recoverLog(&l.o, l.dir(), l.gaps, &l.health)
+	if err != nil {
+		return err
+	}
+	return ld.install(r)
+}
+
+// install makes the opened log the one that everybody sees.
+func (ld *loader) install(r *recovery) error {
+	l := ld.log
+	epochsDirty := r.epochsNew && l.o.Durable // left to the next sync, which many logs share
+	if r.epochsNew && !epochsDirty {
+		err := files.WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
+		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty { // without room the recovery point stays where it was
+			return err
+		}
+	}
+	active := r.segs[len(r.segs)-1]
+	if err := active.readFirstTime(); err != nil {
+		return err
+	}
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	l.segments.bytes.Store(totalSize(r.segs))
+	l.writer.mu.producers, l.writer.mu.snapshotAt, l.writer.mu.epochsDirty = r.producers, r.snapshotAt, epochsDirty
+	l.epochs.Store(&epochList{starts: r.epochs, lead: l.epochs.Load().lead, last: r.tail.epoch})
+	if l.o.CleanEnd == nil || !l.o.Clean {
+		start := r.openedStart()
+		l.start.Store(start)
+		l.setEnd(r.tail.next)
+		l.hw.Store(min(max(l.o.HighWatermark, start), r.tail.next))
+		l.synced.Store(r.tail.next)
+		if epochsDirty {
+			l.synced.Store(min(r.fromPoint, r.tail.next))
+			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
+		}
+	}
+	r.producers.Txns.Replicated(l.hw.Load())
+	l.txns.Store(r.producers.Txns)
+	l.segments.replace(r.segs)
+	return nil
+}

@@ -1,0 +1,99 @@
+package commitlog
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// partitionDir is the directory that holds a log's files, with the hooks of the log directory around it. It is
+// immutable: a move to another log directory replaces it.
+type partitionDir struct {
+	fs     vfs.FS
+	path   string
+	cache  *FileCache
+	config *atomic.Pointer[Config]
+	logger *slog.Logger
+	wall   func() time.Time
+	fail   func(error) // takes the log offline
+
+	// From Options; each may be nil.
+	full      *atomic.Bool
+	stalled   *atomic.Pointer[files.StallError]
+	beforeCut func(to int64) error
+	trimmed   func()
+	offline   func(error)
+}
+
+func newPartitionDir(l *Log, o *Options) *partitionDir {
+	d := &partitionDir{
+		fs: o.FS, path: o.Dir, cache: l.o.Cache, config: &l.config, logger: l.o.Logger, wall: l.o.Wall,
+		full: o.Full, stalled: o.Stalled, offline: o.Offline,
+	}
+	d.fail = func(err error) {
+		if l.dir() == d { // otherwise the log has moved away
+			_ = l.health.fail(err)
+		}
+	}
+	if hook := o.BeforeCut; hook != nil {
+		d.beforeCut = func(to int64) error { return hook(l, to) }
+	}
+	if hook := o.OnTrimmed; hook != nil {
+		d.trimmed = func() { hook(l) }
+	}
+	return d
+}
+
+func (d *partitionDir) stallError() error {
+	if d.stalled != nil {
+		if err := d.stalled.Load(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *partitionDir) fullError() error {
+	if d.full != nil && d.full.Load() {
+		return &files.FullError{Dir: d.path}
+	}
+	return nil
+}
+
+func (d *partitionDir) names() ([]string, error) {
+	entries, err := d.fs.ReadDir(d.path)
+	names := make([]string, len(entries))
+	for i, e := range entries {
+		names[i] = e.Name()
+	}
+	return names, err
+}
+
+// syncDir makes the names in the log's directory durable. When there is no descriptor for it, files that are idle are
+// closed: a sync of the directory that did not happen would leave a rename undone.
+func (d *partitionDir) syncDir() error {
+	err := d.fs.SyncDir(d.path)
+	for range 16 {
+		if err == nil || !files.IsOutOfDescriptors(err) || !d.cache.shed() {
+			break
+		}
+		err = d.fs.SyncDir(d.path)
+	}
+	return err
+}
+
+// removeFiles removes all files of the segment at base but its snapshot. The indexes go first: one without its log
+// file is a sign of damage.
+func removeFiles(fsys vfs.FS, dir string, base int64) error {
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime, files.SuffixLog, files.SuffixTxn} {
+		if rerr := fsys.Remove(files.SegmentPath(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
+			return rerr
+		}
+	}
+	return nil
+}

@@ -1,0 +1,320 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+func TestSequences(t *testing.T) {
+	type step struct {
+		s     fixture.Spec
+		first int64 // of the answer; -1: refused
+		dup   bool
+		err   error
+	}
+	ooo, fenced := &producer.OutOfOrderSequenceError{}, &producer.ProducerEpochError{}
+	tests := []struct {
+		name  string
+		steps []step
+	}{
+		{"unknown id begins anywhere", []step{{s: fixture.Idempotent(0, 5, 2)}, {s: fixture.Idempotent(0, 7, 1), first: 2}}},
+		{"next must follow", []step{{s: fixture.Idempotent(0, 0, 2)}, {s: fixture.Idempotent(0, 3, 1), err: ooo}, {s: fixture.Idempotent(0, 2, 1), first: 2}}},
+		{"retry gets its first offset", []step{{s: fixture.Idempotent(0, 0, 10)}, {s: fixture.Spec{N: 3}, first: 10}, {s: fixture.Idempotent(0, 0, 10), dup: true}}},
+		{"fifth last is known, sixth last is not", []step{
+			{s: fixture.Idempotent(0, 0, 1)},
+			{s: fixture.Idempotent(0, 1, 1), first: 1},
+			{s: fixture.Idempotent(0, 2, 1), first: 2},
+			{s: fixture.Idempotent(0, 3, 1), first: 3},
+			{s: fixture.Idempotent(0, 4, 1), first: 4},
+			{s: fixture.Idempotent(0, 0, 1), dup: true},
+			{s: fixture.Idempotent(0, 5, 1), first: 5},
+			{s: fixture.Idempotent(0, 0, 1), err: ooo},
+			{s: fixture.Idempotent(0, 1, 1), first: 1, dup: true},
+		}},
+		{"partial overlap", []step{{s: fixture.Idempotent(0, 0, 4)}, {s: fixture.Idempotent(0, 2, 4), err: ooo}, {s: fixture.Idempotent(0, 0, 3), err: ooo}}},
+		{"sequence wraps", []step{{s: fixture.Idempotent(0, math.MaxInt32-1, 2)}, {s: fixture.Idempotent(0, 0, 1), first: 2}}},
+		{"batch over the wrap", []step{
+			{s: fixture.Idempotent(0, math.MaxInt32-1, 4)}, {s: fixture.Idempotent(0, 2, 1), first: 4}, {s: fixture.Idempotent(0, math.MaxInt32-1, 4), dup: true},
+		}},
+		{"new epoch begins at 0", []step{{s: fixture.Idempotent(0, 0, 3)}, {s: fixture.Idempotent(1, 3, 1), err: ooo}, {s: fixture.Idempotent(2, 0, 1), first: 3}}},
+		{"older epoch is fenced", []step{{s: fixture.Idempotent(3, 0, 1)}, {s: fixture.Idempotent(2, 1, 1), err: fenced}, {s: fixture.Idempotent(2, 0, 1), err: fenced}}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			l := openTest(t, fixture.NewDisk(1))
+			for i, st := range tt.steps {
+				a, err := l.Append(st.s.Build(), 0, fixture.T0)
+				if st.err != nil {
+					if fmt.Sprintf("%T", err) != fmt.Sprintf("%T", st.err) {
+						t.Fatalf("step %d: %v, want %T", i, err, st.err)
+					}
+					continue
+				}
+				if err != nil || a.First != st.first || a.Duplicate != st.dup {
+					t.Fatalf("step %d: %+v, %v", i, a, err)
+				}
+			}
+		})
+	}
+}
+
+func TestProducersExpireByTimeAlone(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.ProducerExpiry = time.Hour }))
+	mustAppend(t, l, fixture.Idempotent(0, 0, 2)) // its timestamps lie far from the clock, which does not count
+	if err := l.Tend(fixture.T0.Add(time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := l.Append(fixture.Idempotent(0, 9, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
+		t.Fatalf("forgotten too early: %v", err)
+	}
+	if err := l.Tend(fixture.T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
+		t.Fatal(err)
+	}
+	mustAppend(t, l, fixture.Idempotent(0, 9, 1))
+}
+
+func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
+	mem := fixture.NewDisk(1)
+	l := openTest(t, mem)
+	mustAppend(t, l, fixture.Idempotent(0, 0, 2))
+	for range 20 {
+		mustAppend(t, l, fixture.Spec{Size: 1000})
+	}
+	l.SetHighWatermark(l.End())
+	if err := errors.Join(l.AdvanceStart(l.End()), l.Tend(fixture.T0), l.Sync()); err != nil {
+		t.Fatal(err)
+	}
+	if n := len(l.Segments()); n != 1 {
+		t.Fatalf("%d segments", n)
+	}
+	for _, restart := range []bool{false, true} {
+		if restart {
+			rp := l.SyncedEnd()
+			mem.KillProcess()
+			l = openTest(t, mem, point(rp), func(o *Options) { o.LogStart, o.HighWatermark = 22, 22 })
+		}
+		if a, err := l.Append(fixture.Idempotent(0, 0, 2).Build(), 0, fixture.T0); err != nil || !a.Duplicate || a.First != 0 {
+			t.Fatalf("restart %v: %+v, %v", restart, a, err)
+		}
+	}
+}
+
+func TestProducersAreBounded(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.MaxProducers = 100 }))
+	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 9999}))
+	for i := range 1000 {
+		if _, err := l.Append(fixture.Spec{Idempotent: true, PID: int64(i)}.Build(), 0, fixture.T0.Add(time.Duration(i)*time.Second)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ps := l.Producers()
+	if len(ps) > 100 || ps[len(ps)-1].ID != 9999 || ps[len(ps)-2].ID != 999 {
+		t.Fatalf("%d producers, last %+v", len(ps), ps[len(ps)-2:])
+	}
+}
+
+// mark appends the end of the transaction of a producer.
+func mark(t *testing.T, l *Log, pid int64, epoch int16, commit bool) Appended {
+	t.Helper()
+	a, err := l.AppendMarker(fixture.EndTxn(pid, epoch, commit, 1), 0, fixture.T0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	mustAppend(t, l, fixture.Spec{})                                                // 0
+	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1})) // 1
+	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 2})) // 2
+	mustAppend(t, l, fixture.Spec{})                                                // 3
+	steps := []struct {
+		do   func()
+		want int64
+	}{
+		{func() {}, 0},
+		{func() { l.SetHighWatermark(4) }, 1},
+		{func() { mark(t, l, 1, 0, true) }, 1}, // 4: the marker may be lost yet
+		{func() { l.SetHighWatermark(5) }, 2},
+		{func() { mark(t, l, 2, 0, false) }, 2}, // 5
+		{func() { l.SetHighWatermark(6) }, 6},
+	}
+	for i, s := range steps {
+		s.do()
+		if got := l.StableOffset(); got != s.want {
+			t.Fatalf("step %d: %d, want %d", i, got, s.want)
+		}
+	}
+	if diff := cmp.Diff([]files.AbortedTxn{{ProducerID: 2, First: 2, Last: 5}}, l.Aborted(0, 6)); diff != "" {
+		t.Fatal(diff)
+	}
+	if got := l.Aborted(0, 2); len(got) != 0 {
+		t.Fatalf("aborted below its first offset: %v", got)
+	}
+	if got := l.Aborted(6, 7); len(got) != 0 {
+		t.Fatalf("aborted behind its marker: %v", got)
+	}
+}
+
+func TestTransactionRules(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	mustAppend(t, l, fixture.Transactional(fixture.Idempotent(1, 0, 1)))
+	if _, err := l.Append(fixture.Idempotent(1, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.TxnStateError)) {
+		t.Fatalf("batch outside the open transaction: %v", err)
+	}
+	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.ProducerEpochError)) {
+		t.Fatalf("the epoch counts before the transaction: %v", err)
+	}
+	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.ProducerEpochError)) {
+		t.Fatalf("marker of an older epoch: %v", err)
+	}
+	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.TxnStateError)) {
+		t.Fatalf("marker by way of Append: %v", err)
+	}
+	mark(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
+	mark(t, l, 1, 2, true) // once more: it is taken, and ends nothing
+	if _, err := l.AppendMarker(fixture.EndTxn(1, 2, true, 0), 0, fixture.T0); !errors.As(err, new(*producer.CoordinatorEpochError)) {
+		t.Fatalf("marker of a deposed coordinator: %v", err)
+	}
+	if a := mustAppend(t, l, fixture.Transactional(fixture.Idempotent(2, 0, 1))); a.First != 3 {
+		t.Fatalf("%+v", a)
+	}
+}
+
+// A mix of transactions in several segments reads the same after a crash, a clean restart, a cut, and with every
+// transaction index damaged.
+func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
+	mem := fixture.NewDisk(1)
+	l := openTest(t, mem)
+	for i := range 60 {
+		pid := int64(i % 7)
+		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: pid, Seq: int32(i / 7), Size: 300}))
+		if i%3 == 2 {
+			mark(t, l, pid, 0, i%2 == 0)
+		}
+	}
+	l.SetHighWatermark(l.End())
+	wantStable, want := l.StableOffset(), l.Aborted(0, l.End())
+	if len(want) != 10 || len(l.Segments()) < 4 {
+		t.Fatalf("%d aborted in %d segments", len(want), len(l.Segments()))
+	}
+	same := func(name string, l *Log) {
+		t.Helper()
+		l.SetHighWatermark(l.End())
+		if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" || l.StableOffset() != wantStable {
+			t.Fatalf("%s: stable %d, want %d: %s", name, l.StableOffset(), wantStable, diff)
+		}
+	}
+	mem.KillProcess()
+	l = openTest(t, mem)
+	same("crash", l)
+	rp := l.SyncedEnd()
+	mem.KillProcess()
+	l = openTest(t, mem, point(rp))
+	same("crash with recovery point", l)
+	l = openTest(t, mem, cleanly(mustClose(t, l)))
+	same("clean", l)
+	e := mustClose(t, l)
+	damageEach(t, mem, files.SuffixTxn)
+	l = openTest(t, mem, cleanly(e))
+	same("damaged, clean", l)
+	rp = l.SyncedEnd()
+	mem.KillProcess()
+	damageEach(t, mem, files.SuffixTxn)
+	l = openTest(t, mem, point(rp))
+	same("damaged, crash", l)
+
+	cut := want[len(want)-2].Last + 1
+	if err := l.TruncateIn(fixture.AnyEpoch, cut); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(want[:len(want)-1], l.Aborted(0, l.End())); diff != "" {
+		t.Fatalf("cut: %s", diff)
+	}
+}
+
+// A process is killed before it syncs the second entry of a transaction index. The next one counts what it finds there as
+// recovered, so it makes it durable: the power cut after that must not turn aborted records into committed ones.
+func TestRecoveryMakesAbortedDurable(t *testing.T) {
+	mem := fixture.NewDisk(1)
+	l := openTest(t, mem)
+	for i := range int32(8) {
+		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Seq: i, Size: 900}))
+		mark(t, l, 1, 0, false)
+		if i%4 != 0 {
+			continue
+		}
+		if err := l.Sync(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want := l.Aborted(0, l.End())
+	if len(want) != 8 || len(l.Segments()) < 2 {
+		t.Fatalf("%d aborted in %d segments", len(want), len(l.Segments()))
+	}
+	mem.KillProcess()
+	l = openTest(t, mem)
+	rp := l.SyncedEnd()
+	mem.LoseUnsynced()
+	l = openTest(t, mem, point(rp))
+	if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" {
+		t.Fatal(diff)
+	}
+}
+
+// The same where the process goes on, with a segment that was cut behind what was not synced.
+func TestCutKeepsAbortedToBeSynced(t *testing.T) {
+	mem := fixture.NewDisk(1)
+	l := openTest(t, mem)
+	for i := range int32(2) {
+		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Seq: i}))
+		if err := l.Sync(); err != nil {
+			t.Fatal(err)
+		}
+		mark(t, l, 1, 0, false)
+	}
+	want := l.Aborted(0, l.End())
+	mustAppend(t, l, fixture.Spec{})
+	if err := errors.Join(l.TruncateIn(fixture.AnyEpoch, 4), l.Sync()); err != nil || len(want) != 2 {
+		t.Fatal(want, err)
+	}
+	rp := l.SyncedEnd()
+	mem.LoseUnsynced()
+	l = openTest(t, mem, point(rp))
+	if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" || l.End() != 4 {
+		t.Fatalf("end %d: %s", l.End(), diff)
+	}
+}
+
+// A retry after a crash is recognised whatever the crash left of the snapshots.
+func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
+	for _, damage := range []bool{false, true} {
+		mem := fixture.NewDisk(1)
+		l := openTest(t, mem)
+		for i := range 30 {
+			mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200})
+		}
+		mem.KillProcess()
+		if damage {
+			damageEach(t, mem, files.SuffixSnapshot)
+		}
+		l = openTest(t, mem)
+		for i := 25; i < 30; i++ {
+			a, err := l.Append(fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200}.Build(), 0, fixture.T0)
+			if err != nil || !a.Duplicate || a.First != int64(3*i) {
+				t.Fatalf("damage %v, batch %d: %+v, %v", damage, i, a, err)
+			}
+		}
+		mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 1, Seq: 90})
+	}
+}

@@ -1,0 +1,73 @@
+package commitlog
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+const (
+	recheckAfter    = 8           // reads from one offset
+	recheckInterval = time.Second // between two checks of one log
+	recheckBytes    = 1 << 20     // of one check; at least two batches
+)
+
+// repeatedReads notices that an offset is read again and again. Reads do not verify checksums, but a client or follower
+// that received a damaged batch asks for it again. Concurrent readers may lose counts.
+type repeatedReads struct {
+	counts  [8]atomic.Uint64 // by hash of the offset: the offset, shifted, and a count in the low byte
+	checked atomic.Int64     // the last interval with a check
+}
+
+// note counts a read and reports whether its offset is suspect.
+func (r *repeatedReads) note(offset int64) bool {
+	key := uint64(offset) << 8
+	slot := &r.counts[uint64(offset)*0x9e3779b97f4a7c15>>61]
+	n := uint64(1)
+	if old := slot.Load(); old&^0xff == key {
+		n += old & 0xff
+	}
+	slot.Store(key | n%recheckAfter)
+	return n == recheckAfter
+}
+
+// recheck verifies the batches from offset on and reports damage to the log's owner.
+func (r *reader) recheck(offset int64) {
+	interval := r.o.Wall().UnixNano() / int64(recheckInterval)
+	if r.o.OnDamaged == nil || r.damage.Load() != nil || r.repeats.checked.Swap(interval) == interval {
+		return
+	}
+	segs := r.segments.all()
+	i, end := segmentOf(segs, offset), int64(noLimit)
+	if i+1 < len(segs) {
+		end = segs[i+1].base
+	}
+	if from, err := segs[i].checkFrom(offset, end); files.IsCorrupt(err) && !segs[i].file.retired() {
+		r.onDamaged(Damage{From: from, To: min(end, r.end.Load()), Err: err})
+	}
+}
+
+// checkFrom verifies some batches of a segment that ends at offset end. It returns the offset at which it stopped.
+func (s *segment) checkFrom(offset, end int64) (int64, error) {
+	size := s.size.Load()
+	first, ok, err := s.find(offset, size)
+	if err != nil || !ok {
+		return offset, err
+	}
+	f, err := s.file.acquire()
+	if err != nil {
+		return offset, err
+	}
+	defer s.file.release()
+	sc := newScan(f, s.path, first.pos, size, min(offset, first.base), recoverChunk)
+	defer sc.close()
+	for sc.pos < min(size, first.pos+first.size+recheckBytes) {
+		b, err := sc.checkedBelow(end)
+		if err != nil {
+			return sc.next, err
+		}
+		sc.skip(b)
+	}
+	return sc.next, nil
+}

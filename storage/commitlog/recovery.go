@@ -1,0 +1,366 @@
+package commitlog
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// recovery is a log while it is being opened: nobody else sees it yet.
+type recovery struct {
+	completeness
+	dir    *partitionDir
+	health *health
+
+	segs      []*segment
+	snapshots []int64
+	tail      tail // of the last segment
+	producers *producer.State
+	epochs    []files.EpochStart
+
+	snapshotAt int64 // offset of the snapshot that was used
+	epochsNew  bool  // the epoch file has to be written
+	unsynced   bool  // the files hold bytes that may not be on disk
+	renamed    bool  // the directory's names may not be on disk
+	fromPoint  int64 // from here on the log was read batch by batch
+
+	// Gaps that were accepted in a log that is not tracked yet. They become its marks.
+	lastSeamGap, lastJump int64
+	thinned               bool // a batch was seen that compaction has shrunk or left behind a gap
+}
+
+// recoverLog reads from a partition's directory what is needed to append and read. After a clean shutdown that is the
+// tail of the last segment; after a crash, everything from the recovery point on.
+func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
+	r := &recovery{completeness: completeness{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable}
+	if err := r.list(); err != nil {
+		return nil, err
+	}
+	findEnd := r.recover
+	if o.Clean {
+		findEnd = r.loadTail
+	}
+	if err := findEnd(); err != nil {
+		return nil, err
+	}
+	err := r.track()
+	if files.IgnoreDiskFull(err) != nil {
+		return nil, err
+	}
+	gaps.tracked.Store(err == nil)
+	if err := r.loadProducers(); err != nil {
+		return nil, err
+	}
+	if err := r.loadEpochs(); err != nil {
+		return nil, err
+	}
+	if !o.Clean {
+		if err := r.syncOpened(); err != nil {
+			return nil, h.fail(err)
+		}
+	}
+	return r, nil
+}
+
+// list finds the segments, makes the first one in a new directory, and removes what an interrupted change left behind.
+func (r *recovery) list() error {
+	entries, err := r.dir.fs.ReadDir(r.dir.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = r.dir.fs.MkdirAll(r.dir.path, 0o755)
+	}
+	if err != nil {
+		return err
+	}
+	if entries, err = r.dir.finishSwap(entries); err != nil {
+		return err
+	}
+	r.gaps.read(entries)
+	if r.layout, err = readLayout(entries); err != nil {
+		return err
+	}
+	aborted := map[int64]bool{}
+	for _, e := range entries {
+		base, suffix, ok := files.ParseSegmentName(e.Name())
+		switch {
+		case !ok:
+		case leftover(suffix):
+			err = errors.Join(err, r.dir.fs.Remove(filepath.Join(r.dir.path, e.Name())))
+			r.renamed = true
+		case suffix == files.SuffixSnapshot:
+			r.snapshots = append(r.snapshots, base)
+		case suffix == files.SuffixTxn:
+			aborted[base] = true
+		case suffix == files.SuffixLog:
+			s, serr := r.dir.found(base, e)
+			err = errors.Join(err, serr)
+			r.segs = append(r.segs, s)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(r.segs, func(a, b *segment) int { return int(min(1, max(-1, a.base-b.base))) })
+	slices.Sort(r.snapshots)
+	for _, s := range r.segs {
+		s.hasAborted.Store(aborted[s.base])
+	}
+	if len(r.segs) == 0 {
+		if err := r.checkEmpty(); err != nil {
+			return err
+		}
+		if !r.o.Named { // nothing is in the directory before its own name is durable
+			if err := r.dir.fs.SyncDir(filepath.Dir(r.dir.path)); err != nil {
+				return err
+			}
+		}
+		s, err := createSegment(r.dir, max(0, r.o.LogStart))
+		if err != nil {
+			return err
+		}
+		s.created = r.o.Wall().UnixMilli()
+		r.segs = []*segment{s}
+	}
+	return nil
+}
+
+// leftover tells a file that an interrupted change left behind by its suffix.
+func leftover(suffix string) bool {
+	return strings.HasSuffix(suffix, files.SuffixDeleted) || strings.HasSuffix(suffix, files.SuffixTmp) || strings.HasSuffix(suffix, files.SuffixCleaned)
+}
+
+func (d *partitionDir) found(base int64, e fs.DirEntry) (*segment, error) {
+	s := newSegment(d, base)
+	i, err := e.Info()
+	if err != nil {
+		return s, err
+	}
+	s.size.Store(i.Size())
+	s.created = i.ModTime().UnixMilli()
+	if i.Size() > files.MaxSegmentBytes {
+		return s, &files.CorruptError{
+			Path: s.path, Pos: -1, Reason: "file is larger than a segment can be", Want: files.MaxSegmentBytes, Got: i.Size(),
+		}
+	}
+	return s, nil
+}
+
+// tail is what a walk to the end of a segment finds there.
+type tail struct {
+	pos   int64 // behind the last sound batch
+	next  int64 // offset after it
+	epoch int32 // leader epoch of the last batch that was walked, -1 for none
+}
+
+// loadTail opens the last segment after a clean stop.
+func (r *recovery) loadTail() error {
+	if err := r.checkClosed(len(r.segs) - 1); err != nil {
+		return err
+	}
+	s := r.segs[len(r.segs)-1]
+	t, err := r.readTail(s)
+	if err != nil {
+		return err
+	}
+	if want := r.o.CleanEnd; want != nil && want.End != t.next {
+		return &files.CorruptError{
+			Path: s.path, Pos: t.pos, Reason: "log does not end where it was closed", Want: want.End, Got: t.next,
+		}
+	}
+	if bad := cmp.Or(r.checkEnd(s.base, t), r.checkSize()); bad != nil {
+		return bad
+	}
+	r.tail, r.fromPoint = t, t.next
+	return nil
+}
+
+// readTail loads the index of a segment that will be written to, and finds the segment's end. Zeros that were allocated
+// in advance and never written are cut off.
+func (r *recovery) readTail(s *segment) (tail, error) {
+	f, err := s.file.acquire()
+	if err != nil {
+		return tail{}, err
+	}
+	defer s.file.release()
+	size := s.size.Load()
+	x, pos, err := s.readIndex(f, size, noLimit)
+	if err != nil {
+		return tail{}, err
+	}
+	t, err := s.extend(x, f, pos, s.base, size)
+	if files.IsCorrupt(err) {
+		zero, zerr := zeroFrom(f, t.pos, size)
+		if zerr != nil || !zero {
+			return tail{}, errors.Join(err, zerr)
+		}
+		if err = f.Truncate(t.pos); err == nil {
+			s.unsynced.Store(true)
+			s.size.Store(t.pos)
+		}
+	}
+	if err != nil {
+		return tail{}, err
+	}
+	s.mem.Store(x)
+	return t, nil
+}
+
+// zeroFrom tells whether a file holds nothing but zeros in [pos, end).
+func zeroFrom(f vfs.File, pos, end int64) (bool, error) {
+	zeros, err := trailingZeros(f, pos, end)
+	return err == nil && zeros == pos, err
+}
+
+// loadProducers makes the producer state as of the log's end.
+func (r *recovery) loadProducers() error {
+	end := r.tail.next
+	snapshots, err := r.dir.dropSnapshots(r.snapshots, end)
+	if err != nil {
+		return err
+	}
+	r.renamed = r.renamed || len(snapshots) < len(r.snapshots)
+	r.snapshots = snapshots
+	atMost := end
+	if r.fromPoint < end {
+		atMost = r.fromPoint
+	}
+	derived := map[int][]files.TxnEntry{}
+	from, err := r.abortedFrom()
+	if err != nil {
+		return err
+	}
+	ps, at, err := r.dir.replay(r.segs, r.snapshots, min(atMost, from), end, func(i int, e files.TxnEntry) {
+		if e.Last >= from {
+			derived[i] = append(derived[i], e)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	r.producers, r.snapshotAt = ps, at
+	return r.mendAborted(from, derived)
+}
+
+// loadEpochs reads the epoch file, completes it with what was read of the log, and holds it against the batches. What is
+// damaged or missing is made anew from their headers.
+func (r *recovery) loadEpochs() error {
+	last, err := r.lastEpoch()
+	if err != nil {
+		return err
+	}
+	stored, err := files.ReadEpochFile(r.dir.fs, r.dir.epochPath())
+	whole := err == nil
+	if err != nil && !files.IsCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	start := r.openedStart()
+	list := &epochList{starts: stored, lead: files.EpochStart{Epoch: -1}, last: -1}
+	if whole {
+		list = list.cutEnd(min(r.fromPoint, r.tail.next))
+		for _, e := range r.epochs {
+			list = list.with(e.Epoch, e.Start)
+		}
+		list = list.cutStart(start)
+		if whole, err = epochsMatch(list.starts, r.segs, start, last); err != nil {
+			return err
+		}
+	}
+	if !whole {
+		if stored != nil || files.IsCorrupt(err) {
+			r.o.Logger.Warn("leader epochs are made anew from the batches", "file", r.dir.epochPath())
+		}
+		starts, err := epochsFromHeaders(r.segs, start)
+		if err != nil {
+			return err
+		}
+		if len(starts) == 0 && last >= 0 { // all batches lie below the log start
+			starts = []files.EpochStart{{Epoch: last, Start: start}}
+		}
+		list = &epochList{starts: starts}
+	}
+	r.epochsNew = !slices.Equal(list.starts, stored)
+	r.epochs, r.tail.epoch = list.starts, last
+	return nil
+}
+
+// lastEpoch is the leader epoch of the log's last batch, -1 for none.
+func (r *recovery) lastEpoch() (int32, error) {
+	for i := len(r.segs) - 1; i >= 0; i-- {
+		s := r.segs[i]
+		if s.size.Load() == 0 {
+			continue
+		}
+		epoch := int32(-1)
+		err := s.eachFromLastEntry(func(b located) { epoch = b.epoch })
+		return epoch, err
+	}
+	return -1, nil
+}
+
+// eachFromLastEntry visits the batches from the index's last entry on.
+func (s *segment) eachFromLastEntry(visit func(located)) error {
+	size := s.size.Load()
+	e, ok, err := s.lookup(files.MaxRelOffset)
+	if err != nil {
+		return err
+	}
+	from := s.base
+	if ok {
+		from += int64(e.Rel)
+	}
+	return walkSegment(s, 0, from, 1<<62, func(w *walked) error {
+		if w.pos < size {
+			visit(locate(w.header, w.pos))
+		}
+		return nil
+	})
+}
+
+// openedStart is the log start: what DeleteRecords set, unless that is nonsense.
+func (r *recovery) openedStart() int64 {
+	first := r.segs[0].base
+	if r.o.CleanEnd != nil {
+		return max(first, min(r.o.CleanEnd.Start, r.tail.next))
+	}
+	if r.o.LogStart > r.tail.next {
+		r.o.Logger.Warn("log start lies behind the log's end and is ignored", "offset", r.o.LogStart, "end", r.tail.next)
+		return first
+	}
+	return max(first, r.o.LogStart)
+}
+
+// syncOpened makes durable what recovery found or changed, before anybody can read it: a second crash must not take away
+// what was served in between.
+func (r *recovery) syncOpened() error {
+	for _, s := range r.segs[segmentOf(r.segs, r.fromPoint):] {
+		s.unsynced.Store(r.unsynced)
+		if r.o.Durable { // the transaction index that was left as it is
+			s.abortedSync.Store(false)
+		}
+		if err := errors.Join(s.sync(), s.syncIndex()); err != nil {
+			return err
+		}
+	}
+	if !r.renamed {
+		return nil
+	}
+	return r.dir.fs.SyncDir(r.dir.path)
+}
+
+// readFirstTime reads the timestamp by which the segment's age is told.
+func (s *segment) readFirstTime() error {
+	if s.size.Load() == 0 {
+		return nil
+	}
+	b, ok, err := s.batchAt(0, s.size.Load())
+	if err == nil && ok {
+		s.firstTime = b.maxTime
+	}
+	return err
+}

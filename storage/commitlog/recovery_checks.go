@@ -1,0 +1,121 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// doubt reports that the log may have lost records. The caller destroys the evidence only after it has returned nil.
+func (r *recovery) doubt(format string, args ...any) error {
+	reason := fmt.Sprintf(format, args...)
+	r.o.Logger.Warn("log may be incomplete", "reason", reason)
+	if r.o.OnDoubt == nil || mutant.On(34) {
+		return nil
+	}
+	return r.o.OnDoubt(reason)
+}
+
+// excused reports whether compaction may have left gaps without marks.
+func (r *recovery) excused() bool {
+	return !r.o.Tracked && (r.o.Config.Compact || r.o.Cleaned > 0 || r.thinned)
+}
+
+// checkEmpty decides whether a directory without segments may get a new log.
+func (r *recovery) checkEmpty() error {
+	start := max(0, r.o.LogStart)
+	if bad := r.checkEnd(start, tail{next: start}); bad != nil {
+		return bad
+	}
+	if r.used || len(r.orphans) > 0 {
+		return r.doubt("%s has no segment", r.o.Dir)
+	}
+	return nil
+}
+
+// checkClosed checks that the log begins where it should, and that its first n segments each touch the next one.
+func (r *recovery) checkClosed(n int) error {
+	if bad := r.checkStart(); bad != nil {
+		return bad
+	}
+	if e := r.o.CleanEnd; e != nil && e.Size == r.Size && r.o.Tracked {
+		return nil
+	}
+	for i, s := range r.segs[:n] {
+		if err := r.checkClosedSegment(s, r.segs[i+1].base); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *recovery) checkClosedSegment(s *segment, next int64) error {
+	if orphan, ok := r.orphanIn(s.base, next); ok && r.o.Tracked {
+		return r.missing(orphan, next)
+	} else if !ok && (r.excused() || next <= max(r.gaps.compacted.get(), r.leastStart())) {
+		r.lastSeamGap = next
+		return nil
+	}
+	t, err := segmentEnd(s, next)
+	if err != nil && (r.o.Tracked || !files.IsCorrupt(err)) {
+		return err
+	}
+	if bad := r.checkSeam(s.base, t, next, !r.o.Tracked); bad != nil {
+		return bad
+	}
+	if t.next == next {
+		return nil
+	}
+	// The topic may once have been compacted, and nothing records that.
+	if r.lastSeamGap = next; r.o.Clean || r.excused() {
+		return nil
+	}
+	return r.doubt("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
+}
+
+// checkRecovered checks the end that recovery found, and reports signs of loss that are no proof of it.
+func (r *recovery) checkRecovered() error {
+	last, end := r.segs[len(r.segs)-1], r.tail.next
+	if bad := r.checkEnd(last.base, r.tail); bad != nil {
+		return bad
+	}
+	if want, record := r.recordedEnd(); end < want {
+		return r.doubt("%s ends at offset %d, below its %s %d", last.path, end, record, want)
+	}
+	if orphan, ok := r.orphanIn(r.leastStart(), noLimit); ok {
+		return r.doubt("%s is missing, though its index is there", r.path(orphan))
+	}
+	// A snapshot at the end and above the recovery point suggests a roll whose segment is gone. It is no proof: a kill
+	// shortly after a stop began, a move or a large sync leaves one too.
+	if n := len(r.snapshots); n > 0 && r.o.SameBoot {
+		if at := r.snapshots[n-1]; at > end || at == end && at > max(last.base, r.o.RecoveryPoint) {
+			return r.doubt("%s ends at offset %d, and no segment follows the snapshot at %d", last.path, end, at)
+		}
+	}
+	return nil
+}
+
+// track removes stale files and marks the gaps that the log has now. From then on any other gap is damage.
+func (r *recovery) track() error {
+	fsys, dir := r.o.FS, r.o.Dir
+	first, last := r.segs[0].base, r.segs[len(r.segs)-1].base
+	var err error
+	if r.disputed {
+		err = fsys.Remove(filepath.Join(dir, disputedFile))
+	}
+	for _, base := range r.orphans {
+		if base != first { // else the segment was made just now
+			err = errors.Join(err, removeFiles(fsys, dir, base), fsys.SyncDir(dir))
+		}
+	}
+	if !r.o.Tracked {
+		if r.excused() {
+			r.lastJump = r.tail.next
+		}
+		err = errors.Join(err, r.gaps.compacted.raise(fsys, dir, r.lastSeamGap), r.gaps.skipped.raise(fsys, dir, r.lastJump))
+	}
+	return errors.Join(err, r.gaps.deleted.raise(fsys, dir, first), r.gaps.lowerTo(fsys, dir, first, last))
+}

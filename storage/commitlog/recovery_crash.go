@@ -1,0 +1,254 @@
+package commitlog
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// recover reads the log from the recovery point on, after a stop that was not clean. What lies below was on disk, so it
+// is not read, and nothing there is ever cut. Behind it, bytes that never reached the disk are cut off; bytes that did
+// and changed since are damage: see badTail.
+func (r *recovery) recover() error {
+	point := max(r.o.RecoveryPoint, r.segs[0].base)
+	r.fromPoint = point
+	if err := r.checkClosed(segmentOf(r.segs, point)); err != nil {
+		return err
+	}
+	for i := segmentOf(r.segs, point); i < len(r.segs); i++ {
+		t, err := r.recoverSegment(i, point)
+		if err != nil {
+			return err
+		}
+		r.tail = t
+		if i+1 == len(r.segs) {
+			break
+		}
+		if err := r.recoverSeam(i); err != nil {
+			return err
+		}
+		if i+1 < len(r.segs) {
+			if err := r.segs[i].close(); err != nil { // it stays in memory
+				r.o.Logger.Warn("index of a closed segment not written", "segment", r.segs[i].stem, "err", err)
+			}
+		}
+	}
+	r.fromPoint = min(point, r.tail.next)
+	return r.checkRecovered()
+}
+
+// recoverSegment checks the batches of segment i from point on, cuts what may be cut, and loads its index.
+func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
+	s := r.segs[i]
+	f, err := s.file.acquire()
+	if err != nil {
+		return tail{}, err
+	}
+	defer s.file.release()
+	size := s.size.Load()
+	x, pos, err := s.readIndex(f, size, point)
+	if err != nil {
+		return tail{}, err
+	}
+	if err := bypassCache(s, f, pos, point, r.o.Durable); err != nil {
+		return tail{}, r.health.syncDirFailed(err)
+	}
+	t, err := r.checkBatches(s, x, f, pos, point)
+	if files.IsCorrupt(err) {
+		err = r.cutTorn(i, f, t, err)
+	}
+	if err != nil {
+		return tail{}, err
+	}
+	s.mem.Store(x)
+	return t, nil
+}
+
+// bypassCache makes the next reads of a segment come from the disk, if it has anything from offset point on. After a
+// failed sync the page cache shows bytes that the disk never got. Only clean pages can be dropped, so a sync comes first.
+func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
+	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
+	defer sc.close()
+	h, err := sc.header()
+	for ; err == nil && h.NextOffset() <= point; h, err = sc.header() {
+		sc.skip(h)
+	}
+	if err == io.EOF {
+		return nil
+	}
+	drop := func(f vfs.File, from int64) (err error) {
+		if !synced {
+			err = f.Sync()
+		}
+		if !mutant.On(35) {
+			f.DropCache(from)
+		}
+		return err
+	}
+	if err := drop(f, sc.pos); err != nil || !s.hasAborted.Load() {
+		return err
+	}
+	txns, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(drop(txns, 0), txns.Close())
+}
+
+// checkBatches walks a segment from pos on, with checksums from offset point on, and notes what it finds.
+func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point int64) (tail, error) {
+	sc := newScan(f, s.path, pos, s.size.Load(), s.base, recoverChunk)
+	defer sc.close()
+	sc.sparse = true
+	interval := int(r.dir.config.Load().IndexIntervalBytes)
+	t := tail{pos: pos, next: s.base, epoch: -1}
+	for {
+		h, err := sc.header()
+		if err == io.EOF {
+			return t, nil
+		}
+		if err == nil && h.NextOffset() > point {
+			sc.sparse = false
+			h, err = r.checkBatch(sc, h, t)
+		}
+		if err != nil {
+			return t, err
+		}
+		if h.LastOffset()-s.base > files.MaxRelOffset {
+			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
+		}
+		x.note(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
+		sc.skip(h)
+		t.pos, t.next = sc.pos, sc.next
+	}
+}
+
+// checkBatch checks the batch at hand: its checksum, and what that does not cover.
+func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
+	b, err := sc.whole(h)
+	if err == nil {
+		err = sc.checksum(b)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.thinned = r.thinned || thinned(b)
+	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsJump(base) && !r.excused() {
+		// Compaction shifts all batches that follow a gap. Damage to a base offset shifts one.
+		b = slices.Clone(b[:batch.HeaderSize]) // peek moves the buffer
+		next, ok, err := sc.peek(b)
+		if i := segmentOf(r.segs, t.next) + 1; !ok && i < len(r.segs) {
+			next.base, ok = r.segs[i].base, true
+		}
+		if err != nil {
+			return nil, err
+		}
+		if !ok || next.base < b.NextOffset() {
+			return nil, sc.bad("offset jumps", t.next, base)
+		}
+		r.thinned = true
+	}
+	if n := len(r.epochs); n > 0 && b.LeaderEpoch() >= 0 && b.LeaderEpoch() < r.epochs[n-1].Epoch {
+		return nil, &files.CorruptError{
+			Path: sc.path, Pos: sc.pos, Reason: "leader epoch goes back",
+			Want: int64(r.epochs[n-1].Epoch), Got: int64(b.LeaderEpoch()), Intact: true,
+		}
+	}
+	if n := len(r.epochs); b.LeaderEpoch() >= 0 && (n == 0 || b.LeaderEpoch() > r.epochs[n-1].Epoch) {
+		r.epochs = append(r.epochs, files.EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
+	}
+	return b, nil
+}
+
+// thinned reports whether compaction has removed records from b.
+func thinned(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
+
+// recoverSeam handles a gap behind segment i. After a power cut, and above the recovery point, it is the tail of a file
+// that did not reach the disk although the next file did.
+func (r *recovery) recoverSeam(i int) error {
+	next, end := r.segs[i+1].base, r.tail.next
+	bad := r.checkSeam(r.segs[i].base, r.tail, next, r.excused() || next-end > files.MaxRelOffset)
+	if bad == nil {
+		if end < next {
+			r.lastSeamGap = next
+		}
+		return nil
+	}
+	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.fromPoint {
+		return bad
+	}
+	return r.dropOpened(i + 1)
+}
+
+// cutTorn truncates segment i behind its last sound batch and drops all later segments, if the rest was never written
+// completely. Otherwise it returns bad, the error of the batch at t.
+func (r *recovery) cutTorn(i int, f vfs.File, t tail, bad error) error {
+	s, later := r.segs[i], r.segs[i+1:]
+	rest, err := readBadTail(s, f, t)
+	if err != nil {
+		return err
+	}
+	if complete := rest.unused() && len(later) > 0 && later[0].base == t.next; !complete {
+		if err := r.mayCut(rest, later, bad); err != nil && !mutant.On(7) {
+			return err
+		}
+		if err := r.dropOpened(i + 1); err != nil {
+			return err
+		}
+	}
+	if !rest.unused() {
+		r.o.Logger.Warn("torn tail is cut off", "file", s.path, "pos", t.pos, "bytes", s.size.Load()-t.pos)
+	}
+	if err := f.Truncate(t.pos); err != nil {
+		return err
+	}
+	s.size.Store(t.pos)
+	r.unsynced = true
+	return nil
+}
+
+// mayCut returns nil if rest and the later segments may be removed.
+func (r *recovery) mayCut(rest *badTail, later []*segment, bad error) error {
+	var c *files.CorruptError
+	if rest.next < r.fromPoint || errors.As(bad, &c) && c.Intact {
+		return bad
+	}
+	if !r.o.SameBoot || mutant.On(30) {
+		if lost, err := rest.lostInPowerCut(later); err != nil || !lost {
+			return cmp.Or(err, bad)
+		}
+		return nil
+	}
+	if len(later) > 0 || !rest.interrupted() {
+		return bad
+	}
+	if short := r.checkEnd(rest.s.base, rest.tail); short != nil {
+		return short
+	}
+	if rest.unused() || rest.endsAtPage() {
+		return nil
+	}
+	return r.doubt("%s ends inside the batch at position %d", rest.s.path, rest.pos)
+}
+
+// dropOpened removes the segments from i on, the last one first, so that a crash in between leaves no gap.
+func (r *recovery) dropOpened(i int) error {
+	for n := len(r.segs) - 1; n >= i; n-- {
+		s := r.segs[n]
+		r.o.Logger.Warn("segment behind a torn tail is removed", "file", s.path, "bytes", s.size.Load())
+		s.retire()
+		if err := errors.Join(removeFiles(r.dir.fs, r.dir.path, s.base), r.dir.fs.SyncDir(r.dir.path)); err != nil {
+			return err
+		}
+		r.unsynced = true
+	}
+	r.segs = r.segs[:i]
+	return nil
+}

@@ -1,0 +1,250 @@
+package commitlog
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"math/bits"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// badTail is the part of a segment that begins with its first bad batch. It tells a write that never completed, which
+// may be cut off, from damage. Cutting at the first bad checksum instead would drop all acknowledged records behind one
+// damaged byte (Protocol-Aware Recovery, FAST 18).
+type badTail struct {
+	tail
+	s     *segment
+	size  int64  // of the file
+	zeros int64  // from here to its end the file holds only zeros
+	sound int64  // position of the next sound batch, or size
+	p     []byte // the bytes from pos to sound; of trailing zeros at most two pages
+	// sectors is p with the rest of its last sector: a hole may cover the leading zeros of the next sound batch.
+	sectors []byte
+}
+
+// maxJudged bounds badTail.p.
+const maxJudged = 128 << 20
+
+func readBadTail(s *segment, f vfs.File, t tail) (b *badTail, err error) {
+	b = &badTail{tail: t, s: s, size: s.size.Load()}
+	if b.zeros, err = trailingZeros(f, t.pos, b.size); err != nil || b.unused() {
+		return b, err
+	}
+	if b.sound, err = nextSound(f, s.path, t.pos+1, b.size, t.next+1); err != nil {
+		return nil, err
+	}
+	end := min(b.sound, b.zeros+2*pageSize, t.pos+maxJudged)
+	b.sectors = make([]byte, min(b.size, roundUp(end, sectorSize))-t.pos)
+	if n, err := f.ReadAt(b.sectors, t.pos); n < len(b.sectors) {
+		return nil, err
+	}
+	b.p = b.sectors[:end-t.pos]
+	return b, nil
+}
+
+// trailingZeros returns the position in [pos, end] from which a file holds only zeros up to end.
+func trailingZeros(f vfs.File, pos, end int64) (int64, error) {
+	buf := make([]byte, min(recoverChunk, end-pos))
+	for end > pos {
+		p := buf[:min(int64(len(buf)), end-pos)]
+		end -= int64(len(p))
+		if n, err := f.ReadAt(p, end); n < len(p) {
+			return 0, err
+		}
+		if n := len(bytes.TrimRight(p, "\x00")); n > 0 {
+			return end + int64(n), nil
+		}
+	}
+	return pos, nil
+}
+
+// unused reports whether the tail is only zeros: room that was allocated in advance.
+func (b *badTail) unused() bool { return b.zeros == b.pos }
+
+// endsAtPage reports whether the written bytes end at a page border, as they do when a write is interrupted.
+func (b *badTail) endsAtPage() bool {
+	return b.zeros%pageSize == 0 || b.size%pageSize == 0 && b.size < b.batchEnd()
+}
+
+// batchEnd is where the bad batch ends according to its length, and at least behind its header.
+func (b *badTail) batchEnd() int64 {
+	if len(b.p) < batch.HeaderSize {
+		return b.pos + batch.HeaderSize
+	}
+	return b.pos + max(batch.HeaderSize, 12+int64(int32(binary.BigEndian.Uint32(b.p[8:]))))
+}
+
+// hasHeader reports whether the tail begins like a batch.
+func (b *badTail) hasHeader() bool {
+	return len(b.p) >= batch.HeaderSize && batch.Batch(b.p).Magic() == 2
+}
+
+// written reports whether the checksum proves that the whole batch was written: it matches, so that the damage lies in
+// front of it, or it differs by one flipped bit.
+func (b *badTail) written() bool {
+	if len(b.p) < batch.MinSize {
+		return false
+	}
+	if b.batchEnd() == b.pos+int64(len(b.p)) {
+		return rotten(b.p)
+	}
+	n := int(max(batch.MinSize, min(int64(len(b.p)), b.zeros-b.pos)))
+	want, sum := batch.Batch(b.p).CRC(), crc32.Checksum(b.p[21:n], castagnoli)
+	for ; sum != want && n < len(b.p); n++ { // the batch may end with zeros of its own
+		sum = crc32.Update(sum, castagnoli, b.p[n:n+1])
+	}
+	return sum == want
+}
+
+// incomplete reports whether the bad batch is the file's last and lacks its end: the file ends inside it, or zeros reach
+// from a multiple of unit inside it to the end of the file.
+func (b *badTail) incomplete(unit int64) bool {
+	end := min(b.size, roundUp(b.zeros, unit))
+	return b.sound == b.size && end < b.batchEnd() && (end < b.pos+batch.HeaderSize || b.hasHeader())
+}
+
+// interrupted reports whether a killed process can have left the tail.
+func (b *badTail) interrupted() bool { return b.unused() || b.incomplete(pageSize) && !b.written() }
+
+// lostInPowerCut reports whether a power cut can have left the tail. Nothing behind a hole was synced, so sound batches
+// may go with it.
+func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
+	switch {
+	case b.unused() || b.beginsWithHole():
+		return true, nil
+	case b.written():
+		return false, nil
+	case b.incomplete(sectorSize) || b.hasHole():
+		return true, nil
+	case b.sound < b.size || b.hasHeader():
+		return false, nil
+	}
+	for _, s := range later {
+		if found, err := s.startsSound(b.next + 1); err != nil || found {
+			return false, err
+		}
+	}
+	return true, nil // no batch at all: some file systems expose old blocks at the end of a file
+}
+
+// beginsWithHole reports whether the sector in which the batch begins is still as it was before the batch was appended.
+// Such a hole may be only a few bytes long. The leading zeros of a small offset are none.
+func (b *badTail) beginsWithHole() bool {
+	head := b.p[:min(int64(len(b.p)), roundUp(b.pos+1, sectorSize)-b.pos)]
+	return files.AllZero(head) && !bytes.HasPrefix(binary.BigEndian.AppendUint64(nil, uint64(b.next)), head)
+}
+
+// minHole is the least number of zeros in front of a page border that count as a hole. Records often have a few.
+const minHole = 64
+
+// hasHole looks in the bad batch for an aligned sector of zeros, or minHole zeros up to a page border.
+func (b *badTail) hasHole() bool {
+	last := min(b.pos+int64(len(b.sectors)), roundUp(b.batchEnd(), sectorSize))
+	for end := roundUp(b.pos+1, sectorSize); end <= last; end += sectorSize {
+		n := int64(sectorSize)
+		if end%pageSize == 0 {
+			n = minHole
+		}
+		if mutant.On(36) {
+			n = 1
+		}
+		if end-n >= b.pos && files.AllZero(b.sectors[end-n-b.pos:end-b.pos]) {
+			return true
+		}
+	}
+	return false
+}
+
+func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
+
+// rotten tells whether p would be a sound batch if its length were right, or one of its bits were not flipped.
+func rotten(p []byte) bool {
+	if len(p) < batch.MinSize {
+		return false
+	}
+	b := batch.Batch(p)
+	diff := b.CRC() ^ crc32.Checksum(p[21:], castagnoli)
+	if bits.OnesCount32(diff) <= 1 { // none: length or magic; one: in the checksum itself
+		return true
+	}
+	// A flipped bit shows in the checksum as the polynomial's remainder at its distance from the end. Going back from
+	// the difference bit by bit, the remainder becomes 1 where that bit is. For CRC-32C no two distances have the same.
+	const poly = crc32.Castagnoli
+	for range 8 * len(p[21:]) {
+		if diff&(1<<31) != 0 {
+			diff = (diff^poly)<<1 | 1
+		} else {
+			diff <<= 1
+		}
+		if diff == 1 {
+			return true
+		}
+	}
+	return false
+}
+
+const (
+	pageSize   = 4096 // what the system writes as a whole
+	sectorSize = 512  // what a disk does
+)
+
+// nextSound looks at every byte from pos on for the beginning of a batch with an offset of at least next and a right
+// checksum. It returns where that is, or end.
+func nextSound(f vfs.File, path string, pos, end, next int64) (int64, error) {
+	buf := make([]byte, 1<<20)
+	for pos+batch.MinSize <= end {
+		p := buf[:min(int64(len(buf)), end-pos)]
+		if n, err := f.ReadAt(p, pos); n < len(p) {
+			return 0, err
+		}
+		last := len(p) - batch.HeaderSize
+		for i := 0; i <= last; i++ {
+			k := bytes.IndexByte(p[i+16:last+17], 2) // the magic byte: rare enough to skip to
+			if k < 0 {
+				break
+			}
+			i += k
+			if ok, err := soundAt(f, path, p[i:], pos+int64(i), end, next); err != nil || ok {
+				return pos + int64(i), err
+			}
+		}
+		pos += int64(last) + 1
+	}
+	return end, nil
+}
+
+// soundAt tells whether a sound batch begins at pos, where p are the first bytes.
+func soundAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool, error) {
+	base, size := int64(binary.BigEndian.Uint64(p)), 12+int64(int32(binary.BigEndian.Uint32(p[8:])))
+	if base < next || base-next > files.MaxRelOffset || size < batch.MinSize || pos+size > end {
+		return false, nil
+	}
+	sc := newScan(f, path, pos, end, next, headerChunk)
+	defer sc.close()
+	_, err := sc.checked()
+	if files.IsCorrupt(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// startsSound tells whether a segment begins with a sound batch of at least offset next.
+func (s *segment) startsSound(next int64) (bool, error) {
+	if s.size.Load() < batch.MinSize {
+		return false, nil
+	}
+	f, err := s.file.acquire()
+	if err != nil {
+		return false, err
+	}
+	defer s.file.release()
+	var p [batch.HeaderSize]byte
+	if _, err := f.ReadAt(p[:], 0); err != nil {
+		return false, err
+	}
+	return soundAt(f, s.path, p[:], 0, s.size.Load(), next)
+}

@@ -1,0 +1,55 @@
+package commitlog
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
+)
+
+func TestWhatRecoveryMayCut(t *testing.T) {
+	size := len(fixture.Spec{Size: 3000}.Build()) // five batches; the second spans the first page border, the last the third
+	zero := func(from, to int) func([]byte) []byte {
+		return func(p []byte) []byte { clear(p[from:to]); return p }
+	}
+	const damage = -1
+	for name, c := range map[string]struct {
+		change      func([]byte) []byte
+		kill, power int64 // the log's end
+		doubt       bool  // after a kill
+	}{
+		"unused room":              {func(p []byte) []byte { return append(p, make([]byte, 9000)...) }, 5, 5, false},
+		"ends at a page":           {func(p []byte) []byte { return p[:2*pageSize] }, 2, 2, false},
+		"ends elsewhere":           {func(p []byte) []byte { return p[:9000] }, 2, 2, true},
+		"zeros from a page on":     {zero(2*pageSize, 5*size), 2, 2, false},
+		"zeros from a sector on":   {zero(3*pageSize+sectorSize, 5*size), damage, 4, false},
+		"one zero before a page":   {zero(pageSize-1, pageSize), damage, damage, false},
+		"63 zeros before a page":   {zero(pageSize-63, pageSize), damage, damage, false},
+		"64 zeros before a page":   {zero(pageSize-64, pageSize), damage, 1, false},
+		"a sector of zeros":        {zero(pageSize, pageSize+sectorSize), damage, 1, false},
+		"a byte of the last batch": {zero(5*size-9, 5*size-8), damage, damage, false},
+		"garbage behind the end":   {func(p []byte) []byte { return append(p, bytes.Repeat([]byte{7}, 99)...) }, damage, 5, false},
+	} {
+		for sameBoot, want := range map[bool]int64{true: c.kill, false: c.power} {
+			disk := fixture.NewDisk(1)
+			l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
+			for range 5 {
+				mustAppend(t, l, fixture.Spec{Size: 3000})
+			}
+			disk.KillProcess()
+			file := files.SegmentName(0) + files.SuffixLog
+			before := c.change(logtest.Contents(t, disk, file))
+			logtest.Put(t, disk, file, before)
+			doubt := false
+			l, err := tryOpen(disk, func(o *Options) {
+				o.SameBoot, o.Tracked, o.OnDoubt = sameBoot, true, func(string) error { doubt = true; return nil }
+			})
+			if want == damage && (!files.IsCorrupt(err) || !bytes.Equal(before, logtest.Contents(t, disk, file))) ||
+				want != damage && (err != nil || l.End() != want || doubt != (c.doubt && sameBoot)) {
+				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, doubt, want)
+			}
+		}
+	}
+}

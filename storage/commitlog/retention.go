@@ -1,0 +1,270 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// retention deletes old segments: by age, by size, or because the log start offset has passed them.
+type retention struct {
+	*state
+	writer    *writer
+	trash     *Trash
+	compactor *Compactor
+	leftover  []*segment // removed from the list, but their files are not renamed yet; guarded by state.syncing
+	held      atomic.Pointer[Held]
+}
+
+// AdvanceStart makes to the first offset of the log (DeleteRecords): at most the high watermark. It never goes back, and
+// what lies below is deleted, segment by segment, by Tend.
+func (l *Log) AdvanceStart(to int64) error {
+	if err := l.readyToWrite(); err != nil {
+		return err
+	}
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	if to < 0 || to > l.hw.Load() {
+		return &OffsetRangeError{Offset: to, Start: l.start.Load(), End: l.hw.Load()}
+	}
+	l.writer.raiseStartLocked(to)
+	first := l.segments.all()[0]
+	if trimmed := l.dir().trimmed; trimmed != nil && to > first.base && to >= l.segments.endOf(first, l.End()) {
+		trimmed()
+	}
+	return nil
+}
+
+func (w *writer) raiseStartLocked(to int64) {
+	if to <= w.start.Load() {
+		return
+	}
+	w.start.Store(to)
+	e := w.epochs.Load()
+	if c := e.cutStart(to); c != e {
+		w.epochs.Store(c)
+		w.mu.epochsDirty = true
+	}
+}
+
+// Tend does what time brings: it rolls an old active segment, deletes segments that are too old or too many or below the
+// log start, syncs after flush.ms, forgets producers, unlinks files. It is the only periodic call.
+//
+// A segment is as old as its largest timestamp, but a timestamp ahead of the clock counts for no more than the time of
+// the last write (KAFKA-6482). Nothing at or above the high watermark is deleted; the size bound never takes the active
+// segment.
+func (l *Log) Tend(now time.Time) error {
+	if !l.segments.loaded() && l.segments.bytes.Load() == 0 {
+		return l.health.check()
+	}
+	if err := l.Load(); err != nil {
+		return err
+	}
+	defer l.health.report()
+	err := l.retention.retain(now)
+	c := l.config.Load()
+	l.writer.mu.Lock()
+	if err == nil && l.health.check() == nil {
+		err = l.writer.rollAgedLocked(now)
+		l.writer.mu.producers.Expire(now, c.ProducerExpiry)
+	}
+	l.writer.mu.Unlock()
+	if at := l.OldestUnsynced(); err == nil && c.FlushInterval > 0 && !at.IsZero() && now.Sub(at) >= c.FlushInterval {
+		err = l.Sync()
+	}
+	if err == nil {
+		l.retention.lookWhatHolds(now)
+	}
+	return errors.Join(err, l.trash.Unlink(now))
+}
+
+// retain deletes what need not be kept.
+func (r *retention) retain(now time.Time) error {
+	r.syncing.Lock()
+	defer r.syncing.Unlock()
+	if len(r.leftover) > 0 {
+		if err := r.deleteLeftover(now); err != nil {
+			return err
+		}
+	}
+	x, err := r.deletable(now)
+	if err != nil || x.segments == 0 {
+		return err
+	}
+	r.writer.mu.Lock()
+	if err = r.health.check(); err == nil && x.end == r.end.Load() { // the active segment goes too
+		err = files.IgnoreDiskFull(r.writer.rollLocked(x.end, now))
+	}
+	segs := r.segments.all()
+	r.writer.mu.Unlock()
+	n := min(x.segments, segmentOf(segs, x.end)) // not a segment that was appended to meanwhile
+	if err != nil || n == 0 {
+		return err
+	}
+	return r.deleteOldest(segs, n, x.reasons, now)
+}
+
+// deleteOldest deletes the first n segments. On a full disk one of their time indexes becomes the mark of the deletion,
+// and a missing snapshot is written when their room is free.
+func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
+	base := segs[n].base
+	snapshot, err := r.secureSnapshot(segs, base)
+	if err != nil {
+		return err
+	}
+	record := func() error {
+		err := r.gaps.deleted.raise(r.fs(), r.path(), base)
+		if err == nil && snapshot != nil {
+			err = files.WriteAtomic(r.fs(), r.dir().snapshotPath(base), snapshot)
+		}
+		return err
+	}
+	noRoom := record()
+	if err := files.IgnoreDiskFull(noRoom); err != nil {
+		return err
+	}
+	r.writer.mu.Lock()
+	left := slices.Clone(r.segments.all()[n:]) // it may have grown
+	r.writer.raiseStartLocked(base)
+	r.segments.replace(left)
+	r.writer.mu.Unlock()
+	for _, s := range segs[:n] {
+		s.retireFully()
+		if noRoom != nil { // if this fails too, record reports it below
+			_ = r.gaps.deleted.raiseWith(r.fs(), s.stem+files.SuffixTime, base)
+		}
+	}
+	if err := r.deleteSegments(segs[:n], reasons, now); err != nil || noRoom == nil {
+		return err
+	}
+	return errors.Join(r.trash.Unlink(time.Time{}), record())
+}
+
+// secureSnapshot syncs the producer snapshot at base before the batches that it came from go: only time makes a log forget
+// a producer. If that file is missing or damaged, it returns the content for the caller to write.
+func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
+	path := r.dir().snapshotPath(base)
+	p, err := files.ReadIfExists(r.fs(), path)
+	if err != nil {
+		return nil, err
+	}
+	if _, _, ok := producer.DecodeSnapshot(p, defaultMaxProducers); ok {
+		return nil, errors.Join(files.Sync(r.fs(), path), r.fs().SyncDir(r.path()))
+	}
+	names, err := r.dir().names()
+	if err != nil {
+		return nil, err
+	}
+	ps, _, err := r.dir().replay(segs, snapshotsIn(names), base, base, nil)
+	if err != nil {
+		return nil, err
+	}
+	return producer.EncodeSnapshot(ps), nil
+}
+
+// expired describes the segments at the front of a log that may be deleted.
+type expired struct {
+	segments int
+	end      int64 // offset behind them
+	reasons  []string
+}
+
+func (r *retention) deletable(now time.Time) (x expired, err error) {
+	logEnd := r.end.Load() // first: it must not include records that are not looked at
+	segs, c := r.segments.all(), r.config.Load()
+	excess := int64(-1)
+	if c.Delete && c.RetentionBytes >= 0 {
+		excess = r.segments.bytes.Load() - c.RetentionBytes
+	}
+	for i, s := range segs {
+		last, end := i+1 == len(segs), logEnd
+		if !last {
+			end = segs[i+1].base
+		}
+		if end > r.hw.Load() || end <= s.base {
+			break
+		}
+		var reason string
+		switch excess -= s.size.Load(); {
+		case end <= r.start.Load():
+			reason = "below the log start offset"
+		case !last && excess >= 0:
+			reason = fmt.Sprintf("retention.bytes=%d", c.RetentionBytes)
+		case !c.Delete || c.RetentionAge < 0:
+			return x, nil
+		default:
+			if old, err := s.olderThan(c.RetentionAge, now); err != nil || !old {
+				return x, err
+			}
+			reason = fmt.Sprintf("retention.ms=%d", c.RetentionAge.Milliseconds())
+		}
+		x = expired{i + 1, end, slices.Compact(append(x.reasons, reason))}
+	}
+	return x, nil
+}
+
+func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
+	t, _, err := s.maxTime()
+	if err != nil {
+		return false, err
+	}
+	if t < 0 || t > now.UnixMilli() {
+		written, err := s.modified()
+		if err != nil {
+			return false, err
+		}
+		if t < 0 || written < t {
+			t = written
+		}
+	}
+	return now.UnixMilli()-t > age.Milliseconds(), nil
+}
+
+// deleteSegments renames the files of retired segments that have left the list; they are unlinked later, so that a
+// reader that is about to open one still finds it by its descriptor. What there is no descriptor for stays for the next
+// time.
+func (r *retention) deleteSegments(segs []*segment, reasons []string, now time.Time) error {
+	size := totalSize(segs)
+	r.segments.bytes.Add(-size)
+	r.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", r.segments.all()[0].base-1,
+		"segments", len(segs), "bytes", size, "reason", strings.Join(reasons, ", "))
+	r.leftover = append(r.leftover, segs...)
+	return r.deleteLeftover(now)
+}
+
+func (r *retention) deleteLeftover(now time.Time) error {
+	due := now.Add(r.config.Load().FileDeleteDelay)
+	for ; len(r.leftover) > 0; r.leftover = r.leftover[1:] {
+		s := r.leftover[0]
+		names := []string{s.path, s.stem + files.SuffixIndex, s.stem + files.SuffixTime, s.stem + files.SuffixTxn}
+		if s.base < r.start.Load() {
+			names = append(names, s.stem+files.SuffixSnapshot)
+		}
+		for _, f := range names {
+			if err := r.trash.doom(f, due); err != nil {
+				return r.health.fail(err)
+			}
+		}
+		// One by one, the oldest first: whatever a power cut leaves is the end of the log, without a gap.
+		if err := r.dir().syncDir(); err != nil {
+			return r.health.syncDirFailed(err)
+		}
+	}
+	return r.dropOldSnapshots()
+}
+
+// dropOldSnapshots removes snapshots in front of the first segment: no replay can begin there.
+func (r *retention) dropOldSnapshots() error {
+	names, err := r.dir().snapshotFiles(0, r.segments.all()[0].base)
+	for _, f := range names {
+		err = errors.Join(err, r.fs().Remove(filepath.Join(r.path(), f)))
+	}
+	return err
+}

@@ -1,0 +1,136 @@
+package commitlog
+
+import (
+	"hash/fnv"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// rollLocked closes the active segment and begins a new one at base.
+//
+// What is kept beside the log (index, snapshot) may fail to be written: it is made anew when it is missing. Only the new
+// log file must be there.
+func (w *writer) rollLocked(base int64, now time.Time) error {
+	old := w.segments.active()
+	if base == old.base { // empty, and its name is taken
+		return nil
+	}
+	if err := w.writeSnapshotLocked(base); err != nil {
+		w.o.Logger.Warn("producer snapshot not written", "offset", base, "err", err)
+	}
+	if old.overhangs() {
+		if err := w.trimForGood(old); err != nil {
+			return err
+		}
+	}
+	if base > w.end.Load() { // a follower copies a gap that is wider than a segment can be
+		if err := w.gaps.compacted.raise(w.fs(), w.path(), base); err != nil {
+			return w.health.writeFailed(err)
+		}
+	}
+	s, err := createSegment(w.dir(), base)
+	if err != nil {
+		return w.health.writeFailed(err)
+	}
+	s.created = now.UnixMilli()
+	segs := append(slices.Clip(w.segments.all()), s)
+	w.segments.replace(segs)
+	if err := old.close(); err != nil {
+		w.o.Logger.Warn("index of a closed segment not written", "segment", old.stem, "err", err)
+	}
+	return nil
+}
+
+// close ends the segment's index, which goes from memory to its files. If they cannot be written it stays in memory.
+func (s *segment) close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	x := s.mem.Load()
+	if x == nil {
+		return nil
+	}
+	x.noteTime()
+	s.indexDirty.Store(true)
+	if err := s.flushIndexLocked(x); err != nil {
+		return err
+	}
+	s.useDiskLocked(x)
+	return nil
+}
+
+// fits tells whether a batch with that last offset can go to the active segment, behind pending bytes that are about to
+// be written. Kafka: LogSegment.shouldRoll.
+func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now time.Time) bool {
+	c, have := w.config.Load(), s.size.Load()+int64(pending)
+	if last-s.base > files.MaxRelOffset {
+		return false
+	}
+	if have == 0 {
+		return true
+	}
+	return have+int64(len(b)) <= int64(c.SegmentBytes) && !w.aged(s, b.MaxTimestamp(), now) &&
+		!s.mem.Load().full(c.SegmentIndexBytes)
+}
+
+// aged tells whether the active segment is older than segment.ms: by record time when its first batch and the next one
+// have one, by the clock otherwise.
+func (w *writer) aged(s *segment, maxTime int64, now time.Time) bool {
+	c := w.config.Load()
+	limit := c.segmentAge(s).Milliseconds()
+	if s.firstTime >= 0 && maxTime >= 0 {
+		return maxTime-s.firstTime > limit
+	}
+	return now.UnixMilli()-s.created > limit
+}
+
+// segmentAge is how old an active segment may become: of a compacted log no older than max.compaction.lag.ms, since only
+// closed segments are compacted (KIP-354).
+func (c *Config) segmentAge(s *segment) time.Duration {
+	age := c.SegmentAge - jitter(s, c.SegmentJitter)
+	if c.Compact {
+		return min(age, c.MaxCompactionLag)
+	}
+	return age
+}
+
+// jitter spreads the rolls of segments that began at the same time. It depends on the file's name alone, so that every
+// replica and every run agree.
+func jitter(s *segment, most time.Duration) time.Duration {
+	if most <= 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(s.stem))
+	return time.Duration(h.Sum64() % uint64(most))
+}
+
+// rollAged rolls the active segment when it is as old as it may get.
+func (w *writer) rollAged(now time.Time) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err := w.health.check(); err != nil {
+		return err
+	}
+	return w.rollAgedLocked(now)
+}
+
+// rollAgedLocked rolls the active segment when it is older than segment.ms by the clock. Old record timestamps do not
+// make it older: a replay of history would get a new segment with every check.
+func (w *writer) rollAgedLocked(now time.Time) error {
+	s := w.segments.active()
+	if s.size.Load() == 0 {
+		return nil
+	}
+	first := s.created
+	if s.firstTime > first && s.firstTime < now.UnixMilli() {
+		first = s.firstTime
+	}
+	c := w.config.Load()
+	if now.UnixMilli()-first <= c.segmentAge(s).Milliseconds() {
+		return nil
+	}
+	return w.rollLocked(w.end.Load(), now)
+}

@@ -1,0 +1,84 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Damage is what was found wrong in a log: its bytes from a position on are not what was written.
+type Damage struct {
+	From, To int64 // offsets that cannot be trusted; To is the end of the segment
+	Err      error // a *CorruptError
+}
+
+// Damaged is what the scrubber, the cleaner or a read found wrong in the log, nil when nothing was. TruncateAll, after which the
+// log is copied from another replica, forgets it.
+func (l *Log) Damaged() *Damage { return l.damage.Load() }
+
+// MarkDamaged records damage and reports whether it is the first.
+func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &d) }
+
+// ScrubHooks is what a walk over segments calls.
+type ScrubHooks struct {
+	Pace     func(bytes int64) error // returns when the next bytes may be read
+	Verified func(Sum)               // told of ranges that are as they were written
+}
+
+// Scrub verifies the checksums of all closed segments and returns the first damage. It skips a log that has failed or is
+// known to be damaged, and stops without an error when ctx ends.
+func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
+	if l.Size() == 0 || l.Damaged() != nil || l.Load() != nil {
+		return nil, nil
+	}
+	for _, s := range l.segments.all() {
+		if s.mem.Load() != nil && s == l.segments.active() {
+			break
+		}
+		dmg, err := s.scrub(l.segments.endOf(s, l.End()), w)
+		switch {
+		case dmg != nil && !s.file.retired():
+			return dmg, nil
+		case ctx.Err() != nil:
+			return nil, nil
+		case err != nil && !errors.Is(err, errRetired):
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+// scrub checks every batch of a closed segment, which ends before offset end.
+func (s *segment) scrub(end int64, w ScrubHooks) (*Damage, error) {
+	f, err := s.file.acquire()
+	if err != nil {
+		return nil, err
+	}
+	defer s.file.release()
+	sc := newScan(f, s.path, 0, s.size.Load(), s.base, recoverChunk)
+	defer sc.close()
+	sum, from := newSum(s.base), int64(0)
+	for {
+		h, err := sc.checkedBelow(end)
+		if sc.pos > from && (err == io.EOF || sc.pos-from >= sumBytes) {
+			w.Verified(sum)
+			sum, from = newSum(sum.To), sc.pos
+		}
+		if err == io.EOF {
+			return nil, nil
+		}
+		if files.IsCorrupt(err) {
+			return &Damage{From: sc.next, To: end, Err: err}, nil
+		}
+		if err == nil {
+			err = w.Pace(int64(len(h)))
+		}
+		if err != nil {
+			return nil, err
+		}
+		sum.add(h)
+		sc.skip(h)
+	}
+}

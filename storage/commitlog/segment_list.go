@@ -1,0 +1,72 @@
+package commitlog
+
+import (
+	"slices"
+	"sync/atomic"
+)
+
+// segmentList holds a log's segments by ascending base offset. The last one is the active segment, which takes appends.
+// The slice is immutable and is replaced under the append lock.
+type segmentList struct {
+	list  atomic.Pointer[[]*segment] // nil until the log is loaded
+	bytes atomic.Int64               // of all segments; known before the log is loaded
+}
+
+func (sl *segmentList) loaded() bool            { return sl.list.Load() != nil }
+func (sl *segmentList) all() []*segment         { return *sl.list.Load() }
+func (sl *segmentList) replace(segs []*segment) { sl.list.Store(&segs) }
+
+func (sl *segmentList) active() *segment {
+	segs := sl.all()
+	return segs[len(segs)-1]
+}
+
+// endOf returns the base offset of the segment after s, or logEnd if there is none.
+func (sl *segmentList) endOf(s *segment, logEnd int64) int64 {
+	segs := sl.all()
+	if i := slices.Index(segs[:len(segs)-1], s); i >= 0 {
+		return segs[i+1].base
+	}
+	return logEnd
+}
+
+func totalSize(segs []*segment) (bytes int64) {
+	for _, s := range segs {
+		bytes += s.size.Load()
+	}
+	return bytes
+}
+
+// segmentOf is the index of the segment that holds offset, or would.
+func segmentOf(segs []*segment, offset int64) int {
+	lo, hi := 0, len(segs)
+	for lo < hi {
+		mid := int(uint(lo+hi) >> 1)
+		if segs[mid].base <= offset {
+			lo = mid + 1
+		} else {
+			hi = mid
+		}
+	}
+	return max(0, lo-1)
+}
+
+// findAt looks for the first batch that ends behind offset in a list of segments that nobody writes to.
+func findAt(segs []*segment, offset int64) (located, bool, error) {
+	for i := segmentOf(segs, offset); i < len(segs); i++ {
+		b, ok, err := segs[i].find(offset, segs[i].size.Load())
+		if ok || err != nil {
+			return b, ok, err
+		}
+	}
+	return located{}, false, nil
+}
+
+// runOf finds a run of segments in a list, -1 when they do not stand there one behind the other.
+func runOf(segs, run []*segment) int {
+	at := slices.Index(segs, run[0])
+	if at < 0 || at+len(run) > len(segs) || !slices.Equal(segs[at:at+len(run)], run) {
+		return -1
+	}
+	return at
+}

@@ -1,0 +1,132 @@
+package commitlog
+
+import (
+	"sort"
+	"sync"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// appendOnly is an array that one goroutine extends while others read it: what was added never changes.
+type appendOnly[T any] struct {
+	cur atomic.Pointer[appendBlock[T]]
+}
+
+type appendBlock[T any] struct {
+	items []T // its length is the capacity
+	n     atomic.Int32
+}
+
+// view is what has been added up to now.
+func (a *appendOnly[T]) view() []T {
+	b := a.cur.Load()
+	if b == nil {
+		return nil
+	}
+	return b.items[:b.n.Load()]
+}
+
+func (a *appendOnly[T]) add(v T) {
+	b := a.cur.Load()
+	if b == nil || int(b.n.Load()) == len(b.items) {
+		b = a.grow(b)
+	}
+	n := b.n.Load()
+	b.items[n] = v
+	b.n.Store(n + 1)
+}
+
+func (a *appendOnly[T]) grow(old *appendBlock[T]) *appendBlock[T] {
+	b := &appendBlock[T]{items: make([]T, 8)}
+	if old != nil {
+		b.items = make([]T, max(len(b.items), 2*len(old.items))) // a block that was replaced may have room for none
+		n := copy(b.items, old.items)
+		b.n.Store(int32(n))
+	}
+	a.cur.Store(b)
+	return b
+}
+
+// set replaces all. Readers keep what they have in hand.
+func (a *appendOnly[T]) set(v []T) {
+	b := &appendBlock[T]{items: v[:len(v):len(v)]}
+	b.n.Store(int32(len(v)))
+	a.cur.Store(b)
+}
+
+// memIndex is the index of the active segment. The segment's writer extends it; readers search it without a lock.
+type memIndex struct {
+	offsets appendOnly[files.OffsetEntry]
+	times   appendOnly[files.TimeEntry]
+	aborted appendOnly[files.TxnEntry]
+
+	max struct { // held for a moment only, so readers may take it
+		sync.Mutex
+		entry files.TimeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
+	}
+
+	sinceEntry int            // log bytes since the last offset entry; for the writer alone
+	written    writtenEntries // guarded by segment.mu
+}
+
+func newMemIndex() *memIndex {
+	x := &memIndex{}
+	x.max.entry.Timestamp = -1
+	return x
+}
+
+// maxTime is the largest timestamp, -1 for none, and the last offset of the first batch that has it.
+func (x *memIndex) maxTime() files.TimeEntry {
+	x.max.Lock()
+	defer x.max.Unlock()
+	return x.max.entry
+}
+
+// note extends the index by a batch that stands at pos. Kafka: LogSegment.append.
+func (x *memIndex) note(rel int32, pos int64, size int, maxTime int64, interval int) {
+	x.max.Lock()
+	if maxTime > x.max.entry.Timestamp {
+		x.max.entry = files.TimeEntry{Timestamp: maxTime, Rel: rel}
+	}
+	x.max.Unlock()
+	if x.sinceEntry > interval {
+		x.offsets.add(files.OffsetEntry{Rel: rel, Pos: int32(pos)})
+		x.noteTime()
+		x.sinceEntry = 0
+	}
+	x.sinceEntry += size
+}
+
+// noteTime adds the segment's largest timestamp when it has grown since the last entry.
+func (x *memIndex) noteTime() {
+	ts, e := x.times.view(), x.maxTime()
+	if e.Timestamp < 0 || len(ts) > 0 && ts[len(ts)-1].Timestamp >= e.Timestamp {
+		return
+	}
+	x.times.add(e)
+}
+
+// full tells whether another entry would exceed segment.index.bytes.
+func (x *memIndex) full(maxBytes int32) bool {
+	return (len(x.offsets.view())+1)*files.OffsetEntrySize > int(maxBytes) || (len(x.times.view())+2)*files.TimeEntrySize > int(maxBytes)
+}
+
+// searchOffsets returns the position of the last batch that ends at or before rel, and that end. ok is false when the
+// search has to begin at the start of the segment.
+func searchOffsets(es []files.OffsetEntry, rel int64) (files.OffsetEntry, bool) {
+	i := sort.Search(len(es), func(i int) bool { return int64(es[i].Rel) > rel })
+	if i == 0 {
+		return files.OffsetEntry{}, false
+	}
+	return es[i-1], true
+}
+
+// searchTimes returns the last entry below timestamp: whatever reaches it stands behind that entry's batch.
+func searchTimes(es []files.TimeEntry, timestamp int64) (files.TimeEntry, bool) {
+	i := sort.Search(len(es), func(i int) bool { return es[i].Timestamp >= timestamp })
+	if i == 0 {
+		return files.TimeEntry{}, false
+	}
+	return es[i-1], true
+}

@@ -1,0 +1,103 @@
+package commitlog
+
+import (
+	"io"
+	"os"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// walked is a batch that walk has come to.
+type walked struct {
+	segment *segment
+	index   int // of segment in the list
+	pos     int64
+	header  batch.Batch // good until the next batch
+	sc      *scan
+}
+
+// whole is the batch with its records, good until the next batch.
+func (w *walked) whole() (batch.Batch, error) { return w.sc.whole(w.header) }
+
+// walk visits the headers of all batches that reach above from and begin below to, in segments that nobody cuts meanwhile.
+func walk(segs []*segment, from, to int64, visit func(*walked) error) error {
+	for i := segmentOf(segs, from); i < len(segs) && segs[i].base < to; i++ {
+		if err := walkSegment(segs[i], i, from, to, visit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func walkSegment(s *segment, index int, from, to int64, visit func(*walked) error) error {
+	size, pos := s.size.Load(), int64(0)
+	if from > s.base {
+		b, ok, err := s.find(from, size)
+		if err != nil || !ok {
+			return err
+		}
+		pos = b.pos
+	}
+	f, err := s.file.acquire()
+	if err != nil {
+		return err
+	}
+	defer s.file.release()
+	w := walked{segment: s, index: index, sc: newScan(f, s.path, pos, size, s.base, recoverChunk)}
+	defer w.sc.close()
+	w.sc.sparse = true
+	for {
+		h, err := w.sc.header()
+		if err == io.EOF || err == nil && h.BaseOffset() >= to {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		w.header, w.pos = h, w.sc.pos
+		size, next := int64(h.Size()), h.NextOffset()
+		if err := visit(&w); err != nil {
+			return err
+		}
+		w.sc.pos, w.sc.next, w.sc.stride = w.sc.pos+size, next, size
+	}
+}
+
+// WalkFile visits the batches of a .log file. bad is set for a wrong checksum, and without a batch for an unreadable rest.
+func WalkFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch.Batch, bad error) error) error {
+	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	size, err := f.Size()
+	if err != nil {
+		return err
+	}
+	sc := newScan(f, path, 0, size, base, recoverChunk)
+	defer sc.close()
+	for {
+		h, err := sc.header()
+		if err == nil {
+			h, err = sc.whole(h)
+		}
+		if err == io.EOF {
+			return nil
+		}
+		if files.IsCorrupt(err) {
+			if zero, zerr := zeroFrom(f, sc.pos, size); zerr == nil && zero {
+				return nil
+			}
+			return visit(sc.pos, nil, err)
+		}
+		if err != nil {
+			return err
+		}
+		if err := visit(sc.pos, h, sc.checksum(h)); err != nil {
+			return err
+		}
+		sc.skip(h)
+	}
+}

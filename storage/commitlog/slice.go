@@ -1,0 +1,142 @@
+package commitlog
+
+import (
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"syscall"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// Slice is a range of bytes in a segment's file. It holds the file open: a segment that is deleted or cut meanwhile
+// stays readable until Release. The zero Slice is empty. A Slice may be copied, but only one copy released.
+type Slice struct {
+	file *resource[vfs.File] // nil for an empty one
+	pos  int64
+	n    int
+}
+
+// Len is the number of bytes.
+func (s *Slice) Len() int { return s.n }
+
+// Release lets go of the file. The Slice is empty afterwards; a second call does nothing.
+func (s *Slice) Release() {
+	if s.file != nil {
+		s.file.release()
+	}
+	*s = Slice{}
+}
+
+// Append appends the bytes to dst, read from the file by pread. The error is io.ErrUnexpectedEOF when the file ends
+// before the range does; dst is as before then.
+func (s *Slice) Append(dst []byte) ([]byte, error) {
+	if s.n == 0 {
+		return dst, nil
+	}
+	have := len(dst)
+	dst = append(dst, make([]byte, s.n)...)
+	n, err := s.file.v.ReadAt(dst[have:], s.pos)
+	if n < s.n {
+		if err == nil || err == io.EOF {
+			err = io.ErrUnexpectedEOF
+		}
+		return dst[:have], err
+	}
+	return dst, nil
+}
+
+// WriteTo sends the bytes to w: to a bare *net.TCPConn by sendfile, from the page cache to the socket, to anything else
+// through a buffer, as also when the file system refuses sendfile.
+// Fewer bytes than Len come only with an error, and then the frame cannot be completed: the caller
+// closes the connection.
+func (s *Slice) WriteTo(w io.Writer) (int64, error) {
+	if s.n == 0 {
+		return 0, nil
+	}
+	if c, ok := w.(*net.TCPConn); ok {
+		if f := s.file.v.Sendfile(); f != nil {
+			n, err := sendfile(c, f, s.pos, s.n)
+			if n > 0 || !errors.Is(err, syscall.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
+				return n, err
+			}
+			if f, ok := s.file.v.(SendfileDisabler); ok {
+				f.DisableSendfile(err)
+			}
+		}
+	}
+	return s.copyTo(w)
+}
+
+// SendfileDisabler is a vfs.File that wants to know when its file system refuses sendfile.
+type SendfileDisabler interface{ DisableSendfile(cause error) }
+
+var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
+
+func (s *Slice) copyTo(w io.Writer) (int64, error) {
+	buf := copyBuffers.Get().(*[64 << 10]byte)
+	defer copyBuffers.Put(buf)
+	sent := 0
+	for sent < s.n {
+		p := buf[:min(len(buf), s.n-sent)]
+		n, err := s.file.v.ReadAt(p, s.pos+int64(sent))
+		if n < len(p) {
+			if err == nil || err == io.EOF {
+				err = io.ErrUnexpectedEOF
+			}
+			return int64(sent), err
+		}
+		n, err = w.Write(p)
+		sent += n
+		if err != nil {
+			return int64(sent), err
+		}
+	}
+	return int64(sent), nil
+}
+
+// SliceEnd returns an offset that no record in s reaches, for a slice that was read from offset from and below before. It
+// is as exact as the sparse offset index, and never above before.
+func (l *Log) SliceEnd(s Slice, from, before int64) int64 {
+	segs := l.segments.all()
+	for i := segmentOf(segs, from); i < len(segs); i++ {
+		if segs[i].file != s.file {
+			continue
+		}
+		if i+1 < len(segs) {
+			before = min(before, segs[i+1].base)
+		}
+		return segs[i].offsetBehind(s.pos+int64(s.n), from, before)
+	}
+	return before
+}
+
+// offsetBehind returns an offset in [from, before] that no batch in front of pos reaches.
+func (s *segment) offsetBehind(pos, from, before int64) int64 {
+	size := s.size.Load()
+	if pos >= size {
+		return before
+	}
+	end := before
+	for from < end {
+		mid := from + (end-from)/2
+		e, indexed, err := s.lookup(mid - s.base)
+		switch {
+		case err != nil:
+			return before
+		case indexed && int64(e.Pos) >= pos:
+			end = mid
+		default:
+			from = mid + 1
+		}
+	}
+	if end == before {
+		return before
+	}
+	// The index has no checksum, and an end that is too low would show aborted records: the log has the last word.
+	if b, ok, err := s.find(end, size); err == nil && ok && b.pos >= pos {
+		return min(b.base, before)
+	}
+	return before
+}

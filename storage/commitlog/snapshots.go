@@ -1,0 +1,156 @@
+package commitlog
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
+func (w *writer) writeSnapshotLocked(offset int64) error {
+	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), producer.EncodeSnapshot(w.mu.producers))
+	if err == nil {
+		w.mu.snapshotAt, w.mu.snapshotSize = offset, 0
+	}
+	return err
+}
+
+// snapshotBytes is how much of an active segment is replayed at most, or about, to rebuild the producers after a crash.
+const snapshotBytes = 64 << 20
+
+// dueSnapshotLocked returns the producer state when the last snapshot lies far behind, else nil.
+func (w *writer) dueSnapshotLocked() []byte {
+	if s := w.segments.active(); s.size.Load()-max(0, w.mu.snapshotSize) < snapshotBytes {
+		return nil
+	}
+	return producer.EncodeSnapshot(w.mu.producers)
+}
+
+// keepSnapshot writes a snapshot between those of the rolls, in place of the one before. It helps only: it is not synced,
+// and that it cannot be written is no failure.
+func (w *writer) keepSnapshot(end int64, p []byte) {
+	if p == nil {
+		return
+	}
+	if err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(end), p); err != nil {
+		w.o.Logger.Warn("producer snapshot not written", "offset", end, "err", err)
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if s := w.segments.active(); s.base < end {
+		old := w.mu.snapshotAt
+		w.mu.snapshotAt, w.mu.snapshotSize = end, s.size.Load()
+		if old > s.base {
+			_ = w.fs().Remove(w.dir().snapshotPath(old))
+		}
+	}
+}
+
+func (d *partitionDir) snapshotPath(offset int64) string {
+	return files.SegmentPath(d.path, offset, files.SuffixSnapshot)
+}
+
+// snapshotFiles lists the names of the snapshots that belong to offsets in [from, to).
+func (d *partitionDir) snapshotFiles(from, to int64) ([]string, error) {
+	names, err := d.names()
+	var found []string
+	for _, at := range snapshotsIn(names) {
+		if at >= from && at < to {
+			found = append(found, filepath.Base(d.snapshotPath(at)))
+		}
+	}
+	return found, err
+}
+
+// dropSnapshots removes those above the end. They are of a log that was cut: once this one has grown beyond them, they
+// could not be told from its own.
+func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
+	n := len(at)
+	for n > 0 && at[n-1] > end {
+		n--
+		if err := d.fs.Remove(d.snapshotPath(at[n])); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+	}
+	return at[:n], nil
+}
+
+// replay makes the producer state as of offset to, from the newest sound snapshot at or below atMost and the batches
+// behind it. each is called with every transaction that is found aborted on the way, and the index of the segment with
+// its marker.
+func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry)) (ps *producer.State, from int64, err error) {
+	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost); err != nil {
+		return nil, 0, err
+	}
+	now := d.wall().UnixMilli()
+	ps.Touch(now)
+	if from >= to || mutant.On(8) {
+		return ps, from, nil
+	}
+	err = walk(segs, from, to, func(w *walked) error {
+		if !w.header.Control() {
+			ps.Apply(w.header, now)
+			return nil
+		}
+		b, err := w.whole()
+		if err != nil {
+			return err
+		}
+		m, ok := producer.ParseMarker(b)
+		if !ok {
+			return nil
+		}
+		if e, ok := ps.Aborts(m); ok && each != nil {
+			each(w.index, e)
+		}
+		ps.ApplyMarker(m, now)
+		return nil
+	})
+	return ps, from, err
+}
+
+// newestSnapshot reads the newest snapshot at or below atMost that is not damaged; without one the state is empty, as of
+// the start of the first segment.
+func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost int64) (*producer.State, int64, error) {
+	for _, at := range slices.Backward(snapshots) {
+		if at > atMost {
+			continue
+		}
+		p, err := files.ReadIfExists(d.fs, d.snapshotPath(at))
+		if err != nil {
+			return nil, 0, err
+		}
+		ps, earlier, ok := producer.DecodeSnapshot(p, d.config.Load().MaxProducers)
+		if !ok {
+			d.logger.Warn("damaged producer snapshot: using an older one", "file", d.snapshotPath(at))
+			continue
+		}
+		if !earlier {
+			i := segmentOf(segs, max(0, at-1))
+			ps.Backfill(func(visit func(batch.Batch)) error {
+				return walkSegment(segs[i], i, segs[i].base, at, func(w *walked) error { visit(w.header); return nil })
+			})
+		}
+		return ps, at, nil
+	}
+	return producer.NewState(d.config.Load().MaxProducers), segs[0].base, nil
+}
+
+// snapshotsIn lists the offsets of the snapshots in a directory listing, ascending.
+func snapshotsIn(names []string) []int64 {
+	var at []int64
+	for _, n := range names {
+		if base, suffix, ok := files.ParseSegmentName(filepath.Base(n)); ok && suffix == files.SuffixSnapshot {
+			at = append(at, base)
+		}
+	}
+	slices.Sort(at)
+	return at
+}

@@ -1,0 +1,57 @@
+package commitlog
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// state is what the parts of a Log share. All of it can be read without a lock.
+type state struct {
+	o      Options
+	home   atomic.Pointer[partitionDir] // replaced by a move
+	config atomic.Pointer[Config]
+	health health
+	damage atomic.Pointer[Damage]
+
+	segments segmentList
+	gaps     *gapMarks
+	epochs   atomic.Pointer[epochList]
+	txns     atomic.Pointer[producer.Txns]
+	offsets
+
+	syncing sync.Mutex // serializes syncs, Close and everything that removes segments
+}
+
+// offsets are the positions of a log.
+type offsets struct {
+	start   atomic.Int64
+	end     atomic.Int64 // as readers see it
+	ending  atomic.Int64 // set before the active segment's size changes; equal to end when size and end agree
+	hw      atomic.Int64
+	synced  atomic.Int64 // also the recovery point
+	cleaned atomic.Int64 // compaction has processed everything below
+}
+
+func (o *offsets) setEnd(end int64) {
+	o.ending.Store(end)
+	o.end.Store(end)
+}
+
+func (s *state) dir() *partitionDir { return s.home.Load() }
+func (s *state) fs() vfs.FS         { return s.dir().fs }
+func (s *state) path() string       { return s.dir().path }
+
+func (s *state) stableOffset() int64 {
+	hw := s.hw.Load() // first: a transaction that begins after this lies above it
+	if mutant.On(11) {
+		return hw
+	}
+	if first := s.txns.Load().FirstUndecided(); first >= 0 && first < hw {
+		return max(first, s.start.Load())
+	}
+	return hw
+}

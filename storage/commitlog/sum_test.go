@@ -1,0 +1,75 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
+)
+
+// Ranges are compared by their sums wherever segments begin and end: a copy has the same, one bit of a checksum that is
+// another makes another, and what compaction went over counts as nothing to compare.
+func TestSumsOfRanges(t *testing.T) {
+	fill := func(l *Log, n int, odd int) {
+		for i := range n {
+			s := fixture.Spec{Size: 300, N: 1 + i%3}
+			if i == odd {
+				s.Content = "another"
+			}
+			mustAppend(t, l, s)
+		}
+	}
+	a := openTest(t, fixture.NewDisk(1))
+	b := openTest(t, fixture.NewDisk(2), with(func(c *Config) { c.SegmentBytes = 1500 }))
+	c := openTest(t, fixture.NewDisk(3))
+	fill(a, 60, -1)
+	fill(b, 60, -1)
+	fill(c, 60, 41)
+	sum := func(l *Log, from, to int64) Sum {
+		t.Helper()
+		s, err := l.Sum(t.Context(), from, to)
+		if err != nil || !s.Whole || s.From != from || s.To != to {
+			t.Fatalf("sum of %d-%d: %+v, %v", from, to, s, err)
+		}
+		return s
+	}
+	for _, r := range [][2]int64{{0, 120}, {0, 6}, {6, 78}, {108, 120}} {
+		if sum(a, r[0], r[1]) != sum(b, r[0], r[1]) {
+			t.Errorf("%v: the same batches have another sum", r)
+		}
+	}
+	if sum(a, 0, 78) != sum(c, 0, 78) || sum(a, 78, 90) == sum(c, 78, 90) {
+		t.Error("the difference was not found where it is")
+	}
+	var out *OffsetRangeError
+	if _, err := a.Sum(t.Context(), 0, 121); !errors.As(err, &out) {
+		t.Errorf("beyond the end: %v", err)
+	}
+	if _, err := a.Sum(t.Context(), 5, 5); !errors.As(err, &out) {
+		t.Errorf("of nothing: %v", err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := a.Sum(ctx, 0, 120); !errors.Is(err, context.Canceled) {
+		t.Errorf("after the end of the context: %v", err)
+	}
+}
+
+// A sum over what compaction has thinned out says that it is not whole.
+func TestSumOfACompactedRangeIsNotWhole(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.Compact, c.Delete, c.MinDirtyRatio = true, false, 0 }))
+	for range 30 {
+		mustAppend(t, l, fixture.Spec{Size: 500})
+	}
+	l.SetHighWatermark(30)
+	if err := l.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9}); err != nil {
+		t.Fatal(err)
+	}
+	if s, err := l.Sum(t.Context(), 0, 30); err != nil || s.Whole {
+		t.Errorf("%+v, %v", s, err)
+	}
+}

@@ -1,0 +1,246 @@
+package commitlog
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Survey reads every batch of a log that is not in use and lists the damage. Verify and Repair share it, so that Repair
+// mends exactly what Verify reports.
+type Survey struct {
+	completeness
+	Entries  []fs.DirEntry
+	absent   bool       // the directory is missing
+	swapping bool       // a compaction was interrupted: segments are absent until Open completes it
+	stored   *epochList // from the epoch file; may be empty
+
+	Visit func(b batch.Batch, base, pos int64) // called with each sound batch; may be nil
+
+	end         tail  // behind the last sound batch or damage; the epoch is that of the last sound batch
+	thinned     bool  // compaction has left traces
+	lastSeamGap int64 // base of the last segment with a legitimate gap in front of it
+	Found       []Finding
+}
+
+// Repaired is a range of offsets whose records Repair gave up.
+type Repaired struct {
+	File     string // name within the directory; empty for the directory itself
+	Pos      int64  // where the damage begins
+	Bytes    int64  // of it
+	From, To int64  // offsets, To exclusive; equal when only a torn tail was cut off
+	Reason   string
+}
+
+// Finding is one damaged place.
+type Finding struct {
+	Repaired
+	Segment int64 // base of the segment that is rewritten for it; -1 for none
+	At      int64 // position in that segment
+	Epoch   int32 // of the batch in front of it
+}
+
+// NewSurvey lists the partition's directory. absent says that it is known to be missing.
+func NewSurvey(o Options, absent bool) (s *Survey, err error) {
+	fsys, dir := o.FS, o.Dir
+	s = &Survey{completeness: completeness{o: &o, gaps: newGapMarks()}, absent: absent, end: tail{epoch: -1}}
+	if s.Entries, err = fsys.ReadDir(dir); err != nil && !s.absent {
+		return nil, err
+	}
+	s.gaps.read(s.Entries)
+	swaps, _ := swapsIn(s.Entries)
+	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile)) // it only helps to tell which batch is damaged
+	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, lead: files.EpochStart{Epoch: -1}}
+	if s.layout, err = readLayout(s.Entries); err != nil {
+		return nil, err
+	}
+	if bad := s.checkStart(); bad != nil && !s.swapping {
+		s.add(bad, -1, tail{next: s.leastStart()}, s.Bases[0], 0)
+	}
+	return s, nil
+}
+
+// add records damage of n bytes at t in the segment at base. The log goes on at offset to.
+func (s *Survey) add(bad *files.CorruptError, base int64, t tail, to, n int64) {
+	r := Repaired{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
+	if bad.Path != s.o.Dir {
+		r.File = filepath.Base(bad.Path)
+	}
+	s.Found = append(s.Found, Finding{r, base, t.pos, t.epoch})
+}
+
+// excused reports whether compaction may have left gaps without marks.
+func (s *Survey) excused() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.thinned) }
+
+// limit is the offset up to which segment i should reach; 0 if that is not known.
+func (s *Survey) limit(i int) int64 {
+	if i+1 < len(s.Bases) {
+		return s.Bases[i+1]
+	}
+	if end, _ := s.recordedEnd(); s.binding() {
+		return end
+	}
+	return 0
+}
+
+// scan opens segment i for the time of use.
+func (s *Survey) scan(i, chunk int, use func(*scan) error) error {
+	path := s.path(s.Bases[i])
+	f, err := s.o.FS.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	size, err := f.Size()
+	if err != nil {
+		return err
+	}
+	sc := newScan(f, path, 0, size, s.Bases[i], chunk)
+	defer sc.close()
+	return use(sc)
+}
+
+// Segment surveys segment i. The caller goes through the segments in order and then calls finish.
+func (s *Survey) Segment(i int) error {
+	if err := s.scan(i, recoverChunk, func(sc *scan) error { return s.batches(i, sc) }); err != nil {
+		return err
+	}
+	if i+1 == len(s.Bases) || s.swapping {
+		return nil
+	}
+	next := s.Bases[i+1]
+	if bad := s.checkSeam(s.Bases[i], s.end, next, s.excused()); bad != nil {
+		s.add(bad, s.Bases[i], s.end, next, 0)
+	} else if s.end.next < next {
+		s.lastSeamGap = next
+	}
+	return nil
+}
+
+func (s *Survey) batches(i int, sc *scan) error {
+	for {
+		s.end.pos, s.end.next = sc.pos, sc.next
+		b, err := s.nextBatch(i, sc)
+		var bad *files.CorruptError
+		switch {
+		case err == nil:
+			if s.Visit != nil {
+				s.Visit(b, s.Bases[i], sc.pos)
+			}
+			s.thinned = s.thinned || b.BaseOffset() > sc.next
+			s.end.epoch = max(s.end.epoch, b.LeaderEpoch())
+			sc.skip(b)
+		case err == io.EOF:
+			return nil
+		case !errors.As(err, &bad):
+			return err
+		default:
+			if unused, err := zeroFrom(sc.f, sc.pos, sc.end); err != nil || unused {
+				return err
+			}
+			if err := s.skipDamage(i, sc, bad); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// nextBatch returns the batch at hand if it is sound. The checksum covers neither base offset nor leader epoch, so these
+// are compared with the neighbours.
+func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
+	end := int64(noLimit)
+	if i+1 < len(s.Bases) && !s.swapping {
+		end = s.Bases[i+1]
+	}
+	b, err := sc.checkedBelow(end)
+	if err != nil {
+		return nil, err
+	}
+	s.thinned = s.thinned || thinned(b)
+	this, epoch := locate(b, sc.pos), s.end.epoch
+	switch {
+	case this.epoch >= 0 && this.epoch < epoch:
+		return nil, sc.bad("leader epoch goes back", int64(epoch), int64(this.epoch))
+	case this.base == sc.next && this.epoch <= epoch:
+		return b, nil
+	}
+	after, ok, err := s.following(i, sc, b)
+	switch {
+	case err != nil:
+		return nil, err
+	case ok && after.base < this.next && after.base >= sc.next+this.next-this.base,
+		!ok && this.base > sc.next && !s.gaps.allowsJump(this.base) && !s.excused():
+		return nil, sc.bad("offset jumps", sc.next, this.base)
+	case s.disputed && this.epoch > epoch && (!ok || after.epoch < 0) && s.stored.at(noLimit) == this.epoch:
+		return nil, sc.bad("leader epoch is newer than the partition's", 0, 0)
+	case ok && after.epoch >= max(0, epoch) && after.epoch < this.epoch && s.stored.at(this.base) != this.epoch:
+		return nil, sc.bad("leader epoch jumps", int64(after.epoch), int64(this.epoch))
+	}
+	return sc.fill(int(this.size))
+}
+
+// following describes the batch behind b, which may be in the next segment.
+func (s *Survey) following(i int, sc *scan, b batch.Batch) (after located, ok bool, err error) {
+	if sc.pos+int64(len(b)) < sc.end || i+1 == len(s.Bases) {
+		return sc.peek(b)
+	}
+	after = located{base: s.Bases[i+1], epoch: -1}
+	err = s.scan(i+1, headerChunk, func(next *scan) error {
+		if h, err := next.header(); err == nil { // its own turn reports errors
+			after.epoch = h.LeaderEpoch()
+		}
+		return nil
+	})
+	return after, true, err
+}
+
+// skipDamage records the damage at hand and moves on to the next sound batch.
+func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error) {
+	if sc.pos, err = nextSound(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
+		return err
+	}
+	to := s.limit(i)
+	if sc.pos < sc.end {
+		h, err := sc.header()
+		if err != nil {
+			return err
+		}
+		to = h.BaseOffset()
+	}
+	s.add(bad, s.Bases[i], s.end, to, sc.pos-s.end.pos)
+	sc.next = max(sc.next, to)
+	return nil
+}
+
+// Finish compares the end of the log with what is recorded.
+func (s *Survey) Finish() {
+	last, named := int64(-1), s.o.LogStart
+	if n := len(s.Bases); n > 0 {
+		last, named = s.Bases[n-1], s.Bases[n-1]
+	} else {
+		s.end.next = named
+	}
+	bad, to := s.checkEnd(named, s.end), s.limit(len(s.Bases))
+	if s.absent {
+		bad, to = files.MissingDirectory(s.o.Dir), max(to, s.o.HighWatermark)
+	}
+	if bad != nil {
+		s.add(bad, last, s.end, to, 0)
+	} else if bad := s.checkSize(); bad != nil && len(s.Found) == 0 {
+		s.add(bad, -1, s.end, 0, 0)
+	}
+}
+
+// MarkGaps makes Open accept the gaps that remain.
+func (s *Survey) MarkGaps(first int64) error {
+	err := errors.Join(s.gaps.deleted.raise(s.o.FS, s.o.Dir, first), s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSeamGap))
+	if s.thinned {
+		err = errors.Join(err, s.gaps.skipped.raise(s.o.FS, s.o.Dir, s.end.next))
+	}
+	return err
+}

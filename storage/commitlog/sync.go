@@ -1,0 +1,97 @@
+package commitlog
+
+import (
+	"sync/atomic"
+
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// syncer makes appends durable and moves the recovery point. Its methods need state.syncing.
+type syncer struct {
+	*state
+	writer       *writer
+	syncingSince atomic.Int64 // wall clock, ns, of the oldest append that the running sync covers; 0 for none
+}
+
+// Sync makes everything durable that was appended before the call, and then moves the recovery point there. Appends go
+// on meanwhile. The first sync that fails takes the directory offline and is never repeated: the system may have marked
+// the pages clean that it could not write, and a second sync would say that all is well.
+func (l *Log) Sync() error {
+	if !l.segments.loaded() { // not used since it was closed cleanly
+		return l.health.check()
+	}
+	l.syncing.Lock()
+	moved, err := l.syncer.syncLocked()
+	l.syncing.Unlock()
+	if err != nil {
+		l.health.report()
+		return err
+	}
+	if moved && l.o.OnSynced != nil {
+		l.o.OnSynced(l, l.synced.Load())
+	}
+	return nil
+}
+
+// syncLocked holds syncing, but not the append lock while it waits for the disk.
+func (sy *syncer) syncLocked() (moved bool, err error) {
+	if err := sy.health.check(); err != nil {
+		return false, err
+	}
+	sy.writer.mu.Lock()
+	end, segs := sy.end.Load(), sy.segments.all()
+	since := sy.writer.unsyncedSince.Swap(0)
+	snapshot := sy.writer.dueSnapshotLocked()
+	sy.writer.mu.Unlock()
+	if end == sy.synced.Load() && since == 0 {
+		return false, nil
+	}
+	sy.syncingSince.Store(since)
+	defer sy.syncingSince.Store(0)
+	if err := sy.syncSegments(segs); err != nil && !mutant.On(2) {
+		return false, sy.syncFailed(since, err)
+	}
+	if err := sy.writer.writeEpochs(); err != nil && !mutant.On(2) {
+		if files.IsDiskFull(err) { // only a new file found no room: the one there was and the batches are whole, and the point stays
+			return false, sy.syncLater(since, err)
+		}
+		return false, sy.syncFailed(since, err)
+	}
+	sy.synced.Store(end)
+	sy.writer.keepSnapshot(end, snapshot)
+	return true, nil
+}
+
+// syncFailed takes the log offline, unless the disk was not even asked: then the next sync tries again.
+func (sy *syncer) syncFailed(since int64, err error) error {
+	if files.IsOutOfDescriptors(err) {
+		return sy.syncLater(since, err)
+	}
+	return sy.health.fail(err)
+}
+
+// syncLater leaves to the next sync what this one could not do.
+func (sy *syncer) syncLater(since int64, err error) error {
+	sy.writer.unsyncedSince.CompareAndSwap(0, since)
+	return err
+}
+
+// syncSegments makes the segments from the recovery point on durable, the oldest first.
+func (sy *syncer) syncSegments(segs []*segment) error {
+	if mutant.On(2) {
+		return nil
+	}
+	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
+		if err := s.flushIndex(); err != nil { // a cache: it stays in memory, and is completed after a crash
+			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
+		}
+		if err := s.sync(); err != nil {
+			return err
+		}
+		if err := s.syncIndex(); err != nil {
+			return err
+		}
+	}
+	return nil
+}

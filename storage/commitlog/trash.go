@@ -1,0 +1,81 @@
+package commitlog
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Trash holds the files of deleted segments until file.delete.delay.ms has passed.
+type Trash struct {
+	*state
+	mu struct {
+		sync.Mutex
+		entries []doomedFile
+	}
+}
+
+// Trash returns the log's deleted files.
+func (l *Log) Trash() *Trash { return &l.trash }
+
+type doomedFile struct {
+	name string
+	due  time.Time
+}
+
+// doom renames a file that is not needed any more; it is unlinked when due. A missing one is no error.
+func (t *Trash) doom(path string, due time.Time) error {
+	err := t.fs().Rename(path, path+files.SuffixDeleted)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		t.add(path+files.SuffixDeleted, due)
+	}
+	return err
+}
+
+func (t *Trash) add(name string, due time.Time) {
+	t.mu.Lock()
+	t.mu.entries = append(t.mu.entries, doomedFile{name, due})
+	t.mu.Unlock()
+}
+
+func (t *Trash) Pending() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.mu.entries) > 0
+}
+
+// take returns the files that are due at now; all of them when now is zero.
+func (t *Trash) take(now time.Time) (due []doomedFile) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.entries = slices.DeleteFunc(t.mu.entries, func(f doomedFile) bool {
+		if now.IsZero() || !now.Before(f.due) {
+			due = append(due, f)
+			return true
+		}
+		return false
+	})
+	return due
+}
+
+// Unlink unlinks the files that are due, and on a full disk all. The next Open removes those that fail.
+func (t *Trash) Unlink(now time.Time) error {
+	if t.dir().fullError() != nil {
+		now = time.Time{}
+	}
+	var err error
+	for _, f := range t.take(now) {
+		if rerr := t.fs().Remove(f.name); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
+			err = errors.Join(err, rerr)
+		}
+	}
+	return err
+}

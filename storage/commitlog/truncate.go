@@ -1,0 +1,337 @@
+package commitlog
+
+import (
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// truncator removes the end of a log. Its methods need state.syncing.
+type truncator struct {
+	*state
+	writer    *writer
+	reader    *reader
+	retention *retention
+	ceiling   atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
+}
+
+// TruncateIn removes the batches that reach offset to or beyond. A follower whose log has diverged from its leader's calls
+// it with the leader epoch that it follows. If SetEpoch has announced a newer one, the error is a *StaleEpochError.
+//
+// Epochs, producer state, indexes, snapshots and the high watermark are truncated too, even if no batch is: an epoch that
+// starts at the end is removed (KAFKA-10706). An offset below the log start empties the log. The result is durable on
+// return. A reader that holds a Slice still reads the old bytes.
+func (l *Log) TruncateIn(epoch int32, to int64) error {
+	if to < 0 {
+		return &OffsetRangeError{Offset: to, Start: l.Start(), End: l.End()}
+	}
+	if err := l.readyToWrite(); err != nil {
+		return err
+	}
+	if to < l.Start() {
+		return l.TruncateAllIn(epoch, to)
+	}
+	defer l.health.report()
+	l.syncing.Lock()
+	defer l.syncing.Unlock()
+	c, err := l.truncator.findCut(to)
+	if err != nil {
+		return err
+	}
+	return l.truncator.cut(epoch, c.end, func() error { return l.truncator.truncateLocked(c) })
+}
+
+// cutPoint is where a log is going to end.
+type cutPoint struct {
+	to    int64 // as asked for
+	end   int64 // of the last batch that stays
+	index int   // of the segment with it
+	size  int64 // of that segment
+}
+
+// findCut looks for the batch that the cut takes first. Nothing moves below the end meanwhile: the caller holds syncing.
+func (t *truncator) findCut(to int64) (cutPoint, error) {
+	segs, end := t.segments.all(), t.end.Load()
+	if to >= end {
+		return cutPoint{to: to, end: end}, nil
+	}
+	c := cutPoint{to: to, end: to, index: segmentOf(segs, to)}
+	s := segs[c.index]
+	c.size = s.size.Load()
+	b, found, err := s.find(to, c.size)
+	if err == nil && found {
+		c.size = b.pos
+	}
+	if err == nil {
+		c.end, err = s.endBefore(c.size, to)
+	}
+	return c, err
+}
+
+// endBefore is the offset behind the batch that ends at pos, which begins below offset; the segment's base if there is none.
+// Compaction may have left a gap between it and the next one.
+func (s *segment) endBefore(pos, offset int64) (int64, error) {
+	f, err := s.file.acquire()
+	if err != nil {
+		return 0, err
+	}
+	defer s.file.release()
+	e, _, err := s.lookup(offset - 1 - s.base)
+	if err != nil {
+		return 0, err
+	}
+	sc := newScan(f, s.path, min(int64(e.Pos), pos), pos, s.base, lookupChunk)
+	defer sc.close()
+	for {
+		h, err := sc.header()
+		if err == io.EOF {
+			return sc.next, nil
+		}
+		if err != nil {
+			return 0, err
+		}
+		sc.skip(h)
+	}
+}
+
+// TruncateAllIn empties the log and restarts it at any offset. A follower calls it when its leader's log starts after
+// its own end (KAFKA-9491). The epoch is checked as in TruncateIn.
+func (l *Log) TruncateAllIn(epoch int32, newStart int64) error {
+	if newStart < 0 {
+		return &OffsetRangeError{Offset: newStart, Start: l.Start(), End: l.End()}
+	}
+	if err := l.readyToWrite(); err != nil {
+		return err
+	}
+	defer l.health.report()
+	l.syncing.Lock()
+	defer l.syncing.Unlock()
+	// A crash may leave any prefix of the segments, or none: the checkpoints go down to 0.
+	return l.truncator.cut(epoch, 0, func() error { return l.truncator.truncateAllLocked(newStart) })
+}
+
+// cut runs f with the append lock, after the checkpoints were moved down to to, unless a leadership after
+// epoch has begun. The caller holds syncing.
+func (t *truncator) cut(epoch int32, to int64, f func() error) error {
+	t.ceiling.Store(to)
+	defer func() {
+		if t.health.check() == nil {
+			t.ceiling.Store(noLimit)
+		}
+	}()
+	if before := t.dir().beforeCut; before != nil && to < t.end.Load() {
+		if err := before(to); err != nil {
+			return err
+		}
+	}
+	t.writer.mu.Lock()
+	defer t.writer.mu.Unlock()
+	if err := t.health.check(); err != nil {
+		return err
+	}
+	t.writer.leadLocked()
+	if newest := t.epochs.Load().lead.Epoch; epoch < newest {
+		return &StaleEpochError{Epoch: epoch, Newest: newest}
+	}
+	if err := f(); err != nil { // half a cut: what is in memory and what is on disk may differ
+		return t.health.fail(err)
+	}
+	return t.health.syncDirFailed(t.gaps.lowerTo(t.fs(), t.path(), t.segments.all()[0].base, t.segments.active().base))
+}
+
+func (t *truncator) truncateLocked(c cutPoint) error {
+	if c.to >= c.end && c.end == t.end.Load() {
+		return t.cutEpochsLocked(c.to)
+	}
+	segs := t.segments.all()
+	t.lowerEnds(c.end)
+	for n := len(segs) - 1; n > c.index; n-- { // the last one first, so that a crash in between leaves no gap
+		segs[n].retireFully()
+		if err := errors.Join(removeFiles(t.fs(), t.path(), segs[n].base), t.fs().SyncDir(t.path())); err != nil {
+			return err
+		}
+	}
+	s, err := t.dir().cutSegment(segs[c.index], c.size, c.end)
+	if err != nil {
+		return err
+	}
+	return t.resumeLocked(append(slices.Clone(segs[:c.index]), s), c.end)
+}
+
+// lowerEnds hides what is about to be cut.
+func (t *truncator) lowerEnds(end int64) {
+	t.setEnd(end)
+	t.hw.Store(min(t.hw.Load(), end))
+	t.synced.Store(min(t.synced.Load(), end))
+	t.start.Store(min(t.start.Load(), end))
+	t.cleaned.Store(min(t.cleaned.Load(), end))
+	t.reader.hints.forget()
+}
+
+// cutSegment puts a shorter segment in the place of s. Its file is cut, unless somebody reads from it: then it is
+// replaced by a copy, and the readers keep the old one.
+func (d *partitionDir) cutSegment(s *segment, size, end int64) (*segment, error) {
+	n := newSegment(d, s.base)
+	n.size.Store(size)
+	n.created, n.firstTime = s.created, s.firstTime
+	n.hasAborted.Store(s.hasAborted.Load())
+	if size == 0 {
+		n.firstTime = -1
+	}
+	idle := s.retireFully()
+	f, err := d.fs.OpenFile(n.path, os.O_RDWR, 0o644)
+	if err != nil {
+		return nil, err
+	}
+	if idle {
+		err = errors.Join(f.Truncate(size), f.Sync())
+	} else {
+		err = d.copyStart(f, n.path, size)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	if err := f.Close(); err != nil {
+		return nil, err
+	}
+	return n, d.cutIndex(n, size, end)
+}
+
+// copyStart replaces the file at path by its own first size bytes.
+func (d *partitionDir) copyStart(from vfs.File, path string, size int64) error {
+	to, err := d.fs.OpenFile(path+files.SuffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	if err != nil {
+		return err
+	}
+	buf := make([]byte, recoverChunk)
+	for pos := int64(0); pos < size && err == nil; {
+		p := buf[:min(int64(len(buf)), size-pos)]
+		var k int
+		if k, err = from.ReadAt(p, pos); k == len(p) || err == io.EOF && k > 0 {
+			_, err = to.WriteAt(p[:k], pos)
+		}
+		pos += int64(k)
+	}
+	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
+		return err
+	}
+	if err := d.fs.Rename(path+files.SuffixTmp, path); err != nil {
+		return err
+	}
+	return d.fs.SyncDir(d.path)
+}
+
+// cutIndex loads the index of a cut segment as that of an active one, and makes new files for it: who reads in the segment
+// as it was has the old ones mapped.
+func (d *partitionDir) cutIndex(s *segment, size, end int64) error {
+	f, err := s.file.acquire()
+	if err != nil {
+		return err
+	}
+	defer s.file.release()
+	x, pos, err := s.readIndex(f, size, end)
+	if err != nil {
+		return err
+	}
+	if _, err := s.extend(x, f, pos, s.base, size); err != nil {
+		return err
+	}
+	if s.hasAborted.Load() {
+		entries, _, err := s.readAborted()
+		if err != nil {
+			return err
+		}
+		entries = slices.DeleteFunc(entries, func(e files.TxnEntry) bool { return e.Last >= end })
+		if err := s.storeAborted(entries); err != nil {
+			return err
+		}
+		x.aborted.set(entries)
+	}
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} { // stale entries would be believed after a clean stop
+		if err := d.fs.Remove(s.stem + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	s.mem.Store(x)
+	if err := s.flushIndex(); !files.IsDiskFull(err) { // without room the index stays in memory
+		return err
+	}
+	return nil
+}
+
+// resumeLocked makes segs the log's segments after a cut, and the rest of the log's state fit to them.
+func (t *truncator) resumeLocked(segs []*segment, end int64) error {
+	names, err := t.dir().names()
+	if err != nil {
+		return err
+	}
+	snapshots, err := t.dir().dropSnapshots(snapshotsIn(names), end)
+	if err != nil {
+		return err
+	}
+	ps, at, err := t.dir().replay(segs, snapshots, end, end, nil)
+	if err != nil {
+		return err
+	}
+	ps.Txns.Replicated(t.hw.Load())
+	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = ps, at, 0
+	t.txns.Store(ps.Txns)
+	t.segments.bytes.Store(totalSize(segs))
+	t.segments.replace(segs)
+	return t.cutEpochsLocked(end)
+}
+
+func (t *truncator) cutEpochsLocked(end int64) error {
+	e := t.epochs.Load().cutEnd(end)
+	t.epochs.Store(e)
+	err := files.WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
+	t.writer.mu.epochsDirty = files.IsDiskFull(err) // then the recovery point stays in front of the cut until there is room
+	if t.writer.mu.epochsDirty {
+		return nil
+	}
+	return err
+}
+
+func (t *truncator) truncateAllLocked(newStart int64) error {
+	old := append(slices.Clone(t.retention.leftover), t.segments.all()...)
+	t.retention.leftover = nil
+	t.lowerEnds(min(newStart, t.end.Load()))
+	for n := len(old) - 1; n >= 0; n-- {
+		old[n].retireFully()
+		if err := errors.Join(removeFiles(t.fs(), t.path(), old[n].base), t.fs().SyncDir(t.path())); err != nil {
+			return err
+		}
+	}
+	if err := t.gaps.deleted.raise(t.fs(), t.path(), newStart); err != nil {
+		return err
+	}
+	s, err := createSegment(t.dir(), newStart)
+	if err != nil {
+		return err
+	}
+	s.created = t.o.Wall().UnixMilli()
+	names, err := t.dir().names()
+	if err != nil {
+		return err
+	}
+	if _, err := t.dir().dropSnapshots(snapshotsIn(names), -1); err != nil {
+		return err
+	}
+	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = producer.NewState(t.config.Load().MaxProducers), -1, 0
+	t.txns.Store(t.writer.mu.producers.Txns)
+	segs := []*segment{s}
+	t.segments.replace(segs)
+	t.damage.Store(nil)
+	t.segments.bytes.Store(0)
+	t.start.Store(newStart)
+	t.setEnd(newStart)
+	t.hw.Store(newStart)
+	t.synced.Store(newStart)
+	return t.cutEpochsLocked(0)
+}

@@ -1,0 +1,163 @@
+package commitlog
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// abortedIn returns the entries of a segment's transaction index.
+func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
+	s := segs[i]
+	if c := s.carried.Load(); c != nil {
+		return *c, nil
+	}
+	if x := s.mem.Load(); x != nil && i == len(segs)-1 {
+		return x.aborted.view(), nil
+	}
+	entries, whole, err := s.readAborted()
+	if whole && err == nil && !s.abortedGood.Load() {
+		whole, err = abortedMatch(entries, segs[:i+1])
+		s.abortedGood.Store(whole)
+	}
+	if s.file.retired() { // what was read may be the index of what took its place
+		return nil, errRetired
+	}
+	if err != nil || whole {
+		return entries, err
+	}
+	r.o.Logger.Warn("damaged transaction index is made anew", "file", s.stem+files.SuffixTxn)
+	return r.remakeAborted(segs, i)
+}
+
+// readAborted reads the transaction index of a closed segment that has one.
+func (s *segment) readAborted() (entries []files.TxnEntry, whole bool, err error) {
+	p, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTxn)
+	if err != nil {
+		return nil, false, err
+	}
+	entries, whole = files.DecodeTxns(p)
+	return entries, whole && len(entries) > 0, nil
+}
+
+// abortedMatch holds the entries of a transaction index against the log: they have no checksum. What was deleted or
+// compacted away cannot be checked.
+func abortedMatch(entries []files.TxnEntry, segs []*segment) (bool, error) {
+	for _, e := range entries {
+		b, ok, err := findAt(segs, e.Last)
+		if err != nil {
+			return false, err
+		}
+		if !ok || b.base <= e.Last && (b.base != e.Last || b.producerID != e.ProducerID || !b.control) {
+			return false, nil
+		}
+		if e.First < segs[0].base {
+			continue
+		}
+		if b, ok, err = findAt(segs, e.First); err != nil {
+			return false, err
+		}
+		if !ok || b.base <= e.First && (b.base != e.First || b.producerID != e.ProducerID || b.control) {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// remakeAborted makes the transaction index of a closed segment anew from the log.
+func (r *reader) remakeAborted(segs []*segment, i int) ([]files.TxnEntry, error) {
+	s := segs[i]
+	names, err := r.dir().names()
+	if err != nil {
+		return nil, err
+	}
+	var entries []files.TxnEntry
+	_, _, err = r.dir().replay(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e files.TxnEntry) {
+		if at == i {
+			entries = append(entries, e)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return entries, s.storeAborted(entries)
+}
+
+// storeAborted makes the transaction index hold exactly these entries. One that does already may still have to be synced:
+// the process before wrote it, or the segment before it was cut.
+func (s *segment) storeAborted(entries []files.TxnEntry) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.file.retired() { // a reader that found it damaged: the file under its name may be that of what took its place
+		return errRetired
+	}
+	p := files.EncodeTxns(nil, entries)
+	old, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTxn)
+	switch {
+	case err != nil || old == nil && len(p) == 0:
+	case len(p) == 0:
+		err = errors.Join(s.dir.fs.Remove(s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
+	case bytes.Equal(old, p):
+		s.abortedSync.Store(true)
+	default:
+		err = files.WriteAtomic(s.dir.fs, s.stem+files.SuffixTxn, p)
+	}
+	s.hasAborted.Store(len(entries) > 0)
+	return err
+}
+
+// abortedFrom is from which offset on the transaction indexes of an opened log are made anew: the point from which the
+// log was read, or the base of a segment there whose index is damaged.
+func (r *recovery) abortedFrom() (int64, error) {
+	from := min(r.fromPoint, r.tail.next)
+	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
+		s := r.segs[i]
+		if !s.hasAborted.Load() {
+			continue
+		}
+		entries, whole, err := s.readAborted()
+		if n := len(entries); n > 0 && entries[n-1].Last >= r.tail.next { // its marker was never written, or it is wrong
+			whole = false
+		}
+		if n := slices.IndexFunc(entries, func(e files.TxnEntry) bool { return e.Last >= from }); n >= 0 {
+			entries = entries[:n]
+		}
+		if err == nil && whole {
+			whole, err = abortedMatch(entries, r.segs)
+		}
+		if err != nil {
+			return 0, err
+		}
+		if !whole {
+			from = min(from, s.base)
+		}
+	}
+	return from, nil
+}
+
+// mendAborted puts what was derived from the log in place of what the transaction indexes have from that offset on.
+func (r *recovery) mendAborted(from int64, derived map[int][]files.TxnEntry) error {
+	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
+		s := r.segs[i]
+		var entries []files.TxnEntry
+		if s.hasAborted.Load() {
+			stored, _, err := s.readAborted()
+			if err != nil {
+				return err
+			}
+			entries = slices.DeleteFunc(stored, func(e files.TxnEntry) bool { return e.Last >= from || e.Last < s.base })
+		}
+		entries = append(entries, derived[i]...)
+		if s.hasAborted.Load() || len(entries) > 0 {
+			if err := s.storeAborted(entries); err != nil {
+				return err
+			}
+		}
+		if x := s.mem.Load(); x != nil {
+			x.aborted.set(entries)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,226 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// writer appends to the active segment. It owns the append lock and the state that changes with each batch.
+//
+// An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may roll the segment
+// (roll.go), writeLocked writes it (preallocate.go reserves the space), and publishLocked shows it to readers.
+type writer struct {
+	*state
+	floor         atomic.Int32 // the epoch of the last SetEpoch plus one; older epochs may not write
+	unsyncedSince atomic.Int64 // wall clock, ns, of the oldest append that no sync has started to cover; 0 for none
+
+	mu struct { // the append lock
+		sync.Mutex
+		producers    *producer.State
+		epochsDirty  bool  // the epoch file is out of date
+		snapshotAt   int64 // offset of the newest producer snapshot, -1 if unknown
+		snapshotSize int64 // size of the active segment at that snapshot
+	}
+}
+
+func (w *writer) appendLocked(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
+	if err := w.admitLocked(b, epoch); err != nil {
+		return Appended{}, err
+	}
+	dup, isDup, err := w.mu.producers.Check(b)
+	if err != nil {
+		return Appended{}, err
+	}
+	if isDup {
+		return Appended{
+			First: dup.FirstOffset(), Last: dup.LastOffset, Duplicate: true, AppendTime: dup.Timestamp,
+			LogStart: w.start.Load(), End: w.end.Load(),
+		}, nil
+	}
+	if err := w.putLocked(b, epoch, now); err != nil {
+		return Appended{}, err
+	}
+	w.mu.producers.Apply(b, now.UnixMilli())
+	w.publishLocked(b)
+	return w.appended(b), nil
+}
+
+func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, epoch int32, now time.Time) (Appended, error) {
+	if err := w.admitLocked(b, epoch); err != nil {
+		return Appended{}, err
+	}
+	if err := w.mu.producers.CheckMarker(m); err != nil {
+		return Appended{}, err
+	}
+	if err := w.makeRoomLocked(b, w.end.Load(), now); err != nil {
+		return Appended{}, err
+	}
+	m.Offset = w.end.Load()
+	b.SetBaseOffset(m.Offset)
+	b.SetLeaderEpoch(epoch)
+	if err := w.writeMarkerLocked(b, m, now); err != nil {
+		return Appended{}, err
+	}
+	w.publishLocked(b)
+	return w.appended(b), nil
+}
+
+// admitLocked refuses what no state of a producer could make right.
+func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
+	if err := w.health.check(); err != nil {
+		return err
+	}
+	w.leadLocked()
+	if newest := w.epochs.Load().newest(); epoch < newest {
+		return &StaleEpochError{Epoch: epoch, Newest: newest}
+	}
+	if c := w.config.Load(); len(b) > int(c.SegmentBytes) {
+		return &SegmentTooSmallError{Size: len(b), SegmentBytes: int(c.SegmentBytes)}
+	}
+	return nil
+}
+
+// leadLocked lets the epoch of SetEpoch begin where the log ends. Whatever writes calls it first.
+func (w *writer) leadLocked() {
+	if e, epoch := w.epochs.Load(), w.floor.Load()-1; epoch > e.lead.Epoch {
+		w.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
+	}
+}
+
+// putLocked stamps b with the next offset and the epoch, and writes it to the active segment, a new one if need be.
+// Nothing can be read of it before publishLocked.
+func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
+	end := w.end.Load()
+	if err := w.makeRoomLocked(b, end, now); err != nil {
+		return err
+	}
+	b.SetBaseOffset(end)
+	b.SetLeaderEpoch(epoch)
+	return w.writeLocked(b, now)
+}
+
+// makeRoomLocked refuses when the disk is as full as it may be, and rolls the active segment when b does not fit.
+func (w *writer) makeRoomLocked(b batch.Batch, first int64, now time.Time) error {
+	if err := w.dir().fullError(); err != nil {
+		return err
+	}
+	s := w.segments.active()
+	last := first + int64(b.LastOffsetDelta())
+	if !w.fits(s, 0, b, last, now) {
+		return w.rollLocked(max(w.end.Load(), min(first, last-files.MaxRelOffset)), now)
+	}
+	return nil
+}
+
+// writeLocked writes p, whole batches, behind the last byte of the active segment. What a failed write left is cut off
+// before anything else can be written there; if that fails too, the log cannot tell any more what it holds.
+func (w *writer) writeLocked(p []byte, now time.Time) error {
+	s := w.segments.active()
+	f, err := s.file.acquire()
+	if err != nil {
+		return w.health.writeFailed(err)
+	}
+	defer s.file.release()
+	s.unsynced.Store(true)
+	w.unsyncedSince.CompareAndSwap(0, max(1, now.UnixNano()))
+	s.reserve(f, len(p))
+	n, err := f.WriteAt(p, s.size.Load())
+	if err == nil && n == len(p) {
+		return nil
+	}
+	if err == nil {
+		err = fmt.Errorf("wrote %d of %d bytes", n, len(p))
+	}
+	if terr := f.Truncate(s.size.Load()); terr != nil {
+		return w.health.fail(fmt.Errorf("cut a failed write back: %w", errors.Join(terr, err)))
+	}
+	// Remains of the failed write must not come back under what is written here next.
+	if serr := f.Sync(); serr != nil {
+		return w.health.fail(fmt.Errorf("sync after a failed write: %w", errors.Join(serr, err)))
+	}
+	return w.health.writeFailed(err)
+}
+
+// publishLocked makes a batch that was written to the active segment visible.
+func (w *writer) publishLocked(b batch.Batch) {
+	s, epochs := w.segments.active(), w.epochs.Load()
+	pos := s.size.Load()
+	s.mem.Load().note(int32(b.LastOffset()-s.base), pos, len(b), b.MaxTimestamp(), int(w.config.Load().IndexIntervalBytes))
+	if s.firstTime < 0 {
+		s.firstTime = b.MaxTimestamp()
+	}
+	if e := epochs.with(b.LeaderEpoch(), b.BaseOffset()); e != epochs {
+		w.epochs.Store(e)
+		w.mu.epochsDirty = true
+	}
+	w.ending.Store(b.NextOffset())
+	s.size.Store(pos + int64(len(b)))
+	w.segments.bytes.Add(int64(len(b)))
+	w.end.Store(b.NextOffset())
+}
+
+func (w *writer) appended(b batch.Batch) Appended {
+	a := Appended{
+		First: b.BaseOffset(), Last: b.LastOffset(), AppendTime: -1, LogStart: w.start.Load(), End: w.end.Load(),
+	}
+	if b.LogAppendTime() {
+		a.AppendTime = b.MaxTimestamp()
+	}
+	return a
+}
+
+// writeMarkerLocked writes a marker whose offset is stamped. The entry of an abort in the transaction index comes first:
+// one without a marker is taken away again, but a marker without one would turn aborted data into committed data.
+func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) error {
+	s := w.segments.active()
+	e, aborts := w.mu.producers.Aborts(m)
+	if aborts {
+		if err := s.writeAborted(e); err != nil {
+			return w.health.writeFailed(errors.Join(err, w.unwriteAborted(s)))
+		}
+	}
+	if err := w.writeLocked(b, now); err != nil {
+		if aborts {
+			err = errors.Join(err, w.unwriteAborted(s))
+		}
+		return err
+	}
+	if aborts {
+		s.mem.Load().aborted.add(e)
+		s.hasAborted.Store(true)
+	}
+	w.mu.producers.ApplyMarker(m, now.UnixMilli())
+	return nil
+}
+
+// unwriteAborted takes an entry away whose marker was not written. While it is there, the transaction counts as aborted
+// though it may yet be committed; so if this fails the log is not trusted any more.
+func (w *writer) unwriteAborted(s *segment) error {
+	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+	if err == nil {
+		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())
+	}
+	if err != nil {
+		return w.health.fail(fmt.Errorf("take back a transaction index entry: %w", err))
+	}
+	return nil
+}
+
+// writeAborted writes an entry behind those that the active segment's transaction index has.
+func (s *segment) writeAborted(e files.TxnEntry) error {
+	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	s.abortedSync.Store(true)
+	_, err = f.WriteAt(files.EncodeTxns(nil, []files.TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize))
+	return errors.Join(err, f.Close())
+}
