@@ -2,6 +2,7 @@ package storage
 
 import (
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -91,3 +92,7 @@ type (
 	Sum                  = commitlog.Sum
 	TimeOffset           = commitlog.TimeOffset
 )
+
+type DirState = dirstate.DirState
+
+var ReadDirState = dirstate.ReadDirState

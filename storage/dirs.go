@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -112,7 +113,7 @@ func (d *Dirs) Found() []FoundLog {
 		if s.dir == nil {
 			continue
 		}
-		f := FoundLog{TopicPartition: tp, TopicID: s.id, Dir: s.dir.path, Start: max(0, s.hint.Offsets[LogStart]), End: -1}
+		f := FoundLog{TopicPartition: tp, TopicID: s.id, Dir: s.dir.path, Start: max(0, s.hint.Offsets[dirstate.LogStart]), End: -1}
 		if e := s.hint.Ends; e != nil {
 			f.Start, f.End = e.Start, e.End
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
@@ -37,7 +38,7 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 	r := newRig(t, 1)
 	d, l := r.written()
 	r.f.FailNth(1, syscall.EMFILE, vfs.SyncDir)
-	if d.dirs[0].checkpoints.keep(RecoveryPoint) == nil {
+	if d.dirs[0].checkpoints.keep(dirstate.RecoveryPoint) == nil {
 		t.Fatal("no error")
 	}
 	r.must(l.TruncateIn(fixture.AnyEpoch, 30))
@@ -126,11 +127,11 @@ func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 		r.log(d, tp, 1)
 	}
 	r.must(d.Stray(all[5:25]...))
-	if n := strings.Count(fmt.Sprint(r.f.Ops()), ManifestFile+files.SuffixTmp); n != 1 {
+	if n := strings.Count(fmt.Sprint(r.f.Ops()), dirstate.ManifestFile+files.SuffixTmp); n != 1 {
 		t.Errorf("written %d times", n)
 	}
 	r.cut()
-	state, err := ReadDirState(r.disk, "/d")
+	state, err := dirstate.ReadDirState(r.disk, "/d")
 	if r.must(err); len(state.Missing()) > 0 || len(state.Listed) != len(all)-20 {
 		t.Errorf("%d listed, missing %v", len(state.Listed), state.Missing())
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -23,7 +24,7 @@ type checkpointer struct {
 
 	keeping sync.Mutex                    // guards the fields below; held during I/O, never by an append
 	ghosts  map[files.TopicPartition]bool // in a checkpoint on disk, but not in the directory
-	listed  []ManifestEntry               // what this run last wrote to the manifest
+	listed  []dirstate.ManifestEntry      // what this run last wrote to the manifest
 }
 
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
@@ -62,8 +63,8 @@ func (s *slot) offsetNow(l *commitlog.Log, kind int) int64 {
 		return s.hint.Offsets[kind] // not opened in this run: what was known stays
 	}
 	p := l.Checkpoint()
-	return Offsets{
-		RecoveryPoint: p.RecoveryPoint, HighWatermark: p.HighWatermark, LogStart: cmp.Or(p.Start, -1), CleanerPoint: cmp.Or(p.Cleaned, -1),
+	return dirstate.Offsets{
+		dirstate.RecoveryPoint: p.RecoveryPoint, dirstate.HighWatermark: p.HighWatermark, dirstate.LogStart: cmp.Or(p.Start, -1), dirstate.CleanerPoint: cmp.Or(p.Cleaned, -1),
 	}[kind]
 }
 
@@ -97,7 +98,7 @@ func (c *checkpointer) keepLocked(kind int, always bool) error {
 			entries = append(entries, files.CheckpointEntry{Partition: s.tp, Offset: now[i]})
 		}
 	}
-	err := c.dir.writeRoot(CheckpointFile(kind), files.EncodeCheckpoint(entries))
+	err := c.dir.writeRoot(dirstate.CheckpointFile(kind), files.EncodeCheckpoint(entries))
 	for i, s := range slots {
 		switch {
 		case err == nil:
@@ -123,8 +124,8 @@ func (dir *directory) writeRoot(name string, b []byte) error {
 func (c *checkpointer) beforeCut(s *slot, to int64) error {
 	c.keeping.Lock()
 	defer c.keeping.Unlock()
-	for _, kind := range []int{CleanerPoint, RecoveryPoint, HighWatermark} {
-		if s.kept[kind] <= to || kind == HighWatermark && mutant.On(37) {
+	for _, kind := range []int{dirstate.CleanerPoint, dirstate.RecoveryPoint, dirstate.HighWatermark} {
+		if s.kept[kind] <= to || kind == dirstate.HighWatermark && mutant.On(37) {
 			continue
 		}
 		if err := c.keepLocked(kind, false); err != nil {
@@ -142,7 +143,7 @@ func (c *checkpointer) exorcise(tp files.TopicPartition) error {
 	if !c.ghosts[tp] {
 		return nil
 	}
-	for kind := range CheckpointKinds {
+	for kind := range dirstate.CheckpointKinds {
 		if err := c.keepLocked(kind, true); err != nil {
 			return err
 		}
@@ -171,16 +172,16 @@ func (c *checkpointer) keeper(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-often.C:
-			err = errors.Join(c.keep(HighWatermark), c.keep(LogStart), c.keepManifest())
+			err = errors.Join(c.keep(dirstate.HighWatermark), c.keep(dirstate.LogStart), c.keepManifest())
 			if c.progress.take(pointAfterBytes / 16) {
-				err = errors.Join(err, c.keep(RecoveryPoint))
+				err = errors.Join(err, c.keep(dirstate.RecoveryPoint))
 			}
 		case <-seldom.C:
 			c.progress.take(0)
-			err = c.keep(RecoveryPoint)
+			err = c.keep(dirstate.RecoveryPoint)
 		case <-c.progress.wake:
 			if c.progress.take(pointAfterBytes) {
-				err = c.keep(RecoveryPoint)
+				err = c.keep(dirstate.RecoveryPoint)
 			}
 		case <-look.C:
 			c.dir.measure()

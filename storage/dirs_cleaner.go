@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -134,7 +135,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
 	if s, ok := c.table.slotOf.Load(l); ok {
 		dir := s.(*slot).dir
-		if err := dir.checkpoints.keep(CleanerPoint); err != nil && dir.offline() == nil {
+		if err := dir.checkpoints.keep(dirstate.CleanerPoint); err != nil && dir.offline() == nil {
 			c.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -97,7 +98,7 @@ func (v *life) replace(d *Dirs) error {
 
 func (d *Dirs) checkpointAll() error {
 	var errs []error
-	for kind := range CheckpointKinds {
+	for kind := range dirstate.CheckpointKinds {
 		errs = append(errs, d.dirs[0].checkpoints.keep(kind))
 	}
 	return errors.Join(errs...)

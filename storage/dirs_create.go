@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -44,7 +45,7 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 			return err
 		}
 	}
-	s.hint = Hints{Offsets: NoOffsets(), Clean: true, Created: true, Trust: Trust{Tracked: true, SameBoot: true}}
+	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Trust: dirstate.Trust{Tracked: true, SameBoot: true}}
 	d.table.settleSlot(s, dir, r.TopicID)
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -134,7 +135,7 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 	}
 	stops := map[string]func(*rig, *Dirs){
 		"clean stop": (*rig).close,
-		"kill":       func(r *rig, d *Dirs) { r.must(d.dirs[0].checkpoints.keep(HighWatermark)); r.kill() },
+		"kill":       func(r *rig, d *Dirs) { r.must(d.dirs[0].checkpoints.keep(dirstate.HighWatermark)); r.kill() },
 		"late kill":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
 		"power cut":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.cut() },
 	}
@@ -316,12 +317,12 @@ func TestPowerCutIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 
 // An earlier version, or Kafka, deletes and truncates without marks and without lowering the high watermark.
 func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
-	for name, run := range map[string]func(*rig, StartRecord){
-		"earlier version": func(r *rig, s StartRecord) {
+	for name, run := range map[string]func(*rig, dirstate.StartRecord){
+		"earlier version": func(r *rig, s dirstate.StartRecord) {
 			s.Incarnation = r.id(9)
 			r.must(s.Write(r.disk, "/d"))
 		},
-		"Kafka": func(r *rig, _ StartRecord) {
+		"Kafka": func(r *rig, _ dirstate.StartRecord) {
 			r.must(files.WriteAtomic(r.disk, "/d/"+files.HighWatermarkFile, []byte("0\n1\norders 0 80\n")))
 		},
 	} {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -27,9 +28,9 @@ type directory struct {
 
 	scanned bool // what it holds is known: it was usable at start
 	clean   bool // the last run ended with a clean stop
-	doubts  Doubts
-	marking sync.Once   // of markFailed
-	start   StartRecord // of this run
+	doubts  dirstate.Doubts
+	marking sync.Once            // of markFailed
+	start   dirstate.StartRecord // of this run
 
 	count         int                     // guarded by slotTable.mu: of its slots
 	slots         atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed

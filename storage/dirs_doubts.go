@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -15,11 +16,11 @@ const markTimeout = time.Second
 
 // markPaths are the places of a directory's failure mark.
 func (dir *directory) markPaths() []string {
-	own := filepath.Join(dir.path, FailureMark(dir.id))
+	own := filepath.Join(dir.path, dirstate.FailureMark(dir.id))
 	if dir.o.DataDir == "" {
 		return []string{own}
 	}
-	return []string{filepath.Join(dir.o.DataDir, FailureMark(dir.id)), own}
+	return []string{filepath.Join(dir.o.DataDir, dirstate.FailureMark(dir.id)), own}
 }
 
 // markFailed writes the failure mark of a directory that failed in this run, once.
@@ -49,12 +50,12 @@ func (dir *directory) markedInDataDir() bool {
 	if dir.o.DataDir == "" {
 		return false
 	}
-	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, FailureMark(dir.id)))
+	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, dirstate.FailureMark(dir.id)))
 	return err == nil
 }
 
 // recordTrust stores what the last run's end means for the logs, before this run overwrites the evidence.
-func (dir *directory) recordTrust(last *DirState) error {
+func (dir *directory) recordTrust(last *dirstate.DirState) error {
 	err := dir.doubts.Load(dir.fs, dir.path)
 	if err == nil && last.Failed {
 		err = dir.doubt(dir.path + " had an I/O error in the last run")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -40,7 +41,7 @@ const newFile = "karst.new"
 // identify locks all directories and settles whose they are. What it returns stops the start; a directory that cannot be
 // used is failed instead.
 func (st *startup) identify() error {
-	records := make([]*StartRecord, len(st.dirs))
+	records := make([]*dirstate.StartRecord, len(st.dirs))
 	var empty []*directory
 	for i, dir := range st.dirs {
 		if slices.ContainsFunc(st.dirs[:i], func(o *directory) bool { return o.key == dir.key }) {
@@ -67,7 +68,7 @@ func (st *startup) identify() error {
 }
 
 // settle locks one directory and reads whose it is; fresh when it has never belonged to anybody.
-func (st *startup) settle(dir *directory, record **StartRecord) (fresh bool, err error) {
+func (st *startup) settle(dir *directory, record **dirstate.StartRecord) (fresh bool, err error) {
 	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.Existing && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
 	}
@@ -77,7 +78,7 @@ func (st *startup) settle(dir *directory, record **StartRecord) (fresh bool, err
 	if dir.lock, err = dir.fs.Lock(filepath.Join(dir.path, lockFile)); err != nil {
 		return false, fmt.Errorf("lock log directory %s: %w", dir.path, err)
 	}
-	if *record, err = ReadStart(dir.fs, dir.path); err != nil {
+	if *record, err = dirstate.ReadStart(dir.fs, dir.path); err != nil {
 		return false, err
 	}
 	m, merr := files.ReadMetaProperties(dir.fs, dir.path)
@@ -134,7 +135,7 @@ func (dir *directory) vacant() (bool, error) {
 }
 
 // adopt makes an empty directory one of this node's, unless it was one before under that path.
-func (st *startup) adopt(dir *directory, records []*StartRecord) error {
+func (st *startup) adopt(dir *directory, records []*dirstate.StartRecord) error {
 	known, asked := false, false
 	for _, r := range records {
 		if r != nil {
@@ -181,7 +182,7 @@ func (st *startup) refuseCopies() error {
 }
 
 // beginRun writes the record of this run into a directory.
-func (st *startup) beginRun(dir *directory, last *DirState) error {
+func (st *startup) beginRun(dir *directory, last *dirstate.DirState) error {
 	if st.incarnation.IsZero() {
 		id, err := uuid.New(st.o.Rand)
 		if err != nil {
@@ -198,7 +199,7 @@ func (st *startup) beginRun(dir *directory, last *DirState) error {
 			siblings[other.key] = old.Siblings[other.key]
 		}
 	}
-	dir.start = StartRecord{
+	dir.start = dirstate.StartRecord{
 		Meta:        files.MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
 		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, Known: startsAfter(old), Previous: old,
 	}
@@ -215,7 +216,7 @@ func (st *startup) beginRun(dir *directory, last *DirState) error {
 
 // lostSibling finds a directory that the last run had and this one has not: its path, or "". One that is offline is not
 // lost; who asks for its logs is told.
-func (st *startup) lostSibling(last *StartRecord) string {
+func (st *startup) lostSibling(last *dirstate.StartRecord) string {
 	if last == nil {
 		return ""
 	}

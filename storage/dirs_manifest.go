@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -15,22 +16,22 @@ const largeManifest = 1000
 func (c *checkpointer) keepManifest() error {
 	c.keeping.Lock()
 	defer c.keeping.Unlock()
-	m := Manifest{Runs: [2]uuid.UUID{c.incarnation}}
+	m := dirstate.Manifest{Runs: [2]uuid.UUID{c.incarnation}}
 	if before := c.dir.start.Previous; before != nil {
 		m.Runs[1] = before.Incarnation
 	}
 	slots := c.table.slotsOf(c.dir)
-	m.Logs = make([]ManifestEntry, 0, len(slots))
+	m.Logs = make([]dirstate.ManifestEntry, 0, len(slots))
 	c.table.mu.RLock()
 	for _, s := range slots {
-		e := ManifestEntry{Partition: s.tp, ID: s.id, Trust: s.hint.Trust}
+		e := dirstate.ManifestEntry{Partition: s.tp, ID: s.id, Trust: s.hint.Trust}
 		switch l := s.log; {
 		case s.unlisted.Load():
 			continue
 		case l == nil && s.hint.Created: // its name may not be durable yet
 			continue
-		case l != nil && max(s.kept[RecoveryPoint], s.kept[HighWatermark]) <= l.End():
-			e.Trust = Trust{Tracked: l.Checkpoint().Tracked, SameBoot: true}
+		case l != nil && max(s.kept[dirstate.RecoveryPoint], s.kept[dirstate.HighWatermark]) <= l.End():
+			e.Trust = dirstate.Trust{Tracked: l.Checkpoint().Tracked, SameBoot: true}
 		}
 		m.Logs = append(m.Logs, e)
 	}
@@ -38,7 +39,7 @@ func (c *checkpointer) keepManifest() error {
 	if c.listed != nil && slices.Equal(c.listed, m.Logs) {
 		return nil
 	}
-	if err := c.dir.writeRoot(ManifestFile, m.Encode()); err != nil {
+	if err := c.dir.writeRoot(dirstate.ManifestFile, m.Encode()); err != nil {
 		return err
 	}
 	c.listed = m.Logs

@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -279,7 +280,7 @@ func (mv *mover) settleMove(ctx context.Context, j moveJob, l *commitlog.Log, m 
 	}
 	mv.table.replaceMoved(s, n)
 	s.dir.checkpoints.haunt(j.tp)
-	for kind := range CheckpointKinds { // before the old ones are forgotten
+	for kind := range dirstate.CheckpointKinds { // before the old ones are forgotten
 		err = errors.Join(err, j.to.checkpoints.keep(kind))
 	}
 	if err = errors.Join(err, j.to.checkpoints.keepManifest(), s.dir.checkpoints.keepManifest()); err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -27,7 +28,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 		r := newRig(t, 1)
 		fixture.KafkaDir(t, r.disk, "/k")
 		if !clean {
-			if err := r.disk.Remove("/k/" + KafkaShutdownFile); err != nil {
+			if err := r.disk.Remove("/k/" + dirstate.KafkaShutdownFile); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -62,7 +63,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 			}
 		}
 		r.close(d)
-		if fixture.ReadFile(t, r.disk, "/k/"+KafkaShutdownFile) != kafkaMarker {
+		if fixture.ReadFile(t, r.disk, "/k/"+dirstate.KafkaShutdownFile) != kafkaMarker {
 			t.Error("Kafka would recover what was closed")
 		}
 	}
@@ -275,7 +276,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	}
 	open()
 	for _, dir := range d.dirs {
-		for kind := range CheckpointKinds {
+		for kind := range dirstate.CheckpointKinds {
 			if err := dir.checkpoints.keep(kind); err != nil {
 				t.Fatal(err)
 			}
@@ -317,7 +318,7 @@ func TestOnTheRealFilesystem(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if b, err := os.ReadFile(filepath.Join(root, "a", KafkaShutdownFile)); err != nil || string(b) != kafkaMarker {
+	if b, err := os.ReadFile(filepath.Join(root, "a", dirstate.KafkaShutdownFile)); err != nil || string(b) != kafkaMarker {
 		t.Error(string(b), err)
 	}
 }

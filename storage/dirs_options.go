@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 )
 
 // DirsOptions says which log directories there are and how they are kept.
@@ -123,7 +124,7 @@ func (o *DirsOptions) fill() {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.BootID == nil {
-		o.BootID = func() string { return BootID(o.FS) }
+		o.BootID = func() string { return dirstate.BootID(o.FS) }
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -79,22 +80,22 @@ func (dir *directory) leave() error {
 			errs[i] = logs[i].Close()
 		}
 	})
-	for kind := range CheckpointKinds {
+	for kind := range dirstate.CheckpointKinds {
 		errs = append(errs, dir.checkpoints.keep(kind))
 	}
 	if err := errors.Join(append(errs, dir.checkpoints.keepManifest())...); err != nil {
 		return err
 	}
-	clean := make(map[files.TopicPartition]ClosedLog, len(slots))
+	clean := make(map[files.TopicPartition]dirstate.ClosedLog, len(slots))
 	for i, s := range slots {
 		switch {
 		case logs[i] != nil:
-			clean[s.tp] = ClosedLog{ID: s.id, Ends: logs[i].Ends()}
+			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: logs[i].Ends()}
 		case s.hint.Clean && s.hint.Ends != nil:
-			clean[s.tp] = ClosedLog{ID: s.id, Ends: *s.hint.Ends} // not touched in this run
+			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: *s.hint.Ends} // not touched in this run
 		}
 	}
-	return WriteShutdownMarkers(dir.fs, dir.path, &dir.start, clean)
+	return dirstate.WriteShutdownMarkers(dir.fs, dir.path, &dir.start, clean)
 }
 
 // notify wakes the goroutine that waits on a channel of capacity 1, unless a wake-up is pending.

@@ -18,6 +18,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
@@ -191,7 +192,7 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		r.log(d, files.TopicPartition{Topic: "more", Partition: 0}, 3) // goes to the other one: what the failed one holds is known
 		stop()
 		r.close(d)
-		if r.exists("/a/" + ShutdownFile) {
+		if r.exists("/a/" + dirstate.ShutdownFile) {
 			t.Error("the failed directory has a marker of a clean stop")
 		}
 		d = r.start() // a restart reads it again
@@ -352,17 +353,17 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 		}
 		after(6 * time.Second)
 		read := func(kind int) int64 {
-			m, err := files.ReadCheckpoint(r.disk, "/d/"+CheckpointFile(kind))
+			m, err := files.ReadCheckpoint(r.disk, "/d/"+dirstate.CheckpointFile(kind))
 			if err != nil {
 				return -1
 			}
 			return m[orders]
 		}
-		if hw, start := read(HighWatermark), read(LogStart); hw != 20 || start != 8 {
+		if hw, start := read(dirstate.HighWatermark), read(dirstate.LogStart); hw != 20 || start != 8 {
 			t.Errorf("after 6 s: high watermark %d, log start %d", hw, start)
 		}
 		after(time.Minute)
-		if p := read(RecoveryPoint); p != 30 {
+		if p := read(dirstate.RecoveryPoint); p != 30 {
 			t.Errorf("after a minute: recovery point %d", p)
 		}
 		r.f.Record(vfs.Changes()...)
@@ -399,15 +400,15 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 		t.Errorf("on record: %d", on())
 	}
 	resume := r.pauseTruncation(d, l, 10)
-	if err := dir.checkpoints.keepLocked(RecoveryPoint, false); err != nil || on() != 10 { // the log's own point is still 20
+	if err := dir.checkpoints.keepLocked(dirstate.RecoveryPoint, false); err != nil || on() != 10 { // the log's own point is still 20
 		t.Errorf("on record, written while the cut is under way: %d, %v", on(), err)
 	}
 	resume()
 	r.fill(l, 15)
-	if err := errors.Join(l.Sync(), dir.checkpoints.keep(RecoveryPoint)); err != nil {
+	if err := errors.Join(l.Sync(), dir.checkpoints.keep(dirstate.RecoveryPoint)); err != nil {
 		t.Fatal(err)
 	}
-	if err := dir.checkpoints.keep(RecoveryPoint); err != nil || on() != 25 {
+	if err := dir.checkpoints.keep(dirstate.RecoveryPoint); err != nil || on() != 25 {
 		t.Errorf("on record in the end: %d, %v", on(), err)
 	}
 	r.close(d)

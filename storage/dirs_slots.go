@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -15,10 +16,10 @@ import (
 // does not change then: a partition that leaves its directory leaves its slot.
 type slot struct {
 	tp    files.TopicPartition
-	dir   *directory // guarded by slotTable.mu until settled
-	id    uuid.UUID  // guarded by slotTable.mu; zero when not known
-	hint  Hints      // of who has the slot
-	twins []*slot    // the same partition in other directories, found at start
+	dir   *directory     // guarded by slotTable.mu until settled
+	id    uuid.UUID      // guarded by slotTable.mu; zero when not known
+	hint  dirstate.Hints // of who has the slot
+	twins []*slot        // the same partition in other directories, found at start
 
 	busy chan struct{}  // guarded by slotTable.mu: not nil while somebody has the slot to open or remove the partition
 	log  *commitlog.Log // guarded by slotTable.mu
@@ -27,15 +28,15 @@ type slot struct {
 
 	syncing syncState
 	dirty   dirtyMark
-	wrote   atomic.Int64 // bytes of the log since a sync of it began
-	kept    Offsets      // what the checkpoints on disk say, or unknownOffset; guarded by dir.checkpoints.keeping
+	wrote   atomic.Int64     // bytes of the log since a sync of it began
+	kept    dirstate.Offsets // what the checkpoints on disk say, or unknownOffset; guarded by dir.checkpoints.keeping
 
 	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }
 
 func newSlot(tp files.TopicPartition) *slot {
 	s := &slot{tp: tp}
-	s.hint.Offsets, s.kept = NoOffsets(), NoOffsets()
+	s.hint.Offsets, s.kept = dirstate.NoOffsets(), dirstate.NoOffsets()
 	return s
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/dirstate"
 )
 
 // maxStarts bounds the list of starts in a directory: the one that is on record somewhere, and the newest ones.
@@ -71,7 +72,7 @@ func (d *Dirs) ConfirmStart() error {
 }
 
 // startsAfter are the runs that the record of this one names, given the record of the last one.
-func startsAfter(last *StartRecord) []uuid.UUID {
+func startsAfter(last *dirstate.StartRecord) []uuid.UUID {
 	if last == nil {
 		return nil
 	}

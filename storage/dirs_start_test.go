@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -64,9 +65,9 @@ func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
 }
 
 func TestListOfStartsIsBoundedAndKeepsTheOneOnRecord(t *testing.T) {
-	r := &StartRecord{Incarnation: uuid.UUID{1}}
+	r := &dirstate.StartRecord{Incarnation: uuid.UUID{1}}
 	for n := range byte(100) {
-		r = &StartRecord{Incarnation: uuid.UUID{n + 2}, Known: startsAfter(r)}
+		r = &dirstate.StartRecord{Incarnation: uuid.UUID{n + 2}, Known: startsAfter(r)}
 	}
 	if known := startsAfter(r); len(known) != maxStarts || known[0] != (uuid.UUID{1}) || known[maxStarts-1] != (uuid.UUID{101}) {
 		t.Errorf("%d: %v", len(known), known)

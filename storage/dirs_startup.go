@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -22,7 +23,7 @@ func (st *startup) start() error {
 	if err := st.identify(); err != nil {
 		return err
 	}
-	states := make([]*DirState, len(st.dirs))
+	states := make([]*dirstate.DirState, len(st.dirs))
 	for i, dir := range st.dirs {
 		var err error
 		if states[i], err = st.scan(dir); err != nil {
@@ -52,8 +53,8 @@ func (st *startup) start() error {
 }
 
 // scan lists the partitions in a directory and takes what its checkpoints say about them.
-func (st *startup) scan(dir *directory) (*DirState, error) {
-	last, err := Load(dir.fs, dir.path, st.o.BootID(), st.o.Logger)
+func (st *startup) scan(dir *directory) (*dirstate.DirState, error) {
+	last, err := dirstate.Load(dir.fs, dir.path, st.o.BootID(), st.o.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +80,7 @@ func (st *startup) scan(dir *directory) (*DirState, error) {
 }
 
 // found makes the slot of a partition that is on disk.
-func (st *startup) found(dir *directory, tp files.TopicPartition, last *DirState) error {
+func (st *startup) found(dir *directory, tp files.TopicPartition, last *dirstate.DirState) error {
 	s := &slot{tp: tp, dir: dir, hint: last.Hints(tp), kept: last.Offsets(tp)}
 	if known, ok := last.Shutdown.Logs[tp]; ok {
 		s.id = known.ID
@@ -155,7 +156,7 @@ func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 // enter begins this run in a scanned directory: a new incarnation is written, then the marker of a clean stop is removed,
 // and both are on disk before any log is opened. A marker that cannot be removed would declare a later crash clean
 // (KAFKA-10101), so the directory is offline then.
-func (st *startup) enter(dir *directory, last *DirState) (err error) {
+func (st *startup) enter(dir *directory, last *dirstate.DirState) (err error) {
 	st.addAbsent(dir, last)
 	if dir.disk, err = dir.fs.OpenDisk(dir.path); dir.offline() != nil {
 		return err
@@ -166,7 +167,7 @@ func (st *startup) enter(dir *directory, last *DirState) (err error) {
 	if err := st.beginRun(dir, last); err != nil {
 		return err
 	}
-	if err := RemoveShutdownMarkers(dir.fs, dir.path); err != nil {
+	if err := dirstate.RemoveShutdownMarkers(dir.fs, dir.path); err != nil {
 		return err
 	}
 	dir.scanned = true
@@ -179,7 +180,7 @@ func (st *startup) enter(dir *directory, last *DirState) (err error) {
 
 // addAbsent notes the recorded partitions that a directory does not hold. One that no other directory holds either keeps
 // its slot, and so its checkpoints, until it is deleted or repaired.
-func (st *startup) addAbsent(dir *directory, last *DirState) {
+func (st *startup) addAbsent(dir *directory, last *dirstate.DirState) {
 	for tp, id := range last.Absent {
 		if st.table.mu.slots[tp] == nil {
 			st.table.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), kept: last.Offsets(tp)}
@@ -191,7 +192,7 @@ func (st *startup) addAbsent(dir *directory, last *DirState) {
 		if s == nil || s.dir != dir {
 			dir.checkpoints.ghosts[tp] = true
 		}
-		if s == nil && last.Listed == nil && !dir.clean && offsets[HighWatermark] > 0 {
+		if s == nil && last.Listed == nil && !dir.clean && offsets[dirstate.HighWatermark] > 0 {
 			st.unaccounted[tp] = true
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -157,7 +158,7 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 	r.fill(r.log(d, orders, 1), 10)
 	r.close(d)
 	old := map[string]string{}
-	for _, name := range []string{ShutdownFile, KafkaShutdownFile} {
+	for _, name := range []string{dirstate.ShutdownFile, dirstate.KafkaShutdownFile} {
 		old[name] = fixture.ReadFile(t, r.disk, "/d/"+name)
 	}
 	d = r.start()
@@ -175,9 +176,9 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 // Kafka does not know Karst's marker and leaves it where it is; what it rewrites beside it tells that it ran.
 func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 	for _, change := range []func(r *rig) error{
-		func(r *rig) error { return r.disk.Remove("/d/" + KafkaShutdownFile) },
+		func(r *rig) error { return r.disk.Remove("/d/" + dirstate.KafkaShutdownFile) },
 		func(r *rig) error {
-			return files.WriteAtomic(r.disk, "/d/"+KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
+			return files.WriteAtomic(r.disk, "/d/"+dirstate.KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
 		},
 		func(r *rig) error {
 			return files.WriteAtomic(r.disk, "/d/"+files.RecoveryPointFile, []byte("0\n1\norders 0 11\n"))
@@ -202,7 +203,7 @@ func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 // Any bit of the small files may flip, after a clean stop or a crash: every record that was synced is there.
 func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 	names := []string{
-		StartFile, ShutdownFile, KafkaShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.MetaPropertiesFile,
+		dirstate.StartFile, dirstate.ShutdownFile, dirstate.KafkaShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.MetaPropertiesFile,
 		"orders-0/" + files.PartitionMetadataFile,
 	}
 	for _, clean := range []bool{true, false} {
@@ -227,7 +228,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 				if clean {
 					r.close(d)
 				} else {
-					for kind := range CheckpointKinds {
+					for kind := range dirstate.CheckpointKinds {
 						if err := d.dirs[0].checkpoints.keep(kind); err != nil {
 							t.Fatal(err)
 						}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -86,7 +87,7 @@ func (c *importScan) dir(path string) error {
 		return err
 	}
 	ends := map[files.TopicPartition]int64{}
-	if _, err := c.fs.Stat(filepath.Join(path, KafkaShutdownFile)); err == nil {
+	if _, err := c.fs.Stat(filepath.Join(path, dirstate.KafkaShutdownFile)); err == nil {
 		if ends, err = hintsOf(c.fs, path, files.RecoveryPointFile); err != nil { // after a clean stop these are the ends
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
@@ -53,7 +54,7 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	if d := cmp.Diff([]ImportedPartition{{0, 0, 3000, 0}}, byName["plain"].Partitions); d != "" {
 		t.Error(d)
 	}
-	if err := disk.Remove("/k/" + KafkaShutdownFile); err != nil {
+	if err := disk.Remove("/k/" + dirstate.KafkaShutdownFile); err != nil {
 		t.Fatal(err)
 	}
 	if got, _ := ImportScan(disk, []string{"/k"}); got.Topics[4].Partitions[0].End != -1 {

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -21,7 +22,7 @@ import (
 // start reads the whole log and rebuilds its indexes. With check nothing is changed. The log must not be in use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.Repaired, error) {
 	root := filepath.Join(dir, "..")
-	state, err := ReadDirState(fsys, root)
+	state, err := dirstate.ReadDirState(fsys, root)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +58,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.Repaired, error) {
 // repair changes the files according to a survey. If it is interrupted, it can be run again.
 type repair struct {
 	survey    *commitlog.Survey
-	state     *DirState
+	state     *dirstate.DirState
 	o         commitlog.Options
 	bases     []int64 // of the segments
 	fs        vfs.FS

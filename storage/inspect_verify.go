@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -19,7 +20,7 @@ import (
 type VerifyOptions struct {
 	Deep bool // unpack every batch and read its records too
 	// State is that of the log directory around the partition. nil reads it; callers with many partitions read it once.
-	State *DirState
+	State *dirstate.DirState
 }
 
 // Problem is something that Verify found.
@@ -53,7 +54,7 @@ func (r *Report) Damaged() bool {
 func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 	if o.State == nil {
 		var err error
-		if o.State, err = ReadDirState(fsys, filepath.Join(dir, "..")); err != nil {
+		if o.State, err = dirstate.ReadDirState(fsys, filepath.Join(dir, "..")); err != nil {
 			return Report{}, err
 		}
 	}

@@ -1,3 +1,3 @@
-package storage
+package dirstate
 
 func kernelBootID() string { return "" }
