@@ -4,6 +4,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -96,3 +97,30 @@ type (
 type DirState = dirstate.DirState
 
 var ReadDirState = dirstate.ReadDirState
+
+var Dump = inspect.Dump
+
+type (
+	DumpEntry = inspect.DumpEntry
+	Import    = inspect.Import
+)
+
+var ImportScan = inspect.ImportScan
+
+type (
+	ImportedPartition = inspect.ImportedPartition
+	ImportedTopic     = inspect.ImportedTopic
+	IndexEntry        = inspect.IndexEntry
+	Problem           = inspect.Problem
+)
+
+var Repair = inspect.Repair
+
+type (
+	Report         = inspect.Report
+	TimeIndexEntry = inspect.TimeIndexEntry
+)
+
+var Verify = inspect.Verify
+
+type VerifyOptions = inspect.VerifyOptions

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -87,7 +88,7 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 	l := r.log(d, orders, 1)
 	r.fill(l, 3)
 	r.must(d.Close(), os.Rename(l.Dir(), elsewhere), os.Symlink(elsewhere, l.Dir()))
-	if found, err := ImportScan(vfs.OS(), []string{root}); err != nil || len(found.Topics) != 1 {
+	if found, err := inspect.ImportScan(vfs.OS(), []string{root}); err != nil || len(found.Topics) != 1 {
 		t.Errorf("an import finds %+v, %v", found, err)
 	}
 	d = r.startOn(vfs.OS())

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
@@ -72,7 +73,7 @@ func (r *rig) written() (*Dirs, *commitlog.Log) {
 // restartSound starts a process that must open the log without a doubt.
 func (r *rig) restartSound() (*Dirs, *commitlog.Log) {
 	r.t.Helper()
-	if report, err := Verify(r.disk, ordersDir, VerifyOptions{}); err != nil || report.Damaged() {
+	if report, err := inspect.Verify(r.disk, ordersDir, inspect.VerifyOptions{}); err != nil || report.Damaged() {
 		r.t.Fatalf("verify: %+v, %v", report.Problems, err)
 	}
 	d := r.start()
@@ -98,10 +99,10 @@ func (r *rig) refused(d *Dirs) {
 // repaired repairs a log in which Verify must find damage, and returns it with the number of its records.
 func (r *rig) repaired() (l *commitlog.Log, records int) {
 	r.t.Helper()
-	if report, err := Verify(r.disk, ordersDir, VerifyOptions{}); err != nil || !report.Damaged() {
+	if report, err := inspect.Verify(r.disk, ordersDir, inspect.VerifyOptions{}); err != nil || !report.Damaged() {
 		r.t.Fatalf("verify finds no damage: %v", err)
 	}
-	_, err := Repair(r.disk, ordersDir, false)
+	_, err := inspect.Repair(r.disk, ordersDir, false)
 	r.must(err)
 	d := r.start()
 	if len(d.Start().Doubts) == 0 {
@@ -368,7 +369,7 @@ func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
 	r.close(d)
 	r.removeSegments(23)
 	r.must(r.disk.RemoveAll("/d/clicks-3"))
-	_, err = Repair(r.disk, "/d/clicks-3", false) // the repair of another log must leave the evidence
+	_, err = inspect.Repair(r.disk, "/d/clicks-3", false) // the repair of another log must leave the evidence
 	r.must(err)
 	d = r.start()
 	r.refused(d)
@@ -423,9 +424,9 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 		r.must(err, d.Close())
 		r.xor(segmentPath(0), batchBytes+100, 0x55)
 		r.f.CrashAt(n, vfs.Changes()...)
-		_, _ = Repair(r.f, ordersDir, false)
+		_, _ = inspect.Repair(r.f, ordersDir, false)
 		crashed = r.f.Crashed()
-		_, err = Repair(r.disk, ordersDir, false)
+		_, err = inspect.Repair(r.disk, ordersDir, false)
 		r.must(err)
 		l = r.log(r.start(), orders, 1)
 		r.ends(l, 0, 5)

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
@@ -122,7 +123,7 @@ func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 			})
 			r.must(d.retire(orders, suffix))
 			if suffix == files.SuffixStray {
-				if report, err := Verify(r.disk, join("/d", r.names("/d")[0]), VerifyOptions{}); err != nil || report.Records != 80 {
+				if report, err := inspect.Verify(r.disk, join("/d", r.names("/d")[0]), inspect.VerifyOptions{}); err != nil || report.Records != 80 {
 					t.Errorf("files %v: the stray has %d records, %v", names, report.Records, err)
 				}
 			}

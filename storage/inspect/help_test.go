@@ -1,4 +1,4 @@
-package storage
+package inspect
 
 import (
 	"testing"
@@ -13,34 +13,34 @@ import (
 )
 
 // small has tiny limits, so that few batches show every edge.
-func small_I() commitlog.Config {
+func small() commitlog.Config {
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge = 4096, 200, -1
 	return c
 }
 
-func openTest_I(t testing.TB, fs vfs.FS, change ...func(*commitlog.Options)) *commitlog.Log {
+func openTest(t testing.TB, fs vfs.FS, change ...func(*commitlog.Options)) *commitlog.Log {
 	t.Helper()
-	l, err := tryOpen_I(fs, change...)
+	l, err := tryOpen(fs, change...)
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}
 	return l
 }
 
-func tryOpen_I(fs vfs.FS, change ...func(*commitlog.Options)) (*commitlog.Log, error) {
-	o := commitlog.Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small_I(), Wall: func() time.Time { return fixture.T0 }}
+func tryOpen(fs vfs.FS, change ...func(*commitlog.Options)) (*commitlog.Log, error) {
+	o := commitlog.Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small(), Wall: func() time.Time { return fixture.T0 }}
 	for _, f := range change {
 		f(&o)
 	}
 	return commitlog.Open(o)
 }
 
-func point_I(at int64) func(*commitlog.Options) {
+func point(at int64) func(*commitlog.Options) {
 	return func(o *commitlog.Options) { o.RecoveryPoint = at }
 }
 
-func mustAppend_I(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appended {
+func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appended {
 	t.Helper()
 	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), fixture.T0)
 	if err != nil {
@@ -49,7 +49,7 @@ func mustAppend_I(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appe
 	return a
 }
 
-func mustClose_I(t testing.TB, l *commitlog.Log) commitlog.Ends {
+func mustClose(t testing.TB, l *commitlog.Log) commitlog.Ends {
 	t.Helper()
 	if err := l.Close(); err != nil {
 		t.Fatalf("close: %v", err)
@@ -58,11 +58,11 @@ func mustClose_I(t testing.TB, l *commitlog.Log) commitlog.Ends {
 }
 
 func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, commitlog.Ends) {
-	l := openTest_I(t, mem)
+	l := openTest(t, mem)
 	logtest.FillSample(t, l)
 	aborted, err := l.AbortedTxns(0, l.End())
 	if err != nil || len(l.Segments()) < 3 || len(aborted) < 4 {
 		t.Fatalf("%d segments, %d aborted, %v", len(l.Segments()), len(aborted), err)
 	}
-	return logtest.ReadAll(t, l, 0), aborted, mustClose_I(t, l)
+	return logtest.ReadAll(t, l, 0), aborted, mustClose(t, l)
 }

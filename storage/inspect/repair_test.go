@@ -1,4 +1,4 @@
-package storage
+package inspect
 
 import (
 	"errors"
@@ -19,11 +19,11 @@ import (
 // was sound, and the damaged files are kept.
 func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 	disk := fixture.NewDisk(1)
-	l := openTest_I(t, disk)
+	l := openTest(t, disk)
 	for i := range 20 {
-		mustAppend_I(t, l, fixture.Spec{N: 2, Size: 400, Leader: int32(i / 10)})
+		mustAppend(t, l, fixture.Spec{N: 2, Size: 400, Leader: int32(i / 10)})
 	}
-	mustClose_I(t, l)
+	mustClose(t, l)
 	flip := func(base, pos int64) {
 		f, err := disk.OpenFile(filepath.Join(fixture.Dir, files.SegmentName(base)+files.SuffixLog), 2, 0)
 		var b [1]byte
@@ -77,7 +77,7 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 		t.Errorf("%d damaged files are kept", kept)
 	}
 	for _, point := range []int64{0, 40} {
-		l, err = tryOpen_I(vfs.NewFaulty(disk), func(o *commitlog.Options) { o.RecoveryPoint = point })
+		l, err = tryOpen(vfs.NewFaulty(disk), func(o *commitlog.Options) { o.RecoveryPoint = point })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -98,11 +98,11 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 // What was reserved and never written is no damage, unless records are missing in front of the next segment.
 func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 	disk := fixture.NewDisk(1)
-	l := openTest_I(t, disk)
+	l := openTest(t, disk)
 	for range 20 {
-		mustAppend_I(t, l, fixture.Spec{N: 2, Size: 400})
+		mustAppend(t, l, fixture.Spec{N: 2, Size: 400})
 	}
-	mustClose_I(t, l)
+	mustClose(t, l)
 	first, last := int64(-1), int64(-1)
 	for _, n := range logtest.ListFiles(t, disk) {
 		if b, s, ok := files.ParseSegmentName(n); ok && s == files.SuffixLog {

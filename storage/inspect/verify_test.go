@@ -1,4 +1,4 @@
-package storage
+package inspect
 
 import (
 	"errors"
@@ -90,8 +90,8 @@ func FuzzRecover(f *testing.F) {
 		if _, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true}); err != nil {
 			t.Fatal(err)
 		}
-		for _, how := range []func(*commitlog.Options){point_I(0), point_I(5), func(o *commitlog.Options) { o.Clean = true }} {
-			l, err := tryOpen_I(mem, how)
+		for _, how := range []func(*commitlog.Options){point(0), point(5), func(o *commitlog.Options) { o.Clean = true }} {
+			l, err := tryOpen(mem, how)
 			if err != nil {
 				if !errors.As(err, new(*files.CorruptError)) {
 					t.Fatal(err)
