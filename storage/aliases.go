@@ -40,16 +40,16 @@ var (
 type (
 	CoordinatorEpochError   = producer.CoordinatorEpochError
 	OutOfOrderSequenceError = producer.OutOfOrderSequenceError
-	ProducerEpochError      = producer.ProducerEpochError
-	ProducerInfo            = producer.ProducerInfo
+	ProducerEpochError      = producer.EpochError
+	ProducerInfo            = producer.Info
 	TxnGuard                = producer.TxnGuard
-	TxnMovedError           = producer.TxnMovedError
+	TxnMovedError           = producer.TxnChangedError
 	TxnStateError           = producer.TxnStateError
 )
 
 type (
 	Appended        = commitlog.Appended
-	CleanStats      = commitlog.CleanStats
+	CleanStats      = commitlog.CompactStats
 	Config          = commitlog.Config
 	ContinuityError = commitlog.ContinuityError
 	Damage          = commitlog.Damage
@@ -61,18 +61,18 @@ type (
 	Ends      = commitlog.Ends
 	EpochEnd  = commitlog.EpochEnd
 	FileCache = commitlog.FileCache
-	Held      = commitlog.Held
+	Held      = commitlog.Blockage
 )
 
 const (
-	HeldByFailure     = commitlog.HeldByFailure
-	HeldByReplicas    = commitlog.HeldByReplicas
-	HeldByTimestamps  = commitlog.HeldByTimestamps
-	HeldByTransaction = commitlog.HeldByTransaction
+	HeldByFailure     = commitlog.BlockedByFailure
+	HeldByReplicas    = commitlog.BlockedByReplicas
+	HeldByTimestamps  = commitlog.BlockedByTimestamps
+	HeldByTransaction = commitlog.BlockedByTransaction
 )
 
 type (
-	HeldReason = commitlog.HeldReason
+	HeldReason = commitlog.BlockReason
 	Log        = commitlog.Log
 )
 
@@ -85,7 +85,7 @@ var Open = commitlog.Open
 type (
 	Options              = commitlog.Options
 	ReadOptions          = commitlog.ReadOptions
-	Repaired             = commitlog.Repaired
+	Repaired             = commitlog.DamagedRange
 	SegmentInfo          = commitlog.SegmentInfo
 	SegmentTooSmallError = commitlog.SegmentTooSmallError
 	Slice                = commitlog.Slice
@@ -94,9 +94,9 @@ type (
 	TimeOffset           = commitlog.TimeOffset
 )
 
-type DirState = dirstate.DirState
+type DirState = dirstate.State
 
-var ReadDirState = dirstate.ReadDirState
+var ReadDirState = dirstate.Read
 
 var Dump = inspect.Dump
 

@@ -22,9 +22,9 @@ type checkpointer struct {
 	dir      *directory
 	progress syncProgress
 
-	keeping sync.Mutex                    // guards the fields below; held during I/O, never by an append
-	ghosts  map[files.TopicPartition]bool // in a checkpoint on disk, but not in the directory
-	listed  []dirstate.ManifestEntry      // what this run last wrote to the manifest
+	mu     sync.Mutex                    // guards the fields below; held during I/O, never by an append
+	stale  map[files.TopicPartition]bool // in a checkpoint on disk, but not in the directory
+	listed []dirstate.ManifestEntry      // what this run last wrote to the manifest
 }
 
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
@@ -57,8 +57,8 @@ func (p *syncProgress) take(n int64) bool {
 	return true
 }
 
-// offsetNow is what a checkpoint should say about a slot now, -1 for no line. Called with directory.keeping held.
-func (s *slot) offsetNow(l *commitlog.Log, kind int) int64 {
+// checkpointOffset is what a checkpoint should say about a slot now, -1 for no line. Called with directory.keeping held.
+func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	if l == nil {
 		return s.hint.Offsets[kind] // not opened in this run: what was known stays
 	}
@@ -68,23 +68,23 @@ func (s *slot) offsetNow(l *commitlog.Log, kind int) int64 {
 	}[kind]
 }
 
-// keep writes one checkpoint of a directory if it is not true any more.
-func (c *checkpointer) keep(kind int) error {
+// write writes one checkpoint of a directory if it is not true any more.
+func (c *checkpointer) write(kind int) error {
 	if err := c.dir.offline(); err != nil {
 		return err
 	}
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
-	return c.keepLocked(kind, false)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.writeLocked(kind, false)
 }
 
-func (c *checkpointer) keepLocked(kind int, always bool) error {
+func (c *checkpointer) writeLocked(kind int, always bool) error {
 	slots, logs := c.table.openIn(c.dir)
 	now := make([]int64, len(slots))
 	changed, lines := always, 0
 	for i, s := range slots {
-		now[i] = s.offsetNow(logs[i], kind)
-		changed = changed || now[i] != s.kept[kind]
+		now[i] = s.checkpointOffset(logs[i], kind)
+		changed = changed || now[i] != s.checkpointed[kind]
 		if now[i] >= 0 {
 			lines++
 		}
@@ -102,9 +102,9 @@ func (c *checkpointer) keepLocked(kind int, always bool) error {
 	for i, s := range slots {
 		switch {
 		case err == nil:
-			s.kept[kind] = now[i]
-		case files.IsOutOfDescriptors(err) && now[i] != s.kept[kind]: // the rename may have happened without its sync
-			s.kept[kind] = unknownOffset
+			s.checkpointed[kind] = now[i]
+		case files.IsOutOfDescriptors(err) && now[i] != s.checkpointed[kind]: // the rename may have happened without its sync
+			s.checkpointed[kind] = unknownOffset
 		}
 	}
 	return err
@@ -119,73 +119,73 @@ func (dir *directory) writeRoot(name string, b []byte) error {
 	return err
 }
 
-// beforeCut rewrites the checkpoints that lie above offset to, where a log is about to end. After a crash the truncation
+// beforeTruncate rewrites the checkpoints that lie above offset to, where a log is about to end. After a crash the truncation
 // would otherwise look like damage, and later records would be neither recovered (KAFKA-10101) nor compacted.
-func (c *checkpointer) beforeCut(s *slot, to int64) error {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, kind := range []int{dirstate.CleanerPoint, dirstate.RecoveryPoint, dirstate.HighWatermark} {
-		if s.kept[kind] <= to || kind == dirstate.HighWatermark && mutant.On(37) {
+		if s.checkpointed[kind] <= to || kind == dirstate.HighWatermark && mutant.On(37) {
 			continue
 		}
-		if err := c.keepLocked(kind, false); err != nil {
+		if err := c.writeLocked(kind, false); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// exorcise writes the checkpoints anew when they mention tp though the directory does not have it: a new log under that
+// purgeStale writes the checkpoints anew when they mention tp though the directory does not have it: a new log under that
 // name would inherit the log start and recovery point of the old one.
-func (c *checkpointer) exorcise(tp files.TopicPartition) error {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
-	if !c.ghosts[tp] {
+func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.stale[tp] {
 		return nil
 	}
 	for kind := range dirstate.CheckpointKinds {
-		if err := c.keepLocked(kind, true); err != nil {
+		if err := c.writeLocked(kind, true); err != nil {
 			return err
 		}
 	}
-	clear(c.ghosts)
+	clear(c.stale)
 	return nil
 }
 
-// haunt notes that the checkpoints on disk mention a partition that leaves the directory.
-func (c *checkpointer) haunt(tp files.TopicPartition) {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
-	c.ghosts[tp] = true
+// markStale notes that the checkpoints on disk mention a partition that leaves the directory.
+func (c *checkpointer) markStale(tp files.TopicPartition) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stale[tp] = true
 }
 
-// keeper writes the checkpoints of a directory and looks how full its disk is.
-func (c *checkpointer) keeper(ctx context.Context) {
-	often, seldom := time.NewTicker(c.o.HighWatermarkInterval), time.NewTicker(c.o.RecoveryPointInterval)
-	defer often.Stop()
-	defer seldom.Stop()
-	look := time.NewTimer(c.dir.nextMeasure())
-	defer look.Stop()
+// run writes the checkpoints of a directory and looks how full its disk is.
+func (c *checkpointer) run(ctx context.Context) {
+	watermarks, recoveryPoints := time.NewTicker(c.o.HighWatermarkInterval), time.NewTicker(c.o.RecoveryPointInterval)
+	defer watermarks.Stop()
+	defer recoveryPoints.Stop()
+	space := time.NewTimer(c.dir.nextMeasure())
+	defer space.Stop()
 	for {
 		var err error
 		select {
 		case <-ctx.Done():
 			return
-		case <-often.C:
-			err = errors.Join(c.keep(dirstate.HighWatermark), c.keep(dirstate.LogStart), c.keepManifest())
+		case <-watermarks.C:
+			err = errors.Join(c.write(dirstate.HighWatermark), c.write(dirstate.LogStart), c.writeManifest())
 			if c.progress.take(pointAfterBytes / 16) {
-				err = errors.Join(err, c.keep(dirstate.RecoveryPoint))
+				err = errors.Join(err, c.write(dirstate.RecoveryPoint))
 			}
-		case <-seldom.C:
+		case <-recoveryPoints.C:
 			c.progress.take(0)
-			err = c.keep(dirstate.RecoveryPoint)
+			err = c.write(dirstate.RecoveryPoint)
 		case <-c.progress.wake:
 			if c.progress.take(pointAfterBytes) {
-				err = c.keep(dirstate.RecoveryPoint)
+				err = c.write(dirstate.RecoveryPoint)
 			}
-		case <-look.C:
-			c.dir.measure()
-			look.Reset(c.dir.nextMeasure())
+		case <-space.C:
+			c.dir.measureSpace()
+			space.Reset(c.dir.nextMeasure())
 		}
 		var offline *files.OfflineError
 		if errors.As(err, &offline) {

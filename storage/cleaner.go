@@ -52,8 +52,8 @@ type cleaner struct {
 	}
 }
 
-// runCleaner compacts logs, several at a time, the dirtiest first, until ctx ends.
-func (c *cleaner) runCleaner(ctx context.Context) {
+// run compacts logs, several at a time, the dirtiest first, until ctx ends.
+func (c *cleaner) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	done := make(chan *commitlog.Log)
@@ -92,7 +92,7 @@ func (c *cleaner) runCleaner(ctx context.Context) {
 // one with the largest share of uncleaned bytes above its min.cleanable.dirty.ratio.
 func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool, o *CleanerOptions) *commitlog.Log {
 	var best *commitlog.Log
-	most, largest, now := 0.0, 0.0, c.clock.checkedNow()
+	maximum, largest, now := 0.0, 0.0, c.clock.checkedNow()
 	for _, dir := range c.dirs {
 		for _, l := range c.table.logsOf(dir) {
 			if ctx.Err() != nil {
@@ -106,8 +106,8 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 				c.cleanFailed(l, err, o)
 			}
 			largest = max(largest, ratio)
-			if need > most {
-				best, most = l, need
+			if need > maximum {
+				best, maximum = l, need
 			}
 		}
 	}
@@ -122,7 +122,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 		Now: c.clock.checkedNow(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
 		Throttle: func(ctx context.Context, n int64) error { return c.throttle.wait(ctx, n, o.BytesPerSecond) },
 	})
-	c.meter.cleaned(stats, c.o.Mono().Sub(began), err)
+	c.metrics.cleaned(stats, c.o.Mono().Sub(began), err)
 	if err == nil && stats.To <= stats.From {
 		err = commitlog.ErrReplaced // nothing came of it: not again at once
 	}
@@ -135,7 +135,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
 	if s, ok := c.table.slotOf.Load(l); ok {
 		dir := s.(*slot).dir
-		if err := dir.checkpoints.keep(dirstate.CleanerPoint); err != nil && dir.offline() == nil {
+		if err := dir.checkpoints.write(dirstate.CleanerPoint); err != nil && dir.offline() == nil {
 			c.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
 		}
 	}
@@ -147,7 +147,7 @@ func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
 	var bad *files.CorruptError
 	switch {
 	case errors.As(err, &bad):
-		c.damaged(l, commitlog.Damage{From: l.Start(), To: l.End(), Err: bad})
+		c.reportDamage(l, commitlog.Damage{From: l.Start(), To: l.End(), Err: bad})
 	case errors.Is(err, commitlog.ErrReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
 	default:
 		l.Compactor().SetFailure(err)

@@ -23,7 +23,7 @@ type steadyClock struct {
 		at, monoAt time.Time     // what now returned last, and when
 		since      time.Time     // by the monotonic clock: when a jump was first seen; zero without one
 		jump       time.Duration // how far the wall clock is off
-		told       bool
+		logged     bool
 	}
 }
 
@@ -41,7 +41,7 @@ func newSteadyClock(wall, mono func() time.Time, logger *slog.Logger) *steadyClo
 // checkedNow is now, and logs each jump once.
 func (c *steadyClock) checkedNow() time.Time {
 	now := c.now()
-	if jump, news := c.jumped(); news {
+	if jump, fresh := c.jumped(); fresh {
 		c.logger.Error("the wall clock jumped: retention by time goes by the monotonic clock until it is back, or for a day",
 			"jump", jump)
 	}
@@ -56,27 +56,27 @@ func (c *steadyClock) now() time.Time {
 	c.mu.jump = wall.Sub(expected)
 	switch {
 	case c.mu.jump.Abs() <= largestStep:
-		c.mu.since, c.mu.told = time.Time{}, false
+		c.mu.since, c.mu.logged = time.Time{}, false
 	case c.mu.since.IsZero():
 		c.mu.since, wall = mono, expected
 	case mono.Sub(c.mu.since) < trustAfter:
 		wall = expected
 	default:
-		c.mu.since, c.mu.told = time.Time{}, false
+		c.mu.since, c.mu.logged = time.Time{}, false
 	}
 	c.mu.at, c.mu.monoAt = wall, mono
 	return wall
 }
 
 // jumped tells how far the wall clock is off while it is not believed, and whether that was not asked before.
-func (c *steadyClock) jumped() (jump time.Duration, news bool) {
+func (c *steadyClock) jumped() (jump time.Duration, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.since.IsZero() {
 		return 0, false
 	}
-	news, c.mu.told = !c.mu.told, true
-	return c.mu.jump, news
+	fresh, c.mu.logged = !c.mu.logged, true
+	return c.mu.jump, fresh
 }
 
 // off is how far the wall clock is off while it is not believed.

@@ -99,7 +99,7 @@ func (v *life) replace(d *Dirs) error {
 func (d *Dirs) checkpointAll() error {
 	var errs []error
 	for kind := range dirstate.CheckpointKinds {
-		errs = append(errs, d.dirs[0].checkpoints.keep(kind))
+		errs = append(errs, d.dirs[0].checkpoints.write(kind))
 	}
 	return errors.Join(errs...)
 }

@@ -31,7 +31,7 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 			return err
 		}
 	}
-	if err := dir.checkpoints.exorcise(r.TopicPartition); err != nil {
+	if err := dir.checkpoints.purgeStale(r.TopicPartition); err != nil {
 		return err
 	}
 	path := filepath.Join(dir.path, r.TopicPartition.String())
@@ -46,7 +46,7 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 		}
 	}
 	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Trust: dirstate.Trust{Tracked: true, SameBoot: true}}
-	d.table.settleSlot(s, dir, r.TopicID)
+	d.table.assign(s, dir, r.TopicID)
 	return nil
 }
 

@@ -136,7 +136,7 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 	}
 	stops := map[string]func(*rig, *Dirs){
 		"clean stop": (*rig).close,
-		"kill":       func(r *rig, d *Dirs) { r.must(d.dirs[0].checkpoints.keep(dirstate.HighWatermark)); r.kill() },
+		"kill":       func(r *rig, d *Dirs) { r.must(d.dirs[0].checkpoints.write(dirstate.HighWatermark)); r.kill() },
 		"late kill":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
 		"power cut":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.cut() },
 	}
@@ -258,8 +258,10 @@ func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 		"truncate":      func(_ *Dirs, l *commitlog.Log) error { return l.TruncateIn(fixture.AnyEpoch, 30) },
 		"begin later":   func(_ *Dirs, l *commitlog.Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 500) },
 		"begin earlier": func(_ *Dirs, l *commitlog.Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 10) },
-		"trim":          func(_ *Dirs, l *commitlog.Log) error { return errors.Join(l.AdvanceStart(80), l.Tend(fixture.T0)) },
-		"roll":          func(_ *Dirs, l *commitlog.Log) error { return fill(l, 14) },
+		"trim": func(_ *Dirs, l *commitlog.Log) error {
+			return errors.Join(l.AdvanceStart(80), l.ApplyRetention(fixture.T0))
+		},
+		"roll": func(_ *Dirs, l *commitlog.Log) error { return fill(l, 14) },
 		"copy gaps": func(_ *Dirs, l *commitlog.Log) error {
 			_, err := l.CopyIn(fixture.AnyEpoch, append(fixture.Spec{At: 90}.Build(), fixture.Spec{At: 1 << 33}.Build()...))
 			return err

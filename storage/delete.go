@@ -20,7 +20,7 @@ const strayFile = "karst.stray"
 // Delete removes a partition: its log refuses everything, the directory is renamed, and unlinked when
 // file.delete.delay.ms is over. Readers that hold a Slice finish. An unknown partition is no error. In a stalled
 // directory Delete and Stray return at once and take effect when the stall ends.
-func (d *Dirs) Delete(tp files.TopicPartition) error { return d.retire(tp, files.SuffixDelete) }
+func (d *Dirs) Delete(tp files.TopicPartition) error { return d.remove(tp, files.SuffixDelete) }
 
 // Stray sets partitions aside that the cluster does not know: their directories are renamed, kept for some days, and
 // deleted then. An unknown partition is no error.
@@ -28,19 +28,19 @@ func (d *Dirs) Stray(tps ...files.TopicPartition) error {
 	d.unlist(tps)
 	errs := make([]error, len(tps))
 	for i, tp := range tps {
-		errs[i] = d.retire(tp, files.SuffixStray)
+		errs[i] = d.remove(tp, files.SuffixStray)
 	}
 	return errors.Join(errs...)
 }
 
-func (d *Dirs) retire(tp files.TopicPartition, suffix string) error {
+func (d *Dirs) remove(tp files.TopicPartition, suffix string) error {
 	s, err := d.table.claim(tp)
 	if err != nil {
 		return err
 	}
 	if s.stall() != nil {
-		s.leaving = suffix
-		s.dir.reap.postpone(tp)
+		s.pendingSuffix = suffix
+		s.dir.reaper.postpone(tp)
 	} else if s.dir != nil {
 		s, err = d.setAside(s, suffix)
 	}
@@ -48,18 +48,18 @@ func (d *Dirs) retire(tp files.TopicPartition, suffix string) error {
 	return err
 }
 
-// retirePostponed completes the removals that a stall held up. It reports whether some still wait.
-func (d *Dirs) retirePostponed(dir *directory) (waiting bool) {
+// removePostponed completes the removals that a stall held up. It reports whether some still wait.
+func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 	if dir.watch.stalled.Load() != nil {
 		return true
 	}
-	for _, tp := range dir.reap.takePostponed() {
+	for _, tp := range dir.reaper.takePostponed() {
 		s, err := d.table.claim(tp)
 		if err != nil {
 			break
 		}
-		if s.leaving != "" { // else OpenAll came first
-			s, err = d.setAside(s, s.leaving)
+		if s.pendingSuffix != "" { // else OpenAll came first
+			s, err = d.setAside(s, s.pendingSuffix)
 		}
 		d.table.release(s)
 		if err != nil {
@@ -87,13 +87,13 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 			log.Abandon()
 		}
 	}
-	s.dir.checkpoints.haunt(s.tp)
+	s.dir.checkpoints.markStale(s.tp)
 	if s.dir.offline() != nil {
 		return n, nil
 	}
 	// A deleted partition may stay in the manifest: it is known by its new name until the reaper comes.
 	if (suffix == files.SuffixStray || s.hint.Missing) && !s.unlisted.Load() {
-		if err := files.IgnoreDiskFull(s.dir.checkpoints.keepManifest()); err != nil {
+		if err := files.IgnoreDiskFull(s.dir.checkpoints.writeManifest()); err != nil {
 			return n, err
 		}
 	}
@@ -111,23 +111,23 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	}
 	aside := filepath.Join(dir.path, files.AsideName(s.tp, unique, suffix))
 	if dir.fs.Rename(s.path(), aside) != nil {
-		_ = dir.checkpoints.keepManifest() // so that a half-moved log is no damage; the keeper retries and reports
+		_ = dir.checkpoints.writeManifest() // so that a half-moved log is no damage; the keeper retries and reports
 		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
-			return d.retireInPlace(s, suffix, err)
+			return d.removeInPlace(s, suffix, err)
 		}
 	}
 	if suffix == files.SuffixStray {
-		dir.reap.add(dir.strayFound(aside))
+		dir.reaper.add(dir.scheduleStray(aside))
 		return dir.fs.SyncDir(dir.path)
 	}
 	// Not synced: topics have thousands of partitions, and a name that comes back after a power cut is that of a topic
 	// nobody knows, or has another topic's id.
-	dir.reap.add(doomedDir{path: aside, due: d.o.Mono().Add(delay)})
+	dir.reaper.add(deletedDir{path: aside, due: d.o.Mono().Add(delay)})
 	return nil
 }
 
-// retireInPlace handles a directory that cannot be moved. A stray is left alone: it may be somebody's only copy.
-func (d *Dirs) retireInPlace(s *slot, suffix string, cause error) error {
+// removeInPlace handles a directory that cannot be moved. A stray is left alone: it may be somebody's only copy.
+func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 	if suffix == files.SuffixStray {
 		d.o.Logger.Warn("log cannot be set aside and stays where it is", "dir", s.path(), "err", cause)
 		return nil
@@ -136,8 +136,8 @@ func (d *Dirs) retireInPlace(s *slot, suffix string, cause error) error {
 	return drainDir(fsys, s.path(), func(name string) error { return fsys.RemoveAll(filepath.Join(s.path(), name)) })
 }
 
-// strayFound says when a directory that was set aside is to be deleted. One without a note of the time gets one.
-func (dir *directory) strayFound(path string) doomedDir {
+// scheduleStray says when a directory that was set aside is to be deleted. One without a note of the time gets one.
+func (dir *directory) scheduleStray(path string) deletedDir {
 	now := dir.clock.now()
 	since := now
 	note := filepath.Join(path, strayFile)
@@ -148,11 +148,11 @@ func (dir *directory) strayFound(path string) doomedDir {
 		dir.o.Logger.Warn("cannot note when a log was set aside", "dir", path, "err", err)
 	}
 	left := min(max(0, since.Add(dir.o.StrayKeep).Sub(now)), dir.o.StrayKeep)
-	return doomedDir{path: path, due: dir.o.Mono().Add(left), stray: true}
+	return deletedDir{path: path, due: dir.o.Mono().Add(left), stray: true}
 }
 
-// doomedDir is a directory that will be unlinked.
-type doomedDir struct {
+// deletedDir is a directory that will be unlinked.
+type deletedDir struct {
 	path  string
 	due   time.Time // by the monotonic clock
 	stray bool
@@ -162,15 +162,15 @@ type doomedDir struct {
 type reaper struct {
 	mu struct {
 		sync.Mutex
-		doomed    []doomedDir
+		dirs      []deletedDir
 		postponed []files.TopicPartition
 	}
 	wake chan struct{}
 }
 
-func (r *reaper) add(x doomedDir) {
+func (r *reaper) add(x deletedDir) {
 	r.mu.Lock()
-	r.mu.doomed = append(r.mu.doomed, x)
+	r.mu.dirs = append(r.mu.dirs, x)
 	r.mu.Unlock()
 	notify(r.wake)
 }
@@ -190,11 +190,11 @@ func (r *reaper) takePostponed() (all []files.TopicPartition) {
 }
 
 // take removes and returns what is due, and says when the next one is.
-func (r *reaper) take(now time.Time) (due []doomedDir, wait time.Duration) {
+func (r *reaper) take(now time.Time) (due []deletedDir, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	wait = time.Hour
-	r.mu.doomed = slices.DeleteFunc(r.mu.doomed, func(x doomedDir) bool {
+	r.mu.dirs = slices.DeleteFunc(r.mu.dirs, func(x deletedDir) bool {
 		left := x.due.Sub(now)
 		if left <= 0 {
 			due = append(due, x)
@@ -211,7 +211,7 @@ func (r *reaper) strays() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := 0
-	for _, x := range r.mu.doomed {
+	for _, x := range r.mu.dirs {
 		if x.stray {
 			n++
 		}
@@ -225,9 +225,9 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		due, wait := dir.reap.take(d.o.Mono())
+		due, wait := dir.reaper.take(d.o.Mono())
 		if len(due) > 0 {
-			_ = dir.checkpoints.keepManifest() // it must not list what is unlinked now; the keeper retries and reports
+			_ = dir.checkpoints.writeManifest() // it must not list what is unlinked now; the keeper retries and reports
 		}
 		for i, x := range due {
 			if ctx.Err() != nil {
@@ -236,13 +236,13 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 			if err := dir.fs.RemoveAll(x.path); err != nil {
 				d.o.Logger.Warn("cannot unlink a deleted log", "dir", x.path, "err", err)
 				due[i].due = d.o.Mono().Add(time.Minute)
-				dir.reap.add(due[i])
+				dir.reaper.add(due[i])
 				wait = min(wait, time.Minute)
 			} else if x.stray {
 				d.o.Logger.Info("log deleted", "dir", x.path, "reason", "set aside "+d.o.StrayKeep.String()+" ago")
 			}
 		}
-		if d.retirePostponed(dir) {
+		if d.removePostponed(dir) {
 			wait = min(wait, stallPoll)
 		}
 		timer.Reset(wait)
@@ -250,7 +250,7 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-		case <-dir.reap.wake:
+		case <-dir.reaper.wake:
 		}
 	}
 }

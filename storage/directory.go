@@ -32,16 +32,16 @@ type directory struct {
 	marking sync.Once            // of markFailed
 	start   dirstate.StartRecord // of this run
 
-	count         int                     // guarded by slotTable.mu: of its slots
-	slots         atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
-	total, free   atomic.Int64            // bytes of the disk at the last look; -1 not known
-	ballasted     atomic.Bool             // the ballast file is there
-	toldNoBallast bool                    // the log says that the ballast cannot be made; of measure alone
-	toldFull      bool                    // the log says that the reserve is reached; of measure alone
+	count           int                     // guarded by slotTable.mu: of its slots
+	slots           atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
+	total, free     atomic.Int64            // bytes of the disk at the last look; -1 not known
+	ballasted       atomic.Bool             // the ballast file is there
+	loggedNoBallast bool                    // the log says that the ballast cannot be made; of measure alone
+	loggedFull      bool                    // the log says that the reserve is reached; of measure alone
 
 	checkpoints checkpointer
 	syncs       syncScheduler
-	reap        reaper
+	reaper      reaper
 	trims       trimQueue
 	naming      sync.Mutex // held from the check that a name is free until its directory is made
 }
@@ -53,7 +53,7 @@ func newDirectory(d *Dirs, path string) *directory {
 		key = filepath.Clean(path)
 	}
 	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
-	dir.checkpoints = checkpointer{env: &d.env, dir: dir, ghosts: map[files.TopicPartition]bool{}}
+	dir.checkpoints = checkpointer{env: &d.env, dir: dir, stale: map[files.TopicPartition]bool{}}
 	dir.syncs = syncScheduler{env: &d.env, dir: dir}
 	w.notify = func() { d.failures <- dir } // has room for one of each
 	w.budget.Store(unlimitedBudget)
@@ -63,7 +63,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir.syncs.queue.wake = make(chan struct{}, d.o.SyncWorkers)
 	dir.syncs.flushes.wake = make(chan struct{}, 1)
 	dir.trims.wake = make(chan struct{}, 1)
-	dir.reap.wake = make(chan struct{}, 1)
+	dir.reaper.wake = make(chan struct{}, 1)
 	return dir
 }
 

@@ -26,10 +26,10 @@ type Dirs struct {
 	cleaner cleaner
 	mover   mover
 
-	confirmed   atomic.Bool                   // ConfirmStart was called
-	unaccounted map[files.TopicPartition]bool // see startup.unaccounted
-	limited     chan struct{}                 // wakes watchDisks after SetLimits
-	failures    chan *directory               // failed directories, for watchDisks to take offline
+	confirmed     atomic.Bool                   // ConfirmStart was called
+	unaccounted   map[files.TopicPartition]bool // see startup.unaccounted
+	limitsChanged chan struct{}                 // wakes watchDisks after SetLimits
+	failures      chan *directory               // failed directories, for watchDisks to take offline
 }
 
 // env is what the parts of Dirs share.
@@ -38,7 +38,7 @@ type env struct {
 	limits      atomic.Pointer[DirsLimits]
 	incarnation uuid.UUID // of this run
 	clock       *steadyClock
-	meter       *dirsMetrics
+	metrics     *dirsMetrics
 	dirs        []*directory
 	table       slotTable
 }
@@ -78,11 +78,11 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 		return nil, errors.New("no log directory is configured")
 	}
 	d := &Dirs{
-		env:         env{o: o, incarnation: o.Incarnation, clock: newSteadyClock(o.Wall, o.Uptime, o.Logger)},
-		cache:       commitlog.NewFileCache(o.MaxOpenFiles),
-		unaccounted: map[files.TopicPartition]bool{},
-		limited:     make(chan struct{}, 1),
-		failures:    make(chan *directory, len(o.Paths)),
+		env:           env{o: o, incarnation: o.Incarnation, clock: newSteadyClock(o.Wall, o.Uptime, o.Logger)},
+		cache:         commitlog.NewFileCache(o.MaxOpenFiles),
+		unaccounted:   map[files.TopicPartition]bool{},
+		limitsChanged: make(chan struct{}, 1),
+		failures:      make(chan *directory, len(o.Paths)),
 	}
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
@@ -94,13 +94,13 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 		d.dirs = append(d.dirs, newDirectory(d, path))
 	}
 	st := startup{env: &d.env, unaccounted: d.unaccounted}
-	if err := st.start(); err != nil {
+	if err := st.run(); err != nil {
 		for _, dir := range d.dirs {
 			dir.unlock()
 		}
 		return nil, err
 	}
-	d.meter = newDirsMetrics(d)
+	d.metrics = newDirsMetrics(d)
 	return d, nil
 }
 
@@ -179,10 +179,10 @@ func (d *Dirs) takeOffline(dir *directory, err error) {
 		lost = append(lost, s.tp)
 	}
 	d.table.mu.RLock()
-	tell := slices.Clone(d.table.mu.onOffline)
+	callbacks := slices.Clone(d.table.mu.onOffline)
 	d.table.mu.RUnlock()
 	d.o.Logger.Error("log directory goes offline with all its partitions", "dir", dir.path, "partitions", len(lost), "err", err)
-	for _, f := range tell {
+	for _, f := range callbacks {
 		f(dir.path, err, lost)
 	}
 	for _, l := range logs {
@@ -201,8 +201,8 @@ func (d *Dirs) Run(ctx context.Context) error {
 		wg.Go(func() { d.runDirectory(ctx, dir) })
 	}
 	wg.Go(func() { d.watchDisks(ctx) })
-	wg.Go(func() { d.cleaner.runCleaner(ctx) })
-	wg.Go(func() { d.mover.runMoves(ctx) })
+	wg.Go(func() { d.cleaner.run(ctx) })
+	wg.Go(func() { d.mover.run(ctx) })
 	wg.Wait()
 	return nil
 }

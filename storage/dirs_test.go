@@ -229,7 +229,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 					r.close(d)
 				} else {
 					for kind := range dirstate.CheckpointKinds {
-						if err := d.dirs[0].checkpoints.keep(kind); err != nil {
+						if err := d.dirs[0].checkpoints.write(kind); err != nil {
 							t.Fatal(err)
 						}
 					}

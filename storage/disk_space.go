@@ -14,9 +14,9 @@ import (
 // unlimitedBudget is the budget of a disk whose size is not known.
 const unlimitedBudget = 1 << 62
 
-// measure looks at the disk and sets the budget until the reserve. Appends are refused from the reserve on and admitted
+// measureSpace looks at the disk and sets the budget until the reserve. Appends are refused from the reserve on and admitted
 // again when a little more than it is free, so that the two do not alternate.
-func (dir *directory) measure() {
+func (dir *directory) measureSpace() {
 	total, free, err := dir.fs.Space(dir.path)
 	if err != nil {
 		return
@@ -34,10 +34,10 @@ func (dir *directory) measure() {
 		room -= max(min(reserve/20, 64<<20), min(total/400, 1<<20))
 	}
 	dir.watch.budget.Store(room)
-	dir.ballast(free, room)
+	dir.updateBallast(free, room)
 	full := room < 0
-	if dir.watch.full.Store(full); full != dir.toldFull {
-		dir.toldFull = full
+	if dir.watch.full.Store(full); full != dir.loggedFull {
+		dir.loggedFull = full
 		dir.o.Logger.Warn("disk reserve", "dir", dir.path, "reached", full, "free", free, "reserve", reserve)
 	}
 }
@@ -53,8 +53,8 @@ func (dir *directory) nextMeasure() time.Duration {
 // metadata log can still be written.
 const ballastFile = "karst.ballast"
 
-// ballast keeps the file of a directory as the disk has room for it. Called by measure alone.
-func (dir *directory) ballast(free, room int64) {
+// updateBallast keeps the file of a directory as the disk has room for it. Called by measure alone.
+func (dir *directory) updateBallast(free, room int64) {
 	size := dir.o.Ballast
 	switch {
 	case size <= 0 || dir.offline() != nil:
@@ -62,10 +62,10 @@ func (dir *directory) ballast(free, room int64) {
 		dir.dropBallast()
 	case !dir.ballasted.Load() && room > 4*size:
 		err := makeBallast(dir, size)
-		if err != nil && !dir.toldNoBallast {
+		if err != nil && !dir.loggedNoBallast {
 			dir.o.Logger.Warn("no room is kept for checkpoints", "dir", dir.path, "err", err)
 		}
-		dir.toldNoBallast = err != nil
+		dir.loggedNoBallast = err != nil
 		dir.ballasted.Store(err == nil)
 	}
 }

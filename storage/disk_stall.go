@@ -43,7 +43,7 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 			return
 		case dir := <-d.failures:
 			d.takeOffline(dir, dir.offline())
-		case <-d.limited:
+		case <-d.limitsChanged:
 		case <-clock.after(d.stallCheck()):
 		}
 		for _, dir := range d.dirs {

@@ -114,8 +114,8 @@ func (w *diskWatch) wrote(n int) {
 	}
 }
 
-// judge fails the directory when err is the disk's fault.
-func (w *diskWatch) judge(err error) error {
+// failOnDiskFault fails the directory when err is the disk's fault.
+func (w *diskWatch) failOnDiskFault(err error) error {
 	if err != nil && diskFault(err) {
 		w.fail(err)
 	}
@@ -130,7 +130,7 @@ func (w *diskWatch) timed(f func() error) error {
 	i := w.begin()
 	err := f()
 	w.end(i)
-	return w.judge(err)
+	return w.failOnDiskFault(err)
 }
 
 // watchedFS is the filesystem that Dirs and its logs use in one directory. With a slot it is that log's.
@@ -186,7 +186,7 @@ func (f watchedFS) RemoveAll(name string) error {
 	if err := f.w.refuse(); err != nil { // not timed: a large tree takes as long as it takes
 		return err
 	}
-	return f.w.judge(f.inner.RemoveAll(name))
+	return f.w.failOnDiskFault(f.inner.RemoveAll(name))
 }
 
 // SyncDir and Sync: after a sync that failed for whatever reason nothing is known about what is on disk.
@@ -210,7 +210,7 @@ func (f watchedFS) OpenDisk(name string) (vfs.Disk, error) {
 	}
 	disk, err := f.inner.OpenDisk(name)
 	if err != nil {
-		return nil, f.w.judge(err)
+		return nil, f.w.failOnDiskFault(err)
 	}
 	return watchedDisk{disk, f.w, f}, nil
 }
@@ -249,7 +249,7 @@ func (f watchedFS) Space(name string) (total, free int64, err error) {
 		return 0, 0, err
 	}
 	total, free, err = f.inner.Space(name)
-	return total, free, f.w.judge(err)
+	return total, free, f.w.failOnDiskFault(err)
 }
 
 // watchedFile is an open file under watch. Reads are not timed: a page that is slow to come is no stall of the disk's
@@ -265,7 +265,7 @@ func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	n, err := f.File.ReadAt(p, off)
-	return n, f.w.judge(err)
+	return n, f.w.failOnDiskFault(err)
 }
 
 func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
@@ -297,7 +297,7 @@ func (f *watchedFile) written(n int, err error) error {
 		f.slot.wrote.Add(int64(n))
 		f.slot.markDirty()
 	}
-	return f.w.judge(err)
+	return f.w.failOnDiskFault(err)
 }
 
 func (f *watchedFile) Sync() error {
@@ -317,7 +317,7 @@ func (f *watchedFile) Size() (int64, error) {
 		return 0, err
 	}
 	n, err := f.File.Size()
-	return n, f.w.judge(err)
+	return n, f.w.failOnDiskFault(err)
 }
 
 func (f *watchedFile) Map(n int64) (vfs.Mapping, error) {
@@ -325,7 +325,7 @@ func (f *watchedFile) Map(n int64) (vfs.Mapping, error) {
 		return nil, err
 	}
 	m, err := f.File.Map(n)
-	return m, f.w.judge(err)
+	return m, f.w.failOnDiskFault(err)
 }
 
 func (f *watchedFile) Sendfile() *os.File {

@@ -121,7 +121,7 @@ func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 				}
 				return vfs.Overlay(r.disk)(op)
 			})
-			r.must(d.retire(orders, suffix))
+			r.must(d.remove(orders, suffix))
 			if suffix == files.SuffixStray {
 				if report, err := inspect.Verify(r.disk, join("/d", r.names("/d")[0]), inspect.VerifyOptions{}); err != nil || report.Records != 80 {
 					t.Errorf("files %v: the stray has %d records, %v", names, report.Records, err)
@@ -203,7 +203,7 @@ func TestUnsupportedCallsAreWorkedAround(t *testing.T) {
 		f.SetHook(failing(c.kind, c.err))
 		d := r.startOn(f)
 		r.fill(r.log(d, orders, 1), 50)
-		d.dirs[0].measure()
+		d.dirs[0].measureSpace()
 		r.close(d)
 		if strings.Count(lines.String(), "WARN") != c.warnings || r.exists("/d/"+ballastFile) != c.ballast {
 			t.Errorf("%+v: %s", c, lines)

@@ -55,7 +55,7 @@ func (dir *directory) markedInDataDir() bool {
 }
 
 // recordTrust stores what the last run's end means for the logs, before this run overwrites the evidence.
-func (dir *directory) recordTrust(last *dirstate.DirState) error {
+func (dir *directory) recordTrust(last *dirstate.State) error {
 	err := dir.doubts.Load(dir.fs, dir.path)
 	if err == nil && last.Failed {
 		err = dir.doubt(dir.path + " had an I/O error in the last run")
@@ -63,7 +63,7 @@ func (dir *directory) recordTrust(last *dirstate.DirState) error {
 	if err != nil {
 		return err
 	}
-	if err := dir.checkpoints.keepManifest(); err != nil || !last.Failed {
+	if err := dir.checkpoints.writeManifest(); err != nil || !last.Failed {
 		return files.IgnoreDiskFull(err)
 	}
 	for _, path := range dir.markPaths() {

@@ -24,7 +24,7 @@ func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
 			r.must(d.checkpointAll(), l.AdvanceStart(46))
 			r.f.SetHook(failing(vfs.Create, syscall.ENOSPC))
 			r.f.CrashAt(n, vfs.Changes()...)
-			_ = l.Tend(fixture.T0)
+			_ = l.ApplyRetention(fixture.T0)
 			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+files.SuffixDeleted)) {
 				t.Fatal("no room was freed")
 			}
@@ -39,7 +39,7 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 	r := newRig(t, 1)
 	d, l := r.written()
 	r.f.FailNth(1, syscall.EMFILE, vfs.SyncDir)
-	if d.dirs[0].checkpoints.keep(dirstate.RecoveryPoint) == nil {
+	if d.dirs[0].checkpoints.write(dirstate.RecoveryPoint) == nil {
 		t.Fatal("no error")
 	}
 	r.must(l.TruncateIn(fixture.AnyEpoch, 30))
@@ -54,7 +54,7 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 			for n, crashed := 1, true; crashed; n++ {
 				r := newRig(t, uint64(n), "/d", "/e")
 				d, l := r.written()
-				r.must(l.AdvanceStart(23), l.Tend(fixture.T0), d.checkpointAll())
+				r.must(l.AdvanceStart(23), l.ApplyRetention(fixture.T0), d.checkpointAll())
 				r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 					if overlay && op.Path == ordersDir {
 						return vfs.Overlay(r.disk)(op)
@@ -132,7 +132,7 @@ func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 		t.Errorf("written %d times", n)
 	}
 	r.cut()
-	state, err := dirstate.ReadDirState(r.disk, "/d")
+	state, err := dirstate.Read(r.disk, "/d")
 	if r.must(err); len(state.Missing()) > 0 || len(state.Listed) != len(all)-20 {
 		t.Errorf("%d listed, missing %v", len(state.Listed), state.Missing())
 	}

@@ -228,20 +228,20 @@ func settleLog(l *commitlog.Log) error {
 	defer l.SetConfig(c)
 	c.Delete, c.SegmentAge = false, 1
 	l.SetConfig(c)
-	return errors.Join(l.Tend(time.Now().Add(time.Millisecond)), l.Sync())
+	return errors.Join(l.ApplyRetention(time.Now().Add(time.Millisecond)), l.Sync())
 }
 
 // pauseTruncation starts to truncate l and stops it at the lock of the checkpoints, which the caller holds until resume.
 func (r *rig) pauseTruncation(d *Dirs, l *commitlog.Log, to int64) (resume func()) {
 	l.SetHighWatermark(l.End())
-	d.dirs[0].checkpoints.keeping.Lock()
+	d.dirs[0].checkpoints.mu.Lock()
 	done := make(chan error)
 	go func() { done <- l.TruncateIn(fixture.AnyEpoch, to) }()
 	for l.Checkpoint().HighWatermark > to {
 		runtime.Gosched()
 	}
 	return func() {
-		d.dirs[0].checkpoints.keeping.Unlock()
+		d.dirs[0].checkpoints.mu.Unlock()
 		r.must(<-done)
 	}
 }

@@ -47,7 +47,7 @@ func (st *startup) identify() error {
 		if slices.ContainsFunc(st.dirs[:i], func(o *directory) bool { return o.key == dir.key }) {
 			return fmt.Errorf("log directory %s is configured twice", dir.path)
 		}
-		fresh, err := st.settle(dir, &records[i])
+		fresh, err := st.lockAndIdentify(dir, &records[i])
 		var foreign *ForeignDirError
 		switch {
 		case errors.As(err, &foreign), errors.Is(err, vfs.ErrLocked):
@@ -67,8 +67,8 @@ func (st *startup) identify() error {
 	return st.refuseCopies()
 }
 
-// settle locks one directory and reads whose it is; fresh when it has never belonged to anybody.
-func (st *startup) settle(dir *directory, record **dirstate.StartRecord) (fresh bool, err error) {
+// lockAndIdentify locks one directory and reads whose it is; fresh when it has never belonged to anybody.
+func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord) (fresh bool, err error) {
 	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.Existing && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
 	}
@@ -85,32 +85,32 @@ func (st *startup) settle(dir *directory, record **dirstate.StartRecord) (fresh 
 	var damaged *files.CorruptError
 	missing := errors.Is(merr, fs.ErrNotExist)
 	switch {
-	case merr == nil && st.mine(dir, m) == nil && !m.DirectoryID.IsZero():
+	case merr == nil && st.checkOwner(dir, m) == nil && !m.DirectoryID.IsZero():
 		dir.id = m.DirectoryID
 		return false, nil
 	case merr != nil && !missing && !errors.As(merr, &damaged):
 		return false, merr
 	}
-	if r := *record; r != nil && st.mine(dir, r.Meta) == nil {
+	if r := *record; r != nil && st.checkOwner(dir, r.Meta) == nil {
 		st.o.Logger.Warn("meta.properties is missing or damaged and written anew", "dir", dir.path, "err", merr)
 		dir.id = r.Meta.DirectoryID
 		return false, files.WriteMetaProperties(dir.fs, dir.path, r.Meta, st.o.Wall())
 	}
 	switch {
-	case merr == nil && st.mine(dir, m) == nil:
-		return false, st.name(dir) // Kafka's, from before directories had ids
+	case merr == nil && st.checkOwner(dir, m) == nil:
+		return false, st.assignID(dir) // Kafka's, from before directories had ids
 	case merr == nil:
-		return false, st.mine(dir, m)
+		return false, st.checkOwner(dir, m)
 	case missing && *record == nil:
-		return dir.vacant()
+		return dir.isEmpty()
 	case missing:
-		return false, st.mine(dir, (*record).Meta)
+		return false, st.checkOwner(dir, (*record).Meta)
 	}
 	return false, merr
 }
 
-// mine refuses a directory of another cluster or node.
-func (st *startup) mine(dir *directory, m files.MetaProperties) error {
+// checkOwner refuses a directory of another cluster or node.
+func (st *startup) checkOwner(dir *directory, m files.MetaProperties) error {
 	if m.ClusterID != st.o.ClusterID && m.ClusterID != "" {
 		return &ForeignDirError{dir.path, "cluster", st.o.ClusterID, m.ClusterID}
 	}
@@ -120,8 +120,8 @@ func (st *startup) mine(dir *directory, m files.MetaProperties) error {
 	return nil
 }
 
-// vacant tells whether a directory without an owner is empty. One with partitions is not touched.
-func (dir *directory) vacant() (bool, error) {
+// isEmpty tells whether a directory without an owner is empty. One with partitions is not touched.
+func (dir *directory) isEmpty() (bool, error) {
 	entries, err := dir.fs.ReadDir(dir.path)
 	if err != nil {
 		return false, err
@@ -148,7 +148,7 @@ func (st *startup) adopt(dir *directory, records []*dirstate.StartRecord) error 
 	if st.o.Existing && (known || !asked) && err != nil {
 		return &EmptyDirError{dir.path}
 	}
-	if nerr := st.name(dir); nerr != nil {
+	if nerr := st.assignID(dir); nerr != nil {
 		return nerr
 	}
 	if err == nil {
@@ -158,8 +158,8 @@ func (st *startup) adopt(dir *directory, records []*dirstate.StartRecord) error 
 	return nil
 }
 
-// name gives the directory an id.
-func (st *startup) name(dir *directory) error {
+// assignID gives the directory an id.
+func (st *startup) assignID(dir *directory) error {
 	id, err := uuid.New(st.o.Rand)
 	if err != nil {
 		return err
@@ -182,7 +182,7 @@ func (st *startup) refuseCopies() error {
 }
 
 // beginRun writes the record of this run into a directory.
-func (st *startup) beginRun(dir *directory, last *dirstate.DirState) error {
+func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 	if st.incarnation.IsZero() {
 		id, err := uuid.New(st.o.Rand)
 		if err != nil {

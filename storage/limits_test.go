@@ -126,10 +126,10 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 	const keySlotBytes = 24
 	const keys = 1000
 	for _, c := range []struct {
-		name  string
-		o     CleanerOptions
-		least int // keys that a pass takes
-		most  int
+		name    string
+		o       CleanerOptions
+		least   int // keys that a pass takes
+		maximum int
 	}{
 		{"as is", CleanerOptions{}, keys, keys},
 		{"small buffer", CleanerOptions{DedupeBytes: 200 * keySlotBytes}, 180, 180},
@@ -155,7 +155,7 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 		}
 		d.SetCleaner(c.o)
 		d.cleaner.cleanOne(context.Background(), l, d.cleaner.options.Load())
-		if got := int(l.Checkpoint().Cleaned); got < c.least || got > c.most {
+		if got := int(l.Checkpoint().Cleaned); got < c.least || got > c.maximum {
 			t.Errorf("%s: a pass comes to %d of %d", c.name, got, keys)
 		}
 		r.close(d)

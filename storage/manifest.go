@@ -12,10 +12,10 @@ import (
 // one by one would otherwise take quadratic time.
 const largeManifest = 1000
 
-// keepManifest writes the manifest of a directory if it has changed.
-func (c *checkpointer) keepManifest() error {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+// writeManifest writes the manifest of a directory if it has changed.
+func (c *checkpointer) writeManifest() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	m := dirstate.Manifest{Runs: [2]uuid.UUID{c.incarnation}}
 	if before := c.dir.start.Previous; before != nil {
 		m.Runs[1] = before.Incarnation
@@ -30,7 +30,7 @@ func (c *checkpointer) keepManifest() error {
 			continue
 		case l == nil && s.hint.Created: // its name may not be durable yet
 			continue
-		case l != nil && max(s.kept[dirstate.RecoveryPoint], s.kept[dirstate.HighWatermark]) <= l.End():
+		case l != nil && max(s.checkpointed[dirstate.RecoveryPoint], s.checkpointed[dirstate.HighWatermark]) <= l.End():
 			e.Trust = dirstate.Trust{Tracked: l.Checkpoint().Tracked, SameBoot: true}
 		}
 		m.Logs = append(m.Logs, e)
@@ -56,11 +56,11 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 		d.table.mu.RUnlock()
 		for i := range jobs {
 			if j := &jobs[i]; j.log != nil && j.slot.dir == dir && j.slot.stall() == nil && err == nil {
-				due, err = due || !j.made || !large, j.slot.dir.checkpoints.beforeCut(j.slot, j.log.End())
+				due, err = due || !j.made || !large, j.slot.dir.checkpoints.beforeTruncate(j.slot, j.log.End())
 			}
 		}
 		if due && err == nil {
-			err = dir.checkpoints.keepManifest()
+			err = dir.checkpoints.writeManifest()
 		}
 		if err != nil {
 			d.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
@@ -81,7 +81,7 @@ func (d *Dirs) unlist(tps []files.TopicPartition) {
 	}
 	d.table.mu.RUnlock()
 	for _, dir := range d.dirs {
-		if len(slots[dir]) > 0 && dir.checkpoints.keepManifest() != nil {
+		if len(slots[dir]) > 0 && dir.checkpoints.writeManifest() != nil {
 			for _, s := range slots[dir] {
 				s.unlisted.Store(false)
 			}

@@ -86,7 +86,7 @@ func (m *cleanerMetrics) all() []prometheus.Collector {
 	return []prometheus.Collector{m.passes, m.errors, m.read, m.written, m.removed, m.seconds}
 }
 
-func (m *dirsMetrics) cleaned(s commitlog.CleanStats, took time.Duration, err error) {
+func (m *dirsMetrics) cleaned(s commitlog.CompactStats, took time.Duration, err error) {
 	c := &m.compaction
 	c.read.Add(float64(s.Read))
 	c.written.Add(float64(s.Written))
@@ -127,13 +127,13 @@ func dirGauges() []dirGauge {
 		gauge("logs", "Partitions in the log directory.",
 			func(dir *directory) float64 { return float64(len(dir.table.slotsOf(dir))) }),
 		gauge("damaged_logs", "Partitions in it that are known to be damaged; compaction leaves them alone.",
-			func(dir *directory) float64 { return float64(dir.damagedIn()) }),
+			func(dir *directory) float64 { return float64(dir.damagedLogs()) }),
 		gauge("held_logs", "Partitions in it that are not deleted or compacted as their settings ask.",
-			func(dir *directory) float64 { n, _ := dir.heldIn(); return float64(n) }),
+			func(dir *directory) float64 { n, _ := dir.blockedLogs(); return float64(n) }),
 		gauge("held_bytes", "Bytes of them that would be gone.",
-			func(dir *directory) float64 { _, n := dir.heldIn(); return float64(n) }),
+			func(dir *directory) float64 { _, n := dir.blockedLogs(); return float64(n) }),
 		gauge("strays", "Directories of unknown partitions that are set aside.",
-			func(dir *directory) float64 { return float64(dir.reap.strays()) }),
+			func(dir *directory) float64 { return float64(dir.reaper.strays()) }),
 		gauge("unsynced_age_seconds", "Age of the oldest byte that is not on disk; 0 when all is.",
 			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
 		gauge("slowest_write_seconds", "How long the longest write or sync that is running has taken so far.",
@@ -141,8 +141,8 @@ func dirGauges() []dirGauge {
 	}
 }
 
-// damagedIn is how many logs of a directory are known to be damaged.
-func (dir *directory) damagedIn() (n int) {
+// damagedLogs is how many logs of a directory are known to be damaged.
+func (dir *directory) damagedLogs() (n int) {
 	for _, l := range dir.table.logsOf(dir) {
 		if l.Damaged() != nil {
 			n++
@@ -151,8 +151,8 @@ func (dir *directory) damagedIn() (n int) {
 	return n
 }
 
-// heldIn counts the logs of a directory that something keeps larger than they should be.
-func (dir *directory) heldIn() (logs, bytes int64) {
+// blockedLogs counts the logs of a directory that something keeps larger than they should be.
+func (dir *directory) blockedLogs() (logs, bytes int64) {
 	for _, l := range dir.table.logsOf(dir) {
 		if h := l.Held(); h != nil {
 			logs++

@@ -198,8 +198,8 @@ func (mv *mover) future(dir *directory) []LogInfo {
 	return out
 }
 
-// runMoves moves logs, one after the other, until ctx ends.
-func (mv *mover) runMoves(ctx context.Context) {
+// run moves logs, one after the other, until ctx ends.
+func (mv *mover) run(ctx context.Context) {
 	for {
 		j, jctx, ok := mv.next(ctx)
 		if !ok {
@@ -248,16 +248,16 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 		Progress:  mv.report,
 	})
 	if err == nil {
-		err = mv.settleMove(ctx, j, l, m, tmp)
+		err = mv.complete(ctx, j, l, m, tmp)
 	}
 	if err != nil {
-		j.to.reap.add(doomedDir{path: tmp, due: mv.o.Mono()})
+		j.to.reaper.add(deletedDir{path: tmp, due: mv.o.Mono()})
 	}
 	return err
 }
 
-// settleMove puts the copy in service. The slot is claimed, so that nobody opens or deletes the partition meanwhile.
-func (mv *mover) settleMove(ctx context.Context, j moveJob, l *commitlog.Log, m *commitlog.Move, tmp string) error {
+// complete puts the copy in service. The slot is claimed, so that nobody opens or deletes the partition meanwhile.
+func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *commitlog.Move, tmp string) error {
 	s, err := mv.table.claim(j.tp)
 	if err != nil {
 		return err
@@ -267,9 +267,9 @@ func (mv *mover) settleMove(ctx context.Context, j moveJob, l *commitlog.Log, m 
 		return commitlog.ErrReplaced
 	}
 	n := newSlot(j.tp)
-	n.dir, n.id, n.log, n.hint, n.twins, n.busy = j.to, s.id, l, s.hint, s.twins, s.busy
+	n.dir, n.id, n.log, n.hint, n.duplicates, n.busy = j.to, s.id, l, s.hint, s.duplicates, s.busy
 	n.hint.Ends = nil
-	if err := j.to.checkpoints.exorcise(j.tp); err != nil {
+	if err := j.to.checkpoints.purgeStale(j.tp); err != nil {
 		mv.table.release(s)
 		return err
 	}
@@ -279,11 +279,11 @@ func (mv *mover) settleMove(ctx context.Context, j moveJob, l *commitlog.Log, m 
 		return err
 	}
 	mv.table.replaceMoved(s, n)
-	s.dir.checkpoints.haunt(j.tp)
+	s.dir.checkpoints.markStale(j.tp)
 	for kind := range dirstate.CheckpointKinds { // before the old ones are forgotten
-		err = errors.Join(err, j.to.checkpoints.keep(kind))
+		err = errors.Join(err, j.to.checkpoints.write(kind))
 	}
-	if err = errors.Join(err, j.to.checkpoints.keepManifest(), s.dir.checkpoints.keepManifest()); err != nil {
+	if err = errors.Join(err, j.to.checkpoints.writeManifest(), s.dir.checkpoints.writeManifest()); err != nil {
 		mv.o.Logger.Warn("checkpoint not written", "dir", j.to.path, "err", err)
 	}
 	n.markDirty()
@@ -316,6 +316,6 @@ func (mv *mover) exchange(s, n *slot, tmp string) error {
 	if err != nil {
 		return errors.Join(err, n.dir.fs.Rename(n.path(), tmp), n.dir.fs.SyncDir(n.dir.path))
 	}
-	s.dir.reap.add(doomedDir{path: old, due: mv.o.Mono().Add(time.Minute)})
+	s.dir.reaper.add(deletedDir{path: old, due: mv.o.Mono().Add(time.Minute)})
 	return nil
 }

@@ -226,7 +226,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 		t.Fatalf("crash at %d: %v", n, rerr)
 	}
 	for _, name := range append(r.names("/a"), r.names("/b")...) {
-		if strings.HasSuffix(name, files.SuffixFuture) && d.dirs[1].reap.pending() == 0 {
+		if strings.HasSuffix(name, files.SuffixFuture) && d.dirs[1].reaper.pending() == 0 {
 			t.Fatalf("crash at %d: %s stays", n, name)
 		}
 	}
@@ -238,7 +238,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 func (r *reaper) pending() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.mu.doomed)
+	return len(r.mu.dirs)
 }
 
 // A move whose operations fail leaves the log where it was, in service.

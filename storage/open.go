@@ -34,12 +34,12 @@ func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (
 
 // openJob is one request on its way.
 type openJob struct {
-	r    OpenRequest
-	slot *slot // claimed from prepare to the end
-	made bool
-	done bool // what the directory holds is on disk
-	log  *commitlog.Log
-	err  error
+	r       OpenRequest
+	slot    *slot // claimed from prepare to the end
+	made    bool
+	durable bool // what the directory holds is on disk
+	log     *commitlog.Log
+	err     error
 }
 
 // OpenAll opens many logs at a time and hands over each as soon as it is there, on the caller's goroutine. Logs that must
@@ -78,13 +78,13 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	return ctx.Err()
 }
 
-// syncOpened asks for a sync of the logs of which something was left to it.
+// sync asks for a sync of the logs of which something was left to it.
 func (d *Dirs) syncOpened(jobs []openJob) {
 	for _, dir := range d.dirs {
 		var ask []*slot
 		for i := range jobs {
 			j := &jobs[i]
-			if j.done && j.log != nil && j.slot.dir == dir && !j.log.OldestUnsynced().IsZero() && j.slot.wantsSync() {
+			if j.durable && j.log != nil && j.slot.dir == dir && !j.log.OldestUnsynced().IsZero() && j.slot.wantsSync() {
 				ask = append(ask, j.slot)
 			}
 		}
@@ -120,19 +120,19 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 		return
 	}
 	s := j.slot
-	if stall := s.stall(); stall != nil && (s.log == nil || s.leaving != "" || s.id != j.r.TopicID) {
+	if stall := s.stall(); stall != nil && (s.log == nil || s.pendingSuffix != "" || s.id != j.r.TopicID) {
 		j.err = stall
 		return
 	}
-	if s.leaving != "" || s.hint.Missing && (j.r.New || s.id != j.r.TopicID) {
-		s, j.err = d.setAside(s, cmp.Or(s.leaving, files.SuffixStray))
+	if s.pendingSuffix != "" || s.hint.Missing && (j.r.New || s.id != j.r.TopicID) {
+		s, j.err = d.setAside(s, cmp.Or(s.pendingSuffix, files.SuffixStray))
 		if j.slot = s; j.err != nil {
 			return
 		}
 	}
 	if s.dir != nil && s.log == nil && files.IsDamagedID(s.id, j.r.TopicID) {
 		d.o.Logger.Warn("damaged topic id is made anew", "topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
-		d.table.settleSlot(s, s.dir, uuid.UUID{})
+		d.table.assign(s, s.dir, uuid.UUID{})
 	}
 	if s.dir != nil && !s.id.IsZero() && !j.r.TopicID.IsZero() && s.id != j.r.TopicID {
 		if s, j.err = d.changeTopic(s, j.r.TopicID); j.err != nil {
@@ -152,7 +152,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
 		// Of Kafka before 2.8, interrupted when it was made, or damaged.
 		if j.err = files.WritePartitionMetadata(s.dir.fs, s.path(), files.PartitionMetadata{TopicID: j.r.TopicID}); j.err == nil {
-			d.table.settleSlot(s, s.dir, j.r.TopicID)
+			d.table.assign(s, s.dir, j.r.TopicID)
 		}
 	}
 }
@@ -166,10 +166,10 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	if err != nil {
 		return n, err
 	}
-	for _, twin := range s.twins {
-		if twin.id == id && twin.dir.offline() == nil {
-			n.hint, n.kept = twin.hint, twin.kept
-			d.table.settleSlot(n, twin.dir, id)
+	for _, duplicate := range s.duplicates {
+		if duplicate.id == id && duplicate.dir.offline() == nil {
+			n.hint, n.checkpointed = duplicate.hint, duplicate.checkpointed
+			d.table.assign(n, duplicate.dir, id)
 			break
 		}
 	}
@@ -195,7 +195,7 @@ func (d *Dirs) syncDisks(jobs []openJob) {
 		}
 	}
 	for _, dir := range d.dirs {
-		if len(of[dir]) < dir.manyIn() {
+		if len(of[dir]) < dir.sharedSyncThreshold() {
 			continue
 		}
 		err := dir.disk.Sync()
@@ -203,7 +203,7 @@ func (d *Dirs) syncDisks(jobs []openJob) {
 			err = dir.offline()
 		}
 		for _, j := range of[dir] {
-			j.err, j.done = err, err == nil
+			j.err, j.durable = err, err == nil
 		}
 	}
 }
@@ -246,7 +246,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 		return
 	}
 	o := d.logOptions(s, j.r.Config)
-	o.Named, o.Durable = j.made, j.done
+	o.Named, o.Durable = j.made, j.durable
 	if j.log, j.err = commitlog.Open(o); j.err != nil {
 		return
 	}
@@ -264,8 +264,8 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
 		Cache: d.cache, Full: &dir.watch.full, Stalled: &dir.watch.stalled, Wall: d.o.Wall, Logger: d.o.Logger,
 		OnSynced:  d.o.OnSynced,
-		BeforeCut: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeCut(s, to) },
+		BeforeCut: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },
 		Offline:   func(err error) { d.takeOffline(dir, err) },
-		OnDoubt:   dir.doubt, OnTrimmed: dir.trims.add, OnDamaged: d.damaged,
+		OnDoubt:   dir.doubt, OnTrimmed: dir.trims.add, OnDamaged: d.reportDamage,
 	})
 }

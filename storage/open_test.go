@@ -199,7 +199,7 @@ func TestRecoveryIsBounded(t *testing.T) {
 	}
 	r.kill()
 	d = r.start()
-	var running, most atomic.Int32
+	var running, maximum atomic.Int32
 	var mu sync.Mutex
 	busy := map[string]int{}
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -210,7 +210,7 @@ func TestRecoveryIsBounded(t *testing.T) {
 			n := int32(len(busy))
 			mu.Unlock()
 			running.Store(n)
-			most.Store(max(most.Load(), n))
+			maximum.Store(max(maximum.Load(), n))
 			runtime.Gosched()
 			mu.Lock()
 			delete(busy, dir)
@@ -227,8 +227,8 @@ func TestRecoveryIsBounded(t *testing.T) {
 			t.Errorf("open: %v", err)
 		}
 	})
-	if err != nil || most.Load() > 3 {
-		t.Errorf("%d recoveries at a time with 4 processors, %v", most.Load(), err)
+	if err != nil || maximum.Load() > 3 {
+		t.Errorf("%d recoveries at a time with 4 processors, %v", maximum.Load(), err)
 	}
 	r.close(d)
 }
@@ -252,7 +252,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	}
 	open := func() {
 		t.Helper()
-		most := 0
+		maximum := 0
 		err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *commitlog.Log, err error) {
 			if err == nil {
 				err = fill(l, 1)
@@ -260,10 +260,10 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			most = max(most, d.cache.Open())
+			maximum = max(maximum, d.cache.Open())
 		})
-		if err != nil || most > 110 {
-			t.Fatalf("%d files open, %v", most, err)
+		if err != nil || maximum > 110 {
+			t.Fatalf("%d files open, %v", maximum, err)
 		}
 	}
 	open()
@@ -277,7 +277,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	open()
 	for _, dir := range d.dirs {
 		for kind := range dirstate.CheckpointKinds {
-			if err := dir.checkpoints.keep(kind); err != nil {
+			if err := dir.checkpoints.write(kind); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -80,7 +80,7 @@ type DirsLimits struct {
 // which is two seconds away at most; a new interval for syncs counts within ten seconds for what was written before.
 func (d *Dirs) SetLimits(l DirsLimits) {
 	d.limits.Store(&l)
-	notify(d.limited)
+	notify(d.limitsChanged)
 }
 
 // DiskReserve is what stays free on a disk: appends are refused before it is used. Percent of the disk's size, but at

@@ -32,18 +32,18 @@ func (q *trimQueue) take() (logs []*commitlog.Log) {
 	return logs
 }
 
-// tender applies retention to all logs of a directory once per interval, the first time soon after the start, and to a
+// runRetention applies retention to all logs of a directory once per interval, the first time soon after the start, and to a
 // trimmed log at once. It unlinks deleted segments when their delay is over.
-func (dir *directory) tender(ctx context.Context) {
+func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink <-chan time.Time
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
-	tend := func(logs []*commitlog.Log) {
+	apply := func(logs []*commitlog.Log) {
 		for _, l := range logs {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			if err := l.Tend(dir.clock.checkedNow()); err != nil && !errors.Is(err, commitlog.ErrClosed) {
+			if err := l.ApplyRetention(dir.clock.checkedNow()); err != nil && !errors.Is(err, commitlog.ErrClosed) {
 				dir.o.Logger.Warn("retention failed", "dir", l.Dir(), "err", err)
 			}
 			if l.Trash().Pending() {
@@ -56,10 +56,10 @@ func (dir *directory) tender(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-round:
-			tend(dir.table.logsOf(dir))
+			apply(dir.table.logsOf(dir))
 			round = time.After(dir.o.RetentionInterval)
 		case <-dir.trims.wake:
-			tend(dir.trims.take())
+			apply(dir.trims.take())
 		case <-unlink:
 			unlink = nil
 			maps.DeleteFunc(waiting, func(l *commitlog.Log, _ bool) bool { return dir.unlinkDue(l) })

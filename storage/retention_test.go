@@ -59,7 +59,7 @@ func TestDeletionIsLoggedWithItsReason(t *testing.T) {
 		_, l := r.written()
 		set(&c)
 		l.SetConfig(c)
-		r.must(l.Tend(fixture.T0.Add(time.Hour)), l.Tend(fixture.T0.Add(time.Hour)))
+		r.must(l.ApplyRetention(fixture.T0.Add(time.Hour)), l.ApplyRetention(fixture.T0.Add(time.Hour)))
 		if got := lines.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, reason) {
 			t.Errorf("%s: %s", reason, got)
 		}

@@ -16,9 +16,9 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	}
 	var wg sync.WaitGroup
 	for range d.o.SyncWorkers {
-		wg.Go(func() { dir.syncs.syncWorker(ctx) })
+		wg.Go(func() { dir.syncs.runWorker(ctx) })
 	}
-	for _, work := range []func(context.Context){dir.syncs.flusher, dir.checkpoints.keeper, dir.tender, dir.scrub} {
+	for _, work := range []func(context.Context){dir.syncs.runFlusher, dir.checkpoints.run, dir.runRetention, dir.runScrubber} {
 		wg.Go(func() { work(ctx) })
 	}
 	wg.Go(func() { d.runReaper(ctx, dir) })
@@ -43,15 +43,15 @@ func (d *Dirs) Close() error {
 	d.table.mu.Unlock()
 	errs := make([]error, len(d.dirs))
 	inParallel(len(d.dirs), len(d.dirs), func(i int) {
-		errs[i] = d.dirs[i].leaveInTime()
+		errs[i] = d.dirs[i].closeWithTimeout()
 		d.dirs[i].markFailed()
 	})
-	d.meter.unregister()
+	d.metrics.unregister()
 	return errors.Join(errs...)
 }
 
-// leaveInTime gives up on a disk that hangs.
-func (dir *directory) leaveInTime() error {
+// closeWithTimeout gives up on a disk that hangs.
+func (dir *directory) closeWithTimeout() error {
 	if stall := dir.watch.stalled.Load(); stall != nil && dir.watch.longest() > stall.After {
 		dir.watch.fail(stall)
 	}
@@ -61,7 +61,7 @@ func (dir *directory) leaveInTime() error {
 	}
 	ended, left := make(chan struct{}), error(nil)
 	go func() {
-		left = dir.leave()
+		left = dir.close()
 		close(ended)
 	}()
 	if !dir.await(ended) {
@@ -70,7 +70,7 @@ func (dir *directory) leaveInTime() error {
 	return left
 }
 
-func (dir *directory) leave() error {
+func (dir *directory) close() error {
 	defer dir.unlock()
 	slots, logs := dir.table.openIn(dir)
 	dir.syncs.syncAllOf(slots)
@@ -81,9 +81,9 @@ func (dir *directory) leave() error {
 		}
 	})
 	for kind := range dirstate.CheckpointKinds {
-		errs = append(errs, dir.checkpoints.keep(kind))
+		errs = append(errs, dir.checkpoints.write(kind))
 	}
-	if err := errors.Join(append(errs, dir.checkpoints.keepManifest())...); err != nil {
+	if err := errors.Join(append(errs, dir.checkpoints.writeManifest())...); err != nil {
 		return err
 	}
 	clean := make(map[files.TopicPartition]dirstate.ClosedLog, len(slots))

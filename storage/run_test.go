@@ -297,7 +297,7 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 			t.Errorf("append after a while: %v", err)
 		}
 		l.SetHighWatermark(end)
-		if err := errors.Join(l.AdvanceStart(end/2), l.Tend(time.Now()), l.Tend(time.Now().Add(2*time.Minute))); err != nil {
+		if err := errors.Join(l.AdvanceStart(end/2), l.ApplyRetention(time.Now()), l.ApplyRetention(time.Now().Add(2*time.Minute))); err != nil {
 			t.Errorf("retention: %v", err)
 		}
 		after(3 * time.Second)
@@ -327,7 +327,7 @@ func TestDiskFilledByOthersRefusesAppends(t *testing.T) {
 		t.Errorf("append: %v", err)
 	}
 	r.disk.SetCapacity(1 << 40)
-	d.dirs[0].measure()
+	d.dirs[0].measureSpace()
 	r.fill(l, 5)
 	if err := l.Sync(); err != nil || len(d.Offline()) != 0 {
 		t.Errorf("sync: %v, offline %v", err, d.Offline())
@@ -400,15 +400,15 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 		t.Errorf("on record: %d", on())
 	}
 	resume := r.pauseTruncation(d, l, 10)
-	if err := dir.checkpoints.keepLocked(dirstate.RecoveryPoint, false); err != nil || on() != 10 { // the log's own point is still 20
+	if err := dir.checkpoints.writeLocked(dirstate.RecoveryPoint, false); err != nil || on() != 10 { // the log's own point is still 20
 		t.Errorf("on record, written while the cut is under way: %d, %v", on(), err)
 	}
 	resume()
 	r.fill(l, 15)
-	if err := errors.Join(l.Sync(), dir.checkpoints.keep(dirstate.RecoveryPoint)); err != nil {
+	if err := errors.Join(l.Sync(), dir.checkpoints.write(dirstate.RecoveryPoint)); err != nil {
 		t.Fatal(err)
 	}
-	if err := dir.checkpoints.keep(dirstate.RecoveryPoint); err != nil || on() != 25 {
+	if err := dir.checkpoints.write(dirstate.RecoveryPoint); err != nil || on() != 25 {
 		t.Errorf("on record in the end: %d, %v", on(), err)
 	}
 	r.close(d)

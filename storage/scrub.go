@@ -16,9 +16,9 @@ type ScrubOptions struct {
 // scrubDelay is from the start of the process to the first round.
 const scrubDelay = time.Minute
 
-// scrub reads all closed segments of a directory again, slowly, and compares checksums: sending a file to a client
+// runScrubber reads all closed segments of a directory again, slowly, and compares checksums: sending a file to a client
 // never looks at its bytes, so that a flipped bit would be served for years.
-func (dir *directory) scrub(ctx context.Context) {
+func (dir *directory) runScrubber(ctx context.Context) {
 	o := dir.o.Scrub
 	if o.BytesPerSecond <= 0 {
 		return
@@ -42,7 +42,7 @@ func (dir *directory) scrub(ctx context.Context) {
 			}
 			dir.scrubLog(ctx, l, commitlog.ScrubHooks{
 				Pace: func(n int64) error {
-					dir.meter.scrubbed.Add(float64(n))
+					dir.metrics.scrubbed.Add(float64(n))
 					return pace.wait(ctx, n, float64(o.BytesPerSecond))
 				},
 				Verified: func(s commitlog.Sum) {
@@ -58,14 +58,14 @@ func (dir *directory) scrub(ctx context.Context) {
 
 func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, w commitlog.ScrubHooks) {
 	if dmg, err := l.Scrub(ctx, w); dmg != nil {
-		dir.damaged(l, *dmg)
+		dir.reportDamage(l, *dmg)
 	} else if err != nil {
 		dir.logger(l).Warn("cannot verify the log", "err", err)
 	}
 }
 
-// damaged notes that a log is damaged and tells whoever can do something about it, once.
-func (e *env) damaged(l *commitlog.Log, dmg commitlog.Damage) {
+// reportDamage notes that a log is damaged and tells whoever can do something about it, once.
+func (e *env) reportDamage(l *commitlog.Log, dmg commitlog.Damage) {
 	if !l.MarkDamaged(dmg) {
 		return
 	}

@@ -15,28 +15,28 @@ import (
 // slot is the place of one partition: its directory on disk and, when open, its log. dir is nil until it is settled, and
 // does not change then: a partition that leaves its directory leaves its slot.
 type slot struct {
-	tp    files.TopicPartition
-	dir   *directory     // guarded by slotTable.mu until settled
-	id    uuid.UUID      // guarded by slotTable.mu; zero when not known
-	hint  dirstate.Hints // of who has the slot
-	twins []*slot        // the same partition in other directories, found at start
+	tp         files.TopicPartition
+	dir        *directory     // guarded by slotTable.mu until settled
+	id         uuid.UUID      // guarded by slotTable.mu; zero when not known
+	hint       dirstate.Hints // of who has the slot
+	duplicates []*slot        // the same partition in other directories, found at start
 
 	busy chan struct{}  // guarded by slotTable.mu: not nil while somebody has the slot to open or remove the partition
 	log  *commitlog.Log // guarded by slotTable.mu
 
-	leaving string // of who has the slot: the suffix of a Delete or Stray that waits for a stall to end
+	pendingSuffix string // of who has the slot: the suffix of a Delete or Stray that waits for a stall to end
 
-	syncing syncState
-	dirty   dirtyMark
-	wrote   atomic.Int64     // bytes of the log since a sync of it began
-	kept    dirstate.Offsets // what the checkpoints on disk say, or unknownOffset; guarded by dir.checkpoints.keeping
+	syncing      syncState
+	dirty        dirtyMark
+	wrote        atomic.Int64     // bytes of the log since a sync of it began
+	checkpointed dirstate.Offsets // what the checkpoints on disk say, or unknownOffset; guarded by dir.checkpoints.keeping
 
 	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }
 
 func newSlot(tp files.TopicPartition) *slot {
 	s := &slot{tp: tp}
-	s.hint.Offsets, s.kept = dirstate.NoOffsets(), dirstate.NoOffsets()
+	s.hint.Offsets, s.checkpointed = dirstate.NoOffsets(), dirstate.NoOffsets()
 	return s
 }
 
@@ -147,8 +147,8 @@ func (t *slotTable) release(s *slot) {
 	}
 }
 
-// settleSlot sets, once, where a slot's directory is, and whose. The caller has the slot.
-func (t *slotTable) settleSlot(s *slot, dir *directory, id uuid.UUID) {
+// assign sets, once, where a slot's directory is, and whose. The caller has the slot.
+func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s.dir == nil {
@@ -164,7 +164,7 @@ func (t *slotTable) replaceSlot(s *slot) *slot {
 	n := newSlot(s.tp)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n.busy, n.twins = s.busy, s.twins
+	n.busy, n.duplicates = s.busy, s.duplicates
 	s.log = nil
 	s.dir.count--
 	s.dir.slots.Store(nil)

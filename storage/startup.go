@@ -19,11 +19,11 @@ type startup struct {
 	unaccounted map[files.TopicPartition]bool
 }
 
-func (st *startup) start() error {
+func (st *startup) run() error {
 	if err := st.identify(); err != nil {
 		return err
 	}
-	states := make([]*dirstate.DirState, len(st.dirs))
+	states := make([]*dirstate.State, len(st.dirs))
 	for i, dir := range st.dirs {
 		var err error
 		if states[i], err = st.scan(dir); err != nil {
@@ -37,7 +37,7 @@ func (st *startup) start() error {
 			errs = append(errs, err)
 			continue
 		}
-		if err := st.enter(dir, states[i]); err != nil {
+		if err := st.activate(dir, states[i]); err != nil {
 			dir.watch.fail(err)
 			dir.gone.Store(true)
 			errs = append(errs, dir.offline())
@@ -53,7 +53,7 @@ func (st *startup) start() error {
 }
 
 // scan lists the partitions in a directory and takes what its checkpoints say about them.
-func (st *startup) scan(dir *directory) (*dirstate.DirState, error) {
+func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	last, err := dirstate.Load(dir.fs, dir.path, st.o.BootID(), st.o.Logger)
 	if err != nil {
 		return nil, err
@@ -67,11 +67,11 @@ func (st *startup) scan(dir *directory) (*dirstate.DirState, error) {
 		tp, kind := files.ParseDirName(e.Name())
 		switch kind {
 		case files.SuffixDelete, files.SuffixFuture: // the log that a copy was being made of is in another directory
-			dir.reap.add(doomedDir{path: path, due: st.o.Mono()})
+			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
-			dir.reap.add(dir.strayFound(path))
+			dir.reaper.add(dir.scheduleStray(path))
 		case "":
-			if err := st.found(dir, tp, last); err != nil {
+			if err := st.addFound(dir, tp, last); err != nil {
 				return nil, err
 			}
 		}
@@ -79,9 +79,9 @@ func (st *startup) scan(dir *directory) (*dirstate.DirState, error) {
 	return last, nil
 }
 
-// found makes the slot of a partition that is on disk.
-func (st *startup) found(dir *directory, tp files.TopicPartition, last *dirstate.DirState) error {
-	s := &slot{tp: tp, dir: dir, hint: last.Hints(tp), kept: last.Offsets(tp)}
+// addFound makes the slot of a partition that is on disk.
+func (st *startup) addFound(dir *directory, tp files.TopicPartition, last *dirstate.State) error {
+	s := &slot{tp: tp, dir: dir, hint: last.Hints(tp), checkpointed: last.Offsets(tp)}
 	if known, ok := last.Shutdown.Logs[tp]; ok {
 		s.id = known.ID
 	} else {
@@ -102,9 +102,9 @@ func (st *startup) found(dir *directory, tp files.TopicPartition, last *dirstate
 			first.dir.count--
 			dir.count++
 			first, s = s, first
-			first.twins = append(s.twins, s)
+			first.duplicates = append(s.duplicates, s)
 		} else {
-			first.twins = append(first.twins, s)
+			first.duplicates = append(first.duplicates, s)
 		}
 		st.o.Logger.Error("partition is in two log directories; the longer log is used if it is of the right topic",
 			"topic", tp.Topic, "partition", tp.Partition, "dir", first.dir.path, "second", s.dir.path)
@@ -153,10 +153,10 @@ func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	return m.TopicID, err
 }
 
-// enter begins this run in a scanned directory: a new incarnation is written, then the marker of a clean stop is removed,
+// activate begins this run in a scanned directory: a new incarnation is written, then the marker of a clean stop is removed,
 // and both are on disk before any log is opened. A marker that cannot be removed would declare a later crash clean
 // (KAFKA-10101), so the directory is offline then.
-func (st *startup) enter(dir *directory, last *dirstate.DirState) (err error) {
+func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
 	st.addAbsent(dir, last)
 	if dir.disk, err = dir.fs.OpenDisk(dir.path); dir.offline() != nil {
 		return err
@@ -174,23 +174,23 @@ func (st *startup) enter(dir *directory, last *dirstate.DirState) (err error) {
 	if _, err := dir.fs.Stat(filepath.Join(dir.path, ballastFile)); err == nil {
 		dir.ballasted.Store(true)
 	}
-	dir.measure()
+	dir.measureSpace()
 	return nil
 }
 
 // addAbsent notes the recorded partitions that a directory does not hold. One that no other directory holds either keeps
 // its slot, and so its checkpoints, until it is deleted or repaired.
-func (st *startup) addAbsent(dir *directory, last *dirstate.DirState) {
+func (st *startup) addAbsent(dir *directory, last *dirstate.State) {
 	for tp, id := range last.Absent {
 		if st.table.mu.slots[tp] == nil {
-			st.table.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), kept: last.Offsets(tp)}
+			st.table.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), checkpointed: last.Offsets(tp)}
 			dir.count++
 		}
 	}
 	for tp, offsets := range last.Checkpoints {
 		s := st.table.mu.slots[tp]
 		if s == nil || s.dir != dir {
-			dir.checkpoints.ghosts[tp] = true
+			dir.checkpoints.stale[tp] = true
 		}
 		if s == nil && last.Listed == nil && !dir.clean && offsets[dirstate.HighWatermark] > 0 {
 			st.unaccounted[tp] = true

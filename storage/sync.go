@@ -116,9 +116,9 @@ func (s *slot) wantsSync() bool {
 	}
 }
 
-// syncWorker syncs what is queued in one directory until ctx ends.
-func (sc *syncScheduler) syncWorker(ctx context.Context) {
-	many := sc.dir.manyIn()
+// runWorker syncs what is queued in one directory until ctx ends.
+func (sc *syncScheduler) runWorker(ctx context.Context) {
+	many := sc.dir.sharedSyncThreshold()
 	for ctx.Err() == nil {
 		if all := sc.queue.takeAll(many); all != nil {
 			sc.syncMany(all)
@@ -142,7 +142,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	if l != nil {
 		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
 		err := l.Sync() // a failure reports itself: Options.Offline
-		sc.meter.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
+		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
 		if err == nil {
 			s.dir.checkpoints.progress.add(wrote)
 		} else {
@@ -191,9 +191,9 @@ func (s *slot) markDirty() {
 	notify(st.wake)
 }
 
-// flusher bounds the age of unsynced bytes in one directory: half an interval after the first write to a clean log it
+// runFlusher bounds the age of unsynced bytes in one directory: half an interval after the first write to a clean log it
 // asks for a sync, which leaves the other half for the sync itself. Clean logs cost nothing.
-func (sc *syncScheduler) flusher(ctx context.Context) {
+func (sc *syncScheduler) runFlusher(ctx context.Context) {
 	var due dueHeap
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -201,7 +201,7 @@ func (sc *syncScheduler) flusher(ctx context.Context) {
 		now := sc.o.Mono()
 		for s := sc.flushes.top.Swap(nil); s != nil; {
 			next := s.dirty.next
-			heap.Push(&due, dueSlot{slot: s, since: now, look: now.Add(min(sc.flushAfter(s), flushReview))})
+			heap.Push(&due, dueSlot{slot: s, since: now, checkAt: now.Add(min(sc.flushAfter(s), flushReview))})
 			s = next
 		}
 		timer.Reset(sc.flushDue(&due, now))
@@ -221,19 +221,19 @@ const flushReview = 10 * time.Second
 // were written to, those that will be due soon come along: one sync is for all of them.
 func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 	ahead := time.Duration(0)
-	if len(*due) >= sc.dir.manyIn() && !(*due)[0].look.After(now) {
+	if len(*due) >= sc.dir.sharedSyncThreshold() && !(*due)[0].checkAt.After(now) {
 		ahead = min(sc.limits.Load().FlushInterval, flushReview) / 2
 	}
 	wait := time.Hour
 	var ask []*slot
 	for len(*due) > 0 {
-		if wait = (*due)[0].look.Sub(now); wait > ahead {
+		if wait = (*due)[0].checkAt.Sub(now); wait > ahead {
 			break
 		}
 		wait = time.Hour
 		e := heap.Pop(due).(dueSlot)
 		if left := e.since.Add(sc.flushAfter(e.slot)).Sub(now); left > ahead {
-			e.look = now.Add(min(left, flushReview))
+			e.checkAt = now.Add(min(left, flushReview))
 			heap.Push(due, e)
 			continue
 		}
@@ -265,16 +265,16 @@ func (sc *syncScheduler) flushAfter(s *slot) time.Duration {
 }
 
 type dueSlot struct {
-	slot  *slot
-	since time.Time // of the first write
-	look  time.Time // when to look at it
+	slot    *slot
+	since   time.Time // of the first write
+	checkAt time.Time // when to look at it
 }
 
 // dueHeap orders slots by when they are to be looked at.
 type dueHeap []dueSlot
 
 func (h dueHeap) Len() int           { return len(h) }
-func (h dueHeap) Less(i, j int) bool { return h[i].look.Before(h[j].look) }
+func (h dueHeap) Less(i, j int) bool { return h[i].checkAt.Before(h[j].checkAt) }
 func (h dueHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
 func (h *dueHeap) Push(x any)        { *h = append(*h, x.(dueSlot)) }
 

@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// manyIn is from how many logs on one sync of the whole filesystem takes their place, in a directory.
-func (dir *directory) manyIn() int {
+// sharedSyncThreshold is from how many logs on one sync of the whole filesystem takes their place, in a directory.
+func (dir *directory) sharedSyncThreshold() int {
 	if dir.disk == nil {
 		return math.MaxInt
 	}
@@ -41,7 +41,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	}
 	if len(shares) > 0 {
 		err := commitlog.SyncTogether(sc.dir.disk, shares)
-		sc.meter.synced(sc.o.Mono().Sub(began), err != nil)
+		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil)
 		for _, share := range shares {
 			share.Finish(err)
 		}
@@ -65,7 +65,7 @@ func (sc *syncScheduler) syncAllOf(slots []*slot) {
 			dirty = append(dirty, s)
 		}
 	}
-	if len(dirty) >= sc.dir.manyIn() {
+	if len(dirty) >= sc.dir.sharedSyncThreshold() {
 		sc.syncMany(dirty)
 	}
 }

@@ -21,7 +21,7 @@ type Appended struct {
 // it does not keep b. now is the time of the request.
 //
 // Errors, with nothing written: *StaleEpochError, *SegmentTooSmallError, *FullError, *StallError, *OutOfOrderSequenceError,
-// *ProducerEpochError, *TxnStateError, *OfflineError, *CorruptError; any other is a failed write whose bytes were cut
+// *EpochError, *TxnStateError, *OfflineError, *CorruptError; any other is a failed write whose bytes were cut
 // off again.
 func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
 	if err := l.readyToWrite(); err != nil {
@@ -66,7 +66,7 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 
 // AppendGuarded is Append for a batch that begins a transaction in this log, about which the coordinator was asked after g
 // was taken. That another batch began it meanwhile does not matter: no other transaction of the producer can begin here
-// before a marker has ended the one that was asked about. Further error: *TxnMovedError.
+// before a marker has ended the one that was asked about. Further error: *TxnChangedError.
 func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
 	if err := l.Load(); err != nil {
 		return Appended{}, err
@@ -84,7 +84,7 @@ func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g produce
 }
 
 // AppendMarkerGuarded is AppendMarker for a transaction that was found undecided here after g was taken. Further error:
-// *TxnMovedError.
+// *TxnChangedError.
 func (l *Log) AppendMarkerGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
 	if err := l.Load(); err != nil {
 		return Appended{}, err

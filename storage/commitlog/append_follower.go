@@ -26,7 +26,7 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 	}
 	now := l.o.Wall()
 	l.writer.mu.Lock()
-	l.writer.leadLocked()
+	l.writer.startEpochLocked()
 	batches, err := l.writer.splitLocked(epoch, p)
 	if newest := l.epochs.Load().lead.Epoch; err == nil && epoch < newest {
 		err = &StaleEpochError{Epoch: epoch, Newest: newest}

@@ -17,11 +17,11 @@ func (l *Log) Close() error {
 	defer l.health.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	l.loader.loading.Lock()
-	defer l.loader.loading.Unlock()
+	l.loader.mu.Lock()
+	defer l.loader.mu.Unlock()
 	if !l.segments.loaded() || l.health.failed.Load() != nil {
 		err := l.health.check()
-		l.abandonLocked()
+		l.releaseFiles()
 		return err
 	}
 	l.writer.mu.Lock() // waits for an append that is under way; later ones are refused
@@ -32,7 +32,7 @@ func (l *Log) Close() error {
 		l.synced.Store(l.end.Load())
 	}
 	err = errors.Join(err, l.trash.Unlink(time.Time{}))
-	l.abandonLocked()
+	l.releaseFiles()
 	return err
 }
 
@@ -41,14 +41,14 @@ var ErrClosed = errors.New("log is closed")
 func (sy *syncer) closeFiles() error {
 	segs := sy.segments.all()
 	active := segs[len(segs)-1]
-	if active.overhangs() {
+	if active.hasUnusedSpace() {
 		if err := active.trim(); err != nil {
 			return err
 		}
 		active.unsynced.Store(true)
 	}
 	if x := active.mem.Load(); x != nil {
-		x.noteTime()
+		x.addTime()
 	}
 	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := errors.Join(s.flushIndex(), s.sync(), s.syncIndex()); err != nil {
@@ -71,10 +71,10 @@ func (sy *syncer) closeFiles() error {
 func (l *Log) Abandon() {
 	l.closed.Store(true)
 	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
-	l.abandonLocked()
+	l.releaseFiles()
 }
 
-func (l *Log) abandonLocked() {
+func (l *Log) releaseFiles() {
 	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	if l.segments.loaded() {
 		for _, s := range l.segments.all() {

@@ -17,8 +17,8 @@ type Compactor struct {
 	trash  *Trash
 	load   func() error
 
-	cleaning     sync.Mutex            // held by a pass or a move
-	cleanFailure atomic.Pointer[error] // why the last pass failed
+	mu      sync.Mutex            // held by a pass or a move
+	failure atomic.Pointer[error] // why the last pass failed
 }
 
 // Compactor returns the log's compactor.
@@ -27,14 +27,14 @@ func (l *Log) Compactor() *Compactor { return &l.compactor }
 // SetFailure records why compaction fails, for Log.Held to report. nil clears it.
 func (cp *Compactor) SetFailure(err error) {
 	if err == nil {
-		cp.cleanFailure.Store(nil)
+		cp.failure.Store(nil)
 		return
 	}
-	cp.cleanFailure.Store(&err)
+	cp.failure.Store(&err)
 }
 
-// CleanStats says what one pass over a log did.
-type CleanStats struct {
+// CompactStats says what one pass over a log did.
+type CompactStats struct {
 	From, To      int64 // offsets that had not been cleaned before, and where the next pass begins
 	Read, Written int64 // bytes, the pass that looks for keys included
 	Before, After int64 // bytes of the segments that were cleaned
@@ -84,18 +84,18 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 // appends and reads. What it fails at leaves the log as it is, save for segments that are done.
 //
 // Errors: *CorruptError for damage, ctx's, ErrReplaced when the log was cut or deleted meanwhile, I/O errors.
-func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CleanStats, error) {
-	cp.cleaning.Lock()
-	defer cp.cleaning.Unlock()
+func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, error) {
+	cp.mu.Lock()
+	defer cp.mu.Unlock()
 	if err := cp.load(); err != nil {
-		return CleanStats{}, err
+		return CompactStats{}, err
 	}
 	defer cp.health.report()
 	c, err := cp.cleanable(o.Now)
 	if err != nil || c.dirtyBytes == 0 {
-		return CleanStats{}, err
+		return CompactStats{}, err
 	}
-	p := &cleanPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.Now.Add(cp.config.Load().DeleteRetention).UnixMilli()}
+	p := &compactionPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.Now.Add(cp.config.Load().DeleteRetention).UnixMilli()}
 	p.stats.From = c.dirty
 	if p.aborted, err = cp.reader.abortedAmong(c.segs, c.end); err != nil {
 		return p.stats, err
@@ -104,9 +104,9 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CleanStats, err
 		return p.stats, err
 	}
 	p.lastOf = cp.writer.lastBatches()
-	p.txns = newCleanTxns(p.aborted)
+	p.txns = newTxnTracker(p.aborted)
 	for _, g := range p.groups() {
-		if err := p.cleanGroup(g); err != nil {
+		if err := p.compactGroup(g); err != nil {
 			return p.stats, err
 		}
 	}
@@ -178,11 +178,11 @@ func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
 
 // overdue tells whether the oldest record that was not cleaned is older than max.compaction.lag.ms.
 func (cp *Compactor) overdue(c *cleanable, now time.Time) (bool, error) {
-	most := cp.config.Load().MaxCompactionLag
-	if most == math.MaxInt64 || c.dirtyBytes == 0 {
+	maximum := cp.config.Load().MaxCompactionLag
+	if maximum == math.MaxInt64 || c.dirtyBytes == 0 {
 		return false, nil
 	}
 	s := c.segs[segmentOf(c.segs, c.dirty)]
 	b, ok, err := s.find(c.dirty, s.size.Load())
-	return ok && b.maxTime >= 0 && now.UnixMilli()-b.maxTime > most.Milliseconds(), err
+	return ok && b.maxTime >= 0 && now.UnixMilli()-b.maxTime > maximum.Milliseconds(), err
 }

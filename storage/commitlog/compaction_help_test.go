@@ -53,7 +53,7 @@ func settleLog(l *Log) error {
 	return errors.Join(err, l.Sync())
 }
 
-func cleanLogAt(t testing.TB, l *Log, now time.Time) CleanStats {
+func cleanLogAt(t testing.TB, l *Log, now time.Time) CompactStats {
 	t.Helper()
 	if err := settleLog(l); err != nil {
 		t.Fatal(err)

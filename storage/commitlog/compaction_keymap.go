@@ -9,9 +9,9 @@ import (
 // SkimpyOffsetMap). It keeps 128 bits of a key's SHA-256 instead of the key: two keys with the same ones do not exist in
 // practice, not even when a client looks for them, and one of them would lose its records.
 type keyMap struct {
-	slots []keySlot
-	most  int // entries
-	n     int
+	slots    []keySlot
+	capacity int // entries
+	n        int
 }
 
 // keySlot is 24 bytes. next is the offset plus one; 0 is a free slot.
@@ -31,7 +31,7 @@ func newKeyMap(keys int64, maxBytes int64, factor float64) *keyMap {
 		factor = 0.9
 	}
 	slots := int(max(minKeySlots, min(maxBytes/keySlotBytes, int64(float64(keys)/factor)+1)))
-	return &keyMap{slots: make([]keySlot, slots), most: max(1, min(slots-1, int(float64(slots)*factor)))}
+	return &keyMap{slots: make([]keySlot, slots), capacity: max(1, min(slots-1, int(float64(slots)*factor)))}
 }
 
 func hashKey(key []byte) [2]uint64 {
@@ -44,7 +44,7 @@ func (m *keyMap) put(key []byte, offset int64) bool {
 	h := hashKey(key)
 	s := m.find(h)
 	if s.next == 0 {
-		if m.n == m.most {
+		if m.n == m.capacity {
 			return false
 		}
 		m.n++

@@ -223,7 +223,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 				if err := errors.Join(stop(), m.checkLog(l, tombstonesStay), m.checkProducers(l)); err != nil {
 					t.Fatal(err)
 				}
-				if err := l.Tend(now); err != nil {
+				if err := l.ApplyRetention(now); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -382,7 +382,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	faulty.CrashAt(n, vfs.Changes()...)
 	l2, err := tryOpen(faulty, with(config), at)
 	if err == nil {
-		err = errors.Join(pass(l2), l2.Tend(now))
+		err = errors.Join(pass(l2), l2.ApplyRetention(now))
 	}
 	if err == nil && faulty.Crashed() {
 		err = vfs.ErrCrashed
@@ -411,7 +411,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	}
 	check(l3)
 	write(l3)
-	if err := errors.Join(pass(l3), l3.Tend(now)); err != nil {
+	if err := errors.Join(pass(l3), l3.ApplyRetention(now)); err != nil {
 		t.Fatalf("crash at %d: clean again: %v", n, err)
 	}
 	check(l3)

@@ -10,24 +10,24 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// cleanWriteBuffer is how much is written at a time.
-const cleanWriteBuffer = 256 << 10
+// outputBufferBytes is how much is written at a time.
+const outputBufferBytes = 256 << 10
 
-// cleanWriter writes what is left of a group of segments, to files that end in .cleaned. Usually that is one segment; if
+// outputWriter writes what is left of a group of segments, to files that end in .cleaned. Usually that is one segment; if
 // recompressed batches have made it larger than positions can say, it is several (KAFKA-20036).
-type cleanWriter struct {
-	p       *cleanPass
+type outputWriter struct {
+	p       *compactionPass
 	group   []*segment
-	outs    []*cleanOut
-	cur     *cleanOut
+	outs    []*outputSegment
+	cur     *outputSegment
 	last    batch.Batch // header of the last batch of the old segments, and
 	lastIn  int64       // the base of the segment it was in
 	changed bool
 	done    bool // the files are in use: end does not remove them
 }
 
-// cleanOut is one output segment.
-type cleanOut struct {
+// outputSegment is one output segment.
+type outputSegment struct {
 	segment *segment
 	file    vfs.File // open until the output is in place
 	x       *memIndex
@@ -37,15 +37,15 @@ type cleanOut struct {
 	aborted []files.TxnEntry
 }
 
-func newCleanWriter(p *cleanPass, group []*segment) (*cleanWriter, error) {
-	w := &cleanWriter{p: p, group: group, lastIn: -1}
+func newOutputWriter(p *compactionPass, group []*segment) (*outputWriter, error) {
+	w := &outputWriter{p: p, group: group, lastIn: -1}
 	return w, w.begin(group[0].base)
 }
 
 // begin opens the next output file.
-func (w *cleanWriter) begin(base int64) error {
+func (w *outputWriter) begin(base int64) error {
 	dir := w.p.cp.dir()
-	o := &cleanOut{segment: newSegment(dir, base), x: newMemIndex(), next: base}
+	o := &outputSegment{segment: newSegment(dir, base), x: newMemIndex(), next: base}
 	f, err := dir.fs.OpenFile(o.segment.path+files.SuffixCleaned, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
@@ -56,9 +56,9 @@ func (w *cleanWriter) begin(base int64) error {
 }
 
 // add takes the next batch of the old segments, from the one at base.
-func (w *cleanWriter) add(base int64, b batch.Batch) error {
+func (w *outputWriter) add(base int64, b batch.Batch) error {
 	w.last, w.lastIn = append(w.last[:0], b[:batch.HeaderSize]...), base
-	left, entry, err := w.p.left(b)
+	left, entry, err := w.p.filterBatch(b)
 	if err != nil {
 		return err
 	}
@@ -72,28 +72,28 @@ func (w *cleanWriter) add(base int64, b batch.Batch) error {
 	return err
 }
 
-func (w *cleanWriter) write(b batch.Batch) error {
-	most := w.p.o.maxFile
-	if most == 0 {
-		most = files.MaxSegmentBytes
+func (w *outputWriter) write(b batch.Batch) error {
+	maximum := w.p.o.maxFile
+	if maximum == 0 {
+		maximum = files.MaxSegmentBytes
 	}
-	if o := w.cur; o.size > 0 && (o.size+int64(len(b)) > most || b.LastOffset()-o.segment.base > files.MaxRelOffset) {
+	if o := w.cur; o.size > 0 && (o.size+int64(len(b)) > maximum || b.LastOffset()-o.segment.base > files.MaxRelOffset) {
 		if err := w.begin(b.BaseOffset()); err != nil {
 			return err
 		}
 	}
 	o := w.cur
-	o.x.note(int32(b.LastOffset()-o.segment.base), o.size, len(b), b.MaxTimestamp(), int(w.p.cp.config.Load().IndexIntervalBytes))
+	o.x.add(int32(b.LastOffset()-o.segment.base), o.size, len(b), b.MaxTimestamp(), int(w.p.cp.config.Load().IndexIntervalBytes))
 	o.buf = append(o.buf, b...)
 	o.size += int64(len(b))
 	o.next = b.NextOffset()
-	if len(o.buf) < cleanWriteBuffer {
+	if len(o.buf) < outputBufferBytes {
 		return nil
 	}
 	return w.flush(o)
 }
 
-func (w *cleanWriter) flush(o *cleanOut) error {
+func (w *outputWriter) flush(o *outputSegment) error {
 	if len(o.buf) == 0 {
 		return nil
 	}
@@ -102,11 +102,11 @@ func (w *cleanWriter) flush(o *cleanOut) error {
 		return err
 	}
 	o.buf = o.buf[:0]
-	return w.p.moved(int64(n), &w.p.stats.Written)
+	return w.p.countBytes(int64(n), &w.p.stats.Written)
 }
 
 // finish completes the files and makes them durable under their temporary names.
-func (w *cleanWriter) finish() error {
+func (w *outputWriter) finish() error {
 	// Recovery tells by the end of the output which old segments it replaces, so it must reach into the last of them.
 	if len(w.last) > 0 && w.cur.next <= w.lastIn {
 		if err := w.write(batch.Hollow(w.last)); err != nil {
@@ -126,10 +126,10 @@ func (w *cleanWriter) finish() error {
 }
 
 // unchanged tells that there is one old segment, of which everything stays.
-func (w *cleanWriter) unchanged() bool { return !w.changed && len(w.group) == 1 }
+func (w *outputWriter) unchanged() bool { return !w.changed && len(w.group) == 1 }
 
 // modified is when the old segments were written last: retention goes by it where records have no usable time.
-func (w *cleanWriter) modified() time.Time {
+func (w *outputWriter) modified() time.Time {
 	last := int64(0)
 	for _, s := range w.group {
 		if t, err := s.modified(); err == nil {
@@ -139,12 +139,12 @@ func (w *cleanWriter) modified() time.Time {
 	return time.UnixMilli(last)
 }
 
-func (w *cleanWriter) complete(o *cleanOut, written time.Time) error {
+func (w *outputWriter) complete(o *outputSegment, written time.Time) error {
 	if err := w.flush(o); err != nil {
 		return err
 	}
 	o.buf = nil
-	o.x.noteTime()
+	o.x.addTime()
 	s, fsys := o.segment, w.p.cp.fs()
 	s.size.Store(o.size)
 	s.hasAborted.Store(len(o.aborted) > 0)
@@ -162,15 +162,15 @@ func (w *cleanWriter) complete(o *cleanOut, written time.Time) error {
 	return errors.Join(err, o.file.Sync())
 }
 
-func (w *cleanWriter) size() (n int64) {
+func (w *outputWriter) size() (n int64) {
 	for _, o := range w.outs {
 		n += o.size
 	}
 	return n
 }
 
-// end closes the files, and removes those that are not in use. What cannot be removed the next Open removes.
-func (w *cleanWriter) end() {
+// discardUnused closes the files, and removes those that are not in use. What cannot be removed the next Open removes.
+func (w *outputWriter) discardUnused() {
 	if w.done {
 		return
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// cleanPass is one pass.
-type cleanPass struct {
+// compactionPass is one pass.
+type compactionPass struct {
 	cp      *Compactor
 	ctx     context.Context // of this one call of clean
 	o       CompactOptions
@@ -23,10 +23,10 @@ type cleanPass struct {
 	keys    *keyMap
 	upper   int64 // the map holds all keys of [c.dirty, upper)
 	aborted []files.TxnEntry
-	txns    *cleanTxns
+	txns    *txnTracker
 	lastOf  map[int64]producer.LastBatch // by producer id
 	horizon int64                        // ms: when tombstones that are met for the first time may go
-	stats   CleanStats
+	stats   CompactStats
 }
 
 // LastBatches is the last batch of each producer that is remembered.
@@ -60,7 +60,7 @@ func (r *reader) abortedAmong(segs []*segment, end int64) ([]files.TxnEntry, err
 }
 
 // collectKeys fills the map with the keys of what was not cleaned yet, and notes in upper how far it came.
-func (p *cleanPass) collectKeys() error {
+func (p *compactionPass) collectKeys() error {
 	first := segmentOf(p.c.segs, p.c.dirty)
 	dirty := p.c.segs[first:p.c.n]
 	records := int64(0)
@@ -74,7 +74,7 @@ func (p *cleanPass) collectKeys() error {
 		}
 	}
 	p.keys = newKeyMap(records, p.o.MaxBytes, p.o.LoadFactor)
-	txns := newCleanTxns(p.aborted)
+	txns := newTxnTracker(p.aborted)
 	p.upper = p.c.end
 	for _, s := range dirty {
 		err := p.batches(s, p.c.dirty, func(b batch.Batch) error {
@@ -97,7 +97,7 @@ func (p *cleanPass) collectKeys() error {
 var errMapFull = errors.New("no room for more keys")
 
 // addKeys notes the keys of a batch. When the map is full, upper is the first offset that is not in it.
-func (p *cleanPass) addKeys(b batch.Batch) error {
+func (p *compactionPass) addKeys(b batch.Batch) error {
 	r := batch.NewReader(maxUnpacked)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {
@@ -118,7 +118,7 @@ func (p *cleanPass) addKeys(b batch.Batch) error {
 
 // batches visits all batches of a segment that reach above from, with their checksums checked. A batch that cannot be
 // unpacked is damage too.
-func (p *cleanPass) batches(s *segment, from int64, visit func(batch.Batch) error) error {
+func (p *compactionPass) batches(s *segment, from int64, visit func(batch.Batch) error) error {
 	f, err := s.file.acquire()
 	if err != nil {
 		return replaced(err)
@@ -152,7 +152,7 @@ func (p *cleanPass) batches(s *segment, from int64, visit func(batch.Batch) erro
 			return sc.bad(bad.Error(), 0, 0)
 		}
 		if err == nil {
-			err = p.moved(int64(len(h)), &p.stats.Read)
+			err = p.countBytes(int64(len(h)), &p.stats.Read)
 		}
 		if err != nil {
 			return err
@@ -161,8 +161,8 @@ func (p *cleanPass) batches(s *segment, from int64, visit func(batch.Batch) erro
 	}
 }
 
-// moved counts bytes and waits when there were too many of late.
-func (p *cleanPass) moved(n int64, counter *int64) error {
+// countBytes counts bytes and waits when there were too many of late.
+func (p *compactionPass) countBytes(n int64, counter *int64) error {
 	*counter += n
 	if p.o.Throttle == nil {
 		return nil
@@ -180,7 +180,7 @@ func replaced(err error) error {
 
 // groups cuts the segments into runs that become one segment each: no larger than a segment may be even if nothing is
 // removed (Kafka: Cleaner.groupSegmentsBySize).
-func (p *cleanPass) groups() [][]*segment {
+func (p *compactionPass) groups() [][]*segment {
 	cfg := p.cp.config.Load()
 	segs := p.c.segs
 	n := p.c.n
@@ -195,7 +195,7 @@ func (p *cleanPass) groups() [][]*segment {
 			size += segs[j].size.Load()
 			index += segs[j].indexSize()
 			fits := size <= int64(cfg.SegmentBytes) && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= files.MaxRelOffset
-			if j > i && (!fits || cfg.spans(segs[i], segs[j])) {
+			if j > i && (!fits || cfg.tooFarApart(segs[i], segs[j])) {
 				break
 			}
 			j++
@@ -206,9 +206,9 @@ func (p *cleanPass) groups() [][]*segment {
 	return out
 }
 
-// spans tells, where old segments are deleted too, that two segments are further apart in time than one may reach: what
+// tooFarApart tells, where old segments are deleted too, that two segments are further apart in time than one may reach: what
 // compaction merged into one would be as young as its youngest record, and would never be deleted.
-func (c *Config) spans(first, last *segment) bool {
+func (c *Config) tooFarApart(first, last *segment) bool {
 	if !c.Delete || c.RetentionAge < 0 || c.SegmentAge == math.MaxInt64 || first.size.Load() == 0 {
 		return false
 	}
@@ -228,13 +228,13 @@ func (s *segment) indexSize() int {
 	return 0
 }
 
-// cleanGroup writes what is left of the segments beside them, and puts it in their place.
-func (p *cleanPass) cleanGroup(g []*segment) error {
-	w, err := newCleanWriter(p, g)
+// compactGroup writes what is left of the segments beside them, and puts it in their place.
+func (p *compactionPass) compactGroup(g []*segment) error {
+	w, err := newOutputWriter(p, g)
 	if err != nil {
 		return err
 	}
-	defer w.end()
+	defer w.discardUnused()
 	for _, s := range g {
 		err := p.batches(s, s.base, func(b batch.Batch) error { return w.add(s.base, b) })
 		if err != nil {
@@ -254,9 +254,9 @@ func (p *cleanPass) cleanGroup(g []*segment) error {
 	return p.cp.swapIn(w, p.o.Now)
 }
 
-// left decides what is left of a batch: nothing, itself, or a new one with fewer records. entry is what the transaction
+// filterBatch decides what is left of a batch: nothing, itself, or a new one with fewer records. entry is what the transaction
 // index has to keep for it (Kafka: Cleaner.cleanInto).
-func (p *cleanPass) left(b batch.Batch) (batch.Batch, *files.TxnEntry, error) {
+func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntry, error) {
 	gone, idle, entry := p.txns.read(b)
 	needed := p.needed(b)
 	if b.Control() {
@@ -269,7 +269,7 @@ func (p *cleanPass) left(b batch.Batch) (batch.Batch, *files.TxnEntry, error) {
 	if gone {
 		return hollowIf(needed, b), entry, nil
 	}
-	keep, tombstones, err := p.judge(b)
+	keep, tombstones, err := p.filterRecords(b)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -302,7 +302,7 @@ func hollowIf(needed bool, b batch.Batch) batch.Batch {
 
 // needed tells that a batch stays even without records: it is its producer's last one, or the last one of the pass,
 // whose offset would be forgotten.
-func (p *cleanPass) needed(b batch.Batch) bool {
+func (p *compactionPass) needed(b batch.Batch) bool {
 	if b.NextOffset() == p.upper {
 		return true
 	}
@@ -316,8 +316,8 @@ func (p *cleanPass) needed(b batch.Batch) bool {
 	return b.Control() && b.ProducerEpoch() == last.Epoch
 }
 
-// judge looks at each record of a batch: which are kept, and whether there are tombstones among those.
-func (p *cleanPass) judge(b batch.Batch) (keep recordSet, tombstones bool, err error) {
+// filterRecords looks at each record of a batch: which are kept, and whether there are tombstones among those.
+func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstones bool, err error) {
 	h, marked := b.DeleteHorizon()
 	expired := marked && h <= p.o.Now.UnixMilli() || mutant.On(15)
 	r := batch.NewReader(maxUnpacked)
@@ -343,7 +343,7 @@ func (p *cleanPass) judge(b batch.Batch) (keep recordSet, tombstones bool, err e
 
 // keeps decides about a record below upper: the last one of its key stays, a tombstone until its time is over. A record
 // without a key has no place in a compacted log; it is of a time before the policy was changed.
-func (p *cleanPass) keeps(rec *batch.Record, expired bool) bool {
+func (p *compactionPass) keeps(rec *batch.Record, expired bool) bool {
 	if rec.Key == nil || rec.Value == nil && expired {
 		return false
 	}

@@ -25,7 +25,7 @@ import (
 // output reaches into the last of the old segments, so that its range covers them.
 
 // swapIn replaces the old segments of a group by w's output.
-func (cp *Compactor) swapIn(w *cleanWriter, now time.Time) error {
+func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	cp.syncing.Lock()
 	defer cp.syncing.Unlock()
 	if err := cp.health.check(); err != nil {
@@ -39,25 +39,25 @@ func (cp *Compactor) swapIn(w *cleanWriter, now time.Time) error {
 	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {
 		return err
 	}
-	if err := cp.dir().syncDir(); err != nil {
+	if err := cp.dir().sync(); err != nil {
 		return cp.health.syncDirFailed(err)
 	}
-	if err := cp.nameSwaps(w.outs); err != nil {
+	if err := cp.renameToSwap(w.outs); err != nil {
 		return err
 	}
 	w.done = true
-	cp.showOutput(w)
+	cp.publishOutput(w)
 	if err := cp.finishReplace(w, now); err != nil { // what is on disk is not what memory has
 		return cp.health.fail(err)
 	}
 	return nil
 }
 
-// nameSwaps is step 2. When it fails, the old segments stay, and no .swap file must.
-func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
+// renameToSwap is step 2. When it fails, the old segments stay, and no .swap file must.
+func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 	err := cp.dir().renameAll(outs, files.SuffixCleaned, files.SuffixSwap)
 	if err == nil {
-		err = cp.dir().syncDir()
+		err = cp.dir().sync()
 	}
 	if err == nil {
 		return nil
@@ -77,7 +77,7 @@ func (cp *Compactor) nameSwaps(outs []*cleanOut) error {
 }
 
 // renameAll changes the ending of all files of some outputs.
-func (d *partitionDir) renameAll(outs []*cleanOut, from, to string) error {
+func (d *partitionDir) renameAll(outs []*outputSegment, from, to string) error {
 	for _, o := range slices.Backward(outs) {
 		for _, suffix := range segmentSuffixes() {
 			if suffix == files.SuffixTxn && len(o.aborted) == 0 {
@@ -91,23 +91,23 @@ func (d *partitionDir) renameAll(outs []*cleanOut, from, to string) error {
 	return nil
 }
 
-// showOutput makes readers see the output. Its files do not have their names yet: the log file is held open, and its
+// publishOutput makes readers see the output. Its files do not have their names yet: the log file is held open, and its
 // indexes are in memory.
-func (cp *Compactor) showOutput(w *cleanWriter) {
+func (cp *Compactor) publishOutput(w *outputWriter) {
 	after := int64(0)
-	news := make([]*segment, len(w.outs))
+	fresh := make([]*segment, len(w.outs))
 	for i, o := range w.outs {
 		s := o.segment
 		s.mem.Store(o.x)
 		s.carried.Store(&o.aborted)
 		s.file.adopt(o.file)
 		_, _ = s.file.acquire() // keeps it open until it has its name; nobody else can have retired it
-		news[i], after = s, after+o.size
+		fresh[i], after = s, after+o.size
 	}
 	cp.writer.mu.Lock()
 	segs := cp.segments.all()
 	at := runOf(segs, w.group) // only who holds syncing takes segments away
-	list := slices.Concat(segs[:at], news, segs[at+len(w.group):])
+	list := slices.Concat(segs[:at], fresh, segs[at+len(w.group):])
 	cp.segments.replace(list)
 	cp.writer.mu.Unlock()
 	for _, s := range w.group {
@@ -119,7 +119,7 @@ func (cp *Compactor) showOutput(w *cleanWriter) {
 }
 
 // finishReplace does steps 3 and 4.
-func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
+func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
 	due := now.Add(cp.config.Load().FileDeleteDelay)
 	for i, s := range w.group {
 		suffixes := segmentSuffixes()
@@ -127,12 +127,12 @@ func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
 			suffixes = append(suffixes, files.SuffixSnapshot)
 		}
 		for _, suffix := range suffixes {
-			if err := cp.trash.doom(s.stem+suffix, due); err != nil {
+			if err := cp.trash.put(s.stem+suffix, due); err != nil {
 				return err
 			}
 		}
 	}
-	if err := cp.dir().syncDir(); err != nil {
+	if err := cp.dir().sync(); err != nil {
 		return err
 	}
 	if err := cp.dir().renameAll(w.outs, files.SuffixSwap, ""); err != nil {
@@ -143,11 +143,11 @@ func (cp *Compactor) finishReplace(w *cleanWriter, now time.Time) error {
 		s.mu.Lock()
 		s.useDiskLocked(o.x)
 		s.mu.Unlock()
-		s.abortedGood.Store(true)
+		s.abortedVerified.Store(true)
 		s.carried.Store(nil)
 		s.file.release()
 	}
-	return cp.dir().syncDir()
+	return cp.dir().sync()
 }
 
 // finishSwap completes a compaction that was interrupted in step 3 or 4, and undoes one that was interrupted before. It

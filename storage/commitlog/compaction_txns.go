@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// cleanTxns follows the transactions of a log from its first batch on, to tell which records were aborted and which
+// txnTracker follows the transactions of a log from its first batch on, to tell which records were aborted and which
 // markers nobody needs any more (Kafka: CleanedTransactionMetadata). All transactions it meets are decided, since
 // nothing above the last stable offset is cleaned.
-type cleanTxns struct {
+type txnTracker struct {
 	aborted []files.TxnEntry       // by first offset: those that did not begin yet
 	open    map[int64]*abortedSeen // by producer: aborted transactions that began and whose marker did not come yet
 	decided map[int64]bool         // producers with committed records since their last marker
@@ -23,15 +23,15 @@ type abortedSeen struct {
 	batches bool // there are batches of it, emptied ones too
 }
 
-func newCleanTxns(aborted []files.TxnEntry) *cleanTxns {
+func newTxnTracker(aborted []files.TxnEntry) *txnTracker {
 	all := slices.Clone(aborted)
 	slices.SortStableFunc(all, func(a, b files.TxnEntry) int { return cmp.Compare(a.First, b.First) })
-	return &cleanTxns{aborted: all, open: map[int64]*abortedSeen{}, decided: map[int64]bool{}}
+	return &txnTracker{aborted: all, open: map[int64]*abortedSeen{}, decided: map[int64]bool{}}
 }
 
 // read takes the next batch. gone tells that its records are of an aborted transaction; idle, of a marker, that no batch
 // of its transaction is left; entry is what the transaction index must keep with an abort marker.
-func (t *cleanTxns) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry) {
+func (t *txnTracker) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry) {
 	for len(t.aborted) > 0 && t.aborted[0].First <= b.LastOffset() {
 		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // otherwise it ended before the first batch that is read
 			t.open[e.ProducerID] = &abortedSeen{entry: e}
@@ -54,7 +54,7 @@ func (t *cleanTxns) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry)
 	return false, false, nil
 }
 
-func (t *cleanTxns) marker(b batch.Batch) (idle bool, entry *files.TxnEntry) {
+func (t *txnTracker) marker(b batch.Batch) (idle bool, entry *files.TxnEntry) {
 	m, ok := producer.ParseMarker(b)
 	if !ok {
 		return false, nil // of another kind: it stays

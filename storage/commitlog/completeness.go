@@ -101,16 +101,16 @@ func (c *completeness) checkStart() *files.CorruptError {
 	return nil
 }
 
-// checkSeam compares the end of the segment at base with the base of the next one. With excused, the log may have been
+// checkBoundary compares the end of the segment at base with the base of the next one. With excused, the log may have been
 // compacted by a program that leaves no marks.
-func (c *completeness) checkSeam(base int64, t tail, next int64, excused bool) *files.CorruptError {
+func (c *completeness) checkBoundary(base int64, t tail, next int64, mayHaveGaps bool) *files.CorruptError {
 	if t.next > next {
 		return &files.CorruptError{Path: c.path(next), Reason: "segment begins before the one in front of it ends", Want: t.next, Got: next}
 	}
 	if orphan, ok := c.orphanIn(t.next, next); ok {
 		return c.missing(orphan, next)
 	}
-	if t.next == next || excused || next <= c.gaps.compacted.get() || mutant.On(33) {
+	if t.next == next || mayHaveGaps || next <= c.gaps.compacted.get() || mutant.On(33) {
 		return nil
 	}
 	return &files.CorruptError{

@@ -90,7 +90,7 @@ func (h *history) trim(l *Log, to int64) error {
 		return err
 	}
 	h.start = l.Start()
-	return l.Tend(fixture.T0)
+	return l.ApplyRetention(fixture.T0)
 }
 
 func (h *history) leader() int32 { return int32(len(h.batches) / 15) }
@@ -170,7 +170,7 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 			aborted[m.Offset] = first
 		}
 	}
-	if want := epochs.cutStart(l.Start()).starts; !slices.Equal(want, l.epochs.Load().starts) && l.Start() < l.End() {
+	if want := epochs.truncateStart(l.Start()).starts; !slices.Equal(want, l.epochs.Load().starts) && l.Start() < l.End() {
 		return fmt.Errorf("epochs %v, want %v", l.epochs.Load().starts, want)
 	}
 	if diff := cmp.Diff(state, l.writer.mu.producers, persistentState()); diff != "" {
@@ -438,7 +438,7 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 	return !failed && faulty.Count() < n
 }
 
-// beforeCut keeps the recovery point on record below a cut, as the owner of the directory does.
+// beforeTruncate keeps the recovery point on record below a cut, as the owner of the directory does.
 func (h *history) beforeCut(o *Options) {
 	o.BeforeCut = func(_ *Log, to int64) error {
 		h.point, h.synced = min(h.point, to), min(h.synced, to)

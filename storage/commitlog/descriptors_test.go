@@ -112,7 +112,7 @@ func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
 		for i := range 40 { // more often than there are files that could be closed instead
 			faulty.FailNth(n+i, syscall.EMFILE, kinds...)
 		}
-		err := l.Tend(fixture.T0)
+		err := l.ApplyRetention(fixture.T0)
 		faulty.Heal()
 		if faulty.Count(kinds...)-before < n {
 			break
@@ -121,7 +121,7 @@ func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
 			failed++
 		}
 		for range 2 { // the second one unlinks
-			if err := l.Tend(fixture.T0); err != nil {
+			if err := l.ApplyRetention(fixture.T0); err != nil {
 				t.Fatalf("operation %d: the next time: %v", n, err)
 			}
 		}

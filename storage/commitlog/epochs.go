@@ -33,9 +33,9 @@ func (e *epochList) with(epoch int32, offset int64) *epochList {
 	return &epochList{starts: append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset}), lead: e.lead, last: epoch}
 }
 
-// cutEnd drops the epochs that begin at or behind end. Even a cut that removes no batch may have to remove an epoch
+// truncateEnd drops the epochs that begin at or behind end. Even a cut that removes no batch may have to remove an epoch
 // (KAFKA-10706).
-func (e *epochList) cutEnd(end int64) *epochList {
+func (e *epochList) truncateEnd(end int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start >= end })
 	c := &epochList{starts: e.starts[:n:n], lead: files.EpochStart{Epoch: e.lead.Epoch, Start: min(e.lead.Start, end)}, last: -1}
 	if n > 0 {
@@ -44,8 +44,8 @@ func (e *epochList) cutEnd(end int64) *epochList {
 	return c
 }
 
-// cutStart drops the epochs that end at or before start; the first one that stays begins there.
-func (e *epochList) cutStart(start int64) *epochList {
+// truncateStart drops the epochs that end at or before start; the first one that stays begins there.
+func (e *epochList) truncateStart(start int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start > start })
 	if n == 0 || n == 1 && e.starts[0].Start == start {
 		return e
@@ -119,7 +119,7 @@ func (l *Log) SetEpoch(epoch int32) error {
 		}
 	}
 	if l.writer.mu.TryLock() { // else whoever has the lock next does it
-		l.writer.leadLocked()
+		l.writer.startEpochLocked()
 		l.writer.mu.Unlock()
 	}
 	return nil

@@ -15,9 +15,9 @@ type FileCache struct {
 	used atomic.Int64 // of them: in use, so that they cannot be closed
 	mu   struct {
 		sync.Mutex
-		ring   []evictable
-		hand   int
-		coming int // that are about to be added
+		ring    []evictable
+		hand    int
+		pending int // that are about to be added
 	}
 }
 
@@ -42,9 +42,9 @@ type evictable interface {
 	slot() int
 }
 
-// room makes room for one more by closing idle resources, and keeps it until add or, when there is nothing to add, spare.
+// makeRoom makes room for one more by closing idle resources, and keeps it until add or, when there is nothing to add, spare.
 // What was in use a moment ago, when the cap was exceeded, goes now.
-func (c *FileCache) room() {
+func (c *FileCache) makeRoom() {
 	c.expect()
 	var busy []evictable // taken in use since they were chosen: the next ones are tried
 	for len(busy) < 16 {
@@ -65,7 +65,7 @@ func (c *FileCache) room() {
 // expect keeps room for one that add is going to put in.
 func (c *FileCache) expect() {
 	c.mu.Lock()
-	c.mu.coming++
+	c.mu.pending++
 	c.mu.Unlock()
 }
 
@@ -74,7 +74,7 @@ func (c *FileCache) expect() {
 func (c *FileCache) victim() evictable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.mu.ring)+c.mu.coming <= c.max {
+	if len(c.mu.ring)+c.mu.pending <= c.max {
 		return nil
 	}
 	for step := range 3 * len(c.mu.ring) {
@@ -95,11 +95,11 @@ func (c *FileCache) victim() evictable {
 // one.
 func (c *FileCache) shed() bool {
 	c.mu.Lock()
-	c.mu.coming += c.max
+	c.mu.pending += c.max
 	c.mu.Unlock()
 	v := c.victim()
 	c.mu.Lock()
-	c.mu.coming -= c.max
+	c.mu.pending -= c.max
 	c.mu.Unlock()
 	if v == nil {
 		return false
@@ -115,16 +115,16 @@ func (c *FileCache) shed() bool {
 // add puts in what room was made for.
 func (c *FileCache) add(v evictable) {
 	c.mu.Lock()
-	c.mu.coming--
+	c.mu.pending--
 	v.setSlot(len(c.mu.ring))
 	c.mu.ring = append(c.mu.ring, v)
 	c.mu.Unlock()
 }
 
-// spare gives up the room that was made.
-func (c *FileCache) spare() {
+// cancel gives up the room that was made.
+func (c *FileCache) cancel() {
 	c.mu.Lock()
-	c.mu.coming--
+	c.mu.pending--
 	c.mu.Unlock()
 }
 
@@ -155,10 +155,10 @@ const retiredBit = 1 << 62
 
 // resource is a file or a mapping that is opened at its first use and stays open while anybody uses it.
 type resource[T io.Closer] struct {
-	cache  *FileCache
-	open   func() (T, error)
-	dirty  func() bool // holds bytes that are not synced: closed only when there is no clean one. nil: never
-	before func(T)     // called before an eviction closes it; nil: nothing to do
+	cache       *FileCache
+	open        func() (T, error)
+	dirty       func() bool // holds bytes that are not synced: closed only when there is no clean one. nil: never
+	beforeEvict func(T)     // called before an eviction closes it; nil: nothing to do
 
 	// state: 0 closed; 1 open and idle; 1+n in use by n; plus retiredBit, without the cache's own 1.
 	state   atomic.Int64
@@ -204,10 +204,10 @@ func (r *resource[T]) load() error {
 	if r.state.Load() != 0 {
 		return nil
 	}
-	r.cache.room()
+	r.cache.makeRoom()
 	v, err := r.open()
 	if err != nil {
-		r.cache.spare()
+		r.cache.cancel()
 		return err
 	}
 	r.v = v
@@ -221,7 +221,7 @@ func (r *resource[T]) load() error {
 func (r *resource[T]) adopt(v T) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.cache.room()
+	r.cache.makeRoom()
 	r.v = v
 	r.touched.Store(true)
 	r.cache.add(r)
@@ -288,8 +288,8 @@ func (r *resource[T]) evict() bool {
 	if n != 1 {
 		return false
 	}
-	if r.before != nil {
-		r.before(r.v)
+	if r.beforeEvict != nil {
+		r.beforeEvict(r.v)
 	}
 	if !r.state.CompareAndSwap(1, 0) {
 		return r.state.Load()&retiredBit != 0

@@ -100,7 +100,7 @@ func (f *fullDisk) step(i int32) {
 	}
 	l.SetHighWatermark(l.End())
 	f.tolerate("sync", l.Sync())
-	f.tolerate("tend", l.Tend(fixture.T0.Add(time.Duration(i)*time.Minute)))
+	f.tolerate("tend", l.ApplyRetention(fixture.T0.Add(time.Duration(i)*time.Minute)))
 	if i%3 == 2 {
 		_, err := l.compactor.Run(f.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
 		f.tolerate("clean", err)

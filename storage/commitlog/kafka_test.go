@@ -143,7 +143,7 @@ func TestIndexesAreKafkas(t *testing.T) {
 		if x == nil {
 			continue
 		}
-		x.noteTime() // as Kafka does when it closes
+		x.addTime() // as Kafka does when it closes
 		got := map[string][]byte{files.SuffixIndex: files.EncodeOffsets(nil, x.offsets.view()), files.SuffixTime: files.EncodeTimes(nil, x.times.view())}
 		for suffix, p := range want {
 			if !slices.Equal(p, got[suffix]) {

@@ -152,7 +152,7 @@ func (l *Log) Segments() []SegmentInfo {
 }
 
 // Producers lists the producers that are remembered, by id.
-func (l *Log) Producers() []producer.ProducerInfo {
+func (l *Log) Producers() []producer.Info {
 	if l.Load() != nil {
 		return nil
 	}

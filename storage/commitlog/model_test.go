@@ -124,7 +124,7 @@ func (x *logMachine) DeleteRecords(t *rapid.T) {
 
 func (x *logMachine) Tend(t *rapid.T) {
 	x.now = x.now.Add(time.Duration(rapid.IntRange(0, 20).Draw(t, "minutes")) * time.Minute)
-	if err := x.log.Tend(x.now); err != nil {
+	if err := x.log.ApplyRetention(x.now); err != nil {
 		t.Fatalf("tend: %v", err)
 	}
 	x.m.start = max(x.m.start, x.log.Start())

@@ -34,12 +34,12 @@ const moveSlack = 1 << 20
 // NewMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
 // calls Copy, Complete and, in any case, Close.
 func NewMove(l *Log, to vfs.FS, tmp string) *Move {
-	l.compactor.cleaning.Lock()
+	l.compactor.mu.Lock()
 	return &Move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
 }
 
 // Close allows compaction again.
-func (m *Move) Close() { m.l.compactor.cleaning.Unlock() }
+func (m *Move) Close() { m.l.compactor.mu.Unlock() }
 
 // MoveHooks throttle and observe Move.Copy.
 type MoveHooks struct {
@@ -165,8 +165,8 @@ func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64)
 	return nil
 }
 
-// besides writes what stands beside the segments: epochs, and the newest snapshot of the producers.
-func (m *Move) besides(id uuid.UUID) error {
+// copyMetadata writes what stands beside the segments: epochs, and the newest snapshot of the producers.
+func (m *Move) copyMetadata(id uuid.UUID) error {
 	l := m.l
 	if err := files.WriteEpochFile(m.to, filepath.Join(m.tmp, files.EpochFile), l.epochs.Load().starts); err != nil {
 		return err
@@ -184,7 +184,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	l := m.l
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.besides(o.TopicID)); err != nil {
+	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.copyMetadata(o.TopicID)); err != nil {
 		return err
 	}
 	l.writer.mu.Lock()
@@ -198,7 +198,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	if err := change(); err != nil {
 		return err
 	}
-	m.enter(newPartitionDir(l, &o))
+	m.switchTo(newPartitionDir(l, &o))
 	return nil
 }
 
@@ -230,8 +230,8 @@ func (m *Move) snapshot() error {
 	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
 }
 
-// enter makes the log live at its new place. Whoever reads from the old files goes on until he is done.
-func (m *Move) enter(d *partitionDir) {
+// switchTo makes the log live at its new place. Whoever reads from the old files goes on until he is done.
+func (m *Move) switchTo(d *partitionDir) {
 	l := m.l
 	old := l.segments.all()
 	segs := make([]*segment, len(old))

@@ -17,7 +17,7 @@ import (
 func Open(o Options) (*Log, error) {
 	l := newLog(o)
 	if l.o.Clean && l.o.CleanEnd != nil {
-		l.loader.trust(*l.o.CleanEnd)
+		l.loader.restoreEnds(*l.o.CleanEnd)
 		if unchangedSinceStop(&l.o) {
 			return l, nil
 		}
@@ -68,12 +68,12 @@ func newLog(o Options) *Log {
 
 // loader fills a log's state from its files. After a clean shutdown that waits until the log is first used.
 type loader struct {
-	log     *Log
-	loading sync.Mutex // the first user loads; the others wait
+	log *Log
+	mu  sync.Mutex // the first user loads; the others wait
 }
 
-// trust takes the ends from the marker of a clean stop.
-func (ld *loader) trust(e Ends) {
+// restoreEnds takes the ends from the marker of a clean stop.
+func (ld *loader) restoreEnds(e Ends) {
 	l := ld.log
 	l.start.Store(e.Start)
 	l.setEnd(e.End)
@@ -107,8 +107,8 @@ func (l *Log) Load() error {
 
 func (ld *loader) loadOnce() error {
 	l := ld.log
-	ld.loading.Lock()
-	defer ld.loading.Unlock()
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
 	if l.segments.loaded() || l.health.failed.Load() != nil {
 		return l.health.check()
 	}
@@ -151,7 +151,7 @@ func (ld *loader) install(r *recovery) error {
 	l.writer.mu.producers, l.writer.mu.snapshotAt, l.writer.mu.epochsDirty = r.producers, r.snapshotAt, epochsDirty
 	l.epochs.Store(&epochList{starts: r.epochs, lead: l.epochs.Load().lead, last: r.tail.epoch})
 	if l.o.CleanEnd == nil || !l.o.Clean {
-		start := r.openedStart()
+		start := r.logStart()
 		l.start.Store(start)
 		l.setEnd(r.tail.next)
 		l.hw.Store(min(max(l.o.HighWatermark, start), r.tail.next))

@@ -23,11 +23,11 @@ type partitionDir struct {
 	fail   func(error) // takes the log offline
 
 	// From Options; each may be nil.
-	full      *atomic.Bool
-	stalled   *atomic.Pointer[files.StallError]
-	beforeCut func(to int64) error
-	trimmed   func()
-	offline   func(error)
+	full           *atomic.Bool
+	stalled        *atomic.Pointer[files.StallError]
+	beforeTruncate func(to int64) error
+	trimmed        func()
+	offline        func(error)
 }
 
 func newPartitionDir(l *Log, o *Options) *partitionDir {
@@ -41,7 +41,7 @@ func newPartitionDir(l *Log, o *Options) *partitionDir {
 		}
 	}
 	if hook := o.BeforeCut; hook != nil {
-		d.beforeCut = func(to int64) error { return hook(l, to) }
+		d.beforeTruncate = func(to int64) error { return hook(l, to) }
 	}
 	if hook := o.OnTrimmed; hook != nil {
 		d.trimmed = func() { hook(l) }
@@ -74,9 +74,9 @@ func (d *partitionDir) names() ([]string, error) {
 	return names, err
 }
 
-// syncDir makes the names in the log's directory durable. When there is no descriptor for it, files that are idle are
+// sync makes the names in the log's directory durable. When there is no descriptor for it, files that are idle are
 // closed: a sync of the directory that did not happen would leave a rename undone.
-func (d *partitionDir) syncDir() error {
+func (d *partitionDir) sync() error {
 	err := d.fs.SyncDir(d.path)
 	for range 16 {
 		if err == nil || !files.IsOutOfDescriptors(err) || !d.cache.shed() {

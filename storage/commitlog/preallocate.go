@@ -8,7 +8,7 @@ import (
 
 const (
 	reserveFrom = 4 << 20
-	reserveMost = 32 << 20
+	reserveMax  = 32 << 20
 )
 
 // reserve asks for room ahead of the write of n bytes, once in many writes: a write into room that is there costs a
@@ -19,19 +19,19 @@ func (s *segment) reserve(f vfs.File, n int) {
 	if end < reserveFrom || end <= s.reserved {
 		return
 	}
-	ahead := min(end/2, reserveMost)
+	ahead := min(end/2, reserveMax)
 	s.reserved = end + ahead
 	_ = f.Reserve(end, ahead)
 }
 
-// overhangs tells that there may be room behind the last byte which nothing will be written to.
-func (s *segment) overhangs() bool {
+// hasUnusedSpace tells that there may be room behind the last byte which nothing will be written to.
+func (s *segment) hasUnusedSpace() bool {
 	return s.dir.config.Load().Preallocate || s.size.Load() >= reserveFrom
 }
 
-// trimForGood trims a segment that is about to be closed. If the last sync made what overhangs durable and nothing was
+// trimDurably trims a segment that is about to be closed. If the last sync made what overhangs durable and nothing was
 // written since, no other one will come: the recovery point stands behind the segment, where nobody looks for zeros.
-func (w *writer) trimForGood(s *segment) error {
+func (w *writer) trimDurably(s *segment) error {
 	if err := s.trim(); err != nil {
 		return w.health.writeFailed(err)
 	}

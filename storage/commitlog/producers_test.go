@@ -21,7 +21,7 @@ func TestSequences(t *testing.T) {
 		dup   bool
 		err   error
 	}
-	ooo, fenced := &producer.OutOfOrderSequenceError{}, &producer.ProducerEpochError{}
+	ooo, fenced := &producer.OutOfOrderSequenceError{}, &producer.EpochError{}
 	tests := []struct {
 		name  string
 		steps []step
@@ -70,13 +70,13 @@ func TestSequences(t *testing.T) {
 func TestProducersExpireByTimeAlone(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.ProducerExpiry = time.Hour }))
 	mustAppend(t, l, fixture.Idempotent(0, 0, 2)) // its timestamps lie far from the clock, which does not count
-	if err := l.Tend(fixture.T0.Add(time.Hour)); err != nil {
+	if err := l.ApplyRetention(fixture.T0.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.Append(fixture.Idempotent(0, 9, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
 		t.Fatalf("forgotten too early: %v", err)
 	}
-	if err := l.Tend(fixture.T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
+	if err := l.ApplyRetention(fixture.T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
 		t.Fatal(err)
 	}
 	mustAppend(t, l, fixture.Idempotent(0, 9, 1))
@@ -90,7 +90,7 @@ func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
 		mustAppend(t, l, fixture.Spec{Size: 1000})
 	}
 	l.SetHighWatermark(l.End())
-	if err := errors.Join(l.AdvanceStart(l.End()), l.Tend(fixture.T0), l.Sync()); err != nil {
+	if err := errors.Join(l.AdvanceStart(l.End()), l.ApplyRetention(fixture.T0), l.Sync()); err != nil {
 		t.Fatal(err)
 	}
 	if n := len(l.Segments()); n != 1 {
@@ -172,10 +172,10 @@ func TestTransactionRules(t *testing.T) {
 	if _, err := l.Append(fixture.Idempotent(1, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.TxnStateError)) {
 		t.Fatalf("batch outside the open transaction: %v", err)
 	}
-	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.ProducerEpochError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.EpochError)) {
 		t.Fatalf("the epoch counts before the transaction: %v", err)
 	}
-	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.ProducerEpochError)) {
+	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.EpochError)) {
 		t.Fatalf("marker of an older epoch: %v", err)
 	}
 	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.TxnStateError)) {

@@ -46,7 +46,7 @@ func TestReadersDuringCutsAndDeletions(t *testing.T) {
 			err = l.TruncateIn(fixture.AnyEpoch, l.End()-20)
 		case i%53 == 52:
 			l.SetHighWatermark(l.End() - 30)
-			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.Tend(fixture.T0.Add(time.Duration(i)*time.Minute)))
+			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.ApplyRetention(fixture.T0.Add(time.Duration(i)*time.Minute)))
 		case i%10 == 9:
 			err = l.Sync()
 		case i%97 == 96:
@@ -120,7 +120,7 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	if len(wantFirst) == 0 || len(wantLast) == 0 {
 		t.Fatal("nothing read")
 	}
-	if err := errors.Join(l.AdvanceStart(40), l.Tend(fixture.T0), l.TruncateIn(fixture.AnyEpoch, 50)); err != nil {
+	if err := errors.Join(l.AdvanceStart(40), l.ApplyRetention(fixture.T0), l.TruncateIn(fixture.AnyEpoch, 50)); err != nil {
 		t.Fatal(err)
 	}
 	for range 20 {

@@ -32,8 +32,8 @@ type recovery struct {
 	fromPoint  int64 // from here on the log was read batch by batch
 
 	// Gaps that were accepted in a log that is not tracked yet. They become its marks.
-	lastSeamGap, lastJump int64
-	thinned               bool // a batch was seen that compaction has shrunk or left behind a gap
+	lastSegmentGap, lastJump int64
+	compacted                bool // a batch was seen that compaction has shrunk or left behind a gap
 }
 
 // recoverLog reads from a partition's directory what is needed to append and read. After a clean shutdown that is the
@@ -43,7 +43,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	if err := r.list(); err != nil {
 		return nil, err
 	}
-	findEnd := r.recover
+	findEnd := r.recoverFromCrash
 	if o.Clean {
 		findEnd = r.loadTail
 	}
@@ -62,7 +62,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 		return nil, err
 	}
 	if !o.Clean {
-		if err := r.syncOpened(); err != nil {
+		if err := r.sync(); err != nil {
 			return nil, h.fail(err)
 		}
 	}
@@ -98,7 +98,7 @@ func (r *recovery) list() error {
 		case suffix == files.SuffixTxn:
 			aborted[base] = true
 		case suffix == files.SuffixLog:
-			s, serr := r.dir.found(base, e)
+			s, serr := r.dir.existingSegment(base, e)
 			err = errors.Join(err, serr)
 			r.segs = append(r.segs, s)
 		}
@@ -135,7 +135,7 @@ func leftover(suffix string) bool {
 	return strings.HasSuffix(suffix, files.SuffixDeleted) || strings.HasSuffix(suffix, files.SuffixTmp) || strings.HasSuffix(suffix, files.SuffixCleaned)
 }
 
-func (d *partitionDir) found(base int64, e fs.DirEntry) (*segment, error) {
+func (d *partitionDir) existingSegment(base int64, e fs.DirEntry) (*segment, error) {
 	s := newSegment(d, base)
 	i, err := e.Info()
 	if err != nil {
@@ -231,11 +231,11 @@ func (r *recovery) loadProducers() error {
 		atMost = r.fromPoint
 	}
 	derived := map[int][]files.TxnEntry{}
-	from, err := r.abortedFrom()
+	from, err := r.txnRebuildStart()
 	if err != nil {
 		return err
 	}
-	ps, at, err := r.dir.replay(r.segs, r.snapshots, min(atMost, from), end, func(i int, e files.TxnEntry) {
+	ps, at, err := r.dir.replayProducers(r.segs, r.snapshots, min(atMost, from), end, func(i int, e files.TxnEntry) {
 		if e.Last >= from {
 			derived[i] = append(derived[i], e)
 		}
@@ -244,7 +244,7 @@ func (r *recovery) loadProducers() error {
 		return err
 	}
 	r.producers, r.snapshotAt = ps, at
-	return r.mendAborted(from, derived)
+	return r.rebuildTxnIndexes(from, derived)
 }
 
 // loadEpochs reads the epoch file, completes it with what was read of the log, and holds it against the batches. What is
@@ -259,14 +259,14 @@ func (r *recovery) loadEpochs() error {
 	if err != nil && !files.IsCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	start := r.openedStart()
+	start := r.logStart()
 	list := &epochList{starts: stored, lead: files.EpochStart{Epoch: -1}, last: -1}
 	if whole {
-		list = list.cutEnd(min(r.fromPoint, r.tail.next))
+		list = list.truncateEnd(min(r.fromPoint, r.tail.next))
 		for _, e := range r.epochs {
 			list = list.with(e.Epoch, e.Start)
 		}
-		list = list.cutStart(start)
+		list = list.truncateStart(start)
 		if whole, err = epochsMatch(list.starts, r.segs, start, last); err != nil {
 			return err
 		}
@@ -322,8 +322,8 @@ func (s *segment) eachFromLastEntry(visit func(located)) error {
 	})
 }
 
-// openedStart is the log start: what DeleteRecords set, unless that is nonsense.
-func (r *recovery) openedStart() int64 {
+// logStart is the log start: what DeleteRecords set, unless that is nonsense.
+func (r *recovery) logStart() int64 {
 	first := r.segs[0].base
 	if r.o.CleanEnd != nil {
 		return max(first, min(r.o.CleanEnd.Start, r.tail.next))
@@ -335,9 +335,9 @@ func (r *recovery) openedStart() int64 {
 	return max(first, r.o.LogStart)
 }
 
-// syncOpened makes durable what recovery found or changed, before anybody can read it: a second crash must not take away
+// sync makes durable what recovery found or changed, before anybody can read it: a second crash must not take away
 // what was served in between.
-func (r *recovery) syncOpened() error {
+func (r *recovery) sync() error {
 	for _, s := range r.segs[segmentOf(r.segs, r.fromPoint):] {
 		s.unsynced.Store(r.unsynced)
 		if r.o.Durable { // the transaction index that was left as it is

@@ -19,9 +19,9 @@ func (r *recovery) doubt(format string, args ...any) error {
 	return r.o.OnDoubt(reason)
 }
 
-// excused reports whether compaction may have left gaps without marks.
-func (r *recovery) excused() bool {
-	return !r.o.Tracked && (r.o.Config.Compact || r.o.Cleaned > 0 || r.thinned)
+// mayHaveGaps reports whether compaction may have left gaps without marks.
+func (r *recovery) mayHaveGaps() bool {
+	return !r.o.Tracked && (r.o.Config.Compact || r.o.Cleaned > 0 || r.compacted)
 }
 
 // checkEmpty decides whether a directory without segments may get a new log.
@@ -55,22 +55,22 @@ func (r *recovery) checkClosed(n int) error {
 func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 	if orphan, ok := r.orphanIn(s.base, next); ok && r.o.Tracked {
 		return r.missing(orphan, next)
-	} else if !ok && (r.excused() || next <= max(r.gaps.compacted.get(), r.leastStart())) {
-		r.lastSeamGap = next
+	} else if !ok && (r.mayHaveGaps() || next <= max(r.gaps.compacted.get(), r.leastStart())) {
+		r.lastSegmentGap = next
 		return nil
 	}
 	t, err := segmentEnd(s, next)
 	if err != nil && (r.o.Tracked || !files.IsCorrupt(err)) {
 		return err
 	}
-	if bad := r.checkSeam(s.base, t, next, !r.o.Tracked); bad != nil {
+	if bad := r.checkBoundary(s.base, t, next, !r.o.Tracked); bad != nil {
 		return bad
 	}
 	if t.next == next {
 		return nil
 	}
 	// The topic may once have been compacted, and nothing records that.
-	if r.lastSeamGap = next; r.o.Clean || r.excused() {
+	if r.lastSegmentGap = next; r.o.Clean || r.mayHaveGaps() {
 		return nil
 	}
 	return r.doubt("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
@@ -112,10 +112,10 @@ func (r *recovery) track() error {
 		}
 	}
 	if !r.o.Tracked {
-		if r.excused() {
+		if r.mayHaveGaps() {
 			r.lastJump = r.tail.next
 		}
-		err = errors.Join(err, r.gaps.compacted.raise(fsys, dir, r.lastSeamGap), r.gaps.skipped.raise(fsys, dir, r.lastJump))
+		err = errors.Join(err, r.gaps.compacted.raise(fsys, dir, r.lastSegmentGap), r.gaps.skipped.raise(fsys, dir, r.lastJump))
 	}
 	return errors.Join(err, r.gaps.deleted.raise(fsys, dir, first), r.gaps.lowerTo(fsys, dir, first, last))
 }

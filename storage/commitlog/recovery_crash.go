@@ -13,10 +13,10 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// recover reads the log from the recovery point on, after a stop that was not clean. What lies below was on disk, so it
+// recoverFromCrash reads the log from the recovery point on, after a stop that was not clean. What lies below was on disk, so it
 // is not read, and nothing there is ever cut. Behind it, bytes that never reached the disk are cut off; bytes that did
 // and changed since are damage: see badTail.
-func (r *recovery) recover() error {
+func (r *recovery) recoverFromCrash() error {
 	point := max(r.o.RecoveryPoint, r.segs[0].base)
 	r.fromPoint = point
 	if err := r.checkClosed(segmentOf(r.segs, point)); err != nil {
@@ -31,7 +31,7 @@ func (r *recovery) recover() error {
 		if i+1 == len(r.segs) {
 			break
 		}
-		if err := r.recoverSeam(i); err != nil {
+		if err := r.recoverBoundary(i); err != nil {
 			return err
 		}
 		if i+1 < len(r.segs) {
@@ -62,7 +62,7 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	}
 	t, err := r.checkBatches(s, x, f, pos, point)
 	if files.IsCorrupt(err) {
-		err = r.cutTorn(i, f, t, err)
+		err = r.truncateTornTail(i, f, t, err)
 	}
 	if err != nil {
 		return tail{}, err
@@ -124,7 +124,7 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point 
 		if h.LastOffset()-s.base > files.MaxRelOffset {
 			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
 		}
-		x.note(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
+		x.add(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
 		sc.skip(h)
 		t.pos, t.next = sc.pos, sc.next
 	}
@@ -139,8 +139,8 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 	if err != nil {
 		return nil, err
 	}
-	r.thinned = r.thinned || thinned(b)
-	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsJump(base) && !r.excused() {
+	r.compacted = r.compacted || wasCompacted(b)
+	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsJump(base) && !r.mayHaveGaps() {
 		// Compaction shifts all batches that follow a gap. Damage to a base offset shifts one.
 		b = slices.Clone(b[:batch.HeaderSize]) // peek moves the buffer
 		next, ok, err := sc.peek(b)
@@ -153,7 +153,7 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 		if !ok || next.base < b.NextOffset() {
 			return nil, sc.bad("offset jumps", t.next, base)
 		}
-		r.thinned = true
+		r.compacted = true
 	}
 	if n := len(r.epochs); n > 0 && b.LeaderEpoch() >= 0 && b.LeaderEpoch() < r.epochs[n-1].Epoch {
 		return nil, &files.CorruptError{
@@ -167,39 +167,39 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 	return b, nil
 }
 
-// thinned reports whether compaction has removed records from b.
-func thinned(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
+// wasCompacted reports whether compaction has removed records from b.
+func wasCompacted(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
 
-// recoverSeam handles a gap behind segment i. After a power cut, and above the recovery point, it is the tail of a file
+// recoverBoundary handles a gap behind segment i. After a power cut, and above the recovery point, it is the tail of a file
 // that did not reach the disk although the next file did.
-func (r *recovery) recoverSeam(i int) error {
+func (r *recovery) recoverBoundary(i int) error {
 	next, end := r.segs[i+1].base, r.tail.next
-	bad := r.checkSeam(r.segs[i].base, r.tail, next, r.excused() || next-end > files.MaxRelOffset)
+	bad := r.checkBoundary(r.segs[i].base, r.tail, next, r.mayHaveGaps() || next-end > files.MaxRelOffset)
 	if bad == nil {
 		if end < next {
-			r.lastSeamGap = next
+			r.lastSegmentGap = next
 		}
 		return nil
 	}
 	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.fromPoint {
 		return bad
 	}
-	return r.dropOpened(i + 1)
+	return r.dropSegments(i + 1)
 }
 
-// cutTorn truncates segment i behind its last sound batch and drops all later segments, if the rest was never written
+// truncateTornTail truncates segment i behind its last sound batch and drops all later segments, if the rest was never written
 // completely. Otherwise it returns bad, the error of the batch at t.
-func (r *recovery) cutTorn(i int, f vfs.File, t tail, bad error) error {
+func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error {
 	s, later := r.segs[i], r.segs[i+1:]
 	rest, err := readBadTail(s, f, t)
 	if err != nil {
 		return err
 	}
 	if complete := rest.unused() && len(later) > 0 && later[0].base == t.next; !complete {
-		if err := r.mayCut(rest, later, bad); err != nil && !mutant.On(7) {
+		if err := r.mayTruncate(rest, later, bad); err != nil && !mutant.On(7) {
 			return err
 		}
-		if err := r.dropOpened(i + 1); err != nil {
+		if err := r.dropSegments(i + 1); err != nil {
 			return err
 		}
 	}
@@ -214,8 +214,8 @@ func (r *recovery) cutTorn(i int, f vfs.File, t tail, bad error) error {
 	return nil
 }
 
-// mayCut returns nil if rest and the later segments may be removed.
-func (r *recovery) mayCut(rest *badTail, later []*segment, bad error) error {
+// mayTruncate returns nil if rest and the later segments may be removed.
+func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error {
 	var c *files.CorruptError
 	if rest.next < r.fromPoint || errors.As(bad, &c) && c.Intact {
 		return bad
@@ -238,8 +238,8 @@ func (r *recovery) mayCut(rest *badTail, later []*segment, bad error) error {
 	return r.doubt("%s ends inside the batch at position %d", rest.s.path, rest.pos)
 }
 
-// dropOpened removes the segments from i on, the last one first, so that a crash in between leaves no gap.
-func (r *recovery) dropOpened(i int) error {
+// dropSegments removes the segments from i on, the last one first, so that a crash in between leaves no gap.
+func (r *recovery) dropSegments(i int) error {
 	for n := len(r.segs) - 1; n >= i; n-- {
 		s := r.segs[n]
 		r.o.Logger.Warn("segment behind a torn tail is removed", "file", s.path, "bytes", s.size.Load())

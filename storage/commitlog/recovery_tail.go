@@ -17,27 +17,27 @@ import (
 // damaged byte (Protocol-Aware Recovery, FAST 18).
 type badTail struct {
 	tail
-	s     *segment
-	size  int64  // of the file
-	zeros int64  // from here to its end the file holds only zeros
-	sound int64  // position of the next sound batch, or size
-	p     []byte // the bytes from pos to sound; of trailing zeros at most two pages
+	s         *segment
+	size      int64  // of the file
+	zeros     int64  // from here to its end the file holds only zeros
+	nextValid int64  // position of the next sound batch, or size
+	p         []byte // the bytes from pos to sound; of trailing zeros at most two pages
 	// sectors is p with the rest of its last sector: a hole may cover the leading zeros of the next sound batch.
 	sectors []byte
 }
 
-// maxJudged bounds badTail.p.
-const maxJudged = 128 << 20
+// maxTailBytes bounds badTail.p.
+const maxTailBytes = 128 << 20
 
 func readBadTail(s *segment, f vfs.File, t tail) (b *badTail, err error) {
 	b = &badTail{tail: t, s: s, size: s.size.Load()}
 	if b.zeros, err = trailingZeros(f, t.pos, b.size); err != nil || b.unused() {
 		return b, err
 	}
-	if b.sound, err = nextSound(f, s.path, t.pos+1, b.size, t.next+1); err != nil {
+	if b.nextValid, err = nextValidBatch(f, s.path, t.pos+1, b.size, t.next+1); err != nil {
 		return nil, err
 	}
-	end := min(b.sound, b.zeros+2*pageSize, t.pos+maxJudged)
+	end := min(b.nextValid, b.zeros+2*pageSize, t.pos+maxTailBytes)
 	b.sectors = make([]byte, min(b.size, roundUp(end, sectorSize))-t.pos)
 	if n, err := f.ReadAt(b.sectors, t.pos); n < len(b.sectors) {
 		return nil, err
@@ -90,7 +90,7 @@ func (b *badTail) written() bool {
 		return false
 	}
 	if b.batchEnd() == b.pos+int64(len(b.p)) {
-		return rotten(b.p)
+		return hasBitRot(b.p)
 	}
 	n := int(max(batch.MinSize, min(int64(len(b.p)), b.zeros-b.pos)))
 	want, sum := batch.Batch(b.p).CRC(), crc32.Checksum(b.p[21:n], castagnoli)
@@ -104,7 +104,7 @@ func (b *badTail) written() bool {
 // from a multiple of unit inside it to the end of the file.
 func (b *badTail) incomplete(unit int64) bool {
 	end := min(b.size, roundUp(b.zeros, unit))
-	return b.sound == b.size && end < b.batchEnd() && (end < b.pos+batch.HeaderSize || b.hasHeader())
+	return b.nextValid == b.size && end < b.batchEnd() && (end < b.pos+batch.HeaderSize || b.hasHeader())
 }
 
 // interrupted reports whether a killed process can have left the tail.
@@ -120,11 +120,11 @@ func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 		return false, nil
 	case b.incomplete(sectorSize) || b.hasHole():
 		return true, nil
-	case b.sound < b.size || b.hasHeader():
+	case b.nextValid < b.size || b.hasHeader():
 		return false, nil
 	}
 	for _, s := range later {
-		if found, err := s.startsSound(b.next + 1); err != nil || found {
+		if found, err := s.startsWithValidBatch(b.next + 1); err != nil || found {
 			return false, err
 		}
 	}
@@ -161,8 +161,8 @@ func (b *badTail) hasHole() bool {
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
-// rotten tells whether p would be a sound batch if its length were right, or one of its bits were not flipped.
-func rotten(p []byte) bool {
+// hasBitRot tells whether p would be a sound batch if its length were right, or one of its bits were not flipped.
+func hasBitRot(p []byte) bool {
 	if len(p) < batch.MinSize {
 		return false
 	}
@@ -192,9 +192,9 @@ const (
 	sectorSize = 512  // what a disk does
 )
 
-// nextSound looks at every byte from pos on for the beginning of a batch with an offset of at least next and a right
+// nextValidBatch looks at every byte from pos on for the beginning of a batch with an offset of at least next and a right
 // checksum. It returns where that is, or end.
-func nextSound(f vfs.File, path string, pos, end, next int64) (int64, error) {
+func nextValidBatch(f vfs.File, path string, pos, end, next int64) (int64, error) {
 	buf := make([]byte, 1<<20)
 	for pos+batch.MinSize <= end {
 		p := buf[:min(int64(len(buf)), end-pos)]
@@ -208,7 +208,7 @@ func nextSound(f vfs.File, path string, pos, end, next int64) (int64, error) {
 				break
 			}
 			i += k
-			if ok, err := soundAt(f, path, p[i:], pos+int64(i), end, next); err != nil || ok {
+			if ok, err := validBatchAt(f, path, p[i:], pos+int64(i), end, next); err != nil || ok {
 				return pos + int64(i), err
 			}
 		}
@@ -217,8 +217,8 @@ func nextSound(f vfs.File, path string, pos, end, next int64) (int64, error) {
 	return end, nil
 }
 
-// soundAt tells whether a sound batch begins at pos, where p are the first bytes.
-func soundAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool, error) {
+// validBatchAt tells whether a sound batch begins at pos, where p are the first bytes.
+func validBatchAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool, error) {
 	base, size := int64(binary.BigEndian.Uint64(p)), 12+int64(int32(binary.BigEndian.Uint32(p[8:])))
 	if base < next || base-next > files.MaxRelOffset || size < batch.MinSize || pos+size > end {
 		return false, nil
@@ -232,8 +232,8 @@ func soundAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool, err
 	return err == nil, err
 }
 
-// startsSound tells whether a segment begins with a sound batch of at least offset next.
-func (s *segment) startsSound(next int64) (bool, error) {
+// startsWithValidBatch tells whether a segment begins with a sound batch of at least offset next.
+func (s *segment) startsWithValidBatch(next int64) (bool, error) {
 	if s.size.Load() < batch.MinSize {
 		return false, nil
 	}
@@ -246,5 +246,5 @@ func (s *segment) startsSound(next int64) (bool, error) {
 	if _, err := f.ReadAt(p[:], 0); err != nil {
 		return false, err
 	}
-	return soundAt(f, s.path, p[:], 0, s.size.Load(), next)
+	return validBatchAt(f, s.path, p[:], 0, s.size.Load(), next)
 }

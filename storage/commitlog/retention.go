@@ -20,7 +20,7 @@ type retention struct {
 	trash     *Trash
 	compactor *Compactor
 	leftover  []*segment // removed from the list, but their files are not renamed yet; guarded by state.syncing
-	held      atomic.Pointer[Held]
+	blocked   atomic.Pointer[Blockage]
 }
 
 // AdvanceStart makes to the first offset of the log (DeleteRecords): at most the high watermark. It never goes back, and
@@ -48,19 +48,19 @@ func (w *writer) raiseStartLocked(to int64) {
 	}
 	w.start.Store(to)
 	e := w.epochs.Load()
-	if c := e.cutStart(to); c != e {
+	if c := e.truncateStart(to); c != e {
 		w.epochs.Store(c)
 		w.mu.epochsDirty = true
 	}
 }
 
-// Tend does what time brings: it rolls an old active segment, deletes segments that are too old or too many or below the
+// ApplyRetention does what time brings: it rolls an old active segment, deletes segments that are too old or too many or below the
 // log start, syncs after flush.ms, forgets producers, unlinks files. It is the only periodic call.
 //
 // A segment is as old as its largest timestamp, but a timestamp ahead of the clock counts for no more than the time of
 // the last write (KAFKA-6482). Nothing at or above the high watermark is deleted; the size bound never takes the active
 // segment.
-func (l *Log) Tend(now time.Time) error {
+func (l *Log) ApplyRetention(now time.Time) error {
 	if !l.segments.loaded() && l.segments.bytes.Load() == 0 {
 		return l.health.check()
 	}
@@ -68,7 +68,7 @@ func (l *Log) Tend(now time.Time) error {
 		return err
 	}
 	defer l.health.report()
-	err := l.retention.retain(now)
+	err := l.retention.deleteOldSegments(now)
 	c := l.config.Load()
 	l.writer.mu.Lock()
 	if err == nil && l.health.check() == nil {
@@ -80,13 +80,13 @@ func (l *Log) Tend(now time.Time) error {
 		err = l.Sync()
 	}
 	if err == nil {
-		l.retention.lookWhatHolds(now)
+		l.retention.updateBlockage(now)
 	}
 	return errors.Join(err, l.trash.Unlink(now))
 }
 
-// retain deletes what need not be kept.
-func (r *retention) retain(now time.Time) error {
+// deleteOldSegments deletes what need not be kept.
+func (r *retention) deleteOldSegments(now time.Time) error {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
 	if len(r.leftover) > 0 {
@@ -94,7 +94,7 @@ func (r *retention) retain(now time.Time) error {
 			return err
 		}
 	}
-	x, err := r.deletable(now)
+	x, err := r.findExpired(now)
 	if err != nil || x.segments == 0 {
 		return err
 	}
@@ -141,7 +141,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 			_ = r.gaps.deleted.raiseWith(r.fs(), s.stem+files.SuffixTime, base)
 		}
 	}
-	if err := r.deleteSegments(segs[:n], reasons, now); err != nil || noRoom == nil {
+	if err := r.discard(segs[:n], reasons, now); err != nil || noRoom == nil {
 		return err
 	}
 	return errors.Join(r.trash.Unlink(time.Time{}), record())
@@ -162,7 +162,7 @@ func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	ps, _, err := r.dir().replay(segs, snapshotsIn(names), base, base, nil)
+	ps, _, err := r.dir().replayProducers(segs, snapshotsIn(names), base, base, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ type expired struct {
 	reasons  []string
 }
 
-func (r *retention) deletable(now time.Time) (x expired, err error) {
+func (r *retention) findExpired(now time.Time) (x expired, err error) {
 	logEnd := r.end.Load() // first: it must not include records that are not looked at
 	segs, c := r.segments.all(), r.config.Load()
 	excess := int64(-1)
@@ -227,10 +227,10 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 	return now.UnixMilli()-t > age.Milliseconds(), nil
 }
 
-// deleteSegments renames the files of retired segments that have left the list; they are unlinked later, so that a
+// discard renames the files of retired segments that have left the list; they are unlinked later, so that a
 // reader that is about to open one still finds it by its descriptor. What there is no descriptor for stays for the next
 // time.
-func (r *retention) deleteSegments(segs []*segment, reasons []string, now time.Time) error {
+func (r *retention) discard(segs []*segment, reasons []string, now time.Time) error {
 	size := totalSize(segs)
 	r.segments.bytes.Add(-size)
 	r.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", r.segments.all()[0].base-1,
@@ -248,12 +248,12 @@ func (r *retention) deleteLeftover(now time.Time) error {
 			names = append(names, s.stem+files.SuffixSnapshot)
 		}
 		for _, f := range names {
-			if err := r.trash.doom(f, due); err != nil {
+			if err := r.trash.put(f, due); err != nil {
 				return r.health.fail(err)
 			}
 		}
 		// One by one, the oldest first: whatever a power cut leaves is the end of the log, without a gap.
-		if err := r.dir().syncDir(); err != nil {
+		if err := r.dir().sync(); err != nil {
 			return r.health.syncDirFailed(err)
 		}
 	}

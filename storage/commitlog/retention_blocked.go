@@ -4,55 +4,55 @@ import (
 	"time"
 )
 
-// Held says why a log is larger than its settings ask for: what it is that retention or compaction waits for. It is
+// Blockage says why a log is larger than its settings ask for: what it is that retention or compaction waits for. It is
 // looked at with each Tend.
-type Held struct {
-	Reason   HeldReason
+type Blockage struct {
+	Reason   BlockReason
 	From, To int64     // offsets of what would be gone, whole segments
 	Bytes    int64     // of these
 	Until    time.Time // when it will go if nothing changes; zero when that is not known
-	Err      error     // with HeldByFailure
+	Err      error     // with BlockedByFailure
 }
 
-// HeldReason is what retention or compaction waits for.
-type HeldReason string
+// BlockReason is what retention or compaction waits for.
+type BlockReason string
 
 const (
-	// HeldByTimestamps: records have timestamps that lay ahead of the time at which they were written, and count from then.
-	HeldByTimestamps HeldReason = "timestamps"
-	// HeldByReplicas: followers in sync do not have it, so that the high watermark lies below.
-	HeldByReplicas HeldReason = "replicas"
-	// HeldByTransaction: a transaction was not ended, and compaction ends where it began.
-	HeldByTransaction HeldReason = "transaction"
-	// HeldByFailure: the cleaner fails at it and tries again.
-	HeldByFailure HeldReason = "failure"
+	// BlockedByTimestamps: records have timestamps that lay ahead of the time at which they were written, and count from then.
+	BlockedByTimestamps BlockReason = "timestamps"
+	// BlockedByReplicas: followers in sync do not have it, so that the high watermark lies below.
+	BlockedByReplicas BlockReason = "replicas"
+	// BlockedByTransaction: a transaction was not ended, and compaction ends where it began.
+	BlockedByTransaction BlockReason = "transaction"
+	// BlockedByFailure: the cleaner fails at it and tries again.
+	BlockedByFailure BlockReason = "failure"
 )
 
-// heldTransaction is how long a closed segment behind an open transaction is no news: transactions end within
+// longTransaction is how long a closed segment behind an open transaction is no news: transactions end within
 // transaction.max.timeout.ms, a quarter of an hour.
-const heldTransaction = time.Hour
+const longTransaction = time.Hour
 
 // Held is what keeps the log larger than it should be, nil when nothing does.
-func (l *Log) Held() *Held { return l.retention.held.Load() }
+func (l *Log) Held() *Blockage { return l.retention.blocked.Load() }
 
-// lookWhatHolds is to be called after retention did what it could. When segments go meanwhile it leaves that to the next
+// updateBlockage is to be called after retention did what it could. When segments go meanwhile it leaves that to the next
 // time.
-func (r *retention) lookWhatHolds(now time.Time) {
+func (r *retention) updateBlockage(now time.Time) {
 	c, segs := r.config.Load(), r.segments.all()
-	var h *Held
+	var h *Blockage
 	var err error
 	if c.Delete {
-		h, err = r.heldFromDeletion(segs, now)
+		h, err = r.blockage(segs, now)
 	}
 	if h == nil && err == nil && c.Compact {
-		h, err = r.compactor.heldFromCompaction(segs, now)
+		h, err = r.compactor.blockage(segs, now)
 	}
 	if err == nil {
-		r.held.Store(h)
+		r.blocked.Store(h)
 	}
 }
 
-func (r *retention) heldFromDeletion(segs []*segment, now time.Time) (h *Held, err error) {
+func (r *retention) blockage(segs []*segment, now time.Time) (h *Blockage, err error) {
 	c := r.config.Load()
 	excess := int64(-1)
 	if c.RetentionBytes >= 0 {
@@ -90,21 +90,21 @@ func (r *retention) heldFromDeletion(segs []*segment, now time.Time) (h *Held, e
 }
 
 // whyKept says why a segment that ends before offset end was not deleted; nil when it will be.
-func (r *retention) whyKept(s *segment, end int64, now time.Time) (*Held, error) {
+func (r *retention) whyKept(s *segment, end int64, now time.Time) (*Blockage, error) {
 	if end > r.hw.Load() {
-		return &Held{Reason: HeldByReplicas, From: s.base}, nil
+		return &Blockage{Reason: BlockedByReplicas, From: s.base}, nil
 	}
 	t, _, err := s.maxTime()
 	until := time.UnixMilli(t).Add(r.config.Load().RetentionAge)
 	if err != nil || t < 0 || !until.After(now) {
 		return nil, err
 	}
-	return &Held{Reason: HeldByTimestamps, From: s.base, Until: until}, nil
+	return &Blockage{Reason: BlockedByTimestamps, From: s.base, Until: until}, nil
 }
 
-func (cp *Compactor) heldFromCompaction(segs []*segment, now time.Time) (h *Held, err error) {
-	if err := cp.cleanFailure.Load(); err != nil {
-		return &Held{Reason: HeldByFailure, From: segs[0].base, To: cp.end.Load(), Bytes: cp.segments.bytes.Load(), Err: *err}, nil
+func (cp *Compactor) blockage(segs []*segment, now time.Time) (h *Blockage, err error) {
+	if err := cp.failure.Load(); err != nil {
+		return &Blockage{Reason: BlockedByFailure, From: segs[0].base, To: cp.end.Load(), Bytes: cp.segments.bytes.Load(), Err: *err}, nil
 	}
 	stable, hw := cp.stableOffset(), cp.hw.Load()
 	for i, s := range segs[:len(segs)-1] {
@@ -116,11 +116,11 @@ func (cp *Compactor) heldFromCompaction(segs []*segment, now time.Time) (h *Held
 		if err != nil {
 			return nil, err
 		}
-		if end > hw || now.UnixMilli()-written < heldTransaction.Milliseconds() {
+		if end > hw || now.UnixMilli()-written < longTransaction.Milliseconds() {
 			break
 		}
 		if h == nil {
-			h = &Held{Reason: HeldByTransaction, From: stable}
+			h = &Blockage{Reason: BlockedByTransaction, From: stable}
 		}
 		h.To = end
 		h.Bytes += s.size.Load()

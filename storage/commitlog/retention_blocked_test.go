@@ -21,8 +21,8 @@ func TestWhatHoldsALog(t *testing.T) {
 		name   string
 		config func(*Config)
 		do     func(*testing.T, *Log)
-		tend   time.Time
-		want   *Held
+		apply  time.Time
+		want   *Blockage
 	}{
 		{"nothing", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
 			fill(t, l, 9, now)
@@ -36,20 +36,20 @@ func TestWhatHoldsALog(t *testing.T) {
 			fill(t, l, 3, now.Add(day))
 			fill(t, l, 6, now)
 			l.SetHighWatermark(9)
-		}, now.Add(2*day + time.Hour), &Held{Reason: HeldByTimestamps, From: 0, To: 9, Until: now.Add(3 * day)}},
+		}, now.Add(2*day + time.Hour), &Blockage{Reason: BlockedByTimestamps, From: 0, To: 9, Until: now.Add(3 * day)}},
 		{"followers", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
 			fill(t, l, 9, now)
 			l.SetHighWatermark(4)
-		}, now.Add(2 * day), &Held{Reason: HeldByReplicas, From: 3, To: 9}},
+		}, now.Add(2 * day), &Blockage{Reason: BlockedByReplicas, From: 3, To: 9}},
 		{"followers, by size", func(c *Config) { c.RetentionBytes = 1000 }, func(t *testing.T, l *Log) {
 			fill(t, l, 9, now)
-		}, now, &Held{Reason: HeldByReplicas, From: 0, To: 6}},
+		}, now, &Blockage{Reason: BlockedByReplicas, From: 0, To: 6}},
 		{"an open transaction", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
 			fill(t, l, 3, now)
 			mustAppend(t, l, fixture.Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
 			fill(t, l, 9, now)
 			l.SetHighWatermark(13)
-		}, now.Add(2 * time.Hour), &Held{Reason: HeldByTransaction, From: 3, To: 10}},
+		}, now.Add(2 * time.Hour), &Blockage{Reason: BlockedByTransaction, From: 3, To: 10}},
 		{"an open transaction that is young", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
 			mustAppend(t, l, fixture.Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
 			fill(t, l, 9, now)
@@ -58,13 +58,13 @@ func TestWhatHoldsALog(t *testing.T) {
 		{"a cleaner that fails", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
 			fill(t, l, 3, now)
 			err := errors.New("no")
-			l.compactor.cleanFailure.Store(&err)
-		}, now, &Held{Reason: HeldByFailure, From: 0, To: 3}},
+			l.compactor.failure.Store(&err)
+		}, now, &Blockage{Reason: BlockedByFailure, From: 0, To: 3}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l := openTest(t, fixture.NewDisk(1), with(tt.config), with(func(c *Config) { c.SegmentAge = 10000 * day }))
 			tt.do(t, l)
-			if err := l.Tend(tt.tend); err != nil {
+			if err := l.ApplyRetention(tt.apply); err != nil {
 				t.Fatal(err)
 			}
 			got := l.Held()
@@ -78,8 +78,8 @@ func TestWhatHoldsALog(t *testing.T) {
 				got.Until.UnixMilli()/1000 != tt.want.Until.UnixMilli()/1000 {
 				t.Errorf("%+v, want %+v", got, tt.want)
 			}
-			if tt.want.Reason == HeldByTimestamps {
-				if err := l.Tend(got.Until.Add(time.Minute)); err != nil || l.Held() != nil || l.Start() == 0 {
+			if tt.want.Reason == BlockedByTimestamps {
+				if err := l.ApplyRetention(got.Until.Add(time.Minute)); err != nil || l.Held() != nil || l.Start() == 0 {
 					t.Errorf("after its time: %+v, %v", l.Held(), err)
 				}
 			}

@@ -74,7 +74,7 @@ func TestRetention(t *testing.T) {
 			if strings.Contains(tt.name, "future") {
 				now = time.Now().Add(time.Minute)
 			}
-			if err := l.Tend(now); err != nil {
+			if err := l.ApplyRetention(now); err != nil {
 				t.Fatal(err)
 			}
 			if l.Start() != tt.start || len(l.Segments()) != tt.left {
@@ -113,7 +113,7 @@ func TestFilesGoAfterTheirDelay(t *testing.T) {
 		at   time.Duration
 		left bool
 	}{{0, true}, {59 * time.Second, true}, {time.Minute, false}} {
-		if err := l.Tend(fixture.T0.Add(step.at)); err != nil {
+		if err := l.ApplyRetention(fixture.T0.Add(step.at)); err != nil {
 			t.Fatal(err)
 		}
 		if n := count(files.SuffixDeleted); (n > 0) != step.left {
@@ -157,7 +157,7 @@ func TestRolls(t *testing.T) {
 		l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.SegmentAge = time.Hour }))
 		mustAppend(t, l, fixture.Spec{})
 		for _, want := range []int{1, 2, 2} {
-			if err := l.Tend(fixture.T0.Add(time.Duration(want) * 59 * time.Minute)); err != nil || len(l.Segments()) != want {
+			if err := l.ApplyRetention(fixture.T0.Add(time.Duration(want) * 59 * time.Minute)); err != nil || len(l.Segments()) != want {
 				t.Fatalf("%d segments, want %d; %v", len(l.Segments()), want, err)
 			}
 		}
@@ -301,7 +301,7 @@ func TestFlushSettings(t *testing.T) {
 		after time.Duration
 		want  int64
 	}{{59 * time.Second, 3}, {time.Minute, 4}} {
-		if err := l.Tend(fixture.T0.Add(step.after)); err != nil || l.SyncedEnd() != step.want {
+		if err := l.ApplyRetention(fixture.T0.Add(step.after)); err != nil || l.SyncedEnd() != step.want {
 			t.Fatalf("%v: synced %d, %v", step.after, l.SyncedEnd(), err)
 		}
 	}
@@ -354,7 +354,7 @@ func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
 		mustAppend(t, l, fixture.Spec{Time: later.UnixMilli()})
 		return nil
 	})
-	if err := l.Tend(later); err != nil || l.End() != 2 || l.Start() > 1 {
+	if err := l.ApplyRetention(later); err != nil || l.End() != 2 || l.Start() > 1 {
 		t.Errorf("log is %d-%d, %v", l.Start(), l.End(), err)
 	}
 }
@@ -364,7 +364,7 @@ func TestOldTimestampsDoNotRollSegments(t *testing.T) {
 	for i := range 10 {
 		now := fixture.T0.Add(time.Duration(i) * time.Minute)
 		mustAppend(t, l, fixture.Spec{Time: now.AddDate(-1, 0, 0).UnixMilli()})
-		if err := l.Tend(now); err != nil || len(l.Segments()) != 1 {
+		if err := l.ApplyRetention(now); err != nil || len(l.Segments()) != 1 {
 			t.Fatalf("%d segments, %v", len(l.Segments()), err)
 		}
 	}

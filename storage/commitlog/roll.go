@@ -21,8 +21,8 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	if err := w.writeSnapshotLocked(base); err != nil {
 		w.o.Logger.Warn("producer snapshot not written", "offset", base, "err", err)
 	}
-	if old.overhangs() {
-		if err := w.trimForGood(old); err != nil {
+	if old.hasUnusedSpace() {
+		if err := w.trimDurably(old); err != nil {
 			return err
 		}
 	}
@@ -52,7 +52,7 @@ func (s *segment) close() error {
 	if x == nil {
 		return nil
 	}
-	x.noteTime()
+	x.addTime()
 	s.indexDirty.Store(true)
 	if err := s.flushIndexLocked(x); err != nil {
 		return err
@@ -98,13 +98,13 @@ func (c *Config) segmentAge(s *segment) time.Duration {
 
 // jitter spreads the rolls of segments that began at the same time. It depends on the file's name alone, so that every
 // replica and every run agree.
-func jitter(s *segment, most time.Duration) time.Duration {
-	if most <= 0 {
+func jitter(s *segment, maximum time.Duration) time.Duration {
+	if maximum <= 0 {
 		return 0
 	}
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(s.stem))
-	return time.Duration(h.Sum64() % uint64(most))
+	return time.Duration(h.Sum64() % uint64(maximum))
 }
 
 // rollAged rolls the active segment when it is as old as it may get.

@@ -30,12 +30,12 @@ type segment struct {
 	disk atomic.Pointer[diskIndex]
 	mu   sync.Mutex // loading disk, and writing index files
 
-	unsynced    atomic.Bool                      // bytes of the log file
-	indexDirty  atomic.Bool                      // entries that are only in memory, or written and not synced
-	hasAborted  atomic.Bool                      // there is a transaction index
-	abortedSync atomic.Bool                      // which has unsynced entries
-	abortedGood atomic.Bool                      // which was held against the log
-	carried     atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
+	unsynced        atomic.Bool                      // bytes of the log file
+	indexDirty      atomic.Bool                      // entries that are only in memory, or written and not synced
+	hasAborted      atomic.Bool                      // there is a transaction index
+	abortedSync     atomic.Bool                      // which has unsynced entries
+	abortedVerified atomic.Bool                      // which was held against the log
+	carried         atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
 
 	// For the writer alone: what the age of an active segment goes by.
 	reserved  int64 // end of the room on the disk that was asked for
@@ -55,7 +55,7 @@ func newSegment(dir *partitionDir, base int64) *segment {
 	s.path = s.stem + files.SuffixLog
 	s.file = newResource(dir.cache, func() (vfs.File, error) { return dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
 	s.file.dirty = s.unsynced.Load
-	s.file.before = func(f vfs.File) {
+	s.file.beforeEvict = func(f vfs.File) {
 		if s.unsynced.Load() { // an error that nobody is told of would be lost with the descriptor
 			if err := f.Sync(); err != nil {
 				dir.fail(fmt.Errorf("sync before closing: %w", err))

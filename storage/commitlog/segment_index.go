@@ -49,7 +49,7 @@ func (s *segment) rebuildIndex(f vfs.File) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mem.Load() != nil {
-		return s.remakeMemLocked(f)
+		return s.rebuildMemLocked(f)
 	}
 	if s.file.retired() {
 		return s.indexRetired(f)
@@ -79,9 +79,9 @@ func (s *segment) indexRetired(f vfs.File) error {
 	return err
 }
 
-// remakeMemLocked replaces the entries of an active segment, of which the older ones were read from files and may be
+// rebuildMemLocked replaces the entries of an active segment, of which the older ones were read from files and may be
 // wrong. An entry that the writer adds at the same moment may be lost: the index is sparse anyway.
-func (s *segment) remakeMemLocked(f vfs.File) error {
+func (s *segment) rebuildMemLocked(f vfs.File) error {
 	x := s.mem.Load()
 	for range 8 {
 		offsets, times := x.offsets.cur.Load(), x.times.cur.Load()
@@ -190,7 +190,7 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 		if h.LastOffset()-s.base > files.MaxRelOffset {
 			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
 		}
-		x.note(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
+		x.add(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
 		t.epoch = h.LeaderEpoch()
 		sc.skip(h)
 		t.pos, t.next = sc.pos, sc.next
@@ -200,7 +200,7 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 // closeIndexLocked ends the index of a segment that is not written to any more: its files are made to hold exactly x,
 // and searches go there from now on.
 func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
-	x.noteTime()
+	x.addTime()
 	offsets, times := x.offsets.view(), x.times.view()
 	changed, err := s.ensureFile(files.SuffixIndex, files.EncodeOffsets(nil, offsets))
 	if err != nil {

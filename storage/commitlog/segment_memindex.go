@@ -83,8 +83,8 @@ func (x *memIndex) maxTime() files.TimeEntry {
 	return x.max.entry
 }
 
-// note extends the index by a batch that stands at pos. Kafka: LogSegment.append.
-func (x *memIndex) note(rel int32, pos int64, size int, maxTime int64, interval int) {
+// add extends the index by a batch that stands at pos. Kafka: LogSegment.append.
+func (x *memIndex) add(rel int32, pos int64, size int, maxTime int64, interval int) {
 	x.max.Lock()
 	if maxTime > x.max.entry.Timestamp {
 		x.max.entry = files.TimeEntry{Timestamp: maxTime, Rel: rel}
@@ -92,14 +92,14 @@ func (x *memIndex) note(rel int32, pos int64, size int, maxTime int64, interval 
 	x.max.Unlock()
 	if x.sinceEntry > interval {
 		x.offsets.add(files.OffsetEntry{Rel: rel, Pos: int32(pos)})
-		x.noteTime()
+		x.addTime()
 		x.sinceEntry = 0
 	}
 	x.sinceEntry += size
 }
 
-// noteTime adds the segment's largest timestamp when it has grown since the last entry.
-func (x *memIndex) noteTime() {
+// addTime adds the segment's largest timestamp when it has grown since the last entry.
+func (x *memIndex) addTime() {
 	ts, e := x.times.view(), x.maxTime()
 	if e.Timestamp < 0 || len(ts) > 0 && ts[len(ts)-1].Timestamp >= e.Timestamp {
 		return

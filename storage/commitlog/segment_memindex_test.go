@@ -31,8 +31,8 @@ func TestReadersOfAGrowingArray(t *testing.T) {
 // Batches of 100 records and 100287 bytes, as Apache Kafka 4.4 indexed them.
 func TestIndexEntriesOfKafka(t *testing.T) {
 	x := newMemIndex()
-	x.note(99, 0, 100287, 0x18bcfe56be8-100, 4096)
-	x.note(199, 100287, 100287, 0x18bcfe56be8, 4096)
+	x.add(99, 0, 100287, 0x18bcfe56be8-100, 4096)
+	x.add(199, 100287, 100287, 0x18bcfe56be8, 4096)
 	if got := files.EncodeOffsets(nil, x.offsets.view()); !slices.Equal(got, fixture.Unhex("000000c7 000187bf")) {
 		t.Errorf("offset index %x", got)
 	}

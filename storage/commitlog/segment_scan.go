@@ -13,7 +13,7 @@ import (
 const (
 	headerChunk  = 256       // read ahead when a single header is wanted
 	lookupChunk  = 256       // first read when a batch is looked for; each next one is larger, up to
-	lookupMost   = 16 << 10  // this
+	lookupMax    = 16 << 10  // this
 	recoverChunk = 256 << 10 // and when a whole segment is walked
 )
 
@@ -118,7 +118,7 @@ func (s *scan) fill(n int) ([]byte, error) {
 		s.buf = make([]byte, want)
 	}
 	s.at, s.have = s.pos, 0
-	if s.chunk < lookupMost { // small batches stand close to each other, and of large ones only the header is wanted
+	if s.chunk < lookupMax { // small batches stand close to each other, and of large ones only the header is wanted
 		s.chunk *= 4
 	}
 	got, err := s.f.ReadAt(s.buf[:want], s.pos)

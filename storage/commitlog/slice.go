@@ -107,13 +107,13 @@ func (l *Log) SliceEnd(s Slice, from, before int64) int64 {
 		if i+1 < len(segs) {
 			before = min(before, segs[i+1].base)
 		}
-		return segs[i].offsetBehind(s.pos+int64(s.n), from, before)
+		return segs[i].offsetAfter(s.pos+int64(s.n), from, before)
 	}
 	return before
 }
 
-// offsetBehind returns an offset in [from, before] that no batch in front of pos reaches.
-func (s *segment) offsetBehind(pos, from, before int64) int64 {
+// offsetAfter returns an offset in [from, before] that no batch in front of pos reaches.
+func (s *segment) offsetAfter(pos, from, before int64) int64 {
 	size := s.size.Load()
 	if pos >= size {
 		return before

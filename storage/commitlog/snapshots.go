@@ -32,9 +32,9 @@ func (w *writer) dueSnapshotLocked() []byte {
 	return producer.EncodeSnapshot(w.mu.producers)
 }
 
-// keepSnapshot writes a snapshot between those of the rolls, in place of the one before. It helps only: it is not synced,
+// writeInterimSnapshot writes a snapshot between those of the rolls, in place of the one before. It helps only: it is not synced,
 // and that it cannot be written is no failure.
-func (w *writer) keepSnapshot(end int64, p []byte) {
+func (w *writer) writeInterimSnapshot(end int64, p []byte) {
 	if p == nil {
 		return
 	}
@@ -82,10 +82,10 @@ func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 	return at[:n], nil
 }
 
-// replay makes the producer state as of offset to, from the newest sound snapshot at or below atMost and the batches
+// replayProducers makes the producer state as of offset to, from the newest sound snapshot at or below atMost and the batches
 // behind it. each is called with every transaction that is found aborted on the way, and the index of the segment with
 // its marker.
-func (d *partitionDir) replay(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry)) (ps *producer.State, from int64, err error) {
+func (d *partitionDir) replayProducers(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry)) (ps *producer.State, from int64, err error) {
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost); err != nil {
 		return nil, 0, err
 	}

@@ -22,14 +22,14 @@ type Survey struct {
 
 	Visit func(b batch.Batch, base, pos int64) // called with each sound batch; may be nil
 
-	end         tail  // behind the last sound batch or damage; the epoch is that of the last sound batch
-	thinned     bool  // compaction has left traces
-	lastSeamGap int64 // base of the last segment with a legitimate gap in front of it
-	Found       []Finding
+	end            tail  // behind the last sound batch or damage; the epoch is that of the last sound batch
+	compacted      bool  // compaction has left traces
+	lastSegmentGap int64 // base of the last segment with a legitimate gap in front of it
+	Found          []Finding
 }
 
-// Repaired is a range of offsets whose records Repair gave up.
-type Repaired struct {
+// DamagedRange is a range of offsets whose records Repair gave up.
+type DamagedRange struct {
 	File     string // name within the directory; empty for the directory itself
 	Pos      int64  // where the damage begins
 	Bytes    int64  // of it
@@ -39,7 +39,7 @@ type Repaired struct {
 
 // Finding is one damaged place.
 type Finding struct {
-	Repaired
+	DamagedRange
 	Segment int64 // base of the segment that is rewritten for it; -1 for none
 	At      int64 // position in that segment
 	Epoch   int32 // of the batch in front of it
@@ -67,15 +67,15 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 
 // add records damage of n bytes at t in the segment at base. The log goes on at offset to.
 func (s *Survey) add(bad *files.CorruptError, base int64, t tail, to, n int64) {
-	r := Repaired{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
+	r := DamagedRange{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
 		r.File = filepath.Base(bad.Path)
 	}
 	s.Found = append(s.Found, Finding{r, base, t.pos, t.epoch})
 }
 
-// excused reports whether compaction may have left gaps without marks.
-func (s *Survey) excused() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.thinned) }
+// mayHaveGaps reports whether compaction may have left gaps without marks.
+func (s *Survey) mayHaveGaps() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.compacted) }
 
 // limit is the offset up to which segment i should reach; 0 if that is not known.
 func (s *Survey) limit(i int) int64 {
@@ -114,10 +114,10 @@ func (s *Survey) Segment(i int) error {
 		return nil
 	}
 	next := s.Bases[i+1]
-	if bad := s.checkSeam(s.Bases[i], s.end, next, s.excused()); bad != nil {
+	if bad := s.checkBoundary(s.Bases[i], s.end, next, s.mayHaveGaps()); bad != nil {
 		s.add(bad, s.Bases[i], s.end, next, 0)
 	} else if s.end.next < next {
-		s.lastSeamGap = next
+		s.lastSegmentGap = next
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ func (s *Survey) batches(i int, sc *scan) error {
 			if s.Visit != nil {
 				s.Visit(b, s.Bases[i], sc.pos)
 			}
-			s.thinned = s.thinned || b.BaseOffset() > sc.next
+			s.compacted = s.compacted || b.BaseOffset() > sc.next
 			s.end.epoch = max(s.end.epoch, b.LeaderEpoch())
 			sc.skip(b)
 		case err == io.EOF:
@@ -161,7 +161,7 @@ func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.thinned = s.thinned || thinned(b)
+	s.compacted = s.compacted || wasCompacted(b)
 	this, epoch := locate(b, sc.pos), s.end.epoch
 	switch {
 	case this.epoch >= 0 && this.epoch < epoch:
@@ -174,7 +174,7 @@ func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	case err != nil:
 		return nil, err
 	case ok && after.base < this.next && after.base >= sc.next+this.next-this.base,
-		!ok && this.base > sc.next && !s.gaps.allowsJump(this.base) && !s.excused():
+		!ok && this.base > sc.next && !s.gaps.allowsJump(this.base) && !s.mayHaveGaps():
 		return nil, sc.bad("offset jumps", sc.next, this.base)
 	case s.disputed && this.epoch > epoch && (!ok || after.epoch < 0) && s.stored.at(noLimit) == this.epoch:
 		return nil, sc.bad("leader epoch is newer than the partition's", 0, 0)
@@ -201,7 +201,7 @@ func (s *Survey) following(i int, sc *scan, b batch.Batch) (after located, ok bo
 
 // skipDamage records the damage at hand and moves on to the next sound batch.
 func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error) {
-	if sc.pos, err = nextSound(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
+	if sc.pos, err = nextValidBatch(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
 		return err
 	}
 	to := s.limit(i)
@@ -238,8 +238,8 @@ func (s *Survey) Finish() {
 
 // MarkGaps makes Open accept the gaps that remain.
 func (s *Survey) MarkGaps(first int64) error {
-	err := errors.Join(s.gaps.deleted.raise(s.o.FS, s.o.Dir, first), s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSeamGap))
-	if s.thinned {
+	err := errors.Join(s.gaps.deleted.raise(s.o.FS, s.o.Dir, first), s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSegmentGap))
+	if s.compacted {
 		err = errors.Join(err, s.gaps.skipped.raise(s.o.FS, s.o.Dir, s.end.next))
 	}
 	return err

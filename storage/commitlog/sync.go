@@ -59,7 +59,7 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 		return false, sy.syncFailed(since, err)
 	}
 	sy.synced.Store(end)
-	sy.writer.keepSnapshot(end, snapshot)
+	sy.writer.writeInterimSnapshot(end, snapshot)
 	return true, nil
 }
 

@@ -49,7 +49,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 	sy.writer.mu.Unlock()
 	if p.epochs {
 		if err := files.WriteUnsynced(sy.fs(), sy.dir().epochPath()+files.SuffixTmp, files.EncodeEpochs(nil, starts)); err != nil {
-			sy.giveBack(p)
+			sy.postpone(p)
 			return nil
 		}
 	}
@@ -68,8 +68,8 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 	return p
 }
 
-// giveBack leaves to the next sync what this one could not do.
-func (sy *syncer) giveBack(p *SharedSync) {
+// postpone leaves to the next sync what this one could not do.
+func (sy *syncer) postpone(p *SharedSync) {
 	sy.writer.unsyncedSince.CompareAndSwap(0, p.since)
 	if p.epochs {
 		sy.writer.mu.Lock()
@@ -91,9 +91,9 @@ func (p *SharedSync) Finish(err error) {
 	switch {
 	case err == nil && p.err == nil:
 		l.synced.Store(p.end)
-		l.writer.keepSnapshot(p.end, p.snapshot)
+		l.writer.writeInterimSnapshot(p.end, p.snapshot)
 	case err == nil && files.IsDiskFull(p.err): // as in syncLocked
-		l.syncer.giveBack(p)
+		l.syncer.postpone(p)
 	default:
 		p.err = l.health.fail(errors.Join(err, p.err))
 	}

@@ -16,20 +16,20 @@ type Trash struct {
 	*state
 	mu struct {
 		sync.Mutex
-		entries []doomedFile
+		entries []trashEntry
 	}
 }
 
 // Trash returns the log's deleted files.
 func (l *Log) Trash() *Trash { return &l.trash }
 
-type doomedFile struct {
+type trashEntry struct {
 	name string
 	due  time.Time
 }
 
-// doom renames a file that is not needed any more; it is unlinked when due. A missing one is no error.
-func (t *Trash) doom(path string, due time.Time) error {
+// put renames a file that is not needed any more; it is unlinked when due. A missing one is no error.
+func (t *Trash) put(path string, due time.Time) error {
 	err := t.fs().Rename(path, path+files.SuffixDeleted)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -42,7 +42,7 @@ func (t *Trash) doom(path string, due time.Time) error {
 
 func (t *Trash) add(name string, due time.Time) {
 	t.mu.Lock()
-	t.mu.entries = append(t.mu.entries, doomedFile{name, due})
+	t.mu.entries = append(t.mu.entries, trashEntry{name, due})
 	t.mu.Unlock()
 }
 
@@ -53,10 +53,10 @@ func (t *Trash) Pending() bool {
 }
 
 // take returns the files that are due at now; all of them when now is zero.
-func (t *Trash) take(now time.Time) (due []doomedFile) {
+func (t *Trash) take(now time.Time) (due []trashEntry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.mu.entries = slices.DeleteFunc(t.mu.entries, func(f doomedFile) bool {
+	t.mu.entries = slices.DeleteFunc(t.mu.entries, func(f trashEntry) bool {
 		if now.IsZero() || !now.Before(f.due) {
 			due = append(due, f)
 			return true

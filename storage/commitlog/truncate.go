@@ -40,28 +40,28 @@ func (l *Log) TruncateIn(epoch int32, to int64) error {
 	defer l.health.report()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	c, err := l.truncator.findCut(to)
+	c, err := l.truncator.findPoint(to)
 	if err != nil {
 		return err
 	}
-	return l.truncator.cut(epoch, c.end, func() error { return l.truncator.truncateLocked(c) })
+	return l.truncator.run(epoch, c.end, func() error { return l.truncator.truncateLocked(c) })
 }
 
-// cutPoint is where a log is going to end.
-type cutPoint struct {
+// truncationPoint is where a log is going to end.
+type truncationPoint struct {
 	to    int64 // as asked for
 	end   int64 // of the last batch that stays
 	index int   // of the segment with it
 	size  int64 // of that segment
 }
 
-// findCut looks for the batch that the cut takes first. Nothing moves below the end meanwhile: the caller holds syncing.
-func (t *truncator) findCut(to int64) (cutPoint, error) {
+// findPoint looks for the batch that the cut takes first. Nothing moves below the end meanwhile: the caller holds syncing.
+func (t *truncator) findPoint(to int64) (truncationPoint, error) {
 	segs, end := t.segments.all(), t.end.Load()
 	if to >= end {
-		return cutPoint{to: to, end: end}, nil
+		return truncationPoint{to: to, end: end}, nil
 	}
-	c := cutPoint{to: to, end: to, index: segmentOf(segs, to)}
+	c := truncationPoint{to: to, end: to, index: segmentOf(segs, to)}
 	s := segs[c.index]
 	c.size = s.size.Load()
 	b, found, err := s.find(to, c.size)
@@ -113,19 +113,19 @@ func (l *Log) TruncateAllIn(epoch int32, newStart int64) error {
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
 	// A crash may leave any prefix of the segments, or none: the checkpoints go down to 0.
-	return l.truncator.cut(epoch, 0, func() error { return l.truncator.truncateAllLocked(newStart) })
+	return l.truncator.run(epoch, 0, func() error { return l.truncator.truncateAllLocked(newStart) })
 }
 
-// cut runs f with the append lock, after the checkpoints were moved down to to, unless a leadership after
+// run runs f with the append lock, after the checkpoints were moved down to to, unless a leadership after
 // epoch has begun. The caller holds syncing.
-func (t *truncator) cut(epoch int32, to int64, f func() error) error {
+func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	t.ceiling.Store(to)
 	defer func() {
 		if t.health.check() == nil {
 			t.ceiling.Store(noLimit)
 		}
 	}()
-	if before := t.dir().beforeCut; before != nil && to < t.end.Load() {
+	if before := t.dir().beforeTruncate; before != nil && to < t.end.Load() {
 		if err := before(to); err != nil {
 			return err
 		}
@@ -135,7 +135,7 @@ func (t *truncator) cut(epoch int32, to int64, f func() error) error {
 	if err := t.health.check(); err != nil {
 		return err
 	}
-	t.writer.leadLocked()
+	t.writer.startEpochLocked()
 	if newest := t.epochs.Load().lead.Epoch; epoch < newest {
 		return &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
@@ -145,9 +145,9 @@ func (t *truncator) cut(epoch int32, to int64, f func() error) error {
 	return t.health.syncDirFailed(t.gaps.lowerTo(t.fs(), t.path(), t.segments.all()[0].base, t.segments.active().base))
 }
 
-func (t *truncator) truncateLocked(c cutPoint) error {
+func (t *truncator) truncateLocked(c truncationPoint) error {
 	if c.to >= c.end && c.end == t.end.Load() {
-		return t.cutEpochsLocked(c.to)
+		return t.truncateEpochsLocked(c.to)
 	}
 	segs := t.segments.all()
 	t.lowerEnds(c.end)
@@ -157,7 +157,7 @@ func (t *truncator) truncateLocked(c cutPoint) error {
 			return err
 		}
 	}
-	s, err := t.dir().cutSegment(segs[c.index], c.size, c.end)
+	s, err := t.dir().truncateSegment(segs[c.index], c.size, c.end)
 	if err != nil {
 		return err
 	}
@@ -174,9 +174,9 @@ func (t *truncator) lowerEnds(end int64) {
 	t.reader.hints.forget()
 }
 
-// cutSegment puts a shorter segment in the place of s. Its file is cut, unless somebody reads from it: then it is
+// truncateSegment puts a shorter segment in the place of s. Its file is cut, unless somebody reads from it: then it is
 // replaced by a copy, and the readers keep the old one.
-func (d *partitionDir) cutSegment(s *segment, size, end int64) (*segment, error) {
+func (d *partitionDir) truncateSegment(s *segment, size, end int64) (*segment, error) {
 	n := newSegment(d, s.base)
 	n.size.Store(size)
 	n.created, n.firstTime = s.created, s.firstTime
@@ -192,7 +192,7 @@ func (d *partitionDir) cutSegment(s *segment, size, end int64) (*segment, error)
 	if idle {
 		err = errors.Join(f.Truncate(size), f.Sync())
 	} else {
-		err = d.copyStart(f, n.path, size)
+		err = d.replaceWithPrefix(f, n.path, size)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -200,11 +200,11 @@ func (d *partitionDir) cutSegment(s *segment, size, end int64) (*segment, error)
 	if err := f.Close(); err != nil {
 		return nil, err
 	}
-	return n, d.cutIndex(n, size, end)
+	return n, d.truncateIndex(n, size, end)
 }
 
-// copyStart replaces the file at path by its own first size bytes.
-func (d *partitionDir) copyStart(from vfs.File, path string, size int64) error {
+// replaceWithPrefix replaces the file at path by its own first size bytes.
+func (d *partitionDir) replaceWithPrefix(from vfs.File, path string, size int64) error {
 	to, err := d.fs.OpenFile(path+files.SuffixTmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
@@ -227,9 +227,9 @@ func (d *partitionDir) copyStart(from vfs.File, path string, size int64) error {
 	return d.fs.SyncDir(d.path)
 }
 
-// cutIndex loads the index of a cut segment as that of an active one, and makes new files for it: who reads in the segment
+// truncateIndex loads the index of a cut segment as that of an active one, and makes new files for it: who reads in the segment
 // as it was has the old ones mapped.
-func (d *partitionDir) cutIndex(s *segment, size, end int64) error {
+func (d *partitionDir) truncateIndex(s *segment, size, end int64) error {
 	f, err := s.file.acquire()
 	if err != nil {
 		return err
@@ -275,7 +275,7 @@ func (t *truncator) resumeLocked(segs []*segment, end int64) error {
 	if err != nil {
 		return err
 	}
-	ps, at, err := t.dir().replay(segs, snapshots, end, end, nil)
+	ps, at, err := t.dir().replayProducers(segs, snapshots, end, end, nil)
 	if err != nil {
 		return err
 	}
@@ -284,11 +284,11 @@ func (t *truncator) resumeLocked(segs []*segment, end int64) error {
 	t.txns.Store(ps.Txns)
 	t.segments.bytes.Store(totalSize(segs))
 	t.segments.replace(segs)
-	return t.cutEpochsLocked(end)
+	return t.truncateEpochsLocked(end)
 }
 
-func (t *truncator) cutEpochsLocked(end int64) error {
-	e := t.epochs.Load().cutEnd(end)
+func (t *truncator) truncateEpochsLocked(end int64) error {
+	e := t.epochs.Load().truncateEnd(end)
 	t.epochs.Store(e)
 	err := files.WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
 	t.writer.mu.epochsDirty = files.IsDiskFull(err) // then the recovery point stays in front of the cut until there is room
@@ -333,5 +333,5 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 	t.setEnd(newStart)
 	t.hw.Store(newStart)
 	t.synced.Store(newStart)
-	return t.cutEpochsLocked(0)
+	return t.truncateEpochsLocked(0)
 }

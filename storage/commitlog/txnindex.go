@@ -18,9 +18,9 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 		return x.aborted.view(), nil
 	}
 	entries, whole, err := s.readAborted()
-	if whole && err == nil && !s.abortedGood.Load() {
+	if whole && err == nil && !s.abortedVerified.Load() {
 		whole, err = abortedMatch(entries, segs[:i+1])
-		s.abortedGood.Store(whole)
+		s.abortedVerified.Store(whole)
 	}
 	if s.file.retired() { // what was read may be the index of what took its place
 		return nil, errRetired
@@ -29,7 +29,7 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 		return entries, err
 	}
 	r.o.Logger.Warn("damaged transaction index is made anew", "file", s.stem+files.SuffixTxn)
-	return r.remakeAborted(segs, i)
+	return r.rebuildTxnIndex(segs, i)
 }
 
 // readAborted reads the transaction index of a closed segment that has one.
@@ -66,15 +66,15 @@ func abortedMatch(entries []files.TxnEntry, segs []*segment) (bool, error) {
 	return true, nil
 }
 
-// remakeAborted makes the transaction index of a closed segment anew from the log.
-func (r *reader) remakeAborted(segs []*segment, i int) ([]files.TxnEntry, error) {
+// rebuildTxnIndex makes the transaction index of a closed segment anew from the log.
+func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, error) {
 	s := segs[i]
 	names, err := r.dir().names()
 	if err != nil {
 		return nil, err
 	}
 	var entries []files.TxnEntry
-	_, _, err = r.dir().replay(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e files.TxnEntry) {
+	_, _, err = r.dir().replayProducers(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e files.TxnEntry) {
 		if at == i {
 			entries = append(entries, e)
 		}
@@ -108,9 +108,9 @@ func (s *segment) storeAborted(entries []files.TxnEntry) error {
 	return err
 }
 
-// abortedFrom is from which offset on the transaction indexes of an opened log are made anew: the point from which the
+// txnRebuildStart is from which offset on the transaction indexes of an opened log are made anew: the point from which the
 // log was read, or the base of a segment there whose index is damaged.
-func (r *recovery) abortedFrom() (int64, error) {
+func (r *recovery) txnRebuildStart() (int64, error) {
 	from := min(r.fromPoint, r.tail.next)
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
 		s := r.segs[i]
@@ -137,8 +137,8 @@ func (r *recovery) abortedFrom() (int64, error) {
 	return from, nil
 }
 
-// mendAborted puts what was derived from the log in place of what the transaction indexes have from that offset on.
-func (r *recovery) mendAborted(from int64, derived map[int][]files.TxnEntry) error {
+// rebuildTxnIndexes puts what was derived from the log in place of what the transaction indexes have from that offset on.
+func (r *recovery) rebuildTxnIndexes(from int64, derived map[int][]files.TxnEntry) error {
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
 		s := r.segs[i]
 		var entries []files.TxnEntry

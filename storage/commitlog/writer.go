@@ -78,7 +78,7 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 	if err := w.health.check(); err != nil {
 		return err
 	}
-	w.leadLocked()
+	w.startEpochLocked()
 	if newest := w.epochs.Load().newest(); epoch < newest {
 		return &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
@@ -88,8 +88,8 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 	return nil
 }
 
-// leadLocked lets the epoch of SetEpoch begin where the log ends. Whatever writes calls it first.
-func (w *writer) leadLocked() {
+// startEpochLocked lets the epoch of SetEpoch begin where the log ends. Whatever writes calls it first.
+func (w *writer) startEpochLocked() {
 	if e, epoch := w.epochs.Load(), w.floor.Load()-1; epoch > e.lead.Epoch {
 		w.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
 	}
@@ -153,7 +153,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 func (w *writer) publishLocked(b batch.Batch) {
 	s, epochs := w.segments.active(), w.epochs.Load()
 	pos := s.size.Load()
-	s.mem.Load().note(int32(b.LastOffset()-s.base), pos, len(b), b.MaxTimestamp(), int(w.config.Load().IndexIntervalBytes))
+	s.mem.Load().add(int32(b.LastOffset()-s.base), pos, len(b), b.MaxTimestamp(), int(w.config.Load().IndexIntervalBytes))
 	if s.firstTime < 0 {
 		s.firstTime = b.MaxTimestamp()
 	}
@@ -184,12 +184,12 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 	e, aborts := w.mu.producers.Aborts(m)
 	if aborts {
 		if err := s.writeAborted(e); err != nil {
-			return w.health.writeFailed(errors.Join(err, w.unwriteAborted(s)))
+			return w.health.writeFailed(errors.Join(err, w.undoAborted(s)))
 		}
 	}
 	if err := w.writeLocked(b, now); err != nil {
 		if aborts {
-			err = errors.Join(err, w.unwriteAborted(s))
+			err = errors.Join(err, w.undoAborted(s))
 		}
 		return err
 	}
@@ -201,9 +201,9 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 	return nil
 }
 
-// unwriteAborted takes an entry away whose marker was not written. While it is there, the transaction counts as aborted
+// undoAborted takes an entry away whose marker was not written. While it is there, the transaction counts as aborted
 // though it may yet be committed; so if this fails the log is not trusted any more.
-func (w *writer) unwriteAborted(s *segment) error {
+func (w *writer) undoAborted(s *segment) error {
 	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
 		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())

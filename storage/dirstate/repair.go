@@ -10,7 +10,7 @@ import (
 )
 
 // BeginRepair tells the next start that the log is neither complete nor as a clean stop left it.
-func (s *DirState) BeginRepair(fsys vfs.FS, dir string) error {
+func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 	if _, err := fsys.Stat(filepath.Join(s.path, files.MetaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil // a copy outside of any log directory
 	}
@@ -19,7 +19,7 @@ func (s *DirState) BeginRepair(fsys vfs.FS, dir string) error {
 }
 
 // EndRepair writes the marker of a clean stop again for the other logs: it may be the only evidence of their damage.
-func (s *DirState) EndRepair(fsys vfs.FS, dir string) error {
+func (s *State) EndRepair(fsys vfs.FS, dir string) error {
 	logs := s.Shutdown.Logs
 	if delete(logs, files.PartitionOf(dir)); len(logs) == 0 {
 		return nil

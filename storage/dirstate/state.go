@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// DirState is what the files in the root of a log directory record about its partitions.
-type DirState struct {
+// State is what the files in the root of a log directory record about its partitions.
+type State struct {
 	path        string
 	Start       *StartRecord // of the last run; nil if Karst never ran here
 	Shutdown    Shutdown
@@ -30,16 +30,16 @@ type DirState struct {
 	Failed      bool // the last run had an I/O error here
 }
 
-// ReadDirState reads the state of a log directory that is not in use, and changes nothing.
-func ReadDirState(fsys vfs.FS, path string) (*DirState, error) {
+// Read reads the state of a log directory that is not in use, and changes nothing.
+func Read(fsys vfs.FS, path string) (*State, error) {
 	return Load(fsys, path, BootID(fsys), slog.New(slog.DiscardHandler))
 }
 
 // BootID identifies the boot of the machine, which a simulated file system may stand for.
 func BootID(fsys vfs.FS) string { return cmp.Or(vfs.BootID(fsys), kernelBootID()) }
 
-func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *DirState, err error) {
-	s = &DirState{path: path}
+func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err error) {
+	s = &State{path: path}
 	if s.Entries, err = fsys.ReadDir(path); err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *DirState, err
 }
 
 // readManifest reads the manifest, unless an earlier version or Kafka has used the directory since it was written.
-func (s *DirState) readManifest(fsys vfs.FS, logger *slog.Logger) error {
+func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 	b, err := files.ReadIfExists(fsys, filepath.Join(s.path, ManifestFile))
 	if err != nil || b == nil {
 		return err
@@ -88,7 +88,7 @@ func (s *DirState) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 
 // findMissing finds the recorded partitions without a directory. A deleted partition may still be listed while its
 // renamed directory waits for the reaper.
-func (s *DirState) findMissing(fsys vfs.FS) {
+func (s *State) findMissing(fsys vfs.FS) {
 	s.Absent = map[files.TopicPartition]uuid.UUID{}
 	for tp, e := range s.Listed {
 		s.Absent[tp] = e.ID
@@ -114,7 +114,7 @@ func (s *DirState) findMissing(fsys vfs.FS) {
 }
 
 // Missing lists the paths of the partition directories that should exist and do not, in order.
-func (s *DirState) Missing() []string {
+func (s *State) Missing() []string {
 	var out []string
 	for _, tp := range slices.SortedFunc(maps.Keys(s.Absent), files.TopicPartition.Compare) {
 		out = append(out, filepath.Join(s.path, tp.String()))
@@ -123,21 +123,21 @@ func (s *DirState) Missing() []string {
 }
 
 // Records reports whether dir is the directory of a recorded partition, whether it exists or not.
-func (s *DirState) Records(dir string) bool {
+func (s *State) Records(dir string) bool {
 	_, listed := s.Listed[files.PartitionOf(dir)]
 	_, closed := s.Shutdown.Logs[files.PartitionOf(dir)]
 	return listed || closed
 }
 
 // LogOptions returns what is recorded about the partition in dir, and whether that directory is missing.
-func (s *DirState) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missing bool) {
+func (s *State) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missing bool) {
 	tp := files.PartitionOf(dir)
 	h := s.Hints(tp)
 	return h.Apply(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.Absent[tp]}), h.Missing
 }
 
 // Hints is all that is recorded about one partition.
-func (s *DirState) Hints(tp files.TopicPartition) Hints {
+func (s *State) Hints(tp files.TopicPartition) Hints {
 	h := Hints{Offsets: s.Offsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil} // Kafka's marker covers all
 	if known, ok := s.Shutdown.Logs[tp]; ok {
 		h.Clean, h.Ends = true, &known.Ends
@@ -152,7 +152,7 @@ func (s *DirState) Hints(tp files.TopicPartition) Hints {
 	return h
 }
 
-func (s *DirState) Offsets(tp files.TopicPartition) Offsets {
+func (s *State) Offsets(tp files.TopicPartition) Offsets {
 	if p, ok := s.Checkpoints[tp]; ok {
 		return p
 	}

@@ -22,7 +22,7 @@ type DumpEntry struct {
 	Offset   *IndexEntry
 	Time     *TimeIndexEntry
 	Aborted  *files.AbortedTxn
-	Producer *producer.ProducerInfo
+	Producer *producer.Info
 	Epoch    *files.EpochStart
 	TopicID  *files.PartitionMetadata
 	Ends     map[files.TopicPartition]int64 // a whole checkpoint

@@ -20,9 +20,9 @@ import (
 // no other copy. An empty batch takes the offsets of damaged or missing batches, up to the recorded end of the log, so
 // that they are not assigned twice. A file that is rewritten stays beside the new one with the ending .damaged. The next
 // start reads the whole log and rebuilds its indexes. With check nothing is changed. The log must not be in use.
-func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.Repaired, error) {
+func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, error) {
 	root := filepath.Join(dir, "..")
-	state, err := dirstate.ReadDirState(fsys, root)
+	state, err := dirstate.Read(fsys, root)
 	if err != nil {
 		return nil, err
 	}
@@ -37,9 +37,9 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.Repaired, error) {
 		}
 	}
 	s.Finish()
-	var out []commitlog.Repaired
+	var out []commitlog.DamagedRange
 	for _, f := range s.Found {
-		out = append(out, f.Repaired)
+		out = append(out, f.DamagedRange)
 	}
 	if check || len(out) == 0 {
 		return out, nil
@@ -58,7 +58,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.Repaired, error) {
 // repair changes the files according to a survey. If it is interrupted, it can be run again.
 type repair struct {
 	survey    *commitlog.Survey
-	state     *dirstate.DirState
+	state     *dirstate.State
 	o         commitlog.Options
 	bases     []int64 // of the segments
 	fs        vfs.FS

@@ -20,7 +20,7 @@ import (
 type VerifyOptions struct {
 	Deep bool // unpack every batch and read its records too
 	// State is that of the log directory around the partition. nil reads it; callers with many partitions read it once.
-	State *dirstate.DirState
+	State *dirstate.State
 }
 
 // Problem is something that Verify found.
@@ -54,7 +54,7 @@ func (r *Report) Damaged() bool {
 func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 	if o.State == nil {
 		var err error
-		if o.State, err = dirstate.ReadDirState(fsys, filepath.Join(dir, "..")); err != nil {
+		if o.State, err = dirstate.Read(fsys, filepath.Join(dir, "..")); err != nil {
 			return Report{}, err
 		}
 	}

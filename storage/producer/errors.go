@@ -15,13 +15,13 @@ func (e *OutOfOrderSequenceError) Error() string {
 	return fmt.Sprintf("producer %d epoch %d sends sequence %d after %d", e.ProducerID, e.Epoch, e.Sequence, e.Last)
 }
 
-// ProducerEpochError refuses a batch of a producer that was fenced by a newer epoch of the same id.
-type ProducerEpochError struct {
+// EpochError refuses a batch of a producer that was fenced by a newer epoch of the same id.
+type EpochError struct {
 	ProducerID    int64
 	Epoch, Newest int16
 }
 
-func (e *ProducerEpochError) Error() string {
+func (e *EpochError) Error() string {
 	return fmt.Sprintf("producer %d epoch %d is fenced by epoch %d", e.ProducerID, e.Epoch, e.Newest)
 }
 
@@ -44,9 +44,9 @@ func (e *CoordinatorEpochError) Error() string {
 	return fmt.Sprintf("marker of producer %d from coordinator epoch %d, newest is %d", e.ProducerID, e.Epoch, e.Newest)
 }
 
-// TxnMovedError refuses what was decided before the producer's transaction in this log went on.
-type TxnMovedError struct{ Producer int64 }
+// TxnChangedError refuses what was decided before the producer's transaction in this log went on.
+type TxnChangedError struct{ Producer int64 }
 
-func (e *TxnMovedError) Error() string {
+func (e *TxnChangedError) Error() string {
 	return fmt.Sprintf("the transaction of producer %d has gone on in this log", e.Producer)
 }

@@ -20,7 +20,7 @@ func (ps *State) Guard(producerID int64) TxnGuard {
 // CheckNotEnded tells whether a transaction of the producer has ended since.
 func (ps *State) CheckNotEnded(producerID int64, g TxnGuard) error {
 	if ps.Guard(producerID).Marker != g.Marker {
-		return &TxnMovedError{producerID}
+		return &TxnChangedError{producerID}
 	}
 	return nil
 }
@@ -28,7 +28,7 @@ func (ps *State) CheckNotEnded(producerID int64, g TxnGuard) error {
 // CheckUnchanged tells whether a transaction of the producer has ended or begun since.
 func (ps *State) CheckUnchanged(producerID int64, g TxnGuard) error {
 	if ps.Guard(producerID).First != g.First {
-		return &TxnMovedError{producerID}
+		return &TxnChangedError{producerID}
 	}
 	return ps.CheckNotEnded(producerID, g)
 }

@@ -39,7 +39,7 @@ func (ps *State) CheckMarker(m Marker) error {
 		return nil
 	}
 	if m.Epoch < p.epoch {
-		return &ProducerEpochError{p.id, m.Epoch, p.epoch}
+		return &EpochError{p.id, m.Epoch, p.epoch}
 	}
 	if mutant.On(14) && p.txnFirst < 0 { // a repeated marker is refused
 		return &TxnStateError{p.id, "marker without a transaction"}

@@ -85,7 +85,7 @@ func (ps *State) Check(b batch.Batch) (dup Batch, isDup bool, err error) {
 	}
 	epoch, first := b.ProducerEpoch(), b.BaseSequence()
 	if epoch < p.epoch {
-		return Batch{}, false, &ProducerEpochError{p.id, epoch, p.epoch}
+		return Batch{}, false, &EpochError{p.id, epoch, p.epoch}
 	}
 	if epoch == p.epoch && first >= 0 {
 		for _, s := range p.batches() {
@@ -209,8 +209,8 @@ func (ps *State) reopen() {
 	}
 }
 
-// ProducerInfo is what DescribeProducers tells of a producer.
-type ProducerInfo struct {
+// Info is what DescribeProducers tells of a producer.
+type Info struct {
 	ID               int64
 	Epoch            int16
 	LastSequence     int32 // -1 when no batch is remembered
@@ -219,11 +219,11 @@ type ProducerInfo struct {
 	TxnFirst         int64 // first offset of its open transaction, -1 for none
 }
 
-func (ps *State) Infos() []ProducerInfo {
-	var infos []ProducerInfo
+func (ps *State) Infos() []Info {
+	var infos []Info
 	for _, p := range ps.sorted() {
 		last, _ := p.last()
-		infos = append(infos, ProducerInfo{p.id, p.epoch, last.LastSeq, p.timestamp, p.coordinatorEpoch, p.txnFirst})
+		infos = append(infos, Info{p.id, p.epoch, last.LastSeq, p.timestamp, p.coordinatorEpoch, p.txnFirst})
 	}
 	return infos
 }

@@ -42,7 +42,7 @@ func (t *Txns) begin(o openTxn) {
 	defer t.mu.Unlock()
 	i, _ := slices.BinarySearchFunc(t.mu.open, o, func(a, b openTxn) int { return cmp.Compare(a.first, b.first) })
 	t.mu.open = slices.Insert(t.mu.open, i, o)
-	t.settleLocked()
+	t.updateFirstLocked()
 }
 
 func (t *Txns) end(producerID int64, d doneTxn) {
@@ -50,7 +50,7 @@ func (t *Txns) end(producerID int64, d doneTxn) {
 	defer t.mu.Unlock()
 	t.mu.open = slices.DeleteFunc(t.mu.open, func(o openTxn) bool { return o.producerID == producerID })
 	t.mu.done = append(t.mu.done, d)
-	t.settleLocked()
+	t.updateFirstLocked()
 }
 
 // Replicated drops transactions whose marker lies below the high watermark.
@@ -65,7 +65,7 @@ func (t *Txns) Replicated(highWatermark int64) {
 		n++
 	}
 	t.mu.done = slices.Delete(t.mu.done, 0, n)
-	t.settleLocked()
+	t.updateFirstLocked()
 }
 
 // stableAfter is the stable offset as an aborted transaction's index entry names it: the first offset of another open
@@ -81,7 +81,7 @@ func (t *Txns) stableAfter(producerID, marker int64) int64 {
 	return marker + 1
 }
 
-func (t *Txns) settleLocked() {
+func (t *Txns) updateFirstLocked() {
 	first := int64(math.MaxInt64)
 	if len(t.mu.open) > 0 {
 		first = t.mu.open[0].first
