@@ -30,9 +30,9 @@ type checkpointer struct {
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
 const unknownOffset = math.MaxInt64
 
-// pointAfterBytes is after how many synced bytes of a directory its recovery points are written, without waiting for
-// RecoveryPointInterval: a start after a crash reads what lies behind them. A sixteenth of it is enough for the round in
-// which the high watermarks are written.
+// pointAfterBytes is the number of synced bytes after which a directory writes its recovery points ahead of
+// RecoveryPointInterval. It bounds what a start after a crash must read. When high watermarks are written, a sixteenth is
+// enough.
 const pointAfterBytes = 256 << 20
 
 // syncProgress counts what was synced in a directory since its recovery points were written.
@@ -48,7 +48,7 @@ func (p *syncProgress) add(n int64) {
 	notify(p.wake)
 }
 
-// take begins anew and tells true when at least n bytes were synced.
+// take resets the count and returns true if at least n bytes were synced.
 func (p *syncProgress) take(n int64) bool {
 	if p.bytes.Load() < n {
 		return false
@@ -57,10 +57,10 @@ func (p *syncProgress) take(n int64) bool {
 	return true
 }
 
-// checkpointOffset is what a checkpoint should say about a slot now, -1 for no line. Called with directory.keeping held.
+// checkpointOffset returns the offset to record for a slot, or -1 for none. The caller holds checkpointer.mu.
 func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	if l == nil {
-		return s.hint.Offsets[kind] // not opened in this run: what was known stays
+		return s.hint.Offsets[kind] // not opened in this run: keep the recorded offset
 	}
 	p := l.Checkpoint()
 	return dirstate.Offsets{
@@ -68,7 +68,7 @@ func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	}[kind]
 }
 
-// write writes one checkpoint of a directory if it is not true any more.
+// write rewrites one checkpoint if it is out of date.
 func (c *checkpointer) write(kind int) error {
 	if err := c.dir.offline(); err != nil {
 		return err
@@ -110,7 +110,7 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 	return err
 }
 
-// writeRoot replaces a file in the root of a directory. On a full disk it gives up the ballast for it.
+// writeRoot replaces a file in the root of a directory. On a full disk it deletes the ballast for it.
 func (dir *directory) writeRoot(name string, b []byte) error {
 	err := files.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	if files.IsDiskFull(err) && dir.dropBallast() {
@@ -135,8 +135,8 @@ func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	return nil
 }
 
-// purgeStale writes the checkpoints anew when they mention tp though the directory does not have it: a new log under that
-// name would inherit the log start and recovery point of the old one.
+// purgeStale rewrites the checkpoints if they still list tp after its removal. A new log of that name would otherwise
+// inherit the log start and recovery point of the old one.
 func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,14 +152,14 @@ func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	return nil
 }
 
-// markStale notes that the checkpoints on disk mention a partition that leaves the directory.
+// markStale records that the checkpoints on disk mention a partition that leaves the directory.
 func (c *checkpointer) markStale(tp files.TopicPartition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stale[tp] = true
 }
 
-// run writes the checkpoints of a directory and looks how full its disk is.
+// run periodically writes the checkpoints and measures the disk's free space.
 func (c *checkpointer) run(ctx context.Context) {
 	watermarks, recoveryPoints := time.NewTicker(c.o.HighWatermarkInterval), time.NewTicker(c.o.RecoveryPointInterval)
 	defer watermarks.Stop()

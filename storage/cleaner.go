@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -32,23 +33,23 @@ func (o CleanerOptions) filled() *CleanerOptions {
 	return &o
 }
 
-// SetCleaner replaces the options of the cleaner, for the passes that begin from here on.
+// SetCleaner replaces the options of the cleaner, for the passes that begin from now on.
 func (d *Dirs) SetCleaner(o CleanerOptions) {
 	d.cleaner.options.Store(o.filled())
 	notify(d.cleaner.wake)
 }
 
-// cleaner is what the cleaner's goroutines share.
+// cleaner chooses the logs to compact and runs the passes.
 type cleaner struct {
 	*env
 	options  atomic.Pointer[CleanerOptions]
 	wake     chan struct{}
 	throttle throttle
-	dirty    atomic.Uint64 // largest dirty ratio of the last look
+	dirty    atomic.Uint64 // largest dirty ratio at the last check
 
 	mu struct {
 		sync.Mutex
-		notBefore map[*commitlog.Log]time.Time // by the monotonic clock: logs that failed
+		notBefore map[*commitlog.Log]time.Time // earliest retry of each failed log, by the monotonic clock
 	}
 }
 
@@ -115,7 +116,7 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 	return best
 }
 
-// cleanOne makes one pass over a log and notes how far it came.
+// cleanOne compacts a log once and checkpoints the progress.
 func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOptions) {
 	began := c.o.Mono()
 	stats, err := l.Compactor().Run(ctx, commitlog.CompactOptions{
@@ -124,7 +125,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	})
 	c.metrics.cleaned(stats, c.o.Mono().Sub(began), err)
 	if err == nil && stats.To <= stats.From {
-		err = commitlog.ErrReplaced // nothing came of it: not again at once
+		err = commitlog.ErrReplaced // no progress: back off
 	}
 	if err != nil {
 		c.cleanFailed(l, err, o)
@@ -141,7 +142,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	}
 }
 
-// cleanFailed sets a log aside for some time; a damaged one until it is rebuilt or opened again. The others go on.
+// cleanFailed postpones the log's next pass. A damaged log is skipped until it is rebuilt or reopened.
 func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
 	c.postpone(l, c.o.Mono().Add(max(o.Backoff, time.Second)))
 	var bad *files.CorruptError
@@ -164,7 +165,7 @@ func (c *cleaner) postpone(l *commitlog.Log, until time.Time) {
 	c.mu.notBefore[l] = until
 }
 
-// waits tells whether a log that failed is to be left alone for now.
+// waits reports whether a failed log is still backing off.
 func (c *cleaner) waits(l *commitlog.Log, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -176,7 +177,7 @@ func (c *cleaner) waits(l *commitlog.Log, now time.Time) bool {
 	return ok
 }
 
-// throttle spreads bytes over time. All who share it together stay below the rate.
+// throttle limits the combined byte rate of its callers.
 type throttle struct {
 	mono func() time.Time
 	mu   struct {
@@ -201,12 +202,8 @@ func (t *throttle) wait(ctx context.Context, n int64, bytesPerSecond float64) er
 	if at.Sub(now) < time.Millisecond {
 		return ctx.Err()
 	}
-	timer := time.NewTimer(at.Sub(now))
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
+	if !tick.Sleep(ctx.Done(), at.Sub(now)) {
 		return ctx.Err()
-	case <-timer.C:
-		return nil
 	}
+	return nil
 }

@@ -9,12 +9,11 @@ import (
 // SteadyNow is the wall clock, protected from jumps. Use it for everything that deletes data by age.
 func (d *Dirs) SteadyNow() time.Time { return d.clock.checkedNow() }
 
-// ClockJump is how far the wall clock is off while it is not believed: retention by time then goes by the monotonic
-// clock.
+// ClockJump returns the size of a wall clock jump that SteadyNow is ignoring, or 0.
 func (d *Dirs) ClockJump() time.Duration { return d.clock.off() }
 
-// steadyClock is the wall clock as retention sees it. A step of more than an hour against the monotonic clock is not
-// believed for a day: a clock that is set forward by mistake must not delete everything.
+// steadyClock is the wall clock for retention. It ignores a jump of more than an hour for a day and follows the monotonic
+// clock meanwhile. A clock that is set forward by mistake must not delete everything.
 type steadyClock struct {
 	wall, mono func() time.Time
 	logger     *slog.Logger
@@ -68,7 +67,7 @@ func (c *steadyClock) now() time.Time {
 	return wall
 }
 
-// jumped tells how far the wall clock is off while it is not believed, and whether that was not asked before.
+// jumped returns the ignored jump, and whether this call is the first to see it.
 func (c *steadyClock) jumped() (jump time.Duration, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -79,7 +78,7 @@ func (c *steadyClock) jumped() (jump time.Duration, fresh bool) {
 	return c.mu.jump, fresh
 }
 
-// off is how far the wall clock is off while it is not believed.
+// off returns the ignored jump, or 0.
 func (c *steadyClock) off() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

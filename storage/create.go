@@ -39,7 +39,7 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 		return err
 	}
 	if !r.TopicID.IsZero() {
-		// Durable with the first segment, before there is a record; lost until then, it is written again.
+		// The first segment makes the name durable. If it is lost before that, the next open writes it again.
 		m := files.PartitionMetadata{TopicID: r.TopicID}
 		if err := files.Replace(dir.fs, filepath.Join(path, files.PartitionMetadataFile), m.Encode()); err != nil {
 			return err
@@ -50,7 +50,7 @@ func (d *Dirs) create(s *slot, r OpenRequest) error {
 	return nil
 }
 
-// place chooses the directory for a new log: the one with the fewest logs of those that have room; the first of equals.
+// place chooses the directory for a new log: the first writable one with the fewest logs.
 func (d *Dirs) place(r OpenRequest) (*directory, error) {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
@@ -58,7 +58,7 @@ func (d *Dirs) place(r OpenRequest) (*directory, error) {
 	for _, dir := range d.candidates() {
 		if err := dir.offline(); err != nil {
 			if !r.New && !dir.scanned {
-				return nil, err // it may be in there
+				return nil, err // the log may exist there
 			}
 			continue
 		}
@@ -73,7 +73,7 @@ func (d *Dirs) place(r OpenRequest) (*directory, error) {
 	return best, nil
 }
 
-// candidates are the directories for new logs: those that are not cordoned off, or all when every one that works is.
+// candidates returns the directories that are not cordoned, or all if every online one is.
 func (d *Dirs) candidates() []*directory {
 	cordoned := d.limits.Load().Cordoned
 	open := slices.DeleteFunc(slices.Clone(d.dirs), func(dir *directory) bool {

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// strayFile is put into a directory that is set aside and says when, in ms, so that it can be deleted days later.
+// strayFile records when a stray partition was set aside, in ms, so that it can be deleted days later.
 const strayFile = "karst.stray"
 
 // Delete removes a partition: its log refuses everything, the directory is renamed, and unlinked when
@@ -69,9 +69,8 @@ func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 	return false
 }
 
-// setAside takes a partition out of service and renames its directory. In a directory that is offline the files stay as
-// they are; when it comes back, they are of a partition that nobody knows. The caller has the slot, and afterwards the
-// one that is returned, which has no directory.
+// setAside takes a partition out of service and renames its directory. In an offline log directory the files stay, and
+// become a stray later. The caller's claim passes to the returned slot, which has no directory.
 func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	log := s.log
 	n := d.table.replaceSlot(s)
@@ -91,7 +90,7 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	if s.dir.offline() != nil {
 		return n, nil
 	}
-	// A deleted partition may stay in the manifest: it is known by its new name until the reaper comes.
+	// A deleted partition may stay in the manifest until it is unlinked: its new name shows the deletion.
 	if (suffix == files.SuffixStray || s.hint.Missing) && !s.unlisted.Load() {
 		if err := files.IgnoreDiskFull(s.dir.checkpoints.writeManifest()); err != nil {
 			return n, err
@@ -111,7 +110,7 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	}
 	aside := filepath.Join(dir.path, files.AsideName(s.tp, unique, suffix))
 	if dir.fs.Rename(s.path(), aside) != nil {
-		_ = dir.checkpoints.writeManifest() // so that a half-moved log is no damage; the keeper retries and reports
+		_ = dir.checkpoints.writeManifest() // so that a half-moved log is no damage; the checkpointer retries and reports
 		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
 			return d.removeInPlace(s, suffix, err)
 		}
@@ -120,13 +119,12 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		dir.reaper.add(dir.scheduleStray(aside))
 		return dir.fs.SyncDir(dir.path)
 	}
-	// Not synced: topics have thousands of partitions, and a name that comes back after a power cut is that of a topic
-	// nobody knows, or has another topic's id.
+	// No sync: a topic may have thousands of partitions. A name that returns after a power cut is recognized as a stray.
 	dir.reaper.add(deletedDir{path: aside, due: d.o.Mono().Add(delay)})
 	return nil
 }
 
-// removeInPlace handles a directory that cannot be moved. A stray is left alone: it may be somebody's only copy.
+// removeInPlace handles a directory that cannot be moved. A stray is left alone: it may be the only copy.
 func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 	if suffix == files.SuffixStray {
 		d.o.Logger.Warn("log cannot be set aside and stays where it is", "dir", s.path(), "err", cause)
@@ -136,7 +134,7 @@ func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 	return drainDir(fsys, s.path(), func(name string) error { return fsys.RemoveAll(filepath.Join(s.path(), name)) })
 }
 
-// scheduleStray says when a directory that was set aside is to be deleted. One without a note of the time gets one.
+// scheduleStray returns the deletion time of a stray. It writes strayFile if that is missing.
 func (dir *directory) scheduleStray(path string) deletedDir {
 	now := dir.clock.now()
 	since := now
@@ -158,7 +156,7 @@ type deletedDir struct {
 	stray bool
 }
 
-// reaper holds what is to be unlinked in one directory.
+// reaper holds the partition directories that wait to be unlinked in one log directory.
 type reaper struct {
 	mu struct {
 		sync.Mutex
@@ -189,7 +187,7 @@ func (r *reaper) takePostponed() (all []files.TopicPartition) {
 	return all
 }
 
-// take removes and returns what is due, and says when the next one is.
+// take removes and returns the directories that are due, and the time until the next one.
 func (r *reaper) take(now time.Time) (due []deletedDir, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -227,7 +225,7 @@ func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
 	for {
 		due, wait := dir.reaper.take(d.o.Mono())
 		if len(due) > 0 {
-			_ = dir.checkpoints.writeManifest() // it must not list what is unlinked now; the keeper retries and reports
+			_ = dir.checkpoints.writeManifest() // it must not list what is unlinked now; the checkpointer retries and reports
 		}
 		for i, x := range due {
 			if ctx.Err() != nil {

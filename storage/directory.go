@@ -18,26 +18,26 @@ const lockFile = ".lock"
 type directory struct {
 	*env
 	path  string // as configured
-	key   string // absolute: what siblings know it by
+	key   string // absolute path, as the start records list it
 	fs    watchedFS
 	watch *diskWatch
 	lock  io.Closer
-	disk  vfs.Disk // nil where there is no such thing; open from before the first log is until unlock
+	disk  vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
 	id    uuid.UUID
 	gone  atomic.Bool // takeOffline has done its work
 
-	scanned bool // what it holds is known: it was usable at start
-	clean   bool // the last run ended with a clean stop
+	scanned bool // it was readable at start, so its partitions are known
+	clean   bool // the last run ended with a clean shutdown
 	doubts  dirstate.Doubts
 	marking sync.Once            // of markFailed
 	start   dirstate.StartRecord // of this run
 
-	count           int                     // guarded by slotTable.mu: of its slots
+	count           int                     // number of slots; guarded by slotTable.mu
 	slots           atomic.Pointer[[]*slot] // of this directory, in order; nil when the map changed
-	total, free     atomic.Int64            // bytes of the disk at the last look; -1 not known
+	total, free     atomic.Int64            // bytes at the last measurement; -1 if unknown
 	ballasted       atomic.Bool             // the ballast file is there
-	loggedNoBallast bool                    // the log says that the ballast cannot be made; of measure alone
-	loggedFull      bool                    // the log says that the reserve is reached; of measure alone
+	loggedNoBallast bool                    // only measureSpace uses it
+	loggedFull      bool                    // only measureSpace uses it
 
 	checkpoints checkpointer
 	syncs       syncScheduler
@@ -55,7 +55,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
 	dir.checkpoints = checkpointer{env: &d.env, dir: dir, stale: map[files.TopicPartition]bool{}}
 	dir.syncs = syncScheduler{env: &d.env, dir: dir}
-	w.notify = func() { d.failures <- dir } // has room for one of each
+	w.notify = func() { d.failures <- dir } // never blocks: one place per directory
 	w.budget.Store(unlimitedBudget)
 	dir.total.Store(-1)
 	dir.free.Store(-1)

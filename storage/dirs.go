@@ -1,6 +1,3 @@
-// Package storage keeps the logs of a broker's partitions in Apache Kafka's layout, byte for byte: a Log is one
-// partition, Dirs the directories that hold them. It finds its way back after a crash at any moment, tells a torn tail
-// from damage, and never serves or acknowledges what a failed disk may have dropped.
 package storage
 
 import (
@@ -48,7 +45,7 @@ type FoundLog struct {
 	files.TopicPartition
 	TopicID    uuid.UUID // zero when partition.metadata is missing or damaged
 	Dir        string    // path of the log directory that holds it
-	Start, End int64     // from the clean marker or the checkpoints; End -1 when not known without opening
+	Start, End int64     // from the clean marker or the checkpoints; End -1 when unknown without opening
 }
 
 // DirInfo describes a log directory.
@@ -56,7 +53,7 @@ type DirInfo struct {
 	Path          string
 	ID            uuid.UUID
 	Err           error // not nil: offline, and why
-	Total, Usable int64 // bytes of the filesystem; -1 when not known
+	Total, Usable int64 // bytes of the file system; -1 when unknown
 	Logs          []LogInfo
 }
 
@@ -65,11 +62,11 @@ type LogInfo struct {
 	files.TopicPartition
 	TopicID uuid.UUID
 	Size    int64
-	Future  bool  // on its way here from another directory
-	Lag     int64 // offsets that are missing here, of one that is on its way
+	Future  bool  // a copy that is being moved here
+	Lag     int64 // offsets that the copy lacks
 }
 
-// OpenDirs locks the directories, checks whose they are and reads what the last run left in them. It opens no log. A
+// OpenDirs locks the directories, checks their owner and reads what the last run left in them. It opens no log. A
 // directory that cannot be used is offline; it is an error if all are, if one belongs to another cluster or node
 // (*ForeignDirError), or if another process has one (vfs.ErrLocked).
 func OpenDirs(o DirsOptions) (*Dirs, error) {
@@ -164,8 +161,7 @@ func (d *Dirs) OnOffline(f func(path string, err error, lost []files.TopicPartit
 	d.table.mu.onOffline = append(d.table.mu.onOffline, f)
 }
 
-// takeOffline gives a directory up: nothing is written to it any more, its logs are abandoned and whoever wants to know
-// is told. Later calls for the same directory do nothing.
+// takeOffline stops all I/O in a directory, calls the OnOffline callbacks and abandons its logs. It acts only once.
 func (d *Dirs) takeOffline(dir *directory, err error) {
 	dir.watch.fail(err)
 	if dir.gone.Swap(true) {
@@ -193,8 +189,8 @@ func (d *Dirs) takeOffline(dir *directory, err error) {
 // ErrClosed refuses work after Close.
 var ErrClosed = errors.New("log directories are closed")
 
-// Run syncs, tends, checkpoints and deletes until ctx ends, and returns when all of that has ended. It does not wait for
-// a disk that hangs.
+// Run does the background work until ctx ends: syncs, checkpoints, retention, compaction, scrubbing and moves. It waits
+// for that work to stop, except on a hung disk.
 func (d *Dirs) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, dir := range d.dirs {

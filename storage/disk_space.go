@@ -11,11 +11,11 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// unlimitedBudget is the budget of a disk whose size is not known.
+// unlimitedBudget is the budget of a disk whose size is unknown.
 const unlimitedBudget = 1 << 62
 
-// measureSpace looks at the disk and sets the budget until the reserve. Appends are refused from the reserve on and admitted
-// again when a little more than it is free, so that the two do not alternate.
+// measureSpace reads the free space and sets the write budget. Appends stop at the reserve and resume slightly above it,
+// to avoid flapping.
 func (dir *directory) measureSpace() {
 	total, free, err := dir.fs.Space(dir.path)
 	if err != nil {
@@ -42,18 +42,18 @@ func (dir *directory) measureSpace() {
 	}
 }
 
-// nextMeasure is when to look again: before a fast disk could fill what is left twice over.
+// nextMeasure returns the time until the next measurement: half of what a fast disk needs to use up the budget.
 func (dir *directory) nextMeasure() time.Duration {
 	const fastest = 1 << 30 // bytes a second
 	left := time.Duration(float64(max(0, dir.watch.budget.Load())) / fastest * float64(time.Second) / 2)
 	return min(max(left, 250*time.Millisecond), 2*time.Second)
 }
 
-// ballastFile takes room on the disk only to give it up: when others have filled the disk, the checkpoints and the
-// metadata log can still be written.
+// ballastFile holds spare disk space. It is deleted when the disk is full, so that checkpoints and the metadata log can
+// still be written.
 const ballastFile = "karst.ballast"
 
-// updateBallast keeps the file of a directory as the disk has room for it. Called by measure alone.
+// updateBallast creates or deletes the ballast according to the free space. Only measureSpace calls it.
 func (dir *directory) updateBallast(free, room int64) {
 	size := dir.o.Ballast
 	switch {
@@ -70,7 +70,7 @@ func (dir *directory) updateBallast(free, room int64) {
 	}
 }
 
-// dropBallast gives the room up. It tells whether there was any.
+// dropBallast deletes the ballast and reports whether that freed space.
 func (dir *directory) dropBallast() bool {
 	if !dir.ballasted.Swap(false) {
 		return false
@@ -80,14 +80,14 @@ func (dir *directory) dropBallast() bool {
 	return err == nil
 }
 
-// MakeRoom gives up what is kept in log directories whose disk is all but full. Whoever starts calls it before
-// anything is written, in these directories or beside them: a broker could not come up again on the disk that it filled.
+// MakeRoom deletes the ballast of log directories whose disk is almost full. Call it before any other write at startup, so
+// that a broker can restart on a full disk.
 func MakeRoom(fsys vfs.FS, paths []string, logger *slog.Logger) {
 	for _, path := range paths {
 		name := filepath.Join(path, ballastFile)
 		i, err := fsys.Stat(name)
 		if err != nil {
-			continue // none was kept, or the directory is not there: whoever opens it tells
+			continue // no ballast; OpenDirs reports a missing directory
 		}
 		if _, free, err := fsys.Space(path); err != nil || free >= i.Size()/2 {
 			continue

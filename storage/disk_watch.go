@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// diskWatch sees every file operation in one log directory. After the first I/O error, or when it is told to fail, no
-// operation reaches the disk any more: a failed sync cannot be tried again, since the second one might succeed without
-// the data (Linux drops the pages it could not write). It also measures how long operations take and how much is written.
+// diskWatch observes every file operation in one log directory, and measures durations and bytes written. After the first
+// I/O error it refuses all operations: Linux drops the pages that it could not write, so a retried sync might succeed
+// without the data.
 type diskWatch struct {
 	path   string
 	failed atomic.Pointer[files.OfflineError]
@@ -29,22 +29,21 @@ type diskWatch struct {
 
 	noSendfile, noDirSync atomic.Bool // the file system does not support the call
 
-	// running has the start, in ns since base, of each operation that writes or syncs; 0 is a free place. More than
-	// there are places at a time are not measured, but then the others are.
+	// running holds the start times of the writes and syncs in flight, in ns since base; 0 is a free place. Operations that
+	// find no place are only counted.
 	running [64]atomic.Int64
 	next    atomic.Uint32
-	whole   atomic.Int64 // the same of a sync of the whole filesystem
+	whole   atomic.Int64 // start time of a sync of the whole file system
 
 	unmeasured atomic.Int32                     // running operations that found no place
 	stalled    atomic.Pointer[files.StallError] // set while an operation is overdue
 
-	// budget is how many bytes may be written until the disk's reserve is touched, counted down from the last look at the
-	// disk; full says that there are none.
+	// budget counts down the bytes that may be written before the disk's reserve is reached. full is set when it runs out.
 	budget atomic.Int64
 	full   atomic.Bool
 }
 
-// fail makes err the answer to everything from now on. Only the first call counts.
+// fail makes all later operations fail with err. Only the first call counts.
 func (w *diskWatch) fail(err error) {
 	var already *files.OfflineError
 	if !errors.As(err, &already) {
@@ -63,7 +62,7 @@ func (w *diskWatch) refuse() error {
 	return nil
 }
 
-// begin notes the start of an operation; the result is for end.
+// begin records the start of an operation; the result is for end.
 func (w *diskWatch) begin() int {
 	at := max(1, int64(w.mono().Sub(w.base)))
 	i := int(w.next.Add(1)) % len(w.running)
@@ -96,7 +95,7 @@ func (w *diskWatch) longest() time.Duration {
 	return w.since(oldest)
 }
 
-// longestOfAll is longest, and how long a sync of the whole filesystem has taken.
+// longestOfAll is longest, including a sync of the whole file system.
 func (w *diskWatch) longestOfAll() time.Duration { return max(w.longest(), w.since(w.whole.Load())) }
 
 // since is how long ago an operation began; 0 for none.
@@ -133,7 +132,7 @@ func (w *diskWatch) timed(f func() error) error {
 	return w.failOnDiskFault(err)
 }
 
-// watchedFS is the filesystem that Dirs and its logs use in one directory. With a slot it is that log's.
+// watchedFS passes file operations through a diskWatch. With a slot, it also marks that slot's log as dirty on writes.
 type watchedFS struct {
 	inner vfs.FS
 	w     *diskWatch
@@ -183,13 +182,13 @@ func (f watchedFS) Remove(name string) error {
 }
 
 func (f watchedFS) RemoveAll(name string) error {
-	if err := f.w.refuse(); err != nil { // not timed: a large tree takes as long as it takes
+	if err := f.w.refuse(); err != nil { // not timed: a large tree may take long
 		return err
 	}
 	return f.w.failOnDiskFault(f.inner.RemoveAll(name))
 }
 
-// SyncDir and Sync: after a sync that failed for whatever reason nothing is known about what is on disk.
+// SyncDir fails the directory if the sync fails, because the state of the disk is then unknown.
 func (f watchedFS) SyncDir(name string) error {
 	err := f.w.timed(func() error { return f.inner.SyncDir(name) })
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) { // vboxsf, old cifs
@@ -215,9 +214,8 @@ func (f watchedFS) OpenDisk(name string) (vfs.Disk, error) {
 	return watchedDisk{disk, f.w, f}, nil
 }
 
-// watchedDisk is a whole filesystem under watch. How long its syncs take counts only when the process wants to end: what
-// other programs have written takes as long as it takes, and a disk that hangs also shows in the checkpoints, which are
-// written all the time.
+// watchedDisk passes syncs of the whole file system through a diskWatch. Their duration counts as a stall only at
+// shutdown, because it includes the data of other programs. The periodic checkpoints detect a hung disk anyway.
 type watchedDisk struct {
 	vfs.Disk
 	w  *diskWatch
@@ -252,8 +250,8 @@ func (f watchedFS) Space(name string) (total, free int64, err error) {
 	return total, free, f.w.failOnDiskFault(err)
 }
 
-// watchedFile is an open file under watch. Reads are not timed: a page that is slow to come is no stall of the disk's
-// writes, and most reads are served from memory.
+// watchedFile passes the operations of a file through a diskWatch. Reads are not timed: most come from memory, and a slow
+// one does not stall writes.
 type watchedFile struct {
 	vfs.File
 	w    *diskWatch

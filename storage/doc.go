@@ -1,8 +1,7 @@
-// Package storage keeps the logs of partitions in Apache Kafka's directory and file formats: segments with their
-// indexes, producer state, leader epochs, checkpoints. A Log is one partition; Dirs is the log directories of a broker
-// with everything that happens to all logs (syncs, retention, deletion, recovery after a crash, a disk that fails or
-// fills up).
+// Package storage manages a broker's log directories. Dirs verifies their identity, and places, opens, moves and deletes
+// the logs in them. It schedules syncs, checkpoints, retention, compaction and scrubbing, and handles disks that fail,
+// stall or fill up.
 //
-// Offsets are int64 and ends are exclusive. A Log has one writer at a time and any number of readers, who never wait
-// for it. What an append has returned is in the page cache; what Sync has returned is on the disk.
+// One partition's log is a commitlog.Log. Packages files and dirstate have the file formats, package producer has the
+// rules for sequences and transactions, and package inspect has the offline tools.
 package storage

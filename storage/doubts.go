@@ -72,7 +72,7 @@ func (dir *directory) recordTrust(last *dirstate.State) error {
 	return err
 }
 
-// doubtLateRecovery records a doubt if a log may have holes although Start reports a clean stop or the same boot.
+// doubtLateRecovery records a doubt if a log may have holes although Start reports a clean shutdown or the same boot.
 func (s *slot) doubtLateRecovery() error {
 	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.Broken || len(s.dir.doubts.List()) > 0 {
 		return nil

@@ -26,8 +26,8 @@ func (e *ForeignDirError) Error() string {
 	return fmt.Sprintf("log directory %s belongs to %s %s, this is %s %s", e.Path, e.What, e.Got, e.What, e.Want)
 }
 
-// EmptyDirError says that a log directory of a node that ran before came up empty: a disk that is not mounted, most
-// likely. Filling it anew would hide the one that was there.
+// EmptyDirError says that a log directory is empty although the node has run before. Most likely its disk is not mounted,
+// and using the directory would hide that.
 type EmptyDirError struct{ Path string }
 
 func (e *EmptyDirError) Error() string {
@@ -38,8 +38,8 @@ func (e *EmptyDirError) Error() string {
 // newFile, made by hand in an empty directory, says that it is empty on purpose.
 const newFile = "karst.new"
 
-// identify locks all directories and settles whose they are. What it returns stops the start; a directory that cannot be
-// used is failed instead.
+// identify locks all directories and verifies their owner. A returned error stops the start; an unusable directory only
+// goes offline.
 func (st *startup) identify() error {
 	records := make([]*dirstate.StartRecord, len(st.dirs))
 	var empty []*directory
@@ -67,7 +67,7 @@ func (st *startup) identify() error {
 	return st.refuseCopies()
 }
 
-// lockAndIdentify locks one directory and reads whose it is; fresh when it has never belonged to anybody.
+// lockAndIdentify locks one directory and verifies its owner. fresh means that it has none yet.
 func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord) (fresh bool, err error) {
 	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.Existing && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
@@ -120,7 +120,7 @@ func (st *startup) checkOwner(dir *directory, m files.MetaProperties) error {
 	return nil
 }
 
-// isEmpty tells whether a directory without an owner is empty. One with partitions is not touched.
+// isEmpty reports whether a directory without an owner is empty. One with partitions is not touched.
 func (dir *directory) isEmpty() (bool, error) {
 	entries, err := dir.fs.ReadDir(dir.path)
 	if err != nil {
@@ -134,7 +134,7 @@ func (dir *directory) isEmpty() (bool, error) {
 	return true, nil
 }
 
-// adopt makes an empty directory one of this node's, unless it was one before under that path.
+// adopt initializes an empty directory, unless the node has used its path before.
 func (st *startup) adopt(dir *directory, records []*dirstate.StartRecord) error {
 	known, asked := false, false
 	for _, r := range records {
@@ -214,8 +214,8 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 	return dir.start.Write(dir.fs, dir.path)
 }
 
-// lostSibling finds a directory that the last run had and this one has not: its path, or "". One that is offline is not
-// lost; who asks for its logs is told.
+// lostSibling returns the path of a directory that the last run had and this one lacks, or "". An offline directory does
+// not count, because opening its logs fails.
 func (st *startup) lostSibling(last *dirstate.StartRecord) string {
 	if last == nil {
 		return ""

@@ -8,28 +8,26 @@ import (
 	"github.com/karstlog/karst/storage/dirstate"
 )
 
-// maxStarts bounds the list of starts in a directory: the one that is on record somewhere, and the newest ones.
+// maxStarts limits the runs in a start record. The last confirmed run and the newest ones are kept.
 const maxStarts = 32
 
-// Start is what the directories together say about this run of the process and the ones before it.
+// Start summarizes what the directories record about this run and earlier ones.
 type Start struct {
 	// Incarnation is this run: random, written into every directory before any log was opened.
 	Incarnation uuid.UUID
-	// Known are the runs that all directories know of: the last one that was confirmed and all since, this one included.
-	// Whoever has another one on record did not run with these directories: they are a copy, or new, or not all of those
-	// that there were.
+	// Known lists the runs that all directories record: the last confirmed one and all since, including this one. If the
+	// cluster has registered another run, these directories are a copy, new or incomplete.
 	Known []uuid.UUID
-	// Clean says that the run before ended with a clean stop, SameBoot that the machine has not been started again since:
-	// then what was written is there even if it was not synced. Both are about all directories, and true for new ones.
-	// Both are false while any of the runs since the one that was confirmed began without either: what was lost then is
-	// still missing, although the runs after it lost nothing more.
+	// Clean says that the previous run shut down cleanly. SameBoot says that the machine has not rebooted since, so unsynced
+	// writes survived. Both cover all directories and are true for new ones. Both are false if any run since the last
+	// confirmed one started without either, because its losses persist.
 	Clean, SameBoot bool
 	// Doubts lists why the logs may be incomplete in spite of Clean or SameBoot. It is complete after OpenAll, and it
 	// survives restarts until ConfirmStart.
 	Doubts []string
 }
 
-// Start tells about this run.
+// Start describes this run.
 func (d *Dirs) Start() Start {
 	s := Start{Incarnation: d.incarnation, Clean: true, SameBoot: true}
 	first := true
@@ -39,7 +37,7 @@ func (d *Dirs) Start() Start {
 			s.Doubts = append(s.Doubts, err.Error())
 		}
 		if dir.start.Incarnation.IsZero() {
-			s.Clean, s.SameBoot = false, false // what it holds is not known
+			s.Clean, s.SameBoot = false, false // what it holds is unknown
 			continue
 		}
 		if dir.start.Previous == nil {
@@ -57,7 +55,7 @@ func (d *Dirs) Start() Start {
 	return s
 }
 
-// ConfirmStart forgets the runs before this one, and all doubts: it is the one on record now.
+// ConfirmStart clears the earlier runs and all doubts. Call it once the cluster has registered this run.
 func (d *Dirs) ConfirmStart() error {
 	d.confirmed.Store(true)
 	var errs []error
@@ -71,14 +69,14 @@ func (d *Dirs) ConfirmStart() error {
 	return errors.Join(errs...)
 }
 
-// startsAfter are the runs that the record of this one names, given the record of the last one.
+// startsAfter returns the earlier runs to list in the record that follows last.
 func startsAfter(last *dirstate.StartRecord) []uuid.UUID {
 	if last == nil {
 		return nil
 	}
 	known := append(slices.Clone(last.Known), last.Incarnation)
 	if n := len(known); n > maxStarts {
-		known = slices.Delete(known, 1, n-maxStarts+1) // the first one may be the one on record
+		known = slices.Delete(known, 1, n-maxStarts+1) // the first may be the registered one
 	}
 	return known
 }

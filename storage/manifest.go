@@ -46,7 +46,7 @@ func (c *checkpointer) writeManifest() error {
 	return nil
 }
 
-// recordOpened brings checkpoints and manifests up to date with logs that were just created or recovered. The keeper
+// recordOpened brings checkpoints and manifests up to date with logs that were just created or recovered. The checkpointer
 // retries what fails.
 func (d *Dirs) recordOpened(jobs []openJob) {
 	for _, dir := range d.dirs {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// dirsMetrics counts what happens in the log directories. What can be looked up is looked up when somebody asks.
+// dirsMetrics holds the storage metrics. Gauges are computed at scrape time.
 type dirsMetrics struct {
 	d          *Dirs
 	registry   prometheus.Registerer
@@ -151,7 +151,7 @@ func (dir *directory) damagedLogs() (n int) {
 	return n
 }
 
-// blockedLogs counts the logs of a directory that something keeps larger than they should be.
+// blockedLogs counts the logs with blocked retention or compaction, and the affected bytes.
 func (dir *directory) blockedLogs() (logs, bytes int64) {
 	for _, l := range dir.table.logsOf(dir) {
 		if h := l.Held(); h != nil {
@@ -162,7 +162,7 @@ func (dir *directory) blockedLogs() (logs, bytes int64) {
 	return logs, bytes
 }
 
-// unsyncedAge is how long ago the oldest byte was written that is not on disk.
+// unsyncedAge returns the age of the oldest unsynced append.
 func (dir *directory) unsyncedAge() time.Duration {
 	var oldest time.Time
 	for _, l := range dir.table.logsOf(dir) {

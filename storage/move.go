@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -26,7 +27,7 @@ type NoSuchLogError struct{ TopicPartition files.TopicPartition }
 
 func (e *NoSuchLogError) Error() string { return "there is no log of " + e.TopicPartition.String() }
 
-// mover is the queue of partitions that go to another directory.
+// mover moves logs between directories, one at a time.
 type mover struct {
 	*env
 	logOptions func(*slot, commitlog.Config) commitlog.Options
@@ -36,30 +37,30 @@ type mover struct {
 		waiting []moveJob
 		running *moveJob
 		lag     int64  // of the running one, in offsets
-		size    int64  // what is copied of it, bytes
+		size    int64  // bytes copied so far
 		cancel  func() // ends the running one
 	}
 	wake chan struct{}
-	rate atomic.Int64 // bytes a second of what is copied; see SetMoveRate
+	rate atomic.Int64 // bytes per second; see SetMoveRate
 	free time.Time    // by the monotonic clock: when the next bytes may go
 }
 
-// unlimitedMoves is the least rate that is no limit.
+// unlimitedMoves is the lowest rate that counts as unlimited.
 const unlimitedMoves = 1 << 50
 
-// SetMoveRate bounds the bytes a second that moves between directories copy, also of one that is running. A move to which
-// this leaves less than what is appended meanwhile does not come to its end.
+// SetMoveRate limits the rate of moves between directories, including a running one. A move never completes if its log
+// grows faster.
 func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.mover.rate.Store(bytesPerSecond) }
 
 func (mv *mover) limited() bool { return mv.rate.Load() < unlimitedMoves }
 
-// Pauses shorter than the first are saved up; after the second the rate is looked at again.
+// Shorter pauses are accumulated. Longer ones are split, so that a new rate takes effect.
 const (
 	shortestMovePause = 10 * time.Millisecond
 	longestMovePause  = time.Second
 )
 
-// pace counts n bytes as copied and returns when more may be. Only the one goroutine that moves calls it.
+// pace throttles the copying of n bytes. Only the goroutine of run calls it.
 func (mv *mover) pace(ctx context.Context, n int64) error {
 	for left := float64(n); left > 0 && mv.limited(); {
 		rate := float64(max(mv.rate.Load(), 1))
@@ -71,24 +72,12 @@ func (mv *mover) pace(ctx context.Context, n int64) error {
 		mv.free = mv.free.Add(time.Duration(part / rate * float64(time.Second)))
 		left -= part
 		if pause := mv.free.Sub(now); pause >= shortestMovePause {
-			if err := sleep(ctx, pause); err != nil {
-				return err
+			if !tick.Sleep(ctx.Done(), pause) {
+				break
 			}
 		}
 	}
 	return ctx.Err()
-}
-
-// sleep waits for d, or for ctx to end.
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 type moveJob struct {
@@ -96,11 +85,10 @@ type moveJob struct {
 	to *directory
 }
 
-// Move takes a partition's log to the log directory at path, while it is written to and read from (KIP-113). It returns
-// at once: the move is done in its turn, and Describe tells how far it is. A move to where the log is calls off one that
-// was asked for before. A move that a stop of the process interrupts is forgotten.
+// Move queues the move of a log to the log directory at path (KIP-113). The log stays in use, and Describe shows the
+// progress. A move to the current directory cancels an earlier request. Moves do not survive a restart.
 //
-// Errors: *NoSuchDirError, *NoSuchLogError, *OfflineError, ErrClosed.
+// Errors: *NoSuchDirError, *NoSuchLogError, *files.OfflineError, ErrClosed.
 func (d *Dirs) Move(tp files.TopicPartition, path string) error {
 	var to *directory
 	for _, dir := range d.dirs {
@@ -139,7 +127,7 @@ func (mv *mover) add(j moveJob) {
 	notify(mv.wake)
 }
 
-// drop calls off what was asked for before.
+// drop cancels a queued or running move of tp.
 func (mv *mover) drop(tp files.TopicPartition) {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
@@ -287,7 +275,7 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 		mv.o.Logger.Warn("checkpoint not written", "dir", j.to.path, "err", err)
 	}
 	n.markDirty()
-	n.requestSync() // for who asked for one at the old place
+	n.requestSync() // a request may be pending in the old directory
 	mv.table.release(n)
 	return nil
 }

@@ -21,9 +21,8 @@ type OpenRequest struct {
 	New     bool // the partition was made just now: it cannot be in a directory that is offline
 }
 
-// Open returns the log of tp, with topic id id. One that is on disk is opened, and recovered if the last run crashed. If
-// it is of another topic with that name, it is set aside. Otherwise the log is made, in the directory with the fewest.
-// But a log that may lie in a directory that is offline is not made anew: *OfflineError.
+// Open returns the log of tp. An existing log is opened, and recovered after a crash; if it has another topic id, it is
+// set aside. A missing log is created, unless it may be in an offline directory: that is a *files.OfflineError.
 func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (*commitlog.Log, error) {
 	var log *commitlog.Log
 	var err error
@@ -32,19 +31,19 @@ func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (
 	return log, errors.Join(oerr, err)
 }
 
-// openJob is one request on its way.
+// openJob is one request in progress.
 type openJob struct {
 	r       OpenRequest
 	slot    *slot // claimed from prepare to the end
 	made    bool
-	durable bool // what the directory holds is on disk
+	durable bool // syncDisks has synced the log's files
 	log     *commitlog.Log
 	err     error
 }
 
-// OpenAll opens many logs at a time and hands over each as soon as it is there, on the caller's goroutine. Logs that must
-// be recovered are read by as many goroutines as RecoveryThreads says per directory, but never by all processors. What
-// is wrong with one log, a *StallError included, is given to each; OpenAll itself fails only when ctx ends, and then each has heard of all.
+// OpenAll opens logs in parallel and passes every log or its error to each, on the caller's goroutine. Recovery uses
+// RecoveryThreads per directory and leaves one processor free. OpenAll itself fails only if ctx ends; each is still called
+// for every request.
 func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
 	jobs := make([]openJob, len(rs))
 	seen := make(map[files.TopicPartition]bool, len(rs))
@@ -78,7 +77,7 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	return ctx.Err()
 }
 
-// sync asks for a sync of the logs of which something was left to it.
+// syncOpened requests a sync of the logs whose recovery has deferred one.
 func (d *Dirs) syncOpened(jobs []openJob) {
 	for _, dir := range d.dirs {
 		var ask []*slot
@@ -110,8 +109,8 @@ func inParallel(workers, n int, f func(i int)) {
 	wg.Wait()
 }
 
-// prepare claims the slot and sees to it that the right directory is there, with its partition.metadata. Of a new one
-// neither name is durable yet.
+// prepare claims the slot and ensures that the partition's directory and partition.metadata exist. New ones are not
+// durable yet.
 func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
@@ -150,15 +149,15 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 	case s.hint.Missing:
 		j.err = files.MissingDirectory(s.path())
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
-		// Of Kafka before 2.8, interrupted when it was made, or damaged.
+		// Kafka before 2.8 wrote the directory, its creation was interrupted, or the file is damaged.
 		if j.err = files.WritePartitionMetadata(s.dir.fs, s.path(), files.PartitionMetadata{TopicID: j.r.TopicID}); j.err == nil {
 			d.table.assign(s, s.dir, j.r.TopicID)
 		}
 	}
 }
 
-// changeTopic sets aside a log whose topic was deleted and made anew under its name, and returns the slot for the new
-// one. If that log was found in another directory, the slot is that one's.
+// changeTopic sets aside the log of an earlier topic with the same name and returns the slot for the new one. It uses a
+// duplicate in another directory if that has the right id.
 func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	d.o.Logger.Warn("log of an earlier topic of that name is set aside",
 		"topic", s.tp.Topic, "partition", s.tp.Partition, "dir", s.dir.path, "id", s.id, "want", id)
@@ -176,17 +175,13 @@ func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
 	return n, nil
 }
 
-// syncDisks makes durable what recovery is about to read of many logs, by one sync of the filesystem instead of some for
-// each log.
+// syncDisks syncs the file system once before many logs are recovered, which saves several syncs per log.
 //
-// What recovery finds was written by a process that was killed. It may stand in the page cache alone, and a power cut
-// after this start could still take it away, or the names of files. But nobody writes to a log before it is opened: all
-// that recovery reads was written before this sync, so that after it, all that is read is on disk. What recovery itself
-// changes, it syncs itself. The sync comes anew with each OpenAll, so that it also covers what was changed by an earlier
-// attempt to open the same log. When the machine lost power instead, what recovery reads comes from the disk.
+// A killed process may have left records and file names only in the page cache, where a power cut could still lose them.
+// Nothing writes to a log before it is opened, so this sync covers all that recovery reads. Recovery syncs its own
+// changes. Each OpenAll syncs again, to cover the changes of an earlier attempt.
 //
-// A page that the system could not write for the process before is told to the first who asks, here as with a sync of its
-// file.
+// Like fsync, this sync reports a write-back error that the previous process never saw.
 func (d *Dirs) syncDisks(jobs []openJob) {
 	of := map[*directory][]*openJob{}
 	for i := range jobs {
@@ -256,7 +251,7 @@ func (d *Dirs) finish(ctx context.Context, j *openJob, gates map[*directory]chan
 	d.table.slotOf.Store(j.log, s)
 }
 
-// logOptions is everything a log is told by its directory.
+// logOptions returns the options with which a slot's log is opened.
 func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 	dir := s.dir
 	return s.hint.Apply(commitlog.Options{

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/storage/dirstate"
 )
 
-// DirsOptions says which log directories there are and how they are kept.
+// DirsOptions configure the log directories.
 type DirsOptions struct {
 	FS    vfs.FS
 	Paths []string // log.dirs
@@ -26,11 +26,11 @@ type DirsOptions struct {
 
 	ClusterID string // a directory of another cluster is refused
 	NodeID    int32  // a directory of another node is refused
-	// Existing says that this node ran before. A directory that comes up empty then is a disk that is not mounted, and
-	// offline, unless the other directories know that its path is new.
+	// Existing says that this node has run before. An empty directory is then taken for an unmounted disk and is offline,
+	// unless the other directories show that its path is new.
 	Existing bool
 
-	Incarnation uuid.UUID // of this run of the process; zero: drawn
+	Incarnation uuid.UUID // of this run; zero generates one
 
 	Wall, Mono func() time.Time // nil is time.Now
 	Uptime     func() time.Time // like Mono, but it also runs during suspend; nil is Mono if that is set, else the system's
@@ -41,8 +41,8 @@ type DirsOptions struct {
 
 	MaxOpenFiles    int // cap on open files and maps of all logs; 0 is half of the descriptor limit, at most 10,000
 	RecoveryThreads int // num.recovery.threads.per.data.dir; 0 is 2. All directories together leave one processor free
-	// ManyLogs is from how many logs on one sync of the whole filesystem takes the place of one for each log; 0 is 200. It
-	// also waits for what others have written there.
+	// ManyLogs is the number of logs at which one sync of the whole file system replaces their own syncs; 0 is 200. Such a
+	// sync also waits for the data of other programs.
 	ManyLogs              int
 	SyncWorkers           int           // most syncs at a time in one directory; 0 is 8
 	RetentionInterval     time.Duration // log.retention.check.interval.ms; 0 is 5 minutes
@@ -50,21 +50,19 @@ type DirsOptions struct {
 	RecoveryPointInterval time.Duration // log.flush.offset.checkpoint.interval.ms; 0 is 1 minute
 	StrayKeep             time.Duration // how long the log of an unknown partition is kept; 0 is 7 days
 	DirsLimits
-	// Ballast is the size of a file in each directory that is given up when the disk is all but full, so that the
-	// checkpoints and what else must be written finds room; 0 is none.
+	// Ballast is the size of a spare file in each directory, which is deleted when the disk is almost full; 0 for none.
 	Ballast int64
 
 	Cleaner CleanerOptions // of compacted logs
-	Scrub   ScrubOptions   // re-reads what lies on disk
+	Scrub   ScrubOptions   // background verification of checksums
 
 	// OnSynced is called, without locks, after a sync of a log, with the end that is now on disk.
 	OnSynced func(l *commitlog.Log, end int64)
-	// OnDamaged is called, without locks, when the scrubber, the cleaner or a read found bytes in a log that are not what was
-	// written: once for each log, until it is rebuilt (TruncateAll) or opened again. A leader resigns and a follower
-	// rebuilds; nil only reports it.
+	// OnDamaged is called, without locks, when the scrubber, compaction or a read finds damage. It is called once per log
+	// until that is emptied or reopened. A leader then resigns and a follower rebuilds. With nil the damage is only logged.
 	OnDamaged func(l *commitlog.Log, d commitlog.Damage)
-	// OnSound is called by the scrubber, without locks, with ranges that it found as they were written, save those of
-	// compacted logs: they may be compared with other replicas'. The scrubber goes on when it returns.
+	// OnSound is called by the scrubber, without locks, with each intact range of an uncompacted log, for comparison with
+	// other replicas. The scrubber waits for it.
 	OnSound func(ctx context.Context, l *commitlog.Log, s commitlog.Sum)
 }
 
@@ -76,15 +74,14 @@ type DirsLimits struct {
 	Cordoned      []string      // cordoned.log.dirs: paths that get no new logs
 }
 
-// SetLimits replaces the limits of directories that are in use. A new reserve counts from the next look at the disk on,
-// which is two seconds away at most; a new interval for syncs counts within ten seconds for what was written before.
+// SetLimits replaces the limits at run time. A new reserve applies within two seconds, a new flush interval within ten.
 func (d *Dirs) SetLimits(l DirsLimits) {
 	d.limits.Store(&l)
 	notify(d.limitsChanged)
 }
 
-// DiskReserve is what stays free on a disk: appends are refused before it is used. Percent of the disk's size, but at
-// most MaxBytes; without Percent just MaxBytes. The zero value means 5 %, at most 10 GiB; a negative MaxBytes, nothing.
+// DiskReserve is the disk space that appends must leave free: Percent of the disk, at most MaxBytes, or MaxBytes if
+// Percent is 0. The zero value means 5 %, at most 10 GiB. A negative MaxBytes means no reserve.
 type DiskReserve struct {
 	Percent  float64
 	MaxBytes int64

@@ -31,8 +31,8 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	dir.await(ended)
 }
 
-// Close is the clean stop, after Run has returned: all logs are synced and closed, checkpoints and the markers that make
-// recovery unnecessary are written. A directory in which anything fails is left without marker, and recovered next time.
+// Close shuts down cleanly, after Run has returned. It syncs and closes all logs, then writes the checkpoints and the
+// clean shutdown markers. A directory in which a step fails gets no marker and is recovered at the next start.
 func (d *Dirs) Close() error {
 	d.table.mu.Lock()
 	if d.table.mu.closed {
@@ -57,7 +57,7 @@ func (dir *directory) closeWithTimeout() error {
 	}
 	if dir.offline() != nil {
 		dir.unlock()
-		return nil // was told already
+		return nil // already reported
 	}
 	ended, left := make(chan struct{}), error(nil)
 	go func() {

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// ScrubOptions say how fast what lies on disk is read again to find bytes that rotted. The zero value reads nothing.
+// ScrubOptions configure the background verification of checksums. The zero value disables it.
 type ScrubOptions struct {
 	Interval       time.Duration // from the beginning of one round to that of the next; 0 is a week
 	BytesPerSecond int64         // of each directory; 0 does not scrub
@@ -16,8 +16,8 @@ type ScrubOptions struct {
 // scrubDelay is from the start of the process to the first round.
 const scrubDelay = time.Minute
 
-// runScrubber reads all closed segments of a directory again, slowly, and compares checksums: sending a file to a client
-// never looks at its bytes, so that a flipped bit would be served for years.
+// runScrubber slowly verifies the checksums of a directory's closed segments. Fetches do not verify them, so a flipped bit
+// could otherwise be served for years.
 func (dir *directory) runScrubber(ctx context.Context) {
 	o := dir.o.Scrub
 	if o.BytesPerSecond <= 0 {
@@ -64,7 +64,7 @@ func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, w commitlo
 	}
 }
 
-// reportDamage notes that a log is damaged and tells whoever can do something about it, once.
+// reportDamage marks a log as damaged and calls OnDamaged, once.
 func (e *env) reportDamage(l *commitlog.Log, dmg commitlog.Damage) {
 	if !l.MarkDamaged(dmg) {
 		return

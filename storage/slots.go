@@ -12,24 +12,24 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// slot is the place of one partition: its directory on disk and, when open, its log. dir is nil until it is settled, and
-// does not change then: a partition that leaves its directory leaves its slot.
+// slot ties a partition to its log directory and its open log. dir is set once: a partition that moves or is removed gets
+// a new slot.
 type slot struct {
 	tp         files.TopicPartition
-	dir        *directory     // guarded by slotTable.mu until settled
-	id         uuid.UUID      // guarded by slotTable.mu; zero when not known
-	hint       dirstate.Hints // of who has the slot
+	dir        *directory     // guarded by slotTable.mu until set
+	id         uuid.UUID      // guarded by slotTable.mu; zero when unknown
+	hint       dirstate.Hints // guarded by the claim
 	duplicates []*slot        // the same partition in other directories, found at start
 
-	busy chan struct{}  // guarded by slotTable.mu: not nil while somebody has the slot to open or remove the partition
+	busy chan struct{}  // guarded by slotTable.mu; not nil while the slot is claimed
 	log  *commitlog.Log // guarded by slotTable.mu
 
-	pendingSuffix string // of who has the slot: the suffix of a Delete or Stray that waits for a stall to end
+	pendingSuffix string // guarded by the claim; set while a Delete or Stray waits for a stall to end
 
 	syncing      syncState
 	dirty        dirtyMark
 	wrote        atomic.Int64     // bytes of the log since a sync of it began
-	checkpointed dirstate.Offsets // what the checkpoints on disk say, or unknownOffset; guarded by dir.checkpoints.keeping
+	checkpointed dirstate.Offsets // as on disk, or unknownOffset; guarded by checkpointer.mu
 
 	unlisted atomic.Bool // about to be set aside: the manifest leaves it out
 }
@@ -63,7 +63,7 @@ func (t *slotTable) get(tp files.TopicPartition) (*commitlog.Log, bool) {
 	return nil, false
 }
 
-// slotsOf lists the partitions of a directory in order. The list belongs to the directory and is not to be changed.
+// slotsOf lists the partitions of a directory in order. The list is cached and must not be changed.
 func (t *slotTable) slotsOf(dir *directory) []*slot {
 	if list := dir.slots.Load(); list != nil {
 		return *list
@@ -77,7 +77,7 @@ func (t *slotTable) slotsOf(dir *directory) []*slot {
 		}
 	}
 	slices.SortFunc(list, func(a, b *slot) int { return a.tp.Compare(b.tp) })
-	dir.slots.Store(&list) // still true: who changes the map holds the lock and forgets the list
+	dir.slots.Store(&list) // current: every change of the map clears it under the write lock
 	return list
 }
 
@@ -113,7 +113,8 @@ func (t *slotTable) logOf(s *slot) *commitlog.Log {
 	return s.log
 }
 
-// claim takes the slot of tp, made if it is missing, for the caller alone; it waits while somebody else has it.
+// claim gives the caller exclusive use of the slot of tp until release. It creates a missing slot and waits for a claimed
+// one.
 func (t *slotTable) claim(tp files.TopicPartition) (*slot, error) {
 	for {
 		t.mu.Lock()
@@ -147,7 +148,7 @@ func (t *slotTable) release(s *slot) {
 	}
 }
 
-// assign sets, once, where a slot's directory is, and whose. The caller has the slot.
+// assign sets the topic id of a claimed slot, and its directory if it has none.
 func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,7 +160,7 @@ func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	s.id = id
 }
 
-// replaceSlot puts a new slot without directory in the place of s. The claim on s goes over to it.
+// replaceSlot replaces s by a slot without a directory, which inherits the claim.
 func (t *slotTable) replaceSlot(s *slot) *slot {
 	n := newSlot(s.tp)
 	t.mu.Lock()

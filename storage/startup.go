@@ -52,7 +52,7 @@ func (st *startup) run() error {
 	return nil
 }
 
-// scan lists the partitions in a directory and takes what its checkpoints say about them.
+// scan reads a directory's recorded state and creates the slots of its partitions.
 func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	last, err := dirstate.Load(dir.fs, dir.path, st.o.BootID(), st.o.Logger)
 	if err != nil {
@@ -66,7 +66,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		path := filepath.Join(dir.path, e.Name())
 		tp, kind := files.ParseDirName(e.Name())
 		switch kind {
-		case files.SuffixDelete, files.SuffixFuture: // the log that a copy was being made of is in another directory
+		case files.SuffixDelete, files.SuffixFuture: // the source of an unfinished move is in another directory
 			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
 			dir.reaper.add(dir.scheduleStray(path))
@@ -97,7 +97,7 @@ func (st *startup) addFound(dir *directory, tp files.TopicPartition, last *dirst
 	if first := st.table.mu.slots[tp]; first != nil {
 		base, _ := lastFile(first)
 		drained := base < 0 && first.id.IsZero()                   // by moveFiles
-		if (s.id == first.id || drained) && longerThan(s, first) { // a move was interrupted, and went on in the other one
+		if (s.id == first.id || drained) && longerThan(s, first) { // an interrupted move left both
 			st.table.mu.slots[tp] = s
 			first.dir.count--
 			dir.count++
@@ -115,7 +115,7 @@ func (st *startup) addFound(dir *directory, tp files.TopicPartition, last *dirst
 	return nil
 }
 
-// longerThan tells whether the log of a goes further than that of b, as the names and sizes of the files have it.
+// longerThan reports whether the log of a is longer than that of b, by file names and sizes.
 func longerThan(a, b *slot) bool {
 	baseA, sizeA := lastFile(a)
 	baseB, sizeB := lastFile(b)
@@ -139,7 +139,7 @@ func lastFile(s *slot) (base, size int64) {
 	return base, size
 }
 
-// topicIDOf reads whose records a partition's directory holds; zero when that is not known.
+// topicIDOf reads a partition's topic id; zero if it is missing or damaged.
 func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	m, err := files.ReadPartitionMetadata(dir.fs, filepath.Join(dir.path, tp.String()))
 	var damaged *files.CorruptError
@@ -153,7 +153,7 @@ func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	return m.TopicID, err
 }
 
-// activate begins this run in a scanned directory: a new incarnation is written, then the marker of a clean stop is removed,
+// activate begins this run in a scanned directory: a new incarnation is written, then the marker of a clean shutdown is removed,
 // and both are on disk before any log is opened. A marker that cannot be removed would declare a later crash clean
 // (KAFKA-10101), so the directory is offline then.
 func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
@@ -178,7 +178,7 @@ func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
 	return nil
 }
 
-// addAbsent notes the recorded partitions that a directory does not hold. One that no other directory holds either keeps
+// addAbsent records the recorded partitions that a directory does not hold. One that no other directory holds either keeps
 // its slot, and so its checkpoints, until it is deleted or repaired.
 func (st *startup) addAbsent(dir *directory, last *dirstate.State) {
 	for tp, id := range last.Absent {

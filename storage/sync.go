@@ -18,22 +18,22 @@ type syncScheduler struct {
 	flushes dirtyStack
 }
 
-// syncState says where a slot stands with the sync workers.
+// syncState tracks a slot's queued or running sync.
 type syncState struct{ at atomic.Int32 }
 
 const (
 	syncIdle    = iota
-	syncQueued  // a worker will come; whatever was written so far is covered
-	syncRunning // a sync is under way; it may have missed what was written since it began
+	syncQueued  // a sync is queued and will cover all writes so far
+	syncRunning // a sync is in flight; it may have missed what was written since it began
 	syncAgain   // the same, and another one is wanted
 )
 
-// syncQueue holds the slots of one directory that wait for a sync worker. A slot stands in it at most once.
+// syncQueue holds the slots of one directory that wait for a sync worker, each at most once.
 type syncQueue struct {
 	mu struct {
 		sync.Mutex
 		waiting []*slot
-		sharing bool // a sync of many logs is under way
+		sharing bool // a sync of many logs is in flight
 	}
 	wake chan struct{}
 }
@@ -45,14 +45,14 @@ func (q *syncQueue) push(slots ...*slot) {
 	for range slots {
 		select {
 		case q.wake <- struct{}{}:
-		default: // as many workers as there are have been called
+		default: // all workers have been woken
 			return
 		}
 	}
 }
 
-// takeAll takes all that wait, if they are at least so many, for one who then calls shared. Until then the others leave
-// as many alone: they are for the next one.
+// takeAll empties the queue for a shared sync if it has at least many slots and none is running. The caller calls shared
+// when it is done.
 func (q *syncQueue) takeAll(many int) []*slot {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -70,7 +70,8 @@ func (q *syncQueue) shared() {
 	q.mu.sharing = false
 }
 
-// pop takes one; nil when none is waiting, or so many that they are left to who calls takeAll next.
+// pop returns the next slot. It returns nil if the queue is empty, or long enough for the next shared sync while one is
+// running.
 func (q *syncQueue) pop(many int) *slot {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -83,9 +84,8 @@ func (q *syncQueue) pop(many int) *slot {
 	return s
 }
 
-// RequestSync asks for a sync of l soon: everything appended before the call will be covered by one that begins after
-// it. Requests that come while one is waiting or running share the next (group commit). OnSynced tells the outcome; a
-// failure takes the directory offline.
+// RequestSync schedules a sync that covers all earlier appends to l. Concurrent requests share one sync (group commit).
+// OnSynced reports success; a failure takes the directory offline.
 func (d *Dirs) RequestSync(l *commitlog.Log) {
 	if s, ok := d.table.slotOf.Load(l); ok {
 		s.(*slot).requestSync()
@@ -98,7 +98,7 @@ func (s *slot) requestSync() {
 	}
 }
 
-// wantsSync notes that a sync is wanted and tells whether the caller has to put the slot into the queue.
+// wantsSync records that a sync is wanted and reports whether the caller has to put the slot into the queue.
 func (s *slot) wantsSync() bool {
 	for {
 		switch at := s.syncing.at.Load(); at {
@@ -152,7 +152,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	s.afterSync(l)
 }
 
-// afterSync sees to it that what was written or asked for during a sync gets another one.
+// afterSync schedules another sync for writes and requests that arrived during this one.
 func (s *slot) afterSync(l *commitlog.Log) {
 	if l != nil && s.dir.offline() == nil && !l.OldestUnsynced().IsZero() {
 		s.markDirty() // written meanwhile, or to be tried again
@@ -163,13 +163,13 @@ func (s *slot) afterSync(l *commitlog.Log) {
 	}
 }
 
-// dirtyMark tells whether a slot is known to the flusher.
+// dirtyMark reports whether a slot is known to the flusher.
 type dirtyMark struct {
 	on   atomic.Bool
 	next *slot // in the stack
 }
 
-// dirtyStack takes the slots that have something to flush, from under the locks of their logs, without a lock of its own.
+// dirtyStack is a lock-free stack of slots with unsynced writes. Appends push to it under their own lock.
 type dirtyStack struct {
 	top  atomic.Pointer[slot]
 	wake chan struct{}
@@ -214,11 +214,11 @@ func (sc *syncScheduler) runFlusher(ctx context.Context) {
 	}
 }
 
-// flushReview is how often a log with a longer interval is looked at: its settings may have changed.
+// flushReview is how often a log with a longer interval is rechecked, because its settings may change.
 const flushReview = 10 * time.Second
 
-// flushDue asks for a sync of what is due and returns how long the next one has time. When a log is due among many that
-// were written to, those that will be due soon come along: one sync is for all of them.
+// flushDue queues the syncs that are due and returns the time until the next. If many logs are dirty, it includes those
+// that are due soon, so that they share one sync.
 func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 	ahead := time.Duration(0)
 	if len(*due) >= sc.dir.sharedSyncThreshold() && !(*due)[0].checkAt.After(now) {
@@ -237,7 +237,7 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 			heap.Push(due, e)
 			continue
 		}
-		e.slot.dirty.on.Store(false) // a write from here on marks it again
+		e.slot.dirty.on.Store(false) // a write from now on marks it again
 		if e.slot.wantsSync() {
 			ask = append(ask, e.slot)
 		}
@@ -246,7 +246,7 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 	return wait
 }
 
-// never is a flush time that does not come.
+// never is a practically infinite duration.
 const never = 100 * 365 * 24 * time.Hour
 
 // flushAfter is how long after the first write a log is synced: half of flush.ms if the topic has it, of
@@ -267,10 +267,10 @@ func (sc *syncScheduler) flushAfter(s *slot) time.Duration {
 type dueSlot struct {
 	slot    *slot
 	since   time.Time // of the first write
-	checkAt time.Time // when to look at it
+	checkAt time.Time // next check
 }
 
-// dueHeap orders slots by when they are to be looked at.
+// dueHeap orders slots by their next check.
 type dueHeap []dueSlot
 
 func (h dueHeap) Len() int           { return len(h) }

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// sharedSyncThreshold is from how many logs on one sync of the whole filesystem takes their place, in a directory.
+// sharedSyncThreshold is the number of logs at which one sync of the whole file system replaces their own syncs.
 func (dir *directory) sharedSyncThreshold() int {
 	if dir.disk == nil {
 		return math.MaxInt
@@ -14,7 +14,7 @@ func (dir *directory) sharedSyncThreshold() int {
 	return dir.o.ManyLogs
 }
 
-// syncMany syncs the logs of slots, which were taken from the queue, by one sync of the whole filesystem.
+// syncMany syncs the logs of slots, which were taken from the queue, by one sync of the whole file system.
 func (sc *syncScheduler) syncMany(slots []*slot) {
 	began := sc.o.Mono()
 	type member struct {
@@ -57,7 +57,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	}
 }
 
-// syncAllOf syncs what is dirty in a directory at once, if it is much: each log has nothing to sync then.
+// syncAllOf syncs a directory's dirty logs with one shared sync, if there are enough of them.
 func (sc *syncScheduler) syncAllOf(slots []*slot) {
 	var dirty []*slot
 	for _, s := range slots {

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// ErrCrashed is the error of every operation after a crash that Faulty was told to make.
+// ErrCrashed is the error of every operation after a simulated crash.
 var ErrCrashed = errors.New("process crashed")
 
 var errAfterCrash = fmt.Errorf("%w before", ErrCrashed)
@@ -48,7 +48,7 @@ func Changes() []Kind {
 	return []Kind{Create, Write, Sync, Truncate, Rename, Remove, Mkdir, SyncDir, SyncDisk}
 }
 
-// Op is one operation on a filesystem.
+// Op is one operation on a file system.
 type Op struct {
 	Kind Kind
 	Path string
@@ -74,7 +74,7 @@ func (o Op) String() string {
 // sync leaves pages that count as clean but never reach the disk, as on Linux.
 type Fault struct{ Err error }
 
-// Faulty passes operations on to another filesystem, numbers and records them, and fails those it is told to.
+// Faulty wraps another file system. It counts and records operations and injects faults.
 type Faulty struct {
 	inner FS
 	mu    struct {
@@ -116,8 +116,8 @@ func (f *Faulty) SetHook(hook func(Op) *Fault) {
 // FailNth fails the nth operation from now, counted from 1 over the given kinds, all of them if none is given.
 func (f *Faulty) FailNth(n int, err error, kinds ...Kind) { f.plan(nthFault{n, kinds, err, false}) }
 
-// CrashAt makes the process end at the nth operation from now: that one is done by half if it is a write and not at all
-// otherwise, and every later one fails with ErrCrashed.
+// CrashAt simulates a crash at the nth operation from now. A write is half done, any other operation not at all. All later
+// operations fail with ErrCrashed.
 func (f *Faulty) CrashAt(n int, kinds ...Kind) { f.plan(nthFault{n, kinds, ErrCrashed, true}) }
 
 func (f *Faulty) plan(p nthFault) {
@@ -134,7 +134,7 @@ func (f *Faulty) Crash() {
 	f.mu.crashed = true
 }
 
-// Crashed tells whether a planned or demanded crash has happened.
+// Crashed reports whether a simulated crash has happened.
 func (f *Faulty) Crashed() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -178,7 +178,7 @@ func (f *Faulty) Ops() []Op {
 	return slices.Clone(f.mu.ops)
 }
 
-// before counts op and decides its fate; nil lets it through.
+// before counts op and returns its fault, or nil.
 func (f *Faulty) before(op Op) error {
 	hook, err := f.count(op)
 	if err != nil || hook == nil {
@@ -288,7 +288,7 @@ func (f *Faulty) Remove(name string) error {
 	return f.inner.Remove(name)
 }
 
-// RemoveAll implements FS. Each file and directory of the tree is one operation, as it is in truth.
+// RemoveAll implements FS. Each file and directory of the tree counts as one operation.
 func (f *Faulty) RemoveAll(name string) error {
 	info, err := f.inner.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -22,7 +22,7 @@ func FailSyncs(err error) func(Op) *Fault {
 // errIgnored makes a sync of the whole disk succeed without writing anything.
 var errIgnored = errors.New("sync is ignored")
 
-// ReadOnly is a filesystem that turned read-only after an error: every change fails, but syncfs succeeds.
+// ReadOnly is a file system that turned read-only after an error: every change fails, but syncfs succeeds.
 func ReadOnly(op Op) *Fault {
 	switch {
 	case op.Kind == SyncDisk:

@@ -5,8 +5,8 @@ import (
 	"runtime/debug"
 )
 
-// FaultError says that loading mapped bytes failed: the file was cut under the mapping, or the disk could not read
-// them. It is damage; the replica goes offline.
+// FaultError says that a read of mapped bytes failed: the file was truncated under the mapping, or the disk had an error.
+// The replica goes offline.
 type FaultError struct{ Addr uintptr }
 
 func (e *FaultError) Error() string {

@@ -15,11 +15,9 @@ import (
 	"time"
 )
 
-// Mem is a filesystem in memory that loses power as a machine does. It keeps, for each page of each file, what was
-// written and what was synced, and for each directory the changes since its last SyncDir. PowerCut keeps any subset of
-// what was not synced, chosen by the seed; a kept page may be torn between two sectors.
-// It is stricter than ext4: syncing a file does not
-// make its name durable.
+// Mem is a file system in memory that simulates power cuts. It tracks unsynced pages and directory changes. PowerCut keeps
+// a seeded subset of them, and may tear a page between two sectors. It is stricter than ext4: syncing a file does not make
+// its name durable.
 type Mem struct {
 	wall func() time.Time
 	mu   struct {
@@ -31,7 +29,7 @@ type Mem struct {
 
 		ignoreCase bool
 	}
-	life           atomic.Int64 // grows with each power cut and kill; files opened in an earlier life are dead
+	life           atomic.Int64 // incremented by each power cut and kill, which invalidates open files
 	boots          atomic.Int64 // power cuts so far
 	capacity, used atomic.Int64 // bytes
 }
@@ -88,7 +86,7 @@ func newMemDir(now time.Time) *memDir {
 	return &memDir{entries: map[string]memNode{}, durable: map[string]memNode{}, modTime: now}
 }
 
-// NewMem returns an empty filesystem of 1 TiB. seed decides what power cuts keep.
+// NewMem returns an empty file system of 1 TiB. seed decides what power cuts keep.
 func NewMem(seed uint64) *Mem {
 	m := &Mem{wall: time.Now}
 	m.mu.root = newMemDir(m.wall())

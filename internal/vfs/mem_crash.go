@@ -14,8 +14,8 @@ func (m *Mem) KillProcess() {
 	m.nextLifeLocked()
 }
 
-// PowerCut does what a power cut does: each page and each directory change that was not synced is kept or lost, as the
-// seed has it; open files and locks are gone. The next life begins with what was kept, all of it synced.
+// PowerCut keeps or loses each unsynced page and directory change, according to the seed. Open files and locks are gone.
+// Everything that was kept counts as synced.
 func (m *Mem) PowerCut() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -41,7 +41,7 @@ func BootID(fsys FS) string {
 	return ""
 }
 
-// keeper decides what a power cut keeps: each thing with probability p.
+// keeper decides what a power cut keeps: each item with probability p.
 type keeper struct {
 	rng *rand.Rand
 	p   float64
@@ -96,7 +96,7 @@ func collectChanges(d *memDir, seen map[*memDir]bool, out *[]*dirChange) {
 	}
 }
 
-// reborn copies the durable tree, so that files opened before the cut write into the void.
+// reborn copies the durable tree, so that files opened before the power cut cannot change it.
 func reborn(d *memDir, k keeper, inodes map[*inode]*inode) *memDir {
 	n := newMemDir(d.modTime)
 	for _, name := range slices.Sorted(maps.Keys(d.durable)) {

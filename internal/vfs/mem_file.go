@@ -21,14 +21,14 @@ const (
 	sectorSize = 512 // a disk writes a sector whole or not at all
 )
 
-// inode is a file in memory. data is what a reader sees. On the disk is the same but for the pages in dirty and lost,
-// of which these maps hold the content on disk, and the size, which is synced there.
+// inode is a file in memory. data is what a reader sees. The disk holds the same, except for the size in synced and the
+// pages in dirty and lost.
 type inode struct {
 	mu      sync.RWMutex
 	data    []byte
 	synced  int64            // size on disk
 	dirty   map[int64][]byte // by page number: what the next sync will replace
-	lost    map[int64][]byte // pages that a failed sync dropped: taken for clean, never written
+	lost    map[int64][]byte // pages that a failed sync marked clean without writing them
 	perm    fs.FileMode
 	modTime time.Time
 	links   int
@@ -41,7 +41,7 @@ func (i *inode) info(name string) memInfo {
 	return memInfo{name: name, size: int64(len(i.data)), mode: i.perm, modTime: i.modTime}
 }
 
-// touchLocked notes the content on disk of the pages that hold [from, to) before they are changed.
+// touchLocked records the content on disk of the pages that hold [from, to) before they are changed.
 func (i *inode) touchLocked(from, to int64) {
 	if from >= to {
 		return
@@ -70,7 +70,7 @@ func (i *inode) truncate(size int64) int64 {
 	old := int64(len(i.data))
 	if size < old {
 		i.touchLocked(size, old)
-		i.data = slices.Clone(i.data[:size]) // what was cut off must not show when the file grows again
+		i.data = slices.Clone(i.data[:size]) // what was truncated must not show when the file grows again
 	} else {
 		i.growLocked(size)
 	}
@@ -100,7 +100,7 @@ func (i *inode) sync() {
 	i.dirty = nil
 }
 
-// loseDirty is what Linux may do when it could not write: the pages count as clean from here on.
+// loseDirty is what Linux may do when it could not write: the pages count as clean from now on.
 func (i *inode) loseDirty() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -299,7 +299,7 @@ func (f *memFile) Size() (int64, error) {
 
 func (f *memFile) Name() string { return f.name }
 
-// Reserve has nothing to do: memory is there when it is needed.
+// Reserve does nothing in memory.
 func (f *memFile) Reserve(int64, int64) error { return nil }
 
 func (f *memFile) Sendfile() *os.File { return nil }

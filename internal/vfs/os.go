@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// OS is the filesystem of the machine.
+// OS is the file system of the machine.
 func OS() FS { return osFS{} }
 
 type osFS struct{}

@@ -11,15 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// wholeFilesystems are the types of which it is known that syncfs(2) makes all of them durable, through the disk's own
-// cache too, and that it hears of pages that could not be written. overlayfs hands the call down but not the errors of
-// what lies below it up, FUSE does not tell its server at all.
+// wholeFilesystems are the types on which syncfs(2) is known to flush everything, including the disk's cache, and to
+// report write errors. overlayfs does not pass the errors up, and FUSE does not pass the call to its server.
 var wholeFilesystems = [...]uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC, unix.TMPFS_MAGIC}
 
-// OpenDisk is for syncfs(2). Before Linux 5.17 that call said that all is well when data could not be written
-// (it ignored the result of the filesystem's own sync), so it is not used there. The kernel tells each descriptor of
-// the errors since it was opened, and of one before that nobody was told of; so who wants to hear of all opens it before
-// he writes, and keeps it.
+// OpenDisk prepares for syncfs(2). It needs Linux 5.17, because earlier kernels ignore errors of the file system's own
+// sync. A descriptor reports the errors since it was opened and one earlier unreported error, so open it before the first
+// write and keep it.
 func (osFS) OpenDisk(name string) (Disk, error) {
 	if !syncfsReports() {
 		return nil, &fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}
@@ -38,7 +36,7 @@ func (osFS) OpenDisk(name string) (Disk, error) {
 	return osDisk{f}, nil
 }
 
-// syncfsReports tells whether the kernel is Linux 5.17 or newer.
+// syncfsReports reports whether the kernel is Linux 5.17 or newer.
 func syncfsReports() bool {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {
@@ -66,7 +64,7 @@ func (d osDisk) Sync() error {
 	})
 }
 
-// checkWritable fails on a filesystem that has turned read-only after an error. There syncfs succeeds without writing.
+// checkWritable fails on a file system that has turned read-only after an error. There syncfs succeeds without writing.
 func checkWritable(fd int) error {
 	var s unix.Statfs_t
 	if err := ignoringEINTR(func() error { return unix.Fstatfs(fd, &s) }); err != nil {
@@ -89,7 +87,7 @@ func usesExt2Driver(f *os.File) bool {
 	return mountType(string(mounts), fmt.Sprintf("%d:%d", unix.Major(s.Dev), unix.Minor(s.Dev))) == "ext2"
 }
 
-// mountType finds the filesystem type of a device ("8:1") in the text of proc_pid_mountinfo(5).
+// mountType finds the file system type of a device ("8:1") in the text of proc_pid_mountinfo(5).
 func mountType(mounts, device string) string {
 	for line := range strings.Lines(mounts) {
 		fields := strings.Fields(line)

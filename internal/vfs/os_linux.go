@@ -12,12 +12,12 @@ func blockSize(s *unix.Statfs_t) int64 { return int64(cmp.Or(s.Frsize, s.Bsize))
 
 func (f *osFile) Sendfile() *os.File { return f.File }
 
-// Sync is fdatasync: it leaves out times, which nobody needs after a crash, but not the size.
+// Sync is fdatasync, which syncs data and size but not timestamps.
 func (f *osFile) Sync() error {
 	return f.control("fdatasync", func(fd int) error { return ignoringEINTR(func() error { return unix.Fdatasync(fd) }) })
 }
 
-// Reserve is fallocate without a change of size. Filesystems that cannot do it say so, and nothing is lost.
+// Reserve is fallocate without a change of size. It returns an error where that is unsupported.
 func (f *osFile) Reserve(off, n int64) error {
 	return f.control("fallocate", func(fd int) error {
 		return ignoringEINTR(func() error { return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n) })

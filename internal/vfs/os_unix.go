@@ -48,8 +48,8 @@ func (osFS) Space(name string) (total, free int64, err error) {
 	return total, free, nil
 }
 
-// space leaves out of both what the file system keeps for root: a process without its rights finds the disk full before
-// that, and a share of the whole would call a disk nearly full that is half empty when much is kept. df reckons alike.
+// space excludes the blocks reserved for root from both results, as df does for its percentage. An unprivileged process
+// cannot use them.
 func space(s *unix.Statfs_t) (total, free int64) {
 	kept := s.Bfree - min(s.Bavail, s.Bfree)
 	unit := blockSize(s)

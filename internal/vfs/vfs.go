@@ -1,6 +1,5 @@
-// Package vfs is the seam between Karst and the filesystem. OS is the real one; Mem lives in memory and can lose power
-// the way a machine does; Faulty fails, shortens, stalls and records operations of another one. Storage code sees only
-// FS and File, so that every test of it can ask what a crash at any point leaves behind.
+// Package vfs abstracts the file system. OS is the real one, Mem simulates power cuts in memory, and Faulty injects
+// errors, short writes and stalls. Storage code uses only FS and File, so tests can crash it at any operation.
 package vfs
 
 import (
@@ -15,7 +14,7 @@ import (
 // ErrLocked says that the file is locked already, by another process or by another owner in this one.
 var ErrLocked = errors.New("file is locked by another owner")
 
-// FS is a filesystem as the log needs it. Errors are *fs.PathError or *os.LinkError and can be compared with fs.ErrNotExist
+// FS is a file system as the log needs it. Errors are *fs.PathError or *os.LinkError and can be compared with fs.ErrNotExist
 // and syscall.Errno by errors.Is. All methods may be called from many goroutines.
 type FS interface {
 	// OpenFile takes the flags of package os. O_APPEND is not supported: every write names its offset.
@@ -26,7 +25,7 @@ type FS interface {
 	MkdirAll(name string, perm fs.FileMode) error
 	// Rename replaces to if it exists. It is atomic, but durable only after SyncDir of the directories involved.
 	Rename(from, to string) error
-	// SetModTime sets when a file was written last, as Stat tells.
+	// SetModTime sets a file's modification time.
 	SetModTime(name string, t time.Time) error
 	// Remove removes a file or an empty directory.
 	Remove(name string) error
@@ -34,21 +33,21 @@ type FS interface {
 	RemoveAll(name string) error
 	// SyncDir makes creations, renames and removals inside directory name durable.
 	SyncDir(name string) error
-	// Lock takes an exclusive lock on the file name, making it if it is missing, until the result is closed or the
-	// process ends. It does not wait: ErrLocked when somebody else holds it.
+	// Lock creates and exclusively locks the file name, until the result is closed or the process ends. It returns ErrLocked
+	// without waiting.
 	Lock(name string) (io.Closer, error)
-	// Space returns the size of the filesystem that holds name and what is free for this process, in bytes. A total
-	// of 0 means that the filesystem does not report its size.
+	// Space returns the size of the file system that holds name and what is free for this process, in bytes. A total
+	// of 0 means that the file system does not report its size.
 	Space(name string) (total, free int64, err error)
-	// OpenDisk opens the whole filesystem that holds directory name, for syncs of all of it. errors.ErrUnsupported where
-	// such a sync could leave something out or could not tell that writing failed.
+	// OpenDisk opens the file system that holds directory name, to sync it as a whole. It returns errors.ErrUnsupported where
+	// such a sync could miss data or errors.
 	OpenDisk(name string) (Disk, error)
 }
 
-// Disk is a whole filesystem.
+// Disk is a whole file system.
 type Disk interface {
-	// Sync makes everything durable that was written before the call, whoever wrote it: contents, sizes and names. It
-	// fails when anything on the filesystem could not be written since OpenDisk, and then File.Sync's warning holds.
+	// Sync makes all earlier writes of any process durable: contents, sizes and names. It fails after any write error since
+	// OpenDisk; the warning of File.Sync then applies.
 	Sync() error
 	Close() error
 }
@@ -60,8 +59,8 @@ type File interface {
 	io.WriterAt
 	io.Closer
 
-	// Writev writes all of bufs, one behind the other, at offset off, with one system call if the system takes them at
-	// once. It returns less than their length only with an error. The slices are not changed.
+	// Writev writes bufs in order at offset off, with one system call if possible. A short write returns an error. It does not
+	// change the slices.
 	Writev(bufs [][]byte, off int64) (int, error)
 	// Sync makes the file's bytes and size durable (fdatasync). After it failed once, a later success proves nothing:
 	// the system may have dropped the pages that it could not write.
@@ -69,7 +68,7 @@ type File interface {
 	// DropCache evicts the clean cached pages from off on, so that the next read shows what the disk holds. It is advice,
 	// which a file system may ignore.
 	DropCache(off int64)
-	// Reserve finds room on the disk for n bytes from off on and leaves the size as it is: a hint, which Truncate takes back.
+	// Reserve allocates n bytes from off on without changing the size. It is a hint, and Truncate releases the space.
 	Reserve(off, n int64) error
 	Truncate(size int64) error
 	Size() (int64, error)

@@ -8,21 +8,20 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Appended says where an append went.
+// Appended is the result of an append.
 type Appended struct {
 	First, Last int64 // offsets, -1 for none
 	Duplicate   bool  // a retry: nothing was written, and the offsets are those of the first time
-	AppendTime  int64 // ms; -1 unless the batch has log-append time. Of a retry, the stored batch's largest timestamp
+	AppendTime  int64 // ms; -1 without log-append time. For a retry, the stored batch's largest timestamp
 	LogStart    int64
 	End         int64 // of the log, after this append
 }
 
-// Append appends one batch as the leader of epoch. It stamps offset and epoch into b and writes it with one system call;
-// it does not keep b. now is the time of the request.
+// Append appends one batch as the leader of epoch. It stamps offset and epoch into b, writes it with one system call and
+// does not keep it. now is the time of the request.
 //
-// Errors, with nothing written: *StaleEpochError, *SegmentTooSmallError, *FullError, *StallError, *OutOfOrderSequenceError,
-// *EpochError, *TxnStateError, *OfflineError, *CorruptError; any other is a failed write whose bytes were cut
-// off again.
+// It refuses with *StaleEpochError, *SegmentTooSmallError, the errors of producer.State.Check, *files.FullError,
+// *files.StallError, *files.OfflineError or *files.CorruptError. Any other error is a failed write that was rolled back.
 func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
 	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
@@ -36,10 +35,10 @@ func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error
 	return l.afterAppend(a, err)
 }
 
-// AppendMarker appends the control batch that ends a transaction, as the leader of epoch. A marker for a transaction
-// that is finished already is appended again: its sender repeats it until it is answered (KAFKA-19999).
+// AppendMarker appends the control batch that ends a transaction, as the leader of epoch. It accepts a marker for a
+// finished transaction, because the coordinator retries until it gets a response (KAFKA-19999).
 //
-// Errors are those of Append, *CoordinatorEpochError, and *CorruptError when b is no marker.
+// Errors are those of Append, *producer.CoordinatorEpochError, and *producer.TxnStateError if b is not a marker.
 func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
 	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
@@ -54,7 +53,7 @@ func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended,
 	return l.afterAppend(a, err)
 }
 
-// TxnGuard returns how far the transactions of a producer have come.
+// TxnGuard returns the current transaction state of a producer, for a later guarded append.
 func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	if err := l.Load(); err != nil {
 		return producer.TxnGuard{}, err
@@ -64,9 +63,9 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	return l.writer.mu.producers.Guard(producerID), nil
 }
 
-// AppendGuarded is Append for a batch that begins a transaction in this log, about which the coordinator was asked after g
-// was taken. That another batch began it meanwhile does not matter: no other transaction of the producer can begin here
-// before a marker has ended the one that was asked about. Further error: *TxnChangedError.
+// AppendGuarded is Append for a batch that starts a transaction, which the coordinator verified after g was taken. It
+// returns a *producer.TxnChangedError if a marker was written since. Another batch may have started the transaction
+// meanwhile: without a marker it is still the same one.
 func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
 	if err := l.Load(); err != nil {
 		return Appended{}, err
@@ -83,8 +82,8 @@ func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g produce
 	return l.afterAppend(a, err)
 }
 
-// AppendMarkerGuarded is AppendMarker for a transaction that was found undecided here after g was taken. Further error:
-// *TxnChangedError.
+// AppendMarkerGuarded is AppendMarker, but returns a *producer.TxnChangedError if a transaction of the producer has
+// started or ended since g was taken.
 func (l *Log) AppendMarkerGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
 	if err := l.Load(); err != nil {
 		return Appended{}, err
@@ -109,7 +108,7 @@ func (l *Log) Unwritable() error {
 	return cmp.Or(h.stallError(), h.fullError())
 }
 
-// readyToWrite is ready for writers. It refuses during a stall, before they wait for a lock that a hung write holds.
+// readyToWrite is Load for writers. It refuses during a stall, before they wait for a lock that a hung write holds.
 func (l *Log) readyToWrite() error {
 	if err := l.dir().stallError(); err != nil {
 		return cmp.Or(l.health.check(), err)
@@ -117,7 +116,7 @@ func (l *Log) readyToWrite() error {
 	return l.Load()
 }
 
-// afterAppend does, without the lock, what may take long: flush.messages, and telling of a failed directory.
+// afterAppend does the slow work outside the append lock: it syncs for flush.messages and reports a failed directory.
 func (l *Log) afterAppend(a Appended, err error) (Appended, error) {
 	if n := l.config.Load().FlushMessages; err == nil && n > 0 && l.end.Load()-l.synced.Load() >= n {
 		err = l.Sync()

@@ -8,13 +8,12 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// CopyIn appends, as a follower in the given leader epoch, batches that the leader sent: offsets and epochs are theirs.
-// They must continue the log; gaps are taken, since compaction leaves them on the leader. A batch that p cuts off at its
-// end is ignored. What was appended before an error stays: end is the log's end in any case.
+// CopyIn appends batches from the leader of epoch and keeps their offsets and epochs. They must continue the log; gaps
+// from compaction are accepted. An incomplete last batch is ignored. Batches appended before an error stay, and end is
+// always the log end offset.
 //
-// Errors: *batch.CorruptError when a batch is damaged, *ContinuityError when one does not continue the log (a late or
-// repeated answer), *StaleEpochError when its epoch is older than the log's last or newer than the given one, or SetEpoch
-// told the log of a leadership after the given one, *FullError, *OfflineError, and failed writes as in Append.
+// Errors: *batch.CorruptError for a damaged batch; *ContinuityError for a late or repeated response; *StaleEpochError if a
+// batch's epoch is below the log's last or above epoch, or SetEpoch has announced a newer one; disk errors as in Append.
 func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 	if err := l.readyToWrite(); err != nil {
 		return l.end.Load(), err
@@ -42,7 +41,7 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 		}
 		batches = batches[n:]
 	}
-	if e := l.epochs.Load(); e.lead.Epoch > e.last && e.lead.Start < l.end.Load() { // it begins behind what came from older ones
+	if e := l.epochs.Load(); e.lead.Epoch > e.last && e.lead.Start < l.end.Load() { // the new epoch starts after the copied batches
 		l.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: e.lead.Epoch, Start: l.end.Load()}, last: e.last})
 	}
 	l.writer.mu.Unlock()
@@ -53,7 +52,7 @@ func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
 	return a.End, err
 }
 
-// lastJump is the base offset of the last batch with a gap in front of it, in a log that ends at end; 0 if there is none.
+// lastJump is the base offset of the last batch with a gap before it, in a log that ends at end; 0 if there is none.
 func lastJump(end int64, batches []batch.Batch) (base int64) {
 	for _, b := range batches {
 		if b.BaseOffset() > end {
@@ -64,9 +63,9 @@ func lastJump(end int64, batches []batch.Batch) (base int64) {
 	return base
 }
 
-// startsInside tells that an empty log starts inside the first batch of p, and where that batch begins: the leader's log
-// start may lie there, after DeleteRecords, and it sends the whole batch. The log begins anew with it, and its start moves
-// up again with the next word of the leader about it.
+// startsInside reports whether an empty log starts inside the first batch of p, and returns that batch's base offset.
+// After DeleteRecords the leader's log may start there, but it sends the whole batch. The follower restarts its log at the
+// batch, and raises the start when the leader next reports it.
 func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	start := w.start.Load()
 	if start != w.end.Load() {
@@ -79,8 +78,8 @@ func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	return b.BaseOffset(), b.BaseOffset() >= 0 && b.BaseOffset() < start && b.LastOffset() >= start
 }
 
-// splitLocked checks every batch before the first one is written. None is of a later leadership than the one that is
-// followed: its leader had none when it was asked, and where such a batch follows another the leader's log may not.
+// splitLocked checks every batch before the first is written. It refuses batches of an epoch newer than the followed one:
+// the leader's log may have changed since the follower checked it for divergence.
 func (w *writer) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
 	if err := w.health.check(); err != nil {
 		return nil, err
@@ -111,7 +110,7 @@ func (w *writer) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
 	}
 }
 
-// copyRunLocked writes as many batches as fit into one segment with one system call, and tells how many.
+// copyRunLocked writes as many batches as fit into one segment with one system call, and returns their number.
 func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
 	if err := w.makeRoomLocked(batches[0], batches[0].BaseOffset(), now); err != nil {
 		return 0, err

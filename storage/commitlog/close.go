@@ -7,9 +7,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Close makes everything durable and puts down what the next Open needs, so that it need not read the log: the producer
-// snapshot, the indexes, the epochs. Only after a Close without an error is Ends worth keeping. Everything is refused
-// from then on.
+// Close syncs the log and writes the producer snapshot, indexes and epochs, so that the next Open need not read it. Ends
+// is valid only after a successful Close. All later calls are refused.
 func (l *Log) Close() error {
 	if l.closed.Swap(true) {
 		return nil
@@ -24,7 +23,7 @@ func (l *Log) Close() error {
 		l.releaseFiles()
 		return err
 	}
-	l.writer.mu.Lock() // waits for an append that is under way; later ones are refused
+	l.writer.mu.Lock() // waits for an append that is in flight; later ones are refused
 	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	l.writer.mu.Unlock()
 	err := l.syncer.closeFiles()
@@ -36,6 +35,7 @@ func (l *Log) Close() error {
 	return err
 }
 
+// ErrClosed is the cause in the *files.OfflineError of a closed log.
 var ErrClosed = errors.New("log is closed")
 
 func (sy *syncer) closeFiles() error {
@@ -58,16 +58,15 @@ func (sy *syncer) closeFiles() error {
 	if err := sy.writer.writeEpochs(); err != nil {
 		return err
 	}
-	// The snapshot and the last entries of the index are not synced: ten thousand logs stop in seconds. If a power cut
-	// takes them, their checksum or the log shows it, and they are made anew.
+	// The snapshot and the last index entries are not synced, so that ten thousand logs close in seconds. If a power cut loses
+	// them, the next Open detects that and rebuilds them.
 	if end := sy.end.Load(); sy.writer.mu.snapshotAt != end {
 		return sy.writer.writeSnapshotLocked(end)
 	}
 	return nil
 }
 
-// Abandon gives the log up without writing anything: its directory failed, or it is being deleted. Reads that are under
-// way end by themselves.
+// Abandon closes the log without writing anything, after a disk failure or for a deletion. Reads in flight complete.
 func (l *Log) Abandon() {
 	l.closed.Store(true)
 	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed})

@@ -35,14 +35,14 @@ func (cp *Compactor) SetFailure(err error) {
 
 // CompactStats says what one pass over a log did.
 type CompactStats struct {
-	From, To      int64 // offsets that had not been cleaned before, and where the next pass begins
-	Read, Written int64 // bytes, the pass that looks for keys included
+	From, To      int64 // the newly compacted offsets; the next pass starts at To
+	Read, Written int64 // bytes, including the scan for keys
 	Before, After int64 // bytes of the segments that were cleaned
-	Keys          int   // that were written in [From, To)
-	Full          bool  // memory ended before the log did
+	Keys          int   // distinct keys in [From, To)
+	Full          bool  // the key map filled up before the end of the log
 }
 
-// CompactOptions is what a pass may use.
+// CompactOptions are the clock and the limits of one pass.
 type CompactOptions struct {
 	Now        time.Time
 	MaxBytes   int64                                    // of the map of keys
@@ -51,8 +51,8 @@ type CompactOptions struct {
 	maxFile    int64                                    // bytes of an output segment; 0 is the format's limit
 }
 
-// Urgency tells how much a log needs compaction: 0 not at all, its dirty ratio, or 2 when records are overdue.
-// A log whose active segment holds overdue records is rolled first (KIP-354).
+// Urgency returns the log's dirty ratio and its need for compaction: 0 for none, the ratio, or 2 if records are overdue.
+// It first rolls an active segment that holds overdue records (KIP-354).
 func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
 		return 0, 0, nil
@@ -79,11 +79,11 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	}
 }
 
-// Run makes one pass over the log: of the records that lie below To, only the last one of each key stays, records of
-// aborted transactions go, and so do tombstones and markers whose time is over. Offsets do not change. It runs beside
-// appends and reads. What it fails at leaves the log as it is, save for segments that are done.
+// Run makes one pass over the log, concurrently with appends and reads. It keeps the last record of each key and removes
+// aborted records and expired tombstones and markers. Offsets do not change. After an error, completed segments stay
+// compacted and the others are unchanged.
 //
-// Errors: *CorruptError for damage, ctx's, ErrReplaced when the log was cut or deleted meanwhile, I/O errors.
+// Errors: *files.CorruptError, ErrReplaced, I/O errors and the error of ctx.
 func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, error) {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
@@ -115,21 +115,21 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	return p.stats, nil
 }
 
-// ErrReplaced says that the segments a pass worked on are not the log's any more.
+// ErrReplaced says that a truncation or deletion removed the segments that a compaction or move was working on.
 var ErrReplaced = errors.New("segments were replaced while they were cleaned")
 
-// cleanable is what a pass over a log could do.
+// cleanable is the range of a log that may be compacted.
 type cleanable struct {
-	segs  []*segment // the log's, all of them
-	n     int        // of them at the front may be cleaned
+	segs  []*segment // all segments of the log
+	n     int        // the first n may be compacted
 	dirty int64      // first offset that was not cleaned yet
 	end   int64      // base of segment n: nothing from there on is touched
 
-	cleanBytes, dirtyBytes int64 // at the front, and of what may be cleaned behind
+	cleanBytes, dirtyBytes int64 // of the first n segments: compacted before, and not yet
 	forced                 bool  // by max.compaction.lag.ms
 }
 
-// ratio is the share of what may be cleaned that was not (min.cleanable.dirty.ratio).
+// ratio is the dirty share of the cleanable bytes (min.cleanable.dirty.ratio).
 func (c *cleanable) ratio() float64 {
 	if c.dirtyBytes == 0 {
 		return 0
@@ -137,7 +137,7 @@ func (c *cleanable) ratio() float64 {
 	return float64(c.dirtyBytes) / float64(c.cleanBytes+c.dirtyBytes)
 }
 
-// cleanable finds out what may be cleaned now: whole segments below the last stable offset, older than
+// cleanable determines what may be cleaned now: whole segments below the last stable offset, older than
 // min.compaction.lag.ms, on disk, and not the active one (Kafka: LogCleanerManager.cleanableOffsets).
 func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
 	c := cleanable{segs: cp.segments.all()}
@@ -176,7 +176,7 @@ func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
 	return c, err
 }
 
-// overdue tells whether the oldest record that was not cleaned is older than max.compaction.lag.ms.
+// overdue reports whether the oldest record that was not cleaned is older than max.compaction.lag.ms.
 func (cp *Compactor) overdue(c *cleanable, now time.Time) (bool, error) {
 	maximum := cp.config.Load().MaxCompactionLag
 	if maximum == math.MaxInt64 || c.dirtyBytes == 0 {

@@ -5,9 +5,8 @@ import (
 	"encoding/binary"
 )
 
-// keyMap remembers, for keys, the last offset at which each was written, in a fixed amount of memory (Kafka:
-// SkimpyOffsetMap). It keeps 128 bits of a key's SHA-256 instead of the key: two keys with the same ones do not exist in
-// practice, not even when a client looks for them, and one of them would lose its records.
+// keyMap maps keys to their last offset in a fixed amount of memory, like Kafka's offset map. It stores 128 bits of a
+// key's SHA-256. A collision would lose records, but is infeasible even for a client that searches for one.
 type keyMap struct {
 	slots    []keySlot
 	capacity int // entries
@@ -25,7 +24,7 @@ const (
 	minKeySlots  = 64
 )
 
-// newKeyMap makes a map for at most keys keys that takes at most MaxBytes, and is filled up to factor.
+// newKeyMap returns a map for the given number of keys that uses at most maxBytes and fills up to factor.
 func newKeyMap(keys int64, maxBytes int64, factor float64) *keyMap {
 	if factor <= 0 || factor > 1 {
 		factor = 0.9
@@ -39,7 +38,7 @@ func hashKey(key []byte) [2]uint64 {
 	return [2]uint64{binary.LittleEndian.Uint64(h[:]), binary.LittleEndian.Uint64(h[8:])}
 }
 
-// put notes that a key was written at offset; false when there is no room for another key.
+// put records that a key was written at offset; false when there is no space for another key.
 func (m *keyMap) put(key []byte, offset int64) bool {
 	h := hashKey(key)
 	s := m.find(h)

@@ -13,8 +13,8 @@ import (
 // outputBufferBytes is how much is written at a time.
 const outputBufferBytes = 256 << 10
 
-// outputWriter writes what is left of a group of segments, to files that end in .cleaned. Usually that is one segment; if
-// recompressed batches have made it larger than positions can say, it is several (KAFKA-20036).
+// outputWriter writes the retained batches of a group of segments to .cleaned files. The output is one segment, or several
+// if recompression makes it too large for int32 positions (KAFKA-20036).
 type outputWriter struct {
 	p       *compactionPass
 	group   []*segment
@@ -23,7 +23,7 @@ type outputWriter struct {
 	last    batch.Batch // header of the last batch of the old segments, and
 	lastIn  int64       // the base of the segment it was in
 	changed bool
-	done    bool // the files are in use: end does not remove them
+	done    bool // the files are in use and must not be removed
 }
 
 // outputSegment is one output segment.
@@ -107,7 +107,7 @@ func (w *outputWriter) flush(o *outputSegment) error {
 
 // finish completes the files and makes them durable under their temporary names.
 func (w *outputWriter) finish() error {
-	// Recovery tells by the end of the output which old segments it replaces, so it must reach into the last of them.
+	// Recovery derives the replaced segments from the output's end offset, so the output must reach into the last of them.
 	if len(w.last) > 0 && w.cur.next <= w.lastIn {
 		if err := w.write(batch.Hollow(w.last)); err != nil {
 			return err
@@ -125,10 +125,11 @@ func (w *outputWriter) finish() error {
 	return nil
 }
 
-// unchanged tells that there is one old segment, of which everything stays.
+// unchanged reports whether there is one old segment, of which everything stays.
 func (w *outputWriter) unchanged() bool { return !w.changed && len(w.group) == 1 }
 
-// modified is when the old segments were written last: retention goes by it where records have no usable time.
+// modified returns the last modification time of the old segments. Retention uses it for records without a usable
+// timestamp.
 func (w *outputWriter) modified() time.Time {
 	last := int64(0)
 	for _, s := range w.group {
@@ -169,7 +170,7 @@ func (w *outputWriter) size() (n int64) {
 	return n
 }
 
-// discardUnused closes the files, and removes those that are not in use. What cannot be removed the next Open removes.
+// discardUnused closes and removes the files unless they are in use. The next Open removes any that remain.
 func (w *outputWriter) discardUnused() {
 	if w.done {
 		return

@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// compactionPass is one pass.
+// compactionPass is the state of one call of Compactor.Run.
 type compactionPass struct {
 	cp      *Compactor
-	ctx     context.Context // of this one call of clean
+	ctx     context.Context // of that call
 	o       CompactOptions
 	c       cleanable
 	keys    *keyMap
@@ -25,11 +25,11 @@ type compactionPass struct {
 	aborted []files.TxnEntry
 	txns    *txnTracker
 	lastOf  map[int64]producer.LastBatch // by producer id
-	horizon int64                        // ms: when tombstones that are met for the first time may go
+	horizon int64                        // ms: delete horizon for tombstones that have none yet
 	stats   CompactStats
 }
 
-// LastBatches is the last batch of each producer that is remembered.
+// lastBatches returns the last batch of each known producer.
 func (w *writer) lastBatches() map[int64]producer.LastBatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -59,7 +59,7 @@ func (r *reader) abortedAmong(segs []*segment, end int64) ([]files.TxnEntry, err
 	return all, nil
 }
 
-// collectKeys fills the map with the keys of what was not cleaned yet, and notes in upper how far it came.
+// collectKeys fills the key map from the dirty segments and sets upper to the offset that it reached.
 func (p *compactionPass) collectKeys() error {
 	first := segmentOf(p.c.segs, p.c.dirty)
 	dirty := p.c.segs[first:p.c.n]
@@ -96,7 +96,7 @@ func (p *compactionPass) collectKeys() error {
 
 var errMapFull = errors.New("no room for more keys")
 
-// addKeys notes the keys of a batch. When the map is full, upper is the first offset that is not in it.
+// addKeys records the keys of a batch. When the map is full, upper is the first offset that is not in it.
 func (p *compactionPass) addKeys(b batch.Batch) error {
 	r := batch.NewReader(maxUnpacked)
 	defer r.Close()
@@ -161,7 +161,7 @@ func (p *compactionPass) batches(s *segment, from int64, visit func(batch.Batch)
 	}
 }
 
-// countBytes counts bytes and waits when there were too many of late.
+// countBytes adds n to counter and applies the throttle.
 func (p *compactionPass) countBytes(n int64, counter *int64) error {
 	*counter += n
 	if p.o.Throttle == nil {
@@ -170,7 +170,7 @@ func (p *compactionPass) countBytes(n int64, counter *int64) error {
 	return p.o.Throttle(p.ctx, n)
 }
 
-// replaced: a segment that is gone means that the log was cut or deleted.
+// replaced translates errRetired: the log was truncated or deleted.
 func replaced(err error) error {
 	if errors.Is(err, errRetired) {
 		return ErrReplaced
@@ -178,13 +178,13 @@ func replaced(err error) error {
 	return err
 }
 
-// groups cuts the segments into runs that become one segment each: no larger than a segment may be even if nothing is
-// removed (Kafka: Cleaner.groupSegmentsBySize).
+// groups divides the segments into runs that each become one segment, even if no record is removed (Kafka:
+// Cleaner.groupSegmentsBySize).
 func (p *compactionPass) groups() [][]*segment {
 	cfg := p.cp.config.Load()
 	segs := p.c.segs
 	n := p.c.n
-	for n > 1 && segs[n-1].base >= p.upper { // behind what the map knows
+	for n > 1 && segs[n-1].base >= p.upper { // beyond the key map
 		n--
 	}
 	var out [][]*segment
@@ -206,8 +206,8 @@ func (p *compactionPass) groups() [][]*segment {
 	return out
 }
 
-// tooFarApart tells, where old segments are deleted too, that two segments are further apart in time than one may reach: what
-// compaction merged into one would be as young as its youngest record, and would never be deleted.
+// tooFarApart reports whether two segments span more than segment.ms in a log with retention by time. A merged segment is
+// as young as its newest record, so repeated merging would keep old records forever.
 func (c *Config) tooFarApart(first, last *segment) bool {
 	if !c.Delete || c.RetentionAge < 0 || c.SegmentAge == math.MaxInt64 || first.size.Load() == 0 {
 		return false
@@ -228,7 +228,7 @@ func (s *segment) indexSize() int {
 	return 0
 }
 
-// compactGroup writes what is left of the segments beside them, and puts it in their place.
+// compactGroup writes the retained batches of g to new files and swaps them in.
 func (p *compactionPass) compactGroup(g []*segment) error {
 	w, err := newOutputWriter(p, g)
 	if err != nil {
@@ -300,7 +300,7 @@ func hollowIf(needed bool, b batch.Batch) batch.Batch {
 	return batch.Hollow(b)
 }
 
-// needed tells that a batch stays even without records: it is its producer's last one, or the last one of the pass,
+// needed reports whether a batch stays even without records: it is its producer's last one, or the last one of the pass,
 // whose offset would be forgotten.
 func (p *compactionPass) needed(b batch.Batch) bool {
 	if b.NextOffset() == p.upper {
@@ -316,7 +316,7 @@ func (p *compactionPass) needed(b batch.Batch) bool {
 	return b.Control() && b.ProducerEpoch() == last.Epoch
 }
 
-// filterRecords looks at each record of a batch: which are kept, and whether there are tombstones among those.
+// filterRecords returns the records of a batch to keep, and whether they include tombstones.
 func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstones bool, err error) {
 	h, marked := b.DeleteHorizon()
 	expired := marked && h <= p.o.Now.UnixMilli() || mutant.On(15)
@@ -341,8 +341,8 @@ func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstone
 	return keep, tombstones, r.Err()
 }
 
-// keeps decides about a record below upper: the last one of its key stays, a tombstone until its time is over. A record
-// without a key has no place in a compacted log; it is of a time before the policy was changed.
+// keeps reports whether a record below upper stays: the last of its key does, a tombstone only until it expires. Records
+// without a key predate the compact policy and are removed.
 func (p *compactionPass) keeps(rec *batch.Record, expired bool) bool {
 	if rec.Key == nil || rec.Value == nil && expired {
 		return false

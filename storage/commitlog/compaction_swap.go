@@ -47,13 +47,13 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	}
 	w.done = true
 	cp.publishOutput(w)
-	if err := cp.finishReplace(w, now); err != nil { // what is on disk is not what memory has
+	if err := cp.finishReplace(w, now); err != nil { // disk and memory now differ
 		return cp.health.fail(err)
 	}
 	return nil
 }
 
-// renameToSwap is step 2. When it fails, the old segments stay, and no .swap file must.
+// renameToSwap is step 2. If it fails, it removes all .swap files and the old segments stay.
 func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 	err := cp.dir().renameAll(outs, files.SuffixCleaned, files.SuffixSwap)
 	if err == nil {
@@ -76,7 +76,7 @@ func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 	return cp.health.syncDirFailed(err)
 }
 
-// renameAll changes the ending of all files of some outputs.
+// renameAll changes the suffix of all files of some outputs.
 func (d *partitionDir) renameAll(outs []*outputSegment, from, to string) error {
 	for _, o := range slices.Backward(outs) {
 		for _, suffix := range segmentSuffixes() {
@@ -106,7 +106,7 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 	}
 	cp.writer.mu.Lock()
 	segs := cp.segments.all()
-	at := runOf(segs, w.group) // only who holds syncing takes segments away
+	at := runOf(segs, w.group) // still there: removing segments needs state.syncing
 	list := slices.Concat(segs[:at], fresh, segs[at+len(w.group):])
 	cp.segments.replace(list)
 	cp.writer.mu.Unlock()
@@ -167,7 +167,7 @@ func (d *partitionDir) finishSwap(entries []fs.DirEntry) ([]fs.DirEntry, error) 
 	return d.fs.ReadDir(d.path)
 }
 
-// swapsIn lists the .swap files, and tells whether they do not count: not all of the output has got that name.
+// swapsIn lists the .swap files. undo is true if only part of the output was renamed to .swap.
 func swapsIn(entries []fs.DirEntry) (swaps []string, undo bool) {
 	whole := false
 	for _, e := range entries {
@@ -229,7 +229,7 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 		var err error
 		if bases[base] {
 			err = d.fs.Rename(from, strings.TrimSuffix(from, files.SuffixSwap))
-		} else { // of an output that has got its name: made anew
+		} else { // an index of a segment that is renamed already; it will be rebuilt
 			err = d.fs.Remove(from)
 		}
 		if err != nil {
@@ -253,7 +253,7 @@ func (d *partitionDir) removeReplaced(entries []fs.DirEntry, first, end int64) e
 	return d.fs.SyncDir(d.path)
 }
 
-// endOfFile is the offset behind the last batch of a segment's file.
+// endOfFile is the offset after the last batch of a segment's file.
 func endOfFile(fsys vfs.FS, path string, base int64) (end int64, err error) {
 	f, err := fsys.OpenFile(path, 0, 0)
 	if err != nil {

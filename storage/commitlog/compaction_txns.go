@@ -9,9 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// txnTracker follows the transactions of a log from its first batch on, to tell which records were aborted and which
-// markers nobody needs any more (Kafka: CleanedTransactionMetadata). All transactions it meets are decided, since
-// nothing above the last stable offset is cleaned.
+// txnTracker follows a log's transactions to find aborted records and obsolete markers (Kafka:
+// CleanedTransactionMetadata). All are decided, because compaction stops at the last stable offset.
 type txnTracker struct {
 	aborted []files.TxnEntry       // by first offset: those that did not begin yet
 	open    map[int64]*abortedSeen // by producer: aborted transactions that began and whose marker did not come yet
@@ -29,8 +28,8 @@ func newTxnTracker(aborted []files.TxnEntry) *txnTracker {
 	return &txnTracker{aborted: all, open: map[int64]*abortedSeen{}, decided: map[int64]bool{}}
 }
 
-// read takes the next batch. gone tells that its records are of an aborted transaction; idle, of a marker, that no batch
-// of its transaction is left; entry is what the transaction index must keep with an abort marker.
+// read processes the next batch. gone means that its records were aborted. idle means that it is a marker whose
+// transaction has no batches left. entry is the transaction index entry to keep for an abort marker.
 func (t *txnTracker) read(b batch.Batch) (gone, idle bool, entry *files.TxnEntry) {
 	for len(t.aborted) > 0 && t.aborted[0].First <= b.LastOffset() {
 		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // otherwise it ended before the first batch that is read
@@ -69,6 +68,6 @@ func (t *txnTracker) marker(b batch.Batch) (idle bool, entry *files.TxnEntry) {
 	if a == nil {
 		return true, nil
 	}
-	// The entry goes with the marker: who read the records before they went may ask for it after.
+	// The entry stays as long as the marker: a reader may have fetched the records before their removal.
 	return !a.batches, &a.entry
 }

@@ -91,7 +91,7 @@ func (c *completeness) recordedEnd() (int64, string) {
 	return c.o.RecoveryPoint, "recovery point"
 }
 
-// binding reports whether the recorded offsets are promises and not only hints.
+// binding reports whether the recorded offsets are guarantees and not only hints.
 func (c *completeness) binding() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
 func (c *completeness) checkStart() *files.CorruptError {
@@ -101,8 +101,8 @@ func (c *completeness) checkStart() *files.CorruptError {
 	return nil
 }
 
-// checkBoundary compares the end of the segment at base with the base of the next one. With excused, the log may have been
-// compacted by a program that leaves no marks.
+// checkBoundary compares the end of the segment at base with the base of the next one. mayHaveGaps says that a program
+// that leaves no marks may have compacted the log.
 func (c *completeness) checkBoundary(base int64, t tail, next int64, mayHaveGaps bool) *files.CorruptError {
 	if t.next > next {
 		return &files.CorruptError{Path: c.path(next), Reason: "segment begins before the one in front of it ends", Want: t.next, Got: next}
@@ -131,7 +131,7 @@ func (c *completeness) checkEnd(base int64, t tail) *files.CorruptError {
 	return nil
 }
 
-// checkSize finds what no offset shows after a clean stop: a loss in the compacted part of a log. The repair of earlier
+// checkSize finds what no offset shows after a clean shutdown: a loss in the compacted part of a log. The repair of earlier
 // versions shrank files without removing the marker of the stop.
 func (c *completeness) checkSize() *files.CorruptError {
 	if e := c.o.CleanEnd; e != nil && c.Size < e.Size && (c.o.Tracked || !c.repaired) {
@@ -154,7 +154,7 @@ func segmentEnd(s *segment, want int64) (tail, error) {
 		}
 	}
 	t, err := s.extend(newMemIndex(), f, 0, s.base, size)
-	if files.IsCorrupt(err) && t.next == want { // all records are there; unused room follows
+	if files.IsCorrupt(err) && t.next == want { // all records are there; unused space follows
 		err = nil
 	}
 	return t, err

@@ -11,8 +11,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Config is what a topic's settings mean for its logs. It is a value: SetConfig replaces it as a whole. The zero value
-// of a field that bounds something means Kafka's default.
+// Config holds the topic settings that apply to a log. SetConfig replaces it as a whole. Start from DefaultConfig.
 type Config struct {
 	SegmentBytes       int32         // segment.bytes: a segment grows no larger
 	SegmentIndexBytes  int32         // segment.index.bytes: a full index rolls its segment
@@ -26,9 +25,9 @@ type Config struct {
 	MinCompactionLag   time.Duration // min.compaction.lag.ms: younger records are left alone
 	MaxCompactionLag   time.Duration // max.compaction.lag.ms: older ones are compacted whatever the ratio; 0 for no bound
 	DeleteRetention    time.Duration // delete.retention.ms: how long tombstones and markers stay after their first cleaning
-	FlushMessages      int64         // flush.messages: an append that leaves this many unsynced syncs; 0 never
-	FlushInterval      time.Duration // flush.ms: Tend syncs what is older; 0 never
-	Fsync              bool          // karst.durability=fsync: what counts for the high watermark is SyncedEnd
+	FlushMessages      int64         // flush.messages: an append syncs when this many records are unsynced; 0 never
+	FlushInterval      time.Duration // flush.ms: maximum age of unsynced records; 0 for none
+	Fsync              bool          // karst.durability=fsync: the high watermark follows SyncedEnd
 	FileDeleteDelay    time.Duration // file.delete.delay.ms: from a segment's removal to the unlinking of its files
 	Preallocate        bool          // preallocate: a new segment's file gets its full length at once
 	ProducerExpiry     time.Duration // producer.id.expiration.ms: producers without writes are forgotten after it
@@ -81,7 +80,7 @@ func (c Config) filled() *Config {
 	return &c
 }
 
-// Ends is what a clean stop leaves behind about a log, so that the next start need not open it.
+// Ends is recorded for a log at a clean shutdown, so that the next start need not open it.
 type Ends struct {
 	Start, End    int64
 	HighWatermark int64
@@ -94,10 +93,10 @@ type Ends struct {
 type Options struct {
 	FS        vfs.FS
 	Dir       string // the partition's directory; made when it is missing
-	Named     bool   // its own name is durable
+	Named     bool   // the directory's entry in its parent is durable
 	Topic     string
 	Partition int32
-	TopicID   uuid.UUID // written to partition.metadata by whoever makes the directory
+	TopicID   uuid.UUID // the creator of the directory writes it to partition.metadata
 	Config    Config
 
 	// From the directory's checkpoints; 0 when they are missing or damaged.
@@ -114,8 +113,8 @@ type Options struct {
 	// truncation. A gap, or an end below the checkpoints, is then damage. Kafka and earlier versions do neither.
 	Tracked bool
 
-	// Durable says that the whole filesystem was synced after the last write of the process before and before Open: then
-	// recovery syncs only what it changes itself. See Dirs.syncDisks.
+	// Durable says that the whole file system was synced since the previous process last wrote. Recovery then syncs only its
+	// own changes.
 	Durable bool
 
 	Cache   *FileCache                        // cap on open files and maps, shared by the logs of a process; nil for one of its own
@@ -132,7 +131,7 @@ type Options struct {
 	// OnDoubt is called when recovery finds signs of lost records that are not proof of damage. It is called before
 	// recovery removes these signs; an error fails Open.
 	OnDoubt func(reason string) error
-	// OnTrimmed is called when AdvanceStart has left a whole segment for Tend to delete. It must not block.
+	// OnTrimmed is called when AdvanceStart has left a whole segment for ApplyRetention to delete. It must not block.
 	OnTrimmed func(l *Log)
 	// OnDamaged is called, without locks, when a read finds damaged batches.
 	OnDamaged func(l *Log, d Damage)

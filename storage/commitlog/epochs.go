@@ -8,11 +8,11 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// epochList is under which leader epochs the log was written (KIP-101). It does not change: the log replaces it.
+// epochList is the immutable history of a log's leader epochs (KIP-101).
 type epochList struct {
-	starts []files.EpochStart // with data, ascending by both
-	lead   files.EpochStart   // the leadership set last, and where it began; -1 for none. It has no data while newer than starts
-	last   int32              // of the last batch, -1 for none; known without starts after a clean stop
+	starts []files.EpochStart // epochs with records, ascending
+	lead   files.EpochStart   // the current epoch and its start, -1 for none; it may have no records yet
+	last   int32              // of the last batch, -1 for none; known without starts after a clean shutdown
 }
 
 // EpochEnd says where a leader epoch ends in a log.
@@ -33,7 +33,7 @@ func (e *epochList) with(epoch int32, offset int64) *epochList {
 	return &epochList{starts: append(e.starts[:n:n], files.EpochStart{Epoch: epoch, Start: offset}), lead: e.lead, last: epoch}
 }
 
-// truncateEnd drops the epochs that begin at or behind end. Even a cut that removes no batch may have to remove an epoch
+// truncateEnd drops the epochs that start at or after end. That may be necessary even if no batch is removed
 // (KAFKA-10706).
 func (e *epochList) truncateEnd(end int64) *epochList {
 	n := sort.Search(len(e.starts), func(i int) bool { return e.starts[i].Start >= end })
@@ -55,8 +55,7 @@ func (e *epochList) truncateStart(start int64) *epochList {
 	return c
 }
 
-// endOf is where the largest epoch at or below the one asked for ends; -1, -1 when there is none or the one asked for is
-// newer than all (KIP-279).
+// endOf implements Log.EndOf.
 func (e *epochList) endOf(epoch int32, logEnd int64) EpochEnd {
 	if epoch < 0 || epoch > e.newest() {
 		return EpochEnd{-1, -1}
@@ -82,9 +81,9 @@ func (e *epochList) at(offset int64) int32 { return files.EpochAt(e.starts, offs
 // LastEpoch is the leader epoch of the last batch, -1 for an empty log.
 func (l *Log) LastEpoch() int32 { return l.epochs.Load().last }
 
-// EndOf returns the largest epoch <= epoch that this log has, and where it ends. A follower that asks with its last epoch
-// truncates to the smaller of the two ends. Truncating to the high watermark instead loses committed records (KIP-101,
-// KIP-279). -1, -1: the log knows no such epoch, or the one asked for is newer than all it knows.
+// EndOf finds where a follower's log diverges: it returns the largest epoch <= epoch in this log, and its end offset. A
+// follower asks with its last epoch and truncates to the smaller of the two ends. Truncating to the high watermark would
+// lose committed records (KIP-101, KIP-279). The result is -1, -1 if epoch is older or newer than all known ones.
 func (l *Log) EndOf(epoch int32) EpochEnd {
 	if l.Load() != nil {
 		return EpochEnd{-1, -1}
@@ -92,7 +91,7 @@ func (l *Log) EndOf(epoch int32) EpochEnd {
 	return l.epochs.Load().endOf(epoch, l.End())
 }
 
-// EpochAt is the leader epoch under which offset was written, -1 when it is not known.
+// EpochAt is the leader epoch under which offset was written, -1 when it is unknown.
 func (l *Log) EpochAt(offset int64) int32 {
 	if l.Load() != nil || offset >= l.End() {
 		return -1
@@ -100,11 +99,10 @@ func (l *Log) EpochAt(offset int64) int32 {
 	return l.epochs.Load().at(offset)
 }
 
-// SetEpoch begins a leadership: from here on appends of older epochs are refused with a *StaleEpochError, as is an older
-// leadership. What was appended before belongs to older epochs.
+// SetEpoch starts a leader epoch. Older epochs then get a *StaleEpochError, from appends and from SetEpoch.
 //
-// It does not load the log: a broker that starts becomes the leader of thousands of partitions that nobody uses yet. Nor
-// does it wait for a write that hangs: then that write is the last one of the leadership before.
+// It does not load the log, because a starting broker becomes the leader of thousands of idle partitions. It does not wait
+// for a hung write either; that write is the last of the previous epoch.
 func (l *Log) SetEpoch(epoch int32) error {
 	if err := l.health.check(); err != nil {
 		return err
@@ -118,7 +116,7 @@ func (l *Log) SetEpoch(epoch int32) error {
 			break
 		}
 	}
-	if l.writer.mu.TryLock() { // else whoever has the lock next does it
+	if l.writer.mu.TryLock() { // otherwise the next holder of the lock does it
 		l.writer.startEpochLocked()
 		l.writer.mu.Unlock()
 	}
@@ -127,8 +125,8 @@ func (l *Log) SetEpoch(epoch int32) error {
 
 func (d *partitionDir) epochPath() string { return filepath.Join(d.path, files.EpochFile) }
 
-// writeEpochs brings the epoch file up to date. It is called before the recovery point moves: behind it nobody looks at
-// the headers for epochs again. The caller holds syncing.
+// writeEpochs updates the epoch file. It must run before the recovery point moves, because recovery reads no epochs below
+// that point. The caller holds syncing.
 func (w *writer) writeEpochs() error {
 	w.mu.Lock()
 	dirty := w.mu.epochsDirty
@@ -146,7 +144,8 @@ func (w *writer) writeEpochs() error {
 	return err
 }
 
-// epochsMatch holds the epoch file against the batches: it has no checksum, and a wrong digit is a wrong truncation.
+// epochsMatch verifies the epoch file against the batches. It has no checksum, and a wrong digit would cause a wrong
+// truncation.
 func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch int32) (bool, error) {
 	if len(es) == 0 {
 		return lastEpoch < 0, nil
@@ -159,7 +158,7 @@ func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch 
 		return false, err
 	}
 	for i, e := range es {
-		if i > 0 { // the batch in front of it is of the epoch before
+		if i > 0 { // the previous batch must have the previous epoch
 			b, ok, err := findAt(segs, e.Start-1)
 			if err != nil || ok && b.base < e.Start && b.epoch != es[i-1].Epoch {
 				return false, err

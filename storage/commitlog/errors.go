@@ -2,9 +2,9 @@ package commitlog
 
 import "fmt"
 
-// OffsetRangeError is the refusal of a read or a cut outside the log.
+// OffsetRangeError refuses an offset outside the log.
 type OffsetRangeError struct {
-	Offset int64 // what was asked for
+	Offset int64 // the requested offset
 	Start  int64 // first offset of the log
 	End    int64 // one past its last offset
 }
@@ -13,7 +13,7 @@ func (e *OffsetRangeError) Error() string {
 	return fmt.Sprintf("offset %d is outside the log, which runs from %d to %d", e.Offset, e.Start, e.End)
 }
 
-// StaleEpochError refuses an append, or a leadership, of an epoch older than one the log has seen.
+// StaleEpochError refuses a leader epoch that is older than the log's newest.
 type StaleEpochError struct{ Epoch, Newest int32 }
 
 func (e *StaleEpochError) Error() string {
@@ -27,7 +27,7 @@ func (e *SegmentTooSmallError) Error() string {
 	return fmt.Sprintf("batch of %d bytes is larger than a segment of %d", e.Size, e.SegmentBytes)
 }
 
-// ContinuityError refuses batches from a leader that do not continue the log: a late or repeated answer.
+// ContinuityError refuses batches from a leader that do not continue the log: a late or repeated response.
 type ContinuityError struct{ End, Got int64 }
 
 func (e *ContinuityError) Error() string {

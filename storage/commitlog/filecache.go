@@ -7,17 +7,17 @@ import (
 	"sync/atomic"
 )
 
-// FileCache caps how many files and mappings the logs of a process hold open. What is idle longest is closed when a new
-// one is needed and opened again at its next use, so that ten thousand partitions run under a limit of a thousand
-// descriptors. The cap is exceeded while everything in the cache is in use.
+// FileCache limits the open files and mappings of all logs in a process. It closes idle ones by the clock algorithm and
+// reopens them on demand, so that ten thousand partitions run with a thousand descriptors. It exceeds the limit while all
+// entries are in use.
 type FileCache struct {
 	max  int
-	used atomic.Int64 // of them: in use, so that they cannot be closed
+	used atomic.Int64 // entries in use, which cannot be closed
 	mu   struct {
 		sync.Mutex
 		ring    []evictable
 		hand    int
-		pending int // that are about to be added
+		pending int // entries about to be added
 	}
 }
 
@@ -31,22 +31,21 @@ func (c *FileCache) Open() int {
 	return len(c.mu.ring)
 }
 
-// crowded tells that so many are in use that a reader should leave the rest for writing and syncing.
+// crowded reports whether so many are in use that a reader should leave the rest for writing and syncing.
 func (c *FileCache) crowded() bool { return c.used.Load() >= int64(c.max-c.max/4) }
 
 // evictable is what the cache needs to know of a resource, whatever its type.
 type evictable interface {
-	cold(dirtyToo bool) bool // idle since the hand came by last; clears the mark
+	cold(dirtyToo bool) bool // idle since the clock hand last passed; clears the mark
 	evict() bool             // closes it unless somebody uses it
 	setSlot(int)             // where it stands in the ring; -1 when it does not. Called under the cache's lock
 	slot() int
 }
 
-// makeRoom makes room for one more by closing idle resources, and keeps it until add or, when there is nothing to add, spare.
-// What was in use a moment ago, when the cap was exceeded, goes now.
+// makeRoom reserves a place until add or cancel, and closes idle resources until the cache is within its limit.
 func (c *FileCache) makeRoom() {
 	c.expect()
-	var busy []evictable // taken in use since they were chosen: the next ones are tried
+	var busy []evictable // acquired since they were chosen
 	for len(busy) < 16 {
 		v := c.victim()
 		if v == nil {
@@ -62,7 +61,7 @@ func (c *FileCache) makeRoom() {
 	}
 }
 
-// expect keeps room for one that add is going to put in.
+// expect reserves a place for a later add.
 func (c *FileCache) expect() {
 	c.mu.Lock()
 	c.mu.pending++
@@ -91,8 +90,7 @@ func (c *FileCache) victim() evictable {
 	return nil
 }
 
-// shed closes one idle resource, though there may be room: somebody needs its descriptor more. It tells whether there was
-// one.
+// shed closes one idle resource to free a descriptor, even below the limit. It reports whether there was one.
 func (c *FileCache) shed() bool {
 	c.mu.Lock()
 	c.mu.pending += c.max
@@ -112,7 +110,7 @@ func (c *FileCache) shed() bool {
 	return true
 }
 
-// add puts in what room was made for.
+// add puts v into a reserved place.
 func (c *FileCache) add(v evictable) {
 	c.mu.Lock()
 	c.mu.pending--
@@ -121,7 +119,7 @@ func (c *FileCache) add(v evictable) {
 	c.mu.Unlock()
 }
 
-// cancel gives up the room that was made.
+// cancel releases a reserved place.
 func (c *FileCache) cancel() {
 	c.mu.Lock()
 	c.mu.pending--
@@ -146,8 +144,8 @@ func (c *FileCache) dropLocked(v evictable) {
 	v.setSlot(-1)
 }
 
-// errRetired says that a resource will not be opened again: its segment was cut or deleted. The caller looks at the
-// log's list of segments anew.
+// errRetired says that a resource's segment was truncated or deleted. The caller retries with the current list of
+// segments.
 var errRetired = errors.New("segment was replaced")
 
 // retiredBit is set in resource.state once it may not be acquired any more.
@@ -197,7 +195,7 @@ func (r *resource[T]) acquire() (T, error) {
 	}
 }
 
-// load opens the file. Who wants the same file meanwhile waits for it: there is nothing else to do.
+// load opens the file. Concurrent callers wait.
 func (r *resource[T]) load() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,7 +215,7 @@ func (r *resource[T]) load() error {
 	return nil
 }
 
-// adopt puts in a file that was opened elsewhere. Only for a resource that nobody else knows yet.
+// adopt takes over an open file. The resource must not be shared yet.
 func (r *resource[T]) adopt(v T) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -228,7 +226,7 @@ func (r *resource[T]) adopt(v T) {
 	r.state.Store(1)
 }
 
-// retired tells whether retire was called.
+// retired reports whether retire was called.
 func (r *resource[T]) retired() bool { return r.state.Load()&retiredBit != 0 }
 
 func (r *resource[T]) release() {
@@ -241,7 +239,7 @@ func (r *resource[T]) release() {
 	}
 }
 
-// retire lets nobody acquire the resource again. It tells whether nobody uses it now; otherwise the last user closes it.
+// retire makes later acquires fail and reports whether the resource is idle. If it is not, the last user closes it.
 func (r *resource[T]) retire() (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

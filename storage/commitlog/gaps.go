@@ -23,7 +23,7 @@ type gapMarks struct {
 }
 
 // gapMark is an offset that is stored as the name of a file in the partition's directory, so that it changes
-// atomically and needs no room on a full disk. No file means 0. A mark is raised before its gap is made.
+// atomically and needs no space on a full disk. No file means 0. A mark is raised before its gap is made.
 type gapMark struct {
 	prefix  string
 	offset  atomic.Int64
@@ -53,7 +53,7 @@ func (g *gapMarks) read(entries []fs.DirEntry) {
 	}
 }
 
-// allowsJump reports whether a batch that begins at base may leave a gap in front of it.
+// allowsJump reports whether a batch that begins at base may leave a gap before it.
 func (g *gapMarks) allowsJump(base int64) bool {
 	return base <= max(g.compacted.get(), g.skipped.get())
 }

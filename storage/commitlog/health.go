@@ -17,14 +17,14 @@ type health struct {
 	dir    func() *partitionDir
 }
 
-// failure is why a log refuses everything: damage, a failed sync, or that it was given up.
+// failure is why a log refuses all calls: damage, a failed sync, or Close.
 type failure struct {
 	err      error
-	offline  bool        // the directory is not trusted: Options.Offline is told
-	reported atomic.Bool // it was
+	offline  bool        // the directory is at fault: call Options.Offline
+	reported atomic.Bool // Options.Offline was called
 }
 
-// check refuses when the log failed or was closed.
+// check returns an error if the log has failed or is closed.
 func (h *health) check() error {
 	if f := h.failed.Load(); f != nil {
 		return f.err
@@ -32,7 +32,7 @@ func (h *health) check() error {
 	return nil
 }
 
-// refuse makes err the answer to everything from here on, without blame for the directory.
+// refuse makes all later calls fail with err. The directory stays online.
 func (h *health) refuse(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
 
 // fail takes the log offline after an I/O error that makes the directory untrusted. The caller calls report as soon as
@@ -46,7 +46,7 @@ func (h *health) fail(err error) error {
 	return h.check()
 }
 
-// report tells the owner of the directory, once, that it is untrusted.
+// report calls Options.Offline, once, after fail.
 func (h *health) report() {
 	f := h.failed.Load()
 	if f == nil || !f.offline || f.reported.Swap(true) {
@@ -57,7 +57,7 @@ func (h *health) report() {
 	}
 }
 
-// writeFailed makes a full disk a refusal; other errors stay what they are.
+// writeFailed wraps the error of a write. A full disk becomes a *files.FullError.
 func (h *health) writeFailed(err error) error {
 	if err == nil || errors.Is(err, errRetired) {
 		return h.check()
@@ -68,7 +68,7 @@ func (h *health) writeFailed(err error) error {
 	return fmt.Errorf("append to %s: %w", h.dir().path, err)
 }
 
-// syncDirFailed takes the log offline, unless the disk was not even asked.
+// syncDirFailed takes the log offline, unless the cause is a lack of descriptors.
 func (h *health) syncDirFailed(err error) error {
 	if err == nil || files.IsOutOfDescriptors(err) {
 		return err

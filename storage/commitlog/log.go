@@ -35,16 +35,16 @@ type Log struct {
 	closed    atomic.Bool
 }
 
-// SetConfig replaces the settings, for what is written from here on.
+// SetConfig replaces the settings.
 func (l *Log) SetConfig(c Config) { l.config.Store(c.filled()) }
 
-// Config is the settings in force.
+// Config returns the current settings.
 func (l *Log) Config() Config { return *l.config.Load() }
 
 // Dir is the partition's directory.
 func (l *Log) Dir() string { return l.path() }
 
-// TopicPartition says whose log this is.
+// TopicPartition returns the log's partition.
 func (l *Log) TopicPartition() files.TopicPartition {
 	return files.TopicPartition{Topic: l.o.Topic, Partition: l.o.Partition}
 }
@@ -55,7 +55,7 @@ func (l *Log) Start() int64 { return l.start.Load() }
 // End is one past the last offset.
 func (l *Log) End() int64 { return l.end.Load() }
 
-// SyncedEnd is the end that is on disk for certain.
+// SyncedEnd is the end of the synced records. It is also the recovery point, from which the log is read after a crash.
 func (l *Log) SyncedEnd() int64 { return l.synced.Load() }
 
 // RecoveryPoint is the offset from which the log has to be read after a crash.
@@ -64,7 +64,7 @@ func (l *Log) RecoveryPoint() int64 { return l.synced.Load() }
 // HighWatermark is one past the last offset that every in-sync replica has, as far as this one knows.
 func (l *Log) HighWatermark() int64 { return l.hw.Load() }
 
-// SetHighWatermark moves the high watermark up to hw, at most to the end. It never moves down but by Truncate.
+// SetHighWatermark raises the high watermark to hw, at most to the log end. Only a truncation lowers it.
 func (l *Log) SetHighWatermark(hw int64) {
 	hw = min(hw, l.end.Load())
 	for {
@@ -83,7 +83,7 @@ func (l *Log) SetHighWatermark(hw int64) {
 // watermark or belongs to a transaction whose marker is missing or not replicated. Readers at read_committed stop here.
 func (l *Log) StableOffset() int64 { return l.stableOffset() }
 
-// OldestUnsynced is when the oldest append was that is not on disk; zero when everything is.
+// OldestUnsynced returns the time of the oldest unsynced append, or zero if there is none.
 func (l *Log) OldestUnsynced() time.Time {
 	at := l.syncer.syncingSince.Load()
 	if at == 0 {
@@ -98,7 +98,7 @@ func (l *Log) OldestUnsynced() time.Time {
 // Size is the bytes of all segments.
 func (l *Log) Size() int64 { return l.segments.bytes.Load() }
 
-// Ends is what to keep about the log when it was closed without an error, for the next Open.
+// Ends returns the value for Options.CleanEnd. It is valid after a successful Close.
 func (l *Log) Ends() Ends {
 	return Ends{
 		Start: l.start.Load(), End: l.end.Load(), HighWatermark: l.hw.Load(), Stable: l.txns.Load().FirstUndecided(),

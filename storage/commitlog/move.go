@@ -15,17 +15,17 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Move copies a log to another directory while it is written to and read from. It holds cleaning from begin to end, so
-// that only retention and cuts take segments away meanwhile; the last bytes are copied with appends held up.
+// Move copies a log to another directory while it is in use. It blocks compaction, so that only retention and truncation
+// remove segments meanwhile. Appends wait while the last bytes are copied.
 type Move struct {
 	l      *Log
 	to     vfs.FS
-	tmp    string // where the copy grows
+	tmp    string // directory of the copy
 	copied map[*segment]int64
-	pace   func(n int64) error // called with the bytes that were copied; nil: nobody waits for that
+	pace   func(n int64) error // throttle; nil for none
 }
 
-// moveRounds is how often a move tries to come close to the end of a log that is written to before it holds up appends.
+// moveRounds limits the attempts to catch up with a growing log before appends are blocked.
 const moveRounds = 20
 
 // moveSlack is how many bytes are copied while appends wait.
@@ -66,7 +66,7 @@ func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	return nil
 }
 
-// catchUp copies what the log has now and the copy has not, and makes it durable.
+// catchUp copies and syncs the missing bytes.
 func (m *Move) catchUp(ctx context.Context) error {
 	for _, s := range m.l.segments.all() {
 		if err := m.copySegment(ctx, s); err != nil {
@@ -84,7 +84,7 @@ func (m *Move) behind() (n int64) {
 	return n
 }
 
-// lag is how many offsets the copy lacks, as far as whole segments tell.
+// lag estimates the missing offsets, in whole segments.
 func (m *Move) lag() int64 {
 	for _, s := range m.l.segments.all() {
 		if s.size.Load() > m.copied[s] {
@@ -115,14 +115,14 @@ func (m *Move) copySegment(ctx context.Context, s *segment) error {
 	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
 		return err
 	}
-	if t, err := m.l.fs().Stat(s.path); err == nil { // retention may go by it
+	if t, err := m.l.fs().Stat(s.path); err == nil { // retention may use the modification time
 		_ = m.to.SetModTime(m.path(s, files.SuffixLog), t.ModTime())
 	}
 	m.copied[s] = size
 	return m.copyAborted(s)
 }
 
-// copyAborted copies the transaction index; the other indexes are made anew.
+// copyAborted copies the transaction index; the other indexes are rebuilt.
 func (m *Move) copyAborted(s *segment) error {
 	if !s.hasAborted.Load() {
 		return nil
@@ -165,7 +165,7 @@ func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64)
 	return nil
 }
 
-// copyMetadata writes what stands beside the segments: epochs, and the newest snapshot of the producers.
+// copyMetadata writes the epoch file and partition.metadata.
 func (m *Move) copyMetadata(id uuid.UUID) error {
 	l := m.l
 	if err := files.WriteEpochFile(m.to, filepath.Join(m.tmp, files.EpochFile), l.epochs.Load().starts); err != nil {
@@ -177,9 +177,9 @@ func (m *Move) copyMetadata(id uuid.UUID) error {
 	return files.WritePartitionMetadata(m.to, m.tmp, files.PartitionMetadata{TopicID: id})
 }
 
-// Complete completes the copy, calls change, which puts it in the place of the log's directory, and makes the log live
-// there. Appends wait meanwhile: for the last bytes, and for the names of both directories to be durable, since a record
-// that is acknowledged after this must not be looked for in the old one. When change fails, the log stays where it is.
+// Complete copies the rest, calls change to rename the directories, and switches the log to the directory that o
+// describes. Appends wait until both renames are durable, so that recovery never looks for a later record in the old
+// directory. If change fails, the log stays where it is.
 func (m *Move) Complete(ctx context.Context, o Options, change func() error) error {
 	l := m.l
 	l.syncing.Lock()
@@ -213,7 +213,7 @@ func (m *Move) dropOthers() error {
 		if slices.Contains(segs, s) {
 			continue
 		}
-		if bases[s.base] { // replaced: what is there is the copy of another file, with maybe a longer tail
+		if bases[s.base] { // the copy is of a replaced file and may be too long
 			return ErrReplaced
 		}
 		for _, suffix := range segmentSuffixes() {
@@ -230,7 +230,7 @@ func (m *Move) snapshot() error {
 	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
 }
 
-// switchTo makes the log live at its new place. Whoever reads from the old files goes on until he is done.
+// switchTo makes the log use the new directory. Reads in flight complete from the old files.
 func (m *Move) switchTo(d *partitionDir) {
 	l := m.l
 	old := l.segments.all()

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Open opens the log in o.Dir, or makes one that begins at o.LogStart. After an unclean stop it reads the log from the
-// recovery point on: a torn tail is cut; damage is a *CorruptError, and then nothing was changed. With o.CleanEnd the
-// directory is only listed: if the sizes are right, no file is opened until the log is used.
+// Open opens the log in o.Dir, or creates one that starts at o.LogStart. After a crash it reads the log from the recovery
+// point on and truncates a torn tail. Damage is a *files.CorruptError and is left untouched. With o.CleanEnd it only lists
+// the directory: if the sizes match, it opens no file until the log is used.
 func Open(o Options) (*Log, error) {
 	l := newLog(o)
 	if l.o.Clean && l.o.CleanEnd != nil {
@@ -72,7 +72,7 @@ type loader struct {
 	mu  sync.Mutex // the first user loads; the others wait
 }
 
-// restoreEnds takes the ends from the marker of a clean stop.
+// restoreEnds takes the ends from the marker of a clean shutdown.
 func (ld *loader) restoreEnds(e Ends) {
 	l := ld.log
 	l.start.Store(e.Start)
@@ -94,7 +94,8 @@ func unchangedSinceStop(o *Options) bool {
 	return err == nil && y.Size == o.CleanEnd.Size && !y.disputed
 }
 
-// Load loads the log at its first use, and refuses when it failed or was closed.
+// Load opens the log's files if Open has deferred that; other methods do so as needed. It returns an error if the log has
+// failed or is closed.
 func (l *Log) Load() error {
 	if f := l.health.failed.Load(); f != nil {
 		return f.err
@@ -131,13 +132,13 @@ func (ld *loader) load() error {
 	return ld.install(r)
 }
 
-// install makes the opened log the one that everybody sees.
+// install publishes the recovered state.
 func (ld *loader) install(r *recovery) error {
 	l := ld.log
 	epochsDirty := r.epochsNew && l.o.Durable // left to the next sync, which many logs share
 	if r.epochsNew && !epochsDirty {
 		err := files.WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
-		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty { // without room the recovery point stays where it was
+		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty { // without space the recovery point stays where it was
 			return err
 		}
 	}

@@ -74,8 +74,7 @@ func (d *partitionDir) names() ([]string, error) {
 	return names, err
 }
 
-// sync makes the names in the log's directory durable. When there is no descriptor for it, files that are idle are
-// closed: a sync of the directory that did not happen would leave a rename undone.
+// sync makes the directory's entries durable. If descriptors have run out, it closes idle files and retries.
 func (d *partitionDir) sync() error {
 	err := d.fs.SyncDir(d.path)
 	for range 16 {

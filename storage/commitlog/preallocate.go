@@ -11,9 +11,9 @@ const (
 	reserveMax  = 32 << 20
 )
 
-// reserve asks for room ahead of the write of n bytes, once in many writes: a write into room that is there costs a
-// fifth less than one that has to find some. It is half of what is used, and nothing for small segments, so that ten
-// thousand of them take no room. What a disk cannot give is no error here; the write itself will tell.
+// reserve allocates disk space ahead of a write of n bytes, which makes writes a fifth cheaper. It reserves half the
+// segment's size, and nothing for small segments, so that ten thousand of them waste no space. It ignores errors; the
+// write will report them.
 func (s *segment) reserve(f vfs.File, n int) {
 	end := s.size.Load() + int64(n)
 	if end < reserveFrom || end <= s.reserved {
@@ -24,13 +24,13 @@ func (s *segment) reserve(f vfs.File, n int) {
 	_ = f.Reserve(end, ahead)
 }
 
-// hasUnusedSpace tells that there may be room behind the last byte which nothing will be written to.
+// hasUnusedSpace reports whether space may be allocated after the last batch.
 func (s *segment) hasUnusedSpace() bool {
 	return s.dir.config.Load().Preallocate || s.size.Load() >= reserveFrom
 }
 
-// trimDurably trims a segment that is about to be closed. If the last sync made what overhangs durable and nothing was
-// written since, no other one will come: the recovery point stands behind the segment, where nobody looks for zeros.
+// trimDurably trims a segment that is about to be closed, and syncs it if no other sync is pending. Otherwise the zeros
+// could return after a power cut, below the recovery point, where recovery does not look.
 func (w *writer) trimDurably(s *segment) error {
 	if err := s.trim(); err != nil {
 		return w.health.writeFailed(err)

@@ -10,8 +10,8 @@ import (
 // ReadOptions says what to read.
 type ReadOptions struct {
 	From       int64 // first offset wanted; the batch that holds it is sent whole
-	Before     int64 // nothing at or above it; a batch that reaches over it is left out
-	MaxBytes   int   // the answer may end inside a batch, which clients ignore (KIP-74)
+	Before     int64 // exclusive; a batch that crosses it is left out
+	MaxBytes   int   // the result may end inside a batch, which clients ignore (KIP-74)
 	WholeFirst bool  // the first batch comes whole even if it is larger than MaxBytes
 }
 
@@ -25,7 +25,7 @@ func (l *Log) Read(o ReadOptions) (Slice, error) {
 	}
 	for {
 		s, err := l.reader.readOnce(o)
-		if errors.Is(err, errRetired) { // a segment was cut or deleted under our feet: look again
+		if errors.Is(err, errRetired) { // a segment was truncated or deleted meanwhile: retry
 			if err := l.health.check(); err != nil {
 				return Slice{}, err
 			}
@@ -63,7 +63,7 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 			return Slice{}, err
 		}
 		if pos, ok := r.hints.get(segs[i], o.From); ok && pos < limit && limit-pos <= int64(o.MaxBytes) {
-			return r.slice(segs[i], located{pos: pos}, limit, before, o) // all there is, from where a batch begins
+			return r.slice(segs[i], located{pos: pos}, limit, before, o) // everything fits, so no header is needed
 		}
 		b, ok, err := r.locate(segs[i], o.From, limit)
 		if err != nil {
@@ -82,7 +82,7 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 	return Slice{}, nil
 }
 
-// slice takes hold of the bytes from b on, as far as they may be read.
+// slice acquires the readable bytes from b on.
 func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions) (Slice, error) {
 	n := min(limit-b.pos, int64(max(0, o.MaxBytes)))
 	if o.WholeFirst {
@@ -91,7 +91,7 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 	if n <= 0 {
 		return Slice{}, nil
 	}
-	// A reader of thousands of partitions would hold a file of each. It gets the others when it has let go of these.
+	// A fetch of thousands of partitions would hold a file for each. It gets the rest in a later fetch.
 	if !o.WholeFirst && s.file.cache.crowded() {
 		return Slice{}, nil
 	}
@@ -104,7 +104,7 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 	return Slice{file: s.file, pos: b.pos, n: int(n)}, nil
 }
 
-// limit is the position in segment i behind the last batch that lies below before as a whole.
+// limit is the position in segment i after the last batch that lies below before as a whole.
 func (r *reader) limit(segs []*segment, i int, before, end int64) (int64, error) {
 	s := segs[i]
 	if i+1 < len(segs) && before >= segs[i+1].base {
@@ -125,7 +125,7 @@ func (r *reader) limit(segs []*segment, i int, before, end int64) (int64, error)
 	return b.pos, nil
 }
 
-// locate finds the batch that holds offset, first where somebody stopped reading before.
+// locate finds the batch that holds offset. It tries the hints before the index.
 func (r *reader) locate(s *segment, offset, limit int64) (located, bool, error) {
 	if pos, ok := r.hints.get(s, offset); ok && pos < limit {
 		b, ok, err := s.batchAt(pos, limit)
@@ -152,8 +152,8 @@ func (s *segment) batchAt(pos, limit int64) (located, bool, error) {
 	return locate(h, pos), true, nil
 }
 
-// hints remembers where batches begin that were read lately, for readers that follow the log's end. It is a help only:
-// who finds it locked does without.
+// hints caches the positions at which recent reads ended, for readers at the end of the log. A reader skips the cache if
+// it is locked.
 type hints struct {
 	sync.Mutex
 	items [8]hint
@@ -201,9 +201,8 @@ func (h *hints) forget() {
 	h.items = [8]hint{}
 }
 
-// AbortedTxns lists the aborted transactions that a reader of [from, before) has to leave out, in the order of their
-// markers. With an error nothing is known of them, and nothing may be sent to a reader at read_committed. A damaged
-// transaction index is made anew from the log.
+// AbortedTxns lists the aborted transactions that overlap [from, before), in the order of their markers. After an error no
+// records may be sent to a read_committed consumer. A damaged transaction index is rebuilt from the log.
 func (l *Log) AbortedTxns(from, before int64) ([]files.AbortedTxn, error) {
 	if err := l.Load(); err != nil {
 		return nil, err

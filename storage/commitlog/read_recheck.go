@@ -13,7 +13,7 @@ const (
 	recheckBytes    = 1 << 20     // of one check; at least two batches
 )
 
-// repeatedReads notices that an offset is read again and again. Reads do not verify checksums, but a client or follower
+// repeatedReads notices that an offset is read repeatedly. Reads do not verify checksums, but a client or follower
 // that received a damaged batch asks for it again. Concurrent readers may lose counts.
 type repeatedReads struct {
 	counts  [8]atomic.Uint64 // by hash of the offset: the offset, shifted, and a count in the low byte

@@ -9,19 +9,18 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// TimeOffset is a record that was looked for by time.
+// TimeOffset is the result of a search by timestamp.
 type TimeOffset struct {
 	Offset    int64
 	Timestamp int64 // ms
 	Epoch     int32 // leader epoch of its batch
 }
 
-// maxUnpacked bounds what a batch may unpack to while records are looked for by time: the format's own limit. What was
-// admitted was bounded then, by the topic's settings.
+// maxUnpacked sets no limit for decompressing stored batches. The topic's limit applied when they were appended.
 const maxUnpacked = 0
 
 // OffsetForTime finds the first record below before whose timestamp is at least timestamp; false when there is none.
-// The answer is that record, not the batch it is in.
+// The result is that record, not the batch it is in.
 func (l *Log) OffsetForTime(timestamp, before int64) (TimeOffset, bool, error) {
 	if err := l.Load(); err != nil {
 		return TimeOffset{}, false, err
@@ -45,7 +44,7 @@ func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
 			if err != nil {
 				return TimeOffset{}, false, err
 			}
-			if offset < start && t >= 0 { // below the log start: what is largest above it has to be searched
+			if offset < start && t >= 0 { // the maximum lies below the log start: scan the rest
 				t, err = maxTimeFrom(s, start)
 			}
 			if err != nil {
@@ -148,7 +147,7 @@ func (s *segment) searchTimeIn(f vfs.File, timestamp, start, before int64) (Time
 	}
 }
 
-// timePosition is where the search for a timestamp begins: behind the last index entry below it, or at start.
+// timePosition is where the search for a timestamp begins: after the last index entry below it, or at start.
 func (s *segment) timePosition(timestamp, start int64) (int64, error) {
 	e, ok, err := s.lookupTime(timestamp)
 	if err != nil {

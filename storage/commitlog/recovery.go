@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// recovery is a log while it is being opened: nobody else sees it yet.
+// recovery is the state of a log while recoverLog builds it. It is not shared.
 type recovery struct {
 	completeness
 	dir    *partitionDir
@@ -29,11 +29,11 @@ type recovery struct {
 	epochsNew  bool  // the epoch file has to be written
 	unsynced   bool  // the files hold bytes that may not be on disk
 	renamed    bool  // the directory's names may not be on disk
-	fromPoint  int64 // from here on the log was read batch by batch
+	fromPoint  int64 // from now on the log was read batch by batch
 
 	// Gaps that were accepted in a log that is not tracked yet. They become its marks.
 	lastSegmentGap, lastJump int64
-	compacted                bool // a batch was seen that compaction has shrunk or left behind a gap
+	compacted                bool // a batch was shrunk by compaction or follows a gap
 }
 
 // recoverLog reads from a partition's directory what is needed to append and read. After a clean shutdown that is the
@@ -130,7 +130,7 @@ func (r *recovery) list() error {
 	return nil
 }
 
-// leftover tells a file that an interrupted change left behind by its suffix.
+// leftover reports whether a suffix belongs to a file from an interrupted change.
 func leftover(suffix string) bool {
 	return strings.HasSuffix(suffix, files.SuffixDeleted) || strings.HasSuffix(suffix, files.SuffixTmp) || strings.HasSuffix(suffix, files.SuffixCleaned)
 }
@@ -151,14 +151,14 @@ func (d *partitionDir) existingSegment(base int64, e fs.DirEntry) (*segment, err
 	return s, nil
 }
 
-// tail is what a walk to the end of a segment finds there.
+// tail describes the end of a segment.
 type tail struct {
-	pos   int64 // behind the last sound batch
+	pos   int64 // after the last valid batch
 	next  int64 // offset after it
 	epoch int32 // leader epoch of the last batch that was walked, -1 for none
 }
 
-// loadTail opens the last segment after a clean stop.
+// loadTail opens the last segment after a clean shutdown.
 func (r *recovery) loadTail() error {
 	if err := r.checkClosed(len(r.segs) - 1); err != nil {
 		return err
@@ -181,7 +181,7 @@ func (r *recovery) loadTail() error {
 }
 
 // readTail loads the index of a segment that will be written to, and finds the segment's end. Zeros that were allocated
-// in advance and never written are cut off.
+// in advance and never written are truncated.
 func (r *recovery) readTail(s *segment) (tail, error) {
 	f, err := s.file.acquire()
 	if err != nil {
@@ -211,13 +211,13 @@ func (r *recovery) readTail(s *segment) (tail, error) {
 	return t, nil
 }
 
-// zeroFrom tells whether a file holds nothing but zeros in [pos, end).
+// zeroFrom reports whether a file holds nothing but zeros in [pos, end).
 func zeroFrom(f vfs.File, pos, end int64) (bool, error) {
 	zeros, err := trailingZeros(f, pos, end)
 	return err == nil && zeros == pos, err
 }
 
-// loadProducers makes the producer state as of the log's end.
+// loadProducers rebuilds the producer state as of the log end.
 func (r *recovery) loadProducers() error {
 	end := r.tail.next
 	snapshots, err := r.dir.dropSnapshots(r.snapshots, end)
@@ -247,8 +247,8 @@ func (r *recovery) loadProducers() error {
 	return r.rebuildTxnIndexes(from, derived)
 }
 
-// loadEpochs reads the epoch file, completes it with what was read of the log, and holds it against the batches. What is
-// damaged or missing is made anew from their headers.
+// loadEpochs reads the epoch file, adds the epochs found during recovery and verifies the result against the batches. A
+// damaged or missing file is rebuilt from the batch headers.
 func (r *recovery) loadEpochs() error {
 	last, err := r.lastEpoch()
 	if err != nil {
@@ -322,7 +322,7 @@ func (s *segment) eachFromLastEntry(visit func(located)) error {
 	})
 }
 
-// logStart is the log start: what DeleteRecords set, unless that is nonsense.
+// logStart returns the recorded log start offset, limited to the offsets that the log has.
 func (r *recovery) logStart() int64 {
 	first := r.segs[0].base
 	if r.o.CleanEnd != nil {
@@ -335,8 +335,8 @@ func (r *recovery) logStart() int64 {
 	return max(first, r.o.LogStart)
 }
 
-// sync makes durable what recovery found or changed, before anybody can read it: a second crash must not take away
-// what was served in between.
+// sync makes the recovered log durable before it is read. A second crash must not lose records that were served in
+// between.
 func (r *recovery) sync() error {
 	for _, s := range r.segs[segmentOf(r.segs, r.fromPoint):] {
 		s.unsynced.Store(r.unsynced)
@@ -353,7 +353,7 @@ func (r *recovery) sync() error {
 	return r.dir.fs.SyncDir(r.dir.path)
 }
 
-// readFirstTime reads the timestamp by which the segment's age is told.
+// readFirstTime reads the timestamp from which the segment's age is measured.
 func (s *segment) readFirstTime() error {
 	if s.size.Load() == 0 {
 		return nil

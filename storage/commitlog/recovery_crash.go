@@ -13,9 +13,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// recoverFromCrash reads the log from the recovery point on, after a stop that was not clean. What lies below was on disk, so it
-// is not read, and nothing there is ever cut. Behind it, bytes that never reached the disk are cut off; bytes that did
-// and changed since are damage: see badTail.
+// recoverFromCrash reads the log from the recovery point on. Records below it were synced and are never truncated. Above
+// it, bytes that never reached the disk are truncated, and bytes that changed on the disk are damage; see badTail.
 func (r *recovery) recoverFromCrash() error {
 	point := max(r.o.RecoveryPoint, r.segs[0].base)
 	r.fromPoint = point
@@ -44,7 +43,7 @@ func (r *recovery) recoverFromCrash() error {
 	return r.checkRecovered()
 }
 
-// recoverSegment checks the batches of segment i from point on, cuts what may be cut, and loads its index.
+// recoverSegment checks the batches of segment i from point on, truncates a torn tail and loads the index.
 func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	s := r.segs[i]
 	f, err := s.file.acquire()
@@ -102,7 +101,7 @@ func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
 	return errors.Join(drop(txns, 0), txns.Close())
 }
 
-// checkBatches walks a segment from pos on, with checksums from offset point on, and notes what it finds.
+// checkBatches walks a segment from pos on, with checksums from offset point on, and indexes what it finds.
 func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point int64) (tail, error) {
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
@@ -130,7 +129,7 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, point 
 	}
 }
 
-// checkBatch checks the batch at hand: its checksum, and what that does not cover.
+// checkBatch checks the current batch: its checksum, and what that does not cover.
 func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
 	b, err := sc.whole(h)
 	if err == nil {
@@ -170,7 +169,7 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 // wasCompacted reports whether compaction has removed records from b.
 func wasCompacted(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
 
-// recoverBoundary handles a gap behind segment i. After a power cut, and above the recovery point, it is the tail of a file
+// recoverBoundary handles a gap after segment i. After a power cut, and above the recovery point, it is the tail of a file
 // that did not reach the disk although the next file did.
 func (r *recovery) recoverBoundary(i int) error {
 	next, end := r.segs[i+1].base, r.tail.next
@@ -187,7 +186,7 @@ func (r *recovery) recoverBoundary(i int) error {
 	return r.dropSegments(i + 1)
 }
 
-// truncateTornTail truncates segment i behind its last sound batch and drops all later segments, if the rest was never written
+// truncateTornTail truncates segment i after its last valid batch and drops all later segments, if the rest was never written
 // completely. Otherwise it returns bad, the error of the batch at t.
 func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error {
 	s, later := r.segs[i], r.segs[i+1:]

@@ -12,17 +12,17 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// badTail is the part of a segment that begins with its first bad batch. It tells a write that never completed, which
-// may be cut off, from damage. Cutting at the first bad checksum instead would drop all acknowledged records behind one
-// damaged byte (Protocol-Aware Recovery, FAST 18).
+// badTail is the part of a segment from its first bad batch on. It distinguishes an incomplete write, which may be
+// truncated, from damage. Truncating at the first bad checksum would drop all acknowledged records after one damaged byte
+// (Protocol-Aware Recovery, FAST 18).
 type badTail struct {
 	tail
 	s         *segment
 	size      int64  // of the file
 	zeros     int64  // from here to its end the file holds only zeros
-	nextValid int64  // position of the next sound batch, or size
-	p         []byte // the bytes from pos to sound; of trailing zeros at most two pages
-	// sectors is p with the rest of its last sector: a hole may cover the leading zeros of the next sound batch.
+	nextValid int64  // position of the next valid batch, or size
+	p         []byte // the bytes from pos to nextValid, with at most two pages of trailing zeros
+	// sectors is p with the rest of its last sector: a hole may cover the leading zeros of the next valid batch.
 	sectors []byte
 }
 
@@ -62,15 +62,15 @@ func trailingZeros(f vfs.File, pos, end int64) (int64, error) {
 	return pos, nil
 }
 
-// unused reports whether the tail is only zeros: room that was allocated in advance.
+// unused reports whether the tail is only zeros: space that was allocated in advance.
 func (b *badTail) unused() bool { return b.zeros == b.pos }
 
-// endsAtPage reports whether the written bytes end at a page border, as they do when a write is interrupted.
+// endsAtPage reports whether the written bytes end at a page boundary, as they do when a write is interrupted.
 func (b *badTail) endsAtPage() bool {
 	return b.zeros%pageSize == 0 || b.size%pageSize == 0 && b.size < b.batchEnd()
 }
 
-// batchEnd is where the bad batch ends according to its length, and at least behind its header.
+// batchEnd is where the bad batch ends according to its length, and at least after its header.
 func (b *badTail) batchEnd() int64 {
 	if len(b.p) < batch.HeaderSize {
 		return b.pos + batch.HeaderSize
@@ -110,7 +110,7 @@ func (b *badTail) incomplete(unit int64) bool {
 // interrupted reports whether a killed process can have left the tail.
 func (b *badTail) interrupted() bool { return b.unused() || b.incomplete(pageSize) && !b.written() }
 
-// lostInPowerCut reports whether a power cut can have left the tail. Nothing behind a hole was synced, so sound batches
+// lostInPowerCut reports whether a power cut can have left the tail. Nothing after a hole was synced, so valid batches
 // may go with it.
 func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 	switch {
@@ -138,10 +138,10 @@ func (b *badTail) beginsWithHole() bool {
 	return files.AllZero(head) && !bytes.HasPrefix(binary.BigEndian.AppendUint64(nil, uint64(b.next)), head)
 }
 
-// minHole is the least number of zeros in front of a page border that count as a hole. Records often have a few.
+// minHole is the least number of zeros before a page boundary that count as a hole. Records often have a few.
 const minHole = 64
 
-// hasHole looks in the bad batch for an aligned sector of zeros, or minHole zeros up to a page border.
+// hasHole looks in the bad batch for an aligned sector of zeros, or minHole zeros up to a page boundary.
 func (b *badTail) hasHole() bool {
 	last := min(b.pos+int64(len(b.sectors)), roundUp(b.batchEnd(), sectorSize))
 	for end := roundUp(b.pos+1, sectorSize); end <= last; end += sectorSize {
@@ -161,7 +161,7 @@ func (b *badTail) hasHole() bool {
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
-// hasBitRot tells whether p would be a sound batch if its length were right, or one of its bits were not flipped.
+// hasBitRot reports whether p would be a valid batch if its length were right, or one of its bits were not flipped.
 func hasBitRot(p []byte) bool {
 	if len(p) < batch.MinSize {
 		return false
@@ -188,8 +188,8 @@ func hasBitRot(p []byte) bool {
 }
 
 const (
-	pageSize   = 4096 // what the system writes as a whole
-	sectorSize = 512  // what a disk does
+	pageSize   = 4096 // the kernel's unit of writing
+	sectorSize = 512  // the disk's unit of writing
 )
 
 // nextValidBatch looks at every byte from pos on for the beginning of a batch with an offset of at least next and a right
@@ -217,7 +217,7 @@ func nextValidBatch(f vfs.File, path string, pos, end, next int64) (int64, error
 	return end, nil
 }
 
-// validBatchAt tells whether a sound batch begins at pos, where p are the first bytes.
+// validBatchAt reports whether a valid batch begins at pos, where p are the first bytes.
 func validBatchAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool, error) {
 	base, size := int64(binary.BigEndian.Uint64(p)), 12+int64(int32(binary.BigEndian.Uint32(p[8:])))
 	if base < next || base-next > files.MaxRelOffset || size < batch.MinSize || pos+size > end {
@@ -232,7 +232,7 @@ func validBatchAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool
 	return err == nil, err
 }
 
-// startsWithValidBatch tells whether a segment begins with a sound batch of at least offset next.
+// startsWithValidBatch reports whether a segment begins with a valid batch of at least offset next.
 func (s *segment) startsWithValidBatch(next int64) (bool, error) {
 	if s.size.Load() < batch.MinSize {
 		return false, nil

@@ -23,8 +23,8 @@ type retention struct {
 	blocked   atomic.Pointer[Blockage]
 }
 
-// AdvanceStart makes to the first offset of the log (DeleteRecords): at most the high watermark. It never goes back, and
-// what lies below is deleted, segment by segment, by Tend.
+// AdvanceStart raises the log start offset, at most to the high watermark (DeleteRecords). ApplyRetention deletes the
+// segments below it.
 func (l *Log) AdvanceStart(to int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
@@ -54,12 +54,11 @@ func (w *writer) raiseStartLocked(to int64) {
 	}
 }
 
-// ApplyRetention does what time brings: it rolls an old active segment, deletes segments that are too old or too many or below the
-// log start, syncs after flush.ms, forgets producers, unlinks files. It is the only periodic call.
+// ApplyRetention deletes segments that exceed retention.ms or retention.bytes or lie below the log start. It also does the
+// log's other periodic work: it rolls an old active segment, expires producers, syncs for flush.ms and unlinks files.
 //
-// A segment is as old as its largest timestamp, but a timestamp ahead of the clock counts for no more than the time of
-// the last write (KAFKA-6482). Nothing at or above the high watermark is deleted; the size bound never takes the active
-// segment.
+// A segment's age follows its largest timestamp, or its modification time if that timestamp is in the future (KAFKA-6482).
+// Nothing at or above the high watermark is deleted, and retention.bytes never deletes the active segment.
 func (l *Log) ApplyRetention(now time.Time) error {
 	if !l.segments.loaded() && l.segments.bytes.Load() == 0 {
 		return l.health.check()
@@ -85,7 +84,7 @@ func (l *Log) ApplyRetention(now time.Time) error {
 	return errors.Join(err, l.trash.Unlink(now))
 }
 
-// deleteOldSegments deletes what need not be kept.
+// deleteOldSegments deletes the segments that findExpired selects.
 func (r *retention) deleteOldSegments(now time.Time) error {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
@@ -112,7 +111,7 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 }
 
 // deleteOldest deletes the first n segments. On a full disk one of their time indexes becomes the mark of the deletion,
-// and a missing snapshot is written when their room is free.
+// and a missing snapshot is written when their space is free.
 func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
 	base := segs[n].base
 	snapshot, err := r.secureSnapshot(segs, base)
@@ -147,8 +146,8 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	return errors.Join(r.trash.Unlink(time.Time{}), record())
 }
 
-// secureSnapshot syncs the producer snapshot at base before the batches that it came from go: only time makes a log forget
-// a producer. If that file is missing or damaged, it returns the content for the caller to write.
+// secureSnapshot syncs the producer snapshot at base before the batches below it are deleted, because producers expire
+// only by time. If the file is missing or damaged, it returns the content for the caller to write.
 func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) {
 	path := r.dir().snapshotPath(base)
 	p, err := files.ReadIfExists(r.fs(), path)
@@ -172,10 +171,11 @@ func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) 
 // expired describes the segments at the front of a log that may be deleted.
 type expired struct {
 	segments int
-	end      int64 // offset behind them
+	end      int64 // offset after them
 	reasons  []string
 }
 
+// findExpired selects the oldest segments that lie below the log start or exceed retention.bytes or retention.ms.
 func (r *retention) findExpired(now time.Time) (x expired, err error) {
 	logEnd := r.end.Load() // first: it must not include records that are not looked at
 	segs, c := r.segments.all(), r.config.Load()
@@ -227,9 +227,8 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 	return now.UnixMilli()-t > age.Milliseconds(), nil
 }
 
-// discard renames the files of retired segments that have left the list; they are unlinked later, so that a
-// reader that is about to open one still finds it by its descriptor. What there is no descriptor for stays for the next
-// time.
+// discard moves the files of segments that have left the list to the trash. If descriptors run out, the next round does
+// the rest.
 func (r *retention) discard(segs []*segment, reasons []string, now time.Time) error {
 	size := totalSize(segs)
 	r.segments.bytes.Add(-size)
@@ -252,7 +251,7 @@ func (r *retention) deleteLeftover(now time.Time) error {
 				return r.health.fail(err)
 			}
 		}
-		// One by one, the oldest first: whatever a power cut leaves is the end of the log, without a gap.
+		// Oldest first, with a sync each, so that a power cut leaves no gap.
 		if err := r.dir().sync(); err != nil {
 			return r.health.syncDirFailed(err)
 		}
@@ -260,7 +259,7 @@ func (r *retention) deleteLeftover(now time.Time) error {
 	return r.dropOldSnapshots()
 }
 
-// dropOldSnapshots removes snapshots in front of the first segment: no replay can begin there.
+// dropOldSnapshots removes snapshots before the first segment: no replay can begin there.
 func (r *retention) dropOldSnapshots() error {
 	names, err := r.dir().snapshotFiles(0, r.segments.all()[0].base)
 	for _, f := range names {

@@ -4,13 +4,12 @@ import (
 	"time"
 )
 
-// Blockage says why a log is larger than its settings ask for: what it is that retention or compaction waits for. It is
-// looked at with each Tend.
+// Blockage says why retention or compaction cannot shrink a log as configured. ApplyRetention updates it.
 type Blockage struct {
 	Reason   BlockReason
-	From, To int64     // offsets of what would be gone, whole segments
-	Bytes    int64     // of these
-	Until    time.Time // when it will go if nothing changes; zero when that is not known
+	From, To int64     // offsets of the affected segments
+	Bytes    int64     // their size
+	Until    time.Time // expected time of deletion; zero if unknown
 	Err      error     // with BlockedByFailure
 }
 
@@ -18,25 +17,24 @@ type Blockage struct {
 type BlockReason string
 
 const (
-	// BlockedByTimestamps: records have timestamps that lay ahead of the time at which they were written, and count from then.
+	// BlockedByTimestamps: the records have timestamps later than their append, and retention counts from those.
 	BlockedByTimestamps BlockReason = "timestamps"
-	// BlockedByReplicas: followers in sync do not have it, so that the high watermark lies below.
+	// BlockedByReplicas: the records lie above the high watermark.
 	BlockedByReplicas BlockReason = "replicas"
-	// BlockedByTransaction: a transaction was not ended, and compaction ends where it began.
+	// BlockedByTransaction: compaction stops at an open transaction.
 	BlockedByTransaction BlockReason = "transaction"
-	// BlockedByFailure: the cleaner fails at it and tries again.
+	// BlockedByFailure: compaction fails and is being retried.
 	BlockedByFailure BlockReason = "failure"
 )
 
-// longTransaction is how long a closed segment behind an open transaction is no news: transactions end within
-// transaction.max.timeout.ms, a quarter of an hour.
+// longTransaction is how long an open transaction may block a closed segment before that is reported. Transactions end
+// within transaction.max.timeout.ms, 15 minutes by default.
 const longTransaction = time.Hour
 
-// Held is what keeps the log larger than it should be, nil when nothing does.
+// Blockage returns what blocks retention or compaction, or nil.
 func (l *Log) Held() *Blockage { return l.retention.blocked.Load() }
 
-// updateBlockage is to be called after retention did what it could. When segments go meanwhile it leaves that to the next
-// time.
+// updateBlockage runs after retention. It keeps the previous result if a segment cannot be read.
 func (r *retention) updateBlockage(now time.Time) {
 	c, segs := r.config.Load(), r.segments.all()
 	var h *Blockage

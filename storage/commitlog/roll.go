@@ -9,10 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// rollLocked closes the active segment and begins a new one at base.
-//
-// What is kept beside the log (index, snapshot) may fail to be written: it is made anew when it is missing. Only the new
-// log file must be there.
+// rollLocked closes the active segment and starts a new one at base. Failure to write the index or the snapshot is only
+// logged, because both can be rebuilt.
 func (w *writer) rollLocked(base int64, now time.Time) error {
 	old := w.segments.active()
 	if base == old.base { // empty, and its name is taken
@@ -44,7 +42,7 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	return nil
 }
 
-// close ends the segment's index, which goes from memory to its files. If they cannot be written it stays in memory.
+// close moves the segment's index from memory to its files. If they cannot be written, it stays in memory.
 func (s *segment) close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +59,7 @@ func (s *segment) close() error {
 	return nil
 }
 
-// fits tells whether a batch with that last offset can go to the active segment, behind pending bytes that are about to
+// fits reports whether a batch with that last offset can go to the active segment, after pending bytes that are about to
 // be written. Kafka: LogSegment.shouldRoll.
 func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now time.Time) bool {
 	c, have := w.config.Load(), s.size.Load()+int64(pending)
@@ -75,7 +73,7 @@ func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now ti
 		!s.mem.Load().full(c.SegmentIndexBytes)
 }
 
-// aged tells whether the active segment is older than segment.ms: by record time when its first batch and the next one
+// aged reports whether the active segment is older than segment.ms: by record time when its first batch and the next one
 // have one, by the clock otherwise.
 func (w *writer) aged(s *segment, maxTime int64, now time.Time) bool {
 	c := w.config.Load()
@@ -86,8 +84,8 @@ func (w *writer) aged(s *segment, maxTime int64, now time.Time) bool {
 	return now.UnixMilli()-s.created > limit
 }
 
-// segmentAge is how old an active segment may become: of a compacted log no older than max.compaction.lag.ms, since only
-// closed segments are compacted (KIP-354).
+// segmentAge is the age at which the active segment is rolled. max.compaction.lag.ms limits it, because only closed
+// segments are compacted (KIP-354).
 func (c *Config) segmentAge(s *segment) time.Duration {
 	age := c.SegmentAge - jitter(s, c.SegmentJitter)
 	if c.Compact {
@@ -107,7 +105,7 @@ func jitter(s *segment, maximum time.Duration) time.Duration {
 	return time.Duration(h.Sum64() % uint64(maximum))
 }
 
-// rollAged rolls the active segment when it is as old as it may get.
+// rollAged is rollAgedLocked for a caller without the append lock.
 func (w *writer) rollAged(now time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

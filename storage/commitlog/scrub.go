@@ -8,23 +8,22 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Damage is what was found wrong in a log: its bytes from a position on are not what was written.
+// Damage is a range of a log whose bytes have changed since they were written.
 type Damage struct {
 	From, To int64 // offsets that cannot be trusted; To is the end of the segment
 	Err      error // a *CorruptError
 }
 
-// Damaged is what the scrubber, the cleaner or a read found wrong in the log, nil when nothing was. TruncateAll, after which the
-// log is copied from another replica, forgets it.
+// Damaged returns the damage that the scrubber, compaction or a read has found, or nil. TruncateAllIn clears it.
 func (l *Log) Damaged() *Damage { return l.damage.Load() }
 
 // MarkDamaged records damage and reports whether it is the first.
 func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &d) }
 
-// ScrubHooks is what a walk over segments calls.
+// ScrubHooks throttle and observe Log.Scrub.
 type ScrubHooks struct {
 	Pace     func(bytes int64) error // returns when the next bytes may be read
-	Verified func(Sum)               // told of ranges that are as they were written
+	Verified func(Sum)               // receives each intact range
 }
 
 // Scrub verifies the checksums of all closed segments and returns the first damage. It skips a log that has failed or is

@@ -15,17 +15,17 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// segment is a stretch of a log in one file, from offset base on. Its bytes below size never change: who holds its file
-// may read them for as long as he likes. A segment is not cut, but replaced by another one (see Log.Truncate).
+// segment is one file of a log, from offset base on. Its bytes below size never change, so a reader may hold the file
+// indefinitely. A truncation replaces the segment.
 type segment struct {
 	dir  *partitionDir
 	base int64
 	stem string // path without suffix
 	path string // of the .log file
 	file *resource[vfs.File]
-	size atomic.Int64 // whole batches only; what lies behind is not there
+	size atomic.Int64 // bytes of complete batches; readers see no more
 
-	// One of the two is there: mem while the segment is written to, disk once it is closed. disk is loaded at its first use.
+	// The index is in mem while the segment is active and in disk once it is closed. disk is loaded on first use.
 	mem  atomic.Pointer[memIndex]
 	disk atomic.Pointer[diskIndex]
 	mu   sync.Mutex // loading disk, and writing index files
@@ -34,11 +34,11 @@ type segment struct {
 	indexDirty      atomic.Bool                      // entries that are only in memory, or written and not synced
 	hasAborted      atomic.Bool                      // there is a transaction index
 	abortedSync     atomic.Bool                      // which has unsynced entries
-	abortedVerified atomic.Bool                      // which was held against the log
+	abortedVerified atomic.Bool                      // which was verified against the log
 	carried         atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
 
-	// For the writer alone: what the age of an active segment goes by.
-	reserved  int64 // end of the room on the disk that was asked for
+	// Only the writer uses these.
+	reserved  int64 // end of the reserved disk space
 	firstTime int64 // largest timestamp of the first batch, -1 while there is none
 	created   int64 // wall clock, ms
 }
@@ -56,7 +56,7 @@ func newSegment(dir *partitionDir, base int64) *segment {
 	s.file = newResource(dir.cache, func() (vfs.File, error) { return dir.fs.OpenFile(s.path, os.O_RDWR, 0o644) })
 	s.file.dirty = s.unsynced.Load
 	s.file.beforeEvict = func(f vfs.File) {
-		if s.unsynced.Load() { // an error that nobody is told of would be lost with the descriptor
+		if s.unsynced.Load() { // a write-back error would be lost with the descriptor
 			if err := f.Sync(); err != nil {
 				dir.fail(fmt.Errorf("sync before closing: %w", err))
 			}
@@ -104,7 +104,7 @@ func locate(h batch.Batch, pos int64) located {
 	}
 }
 
-// find returns the first batch that ends behind offset, among the bytes below limit. An index that contradicts the log
+// find returns the first batch that ends after offset, among the bytes below limit. An index that contradicts the log
 // is rebuilt on the way.
 func (s *segment) find(offset, limit int64) (located, bool, error) {
 	f, err := s.file.acquire()
@@ -176,7 +176,7 @@ func (s *segment) lookup(rel int64) (e files.OffsetEntry, ok bool, err error) {
 	return e, ok, err
 }
 
-// indexErr: an index file that is not there, or too short for what was in it, is rebuilt like a wrong one.
+// indexErr maps a missing or shortened index file to errIndexWrong, so that it is rebuilt.
 func indexErr(err error) error {
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errShortIndex) || errors.Is(err, errRetired) {
 		return errIndexWrong
@@ -241,7 +241,7 @@ func (s *segment) sync() error {
 			return err
 		}
 		defer s.file.release()
-		s.unsynced.Store(false) // before the call: what is written during it is for the next one
+		s.unsynced.Store(false) // before the sync: a concurrent write sets it again
 		if err := f.Sync(); err != nil {
 			return err
 		}
@@ -253,7 +253,7 @@ func (s *segment) sync() error {
 	return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 }
 
-// retire lets go of the segment's files; who is reading keeps them open until he is done. It tells whether nobody is.
+// retire releases the segment's files and reports whether they are idle. Readers keep them open until they finish.
 func (s *segment) retire() (idle bool) {
 	if d := s.disk.Load(); d != nil {
 		d.offsets.retire()
@@ -262,8 +262,8 @@ func (s *segment) retire() (idle bool) {
 	return s.file.retire()
 }
 
-// retireFully retires a segment whose files are about to be removed, or to be those of another one: once it returns,
-// nobody writes an index under its name any more, which a reader who loads it for the first time would otherwise do.
+// retireFully retires a segment whose files are about to be removed or replaced. It waits for a reader that is writing the
+// index files, and no reader writes them afterwards.
 func (s *segment) retireFully() (idle bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 
 var errShortIndex = errors.New("index file is shorter than it was")
 
-// diskIndex returns the index of a closed segment, at its first use after the files were held against the log. nil: it
-// is in memory meanwhile.
+// diskIndex returns the index of a closed segment. The first call verifies the files against the log. A nil result means
+// that the index is in memory.
 func (s *segment) diskIndex() (*diskIndex, error) {
 	if d := s.disk.Load(); d != nil {
 		return d, nil
@@ -44,7 +44,7 @@ func (s *segment) diskIndex() (*diskIndex, error) {
 	return d, nil
 }
 
-// rebuildIndex makes the index anew from the log, after it was found to be wrong.
+// rebuildIndex rebuilds a wrong index from the log.
 func (s *segment) rebuildIndex(f vfs.File) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,8 +68,8 @@ func (s *segment) rebuildIndex(f vfs.File) error {
 	return nil
 }
 
-// indexRetired makes the index of a segment that was replaced, for who still reads it, in memory alone: the files under
-// its name may be those of what took its place.
+// indexRetired builds an index in memory for the remaining readers of a replaced segment. The index files may already
+// belong to its successor.
 func (s *segment) indexRetired(f vfs.File) error {
 	x := newMemIndex()
 	_, err := s.extend(x, f, 0, s.base, s.size.Load())
@@ -98,8 +98,8 @@ func (s *segment) rebuildMemLocked(f vfs.File) error {
 	return nil // the next search tries again
 }
 
-// loadIndex reads the index files of the first size bytes of the log and completes them from the log. Whatever is wrong
-// in them is made anew.
+// loadIndex reads the index files for the first size bytes of the segment, and rebuilds wrong or missing entries from the
+// log.
 func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 	x, pos, err := s.readIndex(f, size, noLimit)
 	if err != nil {
@@ -109,10 +109,11 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 	return x, err
 }
 
-// readIndex reads what is right in the index files, and tells from where on the log has to be walked to complete it.
+// readIndex reads the valid entries of the index files and returns the position from which the log must be scanned for the
+// rest.
 //
-// Either file may have lost its end, so only as much of both is used as fits to each other. After a crash only entries
-// below point, the recovery point, are; otherwise point is noLimit.
+// Either file may have lost its end, so only their common part is used. After a crash only entries below point, the
+// recovery point, are used; otherwise point is noLimit.
 func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, error) {
 	x := newMemIndex()
 	if point <= s.base {
@@ -148,7 +149,7 @@ func (s *segment) readIndex(f vfs.File, size, point int64) (*memIndex, int64, er
 	return x, int64(end.Pos), nil
 }
 
-// confirm holds the last offset entry, and a time entry, against the log.
+// confirm verifies the last offset entry and a time entry against the log.
 func (s *segment) confirm(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
 	last := offsets[len(offsets)-1]
 	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
@@ -171,8 +172,8 @@ func (s *segment) confirm(f vfs.File, offsets []files.OffsetEntry, size int64, t
 	}
 }
 
-// extend walks the log from the batch at pos, which has an entry already unless pos is 0, and notes what it finds. The
-// tail is as far as it came, with an error too.
+// extend adds the batches from pos on to x. The batch at pos has an entry already, unless pos is 0. It returns the tail
+// that it reached, also with an error.
 func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, error) {
 	sc := newScan(f, s.path, pos, size, next, recoverChunk)
 	defer sc.close()
@@ -197,8 +198,7 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 	}
 }
 
-// closeIndexLocked ends the index of a segment that is not written to any more: its files are made to hold exactly x,
-// and searches go there from now on.
+// closeIndexLocked writes x to the index files of a closed segment and switches searches to them.
 func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 	x.addTime()
 	offsets, times := x.offsets.view(), x.times.view()
@@ -226,7 +226,7 @@ func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
 	return d
 }
 
-// ensureFile makes the file hold exactly p. It is replaced, not written over: somebody may have it mapped.
+// ensureFile makes the file hold exactly p. It replaces the file, because a reader may have it mapped.
 func (s *segment) ensureFile(suffix string, p []byte) (changed bool, err error) {
 	old, err := files.ReadIfExists(s.dir.fs, s.stem+suffix)
 	if err != nil {
@@ -256,7 +256,7 @@ func (s *segment) mapped(suffix string, size int) *resource[vfs.Mapping] {
 	})
 }
 
-// writtenEntries is how much of an active segment's index is in its files, and that there are files.
+// writtenEntries counts the entries of an active segment's index that are in its files.
 type writtenEntries struct {
 	offsets, times int
 	made           bool
@@ -292,7 +292,7 @@ func (s *segment) flushIndexLocked(x *memIndex) error {
 	return nil
 }
 
-// writeEntries writes p at pos, where the file ends then.
+// writeEntries writes p at pos and ends the file there.
 func (s *segment) writeEntries(suffix string, p []byte, pos int) error {
 	f, err := s.dir.fs.OpenFile(s.stem+suffix, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
@@ -307,7 +307,7 @@ func (s *segment) writeEntries(suffix string, p []byte, pos int) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncIndex makes the index files of a closed segment durable, once: behind the recovery point nobody completes them.
+// syncIndex syncs the index files of a closed segment, once. Recovery does not complete them below the recovery point.
 func (s *segment) syncIndex() error {
 	if s.mem.Load() != nil || !s.indexDirty.Load() {
 		return nil

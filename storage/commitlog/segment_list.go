@@ -51,7 +51,7 @@ func segmentOf(segs []*segment, offset int64) int {
 	return max(0, lo-1)
 }
 
-// findAt looks for the first batch that ends behind offset in a list of segments that nobody writes to.
+// findAt looks for the first batch that ends after offset in a list of segments that nobody writes to.
 func findAt(segs []*segment, offset int64) (located, bool, error) {
 	for i := segmentOf(segs, offset); i < len(segs); i++ {
 		b, ok, err := segs[i].find(offset, segs[i].size.Load())
@@ -62,7 +62,7 @@ func findAt(segs []*segment, offset int64) (located, bool, error) {
 	return located{}, false, nil
 }
 
-// runOf finds a run of segments in a list, -1 when they do not stand there one behind the other.
+// runOf returns the index at which run occurs in segs, or -1.
 func runOf(segs, run []*segment) int {
 	at := slices.Index(segs, run[0])
 	if at < 0 || at+len(run) > len(segs) || !slices.Equal(segs[at:at+len(run)], run) {

@@ -18,7 +18,7 @@ type appendBlock[T any] struct {
 	n     atomic.Int32
 }
 
-// view is what has been added up to now.
+// view returns the current items.
 func (a *appendOnly[T]) view() []T {
 	b := a.cur.Load()
 	if b == nil {
@@ -40,7 +40,7 @@ func (a *appendOnly[T]) add(v T) {
 func (a *appendOnly[T]) grow(old *appendBlock[T]) *appendBlock[T] {
 	b := &appendBlock[T]{items: make([]T, 8)}
 	if old != nil {
-		b.items = make([]T, max(len(b.items), 2*len(old.items))) // a block that was replaced may have room for none
+		b.items = make([]T, max(len(b.items), 2*len(old.items))) // set may have left an empty block
 		n := copy(b.items, old.items)
 		b.n.Store(int32(n))
 	}
@@ -48,7 +48,7 @@ func (a *appendOnly[T]) grow(old *appendBlock[T]) *appendBlock[T] {
 	return b
 }
 
-// set replaces all. Readers keep what they have in hand.
+// set replaces all items. Earlier views stay valid.
 func (a *appendOnly[T]) set(v []T) {
 	b := &appendBlock[T]{items: v[:len(v):len(v)]}
 	b.n.Store(int32(len(v)))
@@ -83,7 +83,7 @@ func (x *memIndex) maxTime() files.TimeEntry {
 	return x.max.entry
 }
 
-// add extends the index by a batch that stands at pos. Kafka: LogSegment.append.
+// add extends the index by a batch at pos. Kafka: LogSegment.append.
 func (x *memIndex) add(rel int32, pos int64, size int, maxTime int64, interval int) {
 	x.max.Lock()
 	if maxTime > x.max.entry.Timestamp {
@@ -107,7 +107,7 @@ func (x *memIndex) addTime() {
 	x.times.add(e)
 }
 
-// full tells whether another entry would exceed segment.index.bytes.
+// full reports whether another entry would exceed segment.index.bytes.
 func (x *memIndex) full(maxBytes int32) bool {
 	return (len(x.offsets.view())+1)*files.OffsetEntrySize > int(maxBytes) || (len(x.times.view())+2)*files.TimeEntrySize > int(maxBytes)
 }
@@ -122,7 +122,7 @@ func searchOffsets(es []files.OffsetEntry, rel int64) (files.OffsetEntry, bool) 
 	return es[i-1], true
 }
 
-// searchTimes returns the last entry below timestamp: whatever reaches it stands behind that entry's batch.
+// searchTimes returns the last entry below timestamp. Any match lies after that entry's batch.
 func searchTimes(es []files.TimeEntry, timestamp int64) (files.TimeEntry, bool) {
 	i := sort.Search(len(es), func(i int) bool { return es[i].Timestamp >= timestamp })
 	if i == 0 {

@@ -12,20 +12,20 @@ import (
 
 const (
 	headerChunk  = 256       // read ahead when a single header is wanted
-	lookupChunk  = 256       // first read when a batch is looked for; each next one is larger, up to
-	lookupMax    = 16 << 10  // this
-	recoverChunk = 256 << 10 // and when a whole segment is walked
+	lookupChunk  = 256       // first read of a lookup; each further read is larger
+	lookupMax    = 16 << 10  // largest read of a lookup
+	recoverChunk = 256 << 10 // read size for a whole segment
 )
 
-// scan walks the batches of a segment's file from a position to the end of what may be seen. It reads in chunks by
-// pread: loads from a mapping of a cold file would hold a processor for as long as the disk takes.
+// scan walks the batches of a segment file between two positions. It uses pread, because a page fault on a cold mapping
+// would block a processor.
 //
-// All that it finds wrong is a *CorruptError with the position; its user decides whether that is damage or a torn tail.
+// It reports every invalid batch as a *files.CorruptError. The caller decides whether that is damage or a torn tail.
 type scan struct {
 	f    vfs.File
 	path string
-	pos  int64 // of the batch at hand
-	end  int64 // nothing at or behind it is read
+	pos  int64 // of the current batch
+	end  int64 // nothing at or after it is read
 	next int64 // smallest base offset that the next batch may have
 
 	buf   []byte
@@ -33,7 +33,7 @@ type scan struct {
 	have  int   // bytes of buf that are filled
 	chunk int
 
-	// Only headers are wanted: where batches are large, what is between them is not read.
+	// sparse reads only the headers of large batches.
 	sparse bool
 	stride int64 // size of the batch before
 }
@@ -59,7 +59,7 @@ func (s *scan) close() {
 	scanPool.Put(s)
 }
 
-// header returns the header of the batch at pos; io.EOF at the end. The bytes are good until the next call.
+// header returns the header of the batch at pos; io.EOF at the end. The bytes are valid until the next call.
 func (s *scan) header() (batch.Batch, error) {
 	if s.pos == s.end {
 		return nil, io.EOF
@@ -89,7 +89,7 @@ func (s *scan) header() (batch.Batch, error) {
 
 func (s *scan) size(p []byte) int64 { return 12 + int64(int32(binary.BigEndian.Uint32(p[8:]))) }
 
-// whole returns all of the batch whose header was just read, without a look at its checksum.
+// whole returns the batch whose header was just read. It does not verify the checksum.
 func (s *scan) whole(h batch.Batch) (batch.Batch, error) {
 	return s.fill(int(s.size(h)))
 }
@@ -118,7 +118,7 @@ func (s *scan) fill(n int) ([]byte, error) {
 		s.buf = make([]byte, want)
 	}
 	s.at, s.have = s.pos, 0
-	if s.chunk < lookupMax { // small batches stand close to each other, and of large ones only the header is wanted
+	if s.chunk < lookupMax { // grow the reads while the scan continues
 		s.chunk *= 4
 	}
 	got, err := s.f.ReadAt(s.buf[:want], s.pos)
@@ -164,7 +164,7 @@ func (s *scan) checkedBelow(end int64) (batch.Batch, error) {
 	return b, err
 }
 
-// peek describes the batch behind b, the batch at pos, if a valid header follows. It invalidates the bytes of b.
+// peek describes the batch after b, the batch at pos, if a valid header follows. It invalidates the bytes of b.
 func (s *scan) peek(b batch.Batch) (located, bool, error) {
 	defer func(pos int64) { s.pos = pos }(s.pos)
 	s.pos += s.size(b)

@@ -9,19 +9,19 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// walked is a batch that walk has come to.
+// walked is the current batch of a walk.
 type walked struct {
 	segment *segment
 	index   int // of segment in the list
 	pos     int64
-	header  batch.Batch // good until the next batch
+	header  batch.Batch // valid until the next batch
 	sc      *scan
 }
 
-// whole is the batch with its records, good until the next batch.
+// whole is the batch with its records, valid until the next batch.
 func (w *walked) whole() (batch.Batch, error) { return w.sc.whole(w.header) }
 
-// walk visits the headers of all batches that reach above from and begin below to, in segments that nobody cuts meanwhile.
+// walk visits the headers of the batches that overlap [from, to). The segments must not be truncated meanwhile.
 func walk(segs []*segment, from, to int64, visit func(*walked) error) error {
 	for i := segmentOf(segs, from); i < len(segs) && segs[i].base < to; i++ {
 		if err := walkSegment(segs[i], i, from, to, visit); err != nil {

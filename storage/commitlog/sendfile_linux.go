@@ -11,9 +11,8 @@ import (
 // sendChunk bounds one system call, so that a fast reader of a large range does not keep its thread.
 const sendChunk = 1 << 20
 
-// sendfile is the one place that sends a file without copying it through this process. The offset is the call's own, so
-// that many readers share one descriptor. io.Copy would not do: it uses the file's offset, and takes a short file for
-// success.
+// sendfile sends a range of a file without copying it through this process. It passes its own offset, so that readers can
+// share a descriptor. io.Copy would use the file's offset and treat a short file as success.
 func sendfile(c *net.TCPConn, f *os.File, pos int64, n int) (sent int64, err error) {
 	to, err := c.SyscallConn()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// Slice is a range of bytes in a segment's file. It holds the file open: a segment that is deleted or cut meanwhile
+// Slice is a range of bytes in a segment's file. It holds the file open: a segment that is deleted or truncated meanwhile
 // stays readable until Release. The zero Slice is empty. A Slice may be copied, but only one copy released.
 type Slice struct {
 	file *resource[vfs.File] // nil for an empty one
@@ -21,7 +21,7 @@ type Slice struct {
 // Len is the number of bytes.
 func (s *Slice) Len() int { return s.n }
 
-// Release lets go of the file. The Slice is empty afterwards; a second call does nothing.
+// Release releases the file. The Slice is empty afterwards; a second call does nothing.
 func (s *Slice) Release() {
 	if s.file != nil {
 		s.file.release()
@@ -47,10 +47,8 @@ func (s *Slice) Append(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// WriteTo sends the bytes to w: to a bare *net.TCPConn by sendfile, from the page cache to the socket, to anything else
-// through a buffer, as also when the file system refuses sendfile.
-// Fewer bytes than Len come only with an error, and then the frame cannot be completed: the caller
-// closes the connection.
+// WriteTo sends the bytes to w. It uses sendfile for a bare *net.TCPConn if the file system supports that, and a buffer
+// otherwise. After an error the frame is incomplete, and the caller must close the connection.
 func (s *Slice) WriteTo(w io.Writer) (int64, error) {
 	if s.n == 0 {
 		return 0, nil
@@ -112,7 +110,7 @@ func (l *Log) SliceEnd(s Slice, from, before int64) int64 {
 	return before
 }
 
-// offsetAfter returns an offset in [from, before] that no batch in front of pos reaches.
+// offsetAfter returns an offset in [from, before] that no batch before pos reaches.
 func (s *segment) offsetAfter(pos, from, before int64) int64 {
 	size := s.size.Load()
 	if pos >= size {
@@ -134,7 +132,7 @@ func (s *segment) offsetAfter(pos, from, before int64) int64 {
 	if end == before {
 		return before
 	}
-	// The index has no checksum, and an end that is too low would show aborted records: the log has the last word.
+	// The index has no checksum, and an end that is too low would expose aborted records. Verify it against the log.
 	if b, ok, err := s.find(end, size); err == nil && ok && b.pos >= pos {
 		return min(b.base, before)
 	}

@@ -21,10 +21,11 @@ func (w *writer) writeSnapshotLocked(offset int64) error {
 	return err
 }
 
-// snapshotBytes is how much of an active segment is replayed at most, or about, to rebuild the producers after a crash.
+// snapshotBytes roughly bounds the bytes that are replayed to rebuild the producer state after a crash.
 const snapshotBytes = 64 << 20
 
-// dueSnapshotLocked returns the producer state when the last snapshot lies far behind, else nil.
+// dueSnapshotLocked encodes the producer state if snapshotBytes were appended since the last snapshot. Otherwise it
+// returns nil.
 func (w *writer) dueSnapshotLocked() []byte {
 	if s := w.segments.active(); s.size.Load()-max(0, w.mu.snapshotSize) < snapshotBytes {
 		return nil
@@ -32,8 +33,8 @@ func (w *writer) dueSnapshotLocked() []byte {
 	return producer.EncodeSnapshot(w.mu.producers)
 }
 
-// writeInterimSnapshot writes a snapshot between those of the rolls, in place of the one before. It helps only: it is not synced,
-// and that it cannot be written is no failure.
+// writeInterimSnapshot writes a snapshot between two rolls and removes the previous such snapshot. It only speeds up
+// recovery, so it is not synced and errors are only logged.
 func (w *writer) writeInterimSnapshot(end int64, p []byte) {
 	if p == nil {
 		return
@@ -69,8 +70,8 @@ func (d *partitionDir) snapshotFiles(from, to int64) ([]string, error) {
 	return found, err
 }
 
-// dropSnapshots removes those above the end. They are of a log that was cut: once this one has grown beyond them, they
-// could not be told from its own.
+// dropSnapshots removes the snapshots above end. They predate a truncation and would look valid once the log has grown
+// past them.
 func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 	n := len(at)
 	for n > 0 && at[n-1] > end {
@@ -82,9 +83,8 @@ func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 	return at[:n], nil
 }
 
-// replayProducers makes the producer state as of offset to, from the newest sound snapshot at or below atMost and the batches
-// behind it. each is called with every transaction that is found aborted on the way, and the index of the segment with
-// its marker.
+// replayProducers rebuilds the producer state as of offset to, from the newest valid snapshot at or below atMost and the
+// batches after it. It calls each with every aborted transaction and the index of the segment that holds its marker.
 func (d *partitionDir) replayProducers(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry)) (ps *producer.State, from int64, err error) {
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost); err != nil {
 		return nil, 0, err

@@ -9,13 +9,13 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Sum stands for the batches of a range of offsets: replicas are compared by it. It is taken over the batches' headers,
-// each of which holds the checksum of its records, so that a sum needs the records only to check that checksum.
+// Sum is a checksum of a range of batches, for comparing replicas. It covers the batch headers, which contain the
+// checksums of the records.
 type Sum struct {
 	From, To int64 // offsets; batches begin at From and end before To
 	CRC      uint32
-	// Whole says that no record is missing between From and To and no batch was rewritten. Where compaction was at work the
-	// replicas, each of which compacts for itself, need not have the same bytes.
+	// Whole says that the range has no gap and no rewritten batch. Otherwise replicas may differ, because each compacts on its
+	// own.
 	Whole bool
 }
 
@@ -24,7 +24,7 @@ const sumBytes = 8 << 20
 
 func newSum(from int64) Sum { return Sum{From: from, To: from, Whole: true} }
 
-// add takes the next batch, of which the header is enough.
+// add adds the next batch. It needs only the header.
 func (s *Sum) add(h batch.Batch) {
 	s.CRC = crc32.Update(s.CRC, castagnoli, h[:batch.HeaderSize])
 	_, horizon := h.DeleteHorizon()
@@ -32,9 +32,9 @@ func (s *Sum) add(h batch.Batch) {
 	s.To = h.NextOffset()
 }
 
-// Sum is the sum of the batches from the one at from up to the one that ends before to. It reads headers only.
+// Sum returns the checksum of the batches in [from, to). It reads only headers.
 //
-// Errors: *OffsetRangeError when the log does not hold all of it; ctx's; those of Read.
+// Errors: *OffsetRangeError if the log lacks part of the range, those of Read, and the error of ctx.
 func (l *Log) Sum(ctx context.Context, from, to int64) (Sum, error) {
 	if err := l.Load(); err != nil {
 		return Sum{}, err
@@ -42,7 +42,7 @@ func (l *Log) Sum(ctx context.Context, from, to int64) (Sum, error) {
 	for {
 		sum, err := l.reader.sumOnce(ctx, from, to)
 		if errors.Is(err, errRetired) && l.health.check() == nil {
-			continue // a segment was replaced: look again
+			continue // a segment was replaced: retry
 		}
 		return sum, err
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // Survey reads every batch of a log that is not in use and lists the damage. Verify and Repair share it, so that Repair
-// mends exactly what Verify reports.
+// fixes exactly what Verify reports.
 type Survey struct {
 	completeness
 	Entries  []fs.DirEntry
@@ -20,20 +20,20 @@ type Survey struct {
 	swapping bool       // a compaction was interrupted: segments are absent until Open completes it
 	stored   *epochList // from the epoch file; may be empty
 
-	Visit func(b batch.Batch, base, pos int64) // called with each sound batch; may be nil
+	Visit func(b batch.Batch, base, pos int64) // called with each valid batch; may be nil
 
-	end            tail  // behind the last sound batch or damage; the epoch is that of the last sound batch
+	end            tail  // after the last valid batch or damage; the epoch is that of the last valid batch
 	compacted      bool  // compaction has left traces
-	lastSegmentGap int64 // base of the last segment with a legitimate gap in front of it
+	lastSegmentGap int64 // base of the last segment with a legitimate gap before it
 	Found          []Finding
 }
 
-// DamagedRange is a range of offsets whose records Repair gave up.
+// DamagedRange is a range of offsets whose records cannot be read.
 type DamagedRange struct {
 	File     string // name within the directory; empty for the directory itself
 	Pos      int64  // where the damage begins
-	Bytes    int64  // of it
-	From, To int64  // offsets, To exclusive; equal when only a torn tail was cut off
+	Bytes    int64  // size of the damage
+	From, To int64  // offsets, To exclusive; equal when only a torn tail was truncated
 	Reason   string
 }
 
@@ -42,7 +42,7 @@ type Finding struct {
 	DamagedRange
 	Segment int64 // base of the segment that is rewritten for it; -1 for none
 	At      int64 // position in that segment
-	Epoch   int32 // of the batch in front of it
+	Epoch   int32 // of the batch before it
 }
 
 // NewSurvey lists the partition's directory. absent says that it is known to be missing.
@@ -65,7 +65,7 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	return s, nil
 }
 
-// add records damage of n bytes at t in the segment at base. The log goes on at offset to.
+// add records damage of n bytes at t in the segment at base. The log continues at offset to.
 func (s *Survey) add(bad *files.CorruptError, base int64, t tail, to, n int64) {
 	r := DamagedRange{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
@@ -77,7 +77,7 @@ func (s *Survey) add(bad *files.CorruptError, base int64, t tail, to, n int64) {
 // mayHaveGaps reports whether compaction may have left gaps without marks.
 func (s *Survey) mayHaveGaps() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.compacted) }
 
-// limit is the offset up to which segment i should reach; 0 if that is not known.
+// limit is the offset up to which segment i should reach; 0 if that is unknown.
 func (s *Survey) limit(i int) int64 {
 	if i+1 < len(s.Bases) {
 		return s.Bases[i+1]
@@ -88,7 +88,7 @@ func (s *Survey) limit(i int) int64 {
 	return 0
 }
 
-// scan opens segment i for the time of use.
+// scan opens segment i and passes it to use.
 func (s *Survey) scan(i, chunk int, use func(*scan) error) error {
 	path := s.path(s.Bases[i])
 	f, err := s.o.FS.OpenFile(path, os.O_RDONLY, 0)
@@ -105,7 +105,7 @@ func (s *Survey) scan(i, chunk int, use func(*scan) error) error {
 	return use(sc)
 }
 
-// Segment surveys segment i. The caller goes through the segments in order and then calls finish.
+// Segment surveys segment i. Call it for each of Bases in order, then call Finish.
 func (s *Survey) Segment(i int) error {
 	if err := s.scan(i, recoverChunk, func(sc *scan) error { return s.batches(i, sc) }); err != nil {
 		return err
@@ -150,7 +150,7 @@ func (s *Survey) batches(i int, sc *scan) error {
 	}
 }
 
-// nextBatch returns the batch at hand if it is sound. The checksum covers neither base offset nor leader epoch, so these
+// nextBatch returns the current batch if it is valid. The checksum covers neither base offset nor leader epoch, so these
 // are compared with the neighbours.
 func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	end := int64(noLimit)
@@ -184,7 +184,7 @@ func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	return sc.fill(int(this.size))
 }
 
-// following describes the batch behind b, which may be in the next segment.
+// following describes the batch after b, which may be in the next segment.
 func (s *Survey) following(i int, sc *scan, b batch.Batch) (after located, ok bool, err error) {
 	if sc.pos+int64(len(b)) < sc.end || i+1 == len(s.Bases) {
 		return sc.peek(b)
@@ -199,7 +199,7 @@ func (s *Survey) following(i int, sc *scan, b batch.Batch) (after located, ok bo
 	return after, true, err
 }
 
-// skipDamage records the damage at hand and moves on to the next sound batch.
+// skipDamage records the current damage and moves on to the next valid batch.
 func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error) {
 	if sc.pos, err = nextValidBatch(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
 		return err

@@ -14,9 +14,9 @@ type syncer struct {
 	syncingSince atomic.Int64 // wall clock, ns, of the oldest append that the running sync covers; 0 for none
 }
 
-// Sync makes everything durable that was appended before the call, and then moves the recovery point there. Appends go
-// on meanwhile. The first sync that fails takes the directory offline and is never repeated: the system may have marked
-// the pages clean that it could not write, and a second sync would say that all is well.
+// Sync makes all earlier appends durable and moves the recovery point. Appends continue meanwhile. A failed sync takes the
+// directory offline and is never retried: the kernel may have dropped the dirty pages, and a second sync would succeed
+// without them.
 func (l *Log) Sync() error {
 	if !l.segments.loaded() { // not used since it was closed cleanly
 		return l.health.check()
@@ -53,7 +53,7 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 		return false, sy.syncFailed(since, err)
 	}
 	if err := sy.writer.writeEpochs(); err != nil && !mutant.On(2) {
-		if files.IsDiskFull(err) { // only a new file found no room: the one there was and the batches are whole, and the point stays
+		if files.IsDiskFull(err) { // the old epoch file and the batches are intact; the recovery point stays
 			return false, sy.syncLater(since, err)
 		}
 		return false, sy.syncFailed(since, err)
@@ -63,7 +63,7 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	return true, nil
 }
 
-// syncFailed takes the log offline, unless the disk was not even asked: then the next sync tries again.
+// syncFailed takes the log offline. After a lack of descriptors it leaves the work to the next sync.
 func (sy *syncer) syncFailed(since int64, err error) error {
 	if files.IsOutOfDescriptors(err) {
 		return sy.syncLater(since, err)
@@ -71,7 +71,7 @@ func (sy *syncer) syncFailed(since int64, err error) error {
 	return sy.health.fail(err)
 }
 
-// syncLater leaves to the next sync what this one could not do.
+// syncLater marks the appends as unsynced again and returns err.
 func (sy *syncer) syncLater(since int64, err error) error {
 	sy.writer.unsyncedSince.CompareAndSwap(0, since)
 	return err

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// SharedSync is a log's part in a sync of the whole filesystem. From NewSharedSync to finish it holds the log's syncing lock,
-// as Log.Sync does.
+// SharedSync is one log's part in a sync of the whole file system. The steps are NewSharedSync, SyncTogether, Finish and
+// Notify. It holds state.syncing until Finish.
 type SharedSync struct {
 	l          *Log
 	end, since int64
@@ -17,8 +17,8 @@ type SharedSync struct {
 	err        error // why the recovery point stays where it is
 }
 
-// NewSharedSync writes what a sync of the log in dir has to make durable. nil when the log needs no sync, or one of its own:
-// while it is cut, closed or moved, or when a file could not be written.
+// NewSharedSync writes the indexes and epochs of the log in dir. It returns nil if the log needs no sync or needs
+// Log.Sync: during a truncation, close or move, or if a file cannot be written.
 func NewSharedSync(l *Log, dir string) *SharedSync {
 	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil
@@ -58,7 +58,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		if err := s.flushIndex(); err != nil {
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}
-		// Before the sync: what is written during it is for the next one.
+		// Reset before the sync: a concurrent write sets them again.
 		s.unsynced.Store(false)
 		s.abortedSync.Store(false)
 		if s.mem.Load() == nil {
@@ -68,7 +68,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 	return p
 }
 
-// postpone leaves to the next sync what this one could not do.
+// postpone leaves the work of p to the next sync.
 func (sy *syncer) postpone(p *SharedSync) {
 	sy.writer.unsyncedSince.CompareAndSwap(0, p.since)
 	if p.epochs {
@@ -99,7 +99,7 @@ func (p *SharedSync) Finish(err error) {
 	}
 }
 
-// Notify tells the outcome.
+// Notify calls the log's hooks and returns the result of the sync.
 func (p *SharedSync) Notify() error {
 	p.l.health.report()
 	if p.err == nil && p.l.o.OnSynced != nil {
@@ -108,7 +108,7 @@ func (p *SharedSync) Notify() error {
 	return p.err
 }
 
-// SyncTogether makes everything durable, then gives the new epoch files their names, and makes those durable.
+// SyncTogether syncs the file system. If there are new epoch files, it then renames them and syncs again.
 func SyncTogether(disk vfs.Disk, shares []*SharedSync) error {
 	if err := disk.Sync(); err != nil {
 		return err

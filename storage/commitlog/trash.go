@@ -46,6 +46,7 @@ func (t *Trash) add(name string, due time.Time) {
 	t.mu.Unlock()
 }
 
+// Pending reports whether files wait to be unlinked.
 func (t *Trash) Pending() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -49,13 +49,13 @@ func (l *Log) TruncateIn(epoch int32, to int64) error {
 
 // truncationPoint is where a log is going to end.
 type truncationPoint struct {
-	to    int64 // as asked for
+	to    int64 // the requested offset
 	end   int64 // of the last batch that stays
 	index int   // of the segment with it
 	size  int64 // of that segment
 }
 
-// findPoint looks for the batch that the cut takes first. Nothing moves below the end meanwhile: the caller holds syncing.
+// findPoint finds the first batch to remove. The caller holds syncing, so the result stays valid.
 func (t *truncator) findPoint(to int64) (truncationPoint, error) {
 	segs, end := t.segments.all(), t.end.Load()
 	if to >= end {
@@ -74,7 +74,7 @@ func (t *truncator) findPoint(to int64) (truncationPoint, error) {
 	return c, err
 }
 
-// endBefore is the offset behind the batch that ends at pos, which begins below offset; the segment's base if there is none.
+// endBefore is the offset after the batch that ends at pos, which begins below offset; the segment's base if there is none.
 // Compaction may have left a gap between it and the next one.
 func (s *segment) endBefore(pos, offset int64) (int64, error) {
 	f, err := s.file.acquire()
@@ -116,8 +116,8 @@ func (l *Log) TruncateAllIn(epoch int32, newStart int64) error {
 	return l.truncator.run(epoch, 0, func() error { return l.truncator.truncateAllLocked(newStart) })
 }
 
-// run runs f with the append lock, after the checkpoints were moved down to to, unless a leadership after
-// epoch has begun. The caller holds syncing.
+// run lowers the checkpoints to offset to and calls f with the append lock, unless epoch is stale. The caller holds
+// syncing.
 func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	t.ceiling.Store(to)
 	defer func() {
@@ -139,7 +139,7 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	if newest := t.epochs.Load().lead.Epoch; epoch < newest {
 		return &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
-	if err := f(); err != nil { // half a cut: what is in memory and what is on disk may differ
+	if err := f(); err != nil { // memory and disk may now differ
 		return t.health.fail(err)
 	}
 	return t.health.syncDirFailed(t.gaps.lowerTo(t.fs(), t.path(), t.segments.all()[0].base, t.segments.active().base))
@@ -164,7 +164,7 @@ func (t *truncator) truncateLocked(c truncationPoint) error {
 	return t.resumeLocked(append(slices.Clone(segs[:c.index]), s), c.end)
 }
 
-// lowerEnds hides what is about to be cut.
+// lowerEnds hides the records that are about to be removed.
 func (t *truncator) lowerEnds(end int64) {
 	t.setEnd(end)
 	t.hw.Store(min(t.hw.Load(), end))
@@ -174,8 +174,8 @@ func (t *truncator) lowerEnds(end int64) {
 	t.reader.hints.forget()
 }
 
-// truncateSegment puts a shorter segment in the place of s. Its file is cut, unless somebody reads from it: then it is
-// replaced by a copy, and the readers keep the old one.
+// truncateSegment returns a shorter segment to replace s. It truncates an idle file. A file with readers is replaced by a
+// copy, and they keep the old one.
 func (d *partitionDir) truncateSegment(s *segment, size, end int64) (*segment, error) {
 	n := newSegment(d, s.base)
 	n.size.Store(size)
@@ -227,8 +227,8 @@ func (d *partitionDir) replaceWithPrefix(from vfs.File, path string, size int64)
 	return d.fs.SyncDir(d.path)
 }
 
-// truncateIndex loads the index of a cut segment as that of an active one, and makes new files for it: who reads in the segment
-// as it was has the old ones mapped.
+// truncateIndex loads the index of a truncated segment into memory and writes new index files. Readers may still have the
+// old ones mapped.
 func (d *partitionDir) truncateIndex(s *segment, size, end int64) error {
 	f, err := s.file.acquire()
 	if err != nil {
@@ -253,19 +253,19 @@ func (d *partitionDir) truncateIndex(s *segment, size, end int64) error {
 		}
 		x.aborted.set(entries)
 	}
-	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} { // stale entries would be believed after a clean stop
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} { // stale entries would be trusted after a clean shutdown
 		if err := d.fs.Remove(s.stem + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
 	s.mem.Store(x)
-	if err := s.flushIndex(); !files.IsDiskFull(err) { // without room the index stays in memory
+	if err := s.flushIndex(); !files.IsDiskFull(err) { // without space the index stays in memory
 		return err
 	}
 	return nil
 }
 
-// resumeLocked makes segs the log's segments after a cut, and the rest of the log's state fit to them.
+// resumeLocked publishes segs after a truncation and rebuilds the producer state and epochs to match.
 func (t *truncator) resumeLocked(segs []*segment, end int64) error {
 	names, err := t.dir().names()
 	if err != nil {
@@ -291,7 +291,7 @@ func (t *truncator) truncateEpochsLocked(end int64) error {
 	e := t.epochs.Load().truncateEnd(end)
 	t.epochs.Store(e)
 	err := files.WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
-	t.writer.mu.epochsDirty = files.IsDiskFull(err) // then the recovery point stays in front of the cut until there is room
+	t.writer.mu.epochsDirty = files.IsDiskFull(err) // the recovery point then waits until there is space
 	if t.writer.mu.epochsDirty {
 		return nil
 	}

@@ -22,7 +22,7 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 		whole, err = abortedMatch(entries, segs[:i+1])
 		s.abortedVerified.Store(whole)
 	}
-	if s.file.retired() { // what was read may be the index of what took its place
+	if s.file.retired() { // the file may belong to the segment's successor
 		return nil, errRetired
 	}
 	if err != nil || whole {
@@ -42,8 +42,8 @@ func (s *segment) readAborted() (entries []files.TxnEntry, whole bool, err error
 	return entries, whole && len(entries) > 0, nil
 }
 
-// abortedMatch holds the entries of a transaction index against the log: they have no checksum. What was deleted or
-// compacted away cannot be checked.
+// abortedMatch verifies a transaction index against the log, because it has no checksum. It skips deleted and compacted
+// batches.
 func abortedMatch(entries []files.TxnEntry, segs []*segment) (bool, error) {
 	for _, e := range entries {
 		b, ok, err := findAt(segs, e.Last)
@@ -66,7 +66,7 @@ func abortedMatch(entries []files.TxnEntry, segs []*segment) (bool, error) {
 	return true, nil
 }
 
-// rebuildTxnIndex makes the transaction index of a closed segment anew from the log.
+// rebuildTxnIndex rebuilds the transaction index of a closed segment from the log.
 func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, error) {
 	s := segs[i]
 	names, err := r.dir().names()
@@ -85,12 +85,12 @@ func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, erro
 	return entries, s.storeAborted(entries)
 }
 
-// storeAborted makes the transaction index hold exactly these entries. One that does already may still have to be synced:
-// the process before wrote it, or the segment before it was cut.
+// storeAborted makes the transaction index hold exactly these entries. An unchanged file is marked for the next sync,
+// because its writer may not have synced it.
 func (s *segment) storeAborted(entries []files.TxnEntry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.file.retired() { // a reader that found it damaged: the file under its name may be that of what took its place
+	if s.file.retired() { // the file may belong to the segment's successor
 		return errRetired
 	}
 	p := files.EncodeTxns(nil, entries)
@@ -108,8 +108,8 @@ func (s *segment) storeAborted(entries []files.TxnEntry) error {
 	return err
 }
 
-// txnRebuildStart is from which offset on the transaction indexes of an opened log are made anew: the point from which the
-// log was read, or the base of a segment there whose index is damaged.
+// txnRebuildStart returns the offset from which the transaction indexes are rebuilt: where recovery started to read, or
+// the base of that segment if its index is damaged.
 func (r *recovery) txnRebuildStart() (int64, error) {
 	from := min(r.fromPoint, r.tail.next)
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
@@ -137,7 +137,7 @@ func (r *recovery) txnRebuildStart() (int64, error) {
 	return from, nil
 }
 
-// rebuildTxnIndexes puts what was derived from the log in place of what the transaction indexes have from that offset on.
+// rebuildTxnIndexes replaces the index entries from offset from on with those derived from the log.
 func (r *recovery) rebuildTxnIndexes(from int64, derived map[int][]files.TxnEntry) error {
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
 		s := r.segs[i]

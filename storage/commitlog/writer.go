@@ -73,7 +73,7 @@ func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, epoch int3
 	return w.appended(b), nil
 }
 
-// admitLocked refuses what no state of a producer could make right.
+// admitLocked makes the checks that do not depend on the producer: the log's health, the leader epoch and the batch size.
 func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 	if err := w.health.check(); err != nil {
 		return err
@@ -88,14 +88,14 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 	return nil
 }
 
-// startEpochLocked lets the epoch of SetEpoch begin where the log ends. Whatever writes calls it first.
+// startEpochLocked starts the epoch of the last SetEpoch at the log end. Every write calls it first.
 func (w *writer) startEpochLocked() {
 	if e, epoch := w.epochs.Load(), w.floor.Load()-1; epoch > e.lead.Epoch {
 		w.epochs.Store(&epochList{starts: e.starts, lead: files.EpochStart{Epoch: epoch, Start: w.end.Load()}, last: e.last})
 	}
 }
 
-// putLocked stamps b with the next offset and the epoch, and writes it to the active segment, a new one if need be.
+// putLocked stamps b with the next offset and the epoch, and writes it to the active segment, a new one if necessary.
 // Nothing can be read of it before publishLocked.
 func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 	end := w.end.Load()
@@ -107,7 +107,7 @@ func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 	return w.writeLocked(b, now)
 }
 
-// makeRoomLocked refuses when the disk is as full as it may be, and rolls the active segment when b does not fit.
+// makeRoomLocked refuses if the disk's reserve is reached, and rolls the active segment if b does not fit.
 func (w *writer) makeRoomLocked(b batch.Batch, first int64, now time.Time) error {
 	if err := w.dir().fullError(); err != nil {
 		return err
@@ -120,8 +120,8 @@ func (w *writer) makeRoomLocked(b batch.Batch, first int64, now time.Time) error
 	return nil
 }
 
-// writeLocked writes p, whole batches, behind the last byte of the active segment. What a failed write left is cut off
-// before anything else can be written there; if that fails too, the log cannot tell any more what it holds.
+// writeLocked writes whole batches at the end of the active segment. It truncates the remains of a failed write. If that
+// fails too, the log goes offline.
 func (w *writer) writeLocked(p []byte, now time.Time) error {
 	s := w.segments.active()
 	f, err := s.file.acquire()
@@ -142,7 +142,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 	if terr := f.Truncate(s.size.Load()); terr != nil {
 		return w.health.fail(fmt.Errorf("cut a failed write back: %w", errors.Join(terr, err)))
 	}
-	// Remains of the failed write must not come back under what is written here next.
+	// Without a sync, a power cut could restore the remains in place of the next write.
 	if serr := f.Sync(); serr != nil {
 		return w.health.fail(fmt.Errorf("sync after a failed write: %w", errors.Join(serr, err)))
 	}
@@ -177,8 +177,8 @@ func (w *writer) appended(b batch.Batch) Appended {
 	return a
 }
 
-// writeMarkerLocked writes a marker whose offset is stamped. The entry of an abort in the transaction index comes first:
-// one without a marker is taken away again, but a marker without one would turn aborted data into committed data.
+// writeMarkerLocked writes a marker whose offset is stamped. For an abort it writes the transaction index entry first. An
+// entry without a marker can be removed, but a marker without an entry would make aborted records look committed.
 func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) error {
 	s := w.segments.active()
 	e, aborts := w.mu.producers.Aborts(m)
@@ -201,8 +201,8 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 	return nil
 }
 
-// undoAborted takes an entry away whose marker was not written. While it is there, the transaction counts as aborted
-// though it may yet be committed; so if this fails the log is not trusted any more.
+// undoAborted removes an index entry whose marker was not written. The transaction may still commit, so the log goes
+// offline if this fails.
 func (w *writer) undoAborted(s *segment) error {
 	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
@@ -214,7 +214,7 @@ func (w *writer) undoAborted(s *segment) error {
 	return nil
 }
 
-// writeAborted writes an entry behind those that the active segment's transaction index has.
+// writeAborted writes an entry after those that the active segment's transaction index has.
 func (s *segment) writeAborted(e files.TxnEntry) error {
 	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// The offsets that checkpoints keep of a log; indexes into checkpointed.
+// The kinds of checkpoints, as indexes into Offsets.
 const (
 	RecoveryPoint = iota
 	HighWatermark
@@ -22,14 +22,15 @@ const (
 // Offsets is what the checkpoint files of a directory say about one log, -1 where they do not mention it.
 type Offsets [CheckpointKinds]int64
 
+// NoOffsets returns the offsets of a log that no checkpoint lists.
 func NoOffsets() Offsets { return Offsets{-1, -1, -1, -1} }
 
+// CheckpointFile returns the file name of a kind of checkpoint.
 func CheckpointFile(kind int) string {
 	return [CheckpointKinds]string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.CleanerPointFile}[kind]
 }
 
-// readCheckpoints reads the checkpoints of a directory. A damaged one is as good as missing: what it saved is found out
-// again from the logs.
+// readCheckpoints reads the checkpoints of a directory. It treats a damaged one as missing.
 func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[files.TopicPartition]Offsets, error) {
 	all := map[files.TopicPartition]Offsets{}
 	for kind := range CheckpointKinds {

@@ -14,18 +14,19 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// doubtsFile holds, one a line, the reasons why the logs of a directory may be incomplete. Its existence is what counts.
+// doubtsFile lists, one per line, why the logs of a directory may be incomplete. An empty file also counts.
 const doubtsFile = "karst.doubts"
 
 // maxDoubts bounds the reasons that are kept for a directory. One is enough to take effect.
 const maxDoubts = 16
 
-// Doubts are the reasons of one directory since the last confirmed start.
+// Doubts are signs, short of proof, that a directory has lost records since the last confirmed start.
 type Doubts struct {
 	writing sync.Mutex
 	reasons atomic.Pointer[[]string]
 }
 
+// List returns the reasons. It takes no lock.
 func (x *Doubts) List() []string {
 	if p := x.reasons.Load(); p != nil {
 		return *p
@@ -33,6 +34,7 @@ func (x *Doubts) List() []string {
 	return nil
 }
 
+// Load reads the reasons that earlier runs recorded.
 func (x *Doubts) Load(fsys vfs.FS, dir string) error {
 	b, err := files.ReadIfExists(fsys, filepath.Join(dir, doubtsFile))
 	if b != nil {

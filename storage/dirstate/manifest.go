@@ -20,6 +20,7 @@ type Manifest struct {
 	Logs []ManifestEntry
 }
 
+// ManifestEntry is one partition in a Manifest.
 type ManifestEntry struct {
 	Partition files.TopicPartition
 	ID        uuid.UUID
@@ -32,6 +33,7 @@ type Trust struct {
 	SameBoot bool // see Options.SameBoot
 }
 
+// Encode returns the content of the file.
 func (m Manifest) Encode() []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s 1\nrun %s\nrun %s\n", ManifestFile, m.Runs[0], m.Runs[1])

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// BeginRepair tells the next start that the log is neither complete nor as a clean stop left it.
+// BeginRepair records a doubt and removes the clean shutdown markers, before the log in dir is changed.
 func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 	if _, err := fsys.Stat(filepath.Join(s.path, files.MetaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil // a copy outside of any log directory
@@ -18,7 +18,7 @@ func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+" was repaired"), RemoveShutdownMarkers(fsys, s.path))
 }
 
-// EndRepair writes the marker of a clean stop again for the other logs: it may be the only evidence of their damage.
+// EndRepair writes the marker of a clean shutdown again for the other logs: it may be the only evidence of their damage.
 func (s *State) EndRepair(fsys vfs.FS, dir string) error {
 	logs := s.Shutdown.Logs
 	if delete(logs, files.PartitionOf(dir)); len(logs) == 0 {

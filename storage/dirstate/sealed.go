@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// seal puts a line with a CRC-32C of all before it behind a text, unseal checks it and takes it off.
+// seal appends a line with the CRC-32C of text. unseal verifies and removes it.
 func seal(text string) []byte {
 	return fmt.Appendf(nil, "%scrc %08x\n", text, files.Checksum([]byte(text)))
 }
@@ -25,7 +25,7 @@ func unseal(b []byte) (string, error) {
 	return text, nil
 }
 
-// sealedFields takes lines of a keyword and its value off a text, in order. The first error stays.
+// sealedFields parses lines of a keyword and a value, in order. It keeps the first error.
 type sealedFields struct {
 	rest string
 	err  error

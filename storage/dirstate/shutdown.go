@@ -18,23 +18,22 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Markers of a clean stop in the root of a log directory. Kafka's is written too, so that Kafka need not recover what
-// Karst wrote; the one that is trusted is Karst's own.
+// The clean shutdown markers of a log directory. Karst also writes Kafka's, so that Kafka can skip recovery.
 const (
 	ShutdownFile      = "karst.cleanshutdown"
 	KafkaShutdownFile = ".kafka_cleanshutdown"
 )
 
-// kafkaStop is Kafka's content (CleanShutdownFileHandler). The broker epoch is not known to it.
+// kafkaStop is the content of Kafka's marker, with an unknown broker epoch.
 const kafkaStop = `{"version":0,"brokerEpoch":-1}`
 
-// Shutdown is what the last run in a directory left. The zero value is a crash.
+// Shutdown describes how the last run ended. The zero value means a crash.
 type Shutdown struct {
 	Clean bool
 	Logs  map[files.TopicPartition]ClosedLog // nil when only Kafka's marker is there: it covers all logs and names none
 }
 
-// ClosedLog is one log as a clean stop left it.
+// ClosedLog is one log as a clean shutdown left it.
 type ClosedLog struct {
 	ID   uuid.UUID
 	Ends commitlog.Ends
@@ -99,9 +98,8 @@ func (r *stopRecord) addLog(line string) error {
 	return errors.Join(errs...)
 }
 
-// readCleanStop finds out whether the last run in a directory ended with a clean stop. Karst's marker counts when it is
-// whole, of the last run that began here, and nobody changed the files beside it since. Kafka's marker counts where
-// Karst never ran. Otherwise the last run crashed, as far as we know.
+// readCleanStop determines how the last run ended. Karst's marker counts if it is intact, belongs to the last run and
+// matches the checkpoints. Kafka's marker counts only where Karst never ran. Anything else is a crash.
 func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Logger) (Shutdown, error) {
 	b, err := files.Read(fsys, filepath.Join(dir, ShutdownFile), files.MaxCheckpointBytes)
 	if errors.Is(err, fs.ErrNotExist) && start == nil {

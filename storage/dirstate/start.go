@@ -18,16 +18,16 @@ import (
 // StartFile holds the StartRecord in the root of a log directory. Kafka has no such file and ignores it.
 const StartFile = "karst.start"
 
-// StartRecord is written into each directory at each start. Besides naming the run, it repeats meta.properties under a
-// checksum, and it knows the other directories, so that one which comes up empty is noticed.
+// StartRecord is written to each directory at each start. It names the run, repeats meta.properties under a checksum, and
+// lists the other directories, so that an empty one is noticed.
 type StartRecord struct {
 	Meta        files.MetaProperties
 	Incarnation uuid.UUID            // random, of this run
 	Boot        string               // id of the machine's boot, under which this run wrote
 	Siblings    map[string]uuid.UUID // path to id of all directories of the node, this one included
 	Known       []uuid.UUID          // earlier runs: the last one that was confirmed, and all since
-	Broken      bool                 // since the one that was confirmed, what was not synced may have been lost
-	Previous    *StartRecord         // of the run before; not written
+	Broken      bool                 // unsynced data may have been lost since the last confirmed run
+	Previous    *StartRecord         // of the previous run; not written
 }
 
 const brokenLine = "broken yes"
@@ -111,7 +111,7 @@ func (r *StartRecord) Write(fsys vfs.FS, dir string) error {
 	return files.WriteAtomic(fsys, filepath.Join(dir, StartFile), r.encode())
 }
 
-// SameBoot tells that the machine has not been started again since the run before.
+// SameBoot reports whether the machine has not rebooted since the previous run.
 func (r *StartRecord) SameBoot() bool {
 	return r.Previous != nil && r.Previous.Boot == r.Boot && r.Boot != ""
 }

@@ -38,6 +38,7 @@ func Read(fsys vfs.FS, path string) (*State, error) {
 // BootID identifies the boot of the machine, which a simulated file system may stand for.
 func BootID(fsys vfs.FS) string { return cmp.Or(vfs.BootID(fsys), kernelBootID()) }
 
+// Load is Read with a given boot id. It logs damaged files.
 func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err error) {
 	s = &State{path: path}
 	if s.Entries, err = fsys.ReadDir(path); err != nil {
@@ -152,6 +153,7 @@ func (s *State) Hints(tp files.TopicPartition) Hints {
 	return h
 }
 
+// Offsets returns the checkpointed offsets of tp.
 func (s *State) Offsets(tp files.TopicPartition) Offsets {
 	if p, ok := s.Checkpoints[tp]; ok {
 		return p

@@ -21,11 +21,11 @@ const (
 	CleanerPointFile  = "cleaner-offset-checkpoint"
 )
 
-// ChecksumName stands where a topic would in the last line of an offset checkpoint that Karst wrote; the line's offset is
-// a CRC-32C of all bytes before it. Kafka reads it as a partition that it does not have, and it cannot be a topic's name.
+// ChecksumName replaces the topic in the last line of an offset checkpoint that Karst wrote. That line's offset is a
+// CRC-32C of all preceding bytes. It is not a valid topic name, and Kafka ignores it as an unknown partition.
 const ChecksumName = "karst:crc32c"
 
-// MaxCheckpointBytes bounds what is read of a file that should be small: a million partitions with the longest names.
+// MaxCheckpointBytes limits the size of a checkpoint. It allows a million partitions with the longest names.
 const MaxCheckpointBytes = 512 << 20
 
 // ReadCheckpoint reads an offset checkpoint file (Kafka's OffsetCheckpointFile, version 0): per partition an offset. An
@@ -84,6 +84,7 @@ func appendChecksumLine(b []byte) []byte {
 	return appendCheckpointLine(b, TopicPartition{Topic: ChecksumName}, int64(Checksum(b)))
 }
 
+// Checksum returns the CRC-32C of b.
 func Checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 func parseCheckpoint(b []byte) (map[TopicPartition]int64, error) {
@@ -152,6 +153,7 @@ func WriteEpochFile(fs vfs.FS, path string, es []EpochStart) error {
 	return WriteAtomic(fs, path, EncodeEpochs(nil, es))
 }
 
+// EncodeEpochs appends the content of a leader-epoch-checkpoint to b.
 func EncodeEpochs(b []byte, es []EpochStart) []byte {
 	b = checkpointHeader(b, len(es))
 	for _, e := range es {
@@ -185,7 +187,7 @@ func parseEpochs(b []byte) ([]EpochStart, error) {
 	return es, rows.err
 }
 
-// rows walks the lines of a checkpoint behind its version and count, and holds the file to that count.
+// rows iterates over the entries of a checkpoint and verifies their count.
 type rows struct {
 	rest  string
 	line  string

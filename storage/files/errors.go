@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// CorruptError is damage: bytes that were stored are not what is there now. Nothing was cut or rewritten because of it.
+// CorruptError reports stored bytes that have changed or are missing. The files were left untouched.
 type CorruptError struct {
 	Path   string
 	Pos    int64  // byte position, -1 when the damage has none
 	Reason string // what is wrong, in a few words
-	Want   int64  // what should be there (offset, checksum ...), and
-	Got    int64  // what is; both zero when the reason says it all
+	Want   int64  // expected value, such as an offset or a checksum
+	Got    int64  // actual value; both are zero if Reason is enough
 
 	Intact bool // the bytes at Pos are whole, so this is no torn write
 }
@@ -29,7 +29,7 @@ func (e *CorruptError) Error() string {
 	return s + ": " + e.Detail()
 }
 
-// Detail is wrong, without the place.
+// Detail describes the damage without its location.
 func (e *CorruptError) Detail() string {
 	if e.Want == 0 && e.Got == 0 {
 		return e.Reason
@@ -37,19 +37,21 @@ func (e *CorruptError) Detail() string {
 	return fmt.Sprintf("%s (want %d, got %d)", e.Reason, e.Want, e.Got)
 }
 
+// IsCorrupt reports whether err wraps a *CorruptError.
 func IsCorrupt(err error) bool {
-	if err == nil { // the way of every read: without the allocation below
+	if err == nil { // avoids an allocation on every read
 		return false
 	}
 	var c *CorruptError
 	return errors.As(err, &c)
 }
 
+// MissingDirectory is the error for a recorded partition whose directory is gone.
 func MissingDirectory(path string) *CorruptError {
 	return &CorruptError{Path: path, Pos: -1, Reason: "the partition's directory is missing"}
 }
 
-// OfflineError says that the directory is not trusted any more after an I/O error, or that the log was given up.
+// OfflineError says that a directory had an I/O error, or that a log is closed.
 type OfflineError struct {
 	Dir string
 	Err error // the first error
@@ -61,9 +63,9 @@ func (e *OfflineError) Error() string {
 
 func (e *OfflineError) Unwrap() error { return e.Err }
 
-// within shortens the path in an error of a file operation to what it is below dir, which the reader was told already.
+// within makes the path in err relative to dir, which the message already names.
 func within(dir string, err error) error {
-	p, ok := err.(*fs.PathError) //nolint:errorlint // of a wrapped one the text around it would be lost
+	p, ok := err.(*fs.PathError) //nolint:errorlint // unwrapping would lose the outer text
 	if !ok {
 		return err
 	}
@@ -78,7 +80,7 @@ func within(dir string, err error) error {
 }
 
 // FullError refuses an append because the disk, or the part of it that may be used, is full. Nothing was written;
-// retention and DeleteRecords go on working.
+// retention and DeleteRecords still work.
 type FullError struct {
 	Dir string
 	Err error // from the system, nil when the reserve was reached
@@ -104,12 +106,12 @@ func (e *StallError) Error() string {
 	return fmt.Sprintf("disk of %s does not answer: a write or sync has taken longer than %s", e.Dir, e.After)
 }
 
-// IsDiskFull tells that there was no room for a write.
+// IsDiskFull reports whether err means that disk space or quota has run out.
 func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// IgnoreDiskFull drops the error of a write that may be left out when there is no room for it.
+// IgnoreDiskFull returns nil for a full disk, and err otherwise.
 func IgnoreDiskFull(err error) error {
 	if IsDiskFull(err) {
 		return nil
@@ -117,7 +119,7 @@ func IgnoreDiskFull(err error) error {
 	return err
 }
 
-// IsOutOfDescriptors tells that a file could not be opened because too many are: the disk was not asked.
+// IsOutOfDescriptors reports whether err means too many open files. The operation then never reached the disk.
 func IsOutOfDescriptors(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }

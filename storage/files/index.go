@@ -23,13 +23,16 @@ const (
 // MaxSegmentBytes is the largest size of a .log file: an index stores positions as int32.
 const MaxSegmentBytes = 1<<31 - 1
 
+// OffsetEntry is an entry of an offset index: a relative offset and a byte position.
 type OffsetEntry struct{ Rel, Pos int32 }
 
+// TimeEntry is an entry of a time index.
 type TimeEntry struct {
 	Timestamp int64 // ms
 	Rel       int32
 }
 
+// EncodeOffsets appends the entries to dst.
 func EncodeOffsets(dst []byte, es []OffsetEntry) []byte {
 	for _, e := range es {
 		dst = binary.BigEndian.AppendUint32(dst, uint32(e.Rel))
@@ -38,6 +41,7 @@ func EncodeOffsets(dst []byte, es []OffsetEntry) []byte {
 	return dst
 }
 
+// EncodeTimes appends the entries to dst.
 func EncodeTimes(dst []byte, es []TimeEntry) []byte {
 	for _, e := range es {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(e.Timestamp))
@@ -56,8 +60,8 @@ func timeAt(p []byte, i int) TimeEntry {
 	return TimeEntry{Timestamp: int64(binary.BigEndian.Uint64(p)), Rel: int32(binary.BigEndian.Uint32(p[8:]))}
 }
 
-// DecodeOffsets reads an offset index as far as it makes sense: entries grow and stay inside a log of logSize bytes.
-// whole is false when something other than preallocated zeros follows.
+// DecodeOffsets reads an offset index while its entries increase and lie within logSize bytes. whole is false if anything
+// but preallocated zeros follows.
 func DecodeOffsets(p []byte, logSize int64) (es []OffsetEntry, whole bool) {
 	n := len(p) / OffsetEntrySize
 	es = make([]OffsetEntry, 0, min(n, 1+int(logSize/64)))
@@ -76,7 +80,7 @@ func DecodeOffsets(p []byte, logSize int64) (es []OffsetEntry, whole bool) {
 	return es, len(p)%OffsetEntrySize == 0
 }
 
-// DecodeTimes is the same for a time index whose segment has offsets up to MaxRelOffset.
+// DecodeTimes is DecodeOffsets for a time index with relative offsets up to maxRel.
 func DecodeTimes(p []byte, maxRel int64) (es []TimeEntry, whole bool) {
 	n := len(p) / TimeEntrySize
 	last := TimeEntry{Timestamp: math.MinInt64, Rel: -1}
@@ -94,6 +98,7 @@ func DecodeTimes(p []byte, maxRel int64) (es []TimeEntry, whole bool) {
 	return es, len(p)%TimeEntrySize == 0
 }
 
+// AllZero reports whether p holds only zeros.
 func AllZero(p []byte) bool {
 	for len(p) >= 8 {
 		if binary.NativeEndian.Uint64(p) != 0 {
@@ -109,7 +114,7 @@ func AllZero(p []byte) bool {
 	return true
 }
 
-// SearchOffsets and SearchTimes search an index file's bytes as searchOffsets and searchTimes do.
+// SearchOffsets returns the last entry at or before rel among the first n of an offset index.
 func SearchOffsets(p []byte, n int, rel int64) (OffsetEntry, bool) {
 	i := sort.Search(n, func(i int) bool { return int64(offsetAt(p, i).Rel) > rel })
 	if i == 0 {
@@ -118,6 +123,7 @@ func SearchOffsets(p []byte, n int, rel int64) (OffsetEntry, bool) {
 	return offsetAt(p, i-1), true
 }
 
+// SearchTimes returns the last entry below timestamp among the first n of a time index.
 func SearchTimes(p []byte, n int, timestamp int64) (TimeEntry, bool) {
 	i := sort.Search(n, func(i int) bool { return timeAt(p, i).Timestamp >= timestamp })
 	if i == 0 {

@@ -49,7 +49,7 @@ func ReadIfExists(fsys vfs.FS, name string) ([]byte, error) {
 	if err == nil && n > 0 {
 		_, err = f.ReadAt(p, 0)
 	}
-	if err == io.EOF { // it shrank: what is there is what counts
+	if err == io.EOF { // the file shrank meanwhile
 		err = nil
 	}
 	return p, errors.Join(err, f.Close())
@@ -74,6 +74,7 @@ func Replace(fs vfs.FS, path string, b []byte) error {
 	return fs.Rename(tmp, path)
 }
 
+// WriteSynced writes and syncs a file. It is not atomic and does not sync the directory.
 func WriteSynced(fs vfs.FS, path string, b []byte) error {
 	f, err := fs.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
@@ -101,6 +102,7 @@ func WriteUnsynced(fsys vfs.FS, name string, p []byte) error {
 	return errors.Join(err, f.Close())
 }
 
+// Sync syncs the file name.
 func Sync(fsys vfs.FS, name string) error {
 	f, err := fsys.OpenFile(name, os.O_RDWR, 0o644)
 	if err != nil {
@@ -124,7 +126,7 @@ func MakeDir(fsys vfs.FS, path string) error {
 	}
 }
 
-// notOurs tells errors of directories that belong to somebody else: we did not make anything in there.
+// notOurs reports whether err comes from a parent directory that this process cannot have changed.
 func notOurs(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
 }

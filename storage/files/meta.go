@@ -20,10 +20,11 @@ const (
 	PartitionMetadataFile = "partition.metadata" // in a partition's directory
 )
 
+// MaxMetaBytes limits the size of an identity file.
 const MaxMetaBytes = 64 << 10
 
-// PartitionMetadata is the content of partition.metadata: whose records a directory holds (KIP-516). A topic that is
-// deleted and made again under its name has another id.
+// PartitionMetadata is the content of partition.metadata (KIP-516). The id distinguishes a topic from an earlier one with
+// the same name.
 type PartitionMetadata struct{ TopicID uuid.UUID }
 
 // ReadPartitionMetadata reads dir's partition.metadata. It is missing (fs.ErrNotExist) in directories of Kafka before
@@ -76,10 +77,10 @@ func ParseID(text string) (uuid.UUID, error) {
 	return id, nil
 }
 
-// MetaProperties is the content of meta.properties: whose log directory this is.
+// MetaProperties is the content of meta.properties, which identifies a log directory and its owner.
 type MetaProperties struct {
 	Version     int       // 0 (ZooKeeper era) or 1 (KRaft)
-	ClusterID   string    // 22 characters, or whatever somebody chose for an old Kafka cluster
+	ClusterID   string    // 22 characters, or free text in an old Kafka cluster
 	NodeID      int32     // node.id; broker.id in version 0
 	DirectoryID uuid.UUID // zero in version 0 and in version 1 before Kafka 3.7
 }
@@ -190,8 +191,8 @@ func escapeProperty(s string) string {
 	return b.String()
 }
 
-// IsDamagedID tells whether the id that was read can only be the wanted one with a character or two damaged: random ids
-// differ in half of their bits. Taken for another topic's, the log would be set aside.
+// IsDamagedID reports whether got is want with one or two damaged characters. Two random ids differ in about half of their
+// bits. Without this check the log would be set aside as another topic's.
 func IsDamagedID(got, want uuid.UUID) bool {
 	random := want[6]>>4 == 4 && want[8]>>6 == 2 // version 4: not a made-up id that lies close to others
 	differ := 0

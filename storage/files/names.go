@@ -28,8 +28,8 @@ func (tp TopicPartition) Compare(o TopicPartition) int {
 	return cmp.Compare(tp.Partition, o.Partition)
 }
 
-// ValidTopic tells whether a name can be a topic's: 1 to 249 of letters, digits, dot, underscore and dash, and not a
-// directory's own name. Nothing else becomes part of a path.
+// ValidTopic reports whether name is a legal topic name: 1 to 249 letters, digits, dots, underscores and dashes, except
+// "." and "..". Only such names become part of a path.
 func ValidTopic(name string) bool {
 	const set = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
 	return name != "" && len(name) <= 249 && name != "." && name != ".." && len(bytes.Trim([]byte(name), set)) == 0
@@ -42,15 +42,16 @@ const (
 	SuffixTime     = ".timeindex"
 	SuffixTxn      = ".txnindex"
 	SuffixSnapshot = ".snapshot"
-	SuffixDeleted  = ".deleted" // waits for being unlinked
-	SuffixCleaned  = ".cleaned" // half-made output of compaction
-	SuffixSwap     = ".swap"    // whole output of compaction, being put in place
-	SuffixTmp      = ".tmp"     // half-written file, or the copy that replaces a cut segment
+	SuffixDeleted  = ".deleted" // waiting to be unlinked
+	SuffixCleaned  = ".cleaned" // incomplete output of compaction
+	SuffixSwap     = ".swap"    // complete output of compaction, being swapped in
+	SuffixTmp      = ".tmp"     // half-written file, or the copy that replaces a truncated segment
 )
 
 // SuffixDamaged ends the name under which Repair keeps a file that it replaced.
 const SuffixDamaged = ".damaged"
 
+// EpochFile is the name of the leader epoch history in a partition's directory.
 const EpochFile = "leader-epoch-checkpoint"
 
 // SegmentName is the file name stem of base: 20 digits.
@@ -61,7 +62,7 @@ func SegmentPath(dir string, base int64, suffix string) string {
 	return filepath.Join(dir, SegmentName(base)+suffix)
 }
 
-// ParseSegmentName reads the offset in a file name, of which it also returns the suffix with its dot.
+// ParseSegmentName splits a file name into its base offset and its suffix, including the dot.
 func ParseSegmentName(name string) (base int64, suffix string, ok bool) {
 	if len(name) < 21 || name[20] != '.' {
 		return 0, "", false
@@ -70,7 +71,7 @@ func ParseSegmentName(name string) (base int64, suffix string, ok bool) {
 	return base, name[20:], err == nil && base >= 0
 }
 
-// Endings of the names of partition directories that are not in service, as in Apache Kafka.
+// Suffixes of the names of partition directories that are not in service, as in Apache Kafka.
 const (
 	SuffixDelete = "-delete" // to be unlinked
 	SuffixStray  = "-stray"  // of no partition that the cluster knows
@@ -80,8 +81,8 @@ const (
 // kafkaMetadataTopic is the topic in which Kafka's controllers keep their state. Its directory is left alone.
 const kafkaMetadataTopic = "__cluster_metadata"
 
-// ParseDirName tells what a directory in a log directory is: of a partition in service (kind ""), or one of the
-// suffixes. Kind "?" is none of Kafka's or ours and left alone.
+// ParseDirName classifies an entry of a log directory. kind is "" for a partition in service, SuffixDelete, SuffixStray,
+// SuffixFuture, or "?" for anything else.
 func ParseDirName(name string) (tp TopicPartition, kind string) {
 	for _, suffix := range []string{SuffixDelete, SuffixStray, SuffixFuture} {
 		stem, ok := strings.CutSuffix(name, suffix)

@@ -2,12 +2,12 @@ package files
 
 import "encoding/binary"
 
-// A .txnindex file lists the transactions of a segment that were aborted, in the order of their markers, 34 bytes each
-// (Kafka: TransactionIndex): version int16 = 0, producerId int64, FirstOffset int64, LastOffset int64 (of the marker),
-// lastStableOffset int64. It exists only where there is one. Losing an entry would turn aborted data into committed
-// data (KAFKA-13727), so it is synced with the log and rebuilt with it.
+// A .txnindex file lists a segment's aborted transactions in the order of their markers. An entry is a version (int16, 0)
+// and the four int64 of TxnEntry. The file exists only if it has entries. A lost entry would make aborted records look
+// committed (KAFKA-13727), so the file is synced and recovered with the log.
 const TxnEntrySize = 34
 
+// TxnEntry is an entry of a transaction index. Last is the marker's offset, Stable the last stable offset after it.
 type TxnEntry struct{ ProducerID, First, Last, Stable int64 }
 
 // AbortedTxn is a transaction that a reader at read_committed has to leave out.
@@ -17,6 +17,7 @@ type AbortedTxn struct {
 	Last       int64 // offset of the abort marker
 }
 
+// EncodeTxns appends the entries to dst.
 func EncodeTxns(dst []byte, es []TxnEntry) []byte {
 	be := binary.BigEndian
 	for _, e := range es {

@@ -13,11 +13,11 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// DumpEntry is one thing in a file of a log: the field for its kind is set, the others are nil.
+// DumpEntry is one item of a file. Only the field for its kind is set.
 type DumpEntry struct {
 	Pos int64 // byte position of batches and index entries
 
-	Batch    batch.Batch // good until visit returns
+	Batch    batch.Batch // valid until visit returns
 	Bad      error       // with Batch: its checksum is wrong. Alone: the rest of the file cannot be read
 	Offset   *IndexEntry
 	Time     *TimeIndexEntry
@@ -34,8 +34,8 @@ type IndexEntry struct{ Offset, Position int64 }
 // TimeIndexEntry is an entry of a time index.
 type TimeIndexEntry struct{ Timestamp, Offset int64 }
 
-// Dump reads one file of a log, whichever kind its name says, and shows what is in it, in order, to visit, until that
-// returns an error. It changes nothing and needs nothing else of the directory. A file it does not know is an error.
+// Dump passes the items of one file to visit, in order, until visit returns an error. The file name determines the format;
+// an unknown name is an error.
 func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	name := filepath.Base(path)
 	switch {
@@ -58,7 +58,7 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	if !ok {
 		return fmt.Errorf("%s is no file of a log", name)
 	}
-	suffix, _, _ = strings.Cut(suffix[1:], ".") // a .deleted or .swap file is what it was
+	suffix, _, _ = strings.Cut(suffix[1:], ".") // ignore a second suffix such as .deleted or .swap
 	switch "." + suffix {
 	case files.SuffixLog:
 		return commitlog.WalkFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {

@@ -14,11 +14,11 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Import is what was found in directories that Apache Kafka wrote.
+// Import describes log directories that Apache Kafka wrote.
 type Import struct {
 	ClusterID string          // empty when no directory says so
 	NodeID    int32           // -1 when no directory says so
-	Topics    []ImportedTopic // by name; Kafka's own are among them
+	Topics    []ImportedTopic // by name, including internal topics
 }
 
 // ImportedTopic is one topic in them.
@@ -26,21 +26,20 @@ type ImportedTopic struct {
 	Name       string
 	ID         uuid.UUID           // zero when Kafka was older than 2.8
 	Partitions []ImportedPartition // by number; there may be gaps
-	// Compacted tells that Kafka's cleaner worked on it, so that its cleanup.policy had compact: the settings themselves
-	// are not beside the logs.
+	// Compacted says that Kafka's cleaner has processed the topic. The log directories do not store cleanup.policy itself.
 	Compacted bool
 }
 
 // ImportedPartition is one partition's log.
 type ImportedPartition struct {
 	Partition  int32
-	Start, End int64 // End -1 when not known without opening
-	LastEpoch  int32 // newest leader epoch, -1 when not known
+	Start, End int64 // End -1 when unknown without opening
+	LastEpoch  int32 // newest leader epoch, -1 when unknown
 }
 
-// ImportScan reads log directories that Apache Kafka wrote, and changes nothing. Directories that are missing or empty
-// are passed over. It is an error when they are of different clusters or nodes, when a topic has two ids or a partition
-// two directories, and when whose they are is damaged.
+// ImportScan reads log directories that Apache Kafka wrote, and changes nothing. It skips missing and empty ones. It fails
+// if they belong to different clusters or nodes, a topic has two ids, a partition has two directories, or an identity file
+// is damaged.
 func ImportScan(fsys vfs.FS, paths []string) (Import, error) {
 	scan := importScan{fs: fsys, out: Import{NodeID: -1}, topics: map[string]*ImportedTopic{}}
 	for _, path := range paths {
@@ -88,7 +87,7 @@ func (c *importScan) dir(path string) error {
 	}
 	ends := map[files.TopicPartition]int64{}
 	if _, err := c.fs.Stat(filepath.Join(path, dirstate.KafkaShutdownFile)); err == nil {
-		if ends, err = hintsOf(c.fs, path, files.RecoveryPointFile); err != nil { // after a clean stop these are the ends
+		if ends, err = hintsOf(c.fs, path, files.RecoveryPointFile); err != nil { // after a clean shutdown these are the ends
 			return err
 		}
 	}
@@ -111,7 +110,7 @@ func (c *importScan) dir(path string) error {
 	return nil
 }
 
-// hintsOf reads a checkpoint of which nothing depends on being there.
+// hintsOf reads a checkpoint. A missing or damaged one is empty.
 func hintsOf(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, error) {
 	m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, name))
 	var damaged *files.CorruptError

@@ -16,10 +16,10 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Repair gives up what cannot be read of a partition's log, so that the rest is served again: for a log of which there is
-// no other copy. An empty batch takes the offsets of damaged or missing batches, up to the recorded end of the log, so
-// that they are not assigned twice. A file that is rewritten stays beside the new one with the ending .damaged. The next
-// start reads the whole log and rebuilds its indexes. With check nothing is changed. The log must not be in use.
+// Repair discards the unreadable records of a log that has no other copy, so that the rest can be served. Empty batches
+// take the lost offsets, up to the recorded end of the log, so that they are not assigned twice. The original of a
+// rewritten file is kept with the suffix .damaged. The next start reads the whole log and rebuilds its indexes. With check
+// nothing is changed. The log must not be in use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, error) {
 	root := filepath.Join(dir, "..")
 	state, err := dirstate.Read(fsys, root)
@@ -46,7 +46,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, erro
 	}
 	r := repair{survey: s, state: state, o: o, bases: s.Bases, fs: fsys, dir: dir, root: root}
 	for _, step := range []func() error{
-		r.announce, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.dropCaches, r.restoreStopRecord,
+		r.begin, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.dropCaches, r.end,
 	} {
 		if err := step(); err != nil {
 			return out, err
@@ -65,7 +65,7 @@ type repair struct {
 	dir, root string // of the partition, and the log directory
 }
 
-func (r *repair) announce() error { return r.state.BeginRepair(r.fs, r.dir) }
+func (r *repair) begin() error { return r.state.BeginRepair(r.fs, r.dir) }
 
 // ensureSegment gives a log that lost all its segments an empty one at its recorded end.
 func (r *repair) ensureSegment() error {
@@ -114,9 +114,9 @@ func (r *repair) resetRecoveryPoint() error {
 	return files.WriteCheckpoint(r.fs, path, points)
 }
 
-func (r *repair) restoreStopRecord() error { return r.state.EndRepair(r.fs, r.dir) }
+func (r *repair) end() error { return r.state.EndRepair(r.fs, r.dir) }
 
-// rewrite puts a file without the damage in the place of one that has it.
+// rewrite replaces a segment file by one without the damaged ranges.
 func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 	f, err := r.fs.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
@@ -196,13 +196,14 @@ func emptyBatch(from, to int64, epoch int32) batch.Batch {
 	w := batch.NewBuilder(batch.BuilderOptions{BaseOffset: from, LeaderEpoch: epoch, KeepOffsets: true})
 	_ = w.Append(batch.Record{Offset: to - 1, Timestamp: -1})
 	b, err := w.Build()
-	if err != nil { // cannot be: nothing is packed
+	if err != nil { // impossible without compression
 		panic(err)
 	}
 	return batch.Hollow(b)
 }
 
-// dropCaches removes what is made anew from the log. The snapshot at the first segment is not: it describes deleted ones.
+// dropCaches removes the files that recovery rebuilds. It keeps the snapshot at the first segment, which describes deleted
+// segments.
 func (r *repair) dropCaches() error {
 	for _, e := range r.survey.Entries {
 		base, suffix, ok := files.ParseSegmentName(e.Name())

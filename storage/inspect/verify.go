@@ -28,14 +28,13 @@ type Problem struct {
 	File   string // name within the directory; empty for the directory itself
 	Pos    int64  // byte position, -1 for the whole file
 	Reason string
-	// Cache tells that the file is made anew from the log when it is wrong: indexes, snapshots, epochs. What is wrong in
-	// a .log file is damage.
+	// Cache says that the file can be rebuilt from the log: an index, a snapshot or the epochs. Other problems are damage.
 	Cache bool
 }
 
 // Report is what Verify found in one partition's directory.
 type Report struct {
-	Start, End int64 // offsets of the first batch and behind the last one
+	Start, End int64 // offsets of the first batch and after the last one
 	Segments   int
 	Batches    int64
 	Records    int64 // as the headers count them
@@ -43,14 +42,14 @@ type Report struct {
 	Problems   []Problem // damage first, each kind in the order of the files' names
 }
 
-// Damaged tells whether there is a problem in the log itself.
+// Damaged reports whether there is a problem in the log itself.
 func (r *Report) Damaged() bool {
 	return slices.ContainsFunc(r.Problems, func(p Problem) bool { return !p.Cache })
 }
 
-// Verify reads all of a partition's directory and changes nothing. It checks every batch, that no segment is missing,
-// that the log reaches its checkpoints, and indexes, epochs and snapshots. The error is of reading; what is wrong with
-// the files is in the Report. The log should not be in use: what is being written meanwhile looks torn.
+// Verify reads a partition's directory and changes nothing. It checks batches, indexes, epochs and snapshots, and that no
+// records are missing. Findings go into the Report; the error is for failed reads. The log should not be in use, because a
+// write in progress looks torn.
 func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 	if o.State == nil {
 		var err error
@@ -94,7 +93,7 @@ type verifier struct {
 	epochs []files.EpochStart // as the batches have them
 	open   map[int64]int64    // first offset of open transactions by producer id
 
-	// Of the segment at hand.
+	// The current segment.
 	name    string
 	offsets []files.OffsetEntry
 	times   []files.TimeEntry
@@ -185,7 +184,7 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	}
 }
 
-// transaction follows what transactions are open, and holds the entries of aborted ones against it.
+// transaction tracks open transactions and verifies the transaction index against them.
 func (v *verifier) transaction(b batch.Batch) {
 	id := b.ProducerID()
 	first, open := v.open[id]

@@ -44,7 +44,8 @@ func (e *CoordinatorEpochError) Error() string {
 	return fmt.Sprintf("marker of producer %d from coordinator epoch %d, newest is %d", e.ProducerID, e.Epoch, e.Newest)
 }
 
-// TxnChangedError refuses what was decided before the producer's transaction in this log went on.
+// TxnChangedError refuses a guarded append because the producer's transaction state has changed since its TxnGuard was
+// taken.
 type TxnChangedError struct{ Producer int64 }
 
 func (e *TxnChangedError) Error() string {

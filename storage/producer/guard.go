@@ -1,14 +1,15 @@
 package producer
 
-// TxnGuard is how far a producer's transactions have come in a log. Whoever asks the transaction coordinator about a
-// producer takes the guard first and appends with it afterwards: if the log went on meanwhile, a marker was written or a
-// transaction was begun, the answer is about another transaction and must not be used (KIP-890, VerificationGuard).
+// TxnGuard is a producer's transaction state in a log at one moment. A broker takes it before it asks the coordinator and
+// passes it to the append. If the state has changed, the response may concern another transaction and is not used
+// (KIP-890, VerificationGuard).
 type TxnGuard struct {
-	Epoch  int16 // newest epoch of the producer, -1 when it is not known here
+	Epoch  int16 // newest epoch of the producer, -1 when it is unknown here
 	First  int64 // first offset of its open transaction, -1 for none
 	Marker int64 // offset of its last marker, -1 for none since the log was opened
 }
 
+// Guard returns the current transaction state of a producer.
 func (ps *State) Guard(producerID int64) TxnGuard {
 	p := ps.byID[producerID]
 	if p == nil {
@@ -17,7 +18,7 @@ func (ps *State) Guard(producerID int64) TxnGuard {
 	return TxnGuard{Epoch: p.epoch, First: p.txnFirst, Marker: p.marker}
 }
 
-// CheckNotEnded tells whether a transaction of the producer has ended since.
+// CheckNotEnded returns a *TxnChangedError if a transaction of the producer has ended since g was taken.
 func (ps *State) CheckNotEnded(producerID int64, g TxnGuard) error {
 	if ps.Guard(producerID).Marker != g.Marker {
 		return &TxnChangedError{producerID}
@@ -25,7 +26,7 @@ func (ps *State) CheckNotEnded(producerID int64, g TxnGuard) error {
 	return nil
 }
 
-// CheckUnchanged tells whether a transaction of the producer has ended or begun since.
+// CheckUnchanged returns a *TxnChangedError if a transaction of the producer has started or ended since g was taken.
 func (ps *State) CheckUnchanged(producerID int64, g TxnGuard) error {
 	if ps.Guard(producerID).First != g.First {
 		return &TxnChangedError{producerID}

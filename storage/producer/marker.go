@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Marker is the end of a transaction: the decoded control record and where it stands.
+// Marker is a decoded commit or abort record with its offset.
 type Marker struct {
 	ProducerID       int64
 	Epoch            int16
@@ -31,8 +31,8 @@ func ParseMarker(b batch.Batch) (Marker, bool) {
 	}, true
 }
 
-// CheckMarker decides whether the log takes a marker. A marker for a transaction that is finished already is taken: the
-// coordinator repeats it until it has an answer (KAFKA-19999).
+// CheckMarker returns an *EpochError or a *CoordinatorEpochError for a fenced marker. It accepts a marker for a finished
+// transaction, because the coordinator retries until it gets a response (KAFKA-19999).
 func (ps *State) CheckMarker(m Marker) error {
 	p := ps.byID[m.ProducerID]
 	if p == nil {

@@ -17,7 +17,7 @@ import (
 //
 // That is one batch per producer, and a retry of an older one would be refused after a restart. So Karst appends a block
 // that Kafka does not read: "KARST", version int8 = 1, then for each producer in the same order: count int8 (0 to 4) and
-// that many earlier batches, oldest first: lastSequence int32, LastOffset int64, OffsetDelta int32, timestamp int64.
+// that many earlier batches, oldest first: lastSequence int32, lastOffset int64, offsetDelta int32, timestamp int64.
 const (
 	snapshotVersion   = 1
 	snapshotHeader    = 2 + 4 + 4

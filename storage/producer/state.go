@@ -14,7 +14,7 @@ import (
 // (KIP-98, ProducerStateEntry.NUM_BATCHES_TO_RETAIN).
 const dedupeWindow = 5
 
-// Batch is a batch in the memory of a log: enough to recognise a retry and to answer it.
+// Batch is the metadata of an appended batch, enough to recognize a retry and respond to it.
 type Batch struct {
 	FirstSeq, LastSeq int32
 	LastOffset        int64
@@ -22,9 +22,10 @@ type Batch struct {
 	Timestamp         int64 // largest of the batch, ms
 }
 
+// FirstOffset returns the batch's base offset.
 func (s Batch) FirstOffset() int64 { return s.LastOffset - int64(s.OffsetDelta) }
 
-// entry is what a log knows of one producer id.
+// entry is the state of one producer id.
 type entry struct {
 	id               int64
 	epoch            int16
@@ -34,7 +35,7 @@ type entry struct {
 	txnFirst         int64 // first offset of the open transaction, -1 for none
 	marker           int64 // offset of the last transaction marker since the log was opened, -1 for none; see TxnGuard
 	timestamp        int64 // of the last batch or marker, ms, as the snapshot stores it
-	touched          int64 // wall clock of the last write, ms; expiry goes by it, since a timestamp is the client's
+	touched          int64 // wall clock of the last write, ms; expiry does not trust the client's timestamps
 }
 
 func newEntry(id int64, epoch int16) *entry {
@@ -59,22 +60,24 @@ func (p *entry) remember(s Batch) {
 	p.n++
 }
 
-// State is the producer state of one log: what Append checks a batch against, and what transactions are open.
-// It changes only by what is in the log, so that every replica has the same, and it is guarded by the append lock.
+// State is the producer state of one log. It is derived from the log's batches, so all replicas agree on it. The log's
+// append lock guards it.
 type State struct {
 	byID map[int64]*entry
 	Txns *Txns
-	max  int // most ids kept
+	max  int // maximum number of ids
 }
 
+// NewState returns an empty state that keeps at most maxIDs producers.
 func NewState(maxIDs int) *State {
 	return &State{byID: map[int64]*entry{}, Txns: NewTxns(-1), max: maxIDs}
 }
 
-// Check decides whether the log takes b. For a retry of one of the last five batches it returns that batch.
+// Check decides whether the log accepts b. For a retry of one of the last five batches it returns that batch. It refuses
+// with *EpochError, *TxnStateError or *OutOfOrderSequenceError.
 //
-// The order matters: a fenced producer must learn that before anything about its sequence or transaction (KAFKA-19690).
-// An unknown id may begin anywhere: its state may have expired (KIP-360).
+// Fencing errors take precedence (KAFKA-19690). An unknown id may start at any sequence, because its state may have
+// expired (KIP-360).
 func (ps *State) Check(b batch.Batch) (dup Batch, isDup bool, err error) {
 	if b.ProducerID() < 0 || mutant.On(8) {
 		return Batch{}, false, nil
@@ -138,7 +141,7 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	}
 }
 
-// get returns the producer, new if need be; a newer epoch forgets the batches of the one before.
+// get returns or creates a producer's entry. A newer epoch clears its batches.
 func (ps *State) get(id int64, epoch int16, nowMs int64) *entry {
 	p := ps.byID[id]
 	if p == nil {
@@ -161,7 +164,7 @@ func (ps *State) Touch(nowMs int64) {
 }
 
 // Expire forgets producers that did not write for age, unless they have a transaction open. Only time does this:
-// deleting the segments with a producer's data does not, since its retry may still be under way.
+// deleting the segments with a producer's data does not, since its retry may still be in flight.
 func (ps *State) Expire(now time.Time, age time.Duration) {
 	limit := now.UnixMilli() - age.Milliseconds()
 	for id, p := range ps.byID {
@@ -171,7 +174,7 @@ func (ps *State) Expire(now time.Time, age time.Duration) {
 	}
 }
 
-// evict makes room when a client has used up the ids that are kept: the tenth that is idle longest goes.
+// evict removes the least recently used tenth of the producers when the limit of ids is reached.
 func (ps *State) evict() {
 	if len(ps.byID) < ps.max {
 		return
@@ -209,7 +212,7 @@ func (ps *State) reopen() {
 	}
 }
 
-// Info is what DescribeProducers tells of a producer.
+// Info describes a producer for DescribeProducers.
 type Info struct {
 	ID               int64
 	Epoch            int16
@@ -219,6 +222,7 @@ type Info struct {
 	TxnFirst         int64 // first offset of its open transaction, -1 for none
 }
 
+// Infos describes all producers, ordered by id.
 func (ps *State) Infos() []Info {
 	var infos []Info
 	for _, p := range ps.sorted() {
@@ -236,8 +240,8 @@ func (ps *State) Recent(producerID int64) []Batch {
 	return nil
 }
 
-// LastBatch is what must stay of a producer, so that its next batch is known to follow (KAFKA-5490): the batch that ends
-// at offset or, when it has none, a marker of that epoch.
+// LastBatch identifies the batch that compaction must keep to preserve a producer's state (KAFKA-5490): the one that ends
+// at Offset or, if that is -1, a marker of Epoch.
 type LastBatch struct {
 	Offset int64
 	Epoch  int16

@@ -14,8 +14,8 @@ type openTxn struct{ first, producerID int64 }
 // doneTxn is a transaction whose marker may not have reached all replicas: it still holds back the stable offset.
 type doneTxn struct{ first, marker int64 }
 
-// Txns holds what keeps the stable offset of a log back. It has a lock of its own, held for moments only, so that the
-// high watermark can move while the log is being written to.
+// Txns holds the transactions that limit a log's last stable offset. It has its own lock, so that the high watermark can
+// move during an append.
 type Txns struct {
 	first atomic.Int64 // see FirstUndecided
 	mu    struct {
@@ -33,8 +33,8 @@ func NewTxns(first int64) *Txns {
 	return t
 }
 
-// FirstUndecided is the first offset whose fate is open, because its transaction is or because its marker may yet be
-// lost; -1 when there is none. Kafka: ProducerStateManager.firstUnstableOffset.
+// FirstUndecided returns the first offset of the oldest transaction that is open or whose marker is not replicated, or -1.
+// Kafka: ProducerStateManager.firstUnstableOffset.
 func (t *Txns) FirstUndecided() int64 { return t.first.Load() }
 
 func (t *Txns) begin(o openTxn) {

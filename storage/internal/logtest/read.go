@@ -101,7 +101,7 @@ func (s Record) String() string { return fmt.Sprintf("%d:%s=%s", s.Offset, s.Key
 func Consume[O readOptions, S any, P slice[S]](l Reader[O, S], from int64) ([]Record, error) {
 	var out []Record
 	for {
-		stable := l.StableOffset() // each time anew: what superseded a record may have been written meanwhile
+		stable := l.StableOffset() // reread: a newer record of a key may have been appended
 		if from >= stable {
 			return out, nil
 		}
@@ -120,7 +120,7 @@ func Consume[O readOptions, S any, P slice[S]](l Reader[O, S], from int64) ([]Re
 			return nil, err
 		}
 		if len(p) == 0 {
-			from = stable // what was below was compacted away; what superseded it may lie behind
+			from = stable // what was below was compacted away; what superseded it may lie after
 			continue
 		}
 		if out, from, err = consumeBytes(out, p, from, aborted); err != nil {
