@@ -8,6 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
+// Temporary names for callers that do not import the packages below this one yet.
+
 type (
 	AbortedTxn        = files.AbortedTxn
 	CorruptError      = files.CorruptError

@@ -32,7 +32,10 @@ func openLogs(b *testing.B, o DirsOptions, rs []OpenRequest) *Dirs {
 func BenchmarkThousandPartitions(b *testing.B) {
 	var rs []OpenRequest
 	for i := range int32(1000) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{
+			TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1},
+			Config: commitlog.DefaultConfig(), New: true,
+		})
 	}
 	open := func(o DirsOptions) *Dirs { return openLogs(b, o, rs) }
 	var make_, start, stop time.Duration

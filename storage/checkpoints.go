@@ -64,7 +64,8 @@ func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	}
 	p := l.Checkpoint()
 	return dirstate.Offsets{
-		dirstate.RecoveryPoint: p.RecoveryPoint, dirstate.HighWatermark: p.HighWatermark, dirstate.LogStart: cmp.Or(p.Start, -1), dirstate.CleanerPoint: cmp.Or(p.Cleaned, -1),
+		dirstate.RecoveryPoint: p.RecoveryPoint, dirstate.HighWatermark: p.HighWatermark, dirstate.LogStart: cmp.Or(p.Start, -1),
+		dirstate.CleanerPoint: cmp.Or(p.Cleaned, -1),
 	}[kind]
 }
 

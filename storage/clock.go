@@ -41,7 +41,7 @@ func newSteadyClock(wall, mono func() time.Time, logger *slog.Logger) *steadyClo
 func (c *steadyClock) checkedNow() time.Time {
 	now := c.now()
 	if jump, fresh := c.jumped(); fresh {
-		c.logger.Error("the wall clock jumped: retention by time goes by the monotonic clock until it is back, or for a day",
+		c.logger.Error("the wall clock jumped: retention follows the monotonic clock until it is corrected, for at most a day",
 			"jump", jump)
 	}
 	return now

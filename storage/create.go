@@ -17,7 +17,7 @@ import (
 // create makes the directory of a new partition.
 func (d *Dirs) create(s *slot, r OpenRequest) error {
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
-		return fmt.Errorf("%q is no name for a partition's directory", r.TopicPartition)
+		return fmt.Errorf("%q is not a valid partition name", r.TopicPartition)
 	}
 	dir, err := d.place(r)
 	if err != nil {

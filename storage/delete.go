@@ -143,7 +143,7 @@ func (dir *directory) scheduleStray(path string) deletedDir {
 	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil {
 		since = time.UnixMilli(ms)
 	} else if err := files.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
-		dir.o.Logger.Warn("cannot note when a log was set aside", "dir", path, "err", err)
+		dir.o.Logger.Warn("cannot record when a log was set aside", "dir", path, "err", err)
 	}
 	left := min(max(0, since.Add(dir.o.StrayKeep).Sub(now)), dir.o.StrayKeep)
 	return deletedDir{path: path, due: dir.o.Mono().Add(left), stray: true}

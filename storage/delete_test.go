@@ -26,7 +26,8 @@ func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
 			t.Fatal(err)
 		}
 		names := r.names("/d")
-		if len(names) != 1 || !strings.HasPrefix(names[0], "orders-0.") || !strings.HasSuffix(names[0], "-delete") || len(names[0]) != len("orders-0.-delete")+32 {
+		if len(names) != 1 || !strings.HasPrefix(names[0], "orders-0.") || !strings.HasSuffix(names[0], "-delete") ||
+			len(names[0]) != len("orders-0.-delete")+32 {
 			t.Errorf("renamed to %v", names)
 		}
 		if p, err := s.Append(nil); err != nil || len(p) != s.Len() {

@@ -203,7 +203,8 @@ func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 // Any bit of the small files may flip, after a clean stop or a crash: every record that was synced is there.
 func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 	names := []string{
-		dirstate.StartFile, dirstate.ShutdownFile, dirstate.KafkaShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.MetaPropertiesFile,
+		dirstate.StartFile, dirstate.ShutdownFile, dirstate.KafkaShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile,
+		files.MetaPropertiesFile,
 		"orders-0/" + files.PartitionMetadataFile,
 	}
 	for _, clean := range []bool{true, false} {
@@ -305,7 +306,10 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 	if _, err := d.Open(clicks, r.id(2), small()); !errors.As(err, &offline) {
 		t.Errorf("a log that may lie in the missing directory was made anew: %v", err)
 	}
-	err := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: files.TopicPartition{Topic: "fresh", Partition: 0}, TopicID: r.id(3), Config: small(), New: true}},
+	err := d.OpenAll(context.Background(), []OpenRequest{{
+		TopicPartition: files.TopicPartition{Topic: "fresh", Partition: 0}, TopicID: r.id(3),
+		Config: small(), New: true,
+	}},
 		func(_ files.TopicPartition, _ *commitlog.Log, err error) {
 			if err != nil {
 				t.Errorf("new partition: %v", err)
@@ -344,7 +348,8 @@ func TestDirectoryWithPartitionsButWithoutOwnerIsNotTouched(t *testing.T) {
 func TestCopiedDirectoryIsOffline(t *testing.T) {
 	r := newRig(t, 1, "/a")
 	r.close(r.start())
-	if err := errors.Join(r.disk.MkdirAll("/b", 0o755), files.WriteAtomic(r.disk, "/b/meta.properties", []byte(fixture.ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
+	if err := errors.Join(r.disk.MkdirAll("/b", 0o755),
+		files.WriteAtomic(r.disk, "/b/meta.properties", []byte(fixture.ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
 		t.Fatal(err)
 	}
 	r.o.Paths = []string{"/a", "/b"}

@@ -63,7 +63,7 @@ func (dir *directory) updateBallast(free, room int64) {
 	case !dir.ballasted.Load() && room > 4*size:
 		err := makeBallast(dir, size)
 		if err != nil && !dir.loggedNoBallast {
-			dir.o.Logger.Warn("no room is kept for checkpoints", "dir", dir.path, "err", err)
+			dir.o.Logger.Warn("cannot create the ballast file", "dir", dir.path, "err", err)
 		}
 		dir.loggedNoBallast = err != nil
 		dir.ballasted.Store(err == nil)
@@ -76,7 +76,7 @@ func (dir *directory) dropBallast() bool {
 		return false
 	}
 	err := dir.fs.Remove(filepath.Join(dir.path, ballastFile))
-	dir.o.Logger.Warn("disk is all but full: the room that was kept for checkpoints is given up", "dir", dir.path, "err", err)
+	dir.o.Logger.Warn("disk is almost full: deleting the ballast file", "dir", dir.path, "err", err)
 	return err == nil
 }
 
@@ -93,7 +93,7 @@ func MakeRoom(fsys vfs.FS, paths []string, logger *slog.Logger) {
 			continue
 		}
 		err = fsys.Remove(name)
-		logger.Warn("disk is all but full: the room that was kept is given up for the start", "dir", path, "err", err)
+		logger.Warn("disk is almost full: deleting the ballast file before starting", "dir", path, "err", err)
 	}
 }
 

@@ -31,7 +31,8 @@ func (e *ForeignDirError) Error() string {
 type EmptyDirError struct{ Path string }
 
 func (e *EmptyDirError) Error() string {
-	return fmt.Sprintf("log directory %s is empty though this node has run before: is its disk mounted? If the disk is a new one, make a file %s in it",
+	return fmt.Sprintf("log directory %s is empty though this node has run before: is its disk mounted? "+
+		"If the disk is a new one, make a file %s in it",
 		e.Path, newFile)
 }
 
@@ -92,7 +93,7 @@ func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord
 		return false, merr
 	}
 	if r := *record; r != nil && st.checkOwner(dir, r.Meta) == nil {
-		st.o.Logger.Warn("meta.properties is missing or damaged and written anew", "dir", dir.path, "err", merr)
+		st.o.Logger.Warn("rewriting a missing or damaged meta.properties", "dir", dir.path, "err", merr)
 		dir.id = r.Meta.DirectoryID
 		return false, files.WriteMetaProperties(dir.fs, dir.path, r.Meta, st.o.Wall())
 	}
@@ -128,7 +129,8 @@ func (dir *directory) isEmpty() (bool, error) {
 	}
 	for _, e := range entries {
 		if _, kind := files.ParseDirName(e.Name()); e.IsDir() && kind != "?" {
-			return false, fmt.Errorf("log directory %s holds partitions (%s) but no %s that says whose they are", dir.path, e.Name(), files.MetaPropertiesFile)
+			return false, fmt.Errorf("log directory %s holds partitions (%s) but no %s that identifies their owner", dir.path, e.Name(),
+				files.MetaPropertiesFile)
 		}
 	}
 	return true, nil
@@ -152,7 +154,7 @@ func (st *startup) adopt(dir *directory, records []*dirstate.StartRecord) error 
 		return nerr
 	}
 	if err == nil {
-		st.o.Logger.Warn("an empty log directory is taken as new", "dir", dir.path)
+		st.o.Logger.Warn("initializing an empty log directory", "dir", dir.path)
 		return dir.fs.Remove(note)
 	}
 	return nil
@@ -204,7 +206,7 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, Known: startsAfter(old), Previous: old,
 	}
 	if lost := st.lostSibling(old); lost != "" {
-		st.o.Logger.Warn("log directory is gone with what was in it: this broker has to catch up with others", "dir", lost)
+		st.o.Logger.Warn("log directory is gone: its partitions must be copied from other replicas", "dir", lost)
 		dir.start.Known = nil
 	}
 	dir.start.Broken = old != nil && (len(old.Known) > 0 && old.Broken || !dir.clean && !dir.start.SameBoot())

@@ -109,7 +109,8 @@ func TestDirectoriesAreCordonedAtRunTime(t *testing.T) {
 	d := r.start()
 	d.SetLimits(DirsLimits{Cordoned: []string{"/a"}})
 	for i := range 4 {
-		if l := r.log(d, files.TopicPartition{Topic: "t", Partition: int32(i)}, 1); l.Dir() != join("/b", files.TopicPartition{Topic: "t", Partition: int32(i)}.String()) {
+		if l := r.log(d, files.TopicPartition{Topic: "t", Partition: int32(i)}, 1); l.Dir() != join("/b",
+			files.TopicPartition{Topic: "t", Partition: int32(i)}.String()) {
 			t.Errorf("log %d is %s", i, l.Dir())
 		}
 	}
@@ -146,7 +147,10 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range keys {
-			if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{{Key: string(rune('a'+i%26)) + string(rune(0x4e00+i)), Value: "v"}}, Time: time.Now()}.Build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(fixture.KVBatch{
+				Records: []fixture.KV{{Key: string(rune('a'+i%26)) + string(rune(0x4e00+i)), Value: "v"}},
+				Time:    time.Now(),
+			}.Build(), 0, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 		}

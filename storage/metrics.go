@@ -24,7 +24,7 @@ func newDirsMetrics(d *Dirs) *dirsMetrics {
 	m := &dirsMetrics{
 		d: d, registry: d.o.Registerer,
 		syncs: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "karst_storage_sync_seconds", Help: "Time that syncs of logs took.",
+			Name: "karst_storage_sync_seconds", Help: "Duration of log syncs.",
 			Buckets: prometheus.ExponentialBuckets(0.0002, 4, 9),
 		}),
 		syncErrors: prometheus.NewCounter(prometheus.CounterOpts{
@@ -70,13 +70,13 @@ func newCleanerMetrics() cleanerMetrics {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: "karst_storage_cleaner_" + name, Help: help})
 	}
 	return cleanerMetrics{
-		passes:  counter("passes_total", "Passes of compaction over a log that were made to their end."),
-		errors:  counter("errors_total", "Passes that failed, those over damaged logs included."),
+		passes:  counter("passes_total", "Completed compaction passes."),
+		errors:  counter("errors_total", "Failed compaction passes, including those over damaged logs."),
 		read:    counter("read_bytes_total", "Bytes of batches that compaction read."),
 		written: counter("written_bytes_total", "Bytes that compaction wrote."),
 		removed: counter("removed_bytes_total", "Bytes by which compaction made logs smaller."),
 		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "karst_storage_cleaner_seconds", Help: "Time that passes of compaction took.",
+			Name: "karst_storage_cleaner_seconds", Help: "Duration of compaction passes.",
 			Buckets: prometheus.ExponentialBuckets(0.01, 4, 9),
 		}),
 	}
@@ -122,21 +122,21 @@ func dirGauges() []dirGauge {
 			func(dir *directory) float64 { return flag(dir.watch.full.Load()) }),
 		gauge("disk_total_bytes", "Size of the disk that holds the log directory.",
 			func(dir *directory) float64 { return float64(dir.total.Load()) }),
-		gauge("disk_free_bytes", "What is free on it.",
+		gauge("disk_free_bytes", "Free bytes on the log directory's disk.",
 			func(dir *directory) float64 { return float64(dir.free.Load()) }),
 		gauge("logs", "Partitions in the log directory.",
 			func(dir *directory) float64 { return float64(len(dir.table.slotsOf(dir))) }),
-		gauge("damaged_logs", "Partitions in it that are known to be damaged; compaction leaves them alone.",
+		gauge("damaged_logs", "Damaged partitions in the log directory; compaction skips them.",
 			func(dir *directory) float64 { return float64(dir.damagedLogs()) }),
-		gauge("held_logs", "Partitions in it that are not deleted or compacted as their settings ask.",
+		gauge("held_logs", "Partitions in the log directory whose retention or compaction is blocked.",
 			func(dir *directory) float64 { n, _ := dir.blockedLogs(); return float64(n) }),
-		gauge("held_bytes", "Bytes of them that would be gone.",
+		gauge("held_bytes", "Bytes in the log directory whose deletion or compaction is blocked.",
 			func(dir *directory) float64 { _, n := dir.blockedLogs(); return float64(n) }),
 		gauge("strays", "Directories of unknown partitions that are set aside.",
 			func(dir *directory) float64 { return float64(dir.reaper.strays()) }),
-		gauge("unsynced_age_seconds", "Age of the oldest byte that is not on disk; 0 when all is.",
+		gauge("unsynced_age_seconds", "Age of the oldest unsynced append in the log directory; 0 if there is none.",
 			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
-		gauge("slowest_write_seconds", "How long the longest write or sync that is running has taken so far.",
+		gauge("slowest_write_seconds", "Age of the oldest write or sync in flight in the log directory.",
 			func(dir *directory) float64 { return dir.watch.longest().Seconds() }),
 	}
 }
@@ -201,5 +201,5 @@ func openFilesDesc() *prometheus.Desc {
 }
 
 func dirtyRatioDesc() *prometheus.Desc {
-	return prometheus.NewDesc("karst_storage_cleaner_dirty_ratio", "Largest share of uncleaned bytes in a compacted log at the last look.", nil, nil)
+	return prometheus.NewDesc("karst_storage_cleaner_dirty_ratio", "Largest dirty ratio of a compacted log at the last check.", nil, nil)
 }

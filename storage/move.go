@@ -20,12 +20,14 @@ import (
 // NoSuchDirError refuses a move to a directory that is not one of log.dirs.
 type NoSuchDirError struct{ Path string }
 
-func (e *NoSuchDirError) Error() string { return e.Path + " is none of the log directories" }
+func (e *NoSuchDirError) Error() string { return e.Path + " is not a configured log directory" }
 
 // NoSuchLogError refuses to move a partition that has no log here.
 type NoSuchLogError struct{ TopicPartition files.TopicPartition }
 
-func (e *NoSuchLogError) Error() string { return "there is no log of " + e.TopicPartition.String() }
+func (e *NoSuchLogError) Error() string {
+	return "this broker has no log for " + e.TopicPartition.String()
+}
 
 // mover moves logs between directories, one at a time.
 type mover struct {
@@ -204,7 +206,7 @@ func (mv *mover) run(ctx context.Context) {
 		case err == nil:
 			mv.o.Logger.Info("log has moved", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path)
 		case !errors.Is(err, context.Canceled):
-			mv.o.Logger.Warn("log was not moved and stays where it is", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path, "err", err)
+			mv.o.Logger.Warn("cannot move the log", "topic", j.tp.Topic, "partition", j.tp.Partition, "dir", j.to.path, "err", err)
 		}
 	}
 }

@@ -130,7 +130,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob) {
 		}
 	}
 	if s.dir != nil && s.log == nil && files.IsDamagedID(s.id, j.r.TopicID) {
-		d.o.Logger.Warn("damaged topic id is made anew", "topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
+		d.o.Logger.Warn("rewriting a damaged topic id", "topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
 		d.table.assign(s, s.dir, uuid.UUID{})
 	}
 	if s.dir != nil && !s.id.IsZero() && !j.r.TopicID.IsZero() && s.id != j.r.TopicID {

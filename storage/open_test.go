@@ -72,7 +72,11 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 func TestOpenAllTellsOfEachLog(t *testing.T) {
 	r := newRig(t, 1, "/a", "/b")
 	d := r.start()
-	rs := []OpenRequest{{TopicPartition: files.TopicPartition{Topic: "../evil", Partition: 0}, Config: small()}, {TopicPartition: orders, Config: small()}, {TopicPartition: orders, Config: small()}}
+	rs := []OpenRequest{
+		{TopicPartition: files.TopicPartition{Topic: "../evil", Partition: 0}, Config: small()},
+		{TopicPartition: orders, Config: small()},
+		{TopicPartition: orders, Config: small()},
+	}
 	for i := range int32(50) {
 		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small()})
 	}
@@ -131,7 +135,8 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	}
 	after := map[vfs.Kind]int{}
 	count(after)
-	if names, dirs := after[vfs.Sync]-before[vfs.Sync], after[vfs.SyncDir]-before[vfs.SyncDir]; names != n+1 || dirs != n+2 { // one of each is for the manifest
+	if names, dirs := after[vfs.Sync]-before[vfs.Sync], after[vfs.SyncDir]-before[vfs.SyncDir]; names != n+1 ||
+		dirs != n+2 { // one of each is for the manifest
 		t.Errorf("%d files and %d directories synced for %d logs", names, dirs, n)
 	}
 	l, _ := d.Get(files.TopicPartition{Topic: "t", Partition: 3})
@@ -248,7 +253,10 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	}
 	var rs []OpenRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: commitlog.DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{
+			TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: commitlog.DefaultConfig(),
+			New: true,
+		})
 	}
 	open := func() {
 		t.Helper()
@@ -336,7 +344,10 @@ func TestDescriptorLimitIsNotReached(t *testing.T) {
 	o := DirsOptions{Paths: []string{t.TempDir()}, ClusterID: "c", NodeID: 1}
 	var rs []OpenRequest
 	for i := range int32(300) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig(), New: true})
+		rs = append(rs, OpenRequest{
+			TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1},
+			Config: commitlog.DefaultConfig(), New: true,
+		})
 	}
 	for range 2 {
 		d, err := OpenDirs(o)

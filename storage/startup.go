@@ -106,7 +106,7 @@ func (st *startup) addFound(dir *directory, tp files.TopicPartition, last *dirst
 		} else {
 			first.duplicates = append(first.duplicates, s)
 		}
-		st.o.Logger.Error("partition is in two log directories; the longer log is used if it is of the right topic",
+		st.o.Logger.Error("partition is in two log directories; using the longer log with the right topic id",
 			"topic", tp.Topic, "partition", tp.Partition, "dir", first.dir.path, "second", s.dir.path)
 		return nil
 	}
@@ -145,7 +145,7 @@ func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	var damaged *files.CorruptError
 	switch {
 	case errors.As(err, &damaged):
-		dir.o.Logger.Warn("damaged file is made anew", "topic", tp.Topic, "partition", tp.Partition, "err", err)
+		dir.o.Logger.Warn("rewriting a damaged file", "topic", tp.Topic, "partition", tp.Partition, "err", err)
 		return uuid.UUID{}, nil
 	case errors.Is(err, fs.ErrNotExist):
 		return uuid.UUID{}, nil

@@ -13,7 +13,10 @@ import (
 
 // wholeFilesystems are the types on which syncfs(2) is known to flush everything, including the disk's cache, and to
 // report write errors. overlayfs does not pass the errors up, and FUSE does not pass the call to its server.
-var wholeFilesystems = [...]uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC, unix.TMPFS_MAGIC}
+var wholeFilesystems = [...]uint32{
+	unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC,
+	unix.TMPFS_MAGIC,
+}
 
 // OpenDisk prepares for syncfs(2). It needs Linux 5.17, because earlier kernels ignore errors of the file system's own
 // sync. A descriptor reports the errors since it was opened and one earlier unreported error, so open it before the first

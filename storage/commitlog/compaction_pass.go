@@ -94,7 +94,7 @@ func (p *compactionPass) collectKeys() error {
 	return nil
 }
 
-var errMapFull = errors.New("no room for more keys")
+var errMapFull = errors.New("key map is full")
 
 // addKeys records the keys of a batch. When the map is full, upper is the first offset that is not in it.
 func (p *compactionPass) addKeys(b batch.Batch) error {

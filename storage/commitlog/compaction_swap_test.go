@@ -53,7 +53,12 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 		{"index swap alone", []string{base + ".timeindex.swap"}, nil, []string{"0:a=1", "1:a=2", "2:b=1", "3:a=3", "4:c=1"}},
 		{"swap beside the old", []string{base + ".log.swap", base + ".index.swap"}, nil, []string{"2:b=1", "3:a=3", "4:c=1"}},
 		{"some old ones gone", []string{base + ".log.swap"}, []string{base + ".log", base + ".index"}, []string{"2:b=1", "3:a=3", "4:c=1"}},
-		{"all old ones gone", []string{base + ".log.swap"}, []string{base + ".log", base + ".index", files.SegmentName(2) + ".log"}, []string{"2:b=1", "3:a=3", "4:c=1"}},
+		{
+			"all old ones gone",
+			[]string{base + ".log.swap"},
+			[]string{base + ".log", base + ".index", files.SegmentName(2) + ".log"},
+			[]string{"2:b=1", "3:a=3", "4:c=1"},
+		},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			names, out := whole(t)

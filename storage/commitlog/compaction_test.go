@@ -146,7 +146,10 @@ func TestCleanRemovesAbortedRecords(t *testing.T) {
 	}
 	putAll(t, l, fixture.KV{Key: "x", Value: "2"})
 	cleanLogAt(t, l, fixture.T0.Add(time.Hour))
-	if d := cmp.Diff([]string{"0 n=1 control=false", "2 n=1 control=false", "4 n=1 control=true", "5 n=1 control=false", "6 n=1 control=true", "8 n=1 control=false"}, kinds()); d != "" {
+	if d := cmp.Diff([]string{
+		"0 n=1 control=false", "2 n=1 control=false", "4 n=1 control=true", "5 n=1 control=false", "6 n=1 control=true",
+		"8 n=1 control=false",
+	}, kinds()); d != "" {
 		t.Fatal(d)
 	}
 }
@@ -185,7 +188,8 @@ func TestCleanKeepsTheLastBatchOfAProducer(t *testing.T) {
 	mustClose(t, l)
 	deleteFiles(t, disk, files.SuffixSnapshot)
 	l = openTest(t, disk, with(compacting))
-	if a := putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "2"}, {Key: "b", Value: "1"}}, PID: 7, Seq: 1}); !a.Duplicate || a.First != 1 {
+	if a := putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "2"}, {Key: "b", Value: "1"}}, PID: 7, Seq: 1}); !a.Duplicate ||
+		a.First != 1 {
 		t.Fatalf("retry: %+v", a)
 	}
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "4"}}, PID: 7, Seq: 3})

@@ -105,7 +105,7 @@ func (c *completeness) checkStart() *files.CorruptError {
 // that leaves no marks may have compacted the log.
 func (c *completeness) checkBoundary(base int64, t tail, next int64, mayHaveGaps bool) *files.CorruptError {
 	if t.next > next {
-		return &files.CorruptError{Path: c.path(next), Reason: "segment begins before the one in front of it ends", Want: t.next, Got: next}
+		return &files.CorruptError{Path: c.path(next), Reason: "segment overlaps the previous one", Want: t.next, Got: next}
 	}
 	if orphan, ok := c.orphanIn(t.next, next); ok {
 		return c.missing(orphan, next)
@@ -135,7 +135,10 @@ func (c *completeness) checkEnd(base int64, t tail) *files.CorruptError {
 // versions shrank files without removing the marker of the stop.
 func (c *completeness) checkSize() *files.CorruptError {
 	if e := c.o.CleanEnd; e != nil && c.Size < e.Size && (c.o.Tracked || !c.repaired) {
-		return &files.CorruptError{Path: c.o.Dir, Pos: -1, Reason: "segments have fewer bytes than at the last clean stop", Want: e.Size, Got: c.Size}
+		return &files.CorruptError{
+			Path: c.o.Dir, Pos: -1, Reason: "segments have fewer bytes than at the last clean stop", Want: e.Size,
+			Got: c.Size,
+		}
 	}
 	return nil
 }

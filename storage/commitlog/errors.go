@@ -17,7 +17,7 @@ func (e *OffsetRangeError) Error() string {
 type StaleEpochError struct{ Epoch, Newest int32 }
 
 func (e *StaleEpochError) Error() string {
-	return fmt.Sprintf("leader epoch %d is older than %d, which this log has seen", e.Epoch, e.Newest)
+	return fmt.Sprintf("leader epoch %d is older than the log's epoch %d", e.Epoch, e.Newest)
 }
 
 // SegmentTooSmallError refuses a batch that is larger than a whole segment (segment.bytes).

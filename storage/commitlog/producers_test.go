@@ -27,8 +27,16 @@ func TestSequences(t *testing.T) {
 		steps []step
 	}{
 		{"unknown id begins anywhere", []step{{s: fixture.Idempotent(0, 5, 2)}, {s: fixture.Idempotent(0, 7, 1), first: 2}}},
-		{"next must follow", []step{{s: fixture.Idempotent(0, 0, 2)}, {s: fixture.Idempotent(0, 3, 1), err: ooo}, {s: fixture.Idempotent(0, 2, 1), first: 2}}},
-		{"retry gets its first offset", []step{{s: fixture.Idempotent(0, 0, 10)}, {s: fixture.Spec{N: 3}, first: 10}, {s: fixture.Idempotent(0, 0, 10), dup: true}}},
+		{"next must follow", []step{
+			{s: fixture.Idempotent(0, 0, 2)},
+			{s: fixture.Idempotent(0, 3, 1), err: ooo},
+			{s: fixture.Idempotent(0, 2, 1), first: 2},
+		}},
+		{"retry gets its first offset", []step{
+			{s: fixture.Idempotent(0, 0, 10)},
+			{s: fixture.Spec{N: 3}, first: 10},
+			{s: fixture.Idempotent(0, 0, 10), dup: true},
+		}},
 		{"fifth last is known, sixth last is not", []step{
 			{s: fixture.Idempotent(0, 0, 1)},
 			{s: fixture.Idempotent(0, 1, 1), first: 1},
@@ -43,10 +51,20 @@ func TestSequences(t *testing.T) {
 		{"partial overlap", []step{{s: fixture.Idempotent(0, 0, 4)}, {s: fixture.Idempotent(0, 2, 4), err: ooo}, {s: fixture.Idempotent(0, 0, 3), err: ooo}}},
 		{"sequence wraps", []step{{s: fixture.Idempotent(0, math.MaxInt32-1, 2)}, {s: fixture.Idempotent(0, 0, 1), first: 2}}},
 		{"batch over the wrap", []step{
-			{s: fixture.Idempotent(0, math.MaxInt32-1, 4)}, {s: fixture.Idempotent(0, 2, 1), first: 4}, {s: fixture.Idempotent(0, math.MaxInt32-1, 4), dup: true},
+			{s: fixture.Idempotent(0, math.MaxInt32-1, 4)},
+			{s: fixture.Idempotent(0, 2, 1), first: 4},
+			{s: fixture.Idempotent(0, math.MaxInt32-1, 4), dup: true},
 		}},
-		{"new epoch begins at 0", []step{{s: fixture.Idempotent(0, 0, 3)}, {s: fixture.Idempotent(1, 3, 1), err: ooo}, {s: fixture.Idempotent(2, 0, 1), first: 3}}},
-		{"older epoch is fenced", []step{{s: fixture.Idempotent(3, 0, 1)}, {s: fixture.Idempotent(2, 1, 1), err: fenced}, {s: fixture.Idempotent(2, 0, 1), err: fenced}}},
+		{"new epoch begins at 0", []step{
+			{s: fixture.Idempotent(0, 0, 3)},
+			{s: fixture.Idempotent(1, 3, 1), err: ooo},
+			{s: fixture.Idempotent(2, 0, 1), first: 3},
+		}},
+		{"older epoch is fenced", []step{
+			{s: fixture.Idempotent(3, 0, 1)},
+			{s: fixture.Idempotent(2, 1, 1), err: fenced},
+			{s: fixture.Idempotent(2, 0, 1), err: fenced},
+		}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -132,7 +132,8 @@ func (r *recovery) list() error {
 
 // leftover reports whether a suffix belongs to a file from an interrupted change.
 func leftover(suffix string) bool {
-	return strings.HasSuffix(suffix, files.SuffixDeleted) || strings.HasSuffix(suffix, files.SuffixTmp) || strings.HasSuffix(suffix, files.SuffixCleaned)
+	return strings.HasSuffix(suffix, files.SuffixDeleted) || strings.HasSuffix(suffix, files.SuffixTmp) ||
+		strings.HasSuffix(suffix, files.SuffixCleaned)
 }
 
 func (d *partitionDir) existingSegment(base int64, e fs.DirEntry) (*segment, error) {
@@ -273,7 +274,7 @@ func (r *recovery) loadEpochs() error {
 	}
 	if !whole {
 		if stored != nil || files.IsCorrupt(err) {
-			r.o.Logger.Warn("leader epochs are made anew from the batches", "file", r.dir.epochPath())
+			r.o.Logger.Warn("rebuilding the leader epochs from the batches", "file", r.dir.epochPath())
 		}
 		starts, err := epochsFromHeaders(r.segs, start)
 		if err != nil {
@@ -329,7 +330,7 @@ func (r *recovery) logStart() int64 {
 		return max(first, min(r.o.CleanEnd.Start, r.tail.next))
 	}
 	if r.o.LogStart > r.tail.next {
-		r.o.Logger.Warn("log start lies behind the log's end and is ignored", "offset", r.o.LogStart, "end", r.tail.next)
+		r.o.Logger.Warn("ignoring a log start offset beyond the log end", "offset", r.o.LogStart, "end", r.tail.next)
 		return first
 	}
 	return max(first, r.o.LogStart)

@@ -203,7 +203,7 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 		}
 	}
 	if !rest.unused() {
-		r.o.Logger.Warn("torn tail is cut off", "file", s.path, "pos", t.pos, "bytes", s.size.Load()-t.pos)
+		r.o.Logger.Warn("truncating a torn tail", "file", s.path, "pos", t.pos, "bytes", s.size.Load()-t.pos)
 	}
 	if err := f.Truncate(t.pos); err != nil {
 		return err
@@ -241,7 +241,7 @@ func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error
 func (r *recovery) dropSegments(i int) error {
 	for n := len(r.segs) - 1; n >= i; n-- {
 		s := r.segs[n]
-		r.o.Logger.Warn("segment behind a torn tail is removed", "file", s.path, "bytes", s.size.Load())
+		r.o.Logger.Warn("removing a segment after a torn tail", "file", s.path, "bytes", s.size.Load())
 		s.retire()
 		if err := errors.Join(removeFiles(r.dir.fs, r.dir.path, s.base), r.dir.fs.SyncDir(r.dir.path)); err != nil {
 			return err

@@ -138,7 +138,11 @@ func TestRolls(t *testing.T) {
 		{"old by record time", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{Time: fixture.T0.Add(time.Hour+2).UnixMilli() + 1}, 0, true},
 		{"young by record time, old by the clock", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{}, 2 * time.Hour, false},
 		{"old by the clock, without timestamps", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{Time: -1}, 2 * time.Hour, true},
-		{"jitter makes it earlier", func(c *Config) { c.SegmentAge, c.SegmentJitter = time.Hour, time.Hour }, fixture.Spec{Time: fixture.T0.Add(time.Hour).UnixMilli()}, 0, true},
+		{
+			"jitter makes it earlier", func(c *Config) { c.SegmentAge, c.SegmentJitter = time.Hour, time.Hour },
+			fixture.Spec{Time: fixture.T0.Add(time.Hour).UnixMilli()},
+			0, true,
+		},
 		{"index full", func(c *Config) { c.SegmentIndexBytes = 4 }, fixture.Spec{}, 0, true},
 	}
 	for _, tt := range tests {

@@ -313,5 +313,6 @@ func (s *segment) syncIndex() error {
 		return nil
 	}
 	s.indexDirty.Store(false)
-	return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixIndex), files.Sync(s.dir.fs, s.stem+files.SuffixTime), s.dir.fs.SyncDir(s.dir.path))
+	return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixIndex), files.Sync(s.dir.fs, s.stem+files.SuffixTime),
+		s.dir.fs.SyncDir(s.dir.path))
 }

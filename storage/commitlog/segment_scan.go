@@ -82,7 +82,7 @@ func (s *scan) header() (batch.Batch, error) {
 	case h.LastOffsetDelta() < 0:
 		return nil, s.bad("negative offset delta", 0, int64(h.LastOffsetDelta()))
 	case s.pos+size > s.end:
-		return nil, s.bad("batch ends behind the file", s.pos+size, s.end)
+		return nil, s.bad("batch extends past the end of the file", s.pos+size, s.end)
 	}
 	return h, nil
 }

@@ -85,7 +85,9 @@ func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 
 // replayProducers rebuilds the producer state as of offset to, from the newest valid snapshot at or below atMost and the
 // batches after it. It calls each with every aborted transaction and the index of the segment that holds its marker.
-func (d *partitionDir) replayProducers(segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry)) (ps *producer.State, from int64, err error) {
+func (d *partitionDir) replayProducers(
+	segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry),
+) (ps *producer.State, from int64, err error) {
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost); err != nil {
 		return nil, 0, err
 	}

@@ -105,7 +105,10 @@ func (p *txnPair) write(l *Log) {
 			seq = x.LastSequence + 1
 		}
 	}
-	_, err = l.Append(fixture.Transactional(fixture.Spec{Idempotent: true, PID: pid, Epoch: max(g.Epoch, 0), Seq: seq, Size: p.rand.IntN(700)}).Build(), p.epoch, fixture.T0)
+	_, err = l.Append(fixture.Transactional(fixture.Spec{
+		Idempotent: true, PID: pid, Epoch: max(g.Epoch, 0), Seq: seq,
+		Size: p.rand.IntN(700),
+	}).Build(), p.epoch, fixture.T0)
 	p.must(err)
 }
 

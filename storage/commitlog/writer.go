@@ -140,7 +140,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 		err = fmt.Errorf("wrote %d of %d bytes", n, len(p))
 	}
 	if terr := f.Truncate(s.size.Load()); terr != nil {
-		return w.health.fail(fmt.Errorf("cut a failed write back: %w", errors.Join(terr, err)))
+		return w.health.fail(fmt.Errorf("truncate after a failed write: %w", errors.Join(terr, err)))
 	}
 	// Without a sync, a power cut could restore the remains in place of the next write.
 	if serr := f.Sync(); serr != nil {
@@ -209,7 +209,7 @@ func (w *writer) undoAborted(s *segment) error {
 		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())
 	}
 	if err != nil {
-		return w.health.fail(fmt.Errorf("take back a transaction index entry: %w", err))
+		return w.health.fail(fmt.Errorf("remove a transaction index entry: %w", err))
 	}
 	return nil
 }

@@ -12,7 +12,14 @@ import (
 )
 
 func FuzzStartRecord(f *testing.F) {
-	r := StartRecord{files.MetaProperties{Version: 1, ClusterID: "c", NodeID: 1, DirectoryID: uuid.UUID{1}}, uuid.UUID{2}, "boot", map[string]uuid.UUID{"/a": {1}}, []uuid.UUID{{3}}, true, nil}
+	r := StartRecord{
+		files.MetaProperties{Version: 1, ClusterID: "c", NodeID: 1, DirectoryID: uuid.UUID{1}},
+		uuid.UUID{2},
+		"boot",
+		map[string]uuid.UUID{"/a": {1}},
+		[]uuid.UUID{{3}},
+		true, nil,
+	}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
 		for _, b := range [][]byte{[]byte(s), seal(s), seal(strings.TrimSuffix(s, "x"))} {
@@ -26,7 +33,10 @@ func FuzzStartRecord(f *testing.F) {
 }
 
 func FuzzStopRecord(f *testing.F) {
-	r := stopRecord{uuid.UUID{2}, "boot", 7, map[files.TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {uuid.UUID{3}, commitlog.Ends{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999}}}}
+	r := stopRecord{uuid.UUID{2}, "boot", 7, map[files.TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {
+		uuid.UUID{3},
+		commitlog.Ends{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999},
+	}}}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
 		for _, b := range [][]byte{[]byte(s), seal(s)} {

@@ -58,7 +58,11 @@ func parseManifest(b []byte) (m Manifest, err error) {
 			}
 			partition, perr := files.ParseNumber(w[1], 32)
 			id, err := uuid.Parse(w[2])
-			m.Logs = append(m.Logs, ManifestEntry{files.TopicPartition{Topic: w[0], Partition: int32(partition)}, id, Trust{w[3] == "true", w[4] == "true"}})
+			m.Logs = append(m.Logs, ManifestEntry{
+				files.TopicPartition{Topic: w[0], Partition: int32(partition)},
+				id,
+				Trust{w[3] == "true", w[4] == "true"},
+			})
 			return errors.Join(perr, err)
 		})
 	}

@@ -121,7 +121,7 @@ func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Log
 		return Shutdown{}, err
 	}
 	if perr != nil || start == nil || stop.incarnation != start.Incarnation || stop.roots != roots {
-		logger.Warn("marker of a clean stop does not count: logs are recovered", "dir", dir, "err", perr)
+		logger.Warn("clean shutdown marker is invalid: recovering the logs", "dir", dir, "err", perr)
 		return Shutdown{}, nil
 	}
 	return Shutdown{true, stop.logs}, nil

@@ -70,11 +70,12 @@ func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 	}
 	m, err := parseManifest(b)
 	if err != nil {
-		logger.Warn("damaged file is made anew", "file", filepath.Join(s.path, ManifestFile), "err", err)
+		logger.Warn("rewriting a damaged file", "file", filepath.Join(s.path, ManifestFile), "err", err)
 		return nil
 	}
 	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile} { // Kafka writes them without a checksum
-		if b, err := files.ReadIfExists(fsys, filepath.Join(s.path, name)); err != nil || len(b) > 0 && !bytes.Contains(b, []byte(files.ChecksumName)) {
+		if b, err := files.ReadIfExists(fsys, filepath.Join(s.path, name)); err != nil || len(b) > 0 &&
+			!bytes.Contains(b, []byte(files.ChecksumName)) {
 			return err
 		}
 	}

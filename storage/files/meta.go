@@ -166,7 +166,7 @@ func parseProperties(b []byte) (map[string]string, error) {
 	ps := make(map[string]string, len(list))
 	for _, p := range list {
 		if _, twice := ps[p.Name]; twice {
-			return nil, fmt.Errorf("%q is there twice", p.Name)
+			return nil, fmt.Errorf("%q occurs twice", p.Name)
 		}
 		ps[p.Name] = p.Value
 	}

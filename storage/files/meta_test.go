@@ -86,7 +86,10 @@ func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
 			t.Errorf("bit %d: %q passes as another topic", i, bad)
 		}
 	}
-	for _, text := range []string{"", "version: 0", "version: 1\ntopic_id: OVz3UowMR8u_lC0Ktg94OQ", "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAA", strings.Repeat("\x00", 43)} {
+	for _, text := range []string{
+		"", "version: 0", "version: 1\ntopic_id: OVz3UowMR8u_lC0Ktg94OQ", "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAA",
+		strings.Repeat("\x00", 43),
+	} {
 		if m, err := parsePartitionMetadata(text); err == nil {
 			t.Errorf("%q: %v", text, m)
 		}

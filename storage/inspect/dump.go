@@ -56,7 +56,7 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	}
 	base, suffix, ok := files.ParseSegmentName(name)
 	if !ok {
-		return fmt.Errorf("%s is no file of a log", name)
+		return fmt.Errorf("%s is not a known log file", name)
 	}
 	suffix, _, _ = strings.Cut(suffix[1:], ".") // ignore a second suffix such as .deleted or .swap
 	switch "." + suffix {
@@ -74,7 +74,7 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 		}
 		return dumpIndex("."+suffix, p, base, path, visit)
 	}
-	return fmt.Errorf("%s is no file of a log", name)
+	return fmt.Errorf("%s is not a known log file", name)
 }
 
 func dumpEpochs(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
@@ -110,7 +110,10 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 		var es []files.TxnEntry
 		es, whole = files.DecodeTxns(p)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * files.TxnEntrySize), Aborted: &files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last}})
+			all = append(all, DumpEntry{
+				Pos:     int64(i * files.TxnEntrySize),
+				Aborted: &files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last},
+			})
 		}
 	case files.SuffixSnapshot:
 		var ps *producer.State
@@ -121,7 +124,7 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 		}
 	}
 	if !whole {
-		all = append(all, DumpEntry{Pos: -1, Bad: &files.CorruptError{Path: path, Pos: -1, Reason: "the rest of the file makes no sense"}})
+		all = append(all, DumpEntry{Pos: -1, Bad: &files.CorruptError{Path: path, Pos: -1, Reason: "the rest of the file is invalid"}})
 	}
 	for _, e := range all {
 		if err := visit(e); err != nil {

@@ -122,10 +122,10 @@ func hintsOf(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, err
 
 func (c *importScan) owner(m files.MetaProperties) error {
 	if c.out.NodeID >= 0 && c.out.NodeID != m.NodeID {
-		return fmt.Errorf("it is of node %d, another one of node %d", m.NodeID, c.out.NodeID)
+		return fmt.Errorf("it belongs to node %d, another directory to node %d", m.NodeID, c.out.NodeID)
 	}
 	if c.out.ClusterID != "" && m.ClusterID != "" && c.out.ClusterID != m.ClusterID {
-		return fmt.Errorf("it is of cluster %s, another one of cluster %s", m.ClusterID, c.out.ClusterID)
+		return fmt.Errorf("it belongs to cluster %s, another directory to cluster %s", m.ClusterID, c.out.ClusterID)
 	}
 	c.out.NodeID = m.NodeID
 	if m.ClusterID != "" {

@@ -18,7 +18,8 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	disk := vfs.NewMem(1)
 	fixture.KafkaDir(t, disk, "/k")
 	f := vfs.NewFaulty(disk)
-	if err := files.WriteCheckpoint(disk, "/k/"+files.CleanerPointFile, map[files.TopicPartition]int64{{Topic: "compacted", Partition: 0}: 10}); err != nil {
+	if err := files.WriteCheckpoint(disk, "/k/"+files.CleanerPointFile,
+		map[files.TopicPartition]int64{{Topic: "compacted", Partition: 0}: 10}); err != nil {
 		t.Fatal(err)
 	}
 	got, err := ImportScan(f, []string{"/missing", "/k"})

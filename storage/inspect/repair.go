@@ -207,7 +207,8 @@ func emptyBatch(from, to int64, epoch int32) batch.Batch {
 func (r *repair) dropCaches() error {
 	for _, e := range r.survey.Entries {
 		base, suffix, ok := files.ParseSegmentName(e.Name())
-		cache := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTime || suffix == files.SuffixTxn || suffix == files.SuffixSnapshot && base != r.bases[0])
+		cache := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTime || suffix == files.SuffixTxn ||
+			suffix == files.SuffixSnapshot && base != r.bases[0])
 		if !cache && e.Name() != files.EpochFile {
 			continue
 		}

@@ -139,13 +139,13 @@ func (v *verifier) readIndexes(size int64) error {
 	}
 	var whole bool
 	if v.offsets, whole = files.DecodeOffsets(p, size); !whole {
-		v.problem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetEntrySize), true, "entries do not grow or lie outside the log")
+		v.problem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetEntrySize), true, "entries are out of order or outside the log")
 	}
 	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTime); err != nil {
 		return err
 	}
 	if v.times, whole = files.DecodeTimes(p, files.MaxRelOffset); !whole {
-		v.problem(v.name+files.SuffixTime, int64(len(v.times)*files.TimeEntrySize), true, "entries do not grow")
+		v.problem(v.name+files.SuffixTime, int64(len(v.times)*files.TimeEntrySize), true, "entries are out of order")
 	}
 	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTxn); err != nil {
 		return err

@@ -76,7 +76,8 @@ func FuzzRecover(f *testing.F) {
 	sampleLog(f, mem)
 	for _, name := range logtest.ListFiles(f, mem) {
 		if name == files.SegmentName(0)+files.SuffixLog {
-			f.Add(logtest.Contents(f, mem, name), logtest.Contents(f, mem, files.SegmentName(0)+files.SuffixIndex), logtest.Contents(f, mem, files.SegmentName(0)+files.SuffixTime))
+			f.Add(logtest.Contents(f, mem, name), logtest.Contents(f, mem, files.SegmentName(0)+files.SuffixIndex),
+				logtest.Contents(f, mem, files.SegmentName(0)+files.SuffixTime))
 		}
 	}
 	f.Fuzz(func(t *testing.T, log, index, times []byte) {

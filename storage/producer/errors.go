@@ -49,5 +49,5 @@ func (e *CoordinatorEpochError) Error() string {
 type TxnChangedError struct{ Producer int64 }
 
 func (e *TxnChangedError) Error() string {
-	return fmt.Sprintf("the transaction of producer %d has gone on in this log", e.Producer)
+	return fmt.Sprintf("the transaction of producer %d has changed in this log", e.Producer)
 }

@@ -56,7 +56,10 @@ func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
 	if m.Commit || p == nil || p.txnFirst < 0 {
 		return files.TxnEntry{}, false
 	}
-	return files.TxnEntry{ProducerID: m.ProducerID, First: p.txnFirst, Last: m.Offset, Stable: ps.Txns.stableAfter(m.ProducerID, m.Offset)}, true
+	return files.TxnEntry{
+		ProducerID: m.ProducerID, First: p.txnFirst, Last: m.Offset,
+		Stable: ps.Txns.stableAfter(m.ProducerID, m.Offset),
+	}, true
 }
 
 // ApplyMarker ends the producer's transaction. first is where it began, -1 when none was open.
