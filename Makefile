@@ -68,7 +68,7 @@ mutants: ## each rule broken on purpose must fail a test
 	@scripts/mutants.sh
 
 crash: build ## kill -9 under load and power cuts of a disk in memory, again and again; nothing acknowledged may be missing
-	go test -count=1 -timeout 20m -run 'TestPowerCutLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage -rapid.checks=2000
+	go test -count=1 -timeout 20m -run 'TestPowerCutLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000
 	go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
 
 ROUNDS ?= 3

@@ -112,7 +112,7 @@ func (dir *directory) makePartitionDir(r OpenRequest) error {
 	defer dir.naming.Unlock()
 	name := r.TopicPartition.String()
 	path := filepath.Join(dir.path, name)
-	names, err := dir.fs.ReadDir(path)
+	entries, err := dir.fs.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) || mutant.On(39) {
 		return dir.fs.MkdirAll(path, 0o755)
 	}
@@ -127,7 +127,7 @@ func (dir *directory) makePartitionDir(r OpenRequest) error {
 	}
 	m, err := files.ReadPartitionMetadata(dir.fs, path)
 	sameTopic := err == nil && m.TopicID == r.TopicID
-	for _, e := range names {
+	for _, e := range entries {
 		if _, _, segment := files.ParseSegmentName(e.Name()); segment || !sameTopic && e.Name() != files.PartitionMetadataFile+files.SuffixTmp {
 			return fmt.Errorf("cannot create a log in %s: it holds %s of an earlier log; move the directory away", path, e.Name())
 		}

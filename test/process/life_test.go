@@ -280,7 +280,7 @@ func TestStaleCleanMarkerSkipsNoRecovery(t *testing.T) {
 	tearTail(t, filepath.Join(logs, "marked-0", "00000000000000000000.log"))
 	b.Start()
 	demandNumbers(t, read(t, b.Addr, "marked"), 20)
-	demandText(t, b.Log(), "marker of a clean stop does not count")
+	demandText(t, b.Log(), "clean shutdown marker is invalid")
 
 	// Killed right after the start, before anything was written: the next start recovers again.
 	b.Stop()
