@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // Fetch as followers send it on the cluster's port, in protocol.FollowerFetchVersion only. Always a session (KIP-227),
@@ -276,7 +276,7 @@ func (s *follower) answer(c *protocol.Call) {
 // followerResult writes one partition's part of the answer. Out of range, the stable offset is the log's end.
 func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: r.Partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}
-	var outside *storage.OffsetRangeError
+	var outside *commitlog.OffsetRangeError
 	switch {
 	case errors.As(r.Err, &outside):
 		out.LogStart, out.StableOffset = outside.Start, outside.End
@@ -291,7 +291,7 @@ func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult)
 	}
 	if r.Slice.Len() > 0 {
 		slice := r.Slice
-		r.Slice = storage.Slice{}
+		r.Slice = commitlog.Slice{}
 		out.Records = &slice
 	}
 }

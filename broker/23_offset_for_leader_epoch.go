@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // OffsetForLeaderEpoch, key 23, versions 0-4 (KIP-101, KIP-279): the largest epoch up to the one asked for, and where it
@@ -24,7 +24,7 @@ func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLea
 			denied = h.guard.check(c, acl.Describe, acl.Topic, t.Topic)
 		}
 		for _, q := range t.Partitions {
-			e, err := storage.EpochEnd{Epoch: -1, End: -1}, denied
+			e, err := commitlog.EpochEnd{Epoch: -1, End: -1}, denied
 			if err == nil {
 				e, err = h.endOf(t.Topic, q)
 			}
@@ -38,8 +38,8 @@ func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLea
 	c.Reply(resp)
 }
 
-func (h *offsetsAPI) endOf(topic string, q kmsg.OffsetForLeaderEpochRequestTopicPartition) (storage.EpochEnd, error) {
-	none := storage.EpochEnd{Epoch: -1, End: -1}
+func (h *offsetsAPI) endOf(topic string, q kmsg.OffsetForLeaderEpochRequestTopicPartition) (commitlog.EpochEnd, error) {
+	none := commitlog.EpochEnd{Epoch: -1, End: -1}
 	p, err := h.set.Get(topic, q.Partition)
 	if err != nil {
 		return none, err

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -42,13 +42,13 @@ func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequ
 }
 
 // admitOffsets makes sure that the partition of the group is in the transaction.
-func (h *txnAPI) admitOffsets(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest, p txn.Producer) (storage.TxnGuard, error) {
+func (h *txnAPI) admitOffsets(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest, p txn.Producer) (producer.TxnGuard, error) {
 	if req.TransactionalID == "" || p.ID < 0 || p.Epoch < 0 {
-		return storage.TxnGuard{}, errInvalidRequest
+		return producer.TxnGuard{}, errInvalidRequest
 	}
 	at, err := h.groupPartition(req.Group)
 	if err != nil {
-		return storage.TxnGuard{}, err
+		return producer.TxnGuard{}, err
 	}
 	guard, err := h.groups.TxnGuard(req.Group, p.ID)
 	if err != nil || open(guard, p) {

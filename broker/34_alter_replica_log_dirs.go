@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // AlterReplicaLogDirs, key 34, versions 0-2 (KIP-113): takes logs of this broker to another of its directories. The answer
@@ -41,7 +41,7 @@ func (h *logDirsAPI) move(c *protocol.Call, topic string, partition int32, dir s
 	if err := h.guard.alterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
 		return err
 	}
-	err := h.dirs.Move(storage.TopicPartition{Topic: topic, Partition: partition}, dir)
+	err := h.dirs.Move(files.TopicPartition{Topic: topic, Partition: partition}, dir)
 	if codeOf(err) != codeReplicaNotHere {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // DescribeLogDirs, key 35, versions 0-5 (KIP-113): what lies in which directory. Topics null is all; partitions that are
@@ -18,7 +19,7 @@ import (
 // LogDirs knows the directories. storage.Dirs does.
 type LogDirs interface {
 	Describe() []storage.DirInfo
-	Move(tp storage.TopicPartition, path string) error
+	Move(tp files.TopicPartition, path string) error
 }
 
 type logDirsAPI struct {
@@ -54,20 +55,20 @@ func (h *logDirsAPI) describeLogDirs(c *protocol.Call, r *kmsg.DescribeLogDirsRe
 }
 
 // wantedPartitions is nil for all.
-func wantedPartitions(r *kmsg.DescribeLogDirsRequest) map[storage.TopicPartition]struct{} {
+func wantedPartitions(r *kmsg.DescribeLogDirsRequest) map[files.TopicPartition]struct{} {
 	if r.Topics == nil {
 		return nil
 	}
-	wanted := map[storage.TopicPartition]struct{}{}
+	wanted := map[files.TopicPartition]struct{}{}
 	for i := range r.Topics {
 		for _, p := range r.Topics[i].Partitions {
-			wanted[storage.TopicPartition{Topic: r.Topics[i].Topic, Partition: p}] = struct{}{}
+			wanted[files.TopicPartition{Topic: r.Topics[i].Topic, Partition: p}] = struct{}{}
 		}
 	}
 	return wanted
 }
 
-func dirTopics(logs []storage.LogInfo, wanted map[storage.TopicPartition]struct{}) []kmsg.DescribeLogDirsResponseDirTopic {
+func dirTopics(logs []storage.LogInfo, wanted map[files.TopicPartition]struct{}) []kmsg.DescribeLogDirsResponseDirTopic {
 	at := map[string]int{}
 	var topics []kmsg.DescribeLogDirsResponseDirTopic
 	for _, l := range logs {

@@ -21,6 +21,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // cell is several brokers that replicate over loopback sockets. Their metadata is one image that the test, and their
@@ -89,8 +91,8 @@ func (n *cellNode) start() {
 	n.inc = newID()
 	n.dirs, err = storage.OpenDirs(storage.DirsOptions{
 		FS: n.fs, Paths: []string{n.path}, ClusterID: "c", NodeID: int32(n.id), BootID: func() string { return "boot" },
-		OnSynced:  func(l *storage.Log, _ int64) { n.set.Synced(l) },
-		OnDamaged: func(l *storage.Log, d storage.Damage) { n.set.Damaged(l, d) }, HighWatermarkInterval: 50 * time.Millisecond,
+		OnSynced:  func(l *commitlog.Log, _ int64) { n.set.Synced(l) },
+		OnDamaged: func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) }, HighWatermarkInterval: 50 * time.Millisecond,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -438,13 +440,13 @@ func (c *cell) untilISR(topic string, isr ...metadata.BrokerID) {
 // contents is a replica's whole log.
 func (c *cell) contents(id metadata.BrokerID, topic string) []byte {
 	c.t.Helper()
-	p, ok := c.nodes[id].dirs.Get(storage.TopicPartition{Topic: topic})
+	p, ok := c.nodes[id].dirs.Get(files.TopicPartition{Topic: topic})
 	if !ok {
 		c.t.Fatalf("broker %d has no log of %s", id, topic)
 	}
 	var all []byte
 	for at := p.Start(); at < p.End(); {
-		s, err := p.Read(storage.ReadOptions{From: at, Before: p.End(), MaxBytes: 1 << 30})
+		s, err := p.Read(commitlog.ReadOptions{From: at, Before: p.End(), MaxBytes: 1 << 30})
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -480,4 +482,4 @@ func (c *cell) untilEqual(topic string) {
 	})
 }
 
-func tp(topic string) storage.TopicPartition { return storage.TopicPartition{Topic: topic} }
+func tp(topic string) files.TopicPartition { return files.TopicPartition{Topic: topic} }

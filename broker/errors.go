@@ -20,6 +20,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
@@ -228,25 +231,27 @@ var errorTable = []errorRow{
 	typed[*replica.NotEnoughReplicasError]("replica.NotEnoughReplicasError", codeNotEnoughReplicas, codeNotEnoughReplicas),
 	typed[*replica.ShrunkAfterAppendError]("replica.ShrunkAfterAppendError", codeShrunkAfterAppend, codeShrunkAfterAppend),
 
-	typed[*storage.OffsetRangeError]("storage.OffsetRangeError", codeOffsetOutOfRange, codeOffsetOutOfRange),
-	typed[*storage.StaleEpochError]("storage.StaleEpochError", codeNotLeader, codeNotLeader),
-	typed[*storage.OutOfOrderSequenceError]("storage.OutOfOrderSequenceError", codeOutOfOrderSequence, codeOutOfOrderSequence),
-	typed[*storage.ProducerEpochError]("storage.ProducerEpochError", codeInvalidProducerEpoch, codeInvalidProducerEpoch),
-	typed[*storage.TxnStateError]("storage.TxnStateError", codeInvalidTxnState, codeInvalidTxnState),
+	typed[*commitlog.OffsetRangeError]("commitlog.OffsetRangeError", codeOffsetOutOfRange, codeOffsetOutOfRange),
+	typed[*commitlog.StaleEpochError]("commitlog.StaleEpochError", codeNotLeader, codeNotLeader),
+	typed[*producer.OutOfOrderSequenceError]("producer.OutOfOrderSequenceError", codeOutOfOrderSequence, codeOutOfOrderSequence),
+	typed[*producer.EpochError]("producer.EpochError", codeInvalidProducerEpoch, codeInvalidProducerEpoch),
+	typed[*producer.TxnStateError]("producer.TxnStateError", codeInvalidTxnState, codeInvalidTxnState),
 	// The partition begins another transaction than the one that was asked about: the client asks again.
-	typed[*storage.TxnMovedError]("storage.TxnMovedError", codeConcurrentTxns, codeNotEnoughReplicas),
+	typed[*producer.TxnChangedError]("producer.TxnChangedError", codeConcurrentTxns, codeNotEnoughReplicas),
 	typed[*metadata.TxnConflictError]("metadata.TxnConflictError", codeConcurrentTxns, codeConcurrentTxns),
-	typed[*storage.CoordinatorEpochError]("storage.CoordinatorEpochError", codeTxnCoordinatorFenced, codeTxnCoordinatorFenced),
-	typed[*storage.CorruptError]("storage.CorruptError", codeStorage, codeNotLeader),
-	typed[*storage.OfflineError]("storage.OfflineError", codeStorage, codeNotLeader),
-	typed[*storage.FullError]("storage.FullError", codeStorage, codeNotLeader),
-	typed[*storage.SegmentTooSmallError]("storage.SegmentTooSmallError", codeRecordListTooLarge, codeRecordListTooLarge),
-	typed[*storage.ContinuityError]("storage.ContinuityError", codeUnknown, codeUnknown), // a follower's, never a client's
+	typed[*producer.CoordinatorEpochError]("producer.CoordinatorEpochError", codeTxnCoordinatorFenced, codeTxnCoordinatorFenced),
+	typed[*files.CorruptError]("files.CorruptError", codeStorage, codeNotLeader),
+	typed[*files.OfflineError]("files.OfflineError", codeStorage, codeNotLeader),
+	typed[*files.FullError]("files.FullError", codeStorage, codeNotLeader),
+	typed[*commitlog.SegmentTooSmallError]("commitlog.SegmentTooSmallError", codeRecordListTooLarge, codeRecordListTooLarge),
+	typed[*commitlog.ContinuityError]("commitlog.ContinuityError", codeUnknown, codeUnknown), // a follower's, never a client's
 
+	value("commitlog.ErrReplaced", commitlog.ErrReplaced, codeUnknown, codeUnknown), // only background work gets it
+	value("commitlog.ErrClosed", commitlog.ErrClosed, codeStorage, codeNotLeader),
 	value("storage.ErrClosed", storage.ErrClosed, codeStorage, codeNotLeader),
 	typed[*storage.NoSuchDirError]("storage.NoSuchDirError", codeLogDirNotFound, codeLogDirNotFound),
 	typed[*storage.NoSuchLogError]("storage.NoSuchLogError", codeReplicaNotHere, codeReplicaNotHere),
-	typed[*storage.StallError]("storage.StallError", codeStorage, codeNotLeader),
+	typed[*files.StallError]("files.StallError", codeStorage, codeNotLeader),
 	typed[*storage.ForeignDirError]("storage.ForeignDirError", codeStorage, codeNotLeader),
 	typed[*storage.EmptyDirError]("storage.EmptyDirError", codeStorage, codeNotLeader),
 	// What the operating system says: a failed write whose bytes were cut off again, a failed read.

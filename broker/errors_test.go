@@ -18,13 +18,14 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
 
 // domains are the packages whose errors may reach a handler.
 var domains = []string{
-	"../storage", "../protocol/batch", "../config",
+	"../storage", "../storage/commitlog", "../storage/files", "../storage/producer", "../protocol/batch", "../config",
 	"../cluster", "../cluster/metadata", "../cluster/controller", "../cluster/quorum", "../cluster/replica",
 	"../group", "../group/coordinator", "../txn", "../txn/coordinator",
 }
@@ -133,7 +134,7 @@ func TestErrorsAreFoundThroughWrapping(t *testing.T) {
 		{nil, 0, 0},
 		{fs.ErrNotExist, codeUnknown, codeUnknown},
 		{fmt.Errorf("write: %w", &fs.PathError{Err: syscall.ENOSPC}), codeStorage, codeNotLeader},
-		{fmt.Errorf("append: %w", &storage.OfflineError{}), codeStorage, codeNotLeader},
+		{fmt.Errorf("append: %w", &files.OfflineError{}), codeStorage, codeNotLeader},
 		{&replica.NotLeaderError{}, codeNotLeader, codeNotLeader},
 		{&metadata.UnknownTopicIDError{}, codeUnknownTopicID, codeUnknownTopicID},
 		{fmt.Errorf("x: %w", batch.ErrProducerEpoch), codeInvalidProducerEpoch, codeInvalidProducerEpoch},
@@ -157,12 +158,12 @@ func TestExplainBoundsRecordErrors(t *testing.T) {
 }
 
 func TestOldVersionsGetCodesThatTheyRetry(t *testing.T) {
-	moved, behind := &storage.TxnMovedError{}, &replica.HighWatermarkBehindError{}
+	moved, behind := &producer.TxnChangedError{}, &replica.HighWatermarkBehindError{}
 	for name, c := range map[string]struct{ got, want int16 }{
 		"Produce v11":                    {produceCode(moved, 11), 19},
 		"Produce v12":                    {produceCode(moved, 12), 51},
-		"Produce v3, stalled disk":       {produceCode(&storage.StallError{}, 3), 6},
-		"Produce v4, stalled disk":       {produceCode(&storage.StallError{}, 4), 56},
+		"Produce v3, stalled disk":       {produceCode(&files.StallError{}, 3), 6},
+		"Produce v4, stalled disk":       {produceCode(&files.StallError{}, 4), 56},
 		"ListOffsets v4":                 {listOffsetsCode(behind, 4), 5},
 		"ListOffsets v5":                 {listOffsetsCode(behind, 5), 78},
 		"TxnOffsetCommit v1":             {txnOffsetCommitCode(txn.ErrBusy, 1), 15},

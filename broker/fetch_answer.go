@@ -2,7 +2,8 @@ package broker
 
 import (
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // fetchAnswer is the memory of an answer, reused with its fetch.
@@ -91,7 +92,7 @@ func (f *fetch) result(it *fetchItem, out *protocol.FetchPartitionResult) {
 	}
 }
 
-func aborted(txns []storage.AbortedTxn) []protocol.AbortedTransaction {
+func aborted(txns []files.AbortedTxn) []protocol.AbortedTransaction {
 	list := make([]protocol.AbortedTransaction, len(txns)) // empty, not null, to a reader of committed records
 	for i, t := range txns {
 		list[i] = protocol.AbortedTransaction{ProducerID: t.ProducerID, First: t.First}
@@ -116,7 +117,7 @@ func (f *fetch) failed(it *fetchItem, out *protocol.FetchPartitionResult) {
 // records hands the range over, or converts it for a client from before batches. The range is gone from it afterwards.
 func (f *fetch) records(it *fetchItem, out *protocol.FetchPartitionResult) {
 	slice := it.res.Slice // on the heap from here on, until the answer has left
-	it.res.Slice = storage.Slice{}
+	it.res.Slice = commitlog.Slice{}
 	it.part.Sent(int64(slice.Len()))
 	if f.version > lastConverted {
 		out.Records = &slice

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // maxConverting bounds, in bytes, what conversions for old clients hold in memory together: what was read, and message
@@ -62,7 +62,7 @@ const lastConverted = 3
 // convert makes a message set for a request of version 0 to 3, nil when there is no room for it now: the client asks
 // again. It is bounded by what the client asked for, but for the first batch of a v3 answer, and by the topic's limit for
 // unpacking.
-func (f *fetch) convert(it *fetchItem, slice *storage.Slice) (*messageSet, error) {
+func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) (*messageSet, error) {
 	c := f.api.converting
 	raw := slice.Len()
 	if !c.take(raw) {

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -24,7 +24,7 @@ const maxAsks = 3
 type txnAsked struct {
 	part     *replica.Partition
 	producer txn.Producer
-	guard    storage.TxnGuard
+	guard    producer.TxnGuard
 	err      error
 }
 
@@ -121,7 +121,7 @@ func (p *produce) store(r *protocol.ProduceRequest, part *replica.Partition, b b
 		o := p.opts
 		o.Guard = guard
 		a, err := part.Append(b, o)
-		if !errors.As(err, new(*storage.TxnMovedError)) || tries == maxAsks {
+		if !errors.As(err, new(*producer.TxnChangedError)) || tries == maxAsks {
 			return a, err
 		}
 		p.askAgain(r, part, producerOf(b))
@@ -137,7 +137,7 @@ func (p *produce) askAgain(r *protocol.ProduceRequest, part *replica.Partition, 
 }
 
 // guardOf is nil when the transaction was open and nobody was asked.
-func (p *produce) guardOf(part *replica.Partition) (*storage.TxnGuard, error) {
+func (p *produce) guardOf(part *replica.Partition) (*producer.TxnGuard, error) {
 	for i := range p.asked {
 		if a := &p.asked[i]; a.part == part {
 			return &a.guard, a.err

@@ -5,7 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -34,7 +34,7 @@ func TestAskingAgainForgetsNoOtherPartition(t *testing.T) {
 	}
 	p := &produce{}
 	for _, part := range parts {
-		p.asked = append(p.asked, txnAsked{part: part, producer: txn.Producer{ID: 7}, guard: storage.TxnGuard{Epoch: -1, First: -1, Marker: 3}})
+		p.asked = append(p.asked, txnAsked{part: part, producer: txn.Producer{ID: 7}, guard: producer.TxnGuard{Epoch: -1, First: -1, Marker: 3}})
 	}
 	p.askAgain(nil, parts[0], txn.Producer{ID: 7})
 	if g, err := p.guardOf(parts[0]); g != nil || err != nil {

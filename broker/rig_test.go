@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // testTime is what the broker's wall clock says.
@@ -64,7 +65,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	var err error
 	r.dirs, err = storage.OpenDirs(storage.DirsOptions{
 		FS: fs, Paths: []string{path}, ClusterID: "c", NodeID: 1, BootID: func() string { return "boot" },
-		OnSynced: func(l *storage.Log, _ int64) { r.set.Synced(l) },
+		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
 	})
 	if err != nil {
 		t.Fatal(err)

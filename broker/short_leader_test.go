@@ -22,7 +22,7 @@ func shortLeader(t *testing.T) (c *cell, committed []byte) {
 	}
 	c.elect("t", metadata.NoBroker)
 	l, _ := c.nodes[1].dirs.Get(tp("t"))
-	if err := l.TruncateIn(int32(c.meta("t").LeaderEpoch), 4); err != nil {
+	if err := l.TruncateTo(int32(c.meta("t").LeaderEpoch), 4); err != nil {
 		t.Fatal(err)
 	}
 	return c, c.contents(2, "t")
@@ -66,7 +66,7 @@ func TestFollowersOfAnUncleanLeaderTruncateAndCountIt(t *testing.T) {
 func TestInSyncFollowerKeepsItsLogFromALeaderThatBeginsBehindIt(t *testing.T) {
 	c, committed := shortLeader(t)
 	l, _ := c.nodes[1].dirs.Get(tp("t"))
-	if err := l.TruncateAllIn(int32(c.meta("t").LeaderEpoch), 50); err != nil {
+	if err := l.TruncateFully(int32(c.meta("t").LeaderEpoch), 50); err != nil {
 		t.Fatal(err)
 	}
 	c.elect("t", 1)

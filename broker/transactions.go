@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
@@ -128,7 +128,7 @@ func (g txnGate) ask(ctx context.Context, id string, p txn.Producer, at []metada
 }
 
 // open tells that the log has the producer's transaction open already: nobody need be asked.
-func open(g storage.TxnGuard, p txn.Producer) bool { return g.First >= 0 && g.Epoch == p.Epoch }
+func open(g producer.TxnGuard, p txn.Producer) bool { return g.First >= 0 && g.Epoch == p.Epoch }
 
 // notTaken is what a producer hears whose batch does not get into its transaction. Clients from before an error existed
 // get one that makes them try again, or give the transaction up (KIP-890, ReplicaManager.maybeSendPartitionsToTransactionCoordinator).

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/settings"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // patience is for machines that do nothing else than something else.
@@ -172,7 +172,7 @@ func TestCleanerIsSetAtRunTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	l, ok := n.dirs.Get(storage.TopicPartition{Topic: "t"})
+	l, ok := n.dirs.Get(files.TopicPartition{Topic: "t"})
 	if !ok {
 		t.Fatal("no log")
 	}

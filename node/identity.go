@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/node/settings"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
 )
 
 // firstNodeID is the id of a node that was not given one and is the first of its cluster.
@@ -29,7 +30,7 @@ func (n *Node) identify() error {
 	}
 	n.id = firstNodeID
 	for _, dir := range n.o.Config.LogDirs {
-		m, err := storage.ReadMetaProperties(n.o.FS, dir)
+		m, err := files.ReadMetaProperties(n.o.FS, dir)
 		if err == nil && m.NodeID >= 0 {
 			n.id = metadata.BrokerID(m.NodeID)
 			return nil
@@ -48,7 +49,7 @@ func (n *Node) form(ctx context.Context) error {
 		n.clusterID = id
 		return nil
 	}
-	found, err := storage.ImportScan(n.o.FS, n.o.Config.LogDirs)
+	found, err := inspect.ImportScan(n.o.FS, n.o.Config.LogDirs)
 	if err != nil {
 		return err
 	}
@@ -80,7 +81,7 @@ func (n *Node) refuseJointImport(r forming.Record) error {
 		return nil
 	}
 	c := n.o.Config
-	found, err := storage.ImportScan(n.o.FS, c.LogDirs)
+	found, err := inspect.ImportScan(n.o.FS, c.LogDirs)
 	if err != nil || len(found.Topics) == 0 {
 		return err
 	}
@@ -88,7 +89,7 @@ func (n *Node) refuseJointImport(r forming.Record) error {
 		"or remove the new cluster.json and raft there and %s", strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, settings.ImportAdvice)
 }
 
-func foreignError(dirs []string, found storage.Import) error {
+func foreignError(dirs []string, found inspect.Import) error {
 	names := make([]string, 0, len(found.Topics))
 	for _, t := range found.Topics {
 		names = append(names, t.Name)
@@ -103,7 +104,7 @@ func foreignError(dirs []string, found storage.Import) error {
 
 // newClusterID keeps the id of an imported cluster, so that clients and directories see the one they know; else it takes
 // the one that was given, if any.
-func (n *Node) newClusterID(found storage.Import) (uuid.UUID, error) {
+func (n *Node) newClusterID(found inspect.Import) (uuid.UUID, error) {
 	text := found.ClusterID
 	if text == "" {
 		text = n.o.Config.ClusterID
@@ -119,7 +120,7 @@ func (n *Node) newClusterID(found storage.Import) (uuid.UUID, error) {
 }
 
 // importTopics makes the commands for what was found. Topics that Kafka keeps for itself stay files.
-func (n *Node) importTopics(found storage.Import) ([]metadata.Command, error) {
+func (n *Node) importTopics(found inspect.Import) ([]metadata.Command, error) {
 	var commands []metadata.Command
 	view := controller.View{Image: n.quorum.Image(), Self: n.id}
 	for _, t := range found.Topics {
@@ -131,7 +132,7 @@ func (n *Node) importTopics(found storage.Import) ([]metadata.Command, error) {
 		if err != nil {
 			return nil, err
 		}
-		last := slices.MaxFunc(t.Partitions, func(a, b storage.ImportedPartition) int { return int(a.Partition) - int(b.Partition) })
+		last := slices.MaxFunc(t.Partitions, func(a, b inspect.ImportedPartition) int { return int(a.Partition) - int(b.Partition) })
 		epoch := int32(0)
 		for _, p := range t.Partitions {
 			epoch = max(epoch, p.LastEpoch)

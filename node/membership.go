@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // While a broker stops, this many looks without a leader of the metadata log, with this pause between them, are enough: an
@@ -87,7 +88,7 @@ func (n *Node) logEnd(topic uuid.UUID, partition int32) (metadata.LeaderEpoch, i
 	if err != nil || p.Offline() { // a log's epochs are checked only when it gets its role
 		return 0, 0, false
 	}
-	l, ok := n.dirs.Get(storage.TopicPartition{Topic: p.Topic(), Partition: partition})
+	l, ok := n.dirs.Get(files.TopicPartition{Topic: p.Topic(), Partition: partition})
 	if !ok {
 		return 0, 0, false
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // openLogs opens the log directories.
@@ -24,9 +25,9 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id), Existing: existing, Incarnation: n.incarnation,
 		DataDir: n.o.Config.Data, Wall: n.o.Wall, Logger: n.log, Registerer: n.registry,
 		RecoveryThreads: c.RecoveryThreads, RetentionInterval: c.RetentionCheckInterval, DirsLimits: dirsLimits(c),
-		OnSynced:              func(l *storage.Log, _ int64) { n.set.Synced(l) },
-		OnDamaged:             func(l *storage.Log, d storage.Damage) { n.set.Damaged(l, d) },
-		OnSound:               func(ctx context.Context, l *storage.Log, s storage.Sum) { n.set.Compare(ctx, l, s) },
+		OnSynced:              func(l *commitlog.Log, _ int64) { n.set.Synced(l) },
+		OnDamaged:             func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) },
+		OnVerified:            func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) { n.set.Compare(ctx, l, s) },
 		HighWatermarkInterval: c.HighWatermarkInterval, RecoveryPointInterval: c.RecoveryPointInterval,
 		Cleaner: cleaner(c.Cleaner), Ballast: 16 << 20,
 		Scrub: storage.ScrubOptions{Interval: c.ScrubInterval, BytesPerSecond: c.ScrubBytesPerSecond},

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// FileRange is a range of a file that becomes part of an answer. storage.Slice is one.
+// FileRange is a range of a file that becomes part of an answer. commitlog.Slice is one.
 type FileRange interface {
 	// Len is the number of bytes, fixed from the moment the range is handed over.
 	Len() int

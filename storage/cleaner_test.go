@@ -87,7 +87,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		if got := l.Checkpoint().Cleaned; got != 50 {
 			t.Errorf("compacted up to %d after a restart", got)
 		}
-		if err := l.TruncateIn(fixture.AnyEpoch, 10); err != nil {
+		if err := l.TruncateTo(fixture.AnyEpoch, 10); err != nil {
 			t.Fatal(err)
 		}
 		r.kill()

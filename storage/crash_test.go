@@ -66,7 +66,7 @@ func (v *life) liveIn(d *Dirs) error {
 	if err := d.checkpointAll(); err != nil {
 		return err
 	}
-	if err := c.TruncateIn(fixture.AnyEpoch, c.End()-2); err != nil {
+	if err := c.TruncateTo(fixture.AnyEpoch, c.End()-2); err != nil {
 		return err
 	}
 	v.ends[3] = min(v.ends[3], c.End())

@@ -255,15 +255,15 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 
 func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 	for name, remove := range map[string]func(*Dirs, *commitlog.Log) error{
-		"truncate":      func(_ *Dirs, l *commitlog.Log) error { return l.TruncateIn(fixture.AnyEpoch, 30) },
-		"begin later":   func(_ *Dirs, l *commitlog.Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 500) },
-		"begin earlier": func(_ *Dirs, l *commitlog.Log) error { return l.TruncateAllIn(fixture.AnyEpoch, 10) },
+		"truncate":      func(_ *Dirs, l *commitlog.Log) error { return l.TruncateTo(fixture.AnyEpoch, 30) },
+		"begin later":   func(_ *Dirs, l *commitlog.Log) error { return l.TruncateFully(fixture.AnyEpoch, 500) },
+		"begin earlier": func(_ *Dirs, l *commitlog.Log) error { return l.TruncateFully(fixture.AnyEpoch, 10) },
 		"trim": func(_ *Dirs, l *commitlog.Log) error {
 			return errors.Join(l.AdvanceStart(80), l.ApplyRetention(fixture.T0))
 		},
 		"roll": func(_ *Dirs, l *commitlog.Log) error { return fill(l, 14) },
 		"copy gaps": func(_ *Dirs, l *commitlog.Log) error {
-			_, err := l.CopyIn(fixture.AnyEpoch, append(fixture.Spec{At: 90}.Build(), fixture.Spec{At: 1 << 33}.Build()...))
+			_, err := l.AppendAsFollower(fixture.AnyEpoch, append(fixture.Spec{At: 90}.Build(), fixture.Spec{At: 1 << 33}.Build()...))
 			return err
 		},
 		"compact": func(_ *Dirs, l *commitlog.Log) error { // it is opened again as a log that is not compacted

@@ -59,7 +59,7 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		r.must(d.Delete(clicks))
 		_, created := d.Open(files.TopicPartition{Topic: "new", Partition: 0}, r.id(3), small())
 		_, reopened := d.Open(clicks, r.id(2), small())
-		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateIn(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err} {
+		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateTo(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err} {
 			if !errors.As(err, new(*files.StallError)) {
 				t.Errorf("call %d during the stall: %v", i, err)
 			}
@@ -251,7 +251,7 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 func TestMovedLogKeepsItsGapMarks(t *testing.T) {
 	r := newRig(t, 1, "/e", "/d")
 	d, l := r.written()
-	_, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: 90}.Build())
+	_, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 90}.Build())
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if !strings.HasPrefix(op.Path, "/e/") {
 			return nil

@@ -42,7 +42,7 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 	if d.dirs[0].checkpoints.write(dirstate.RecoveryPoint) == nil {
 		t.Fatal("no error")
 	}
-	r.must(l.TruncateIn(fixture.AnyEpoch, 30))
+	r.must(l.TruncateTo(fixture.AnyEpoch, 30))
 	r.kill()
 	_, l = r.restartSound()
 	r.ends(l, 0, 30)

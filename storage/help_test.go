@@ -236,7 +236,7 @@ func (r *rig) pauseTruncation(d *Dirs, l *commitlog.Log, to int64) (resume func(
 	l.SetHighWatermark(l.End())
 	d.dirs[0].checkpoints.mu.Lock()
 	done := make(chan error)
-	go func() { done <- l.TruncateIn(fixture.AnyEpoch, to) }()
+	go func() { done <- l.TruncateTo(fixture.AnyEpoch, to) }()
 	for l.Checkpoint().HighWatermark > to {
 		runtime.Gosched()
 	}

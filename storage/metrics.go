@@ -154,7 +154,7 @@ func (dir *directory) damagedLogs() (n int) {
 // blockedLogs counts the logs with blocked retention or compaction, and the affected bytes.
 func (dir *directory) blockedLogs() (logs, bytes int64) {
 	for _, l := range dir.table.logsOf(dir) {
-		if h := l.Held(); h != nil {
+		if h := l.Blockage(); h != nil {
 			logs++
 			bytes += h.Bytes
 		}

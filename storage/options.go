@@ -61,9 +61,9 @@ type DirsOptions struct {
 	// OnDamaged is called, without locks, when the scrubber, compaction or a read finds damage. It is called once per log
 	// until that is emptied or reopened. A leader then resigns and a follower rebuilds. With nil the damage is only logged.
 	OnDamaged func(l *commitlog.Log, d commitlog.Damage)
-	// OnSound is called by the scrubber, without locks, with each intact range of an uncompacted log, for comparison with
+	// OnVerified is called by the scrubber, without locks, with each intact range of an uncompacted log, for comparison with
 	// other replicas. The scrubber waits for it.
-	OnSound func(ctx context.Context, l *commitlog.Log, s commitlog.Sum)
+	OnVerified func(ctx context.Context, l *commitlog.Log, s commitlog.Sum)
 }
 
 // DirsLimits are the options that may be changed while the directories are in use; see Dirs.SetLimits.

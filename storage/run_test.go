@@ -386,7 +386,7 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := d.dirs[0]
-	if err := l.TruncateIn(fixture.AnyEpoch, 20); err != nil {
+	if err := l.TruncateTo(fixture.AnyEpoch, 20); err != nil {
 		t.Fatal(err)
 	}
 	on := func() int64 {

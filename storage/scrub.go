@@ -46,8 +46,8 @@ func (dir *directory) runScrubber(ctx context.Context) {
 					return pace.wait(ctx, n, float64(o.BytesPerSecond))
 				},
 				Verified: func(s commitlog.Sum) {
-					if dir.o.OnSound != nil && !l.Config().Compact {
-						dir.o.OnSound(ctx, l, s)
+					if dir.o.OnVerified != nil && !l.Config().Compact {
+						dir.o.OnVerified(ctx, l, s)
 					}
 				},
 			})

@@ -52,7 +52,7 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 		if dmg := l.Damaged(); dmg == nil || other.Damaged() != nil {
 			t.Error("the wrong log is marked")
 		}
-		if err := l.TruncateAllIn(fixture.AnyEpoch, 0); err != nil || l.Damaged() != nil {
+		if err := l.TruncateFully(fixture.AnyEpoch, 0); err != nil || l.Damaged() != nil {
 			t.Errorf("rebuilt: %v, %v", err, l.Damaged())
 		}
 		stop()
@@ -180,7 +180,7 @@ func TestScrubberSumsWhatIsSound(t *testing.T) {
 		r := newRig(t, 1)
 		r.o.Scrub = ScrubOptions{BytesPerSecond: 1 << 20, Interval: time.Hour}
 		next := map[files.TopicPartition]int64{}
-		r.o.OnSound = func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) {
+		r.o.OnVerified = func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) {
 			tp := l.TopicPartition()
 			if s.From != next[tp] || !s.Whole {
 				t.Errorf("%s: %+v, want it from %d", tp, s, next[tp])

@@ -4,7 +4,8 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // check looks at what readers of committed records see. At the end nothing may be missing, and nothing held back.
@@ -50,12 +51,12 @@ func (s *sim) checkTxn(x *simTxn, seen map[string]int, end bool) {
 }
 
 // committed reads a log as consumers do at read_committed.
-func (s *sim) committed(l *storage.Log) []string {
+func (s *sim) committed(l *commitlog.Log) []string {
 	stable := l.StableOffset()
 	if stable == 0 {
 		return nil
 	}
-	res, err := l.Read(storage.ReadOptions{From: 0, Before: stable, MaxBytes: 1 << 20, WholeFirst: true})
+	res, err := l.Read(commitlog.ReadOptions{From: 0, Before: stable, MaxBytes: 1 << 20, WholeFirst: true})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -77,7 +78,7 @@ func (s *sim) committed(l *storage.Log) []string {
 			s.t.Fatal(err)
 		}
 		p = rest
-		if b.Control() || slices.ContainsFunc(aborted, func(a storage.AbortedTxn) bool {
+		if b.Control() || slices.ContainsFunc(aborted, func(a files.AbortedTxn) bool {
 			return a.ProducerID == b.ProducerID() && a.First <= b.BaseOffset() && b.BaseOffset() < a.Last
 		}) {
 			continue

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 var seeds = flag.Int("seeds", 150, "runs of the simulation")
@@ -57,7 +58,7 @@ type sim struct {
 	nowMs int64
 	ids   int64
 
-	parts   [simPartitions]*storage.Log
+	parts   [simPartitions]*commitlog.Log
 	leads   [simPartitions]int      // broker that can append
 	moves   [simPartitions]*simMove // of leaderships, under way
 	clients []*simClient
@@ -97,10 +98,10 @@ type simWrite struct {
 	part     int
 	seq      int32
 	value    string
-	guard    *storage.TxnGuard // asked already
-	at       int               // broker with the guard
-	image    int               // that the answer is of: the broker's partitions have it before the write
-	late     bool              // nobody waits for it any more
+	guard    *producer.TxnGuard // asked already
+	at       int                // broker with the guard
+	image    int                // that the answer is of: the broker's partitions have it before the write
+	late     bool               // nobody waits for it any more
 }
 
 // simMove makes a broker leader of a partition, in the metadata from an image on. The one before goes on until its own
@@ -112,7 +113,7 @@ type simMark struct {
 	revision uint64
 	term     int32
 	part     metadata.TxnPartition
-	guard    *storage.TxnGuard
+	guard    *producer.TxnGuard
 	at       int // broker with the guard
 	txn      *metadata.Txn
 }
@@ -125,8 +126,8 @@ func newSim(t *testing.T, seed uint64) *sim {
 		acked: map[string]map[metadata.TxnPartition]bool{}, txns: map[string]*simTxn{}, log: []*metadata.Image{metadata.Empty()},
 	}
 	for i := range s.parts {
-		l, err := storage.Open(storage.Options{
-			FS: vfs.NewMem(seed), Dir: "/t-0", Topic: "t", TopicID: topicID(), Config: storage.Config{
+		l, err := commitlog.Open(commitlog.Options{
+			FS: vfs.NewMem(seed), Dir: "/t-0", Topic: "t", TopicID: topicID(), Config: commitlog.Config{
 				SegmentBytes: 1 << 20, SegmentIndexBytes: 1 << 16, IndexIntervalBytes: 4096, SegmentAge: time.Hour, RetentionAge: -1,
 				RetentionBytes: -1, ProducerExpiry: time.Hour, MaxProducers: 1000,
 			}, Wall: func() time.Time { return time.UnixMilli(s.nowMs) },
@@ -325,11 +326,11 @@ func (s *sim) mark(i int) {
 	case err == nil:
 		l.SetHighWatermark(l.End())
 		s.answered(i)
-	case errors.As(err, new(*storage.TxnMovedError)):
+	case errors.As(err, new(*producer.TxnChangedError)):
 		m.guard = nil
-	case errors.As(err, new(*storage.CoordinatorEpochError)):
+	case errors.As(err, new(*producer.CoordinatorEpochError)):
 		s.marks = slices.Delete(s.marks, i, i+1)
-	case errors.As(err, new(*storage.ProducerEpochError)):
+	case errors.As(err, new(*producer.EpochError)):
 		s.answered(i)
 	default: // tried again
 	}
@@ -481,7 +482,7 @@ func (s *sim) deliver(w *simWrite) error {
 	}
 	_, err := l.AppendGuarded(b, 0, now, *w.guard)
 	l.SetHighWatermark(l.End())
-	if errors.As(err, new(*storage.TxnMovedError)) {
+	if errors.As(err, new(*producer.TxnChangedError)) {
 		w.guard = nil
 		return errLater
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // Bytes that fit their checksum may still not be what the other replicas have, by an error in a program or after an
@@ -33,9 +33,9 @@ const (
 	comparePause = 2 * time.Second
 )
 
-// Compare holds a range of a log against its leader's. It is to be called by storage.DirsOptions.OnSound. What cannot be
+// Compare holds a range of a log against its leader's. It is to be called by storage.DirsOptions.OnVerified. What cannot be
 // compared now, since the leader does not answer, has deleted or compacted it, is compared in the next round.
-func (s *Set) Compare(ctx context.Context, l *storage.Log, mine storage.Sum) {
+func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum) {
 	tp := l.TopicPartition()
 	t, ok := s.byName.get(tp.Topic)
 	if !ok || s.sumOf == nil {
@@ -75,7 +75,7 @@ func (s *Set) Compare(ctx context.Context, l *storage.Log, mine storage.Sum) {
 }
 
 // sameAs tells whether the leader has the same bytes in a range; nil: not known.
-func (s *Set) sameAs(ctx context.Context, p *Partition, mine storage.Sum) (same *bool, leader metadata.BrokerID) {
+func (s *Set) sameAs(ctx context.Context, p *Partition, mine commitlog.Sum) (same *bool, leader metadata.BrokerID) {
 	r := p.role.Load()
 	leader = r.meta.Leader
 	if r.err != nil || r.leads || leader < 0 || !mine.Whole || mine.From < p.log.Start() || mine.To > p.log.HighWatermark() {
@@ -93,22 +93,22 @@ func (s *Set) sameAs(ctx context.Context, p *Partition, mine storage.Sum) (same 
 
 // Sum answers a follower. Where the topic is compacted, the sum is not whole.
 //
-// Errors: *NotLeaderError in another leadership, those of Get and storage.Log.Sum.
-func (s *Set) Sum(ctx context.Context, q SumRequest) (storage.Sum, error) {
+// Errors: *NotLeaderError in another leadership, those of Get and commitlog.Log.Sum.
+func (s *Set) Sum(ctx context.Context, q SumRequest) (commitlog.Sum, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
-		return storage.Sum{}, err
+		return commitlog.Sum{}, err
 	}
 	r := p.role.Load()
 	switch {
 	case r.err != nil:
-		return storage.Sum{}, r.err
+		return commitlog.Sum{}, r.err
 	case !r.leads || r.meta.LeaderEpoch != q.Epoch:
-		return storage.Sum{}, &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
+		return commitlog.Sum{}, &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
 	case p.log.Config().Compact:
-		return storage.Sum{From: q.From, To: q.To}, nil
+		return commitlog.Sum{From: q.From, To: q.To}, nil
 	case q.To > p.log.HighWatermark():
-		return storage.Sum{}, &storage.OffsetRangeError{Offset: q.To, Start: p.log.Start(), End: p.log.HighWatermark()}
+		return commitlog.Sum{}, &commitlog.OffsetRangeError{Offset: q.To, Start: p.log.Start(), End: p.log.HighWatermark()}
 	}
 	return p.log.Sum(ctx, q.From, q.To)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // FetchSettings is how followers fetch.
@@ -144,7 +144,7 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	a.mu.Lock()
 	d := a.mu.of[p]
 	a.mu.Unlock()
-	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*storage.StallError)))
+	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
 }
 
 // synced tells the leader how much is on disk now, without waiting for its answer to the last request.

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // handle does what an answer about one partition asks for.
@@ -92,11 +93,11 @@ func (s *session) applyAction(d *followed, a partition.Action, records []byte) e
 		} else {
 			logger.Info("follower's log is cut to where it agrees with the leader's")
 		}
-		return log.TruncateIn(epoch, a.To)
+		return log.TruncateTo(epoch, a.To)
 	case partition.Restart:
 		s.f.all.truncated.Add(1)
 		s.logger(d).Warn("follower's log is before the leader's and begins anew", "end", log.End(), "offset", a.To)
-		return log.TruncateAllIn(epoch, a.To)
+		return log.TruncateFully(epoch, a.To)
 	}
 	return nil
 }
@@ -106,8 +107,8 @@ func (s *session) copy(d *followed, a partition.Action, records []byte) error {
 	log := d.p.log
 	start := log.Start()
 	if len(records) > 0 {
-		_, err := log.CopyIn(int32(d.machine.Epoch), records)
-		if _, full := errors.AsType[*storage.FullError](err); full { // deleted records may be what makes room
+		_, err := log.AppendAsFollower(int32(d.machine.Epoch), records)
+		if _, full := errors.AsType[*files.FullError](err); full { // deleted records may be what makes room
 			return errors.Join(err, d.p.followStart(a.LogStart))
 		}
 		if err != nil {
@@ -132,10 +133,10 @@ func (s *session) logger(d *followed) *slog.Logger {
 
 // failed treats what went wrong with one partition; the others go on.
 func (s *session) failed(d *followed, err error) {
-	var off *storage.OfflineError
-	var damaged *storage.CorruptError
-	var late *storage.ContinuityError
-	var stale *storage.StaleEpochError
+	var off *files.OfflineError
+	var damaged *files.CorruptError
+	var late *commitlog.ContinuityError
+	var stale *commitlog.StaleEpochError
 	var bad *batch.CorruptError
 	log := s.logger(d)
 	switch {

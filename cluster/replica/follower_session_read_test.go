@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // A leader that reads for a follower may have become a follower itself by the time the disk answers, and its log may hold
@@ -36,10 +36,10 @@ func TestNothingIsGivenOfALaterLeadership(t *testing.T) {
 		if op.Kind == vfs.Read && !moved {
 			moved = true
 			b.Become(in(2, 7), peers...)
-			if err := b.log.TruncateIn(7, 0); err != nil {
+			if err := b.log.TruncateTo(7, 0); err != nil {
 				t.Error(err)
 			}
-			if _, err := b.log.CopyIn(7, other); err != nil {
+			if _, err := b.log.AppendAsFollower(7, other); err != nil {
 				t.Error(err)
 			}
 		}
@@ -57,7 +57,7 @@ func TestNothingIsGivenOfALaterLeadership(t *testing.T) {
 // batchesOf are n batches of one record from offset 0 on, as a leader in epoch has them.
 func batchesOf(t *testing.T, n int, epoch int32) []byte {
 	t.Helper()
-	log, err := storage.Open(storage.Options{FS: vfs.NewMem(2), Dir: "/other-0", Topic: "other", Config: storage.DefaultConfig()})
+	log, err := commitlog.Open(commitlog.Options{FS: vfs.NewMem(2), Dir: "/other-0", Topic: "other", Config: commitlog.DefaultConfig()})
 	if err != nil {
 		t.Fatal(err)
 	}

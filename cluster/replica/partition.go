@@ -5,7 +5,7 @@
 // for each follower, and a follower's partitions get theirs from one fetcher for each leading broker: a connection carries
 // all partitions of a pair of brokers, and costs nothing for those in which nothing happens.
 //
-// Lock order: Set, Partition, then Feed, fetcher or storage.Log, which take no other lock.
+// Lock order: Set, Partition, then Feed, fetcher or commitlog.Log, which take no other lock.
 package replica
 
 import (
@@ -19,7 +19,8 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Partition is a replica of one partition on this broker.
@@ -33,7 +34,7 @@ type Partition struct {
 	topic *topic
 	index int32
 	env   *env
-	log   *storage.Log // nil when it could not be opened; then role.err says why
+	log   *commitlog.Log // nil when it could not be opened; then role.err says why
 
 	role     atomic.Pointer[role]
 	readable atomic.Int64 // bytes that ever came below the high watermark since the start; see Waiter
@@ -64,7 +65,7 @@ type env struct {
 	maxLag      time.Duration // replica.lag.time.max.ms
 	fetchWait   time.Duration // replica.fetch.wait.max.ms
 	writable    func() error  // refuses appends while this broker may have been replaced without knowing
-	requestSync func(*storage.Log)
+	requestSync func(*commitlog.Log)
 	// propose hands in a change of an in-sync set, without waiting. Its outcome comes back by Partition.answered.
 	propose func(*Partition, *partition.Proposal)
 	// synced is told of syncs of a follower's log with karst.durability=fsync.
@@ -125,7 +126,7 @@ type partitionOptions struct {
 	topic      *topic
 	index      int32
 	env        *env
-	log        *storage.Log
+	log        *commitlog.Log
 	openErr    error
 	unverified bool // the log may lack records at its end
 }
@@ -221,12 +222,12 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 }
 
 // offline says that p cannot be used, keeping what storage says about it.
-func offline(p *Partition, err error) *storage.OfflineError {
-	var off *storage.OfflineError
+func offline(p *Partition, err error) *files.OfflineError {
+	var off *files.OfflineError
 	if errors.As(err, &off) {
 		return off
 	}
-	return &storage.OfflineError{Dir: fmt.Sprintf("%s-%d", p.topic.name, p.index), Err: err}
+	return &files.OfflineError{Dir: fmt.Sprintf("%s-%d", p.topic.name, p.index), Err: err}
 }
 
 func cmpErr(first, second error) error {

@@ -8,7 +8,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 const maxOffset = math.MaxInt64
@@ -19,7 +21,7 @@ type AppendOptions struct {
 	Now     time.Time // wall clock, once per request
 	Records int       // for the topic's counter
 	// Guard is set for a batch that begins a transaction about which the coordinator was asked after it was taken.
-	Guard *storage.TxnGuard
+	Guard *producer.TxnGuard
 	// Wakes, if set, gathers the followers to be woken; the caller fires it after its last append.
 	Wakes  *Wakeups
 	marker bool // b ends a transaction
@@ -27,7 +29,7 @@ type AppendOptions struct {
 
 // Appended is where a batch came to lie, in which leadership, and whether the high watermark has passed it already.
 type Appended struct {
-	storage.Appended
+	commitlog.Appended
 	Epoch     metadata.LeaderEpoch
 	Committed bool
 }
@@ -35,7 +37,7 @@ type Appended struct {
 // Append writes one admitted batch as leader. It does not wait: acks=all goes on with Await unless Committed is true.
 // A leader that was deposed meanwhile is refused by the log, which knows a newer epoch.
 //
-// Errors: *NotLeaderError, *storage.OfflineError, *NotEnoughReplicasError, and those of storage.Log.Append.
+// Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, and those of commitlog.Log.Append.
 func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return p.append(p.role.Load(), b, o)
 }
@@ -82,11 +84,11 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 
 // appendFailed turns the log's refusal of an old epoch into what it means here, and takes note of a failed directory.
 func (p *Partition) appendFailed(err error) error {
-	var stale *storage.StaleEpochError
+	var stale *commitlog.StaleEpochError
 	if errors.As(err, &stale) {
 		return p.role.Load().notLeader()
 	}
-	var off *storage.OfflineError
+	var off *files.OfflineError
 	if errors.As(err, &off) {
 		p.fail(off)
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // logState is what the follower's machine looks at. It takes no lock and does not load the log.
@@ -29,8 +29,8 @@ func (p *Partition) begin(f partition.Follower) partition.Action {
 
 // loadable returns why the log cannot be loaded. Such a log knows no epoch, which must not be taken for a divergence.
 func (p *Partition) loadable() error {
-	_, err := p.log.Read(storage.ReadOptions{From: p.log.End()})
-	if _, truncated := errors.AsType[*storage.OffsetRangeError](err); truncated {
+	_, err := p.log.Read(commitlog.ReadOptions{From: p.log.End()})
+	if _, truncated := errors.AsType[*commitlog.OffsetRangeError](err); truncated {
 		return nil
 	}
 	return err

@@ -2,7 +2,7 @@ package replica
 
 import (
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // Header returns the header of the batch that holds an offset below the high watermark, without its records; false when
@@ -11,7 +11,7 @@ func (p *Partition) Header(offset int64) (batch.Batch, bool) {
 	if p.role.Load().leading() != nil {
 		return nil, false
 	}
-	s, err := p.log.Read(storage.ReadOptions{From: offset, Before: p.log.HighWatermark(), MaxBytes: batch.HeaderSize})
+	s, err := p.log.Read(commitlog.ReadOptions{From: offset, Before: p.log.HighWatermark(), MaxBytes: batch.HeaderSize})
 	if err != nil {
 		return nil, false
 	}

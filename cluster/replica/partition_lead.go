@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // viewOf is what the machine sees of an image.
@@ -267,11 +267,11 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	case c.answer.Failure == partition.Elsewhere:
 		res.Err = r.unconfirmed()
 	case c.answer.Diverging != nil:
-		res.Diverging = &storage.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
+		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
 	case from < res.LogStart || from > end:
-		res.Err = &storage.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
+		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
 	case c.answer.Failure != partition.None: // it was out of range when it was asked
-		res.Err = &storage.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
+		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
 	c.asked = res.Err != nil || res.Diverging != nil || from < end
@@ -281,11 +281,11 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		return res, true
 	}
 	var err error
-	res.Slice, err = p.log.Read(storage.ReadOptions{From: from, Before: end, MaxBytes: maxBytes, WholeFirst: true})
+	res.Slice, err = p.log.Read(commitlog.ReadOptions{From: from, Before: end, MaxBytes: maxBytes, WholeFirst: true})
 	switch now := p.role.Load(); {
 	case now.meta.LeaderEpoch != r.meta.LeaderEpoch: // another leader may have written what was read
 		res.Slice.Release()
-		res.Slice, res.Err = storage.Slice{}, now.notLeader()
+		res.Slice, res.Err = commitlog.Slice{}, now.notLeader()
 	case err != nil:
 		res.Err = p.readFailed(err)
 	case res.Slice.Len() == 0: // the start of the log moved: ask the log again at the next change

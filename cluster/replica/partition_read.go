@@ -7,7 +7,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // ReadRequest is what a consumer's fetch asks of one partition.
@@ -25,21 +27,21 @@ type ReadRequest struct {
 
 // ReadResult is what a partition has for a fetch. Slice must be released when the answer was sent.
 type ReadResult struct {
-	Slice         storage.Slice
+	Slice         commitlog.Slice
 	HighWatermark int64
 	StableOffset  int64
 	LogStart      int64
-	Aborted       []storage.AbortedTxn
-	Diverging     *storage.EpochEnd // set: the client's log differs from here on; no records
-	Preferred     metadata.BrokerID // with HasPreferred: read from this follower, which is in the client's rack; no records
+	Aborted       []files.AbortedTxn
+	Diverging     *commitlog.EpochEnd // set: the client's log differs from here on; no records
+	Preferred     metadata.BrokerID   // with HasPreferred: read from this follower, which is in the client's rack; no records
 	HasPreferred  bool
 }
 
 // Read returns records below the high watermark, or below the last stable offset. An offset between that and the log end
-// gives no records and no error; outside the log *storage.OffsetRangeError. An unconfirmed leader gives committed
+// gives no records and no error; outside the log *commitlog.OffsetRangeError. An unconfirmed leader gives committed
 // records, and *NotLeaderError instead of any other answer.
 //
-// Other errors: *NotLeaderError, *storage.OfflineError, *FencedEpochError, *UnknownEpochError, *metadata.UnknownTopicIDError,
+// Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError, *metadata.UnknownTopicIDError,
 // and of a follower that is behind *HighWatermarkBehindError.
 func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	r := p.role.Load()
@@ -97,7 +99,7 @@ func (p *Partition) outOfRange(r *role, q ReadRequest, end int64) error {
 	case r.leads && !p.Confirmed(), q.From > end && !p.awaitConfirmation(r, q.Asked):
 		return r.unconfirmed()
 	}
-	return &storage.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
+	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
 }
 
 // preferred chooses the in-sync follower in the client's rack that has most of the log; false when the leader is in that rack
@@ -122,11 +124,11 @@ func (p *Partition) preferred(from int64, rack string) (metadata.BrokerID, bool)
 
 // slice reads below before. A first batch that does not fit gives nothing rather than a part of it (KIP-74); what follows
 // may be cut anywhere.
-func (p *Partition) slice(q ReadRequest, before int64) (storage.Slice, error) {
+func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) {
 	if q.MaxBytes <= 0 && !q.WholeFirst {
-		return storage.Slice{}, nil
+		return commitlog.Slice{}, nil
 	}
-	o := storage.ReadOptions{From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst}
+	o := commitlog.ReadOptions{From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst}
 	s, err := p.log.Read(o)
 	if err != nil || q.WholeFirst || s.Len() < q.MaxBytes {
 		return s, err
@@ -139,7 +141,7 @@ func (p *Partition) slice(q ReadRequest, before int64) (storage.Slice, error) {
 }
 
 // firstFits looks at the length of the first batch.
-func (p *Partition) firstFits(o storage.ReadOptions) (bool, error) {
+func (p *Partition) firstFits(o commitlog.ReadOptions) (bool, error) {
 	limit := o.MaxBytes
 	o.MaxBytes = min(limit, peekBytes)
 	s, err := p.log.Read(o)
@@ -159,7 +161,7 @@ func (p *Partition) firstFits(o storage.ReadOptions) (bool, error) {
 const peekBytes = 12
 
 // diverging compares the epoch of the client's last record with this log's history. It overrides "out of range".
-func (p *Partition) diverging(r *role, q ReadRequest) (*storage.EpochEnd, error) {
+func (p *Partition) diverging(r *role, q ReadRequest) (*commitlog.EpochEnd, error) {
 	e, err := p.epochEnd(q.FetchedEpoch)
 	if err != nil || e.Epoch == int32(q.FetchedEpoch) && e.End >= q.From {
 		return nil, err
@@ -178,21 +180,21 @@ func (p *Partition) diverging(r *role, q ReadRequest) (*storage.EpochEnd, error)
 	return &e, nil
 }
 
-// epochEnd is storage.Log.EndOf with an error for a log that cannot be loaded.
-func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (storage.EpochEnd, error) {
+// epochEnd is commitlog.Log.EndOf with an error for a log that cannot be loaded.
+func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	if err := p.loadable(); err != nil {
-		return storage.EpochEnd{}, p.readFailed(err)
+		return commitlog.EpochEnd{}, p.readFailed(err)
 	}
 	return p.log.EndOf(int32(epoch)), nil
 }
 
 func (p *Partition) readFailed(err error) error {
-	var outside *storage.OffsetRangeError
+	var outside *commitlog.OffsetRangeError
 	if errors.As(err, &outside) { // retention moved the start meanwhile
-		return &storage.OffsetRangeError{Start: outside.Start, End: outside.End}
+		return &commitlog.OffsetRangeError{Start: outside.Start, End: outside.End}
 	}
-	var off *storage.OfflineError
-	var damaged *storage.CorruptError
+	var off *files.OfflineError
+	var damaged *files.CorruptError
 	if errors.As(err, &off) || errors.As(err, &damaged) {
 		err = offline(p, err)
 		p.fail(err)
@@ -275,7 +277,7 @@ func (p *Partition) EpochAt(offset int64) metadata.LeaderEpoch {
 }
 
 // OffsetForTime returns the first record below before whose timestamp is at least ts (ms); false when there is none.
-func (p *Partition) OffsetForTime(ts, before int64) (storage.TimeOffset, bool, error) {
+func (p *Partition) OffsetForTime(ts, before int64) (commitlog.TimeOffset, bool, error) {
 	at, ok, err := p.log.OffsetForTime(ts, before)
 	if err != nil {
 		return at, ok, p.readFailed(err)
@@ -284,7 +286,7 @@ func (p *Partition) OffsetForTime(ts, before int64) (storage.TimeOffset, bool, e
 }
 
 // MaxTimestamp returns the first record that has the largest timestamp; false when the log is empty.
-func (p *Partition) MaxTimestamp() (storage.TimeOffset, bool, error) {
+func (p *Partition) MaxTimestamp() (commitlog.TimeOffset, bool, error) {
 	at, ok, err := p.log.MaxTimestamp()
 	if err != nil {
 		return at, ok, p.readFailed(err)
@@ -293,10 +295,10 @@ func (p *Partition) MaxTimestamp() (storage.TimeOffset, bool, error) {
 }
 
 // Segments describes the files of the log, oldest first.
-func (p *Partition) Segments() []storage.SegmentInfo { return p.log.Segments() }
+func (p *Partition) Segments() []commitlog.SegmentInfo { return p.log.Segments() }
 
 // Producers describes the idempotent producers that the partition remembers. Only the leader answers.
-func (p *Partition) Producers() ([]storage.ProducerInfo, error) {
+func (p *Partition) Producers() ([]producer.Info, error) {
 	if err := p.role.Load().leading(); err != nil {
 		return nil, err
 	}
@@ -305,28 +307,29 @@ func (p *Partition) Producers() ([]storage.ProducerInfo, error) {
 
 // EndOf answers OffsetForLeaderEpoch: the largest epoch <= epoch that the log has and where it ends; {-1, -1} when epoch
 // is newer than all, or -1 (KIP-101, KIP-279).
-func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (storage.EpochEnd, error) {
+func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	r := p.role.Load()
 	if err := r.leading(); err != nil {
-		return storage.EpochEnd{}, err
+		return commitlog.EpochEnd{}, err
 	}
 	if err := r.checkEpoch(asked); err != nil {
-		return storage.EpochEnd{}, err
+		return commitlog.EpochEnd{}, err
 	}
 	if err := p.confirmEpoch(r, epoch, time.Time{}); err != nil {
-		return storage.EpochEnd{}, err
+		return commitlog.EpochEnd{}, err
 	}
 	if epoch < 0 {
-		return storage.EpochEnd{Epoch: -1, End: -1}, nil
+		return commitlog.EpochEnd{Epoch: -1, End: -1}, nil
 	}
 	if epoch == r.meta.LeaderEpoch { // also while nothing was appended in it
-		return storage.EpochEnd{Epoch: int32(epoch), End: p.log.End()}, nil
+		return commitlog.EpochEnd{Epoch: int32(epoch), End: p.log.End()}, nil
 	}
 	return p.epochEnd(epoch)
 }
 
 // DeleteRecords moves the log start to offset, -1 meaning the high watermark, and returns the log start that is then in
-// force: an offset below it changes nothing. The other replicas follow (AwaitStarts). Above the high watermark or otherwise negative: *storage.OffsetRangeError.
+// force: an offset below it changes nothing. The other replicas follow (AwaitStarts).
+// Above the high watermark or otherwise negative: *commitlog.OffsetRangeError.
 func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) {
 	if err := p.role.Load().leading(); err != nil {
 		return -1, err
@@ -336,7 +339,7 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 		offset = hw
 	}
 	if offset < 0 || offset > hw {
-		return -1, &storage.OffsetRangeError{Offset: offset, Start: p.log.Start(), End: hw}
+		return -1, &commitlog.OffsetRangeError{Offset: offset, Start: p.log.Start(), End: hw}
 	}
 	if offset > p.log.Start() {
 		if err := p.log.AdvanceStart(offset); err != nil {

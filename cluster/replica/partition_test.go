@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // testTime is when everything happens.
@@ -31,9 +32,9 @@ func newBench(t testing.TB, fsync bool) *bench { return newBenchOn(t, vfs.NewMem
 func newBenchOn(t testing.TB, fs vfs.FS, fsync bool) *bench {
 	t.Helper()
 	b := &bench{}
-	c := storage.DefaultConfig()
+	c := commitlog.DefaultConfig()
 	c.Fsync = fsync
-	log, err := storage.Open(storage.Options{FS: fs, Dir: "/t-0", Topic: "t", Config: c})
+	log, err := commitlog.Open(commitlog.Options{FS: fs, Dir: "/t-0", Topic: "t", Config: c})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +46,7 @@ func newBenchOn(t testing.TB, fs vfs.FS, fsync bool) *bench {
 	top := newTopic(newID(), "t", &Settings{Topic: topics, Log: c})
 	b.Partition = newPartition(partitionOptions{topic: top, log: log, env: &env{
 		self: 1, incarnation: func() uuid.UUID { return uuid.UUID{1} }, mono: func() time.Time { return testTime },
-		maxLag: 30 * time.Second, requestSync: func(*storage.Log) { b.syncs.Add(1) },
+		maxLag: 30 * time.Second, requestSync: func(*commitlog.Log) { b.syncs.Add(1) },
 	}})
 	b.Become(led(1, 5))
 	return b
@@ -280,15 +281,15 @@ func TestReadChecksEpochsAndRange(t *testing.T) {
 		epoch, fetched metadata.LeaderEpoch
 		want           error
 	}{
-		{"below the start", 1, -1, -1, &storage.OffsetRangeError{}},
-		{"negative", -1, -1, -1, &storage.OffsetRangeError{}},
+		{"below the start", 1, -1, -1, &commitlog.OffsetRangeError{}},
+		{"negative", -1, -1, -1, &commitlog.OffsetRangeError{}},
 		{"at the end", 4, -1, -1, nil},
-		{"above the end", 5, -1, -1, &storage.OffsetRangeError{}},
+		{"above the end", 5, -1, -1, &commitlog.OffsetRangeError{}},
 		{"right epoch", 2, 5, -1, nil},
 		{"older epoch", 2, 4, -1, &FencedEpochError{}},
 		{"newer epoch", 2, 6, -1, &UnknownEpochError{}},
 		{"fetched in this epoch", 4, -1, 5, nil},
-		{"fetched in an unknown epoch", 2, -1, 9, &storage.OffsetRangeError{}},
+		{"fetched in an unknown epoch", 2, -1, 9, &commitlog.OffsetRangeError{}},
 	} {
 		res, err := b.Read(ReadRequest{From: c.from, MaxBytes: 1 << 20, CurrentEpoch: c.epoch, FetchedEpoch: c.fetched})
 		if fmt.Sprintf("%T", err) != fmt.Sprintf("%T", c.want) {
@@ -306,7 +307,7 @@ func TestReadTellsWhereHistoriesDiverge(t *testing.T) {
 	b.Become(led(1, 8))
 	b.append(t, 2) // epoch 8: 3-4
 	res, err := b.Read(ReadRequest{From: 5, MaxBytes: 100, CurrentEpoch: -1, FetchedEpoch: 7})
-	if err != nil || res.Diverging == nil || *res.Diverging != (storage.EpochEnd{Epoch: 5, End: 3}) || res.Slice.Len() != 0 {
+	if err != nil || res.Diverging == nil || *res.Diverging != (commitlog.EpochEnd{Epoch: 5, End: 3}) || res.Slice.Len() != 0 {
 		t.Errorf("diverging %+v, %v", res.Diverging, err)
 	}
 	for _, c := range []struct{ ask, epoch, end int64 }{{5, 5, 3}, {6, 5, 3}, {7, 5, 3}, {8, 8, 5}, {9, -1, -1}, {-1, -1, -1}} {
@@ -417,7 +418,7 @@ func TestRoleChangeAndDeletionWakeParkedFetches(t *testing.T) {
 		do   func(*bench)
 	}{
 		{"role", func(b *bench) { b.Become(led(2, 6)) }},
-		{"offline", func(b *bench) { b.fail(&storage.OfflineError{}) }},
+		{"offline", func(b *bench) { b.fail(&files.OfflineError{}) }},
 		{"deleted", func(b *bench) { b.fail(&metadata.UnknownTopicIDError{}) }},
 	} {
 		b := newBench(t, false)
@@ -446,7 +447,7 @@ func TestDeletedPartitionNeverComesBack(t *testing.T) {
 	b := newBench(t, false)
 	b.fail(&metadata.UnknownTopicIDError{})
 	b.Become(led(1, 9))
-	b.fail(&storage.OfflineError{})
+	b.fail(&files.OfflineError{})
 	var gone *metadata.UnknownTopicIDError
 	if _, err := b.Append(records(t, 1, 1), AppendOptions{Now: testTime}); !b.Gone() || !errors.As(err, &gone) {
 		t.Errorf("gone %v, append %v", b.Gone(), err)

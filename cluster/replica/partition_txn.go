@@ -5,32 +5,33 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/producer"
 )
 
-// Transactions on the side of the partition: see storage.TxnGuard for what the guard is about.
+// Transactions on the side of the partition: see producer.TxnGuard for what the guard is about.
 
 // TxnGuard returns how far the transactions of a producer have come in this leader's log.
 //
-// Errors: *NotLeaderError, *storage.OfflineError.
-func (p *Partition) TxnGuard(producer int64) (storage.TxnGuard, error) {
+// Errors: *NotLeaderError, *files.OfflineError.
+func (p *Partition) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	if err := p.role.Load().leading(); err != nil {
-		return storage.TxnGuard{}, err
+		return producer.TxnGuard{}, err
 	}
-	return p.log.TxnGuard(producer)
+	return p.log.TxnGuard(producerID)
 }
 
 // MarkerOptions is what the append of a transaction marker needs besides the marker.
 type MarkerOptions struct {
 	Epoch metadata.LeaderEpoch // of the leadership it is for; -1: any
-	Guard *storage.TxnGuard    // nil: nothing was asked
+	Guard *producer.TxnGuard   // nil: nothing was asked
 	Now   time.Time
 }
 
 // AppendMarker writes a control batch that ends a transaction, as leader. Like Append it does not wait: the end of the
 // transaction counts once the high watermark has passed the marker.
 //
-// Errors: those of Append, *storage.CoordinatorEpochError, *storage.TxnMovedError.
+// Errors: those of Append, *producer.CoordinatorEpochError, *producer.TxnChangedError.
 func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, error) {
 	r := p.role.Load()
 	if r.err == nil && o.Epoch >= 0 && r.meta.LeaderEpoch != o.Epoch {
@@ -40,7 +41,7 @@ func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, erro
 }
 
 // write appends to the log what b is.
-func (p *Partition) write(b batch.Batch, epoch int32, o AppendOptions) (storage.Appended, error) {
+func (p *Partition) write(b batch.Batch, epoch int32, o AppendOptions) (commitlog.Appended, error) {
 	switch {
 	case o.marker && o.Guard != nil:
 		return p.log.AppendMarkerGuarded(b, epoch, o.Now, *o.Guard)

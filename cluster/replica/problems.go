@@ -3,7 +3,8 @@ package replica
 import (
 	"errors"
 
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Problem is a replica on this broker with which something is not as it should be. One of the fields is set.
@@ -11,11 +12,11 @@ type Problem struct {
 	Topic     string
 	Partition int32
 
-	Damage   *storage.Damage // its bytes are not those that were written
-	Unopened error           // its log cannot be opened, for another reason than damage
-	Differs  *Difference     // nor the leader's
-	Ahead    *Difference     // it keeps committed records that its leader lacks
-	Held     *storage.Held   // it is not deleted or compacted although it should be
+	Damage   *commitlog.Damage   // its bytes are not those that were written
+	Unopened error               // its log cannot be opened, for another reason than damage
+	Differs  *Difference         // nor the leader's
+	Ahead    *Difference         // it keeps committed records that its leader lacks
+	Held     *commitlog.Blockage // it is not deleted or compacted although it should be
 }
 
 // Problems lists what is wrong with replicas on this broker.
@@ -47,16 +48,16 @@ func (p *Partition) problems() (all []Problem) {
 	if d := p.ahead.Load(); d != nil {
 		add(Problem{Ahead: d})
 	}
-	var damage *storage.CorruptError
+	var damage *files.CorruptError
 	switch err := p.role.Load().err; {
 	case p.log != nil && p.log.Damaged() != nil:
 		add(Problem{Damage: p.log.Damaged()})
 	case errors.As(err, &damage):
-		add(Problem{Damage: &storage.Damage{Err: err}})
+		add(Problem{Damage: &commitlog.Damage{Err: err}})
 	case p.log == nil && p.Offline():
 		add(Problem{Unopened: err})
-	case p.log != nil && err == nil && p.log.Held() != nil:
-		add(Problem{Held: p.log.Held()})
+	case p.log != nil && err == nil && p.log.Blockage() != nil:
+		add(Problem{Held: p.log.Blockage()})
 	}
 	return all
 }

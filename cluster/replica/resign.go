@@ -10,6 +10,8 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // resignInterval is how often the set checks for replicas that cannot be served or written.
@@ -108,7 +110,7 @@ func eligible(m *metadata.Partition, id metadata.BrokerID) bool {
 
 // isTransient reports whether err comes from a disk that is full or stalled, which ends without a restart.
 func isTransient(err error) bool {
-	return errors.As(err, new(*storage.FullError)) || errors.As(err, new(*storage.StallError)) ||
+	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError)) ||
 		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
@@ -120,7 +122,7 @@ func (p *Partition) isBroken() bool {
 
 // isDamaged tells that it is the log's bytes that are wrong, not the whole directory.
 func (p *Partition) isDamaged() bool {
-	var damage *storage.CorruptError
+	var damage *files.CorruptError
 	return errors.As(p.role.Load().err, &damage) || p.log != nil && p.log.Damaged() != nil
 }
 
@@ -128,7 +130,7 @@ func (p *Partition) isDamaged() bool {
 func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone() }
 
 // Damaged tells the set of damage that was found in a log: it is to be called by storage.DirsOptions.OnDamaged.
-func (s *Set) Damaged(*storage.Log, storage.Damage) { notify(s.broken) }
+func (s *Set) Damaged(*commitlog.Log, commitlog.Damage) { notify(s.broken) }
 
 // rebuild sets a damaged log aside and begins a new one, which the leader fills.
 func (s *Set) rebuild(ctx context.Context, p *Partition) error {
@@ -163,7 +165,7 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 
 func (p *Partition) openRequest() storage.OpenRequest {
 	return storage.OpenRequest{
-		TopicPartition: storage.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(), Config: p.Settings().Log,
+		TopicPartition: files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(), Config: p.Settings().Log,
 	}
 }
 

@@ -17,6 +17,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Subscription delivers images in order, several changes merged into one when the reader is slow. quorum.Subscription
@@ -48,7 +50,7 @@ type Options struct {
 	// LeaveISR leaves in-sync sets that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
 	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
-	SumOf func(context.Context, metadata.BrokerID, SumRequest) (storage.Sum, error)
+	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
 	// Writable refuses appends, with the error they are to fail with, while this broker may have been replaced as a leader
 	// without knowing it yet. It is asked at each append.
 	Writable func() error
@@ -77,7 +79,7 @@ type Set struct {
 	changes  *isrQueue
 	giveUp   func(context.Context, []controller.Partition) error
 	leaveISR func(context.Context, []controller.Partition) error
-	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (storage.Sum, error)
+	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
 	broken   chan struct{}        // a log cannot be served any more
 	applying struct{ sync.Mutex } // held while partitions come and go
 
@@ -99,7 +101,7 @@ func NewSet(o Options) *Set {
 	s.replicate(o)
 	s.coming.Store(metadata.Empty())
 	s.applied.Store(metadata.Empty())
-	s.dirs.OnOffline(func(_ string, err error, lost []storage.TopicPartition) { s.offline(err, lost) })
+	s.dirs.OnOffline(func(_ string, err error, lost []files.TopicPartition) { s.offline(err, lost) })
 	if o.Registry != nil {
 		o.Registry.MustRegister(newCollector(s))
 	}
@@ -274,7 +276,7 @@ func elsewhere(t *metadata.Topic, partition int32) error {
 func (s *Set) SetStraysAside() error {
 	s.applying.Lock() // a newer image may give the broker what would be set aside
 	defer s.applying.Unlock()
-	var strays []storage.TopicPartition
+	var strays []files.TopicPartition
 	im := s.Image()
 	for _, f := range s.dirs.Found() {
 		if metadata.IsKafkasOwn(f.Topic) {
@@ -292,7 +294,7 @@ func (s *Set) SetStraysAside() error {
 
 // Synced tells the set that a log was synced: waits with karst.durability=fsync may end. It is to be called by
 // storage.DirsOptions.OnSynced.
-func (s *Set) Synced(l *storage.Log) {
+func (s *Set) Synced(l *commitlog.Log) {
 	tp := l.TopicPartition()
 	if t, ok := s.byName.get(tp.Topic); ok {
 		if p := t.partition(tp.Partition); p != nil && p.log == l {
@@ -302,7 +304,7 @@ func (s *Set) Synced(l *storage.Log) {
 }
 
 // offline takes the given partitions offline: their directory failed.
-func (s *Set) offline(err error, lost []storage.TopicPartition) {
+func (s *Set) offline(err error, lost []files.TopicPartition) {
 	for _, tp := range lost {
 		if t, ok := s.byName.get(tp.Topic); ok {
 			if p := t.partition(tp.Partition); p != nil {

@@ -8,6 +8,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Recover opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers,
@@ -19,12 +21,12 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 		for i := range t.Partitions {
 			if slices.Contains(t.Partitions[i].Replicas, s.self) {
 				requests = append(requests, storage.OpenRequest{
-					TopicPartition: storage.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID, Config: settings().Log,
+					TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID, Config: settings().Log,
 				})
 			}
 		}
 	}
-	return s.dirs.OpenAll(ctx, requests, func(storage.TopicPartition, *storage.Log, error) {})
+	return s.dirs.OpenAll(ctx, requests, func(files.TopicPartition, *commitlog.Log, error) {})
 }
 
 // Apply brings the set to the state of im, which delta leads to. The first call ignores delta and opens everything that
@@ -140,7 +142,7 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 			continue
 		}
 		opens = append(opens, storage.OpenRequest{
-			TopicPartition: storage.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
+			TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
 			Config: here.settings.Load().Log, New: !first && (i >= old || !slices.Contains(c.Before.Partitions[i].Replicas, s.self)),
 		})
 	}
@@ -153,7 +155,7 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 	if len(requests) == 0 {
 		return nil
 	}
-	return s.dirs.OpenAll(ctx, requests, func(tp storage.TopicPartition, log *storage.Log, err error) {
+	return s.dirs.OpenAll(ctx, requests, func(tp files.TopicPartition, log *commitlog.Log, err error) {
 		t, ok := s.byName.get(tp.Topic)
 		if !ok {
 			return
@@ -204,7 +206,7 @@ func (s *Set) leave(t *topic, index int32, m metadata.Partition) {
 func (s *Set) end(p *Partition, why error) {
 	p.fail(why)
 	s.fetchers.drop(p)
-	tp := storage.TopicPartition{Topic: p.Topic(), Partition: p.Index()}
+	tp := files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}
 	if err := s.dirs.Delete(tp); err != nil {
 		s.logger.Error("cannot delete partition", "topic", tp.Topic, "partition", tp.Partition, "err", err)
 	}

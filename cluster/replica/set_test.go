@@ -17,6 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // site is a Set over a disk in memory, with an image that the test changes.
@@ -40,7 +42,7 @@ func (s *site) start() {
 	s.t.Helper()
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
 		FS: s.fs, Paths: []string{"/log"}, ClusterID: "c", NodeID: 1, BootID: func() string { return "boot" },
-		OnSynced: func(l *storage.Log, _ int64) { s.Synced(l) },
+		OnSynced: func(l *commitlog.Log, _ int64) { s.Synced(l) },
 	})
 	if err != nil {
 		s.t.Fatal(err)
@@ -289,7 +291,7 @@ func TestFailedDirectoryTakesItsPartitionsOffline(t *testing.T) {
 	if err := p.log.Sync(); err == nil {
 		t.Fatal("the sync did not fail")
 	}
-	var off *storage.OfflineError
+	var off *files.OfflineError
 	if done.calls.Load() != 1 || !errors.As(done.err, &off) {
 		t.Errorf("the wait was told %d times, %v", done.calls.Load(), done.err)
 	}

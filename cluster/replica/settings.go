@@ -8,14 +8,14 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // Settings is a topic's configuration as it is in force: parsed once, shared by all its partitions, never changed but
 // replaced.
 type Settings struct {
 	Topic config.TopicConfig
-	Log   storage.Config
+	Log   commitlog.Config
 	Rules batch.Rules // what an appended batch must obey; Now is to be set on a copy
 
 	leaderThrottled, followerThrottled throttled
@@ -100,12 +100,12 @@ func (s *Set) resettle(im *metadata.Image, t *topic) {
 	}
 }
 
-func logConfig(c *config.TopicConfig, producerExpiry time.Duration) storage.Config {
+func logConfig(c *config.TopicConfig, producerExpiry time.Duration) commitlog.Config {
 	flush := c.Flush.Messages
 	if flush == math.MaxInt64 {
 		flush = 0
 	}
-	return storage.Config{
+	return commitlog.Config{
 		SegmentBytes:       c.Segment.Bytes,
 		SegmentIndexBytes:  c.Segment.IndexBytes,
 		IndexIntervalBytes: c.Segment.IndexIntervalBytes,

@@ -19,7 +19,7 @@ type CommitWait struct {
 }
 
 // Committer learns how a CommitWait ended: nil when the records are committed, *NotLeaderError when the leadership they
-// were appended in is over, *storage.OfflineError, or *ShrunkAfterAppendError. It is called exactly once, without a lock held,
+// were appended in is over, *files.OfflineError, or *ShrunkAfterAppendError. It is called exactly once, without a lock held,
 // on the goroutine that moved the high watermark, and must not block.
 type Committer interface {
 	Committed(w *CommitWait, err error)

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // loadAgain is how long after a failed load the next one starts.
@@ -146,7 +146,7 @@ func (l *loader) run(ctx context.Context, start, end int64) error {
 		res, err := part.Read(replica.ReadRequest{
 			From: from, MaxBytes: l.shard.c.conf.LoadBufferBytes, WholeFirst: true, CurrentEpoch: l.shard.epoch, FetchedEpoch: -1,
 		})
-		var outside *storage.OffsetRangeError
+		var outside *commitlog.OffsetRangeError
 		if errors.As(err, &outside) && outside.Start > from {
 			from = outside.Start // what was there is superseded or deleted
 			continue

@@ -15,6 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // limit is for machines that do something else.
@@ -52,7 +54,7 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	var err error
 	r.dirs, err = storage.OpenDirs(storage.DirsOptions{
 		FS: vfs.NewMem(1), Paths: []string{"/log"}, ClusterID: "c", NodeID: 1, BootID: func() string { return "boot" },
-		OnSynced: func(l *storage.Log, _ int64) { r.set.Synced(l) },
+		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -140,8 +142,8 @@ func (r *rig) topic(name string, partitions int, configs map[string]string) uuid
 }
 
 // log is the log of the offsets topic.
-func (r *rig) log() *storage.Log {
-	l, ok := r.dirs.Get(storage.TopicPartition{Topic: Topic})
+func (r *rig) log() *commitlog.Log {
+	l, ok := r.dirs.Get(files.TopicPartition{Topic: Topic})
 	if !ok {
 		r.t.Fatal("no log")
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/mutant"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // shard is the groups of one partition of __consumer_offsets in one leadership of this broker.
@@ -117,7 +117,7 @@ func (s *shard) readyLocked() error {
 }
 
 // call decides on a request. guard is that of a commit in a transaction.
-func (s *shard) call(id string, r group.Request, guard *storage.TxnGuard, done Done) error {
+func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done Done) error {
 	now := s.c.now()
 	s.mu.Lock()
 	if err := s.readyLocked(); err != nil {

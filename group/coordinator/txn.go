@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Offsets inside of transactions. They are written like others, but in batches of the producer, and wait in their groups
@@ -21,8 +21,8 @@ import (
 // txnWrite is what a write has that belongs to a transaction.
 type txnWrite struct {
 	producer group.Producer
-	guard    *storage.TxnGuard // of a commit: taken before the coordinator of transactions was asked
-	mark     *mark             // nil: a commit
+	guard    *producer.TxnGuard // of a commit: taken before the coordinator of transactions was asked
+	mark     *mark              // nil: a commit
 }
 
 // mark is a marker on its way.
@@ -72,21 +72,21 @@ func (c *Coordinator) TxnPartition(id string) (metadata.TxnPartition, error) {
 
 // TxnGuard tells how far the transactions of a producer have come in the partition of a group. It is taken before the
 // coordinator of transactions is asked, and handed to CallInTxn.
-func (c *Coordinator) TxnGuard(id string, producer int64) (storage.TxnGuard, error) {
+func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, error) {
 	s, err := c.shardOf(id)
 	if err != nil {
-		return storage.TxnGuard{}, err
+		return producer.TxnGuard{}, err
 	}
-	g, err := s.part.TxnGuard(producer)
+	g, err := s.part.TxnGuard(producerID)
 	if err != nil {
-		return storage.TxnGuard{}, translate(err)
+		return producer.TxnGuard{}, translate(err)
 	}
 	return g, nil
 }
 
-// CallInTxn is Call for a commit inside of a transaction. Further errors: *storage.TxnMovedError (the transaction is not the
-// one that was asked about), *storage.ProducerEpochError.
-func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard storage.TxnGuard, done Done) {
+// CallInTxn is Call for a commit inside of a transaction. Further errors: *producer.TxnChangedError (the transaction is not the
+// one that was asked about), *producer.EpochError.
+func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.TxnGuard, done Done) {
 	s, err := c.shardOf(id)
 	if err == nil {
 		err = s.call(id, r, &guard, done)
@@ -188,5 +188,5 @@ func (s *shard) overdueLocked(out outbox, now group.Now, w *write, err error) ou
 
 // inTxn tells what a transactional producer must hear as it is.
 func inTxn(err error) bool {
-	return errors.As(err, new(*storage.TxnMovedError)) || errors.As(err, new(*storage.ProducerEpochError))
+	return errors.As(err, new(*producer.TxnChangedError)) || errors.As(err, new(*producer.EpochError))
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/check"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // clientHost is the host of the first client; the others follow.
@@ -108,8 +108,8 @@ func (c *client) request(n *node, timeout time.Duration, do func(reply func(func
 	})
 }
 
-// producer writes to its partitions until it is told to stop.
-type producer struct {
+// producerClient writes to its partitions until it is told to stop.
+type producerClient struct {
 	*client
 	acks       int8
 	idempotent bool
@@ -121,7 +121,7 @@ type producer struct {
 
 // stream is a producer's records for one partition, in order.
 type stream struct {
-	p       *producer
+	p       *producerClient
 	part    part
 	id      int64 // of the producer; -1 without idempotence
 	next    int32 // sequence
@@ -139,8 +139,8 @@ type sending struct {
 	created time.Duration
 }
 
-func newProducer(w *World, parts []part) *producer {
-	p := &producer{client: newClient(w), acks: -1, idempotent: true, inFlight: 1 + w.rng.IntN(5), pace: w.between(5*time.Millisecond, 60*time.Millisecond)}
+func newProducer(w *World, parts []part) *producerClient {
+	p := &producerClient{client: newClient(w), acks: -1, idempotent: true, inFlight: 1 + w.rng.IntN(5), pace: w.between(5*time.Millisecond, 60*time.Millisecond)}
 	switch w.rng.IntN(6) {
 	case 0:
 		p.acks, p.idempotent = 1, false
@@ -161,7 +161,7 @@ func newProducer(w *World, parts []part) *producer {
 	return p
 }
 
-func (p *producer) add(x part) {
+func (p *producerClient) add(x part) {
 	s := &stream{p: p, part: x, id: -1}
 	s.renew()
 	p.streams = append(p.streams, s)
@@ -176,7 +176,7 @@ func (s *stream) renew() {
 	s.next = 0
 }
 
-func (p *producer) run() {
+func (p *producerClient) run() {
 	if p.stopped {
 		return
 	}
@@ -299,7 +299,7 @@ func (s *stream) build(x *sending) batch.Batch {
 
 // answered follows the rules of real clients: what may be tried again is, for a while, with the same sequence.
 func (s *stream) answered(x *sending, offset int64, err error) {
-	var gap *storage.OutOfOrderSequenceError
+	var gap *producer.OutOfOrderSequenceError
 	first := len(s.queue) > 0 && s.queue[0] == x
 	switch {
 	case err == nil:

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // damage kills all brokers and damages one replica of a partition whose three or more replicas are in sync. Nothing that
@@ -131,7 +131,7 @@ func (n *node) examine(p part, start int64, sound []byte) {
 		return
 	}
 	r, err := n.openLog(p, true)
-	if errors.As(err, new(*storage.CorruptError)) {
+	if errors.As(err, new(*files.CorruptError)) {
 		n.w.logf("broker %d: %v", n.id, err)
 		n.kept.unservable[p], n.kept.doubts = true, true
 		return
@@ -178,7 +178,7 @@ func (n *node) refuseWrites() {
 	if n.w.chance(0.5) {
 		n.full.Store(true)
 	} else {
-		n.diskStall.Store(&storage.StallError{Dir: logDir})
+		n.diskStall.Store(&files.StallError{Dir: logDir})
 	}
 	n.w.after(n.w.between(100*time.Millisecond, 3*time.Second), func() {
 		n.full.Store(false)
@@ -189,7 +189,7 @@ func (n *node) refuseWrites() {
 func (n *node) cannotWrite() bool { return n.full.Load() || n.diskStall.Load() != nil }
 
 func isRefusal(err error) bool {
-	return errors.As(err, new(*storage.FullError)) || errors.As(err, new(*storage.StallError))
+	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError))
 }
 
 // resign gives up the places of replicas that cannot be served or written, and copies damaged ones from their leaders.

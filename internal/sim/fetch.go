@@ -5,7 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // parkedFetch waits at a leader for something new.
@@ -133,7 +133,7 @@ func (r *replica) do(a partition.Action, p []byte) {
 	switch a.Kind {
 	case partition.Append:
 		if len(p) > 0 {
-			if _, err = r.log.CopyIn(epoch, p); err == nil {
+			if _, err = r.log.AppendAsFollower(epoch, p); err == nil {
 				r.forget() // it may have begun anew
 				err = r.remember(p)
 				r.requestSync()
@@ -149,16 +149,16 @@ func (r *replica) do(a partition.Action, p []byte) {
 	case partition.Truncate:
 		r.n.w.logf("%s cuts its log from %d to %d", r, r.log.End(), a.To)
 		r.n.w.checkCut(r, a.To)
-		err = r.log.TruncateIn(epoch, a.To)
+		err = r.log.TruncateTo(epoch, a.To)
 		r.forget()
 	case partition.Restart:
 		r.n.w.logf("%s begins anew at %d", r, a.To)
-		if err = r.log.TruncateAllIn(epoch, a.To); err == nil {
+		if err = r.log.TruncateFully(epoch, a.To); err == nil {
 			r.base, r.recs = a.To, nil
 		}
 	}
-	var stale *storage.StaleEpochError
-	var gap *storage.ContinuityError
+	var stale *commitlog.StaleEpochError
+	var gap *commitlog.ContinuityError
 	if errors.As(err, &stale) || errors.As(err, &gap) || isRefusal(err) {
 		return
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // node is a machine with a broker on it. What a crash takes stands in life and below, the rest stays.
@@ -24,7 +25,7 @@ type node struct {
 	skew time.Duration
 
 	full      atomic.Bool
-	diskStall atomic.Pointer[storage.StallError]
+	diskStall atomic.Pointer[files.StallError]
 
 	voter  bool // a member of the quorum; its log outlives everything but the disk
 	stored int  // entries in it
@@ -46,7 +47,7 @@ type node struct {
 
 	incarnation uuid.UUID
 	confirmed   bool // the image had this incarnation, not fenced
-	cache       *storage.FileCache
+	cache       *commitlog.FileCache
 	replicas    map[part]*replica
 	brain       *brain
 }
@@ -160,7 +161,7 @@ func (n *node) start() {
 	n.raftTerm, n.raftLeader, n.leadTerm, n.leads = 0, nil, 0, false
 	n.waiters = map[uint64]func([]error, error){}
 	n.incarnation, n.confirmed = n.w.newID(), false
-	n.cache = storage.NewFileCache(64)
+	n.cache = commitlog.NewFileCache(64)
 	n.replicas = map[part]*replica{}
 	n.brain = nil
 	n.w.logf("broker %d starts", n.id)
@@ -218,7 +219,7 @@ func (n *node) wipe() {
 // look recovers what the end of the process left on the disk. Without sameBoot, unsynced pages may be missing.
 func (n *node) look(sameBoot bool) {
 	n.left = map[part]remnant{}
-	n.cache = storage.NewFileCache(64)
+	n.cache = commitlog.NewFileCache(64)
 	for _, p := range n.w.parts {
 		if _, err := n.disk.Stat(n.dirOf(p)); err != nil || n.kept.unservable[p] {
 			continue

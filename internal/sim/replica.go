@@ -9,14 +9,14 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // replica is the shell around a partition's machines on one node: what package replica is in the product.
 type replica struct {
 	n    *node
 	part part
-	log  *storage.Log
+	log  *commitlog.Log
 	base int64 // offset of recs[0]
 	recs []rec // what the log holds, as far as the simulator knows
 	// checked is up to where records were found to be the committed ones.
@@ -58,8 +58,8 @@ var (
 )
 
 // logConfig has small segments, so that rolls, indexes and cuts across segments are common.
-func logConfig() storage.Config {
-	c := storage.DefaultConfig()
+func logConfig() commitlog.Config {
+	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge, c.SegmentAge = 4096, 256, -1, 0
 	return c
 }
@@ -74,17 +74,17 @@ func (n *node) openReplica(p part, sameBoot bool) (*replica, error) {
 
 // openLog opens a log as storage.Dirs does.
 func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
-	lower := func(_ *storage.Log, to int64) error {
+	lower := func(_ *commitlog.Log, to int64) error {
 		at := n.kept.points[p]
 		at.recovery, at.hw = min(at.recovery, to), min(at.hw, to)
 		n.kept.points[p] = at
 		return nil
 	}
 	at := n.kept.points[p]
-	l, err := storage.Open(storage.Options{
+	l, err := commitlog.Open(commitlog.Options{
 		FS: n.disk, Dir: n.dirOf(p), Topic: p.name, Partition: p.index, TopicID: p.topic, Config: logConfig(),
 		RecoveryPoint: at.recovery, HighWatermark: at.hw, LogStart: at.start, SameBoot: sameBoot, Tracked: true,
-		Cache: n.cache, Full: &n.full, Stalled: &n.diskStall, Wall: n.wall, BeforeCut: lower,
+		Cache: n.cache, Full: &n.full, Stalled: &n.diskStall, Wall: n.wall, BeforeTruncate: lower,
 		OnDoubt: func(string) error { n.kept.doubts = true; return nil },
 		Offline: func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
 	})
@@ -116,7 +116,7 @@ func (r *replica) readBack() error {
 func (r *replica) read(from, before int64, maxBytes int) ([]byte, error) {
 	var out []byte
 	for from < min(before, r.log.End()) && len(out) < maxBytes {
-		s, err := r.log.Read(storage.ReadOptions{From: from, Before: before, MaxBytes: maxBytes - len(out), WholeFirst: len(out) == 0})
+		s, err := r.log.Read(commitlog.ReadOptions{From: from, Before: before, MaxBytes: maxBytes - len(out), WholeFirst: len(out) == 0})
 		if err != nil {
 			return out, err
 		}
@@ -377,7 +377,7 @@ func (r *replica) sync() {
 	if err := r.log.Sync(); err != nil {
 		r.n.w.fail("%s: sync: %v", r, err)
 	}
-	at := checkpoint{recovery: r.log.RecoveryPoint(), hw: r.log.HighWatermark(), start: r.log.Start()}
+	at := checkpoint{recovery: r.log.SyncedEnd(), hw: r.log.HighWatermark(), start: r.log.Start()}
 	if r.n.w.chance(0.5) { // written less often than logs are synced
 		at.hw = r.n.kept.points[r.part].hw
 	}

@@ -274,13 +274,13 @@ func (w *World) settleDown() {
 		return
 	}
 	before := w.ackCount
-	hasSafe := slices.ContainsFunc(w.producers, func(p *producer) bool { return p.acks == -1 })
+	hasSafe := slices.ContainsFunc(w.producers, func(p *producerClient) bool { return p.acks == -1 })
 	w.await(20*time.Second, "an acknowledged record", func() bool { return w.ackCount > before || !hasSafe })
 	for _, p := range w.producers {
 		p.stopped = true
 	}
 	w.await(60*time.Second, "answers to all producers", func() bool {
-		return !slices.ContainsFunc(w.producers, func(p *producer) bool {
+		return !slices.ContainsFunc(w.producers, func(p *producerClient) bool {
 			return slices.ContainsFunc(p.streams, func(s *stream) bool { return len(s.queue) > 0 })
 		})
 	})

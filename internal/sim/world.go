@@ -32,7 +32,7 @@ type World struct {
 	nodes     []*node
 	net       *network
 	raft      *raft
-	producers []*producer
+	producers []*producerClient
 	consumers []*consumer
 	recorder  *check.Recorder
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // maxProblems is how many logs are named in one answer.
@@ -55,15 +55,15 @@ func describeProblem(t replica.Problem) private.Log {
 	return out
 }
 
-func heldBy(h *storage.Held) string {
+func heldBy(h *commitlog.Blockage) string {
 	switch h.Reason {
-	case storage.HeldByTimestamps:
+	case commitlog.BlockedByTimestamps:
 		return "records have timestamps that lay ahead of the time at which they were written"
-	case storage.HeldByReplicas:
+	case commitlog.BlockedByReplicas:
 		return "replicas in sync do not have it yet"
-	case storage.HeldByTransaction:
+	case commitlog.BlockedByTransaction:
 		return "a transaction that began there was not ended"
-	case storage.HeldByFailure:
+	case commitlog.BlockedByFailure:
 		return "compaction fails: " + h.Err.Error()
 	}
 	return string(h.Reason)

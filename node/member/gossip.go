@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/node/settings"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // openForming reads what the data remembers, and starts gossip.
@@ -86,7 +86,7 @@ func gossipID(r forming.Record, w forming.JoinOptions) metadata.BrokerID {
 // clusterIDWanted is the id for a new cluster: that of formatted or imported log directories, else karst.cluster.id, else zero.
 func (m *Member) clusterIDWanted() (uuid.UUID, error) {
 	for _, dir := range m.o.Config.LogDirs {
-		m, _ := storage.ReadMetaProperties(m.o.FS, dir) // opening the directories reports damage
+		m, _ := files.ReadMetaProperties(m.o.FS, dir) // opening the directories reports damage
 		if id, err := uuid.Parse(m.ClusterID); err == nil {
 			return id, nil
 		}

@@ -8,18 +8,18 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // Checksum asks a leader for the sum of a range, for comparison.
-func (c Client) Checksum(ctx context.Context, leader metadata.BrokerID, q replica.SumRequest) (storage.Sum, error) {
+func (c Client) Checksum(ctx context.Context, leader metadata.BrokerID, q replica.SumRequest) (commitlog.Sum, error) {
 	a, err := private.Checksum.Call(ctx, peer{c.Link, leader}, private.ChecksumRequest{
 		TopicID: q.TopicID.String(), Partition: q.Partition, Epoch: int32(q.Epoch), From: q.From, To: q.To,
 	})
 	if err == nil {
 		err = a.Err()
 	}
-	return storage.Sum{From: a.From, To: a.To, CRC: a.CRC, Whole: a.Whole}, err
+	return commitlog.Sum{From: a.From, To: a.To, CRC: a.CRC, Whole: a.Whole}, err
 }
 
 // serveChecksum answers other brokers for partitions that are led here.

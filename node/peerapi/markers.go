@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
@@ -38,7 +38,7 @@ func (c Client) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordin
 		switch outcome {
 		case marked:
 		case notMyMarkers:
-			errs[i] = &storage.CoordinatorEpochError{}
+			errs[i] = &producer.CoordinatorEpochError{}
 		default:
 			errs[i] = txncoordinator.ErrNotAvailable
 		}
@@ -61,7 +61,7 @@ func (s *Server) serveMarks(c *protocol.Call, q *wire.PbMarks) {
 		for i, err := range errs {
 			switch {
 			case err == nil:
-			case errors.As(err, new(*storage.CoordinatorEpochError)):
+			case errors.As(err, new(*producer.CoordinatorEpochError)):
 				a.Outcomes[i] = notMyMarkers
 			default:
 				a.Outcomes[i] = notMarked

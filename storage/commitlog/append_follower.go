@@ -8,18 +8,18 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// CopyIn appends batches from the leader of epoch and keeps their offsets and epochs. They must continue the log; gaps
+// AppendAsFollower appends batches from the leader of epoch and keeps their offsets and epochs. They must continue the log; gaps
 // from compaction are accepted. An incomplete last batch is ignored. Batches appended before an error stay, and end is
 // always the log end offset.
 //
 // Errors: *batch.CorruptError for a damaged batch; *ContinuityError for a late or repeated response; *StaleEpochError if a
 // batch's epoch is below the log's last or above epoch, or SetEpoch has announced a newer one; disk errors as in Append.
-func (l *Log) CopyIn(epoch int32, p []byte) (end int64, err error) {
+func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	if err := l.readyToWrite(); err != nil {
 		return l.end.Load(), err
 	}
 	if base, inside := l.writer.startsInside(p); inside {
-		if err := l.TruncateAllIn(epoch, base); err != nil {
+		if err := l.TruncateFully(epoch, base); err != nil {
 			return l.end.Load(), err
 		}
 	}

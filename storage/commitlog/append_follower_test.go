@@ -11,7 +11,7 @@ import (
 // What a follower is about to do in an old leadership must not happen to the log of a later one, which may be its own.
 func TestFollowersOfAnOldLeadershipChangeNothing(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	if _, err := l.CopyIn(3, fixture.Spec{At: 0, Leader: 3}.Build()); err != nil {
+	if _, err := l.AppendAsFollower(3, fixture.Spec{At: 0, Leader: 3}.Build()); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.SetEpoch(4); err != nil {
@@ -19,15 +19,15 @@ func TestFollowersOfAnOldLeadershipChangeNothing(t *testing.T) {
 	}
 	end := l.End()
 	for name, f := range map[string]func() error{
-		"copy":     func() error { _, err := l.CopyIn(3, fixture.Spec{At: end, Leader: 3}.Build()); return err },
-		"truncate": func() error { return l.TruncateIn(3, 0) },
-		"restart":  func() error { return l.TruncateAllIn(3, 100) },
+		"copy":     func() error { _, err := l.AppendAsFollower(3, fixture.Spec{At: end, Leader: 3}.Build()); return err },
+		"truncate": func() error { return l.TruncateTo(3, 0) },
+		"restart":  func() error { return l.TruncateFully(3, 100) },
 	} {
 		if err := f(); !errors.As(err, new(*StaleEpochError)) || l.End() != end {
 			t.Errorf("%s: %v, log end %d of %d", name, err, l.End(), end)
 		}
 	}
-	if err := l.TruncateIn(4, 0); err != nil || l.End() != 0 {
+	if err := l.TruncateTo(4, 0); err != nil || l.End() != 0 {
 		t.Errorf("in its own leadership: %v, log end %d", err, l.End())
 	}
 }
@@ -40,7 +40,7 @@ func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
 	}
 	var at int64
 	for _, epoch := range []int32{5, 5, 6} {
-		end, err := l.CopyIn(7, fixture.Spec{At: at, Leader: epoch}.Build())
+		end, err := l.AppendAsFollower(7, fixture.Spec{At: at, Leader: epoch}.Build())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,11 +57,11 @@ func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
 // The leader's log start may lie inside a batch. A follower that begins there is sent all of the batch.
 func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	if err := l.TruncateAllIn(fixture.AnyEpoch, 22); err != nil {
+	if err := l.TruncateFully(fixture.AnyEpoch, 22); err != nil {
 		t.Fatal(err)
 	}
 	p := append(fixture.Spec{At: 20, N: 4}.Build(), fixture.Spec{At: 24}.Build()...)
-	if end, err := l.CopyIn(0, p); err != nil || end != 25 || l.Start() != 20 {
+	if end, err := l.AppendAsFollower(0, p); err != nil || end != 25 || l.Start() != 20 {
 		t.Fatalf("log %d to %d, %v", l.Start(), end, err)
 	}
 	l.SetHighWatermark(25)
@@ -72,7 +72,7 @@ func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
 		t.Errorf("batches at %v", got)
 	}
 	// With something in the log it is a late answer.
-	if _, err := l.CopyIn(0, fixture.Spec{At: 23, N: 4}.Build()); !errors.As(err, new(*ContinuityError)) {
+	if _, err := l.AppendAsFollower(0, fixture.Spec{At: 23, N: 4}.Build()); !errors.As(err, new(*ContinuityError)) {
 		t.Errorf("a batch that overlaps the end: %v", err)
 	}
 }
@@ -107,15 +107,15 @@ func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
 // (KAFKA-18723).
 func TestFollowersTakeNothingFromALaterLeadership(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	end, err := l.CopyIn(5, fixture.Spec{At: 0, Leader: 5}.Build())
+	end, err := l.AppendAsFollower(5, fixture.Spec{At: 0, Leader: 5}.Build())
 	if err != nil {
 		t.Fatal(err)
 	}
 	p := append(fixture.Spec{At: end, Leader: 5}.Build(), fixture.Spec{At: end + 1, Leader: 6}.Build()...)
-	if _, err := l.CopyIn(5, p); !errors.As(err, new(*StaleEpochError)) || l.End() != end || l.LastEpoch() != 5 {
+	if _, err := l.AppendAsFollower(5, p); !errors.As(err, new(*StaleEpochError)) || l.End() != end || l.LastEpoch() != 5 {
 		t.Errorf("%v, log end %d of %d, last epoch %d", err, l.End(), end, l.LastEpoch())
 	}
-	if _, err := l.CopyIn(6, p); err != nil || l.LastEpoch() != 6 {
+	if _, err := l.AppendAsFollower(6, p); err != nil || l.LastEpoch() != 6 {
 		t.Errorf("in its own leadership: %v, last epoch %d", err, l.LastEpoch())
 	}
 }

@@ -35,7 +35,7 @@ func BenchmarkAppend(b *testing.B) {
 					}
 					if l.Size() > 1<<30 { // keep the temporary directory small
 						b.StopTimer()
-						if err := l.TruncateAllIn(fixture.AnyEpoch, l.End()); err != nil {
+						if err := l.TruncateFully(fixture.AnyEpoch, l.End()); err != nil {
 							b.Fatal(err)
 						}
 						b.StartTimer()

@@ -24,7 +24,7 @@ type Compactor struct {
 // Compactor returns the log's compactor.
 func (l *Log) Compactor() *Compactor { return &l.compactor }
 
-// SetFailure records why compaction fails, for Log.Held to report. nil clears it.
+// SetFailure records why compaction fails, for Log.Blockage to report. nil clears it.
 func (cp *Compactor) SetFailure(err error) {
 	if err == nil {
 		cp.failure.Store(nil)

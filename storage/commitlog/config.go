@@ -125,9 +125,9 @@ type Options struct {
 
 	// OnSynced is called, without locks, after a sync, with the end that is now on disk.
 	OnSynced func(l *Log, end int64)
-	// BeforeCut is called before the log's end is moved down to a smaller offset. The recorded recovery point and high
-	// watermark must not lie above it when BeforeCut returns; an error keeps the log as it is.
-	BeforeCut func(l *Log, to int64) error
+	// BeforeTruncate is called before the log's end is moved down to a smaller offset. The recorded recovery point and high
+	// watermark must not lie above it when BeforeTruncate returns; an error keeps the log as it is.
+	BeforeTruncate func(l *Log, to int64) error
 	// OnDoubt is called when recovery finds signs of lost records that are not proof of damage. It is called before
 	// recovery removes these signs; an error fails Open.
 	OnDoubt func(reason string) error

@@ -74,7 +74,7 @@ func (h *history) mark(l *Log, commit bool) error {
 
 // cut cuts a log and its history.
 func (h *history) cut(l *Log, to int64) error {
-	if err := l.TruncateIn(fixture.AnyEpoch, to); err != nil {
+	if err := l.TruncateTo(fixture.AnyEpoch, to); err != nil {
 		return err
 	}
 	h.batches = slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= to })
@@ -440,7 +440,7 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 
 // beforeTruncate keeps the recovery point on record below a cut, as the owner of the directory does.
 func (h *history) beforeCut(o *Options) {
-	o.BeforeCut = func(_ *Log, to int64) error {
+	o.BeforeTruncate = func(_ *Log, to int64) error {
 		h.point, h.synced = min(h.point, to), min(h.synced, to)
 		return nil
 	}

@@ -265,10 +265,10 @@ func TestEndOfEpoch(t *testing.T) {
 	if err := l.SetEpoch(4); err == nil {
 		t.Error("older leadership")
 	}
-	if err := l.TruncateIn(fixture.AnyEpoch, 20); err != nil { // cuts no batch
+	if err := l.TruncateTo(fixture.AnyEpoch, 20); err != nil { // cuts no batch
 		t.Fatal(err)
 	}
-	if err := l.TruncateIn(fixture.AnyEpoch, 10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
+	if err := l.TruncateTo(fixture.AnyEpoch, 10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
 		t.Errorf("after the cut: %+v %+v %v", l.EndOf(3), l.EndOf(1), err)
 	}
 }

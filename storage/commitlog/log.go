@@ -58,9 +58,6 @@ func (l *Log) End() int64 { return l.end.Load() }
 // SyncedEnd is the end of the synced records. It is also the recovery point, from which the log is read after a crash.
 func (l *Log) SyncedEnd() int64 { return l.synced.Load() }
 
-// RecoveryPoint is the offset from which the log has to be read after a crash.
-func (l *Log) RecoveryPoint() int64 { return l.synced.Load() }
-
 // HighWatermark is one past the last offset that every in-sync replica has, as far as this one knows.
 func (l *Log) HighWatermark() int64 { return l.hw.Load() }
 

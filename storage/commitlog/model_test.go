@@ -87,7 +87,7 @@ func (x *logMachine) CopyBatches(t *rapid.T) {
 		bs, p, at = append(bs, b), append(p, b...), b.NextOffset()
 	}
 	p = append(p, bs[0][:rapid.IntRange(0, 60).Draw(t, "rest")]...)
-	end, err := x.log.CopyIn(fixture.AnyEpoch, p)
+	end, err := x.log.AppendAsFollower(fixture.AnyEpoch, p)
 	if err != nil || end != at {
 		t.Fatalf("copy: %d, %v; want %d", end, err, at)
 	}
@@ -96,7 +96,7 @@ func (x *logMachine) CopyBatches(t *rapid.T) {
 
 func (x *logMachine) Truncate(t *rapid.T) {
 	to := rapid.Int64Range(x.m.start, x.m.end+1).Draw(t, "to")
-	if err := x.log.TruncateIn(fixture.AnyEpoch, to); err != nil {
+	if err := x.log.TruncateTo(fixture.AnyEpoch, to); err != nil {
 		t.Fatalf("truncate: %v", err)
 	}
 	if to < x.m.end {
@@ -157,7 +157,7 @@ func (x *logMachine) TruncateAll(t *rapid.T) {
 		t.Skip()
 	}
 	to := rapid.Int64Range(0, x.m.end+10).Draw(t, "to")
-	if err := x.log.TruncateAllIn(fixture.AnyEpoch, to); err != nil {
+	if err := x.log.TruncateFully(fixture.AnyEpoch, to); err != nil {
 		t.Fatalf("truncate all: %v", err)
 	}
 	x.m = model{first: to, start: to, end: to, hw: to, epoch: x.m.epoch}
@@ -218,11 +218,11 @@ func TestLateCopyOfAnOldAnswerChangesNothing(t *testing.T) {
 		if i == 0 {
 			first = slices.Clone(b)
 		}
-		if _, err := l.CopyIn(fixture.AnyEpoch, b); err != nil {
+		if _, err := l.AppendAsFollower(fixture.AnyEpoch, b); err != nil {
 			t.Fatal(err)
 		}
 	}
-	end, err := l.CopyIn(fixture.AnyEpoch, first)
+	end, err := l.AppendAsFollower(fixture.AnyEpoch, first)
 	if !errors.As(err, new(*ContinuityError)) || end != 20 || l.End() != 20 {
 		t.Fatalf("end %d, %v", end, err)
 	}
@@ -233,13 +233,13 @@ func TestCopyRefusesDamageAndOldEpochs(t *testing.T) {
 	good := fixture.Spec{Leader: 5}.Build()
 	bad := fixture.Spec{At: 1, Leader: 5, Size: 10}.Build()
 	bad[len(bad)-3] ^= 1
-	if _, err := l.CopyIn(fixture.AnyEpoch, append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
+	if _, err := l.AppendAsFollower(fixture.AnyEpoch, append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
 		t.Fatalf("damaged: %v, end %d", err, l.End())
 	}
-	if _, err := l.CopyIn(fixture.AnyEpoch, good); err != nil {
+	if _, err := l.AppendAsFollower(fixture.AnyEpoch, good); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: 1, Leader: 4}.Build()); !errors.As(err, new(*StaleEpochError)) {
+	if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 1, Leader: 4}.Build()); !errors.As(err, new(*StaleEpochError)) {
 		t.Fatalf("older epoch: %v", err)
 	}
 }
@@ -252,7 +252,7 @@ func TestOffsetsFarApartGoToAnotherSegment(t *testing.T) {
 	l := openTest(t, mem, compact)
 	want := []int64{0, far, far + 1<<31}
 	for _, at := range want {
-		if _, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: at}.Build()); err != nil {
+		if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: at}.Build()); err != nil {
 			t.Fatal(err)
 		}
 	}

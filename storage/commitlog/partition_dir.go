@@ -40,7 +40,7 @@ func newPartitionDir(l *Log, o *Options) *partitionDir {
 			_ = l.health.fail(err)
 		}
 	}
-	if hook := o.BeforeCut; hook != nil {
+	if hook := o.BeforeTruncate; hook != nil {
 		d.beforeTruncate = func(to int64) error { return hook(l, to) }
 	}
 	if hook := o.OnTrimmed; hook != nil {

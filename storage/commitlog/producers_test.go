@@ -253,7 +253,7 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 	same("damaged, crash", l)
 
 	cut := want[len(want)-2].Last + 1
-	if err := l.TruncateIn(fixture.AnyEpoch, cut); err != nil {
+	if err := l.TruncateTo(fixture.AnyEpoch, cut); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want[:len(want)-1], l.Aborted(0, l.End())); diff != "" {
@@ -303,7 +303,7 @@ func TestCutKeepsAbortedToBeSynced(t *testing.T) {
 	}
 	want := l.Aborted(0, l.End())
 	mustAppend(t, l, fixture.Spec{})
-	if err := errors.Join(l.TruncateIn(fixture.AnyEpoch, 4), l.Sync()); err != nil || len(want) != 2 {
+	if err := errors.Join(l.TruncateTo(fixture.AnyEpoch, 4), l.Sync()); err != nil || len(want) != 2 {
 		t.Fatal(want, err)
 	}
 	rp := l.SyncedEnd()

@@ -43,14 +43,14 @@ func TestReadersDuringCutsAndDeletions(t *testing.T) {
 		var err error
 		switch {
 		case i%37 == 36:
-			err = l.TruncateIn(fixture.AnyEpoch, l.End()-20)
+			err = l.TruncateTo(fixture.AnyEpoch, l.End()-20)
 		case i%53 == 52:
 			l.SetHighWatermark(l.End() - 30)
 			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.ApplyRetention(fixture.T0.Add(time.Duration(i)*time.Minute)))
 		case i%10 == 9:
 			err = l.Sync()
 		case i%97 == 96:
-			err = l.TruncateAllIn(fixture.AnyEpoch, l.End()+5)
+			err = l.TruncateFully(fixture.AnyEpoch, l.End()+5)
 		}
 		if err != nil {
 			t.Fatalf("step %d: %v", i, err)
@@ -120,7 +120,7 @@ func TestSliceOutlivesCutAndDeletion(t *testing.T) {
 	if len(wantFirst) == 0 || len(wantLast) == 0 {
 		t.Fatal("nothing read")
 	}
-	if err := errors.Join(l.AdvanceStart(40), l.ApplyRetention(fixture.T0), l.TruncateIn(fixture.AnyEpoch, 50)); err != nil {
+	if err := errors.Join(l.AdvanceStart(40), l.ApplyRetention(fixture.T0), l.TruncateTo(fixture.AnyEpoch, 50)); err != nil {
 		t.Fatal(err)
 	}
 	for range 20 {
@@ -160,7 +160,7 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.times.release()
-	if err := l.TruncateIn(fixture.AnyEpoch, 1); err != nil {
+	if err := l.TruncateTo(fixture.AnyEpoch, 1); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
@@ -195,7 +195,7 @@ func TestNoIndexFilesOfARetiredSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- l.TruncateIn(fixture.AnyEpoch, s.base-1) }()
+	go func() { done <- l.TruncateTo(fixture.AnyEpoch, s.base-1) }()
 	gone := func() bool { _, err := os.Stat(s.path); return err != nil }
 	for until := time.Now().Add(50 * time.Millisecond); !gone() && time.Now().Before(until); { // it should not go
 		runtime.Gosched()
@@ -221,7 +221,7 @@ func TestNoTransactionIndexOfARetiredSegment(t *testing.T) {
 		mustAppend(t, l, fixture.Spec{Size: 200})
 	}
 	s := l.segments.all()[1]
-	if err := l.TruncateIn(fixture.AnyEpoch, s.base-1); err != nil {
+	if err := l.TruncateTo(fixture.AnyEpoch, s.base-1); err != nil {
 		t.Fatal(err)
 	}
 	err := s.storeAborted([]files.TxnEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
@@ -381,7 +381,7 @@ func TestOperationsOnDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("nothing to sync")
-	if err := l.TruncateIn(fixture.AnyEpoch, 2); err != nil {
+	if err := l.TruncateTo(fixture.AnyEpoch, 2); err != nil {
 		t.Fatal(err)
 	}
 	check("cut: later segments first, then the file, synced",

@@ -32,7 +32,7 @@ const (
 const longTransaction = time.Hour
 
 // Blockage returns what blocks retention or compaction, or nil.
-func (l *Log) Held() *Blockage { return l.retention.blocked.Load() }
+func (l *Log) Blockage() *Blockage { return l.retention.blocked.Load() }
 
 // updateBlockage runs after retention. It keeps the previous result if a segment cannot be read.
 func (r *retention) updateBlockage(now time.Time) {

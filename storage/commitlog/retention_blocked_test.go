@@ -67,7 +67,7 @@ func TestWhatHoldsALog(t *testing.T) {
 			if err := l.ApplyRetention(tt.apply); err != nil {
 				t.Fatal(err)
 			}
-			got := l.Held()
+			got := l.Blockage()
 			if (got == nil) != (tt.want == nil) {
 				t.Fatalf("%+v, want %+v", got, tt.want)
 			}
@@ -79,8 +79,8 @@ func TestWhatHoldsALog(t *testing.T) {
 				t.Errorf("%+v, want %+v", got, tt.want)
 			}
 			if tt.want.Reason == BlockedByTimestamps {
-				if err := l.ApplyRetention(got.Until.Add(time.Minute)); err != nil || l.Held() != nil || l.Start() == 0 {
-					t.Errorf("after its time: %+v, %v", l.Held(), err)
+				if err := l.ApplyRetention(got.Until.Add(time.Minute)); err != nil || l.Blockage() != nil || l.Start() == 0 {
+					t.Errorf("after its time: %+v, %v", l.Blockage(), err)
 				}
 			}
 		})

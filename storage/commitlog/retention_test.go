@@ -202,7 +202,7 @@ func TestFullDiskForTheEpochFile(t *testing.T) {
 	if p := l.SyncedEnd(); p != 0 || l.End() != 1 {
 		t.Fatalf("opened on a full disk: recovery point %d, end %d", p, l.End())
 	}
-	if err := l.TruncateAllIn(fixture.AnyEpoch, 1); err != nil {
+	if err := l.TruncateFully(fixture.AnyEpoch, 1); err != nil {
 		t.Fatalf("cut on a full disk: %v", err)
 	}
 	room(1 << 20)
@@ -245,7 +245,7 @@ func TestReserveRefusesAppends(t *testing.T) {
 	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
-	if _, err := l.CopyIn(fixture.AnyEpoch, fixture.Spec{At: 1}.Build()); !errors.As(err, new(*files.FullError)) {
+	if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 1}.Build()); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
 	if a, err := l.Append(fixture.Idempotent(0, 0, 1).Build(), 0, fixture.T0); err != nil || !a.Duplicate {

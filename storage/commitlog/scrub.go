@@ -14,7 +14,7 @@ type Damage struct {
 	Err      error // a *CorruptError
 }
 
-// Damaged returns the damage that the scrubber, compaction or a read has found, or nil. TruncateAllIn clears it.
+// Damaged returns the damage that the scrubber, compaction or a read has found, or nil. TruncateFully clears it.
 func (l *Log) Damaged() *Damage { return l.damage.Load() }
 
 // MarkDamaged records damage and reports whether it is the first.

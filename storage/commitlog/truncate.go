@@ -21,13 +21,13 @@ type truncator struct {
 	ceiling   atomic.Int64 // during a truncation no checkpoint may lie above it; otherwise noLimit
 }
 
-// TruncateIn removes the batches that reach offset to or beyond. A follower whose log has diverged from its leader's calls
+// TruncateTo removes the batches that reach offset to or beyond. A follower whose log has diverged from its leader's calls
 // it with the leader epoch that it follows. If SetEpoch has announced a newer one, the error is a *StaleEpochError.
 //
 // Epochs, producer state, indexes, snapshots and the high watermark are truncated too, even if no batch is: an epoch that
 // starts at the end is removed (KAFKA-10706). An offset below the log start empties the log. The result is durable on
 // return. A reader that holds a Slice still reads the old bytes.
-func (l *Log) TruncateIn(epoch int32, to int64) error {
+func (l *Log) TruncateTo(epoch int32, to int64) error {
 	if to < 0 {
 		return &OffsetRangeError{Offset: to, Start: l.Start(), End: l.End()}
 	}
@@ -35,7 +35,7 @@ func (l *Log) TruncateIn(epoch int32, to int64) error {
 		return err
 	}
 	if to < l.Start() {
-		return l.TruncateAllIn(epoch, to)
+		return l.TruncateFully(epoch, to)
 	}
 	defer l.health.report()
 	l.syncing.Lock()
@@ -100,9 +100,9 @@ func (s *segment) endBefore(pos, offset int64) (int64, error) {
 	}
 }
 
-// TruncateAllIn empties the log and restarts it at any offset. A follower calls it when its leader's log starts after
-// its own end (KAFKA-9491). The epoch is checked as in TruncateIn.
-func (l *Log) TruncateAllIn(epoch int32, newStart int64) error {
+// TruncateFully empties the log and restarts it at any offset. A follower calls it when its leader's log starts after
+// its own end (KAFKA-9491). The epoch is checked as in TruncateTo.
+func (l *Log) TruncateFully(epoch int32, newStart int64) error {
 	if newStart < 0 {
 		return &OffsetRangeError{Offset: newStart, Start: l.Start(), End: l.End()}
 	}

@@ -60,9 +60,9 @@ func (p *txnPair) step() {
 		p.copy(leader, follower)
 	case n < 80:
 		p.lead, p.epoch = 1-p.lead, p.epoch+1
-		p.must(leader.TruncateIn(p.epoch, follower.End()))
+		p.must(leader.TruncateTo(p.epoch, follower.End()))
 	case n < 86:
-		p.must(follower.TruncateIn(p.epoch, p.rand.Int64N(follower.End()+1)))
+		p.must(follower.TruncateTo(p.epoch, p.rand.Int64N(follower.End()+1)))
 	case n < 90:
 		p.must(p.logs[p.rand.IntN(2)].Sync())
 	case n < 96:
@@ -121,7 +121,7 @@ func (p *txnPair) copy(from, to *Log) {
 	b, err := s.Append(nil)
 	s.Release()
 	p.must(err)
-	_, err = to.CopyIn(p.epoch, b)
+	_, err = to.AppendAsFollower(p.epoch, b)
 	p.must(err)
 	to.SetHighWatermark(to.End())
 	from.SetHighWatermark(to.End())

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/internal/check"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -119,7 +119,7 @@ func dump(t *testing.T, dir string, broker int32) check.Dump {
 	if _, err := fmt.Sscanf(filepath.Base(dir), topic+"-%d", &index); err != nil {
 		t.Fatal(err)
 	}
-	log, err := storage.Open(storage.Options{FS: vfs.OS(), Dir: dir, Topic: topic, Partition: index, Config: storage.DefaultConfig(), Clean: true})
+	log, err := commitlog.Open(commitlog.Options{FS: vfs.OS(), Dir: dir, Topic: topic, Partition: index, Config: commitlog.DefaultConfig(), Clean: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func dump(t *testing.T, dir string, broker int32) check.Dump {
 	in := batch.NewReader(1 << 20)
 	defer in.Close()
 	for at := log.Start(); at < log.End(); {
-		s, err := log.Read(storage.ReadOptions{From: at, Before: log.End(), MaxBytes: 1 << 20, WholeFirst: true})
+		s, err := log.Read(commitlog.ReadOptions{From: at, Before: log.End(), MaxBytes: 1 << 20, WholeFirst: true})
 		if err != nil {
 			t.Fatal(err)
 		}

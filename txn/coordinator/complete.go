@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/failpoint"
 	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -153,7 +153,7 @@ func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.
 				switch {
 				case err == nil:
 					done = append(done, a.marks.Partitions[i])
-				case errors.As(err, new(*storage.CoordinatorEpochError)):
+				case errors.As(err, new(*producer.CoordinatorEpochError)):
 					deposed = true
 				}
 			}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -122,7 +122,7 @@ func TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne(t *testing.T) {
 		old.change(func() {
 			old.mu.mark = func(_ context.Context, b metadata.BrokerID, m Marks) ([]error, error) {
 				if b == 3 {
-					return []error{&storage.CoordinatorEpochError{Epoch: m.CoordinatorEpoch, Newest: 5}}, nil
+					return []error{&producer.CoordinatorEpochError{Epoch: m.CoordinatorEpoch, Newest: 5}}, nil
 				}
 				return make([]error, len(m.Partitions)), nil
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Marks asks the leader of partitions for the markers of a decided transaction. It is a hint: what the markers say stands
@@ -67,7 +67,7 @@ func (m *marker) init(set *replica.Set, offsets Offsets, wall func() time.Time) 
 
 // Mark writes the markers of partitions that this broker leads, for the coordinator of transactions, which may be another
 // broker. done is called once, with an answer for each partition, from any goroutine; it must not block. nil: the
-// partition has its marker, committed, or needs none any more. *storage.CoordinatorEpochError: there is a newer
+// partition has its marker, committed, or needs none any more. *producer.CoordinatorEpochError: there is a newer
 // coordinator.
 func (c *Coordinator) Mark(m Marks, done func([]error)) { c.marker.mark(m, done) }
 
@@ -142,7 +142,7 @@ func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, don
 		done(err)
 		return
 	}
-	m.guarded(t, p, func(g *storage.TxnGuard, again func(error)) {
+	m.guarded(t, p, func(g *producer.TxnGuard, again func(error)) {
 		now := m.wall()
 		b := batch.EndTxnMarker(batch.Marker{
 			ProducerID: t.ProducerID, ProducerEpoch: markerEpoch(t, g), Commit: t.State == metadata.TxnPrepareCommit,
@@ -164,7 +164,7 @@ func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, don
 
 // markerEpoch is the epoch of the decision. Only when somebody else wrote to the log with a higher one is it that one: the
 // transaction that is open in the log must end all the same (KAFKA-19999).
-func markerEpoch(t *metadata.Txn, g *storage.TxnGuard) int16 {
+func markerEpoch(t *metadata.Txn, g *producer.TxnGuard) int16 {
 	if g.First >= 0 {
 		return max(t.Epoch, g.Epoch)
 	}
@@ -172,7 +172,7 @@ func markerEpoch(t *metadata.Txn, g *storage.TxnGuard) int16 {
 }
 
 // guarded writes a marker for as long as the transaction is undecided here, and again when the log went on meanwhile.
-func (m *marker) guarded(t *metadata.Txn, p *replica.Partition, write func(*storage.TxnGuard, func(error)), done func(error)) {
+func (m *marker) guarded(t *metadata.Txn, p *replica.Partition, write func(*producer.TxnGuard, func(error)), done func(error)) {
 	tries := 0
 	var try func()
 	try = func() {
@@ -187,9 +187,9 @@ func (m *marker) guarded(t *metadata.Txn, p *replica.Partition, write func(*stor
 		}
 		write(&g, func(err error) {
 			switch tries++; {
-			case errors.As(err, new(*storage.TxnMovedError)) && tries < markTries:
+			case errors.As(err, new(*producer.TxnChangedError)) && tries < markTries:
 				try()
-			case errors.As(err, new(*storage.ProducerEpochError)): // a newer producer, and nothing to end
+			case errors.As(err, new(*producer.EpochError)): // a newer producer, and nothing to end
 				done(nil)
 			default:
 				done(err)

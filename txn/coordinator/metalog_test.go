@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -274,7 +275,7 @@ func (l *metalog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator,
 	l.t.Helper()
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
 		FS: vfs.NewMem(1), Paths: []string{"/log"}, ClusterID: "c", NodeID: int32(id), BootID: func() string { return "boot" },
-		OnSynced: func(*storage.Log, int64) {},
+		OnSynced: func(*commitlog.Log, int64) {},
 	})
 	if err != nil {
 		l.t.Fatal(err)

@@ -18,7 +18,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
 )
 
 func LogCommand(s *ui.Session) *cli.Command {
@@ -85,7 +86,7 @@ func logDump(s *ui.Session, c *cli.Context) error {
 		if !d.jsonl && len(files) > 1 {
 			fmt.Fprintf(s.Out, "%s\n", f)
 		}
-		if err := storage.Dump(vfs.OS(), f, d.show); err != nil {
+		if err := inspect.Dump(vfs.OS(), f, d.show); err != nil {
 			return exit.About(f, err)
 		}
 	}
@@ -120,7 +121,7 @@ func logFiles(names []string) ([]string, error) {
 	return out, nil
 }
 
-func (d *dumper) show(e storage.DumpEntry) error {
+func (d *dumper) show(e inspect.DumpEntry) error {
 	if e.Batch != nil && e.Bad == nil && e.Batch.LastOffset() < d.from {
 		return nil
 	}
@@ -157,7 +158,7 @@ func (d *dumper) print(o output.Object) error {
 	return err
 }
 
-func entryMembers(e storage.DumpEntry) output.Object {
+func entryMembers(e inspect.DumpEntry) output.Object {
 	switch {
 	case e.Batch != nil:
 		return batchMembers(e)
@@ -192,18 +193,18 @@ func entryMembers(e storage.DumpEntry) output.Object {
 	return o
 }
 
-func sortedPartitions(m map[storage.TopicPartition]int64) []storage.TopicPartition {
-	var out []storage.TopicPartition
+func sortedPartitions(m map[files.TopicPartition]int64) []files.TopicPartition {
+	var out []files.TopicPartition
 	for tp := range m {
 		out = append(out, tp)
 	}
-	slices.SortFunc(out, func(a, b storage.TopicPartition) int {
+	slices.SortFunc(out, func(a, b files.TopicPartition) int {
 		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 	return out
 }
 
-func batchMembers(e storage.DumpEntry) output.Object {
+func batchMembers(e inspect.DumpEntry) output.Object {
 	b := e.Batch
 	stamped := "CreateTime"
 	if b.LogAppendTime() {

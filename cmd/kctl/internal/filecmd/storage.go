@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/inspect"
 )
 
 func StorageCommand(s *ui.Session) *cli.Command {
@@ -30,7 +31,7 @@ func StorageCommand(s *ui.Session) *cli.Command {
 // verdict is what was found in one partition's directory.
 type verdict struct {
 	dir    string
-	report storage.Report
+	report inspect.Report
 }
 
 type problemJSON struct {
@@ -121,16 +122,16 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verdict, error) {
 }
 
 // dirStates caches what each log directory records about its partitions.
-type dirStates map[string]*storage.DirState
+type dirStates map[string]*dirstate.State
 
-func (m dirStates) verify(dir string, deep bool) (_ storage.Report, err error) {
+func (m dirStates) verify(dir string, deep bool) (_ inspect.Report, err error) {
 	root := filepath.Join(dir, "..")
 	if m[root] == nil {
-		if m[root], err = storage.ReadDirState(vfs.OS(), root); err != nil {
-			return storage.Report{}, err
+		if m[root], err = dirstate.Read(vfs.OS(), root); err != nil {
+			return inspect.Report{}, err
 		}
 	}
-	return storage.Verify(vfs.OS(), dir, storage.VerifyOptions{Deep: deep, State: m[root]})
+	return inspect.Verify(vfs.OS(), dir, inspect.VerifyOptions{Deep: deep, State: m[root]})
 }
 
 // dataDirs are the partitions' directories in what --data and the arguments name.
@@ -156,7 +157,7 @@ var partitionDirName = regexp.MustCompile(`^.+-[0-9]+$`)
 // includes those that a log directory records and does not hold.
 func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 	parent := filepath.Join(root, "..")
-	if state, err := storage.ReadDirState(fs, parent); err == nil && state.Records(root) {
+	if state, err := dirstate.Read(fs, parent); err == nil && state.Records(root) {
 		return []string{root}, nil
 	}
 	entries, err := fs.ReadDir(root)
@@ -182,7 +183,7 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 			out = append(out, inner...)
 		}
 	}
-	state, err := storage.ReadDirState(fs, root)
+	state, err := dirstate.Read(fs, root)
 	if err != nil {
 		return nil, exit.About(root, err)
 	}

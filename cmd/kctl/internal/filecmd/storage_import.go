@@ -16,22 +16,25 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
 )
 
-func importColumns() []output.Column[storage.ImportedTopic] {
-	return []output.Column[storage.ImportedTopic]{
-		{Key: "topic", Doc: "name of the topic", Value: func(t storage.ImportedTopic) any { return t.Name }},
-		{Key: "id", Doc: "its id; all zero when Kafka was older than 2.8", Value: func(t storage.ImportedTopic) any { return t.ID.String() }},
-		{Key: "partitions", Right: true, Doc: "partitions whose logs are there", Value: func(t storage.ImportedTopic) any { return len(t.Partitions) }},
-		{Key: "records", Right: true, Doc: "offsets from start to end, where the end is known without opening the logs", Value: func(t storage.ImportedTopic) any {
+func importColumns() []output.Column[inspect.ImportedTopic] {
+	return []output.Column[inspect.ImportedTopic]{
+		{Key: "topic", Doc: "name of the topic", Value: func(t inspect.ImportedTopic) any { return t.Name }},
+		{Key: "id", Doc: "its id; all zero when Kafka was older than 2.8", Value: func(t inspect.ImportedTopic) any { return t.ID.String() }},
+		{Key: "partitions", Right: true, Doc: "partitions whose logs are there", Value: func(t inspect.ImportedTopic) any { return len(t.Partitions) }},
+		{Key: "records", Right: true, Doc: "offsets from start to end, where the end is known without opening the logs", Value: func(t inspect.ImportedTopic) any {
 			n := int64(0)
 			for _, p := range t.Partitions {
 				n += max(0, p.End-p.Start)
 			}
 			return n
 		}},
-		{Key: "compacted", Doc: "whether Kafka's cleaner worked on it: it gets cleanup.policy=compact", Value: func(t storage.ImportedTopic) any { return t.Compacted }},
+		{Key: "compacted", Doc: "whether Kafka's cleaner worked on it: it gets cleanup.policy=compact", Value: func(t inspect.ImportedTopic) any {
+			return t.Compacted
+		}},
 	}
 }
 
@@ -52,7 +55,7 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func storageImport(s *ui.Session, c *cli.Context) ([]storage.ImportedTopic, error) {
+func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, error) {
 	if err := cmdline.NeedArgs(c, 1, -1, "log directory of Kafka"); err != nil {
 		return nil, err
 	}
@@ -65,7 +68,7 @@ func storageImport(s *ui.Session, c *cli.Context) ([]storage.ImportedTopic, erro
 			return nil, err
 		}
 	}
-	found, err := storage.ImportScan(vfs.OS(), from)
+	found, err := inspect.ImportScan(vfs.OS(), from)
 	if err != nil || c.Bool("dry-run") {
 		return found.Topics, err
 	}
@@ -115,18 +118,18 @@ func importDir(c *cli.Context, from, to string) error {
 }
 
 func mergeCheckpoint(from, to string) error {
-	m, err := storage.ReadCheckpoint(vfs.OS(), from)
+	m, err := files.ReadCheckpoint(vfs.OS(), from)
 	if err != nil {
 		return err
 	}
-	if have, err := storage.ReadCheckpoint(vfs.OS(), to); err == nil {
+	if have, err := files.ReadCheckpoint(vfs.OS(), to); err == nil {
 		for tp, offset := range have {
 			m[tp] = offset
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return storage.WriteCheckpoint(vfs.OS(), to, m)
+	return files.WriteCheckpoint(vfs.OS(), to, m)
 }
 
 func copyDir(c *cli.Context, from, to string) error {

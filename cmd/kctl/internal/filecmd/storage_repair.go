@@ -12,13 +12,14 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/inspect"
 )
 
 // repaired is a range that was given up in one partition's directory.
 type repaired struct {
 	dir string
-	storage.Repaired
+	commitlog.DamagedRange
 }
 
 func repairColumns() []output.Column[repaired] {
@@ -95,7 +96,7 @@ func repairAll(c *cli.Context, dirs []string, check bool) ([]repaired, error) {
 				return out, err
 			}
 		}
-		rs, err := storage.Repair(vfs.OS(), dir, check)
+		rs, err := inspect.Repair(vfs.OS(), dir, check)
 		for _, r := range rs {
 			out = append(out, repaired{dir, r})
 		}

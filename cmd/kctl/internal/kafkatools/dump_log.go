@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/inspect"
 )
 
 func dumpLogAlias() Alias {
@@ -77,7 +77,7 @@ func (d *javaDump) file(path string) error {
 	checkOnly := d.has("index-sanity-check") && (kind == "index" || kind == "timeindex")
 	var damage error
 	entries := 0
-	err := storage.Dump(vfs.OS(), path, func(e storage.DumpEntry) error {
+	err := inspect.Dump(vfs.OS(), path, func(e inspect.DumpEntry) error {
 		if e.Batch != nil && e.Pos+int64(e.Batch.Size()) > d.maxBytes {
 			return errDumpedEnough
 		}
@@ -100,7 +100,7 @@ func (d *javaDump) file(path string) error {
 	return damage
 }
 
-func (d *javaDump) entry(e storage.DumpEntry) error {
+func (d *javaDump) entry(e inspect.DumpEntry) error {
 	switch {
 	case e.Batch != nil:
 		return d.batch(e)
@@ -134,7 +134,7 @@ func timestampKind(b batch.Batch) string {
 	return "CreateTime"
 }
 
-func (d *javaDump) batch(e storage.DumpEntry) error {
+func (d *javaDump) batch(e inspect.DumpEntry) error {
 	b := e.Batch
 	d.print("baseOffset: %d lastOffset: %d count: %d baseSequence: %d lastSequence: %d producerId: %d producerEpoch: %d "+
 		"partitionLeaderEpoch: %d isTransactional: %t isControl: %t deleteHorizonMs: %s "+

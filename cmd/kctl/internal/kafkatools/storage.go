@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/settings"
-	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
 )
 
 func storageAlias() Alias {
@@ -69,7 +69,7 @@ func storageTool(a *aliasCall) error {
 func showLogDirIDs(a *aliasCall, b *config.Broker) error {
 	var problems []error
 	for _, dir := range b.LogDirs {
-		m, err := storage.ReadMetaProperties(vfs.OS(), dir)
+		m, err := files.ReadMetaProperties(vfs.OS(), dir)
 		if errors.Is(err, fs.ErrNotExist) {
 			err = toolError("%s is not formatted.", dir)
 		}
@@ -89,7 +89,7 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 	if err := checkFormatOptions(a, b.Cluster); err != nil {
 		return err
 	}
-	m := storage.MetaProperties{Version: 1, ClusterID: cluster.String(), NodeID: b.NodeID}
+	m := files.MetaProperties{Version: 1, ClusterID: cluster.String(), NodeID: b.NodeID}
 	if m.NodeID < 0 && b.Cluster.Enabled {
 		return toolError("node.id must be set to format the directories of a broker in a cluster")
 	} else if m.NodeID < 0 {
@@ -106,7 +106,7 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
-		if err := storage.WriteMetaProperties(vfs.OS(), dir, m, a.s.Now()); err != nil {
+		if err := files.WriteMetaProperties(vfs.OS(), dir, m, a.s.Now()); err != nil {
 			return err
 		}
 		a.print("Formatting %s with cluster id %s.", dir, m.ClusterID)
@@ -131,7 +131,7 @@ func checkFormatOptions(a *aliasCall, t config.Cluster) error {
 func unformattedDirs(a *aliasCall, b *config.Broker, cluster string) ([]string, error) {
 	var dirs []string
 	for _, dir := range b.LogDirs {
-		m, err := storage.ReadMetaProperties(vfs.OS(), dir)
+		m, err := files.ReadMetaProperties(vfs.OS(), dir)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			dirs = append(dirs, dir)
