@@ -80,6 +80,7 @@ func New(o Options) *Broker {
 		newTxnAPI(o, verify),
 		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
 		saslAPI{},
+		aclAPI{o.Guard},
 		securityOffAPI{},
 	}}
 	if o.Admin != nil {

@@ -18,6 +18,7 @@ import (
 type Guard struct {
 	Policy *acl.Policy     // nil: there is no authorizer
 	ACLs   func() *acl.Set // the current ones; takes no lock
+	Store  ACLStore
 	Audit  *audit.Logger
 }
 

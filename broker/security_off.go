@@ -9,24 +9,20 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// securityOffAPI answers requests about ACLs (keys 29-31), delegation tokens (38-41), quotas (48, 49) and SCRAM users
+// securityOffAPI answers requests about delegation tokens (38-41), quotas (48, 49) and SCRAM users
 // (50, 51). The broker has none of these: lists are empty and additions are refused. MirrorMaker 2 and the web consoles
 // recognise the codes and go on.
 type securityOffAPI struct{}
 
 var (
-	errNoAuthorizer = errors.New("no authorizer is configured on the broker")
-	errNoTokens     = errors.New("delegation tokens are disabled")
-	errNoQuotas     = errors.New("this broker does not enforce client quotas, so none can be set")
-	errNoSCRAM      = errors.New("this broker does not authenticate clients, so no user can be created")
-	errNoSuchUser   = errors.New("the user does not exist")
+	errNoTokens   = errors.New("delegation tokens are disabled")
+	errNoQuotas   = errors.New("this broker does not enforce client quotas, so none can be set")
+	errNoSCRAM    = errors.New("this broker does not authenticate clients, so no user can be created")
+	errNoSuchUser = errors.New("the user does not exist")
 )
 
 func (securityOffAPI) apis() []protocol.API {
 	return []protocol.API{
-		protocol.Route(0, 3, describeACLs),
-		protocol.Route(0, 3, createACLs),
-		protocol.Route(0, 3, deleteACLs),
 		protocol.Route(0, 3, func(c *protocol.Call, _ *kmsg.CreateDelegationTokenRequest) {
 			c.Reply(&kmsg.CreateDelegationTokenResponse{ErrorCode: codeOf(errNoTokens)})
 		}),
@@ -44,20 +40,6 @@ func (securityOffAPI) apis() []protocol.API {
 		protocol.Route(0, 0, describeUsers),
 		protocol.Route(0, 0, alterUsers),
 	}
-}
-
-func describeACLs(c *protocol.Call, _ *kmsg.DescribeACLsRequest) {
-	c.Reply(&kmsg.DescribeACLsResponse{ErrorCode: codeOf(errNoAuthorizer), ErrorMessage: message(errNoAuthorizer)})
-}
-
-func createACLs(c *protocol.Call, req *kmsg.CreateACLsRequest) {
-	refused := []kmsg.CreateACLsResponseResult{{ErrorCode: codeOf(errNoAuthorizer), ErrorMessage: message(errNoAuthorizer)}}
-	c.Reply(&kmsg.CreateACLsResponse{Results: slices.Repeat(refused, len(req.Creations))})
-}
-
-func deleteACLs(c *protocol.Call, req *kmsg.DeleteACLsRequest) {
-	refused := []kmsg.DeleteACLsResponseResult{{ErrorCode: codeOf(errNoAuthorizer), ErrorMessage: message(errNoAuthorizer)}}
-	c.Reply(&kmsg.DeleteACLsResponse{Results: slices.Repeat(refused, len(req.Filters))})
 }
 
 func describeQuotas(c *protocol.Call, _ *kmsg.DescribeClientQuotasRequest) {

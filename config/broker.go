@@ -35,6 +35,8 @@ type Broker struct {
 	Transactions Transactions
 	Process      Process
 	Cluster      Cluster
+
+	Authorization Authorization
 }
 
 // Network bounds what clients may ask of the sockets.

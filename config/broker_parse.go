@@ -36,6 +36,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		Process:      p.process(),
 	}
 	p.warnOfGroupDefaults()
+	b.Authorization = p.authorization()
 	p.directories(b)
 	p.listeners(b)
 	p.logins(b)
@@ -88,16 +89,12 @@ var kafkaAuthorizers = []string{
 	"kafka.security.auth.SimpleAclAuthorizer",
 }
 
-// refuseForeign refuses classes whose rules would be lost in silence, and an authorizer while there is none to turn on.
+// refuseForeign refuses classes whose rules would be lost in silence.
 func (p *brokerParser) refuseForeign() {
 	authorizer := p.string("authorizer.class.name")
-	switch {
-	case !slices.Contains(kafkaAuthorizers, authorizer):
+	if !slices.Contains(kafkaAuthorizers, authorizer) {
 		p.conflict("authorizer.class.name: "+authorizer+" cannot run here, and its rules would be lost silently;"+
 			" remove it, or use karst for the built-in authorizer", "authorizer.class.name")
-	case authorizer != "":
-		p.conflict("authorizer.class.name: this build has no authorizer yet, and would let everybody do everything;"+
-			" remove it to start without one", "authorizer.class.name")
 	}
 	const builder = "principal.builder.class"
 	if v := p.string(builder); v != p.option(builder).Default {

@@ -190,7 +190,7 @@ func settings(s string) map[string]string {
 func TestParseBrokerRefuses(t *testing.T) {
 	for _, c := range []struct{ static, want string }{
 		{"authorizer.class.name=com.acme.Rules", "authorizer.class.name: com.acme.Rules cannot run here"},
-		{"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "authorizer.class.name: this build has no authorizer yet"},
+		{"karst.audit.log=true", "karst.audit.log: expected a path, stderr or off"},
 		{"principal.builder.class=com.acme.P", "principal.builder.class: com.acme.P cannot run here"},
 		{"sasl.server.callback.handler.class=com.acme.H", "sasl.server.callback.handler.class: com.acme.H cannot run here"},
 		{"replica.selector.class=com.acme.S", "replica.selector.class: com.acme.S cannot run here"},

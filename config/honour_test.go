@@ -17,6 +17,7 @@ import (
 
 // others are values that differ from the default, where none can be made up.
 var others = map[string]string{
+	"authorizer.class.name": "karst", "super.users": "User:admin", "karst.audit.log": "off",
 	"cleanup.policy": "compact", "log.cleanup.policy": "compact", "compression.type": "zstd", "message.timestamp.type": "LogAppendTime",
 	"log.message.timestamp.type": "LogAppendTime", "karst.durability": "fsync", "karst.record.validation": "header",
 	"connections.max.reauth.ms": "5",

@@ -12,6 +12,7 @@ import (
 // openLogins loads the certificates and users of the client listeners.
 func (n *Node) openLogins(_ context.Context, parts *stages) (err error) {
 	n.logins, err = login.Open(n.o.Config, n.settingsAtStart(), login.Options{
+		Audit: n.audit,
 		Store: storedAccounts{n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
 	})
 	if err == nil {

@@ -29,6 +29,7 @@ import (
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/audit"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
@@ -73,6 +74,8 @@ type Node struct {
 	groups      *coordinator.Coordinator
 	txns        *txncoordinator.Coordinator
 	handlers    *broker.Broker
+	guard       *broker.Guard // nil: no authorizer and no audit log
+	audit       *audit.Logger // nil: no audit log
 	certs       *certs.Watcher
 	logins      *login.Listeners
 	server      *protocol.Server
@@ -171,7 +174,8 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	// The console comes before the partitions, so that /readyz tells why a long recovery keeps clients out, and after the
 	// data, so that a second process is told whose data it is and not which port is taken.
 	for _, step := range []func(context.Context, *stages) error{
-		n.openCluster, n.openMetadata, n.openLogs, n.openLogins, n.openConsole, n.listen, n.join, n.createInitialTopics, n.serve,
+		n.openCluster, n.openMetadata, n.openLogs, n.openGuard, n.openLogins, n.openConsole,
+		n.listen, n.join, n.createInitialTopics, n.serve,
 	} {
 		if err := step(ctx, parts); err != nil {
 			if cause := context.Cause(ctx); cause != nil && errors.Is(err, context.Canceled) {
@@ -232,7 +236,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	})
 	n.txns = n.newTxns()
 	n.handlers = broker.New(broker.Options{
-		Txns: n.txns, Transactions: c.Transactions,
+		Txns: n.txns, Transactions: c.Transactions, Guard: n.guard,
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall, Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics,
 	})
@@ -241,7 +245,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 	})
 	o := protocol.ServerOptions{
-		APIs: append(n.handlers.APIs(), kctl.APIs()...), NodeID: int32(n.id), ClusterID: n.ClusterID,
+		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctl.APIs())...), NodeID: int32(n.id), ClusterID: n.ClusterID,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), MemoryBudget: c.Network.QueuedMaxRequestBytes, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,

@@ -188,7 +188,7 @@ func (m Method[Q, A]) Call(ctx context.Context, to Requester, q Q) (A, error) {
 	if !ok {
 		return none, fmt.Errorf("private request %d was answered with a %T", m.key, resp)
 	}
-	return r.body, nil
+	return r.body, r.denied
 }
 
 // Route is the row that serves the method. serve answers with Reply, then or later.
@@ -199,7 +199,7 @@ func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
 
 // Reply answers a call.
 func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
-	c.Reply(&response[A]{frame[A]{key: m.key, body: a}})
+	c.Reply(&response[A]{frame: frame[A]{key: m.key, body: a}})
 }
 
 // frame is what request and response share of kmsg's interfaces: one version, tagged header, JSON body.
@@ -238,9 +238,14 @@ func (f *frame[B]) ReadFrom(b []byte) error { return json.Unmarshal(b, &f.body) 
 type request[Q, A any] struct{ frame[Q] }
 
 // ResponseKind is part of kmsg.Request.
-func (r *request[Q, A]) ResponseKind() kmsg.Response { return &response[A]{frame[A]{key: r.key}} }
+func (r *request[Q, A]) ResponseKind() kmsg.Response {
+	return &response[A]{frame: frame[A]{key: r.key}}
+}
 
-type response[A any] struct{ frame[A] }
+type response[A any] struct {
+	frame[A]
+	denied error
+}
 
 // RequestKind is part of kmsg.Response. Nobody makes a request from an answer.
 func (r *response[A]) RequestKind() kmsg.Request { return nil }

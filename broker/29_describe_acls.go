@@ -1,0 +1,77 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// ACLStore keeps ACLs in the metadata log. cluster.Security is one.
+type ACLStore interface {
+	Sync(ctx context.Context) error
+	CreateACLs(ctx context.Context, acls []acl.Binding) error
+	Alter(ctx context.Context, decide func(*metadata.Security) (metadata.AlterSecurity, error)) error
+}
+
+// aclAPI lists and changes ACLs. A change is in force on this broker when it is answered.
+type aclAPI struct{ guard *Guard }
+
+var errNoAuthorizer = errors.New("no authorizer is configured on the broker")
+
+func (h aclAPI) apis() []protocol.API {
+	return []protocol.API{protocol.Route(0, 3, h.describeACLs), protocol.Route(0, 3, h.createACLs), protocol.Route(0, 3, h.deleteACLs)}
+}
+
+// catchUp applies the changes that other brokers have acknowledged. Without a quorum it gives up, and the caller
+// answers from the ACLs that this broker enforces.
+func (h aclAPI) catchUp(c *protocol.Call) {
+	const patienceMillis = 3000
+	ctx, cancel := within(c, patienceMillis)
+	defer cancel()
+	_ = h.guard.Store.Sync(ctx)
+}
+
+// admit checks that there is an authorizer and that the caller has a right on the cluster.
+func (h aclAPI) admit(c *protocol.Call, op acl.Operation, detail string) error {
+	if !h.guard.enforces() {
+		return errNoAuthorizer
+	}
+	return h.guard.checkChange(c, op, acl.Cluster, acl.ClusterName, detail)
+}
+
+// DescribeAcls, key 29, versions 0-3 (KIP-140).
+// v0 literal patterns only · v1 pattern types (KIP-290) · v3 users as resources (KIP-373)
+func (h aclAPI) describeACLs(c *protocol.Call, req *kmsg.DescribeACLsRequest) {
+	f := acl.Filter{
+		Type: acl.ResourceType(req.ResourceType), Name: req.ResourceName, Pattern: acl.PatternType(req.ResourcePatternType),
+		Principal: req.Principal, Host: req.Host, Operation: acl.Operation(req.Operation), Permission: acl.Permission(req.PermissionType),
+	}
+	resp := kmsg.NewPtrDescribeACLsResponse()
+	if err := cmp.Or(h.admit(c, acl.Describe, ""), f.Check()); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		c.Reply(resp)
+		return
+	}
+	h.catchUp(c)
+	var last acl.Binding
+	for b := range h.guard.ACLs().Find(f) {
+		if b.Type != last.Type || b.Name != last.Name || b.Pattern != last.Pattern {
+			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
+				ResourceType: kmsg.ACLResourceType(b.Type), ResourceName: b.Name, ResourcePatternType: kmsg.ACLResourcePatternType(b.Pattern),
+			})
+		}
+		r := &resp.Resources[len(resp.Resources)-1]
+		r.ACLs = append(r.ACLs, kmsg.DescribeACLsResponseResourceACL{
+			Principal: b.Principal, Host: b.Host,
+			Operation: kmsg.ACLOperation(b.Operation), PermissionType: kmsg.ACLPermissionType(b.Permission),
+		})
+		last = b
+	}
+	c.Reply(resp)
+}

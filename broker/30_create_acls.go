@@ -1,0 +1,51 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// CreateAcls, key 30, versions 0-3. The valid ACLs of a request take effect together; an existing one is no error.
+func (h aclAPI) createACLs(c *protocol.Call, req *kmsg.CreateACLsRequest) {
+	ctx, cancel := within(c, 0)
+	defer cancel()
+	failure := h.admit(c, acl.Alter, fmt.Sprintf("%d ACLs", len(req.Creations)))
+	invalid := make([]error, len(req.Creations))
+	var valid []acl.Binding
+	for i := 0; i < len(req.Creations) && failure == nil; i++ {
+		in := &req.Creations[i]
+		b := acl.Binding{
+			Type: acl.ResourceType(in.ResourceType), Name: in.ResourceName, Pattern: acl.PatternType(in.ResourcePatternType),
+			Principal: in.Principal, Host: in.Host, Operation: acl.Operation(in.Operation), Permission: acl.Permission(in.PermissionType),
+		}
+		if invalid[i] = b.Check(); invalid[i] == nil {
+			valid = append(valid, b)
+		}
+	}
+	if len(valid) > 0 {
+		failure = h.guard.Store.CreateACLs(ctx, valid)
+		h.audit(c, valid, failure)
+	}
+	resp := kmsg.NewPtrCreateACLsResponse()
+	for _, err := range invalid {
+		err = cmp.Or(err, failure)
+		resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: codeOf(err), ErrorMessage: message(err)})
+	}
+	c.Reply(resp)
+}
+
+// audit records each ACL of a change. It does so after an error too, because a change that timed out may still commit.
+func (h aclAPI) audit(c *protocol.Call, changed []acl.Binding, err error) {
+	outcome := ""
+	if err != nil {
+		outcome = "; error: " + err.Error()
+	}
+	for _, b := range changed {
+		h.guard.changed(c, b.Type, b.Name, b.String()+outcome, true)
+	}
+}

@@ -1,0 +1,70 @@
+package broker
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// PrivateAPIs puts kctl's private calls behind their rights on the cluster, and adds private.CheckACL.
+func (g *Guard) PrivateAPIs(apis []protocol.API) []protocol.API {
+	apis = append(slices.Clone(apis), private.CheckACL.Route(aclAPI{g}.checkACL))
+	for i, api := range apis {
+		op := mustHaveRights(api.Key)[acl.Cluster]
+		apis[i].Serve = func(c *protocol.Call) {
+			if err := g.checkPrivate(c, op); err != nil {
+				private.Deny(c, err)
+				return
+			}
+			api.Serve(c)
+		}
+	}
+	return apis
+}
+
+// checkPrivate audits the request's JSON as the detail of a change.
+func (g *Guard) checkPrivate(c *protocol.Call, op acl.Operation) error {
+	const maxDetail = 512
+	body := c.Body()
+	if len(body) <= maxDetail && private.IsStatusPoll(c.Key(), body) {
+		op = acl.Describe
+	}
+	return g.checkChange(c, op, acl.Cluster, acl.ClusterName, string(body[:min(len(body), maxDetail)]))
+}
+
+func (h aclAPI) checkACL(c *protocol.Call, question private.ACLQuestion) {
+	q, err := parseQuestion(question)
+	if err != nil {
+		private.CheckACL.Reply(c, private.ACLDecision{Failure: PrivateFailure(err)})
+		return
+	}
+	if h.guard.enforces() {
+		h.catchUp(c)
+	}
+	d := h.guard.Decide(q)
+	answer := private.ACLDecision{Allowed: d.Allowed, Basis: string(d.Reason)}
+	if d.ACL != nil {
+		answer.ACL = d.ACL.String()
+	}
+	private.CheckACL.Reply(c, answer)
+}
+
+func parseQuestion(in private.ACLQuestion) (q acl.Request, err error) {
+	q = acl.Request{
+		Principal: in.Principal, Operation: acl.Operation(in.Operation), Type: acl.ResourceType(in.ResourceType), Name: in.Resource,
+	}
+	if q.Host, err = netip.ParseAddr(in.Host); err != nil && in.Host != "" && in.Host != acl.Wildcard {
+		return q, fmt.Errorf("%w: host %q is not an IP address", errInvalidRequest, in.Host)
+	}
+	if q.Operation == acl.All {
+		return q, fmt.Errorf("%w: no request needs All; name one operation", errInvalidRequest)
+	}
+	return q, acl.Binding{
+		Type: q.Type, Name: q.Name, Pattern: acl.Literal, Principal: q.Principal, Host: acl.Wildcard, Operation: q.Operation,
+		Permission: acl.Allow,
+	}.Check()
+}

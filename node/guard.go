@@ -1,0 +1,65 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+)
+
+// openGuard sets up the authorizer and the audit log. Without both, the guard stays nil and costs nothing.
+func (n *Node) openGuard(_ context.Context, parts *stages) (err error) {
+	if n.audit, err = startAudit(n.o, parts); err != nil {
+		return fmt.Errorf("open the audit log (karst.audit.log): %w", err)
+	}
+	n.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "karst_audit_events_lost_total", Help: "Audit events that exceeded a rate limit or could not be written.",
+	}, func() float64 { return float64(n.audit.Lost()) }))
+
+	// The quorum's image is the newest one: a revoked right does not wait for a slow log directory.
+	acls := func() *acl.Set { return n.quorum.Image().Security().ACLs }
+	c := n.o.Config.Authorization
+	var policy *acl.Policy
+	if c.Enabled {
+		policy = &acl.Policy{SuperUsers: c.SuperUsers, AllowIfNoACL: c.AllowIfNoACL}
+	} else if stored := acls().Len(); stored > 0 {
+		n.log.Warn("the cluster has ACLs, but this broker does not enforce them; set authorizer.class.name=karst", "acls", stored)
+	}
+	if policy != nil || n.audit != nil {
+		n.guard = &broker.Guard{Policy: policy, ACLs: acls, Store: n.cluster.Security(), Audit: n.audit}
+	}
+	return nil
+}
+
+// startAudit returns nil if there is no audit log.
+func startAudit(o Options, parts *stages) (*audit.Logger, error) {
+	byDefault := config.AuditOff
+	if !o.Memory && (o.Config.Authorization.Enabled || o.Config.Authenticates()) {
+		byDefault = filepath.Join(o.Config.Data, "audit.log")
+	}
+	var out io.Writer = os.Stderr
+	switch target := cmp.Or(o.Config.Authorization.AuditLog, byDefault); target {
+	case config.AuditOff:
+		return nil, nil
+	case config.AuditStderr:
+	default:
+		file, err := audit.OpenFile(target)
+		if err != nil {
+			return nil, err
+		}
+		parts.onStop("audit file", file.Close)
+		out = file
+	}
+	log := audit.New(out, o.Logger, o.Wall)
+	parts.start("audit log", func(ctx context.Context) error { log.Run(ctx); return nil }, nil)
+	return log, nil
+}

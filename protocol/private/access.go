@@ -1,0 +1,56 @@
+package private
+
+import (
+	"encoding/json"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/protocol"
+)
+
+// CheckACL asks how the answering broker would authorize an operation.
+var CheckACL = Method[ACLQuestion, ACLDecision]{10030}
+
+// ACLQuestion describes an access. Operation and ResourceType are the numbers of Kafka's protocol.
+type ACLQuestion struct {
+	Principal    string `json:"principal"`
+	Host         string `json:"host"` // an IP address; if empty, only ACLs for every host apply
+	Operation    int8   `json:"operation"`
+	ResourceType int8   `json:"resource_type"`
+	Resource     string `json:"resource"`
+}
+
+// ACLDecision is the authorizer's answer.
+type ACLDecision struct {
+	Allowed bool   `json:"allowed"`
+	Basis   string `json:"basis"`         // SuperUser, MatchingAcl, DefaultAllow, DefaultDeny or NoAuthorizer
+	ACL     string `json:"acl,omitempty"` // the deciding ACL in words, for MatchingAcl
+	Failure
+}
+
+// DeniedError is the error of Method.Call when the caller lacks a right. It wraps kerr.ClusterAuthorizationFailed.
+type DeniedError struct{ Reason string }
+
+func (e *DeniedError) Error() string { return e.Reason }
+func (e *DeniedError) Unwrap() error { return kerr.ClusterAuthorizationFailed }
+
+// Deny refuses a call of any method, whether or not its answer has a Failure.
+func Deny(c *protocol.Call, reason error) {
+	Method[Empty, Failure]{c.Key()}.Reply(c, Failure{Code: kerr.ClusterAuthorizationFailed.Code, Reason: reason.Error()})
+}
+
+// ReadFrom is part of kmsg.Response. It recognizes the answer of Deny.
+func (r *response[A]) ReadFrom(b []byte) error {
+	var f Failure
+	if json.Unmarshal(b, &f) == nil && f.Code == kerr.ClusterAuthorizationFailed.Code {
+		r.denied = &DeniedError{Reason: f.Reason}
+		return nil
+	}
+	return r.frame.ReadFrom(b)
+}
+
+// IsStatusPoll reports whether a request only asks for the progress of a decommission.
+func IsStatusPoll(key int16, body []byte) bool {
+	var q DecommissionRequest
+	return key == Decommission.key && json.Unmarshal(body, &q) == nil && q.Status && !q.Cancel
+}
