@@ -153,6 +153,9 @@ func (c *cell) dial(ctx context.Context, id metadata.BrokerID) (net.Conn, error)
 	if err == nil {
 		c.mu.Lock()
 		c.mu.conns[conn] = id
+		if c.mu.cut[id] { // isolated during the dial
+			conn.Close()
+		}
 		c.mu.dials++
 		c.mu.Unlock()
 	}
