@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 )
 
 var update = flag.Bool("update", false, "write docs/kctl.md anew from the tree of commands")
@@ -44,7 +45,7 @@ The broker and the tool that works with one. This page is made from the commands
 (` + "`go test ./cmd/kctl -run Docs -update`" + `). Every command but serve, log, storage, completion, man, explain, version and config
 validate and explain speaks Kafka's public protocol only and works against Apache Kafka too.
 
-## What holds for every command
+## Conventions
 
 - Flags may stand anywhere, in front of the command, between and behind its arguments; ` + "`--`" + ` ends them. An unknown flag is an error.
 - Where: ` + "`-b HOST:PORT`" + ` (repeatable, or separated by commas), else ` + "`KCTL_BOOTSTRAP_SERVER`" + `, else ` + "`bootstrap.servers`" + ` of a client.properties file,
@@ -56,8 +57,8 @@ validate and explain speaks Kafka's public protocol only and works against Apach
 - ls, rm, show and plurals such as topics stand for list, delete, describe and topic. Help wraps at $COLUMNS, else the terminal's width, else 80.
 - ` + "`KCTL_OUTPUT`" + ` and ` + "`KCTL_TIMEOUT`" + ` are the defaults of ` + "`-o`" + ` and ` + "`--timeout`" + `.
 - Results go to stdout, everything about them to stderr. A table is a table whether or not stdout is a terminal; scripts ask for json.
-  Keys of json are stable; ` + "`-o schema`" + ` says what they mean. Times are RFC 3339 in UTC, sizes are bytes.
-- What changes something waits until every live broker shows it (` + "`--no-wait`" + ` does not), has ` + "`--dry-run`" + `, and asks for the name to be typed
+  JSON keys are stable; ` + "`-o schema`" + ` says what they mean. Times are RFC 3339 in UTC, sizes are bytes.
+- A command that changes something waits until every live broker shows it (` + "`--no-wait`" + ` does not), has ` + "`--dry-run`" + `, and asks for the name to be typed
   before data is destroyed. Without a terminal it needs ` + "`--yes`" + `.
 - Durations and sizes have units: 500ms, 1h30m, 7d; 64KiB, 1.5GiB (K is 1024 in every spelling).
 
@@ -66,8 +67,7 @@ validate and explain speaks Kafka's public protocol only and works against Apach
 const docsErrors = `
 An error names Kafka's error and its number, and one line of what to do.
 
-## Client properties
-
+## Common flags
 `
 
 func docs(t *testing.T) []byte {
@@ -77,6 +77,11 @@ func docs(t *testing.T) []byte {
 		fmt.Fprintf(&b, "| %d | %s |\n", e.Status, e.Meaning)
 	}
 	b.WriteString(docsErrors)
+	b.WriteString("\nCommands that connect to a cluster, other than the copies of Kafka's tools, take these flags:\n")
+	writeFlags(&b, cmdline.FlagGroups(&cli.Command{Flags: admin.Flags()})[0])
+	b.WriteString("\nCommands that list their JSON keys below take these:\n")
+	writeFlags(&b, cmdline.FlagGroups(&cli.Command{Flags: output.Flags()})[0])
+	b.WriteString("\n## Client properties\n\n")
 	var names []string
 	for _, p := range admin.PropertyNames() {
 		names = append(names, "`"+p+"`")
@@ -105,28 +110,13 @@ func writeDocs(t *testing.T, b *bytes.Buffer, p leafPath) {
 		fmt.Fprintf(b, "\n%s\n", text)
 	}
 	for _, g := range cmdline.FlagGroups(p.leaf) {
-		if g.Title != "Flags" {
-			continue
+		if g.Title == "Flags" || g.Title == "Output" && cmdline.FindFlag(p.leaf.Flags, "no-headers") == nil {
+			writeFlags(b, g)
 		}
-		b.WriteString("\n| flag | |\n|---|---|\n")
-		for _, f := range g.Flags {
-			fmt.Fprintf(b, "| `%s` | %s |\n", cmdline.FlagSpelling(f), strings.ReplaceAll(cmdline.FlagUsage(f), "|", `\|`))
-		}
-	}
-	var more []string
-	for _, g := range cmdline.FlagGroups(p.leaf) {
-		if g.Title != "Flags" {
-			for _, f := range g.Flags {
-				more = append(more, "`--"+f.(cli.Flag).Names()[0]+"`")
-			}
-		}
-	}
-	if len(more) > 0 {
-		fmt.Fprintf(b, "\nAlso %s.\n", strings.Join(more, ", "))
 	}
 	if cmdline.FindFlag(p.leaf.Flags, "no-headers") != nil {
 		stdout, _, _ := execute(t, "", append(p.names, "-o", "schema")...)
-		b.WriteString("\nKeys of json:\n\n")
+		b.WriteString("\nJSON keys:\n\n")
 		for line := range strings.Lines(stdout) {
 			key, doc, _ := strings.Cut(strings.TrimSpace(line), "  ")
 			fmt.Fprintf(b, "- `%s`: %s\n", key, strings.TrimSpace(doc))
@@ -136,3 +126,10 @@ func writeDocs(t *testing.T, b *bytes.Buffer, p leafPath) {
 }
 
 func sentence(s string) string { return strings.ToUpper(s[:1]) + s[1:] + "." }
+
+func writeFlags(b *bytes.Buffer, g cmdline.FlagGroup) {
+	b.WriteString("\n| flag | |\n|---|---|\n")
+	for _, f := range g.Flags {
+		fmt.Fprintf(b, "| `%s` | %s |\n", cmdline.FlagSpelling(f), strings.ReplaceAll(cmdline.FlagUsage(f), "|", `\|`))
+	}
+}

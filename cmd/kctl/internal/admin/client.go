@@ -42,26 +42,45 @@ type Client struct {
 	Seeds   []string
 	Timeout time.Duration
 	Props   *Properties
-	Opts    []kgo.Opt // of the client, for more clients like it
+	opts    []kgo.Opt
 	dialer  *dialer
 }
 
-// Connect opens a client with the command's connection flags and makes sure that a broker answers.
-func Connect(s *ui.Session, c *cli.Context, extra ...kgo.Opt) (*Client, error) {
-	l, opts, err := Prepare(s, c)
+// Option changes how Connect and Open set up a client.
+type Option func(*setup)
+
+type setup struct {
+	extra  []kgo.Opt
+	noPing bool
+}
+
+// With adds options of franz-go to this client, but not to those derived from it.
+func With(opts ...kgo.Opt) Option { return func(o *setup) { o.extra = append(o.extra, opts...) } }
+
+// WithoutPing is the Option for commands that report unreachable brokers themselves.
+func WithoutPing(o *setup) { o.noPing = true }
+
+// Connect opens a client from the command's connection flags and checks that a broker answers.
+func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) {
+	var o setup
+	for _, apply := range options {
+		apply(&o)
+	}
+	l, err := configure(s, c)
 	if err != nil {
 		return nil, err
 	}
-	if len(l.Seeds) > 1 {
-		opts = append(opts, kgo.SeedBrokers(l.responsiveSeeds(c.Context)...))
-	} else {
-		l.dialer.trust(l.Seeds...)
+	if !o.noPing {
+		o.extra = append(o.extra, kgo.SeedBrokers(l.responsiveSeeds(c.Context)...))
 	}
-	if l.Kafka, err = kgo.NewClient(slices.Concat(opts, extra)...); err != nil {
+	if l.Kafka, err = l.Derive(o.extra...); err != nil {
 		return nil, exit.Usagef("%s", err)
 	}
 	l.Admin = kadm.NewClient(l.Kafka)
 	l.Admin.SetTimeoutMillis(int32(l.Timeout.Milliseconds()))
+	if o.noPing {
+		return l, nil
+	}
 	ctx, cancel := context.WithTimeout(c.Context, min(l.Timeout, 10*time.Second))
 	defer cancel()
 	if err := l.Kafka.Ping(ctx); err != nil {
@@ -71,9 +90,27 @@ func Connect(s *ui.Session, c *cli.Context, extra ...kgo.Opt) (*Client, error) {
 	return l, nil
 }
 
-// responsiveSeeds are the brokers among several that answer, so that one that is stopped, whose port still takes connections, holds
-// up nothing. All of them, when none does: the error that follows says more.
+// Open is Connect with a context that ends after --timeout. closeClient releases both.
+func Open(s *ui.Session, c *cli.Context, options ...Option) (l *Client, ctx context.Context, closeClient func(), err error) {
+	if l, err = Connect(s, c, options...); err != nil {
+		return nil, nil, nil, err
+	}
+	ctx, cancel := l.WithTimeout(c)
+	return l, ctx, func() { cancel(); l.Close() }, nil
+}
+
+// Derive opens another franz-go client with the same connection settings. The caller closes it.
+func (l *Client) Derive(extra ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(slices.Concat(l.opts, extra)...)
+}
+
+// responsiveSeeds leaves out seeds that accept connections but do not answer, such as a suspended broker.
+// If none answers it returns all, so that the first request reports the cause.
 func (l *Client) responsiveSeeds(ctx context.Context) []string {
+	if len(l.Seeds) == 1 {
+		l.dialer.trust(l.Seeds...)
+		return l.Seeds
+	}
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout, probeTimeout))
 	defer cancel()
 	answers := make(chan int, len(l.Seeds))
@@ -85,34 +122,34 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 			answers <- i
 		}()
 	}
-	var awake []string
+	var responsive []string
 	for range l.Seeds {
 		if i := <-answers; i >= 0 {
-			awake = append(awake, l.Seeds[i])
+			responsive = append(responsive, l.Seeds[i])
 			time.AfterFunc(20*time.Millisecond, cancel) // the others may be as quick
 		}
 	}
-	if len(awake) == 0 {
+	if len(responsive) == 0 {
 		l.dialer.trust(l.Seeds...) // it may take them longer
 		return l.Seeds
 	}
-	return awake
+	return responsive
 }
 
-// Prepare reads the connection flags without opening anything.
-func Prepare(s *ui.Session, c *cli.Context) (*Client, []kgo.Opt, error) {
+// configure reads the connection flags without opening anything.
+func configure(s *ui.Session, c *cli.Context) (*Client, error) {
 	l := &Client{Session: s, Timeout: 30 * time.Second}
 	var err error
 	if t := cmp.Or(c.String("timeout"), s.Getenv("KCTL_TIMEOUT")); t != "" {
 		if l.Timeout, err = units.ParseDuration(t); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
-	if l.Props, err = loadProperties(s, c); err != nil {
-		return nil, nil, err
+	if l.Props, err = LoadProperties(s, c); err != nil {
+		return nil, err
 	}
 	if l.Seeds, err = bootstrap(s, c, l.Props); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(l.Seeds...),
@@ -126,10 +163,10 @@ func Prepare(s *ui.Session, c *cli.Context) (*Client, []kgo.Opt, error) {
 	}
 	more, d, err := l.Props.options(min(l.Timeout, 5*time.Second))
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	l.Opts, l.dialer = append(opts, more...), d
-	return l, l.Opts, nil
+	l.opts, l.dialer = append(opts, more...), d
+	return l, nil
 }
 
 // SoftwareVersion is the version in the form that ApiVersions allows (KIP-511).
@@ -211,8 +248,8 @@ func (l *Client) Brokers(ctx context.Context) ([]int32, error) {
 	return ids, nil
 }
 
-// loadProperties collects client properties: those of the profile, over them --command-config, over it KCTL_* of the environment, over it -X.
-func loadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
+// LoadProperties collects client properties: those of the profile, over them --command-config, over it KCTL_* of the environment, over it -X.
+func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 	p := &Properties{Values: map[string]string{}, getenv: s.Getenv}
 	var err error
 	if p.profile, err = chosenProfile(s, c); err != nil {
@@ -266,34 +303,3 @@ func CommandConfig(s *ui.Session, c *cli.Context) (map[string]string, error) {
 }
 
 func PropertyNames() []string { return slices.Sorted(maps.Keys(ClientProperties)) }
-
-// Open connects for a command that has until --timeout; closeClient ends both.
-func Open(s *ui.Session, c *cli.Context) (l *Client, ctx context.Context, closeClient func(), err error) {
-	if l, err = Connect(s, c); err != nil {
-		return nil, nil, nil, err
-	}
-	ctx, cancel := l.WithTimeout(c)
-	return l, ctx, func() { cancel(); l.Close() }, nil
-}
-
-// NewClient makes a client and asks nobody: whether somebody answers is what these commands are about.
-func NewClient(s *ui.Session, c *cli.Context) (*Client, error) {
-	l, opts, err := Prepare(s, c)
-	if err != nil {
-		return nil, err
-	}
-	if l.Kafka, err = kgo.NewClient(opts...); err != nil {
-		return nil, exit.Usagef("%s", err)
-	}
-	return l, nil
-}
-
-// OpenLazy connects for a command that changes something.
-func OpenLazy(s *ui.Session, c *cli.Context) (*Client, context.Context, func(), error) {
-	l, err := NewClient(s, c)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	ctx, cancel := l.WithTimeout(c)
-	return l, ctx, func() { cancel(); l.Close() }, nil
-}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // WaitEverywhere asks every live broker until it answers yes or the time of the command is over. A command returns when
@@ -37,8 +38,7 @@ func (l *Client) WaitEverywhere(ctx context.Context, what string, seen func(cont
 			if err != nil && !kerr.IsRetriable(err) && !LostBroker(err) && ctx.Err() == nil {
 				return err
 			}
-			select {
-			case <-ctx.Done():
+			if !tick.Sleep(ctx.Done(), pause) {
 				if errors.Is(ctx.Err(), context.Canceled) {
 					return ctx.Err()
 				}
@@ -46,9 +46,8 @@ func (l *Client) WaitEverywhere(ctx context.Context, what string, seen func(cont
 					Status: exit.Timeout, Text: fmt.Sprintf("the change was made, but broker %d does not show %s after %s", id, what, l.Timeout),
 					Advice: "raise --timeout, or give --no-wait",
 				}
-			case <-time.After(pause):
-				pause = min(2*pause, 250*time.Millisecond)
 			}
+			pause = min(2*pause, 250*time.Millisecond)
 		}
 	}
 	return nil

@@ -141,7 +141,7 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 	reading, cancel := context.WithCancel(c.Context)
 	received := make(chan error, 1)
 	go func() { received <- r.receive(reading, spans) }()
-	elapsed, err := r.send(c.Context, slices.Concat(l.Opts, opts, []kgo.Opt{kgo.ProducerLinger(0)}))
+	elapsed, err := r.send(c.Context, l, slices.Concat(opts, []kgo.Opt{kgo.ProducerLinger(0)}))
 	if err == nil {
 		r.waitForRest(c.Context)
 	}
@@ -177,8 +177,8 @@ func (r *e2e) receive(ctx context.Context, spans []records.Span) error {
 	}, func() error { return nil })
 }
 
-func (r *e2e) send(parent context.Context, opts []kgo.Opt) (time.Duration, error) {
-	cl, err := kgo.NewClient(opts...)
+func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (time.Duration, error) {
+	cl, err := l.Derive(opts...)
 	if err != nil {
 		return 0, exit.Usagef("%s", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -50,7 +51,7 @@ func drain(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	l, ctx, closeClient, err := admin.OpenLazy(s, c)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 	if err != nil {
 		return err
 	}
@@ -74,9 +75,7 @@ func drain(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	for a.Leaders > 0 && !c.Bool("no-wait") {
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
 			return &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d still leads %d partitions that nobody else can lead", id, a.Leaders), Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id)}
 		}
 		if a, err = private.Drain.Call(ctx, b, q); refusalError(err, a.Failure) != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -60,7 +61,7 @@ func decommission(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	l, ctx, closeClient, err := admin.OpenLazy(s, c)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 	if err != nil {
 		return err
 	}
@@ -149,9 +150,7 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, ask func(private.Decommis
 			said = time.Now()
 			s.Say("moving replicas off broker %d: %d of %d done", id, total-p.Left, total)
 		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-c.Context.Done():
+		if !tick.Sleep(c.Context.Done(), 200*time.Millisecond) {
 			return c.Context.Err()
 		}
 	}
@@ -197,7 +196,7 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 			if err != nil {
 				return err
 			}
-			l, ctx, closeClient, err := admin.OpenLazy(s, c)
+			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 			if err != nil {
 				return err
 			}

@@ -146,29 +146,16 @@ func snapshotOnce(s *ui.Session, c *cli.Context) (Snapshot, error) {
 	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 		return Snapshot{}, err
 	}
-	l, err := admin.NewClient(s, c)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 	if err != nil {
 		return Snapshot{}, err
 	}
-	defer l.Close()
-	ctx, cancel := l.WithTimeout(c)
-	defer cancel()
+	defer closeClient()
 	return TakeSnapshot(ctx, l)
 }
 
 func (sn Snapshot) voters() []private.Server {
 	return slices.DeleteFunc(slices.Clone(sn.Servers), func(s private.Server) bool { return !s.Voter })
-}
-
-// wantedVoters is how many voters a cluster of as many living brokers has: an odd number, five at most.
-func (sn Snapshot) wantedVoters() int {
-	switch alive := sn.count("alive"); {
-	case alive >= 5:
-		return 5
-	case alive >= 3:
-		return 3
-	}
-	return 1
 }
 
 func (sn Snapshot) liveVoters() int {
@@ -204,13 +191,11 @@ func listMembers(s *ui.Session, c *cli.Context) ([]NodeRow, error) {
 		}
 		ids = append(ids, id)
 	}
-	l, err := admin.NewClient(s, c)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 	if err != nil {
 		return nil, err
 	}
-	defer l.Close()
-	ctx, cancel := l.WithTimeout(c)
-	defer cancel()
+	defer closeClient()
 	sn, err := TakeSnapshot(ctx, l)
 	if err != nil {
 		return nil, err
@@ -245,7 +230,7 @@ func dialBroker(l *admin.Client, sn Snapshot, id int32) (*kgo.Broker, func(), er
 		if b.ID != id {
 			continue
 		}
-		cl, err := kgo.NewClient(slices.Concat(l.Opts, []kgo.Opt{kgo.SeedBrokers(b.Addr)})...)
+		cl, err := l.Derive(kgo.SeedBrokers(b.Addr))
 		if err != nil {
 			return nil, nil, err
 		}
@@ -258,7 +243,7 @@ func noController() error {
 	return &exit.Error{Status: exit.Precondition, Text: "the metadata log has no leader, so nothing can be changed", Advice: "a majority of its voters must run: kctl cluster raft list"}
 }
 
-// refusalError is what a broker answered to a change.
+// refusalError turns a broker's answer to a change into an error with the exit status for its code.
 func refusalError(err error, f private.Failure) error {
 	if err != nil || f.Err() == nil {
 		return err
@@ -267,7 +252,9 @@ func refusalError(err error, f private.Failure) error {
 	switch {
 	case f.Code == kerr.BrokerIDNotRegistered.Code:
 		status = exit.NotFound
-	case f.Code == kerr.NotController.Code, f.Code == kerr.InvalidRequest.Code, strings.Contains(f.Reason, "still has"):
+	case f.Code == kerr.NotController.Code, f.Code == kerr.InvalidRequest.Code:
+		status = exit.Precondition
+	case strings.Contains(f.Reason, "still has"): // older brokers may send only the text
 		status = exit.Precondition
 	}
 	return &exit.Error{Status: status, Text: f.Reason}

@@ -8,12 +8,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -46,7 +48,7 @@ func (sn Snapshot) Issues() []Issue {
 		}
 	}
 	out = append(out, sn.diskIssues()...)
-	if have, want := len(sn.voters()), sn.wantedVoters(); sn.Controller >= 0 && have < want {
+	if have, want := len(sn.voters()), metadata.Voters(sn.count("alive")); sn.Controller >= 0 && have < want {
 		out = append(out, Issue{"voters", fmt.Sprintf("%d of %d voters of the metadata log: brokers are still promoted", have, want), "kctl cluster raft list"})
 	}
 	x := sn.Partitions
@@ -132,13 +134,11 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
-			l, err := admin.NewClient(s, c)
+			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 			if err != nil {
 				return err
 			}
-			defer l.Close()
-			ctx, cancel := l.WithTimeout(c)
-			defer cancel()
+			defer closeClient()
 			return health(ctx, s, c, l)
 		},
 	}
@@ -146,21 +146,19 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 
 func health(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client) error {
 	for {
-		sick, err := healthIssues(ctx, l, c.Int("brokers"))
-		if err == nil && len(sick) == 0 {
+		issues, err := healthIssues(ctx, l, c.Int("brokers"))
+		if err == nil && len(issues) == 0 {
 			_, err := fmt.Fprintln(s.Out, "HEALTHY")
 			return err
 		}
 		if !c.Bool("wait") {
-			return unhealthy(s, sick, err)
+			return unhealthy(s, issues, err)
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
 			if c.Context.Err() != nil {
 				return c.Context.Err()
 			}
-			return &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: unhealthy(s, sick, err)}
+			return &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: unhealthy(s, issues, err)}
 		}
 	}
 }
@@ -171,19 +169,19 @@ func healthIssues(ctx context.Context, l *admin.Client, least int) ([]Issue, err
 	if err != nil {
 		return nil, err
 	}
-	sick := sn.Issues()
+	issues := sn.Issues()
 	if alive := sn.count("alive"); alive < least {
-		sick = append(sick, Issue{"brokers", fmt.Sprintf("%d of %d are alive", alive, least), "kctl cluster members"})
+		issues = append(issues, Issue{"brokers", fmt.Sprintf("%d of %d are alive", alive, least), "kctl cluster members"})
 	}
-	return sick, nil
+	return issues, nil
 }
 
-func unhealthy(s *ui.Session, sick []Issue, err error) error {
+func unhealthy(s *ui.Session, issues []Issue, err error) error {
 	if err != nil {
 		return &exit.Error{Status: exit.Unhealthy, Err: err}
 	}
 	var lines [][]string
-	for _, a := range sick {
+	for _, a := range issues {
 		if width := ReportWidth(s); width < UnlimitedWidth {
 			fmt.Fprintf(s.Out, "%s\n%s\n", ui.Wrap("  "+a.kind+"  ", a.Text, width), ui.Wrap("    FIX  ", a.Fix, width))
 		} else {
@@ -194,10 +192,10 @@ func unhealthy(s *ui.Session, sick []Issue, err error) error {
 		return err
 	}
 	reasons := "reasons"
-	if len(sick) == 1 {
+	if len(issues) == 1 {
 		reasons = "reason"
 	}
-	return &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("UNHEALTHY (%d %s)", len(sick), reasons)}
+	return &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("UNHEALTHY (%d %s)", len(issues), reasons)}
 }
 
 var DirFixes = map[string]string{

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -67,7 +68,7 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 }
 
 func raftTransfer(s *ui.Session, c *cli.Context) error {
-	l, ctx, closeClient, err := admin.OpenLazy(s, c)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 	if err != nil {
 		return err
 	}
@@ -102,9 +103,7 @@ func transferController(ctx context.Context, l *admin.Client, before Snapshot) (
 		if err != nil || sn.Controller >= 0 && sn.Term > before.Term {
 			return sn, err
 		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), 50*time.Millisecond) {
 			return sn, noController()
 		}
 	}

@@ -17,8 +17,8 @@ import (
 const (
 	// ResponseTimeout is how long one broker may take to describe itself or the cluster. A suspended one never does.
 	ResponseTimeout = 3 * time.Second
-	// stragglerPatience is how long after the last answer a survey still waits for brokers that the cluster has fenced.
-	stragglerPatience = 300 * time.Millisecond
+	// stragglerTimeout is how long after the last answer a survey still waits for brokers that the cluster has fenced.
+	stragglerTimeout = 300 * time.Millisecond
 )
 
 // TakeSnapshot asks all brokers at once and keeps the newest description of the cluster. A silent broker delays it until the
@@ -90,7 +90,7 @@ func (sv *survey) collect(ctx context.Context) error {
 				sv.errs = append(sv.errs, a.err)
 				continue
 			}
-			stragglers = time.After(stragglerPatience)
+			stragglers = time.After(stragglerTimeout)
 			if err := sv.add(ctx, a); err != nil {
 				return err
 			}
@@ -116,7 +116,7 @@ func (sv *survey) add(ctx context.Context, a surveyAnswer) error {
 		if _, heard := sv.sn.Nodes[b.ID]; heard || b.Addr == "" || slices.Contains(sv.asked, b.Addr) {
 			continue
 		}
-		cl, err := kgo.NewClient(slices.Concat(sv.l.Opts, []kgo.Opt{kgo.SeedBrokers(b.Addr)})...)
+		cl, err := sv.l.Derive(kgo.SeedBrokers(b.Addr))
 		if err != nil {
 			return err
 		}

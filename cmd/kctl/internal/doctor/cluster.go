@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/clustercmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // recheckPause lies between two looks at a condition that is normal for a moment, such as a replica that lags.
@@ -21,9 +22,7 @@ const recheckPause = 2 * time.Second
 func (x *examination) recheck() *examination {
 	if x.second == nil {
 		x.second = x
-		select {
-		case <-x.ctx.Done():
-		case <-time.After(recheckPause):
+		if tick.Sleep(x.ctx.Done(), recheckPause) {
 			if second, err := examine(x.ctx, x.l, x.dir); err == nil {
 				x.second = second
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/clustercmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
@@ -23,6 +24,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -294,7 +296,7 @@ func checkSkew(x *examination) (out []finding) {
 	}
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	t := kmsg.NewDescribeQuorumRequestTopic()
-	t.Topic = "__cluster_metadata"
+	t.Topic = metadata.QuorumTopic
 	t.Partitions = append(t.Partitions, kmsg.NewDescribeQuorumRequestTopicPartition())
 	req.Topics = append(req.Topics, t)
 	before := x.l.Session.Now()
@@ -337,10 +339,8 @@ func checkDiskSpace(x *examination) (out []finding) {
 		return nil
 	}
 	began := time.Now()
-	select {
-	case <-x.ctx.Done():
+	if !tick.Sleep(x.ctx.Done(), time.Second) {
 		return nil
-	case <-time.After(time.Second):
 	}
 	second := x.dirSpaces()
 	return judgeDisks(first, second, time.Since(began))

@@ -137,7 +137,7 @@ func runConsoleProducer(a *aliasCall) error {
 		}
 	}
 	opts = append(opts, kgo.WithLogger(&retries), kgo.RecordDeliveryTimeout(max(timeout, time.Second)))
-	l, err := admin.Connect(a.s, c, append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))...)
+	l, err := admin.Connect(a.s, c, admin.With(append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))...))
 	if err != nil {
 		return err
 	}
@@ -341,7 +341,7 @@ func runConsoleConsumer(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	l, err := admin.Connect(a.s, c, opts...)
+	l, err := admin.Connect(a.s, c, admin.With(opts...))
 	if err != nil {
 		return err
 	}

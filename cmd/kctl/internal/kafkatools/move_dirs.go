@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // replicaDir is the directory that a replica lies in and, while it moves to another, that one.
@@ -61,10 +62,8 @@ func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partiti
 		if len(to) == 0 {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
 			return toolError("Timed out before log directory move%s could be started for: %s", plural(len(to)), joinReplicas(to))
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

@@ -176,7 +176,7 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 func describeReplicas(rows []partitioncmd.PartitionRow, dirs map[partitioncmd.ReplicaPlace]replicaDir) string {
 	f := partitioncmd.ReassignmentFile{Version: 1, Partitions: []partitioncmd.ReassignmentPartition{}}
 	for _, r := range rows {
-		p := partitioncmd.ReassignmentPartition{Topic: r.Topic, Partition: r.Partition, Replicas: output.NotNull(r.Origin())}
+		p := partitioncmd.ReassignmentPartition{Topic: r.Topic, Partition: r.Partition, Replicas: output.NotNil(r.Origin())}
 		for _, b := range p.Replicas {
 			p.LogDirs = append(p.LogDirs, cmp.Or(dirs[partitioncmd.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].now, "any"))
 		}

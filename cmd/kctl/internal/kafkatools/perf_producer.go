@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/bench"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const perfAbout = "As Apache Kafka's tool of this name. The client is franz-go: compare its figures only with those of this same tool."
@@ -85,7 +86,7 @@ func perfConnect(a *aliasCall, opts ...kgo.Opt) (*admin.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return admin.Connect(a.s, c, append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))...)
+	return admin.Connect(a.s, c, admin.With(append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))...))
 }
 
 // randomLetters returns values of one size. They are windows into a pool that is larger than a batch, so that they compress
@@ -237,10 +238,7 @@ func (p *producerPerf) pace(ctx context.Context, start time.Time, i int64) {
 		return
 	}
 	if wait := time.Duration(float64(i)/p.perSecond*float64(time.Second)) - time.Since(start); wait > 0 {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-		}
+		tick.Sleep(ctx.Done(), wait)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/uuid"
@@ -53,7 +54,7 @@ type describedQuorum struct {
 
 func fetchQuorum(ctx context.Context, l *admin.Client) (*describedQuorum, error) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
-	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: metadata.QuorumTopic, Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
 	resp, err := req.RequestWith(ctx, l.Kafka)
 	if err == nil {
 		err = exit.KafkaError(resp.ErrorCode, resp.ErrorMessage)

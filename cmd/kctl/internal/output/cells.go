@@ -32,13 +32,6 @@ func NotNil[T any](list []T) []T {
 	return list
 }
 
-func NotNull(ids []int32) []int32 {
-	if ids == nil {
-		return []int32{}
-	}
-	return ids
-}
-
 func SecondsOrNothing(s *float64) string {
 	if s == nil {
 		return ""

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // StartMoves starts reassignments and sets each move's status from the controller's answer.
@@ -80,8 +81,7 @@ func waitForMoves(ctx context.Context, l *admin.Client, moves []ReplicaMove) err
 				l.Session.Warn("%s", exit.Text(err))
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return ctx.Err()
 			}
@@ -89,7 +89,6 @@ func waitForMoves(ctx context.Context, l *admin.Client, moves []ReplicaMove) err
 				Status: exit.Timeout, Text: fmt.Sprintf("%d of %d partitions are still moving after %s; the moves continue", left, len(moves), l.Timeout),
 				Advice: "`kctl partition reassign --status --wait --timeout 1h` waits longer",
 			})...)
-		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }

@@ -54,7 +54,7 @@ func (p PartitionRow) Target() []int32 { return Without(p.Replicas, p.removing) 
 
 func partitionListColumns() []output.Column[PartitionRow] {
 	list := func(get func(PartitionRow) []int32) (func(PartitionRow) any, func(PartitionRow) string) {
-		return func(p PartitionRow) any { return output.NotNull(get(p)) }, func(p PartitionRow) string { return output.JoinInts(get(p)) }
+		return func(p PartitionRow) any { return output.NotNil(get(p)) }, func(p PartitionRow) string { return output.JoinInts(get(p)) }
 	}
 	cols := []output.Column[PartitionRow]{
 		{Key: "topic", Doc: "the topic", Value: func(p PartitionRow) any { return p.Topic }},

@@ -21,9 +21,9 @@ func replicaMoveColumns() []output.Column[ReplicaMove] {
 	return []output.Column[ReplicaMove]{
 		{Key: "topic", Doc: "the topic", Value: func(m ReplicaMove) any { return m.Topic }},
 		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(m ReplicaMove) any { return m.Partition }},
-		{Key: "from", Doc: "replicas before, the preferred leader first", Value: func(m ReplicaMove) any { return output.NotNull(m.From) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.From) }},
-		{Key: "to", Doc: "replicas after", Value: func(m ReplicaMove) any { return output.NotNull(m.To) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.To) }},
-		{Key: "copied_to", Doc: "brokers that must copy the partition", Value: func(m ReplicaMove) any { return output.NotNull(m.moved()) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.moved()) }},
+		{Key: "from", Doc: "replicas before, the preferred leader first", Value: func(m ReplicaMove) any { return output.NotNil(m.From) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.From) }},
+		{Key: "to", Doc: "replicas after", Value: func(m ReplicaMove) any { return output.NotNil(m.To) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.To) }},
+		{Key: "copied_to", Doc: "brokers that must copy the partition", Value: func(m ReplicaMove) any { return output.NotNil(m.moved()) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.moved()) }},
 		{Key: "status", Doc: "planned, started, done, running, cancelled, failed", Value: func(m ReplicaMove) any { return m.status }},
 	}
 }

@@ -77,14 +77,14 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 	if q.start != nil && q.start.Kind == admin.AtEnd {
 		begin = kgo.NewOffset().AtEnd()
 	}
-	opts := append(l.Opts[:len(l.Opts):len(l.Opts)],
+	opts := []kgo.Opt{
 		kgo.ConsumerGroup(q.group), kgo.ConsumeTopics(q.topics...), kgo.ConsumeStartOffset(begin), kgo.DisableAutoCommit(),
 		kgo.FetchIsolationLevel(q.isolation), kgo.KeepControlRecords(), kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) { r.assign(got, true) }),
 		kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { r.assign(lost, false) }),
 		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { r.assign(lost, false) }),
-	)
-	if r.cl, err = kgo.NewClient(append(opts, groupstart.Hook(r.positioned)...)...); err != nil {
+	}
+	if r.cl, err = l.Derive(append(opts, groupstart.Hook(r.positioned)...)...); err != nil {
 		return exit.Usagef("%s", err)
 	}
 	defer r.cl.CloseAllowingRebalance()

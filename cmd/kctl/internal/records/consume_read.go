@@ -64,12 +64,12 @@ func Read(ctx context.Context, l *admin.Client, q Reading, each take, pause func
 	if len(r.pending) == 0 {
 		return nil
 	}
-	cl, err := kgo.NewClient(append(l.Opts[:len(l.Opts):len(l.Opts)],
+	cl, err := l.Derive(
 		kgo.ConsumePartitions(offsets),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // what retention took is an error, not a silent jump
 		kgo.FetchIsolationLevel(q.Isolation),
 		kgo.KeepControlRecords(), // they move the position; without them the end after a marker is never seen
-	)...)
+	)
 	if err != nil {
 		return exit.Usagef("%s", err)
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // produced is the result of a produce.
@@ -113,17 +114,18 @@ func produce(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer q.closeInput()
-	l, _, err := admin.Prepare(s, c)
+	props, err := admin.LoadProperties(s, c)
 	if err != nil {
 		return err
 	}
-	more, err := ProducerOptions(c, l.Props)
+	more, err := ProducerOptions(c, props)
 	if err != nil {
 		return err
 	}
 	batchBytes := int32(1 << 20)
 	byTopic := kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batchBytes })
-	if l, err = admin.Connect(s, c, slices.Concat(q.opts, more, []kgo.Opt{byTopic})...); err != nil {
+	l, err := admin.Connect(s, c, admin.With(slices.Concat(q.opts, more, []kgo.Opt{byTopic})...))
+	if err != nil {
 		return err
 	}
 	defer l.Close()
@@ -376,10 +378,8 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 				return nil, exit.About("topic "+topic, err)
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), 20*time.Millisecond) {
 			return nil, admin.MissingTopic(topic)
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }
@@ -426,8 +426,8 @@ func produceAll(ctx context.Context, l *admin.Client, q production) (produced, e
 // watch gives up the records on their way when none was acknowledged for as long as --timeout, or two seconds after an
 // interrupt. The client itself counts time from a record's timestamp, which may lie in any year.
 func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelCauseFunc, w *writing) {
-	tick := time.NewTicker(min(l.Timeout/10+1, 100*time.Millisecond))
-	defer tick.Stop()
+	ticker := time.NewTicker(min(l.Timeout/10+1, 100*time.Millisecond))
+	defer ticker.Stop()
 	last, since, patience := int64(-1), time.Now(), l.Timeout
 	interrupted := ctx.Done()
 	for {
@@ -436,7 +436,7 @@ func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelC
 			return
 		case <-interrupted:
 			interrupted, patience, since = nil, min(patience, 2*time.Second), time.Now()
-		case <-tick.C:
+		case <-ticker.C:
 		}
 		w.mu.Lock()
 		settled := w.mu.settled
@@ -540,12 +540,10 @@ func (p *Pacer) Wait(ctx context.Context, records, bytes int64) error {
 	if pause <= 0 {
 		return ctx.Err()
 	}
-	select {
-	case <-ctx.Done():
+	if !tick.Sleep(ctx.Done(), pause) {
 		return ctx.Err()
-	case <-time.After(pause):
-		return nil
 	}
+	return nil
 }
 
 // BatchLimit asks for the topic's max.message.bytes, which is what a batch may have; otherwise when nobody says. The

@@ -174,7 +174,7 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 func (f partitionFacts) of(topic string, p kmsg.MetadataResponseTopicPartition) partitionDetail {
 	d := partitionDetail{
 		Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch,
-		Replicas: output.NotNull(p.Replicas), ISR: output.NotNull(p.ISR), Offline: output.NotNull(p.OfflineReplicas),
+		Replicas: output.NotNil(p.Replicas), ISR: output.NotNil(p.ISR), Offline: output.NotNil(p.OfflineReplicas),
 		lastMillis: -1,
 	}
 	offset := func(l kadm.ListedOffsets) *int64 {
@@ -193,7 +193,7 @@ func (f partitionFacts) of(topic string, p kmsg.MetadataResponseTopicPartition) 
 		d.LastWrite, d.lastMillis = &text, ms
 	}
 	if f.elr != nil {
-		d.ELR = output.NotNull(f.elr[tp])
+		d.ELR = output.NotNil(f.elr[tp])
 	}
 	return d
 }

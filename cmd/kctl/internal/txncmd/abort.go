@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // txnAborted is what came of an abort.
@@ -104,9 +105,7 @@ func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Clien
 		if !errors.Is(err, kerr.ConcurrentTransactions) {
 			return nil, exit.About(id, err)
 		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), 50*time.Millisecond) {
 			return nil, ctx.Err()
 		}
 	}

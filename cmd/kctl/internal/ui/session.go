@@ -22,12 +22,12 @@ type Session struct {
 	In       io.Reader
 	Out      *bufio.Writer // results; flushed at the end and whenever a stream of records pauses
 	Stderr   io.Writer     // progress, warnings, errors
-	stderrMu sync.Mutex    // the client's callbacks write to errw too
+	stderrMu sync.Mutex    // the client's callbacks write to Stderr too
 	InTTY    bool
 	OutTTY   bool
 	ErrTTY   bool
 	columns  int  // of the terminal; 0 without one
-	Colours  bool // colours on errw
+	Colours  bool // colours on Stderr
 	Getenv   func(string) string
 	Now      func() time.Time
 	Build    Build
