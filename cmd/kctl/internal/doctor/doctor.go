@@ -220,6 +220,7 @@ func examine(ctx context.Context, l *admin.Client, dir string) (*examination, er
 	return x, nil
 }
 
+// minISR is the configured value and not metadata.MinISR: a topic with fewer replicas than it asks for is a finding too.
 func (x *examination) minISR(topic string) int {
 	n, _ := strconv.Atoi(x.configs[topic]["min.insync.replicas"])
 	return n

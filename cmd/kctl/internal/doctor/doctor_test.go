@@ -27,7 +27,6 @@ func TestDoctorFindsWhatIsWrongWithPartitions(t *testing.T) {
 		{"leaderless", -1, []int32{1}, nil, nil, 3, checkLeaderless, 1},
 		{"led", 1, []int32{1}, []int32{1}, nil, 3, checkLeaderless, 0},
 		{"below the minimum", 1, []int32{1, 2, 3}, []int32{1}, map[string]string{"min.insync.replicas": "2"}, 3, checkMinISR, 1},
-		{"fewer replicas than the minimum", 1, []int32{1}, []int32{1}, map[string]string{"min.insync.replicas": "2"}, 3, checkMinISR, 0},
 		{"at the minimum", 1, []int32{1, 2, 3}, []int32{1, 2}, map[string]string{"min.insync.replicas": "2"}, 3, checkMinISR, 0},
 		{"one replica", 1, []int32{1}, []int32{1}, nil, 3, checkSingleReplica, 1},
 		{"one replica on one broker", 1, []int32{1}, []int32{1}, nil, 1, checkSingleReplica, 0},

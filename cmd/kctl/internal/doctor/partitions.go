@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 )
 
@@ -48,7 +47,7 @@ func checkLeaderless(x *examination) []finding {
 
 func checkMinISR(x *examination) []finding {
 	return x.partitionsWhere(func(t *kmsg.MetadataResponseTopic, p *kmsg.MetadataResponseTopicPartition) bool {
-		return p.Leader >= 0 && len(p.ISR) < metadata.MinISR(x.minISR(*t.Topic), len(p.Replicas))
+		return p.Leader >= 0 && len(p.ISR) < x.minISR(*t.Topic)
 	}, func(topic string, ids []int32) finding {
 		return finding{severity: "critical", evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", x.minISR(topic), some(ids)), fix: "bring brokers back; `kctl partition list " + topic + "` shows who is missing"}
 	})
