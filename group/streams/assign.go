@@ -1,0 +1,217 @@
+package streams
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Assignor is the name of the only assignor.
+const Assignor = "sticky"
+
+// candidate is a member as the assignor sees it.
+type candidate struct {
+	Client
+	previous claims // its last target
+
+	process *process
+	racks   []string // its values of the rack tags
+	load    int
+}
+
+type process struct {
+	members []*candidate
+	load    int
+}
+
+// slot is a task that is being assigned.
+type slot struct {
+	Task
+	owner   *candidate   // ran it before
+	warm    []*candidate // held its state before
+	onDisk  []*candidate // reported state of it
+	holders []*candidate // the result: the active one, then the standbys
+}
+
+// assignor places tasks by these rules, in this order of priority:
+//  1. a process holds at most one copy of a task.
+//  2. the members' numbers of stateful active tasks differ by at most one, and so do their numbers of all active tasks.
+//  3. the copies of a task differ in as many rack tags as possible.
+//  4. a task stays with its member, or else goes to a process that has its state.
+type assignor struct {
+	members []*candidate
+	placed  int
+}
+
+// assign returns the targets of the members, in their order. counts is the number of tasks by subtopology.
+func assign(t *Topology, counts map[string]int32, members []*candidate, standbys int, rackTags []string) []claims {
+	processes := map[string]*process{}
+	for _, m := range members {
+		m.process = cmp.Or(processes[m.ProcessID], &process{})
+		m.process.members, processes[m.ProcessID] = append(m.process.members, m), m.process
+		for _, key := range rackTags {
+			m.racks = append(m.racks, m.tag(key))
+		}
+	}
+	var stateful, stateless []*slot
+	for _, s := range t.Subtopologies {
+		list := &stateless
+		if len(s.Changelogs) > 0 {
+			list = &stateful
+		}
+		for p := range counts[s.ID] {
+			*list = append(*list, &slot{Task: Task{s.ID, p}})
+		}
+	}
+	a, all := &assignor{members: members}, slices.Concat(stateful, stateless)
+	a.locateState(all)
+	a.placeActive(stateful)
+	a.placeActive(stateless)
+	a.placeStandbys(stateful, min(standbys, len(processes)-1))
+	return a.targets(all)
+}
+
+func (a *assignor) locateState(slots []*slot) {
+	byTask := make(map[Task]*slot, len(slots))
+	for _, s := range slots {
+		byTask[s.Task] = s
+	}
+	for _, m := range a.members {
+		for k, p := range m.previous.All() {
+			if s := byTask[Task{k.subtopology, p}]; s != nil && k.input {
+				s.owner = m
+			} else if s != nil {
+				s.warm = append(s.warm, m)
+			}
+		}
+		for _, o := range m.Offsets {
+			if s := byTask[o.Task]; s != nil && !slices.ContainsFunc(s.onDisk, m.sameProcess) {
+				s.onDisk = append(s.onDisk, m)
+			}
+		}
+	}
+}
+
+func (a *assignor) place(s *slot, m *candidate) {
+	s.holders = append(s.holders, m)
+	m.load++
+	m.process.load++
+	a.placed++
+}
+
+func (m *candidate) sameProcess(other *candidate) bool { return m.process == other.process }
+
+// byLoad orders members by their load, then by the load per member of their process.
+func byLoad(a, b *candidate) int {
+	return cmp.Or(a.load-b.load, a.process.load*len(b.process.members)-b.process.load*len(a.process.members))
+}
+
+// threads lists all members in the processes of the given ones.
+func threads(members []*candidate) (all []*candidate) {
+	for _, m := range members {
+		all = append(all, m.process.members...)
+	}
+	return all
+}
+
+func (a *assignor) placeActive(slots []*slot) {
+	total := a.placed + len(slots)
+	quota, extras := total/len(a.members), total%len(a.members) // extras members may have one task more
+	for _, m := range a.members {
+		extras -= max(m.load-quota, 0)
+	}
+	offer := func(s *slot, to ...*candidate) {
+		if len(s.holders) > 0 || len(to) == 0 {
+			return
+		}
+		if m := slices.MinFunc(to, byLoad); m.load < quota || m.load == quota && extras > 0 {
+			a.place(s, m)
+			extras -= max(m.load-quota, 0)
+		}
+	}
+	// In this order a member with too many tasks keeps some of each subtopology.
+	for _, s := range slices.SortedStableFunc(slices.Values(slots), func(a, b *slot) int { return cmp.Compare(a.Partition, b.Partition) }) {
+		if s.owner != nil {
+			offer(s, s.owner)
+		}
+	}
+	for _, s := range slots {
+		offer(s, s.warm...)
+	}
+	for _, s := range slots {
+		offer(s, threads(s.warm)...)
+		offer(s, threads(s.onDisk)...)
+	}
+	for _, s := range slots {
+		offer(s, a.members...)
+	}
+}
+
+// placeStandbys first keeps standbys where their state is, so that new ones do not crowd them out.
+func (a *assignor) placeStandbys(slots []*slot, copies int) {
+	quota := (a.placed + copies*len(slots) + len(a.members) - 1) / len(a.members)
+	for _, onlyWarm := range []bool{true, false} {
+		for _, s := range slots {
+			for len(s.holders) <= copies {
+				m := a.bestStandby(s, quota)
+				if onlyWarm && s.warmth(m, quota) == 0 {
+					break
+				}
+				a.place(s, m)
+			}
+		}
+	}
+}
+
+func (a *assignor) bestStandby(s *slot, quota int) (best *candidate) {
+	var bestSpread, bestWarmth int
+	for _, m := range a.members {
+		if slices.ContainsFunc(s.holders, m.sameProcess) && !mutant.On(102) {
+			continue
+		}
+		spread, warmth := s.spread(m), s.warmth(m, quota)
+		if best == nil || cmp.Or(spread-bestSpread, warmth-bestWarmth, byLoad(best, m)) > 0 {
+			best, bestSpread, bestWarmth = m, spread, warmth
+		}
+	}
+	return best
+}
+
+// spread counts the rack tags in which a member differs from every holder.
+func (s *slot) spread(m *candidate) (n int) {
+	for i, rack := range m.racks {
+		if rack != "" && !slices.ContainsFunc(s.holders, func(h *candidate) bool { return h.racks[i] == rack }) {
+			n++
+		}
+	}
+	return n
+}
+
+// warmth ranks how close a member below its quota is to the task's state.
+func (s *slot) warmth(m *candidate, quota int) int {
+	switch {
+	case m.load >= quota:
+		return 0
+	case slices.Contains(s.warm, m):
+		return 2
+	case slices.ContainsFunc(s.warm, m.sameProcess), slices.ContainsFunc(s.onDisk, m.sameProcess):
+		return 1
+	}
+	return 0
+}
+
+func (a *assignor) targets(slots []*slot) []claims {
+	targets, of := make([]claims, len(a.members)), map[*candidate]claims{}
+	for i, m := range a.members {
+		targets[i] = claims{}
+		of[m] = targets[i]
+	}
+	for _, s := range slots {
+		of[s.holders[0]].Add(inputOf(s.Subtopology), s.Partition)
+		for _, m := range s.holders {
+			of[m].Add(stateOf(s.Subtopology), s.Partition)
+		}
+	}
+	return targets
+}

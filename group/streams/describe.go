@@ -1,0 +1,101 @@
+package streams
+
+import (
+	"math"
+	"slices"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/group/roster"
+)
+
+// Endpoint is where a process answers interactive queries.
+type Endpoint struct {
+	Host string
+	Port uint16
+}
+
+// Directory tells members where to send interactive queries.
+type Directory struct {
+	// Epoch is positive. It is a hash of Hosts and no counter, so that it keeps its meaning at another coordinator.
+	Epoch int32
+	Hosts []Host
+}
+
+// Host is the input partitions, by topic, of the tasks behind an endpoint.
+type Host struct {
+	Endpoint
+	Active, Standby roster.Set[string]
+}
+
+func (g *Group) currentDirectory() *Directory {
+	if g.directory != nil {
+		return g.directory
+	}
+	d, hosts := &Directory{}, map[Endpoint]Host{}
+	for _, m := range g.Members() {
+		if m.Data.Endpoint == nil {
+			continue
+		}
+		h, ok := hosts[*m.Data.Endpoint]
+		if !ok {
+			h = Host{*m.Data.Endpoint, roster.Set[string]{}, roster.Set[string]{}}
+			hosts[h.Endpoint], d.Hosts = h, append(d.Hosts, h)
+		}
+		a := assignmentOf(m.Assigned)
+		g.addInputs(h.Active, a.Active)
+		g.addInputs(h.Standby, a.Standby)
+	}
+	var w codec.Writer
+	for _, h := range d.Hosts {
+		w = appendTasks(appendTasks(w.String(h.Host).Int16(int16(h.Port)), h.Active, nil), h.Standby, nil)
+	}
+	d.Epoch, g.directory = max(int32(hash(w)&math.MaxInt32), 1), d
+	return d
+}
+
+// addInputs skips the partitions that the smaller inputs of a subtopology lack.
+func (g *Group) addInputs(to roster.Set[string], tasks Tasks) {
+	for id, partitions := range tasks {
+		for _, topic := range g.inputs[id] {
+			n, _ := slices.BinarySearch(partitions, g.layout.partitions[topic])
+			to.Add(topic, partitions[:n]...)
+		}
+	}
+}
+
+// Description is a snapshot of a group for tools.
+type Description struct {
+	State              group.State
+	Epoch, TargetEpoch int32
+	Topology           Topology // with the partition counts of internal topics, where they can be told
+	Members            []MemberDescription
+}
+
+// MemberDescription is a member in a Description.
+type MemberDescription struct {
+	roster.Caller
+	Client
+	RackID, ClientID, ClientHost string
+	Assignment, Target           Assignment
+}
+
+// Describe lists the members by id.
+func (g *Group) Describe() Description {
+	d := Description{State: g.State(), Epoch: g.Epoch, TargetEpoch: g.TargetEpoch}
+	if g.topology != nil {
+		d.Topology.Epoch = g.topology.Epoch
+		for _, s := range g.topology.Subtopologies {
+			s.Changelogs, s.RepartitionSources = g.layout.sized(s.Changelogs), g.layout.sized(s.RepartitionSources)
+			d.Topology.Subtopologies = append(d.Topology.Subtopologies, s)
+		}
+	}
+	for _, m := range g.Members() {
+		d.Members = append(d.Members, MemberDescription{
+			Caller: roster.Caller{MemberID: m.ID, InstanceID: m.InstanceID, Epoch: m.Epoch}, Client: m.Data,
+			RackID: m.RackID, ClientID: m.ClientID, ClientHost: m.ClientHost,
+			Assignment: assignmentOf(m.Assigned), Target: assignmentOf(m.Target),
+		})
+	}
+	return d
+}

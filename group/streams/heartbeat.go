@@ -1,0 +1,242 @@
+package streams
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Heartbeat is a member's request. After the join, fields that are nil or empty mean "as before".
+type Heartbeat struct {
+	roster.Caller
+	Client
+	RackID, ClientID, ClientHost string
+	RebalanceTimeout             time.Duration // negative: as before
+	Topology                     *Topology
+	Owned                        *Assignment
+	Shutdown                     bool // all members shall stop
+}
+
+// Answer answers a Heartbeat. It shares memory with the group and must not be changed.
+type Answer struct {
+	Epoch      int32
+	Interval   time.Duration
+	Statuses   []Status
+	Assignment *Assignment     // nil: as before
+	Directory  *Directory      // nil for a member that leaves
+	Create     []InternalTopic // the caller creates these topics
+}
+
+// Status tells a member of a condition that is no error of its request.
+type Status struct {
+	Code   StatusCode
+	Detail string
+}
+
+// StatusCode is the protocol's number of a Status.
+type StatusCode int8
+
+// The statuses.
+const (
+	MissingSourceTopics StatusCode = iota + 1
+	IncorrectlyPartitioned
+	MissingInternalTopics
+	ShutdownApplication
+	AssignmentDelayed
+	MissingClientTags
+)
+
+func invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", group.ErrInvalidRequest, fmt.Sprintf(format, args...))
+}
+
+// Check validates what does not depend on the group. A Group must get checked heartbeats only.
+func (h *Heartbeat) Check() error {
+	switch {
+	case h.MemberID == "":
+		return invalid("the member id is empty")
+	case h.Epoch < roster.AwayEpoch:
+		return invalid("the member epoch is %d", h.Epoch)
+	case h.Epoch == roster.AwayEpoch && h.InstanceID == "":
+		return invalid("only a static member can leave temporarily")
+	case (h.Epoch == roster.JoinEpoch) != (h.Topology != nil):
+		return invalid("a member sends its topology when it joins, and only then")
+	case h.Epoch != roster.JoinEpoch:
+		return nil
+	case h.RebalanceTimeout < 0:
+		return invalid("a member that joins must give its rebalance timeout")
+	case h.Owned == nil || len(h.Owned.Active)+len(h.Owned.Standby) > 0:
+		return invalid("a member that joins must send empty lists of tasks")
+	}
+	return h.Topology.check()
+}
+
+// Decide handles a *Heartbeat.
+func (g *Group) Decide(s *group.Step, request any) error {
+	h := request.(*Heartbeat)
+	if h.Epoch < roster.JoinEpoch {
+		return g.leave(s, h)
+	}
+	conf, owned, first := g.env.Config(), h.Owned.claims(), g.Len() == 0
+	if err := g.checkTopology(h, owned); err != nil {
+		return err
+	}
+	m, added, err := g.Admit(s, h.Caller, owned, conf.MaxSize)
+	if err != nil {
+		return err
+	}
+	if first {
+		g.delayUntil, g.shutdownBy = s.Now.Mono+conf.InitialDelay, ""
+	}
+	g.noteShutdown(h)
+	moved := g.update(m, h)
+	g.Save(s, m)
+	if first || g.topology == nil {
+		g.setTopology(h.Topology)
+		s.Put(typeTopology, "", encodeTopology(h.Topology))
+	}
+	if g.refreshBasis(conf) || added || moved {
+		g.Bump(s)
+	}
+	answer := func(s *group.Step) error {
+		s.Answer(g.reconcile(s, m, owned, conf))
+		return nil
+	}
+	if s.Now.Mono < g.delayUntil {
+		return answer(s)
+	}
+	interval := conf.AssignmentInterval
+	if !conf.AssignmentIntervalSet {
+		interval = g.Interval(s.Now, interval)
+	}
+	return g.Retarget(s, m, interval, g.plan(conf), answer)
+}
+
+func (g *Group) leave(s *group.Step, h *Heartbeat) error {
+	if err := g.Leave(s, h.Caller); err != nil {
+		return err
+	}
+	g.noteShutdown(h)
+	s.Answer(&Answer{Epoch: h.Epoch})
+	return nil
+}
+
+func (g *Group) noteShutdown(h *Heartbeat) {
+	if h.Shutdown && g.shutdownBy == "" {
+		g.shutdownBy = h.MemberID
+	}
+}
+
+// checkTopology lets the first member of an empty group bring any topology.
+func (g *Group) checkTopology(h *Heartbeat, owned claims) error {
+	if g.topology == nil || g.Len() == 0 {
+		if h.Topology == nil {
+			return group.ErrUnknownMember
+		}
+		return nil
+	}
+	if h.Topology != nil && !bytes.Equal(canonical(h.Topology), canonical(g.topology)) && !mutant.On(104) {
+		return invalid("the group runs another topology; stop all its members and wait until it is empty, or use a new application.id")
+	}
+	if _, err := g.Find(h.MemberID, h.InstanceID); err != nil && h.Topology == nil {
+		return err // a member that was removed may still report tasks of an earlier topology
+	}
+	for k := range owned {
+		if _, ok := g.inputs[k.subtopology]; !ok {
+			return invalid("subtopology %.100s is not in the topology", k.subtopology)
+		}
+	}
+	return nil
+}
+
+// canonical encodes a topology regardless of the order of its subtopologies.
+func canonical(t *Topology) []byte {
+	byID := func(a, b Subtopology) int { return cmp.Compare(a.ID, b.ID) }
+	return encodeTopology(&Topology{t.Epoch, slices.SortedFunc(slices.Values(t.Subtopologies), byID)})
+}
+
+// update copies what a heartbeat says into its member. It reports whether that concerns the assignor.
+func (g *Group) update(m *member, h *Heartbeat) bool {
+	c, before := &m.Data, m.Data
+	if h.Epoch == roster.JoinEpoch {
+		*c = Client{TopologyEpoch: h.Topology.Epoch}
+	}
+	m.ClientID, m.ClientHost, m.RackID = h.ClientID, h.ClientHost, cmp.Or(h.RackID, m.RackID)
+	if h.RebalanceTimeout >= 0 {
+		m.RebalanceTimeout = h.RebalanceTimeout
+	}
+	c.ProcessID, c.Endpoint = cmp.Or(h.ProcessID, c.ProcessID), cmp.Or(h.Endpoint, c.Endpoint)
+	if h.Tags != nil {
+		c.Tags = h.Tags
+	}
+	if h.Offsets != nil {
+		c.Offsets = h.Offsets
+	}
+	if h.EndOffsets != nil {
+		c.EndOffsets = h.EndOffsets
+	}
+	if c.Endpoint != before.Endpoint {
+		g.directory = nil
+	}
+	return c.ProcessID != before.ProcessID || !slices.Equal(c.Tags, before.Tags)
+}
+
+func (g *Group) plan(conf *config.StreamsGroup) roster.Plan[claim, Client] {
+	return func(members []*member) func() []claims {
+		topology, tasks := g.topology, g.layout.tasks
+		if g.layout.problem != nil && !mutant.On(106) {
+			tasks = nil
+		}
+		candidates := make([]*candidate, len(members))
+		for i, m := range members {
+			candidates[i] = &candidate{Client: m.Data, previous: m.Target}
+		}
+		return func() []claims { return assign(topology, tasks, candidates, conf.Standbys, conf.RackTags) }
+	}
+}
+
+func (g *Group) reconcile(s *group.Step, m *member, owned claims, conf *config.StreamsGroup) *Answer {
+	changed := g.Reconcile(s, m, owned, nil)
+	if changed && m.Data.Endpoint != nil {
+		g.directory = nil
+	}
+	a := &Answer{
+		Epoch: m.Epoch, Interval: g.Interval(s.Now, conf.HeartbeatInterval), Statuses: g.statuses(s.Now, m, conf),
+		Directory: g.currentDirectory(), Create: g.layout.missing,
+	}
+	// After a lost answer, a member reports its old tasks.
+	if changed || owned != nil && !owned.Equal(m.Assigned) && !mutant.On(107) {
+		a.Assignment = new(assignmentOf(m.Assigned))
+	}
+	if p := g.layout.problem; p != nil && p.Code == MissingSourceTopics {
+		a.Interval = conf.HeartbeatInterval // Kafka Streams measures its patience for source topics in heartbeat intervals
+	} else if wait := g.delayUntil - s.Now.Mono; wait > a.Interval {
+		a.Interval = min(wait, conf.HeartbeatInterval)
+	}
+	return a
+}
+
+func (g *Group) statuses(now group.Now, m *member, conf *config.StreamsGroup) (list []Status) {
+	if p := g.layout.problem; p != nil {
+		list = append(list, *p)
+	}
+	if g.shutdownBy != "" {
+		list = append(list, Status{ShutdownApplication, fmt.Sprintf("Member %.100s asked the whole application to shut down.", g.shutdownBy)})
+	}
+	if now.Mono < g.delayUntil {
+		list = append(list, Status{AssignmentDelayed, "The first assignment waits for more members (streams.initial.rebalance.delay.ms)."})
+	} else if g.Epoch > g.TargetEpoch {
+		list = append(list, Status{AssignmentDelayed, "The next assignment is pending (streams.assignment.interval.ms)."})
+	}
+	if missing := slices.DeleteFunc(slices.Clone(conf.RackTags), func(key string) bool { return m.Data.tag(key) != "" }); len(missing) > 0 {
+		list = append(list, Status{MissingClientTags, "Rack-aware standbys need these client tags: " + summarize(missing)})
+	}
+	return list
+}

@@ -1,0 +1,171 @@
+package streams
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/roster"
+)
+
+// rig is the shell around one group. Writes and jobs wait until the test completes them.
+type rig struct {
+	t        testing.TB
+	settings config.StreamsGroup
+	topics   map[string]int32
+	now      group.Now
+	g        *group.Group
+	log      []group.Record
+	writes   []group.Decision
+	jobs     []*group.Job
+	calls    []func(group.Answer, error) // by ticket, from 1
+}
+
+func newRig(t testing.TB) *rig {
+	r := &rig{t: t, topics: map[string]int32{"lines": 2, "words": 2, "counts": 2}, now: group.Now{Wall: 1}}
+	r.settings.Membership = config.Membership{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second, MaxSize: 100}
+	r.failover()
+	return r
+}
+
+// failover loads a new coordinator from the log.
+func (r *rig) failover() {
+	if r.g != nil {
+		r.take(group.Decision{Replies: r.g.Close(errMoved)})
+	}
+	env := Env{func() *config.StreamsGroup { return new(r.settings) }, func(name string) int32 { return r.topics[name] }}
+	conf := group.DefaultConfig()
+	conf.Kinds = map[group.Type]group.Loader{
+		group.Streams: func(_ string, now group.Now, rs group.Records) group.Membership { return Load(env, now, rs) },
+	}
+	r.g, r.writes, r.jobs = group.New("app", &conf), nil, nil
+	for _, record := range r.log {
+		r.g.Apply(record)
+	}
+	r.g.Resume(r.now)
+}
+
+var errMoved = fmt.Errorf("the coordinator moved")
+
+func (r *rig) take(d group.Decision) {
+	if d.Write != 0 {
+		r.writes = append(r.writes, d)
+	}
+	if d.Job != nil {
+		r.jobs = append(r.jobs, d.Job)
+	}
+	for _, reply := range d.Replies {
+		r.calls[reply.Ticket-1](reply.Answer, reply.Err)
+	}
+}
+
+func (r *rig) call(request group.Request, done func(group.Answer, error)) {
+	r.calls = append(r.calls, done)
+	r.take(r.g.Decide(r.now, group.Ticket(len(r.calls)), request))
+}
+
+// progress commits one write and finishes one job. It reports whether more are waiting.
+func (r *rig) progress() bool {
+	if len(r.writes) > 0 {
+		d := r.writes[0]
+		r.writes, r.log = r.writes[1:], append(r.log, d.Records...)
+		for _, record := range d.Records {
+			r.g.Apply(record)
+		}
+		r.take(r.g.Committed(r.now, d.Write))
+	}
+	if len(r.jobs) > 0 {
+		job := r.jobs[0]
+		r.jobs = r.jobs[1:]
+		job.Run()
+		r.take(r.g.Finish(r.now, job))
+	}
+	return len(r.writes)+len(r.jobs) > 0
+}
+
+func (r *rig) drain() {
+	for r.progress() {
+	}
+}
+
+func (r *rig) advance(d time.Duration) {
+	r.now = group.Now{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
+	r.take(r.g.Tick(r.now))
+}
+
+func (r *rig) start(h *Heartbeat, done func(*Answer, error)) {
+	if err := h.Check(); err != nil {
+		done(nil, err)
+		return
+	}
+	r.call(&group.KindRequest{Type: group.Streams, Create: h.Topology != nil, Body: h}, func(a group.Answer, err error) {
+		answer, _ := a.(*Answer)
+		done(answer, err)
+	})
+}
+
+func (r *rig) send(h *Heartbeat) (answer *Answer, err error) {
+	r.start(h, func(a *Answer, e error) { answer, err = a, e })
+	r.drain()
+	return answer, err
+}
+
+// expect compares the answer's epoch, statuses and assignment.
+func (r *rig) expect(h *Heartbeat, want string) *Answer {
+	r.t.Helper()
+	a, err := r.send(h)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	got := fmt.Sprint(a.Epoch)
+	for _, s := range a.Statuses {
+		got += fmt.Sprint(" status ", s.Code)
+	}
+	if a.Assignment != nil {
+		got += " active" + show(a.Assignment.Active) + " standby" + show(a.Assignment.Standby)
+	}
+	if got != want {
+		r.t.Fatalf("got %q, want %q", got, want)
+	}
+	return a
+}
+
+func (r *rig) describe() Description {
+	m, err := r.g.As(group.Streams)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return m.(*Group).Describe()
+}
+
+func show(tasks Tasks) string {
+	var list []string
+	for id, p := range tasks.All() {
+		list = append(list, fmt.Sprintf(" %s_%d", id, p))
+	}
+	slices.Sort(list)
+	return strings.Join(list, "")
+}
+
+// wordCount has a stateless subtopology 0 and a stateful subtopology 1.
+func wordCount() *Topology {
+	return &Topology{Subtopologies: []Subtopology{
+		{ID: "0", Sources: []string{"lines"}, RepartitionSinks: []string{"words"}},
+		{ID: "1", RepartitionSources: []InternalTopic{{Name: "words"}}, Changelogs: []InternalTopic{{Name: "counts"}}},
+	}}
+}
+
+func join(id, process string) *Heartbeat {
+	return &Heartbeat{
+		Caller: roster.Caller{MemberID: id}, Client: Client{ProcessID: process, Endpoint: &Endpoint{process, 80}},
+		RebalanceTimeout: time.Minute, Topology: wordCount(), Owned: &Assignment{},
+	}
+}
+
+func beat(id string, epoch int32, owned *Assignment) *Heartbeat {
+	return &Heartbeat{Caller: roster.Caller{MemberID: id, Epoch: epoch}, RebalanceTimeout: -1, Owned: owned}
+}

@@ -1,0 +1,110 @@
+package streams
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/group/roster"
+)
+
+// Task is one partition of a subtopology.
+type Task struct {
+	Subtopology string
+	Partition   int32
+}
+
+// Tasks holds partitions by subtopology.
+type Tasks = roster.Set[string]
+
+// Assignment is the tasks of one member. Warm-up tasks are never assigned, and count as standbys where they are read.
+type Assignment struct{ Active, Standby Tasks }
+
+// claim is the key under which the roster tracks tasks. A standby claims a task's local state, which one member per process
+// may hold. An active task also claims its input, which one member of the group may hold. A task that changes its role thus
+// keeps its state open: a promoted standby does not restore from the beginning.
+type claim struct {
+	subtopology string
+	input       bool
+}
+
+type claims = roster.Set[claim]
+
+func inputOf(subtopology string) claim { return claim{subtopology, true} }
+func stateOf(subtopology string) claim { return claim{subtopology, false} }
+
+// claims returns nil for a nil assignment.
+func (a *Assignment) claims() claims {
+	if a == nil {
+		return nil
+	}
+	c := claims{}
+	for id, partitions := range a.Active {
+		c.Add(inputOf(id), partitions...)
+		c.Add(stateOf(id), partitions...)
+	}
+	for id, partitions := range a.Standby {
+		c.Add(stateOf(id), partitions...)
+	}
+	return c
+}
+
+func assignmentOf(c claims) Assignment {
+	a := Assignment{Tasks{}, Tasks{}}
+	for k, p := range c.All() {
+		if k.input {
+			a.Active.Add(k.subtopology, p)
+		} else if !c.Has(inputOf(k.subtopology), p) {
+			a.Standby.Add(k.subtopology, p)
+		}
+	}
+	return a
+}
+
+// epochs are the member epochs at which claims were granted.
+type epochs = map[roster.Unit[claim]]int32
+
+// appendClaims writes the lists of active, standby and warm-up tasks. Unless since is nil, active tasks carry their epochs.
+func appendClaims(w codec.Writer, c claims, since epochs) codec.Writer {
+	a := assignmentOf(c)
+	return appendTasks(appendTasks(w, a.Active, since), a.Standby, nil).Count(0)
+}
+
+func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
+	w = w.Count(len(tasks))
+	for _, id := range slices.Sorted(maps.Keys(tasks)) {
+		var tag codec.Writer
+		if since != nil {
+			tag = tag.Count(len(tasks[id]))
+			for _, p := range tasks[id] {
+				tag = tag.Int32(since[roster.Unit[claim]{Key: inputOf(id), Partition: p}])
+			}
+		}
+		w = w.String(id).Int32s(tasks[id]).Tags(tag)
+	}
+	return w
+}
+
+func readClaims(r *codec.Reader, since epochs) claims {
+	a := Assignment{Tasks{}, Tasks{}}
+	readTasks(r, a.Active, since)
+	readTasks(r, a.Standby, nil)
+	readTasks(r, a.Standby, nil)
+	return a.claims()
+}
+
+func readTasks(r *codec.Reader, into Tasks, since epochs) {
+	for range r.Count(3) {
+		id, partitions := r.String(), r.Int32s()
+		into.Add(id, partitions...)
+		r.Tags(func(tag uint64, data []byte) {
+			granted := codec.ReadTag(data).Int32s()
+			if tag != 0 || since == nil || len(granted) != len(partitions) {
+				return
+			}
+			for i, p := range partitions {
+				since[roster.Unit[claim]{Key: inputOf(id), Partition: p}] = granted[i]
+			}
+		})
+	}
+}
