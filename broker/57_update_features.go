@@ -11,6 +11,11 @@ import (
 // v1 kinds of upgrades, and validation only · v2 no results by feature
 func (a *adminAPI) updateFeatures(c *protocol.Call, req *kmsg.UpdateFeaturesRequest) {
 	resp := req.ResponseKind().(*kmsg.UpdateFeaturesResponse)
+	if err := a.guard.alterCluster(c, "feature levels"); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		c.Reply(resp)
+		return
+	}
 	for _, u := range req.FeatureUpdates {
 		err := checkFeature(a.admin, u.Feature, u.MaxVersionLevel)
 		if err != nil && resp.ErrorCode == codeNone {

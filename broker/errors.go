@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/streams"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
@@ -121,6 +122,7 @@ const (
 	codeEndpointType         int16 = 114
 	codeTransactionAbortable int16 = 120
 	codeInvalidRegex         int16 = 128
+	codeInvalidTopology      int16 = 130
 )
 
 // Refusals that are found in this package: about the request itself, not about what it is for.
@@ -215,6 +217,7 @@ var errorTable = []errorRow{
 	value("group.ErrInvalidRegex", group.ErrInvalidRegex, codeInvalidRegex, codeInvalidRegex),
 	value("group.ErrCommitVersion", group.ErrCommitVersion, codeUnsupportedVersion, codeUnsupportedVersion),
 	typed[group.NotFoundError]("group.NotFoundError", codeGroupNotFound, codeGroupNotFound),
+	value("streams.ErrInvalidTopology", streams.ErrInvalidTopology, codeInvalidTopology, codeInvalidTopology),
 	typed[*group.MemberIDRequiredError]("group.MemberIDRequiredError", codeMemberIDRequired, codeMemberIDRequired),
 	typed[*group.CorruptError]("group.CorruptError", codeUnknown, codeUnknown), // met by the loader only
 	typed[*group.UnknownTypeError]("group.UnknownTypeError", codeUnknown, codeUnknown),

@@ -27,7 +27,7 @@ import (
 var domains = []string{
 	"../storage", "../storage/commitlog", "../storage/files", "../storage/producer", "../protocol/batch", "../config",
 	"../cluster", "../cluster/metadata", "../cluster/controller", "../cluster/quorum", "../cluster/replica",
-	"../group", "../group/coordinator", "../txn", "../txn/coordinator",
+	"../group", "../group/coordinator", "../group/streams", "../txn", "../txn/coordinator",
 }
 
 func TestEveryDomainErrorHasACode(t *testing.T) {

@@ -48,6 +48,9 @@ func (h *groupAPI) apis() []protocol.API {
 		protocol.Route(0, 5, h.listGroups),
 		protocol.Route(0, 3, h.deleteGroups),
 		protocol.Route(0, 0, h.offsetDelete),
+		protocol.Route(0, 1, streamsAPI{h}.streamsGroupHeartbeat),
+		protocol.Route(0, 1, streamsAPI{h}.streamsGroupDescribe),
+		protocol.Route(0, 0, streamsAPI{h}.updateTopologyDescription),
 		protocol.Route(0, 1, h.consumerGroupHeartbeat),
 		protocol.Route(0, 1, h.consumerGroupDescribe),
 	}
@@ -154,6 +157,9 @@ func freshID() (string, error) {
 	x := hex.EncodeToString(id[:])
 	return x[:8] + "-" + x[8:12] + "-" + x[12:16] + "-" + x[16:20] + "-" + x[20:], nil
 }
+
+// clientHost is the caller's address as Java writes one without a name.
+func clientHost(c *protocol.Call) string { return "/" + c.Conn().Remote.Addr().Unmap().String() }
 
 func text(s *string) string {
 	if s == nil {

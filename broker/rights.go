@@ -111,6 +111,7 @@ var rights = map[int16]apiRights{
 	90: {"DescribeShareGroupOffsets", rightSet{acl.Group: acl.Describe, acl.Topic: acl.Describe}},
 	91: {"AlterShareGroupOffsets", rightSet{acl.Group: acl.Read, acl.Topic: acl.Read}},
 	92: {"DeleteShareGroupOffsets", rightSet{acl.Group: acl.Delete, acl.Topic: acl.Read}},
+	93: {"StreamsGroupTopologyDescriptionUpdate", rightSet{acl.Group: acl.Read}},
 
 	10000: {"KarstDescribeCluster", rightSet{acl.Cluster: acl.Describe}},
 	10001: {"KarstDescribeNode", rightSet{acl.Cluster: acl.Describe}},

@@ -10,6 +10,7 @@ import (
 func (c *Coordinator) kinds() map[group.Type]group.Loader {
 	return map[group.Type]group.Loader{
 		group.Consumer: consumer.Cluster{Image: c.set.Image, Config: c.Config}.Load,
+		group.Streams:  c.loadStreams,
 	}
 }
 

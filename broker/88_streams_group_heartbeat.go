@@ -1,0 +1,158 @@
+package broker
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/streams"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// Kafka's values of two settings that it hides from users and sends to members.
+const (
+	taskOffsetIntervalMillis = 60_000
+	acceptableRecoveryLag    = 10_000
+)
+
+// maxCreatedPerHeartbeat bounds the work of one answer. Later heartbeats create the other internal topics.
+const maxCreatedPerHeartbeat = 100
+
+// StreamsGroupHeartbeat, key 88, versions 0-1 (KIP-1071).
+// v1 a 64-bit recovery lag, the status for missing client tags
+func (h streamsAPI) streamsGroupHeartbeat(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) {
+	if !proper(c, req.Group, req.MemberID, text(req.InstanceID), text(req.RackID), text(req.ProcessID)) {
+		return
+	}
+	done := func(answer group.Answer, err error) {
+		resp := kmsg.NewPtrStreamsGroupHeartbeatResponse()
+		resp.Status = []kmsg.StreamsGroupHeartbeatResponseStatus{} // null would keep the member's old statuses
+		if err == nil {
+			err = h.answer(c, req, answer.(*streams.Answer), resp)
+		}
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		c.Reply(resp)
+	}
+	r, err := h.admit(c, req)
+	if err != nil {
+		done(nil, err)
+		return
+	}
+	h.call(req.Group, r, done)
+}
+
+// admit authorizes and validates a heartbeat.
+func (h streamsAPI) admit(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) (*group.KindRequest, error) {
+	if err := h.guard.check(c, acl.Read, acl.Group, req.Group); err != nil {
+		return nil, err
+	}
+	beat := streamsHeartbeat(c, req)
+	if err := cmp.Or(h.checkTopics(c, beat.Topology), h.enabled(), checkStreamsFields(req), beat.Check()); err != nil {
+		return nil, err
+	}
+	r := &group.KindRequest{Type: group.Streams, Create: beat.Topology != nil, Body: beat}
+	return r, h.useGroupType(c, metadata.StreamsGroups, req.Group, r)
+}
+
+func (h streamsAPI) enabled() error {
+	if !h.groups.Config("").Streams.Enabled {
+		return fmt.Errorf("%w: group.coordinator.rebalance.protocols does not list streams", errTooOld)
+	}
+	return checkGroupLevel(h.admin, "a streams group")
+}
+
+func (h streamsAPI) checkTopics(c *protocol.Call, t *streams.Topology) error {
+	if t == nil {
+		return nil
+	}
+	for _, name := range t.Topics() {
+		if err := h.guard.check(c, acl.Describe, acl.Topic, name); err != nil {
+			return err
+		}
+		if err := metadata.CheckTopicName(name); err != nil {
+			return fmt.Errorf("%w: %s", streams.ErrInvalidTopology, err.Error())
+		}
+		if metadata.IsInternal(name) {
+			return fmt.Errorf("%w: the topic %s belongs to the brokers", streams.ErrInvalidTopology, name)
+		}
+	}
+	return nil
+}
+
+// checkStreamsFields refuses what a streams.Heartbeat cannot express.
+func checkStreamsFields(req *kmsg.StreamsGroupHeartbeatRequest) error {
+	for _, id := range []*string{&req.Group, req.InstanceID, req.RackID} {
+		if id != nil && strings.TrimSpace(*id) == "" {
+			return fmt.Errorf("%w: the group id, instance id or rack id is empty", errInvalidRequest)
+		}
+	}
+	if null := req.ActiveTasks == nil; null != (req.StandbyTasks == nil) || null != (req.WarmupTasks == nil) {
+		return fmt.Errorf("%w: the lists of active, standby and warm-up tasks must be all null or all present", errInvalidRequest)
+	}
+	if req.Topology == nil {
+		return nil
+	}
+	for _, s := range req.Topology.Subtopologies {
+		if len(s.SourceTopicRegex) > 0 {
+			return fmt.Errorf("%w: streams groups do not support topic patterns; set group.protocol=classic", errInvalidRequest)
+		}
+	}
+	return nil
+}
+
+func (h streamsAPI) answer(
+	c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest, a *streams.Answer, resp *kmsg.StreamsGroupHeartbeatResponse,
+) error {
+	failure, err := h.createInternalTopics(c, req.Group, a.Create)
+	if err != nil {
+		return err
+	}
+	resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
+	resp.TaskOffsetIntervalMillis = taskOffsetIntervalMillis
+	resp.AcceptableRecoveryLag, resp.AcceptableRecoveryLagLegacy = acceptableRecoveryLag, acceptableRecoveryLag
+	for _, s := range a.Statuses {
+		if s.Code == streams.MissingInternalTopics {
+			s.Detail += failure
+		}
+		if s.Code != streams.MissingClientTags || req.Version >= 1 {
+			resp.Status = append(resp.Status, kmsg.StreamsGroupHeartbeatResponseStatus{StatusCode: int8(s.Code), StatusDetail: s.Detail})
+		}
+	}
+	if a.Assignment != nil {
+		tasks := wireAssignment(*a.Assignment)
+		resp.ActiveTasks, resp.StandbyTasks, resp.WarmupTasks = tasks.ActiveTasks, tasks.StandbyTasks, tasks.WarmupTasks
+	}
+	if d := a.Directory; d != nil {
+		resp.EndpointInformationEpoch = d.Epoch
+		if d.Epoch != req.EndpointInformationEpoch || a.Assignment != nil {
+			resp.PartitionsByUserEndpoint = wireHosts(d.Hosts)
+		}
+	}
+	return nil
+}
+
+// createInternalTopics starts the creation in the background. failure says why the controller would refuse a topic.
+func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []streams.InternalTopic) (failure string, err error) {
+	for _, t := range topics[:min(len(topics), maxCreatedPerHeartbeat)] {
+		if err := h.guard.createTopic(c, t.Name, "internal topic of the streams group "+id); err != nil {
+			return "", err
+		}
+		topic := controller.NewTopic{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: cmp.Or(t.ReplicationFactor, controller.Default)}
+		for _, p := range t.Configs {
+			topic.Configs = append(topic.Configs, controller.ConfigValue{Name: p.Key, Value: &p.Value})
+		}
+		if _, err := h.admin.View().CreateTopic(topic, controller.Draw{}); err == nil {
+			h.admin.CreateLater(topic)
+		} else if !errors.As(err, new(*metadata.TopicExistsError)) {
+			return fmt.Sprintf("; %s cannot be created: %.1000s", t.Name, err.Error()), nil
+		}
+	}
+	return "", nil
+}
