@@ -66,6 +66,7 @@ func TestPlainLogin(t *testing.T) {
 		t.Error("the failure was not delayed")
 	}
 	b.expect("second attempt", p.login(alice), errClosed)
+	b.logged(`"event":"login","allowed":false,"principal":"User:self","host":"127.0.0.1","listener":"SASL_SSL","mechanism":"PLAIN"`)
 
 	p = b.dial("SASL_SSL")
 	b.expect("Kerberos", p.handshake(1, "GSSAPI"), kerr.UnsupportedSaslMechanism)
@@ -147,6 +148,7 @@ func TestSignedTokens(t *testing.T) {
 	for _, c := range []claims{nil, {"aud": []string{"x", "kafka"}}, {"nbf": now + 290}, {"exp": 1e30}} {
 		b.expect(fmt.Sprint(c), login(signed(jose.ES256, ca.Key, "k1", c)), nil)
 	}
+	b.logged(`"allowed":true,"principal":"User:Ann"`)
 	for _, c := range []claims{
 		{"aud": "canary"},
 		{"aud": nil},

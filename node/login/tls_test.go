@@ -60,11 +60,14 @@ func TestClientCertificates(t *testing.T) {
 	b.expect("expired", b.dial("SSL", presenting(ca.Issue("App-X", expired))).metadata(), errClosed)
 	b.expect("not for clients", b.dial("SSL", presenting(ca.Issue("App-X", forServers))).metadata(), errClosed)
 	b.expect("no rule", b.dial("SSL", presenting(ca.Issue("Other"))).metadata(), errClosed)
+	b.logged(`"allowed":false.*no rule.*CN=Other`)
 	b.expect("good", b.dial("SSL", presenting(ca.Issue("App-Billing"))).metadata(), nil)
+	b.logged(`"allowed":true,"principal":"User:billing".*"mechanism":"SSL"`)
 
 	b.expect("required, none", b.dial("SASL_SSL").login(alice), errClosed)
 	b.expect("certificate instead of SASL", b.dial("SASL_SSL", presenting(ca.Issue("App-X"))).metadata(), errClosed)
 	b.expect("certificate and SASL", b.dial("SASL_SSL", presenting(ca.Issue("Other"))).login(alice), nil)
+	b.logged(`"allowed":true,"principal":"User:alice"`)
 }
 
 func TestGeneralClientAuthLeavesSASLListenersAlone(t *testing.T) {
