@@ -20,7 +20,7 @@ const (
 	readingNothing reading = iota // it works
 	readingRequest                // the first byte of a request
 	readingRest                   // the rest of one
-	readingRoom                   // an answer to leave, as too many requests are in flight
+	readingRoom                   // something other than the socket: an answer to leave, the end of a throttle, a password check
 )
 
 // pulse is what a connection is waiting for and since when. One goroutine of the server looks at all pulses, so that no

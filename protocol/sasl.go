@@ -129,9 +129,14 @@ func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Dur
 func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration, err error) {
 	c := s.conn
 	if s.failure == nil {
+		c.pulse.wait(c.srv.now(), readingRoom, 0) // a client that hangs up leaves the queue of password checks
 		step := s.exchange(c.ctx, message)
+		c.pulse.work()
 		switch before := c.identity.Load().Principal; {
-		case c.ctx.Err() != nil: // the exchange was interrupted, which is no failed login
+		case c.ctx.Err() != nil:
+			if !c.stopped() { // or guesses that do not wait for the response would leave no trace
+				s.fail(step.Principal, &LoginError{Message: "the connection ended during the login"})
+			}
 			return nil, 0, c.ctx.Err()
 		case step.Failure != nil:
 			if s.fail(step.Principal, step.Failure); step.Reply != nil {

@@ -76,6 +76,9 @@ func check(name string, settings config.Login) []error {
 	for _, option := range slices.Sorted(maps.Keys(settings.Classes)) {
 		p.checkClass(option, settings.Classes[option], "BrokerJwtValidator")
 	}
+	if settings.TLS == nil && settings.SASL == nil {
+		p.add("listeners", "its security protocol cannot change at run time")
+	}
 	if settings.TLS != nil {
 		p.checkTLS(settings.TLS)
 	}
@@ -112,8 +115,8 @@ func kafkaClass(class string) string {
 	return class[strings.LastIndexByte(class, '.')+1:]
 }
 
-// Open loads the keys and users of all listeners. effective includes the settings that were changed at run time. A
-// listener for which they are unusable starts with static: only a running broker can correct them.
+// Open loads the keys and users of all listeners. effective includes the settings that were changed at run time. If
+// they are unusable the start fails: falling back to static could bring back removed users and CAs.
 func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 	ls := &Listeners{
 		o: o, accounts: sasl.NewAccounts(o.Store, o.ClusterID, time.Now), byName: map[string]*listener{},
@@ -125,10 +128,11 @@ func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 	for name, settings := range static.Logins {
 		l := &listener{name: name}
 		ls.byName[name] = l
-		if changed, ok := effective.Logins[name]; ok && !reflect.DeepEqual(changed, settings) && ls.change(l, changed) {
-			continue
+		err := ls.configure(l, effective.Logins[name])
+		if err != nil && !reflect.DeepEqual(effective.Logins[name], settings) {
+			err = fmt.Errorf("%w; it has settings that were changed at run time: to correct them, start with another listener in its place", err)
 		}
-		if err := ls.configure(l, settings); err != nil {
+		if err != nil {
 			return nil, errors.Join(err, ls.Close())
 		}
 	}
@@ -147,18 +151,13 @@ func (ls *Listeners) Apply(b *config.Broker) {
 	ls.applying.Lock()
 	defer ls.applying.Unlock()
 	for name, l := range ls.byName {
-		if settings, ok := b.Logins[name]; ok && !reflect.DeepEqual(settings, l.current.Load().settings) {
-			ls.change(l, settings)
+		if reflect.DeepEqual(b.Logins[name], l.current.Load().settings) {
+			continue
+		}
+		if err := ls.configure(l, b.Logins[name]); err != nil {
+			ls.o.Logger.Error("changed security settings are not applied; correct them before the next start", "listener", name, "err", err)
 		}
 	}
-}
-
-func (ls *Listeners) change(l *listener, settings config.Login) bool {
-	err := ls.configure(l, settings)
-	if err != nil {
-		ls.o.Logger.Error("security settings changed at run time are not usable and not applied", "listener", l.name, "err", err)
-	}
-	return err == nil
 }
 
 func (ls *Listeners) configure(l *listener, settings config.Login) error {

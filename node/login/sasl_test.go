@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 
+	"github.com/karstlog/karst/node/login"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
@@ -245,5 +246,14 @@ func TestUnservableSettingsAreRefused(t *testing.T) {
 		if text := fmt.Sprint(err); !strings.Contains(text, c[1]) || strings.Contains(text, "canary") {
 			t.Errorf("%s: %v", c[0], err)
 		}
+	}
+}
+
+func TestUnusableRunTimeSettingsStopTheStart(t *testing.T) {
+	const listener = "listeners=SASL_PLAINTEXT://127.0.0.1:0"
+	static, changed := certstest.Must(load(listener, users)).Broker, certstest.Must(load(listener)).Broker
+	changed.Logins["SASL_PLAINTEXT"].SASL.Mechanisms[0].JAAS = "broken"
+	if _, err := login.Open(static, changed, login.Options{}); !strings.Contains(fmt.Sprint(err), "changed at run time") {
+		t.Error(err)
 	}
 }

@@ -59,6 +59,9 @@ func (w *Watcher) Open(name string, c Config) (*Source, error) {
 func (w *Watcher) Reconfigure(s *Source, c Config) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if c == s.config {
+		return nil
+	}
 	return s.reload(c, time.Now())
 }
 
