@@ -25,6 +25,7 @@ type fetchAPI struct {
 	sessions *sessionCache
 	metrics  *metrics
 	guard    *Guard
+	quotas   *Quotas
 	maxBytes int // fetch.max.bytes: of one answer, whatever the client asks for
 
 	converting *conversions
@@ -59,6 +60,7 @@ type fetch struct {
 	committed bool // isolation level read_committed
 	follower  bool // claims to be a broker
 	anywhere  bool // knows that followers may answer
+	throttled bool // over its quota: gets no records
 	rack      string
 	session   *session
 	full      bool // all partitions are in the answer, not only those that changed
@@ -95,8 +97,9 @@ const connectionCheck = 5 * time.Second
 func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 	f.api, f.call, f.version = h, c, c.Version()
 	f.maxBytes = h.maxBytes
-	if f.version >= 3 {
-		f.maxBytes = min(f.maxBytes, max(int(r.MaxBytes), 0))
+	allowed, throttled := h.quotas.fetchAllowance(c, h.maxBytes)
+	if f.throttled = throttled; throttled || f.version >= 3 { // older versions would get stuck at a batch above the limit
+		f.maxBytes = min(allowed, max(int(r.MaxBytes), 0))
 	}
 	f.minBytes = min(int(r.MinBytes), f.maxBytes)
 	f.deadline = c.Received().Add(r.MaxWait)
@@ -132,6 +135,7 @@ func (f *fetch) attempt() (reuse bool) {
 		return false
 	}
 	f.end()
+	f.api.quotas.fetched(f.call, bytes)
 	f.call.ReplyFetch(f.answer())
 	return !f.timed || f.timer.Stop()
 }
@@ -139,7 +143,7 @@ func (f *fetch) attempt() (reuse bool) {
 // read asks every partition, in order, for what the limits leave it. due: there is something to say at once.
 func (f *fetch) read() (bytes int, due bool) {
 	left := f.maxBytes
-	whole := f.version >= 3
+	whole := f.version >= 3 && !f.throttled
 	// Every attempt authorizes again, so that a revoked right also stops a session and a parked fetch.
 	access := topicAccess{guard: f.api.guard, set: f.api.set, op: acl.Read}
 	for i := range f.items {

@@ -87,7 +87,7 @@ func (a *adminAPI) asked(c *protocol.Call, im *metadata.Image, req *kmsg.Metadat
 			t = unknownTopic(nil, w.id, codeUnknown)
 		default:
 			t = a.topicByName(c, im, req, w.name)
-			if t.ErrorCode == codeUnknownTopic && a.mayCreate(req) {
+			if t.ErrorCode == codeUnknownTopic && a.mayCreate(req) && a.quotas.autoCreate(c, a.admin.View().Defaults.NumPartitions) {
 				create = append(create, w.name)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 // CreateTopics, key 19, versions 0-7. Answers when the partitions take writes on this broker.
-// v1 validate only, messages · v4 defaults by -1 · v5 the answer has the settings (KIP-525) · v7 topic ids
+// v1 validate only, messages · v4 defaults by -1 · v5 the answer has the settings (KIP-525) · v6 quota (KIP-599) · v7 topic ids
 func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest) {
 	ctx, cancel := within(c, req.TimeoutMillis)
 	defer cancel()
@@ -25,13 +25,18 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 	for i := range req.Topics {
 		names[req.Topics[i].Topic]++
 	}
+	quota := a.quotas.mutations(c, 6, req.ValidateOnly)
 	var topics []controller.NewTopic
 	for i := range req.Topics {
 		t := &req.Topics[i]
 		switch n := names[t.Topic]; {
 		case n == 1:
 			detail := fmt.Sprintf("%d partitions, replication factor %d", t.NumPartitions, t.ReplicationFactor)
-			if err := a.guard.createTopic(c, t.Topic, dryRun(req.ValidateOnly, detail)); err != nil {
+			err := a.guard.createTopic(c, t.Topic, dryRun(req.ValidateOnly, detail))
+			if err == nil {
+				err = quota.reserve(t.Topic, a.partitionsToCreate(t))
+			}
+			if err != nil {
 				resp.Topics = append(resp.Topics, createdTopic(t.Topic, err))
 				continue
 			}
@@ -47,6 +52,7 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 			a.settled(ctx)
 		}
 		for i, r := range results {
+			quota.settle(topics[i].Name, r.Err)
 			t := createdTopic(topics[i].Name, r.Err)
 			if r.Err == nil {
 				a.fillCreated(c, &t, r.Topic, topics[i], req.ValidateOnly)
@@ -55,7 +61,15 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 		}
 	}
 	slices.SortStableFunc(resp.Topics, func(x, y kmsg.CreateTopicsResponseTopic) int { return cmp.Compare(x.Topic, y.Topic) })
+	quota.finish()
 	c.Reply(resp)
+}
+
+func (a *adminAPI) partitionsToCreate(t *kmsg.CreateTopicsRequestTopic) int {
+	if _, exists := a.admin.Image().Topic(t.Topic); exists {
+		return 0
+	}
+	return cmp.Or(len(t.ReplicaAssignment), max(int(t.NumPartitions), 0), int(a.admin.View().Defaults.NumPartitions))
 }
 
 func newTopic(t *kmsg.CreateTopicsRequestTopic) controller.NewTopic {

@@ -21,6 +21,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 	for i := range req.TopicNames {
 		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &req.TopicNames[i]})
 	}
+	quota := a.quotas.mutations(c, 5, false)
 	var doomed []uuid.UUID
 	var rows []int // of doomed in resp.Topics
 	seen := map[uuid.UUID]int{}
@@ -41,6 +42,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 				continue
 			}
 			seen[topic.ID] = row
+			err = quota.reserve(topic.ID.String(), len(topic.Partitions))
 			rt.Topic, rt.TopicID = &topic.Name, topic.ID
 			doomed, rows = append(doomed, topic.ID), append(rows, row)
 		}
@@ -49,13 +51,17 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 	}
 	a.deleteAll(doomed, rows, resp, func(ids []uuid.UUID) []error {
 		errs := a.admin.DeleteTopics(ctx, ids)
+		for i, err := range errs {
+			quota.settle(ids[i].String(), err)
+		}
 		a.settled(ctx)
 		return errs
 	})
+	quota.finish()
 	c.Reply(resp)
 }
 
-// deleteAll deletes what was not found to be named twice, and notes what came of it.
+// deleteAll deletes the topics whose rows have no error yet, and records the results.
 func (a *adminAPI) deleteAll(doomed []uuid.UUID, rows []int, resp *kmsg.DeleteTopicsResponse, del func([]uuid.UUID) []error) {
 	var ids []uuid.UUID
 	var at []int

@@ -21,10 +21,14 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 	for _, t := range req.Topics {
 		names[t.Topic]++
 	}
+	quota := a.quotas.mutations(c, 3, req.ValidateOnly)
 	var more []controller.MorePartitions
 	for _, t := range req.Topics {
 		if names[t.Topic] == 1 {
 			err := a.guard.checkChange(c, acl.Alter, acl.Topic, t.Topic, dryRun(req.ValidateOnly, fmt.Sprintf("%d partitions", t.Count)))
+			if topic, ok := a.admin.Image().Topic(t.Topic); ok && err == nil {
+				err = quota.reserve(t.Topic, int(t.Count)-len(topic.Partitions))
+			}
 			if err != nil || metadata.IsInternal(t.Topic) {
 				resp.Topics = append(resp.Topics, grownTopic(t.Topic, cmp.Or(err, errInternalPartitions)))
 				continue
@@ -43,9 +47,11 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 			a.settled(ctx)
 		}
 		for i, err := range errs {
+			quota.settle(more[i].Name, err)
 			resp.Topics = append(resp.Topics, grownTopic(more[i].Name, err))
 		}
 	}
+	quota.finish()
 	c.Reply(resp)
 }
 

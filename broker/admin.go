@@ -35,6 +35,7 @@ type Admin interface {
 	View() controller.View
 	Leader() (metadata.BrokerID, bool)
 	Image() *metadata.Image
+	Security() cluster.Security
 	// Support is the cluster level that each broker supports.
 	Support() metadata.Support
 	// UseFeature records the first use of a feature, after which older brokers cannot join.
@@ -47,6 +48,7 @@ type adminAPI struct {
 	set    *replica.Set
 	admin  Admin
 	guard  *Guard
+	quotas *Quotas
 	groups config.Groups
 
 	autoCreate    bool  // auto.create.topics.enable
@@ -58,7 +60,7 @@ type adminAPI struct {
 func newAdminAPI(o Options) *adminAPI {
 	return &adminAPI{
 		id: o.ID, set: o.Set, admin: o.Admin, autoCreate: o.Topics.AutoCreate, deleteEnabled: o.Topics.DeleteEnable,
-		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig, guard: o.Guard,
+		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig, guard: o.Guard, quotas: o.Quotas,
 	}
 }
 

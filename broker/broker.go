@@ -27,7 +27,9 @@ type Options struct {
 	Set    *replica.Set
 	IDs    ProducerIDs
 	Dirs   LogDirs
-	Guard  *Guard        // nil: everything is allowed and nothing is audited
+	Guard  *Guard  // nil: everything is allowed and nothing is audited
+	Quotas *Quotas // nil: nobody is throttled
+	Tokens config.Tokens
 	Admin  Admin         // nil: the cluster is neither described nor changed
 	Topics config.Topics // rules for creating, deleting and describing topics
 	// Groups runs the consumer groups; nil: they are not served. It needs Admin too.
@@ -65,7 +67,7 @@ func New(o Options) *Broker {
 	hint := leaderHint{set: o.Set}
 	fetches := &fetchAPI{
 		set: o.Set, hint: hint, sessions: newSessionCache(o.SessionSlots, maxSessionPartitions), metrics: m, guard: o.Guard,
-		maxBytes: o.FetchMaxBytes, converting: newConversions(), check: connectionCheck, pool: &sync.Pool{New: newFetch},
+		maxBytes: o.FetchMaxBytes, converting: newConversions(), check: connectionCheck, pool: &sync.Pool{New: newFetch}, quotas: o.Quotas,
 	}
 	m.watchFetches(fetches)
 	verify := new(atomic.Bool)
@@ -81,10 +83,9 @@ func New(o Options) *Broker {
 		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
 		saslAPI{},
 		aclAPI{o.Guard},
-		securityOffAPI{},
 	}}
 	if o.Admin != nil {
-		b.groups = append(b.groups, newAdminAPI(o))
+		b.groups = append(b.groups, newAdminAPI(o), newAccountsAPI(o))
 	}
 	if o.Admin != nil && o.Groups != nil {
 		b.groups = append(b.groups, newGroupAPI(o))

@@ -20,6 +20,9 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/delegation"
+	"github.com/karstlog/karst/security/quota"
+	"github.com/karstlog/karst/security/scram"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -82,7 +85,12 @@ const (
 	codeStorage              int16 = 56
 	codeLogDirNotFound       int16 = 57
 	codeTokensDisabled       int16 = 61
+	codeTokenNotFound        int16 = 62
+	codeTokenOwnerMismatch   int16 = 63
+	codeTokenNotAllowed      int16 = 64
 	codeTokenNotAuthorized   int16 = 65
+	codeTokenExpired         int16 = 66
+	codeInvalidPrincipalType int16 = 67
 	codeNonEmptyGroup        int16 = 68
 	codeGroupNotFound        int16 = 69
 	codeSessionNotFound      int16 = 70
@@ -107,6 +115,8 @@ const (
 	codeThrottled            int16 = 89
 	codeProducerFenced       int16 = 90
 	codeResourceNotFound     int16 = 91
+	codeDuplicateResource    int16 = 92
+	codeBadCredential        int16 = 93
 	codeInvalidUpdateVersion int16 = 95
 	codeUnknownTopicID       int16 = 100
 	codeDuplicateBroker      int16 = 101
@@ -353,8 +363,18 @@ var errorTable = []errorRow{
 	value("errTopicRecreated", errTopicRecreated, codeInconsistentTopicID, codeInconsistentTopicID),
 	value("errNoAuthorizer", errNoAuthorizer, codeSecurityDisabled, codeSecurityDisabled),
 	value("errNoTokens", errNoTokens, codeTokensDisabled, codeTokensDisabled),
-	value("errNoQuotas", errNoQuotas, codeInvalidRequest, codeInvalidRequest),
-	value("errNoSCRAM", errNoSCRAM, codeUnsupportedMechanism, codeUnsupportedMechanism),
+	value("errTokenNeedsLogin", errTokenNeedsLogin, codeTokenNotAllowed, codeTokenNotAllowed),
+	value("delegation.ErrNotFound", delegation.ErrNotFound, codeTokenNotFound, codeTokenNotFound),
+	value("delegation.ErrNotRenewer", delegation.ErrNotRenewer, codeTokenOwnerMismatch, codeTokenOwnerMismatch),
+	value("delegation.ErrExpired", delegation.ErrExpired, codeTokenExpired, codeTokenExpired),
+	value("delegation.ErrPrincipalType", delegation.ErrPrincipalType, codeInvalidPrincipalType, codeInvalidPrincipalType),
+	value("delegation.ErrLimit", delegation.ErrLimit, codePolicyViolation, codePolicyViolation),
+	value("quota.ErrInvalid", quota.ErrInvalid, codeInvalidRequest, codeInvalidRequest),
+	value("quota.ErrFilterType", quota.ErrFilterType, codeUnsupportedVersion, codeUnsupportedVersion),
+	value("errMutationQuota", errMutationQuota, codeThrottled, codeThrottled),
+	value("scram.ErrMechanism", scram.ErrMechanism, codeUnsupportedMechanism, codeUnsupportedMechanism),
+	value("scram.ErrUnacceptable", scram.ErrUnacceptable, codeBadCredential, codeBadCredential),
+	value("errDuplicateUser", errDuplicateUser, codeDuplicateResource, codeDuplicateResource),
 	value("errNoSuchUser", errNoSuchUser, codeResourceNotFound, codeResourceNotFound),
 	value("errTxnTimeout", errTxnTimeout, codeTxnTimeout, codeTxnTimeout),
 	value("errNothingSent", errNothingSent, codeInvalidRequest, codeInvalidRequest),

@@ -69,20 +69,3 @@ func (s Security) CreateACLs(ctx context.Context, acls []acl.Binding) error {
 		return cmd, nil
 	})
 }
-
-// DeleteACLs removes the matching ACLs and returns them.
-func (s Security) DeleteACLs(ctx context.Context, match func(acl.Binding) bool) ([]acl.Binding, error) {
-	var deleted []acl.Binding
-	err := s.Alter(ctx, func(state *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
-		for a := range state.ACLs.All() {
-			if match(a) {
-				cmd.Delete, deleted = append(cmd.Delete, metadata.ACL(a)), append(deleted, a)
-			}
-		}
-		return cmd, nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	return deleted, nil
-}

@@ -37,6 +37,9 @@ type Broker struct {
 	Cluster      Cluster
 
 	Authorization Authorization
+	FirstUsers    []FirstUser // karst.admin.user, karst.client.users
+	Tokens        Tokens
+	Quotas        Quotas
 }
 
 // Network bounds what clients may ask of the sockets.

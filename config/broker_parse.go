@@ -40,6 +40,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p.directories(b)
 	p.listeners(b)
 	p.logins(b)
+	p.accounts(b)
 	b.Cluster = p.together(b.Listeners)
 	var err error
 	b.InitialTopics, err = ParseInitialTopics(p.string("karst.create.topics"))

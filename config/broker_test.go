@@ -37,7 +37,9 @@ func TestParseBrokerDefaults(t *testing.T) {
 			MaxLag: 30 * time.Second, MaxWait: 500 * time.Millisecond, MinBytes: 1, MaxBytes: 1 << 20,
 			MaxResponseBytes: 10 << 20, Backoff: time.Second, Timeout: 30 * time.Second,
 		},
-		Fetch: Fetch{MaxBytes: 57671680, SessionSlots: 1000},
+		Tokens: Tokens{Expiry: 24 * time.Hour, MaxLifetime: 7 * 24 * time.Hour, CheckInterval: time.Hour},
+		Quotas: Quotas{Windows: 11, Window: time.Second, MutationWindows: 11, MutationWindow: time.Second, ConnectionRates: map[string]int32{}},
+		Fetch:  Fetch{MaxBytes: 57671680, SessionSlots: 1000},
 		Groups: Groups{
 			MinSession: 6 * time.Second, MaxSession: 30 * time.Minute, InitialDelay: 3 * time.Second, MaxSize: 1<<31 - 1,
 			MaxMetadataBytes: 4096, Retention: 7 * 24 * time.Hour, RetentionCheck: 10 * time.Minute, CommitTimeout: 5 * time.Second,

@@ -41,6 +41,10 @@ var others = map[string]string{
 var together = map[string]map[string]string{
 	"listener.security.protocol.map": {"listeners": "OTHER://127.0.0.1:1"},
 	"advertised.listeners":           {"listeners": "PLAINTEXT://127.0.0.1:1234"},
+	"karst.admin.user":               {"karst.admin.password": "p"},
+	"karst.admin.password":           {"karst.admin.user": "u"},
+	"karst.client.users":             {"karst.client.passwords": "p", "listeners": "SASL_PLAINTEXT://127.0.0.1:1"},
+	"karst.client.passwords":         {"karst.client.users": "u", "listeners": "SASL_PLAINTEXT://127.0.0.1:1"},
 	"cordoned.log.dirs":              {"log.dirs": "/a"},
 	"karst.cluster.tls.cert":         {"karst.cluster.tls.key": "/k", "karst.cluster.tls.ca": "/c"},
 	"karst.cluster.tls.key":          {"karst.cluster.tls.cert": "/k", "karst.cluster.tls.ca": "/c"},
@@ -211,6 +215,7 @@ var changedBy = map[string]string{
 	"log.cleaner.io.buffer.load.factor":              "TestCleanerHasRoomForSoManyKeys",
 	"log.cleaner.io.max.bytes.per.second":            "TestCleanerIsThrottled",
 	"log.cleaner.threads":                            "TestCleanerIsSetAtRunTime",
+	"max.connection.creation.rate":                   "TestConnectionRates",
 	"max.connections":                                "TestSettingsOfTheBrokerTakeEffect",
 	"max.connections.per.ip":                         "TestSettingsOfTheBrokerTakeEffect",
 	"max.connections.per.ip.overrides":               "TestSettingsOfTheBrokerTakeEffect",

@@ -42,6 +42,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 	}
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
 	n.logins.Apply(b)
+	n.quotas.SetConnectionRates(b.Quotas.ConnectionRates)
 	n.dirs.SetCleaner(cleaner(b.Storage.Cleaner))
 	n.quorum.SetStallLimit(b.Storage.MetadataStall)
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)

@@ -66,8 +66,14 @@ func (n *Node) form(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := n.quorum.Propose(ctx, commands...); err != nil {
+		return fmt.Errorf("import topics: %w", err)
+	}
+	if err := n.importMetadata(ctx); err != nil {
+		return err
+	}
 	// The id comes last: a start that is cut off before it begins again and skips the topics that are there.
-	if err := n.quorum.Propose(ctx, append(commands, metadata.SetClusterID{ID: id})...); err != nil {
+	if err := n.quorum.Propose(ctx, metadata.SetClusterID{ID: id}); err != nil {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
 	n.clusterID = id

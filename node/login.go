@@ -29,7 +29,7 @@ func (s storedAccounts) Credential(user string, m scram.Mechanism) (scram.Creden
 }
 
 func (s storedAccounts) Token(id string) (sasl.Token, bool) {
-	secret := s.n.o.Static["delegation.token.secret.key"]
+	secret := s.n.o.Config.Tokens.SecretKey
 	t, ok := s.n.quorum.Image().Security().Token(id)
 	if !ok || secret == "" {
 		return sasl.Token{}, false

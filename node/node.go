@@ -73,6 +73,7 @@ type Node struct {
 	cluster     *cluster.Cluster
 	groups      *coordinator.Coordinator
 	txns        *txncoordinator.Coordinator
+	quotas      *broker.Quotas
 	handlers    *broker.Broker
 	guard       *broker.Guard // nil: no authorizer and no audit log
 	audit       *audit.Logger // nil: no audit log
@@ -175,7 +176,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	// data, so that a second process is told whose data it is and not which port is taken.
 	for _, step := range []func(context.Context, *stages) error{
 		n.openCluster, n.openMetadata, n.openLogs, n.openGuard, n.openLogins, n.openConsole,
-		n.listen, n.join, n.createInitialTopics, n.serve,
+		n.listen, n.join, n.openAccounts, n.createInitialTopics, n.serve,
 	} {
 		if err := step(ctx, parts); err != nil {
 			if cause := context.Cause(ctx); cause != nil && errors.Is(err, context.Canceled) {
@@ -235,8 +236,9 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.peers.Measure,
 	})
 	n.txns = n.newTxns()
+	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
 	n.handlers = broker.New(broker.Options{
-		Txns: n.txns, Transactions: c.Transactions, Guard: n.guard,
+		Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall, Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics,
 	})
@@ -245,7 +247,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 	})
 	o := protocol.ServerOptions{
-		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctl.APIs())...), NodeID: int32(n.id), ClusterID: n.ClusterID,
+		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctl.APIs())...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), MemoryBudget: c.Network.QueuedMaxRequestBytes, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,

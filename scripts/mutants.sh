@@ -77,6 +77,10 @@ check M51 ./broker 'TestUnconfirmedCoordinatorRefusesGroupCalls'
 check M52 ./broker 'TestLaterCommitWinsOverAnEarlierTransaction'
 check M53 ./txn/coordinator 'TestStaleCoordinatorDoesNotDescribeFromMemory'
 check M54 ./group/coordinator 'TestClockJumpExpiresNoOffsets'
+check M70 ./security/quota 'TestPrecedence|TestGreedy'
+check M71 ./security/quota 'TestConsumersShare'
+check M72 ./broker 'TestDelegationTokenLifecycle'
+check M73 ./node/kraft 'TestEverySnapshot'
 check M55 ./broker 'TestClientsCannotDestroyCommittedOffsets'
 echo "$caught passed, $survived failed"
 [ "$survived" -eq 0 ]

@@ -65,9 +65,11 @@ func rank(variable string) string {
 	return "0"
 }
 
-// reserved are variables of Karst's own tests and images.
+// reserved are variables of Karst's own tests and images, and those of applications' admin clients, which must not become
+// karst.admin.user.
 func reserved(name string) bool {
-	return strings.HasPrefix(name, "KARST_TEST_") || name == "KARST_MUTANT" || name == imageVariable
+	return strings.HasPrefix(name, "KARST_TEST_") || name == "KARST_MUTANT" || name == imageVariable ||
+		strings.HasPrefix(name, "KAFKA_ADMIN_")
 }
 
 // fromOrchestrator says whether a variable was made by Kubernetes or Docker for a service that happens to be called

@@ -26,7 +26,7 @@ var retiredNames = []struct{ name, reason string }{
 	{"offsets.commit.required.acks", "removed in Kafka 4.0; commits are acknowledged by all in-sync replicas"},
 	{"leader.imbalance.per.broker.percentage", "removed in Kafka 4.0"},
 	{"password.encoder.", "passwords are not kept in ZooKeeper"},
-	{"delegation.token.master.key", "delegation tokens are not served"},
+	{"delegation.token.master.key", "write delegation.token.secret.key"},
 	{"quota.producer.default", "removed in Kafka 3.0; quotas are set at run time"},
 	{"quota.consumer.default", "removed in Kafka 3.0; quotas are set at run time"},
 	{"advertised.host.name", "removed in Kafka 3.0; use advertised.listeners"},

@@ -1,0 +1,77 @@
+package broker
+
+import (
+	"crypto/rand"
+	"errors"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+var (
+	errNoTokens        = errors.New("delegation tokens are disabled: set delegation.token.secret.key")
+	errTokenNeedsLogin = errors.New("token requests need a login that does not use a token")
+)
+
+// CreateDelegationToken, key 38, versions 0-3. Answers when this broker accepts a login with the token.
+// v3 another owner than the requester (KIP-373)
+func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTokenRequest) {
+	t := metadata.DelegationToken{Owner: c.Identity().Principal, Requester: c.Identity().Principal}
+	if name := text(req.OwnerPrincipalName); name != "" {
+		t.Owner = text(req.OwnerPrincipalType) + ":" + name
+	}
+	for _, r := range req.Renewers {
+		t.Renewers = append(t.Renewers, r.PrincipalType+":"+r.PrincipalName)
+	}
+	err := h.issue(c, &t, req.MaxLifetimeMillis)
+	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: codeOf(err), IssueTimestamp: -1, ExpiryTimestamp: -1, MaxTimestamp: -1}
+	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(t.Owner, ":")
+	resp.TokenRequesterPrincipalType, resp.TokenRequesterPrincipalName, _ = strings.Cut(t.Requester, ":")
+	if err == nil {
+		resp.IssueTimestamp, resp.ExpiryTimestamp, resp.MaxTimestamp = t.IssuedMillis, t.ExpiresMillis, t.MaxMillis
+		resp.TokenID, resp.HMAC = t.ID, h.tokens.HMAC(t.ID)
+	}
+	c.Reply(resp)
+}
+
+// issue completes a token and stores it.
+func (h *accountsAPI) issue(c *protocol.Call, t *metadata.DelegationToken, lifetime int64) error {
+	if err := h.tokensAllowed(c); err != nil {
+		return err
+	}
+	if t.Owner != t.Requester {
+		if err := h.guard.check(c, acl.CreateTokens, acl.User, t.Owner); err != nil {
+			return err
+		}
+	}
+	id, err := uuid.New(rand.Reader)
+	if err != nil {
+		return err
+	}
+	t.ID = id.String()
+	return h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) (err error) {
+		*t, err = h.tokens.Create(s, *t, h.wall().UnixMilli(), lifetime)
+		h.guard.changed(c, acl.DelegationToken, t.ID, "create a token for "+t.Owner, err == nil)
+		cmd.Put = []metadata.Record{*t}
+		return err
+	})
+}
+
+// tokensAllowed is the precondition of all token requests. Kafka checks the login first; a broker with neither tokens nor
+// an authorizer reports that tokens are disabled, as it always has.
+func (h *accountsAPI) tokensAllowed(c *protocol.Call) error {
+	who, enabled := c.Identity(), h.tokens.SecretKey != ""
+	switch {
+	case (who.Mechanism == "" || who.ViaToken) && (enabled || h.guard.enforces()):
+		h.guard.changed(c, acl.DelegationToken, "", errTokenNeedsLogin.Error(), false)
+		return errTokenNeedsLogin
+	case !enabled:
+		return errNoTokens
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package broker
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/scram"
+)
+
+// AlterUserScramCredentials, key 51, version 0 (KIP-554). Answers once for each user. As in Kafka, a request changes at most
+// one credential of a user.
+func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) {
+	changes := h.readUserChanges(c, req)
+	var failed error
+	if slices.ContainsFunc(changes, func(ch *userChange) bool { return ch.err == nil }) {
+		failed = h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
+			for _, ch := range changes {
+				ch.addTo(cmd, s)
+			}
+			return nil
+		})
+	}
+	resp := kmsg.NewPtrAlterUserSCRAMCredentialsResponse()
+	for _, ch := range changes {
+		err := cmp.Or(ch.err, failed)
+		resp.Results = append(resp.Results, kmsg.AlterUserSCRAMCredentialsResponseResult{
+			User: ch.record.User, ErrorCode: codeOf(err), ErrorMessage: message(err),
+		})
+	}
+	c.Reply(resp)
+}
+
+type userChange struct {
+	record metadata.SCRAMCredential
+	remove bool
+	err    error
+}
+
+func (ch *userChange) addTo(cmd *metadata.AlterSecurity, s *metadata.Security) {
+	switch _, exists := s.Users.Get(ch.record); {
+	case ch.err != nil:
+	case !ch.remove:
+		cmd.Put = append(cmd.Put, ch.record)
+	case exists:
+		cmd.Delete = append(cmd.Delete, ch.record)
+	default:
+		ch.err = errNoSuchUser
+	}
+}
+
+func (h *accountsAPI) readUserChanges(c *protocol.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) (changes []*userChange) {
+	byUser := map[string]*userChange{}
+	add := func(verb, user string, m scram.Mechanism) *userChange {
+		ch := &userChange{record: metadata.CredentialKey(user, m)}
+		ch.err = cmp.Or(h.guard.alterCluster(c, "%s %s of user %s", verb, m, user), checkUser(user, m))
+		if earlier := byUser[user]; earlier == nil {
+			byUser[user], changes = ch, append(changes, ch)
+		} else if !errors.Is(earlier.err, errClusterDenied) {
+			earlier.err = errDuplicateUser
+		}
+		return ch
+	}
+	for _, u := range req.Upsertions {
+		if ch := add("set", u.Name, scram.Mechanism(u.Mechanism)); ch.err == nil {
+			ch.record.Credential, ch.err = scram.FromSaltedPassword(ch.record.Mechanism, u.SaltedPassword, u.Salt, u.Iterations)
+		}
+	}
+	for _, d := range req.Deletions {
+		add("delete", d.Name, scram.Mechanism(d.Mechanism)).remove = true
+	}
+	return changes
+}
+
+func checkUser(user string, m scram.Mechanism) error {
+	switch {
+	case user == "" || len(user) > math.MaxInt16:
+		return fmt.Errorf("%w: a user name must have 1 to %d bytes", scram.ErrUnacceptable, math.MaxInt16)
+	case !m.Valid():
+		return scram.ErrMechanism
+	}
+	return nil
+}

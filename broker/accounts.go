@@ -1,0 +1,56 @@
+package broker
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/delegation"
+)
+
+// accountsAPI serves SCRAM users, delegation tokens and the definitions of quotas.
+type accountsAPI struct {
+	store  cluster.Security
+	guard  *Guard
+	tokens delegation.Issuer
+	wall   func() time.Time
+}
+
+func newAccountsAPI(o Options) *accountsAPI {
+	return &accountsAPI{store: o.Admin.Security(), guard: o.Guard, tokens: delegation.Issuer(o.Tokens), wall: o.Wall}
+}
+
+func (h *accountsAPI) apis() []protocol.API {
+	return []protocol.API{
+		protocol.Route(0, 3, h.createToken),
+		protocol.Route(0, 2, h.renewToken),
+		protocol.Route(0, 2, h.expireToken),
+		protocol.Route(0, 3, h.describeTokens),
+		protocol.Route(0, 1, h.describeQuotas),
+		protocol.Route(0, 1, h.alterQuotas),
+		protocol.Route(0, 0, h.describeUsers),
+		protocol.Route(0, 0, h.alterUsers),
+	}
+}
+
+// syncMillis is how long a listing waits for changes that other brokers have acknowledged.
+const syncMillis = 2000
+
+// current returns the state for a listing. Without a quorum it is the last one that this broker knows.
+func (h *accountsAPI) current(c *protocol.Call) *metadata.Security {
+	ctx, cancel := within(c, syncMillis)
+	defer cancel()
+	_ = h.store.Sync(ctx)
+	return h.store.State()
+}
+
+// alter proposes the command that fill builds from the current state.
+func (h *accountsAPI) alter(c *protocol.Call, fill func(*metadata.Security, *metadata.AlterSecurity) error) error {
+	ctx, cancel := within(c, 0)
+	defer cancel()
+	return h.store.Alter(ctx, func(s *metadata.Security) (cmd metadata.AlterSecurity, err error) {
+		err = fill(s, &cmd)
+		return cmd, err
+	})
+}

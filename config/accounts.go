@@ -1,0 +1,87 @@
+package config
+
+import (
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// FirstUser is a user that the broker creates at its start, unless it exists.
+type FirstUser struct {
+	Name, Password string
+	Admin          bool // it gets ACLs that allow everything
+}
+
+// Tokens are the settings of delegation tokens.
+type Tokens struct {
+	SecretKey     string        // delegation.token.secret.key; empty: tokens are disabled
+	Expiry        time.Duration // delegation.token.expiry.time.ms
+	MaxLifetime   time.Duration // delegation.token.max.lifetime.ms
+	CheckInterval time.Duration // delegation.token.expiry.check.interval.ms
+}
+
+// Quotas are the settings of rate limits. The quotas of clients are in the metadata log.
+type Quotas struct {
+	Windows         int32         // quota.window.num
+	Window          time.Duration // quota.window.size.seconds
+	MutationWindows int32         // controller.quota.window.num
+	MutationWindow  time.Duration // controller.quota.window.size.seconds
+	// ConnectionRates holds max.connection.creation.rate by listener name, and under "" for the whole broker.
+	ConnectionRates map[string]int32
+}
+
+// accounts reads the settings of this file. It needs b.Listeners.
+func (p *brokerParser) accounts(b *Broker) {
+	b.FirstUsers = p.firstUsers(b.Listeners)
+	b.Tokens = Tokens{
+		SecretKey:     p.string("delegation.token.secret.key"),
+		Expiry:        p.duration("delegation.token.expiry.time.ms"),
+		MaxLifetime:   p.duration("delegation.token.max.lifetime.ms"),
+		CheckInterval: p.duration("delegation.token.expiry.check.interval.ms"),
+	}
+	b.Quotas = Quotas{
+		Windows:         p.int32("quota.window.num"),
+		Window:          time.Duration(p.int32("quota.window.size.seconds")) * time.Second,
+		MutationWindows: p.int32("controller.quota.window.num"),
+		MutationWindow:  time.Duration(p.int32("controller.quota.window.size.seconds")) * time.Second,
+		ConnectionRates: map[string]int32{},
+	}
+	const option = "max.connection.creation.rate"
+	total := p.int32(option)
+	if total < math.MaxInt32 {
+		b.Quotas.ConnectionRates[""] = total
+	}
+	for _, l := range b.Listeners {
+		v, _ := p.layers.BrokerValue(ListenerPrefix(l.Name) + option)
+		if rate, err := strconv.ParseInt(v.Value, 10, 32); err == nil && int32(rate) < total {
+			b.Quotas.ConnectionRates[l.Name] = int32(rate)
+		}
+	}
+}
+
+func (p *brokerParser) firstUsers(listeners []Listener) (users []FirstUser) {
+	admin := FirstUser{p.string("karst.admin.user"), p.string("karst.admin.password"), true}
+	if (admin.Name == "") != (admin.Password == "") {
+		p.conflict("karst.admin.user and karst.admin.password (KARST_ADMIN_USER, KARST_ADMIN_PASSWORD) must be set together",
+			"karst.admin.user", "karst.admin.password")
+	} else if admin.Name != "" {
+		users = append(users, admin)
+	}
+	// Bitnami's compose files often name client users although no listener asks for a login.
+	if !slices.ContainsFunc(listeners, func(l Listener) bool { return strings.HasPrefix(l.Protocol, "SASL_") }) {
+		return users
+	}
+	list := func(name string) []string { return SplitList(strings.ReplaceAll(p.string(name), ";", ",")) }
+	names, passwords := list("karst.client.users"), list("karst.client.passwords")
+	if len(names) != len(passwords) {
+		p.conflict("karst.client.passwords (KAFKA_CLIENT_PASSWORDS) must list one password for each of karst.client.users",
+			"karst.client.users", "karst.client.passwords")
+		return nil
+	}
+	for i, name := range names {
+		users = append(users, FirstUser{Name: name, Password: passwords[i]})
+	}
+	return users
+}

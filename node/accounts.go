@@ -1,0 +1,45 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/accounts"
+	"github.com/karstlog/karst/node/kraft"
+)
+
+// openAccounts creates the first users before clients are served.
+func (n *Node) openAccounts(ctx context.Context, parts *stages) error {
+	n.enter("creating the first users")
+	c := n.o.Config
+	if c.Authorization.AllowIfNoACL && slices.ContainsFunc(c.FirstUsers, func(u config.FirstUser) bool { return u.Admin }) {
+		n.log.Warn("the ACLs of karst.admin.user cover every resource, so allow.everyone.if.no.acl.found lets nobody else in: " +
+			"delete them and name the user in super.users instead")
+	}
+	k := &accounts.Keeper{
+		Config: c, Memory: n.o.Memory, Store: n.cluster.Security(), IsController: n.quorum.IsLeader,
+		Wall: n.o.Wall, Logger: n.log, Audit: n.audit,
+	}
+	if err := k.Start(ctx); err != nil {
+		return errors.Join(err, n.server.Close())
+	}
+	parts.start("accounts", k.Run, nil)
+	return nil
+}
+
+// importMetadata takes over the rest of Kafka's metadata once its topics are imported.
+func (n *Node) importMetadata(ctx context.Context) error {
+	c := n.o.Config
+	if !c.Import {
+		return nil
+	}
+	dirs := c.LogDirs
+	if dir := n.o.Static["metadata.log.dir"]; dir != "" {
+		dirs = append([]string{dir}, dirs...)
+	}
+	return kraft.Import{
+		FS: n.o.FS, Dirs: dirs, Quorum: n.quorum, Static: n.o.Static, Authorizer: c.Authorization.Enabled, Logger: n.log,
+	}.Run(ctx)
+}

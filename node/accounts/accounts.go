@@ -1,0 +1,177 @@
+// Package accounts creates a broker's first users and removes expired delegation tokens.
+package accounts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
+	"github.com/karstlog/karst/security/delegation"
+	"github.com/karstlog/karst/security/firstusers"
+	"github.com/karstlog/karst/security/scram"
+)
+
+const (
+	// startTimeout is how long the start waits for the cluster to accept users. In a rolling upgrade that takes until the
+	// last broker is upgraded, so Run takes over.
+	startTimeout  = 5 * time.Second
+	retryInterval = 100 * time.Millisecond
+)
+
+// Keeper does the work of one broker: Start before clients are served, then Run.
+type Keeper struct {
+	Config       *config.Broker
+	Memory       bool // there is no data directory
+	Store        cluster.Security
+	IsController func() bool
+	Wall         func() time.Time
+	Logger       *slog.Logger
+	Audit        *audit.Logger
+
+	pending []firstusers.User
+}
+
+// Start creates the users of the first-users file and of the settings.
+func (k *Keeper) Start(ctx context.Context) error {
+	if err := k.load(); err != nil {
+		return fmt.Errorf("first users: %w", err)
+	}
+	limited, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	if err := k.createPending(limited); err != nil {
+		k.Logger.Warn("cannot create the first users yet: retrying", "err", err)
+	}
+	return ctx.Err()
+}
+
+// Run finishes the work of Start, and removes expired tokens until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	_ = k.createPending(ctx) // fails only when ctx ends
+	for tick.Sleep(ctx.Done(), k.Config.Tokens.CheckInterval) {
+		now := k.Wall().UnixMilli()
+		if !k.IsController() || len(delegation.RemoveExpired(k.Store.State(), now).Delete) == 0 {
+			continue
+		}
+		err := k.Store.Alter(ctx, func(s *metadata.Security) (metadata.AlterSecurity, error) {
+			return delegation.RemoveExpired(s, now), nil
+		})
+		if err != nil && ctx.Err() == nil {
+			k.Logger.Warn("cannot remove expired delegation tokens", "err", err)
+		}
+	}
+	return nil
+}
+
+// load adds the missing users of the settings to the file, and reads it.
+func (k *Keeper) load() (err error) {
+	for _, given := range k.Config.FirstUsers {
+		if exists(k.Store.State(), given.Name) {
+			continue
+		}
+		u, err := firstusers.NewUser(given.Name, given.Password)
+		if err != nil {
+			return err
+		}
+		u.Admin = given.Admin
+		k.pending = append(k.pending, u)
+	}
+	if k.Memory {
+		return nil
+	}
+	if len(k.pending) > 0 {
+		if err := firstusers.Add(k.Config.Data, k.pending...); err != nil {
+			return err
+		}
+	}
+	k.pending, err = firstusers.Read(k.Config.Data)
+	return err
+}
+
+// createPending retries until all pending users exist or ctx ends, and then removes the file.
+func (k *Keeper) createPending(ctx context.Context) error {
+	if len(k.pending) == 0 {
+		return nil
+	}
+	for len(k.pending) > 0 {
+		if err := k.create(ctx, k.pending[0]); err == nil {
+			k.pending = k.pending[1:]
+		} else if !tick.Sleep(ctx.Done(), retryInterval) {
+			return err
+		}
+	}
+	if k.Memory {
+		return nil
+	}
+	if err := firstusers.Remove(k.Config.Data); err != nil {
+		k.Logger.Error("cannot remove the first-users file: the next start recreates its users if they were deleted", "err", err)
+	}
+	return nil
+}
+
+var errExists = errors.New("the user exists")
+
+func (k *Keeper) create(ctx context.Context, u firstusers.User) error {
+	cmd := creation(u)
+	if err := k.Store.Check(cmd); err != nil { // needs no round trip, unlike Alter
+		return err
+	}
+	err := k.Store.Alter(ctx, func(s *metadata.Security) (metadata.AlterSecurity, error) {
+		if exists(s, u.Name) {
+			return cmd, errExists
+		}
+		return cmd, nil
+	})
+	if errors.Is(err, errExists) {
+		k.Logger.Info("a first user exists already and is left unchanged", "user", u.Name)
+		return nil
+	} else if err != nil {
+		return err
+	}
+	detail := "create user " + u.Name
+	if u.Admin {
+		detail += " with ACLs that allow everything"
+	}
+	k.Logger.Info("first user created", "user", u.Name, "admin", u.Admin)
+	k.Audit.Log(audit.Event{Kind: audit.Change, Allowed: true, Request: firstusers.FileName, Detail: detail})
+	return nil
+}
+
+func exists(s *metadata.Security, user string) bool {
+	return slices.ContainsFunc(scram.Mechanisms, func(m scram.Mechanism) bool {
+		_, ok := s.Credential(user, m)
+		return ok
+	})
+}
+
+// creation is the command that creates a user. Its precondition settles a race between brokers that start together.
+func creation(u firstusers.User) (cmd metadata.AlterSecurity) {
+	for _, m := range scram.Mechanisms {
+		cmd.IfAbsent = append(cmd.IfAbsent, metadata.CredentialKey(u.Name, m))
+	}
+	for _, c := range u.Credentials {
+		cmd.Put = append(cmd.Put, metadata.SCRAMCredential{User: u.Name, Credential: c})
+	}
+	if !u.Admin {
+		return cmd
+	}
+	for t := acl.Topic; t <= acl.User; t++ {
+		a := metadata.ACL{
+			Type: t, Name: acl.Wildcard, Pattern: acl.Literal,
+			Principal: "User:" + u.Name, Host: acl.Wildcard, Operation: acl.All, Permission: acl.Allow,
+		}
+		if t == acl.Cluster {
+			a.Name = acl.ClusterName
+		}
+		cmd.Put = append(cmd.Put, a)
+	}
+	return cmd
+}

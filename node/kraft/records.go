@@ -1,0 +1,189 @@
+package kraft
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/quota"
+	"github.com/karstlog/karst/security/scram"
+)
+
+// State is the part of Kafka's metadata that Karst takes over.
+type State struct {
+	// Records are keyed by Kafka's identity of each: an ACL's id, a token's id, a userKey or a quota without its value.
+	Records map[any]metadata.Record
+	Topics  map[uuid.UUID]string
+	Configs map[metadata.Resource]map[string]string
+	// TornBytes counts the bytes after the last complete batch, which a killed Kafka may leave.
+	TornBytes int64
+
+	inTransaction bool
+	pending       [][]byte // the records of the open transaction (KIP-868)
+}
+
+type userKey struct {
+	name      string
+	mechanism scram.Mechanism
+}
+
+func newState() *State {
+	return &State{Records: map[any]metadata.Record{}, Topics: map[uuid.UUID]string{}, Configs: map[metadata.Resource]map[string]string{}}
+}
+
+// Kafka's record types for transactions.
+const (
+	beginTransaction = 23
+	endTransaction   = 24
+	abortTransaction = 25
+)
+
+// decoders apply version 0 of a record, by Kafka's record type. Other types describe brokers and replicas, and are skipped.
+var decoders = map[uint32]func(*State, *kbin.Reader) error{
+	2:  (*State).topic,
+	4:  (*State).config,
+	9:  (*State).removeTopic,
+	10: (*State).token,
+	11: (*State).user,
+	14: (*State).quota,
+	18: (*State).acl,
+	19: (*State).removeACL,
+	22: (*State).removeUser,
+	26: (*State).removeToken,
+}
+
+// apply replays the value of one record. After an error the state is unusable.
+func (s *State) apply(value []byte) error {
+	r := &kbin.Reader{Src: value}
+	frame, kind, version := r.Uvarint(), r.Uvarint(), r.Uvarint()
+	switch decode := decoders[kind]; {
+	case !r.Ok() || frame != 1:
+		return errors.New("not a metadata record")
+	case kind == beginTransaction || kind == abortTransaction:
+		s.inTransaction, s.pending = kind == beginTransaction, nil
+	case kind == endTransaction:
+		return s.commit()
+	case decode == nil:
+	case version != 0:
+		return fmt.Errorf("record type %d has version %d, which is from a newer Kafka", kind, version)
+	case s.inTransaction:
+		s.pending = append(s.pending, slices.Clone(value))
+	default:
+		if err := errors.Join(decode(s, r), r.Complete()); err != nil {
+			return fmt.Errorf("record type %d: %w", kind, err)
+		}
+	}
+	return nil
+}
+
+func (s *State) commit() error {
+	pending := s.pending
+	s.inTransaction, s.pending = false, nil
+	for _, value := range pending {
+		if err := s.apply(value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *State) topic(r *kbin.Reader) error {
+	name := r.CompactString()
+	s.Topics[r.Uuid()] = name
+	return nil
+}
+
+func (s *State) removeTopic(r *kbin.Reader) error {
+	id := r.Uuid()
+	delete(s.Configs, metadata.Resource{Type: metadata.ResourceTopic, Name: s.Topics[id]})
+	delete(s.Topics, id)
+	return nil
+}
+
+func (s *State) config(r *kbin.Reader) error {
+	resource := metadata.Resource{Type: metadata.ResourceType(r.Int8()), Name: r.CompactString()}
+	name, value := r.CompactString(), r.CompactNullableString()
+	switch {
+	case value == nil:
+		delete(s.Configs[resource], name)
+	case s.Configs[resource] == nil:
+		s.Configs[resource] = map[string]string{name: *value}
+	default:
+		s.Configs[resource][name] = *value
+	}
+	return nil
+}
+
+func (s *State) token(r *kbin.Reader) error {
+	t := metadata.DelegationToken{Owner: r.CompactString(), Requester: r.CompactString()}
+	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
+		t.Renewers = append(t.Renewers, r.CompactString())
+	}
+	t.IssuedMillis, t.MaxMillis, t.ExpiresMillis, t.ID = r.Int64(), r.Int64(), r.Int64(), r.CompactString()
+	s.Records[t.ID] = t
+	return nil
+}
+
+func (s *State) removeToken(r *kbin.Reader) error {
+	delete(s.Records, r.CompactString())
+	return nil
+}
+
+func readUserKey(r *kbin.Reader) userKey {
+	return userKey{r.CompactString(), scram.Mechanism(r.Int8())}
+}
+
+func (s *State) user(r *kbin.Reader) error {
+	key := readUserKey(r)
+	c := metadata.CredentialKey(key.name, key.mechanism)
+	c.Salt, c.StoredKey, c.ServerKey = slices.Clone(r.CompactBytes()), slices.Clone(r.CompactBytes()), slices.Clone(r.CompactBytes())
+	c.Iterations = r.Int32()
+	s.Records[key] = c
+	return nil
+}
+
+func (s *State) removeUser(r *kbin.Reader) error {
+	delete(s.Records, readUserKey(r))
+	return nil
+}
+
+func (s *State) quota(r *kbin.Reader) error {
+	var parts []quota.Part
+	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
+		parts = append(parts, quota.Part{Type: r.CompactString(), Name: r.CompactNullableString()})
+		for tags := r.Uvarint(); tags > 0 && r.Ok(); tags-- {
+			r.Uvarint()
+			r.Span(int(r.Uvarint()))
+		}
+	}
+	entity, err := quota.Entity(parts)
+	key := metadata.Quota{Entity: entity, Key: r.CompactString()}
+	if value, remove := r.Float64(), r.Bool(); remove {
+		delete(s.Records, key)
+	} else {
+		s.Records[key] = metadata.Quota{Entity: entity, Key: key.Key, Value: value}
+	}
+	return err
+}
+
+func (s *State) acl(r *kbin.Reader) error {
+	id := r.Uuid()
+	s.Records[id] = metadata.ACL{
+		Type: acl.ResourceType(r.Int8()), Name: r.CompactString(), Pattern: acl.PatternType(r.Int8()),
+		Principal: r.CompactString(), Host: r.CompactString(), Operation: acl.Operation(r.Int8()), Permission: acl.Permission(r.Int8()),
+	}
+	return nil
+}
+
+func (s *State) removeACL(r *kbin.Reader) error {
+	if !mutant.On(73) {
+		delete(s.Records, r.Uuid())
+	}
+	return nil
+}

@@ -1,0 +1,114 @@
+// Package delegation decides on the creation, renewal and expiry of delegation tokens (KIP-48, KIP-373). It is pure: times
+// are Unix milliseconds that the caller passes.
+package delegation
+
+import (
+	"crypto/hmac"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/security/scram"
+)
+
+// Every user may create tokens, so these bound what one user adds to the metadata.
+const (
+	maxPerRequester   = 10_000
+	maxPrincipalBytes = 8 << 10 // of all principals of a token
+)
+
+// maxRemovals bounds one command of RemoveExpired.
+const maxRemovals = 50_000
+
+// The refusals.
+var (
+	ErrNotFound      = errors.New("no delegation token has this HMAC")
+	ErrNotRenewer    = errors.New("only the owner and the renewers may change a delegation token")
+	ErrExpired       = errors.New("the delegation token has expired")
+	ErrPrincipalType = errors.New("owners and renewers must be of type User")
+	ErrLimit         = errors.New("delegation token limit reached")
+)
+
+// Issuer applies a broker's settings to tokens.
+type Issuer config.Tokens
+
+// HMAC is the secret that the holder of a token presents.
+func (i Issuer) HMAC(id string) []byte { return scram.TokenHMAC(i.SecretKey, id) }
+
+// Create sets the times of a new token, which has its id and principals. A lifetime of 0 or less asks for the longest.
+func (i Issuer) Create(s *metadata.Security, t metadata.DelegationToken, now, lifetime int64) (metadata.DelegationToken, error) {
+	size := 0
+	for _, p := range Principals(t) {
+		if size += len(p); !strings.HasPrefix(p, "User:") {
+			return t, ErrPrincipalType
+		}
+	}
+	if size > maxPrincipalBytes {
+		return t, fmt.Errorf("%w: the principals have more than %d bytes", ErrLimit, maxPrincipalBytes)
+	}
+	held := 0
+	for other := range s.Tokens.All() {
+		if other.Requester == t.Requester {
+			held++
+		}
+	}
+	if held >= maxPerRequester {
+		return t, fmt.Errorf("%w: %s has requested %d tokens", ErrLimit, t.Requester, held)
+	}
+	t.IssuedMillis, t.ExpiresMillis, t.MaxMillis = now, now, now+atMost(lifetime, i.MaxLifetime.Milliseconds())
+	return i.Renew(t, now, 0)
+}
+
+func atMost(asked, limit int64) int64 {
+	if asked <= 0 {
+		return limit
+	}
+	return min(asked, limit)
+}
+
+// Find returns the token with this HMAC if the principal may change it. ErrNotRenewer comes with the token.
+func (i Issuer) Find(s *metadata.Security, mac []byte, principal string) (metadata.DelegationToken, error) {
+	for t := range s.Tokens.All() {
+		if !hmac.Equal(mac, i.HMAC(t.ID)) {
+			continue
+		}
+		if t.Owner != principal && !slices.Contains(t.Renewers, principal) && !mutant.On(72) {
+			return t, ErrNotRenewer
+		}
+		return t, nil
+	}
+	return metadata.DelegationToken{}, ErrNotFound
+}
+
+// Renew is ExpireAfter with a period of at most delegation.token.expiry.time.ms, which 0 or less asks for.
+func (i Issuer) Renew(t metadata.DelegationToken, now, period int64) (metadata.DelegationToken, error) {
+	return ExpireAfter(t, now, atMost(period, i.Expiry.Milliseconds()))
+}
+
+// ExpireAfter moves a token's expiry, but not beyond its maximum lifetime.
+func ExpireAfter(t metadata.DelegationToken, now, period int64) (metadata.DelegationToken, error) {
+	if t.ExpiresMillis < now {
+		return t, ErrExpired
+	}
+	t.ExpiresMillis = now + min(period, t.MaxMillis-now)
+	return t, nil
+}
+
+// Principals lists the owner, the requester and the renewers.
+func Principals(t metadata.DelegationToken) []string {
+	return append([]string{t.Owner, t.Requester}, t.Renewers...)
+}
+
+// RemoveExpired is the command that removes expired tokens.
+func RemoveExpired(s *metadata.Security, now int64) (cmd metadata.AlterSecurity) {
+	for t := range s.Tokens.All() {
+		if t.ExpiresMillis < now && len(cmd.Delete) < maxRemovals {
+			cmd.Delete = append(cmd.Delete, metadata.DelegationToken{ID: t.ID})
+		}
+	}
+	return cmd
+}

@@ -1,0 +1,159 @@
+// Package quota validates client quotas and computes throttle times by Kafka's rules. It is pure: callers pass the time.
+package quota
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// Kind is the resource that a quota limits.
+type Kind int8
+
+// The kinds, and the units in which they are charged.
+const (
+	Produce    Kind = iota // bytes
+	Fetch                  // bytes
+	Request                // hundredths of a second in a handler
+	Mutation               // partitions created or deleted
+	Connection             // new connections from an address
+
+	kinds = iota
+)
+
+var keys = [kinds]string{
+	"producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate", "connection_creation_rate",
+}
+
+func (k Kind) String() string { return keys[k] }
+
+// Errors for a malformed quota or filter.
+var (
+	ErrInvalid    = errors.New("invalid quota")
+	ErrFilterType = errors.New("unsupported entity type")
+)
+
+var partTypes = []string{"user", "client-id", "ip"}
+
+// Part is one part of an entity as the protocol writes it. A nil Name is the default.
+type Part struct {
+	Type string
+	Name *string
+}
+
+func (p Part) name() metadata.QuotaName {
+	if p.Name == nil {
+		return metadata.QuotaName{Scope: metadata.QuotaDefault}
+	}
+	return metadata.QuotaName{Scope: metadata.QuotaExact, Name: *p.Name}
+}
+
+// fields lists the parts of e in the order of partTypes.
+func fields(e *metadata.QuotaEntity) [3]*metadata.QuotaName {
+	return [3]*metadata.QuotaName{&e.User, &e.ClientID, &e.IP}
+}
+
+// Entity builds an entity from its parts.
+func Entity(parts []Part) (e metadata.QuotaEntity, _ error) {
+	if len(parts) == 0 {
+		return e, fmt.Errorf("%w: the entity is empty", ErrInvalid)
+	}
+	for _, p := range parts {
+		i := slices.Index(partTypes, p.Type)
+		switch {
+		case i < 0:
+			return e, fmt.Errorf("%w: entity type %.100q, expected user, client-id or ip", ErrInvalid, p.Type)
+		case fields(&e)[i].Scope != metadata.QuotaUnset:
+			return e, fmt.Errorf("%w: entity type %s appears twice", ErrInvalid, p.Type)
+		case p.Type == "ip" && len(parts) > 1:
+			return e, fmt.Errorf("%w: ip cannot be combined with user or client-id", ErrInvalid)
+		}
+		*fields(&e)[i] = p.name()
+	}
+	return e, nil
+}
+
+// Parts is the inverse of Entity.
+func Parts(e metadata.QuotaEntity) (parts []Part) {
+	for i, f := range fields(&e) {
+		switch f.Scope {
+		case metadata.QuotaDefault:
+			parts = append(parts, Part{Type: partTypes[i]})
+		case metadata.QuotaExact:
+			parts = append(parts, Part{partTypes[i], &f.Name})
+		}
+	}
+	return parts
+}
+
+// Describe names an entity for a log line.
+func Describe(parts []Part) string {
+	var words []string
+	for _, p := range parts {
+		if p.Name == nil {
+			words = append(words, "default "+p.Type)
+		} else {
+			words = append(words, p.Type+" "+*p.Name)
+		}
+	}
+	return strings.Join(words, ", ")
+}
+
+// Check returns an error if a quota cannot be set.
+func Check(q metadata.Quota) error {
+	for _, p := range Parts(q.Entity) {
+		if p.Name != nil && (*p.Name == "" || len(*p.Name) > math.MaxInt16) {
+			return fmt.Errorf("%w: the name of the %s must have 1 to %d bytes", ErrInvalid, p.Type, math.MaxInt16)
+		}
+	}
+	if _, err := netip.ParseAddr(q.Entity.IP.Name); err != nil && q.Entity.IP.Scope == metadata.QuotaExact {
+		return fmt.Errorf("%w: %.100q is not an IP address", ErrInvalid, q.Entity.IP.Name)
+	}
+	allowed := keys[:Connection]
+	if q.Entity.IP.Scope != metadata.QuotaUnset {
+		allowed = keys[Connection:]
+	}
+	switch {
+	case !slices.Contains(allowed, q.Key):
+		return fmt.Errorf("%w: key %.100q, expected %s", ErrInvalid, q.Key, strings.Join(allowed, " or "))
+	case !(q.Value > 0) || math.IsInf(q.Value, 0):
+		return fmt.Errorf("%w: %s must be a number greater than 0", ErrInvalid, q.Key)
+	case q.Key != Request.String() && q.Key != Mutation.String() && q.Value != math.Trunc(q.Value):
+		return fmt.Errorf("%w: %s cannot be a fractional value", ErrInvalid, q.Key)
+	}
+	return nil
+}
+
+// Component is a condition on one part of an entity.
+type Component struct {
+	Part
+	AnyName bool // matches every name and the default
+}
+
+// Filter returns a predicate for the entities that meet all components. With strict they must have no other parts.
+func Filter(components []Component, strict bool) (func(metadata.QuotaEntity) bool, error) {
+	var parts []Part
+	for _, c := range components {
+		if c.Type != "" && !slices.Contains(partTypes, c.Type) {
+			return nil, fmt.Errorf("%w %.100q, expected user, client-id or ip", ErrFilterType, c.Type)
+		}
+		parts = append(parts, c.Part)
+	}
+	if _, err := Entity(parts); err != nil && len(parts) > 0 {
+		return nil, err
+	}
+	return func(e metadata.QuotaEntity) bool {
+		for _, c := range components {
+			have := *fields(&e)[slices.Index(partTypes, c.Type)]
+			if have.Scope == metadata.QuotaUnset || !c.AnyName && have != c.name() {
+				return false
+			}
+		}
+		return !strict || len(Parts(e)) == len(components)
+	}, nil
+}

@@ -1,0 +1,88 @@
+package quota
+
+import (
+	"iter"
+	"net/netip"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Rules is an immutable index of quotas. A lookup takes no lock.
+type Rules struct {
+	rates [kinds]map[metadata.QuotaEntity]float64
+}
+
+// Limit is the quota that applies to a client.
+type Limit struct {
+	Kind Kind
+	Rate float64 // units a second
+
+	// Clients with the same account share a budget. It is the rule's entity, with the client's names for defaults.
+	account, rule metadata.QuotaEntity
+}
+
+// NewRules indexes quotas.
+func NewRules(quotas iter.Seq[metadata.Quota]) *Rules {
+	r := &Rules{}
+	for k := range r.rates {
+		r.rates[k] = map[metadata.QuotaEntity]float64{}
+	}
+	for q := range quotas {
+		if a, err := netip.ParseAddr(q.Entity.IP.Name); err == nil {
+			q.Entity.IP.Name = a.Unmap().String() // an IPv6 address has several spellings
+		}
+		if k := slices.Index(keys[:], q.Key); k >= 0 {
+			r.rates[k][q.Entity] = q.Value
+		}
+	}
+	return r
+}
+
+// candidates lists the ways in which a rule can cover a name, the most specific first.
+func candidates(name string) [3]metadata.QuotaName {
+	return [3]metadata.QuotaName{{Scope: metadata.QuotaExact, Name: name}, {Scope: metadata.QuotaDefault}, {}}
+}
+
+// ForClient finds the most specific quota. The user takes precedence over the client id.
+func (r *Rules) ForClient(k Kind, user, clientID string) (Limit, bool) {
+	if len(r.rates[k]) == 0 {
+		return Limit{}, false
+	}
+	for _, u := range candidates(user) {
+		for _, c := range candidates(clientID) {
+			rule := metadata.QuotaEntity{User: u, ClientID: c}
+			if rate, ok := r.rates[k][rule]; ok {
+				return Limit{k, rate, metadata.QuotaEntity{User: resolve(u, user), ClientID: resolve(c, clientID)}, rule}, true
+			}
+		}
+	}
+	return Limit{}, false
+}
+
+// ForHost finds the connection quota of an address.
+func (r *Rules) ForHost(host netip.Addr) (Limit, bool) {
+	name := host.String()
+	for _, ip := range candidates(name) {
+		rule := metadata.QuotaEntity{IP: ip}
+		if rate, ok := r.rates[Connection][rule]; ok {
+			return Limit{Connection, rate, metadata.QuotaEntity{IP: resolve(ip, name)}, rule}, true
+		}
+	}
+	return Limit{}, false
+}
+
+// ForListener is a connection rate that all clients of a listener share.
+func ForListener(name string, rate float64) Limit {
+	account := metadata.QuotaEntity{IP: metadata.QuotaName{Name: name}} // without a scope, so no address has this account
+	return Limit{Connection, rate, account, account}
+}
+
+// resolve gives each client that falls under a default a budget of its own.
+func resolve(n metadata.QuotaName, name string) metadata.QuotaName {
+	if n.Scope == metadata.QuotaDefault && !mutant.On(70) {
+		return metadata.QuotaName{Scope: metadata.QuotaExact, Name: name}
+	}
+	return n
+}
