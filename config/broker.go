@@ -15,6 +15,8 @@ type Broker struct {
 	Advertised []Listener
 	HTTPAddr   string // karst.http.addr, host:port; empty: not opened
 	Console    bool   // karst.console
+	// PublicMetrics is karst.metrics.public.
+	PublicMetrics bool
 	// OptionalAddrs are default addresses among Listeners and HTTPAddr: if one is in use, the broker starts without it.
 	OptionalAddrs []string
 	Logins        map[string]Login // by listener name; a PLAINTEXT listener has no entry
@@ -166,6 +168,7 @@ type Cluster struct {
 	ClusterAddr, ClusterAdvertise string   // karst.cluster.addr, karst.cluster.advertise; the first one is never empty
 	GossipAddr, GossipAdvertise   string   // karst.gossip.addr, karst.gossip.advertise; the first one is never empty
 	GossipKeyFile                 string   // karst.gossip.key.file
+	TLS                           string   // karst.cluster.tls: TLSOff, TLSAllow, TLSRequire, or empty if neither it nor a certificate is set
 	TLSCert, TLSKey, TLSCA        string   // karst.cluster.tls.*: all or none
 	Bootstrap                     bool     // karst.bootstrap
 	BootstrapExpect               int32    // karst.bootstrap.expect
@@ -200,3 +203,10 @@ func (l Listener) String() string { return l.Name + "://" + l.Addr() }
 func ParseBroker(static map[string]string) (*Broker, []Warning, error) {
 	return ResolveBroker(Layers{Static: static})
 }
+
+// The values of karst.cluster.tls.
+const (
+	TLSOff     = "off"
+	TLSAllow   = "allow"
+	TLSRequire = "require"
+)

@@ -17,23 +17,24 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	}
 	p.refuseForeign()
 	b := &Broker{
-		NodeID:       p.nodeID(),
-		Rack:         p.string("broker.rack"),
-		ClusterName:  p.string("karst.cluster.name"),
-		ClusterID:    p.string("karst.cluster.id"),
-		HTTPAddr:     p.string("karst.http.addr"),
-		Console:      p.bool("karst.console"),
-		Data:         p.string("karst.data"),
-		Import:       p.bool("karst.import"),
-		Network:      p.network(),
-		Topics:       p.topics(),
-		Storage:      p.storage(),
-		Fetch:        p.fetch(),
-		Follow:       p.follow(),
-		Groups:       p.groups(),
-		Share:        p.share(),
-		Transactions: p.transactions(),
-		Process:      p.process(),
+		NodeID:        p.nodeID(),
+		Rack:          p.string("broker.rack"),
+		ClusterName:   p.string("karst.cluster.name"),
+		ClusterID:     p.string("karst.cluster.id"),
+		PublicMetrics: p.bool("karst.metrics.public"),
+		HTTPAddr:      p.string("karst.http.addr"),
+		Console:       p.bool("karst.console"),
+		Data:          p.string("karst.data"),
+		Import:        p.bool("karst.import"),
+		Network:       p.network(),
+		Topics:        p.topics(),
+		Storage:       p.storage(),
+		Fetch:         p.fetch(),
+		Follow:        p.follow(),
+		Groups:        p.groups(),
+		Share:         p.share(),
+		Transactions:  p.transactions(),
+		Process:       p.process(),
 	}
 	p.warnOfGroupDefaults()
 	b.Authorization = p.authorization()
@@ -41,7 +42,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p.listeners(b)
 	p.logins(b)
 	p.accounts(b)
-	b.Cluster = p.together(b.Listeners)
+	b.Cluster = p.cluster(b.Listeners)
 	var err error
 	b.InitialTopics, err = ParseInitialTopics(p.string("karst.create.topics"))
 	p.fail(err)
@@ -279,7 +280,7 @@ const (
 )
 
 // together reads the settings of a cluster.
-func (p *brokerParser) together(listeners []Listener) Cluster {
+func (p *brokerParser) cluster(listeners []Listener) Cluster {
 	t := Cluster{
 		Name:             p.string("karst.cluster.name"),
 		ClusterAddr:      p.string("karst.cluster.addr"),
@@ -287,6 +288,7 @@ func (p *brokerParser) together(listeners []Listener) Cluster {
 		GossipAddr:       p.string("karst.gossip.addr"),
 		GossipAdvertise:  p.string("karst.gossip.advertise"),
 		GossipKeyFile:    p.string("karst.gossip.key.file"),
+		TLS:              p.string("karst.cluster.tls"),
 		TLSCert:          p.string("karst.cluster.tls.cert"),
 		TLSKey:           p.string("karst.cluster.tls.key"),
 		TLSCA:            p.string("karst.cluster.tls.ca"),
@@ -308,6 +310,12 @@ func (p *brokerParser) together(listeners []Listener) Cluster {
 	if t.Bootstrap && t.BootstrapExpect > 1 {
 		p.conflict("karst.bootstrap and karst.bootstrap.expect: the first begins a cluster with this broker alone, the second with several: give one of them",
 			"karst.bootstrap", "karst.bootstrap.expect")
+	}
+	switch {
+	case t.TLS == "" && t.TLSCert != "":
+		t.TLS = TLSRequire
+	case t.TLS != "" && t.TLS != TLSOff && t.TLSCert == "":
+		p.conflict("karst.cluster.tls="+t.TLS+" needs karst.cluster.tls.cert; kctl cluster certs makes the files", "karst.cluster.tls")
 	}
 	if (t.TLSCert == "") != (t.TLSKey == "") || (t.TLSCert == "") != (t.TLSCA == "") {
 		p.conflict("karst.cluster.tls.cert, karst.cluster.tls.key and karst.cluster.tls.ca: give all three or none",

@@ -51,3 +51,13 @@ func TestProfilesOnlyOnRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestReasonsNeedALogin(t *testing.T) {
+	h := Handler(Options{
+		Gatherer: prometheus.NewRegistry(), NotReady: func() []string { return []string{"salaries-0 is offline"} },
+		Authorize: func(*http.Request) int { return http.StatusUnauthorized },
+	})
+	if code, body := get(t, h, "/readyz"); code != 503 || strings.Contains(body, "salaries") {
+		t.Errorf("%d %s", code, body)
+	}
+}

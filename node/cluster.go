@@ -72,7 +72,7 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 		return err
 	}
 	m, err := member.Open(ctx, member.Options{
-		Config: n.o.Config, FS: n.o.FS, Incarnation: n.incarnation, Logger: n.log, Registry: n.registry, Waiting: n.enter,
+		Config: n.o.Config, FS: n.o.FS, Incarnation: n.incarnation, Logger: n.log, Registry: n.registry, Certs: n.certs, Waiting: n.enter,
 		Start: func(name string, run func(context.Context) error) { parts.start(name, run, nil) },
 	})
 	if err != nil {

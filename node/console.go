@@ -7,17 +7,57 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"syscall"
 	"time"
 
 	"github.com/karstlog/karst/console"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
 )
 
 // Handler is the console: health, readiness, metrics.
 func (n *Node) Handler() http.Handler {
-	return console.Handler(console.Options{Gatherer: n.registry, NotReady: n.notReady, Profiles: n.loopbackHTTP()})
+	c := n.o.Config
+	o := console.Options{Gatherer: n.registry, NotReady: n.notReady, Profiles: n.loopbackHTTP()}
+	if (c.Authenticates() || c.Authorization.Enabled) && !n.loopbackHTTP() && !c.PublicMetrics {
+		o.Authorize = n.authorizeHTTP
+	}
+	return console.Handler(o)
+}
+
+// failedLoginDelay slows down the guessing of passwords on the HTTP port.
+const failedLoginDelay = 100 * time.Millisecond
+
+// authorizeHTTP admits users who give their password and may describe the cluster. Only refusals are audited, because
+// every scrape logs in.
+func (n *Node) authorizeHTTP(r *http.Request) int {
+	user, password, given := r.BasicAuth()
+	if !given {
+		return http.StatusUnauthorized
+	}
+	select {
+	case <-n.Ready():
+	default:
+		return http.StatusServiceUnavailable
+	}
+	from, _ := netip.ParseAddrPort(r.RemoteAddr)
+	q := acl.Request{Principal: "User:" + user, Host: from.Addr().Unmap(), Operation: acl.Describe, Type: acl.Cluster, Name: acl.ClusterName}
+	event := audit.Event{Kind: audit.Login, Principal: q.Principal, Host: q.Host.String(), Listener: "http", Request: r.URL.Path}
+	if !n.logins.CheckPassword(r.Context(), user, password) {
+		n.audit.Log(event)
+		tick.Sleep(r.Context().Done(), failedLoginDelay)
+		return http.StatusUnauthorized
+	}
+	if !n.guard.Decide(q).Allowed {
+		event.Kind, event.Operation, event.ResourceType, event.Resource = audit.Access, q.Operation.String(), q.Type.String(), q.Name
+		n.audit.Log(event)
+		return http.StatusForbidden
+	}
+	return http.StatusOK
 }
 
 func (n *Node) openConsole(ctx context.Context, parts *stages) error {

@@ -25,7 +25,7 @@ const patience = time.Minute
 func startNode(t *testing.T, fs vfs.FS, sets ...string) *Node {
 	t.Helper()
 	loaded, err := settings.Load(settings.Options{
-		Flags: map[string]string{"listeners": "127.0.0.1:0", "karst.http.addr": ""}, Sets: sets,
+		Flags: map[string]string{"listeners": "127.0.0.1:0"}, Sets: append([]string{"karst.http.addr="}, sets...),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -169,8 +169,14 @@ func serverID(node metadata.BrokerID, dir uuid.UUID) raft.ServerID {
 }
 
 func (q *Quorum) openDisk() error {
-	if err := os.MkdirAll(q.o.Dir, 0o755); err != nil {
+	if err := os.MkdirAll(q.o.Dir, 0o700); err != nil {
 		return err
+	}
+	// Snapshots hold password hashes. The owner's group keeps its access, and some file systems have no modes.
+	if info, err := os.Stat(q.o.Dir); err == nil && info.Mode()&0o007 != 0 {
+		if err := os.Chmod(q.o.Dir, info.Mode()&^0o007); err != nil {
+			q.o.Logger.Warn("other users of this machine can read the metadata log", "err", err)
+		}
 	}
 	known, err := q.knownServerID()
 	if err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/certs"
 )
 
 // Options configures a Member.
@@ -29,6 +30,7 @@ type Options struct {
 	Config      *config.Broker
 	FS          vfs.FS
 	Incarnation uuid.UUID // this start of the process
+	Certs       *certs.Watcher
 	Logger      *slog.Logger
 	Registry    prometheus.Registerer
 	// Start runs a part until the node stops.

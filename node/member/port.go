@@ -63,12 +63,12 @@ func (m *Member) openLink() error {
 		if m.addr, err = settings.LocalHost().AdvertisedCluster(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
 			return err
 		}
-		secure, err := clusterTLS(t)
+		secure, err := m.openTLS()
 		if err != nil {
 			return err
 		}
 		m.link = link.New(link.Options{
-			Listener: m.listener, TLS: secure, Logger: m.o.Logger, Registry: m.o.Registry,
+			Listener: m.listener, TLS: secure, AllowPlain: t.TLS == config.TLSAllow, Logger: m.o.Logger, Registry: m.o.Registry,
 			Hello: func() link.Hello { return m.hello() }, Check: func(peer link.Hello, _ byte) error { return m.checkPeer(peer) },
 			Addr: func(id metadata.BrokerID) (string, bool) { return m.addrOf(id) },
 		})

@@ -4,38 +4,52 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"os"
+	"slices"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/security/certs"
 )
 
-// clusterTLS makes the configuration for both directions of the cluster port, mutual; nil: plain text.
-func clusterTLS(t config.Cluster) (func() *tls.Config, error) {
-	if t.TLSCert == "" {
-		return nil, nil
-	}
-	cert, err := tls.LoadX509KeyPair(t.TLSCert, t.TLSKey)
-	if err != nil {
-		return nil, fmt.Errorf("karst.cluster.tls.cert: %w", err)
-	}
-	pool, err := certPool(t.TLSCA)
-	if err != nil {
-		return nil, fmt.Errorf("karst.cluster.tls.ca: %w", err)
-	}
-	config := &tls.Config{
-		Certificates: []tls.Certificate{cert}, RootCAs: pool, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS13,
-	}
-	return func() *tls.Config { return config }, nil
-}
-
-func certPool(name string) (*x509.CertPool, error) {
-	b, err := os.ReadFile(name)
-	if err != nil {
+// openTLS returns the source of the cluster port's TLS configuration; nil: plain text.
+func (m *Member) openTLS() (func() *tls.Config, error) {
+	if err := settings.CheckClusterPort(m.o.Config); err != nil {
 		return nil, err
 	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(b) {
-		return nil, fmt.Errorf("no certificate in %s", name)
+	c := m.o.Config.Cluster
+	switch {
+	case !settings.ClusterPortExposed(m.o.Config):
+	case c.TLS != config.TLSRequire:
+		m.o.Logger.Error("clients must log in, but the cluster port gives anybody all records and metadata; "+
+			"run kctl cluster certs and set karst.cluster.tls=require", "addr", c.ClusterAddr)
+	case c.GossipKeyFile == "":
+		m.o.Logger.Warn("gossip is not authenticated, so others can disturb the cluster; set karst.gossip.key.file", "addr", c.GossipAddr)
 	}
-	return pool, nil
+	if c.TLSCert == "" || c.TLS == config.TLSOff {
+		return nil, nil
+	}
+	source, err := m.o.Certs.Open("cluster", certs.Config{KeyStore: c.TLSCert, KeyFile: c.TLSKey, TrustStore: c.TLSCA, AllowDNChanges: true})
+	if err != nil {
+		return nil, fmt.Errorf("karst.cluster.tls.cert, .key and .ca: %w", err)
+	}
+	return func() *tls.Config { return mutualTLS(source.Current()) }, nil
+}
+
+func mutualTLS(m *certs.Material) *tls.Config {
+	return &tls.Config{
+		Certificates: []tls.Certificate{*m.Certificate}, RootCAs: m.Pool, ClientCAs: m.Pool, ClientAuth: tls.RequireAndVerifyClientCert,
+		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true,
+		VerifyConnection: func(s tls.ConnectionState) error { return checkBrokerCertificate(s.PeerCertificates[0]) },
+	}
+}
+
+// checkBrokerCertificate refuses a certificate with which no broker could accept connections. That keeps out most client
+// certificates if one authority signs both kinds.
+func checkBrokerCertificate(c *x509.Certificate) error {
+	serves := len(c.ExtKeyUsage) == 0 || slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth) ||
+		slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageAny)
+	if !serves || len(c.DNSNames)+len(c.IPAddresses) == 0 {
+		return fmt.Errorf("%s is not a server certificate", c.Subject)
+	}
+	return nil
 }

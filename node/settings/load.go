@@ -130,7 +130,8 @@ func Load(o Options) (*Loaded, error) {
 	}
 	b.ClusterID = clusterID
 	l.complete(b)
-	return l.Loaded, nil
+	l.secureCluster(b)
+	return l.Loaded, errors.Join(l.errs...)
 }
 
 // read merges the sources, weakest first; within a source the last setting of a name counts.

@@ -22,7 +22,7 @@ type loader struct {
 	image       string   // imagePlain or imageCompat; empty outside of an image
 	mountedFile bool     // o.File is one of imageConfigFiles, and nobody named it
 	existing    bool     // the data directory holds a broker already
-	fromVoters  bool     // see config.Together.FromVoters
+	fromVoters  bool     // see config.Cluster.FromVoters
 	optional    []string // see config.Broker.OptionalAddrs
 
 	used     map[string]bool   // settings that take effect through derived ones

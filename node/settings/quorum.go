@@ -75,9 +75,10 @@ func (l *loader) translateQuorum() {
 }
 
 func (l *loader) checkQuorum(q kafkaQuorum) {
-	if protocol := l.controllerProtocol(); protocol != "PLAINTEXT" && !l.has("karst.cluster.tls.cert") {
+	if protocol := l.controllerProtocol(); protocol != "PLAINTEXT" && !l.has("karst.cluster.tls.cert") && !l.has("karst.cluster.tls") {
 		l.refuse("the controller listener asks for "+protocol+", but brokers would talk in plain text; set karst.cluster.tls.cert, "+
-			"karst.cluster.tls.key, karst.cluster.tls.ca and karst.gossip.key.file", controllerNamesOption)
+			"karst.cluster.tls.key, karst.cluster.tls.ca and karst.gossip.key.file (kctl cluster certs makes the files), "+
+			"or write karst.cluster.tls=off", controllerNamesOption)
 	}
 	for _, own := range l.listeners("listeners") {
 		if own.Name != l.controllerName() && slices.ContainsFunc(q.voters, func(v voter) bool { return v.Addr() == own.Addr() }) {
