@@ -59,7 +59,12 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		r.must(d.Delete(clicks))
 		_, created := d.Open(files.TopicPartition{Topic: "new", Partition: 0}, r.id(3), small())
 		_, reopened := d.Open(clicks, r.id(2), small())
-		for i, err := range []error{l.Unwritable(), fill(l, 1), l.TruncateTo(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err} {
+		guard, guarded := l.TxnGuard(1)
+		_, appended := l.AppendGuarded(nil, 0, time.Now(), guard)
+		_, marked := l.AppendMarkerGuarded(nil, 0, time.Now(), guard)
+		for i, err := range []error{
+			l.Unwritable(), fill(l, 1), l.TruncateTo(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err, guarded, appended, marked,
+		} {
 			if !errors.As(err, new(*files.StallError)) {
 				t.Errorf("call %d during the stall: %v", i, err)
 			}

@@ -55,7 +55,7 @@ func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended,
 
 // TxnGuard returns the current transaction state of a producer, for a later guarded append.
 func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
-	if err := l.Load(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return producer.TxnGuard{}, err
 	}
 	l.writer.mu.Lock()
@@ -67,7 +67,7 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 // returns a *producer.TxnChangedError if a marker was written since. Another batch may have started the transaction
 // meanwhile: without a marker it is still the same one.
 func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
-	if err := l.Load(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
 	}
 	if b.Control() {
@@ -85,7 +85,7 @@ func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g produce
 // AppendMarkerGuarded is AppendMarker, but returns a *producer.TxnChangedError if a transaction of the producer has
 // started or ended since g was taken.
 func (l *Log) AppendMarkerGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
-	if err := l.Load(); err != nil {
+	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
 	}
 	m, ok := producer.ParseMarker(b)
