@@ -18,6 +18,7 @@ import (
 // was acknowledged.
 type traffic struct {
 	topic  string
+	opts   []kgo.Opt
 	cl     *kgo.Client
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -32,14 +33,16 @@ type traffic struct {
 }
 
 // drive begins writing about perSecond records, each on its own, to all partitions of a topic in turn.
-func drive(t *testing.T, c *proc.Cluster, topic string, partitions int32, perSecond int) *traffic {
+func drive(t *testing.T, c *proc.Cluster, topic string, partitions int32, perSecond int, opts ...kgo.Opt) *traffic {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	d := &traffic{topic: topic, cancel: cancel, done: make(chan struct{})}
+	d := &traffic{topic: topic, opts: opts, cancel: cancel, done: make(chan struct{})}
 	d.mu.acked = map[uint64]bool{}
 	d.mu.last = time.Now()
-	d.cl = client(t, strings.Join(c.Bootstrap(), ","), kgo.SeedBrokers(c.Bootstrap()...), kgo.RequiredAcks(kgo.AllISRAcks()),
-		kgo.ProducerLinger(0), kgo.RecordDeliveryTimeout(2*time.Minute), kgo.MetadataMinAge(20*time.Millisecond), kgo.MaxBufferedRecords(1<<20))
+	d.cl = client(t, strings.Join(c.Bootstrap(), ","), append([]kgo.Opt{
+		kgo.SeedBrokers(c.Bootstrap()...), kgo.RequiredAcks(kgo.AllISRAcks()),
+		kgo.ProducerLinger(0), kgo.RecordDeliveryTimeout(2 * time.Minute), kgo.MetadataMinAge(20 * time.Millisecond), kgo.MaxBufferedRecords(1 << 20),
+	}, opts...)...)
 	go func() {
 		defer close(d.done)
 		tick := time.NewTicker(time.Second / time.Duration(perSecond))
@@ -100,7 +103,7 @@ func (d *traffic) stop(t *testing.T, addr string, partitions int32) {
 	defer d.mu.Unlock()
 	seen := map[uint64]int{}
 	for p := range partitions {
-		for _, r := range readPartition(t, addr, d.topic, p) {
+		for _, r := range readPartition(t, addr, d.topic, p, d.opts...) {
 			seen[number(t, r.Value)]++
 		}
 	}
@@ -132,9 +135,10 @@ func (d *traffic) demandNoErrors(t *testing.T) {
 }
 
 // readPartition returns all records of a partition up to its end at the beginning of the call.
-func readPartition(t *testing.T, addr, topic string, partition int32) []*kgo.Record {
+func readPartition(t *testing.T, addr, topic string, partition int32, opts ...kgo.Opt) []*kgo.Record {
 	t.Helper()
-	cl := client(t, addr, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
+	start := kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}})
+	cl := client(t, addr, append([]kgo.Opt{start}, opts...)...)
 	defer cl.Close()
 	var end int64
 	eventually(t, "the end of "+topic+" is known", func() bool {

@@ -4,6 +4,7 @@ package proc
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -103,6 +105,8 @@ type Broker struct {
 	Data string
 	Addr string // for clients
 	HTTP string // for /readyz and /metrics
+	// Listeners replaces Addr as the value of --listen.
+	Listeners string
 	// Cluster and Gossip are for other brokers; empty without Options.Together.
 	Cluster, Gossip string
 
@@ -181,7 +185,7 @@ func freeAddrs(t testing.TB, host string) (addrs [4]string) {
 
 // Command is the command line that Start runs.
 func (b *Broker) Command() *exec.Cmd {
-	args := []string{"serve", "--data", b.Data, "--listen", b.Addr, "--http-addr", b.HTTP}
+	args := []string{"serve", "--data", b.Data, "--listen", cmp.Or(b.Listeners, b.Addr), "--http-addr", b.HTTP}
 	if b.o.Together {
 		args = append(args, "--cluster-addr", b.Cluster, "--gossip-addr", b.Gossip)
 	}
@@ -209,6 +213,11 @@ func (b *Broker) command(args []string) *exec.Cmd {
 	}
 	limited := []string{"-c", "ulimit -n " + strconv.Itoa(b.o.Files) + ` && exec "$0" "$@"`, path}
 	return exec.Command("/bin/sh", append(limited, args...)...)
+}
+
+// AddSettings adds name=value settings for the next start; the last one of a name counts.
+func (b *Broker) AddSettings(settings ...string) {
+	b.o.Settings = slices.Concat(b.o.Settings, settings)
 }
 
 // SetFlags replaces the further flags of serve, from the next start on.
