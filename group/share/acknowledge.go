@@ -1,0 +1,113 @@
+package share
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Errors of acknowledgements.
+var (
+	ErrInvalidAck  = errors.New("invalid acknowledgement")
+	ErrNotAcquired = errors.New("the member does not hold the record's lock")
+	ErrNoRenewal   = errors.New("locks cannot be renewed: the group has share.renew.acknowledge.enable=false")
+)
+
+// Types of acknowledgements, by Kafka's numbers.
+const (
+	Gap int8 = iota // the offset holds no record
+	Accept
+	Release
+	Reject
+	Renew
+)
+
+// Ack acknowledges a range of offsets, with one type for all or one for each.
+type Ack struct {
+	First, Last int64
+	Types       []int8
+}
+
+// CheckAcks returns an ErrInvalidAck if the acknowledgements of a partition are malformed. Renewals must be announced.
+func CheckAcks(acks []Ack, renewing bool) error {
+	previous := int64(-1)
+	for _, a := range acks {
+		var fault string
+		switch {
+		case a.First <= previous || a.Last < a.First || a.Last == math.MaxInt64:
+			fault = "ranges must ascend and must not overlap"
+		case len(a.Types) != 1 && int64(len(a.Types)) != a.Last-a.First+1:
+			fault = "expected one type, or one for each offset"
+		case slices.Min(a.Types) < Gap || slices.Max(a.Types) > Renew:
+			fault = "unknown type"
+		case !renewing && slices.Contains(a.Types, Renew):
+			fault = "a renewal needs is_renew_ack"
+		default:
+			previous = a.Last
+			continue
+		}
+		return fmt.Errorf("%w of offsets %d-%d: %s", ErrInvalidAck, a.First, a.Last, fault)
+	}
+	return nil
+}
+
+// Acknowledge applies all acknowledgements or none. They must have passed CheckAcks. Offsets below the start are ignored.
+func (p *Partition) Acknowledge(now time.Duration, member string, acks []Ack) error {
+	p.Expire(now)
+	for _, a := range acks {
+		if !p.Config.Renew && slices.Contains(a.Types, Renew) {
+			return ErrNoRenewal
+		}
+		if !p.holds(member, a.First, a.Last) && !mutant.On(98) {
+			return fmt.Errorf("offsets %d-%d: %w", a.First, a.Last, ErrNotAcquired)
+		}
+	}
+	for _, a := range acks {
+		for i := 0; i < len(a.Types); {
+			first, last, kind := a.First+int64(i), a.Last, a.Types[i]
+			for i < len(a.Types) && a.Types[i] == kind {
+				i++
+			}
+			if i < len(a.Types) {
+				last = a.First + int64(i) - 1
+			}
+			p.each(first, last, func(r *run) { p.acknowledge(now, r, kind) })
+		}
+	}
+	p.settle()
+	return nil
+}
+
+func (p *Partition) holds(member string, first, last int64) bool {
+	for i := p.find(first); i < len(p.runs) && p.runs[i].First <= last; i++ {
+		if p.runs[i].Status != Acquired || p.runs[i].member != member {
+			return false
+		}
+	}
+	return last < p.end
+}
+
+func (p *Partition) acknowledge(now time.Duration, r *run, kind int8) {
+	switch kind {
+	case Gap:
+		r.become(Archived)
+		p.dirty = true
+	case Accept:
+		p.events.Accepted += r.Len()
+		r.become(Acknowledged)
+		p.dirty = true
+	case Release:
+		p.events.Released += r.Len()
+		p.release(r)
+	case Reject:
+		p.events.Rejected += r.Len()
+		p.giveUp(r)
+	case Renew:
+		p.events.Renewed += r.Len()
+		r.until = now + p.Config.LockDuration
+	}
+}

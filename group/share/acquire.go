@@ -1,0 +1,115 @@
+package share
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// maxOvershoot is how far a whole record batch may exceed the limit of locks. It keeps a snapshot below the size of a
+// message even if every offset has a state of its own.
+const maxOvershoot = 20_000
+
+// Acquisition collects the records that one fetch acquires from one partition.
+type Acquisition struct {
+	Member string
+	Left   int64 // records that the fetch still wants
+	// Exact makes Left a hard limit (KIP-1206). Otherwise the last record batch is acquired to its end.
+	Exact bool
+	// BatchSize is the number of records after which a new element of Batches begins, at the next record batch.
+	BatchSize int64
+
+	Batches  []Batch
+	isolated bool // it has records that failed often, and takes no others
+}
+
+// Full reports whether the acquisition takes no more record batches.
+func (a *Acquisition) Full() bool { return a.Left <= 0 || a.isolated }
+
+// Next returns the first offset at or after from that can be acquired, which may be beyond the end of the log. It reports
+// false if the limit of locks is reached.
+func (p *Partition) Next(from int64) (int64, bool) {
+	for i := p.find(from); i < len(p.runs); i++ {
+		if r := &p.runs[i]; r.Status == Available || r.Status == Acquired && mutant.On(97) {
+			return max(from, r.First), true
+		}
+	}
+	return p.end, from <= p.end && p.room() > 0
+}
+
+func (p *Partition) room() int64 { return int64(p.Config.MaxLocks) - (p.end - p.start) }
+
+// Acquire locks available records of the record batch with the offsets from first to last, and reports whether there were
+// any. Record batches must be offered in order.
+func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64) (acquired bool) {
+	defer p.settle()
+	for from := first; !a.isolated && (a.Left > 0 || acquired && !a.Exact); {
+		at, ok := p.Next(from)
+		if !ok || at > last {
+			break
+		}
+		n := p.grant(a, at, last, last-first+1)
+		if n == 0 {
+			break
+		}
+		p.grow(at + n)
+		p.each(at, at+n-1, func(r *run) {
+			r.Status, r.member, r.until = Acquired, a.Member, now+p.Config.LockDuration
+			r.Deliveries++
+			a.add(r.Batch)
+		})
+		p.dirty, acquired, from = true, true, at+n
+	}
+	return acquired
+}
+
+// grant returns how many offsets from at on the acquisition gets of a record batch that ends at last.
+//
+// From half the delivery limit on, records go out in ever smaller groups and finally alone, so that a record that crashes
+// its consumer does not use up the deliveries of its neighbours.
+func (p *Partition) grant(a *Acquisition, at, last, batchLen int64) int64 {
+	n, room := last-at+1, p.room()+maxOvershoot
+	if a.Exact {
+		n, room = min(n, a.Left), p.room()
+	}
+	if at == p.end {
+		return min(n, room)
+	}
+	r := p.runs[p.find(at)]
+	n = min(n, r.Last-at+1)
+	limit, deliveries := p.Config.DeliveryLimit, int(r.Deliveries)
+	halvings := deliveries - max(2, (limit+1)/2) + 1
+	if halvings <= 0 {
+		return n
+	}
+	a.isolated = true
+	switch {
+	case len(a.Batches) > 0:
+		return 0
+	case deliveries >= limit-1:
+		return 1
+	}
+	return max(1, min(n, batchLen>>halvings))
+}
+
+func (a *Acquisition) add(b Batch) {
+	a.Left -= b.Len()
+	if n := len(a.Batches); n > 0 && !a.Exact && a.BatchSize > 0 && a.Batches[n-1].Len() >= a.BatchSize {
+		a.Batches = append(a.Batches, b)
+		return
+	}
+	a.Batches = extend(a.Batches, b)
+}
+
+// Undo takes back records that were acquired and not sent. That does not count as a delivery.
+func (p *Partition) Undo(member string, batches []Batch) {
+	for _, b := range batches {
+		p.each(b.First, b.Last, func(r *run) {
+			if r.Status == Acquired && r.member == member && r.Deliveries == b.Deliveries {
+				r.become(Available)
+				r.Deliveries--
+			}
+		})
+	}
+	p.settle()
+}

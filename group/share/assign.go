@@ -1,0 +1,109 @@
+package share
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/group/roster"
+)
+
+// Assignor is the name of the only assignor.
+const Assignor = "simple"
+
+// plan implements roster.Plan.
+func (g *Group) plan(members []*Member) func() []roster.Partitions {
+	g.urgent = false
+	topics := map[string][]TopicPartition{}
+	for name := range g.subscribers {
+		id, _ := g.env.Topic(name)
+		for _, p := range g.ledger.initialized[id] {
+			topics[name] = append(topics[name], TopicPartition{id, p})
+		}
+	}
+	subscriptions, previous := make([][]string, len(members)), make([]roster.Partitions, len(members))
+	for i, m := range members {
+		subscriptions[i], previous[i] = m.Data, m.Target
+	}
+	return func() []roster.Partitions { return assign(topics, subscriptions, previous) }
+}
+
+// pool is the partitions of all topics that have the same subscribers.
+type pool struct {
+	members    []int
+	partitions []TopicPartition
+}
+
+// assign gives every partition a member and every member a partition of each of its pools, evenly and with few moves.
+func assign(topics map[string][]TopicPartition, subscriptions [][]string, previous []roster.Partitions) []roster.Partitions {
+	targets, subscribers := make([]roster.Partitions, len(subscriptions)), map[string][]int{}
+	for m, names := range subscriptions {
+		targets[m] = roster.Partitions{}
+		for _, name := range names {
+			subscribers[name] = append(subscribers[name], m)
+		}
+	}
+	pools := map[string]pool{}
+	for _, name := range slices.Sorted(maps.Keys(topics)) {
+		key := fmt.Sprint(subscribers[name])
+		pools[key] = pool{subscribers[name], append(pools[key].partitions, topics[name]...)}
+	}
+	for _, pl := range pools {
+		pl.assign(previous, targets)
+	}
+	return targets
+}
+
+func (pl pool) assign(previous, targets []roster.Partitions) {
+	index := make(map[TopicPartition]int, len(pl.partitions))
+	for p, tp := range pl.partitions {
+		index[tp] = p
+	}
+	memberOf, partitionOf := slices.Repeat([]int{-1}, len(pl.partitions)), slices.Repeat([]int{-1}, len(pl.members))
+	for m, member := range pl.members {
+		for id, partition := range previous[member].All() {
+			if p, ok := index[TopicPartition{id, partition}]; ok {
+				memberOf[p], partitionOf[m] = m, max(partitionOf[m], p)
+			}
+		}
+	}
+	give := func(m, p int) { targets[pl.members[m]].Add(pl.partitions[p].Topic, pl.partitions[p].Partition) }
+	if len(pl.partitions) >= len(pl.members) {
+		for p, m := range spread(memberOf, len(pl.members)) {
+			give(m, p)
+		}
+		return
+	}
+	for m, p := range spread(partitionOf, len(pl.partitions)) {
+		give(m, p)
+	}
+}
+
+// spread puts items into bins whose loads differ by one at most. binOf has each item's previous bin, or -1, and is updated.
+func spread(binOf []int, bins int) []int {
+	load, quota, extra := make([]int, bins), len(binOf)/bins, len(binOf)%bins
+	put := func(bin int) bool {
+		if load[bin] == quota && extra > 0 {
+			extra--
+		} else if load[bin] >= quota {
+			return false
+		}
+		load[bin]++
+		return true
+	}
+	for i, bin := range binOf {
+		if bin >= 0 && !put(bin) {
+			binOf[i] = -1
+		}
+	}
+	next := 0
+	for i := range binOf {
+		if binOf[i] < 0 {
+			for !put(next) {
+				next++
+			}
+			binOf[i] = next
+		}
+	}
+	return binOf
+}

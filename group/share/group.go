@@ -1,0 +1,262 @@
+package share
+
+import (
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Record types of a share group in __consumer_offsets.
+const (
+	typeMember      = 10
+	typeGroup       = 11
+	typeTargetEpoch = 12
+	typeTarget      = 13
+	typeCurrent     = 14
+	typeLedger      = 15
+)
+
+// Env is what a Group knows of the cluster.
+type Env interface {
+	// Version changes whenever the result of Topic may.
+	Version() uint64
+	// Topic returns zero values for a topic that does not exist.
+	Topic(name string) (id uuid.UUID, partitions int32)
+	Config(group string) *config.ShareGroup
+}
+
+// Member is a member of a share group. Its Data is its subscription, sorted.
+type Member = roster.Member[uuid.UUID, []string]
+
+// Group is the group.Membership of a share group. It assigns only partitions that have a stored State.
+type Group struct {
+	*roster.Roster[uuid.UUID, []string]
+
+	id          string
+	env         Env
+	ledger      ledger
+	subscribers map[string]int // by topic
+	hash        int64          // of the partitions that can be assigned
+	version     uint64         // of env at the last refresh
+	fresh       bool           // neither the subscriptions nor the ledger changed since then
+	urgent      bool           // new partitions are assigned without waiting for the assignment interval
+	verifyAt    time.Duration
+}
+
+// Loader returns the loader of share groups.
+func Loader(env Env) group.Loader {
+	return func(id string, now group.Now, rs group.Records) group.Membership {
+		g := &Group{id: id, env: env, ledger: decodeLedger(rs[group.Key{Type: typeLedger}]), subscribers: map[string]int{}}
+		v := codec.ReadValue(rs[group.Key{Type: typeGroup}])
+		g.Roster, g.hash = roster.Load(g.schema(), now, v.Int32(), rs), v.Int64()
+		for _, m := range g.Members() {
+			g.count(m.Data, 1)
+		}
+		return g
+	}
+}
+
+func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
+	type part = roster.Codec[uuid.UUID, []string]
+	return roster.Schema[uuid.UUID, []string]{
+		Shared: true, TargetEpochType: typeTargetEpoch,
+		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.Value().Int32(g.Epoch).Int64(g.hash).Tags()) },
+		Session:   func(*Member) time.Duration { return g.env.Config(g.id).SessionTimeout },
+		Removed: func(_ *group.Step, m *Member) {
+			g.count(m.Data, -1)
+			g.hash = g.currentHash()
+		},
+		Member: part{
+			Type: typeMember,
+			Encode: func(m *Member) []byte {
+				return codec.Value().Nullable(m.RackID).String(m.ClientID).String(m.ClientHost).Strings(m.Data).Tags()
+			},
+			Decode: func(m *Member, r *codec.Reader) {
+				m.RackID, m.ClientID, m.ClientHost, m.Data = r.String(), r.String(), r.String(), sorted(r.Strings())
+			},
+		},
+		Target: part{
+			Type:   typeTarget,
+			Encode: func(m *Member) []byte { return roster.AppendPartitions(codec.Value(), m.Target, nil).Tags() },
+			Decode: func(m *Member, r *codec.Reader) { m.Target = roster.ReadPartitions(r, nil) },
+		},
+		Current: part{
+			Type: typeCurrent,
+			Encode: func(m *Member) []byte {
+				return roster.AppendPartitions(codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(0), m.Assigned, nil).Tags()
+			},
+			Decode: func(m *Member, r *codec.Reader) {
+				m.Epoch, m.PreviousEpoch, _, m.Assigned = r.Int32(), r.Int32(), r.Int8(), roster.ReadPartitions(r, nil)
+			},
+		},
+	}
+}
+
+func sorted(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+
+func (g *Group) count(topics []string, by int) {
+	g.fresh = false
+	for _, name := range topics {
+		if g.subscribers[name] += by; g.subscribers[name] == 0 {
+			delete(g.subscribers, name)
+		}
+	}
+}
+
+// Subscriptions implements group.Membership.
+func (g *Group) Subscriptions() []string { return slices.Sorted(maps.Keys(g.subscribers)) }
+
+// Subscribed implements group.Membership.
+func (g *Group) Subscribed(topic string) bool { return g.subscribers[topic] > 0 }
+
+// Heartbeat is a ShareGroupHeartbeat. It is answered with a *HeartbeatAnswer.
+type Heartbeat struct {
+	MemberID             string
+	Epoch                int32
+	RackID               *string  // nil: unchanged
+	Topics               []string // nil: unchanged
+	ClientID, ClientHost string
+}
+
+// HeartbeatAnswer is the answer to a Heartbeat.
+type HeartbeatAnswer struct {
+	Epoch      int32
+	Interval   time.Duration
+	Assignment roster.Partitions // nil: unchanged
+	// NeedsSync asks the caller to send a Sync and to carry out its operations.
+	NeedsSync bool
+}
+
+// Check returns a group.ErrInvalidRequest if the heartbeat is malformed.
+func (h *Heartbeat) Check(groupID string) error {
+	var fault string
+	switch {
+	case strings.TrimSpace(groupID) == "":
+		fault = "the group id is empty"
+	case strings.TrimSpace(h.MemberID) == "":
+		fault = "the member id is empty"
+	case h.RackID != nil && *h.RackID == "":
+		fault = "the rack id is empty"
+	case h.Epoch < roster.LeaveEpoch:
+		fault = "the member epoch is below -1"
+	case h.Epoch == roster.JoinEpoch && h.Topics == nil:
+		fault = "the first heartbeat must name the subscribed topics"
+	default:
+		return nil
+	}
+	return fmt.Errorf("%w: %s", group.ErrInvalidRequest, fault)
+}
+
+// Decide implements group.Membership.
+func (g *Group) Decide(s *group.Step, request any) error {
+	switch r := request.(type) {
+	case *Heartbeat:
+		return g.heartbeat(s, r)
+	case Sync:
+		s.Answer(g.pendingOps(s))
+	case Synced:
+		g.synced(s, r)
+	case Reset:
+		return g.reset(s, r)
+	case Forget:
+		return g.forget(s, r)
+	default:
+		return group.ErrInvalidRequest
+	}
+	return nil
+}
+
+func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
+	caller, conf := roster.Caller{MemberID: h.MemberID, Epoch: h.Epoch}, g.env.Config(g.id)
+	if h.Epoch == roster.LeaveEpoch {
+		err := g.Leave(s, caller)
+		if err == nil {
+			s.Answer(&HeartbeatAnswer{Epoch: h.Epoch})
+		}
+		return err
+	}
+	m, changed, err := g.Admit(s, caller, nil, conf.MaxSize)
+	if err != nil {
+		return err
+	}
+	m.ClientID, m.ClientHost = h.ClientID, h.ClientHost
+	if h.RackID != nil {
+		m.RackID = *h.RackID
+	}
+	var wanted func(uuid.UUID) bool // takes away dropped topics before there is a new target
+	if topics := sorted(h.Topics); h.Topics != nil && !slices.Equal(topics, m.Data) {
+		g.count(m.Data, -1)
+		g.count(topics, 1)
+		m.Data, changed = topics, true
+		wanted = func(id uuid.UUID) bool {
+			_, ok := slices.BinarySearch(topics, g.ledger.names[id])
+			return ok
+		}
+	}
+	g.Save(s, m)
+	if g.refresh(s) || changed {
+		g.Bump(s)
+	}
+	interval := conf.AssignmentInterval
+	if g.urgent {
+		interval = 0
+	} else if !conf.AssignmentIntervalSet {
+		interval = g.Interval(s.Now, interval)
+	}
+	return g.Retarget(s, m, interval, g.plan, func(s *group.Step) error {
+		send := g.Reconcile(s, m, nil, wanted)
+		a := &HeartbeatAnswer{Epoch: m.Epoch, Interval: g.Interval(s.Now, conf.HeartbeatInterval), NeedsSync: g.needsSync(s.Now)}
+		if len(g.ledger.initializing) > 0 {
+			a.Interval = min(a.Interval, time.Second)
+		}
+		if send || h.Topics != nil {
+			a.Assignment = roster.Partitions{}
+			maps.Copy(a.Assignment, m.Assigned)
+		}
+		s.Answer(a)
+		return nil
+	})
+}
+
+// refresh enters new partitions of the subscribed topics into the ledger, and reports whether the assignor's input changed.
+func (g *Group) refresh(s *group.Step) bool {
+	version := g.env.Version()
+	if g.fresh && version == g.version {
+		return false
+	}
+	for name := range g.subscribers {
+		id, partitions := g.env.Topic(name)
+		for p := range partitions {
+			g.ledger.want(name, TopicPartition{id, p})
+		}
+	}
+	for id := range g.ledger.names {
+		if !g.exists(id) {
+			g.verifyAt = 0
+		}
+	}
+	g.saveLedger(s)
+	before := g.hash
+	g.hash, g.version, g.fresh = g.currentHash(), version, true
+	return g.hash != before
+}
+
+func (g *Group) currentHash() (sum int64) {
+	for name := range g.subscribers {
+		if id, _ := g.env.Topic(name); len(g.ledger.initialized[id]) > 0 {
+			h := fnv.New64a()
+			h.Write(codec.Writer{}.UUID(id).Count(len(g.ledger.initialized[id])))
+			sum += int64(h.Sum64())
+		}
+	}
+	return sum
+}

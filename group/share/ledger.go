@@ -1,0 +1,228 @@
+package share
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/mutant"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// verifyInterval is how often a group with members makes sure that all its states exist. One can be missing after an
+// import without __share_group_state, or after a DeleteShareGroupState.
+const verifyInterval = time.Minute
+
+// ledger lists the partitions for which a group has a State. The states are in another log, so the ledger records each
+// intent first, and the next coordinator completes it.
+type ledger struct {
+	names                     map[uuid.UUID]string
+	initializing, initialized roster.Partitions
+	deleting                  map[uuid.UUID]bool
+}
+
+// The requests that change the stored states. Sync and Reset are answered with []Op, which the caller carries out and then
+// reports with Synced. The caller runs one such sequence per group at a time.
+type (
+	// Sync asks for the operations that are outstanding.
+	Sync struct{}
+	// Synced reports operations that all succeeded.
+	Synced []Op
+	// Reset sets start offsets in an empty group. Nothing may be outstanding.
+	Reset []Position
+	// Forget marks the states of topics in an empty group for deletion by the next Sync. It is answered with a
+	// map[string]uuid.UUID of the topics that had any.
+	Forget struct {
+		All    bool
+		Topics []string
+	}
+)
+
+// Position is an offset in a partition.
+type Position struct {
+	Name string // of the topic
+	TopicPartition
+	Offset int64
+}
+
+func (l *ledger) want(name string, tp TopicPartition) {
+	if !l.deleting[tp.Topic] && !l.initialized.Has(tp.Topic, tp.Partition) && !l.initializing.Has(tp.Topic, tp.Partition) {
+		l.names[tp.Topic] = name
+		l.initializing.Add(tp.Topic, tp.Partition)
+	}
+}
+
+func (l *ledger) drop(id uuid.UUID) {
+	delete(l.names, id)
+	delete(l.initializing, id)
+	delete(l.initialized, id)
+	delete(l.deleting, id)
+}
+
+func (g *Group) exists(id uuid.UUID) bool {
+	current, _ := g.env.Topic(g.ledger.names[id])
+	return current == id
+}
+
+// Partitions lists the existing partitions that have a State, by topic name and partition. Their offsets are not set.
+func (g *Group) Partitions() (out []Position) {
+	for _, name := range sorted(slices.Collect(maps.Values(g.ledger.names))) {
+		id, _ := g.env.Topic(name)
+		for _, p := range g.ledger.initialized[id] {
+			out = append(out, Position{Name: name, TopicPartition: TopicPartition{id, p}})
+		}
+	}
+	return out
+}
+
+func (g *Group) needsSync(now group.Now) bool {
+	return len(g.ledger.initializing)+len(g.ledger.deleting) > 0 || now.Mono >= g.verifyAt
+}
+
+func (g *Group) op(kind OpKind, tp TopicPartition, start int64) Op {
+	return Op{Kind: kind, Key: Key{g.id, tp}, State: State{StateEpoch: g.Epoch, Start: start}}
+}
+
+func (g *Group) pendingOps(s *group.Step) (ops []Op) {
+	l, verify := &g.ledger, s.Now.Mono >= g.verifyAt
+	if verify {
+		g.verifyAt = s.Now.Mono + verifyInterval
+	}
+	for _, id := range sortedIDs(l.names) {
+		add := func(kind OpKind, start int64, partitions ...int32) {
+			for _, p := range partitions {
+				ops = append(ops, g.op(kind, TopicPartition{id, p}, start))
+			}
+		}
+		switch {
+		case l.deleting[id]: // Kafka's record does not list their partitions
+			_, partitions := g.env.Topic(l.names[id])
+			for p := range max(partitions, 1) {
+				add(OpDelete, 0, p)
+			}
+		case !g.exists(id):
+			add(OpDelete, 0, slices.Concat(l.initializing[id], l.initialized[id])...)
+		default:
+			add(OpEnsure, l.firstOffset(id), l.initializing[id]...)
+			if verify {
+				add(OpEnsure, NoStart, l.initialized[id]...)
+			}
+		}
+	}
+	return ops
+}
+
+// firstOffset is where the initializing partitions of a topic begin. Those added to a topic that the group already reads
+// begin at 0: with "latest", the records written before the first fetch would be lost.
+func (l *ledger) firstOffset(id uuid.UUID) int64 {
+	if len(l.initialized[id]) > 0 && !mutant.On(99) {
+		return 0
+	}
+	return NoStart
+}
+
+func (g *Group) synced(s *group.Step, ops []Op) {
+	l, ready := &g.ledger, map[TopicPartition]bool{}
+	for _, op := range ops {
+		if op.Kind == OpDelete {
+			l.drop(op.Key.Topic)
+		}
+		ready[op.Key.TopicPartition] = true
+	}
+	done := l.initializing.Filter(func(id uuid.UUID, p int32) bool { return ready[TopicPartition{id, p}] })
+	for id, partitions := range done {
+		l.initialized.Add(id, partitions...)
+		g.urgent = true
+	}
+	l.initializing = l.initializing.Minus(done)
+	g.saveLedger(s)
+	s.Answer(nil)
+}
+
+func (g *Group) reset(s *group.Step, positions Reset) error {
+	if g.Len() > 0 {
+		return group.ErrNonEmpty
+	}
+	g.Bump(s)
+	var ops, others []Op
+	for _, at := range positions {
+		if _, known := g.ledger.names[at.Topic]; !known { // the rest of the topic must not count as added partitions later
+			_, partitions := g.env.Topic(at.Name)
+			for p := range partitions {
+				g.ledger.want(at.Name, TopicPartition{at.Topic, p})
+				others = append(others, g.op(OpEnsure, TopicPartition{at.Topic, p}, NoStart))
+			}
+		}
+		g.ledger.want(at.Name, at.TopicPartition)
+		ops = append(ops, g.op(OpInitialize, at.TopicPartition, at.Offset))
+	}
+	g.saveLedger(s)
+	s.Answer(append(ops, others...))
+	return nil
+}
+
+func (g *Group) forget(s *group.Step, f Forget) error {
+	if g.Len() > 0 {
+		return group.ErrNonEmpty
+	}
+	l, found, topics := &g.ledger, map[string]uuid.UUID{}, sorted(f.Topics)
+	for id, name := range l.names {
+		if _, named := slices.BinarySearch(topics, name); (f.All || named) && g.exists(id) {
+			delete(l.initializing, id)
+			delete(l.initialized, id)
+			l.deleting[id], found[name] = true, id
+		}
+	}
+	g.saveLedger(s)
+	s.Answer(found)
+	return nil
+}
+
+func (g *Group) saveLedger(s *group.Step) {
+	g.fresh = false
+	s.Put(typeLedger, "", g.ledger.encode())
+}
+
+func sortedIDs[V any](m map[uuid.UUID]V) []uuid.UUID {
+	return slices.SortedFunc(maps.Keys(m), func(a, b uuid.UUID) int { return bytes.Compare(a[:], b[:]) })
+}
+
+func (l *ledger) encode() []byte {
+	w := codec.Value()
+	for _, set := range []roster.Partitions{l.initializing, l.initialized} {
+		w = w.Count(len(set))
+		for _, id := range sortedIDs(set) {
+			w = w.UUID(id).String(l.names[id]).Int32s(set[id]).Tags()
+		}
+	}
+	w = w.Count(len(l.deleting))
+	for _, id := range sortedIDs(l.deleting) {
+		w = w.UUID(id).String(l.names[id]).Tags()
+	}
+	return w.Tags()
+}
+
+// decodeLedger returns an empty ledger for a missing or damaged value. Heartbeats fill it again and keep the states.
+func decodeLedger(value []byte) ledger {
+	l := ledger{map[uuid.UUID]string{}, roster.Partitions{}, roster.Partitions{}, map[uuid.UUID]bool{}}
+	r := codec.ReadValue(value)
+	for _, set := range []roster.Partitions{l.initializing, l.initialized, nil} {
+		for range r.Count(len(uuid.UUID{})) {
+			id := r.UUID()
+			if l.names[id] = r.String(); set != nil {
+				set.Add(id, r.Int32s()...)
+			} else {
+				l.deleting[id] = true
+			}
+			r.Tags(nil)
+		}
+	}
+	if r.Err != nil && value != nil {
+		return decodeLedger(nil)
+	}
+	return l
+}

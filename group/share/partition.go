@@ -1,0 +1,238 @@
+package share
+
+import (
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// Partition tracks the records of a share partition that are in flight: those between the start offset and the last one
+// handed out.
+//
+// The caller must save a Snapshot before it sends acquired records or confirms acknowledgements. A delivery is then
+// counted before it happens, so the delivery limit holds across failovers, and a deposed leader delivers nothing.
+type Partition struct {
+	// Config may be replaced between calls.
+	Config *config.ShareGroup
+
+	claimed    State // the epochs of the claim, without batches
+	start, end int64
+	runs       []run // cover [start, end) in order
+	dirty      bool
+	events     Events
+}
+
+// run is a range of offsets in one state.
+type run struct {
+	Batch
+	member string        // holds the lock of an Acquired run
+	until  time.Duration // when the lock expires, on the caller's monotonic clock
+}
+
+// Events counts records by what happened to them.
+type Events struct {
+	Accepted, Released, Rejected, Renewed int64
+	Expired                               int64 // the lock timed out
+	Exhausted                             int64 // the delivery limit was reached
+}
+
+// NewPartition resumes from the result of an OpClaim. It begins at reset if the state has no start offset.
+func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
+	p := &Partition{Config: conf, claimed: s, start: s.Start}
+	p.claimed.Batches = nil
+	if s.Start <= NoStart {
+		p.start, p.dirty = reset, true
+	}
+	p.end = p.start
+	for _, b := range overlay(s.Batches, nil, p.start) {
+		p.grow(b.First)
+		r := run{Batch: b}
+		if b.Status == Available || b.Status == Acquired {
+			p.release(&r)
+		}
+		p.runs, p.end = append(p.runs, r), b.Last+1
+	}
+	p.settle()
+	return p
+}
+
+// Dirty reports whether there are changes since the last Snapshot.
+func (p *Partition) Dirty() bool { return p.dirty }
+
+// Touch makes the partition dirty: after a failed save, or to find out whether the claim still holds.
+func (p *Partition) Touch() { p.dirty = true }
+
+// Snapshot returns the arguments of an OpSave and clears Dirty.
+func (p *Partition) Snapshot() State {
+	s := p.claimed
+	s.Start, p.dirty = p.start, false
+	for _, r := range p.runs {
+		if r.Status == Acquired {
+			r.Status = Available
+			if mutant.On(92) {
+				r.Deliveries--
+			}
+		}
+		if r.Status != Available || r.Deliveries > 0 {
+			s.Batches = extend(s.Batches, r.Batch)
+		}
+	}
+	return s
+}
+
+// TakeEvents returns the counts since its last call.
+func (p *Partition) TakeEvents() (e Events) {
+	e, p.events = p.events, Events{}
+	return e
+}
+
+// Count is the number of offsets in flight that have a status.
+func (p *Partition) Count(s Status) (n int64) {
+	for i := range p.runs {
+		if p.runs[i].Status == s {
+			n += p.runs[i].Len()
+		}
+	}
+	return n
+}
+
+// Expire releases the records whose locks have timed out.
+func (p *Partition) Expire(now time.Duration) {
+	p.events.Expired += p.releaseIf(func(r *run) bool { return r.until <= now && !mutant.On(93) })
+}
+
+// ReleaseAll releases the records of a member whose session has ended.
+func (p *Partition) ReleaseAll(member string) {
+	p.events.Released += p.releaseIf(func(r *run) bool { return r.member == member })
+}
+
+func (p *Partition) releaseIf(match func(*run) bool) (n int64) {
+	for i := range p.runs {
+		if r := &p.runs[i]; r.Status == Acquired && match(r) {
+			n += r.Len()
+			p.release(r)
+		}
+	}
+	if n > 0 {
+		p.settle()
+	}
+	return n
+}
+
+// release needs no save below the delivery limit: an acquired record is already stored as available.
+func (p *Partition) release(r *run) {
+	r.become(Available)
+	if int(r.Deliveries) >= p.Config.DeliveryLimit && !mutant.On(94) {
+		p.events.Exhausted += r.Len()
+		p.giveUp(r)
+	}
+}
+
+func (p *Partition) giveUp(r *run) {
+	p.dirty = true
+	if p.Config.DeadLetters.Topic == "" || mutant.On(95) {
+		r.become(Archived)
+		return
+	}
+	r.become(Archiving)
+}
+
+func (r *run) become(s Status) { r.Status, r.member, r.until = s, "", 0 }
+
+// DeadLetters returns the first offsets, at most limit, that wait for the dead-letter topic.
+func (p *Partition) DeadLetters(limit int64) (out []Batch) {
+	for _, r := range p.runs {
+		if r.Status == Archiving && limit > 0 {
+			r.Last = r.First + min(r.Len(), limit) - 1
+			out, limit = append(out, r.Batch), limit-r.Len()
+		}
+	}
+	return out
+}
+
+// Archive completes offsets that DeadLetters returned.
+func (p *Partition) Archive(batches []Batch) {
+	for _, b := range batches {
+		p.archive(b.First, b.Last, Archiving)
+	}
+	p.settle()
+}
+
+// Skip completes offsets that hold nothing to deliver: transaction markers, aborted records and gaps left by compaction.
+func (p *Partition) Skip(first, last int64) {
+	if first <= last {
+		p.grow(last + 1)
+		p.archive(first, last, Available)
+		p.settle()
+	}
+}
+
+func (p *Partition) archive(first, last int64, from Status) {
+	p.each(first, last, func(r *run) {
+		if r.Status == from {
+			r.become(Archived)
+			p.dirty = true
+		}
+	})
+}
+
+// Trim drops the offsets below the start of the log.
+func (p *Partition) Trim(logStart int64) {
+	if logStart <= p.start {
+		return
+	}
+	p.grow(logStart)
+	p.each(p.start, logStart-1, func(r *run) { r.become(Archived) })
+	p.settle()
+}
+
+// grow puts the offsets below end in flight.
+func (p *Partition) grow(end int64) {
+	if end > p.end {
+		p.runs, p.end = append(p.runs, run{Batch: Batch{First: p.end, Last: end - 1}}), end
+	}
+}
+
+// find returns the index of the first run that ends at or after an offset.
+func (p *Partition) find(offset int64) int {
+	return sort.Search(len(p.runs), func(i int) bool { return p.runs[i].Last >= offset })
+}
+
+// split makes a run begin at an offset in flight, and returns find of that offset.
+func (p *Partition) split(offset int64) int {
+	i := p.find(offset)
+	if i == len(p.runs) || p.runs[i].First >= offset {
+		return i
+	}
+	p.runs = slices.Insert(p.runs, i, p.runs[i])
+	p.runs[i].Last, p.runs[i+1].First = offset-1, offset
+	return i + 1
+}
+
+// each lets f change exactly the offsets from first to last that are in flight. The caller must settle afterwards.
+func (p *Partition) each(first, last int64, f func(*run)) {
+	from := p.split(first)
+	for i, to := from, p.split(last+1); i < to; i++ {
+		f(&p.runs[i])
+	}
+}
+
+// settle moves the start offset past complete records and joins equal neighbours.
+func (p *Partition) settle() {
+	kept := p.runs[:0]
+	for _, r := range p.runs {
+		n := len(kept) - 1
+		switch {
+		case n < 0 && (r.Status.complete() || r.Status == Acquired && mutant.On(96)):
+			p.start, p.dirty = r.Last+1, true
+		case n >= 0 && kept[n].continuedBy(r.Batch) && kept[n].member == r.member && kept[n].until == r.until:
+			kept[n].Last = r.Last
+		default:
+			kept = append(kept, r)
+		}
+	}
+	p.runs = kept
+}

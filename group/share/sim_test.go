@@ -1,0 +1,321 @@
+package share
+
+import (
+	"errors"
+	"flag"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/config"
+)
+
+var (
+	seeds = flag.Int("seeds", 3000, "number of simulations")
+	first = flag.Int("first", 1, "the first seed")
+)
+
+var members = []string{"a", "b", "c"}
+
+// world is one share partition with its store, its leaders past and present, and consumers. Leaders are killed or stopped
+// and resume after their successor took over. Saves are delayed, lost, repeated and reordered, and offsets are reset.
+type world struct {
+	*rand.Rand
+	t       *testing.T
+	seed    int
+	conf    config.ShareGroup
+	now     time.Duration
+	log     []Batch // record batches; those with the status Archived are transaction markers
+	state   *State
+	epoch   int32
+	leaders []*simLeader
+	strays  []Op // saves that timed out and may still arrive
+	fates   *fates
+	seen    map[string]int
+}
+
+// fates is what happened to each offset since the last reset.
+type fates [512]struct {
+	acquired, delivered                     int
+	accepted, rejected, confirmed, lettered bool
+}
+
+type simLeader struct {
+	*Partition
+	fates        *fates
+	locks        map[int64]run
+	held         []run // delivered, and not acknowledged yet
+	save         *Op
+	saving, next []func(ok bool)
+}
+
+func (w *world) require(ok bool, rule string, offset int64) {
+	if !ok {
+		w.t.Fatalf("-first=%d -seeds=1: offset %d: %s", w.seed, offset, rule)
+	}
+}
+
+// store applies an operation to a coordinator that has just loaded its log.
+func (w *world) store(op Op) error {
+	next, err := op.Apply(w.state, w.now.Milliseconds())
+	r := StateRecord{State: next}
+	loaded, damage := DecodeStateRecord(r.EncodeKey(), r.EncodeValue())
+	w.require(damage == nil, "the state cannot be decoded", 0)
+	w.require(op.Kind != OpSave || next.Start >= w.state.Start, "the start offset went back", 0)
+	w.state = loaded.State
+	return err
+}
+
+func (w *world) end() int64 {
+	if len(w.log) == 0 {
+		return 0
+	}
+	return w.log[len(w.log)-1].Last + 1
+}
+
+func (w *world) produce() {
+	b := Batch{First: w.end() + w.Int64N(9)/8*3} // some follow a gap
+	if b.Last = b.First + w.Int64N(8); w.IntN(8) == 0 {
+		b.Last, b.Status = b.First, Archived
+	}
+	if b.Last < int64(len(w.fates)) {
+		w.log = append(w.log, b)
+	}
+}
+
+func (w *world) elect() {
+	w.epoch += w.Int32N(2) // a leader also reloads within its epoch
+	w.require(w.store(Op{Kind: OpClaim, State: State{LeaderEpoch: w.epoch}}) == nil, "the claim failed", 0)
+	w.leaders = append(w.leaders, &simLeader{Partition: NewPartition(*w.state, 0, &w.conf), fates: w.fates, locks: map[int64]run{}})
+}
+
+func (w *world) reset() {
+	if w.now += time.Millisecond; w.IntN(2) == 0 {
+		w.require(w.store(Op{Kind: OpDelete}) == nil, "the deletion failed", 0)
+	}
+	w.require(w.store(Op{Kind: OpInitialize, State: State{Start: NoStart}}) == nil, "the reset failed", 0)
+	w.fates = new(fates)
+}
+
+func (w *world) kill(l *simLeader) {
+	w.leaders = slices.DeleteFunc(w.leaders, func(other *simLeader) bool { return other == l })
+	if l.save != nil {
+		w.strays = append(w.strays, *l.save)
+	}
+	if len(w.leaders) == 0 {
+		w.elect()
+	}
+}
+
+// write takes the next step of a leader's save.
+func (w *world) write(l *simLeader, timeout bool) {
+	if l.save == nil {
+		l.saving, l.next = l.next, nil
+		if l.Dirty() {
+			l.save = &Op{Kind: OpSave, State: l.Snapshot()}
+			return
+		}
+	}
+	var err error
+	if l.save != nil && timeout {
+		w.strays, err = append(w.strays, *l.save), errors.New("timeout")
+		l.Touch()
+	} else if l.save != nil {
+		if err = w.store(*l.save); err != nil {
+			w.seen["fenced"]++
+			w.kill(l)
+		}
+	}
+	for _, done := range l.saving {
+		done(err == nil)
+	}
+	l.save, l.saving = nil, nil
+}
+
+func offsets(batches ...Batch) (out []int64) {
+	for _, b := range batches {
+		for o := b.First; o <= b.Last; o++ {
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+func (w *world) fetch(l *simLeader, member string) {
+	l.Expire(w.now)
+	a := &Acquisition{Member: member, Left: 1 + w.Int64N(12), Exact: w.IntN(2) == 0, BatchSize: w.Int64N(6)}
+	at := int64(0)
+	for _, b := range w.log {
+		if _, open := l.Next(at); !open || a.Full() {
+			break
+		}
+		if l.Skip(at, b.First-1); b.Status == Archived {
+			l.Skip(b.First, b.Last)
+		} else {
+			l.Acquire(w.now, a, b.First, b.Last)
+		}
+		at = b.Last + 1
+	}
+	w.require(!a.Exact || a.Left >= 0, "more records than asked for", at)
+	lock, finished := run{member: member, until: w.now + w.conf.LockDuration}, int64(-1)
+	for _, o := range offsets(a.Batches...) {
+		w.require(l.locks[o].until <= w.now, "acquired while it is locked", o)
+		l.locks[o] = lock
+		if l.fates[o].acquired++; l.fates[o].confirmed {
+			finished = o
+		}
+	}
+	l.next = append(l.next, func(ok bool) {
+		if !ok {
+			l.Undo(member, a.Batches)
+			for _, o := range offsets(a.Batches...) {
+				if l.statusOf(o) != Acquired {
+					delete(l.locks, o)
+				}
+			}
+			return
+		}
+		w.require(finished < 0, "delivered after its acknowledgement was confirmed", finished)
+		for _, o := range offsets(a.Batches...) {
+			l.fates[o].delivered++
+			w.require(l.fates[o].delivered <= w.conf.DeliveryLimit, "delivered beyond the limit", o)
+		}
+		for _, b := range a.Batches {
+			l.held = append(l.held, run{Batch: b, member: member})
+		}
+	})
+}
+
+func (p *Partition) statusOf(offset int64) Status {
+	if offset < p.start {
+		return Archived
+	}
+	return p.runs[p.find(offset)].Status
+}
+
+func (w *world) acknowledge(l *simLeader, choices ...int8) {
+	i := w.IntN(len(l.held))
+	h := l.held[i]
+	l.held = slices.Delete(l.held, i, i+1)
+	ack := Ack{First: h.First, Last: h.Last}
+	for range h.Len() {
+		ack.Types = append(ack.Types, choices[w.IntN(len(choices))])
+	}
+	l.Expire(w.now)
+	start := l.start
+	if l.Acknowledge(w.now, h.member, []Ack{ack}) != nil {
+		w.seen["late"]++
+		return
+	}
+	for o := max(h.First, start); o <= h.Last; o++ {
+		w.require(l.locks[o].member == h.member && l.locks[o].until > w.now, "acknowledged without its lock", o)
+		delete(l.locks, o)
+		switch kind, f := ack.Types[o-h.First], &l.fates[o]; kind {
+		case Renew:
+			l.locks[o] = run{member: h.member, until: w.now + w.conf.LockDuration}
+			l.held = append(l.held, run{Batch: Batch{First: o, Last: o}, member: h.member})
+		case Accept, Reject:
+			f.accepted, f.rejected = f.accepted || kind == Accept, f.rejected || kind == Reject
+			l.next = append(l.next, func(ok bool) { f.confirmed = f.confirmed || ok })
+		}
+	}
+}
+
+func (w *world) disconnect(l *simLeader, member string) {
+	l.ReleaseAll(member)
+	for o, lock := range l.locks {
+		if lock.member == member {
+			delete(l.locks, o)
+		}
+	}
+}
+
+func (w *world) forward(l *simLeader) {
+	due := l.DeadLetters(1 + w.Int64N(10))
+	for _, o := range offsets(due...) {
+		f := &l.fates[o]
+		w.require(f.rejected || f.acquired >= w.conf.DeliveryLimit, "given up too early", o)
+		if f.lettered = true; !f.rejected {
+			w.seen["exhausted"]++
+		}
+	}
+	l.Archive(due)
+}
+
+func (w *world) step() {
+	l, member := w.leaders[w.IntN(len(w.leaders))], members[w.IntN(len(members))]
+	switch n := w.IntN(200); {
+	case n < 15:
+		w.produce()
+	case n < 55:
+		w.fetch(l, member)
+	case n < 90 && len(l.held) > 0:
+		w.acknowledge(l, Accept, Accept, Accept, Accept, Release, Release, Reject, Renew)
+	case n < 160:
+		w.write(l, w.IntN(8) == 0)
+	case n < 170:
+		w.now += time.Duration(w.IntN(20)) * time.Second
+	case n < 174:
+		w.disconnect(l, member)
+	case n < 184 && len(w.strays) > 0:
+		_ = w.store(w.strays[w.IntN(len(w.strays))])
+	case n < 194:
+		w.forward(l)
+	case n < 196:
+		w.kill(l)
+	case n < 199:
+		w.elect()
+	case w.IntN(3) == 0:
+		w.reset()
+	}
+}
+
+// heal lets one consumer accept everything, and then checks that no record is lost or stuck.
+func (w *world) heal() {
+	for round := 0; w.state.Start < w.end(); round++ {
+		w.require(round < 1000, "stuck", w.state.Start)
+		l := w.leaders[len(w.leaders)-1]
+		l.held = nil
+		w.now += time.Second
+		l.Touch()
+		w.fetch(l, "last")
+		for range 3 {
+			if slices.Contains(w.leaders, l) {
+				w.write(l, false)
+			}
+		}
+		for len(l.held) > 0 {
+			w.acknowledge(l, Accept)
+		}
+		w.forward(l)
+	}
+	for _, b := range w.log {
+		for _, o := range offsets(b) {
+			f := w.fates[o]
+			w.require(b.Status == Archived || f.accepted || f.lettered, "lost", o)
+			w.require(b.Status != Archived || f.acquired == 0, "a marker was delivered", o)
+		}
+	}
+}
+
+func TestSimulation(t *testing.T) {
+	seen := map[string]int{}
+	for seed := *first; seed < *first+*seeds; seed++ {
+		w := &world{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), t: t, seed: seed, seen: seen}
+		w.conf = config.ShareGroup{
+			LockDuration: 30 * time.Second, DeliveryLimit: 2 + w.IntN(5), MaxLocks: 5 + w.IntN(60), Renew: true,
+			DeadLetters: config.DeadLetters{Topic: "dlq"},
+		}
+		w.reset()
+		w.elect()
+		for range 400 {
+			w.step()
+		}
+		w.heal()
+	}
+	t.Logf("%d seeds: %v", *seeds, seen)
+	if *seeds >= 100 && len(seen) != 3 {
+		t.Errorf("want fenced leaders, late acknowledgements and exhausted records, saw %v", seen)
+	}
+}

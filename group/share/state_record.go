@@ -1,0 +1,94 @@
+package share
+
+import (
+	"errors"
+
+	"github.com/karstlog/karst/group/codec"
+)
+
+// Record types of __share_group_state.
+const (
+	typeSnapshot = 0
+	typeUpdate   = 1
+)
+
+// StateRecord is a record of __share_group_state.
+type StateRecord struct {
+	Key Key
+	// Update marks a record that adds to the last snapshot. Karst reads these, and writes only their tombstones.
+	Update bool
+	State  *State // nil: a tombstone
+}
+
+// EncodeKey returns the record's key.
+func (r StateRecord) EncodeKey() []byte {
+	typ := int16(typeSnapshot)
+	if r.Update {
+		typ = typeUpdate
+	}
+	return codec.Writer{}.Int16(typ).PlainString(r.Key.Group).UUID(r.Key.Topic).Int32(r.Key.Partition)
+}
+
+// EncodeValue returns the value of a snapshot, or nil for a tombstone.
+func (r StateRecord) EncodeValue() []byte {
+	s := r.State
+	if s == nil {
+		return nil
+	}
+	w := codec.Value().Int32(s.SnapshotEpoch).Int32(s.StateEpoch).Int32(s.LeaderEpoch).Int64(s.Start).Int64(s.Created).Int64(s.Written)
+	w = w.Count(len(s.Batches))
+	for _, b := range s.Batches {
+		w = w.Int64(b.First).Int64(b.Last).Int8(int8(b.Status)).Int16(b.Deliveries).Tags()
+	}
+	var complete codec.Writer
+	if s.Complete != -1 {
+		complete = complete.Int32(s.Complete)
+	}
+	return w.Tags(complete)
+}
+
+// DecodeStateRecord decodes a record. The result keeps none of the bytes.
+func DecodeStateRecord(key, value []byte) (StateRecord, error) {
+	k := &codec.Reader{Rest: key}
+	typ := k.Int16()
+	if typ != typeSnapshot && typ != typeUpdate {
+		k.Fail("unknown record type")
+	}
+	r := StateRecord{Update: typ == typeUpdate, Key: Key{k.String(), TopicPartition{k.UUID(), k.Int32()}}}
+	if value == nil {
+		return r, k.Err
+	}
+	v := codec.ReadValue(value)
+	s := &State{SnapshotEpoch: v.Int32(), Complete: -1}
+	if r.Update {
+		s.LeaderEpoch, s.Start = v.Int32(), v.Int64()
+	} else {
+		s.StateEpoch, s.LeaderEpoch, s.Start, s.Created, s.Written = v.Int32(), v.Int32(), v.Int64(), v.Int64(), v.Int64()
+	}
+	for range v.Count(20) {
+		b := Batch{First: v.Int64(), Last: v.Int64(), Status: Status(v.Int8()), Deliveries: v.Int16()}
+		if v.Tags(nil); b.malformed() {
+			return r, ErrInvalidState
+		}
+		s.Batches = append(s.Batches, b)
+	}
+	v.Tags(func(tag uint64, data []byte) {
+		if tag == 0 {
+			s.Complete = codec.ReadTag(data).Int32()
+		}
+	})
+	s.Batches, r.State = normalize(s.Batches), s
+	return r, errors.Join(k.Err, v.Err)
+}
+
+// Replay applies the record to the states of its partition of the topic.
+func (r StateRecord) Replay(states map[Key]*State) {
+	switch old := states[r.Key]; {
+	case !r.Update && r.State == nil:
+		delete(states, r.Key)
+	case !r.Update:
+		states[r.Key] = r.State
+	case r.State != nil && old != nil:
+		states[r.Key] = old.merged(r.State)
+	}
+}
