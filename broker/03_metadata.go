@@ -97,7 +97,7 @@ func (a *adminAPI) asked(c *protocol.Call, im *metadata.Image, req *kmsg.Metadat
 		create = slices.Delete(create, i, i+1)
 		ensureGroupTopic(a.admin, a.groups)
 	}
-	if len(create) > 0 {
+	if create = slices.DeleteFunc(create, metadata.IsInternal); len(create) > 0 {
 		a.admin.AutoCreate(create)
 	}
 	return out

@@ -80,7 +80,11 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 	case keyTxn:
 		return h.txnCoordinator(listener)
 	case keyShare:
-		return -1, metadata.Endpoint{}, checkShareKey(key)
+		leader, err := h.shareCoordinator(key)
+		if err != nil {
+			return -1, metadata.Endpoint{}, err
+		}
+		return coordinatorAt(h.set.Image(), leader, listener)
 	default:
 		return -1, metadata.Endpoint{}, errInvalidRequest
 	}
@@ -91,7 +95,10 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 		h.ensureTopic()
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable
 	}
-	leader := t.Partitions[group.PartitionFor(key, int32(len(t.Partitions)))].Leader
+	return coordinatorAt(im, t.Partitions[group.PartitionFor(key, int32(len(t.Partitions)))].Leader, listener)
+}
+
+func coordinatorAt(im *metadata.Image, leader metadata.BrokerID, listener string) (metadata.BrokerID, metadata.Endpoint, error) {
 	b, ok := im.Broker(leader)
 	if !ok {
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable
@@ -121,7 +128,7 @@ func (h *groupAPI) txnCoordinator(listener string) (metadata.BrokerID, metadata.
 	return leader, at, nil
 }
 
-// checkShareKey tells what is wrong with a key, or that there is no coordinator for it.
+// checkShareKey returns an error unless a key has the form group:topicId:partition.
 func checkShareKey(key string) error {
 	i := strings.LastIndexByte(key, ':')
 	if i < 0 {
@@ -138,5 +145,5 @@ func checkShareKey(key string) error {
 	if _, err := strconv.ParseInt(partition, 10, 32); err != nil {
 		return errShareKey
 	}
-	return errNoShareCoordinator
+	return nil
 }

@@ -40,7 +40,7 @@ func (h *groupAPI) deleteGroups(c *protocol.Call, req *kmsg.DeleteGroupsRequest)
 			ended()
 			continue
 		}
-		h.call(g.Group, &group.Delete{}, func(_ group.Answer, err error) {
+		h.deleteGroup(c, g.Group, func(_ group.Answer, err error) {
 			g.ErrorCode, g.ErrorMessage = codeOf(err), message(err)
 			ended()
 		})

@@ -34,6 +34,8 @@ type Options struct {
 	Topics config.Topics // rules for creating, deleting and describing topics
 	// Groups runs the consumer groups; nil: they are not served. It needs Admin too.
 	Groups *coordinator.Coordinator
+	// Share serves share groups; nil: they are not served. It needs Groups too.
+	Share *Share
 	// Txns runs transactions; nil: they are not served.
 	Txns         *txncoordinator.Coordinator
 	Transactions config.Transactions
@@ -89,6 +91,9 @@ func New(o Options) *Broker {
 	}
 	if o.Admin != nil && o.Groups != nil {
 		b.groups = append(b.groups, newGroupAPI(o))
+	}
+	if o.Share != nil {
+		b.groups = append(b.groups, &shareAPI{groupAPI: newGroupAPI(o), quotas: o.Quotas, maxBytes: o.FetchMaxBytes})
 	}
 	return b
 }

@@ -14,6 +14,9 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/group/share/delivery"
+	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/group/streams"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
@@ -231,6 +234,21 @@ var errorTable = []errorRow{
 	typed[*group.MemberIDRequiredError]("group.MemberIDRequiredError", codeMemberIDRequired, codeMemberIDRequired),
 	typed[*group.CorruptError]("group.CorruptError", codeUnknown, codeUnknown), // met by the loader only
 	typed[*group.UnknownTypeError]("group.UnknownTypeError", codeUnknown, codeUnknown),
+
+	value("store.ErrNotCoordinator", store.ErrNotCoordinator, codeNotCoordinator, codeNotCoordinator),
+	value("store.ErrNotAvailable", store.ErrNotAvailable, codeNoCoordinator, codeNoCoordinator),
+	value("share.ErrNoState", share.ErrNoState, codeInvalidRequest, codeInvalidRequest),
+	value("share.ErrInvalidState", share.ErrInvalidState, codeInvalidRequest, codeInvalidRequest),
+	value("share.ErrStateEpoch", share.ErrStateEpoch, codeFencedStateEpoch, codeFencedStateEpoch),
+	value("share.ErrLeaderEpoch", share.ErrLeaderEpoch, codeFencedLeaderEpoch, codeFencedLeaderEpoch),
+	value("share.ErrInvalidAck", share.ErrInvalidAck, codeInvalidRequest, codeInvalidRequest),
+	value("share.ErrNotAcquired", share.ErrNotAcquired, codeInvalidRecordState, codeInvalidRecordState),
+	value("share.ErrNoRenewal", share.ErrNoRenewal, codeInvalidRecordState, codeInvalidRecordState),
+	value("delivery.ErrNoSession", delivery.ErrNoSession, codeNoShareSession, codeNoShareSession),
+	value("delivery.ErrSessionEpoch", delivery.ErrSessionEpoch, codeShareSessionEpoch, codeShareSessionEpoch),
+	value("delivery.ErrSessionLimit", delivery.ErrSessionLimit, codeShareSessionLimit, codeShareSessionLimit),
+	value("delivery.ErrSessionSize", delivery.ErrSessionSize, codeInvalidRequest, codeInvalidRequest),
+	value("errNoShareOffsets", errNoShareOffsets, codeUnknownTopic, codeUnknownTopic),
 
 	typed[*replica.NotLeaderError]("replica.NotLeaderError", codeNotLeader, codeNotLeader),
 	typed[*replica.UnknownPartitionError]("replica.UnknownPartitionError", codeUnknownTopic, codeUnknownTopic),

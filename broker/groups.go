@@ -23,6 +23,7 @@ import (
 type groupAPI struct {
 	id     metadata.BrokerID
 	groups *coordinator.Coordinator
+	share  *Share
 	set    *replica.Set
 	admin  Admin
 	guard  *Guard
@@ -31,7 +32,9 @@ type groupAPI struct {
 }
 
 func newGroupAPI(o Options) *groupAPI {
-	return &groupAPI{id: o.ID, groups: o.Groups, set: o.Set, admin: o.Admin, guard: o.Guard, conf: o.GroupConfig, txns: o.Txns != nil}
+	return &groupAPI{
+		id: o.ID, groups: o.Groups, share: o.Share, set: o.Set, admin: o.Admin, guard: o.Guard, conf: o.GroupConfig, txns: o.Txns != nil,
+	}
 }
 
 func (h *groupAPI) apis() []protocol.API {

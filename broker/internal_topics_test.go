@@ -99,7 +99,7 @@ func TestOffsetsTopicIsCompactedWhoeverCreatesIt(t *testing.T) {
 // A topic whose name collides with an internal one would keep that one from ever being created.
 func TestNamesOfInternalTopicsAreReserved(t *testing.T) {
 	w := dial(t, karsttest.Start(t))
-	for _, name := range []string{"__consumer.offsets", "__Consumer_Offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"} {
+	for _, name := range []string{"__consumer.offsets", "__Consumer_Offsets", "__transaction_state", "__share.group.state", "__cluster_metadata"} {
 		want(t, name, create(w, 7, nil, name)[0].ErrorCode, 17)
 	}
 }

@@ -99,14 +99,19 @@ func (t *controllerTerm) raiseReplication(ctx context.Context) {
 		return
 	}
 	t.raisedAt = im.Index()
+	brokers := len(im.Brokers())
+	t.raiseTopic(ctx, metadata.OffsetsTopic, int(t.o.Config.Groups.Replicas(brokers)))
+	t.raiseTopic(ctx, metadata.ShareStateTopic, min(int(t.o.Config.Share.ReplicationFactor), brokers))
+}
+
+func (t *controllerTerm) raiseTopic(ctx context.Context, topic string, factor int) {
 	v := t.View()
-	factor := int(t.o.Config.Groups.Replicas(len(im.Brokers())))
-	changes := v.RaiseReplication(metadata.OffsetsTopic, factor, maxRaises)
+	changes := v.RaiseReplication(topic, factor, maxRaises)
 	if len(changes) > 0 {
-		t.o.Logger.Info("internal topic gets more replicas", "topic", metadata.OffsetsTopic, "partitions", len(changes))
+		t.o.Logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
 		t.decided(ctx, alter(changes))
 	}
-	if cmd, ok := v.Safeguard(metadata.OffsetsTopic); ok {
+	if cmd, ok := v.Safeguard(topic); ok {
 		t.decided(ctx, []metadata.Command{cmd})
 	}
 }

@@ -150,7 +150,7 @@ func (n *Node) importTopics(found inspect.Import) ([]metadata.Command, error) {
 		if err != nil {
 			return nil, fmt.Errorf("import topic %s: %w", t.Name, err)
 		}
-		if t.Compacted { // otherwise retention would delete what compaction kept for ever
+		if t.Compacted || metadata.IsOwn(t.Name) { // otherwise retention would delete what compaction kept for ever
 			c.Configs = map[string]string{"cleanup.policy": "compact"}
 		}
 		commands = append(commands, c)

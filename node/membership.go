@@ -132,7 +132,7 @@ func (n *Node) replicaOptions() replica.Options {
 func (n *Node) serveBrokers(parts *stages) error {
 	peers := peerapi.NewServer(n.set, n.groups, n.txns)
 	parts.start("requests of brokers", peers.Run, nil)
-	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum))
+	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), n.share.Store.API(), n.share.Delivery.API())
 	apis = append(apis, peers.APIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)
 	s, err := protocol.NewServer(protocol.ServerOptions{

@@ -72,6 +72,7 @@ type Node struct {
 	set         *replica.Set
 	cluster     *cluster.Cluster
 	groups      *coordinator.Coordinator
+	share       *broker.Share
 	txns        *txncoordinator.Coordinator
 	quotas      *broker.Quotas
 	handlers    *broker.Broker
@@ -231,14 +232,14 @@ func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 func (n *Node) listen(_ context.Context, parts *stages) error {
 	c := n.o.Config
 	var err error
-	n.groups = coordinator.New(coordinator.Options{
+	n.groups, n.share = newGroups(n, coordinator.Options{
 		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
-		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.peers.Measure,
+		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.peers.Measure, Static: n.o.Static,
 	})
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
 	n.handlers = broker.New(broker.Options{
-		Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
+		Share: n.share, Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall, Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics,
 	})

@@ -99,6 +99,7 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 		return errors.Join(err, n.server.Close())
 	}
 	parts.start("groups", n.groups.Run, nil)
+	startShare(parts, n.share)
 	n.applySettings(n.quorum.Image())
 	parts.start("settings", n.followSettings, nil)
 	parts.start("transactions", n.txns.Run, nil)

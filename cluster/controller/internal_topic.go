@@ -33,8 +33,10 @@ func withOwnPolicy(topic string, configs map[string]string) map[string]string {
 // shadowsOwn reports whether a topic of this name would keep one of Karst's own from being created later: names collide
 // if they differ only in '.' and '_', or only in case on some file systems.
 func shadowsOwn(name string) bool {
-	return !metadata.IsOwn(name) && metadata.IsOwn(strings.ToLower(strings.ReplaceAll(name, ".", "_")))
+	return !metadata.IsOwn(name) && metadata.IsOwn(folded(name))
 }
+
+func folded(name string) string { return strings.ToLower(strings.ReplaceAll(name, ".", "_")) }
 
 // Safeguard corrects the settings of one of Karst's own topics; false when there is nothing to do. It sets
 // min.insync.replicas once there are enough replicas, and restores compaction, which older brokers did not enforce.

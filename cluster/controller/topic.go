@@ -98,7 +98,7 @@ func (v View) checkName(name string) error {
 		return &metadata.TopicExistsError{Name: name}
 	}
 	if shadowsOwn(name) {
-		return &metadata.TopicCollisionError{Name: name, Existing: metadata.OffsetsTopic}
+		return &metadata.TopicCollisionError{Name: name, Existing: folded(name)}
 	}
 	if other, ok := v.Image.NearTopic(name); ok {
 		return &metadata.TopicCollisionError{Name: name, Existing: other}

@@ -2,13 +2,14 @@ package metadata
 
 // The internal topics. Clients cannot write to them, empty them, delete them or add partitions.
 const (
-	// OffsetsTopic holds consumer groups and their offsets. It is the only one that Karst writes.
+	// OffsetsTopic holds consumer groups and their offsets.
 	OffsetsTopic = "__consumer_offsets"
+	// ShareStateTopic holds the delivery state of share groups.
+	ShareStateTopic = "__share_group_state"
 	// QuorumTopic is the name under which Kafka's tools ask about the metadata log.
 	QuorumTopic = "__cluster_metadata"
 
-	txnStateTopic   = "__transaction_state"
-	shareStateTopic = "__share_group_state"
+	txnStateTopic = "__transaction_state"
 )
 
 // IsInternal reports whether name is that of an internal topic.
@@ -16,10 +17,10 @@ func IsInternal(name string) bool { return IsOwn(name) || IsKafkasOwn(name) }
 
 // IsOwn reports whether Karst keeps state in the topic. Such a topic is always compacted, and gains replicas as
 // brokers join.
-func IsOwn(name string) bool { return name == OffsetsTopic }
+func IsOwn(name string) bool { return name == OffsetsTopic || name == ShareStateTopic }
 
 // IsKafkasOwn reports whether only Apache Kafka keeps state in the topic. It cannot be created, and its logs in
 // directories that Kafka wrote are left as they are.
 func IsKafkasOwn(name string) bool {
-	return name == QuorumTopic || name == txnStateTopic || name == shareStateTopic
+	return name == QuorumTopic || name == txnStateTopic
 }

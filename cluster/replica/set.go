@@ -279,10 +279,10 @@ func (s *Set) SetStraysAside() error {
 	var strays []files.TopicPartition
 	im := s.Image()
 	for _, f := range s.dirs.Found() {
-		if metadata.IsKafkasOwn(f.Topic) {
+		t, ok := im.Topic(f.Topic)
+		if metadata.IsKafkasOwn(f.Topic) || !ok && f.Topic == metadata.ShareStateTopic { // an earlier release did not import it
 			continue
 		}
-		t, ok := im.Topic(f.Topic)
 		if ok && int(f.Partition) < len(t.Partitions) && slices.Contains(t.Partitions[f.Partition].Replicas, s.self) {
 			continue // with another id it was set aside when the topic was opened
 		}

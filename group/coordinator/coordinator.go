@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -47,6 +48,8 @@ type Options struct {
 	Steady    func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer // nil: nothing is counted
+	// ShareStates has the start offsets of share groups.
+	ShareStates *store.Store
 	// Remote measures places in partitions that another broker leads, in their order; fewer answers than places leave the
 	// rest unknown. nil: nobody is asked.
 	Remote func(ctx context.Context, leader metadata.BrokerID, places []Place) []Distance
@@ -63,6 +66,7 @@ type Coordinator struct {
 	conf     config.Groups
 	groups   *group.Config
 	settings *Settings
+	states   *store.Store
 	codec    batch.Codec
 	remote   func(context.Context, metadata.BrokerID, []Place) []Distance
 	lags     atomic.Pointer[[]topicLag] // as of some seconds ago
@@ -99,7 +103,7 @@ func New(o Options) *Coordinator {
 			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, atOnce),
 			Retention: o.Config.Retention, MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
 		},
-		steady: o.Steady, start: time.Now(), poke: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
+		states: o.ShareStates, steady: o.Steady, start: time.Now(), poke: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
 	}
 	c.settings = NewSettings(o.BrokerID, o.Static)
 	c.groups.Kinds = c.kinds()

@@ -4,12 +4,14 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/consumer"
+	"github.com/karstlog/karst/group/share"
 )
 
 // kinds lists the group types that are served besides the classic one.
 func (c *Coordinator) kinds() map[group.Type]group.Loader {
 	return map[group.Type]group.Loader{
 		group.Consumer: consumer.Cluster{Image: c.set.Image, Config: c.Config}.Load,
+		group.Share:    share.Loader(shareEnv{c}),
 		group.Streams:  c.loadStreams,
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/share"
 )
 
 // Place is an offset in a partition: where a group reads next.
@@ -49,6 +50,10 @@ type Lag struct {
 	Place
 	Distance
 	Committed time.Time // when the offset was committed
+
+	// Of share groups only, whose offset is the start offset.
+	Complete    int64 // records after it that are done
+	LeaderEpoch int32
 }
 
 // lagEvery is how long the lag of all groups is shown before it is measured again.
@@ -58,7 +63,12 @@ const lagEvery = 5 * time.Second
 // brokers for partitions that they lead.
 func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	var out []Lag
-	if err := c.View(id, func(g *group.Group) { out = places(g) }); err != nil {
+	var shared []share.Position
+	err := c.View(id, func(g *group.Group) { out, shared = places(g), SharePartitions(g) })
+	if len(shared) > 0 {
+		out, err = c.ShareLags(ctx, id, shared)
+	}
+	if err != nil {
 		return nil, err
 	}
 	c.MeasureAll(ctx, out)
@@ -200,8 +210,9 @@ func (c *Coordinator) watchLag(ctx context.Context) {
 
 func (c *Coordinator) allLags(ctx context.Context) []topicLag {
 	type owner struct {
-		id   string
-		lags []Lag
+		id     string
+		lags   []Lag
+		shared []share.Position
 	}
 	var groups []owner
 	series, im := 0, c.set.Image()
@@ -209,8 +220,12 @@ func (c *Coordinator) allLags(ctx context.Context) []topicLag {
 		if series >= maxLagSeries {
 			return
 		}
-		if lags := wholeTopics(g, im); len(lags) > 0 {
-			groups = append(groups, owner{g.ID(), lags})
+		if g.Type() == group.Share {
+			shared := SharePartitions(g)
+			groups = append(groups, owner{id: g.ID(), shared: shared})
+			series += len(slices.CompactFunc(slices.Clone(shared), func(a, b share.Position) bool { return a.Name == b.Name }))
+		} else if lags := wholeTopics(g, im); len(lags) > 0 {
+			groups = append(groups, owner{id: g.ID(), lags: lags})
 			for i := range lags {
 				if i == 0 || lags[i].Topic != lags[i-1].Topic {
 					series++
@@ -220,7 +235,11 @@ func (c *Coordinator) allLags(ctx context.Context) []topicLag {
 	})
 	now := c.wall()
 	var out []topicLag
+	var stateErr error // after one timeout, share groups do not delay the others again
 	for _, g := range groups {
+		if len(g.shared) > 0 && stateErr == nil {
+			g.lags, stateErr = c.ShareLags(ctx, g.id, g.shared)
+		}
 		c.MeasureAll(ctx, g.lags)
 		for i, l := range g.lags {
 			if i == 0 || l.Topic != g.lags[i-1].Topic {
@@ -233,7 +252,7 @@ func (c *Coordinator) allLags(ctx context.Context) []topicLag {
 			if !l.Known || l.Offset == noOffset {
 				continue
 			}
-			t.records += l.Records(l.Place)
+			t.records += l.Pending()
 			if age, ok := l.Behind(l.Place, now); ok {
 				t.behind, t.timed = max(t.behind, age), true
 			}

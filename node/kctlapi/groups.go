@@ -32,7 +32,7 @@ func (h *Handlers) describeGroups(ctx context.Context, q private.GroupsRequest) 
 				Topic: l.Topic, Partition: l.Partition, Committed: l.Offset, CommittedMs: l.Committed.UnixMilli(), End: -1, Lag: -1, TimeLagMs: -1,
 			}
 			if l.Known {
-				p.End, p.Lag = l.End, l.Records(l.Place)
+				p.End, p.Lag = l.End, l.Pending()
 			}
 			if age, ok := l.Behind(l.Place, now); ok {
 				p.TimeLagMs = age.Milliseconds()

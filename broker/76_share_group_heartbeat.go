@@ -1,0 +1,70 @@
+package broker
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// ShareGroupHeartbeat, key 76, version 1 (KIP-932): joins, stays in or leaves a share group.
+func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHeartbeatRequest) {
+	if !proper(c, req.MemberID, text(req.RackID)) || !proper(c, req.SubscribedTopicNames...) {
+		return
+	}
+	beat := &share.Heartbeat{
+		MemberID: req.MemberID, Epoch: req.MemberEpoch, RackID: req.RackID, Topics: req.SubscribedTopicNames,
+		ClientID: c.ClientID(), ClientHost: "/" + c.Conn().Remote.Addr().Unmap().String(),
+	}
+	reply := func(answer group.Answer, err error) {
+		resp := kmsg.NewPtrShareGroupHeartbeatResponse()
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		if a, ok := answer.(*share.HeartbeatAnswer); ok && err == nil {
+			resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
+			resp.Assignment = shareAssignment(a.Assignment)
+			if a.NeedsSync {
+				h.share.Admin.SyncLater(req.GroupID)
+			}
+		}
+		c.Reply(resp)
+	}
+	r := &group.KindRequest{Type: group.Share, Create: beat.Epoch == roster.JoinEpoch, Body: beat}
+	err := h.admitHeartbeat(c, req.GroupID, beat)
+	if err == nil {
+		err = h.useGroupType(c, metadata.ShareGroups, req.GroupID, r)
+	}
+	if err != nil {
+		reply(nil, err)
+		return
+	}
+	h.call(req.GroupID, r, reply)
+}
+
+func (h *shareAPI) admitHeartbeat(c *protocol.Call, id string, beat *share.Heartbeat) error {
+	if err := h.admit(c, acl.Read, id); err != nil {
+		return err
+	}
+	for _, topic := range beat.Topics {
+		if err := h.guard.check(c, acl.Describe, acl.Topic, topic); err != nil {
+			return err
+		}
+	}
+	return beat.Check(id)
+}
+
+func shareAssignment(set roster.Partitions) *kmsg.ShareGroupHeartbeatResponseAssignment {
+	if set == nil {
+		return nil
+	}
+	a := &kmsg.ShareGroupHeartbeatResponseAssignment{}
+	for _, id := range roster.TopicIDs(set) {
+		a.TopicPartitions = append(a.TopicPartitions, kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{
+			TopicID: id, Partitions: set[id],
+		})
+	}
+	return a
+}

@@ -1,0 +1,53 @@
+package broker
+
+import (
+	"cmp"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// AlterShareGroupOffsets, key 91, version 0 (KIP-932): sets start offsets in an empty or new share group, and drops the
+// delivery state of those partitions.
+func (h *shareAPI) alterShareOffsets(c *protocol.Call, req *kmsg.AlterShareGroupOffsetsRequest) {
+	topics, err := h.resetShareGroup(c, req)
+	c.Reply(&kmsg.AlterShareGroupOffsetsResponse{Topics: topics, ErrorCode: codeOf(err), ErrorMessage: message(err)})
+}
+
+func (h *shareAPI) resetShareGroup(c *protocol.Call, req *kmsg.AlterShareGroupOffsetsRequest,
+) (topics []kmsg.AlterShareGroupOffsetsResponseTopic, err error) {
+	if err := h.admit(c, acl.Read, req.GroupID); err != nil {
+		return nil, err
+	}
+	var positions []share.Position
+	for _, t := range req.Topics {
+		topic, denied := kmsg.AlterShareGroupOffsetsResponseTopic{Topic: t.Topic}, h.guard.check(c, acl.Read, acl.Topic, t.Topic)
+		for _, p := range t.Partitions {
+			id, err := known(h.set.Image(), t.Topic, p.Partition)
+			if err = cmp.Or(denied, err); err == nil {
+				topic.TopicID = id
+				positions = append(positions, share.Position{
+					Name: t.Topic, TopicPartition: share.TopicPartition{Topic: id, Partition: p.Partition}, Offset: p.StartOffset,
+				})
+			}
+			topic.Partitions = append(topic.Partitions, kmsg.AlterShareGroupOffsetsResponseTopicPartition{
+				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: message(err),
+			})
+		}
+		topics = append(topics, topic)
+	}
+	if len(positions) == 0 {
+		return topics, nil
+	}
+	if err := h.use(c); err != nil {
+		return nil, err
+	}
+	h.ensureTopic()
+	if err := h.share.Admin.Reset(c.Ctx(), req.GroupID, positions); err != nil {
+		return nil, err
+	}
+	return topics, nil
+}

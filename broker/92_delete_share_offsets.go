@@ -1,0 +1,48 @@
+package broker
+
+import (
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+var errNoShareOffsets = errors.New("the share group has no offsets for this topic")
+
+// DeleteShareGroupOffsets, key 92, version 0 (KIP-932): deletes an empty share group's state for whole topics.
+func (h *shareAPI) deleteShareOffsets(c *protocol.Call, req *kmsg.DeleteShareGroupOffsetsRequest) {
+	topics, err := h.forgetTopics(c, req)
+	c.Reply(&kmsg.DeleteShareGroupOffsetsResponse{Topics: topics, ErrorCode: codeOf(err), ErrorMessage: message(err)})
+}
+
+func (h *shareAPI) forgetTopics(c *protocol.Call, req *kmsg.DeleteShareGroupOffsetsRequest,
+) (topics []kmsg.DeleteShareGroupOffsetsResponseTopic, err error) {
+	if err := h.admit(c, acl.Delete, req.GroupID); err != nil {
+		return nil, err
+	}
+	var allowed []string
+	for _, t := range req.Topics {
+		if err := h.guard.check(c, acl.Read, acl.Topic, t.Topic); err != nil {
+			topics = append(topics, kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: t.Topic, ErrorCode: codeOf(err), ErrorMessage: message(err)})
+		} else {
+			allowed = append(allowed, t.Topic)
+		}
+	}
+	if len(allowed) == 0 {
+		return topics, nil
+	}
+	found, err := h.share.Admin.DeleteOffsets(c.Ctx(), req.GroupID, allowed)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range allowed {
+		t := kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: name, TopicID: found[name]}
+		if _, ok := found[name]; !ok {
+			t.ErrorCode, t.ErrorMessage = codeOf(errNoShareOffsets), message(errNoShareOffsets)
+		}
+		topics = append(topics, t)
+	}
+	return topics, nil
+}

@@ -1,0 +1,155 @@
+package broker
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/group/share/admin"
+	"github.com/karstlog/karst/group/share/delivery"
+	"github.com/karstlog/karst/group/share/store"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// Share is the parts that serve share groups (KIP-932).
+type Share struct {
+	Store    *store.Store
+	Delivery *delivery.Service
+	Admin    *admin.Admin
+}
+
+// shareAPI is the handlers of share groups. Those for offsets and state block their connection until they are done.
+type shareAPI struct {
+	*groupAPI
+	quotas   *Quotas
+	maxBytes int // fetch.max.bytes
+}
+
+func (h *shareAPI) apis() []protocol.API {
+	return []protocol.API{
+		protocol.Route(1, 1, h.shareGroupHeartbeat),
+		protocol.Route(1, 1, h.shareGroupDescribe),
+		protocol.Route(1, 2, h.shareFetch),
+		protocol.Route(1, 2, h.shareAcknowledge),
+		protocol.Route(0, 0, h.initializeShareState),
+		protocol.Route(0, 0, h.readShareState),
+		protocol.Route(0, 1, h.writeShareState),
+		protocol.Route(0, 0, h.deleteShareState),
+		protocol.Route(0, 1, h.summarizeShareState),
+		protocol.Route(0, 1, h.describeShareOffsets),
+		protocol.Route(0, 0, h.alterShareOffsets),
+		protocol.Route(0, 0, h.deleteShareOffsets),
+	}
+}
+
+const (
+	codeInvalidRecordState int16 = 121
+	codeNoShareSession     int16 = 122
+	codeShareSessionEpoch  int16 = 123
+	codeFencedStateEpoch   int16 = 124
+	codeShareSessionLimit  int16 = 133
+)
+
+// admit checks the caller's right on a group, and that the cluster serves share groups.
+func (h *shareAPI) admit(c *protocol.Call, op acl.Operation, id string) error {
+	if err := h.guard.check(c, op, acl.Group, id); err != nil {
+		return err
+	}
+	if len(id) > maxName {
+		return errNameTooLong
+	}
+	return h.checkShareLevel()
+}
+
+func (h *groupAPI) checkShareLevel() error {
+	if h.admin.Image().Security().InUse(metadata.ShareGroups) {
+		return nil
+	}
+	return checkGroupLevel(h.admin, "a share group")
+}
+
+// use must precede the first record of a share group: it keeps brokers of older releases out from then on.
+func (h *shareAPI) use(c *protocol.Call) error {
+	return h.useGroupType(c, metadata.ShareGroups, "", &group.KindRequest{Create: true})
+}
+
+// deleteGroup deletes a group of any type. A share group's states go first.
+func (h *groupAPI) deleteGroup(c *protocol.Call, id string, done coordinator.Done) {
+	var kind group.Type
+	switch err := h.groups.View(id, func(g *group.Group) { kind = g.Type() }); {
+	case err != nil:
+		h.ensureTopic()
+		done(nil, err)
+	case kind == group.Share:
+		done(nil, h.share.Admin.DeleteGroup(c.Ctx(), id))
+	default:
+		h.call(id, &group.Delete{}, done)
+	}
+}
+
+// shareCoordinator is the broker that stores the state of a share partition.
+func (h *groupAPI) shareCoordinator(key string) (metadata.BrokerID, error) {
+	if err := checkShareKey(key); err != nil {
+		return metadata.NoBroker, err
+	}
+	if h.share == nil || h.checkShareLevel() != nil {
+		return metadata.NoBroker, errNoShareCoordinator
+	}
+	_, leader, err := h.share.Store.Locate(key)
+	return leader, err
+}
+
+// stateRequest collects the operations of one of the APIs 83 to 87. Karst's brokers use the cluster port instead.
+type stateRequest struct {
+	kind  share.OpKind
+	group string
+	ops   []share.Op
+}
+
+func (r *stateRequest) add(topic [16]byte, partition int32, args share.State) {
+	key := share.Key{Group: r.group, TopicPartition: share.TopicPartition{Topic: topic, Partition: partition}}
+	r.ops = append(r.ops, share.Op{Kind: r.kind, Key: key, State: args})
+}
+
+// applyState runs the operations. Each call of next returns one result, in order.
+func (h *shareAPI) applyState(c *protocol.Call, r stateRequest) (next func() (share.State, error)) {
+	refusal := h.guard.cluster(c, acl.ClusterAction)
+	switch {
+	case refusal != nil:
+	case r.group == "" || len(r.group) > maxName:
+		refusal = fmt.Errorf("%w: the group id is empty or too long", errInvalidRequest)
+	default:
+		refusal = h.checkShareLevel()
+	}
+	if refusal == nil && r.kind == share.OpInitialize {
+		refusal = h.use(c)
+	}
+	im, errs := h.set.Image(), make([]error, len(r.ops))
+	var valid []share.Op
+	for i, op := range r.ops {
+		t, ok := im.TopicByID(op.Key.Topic)
+		switch {
+		case refusal != nil:
+			errs[i] = refusal
+		case r.kind != share.OpDelete && (!ok || op.Key.Partition < 0 || int(op.Key.Partition) >= len(t.Partitions)):
+			errs[i] = &replica.UnknownPartitionError{Topic: op.Key.Topic.String(), Partition: op.Key.Partition}
+		default:
+			valid = append(valid, op)
+		}
+	}
+	results := h.share.Store.DoHere(valid)
+	return func() (share.State, error) {
+		result := store.Result{Err: errs[0]}
+		if errs = errs[1:]; result.Err == nil {
+			result, results = results[0], results[1:]
+		}
+		if result.Err != nil || result.State == nil {
+			return share.State{Start: share.NoStart, Complete: -1}, result.Err
+		}
+		return *result.State, nil
+	}
+}

@@ -1,0 +1,88 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// WaitCommitted blocks until the high watermark has reached end in the leadership of epoch.
+func WaitCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
+	done := make(commitSignal, 1)
+	w := &CommitWait{End: end, Epoch: epoch, Done: done}
+	p.Await(w)
+	select {
+	case err := <-done:
+		if errors.As(err, new(*ShrunkAfterAppendError)) { // the high watermark has passed all the same
+			return nil
+		}
+		return err
+	case <-ctx.Done():
+		p.Forget(w)
+		return ctx.Err()
+	}
+}
+
+type commitSignal chan error
+
+// Committed implements Committer.
+func (c commitSignal) Committed(_ *CommitWait, err error) { c <- err }
+
+// Scan verifies the committed batches that hold offsets in [from, end) and passes them to f, which must not keep them. It
+// reads bufferBytes at a time and skips what retention has deleted.
+func Scan(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, from, end int64, bufferBytes int,
+	f func(batch.Batch) error,
+) error {
+	var buf []byte
+	for from < end && ctx.Err() == nil {
+		res, err := p.Read(ReadRequest{From: from, MaxBytes: bufferBytes, WholeFirst: true, CurrentEpoch: epoch, FetchedEpoch: -1})
+		if outside, ok := errors.AsType[*commitlog.OffsetRangeError](err); ok && outside.Start > from {
+			from = outside.Start
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		buf, err = res.Slice.Append(buf[:0])
+		res.Slice.Release()
+		if err != nil {
+			return err
+		}
+		next, err := scanBuffer(buf, from, end, f)
+		if err != nil {
+			return fmt.Errorf("batch at offset %d: %w", next, err)
+		}
+		if next <= from {
+			break // compaction left nothing up to the end
+		}
+		from = next
+	}
+	return ctx.Err()
+}
+
+// scanBuffer passes the whole batches of buf to f and returns the offset to go on from.
+func scanBuffer(buf []byte, next, end int64, f func(batch.Batch) error) (int64, error) {
+	for {
+		b, rest, err := batch.Next(buf)
+		if errors.Is(err, batch.ErrShort) {
+			return next, nil
+		}
+		if err == nil {
+			err = b.Check()
+		}
+		if err != nil {
+			return next, err
+		}
+		if b.BaseOffset() >= end {
+			return end, nil
+		}
+		if err := f(b); err != nil {
+			return next, err
+		}
+		next, buf = b.NextOffset(), rest
+	}
+}

@@ -1,0 +1,60 @@
+package coordinator
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// shareEnv implements share.Env.
+type shareEnv struct{ c *Coordinator }
+
+func (e shareEnv) Version() uint64 { return e.c.set.Image().Index() }
+
+func (e shareEnv) Config(id string) *config.ShareGroup { return &e.c.Config(id).Share }
+
+func (e shareEnv) Topic(name string) (uuid.UUID, int32) {
+	if t, ok := e.c.set.Image().Topic(name); ok {
+		return t.ID, int32(len(t.Partitions))
+	}
+	return uuid.UUID{}, 0
+}
+
+// SharePartitions lists the partitions for which a group has share state; none unless it is a share group.
+func SharePartitions(g *group.Group) []share.Position {
+	if g.Type() != group.Share {
+		return nil
+	}
+	m, _ := g.As(group.Share)
+	if s, ok := m.(*share.Group); ok {
+		return s.Partitions()
+	}
+	return nil
+}
+
+// ShareLags returns the start offsets of a share group, not yet measured. It leaves out partitions that have none.
+func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []share.Position) (lags []Lag, err error) {
+	ops := make([]share.Op, len(partitions))
+	for i, p := range partitions {
+		ops[i] = share.Op{Kind: share.OpSummary, Key: share.Key{Group: id, TopicPartition: p.TopicPartition}}
+	}
+	for i, r := range c.states.Do(ctx, ops...) {
+		if r.Err != nil {
+			return nil, r.Err
+		}
+		if s, p := r.State, partitions[i]; s != nil && s.Start > share.NoStart {
+			lags = append(lags, Lag{
+				Place: Place{p.Name, p.Partition, s.Start}, Committed: time.UnixMilli(s.Written),
+				Complete: int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch,
+			})
+		}
+	}
+	return lags, nil
+}
+
+// Pending is the number of records that the group has yet to process.
+func (l Lag) Pending() int64 { return max(0, l.Records(l.Place)-l.Complete) }

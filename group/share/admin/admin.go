@@ -1,0 +1,152 @@
+// Package admin creates, resets and deletes the stored states of the share groups that this broker coordinates. Each
+// change spans two logs: the group records its intent, the store carries it out, and the group records the result.
+package admin
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/group/share/store"
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Admin runs one change per group at a time.
+type Admin struct {
+	groups *coordinator.Coordinator
+	store  *store.Store
+	logger *slog.Logger
+	tasks  *tasks.Group
+
+	mu   sync.Mutex
+	busy map[string]chan struct{} // by group; closed when the change ends
+}
+
+// New makes an Admin.
+func New(groups *coordinator.Coordinator, states *store.Store, logger *slog.Logger) *Admin {
+	return &Admin{groups: groups, store: states, logger: logger, tasks: tasks.New(), busy: map[string]chan struct{}{}}
+}
+
+// Run owns the background work until ctx ends.
+func (a *Admin) Run(ctx context.Context) error { return a.tasks.Run(ctx) }
+
+// SyncLater carries out a group's outstanding operations in the background, unless the group is busy. Heartbeats retry.
+func (a *Admin) SyncLater(id string) {
+	if a.tryLock(id) != nil {
+		return
+	}
+	started := a.tasks.Go(func(ctx context.Context) {
+		defer a.unlock(id)
+		if err := a.carryOut(ctx, id, share.Sync{}); err != nil && ctx.Err() == nil {
+			a.logger.Warn("cannot initialize the state of a share group; the next heartbeat retries", "group", id, "err", err)
+		}
+	})
+	if !started {
+		a.unlock(id)
+	}
+}
+
+// Reset sets start offsets in an empty group, which it creates if need be.
+func (a *Admin) Reset(ctx context.Context, id string, positions []share.Position) error {
+	return a.locked(ctx, id, func() error {
+		if err := a.carryOut(ctx, id, share.Sync{}); err != nil && !errors.Is(err, group.ErrNotFound) {
+			return err
+		}
+		return a.carryOut(ctx, id, share.Reset(positions))
+	})
+}
+
+// DeleteOffsets deletes an empty group's states for topics, and returns those of them that had any.
+func (a *Admin) DeleteOffsets(ctx context.Context, id string, topics []string) (found map[string]uuid.UUID, err error) {
+	err = a.locked(ctx, id, func() error {
+		found, err = a.forget(ctx, id, share.Forget{Topics: topics})
+		return err
+	})
+	return found, err
+}
+
+// DeleteGroup deletes an empty group after its states.
+func (a *Admin) DeleteGroup(ctx context.Context, id string) error {
+	return a.locked(ctx, id, func() error {
+		_, err := a.forget(ctx, id, share.Forget{All: true})
+		if err == nil {
+			_, err = a.call(ctx, id, &group.Delete{})
+		}
+		return err
+	})
+}
+
+func (a *Admin) forget(ctx context.Context, id string, f share.Forget) (map[string]uuid.UUID, error) {
+	answer, err := a.ask(ctx, id, f)
+	if err != nil {
+		return nil, err
+	}
+	return answer.(map[string]uuid.UUID), a.carryOut(ctx, id, share.Sync{})
+}
+
+// carryOut sends a request that is answered with operations, applies them and reports back.
+func (a *Admin) carryOut(ctx context.Context, id string, request any) error {
+	answer, err := a.ask(ctx, id, request)
+	ops, _ := answer.([]share.Op)
+	if len(ops) == 0 {
+		return err
+	}
+	for _, r := range a.store.Do(ctx, ops...) {
+		if r.Err != nil {
+			return r.Err
+		}
+	}
+	_, err = a.ask(ctx, id, share.Synced(ops))
+	return err
+}
+
+func (a *Admin) ask(ctx context.Context, id string, body any) (group.Answer, error) {
+	_, create := body.(share.Reset)
+	return a.call(ctx, id, &group.KindRequest{Type: group.Share, Create: create, Body: body})
+}
+
+func (a *Admin) call(ctx context.Context, id string, r group.Request) (group.Answer, error) {
+	done := make(chan group.Reply, 1)
+	a.groups.Call(id, r, func(answer group.Answer, err error) { done <- group.Reply{Answer: answer, Err: err} })
+	select {
+	case reply := <-done:
+		return reply.Answer, reply.Err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (a *Admin) locked(ctx context.Context, id string, change func() error) error {
+	for other := a.tryLock(id); other != nil; other = a.tryLock(id) {
+		select {
+		case <-other:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	defer a.unlock(id)
+	return change()
+}
+
+// tryLock returns nil if it took the group's lock, or else the channel of the change that holds it.
+func (a *Admin) tryLock(id string) <-chan struct{} {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	other := a.busy[id]
+	if other == nil {
+		a.busy[id] = make(chan struct{})
+	}
+	return other
+}
+
+func (a *Admin) unlock(id string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	close(a.busy[id])
+	delete(a.busy, id)
+}

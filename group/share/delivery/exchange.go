@@ -1,0 +1,141 @@
+package delivery
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group/share"
+)
+
+// Request is a ShareFetch or a ShareAcknowledge.
+type Request struct {
+	Conn          context.Context // ends with the client's connection
+	Group, Member string
+	Epoch         int32
+	Renewing      bool
+	Partitions    []PartitionAcks
+	Fetch         *Fetch // nil: it only acknowledges
+	// Authorize returns an error if the client may not read a topic.
+	Authorize func(topic string) error
+}
+
+// PartitionAcks is a partition that a request names. A fetch adds it to the session.
+type PartitionAcks struct {
+	share.TopicPartition
+	Acks []share.Ack
+}
+
+// Fetch is what a ShareFetch asks for.
+type Fetch struct {
+	Deadline              time.Time
+	MinBytes, MaxBytes    int
+	MaxRecords, BatchSize int64
+	Exact                 bool // MaxRecords is a hard limit
+	Forget                []share.TopicPartition
+}
+
+// Response has a result for each partition that the request names, that has records, or that has an error.
+type Response struct {
+	LockDuration time.Duration
+	Results      []*Result
+}
+
+// Result is the outcome for one partition.
+type Result struct {
+	share.TopicPartition
+	Err, AckErr error
+	Records     []byte // whole record batches
+	Acquired    []share.Batch
+
+	acked *queue // took the acknowledgements
+	saved *save  // covers them
+}
+
+// exchange is one request in progress.
+type exchange struct {
+	Request
+	s       *Service
+	session *session
+	waiting context.Context        // ends when the fetch must acquire no more
+	sources []share.TopicPartition // to fetch from
+	added   []share.TopicPartition // new in the session
+	results []*Result
+	index   map[share.TopicPartition]*Result
+}
+
+// Serve advances the session and applies the acknowledgements. Unless it returns an error, it calls reply from another
+// goroutine once the acknowledgements and the acquisitions are stored.
+func (s *Service) Serve(r Request, reply func(Response)) error {
+	x := &exchange{Request: r, s: s, index: map[share.TopicPartition]*Result{}}
+	if err := s.enter(x); err != nil {
+		return err
+	}
+	for _, p := range r.Partitions {
+		if res := x.result(p.TopicPartition); len(p.Acks) > 0 && res.AckErr == nil {
+			res.AckErr = x.acknowledge(res, p.Acks)
+		}
+	}
+	if !s.tasks.Go(func(ctx context.Context) { reply(x.finish(ctx)) }) {
+		return ErrNoSession
+	}
+	return nil
+}
+
+func (x *exchange) result(tp share.TopicPartition) *Result {
+	if x.index[tp] == nil {
+		x.index[tp] = &Result{TopicPartition: tp}
+		x.results = append(x.results, x.index[tp])
+	}
+	return x.index[tp]
+}
+
+func (x *exchange) queue(tp share.TopicPartition) (*queue, error) {
+	t, ok := x.s.o.Set.Image().TopicByID(tp.Topic)
+	if !ok {
+		return nil, &metadata.UnknownTopicIDError{ID: tp.Topic}
+	}
+	if err := x.Authorize(t.Name); err != nil {
+		return nil, err
+	}
+	return x.s.queue(share.Key{Group: x.Group, TopicPartition: tp})
+}
+
+func (x *exchange) acknowledge(res *Result, acks []share.Ack) error {
+	q, err := x.queue(res.TopicPartition)
+	if err != nil {
+		return err
+	}
+	if err := share.CheckAcks(acks, x.Renewing); err != nil {
+		return err
+	}
+	err = share.ErrNotAcquired // a queue that is not loaded has no locks
+	q.update(func(p *share.Partition) { err = p.Acknowledge(x.s.now(), x.Member, acks) })
+	res.acked = q
+	return err
+}
+
+// flushAcks starts to save the acknowledgements. A fetch acquires first, so that one write covers both.
+func (x *exchange) flushAcks() {
+	for _, res := range x.results {
+		if res.acked != nil && res.saved == nil {
+			res.saved = res.acked.flush()
+		}
+	}
+}
+
+func (x *exchange) finish(ctx context.Context) Response {
+	switch {
+	case x.Epoch == CloseSession:
+		x.s.release(x.session)
+	case x.Fetch != nil && x.Fetch.MaxRecords > 0:
+		x.fetch(ctx)
+	}
+	x.flushAcks()
+	for _, res := range x.results {
+		if res.saved != nil && res.AckErr == nil {
+			res.AckErr = res.saved.wait(ctx)
+		}
+	}
+	return Response{LockDuration: x.s.o.Settings(x.Group).LockDuration, Results: x.results}
+}

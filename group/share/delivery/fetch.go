@@ -1,0 +1,131 @@
+package delivery
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/group/share"
+)
+
+// source is a partition during one attempt of a fetch.
+type source struct {
+	*queue
+	seen    int64 // the partition's counter of readable bytes before the attempt
+	ready   bool
+	failure error
+}
+
+// fetch acquires records, and waits for some until the deadline.
+func (x *exchange) fetch(ctx context.Context) {
+	for _, tp := range x.added { // the offsets may have been reset since the last member left
+		if q, err := x.queue(tp); err == nil {
+			q.update((*share.Partition).Touch)
+		}
+	}
+	wake := make(signal, 1)
+	appends := replica.Waiter{Wake: wake.fire}
+	deadline := time.NewTimer(time.Until(x.Fetch.Deadline))
+	defer deadline.Stop()
+	for done := false; !done; {
+		sources, failed := x.watch(wake)
+		last := failed || len(sources) == 0 || !time.Now().Before(x.Fetch.Deadline) || x.waiting.Err() != nil || ctx.Err() != nil
+		done = (last || x.hasMinBytes(sources)) && x.attempt(ctx, sources, wake) || last
+		x.flushAcks()
+		if !done {
+			appends.Arm(1, len(sources))
+			for _, src := range sources {
+				src.part.Park(&appends, src.seen)
+			}
+			select {
+			case <-wake:
+			case <-deadline.C:
+			case <-x.waiting.Done():
+			case <-ctx.Done():
+			}
+			appends.Disarm()
+			appends.Unpark()
+		}
+		for _, src := range sources {
+			src.unwatch(wake)
+			// Clients treat a coordinator's errors in a fetch as fatal, so other failures look like an empty partition.
+			if done && errors.Is(src.failure, share.ErrNoState) {
+				x.result(src.key.TopicPartition).Err = src.failure
+			}
+		}
+	}
+}
+
+// watch looks up the session's partitions and reports whether one has an error for the client.
+func (x *exchange) watch(wake signal) (sources []source, failed bool) {
+	for _, tp := range x.sources {
+		q, err := x.queue(tp)
+		if err == nil {
+			_, err = q.part.ConfirmedEnds(q.epoch)
+		}
+		if err != nil {
+			x.result(tp).Err, failed = err, true
+			continue
+		}
+		src := source{queue: q, seen: q.part.Readable()}
+		src.ready, src.failure = q.watch(wake)
+		sources = append(sources, src)
+	}
+	return sources, failed
+}
+
+// hasMinBytes reports whether the logs have enough bytes from their first available records on.
+func (x *exchange) hasMinBytes(sources []source) bool {
+	missing := x.Fetch.MinBytes
+	if missing <= 1 {
+		return true
+	}
+	for _, src := range sources {
+		res, _, err := src.readNext(0, missing)
+		missing -= res.Slice.Len()
+		res.Slice.Release()
+		if missing <= 0 || err != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// attempt acquires and saves what is available, and reports whether there is something to answer.
+func (x *exchange) attempt(ctx context.Context, sources []source, wake signal) (answer bool) {
+	x.session.fetching.Lock()
+	defer x.session.fetching.Unlock()
+	var reads []*read
+	records, bytes := x.Fetch.MaxRecords, x.Fetch.MaxBytes
+	for _, src := range sources {
+		if !src.ready || records <= 0 || bytes <= 0 && len(reads) > 0 || x.waiting.Err() != nil {
+			continue
+		}
+		x.s.hold(x.session, src.key.TopicPartition)
+		r := &read{queue: src.queue, maxBytes: bytes, wholeFirst: len(reads) == 0}
+		r.Acquisition = share.Acquisition{Member: x.Member, Left: records, Exact: x.Fetch.Exact, BatchSize: x.Fetch.BatchSize}
+		more, err := r.run()
+		r.saved = src.flush()
+		switch {
+		case len(r.Batches) > 0:
+			reads, records, bytes = append(reads, r), r.Left, bytes-len(r.records)
+		case err != nil:
+			x.result(src.key.TopicPartition).Err, answer = err, true
+		case more:
+			wake.fire()
+		}
+	}
+	x.flushAcks()
+	for _, r := range reads {
+		if r.saved.wait(ctx) != nil || x.waiting.Err() != nil {
+			r.queue.update(func(p *share.Partition) { p.Undo(x.Member, r.Batches) })
+			continue
+		}
+		res := x.result(r.queue.key.TopicPartition)
+		res.Records, res.Acquired, answer = r.records, r.Batches, true
+		r.queue.part.Sent(int64(len(r.records)))
+		x.s.metrics.countDeliveries(r.Batches)
+	}
+	return answer
+}

@@ -1,0 +1,90 @@
+package delivery
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/karstlog/karst/group/share"
+)
+
+// warnInterval is the least time between two warnings about dropped dead letters.
+const warnInterval = 10 * time.Second
+
+type metrics struct {
+	delivered, redelivered, accepted, released, rejected, renewed, expired, exhausted prometheus.Counter
+
+	lettersWritten, lettersDropped prometheus.Counter
+	stateFailures                  prometheus.Counter
+	saveSeconds                    prometheus.Histogram
+	nextWarning                    atomic.Int64
+}
+
+func newMetrics(s *Service) *metrics {
+	with := promauto.With(s.o.Registry)
+	with.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_share_sessions", Help: "Open share sessions."}, func() float64 {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return float64(len(s.sessions))
+	})
+	with.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "karst_share_locked_records", Help: "Records that members of share groups have acquired and not acknowledged.",
+	}, func() (n float64) {
+		for _, q := range s.allQueues() {
+			q.update(func(p *share.Partition) { n += float64(p.Count(share.Acquired)) })
+		}
+		return n
+	})
+	event := with.NewCounterVec(prometheus.CounterOpts{
+		Name: "karst_share_records_total", Help: "Records of share groups, by event.",
+	}, []string{"event"}).WithLabelValues
+	letters := with.NewCounterVec(prometheus.CounterOpts{
+		Name: "karst_share_dead_letters_total", Help: "Dead letters written, or dropped because their topic cannot be used.",
+	}, []string{"result"}).WithLabelValues
+	return &metrics{
+		delivered: event("delivered"), redelivered: event("redelivered"), accepted: event("accepted"), released: event("released"),
+		rejected: event("rejected"), renewed: event("renewed"), expired: event("expired"), exhausted: event("exhausted"),
+		lettersWritten: letters("written"), lettersDropped: letters("dropped"),
+		stateFailures: with.NewCounter(prometheus.CounterOpts{
+			Name: "karst_share_state_failures_total", Help: "Loads and saves of share state that timed out. They are retried.",
+		}),
+		saveSeconds: with.NewHistogram(prometheus.HistogramOpts{
+			Name: "karst_share_state_save_seconds", Help: "Time to commit the state of a share partition.",
+			Buckets: prometheus.ExponentialBuckets(0.00025, 4, 9),
+		}),
+	}
+}
+
+func (m *metrics) count(e share.Events) {
+	if e == (share.Events{}) {
+		return
+	}
+	m.accepted.Add(float64(e.Accepted))
+	m.released.Add(float64(e.Released))
+	m.rejected.Add(float64(e.Rejected))
+	m.renewed.Add(float64(e.Renewed))
+	m.expired.Add(float64(e.Expired))
+	m.exhausted.Add(float64(e.Exhausted))
+}
+
+func (m *metrics) countDeliveries(batches []share.Batch) {
+	for _, b := range batches {
+		if b.Deliveries > 1 {
+			m.redelivered.Add(float64(b.Len()))
+		} else {
+			m.delivered.Add(float64(b.Len()))
+		}
+	}
+}
+
+// dropped reports records that are archived without their dead letters.
+func (m *metrics) dropped(q *queue, batches []share.Batch, cause error) {
+	for _, b := range batches {
+		m.lettersDropped.Add(float64(b.Len()))
+	}
+	if now, next := q.s.now(), m.nextWarning.Load(); int64(now) >= next && m.nextWarning.CompareAndSwap(next, int64(now+warnInterval)) {
+		q.warn("records are archived without dead letters", cause)
+	}
+}

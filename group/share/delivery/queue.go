@@ -1,0 +1,275 @@
+package delivery
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/group/share/store"
+)
+
+const (
+	// verifyInterval is how often an idle queue with waiting fetches checks that its offsets were not reset.
+	verifyInterval = 10 * time.Second
+	// idleTimeout is how long a queue without fetches and locks stays in memory.
+	idleTimeout = time.Minute
+)
+
+// errClosed makes a client refresh its metadata and fetch again.
+var errClosed = &replica.NotLeaderError{Leader: metadata.NoBroker, Epoch: -1}
+
+// queue is a share partition under one claim of its stored state.
+type queue struct {
+	s     *Service
+	key   share.Key
+	part  *replica.Partition
+	epoch metadata.LeaderEpoch
+
+	used    atomic.Int64 // when a request last looked it up
+	closed  atomic.Bool
+	reading sync.Mutex // held while a fetch reads the log, so that two do not read the same records
+
+	mu           sync.Mutex
+	machine      *share.Partition // nil until loaded
+	failure      error            // of the last load or save; nothing is acquired meanwhile
+	working      bool             // a goroutine loads or saves
+	forwarding   bool             // a goroutine writes dead letters
+	saving, next *save            // in flight, and to follow it
+	saved        time.Duration
+	waiters      map[signal]struct{}
+}
+
+// save is one write of the state. All changes made while another is in flight share the next one.
+type save struct {
+	done chan struct{}
+	err  error
+}
+
+func finished(err error) *save {
+	w := &save{done: make(chan struct{}), err: err}
+	close(w.done)
+	return w
+}
+
+var nothingToSave = finished(nil)
+
+func (w *save) wait(ctx context.Context) error {
+	select {
+	case <-w.done:
+		return w.err
+	case <-ctx.Done():
+		return errClosed
+	}
+}
+
+// signal wakes a fetch. It has one slot.
+type signal chan struct{}
+
+func (c signal) fire() {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// watch has c fired when records become available again, and starts the load. It reports whether records can be acquired.
+func (q *queue) watch(c signal) (ready bool, failure error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed.Load() {
+		c.fire()
+		return false, nil
+	}
+	if q.waiters == nil {
+		q.waiters = map[signal]struct{}{}
+	}
+	q.waiters[c] = struct{}{}
+	if q.machine == nil && q.failure == nil {
+		q.workLocked()
+	}
+	return q.machine != nil && q.failure == nil, q.failure
+}
+
+func (q *queue) unwatch(c signal) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.waiters, c)
+}
+
+func (q *queue) wakeLocked() {
+	for c := range q.waiters {
+		c.fire()
+	}
+}
+
+// update lets f change the machine, if that is loaded. Changes are saved by the next flush.
+func (q *queue) update(f func(*share.Partition)) {
+	conf := q.s.o.Settings(q.key.Group)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	p := q.machine
+	if p == nil {
+		return
+	}
+	before, wasOpen := p.Next(0)
+	p.Config = conf
+	f(p)
+	q.s.metrics.count(p.TakeEvents())
+	if after, open := p.Next(0); open && (!wasOpen || after < before) {
+		q.wakeLocked()
+	}
+}
+
+// flush starts to save the changes so far, and returns the write that covers them.
+func (q *queue) flush() *save {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch {
+	case q.closed.Load():
+		return finished(errClosed)
+	case q.machine != nil && q.machine.Dirty():
+		if q.next == nil {
+			q.next = &save{done: make(chan struct{})}
+		}
+		q.workLocked()
+		return q.next
+	case q.saving != nil:
+		return q.saving
+	}
+	return nothingToSave
+}
+
+func (q *queue) workLocked() {
+	if !q.working {
+		q.working = q.s.tasks.Go(q.work)
+	}
+}
+
+// work loads the state if need be, and saves it for as long as flush asks for that.
+func (q *queue) work(ctx context.Context) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.machine == nil {
+		q.mu.Unlock()
+		p, err := q.load(ctx)
+		q.mu.Lock()
+		q.machine = p
+		q.outcomeLocked(err)
+		q.wakeLocked()
+	}
+	for q.next != nil {
+		w, op := q.next, share.Op{Kind: share.OpSave, Key: q.key, State: q.machine.Snapshot()}
+		q.saving, q.next = w, nil
+		q.mu.Unlock()
+		began := time.Now()
+		w.err = q.s.o.Store.Do(ctx, op)[0].Err
+		q.s.metrics.saveSeconds.Observe(time.Since(began).Seconds())
+		q.mu.Lock()
+		if w.err != nil {
+			q.machine.Touch()
+			if !errors.Is(w.err, store.ErrNotAvailable) { // the state was claimed, reset or deleted
+				w.err = errClosed
+				q.closeLocked()
+			}
+		}
+		q.outcomeLocked(w.err)
+		q.saving = nil
+		close(w.done)
+	}
+	q.working = false
+}
+
+// outcomeLocked notes how a load or save ended.
+func (q *queue) outcomeLocked(err error) {
+	switch {
+	case err == nil:
+		q.saved = q.s.now()
+		if q.failure != nil {
+			q.wakeLocked()
+		}
+		if !q.forwarding && q.machine.Count(share.Archiving) > 0 {
+			q.forwarding = q.s.tasks.Go(q.forward)
+		}
+	case errors.Is(err, store.ErrNotAvailable):
+		q.s.metrics.stateFailures.Inc()
+		if q.failure == nil {
+			q.warn("delivery pauses until the share state can be written", err)
+		}
+	}
+	q.failure = err
+}
+
+func (q *queue) warn(message string, err error) {
+	q.s.o.Logger.Warn(message, "group", q.key.Group, "topic", q.part.Topic(), "partition", q.key.Partition, "err", err)
+}
+
+func (q *queue) load(ctx context.Context) (*share.Partition, error) {
+	if _, ok := q.s.o.Set.Image().Topic(store.Topic); !ok { // a fetch alone does not create it
+		return nil, share.ErrNoState
+	}
+	ends, err := q.part.ConfirmedEnds(q.epoch)
+	if err = errors.Join(err, ends.Behind); err != nil {
+		return nil, err
+	}
+	r := q.s.o.Store.Do(ctx, share.Op{Kind: share.OpClaim, Key: q.key, State: share.State{LeaderEpoch: int32(q.epoch)}})[0]
+	if r.Err != nil {
+		return nil, r.Err
+	}
+	conf, reset := q.s.o.Settings(q.key.Group), ends.HighWatermark
+	if conf.ReadCommitted {
+		reset = ends.Stable
+	}
+	switch {
+	case r.State.Start > share.NoStart:
+	case conf.OffsetReset == "earliest":
+		reset = ends.Start
+	case conf.OffsetReset == "by_duration":
+		at, found, err := q.part.OffsetForTime(max(0, q.s.o.Wall().Add(-conf.ResetDuration).UnixMilli()), reset)
+		if err != nil {
+			return nil, err
+		}
+		if found {
+			reset = at.Offset
+		}
+	}
+	return share.NewPartition(*r.State, reset, conf), nil
+}
+
+// sweep lets time pass.
+func (q *queue) sweep() {
+	if _, err := q.part.Ends(q.epoch); err != nil {
+		q.close()
+		return
+	}
+	now := q.s.now()
+	q.update(func(p *share.Partition) { p.Expire(now) })
+	q.mu.Lock()
+	p, watched := q.machine, len(q.waiters) > 0
+	switch {
+	case q.working:
+	case p == nil: // the next fetch loads anew
+		q.closeLocked()
+	case watched && now-q.saved >= verifyInterval:
+		p.Touch()
+	case !watched && !q.forwarding && !p.Dirty() && now-time.Duration(q.used.Load()) >= idleTimeout && p.Count(share.Acquired) == 0:
+		q.closeLocked()
+	}
+	q.mu.Unlock()
+	q.flush()
+}
+
+func (q *queue) close() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.closeLocked()
+}
+
+func (q *queue) closeLocked() {
+	q.closed.Store(true)
+	q.wakeLocked()
+}

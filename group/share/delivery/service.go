@@ -1,0 +1,112 @@
+// Package delivery hands out the records of the partitions that this broker leads to the members of share groups. It holds
+// the share sessions, drives one share.Partition for each group and partition, and writes dead letters.
+//
+// Lock order: session.fetching, queue.reading, Service.mu, queue.mu.
+package delivery
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/group/share/store"
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// sweepInterval is how often locks are expired and failed loads, saves and dead letters are retried.
+const sweepInterval = 500 * time.Millisecond
+
+// Options is what a Service is built from.
+type Options struct {
+	BrokerID metadata.BrokerID
+	Set      *replica.Set
+	Store    *store.Store
+	Config   config.Share
+	Settings func(group string) *config.ShareGroup
+	Peers    wire.Caller
+	// CreateDeadLetterTopic creates a topic that accepts dead letters.
+	CreateDeadLetterTopic func(ctx context.Context, name string) error
+	Wall                  func() time.Time
+	Logger                *slog.Logger
+	Registry              prometheus.Registerer
+}
+
+// Service serves the fetches and acknowledgements of share groups.
+type Service struct {
+	o       Options
+	tasks   *tasks.Group
+	started time.Time // zero of the monotonic clock
+	metrics *metrics
+	sweeper sync.Once
+
+	mu       sync.Mutex
+	queues   map[share.Key]*queue
+	sessions map[sessionKey]*session
+}
+
+// New makes a Service.
+func New(o Options) *Service {
+	s := &Service{
+		o: o, tasks: tasks.New(), started: time.Now(), queues: map[share.Key]*queue{}, sessions: map[sessionKey]*session{},
+	}
+	s.metrics = newMetrics(s)
+	return s
+}
+
+// Run owns the service's goroutines until ctx ends.
+func (s *Service) Run(ctx context.Context) error { return s.tasks.Run(ctx) }
+
+func (s *Service) now() time.Duration { return time.Since(s.started) }
+
+// queue returns the queue of a partition that this broker leads. A new one loads in the background.
+func (s *Service) queue(key share.Key) (*queue, error) {
+	part, err := s.o.Set.ByID(key.Topic, key.Partition)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ends, err := part.Ends(-1)
+	if err != nil {
+		return nil, err
+	}
+	q := s.queues[key]
+	if q == nil || q.part != part || q.epoch != ends.Epoch || q.closed.Load() {
+		if q != nil {
+			q.close()
+		}
+		q = &queue{s: s, key: key, part: part, epoch: ends.Epoch}
+		s.queues[key] = q
+		s.sweeper.Do(func() { s.tasks.Go(s.sweep) })
+	}
+	q.used.Store(int64(s.now()))
+	return q, nil
+}
+
+func (s *Service) allQueues() []*queue {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.queues))
+}
+
+func (s *Service) sweep(ctx context.Context) {
+	for tick.Sleep(ctx.Done(), tick.Until(time.Now(), sweepInterval)) {
+		for _, q := range s.allQueues() {
+			q.sweep()
+		}
+		s.mu.Lock()
+		maps.DeleteFunc(s.queues, func(_ share.Key, q *queue) bool { return q.closed.Load() })
+		s.mu.Unlock()
+	}
+}

@@ -1,0 +1,159 @@
+package delivery
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/group/share"
+)
+
+// Errors of share sessions.
+var (
+	ErrNoSession    = errors.New("the share session does not exist")
+	ErrSessionEpoch = errors.New("the share session expects another epoch")
+	ErrSessionLimit = errors.New("the broker has group.share.max.share.sessions share sessions")
+	ErrSessionSize  = errors.New("the share session names more partitions than the cluster has")
+)
+
+// Session epochs with a meaning.
+const (
+	OpenSession  = 0
+	CloseSession = -1
+)
+
+// maxUnknown is how many partitions a session may name beyond those that exist, for topics being created or deleted.
+const maxUnknown = 1000
+
+type sessionKey struct{ group, member string }
+
+// session is a member's state at this broker. It ends with the connection that opened it.
+type session struct {
+	key sessionKey
+	// fetching is held from acquiring records until it is decided whether they are sent.
+	fetching sync.Mutex
+
+	// Guarded by Service.mu.
+	epoch      int32                  // expected next
+	partitions []share.TopicPartition // replaced, never changed in place
+	fetches    int
+	holds      map[share.TopicPartition]struct{} // where the member may have locks
+	conn       context.Context
+	unhook     func() bool
+	interrupt  context.CancelFunc // ends the wait of the last fetch
+}
+
+// enter checks and advances the session of an exchange.
+func (s *Service) enter(x *exchange) error {
+	key := sessionKey{x.Group, x.Member}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ss := s.sessions[key]
+	switch {
+	case x.Epoch == OpenSession && x.Fetch == nil:
+		return ErrSessionEpoch
+	case x.Epoch == OpenSession && ss == nil:
+		if len(s.sessions) >= s.o.Config.MaxSessions {
+			return ErrSessionLimit
+		}
+		ss = &session{key: key, holds: map[share.TopicPartition]struct{}{}, unhook: func() bool { return false }, interrupt: func() {}}
+	case ss == nil:
+		return ErrNoSession
+	case x.Epoch == CloseSession:
+		x.session = ss
+		s.removeLocked(ss)
+		return nil
+	case x.Epoch != OpenSession && x.Epoch != ss.epoch:
+		return ErrSessionEpoch
+	}
+	if x.Fetch != nil {
+		if err := s.beginFetchLocked(ss, x); err != nil {
+			return err
+		}
+	}
+	if conn := x.Conn; x.Epoch == OpenSession { // a member that opens its session again keeps its locks
+		ss.unhook()
+		ss.conn, ss.unhook = conn, context.AfterFunc(conn, func() { s.disconnected(ss, conn) })
+		s.sessions[key] = ss
+	}
+	x.session, ss.epoch = ss, x.Epoch%math.MaxInt32+1
+	return nil
+}
+
+// beginFetchLocked updates the partitions of a session. A session has one waiting fetch at most.
+func (s *Service) beginFetchLocked(ss *session, x *exchange) error {
+	partitions := ss.partitions
+	if x.Epoch == OpenSession {
+		partitions = nil
+	}
+	if len(x.Partitions)+len(x.Fetch.Forget) > 0 {
+		wanted := make(map[share.TopicPartition]bool, len(partitions))
+		for _, tp := range partitions {
+			wanted[tp] = true
+		}
+		for _, p := range x.Partitions {
+			if !wanted[p.TopicPartition] {
+				wanted[p.TopicPartition], x.added = true, append(x.added, p.TopicPartition)
+			}
+		}
+		for _, tp := range x.Fetch.Forget {
+			delete(wanted, tp)
+		}
+		if len(wanted) > max(len(partitions), s.o.Set.Image().PartitionCount()+maxUnknown) {
+			return ErrSessionSize
+		}
+		partitions = slices.DeleteFunc(slices.Concat(partitions, x.added), func(tp share.TopicPartition) bool { return !wanted[tp] })
+	}
+	ss.interrupt()
+	x.waiting, ss.interrupt = context.WithCancel(x.Conn)
+	first := ss.fetches % max(1, len(partitions)) // each partition takes its turn at the front
+	x.sources = slices.Concat(partitions[first:], partitions[:first])
+	ss.partitions = partitions
+	ss.fetches++
+	return nil
+}
+
+func (s *Service) removeLocked(ss *session) {
+	delete(s.sessions, ss.key)
+	ss.unhook()
+	ss.interrupt()
+}
+
+func (s *Service) disconnected(ss *session, conn context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.sessions[ss.key] == ss && ss.conn == conn {
+		s.removeLocked(ss)
+		s.tasks.Go(func(context.Context) { s.release(ss) })
+	}
+}
+
+// release frees the records of a removed session. It waits for a fetch in progress, which takes its own records back
+// without counting a delivery.
+func (s *Service) release(ss *session) {
+	ss.fetching.Lock()
+	defer ss.fetching.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	successor := s.sessions[ss.key]
+	for tp := range ss.holds {
+		if successor != nil {
+			if _, ok := successor.holds[tp]; ok { // locks are by member: the old ones must time out
+				continue
+			}
+		}
+		if q := s.queues[share.Key{Group: ss.key.group, TopicPartition: tp}]; q != nil {
+			q.update(func(p *share.Partition) { p.ReleaseAll(ss.key.member) })
+			q.flush()
+		}
+	}
+}
+
+// hold notes that a session is about to acquire records of a partition.
+func (s *Service) hold(ss *session, tp share.TopicPartition) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ss.holds[tp] = struct{}{}
+}

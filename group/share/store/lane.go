@@ -1,0 +1,117 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+const (
+	retryPause   = 25 * time.Millisecond
+	maxCallBytes = 1 << 20
+)
+
+// lane batches the operations for one partition of Topic. One call is in flight at a time, made by one of the callers that
+// wait. A partition that cannot commit therefore delays no other.
+type lane struct {
+	store     *Store
+	partition int32
+	turn      chan struct{} // one slot, held during a call
+
+	mu      sync.Mutex
+	waiting []*pending
+}
+
+// pending is an operation in a lane.
+type pending struct {
+	op       share.Op
+	deadline time.Time
+	result   chan Result // one slot
+}
+
+func (s *Store) lane(partition int32) *lane {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lanes[partition] == nil {
+		s.lanes[partition] = &lane{store: s, partition: partition, turn: make(chan struct{}, 1)}
+	}
+	return s.lanes[partition]
+}
+
+func (l *lane) do(ops []share.Op) []Result {
+	own, deadline := make([]*pending, len(ops)), time.Now().Add(l.store.o.Config.WriteTimeout)
+	for i, op := range ops {
+		own[i] = &pending{op: op, deadline: deadline, result: make(chan Result, 1)}
+	}
+	l.mu.Lock()
+	l.waiting = append(l.waiting, own...)
+	l.mu.Unlock()
+	results := make([]Result, 0, len(ops))
+	for len(results) < len(ops) {
+		next := own[len(results)].result
+		select {
+		case r := <-next:
+			results = append(results, r)
+		case l.turn <- struct{}{}:
+			if len(next) == 0 {
+				l.flush()
+			}
+			<-l.turn
+		}
+	}
+	return results
+}
+
+// flush makes one call for the operations that wait, of which there must be one. Those to be retried keep their places.
+func (l *lane) flush() {
+	var ops []share.Op
+	l.mu.Lock()
+	for size := 0; len(ops) < len(l.waiting) && size < maxCallBytes; {
+		op := l.waiting[len(ops)].op
+		ops, size = append(ops, op), size+recordSize(op.Key, &op.State)
+	}
+	taken := l.waiting[:len(ops)]
+	l.mu.Unlock()
+	var retry []*pending
+	for i, r := range l.call(ops) {
+		transient := errors.Is(r.Err, ErrNotAvailable) || errors.Is(r.Err, ErrNotCoordinator)
+		if transient && time.Now().Before(taken[i].deadline) && l.store.ctx.Err() == nil {
+			retry = append(retry, taken[i])
+			continue
+		}
+		if errors.Is(r.Err, ErrNotCoordinator) { // the caller did not choose the broker
+			r.Err = ErrNotAvailable
+		}
+		taken[i].result <- r
+	}
+	l.mu.Lock()
+	l.waiting = slices.Replace(l.waiting, 0, len(taken), retry...)
+	l.mu.Unlock()
+	if len(retry) > 0 {
+		tick.Sleep(l.store.ctx.Done(), retryPause)
+	}
+}
+
+func (l *lane) call(ops []share.Op) []Result {
+	s := l.store
+	_, leader, err := s.Locate(ops[0].Key.String())
+	if err != nil || leader < 0 {
+		return failed(len(ops), ErrNotAvailable)
+	}
+	if leader == s.o.BrokerID {
+		return s.apply(l.partition, ops)
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, s.o.Config.WriteTimeout)
+	defer cancel()
+	results, err := s.callPeer(ctx, leader, ops)
+	if err != nil {
+		return failed(len(ops), fmt.Errorf("%w: %v", ErrNotAvailable, err))
+	}
+	return results
+}

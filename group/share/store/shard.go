@@ -1,0 +1,210 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// maxBatchBytes bounds what a batch of Topic may decompress to.
+const maxBatchBytes = 128 << 20
+
+// shard is one partition of Topic in one leadership of this broker. Its states include what is appended and not yet
+// committed, so every result waits for the high watermark, also that of a read.
+type shard struct {
+	store *Store
+	part  *replica.Partition
+	epoch metadata.LeaderEpoch
+
+	mu     sync.Mutex                 // held while loading and appending
+	states map[share.Key]*share.State // nil until loaded
+	end    int64                      // of the log
+}
+
+// apply runs operations on a partition that this broker leads.
+func (s *Store) apply(partition int32, ops []share.Op) []Result {
+	sh, err := s.shard(partition)
+	if err != nil {
+		return failed(len(ops), ErrNotCoordinator)
+	}
+	results, end, err := sh.apply(ops)
+	if err == nil {
+		err = sh.await(end)
+	}
+	if err != nil {
+		return failed(len(ops), unavailable(err))
+	}
+	return results
+}
+
+func unavailable(err error) error {
+	if errors.As(err, new(*replica.NotLeaderError)) {
+		return ErrNotCoordinator
+	}
+	return fmt.Errorf("%w: %v", ErrNotAvailable, err)
+}
+
+// shard returns the shard of the present leadership, once all that earlier leaders appended is committed.
+func (s *Store) shard(partition int32) (*shard, error) {
+	part, err := s.o.Set.Get(Topic, partition)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ends, err := part.ConfirmedEnds(-1)
+	if err = errors.Join(err, ends.Behind, s.ctx.Err()); err != nil {
+		return nil, err
+	}
+	if sh := s.shards[partition]; sh == nil || sh.part != part || sh.epoch != ends.Epoch {
+		s.shards[partition] = &shard{store: s, part: part, epoch: ends.Epoch}
+	}
+	return s.shards[partition], nil
+}
+
+func (sh *shard) await(end int64) error {
+	ctx, cancel := context.WithTimeout(sh.store.ctx, sh.store.o.Config.WriteTimeout)
+	defer cancel()
+	return replica.WaitCommitted(ctx, sh.part, sh.epoch, end)
+}
+
+// apply returns results that hold once the log is committed up to end.
+func (sh *shard) apply(ops []share.Op) (results []Result, end int64, err error) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if sh.states == nil {
+		if err := sh.load(); err != nil {
+			sh.states = nil
+			return nil, 0, fmt.Errorf("load %s-%d: %w", Topic, sh.part.Index(), err)
+		}
+	}
+	now, im := sh.store.o.Wall().UnixMilli(), sh.store.o.Set.Image()
+	changed := map[share.Key]*share.State{}
+	for _, op := range ops {
+		old, ok := changed[op.Key]
+		if !ok {
+			old = sh.states[op.Key]
+		}
+		op.Current = op.Kind == share.OpClaim && isCurrent(im, &op)
+		next, err := op.Apply(old, now)
+		if size := recordSize(op.Key, next); next != old && size > sh.room() {
+			next, err = old, fmt.Errorf("%w: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
+		}
+		if next != old {
+			changed[op.Key] = next
+		}
+		if next != nil && op.Kind != share.OpRead && op.Kind != share.OpClaim {
+			next = new(*next)
+			next.Batches = nil
+		}
+		results = append(results, Result{State: next, Err: err})
+	}
+	records := make([]share.StateRecord, 0, len(changed))
+	for key, state := range changed {
+		records = append(records, share.StateRecord{Key: key, State: state})
+	}
+	err = sh.append(records)
+	return results, sh.end, err
+}
+
+func isCurrent(im *metadata.Image, op *share.Op) bool {
+	t, ok := im.TopicByID(op.Key.Topic)
+	i := int(op.Key.Partition)
+	return ok && i >= 0 && i < len(t.Partitions) && int32(t.Partitions[i].LeaderEpoch) <= op.LeaderEpoch
+}
+
+// recordSize is an upper bound of the bytes of a snapshot record.
+func recordSize(k share.Key, s *share.State) int {
+	size := 128 + len(k.Group)
+	if s != nil {
+		size += 20 * len(s.Batches)
+	}
+	return size
+}
+
+func (sh *shard) room() int { return sh.part.Rules().MaxBytes - batch.HeaderSize }
+
+// append writes records in as few batches as possible, and applies those that the log took.
+func (sh *shard) append(records []share.StateRecord) error {
+	now := sh.store.o.Wall()
+	for len(records) > 0 {
+		build, n := batch.NewBuilder(batch.BuilderOptions{Codec: batch.Codec(sh.store.o.Config.Codec)}), 0
+		for room := sh.room(); n < len(records); n++ {
+			r := records[n]
+			if room -= recordSize(r.Key, r.State); room < 0 && n > 0 {
+				break
+			}
+			if err := build.Append(batch.Record{Timestamp: now.UnixMilli(), Key: r.EncodeKey(), Value: r.EncodeValue()}); err != nil {
+				build.Drop()
+				return err
+			}
+		}
+		b, err := build.Build()
+		if err != nil {
+			return err
+		}
+		a, err := sh.part.AppendIn(sh.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: n})
+		if err != nil {
+			return err
+		}
+		for _, r := range records[:n] {
+			r.Replay(sh.states)
+		}
+		sh.end, records = a.Last+1, records[n:]
+	}
+	return nil
+}
+
+// load reads the log. It replaces Kafka's update records by snapshots, because compaction keeps only the last update.
+func (sh *shard) load() error {
+	ends, err := sh.part.Ends(sh.epoch)
+	if err != nil {
+		return err
+	}
+	if ends.HighWatermark < ends.End {
+		return errors.New("the end of the log is not committed yet")
+	}
+	sh.states, sh.end = map[share.Key]*share.State{}, ends.End
+	updated, damaged := map[share.Key]bool{}, 0
+	reader := batch.NewReader(maxBatchBytes)
+	defer reader.Close()
+	err = replica.Scan(sh.store.ctx, sh.part, sh.epoch, ends.Start, ends.End, sh.store.o.Config.LoadBufferBytes, func(b batch.Batch) error {
+		if b.Control() || b.RecordCount() == 0 {
+			return nil
+		}
+		if err := reader.Reset(b); err != nil {
+			return err
+		}
+		for reader.Next() {
+			r, err := share.DecodeStateRecord(reader.Record().Key, reader.Record().Value)
+			if err != nil {
+				damaged++
+				continue
+			}
+			r.Replay(sh.states)
+			if r.Update {
+				updated[r.Key] = r.State != nil
+			}
+		}
+		return reader.Err()
+	})
+	if err != nil {
+		return err
+	}
+	if damaged > 0 {
+		sh.store.o.Logger.Warn("skipped unreadable records", "topic", Topic, "partition", sh.part.Index(), "records", damaged)
+	}
+	var records []share.StateRecord
+	for key, live := range updated {
+		if live {
+			records = append(records, share.StateRecord{Key: key, State: sh.states[key]}, share.StateRecord{Key: key, Update: true})
+		}
+	}
+	return sh.append(records)
+}

@@ -1,0 +1,43 @@
+// Package tasks gives goroutines that start on demand an owner.
+package tasks
+
+import (
+	"context"
+	"sync"
+)
+
+// Group is a set of goroutines that end together.
+type Group struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	mu     sync.RWMutex // orders Go against the end of Run
+	wg     sync.WaitGroup
+}
+
+// New makes a Group.
+func New() *Group {
+	g := &Group{}
+	g.ctx, g.cancel = context.WithCancel(context.Background())
+	return g
+}
+
+// Go runs f on a new goroutine with a context that ends with Run. Once Run ends, it reports false and runs nothing.
+func (g *Group) Go(f func(context.Context)) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	if g.ctx.Err() != nil {
+		return false
+	}
+	g.wg.Go(func() { f(g.ctx) })
+	return true
+}
+
+// Run waits for ctx to end, then cancels the goroutines and waits for them.
+func (g *Group) Run(ctx context.Context) error {
+	<-ctx.Done()
+	g.mu.Lock()
+	g.cancel()
+	g.mu.Unlock()
+	g.wg.Wait()
+	return nil
+}

@@ -1,0 +1,199 @@
+package karsttest_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+// shareRig sends raw requests for one share group and partition 0 of one topic, which have the same name.
+type shareRig struct {
+	*testing.T
+	seeds []string
+	name  string
+	id    [16]byte
+	cl    *kgo.Client
+	adm   *kadm.Client
+}
+
+func shareOptions(settings ...string) (opts []karsttest.Option) {
+	for _, s := range append([]string{
+		"offsets.topic.num.partitions=3", "share.coordinator.state.topic.num.partitions=3", "group.share.min.record.lock.duration.ms=1000",
+	}, settings...) {
+		name, value, _ := strings.Cut(s, "=")
+		opts = append(opts, karsttest.Setting(name, value))
+	}
+	return opts
+}
+
+// newShareRig creates the topic and gives the group its settings.
+func newShareRig(t *testing.T, seeds []string, name string, settings ...string) *shareRig {
+	r := &shareRig{T: t, seeds: seeds, name: name}
+	r.cl = r.client()
+	r.adm = kadm.NewClient(r.cl)
+	group := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: 32, ResourceName: name}
+	for _, s := range settings {
+		name, value, _ := strings.Cut(s, "=")
+		group.Configs = append(group.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
+	}
+	req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{group}}
+	r.want(r.request(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode, 0)
+	created, err := r.adm.CreateTopic(t.Context(), 1, -1, nil, name) // a broker that knows the topic has the settings too
+	r.want(err, nil)
+	r.id = created.ID
+	return r
+}
+
+func (r *shareRig) client(opts ...kgo.Opt) *kgo.Client {
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(r.seeds...), kgo.DefaultProduceTopic(r.name), kgo.UnknownTopicRetries(-1),
+		kgo.MetadataMinAge(20*time.Millisecond), kgo.RequestRetries(3000),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))...)
+	r.want(err, nil)
+	r.Cleanup(cl.Close)
+	return cl
+}
+
+func (r *shareRig) want(got, want any) {
+	r.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		r.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+// await polls until get returns want.
+func (r *shareRig) await(want any, get func() any) {
+	r.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		if got := get(); fmt.Sprint(got) == fmt.Sprint(want) || time.Now().After(deadline) {
+			r.want(got, want)
+			return
+		}
+	}
+}
+
+func (r *shareRig) request(req kmsg.Request) kmsg.Response {
+	r.Helper()
+	resp, err := r.cl.Request(r.Context(), req)
+	r.want(err, nil)
+	return resp
+}
+
+// produce writes one record batch for each value.
+func (r *shareRig) produce(cl *kgo.Client, values ...string) {
+	for _, v := range values {
+		r.want(cl.ProduceSync(r.Context(), kgo.KeyStringRecord("key", v)).FirstErr(), nil)
+	}
+}
+
+func (r *shareRig) reset(offset int64) error {
+	resp := r.request(&kmsg.AlterShareGroupOffsetsRequest{GroupID: r.name, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+		Topic: r.name, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: offset}},
+	}}}).(*kmsg.AlterShareGroupOffsetsResponse)
+	if resp.ErrorCode != 0 {
+		return kerr.ErrorForCode(resp.ErrorCode)
+	}
+	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+}
+
+// position is the start offset and the lag.
+func (r *shareRig) position() any {
+	req := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: r.name}}}
+	g := r.request(req).(*kmsg.DescribeShareGroupOffsetsResponse).Groups[0]
+	if len(g.Topics) == 0 {
+		return kerr.ErrorForCode(g.ErrorCode)
+	}
+	return fmt.Sprintf("%d+%d", g.Topics[0].Partitions[0].StartOffset, g.Topics[0].Partitions[0].Lag)
+}
+
+func (r *shareRig) heartbeat(member string, epoch int32) *kmsg.ShareGroupHeartbeatResponse {
+	return r.request(&kmsg.ShareGroupHeartbeatRequest{
+		GroupID: r.name, MemberID: member, MemberEpoch: epoch, SubscribedTopicNames: []string{r.name},
+	}).(*kmsg.ShareGroupHeartbeatResponse)
+}
+
+// poll reads n records.
+func (r *shareRig) poll(cl *kgo.Client, n int) (records []*kgo.Record) {
+	r.Helper()
+	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+	defer cancel()
+	for len(records) < n {
+		records = append(records, cl.PollFetches(ctx).Records()...)
+		r.want(ctx.Err(), nil)
+	}
+	return records
+}
+
+// shareSession is a share session with the first seed broker.
+type shareSession struct {
+	*shareRig
+	conn   *kgo.Client
+	member string
+	epoch  int32
+}
+
+func (r *shareRig) session(member string) *shareSession {
+	return &shareSession{shareRig: r, conn: r.client(), member: member}
+}
+
+func (s *shareSession) send(req kmsg.Request) kmsg.Response {
+	s.Helper()
+	resp, err := s.conn.SeedBrokers()[0].Request(s.Context(), req)
+	s.want(err, nil)
+	s.epoch++
+	return resp
+}
+
+// fetch returns the acquired ranges as first-last#deliveries, or the error code.
+func (s *shareSession) fetch(records int32, wait time.Duration) string {
+	s.Helper()
+	resp := s.send(&kmsg.ShareFetchRequest{
+		GroupID: &s.name, MemberID: &s.member, ShareSessionEpoch: s.epoch, MaxWaitMillis: int32(wait.Milliseconds()),
+		MaxBytes: 1 << 20, MaxRecords: records, ShareAcquireMode: 1,
+		Topics: []kmsg.ShareFetchRequestTopic{{TopicID: s.id, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)}},
+	}).(*kmsg.ShareFetchResponse)
+	code, ranges := resp.ErrorCode, []string{}
+	for _, t := range resp.Topics {
+		code = t.Partitions[0].ErrorCode
+		for _, a := range t.Partitions[0].AcquiredRecords {
+			ranges = append(ranges, fmt.Sprintf("%d-%d#%d", a.FirstOffset, a.LastOffset, a.DeliveryCount))
+		}
+	}
+	return cmp.Or(strings.Join(ranges, " "), fmt.Sprint("E", code))
+}
+
+// next waits for records.
+func (s *shareSession) next(records int32) string {
+	s.Helper()
+	got := "E0"
+	s.await(true, func() any { got = s.fetch(records, time.Second); return got != "E0" })
+	return got
+}
+
+// ack acknowledges one offset for each type, and returns the error code.
+func (s *shareSession) ack(first int64, types ...kgo.AckStatus) int16 {
+	s.Helper()
+	b := kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{FirstOffset: first, LastOffset: first + int64(len(types)) - 1}
+	for _, t := range types {
+		b.AcknowledgeTypes = append(b.AcknowledgeTypes, int8(t))
+	}
+	p := kmsg.ShareAcknowledgeRequestTopicPartition{}
+	p.AcknowledgementBatches = append(p.AcknowledgementBatches, b)
+	resp := s.send(&kmsg.ShareAcknowledgeRequest{
+		GroupID: &s.name, MemberID: &s.member, ShareSessionEpoch: s.epoch, IsRenewAck: types[0] == kgo.AckRenew,
+		Topics: []kmsg.ShareAcknowledgeRequestTopic{{TopicID: s.id, Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{p}}},
+	}).(*kmsg.ShareAcknowledgeResponse)
+	if resp.ErrorCode != 0 {
+		return resp.ErrorCode
+	}
+	return resp.Topics[0].Partitions[0].ErrorCode
+}

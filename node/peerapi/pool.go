@@ -1,0 +1,65 @@
+package peerapi
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/link"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// maxIdle is how many unused connections a Pool keeps to one broker.
+const maxIdle = 64
+
+// Pool gives each call a connection of its own. It is for calls that wait for replication, which would hold up the
+// heartbeats on the shared connection. The link closes the connections when it ends.
+type Pool struct {
+	Link *link.Link // nil on a broker that runs alone
+	// Level is the cluster level of the calls. They do not go to a broker that Support shows to be below it.
+	Level   metadata.Level
+	Support func() metadata.Support
+
+	mu   sync.Mutex
+	idle map[metadata.BrokerID][]*link.Client
+}
+
+// Call implements wire.Caller.
+func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	c := p.take(to)
+	if c == nil {
+		if level := p.Support()[to]; p.Link == nil || level != metadata.UnknownLevel && level < p.Level {
+			return nil, fmt.Errorf("broker %d does not support cluster level %d", to, p.Level)
+		}
+		c = p.Link.Client(to)
+	}
+	resp, err := c.Call(ctx, req)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil && len(p.idle[to]) < maxIdle {
+		p.idle[to] = append(p.idle[to], c)
+		return resp, nil
+	}
+	_ = c.Close()
+	if err != nil { // the others have probably broken too
+		for _, other := range p.idle[to] {
+			_ = other.Close()
+		}
+		delete(p.idle, to)
+	}
+	return resp, err
+}
+
+func (p *Pool) take(to metadata.BrokerID) (c *link.Client) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.idle == nil {
+		p.idle = map[metadata.BrokerID][]*link.Client{}
+	}
+	if n := len(p.idle[to]); n > 0 {
+		c, p.idle[to] = p.idle[to][n-1], p.idle[to][:n-1]
+	}
+	return c
+}

@@ -1,0 +1,81 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/share/admin"
+	"github.com/karstlog/karst/group/share/delivery"
+	"github.com/karstlog/karst/group/share/store"
+	"github.com/karstlog/karst/node/peerapi"
+)
+
+// shareLevel is the cluster level of the calls between brokers for share groups.
+const shareLevel metadata.Level = 2
+
+// newGroups builds the group coordinator together with the parts that serve share groups.
+func newGroups(n *Node, o coordinator.Options) (*coordinator.Coordinator, *broker.Share) {
+	conf, peers := n.o.Config.Share, &peerapi.Pool{Level: shareLevel, Support: n.cluster.Support}
+	if n.member != nil {
+		peers.Link = n.member.Link()
+	}
+	states := store.New(store.Options{
+		BrokerID: n.id, Set: n.set, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log,
+		CreateTopic: func() { n.cluster.CreateLater(shareStateTopic(conf, len(n.cluster.Image().Brokers()))) },
+	})
+	o.ShareStates = states
+	groups := coordinator.New(o)
+	return groups, &broker.Share{
+		Store: states,
+		Admin: admin.New(groups, states, n.log),
+		Delivery: delivery.New(delivery.Options{
+			BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
+			Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
+			CreateDeadLetterTopic: func(ctx context.Context, name string) error { return createDeadLetterTopic(ctx, n, name) },
+		}),
+	}
+}
+
+// startShare starts the parts so that the store stops first, which fails the writes that the others wait for.
+func startShare(parts *stages, s *broker.Share) {
+	parts.start("share groups", s.Admin.Run, nil)
+	parts.start("share sessions", s.Delivery.Run, nil)
+	parts.start("share state", s.Store.Run, nil)
+}
+
+func shareStateTopic(conf config.Share, brokers int) controller.NewTopic {
+	t := controller.NewTopic{
+		Name: store.Topic, Partitions: conf.Partitions, ReplicationFactor: int16(max(1, min(int(conf.ReplicationFactor), brokers))),
+		Configs: []controller.ConfigValue{
+			{Name: "cleanup.policy", Value: new("compact")},
+			{Name: "compression.type", Value: new("producer")},
+			{Name: "segment.bytes", Value: new(fmt.Sprint(conf.SegmentBytes))},
+		},
+	}
+	if t.ReplicationFactor == conf.ReplicationFactor { // otherwise the controller sets a minimum when it adds replicas
+		minimum := fmt.Sprint(min(conf.MinISR, t.ReplicationFactor))
+		t.Configs = append(t.Configs, controller.ConfigValue{Name: "min.insync.replicas", Value: &minimum})
+	}
+	return t
+}
+
+func createDeadLetterTopic(ctx context.Context, n *Node, name string) error {
+	err := n.cluster.CreateTopics(ctx, []controller.NewTopic{{
+		Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default,
+		Configs: []controller.ConfigValue{{Name: "errors.deadletterqueue.group.enable", Value: new("true")}},
+	}}, cluster.CreateOptions{})[0].Err
+	if err != nil && !errors.As(err, new(*metadata.TopicExistsError)) {
+		return err
+	}
+	if err := n.quorum.Barrier(ctx); err != nil {
+		return err
+	}
+	return n.set.WaitApplied(ctx, n.quorum.Image().Index())
+}
