@@ -28,9 +28,8 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 		h.joinRefused(c, req, err)
 		return
 	}
-	host := "/" + c.Conn().Remote.Addr().Unmap().String() // as Java writes an address without a name
 	r := &group.Join{
-		MemberID: req.MemberID, InstanceID: text(req.InstanceID), ClientID: c.ClientID(), ClientHost: host,
+		MemberID: req.MemberID, InstanceID: text(req.InstanceID), ClientID: c.ClientID(), ClientHost: clientHost(c),
 		ProtocolType: req.ProtocolType, Session: millis(req.SessionTimeoutMillis), Rebalance: millis(req.RebalanceTimeoutMillis),
 		Fresh: fresh, TwoStep: req.Version >= 4, SkipAssignment: req.Version >= 9, Reason: text(req.Reason),
 		Protocols: make([]group.Protocol, len(req.Protocols)),

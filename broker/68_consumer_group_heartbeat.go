@@ -80,10 +80,9 @@ func (h *groupAPI) servesConsumerGroups() error {
 }
 
 func (h *groupAPI) consumerHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *consumer.Heartbeat {
-	remote := c.Conn().Remote
 	r := &consumer.Heartbeat{
 		Caller: roster.Caller{MemberID: req.MemberID, InstanceID: text(req.InstanceID), Epoch: req.MemberEpoch},
-		RackID: text(req.RackID), ClientID: c.ClientID(), ClientHost: "/" + remote.Addr().Unmap().String(), Connection: remote.String(),
+		RackID: text(req.RackID), ClientID: c.ClientID(), ClientHost: clientHost(c), Connection: c.Conn().Remote.String(),
 		RebalanceTimeout: millis(req.RebalanceTimeoutMillis), Topics: req.SubscribedTopicNames, Regex: req.SubscribedTopicRegex,
 		Assignor: req.ServerAssignor, Rights: consumer.Rights{MayDescribe: h.guard.filter(c, acl.Describe, acl.Topic)},
 	}

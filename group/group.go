@@ -61,7 +61,8 @@ type Decision struct {
 	// Producer is set when Records belong to its transaction: then the batch is that producer's, and once it is committed
 	// the shell calls ApplyTxn with each instead of Apply, and EndTxn when the transaction's marker is committed.
 	Producer *Producer
-	Job      *Job // not nil: call its Run outside the lock, then Finish
+	Job      *Job   // not nil: call its Run outside the lock, then Finish
+	Caller   Ticket // of a Membership's write: the call that caused it. Others wait for it too
 }
 
 // Reply is the answer to one call: Answer, or Err when the call as a whole is refused.

@@ -110,7 +110,7 @@ func (k *kind) finish(s *step, st *Step) {
 func (k *kind) write(s *step, f *flight, rs []Record) {
 	f.kind = true
 	k.g.write(s, f, rs...)
-	k.last = s.out.Write
+	k.last, s.out.Caller = s.out.Write, s.ticket
 }
 
 // reset discards the Membership and returns the tombstones of its records.

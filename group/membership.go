@@ -127,6 +127,9 @@ func (s *Step) Offload(work func(), then func(*Step) error) {
 // later one that the assignments are incomplete and the members must rejoin.
 func (s *Step) Downgrade(m *Metadata) { s.downgrade = m }
 
+// Rebalanced adds a finished rebalance to the group's History.
+func (s *Step) Rebalanced(r Rebalance) { s.kind.g.class.record(r) }
+
 // Job is a long computation, such as an assignment.
 type Job struct {
 	Run func()

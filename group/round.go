@@ -42,6 +42,7 @@ const (
 	CauseUnsynced  Cause = "member did not ask for its assignment in time"
 	CauseUnwritten Cause = "assignment could not be written"
 	CauseDowngrade Cause = "last member of the consumer protocol left"
+	CauseTopics    Cause = "subscriptions or topics changed"
 	maxHistory           = 16
 	maxReasonBytes       = 255
 )
@@ -209,13 +210,17 @@ func (g *Group) joined(m *member, withMembers bool) *JoinAnswer {
 // remember adds the round to the history.
 func (g *Group) remember(now Now) {
 	c := &g.class
-	if len(c.history) == maxHistory {
-		c.history = append(c.history[:0:0], c.history[1:]...)
-	}
-	c.history = append(c.history, Rebalance{
+	c.record(Rebalance{
 		Generation: c.generation, Cause: c.round.cause.kind, Member: c.round.cause.member, Reason: clip(c.round.cause.reason),
 		Started: c.round.started.Wall, Took: now.Mono - c.round.started.Mono, Members: len(c.members), Removed: c.round.removed,
 	})
+}
+
+func (c *classic) record(r Rebalance) {
+	if len(c.history) == maxHistory {
+		c.history = append(c.history[:0:0], c.history[1:]...)
+	}
+	c.history = append(c.history, r)
 }
 
 // clip cuts a reason without cutting a character.

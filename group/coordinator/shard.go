@@ -68,6 +68,7 @@ type write struct {
 	txn     *txnWrite // set for what belongs to a transaction
 	of      *entry
 	id      group.Write
+	caller  group.Ticket // see group.Decision
 	records []group.Record
 	end     int64         // after its records, once appended
 	since   time.Duration // when it was appended
@@ -207,7 +208,7 @@ func (s *shard) takeLocked(out outbox, e *entry, d group.Decision) outbox {
 		out = s.replyLocked(out, r)
 	}
 	if d.Write != 0 {
-		s.mu.queue = append(s.mu.queue, write{of: e, id: d.Write, records: d.Records})
+		s.mu.queue = append(s.mu.queue, write{of: e, id: d.Write, caller: d.Caller, records: d.Records})
 	}
 	if d.Job != nil {
 		out = append(out, outgoing{done: func(group.Answer, error) { s.work(e, d.Job) }})

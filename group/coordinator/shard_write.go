@@ -156,7 +156,13 @@ func (s *shard) refused(ws, rest []write, err error) []write {
 	s.mu.Lock()
 	if s.mu.phase == phaseActive {
 		for _, w := range ws {
-			out = s.takeLocked(out, w.of, w.of.Refused(now, w.id, err))
+			d := w.of.Refused(now, w.id, err)
+			for i, r := range d.Replies {
+				if w.caller != 0 && r.Ticket != w.caller { // they must retry, also if the error is fatal for the caller
+					d.Replies[i].Err = fmt.Errorf("%w: %w", ErrNotAvailable, err)
+				}
+			}
+			out = s.takeLocked(out, w.of, d)
 		}
 		s.planLocked()
 	}

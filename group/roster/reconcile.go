@@ -134,6 +134,7 @@ func (r *Roster[K, D]) move(s *group.Step, m *Member[K, D], p Progress, assigned
 	r.Await(s.Now, m, false)
 	r.Await(s.Now, m, p == Unrevoked)
 	r.put(s, m, r.schema.Current)
+	r.maybeEndRebalance(s)
 }
 
 // hold sets what a member holds.

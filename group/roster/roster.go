@@ -90,6 +90,7 @@ type Roster[K comparable, D any] struct {
 	emptySince int64
 	changed    time.Duration // when the group epoch last rose
 	wake       time.Duration // no deadline is earlier
+	history    history
 }
 
 // Load builds the roster of a group whose stored group epoch is epoch, or 0. A member with an unreadable record is left out,
@@ -233,6 +234,7 @@ func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, 
 	}
 	m = &Member[K, D]{ID: c.MemberID, InstanceID: c.InstanceID}
 	r.insert(s.Now, m)
+	r.history.begin(s.Now, group.CauseJoined, m.ID)
 	return m, true, nil
 }
 
@@ -259,6 +261,7 @@ func (r *Roster[K, D]) Save(s *group.Step, m *Member[K, D]) { r.put(s, m, r.sche
 func (r *Roster[K, D]) Bump(s *group.Step) {
 	r.Epoch++
 	r.changed = s.Now.Mono
+	r.history.begin(s.Now, group.CauseTopics, "")
 	r.schema.SaveGroup(s)
 }
 
@@ -286,6 +289,7 @@ func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 	if len(members) == 0 {
 		return
 	}
+	r.history.begin(s.Now, group.CauseLeft, members[0].ID)
 	for _, m := range members {
 		r.erase(s, m)
 		r.hold(m, nil, nil)
@@ -302,6 +306,7 @@ func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 		r.TargetEpoch, r.targetTime, r.emptySince = r.Epoch, s.Now.Wall, s.Now.Wall
 		r.saveTargetEpoch(s)
 		r.targetTime = 0 // the next member need not wait for the assignment interval
+		r.maybeEndRebalance(s)
 	}
 }
 
@@ -338,6 +343,10 @@ func (r *Roster[K, D]) Tick(s *group.Step) {
 	for _, m := range r.Members() {
 		if due := min(m.session, m.rebalance); due <= s.Now.Mono && len(expired) < maxExpired {
 			expired = append(expired, m)
+			r.history.begin(s.Now, group.CauseSession, m.ID)
+			if m.rebalance < m.session {
+				r.history.entry.Removed++
+			}
 		} else {
 			r.wake = min(r.wake, due)
 		}
@@ -363,7 +372,7 @@ func (r *Roster[K, D]) State() group.State {
 // Interval is the heartbeat interval for an answer. Members learn of changes only through heartbeats, so it is short while
 // the group reconciles. It stays short for one configured interval after a change, because members tend to start together.
 func (r *Roster[K, D]) Interval(now group.Now, configured time.Duration) time.Duration {
-	if r.Epoch == r.TargetEpoch && len(r.behind) == 0 && (r.changed == never || now.Mono-r.changed >= configured) {
+	if r.settled() && (r.changed == never || now.Mono-r.changed >= configured) {
 		return configured
 	}
 	const shortest, perMember, longest = 100 * time.Millisecond, 2 * time.Millisecond, time.Second

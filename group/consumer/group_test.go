@@ -1,0 +1,378 @@
+package consumer
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// start makes a rig with broker settings and a topic "a" of four partitions.
+func start(t testing.TB, settings ...string) (*rig, uuid.UUID) {
+	static := map[string]string{"group.consumer.assignment.interval.ms": "0"}
+	for _, s := range settings {
+		name, value, _ := strings.Cut(s, "=")
+		if static[name] = value; value == "" {
+			delete(static, name)
+		}
+	}
+	r := newRig(t, config.ParseGroup(config.Layers{Static: static}))
+	return r, r.grow("a", 4)
+}
+
+func (r *rig) ask(q group.Request, want error) (answer group.Answer) {
+	r.t.Helper()
+	got := errors.New("no answer")
+	r.send(q, func(a group.Answer, err error) { answer, got = a, err })
+	if r.drain(); !errors.Is(got, want) {
+		r.t.Fatalf("%T: got %v, want %v", q, got, want)
+	}
+	return answer
+}
+
+func joining(id string, topics ...string) *Heartbeat {
+	return &Heartbeat{Caller: roster.Caller{MemberID: id}, RebalanceTimeout: time.Minute, Topics: topics, Owned: roster.Partitions{}}
+}
+
+// beat sends h, and updates it as a member would that follows its assignment at once.
+func (r *rig) beat(h *Heartbeat) *HeartbeatAnswer {
+	r.t.Helper()
+	a := r.ask(r.request(h), nil).(*HeartbeatAnswer)
+	if h.Epoch = a.Epoch; a.Assignment != nil {
+		h.Owned = a.Assignment
+	}
+	return a
+}
+
+func (r *rig) settle(members ...*Heartbeat) {
+	r.t.Helper()
+	for range 4 {
+		for _, h := range members {
+			r.beat(h)
+		}
+	}
+	r.equal(r.g.State(), "Stable")
+}
+
+func (r *rig) equal(got any, want string) {
+	r.t.Helper()
+	if set, ok := got.(roster.Partitions); ok {
+		got = r.named(set)
+	}
+	if fmt.Sprint(got) != want {
+		r.t.Fatalf("got %v, want %s", got, want)
+	}
+}
+
+func (r *rig) joinClassic(id string, owned roster.Partitions) *group.Join {
+	return &group.Join{MemberID: id, ProtocolType: "consumer", Protocols: r.subscription([]string{"a"}, owned, 0), Session: time.Minute}
+}
+
+// classicGroup loads a classic group in generation 7 whose members c0, c1, ... have these assignments.
+func (r *rig) classicGroup(protocolType string, assignments ...[]byte) {
+	m := &group.Metadata{ProtocolType: protocolType, Protocol: "sticky", Generation: 7, Leader: "c0"}
+	for i, a := range assignments {
+		m.Members = append(m.Members, group.MemberRecord{
+			ID: fmt.Sprint("c", i), Session: time.Minute, Subscription: r.joinClassic("", nil).Protocols[0].Metadata, Assignment: a,
+		})
+	}
+	r.log = append(r.log, &group.MetadataRecord{Group: "g", Metadata: m})
+	r.failOver()
+}
+
+func TestFencing(t *testing.T) {
+	r, _ := start(t, "group.consumer.max.size=1")
+	m, twin := joining("m", "a"), joining("twin", "a")
+	m.InstanceID, twin.InstanceID = "i", "i"
+	r.settle(m)
+	r.ask(r.request(joining("other", "a")), group.ErrMaxSize)
+	r.ask(r.request(twin), group.ErrUnreleasedInstance)
+	m.Epoch++
+	r.ask(r.request(m), group.ErrFencedEpoch)
+	r.beat(&Heartbeat{Caller: roster.Caller{MemberID: "m", Epoch: roster.AwayEpoch}})
+	r.failOver()
+	r.equal(r.beat(twin).Assignment, "[{a [0 1 2 3]}]")
+	r.equal(twin.Epoch, "2")
+	r.ask(r.request(m), group.ErrFencedInstance)
+}
+
+func TestTimeoutsRemoveMembersAndShowInTheHistory(t *testing.T) {
+	r, _ := start(t, "group.consumer.session.timeout.ms=50000")
+	stuck, m := joining("stuck", "a"), joining("m", "a")
+	r.settle(stuck)
+	for range 2 {
+		r.equal(r.beat(m).Assignment, "[]")
+		r.ask(r.request(stuck), nil)
+		r.pass(30 * time.Second)
+	}
+	r.ask(r.request(stuck), group.ErrUnknownMember)
+	r.equal(r.beat(m).Assignment, "[{a [0 1 2 3]}]")
+	r.pass(49 * time.Second)
+	r.equal(r.g.State(), "Stable")
+	r.pass(time.Second)
+	r.equal(r.g.State(), "Empty")
+	var history []string
+	for _, h := range r.g.History() {
+		history = append(history, fmt.Sprintf("%s: %s, %v, %d removed;", h.Cause, h.Member, h.Took, h.Removed))
+	}
+	r.equal(history, "[member joined: stuck, 0s, 0 removed; member joined: m, 1m0s, 1 removed; session timed out: m, 0s, 0 removed;]")
+}
+
+func TestHeartbeatIntervalIsShortOnlyAroundChanges(t *testing.T) {
+	r, _ := start(t, "group.consumer.heartbeat.interval.ms=7000")
+	m := joining("m", "a")
+	r.equal(r.beat(m).Interval, "100ms")
+	r.pass(7 * time.Second)
+	written := len(r.log)
+	r.equal(r.beat(m).Interval, "7s")
+	r.failOver()
+	r.equal(r.beat(m).Interval, "7s")
+	r.equal(len(r.log)-written, "0")
+	r.equal(r.beat(joining("new", "a")).Interval, "100ms")
+}
+
+func TestAssignmentInterval(t *testing.T) {
+	for value, wait := range map[string]time.Duration{"": 100 * time.Millisecond, "1000": time.Second} {
+		r, _ := start(t, "group.consumer.assignment.interval.ms="+value)
+		m := joining("m2", "a")
+		r.beat(joining("m1", "a"))
+		r.pass(wait - time.Millisecond)
+		r.equal(r.beat(m).Epoch, "2")
+		r.pass(time.Millisecond)
+		r.equal(r.beat(m).Epoch, "3")
+	}
+}
+
+func TestAssignmentIsRepeatedOnANewConnection(t *testing.T) {
+	r, _ := start(t)
+	r.beat(joining("m", "a"))
+	h := &Heartbeat{Caller: roster.Caller{MemberID: "m", Epoch: 2}, RebalanceTimeout: -1}
+	r.equal(r.beat(h).Assignment == nil, "true")
+	h.Connection = "new"
+	r.equal(r.beat(h).Assignment, "[{a [0 1 2 3]}]")
+}
+
+func TestMembersVoteForTheAssignor(t *testing.T) {
+	r, _ := start(t, "group.consumer.assignors=range,uniform")
+	r.grow("p", 1)
+	r.grow("q", 1)
+	m1, m2 := joining("m1", "p", "q"), joining("m2", "p", "q")
+	r.settle(m1, m2)
+	r.equal(m2.Owned, "[]")
+	m1.Assignor = new("uniform")
+	r.settle(m1, m2)
+	r.equal(m2.Owned, "[{q [0]}]")
+}
+
+func TestTopicChangesReachMembersAcrossAFailover(t *testing.T) {
+	r, a := start(t)
+	m := joining("m", "a")
+	r.settle(m)
+	r.apply(metadata.DeleteTopic{ID: a})
+	r.grow("a", 2)
+	r.failOver()
+	r.settle(m)
+	r.equal(m.Owned, "[{a [0 1]}]")
+}
+
+func TestRacksOfMembersAndReplicasMeet(t *testing.T) {
+	r, _ := start(t)
+	east, west := joining("e", "r"), joining("w", "r")
+	east.RackID, west.RackID = "east", "west"
+	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Rack: "east", Incarnation: uuid.UUID{2}}})
+	r.apply(metadata.CreateTopic{ID: uuid.UUID{9}, Name: "r", Partitions: [][]metadata.BrokerID{{1}, {2}, {1}, {2}}})
+	r.settle(east, west)
+	r.equal(east.Owned, "[{r [1 3]}]")
+}
+
+func TestRegexMatchesWhatEachMemberMayDescribe(t *testing.T) {
+	r, _ := start(t)
+	r.grow("ab", 2)
+	r.grow("xab", 1)
+	admin, guest, hidden := joining("admin"), joining("guest"), "ab"
+	admin.Regex, guest.Regex = new("a|a."), new("a|a.")
+	guest.Rights = Rights{Holder: "guest", MayDescribe: func(name string) bool { return name != hidden }}
+	r.settle(guest)
+	r.equal(r.g.Subscriptions(), "[a]")
+	for range 2 {
+		r.settle(admin, guest)
+		r.equal(guest.Owned, "[{a [0 1 2]}]")
+		r.equal(admin.Owned, "[{a [3]} {ab [0 1]}]")
+		r.failOver()
+	}
+	r.settle(admin, guest)
+	hidden = "a"
+	r.grow("ac", 2)
+	r.pass(time.Second)
+	r.settle(admin, guest)
+	r.equal(guest.Owned, "[{ab [0 1]} {ac [0 1]}]")
+}
+
+func TestUpgradeWithAPartitionAssignedTwice(t *testing.T) {
+	r, a := start(t)
+	r.classicGroup("consumer", r.assignment(roster.Partitions{a: {0, 1, 2}}), r.assignment(roster.Partitions{a: {2, 3}}))
+	m := joining("m", "a")
+	r.beat(m)
+	r.failOver()
+	r.ask(r.joinClassic("c0", roster.Partitions{a: {0, 1}}), nil)
+	r.equal(r.beat(m).Assignment, "[]") // c1 still reads partition 2
+	r.ask(&group.Heartbeat{MemberID: "c1", Generation: 7}, group.ErrRebalanceInProgress)
+	r.ask(r.joinClassic("c1", roster.Partitions{a: {3}}), nil)
+	r.equal(r.beat(m).Assignment, "[{a [2]}]")
+}
+
+func TestUpgradeInTheMiddleOfACooperativeRebalance(t *testing.T) {
+	r, a := start(t)
+	j := r.ask(r.joinClassic("", roster.Partitions{a: {0, 1, 2, 3}}), nil).(*group.JoinAnswer)
+	kept := roster.Partitions{a: {0, 1}}
+	assignments := []group.Assignment{{MemberID: j.MemberID, Data: r.assignment(kept)}}
+	r.ask(&group.Sync{MemberID: j.MemberID, Generation: j.Generation, Assignments: assignments}, nil)
+	m := joining("m", "a")
+	r.equal(r.beat(m).Assignment, "[]")
+	r.ask(r.joinClassic(j.MemberID, kept), nil)
+	r.equal(r.beat(m).Assignment, "[{a [2 3]}]")
+}
+
+func TestRefusedUpgradeLeavesTheClassicGroupAlone(t *testing.T) {
+	withUserData := []byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 42}
+	for _, c := range []struct {
+		setting, protocolType string
+		assignment            []byte
+		want                  error
+	}{
+		{"", "connect", nil, group.ErrNotFound},
+		{"", "consumer", []byte{1, 2, 3}, group.ErrNotFound},
+		{"", "consumer", withUserData, group.ErrNotFound},
+		{"group.consumer.migration.policy=downgrade", "consumer", nil, group.ErrNotFound},
+		{"group.consumer.max.size=1", "consumer", nil, group.ErrMaxSize},
+	} {
+		r, _ := start(t, c.setting)
+		r.classicGroup(c.protocolType, c.assignment)
+		r.ask(r.request(joining("m", "a")), c.want)
+		r.ask(&group.Heartbeat{MemberID: "c0", Generation: 7}, nil)
+		r.equal(fmt.Sprint(r.g.Type(), len(r.log)), "classic 1")
+	}
+}
+
+func TestMigrationPolicy(t *testing.T) {
+	for policy, want := range map[string]string{
+		"disabled": "consumer Empty", "upgrade": "consumer Assigning", "downgrade": "classic PreparingRebalance",
+	} {
+		r, _ := start(t, "group.consumer.migration.policy="+policy)
+		m := joining("m", "a")
+		r.settle(m)
+		r.ask(r.joinClassic("c", nil), map[string]error{"disabled": group.ErrInconsistentProtocol}[policy])
+		m.Epoch = roster.LeaveEpoch
+		r.beat(m)
+		r.failOver()
+		r.equal(fmt.Sprint(r.g.Type(), r.g.State()), want)
+	}
+}
+
+func TestClassicRecordOverAConsumerGroupWins(t *testing.T) {
+	r, _ := start(t)
+	r.settle(joining("imported", "a"))
+	r.classicGroup("consumer", nil)
+	r.equal(r.g.Type(), "classic")
+	r.beat(joining("m", "a"))
+	r.failOver()
+	r.equal(r.g.Members(), "2")
+}
+
+func TestOffsetsExpire(t *testing.T) {
+	r, _ := start(t)
+	m := joining("m", "a")
+	r.settle(m)
+	offsets := []group.CommitOffset{{Topic: "a"}, {Topic: "unsubscribed"}}
+	r.ask(&group.Commit{MemberID: "m", Generation: m.Epoch, KnowsEpochs: true, Retention: -1, Offsets: offsets}, nil)
+	after := func(d time.Duration) string {
+		r.now.Wall += d.Milliseconds()
+		r.take(r.g.Expire(r.now))
+		r.drain()
+		r.failOver()
+		return fmt.Sprint(r.g.State(), len(r.g.Offsets()), r.g.Vacant())
+	}
+	r.equal(after(r.conf.Retention), "Stable 1 false")
+	m.Epoch = roster.LeaveEpoch
+	r.beat(m)
+	r.equal(after(r.conf.Retention-time.Second), "Empty 1 false")
+	r.equal(after(time.Second), "Dead 0 true")
+}
+
+func largeGroup(t testing.TB) (r *rig, members []*Heartbeat) {
+	r, _ = start(t, "group.consumer.assignment.interval.ms=")
+	r.grow("a", 10_000-4)
+	for i := range 1000 {
+		members = append(members, joining(fmt.Sprint("m", i), "a"))
+		r.beat(members[i])
+	}
+	r.pass(time.Second)
+	r.settle(members...)
+	return r, members
+}
+
+func TestLargeGroupIsAssignedOncePerChange(t *testing.T) {
+	r, members := largeGroup(t)
+	r.equal(r.finished, "2")
+	r.pass(time.Second)
+	written, newcomer := len(r.log), joining("new", "a")
+	r.send(r.request(newcomer), func(group.Answer, error) {})
+	for _, m := range members {
+		r.send(r.request(m), func(group.Answer, error) {})
+	}
+	r.equal(len(r.jobs), "1")
+	r.drain()
+	r.settle(append(members, newcomer)...)
+	targets := 0
+	for _, record := range r.log[written:] {
+		if record.(*group.KindRecord).Type == typeTarget {
+			targets++
+		}
+	}
+	r.equal(fmt.Sprint(r.finished, targets), "3 10") // nine members give one partition each
+}
+
+func BenchmarkHeartbeatInALargeGroup(b *testing.B) {
+	r, members := largeGroup(b)
+	q := r.request(&Heartbeat{Caller: members[0].Caller, RebalanceTimeout: -1})
+	for b.Loop() {
+		r.g.Decide(r.now, 1, q)
+	}
+}
+
+// FuzzStoredGroup replaces one record of a mixed group, and sends the same bytes as a classic subscription.
+func FuzzStoredGroup(f *testing.F) {
+	build := func(t testing.TB) *rig {
+		r, _ := start(t)
+		m := joining("m")
+		m.Regex = new("a")
+		r.beat(m)
+		r.ask(r.joinClassic("c", nil), nil)
+		r.beat(m)
+		return r
+	}
+	r := build(f)
+	for i, record := range r.log {
+		f.Add(uint(i), group.AppendValue(nil, record))
+	}
+	f.Add(uint(0), r.joinClassic("", nil).Protocols[0].Metadata)
+	f.Fuzz(func(t *testing.T, i uint, value []byte) {
+		r := build(t)
+		r.log = append(r.log, &group.KindRecord{Group: "g", Key: r.log[i%uint(len(r.log))].(*group.KindRecord).Key, Value: value})
+		r.failOver()
+		join := r.joinClassic("d", nil)
+		join.Protocols[0].Metadata = value
+		r.send(join, func(group.Answer, error) {})
+		r.drain()
+		r.beat(joining("new", "a"))
+		r.pass(1000 * time.Hour)
+		r.equal(r.g.State(), "Empty")
+	})
+}

@@ -1,0 +1,198 @@
+package consumer
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+var errUnavailable = errors.New("coordinator is not available")
+
+// rig plays the coordinator's shell for one group. The test decides when jobs end and when writes are appended and committed.
+type rig struct {
+	t        testing.TB
+	im       *metadata.Image
+	settings config.GroupConfig
+	conf     group.Config
+	now      group.Now
+	g        *group.Group
+
+	log           []group.Record // committed
+	queue, flight []group.Decision
+	jobs          []*group.Job
+	waiting       map[group.Ticket]func(group.Answer, error)
+	tickets       group.Ticket
+	finished      int // jobs
+}
+
+func newRig(t testing.TB, settings config.GroupConfig) *rig {
+	r := &rig{t: t, im: metadata.Empty(), settings: settings, conf: group.DefaultConfig(), now: group.Now{Wall: 1e12}}
+	r.waiting = map[group.Ticket]func(group.Answer, error){}
+	cluster := Cluster{Image: func() *metadata.Image { return r.im }, Config: func(string) *config.GroupConfig { return &r.settings }}
+	r.conf.InitialDelay, r.conf.MinSession, r.conf.Kinds = 0, 0, map[group.Type]group.Loader{group.Consumer: cluster.Load}
+	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
+	r.g = r.load()
+	return r
+}
+
+func (r *rig) apply(c metadata.Command) {
+	im, _, err := r.im.Apply(r.im.Index()+1, c)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.im = im
+}
+
+// grow adds partitions to a topic, and creates it first.
+func (r *rig) grow(name string, n int) uuid.UUID {
+	replicas := slices.Repeat([][]metadata.BrokerID{{1}}, n)
+	if t, ok := r.im.Topic(name); ok {
+		r.apply(metadata.CreatePartitions{ID: t.ID, Count: int32(len(t.Partitions)), New: replicas})
+		return t.ID
+	}
+	var id uuid.UUID
+	binary.BigEndian.PutUint64(id[:], r.im.Index())
+	r.apply(metadata.CreateTopic{ID: id, Name: name, Partitions: replicas})
+	return id
+}
+
+func (r *rig) load() *group.Group {
+	g := group.New("g", &r.conf)
+	for _, record := range r.log {
+		g.Apply(record)
+	}
+	g.Resume(r.now)
+	return g
+}
+
+func (r *rig) failOver() {
+	old := r.g
+	r.g, r.queue, r.flight, r.jobs = r.load(), nil, nil, nil
+	r.take(group.Decision{Replies: old.Close(errUnavailable)})
+	if len(r.waiting) > 0 {
+		r.t.Fatalf("%d calls were never answered", len(r.waiting))
+	}
+}
+
+func (r *rig) send(q group.Request, done func(group.Answer, error)) {
+	r.tickets++
+	r.waiting[r.tickets] = done
+	r.take(r.g.Decide(r.now, r.tickets, q))
+}
+
+func (r *rig) take(d group.Decision) {
+	if d.Write != 0 {
+		r.queue = append(r.queue, d)
+	}
+	if d.Job != nil {
+		r.jobs = append(r.jobs, d.Job)
+	}
+	for _, reply := range d.Replies {
+		done := r.waiting[reply.Ticket]
+		if done == nil {
+			r.t.Fatalf("call %d was answered twice", reply.Ticket)
+		}
+		delete(r.waiting, reply.Ticket)
+		done(reply.Answer, reply.Err)
+	}
+}
+
+func shift[T any](list *[]T) T {
+	first := (*list)[0]
+	*list = (*list)[1:]
+	return first
+}
+
+func (r *rig) finishJob() {
+	j := shift(&r.jobs)
+	j.Run()
+	r.finished++
+	r.take(r.g.Finish(r.now, j))
+}
+
+func (r *rig) refuseWrite() {
+	r.take(r.g.Refused(r.now, shift(&r.queue).Write, errUnavailable))
+	r.queue = slices.DeleteFunc(r.queue, func(d group.Decision) bool { return !r.g.Writing(d.Write) })
+}
+
+func (r *rig) commitWrite() {
+	d := shift(&r.flight)
+	r.log = append(r.log, d.Records...)
+	for _, record := range d.Records {
+		r.g.Apply(record)
+	}
+	r.take(r.g.Committed(r.now, d.Write))
+}
+
+func (r *rig) drain() {
+	for len(r.jobs) > 0 {
+		r.finishJob()
+	}
+	for r.flight, r.queue = append(r.flight, r.queue...), nil; len(r.flight) > 0; {
+		r.commitWrite()
+	}
+}
+
+func (r *rig) pass(d time.Duration) {
+	r.now.Mono += d
+	r.now.Wall += d.Milliseconds()
+	if due, ok := r.g.NextDeadline(); ok && due <= r.now.Mono {
+		r.take(r.g.Tick(r.now))
+	}
+}
+
+func (r *rig) request(h *Heartbeat) group.Request {
+	if h.Rights.MayDescribe == nil {
+		h.Rights.MayDescribe = func(string) bool { return true }
+	}
+	q, err := h.Request(&r.settings.Consumer)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return q
+}
+
+// The classic formats come from franz-go here, so that the tests do not read them with the code that writes them.
+
+func (r *rig) subscription(topics []string, owned roster.Partitions, generation int32) []group.Protocol {
+	m := kmsg.ConsumerMemberMetadata{Version: 3, Topics: topics, Generation: generation, UserData: []byte{byte(r.im.Index())}}
+	for _, t := range r.named(owned) {
+		m.OwnedPartitions = append(m.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition(t))
+	}
+	return []group.Protocol{{Name: "sticky", Metadata: m.AppendTo(nil)}}
+}
+
+func (r *rig) named(set roster.Partitions) (out []kmsg.ConsumerMemberAssignmentTopic) {
+	for _, id := range roster.TopicIDs(set) {
+		t, _ := r.im.TopicByID(id)
+		out = append(out, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Name, Partitions: set[id]})
+	}
+	return out
+}
+
+func (r *rig) assignment(set roster.Partitions) []byte {
+	return (&kmsg.ConsumerMemberAssignment{Topics: r.named(set)}).AppendTo(nil)
+}
+
+func (r *rig) assigned(a *group.SyncAnswer) roster.Partitions {
+	var in kmsg.ConsumerMemberAssignment
+	if err := in.ReadFrom(a.Assignment); err != nil && len(a.Assignment) > 0 {
+		r.t.Fatal(err)
+	}
+	set := roster.Partitions{}
+	for _, topic := range in.Topics {
+		t, _ := r.im.Topic(topic.Topic)
+		set.Add(t.ID, topic.Partitions...)
+	}
+	return set
+}

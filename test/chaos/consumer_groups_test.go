@@ -1,0 +1,279 @@
+package chaos
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+const fleetGroup = "fleet"
+
+// fleet is the members of one group under load. It fails the test if a partition has two owners, a record is skipped, or a
+// record is read again after its commit was answered.
+type fleet struct {
+	t       *testing.T
+	c       *proc.Cluster
+	l       *load
+	client  *kgo.Client
+	members []*fleetMember
+
+	mu         sync.Mutex
+	partitions []fleetPartition
+	repeated   int
+}
+
+type fleetPartition struct {
+	owner     *fleetMember
+	next      int64 // all records below were read
+	committed int64
+	lastRead  time.Time
+	pause     time.Duration // the longest time between two reads
+	revoked   bool
+}
+
+type fleetMember struct{ stop func() }
+
+func newFleet(t *testing.T, members int, consumerProtocol bool) *fleet {
+	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0",
+		"group.consumer.min.heartbeat.interval.ms=500", "group.consumer.heartbeat.interval.ms=500")
+	c.Start()
+	c.AwaitHealth()
+	f := &fleet{t: t, c: c, l: newLoad(t, c.Bootstrap(), int32(2*members)), partitions: make([]fleetPartition, 2*members)}
+	f.l.createTopic(3)
+	f.client = f.l.client()
+	f.l.start(loadOptions{Producers: 1, Pace: 2 * time.Millisecond})
+	t.Cleanup(func() {
+		f.l.end()
+		for _, m := range f.members {
+			m.stop()
+		}
+		f.client.Close()
+	})
+	began := time.Now()
+	for range members {
+		f.join(consumerProtocol)
+	}
+	f.settle()
+	t.Logf("%d members settled in %v", members, time.Since(began).Round(time.Millisecond))
+	return f
+}
+
+func (f *fleet) join(consumerProtocol bool) {
+	m := &fleetMember{}
+	hand := func(to *fleetMember) func(context.Context, *kgo.Client, map[string][]int32) {
+		return func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			for _, i := range partitions[topic] {
+				if p := &f.partitions[i]; p.owner == nil || p.owner == m {
+					p.owner, p.revoked = to, p.revoked || to == nil
+				} else if to != nil {
+					f.t.Errorf("partition %d has two owners", i)
+				}
+			}
+		}
+	}
+	opts := []kgo.Opt{
+		kgo.ConsumerGroup(fleetGroup), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.HeartbeatInterval(100 * time.Millisecond), kgo.FetchMaxWait(200 * time.Millisecond),
+		kgo.OnPartitionsAssigned(hand(m)), kgo.OnPartitionsRevoked(hand(nil)), kgo.OnPartitionsLost(hand(nil)),
+	}
+	if consumerProtocol {
+		opts = append(opts, kgo.ServerSideBalancer())
+	}
+	cl := f.l.client(opts...)
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer cl.CloseAllowingRebalance()
+		for ctx.Err() == nil {
+			f.process(m, cl, cl.PollFetches(ctx).Records())
+			cl.AllowRebalance()
+		}
+	})
+	m.stop = func() {
+		cancel()
+		wg.Wait()
+	}
+	f.members = append(f.members, m)
+}
+
+func (f *fleet) leave() {
+	f.members[0].stop()
+	f.members = f.members[1:]
+}
+
+func (f *fleet) process(m *fleetMember, cl *kgo.Client, records []*kgo.Record) {
+	f.mu.Lock()
+	for _, r := range records {
+		p := &f.partitions[r.Partition]
+		if p.owner != m || r.Offset > p.next || r.Offset < p.committed {
+			f.t.Errorf("partition %d: offset %d read (by its owner: %v) after reads up to %d and a commit of %d",
+				r.Partition, r.Offset, p.owner == m, p.next, p.committed)
+		}
+		if r.Offset < p.next {
+			f.repeated++
+		}
+		p.next, p.pause, p.lastRead = max(p.next, r.Offset+1), max(p.pause, time.Since(p.lastRead)), time.Now()
+	}
+	f.mu.Unlock()
+	if len(records) == 0 || cl.CommitRecords(f.t.Context(), records...) != nil {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, r := range records {
+		f.partitions[r.Partition].committed = max(f.partitions[r.Partition].committed, r.Offset+1)
+	}
+}
+
+func (f *fleet) snapshot() []fleetPartition {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.partitions)
+}
+
+func (f *fleet) await(what string, ok func() bool) {
+	f.t.Helper()
+	for deadline := time.Now().Add(3 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			f.t.Fatalf("timed out waiting for %s: %+v", what, f.snapshot())
+		}
+	}
+}
+
+// settle waits until the partitions are spread evenly and each has a new commit.
+func (f *fleet) settle() {
+	f.t.Helper()
+	before := f.snapshot()
+	f.await("an even assignment with progress", func() bool {
+		owned, share := map[*fleetMember]int{}, len(before)/len(f.members)
+		for i, p := range f.snapshot() {
+			if owned[p.owner]++; p.owner == nil || p.committed <= before[i].committed {
+				return false
+			}
+		}
+		return !slices.ContainsFunc(f.members, func(m *fleetMember) bool { return owned[m] < share || owned[m] > share+1 })
+	})
+}
+
+func (f *fleet) awaitType(want string) {
+	f.t.Helper()
+	f.await("a stable "+want+" group", func() bool {
+		resp, err := kmsg.NewPtrListGroupsRequest().RequestWith(f.t.Context(), f.client)
+		return err == nil && len(resp.Groups) == 1 && resp.Groups[0].GroupType == want && resp.Groups[0].GroupState == "Stable"
+	})
+}
+
+// finish stops the producer and waits until every record is read.
+func (f *fleet) finish() {
+	f.l.end()
+	var total int64
+	f.await("the last records", func() bool {
+		ends, err := kadm.NewClient(f.client).ListEndOffsets(f.t.Context(), topic)
+		total = 0
+		for i, p := range f.snapshot() {
+			if total += p.next; err != nil || ends[topic][int32(i)].Offset != p.next {
+				return false
+			}
+		}
+		return true
+	})
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.t.Logf("%d records read, %d of them again after a failed commit", total, f.repeated)
+}
+
+// Each fault hits the coordinator, which also leads partitions, while one member replaces another.
+func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
+	f := newFleet(t, 4, true)
+	adm := kadm.NewClient(f.client)
+	for round := range max(*rounds, 3) {
+		b := f.c.Broker(coordinatorOf(t, t.Context(), adm, fleetGroup))
+		f.leave()
+		f.join(true)
+		switch round % 3 {
+		case 0:
+			b.Kill()
+			f.settle()
+			b.Start()
+		case 1:
+			b.Signal(syscall.SIGSTOP)
+			time.Sleep(3 * time.Second) // the length of the fault: enough to lose its leaderships
+			b.Signal(syscall.SIGCONT)
+		case 2:
+			for _, b := range f.c.Brokers {
+				b.Stop()
+				b.Start()
+				f.c.AwaitHealth()
+			}
+		}
+		answered := f.snapshot()[0].committed
+		if at, err := committedOf(t.Context(), adm, fleetGroup); err != nil || at < answered {
+			t.Errorf("round %d: the offset is %d (%v) after a commit of %d", round, at, err, answered)
+		}
+		f.c.AwaitHealth()
+		f.settle()
+	}
+	f.awaitType("consumer")
+	f.finish()
+}
+
+func TestGroupOfTwentyChangesItsProtocolUnderLoad(t *testing.T) {
+	const members, batch = 20, 5
+	f := newFleet(t, members, false)
+	for _, protocol := range []string{"consumer", "classic"} {
+		for i := range members {
+			f.leave()
+			f.join(protocol == "consumer")
+			if (i+1)%batch == 0 {
+				f.settle()
+			}
+		}
+		f.awaitType(protocol)
+	}
+	f.finish()
+}
+
+// The pauses are reported, not judged. Each partition gets a record every 80 ms.
+func TestJoinAndLeaveDoNotStopOtherPartitions(t *testing.T) {
+	f := newFleet(t, 20, true)
+	for _, step := range []struct {
+		name  string
+		do    func()
+		moves int
+	}{{"at rest", func() {}, 0}, {"one joins", func() { f.join(true) }, 1}, {"one leaves", f.leave, 2}} {
+		f.awaitType("consumer")
+		f.mu.Lock()
+		for i := range f.partitions {
+			f.partitions[i].pause, f.partitions[i].revoked, f.partitions[i].lastRead = 0, false, time.Now()
+		}
+		f.mu.Unlock()
+		step.do()
+		for range 3 {
+			f.settle()
+		}
+		moved, pause := 0, time.Duration(0)
+		for _, p := range f.snapshot() {
+			if p.revoked {
+				moved++
+			} else {
+				pause = max(pause, p.pause)
+			}
+		}
+		t.Logf("%s: %d partitions moved; longest pause of the others %v", step.name, moved, pause.Round(time.Millisecond))
+		if moved > step.moves {
+			t.Errorf("%s: %d moves would have been enough", step.name, step.moves)
+		}
+	}
+	f.finish()
+}
