@@ -12,9 +12,6 @@ import (
 type API struct {
 	Key, Min, Max int16
 
-	// Allow is authorisation that does not depend on the body; an error closes the connection. Nil: the handler asks.
-	Allow func(*Call) error
-
 	// Serve runs on the connection's reading goroutine. When it returns the request is ordered; it is answered by
 	// Reply, ReplyParts, ReplyProduce, ReplyFetch, NoReply or Fail, then or later. A Serve that waits holds up only the
 	// requests behind it: earlier answers have been written before it is called, unless burst is set.

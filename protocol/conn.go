@@ -170,22 +170,11 @@ func (c *conn) dispatch(f frame) error {
 		}
 	}
 	c.replies.add(call)
-	if err := c.allowed(call); err != nil {
-		call.Fail(err)
-	} else {
-		c.handle(call)
-	}
+	c.handle(call)
 	if err := c.served(call); err != nil || c.sasl == nil {
 		return err
 	}
 	return c.sasl.advance()
-}
-
-func (c *conn) allowed(call *Call) error {
-	if call.api.Allow == nil {
-		return nil
-	}
-	return call.api.Allow(call)
 }
 
 // served starts the second goroutine when there is something for it.

@@ -20,6 +20,9 @@ const (
 // minReauthInterval separates two re-authentications of a connection, as in Kafka.
 const minReauthInterval = time.Second
 
+// closeLinger is how long a client has to close its connection after a failed login.
+const closeLinger = time.Second
+
 // Errors of SASLHandshake and SASLAuthenticate, besides *LoginError.
 var (
 	ErrNoSASL        = errors.New("SASL is not enabled on this listener")
@@ -72,6 +75,9 @@ func (s *saslSession) advance() error {
 		}
 	}
 	if s.closing {
+		// kafka-python discards a response that arrives together with the end of the stream, so the client closes first.
+		s.conn.nc.SetReadDeadline(time.Now().Add(closeLinger))
+		_ = s.conn.frames.need(1) // writes the response before it waits
 		return errLogin
 	}
 	// The right to exceed a budget passes from buffer to buffer, so it must end before the budget changes.

@@ -73,15 +73,6 @@ func TestAddressInUseIsAnError(t *testing.T) {
 	}
 }
 
-func TestAllowRefusesBeforeTheBodyIsRead(t *testing.T) {
-	route := metadataRoute()
-	route.Allow = func(*Call) error { return errors.New("not you") }
-	_, addr := serve(t, ServerOptions{APIs: []API{route}})
-	c := dial(t, addr)
-	c.send(request(1, metadata()))
-	c.closed()
-}
-
 func TestMetricsCount(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	p := newParked()

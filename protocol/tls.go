@@ -58,7 +58,8 @@ func (c *conn) startTLS(security *Security) error {
 	who := *c.identity.Load()
 	who.Principal, who.Mechanism = "", "SSL"
 	if err != nil {
-		if !s.received || c.ctx.Err() != nil { // a port probe, or the server ended the connection
+		// A peer that leaves without an alert is a port probe or a client that exits.
+		if errors.Is(err, io.EOF) || endLabel(err) == "broken" || c.ctx.Err() != nil {
 			return err
 		}
 		if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && header.Conn != nil {

@@ -14,10 +14,12 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/karstlog/karst/node/login"
 	"github.com/karstlog/karst/security/certs/certstest"
@@ -80,6 +82,31 @@ func TestPlainLogin(t *testing.T) {
 		p = b.dial(listener)
 		b.expect("handshake v0, wrong password", p.loginWith(0, p.exchange, password("alice", "x")), errClosed)
 	}
+}
+
+func TestStoredUsersAndTheirTokens(t *testing.T) {
+	b := start(t, "delegation.token.secret.key=canary")
+	adm := kadm.NewClient(b.client("PLAINTEXT"))
+	user := kadm.UpsertSCRAM{User: "alice", Password: "canary", Mechanism: kadm.ScramSha512, Iterations: 4096}
+	b.expect("create", certstest.Must(adm.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{user})).Error(), nil)
+	auth, p := scram.Auth{User: "alice", Pass: "canary"}, b.dial("SASL_SSL")
+	b.expect("PLAIN", b.dial("SASL_SSL").login(alice), nil)
+	b.expect("other hash", b.dial("SASL_SSL").login(auth.AsSha256Mechanism()), refused)
+	b.expect("SCRAM after handshake v0", p.loginWith(0, p.exchange, auth.AsSha512Mechanism()), nil)
+
+	create := &kmsg.CreateDelegationTokenRequest{Version: 1, MaxLifetimeMillis: 3_600_000}
+	token := certstest.Must(create.RequestWith(t.Context(), p))
+	auth, p = scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}, b.dial("SASL_SSL")
+	if err := p.login(auth.AsSha256Mechanism()); err != nil || p.lifetime <= 0 || p.lifetime > 3_600_000 {
+		t.Fatalf("%v, lifetime %d", err, p.lifetime)
+	}
+	b.logged(`"allowed":true,"principal":"User:alice".*"detail":"delegation token"`)
+	second := certstest.Must(create.RequestWith(t.Context(), p))
+	b.expect("a token asks for a token", kerr.ErrorForCode(second.ErrorCode), kerr.DelegationTokenRequestNotAllowed)
+
+	deleted := certstest.Must(adm.AlterUserSCRAMs(t.Context(), []kadm.DeleteSCRAM{{User: "alice", Mechanism: user.Mechanism}}, nil))
+	b.expect("delete", deleted.Error(), nil)
+	b.expect("deleted user", b.dial("SASL_SSL").login(alice), refused)
 }
 
 func TestJAASFile(t *testing.T) {
