@@ -13,8 +13,6 @@ import (
 // SaslAuthenticate, key 36, versions 0-2: v1 session lifetime (KIP-368) · v2 flexible.
 // Package protocol keeps the state of the login.
 
-var errNoSASL = protocol.ErrNoSASL
-
 type saslAPI struct{}
 
 func (saslAPI) apis() []protocol.API {

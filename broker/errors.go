@@ -374,7 +374,6 @@ var errorTable = []errorRow{
 	value("errInvalidRequest", errInvalidRequest, codeInvalidRequest, codeInvalidRequest),
 	value("errTimedOut", errTimedOut, codeRequestTimedOut, codeRequestTimedOut),
 	value("errNoIDs", errNoIDs, codeLoading, codeLoading),
-	value("errNoSASL", errNoSASL, codeIllegalSASLState, codeIllegalSASLState),
 	value("errInternalTopic", errInternalTopic, codeInvalidTopic, codeInvalidTopic),
 	value("errInternalInTxn", errInternalInTxn, codeTopicNotAuthorized, codeTopicNotAuthorized),
 	value("errCompacted", errCompacted, codePolicyViolation, codePolicyViolation),

@@ -130,7 +130,7 @@ func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 		ls.byName[name] = l
 		err := ls.configure(l, effective.Logins[name])
 		if err != nil && !reflect.DeepEqual(effective.Logins[name], settings) {
-			err = fmt.Errorf("%w; it has settings that were changed at run time: to correct them, start with another listener in its place", err)
+			err = fmt.Errorf("%w; its settings were changed at run time: to correct them, start with another listener instead", err)
 		}
 		if err != nil {
 			return nil, errors.Join(err, ls.Close())

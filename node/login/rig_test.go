@@ -53,7 +53,8 @@ type broker struct {
 func load(sets ...string) (*settings.Loaded, error) {
 	return settings.Load(settings.Options{Sets: append([]string{
 		"listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0", "karst.http.addr=",
-		"ssl.keystore.key=" + server.KeyPEM, "ssl.keystore.certificate.chain=" + server.CertPEM, "ssl.truststore.certificates=" + ca.CertPEM,
+		"ssl.keystore.key=" + server.KeyPEM, "ssl.keystore.certificate.chain=" + server.CertPEM,
+		"ssl.truststore.certificates=" + ca.CertPEM,
 		"connection.failed.authentication.delay.ms=0",
 	}, sets...)})
 }

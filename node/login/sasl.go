@@ -79,7 +79,8 @@ func keySetOptions(o config.OAuth) (sasl.KeySetOptions, error) {
 	k := sasl.KeySetOptions{Refresh: o.Refresh, Backoff: o.Backoff, MaxBackoff: o.MaxBackoff}
 	switch u, err := url.Parse(o.KeySetURL); {
 	case o.KeySetURL == "":
-		return k, errors.New("OAUTHBEARER needs the issuer's key set; for tests with unsigned tokens write karst.sasl.oauthbearer.unsecured=true")
+		return k, errors.New("OAUTHBEARER needs the issuer's key set;" +
+			" for tests with unsigned tokens write karst.sasl.oauthbearer.unsecured=true")
 	case err == nil && u.Scheme == "file" && u.Host == "" && u.Path+u.Opaque != "":
 		k.File = u.Path + u.Opaque
 	case err != nil || u.Scheme != "https" || u.User != nil:
@@ -195,7 +196,8 @@ func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaa
 		ls.refreshes.Go(func() { keys.Run(ls.ctx) })
 	}
 	return &sasl.Bearer{
-		Verify: l.keys.Verify, Now: time.Now, ClockSkew: o.ClockSkew, SubjectClaim: o.SubjectClaim, Issuer: o.Issuer, Audiences: o.Audiences,
+		Verify: l.keys.Verify, Now: time.Now, ClockSkew: o.ClockSkew, SubjectClaim: o.SubjectClaim,
+		Issuer: o.Issuer, Audiences: o.Audiences,
 	}, nil
 }
 

@@ -152,7 +152,8 @@ func TestListenerSecurityChangesAtRunTime(t *testing.T) {
 	b.expect("after a bad change", b.dial("SASL_SSL").login(alice), nil)
 	b.alter("sasl_ssl", "ssl.keystore.password=canary1", "ssl.key.password=canary1", "ssl.truststore.password=canary2")
 	b.until("the PKCS12 store", b.serves("SASL_SSL", next))
-	b.alter("sasl_ssl", "ssl.keystore.location="+certstest.File(t, server.CertPEM), "karst.ssl.key.location="+certstest.File(t, server.KeyPEM))
+	b.alter("sasl_ssl", "ssl.keystore.location="+certstest.File(t, server.CertPEM),
+		"karst.ssl.key.location="+certstest.File(t, server.KeyPEM))
 	b.until("the separate key", b.serves("SASL_SSL", server))
 
 	b.alter("sasl_ssl", "sasl.enabled.mechanisms=PLAIN", "plain.sasl.jaas.config="+plainModule+`user_carol="canary";`)

@@ -8,13 +8,15 @@ func TestSecurityVariablesOfTheImages(t *testing.T) {
 	runCases(t, []loadCase{
 		{
 			name: "underscores in listener and mechanism", file: "listener.name.sasl_ssl.ssl.client.auth=none",
-			env: secure + "KAFKA_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH=required KAFKA_LISTENER_NAME_SASL_SSL_SCRAM_SHA_256_CONNECTIONS_MAX_REAUTH_MS=5",
+			env: secure + "KAFKA_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH=required" +
+				" KAFKA_LISTENER_NAME_SASL_SSL_SCRAM_SHA_256_CONNECTIONS_MAX_REAUTH_MS=5",
 			want: "listener.name.sasl_ssl.ssl.client.auth=required listener.name.sasl_ssl.scram-sha-256.connections.max.reauth.ms=5" +
 				" sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256,PLAIN",
 			warned: []string{"every CA that the system trusts"},
 		},
 		{
-			name: "capitals and a typo", env: secure, file: "listener.name.SASL_SSL.ssl.client.auth=required\nlistener.name.sasl.ssl.client.auth=none",
+			name: "capitals and a typo", env: secure,
+			file: "listener.name.SASL_SSL.ssl.client.auth=required\nlistener.name.sasl.ssl.client.auth=none",
 			want: "listener.name.sasl_ssl.ssl.client.auth=required", warned: []string{"listener.name.sasl.ssl.client.auth: has no effect"},
 		},
 		{name: "JAAS file", env: secure + "KAFKA_OPTS=-Djava.security.auth.login.config=/jaas", want: "karst.sasl.jaas.file=/jaas"},
@@ -24,7 +26,10 @@ func TestSecurityVariablesOfTheImages(t *testing.T) {
 			want: "ssl.keystore.location=/etc/kafka/secrets/k.jks ssl.key.password=[hidden] !sasl.enabled.mechanisms",
 		},
 		{name: "missing credentials", env: secure + "KAFKA_SSL_KEY_CREDENTIALS=none", refused: []string{"KAFKA_SSL_KEY_CREDENTIALS"}},
-		{name: "unused without TLS", env: "KAFKA_SSL_KEY_CREDENTIALS=none KAFKA_OPTS=-Djava.security.auth.login.config=/j", want: "!karst.sasl.jaas.file"},
+		{
+			name: "unused without TLS", env: "KAFKA_SSL_KEY_CREDENTIALS=none KAFKA_OPTS=-Djava.security.auth.login.config=/j",
+			want: "!karst.sasl.jaas.file",
+		},
 		{
 			name: "Bitnami PEM", env: bitnami + "KAFKA_TLS_TYPE=PEM", dirs: "/bitnami/kafka/config/certs/kafka.keystore.pem",
 			want: "karst.ssl.key.location=/bitnami/kafka/config/certs/kafka.keystore.key ssl.client.auth=required",
@@ -38,7 +43,8 @@ func TestSecurityVariablesOfTheImages(t *testing.T) {
 			name: "Strimzi's secrets from files",
 			file: "listeners=TLS-9093://:9093\nlistener.security.protocol.map=TLS-9093:SSL\nconfig.providers=s\n" +
 				"listener.name.tls-9093.ssl.keystore.key=${s:key}\nlistener.name.tls-9093.ssl.keystore.certificate.chain=${s:crt}",
-			env:  "KARST_LISTENER_NAME_TLS___9093_SSL_KEYSTORE_KEY_FILE=/run/id KARST_LISTENER_NAME_TLS_9093_SSL_KEYSTORE_CERTIFICATE_CHAIN_FILE=/run/id",
+			env: "KARST_LISTENER_NAME_TLS___9093_SSL_KEYSTORE_KEY_FILE=/run/id" +
+				" KARST_LISTENER_NAME_TLS_9093_SSL_KEYSTORE_CERTIFICATE_CHAIN_FILE=/run/id",
 			want: "listener.name.tls-9093.karst.ssl.key.location=/run/id listener.name.tls-9093.ssl.keystore.location=/run/id",
 		},
 	})

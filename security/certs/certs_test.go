@@ -122,7 +122,8 @@ func TestBadRenewalKeepsTheOldCertificate(t *testing.T) {
 
 // The expected values are those of Java 17 and Apache Kafka 4.4.
 func TestPrincipalsAreKafkas(t *testing.T) {
-	const want = `CN=a\=b,1.2.840.113549.1.9.1=#160b6140622e6578616d706c65,2.5.4.5=#13023432,OU=\ x\ +UID=u7,O=Müller\, \"A\" \<\#1\>\;,C=DE,DC=shop`
+	const want = `CN=a\=b,1.2.840.113549.1.9.1=#160b6140622e6578616d706c65,2.5.4.5=#13023432,` +
+		`OU=\ x\ +UID=u7,O=Müller\, \"A\" \<\#1\>\;,C=DE,DC=shop`
 	if got, err := subjectText(fixtureCert().RawSubject); got != want {
 		t.Errorf("%s, %v", got, err)
 	}

@@ -39,7 +39,8 @@ func (s *store) set(user, password string, m scram.Mechanism) {
 }
 
 func newAccounts() (*Accounts, *store) {
-	s := &store{users: map[string]scram.Credential{}, token: Token{Owner: "User:owner", Password: "mac", Expires: time.Now().Add(time.Hour)}}
+	s := &store{users: map[string]scram.Credential{}}
+	s.token = Token{Owner: "User:owner", Password: "mac", Expires: time.Now().Add(time.Hour)}
 	s.set("user", "pencil", scram.SHA256)
 	return NewAccounts(s, "cluster", time.Now), s
 }
@@ -90,7 +91,8 @@ func converse(t *testing.T, a *Accounts, m client.Mechanism) (string, protocol.S
 func TestSCRAMDoesNotRevealUsers(t *testing.T) {
 	a, s := newAccounts()
 	s.set("a,=2C", "pw", scram.SHA512)
-	if _, got := converse(t, a, clientscram.Auth{User: "a,=2C", Pass: "pw"}.AsSha512Mechanism()); !got.Done || got.Principal != "User:a,=2C" {
+	_, got := converse(t, a, clientscram.Auth{User: "a,=2C", Pass: "pw"}.AsSha512Mechanism())
+	if !got.Done || got.Principal != "User:a,=2C" {
 		t.Errorf("%+v", got)
 	}
 	nobody := clientscram.Auth{User: "nobody", Pass: "x"}.AsSha256Mechanism()
@@ -108,7 +110,8 @@ func TestDelegationTokenLogin(t *testing.T) {
 		s.arrives = time.Now().Add(300 * time.Millisecond)
 		token := clientscram.Auth{User: "id", Pass: "mac", IsToken: true}
 		for _, m := range []client.Mechanism{token.AsSha256Mechanism(), token.AsSha512Mechanism()} {
-			if _, got := converse(t, a, m); !got.Done || !got.ViaToken || got.Principal != "User:owner" || !got.Expires.Equal(s.token.Expires) {
+			_, got := converse(t, a, m)
+			if !got.Done || !got.ViaToken || got.Principal != "User:owner" || !got.Expires.Equal(s.token.Expires) {
 				t.Errorf("%+v", got)
 			}
 		}
