@@ -97,6 +97,8 @@ func (e *examples) startCluster() {
 		e.cluster.Stop()
 	}
 	e.cluster = karsttest.StartCluster(e.T, 3, quickGroups(karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"),
+		karsttest.Setting("share.coordinator.state.topic.replication.factor", "2"),
 		karsttest.Setting("default.replication.factor", "1"), karsttest.Setting("offsets.topic.replication.factor", "2"))...)
 	e.witness, e.stale = newWitness(e.T, e.cluster.Bootstrap()[0]), true
 }
@@ -121,6 +123,8 @@ func (e *examples) arrange(line string) (undo func()) {
 		e.says("topic delete load --yes", 0)
 	case has(`bench produce load`):
 		e.says("topic create load --if-not-exists", 0)
+	case has(`share-group`):
+		e.says("share-group reset jobs --to end --topic orders --allow-new-topics --yes", 0)
 	case has(`group wait.*--lag|check lag`):
 		e.says("group reset billing --to end --yes", 0)
 	case has(`-g billing|console-consumer.*--group`):

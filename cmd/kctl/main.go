@@ -59,6 +59,7 @@ func commands(s *ui.Session) []*cli.Command {
 		records.ProduceCommand(s),
 		records.ConsumeCommand(s),
 		groupcmd.Command(s),
+		groupcmd.ShareCommand(s),
 		txncmd.Command(s),
 		partitioncmd.Command(s),
 		configcmd.Command(s),

@@ -1,6 +1,7 @@
 package groupcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +60,7 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
 		return nil, err
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, ctx, closeClient, err := open(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -147,14 +148,14 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	if len(only) == 0 {
 		return nil, exit.Usagef("missing --topic; `kctl group delete` deletes all of a group")
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, ctx, closeClient, err := open(s, c)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
 	group := c.Args().First()
 	have, err := CommittedOffsets(ctx, l, group)
-	if err != nil {
+	if err := cmp.Or(err, CheckWholeTopics(ctx, l, group, only)); err != nil {
 		return nil, err
 	}
 	set := kadm.TopicsSet{}
@@ -184,7 +185,7 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	}
 	ctx, cancel := l.WithTimeout(c) // the time to answer the question does not count
 	defer cancel()
-	resp, err := l.Admin.DeleteOffsets(ctx, group, set)
+	resp, err := DeleteOffsets(ctx, l, group, set)
 	if err != nil {
 		return nil, exit.About("group "+group, err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 func groupDetailColumns() []output.Column[ConsumerGroup] {
@@ -24,7 +25,16 @@ func groupDetailColumns() []output.Column[ConsumerGroup] {
 			"next record to read), member_id, client_id and host of who has it", Value: func(g ConsumerGroup) any { return output.NotNil(g.Partitions) }},
 		output.Column[ConsumerGroup]{Key: "rebalances", Doc: "the last rebalances, oldest first: generation, cause, member_id, reason (the client's, KIP-800), started_ms, took_ms, members, removed; empty when the " +
 			"coordinator does not tell", Value: func(g ConsumerGroup) any { return output.NotNil(g.rebalances) }},
-		output.Column[ConsumerGroup]{Key: "member_details", Doc: "each member: member_id, instance_id, client_id, host, assignment (partitions by topic)", Value: func(g ConsumerGroup) any { return output.NotNil(g.Members) }},
+		output.Column[ConsumerGroup]{
+			Key: "member_details", Value: func(g ConsumerGroup) any { return output.NotNil(g.Members) },
+			Doc: "each member: member_id, instance_id, client_id, host, assignment and target_assignment (partitions by topic), protocol, epoch, " +
+				"streams (process_id, topology_epoch, tasks, target_tasks)",
+		},
+		output.Column[ConsumerGroup]{Key: "epoch", Doc: "the group epoch; null if classic", Value: func(g ConsumerGroup) any { return g.Epoch }},
+		output.Column[ConsumerGroup]{
+			Key: "topology", Doc: "source_topics, internal_topics and missing_topics of a streams group, else null",
+			Value: func(g ConsumerGroup) any { return g.Topology },
+		},
 	)
 }
 
@@ -104,6 +114,9 @@ func (g *ConsumerGroup) summary() string {
 	if t := g.TimeLag(); t != nil {
 		parts = append(parts, "time lag "+output.SecondsOrNothing(t))
 	}
+	if t := g.Topology; t != nil && len(t.Missing) > 0 {
+		parts = append(parts, "missing topics "+strings.Join(t.Missing, ","))
+	}
 	return strings.Join(parts, "  ")
 }
 
@@ -137,7 +150,7 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
 		return err
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, ctx, closeClient, err := open(s, c)
 	if err != nil {
 		return err
 	}
@@ -190,7 +203,13 @@ func (g *ConsumerGroup) print(s *ui.Session, p *output.Printer, members, rates b
 		return nil
 	}
 	fmt.Fprintln(s.Out)
-	return output.PrintRows(p, memberColumns(), g.Members)
+	columns := memberColumns()
+	if g.kind == Streams {
+		columns = append(columns,
+			output.Column[GroupMember]{Key: "active", Value: func(m GroupMember) any { return PartitionsText(m.Thread.Tasks.Active) }},
+			output.Column[GroupMember]{Key: "standby", Value: func(m GroupMember) any { return PartitionsText(m.Thread.Tasks.Standby) }})
+	}
+	return output.PrintRows(p, columns, g.Members)
 }
 
 func groupWatchCommand(s *ui.Session) *cli.Command {
@@ -238,6 +257,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	for n := 1; ; n++ {
 		ctx, cancel := l.WithTimeout(c)
 		groups, err := FullGroups(ctx, l, c.Args().Slice())
+		err = cmp.Or(err, checkTypes(ctx, l, c))
 		cancel()
 		if err != nil {
 			return err
@@ -251,10 +271,8 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 			return nil
 		}
 		before, at = g, now
-		select {
-		case <-c.Context.Done():
+		if !tick.Sleep(c.Context.Done(), every) {
 			return c.Context.Err()
-		case <-time.After(every):
 		}
 	}
 }
@@ -322,7 +340,7 @@ func groupWait(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, ctx, closeClient, err := open(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -338,12 +356,11 @@ func groupWait(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
 				return groups, nil
 			}
 		}
-		select {
-		case <-c.Context.Done():
-			return nil, c.Context.Err()
-		case <-ctx.Done():
-			return nil, &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("group %s %s after %s", c.Args().First(), lacks, l.Timeout), Advice: "raise --timeout, or look with `kctl group describe`"}
-		case <-time.After(200 * time.Millisecond):
+		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+			return nil, cmp.Or[error](c.Context.Err(), &exit.Error{
+				Status: exit.Timeout, Text: fmt.Sprintf("group %s %s after %s", c.Args().First(), lacks, l.Timeout),
+				Advice: "raise --timeout, or look with `kctl group describe`",
+			})
 		}
 	}
 }

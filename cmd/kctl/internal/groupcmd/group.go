@@ -2,7 +2,6 @@
 package groupcmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -25,7 +24,7 @@ import (
 func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "group",
-		Usage: "list, describe, watch and wait for consumer groups; move, save and delete their offsets",
+		Usage: "list, describe, watch and wait for groups of every type; move, save and delete their offsets",
 		Subcommands: []*cli.Command{
 			groupListCommand(s),
 			groupDescribeCommand(s),
@@ -44,11 +43,14 @@ func Command(s *ui.Session) *cli.Command {
 // ConsumerGroup is a group as its coordinator shows it.
 type ConsumerGroup struct {
 	ID           string
-	kind         string // classic, consumer, share; "" when the broker is too old to tell
+	kind         string // one of Types; "" when the broker is too old to tell
 	State        string
 	protocolType string
 	Assignor     string
 	Coordinator  int32
+	Epoch        *int32 // nil in a classic group, as is TargetEpoch
+	TargetEpoch  *int32
+	Topology     *Topology // of a streams group
 	Members      []GroupMember
 	Partitions   []GroupPartition
 	rebalances   []private.Rebalance
@@ -61,7 +63,11 @@ type GroupMember struct {
 	Instance *string                `json:"instance_id"`
 	Client   string                 `json:"client_id"`
 	Host     string                 `json:"host"`
-	Topics   map[string][]int       `json:"assignment"`
+	Topics   Partitions             `json:"assignment"`
+	Protocol string                 `json:"protocol"` // one of Types
+	Epoch    *int32                 `json:"epoch"`
+	Target   Partitions             `json:"target_assignment"` // in a group of the consumer protocol
+	Thread   *Thread                `json:"streams"`
 	Assigned []admin.TopicPartition `json:"-"`
 	group    string
 }
@@ -112,8 +118,8 @@ func (g *ConsumerGroup) TimeLag() *float64 {
 func groupColumns() []output.Column[ConsumerGroup] {
 	return []output.Column[ConsumerGroup]{
 		{Key: "group", Doc: "the group", Value: func(g ConsumerGroup) any { return g.ID }},
-		{Key: "type", Doc: "classic, consumer (KIP-848) or share; null when the broker is too old to tell", Value: func(g ConsumerGroup) any { return output.TextOrNull(g.kind) }},
-		{Key: "state", Doc: "Empty, PreparingRebalance, CompletingRebalance, Stable, Dead, and others of newer groups", Value: func(g ConsumerGroup) any { return g.State }},
+		{Key: "type", Doc: "classic, consumer (KIP-848), share or streams; null when the broker is too old to tell", Value: func(g ConsumerGroup) any { return output.TextOrNull(g.kind) }},
+		{Key: "state", Doc: "Empty, PreparingRebalance, CompletingRebalance, Stable, Dead, Assigning, Reconciling, NotReady", Value: func(g ConsumerGroup) any { return g.State }},
 		{Key: "members", Right: true, Doc: "number of members", Value: func(g ConsumerGroup) any { return len(g.Members) }},
 		{Key: "topics", Right: true, Doc: "topics with an offset or an assignment", Value: func(g ConsumerGroup) any { return g.topics }},
 		{Key: "lag", Right: true, Doc: "records to read in all partitions; one without an offset counts from its log start; null when no partition can be measured", Value: func(g ConsumerGroup) any { return g.Lag() }, Text: func(g ConsumerGroup) string { return countOrNothing(g.Lag()) }},
@@ -142,14 +148,14 @@ func groupListCommand(s *ui.Session) *cli.Command {
 			"kctl group list --type consumer -o json"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringSliceFlag{Name: "state", Usage: "only groups in `STATE`: Empty, Stable, ...; repeatable"},
-			&cli.StringSliceFlag{Name: "type", Usage: "only groups of `TYPE`: classic, consumer, share; repeatable"},
+			&cli.StringSliceFlag{Name: "type", Usage: "only groups of `TYPE`: classic, consumer, share, streams; repeatable"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, groupColumns(), groupList),
 	}
 }
 
 func groupList(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, ctx, closeClient, err := open(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +166,7 @@ func groupList(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
 		return nil, err
 	}
 	groups = slices.DeleteFunc(groups, func(g ConsumerGroup) bool {
-		return !IsOneOf(g.State, c.StringSlice("state")) || !IsOneOf(g.kind, c.StringSlice("type"))
+		return !IsOneOf(g.State, c.StringSlice("state")) || !IsOneOf(g.kind, c.StringSlice("type")) || onlyShare(c) && g.kind != Share
 	})
 	err = fillPartitions(ctx, l, groups)
 	warnOfUnmeasured(s, groups)
@@ -169,39 +175,6 @@ func groupList(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
 
 func IsOneOf(word string, wanted []string) bool {
 	return len(wanted) == 0 || slices.ContainsFunc(wanted, func(w string) bool { return strings.EqualFold(w, word) })
-}
-
-// DescribeGroups finds the named groups, or all, with their members, sorted. A name that no broker knows is an error.
-func DescribeGroups(ctx context.Context, l *admin.Client, names []string) ([]ConsumerGroup, error) {
-	listed, err := ListGroups(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	var out []ConsumerGroup
-	var classic, modern []string
-	for _, g := range listed.Sorted() {
-		if len(names) > 0 && !slices.Contains(names, g.Group) {
-			continue
-		}
-		out = append(out, ConsumerGroup{
-			ID: g.Group, kind: strings.ToLower(g.GroupType), State: g.State, protocolType: g.ProtocolType, Coordinator: g.Coordinator,
-		})
-		switch strings.ToLower(g.GroupType) {
-		case "consumer":
-			modern = append(modern, g.Group)
-		case "", "classic":
-			classic = append(classic, g.Group)
-		}
-	}
-	for _, n := range names {
-		if !slices.ContainsFunc(out, func(g ConsumerGroup) bool { return g.ID == n }) {
-			return nil, missingGroup(n)
-		}
-	}
-	if err := describeClassic(ctx, l, out, classic); err != nil {
-		return nil, err
-	}
-	return out, describeModern(ctx, l, out, modern)
 }
 
 // ListGroups asks every broker. It waits for a coordinator that is taking over, and for a lost broker to leave the metadata.
@@ -217,87 +190,12 @@ func missingGroup(name string) error {
 	return &exit.Error{Text: "group " + name, Err: kerr.GroupIDNotFound, Advice: "`kctl group list` shows what exists"}
 }
 
-func describeClassic(ctx context.Context, l *admin.Client, groups []ConsumerGroup, names []string) error {
-	if len(names) == 0 {
-		return nil
-	}
-	described, err := l.Admin.DescribeGroups(ctx, names...)
-	if err != nil {
-		return err
-	}
-	for i := range groups {
-		d, ok := described[groups[i].ID]
-		if !ok || !slices.Contains(names, groups[i].ID) {
-			continue
-		}
-		if d.Err != nil {
-			return exit.About("group "+d.Group, d.Err)
-		}
-		g := &groups[i]
-		g.State, g.protocolType, g.Assignor = d.State, cmp.Or(d.ProtocolType, g.protocolType), d.Protocol
-		for _, m := range d.Members {
-			member := GroupMember{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/"), group: g.ID}
-			if a, ok := m.Assigned.AsConsumer(); ok {
-				for _, t := range a.Topics {
-					member.add(t.Topic, t.Partitions...)
-				}
-			}
-			g.Members = append(g.Members, member.sorted())
-		}
-	}
-	return nil
-}
-
-func describeModern(ctx context.Context, l *admin.Client, groups []ConsumerGroup, names []string) error {
-	if len(names) == 0 {
-		return nil
-	}
-	described, err := l.Admin.DescribeConsumerGroups(ctx, names...)
-	if err != nil {
-		return err
-	}
-	for i := range groups {
-		d, ok := described[groups[i].ID]
-		if !ok || !slices.Contains(names, groups[i].ID) {
-			continue
-		}
-		if d.Err != nil {
-			return exit.About("group "+d.Group, d.Err)
-		}
-		g := &groups[i]
-		g.State, g.protocolType, g.Assignor = d.State, cmp.Or(g.protocolType, "consumer"), d.AssignorName
-		for _, m := range d.Members {
-			member := GroupMember{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/"), group: g.ID}
-			for _, t := range m.Assignment.Sorted() {
-				member.add(t.Topic, t.Partitions...)
-			}
-			g.Members = append(g.Members, member.sorted())
-		}
-	}
-	return nil
-}
-
-func (m *GroupMember) add(topic string, partitions ...int32) {
-	for _, p := range partitions {
-		m.Assigned = append(m.Assigned, admin.TopicPartition{Topic: topic, Partition: p})
-	}
-}
-
-func (m GroupMember) sorted() GroupMember {
-	slices.SortFunc(m.Assigned, admin.TopicPartition.Compare)
-	m.Topics = map[string][]int{}
-	for _, tp := range m.Assigned {
-		m.Topics[tp.Topic] = append(m.Topics[tp.Topic], int(tp.Partition))
-	}
-	return m
-}
-
 // PartitionsText is "orders:0,1 payments:0".
-func (m GroupMember) PartitionsText() string {
+func PartitionsText(topics Partitions) string {
 	var parts []string
-	for _, t := range slices.Sorted(maps.Keys(m.Topics)) {
+	for _, t := range slices.Sorted(maps.Keys(topics)) {
 		var numbers []string
-		for _, p := range m.Topics[t] {
+		for _, p := range topics[t] {
 			numbers = append(numbers, fmt.Sprint(p))
 		}
 		parts = append(parts, t+":"+strings.Join(numbers, ","))
@@ -313,7 +211,12 @@ func memberColumns() []output.Column[GroupMember] {
 		{Key: "client_id", Head: "CLIENT", Doc: "client.id", Value: func(m GroupMember) any { return m.Client }},
 		{Key: "host", Doc: "where it connects from", Value: func(m GroupMember) any { return m.Host }},
 		{Key: "partitions", Right: true, Doc: "number of partitions it has", Value: func(m GroupMember) any { return len(m.Assigned) }},
-		{Key: "assignment", Doc: "its partitions, by topic", Value: func(m GroupMember) any { return m.Topics }, Text: GroupMember.PartitionsText},
+		{
+			Key: "assignment", Doc: "its partitions, by topic",
+			Value: func(m GroupMember) any { return m.Topics }, Text: func(m GroupMember) string { return PartitionsText(m.Topics) },
+		},
+		{Key: "protocol", Wide: true, Doc: "classic, consumer, share or streams", Value: func(m GroupMember) any { return m.Protocol }},
+		{Key: "epoch", Wide: true, Right: true, Doc: "its epoch; null in a classic group", Value: func(m GroupMember) any { return m.Epoch }},
 	}
 }
 
@@ -330,7 +233,7 @@ func groupMembersCommand(s *ui.Session) *cli.Command {
 			if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
 				return nil, err
 			}
-			l, ctx, closeClient, err := admin.Open(s, c)
+			l, ctx, closeClient, err := open(s, c)
 			if err != nil {
 				return nil, err
 			}

@@ -17,7 +17,9 @@ import (
 func fillHistory(ctx context.Context, l *admin.Client, groups []ConsumerGroup) {
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
-		byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
+		if g.kind != Share {
+			byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
+		}
 	}
 	for id, names := range byCoordinator {
 		a, err := private.DescribeGroups.Call(ctx, l.Kafka.Broker(int(id)), private.GroupsRequest{Groups: names})

@@ -42,26 +42,11 @@ func (p GroupPartition) place() admin.TopicPartition {
 // asked after the offsets, so that a lag is never negative; an offset beyond the end (the log was cut, or the topic made
 // anew) is no lag.
 func fillPartitions(ctx context.Context, l *admin.Client, groups []ConsumerGroup) error {
-	var names []string
-	for _, g := range groups {
-		if g.kind != "share" {
-			names = append(names, g.ID)
-		}
+	if err := fillOffsets(ctx, l, groups); err != nil {
+		return err
 	}
-	if len(names) == 0 {
-		return nil
-	}
-	fetched := l.Admin.FetchManyOffsets(ctx, names...)
 	topics := map[string]bool{}
 	for i := range groups {
-		f, ok := fetched[groups[i].ID]
-		if !ok {
-			continue
-		}
-		if err := cmp.Or(f.Err, fetchError(f.Fetched)); err != nil {
-			return exit.About("group "+groups[i].ID, err)
-		}
-		groups[i].Partitions = partitionsOf(&groups[i], f.Fetched)
 		mine := map[string]bool{}
 		for _, p := range groups[i].Partitions {
 			topics[p.Topic], mine[p.Topic] = true, true
@@ -94,7 +79,29 @@ func fillPartitions(ctx context.Context, l *admin.Client, groups []ConsumerGroup
 	return nil
 }
 
-// partitionsOf joins offsets and assignments.
+func fillOffsets(ctx context.Context, l *admin.Client, groups []ConsumerGroup) (err error) {
+	var names []string
+	for _, g := range groups {
+		if g.kind != Share {
+			names = append(names, g.ID)
+		}
+	}
+	fetched := l.Admin.FetchManyOffsets(ctx, names...)
+	for i := range groups {
+		g := &groups[i]
+		if f := fetched[g.ID]; g.kind != Share {
+			g.Partitions, err = partitionsOf(g, f.Fetched), cmp.Or(f.Err, fetchError(f.Fetched))
+		} else {
+			g.Partitions, err = sharePartitions(ctx, l, g)
+		}
+		if err != nil {
+			return exit.About("group "+g.ID, err)
+		}
+	}
+	return nil
+}
+
+// partitionsOf joins offsets and assignments. A partition of a share group has no single member, and so shows none.
 func partitionsOf(g *ConsumerGroup, fetched kadm.OffsetResponses) []GroupPartition {
 	rows := map[admin.TopicPartition]*GroupPartition{}
 	fetched.Each(func(o kadm.OffsetResponse) {
@@ -109,7 +116,9 @@ func partitionsOf(g *ConsumerGroup, fetched kadm.OffsetResponses) []GroupPartiti
 			if rows[tp] == nil {
 				rows[tp] = &GroupPartition{Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: -1}
 			}
-			rows[tp].Member, rows[tp].Client, rows[tp].Host = &m.ID, &m.Client, &m.Host
+			if g.kind != Share {
+				rows[tp].Member, rows[tp].Client, rows[tp].Host = &m.ID, &m.Client, &m.Host
+			}
 		}
 	}
 	var out []GroupPartition
@@ -143,7 +152,7 @@ func (p *GroupPartition) measure(logs map[admin.TopicPartition]admin.PartitionLo
 		return
 	}
 	p.Start, p.End = &g.Start, &g.End
-	p.Lag = new(max(0, g.End-p.next().offset))
+	p.Lag = cmp.Or(p.Lag, new(max(0, g.End-p.next().offset)))
 }
 
 // next is the committed offset of a measured partition, or its log start if there is none.

@@ -34,7 +34,8 @@ type OffsetMove struct {
 	To       int64
 	epoch    int32 // leader epoch to commit; -1: unknown
 	metadata string
-	restored bool // from a file: epoch and metadata may change even if the offset does not
+	restored bool // from a file or of a share group: more than the offset changes
+	share    bool // the group is created as a share group if it does not exist
 	Note     string
 	Status   string
 }
@@ -116,7 +117,7 @@ func groupReset(s *ui.Session, c *cli.Context) ([]OffsetMove, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, ctx, closeClient, err := open(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -132,7 +133,17 @@ func groupReset(s *ui.Session, c *cli.Context) ([]OffsetMove, error) {
 	if len(moves) == 0 {
 		return nil, &exit.Error{Status: exit.NotFound, Text: "no partition of the group is meant"}
 	}
+	if onlyShare(c) {
+		AsShare(moves)
+	}
 	return moves, finishMoves(ctx, l, moves, c.Bool("yes"))
+}
+
+// AsShare marks moves as those of share groups, which matters for groups that do not exist yet.
+func AsShare(moves []OffsetMove) {
+	for i := range moves {
+		moves[i].share = true
+	}
 }
 
 // Reset is a request to move a group's offsets.
@@ -240,6 +251,9 @@ func offsetsOf(ctx context.Context, l *admin.Client, group string) (fetched kadm
 		fetched, err = l.Admin.FetchOffsets(ctx, group)
 		return cmp.Or(err, fetchError(fetched))
 	})
+	if len(fetched) == 0 && (err == nil || errors.Is(err, kerr.GroupIDNotFound)) && isShare(ctx, l, group) {
+		_, fetched, err = shareOffsets(ctx, l, group)
+	}
 	return fetched, err
 }
 
@@ -372,9 +386,8 @@ func movesByGroup(moves []OffsetMove) map[string][]*OffsetMove {
 
 // refuseMembers finds active groups before any group is changed.
 func refuseMembers(ctx context.Context, l *admin.Client, groups []string) error {
-	described, _ := l.Admin.DescribeGroups(ctx, groups...) // the commit reports a group that cannot be reached
 	return exit.Each(groups, func(group string) error {
-		if len(described[group].Members) > 0 {
+		if hasAnyMembers(ctx, l, group) { // the commit reports a group that cannot be reached
 			return hasMembers(group, nil)
 		}
 		return nil
@@ -409,18 +422,25 @@ func commitGroup(ctx context.Context, l *admin.Client, group string, moves []*Of
 		offsets.Add(kadm.Offset{Topic: m.Topic, Partition: m.Partition, At: m.To, LeaderEpoch: m.epoch, Metadata: m.metadata})
 	}
 	var resp kadm.OffsetResponses
+	share := moves[0].share || isShare(ctx, l, group)
 	err := retryCoordinator(ctx, func() (err error) {
-		resp, err = l.Admin.CommitOffsets(ctx, group, offsets)
+		if share {
+			resp, err = alterShareOffsets(ctx, l, group, offsets)
+		} else {
+			resp, err = l.Admin.CommitOffsets(ctx, group, offsets)
+		}
 		return cmp.Or(err, resp.Error())
 	})
 	for _, m := range moves {
+		m.restored = m.restored || share
 		m.succeed("done")
 		r, ok := resp.Lookup(m.Topic, m.Partition)
 		if own := exit.ItemError(ok, r.Err, err); own != nil {
 			m.Status, m.Note, err = "failed", exit.Text(own), cmp.Or(err, own)
 		}
 	}
-	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.StaleMemberEpoch) {
+	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress) ||
+		errors.Is(err, kerr.StaleMemberEpoch) || errors.Is(err, kerr.NonEmptyGroup) {
 		return hasMembers(group, err)
 	}
 	return exit.About("group "+group, err)

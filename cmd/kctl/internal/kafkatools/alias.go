@@ -55,8 +55,9 @@ const (
 // aliases are the tools that there are.
 func aliases(s *ui.Session) []Alias {
 	return []Alias{
-		topicsAlias(s), configsAlias(s), consumerGroupsAlias(s), consoleProducerAlias(s), consoleConsumerAlias(s),
+		topicsAlias(s), configsAlias(s), consumerGroupsAlias(), consoleProducerAlias(s), consoleConsumerAlias(s),
 		getOffsetsAlias(s), deleteRecordsAlias(s), logDirsAlias(s), reassignAlias(s), leaderElectionAlias(s),
+		shareGroupsAlias(), streamsGroupsAlias(),
 		serverStartAlias(), serverStopAlias(), storageAlias(),
 		apiVersionsAlias(), clusterAlias(), quorumAlias(), featuresAlias(), transactionsAlias(), groupsAlias(), streamsResetAlias(),
 		dumpLogAlias(), producerPerfAlias(), consumerPerfAlias(), latencyAlias(), runClassAlias(), toolsAlias(s),

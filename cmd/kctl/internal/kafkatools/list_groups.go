@@ -1,7 +1,6 @@
 package kafkatools
 
 import (
-	"cmp"
 	"context"
 	"strings"
 
@@ -29,7 +28,7 @@ func groupsAlias() Alias {
 			if _, err := a.only("list"); err != nil {
 				return err
 			}
-			if kind := a.value("group-type"); kind != "" && !groupcmd.IsOneOf(kind, []string{"classic", "consumer", "share", "streams"}) {
+			if kind := a.value("group-type"); kind != "" && !groupcmd.IsOneOf(kind, groupcmd.Types) {
 				return exit.Usagef("--group-type %s: want classic, consumer, share or streams", kind)
 			}
 			return a.connected(listAllGroups)
@@ -38,19 +37,19 @@ func groupsAlias() Alias {
 }
 
 func listAllGroups(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	listed, err := l.Admin.ListGroups(ctx)
+	listed, err := groupcmd.ListGroups(ctx, l)
 	if err != nil {
 		return err
 	}
 	rows := [][]any{{"GROUP", "TYPE", "PROTOCOL"}}
 	for _, g := range listed.Sorted() {
-		switch kind := strings.ToLower(cmp.Or(g.GroupType, "classic")); {
+		switch kind := groupcmd.TypeOf(g); {
 		case a.has("group-type") && !strings.EqualFold(a.value("group-type"), kind):
 		case a.has("protocol") && a.value("protocol") != g.ProtocolType:
 		case a.has("consumer") && g.ProtocolType != "consumer" && g.ProtocolType != "":
 		case a.has("share") && kind != "share", a.has("streams") && kind != "streams":
 		default:
-			rows = append(rows, []any{g.Group, strings.ToUpper(kind[:1]) + kind[1:], g.ProtocolType})
+			rows = append(rows, []any{g.Group, capitalized(kind), g.ProtocolType})
 		}
 	}
 	a.padded(rows, " ", 24, 24)

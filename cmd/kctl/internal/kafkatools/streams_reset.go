@@ -182,6 +182,9 @@ func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error
 	if r.has("dry-run") {
 		return nil
 	}
+	if groups[0].Topology != nil {
+		return groupcmd.RemoveThreads(ctx, l, &groups[0])
+	}
 	req := kmsg.NewPtrLeaveGroupRequest()
 	req.Group = r.app
 	for _, m := range groups[0].Members {

@@ -14,8 +14,6 @@ var unservedTools = map[string]string{
 	"kafka-preferred-replica-election": "use kafka-leader-election --election-type preferred",
 	"kafka-replica-verification":       "Karst's brokers compare their replicas themselves, and `kctl doctor` reports differences",
 	"kafka-share-consumer-perf-test":   noShareGroups,
-	"kafka-share-groups":               noShareGroups,
-	"kafka-streams-groups":             "Karst has no streams groups; kafka-consumer-groups shows the classic groups of Kafka Streams",
 	"kafka-verifiable-consumer":        "it tests the Java client; run it from a distribution of Apache Kafka, or use `kctl consume`",
 	"kafka-verifiable-producer":        "it tests the Java client; run it from a distribution of Apache Kafka, or use `kctl produce`",
 	"kafka-verifiable-share-consumer":  noShareGroups,

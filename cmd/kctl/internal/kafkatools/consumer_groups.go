@@ -1,0 +1,66 @@
+package kafkatools
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+)
+
+func consumerGroupsAlias() Alias {
+	tool := groupTool{kind: groupcmd.Consumer, assignor: "ASSIGNMENT-STRATEGY", offsets: describeGroupOffsets, members: describeGroupMembers}
+	return tool.alias(topicOptions,
+		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --describe --group billing",
+		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --group billing --topic orders --reset-offsets --to-earliest --execute")
+}
+
+func describeGroupOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
+	if len(g.Partitions) == 0 && len(g.Members) == 0 {
+		return
+	}
+	lines := [][]string{{
+		"GROUP", "TOPIC", "PARTITION", "LEADER-EPOCH", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "CONSUMER-ID", "HOST", "CLIENT-ID",
+	}}
+	for _, p := range g.Partitions {
+		if p.Committed == nil { // scripts parse this table, so it stays as Kafka's: no lag without an offset
+			if p.Lag = nil; p.Member == nil {
+				continue
+			}
+		}
+		line := []string{g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), dash(p.Committed), dash(p.End), dash(p.Lag)}
+		if p.Member == nil {
+			lines = append(lines, append(line, "-", "-", "-"))
+		} else {
+			lines = append(lines, append(line, *p.Member, "/"+*p.Host, *p.Client))
+		}
+	}
+	for _, m := range g.Members {
+		if len(m.Assigned) == 0 {
+			lines = append(lines, []string{g.ID, "-", "-", "-", "-", "-", "-", m.ID, "/" + m.Host, m.Client})
+		}
+	}
+	a.print("")
+	printGroupTable(a, verboseOnly(a, lines, "LEADER-EPOCH"))
+}
+
+func describeGroupMembers(a *aliasCall, g *groupcmd.ConsumerGroup) {
+	verbose := []string{"CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT", "UPGRADED"}
+	lines := [][]string{append([]string{"GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", "#PARTITIONS"}, verbose...)}
+	var static, mixed bool
+	for _, m := range g.Members {
+		static, mixed = static || m.Instance != nil, mixed || m.Protocol != g.Members[0].Protocol
+		lines = append(lines, []string{
+			g.ID, m.ID, cmp.Or(output.OrEmpty(m.Instance), "-"), "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)),
+			dash(m.Epoch), assignmentText(m.Topics), dash(g.TargetEpoch), assignmentText(m.Target), fmt.Sprint(m.Protocol != groupcmd.Classic),
+		})
+	}
+	if !static {
+		lines = withoutColumns(lines, "GROUP-INSTANCE-ID")
+	}
+	if !mixed {
+		lines = withoutColumns(lines, "UPGRADED")
+	}
+	a.print("")
+	printGroupTable(a, verboseOnly(a, lines, verbose...))
+}

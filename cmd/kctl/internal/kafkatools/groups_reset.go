@@ -1,0 +1,213 @@
+package kafkatools
+
+import (
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+)
+
+func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Client, names []string, topics topicChoice) error {
+	target, err := resetTarget(a)
+	if err != nil {
+		return err
+	}
+	if t.kind != groupcmd.Streams && !a.has("topic") && !a.has("all-topics") && !a.has("from-file") {
+		return exit.Usagef("Option --reset-offsets takes one of these options: --topic, --all-topics, --from-file")
+	}
+	if !a.has("execute") && !a.has("dry-run") && !a.has("export") {
+		a.s.Say("WARN: No action will be performed as the --execute option is missing. In a future major release, " +
+			"the default behavior of this command will be to prompt the user before executing the reset rather than doing a dry run. " +
+			"You should add the --dry-run option explicitly if you are scripting this command and want to keep " +
+			"the current default behavior without prompting.")
+	}
+	if a.has("execute") && a.has("dry-run") {
+		return exit.Usagef("Option --reset-offsets only accepts one of --execute and --dry-run")
+	}
+	all, err := planResets(ctx, a, l, names, target, topics)
+	if err != nil {
+		return err
+	}
+	if t.kind == groupcmd.Share {
+		groupcmd.AsShare(all)
+	}
+	for _, m := range all {
+		if m.Note != "" {
+			a.s.Say("WARN: group %s, %s: %s", m.Group, m, m.Note)
+		}
+	}
+	if a.has("execute") {
+		err = groupcmd.CommitMoves(ctx, l, all)
+		all = slices.DeleteFunc(all, func(m groupcmd.OffsetMove) bool { return m.Status == "failed" })
+	}
+	if a.has("export") {
+		return exit.AllOf(err, exportMoves(a, all, len(names) > 1 || a.has("all-groups")))
+	}
+	a.print("")
+	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"}}
+	for _, m := range all {
+		lines = append(lines, []string{m.Group, m.Topic, fmt.Sprint(m.Partition), fmt.Sprint(m.To)})
+	}
+	printGroupTable(a, lines)
+	return err
+}
+
+// planResets plans for all groups before any is changed.
+func planResets(
+	ctx context.Context, a *aliasCall, l *admin.Client, names []string, target string, topics topicChoice,
+) (all []groupcmd.OffsetMove, err error) {
+	var file groupcmd.OffsetsFile
+	if a.has("from-file") {
+		if file, err = groupcmd.ReadOffsets(a.s, a.value("from-file")); err != nil {
+			return nil, err
+		}
+		if names, err = groupsInFile(a, file, names); err != nil {
+			return nil, err
+		}
+	}
+	if err := exit.Each(names, func(group string) error { return refuseActive(ctx, a, l, group) }); err != nil {
+		return nil, err
+	}
+	if file != nil {
+		return groupcmd.PlanImport(ctx, l, file, names)
+	}
+	r := groupcmd.Reset{Target: target, AllowNew: true}
+	for _, r.Group = range names {
+		if r.Only, err = admin.ParseTopicPartitions(topics(r.Group)); err != nil {
+			return nil, err
+		}
+		moves, err := groupcmd.PlanReset(ctx, l, r)
+		if err != nil {
+			return nil, exit.About("group "+r.Group, err)
+		}
+		all = append(all, moves...)
+	}
+	return all, nil
+}
+
+// groupsInFile chooses the groups that a file resets. Unlike group import, Kafka's tool never copies between groups.
+func groupsInFile(a *aliasCall, file groupcmd.OffsetsFile, names []string) ([]string, error) {
+	switch {
+	case file[""] != nil && (len(names) != 1 || len(file) > 1):
+		return nil, toolError("line %d of %s names no group; such a file resets exactly one --group", file[""][0].Line, a.value("from-file"))
+	case file[""] != nil:
+		return names, nil
+	case a.has("all-groups"):
+		return slices.Sorted(maps.Keys(file)), nil // including deleted groups, which a restore brings back
+	}
+	return names, exit.Each(names, func(group string) error {
+		if file[group] == nil {
+			return toolError("%s has no offsets of group %s", a.value("from-file"), group)
+		}
+		return nil
+	})
+}
+
+// refuseActive refuses a group with members, as Kafka's tool does before it asks for anything.
+func refuseActive(ctx context.Context, a *aliasCall, l *admin.Client, group string) error {
+	groups, err := groupcmd.DescribeGroups(ctx, l, []string{group})
+	if errors.Is(err, kerr.GroupIDNotFound) {
+		return nil // it is made by its first offset
+	}
+	if err == nil && groups[0].State != "Empty" && groups[0].State != "Dead" {
+		err = toolError("Assignments can only be reset if the group '%s' is inactive, but the current state is %s.", group, groups[0].State)
+	}
+	return err
+}
+
+func resetTarget(a *aliasCall) (string, error) {
+	action, err := a.only("to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "shift-by", "from-file", "to-current")
+	if err != nil {
+		return "", exit.Usagef("Option --reset-offsets takes one of these options: --to-offset, --to-datetime, --by-duration, --to-earliest, --to-latest, --shift-by, --from-file, --to-current")
+	}
+	v := a.value(action)
+	switch action {
+	case "to-earliest":
+		return "start", nil
+	case "to-latest":
+		return "end", nil
+	case "to-current":
+		return "current", nil
+	case "from-file":
+		return "", nil
+	case "to-offset":
+		if n, err := strconv.ParseInt(v, 10, 64); err != nil || n < 0 {
+			return "", exit.Usagef("--to-offset %s: want an offset", v)
+		}
+		return v, nil
+	case "shift-by":
+		n, err := strconv.ParseInt(v, 10, 64)
+		if err != nil {
+			return "", exit.Usagef("--shift-by %s: want a number", v)
+		}
+		return fmt.Sprintf("%+d", n), nil
+	case "by-duration":
+		d, err := isoDuration(v)
+		if err != nil {
+			return "", err
+		}
+		return fmt.Sprintf("@%d", a.s.Now().Add(-d).UnixMilli()), nil
+	}
+	for _, layout := range []string{"2006-01-02T15:04:05.000", "2006-01-02T15:04:05.000Z07:00", "2006-01-02T15:04:05.000Z0700", "2006-01-02T15:04:05", time.RFC3339, "2006-01-02T15:04", "2006-01-02"} {
+		if t, err := time.Parse(layout, v); err == nil { // without a zone, UTC
+			return fmt.Sprintf("@%d", t.UnixMilli()), nil
+		}
+	}
+	return "", exit.Usagef("--to-datetime %s: want YYYY-MM-DDTHH:mm:SS.sss", v)
+}
+
+// isoDuration reads PnDTnHnMnS.
+func isoDuration(s string) (time.Duration, error) {
+	bad := exit.Usagef("%q is no duration such as P1DT2H30M", s)
+	rest, ok := strings.CutPrefix(strings.ToUpper(s), "P")
+	if !ok || rest == "" {
+		return 0, bad
+	}
+	units := map[byte]time.Duration{'D': 24 * time.Hour}
+	var total time.Duration
+	for rest != "" {
+		if rest[0] == 'T' {
+			units = map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second}
+			if rest = rest[1:]; rest == "" {
+				return 0, bad
+			}
+		}
+		i := strings.IndexFunc(rest, func(r rune) bool { return (r < '0' || r > '9') && r != '.' })
+		if i <= 0 || units[rest[i]] == 0 {
+			return 0, bad
+		}
+		n, err := strconv.ParseFloat(rest[:i], 64)
+		if err != nil {
+			return 0, bad
+		}
+		total += time.Duration(n * float64(units[rest[i]]))
+		rest = rest[i+1:]
+	}
+	return total, nil
+}
+
+func exportMoves(a *aliasCall, moves []groupcmd.OffsetMove, groups bool) error {
+	w := csv.NewWriter(a.s.Out)
+	for _, m := range moves {
+		row := []string{m.Topic, fmt.Sprint(m.Partition), fmt.Sprint(m.To)}
+		if groups {
+			row = append([]string{m.Group}, row...)
+		}
+		if err := w.Write(row); err != nil {
+			return err
+		}
+	}
+	w.Flush()
+	return w.Error()
+}

@@ -1,0 +1,39 @@
+package kafkatools
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+)
+
+func shareGroupsAlias() Alias {
+	tool := groupTool{kind: groupcmd.Share, offsets: describeShareOffsets, members: describeShareMembers}
+	return tool.alias(topicOptions,
+		"kctl kafka-share-groups --bootstrap-server localhost:9092 --describe --group jobs",
+		"kctl kafka-share-groups --bootstrap-server localhost:9092 --group jobs --topic orders --reset-offsets --to-earliest --execute")
+}
+
+func describeShareOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
+	if len(g.Partitions) == 0 {
+		a.print("\nShare group '%s' has no offset information.", g.ID)
+		return
+	}
+	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "LEADER-EPOCH", "START-OFFSET", "LAG"}}
+	for _, p := range g.Partitions {
+		if p.Committed == nil {
+			p.Lag = nil
+		}
+		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), dash(p.Committed), dash(p.Lag)})
+	}
+	a.print("")
+	printGroupTable(a, verboseOnly(a, lines, "LEADER-EPOCH"))
+}
+
+func describeShareMembers(a *aliasCall, g *groupcmd.ConsumerGroup) {
+	lines := [][]string{{"GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID", "#PARTITIONS", "MEMBER-EPOCH", "ASSIGNMENT"}}
+	for _, m := range g.Members {
+		lines = append(lines, []string{g.ID, m.ID, "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)), dash(m.Epoch), assignmentText(m.Topics)})
+	}
+	a.print("")
+	printGroupTable(a, verboseOnly(a, lines, "MEMBER-EPOCH"))
+}

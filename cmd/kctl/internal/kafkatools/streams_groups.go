@@ -1,0 +1,128 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+)
+
+func streamsGroupsAlias() Alias {
+	tool := groupTool{kind: groupcmd.Streams, assignor: "ASSIGNOR", offsets: describeStreamsOffsets, members: describeStreamsMembers}
+	return tool.alias([]aliasOption{
+		{"input-topic", valueOption, "`TOPIC[:P,P]`; repeatable"},
+		{"all-input-topics", switchOption, "all source topics of the topology"},
+		{"delete-internal-topic", valueOption, "with --reset-offsets or --delete, also delete this internal `TOPIC`; repeatable"},
+		{"delete-all-internal-topics", switchOption, "with --reset-offsets or --delete, also delete the changelog and repartition topics"},
+		{"topology", refusedOption, "topology descriptions need a broker plug-in; `kctl group describe -o json` shows the topics"},
+	},
+		"kctl kafka-streams-groups --bootstrap-server localhost:9092 --list",
+		"kctl kafka-streams-groups --bootstrap-server localhost:9092 --describe --all-groups --members --verbose")
+}
+
+// changeStreamsGroups adds the options that depend on the topology to groupTool.change. Internal topics are deleted only
+// after the change has succeeded for all groups.
+func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *admin.Client, action string, names []string) error {
+	if action != "delete" && !a.has("input-topic") && !a.has("all-input-topics") && !a.has("from-file") {
+		return exit.Usagef("Option --%s takes one of these options: --input-topic, --all-input-topics", action)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	groups, err := groupcmd.DescribeGroups(ctx, l, names)
+	if err != nil {
+		return err
+	}
+	topics, internal := map[string][]string{}, []string{}
+	for _, g := range groups {
+		if g.Topology == nil {
+			return toolError("group %s is no longer a streams group", g.ID)
+		}
+		if topics[g.ID] = a.values["input-topic"]; a.has("all-input-topics") {
+			topics[g.ID] = g.Topology.Sources
+		}
+		internal = append(internal, slices.DeleteFunc(g.Topology.Internal, func(name string) bool {
+			// Any member can call a topic its changelog. Only the application's prefix shows that it owns the topic.
+			return !strings.HasPrefix(name, g.ID+"-") || slices.Contains(g.Topology.Missing, name)
+		})...)
+	}
+	if internal, err = chosenInternalTopics(a, action, internal); err != nil {
+		return err
+	}
+	if err := t.change(ctx, a, l, action, names, func(group string) []string { return topics[group] }); err != nil || len(internal) == 0 {
+		return err
+	}
+	if action == "reset-offsets" && !a.has("execute") {
+		a.s.Say("--execute would also delete the internal topics %s", javaList(internal))
+		return nil
+	}
+	deleted, err := l.Admin.DeleteTopics(ctx, internal...)
+	if err := cmp.Or(err, deleted.Error()); err != nil {
+		return exit.About("internal topics "+javaList(internal), err)
+	}
+	if !a.has("export") {
+		a.print("Deletion of associated internal topics of the streams groups ('%s') was successful.", strings.Join(names, "', '"))
+	}
+	return nil
+}
+
+func chosenInternalTopics(a *aliasCall, action string, internal []string) ([]string, error) {
+	named, all := a.values["delete-internal-topic"], a.has("delete-all-internal-topics")
+	if action == "delete-offsets" && (all || named != nil) {
+		return nil, exit.Usagef("Internal topics are deleted only with --reset-offsets or --delete")
+	}
+	for _, name := range named {
+		if !slices.Contains(internal, name) {
+			return nil, toolError("%s is not among the internal topics %s", name, javaList(internal))
+		}
+	}
+	if all {
+		return internal, nil
+	}
+	return named, nil
+}
+
+func describeStreamsOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
+	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"}}
+	for _, p := range g.Partitions {
+		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), dash(p.Committed), leaderEpoch(p), dash(p.End), dash(p.Lag)})
+	}
+	printGroupTable(a, verboseOnly(a, lines, "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET"))
+}
+
+func describeStreamsMembers(a *aliasCall, g *groupcmd.ConsumerGroup) {
+	lines := [][]string{{
+		"GROUP", "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH", "MEMBER", "MEMBER-PROTOCOL", "MEMBER-EPOCH", "PROCESS", "CLIENT-ID", "ASSIGNMENTS",
+	}}
+	for _, m := range g.Members {
+		thread := cmp.Or(m.Thread, &groupcmd.Thread{}) // the group may have become a classic one
+		tasks := tasksText("", thread.Tasks)
+		if a.has("verbose") {
+			tasks += tasksText("TARGET-", thread.Target)
+		}
+		lines = append(lines, []string{
+			g.ID, dash(g.TargetEpoch), fmt.Sprint(thread.TopologyEpoch), m.ID, m.Protocol, dash(m.Epoch), thread.Process, m.Client, tasks,
+		})
+	}
+	printGroupTable(a, verboseOnly(a, lines, "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH", "MEMBER-PROTOCOL", "MEMBER-EPOCH"))
+}
+
+// tasksText is "ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; ".
+func tasksText(prefix string, t groupcmd.Tasks) string {
+	var b strings.Builder
+	for i, tasks := range []groupcmd.Partitions{t.Active, t.Standby, t.Warmup} {
+		if len(tasks) > 0 {
+			b.WriteString(prefix + []string{"ACTIVE: ", "STANDBY: ", "WARMUP: "}[i])
+		}
+		for _, id := range slices.Sorted(maps.Keys(tasks)) {
+			fmt.Fprintf(&b, "%s:%s; ", id, strings.ReplaceAll(fmt.Sprint(tasks[id]), " ", ","))
+		}
+	}
+	return b.String()
+}
