@@ -63,7 +63,7 @@ func (h *accountsAPI) issue(c *protocol.Call, t *metadata.DelegationToken, lifet
 }
 
 // tokensAllowed is the precondition of all token requests. Kafka checks the login first; a broker with neither tokens nor
-// an authorizer reports that tokens are disabled, as it always has.
+// an authorizer reports that tokens are disabled.
 func (h *accountsAPI) tokensAllowed(c *protocol.Call) error {
 	who, enabled := c.Identity(), h.tokens.SecretKey != ""
 	switch {

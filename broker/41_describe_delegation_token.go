@@ -40,7 +40,8 @@ func (h *accountsAPI) maySee(c *protocol.Call, t metadata.DelegationToken) bool 
 
 func (h *accountsAPI) tokenDetail(t metadata.DelegationToken) kmsg.DescribeDelegationTokenResponseTokenDetail {
 	d := kmsg.DescribeDelegationTokenResponseTokenDetail{
-		TokenID: t.ID, HMAC: h.tokens.HMAC(t.ID), IssueTimestamp: t.IssuedMillis, ExpiryTimestamp: t.ExpiresMillis, MaxTimestamp: t.MaxMillis,
+		TokenID: t.ID, HMAC: h.tokens.HMAC(t.ID),
+		IssueTimestamp: t.IssuedMillis, ExpiryTimestamp: t.ExpiresMillis, MaxTimestamp: t.MaxMillis,
 	}
 	d.PrincipalType, d.PrincipalName, _ = strings.Cut(t.Owner, ":")
 	d.TokenRequesterPrincipalType, d.TokenRequesterPrincipalName, _ = strings.Cut(t.Requester, ":")

@@ -49,7 +49,9 @@ func (h *accountsAPI) describeUsers(c *protocol.Call, req *kmsg.DescribeUserSCRA
 func credentialInfos(s *metadata.Security, user string) (infos []kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo, _ error) {
 	for _, m := range scram.Mechanisms {
 		if c, ok := s.Credential(user, m); ok {
-			infos = append(infos, kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{Mechanism: int8(m), Iterations: c.Iterations})
+			infos = append(infos, kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{
+				Mechanism: int8(m), Iterations: c.Iterations,
+			})
 		}
 	}
 	if len(infos) == 0 {

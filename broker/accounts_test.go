@@ -82,7 +82,8 @@ func TestUserRequestsAnswerKafkasCodes(t *testing.T) {
 		want(t, altered[i].User, altered[i].ErrorCode, code)
 	}
 	req := kmsg.NewPtrDescribeUserSCRAMCredentialsRequest()
-	if all := ask[*kmsg.DescribeUserSCRAMCredentialsResponse](w, 0, req).Results; len(all) != 1 || all[0].CredentialInfos[0].Iterations != 16384 {
+	all := ask[*kmsg.DescribeUserSCRAMCredentialsResponse](w, 0, req).Results
+	if len(all) != 1 || all[0].CredentialInfos[0].Iterations != 16384 {
 		t.Errorf("described %+v", all)
 	}
 	req.Users = []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "good"}, {Name: "good"}, {Name: "missing"}}
@@ -121,11 +122,13 @@ func TestDelegationTokenLifecycle(t *testing.T) {
 		t.Fatalf("%+v", token)
 	}
 	none := []kmsg.DescribeDelegationTokenRequestOwner{}
-	if got := [...]int{visibleTokens(ann, nil), visibleTokens(bob, nil), visibleTokens(cy, nil), visibleTokens(ann, none)}; got != [4]int{1, 1} {
+	got := [...]int{visibleTokens(ann, nil), visibleTokens(bob, nil), visibleTokens(cy, nil), visibleTokens(ann, none)}
+	if got != [4]int{1, 1} {
 		t.Errorf("owner, renewer, stranger and an empty filter see %v", got)
 	}
 	holder := scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}
-	if r, err := kmsg.NewPtrCreateDelegationTokenRequest().RequestWith(t.Context(), scramClient(t, b, holder)); err != nil || r.ErrorCode != 64 {
+	r, err := kmsg.NewPtrCreateDelegationTokenRequest().RequestWith(t.Context(), scramClient(t, b, holder))
+	if err != nil || r.ErrorCode != 64 {
 		t.Errorf("a token asks for a token: %+v, %v", r, err)
 	}
 

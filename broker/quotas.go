@@ -106,7 +106,8 @@ func (q *Quotas) Admit(ctx context.Context, listener string, host netip.Addr) bo
 	}
 	for _, name := range [...]string{listener, ""} {
 		// With a rate of 0 Kafka still admits one connection a second.
-		if rate, ok := (*q.connectionRates.Load())[name]; ok && !q.admit(ctx, quota.ForListener(name, float64(max(rate, 1))), maxAdmissionDelay) {
+		rate, ok := (*q.connectionRates.Load())[name]
+		if ok && !q.admit(ctx, quota.ForListener(name, float64(max(rate, 1))), maxAdmissionDelay) {
 			return false
 		}
 	}

@@ -50,7 +50,8 @@ func TestQuotasAreStoredAndFiltered(t *testing.T) {
 		finds(0, 0, false)
 		r := ask[*kmsg.AlterClientQuotasResponse](w, 0, &kmsg.AlterClientQuotasRequest{
 			ValidateOnly: dry, Entries: []kmsg.AlterClientQuotasRequestEntry{
-				quotaEntry("user=ann", key, 1), quotaEntry("user", key, 2), quotaEntry("client-id=c user=ann", key, 3), quotaEntry("user=x", key, 0),
+				quotaEntry("user=ann", key, 1), quotaEntry("user", key, 2), quotaEntry("client-id=c user=ann", key, 3),
+				quotaEntry("user=x", key, 0),
 				quotaEntry("user=bob", key, -1), quotaEntry("user=cy", key, 1), quotaEntry("user=cy", key, 2),
 			},
 		})

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// startTimeout is how long the start waits for the cluster to accept users. In a rolling upgrade that takes until the
+	// startTimeout is how long the start retries a refusal. In a rolling upgrade the cluster refuses users until the
 	// last broker is upgraded, so Run takes over.
-	startTimeout  = 5 * time.Second
+	startTimeout  = time.Second
 	retryInterval = 100 * time.Millisecond
 )
 
@@ -47,7 +47,7 @@ func (k *Keeper) Start(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if err := k.createPending(limited); err != nil {
+	if err := k.createPending(ctx, limited.Done()); err != nil {
 		k.Logger.Warn("cannot create the first users yet: retrying", "err", err)
 	}
 	return ctx.Err()
@@ -55,7 +55,7 @@ func (k *Keeper) Start(ctx context.Context) error {
 
 // Run finishes the work of Start, and removes expired tokens until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
-	_ = k.createPending(ctx) // fails only when ctx ends
+	_ = k.createPending(ctx, ctx.Done()) // fails only when ctx ends
 	for tick.Sleep(ctx.Done(), k.Config.Tokens.CheckInterval) {
 		now := k.Wall().UnixMilli()
 		if !k.IsController() || len(delegation.RemoveExpired(k.Store.State(), now).Delete) == 0 {
@@ -96,15 +96,15 @@ func (k *Keeper) load() (err error) {
 	return err
 }
 
-// createPending retries until all pending users exist or ctx ends, and then removes the file.
-func (k *Keeper) createPending(ctx context.Context) error {
+// createPending creates the pending users and then removes the file. It retries until stop is closed.
+func (k *Keeper) createPending(ctx context.Context, stop <-chan struct{}) error {
 	if len(k.pending) == 0 {
 		return nil
 	}
 	for len(k.pending) > 0 {
 		if err := k.create(ctx, k.pending[0]); err == nil {
 			k.pending = k.pending[1:]
-		} else if !tick.Sleep(ctx.Done(), retryInterval) {
+		} else if !tick.Sleep(stop, retryInterval) {
 			return err
 		}
 	}

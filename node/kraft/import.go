@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/quota"
+	"github.com/karstlog/karst/storage/dirstate"
 )
 
 const recordsPerCommand = 100
@@ -34,19 +35,30 @@ type Import struct {
 
 // Run performs the import.
 func (i Import) Run(ctx context.Context) error {
-	s, err := i.read()
+	if _, served := i.find(dirstate.StartFile); served {
+		// Kafka's log is outdated by now: it would bring back deleted users, and retention limits that were raised.
+		i.Logger.Warn("Karst has served these directories before: users, ACLs, quotas and settings must be created again")
+		return nil
+	}
+	dir, found := i.find(DirName)
+	if !found {
+		i.Logger.Warn("found no " + DirName + " to import: users, ACLs, quotas and settings must be created again")
+		return nil
+	}
+	s, err := Read(i.FS, dir)
 	switch {
 	case err != nil && i.Authorizer:
 		return fmt.Errorf("import Kafka's metadata: %w; restore %s from another node, or move it away to import only topics", err, DirName)
 	case err != nil:
 		i.Logger.Error("Kafka's metadata log is unreadable: users, ACLs, quotas and settings are not imported", "err", err)
 		return nil
-	case s == nil:
-		i.Logger.Warn("found no " + DirName + " to import: users, ACLs, quotas and settings must be created again")
-		return nil
 	case s.TornBytes > 0:
 		i.Logger.Warn("Kafka's metadata log ends inside a batch: its last changes are not imported", "bytes", s.TornBytes)
 	}
+	return i.store(ctx, s)
+}
+
+func (i Import) store(ctx context.Context, s *State) error {
 	commands := i.settings(s)
 	records := i.records(s)
 	if len(records) > 0 {
@@ -69,15 +81,15 @@ func (i Import) Run(ctx context.Context) error {
 	return nil
 }
 
-// read returns nil if there is no metadata log.
-func (i Import) read() (*State, error) {
+// find returns the path of a name in the first directory that has it.
+func (i Import) find(name string) (string, bool) {
 	for _, dir := range i.Dirs {
-		path := filepath.Join(dir, DirName)
+		path := filepath.Join(dir, name)
 		if _, err := i.FS.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-			return Read(i.FS, path)
+			return path, true
 		}
 	}
-	return nil, nil
+	return "", false
 }
 
 // records returns the valid records, and warns about the others.

@@ -23,7 +23,9 @@ import (
 const segment = "00000000000000000000.log"
 
 var snapshots = []string{
-	"00000000000000000086-0000000001.checkpoint", "00000000000000000048-0000000001.checkpoint", "00000000000000000000-0000000000.checkpoint",
+	"00000000000000000086-0000000001.checkpoint",
+	"00000000000000000048-0000000001.checkpoint",
+	"00000000000000000000-0000000000.checkpoint",
 }
 
 func fixture(t testing.TB, name string) []byte {
@@ -152,7 +154,8 @@ func FuzzRecord(f *testing.F) {
 			return
 		}
 		for _, r := range s.Records {
-			if _, err := metadata.Decode(metadata.Encode([]metadata.Command{metadata.AlterSecurity{Put: []metadata.Record{r}}})); err != nil {
+			entry := metadata.Encode([]metadata.Command{metadata.AlterSecurity{Put: []metadata.Record{r}}})
+			if _, err := metadata.Decode(entry); err != nil {
 				t.Errorf("%v cannot be stored: %v", r, err)
 			}
 		}

@@ -50,8 +50,9 @@ type bucket struct {
 // NewLimiter returns a Limiter with empty buckets.
 func NewLimiter(c config.Quotas) *Limiter {
 	l := &Limiter{window: c.Window}
+	burst := float64(max(c.Windows-1, 1)) * c.Window.Seconds()
 	for k := range l.meters {
-		l.meters[k] = meter{burst: float64(max(c.Windows-1, 1)) * c.Window.Seconds(), seed: maphash.MakeSeed(), buckets: map[uint64]*bucket{}}
+		l.meters[k] = meter{burst: burst, seed: maphash.MakeSeed(), buckets: map[uint64]*bucket{}}
 	}
 	l.meters[Mutation].burst = float64(c.MutationWindows) * c.MutationWindow.Seconds()
 	return l

@@ -39,7 +39,8 @@ func rules(quotas ...metadata.Quota) *Rules { return NewRules(slices.Values(quot
 
 func TestPrecedenceAndSharing(t *testing.T) {
 	order := []string{
-		"user=ann client-id=app", "user=ann client-id", "user=ann", "user client-id=app", "user client-id", "user", "client-id=app", "client-id",
+		"user=ann client-id=app", "user=ann client-id", "user=ann",
+		"user client-id=app", "user client-id", "user", "client-id=app", "client-id",
 	}
 	var quotas []metadata.Quota
 	for i, entity := range slices.Backward(order) {

@@ -170,12 +170,25 @@ func TestImportOfDamagedMetadataStopsOnlyWithAnAuthorizer(t *testing.T) {
 	produce(t, client(t, b.Addr), "orders", 0, 1, 20)
 }
 
+func TestImportAfterLostMetadataIgnoresKafkasOutdatedLog(t *testing.T) {
+	logs := securedKafka(t)
+	for _, want := range []int{3, 0} {
+		b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}})
+		b.Start()
+		if users, err := kadm.NewClient(client(t, b.Addr)).DescribeUserSCRAMs(within(t)); err != nil || len(users) != want {
+			t.Errorf("%d users, want %d: %v", len(users), want, err)
+		}
+		b.Stop()
+	}
+}
+
 // A schema registry creates its compacted topic, checks the policy, elects a leader in a group, writes and reads back.
 func TestRightsOfASchemaRegistry(t *testing.T) {
 	b := proc.New(t, proc.Options{
 		Settings: append([]string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"}, scramAndACLs...),
 		Env: []string{
-			"KARST_ADMIN_USER=root", "KARST_ADMIN_PASSWORD=root-secret", "KAFKA_CLIENT_USERS=registry", "KAFKA_CLIENT_PASSWORDS=registry-secret",
+			"KARST_ADMIN_USER=root", "KARST_ADMIN_PASSWORD=root-secret",
+			"KAFKA_CLIENT_USERS=registry", "KAFKA_CLIENT_PASSWORDS=registry-secret",
 		},
 	})
 	b.Start()

@@ -53,7 +53,8 @@ func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 		}
 		return proc.Options{Settings: []string{
 			"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LOGIN:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
-			`listener.name.login.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="secret";`,
+			`listener.name.login.plain.sasl.jaas.config=` +
+				`org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="secret";`,
 			"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true",
 			"delegation.token.secret.key=key",
 		}}
@@ -64,7 +65,8 @@ func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	d := drive(t, c, "t", 3, 300)
-	if codes, why := storeOneOfEach(t, login); codes != [4]int16{42, 42, 42, 42} || strings.Count(why, "broker 3 with the new release") != 3 {
+	codes, why := storeOneOfEach(t, login)
+	if codes != [4]int16{42, 42, 42, 42} || strings.Count(why, "broker 3 with the new release") != 3 {
 		t.Fatalf("beside a released broker: codes %v\n%s", codes, why)
 	}
 	d.progress(t, 50)
@@ -87,14 +89,25 @@ func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 	for _, b := range c.Brokers {
 		users := dial(t, b.Addr)
 		eventually(t, "every broker has both users", func() bool {
-			return len(users.ask(kmsg.NewPtrDescribeUserSCRAMCredentialsRequest()).(*kmsg.DescribeUserSCRAMCredentialsResponse).Results) == 2
+			resp := users.ask(kmsg.NewPtrDescribeUserSCRAMCredentialsRequest())
+			return len(resp.(*kmsg.DescribeUserSCRAMCredentialsResponse).Results) == 2
 		})
 	}
 
-	// The released binary now stops at its own metadata log, and leaves it intact.
+	// The released binary is now refused, or stops at its own snapshot. It leaves the data intact.
 	last.Stop()
 	last.SetBinary(old)
-	demandText(t, last.Refuse(), "newer release")
+	last.Launch()
+	eventually(t, "the released broker is refused", func() bool {
+		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "uses a SCRAM user") ||
+			strings.Contains(last.Log(), "of a newer release")
+	})
+	if last.Served() {
+		t.Error("the released broker serves in a cluster that has users")
+	}
+	if last.Running() {
+		last.Kill()
+	}
 	last.SetBinary(proc.Binary(t))
 	last.Start()
 	c.AwaitHealth()
