@@ -2,7 +2,11 @@ package config
 
 import (
 	"math"
+	"reflect"
+	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -44,6 +48,76 @@ func TestGroupSettingsThatCannotWorkAreRefused(t *testing.T) {
 	for name, value := range map[string]string{"errors.deadletterqueue.topic.name": "__consumer_offsets", "streams.assignor.name": "mine"} {
 		if CheckGroup(Layers{}, map[string]string{name: value}) == nil {
 			t.Errorf("%s=%s is accepted", name, value)
+		}
+	}
+}
+
+var groupOption = regexp.MustCompile(`^(group\.(consumer|share|streams|coordinator)|errors\.deadletterqueue)\.`)
+
+// configuresGroups reports whether a broker option reaches the code through ParseGroup.
+func configuresGroups(name string) bool {
+	return groupOption.MatchString(name) && name != "group.share.max.share.sessions"
+}
+
+func isGroupBound(name string) bool {
+	for _, bounds := range groupBounds {
+		if slices.Contains(bounds[:], name) {
+			return true
+		}
+	}
+	return false
+}
+
+// shownForGroups names the test of a bound. A group's option and its default fill the same field, so a test may name either.
+func shownForGroups(o Option, named map[string]bool) string {
+	own := strings.TrimPrefix(o.Name, "group.")
+	if _, ofGroup := find(ScopeGroup, own); ofGroup && (named[own] || named["group."+own]) {
+		return "TestHonouredGroupSettingsAreParsed"
+	}
+	if isGroupBound(o.Name) {
+		return "TestBrokerBoundsGroupSettings"
+	}
+	return ""
+}
+
+func TestHonouredGroupSettingsAreParsed(t *testing.T) {
+	values := map[string]string{
+		"share.auto.offset.reset": "earliest", "share.isolation.level": "read_committed", "group.consumer.assignors": "range",
+		"group.consumer.migration.policy": "disabled", "group.coordinator.rebalance.protocols": "classic",
+	}
+	for _, o := range slices.Concat(Options(ScopeGroup), Options(ScopeBroker)) {
+		if o.Treatment != Honour || o.Scope == ScopeBroker && (!configuresGroups(o.Name) || isGroupBound(o.Name)) {
+			continue
+		}
+		value := values[o.Name]
+		if _, bounded := groupBounds[o.Name]; bounded {
+			_, hi := new(Layers).bounds(o.Name)
+			value = strconv.FormatInt(hi, 10)
+		} else if value == "" {
+			value = other(t, &o)
+		}
+		l := Layers{Group: map[string]string{o.Name: value}}
+		if o.Scope == ScopeBroker {
+			l = Layers{Static: l.Group}
+		}
+		if reflect.DeepEqual(ParseGroup(l), ParseGroup(Layers{})) {
+			t.Errorf("%s=%s is honoured and changes no setting of a group", o.Name, value)
+		}
+	}
+}
+
+func TestBrokerBoundsGroupSettings(t *testing.T) {
+	for name, bounds := range groupBounds {
+		for i, inward := range []int{1, -1} {
+			bound, ok := find(ScopeBroker, bounds[i])
+			if !ok {
+				continue
+			}
+			edge, _ := strconv.Atoi(bound.Default)
+			set, tighter := map[string]string{name: bound.Default}, map[string]string{bound.Name: strconv.Itoa(edge + inward)}
+			if err := CheckGroup(Layers{}, set); err != nil || CheckGroup(Layers{Static: tighter}, set) == nil {
+				t.Errorf("%v is not bounded by %v: %v", set, tighter, err)
+			}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"go/ast"
 	goparser "go/parser"
 	"go/token"
@@ -32,7 +33,8 @@ var others = map[string]string{
 	"karst.join": "127.0.0.1:1", "karst.log.level": "debug", "karst.log.format": "json", "karst.memory.limit": "1073741824",
 	"karst.create.topics": "orders:6", "karst.disk.reserve": "7%", "max.connections.per.ip.overrides": "127.0.0.1:3", "cordoned.log.dirs": "*",
 	"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector", "offsets.topic.compression.codec": "1",
-	"log.cleaner.io.max.bytes.per.second": "1000.0", "segment.jitter.ms": "5", "log.roll.jitter.ms": "5", "log.roll.jitter.hours": "1",
+	"share.coordinator.state.topic.compression.codec": "1",
+	"log.cleaner.io.max.bytes.per.second":             "1000.0", "segment.jitter.ms": "5", "log.roll.jitter.ms": "5", "log.roll.jitter.hours": "1",
 	"broker.id": "5", "node.id": "5", "karst.bootstrap.expect": "3", "karst.cluster.name": "other", "broker.rack": "r",
 	"max.compaction.lag.ms": "1000", "log.cleaner.max.compaction.lag.ms": "1000", "default.replication.factor": "2",
 	"message.timestamp.before.max.ms": "1000", "log.message.timestamp.before.max.ms": "1000", "log.flush.interval.ms": "7", "log.flush.scheduler.interval.ms": "7", "flush.ms": "7",
@@ -127,7 +129,7 @@ func TestHonouredBrokerSettingsAreParsed(t *testing.T) {
 		}
 	}
 	for _, o := range Options(ScopeBroker) {
-		if o.Treatment != Honour || ofTopics[o.Name] || readElsewhere[o.Name] != "" {
+		if o.Treatment != Honour || ofTopics[o.Name] || configuresGroups(o.Name) || readElsewhere[o.Name] != "" {
 			continue
 		}
 		static := map[string]string{}
@@ -257,6 +259,9 @@ func TestSettingsThatMayChangeAreSeenToChange(t *testing.T) {
 	all, _ := testsOfTheTree(t)
 	for _, o := range Options(ScopeBroker) {
 		by := changedBy[o.Name]
+		if configuresGroups(o.Name) && o.Treatment == Honour && o.Update != ReadOnly {
+			by = "TestGroupDefaultsChangeAtRunTime" // all take the same way, through ParseGroup
+		}
 		switch wanted := o.Treatment == Honour && o.Update != ReadOnly && !ofTopics[o.Name]; {
 		case wanted && by == "":
 			t.Errorf("%s is said to take effect at run time, and no test sees it", o.Name)
@@ -279,7 +284,7 @@ func TestEveryHonouredSettingIsShown(t *testing.T) {
 		if o.Treatment != Honour {
 			continue
 		}
-		by := shownElsewhere[o.Name]
+		by := cmp.Or(shownElsewhere[o.Name], shownForGroups(o, words))
 		switch {
 		case by != "" && !strings.Contains(all, "\nfunc "+by+"("):
 			t.Errorf("%s was shown by %s, which is not there any more", o.Name, by)
@@ -378,4 +383,5 @@ func TestEveryTypedSettingIsRead(t *testing.T) {
 	}
 	walk(reflect.TypeFor[TopicConfig]())
 	walk(reflect.TypeFor[Broker]())
+	walk(reflect.TypeFor[GroupConfig]())
 }
