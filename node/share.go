@@ -22,7 +22,7 @@ const shareLevel metadata.Level = 2
 
 // newGroups builds the group coordinator together with the parts that serve share groups.
 func newGroups(n *Node, o coordinator.Options) (*coordinator.Coordinator, *broker.Share) {
-	conf, peers := n.o.Config.Share, &peerapi.Pool{Level: shareLevel, Support: n.cluster.Support}
+	conf, peers := n.o.Config.Share, &peerapi.Pool{Level: shareLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()
 	}

@@ -3,13 +3,11 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // loadAgain is how long after a failed load the next one starts.
@@ -48,7 +46,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	}
 	// What the last leader answered is below its high watermark, and so below this log's end. It counts once this leader's
 	// high watermark has passed it.
-	if err := s.awaitHighWatermark(ctx, ends.End); err != nil {
+	if err := replica.WaitCommitted(ctx, s.part, s.epoch, ends.End); err != nil {
 		return err
 	}
 	select {
@@ -60,7 +58,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	began := time.Now()
 	l := &loader{shard: s, groups: map[string]*group.Group{}, open: map[int64][]*group.Group{}, reader: batch.NewReader(maxRecordBytes)}
 	defer l.reader.Close()
-	if err := l.run(ctx, ends.Start, ends.End); err != nil {
+	if err := replica.Scan(ctx, s.part, s.epoch, ends.Start, ends.End, s.c.conf.LoadBufferBytes, l.batch); err != nil {
 		return err
 	}
 	s.activate(l.groups)
@@ -99,33 +97,10 @@ func (s *shard) activate(groups map[string]*group.Group) {
 	s.planLocked()
 }
 
-// awaitHighWatermark waits until everything below end is committed in the shard's leadership.
-func (s *shard) awaitHighWatermark(ctx context.Context, end int64) error {
-	done := make(loadWait, 1)
-	w := &replica.CommitWait{End: end, Epoch: s.epoch, Done: done}
-	s.part.Await(w)
-	var shrunk *replica.ShrunkAfterAppendError
-	select {
-	case err := <-done:
-		if errors.As(err, &shrunk) {
-			return nil
-		}
-		return err
-	case <-ctx.Done():
-		s.part.Forget(w)
-		return ctx.Err()
-	}
-}
-
-type loadWait chan error
-
-// Committed implements replica.Committer.
-func (c loadWait) Committed(_ *replica.CommitWait, err error) { c <- err }
-
 // maxRecordBytes bounds what a batch of groups may decompress to.
 const maxRecordBytes = 128 << 20
 
-// loader turns the log of a partition into groups. It holds the groups and one piece of the log.
+// loader turns the log of a partition into groups.
 type loader struct {
 	shard   *shard
 	groups  map[string]*group.Group
@@ -133,66 +108,6 @@ type loader struct {
 	reader  *batch.Reader
 	records int
 	damaged int
-}
-
-// run applies the records from start to end.
-func (l *loader) run(ctx context.Context, start, end int64) error {
-	part := l.shard.part
-	var buf []byte
-	for from := start; from < end; {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		res, err := part.Read(replica.ReadRequest{
-			From: from, MaxBytes: l.shard.c.conf.LoadBufferBytes, WholeFirst: true, CurrentEpoch: l.shard.epoch, FetchedEpoch: -1,
-		})
-		var outside *commitlog.OffsetRangeError
-		if errors.As(err, &outside) && outside.Start > from {
-			from = outside.Start // what was there is superseded or deleted
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		buf, err = res.Slice.Append(buf[:0])
-		res.Slice.Release()
-		if err != nil {
-			return err
-		}
-		next, err := l.batches(buf, from, end)
-		if err != nil {
-			return err
-		}
-		if next <= from {
-			return nil // compaction left nothing up to the end
-		}
-		from = next
-	}
-	return nil
-}
-
-// batches applies the whole batches of p and returns the offset to go on from.
-func (l *loader) batches(p []byte, from, end int64) (next int64, err error) {
-	next = from
-	for {
-		b, rest, err := batch.Next(p)
-		if errors.Is(err, batch.ErrShort) {
-			return next, nil
-		}
-		if err == nil {
-			err = b.Check()
-		}
-		if err != nil {
-			return next, fmt.Errorf("batch at offset %d: %w", next, err)
-		}
-		if b.BaseOffset() >= end { // appended by nobody else than this leader
-			return end, nil
-		}
-		if err := l.batch(b); err != nil {
-			return next, fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err)
-		}
-		next, p = b.NextOffset(), rest
-	}
 }
 
 func (l *loader) batch(b batch.Batch) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/share"
@@ -38,6 +39,9 @@ func SharePartitions(g *group.Group) []share.Position {
 
 // ShareLags returns the start offsets of a share group, not yet measured. It leaves out partitions that have none.
 func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []share.Position) (lags []Lag, err error) {
+	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok { // a look at an imported group must not create it
+		return nil, nil
+	}
 	ops := make([]share.Op, len(partitions))
 	for i, p := range partitions {
 		ops[i] = share.Op{Kind: share.OpSummary, Key: share.Key{Group: id, TopicPartition: p.TopicPartition}}

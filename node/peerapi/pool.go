@@ -18,9 +18,9 @@ const maxIdle = 64
 // heartbeats on the shared connection. The link closes the connections when it ends.
 type Pool struct {
 	Link *link.Link // nil on a broker that runs alone
-	// Level is the cluster level of the calls. They do not go to a broker that Support shows to be below it.
+	// Level is the cluster level of the calls. None is sent while InForce is below it.
 	Level   metadata.Level
-	Support func() metadata.Support
+	InForce func() metadata.Level
 
 	mu   sync.Mutex
 	idle map[metadata.BrokerID][]*link.Client
@@ -30,8 +30,8 @@ type Pool struct {
 func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	c := p.take(to)
 	if c == nil {
-		if level := p.Support()[to]; p.Link == nil || level != metadata.UnknownLevel && level < p.Level {
-			return nil, fmt.Errorf("broker %d does not support cluster level %d", to, p.Level)
+		if p.Link == nil || p.InForce() < p.Level {
+			return nil, fmt.Errorf("the call to broker %d needs cluster level %d", to, p.Level)
 		}
 		c = p.Link.Client(to)
 	}
