@@ -18,7 +18,7 @@ import (
 
 // shareRig sends raw requests for one share group and partition 0 of one topic, which have the same name.
 type shareRig struct {
-	*testing.T
+	testing.TB
 	seeds []string
 	name  string
 	id    [16]byte
@@ -37,8 +37,8 @@ func shareOptions(settings ...string) (opts []karsttest.Option) {
 }
 
 // newShareRig creates the topic and gives the group its settings.
-func newShareRig(t *testing.T, seeds []string, name string, settings ...string) *shareRig {
-	r := &shareRig{T: t, seeds: seeds, name: name}
+func newShareRig(t testing.TB, seeds []string, name string, settings ...string) *shareRig {
+	r := &shareRig{TB: t, seeds: seeds, name: name}
 	r.cl = r.client()
 	r.adm = kadm.NewClient(r.cl)
 	group := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: 32, ResourceName: name}
@@ -136,9 +136,10 @@ func (r *shareRig) poll(cl *kgo.Client, n int) (records []*kgo.Record) {
 // shareSession is a share session with the first seed broker.
 type shareSession struct {
 	*shareRig
-	conn   *kgo.Client
-	member string
-	epoch  int32
+	conn      *kgo.Client
+	member    string
+	epoch     int32
+	throttled bool
 }
 
 func (r *shareRig) session(member string) *shareSession {
@@ -161,6 +162,7 @@ func (s *shareSession) fetch(records int32, wait time.Duration) string {
 		MaxBytes: 1 << 20, MaxRecords: records, ShareAcquireMode: 1,
 		Topics: []kmsg.ShareFetchRequestTopic{{TopicID: s.id, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)}},
 	}).(*kmsg.ShareFetchResponse)
+	s.throttled = resp.ThrottleMillis > 0
 	code, ranges := resp.ErrorCode, []string{}
 	for _, t := range resp.Topics {
 		code = t.Partitions[0].ErrorCode

@@ -232,3 +232,18 @@ func TestShareDeadLettersOnThreeBrokers(t *testing.T) {
 		return fmt.Sprint(len(topics[state].Partitions), topics[state].Partitions.NumReplicas(), values)
 	})
 }
+
+func TestShareFetchCountsAgainstTheQuota(t *testing.T) {
+	r := newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs")
+	r.produce(r.client(kgo.ProducerBatchCompression(kgo.NoCompression())), strings.Repeat("x", 100_000))
+	r.want(r.reset(0), nil)
+	r.request(&kmsg.AlterClientQuotasRequest{Entries: []kmsg.AlterClientQuotasRequestEntry{{
+		Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "client-id"}},
+		Ops:    []kmsg.AlterClientQuotasRequestEntryOp{{Key: "consumer_byte_rate", Value: 100}},
+	}}})
+	s := r.session("a")
+	r.want(s.next(1), "0-0#1")
+	r.produce(r.cl, "1")
+	r.want(s.fetch(1, 0), "E0")
+	r.want(s.throttled, true)
+}

@@ -1,0 +1,38 @@
+package interop
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestJavaShareConsumer rejects records with Kafka's share consumer, and lets Kafka's tool decode the stored state.
+func TestJavaShareConsumer(t *testing.T) {
+	s := serve(t, "--set", "share.coordinator.state.topic.num.partitions=1")
+	java := func(class string, args ...string) string {
+		return run(t, nil, "java", append([]string{
+			"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", tool(t, "KAFKA_JARS") + "/*", "org.apache.kafka.tools." + class,
+		}, args...)...)
+	}
+	admin := func(stdin, line string) string {
+		return run(t, strings.NewReader(stdin), kctl(t), append(strings.Fields(line), "-b", s.addr)...)
+	}
+	const jobs = "one\ntwo\nthree\n"
+	admin("", "topic create jobs -p 1")
+	admin("", "topic create dlq.jobs -c errors.deadletterqueue.group.enable=true")
+	admin("", "config set group work share.auto.offset.reset=earliest "+
+		"errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true")
+	admin(jobs, "produce jobs")
+	read := java("consumer.ConsoleShareConsumer",
+		"--bootstrap-server", s.addr, "--topic", "jobs", "--group", "work", "--max-messages", "3", "--reject")
+	letters := run(t, nil, tool(t, "KCAT"), "-C", "-q", "-c", "3", "-b", s.addr, "-t", "dlq.jobs")
+	if !strings.Contains(read, jobs) || letters != jobs {
+		t.Errorf("the consumer read %q, and the dead letters are %q", read, letters)
+	}
+	s.stop(t)
+	segment := filepath.Join(s.data, "log", "__share_group_state-0", "00000000000000000000.log")
+	dump := java("DumpLogSegments", "--share-group-state-decoder", "--files", segment)
+	if !strings.Contains(dump, `"lastOffset":2,"deliveryState":0,"deliveryCount":1`) {
+		t.Errorf("the first delivery is not in the dump:\n%s", dump)
+	}
+}

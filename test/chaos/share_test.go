@@ -1,0 +1,178 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+const deliveryLimit = 5
+
+// jobs is the history of a work queue. A job's value is unique.
+type jobs struct {
+	sync.Mutex
+	written    []string
+	deliveries map[string][]int32 // the delivery counts that workers saw
+	dead       map[string]bool
+	worked     atomic.Int64
+}
+
+func poisoned(job string) bool { return strings.HasSuffix(job, "77") }
+
+func (j *jobs) write(ctx context.Context, cl *kgo.Client, partitions int32) {
+	for n := int32(0); ctx.Err() == nil; n++ {
+		job := fmt.Sprint(n)
+		r := &kgo.Record{Topic: topic, Partition: n % partitions, Value: []byte(job)}
+		cl.Produce(context.Background(), r, func(_ *kgo.Record, err error) {
+			j.Lock()
+			defer j.Unlock()
+			if err == nil {
+				j.written = append(j.written, job)
+			}
+		})
+		time.Sleep(2 * time.Millisecond) // the pace of the load
+	}
+}
+
+func (j *jobs) work(ctx context.Context, cl *kgo.Client) {
+	for ctx.Err() == nil {
+		records := cl.PollFetches(ctx).Records()
+		j.Lock()
+		for _, r := range records {
+			j.deliveries[string(r.Value)] = append(j.deliveries[string(r.Value)], r.DeliveryCount())
+		}
+		j.Unlock()
+		time.Sleep(20 * time.Millisecond) // the work, so that faults find records locked
+		for _, r := range records {
+			if poisoned(string(r.Value)) {
+				r.Ack(kgo.AckRelease)
+			} else {
+				r.Ack(kgo.AckAccept)
+			}
+		}
+		j.worked.Add(int64(len(records)))
+	}
+}
+
+// missing lists the jobs that were neither done nor written to the dead-letter topic.
+func (j *jobs) missing() []string {
+	j.Lock()
+	defer j.Unlock()
+	return slices.DeleteFunc(slices.Clone(j.written), func(job string) bool {
+		return j.dead[job] || len(j.deliveries[job]) > 0 && !poisoned(job)
+	})
+}
+
+// drained reports whether the group has no lag in any partition.
+func drained(ctx context.Context, cl *kgo.Client) bool {
+	req := kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: "workers"}}}
+	resp, err := req.RequestWith(ctx, cl)
+	return err == nil && len(resp.Groups[0].Topics) == 1 && !slices.ContainsFunc(resp.Groups[0].Topics[0].Partitions,
+		func(p kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) bool { return p.Lag != 0 })
+}
+
+// TestShareGroupUnderFaults kills and stops the group's coordinator, which also leads partitions of the topic and of the
+// share state, and then restarts every broker. No job is lost or stuck, and none is delivered beyond the limit.
+func TestShareGroupUnderFaults(t *testing.T) {
+	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=3", "share.coordinator.state.topic.num.partitions=3",
+		"group.share.min.record.lock.duration.ms=1000", "group.share.record.lock.duration.ms=2000",
+		"errors.deadletterqueue.auto.create.topics.enable=true")
+	c.Start()
+	c.AwaitHealth()
+	c.MustKctl("config", "set", "group", "workers", "share.auto.offset.reset=earliest",
+		"errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true")
+	l := newLoad(t, c.Bootstrap(), 3)
+	l.createTopic(3)
+	client := func(opts ...kgo.Opt) *kgo.Client {
+		cl := l.client(append(opts, kgo.FetchMaxWait(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)
+		t.Cleanup(cl.Close)
+		return cl
+	}
+	j := &jobs{deliveries: map[string][]int32{}, dead: map[string]bool{}}
+	var writer, readers sync.WaitGroup
+	defer writer.Wait()
+	defer readers.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	writing, stopWriting := context.WithCancel(ctx)
+	defer stopWriting()
+	producer, letters := client(kgo.UnknownTopicRetries(-1)), client(kgo.ConsumeTopics("dlq.jobs"))
+	writer.Go(func() { j.write(writing, producer, l.partitions) })
+	for range 6 {
+		worker := client(kgo.ShareGroup("workers"), kgo.ConsumeTopics(topic))
+		readers.Go(func() { j.work(ctx, worker) })
+	}
+	readers.Go(func() {
+		for ctx.Err() == nil {
+			for _, r := range letters.PollFetches(ctx).Records() {
+				j.Lock()
+				j.dead[string(r.Value)] = true
+				j.Unlock()
+			}
+		}
+	})
+	await := func(what string, ok func() bool) {
+		t.Helper()
+		for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
+			if missing := j.missing(); time.Now().After(deadline) {
+				t.Fatalf("timed out waiting for %s; %d jobs are open: %v", what, len(missing), missing[:min(20, len(missing))])
+			}
+		}
+	}
+	progress := func() {
+		t.Helper()
+		goal := j.worked.Load() + 300
+		await("progress", func() bool { return j.worked.Load() >= goal })
+	}
+	progress()
+	for round := range max(*rounds, 2) {
+		b := c.Broker(coordinatorOf(t, ctx, kadm.NewClient(client()), "workers"))
+		if round%2 == 0 {
+			b.Signal(syscall.SIGSTOP)
+			time.Sleep(3 * time.Second) // the fault: long enough to be replaced
+			progress()
+			b.Signal(syscall.SIGCONT)
+		} else {
+			b.Kill()
+			progress()
+			b.Start()
+		}
+		c.AwaitHealth()
+		progress()
+	}
+	for id := 1; id <= 3; id++ {
+		c.Broker(id).Stop()
+		c.Broker(id).Start()
+		c.AwaitHealth()
+		progress()
+	}
+	stopWriting()
+	writer.Wait()
+	await("the last writes", func() bool { return producer.BufferedProduceRecords() == 0 })
+	await("a lag of 0", func() bool { return drained(ctx, producer) })
+	await("every job", func() bool { return len(j.missing()) == 0 })
+	stop()
+	readers.Wait()
+	repeated := 0
+	for job, counts := range j.deliveries {
+		if slices.Sort(counts); slices.Max(counts) > deliveryLimit || len(slices.Compact(slices.Clone(counts))) < len(counts) {
+			t.Errorf("job %s was delivered with the counts %v", job, counts)
+		}
+		if len(counts) > 1 && !poisoned(job) {
+			repeated++
+		}
+	}
+	t.Logf("%d jobs, %d dead letters, %d good jobs were delivered again", len(j.deliveries), len(j.dead), repeated)
+}
