@@ -1,22 +1,22 @@
 package kafkatools
 
-const noShareGroups = "Karst has no share groups"
+const javaShareClient = "it is a Java client; run it from a distribution of Apache Kafka"
 
 // unservedTools are the rest of Kafka's bin directory, with the reason and the alternative.
 var unservedTools = map[string]string{
 	"kafka-acls":                       "Karst has no authorizer, so there are no ACLs and every client may do everything",
 	"kafka-client-metrics":             "Karst collects no metrics from clients",
-	"kafka-console-share-consumer":     noShareGroups,
+	"kafka-console-share-consumer":     javaShareClient,
 	"kafka-delegation-tokens":          "Karst does not authenticate clients, so there are no delegation tokens",
 	"kafka-jmx":                        "Karst has no JMX; read /metrics on a broker's HTTP port",
 	"kafka-metadata-shell":             "Karst's metadata log is not in Kafka's format; use `kctl cluster status` and `kctl topic describe`",
 	"kafka-mirror-maker":               "MirrorMaker is a Java client; run it from a distribution of Apache Kafka",
 	"kafka-preferred-replica-election": "use kafka-leader-election --election-type preferred",
 	"kafka-replica-verification":       "Karst's brokers compare their replicas themselves, and `kctl doctor` reports differences",
-	"kafka-share-consumer-perf-test":   noShareGroups,
+	"kafka-share-consumer-perf-test":   javaShareClient,
 	"kafka-verifiable-consumer":        "it tests the Java client; run it from a distribution of Apache Kafka, or use `kctl consume`",
 	"kafka-verifiable-producer":        "it tests the Java client; run it from a distribution of Apache Kafka, or use `kctl produce`",
-	"kafka-verifiable-share-consumer":  noShareGroups,
+	"kafka-verifiable-share-consumer":  javaShareClient,
 }
 
 // unservedAlias returns a tool that only fails with the reason; nil if the name is not among unservedTools.
