@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/readmodel/telemetry"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
@@ -47,6 +48,8 @@ type Options struct {
 
 	FetchMaxBytes int // fetch.max.bytes; 0: Kafka's default of 55 MiB
 	SessionSlots  int // max.incremental.fetch.session.cache.slots; 0: Kafka's default of 1,000
+
+	Telemetry *telemetry.Receiver // nil: one without subscriptions
 }
 
 // Broker is the table of handlers.
@@ -55,6 +58,8 @@ type Broker struct {
 	admin  Admin
 	groups []handlers
 	verify *atomic.Bool // shared by the handlers that ask about transactions
+
+	telemetry *telemetry.Receiver
 }
 
 // handlers is a group of APIs that need the same parts.
@@ -74,7 +79,7 @@ func New(o Options) *Broker {
 	m.watchFetches(fetches)
 	verify := new(atomic.Bool)
 	verify.Store(o.Transactions.Verify)
-	b := &Broker{set: o.Set, admin: o.Admin, verify: verify, groups: []handlers{
+	b := &Broker{set: o.Set, admin: o.Admin, verify: verify, telemetry: o.Telemetry, groups: []handlers{
 		&produceAPI{
 			set: o.Set, wall: o.Wall, hint: hint, metrics: m, pool: &sync.Pool{New: newProduce},
 			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard,
@@ -84,6 +89,7 @@ func New(o Options) *Broker {
 		newTxnAPI(o, verify),
 		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
 		saslAPI{},
+		telemetryAPI{o.Telemetry},
 		aclAPI{o.Guard},
 	}}
 	if o.Admin != nil {
@@ -99,6 +105,9 @@ func New(o Options) *Broker {
 }
 
 func (o *Options) setDefaults() {
+	if o.Telemetry == nil {
+		o.Telemetry = telemetry.NewReceiver(1 << 20)
+	}
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}

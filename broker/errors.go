@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel/telemetry"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/delegation"
 	"github.com/karstlog/karst/security/quota"
@@ -133,6 +134,8 @@ const (
 	codeUnsupportedAssignor  int16 = 112
 	codeStaleMemberEpoch     int16 = 113
 	codeEndpointType         int16 = 114
+	codeUnknownSubscription  int16 = 117
+	codeTelemetryTooLarge    int16 = 118
 	codeTransactionAbortable int16 = 120
 	codeInvalidRegex         int16 = 128
 	codeInvalidTopology      int16 = 130
@@ -191,6 +194,13 @@ var errorTable = []errorRow{
 	value("errTxnIDDenied", errTxnIDDenied, codeTxnIDNotAuthorized, codeTxnIDNotAuthorized),
 	value("errTokenDenied", errTokenDenied, codeTokenNotAuthorized, codeTokenNotAuthorized),
 	value("acl.ErrInvalid", acl.ErrInvalid, codeInvalidRequest, codeInvalidRequest),
+
+	value("telemetry.ErrInstance", telemetry.ErrInstance, codeInvalidRequest, codeInvalidRequest),
+	value("telemetry.ErrSubscription", telemetry.ErrSubscription, codeUnknownSubscription, codeUnknownSubscription),
+	value("telemetry.ErrTooEarly", telemetry.ErrTooEarly, codeThrottled, codeThrottled),
+	value("telemetry.ErrTooLarge", telemetry.ErrTooLarge, codeTelemetryTooLarge, codeTelemetryTooLarge),
+	value("telemetry.ErrCodec", telemetry.ErrCodec, codeUnsupportedCodec, codeUnsupportedCodec),
+	value("telemetry.ErrMalformed", telemetry.ErrMalformed, codeInvalidRecord, codeInvalidRecord),
 
 	// Before the errors of storage: they wrap why the partition of a group could not be written, which is not for its members.
 	value("coordinator.ErrNotCoordinator", coordinator.ErrNotCoordinator, codeNotCoordinator, codeNotCoordinator),

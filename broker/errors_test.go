@@ -28,7 +28,7 @@ var domains = []string{
 	"../storage", "../storage/commitlog", "../storage/files", "../storage/producer", "../protocol/batch", "../config",
 	"../cluster", "../cluster/metadata", "../cluster/controller", "../cluster/quorum", "../cluster/replica",
 	"../group", "../group/coordinator", "../group/streams", "../txn", "../txn/coordinator",
-	"../group/share", "../group/share/store", "../group/share/delivery",
+	"../group/share", "../group/share/store", "../group/share/delivery", "../readmodel/telemetry",
 }
 
 func TestEveryDomainErrorHasACode(t *testing.T) {

@@ -39,6 +39,7 @@ func (b *Broker) Features() protocol.Features {
 	if b.admin != nil {
 		level = b.admin.Support().InForce(b.admin.Image())
 	}
+	all.Telemetry = level > metadata.FirstLevel && b.telemetry.Wanted()
 	for _, f := range features {
 		all.Supported = append(all.Supported, protocol.Feature{Name: f.name, Min: f.min, Max: f.max})
 		if f.finalized > 0 && level >= f.since {

@@ -102,6 +102,7 @@ func aborted(txns []files.AbortedTxn) []protocol.AbortedTransaction {
 
 func (f *fetch) failed(it *fetchItem, out *protocol.FetchPartitionResult) {
 	out.ErrorCode = codeOf(it.err)
+	countRefusal(f.api.metrics.fetchErrors, it.part, out.ErrorCode)
 	if f.version < 6 {
 		out.ErrorCode = oldCodeOf(it.err)
 	}

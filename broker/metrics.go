@@ -11,6 +11,7 @@ import (
 // metrics counts what only the handlers know. Bytes and records of topics are counted by package replica.
 type metrics struct {
 	produceErrors *prometheus.CounterVec
+	fetchErrors   *prometheus.CounterVec
 	produceConv   *prometheus.CounterVec
 	fetchConv     *prometheus.CounterVec
 	registry      prometheus.Registerer
@@ -21,6 +22,10 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		produceErrors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_produce_errors_total",
 			Help: "Partitions of Produce requests that were refused, by topic and Kafka error code; topic is empty when it does not exist.",
+		}, []string{"topic", "error"}),
+		fetchErrors: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "karst_fetch_errors_total",
+			Help: "Partitions of Fetch requests that were refused, by topic and Kafka error code; topic is empty when it does not exist.",
 		}, []string{"topic", "error"}),
 		produceConv: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_produce_conversion_total",
@@ -33,7 +38,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		registry: r,
 	}
 	if r != nil {
-		r.MustRegister(m.produceErrors, m.produceConv, m.fetchConv)
+		r.MustRegister(m.produceErrors, m.fetchErrors, m.produceConv, m.fetchConv)
 	}
 	return m
 }
@@ -71,13 +76,17 @@ func (m *metrics) watchFetches(f *fetchAPI) {
 	)
 }
 
-// produceFailed counts a refusal. A topic that does not exist gets no series of its own: clients could make any number.
 func (m *metrics) produceFailed(p *replica.Partition, code int16) {
+	countRefusal(m.produceErrors, p, code)
+}
+
+// countRefusal counts a refusal. A topic that does not exist gets no series of its own: clients could make any number.
+func countRefusal(refusals *prometheus.CounterVec, p *replica.Partition, code int16) {
 	topic := ""
 	if p != nil {
 		topic = p.Topic()
 	}
-	m.produceErrors.WithLabelValues(topic, strconv.Itoa(int(code))).Inc()
+	refusals.WithLabelValues(topic, strconv.Itoa(int(code))).Inc()
 }
 
 // produceConversions counts a rewritten message set by the magic of its first entry.

@@ -92,6 +92,8 @@ var rights = map[int16]apiRights{
 	68: {"ConsumerGroupHeartbeat", rightSet{acl.Group: acl.Read, acl.Topic: acl.Describe}},
 	// And Describe on the assigned topics.
 	69: {"ConsumerGroupDescribe", rightSet{acl.Group: acl.Describe}},
+	71: {"GetTelemetrySubscriptions", nil},
+	72: {"PushTelemetry", nil},
 	74: {"ListConfigResources", rightSet{acl.Cluster: acl.DescribeConfigs}},
 	75: {"DescribeTopicPartitions", rightSet{acl.Topic: acl.Describe}},
 	76: {"ShareGroupHeartbeat", rightSet{acl.Group: acl.Read, acl.Topic: acl.Describe}},
@@ -122,6 +124,7 @@ var rights = map[int16]apiRights{
 	10006: {"KarstDescribeLogs", rightSet{acl.Cluster: acl.Describe}},
 	10020: {"KarstDescribeGroups", rightSet{acl.Cluster: acl.Describe}},
 	10030: {"KarstCheckAcl", rightSet{acl.Cluster: acl.Describe}},
+	10044: {"KarstGroupLags", rightSet{acl.Cluster: acl.Describe}},
 }
 
 // mustHaveRights returns the rights of an API that is being registered.

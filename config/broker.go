@@ -36,6 +36,7 @@ type Broker struct {
 	Share        Share
 	Transactions Transactions
 	Process      Process
+	Metrics      Metrics
 	Cluster      Cluster
 
 	Authorization Authorization

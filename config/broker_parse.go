@@ -35,6 +35,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		Share:         p.share(),
 		Transactions:  p.transactions(),
 		Process:       p.process(),
+		Metrics:       parseMetrics(&p.parser),
 	}
 	p.warnOfGroupDefaults()
 	b.Authorization = p.authorization()

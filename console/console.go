@@ -7,15 +7,12 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"net/netip"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
 // Options say what the handler reports.
 type Options struct {
-	// Gatherer is the broker's own registry: several brokers may live in one process.
-	Gatherer prometheus.Gatherer
+	// Metrics serves /metrics.
+	Metrics http.Handler
 	// NotReady returns the reasons why this broker should get no clients now; none means ready.
 	NotReady func() []string
 	// Profiles adds /debug/pprof. It shows memory contents, so it belongs on loopback only.
@@ -47,7 +44,7 @@ func Handler(o Options) http.Handler {
 		}
 		writeJSON(w, status, readiness{len(reasons) == 0, reasons})
 	})
-	mux.Handle("GET /metrics", o.protect(promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{EnableOpenMetrics: true})))
+	mux.Handle("GET /metrics", o.protect(o.Metrics))
 	if o.Profiles {
 		mux.HandleFunc("/debug/pprof/", pprof.Index)
 		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
 func get(t *testing.T, h http.Handler, path string) (int, string) {
@@ -18,7 +19,7 @@ func get(t *testing.T, h http.Handler, path string) (int, string) {
 
 func TestReadinessFollowsItsReasons(t *testing.T) {
 	var reasons []string
-	h := Handler(Options{Gatherer: prometheus.NewRegistry(), NotReady: func() []string { return reasons }})
+	h := Handler(Options{Metrics: promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{}), NotReady: func() []string { return reasons }})
 	if code, body := get(t, h, "/readyz"); code != 200 || !strings.Contains(body, `"ready":true`) {
 		t.Errorf("ready broker: %d %s", code, body)
 	}
@@ -36,7 +37,7 @@ func TestMetricsComeFromTheGivenRegistry(t *testing.T) {
 	c := prometheus.NewCounter(prometheus.CounterOpts{Name: "karst_test_total"})
 	r.MustRegister(c)
 	c.Add(7)
-	h := Handler(Options{Gatherer: r, NotReady: func() []string { return nil }})
+	h := Handler(Options{Metrics: promhttp.HandlerFor(r, promhttp.HandlerOpts{}), NotReady: func() []string { return nil }})
 	if code, body := get(t, h, "/metrics"); code != 200 || !strings.Contains(body, "karst_test_total 7") {
 		t.Errorf("metrics: %d %s", code, body)
 	}
@@ -44,7 +45,7 @@ func TestMetricsComeFromTheGivenRegistry(t *testing.T) {
 
 func TestProfilesOnlyOnRequest(t *testing.T) {
 	for _, on := range []bool{false, true} {
-		h := Handler(Options{Gatherer: prometheus.NewRegistry(), NotReady: func() []string { return nil }, Profiles: on})
+		h := Handler(Options{Metrics: promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{}), NotReady: func() []string { return nil }, Profiles: on})
 		code, _ := get(t, h, "/debug/pprof/")
 		if (code == 200) != on {
 			t.Errorf("profiles %v: status %d", on, code)
@@ -54,7 +55,7 @@ func TestProfilesOnlyOnRequest(t *testing.T) {
 
 func TestReasonsNeedALogin(t *testing.T) {
 	h := Handler(Options{
-		Gatherer: prometheus.NewRegistry(), NotReady: func() []string { return []string{"salaries-0 is offline"} },
+		Metrics: promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{}), NotReady: func() []string { return []string{"salaries-0 is offline"} },
 		Authorize: func(*http.Request) int { return http.StatusUnauthorized },
 	})
 	if code, body := get(t, h, "/readyz"); code != 503 || strings.Contains(body, "salaries") {

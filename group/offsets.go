@@ -30,6 +30,7 @@ type CommittedOffset struct {
 // offsets is what was committed, by topic and partition.
 type offsets struct {
 	count   int
+	commits int64
 	byTopic map[string]map[int32]Offset
 }
 
@@ -46,6 +47,7 @@ func (o *offsets) set(tp TopicPartition, v *Offset) {
 			o.byTopic[tp.Topic] = ps
 		}
 		ps[tp.Partition] = *v
+		o.commits++
 		if !had {
 			o.count++
 		}
@@ -63,6 +65,9 @@ func (g *Group) Offset(topic string, partition int32) (Offset, bool) {
 	v, ok := g.commit.byTopic[topic][partition]
 	return v, ok
 }
+
+// Commits counts the offsets that were applied, including those read while loading.
+func (g *Group) Commits() int64 { return g.commit.commits }
 
 // Offsets are all committed offsets, by topic and partition.
 func (g *Group) Offsets() []CommittedOffset {

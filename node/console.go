@@ -22,7 +22,7 @@ import (
 // Handler is the console: health, readiness, metrics.
 func (n *Node) Handler() http.Handler {
 	c := n.o.Config
-	o := console.Options{Gatherer: n.registry, NotReady: n.notReady, Profiles: n.loopbackHTTP()}
+	o := console.Options{Metrics: metricsHandler(n), NotReady: n.notReady, Profiles: n.loopbackHTTP()}
 	if (c.Authenticates() || c.Authorization.Enabled) && !n.loopbackHTTP() && !c.PublicMetrics {
 		o.Authorize = n.authorizeHTTP
 	}

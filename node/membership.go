@@ -134,6 +134,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 	parts.start("requests of brokers", peers.Run, nil)
 	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), n.share.Store.API(), n.share.Delivery.API())
 	apis = append(apis, peers.APIs()...)
+	apis = append(apis, n.model.PeerAPIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)
 	s, err := protocol.NewServer(protocol.ServerOptions{
 		APIs: apis, NodeID: int32(n.id), ClusterID: n.ClusterID, Internal: true, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,

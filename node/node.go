@@ -29,6 +29,9 @@ import (
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/readmodel/telemetry"
 	"github.com/karstlog/karst/security/audit"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
@@ -76,6 +79,7 @@ type Node struct {
 	txns        *txncoordinator.Coordinator
 	quotas      *broker.Quotas
 	handlers    *broker.Broker
+	model       *readmodel.Model
 	guard       *broker.Guard // nil: no authorizer and no audit log
 	audit       *audit.Logger // nil: no audit log
 	certs       *certs.Watcher
@@ -238,17 +242,20 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	})
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
+	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
 	n.handlers = broker.New(broker.Options{
 		Share: n.share, Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall, Logger: n.log, Level: n.o.Level, Registry: n.registry,
-		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics,
+		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
 	})
 	kctl := kctlapi.New(kctlapi.Options{
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 	})
+	n.model = newModel(n, kctl, pushes)
+	kctlAPIs := append(kctl.APIs(), private.GroupLags.Queue(kctl.Workers, private.Lags{}, n.model.Lags))
 	o := protocol.ServerOptions{
-		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctl.APIs())...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
+		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctlAPIs)...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), MemoryBudget: c.Network.QueuedMaxRequestBytes, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
@@ -271,6 +278,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 }
 
 func (n *Node) serve(_ context.Context, parts *stages) error {
+	parts.start("read model", n.model.Run, nil)
 	parts.start("clients", n.server.Run, nil)
 	return nil
 }

@@ -107,6 +107,8 @@ func (f Features) offers(key int16) bool {
 	switch key {
 	case 68, 69:
 		name = FeatureConsumerGroups
+	case 71, 72:
+		return f.Telemetry
 	case 76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92:
 		name = FeatureShareGroups
 	case 88, 89, 93:

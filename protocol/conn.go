@@ -32,6 +32,7 @@ type conn struct {
 	replies replies
 	pulse   pulse
 	names   interner
+	usage   usage
 
 	tls     atomic.Pointer[tlsSocket] // nil: plain text, or still in the handshake
 	sasl    *saslSession              // nil: the listener has no SASL
@@ -161,6 +162,7 @@ func (c *conn) dispatch(f frame) error {
 		return err
 	}
 	c.pulse.framed(now.Sub(c.srv.started))
+	c.usage.note(h.api.Key, h.version, h.clientID)
 	call := &Call{conn: c, api: h.api, version: h.version, corr: h.corr, clientID: h.clientID, received: now, size: len(f.bytes) + 4, body: h.rest}
 	call.frame.Store(f.buf)
 	if !h.api.burst {

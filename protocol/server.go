@@ -74,6 +74,7 @@ type Features struct {
 	Supported      []Feature
 	Finalized      []Feature // Max is the level
 	FinalizedEpoch int64     // -1: not known
+	Telemetry      bool      // clients are asked for their metrics
 }
 
 // Feature is a feature's range of levels.

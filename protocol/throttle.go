@@ -75,6 +75,7 @@ func (c *conn) waitWhileMuted() error {
 		if err := c.idle(readingRoom, 0); err != nil {
 			return err
 		}
+		c.usage.throttled.Add(max(0, until-int64(c.srv.now())))
 		if tick.Sleep(c.ctx.Done(), time.Duration(until)-c.srv.now()); c.ctx.Err() != nil {
 			return c.ctx.Err()
 		}

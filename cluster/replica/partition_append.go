@@ -76,6 +76,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	if !a.Duplicate {
 		p.topic.bytesIn.Add(int64(len(b)))
 		p.topic.recordsIn.Add(int64(o.Records))
+		p.topic.appends.Add(1)
 		p.appended.Add(int64(len(b)))
 	}
 	committed := p.advance(r.meta.LeaderEpoch, a.Last+1, o.Wakes) || mutant.On(1)

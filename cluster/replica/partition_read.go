@@ -232,7 +232,10 @@ func (p *Partition) unpark(s *spot) {
 }
 
 // Sent counts bytes that a fetch of this partition gave to a client.
-func (p *Partition) Sent(bytes int64) { p.topic.bytesOut.Add(bytes) }
+func (p *Partition) Sent(bytes int64) {
+	p.topic.bytesOut.Add(bytes)
+	p.topic.reads.Add(1)
+}
 
 // Ends is a snapshot of where a partition begins and ends.
 type Ends struct {

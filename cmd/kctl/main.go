@@ -26,6 +26,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/helpcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/kafkatools"
+	"github.com/karstlog/karst/cmd/kctl/internal/metricscmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/records"
@@ -67,6 +68,7 @@ func commands(s *ui.Session) []*cli.Command {
 		filecmd.StorageCommand(s),
 		checkcmd.Command(s),
 		doctor.Command(s),
+		metricscmd.Command(s),
 		applycmd.Command(s),
 		profilecmd.Command(s),
 		bench.Command(s),

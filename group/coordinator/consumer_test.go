@@ -30,9 +30,6 @@ func TestConsumerIsAnsweredAfterTheHighWatermark(t *testing.T) {
 	if err := errors.Join(r.wait(first).err, r.wait(again).err); err != nil {
 		t.Fatal(err)
 	}
-	if lags := r.allLags(t.Context()); len(lags) != 1 || lags[0].topic != "t" {
-		t.Errorf("lag of the subscribed topic: %+v", lags)
-	}
 }
 
 func TestRefusedWritesLeaveMemoryEqualToTheLog(t *testing.T) {

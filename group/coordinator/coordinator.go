@@ -69,8 +69,7 @@ type Coordinator struct {
 	states   *store.Store
 	codec    batch.Codec
 	remote   func(context.Context, metadata.BrokerID, []Place) []Distance
-	lags     atomic.Pointer[[]topicLag] // as of some seconds ago
-	start    time.Time                  // zero of the monotonic clock of the machines
+	start    time.Time // zero of the monotonic clock of the machines
 
 	shards   atomic.Pointer[[]*shard] // by partition; nil where another broker leads
 	poke     chan struct{}            // one slot: the scheduler looks again
@@ -108,7 +107,6 @@ func New(o Options) *Coordinator {
 	c.settings = NewSettings(o.BrokerID, o.Static)
 	c.groups.Kinds = c.kinds()
 	c.shards.Store(&[]*shard{})
-	c.lags.Store(&[]topicLag{})
 	c.metrics = newMetrics(c, o.Registry)
 	return c
 }
@@ -120,7 +118,6 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.schedule(ctx) })
 	wg.Go(func() { c.expire(ctx) })
-	wg.Go(func() { c.watchLag(ctx) })
 	err := c.follow(ctx, &wg)
 	cancel()
 	wg.Wait()

@@ -1,9 +1,7 @@
 package coordinator
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -56,9 +54,6 @@ type Lag struct {
 	LeaderEpoch int32
 }
 
-// lagEvery is how long the lag of all groups is shown before it is measured again.
-const lagEvery = 5 * time.Second
-
 // Lag measures a group now: a line for each partition it has an offset of, in order. Errors as of View. It may ask other
 // brokers for partitions that they lead.
 func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
@@ -82,31 +77,6 @@ func places(g *group.Group) []Lag {
 		out[i] = Lag{Place: Place{o.Topic, o.Partition, o.Offset.Offset}, Committed: time.UnixMilli(o.CommitTime)}
 	}
 	return out
-}
-
-// wholeTopics is places with the partitions that have no offset, in each topic that the group has an offset in or
-// subscribes to.
-func wholeTopics(g *group.Group, im *metadata.Image) []Lag {
-	lags, topics := places(g), g.Subscriptions()
-	committed := make(map[Place]bool, len(lags))
-	for _, l := range lags {
-		committed[Place{l.Topic, l.Partition, noOffset}] = true
-		topics = append(topics, l.Topic)
-	}
-	slices.Sort(topics)
-	for _, name := range slices.Compact(topics) {
-		t, ok := im.Topic(name)
-		if !ok {
-			continue
-		}
-		for i := range t.Partitions {
-			if p := (Place{name, int32(i), noOffset}); !committed[p] {
-				lags = append(lags, Lag{Place: p})
-			}
-		}
-	}
-	slices.SortFunc(lags, func(a, b Lag) int { return cmp.Compare(a.Topic, b.Topic) })
-	return lags
 }
 
 // MeasureAll fills in distances: of partitions led here from their logs, of others by asking their leaders.
@@ -178,85 +148,4 @@ func timestampAt(p *replica.Partition, offset int64) int64 {
 		return first
 	}
 	return first + int64(float64(last-first)*(float64(min(offset-b.BaseOffset(), n))/float64(n)))
-}
-
-// topicLag is a group's lag in one topic, for metrics.
-type topicLag struct {
-	group, topic string
-	records      int64
-	behind       time.Duration // the largest of its partitions
-	timed        bool          // behind is known
-}
-
-// maxLagSeries bounds the groups and topics that metrics show: clients can make any number.
-const maxLagSeries = 10_000
-
-// watchLag measures all groups again and again, so that whoever scrapes metrics does not wait for other brokers.
-func (c *Coordinator) watchLag(ctx context.Context) {
-	for {
-		began := time.Now()
-		lags := c.allLags(ctx)
-		c.lags.Store(&lags)
-		// No more than a tenth of the time is spent on it, however many groups there are.
-		timer := time.NewTimer(max(lagEvery, 9*time.Since(began)))
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			return
-		}
-	}
-}
-
-func (c *Coordinator) allLags(ctx context.Context) []topicLag {
-	type owner struct {
-		id     string
-		lags   []Lag
-		shared []share.Position
-	}
-	var groups []owner
-	series, im := 0, c.set.Image()
-	_ = c.Each(func(g *group.Group) { // what is still loading comes next time
-		if series >= maxLagSeries {
-			return
-		}
-		if g.Type() == group.Share {
-			shared := SharePartitions(g)
-			groups = append(groups, owner{id: g.ID(), shared: shared})
-			series += len(slices.CompactFunc(slices.Clone(shared), func(a, b share.Position) bool { return a.Name == b.Name }))
-		} else if lags := wholeTopics(g, im); len(lags) > 0 {
-			groups = append(groups, owner{id: g.ID(), lags: lags})
-			for i := range lags {
-				if i == 0 || lags[i].Topic != lags[i-1].Topic {
-					series++
-				}
-			}
-		}
-	})
-	now := c.wall()
-	var out []topicLag
-	var stateErr error // after one timeout, share groups do not delay the others again
-	for _, g := range groups {
-		if len(g.shared) > 0 && stateErr == nil {
-			g.lags, stateErr = c.ShareLags(ctx, g.id, g.shared)
-		}
-		c.MeasureAll(ctx, g.lags)
-		for i, l := range g.lags {
-			if i == 0 || l.Topic != g.lags[i-1].Topic {
-				out = append(out, topicLag{group: g.id, topic: l.Topic})
-			}
-			t := &out[len(out)-1]
-			if l.Offset == noOffset && l.Start != nil {
-				l.Offset = *l.Start
-			}
-			if !l.Known || l.Offset == noOffset {
-				continue
-			}
-			t.records += l.Pending()
-			if age, ok := l.Behind(l.Place, now); ok {
-				t.behind, t.timed = max(t.behind, age), true
-			}
-		}
-	}
-	return out
 }

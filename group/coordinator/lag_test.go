@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"time"
 
@@ -144,42 +143,5 @@ func TestLagOfPartitionsElsewhere(t *testing.T) {
 	}
 	if got := r.lag("g"); got[0] != (measured{0, true, 6, 7 * time.Second}) {
 		t.Errorf("%+v", got)
-	}
-}
-
-func TestLagOfAllGroupsForMetrics(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	now := r.wall.Load()
-	r.produce(0, now-30_000, now-20_000)
-	r.produce(1, now-10_000)
-	r.commitAt("g", 1, 0)
-	r.commitAt("h", 2)
-	got := map[string]topicLag{}
-	for _, l := range r.allLags(context.Background()) {
-		got[l.group] = l
-	}
-	want := map[string]topicLag{
-		"g": {"g", "t", 2, 20 * time.Second, true},
-		"h": {"h", "t", 1, 10 * time.Second, true}, // partition 1 has no offset
-	}
-	if d := cmp.Diff(want, got, cmp.AllowUnexported(topicLag{})); d != "" {
-		t.Error(d)
-	}
-}
-
-func TestLagWithoutAnOffsetCountsFromTheLogStart(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(t)}})
-	r.apply(metadata.CreateTopic{ID: newID(t), Name: "far", Partitions: [][]metadata.BrokerID{{2}, {2}}})
-	if a := r.ask("g", &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Topic: "far", Offset: 9, LeaderEpoch: -1}}}); a.err != nil {
-		t.Fatal(a.err)
-	}
-	for start, want := range map[*int64]int64{new(int64(4)): 1 + 6, nil: 1} { // nil: an older leader
-		r.remote = func(_ context.Context, _ metadata.BrokerID, places []Place) []Distance {
-			return slices.Repeat([]Distance{{Known: true, Start: start, End: 10}}, len(places))
-		}
-		if got := r.allLags(t.Context()); len(got) != 1 || got[0].records != want {
-			t.Errorf("%+v, want %d records", got, want)
-		}
 	}
 }

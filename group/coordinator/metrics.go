@@ -8,8 +8,7 @@ import (
 	"github.com/karstlog/karst/group"
 )
 
-// metrics counts what groups do here. By group there is the lag only, of a bounded number of them: clients could make any
-// number of series.
+// metrics counts what groups do here.
 type metrics struct {
 	loadFailures prometheus.Counter
 	loadSeconds  prometheus.Histogram
@@ -40,9 +39,6 @@ func newMetrics(c *Coordinator, r prometheus.Registerer) *metrics {
 			members: desc("karst_group_members", "Members of the groups that this broker coordinates."),
 			partitions: desc("karst_group_partitions", "Partitions of the offsets topic that this broker coordinates, by phase.",
 				"phase"),
-			lag: desc("karst_group_lag", "Records between a group's offsets and the ends of a topic's partitions.", "group", "topic"),
-			behind: desc("karst_group_time_lag_seconds", "Age of the oldest record of a topic that a group has yet to read; 0 when it has read all.",
-				"group", "topic"),
 			waiting: desc("karst_group_waiting_calls", "Calls that wait for a rebalance or a write."),
 		})
 	}
@@ -58,12 +54,12 @@ func (m *metrics) loaded(took time.Duration, records int) {
 type collector struct {
 	c                                    *Coordinator
 	groups, members, partitions, waiting *prometheus.Desc
-	types, lag, behind                   *prometheus.Desc
+	types                                *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
 func (k *collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{k.groups, k.types, k.members, k.partitions, k.waiting, k.lag, k.behind} {
+	for _, d := range []*prometheus.Desc{k.groups, k.types, k.members, k.partitions, k.waiting} {
 		out <- d
 	}
 }
@@ -105,10 +101,4 @@ func (k *collector) Collect(out chan<- prometheus.Metric) {
 	gauge(k.partitions, phases[phaseActive], "active")
 	gauge(k.members, members)
 	gauge(k.waiting, waiting)
-	for _, l := range *k.c.lags.Load() {
-		gauge(k.lag, int(l.records), l.group, l.topic)
-		if l.timed {
-			out <- prometheus.MustNewConstMetric(k.behind, prometheus.GaugeValue, l.behind.Seconds(), l.group, l.topic)
-		}
-	}
 }

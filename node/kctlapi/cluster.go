@@ -151,7 +151,8 @@ func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
 	return out
 }
 
-func (h *Handlers) describeNode() private.Node {
+// DescribeNode describes this broker.
+func (h *Handlers) DescribeNode() private.Node {
 	stats := h.o.Quorum.Stats()
 	out := private.Node{
 		ID: int32(h.o.ID), Version: h.o.Version, UptimeMs: time.Since(h.o.Started).Milliseconds(), Raft: stats.State,

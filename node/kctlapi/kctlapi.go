@@ -45,7 +45,7 @@ func (h *Handlers) APIs() []protocol.API {
 	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
 	return []protocol.API{
 		private.DescribeCluster.QueueByListener(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
-		private.DescribeNode.Route(func(c *protocol.Call, _ private.Empty) { private.DescribeNode.Reply(c, h.describeNode()) }),
+		private.DescribeNode.Route(func(c *protocol.Call, _ private.Empty) { private.DescribeNode.Reply(c, h.DescribeNode()) }),
 		private.Drain.Queue(w, private.Done{Failure: busy}, h.drain),
 		private.Decommission.Queue(w, private.Progress{Failure: busy}, h.decommission),
 		private.Remove.Queue(w, private.Done{Failure: busy}, h.remove),

@@ -168,7 +168,7 @@ func groupList(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
 	groups = slices.DeleteFunc(groups, func(g ConsumerGroup) bool {
 		return !IsOneOf(g.State, c.StringSlice("state")) || !IsOneOf(g.kind, c.StringSlice("type")) || onlyShare(c) && g.kind != Share
 	})
-	err = fillPartitions(ctx, l, groups)
+	err = fillTotals(ctx, l, groups)
 	warnOfUnmeasured(s, groups)
 	return groups, err
 }

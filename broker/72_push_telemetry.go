@@ -1,0 +1,16 @@
+package broker
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/readmodel/telemetry"
+)
+
+// PushTelemetry, key 72, version 0 (KIP-714).
+func (h telemetryAPI) push(c *protocol.Call, req *kmsg.PushTelemetryRequest) {
+	err := h.receiver.Accept(c.Received(), telemetryClient(c, req.ClientInstanceID), telemetry.Request{
+		Subscription: req.SubscriptionID, Terminating: req.Terminating, Compression: req.CompressionType, Data: req.Metrics,
+	})
+	c.Reply(&kmsg.PushTelemetryResponse{ErrorCode: codeOf(err)})
+}

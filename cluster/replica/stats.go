@@ -1,0 +1,52 @@
+package replica
+
+import "github.com/karstlog/karst/internal/uuid"
+
+// TopicStats is the state of a topic on this broker. Brokers exchange it, so its fields keep their names.
+type TopicStats struct {
+	Traffic
+	MinISR int
+	Logs   []LogStats // by index; offline replicas are left out
+}
+
+// Traffic counts what clients have done since this broker opened the topic.
+type Traffic struct {
+	BytesIn, BytesOut, RecordsIn int64
+	Appends, Reads               int64
+}
+
+// LogStats is the state of one replica.
+type LogStats struct {
+	Index int32
+	// Leads reports whether this is a confirmed leader whose high watermark may be shown to clients.
+	Leads                                   bool
+	Start, Stable, HighWatermark, End, Size int64
+}
+
+// Stats reads a topic's counters without touching a disk. It returns false if this broker has no replica of the topic.
+func Stats(s *Set, id uuid.UUID) (TopicStats, bool) {
+	t, ok := s.byID.get(id)
+	if !ok {
+		return TopicStats{}, false
+	}
+	slots := *t.slots.Load()
+	stats := TopicStats{
+		Traffic: Traffic{t.bytesIn.Load(), t.bytesOut.Load(), t.recordsIn.Load(), t.appends.Load(), t.reads.Load()},
+		MinISR:  int(t.settings.Load().Topic.Replication.MinInsyncReplicas),
+	}
+	for _, slot := range slots {
+		p := slot.Load()
+		if p == nil || p.log == nil {
+			continue
+		}
+		if r := p.role.Load(); r.err == nil {
+			l := LogStats{
+				Index: p.index, Start: p.log.Start(), Stable: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(),
+				End: p.log.End(), Size: p.log.Size(),
+			}
+			l.Leads = r.leads && l.HighWatermark >= r.epochStart && p.Confirmed()
+			stats.Logs = append(stats.Logs, l)
+		}
+	}
+	return stats, true
+}

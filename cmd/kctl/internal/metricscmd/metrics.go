@@ -1,0 +1,46 @@
+// Package metricscmd implements `kctl metrics`: files for Prometheus and Grafana.
+package metricscmd
+
+import (
+	_ "embed"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+//go:embed rules.yaml
+var rules string
+
+// Command is `kctl metrics`.
+func Command(s *ui.Session) *cli.Command {
+	printer := func(name, usage, text, file string, write func(io.Writer) error) *cli.Command {
+		return &cli.Command{
+			Name: name, Usage: usage,
+			Description: cmdline.Describe(text, "kctl metrics "+name, "kctl metrics "+name+" > "+file),
+			Action: func(c *cli.Context) error {
+				if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+					return err
+				}
+				return write(s.Out)
+			},
+		}
+	}
+	return &cli.Command{
+		Name:  "metrics",
+		Usage: "print rules for Prometheus and a dashboard for Grafana",
+		Subcommands: []*cli.Command{
+			printer("rules", "print recording and alerting rules for Prometheus",
+				"The rules expect one scrape job per cluster, with every broker as a target.", "karst-rules.yaml", writeRules),
+			printer("dashboard", "print a Grafana dashboard",
+				"The dashboard needs only the karst_* metrics, and no rules.", "karst-dashboard.json", writeDashboard),
+		},
+	}
+}
+
+func writeRules(w io.Writer) error {
+	_, err := io.WriteString(w, rules)
+	return err
+}

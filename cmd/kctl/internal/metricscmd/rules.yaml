@@ -1,0 +1,105 @@
+# Prometheus rules for Karst. They expect one scrape job per cluster, with every broker as a target.
+groups:
+  - name: karst-recording
+    rules:
+      - record: job_topic:karst_topic_bytes_in:rate5m
+        expr: sum by (job, topic) (rate(karst_topic_bytes_in_total[5m]))
+      - record: job_topic:karst_topic_bytes_out:rate5m
+        expr: sum by (job, topic) (rate(karst_topic_bytes_out_total[5m]))
+      - record: job_topic:karst_topic_records_in:rate5m
+        expr: sum by (job, topic) (rate(karst_topic_records_in_total[5m]))
+      - record: job_group:karst_group_lag:sum
+        expr: sum by (job, group) (karst_group_lag)
+      - record: job_api:karst_request_seconds:p99
+        expr: histogram_quantile(0.99, sum by (job, api, le) (rate(karst_request_seconds_bucket[5m])))
+  - name: karst-alerts
+    rules:
+      - alert: KarstBrokerDown
+        expr: up == 0 and on (job, instance) max_over_time(karst_ready[1d])
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} does not answer scrapes"}
+      - alert: KarstBrokerNotReady
+        expr: karst_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} is recovering or impaired; /readyz says why"}
+      - alert: KarstNoController
+        expr: sum by (job) (karst_quorum_leader) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "The metadata log has no leader; a majority of its voters must run"}
+      - alert: KarstPartitionsLeaderless
+        expr: max by (job) (karst_cluster_partitions_leaderless) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $value }} partitions have no leader; run kctl doctor"}
+      - alert: KarstPartitionsUnderMinISR
+        expr: sum by (job) (karst_partitions_under_min_isr) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $value }} partitions refuse writes with acks=all"}
+      - alert: KarstPartitionsUnderReplicated
+        expr: sum by (job) (karst_partitions_under_replicated) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} partitions have a replica out of sync"}
+      - alert: KarstISRFlapping
+        expr: changes(karst_replica_isr_changes_total{direction="shrink"}[10m]) > 5
+        labels: {severity: warning}
+        annotations: {summary: "Followers of {{ $labels.instance }} keep dropping out of sync"}
+      - alert: KarstMetadataLag
+        expr: karst_cluster_metadata_lag_entries > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A broker is {{ $value }} entries behind the metadata log"}
+      - alert: KarstLogDirOffline
+        expr: karst_storage_dir_offline == 1
+        labels: {severity: critical}
+        annotations: {summary: "A log directory of {{ $labels.instance }} is offline"}
+      - alert: KarstDiskFull
+        expr: karst_storage_disk_full == 1
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} refuses writes because a disk is full"}
+      - alert: KarstDiskFillingUp
+        expr: predict_linear(karst_storage_disk_free_bytes[6h], 12 * 3600) < 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "A disk of {{ $labels.instance }} will be full within 12 hours"}
+      - alert: KarstWritesFailing
+        expr: increase(karst_storage_sync_errors_total[10m]) > 0 or increase(karst_quorum_store_failures_total[10m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} failed to sync a partition or the metadata log"}
+      - alert: KarstSyncOverdue
+        expr: karst_storage_unsynced_age_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} holds old unsynced writes; compare karst.flush.interval.ms"}
+      - alert: KarstReplicaDamaged
+        expr: karst_storage_damaged_logs > 0 or karst_partitions_differing > 0 or karst_partitions_ahead_of_leader > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has a damaged or diverged replica; run kctl doctor"}
+      - alert: KarstRecordsMayBeLost
+        expr: increase(karst_cluster_unclean_elections_total[1h]) > 0 or increase(karst_replica_committed_truncations_total[1h]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} saw an unclean election or truncated committed records"}
+      - alert: KarstGroupBehind
+        expr: karst_group_time_lag_seconds > 600
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"}
+      - alert: KarstTransactionStuck
+        expr: karst_partition_stable_offset_lag > 0 and changes((karst_partition_end_offset - karst_partition_stable_offset_lag)[5m:1m]) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "An open transaction blocks readers of {{ $labels.topic }}; run kctl doctor"}
+      - alert: KarstCertificateExpiring
+        expr: karst_tls_certificate_expiry_days < 14
+        labels: {severity: warning}
+        annotations: {summary: "A certificate of {{ $labels.instance }} expires in less than 14 days"}
+      - alert: KarstLoginsFailing
+        expr: sum by (job) (rate(karst_logins_total{result="failed"}[5m])) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "More than one login per second fails; see the audit log"}

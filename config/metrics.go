@@ -1,0 +1,27 @@
+package config
+
+import "time"
+
+// Metrics configures the read model and what is served from it.
+type Metrics struct {
+	Compat            []string // karst.metrics.compat
+	HistoryBytes      int64    // karst.console.history.bytes
+	TelemetryMaxBytes int32    // telemetry.max.bytes
+}
+
+func parseMetrics(p *parser) Metrics {
+	return Metrics{p.list("karst.metrics.compat"), p.int64("karst.console.history.bytes"), p.int32("telemetry.max.bytes")}
+}
+
+// ClientMetrics is a subscription to the metrics of clients (KIP-714).
+type ClientMetrics struct {
+	Metrics  []string      // metrics
+	Match    []string      // match
+	Interval time.Duration // interval.ms
+}
+
+// ParseClientMetrics reads settings that were checked when they were stored.
+func ParseClientMetrics(settings map[string]string) *ClientMetrics {
+	p := parser{layers: &Layers{ClientMetrics: settings}, scope: ScopeClientMetrics}
+	return &ClientMetrics{p.list("metrics"), p.list("match"), p.duration("interval.ms")}
+}

@@ -1,0 +1,40 @@
+package node
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/node/kctlapi"
+	"github.com/karstlog/karst/node/peerapi"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/readmodel/compat"
+	"github.com/karstlog/karst/readmodel/telemetry"
+)
+
+func newModel(n *Node, kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *readmodel.Model {
+	pool := &peerapi.Pool{Level: metadata.FirstLevel, InForce: n.cluster.Level}
+	peers := peerapi.ModelPeers{Pool: pool, Support: n.cluster.Support}
+	if n.member != nil {
+		pool.Link = n.member.Link()
+	}
+	return readmodel.New(readmodel.Options{
+		ID: n.id, Quorum: n.quorum, Set: n.set, Groups: n.groups, Telemetry: pushes, Node: kctl.DescribeNode, Peer: peers.Peer,
+		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes, Wall: n.o.Wall, Registry: n.registry,
+	})
+}
+
+// metricsHandler serves /metrics, also while the node starts.
+func metricsHandler(n *Node) http.Handler {
+	return &compat.Handler{Native: n.registry, Sets: n.o.Config.Metrics.Compat, Source: func() *compat.Source {
+		select {
+		case <-n.Ready():
+			return &compat.Source{
+				ID: n.ID(), Version: cmp.Or(n.o.Version, "unknown"), Model: n.model, Set: n.set, Quorum: n.quorum,
+			}
+		default:
+			return nil
+		}
+	}}
+}

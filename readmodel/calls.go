@@ -1,0 +1,133 @@
+package readmodel
+
+import (
+	"bytes"
+	"context"
+	"encoding/gob"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Level is the cluster level of the model's calls.
+const Level metadata.Level = 2
+
+// Reasons why a broker does not report.
+var (
+	ErrOldRelease = errors.New("it runs an older release")
+	errFenced     = errors.New("it is fenced")
+	errStarting   = errors.New("it is starting")
+)
+
+// call is a question to a broker. Bodies are in gob, which decodes large reports much faster than JSON. Gob matches fields
+// by name: the types in these calls may gain fields, but a field keeps its name and type.
+type call[Q, A any] struct {
+	method  private.Method[[]byte, []byte]
+	timeout time.Duration
+	serve   func(*Model, context.Context, Q) (A, error)
+}
+
+var (
+	endsCall    = call[[]uuid.UUID, ends]{private.ModelEnds, 2 * time.Second, (*Model).serveEnds}
+	reportCall  = call[time.Duration, *report]{private.ModelReport, 8 * time.Second, (*Model).serveReport}
+	groupCall   = call[string, *GroupDetail]{private.ModelGroup, 8 * time.Second, (*Model).serveGroup}
+	historyCall = call[historyQuery, [][]Count]{private.ModelHistory, pageWait, (*Model).serveHistory}
+)
+
+// PeerAPIs returns the rows for the cluster port. Their handlers block, so each call needs a connection of its own.
+func (m *Model) PeerAPIs() []protocol.API {
+	return []protocol.API{endsCall.route(m), reportCall.route(m), groupCall.route(m), historyCall.route(m)}
+}
+
+type envelope[T any] struct {
+	Body T
+	Err  string
+}
+
+func encode[T any](body T, failure error) []byte {
+	e := envelope[T]{Body: body}
+	if failure != nil {
+		e = envelope[T]{Err: failure.Error()}
+	}
+	var b bytes.Buffer
+	if err := gob.NewEncoder(&b).Encode(e); err != nil && failure == nil {
+		return encode(body, err)
+	}
+	return b.Bytes()
+}
+
+func decode[T any](b []byte) (T, error) {
+	var e envelope[T]
+	err := gob.NewDecoder(bytes.NewReader(b)).Decode(&e)
+	if err == nil && e.Err != "" {
+		err = errors.New(e.Err)
+	}
+	return e.Body, err
+}
+
+func (c call[Q, A]) route(m *Model) protocol.API {
+	return c.method.Route(func(from *protocol.Call, body []byte) {
+		var a A
+		q, err := decode[Q](body)
+		if !m.running.Load() {
+			err = errStarting
+		}
+		if err == nil {
+			a, err = c.ask(from.Ctx(), m, m.o.ID, q)
+		}
+		c.method.Reply(from, encode(a, err))
+	})
+}
+
+// ask puts the question to a broker, which may be this one.
+func (c call[Q, A]) ask(ctx context.Context, m *Model, id metadata.BrokerID, q Q) (a A, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	if id == m.o.ID {
+		return c.serve(m, ctx, q)
+	}
+	if b, ok := m.o.Set.Image().Broker(id); !ok || b.Fenced {
+		return a, errFenced
+	}
+	peer, err := m.o.Peer(ctx, id)
+	if err != nil {
+		return a, err
+	}
+	body, err := c.method.Call(ctx, peer, encode(q, nil))
+	if err != nil && ctx.Err() == nil { // an idle connection may have outlived the peer's process
+		body, err = c.method.Call(ctx, peer, encode(q, nil))
+	}
+	if err != nil {
+		return a, err
+	}
+	return decode[A](body)
+}
+
+// failures says why brokers did not answer.
+type failures map[metadata.BrokerID]error
+
+// askAll puts the question to all brokers at once.
+func (c call[Q, A]) askAll(ctx context.Context, m *Model, im *metadata.Image, q Q) (map[metadata.BrokerID]A, failures) {
+	answers, failed := map[metadata.BrokerID]A{}, failures{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, b := range im.Brokers() {
+		wg.Go(func() {
+			a, err := c.ask(ctx, m, b.ID, q)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failed[b.ID] = err
+			} else {
+				answers[b.ID] = a
+			}
+		})
+	}
+	wg.Wait()
+	return answers, failed
+}

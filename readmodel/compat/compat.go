@@ -1,0 +1,187 @@
+// Package compat serves /metrics, with the names that existing dashboards query next to the native ones. It leaves out a
+// series whose value is unknown or has no counterpart in Karst.
+package compat
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/readmodel"
+)
+
+// viewWait is below Prometheus's default scrape timeout.
+const viewWait = 5 * time.Second
+
+var sets = map[string]func(*scrape){"exporter": (*scrape).exporter, "kminion": (*scrape).kminion, "jmx": (*scrape).jmx}
+
+// Source is a running broker.
+type Source struct {
+	ID       int32
+	Version  string
+	Model    *readmodel.Model
+	Set      *replica.Set
+	Quorum   *quorum.Quorum
+}
+
+// Handler serves the native metrics and the sets that ?compat= names. Each topic and group is exported by one broker.
+// With ?scope=cluster it stands in for an external exporter instead: all topics and groups, and no native metrics.
+type Handler struct {
+	Native prometheus.Gatherer
+	Sets   []string       // the default of ?compat=
+	Source func() *Source // nil while the broker starts
+
+	cpu cpuMeter
+}
+
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	query, names := r.URL.Query(), h.Sets
+	whole := query.Get("scope") == "cluster"
+	if query.Has("compat") {
+		names = config.SplitList(strings.ToLower(strings.Join(query["compat"], ",")))
+	} else if whole {
+		names = []string{"exporter", "kminion"}
+	}
+	if err := check(names, query.Get("scope")); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	if whole && h.Source() == nil {
+		http.Error(w, "the broker is starting", http.StatusServiceUnavailable)
+		return
+	}
+	gather := func() ([]*dto.MetricFamily, error) { return h.gather(r.Context(), names, whole) }
+	promhttp.HandlerFor(prometheus.GathererFunc(gather), promhttp.HandlerOpts{EnableOpenMetrics: true}).ServeHTTP(w, r)
+}
+
+func check(names []string, scope string) error {
+	if scope != "" && scope != "broker" && scope != "cluster" {
+		return fmt.Errorf("unknown scope %q: use broker or cluster", scope)
+	}
+	for _, name := range names {
+		if sets[name] == nil {
+			return fmt.Errorf("unknown compat %q: use exporter, kminion or jmx", name)
+		}
+		if name == "jmx" && scope == "cluster" {
+			return fmt.Errorf("compat=%s describes one broker: scrape each broker without scope=cluster", name)
+		}
+	}
+	return nil
+}
+
+func (h *Handler) gather(ctx context.Context, names []string, whole bool) (all []*dto.MetricFamily, err error) {
+	if !whole {
+		all, err = h.Native.Gather()
+	}
+	source := h.Source()
+	if err != nil || source == nil || len(names) == 0 {
+		return all, err
+	}
+	s := &scrape{Source: source, whole: whole, cpu: &h.cpu, all: all, byName: map[string]*dto.MetricFamily{}}
+	for _, f := range all {
+		s.byName[f.GetName()] = f
+	}
+	if s.view, err = source.Model.ViewWithin(ctx, viewWait); err != nil {
+		return nil, err
+	}
+	s.detailed = s.view.Image.PartitionCount() <= readmodel.MaxDetailed
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		sets[name](s)
+	}
+	return s.all, nil
+}
+
+// scrape collects the metrics of one request.
+type scrape struct {
+	*Source
+	view     *readmodel.View
+	whole    bool
+	detailed bool // there are series by partition
+	cpu      *cpuMeter
+	all      []*dto.MetricFamily
+	byName   map[string]*dto.MetricFamily
+}
+
+// exports reports whether this scrape includes what a broker owns.
+func (s *scrape) exports(owner int32) bool { return s.whole || owner == s.ID }
+
+// add takes labels as pairs of name and value. Prometheus treats an empty value as no label.
+func (s *scrape) add(typ dto.MetricType, name string, value float64, labels ...string) {
+	f := s.byName[name]
+	if f == nil {
+		f = &dto.MetricFamily{Name: new(name), Type: new(typ)}
+		s.byName[name], s.all = f, append(s.all, f)
+	}
+	m := &dto.Metric{}
+	if typ == dto.MetricType_COUNTER {
+		m.Counter = &dto.Counter{Value: &value}
+	} else {
+		m.Gauge = &dto.Gauge{Value: &value}
+	}
+	for pair := range slices.Chunk(labels, 2) {
+		if pair[1] != "" {
+			m.Label = append(m.Label, &dto.LabelPair{Name: new(pair[0]), Value: new(readmodel.Label(pair[1]))})
+		}
+	}
+	f.Metric = append(f.Metric, m)
+}
+
+func (s *scrape) gauge(name string, value float64, labels ...string) {
+	s.add(dto.MetricType_GAUGE, name, value, labels...)
+}
+
+func (s *scrape) counter(name string, value float64, labels ...string) {
+	s.add(dto.MetricType_COUNTER, name, value, labels...)
+}
+
+type count = readmodel.Count
+
+// known adds a gauge unless it is unknown.
+func (s *scrape) known(name string, value count, labels ...string) {
+	if value.Known() {
+		s.gauge(name, float64(value), labels...)
+	}
+}
+
+func oneIf(yes bool) count {
+	if yes {
+		return 1
+	}
+	return 0
+}
+
+// topicSeries writes the gauges of a topic's partitions. In a large cluster it writes their sums without the partition
+// label, which keeps every panel that sums by topic.
+type topicSeries struct {
+	*scrape
+	topicLabel, topic, partitionLabel string
+	sums                              map[string]count
+}
+
+func (s *scrape) topicSeries(topicLabel, topic, partitionLabel string) topicSeries {
+	return topicSeries{s, topicLabel, topic, partitionLabel, map[string]count{}}
+}
+
+func (t topicSeries) put(name string, partition int32, value count) {
+	if t.detailed {
+		t.known(name, value, t.topicLabel, t.topic, t.partitionLabel, fmt.Sprint(partition))
+	} else {
+		t.sums[name] = t.sums[name].Plus(value)
+	}
+}
+
+func (t topicSeries) flush() {
+	for name, sum := range t.sums {
+		t.known(name, sum, t.topicLabel, t.topic)
+	}
+}

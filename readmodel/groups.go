@@ -1,0 +1,167 @@
+package readmodel
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/group/consumer"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/group/streams"
+)
+
+// Group has the coordinator measure a group now. It fails with group.ErrNotFound if there is no such group.
+func (m *Model) Group(ctx context.Context, id string) (*GroupDetail, error) {
+	t, ok := m.o.Set.Image().Topic(metadata.OffsetsTopic)
+	if !ok {
+		return nil, group.ErrNotFound
+	}
+	leader := t.Partitions[group.PartitionFor(id, int32(len(t.Partitions)))].Leader
+	if leader == metadata.NoBroker {
+		return nil, coordinator.ErrNotAvailable
+	}
+	d, err := groupCall.ask(ctx, m, leader, id)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("broker %d cannot describe the group: %w", leader, err)
+	case d.State == group.Dead.String():
+		return nil, group.ErrNotFound
+	}
+	return d, nil
+}
+
+func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error) {
+	d, im := &GroupDetail{}, m.o.Set.Image()
+	var state *groupState
+	err := m.o.Groups.View(id, func(g *group.Group) {
+		d.MemberList, d.Rebalances = members(g, im), g.History()
+		state = m.readGroup(g, im, d.MemberList)
+	})
+	if err != nil {
+		return nil, err
+	}
+	m.measure(ctx, im, []*groupState{state}, nil)
+	d.Group = state.Group
+	return d, nil
+}
+
+// groupState is a group while it is measured.
+type groupState struct {
+	Group
+	shared     []share.Position               // of a share group, whose offsets are stored elsewhere
+	complete   map[group.TopicPartition]Count // records beyond a share group's start offset that need no delivery
+	unreadable bool                           // the share state could not be read
+}
+
+// readGroup copies a group under its coordinator's lock. It leaves out deleted topics.
+func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) *groupState {
+	s := &groupState{shared: coordinator.SharePartitions(g), Group: Group{
+		ID: g.ID(), Type: g.Type().String(), State: g.State().String(), ProtocolType: g.ProtocolType(), Assignor: assignor(g),
+		Coordinator: int32(m.o.ID), Members: len(members), Commits: g.Commits(),
+	}}
+	topics := map[string]*TopicLag{}
+	topic := func(name string) *TopicLag {
+		if topics[name] == nil {
+			topics[name] = &TopicLag{Group: s.ID, Topic: name}
+			if t, ok := im.Topic(name); ok {
+				topics[name].Positions = slices.Repeat([]Position{{Unknown, Unknown, Unknown, Unknown}}, len(t.Partitions))
+			}
+		}
+		return topics[name]
+	}
+	for _, name := range g.Subscriptions() {
+		topic(name)
+	}
+	for _, p := range s.shared {
+		topic(p.Name)
+	}
+	for _, o := range g.Offsets() {
+		topic(o.Topic).commit(o.Partition, o.Offset.Offset)
+	}
+	for _, member := range members {
+		s.IdleMembers += oneIf(len(member.Assignment) == 0)
+		for name, partitions := range member.Assignment {
+			t := topic(name)
+			t.Members, t.Assigned = t.Members+1, t.Assigned+len(partitions)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(topics)) {
+		if t := topics[name]; len(t.Positions) > 0 {
+			s.Topics = append(s.Topics, *t)
+		}
+	}
+	return s
+}
+
+func (t *TopicLag) commit(partition int32, offset int64) {
+	if partition >= 0 && int(partition) < len(t.Positions) && offset >= 0 {
+		t.Positions[partition].Committed = Count(offset)
+	}
+}
+
+func assignor(g *group.Group) string {
+	switch kind, _ := g.As(g.Type()); kind := kind.(type) {
+	case *consumer.Group:
+		return kind.Assignor()
+	case *share.Group:
+		return share.Assignor
+	}
+	return g.Describe().Protocol
+}
+
+func members(g *group.Group, im *metadata.Image) (all []Member) {
+	switch kind, _ := g.As(g.Type()); kind := kind.(type) {
+	case *consumer.Group:
+		for _, m := range kind.Describe() {
+			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, byName(m.Assigned, im)})
+		}
+	case *share.Group:
+		for _, m := range kind.Members() {
+			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, byName(m.Assigned, im)})
+		}
+	case *streams.Group:
+		for _, m := range kind.Members() {
+			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, kind.Inputs(m)})
+		}
+	default:
+		for _, m := range g.Describe().Members {
+			all = append(all, Member{m.MemberID, m.InstanceID, m.ClientID, m.ClientHost, classicAssignment(g.ProtocolType(), m.Assignment)})
+		}
+	}
+	return all
+}
+
+func byName(assigned roster.Partitions, im *metadata.Image) map[string][]int32 {
+	topics := map[string][]int32{}
+	for id, partitions := range assigned {
+		if t, ok := im.TopicByID(id); ok {
+			topics[t.Name] = slices.Clone(partitions)
+		}
+	}
+	return topics
+}
+
+// classicAssignment reads a ConsumerProtocolAssignment of any version. It returns nil for anything else.
+func classicAssignment(protocolType string, data []byte) map[string][]int32 {
+	if protocolType != "consumer" {
+		return nil
+	}
+	r, topics := codec.Reader{Rest: data}, map[string][]int32{}
+	r.Int16()
+	for range r.Count(6) {
+		name := r.String()
+		for range r.Count(4) {
+			topics[name] = append(topics[name], r.Int32())
+		}
+	}
+	if r.Err != nil {
+		return nil
+	}
+	return topics
+}

@@ -1,0 +1,122 @@
+package readmodel
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/readmodel/history"
+)
+
+// recorder holds the history of the cluster's totals, and of the topics and groups that this broker owns.
+type recorder struct {
+	mu    sync.Mutex
+	store *history.Store
+	last  *View
+}
+
+func (s Series) key() history.Key {
+	if s.Cluster {
+		return history.Key{Kind: ^int8(s.Of)}
+	}
+	return history.Key{Kind: int8(s.Of), Name: s.Name}
+}
+
+func minuteOf(t time.Time) int32 { return int32(t.Unix() / 60) }
+
+func (m *Model) recordHistory(ctx context.Context) {
+	for tick.Sleep(ctx.Done(), tick.Until(time.Now(), time.Minute)) {
+		if v, err := m.view.since(ctx, time.Now().Add(-maxReportAge)); err == nil {
+			m.Record(v.At.Round(time.Minute), v)
+		}
+	}
+}
+
+// Record adds a view to the history. Run does so every minute.
+func (m *Model) Record(minute time.Time, v *View) {
+	m.history.mu.Lock()
+	defer m.history.mu.Unlock()
+	m.history.store.Record(minuteOf(minute), points(int32(m.o.ID), m.history.last, v))
+	m.history.last = v
+}
+
+// points returns what a broker records for the minute between two views. before may be nil.
+func points(self int32, before, v *View) map[history.Key]int64 {
+	values := map[history.Key]int64{Series{Of: Lag, Cluster: true}.key(): int64(v.Lag)}
+	put := func(name string, cluster bool, r Rates) {
+		values[Series{BytesIn, name, cluster}.key()], values[Series{BytesOut, name, cluster}.key()] = int64(r.BytesIn), int64(r.BytesOut)
+	}
+	var total Rates
+	for _, t := range v.Topics {
+		rates := t.Rates
+		if before != nil && rates.BytesIn.Known() {
+			rates = v.ratesSince(before, t.Name)
+		}
+		if total = total.plus(rates); v.Owner(t.Name) == self {
+			put(t.Name, false, rates)
+		}
+	}
+	put("", true, total)
+	for _, g := range v.Groups {
+		if g.Coordinator == self {
+			values[Series{Of: Lag, Name: g.ID}.key()] = int64(g.Lag)
+		}
+	}
+	return values
+}
+
+// ratesSince averages over the whole time between two views, so that a short burst is not missed.
+func (v *View) ratesSince(before *View, topic string) (sum Rates) {
+	t, _ := v.Image.Topic(topic)
+	age := v.At.Sub(before.At)
+	for id, r := range v.reports {
+		now := r.Topics[t.ID]
+		if old := before.reports[id]; old != nil && r.Node.UptimeMs >= age.Milliseconds() {
+			now.Rates = ratesBetween(old.Topics[t.ID].Stats.Traffic, now.Stats.Traffic, age)
+		}
+		sum = sum.plus(now.Rates)
+	}
+	return sum
+}
+
+type historyQuery struct {
+	First, Minutes int32
+	Series         []Series
+}
+
+// serveHistory leaves a series empty if this broker has none of its points.
+func (m *Model) serveHistory(_ context.Context, q historyQuery) ([][]Count, error) {
+	m.history.mu.Lock()
+	defer m.history.mu.Unlock()
+	all := make([][]Count, len(q.Series))
+	for i, s := range q.Series {
+		for j := range min(q.Minutes, history.Minutes) {
+			all[i] = append(all[i], Count(m.history.store.At(s.key(), q.First+j)))
+		}
+		if !slices.ContainsFunc(all[i], Count.Known) {
+			all[i] = nil
+		}
+	}
+	return all, nil
+}
+
+// History returns the last points of some series, for at most a day. It asks all brokers, because earlier owners of a
+// series keep their part.
+func (m *Model) History(ctx context.Context, span time.Duration, series ...Series) History {
+	n := int32(min(max(span/time.Minute, 1), history.Minutes))
+	q := historyQuery{First: minuteOf(time.Now()) - n + 1, Minutes: n, Series: series}
+	parts, _ := historyCall.askAll(ctx, m, m.o.Set.Image(), q)
+	h := History{Start: time.Unix(int64(q.First)*60, 0)}
+	for i := range series {
+		points := slices.Repeat([]Count{Unknown}, int(n))
+		for _, part := range parts {
+			for j, value := range part[i] {
+				points[j] = max(points[j], value)
+			}
+		}
+		h.Points = append(h.Points, points)
+	}
+	return h
+}

@@ -1,0 +1,48 @@
+package history
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+)
+
+func TestKeepsADayAcrossGapsAndClockSteps(t *testing.T) {
+	s, k, want, random := New(16<<10), Key{Name: "g"}, map[int32]int64{}, rand.New(rand.NewPCG(1, 2))
+	minute := int32(1000)
+	for range 5 * Minutes {
+		if minute++; random.IntN(50) == 0 {
+			minute += random.Int32N(9) - 4
+			for i := range int32(9) {
+				delete(want, minute+i)
+			}
+		}
+		want[minute] = random.Int64N(4) - 1
+		s.Record(minute, map[Key]int64{k: want[minute]})
+	}
+	for m := minute - Minutes + 1; m <= minute+1; m++ {
+		value, ok := want[m]
+		if got := s.At(k, m); ok && got != value || !ok && got != Unknown {
+			t.Fatalf("minute %d: got %d, want %d (recorded: %t)", m, got, value, ok)
+		}
+	}
+	if s.Record(minute+Minutes, nil); s.Bytes() != 0 {
+		t.Errorf("a series that ended a day ago holds %d bytes", s.Bytes())
+	}
+}
+
+func TestIdleSeriesAreDroppedFirst(t *testing.T) {
+	const limit = 8 << 10
+	s, busy := New(limit), Key{Name: "busy"}
+	for minute := int32(1); minute <= 300; minute++ {
+		values := map[Key]int64{busy: int64(minute)}
+		for i := range minute {
+			values[Key{Name: fmt.Sprint(i)}] = 7
+		}
+		if s.Record(minute, values); s.Bytes() > limit || len(s.series) > limit/seriesBytes {
+			t.Fatalf("%d series hold %d bytes", len(s.series), s.Bytes())
+		}
+	}
+	if s.At(busy, 1) != 1 || s.At(busy, 300) != 300 {
+		t.Error("the busy series is incomplete")
+	}
+}

@@ -1,0 +1,245 @@
+package readmodel
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+const (
+	// stepTimeout bounds each step of a measurement that asks other brokers.
+	stepTimeout = 2 * time.Second
+	// probeBatch is small because probes read from disk, and share a connection with heartbeats.
+	probeBatch = 256
+)
+
+// ends holds the logs of leaders, by topic and index.
+type ends map[uuid.UUID][]replica.LogStats
+
+func (m *Model) serveEnds(_ context.Context, topics []uuid.UUID) (ends, error) {
+	led := ends{}
+	for _, id := range topics {
+		stats, _ := replica.Stats(m.o.Set, id)
+		led[id] = slices.DeleteFunc(stats.Logs, func(l replica.LogStats) bool { return !l.Leads })
+	}
+	return led, nil
+}
+
+// leaderLog finds a partition among a broker's logs, if the broker leads it.
+func leaderLog(logs []replica.LogStats, index int) (replica.LogStats, bool) {
+	i, ok := slices.BinarySearchFunc(logs, int32(index), func(l replica.LogStats, index int32) int { return cmp.Compare(l.Index, index) })
+	if !ok {
+		return replica.LogStats{}, false
+	}
+	return logs[i], logs[i].Leads
+}
+
+// place identifies a record. Below the high watermark, a record does not change within a leader epoch.
+type place struct {
+	topic     uuid.UUID
+	partition int32
+	epoch     metadata.LeaderEpoch
+	offset    Count
+}
+
+// timestamps holds when records were written, in milliseconds since 1970.
+type timestamps map[place]int64
+
+// probe is a question for a partition's leader, and the positions that wait for the answer.
+type probe struct {
+	place
+	coordinator.Distance
+	positions []*Position
+}
+
+// measurement computes the lag of many groups from one reading of the leaders' logs.
+type measurement struct {
+	im          *metadata.Image
+	now         int64
+	ends        map[metadata.BrokerID]ends
+	failed      failures
+	known, used timestamps
+	probes      map[place]*probe
+}
+
+// measure fills in the lag of groups. It reads the ends after the offsets, so that a lag is never too small. It returns the
+// timestamps that it used: a group that stands still then costs no further disk read.
+func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*groupState, known timestamps) timestamps {
+	m.readShareOffsets(ctx, groups)
+	topics := map[uuid.UUID]bool{}
+	for _, g := range groups {
+		for _, lag := range g.Topics {
+			t, _ := im.Topic(lag.Topic)
+			topics[t.ID] = true
+		}
+	}
+	if len(topics) == 0 {
+		return nil
+	}
+	s := measurement{im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(timestamps, len(known)), probes: map[place]*probe{}}
+	s.ends, s.failed = endsCall.askAll(ctx, m, im, slices.Collect(maps.Keys(topics)))
+	for _, g := range groups {
+		for _, t := range g.Topics {
+			s.topic(g, t)
+		}
+	}
+	m.sendProbes(ctx, im, s.probes)
+	for _, p := range s.probes {
+		s.answer(p)
+	}
+	for _, g := range groups {
+		g.sum()
+	}
+	return s.used
+}
+
+func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	for _, g := range groups {
+		if len(g.shared) == 0 {
+			continue
+		}
+		lags, err := m.o.Groups.ShareLags(ctx, g.ID, g.shared)
+		g.unreadable, g.complete = err != nil, map[group.TopicPartition]Count{}
+		for _, l := range lags {
+			if i, ok := slices.BinarySearchFunc(g.Topics, l.Topic, func(t TopicLag, name string) int { return cmp.Compare(t.Topic, name) }); ok {
+				g.Topics[i].commit(l.Partition, l.Offset)
+				g.complete[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = Count(l.Complete)
+			}
+		}
+	}
+}
+
+func (s *measurement) topic(g *groupState, lag TopicLag) {
+	if g.unreadable {
+		return
+	}
+	t, _ := s.im.Topic(lag.Topic)
+	for i := range lag.Positions {
+		p, meta := &lag.Positions[i], &t.Partitions[i]
+		next := place{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
+		log, ok := leaderLog(s.ends[meta.Leader][t.ID], i)
+		if !ok {
+			if errors.Is(s.failed[meta.Leader], ErrOldRelease) { // it reports its end in the answer to a probe
+				s.ask(next, p)
+			}
+			continue
+		}
+		p.reach(Count(log.Start), Count(log.HighWatermark))
+		p.Lag = max(0, p.Lag-g.complete[group.TopicPartition{Topic: t.Name, Partition: int32(i)}])
+		if next.offset = max(next.offset, Count(log.Start)); p.Lag == 0 {
+			p.TimeLagMs = 0
+		} else if written, ok := s.known[next]; ok {
+			s.age(p, next, written)
+		} else {
+			s.ask(next, p)
+		}
+	}
+}
+
+// reach sets the end and the lag. An offset beyond the end is left over from a truncated or recreated log.
+func (p *Position) reach(start, end Count) {
+	if p.Committed.Known() {
+		start = p.Committed
+	}
+	if p.End = end; start.Known() {
+		p.Lag = max(0, end-start)
+	}
+}
+
+func (s *measurement) age(p *Position, of place, written int64) {
+	s.used[of], p.TimeLagMs = written, Count(max(0, s.now-written)) // a producer's clock may be ahead
+}
+
+func (s *measurement) ask(at place, p *Position) {
+	if s.probes[at] == nil {
+		s.probes[at] = &probe{place: at}
+	}
+	s.probes[at].positions = append(s.probes[at].positions, p)
+}
+
+func (s *measurement) answer(a *probe) {
+	if !a.Known {
+		return
+	}
+	for _, p := range a.positions {
+		if !p.End.Known() {
+			p.reach(Count(*cmp.Or(a.Start, new(int64(Unknown)))), Count(a.End))
+		}
+		if p.Lag == 0 {
+			p.TimeLagMs = 0
+		} else if p.Lag.Known() && a.Timestamp >= 0 {
+			s.age(p, a.place, a.Timestamp)
+		}
+	}
+}
+
+// sendProbes asks each leader on a goroutine of its own, so that a slow one does not hold up the others.
+func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[place]*probe) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	byLeader := map[metadata.BrokerID][]*probe{}
+	for _, p := range probes {
+		t, _ := im.TopicByID(p.topic)
+		leader := t.Partitions[p.partition].Leader
+		byLeader[leader] = append(byLeader[leader], p)
+	}
+	var wg sync.WaitGroup
+	for _, list := range byLeader {
+		wg.Go(func() {
+			for batch := range slices.Chunk(list, probeBatch) {
+				if ctx.Err() == nil {
+					m.sendBatch(ctx, im, batch)
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*probe) {
+	lags := make([]coordinator.Lag, len(batch))
+	for i, p := range batch {
+		t, _ := im.TopicByID(p.topic)
+		lags[i].Place = coordinator.Place{Topic: t.Name, Partition: p.partition, Offset: int64(p.offset)}
+	}
+	m.o.Groups.MeasureAll(ctx, lags)
+	for i, p := range batch {
+		p.Distance = lags[i].Distance
+	}
+}
+
+func (g *Group) sum() {
+	for i := range g.Topics {
+		t := &g.Topics[i]
+		t.MeasuredLag, t.MeasuredTimeLagMs = Unknown, Unknown
+		for _, p := range t.Positions {
+			t.Lag, t.TimeLagMs = t.Lag.Plus(p.Lag), larger(t.TimeLagMs, p.TimeLagMs)
+			if p.Lag.Known() {
+				t.MeasuredLag, t.MeasuredTimeLagMs = max(0, t.MeasuredLag)+p.Lag, max(t.MeasuredTimeLagMs, p.TimeLagMs)
+			}
+			if p.Committed.Known() {
+				t.Offsets, t.OffsetSum, t.CommittedLag = t.Offsets+1, t.OffsetSum+p.Committed, t.CommittedLag.Plus(p.Lag)
+			}
+		}
+		g.Lag, g.TimeLagMs = g.Lag.Plus(t.Lag), larger(g.TimeLagMs, t.TimeLagMs)
+	}
+}
+
+func larger(a, b Count) Count {
+	if !a.Known() || !b.Known() {
+		return Unknown
+	}
+	return max(a, b)
+}

@@ -1,0 +1,96 @@
+package readmodel
+
+import (
+	"context"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+const (
+	// scrapeWait is how long a scrape waits for the lag before it uses the previous measurement.
+	scrapeWait = time.Second
+	// maxLagSeries bounds the pairs of group and topic, because clients can create any number.
+	maxLagSeries = 10_000
+)
+
+func desc(name, help string, labels ...string) *prometheus.Desc { return prometheus.NewDesc(name, help, labels, nil) }
+
+var (
+	lagDesc     = desc("karst_group_lag", "Records between a group's offsets and the ends of a topic's partitions.", "group", "topic")
+	timeLagDesc = desc("karst_group_time_lag_seconds",
+		"Age of the oldest record of a topic that a group has yet to read; 0 when it has read all.", "group", "topic")
+	isrDesc = desc("karst_replica_isr_changes_total",
+		"ISR changes of partitions led by this broker, by direction: shrink, expand.", "direction")
+	leaderlessDesc = desc("karst_cluster_partitions_leaderless", "Partitions of the whole cluster without a leader.")
+	brokersDesc    = desc("karst_cluster_brokers", "Registered brokers, by state: alive, draining, fenced.", "state")
+	historyDesc    = desc("karst_console_history_bytes", "Memory that the history of rates and lag uses.")
+)
+
+// Label makes a client's text a valid label value. Invalid UTF-8 is escaped, which keeps different names apart.
+func Label(text string) string {
+	if utf8.ValidString(text) {
+		return text
+	}
+	return strconv.QuoteToASCII(text)
+}
+
+type collector struct{ *Model }
+
+// Describe implements prometheus.Collector.
+func (collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{lagDesc, timeLagDesc, isrDesc, leaderlessDesc, brokersDesc, historyDesc} {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(out chan<- prometheus.Metric) {
+	if !c.running.Load() {
+		return
+	}
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		if value >= 0 {
+			out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+		}
+	}
+	out <- prometheus.MustNewConstMetric(isrDesc, prometheus.CounterValue, float64(c.events.shrinks.Load()), "shrink")
+	out <- prometheus.MustNewConstMetric(isrDesc, prometheus.CounterValue, float64(c.events.expands.Load()), "expand")
+	c.history.mu.Lock()
+	bytes := c.history.store.Bytes()
+	c.history.mu.Unlock()
+	gauge(historyDesc, float64(bytes))
+
+	im, leaderless, states := c.o.Set.Image(), 0, map[string]float64{"alive": 0, "draining": 0, "fenced": 0}
+	for t := range im.Topics() {
+		for i := range t.Partitions {
+			leaderless += oneIf(t.Partitions[i].Leader == metadata.NoBroker)
+		}
+	}
+	gauge(leaderlessDesc, float64(leaderless))
+	for _, b := range im.Brokers() {
+		states[joinBroker(b, nil).State]++
+	}
+	for state, n := range states {
+		gauge(brokersDesc, n, state)
+	}
+
+	r := c.report.recent(context.Background(), scrapeWait)
+	if r == nil {
+		return
+	}
+	seen := map[[2]string]bool{} // a duplicate would fail the whole scrape
+	for _, g := range r.Groups {
+		for _, t := range g.Topics {
+			if labels := [2]string{Label(g.ID), t.Topic}; len(seen) < maxLagSeries && !seen[labels] {
+				seen[labels] = true
+				gauge(lagDesc, float64(t.MeasuredLag), labels[:]...)
+				gauge(timeLagDesc, float64(t.MeasuredTimeLagMs)/1000, labels[:]...)
+			}
+		}
+	}
+}

@@ -1,0 +1,131 @@
+// Package readmodel gives each broker a view of the whole cluster, for the console, the metrics and kctl.
+//
+// Each broker writes a report of its replicas, groups and clients. A View joins the reports with the metadata. Both are
+// computed on demand and shared between callers; without callers, they are computed once a minute for the history.
+// Anything that depends on a broker that did not report is Unknown.
+package readmodel
+
+import (
+	"context"
+	"sync"
+"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel/history"
+	"github.com/karstlog/karst/readmodel/telemetry"
+)
+
+const (
+	// pageWait is how long View waits for a refresh.
+	pageWait = 400 * time.Millisecond
+	// maxReportAge lets brokers that ask at the same time share one report.
+	maxReportAge = time.Second
+)
+
+// Options names the parts of a broker that the model reads.
+type Options struct {
+	ID        metadata.BrokerID
+	Quorum    *quorum.Quorum
+	Set       *replica.Set
+	Groups    *coordinator.Coordinator
+	Telemetry *telemetry.Receiver
+	Node      func() private.Node
+	Server    func() *protocol.Server // of the client listeners
+	// Peer returns another broker, or ErrOldRelease if it is below Level.
+	Peer         func(context.Context, metadata.BrokerID) (private.Requester, error)
+	HistoryBytes int64
+	Wall         func() time.Time // the clock of record timestamps
+	Registry     prometheus.Registerer
+}
+
+// Model is one broker's read model.
+type Model struct {
+	o       Options
+	report  *cached[report]
+	view    *cached[View]
+	history recorder
+	events  events
+	running atomic.Bool
+}
+
+// New starts nothing.
+func New(o Options) *Model {
+	m := &Model{o: o, history: recorder{store: history.New(o.HistoryBytes)}}
+	m.report, m.view = newCached(newReporter(m).report), newCached(m.gather)
+	o.Registry.MustRegister(collector{m})
+	return m
+}
+
+// Run serves callers and records the history until ctx ends.
+func (m *Model) Run(ctx context.Context) error {
+	m.running.Store(true)
+	var wg sync.WaitGroup
+	for _, run := range []func(context.Context){m.report.run, m.view.run, m.recordHistory, m.followMetadata} {
+		wg.Go(func() { run(ctx) })
+	}
+	wg.Wait()
+	return nil
+}
+
+// View returns a view that is a few seconds old at most. If a refresh is slow, it returns the previous view.
+func (m *Model) View(ctx context.Context) (*View, error) { return m.ViewWithin(ctx, pageWait) }
+
+// ViewWithin is View for a caller that can wait longer.
+func (m *Model) ViewWithin(ctx context.Context, wait time.Duration) (*View, error) {
+	if v := m.view.recent(ctx, wait); v != nil {
+		return v, nil
+	}
+	return m.view.since(ctx, time.Time{})
+}
+
+// Fresh returns a view in which everything was measured after the call began.
+func (m *Model) Fresh(ctx context.Context) (*View, error) { return m.view.since(ctx, time.Now()) }
+
+// gather asks all brokers for reports that were begun after a time.
+func (m *Model) gather(ctx context.Context, since time.Time) (*View, time.Time) {
+	at, im := time.Now(), m.o.Set.Image()
+	age := min(at.Sub(since), maxReportAge)
+	reports, failures := reportCall.askAll(ctx, m, im, age)
+	v := join(im, reports, failures, func(topic string) int {
+		c, err := config.ParseTopic(m.o.Set.Layers(im, topic))
+		if err != nil {
+			return 1
+		}
+		return int(c.Replication.MinInsyncReplicas)
+	})
+	v.At, v.Controller = at, int32(metadata.NoBroker)
+	if leader, ok := m.o.Quorum.Leader(); ok {
+		v.Controller = int32(leader)
+	}
+	return v, at.Add(-age)
+}
+
+// Lags answers kctl from a fresh view.
+func (m *Model) Lags(ctx context.Context, _ private.Empty) private.Lags {
+	v, err := m.Fresh(ctx)
+	if err != nil {
+		return private.Lags{}
+	}
+	all := map[string]private.TotalLag{}
+	for _, g := range v.Groups {
+		var total private.TotalLag
+		for _, t := range g.Topics {
+			if t.Offsets+t.Assigned > 0 {
+				total.Topics, total.Lag, total.TimeLagMs = total.Topics+1, total.Lag+int64(t.Lag), max(total.TimeLagMs, int64(t.TimeLagMs))
+			}
+		}
+		if total.Topics > 0 && g.Lag.Known() && g.TimeLagMs.Known() {
+			all[g.ID] = total
+		}
+	}
+	return private.Lags{Groups: all}
+}

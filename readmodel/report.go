@@ -1,0 +1,174 @@
+package readmodel
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel/telemetry"
+)
+
+const (
+	// MaxDetailed is the number of partitions above which a cluster has no metrics by partition.
+	MaxDetailed = 2000
+	// maxPositions is the number of positions above which a report has none.
+	maxPositions = 100_000
+	// maxClients bounds the clients in a report. The rest share one row.
+	maxClients = 10_000
+
+	rateWindow    = 5 * time.Second
+	latencyWindow = 55 * time.Second
+)
+
+// report is the state of one broker.
+type report struct {
+	Node      private.Node
+	Topics    map[uuid.UUID]topicReport
+	Groups    []Group
+	Loading   bool // some groups are missing
+	Clients   []Client
+	Telemetry []telemetry.Push
+	Requests  []Requests
+}
+
+type topicReport struct {
+	Stats replica.TopicStats
+	Rates Rates
+}
+
+func (m *Model) serveReport(ctx context.Context, maxAge time.Duration) (*report, error) {
+	return m.report.since(ctx, time.Now().Add(-maxAge))
+}
+
+// window keeps two earlier samples, so that rates do not depend on how often they are asked for.
+type window[T any] struct {
+	older, newer     T
+	olderAt, newerAt time.Time
+}
+
+// advance adds a sample. It returns one that is at least width old, or the first.
+func (w *window[T]) advance(now time.Time, width time.Duration, sample T) (before T, age time.Duration) {
+	if now.Sub(w.newerAt) >= width {
+		*w = window[T]{w.newer, sample, w.newerAt, now}
+	}
+	return w.older, now.Sub(w.olderAt)
+}
+
+// reporter holds what one report leaves for the next.
+type reporter struct {
+	*Model
+	traffic    window[map[uuid.UUID]replica.Traffic]
+	latencies  window[map[string]*dto.Histogram]
+	timestamps timestamps
+}
+
+func newReporter(m *Model) *reporter {
+	r, now := &reporter{Model: m}, time.Now()
+	r.traffic.olderAt, r.traffic.newerAt, r.latencies.newerAt = now, now, now
+	return r
+}
+
+func (r *reporter) report(ctx context.Context, _ time.Time) (*report, time.Time) {
+	now, im := time.Now(), r.o.Set.Image()
+	out := &report{
+		Node: r.o.Node(), Topics: r.topics(now), Clients: r.clients(), Telemetry: r.o.Telemetry.Pushes(now), Requests: r.requests(now),
+	}
+	var groups []*groupState
+	out.Loading = r.o.Groups.Each(func(g *group.Group) { groups = append(groups, r.readGroup(g, im, members(g, im))) }) != nil
+	slices.SortFunc(groups, func(a, b *groupState) int { return cmp.Compare(a.ID, b.ID) })
+	r.timestamps = r.measure(ctx, im, groups, r.timestamps)
+	positions := 0
+	for _, g := range groups {
+		out.Groups = append(out.Groups, g.Group)
+		for _, t := range g.Topics {
+			positions += len(t.Positions)
+		}
+	}
+	if im.PartitionCount() > MaxDetailed || positions > maxPositions {
+		for _, g := range out.Groups {
+			for i := range g.Topics {
+				g.Topics[i].Positions = nil
+			}
+		}
+	}
+	return out, now
+}
+
+func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {
+	topics, traffic := map[uuid.UUID]topicReport{}, map[uuid.UUID]replica.Traffic{}
+	before, age := r.traffic.advance(now, rateWindow, traffic)
+	for t := range r.o.Set.Image().Topics() {
+		if stats, ok := replica.Stats(r.o.Set, t.ID); ok {
+			topics[t.ID], traffic[t.ID] = topicReport{stats, ratesBetween(before[t.ID], stats.Traffic, age)}, stats.Traffic
+		}
+	}
+	return topics
+}
+
+func ratesBetween(before, after replica.Traffic, age time.Duration) Rates {
+	rate := func(before, after int64) Count {
+		if after < before { // the topic was reopened
+			before = 0
+		}
+		return Count(math.Ceil(float64(after-before) / max(age, time.Second).Seconds()))
+	}
+	return Rates{rate(before.BytesIn, after.BytesIn), rate(before.BytesOut, after.BytesOut), rate(before.RecordsIn, after.RecordsIn)}
+}
+
+func (r *reporter) requests(now time.Time) (all []Requests) {
+	latencies := r.o.Server().Latencies()
+	before, _ := r.latencies.advance(now, latencyWindow, latencies)
+	for _, api := range slices.Sorted(maps.Keys(latencies)) {
+		a, b := before[api], latencies[api]
+		all = append(all, Requests{api, int64(b.GetSampleCount()), quantile(a, b, 0.5), quantile(a, b, 0.95), quantile(a, b, 0.99)})
+	}
+	return all
+}
+
+// quantile interpolates over the samples between two readings of a histogram, as Prometheus does. before may be nil.
+func quantile(before, after *dto.Histogram, q float64) time.Duration {
+	rank := q * float64(after.GetSampleCount()-before.GetSampleCount())
+	if rank == 0 {
+		return 0
+	}
+	var seconds, below float64
+	for i, b := range after.GetBucket() {
+		n := float64(b.GetCumulativeCount())
+		if before != nil {
+			n -= float64(before.GetBucket()[i].GetCumulativeCount())
+		}
+		if n >= rank {
+			seconds += (b.GetUpperBound() - seconds) * (rank - below) / (n - below)
+			break
+		}
+		seconds, below = b.GetUpperBound(), n
+	}
+	return time.Duration(seconds * float64(time.Second))
+}
+
+func (r *reporter) clients() []Client {
+	all := clients{}
+	r.o.Server().EachConn(func(u protocol.ConnUsage) {
+		key := keyOf(telemetry.Client{
+			ID: u.ClientID, Software: u.ClientName, Version: u.ClientVersion, Principal: u.Principal, Addr: u.Remote, Listener: u.Listener,
+		})
+		if all[key] == nil && len(all) >= maxClients {
+			key = ClientKey{ClientID: "(other clients)", Listener: u.Listener}
+		}
+		all.add(Client{
+			ClientKey: key, Connections: map[int32]int{int32(r.o.ID): 1}, Requests: u.Requests, ThrottledMs: u.Throttled.Milliseconds(),
+			APIs: u.Versions,
+		})
+	})
+	return all.sorted()
+}

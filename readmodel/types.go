@@ -1,0 +1,227 @@
+package readmodel
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel/telemetry"
+)
+
+// Count is a quantity that may be Unknown.
+type Count int64
+
+// Unknown is a quantity that depends on a broker that did not report.
+const Unknown Count = -1
+
+// Known reports whether c has a value.
+func (c Count) Known() bool { return c >= 0 }
+
+// Plus is the sum, which is unknown if either part is.
+func (c Count) Plus(d Count) Count {
+	if !c.Known() || !d.Known() {
+		return Unknown
+	}
+	return c + d
+}
+
+// MarshalJSON writes Unknown as null.
+func (c Count) MarshalJSON() ([]byte, error) {
+	if !c.Known() {
+		return []byte("null"), nil
+	}
+	return strconv.AppendInt(nil, int64(c), 10), nil
+}
+
+// View is the cluster at one time. It is shared: do not modify it. It is not filtered by ACLs.
+type View struct {
+	At         time.Time
+	Image      *metadata.Image
+	Controller int32    // -1: none
+	Brokers    []Broker // by id
+	Topics     []Topic  // by name
+	Groups     []Group  // by id
+	Clients    []Client // by client id
+	// Silent lists the brokers that did not report. Their groups and clients are missing.
+	Silent []int32
+	// GroupsComplete reports whether every coordinator has listed its groups.
+	GroupsComplete bool
+	Health
+	Rates
+	Size, Lag Count
+
+	reports map[metadata.BrokerID]*report
+}
+
+// Health counts partitions.
+type Health struct {
+	Partitions      int `json:"partitions"`
+	Leaderless      int `json:"leaderless"`
+	UnderReplicated int `json:"under_replicated"`
+	UnderMinISR     int `json:"under_min_isr"`
+	Moving          int `json:"moving"`
+	NotPreferred    int `json:"not_preferred"`
+}
+
+// Rates is client traffic per second, averaged over the last 5 to 60 seconds and rounded up.
+type Rates struct {
+	BytesIn   Count `json:"bytes_in_per_second"`
+	BytesOut  Count `json:"bytes_out_per_second"`
+	RecordsIn Count `json:"records_in_per_second"`
+}
+
+// Broker is a registered broker. View.Image has its endpoints.
+type Broker struct {
+	ID       int32  `json:"id"`
+	Rack     string `json:"rack"`
+	State    string `json:"state"`            // alive, fenced, draining
+	Silent   string `json:"silent,omitempty"` // why it did not report
+	Leaders  int    `json:"leaders"`
+	Replicas int    `json:"replicas"`
+	Rates
+	Size        Count         `json:"size_bytes"`
+	Connections Count         `json:"connections"`
+	Node        *private.Node `json:"node"` // nil if Silent
+	Requests    []Requests    `json:"requests"`
+}
+
+// Requests is a broker's work for one API. The quantiles are estimated from a histogram of the last one to two minutes, and
+// include the time that a request was parked. They are zero without recent requests.
+type Requests struct {
+	API   string        `json:"api"`
+	Total int64         `json:"total"` // since the start
+	P50   time.Duration `json:"p50_ns"`
+	P95   time.Duration `json:"p95_ns"`
+	P99   time.Duration `json:"p99_ns"`
+}
+
+// Topic sums up a topic's partitions.
+type Topic struct {
+	Name              string `json:"topic"`
+	Internal          bool   `json:"internal"`
+	ReplicationFactor int    `json:"replication_factor"`
+	Health
+	Rates
+	Size     Count      `json:"size_bytes"` // of the leaders' logs
+	DiskSize Count      `json:"disk_bytes"` // of the replicas on brokers that are not fenced
+	Records  Count      `json:"records"`    // between the log starts and the high watermarks
+	Groups   []TopicLag `json:"groups"`     // the largest lag first
+}
+
+// Partition is a partition's metadata and its leader's log.
+type Partition struct {
+	Index int32
+	*metadata.Partition
+	Start, Stable, HighWatermark, Size Count
+}
+
+// Group is a group of any type.
+type Group struct {
+	ID           string     `json:"group"`
+	Type         string     `json:"type"` // classic, consumer, share, streams
+	State        string     `json:"state"`
+	ProtocolType string     `json:"protocol_type"`
+	Assignor     string     `json:"assignor"`
+	Coordinator  int32      `json:"coordinator"`
+	Members      int        `json:"members"`
+	IdleMembers  int        `json:"idle_members"` // without a partition
+	Commits      int64      `json:"commits"`      // offsets that the coordinator has read or written
+	Lag          Count      `json:"lag"`
+	TimeLagMs    Count      `json:"time_lag_ms"`
+	Topics       []TopicLag `json:"topics"` // by name
+}
+
+// TopicLag is a group's progress in a topic that it subscribes to or has offsets in.
+type TopicLag struct {
+	Group     string `json:"group"`
+	Topic     string `json:"topic"`
+	Lag       Count  `json:"lag"`         // a partition without an offset counts from its log start
+	TimeLagMs Count  `json:"time_lag_ms"` // age of the oldest unread record
+	Members   int    `json:"members"`     // that have partitions of the topic
+	Assigned  int    `json:"assigned_partitions"`
+
+	// MeasuredLag and MeasuredTimeLagMs leave out the partitions that could not be measured. They are unknown if none could.
+	MeasuredLag, MeasuredTimeLagMs Count `json:"-"`
+	// Offsets counts the partitions with a committed offset. OffsetSum and CommittedLag cover only those.
+	Offsets                 int   `json:"-"`
+	OffsetSum, CommittedLag Count `json:"-"`
+	// Positions is indexed by partition. A View of a large cluster leaves it out.
+	Positions []Position `json:"partitions,omitempty"`
+}
+
+// Position is a group's progress in a partition.
+type Position struct {
+	Committed Count `json:"committed"` // a share group's start offset; Unknown: none
+	End       Count `json:"end"`
+	Lag       Count `json:"lag"`
+	TimeLagMs Count `json:"time_lag_ms"`
+}
+
+// GroupDetail is a group with all its Positions.
+type GroupDetail struct {
+	Group
+	MemberList []Member          `json:"member_list"`
+	Rebalances []group.Rebalance `json:"rebalances"` // oldest first
+}
+
+// Member is a member of a group.
+type Member struct {
+	ID         string             `json:"member_id"`
+	InstanceID string             `json:"instance_id"`
+	ClientID   string             `json:"client_id"`
+	Host       string             `json:"host"`
+	Assignment map[string][]int32 `json:"assignment"`
+}
+
+// ClientKey is what the connections of one Client have in common.
+type ClientKey struct {
+	ClientID  string `json:"client_id"`
+	Software  string `json:"software"`
+	Version   string `json:"software_version"`
+	Principal string `json:"principal"`
+	Host      string `json:"host"`
+	Listener  string `json:"listener"`
+}
+
+// Client sums up open connections.
+type Client struct {
+	ClientKey
+	Connections map[int32]int      `json:"connections"` // by broker
+	Requests    int64              `json:"requests"`
+	ThrottledMs int64              `json:"throttled_ms"`
+	APIs        map[string]int16   `json:"api_versions"` // the lowest version in use
+	Telemetry   []telemetry.Metric `json:"telemetry"`    // by name
+}
+
+// Event is a change of the metadata that this broker has seen since it started.
+type Event struct {
+	At    time.Time `json:"time"`
+	Kind  string    `json:"kind"`            // broker, topic, election, isr, config
+	Topic string    `json:"topic,omitempty"` // empty for other subjects
+	Text  string    `json:"text"`
+}
+
+// Quantity is something that has a history.
+type Quantity int8
+
+// The quantities. The first two belong to a topic, the last to a group.
+const (
+	BytesIn Quantity = iota
+	BytesOut
+	Lag
+)
+
+// Series names a history.
+type Series struct {
+	Of      Quantity
+	Name    string // of the topic or group
+	Cluster bool   // the total instead of Name
+}
+
+// History is one point per minute for some series.
+type History struct {
+	Start  time.Time // of the first point
+	Points [][]Count // by series
+}

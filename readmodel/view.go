@@ -1,0 +1,176 @@
+package readmodel
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+var unknownRates = Rates{Unknown, Unknown, Unknown}
+
+func (r Rates) plus(o Rates) Rates {
+	return Rates{r.BytesIn.Plus(o.BytesIn), r.BytesOut.Plus(o.BytesOut), r.RecordsIn.Plus(o.RecordsIn)}
+}
+
+func oneIf(yes bool) int {
+	if yes {
+		return 1
+	}
+	return 0
+}
+
+func (h *Health) count(p *metadata.Partition, minISR int) {
+	h.Partitions++
+	h.Leaderless += oneIf(p.Leader == metadata.NoBroker)
+	h.UnderReplicated += oneIf(len(p.ISR) < len(p.Replicas)-len(p.Adding))
+	h.UnderMinISR += oneIf(len(p.ISR) < metadata.MinISR(minISR, len(p.Replicas)))
+	h.Moving += oneIf(len(p.Adding)+len(p.Removing) > 0)
+	h.NotPreferred += oneIf(p.Leader != p.Replicas[0])
+}
+
+// join builds a view. It has no other inputs and does not modify the reports.
+func join(im *metadata.Image, reports map[metadata.BrokerID]*report, failed failures, minISR func(topic string) int) *View {
+	v := &View{Image: im, reports: reports, Clients: joinClients(reports), Brokers: make([]Broker, len(im.Brokers()))}
+	brokers := map[metadata.BrokerID]*Broker{}
+	for i, b := range im.Brokers() {
+		v.Brokers[i], brokers[b.ID] = joinBroker(b, reports[b.ID]), &v.Brokers[i]
+		if err := failed[b.ID]; err != nil {
+			v.Brokers[i].Silent, v.Silent = err.Error(), append(v.Silent, int32(b.ID))
+		}
+	}
+	for t := range im.Topics() {
+		need := 1
+		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.ISR) < len(p.Replicas) }) {
+			need = minISR(t.Name)
+		}
+		v.joinTopic(t, brokers, need)
+	}
+	v.joinGroups()
+	return v
+}
+
+func joinBroker(b *metadata.Broker, r *report) Broker {
+	out := Broker{ID: int32(b.ID), Rack: b.Rack, State: "alive"}
+	if b.Fenced {
+		out.State = "fenced"
+	} else if b.Draining {
+		out.State = "draining"
+	}
+	if r == nil {
+		out.Rates, out.Size, out.Connections = unknownRates, Unknown, Unknown
+		return out
+	}
+	out.Node, out.Requests = &r.Node, r.Requests
+	for _, t := range r.Topics {
+		out.Rates, out.Size = out.plus(t.Rates), out.Size+t.size()
+	}
+	for _, c := range r.Clients {
+		out.Connections += Count(c.Connections[out.ID])
+	}
+	return out
+}
+
+func (t topicReport) size() (sum Count) {
+	for _, l := range t.Stats.Logs {
+		sum += Count(l.Size)
+	}
+	return sum
+}
+
+func (v *View) joinTopic(t *metadata.Topic, brokers map[metadata.BrokerID]*Broker, minISR int) {
+	first := &t.Partitions[0]
+	out := Topic{Name: t.Name, Internal: metadata.IsInternal(t.Name), ReplicationFactor: len(first.Replicas) - len(first.Adding)}
+	for _, r := range v.reports {
+		out.Rates, out.DiskSize = out.plus(r.Topics[t.ID].Rates), out.DiskSize+r.Topics[t.ID].size()
+	}
+	for i := range t.Partitions {
+		p := v.partition(t, i)
+		out.count(p.Partition, minISR)
+		v.count(p.Partition, minISR)
+		if out.Size = out.Size.Plus(p.Size); out.Size.Known() {
+			out.Records += max(0, p.HighWatermark-p.Start)
+		} else {
+			out.Records = Unknown
+		}
+		for _, id := range p.Replicas {
+			b := brokers[id]
+			if b == nil {
+				continue
+			}
+			b.Replicas, b.Leaders = b.Replicas+1, b.Leaders+oneIf(id == p.Leader)
+			if b.Node == nil && b.State != "fenced" {
+				out.DiskSize = Unknown
+			}
+			if b.Node == nil && id == p.Leader {
+				out.Rates = unknownRates
+			}
+		}
+	}
+	v.Topics, v.Rates, v.Size = append(v.Topics, out), v.plus(out.Rates), v.Size.Plus(out.DiskSize)
+}
+
+func (v *View) joinGroups() {
+	v.GroupsComplete = true
+	if t, ok := v.Image.Topic(metadata.OffsetsTopic); ok {
+		for i, p := range t.Partitions {
+			if !v.partition(t, i).Size.Known() || v.reports[p.Leader].Loading {
+				v.GroupsComplete, v.Lag = false, Unknown
+			}
+		}
+	}
+	for _, r := range v.reports {
+		v.Groups = append(v.Groups, r.Groups...)
+	}
+	slices.SortFunc(v.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) })
+	v.Groups = slices.CompactFunc(v.Groups, func(a, b Group) bool { return a.ID == b.ID }) // it moved between two reports
+	for _, g := range v.Groups {
+		v.Lag = v.Lag.Plus(g.Lag)
+		for _, lag := range g.Topics {
+			if t, ok := v.Topic(lag.Topic); ok {
+				lag.Positions = nil
+				t.Groups = append(t.Groups, lag)
+			}
+		}
+	}
+	for _, t := range v.Topics {
+		slices.SortFunc(t.Groups, func(a, b TopicLag) int { return cmp.Or(cmp.Compare(b.Lag, a.Lag), cmp.Compare(a.Group, b.Group)) })
+	}
+}
+
+// Topic finds a topic.
+func (v *View) Topic(name string) (*Topic, bool) {
+	i, ok := slices.BinarySearchFunc(v.Topics, name, func(t Topic, name string) int { return cmp.Compare(t.Name, name) })
+	if !ok {
+		return nil, false
+	}
+	return &v.Topics[i], true
+}
+
+// Partitions lists a topic's partitions.
+func (v *View) Partitions(topic string) (all []Partition) {
+	if t, ok := v.Image.Topic(topic); ok {
+		for i := range t.Partitions {
+			all = append(all, v.partition(t, i))
+		}
+	}
+	return all
+}
+
+func (v *View) partition(t *metadata.Topic, i int) Partition {
+	p := &t.Partitions[i]
+	if r := v.reports[p.Leader]; r != nil {
+		if l, ok := leaderLog(r.Topics[t.ID].Stats.Logs, i); ok {
+			return Partition{int32(i), p, Count(l.Start), Count(l.Stable), Count(l.HighWatermark), Count(l.Size)}
+		}
+	}
+	return Partition{int32(i), p, Unknown, Unknown, Unknown, Unknown}
+}
+
+// Owner is the broker that keeps a topic's history and exports its totals: the leader of partition 0, else the controller.
+func (v *View) Owner(topic string) int32 {
+	if t, ok := v.Image.Topic(topic); ok && t.Partitions[0].Leader != metadata.NoBroker {
+		return int32(t.Partitions[0].Leader)
+	}
+	return v.Controller
+}
