@@ -45,17 +45,20 @@ type server struct {
 // down thirty seconds after SIGTERM fails the test.
 func serve(t *testing.T, args ...string) *server {
 	t.Helper()
+	free := freeAddrs(t)
+	return serveOn(t, free[0], append([]string{"--listen", free[0], "--http-addr", free[1]}, args...)...)
+}
+
+// serveOn is serve for arguments that name the listeners; addr is one of them.
+func serveOn(t *testing.T, addr string, args ...string) *server {
+	t.Helper()
 	dir := t.TempDir()
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	free := freeAddrs(t)
-	s := &server{addr: free[0], data: filepath.Join(dir, "data"), log: log}
-	s.cmd = exec.Command(kctl(t), append([]string{
-		"serve", "--data", s.data, "--listen", s.addr,
-		"--http-addr", free[1], "--set", "num.partitions=4",
-	}, args...)...)
+	s := &server{addr: addr, data: filepath.Join(dir, "data"), log: log}
+	s.cmd = exec.Command(kctl(t), append([]string{"serve", "--data", s.data, "--set", "num.partitions=4"}, args...)...)
 	s.cmd.Stdout, s.cmd.Stderr = log, log
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ export KCTL=${KCTL:-$PWD/bin/kctl}
 need kcat kcat
 need ip iproute2
 need gcc gcc libc6-dev
-need java openjdk-17-jre-headless
+need javac openjdk-17-jdk-headless
 need mvn maven
 need node nodejs npm
 need python3 python3 python3-venv
@@ -32,9 +32,9 @@ need mariadbd mariadb-server-core mariadb-client-core
 export MARIADB_SERVER=$(command -v mariadbd) MARIADB_INSTALL=$(command -v mariadb-install-db)
 [ -n "$POSTGRES_BIN" ] && [ -n "$MARIADB_INSTALL" ] || { echo "PostgreSQL or MariaDB could not be installed"; exit 1; }
 
-if [ ! -e "$BUILD/venv/.complete" ]; then
+if [ scripts/interop.sh -nt "$BUILD/venv/.complete" ]; then
   python3 -m venv "$BUILD/venv"
-  "$BUILD/venv/bin/pip" install -q --disable-pip-version-check kafka-python==3.0.12 && touch "$BUILD/venv/.complete"
+  "$BUILD/venv/bin/pip" install -q --disable-pip-version-check kafka-python==3.0.12 confluent-kafka==2.16.1 && touch "$BUILD/venv/.complete"
 fi
 export PYTHON=$BUILD/venv/bin/python
 if [ ! -e "$BUILD/old-venv/.complete" ]; then
@@ -48,7 +48,7 @@ cp interop/clients/*.js interop/clients/package.json "$BUILD/node/"
 [ -e "$BUILD/node/node_modules/kafkajs" ] || (cd "$BUILD/node" && npm install --silent --no-audit --no-fund)
 export NODE_CLIENTS=$BUILD/node
 
-[ -e "$BUILD/jars/.complete" ] ||
+[ "$BUILD/jars/.complete" -nt interop/clients/pom.xml ] ||
   { mvn -q -B -f interop/clients/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$BUILD/jars" && touch "$BUILD/jars/.complete"; }
 export KAFKA_JARS=$BUILD/jars
 export OLD_KAFKA_JARS=$BUILD/old-jars
