@@ -35,7 +35,8 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	case all:
 		for t := range im.Topics() {
 			if a.guard.allows(c, acl.Describe, acl.Topic, t.Name) {
-				resp.Topics = append(resp.Topics, describe(im, t, a.guard.operations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, t.Name)))
+				operations := a.guard.operations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, t.Name)
+				resp.Topics = append(resp.Topics, describe(im, t, operations))
 			}
 		}
 	case byIDTooEarly(req):

@@ -63,7 +63,8 @@ func (h aclAPI) describeACLs(c *protocol.Call, req *kmsg.DescribeACLsRequest) {
 	for b := range h.guard.ACLs().Find(f) {
 		if b.Type != last.Type || b.Name != last.Name || b.Pattern != last.Pattern {
 			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
-				ResourceType: kmsg.ACLResourceType(b.Type), ResourceName: b.Name, ResourcePatternType: kmsg.ACLResourcePatternType(b.Pattern),
+				ResourceType: kmsg.ACLResourceType(b.Type), ResourceName: b.Name,
+				ResourcePatternType: kmsg.ACLResourcePatternType(b.Pattern),
 			})
 		}
 		r := &resp.Resources[len(resp.Resources)-1]

@@ -125,7 +125,7 @@ func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail 
 	if d.Allowed {
 		return nil
 	}
-	return fmt.Errorf("%w: %s lacks the %s permission", refusals[q.Type], q.Principal, q.Operation)
+	return fmt.Errorf("%w: %.256s lacks the %s permission", refusals[q.Type], q.Principal, q.Operation)
 }
 
 // changed audits a change that no ACL decides on.

@@ -160,6 +160,19 @@ func TestACLsAreStoredListedAndDeleted(t *testing.T) {
 	}
 }
 
+func TestACLsHoldOnEveryBrokerAndAfterARestart(t *testing.T) {
+	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1),
+		karsttest.Setting("authorizer.class.name", "karst"), karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
+	s := &secured{t: t, admin: dial(t, c.Broker(1))}
+	until(t, "the ACL", func() bool { return s.createACLs(3, allow(acl.Read, acl.Topic, "t"))[0] == 0 })
+	for id := 1; id <= 3; id++ {
+		w := dial(t, c.Broker(id))
+		until(t, "a refusal", func() bool { return metadataOf(w, 12, "t").Topics[0].ErrorCode == 29 })
+	}
+	c.Broker(3).Restart()
+	s.expect("the first request after a restart", s.produce(dial(t, c.Broker(3)), "t"), "[29]")
+}
+
 func TestProduceAuthorizesEachTopic(t *testing.T) {
 	s := startSecured(t, karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
 	create(s.admin, 7, nil, "open", "t", "mine")
@@ -196,7 +209,9 @@ func TestAutoCreationNeedsCreate(t *testing.T) {
 	describe := allow(acl.Describe, acl.Topic, "*")
 	s.grantOnly(describe)
 	s.expect("without Create", metadataOf(s.alice, 1, "refused").Topics[0].ErrorCode, 29)
-	for name, b := range map[string]acl.Binding{"a": allow(acl.Create, acl.Topic, "a"), "b": allow(acl.Create, acl.Cluster, acl.ClusterName)} {
+	for name, b := range map[string]acl.Binding{
+		"a": allow(acl.Create, acl.Topic, "a"), "b": allow(acl.Create, acl.Cluster, acl.ClusterName),
+	} {
 		s.grantOnly(describe, b)
 		until(t, "topic "+name, func() bool { return metadataOf(s.alice, 1, name).Topics[0].ErrorCode == 0 })
 	}
@@ -206,7 +221,8 @@ func TestAutoCreationNeedsCreate(t *testing.T) {
 func TestIdempotentProducerNeedsWriteSomewhere(t *testing.T) {
 	s := startSecured(t)
 	for b, want := range map[acl.Binding]int{
-		allow(acl.Read, acl.Topic, "t"): 31, allow(acl.Write, acl.Topic, "t"): 0, allow(acl.IdempotentWrite, acl.Cluster, acl.ClusterName): 0,
+		allow(acl.Read, acl.Topic, "t"): 31, allow(acl.Write, acl.Topic, "t"): 0,
+		allow(acl.IdempotentWrite, acl.Cluster, acl.ClusterName): 0,
 	} {
 		s.grantOnly(b)
 		s.expect(b.String(), ask[*kmsg.InitProducerIDResponse](s.alice, 4, kmsg.NewPtrInitProducerIDRequest()).ErrorCode, want)
@@ -227,7 +243,8 @@ func TestAnswersDoNotNameHiddenResources(t *testing.T) {
 			ask[kmsg.Response](s.admin, 3, add)
 		}
 	}
-	s.grantOnly(allow(acl.Read, acl.Topic, "allowed"), allow(acl.Read, acl.Group, "allowed"), allow(acl.Write, acl.TransactionalID, "allowed"))
+	s.grantOnly(allow(acl.Read, acl.Topic, "allowed"), allow(acl.Read, acl.Group, "allowed"),
+		allow(acl.Write, acl.TransactionalID, "allowed"))
 	allowed, hidden := s.ensureTopic("allowed"), s.ensureTopic("hidden")
 	for _, req := range []kmsg.Request{
 		&kmsg.MetadataRequest{Version: 12},
@@ -257,7 +274,8 @@ func TestAuthorizedOperationsFollowACLs(t *testing.T) {
 		&kmsg.MetadataRequest{IncludeClusterAuthorizedOperations: true, IncludeTopicAuthorizedOperations: true})
 	s.expect("cluster", m.AuthorizedOperations, 1<<acl.Alter|1<<acl.Describe)
 	s.expect("topic", m.Topics[0].AuthorizedOperations, 1<<acl.Write|1<<acl.Describe)
-	g := ask[*kmsg.DescribeGroupsResponse](s.alice, 5, &kmsg.DescribeGroupsRequest{Groups: []string{"g"}, IncludeAuthorizedOperations: true})
+	g := ask[*kmsg.DescribeGroupsResponse](s.alice, 5,
+		&kmsg.DescribeGroupsRequest{Groups: []string{"g"}, IncludeAuthorizedOperations: true})
 	s.expect("group", g.Groups[0].AuthorizedOperations, 1<<acl.Read|1<<acl.Describe)
 }
 

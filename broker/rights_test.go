@@ -187,6 +187,7 @@ func sampleRequest(t testing.TB, key, version int16, topic string, id [16]byte) 
 	case *kmsg.DeleteShareGroupOffsetsRequest: // the group must exist
 		r.GroupID = fmt.Sprint("g", int16(kmsg.AlterShareGroupOffsets))
 	case *kmsg.ShareFetchRequest:
+		r.MaxRecords, r.BatchSize = 1, 1
 		r.ForgottenTopicsData, r.Topics[0].Partitions[0].AcknowledgementBatches = nil, nil
 	case *kmsg.StreamsGroupHeartbeatRequest:
 		r.ActiveTasks, r.StandbyTasks, r.WarmupTasks = r.ActiveTasks[:0], r.StandbyTasks[:0], r.WarmupTasks[:0]

@@ -85,5 +85,9 @@ check M71 ./security/quota 'TestConsumersShare'
 check M72 ./broker 'TestDelegationTokenLifecycle'
 check M73 ./node/kraft 'TestEverySnapshot'
 check M55 ./broker 'TestClientsCannotDestroyCommittedOffsets'
+for m in 80 81 84 85 86 87 89; do check M$m ./group/consumer 'TestSimulation'; done
+check M82 ./group/consumer 'TestFencing'
+check M83 ./group/consumer 'TestFencing'
+check M88 ./group/consumer 'TestUpgradeInTheMiddle'
 echo "$caught passed, $survived failed"
 [ "$survived" -eq 0 ]
