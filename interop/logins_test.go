@@ -54,7 +54,7 @@ func TestLogins(t *testing.T) {
 		try   func(*testing.T, []attempt) []string
 		lacks string // methods that the client does not support
 	}{
-		{"java", inProcess("java", "-XX:TieredStopAtLevel=1", "-cp", tool(t, "KAFKA_JARS")+"/*", filepath.Join("clients", "Logins.java")), ""},
+		{"java", inProcess("java", "-XX:TieredStopAtLevel=1", "-cp", tool(t, "KAFKA_JARS")+"/*", "clients/Logins.java"), ""},
 		{"kcat", oneByOne(kcatLogin), byDelegationToken + " OAUTHBEARER"},
 		{"confluent-kafka-python", inProcess(append(python, "confluent")...), byDelegationToken},
 		{"kafka-python", inProcess(append(python, "kafka-python")...), byDelegationToken},
@@ -163,7 +163,8 @@ func securedBroker(t *testing.T) ([]attempt, *kadm.Client) {
 	orPanic(admin.CreateACLs(t.Context(),
 		kadm.NewACLs().Allow("User:alice").Topics("a").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpWrite)))
 	for _, m := range []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512} {
-		orPanic(admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "alice", Mechanism: m, Iterations: 4096, Password: password}}))
+		orPanic(admin.AlterUserSCRAMs(t.Context(), nil,
+			[]kadm.UpsertSCRAM{{User: "alice", Mechanism: m, Iterations: 4096, Password: password}}))
 	}
 	attempts := []attempt{
 		{sasl, is.caFile, "PLAIN", "alice", password, "forbidden", notAuthorized},
