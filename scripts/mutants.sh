@@ -89,5 +89,7 @@ for m in 80 81 84 85 86 87 89; do check M$m ./group/consumer 'TestSimulation'; d
 check M82 ./group/consumer 'TestFencing'
 check M83 ./group/consumer 'TestFencing'
 check M88 ./group/consumer 'TestUpgradeInTheMiddle'
+for m in 90 91 92 93 94 95 96 97 98; do check M$m ./group/share 'TestSimulation$'; done
+check M99 ./group/share 'TestAddedPartitionsAreReadFromTheirBeginning'
 echo "$caught passed, $survived failed"
 [ "$survived" -eq 0 ]
