@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
+	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -308,5 +311,12 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 	message := "Topic 't' already exists."
 	if got := exit.Text(exit.About("topic t", exit.KafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' already exists." {
 		t.Error(got)
+	}
+}
+
+func TestOnlyABrokenStdoutIsASuccess(t *testing.T) {
+	s, _, _ := testkit.Session("", nil)
+	if stdout, broker := s.Exit(&os.PathError{Err: syscall.EPIPE}), s.Exit(&net.OpError{Err: syscall.EPIPE}); stdout != 0 || broker == 0 {
+		t.Errorf("a broken pipe exits with %d on stdout and with %d on a connection", stdout, broker)
 	}
 }

@@ -42,8 +42,8 @@ func TestDocsAreTheBinarys(t *testing.T) {
 const docsHead = `# kctl
 
 The broker and the tool that works with one. This page is made from the commands' own help
-(` + "`go test ./cmd/kctl -run Docs -update`" + `). Every command but serve, log, storage, completion, man, explain, version and config
-validate and explain speaks Kafka's public protocol only and works against Apache Kafka too.
+(` + "`go test ./cmd/kctl -run Docs -update`" + `). Commands that connect to a cluster work with Apache Kafka too, except cluster,
+broker and acl check.
 
 ## Conventions
 
@@ -58,7 +58,7 @@ validate and explain speaks Kafka's public protocol only and works against Apach
 - ` + "`KCTL_OUTPUT`" + ` and ` + "`KCTL_TIMEOUT`" + ` are the defaults of ` + "`-o`" + ` and ` + "`--timeout`" + `.
 - Results go to stdout, everything about them to stderr. A table is a table whether or not stdout is a terminal; scripts ask for json.
   JSON keys are stable; ` + "`-o schema`" + ` says what they mean. Times are RFC 3339 in UTC, sizes are bytes.
-- A command that changes something waits until every live broker shows it (` + "`--no-wait`" + ` does not), has ` + "`--dry-run`" + `, and asks for the name to be typed
+- A command that changes something waits until every live broker shows it (` + "`--no-wait`" + ` does not), has ` + "`--dry-run`" + ` (except token), and asks for the name to be typed
   before data is destroyed. Without a terminal it needs ` + "`--yes`" + `.
 - Durations and sizes have units: 500ms, 1h30m, 7d; 64KiB, 1.5GiB (K is 1024 in every spelling).
 

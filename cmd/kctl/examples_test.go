@@ -29,6 +29,8 @@ import (
 var (
 	// They bind the default ports or signal processes, so they are tested with the server.
 	runsServer = regexp.MustCompile(`^kctl (serve|kafka-server-st(art|op))\b`)
+	// They run against one broker with TLS and an authorizer.
+	needsSecurity = regexp.MustCompile(`^kctl (user|acl|quota|token|check cert|kafka-acls|kafka-delegation-tokens) `)
 	// A person ends them with Ctrl-C.
 	runsLong = regexp.MustCompile(`--follow|group watch|bench (produce|e2e)|console-consumer.*--group`)
 	// They remove topics, records or offsets that later examples need.
@@ -68,6 +70,8 @@ func TestExamplesOfTheHelpRun(t *testing.T) {
 type examples struct {
 	witness
 	cluster *karsttest.Cluster
+	secure  witness
+	tokenID string
 	dir     string
 	stale   bool // topics and groups must be made again
 }
@@ -81,6 +85,9 @@ func newExamples(t *testing.T) *examples {
 	e.stoppedBroker("karst-data")
 	e.stoppedBroker("var/lib/karst")
 	e.startCluster()
+	s := startSecured(t, filepath.Join(e.dir, "certs"))
+	e.secure = s.on("SSL", "ssl.keystore.location="+s.certs+"/clients/app.pem")
+	e.tokenID = strings.TrimSpace(e.secure.says("token create -o name", 0))
 	return e
 }
 
@@ -204,12 +211,16 @@ func (e *examples) shell(script string, also []int) {
 	ctx, cancel := context.WithTimeout(e.Context(), 2*time.Minute)
 	defer cancel()
 	httpAddr := e.cluster.Broker(1).Broker().HTTPAddr()
-	local := strings.NewReplacer("localhost:9092", e.addr, "127.0.0.1:9744", httpAddr, " /", " ./").Replace(script)
+	target := e.witness
+	if needsSecurity.MatchString(script) {
+		target = e.secure
+	}
+	local := strings.NewReplacer("localhost:9092", target.addr, "127.0.0.1:9744", httpAddr, " /", " ./").Replace(script)
 	cmd := exec.CommandContext(ctx, "bash", "-c", examplePrelude+local)
 	cmd.Dir, cmd.Stdin, cmd.WaitDelay = e.dir, strings.NewReader("key:value\n"), 10*time.Second
 	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "HOME=" + e.dir, "KCTL_BOOTSTRAP_SERVER=" + e.addr, "KARST_HTTP_ADDR=" + httpAddr,
-		"GORACE=atexit_sleep_ms=0",
+		"PATH=" + os.Getenv("PATH"), "HOME=" + e.dir, "KCTL_BOOTSTRAP_SERVER=" + target.addr, "KARST_HTTP_ADDR=" + httpAddr,
+		"KCTL_COMMAND_CONFIG=" + target.config, "TOKEN_ID=" + e.tokenID, "GORACE=atexit_sleep_ms=0",
 	}
 	if out, err := cmd.CombinedOutput(); err != nil && !slices.Contains(also, cmd.ProcessState.ExitCode()) {
 		e.Errorf("%s: %v\n%s", script, err, out[max(0, len(out)-1000):])

@@ -30,6 +30,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/securitycmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/topiccmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
@@ -64,6 +65,10 @@ func commands(s *ui.Session) []*cli.Command {
 		txncmd.Command(s),
 		partitioncmd.Command(s),
 		configcmd.Command(s),
+		securitycmd.UserCommand(s),
+		securitycmd.ACLCommand(s),
+		securitycmd.QuotaCommand(s),
+		securitycmd.TokenCommand(s),
 		filecmd.LogCommand(s),
 		filecmd.StorageCommand(s),
 		checkcmd.Command(s),

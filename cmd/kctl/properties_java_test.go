@@ -39,13 +39,13 @@ func TestJavaStoresServeMutualTLS(t *testing.T) {
 			"ssl.truststore.location": w.file(string(files[0])), "ssl.truststore.password": password,
 			"ssl.keystore.location": w.file(string(files[1])), "ssl.keystore.password": password,
 		}}
-		c, err := p.TlsConfig()
+		c, err := p.TLSConfig()
 		w.check(err)
 		resp, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: c}}).Get(server.URL)
 		w.check(err)
 		resp.Body.Close()
 		p.Values["ssl.truststore.password"] = "wrong"
-		if _, err := p.TlsConfig(); err == nil || !strings.Contains(err.Error(), "ssl.truststore.password") {
+		if _, err := p.TLSConfig(); err == nil || !strings.Contains(err.Error(), "ssl.truststore.password") {
 			t.Errorf("with a wrong password: %v", err)
 		}
 	}

@@ -53,7 +53,13 @@ func TestImportOfKafkasDirectory(t *testing.T) {
 	if _, err := os.Stat(data); err == nil || !strings.Contains(out, "compacted,") {
 		t.Error(out)
 	}
+	if err := os.Rename(filepath.Join(root, "plain-0"), filepath.Join(root, "__heartbeats-0")); err != nil {
+		t.Fatal(err)
+	}
 	must(t, "", "storage", "import", "--data", data, root)
+	if _, err := os.Stat(filepath.Join(data, "log", "__heartbeats-0")); err != nil {
+		t.Errorf("a topic that starts with two underscores was left behind: %v", err)
+	}
 	if _, stderr, status := execute(t, "", "storage", "import", "--data", data, root); status != exit.Precondition {
 		t.Errorf("twice: %d %s", status, stderr)
 	}

@@ -20,9 +20,10 @@ import (
 // witness runs kctl and has a client of its own, to compare what kctl says with what the cluster has.
 type witness struct {
 	*testing.T
-	addr string
-	cl   *kgo.Client
-	adm  *kadm.Client
+	addr   string
+	config string // client properties of the commands, if any
+	cl     *kgo.Client
+	adm    *kadm.Client
 }
 
 // quickGroups adds settings that make the first group of a cluster start without delay.
@@ -57,6 +58,9 @@ func (w witness) check(err error) {
 }
 
 func (w witness) argv(line string) []string {
+	if w.config != "" {
+		line += " --command-config " + w.config
+	}
 	return append(strings.Fields(line), "--bootstrap-server", w.addr)
 }
 

@@ -31,18 +31,23 @@ var (
 	named = regexp.MustCompile(`\bk\d\b`)
 )
 
-// TestOperations does what docs/operations.md says.
-func TestOperations(t *testing.T) {
-	text, err := os.ReadFile("../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+func newMachines(t *testing.T) *machines {
 	pid := os.Getpid()
 	m := &machines{
 		t: t, dir: t.TempDir(), net: fmt.Sprintf("127.%d.%d", 220+pid%30, pid/30%250), run: map[string]*exec.Cmd{}, last: map[string]string{},
 		env: append(os.Environ(), "PATH="+filepath.Dir(proc.Binary(t))+":"+os.Getenv("PATH")),
 	}
 	t.Cleanup(m.end)
+	return m
+}
+
+// TestOperations does what docs/operations.md says.
+func TestOperations(t *testing.T) {
+	text, err := os.ReadFile("../../docs/operations.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := newMachines(t)
 	doc := string(text)
 	for _, at := range block.FindAllStringSubmatchIndex(doc, -1) {
 		hosts := []string{"k1"}

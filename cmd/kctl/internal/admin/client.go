@@ -221,10 +221,10 @@ func (l *Client) unreachable(parent context.Context, err error) error {
 	if parent.Err() != nil {
 		return parent.Err()
 	}
-	if status, _ := exit.ClassifyCause(err); status == exit.Denied {
+	if exit.IsDenied(err) {
 		return err
 	}
-	advice := "check the port, security.protocol (TLS and SASL, or not) and the firewall"
+	advice := cmp.Or(l.SecurityAdvice(err), "check the port, security.protocol and the firewall")
 	const refusedOnWindows = syscall.Errno(10061) // WSAECONNREFUSED
 	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, refusedOnWindows) {
 		advice = "is the broker running? `kctl serve` starts one here; -b HOST:PORT names another"
@@ -269,12 +269,12 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 	for _, x := range c.StringSlice("property") {
 		key, value, ok := strings.Cut(x, "=")
 		if !ok {
-			return nil, exit.Usagef("-X %s: want KEY=VALUE", x)
+			return nil, exit.Usagef("-X: want KEY=VALUE") // the text may be a password
 		}
 		if _, known := ClientProperties[key]; !known && !foreignProperty(key) {
 			return nil, exit.Usagef("-X: unknown client property %s%s", key, exit.DidYouMean(key, PropertyNames()))
 		}
-		if strings.HasSuffix(key, "password") && !IsReference(value) {
+		if looksSecret(key) && !isReference(value) {
 			s.Say("%s a password on the command line is visible to others on this machine; use %s=@FILE or %s=env:NAME",
 				s.Paint("33", "warning:"), key, key)
 		}

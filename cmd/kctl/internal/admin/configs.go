@@ -187,3 +187,15 @@ func Canonical(scope config.Scope, name, value string) string {
 	}
 	return value
 }
+
+// Shown returns a setting's value for printing, with secrets hidden.
+func (r Resource) Shown(key string, value *string) *string {
+	if o, known := config.Lookup(r.Scope(), key); value != nil && (known && o.Sensitive || !known && looksSecret(key)) {
+		return new("[hidden]")
+	}
+	return value
+}
+
+func looksSecret(key string) bool {
+	return slices.ContainsFunc([]string{"password", "secret", ".token"}, func(end string) bool { return strings.HasSuffix(key, end) })
+}

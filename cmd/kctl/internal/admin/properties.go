@@ -1,17 +1,13 @@
 package admin
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
@@ -36,7 +32,9 @@ var ClientProperties = map[string]option{
 	"security.protocol": nil,
 
 	"sasl.mechanism": nil, "sasl.mechanisms": nil, "sasl.username": nil, "sasl.password": nil, "sasl.jaas.config": nil,
-	"sasl.oauthbearer.token": nil,
+	"sasl.tokenauth": nil, "sasl.oauthbearer.token": nil, "sasl.oauthbearer.token.endpoint.url": nil, "sasl.oauthbearer.scope": nil,
+	"sasl.oauthbearer.client.id": nil, "sasl.oauthbearer.client.secret": nil,
+	"sasl.oauthbearer.client.credentials.client.id": nil, "sasl.oauthbearer.client.credentials.client.secret": nil,
 
 	"ssl.ca.location": nil, "ssl.certificate.location": nil, "ssl.key.location": nil,
 	"ssl.truststore.location": nil, "ssl.truststore.type": nil, "ssl.truststore.certificates": nil,
@@ -70,6 +68,7 @@ func foreignProperty(name string) bool {
 		"security.providers", "ssl.protocol", "ssl.enabled", "ssl.provider", "ssl.cipher", "ssl.secure", "ssl.trustmanager",
 		"ssl.keymanager", "sasl.login", "sasl.kerberos", "sasl.client", "allow.auto", "check.crcs", "exclude.internal", "default.api",
 		"client.dns", "socket.", "log_level", "debug", "api.version", "broker.", "transaction", "enable.metrics", "config.providers",
+		"sasl.oauthbearer.method",
 	} {
 		if strings.HasPrefix(name, p) {
 			return true
@@ -129,15 +128,19 @@ func (p *Properties) options(timeout time.Duration) ([]kgo.Opt, *dialer, error) 
 
 const setupTimeout = "socket.connection.setup.timeout.ms"
 
-// security is TLS, or nil, and how the client says who it is.
+func (p *Properties) protocol() string {
+	return strings.ToUpper(cmp.Or(p.Values["security.protocol"], "PLAINTEXT"))
+}
+
+// security returns the TLS settings, if any, and the SASL option.
 func (p *Properties) security() (*tls.Config, []kgo.Opt, error) {
-	protocol := strings.ToUpper(cmp.Or(p.Values["security.protocol"], "PLAINTEXT"))
+	protocol := p.protocol()
 	var secure *tls.Config
 	var err error
 	switch protocol {
 	case "PLAINTEXT", "SASL_PLAINTEXT":
 	case "SSL", "SASL_SSL":
-		if secure, err = p.TlsConfig(); err != nil {
+		if secure, err = p.TLSConfig(); err != nil {
 			return nil, nil, err
 		}
 	default:
@@ -151,11 +154,11 @@ func (p *Properties) security() (*tls.Config, []kgo.Opt, error) {
 }
 
 func (p *Properties) sasl() (kgo.Opt, error) {
-	user, err := p.Secret("sasl.username")
+	user, err := p.secret("sasl.username")
 	if err != nil {
 		return nil, err
 	}
-	password, err := p.Secret("sasl.password")
+	password, err := p.secret("sasl.password")
 	if err != nil {
 		return nil, err
 	}
@@ -166,11 +169,8 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	user, password = cmp.Or(user, jaas["username"]), cmp.Or(password, jaas["password"])
 	mechanism := strings.ToUpper(cmp.Or(p.Values["sasl.mechanism"], p.Values["sasl.mechanisms"]))
 	if mechanism == "OAUTHBEARER" {
-		token, err := p.Secret("sasl.oauthbearer.token")
-		if err == nil && token == "" {
-			err = exit.Usagef("sasl.mechanism=OAUTHBEARER needs sasl.oauthbearer.token")
-		}
-		return kgo.SASL(oauth.Auth{Token: token}.AsMechanism()), err
+		m, err := p.oauthBearer(jaas)
+		return kgo.SASL(m), err
 	}
 	if mechanism == "GSSAPI" {
 		return nil, exit.Usagef("sasl.mechanism=GSSAPI: Kerberos is not supported; use SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or PLAIN")
@@ -181,25 +181,30 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	if user == "" {
 		return nil, exit.Usagef("security.protocol=%s needs sasl.username and sasl.password (or sasl.jaas.config)", p.Values["security.protocol"])
 	}
+	isToken := strings.EqualFold(cmp.Or(p.Values["sasl.tokenauth"], jaas["tokenauth"]), "true")
+	login := scram.Auth{User: user, Pass: password, IsToken: isToken}
 	switch mechanism {
 	case "PLAIN":
 		return kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()), nil
 	case "SCRAM-SHA-256":
-		return kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha256Mechanism()), nil
+		return kgo.SASL(login.AsSha256Mechanism()), nil
 	case "SCRAM-SHA-512":
-		return kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism()), nil
+		return kgo.SASL(login.AsSha512Mechanism()), nil
 	case "":
 		return nil, exit.Usagef("sasl.mechanism is missing: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")
 	}
 	return nil, exit.Usagef("sasl.mechanism=%s: want PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", mechanism)
 }
 
-// IsReference says that a secret stands elsewhere: @FILE or env:NAME.
-func IsReference(v string) bool { return strings.HasPrefix(v, "@") || strings.HasPrefix(v, "env:") }
+// isReference says that a secret stands elsewhere: @FILE or env:NAME.
+func isReference(v string) bool { return strings.HasPrefix(v, "@") || strings.HasPrefix(v, "env:") }
 
-// Secret resolves @FILE and env:NAME, so that passwords need not stand on a command line.
-func (p *Properties) Secret(name string) (string, error) {
-	v := p.Values[name]
+// secret resolves @FILE and env:NAME, so that passwords need not stand on a command line.
+func (p *Properties) secret(name string) (string, error) {
+	return p.resolve(name, p.Values[name])
+}
+
+func (p *Properties) resolve(name, v string) (string, error) {
 	if file, ok := strings.CutPrefix(v, "@"); ok {
 		b, err := os.ReadFile(file)
 		if err == nil {
@@ -216,87 +221,4 @@ func (p *Properties) Secret(name string) (string, error) {
 		}
 	}
 	return v, nil
-}
-
-func (p *Properties) TlsConfig() (*tls.Config, error) {
-	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: p.Values["ssl.server.name"]}
-	for _, kind := range []string{"ssl.truststore.type", "ssl.keystore.type"} {
-		if t := p.Values[kind]; !slices.Contains([]string{"", "PEM", "JKS", "PKCS12"}, strings.ToUpper(t)) {
-			return nil, exit.Usagef("%s=%s: want PEM, JKS or PKCS12", kind, t)
-		}
-	}
-	ca, err := p.pem("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
-	if err != nil {
-		return nil, err
-	}
-	if ca != nil {
-		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(ca) {
-			return nil, exit.Usagef("no PEM certificate in the given CA")
-		}
-	}
-	cert, err := p.pem("ssl.keystore.certificate.chain", "ssl.certificate.location", "ssl.keystore.location")
-	if err != nil {
-		return nil, err
-	}
-	if cert != nil {
-		key, err := p.pem("ssl.keystore.key", "ssl.key.location", "ssl.keystore.location")
-		if err != nil {
-			return nil, err
-		}
-		pair, err := tls.X509KeyPair(cert, key)
-		if err != nil {
-			return nil, exit.Usagef("client certificate: %s", err)
-		}
-		c.Certificates = []tls.Certificate{pair}
-	}
-	p.verification(c)
-	return c, nil
-}
-
-// pem reads the first of the properties that is set: inline for the first name, files for the others.
-func (p *Properties) pem(inline string, files ...string) ([]byte, error) {
-	if v := p.Values[inline]; v != "" {
-		return []byte(strings.ReplaceAll(v, `\n`, "\n")), nil
-	}
-	for _, name := range files {
-		if file := p.Values[name]; file != "" {
-			b, err := os.ReadFile(file)
-			if err != nil {
-				return nil, exit.Usagef("%s: %s", name, err)
-			}
-			if text, err := textfile.Decode(b); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {
-				return text, nil
-			}
-			if !strings.HasSuffix(name, "store.location") {
-				return nil, exit.Usagef("%s: %s is not a PEM file", name, file)
-			}
-			if b, err = p.javaStore(strings.TrimSuffix(name, ".location"), b); err != nil {
-				return nil, exit.Usagef("%s: %s: %s", name, file, err)
-			}
-			return b, nil
-		}
-	}
-	return nil, nil
-}
-
-// verification loosens the checks as far as the properties say: an empty endpoint identification algorithm drops the
-// comparison of host names and keeps the chain, as in Kafka's clients.
-func (p *Properties) verification(c *tls.Config) {
-	algorithm, set := p.Values["ssl.endpoint.identification.algorithm"]
-	chain := p.Values["enable.ssl.certificate.verification"] != "false"
-	c.InsecureSkipVerify = !chain
-	if !chain || !set || algorithm != "" && algorithm != "none" {
-		return
-	}
-	c.InsecureSkipVerify = true
-	roots := c.RootCAs
-	c.VerifyConnection = func(cs tls.ConnectionState) error {
-		o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-		for _, i := range cs.PeerCertificates[1:] {
-			o.Intermediates.AddCert(i)
-		}
-		_, err := cs.PeerCertificates[0].Verify(o)
-		return err
-	}
 }

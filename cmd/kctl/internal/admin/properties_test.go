@@ -40,7 +40,7 @@ func TestSecurityPropertiesBecomeOptions(t *testing.T) {
 		}
 	}
 	p := &Properties{Values: map[string]string{"sasl.password": "@" + secret}, getenv: os.Getenv}
-	if got, err := p.Secret("sasl.password"); err != nil || got != "geheim" {
+	if got, err := p.secret("sasl.password"); err != nil || got != "geheim" {
 		t.Errorf("%q, %v", got, err)
 	}
 }
@@ -57,7 +57,7 @@ func TestHostNamesMayBeLeftUnchecked(t *testing.T) {
 		{map[string]string{"enable.ssl.certificate.verification": "false"}, true, false},
 	} {
 		p := &Properties{Values: tt.values, getenv: os.Getenv}
-		c, err := p.TlsConfig()
+		c, err := p.TLSConfig()
 		if err != nil {
 			t.Fatal(err)
 		}

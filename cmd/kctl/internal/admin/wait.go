@@ -126,3 +126,21 @@ func shows(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r Resourc
 	}
 	return c.Value != nil && Canonical(r.Scope(), c.Name, *c.Value) == Canonical(r.Scope(), c.Name, *want)
 }
+
+// waitWhileAllowed is WaitEverywhere for changes that may take away the caller's own login or right to look.
+func (l *Client) waitWhileAllowed(ctx context.Context, what string, seen func(*kgo.Broker) (bool, error)) error {
+	return l.WaitEverywhere(ctx, what, func(_ context.Context, _ int32, b *kgo.Broker) (bool, error) {
+		ok, err := seen(b)
+		return ok && err == nil || exit.IsDenied(err), err
+	})
+}
+
+// includes reports whether have has all values of want. A missing key counts as the zero value.
+func includes[K, V comparable](have, want map[K]V) bool {
+	for k, v := range want {
+		if have[k] != v {
+			return false
+		}
+	}
+	return true
+}

@@ -310,7 +310,7 @@ func (p *applyPlan) planConfigs(r admin.Resource, want map[string]yaml.Node) err
 			continue
 		}
 		p.changes = append(p.changes, configcmd.Alteration{Resource: r, Key: k, From: old, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
-		p.steps = append(p.steps, step{resource: r.String(), action: "set", key: k, from: old, to: &v})
+		p.steps = append(p.steps, step{resource: r.String(), action: "set", key: k, from: old, to: r.Shown(k, &v)})
 	}
 	if !p.prune {
 		return nil

@@ -26,7 +26,7 @@ func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:        "check",
 		Usage:       "checks for monitoring and for HEALTHCHECK: status 0 is good, 2 is not",
-		Subcommands: []*cli.Command{checkHealthCommand(s), checkLagCommand(s)},
+		Subcommands: []*cli.Command{checkHealthCommand(s), checkLagCommand(s), checkCertCommand(s)},
 	}
 }
 
@@ -87,4 +87,14 @@ func askReady(ctx context.Context, addr string) ([]string, error) {
 		return []string{"not ready"}, nil
 	}
 	return answer.Reasons, nil
+}
+
+// report prints the result of a check, or returns it as an error with the check's status.
+func report(s *ui.Session, status int, text string) error {
+	text = []string{exit.OK: "OK", Warning: "WARNING", Critical: "CRITICAL"}[status] + ": " + text
+	if status != exit.OK {
+		return &exit.Error{Status: status, Text: text}
+	}
+	_, err := fmt.Fprintln(s.Out, text)
+	return err
 }

@@ -71,12 +71,12 @@ func checkLag(s *ui.Session, c *cli.Context) error {
 	if t := g.TimeLag(); t != nil {
 		behind = *t
 	}
-	status, word := exit.OK, "OK"
+	status := exit.OK
 	if c.IsSet("warn") && lag >= c.Int64("warn") || limit > 0 && behind >= limit.Seconds()/2 {
-		status, word = Warning, "WARNING"
+		status = Warning
 	}
 	if c.IsSet("crit") && lag >= c.Int64("crit") || limit > 0 && behind >= limit.Seconds() {
-		status, word = Critical, "CRITICAL"
+		status = Critical
 	}
 	if n := g.Unmeasured(); n > 0 && status == exit.OK {
 		return AsUnknown(fmt.Errorf("group %s has an unknown lag in %d partitions: their leader did not answer", g.ID, n))
@@ -87,10 +87,6 @@ func checkLag(s *ui.Session, c *cli.Context) error {
 		}
 		return ""
 	}
-	text := fmt.Sprintf("%s: %s is %d records and %.1fs behind, %s | lag=%d;%s;%s time_lag=%.3fs", word, g.ID, lag, behind, strings.ToLower(g.State), lag, bound("warn"), bound("crit"), behind)
-	if status != exit.OK {
-		return &exit.Error{Status: status, Text: text}
-	}
-	_, err = fmt.Fprintln(s.Out, text)
-	return err
+	return report(s, status, fmt.Sprintf("%s is %d records and %.1fs behind, %s | lag=%d;%s;%s time_lag=%.3fs",
+		g.ID, lag, behind, strings.ToLower(g.State), lag, bound("warn"), bound("crit"), behind))
 }

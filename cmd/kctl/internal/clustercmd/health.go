@@ -177,6 +177,9 @@ func healthIssues(ctx context.Context, l *admin.Client, least int) ([]Issue, err
 }
 
 func unhealthy(s *ui.Session, issues []Issue, err error) error {
+	if exit.IsDenied(err) {
+		return err
+	}
 	if err != nil {
 		return &exit.Error{Status: exit.Unhealthy, Err: err}
 	}

@@ -39,9 +39,13 @@ func TakeSnapshot(ctx context.Context, l *admin.Client) (Snapshot, error) {
 		return sv.sn, err
 	}
 	if len(sv.sn.Nodes) == 0 {
+		if i := slices.IndexFunc(sv.errs, exit.IsDenied); i >= 0 {
+			return sv.sn, sv.errs[i]
+		}
+		err := errors.Join(sv.errs...)
 		return sv.sn, &exit.Error{
-			Status: exit.Timeout, Text: "no broker tells about its cluster", Err: errors.Join(sv.errs...),
-			Advice: "is it Karst, and does it run? `kctl check health` asks the one on this machine",
+			Status: exit.Timeout, Text: "no broker tells about its cluster", Err: err,
+			Advice: cmp.Or(l.SecurityAdvice(err), "check that a Karst broker runs there; `kctl check health` asks the one on this machine"),
 		}
 	}
 	slices.SortFunc(sv.sn.Brokers, func(a, b private.Broker) int { return cmp.Compare(a.ID, b.ID) })

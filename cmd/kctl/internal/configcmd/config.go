@@ -120,7 +120,11 @@ func AlterationColumns() []output.Column[Alteration] {
 		{Key: "resource", Doc: "whose setting it is", Value: func(a Alteration) any { return a.Resource.String() }},
 		{Key: "key", Doc: "name of the setting", Value: func(a Alteration) any { return a.Key }},
 		{Key: "from", Doc: "value before; null when it was not set here", Value: func(a Alteration) any { return a.From }, Text: func(a Alteration) string { return show(a.From) }},
-		{Key: "to", Doc: "value after; null when it is not set here any more", Value: func(a Alteration) any { return a.To }, Text: func(a Alteration) string { return show(a.To) }},
+		{
+			Key: "to", Doc: "value after; null when it is not set here any more",
+			Value: func(a Alteration) any { return a.Resource.Shown(a.Key, a.To) },
+			Text:  func(a Alteration) string { return show(a.Resource.Shown(a.Key, a.To)) },
+		},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(a Alteration) any { return a.statusWord }},
 	}
 }

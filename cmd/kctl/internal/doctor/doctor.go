@@ -190,6 +190,8 @@ func examine(ctx context.Context, l *admin.Client, dir string) (*examination, er
 	x := &examination{ctx: ctx, l: l, dir: dir, configs: map[string]map[string]string{}}
 	if sn, err := clustercmd.TakeSnapshot(ctx, l); err == nil { // only Karst answers
 		x.cluster = sn
+	} else if exit.IsDenied(err) {
+		return nil, err // otherwise most checks would pass without having looked
 	}
 	resp, err := l.Metadata(ctx, nil)
 	if err != nil {

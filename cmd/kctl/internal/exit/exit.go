@@ -155,9 +155,9 @@ var Codes = map[int16]Code{
 	18:  {Failed, "send smaller batches"},
 	19:  {Precondition, "fewer in-sync replicas than min.insync.replicas; bring brokers back or lower it"},
 	20:  {Precondition, "fewer in-sync replicas than min.insync.replicas; the record is in the log and may be there twice after a retry"},
-	29:  {Denied, "this user has no right to the topic"},
-	30:  {Denied, "this user has no right to the group"},
-	31:  {Denied, "this user has no right to the cluster resource"},
+	29:  {Denied, "the user lacks an ACL on the topic; an administrator sees why with `kctl acl check USER OPERATION topic:NAME`"},
+	30:  {Denied, "the user lacks an ACL on the group; an administrator sees why with `kctl acl check USER read group:NAME`"},
+	31:  {Denied, "the user lacks an ACL on the cluster; an administrator sees them with `kctl acl list --cluster`"},
 	33:  {Denied, "the broker does not offer this sasl.mechanism"},
 	34:  {Denied, "only one side uses SASL; set security.protocol to that of the broker's listener"},
 	35:  {Failed, "the broker is too old or too new for this request"},
@@ -171,11 +171,18 @@ var Codes = map[int16]Code{
 	44:  {Failed, "a policy of the cluster forbids this"},
 	45:  {Failed, "producers with gaps in their sequence cannot continue; start a new producer"},
 	48:  {Precondition, ""},
-	53:  {Denied, "this user has no right to the transactional id"},
+	53:  {Denied, "the user lacks an ACL on the transactional id; an administrator sees why with `kctl acl check USER write txn-id:ID`"},
+	54:  {Precondition, "ACLs need authorizer.class.name in the settings of every broker"},
 	56:  {Failed, "the broker's disk is full, stalled or broken; `kctl doctor` names it"},
-	58:  {Denied, "check user name, password and sasl.mechanism"},
+	58:  {Denied, "check the user name, the password and sasl.mechanism; the broker's audit log names the cause"},
 	60:  {Conflict, "wait until the running reassignment is done"},
-	65:  {Denied, "this user has no right to delegation tokens"},
+	61:  {Precondition, "set the same delegation.token.secret.key on every broker"},
+	62:  {NotFound, "`kctl token list` shows the tokens"},
+	63:  {Denied, "only the owner and the renewers may change a token"},
+	64:  {Denied, "log in with a password, an OAuth token or a client certificate; a delegation token is not enough"},
+	65:  {Denied, "a token for another user needs `kctl acl create --allow USER --op create-tokens --token-owner OWNER`"},
+	66:  {Precondition, "create a new token"},
+	67:  {Usage, "write principals as User:NAME"},
 	68:  {Precondition, "stop the members of the group first"},
 	69:  {NotFound, ""},
 	72:  {Failed, "the listener does not lead there; check advertised.listeners"},
@@ -185,6 +192,8 @@ var Codes = map[int16]Code{
 	86:  {Precondition, "a consumer is still subscribed to the topic"},
 	87:  {Usage, "the records break a rule of the topic: a null key in a compacted topic, a bad header, a timestamp out of range"},
 	89:  {Timeout, "too many changes at once; try again later"},
+	91:  {NotFound, ""},
+	93:  {Usage, ""},
 	94:  {Denied, ""},
 	100: {NotFound, "the topic was deleted, and perhaps made anew under the same name"},
 	117: {Usage, ""},
@@ -297,4 +306,10 @@ func Statuses() []struct {
 		{Unhealthy, "unhealthy: data is damaged"},
 		{Interrupted, "interrupted"},
 	}
+}
+
+// IsDenied reports whether err is a refused login or a missing right.
+func IsDenied(err error) bool {
+	status, _ := Classify(err)
+	return status == Denied
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
@@ -43,7 +44,7 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 		Name:      "import",
 		Usage:     "copy the log directories of a stopped Apache Kafka broker into a new data directory",
 		ArgsUsage: "KAFKA_LOG_DIR...",
-		Description: cmdline.Describe("Copies every topic's logs, with ids, epochs and producer state, to DIRECTORY/log, where `kctl serve --import` takes them over at its first start. Kafka's files are not changed. Settings of topics are not beside the logs and have to be made again, but a topic that was compacted stays so.",
+		Description: cmdline.Describe("Copies every topic's logs, with ids, epochs and producer state, to DIRECTORY/log, where `kctl serve --import` takes them over at its first start. Kafka's files are not changed. Users, ACLs, quotas, delegation tokens and the settings of topics and groups come from Kafka's KRaft metadata log; name metadata.log.dir too if it is separate. Broker settings and data in ZooKeeper are not imported.",
 			"kctl storage import --dry-run /var/lib/kafka/data",
 			"kctl storage import --data karst-data /disk1/kafka /disk2/kafka"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -101,8 +102,10 @@ func importDir(c *cli.Context, from, to string) error {
 	for _, e := range entries {
 		name := e.Name()
 		switch {
-		case vfs.IsDir(vfs.OS(), from, e) && partitionDirName.MatchString(name) && !strings.HasPrefix(name, "__"):
-			err = copyDir(c, filepath.Join(from, name), filepath.Join(to, name))
+		case name == metadata.QuorumTopic+"-0":
+			err = copyDir(c, filepath.Join(from, name), filepath.Join(to, name), 0o700) // it holds password hashes
+		case vfs.IsDir(vfs.OS(), from, e) && partitionDirName.MatchString(name) && !metadata.IsKafkasOwn(name[:strings.LastIndexByte(name, '-')]):
+			err = copyDir(c, filepath.Join(from, name), filepath.Join(to, name), 0o755)
 		case !e.IsDir() && name == "meta.properties":
 			if err = copyFile(filepath.Join(from, name), filepath.Join(to, name)); errors.Is(err, fs.ErrExist) {
 				err = nil // of the first directory: all are of one cluster and node
@@ -132,8 +135,8 @@ func mergeCheckpoint(from, to string) error {
 	return files.WriteCheckpoint(vfs.OS(), to, m)
 }
 
-func copyDir(c *cli.Context, from, to string) error {
-	if err := os.Mkdir(to, 0o755); err != nil {
+func copyDir(c *cli.Context, from, to string, mode fs.FileMode) error {
+	if err := os.Mkdir(to, mode); err != nil {
 		return err
 	}
 	entries, err := os.ReadDir(from)

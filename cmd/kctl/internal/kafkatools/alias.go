@@ -58,7 +58,7 @@ func aliases(s *ui.Session) []Alias {
 		topicsAlias(s), configsAlias(s), consumerGroupsAlias(), consoleProducerAlias(s), consoleConsumerAlias(s),
 		getOffsetsAlias(s), deleteRecordsAlias(s), logDirsAlias(s), reassignAlias(s), leaderElectionAlias(s),
 		shareGroupsAlias(), streamsGroupsAlias(),
-		serverStartAlias(), serverStopAlias(), storageAlias(),
+		serverStartAlias(), serverStopAlias(), storageAlias(), aclsAlias(), tokensAlias(),
 		apiVersionsAlias(), clusterAlias(), quorumAlias(), featuresAlias(), transactionsAlias(), groupsAlias(), streamsResetAlias(),
 		dumpLogAlias(), producerPerfAlias(), consumerPerfAlias(), latencyAlias(), runClassAlias(), toolsAlias(s),
 	}
@@ -68,7 +68,7 @@ func aliases(s *ui.Session) []Alias {
 func toolsAlias(s *ui.Session) Alias {
 	return Alias{
 		name: "kafka-tools", usage: "list the names of Kafka's tools that kctl answers to",
-		about:    "A link to kctl with one of these names, with or without .sh, runs that tool. Tools that Karst cannot serve, such as kafka-acls, say why and exit with 1.",
+		about:    "A link to kctl with one of these names, with or without .sh, runs that tool. Tools that Karst cannot serve, such as kafka-jmx, say why and exit with 1.",
 		examples: []string{"kctl kafka-tools", "kctl kafka-tools | grep console"},
 		run: func(a *aliasCall) error {
 			for _, tool := range aliases(s) {
@@ -180,6 +180,8 @@ func exceptionName(k *kerr.Error) string {
 	special := map[int16]string{
 		3: "UnknownTopicOrPartitionException", 17: "InvalidTopicException", 36: "TopicExistsException", 40: "InvalidConfigurationException",
 		1: "OffsetOutOfRangeException", 41: "NotControllerException", 35: "UnsupportedVersionException", 29: "TopicAuthorizationException",
+		53: "TransactionalIdAuthorizationException", 58: "SaslAuthenticationException", 61: "DelegationTokenDisabledException",
+		64: "UnsupportedByAuthenticationException", 65: "DelegationTokenAuthorizationException",
 		30: "GroupAuthorizationException", 31: "ClusterAuthorizationException", 68: "GroupNotEmptyException", 85: "NoReassignmentInProgressException",
 	}
 	if name := special[k.Code]; name != "" {
@@ -201,6 +203,7 @@ type aliasCall struct {
 	tool   *Alias
 	values map[string][]string // of the options that were given; a switch has one empty value
 
+	order    []string // the names of the given options, with repeats
 	operands []string // the words that are not options
 }
 
@@ -245,6 +248,7 @@ func (a *aliasCall) parse(args []string) error {
 		if err != nil {
 			return err
 		}
+		a.order = append(a.order, o.name)
 		switch {
 		case o.kind == refusedOption:
 			return exit.Usagef("--%s is not available: %s", o.name, o.doc)

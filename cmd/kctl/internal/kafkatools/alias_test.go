@@ -30,7 +30,7 @@ func TestAliasesAreFoundByTheirNames(t *testing.T) {
 }
 
 func TestAliasOptions(t *testing.T) {
-	tool := consumerGroupsAlias(nil)
+	tool := consumerGroupsAlias()
 	for _, c := range []struct {
 		line string
 		want map[string][]string

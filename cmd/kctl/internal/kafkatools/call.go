@@ -99,3 +99,11 @@ func readJSONOption[T any](a *aliasCall, option string, v *T) error {
 	}
 	return ui.ReadJSONFile(a.s, a.value(option), v)
 }
+
+// trimmed returns all values of an option without surrounding spaces.
+func (a *aliasCall) trimmed(name string) (values []string) {
+	for _, v := range a.values[name] {
+		values = append(values, strings.TrimSpace(v))
+	}
+	return values
+}

@@ -1,7 +1,6 @@
 package kafkatools
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -9,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -41,7 +39,7 @@ func configsAlias(*ui.Session) Alias {
 		}
 	}
 	return Alias{
-		name: "kafka-configs", usage: "as Kafka's tool: describe and alter settings of topics, brokers, groups; quotas", failed: "Error while executing config command",
+		name: "kafka-configs", usage: "as Kafka's tool: describe and alter settings of topics, brokers, groups; quotas; passwords", failed: "Error while executing config command",
 		options: commonOptions(own...),
 		examples: []string{
 			"kctl kafka-configs --bootstrap-server localhost:9092 --alter --entity-type topics --entity-name orders --add-config retention.ms=3600000",
@@ -51,15 +49,17 @@ func configsAlias(*ui.Session) Alias {
 	}
 }
 
-var entityOptions = []struct {
+type entityOption struct {
 	option, kind string
 	byDefault    bool
-}{
+}
+
+var entityOptions = []entityOption{
 	{"topic", "topics", false},
 	{"broker", "brokers", true},
 	{"broker-logger", "broker-loggers", false},
-	{"client", "clients", true},
 	{"user", "users", true},
+	{"client", "clients", true},
 	{"ip", "ips", true},
 	{"group", "groups", false},
 	{"client-metrics", "client-metrics", false},
@@ -75,14 +75,22 @@ type entity struct {
 // namedEntities reads them from the long and the short options.
 func namedEntities(a *aliasCall) ([]entity, error) {
 	var out []entity
-	names := a.values["entity-name"]
-	for _, kind := range a.values["entity-type"] {
-		e := entity{kind: kind}
-		if len(names) > 0 {
-			e.name, e.named, names = names[0], true, names[1:]
-		} else if a.has("entity-default") {
-			e.isDefault = true
+	var names []entity // the n-th name or default belongs to the n-th type
+	given := a.values["entity-name"]
+	for _, option := range a.order {
+		switch option {
+		case "entity-name":
+			names, given = append(names, entity{name: given[0], named: true}), given[1:]
+		case "entity-default":
+			names = append(names, entity{isDefault: true})
 		}
+	}
+	for _, kind := range a.values["entity-type"] {
+		var e entity
+		if len(names) > 0 {
+			e, names = names[0], names[1:]
+		}
+		e.kind = kind
 		out = append(out, e)
 	}
 	for _, o := range entityOptions {
@@ -100,13 +108,7 @@ func namedEntities(a *aliasCall) ([]entity, error) {
 		return nil, exit.Usagef("Name one entity; only 'users' and 'clients' entity types may be specified together")
 	}
 	for _, e := range out {
-		if !slices.ContainsFunc(entityOptions, func(o struct {
-			option, kind string
-			byDefault    bool
-		},
-		) bool {
-			return o.kind == e.kind
-		}) {
+		if !slices.ContainsFunc(entityOptions, func(o entityOption) bool { return o.kind == e.kind }) {
 			return nil, exit.Usagef("Invalid entity type %s", e.kind)
 		}
 	}
@@ -134,9 +136,9 @@ func runConfigs(a *aliasCall) error {
 	defer closeClient()
 	switch {
 	case es[0].quota() && action == "alter":
-		return alterQuotas(ctx, a, l, es)
+		return alterClient(ctx, a, l, es)
 	case es[0].quota():
-		return describeQuotas(ctx, a, l, es)
+		return describeClients(ctx, a, l, es)
 	case action == "alter":
 		return alterEntity(ctx, a, l, es[0])
 	}
@@ -239,11 +241,7 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 			return exit.KafkaError(res.ErrorCode, res.ErrorMessage)
 		}
 	}
-	if e.isDefault {
-		a.print("Completed updating default config for %s in the cluster.", e.kind)
-	} else {
-		a.print("Completed updating config for %s %s.", strings.TrimSuffix(e.kind, "s"), e.name)
-	}
+	printUpdated(a, e)
 	if r.Kind == kmsg.ConfigResourceTypeBrokerLogger {
 		return nil
 	}
@@ -388,85 +386,10 @@ func kafkaSource(s kmsg.ConfigSource) string {
 	return "UNKNOWN"
 }
 
-// quotaTypes are the entity types of quotas in the protocol's words.
-var quotaTypes = map[string]string{"clients": "client-id", "users": "user", "ips": "ip"}
-
-func alterQuotas(ctx context.Context, a *aliasCall, l *admin.Client, es []entity) error {
-	set, unset, err := configChanges(a)
-	if err != nil {
-		return err
+func printUpdated(a *aliasCall, e entity) {
+	if e.isDefault {
+		a.print("Completed updating default config for %s in the cluster.", e.kind)
+	} else {
+		a.print("Completed updating config for %s %s.", strings.TrimSuffix(e.kind, "s"), e.name)
 	}
-	entry := kadm.AlterClientQuotaEntry{}
-	for _, e := range es {
-		c := kadm.ClientQuotaEntityComponent{Type: quotaTypes[e.kind]}
-		if e.named {
-			c.Name = &e.name
-		}
-		entry.Entity = append(entry.Entity, c)
-	}
-	for _, k := range slices.Sorted(maps.Keys(set)) {
-		v, err := strconv.ParseFloat(set[k], 64)
-		if err != nil {
-			return toolError("Cannot parse quota configuration value for %s: %s", k, set[k])
-		}
-		entry.Ops = append(entry.Ops, kadm.AlterClientQuotaOp{Key: k, Value: v})
-	}
-	for _, k := range unset {
-		entry.Ops = append(entry.Ops, kadm.AlterClientQuotaOp{Key: k, Remove: true})
-	}
-	resp, err := l.Admin.AlterClientQuotas(ctx, []kadm.AlterClientQuotaEntry{entry})
-	if err != nil {
-		return err
-	}
-	for _, r := range resp {
-		if r.Err != nil {
-			return r.Err
-		}
-	}
-	for _, e := range es {
-		if e.isDefault {
-			a.print("Completed updating default config for %s in the cluster.", e.kind)
-		} else {
-			a.print("Completed updating config for %s %s.", strings.TrimSuffix(e.kind, "s"), e.name)
-		}
-	}
-	return nil
-}
-
-func describeQuotas(ctx context.Context, a *aliasCall, l *admin.Client, es []entity) error {
-	var filter []kadm.DescribeClientQuotaComponent
-	for _, e := range es {
-		c := kadm.DescribeClientQuotaComponent{Type: quotaTypes[e.kind], MatchType: kmsg.QuotasMatchTypeAny}
-		switch {
-		case e.named:
-			c.MatchType, c.MatchName = kmsg.QuotasMatchTypeExact, &e.name
-		case e.isDefault:
-			c.MatchType = kmsg.QuotasMatchTypeDefault
-		}
-		filter = append(filter, c)
-	}
-	found, err := l.Admin.DescribeClientQuotas(ctx, true, filter)
-	if err != nil {
-		return err
-	}
-	for _, q := range found {
-		var who, values []string
-		for _, c := range q.Entity {
-			if c.Name == nil {
-				who = append(who, "the default "+c.Type)
-			} else {
-				who = append(who, fmt.Sprintf("%s '%s'", c.Type, *c.Name))
-			}
-		}
-		slices.SortFunc(q.Values, func(x, y kadm.ClientQuotaValue) int { return cmp.Compare(x.Key, y.Key) })
-		for _, v := range q.Values {
-			text := strconv.FormatFloat(v.Value, 'f', -1, 64)
-			if !strings.Contains(text, ".") {
-				text += ".0"
-			}
-			values = append(values, v.Key+"="+text)
-		}
-		a.print("Quota configs for %s are %s", strings.Join(who, ", "), strings.Join(values, ", "))
-	}
-	return nil
 }

@@ -18,6 +18,7 @@ var toolOfClass = map[string]string{
 	"ConsoleProducer":           "kafka-console-producer",
 	"ConsumerGroupCommand":      "kafka-consumer-groups",
 	"ConsumerPerformance":       "kafka-consumer-perf-test",
+	"DelegationTokenCommand":    "kafka-delegation-tokens",
 	"DeleteRecordsCommand":      "kafka-delete-records",
 	"DumpLogSegments":           "kafka-dump-log",
 	"EndToEndLatency":           "kafka-e2e-latency",

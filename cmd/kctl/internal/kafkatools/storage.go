@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/security/firstusers"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -35,7 +36,7 @@ func storageAlias() Alias {
 			{"no-initial-controllers", switchOption, unused},
 			{"release-version", valueOption, "`VERSION`; " + unused},
 			{"feature", valueOption, "`NAME=LEVEL`; " + unused},
-			{"add-scram", valueOption, "`CREDENTIAL`; refused, since this build has no logins"},
+			{"add-scram", valueOption, "`CREDENTIAL` for the first start to create: SCRAM-SHA-512=[name=NAME,password=SECRET]"},
 		},
 		examples: []string{"kctl kafka-storage random-uuid", "kctl kafka-storage format --cluster-id 4L6g3nShT-eMCtK--X86sw --config server.properties"},
 		run:      storageTool,
@@ -95,7 +96,16 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 	} else if m.NodeID < 0 {
 		m.NodeID = 1 // the id that a single broker takes
 	}
+	users := make([]firstusers.User, len(a.values["add-scram"]))
+	for i, text := range a.values["add-scram"] {
+		if users[i], err = parseScramUser(text); err != nil {
+			return err
+		}
+	}
 	dirs, err := unformattedDirs(a, b, m.ClusterID)
+	if len(dirs) > 0 && len(users) > 0 { // a script that formats at every start must not bring deleted users back
+		err = firstusers.Add(b.Data, users...)
+	}
 	if err != nil {
 		return err
 	}
@@ -118,8 +128,6 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 func checkFormatOptions(a *aliasCall, t config.Cluster) error {
 	expected := int(max(t.BootstrapExpect, 1))
 	switch controllers := len(config.SplitList(a.value("initial-controllers"))); {
-	case a.has("add-scram"):
-		return toolError("--add-scram: this build has no SASL logins")
 	case controllers > 0 && controllers != expected:
 		return toolError("--initial-controllers names %d controllers, but the settings form a cluster of %d; list them all in controller.quorum.bootstrap.servers", controllers, expected)
 	case a.has("standalone") && expected > 1:

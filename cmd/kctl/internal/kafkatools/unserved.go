@@ -4,10 +4,8 @@ const javaShareClient = "it is a Java client; run it from a distribution of Apac
 
 // unservedTools are the rest of Kafka's bin directory, with the reason and the alternative.
 var unservedTools = map[string]string{
-	"kafka-acls":                       "Karst has no authorizer, so there are no ACLs and every client may do everything",
 	"kafka-client-metrics":             "Karst collects no metrics from clients",
 	"kafka-console-share-consumer":     javaShareClient,
-	"kafka-delegation-tokens":          "Karst does not authenticate clients, so there are no delegation tokens",
 	"kafka-jmx":                        "Karst has no JMX; read /metrics on a broker's HTTP port",
 	"kafka-metadata-shell":             "Karst's metadata log is not in Kafka's format; use `kctl cluster status` and `kctl topic describe`",
 	"kafka-mirror-maker":               "MirrorMaker is a Java client; run it from a distribution of Apache Kafka",

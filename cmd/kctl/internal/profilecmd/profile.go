@@ -139,7 +139,7 @@ func profileAdd(s *ui.Session, c *cli.Context) ([]profileRow, error) {
 		for _, x := range c.StringSlice("property") {
 			key, value, ok := strings.Cut(x, "=")
 			if !ok {
-				return exit.Usagef("-X %s: want KEY=VALUE", x)
+				return exit.Usagef("-X: want KEY=VALUE") // the text may be a password
 			}
 			added.Properties[key] = value
 		}

@@ -44,6 +44,9 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 		if b.clients = append(b.clients, line); len(b.clients) == 1 && told.Addr() != "127.0.0.1:9092" {
 			bootstrap = " -b " + shellWord(told.Addr())
 		}
+		if _, secured := c.Logins[told.Name]; secured && len(b.clients) == 1 {
+			bootstrap += " --command-config client.properties"
+		}
 	}
 	if a, open := n.HTTPAddr().(*net.TCPAddr); open {
 		if b.http = a.String(); a.IP.IsUnspecified() {

@@ -47,7 +47,7 @@ func Command(s *ui.Session) *cli.Command {
 		&cli.StringFlag{Name: "config", Usage: "a server.properties of Karst or Apache Kafka"},
 		&cli.StringSliceFlag{Name: "set", Usage: "an option, NAME=VALUE; repeat for more"},
 		&cli.BoolFlag{Name: "strict-config", Usage: "refuse unknown options instead of warning of them"},
-		&cli.BoolFlag{Name: "import", Usage: "take over the topics of log directories that Apache Kafka wrote, at the first start"},
+		&cli.BoolFlag{Name: "import", Usage: "take over the topics, users, ACLs and quotas of log directories that Apache Kafka wrote, at the first start"},
 		&cli.BoolFlag{Name: "bootstrap", Usage: "begin a new cluster with this broker alone, and open the ports for others; data that belongs to a cluster keeps it"},
 		&cli.StringSliceFlag{Name: "join", Usage: "HOST:PORT of gossip of brokers to join; repeat or separate by commas, the own address is ignored"},
 		&cli.BoolFlag{Name: "dry-run", Usage: "print the configuration in force, defaults included, and exit"},

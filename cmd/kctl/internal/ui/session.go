@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"sync"
 	"syscall"
@@ -87,7 +88,7 @@ func (s *Session) Paint(sgr, word string) string {
 // Exit prints an error and returns the status of the process.
 func (s *Session) Exit(err error) int {
 	s.Out.Flush()
-	if err == nil || errors.Is(err, syscall.EPIPE) {
+	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) { // the reader of stdout left, not a broker
 		return exit.OK
 	}
 	status, advice := exit.Classify(err)

@@ -1,0 +1,139 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/security/certs"
+)
+
+// TLSConfig builds the client's TLS settings from the ssl.* properties.
+func (p *Properties) TLSConfig() (*tls.Config, error) {
+	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: p.Values["ssl.server.name"]}
+	for _, kind := range []string{"ssl.truststore.type", "ssl.keystore.type"} {
+		if t := p.Values[kind]; !slices.Contains([]string{"", "PEM", "JKS", "PKCS12"}, strings.ToUpper(t)) {
+			return nil, exit.Usagef("%s=%s: want PEM, JKS or PKCS12", kind, t)
+		}
+	}
+	if err := cmp.Or(p.addTrust(c), p.addCertificate(c)); err != nil {
+		return nil, err
+	}
+	p.verification(c)
+	return c, nil
+}
+
+func (p *Properties) addTrust(c *tls.Config) error {
+	data, from, err := p.store("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
+	if err != nil || from == "" {
+		return err
+	}
+	password, err := p.secret("ssl.truststore.password")
+	if err != nil {
+		return err
+	}
+	authorities, err := certs.ReadCertificates(data, password)
+	if err != nil {
+		return exit.Usagef("%s: %s (the password of a Java store is ssl.truststore.password)", from, err)
+	}
+	c.RootCAs = x509.NewCertPool()
+	for _, a := range authorities {
+		c.RootCAs.AddCert(a)
+	}
+	return nil
+}
+
+func (p *Properties) addCertificate(c *tls.Config) error {
+	data, from, err := p.store("ssl.keystore.certificate.chain", "ssl.certificate.location", "ssl.keystore.location")
+	if err != nil || from == "" {
+		return err
+	}
+	key, keyFrom, keyErr := p.store("ssl.keystore.key", "ssl.key.location", "ssl.keystore.location")
+	password, passwordErr := p.secret("ssl.keystore.password")
+	keyPassword, keyPasswordErr := p.secret("ssl.key.password")
+	if err := cmp.Or(keyErr, passwordErr, keyPasswordErr); err != nil {
+		return err
+	}
+	if keyFrom != from && keyFrom != "" {
+		data = slices.Concat(data, []byte("\n"), key)
+	}
+	pair, err := certs.ReadKeyPair(data, password, keyPassword)
+	if err != nil {
+		return exit.Usagef("%s: %s (the passwords are ssl.keystore.password and ssl.key.password)", from, err)
+	}
+	c.Certificates = []tls.Certificate{*pair}
+	return nil
+}
+
+// store reads the first property that is set and returns its name, or "". inline holds PEM text, the others name files.
+func (p *Properties) store(inline string, files ...string) (data []byte, from string, err error) {
+	if v := p.Values[inline]; v != "" {
+		return []byte(strings.ReplaceAll(v, `\n`, "\n")), inline, nil
+	}
+	for _, name := range files {
+		if p.Values[name] == "" {
+			continue
+		}
+		if data, err = os.ReadFile(p.Values[name]); err != nil {
+			return nil, "", exit.Usagef("%s: %s", name, err)
+		}
+		if text, err := textfile.Decode(data); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {
+			data = text
+		}
+		return data, name, nil
+	}
+	return nil, "", nil
+}
+
+// SecurityAdvice names the client setting that most likely caused a connection error. It is empty for other errors.
+func (l *Client) SecurityAdvice(err error) string {
+	op, _ := errors.AsType[*net.OpError](err)
+	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return "name the authority that signed the broker's certificate: -X ssl.ca.location=FILE"
+	case errors.As(err, new(x509.HostnameError)):
+		return "the broker's certificate must list the host of -b and the host that the broker advertises"
+	case errors.As(err, new(x509.CertificateInvalidError)):
+		return "the broker needs a valid certificate; also check this machine's clock"
+	case op != nil && op.Op == "remote error": // a TLS alert
+		return "the broker refused the TLS handshake; it may need a client certificate that it trusts: -X ssl.keystore.location=FILE"
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
+		errors.As(err, new(*kgo.ErrFirstReadEOF)):
+		return "the broker closed the connection, and kctl used security.protocol=" + l.Props.protocol() +
+			"; set the listener's protocol, and any client certificate, with -X or --command-config"
+	}
+	return ""
+}
+
+// verification loosens the checks as far as the properties say: an empty endpoint identification algorithm drops the
+// comparison of host names and keeps the chain, as in Kafka's clients.
+func (p *Properties) verification(c *tls.Config) {
+	algorithm, set := p.Values["ssl.endpoint.identification.algorithm"]
+	chain := p.Values["enable.ssl.certificate.verification"] != "false"
+	c.InsecureSkipVerify = !chain
+	if !chain || !set || algorithm != "" && algorithm != "none" {
+		return
+	}
+	c.InsecureSkipVerify = true
+	roots := c.RootCAs
+	c.VerifyConnection = func(cs tls.ConnectionState) error {
+		o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+		for _, i := range cs.PeerCertificates[1:] {
+			o.Intermediates.AddCert(i)
+		}
+		_, err := cs.PeerCertificates[0].Verify(o)
+		return err
+	}
+}

@@ -1,0 +1,124 @@
+package clustercmd
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+const authorityLifetime = 20 * 365 * 24 * time.Hour
+
+// authority signs certificates. The zero pair signs each certificate with its own key.
+type authority struct {
+	pair tls.Certificate
+	now  time.Time
+}
+
+// openAuthority reads base.key, or creates it. base.pem receives the certificate alone.
+func openAuthority(base, name string, now time.Time) (*authority, error) {
+	a := &authority{now: now}
+	data, err := os.ReadFile(base + ".key")
+	if errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(base + ".pem"); err == nil {
+			return nil, &exit.Error{
+				Status: exit.Precondition, Text: base + ".key is missing, and nobody would trust a new authority",
+				Advice: "restore the key, or start over in another --dir",
+			}
+		}
+		template := x509.Certificate{IsCA: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign}
+		if data, err = a.sign(template, name, authorityLifetime); err == nil {
+			err = replaceFile(base+".key", data, 0o600)
+		}
+	}
+	if err == nil {
+		a.pair, err = tls.X509KeyPair(data, data)
+	}
+	if err != nil {
+		return nil, exit.About(base+".key", err)
+	}
+	return a, replaceFile(base+".pem", a.certificate(), 0o644)
+}
+
+func (a *authority) certificate() []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.pair.Leaf.Raw})
+}
+
+// sign returns a new key and its certificate as PEM.
+func (a *authority) sign(template x509.Certificate, name string, lifetime time.Duration) ([]byte, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	template.Subject, template.BasicConstraintsValid = pkix.Name{CommonName: name}, true
+	template.NotBefore, template.NotAfter = a.now.Add(-time.Hour), a.now.Add(lifetime) // other clocks may lag
+	parent, signer := a.pair.Leaf, a.pair.PrivateKey
+	if parent == nil {
+		parent, signer = &template, key
+	}
+	if template.NotAfter.After(parent.NotAfter) {
+		return nil, exit.Usagef("the authority expires on %s; choose a shorter --valid", parent.NotAfter.Format(time.DateOnly))
+	}
+	certificate, err := x509.CreateCertificate(rand.Reader, &template, parent, key.Public(), signer)
+	if err != nil {
+		return nil, err
+	}
+	secret, err := x509.MarshalPKCS8PrivateKey(key)
+	return slices.Concat(
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})), err
+}
+
+// issue writes a key and its certificate into one file, so that a broker never reads half of a renewal.
+func (a *authority) issue(path, name string, hosts []string, lifetime time.Duration, usage ...x509.ExtKeyUsage) error {
+	template := x509.Certificate{KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: usage}
+	for _, host := range hosts {
+		if ip := net.ParseIP(host); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, host)
+		}
+	}
+	data, err := a.sign(template, name, lifetime)
+	if err != nil {
+		return err
+	}
+	return replaceFile(path, data, 0o600)
+}
+
+// replaceFile writes a file atomically and creates its directory.
+func replaceFile(path string, data []byte, mode fs.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".new-*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	_, err = f.Write(data)
+	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), path)
+}
+
+// keepFile returns the content of a file, which it creates with data if it is missing.
+func keepFile(path string, data []byte) ([]byte, error) {
+	if old, err := os.ReadFile(path); !errors.Is(err, fs.ErrNotExist) {
+		return old, err
+	}
+	return data, replaceFile(path, data, 0o600)
+}

@@ -1,0 +1,174 @@
+package clustercmd
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/base64"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+// brokerSettings is the server.properties of a broker; DIR stands for its directory.
+const brokerSettings = `# Between brokers
+karst.cluster.tls.cert=DIR/cluster.pem
+karst.cluster.tls.key=DIR/cluster.pem
+karst.cluster.tls.ca=DIR/cluster-ca.pem
+karst.gossip.key.file=DIR/gossip.key
+
+# SSL and SASL_SSL listeners
+ssl.keystore.type=PEM
+ssl.keystore.location=DIR/listener.pem
+ssl.truststore.type=PEM
+ssl.truststore.location=DIR/ca.pem
+
+# Deny whatever no ACL allows
+authorizer.class.name=karst
+`
+
+var (
+	hostPattern   = regexp.MustCompile(`^(\*\.)?\w[\w.-]*$`)
+	clientPattern = regexp.MustCompile(`^\w[\w.@-]*$`)
+)
+
+type issuedRow struct {
+	name, kind, path string
+	expires          time.Time
+}
+
+func clusterCertsCommand(s *ui.Session) *cli.Command {
+	cols := []output.Column[issuedRow]{
+		{Key: "name", Doc: "the broker's first host name, or the client's principal", Value: func(r issuedRow) any { return r.name }},
+		{Key: "kind", Doc: "broker or client", Value: func(r issuedRow) any { return r.kind }},
+		{Key: "path", Doc: "the broker's directory, or the client's key store", Value: func(r issuedRow) any { return r.path }},
+		{Key: "expires", Doc: "end of validity", Value: func(r issuedRow) any { return r.expires.UTC().Format(time.RFC3339) }},
+	}
+	return &cli.Command{
+		Name: "certs", Usage: "create certificate authorities, and certificates for brokers and clients", ArgsUsage: "[HOST[,HOST...]...]",
+		Description: cmdline.Describe("Each argument is one broker, with all names and addresses that it advertises. It gets a directory "+
+			"with certificates, the gossip key and a server.properties; copy that to the same path on its machine. Clients trust ca.pem. "+
+			"The cluster port has an authority of its own, so that no client certificate can pass as a broker. Run the command again to "+
+			"renew or to add a broker: authorities, gossip key and server.properties are kept.",
+			"kctl cluster certs k1 k2 k3", "kctl cluster certs k4,k4.example.com,192.0.2.4 --valid 90d", "kctl cluster certs --client app"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` of the authorities and of everything they issue"},
+			&cli.StringSliceFlag{Name: "client", Usage: "issue a client certificate for User:CN=`NAME`; repeatable"},
+			&cli.StringFlag{Name: "valid", Value: "730d", Usage: "`DURATION` for which the certificates are valid"},
+		}, output.Flags()),
+		Action: output.Listing(s, cols, issueCerts),
+	}
+}
+
+func checkCertNames(brokers, clients []string) error {
+	if len(brokers)+len(clients) == 0 {
+		return exit.Usagef("missing the brokers' host names, or --client")
+	}
+	for _, broker := range brokers {
+		for host := range strings.SplitSeq(broker, ",") {
+			if ip := net.ParseIP(host); ip.IsUnspecified() || ip == nil && !hostPattern.MatchString(host) {
+				return exit.Usagef("%q is not a host name or address that others can connect to; give it without a port", host)
+			}
+		}
+	}
+	for _, name := range clients {
+		if !clientPattern.MatchString(name) {
+			return exit.Usagef("--client %q: use letters, digits and . _ - @", name)
+		}
+	}
+	return nil
+}
+
+func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
+	lifetime, err := units.ParseDuration(c.String("valid"))
+	if err == nil && lifetime < time.Minute {
+		err = exit.Usagef("--valid must be at least a minute; days are written as in 365d")
+	}
+	if err = cmp.Or(err, checkCertNames(c.Args().Slice(), c.StringSlice("client"))); err != nil {
+		return nil, err
+	}
+	now := s.Now()
+	is, err := openIssuer(c.String("dir"), now)
+	if err != nil {
+		return nil, err
+	}
+	for _, broker := range c.Args().Slice() {
+		hosts := strings.Split(broker, ",")
+		dir := filepath.Join(is.dir, hosts[0])
+		if err := is.writeBroker(dir, hosts, lifetime); err != nil {
+			return rows, err
+		}
+		rows = append(rows, issuedRow{hosts[0], "broker", dir, now.Add(lifetime)})
+	}
+	for _, name := range c.StringSlice("client") {
+		path := filepath.Join(is.dir, "clients", name+".pem")
+		if err := is.clients.issue(path, name, nil, lifetime, x509.ExtKeyUsageClientAuth); err != nil {
+			return rows, err
+		}
+		rows = append(rows, issuedRow{"User:CN=" + name, "client", path, now.Add(lifetime)})
+	}
+	s.Say("clients trust %s; keep ca.key and cluster-ca.key secret, and back them up for renewals", filepath.Join(is.dir, "ca.pem"))
+	return rows, nil
+}
+
+// issuer is the directory with the secrets that all brokers of a cluster share.
+type issuer struct {
+	dir              string
+	clients, cluster *authority
+	gossipKey        []byte
+}
+
+func openIssuer(dir string, now time.Time) (is issuer, err error) {
+	if is.dir, err = filepath.Abs(dir); err != nil {
+		return is, err
+	}
+	// A broker's machine has its own directory without the authorities. New ones there would cut it off from the cluster.
+	issued, _ := fs.Glob(os.DirFS(dir), "*/cluster.pem")
+	if _, err := os.Stat(filepath.Join(dir, "cluster-ca.key")); err != nil && len(issued) > 0 {
+		return is, &exit.Error{
+			Status: exit.Precondition, Text: dir + " holds certificates but not the keys of their authorities",
+			Advice: "run this where ca.key and cluster-ca.key are, or start over in another --dir",
+		}
+	}
+	if is.clients, err = openAuthority(filepath.Join(dir, "ca"), "Karst client CA", now); err != nil {
+		return is, err
+	}
+	if is.cluster, err = openAuthority(filepath.Join(dir, "cluster-ca"), "Karst cluster CA", now); err != nil {
+		return is, err
+	}
+	key := make([]byte, 32)
+	rand.Read(key)
+	is.gossipKey, err = keepFile(filepath.Join(dir, "gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)+"\n"))
+	return is, err
+}
+
+func (is issuer) writeBroker(dir string, hosts []string, lifetime time.Duration) error {
+	in := func(name string) string { return filepath.Join(dir, name) }
+	if err := cmp.Or(
+		is.clients.issue(in("listener.pem"), hosts[0], hosts, lifetime, x509.ExtKeyUsageServerAuth),
+		is.cluster.issue(in("cluster.pem"), hosts[0], hosts, lifetime, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth),
+	); err != nil {
+		return err
+	}
+	for name, data := range map[string][]byte{
+		"ca.pem": is.clients.certificate(), "cluster-ca.pem": is.cluster.certificate(), "gossip.key": is.gossipKey,
+		"server.properties": []byte(strings.ReplaceAll(brokerSettings, "DIR", filepath.ToSlash(dir))),
+	} {
+		if _, err := keepFile(in(name), data); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,265 @@
+package kafkatools
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/securitycmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func aclsAlias() Alias {
+	const noZooKeeper = "ACLs are stored in the brokers; use --bootstrap-server HOST:PORT instead"
+	return Alias{
+		name: "kafka-acls", usage: "as Kafka's tool: add, list and remove ACLs", failed: "Error while executing ACL command",
+		options: commonOptions([]aliasOption{
+			{"add", switchOption, "add ACLs"},
+			{"remove", switchOption, "remove ACLs; without a principal, all of the resource"},
+			{"list", switchOption, "list ACLs"},
+			{"topic", valueOption, "topic `NAME`, or *"},
+			{"group", valueOption, "group `NAME`, or *"},
+			{"cluster", switchOption, "the cluster resource"},
+			{"transactional-id", valueOption, "transactional `ID`, or *"},
+			{"delegation-token", valueOption, "`ID` of a delegation token, or *"},
+			{"user-principal", valueOption, "`PRINCIPAL` as a resource, for CreateTokens and DescribeTokens"},
+			{"resource-pattern-type", valueOption, "`TYPE`: literal (the default) or prefixed; to list or remove also any or match"},
+			{"allow-principal", valueOption, "`PRINCIPAL` to allow, as User:NAME"},
+			{"deny-principal", valueOption, "`PRINCIPAL` to deny"},
+			{"allow-host", valueOption, "`ADDRESS` of the allowed principals (default: *)"},
+			{"deny-host", valueOption, "`ADDRESS` of the denied principals (default: *)"},
+			{"principal", valueOption, "list the ACLs of this `PRINCIPAL`"},
+			{"operation", valueOption, "`OPERATION`: Read, Write, Describe, ... (default: All)"},
+			{"producer", switchOption, "Write, Describe and Create on the topics; Write and Describe on the transactional ids"},
+			{"consumer", switchOption, "Read and Describe on the topics; Read on the groups"},
+			{"idempotent", switchOption, "with --producer, also IdempotentWrite on the cluster"},
+			{"force", switchOption, "remove without asking"},
+			{"bootstrap-controller", valueOption, "`HOST:PORT`, as --bootstrap-server"},
+			{"authorizer", refusedOption, noZooKeeper},
+			{"authorizer-properties", refusedOption, noZooKeeper},
+			{"zk-tls-config-file", refusedOption, noZooKeeper},
+		}...),
+		operands: true,
+		examples: []string{
+			"kctl kafka-acls --bootstrap-server localhost:9092 --add --allow-principal User:app --producer --topic orders",
+			"kctl kafka-acls --bootstrap-server localhost:9092 --list --topic orders --resource-pattern-type match",
+		},
+		run: runACLs,
+	}
+}
+
+// aclCall is a parsed call of kafka-acls.
+type aclCall struct {
+	resources []securitycmd.Resource
+	bindings  admin.ACLs // on those resources; empty if no principal is allowed or denied
+}
+
+func runACLs(a *aliasCall) error {
+	action, err := a.only("list", "add", "remove")
+	if err = cmp.Or(err, checkACLOptions(a)); err != nil {
+		return err
+	}
+	q := aclCall{bindings: admin.ACLs{}}
+	if q.resources, err = aclResources(a); err != nil {
+		return err
+	}
+	for _, r := range q.resources {
+		operations, err := aclOperations(a, r.Type)
+		if err != nil {
+			return err
+		}
+		r.Bind(q.bindings, acl.Allow, a.trimmed("allow-principal"), a.trimmed("allow-host"), operations)
+		r.Bind(q.bindings, acl.Deny, a.trimmed("deny-principal"), a.trimmed("deny-host"), operations)
+	}
+	a.orElse("bootstrap-server", a.value("bootstrap-controller"))
+	return a.connected(subcommands{"list": q.list, "add": q.add, "remove": q.remove}[action])
+}
+
+func checkACLOptions(a *aliasCall) error {
+	anyOf := func(names ...string) bool { return slices.ContainsFunc(names, a.has) }
+	switch {
+	case slices.ContainsFunc(a.operands, func(w string) bool { return w != acl.ClusterName }): // runbooks write --cluster kafka-cluster
+		return exit.Usagef("kafka-acls: unexpected arguments %q; a * needs quotes in the shell", a.operands)
+	case a.has("list") && anyOf("producer", "consumer", "allow-principal", "deny-principal", "allow-host", "deny-host"):
+		return exit.Usagef("--list filters only by resources and by --principal")
+	case a.has("principal") && !a.has("list"):
+		return exit.Usagef("The --principal option is only available if --list is set")
+	case anyOf("producer", "consumer") && anyOf("operation", "deny-principal", "deny-host"):
+		return exit.Usagef("--producer and --consumer can't be used with --operation, --deny-principal or --deny-host")
+	case a.has("producer") && !a.has("topic"):
+		return exit.Usagef("With --producer you must specify a --topic")
+	case a.has("idempotent") && !a.has("producer"):
+		return exit.Usagef("The --idempotent option is only available if --producer is set")
+	case a.has("consumer") && (!a.has("topic") || !a.has("group") || !a.has("producer") && anyOf("cluster", "transactional-id")):
+		return exit.Usagef("With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option " +
+			"should be specified.")
+	case a.has("add") && !anyOf("allow-principal", "deny-principal"):
+		return exit.Usagef("You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.")
+	}
+	for _, p := range slices.Concat(a.values["allow-principal"], a.values["deny-principal"], a.values["principal"]) {
+		if !strings.Contains(p, ":") {
+			return exit.Usagef("expected a string in format principalType:principalName but got %s", p)
+		}
+	}
+	return nil
+}
+
+func aclResources(a *aliasCall) (resources []securitycmd.Resource, err error) {
+	pattern, err := securitycmd.ParseEnum("pattern type", cmp.Or(a.value("resource-pattern-type"), "literal"), acl.AnyPattern, acl.Prefixed)
+	if err != nil {
+		return nil, err
+	}
+	if a.has("add") && pattern != acl.Literal && pattern != acl.Prefixed {
+		return nil, exit.Usagef("A '--resource-pattern-type' value of '%s' is not valid when adding acls.", javaEnum(pattern))
+	}
+	for option, t := range map[string]acl.ResourceType{
+		"topic": acl.Topic, "group": acl.Group, "transactional-id": acl.TransactionalID, "delegation-token": acl.DelegationToken,
+		"user-principal": acl.User,
+	} {
+		for _, name := range a.trimmed(option) {
+			resources = append(resources, securitycmd.Resource{Type: t, Name: name, Pattern: pattern})
+		}
+	}
+	if a.has("idempotent") || a.has("cluster") && pattern == acl.Literal {
+		resources = append(resources, securitycmd.Resource{Type: acl.Cluster, Name: acl.ClusterName, Pattern: acl.Literal})
+	} else if a.has("cluster") {
+		a.s.Warn("as in Kafka's tool, --cluster is ignored unless the pattern type is literal")
+	}
+	if len(resources) == 0 && !a.has("list") {
+		return nil, exit.Usagef("You must provide at least one resource: --topic <topic> or --cluster or --group <group> or " +
+			"--delegation-token <Delegation Token ID>")
+	}
+	return resources, nil
+}
+
+func aclOperations(a *aliasCall, t acl.ResourceType) ([]acl.Operation, error) {
+	if !a.has("producer") && !a.has("consumer") {
+		a.orElse("operation", "All")
+	}
+	operations, err := securitycmd.ParseOperations(a.values["operation"])
+	for _, op := range operations {
+		if valid := securitycmd.Operations[t]; !slices.Contains(valid, op) {
+			return nil, exit.Usagef("ResourceType %s only supports operations %v", javaEnum(t), valid)
+		}
+	}
+	for _, role := range []string{"producer", "consumer"} {
+		if a.has(role) {
+			operations = append(operations, securitycmd.Roles[role][t]...)
+		}
+	}
+	if t == acl.Cluster && a.has("idempotent") {
+		operations = append(operations, acl.IdempotentWrite)
+	}
+	return operations, err
+}
+
+func (q aclCall) list(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	have, err := l.ACLs(ctx)
+	if err != nil {
+		return err
+	}
+	const heading = "Current ACLs for resource `%s`:\n"
+	selects := func(b acl.Binding) bool {
+		return len(q.resources) == 0 || slices.ContainsFunc(q.resources, func(r securitycmd.Resource) bool { return r.Selects(b) })
+	}
+	if !a.has("principal") {
+		printACLs(a, heading, have.Select(selects))
+	}
+	for _, p := range a.trimmed("principal") {
+		a.print("ACLs for principal `%s`", p)
+		printACLs(a, heading, have.Select(func(b acl.Binding) bool { return b.Principal == p && selects(b) }))
+	}
+	return nil
+}
+
+func (q aclCall) add(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	have, err := l.ACLs(ctx)
+	if err != nil {
+		return err
+	}
+	all := q.bindings.Sorted()
+	for _, b := range all {
+		if have[b] {
+			a.print("Acl (pattern=%s, entry=%s) already exists.", patternText(b), entryText(b))
+		}
+	}
+	printACLs(a, "Adding ACLs for resource `%s`: \n ", q.bindings.Select(func(b acl.Binding) bool { return !have[b] }))
+	if err := cmp.Or(l.CreateACLs(ctx, all)...); err != nil {
+		return err
+	}
+	return l.WaitForACLs(ctx, all, true)
+}
+
+func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	have, err := l.ACLs(ctx)
+	if err != nil {
+		return err
+	}
+	selected := have.Select(func(b acl.Binding) bool {
+		return slices.ContainsFunc(q.resources, func(r securitycmd.Resource) bool {
+			asGiven := b
+			asGiven.Name, asGiven.Pattern = r.Name, r.Pattern
+			return r.Selects(b) && (len(q.bindings) == 0 || q.bindings[asGiven])
+		})
+	})
+	if len(selected) > 0 && !a.has("force") {
+		if yes, err := confirmRemoval(a, selected); !yes {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(a.ctx, l.Timeout) // the question may have used up the first timeout
+	defer cancel()
+	if err := cmp.Or(l.DeleteACLs(ctx, selected)...); err != nil {
+		return err
+	}
+	return l.WaitForACLs(ctx, selected, false)
+}
+
+func confirmRemoval(a *aliasCall, bindings []acl.Binding) (bool, error) {
+	printACLs(a, "Removing ACLs for resource `%s`:\n", bindings)
+	a.print("Are you sure you want to remove these ACLs? (y/n)")
+	if err := a.s.Flush(); err != nil {
+		return false, err
+	}
+	answer, _ := bufio.NewReader(a.s.In).ReadString('\n')
+	if answer == "" {
+		return false, toolError("no answer on stdin; --force removes without asking")
+	}
+	return strings.EqualFold(strings.TrimSpace(answer), "y"), nil
+}
+
+// printACLs prints sorted bindings, with a heading before and an empty line after those of each resource.
+func printACLs(a *aliasCall, heading string, bindings []acl.Binding) {
+	for i, b := range bindings {
+		if i == 0 || patternText(bindings[i-1]) != patternText(b) {
+			fmt.Fprintf(a.s.Out, heading, patternText(b))
+		}
+		a.print("\t%s", entryText(b))
+		if i == len(bindings)-1 || patternText(bindings[i+1]) != patternText(b) {
+			a.print("")
+		}
+	}
+}
+
+func patternText(b acl.Binding) string {
+	return fmt.Sprintf("ResourcePattern(resourceType=%s, name=%s, patternType=%s)", javaEnum(b.Type), ui.Printable(b.Name), b.Pattern)
+}
+
+func entryText(b acl.Binding) string {
+	return ui.Printable(fmt.Sprintf("(principal=%s, host=%s, operation=%s, permissionType=%s)",
+		b.Principal, b.Host, javaEnum(b.Operation), javaEnum(b.Permission)))
+}
+
+var wordBoundary = regexp.MustCompile(`([a-z])([A-Z])`)
+
+// javaEnum writes a name in capitals with underscores.
+func javaEnum(v fmt.Stringer) string {
+	return strings.ToUpper(wordBoundary.ReplaceAllString(v.String(), "${1}_$2"))
+}

@@ -1,0 +1,125 @@
+package kafkatools
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/securitycmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+const tokenDate = "2006-01-02T15:04"
+
+func tokensAlias() Alias {
+	return Alias{
+		name: "kafka-delegation-tokens", usage: "as Kafka's tool: create, renew, expire and describe delegation tokens",
+		options: commonOptions([]aliasOption{
+			{"create", switchOption, "create a token"},
+			{"renew", switchOption, "renew a token"},
+			{"expire", switchOption, "expire a token"},
+			{"describe", switchOption, "list the tokens of --owner-principal, or all visible ones"},
+			{"owner-principal", valueOption, "`PRINCIPAL` that owns the token"},
+			{"renewer-principal", valueOption, "`PRINCIPAL` that may renew the token"},
+			{"max-life-time-period", valueOption, "longest lifetime in `MILLISECONDS`; -1: the broker's limit"},
+			{"renew-time-period", valueOption, "`MILLISECONDS` from now; -1: the broker's default"},
+			{"expiry-time-period", valueOption, "`MILLISECONDS` from now; -1: at once"},
+			{"hmac", valueOption, "the token's `HMAC` in base64"},
+		}...),
+		examples: []string{
+			"kctl kafka-delegation-tokens --bootstrap-server localhost:9092 --create --max-life-time-period -1",
+			"kctl kafka-delegation-tokens --bootstrap-server localhost:9092 --describe --owner-principal User:app",
+		},
+		run: func(a *aliasCall) error {
+			action, err := a.only("create", "renew", "expire", "describe")
+			if err != nil {
+				return err
+			}
+			return a.connected(subcommands{"create": createToken, "renew": changeToken, "expire": changeToken, "describe": describeTokens}[action])
+		},
+	}
+}
+
+// requiredPeriod reads milliseconds. Scripts write the largest long for "as long as possible", which overflows a duration.
+func requiredPeriod(a *aliasCall, option string) (time.Duration, error) {
+	ms, err := required[int64](a, option)
+	return time.Duration(min(max(ms, -1), math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, err
+}
+
+func createToken(ctx context.Context, a *aliasCall, l *admin.Client) (err error) {
+	req := kadm.CreateDelegationToken{Renewers: securitycmd.TokenPrincipals(a.trimmed("renewer-principal")...)}
+	if req.MaxLifetime, err = requiredPeriod(a, "max-life-time-period"); err != nil {
+		return err
+	}
+	if owners := securitycmd.TokenPrincipals(a.trimmed("owner-principal")...); len(owners) > 0 {
+		req.Owner = &owners[0]
+	}
+	a.print("Calling create token operation with renewers :%s , max-life-time-period :%s",
+		principalList(req.Renewers), a.value("max-life-time-period"))
+	token, err := l.Admin.CreateDelegationToken(ctx, req)
+	if err != nil {
+		return err
+	}
+	a.print("Created delegation token with tokenId : %s", token.TokenID)
+	printTokens(a, token)
+	return nil
+}
+
+func changeToken(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	action, option, change := "expire", "expiry-time-period", l.Admin.ExpireDelegationToken
+	if a.has("renew") {
+		action, option, change = "renew", "renew-time-period", l.Admin.RenewDelegationToken
+	}
+	period, err := requiredPeriod(a, option)
+	if err != nil {
+		return err
+	}
+	hmac, err := base64.StdEncoding.DecodeString(a.value("hmac"))
+	if err != nil || len(hmac) == 0 {
+		return exit.Usagef("--hmac needs the token's HMAC in base64")
+	}
+	a.print("Calling %s token operation with hmac :[hidden] , %[1]s-time-period :%s", action, a.value(option))
+	expiry, err := change(ctx, hmac, period)
+	if err == nil {
+		a.print("Completed %s operation. New expiry date : %s", action, expiry.Local().Format(tokenDate))
+	}
+	return err
+}
+
+func describeTokens(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	owners := securitycmd.TokenPrincipals(a.trimmed("owner-principal")...)
+	if len(owners) == 0 {
+		a.print("Calling describe token operation for current user.")
+	} else {
+		a.print("Calling describe token operation for owners: %s", principalList(owners))
+	}
+	tokens, err := l.Admin.DescribeDelegationTokens(ctx, owners...)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.s.Out, "Total number of tokens : %d", len(tokens))
+	printTokens(a, tokens...)
+	return nil
+}
+
+func principalList(list []kadm.Principal) string {
+	return "[" + ui.Printable(strings.Join(securitycmd.PrincipalNames(list...), ", ")) + "]"
+}
+
+func printTokens(a *aliasCall, tokens ...kadm.DelegationToken) {
+	const row = "\n%-15s %-30s %-15s %-15s %-25s %-15s %-15s %-15s"
+	date := func(t time.Time) string { return t.Local().Format(tokenDate) }
+	a.print(row, "TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE")
+	for _, t := range tokens {
+		names := securitycmd.PrincipalNames(t.Owner, t.TokenRequesterPrincipal)
+		a.print(row+"\n", t.TokenID, base64.StdEncoding.EncodeToString(t.HMAC), names[0], names[1], principalList(t.Renewers),
+			date(t.IssueTimestamp), date(t.ExpiryTimestamp), date(t.MaxTimestamp))
+	}
+}

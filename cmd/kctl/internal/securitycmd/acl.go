@@ -1,0 +1,271 @@
+// Package securitycmd implements `kctl user`, `kctl acl`, `kctl quota` and `kctl token`.
+package securitycmd
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// ACLCommand is `kctl acl`.
+func ACLCommand(s *ui.Session) *cli.Command {
+	changed := append(aclColumns(), statusColumn(func(r aclRow) string { return r.status }))
+	return &cli.Command{
+		Name: "acl", Usage: "create, list, check and delete access rules",
+		Subcommands: []*cli.Command{
+			{
+				Name: "create", Usage: "allow or deny operations on resources",
+				Description: cmdline.Describe("Creates an ACL for each combination of principal, host, operation and resource. "+
+					"A deny rule wins over every allow rule. The role admin without a resource covers everything.",
+					"kctl acl create --allow app --op write --topic 'a*'",
+					"kctl acl create --allow app --role consumer --topic orders --group billing",
+					"kctl acl create --deny app --op all --topic '*' --host 192.0.2.0/24"),
+				Flags: changeFlags(ruleFlags()...), Action: output.Listing(s, changed, aclCreate),
+			},
+			{
+				Name: "list", Usage: "list ACLs",
+				Description: cmdline.Describe("The flags filter the list. A plain resource name also finds the prefixes and wildcards that cover it.",
+					"kctl acl list", "kctl acl list --principal app --topic orders"),
+				Flags: cmdline.FlagSet(ruleFlags(), output.Flags(), admin.Flags()), Action: output.Listing(s, aclColumns(), aclList),
+			},
+			{
+				Name: "check", Usage: "ask whether an operation is allowed, and by which rule",
+				ArgsUsage: "PRINCIPAL OPERATION TYPE:NAME [from ADDRESS]",
+				Description: cmdline.Describe("Asks the authorizer of a Karst broker and exits with 5 if it denies. The resource is topic:NAME, "+
+					"group:NAME, txn-id:ID, token:ID, token-owner:PRINCIPAL or cluster. Without an address only the rules for every host apply.",
+					"kctl acl check app write topic:audit", "kctl acl check User:app read group:billing from 10.1.2.3"),
+				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, decisionColumns(), aclCheck),
+			},
+			{
+				Name: "delete", Usage: "delete ACLs",
+				Description: cmdline.Describe("Deletes the ACLs that fit all given flags. A resource name selects only that exact pattern.",
+					"kctl acl delete --allow app --op write --topic 'a*' --dry-run", "kctl acl delete --principal app --yes"),
+				Flags: changeFlags(append(ruleFlags(), ifExistsFlag(), ui.YesFlag())...), Action: output.Listing(s, changed, aclDelete),
+			},
+		},
+	}
+}
+
+func changeFlags(own ...cli.Flag) []cli.Flag {
+	return cmdline.FlagSet(append(own, cmdline.DryRunFlag(), cmdline.NoWaitFlag()), output.Flags(), admin.Flags())
+}
+
+func ifExistsFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "if-exists", Usage: "succeed if there is nothing to delete"}
+}
+
+// notFound is the error of a deletion that found nothing; nil with --if-exists.
+func notFound(c *cli.Context, noun, text string) error {
+	if c.Bool("if-exists") {
+		return nil
+	}
+	return &exit.Error{Status: exit.NotFound, Text: text, Advice: "`kctl " + noun + " list` shows what exists"}
+}
+
+func statusColumn[T any](status func(T) string) output.Column[T] {
+	return output.Column[T]{Key: "status", Doc: "done, planned (with --dry-run), unchanged or failed", Value: func(r T) any { return status(r) }}
+}
+
+type aclRow struct {
+	acl.Binding
+	status string
+}
+
+func aclColumns() []output.Column[aclRow] {
+	return []output.Column[aclRow]{
+		{Key: "principal", Doc: "User:NAME, or User:* for every user", Value: func(r aclRow) any { return r.Principal }},
+		{Key: "permission", Doc: "Allow or Deny", Value: func(r aclRow) any { return r.Permission.String() }},
+		{Key: "operation", Doc: "Read, Write, All, ...", Value: func(r aclRow) any { return r.Operation.String() }},
+		{Key: "resource_type", Head: "TYPE", Doc: "Topic, Group, Cluster, ...", Value: func(r aclRow) any { return r.Type.String() }},
+		{Key: "resource", Doc: "name or prefix of the resource, or *", Value: func(r aclRow) any { return r.Name }},
+		{Key: "pattern", Doc: "LITERAL or PREFIXED", Value: func(r aclRow) any { return r.Pattern.String() }},
+		{Key: "host", Doc: "client address or network, or *", Value: func(r aclRow) any { return r.Host }},
+	}
+}
+
+func aclRows(bindings []acl.Binding, status string) (rows []aclRow) {
+	for _, b := range bindings {
+		rows = append(rows, aclRow{b, status})
+	}
+	return rows
+}
+
+func aclList(s *ui.Session, c *cli.Context) ([]aclRow, error) {
+	r, err := parseRules(c)
+	if err != nil {
+		return nil, err
+	}
+	for i, x := range r.resources {
+		if x.Pattern == acl.Literal {
+			r.resources[i].Pattern = acl.Match
+		}
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	have, err := l.ACLs(ctx)
+	return aclRows(have.Select(r.selects), ""), err
+}
+
+func aclCreate(s *ui.Session, c *cli.Context) ([]aclRow, error) {
+	r, err := parseRules(c)
+	if err != nil {
+		return nil, err
+	}
+	wanted, err := r.bindings()
+	if err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	have, err := l.ACLs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := changeACLs(l, c, wanted, true) // also the known ones: the list may come from a broker that lags
+	for i, row := range rows {
+		if have[row.Binding] && err == nil {
+			rows[i].status = "unchanged"
+		}
+	}
+	return rows, err
+}
+
+func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
+	r, err := parseRules(c)
+	if err != nil {
+		return nil, err
+	}
+	if len(r.allow)+len(r.deny)+len(r.either)+len(r.resources) == 0 {
+		return nil, exit.Usagef("name a principal or a resource whose ACLs to delete")
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	have, err := l.ACLs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	selected := have.Select(r.selects)
+	if len(selected) == 0 {
+		return nil, notFound(c, "acl", "no ACL matches")
+	}
+	if !c.Bool("dry-run") {
+		var losses []string
+		for _, b := range selected {
+			losses = append(losses, ui.Printable(b.String()))
+		}
+		if err := s.Confirm(c, losses, "delete"); err != nil {
+			return nil, err
+		}
+	}
+	return changeACLs(l, c, selected, false)
+}
+
+// changeACLs creates or deletes bindings. Its timeout starts anew, since a person may have been asked before.
+func changeACLs(l *admin.Client, c *cli.Context, bindings []acl.Binding, create bool) ([]aclRow, error) {
+	rows := aclRows(bindings, "planned")
+	if c.Bool("dry-run") {
+		return rows, nil
+	}
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	change := l.DeleteACLs
+	if create {
+		change = l.CreateACLs
+	}
+	outcomes := change(ctx, bindings)
+	for i, err := range outcomes {
+		rows[i].status = exit.Outcome(err, "done")
+	}
+	if err := cmp.Or(outcomes...); err != nil || c.Bool("no-wait") {
+		return rows, err
+	}
+	return rows, l.WaitForACLs(ctx, bindings, create)
+}
+
+func decisionColumns() []output.Column[private.ACLDecision] {
+	reasons := map[acl.Reason]string{
+		acl.SuperUser:    "the principal is in super.users",
+		acl.DefaultAllow: "the resource has no ACL, and allow.everyone.if.no.acl.found is true",
+		acl.DefaultDeny:  "no ACL allows it",
+		acl.NoAuthorizer: "authorizer.class.name is not set",
+	}
+	return []output.Column[private.ACLDecision]{
+		{Key: "allowed", Doc: "the decision", Value: func(d private.ACLDecision) any { return d.Allowed }},
+		{
+			Key: "basis", Wide: true, Doc: "MatchingAcl, SuperUser, DefaultAllow, DefaultDeny or NoAuthorizer",
+			Value: func(d private.ACLDecision) any { return d.Basis },
+		},
+		{
+			Key: "rule", Doc: "the deciding ACL, or the basis in words",
+			Value: func(d private.ACLDecision) any { return cmp.Or(d.ACL, reasons[acl.Reason(d.Basis)]) },
+		},
+	}
+}
+
+func parseQuestion(args []string) (q private.ACLQuestion, err error) {
+	if len(args) == 5 && args[3] == "from" {
+		if _, err := netip.ParseAddr(args[4]); err != nil {
+			return q, exit.Usagef("%q is not an IP address", args[4])
+		}
+		q.Host, args = args[4], args[:3]
+	}
+	if len(args) != 3 {
+		return q, exit.Usagef("want PRINCIPAL OPERATION TYPE:NAME [from ADDRESS]")
+	}
+	op, err := ParseEnum("operation", args[1], acl.Read, acl.TwoPhaseCommit)
+	kind, name, _ := strings.Cut(args[2], ":")
+	t := resourceFlags[strings.ToLower(kind)]
+	switch {
+	case strings.EqualFold(kind, "cluster"):
+		t, name = acl.Cluster, acl.ClusterName
+	case t == 0 || name == "":
+		return q, exit.Usagef("%q is not a resource such as topic:NAME, group:NAME, txn-id:ID or cluster", args[2])
+	case t == acl.User:
+		name = principal(name)
+	}
+	q.Principal, q.Operation, q.ResourceType, q.Resource = principal(args[0]), int8(op), int8(t), name
+	return q, err
+}
+
+func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
+	q, err := parseQuestion(c.Args().Slice())
+	if err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	d, err := private.CheckACL.Call(ctx, l.Kafka, q)
+	if err = cmp.Or(err, d.Err()); err != nil {
+		return nil, &exit.Error{ // not exit.Denied, which would read as the answer
+			Status: exit.Failed, Text: "cannot ask the authorizer", Err: err,
+			Advice: "this needs a current Karst broker and Describe on the cluster; `kctl acl list` also works with Apache Kafka",
+		}
+	}
+	if !d.Allowed {
+		err = &exit.Error{Status: exit.Denied, Text: fmt.Sprintf("%s may not %s %s", q.Principal, c.Args().Get(1), c.Args().Get(2))}
+	}
+	return []private.ACLDecision{d}, err
+}

@@ -1,0 +1,80 @@
+package securitycmd
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/security/scram"
+)
+
+func passwordFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "password-file", Usage: "`FILE` with the password, - for stdin; with --generate, a new file to write it to"},
+		&cli.BoolFlag{Name: "generate", Usage: "generate a random password and show it once"},
+		&cli.StringFlag{Name: "mechanism", Usage: "`NAME`: SCRAM-SHA-256 or SCRAM-SHA-512 (default for a new user: both)"},
+		&cli.IntFlag{Name: "iterations", Usage: "`N` rounds of hashing, 4096 to 16384 (default: as before, else 4096)"},
+	}
+}
+
+// wantedCredentials includes every mechanism that the user has, so that none keeps the old password.
+func wantedCredentials(c *cli.Context, have admin.Credentials) (admin.Credentials, error) {
+	iterations := c.Int("iterations")
+	if c.IsSet("iterations") && (iterations < scram.MinIterations || iterations > scram.MaxIterations) {
+		return nil, exit.Usagef("--iterations must be from %d to %d", scram.MinIterations, scram.MaxIterations)
+	}
+	named, known := scram.ParseMechanism(strings.ToUpper(c.String("mechanism")))
+	if c.IsSet("mechanism") && !known {
+		return nil, exit.Usagef("--mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512; PLAIN uses the credential of SCRAM-SHA-512")
+	}
+	want := admin.Credentials{}
+	for _, m := range scram.Mechanisms {
+		if have[m] != 0 || known && m == named || !known && len(have) == 0 {
+			want[m] = cmp.Or(int32(iterations), have[m], scram.MinIterations)
+		}
+	}
+	return want, nil
+}
+
+func newPassword(s *ui.Session, c *cli.Context) (password string, err error) {
+	switch file := c.String("password-file"); {
+	case c.Bool("generate"):
+		password = rand.Text()
+		if file != "" {
+			err = writePassword(file, password)
+		}
+	case file != "":
+		password, err = s.ReadPassword(file)
+	default:
+		password, err = s.AskNewPassword(c.Context)
+	}
+	if err == nil && password == "" {
+		err = exit.Usagef("the password is empty")
+	}
+	return password, err
+}
+
+// writePassword never replaces a file, which may hold the only copy of a password in use.
+func writePassword(file, password string) error {
+	if file == "-" {
+		return exit.Usagef("--generate without --password-file prints the password")
+	}
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return &exit.Error{Status: exit.Conflict, Text: file + " exists", Advice: "name a new file, or omit --generate to use this one"}
+	}
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(f, password)
+	return errors.Join(err, f.Sync(), f.Close())
+}

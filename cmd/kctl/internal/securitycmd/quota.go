@@ -1,0 +1,233 @@
+package securitycmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+// QuotaCommand is `kctl quota`.
+func QuotaCommand(s *ui.Session) *cli.Command {
+	changed := append(quotaColumns(), statusColumn(func(r quotaRow) string { return r.status }))
+	return &cli.Command{
+		Name: "quota", Usage: "set, list and delete rate limits for users, client ids and addresses",
+		Subcommands: []*cli.Command{
+			{
+				Name: "set", Usage: "set rate limits", ArgsUsage: "QUOTA=LIMIT...",
+				Description: cmdline.Describe("The quotas are produce and consume (bytes), request (percent of one core), mutation (partitions "+
+					"created or deleted) and, for addresses, connections. Kafka's names work too. Each broker applies the limit separately.",
+					"kctl quota set --user app produce=10MiB/s consume=20MiB/s",
+					"kctl quota set --default-user --client-id batch request=50% mutation=5/s",
+					"kctl quota set --ip 192.0.2.7 connections=20/s"),
+				Flags: changeFlags(entityFlags()...), Action: output.Listing(s, changed, quotaSet),
+			},
+			{
+				Name: "list", Usage: "list rate limits",
+				Description: cmdline.Describe("The flags filter the list.", "kctl quota list", "kctl quota list --user app"),
+				Flags:       cmdline.FlagSet(entityFlags(), output.Flags(), admin.Flags()), Action: output.Listing(s, quotaColumns(), quotaList),
+			},
+			{
+				Name: "delete", Usage: "delete rate limits", ArgsUsage: "[QUOTA...]",
+				Description: cmdline.Describe("Without arguments, deletes all limits of the entity.",
+					"kctl quota delete --user app produce", "kctl quota delete --ip 192.0.2.7"),
+				Flags: changeFlags(append(entityFlags(), ifExistsFlag())...), Action: output.Listing(s, changed, quotaDelete),
+			},
+		},
+	}
+}
+
+func entityFlags() (flags []cli.Flag) {
+	for _, t := range admin.QuotaEntityTypes {
+		flags = append(flags,
+			&cli.StringSliceFlag{Name: t, Usage: "the " + t + " `NAME`"},
+			&cli.BoolFlag{Name: "default-" + t, Usage: "every " + t + " without a quota of its own"})
+	}
+	return flags
+}
+
+func parseEntity(c *cli.Context, required bool) (admin.QuotaEntity, error) {
+	e := admin.QuotaEntity{}
+	for _, t := range admin.QuotaEntityTypes {
+		switch names, isDefault := c.StringSlice(t), c.Bool("default-"+t); {
+		case len(names) > 1 || len(names) == 1 && isDefault:
+			return nil, exit.Usagef("give either one --%s or --default-%[1]s", t)
+		case isDefault:
+			e[t] = nil
+		case len(names) == 1 && t == "user":
+			e[t] = new(strings.TrimPrefix(names[0], "User:"))
+		case len(names) == 1:
+			e[t] = &names[0]
+		}
+	}
+	if required && len(e) == 0 {
+		return nil, exit.Usagef("missing --user, --client-id, --ip or one of their defaults")
+	}
+	return e, nil
+}
+
+// quotaKeys maps the short names to Kafka's.
+var quotaKeys = map[string]string{
+	"produce": "producer_byte_rate", "consume": "consumer_byte_rate", "request": "request_percentage",
+	"mutation": "controller_mutation_rate", "connections": "connection_creation_rate",
+}
+
+func quotaKey(name string) (string, error) {
+	for short, key := range quotaKeys {
+		if name == short || name == key {
+			return key, nil
+		}
+	}
+	return "", exit.Usagef("unknown quota %q; choose from %s", name, strings.Join(slices.Sorted(maps.Keys(quotaKeys)), ", "))
+}
+
+func isByteRate(key string) bool { return strings.HasSuffix(key, "_byte_rate") }
+
+// parseLimit reads a positive limit. A rate without a period is per second.
+func parseLimit(key, text string) (float64, error) {
+	amount, period, _ := strings.Cut(text, "/")
+	if key == quotaKeys["request"] && period == "" {
+		amount = strings.TrimSuffix(amount, "%")
+	}
+	rate, err := units.ParseRate(amount + "/" + cmp.Or(period, "s"))
+	limit := rate.RecordsPerSecond
+	if isByteRate(key) {
+		limit = math.Round(cmp.Or(rate.BytesPerSecond, limit))
+	}
+	if err != nil || limit <= 0 {
+		return 0, exit.Usagef("%s=%s: want a limit above 0, such as %s", key, text, formatLimit(key, 100))
+	}
+	return limit, nil
+}
+
+func formatLimit(key string, limit float64) string {
+	switch {
+	case isByteRate(key) && limit < math.MaxInt64:
+		return units.FormatSize(int64(limit)) + "/s"
+	case key == quotaKeys["request"]:
+		return fmt.Sprint(limit, "%")
+	}
+	return fmt.Sprint(limit, "/s")
+}
+
+type quotaRow struct {
+	entity      admin.QuotaEntity
+	key, status string
+	limit       float64
+}
+
+func quotaColumns() []output.Column[quotaRow] {
+	return []output.Column[quotaRow]{
+		{
+			Key: "entity", Doc: "user, client-id or ip, each with its name; null is the default",
+			Value: func(r quotaRow) any { return r.entity }, Text: func(r quotaRow) string { return r.entity.String() },
+		},
+		{Key: "quota", Doc: "Kafka's name of the quota", Value: func(r quotaRow) any { return r.key }},
+		{
+			Key: "limit", Right: true, Doc: "bytes, partitions or connections per second, or percent",
+			Value: func(r quotaRow) any { return r.limit }, Text: func(r quotaRow) string { return formatLimit(r.key, r.limit) },
+		},
+	}
+}
+
+func quotaRows(e admin.QuotaEntity, limits map[string]float64, status string) (rows []quotaRow) {
+	for _, key := range slices.Sorted(maps.Keys(limits)) {
+		rows = append(rows, quotaRow{e, key, status, limits[key]})
+	}
+	return rows
+}
+
+func quotaList(s *ui.Session, c *cli.Context) (rows []quotaRow, err error) {
+	filter, err := parseEntity(c, false)
+	if err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	quotas, err := l.Quotas(ctx, filter)
+	for _, q := range quotas {
+		rows = append(rows, quotaRows(q.Entity, q.Values, "")...)
+	}
+	return rows, err
+}
+
+func quotaSet(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
+	e, err := parseEntity(c, true)
+	if err = cmp.Or(err, cmdline.NeedArgs(c, 1, -1, "QUOTA=LIMIT")); err != nil {
+		return nil, err
+	}
+	limits := map[string]float64{}
+	for _, arg := range c.Args().Slice() {
+		name, text, _ := strings.Cut(arg, "=")
+		key, err := quotaKey(name)
+		if err == nil {
+			limits[key], err = parseLimit(key, text)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	status, err := alterQuota(ctx, l, c, admin.Quota{Entity: e, Values: limits})
+	return quotaRows(e, limits, status), err
+}
+
+func quotaDelete(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
+	e, err := parseEntity(c, true)
+	if err != nil {
+		return nil, err
+	}
+	keys := c.Args().Slice()
+	for i, name := range keys {
+		if keys[i], err = quotaKey(name); err != nil {
+			return nil, err
+		}
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	limits, err := l.QuotaOf(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(limits, func(key string, _ float64) bool { return len(keys) > 0 && !slices.Contains(keys, key) })
+	if len(limits) == 0 {
+		return nil, notFound(c, "quota", e.String()+" has no such quota")
+	}
+	removal := admin.Quota{Entity: e, Values: map[string]float64{}}
+	for key := range limits {
+		removal.Values[key] = 0
+	}
+	status, err := alterQuota(ctx, l, c, removal)
+	return quotaRows(e, limits, status), err
+}
+
+func alterQuota(ctx context.Context, l *admin.Client, c *cli.Context, q admin.Quota) (status string, err error) {
+	err = l.AlterQuota(ctx, q, c.Bool("dry-run"))
+	status = exit.Outcome(err, cmdline.Status(c.Bool("dry-run")))
+	if err != nil || c.Bool("dry-run") || c.Bool("no-wait") {
+		return status, err
+	}
+	return status, l.WaitForQuota(ctx, q)
+}

@@ -1,0 +1,167 @@
+package securitycmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+type token = kadm.DelegationToken
+
+// TokenCommand is `kctl token`.
+func TokenCommand(s *ui.Session) *cli.Command {
+	flags := func(own ...cli.Flag) []cli.Flag { return cmdline.FlagSet(own, output.Flags(), admin.Flags()) }
+	password := output.Column[token]{
+		Key: "password", Doc: "the token's HMAC in base64", Value: func(t token) any { return base64.StdEncoding.EncodeToString(t.HMAC) },
+	}
+	return &cli.Command{
+		Name: "token", Usage: "create, list, renew and expire delegation tokens",
+		Subcommands: []*cli.Command{
+			{
+				Name: "create", Usage: "create a temporary login with its owner's rights",
+				Description: cmdline.Describe("A client logs in by SCRAM with the id as the user name, the password, and tokenauth=true in its "+
+					"JAAS line (for kctl also -X sasl.tokenauth=true). The brokers need delegation.token.secret.key.",
+					"kctl token create", "kctl token create --owner app --renewer scheduler --max-lifetime 12h"),
+				Flags: flags(
+					&cli.StringFlag{Name: "owner", Usage: "`PRINCIPAL` that the token logs in as (default: the caller)"},
+					&cli.StringSliceFlag{Name: "renewer", Usage: "`PRINCIPAL` that may also renew and expire the token; repeatable"},
+					&cli.StringFlag{Name: "max-lifetime", Usage: "`DURATION` beyond which no renewal extends it (default: the broker's limit)"}),
+				Action: output.Single(s, append(tokenColumns(), password), tokenCreate),
+			},
+			{
+				Name: "list", Usage: "list the tokens that the caller may see",
+				Description: cmdline.Describe("Passwords are not shown.", "kctl token list", "kctl token list --owner app"),
+				Flags:       flags(&cli.StringSliceFlag{Name: "owner", Usage: "only tokens that `PRINCIPAL` owns or renews; repeatable"}),
+				Action:      output.Listing(s, tokenColumns(), tokenList),
+			},
+			{
+				Name: "renew", Usage: "extend a token", ArgsUsage: "ID",
+				Description: cmdline.Describe("Only the token's owner and renewers may do this.",
+					`kctl token renew "$TOKEN_ID"`, `kctl token renew "$TOKEN_ID" --for 2h`),
+				Flags:  flags(&cli.StringFlag{Name: "for", Usage: "`DURATION` from now (default and limit: delegation.token.expiry.time.ms)"}),
+				Action: output.Single(s, tokenColumns(), changeExpiry("for", (*kadm.Client).RenewDelegationToken)),
+			},
+			{
+				Name: "expire", Usage: "end a token", ArgsUsage: "ID",
+				Description: cmdline.Describe("Only the token's owner and renewers may do this.",
+					`kctl token expire "$TOKEN_ID" --in 10m`, `kctl token expire "$TOKEN_ID"`),
+				Flags:  flags(&cli.StringFlag{Name: "in", Usage: "`DURATION` from now (default: delete it at once)"}),
+				Action: output.Single(s, tokenColumns(), changeExpiry("in", (*kadm.Client).ExpireDelegationToken)),
+			},
+		},
+	}
+}
+
+// TokenPrincipals converts texts of the form TYPE:NAME or NAME.
+func TokenPrincipals(texts ...string) (out []kadm.Principal) {
+	for _, text := range principals(texts) {
+		kind, name, _ := strings.Cut(text, ":")
+		out = append(out, kadm.Principal{Type: kind, Name: name})
+	}
+	return out
+}
+
+// PrincipalNames is the reverse of TokenPrincipals.
+func PrincipalNames(list ...kadm.Principal) []string {
+	names := []string{}
+	for _, p := range list {
+		names = append(names, p.Type+":"+p.Name)
+	}
+	return names
+}
+
+func tokenColumns() []output.Column[token] {
+	return []output.Column[token]{
+		{Key: "id", Doc: "the token's id, which is the user name at login", Value: func(t token) any { return t.TokenID }},
+		{Key: "owner", Doc: "the principal that the token logs in as", Value: func(t token) any { return PrincipalNames(t.Owner)[0] }},
+		{
+			Key: "requester", Wide: true, Doc: "the principal that created it",
+			Value: func(t token) any { return PrincipalNames(t.TokenRequesterPrincipal)[0] },
+		},
+		{
+			Key: "renewers", Doc: "other principals that may renew it", Value: func(t token) any { return PrincipalNames(t.Renewers...) },
+			Text: func(t token) string { return strings.Join(PrincipalNames(t.Renewers...), ",") },
+		},
+		{Key: "issued", Wide: true, Doc: "when it was created", Value: func(t token) any { return t.IssueTimestamp.Format(time.RFC3339) }},
+		{Key: "expires", Doc: "when it ends unless renewed", Value: func(t token) any { return t.ExpiryTimestamp.Format(time.RFC3339) }},
+		{Key: "max_expiry", Doc: "the limit for renewals", Value: func(t token) any { return t.MaxTimestamp.Format(time.RFC3339) }},
+	}
+}
+
+// period reads a duration flag. Without the flag it returns -1 ms, which selects the broker's default.
+func period(c *cli.Context, flag string) (time.Duration, error) {
+	if !c.IsSet(flag) {
+		return -time.Millisecond, nil
+	}
+	d, err := units.ParseDuration(c.String(flag))
+	if err == nil && d < time.Millisecond {
+		err = exit.Usagef("--%s must be at least 1ms", flag)
+	}
+	return d, err
+}
+
+func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
+	req := kadm.CreateDelegationToken{Renewers: TokenPrincipals(c.StringSlice("renewer")...)}
+	if c.IsSet("owner") {
+		req.Owner = &TokenPrincipals(c.String("owner"))[0]
+	}
+	if req.MaxLifetime, err = period(c, "max-lifetime"); err != nil {
+		return t, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return t, err
+	}
+	defer closeClient()
+	return l.Admin.CreateDelegationToken(ctx, req)
+}
+
+func tokenList(s *ui.Session, c *cli.Context) ([]token, error) {
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	tokens, err := l.Admin.DescribeDelegationTokens(ctx, TokenPrincipals(c.StringSlice("owner")...)...)
+	slices.SortFunc(tokens, func(a, b token) int { return a.IssueTimestamp.Compare(b.IssueTimestamp) })
+	return tokens, err
+}
+
+// expiryChange is the request that renews a token or the one that expires it.
+type expiryChange func(cl *kadm.Client, ctx context.Context, hmac []byte, d time.Duration) (time.Time, error)
+
+// changeExpiry looks the token up by its id, so that the secret HMAC stays off the command line.
+func changeExpiry(flag string, change expiryChange) func(*ui.Session, *cli.Context) (token, error) {
+	return func(s *ui.Session, c *cli.Context) (token, error) {
+		d, err := period(c, flag)
+		if err = cmp.Or(err, cmdline.NeedArgs(c, 1, 1, "token id")); err != nil {
+			return token{}, err
+		}
+		l, ctx, closeClient, err := admin.Open(s, c)
+		if err != nil {
+			return token{}, err
+		}
+		defer closeClient()
+		tokens, err := l.Admin.DescribeDelegationTokens(ctx)
+		for _, t := range tokens {
+			if t.TokenID == c.Args().First() {
+				t.ExpiryTimestamp, err = change(l.Admin, ctx, t.HMAC, d)
+				return t, err
+			}
+		}
+		return token{}, cmp.Or(err, notFound(c, "token", "no token with this id is visible to this user"))
+	}
+}

@@ -1,0 +1,401 @@
+package main
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst"
+	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// secured is a broker with an authorizer. Its witness uses the PLAINTEXT listener, where everybody is a super user.
+type secured struct {
+	witness
+	broker *karst.Broker
+	certs  string // directory
+	log    string // file
+}
+
+// startSecured takes further settings as NAME=VALUE.
+func startSecured(t *testing.T, certs string, more ...string) secured {
+	must(t, "", "cluster", "certs", "127.0.0.1", "--client", "app", "--dir", certs)
+	values := map[string]string{
+		"listeners":                        "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0,SSL://127.0.0.1:0",
+		"ssl.keystore.location":            certs + "/127.0.0.1/listener.pem",
+		"ssl.truststore.location":          certs + "/ca.pem",
+		"ssl.client.auth":                  "required",
+		"sasl.enabled.mechanisms":          "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
+		"karst.sasl.oauthbearer.unsecured": "true",
+		"authorizer.class.name":            "karst",
+		"super.users":                      "User:ANONYMOUS;User:CN=app",
+		"delegation.token.secret.key":      "key",
+		"group.initial.rebalance.delay.ms": "0",
+		"offsets.topic.num.partitions":     "1",
+	}
+	for _, setting := range more {
+		name, value, _ := strings.Cut(setting, "=")
+		values[name] = value
+	}
+	w := witness{T: t}
+	log, err := os.Create(w.file(""))
+	w.check(err)
+	logger := slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	b, err := karst.New(karst.Config{InMemory: values["karst.data"] == "", Settings: values, Logger: logger})
+	w.check(err)
+	w.check(b.Start(t.Context()))
+	t.Cleanup(func() { w.check(errors.Join(b.Shutdown(context.Background()), log.Close())) })
+	return secured{newWitness(t, b.Addr()), b, certs, log.Name()}
+}
+
+// on returns a witness whose commands use a listener with the given client properties.
+func (s secured) on(listener string, properties ...string) witness {
+	text := "security.protocol=" + listener + "\nssl.ca.location=" + s.certs + "/ca.pem\n" + strings.Join(properties, "\n")
+	addr := s.broker.Addr(listener)
+	if addr == "" { // a client would fall back to the default port
+		s.Fatal("the broker has no listener " + listener)
+	}
+	return witness{T: s.T, addr: addr, config: s.file(text)}
+}
+
+func (s secured) as(user, password string) witness {
+	return s.on("SASL_SSL", "sasl.mechanism=SCRAM-SHA-256", "sasl.username="+user, "sasl.password="+password)
+}
+
+// logsIn checks with another client which of SCRAM-SHA-256 and SCRAM-SHA-512 accept a password.
+func (s secured) logsIn(user, password string, want ...bool) {
+	s.Helper()
+	login, w := scram.Auth{User: user, Pass: password}, s.on("SASL_PLAINTEXT")
+	for i, m := range []sasl.Mechanism{login.AsSha256Mechanism(), login.AsSha512Mechanism()} {
+		err := w.client(kgo.SASL(m)).Ping(s.Context())
+		if want[i] && err != nil || !want[i] && !errors.Is(err, kerr.SaslAuthenticationFailed) {
+			s.Errorf("%s with %s by %s: %v", user, password, m.Name(), err)
+		}
+	}
+}
+
+func (w witness) hasACLs(want ...string) {
+	w.Helper()
+	results, err := w.adm.DescribeACLs(w.Context(),
+		kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).Allow().AllowHosts().Deny().DenyHosts().Operations())
+	w.check(err)
+	var got []string
+	for _, r := range results {
+		for _, d := range r.Described {
+			got = append(got, fmt.Sprintf("%s %s %s %s %s %s %s", d.Type, d.Pattern, d.Name, d.Permission, d.Principal, d.Host, d.Operation))
+		}
+	}
+	w.same(got, want)
+}
+
+func (w witness) hasQuotas(want ...string) {
+	w.Helper()
+	quotas, err := w.adm.DescribeClientQuotas(w.Context(), false, nil)
+	w.check(err)
+	var got []string
+	for _, q := range quotas {
+		slices.SortFunc(q.Entity, func(a, b kadm.ClientQuotaEntityComponent) int { return strings.Compare(b.Type, a.Type) })
+		for _, v := range q.Values {
+			got = append(got, fmt.Sprintf("%s %s=%g", q.Entity, v.Key, v.Value))
+		}
+	}
+	w.same(got, want)
+}
+
+func (w witness) same(got, want []string) {
+	w.Helper()
+	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		w.Errorf("the cluster has %q, want %q", got, want)
+	}
+}
+
+func TestUserCommands(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	s.says("user create app", exit.Usage, "not a terminal")
+	s.says("user create app hunter2", exit.Usage, "!hunter2")
+	s.says("user create app --password-file "+s.file("\n"), exit.Usage, "empty")
+	s.says("user create app --password-file "+s.file("a\nb"), exit.Usage, "several lines")
+	s.says("user create app --generate --password-file "+s.file("in use"), exit.Conflict, "exists")
+	s.says("user create app --generate --iterations 10", exit.Usage, "4096")
+	s.says("user create app --generate --dry-run", 0, "planned")
+	s.says("user set-password app --generate", exit.NotFound)
+
+	s.says("user create app --iterations 5000 --password-file "+s.file("\ufefffirst ü\r\n"), 0, "done", "!first")
+	s.says("user create app --generate", exit.Conflict)
+	s.says("user create app --generate --if-not-exists", 0, "unchanged +-")
+	s.logsIn("app", "first ü", true, true)
+	second := strings.TrimSpace(s.says("user set-password app --generate --mechanism scram-sha-512 -o go={{.password}}", 0))
+	s.logsIn("app", second, true, true)
+	s.says("user list -o jsonl", 0, `^{"user":"app","mechanisms":{"SCRAM-SHA-256":5000,"SCRAM-SHA-512":5000}}\n$`)
+	s.as("app", second).says("user list", exit.Denied, "lacks an ACL on the cluster")
+
+	s.says("user delete app", exit.Usage, "--yes")
+	s.says("acl create --allow app --role admin", 0)
+	s.as("app", second).says("user delete app --yes", 0, "done")
+	s.logsIn("app", second, false, false)
+	s.says("user delete app --yes", exit.NotFound)
+
+	const alter = "kafka-configs --alter --user bob "
+	s.says(alter+"--add-config SCRAM-SHA-256=[iterations=8192,password=a,b=c],SCRAM-SHA-512=[password=other]", 0, "for user bob")
+	s.logsIn("bob", "a,b=c", true, false)
+	s.says(alter+"--delete-config SCRAM-SHA-512", 0)
+	s.says("kafka-configs --describe --entity-type users", 0,
+		"^SCRAM credential configs for user-principal 'bob' are SCRAM-SHA-256=iterations=8192\n$")
+	for _, wrong := range []string{"SCRAM-SHA256=[password=hunter2]", "SCRAM-SHA-256=[hunter2]", "SCRAM-SHA-256=[password=hunter2],a=1"} {
+		s.says(alter+"--add-config "+wrong, 1, "!hunter2")
+	}
+}
+
+func TestUsersAreCreatedBeforeTheFirstStart(t *testing.T) {
+	data := t.TempDir()
+	must(t, "one", "user", "create", "root", "--data", data, "--admin", "--password-file", "-")
+	settings := witness{T: t}.file("karst.data=" + data)
+	must(t, "", "kafka-storage", "format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", settings,
+		"--add-scram", `SCRAM-SHA-256=[name="app",password="t,w]o"]`, "-S", "SCRAM-SHA-512=[name=app,salt=c2FsdA==,password=three]")
+	s := startSecured(t, t.TempDir(), "karst.data="+data)
+	s.logsIn("app", "t,w]o", true, false)
+	s.logsIn("app", "three", false, true)
+	s.as("root", "one").says("user list -o name", 0, "^app\nroot\n$")
+	s.as("app", "t,w]o").says("user list", exit.Denied)
+}
+
+func TestACLCommands(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	for flags, want := range map[string]string{
+		"--op read --topic t":                             "--allow",
+		"--allow a --topic t":                             "--op",
+		"--allow a --op read":                             "missing a resource",
+		"--allow a --op reed --topic t":                   "unknown operation",
+		"--allow a --op write --group g":                  "none of the operations",
+		"--allow a --op read,write --group g":             "Write applies to none",
+		"--allow a --role admin --topic=":                 "name is empty",
+		"--allow a --op read --topic t --host=":           "host is empty",
+		"--deny a --op read --topic t --host example.com": "not an IP address",
+		"--deny a --op read --topic *-eu":                 "only allowed at the end",
+		"--deny a* --op read --topic t":                   "whole user name",
+	} {
+		s.says("acl create "+flags, exit.Usage, want)
+	}
+	s.says("acl create --allow app --role admin --dry-run", 0, "planned")
+	s.hasACLs()
+	s.says("acl create --allow app --op write --topic a*", 0, "PREFIXED .* done")
+	s.says("acl create --allow user:app --op write --topic a --prefix", 0, "unchanged")
+	s.says("acl create --principal app --role consumer --topic ab --group *", 0)
+	s.says("acl create --deny CN=x,O=y --deny * --op all --topic * --host 10.0.0.0/8", 0)
+	s.says("acl check app write topic:ab", 0, "true +Allow User:app .*PREFIXED:a")
+	s.says("acl check app write topic:ab from 10.1.1.1", exit.Denied, `false +Deny User:\*`)
+	s.says("acl check app write topic:b", exit.Denied, "no ACL allows it")
+	s.says("acl check ANONYMOUS alter cluster", 0, "super.users")
+	s.says("acl list --topic ac", 0, "PREFIXED", "Deny", "!Read")
+
+	s.says("acl delete --yes", exit.Usage)
+	s.says("acl delete --deny app --yes", exit.NotFound)
+	s.says("acl delete --principal app", exit.Usage, "--yes")
+	s.says("acl delete --principal app --dry-run", 0, "planned")
+	s.says("acl delete --principal * --yes", 0, "done")
+	s.says("acl delete --topic ab --yes", 0, "Read", "Describe")
+	s.hasACLs("TOPIC PREFIXED a ALLOW User:app * WRITE", "GROUP LITERAL * ALLOW User:app * READ",
+		"TOPIC LITERAL * DENY User:CN=x,O=y 10.0.0.0/8 ALL")
+}
+
+func TestKafkaACLsTool(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	const (
+		pattern = "ResourcePattern(resourceType=TOPIC, name=a-, patternType=PREFIXED)"
+		entry   = "(principal=User:a, host=192.0.2.7, operation=ALTER_CONFIGS, permissionType=ALLOW)"
+		rule    = " --allow-principal User:a --operation AlterConfigs --topic a- --resource-pattern-type prefixed"
+	)
+	for _, c := range [][2]string{
+		{"--add --allow-host 192.0.2.7" + rule, "Adding ACLs for resource `" + pattern + "`: \n \t" + entry + "\n\n"},
+		{"--add --allow-host 192.0.2.7" + rule, "Acl (pattern=" + pattern + ", entry=" + entry + ") already exists.\n"},
+		{"--remove --force" + rule, ""}, // only host *
+		{"--list --topic a-eu --resource-pattern-type match", "Current ACLs for resource `" + pattern + "`:\n\t" + entry + "\n\n"},
+		{"--list --topic a-", ""},
+		{"--list --principal User:b", "ACLs for principal `User:b`\n"},
+		{"--remove --force --topic a-eu --resource-pattern-type match", ""},
+	} {
+		s.says("kafka-acls "+c[0], 0, "^"+regexp.QuoteMeta(c[1])+"$")
+	}
+	s.says("kafka-acls --authorizer-properties zookeeper.connect=zk:2181 --list", 1, "use --bootstrap-server")
+	s.says("kafka-acls --add --allow-principal User:a --operation Write --group g", 1, "GROUP only supports")
+	s.says("kafka-acls --add --allow-principal User:a --producer --idempotent --consumer --topic t --group g --transactional-id x", 0)
+	s.says("kafka-acls --remove --group g", 1, "--force")
+	must(t, "n\n", s.argv("kafka-acls --remove --group g")...)
+	must(t, "y\n", s.argv("kafka-acls --remove --allow-principal User:a --producer --topic t")...)
+	s.hasACLs("TOPIC LITERAL t ALLOW User:a * READ", "GROUP LITERAL g ALLOW User:a * READ",
+		"TRANSACTIONAL_ID LITERAL x ALLOW User:a * WRITE", "TRANSACTIONAL_ID LITERAL x ALLOW User:a * DESCRIBE",
+		"CLUSTER LITERAL kafka-cluster ALLOW User:a * IDEMPOTENT_WRITE")
+}
+
+func TestQuotaCommands(t *testing.T) {
+	w := witnessOfOne(t)
+	for _, wrong := range []string{"produce=1", "--user a produce=0", "--user a mutation=5MiB", "--user a speed=1", "--ip ::1 produce=1"} {
+		w.says("quota set "+wrong, exit.Usage)
+	}
+	w.says("quota set --user b produce=1 --dry-run", 0, "planned")
+	w.says("quota set --user a produce=2KiB/s consume=10000000 request=50% mutation=30/m", 0, "2.0 KiB/s +done")
+	w.says("quota set --user a --default-client-id request=5", 0)
+	w.says("quota set --default-ip connections=9000", 0)
+	w.says("quota list --user a", 0, "user=a,client-id=<default> +request_percentage +5%", "!ip=")
+	w.says("quota delete --user a request", 0, "50% +done")
+	w.says("quota delete --user a request", exit.NotFound)
+	w.says("kafka-configs --describe --entity-type users", 0,
+		"^Quota configs for user-principal 'a' are consumer_byte_rate=1.0E7, controller_mutation_rate=0.5, producer_byte_rate=2048.0\n$")
+	w.says("quota delete --user a", 0)
+
+	const alter = "kafka-configs --alter --entity-type users "
+	w.says(alter+"--add-config producer_byte_rate=1", 1, "entity-name or default")
+	w.says(alter+"--entity-name a --delete-config producer_byte_rate", 1, "Invalid config")
+	w.says(alter+"--entity-default --entity-type clients --entity-name c --add-config producer_byte_rate=7", 0, "default config for users")
+	w.hasQuotas("{user=a, client-id=<default>} request_percentage=5", "{ip=<default>} connection_creation_rate=9000",
+		"{user=<default>, client-id=c} producer_byte_rate=7")
+}
+
+func TestTokenCommands(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	s.says("topic create a b", 0)
+	s.says("token create", exit.Denied, "log in")
+	s.says("acl create --allow job --op read --topic a", 0)
+	w := s.on("SSL", "ssl.keystore.location="+s.certs+"/clients/app.pem")
+	created := strings.Fields(w.says(`token create --owner job --renewer CN=app -o go={{.id}}\t{{.password}}`, 0))
+	id, password := created[0], created[1]
+	job := s.on("SASL_SSL", "sasl.mechanism=SCRAM-SHA-512",
+		fmt.Sprintf(`sasl.jaas.config=ScramLoginModule required username=%q password=%q tokenauth="true";`, id, password))
+	job.says("topic list -o name", 0, "^a\n$")
+	before := w.says("token list -o wide", 0, id+" +User:job +User:CN=app +User:CN=app", "!"+regexp.QuoteMeta(password))
+	expires := strings.TrimSpace(w.says("token renew --for 2h -o go={{.expires}} "+id, 0))
+	if w.says("token list", 0, expires); strings.Contains(before, expires) {
+		t.Errorf("the renewal left the expiry at %s", expires)
+	}
+	w.says("kafka-delegation-tokens --describe", 0, "Total number of tokens : 1\nTOKENID", regexp.QuoteMeta(id+" "+password))
+	w.says("kafka-delegation-tokens --renew --renew-time-period -1 --hmac "+password, 0, "Completed renew")
+	w.says("token expire "+id, 0)
+	job.says("topic list", exit.Denied)
+	w.says("token renew "+id, exit.NotFound)
+	w.says("kafka-delegation-tokens --expire --expiry-time-period -1 --hmac "+password, 1, "NOT_FOUND")
+}
+
+func TestEveryMechanismLogsIn(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	s.says("topic create a b", 0)
+	s.says("user create app --password-file "+s.file("pw"), 0)
+	s.says("acl create --allow app --op read --topic a", 0)
+	encode := base64.RawURLEncoding.EncodeToString
+	token := encode([]byte(`{"alg":"none"}`)) + "." + encode(fmt.Appendf(nil, `{"sub":"app","exp":%d}`, time.Now().Unix()+3600)) + "."
+	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if id, secret, _ := r.BasicAuth(); id != "app" || secret != "pw" || r.FormValue("scope") != "kafka" {
+			http.Error(w, r.FormValue("client_secret"), http.StatusUnauthorized)
+			return
+		}
+		fmt.Fprintf(w, `{"access_token":%q}`, token)
+	}))
+	defer issuer.Close()
+	const password, oauth = "\nsasl.username=app\nsasl.password=pw", "OAUTHBEARER\nsasl.oauthbearer."
+	endpoint := oauth + "token.endpoint.url=" + issuer.URL + "\n"
+	for _, login := range []string{
+		"PLAIN" + password, "SCRAM-SHA-256" + password, "SCRAM-SHA-512" + password,
+		oauth + "token=" + token, oauth + "token.endpoint.url=file://" + s.file(token),
+		endpoint + "sasl.jaas.config=M required clientId=app clientSecret=pw scope=kafka;",
+		endpoint + "sasl.oauthbearer.client.id=app\nsasl.oauthbearer.client.secret=pw\nsasl.oauthbearer.scope=kafka",
+		"OAUTHBEARER\nsasl.jaas.config=M required unsecuredLoginStringClaim_sub=app;",
+	} {
+		s.on("SASL_SSL", "sasl.mechanism="+login).says("topic list -o name", 0, "^a\n$")
+	}
+	for _, c := range []struct {
+		w      witness
+		status int
+		want   string
+	}{
+		{s.as("app", "hunter2"), exit.Denied, "check the user name"},
+		{s.on("SASL_SSL", "sasl.mechanism="+oauth+"token=hunter2"), exit.Denied, "invalid_token"},
+		{s.on("SASL_SSL", "sasl.mechanism="+endpoint+"sasl.jaas.config=M required clientId=a clientSecret=hunter2;"), exit.Denied, "401"},
+		{s.on("SSL", "ssl.ca.location="+s.certs+"/cluster-ca.pem"), exit.Timeout, "-X ssl.ca.location"},
+		{s.on("SSL", "ssl.server.name=other"), exit.Timeout, "must list the host"},
+		{s.on("SSL"), exit.Timeout, "client certificate"},
+		{s.on("SSL", "security.protocol=PLAINTEXT"), exit.Timeout, "used security.protocol=PLAINTEXT"},
+		{s.on("SASL_SSL", "security.protocol=SSL"), exit.Timeout, "used security.protocol=SSL"},
+	} {
+		c.w.says("topic list", c.status, c.want, "!hunter2")
+	}
+	s.as("app", "hunter2").says("cluster status", exit.Denied, "check the user name")
+}
+
+// A user with the usual rights on one topic and one group has none on the cluster, and may not read settings.
+func TestCommandsNeedOnlyTheirOwnRights(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	s.says("topic create b", 0)
+	s.says("user create app --password-file "+s.file("pw"), 0)
+	s.says("acl create --allow app --role producer,consumer --topic a* --group g", 0)
+	s.says("acl create --allow app --op describe --topic b", 0)
+	s.fill("b", "v", 1)
+	app, input := s.as("app", "pw"), " --file "+s.file("hello\n")
+	app.says("topic create a", 0)
+	app.says("produce a"+input, 0)
+	app.says("consume a -s start --exit", 0, "hello")
+	app.says("consume a -g g -s start -n 1", 0, "hello")
+	app.says("topic describe a", 0)
+	app.says("topic list -o wide", 0)
+	app.says("partition list a", 0)
+	app.says("group describe g", 0)
+	app.says("group list -o name", 0, "^g\n$")
+	app.says("group reset g --to start --yes", 0)
+	app.says("check lag g", 0, "lag=1;")
+	for _, line := range []string{
+		"produce b" + input, "produce c" + input, "consume b -s start --exit", "consume b -g g -s start", "consume c", "consume a -g other",
+		"topic describe c", "topic create c", "topic delete a --yes", "topic delete c --yes --if-exists", "config get topic a",
+		"group delete g --yes", "cluster status", "cluster health", "broker drain 1", "doctor", "acl list", "quota list",
+	} {
+		app.says(line, exit.Denied, "lacks an ACL")
+	}
+	app.says("kafka-console-consumer --topic b --group g --from-beginning", 1, "TopicAuthorization|TOPIC_AUTHORIZATION")
+	app.says("acl check app write topic:a", exit.Failed, "Describe on the cluster")
+}
+
+func TestCertificatesAreIssuedAndChecked(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	s.on("SSL").says("check cert", 0, `^OK: "CN=127.0.0.1" .* days_left=730`)
+	s.on("SSL").says("check cert --warn 800d", checkcmd.Warning, "WARNING")
+	s.on("SSL", "ssl.server.name=other").says("check cert", checkcmd.Critical)
+	s.says("check cert", checkcmd.Unknown, "no TLS handshake")
+	s.says("check cert "+s.file("text"), checkcmd.Unknown)
+
+	shared := func() string {
+		return fileText(t, s.certs+"/ca.pem") + fileText(t, s.certs+"/cluster-ca.pem") + fileText(t, s.certs+"/gossip.key")
+	}
+	before := shared()
+	must(t, "", "cluster", "certs", "127.0.0.1", "--valid", "2d", "--dir", s.certs)
+	s.says("check cert "+s.certs+"/ca.pem "+s.certs+"/127.0.0.1/cluster.pem", checkcmd.Critical, "cluster.pem expires")
+	for _, name := range []string{"ca.key", "cluster-ca.key", "gossip.key", "127.0.0.1/listener.pem", "clients/app.pem"} {
+		if info, err := os.Stat(filepath.Join(s.certs, name)); err != nil || info.Mode() != 0o600 {
+			t.Errorf("%s: %v, %v", name, info, err)
+		}
+	}
+	s.check(os.Remove(s.certs + "/cluster-ca.key"))
+	for host, want := range map[string]int{"k1:9092": exit.Usage, "../k1": exit.Usage, "0.0.0.0": exit.Usage, "k1": exit.Precondition} {
+		if _, stderr, status := execute(t, "", "cluster", "certs", host, "--dir", s.certs); status != want {
+			t.Errorf("%s: status %d, %s", host, status, stderr)
+		}
+	}
+	if shared() != before {
+		t.Error("a later run replaced an authority or the gossip key")
+	}
+}
