@@ -19,7 +19,9 @@ func streamsJoin(member string) *kmsg.StreamsGroupHeartbeatRequest {
 	req.ActiveTasks, req.StandbyTasks, req.WarmupTasks = []kmsg.TaskIDs{}, []kmsg.TaskIDs{}, []kmsg.TaskIDs{}
 	req.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{
 		SubtopologyID: "0", SourceTopics: []string{"t"},
-		StateChangelogTopics: []kmsg.TopicInfo{{Topic: "app-changelog", Configs: []kmsg.TopicInfoConfig{{Key: "cleanup.policy", Value: "compact"}}}},
+		StateChangelogTopics: []kmsg.TopicInfo{
+			{Topic: "app-changelog", Configs: []kmsg.TopicInfoConfig{{Key: "cleanup.policy", Value: "compact"}}},
+		},
 	}}}
 	return req
 }

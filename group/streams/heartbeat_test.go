@@ -37,7 +37,8 @@ func TestTasksWaitForTheirTopics(t *testing.T) {
 	clear(r.topics)
 	r.expect(join("a", "A"), "2 status 1 active standby")
 	r.topics["lines"] = 2
-	if a := r.expect(beat("a", 2, nil), "3 status 3"); fmt.Sprint(a.Create) != "[{words 2 0 []} {counts 2 0 []}]" || r.g.State() != group.NotReady {
+	a := r.expect(beat("a", 2, nil), "3 status 3")
+	if fmt.Sprint(a.Create) != "[{words 2 0 []} {counts 2 0 []}]" || r.g.State() != group.NotReady {
 		t.Errorf("%v, to create: %v", r.g.State(), a.Create)
 	}
 	r.topics["words"], r.topics["counts"] = 2, 2

@@ -72,7 +72,8 @@ func (t *Topology) derivePartitions(count func(string) int32) map[string]int32 {
 			}
 		}
 	}
-	for _, topic := range slices.SortedFunc(maps.Keys(partitions), func(a, b string) int { return cmp.Compare(partitions[b], partitions[a]) }) {
+	descending := func(a, b string) int { return cmp.Compare(partitions[b], partitions[a]) }
+	for _, topic := range slices.SortedFunc(maps.Keys(partitions), descending) {
 		flood(topic)
 	}
 	return partitions

@@ -1,7 +1,7 @@
 // Package streams decides for the groups of Kafka Streams applications (KIP-1071). Members bring their topology. The group
 // derives the tasks and the internal topics from it, and assigns active and standby tasks. Package roster does the rest.
 //
-// Invariants, checked by the simulation:
+// Invariants:
 //  1. at most one member runs a task as active.
 //  2. at most one member of a process holds a task, because they share the state directory.
 //  3. no task is assigned before all topics of the topology exist with the right partition counts.

@@ -54,6 +54,11 @@ public class StreamsCheck {
         return streams;
     }
 
+    static void set(Admin admin, String name, int value) throws Exception {
+        var change = new AlterConfigOp(new ConfigEntry(name, String.valueOf(value)), AlterConfigOp.OpType.SET);
+        admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, APP), List.of(change))).all().get();
+    }
+
     static void fail(Throwable e) {
         e.printStackTrace();
         Runtime.getRuntime().halt(1);
@@ -100,9 +105,9 @@ public class StreamsCheck {
         var admin = Admin.create(client);
         admin.createTopics(List.of("lines", "authors", "cities", "results").stream()
             .map(name -> new NewTopic(name, Optional.of(PARTITIONS), Optional.empty())).toList()).all().get();
-        var settings = Map.of("streams.num.standby.replicas", "1", "streams.initial.rebalance.delay.ms", "0", "streams.heartbeat.interval.ms", "1000");
-        admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, APP), settings.entrySet().stream()
-            .map(s -> new AlterConfigOp(new ConfigEntry(s.getKey(), s.getValue()), AlterConfigOp.OpType.SET)).toList())).all().get();
+        set(admin, "streams.num.standby.replicas", 1);
+        set(admin, "streams.initial.rebalance.delay.ms", 0);
+        set(admin, "streams.heartbeat.interval.ms", 1000);
         var producer = new KafkaProducer<>(client, new StringSerializer(), new StringSerializer());
         var consumer = new KafkaConsumer<>(client, new StringDeserializer(), new StringDeserializer());
         consumer.assign(List.of(new TopicPartition("results", 0), new TopicPartition("results", 1)));
@@ -128,6 +133,12 @@ public class StreamsCheck {
         send(producer);
         awaitResults(consumer);
 
+        // Both must have found the new coordinator: an instance that has not cannot leave, and times out instead.
+        for (int copies : List.of(0, 1)) {
+            int standbys = copies * tasks / 2;
+            set(admin, "streams.num.standby.replicas", copies);
+            await(standbys + " standbys on each", () -> runs(first, tasks / 2, standbys) && runs(second, tasks / 2, standbys));
+        }
         first.close(CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP));
         send(producer);
         await("the standbys to take over", () -> runs(second, tasks, 0));

@@ -98,7 +98,8 @@ func shareOffsets(ctx context.Context, l *admin.Client, group string) (starts ka
 		starts, fetched = d.Offsets, kadm.OffsetResponses{}
 		for topic, partitions := range starts {
 			for p, o := range partitions {
-				fetched.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: topic, Partition: p, At: o.StartOffset, LeaderEpoch: o.LeaderEpoch}, Err: o.Err})
+				start := kadm.Offset{Topic: topic, Partition: p, At: o.StartOffset, LeaderEpoch: o.LeaderEpoch}
+				fetched.Add(kadm.OffsetResponse{Offset: start, Err: o.Err})
 			}
 		}
 		return fetchError(fetched)

@@ -129,7 +129,8 @@ func refuseActive(ctx context.Context, a *aliasCall, l *admin.Client, group stri
 func resetTarget(a *aliasCall) (string, error) {
 	action, err := a.only("to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "shift-by", "from-file", "to-current")
 	if err != nil {
-		return "", exit.Usagef("Option --reset-offsets takes one of these options: --to-offset, --to-datetime, --by-duration, --to-earliest, --to-latest, --shift-by, --from-file, --to-current")
+		return "", exit.Usagef("Option --reset-offsets takes one of these options: " +
+			"--to-offset, --to-datetime, --by-duration, --to-earliest, --to-latest, --shift-by, --from-file, --to-current")
 	}
 	v := a.value(action)
 	switch action {
@@ -159,7 +160,10 @@ func resetTarget(a *aliasCall) (string, error) {
 		}
 		return fmt.Sprintf("@%d", a.s.Now().Add(-d).UnixMilli()), nil
 	}
-	for _, layout := range []string{"2006-01-02T15:04:05.000", "2006-01-02T15:04:05.000Z07:00", "2006-01-02T15:04:05.000Z0700", "2006-01-02T15:04:05", time.RFC3339, "2006-01-02T15:04", "2006-01-02"} {
+	for _, layout := range []string{
+		"2006-01-02T15:04:05.000", "2006-01-02T15:04:05.000Z07:00", "2006-01-02T15:04:05.000Z0700", "2006-01-02T15:04:05",
+		time.RFC3339, "2006-01-02T15:04", "2006-01-02",
+	} {
 		if t, err := time.Parse(layout, v); err == nil { // without a zone, UTC
 			return fmt.Sprintf("@%d", t.UnixMilli()), nil
 		}
