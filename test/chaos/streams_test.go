@@ -2,7 +2,11 @@ package chaos
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
 	"fmt"
+	"io"
+	"net"
 	"slices"
 	"strings"
 	"syscall"
@@ -110,6 +114,27 @@ func (a *streamsApp) offers() (offered bool) {
 	return offered
 }
 
+// refusal joins without looking at the broker's list of APIs, and returns the message of the UNSUPPORTED_VERSION.
+func (a *streamsApp) refusal() string {
+	conn, err := net.Dial("tcp", a.brokers[a.at].Addr)
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	defer conn.Close()
+	var header struct {
+		Size, Correlation int32
+		Tags              byte
+	}
+	_, err = conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, a.threads[0], 1))
+	err = errors.Join(err, binary.Read(conn, binary.BigEndian, &header))
+	body, readErr := io.ReadAll(io.LimitReader(conn, int64(header.Size)-5))
+	var resp kmsg.StreamsGroupHeartbeatResponse
+	if err := errors.Join(err, readErr, resp.ReadFrom(body)); err != nil || resp.ErrorCode != kerr.UnsupportedVersion.Code {
+		a.t.Fatalf("%+v, %v", resp, err)
+	}
+	return *resp.ErrorMessage
+}
+
 // TestStreamsGroupOutlivesItsCoordinators starts with an upgrade. Each fault then hits the coordinator while a member still
 // runs tasks that it was told to give up.
 func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
@@ -123,11 +148,12 @@ func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
 	if a.offers() {
 		t.Fatal("new groups are offered beside a broker that cannot coordinate them")
 	}
+	a.add()
+	a.until("a refusal that names the older broker", func() bool { return strings.Contains(a.refusal(), "start broker 3 with") })
 	c.Broker(3).Stop()
 	c.Broker(3).SetBinary(proc.Binary(t))
 	c.Broker(3).Start()
 	a.until("the new features", a.offers)
-	a.add()
 	a.until("the first assignment", a.step)
 
 	restart := func(b *proc.Broker) { b.Start() }
