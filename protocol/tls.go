@@ -63,9 +63,13 @@ func (c *conn) startTLS(security *Security) error {
 			return err
 		}
 		if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && header.Conn != nil {
-			err = errPlainOnTLS
+			return c.loginFailed(who, "", errPlainOnTLS)
 		}
-		return c.loginFailed(who, "", fmt.Errorf("TLS handshake: %w", err))
+		err = c.loginFailed(who, "", fmt.Errorf("TLS handshake: %w", err))
+		// Closing with unread bytes resets the connection, and the client may lose the alert.
+		c.nc.SetReadDeadline(time.Now().Add(closeLinger))
+		_, _ = io.CopyN(io.Discard, c.nc, chunkBytes)
+		return err
 	}
 	c.tls.Store(s)
 	c.frames.nc, c.frames.readSocket = s.tls, s.readDecrypted
