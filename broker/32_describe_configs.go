@@ -71,7 +71,7 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 			return nil, err
 		}
 		layers.Static = a.withListeners(layers.Static, view.Image)
-		return entries(config.Options(config.ScopeBroker), r.ConfigNames, req, layers.BrokerValue), nil
+		return entries(layers.BrokerOptions(), r.ConfigNames, req, layers.BrokerValue), nil
 	case resourceBrokerLogger:
 		return a.describeLoggers(r.ConfigNames), a.thisBroker(r.ResourceName)
 	case resourceGroup:
@@ -148,7 +148,7 @@ func entries(options []config.Option, names []string, req *kmsg.DescribeConfigsR
 func clusterDefaults(own map[string]string, names []string, req *kmsg.DescribeConfigsRequest) []configEntry {
 	layers := config.Layers{ClusterDefault: own}
 	var set []config.Option
-	for _, o := range config.Options(config.ScopeBroker) {
+	for _, o := range layers.BrokerOptions() {
 		if _, ok := own[o.Name]; ok {
 			set = append(set, o)
 		}

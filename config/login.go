@@ -1,6 +1,7 @@
 package config
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -76,6 +77,20 @@ func ListenerPrefix(listener string) string { return listenerPrefix + strings.To
 func CutListenerPrefix(name string) (prefix, option string, ok bool) {
 	option, ok = baseName(name)
 	return strings.TrimSuffix(name, option), option, ok
+}
+
+// BrokerOptions returns the broker's options, and those that are set for single listeners, by name.
+func (l *Layers) BrokerOptions() []Option {
+	options := Options(ScopeBroker)
+	for _, layer := range l.brokerLayers() {
+		for name := range layer.values {
+			if o, ok := Lookup(ScopeBroker, name); ok && strings.HasPrefix(name, listenerPrefix) {
+				options = append(options, o)
+			}
+		}
+	}
+	slices.SortFunc(options, func(a, b Option) int { return strings.Compare(a.Name, b.Name) })
+	return slices.CompactFunc(options, func(a, b Option) bool { return a.Name == b.Name })
 }
 
 // prefixed reads options under the first of several prefixes that sets them, or else in their general form.

@@ -109,6 +109,24 @@ func TestStoredUsersAndTheirTokens(t *testing.T) {
 	b.expect("deleted user", b.dial("SASL_SSL").login(alice), refused)
 }
 
+func TestListenerSettingsAreDescribedWithoutSecrets(t *testing.T) {
+	b := start(t, "listener.name.sasl_ssl.plain."+users, "listener.name.ssl.ssl.client.auth=none")
+	b.alter("ssl", "ssl.client.auth=requested", "ssl.key.password=canary")
+	described := certstest.Must(kadm.NewClient(b.client("PLAINTEXT")).DescribeBrokerConfigs(t.Context(), b.ID()))
+	var got []string
+	for _, c := range described[0].Configs {
+		if name, ok := strings.CutPrefix(c.Key, "listener.name."); ok {
+			got = append(got, name+"="+c.MaybeValue())
+		}
+	}
+	if fmt.Sprint(got) != "[sasl_ssl.plain.sasl.jaas.config= ssl.ssl.client.auth=requested ssl.ssl.key.password=]" {
+		t.Error(got)
+	}
+	if strings.Contains(string(certstest.Must(json.Marshal(described))), "canary") {
+		t.Error("a secret is shown")
+	}
+}
+
 func TestJAASFile(t *testing.T) {
 	b := start(t, "karst.sasl.jaas.file="+certstest.File(t, "\ufeff// users\r\nKafkaServer {\r\n"+plainModule+`user_alice="canary";
 		org.apache.kafka.common.security.scram.ScramLoginModule required user_carol="canary"; };
