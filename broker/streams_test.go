@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/security/acl"
 )
 
 type streamsAnswer = *kmsg.StreamsGroupHeartbeatResponse
@@ -152,5 +153,23 @@ func TestGroupDefaultsChangeAtRunTime(t *testing.T) {
 		if a := ask[streamsAnswer](w, 1, streamsJoin("b")); code != 0 || a.MemberEpoch != int32(2+i) {
 			t.Errorf("interval %s: code %d, %+v", interval, code, a)
 		}
+	}
+}
+
+func TestStreamsGroupNeedsRightsOnItsTopics(t *testing.T) {
+	s := startSecured(t)
+	s.ensureTopic("t")
+	coordinated(s.admin, "app")
+	group, topics := allow(acl.Read, acl.Group, "app"), allow(acl.Describe, acl.Topic, "*")
+	join := func() int16 { return ask[streamsAnswer](s.alice, 1, streamsJoin("a")).ErrorCode }
+	s.grantOnly(group, topics)
+	s.expect("join without Create", join(), int16(29))
+	s.expect("describe", describeStreams(s.alice, 1).State, "NotReady")
+	s.grantOnly(group, topics, allow(acl.Create, acl.Topic, "app-changelog"))
+	s.expect("join with Create", join(), int16(0))
+	s.grantOnly(group, allow(acl.Describe, acl.Topic, "t"))
+	s.expect("join with a hidden topic", join(), int16(29))
+	if d := describeStreams(s.alice, 1); d.ErrorCode != 29 || d.Topology != nil || strings.Contains(*d.ErrorMessage, "changelog") {
+		t.Errorf("describe with a hidden topic: %+v", d)
 	}
 }
