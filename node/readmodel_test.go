@@ -118,12 +118,21 @@ func TestModelMeasuresLag(t *testing.T) {
 }
 
 func TestModelShowsMembersOfEachType(t *testing.T) {
-	r := newModelRig(t)
+	r := newModelRig(t, "group.streams.initial.rebalance.delay.ms=0")
 	r.client(kgo.ConsumeTopics("t"), kgo.ConsumerGroup("classic"))
 	r.client(kgo.ConsumeTopics("t"), kgo.ConsumerGroup("consumer"), kgo.ServerSideBalancer())
 	r.client(kgo.ConsumeTopics("t"), kgo.ShareGroup("share"))
-	for id, lag := range map[string]readmodel.Count{"classic": 6, "consumer": 6, "share": 0} { // a share group starts at the end
+	cl, none := r.client(), []kmsg.TaskIDs{}
+	join := &kmsg.StreamsGroupHeartbeatRequest{
+		Group: "streams", MemberID: "m", ProcessID: new("p"), ActiveTasks: none, StandbyTasks: none, WarmupTasks: none,
+		Topology: &kmsg.StreamsGroupHeartbeatRequestTopology{
+			Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0", SourceTopics: []string{"t"}}},
+		},
+	}
+	// A share group starts at the end.
+	for id, lag := range map[string]readmodel.Count{"classic": 6, "consumer": 6, "streams": 6, "share": 0} {
 		r.await(func(*readmodel.View) bool {
+			r.must(join.RequestWith(t.Context(), cl.SeedBrokers()[0]))
 			d, err := r.model.Group(t.Context(), id)
 			return err == nil && d.Type == id && d.Lag == lag && d.Members == 1 && len(d.MemberList[0].Assignment["t"]) == 2
 		})

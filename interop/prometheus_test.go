@@ -1,0 +1,167 @@
+package interop
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/confluentinc/confluent-kafka-go/v2/kafka"
+)
+
+// prometheusConfig is that of docs/metrics.md with a shorter interval.
+const prometheusConfig = `
+global: {scrape_interval: 2s, evaluation_interval: 1s}
+rule_files: [rules.yaml]
+scrape_configs:
+  - job_name: karst
+    params: {compat: [jmx]}
+    static_configs: [{targets: ["%[1]s", "%[2]s", "%[3]s"], labels: {kafka_cluster: c, env: test}}]
+    relabel_configs: [{source_labels: [__address__], target_label: kubernetes_pod_name}]
+  - job_name: karst-exporter
+    params: {scope: [cluster]}
+    static_configs: [{targets: ["%[1]s"], labels: {kafka_cluster: c, kubernetes_pod_name: exporter}}]
+`
+
+var prometheusChecks = []string{
+	`sum(up) == 4`,
+	`sum by (topic) (job_topic:karst_topic_records_in:rate5m) > 0`,
+	`sum by (consumergroup, topic, partition) (delta(kafka_consumergroup_current_offset[5m])) > 0`,
+	`sum(kafka_consumergroup_lag{consumergroup="idle"}) == sum(kminion_kafka_consumer_group_topic_lag{group_id="idle"}) > 0`,
+	`sum(kafka_topic_partition_in_sync_replica{topic="t"}) == 9`,
+	`kminion_kafka_consumer_group_topic_assigned_partitions{group_id="busy"} == 3`,
+	`sum by (group_id) (rate(kminion_kafka_consumer_group_offset_commits_total[5m])) > 0`,
+	`kminion_kafka_topic_info{topic_name="t",replication_factor="3",cleanup_policy="delete"}`,
+	`sum(kafka_server_replicamanager_leadercount) == sum(kafka_topic_partitions)`,
+	`sum(kafka_server_brokertopicmetrics_bytesin_total{topic=""}) == sum(kafka_server_brokertopicmetrics_bytesinpersec{topic!=""}) > 0`,
+	`kafka_server_brokertopicmetrics_totalfetchrequests_total{topic="t"} > 0`,
+	`kafka_network_requestmetrics_totaltimems{request="Produce",quantile="0.99"} > 0`,
+	`kafka_network_requestmetrics_requestspersec{request="FetchFollower"}`,
+	`karst_requests_total{api="PushTelemetry"} > 1`, // librdkafka stops after an error
+}
+
+// TestPrometheus has Prometheus scrape a busy cluster, load the rules and run the dashboard's queries. QUERIES may name a
+// file with further queries, one per line, for which it logs the empty results.
+func TestPrometheus(t *testing.T) {
+	c, dir, addr := serveCluster(t, "offsets.topic.num.partitions=3"), t.TempDir(), freeAddrs(t)[0]
+	run := func(args ...string) (out []byte) {
+		await(t, func() (err error) {
+			out, err = exec.Command(kctl(t), args...).Output()
+			return err
+		})
+		return out
+	}
+	run("config", "set", "client-metrics", "all", "metrics=*", "interval.ms=500", "-b", c.bootstrap())
+	run("topic", "create", "t", "-p", "3", "-r", "3", "--if-not-exists", "-b", c.bootstrap())
+	config := fmt.Appendf(nil, prometheusConfig, c.nodes[0].addrs[1], c.nodes[1].addrs[1], c.nodes[2].addrs[1])
+	server := exec.Command(tool(t, "PROMETHEUS"), "--config.file=config.yaml", "--storage.tsdb.path=data", "--web.listen-address="+addr,
+		"--log.level=error")
+	server.Dir, server.Stderr = dir, t.Output()
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "config.yaml"), config, 0o600),
+		os.WriteFile(filepath.Join(dir, "rules.yaml"), run("metrics", "rules"), 0o600), server.Start()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = server.Process.Kill(), server.Wait() })
+
+	var board struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	if err := json.Unmarshal(run("metrics", "dashboard"), &board); err != nil || len(board.Panels) == 0 {
+		t.Fatalf("%d panels: %v", len(board.Panels), err)
+	}
+	queries, work := prometheusChecks, workload(t, c)
+	for _, p := range board.Panels {
+		queries = append(queries, strings.NewReplacer("$job", "karst", "$__rate_interval", "5m").Replace(p.Targets[0].Expr))
+	}
+	for _, name := range regexp.MustCompile(`[ (](karst_\w+)`).FindAllSubmatch(run("metrics", "rules"), -1) {
+		if name := string(name[1]); !strings.Contains(name, "_tls_") && !strings.Contains(name, "_logins_") { // security is off
+			queries = append(queries, name)
+		}
+	}
+	for _, q := range queries {
+		await(t, func() error { return errors.Join(work(), promQuery(addr, q)) })
+	}
+	if path := os.Getenv("QUERIES"); path != "" {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, q := range lines(string(text)) {
+			if q == "" || q[0] == '#' {
+				t.Log(q)
+			} else if err := promQuery(addr, q); err != nil {
+				t.Log(err)
+			}
+		}
+	}
+}
+
+// workload returns a function that produces and consumes a little. The group busy keeps up; the group idle does not read.
+func workload(t *testing.T, c *cluster) func() error {
+	producer, err := kafka.NewProducer(&kafka.ConfigMap{"bootstrap.servers": c.bootstrap(), "go.delivery.reports": false})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(producer.Close)
+	consumer := func(group string) *kafka.Consumer {
+		cl, err := kafka.NewConsumer(&kafka.ConfigMap{"bootstrap.servers": c.bootstrap(), "group.id": group, "auto.commit.interval.ms": 200})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = cl.Close() })
+		return cl
+	}
+	busy, idle, topic := consumer("busy"), consumer("idle"), new("t")
+	partitions := []kafka.TopicPartition{{Topic: topic}, {Topic: topic, Partition: 1}, {Topic: topic, Partition: 2}}
+	await(t, func() error {
+		_, err := idle.CommitOffsets(partitions)
+		return errors.Join(err, busy.Subscribe("t", nil))
+	})
+	return func() (err error) {
+		for _, p := range partitions {
+			err = errors.Join(err, producer.Produce(&kafka.Message{TopicPartition: p, Value: []byte("x")}, nil))
+			_, _ = busy.ReadMessage(10 * time.Millisecond)
+		}
+		return err
+	}
+}
+
+// promQuery fails unless a query has a result with all the labels that it groups by.
+func promQuery(addr, query string) error {
+	resp, err := http.PostForm("http://"+addr+"/api/v1/query", url.Values{"query": {query}})
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	var answer struct {
+		Error string
+		Data  struct {
+			Result []struct{ Metric map[string]string }
+		}
+	}
+	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil || len(answer.Data.Result) == 0 {
+		return errors.Join(err, fmt.Errorf("empty: %s %s", query, answer.Error))
+	}
+	labels := map[string]bool{}
+	for _, r := range answer.Data.Result {
+		for name := range r.Metric {
+			labels[name] = true
+		}
+	}
+	if by := regexp.MustCompile(`^\w+ by ?\(([^)]*)\)|by ?\(([^)]*)\)$`).FindStringSubmatch(query); by != nil {
+		for name := range strings.SplitSeq(by[1]+by[2], ",") {
+			if !labels[strings.TrimSpace(name)] {
+				return fmt.Errorf("no label %s: %s", name, query)
+			}
+		}
+	}
+	return nil
+}
