@@ -12,7 +12,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
 SEEDS ?= 3000
 
-.PHONY: all build man run cluster clustertest test check lint race fuzz sim chaos mutants crash groupload ostest bench interop packagingtest dist generate clean
+.PHONY: all build man run cluster clustertest test check lint race fuzz sim groupsim chaos mutants crash groupload consoleload ostest bench interop packagingtest dist generate clean
 
 all: build
 
@@ -45,7 +45,7 @@ check: lint test ## what a commit should pass
 
 lint: ## vet, staticcheck, formatting, dead code
 	go vet ./...
-	go vet -tags ostest ./test/process ./test/chaos
+	go vet -tags ostest,consoleload ./test/process ./test/chaos
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
 	$(TOOL) staticcheck ./...
 	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet . && $$staticcheck .
@@ -63,6 +63,10 @@ fuzz: ## every fuzz target for FUZZTIME
 
 sim: ## a cluster under a seed, SEEDS times: crashes, cuts, lost power and disks; SEED=n replays one and tells all
 	@go test -count=1 -timeout 20m -v -run TestSimulation ./internal/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -first=$(or $(FIRST),1))
+
+groupsim: ## consumer and streams groups under SEEDS seeds; `make test` runs 3,000 for share groups
+	go test -count=1 -run TestSimulation ./group/consumer -args -seeds=$(SEEDS)
+	SIM_SEEDS=$(SEEDS) go test -count=1 -run TestSimulation ./group/streams
 
 mutants: ## each rule broken on purpose must fail a test
 	@scripts/mutants.sh
@@ -87,6 +91,9 @@ STEADY ?= 60s
 
 groupload: build ## GROUPS groups of MEMBERS members on three brokers, each member a client with sockets: nothing moves for STEADY
 	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 60m -v -run TestManyGroupsStayStable ./test/process -args -groups=$(GROUPS) -members=$(MEMBERS) -steady=$(STEADY)
+
+consoleload: build ## pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; needs a quiet machine
+	KCTL=$(CURDIR)/bin/kctl go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
 
 ostest: ## full disks, failing syncs, few descriptors, system calls; as root, with strace
 	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/process

@@ -1,14 +1,11 @@
-// Package tidy holds the rules of the house that a compiler does not check, as tests: who may import whom, which
-// packages stay free of clocks and I/O, where goroutines start, how long a file may be.
+// Package tidy tests the rules that the compiler does not check: allowed imports, pure packages, sizes of files, types and
+// lines, and names in comments and documents.
 package tidy
 
 import (
 	"bufio"
 	"fmt"
 	"go/ast"
-	"go/parser"
-	"go/token"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,82 +15,29 @@ import (
 )
 
 const (
-	module   = "github.com/karstlog/karst"
-	root     = "../.."
-	maxLines = 600
+	module = "github.com/karstlog/karst"
+	root   = "../.."
 )
 
-// source is one Go file of the product (tests and generated code are left out).
-type source struct {
-	pkg, path string // both relative to the module's root; pkg of the root is "karst"
-	file      *ast.File
-	fset      *token.FileSet
-	lines     int
-}
-
-func sources(t *testing.T) []source {
-	t.Helper()
-	var out []source
-	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		rel, _ := filepath.Rel(root, path)
-		if d.IsDir() {
-			_, nested := os.Stat(filepath.Join(path, "go.mod"))
-			if rel != "." && (nested == nil || strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || rel == "build") {
-				return filepath.SkipDir
-			}
-			return nil
-		}
-		if !strings.HasSuffix(rel, ".go") || strings.HasSuffix(rel, "_test.go") || strings.HasSuffix(rel, ".pb.go") {
-			return nil
-		}
-		b, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		fset := token.NewFileSet()
-		f, err := parser.ParseFile(fset, path, b, parser.ParseComments)
-		if err != nil {
-			return err
-		}
-		pkg := filepath.ToSlash(filepath.Dir(rel))
-		if pkg == "." {
-			pkg = "karst"
-		}
-		out = append(out, source{pkg, filepath.ToSlash(rel), f, fset, strings.Count(string(b), "\n")})
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return out
-}
-
-// rule is one row of the import table in docs/architecture.md.
+// rule is one row of the import table in docs/imports.md.
 type rule struct {
 	pure    bool
 	imports []string // "everything" allows all
 }
 
-// table reads the rows `| package | pure | may import |` below the heading "Who imports whom".
+// table reads the rows `| package | pure | may import |`.
 func table(t *testing.T) map[string]rule {
 	t.Helper()
-	f, err := os.Open(filepath.Join(root, "docs", "architecture.md"))
+	f, err := os.Open(filepath.Join(root, "docs", "imports.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
 	rules := map[string]rule{}
-	in := false
 	for s := bufio.NewScanner(f); s.Scan(); {
 		line := s.Text()
-		if strings.HasPrefix(line, "#") {
-			in = strings.Contains(line, "Who imports whom")
-		}
 		cells := strings.Split(line, "|")
-		if !in || len(cells) < 5 || strings.HasPrefix(cells[1], "-") || strings.TrimSpace(cells[1]) == "package" {
+		if len(cells) < 5 || strings.HasPrefix(cells[1], "-") || strings.TrimSpace(cells[1]) == "package" {
 			continue
 		}
 		r := rule{pure: strings.TrimSpace(cells[2]) == "pure"}
@@ -131,7 +75,7 @@ func TestImportsFollowTheTable(t *testing.T) {
 		seen[s.pkg] = true
 		r, ok := rules[s.pkg]
 		if !ok {
-			t.Errorf("%s: package %s has no row in docs/architecture.md", s.path, s.pkg)
+			t.Errorf("%s: package %s has no row in docs/imports.md", s.path, s.pkg)
 			continue
 		}
 		for _, i := range s.file.Imports {
@@ -141,13 +85,13 @@ func TestImportsFollowTheTable(t *testing.T) {
 			}
 			pkg, own := strings.CutPrefix(path, module+"/")
 			if own && !r.allows(pkg) {
-				t.Errorf("%s imports %s, which its row in docs/architecture.md does not allow", s.path, pkg)
+				t.Errorf("%s imports %s, which its row in docs/imports.md does not allow", s.path, pkg)
 			}
 		}
 	}
 	for pkg := range rules {
 		if !seen[pkg] {
-			t.Errorf("docs/architecture.md has a row for %s, which does not exist", pkg)
+			t.Errorf("docs/imports.md has a row for %s, which does not exist", pkg)
 		}
 	}
 }
@@ -205,14 +149,6 @@ func TestNoInitAndNoPanicGuards(t *testing.T) {
 			}
 			return true
 		})
-	}
-}
-
-func TestFilesStayReadable(t *testing.T) {
-	for _, s := range sources(t) {
-		if s.lines > maxLines {
-			t.Errorf("%s has %d lines, more than %d", s.path, s.lines, maxLines)
-		}
 	}
 }
 

@@ -1,0 +1,70 @@
+package tidy
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// source is one Go file of the repository.
+type source struct {
+	pkg, path string // relative to the root; pkg of the root is "karst"
+	file      *ast.File
+	fset      *token.FileSet
+	text      string
+}
+
+func (s source) isTest() bool { return strings.HasSuffix(s.path, "_test.go") }
+
+func (s source) isGenerated() bool { return ast.IsGenerated(s.file) }
+
+var parseAll = sync.OnceValues(func() (all []source, err error) {
+	fset, tree := token.NewFileSet(), os.DirFS(root)
+	err = fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || name == "build"):
+			return fs.SkipDir
+		case !strings.HasSuffix(name, ".go"):
+			return nil
+		}
+		b, err := fs.ReadFile(tree, name)
+		if err != nil {
+			return err
+		}
+		s := source{pkg: path.Dir(name), path: name, fset: fset, text: string(b)}
+		if s.pkg == "." {
+			s.pkg = "karst"
+		}
+		s.file, err = parser.ParseFile(fset, name, b, parser.ParseComments|parser.SkipObjectResolution)
+		all = append(all, s)
+		return err
+	})
+	return all, err
+})
+
+// allSources returns every Go file, also tests, generated code and nested modules.
+func allSources(t *testing.T) []source {
+	t.Helper()
+	all, err := parseAll()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.Clone(all)
+}
+
+// sources returns the handwritten files of the main module, without tests.
+func sources(t *testing.T) []source {
+	t.Helper()
+	return slices.DeleteFunc(allSources(t), func(s source) bool {
+		return s.isTest() || s.isGenerated() || covers("interop/...", s.pkg)
+	})
+}
