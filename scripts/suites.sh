@@ -1,6 +1,7 @@
 #!/bin/bash
 # Starts a broker, or three as one cluster, and runs other people's test suites against it:
-#   [REPLICAS=3] scripts/suites.sh DIR [SUITE...]
+#   [REPLICAS=3] [SECURITY=off] [ONLY=regexp of check names] scripts/suites.sh DIR [SUITE...]
+# Unless SECURITY=off, the brokers have an authorizer, SASL listeners and the users that the suites expect.
 # A check that fails must stand in interop/open-checks.txt, with the capability that it waits for; everything else that
 # fails, fails the run.
 set -u
@@ -16,12 +17,21 @@ pids=()
 stop() { [ ${#pids[@]} -eq 0 ] || { kill "${pids[@]}" 2>/dev/null; wait "${pids[@]}" 2>/dev/null; pids=(); }; }
 trap 'stop; rm -rf "$DIR"' EXIT
 
-at() { echo "127.0.0.1:$((PORT + ($1 - 1) * 10 + $2))"; } # at BROKER LISTENER: 0 for clients, 1 HTTP, 2 the cluster, 3 gossip
+at() { echo "127.0.0.1:$((PORT + ($1 - 1) * 10 + $2))"; } # at BROKER PORT: 0 clients, 1 HTTP, 2 cluster, 3 gossip, 4 SASL, 5 OAuth
+secured() { [ "${SECURITY:-on}" != off ]; }
 
 # start NODE [FLAG...]
 start() {
   local n=$1; shift
+  if secured; then
+    set -- "$@" --listen "SASL://$(at "$n" 4),OAUTH://$(at "$n" 5)" \
+      --set listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL:SASL_PLAINTEXT,OAUTH:SASL_PLAINTEXT \
+      --set listener.name.oauth.sasl.enabled.mechanisms=OAUTHBEARER --set karst.sasl.oauthbearer.unsecured=true \
+      --set authorizer.class.name=karst --set 'super.users=User:ANONYMOUS;User:admin' --set allow.everyone.if.no.acl.found=true \
+      --set delegation.token.secret.key=suites
+  fi
   "$KCTL" serve --id "$n" --data "$DIR/data$n" --listen "$(at "$n" 0)" --http-addr "$(at "$n" 1)" "$@" --set num.partitions=4 \
+    --set group.share.delivery.count.limit=10 \
     --set offsets.topic.num.partitions=4 --set group.initial.rebalance.delay.ms=0 --set group.min.session.timeout.ms=1000 >"$DIR/log$n" 2>&1 &
   pids+=($!)
 }
@@ -37,13 +47,19 @@ else
 fi
 "$KCTL" cluster health --wait --brokers "$REPLICAS" --timeout 60s -b "$BOOTSTRAP" >"$DIR/health" 2>&1 || { cat "$DIR/health" "$DIR"/log*; exit 1; }
 export BOOTSTRAP SERVER_PID=${pids[0]}
+if secured; then
+  export SASL_BOOTSTRAP=$(at 1 4) OAUTH_BOOTSTRAP=$(at 1 5)
+  for user in admin alice; do
+    "$KCTL" user create $user --password-file <(echo $user-secret) -b "$BOOTSTRAP" >/dev/null || exit 1
+  done
+fi
 
 known() { grep -qxE -f <(sed 's/[[:space:]]*#.*//; /^$/d' "$OPEN") <<<"$1"; }
 passed=0 failed=0 open=0
 for suite in "$@"; do
   case $suite in *.py) run=(python3 "$SUITES/$suite") ;; *) run=("$SUITES/$suite") ;; esac
   echo "== $suite"
-  "${run[@]}" >"$DIR/out" 2>&1
+  "${run[@]}" ${ONLY:+"$ONLY"} >"$DIR/out" 2>&1
   closing=$(tail -n 1 "$DIR/out")
   [[ $closing =~ ([0-9]+)\ passed ]] || { tail -n 20 "$DIR/out"; echo "$suite did not end with its closing line"; failed=$((failed + 1)); continue; }
   passed=$((passed + BASH_REMATCH[1]))
