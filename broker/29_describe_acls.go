@@ -19,7 +19,7 @@ type ACLStore interface {
 	Alter(ctx context.Context, decide func(*metadata.Security) (metadata.AlterSecurity, error)) error
 }
 
-// aclAPI lists and changes ACLs. A change is in force on this broker when it is answered.
+// aclAPI lists and changes ACLs. A change is in force when it is answered.
 type aclAPI struct{ guard *Guard }
 
 var errNoAuthorizer = errors.New("no authorizer is configured on the broker")

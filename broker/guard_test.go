@@ -164,11 +164,18 @@ func TestACLsHoldOnEveryBrokerAndAfterARestart(t *testing.T) {
 	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1),
 		karsttest.Setting("authorizer.class.name", "karst"), karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
 	s := &secured{t: t, admin: dial(t, c.Broker(1))}
-	until(t, "the ACL", func() bool { return s.createACLs(3, allow(acl.Read, acl.Topic, "t"))[0] == 0 })
-	for id := 1; id <= 3; id++ {
-		w := dial(t, c.Broker(id))
-		until(t, "a refusal", func() bool { return metadataOf(w, 12, "t").Topics[0].ErrorCode == 29 })
+	brokers := []*wire{s.admin, dial(t, c.Broker(2)), dial(t, c.Broker(3))}
+	inForceAtOnce := func(topic string) bool {
+		return s.createACLs(3, allow(acl.Read, acl.Topic, topic))[0] == 0 &&
+			!slices.ContainsFunc(brokers, func(w *wire) bool { return metadataOf(w, 12, topic).Topics[0].ErrorCode != 29 })
 	}
+	n, streak := 0, 0
+	until(t, "20 ACLs in a row in force everywhere when answered", func() bool { // a broker that stalls may miss one
+		if n, streak = n+1, streak+1; !inForceAtOnce(fmt.Sprint("t", n)) {
+			streak = 0
+		}
+		return streak >= 20 && inForceAtOnce("t")
+	})
 	c.Broker(3).Restart()
 	s.expect("the first request after a restart", s.produce(dial(t, c.Broker(3)), "t"), "[29]")
 }

@@ -17,7 +17,8 @@ func (c *Cluster) UseFeature(ctx context.Context, f metadata.Feature) error {
 	return c.propose(ctx, []metadata.Command{metadata.UseFeature{Feature: f}})[0]
 }
 
-// Security changes the cluster's users, ACLs, quotas and delegation tokens. A change returns when this broker has applied it.
+// Security changes the cluster's users, ACLs, quotas and delegation tokens. A change returns when this broker and
+// every responsive peer have applied it.
 type Security struct{ c *Cluster }
 
 // Security returns the verbs for users, ACLs, quotas and delegation tokens.
@@ -43,7 +44,8 @@ func (s Security) Alter(ctx context.Context, decide func(*metadata.Security) (me
 	if err := s.Sync(ctx); err != nil {
 		return err
 	}
-	return s.c.decide(ctx, func(v controller.View) (metadata.Command, error) {
+	proposed := false
+	err := s.c.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		cmd, err := decide(v.Image.Security())
 		if err != nil || len(cmd.Put)+len(cmd.Delete) == 0 {
 			return nil, err
@@ -51,8 +53,13 @@ func (s Security) Alter(ctx context.Context, decide func(*metadata.Security) (me
 		if len(metadata.Encode([]metadata.Command{cmd})) > maxSecurityChangeBytes {
 			return nil, &controller.RequestError{Reason: "The change is larger than 4 MiB; split it into several requests."}
 		}
+		proposed = true
 		return cmd, nil
 	})
+	if proposed && err == nil {
+		s.awaitPeers(ctx)
+	}
+	return err
 }
 
 // maxSecurityChangeBytes bounds one entry of the metadata log. It is room for about 50,000 ACLs.

@@ -133,6 +133,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 	peers := peerapi.NewServer(n.set, n.groups, n.txns)
 	parts.start("requests of brokers", peers.Run, nil)
 	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), n.share.Store.API(), n.share.Delivery.API())
+	apis = append(apis, n.cluster.Security().API())
 	apis = append(apis, peers.APIs()...)
 	apis = append(apis, n.model.PeerAPIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)
