@@ -362,7 +362,7 @@ func TestCommandsNeedOnlyTheirOwnRights(t *testing.T) {
 	for _, line := range []string{
 		"produce b" + input, "produce c" + input, "consume b -s start --exit", "consume b -g g -s start", "consume c", "consume a -g other",
 		"topic describe c", "topic create c", "topic delete a --yes", "topic delete c --yes --if-exists", "config get topic a",
-		"group delete g --yes", "cluster status", "cluster health", "broker drain 1", "doctor", "acl list", "quota list",
+		"group describe other", "group delete g --yes", "cluster status", "cluster health", "broker drain 1", "doctor", "acl list", "quota list",
 	} {
 		app.says(line, exit.Denied, "lacks an ACL")
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -42,7 +43,7 @@ func DescribeGroups(ctx context.Context, l *admin.Client, names []string) ([]Con
 		}
 		for _, name := range names {
 			if _, ok := listed[name]; !ok {
-				return nil, missingGroup(name)
+				return nil, unlistedGroup(ctx, l, name)
 			}
 		}
 		wanted := slices.DeleteFunc(listed.Sorted(), func(g kadm.ListedGroup) bool { return len(names) > 0 && !slices.Contains(names, g.Group) })
@@ -51,6 +52,18 @@ func DescribeGroups(ctx context.Context, l *admin.Client, names []string) ([]Con
 			return groups, err
 		}
 	}
+}
+
+// unlistedGroup tells a missing group from one that the list hides because the user may not describe it.
+func unlistedGroup(ctx context.Context, l *admin.Client, name string) error {
+	req := kmsg.NewPtrDescribeGroupsRequest()
+	req.Groups = []string{name}
+	// Every broker checks the right first. Looking for the coordinator would create the offsets topic.
+	resp, err := req.RequestWith(ctx, l.Kafka.SeedBrokers()[0])
+	if err == nil && len(resp.Groups) == 1 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code {
+		return exit.About("group "+name, kerr.GroupAuthorizationFailed)
+	}
+	return missingGroup(name)
 }
 
 func describeListed(ctx context.Context, l *admin.Client, listed []kadm.ListedGroup) ([]ConsumerGroup, error) {
