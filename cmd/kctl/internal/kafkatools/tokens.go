@@ -119,7 +119,7 @@ func printTokens(a *aliasCall, tokens ...kadm.DelegationToken) {
 	a.print(row, "TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE")
 	for _, t := range tokens {
 		names := securitycmd.PrincipalNames(t.Owner, t.TokenRequesterPrincipal)
-		a.print(row+"\n", t.TokenID, base64.StdEncoding.EncodeToString(t.HMAC), names[0], names[1], principalList(t.Renewers),
+		a.print(row, t.TokenID, base64.StdEncoding.EncodeToString(t.HMAC), names[0], names[1], principalList(t.Renewers),
 			date(t.IssueTimestamp), date(t.ExpiryTimestamp), date(t.MaxTimestamp))
 	}
 }
