@@ -112,7 +112,7 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 	}
 	app := &cli.App{
 		Name:                      "kctl",
-		Commands:                  prepared(tree, wrongly),
+		Commands:                  prepared(tree, asUsage),
 		HideHelp:                  true,
 		HideVersion:               true,
 		DisableSliceFlagSeparator: true, // cleanup.policy=compact,delete is one value
@@ -141,4 +141,4 @@ func prepared(tree []*cli.Command, wrong func(error) error) []*cli.Command {
 	return tree
 }
 
-func wrongly(err error) error { return exit.Usagef("%s", err) }
+func asUsage(err error) error { return exit.Usagef("%s", err) }

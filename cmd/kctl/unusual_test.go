@@ -69,7 +69,7 @@ func TestUnusualCommandLines(t *testing.T) {
 		{"check lag none --time-lag soon", checkcmd.Unknown, "not a duration"},
 		{"doctor --only leaderless,leaderless", exit.OK, "nothing to do"},
 		{"config get", exit.Usage, "whose settings?"},
-		{"config get broker one", exit.Usage, "no broker id"},
+		{"config get broker one", exit.Usage, "not a broker id"},
 		{"config set topic t", exit.Usage, "missing KEY=VALUE"},
 		{"config set topic t =1", exit.Usage, "want KEY=VALUE"},
 		{"config set topic t retention.ms=99999999999999999999", exit.Usage, "INVALID_CONFIG (40)"},

@@ -52,7 +52,7 @@ func versionCommand(s *ui.Session) *cli.Command {
 	}
 	return &cli.Command{
 		Name:  "version",
-		Usage: "say which build this is",
+		Usage: "print the version and build",
 		Description: cmdline.Describe("",
 			"kctl version",
 			"kctl version -o json"),

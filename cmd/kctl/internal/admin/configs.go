@@ -50,7 +50,7 @@ func ParseResource(args []string) (Resource, []string, error) {
 			if r.Name == "default" {
 				r.Name = ""
 			} else if _, err := strconv.ParseInt(r.Name, 10, 32); err != nil {
-				return r, nil, exit.Usagef("%q is no broker id; broker default is the setting of all brokers", r.Name)
+				return r, nil, exit.Usagef("%q is not a broker id; broker default is the setting of all brokers", r.Name)
 			}
 		}
 		return r, args[2:], nil

@@ -77,7 +77,7 @@ func (d *dialer) connect(ctx context.Context, network, addr string) (net.Conn, e
 	return secure.DialContext(ctx, network, addr)
 }
 
-var errSilent = errors.New("the broker takes connections but does not answer")
+var errSilent = errors.New("the broker accepts connections but does not answer")
 
 // probe asks for the versions of a broker's requests, over a connection of its own: a broker answers that to anybody, but
 // only once before it asks who it is.

@@ -104,13 +104,13 @@ func (l *Client) Logs(ctx context.Context, topics []string, isolation kgo.Isolat
 	return out, err
 }
 
-// retryFailover asks again, for as long as patience, while the answer is that a partition's leader is being chosen or has
+// retryFailover retries until the timeout while the answer is that a partition's leader is being chosen or has
 // just begun (KIP-207), or while the old leader cannot be reached.
-func retryFailover(ctx context.Context, patience time.Duration, ask func() error) error {
+func retryFailover(ctx context.Context, timeout time.Duration, ask func() error) error {
 	changing := func(err error) bool {
 		return errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) || errors.Is(err, kerr.OffsetNotAvailable) || LostBroker(err)
 	}
-	return Retry{Retriable: changing, Pause: 20 * time.Millisecond, maxPause: 250 * time.Millisecond, Timeout: patience}.Do(ctx, ask)
+	return Retry{Retriable: changing, Pause: 20 * time.Millisecond, maxPause: 250 * time.Millisecond, Timeout: timeout}.Do(ctx, ask)
 }
 
 // LostBroker reports whether a request failed because its broker is gone. The metadata lists a killed broker for a moment.

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Retry is how a question is repeated whose answer was an error that passes.
+// Retry repeats a request with exponential backoff.
 type Retry struct {
 	Retriable       func(error) bool
-	Pause, maxPause time.Duration // the first pause; each is twice the one before, up to longest
+	Pause, maxPause time.Duration // the first pause; each is twice the one before, up to maxPause
 	Timeout         time.Duration // 0: until the context ends
 }
 
-// Do calls f until its error does not pass, or patience or the context ends. It returns the last error of f.
+// Do calls f until it returns nil or an error that is not retriable, or the timeout or the context ends. It returns the last error of f.
 func (a Retry) Do(ctx context.Context, f func() error) error {
 	var end <-chan time.Time
 	if a.Timeout > 0 {

@@ -71,7 +71,7 @@ func stepColumns() []output.Column[step] {
 func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "apply",
-		Usage: "make topics and settings what a file says",
+		Usage: "create and change topics and settings to match a file",
 		Description: cmdline.Describe("The file is yaml (one or several documents) or json: topics with name, partitions, replication_factor and configs; configs with a resource (broker default, broker 1, group NAME) and what to set. "+
 			"What is so already is left alone; topics that are not in the file are too. Partitions are added, never taken away; replicas are moved by kctl partition reassign. "+
 			"The brokers check a dry run too. A resource that they refuse does not stop the others.\n\n"+
@@ -171,7 +171,7 @@ func checkValues(values map[string]yaml.Node) error {
 			values[k] = n
 		}
 		if n.Kind != yaml.ScalarNode || n.Tag == "!!null" {
-			return fmt.Errorf("%s: want a value; \"\" is the empty one, and --prune takes settings back that are not named", k)
+			return fmt.Errorf("%s: want a value; \"\" is the empty one, and --prune unsets the settings that are not named", k)
 		}
 	}
 	return nil
@@ -270,7 +270,7 @@ func (p *applyPlan) planTopic(t manifestTopic, old kmsg.MetadataResponseTopic) e
 	n := int32(len(old.Partitions))
 	switch {
 	case t.Partitions > 0 && t.Partitions < n:
-		return &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf("topic %s has %d partitions, the file says %d: partitions cannot be taken away", t.Name, n, t.Partitions)}
+		return &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf("topic %s has %d partitions, the file says %d: partitions cannot be removed", t.Name, n, t.Partitions)}
 	case t.Partitions > n:
 		r := kmsg.NewCreatePartitionsRequestTopic()
 		r.Topic, r.Count = t.Name, t.Partitions

@@ -163,7 +163,7 @@ func loadFlags() []cli.Flag {
 func benchProduceCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "produce",
-		Usage:     "write made-up records as fast as the broker takes them, or at a rate",
+		Usage:     "write generated records as fast as possible, or at a rate",
 		ArgsUsage: "TOPIC",
 		Description: cmdline.Describe("Latency counts from handing a record to the client to its acknowledgement, so at full speed it is mostly waiting in the client's buffer.",
 			"kctl bench produce load --create -p 6",
@@ -328,11 +328,11 @@ func benchProducer(parent, ctx context.Context, l *admin.Client, q load, number 
 }
 
 // sendingTime bounds how long records of a run may be on their way: --timeout longer than the run.
-func sendingTime(parent context.Context, q load, patience time.Duration) (context.Context, context.CancelFunc) {
-	if q.duration > math.MaxInt64/2-patience {
+func sendingTime(parent context.Context, q load, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if q.duration > math.MaxInt64/2-timeout {
 		return context.WithCancel(parent)
 	}
-	return context.WithTimeout(parent, q.duration+patience)
+	return context.WithTimeout(parent, q.duration+timeout)
 }
 
 // benchTopic makes sure that the topic is there; remove deletes what --create made, and closes the link.
@@ -347,7 +347,7 @@ func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), 
 		if _, err := l.Topics(ctx, []string{topic}, "", true); err != nil {
 			l.Close()
 			if errors.Is(err, kerr.UnknownTopicOrPartition) {
-				err = &exit.Error{Err: err, Advice: "add --create to have the topic made for the run"}
+				err = &exit.Error{Err: err, Advice: "add --create to create the topic for the run"}
 			}
 			return nil, nil, err
 		}

@@ -33,7 +33,7 @@ func Command(s *ui.Session) *cli.Command {
 func checkHealthCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "health",
-		Usage: "ask a broker whether it takes clients",
+		Usage: "check whether a broker is ready for clients",
 		Description: cmdline.Describe("Asks /readyz. Meant for the broker on the same machine or in the same container.",
 			"kctl check health",
 			"kctl check health --http-addr 127.0.0.1:9744 --timeout 10s"),

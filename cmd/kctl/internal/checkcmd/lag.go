@@ -65,7 +65,7 @@ func checkLag(s *ui.Session, c *cli.Context) error {
 	}
 	g := &groups[0]
 	if g.Lag() == nil {
-		return AsUnknown(fmt.Errorf("group %s has committed nothing, or how far it is behind is not known", g.ID))
+		return AsUnknown(fmt.Errorf("group %s has committed nothing, or its lag is unknown", g.ID))
 	}
 	lag, behind := *g.Lag(), 0.0
 	if t := g.TimeLag(); t != nil {

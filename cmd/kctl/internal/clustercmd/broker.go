@@ -18,7 +18,7 @@ import (
 func BrokerCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "broker",
-		Usage: "list brokers, take leaderships off one",
+		Usage: "list brokers, move leaderships away from one",
 		Subcommands: []*cli.Command{
 			{
 				Name:        "list",
@@ -76,7 +76,7 @@ func drain(s *ui.Session, c *cli.Context) error {
 	}
 	for a.Leaders > 0 && !c.Bool("no-wait") {
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
-			return &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d still leads %d partitions that nobody else can lead", id, a.Leaders), Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id)}
+			return &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d still leads %d partitions that no other broker can lead", id, a.Leaders), Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id)}
 		}
 		if a, err = private.Drain.Call(ctx, b, q); refusalError(err, a.Failure) != nil {
 			return refusalError(err, a.Failure)

@@ -40,7 +40,7 @@ func anyBroker(ctx context.Context, l *admin.Client) (*kgo.Broker, func(), error
 func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "decommission",
-		Usage:     "move everything off a broker, then take it out of the cluster",
+		Usage:     "move all replicas off a broker, then remove it from the cluster",
 		ArgsUsage: "ID",
 		Description: cmdline.Describe("It is refused, and changes nothing, unless every replica can move; --dry-run checks that. Ctrl-C leaves it half done: the same command goes on, --cancel takes it back. The broker's process ends by itself when it is out.",
 			"kctl cluster decommission 3",
@@ -49,8 +49,8 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.FlagSet([]cli.Flag{
 			ui.YesFlag(), cmdline.DryRunFlag(),
 			&cli.BoolFlag{Name: "status", Usage: "how far it is"},
-			&cli.BoolFlag{Name: "cancel", Usage: "keep the broker: what has not moved yet stays"},
-			&cli.BoolFlag{Name: "detach", Usage: "begin and do not wait; give the command again to go on and take the broker out"},
+			&cli.BoolFlag{Name: "cancel", Usage: "keep the broker and the replicas that have not moved yet"},
+			&cli.BoolFlag{Name: "detach", Usage: "start the moves without waiting; run the command again to finish and remove the broker"},
 		}, admin.Flags()),
 		Action: func(c *cli.Context) error { return decommission(s, c) },
 	}
@@ -233,7 +233,7 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 func clusterRecoverCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "recover",
-		Usage: "go on with one broker's data when a majority of voters is lost for good",
+		Usage: "rebuild the quorum from one broker's data when a majority of voters is permanently lost",
 		Description: cmdline.Describe("Works on the data of a broker that does not run. What only the lost voters knew is given up; it shows what that is. "+
 			"The other brokers' metadata does not count any more: move raft/ and cluster.json in their data away and start them with --join.",
 			"kctl cluster recover --data /var/lib/karst --dry-run",
@@ -241,7 +241,7 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 			"kctl cluster recover --data /var/lib/karst --forget-promise"),
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data", Value: "./karst-data", Usage: "`DIRECTORY` of the broker, as --data of kctl serve"},
-			&cli.BoolFlag{Name: "forget-promise", Usage: "only take back the promise to form a cluster with brokers that are lost"},
+			&cli.BoolFlag{Name: "forget-promise", Usage: "only cancel the agreement to form a cluster with brokers that are lost"},
 			ui.YesFlag(), cmdline.DryRunFlag(),
 		},
 		Action: func(c *cli.Context) error {

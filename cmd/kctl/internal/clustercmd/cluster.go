@@ -24,7 +24,7 @@ import (
 func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "cluster",
-		Usage: "see how the cluster is, and change who belongs to it",
+		Usage: "show the cluster's state, change its members, issue its certificates",
 		Subcommands: []*cli.Command{
 			clusterStatusCommand(s),
 			clusterHealthCommand(s),
@@ -57,10 +57,10 @@ func (sn Snapshot) state(b private.Broker) string {
 // NodeRow is the row of a broker in tables.
 type NodeRow struct {
 	private.Broker
-	State string
-	Node  private.Node
-	Heard bool
-	level int32 // of the cluster
+	State     string
+	Node      private.Node
+	Responded bool
+	level     int32 // of the cluster
 }
 
 func (sn Snapshot) Rows() []NodeRow {
@@ -123,14 +123,14 @@ func nodeColumns(keys ...string) []output.Column[NodeRow] {
 			return output.Object{{Key: "used_bytes", Value: used}, {Key: "total_bytes", Value: total}}
 		}, Text: NodeRow.diskText},
 		{Key: "uptime_ms", Head: "UPTIME", Doc: "since its start", Value: func(r NodeRow) any { return r.Node.UptimeMs }, Text: func(r NodeRow) string {
-			if !r.Heard {
+			if !r.Responded {
 				return "-"
 			}
 			return units.ShortDuration(time.Duration(r.Node.UptimeMs) * time.Millisecond)
 		}},
 		{Key: "version", Doc: "of its build", Value: func(r NodeRow) any { return r.Node.Version }, Text: func(r NodeRow) string { return orDash(r.Node.Version) }},
 		{Key: "supported_level", Head: "LEVEL", Wide: true, Right: true, Doc: "highest cluster level that its build supports; null if it does not answer", Value: func(r NodeRow) any {
-			if !r.Heard {
+			if !r.Responded {
 				return nil
 			}
 			return max(1, r.Node.SupportedLevel)
@@ -160,19 +160,19 @@ func (sn Snapshot) voters() []private.Server {
 }
 
 func (sn Snapshot) liveVoters() int {
-	heard := 0
+	responded := 0
 	for _, v := range sn.voters() {
 		if _, ok := sn.Nodes[v.Broker]; ok {
-			heard++
+			responded++
 		}
 	}
-	return heard
+	return responded
 }
 
 func clusterMembersCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:        "members",
-		Usage:       "list the brokers with what is known of each",
+		Usage:       "list the brokers with their state and load",
 		ArgsUsage:   "[ID...]",
 		Description: cmdline.Describe("", "kctl cluster members", "kctl cluster members 3 -o json"),
 		Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
@@ -216,7 +216,7 @@ func listMembers(s *ui.Session, c *cli.Context) ([]NodeRow, error) {
 func brokerID(text string) (int32, error) {
 	id, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || id < 0 {
-		return 0, exit.Usagef("%q is no broker id", text)
+		return 0, exit.Usagef("%q is not a broker id", text)
 	}
 	return int32(id), nil
 }

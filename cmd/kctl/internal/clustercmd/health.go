@@ -121,13 +121,13 @@ func (r NodeRow) Draining() Issue {
 func clusterHealthCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "health",
-		Usage: "status 0 when all is well, 10 with one line a reason when not",
+		Usage: "exit with 0 if the cluster is healthy, else with 10 and one line per reason",
 		Description: cmdline.Describe("With --wait it asks again until all is well, or --timeout is over (status 6).",
 			"kctl cluster health",
 			"kctl cluster health --wait --timeout 2m",
 			"kctl cluster health --brokers 3 --wait"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.BoolFlag{Name: "wait", Usage: "until all is well"},
+			&cli.BoolFlag{Name: "wait", Usage: "wait until the cluster is healthy"},
 			&cli.IntFlag{Name: "brokers", Usage: "`N` brokers at least must be alive", Value: 1},
 		}, admin.Flags()),
 		Action: func(c *cli.Context) error {

@@ -62,7 +62,7 @@ func (sn Snapshot) LevelHeldBack() string {
 	highest := sn.newest().SupportedLevel
 	var names []string
 	for _, r := range sn.Rows() {
-		if !r.Heard {
+		if !r.Responded {
 			names = append(names, fmt.Sprintf("broker %d (%s)", r.ID, r.State))
 		} else if r.Node.SupportedLevel < highest {
 			names = append(names, fmt.Sprintf("broker %d (older release)", r.ID))

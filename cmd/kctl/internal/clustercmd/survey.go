@@ -44,7 +44,7 @@ func TakeSnapshot(ctx context.Context, l *admin.Client) (Snapshot, error) {
 		}
 		err := errors.Join(sv.errs...)
 		return sv.sn, &exit.Error{
-			Status: exit.Timeout, Text: "no broker tells about its cluster", Err: err,
+			Status: exit.Timeout, Text: "no broker described the cluster", Err: err,
 			Advice: cmp.Or(l.SecurityAdvice(err), "check that a Karst broker runs there; `kctl check health` asks the one on this machine"),
 		}
 	}
@@ -117,7 +117,7 @@ func (sv *survey) add(ctx context.Context, a surveyAnswer) error {
 		sv.sn.Cluster, sv.source = a.cluster, a.from
 	}
 	for _, b := range sv.sn.Brokers {
-		if _, heard := sv.sn.Nodes[b.ID]; heard || b.Addr == "" || slices.Contains(sv.asked, b.Addr) {
+		if _, responded := sv.sn.Nodes[b.ID]; responded || b.Addr == "" || slices.Contains(sv.asked, b.Addr) {
 			continue
 		}
 		cl, err := sv.l.Derive(kgo.SeedBrokers(b.Addr))

@@ -45,7 +45,7 @@ func FlagSet(own []cli.Flag, groups ...[]cli.Flag) []cli.Flag {
 }
 
 func DryRunFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "dry-run", Usage: "say what would happen, change nothing"}
+	return &cli.BoolFlag{Name: "dry-run", Usage: "show the plan and change nothing"}
 }
 
 func NoWaitFlag() cli.Flag {

@@ -66,7 +66,7 @@ func configGetCommand(s *ui.Session) *cli.Command {
 			"kctl config get broker default"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "also the defaults (the default)"},
-			&cli.BoolFlag{Name: "changed", Usage: "only what somebody set: no defaults"},
+			&cli.BoolFlag{Name: "changed", Usage: "only explicit settings, no defaults"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, ConfigColumns(), configGet),
 	}
@@ -166,7 +166,7 @@ func configSet(s *ui.Session, c *cli.Context) ([]Alteration, error) {
 func configUnsetCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "unset",
-		Usage:     "take settings back to what holds without them",
+		Usage:     "reset settings to their defaults",
 		ArgsUsage: admin.ResourceUsage + "  KEY...",
 		Description: cmdline.Describe("",
 			"kctl config unset topic orders retention.ms",

@@ -128,7 +128,7 @@ func checkMetadataWrites(x *examination) (out []finding) {
 // checkMetadataLag finds brokers that at the second look still lack what the cluster had applied at the first.
 func checkMetadataLag(x *examination) (out []finding) {
 	for _, r := range x.cluster.Rows() {
-		if !r.Heard || r.Node.Applied >= x.cluster.Applied {
+		if !r.Responded || r.Node.Applied >= x.cluster.Applied {
 			continue
 		}
 		if n, ok := x.recheck().cluster.Nodes[r.ID]; ok && n.Applied < x.cluster.Applied {
@@ -212,7 +212,7 @@ func checkUnderReplicated(x *examination) (out []finding) {
 // responsive are the live brokers without those known not to answer, each of which would cost a timeout.
 func (x *examination) responsive() (ids []int32) {
 	for _, b := range x.brokers {
-		if _, heard := x.cluster.Nodes[b.NodeID]; heard || len(x.cluster.Nodes) == 0 {
+		if _, responded := x.cluster.Nodes[b.NodeID]; responded || len(x.cluster.Nodes) == 0 {
 			ids = append(ids, b.NodeID)
 		}
 	}

@@ -67,7 +67,7 @@ var brokerFaults = []struct {
 	{"listener-unusable", "critical broker 2", "::", "", advertising("::")},
 	{"listener-unusable", "critical broker 2", "COMMAND", "", advertising("_{HOSTNAME_COMMAND}")},
 	{"replica-ahead", "critical t-0 on broker 2", "offsets 3 to 7", "", func(x *examination) {
-		x.troubles = []private.Logs{{Broker: 2, Logs: []private.Log{{Topic: "t", Kind: private.LogAhead, From: 3, To: 7}}}}
+		x.logIssues = []private.Logs{{Broker: 2, Logs: []private.Log{{Topic: "t", Kind: private.LogAhead, From: 3, To: 7}}}}
 	}},
 }
 
@@ -103,7 +103,7 @@ func TestDoctorAdvisesTrimOnlyWhereItIsAllowed(t *testing.T) {
 	}{{"delete", false, true}, {"compact,delete", false, true}, {"compact", false, false}, {"delete", true, false}} {
 		topic := "t"
 		x := &examination{
-			asked: true, troubles: []private.Logs{{Logs: []private.Log{{Topic: topic, Kind: private.LogHeld, Reason: "timestamps"}}}},
+			asked: true, logIssues: []private.Logs{{Logs: []private.Log{{Topic: topic, Kind: private.LogHeld, Reason: "timestamps"}}}},
 			topics:  []kmsg.MetadataResponseTopic{{Topic: &topic, IsInternal: c.internal}},
 			configs: map[string]map[string]string{topic: {"cleanup.policy": c.policy}},
 		}

@@ -83,7 +83,7 @@ func checks() []check {
 		{"under-replicated", "replicas that stay out of sync", false, checkUnderReplicated},
 		{"single-replica", "topics that one broken disk destroys", false, checkSingleReplica},
 		{"too-few-brokers", "topics with more replicas than there are brokers", false, checkTooFewBrokers},
-		{"no-slack", "topics where one broker away stops writers", false, checkNoSlack},
+		{"no-slack", "topics where losing one broker stops writers", false, checkNoSlack},
 		{"unclean-elections", "topics that may lose acknowledged records", false, checkUnclean},
 		{"descriptor-limit", "few open files allowed", true, checkDescriptors},
 		{"map-count", "few mappings allowed", true, checkMapCount},
@@ -104,8 +104,8 @@ type examination struct {
 	cluster clustercmd.Snapshot          // empty for Apache Kafka
 	second  *examination                 // see recheck
 
-	asked    bool // for the logs
-	troubles []private.Logs
+	asked     bool // for the logs
+	logIssues []private.Logs
 }
 
 func Command(s *ui.Session) *cli.Command {
@@ -121,7 +121,7 @@ func Command(s *ui.Session) *cli.Command {
 			"kctl doctor --data /var/lib/karst -o json",
 			"kctl doctor --only leaderless,under-min-isr"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.StringFlag{Name: "data", Usage: "also look at this machine, with the data directory `DIR`"},
+			&cli.StringFlag{Name: "data", Usage: "also check this machine, with the data directory `DIR`"},
 			&cli.StringSliceFlag{Name: "only", Usage: "just these `FINDINGS`, separated by commas"},
 		}, output.Flags(), admin.Flags()),
 		Action: func(c *cli.Context) error {
@@ -274,7 +274,7 @@ func checkLoopback(x *examination) (out []finding) {
 		if !local {
 			continue
 		}
-		f := finding{severity: "info", subject: brokerSubject(b.NodeID), evidence: b.Host + " is this machine for everybody", fix: "clients on other machines need advertised.listeners with a name or address of the host"}
+		f := finding{severity: "info", subject: brokerSubject(b.NodeID), evidence: b.Host + " is reachable only from this machine", fix: "clients on other machines need advertised.listeners with a name or address of the host"}
 		if len(x.brokers) > 1 && slices.ContainsFunc(x.brokers, func(o kmsg.MetadataResponseBroker) bool { return o.Host != b.Host && !isLoopbackName(o.Host) }) {
 			f.severity = "critical"
 		}

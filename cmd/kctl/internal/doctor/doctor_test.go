@@ -54,7 +54,7 @@ func TestDoctorFindsWhatIsWrongWithPartitions(t *testing.T) {
 // What brokers say about their logs becomes findings with a way out.
 func TestDoctorTellsOfLogs(t *testing.T) {
 	topic := "t"
-	x := &examination{asked: true, troubles: []private.Logs{
+	x := &examination{asked: true, logIssues: []private.Logs{
 		{Broker: 1, Logs: []private.Log{
 			{Topic: "t", Kind: private.LogDamaged, Reason: "wrong checksum", From: 3, To: 9},
 			{Topic: "alone", Kind: private.LogDamaged, Reason: "wrong checksum"},

@@ -137,7 +137,7 @@ func judgeSyncs(dir string, took []time.Duration) []finding {
 	if p99 < slowSync {
 		return nil
 	}
-	return []finding{{severity: "warning", subject: dir, evidence: fmt.Sprintf("a sync of 4 KiB takes %s (99 of 100), %s (half)", p99.Round(time.Millisecond), took[len(took)/2].Round(time.Millisecond)), fix: "use a disk with a protected write cache; other writers on the same disk slow it too"}}
+	return []finding{{severity: "warning", subject: dir, evidence: fmt.Sprintf("a sync of 4 KiB takes %s (p99), %s (median)", p99.Round(time.Millisecond), took[len(took)/2].Round(time.Millisecond)), fix: "use a disk with a protected write cache; other writers on the same disk slow it too"}}
 }
 
 // syncTimes writes and syncs small blocks, and returns the times in order.

@@ -17,18 +17,18 @@ import (
 // logs asks every broker what is wrong with its logs. Apache Kafka's brokers do not know the question.
 func (x *examination) logs() []private.Logs {
 	if x.asked {
-		return x.troubles
+		return x.logIssues
 	}
 	x.asked = true
 	for _, id := range x.responsive() {
 		if a, err := private.DescribeLogs.Call(x.ctx, x.l.Kafka.Broker(int(id)), private.Empty{}); err == nil {
-			x.troubles = append(x.troubles, a)
+			x.logIssues = append(x.logIssues, a)
 		}
 	}
-	return x.troubles
+	return x.logIssues
 }
 
-// findingsOfKind makes a finding of each log with a kind of trouble.
+// findingsOfKind makes a finding of each log with a kind of failure.
 func (x *examination) findingsOfKind(kind string, describe func(l private.Log) finding) (out []finding) {
 	for _, a := range x.logs() {
 		for _, l := range a.Logs {
@@ -107,7 +107,7 @@ func checkHeld(x *examination) (out []finding) {
 		case strings.Contains(cause, "transaction"):
 			f.fix = "kctl txn hanging; then kctl txn abort"
 		case strings.Contains(cause, "replicas"):
-			f.fix = fmt.Sprintf("kctl partition list %s shows who is behind", l.Topic)
+			f.fix = fmt.Sprintf("kctl partition list %s shows the lagging replicas", l.Topic)
 		default:
 			f.fix = "the broker's log says more"
 		}
@@ -120,7 +120,7 @@ func checkHeld(x *examination) (out []finding) {
 		jump := time.Duration(a.ClockJumpMs) * time.Millisecond
 		out = append(out, finding{
 			severity: "warning", subject: fmt.Sprintf("broker %d", a.Broker),
-			evidence: fmt.Sprintf("its wall clock jumped by %s, so retention by time goes by the time that has passed, for a day", jump.Round(time.Second)),
+			evidence: fmt.Sprintf("its wall clock jumped by %s, so retention by time uses the monotonic clock for a day", jump.Round(time.Second)),
 			fix:      "run chrony or ntpd; if the new time is right, nothing",
 		})
 	}

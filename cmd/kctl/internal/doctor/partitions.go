@@ -80,7 +80,7 @@ func checkNoSlack(x *examination) []finding {
 	return x.partitionsWhere(func(t *kmsg.MetadataResponseTopic, p *kmsg.MetadataResponseTopicPartition) bool {
 		return len(p.Replicas) > 1 && x.minISR(*t.Topic) >= len(p.Replicas)
 	}, func(topic string, _ []int32) finding {
-		return finding{severity: "warning", evidence: fmt.Sprintf("min.insync.replicas=%d is the number of replicas: one broker away stops acks=all", x.minISR(topic)), fix: fmt.Sprintf("kctl config set topic %s min.insync.replicas=%d", topic, max(1, x.minISR(topic)-1))}
+		return finding{severity: "warning", evidence: fmt.Sprintf("min.insync.replicas=%d is the number of replicas: losing one broker stops acks=all", x.minISR(topic)), fix: fmt.Sprintf("kctl config set topic %s min.insync.replicas=%d", topic, max(1, x.minISR(topic)-1))}
 	})
 }
 

@@ -62,7 +62,7 @@ func About(thing string, err error) error {
 }
 
 // Classify finds the exit status of an error and what to do about it: the outermost failure that knows, else Kafka's code,
-// else the kind of network trouble.
+// else the kind of network failure.
 func Classify(err error) (status int, advice string) {
 	for e := err; e != nil; e = cause(e) {
 		if f, ok := e.(*Error); ok {
@@ -147,7 +147,7 @@ var Codes = map[int16]Code{
 	3:   {NotFound, "`kctl topic list` shows what exists; `kctl topic create NAME` makes a topic"},
 	5:   {Timeout, "the partition has no leader now; `kctl topic describe TOPIC --partitions` shows which"},
 	6:   {Timeout, "leadership moved; run the command again"},
-	7:   {Timeout, "raise --timeout; the change may still happen, look before repeating it"},
+	7:   {Timeout, "raise --timeout; the change may still happen, so check before repeating it"},
 	10:  {Failed, "raise max.message.bytes of the topic, or send smaller records"},
 	15:  {Timeout, "the coordinator is not up yet or not served by this broker"},
 	16:  {Timeout, "run the command again"},
@@ -185,9 +185,9 @@ var Codes = map[int16]Code{
 	67:  {Usage, "write principals as User:NAME"},
 	68:  {Precondition, "stop the members of the group first"},
 	69:  {NotFound, ""},
-	72:  {Failed, "the listener does not lead there; check advertised.listeners"},
+	72:  {Failed, "the leader has no such listener; check advertised.listeners"},
 	73:  {Failed, "the topic may not be deleted (delete.topic.enable)"},
-	84:  {Precondition, "the preferred leader is not there"},
+	84:  {Precondition, "the preferred leader is unavailable"},
 	85:  {NotFound, ""},
 	86:  {Precondition, "a consumer is still subscribed to the topic"},
 	87:  {Usage, "the records break a rule of the topic: a null key in a compacted topic, a bad header, a timestamp out of range"},
@@ -195,7 +195,7 @@ var Codes = map[int16]Code{
 	91:  {NotFound, ""},
 	93:  {Usage, ""},
 	94:  {Denied, ""},
-	100: {NotFound, "the topic was deleted, and perhaps made anew under the same name"},
+	100: {NotFound, "the topic was deleted, and perhaps recreated under the same name"},
 	117: {Usage, ""},
 }
 

@@ -33,7 +33,7 @@ func LogCommand(s *ui.Session) *cli.Command {
 func logDumpCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "dump",
-		Usage:     "show what is in a file of a partition",
+		Usage:     "print the contents of a partition's file",
 		ArgsUsage: "FILE | DIRECTORY...",
 		Description: cmdline.Describe("Reads .log, .index, .timeindex, .txnindex, .snapshot, leader-epoch-checkpoint, partition.metadata and the checkpoints of a log directory, whether Karst or Apache Kafka wrote them. "+
 			"Of a directory it shows the .log files. A line for each batch or entry; -o jsonl has the same as json. Exit status 10 when something is damaged.",

@@ -63,7 +63,7 @@ func verdictColumns() []output.Column[verdict] {
 func storageVerifyCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "verify",
-		Usage:     "read every file and say what is damaged, changing nothing",
+		Usage:     "read every file and report damage, without changing anything",
 		ArgsUsage: "[DIRECTORY...]",
 		Description: cmdline.Describe("Checks length and CRC of every batch, offsets, indexes, epochs and snapshots, and that no segment, partition or end of a log is missing, in directories that Karst or Apache Kafka wrote. A directory is Karst's --data, a log directory, or one "+
 			"partition's. The broker must not be running. Exit status 10 when records are damaged; with --strict also for what a broker makes anew from the log when it starts.",
@@ -73,7 +73,7 @@ func storageVerifyCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringSliceFlag{Name: "data", Usage: "`DIRECTORY` to check; repeatable (default: karst-data)"},
 			&cli.BoolFlag{Name: "deep", Usage: "also unpack every batch and read its records"},
-			&cli.BoolFlag{Name: "strict", Usage: "exit status 10 also for files that are made anew"},
+			&cli.BoolFlag{Name: "strict", Usage: "exit status 10 also for files that a start rebuilds"},
 		}, output.Flags()),
 		Action: output.Listing(s, verdictColumns(), storageVerify),
 	}
@@ -111,11 +111,11 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verdict, error) {
 			s.Say("%s %s: %s", kind, place, p.Reason)
 		}
 	}
-	s.Say("%d partitions, %d damaged places, %d files to be made anew", len(out), damaged, repairable)
+	s.Say("%d partitions, %d damaged places, %d files to rebuild", len(out), damaged, repairable)
 	if damaged > 0 || repairable > 0 && c.Bool("strict") {
 		return out, &exit.Error{
 			Status: exit.Unhealthy, Text: "the data is not clean",
-			Advice: "`kctl log dump FILE` shows what is around a position; keep a copy before anything else; `kctl storage repair --dry-run` shows what a repair would give up",
+			Advice: "`kctl log dump FILE` shows what is around a position; keep a copy before anything else; `kctl storage repair --dry-run` shows what a repair would discard",
 		}
 	}
 	return out, nil

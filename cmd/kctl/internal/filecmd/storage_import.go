@@ -48,8 +48,8 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 			"kctl storage import --dry-run /var/lib/kafka/data",
 			"kctl storage import --data karst-data /disk1/kafka /disk2/kafka"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.StringFlag{Name: "data", Value: "karst-data", Usage: "data `DIRECTORY` to make"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "show what is there, and copy nothing"},
+			&cli.StringFlag{Name: "data", Value: "karst-data", Usage: "data `DIRECTORY` to create"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "list the topics and copy nothing"},
 		}, output.Flags()),
 		Before: refuseOnWindows,
 		Action: output.Listing(s, importColumns(), storageImport),

@@ -37,7 +37,7 @@ func repairColumns() []output.Column[repaired] {
 func storageRepairCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "repair",
-		Usage:     "give up the damaged records of logs that have no other copy",
+		Usage:     "discard the damaged records of logs that have no other copy",
 		ArgsUsage: "[DIRECTORY...]",
 		Description: cmdline.Describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. All else stays. The damaged files are kept beside the new ones, "+
 			"ending in .damaged. Where the cluster has another replica, do not repair: delete the partition's directory and let the broker copy it. The broker must not be running.",
@@ -45,7 +45,7 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 			"kctl storage repair --yes karst-data/log/orders-0"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringSliceFlag{Name: "data", Usage: "`DIRECTORY` to repair; repeatable (default: karst-data)"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "show what would be given up, and change nothing"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "show what would be discarded, and change nothing"},
 			ui.YesFlag(),
 		}, output.Flags()),
 		Before: refuseOnWindows,

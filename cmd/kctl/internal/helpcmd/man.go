@@ -25,7 +25,7 @@ func ManCommand(s *ui.Session, commands func(*ui.Session) []*cli.Command) *cli.C
 			"kctl man | man -l -",
 			"kctl man topic | man -l -",
 			"kctl man --dir /usr/local/share/man/man1"),
-		Flags: cmdline.FlagSet([]cli.Flag{&cli.StringFlag{Name: "dir", Usage: "write all pages into `DIR`, which is made if need be"}}),
+		Flags: cmdline.FlagSet([]cli.Flag{&cli.StringFlag{Name: "dir", Usage: "write all pages into `DIR`, which is created if necessary"}}),
 		Action: func(c *cli.Context) error {
 			tree := commands(s)
 			if dir := c.String("dir"); dir != "" {

@@ -28,7 +28,7 @@ func configsAlias(*ui.Session) Alias {
 		{"entity-default", switchOption, "the default of the entity type"},
 		{"add-config", valueOption, "`KEY=VALUE,KEY=[A,B]` to set"},
 		{"add-config-file", valueOption, "properties `FILE` of settings to set"},
-		{"delete-config", valueOption, "`KEY,KEY` to take back"},
+		{"delete-config", valueOption, "`KEY,KEY` to unset"},
 		{"bootstrap-controller", valueOption, "`HOST:PORT`, as --bootstrap-server"},
 		{"force", switchOption, "accepted without effect"},
 	}

@@ -95,7 +95,7 @@ func consoleClient(a *aliasCall, option string) (*cli.Context, map[string]string
 	if err != nil {
 		return nil, nil, err
 	}
-	c, err := a.context(properties2(given)...)
+	c, err := a.context(propertyList(given)...)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -168,7 +168,7 @@ func runConsoleProducer(a *aliasCall) error {
 	return errors.Join(failed, l.Kafka.Flush(a.ctx))
 }
 
-func properties2(m map[string]string) []string {
+func propertyList(m map[string]string) []string {
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		out = append(out, k+"="+m[k])
@@ -333,7 +333,7 @@ func runConsoleConsumer(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	patience, err := a.int("timeout-ms", -1)
+	timeout, err := a.int("timeout-ms", -1)
 	if err != nil {
 		return err
 	}
@@ -349,7 +349,7 @@ func runConsoleConsumer(a *aliasCall) error {
 	if a.has("topic") {
 		makeTopic(a.ctx, l, a.value("topic"))
 	}
-	n, err := printRecords(a, l.Kafka, newConsoleFormat(props), most, time.Duration(patience)*time.Millisecond)
+	n, err := printRecords(a, l.Kafka, newConsoleFormat(props), most, time.Duration(timeout)*time.Millisecond)
 	a.s.Say("Processed a total of %d messages", n)
 	if errors.Is(err, context.Canceled) {
 		err = nil // Ctrl-C is how it ends
@@ -441,15 +441,15 @@ func consoleOffset(text string, otherwise kgo.Offset) (kgo.Offset, error) {
 
 // printRecords writes records until there are enough, or none comes for the given time. Offsets of records that were fetched
 // and not written are not committed.
-func printRecords(a *aliasCall, cl *kgo.Client, f *consoleFormat, most int, patience time.Duration) (n int, err error) {
+func printRecords(a *aliasCall, cl *kgo.Client, f *consoleFormat, most int, timeout time.Duration) (n int, err error) {
 	for most < 0 || n < most {
 		limit := 0
 		if most > 0 {
 			limit = most - n
 		}
 		ctx, cancel := a.ctx, context.CancelFunc(func() {})
-		if patience >= 0 && a.has("timeout-ms") {
-			ctx, cancel = context.WithTimeout(a.ctx, patience)
+		if timeout >= 0 && a.has("timeout-ms") {
+			ctx, cancel = context.WithTimeout(a.ctx, timeout)
 		}
 		fetches := cl.PollRecords(ctx, limit)
 		cancel()

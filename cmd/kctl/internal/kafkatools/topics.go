@@ -27,7 +27,7 @@ func topicsAlias(*ui.Session) Alias {
 			aliasOption{"create", switchOption, "create a topic"},
 			aliasOption{"list", switchOption, "list topics"},
 			aliasOption{"describe", switchOption, "describe topics"},
-			aliasOption{"alter", switchOption, "give topics more partitions"},
+			aliasOption{"alter", switchOption, "add partitions to topics"},
 			aliasOption{"delete", switchOption, "delete topics"},
 			aliasOption{"topic", valueOption, "`NAME`; with --list, --describe, --alter and --delete a regular expression"},
 			aliasOption{"topic-id", valueOption, "`ID` of the topic to describe"},
@@ -145,7 +145,7 @@ func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment
 		for _, b := range strings.Split(part, ":") {
 			id, err := strconv.ParseInt(strings.TrimSpace(b), 10, 32)
 			if err != nil {
-				return nil, exit.Usagef("--replica-assignment %s: %q is no broker id", s, b)
+				return nil, exit.Usagef("--replica-assignment %s: %q is not a broker id", s, b)
 			}
 			r.Replicas = append(r.Replicas, int32(id))
 		}

@@ -85,7 +85,7 @@ func partitionListColumns() []output.Column[PartitionRow] {
 func partitionListCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "list",
-		Usage:     "list partitions with leader, replicas and what is wrong with them",
+		Usage:     "list partitions with their leaders, replicas and issues",
 		ArgsUsage: "[TOPIC...]",
 		Description: cmdline.Describe("",
 			"kctl partition list orders",
@@ -220,7 +220,7 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 			"kctl partition elect --unclean orders:1"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "preferred", Usage: "the first replica of each partition, if it is in sync (the default)"},
-			&cli.BoolFlag{Name: "unclean", Usage: "any replica that lives, where there is no leader"},
+			&cli.BoolFlag{Name: "unclean", Usage: "elect any live replica for partitions without a leader"},
 			&cli.BoolFlag{Name: "all", Usage: "all partitions of all topics"},
 			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),

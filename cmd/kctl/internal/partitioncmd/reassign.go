@@ -31,7 +31,7 @@ func replicaMoveColumns() []output.Column[ReplicaMove] {
 func moveFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "say what would happen, change nothing (the default)"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "show the plan and change nothing (the default)"},
 		&cli.BoolFlag{Name: "wait", Usage: "wait until the replicas have moved, as long as --timeout"},
 		&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"},
 	}
@@ -54,7 +54,7 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "file", Usage: "as `FILE` says, in the format of Kafka's kafka-reassign-partitions"},
 			&cli.BoolFlag{Name: "all", Usage: "all partitions of all topics"},
 			&cli.BoolFlag{Name: "status", Usage: "list the reassignments that run"},
-			&cli.BoolFlag{Name: "cancel", Usage: "stop those that run: replicas stay where they were"},
+			&cli.BoolFlag{Name: "cancel", Usage: "cancel the running moves: replicas stay where they were"},
 		}, moveFlags()...), output.Flags(), admin.Flags()),
 		Action: output.Listing(s, replicaMoveColumns(), partitionReassign),
 	}
@@ -70,7 +70,7 @@ func checkReassign(c *cli.Context) error {
 	}
 	switch {
 	case modes > 1:
-		return exit.Usagef("--status, --cancel, --file and where to move (--to, -r, --away-from) exclude each other")
+		return exit.Usagef("--status, --cancel, --file and the target flags (--to, -r, --away-from) exclude each other")
 	case c.Bool("all") && c.Args().Len() > 0:
 		return exit.Usagef("--all and the names of topics contradict each other")
 	case c.IsSet("replication-factor") && (c.Int("replication-factor") < 1 || c.Int("replication-factor") > math.MaxInt16):

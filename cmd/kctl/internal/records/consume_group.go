@@ -42,7 +42,7 @@ type groupReading struct {
 func (q *consumption) checkGroup(c *cli.Context) error {
 	for _, f := range []string{"end", "tail", "partitions"} {
 		if c.IsSet(f) {
-			return exit.Usagef("--%s and --group contradict each other: the group says where to begin and divides the partitions", f)
+			return exit.Usagef("--%s and --group contradict each other: the group determines the start offsets and the assignment", f)
 		}
 	}
 	if q.regex != "" {

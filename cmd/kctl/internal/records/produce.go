@@ -75,7 +75,7 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "compression", Aliases: []string{"z"}, Usage: "`CODEC`: none (default), gzip, snappy, lz4, zstd"},
 			&cli.BoolFlag{Name: "idempotent", Usage: "no duplicates by retries; --idempotent=false switches it off (default: on with --acks all)"},
 			&cli.StringFlag{Name: "rate", Usage: "at most `RATE`: 100/s, 10MiB/s (default: max)"},
-			&cli.StringFlag{Name: "gen", Usage: "`SPEC` of records to make up: 'size=1KiB keys=1000 seed=1'"},
+			&cli.StringFlag{Name: "gen", Usage: "`SPEC` of the records to generate: 'size=1KiB keys=1000 seed=1'"},
 			&cli.IntFlag{Name: "repeat", Usage: "each record `N` times; with --gen, N records; 0 without end", Value: 1},
 			&cli.BoolFlag{Name: "auto-create", Value: true, Usage: "let the broker create a missing topic, if its auto.create.topics.enable says so; --auto-create=false does not"},
 			&cli.BoolFlag{Name: "print", Usage: "a line of json on stdout for each record written: topic, partition, offset, timestamp"},
@@ -356,7 +356,7 @@ func checkTarget(l *admin.Client, c *cli.Context, q production) error {
 }
 
 // autoCreate asks for the topic in the way that makes brokers create it, and waits for its leaders. Brokers that do not
-// create topics go on saying that it is unknown; two seconds are patience enough to tell.
+// create topics go on saying that it is unknown; two seconds are enough to tell.
 func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.MetadataResponseTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -428,14 +428,14 @@ func produceAll(ctx context.Context, l *admin.Client, q production) (produced, e
 func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelCauseFunc, w *writing) {
 	ticker := time.NewTicker(min(l.Timeout/10+1, 100*time.Millisecond))
 	defer ticker.Stop()
-	last, since, patience := int64(-1), time.Now(), l.Timeout
+	last, since, timeout := int64(-1), time.Now(), l.Timeout
 	interrupted := ctx.Done()
 	for {
 		select {
 		case <-sending.Done():
 			return
 		case <-interrupted:
-			interrupted, patience, since = nil, min(patience, 2*time.Second), time.Now()
+			interrupted, timeout, since = nil, min(timeout, 2*time.Second), time.Now()
 		case <-ticker.C:
 		}
 		w.mu.Lock()
@@ -443,8 +443,8 @@ func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelC
 		w.mu.Unlock()
 		if settled != last || l.Kafka.BufferedProduceRecords() == 0 {
 			last, since = settled, time.Now()
-		} else if time.Since(since) > patience {
-			giveUp(w.retries.Explain(fmt.Sprintf("no acknowledgement for %s", patience)))
+		} else if time.Since(since) > timeout {
+			giveUp(w.retries.Explain(fmt.Sprintf("no acknowledgement for %s", timeout)))
 			return
 		}
 	}

@@ -27,9 +27,9 @@ var serveOptions = []struct{ flag, option, usage string }{
 	{"rack", "broker.rack", "rack or zone of this broker"},
 	{"cluster-name", "karst.cluster.name", "name of the cluster, so that two on one network do not mix (default karst)"},
 	{"cluster-addr", "karst.cluster.addr", "address for other brokers (default in a cluster: port 9093 of the first listener's host)"},
-	{"cluster-advertise", "karst.cluster.advertise", "address that other brokers are told for --cluster-addr"},
+	{"cluster-advertise", "karst.cluster.advertise", "address advertised to other brokers for --cluster-addr"},
 	{"gossip-addr", "karst.gossip.addr", "address for gossip, TCP and UDP (default in a cluster: port 7946 of the first listener's host)"},
-	{"gossip-advertise", "karst.gossip.advertise", "address that other brokers are told for --gossip-addr"},
+	{"gossip-advertise", "karst.gossip.advertise", "address advertised to other brokers for --gossip-addr"},
 	{"gossip-key", "karst.gossip.key.file", "file with gossip keys in base64, one a line; the first is for sending"},
 	{"cluster-tls-cert", "karst.cluster.tls.cert", "PEM file of this broker's certificate for mutual TLS among brokers"},
 	{"cluster-tls-key", "karst.cluster.tls.key", "PEM file of its key"},
@@ -43,7 +43,7 @@ var serveOptions = []struct{ flag, option, usage string }{
 func Command(s *ui.Session) *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringSliceFlag{Name: "listen", Aliases: []string{"listeners"}, Usage: "address for clients, [NAME://]HOST:PORT; repeat or separate by commas (default 127.0.0.1:9092)"},
-		&cli.StringSliceFlag{Name: "advertise", Aliases: []string{"advertised-listeners"}, Usage: "address that clients are told, [NAME://]HOST:PORT (default: the listener's address; for 0.0.0.0 this host's name or address)"},
+		&cli.StringSliceFlag{Name: "advertise", Aliases: []string{"advertised-listeners"}, Usage: "address advertised to clients, [NAME://]HOST:PORT (default: the listener's address; for 0.0.0.0 this host's name or address)"},
 		&cli.StringFlag{Name: "config", Usage: "a server.properties of Karst or Apache Kafka"},
 		&cli.StringSliceFlag{Name: "set", Usage: "an option, NAME=VALUE; repeat for more"},
 		&cli.BoolFlag{Name: "strict-config", Usage: "refuse unknown options instead of warning of them"},

@@ -24,7 +24,7 @@ func topicAlterCommand(s *ui.Session) *cli.Command {
 			"kctl topic alter orders -c cleanup.policy=compact --dry-run"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			cmdline.ConfigFlag(),
-			&cli.StringSliceFlag{Name: "unset", Usage: "take setting `KEY` back to what holds without it; repeatable"},
+			&cli.StringSliceFlag{Name: "unset", Usage: "reset setting `KEY` to its default; repeatable"},
 			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, configcmd.AlterationColumns(), topicAlter),

@@ -118,7 +118,7 @@ func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
 		return t, err
 	}
 	if len(t.ReplicaAssignment) > 0 && (t.NumPartitions != -1 || t.ReplicationFactor != -1) {
-		return t, exit.Usagef("--assignments says both number of partitions and replication factor; leave -p and -r out")
+		return t, exit.Usagef("--assignments sets the partition count and the replication factor; omit -p and -r")
 	}
 	pairs, err := cmdline.ConfigPairs(c.StringSlice("config"))
 	for _, m := range pairs {
@@ -177,7 +177,7 @@ func parseAssignments(given []string) ([]kmsg.CreateTopicsRequestTopicReplicaAss
 		for _, b := range strings.Split(brokers, ",") {
 			id, err := strconv.ParseInt(strings.TrimSpace(b), 10, 32)
 			if err != nil || id < 0 {
-				return nil, exit.Usagef("--assignments %s: %q is no broker id", part, b)
+				return nil, exit.Usagef("--assignments %s: %q is not a broker id", part, b)
 			}
 			a.Replicas = append(a.Replicas, int32(id))
 		}
@@ -189,7 +189,7 @@ func parseAssignments(given []string) ([]kmsg.CreateTopicsRequestTopicReplicaAss
 func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "add-partitions",
-		Usage:     "give topics more partitions",
+		Usage:     "add partitions to topics",
 		ArgsUsage: "TOPIC...",
 		Description: cmdline.Describe("Partitions cannot be taken away again. Records with a key go to other partitions afterwards than before, so their order across the change is lost.",
 			"kctl topic add-partitions orders --to 12",

@@ -48,8 +48,8 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 			"kctl topic trim orders --before-offset 0:1000,1:900",
 			"kctl topic trim orders --before-offset end --yes"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.StringFlag{Name: "before", Usage: "delete what is older than `TIME`: 2026-01-31, 2026-01-31T14:00Z, -7d"},
-			&cli.StringFlag{Name: "before-offset", Usage: "delete what lies before `OFFSET`: P:OFFSET,P:OFFSET, or one offset (or end) for all partitions"},
+			&cli.StringFlag{Name: "before", Usage: "delete the records older than `TIME`: 2026-01-31, 2026-01-31T14:00Z, -7d"},
+			&cli.StringFlag{Name: "before-offset", Usage: "delete the records before `OFFSET`: P:OFFSET,P:OFFSET, or one offset (or end) for all partitions"},
 			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, topicTrim),

@@ -41,7 +41,7 @@ func txnAbortCommand(s *ui.Session) *cli.Command {
 			"kctl txn abort --txn-id pay-3 --fence",
 			"kctl txn abort --topic orders --partition 1 --start-offset 1000"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.StringFlag{Name: "txn-id", Usage: "abort what `ID` has open"},
+			&cli.StringFlag{Name: "txn-id", Usage: "abort the open transaction of `ID`"},
 			&cli.BoolFlag{Name: "fence", Usage: "with --txn-id: I know that its producer is refused from then on"},
 			&cli.StringFlag{Name: "topic", Usage: "the `TOPIC` of a hanging transaction"},
 			&cli.IntFlag{Name: "partition", Value: -1, Usage: "its `PARTITION`"},
@@ -59,7 +59,7 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnAborted, error) {
 	id, topic := c.String("txn-id"), c.String("topic")
 	switch {
 	case (id == "") == (topic == ""):
-		return nil, exit.Usagef("say either --txn-id or --topic, --partition and --start-offset")
+		return nil, exit.Usagef("give either --txn-id or --topic, --partition and --start-offset")
 	case id != "" && !c.Bool("fence"):
 		return nil, exit.Usagef("--txn-id needs --fence: the producer of %s will be refused", id)
 	case topic != "" && (c.Int("partition") < 0 || c.Int64("start-offset") < 0):
@@ -125,7 +125,7 @@ func abortHanging(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.C
 		if c.Bool("dry-run") {
 			return []txnAborted{{what, "planned"}}, nil
 		}
-		losses := []string{fmt.Sprintf("%s: what producer %d has written there since becomes aborted", what, p.ProducerID)}
+		losses := []string{fmt.Sprintf("%s: the later records of producer %d will be aborted", what, p.ProducerID)}
 		if err := s.Confirm(c, losses, topic); err != nil {
 			return nil, err
 		}

@@ -24,7 +24,7 @@ import (
 func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "txn",
-		Usage: "list and describe transactions, find what holds readers back, abort it",
+		Usage: "list and describe transactions, find and abort those that block readers",
 		Subcommands: []*cli.Command{
 			txnListCommand(s),
 			txnDescribeCommand(s),
@@ -150,7 +150,7 @@ func newTransaction(d kadm.DescribedTransaction) transaction {
 func txnDescribeCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:        "describe",
-		Usage:       "describe transactional ids and what is in their transactions",
+		Usage:       "describe transactional ids and the partitions of their transactions",
 		ArgsUsage:   "TXN-ID...",
 		Description: cmdline.Describe("", "kctl txn describe pay-3", "kctl txn describe pay-3 -o json"),
 		Flags:       cmdline.FlagSet(nil, output.Flags(), admin.Flags()),

@@ -22,8 +22,8 @@ func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
 	}
 	if !s.InTTY {
 		return &exit.Error{
-			Status: exit.Usage, Text: "this destroys data and needs a yes, and stdin is not a terminal",
-			Advice: "look at it with --dry-run, then add --yes",
+			Status: exit.Usage, Text: "this needs a confirmation, and stdin is not a terminal",
+			Advice: "preview it with --dry-run, then add --yes",
 		}
 	}
 	for _, l := range losses {
