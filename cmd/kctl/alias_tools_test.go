@@ -115,7 +115,8 @@ func TestStreamsResetLeavesARunningApplicationAlone(t *testing.T) {
 		t.Errorf("offsets %v, %v", got, err)
 	}
 
-	stdout, stderr, _ := execute(t, "", "kafka-dump-log", "--offsets-decoder", "--files", filepath.Join(dir, "log/__consumer_offsets-0/00000000000000000000.log"))
+	stdout, stderr, _ := execute(t, "", "kafka-dump-log", "--offsets-decoder", "--files",
+		filepath.Join(dir, "log/__consumer_offsets-0/00000000000000000000.log"))
 	for _, want := range []string{
 		`key: {"type":"1","data":{"group":"app","topic":"t","partition":0}} payload: {"version":"4","data":{"offset":2,`,
 		`key: {"type":"2","data":{"group":"app"}} payload: {"version":"3","data":{"protocolType":"consumer","generation":2,`,

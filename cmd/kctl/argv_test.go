@@ -37,8 +37,13 @@ func testTree() []*cli.Command {
 func TestFlagsMayStandAnywhere(t *testing.T) {
 	tree := testTree()
 	want := cmdline.Invocation{
-		Flags: []cmdline.FlagValue{{Name: "partitions", Value: "3"}, {Name: "config", Value: "a=b"}, {Name: "if-not-exists", Value: "true"}, {Name: "bootstrap-server", Value: "h:1"}},
-		Args:  []string{"t"},
+		Flags: []cmdline.FlagValue{
+			{Name: "partitions", Value: "3"},
+			{Name: "config", Value: "a=b"},
+			{Name: "if-not-exists", Value: "true"},
+			{Name: "bootstrap-server", Value: "h:1"},
+		},
+		Args: []string{"t"},
 	}
 	for _, line := range []string{
 		"topic create t -p 3 -c a=b --if-not-exists -b h:1",
@@ -56,7 +61,8 @@ func TestFlagsMayStandAnywhere(t *testing.T) {
 		if d := cmp.Diff([]string{"topic", "create"}, got.Names()); d != "" {
 			t.Errorf("%s: %s", line, d)
 		}
-		if d := cmp.Diff(want, got, cmp.AllowUnexported(cmdline.Invocation{}, cmdline.FlagValue{}), cmp.FilterPath(func(p cmp.Path) bool { return p.String() == "Path" }, cmp.Ignore())); d != "" {
+		if d := cmp.Diff(want, got, cmp.AllowUnexported(cmdline.Invocation{}, cmdline.FlagValue{}),
+			cmp.FilterPath(func(p cmp.Path) bool { return p.String() == "Path" }, cmp.Ignore())); d != "" {
 			t.Errorf("%s: %s", line, d)
 		}
 	}
@@ -271,7 +277,9 @@ func kctlCalls(t *testing.T, line string) (calls [][]string) {
 
 func TestOfflineCommandsStartQuickly(t *testing.T) {
 	// No wall clock here: what makes a start slow is reading and dialling, and these commands do neither.
-	for _, argv := range [][]string{{"version"}, {"explain", "error", "3"}, {"completion", "bash"}, {}, {"config", "explain", "retention.ms"}} {
+	for _, argv := range [][]string{
+		{"version"}, {"explain", "error", "3"}, {"completion", "bash"}, {}, {"config", "explain", "retention.ms"},
+	} {
 		s, _, _ := testkit.Session("", nil)
 		s.In = failingReader{t}
 		if err := run(context.Background(), s, argv); err != nil {
@@ -309,7 +317,8 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 		}
 	}
 	message := "Topic 't' already exists."
-	if got := exit.Text(exit.About("topic t", exit.KafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' already exists." {
+	if got := exit.Text(exit.About("topic t", exit.KafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' "+
+		"already exists." {
 		t.Error(got)
 	}
 }

@@ -97,7 +97,9 @@ func TestPasswordsAppearNowhere(t *testing.T) {
 	}
 	metrics, err := s.broker.Metrics().Gather()
 	w.check(cmp.Or(err, s.broker.Shutdown(t.Context())))
-	for source, text := range map[string]string{"metrics": fmt.Sprint(metrics), "log": fileText(t, s.log), "audit": fileText(t, data+"/audit.log")} {
+	for source, text := range map[string]string{
+		"metrics": fmt.Sprint(metrics), "log": fileText(t, s.log), "audit": fileText(t, data+"/audit.log"),
+	} {
 		if !strings.Contains(text, "SASL_SSL") {
 			t.Errorf("the %s does not mention the logins", source)
 		}

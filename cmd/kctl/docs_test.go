@@ -86,7 +86,9 @@ func docs(t *testing.T) []byte {
 	for _, p := range admin.PropertyNames() {
 		names = append(names, "`"+p+"`")
 	}
-	fmt.Fprintf(&b, "Client properties that have a meaning here: %s. Others of Kafka's clients are accepted and have none.\n\n## Commands\n\n", strings.Join(names, ", "))
+	fmt.Fprintf(&b,
+		"Client properties that have a meaning here: %s. Others of Kafka's clients are accepted and have none.\n\n## Commands\n\n",
+		strings.Join(names, ", "))
 	tree := testTree()
 	for _, c := range tree {
 		fmt.Fprintf(&b, "- [%s](#kctl-%s): %s\n", c.Name, strings.ReplaceAll(c.Name, " ", "-"), c.Usage)
@@ -104,7 +106,8 @@ func docs(t *testing.T) []byte {
 
 func writeDocs(t *testing.T, b *bytes.Buffer, p leafPath) {
 	name := "kctl " + strings.Join(p.names, " ")
-	fmt.Fprintf(b, "\n##%s %s\n\n%s\n\n```\n%s\n```\n", strings.Repeat("#", len(p.names)-1), name, sentence(p.leaf.Usage), cmdline.UsageLine(name, p.leaf))
+	fmt.Fprintf(b, "\n##%s %s\n\n%s\n\n```\n%s\n```\n", strings.Repeat("#", len(p.names)-1), name, sentence(p.leaf.Usage),
+		cmdline.UsageLine(name, p.leaf))
 	text, examples := cmdline.SplitDescription(p.leaf)
 	if text != "" {
 		fmt.Fprintf(b, "\n%s\n", text)

@@ -170,7 +170,8 @@ func (e *examples) arrange(line string) (undo func()) {
 func (e *examples) members(n int) (leave func()) {
 	var clients []*kgo.Client
 	for range n {
-		clients = append(clients, e.client(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.HeartbeatInterval(100*time.Millisecond)))
+		clients = append(clients,
+			e.client(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.HeartbeatInterval(100*time.Millisecond)))
 	}
 	return func() {
 		for _, cl := range clients {

@@ -74,8 +74,9 @@ func TestFilesOfKafkaAreRead(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"txn-0/leader-epoch-checkpoint": "epoch=0 start_offset=0", "txn-0/00000000000000000036.snapshot": "producer_id=8 producer_epoch=6",
-		"plain-0/00000000000000000000.timeindex": "timestamp=2023-11-14T22:13:20.099Z offset=99", "recovery-point-offset-checkpoint": "plain-0=3000",
-		"txn-0/partition.metadata": "topic_id=", "plain-0/00000000000000000000.index": "offset=",
+		"plain-0/00000000000000000000.timeindex": "timestamp=2023-11-14T22:13:20.099Z offset=99",
+		"recovery-point-offset-checkpoint":       "plain-0=3000",
+		"txn-0/partition.metadata":               "topic_id=", "plain-0/00000000000000000000.index": "offset=",
 	} {
 		if out := must(t, "", "log", "dump", filepath.Join(dir, name)); !strings.Contains(out, want) {
 			t.Errorf("%s: %s", name, out)
@@ -112,7 +113,8 @@ func TestDamageIsFoundAndIsAnExitStatus(t *testing.T) {
 func TestDataOfARunningBrokerIsNotVerified(t *testing.T) {
 	dir := t.TempDir()
 	b := karsttest.Start(t, karsttest.OnDisk(dir), karsttest.Topic("t", 1))
-	if _, stderr, status := execute(t, "", "storage", "verify", "--data", dir); status != exit.Precondition || !strings.Contains(stderr, "in use") {
+	if _, stderr, status := execute(t, "", "storage", "verify", "--data", dir); status != exit.Precondition ||
+		!strings.Contains(stderr, "in use") {
 		t.Errorf("running: %d %s", status, stderr)
 	}
 	must(t, "one\ntwo\n", "produce", "t", "-b", b.Bootstrap()[0])

@@ -47,7 +47,9 @@ func TestHabitsOfOtherTools(t *testing.T) {
 			t.Errorf("kctl %s: %s", habit, got)
 		}
 	}
-	for line, want := range map[string]string{"topic purge": "there are list, create", "--list kafka-topics": "write kafka-topics first", "explain error 3 999": "no such error: 999"} {
+	for line, want := range map[string]string{
+		"topic purge": "there are list, create", "--list kafka-topics": "write kafka-topics first", "explain error 3 999": "no such error: 999",
+	} {
 		if _, stderr, status := execute(t, "", strings.Fields(line)...); status == 0 || !strings.Contains(stderr, want) {
 			t.Errorf("kctl %s: status %d, %s", line, status, stderr)
 		}

@@ -59,7 +59,8 @@ func TestManPagesSayWhatTheHelpSays(t *testing.T) {
 		}
 	}
 	if groff, err := exec.LookPath("groff"); err == nil {
-		if out, err := exec.Command(groff, "-man", "-ww", "-z", filepath.Join(dir, "kctl.1"), filepath.Join(dir, "kctl-topic.1")).CombinedOutput(); err != nil || len(out) > 0 {
+		if out, err := exec.Command(groff, "-man", "-ww", "-z", filepath.Join(dir, "kctl.1"),
+			filepath.Join(dir, "kctl-topic.1")).CombinedOutput(); err != nil || len(out) > 0 {
 			t.Errorf("groff: %v\n%s", err, out)
 		}
 	}

@@ -29,11 +29,16 @@ func TestJavaStoresServeMutualTLS(t *testing.T) {
 	var jks bytes.Buffer
 	store, entry := keystore.New(), keystore.Certificate{Type: "X.509", Content: certificate.Raw}
 	w.check(store.SetTrustedCertificateEntry("ca", keystore.TrustedCertificateEntry{Certificate: entry}))
-	w.check(store.SetPrivateKeyEntry("me", keystore.PrivateKeyEntry{PrivateKey: ok(x509.MarshalPKCS8PrivateKey(key)), CertificateChain: []keystore.Certificate{entry}}, []byte(password)))
+	w.check(store.SetPrivateKeyEntry("me",
+		keystore.PrivateKeyEntry{PrivateKey: ok(x509.MarshalPKCS8PrivateKey(key)), CertificateChain: []keystore.Certificate{entry}},
+		[]byte(password)))
 	w.check(store.Store(&jks, []byte(password)))
 	for _, files := range [][2][]byte{
 		{jks.Bytes(), jks.Bytes()},
-		{ok(pkcs12.Modern2023.EncodeTrustStore([]*x509.Certificate{certificate}, password)), ok(pkcs12.Modern2023.Encode(key, certificate, nil, password))},
+		{
+			ok(pkcs12.Modern2023.EncodeTrustStore([]*x509.Certificate{certificate}, password)),
+			ok(pkcs12.Modern2023.Encode(key, certificate, nil, password)),
+		},
 	} {
 		p := &admin.Properties{Values: map[string]string{
 			"ssl.truststore.location": w.file(string(files[0])), "ssl.truststore.password": password,

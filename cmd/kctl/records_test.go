@@ -40,7 +40,8 @@ func TestProduceNamesTheReasonOfItsRetries(t *testing.T) {
 	w.until("produce names the disk error", func() bool { // on a busy machine the timeout may come before the first answer
 		_, stderr, status := execute(t, "v\n", w.argv("produce t --timeout 1s")...)
 		t.Log(stderr)
-		return status == exit.Timeout && strings.Contains(stderr, "the last error was: KAFKA_STORAGE_ERROR (56)") && strings.Contains(stderr, "kctl doctor")
+		return status == exit.Timeout && strings.Contains(stderr, "the last error was: KAFKA_STORAGE_ERROR (56)") &&
+			strings.Contains(stderr, "kctl doctor")
 	})
 	w.until("the console producer names the disk error", func() bool {
 		_, stderr, _ := execute(t, "v\n", w.argv("kafka-console-producer --topic t --producer-property delivery.timeout.ms=1000")...)
@@ -64,7 +65,9 @@ func TestControlCharactersDoNotReachATerminal(t *testing.T) {
 	const hostile = "ü\x1b[2J\u009b"
 	w.fill("t", hostile, 1)
 	w.commit(hostile, "t", 0)
-	for _, line := range []string{"consume t", "consume t -f %v", "consume t -o jsonl", "kafka-console-consumer --topic t --from-beginning --max-messages 1", "group list"} {
+	for _, line := range []string{
+		"consume t", "consume t -f %v", "consume t -o jsonl", "kafka-console-consumer --topic t --from-beginning --max-messages 1", "group list",
+	} {
 		s, out, _ := testkit.Session("", nil)
 		s.OutTTY = true
 		if status := s.Exit(run(t.Context(), s, w.argv(line))); status != 0 || !strings.Contains(out.String(), `ü\u001b[2J\u009b`) {

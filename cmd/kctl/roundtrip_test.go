@@ -97,7 +97,8 @@ func TestConsumedRecordsCanBeProducedAgain(t *testing.T) {
 
 func readAll(t *testing.T, bootstrap, topic string, n int) map[int32][]*kgo.Record {
 	t.Helper()
-	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.ConsumeTopics(topic),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +144,8 @@ func TestATerminalSeesTheLastTenRecords(t *testing.T) {
 	must(t, "", "topic", "create", topic, "-p", "3", "-b", bootstrap)
 	must(t, "", "produce", topic, "--gen", "size=5", "--repeat", "25", "-b", bootstrap)
 	for i := range 12 { // one at a time, so that timestamps say the order
-		must(t, fmt.Sprintf("n%d\n", i), "produce", topic, "-p", fmt.Sprint(i%3), "-b", bootstrap, "--timestamp", fmt.Sprint(time.Now().UnixMilli()+int64(i)))
+		must(t, fmt.Sprintf("n%d\n", i), "produce", topic, "-p", fmt.Sprint(i%3), "-b", bootstrap, "--timestamp",
+			fmt.Sprint(time.Now().UnixMilli()+int64(i)))
 	}
 	s, out, errOut := testkit.Session("", nil)
 	s.OutTTY = true
@@ -205,7 +207,8 @@ func TestTheEndIsSeenBehindAbortedRecords(t *testing.T) {
 	must(t, "seen\n", "produce", topic, "-b", bootstrap)
 	var open []*kgo.Client
 	for i := range 2 {
-		cl, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.TransactionalID(fmt.Sprint(topic, i)), kgo.DefaultProduceTopic(topic))
+		cl, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.TransactionalID(fmt.Sprint(topic, i)),
+			kgo.DefaultProduceTopic(topic))
 		if err != nil {
 			t.Fatal(err)
 		}

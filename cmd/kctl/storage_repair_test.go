@@ -37,7 +37,8 @@ func TestRepairOfTheOnlyCopy(t *testing.T) {
 	must(t, "", "storage", "repair", "--yes", "--data", dir)
 	must(t, "", "storage", "verify", "--deep", "--data", dir)
 	b = karsttest.Start(t, karsttest.OnDisk(dir))
-	if out := must(t, "", "consume", "t", "-b", b.Bootstrap()[0], "-n", "2"); !strings.Contains(out, "one") || !strings.Contains(out, "three") {
+	if out := must(t, "", "consume", "t", "-b", b.Bootstrap()[0], "-n", "2"); !strings.Contains(out, "one") ||
+		!strings.Contains(out, "three") {
 		t.Errorf("read %q", out)
 	}
 }

@@ -77,7 +77,8 @@ func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
 	if status, out := at("txn", "find-hanging", "--topic", "t"); status != exit.Unhealthy || !strings.Contains(out, "4711") {
 		t.Errorf("find-hanging: %d %s", status, out)
 	}
-	if status, out := at("txn", "abort", "--topic", "t", "--partition", "0", "--start-offset", strconv.Itoa(5), "--yes"); status != exit.NotFound {
+	if status, out := at("txn", "abort", "--topic", "t", "--partition", "0", "--start-offset", strconv.Itoa(5),
+		"--yes"); status != exit.NotFound {
 		t.Errorf("abort of none: %d %s", status, out)
 	}
 	if status, out := at("txn", "abort", "--topic", "t", "--partition", "0", "--start-offset", "0", "--yes"); status != 0 {

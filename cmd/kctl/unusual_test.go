@@ -93,7 +93,8 @@ func TestUnusualCommandLines(t *testing.T) {
 	if _, stderr, status := execute(t, "", "check", "health", "--timeout", "soon"); status != checkcmd.Unknown {
 		t.Errorf("check health with a wrong flag: status %d, %s", status, stderr)
 	}
-	if _, stderr, status := execute(t, "", "group", "list", "-b", "127.0.0.1:1", "--timeout", "2s"); status != exit.Timeout || !strings.Contains(stderr, "kctl serve") {
+	if _, stderr, status := execute(t, "", "group", "list", "-b", "127.0.0.1:1", "--timeout", "2s"); status != exit.Timeout ||
+		!strings.Contains(stderr, "kctl serve") {
 		t.Errorf("nobody there: status %d, %s", status, stderr)
 	}
 }
@@ -122,7 +123,8 @@ func TestShiftsBeyondEveryNumber(t *testing.T) {
 func TestSettingsInOtherWordsThanBrokersShow(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
 	for _, pair := range []string{"cleanup.policy=[compact, delete]", "retention.ms= 5000 "} {
-		stdout, stderr, status := execute(t, "", "kafka-configs", "--bootstrap-server", b.Bootstrap()[0], "--alter", "--topic", "t", "--add-config", pair)
+		stdout, stderr, status := execute(t, "", "kafka-configs", "--bootstrap-server", b.Bootstrap()[0], "--alter", "--topic", "t",
+			"--add-config", pair)
 		if status != exit.OK || !strings.Contains(stdout, "Completed updating config for topic t.") {
 			t.Errorf("%s: status %d, %s%s", pair, status, stdout, stderr)
 		}

@@ -46,7 +46,10 @@ func versionCommand(s *ui.Session) *cli.Command {
 		{Key: "version", Doc: "the release, or the nearest tag and the distance from it", Value: func(b ui.Build) any { return b.Version }},
 		{Key: "commit", Doc: "the commit this was built from", Value: func(b ui.Build) any { return b.Commit }},
 		{Key: "date", Doc: "when that commit was made", Value: func(b ui.Build) any { return b.Date }},
-		{Key: "modified", Doc: "whether the tree had changes that were not committed", Wide: true, Value: func(b ui.Build) any { return b.Modified }},
+		{
+			Key: "modified", Doc: "whether the tree had changes that were not committed", Wide: true,
+			Value: func(b ui.Build) any { return b.Modified },
+		},
 		{Key: "go", Doc: "the Go release it was built with", Value: func(ui.Build) any { return runtime.Version() }},
 		{Key: "platform", Doc: "operating system and processor", Value: func(ui.Build) any { return runtime.GOOS + "/" + runtime.GOARCH }},
 	}

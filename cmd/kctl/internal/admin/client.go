@@ -26,10 +26,21 @@ const DefaultBootstrap = "localhost:9092"
 func Flags() []cli.Flag {
 	const where = "Connection"
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "bootstrap-server", Aliases: []string{"b"}, Category: where, Usage: "`HOST:PORT` of a broker; repeat it or separate by commas (default: KCTL_BOOTSTRAP_SERVER, else localhost:9092)"},
-		&cli.StringSliceFlag{Name: "property", Aliases: []string{"X"}, Category: where, Usage: "`KEY=VALUE`: a client property of Kafka or librdkafka, such as security.protocol=SASL_SSL or sasl.password=@FILE"},
-		&cli.StringFlag{Name: "command-config", Category: where, Usage: "`FILE` of client properties, as Kafka's own tools take it (default: KCTL_COMMAND_CONFIG)"},
-		&cli.StringFlag{Name: "profile", Category: where, Usage: "the cluster that kctl profile calls `NAME` (default: KCTL_PROFILE, else the current one)"},
+		&cli.StringSliceFlag{
+			Name: "bootstrap-server", Aliases: []string{"b"}, Category: where,
+			Usage: "`HOST:PORT` of a broker; repeat it or separate by commas (default: KCTL_BOOTSTRAP_SERVER, else localhost:9092)",
+		},
+		&cli.StringSliceFlag{
+			Name: "property", Aliases: []string{"X"}, Category: where,
+			Usage: "`KEY=VALUE`: a client property of Kafka or librdkafka, such as security.protocol=SASL_SSL or sasl.password=@FILE",
+		},
+		&cli.StringFlag{
+			Name: "command-config", Category: where,
+			Usage: "`FILE` of client properties, as Kafka's own tools take it (default: KCTL_COMMAND_CONFIG)",
+		},
+		&cli.StringFlag{
+			Name: "profile", Category: where, Usage: "the cluster that kctl profile calls `NAME` (default: KCTL_PROFILE, else the current one)",
+		},
 		&cli.StringFlag{Name: "timeout", Category: where, Usage: "`DURATION` to wait for brokers, and for a change to be visible (default: 30s)"},
 	}
 }
@@ -183,7 +194,9 @@ func SoftwareVersion(s *ui.Session) string {
 func bootstrap(s *ui.Session, c *cli.Context, p *Properties) ([]string, error) {
 	given := c.StringSlice("bootstrap-server")
 	named := strings.Join(p.profile.Bootstrap, ",")
-	texts := []string{s.Getenv("KCTL_BOOTSTRAP_SERVER"), s.Getenv("KCTL_BOOTSTRAP_SERVERS"), p.Values["bootstrap.servers"], named, DefaultBootstrap}
+	texts := []string{
+		s.Getenv("KCTL_BOOTSTRAP_SERVER"), s.Getenv("KCTL_BOOTSTRAP_SERVERS"), p.Values["bootstrap.servers"], named, DefaultBootstrap,
+	}
 	if c.String("profile") != "" { // a flag wins over the environment
 		texts = []string{named}
 	}
@@ -248,7 +261,8 @@ func (l *Client) Brokers(ctx context.Context) ([]int32, error) {
 	return ids, nil
 }
 
-// LoadProperties collects client properties: those of the profile, over them --command-config, over it KCTL_* of the environment, over it -X.
+// LoadProperties collects client properties: those of the profile, over them --command-config, over it KCTL_* of the
+// environment, over it -X.
 func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 	p := &Properties{Values: map[string]string{}, getenv: s.Getenv}
 	var err error

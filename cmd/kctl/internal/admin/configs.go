@@ -137,7 +137,9 @@ func (l *Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]C
 			return nil, err
 		}
 		if !slices.Contains(ids, int32(id)) {
-			return nil, &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("there is no live broker %d; the live ones are %s", id, output.JoinInts(ids))}
+			return nil, &exit.Error{
+				Status: exit.NotFound, Text: fmt.Sprintf("there is no live broker %d; the live ones are %s", id, output.JoinInts(ids)),
+			}
 		}
 		kresp, err := l.Kafka.Broker(id).RetriableRequest(ctx, req)
 		if err != nil {

@@ -57,7 +57,8 @@ func TestSilentBrokersAreConnectionsThatFail(t *testing.T) {
 
 	awake := karsttest.Start(t).Bootstrap()[0]
 	d.timeout = time.Minute
-	cl, err := kgo.NewClient(kgo.SeedBrokers(silent, awake), kgo.Dialer(d.dial), kgo.RequestTimeoutOverhead(10*time.Minute), kgo.RequestRetries(5))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(silent, awake), kgo.Dialer(d.dial), kgo.RequestTimeoutOverhead(10*time.Minute),
+		kgo.RequestRetries(5))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -108,7 +108,8 @@ func (l *Client) Logs(ctx context.Context, topics []string, isolation kgo.Isolat
 // just begun (KIP-207), or while the old leader cannot be reached.
 func retryFailover(ctx context.Context, timeout time.Duration, ask func() error) error {
 	changing := func(err error) bool {
-		return errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) || errors.Is(err, kerr.OffsetNotAvailable) || LostBroker(err)
+		return errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) ||
+			errors.Is(err, kerr.OffsetNotAvailable) || LostBroker(err)
 	}
 	return Retry{Retriable: changing, Pause: 20 * time.Millisecond, maxPause: 250 * time.Millisecond, Timeout: timeout}.Do(ctx, ask)
 }

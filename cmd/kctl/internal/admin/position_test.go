@@ -9,8 +9,10 @@ import (
 func TestPositionGrammar(t *testing.T) {
 	for in, want := range map[string]Position{
 		"start": {Kind: AtStart}, "beginning": {Kind: AtStart}, "end": {Kind: AtEnd}, "0": {Kind: AtOffset}, "17": {Kind: AtOffset, N: 17},
-		"-10": {Kind: beforeEnd, N: 10}, "+5": {Kind: AfterStart, N: 5}, "@-2h": {Kind: atTime, time: "-2h"}, "@2026-01-01": {Kind: atTime, time: "2026-01-01"},
-		"@2026-01-01T00:00Z": {Kind: atTime, time: "2026-01-01T00:00Z"}, "0:17,3:9": {Kind: PerPartition, partitions: map[int32]int64{0: 17, 3: 9}},
+		"-10": {Kind: beforeEnd, N: 10}, "+5": {Kind: AfterStart, N: 5}, "@-2h": {Kind: atTime, time: "-2h"},
+		"@2026-01-01":        {Kind: atTime, time: "2026-01-01"},
+		"@2026-01-01T00:00Z": {Kind: atTime, time: "2026-01-01T00:00Z"},
+		"0:17,3:9":           {Kind: PerPartition, partitions: map[int32]int64{0: 17, 3: 9}},
 	} {
 		got, err := ParsePosition(in)
 		if err != nil {
@@ -28,7 +30,9 @@ func TestPositionGrammar(t *testing.T) {
 }
 
 func TestPositionsBecomeOffsets(t *testing.T) {
-	logs := []PartitionLog{{TopicPartition: TopicPartition{"t", 0}, Start: 5, End: 20}, {TopicPartition: TopicPartition{"t", 1}, Start: 0, End: 3}}
+	logs := []PartitionLog{
+		{TopicPartition: TopicPartition{"t", 0}, Start: 5, End: 20}, {TopicPartition: TopicPartition{"t", 1}, Start: 0, End: 3},
+	}
 	l := &Client{}
 	for in, want := range map[string][]int64{"start": {5, 0}, "end": {20, 3}, "7": {7, 7}, "-10": {10, 0}, "+2": {7, 2}, "1:2": {-1, 2}} {
 		p, err := ParsePosition(in)

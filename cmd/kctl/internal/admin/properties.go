@@ -63,8 +63,10 @@ var ClientProperties = map[string]option{
 // to this one.
 func foreignProperty(name string) bool {
 	for _, p := range []string{
-		"key.", "value.", "metric", "partitioner", "partition.assignment", "schema.registry", "basic.auth", "interceptor", "reconnect.", "retry.", "retries", "retriable", "receive.", "send.",
-		"buffer.memory", "batch.size", "max.request.size", "delivery.timeout.ms", "max.in.flight", "max.block.ms", "max.poll", "group.", "auto.", "enable.auto", "session.", "heartbeat.",
+		"key.", "value.", "metric", "partitioner", "partition.assignment", "schema.registry", "basic.auth", "interceptor", "reconnect.",
+		"retry.", "retries", "retriable", "receive.", "send.",
+		"buffer.memory", "batch.size", "max.request.size", "delivery.timeout.ms", "max.in.flight", "max.block.ms", "max.poll", "group.", "auto.",
+		"enable.auto", "session.", "heartbeat.",
 		"security.providers", "ssl.protocol", "ssl.enabled", "ssl.provider", "ssl.cipher", "ssl.secure", "ssl.trustmanager",
 		"ssl.keymanager", "sasl.login", "sasl.kerberos", "sasl.client", "allow.auto", "check.crcs", "exclude.internal", "default.api",
 		"client.dns", "socket.", "log_level", "debug", "api.version", "broker.", "transaction", "enable.metrics", "config.providers",

@@ -21,15 +21,36 @@ func TestSecurityPropertiesBecomeOptions(t *testing.T) {
 		fails  bool
 	}{
 		{name: "none", values: nil},
-		{name: "plain", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "u", "sasl.password": "@" + secret}},
-		{name: "scram over tls", values: map[string]string{"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "u", "sasl.password": "env:PW"}},
+		{
+			name: "plain",
+			values: map[string]string{
+				"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "u", "sasl.password": "@" + secret,
+			},
+		},
+		{
+			name: "scram over tls",
+			values: map[string]string{
+				"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "u", "sasl.password": "env:PW",
+			},
+		},
 		{name: "jaas", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256", "sasl.jaas.config": `x required username="a" password="b\"c";`}},
-		{name: "token", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "sasl.oauthbearer.token": "t"}},
+		{
+			name:   "token",
+			values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "sasl.oauthbearer.token": "t"},
+		},
 		{name: "no user", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}, fails: true},
 		{name: "no mechanism", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.username": "u"}, fails: true},
-		{name: "kerberos", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI", "sasl.username": "u"}, fails: true},
+		{
+			name: "kerberos", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI", "sasl.username": "u"},
+			fails: true,
+		},
 		{name: "unknown protocol", values: map[string]string{"security.protocol": "TLS"}, fails: true},
-		{name: "missing file", values: map[string]string{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "u", "sasl.password": "@" + secret + "x"}, fails: true},
+		{
+			name: "missing file",
+			values: map[string]string{
+				"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "u", "sasl.password": "@" + secret + "x",
+			}, fails: true,
+		},
 		{name: "hardware key store", values: map[string]string{"security.protocol": "SSL", "ssl.truststore.type": "PKCS11"}, fails: true},
 		{name: "not pem", values: map[string]string{"security.protocol": "SSL", "ssl.ca.location": secret}, fails: true},
 		{name: "bad size", values: map[string]string{"fetch.max.bytes": "many"}, fails: true},

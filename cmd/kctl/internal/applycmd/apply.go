@@ -72,10 +72,13 @@ func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "apply",
 		Usage: "create and change topics and settings to match a file",
-		Description: cmdline.Describe("The file is yaml (one or several documents) or json: topics with name, partitions, replication_factor and configs; configs with a resource (broker default, broker 1, group NAME) and what to set. "+
-			"What is so already is left alone; topics that are not in the file are too. Partitions are added, never taken away; replicas are moved by kctl partition reassign. "+
+		Description: cmdline.Describe("The file is yaml (one or several documents) or json: topics with name, partitions, replication_factor "+
+			"and configs; configs with a resource (broker default, broker 1, group NAME) and what to set. "+
+			"What is so already is left alone; topics that are not in the file are too. Partitions are added, never taken away; replicas are "+
+			"moved by kctl partition reassign. "+
 			"The brokers check a dry run too. A resource that they refuse does not stop the others.\n\n"+
-			"  topics:\n  - name: orders\n    partitions: 6\n    replication_factor: 3\n    configs: {retention.ms: 7d, cleanup.policy: compact}\n  configs:\n  - resource: broker default\n    set: {log.retention.ms: 3d}",
+			"  topics:\n  - name: orders\n    partitions: 6\n    replication_factor: 3\n    configs: {retention.ms: 7d, cleanup.policy: "+
+			"compact}\n  configs:\n  - resource: broker default\n    set: {log.retention.ms: 3d}",
 			"kctl apply -f cluster.yaml --dry-run",
 			"kctl apply -f cluster.yaml --prune"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -98,7 +101,10 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		return nil, err
 	}
 	defer closeClient()
-	p := &applyPlan{l: l, ctx: ctx, prune: c.Bool("prune"), how: configcmd.AlterOptions{Dry: c.Bool("dry-run"), NoWait: c.Bool("no-wait") || c.Bool("dry-run")}}
+	p := &applyPlan{
+		l: l, ctx: ctx, prune: c.Bool("prune"),
+		how: configcmd.AlterOptions{Dry: c.Bool("dry-run"), NoWait: c.Bool("no-wait") || c.Bool("dry-run")},
+	}
 	if err := p.compare(m); err != nil {
 		return nil, err
 	}
@@ -270,12 +276,18 @@ func (p *applyPlan) planTopic(t manifestTopic, old kmsg.MetadataResponseTopic) e
 	n := int32(len(old.Partitions))
 	switch {
 	case t.Partitions > 0 && t.Partitions < n:
-		return &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf("topic %s has %d partitions, the file says %d: partitions cannot be removed", t.Name, n, t.Partitions)}
+		return &exit.Error{
+			Status: exit.Precondition,
+			Text:   fmt.Sprintf("topic %s has %d partitions, the file says %d: partitions cannot be removed", t.Name, n, t.Partitions),
+		}
 	case t.Partitions > n:
 		r := kmsg.NewCreatePartitionsRequestTopic()
 		r.Topic, r.Count = t.Name, t.Partitions
 		p.grow = append(p.grow, r)
-		p.steps = append(p.steps, step{resource: "topic " + t.Name, action: "add-partitions", key: "partitions", from: new(strconv.Itoa(int(n))), to: new(fmt.Sprint(t.Partitions))})
+		p.steps = append(p.steps, step{
+			resource: "topic " + t.Name, action: "add-partitions", key: "partitions", from: new(strconv.Itoa(int(n))),
+			to: new(fmt.Sprint(t.Partitions)),
+		})
 	}
 	rows := partitioncmd.PartitionsIn([]kmsg.MetadataResponseTopic{old})
 	if len(rows) == 0 {

@@ -56,13 +56,20 @@ func benchColumns() []output.Column[benchResult] {
 		{Key: "seconds", Doc: "how long it ran", Value: func(b benchResult) any { return round(b.elapsed.Seconds()) }},
 		{Key: "records", Doc: "records acknowledged or read", Value: func(b benchResult) any { return b.records }},
 		{Key: "bytes", Doc: "bytes of their keys and values", Value: func(b benchResult) any { return b.bytes }},
-		{Key: "records_per_second", Doc: "records by seconds", Value: func(b benchResult) any { return round(float64(b.records) / b.elapsed.Seconds()) }},
-		{Key: "bytes_per_second", Doc: "bytes by seconds", Value: func(b benchResult) any { return round(float64(b.bytes) / b.elapsed.Seconds()) }},
+		{
+			Key: "records_per_second", Doc: "records by seconds",
+			Value: func(b benchResult) any { return round(float64(b.records) / b.elapsed.Seconds()) },
+		},
+		{
+			Key: "bytes_per_second", Doc: "bytes by seconds",
+			Value: func(b benchResult) any { return round(float64(b.bytes) / b.elapsed.Seconds()) },
+		},
 		{Key: "errors", Doc: "records that failed", Value: func(b benchResult) any { return b.errors }},
 	}
 	for _, q := range quantiles {
 		cols = append(cols, output.Column[benchResult]{
-			Key: "latency_ms_" + q.key, Doc: "latency that " + q.meaning + " do not exceed: from send to acknowledgement, with e2e to the consumer; null when not measured",
+			Key: "latency_ms_" + q.key,
+			Doc: "latency that " + q.meaning + " do not exceed: from send to acknowledgement, with e2e to the consumer; null when not measured",
 			Value: func(b benchResult) any {
 				if b.latency == nil || b.latency.Count() == 0 {
 					return nil
@@ -94,7 +101,8 @@ func round(f float64) float64 {
 
 func (b benchResult) String() string {
 	seconds := b.elapsed.Seconds()
-	text := fmt.Sprintf("%.1f s   %.1f MB/s   %s rec/s", seconds, float64(b.bytes)/seconds/1e6, units.FormatCount(int64(float64(b.records)/seconds)))
+	text := fmt.Sprintf("%.1f s   %.1f MB/s   %s rec/s", seconds, float64(b.bytes)/seconds/1e6,
+		units.FormatCount(int64(float64(b.records)/seconds)))
 	if b.latency != nil && b.latency.Count() > 0 {
 		text += "   latency ms"
 		for _, q := range quantiles {
@@ -165,7 +173,8 @@ func benchProduceCommand(s *ui.Session) *cli.Command {
 		Name:      "produce",
 		Usage:     "write generated records as fast as possible, or at a rate",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Latency counts from handing a record to the client to its acknowledgement, so at full speed it is mostly waiting in the client's buffer.",
+		Description: cmdline.Describe("Latency counts from handing a record to the client to its acknowledgement, so at full speed it is "+
+			"mostly waiting in the client's buffer.",
 			"kctl bench produce load --create -p 6",
 			"kctl bench produce load --size 100 --clients 4 -z lz4 --duration 30s",
 			"kctl bench produce load --rate 5000/s --acks 1 -o json"),

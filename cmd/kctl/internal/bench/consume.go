@@ -76,11 +76,12 @@ func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
 	results := make(chan error, clients)
 	for _, share := range shares {
 		go func() {
-			results <- records.Read(ctx, l, records.Reading{Spans: share, Isolation: isolation}, func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
-				m.bytes.Add(int64(len(r.Key) + len(r.Value)))
-				n := m.records.Add(1)
-				return limit == 0 || n < limit, nil
-			}, func() error { return nil })
+			results <- records.Read(ctx, l, records.Reading{Spans: share, Isolation: isolation},
+				func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
+					m.bytes.Add(int64(len(r.Key) + len(r.Value)))
+					n := m.records.Add(1)
+					return limit == 0 || n < limit, nil
+				}, func() error { return nil })
 		}()
 	}
 	for range clients {
@@ -98,7 +99,8 @@ func benchE2ECommand(s *ui.Session) *cli.Command {
 		Name:      "e2e",
 		Usage:     "measure the way of records from a producer to a consumer",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Sends at --rate (1000/s unless it says otherwise) and reads along at the end of the topic. Records that others write meanwhile are not counted.",
+		Description: cmdline.Describe("Sends at --rate (1000/s unless it says otherwise) and reads along at the end of the topic. Records "+
+			"that others write meanwhile are not counted.",
 			"kctl bench e2e ping --create",
 			"kctl bench e2e ping --create --rate 100/s --size 100 --acks all -o json"),
 		Flags:  cmdline.FlagSet(loadFlags(), output.Flags(), admin.Flags()),

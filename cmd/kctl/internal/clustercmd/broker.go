@@ -26,15 +26,17 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 				ArgsUsage:   "[ID...]",
 				Description: cmdline.Describe("", "kctl broker list", "kctl broker list -o json"),
 				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
-				Action: output.Listing(s, nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk"), func(s *ui.Session, c *cli.Context) ([]NodeRow, error) {
-					return listMembers(s, c)
-				}),
+				Action: output.Listing(s, nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk"),
+					func(s *ui.Session, c *cli.Context) ([]NodeRow, error) {
+						return listMembers(s, c)
+					}),
 			},
 			{
 				Name:      "drain",
 				Usage:     "move leaderships off a broker, and keep them off until it starts again",
 				ArgsUsage: "ID",
-				Description: cmdline.Describe("For work on a machine: the broker leads nothing, joins no ISR and gets no new replicas. SIGTERM does the same by itself before it stops.",
+				Description: cmdline.Describe("For work on a machine: the broker leads nothing, joins no ISR and gets no new replicas. SIGTERM "+
+					"does the same by itself before it stops.",
 					"kctl broker drain 2",
 					"kctl broker drain 2 --undo"),
 				Flags: cmdline.FlagSet([]cli.Flag{
@@ -76,7 +78,10 @@ func drain(s *ui.Session, c *cli.Context) error {
 	}
 	for a.Leaders > 0 && !c.Bool("no-wait") {
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
-			return &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d still leads %d partitions that no other broker can lead", id, a.Leaders), Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id)}
+			return &exit.Error{
+				Status: exit.Timeout, Text: fmt.Sprintf("broker %d still leads %d partitions that no other broker can lead", id, a.Leaders),
+				Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id),
+			}
 		}
 		if a, err = private.Drain.Call(ctx, b, q); refusalError(err, a.Failure) != nil {
 			return refusalError(err, a.Failure)

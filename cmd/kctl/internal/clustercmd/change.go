@@ -42,7 +42,8 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 		Name:      "decommission",
 		Usage:     "move all replicas off a broker, then remove it from the cluster",
 		ArgsUsage: "ID",
-		Description: cmdline.Describe("It is refused, and changes nothing, unless every replica can move; --dry-run checks that. Ctrl-C leaves it half done: the same command goes on, --cancel takes it back. The broker's process ends by itself when it is out.",
+		Description: cmdline.Describe("It is refused, and changes nothing, unless every replica can move; --dry-run checks that. Ctrl-C "+
+			"leaves it half done: the same command goes on, --cancel takes it back. The broker's process ends by itself when it is out.",
 			"kctl cluster decommission 3",
 			"kctl cluster decommission 3 --status",
 			"kctl cluster decommission 3 --cancel"),
@@ -98,7 +99,8 @@ func decommission(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := s.Confirm(c, []string{fmt.Sprintf("broker %d: %d replicas move to others, then it is taken out", id, p.Left)}, strconv.Itoa(int(id))); err != nil {
+	if err := s.Confirm(c, []string{fmt.Sprintf("broker %d: %d replicas move to others, then it is taken out", id, p.Left)},
+		strconv.Itoa(int(id))); err != nil {
 		return err
 	}
 	return evacuate(s, c, id, ask, func(ctx context.Context) error {
@@ -126,7 +128,9 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 
 // evacuate moves replicas off until none is left, and takes the broker out. Both may be asked for again, so that a broker
 // which is slow to answer, or begins anew, ends nothing.
-func evacuate(s *ui.Session, c *cli.Context, id int32, ask func(private.DecommissionRequest) (private.Progress, error), remove func(context.Context) error) error {
+func evacuate(s *ui.Session, c *cli.Context, id int32, ask func(private.DecommissionRequest) (private.Progress, error),
+	remove func(context.Context) error,
+) error {
 	total := 0
 	var said time.Time
 	for {
@@ -186,11 +190,14 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 		Name:      "remove",
 		Usage:     "forget a broker that is gone for good",
 		ArgsUsage: "ID",
-		Description: cmdline.Describe("Refused while partitions have replicas there: decommission moves them off, also off a dead broker. --force forgets it all the same; "+
+		Description: cmdline.Describe("Refused while partitions have replicas there: decommission moves them off, also off a dead broker. "+
+			"--force forgets it all the same; "+
 			"partitions that had no other replica are lost.",
 			"kctl cluster remove 3",
 			"kctl cluster remove 3 --dry-run"),
-		Flags: cmdline.FlagSet([]cli.Flag{ui.YesFlag(), cmdline.DryRunFlag(), &cli.BoolFlag{Name: "force", Usage: "although partitions have replicas there"}}, admin.Flags()),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			ui.YesFlag(), cmdline.DryRunFlag(), &cli.BoolFlag{Name: "force", Usage: "although partitions have replicas there"},
+		}, admin.Flags()),
 		Action: func(c *cli.Context) error {
 			id, err := oneBroker(c)
 			if err != nil {
@@ -234,7 +241,8 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "recover",
 		Usage: "rebuild the quorum from one broker's data when a majority of voters is permanently lost",
-		Description: cmdline.Describe("Works on the data of a broker that does not run. What only the lost voters knew is given up; it shows what that is. "+
+		Description: cmdline.Describe("Works on the data of a broker that does not run. What only the lost voters knew is given up; it "+
+			"shows what that is. "+
 			"The other brokers' metadata does not count any more: move raft/ and cluster.json in their data away and start them with --join.",
 			"kctl cluster recover --data /var/lib/karst --dry-run",
 			"kctl cluster recover --data /var/lib/karst",
@@ -273,7 +281,8 @@ func recoverQuorum(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Out, "broker %d becomes the only voter, with the metadata up to entry %d: %d brokers, %d topics\n", r.Server.Broker, r.Index, r.Brokers, r.Topics)
+	fmt.Fprintf(s.Out, "broker %d becomes the only voter, with the metadata up to entry %d: %d brokers, %d topics\n", r.Server.Broker,
+		r.Index, r.Brokers, r.Topics)
 	var losses []string
 	for _, g := range r.GivenUp {
 		losses = append(losses, fmt.Sprintf("the metadata of broker %d (%s), and what only it knew", g.Broker, g.ID))
@@ -293,6 +302,8 @@ func recoverQuorum(s *ui.Session, c *cli.Context) error {
 	if r, err = node.Recover(c.String("data"), false); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(s.Out, "recovered, generation %d: start this broker, then the others with raft/ and cluster.json of their data moved away and --join\n", r.Generation)
+	_, err = fmt.Fprintf(s.Out,
+		"recovered, generation %d: start this broker, then the others with raft/ and cluster.json of their data moved away and --join\n",
+		r.Generation)
 	return err
 }

@@ -110,31 +110,52 @@ func nodeColumns(keys ...string) []output.Column[NodeRow] {
 	all := []output.Column[NodeRow]{
 		{Key: "id", Head: "ID", Right: true, Doc: "node id", Value: func(r NodeRow) any { return r.ID }},
 		{Key: "address", Doc: "where clients connect", Value: func(r NodeRow) any { return r.Addr }},
-		{Key: "cluster_address", Head: "CLUSTER ADDRESS", Doc: "where other brokers connect", Value: func(r NodeRow) any { return r.ClusterAddr }, Text: func(r NodeRow) string { return orDash(r.ClusterAddr) }},
+		{
+			Key: "cluster_address", Head: "CLUSTER ADDRESS", Doc: "where other brokers connect",
+			Value: func(r NodeRow) any { return r.ClusterAddr }, Text: func(r NodeRow) string { return orDash(r.ClusterAddr) },
+		},
 		{Key: "rack", Doc: "broker.rack", Value: func(r NodeRow) any { return r.Rack }, Text: func(r NodeRow) string { return orDash(r.Rack) }},
-		{Key: "state", Doc: "alive, draining, fenced (the cluster does not use it), dead (fenced and silent), or no answer (silent, and not fenced)", Value: func(r NodeRow) any { return r.State }},
-		{Key: "voter", Doc: "part in the metadata log: leader, voter or nonvoter", Value: func(r NodeRow) any { return r.Raft }, Text: func(r NodeRow) string { return orDash(r.Raft) }},
+		{
+			Key: "state", Doc: "alive, draining, fenced (the cluster does not use it), dead (fenced and silent), or no answer (silent, " +
+				"and not fenced)", Value: func(r NodeRow) any { return r.State },
+		},
+		{
+			Key: "voter", Doc: "part in the metadata log: leader, voter or nonvoter", Value: func(r NodeRow) any { return r.Raft },
+			Text: func(r NodeRow) string { return orDash(r.Raft) },
+		},
 		{Key: "gossip", Doc: "what gossip says: alive or not seen", Value: func(r NodeRow) any { return r.Gossip }},
 		{Key: "leaders", Right: true, Doc: "partitions it leads", Value: func(r NodeRow) any { return r.Leaders }},
 		{Key: "replicas", Right: true, Doc: "partitions with a replica on it", Value: func(r NodeRow) any { return r.Replicas }},
-		{Key: "out_of_sync", Head: "OUT OF SYNC", Right: true, Doc: "of these, those that are not in the ISR", Value: func(r NodeRow) any { return r.OutOfSync }},
+		{
+			Key: "out_of_sync", Head: "OUT OF SYNC", Right: true, Doc: "of these, those that are not in the ISR",
+			Value: func(r NodeRow) any { return r.OutOfSync },
+		},
 		{Key: "disk", Doc: "what is used of its log directories' disks", Value: func(r NodeRow) any {
 			used, total, _ := r.disk()
 			return output.Object{{Key: "used_bytes", Value: used}, {Key: "total_bytes", Value: total}}
 		}, Text: NodeRow.diskText},
-		{Key: "uptime_ms", Head: "UPTIME", Doc: "since its start", Value: func(r NodeRow) any { return r.Node.UptimeMs }, Text: func(r NodeRow) string {
-			if !r.Responded {
-				return "-"
-			}
-			return units.ShortDuration(time.Duration(r.Node.UptimeMs) * time.Millisecond)
-		}},
-		{Key: "version", Doc: "of its build", Value: func(r NodeRow) any { return r.Node.Version }, Text: func(r NodeRow) string { return orDash(r.Node.Version) }},
-		{Key: "supported_level", Head: "LEVEL", Wide: true, Right: true, Doc: "highest cluster level that its build supports; null if it does not answer", Value: func(r NodeRow) any {
-			if !r.Responded {
-				return nil
-			}
-			return max(1, r.Node.SupportedLevel)
-		}},
+		{
+			Key: "uptime_ms", Head: "UPTIME", Doc: "since its start", Value: func(r NodeRow) any { return r.Node.UptimeMs },
+			Text: func(r NodeRow) string {
+				if !r.Responded {
+					return "-"
+				}
+				return units.ShortDuration(time.Duration(r.Node.UptimeMs) * time.Millisecond)
+			},
+		},
+		{
+			Key: "version", Doc: "of its build", Value: func(r NodeRow) any { return r.Node.Version },
+			Text: func(r NodeRow) string { return orDash(r.Node.Version) },
+		},
+		{
+			Key: "supported_level", Head: "LEVEL", Wide: true, Right: true,
+			Doc: "highest cluster level that its build supports; null if it does not answer", Value: func(r NodeRow) any {
+				if !r.Responded {
+					return nil
+				}
+				return max(1, r.Node.SupportedLevel)
+			},
+		},
 		{Key: "cluster_level", Head: "-", Doc: "cluster level in force, the same in every row", Value: func(r NodeRow) any { return r.level }},
 	}
 	if len(keys) == 0 {
@@ -241,7 +262,10 @@ func dialBroker(l *admin.Client, sn Snapshot, id int32) (*kgo.Broker, func(), er
 }
 
 func noController() error {
-	return &exit.Error{Status: exit.Precondition, Text: "the metadata log has no leader, so nothing can be changed", Advice: "a majority of its voters must run: kctl cluster raft list"}
+	return &exit.Error{
+		Status: exit.Precondition, Text: "the metadata log has no leader, so nothing can be changed",
+		Advice: "a majority of its voters must run: kctl cluster raft list",
+	}
 }
 
 // refusalError turns a broker's answer to a change into an error with the exit status for its code.

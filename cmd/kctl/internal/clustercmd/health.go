@@ -43,13 +43,17 @@ func (sn Snapshot) Issues() []Issue {
 		}
 		for _, d := range r.Node.Dirs {
 			if d.Error == "" && d.Total > 0 && d.Usable*10 < d.Total {
-				out = append(out, Issue{"disk", fmt.Sprintf("broker %d: %s is %d%% full", r.ID, d.Path, (d.Total-d.Usable)*100/d.Total), "kctl topic list -o wide"})
+				out = append(out, Issue{
+					"disk", fmt.Sprintf("broker %d: %s is %d%% full", r.ID, d.Path, (d.Total-d.Usable)*100/d.Total), "kctl topic list -o wide",
+				})
 			}
 		}
 	}
 	out = append(out, sn.diskIssues()...)
 	if have, want := len(sn.voters()), metadata.Voters(sn.count("alive")); sn.Controller >= 0 && have < want {
-		out = append(out, Issue{"voters", fmt.Sprintf("%d of %d voters of the metadata log: brokers are still promoted", have, want), "kctl cluster raft list"})
+		out = append(out, Issue{
+			"voters", fmt.Sprintf("%d of %d voters of the metadata log: brokers are still promoted", have, want), "kctl cluster raft list",
+		})
 	}
 	x := sn.Partitions
 	for _, c := range []struct {
@@ -207,7 +211,8 @@ var DirFixes = map[string]string{
 	private.DirFull:    FreeSpaceFix,
 }
 
-const MetadataFix = "check the disk of the broker's --data and free space on it; the broker exits if a write hangs for karst.metadata.stall.ms"
+const MetadataFix = "check the disk of the broker's --data and free space on it; the broker exits if a write hangs for " +
+	"karst.metadata.stall.ms"
 
 // FreeSpaceFix names only what frees space: DeleteRecords is refused on compacted and internal topics.
 const FreeSpaceFix = "add space, move partitions (`kctl partition rebalance`), or lower retention.ms or retention.bytes. " +

@@ -30,14 +30,20 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 			}
 			return "nonvoter"
 		}},
-		{Key: "match_index", Head: "MATCH", Right: true, Doc: "last entry it is known to have; -1: not known", Value: func(r private.Server) any { return r.Match }},
+		{
+			Key: "match_index", Head: "MATCH", Right: true, Doc: "last entry it is known to have; -1: not known",
+			Value: func(r private.Server) any { return r.Match },
+		},
 		{Key: "lag", Right: true, Doc: "entries it lacks; -1: not known", Value: func(r private.Server) any { return r.Lag }},
-		{Key: "last_contact_ms", Head: "LAST CONTACT", Right: true, Doc: "since the leader heard from it; -1: not known", Value: func(r private.Server) any { return r.ContactMs }, Text: func(r private.Server) string {
-			if r.ContactMs < 0 {
-				return "-"
-			}
-			return units.ShortDuration(time.Duration(r.ContactMs) * time.Millisecond)
-		}},
+		{
+			Key: "last_contact_ms", Head: "LAST CONTACT", Right: true, Doc: "since the leader heard from it; -1: not known",
+			Value: func(r private.Server) any { return r.ContactMs }, Text: func(r private.Server) string {
+				if r.ContactMs < 0 {
+					return "-"
+				}
+				return units.ShortDuration(time.Duration(r.ContactMs) * time.Millisecond)
+			},
+		},
 	}
 	return &cli.Command{
 		Name:  "raft",

@@ -15,7 +15,8 @@ import (
 )
 
 func clusterStatusCommand(s *ui.Session) *cli.Command {
-	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version", "supported_level", "cluster_level")
+	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version", "supported_level",
+		"cluster_level")
 	return &cli.Command{
 		Name:  "status",
 		Usage: "show the cluster: its controller, its brokers, its partitions",
@@ -112,11 +113,13 @@ func (sn Snapshot) notes() []string {
 	}
 	out := []string{level}
 	if sn.Controller < 0 {
-		out = append(out, fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew (%d of %d voters answer)",
-			sn.AnsweredBy, sn.liveVoters(), len(sn.voters())))
+		out = append(out,
+			fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew (%d of %d voters answer)",
+				sn.AnsweredBy, sn.liveVoters(), len(sn.voters())))
 	}
 	if len(sn.Brokers) == 2 && len(sn.voters()) == 1 {
-		out = append(out, "two brokers have one voter: without it metadata cannot be changed. A third broker makes three voters, of which any one may fail")
+		out = append(out,
+			"two brokers have one voter: without it metadata cannot be changed. A third broker makes three voters, of which any one may fail")
 	}
 	for _, a := range sn.diskIssues() {
 		out = append(out, a.Text)

@@ -53,7 +53,9 @@ func NoWaitFlag() cli.Flag {
 }
 
 func ConfigFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "config", Aliases: []string{"c"}, Usage: "`KEY=VALUE`: a setting of the topic; values may carry units (7d, 512MiB); repeatable"}
+	return &cli.StringSliceFlag{
+		Name: "config", Aliases: []string{"c"}, Usage: "`KEY=VALUE`: a setting of the topic; values may carry units (7d, 512MiB); repeatable",
+	}
 }
 
 func Status(dryRun bool) string {

@@ -46,7 +46,9 @@ func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err er
 }
 
 func writeTree(w io.Writer, tree []*cli.Command, width int) {
-	fmt.Fprint(w, ui.Wrap("", "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\nUsage: kctl COMMAND [FLAGS] [ARGUMENTS], in any order\n\nCommands:\n", width))
+	fmt.Fprint(w, ui.Wrap("",
+		"kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\nUsage: kctl COMMAND [FLAGS] [ARGUMENTS], in any "+
+			"order\n\nCommands:\n", width))
 	var lines [][]string
 	for _, c := range tree {
 		if !c.Hidden {

@@ -37,20 +37,33 @@ func Command(s *ui.Session) *cli.Command {
 func ConfigColumns() []output.Column[admin.ConfigRow] {
 	return []output.Column[admin.ConfigRow]{
 		{Key: "key", Doc: "name of the setting", Value: func(r admin.ConfigRow) any { return r.Key }},
-		{Key: "value", Doc: "its value; null when there is none or when it is secret", Value: func(r admin.ConfigRow) any { return r.Value }, Text: func(r admin.ConfigRow) string {
-			switch {
-			case r.Sensitive:
-				return "(hidden)"
-			case r.Value == nil:
-				return "(null)"
-			case *r.Value == "":
-				return `""`
-			}
-			return *r.Value
-		}},
-		{Key: "source", Doc: "default; static (file, environment, flag); dynamic-default (set for all brokers); dynamic (set on this very thing)", Value: func(r admin.ConfigRow) any { return admin.SourceName(r.Source) }},
-		{Key: "read_only", Head: "READONLY", Doc: "whether it takes a restart to change it", Value: func(r admin.ConfigRow) any { return r.ReadOnly }},
-		{Key: "sensitive", Wide: true, Doc: "whether brokers keep the value to themselves", Value: func(r admin.ConfigRow) any { return r.Sensitive }},
+		{
+			Key: "value", Doc: "its value; null when there is none or when it is secret", Value: func(r admin.ConfigRow) any { return r.Value },
+			Text: func(r admin.ConfigRow) string {
+				switch {
+				case r.Sensitive:
+					return "(hidden)"
+				case r.Value == nil:
+					return "(null)"
+				case *r.Value == "":
+					return `""`
+				}
+				return *r.Value
+			},
+		},
+		{
+			Key:   "source",
+			Doc:   "default; static (file, environment, flag); dynamic-default (set for all brokers); dynamic (set on this very thing)",
+			Value: func(r admin.ConfigRow) any { return admin.SourceName(r.Source) },
+		},
+		{
+			Key: "read_only", Head: "READONLY", Doc: "whether it takes a restart to change it",
+			Value: func(r admin.ConfigRow) any { return r.ReadOnly },
+		},
+		{
+			Key: "sensitive", Wide: true, Doc: "whether brokers keep the value to themselves",
+			Value: func(r admin.ConfigRow) any { return r.Sensitive },
+		},
 	}
 }
 
@@ -91,7 +104,9 @@ func configGet(s *ui.Session, c *cli.Context) ([]admin.ConfigRow, error) {
 	}
 	for _, k := range keys {
 		if !slices.ContainsFunc(rows, func(row admin.ConfigRow) bool { return row.Key == k }) {
-			return rows, &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("%s has no setting %s%s", r, k, exit.DidYouMean(k, optionNames(r.Scope())))}
+			return rows, &exit.Error{
+				Status: exit.NotFound, Text: fmt.Sprintf("%s has no setting %s%s", r, k, exit.DidYouMean(k, optionNames(r.Scope()))),
+			}
 		}
 	}
 	if c.Bool("changed") {
@@ -119,7 +134,10 @@ func AlterationColumns() []output.Column[Alteration] {
 	return []output.Column[Alteration]{
 		{Key: "resource", Doc: "whose setting it is", Value: func(a Alteration) any { return a.Resource.String() }},
 		{Key: "key", Doc: "name of the setting", Value: func(a Alteration) any { return a.Key }},
-		{Key: "from", Doc: "value before; null when it was not set here", Value: func(a Alteration) any { return a.From }, Text: func(a Alteration) string { return show(a.From) }},
+		{
+			Key: "from", Doc: "value before; null when it was not set here", Value: func(a Alteration) any { return a.From },
+			Text: func(a Alteration) string { return show(a.From) },
+		},
 		{
 			Key: "to", Doc: "value after; null when it is not set here any more",
 			Value: func(a Alteration) any { return a.Resource.Shown(a.Key, a.To) },
@@ -243,7 +261,8 @@ func AlterConfigs(ctx context.Context, l *admin.Client, changes []Alteration, o 
 		}
 		res := admin.Resource{Kind: r.ResourceType, Name: r.ResourceName}
 		failed[res] = true
-		return exit.About(res.String(), nameHint(exit.KafkaError(r.ErrorCode, r.ErrorMessage), res.Scope(), slices.Sorted(maps.Keys(wanted[res]))))
+		return exit.About(res.String(),
+			nameHint(exit.KafkaError(r.ErrorCode, r.ErrorMessage), res.Scope(), slices.Sorted(maps.Keys(wanted[res]))))
 	})
 	done := slices.DeleteFunc(slices.Clone(changes), func(a Alteration) bool { return failed[a.Resource] })
 	if o.Dry || o.NoWait {

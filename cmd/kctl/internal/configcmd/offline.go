@@ -30,8 +30,14 @@ func optionColumns() []output.Column[config.Option] {
 			return o.Default
 		}},
 		{Key: "valid", Doc: "what is accepted", Wide: true, Value: func(o config.Option) any { return o.Valid }},
-		{Key: "update", Doc: "where it can be changed: read-only, per-broker, cluster-wide, per-resource", Wide: true, Value: func(o config.Option) any { return o.Update.String() }},
-		{Key: "treatment", Doc: "honoured; later (kept, and in effect once its part is served); no effect (kept and shown only)", Value: func(o config.Option) any { return o.Treatment.String() }},
+		{
+			Key: "update", Doc: "where it can be changed: read-only, per-broker, cluster-wide, per-resource", Wide: true,
+			Value: func(o config.Option) any { return o.Update.String() },
+		},
+		{
+			Key: "treatment", Doc: "honoured; later (kept, and in effect once its part is served); no effect (kept and shown only)",
+			Value: func(o config.Option) any { return o.Treatment.String() },
+		},
 		{Key: "reason", Doc: "why it is later or without effect", Head: "-", Value: func(o config.Option) any { return o.Reason }},
 		{Key: "doc", Doc: "what it does", Head: "-", Value: func(o config.Option) any { return o.Doc }},
 	}
@@ -128,7 +134,10 @@ func configValidateCommand(s *ui.Session) *cli.Command {
 	cols := []output.Column[settings.Entry]{
 		{Key: "key", Doc: "the setting", Value: func(e settings.Entry) any { return e.Name }},
 		{Key: "source", Doc: "file and line", Value: func(e settings.Entry) any { return e.Source }},
-		{Key: "verdict", Doc: "honoured; not yet (in effect in a later version); no effect (accepted); unknown; rejected", Value: func(e settings.Entry) any { return e.Class.String() }},
+		{
+			Key: "verdict", Doc: "honoured; not yet (in effect in a later version); no effect (accepted); unknown; rejected",
+			Value: func(e settings.Entry) any { return e.Class.String() },
+		},
 		{Key: "value", Wide: true, Doc: "what it says; secrets are hidden", Value: func(e settings.Entry) any { return e.Value }},
 		{Key: "reason", Doc: "why it has no effect or is wrong", Value: func(e settings.Entry) any {
 			if e.Suggest != "" {
@@ -141,7 +150,8 @@ func configValidateCommand(s *ui.Session) *cli.Command {
 		Name:      "validate",
 		Usage:     "check a server.properties file, offline",
 		ArgsUsage: "FILE | -",
-		Description: cmdline.Describe("Says of every key whether it is honoured, has no effect here and why, or is unknown. Exit status 2 when the broker would not start with it, with --strict also for unknown keys.",
+		Description: cmdline.Describe("Says of every key whether it is honoured, has no effect here and why, or is unknown. Exit status 2 "+
+			"when the broker would not start with it, with --strict also for unknown keys.",
 			"kctl config validate server.properties",
 			"kctl config validate --strict -o json server.properties"),
 		Flags: cmdline.FlagSet([]cli.Flag{

@@ -11,5 +11,7 @@ func unsynchronised() (finding, bool) {
 	if err != nil || state != unix.TIME_ERROR && t.Status&unix.STA_UNSYNC == 0 {
 		return finding{}, false
 	}
-	return finding{severity: "info", subject: "this host", evidence: "the kernel says that the clock is not synchronised", fix: "run chrony or ntpd"}, true
+	return finding{
+		severity: "info", subject: "this host", evidence: "the kernel says that the clock is not synchronised", fix: "run chrony or ntpd",
+	}, true
 }

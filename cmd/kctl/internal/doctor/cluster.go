@@ -38,7 +38,9 @@ func checkController(x *examination) []finding {
 		return nil
 	}
 	a := x.cluster.NoController()
-	return []finding{{severity: "critical", subject: "the cluster", evidence: "no leader can be elected and nothing changed: " + a.Text, fix: a.Fix}}
+	return []finding{
+		{severity: "critical", subject: "the cluster", evidence: "no leader can be elected and nothing changed: " + a.Text, fix: a.Fix},
+	}
 }
 
 func checkBrokersDown(x *examination) (out []finding) {
@@ -48,7 +50,8 @@ func checkBrokersDown(x *examination) (out []finding) {
 		}
 		f := finding{
 			severity: "critical", subject: brokerSubject(r.ID), evidence: fmt.Sprintf("%s; it has %d replicas", r.DownText(), r.Replicas),
-			fix: fmt.Sprintf("start it; if its disk is lost, start an empty broker with --id %d; if it stays away, see `kctl cluster decommission %d --dry-run`", r.ID, r.ID),
+			fix: fmt.Sprintf("start it; if its disk is lost, start an empty broker with --id %d; if it stays away, see `kctl cluster "+
+				"decommission %d --dry-run`", r.ID, r.ID),
 		}
 		if r.State != "dead" {
 			f.fix = "check that its process runs and that the other brokers and this machine can reach it; its log says more"
@@ -68,7 +71,9 @@ func checkBrokersDown(x *examination) (out []finding) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(assigned)) { // Apache Kafka lists only the brokers that are alive
 		if !x.alive(id) {
-			out = append(out, finding{severity: "critical", subject: brokerSubject(id), evidence: "it has replicas and is not alive", fix: "start it"})
+			out = append(out, finding{
+				severity: "critical", subject: brokerSubject(id), evidence: "it has replicas and is not alive", fix: "start it",
+			})
 		}
 	}
 	return out
@@ -94,7 +99,9 @@ func checkDirs(kind string) func(*examination) []finding {
 		for _, r := range x.cluster.Rows() {
 			for _, d := range r.DirProblems() {
 				if d.Kind == kind {
-					out = append(out, finding{severity: "critical", subject: brokerSubject(r.ID) + " " + d.Path, evidence: d.Reason, fix: clustercmd.DirFixes[kind]})
+					out = append(out, finding{
+						severity: "critical", subject: brokerSubject(r.ID) + " " + d.Path, evidence: d.Reason, fix: clustercmd.DirFixes[kind],
+					})
 				}
 			}
 		}
@@ -107,7 +114,8 @@ func checkDiskSize(x *examination) (out []finding) {
 		for _, d := range r.Node.Dirs {
 			if d.Total <= 0 && d.Error == "" {
 				out = append(out, finding{
-					severity: "info", subject: brokerSubject(r.ID) + " " + d.Path, fix: "limit the topics with retention.bytes and monitor the space yourself",
+					severity: "info", subject: brokerSubject(r.ID) + " " + d.Path,
+					fix:      "limit the topics with retention.bytes and monitor the space yourself",
 					evidence: "the file system reports no size, so karst.disk.reserve cannot stop writes before it is full",
 				})
 			}
@@ -119,7 +127,9 @@ func checkDiskSize(x *examination) (out []finding) {
 func checkMetadataWrites(x *examination) (out []finding) {
 	for _, r := range x.cluster.Rows() {
 		if r.Node.MetadataError != "" {
-			out = append(out, finding{severity: "critical", subject: brokerSubject(r.ID), evidence: r.Node.MetadataError, fix: clustercmd.MetadataFix})
+			out = append(out, finding{
+				severity: "critical", subject: brokerSubject(r.ID), evidence: r.Node.MetadataError, fix: clustercmd.MetadataFix,
+			})
 		}
 	}
 	return out
@@ -134,8 +144,9 @@ func checkMetadataLag(x *examination) (out []finding) {
 		if n, ok := x.recheck().cluster.Nodes[r.ID]; ok && n.Applied < x.cluster.Applied {
 			out = append(out, finding{
 				severity: "critical", subject: brokerSubject(r.ID),
-				evidence: fmt.Sprintf("it has applied the metadata log up to entry %d of %d, so it gives clients stale topics and leaders", n.Applied, x.cluster.Applied),
-				fix:      "check the disk of its --data and its connection to the controller (`kctl cluster raft list`); if both are sound, restart it",
+				evidence: fmt.Sprintf("it has applied the metadata log up to entry %d of %d, so it gives clients stale topics and leaders", n.Applied,
+					x.cluster.Applied),
+				fix: "check the disk of its --data and its connection to the controller (`kctl cluster raft list`); if both are sound, restart it",
 			})
 		}
 	}
@@ -160,7 +171,9 @@ func checkLevel(x *examination) []finding {
 	if text == "" {
 		return nil
 	}
-	return []finding{{severity: "info", subject: "the cluster", evidence: text, fix: "finish the upgrade: start these brokers with the new release"}}
+	return []finding{
+		{severity: "info", subject: "the cluster", evidence: text, fix: "finish the upgrade: start these brokers with the new release"},
+	}
 }
 
 // outOfSync lists by broker the replicas outside the ISR, in the order of topics. Leaderless partitions have their own finding.

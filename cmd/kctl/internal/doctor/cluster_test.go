@@ -14,7 +14,9 @@ import (
 
 // soundExamination is what doctor learns of two healthy brokers.
 func soundExamination() *examination {
-	x := &examination{asked: true, cluster: clustercmd.Snapshot{Cluster: private.Cluster{Controller: 1, Applied: 9}, Nodes: map[int32]private.Node{}}}
+	x := &examination{
+		asked: true, cluster: clustercmd.Snapshot{Cluster: private.Cluster{Controller: 1, Applied: 9}, Nodes: map[int32]private.Node{}},
+	}
 	for id := int32(1); id <= 2; id++ {
 		x.brokers = append(x.brokers, kmsg.MetadataResponseBroker{NodeID: id, Host: "kafka_1.example"})
 		x.cluster.Brokers = append(x.cluster.Brokers, private.Broker{ID: id, State: "alive"})
@@ -54,14 +56,25 @@ var brokerFaults = []struct {
 		x.cluster.Brokers[1].State, x.cluster.Brokers[1].OutOfSync = "draining", 5
 	}},
 	{"dir-offline", "critical broker 2 /d", "the cause", "/d is offline: the cause", dirFault(private.DirOffline)},
-	{"dir-offline", "critical broker 2 /d", "of level 1", "/d is offline", onBroker2(func(n *private.Node) { n.Dirs[0].Error = "of level 1" })},
+	{
+		"dir-offline", "critical broker 2 /d", "of level 1", "/d is offline", onBroker2(func(n *private.Node) { n.Dirs[0].Error = "of level 1" }),
+	},
 	{"dir-stalled", "critical broker 2 /d", "the cause", "/d is stalled", dirFault(private.DirStalled)},
 	{"dir-full", "critical broker 2 /d", "the cause", "/d is full", dirFault(private.DirFull)},
 	{"disk-size-unknown", "info broker 2 /d", "no size", "", onBroker2(func(n *private.Node) { n.Dirs[0].Total = 0 })},
-	{"metadata-stalled", "critical broker 2", "the cause", "broker 2: the cause", onBroker2(func(n *private.Node) { n.MetadataError = "the cause" })},
+	{
+		"metadata-stalled", "critical broker 2", "the cause", "broker 2: the cause",
+		onBroker2(func(n *private.Node) { n.MetadataError = "the cause" }),
+	},
 	{"metadata-lag", "critical broker 2", "entry 4 of 9", "", onBroker2(func(n *private.Node) { n.Applied = 4 })},
-	{"foreign-cluster", "warning broker 2", "h:7946", "", onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
-	{"cluster-level", "info the cluster", "held back by broker 2", "", onBroker2(func(n *private.Node) { n.SupportedLevel, n.ClusterLevel = 0, 0 })},
+	{
+		"foreign-cluster", "warning broker 2", "h:7946", "",
+		onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} }),
+	},
+	{
+		"cluster-level", "info the cluster", "held back by broker 2", "",
+		onBroker2(func(n *private.Node) { n.SupportedLevel, n.ClusterLevel = 0, 0 }),
+	},
 	{"listener-unusable", "critical broker 2", `""`, "", advertising("")},
 	{"listener-unusable", "critical broker 2", "0.0.0.0", "", advertising("0.0.0.0")},
 	{"listener-unusable", "critical broker 2", "::", "", advertising("::")},

@@ -39,7 +39,10 @@ type finding struct {
 
 func findingColumns() []output.Column[finding] {
 	return []output.Column[finding]{
-		{Key: "severity", Doc: "critical: data or service is at risk now; warning: it will be; info: worth knowing", Value: func(f finding) any { return f.severity }},
+		{
+			Key: "severity", Doc: "critical: data or service is at risk now; warning: it will be; info: worth knowing",
+			Value: func(f finding) any { return f.severity },
+		},
 		{Key: "id", Head: "FINDING", Doc: "what kind of finding, the same in every release", Value: func(f finding) any { return f.id }},
 		{Key: "subject", Doc: "what it is about", Value: func(f finding) any { return f.subject }},
 		{Key: "evidence", Doc: "what was seen", Value: func(f finding) any { return f.evidence }},
@@ -116,7 +119,8 @@ func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "doctor",
 		Usage: "find out what is wrong with a cluster or a host, and what to do",
-		Description: cmdline.Describe("Exits with 10 when something is critical or a warning. With --data it also looks at this machine, as the host of a broker.\n\nIt looks for:\n"+strings.Join(list, "\n"),
+		Description: cmdline.Describe("Exits with 10 when something is critical or a warning. With --data it also looks at this machine, as "+
+			"the host of a broker.\n\nIt looks for:\n"+strings.Join(list, "\n"),
 			"kctl doctor",
 			"kctl doctor --data /var/lib/karst -o json",
 			"kctl doctor --only leaderless,under-min-isr"),
@@ -139,7 +143,8 @@ func Command(s *ui.Session) *cli.Command {
 
 // paragraph formats a finding for a terminal.
 func (f finding) paragraph(width int) string {
-	return ui.Wrap(fmt.Sprintf("%-10s", f.severity), f.id+"  "+f.subject+"\n"+f.evidence, width) + "\n" + ui.Wrap("     FIX  ", f.fix, width) + "\n"
+	return ui.Wrap(fmt.Sprintf("%-10s", f.severity), f.id+"  "+f.subject+"\n"+f.evidence, width) + "\n" +
+		ui.Wrap("     FIX  ", f.fix, width) + "\n"
 }
 
 func runDoctor(s *ui.Session, c *cli.Context) ([]finding, error) {
@@ -177,7 +182,9 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]finding, error) {
 		return cmp.Compare(slices.Index(order, a.severity), slices.Index(order, b.severity))
 	})
 	if bad == 0 && ctx.Err() != nil {
-		return found, &exit.Error{Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "give a longer --timeout"}
+		return found, &exit.Error{
+			Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "give a longer --timeout",
+		}
 	}
 	if bad == 0 {
 		s.Say("%d checks, nothing to do", len(chosen))
@@ -204,7 +211,10 @@ func examine(ctx context.Context, l *admin.Client, dir string) (*examination, er
 	})
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, t := range x.topics {
-		req.Resources = append(req.Resources, admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe([]string{"min.insync.replicas", "unclean.leader.election.enable", "cleanup.policy"}).Resources...)
+		req.Resources = append(req.Resources,
+			admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe([]string{
+				"min.insync.replicas", "unclean.leader.election.enable", "cleanup.policy",
+			}).Resources...)
 	}
 	if len(req.Resources) == 0 {
 		return x, nil
@@ -242,8 +252,10 @@ func checkUsable(x *examination) (out []finding) {
 	for _, b := range x.brokers {
 		if !usableHost(b.Host) {
 			out = append(out, finding{
-				severity: "critical", subject: brokerSubject(b.NodeID), evidence: fmt.Sprintf("it advertises the host %q, to which clients cannot connect", b.Host),
-				fix: fmt.Sprintf("restart it with --advertise HOST:%d (advertised.listeners), where HOST is a name or address that clients can reach", b.Port),
+				severity: "critical", subject: brokerSubject(b.NodeID),
+				evidence: fmt.Sprintf("it advertises the host %q, to which clients cannot connect", b.Host),
+				fix: fmt.Sprintf("restart it with --advertise HOST:%d (advertised.listeners), where HOST is a name or address that clients can reach",
+					b.Port),
 			})
 		}
 	}
@@ -259,7 +271,10 @@ func checkReachable(x *examination) (out []finding) {
 			conn.Close()
 			continue
 		}
-		out = append(out, finding{severity: "critical", subject: brokerSubject(b.NodeID), evidence: err.Error(), fix: "set advertised.listeners of the broker to an address that its clients can reach, and open the port"})
+		out = append(out, finding{
+			severity: "critical", subject: brokerSubject(b.NodeID), evidence: err.Error(),
+			fix: "set advertised.listeners of the broker to an address that its clients can reach, and open the port",
+		})
 	}
 	return out
 }
@@ -274,8 +289,12 @@ func checkLoopback(x *examination) (out []finding) {
 		if !local {
 			continue
 		}
-		f := finding{severity: "info", subject: brokerSubject(b.NodeID), evidence: b.Host + " is reachable only from this machine", fix: "clients on other machines need advertised.listeners with a name or address of the host"}
-		if len(x.brokers) > 1 && slices.ContainsFunc(x.brokers, func(o kmsg.MetadataResponseBroker) bool { return o.Host != b.Host && !isLoopbackName(o.Host) }) {
+		f := finding{
+			severity: "info", subject: brokerSubject(b.NodeID), evidence: b.Host + " is reachable only from this machine",
+			fix: "clients on other machines need advertised.listeners with a name or address of the host",
+		}
+		if len(x.brokers) > 1 &&
+			slices.ContainsFunc(x.brokers, func(o kmsg.MetadataResponseBroker) bool { return o.Host != b.Host && !isLoopbackName(o.Host) }) {
 			f.severity = "critical"
 		}
 		out = append(out, f)
@@ -320,8 +339,9 @@ func checkSkew(x *examination) (out []finding) {
 				skew := max(before.Sub(at), at.Sub(after)) // how far it lies outside of the request's time
 				if skew > maxSkew {
 					out = append(out, finding{
-						severity: "warning", subject: brokerSubject(v.ReplicaID), evidence: fmt.Sprintf("its clock differs by %s from this machine's", skew.Round(time.Millisecond)),
-						fix: "run chrony or ntpd on all machines: retention and timestamps go by the wall clock",
+						severity: "warning", subject: brokerSubject(v.ReplicaID),
+						evidence: fmt.Sprintf("its clock differs by %s from this machine's", skew.Round(time.Millisecond)),
+						fix:      "run chrony or ntpd on all machines: retention and timestamps go by the wall clock",
 					})
 				}
 			}

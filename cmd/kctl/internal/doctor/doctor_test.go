@@ -38,7 +38,9 @@ func TestDoctorFindsWhatIsWrongWithPartitions(t *testing.T) {
 	} {
 		topic := "t"
 		x := &examination{configs: map[string]map[string]string{"t": c.configs}, brokers: make([]kmsg.MetadataResponseBroker, c.brokers)}
-		x.topics = []kmsg.MetadataResponseTopic{{Topic: &topic, Partitions: []kmsg.MetadataResponseTopicPartition{{Leader: c.leader, Replicas: c.replicas, ISR: c.isr}}}}
+		x.topics = []kmsg.MetadataResponseTopic{
+			{Topic: &topic, Partitions: []kmsg.MetadataResponseTopicPartition{{Leader: c.leader, Replicas: c.replicas, ISR: c.isr}}},
+		}
 		found := c.run(x)
 		if len(found) != c.found {
 			t.Errorf("%s: %+v", c.name, found)
@@ -60,7 +62,10 @@ func TestDoctorTellsOfLogs(t *testing.T) {
 			{Topic: "alone", Kind: private.LogDamaged, Reason: "wrong checksum"},
 			{Topic: "t", Kind: private.LogHeld, Reason: "records have timestamps that lay ahead", Bytes: 2048, UntilMs: 1_900_000_000_000},
 		}},
-		{Broker: 2, ClockJumpMs: 7_200_000, Logs: []private.Log{{Topic: "t", Kind: private.LogDiffers, From: 5, To: 6, Reason: "broker 1 has others"}}},
+		{
+			Broker: 2, ClockJumpMs: 7_200_000,
+			Logs: []private.Log{{Topic: "t", Kind: private.LogDiffers, From: 5, To: 6, Reason: "broker 1 has others"}},
+		},
 	}}
 	x.topics = []kmsg.MetadataResponseTopic{{Topic: &topic, Partitions: []kmsg.MetadataResponseTopicPartition{{Replicas: []int32{1, 2}}}}}
 	for _, c := range []struct {
@@ -75,7 +80,8 @@ func TestDoctorTellsOfLogs(t *testing.T) {
 		{checkHeld, 2, "t-0 on broker 1", "until 2030-03-17T17:46:40Z", "message.timestamp.after.max.ms"},
 	} {
 		found := c.run(x)
-		if len(found) != c.found || found[0].subject != c.subject || !strings.Contains(found[0].evidence, c.evidence) || !strings.Contains(found[0].fix, c.fix) {
+		if len(found) != c.found || found[0].subject != c.subject || !strings.Contains(found[0].evidence, c.evidence) ||
+			!strings.Contains(found[0].fix, c.fix) {
 			t.Errorf("%+v, want %+v", found, c)
 		}
 		if last := found[len(found)-1]; last.fix == "" || last.evidence == "" {
@@ -88,8 +94,11 @@ func TestDoctorTellsOfLogs(t *testing.T) {
 }
 
 func TestDoctorJudgesFileSystems(t *testing.T) {
-	const mounts = "/dev/sda1 / ext4 rw,relatime 0 0\ntmpfs /tmp tmpfs rw 0 0\nfiler:/x /srv/nfs nfs4 rw,noatime 0 0\n/dev/sdb /data xfs rw 0 0\n"
-	for path, want := range map[string]string{"/var/lib/karst": "", "/tmp/karst": "warning", "/srv/nfs/k": "warning", "/data": "info", "/database": ""} {
+	const mounts = "/dev/sda1 / ext4 rw,relatime 0 0\ntmpfs /tmp tmpfs rw 0 0\nfiler:/x /srv/nfs nfs4 rw,noatime 0 0\n/dev/sdb " +
+		"/data xfs rw 0 0\n"
+	for path, want := range map[string]string{
+		"/var/lib/karst": "", "/tmp/karst": "warning", "/srv/nfs/k": "warning", "/data": "info", "/database": "",
+	} {
 		m, ok := mountOf(mounts, path)
 		if !ok {
 			t.Fatal(path)
@@ -112,7 +121,9 @@ func TestDoctorJudgesBrokers(t *testing.T) {
 	}
 	defer open.Close()
 	port := int32(open.Addr().(*net.TCPAddr).Port)
-	here, elsewhere := kmsg.MetadataResponseBroker{NodeID: 1, Host: "127.0.0.1", Port: port}, kmsg.MetadataResponseBroker{NodeID: 2, Host: "192.0.2.1", Port: 1}
+	here, elsewhere := kmsg.MetadataResponseBroker{NodeID: 1, Host: "127.0.0.1", Port: port}, kmsg.MetadataResponseBroker{
+		NodeID: 2, Host: "192.0.2.1", Port: 1,
+	}
 	mute := kmsg.MetadataResponseBroker{NodeID: 3, Host: "127.0.0.1", Port: 1} // nobody has that port
 	for _, c := range []struct {
 		name    string
@@ -150,7 +161,8 @@ func TestDoctorJudgesBrokers(t *testing.T) {
 // What is wrong with a host.
 func TestDoctorJudgesTheHost(t *testing.T) {
 	const none = "Filename Type Size Used Priority\n"
-	fast, slow := slices.Repeat([]time.Duration{time.Millisecond}, 50), append(slices.Repeat([]time.Duration{time.Millisecond}, 49), 80*time.Millisecond)
+	fast, slow := slices.Repeat([]time.Duration{time.Millisecond}, 50), append(slices.Repeat([]time.Duration{time.Millisecond}, 49),
+		80*time.Millisecond)
 	for _, c := range []struct {
 		name  string
 		found []finding
@@ -188,7 +200,8 @@ func demandFindings(t *testing.T, name string, found []finding, want ...string) 
 // Every check of the doctor's is triggered by a test, here or on processes.
 func TestEveryFindingIsTriggered(t *testing.T) {
 	triggered := map[string]string{
-		"listener-unreachable": "TestDoctorJudgesBrokers", "listener-loopback": "TestDoctorJudgesBrokers", "clock-skew": "TestDoctorComparesClocks",
+		"listener-unreachable": "TestDoctorJudgesBrokers", "listener-loopback": "TestDoctorJudgesBrokers",
+		"clock-skew":   "TestDoctorComparesClocks",
 		"log-unopened": "TestDoctorNamesALogThatCannotBeOpened",
 		"disk-filling": "TestDoctorJudgesBrokers", "log-damaged": "TestDoctorTellsOfLogs", "replicas-differ": "TestDoctorTellsOfLogs",
 		"retention-held": "TestDoctorTellsOfLogs", "leaderless": "TestDoctorFindsWhatIsWrongWithPartitions",

@@ -26,7 +26,12 @@ func judgeDescriptors(most uint64) []finding {
 	if most >= leastDescriptors {
 		return nil
 	}
-	return []finding{{severity: "warning", subject: "this host", evidence: fmt.Sprintf("%d open files at most for a process of this user", most), fix: "LimitNOFILE=1048576 in the unit, or ulimit -n 1048576"}}
+	return []finding{
+		{
+			severity: "warning", subject: "this host", evidence: fmt.Sprintf("%d open files at most for a process of this user", most),
+			fix: "LimitNOFILE=1048576 in the unit, or ulimit -n 1048576",
+		},
+	}
 }
 
 func readNumber(path string) (int64, bool) {
@@ -50,7 +55,13 @@ func judgeMaps(n int64) []finding {
 	if n >= leastMaps {
 		return nil
 	}
-	return []finding{{severity: "info", subject: "this host", evidence: fmt.Sprintf("vm.max_map_count is %d; the indexes of logs alone take up to 10,000 mappings", n), fix: fmt.Sprintf("sysctl -w vm.max_map_count=%d", leastMaps)}}
+	return []finding{
+		{
+			severity: "info", subject: "this host",
+			evidence: fmt.Sprintf("vm.max_map_count is %d; the indexes of logs alone take up to 10,000 mappings", n),
+			fix:      fmt.Sprintf("sysctl -w vm.max_map_count=%d", leastMaps),
+		},
+	}
 }
 
 func checkSwap(*examination) []finding {
@@ -67,7 +78,12 @@ func judgeSwap(swaps string, swappiness int64) []finding {
 	if strings.Count(strings.TrimSpace(swaps), "\n") == 0 || swappiness <= 10 {
 		return nil
 	}
-	return []finding{{severity: "info", subject: "this host", evidence: fmt.Sprintf("there is swap, and vm.swappiness is %d", swappiness), fix: "sysctl -w vm.swappiness=1, or swapoff -a: a broker that is swapped out misses its heartbeats"}}
+	return []finding{
+		{
+			severity: "info", subject: "this host", evidence: fmt.Sprintf("there is swap, and vm.swappiness is %d", swappiness),
+			fix: "sysctl -w vm.swappiness=1, or swapoff -a: a broker that is swapped out misses its heartbeats",
+		},
+	}
 }
 
 // mount is a line of /proc/self/mounts.
@@ -111,11 +127,20 @@ func judgeMount(dir string, m mount) []finding {
 	options := strings.Split(m.options, ",")
 	switch {
 	case m.kind == "tmpfs" || m.kind == "ramfs":
-		return []finding{{severity: "warning", subject: dir, evidence: "on " + m.kind + ": gone with the next boot", fix: "put the data on a disk"}}
+		return []finding{
+			{severity: "warning", subject: dir, evidence: "on " + m.kind + ": gone with the next boot", fix: "put the data on a disk"},
+		}
 	case strings.HasPrefix(m.kind, "nfs") || m.kind == "cifs" || m.kind == "smb3" || strings.HasPrefix(m.kind, "fuse."):
-		return []finding{{severity: "warning", subject: dir, evidence: "on " + m.kind + ": locks and syncs may not hold what they promise", fix: "put the data on a local disk"}}
+		return []finding{
+			{
+				severity: "warning", subject: dir, evidence: "on " + m.kind + ": locks and syncs may not hold what they promise",
+				fix: "put the data on a local disk",
+			},
+		}
 	case !slices.Contains(options, "noatime") && !slices.Contains(options, "relatime"):
-		return []finding{{severity: "info", subject: dir, evidence: "every read writes an access time", fix: "mount " + m.point + " with noatime"}}
+		return []finding{
+			{severity: "info", subject: dir, evidence: "every read writes an access time", fix: "mount " + m.point + " with noatime"},
+		}
 	}
 	return nil
 }
@@ -137,7 +162,13 @@ func judgeSyncs(dir string, took []time.Duration) []finding {
 	if p99 < slowSync {
 		return nil
 	}
-	return []finding{{severity: "warning", subject: dir, evidence: fmt.Sprintf("a sync of 4 KiB takes %s (p99), %s (median)", p99.Round(time.Millisecond), took[len(took)/2].Round(time.Millisecond)), fix: "use a disk with a protected write cache; other writers on the same disk slow it too"}}
+	return []finding{
+		{
+			severity: "warning", subject: dir,
+			evidence: fmt.Sprintf("a sync of 4 KiB takes %s (p99), %s (median)", p99.Round(time.Millisecond),
+				took[len(took)/2].Round(time.Millisecond)), fix: "use a disk with a protected write cache; other writers on the same disk slow it too",
+		},
+	}
 }
 
 // syncTimes writes and syncs small blocks, and returns the times in order.

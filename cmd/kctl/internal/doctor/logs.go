@@ -45,13 +45,18 @@ func (x *examination) findingsOfKind(kind string, describe func(l private.Log) f
 
 func checkUnopened(x *examination) []finding {
 	return x.findingsOfKind(private.LogUnopened, func(l private.Log) finding {
-		return finding{severity: "critical", evidence: l.Reason, fix: "remove the cause, then restart the broker; a full or stalled disk needs no restart"}
+		return finding{
+			severity: "critical", evidence: l.Reason, fix: "remove the cause, then restart the broker; a full or stalled disk needs no restart",
+		}
 	})
 }
 
 func checkDamaged(x *examination) []finding {
 	return x.findingsOfKind(private.LogDamaged, func(l private.Log) finding {
-		f := finding{severity: "critical", evidence: l.Reason, fix: "it is the only copy: stop the broker, then `kctl storage verify` and `kctl storage repair`"}
+		f := finding{
+			severity: "critical", evidence: l.Reason,
+			fix: "it is the only copy: stop the broker, then `kctl storage verify` and `kctl storage repair`",
+		}
 		if l.To > l.From {
 			f.evidence = fmt.Sprintf("offsets %d to %d: %s", l.From, l.To, l.Reason)
 		}
@@ -70,7 +75,8 @@ func checkDiffers(x *examination) []finding {
 	return x.findingsOfKind(private.LogDiffers, func(l private.Log) finding {
 		return finding{
 			severity: "critical", evidence: fmt.Sprintf("offsets %d to %d: %s", l.From, l.To, l.Reason),
-			fix: fmt.Sprintf("read both: `kctl log dump` of each broker's files from offset %d on; then move the wrong replica away and back with `kctl partition reassign %s`", l.From, l.Topic),
+			fix: fmt.Sprintf("read both: `kctl log dump` of each broker's files from offset %d on; then move the wrong replica away and back "+
+				"with `kctl partition reassign %s`", l.From, l.Topic),
 		}
 	})
 }
@@ -79,7 +85,8 @@ func checkAhead(x *examination) []finding {
 	return x.findingsOfKind(private.LogAhead, func(l private.Log) finding {
 		return finding{
 			severity: "critical", evidence: fmt.Sprintf("offsets %d to %d: %s", l.From, l.To, l.Reason),
-			fix: fmt.Sprintf("keep this replica's files. If the leader (`kctl partition list %s`) does not hand over by itself, stop that broker at once", l.Topic),
+			fix: fmt.Sprintf("keep this replica's files. If the leader (`kctl partition list %s`) does not hand over by itself, stop "+
+				"that broker at once", l.Topic),
 		}
 	})
 }
@@ -103,7 +110,8 @@ func checkHeld(x *examination) (out []finding) {
 		}
 		switch cause := cmp.Or(l.HeldBy, l.Reason); { // brokers of level 1 send only the text
 		case strings.Contains(cause, "timestamps"):
-			f.fix = fmt.Sprintf("kctl config set topic %s message.timestamp.after.max.ms=3600000, or message.timestamp.type=LogAppendTime; %s", l.Topic, x.trimAdvice(l.Topic))
+			f.fix = fmt.Sprintf("kctl config set topic %s message.timestamp.after.max.ms=3600000, or message.timestamp.type=LogAppendTime; %s",
+				l.Topic, x.trimAdvice(l.Topic))
 		case strings.Contains(cause, "transaction"):
 			f.fix = "kctl txn hanging; then kctl txn abort"
 		case strings.Contains(cause, "replicas"):

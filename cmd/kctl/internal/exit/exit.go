@@ -111,7 +111,8 @@ func ClassifyCause(err error) (status int, advice string) {
 	case errors.Is(err, context.DeadlineExceeded):
 		return Timeout, "raise --timeout, or look at the broker's log"
 	case errors.Is(err, syscall.EADDRINUSE):
-		return Precondition, "another process has that port: `ss -ltnp` names it; --listen, --http-addr, --cluster-addr and --gossip-addr choose others"
+		return Precondition, "another process has that port: `ss -ltnp` names it; --listen, --http-addr, --cluster-addr and " +
+			"--gossip-addr choose others"
 	case errors.As(err, &dns):
 		return Timeout, "the name does not resolve here; check -b, and advertised.listeners of the broker"
 	case errors.As(err, &op):

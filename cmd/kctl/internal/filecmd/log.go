@@ -35,8 +35,10 @@ func logDumpCommand(s *ui.Session) *cli.Command {
 		Name:      "dump",
 		Usage:     "print the contents of a partition's file",
 		ArgsUsage: "FILE | DIRECTORY...",
-		Description: cmdline.Describe("Reads .log, .index, .timeindex, .txnindex, .snapshot, leader-epoch-checkpoint, partition.metadata and the checkpoints of a log directory, whether Karst or Apache Kafka wrote them. "+
-			"Of a directory it shows the .log files. A line for each batch or entry; -o jsonl has the same as json. Exit status 10 when something is damaged.",
+		Description: cmdline.Describe("Reads .log, .index, .timeindex, .txnindex, .snapshot, leader-epoch-checkpoint, partition.metadata and "+
+			"the checkpoints of a log directory, whether Karst or Apache Kafka wrote them. "+
+			"Of a directory it shows the .log files. A line for each batch or entry; -o jsonl has the same as json. Exit status 10 when "+
+			"something is damaged.",
 			"kctl log dump karst-data/log/orders-0/00000000000000000000.log",
 			"kctl log dump karst-data/log/orders-0 --records --from 100",
 			"kctl log dump karst-data/log/orders-0/leader-epoch-checkpoint -o jsonl"),
@@ -91,7 +93,9 @@ func logDump(s *ui.Session, c *cli.Context) error {
 		}
 	}
 	if d.bad > 0 {
-		return &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d damaged places", d.bad), Advice: "`kctl storage verify` checks whole directories"}
+		return &exit.Error{
+			Status: exit.Unhealthy, Text: fmt.Sprintf("%d damaged places", d.bad), Advice: "`kctl storage verify` checks whole directories",
+		}
 	}
 	return nil
 }
@@ -113,7 +117,9 @@ func logFiles(names []string) ([]string, error) {
 			return nil, err
 		}
 		if len(found) == 0 {
-			return nil, &exit.Error{Status: exit.NotFound, Text: name + " has no .log files", Advice: "name a partition's directory, such as karst-data/log/orders-0"}
+			return nil, &exit.Error{
+				Status: exit.NotFound, Text: name + " has no .log files", Advice: "name a partition's directory, such as karst-data/log/orders-0",
+			}
 		}
 		slices.Sort(found)
 		out = append(out, found...)
@@ -167,9 +173,18 @@ func entryMembers(e inspect.DumpEntry) output.Object {
 	case e.Offset != nil:
 		return output.Object{{Key: "kind", Value: "index"}, {Key: "offset", Value: e.Offset.Offset}, {Key: "position", Value: e.Offset.Position}}
 	case e.Time != nil:
-		return output.Object{{Key: "kind", Value: "timeindex"}, {Key: "timestamp", Value: units.FormatMillis(e.Time.Timestamp)}, {Key: "offset", Value: e.Time.Offset}}
+		return output.Object{
+			{Key: "kind", Value: "timeindex"},
+			{Key: "timestamp", Value: units.FormatMillis(e.Time.Timestamp)},
+			{Key: "offset", Value: e.Time.Offset},
+		}
 	case e.Aborted != nil:
-		return output.Object{{Key: "kind", Value: "aborted"}, {Key: "producer_id", Value: e.Aborted.ProducerID}, {Key: "first_offset", Value: e.Aborted.First}, {Key: "last_offset", Value: e.Aborted.Last}}
+		return output.Object{
+			{Key: "kind", Value: "aborted"},
+			{Key: "producer_id", Value: e.Aborted.ProducerID},
+			{Key: "first_offset", Value: e.Aborted.First},
+			{Key: "last_offset", Value: e.Aborted.Last},
+		}
 	case e.Producer != nil:
 		p := e.Producer
 		return output.Object{
@@ -238,7 +253,9 @@ func batchMembers(e inspect.DumpEntry) output.Object {
 func (d *dumper) showRecords(b batch.Batch) error {
 	if err := d.reader.Reset(b); err != nil {
 		d.bad++
-		return d.print(output.Object{{Key: "kind", Value: "damage"}, {Key: "base_offset", Value: b.BaseOffset()}, {Key: "damage", Value: err.Error()}})
+		return d.print(output.Object{
+			{Key: "kind", Value: "damage"}, {Key: "base_offset", Value: b.BaseOffset()}, {Key: "damage", Value: err.Error()},
+		})
 	}
 	for d.reader.Next() {
 		r := d.reader.Record()
@@ -259,7 +276,9 @@ func (d *dumper) showRecords(b batch.Batch) error {
 	}
 	if err := d.reader.Err(); err != nil {
 		d.bad++
-		return d.print(output.Object{{Key: "kind", Value: "damage"}, {Key: "base_offset", Value: b.BaseOffset()}, {Key: "damage", Value: err.Error()}})
+		return d.print(output.Object{
+			{Key: "kind", Value: "damage"}, {Key: "base_offset", Value: b.BaseOffset()}, {Key: "damage", Value: err.Error()},
+		})
 	}
 	return nil
 }

@@ -49,14 +49,20 @@ func verdictColumns() []output.Column[verdict] {
 		{Key: "records", Right: true, Doc: "records in them", Value: func(v verdict) any { return v.report.Records }},
 		{Key: "start", Right: true, Doc: "offset of the first batch", Value: func(v verdict) any { return v.report.Start }},
 		{Key: "end", Right: true, Doc: "offset behind the last batch", Value: func(v verdict) any { return v.report.End }},
-		{Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes of the .log files", Value: func(v verdict) any { return v.report.Bytes }, Text: func(v verdict) string { return units.FormatSize(v.report.Bytes) }},
-		{Key: "problems", Doc: "what is wrong: file, position (-1: all of it), reason, and whether it is made anew from the log by itself", Value: func(v verdict) any {
-			out := []problemJSON{}
-			for _, p := range v.report.Problems {
-				out = append(out, problemJSON{p.File, p.Pos, p.Reason, p.Cache})
-			}
-			return out
-		}, Text: func(v verdict) string { return fmt.Sprint(len(v.report.Problems)) }},
+		{
+			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes of the .log files", Value: func(v verdict) any { return v.report.Bytes },
+			Text: func(v verdict) string { return units.FormatSize(v.report.Bytes) },
+		},
+		{
+			Key: "problems", Doc: "what is wrong: file, position (-1: all of it), reason, and whether it is made anew from the log by itself",
+			Value: func(v verdict) any {
+				out := []problemJSON{}
+				for _, p := range v.report.Problems {
+					out = append(out, problemJSON{p.File, p.Pos, p.Reason, p.Cache})
+				}
+				return out
+			}, Text: func(v verdict) string { return fmt.Sprint(len(v.report.Problems)) },
+		},
 	}
 }
 
@@ -65,8 +71,11 @@ func storageVerifyCommand(s *ui.Session) *cli.Command {
 		Name:      "verify",
 		Usage:     "read every file and report damage, without changing anything",
 		ArgsUsage: "[DIRECTORY...]",
-		Description: cmdline.Describe("Checks length and CRC of every batch, offsets, indexes, epochs and snapshots, and that no segment, partition or end of a log is missing, in directories that Karst or Apache Kafka wrote. A directory is Karst's --data, a log directory, or one "+
-			"partition's. The broker must not be running. Exit status 10 when records are damaged; with --strict also for what a broker makes anew from the log when it starts.",
+		Description: cmdline.Describe("Checks length and CRC of every batch, offsets, indexes, epochs and snapshots, and that no segment, "+
+			"partition or end of a log is missing, in directories that Karst or Apache Kafka wrote. A directory is Karst's --data, a log "+
+			"directory, or one "+
+			"partition's. The broker must not be running. Exit status 10 when records are damaged; with --strict also for what a broker makes "+
+			"anew from the log when it starts.",
 			"kctl storage verify --data karst-data",
 			"kctl storage verify --deep -o json /var/lib/kafka",
 			"kctl storage verify karst-data/log/orders-0"),
@@ -115,7 +124,8 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verdict, error) {
 	if damaged > 0 || repairable > 0 && c.Bool("strict") {
 		return out, &exit.Error{
 			Status: exit.Unhealthy, Text: "the data is not clean",
-			Advice: "`kctl log dump FILE` shows what is around a position; keep a copy before anything else; `kctl storage repair --dry-run` shows what a repair would discard",
+			Advice: "`kctl log dump FILE` shows what is around a position; keep a copy before anything else; `kctl storage repair --dry-run` " +
+				"shows what a repair would discard",
 		}
 	}
 	return out, nil

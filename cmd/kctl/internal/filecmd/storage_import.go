@@ -25,14 +25,20 @@ func importColumns() []output.Column[inspect.ImportedTopic] {
 	return []output.Column[inspect.ImportedTopic]{
 		{Key: "topic", Doc: "name of the topic", Value: func(t inspect.ImportedTopic) any { return t.Name }},
 		{Key: "id", Doc: "its id; all zero when Kafka was older than 2.8", Value: func(t inspect.ImportedTopic) any { return t.ID.String() }},
-		{Key: "partitions", Right: true, Doc: "partitions whose logs are there", Value: func(t inspect.ImportedTopic) any { return len(t.Partitions) }},
-		{Key: "records", Right: true, Doc: "offsets from start to end, where the end is known without opening the logs", Value: func(t inspect.ImportedTopic) any {
-			n := int64(0)
-			for _, p := range t.Partitions {
-				n += max(0, p.End-p.Start)
-			}
-			return n
-		}},
+		{
+			Key: "partitions", Right: true, Doc: "partitions whose logs are there",
+			Value: func(t inspect.ImportedTopic) any { return len(t.Partitions) },
+		},
+		{
+			Key: "records", Right: true, Doc: "offsets from start to end, where the end is known without opening the logs",
+			Value: func(t inspect.ImportedTopic) any {
+				n := int64(0)
+				for _, p := range t.Partitions {
+					n += max(0, p.End-p.Start)
+				}
+				return n
+			},
+		},
 		{Key: "compacted", Doc: "whether Kafka's cleaner worked on it: it gets cleanup.policy=compact", Value: func(t inspect.ImportedTopic) any {
 			return t.Compacted
 		}},
@@ -44,7 +50,10 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 		Name:      "import",
 		Usage:     "copy the log directories of a stopped Apache Kafka broker into a new data directory",
 		ArgsUsage: "KAFKA_LOG_DIR...",
-		Description: cmdline.Describe("Copies every topic's logs, with ids, epochs and producer state, to DIRECTORY/log, where `kctl serve --import` takes them over at its first start. Kafka's files are not changed. Users, ACLs, quotas, delegation tokens and the settings of topics and groups come from Kafka's KRaft metadata log; name metadata.log.dir too if it is separate. Broker settings and data in ZooKeeper are not imported.",
+		Description: cmdline.Describe("Copies every topic's logs, with ids, epochs and producer state, to DIRECTORY/log, where `kctl serve "+
+			"--import` takes them over at its first start. Kafka's files are not changed. Users, ACLs, quotas, delegation tokens and the "+
+			"settings of topics and groups come from Kafka's KRaft metadata log; name metadata.log.dir too if it is separate. Broker settings "+
+			"and data in ZooKeeper are not imported.",
 			"kctl storage import --dry-run /var/lib/kafka/data",
 			"kctl storage import --data karst-data /disk1/kafka /disk2/kafka"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -93,7 +102,8 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	return found.Topics, nil
 }
 
-// importDir copies the directories of partitions, and where the logs start and how far they were compacted. What Kafka's directories say about a clean stop is left behind: with several of them it need not be true of all.
+// importDir copies the directories of partitions, and where the logs start and how far they were compacted. What Kafka's
+// directories say about a clean stop is left behind: with several of them it need not be true of all.
 func importDir(c *cli.Context, from, to string) error {
 	entries, err := os.ReadDir(from)
 	if err != nil {

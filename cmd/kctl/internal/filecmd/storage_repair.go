@@ -29,7 +29,10 @@ func repairColumns() []output.Column[repaired] {
 		{Key: "position", Right: true, Doc: "where the damage begins", Value: func(r repaired) any { return r.Pos }},
 		{Key: "bytes", Right: true, Doc: "bytes of it", Value: func(r repaired) any { return r.Bytes }},
 		{Key: "from", Right: true, Doc: "first offset that is given up", Value: func(r repaired) any { return r.From }},
-		{Key: "to", Right: true, Doc: "first offset behind; the same as from where a torn end is cut off", Value: func(r repaired) any { return r.To }},
+		{
+			Key: "to", Right: true, Doc: "first offset behind; the same as from where a torn end is cut off",
+			Value: func(r repaired) any { return r.To },
+		},
 		{Key: "reason", Doc: "what is wrong", Value: func(r repaired) any { return r.Reason }},
 	}
 }
@@ -39,8 +42,10 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 		Name:      "repair",
 		Usage:     "discard the damaged records of logs that have no other copy",
 		ArgsUsage: "[DIRECTORY...]",
-		Description: cmdline.Describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. All else stays. The damaged files are kept beside the new ones, "+
-			"ending in .damaged. Where the cluster has another replica, do not repair: delete the partition's directory and let the broker copy it. The broker must not be running.",
+		Description: cmdline.Describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. "+
+			"All else stays. The damaged files are kept beside the new ones, "+
+			"ending in .damaged. Where the cluster has another replica, do not repair: delete the partition's directory and let the broker copy "+
+			"it. The broker must not be running.",
 			"kctl storage repair --dry-run --data karst-data",
 			"kctl storage repair --yes karst-data/log/orders-0"),
 		Flags: cmdline.FlagSet([]cli.Flag{

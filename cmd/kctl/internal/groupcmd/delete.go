@@ -32,11 +32,16 @@ func groupChangeColumns(partitions bool) []output.Column[groupChange] {
 	if partitions {
 		cols = append(cols,
 			output.Column[groupChange]{Key: "topic", Doc: "the topic", Value: func(g groupChange) any { return g.topic }},
-			output.Column[groupChange]{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(g groupChange) any { return g.partition }})
+			output.Column[groupChange]{
+				Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(g groupChange) any { return g.partition },
+			})
 	}
 	return append(cols,
 		output.Column[groupChange]{Key: "action", Doc: "what is done to it", Value: func(g groupChange) any { return g.action }},
-		output.Column[groupChange]{Key: "status", Doc: "done; planned with --dry-run; unchanged when there was nothing to do; failed", Value: func(g groupChange) any { return g.status }})
+		output.Column[groupChange]{
+			Key: "status", Doc: "done; planned with --dry-run; unchanged when there was nothing to do; failed",
+			Value: func(g groupChange) any { return g.status },
+		})
 }
 
 func groupDeleteCommand(s *ui.Session) *cli.Command {
@@ -167,7 +172,9 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 		}
 	}
 	slices.SortFunc(out, func(a, b groupChange) int {
-		return admin.TopicPartition{Topic: a.topic, Partition: *a.partition}.Compare(admin.TopicPartition{Topic: b.topic, Partition: *b.partition})
+		return admin.TopicPartition{Topic: a.topic, Partition: *a.partition}.Compare(admin.TopicPartition{
+			Topic: b.topic, Partition: *b.partition,
+		})
 	})
 	if len(out) == 0 {
 		return nil, &exit.Error{Status: exit.NotFound, Text: "group " + group + " has no such offsets"}
@@ -193,7 +200,8 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	for i, row := range out {
 		own, ok := resp.Lookup(row.topic, *row.partition)
 		err := exit.ItemError(ok, own, nil)
-		out[i].status, errs = exit.Outcome(err, "done"), append(errs, exit.About(admin.TopicPartition{Topic: row.topic, Partition: *row.partition}.String(), err))
+		out[i].status, errs = exit.Outcome(err, "done"), append(errs,
+			exit.About(admin.TopicPartition{Topic: row.topic, Partition: *row.partition}.String(), err))
 	}
 	return out, exit.About("group "+group, exit.AllOf(errs...))
 }

@@ -21,10 +21,19 @@ import (
 
 func groupDetailColumns() []output.Column[ConsumerGroup] {
 	return append(groupColumns(),
-		output.Column[ConsumerGroup]{Key: "partitions", Doc: "each partition: topic, partition, committed (null: no offset), leader_epoch and metadata of the commit, committed_at (null: not told), start, end, lag, time_lag_seconds (age of the " +
-			"next record to read), member_id, client_id and host of who has it", Value: func(g ConsumerGroup) any { return output.NotNil(g.Partitions) }},
-		output.Column[ConsumerGroup]{Key: "rebalances", Doc: "the last rebalances, oldest first: generation, cause, member_id, reason (the client's, KIP-800), started_ms, took_ms, members, removed; empty when the " +
-			"coordinator does not tell", Value: func(g ConsumerGroup) any { return output.NotNil(g.rebalances) }},
+		output.Column[ConsumerGroup]{
+			Key: "partitions",
+			Doc: "each partition: topic, partition, committed (null: no offset), leader_epoch and metadata of the commit, committed_at (null: " +
+				"not told), start, end, lag, time_lag_seconds (age of the " +
+				"next record to read), member_id, client_id and host of who has it",
+			Value: func(g ConsumerGroup) any { return output.NotNil(g.Partitions) },
+		},
+		output.Column[ConsumerGroup]{
+			Key: "rebalances",
+			Doc: "the last rebalances, oldest first: generation, cause, member_id, reason (the client's, KIP-800), started_ms, took_ms, " +
+				"members, removed; empty when the " +
+				"coordinator does not tell", Value: func(g ConsumerGroup) any { return output.NotNil(g.rebalances) },
+		},
 		output.Column[ConsumerGroup]{
 			Key: "member_details", Value: func(g ConsumerGroup) any { return output.NotNil(g.Members) },
 			Doc: "each member: member_id, instance_id, client_id, host, assignment and target_assignment (partitions by topic), protocol, epoch, " +
@@ -48,18 +57,37 @@ func groupPartitionColumns(rates bool) []output.Column[GroupPartition] {
 	cols := []output.Column[GroupPartition]{
 		{Key: "topic", Value: func(p GroupPartition) any { return p.Topic }},
 		{Key: "partition", Head: "P", Right: true, Value: func(p GroupPartition) any { return p.Partition }},
-		{Key: "committed", Right: true, Value: func(p GroupPartition) any { return p.Committed }, Text: func(p GroupPartition) string { return cmp.Or(number(p.Committed), "no offset") }},
-		{Key: "end", Right: true, Value: func(p GroupPartition) any { return p.End }, Text: func(p GroupPartition) string { return number(p.End) }},
-		{Key: "lag", Right: true, Value: func(p GroupPartition) any { return p.Lag }, Text: func(p GroupPartition) string { return number(p.Lag) }},
-		{Key: "time_lag_seconds", Head: "TIME LAG", Right: true, Value: func(p GroupPartition) any { return p.TimeLag }, Text: func(p GroupPartition) string { return output.SecondsOrNothing(p.TimeLag) }},
-		{Key: "start", Wide: true, Right: true, Value: func(p GroupPartition) any { return p.Start }, Text: func(p GroupPartition) string { return number(p.Start) }},
+		{
+			Key: "committed", Right: true, Value: func(p GroupPartition) any { return p.Committed },
+			Text: func(p GroupPartition) string { return cmp.Or(number(p.Committed), "no offset") },
+		},
+		{
+			Key: "end", Right: true, Value: func(p GroupPartition) any { return p.End },
+			Text: func(p GroupPartition) string { return number(p.End) },
+		},
+		{
+			Key: "lag", Right: true, Value: func(p GroupPartition) any { return p.Lag },
+			Text: func(p GroupPartition) string { return number(p.Lag) },
+		},
+		{
+			Key: "time_lag_seconds", Head: "TIME LAG", Right: true, Value: func(p GroupPartition) any { return p.TimeLag },
+			Text: func(p GroupPartition) string { return output.SecondsOrNothing(p.TimeLag) },
+		},
+		{
+			Key: "start", Wide: true, Right: true, Value: func(p GroupPartition) any { return p.Start },
+			Text: func(p GroupPartition) string { return number(p.Start) },
+		},
 		{Key: "metadata", Wide: true, Value: func(p GroupPartition) any { return p.Metadata }},
 	}
 	if rates {
 		cols = append(
 			cols,
-			output.Column[GroupPartition]{Key: "rate", Head: "RATE/s", Right: true, Value: func(p GroupPartition) any { return p.rate }, Text: GroupPartition.rateText},
-			output.Column[GroupPartition]{Key: "eta", Head: "ETA", Right: true, Value: func(p GroupPartition) any { return p.eta() }, Text: GroupPartition.eta},
+			output.Column[GroupPartition]{
+				Key: "rate", Head: "RATE/s", Right: true, Value: func(p GroupPartition) any { return p.rate }, Text: GroupPartition.rateText,
+			},
+			output.Column[GroupPartition]{
+				Key: "eta", Head: "ETA", Right: true, Value: func(p GroupPartition) any { return p.eta() }, Text: GroupPartition.eta,
+			},
 		)
 	}
 	return append(
@@ -125,7 +153,8 @@ func groupDescribeCommand(s *ui.Session) *cli.Command {
 		Name:      "describe",
 		Usage:     "show groups with their offsets, lag and time lag",
 		ArgsUsage: "GROUP...",
-		Description: cmdline.Describe("Lag is the number of records between the committed offset and the end. Time lag is the age of the record that is read next: a group that keeps up has 0. "+
+		Description: cmdline.Describe("Lag is the number of records between the committed offset and the end. Time lag is the age of the "+
+			"record that is read next: a group that keeps up has 0. "+
 			"In the topics that the group reads, a partition without an offset counts from its log start. "+
 			"Offsets are those the group committed; what a member has read and not committed is not in them.",
 			"kctl group describe billing",
@@ -318,7 +347,8 @@ func groupWaitCommand(s *ui.Session) *cli.Command {
 		Name:      "wait",
 		Usage:     "wait until a group has caught up, or is in a state",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("All conditions that are given must hold at once. Exits with 6 when they do not within --timeout. A group that does not exist yet is waited for.",
+		Description: cmdline.Describe("All conditions that are given must hold at once. Exits with 6 when they do not within --timeout. A "+
+			"group that does not exist yet is waited for.",
 			"kctl group wait billing --lag 0 --timeout 5m",
 			"kctl group wait billing --state Stable --members 3",
 			"kctl group wait billing --state Empty"),

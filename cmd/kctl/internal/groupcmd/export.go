@@ -21,7 +21,8 @@ func groupExportCommand(s *ui.Session) *cli.Command {
 		Name:      "export",
 		Usage:     "write the offsets of groups, to be read by import",
 		ArgsUsage: "GROUP...",
-		Description: cmdline.Describe("A line of json for each partition unless -o says otherwise; import and kctl kafka-consumer-groups --from-file also read -o json and -o csv.",
+		Description: cmdline.Describe("A line of json for each partition unless -o says otherwise; import and kctl kafka-consumer-groups "+
+			"--from-file also read -o json and -o csv.",
 			"kctl group export billing > offsets.jsonl",
 			"kctl group export billing -o csv --no-headers"),
 		Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
@@ -42,7 +43,10 @@ func offsetColumns() []output.Column[SavedOffset] {
 		{Key: "topic", Doc: "the topic", Value: func(o SavedOffset) any { return o.Topic }},
 		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(o SavedOffset) any { return o.Partition }},
 		{Key: "offset", Right: true, Doc: "the offset that is read next", Value: func(o SavedOffset) any { return o.Offset }},
-		{Key: "leader_epoch", Wide: true, Right: true, Doc: "leader epoch of the record before it, -1 unknown", Value: func(o SavedOffset) any { return o.LeaderEpoch }},
+		{
+			Key: "leader_epoch", Wide: true, Right: true, Doc: "leader epoch of the record before it, -1 unknown",
+			Value: func(o SavedOffset) any { return o.LeaderEpoch },
+		},
 		{Key: "metadata", Doc: "what the consumer stored with it", Value: func(o SavedOffset) any { return o.Metadata }},
 	}
 }
@@ -65,7 +69,9 @@ func groupExport(s *ui.Session, c *cli.Context) ([]SavedOffset, error) {
 		n := len(out)
 		for _, o := range fetched.Sorted() {
 			if o.Err == nil && o.At >= 0 {
-				out = append(out, SavedOffset{Group: group, Topic: o.Topic, Partition: o.Partition, Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata})
+				out = append(out, SavedOffset{
+					Group: group, Topic: o.Topic, Partition: o.Partition, Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata,
+				})
 			}
 		}
 		if len(out) == n {
@@ -81,9 +87,11 @@ func groupImportCommand(s *ui.Session) *cli.Command {
 		Name:      "import",
 		Usage:     "give groups the offsets of an export; a dry run unless --yes is given",
 		ArgsUsage: "[GROUP]",
-		Description: cmdline.Describe("Reads what export writes, or Kafka's csv (topic,partition,offset or group,topic,partition,offset), also with headings and as spreadsheets save it. "+
+		Description: cmdline.Describe("Reads what export writes, or Kafka's csv (topic,partition,offset or group,topic,partition,offset), "+
+			"also with headings and as spreadsheets save it. "+
 			"With GROUP, only that group changes: it gets its own rows if the file names it, else a copy of all rows.\n\n"+
-			"Offsets outside a partition's log are moved to its start or end, with a note. Nothing changes if a partition does not exist or a group has members.",
+			"Offsets outside a partition's log are moved to its start or end, with a note. Nothing changes if a partition does not exist or a "+
+			"group has members.",
 			"kctl group import --file offsets.jsonl",
 			"kctl group import billing-copy --file offsets.jsonl --yes"),
 		Flags: cmdline.FlagSet([]cli.Flag{

@@ -118,14 +118,35 @@ func (g *ConsumerGroup) TimeLag() *float64 {
 func groupColumns() []output.Column[ConsumerGroup] {
 	return []output.Column[ConsumerGroup]{
 		{Key: "group", Doc: "the group", Value: func(g ConsumerGroup) any { return g.ID }},
-		{Key: "type", Doc: "classic, consumer (KIP-848), share or streams; null when the broker is too old to tell", Value: func(g ConsumerGroup) any { return output.TextOrNull(g.kind) }},
-		{Key: "state", Doc: "Empty, PreparingRebalance, CompletingRebalance, Stable, Dead, Assigning, Reconciling, NotReady", Value: func(g ConsumerGroup) any { return g.State }},
+		{
+			Key: "type", Doc: "classic, consumer (KIP-848), share or streams; null when the broker is too old to tell",
+			Value: func(g ConsumerGroup) any { return output.TextOrNull(g.kind) },
+		},
+		{
+			Key: "state", Doc: "Empty, PreparingRebalance, CompletingRebalance, Stable, Dead, Assigning, Reconciling, NotReady",
+			Value: func(g ConsumerGroup) any { return g.State },
+		},
 		{Key: "members", Right: true, Doc: "number of members", Value: func(g ConsumerGroup) any { return len(g.Members) }},
 		{Key: "topics", Right: true, Doc: "topics with an offset or an assignment", Value: func(g ConsumerGroup) any { return g.topics }},
-		{Key: "lag", Right: true, Doc: "records to read in all partitions; one without an offset counts from its log start; null when no partition can be measured", Value: func(g ConsumerGroup) any { return g.Lag() }, Text: func(g ConsumerGroup) string { return countOrNothing(g.Lag()) }},
-		{Key: "time_lag_seconds", Head: "TIME LAG", Right: true, Doc: "age of the oldest record that is still to be read; 0 without lag; null when it is not known", Value: func(g ConsumerGroup) any { return g.TimeLag() }, Text: func(g ConsumerGroup) string { return output.SecondsOrNothing(g.TimeLag()) }},
-		{Key: "protocol_type", Wide: true, Doc: "what the members are: consumer, connect, ...", Value: func(g ConsumerGroup) any { return g.protocolType }},
-		{Key: "assignor", Wide: true, Doc: "how partitions are divided; null without members", Value: func(g ConsumerGroup) any { return output.TextOrNull(g.Assignor) }},
+		{
+			Key: "lag", Right: true,
+			Doc:   "records to read in all partitions; one without an offset counts from its log start; null when no partition can be measured",
+			Value: func(g ConsumerGroup) any { return g.Lag() }, Text: func(g ConsumerGroup) string { return countOrNothing(g.Lag()) },
+		},
+		{
+			Key: "time_lag_seconds", Head: "TIME LAG", Right: true,
+			Doc:   "age of the oldest record that is still to be read; 0 without lag; null when it is not known",
+			Value: func(g ConsumerGroup) any { return g.TimeLag() },
+			Text:  func(g ConsumerGroup) string { return output.SecondsOrNothing(g.TimeLag()) },
+		},
+		{
+			Key: "protocol_type", Wide: true, Doc: "what the members are: consumer, connect, ...",
+			Value: func(g ConsumerGroup) any { return g.protocolType },
+		},
+		{
+			Key: "assignor", Wide: true, Doc: "how partitions are divided; null without members",
+			Value: func(g ConsumerGroup) any { return output.TextOrNull(g.Assignor) },
+		},
 		{Key: "coordinator", Right: true, Doc: "the broker that coordinates it", Value: func(g ConsumerGroup) any { return g.Coordinator }},
 	}
 }
@@ -207,7 +228,10 @@ func memberColumns() []output.Column[GroupMember] {
 	return []output.Column[GroupMember]{
 		{Key: "member_id", Head: "MEMBER", Doc: "the member", Value: func(m GroupMember) any { return m.ID }},
 		{Key: "group", Wide: true, Doc: "its group", Value: func(m GroupMember) any { return m.group }},
-		{Key: "instance_id", Head: "INSTANCE", Doc: "group.instance.id of a static member, else null", Value: func(m GroupMember) any { return m.Instance }},
+		{
+			Key: "instance_id", Head: "INSTANCE", Doc: "group.instance.id of a static member, else null",
+			Value: func(m GroupMember) any { return m.Instance },
+		},
 		{Key: "client_id", Head: "CLIENT", Doc: "client.id", Value: func(m GroupMember) any { return m.Client }},
 		{Key: "host", Doc: "where it connects from", Value: func(m GroupMember) any { return m.Host }},
 		{Key: "partitions", Right: true, Doc: "number of partitions it has", Value: func(m GroupMember) any { return len(m.Assigned) }},

@@ -63,7 +63,10 @@ func (g *ConsumerGroup) printHistory(s *ui.Session, p *output.Printer) error {
 	}
 	now := s.Now()
 	return output.PrintRows(p, []output.Column[private.Rebalance]{
-		{Key: "when", Value: func(r private.Rebalance) any { return units.FormatMillis(r.StartedMs) }, Text: func(r private.Rebalance) string { return units.FormatAgo(time.UnixMilli(r.StartedMs), now) }},
+		{
+			Key: "when", Value: func(r private.Rebalance) any { return units.FormatMillis(r.StartedMs) },
+			Text: func(r private.Rebalance) string { return units.FormatAgo(time.UnixMilli(r.StartedMs), now) },
+		},
 		{Key: "generation", Right: true, Value: func(r private.Rebalance) any { return r.Generation }},
 		{Key: "members", Right: true, Value: func(r private.Rebalance) any { return r.Members }},
 		{Key: "removed", Right: true, Value: func(r private.Rebalance) any { return r.Removed }},

@@ -177,7 +177,9 @@ func (p *GroupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
 
 // reachableLogs is logs without those that nobody leads and topics that are gone. It also returns each topic's
 // number of partitions.
-func reachableLogs(ctx context.Context, l *admin.Client, topics []string) (map[admin.TopicPartition]admin.PartitionLog, map[string]int32, error) {
+func reachableLogs(ctx context.Context, l *admin.Client, topics []string) (map[admin.TopicPartition]admin.PartitionLog, map[string]int32,
+	error,
+) {
 	resp, err := l.Metadata(ctx, topics)
 	if err != nil {
 		return nil, nil, err
@@ -199,7 +201,8 @@ func reachableLogs(ctx context.Context, l *admin.Client, topics []string) (map[a
 	if len(names) == 0 {
 		return out, counts, nil
 	}
-	starts, _ := admin.RetryLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return l.Admin.ListStartOffsets(ctx, names...) }) // what a broker does not answer is missing
+	// what a broker does not answer is missing
+	starts, _ := admin.RetryLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return l.Admin.ListStartOffsets(ctx, names...) })
 	ends, _ := l.Admin.ListEndOffsets(ctx, names...)
 	for tp, g := range out {
 		start, ok := starts.Lookup(tp.Topic, tp.Partition)
@@ -236,7 +239,9 @@ func timestamps(ctx context.Context, l *admin.Client, logs map[admin.TopicPartit
 	}
 }
 
-func timestampsOf(ctx context.Context, l *admin.Client, leader int32, logs map[admin.TopicPartition]admin.PartitionLog, records []nextRecord, found map[nextRecord]time.Time) {
+func timestampsOf(ctx context.Context, l *admin.Client, leader int32, logs map[admin.TopicPartition]admin.PartitionLog,
+	records []nextRecord, found map[nextRecord]time.Time,
+) {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxBytes, req.MinBytes, req.MaxWaitMillis = 32<<20, 1, 100
 	asked := map[admin.TopicPartition][]nextRecord{}
@@ -284,7 +289,8 @@ func timestampsOf(ctx context.Context, l *admin.Client, leader int32, logs map[a
 
 // firstTimestamp is when the first record at or after an offset was written; zero when the answer holds none.
 func firstTimestamp(tp admin.TopicPartition, from int64, p *kmsg.FetchResponseTopicPartition) time.Time {
-	fp, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, Topic: tp.Topic, Partition: tp.Partition}, p, kgo.DefaultDecompressor(), nil)
+	fp, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, Topic: tp.Topic, Partition: tp.Partition}, p,
+		kgo.DefaultDecompressor(), nil)
 	if len(fp.Records) == 0 {
 		return time.Time{}
 	}

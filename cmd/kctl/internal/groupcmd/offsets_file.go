@@ -71,7 +71,8 @@ func (f OffsetsFile) of(group string) (map[admin.TopicPartition]SavedOffset, err
 	for _, source := range sources {
 		for _, r := range f[source] {
 			if old, twice := out[r.place()]; twice && old.Offset != r.Offset {
-				return nil, exit.Usagef("lines %d and %d give group %s two offsets for %s: %d and %d", old.Line, r.Line, group, r.place(), old.Offset, r.Offset)
+				return nil, exit.Usagef("lines %d and %d give group %s two offsets for %s: %d and %d", old.Line, r.Line, group, r.place(), old.Offset,
+					r.Offset)
 			}
 			out[r.place()] = r
 		}

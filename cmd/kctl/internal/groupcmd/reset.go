@@ -44,23 +44,38 @@ func moveColumns() []output.Column[OffsetMove] {
 	return []output.Column[OffsetMove]{
 		{Key: "topic", Doc: "the topic", Value: func(m OffsetMove) any { return m.Topic }},
 		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(m OffsetMove) any { return m.Partition }},
-		{Key: "from", Right: true, Doc: "the offset before; null: none", Value: func(m OffsetMove) any { return m.from }, Text: func(m OffsetMove) string {
-			if m.from == nil {
-				return ""
-			}
-			return fmt.Sprint(*m.from)
-		}},
+		{
+			Key: "from", Right: true, Doc: "the offset before; null: none", Value: func(m OffsetMove) any { return m.from },
+			Text: func(m OffsetMove) string {
+				if m.from == nil {
+					return ""
+				}
+				return fmt.Sprint(*m.from)
+			},
+		},
 		{Key: "to", Right: true, Doc: "the offset after", Value: func(m OffsetMove) any { return m.To }},
-		{Key: "delta", Right: true, Doc: "to - from; null without an offset before", Value: func(m OffsetMove) any { return m.delta() }, Text: func(m OffsetMove) string {
-			if d := m.delta(); d != nil {
-				return fmt.Sprintf("%+d", *d)
-			}
-			return ""
-		}},
-		{Key: "records_again", Head: "READ AGAIN", Right: true, Doc: "records that are read a second time", Value: func(m OffsetMove) any { return max(0, -value(m.delta())) }},
-		{Key: "records_skipped", Head: "SKIPPED", Right: true, Doc: "records that are never read", Value: func(m OffsetMove) any { return max(0, value(m.delta())) }},
+		{
+			Key: "delta", Right: true, Doc: "to - from; null without an offset before", Value: func(m OffsetMove) any { return m.delta() },
+			Text: func(m OffsetMove) string {
+				if d := m.delta(); d != nil {
+					return fmt.Sprintf("%+d", *d)
+				}
+				return ""
+			},
+		},
+		{
+			Key: "records_again", Head: "READ AGAIN", Right: true, Doc: "records that are read a second time",
+			Value: func(m OffsetMove) any { return max(0, -value(m.delta())) },
+		},
+		{
+			Key: "records_skipped", Head: "SKIPPED", Right: true, Doc: "records that are never read",
+			Value: func(m OffsetMove) any { return max(0, value(m.delta())) },
+		},
 		{Key: "note", Doc: "what was adjusted or why it failed, else empty", Value: func(m OffsetMove) any { return m.Note }},
-		{Key: "status", Doc: "planned, done, unchanged, failed; skipped when an error in another row stopped the command", Value: func(m OffsetMove) any { return m.Status }},
+		{
+			Key: "status", Doc: "planned, done, unchanged, failed; skipped when an error in another row stopped the command",
+			Value: func(m OffsetMove) any { return m.Status },
+		},
 	}
 }
 
@@ -84,7 +99,8 @@ func groupResetCommand(s *ui.Session) *cli.Command {
 		Name:      "reset",
 		Usage:     "move the offsets of a group; a dry run unless --yes is given",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("The group must have no members: stop its consumers first. Without --topic it moves every partition that the group has an offset of. "+
+		Description: cmdline.Describe("The group must have no members: stop its consumers first. Without --topic it moves every partition "+
+			"that the group has an offset of. "+
 			"Offsets outside of what a partition holds are moved to its start or end, and that is noted.\n\n"+
 			"Targets (--to): "+targetGrammar+".",
 			"kctl group reset billing --to start",
@@ -199,7 +215,9 @@ func PlanReset(ctx context.Context, l *admin.Client, r Reset) ([]OffsetMove, err
 		if want, ok := to[g.TopicPartition]; ok {
 			moves = append(moves, newMove(r.Group, g.TopicPartition, have, want).within(g))
 		} else if !explicit {
-			return nil, &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf("the group has no offset of %s, so there is nothing to count from", g)}
+			return nil, &exit.Error{
+				Status: exit.Precondition, Text: fmt.Sprintf("the group has no offset of %s, so there is nothing to count from", g),
+			}
 		}
 	}
 	return moves, nil
@@ -286,7 +304,9 @@ func CommittedOffsets(ctx context.Context, l *admin.Client, group string) (map[a
 }
 
 // resetLogs are the partitions that a reset is about.
-func resetLogs(ctx context.Context, l *admin.Client, have map[admin.TopicPartition]int64, only map[string][]int32, allowNew bool) ([]admin.PartitionLog, error) {
+func resetLogs(ctx context.Context, l *admin.Client, have map[admin.TopicPartition]int64, only map[string][]int32,
+	allowNew bool,
+) ([]admin.PartitionLog, error) {
 	topics := slices.Sorted(maps.Keys(only))
 	if len(only) == 0 {
 		known := map[string]bool{}
@@ -296,7 +316,9 @@ func resetLogs(ctx context.Context, l *admin.Client, have map[admin.TopicPartiti
 		topics = slices.Sorted(maps.Keys(known))
 	}
 	if len(topics) == 0 {
-		return nil, &exit.Error{Status: exit.NotFound, Text: "the group has no offsets", Advice: "name topics with --topic, and add --allow-new-topics"}
+		return nil, &exit.Error{
+			Status: exit.NotFound, Text: "the group has no offsets", Advice: "name topics with --topic, and add --allow-new-topics",
+		}
 	}
 	logs, err := l.Logs(ctx, topics, kgo.ReadUncommitted())
 	if err != nil {
@@ -311,7 +333,9 @@ func resetLogs(ctx context.Context, l *admin.Client, have map[admin.TopicPartiti
 			if len(only) == 0 {
 				continue
 			}
-			return nil, &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf("the group has no offset of %s", g), Advice: "add --allow-new-topics to give it one"}
+			return nil, &exit.Error{
+				Status: exit.Precondition, Text: fmt.Sprintf("the group has no offset of %s", g), Advice: "add --allow-new-topics to give it one",
+			}
 		}
 		out = append(out, g)
 	}
@@ -329,7 +353,9 @@ func resetLogs(ctx context.Context, l *admin.Client, have map[admin.TopicPartiti
 }
 
 // resetTargets turns a target into offsets. explicit: it names partitions, and the others stay where they are.
-func resetTargets(ctx context.Context, l *admin.Client, target string, have map[admin.TopicPartition]int64, logs []admin.PartitionLog) (to map[admin.TopicPartition]int64, explicit bool, err error) {
+func resetTargets(ctx context.Context, l *admin.Client, target string, have map[admin.TopicPartition]int64,
+	logs []admin.PartitionLog,
+) (to map[admin.TopicPartition]int64, explicit bool, err error) {
 	switch {
 	case target == "current":
 		return have, true, nil
@@ -404,7 +430,8 @@ func hasMembers(group string, cause error) error {
 // retryCoordinator does something again while no coordinator is up yet: the first group of a cluster waits for its topic.
 func retryCoordinator(ctx context.Context, do func() error) error {
 	starting := func(err error) bool {
-		return errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) || errors.Is(err, kerr.NotCoordinator)
+		return errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) ||
+			errors.Is(err, kerr.NotCoordinator)
 	}
 	return admin.Retry{Retriable: starting, Pause: 50 * time.Millisecond}.Do(ctx, do)
 }

@@ -80,7 +80,8 @@ func CompletionCommand(s *ui.Session) *cli.Command {
 		Name:      "completion",
 		Usage:     "print the script that completes commands, flags, topics and settings in a shell",
 		ArgsUsage: strings.Join(shells, " | "),
-		Description: cmdline.Describe("Topic names are asked of the cluster that -b or KCTL_BOOTSTRAP_SERVER names, for at most half a second, and remembered for 30 seconds.",
+		Description: cmdline.Describe("Topic names are asked of the cluster that -b or KCTL_BOOTSTRAP_SERVER names, for at most half a "+
+			"second, and remembered for 30 seconds.",
 			"source <(kctl completion bash)",
 			`kctl completion zsh > "${fpath[1]}/_kctl"`,
 			"kctl completion fish > ~/.config/fish/completions/kctl.fish",

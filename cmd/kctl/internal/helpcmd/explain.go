@@ -20,7 +20,8 @@ import (
 func ExplainCommand(s *ui.Session) *cli.Command {
 	explainConfig := configcmd.ExplainCommand(s)
 	explainConfig.Name = "config"
-	explainConfig.Description = cmdline.Describe("The same as kctl config explain.", "kctl explain config retention.ms", "kctl explain config min.insync.replicas cleanup.policy")
+	explainConfig.Description = cmdline.Describe("The same as kctl config explain.", "kctl explain config retention.ms",
+		"kctl explain config min.insync.replicas cleanup.policy")
 	return &cli.Command{
 		Name:  "explain",
 		Usage: "explain an error code, a setting or a request type, offline",

@@ -113,7 +113,8 @@ func writeManOverview(w io.Writer, build ui.Build, tree []*cli.Command) {
 	r.head(build, "kctl", "run a Karst broker, and work with any Kafka-compatible cluster")
 	r.macro("B", "kctl COMMAND [FLAGS] [ARGUMENTS]")
 	r.macro("SH", "DESCRIPTION")
-	r.text("Flags may stand anywhere; -- ends them. Results go to stdout, everything about them to stderr. kctl help COMMAND shows the flags of a command and examples.")
+	r.text("Flags may stand anywhere; -- ends them. Results go to stdout, everything about them to stderr. kctl help COMMAND shows the " +
+		"flags of a command and examples.")
 	r.macro("SH", "COMMANDS")
 	for _, c := range tree {
 		r.entry("kctl-"+c.Name+"(1)", c.Usage)

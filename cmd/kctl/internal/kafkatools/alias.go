@@ -68,7 +68,8 @@ func aliases(s *ui.Session) []Alias {
 func toolsAlias(s *ui.Session) Alias {
 	return Alias{
 		name: "kafka-tools", usage: "list the names of Kafka's tools that kctl answers to",
-		about:    "A link to kctl with one of these names, with or without .sh, runs that tool. Tools that Karst cannot serve, such as kafka-jmx, say why and exit with 1.",
+		about: "A link to kctl with one of these names, with or without .sh, runs that tool. Tools that Karst cannot serve, such as " +
+			"kafka-jmx, say why and exit with 1.",
 		examples: []string{"kctl kafka-tools", "kctl kafka-tools | grep console"},
 		run: func(a *aliasCall) error {
 			for _, tool := range aliases(s) {
@@ -182,7 +183,8 @@ func exceptionName(k *kerr.Error) string {
 		1: "OffsetOutOfRangeException", 41: "NotControllerException", 35: "UnsupportedVersionException", 29: "TopicAuthorizationException",
 		53: "TransactionalIdAuthorizationException", 58: "SaslAuthenticationException", 61: "DelegationTokenDisabledException",
 		64: "UnsupportedByAuthenticationException", 65: "DelegationTokenAuthorizationException",
-		30: "GroupAuthorizationException", 31: "ClusterAuthorizationException", 68: "GroupNotEmptyException", 85: "NoReassignmentInProgressException",
+		30: "GroupAuthorizationException", 31: "ClusterAuthorizationException", 68: "GroupNotEmptyException",
+		85: "NoReassignmentInProgressException",
 	}
 	if name := special[k.Code]; name != "" {
 		return name

@@ -39,7 +39,10 @@ func TestAliasOptions(t *testing.T) {
 		{line: "--describe --group a --group=b", want: map[string][]string{"describe": {""}, "group": {"a", "b"}}},
 		{line: "--list --state", want: map[string][]string{"list": {""}, "state": {}}},
 		{line: "--list --state Empty,Stable", want: map[string][]string{"list": {""}, "state": {"Empty,Stable"}}},
-		{line: "--reset-offsets --shift-by -2 --to-earl", want: map[string][]string{"reset-offsets": {""}, "shift-by": {"-2"}, "to-earliest": {""}}},
+		{
+			line: "--reset-offsets --shift-by -2 --to-earl",
+			want: map[string][]string{"reset-offsets": {""}, "shift-by": {"-2"}, "to-earliest": {""}},
+		},
 		{line: "--to", bad: "not an option"},
 		{line: "--group", bad: "needs a value"},
 		{line: "word", bad: "not an option"},
@@ -103,7 +106,9 @@ func TestConsoleReaderAndFormatter(t *testing.T) {
 }
 
 func TestTopicPartitionFilters(t *testing.T) {
-	for filter, want := range map[string][]int32{"t": {0, 1, 2, 3}, "t:1": {1}, "t:1-3": {1, 2}, "t:2-": {2, 3}, "t:-1": {0}, ":3": {3}, "u": nil} {
+	for filter, want := range map[string][]int32{
+		"t": {0, 1, 2, 3}, "t:1": {1}, "t:1-3": {1, 2}, "t:2-": {2, 3}, "t:-1": {0}, ":3": {3}, "u": nil,
+	} {
 		f, err := topicPartitionFilter(filter)
 		if err != nil {
 			t.Fatal(err)

@@ -64,7 +64,8 @@ var controllerKeys = []int16{4, 5, 6, 7, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70,
 
 // apiLines has a line for each API that clients know, served or not.
 func apiLines(served []kmsg.ApiVersionsResponseApiKey) []string {
-	javaName := strings.NewReplacer("SASL", "Sasl", "ACLs", "Acls", "SCRAM", "Scram", "ID", "Id", "PartitionAssignments", "PartitionReassignments")
+	javaName := strings.NewReplacer("SASL", "Sasl", "ACLs", "Acls", "SCRAM", "Scram", "ID", "Id", "PartitionAssignments",
+		"PartitionReassignments")
 	var lines []string
 	for key := range int16(kmsg.MaxKey + 1) {
 		known := kmsg.RequestForKey(key)
@@ -96,7 +97,9 @@ func describeCluster(ctx context.Context, l *admin.Client, fenced bool) (*kmsg.D
 	return resp, exit.KafkaError(resp.ErrorCode, resp.ErrorMessage)
 }
 
-var bootstrapController = aliasOption{"bootstrap-controller", refusedOption, "Karst has no separate controllers; name a broker with --bootstrap-server"}
+var bootstrapController = aliasOption{
+	"bootstrap-controller", refusedOption, "Karst has no separate controllers; name a broker with --bootstrap-server",
+}
 
 func clusterAlias() Alias {
 	return Alias{

@@ -23,7 +23,10 @@ func configsAlias(*ui.Session) Alias {
 		{"alter", switchOption, "change settings"},
 		{"describe", switchOption, "list settings"},
 		{"all", switchOption, "with --describe also the defaults"},
-		{"entity-type", valueOption, "`TYPE`: topics, brokers, broker-loggers, groups, client-metrics, clients, users, ips; twice for users and clients"},
+		{
+			"entity-type", valueOption,
+			"`TYPE`: topics, brokers, broker-loggers, groups, client-metrics, clients, users, ips; twice for users and clients",
+		},
 		{"entity-name", valueOption, "`NAME` of the entity"},
 		{"entity-default", switchOption, "the default of the entity type"},
 		{"add-config", valueOption, "`KEY=VALUE,KEY=[A,B]` to set"},
@@ -39,10 +42,12 @@ func configsAlias(*ui.Session) Alias {
 		}
 	}
 	return Alias{
-		name: "kafka-configs", usage: "as Kafka's tool: describe and alter settings of topics, brokers, groups; quotas; passwords", failed: "Error while executing config command",
+		name: "kafka-configs", usage: "as Kafka's tool: describe and alter settings of topics, brokers, groups; quotas; passwords",
+		failed:  "Error while executing config command",
 		options: commonOptions(own...),
 		examples: []string{
-			"kctl kafka-configs --bootstrap-server localhost:9092 --alter --entity-type topics --entity-name orders --add-config retention.ms=3600000",
+			"kctl kafka-configs --bootstrap-server localhost:9092 --alter --entity-type topics --entity-name orders --add-config " +
+				"retention.ms=3600000",
 			"kctl kafka-configs --bootstrap-server localhost:9092 --describe --broker-defaults",
 		},
 		run: runConfigs,

@@ -32,7 +32,11 @@ func consoleProducerAlias(*ui.Session) Alias {
 		options: commonOptions(
 			aliasOption{"broker-list", valueOption, "`HOST:PORT`, as --bootstrap-server"},
 			aliasOption{"topic", valueOption, "`TOPIC` to write to"},
-			aliasOption{"reader-property", valueOption, "`KEY=VALUE`: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator, null.marker, ignore.error"},
+			aliasOption{
+				"reader-property", valueOption,
+				"`KEY=VALUE`: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator, " +
+					"null.marker, ignore.error",
+			},
 			aliasOption{"property", valueOption, "`KEY=VALUE`, as --reader-property"},
 			aliasOption{"reader-config", valueOption, "`FILE` of reader properties"},
 			aliasOption{"producer-property", listOption, "`KEY=VALUE` of the producer"},
@@ -55,7 +59,8 @@ func consoleProducerAlias(*ui.Session) Alias {
 		),
 		examples: []string{
 			"kctl kafka-console-producer --bootstrap-server localhost:9092 --topic orders",
-			"kctl kafka-console-producer --bootstrap-server localhost:9092 --topic orders --reader-property parse.key=true --reader-property key.separator=:",
+			"kctl kafka-console-producer --bootstrap-server localhost:9092 --topic orders --reader-property parse.key=true --reader-property " +
+				"key.separator=:",
 		},
 		run: runConsoleProducer,
 	}
@@ -220,7 +225,8 @@ type consoleReader struct {
 
 func newConsoleReader(in io.Reader, p map[string]string) *consoleReader {
 	r := &consoleReader{
-		in: bufio.NewReader(in), parseKey: p["parse.key"] == "true", parseHeaders: p["parse.headers"] == "true", ignore: p["ignore.error"] == "true",
+		in: bufio.NewReader(in), parseKey: p["parse.key"] == "true", parseHeaders: p["parse.headers"] == "true",
+		ignore: p["ignore.error"] == "true",
 		keySep: cmp.Or(p["key.separator"], "\t"), headersSep: cmp.Or(p["headers.delimiter"], "\t"),
 		headerSep: cmp.Or(p["headers.separator"], ","), hkv: cmp.Or(p["headers.key.separator"], ":"),
 	}
@@ -297,7 +303,11 @@ func consoleConsumerAlias(*ui.Session) Alias {
 			aliasOption{"timeout-ms", valueOption, "stop when no record comes for `MILLISECONDS`"},
 			aliasOption{"group", valueOption, "as a member of `GROUP`"},
 			aliasOption{"isolation-level", valueOption, "`LEVEL`: read_uncommitted (default) or read_committed"},
-			aliasOption{"formatter-property", valueOption, "`KEY=VALUE`: print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch, print.headers, key.separator, line.separator, headers.separator, null.literal"},
+			aliasOption{
+				"formatter-property", valueOption,
+				"`KEY=VALUE`: print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch, print.headers, key.separator, " +
+					"line.separator, headers.separator, null.literal",
+			},
 			aliasOption{"property", valueOption, "`KEY=VALUE`, as --formatter-property"},
 			aliasOption{"formatter", valueOption, "`CLASS`, accepted without effect"},
 			aliasOption{"formatter-config", valueOption, "`FILE` of formatter properties"},
@@ -364,7 +374,8 @@ func runConsoleConsumer(a *aliasCall) error {
 
 // commitsOffsets reports whether the console consumer stores offsets.
 func commitsOffsets(a *aliasCall, client map[string]string) bool {
-	return cmp.Or(a.value("group"), client["group.id"]) != "" && !a.has("partition") && !strings.EqualFold(client["enable.auto.commit"], "false")
+	return cmp.Or(a.value("group"), client["group.id"]) != "" && !a.has("partition") &&
+		!strings.EqualFold(client["enable.auto.commit"], "false")
 }
 
 // makeTopic asks for a topic in the way that makes brokers create it, as Kafka's consumer does.
@@ -434,7 +445,8 @@ func consoleOffset(text string, otherwise kgo.Offset) (kgo.Offset, error) {
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < 0 {
-		return otherwise, exit.Usagef("The provided offset value '%s' is incorrect. Valid values are 'earliest', 'latest', or a non-negative long.", text)
+		return otherwise, exit.Usagef("The provided offset value '%s' is incorrect. Valid values are 'earliest', 'latest', or a "+
+			"non-negative long.", text)
 	}
 	return kgo.NewOffset().At(n), nil
 }
@@ -493,7 +505,9 @@ func newConsoleFormat(p map[string]string) *consoleFormat {
 		epoch: on("print.epoch"), headers: on("print.headers"), value: !strings.EqualFold(p["print.value"], "false"),
 		keySep: "\t", lineSep: "\n", headerSep: ",", null: "null",
 	}
-	for name, to := range map[string]*string{"key.separator": &f.keySep, "line.separator": &f.lineSep, "headers.separator": &f.headerSep, "null.literal": &f.null} {
+	for name, to := range map[string]*string{
+		"key.separator": &f.keySep, "line.separator": &f.lineSep, "headers.separator": &f.headerSep, "null.literal": &f.null,
+	} {
 		if v, ok := p[name]; ok {
 			*to = v
 		}

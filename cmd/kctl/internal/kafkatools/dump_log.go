@@ -51,7 +51,10 @@ func dumpLogAlias() Alias {
 			if err != nil {
 				return err
 			}
-			d := &javaDump{aliasCall: a, maxBytes: int64(limit), reader: batch.NewReader(filecmd.MaxRecordsBytes), data: a.has("print-data-log") || a.has("offsets-decoder")}
+			d := &javaDump{
+				aliasCall: a, maxBytes: int64(limit), reader: batch.NewReader(filecmd.MaxRecordsBytes),
+				data: a.has("print-data-log") || a.has("offsets-decoder"),
+			}
 			defer d.reader.Close()
 			return exit.Each(a.commaList("files"), func(file string) error { return exit.About(file, d.file(file)) })
 		},
@@ -213,7 +216,9 @@ func groupRecordJSON(key, value []byte) (keyText, valueText []byte) {
 	var err error
 	switch {
 	case offset.ReadFrom(key) == nil && offset.Version < 2:
-		keyText = versionedJSON("type", offset.Version, output.Object{{Key: "group", Value: offset.Group}, {Key: "topic", Value: offset.Topic}, {Key: "partition", Value: offset.Partition}})
+		keyText = versionedJSON("type", offset.Version, output.Object{
+			{Key: "group", Value: offset.Group}, {Key: "topic", Value: offset.Topic}, {Key: "partition", Value: offset.Partition},
+		})
 		valueText, err = committedOffsetJSON(value)
 	case group.ReadFrom(key) == nil && group.Version == 2:
 		keyText = versionedJSON("type", group.Version, output.Object{{Key: "group", Value: group.Group}})
@@ -231,14 +236,20 @@ func groupRecordJSON(key, value []byte) (keyText, valueText []byte) {
 }
 
 func versionedJSON(name string, version int16, data output.Object) []byte {
-	text, _ := output.JSONBytes(output.Object{{Key: name, Value: fmt.Sprint(version)}, {Key: "data", Value: data}}) // strings and integers always encode
+	// strings and integers always encode
+	text, _ := output.JSONBytes(output.Object{{Key: name, Value: fmt.Sprint(version)}, {Key: "data", Value: data}})
 	return text
 }
 
 func committedOffsetJSON(value []byte) ([]byte, error) {
 	v := kmsg.OffsetCommitValue{LeaderEpoch: -1}
 	err := v.ReadFrom(value)
-	data := output.Object{{Key: "offset", Value: v.Offset}, {Key: "leaderEpoch", Value: v.LeaderEpoch}, {Key: "metadata", Value: v.Metadata}, {Key: "commitTimestamp", Value: v.CommitTimestamp}}
+	data := output.Object{
+		{Key: "offset", Value: v.Offset},
+		{Key: "leaderEpoch", Value: v.LeaderEpoch},
+		{Key: "metadata", Value: v.Metadata},
+		{Key: "commitTimestamp", Value: v.CommitTimestamp},
+	}
 	if id := uuid.UUID(v.TopicID); !id.IsZero() {
 		data = append(data, output.Member{Key: "topicId", Value: id.String()})
 	}

@@ -139,7 +139,9 @@ func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	req := kmsg.NewPtrUpdateFeaturesRequest()
 	req.ValidateOnly = a.has("dry-run")
 	for _, name := range slices.Sorted(maps.Keys(levels)) {
-		req.FeatureUpdates = append(req.FeatureUpdates, kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: name, MaxVersionLevel: levels[name], UpgradeType: kind})
+		req.FeatureUpdates = append(req.FeatureUpdates, kmsg.UpdateFeaturesRequestFeatureUpdate{
+			Feature: name, MaxVersionLevel: levels[name], UpgradeType: kind,
+		})
 	}
 	resp, err := req.RequestWith(ctx, l.Kafka)
 	if err != nil {

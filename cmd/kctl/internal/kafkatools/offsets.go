@@ -189,7 +189,10 @@ func deleteRecordsAlias(*ui.Session) Alias {
 	return Alias{
 		name: "kafka-delete-records", usage: "as Kafka's tool: delete records before an offset", failed: "Error occurred",
 		options: commonOptions(
-			aliasOption{"offset-json-file", valueOption, "`FILE`: {\"partitions\":[{\"topic\":\"t\", \"partition\":0, \"offset\":10}], \"version\":1}; -1 is the end"},
+			aliasOption{
+				"offset-json-file", valueOption,
+				"`FILE`: {\"partitions\":[{\"topic\":\"t\", \"partition\":0, \"offset\":10}], \"version\":1}; -1 is the end",
+			},
 		),
 		examples: []string{
 			"kctl kafka-delete-records --bootstrap-server localhost:9092 --offset-json-file offsets.json",

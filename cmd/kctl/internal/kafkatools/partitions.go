@@ -36,7 +36,10 @@ func reassignAlias(*ui.Session) Alias {
 			aliasOption{"preserve-throttles", switchOption, "leave --throttle's limits in force"},
 			aliasOption{"disable-rack-aware", switchOption, "do not look at racks"},
 			aliasOption{"throttle", valueOption, "`BYTES` a second that a broker copies at most, until --verify or --cancel takes the limit back"},
-			aliasOption{"replica-alter-log-dirs-throttle", valueOption, "`BYTES` a second that a broker copies at most between its directories, until --verify or --cancel takes the limit back"},
+			aliasOption{
+				"replica-alter-log-dirs-throttle", valueOption,
+				"`BYTES` a second that a broker copies at most between its directories, until --verify or --cancel takes the limit back",
+			},
 			aliasOption{"disallow-replication-factor-change", switchOption, "refuse another number of replicas"},
 			aliasOption{"timeout", valueOption, "`MILLISECONDS` that --execute tries to start moves between directories, default 10000"},
 		),
@@ -161,7 +164,8 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 	for i := range rows {
 		to := p.Place(partitioncmd.PartitionRow{Replicas: nil}, func(int32) bool { return true }, len(rows[i].Replicas))
 		if len(to) < len(rows[i].Replicas) {
-			return fmt.Errorf("InvalidReplicationFactorException: Replication factor: %d larger than available brokers: %d", len(rows[i].Replicas), len(brokers))
+			return fmt.Errorf("InvalidReplicationFactorException: Replication factor: %d larger than available brokers: %d", len(rows[i].Replicas),
+				len(brokers))
 		}
 		rows[i].Replicas = to
 	}
@@ -186,13 +190,16 @@ func describeReplicas(rows []partitioncmd.PartitionRow, dirs map[partitioncmd.Re
 	return string(b)
 }
 
-func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitioncmd.Reassignment, rows []partitioncmd.PartitionRow) error {
+func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitioncmd.Reassignment,
+	rows []partitioncmd.PartitionRow,
+) error {
 	running, err := partitioncmd.ListReassignments(ctx, l)
 	if err != nil {
 		return err
 	}
 	if len(running) > 0 && !a.has("additional") {
-		return toolError("Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a new partition assignment in addition to the existing one.")
+		return toolError("Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a " +
+			"new partition assignment in addition to the existing one.")
 	}
 	var moves []partitioncmd.ReplicaMove
 	var names []string
@@ -204,7 +211,8 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 		moves = append(moves, partitioncmd.ReplicaMove{TopicPartition: r.TopicPartition, From: r.Replicas, To: to})
 		names = append(names, fmt.Sprintf("%s-%d", r.Topic, r.Partition))
 	}
-	a.print("Current partition replica assignment\n\n%s\n\nSave this to use as the --reassignment-json-file option during rollback", describeReplicas(rows, replicaDirs(ctx, l)))
+	a.print("Current partition replica assignment\n\n%s\n\nSave this to use as the --reassignment-json-file option during rollback",
+		describeReplicas(rows, replicaDirs(ctx, l)))
 	if err := setThrottles(ctx, a, l, copies(running, moves), wanted.Dirs); err != nil {
 		return err
 	}
@@ -239,7 +247,8 @@ func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 		case slices.Equal(have[tp], wanted.Replicas[tp]):
 			a.print("Reassignment of partition %s-%d is completed.", tp.Topic, tp.Partition)
 		default:
-			a.print("There is no active reassignment of partition %s-%d, but replica set is %s rather than %s.", tp.Topic, tp.Partition, output.JoinInts(have[tp]), output.JoinInts(wanted.Replicas[tp]))
+			a.print("There is no active reassignment of partition %s-%d, but replica set is %s rather than %s.", tp.Topic, tp.Partition,
+				output.JoinInts(have[tp]), output.JoinInts(wanted.Replicas[tp]))
 		}
 	}
 	if verifyDirs(ctx, a, l, wanted.Dirs) && len(running) == 0 { // other plans' moves share the brokers' throttles

@@ -73,7 +73,8 @@ func runConsumerPerf(a *aliasCall) error {
 		if a.has("show-detailed-stats") {
 			head = "time, threadId"
 		}
-		a.print("%s, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec", head)
+		a.print("%s, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, "+
+			"fetch.MB.sec, fetch.nMsg.sec", head)
 	}
 	if err := p.read(l.Kafka, records, time.Duration(timeout)*time.Millisecond, time.Duration(report)*time.Millisecond); err != nil {
 		return err

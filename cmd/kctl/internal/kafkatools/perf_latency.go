@@ -84,7 +84,8 @@ func roundTrip(ctx context.Context, l *admin.Client, value []byte, first bool) e
 	}
 	for {
 		fetches := l.Kafka.PollFetches(ctx)
-		if err := fetches.Err(); err != nil || slices.ContainsFunc(fetches.Records(), func(r *kgo.Record) bool { return r.Offset >= sent.Offset }) {
+		if err := fetches.Err(); err != nil ||
+			slices.ContainsFunc(fetches.Records(), func(r *kgo.Record) bool { return r.Offset >= sent.Offset }) {
 			return err
 		}
 	}

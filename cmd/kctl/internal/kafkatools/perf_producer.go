@@ -49,7 +49,8 @@ func producerPerfAlias() Alias {
 		),
 		examples: []string{
 			"kctl kafka-producer-perf-test --bootstrap-server localhost:9092 --topic orders --num-records 1000 --record-size 100 --throughput -1",
-			"kctl kafka-producer-perf-test --topic orders --num-records 100 --record-size 100 --throughput 1000 --producer-props bootstrap.servers=localhost:9092 acks=1",
+			"kctl kafka-producer-perf-test --topic orders --num-records 100 --record-size 100 --throughput 1000 --producer-props " +
+				"bootstrap.servers=localhost:9092 acks=1",
 		},
 		run: runProducerPerf,
 	}

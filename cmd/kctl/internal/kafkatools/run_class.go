@@ -69,5 +69,6 @@ func runClass(a *aliasCall) error {
 			return tool.Execute(a.ctx, a.s, args)
 		}
 	}
-	return exit.Usagef("kafka-run-class runs no Java, only these classes of Kafka: %s", strings.Join(slices.Sorted(maps.Keys(toolOfClass)), ", "))
+	return exit.Usagef("kafka-run-class runs no Java, only these classes of Kafka: %s",
+		strings.Join(slices.Sorted(maps.Keys(toolOfClass)), ", "))
 }

@@ -36,7 +36,9 @@ func serverStart(a *aliasCall) error {
 	if len(a.operands) != 1 {
 		return exit.Usagef("USAGE: kafka-server-start [-daemon] server.properties [--override property=value]*")
 	}
-	loaded, err := servecmd.LoadBroker(a.s, settings.Options{File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), AsKafka: true})
+	loaded, err := servecmd.LoadBroker(a.s, settings.Options{
+		File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), AsKafka: true,
+	})
 	if err != nil {
 		return err
 	}
@@ -44,7 +46,9 @@ func serverStart(a *aliasCall) error {
 		return startDaemon(a)
 	}
 	if unregister, err := registerServer(loaded.Broker.NodeID); err != nil {
-		loaded.Warnings = append(loaded.Warnings, settings.Warning{Names: []string{"TMPDIR"}, Text: "kafka-server-stop will not find this broker: " + err.Error()})
+		loaded.Warnings = append(loaded.Warnings, settings.Warning{
+			Names: []string{"TMPDIR"}, Text: "kafka-server-stop will not find this broker: " + err.Error(),
+		})
 	} else {
 		defer unregister()
 	}

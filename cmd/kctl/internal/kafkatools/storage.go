@@ -21,7 +21,8 @@ func storageAlias() Alias {
 	const unused = "accepted and not needed"
 	return Alias{
 		name: "kafka-storage", usage: "make a cluster id, format log directories, show their ids",
-		about:    "Kafka's tool of this name, with the commands random-uuid, format and info. A broker starts without formatting; format fixes the id of its cluster in advance.",
+		about: "Kafka's tool of this name, with the commands random-uuid, format and info. A broker starts without formatting; format " +
+			"fixes the id of its cluster in advance.",
 		operands: true,
 		short: map[string]string{
 			"-c": "config", "-t": "cluster-id", "-g": "ignore-formatted", "-s": "standalone", "-N": "no-initial-controllers",
@@ -38,8 +39,10 @@ func storageAlias() Alias {
 			{"feature", valueOption, "`NAME=LEVEL`; " + unused},
 			{"add-scram", valueOption, "`CREDENTIAL` for the first start to create: SCRAM-SHA-512=[name=NAME,password=SECRET]"},
 		},
-		examples: []string{"kctl kafka-storage random-uuid", "kctl kafka-storage format --cluster-id 4L6g3nShT-eMCtK--X86sw --config server.properties"},
-		run:      storageTool,
+		examples: []string{
+			"kctl kafka-storage random-uuid", "kctl kafka-storage format --cluster-id 4L6g3nShT-eMCtK--X86sw --config server.properties",
+		},
+		run: storageTool,
 	}
 }
 
@@ -75,7 +78,8 @@ func showLogDirIDs(a *aliasCall, b *config.Broker) error {
 			err = toolError("%s is not formatted.", dir)
 		}
 		if problems = append(problems, err); err == nil {
-			a.print("Found log directory:\n  %s\n\nFound metadata: {cluster.id=%s, directory.id=%s, node.id=%d, version=%d}\n", dir, m.ClusterID, m.DirectoryID, m.NodeID, m.Version)
+			a.print("Found log directory:\n  %s\n\nFound metadata: {cluster.id=%s, directory.id=%s, node.id=%d, version=%d}\n", dir, m.ClusterID,
+				m.DirectoryID, m.NodeID, m.Version)
 		}
 	}
 	return errors.Join(problems...)
@@ -129,9 +133,11 @@ func checkFormatOptions(a *aliasCall, t config.Cluster) error {
 	expected := int(max(t.BootstrapExpect, 1))
 	switch controllers := len(config.SplitList(a.value("initial-controllers"))); {
 	case controllers > 0 && controllers != expected:
-		return toolError("--initial-controllers names %d controllers, but the settings form a cluster of %d; list them all in controller.quorum.bootstrap.servers", controllers, expected)
+		return toolError("--initial-controllers names %d controllers, but the settings form a cluster of %d; list them all in "+
+			"controller.quorum.bootstrap.servers", controllers, expected)
 	case a.has("standalone") && expected > 1:
-		a.s.Say("warning: the broker will wait for all %d controllers that its settings name; to start alone, name only this one in controller.quorum.bootstrap.servers", expected)
+		a.s.Say("warning: the broker will wait for all %d controllers that its settings name; to start alone, name only this one in "+
+			"controller.quorum.bootstrap.servers", expected)
 	}
 	return nil
 }
@@ -146,7 +152,8 @@ func unformattedDirs(a *aliasCall, b *config.Broker, cluster string) ([]string, 
 		case err != nil:
 			return nil, err
 		case !a.has("ignore-formatted"):
-			return nil, toolError("Log directory %s is already formatted. Use --ignore-formatted to ignore this directory and format the others.", dir)
+			return nil, toolError("Log directory %s is already formatted. Use --ignore-formatted to ignore this directory and format the others.",
+				dir)
 		case m.ClusterID != cluster:
 			return nil, toolError("Invalid cluster.id in: %s/meta.properties. Expected %s, but read %s", dir, cluster, m.ClusterID)
 		}

@@ -48,7 +48,9 @@ func streamsResetAlias() Alias {
 			}
 			a.orElse("bootstrap-server", cmp.Or(a.value("bootstrap-servers"), admin.DefaultBootstrap))
 			a.orElse("command-config", a.value("config-file"))
-			r := &streamsReset{aliasCall: a, app: a.value("application-id"), input: a.commaList("input-topics"), through: a.commaList("intermediate-topics")}
+			r := &streamsReset{
+				aliasCall: a, app: a.value("application-id"), input: a.commaList("input-topics"), through: a.commaList("intermediate-topics"),
+			}
 			return a.connected(func(ctx context.Context, _ *aliasCall, l *admin.Client) error { return r.run(ctx, l) })
 		},
 	}
@@ -176,7 +178,8 @@ func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error
 	case err != nil || len(groups[0].Members) == 0:
 		return err
 	case !r.has("force"):
-		return toolError("Consumer group '%s' is still active. Stop all instances of the application, or remove them from the group with --force.", r.app)
+		return toolError("Consumer group '%s' is still active. Stop all instances of the application, or remove them from the "+
+			"group with --force.", r.app)
 	}
 	r.print("Force deleting all active members in the group: %s", r.app)
 	if r.has("dry-run") {

@@ -30,7 +30,9 @@ type copying struct{ from, to []int32 }
 
 // setThrottles limits the replication of the partitions that are to move and of those that move already, and the copying
 // between directories. Below 0, as -1, which is Kafka's default, no limit is set.
-func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map[admin.TopicPartition]copying, dirs map[partitioncmd.ReplicaPlace]string) error {
+func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map[admin.TopicPartition]copying,
+	dirs map[partitioncmd.ReplicaPlace]string,
+) error {
 	const between, within = "throttle", "replica-alter-log-dirs-throttle"
 	for _, option := range []string{between, within} {
 		rate, err := a.int(option, -1)
@@ -71,7 +73,9 @@ func dirThrottleSettings(dirs map[partitioncmd.ReplicaPlace]string, rate int64) 
 }
 
 // copies finds where records are copied from and to when the moves have begun.
-func copies(running map[admin.TopicPartition]kadm.ListPartitionReassignmentsResponse, moves []partitioncmd.ReplicaMove) map[admin.TopicPartition]copying {
+func copies(running map[admin.TopicPartition]kadm.ListPartitionReassignmentsResponse,
+	moves []partitioncmd.ReplicaMove,
+) map[admin.TopicPartition]copying {
 	out := map[admin.TopicPartition]copying{}
 	for tp, r := range running {
 		out[tp] = copying{partitioncmd.Without(r.Replicas, r.AddingReplicas), r.AddingReplicas}
@@ -106,7 +110,9 @@ func throttleSettings(all map[admin.TopicPartition]copying, rate int64) []config
 	}
 	var out []configcmd.Alteration
 	set := func(kind kmsg.ConfigResourceType, name, key, value string) {
-		out = append(out, configcmd.Alteration{Resource: admin.Resource{Kind: kind, Name: name}, Key: key, To: &value, Op: kmsg.IncrementalAlterConfigOpSet})
+		out = append(out, configcmd.Alteration{
+			Resource: admin.Resource{Kind: kind, Name: name}, Key: key, To: &value, Op: kmsg.IncrementalAlterConfigOpSet,
+		})
 	}
 	for _, topic := range slices.Sorted(maps.Keys(leaders)) {
 		set(kmsg.ConfigResourceTypeTopic, topic, leaderThrottleReplicas, strings.Join(slices.Sorted(maps.Keys(leaders[topic])), ","))
@@ -139,7 +145,9 @@ func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted m
 	var changes []configcmd.Alteration
 	remove := func(kind kmsg.ConfigResourceType, name string, keys ...string) {
 		for _, key := range keys {
-			changes = append(changes, configcmd.Alteration{Resource: admin.Resource{Kind: kind, Name: name}, Key: key, Op: kmsg.IncrementalAlterConfigOpDelete})
+			changes = append(changes, configcmd.Alteration{
+				Resource: admin.Resource{Kind: kind, Name: name}, Key: key, Op: kmsg.IncrementalAlterConfigOpDelete,
+			})
 		}
 	}
 	a.print("Clearing broker-level throttles on broker%s %s", plural(len(brokers)), output.JoinInts(brokers))

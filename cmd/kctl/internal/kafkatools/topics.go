@@ -117,7 +117,8 @@ func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		t.Configs = append(t.Configs, cfg)
 	}
 	if strings.ContainsAny(t.Topic, "._") {
-		a.print("WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. To avoid issues it is best to use either, but not both.")
+		a.print("WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. To avoid issues " +
+			"it is best to use either, but not both.")
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.TimeoutMillis, req.Topics = int32(l.Timeout.Milliseconds()), []kmsg.CreateTopicsRequestTopic{t}
@@ -208,7 +209,8 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		names = append(names, *t.Topic)
 	}
 	elr, moving := l.EligibleLeaders(ctx, names), partitioncmd.KnownReassignments(ctx, l)
-	some := a.has("under-replicated-partitions") || a.has("unavailable-partitions") || a.has("under-min-isr-partitions") || a.has("at-min-isr-partitions")
+	some := a.has("under-replicated-partitions") || a.has("unavailable-partitions") || a.has("under-min-isr-partitions") ||
+		a.has("at-min-isr-partitions")
 	for _, t := range topics {
 		if a.has("topics-with-overrides") && len(own[*t.Topic]) == 0 {
 			continue
@@ -216,9 +218,11 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		if !some {
 			replicas := 0
 			if len(t.Partitions) > 0 {
-				replicas = len(partitioncmd.Without(t.Partitions[0].Replicas, moving[admin.TopicPartition{Topic: *t.Topic, Partition: 0}].AddingReplicas))
+				replicas = len(partitioncmd.Without(t.Partitions[0].Replicas,
+					moving[admin.TopicPartition{Topic: *t.Topic, Partition: 0}].AddingReplicas))
 			}
-			a.print("Topic: %s\tTopicId: %s\tPartitionCount: %d\tReplicationFactor: %d\tConfigs: %s", *t.Topic, admin.TopicID(t.TopicID), len(t.Partitions), replicas, strings.Join(own[*t.Topic], ","))
+			a.print("Topic: %s\tTopicId: %s\tPartitionCount: %d\tReplicationFactor: %d\tConfigs: %s", *t.Topic, admin.TopicID(t.TopicID),
+				len(t.Partitions), replicas, strings.Join(own[*t.Topic], ","))
 		}
 		if a.has("topics-with-overrides") {
 			continue
@@ -238,9 +242,11 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 			}
 			isr := output.JoinInts(p.ISR)
 			if isMoving {
-				isr += fmt.Sprintf("\tAdding Replicas: %s\tRemoving Replicas: %s", output.JoinInts(move.AddingReplicas), output.JoinInts(move.RemovingReplicas))
+				isr += fmt.Sprintf("\tAdding Replicas: %s\tRemoving Replicas: %s", output.JoinInts(move.AddingReplicas),
+					output.JoinInts(move.RemovingReplicas))
 			}
-			a.print("\tTopic: %s\tPartition: %d\tLeader: %s\tReplicas: %s\tIsr: %s\tElr: %s\tLastKnownElr: ", *t.Topic, p.Partition, leader, output.JoinInts(p.Replicas), isr, eligible)
+			a.print("\tTopic: %s\tPartition: %d\tLeader: %s\tReplicas: %s\tIsr: %s\tElr: %s\tLastKnownElr: ", *t.Topic, p.Partition, leader,
+				output.JoinInts(p.Replicas), isr, eligible)
 		}
 	}
 	return nil
@@ -260,7 +266,9 @@ func wantsPartition(a *aliasCall, p kmsg.MetadataResponseTopicPartition, adding 
 }
 
 // topicOverrides are the settings of topics that are not defaults, as KEY=VALUE, and min.insync.replicas.
-func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) (map[string][]string, map[string]int, error) {
+func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) (map[string][]string, map[string]int,
+	error,
+) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, t := range topics {
 		req.Resources = append(req.Resources, admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)

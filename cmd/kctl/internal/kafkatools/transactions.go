@@ -23,7 +23,8 @@ import (
 func transactionsAlias() Alias {
 	return Alias{
 		name: "kafka-transactions", usage: "as Kafka's tool: list, describe and abort transactions", operands: true,
-		about: "As Apache Kafka's tool of this name. Commands: list, describe, describe-producers, find-hanging, abort, forceTerminateTransaction.",
+		about: "As Apache Kafka's tool of this name. Commands: list, describe, describe-producers, find-hanging, abort, " +
+			"forceTerminateTransaction.",
 		options: commonOptions(
 			aliasOption{"duration-filter", valueOption, "list: only transactions open for longer than `MILLISECONDS`"},
 			aliasOption{"transactional-id-pattern", valueOption, "list: only ids that match `REGEX`"},
@@ -124,12 +125,16 @@ func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error
 	if err != nil {
 		return err
 	}
-	rows := [][]any{{"ProducerId", "ProducerEpoch", "LatestCoordinatorEpoch", "LastSequence", "LastTimestamp", "CurrentTransactionStartOffset"}}
+	rows := [][]any{
+		{"ProducerId", "ProducerEpoch", "LatestCoordinatorEpoch", "LastSequence", "LastTimestamp", "CurrentTransactionStartOffset"},
+	}
 	for _, p := range found {
 		if a.has("broker-id") && a.value("broker-id") != fmt.Sprint(p.Leader) {
 			return toolError("only the partition's leader, broker %d, describes its producers", p.Leader)
 		}
-		rows = append(rows, []any{p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch, p.LastSequence, p.LastTimestamp, numberOrNone(p.CurrentTxnStartOffset)})
+		rows = append(rows, []any{
+			p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch, p.LastSequence, p.LastTimestamp, numberOrNone(p.CurrentTxnStartOffset),
+		})
 	}
 	a.padded(rows, "\t")
 	return nil
@@ -157,7 +162,9 @@ func findHanging(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	for _, p := range found {
 		idle := int(a.s.Now().Sub(time.UnixMilli(p.LastTimestamp)).Minutes())
 		if idle >= minutes && (broker < 0 || broker == int(p.Leader)) && (partition < 0 || partition == int(p.Partition)) {
-			rows = append(rows, []any{p.Topic, p.Partition, p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch, p.CurrentTxnStartOffset, p.LastTimestamp, idle})
+			rows = append(rows, []any{
+				p.Topic, p.Partition, p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch, p.CurrentTxnStartOffset, p.LastTimestamp, idle,
+			})
 		}
 	}
 	a.padded(rows, "\t")
@@ -197,7 +204,8 @@ func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client, at admi
 	if i := slices.IndexFunc(found, func(p txncmd.Producer) bool { return p.Open() && p.CurrentTxnStartOffset == start }); i >= 0 {
 		return found[i].DescribedProducer, nil
 	}
-	return p, cmp.Or(err, toolError("Could not find any open transactions starting at offset %d on partition %s-%d", start, at.Topic, at.Partition))
+	return p, cmp.Or(err,
+		toolError("Could not find any open transactions starting at offset %d on partition %s-%d", start, at.Topic, at.Partition))
 }
 
 func terminateTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {

@@ -80,7 +80,8 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 			return p, nil
 		}
 	}
-	return nil, exit.Usagef("unknown output format %q%s; there are %s and go=TEMPLATE", p.Format, exit.DidYouMean(p.Format, Formats), strings.Join(Formats, ", "))
+	return nil, exit.Usagef("unknown output format %q%s; there are %s and go=TEMPLATE", p.Format, exit.DidYouMean(p.Format, Formats),
+		strings.Join(Formats, ", "))
 }
 
 // Listing makes an action of a function that finds rows. Rows found before an error are printed, then the error.

@@ -21,7 +21,10 @@ type sampleRow struct {
 func sampleColumns() []Column[sampleRow] {
 	return []Column[sampleRow]{
 		{Key: "name", Doc: "its name", Value: func(r sampleRow) any { return r.name }},
-		{Key: "size_bytes", Head: "SIZE", Right: true, Doc: "its size", Value: func(r sampleRow) any { return r.size }, Text: func(r sampleRow) string { return units.FormatSize(r.size) }},
+		{
+			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "its size", Value: func(r sampleRow) any { return r.size },
+			Text: func(r sampleRow) string { return units.FormatSize(r.size) },
+		},
 		{Key: "note", Doc: "a remark", Value: func(r sampleRow) any { return r.note }},
 		{Key: "tags", Wide: true, Doc: "words", Value: func(r sampleRow) any { return r.tags }},
 	}
@@ -32,11 +35,15 @@ func TestOneRowInEveryFormat(t *testing.T) {
 	rows := []sampleRow{{"a", 2048, nil, []string{}}, {"längst", 5, &note, []string{"1", "x y"}}}
 	for format, want := range map[string]string{
 		"table": "NAME       SIZE  NOTE\na       2.0 KiB  -\nlängst      5 B  true <b> \"x\", ü\n",
-		"wide":  "NAME       SIZE  NOTE             TAGS\na       2.0 KiB  -                []\nlängst      5 B  true <b> \"x\", ü  [\"1\",\"x y\"]\n",
-		"jsonl": "{\"name\":\"a\",\"size_bytes\":2048,\"note\":null,\"tags\":[]}\n{\"name\":\"längst\",\"size_bytes\":5,\"note\":\"true <b> \\\"x\\\", ü\",\"tags\":[\"1\",\"x y\"]}\n",
-		"json": "[\n  {\n    \"name\": \"a\",\n    \"size_bytes\": 2048,\n    \"note\": null,\n    \"tags\": []\n  },\n  {\n    \"name\": \"längst\",\n    \"size_bytes\": 5,\n" +
+		"wide": "NAME       SIZE  NOTE             TAGS\na       2.0 KiB  -                []\nlängst      5 B  true <b> \"x\", ü  " +
+			"[\"1\",\"x y\"]\n",
+		"jsonl": "{\"name\":\"a\",\"size_bytes\":2048,\"note\":null,\"tags\":[]}\n{\"name\":\"längst\",\"size_bytes\":5,\"note\":\"true <b> " +
+			"\\\"x\\\", ü\",\"tags\":[\"1\",\"x y\"]}\n",
+		"json": "[\n  {\n    \"name\": \"a\",\n    \"size_bytes\": 2048,\n    \"note\": null,\n    \"tags\": []\n  },\n  {\n    \"name\": " +
+			"\"längst\",\n    \"size_bytes\": 5,\n" +
 			"    \"note\": \"true <b> \\\"x\\\", ü\",\n    \"tags\": [\n      \"1\",\n      \"x y\"\n    ]\n  }\n]\n",
-		"yaml": "- name: a\n  size_bytes: 2048\n  note: null\n  tags: []\n- name: längst\n  size_bytes: 5\n  note: true <b> \"x\", ü\n  tags:\n    - \"1\"\n    - x y\n",
+		"yaml": "- name: a\n  size_bytes: 2048\n  note: null\n  tags: []\n- name: längst\n  size_bytes: 5\n  note: true <b> \"x\", ü\n  " +
+			"tags:\n    - \"1\"\n    - x y\n",
 		"csv":  "name,size_bytes,note,tags\na,2048,,[]\nlängst,5,\"true <b> \"\"x\"\", ü\",\"[\"\"1\"\",\"\"x y\"\"]\"\n",
 		"name": "a\nlängst\n",
 	} {

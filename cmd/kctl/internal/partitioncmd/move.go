@@ -86,7 +86,8 @@ func waitForMoves(ctx context.Context, l *admin.Client, moves []ReplicaMove) err
 				return ctx.Err()
 			}
 			return exit.AllOf(append(w.errs, &exit.Error{
-				Status: exit.Timeout, Text: fmt.Sprintf("%d of %d partitions are still moving after %s; the moves continue", left, len(moves), l.Timeout),
+				Status: exit.Timeout,
+				Text:   fmt.Sprintf("%d of %d partitions are still moving after %s; the moves continue", left, len(moves), l.Timeout),
 				Advice: "`kctl partition reassign --status --wait --timeout 1h` waits longer",
 			})...)
 		}
@@ -124,7 +125,8 @@ func (w *moveWatch) update(rows map[admin.TopicPartition]PartitionRow, now time.
 			m.status = "failed"
 			w.errs = append(w.errs, &exit.Error{
 				Status: exit.Conflict,
-				Text:   fmt.Sprintf("%s: the move to %s was cancelled or replaced; replicas now: %s", m, output.JoinInts(m.To), cmp.Or(output.JoinInts(r.Replicas), "none")),
+				Text: fmt.Sprintf("%s: the move to %s was cancelled or replaced; replicas now: %s", m, output.JoinInts(m.To),
+					cmp.Or(output.JoinInts(r.Replicas), "none")),
 			})
 		}
 	}

@@ -59,13 +59,18 @@ func partitionListColumns() []output.Column[PartitionRow] {
 	cols := []output.Column[PartitionRow]{
 		{Key: "topic", Doc: "the topic", Value: func(p PartitionRow) any { return p.Topic }},
 		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(p PartitionRow) any { return p.Partition }},
-		{Key: "leader", Right: true, Doc: "the broker that leads it, -1 none", Value: func(p PartitionRow) any { return p.leader }, Text: func(p PartitionRow) string {
-			if p.leader < 0 {
-				return "none"
-			}
-			return fmt.Sprint(p.leader)
-		}},
-		{Key: "leader_epoch", Head: "EPOCH", Right: true, Doc: "how often the leader changed", Value: func(p PartitionRow) any { return p.epoch }},
+		{
+			Key: "leader", Right: true, Doc: "the broker that leads it, -1 none", Value: func(p PartitionRow) any { return p.leader },
+			Text: func(p PartitionRow) string {
+				if p.leader < 0 {
+					return "none"
+				}
+				return fmt.Sprint(p.leader)
+			},
+		},
+		{
+			Key: "leader_epoch", Head: "EPOCH", Right: true, Doc: "how often the leader changed", Value: func(p PartitionRow) any { return p.epoch },
+		},
 	}
 	for _, l := range []struct {
 		key, doc string
@@ -79,7 +84,9 @@ func partitionListColumns() []output.Column[PartitionRow] {
 		value, text := list(l.get)
 		cols = append(cols, output.Column[PartitionRow]{Key: l.key, Doc: l.doc, Value: value, Text: text})
 	}
-	return append(cols, output.Column[PartitionRow]{Key: "preferred", Doc: "whether the preferred leader leads", Value: func(p PartitionRow) any { return p.preferred() }, Wide: true})
+	return append(cols, output.Column[PartitionRow]{
+		Key: "preferred", Doc: "whether the preferred leader leads", Value: func(p PartitionRow) any { return p.preferred() }, Wide: true,
+	})
 }
 
 func partitionListCommand(s *ui.Session) *cli.Command {
@@ -140,7 +147,10 @@ func PartitionsIn(topics []kmsg.MetadataResponseTopic) []PartitionRow {
 	var rows []PartitionRow
 	for _, t := range topics {
 		for _, p := range t.Partitions {
-			rows = append(rows, PartitionRow{TopicPartition: admin.TopicPartition{Topic: *t.Topic, Partition: p.Partition}, leader: p.Leader, epoch: p.LeaderEpoch, Replicas: p.Replicas, isr: p.ISR})
+			rows = append(rows, PartitionRow{
+				TopicPartition: admin.TopicPartition{Topic: *t.Topic, Partition: p.Partition}, leader: p.Leader, epoch: p.LeaderEpoch,
+				Replicas: p.Replicas, isr: p.ISR,
+			})
 		}
 	}
 	return rows
@@ -207,14 +217,18 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 		{Key: "topic", Doc: "the topic", Value: func(e electionRow) any { return e.Topic }},
 		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(e electionRow) any { return e.Partition }},
 		{Key: "election", Doc: "preferred or unclean", Value: func(e electionRow) any { return e.kind }},
-		{Key: "status", Doc: "done; planned with --dry-run; unchanged when the leader was right; failed", Value: func(e electionRow) any { return e.status }},
+		{
+			Key: "status", Doc: "done; planned with --dry-run; unchanged when the leader was right; failed",
+			Value: func(e electionRow) any { return e.status },
+		},
 		{Key: "message", Doc: "why it failed, else empty", Value: func(e electionRow) any { return e.message }},
 	}
 	return &cli.Command{
 		Name:      "elect",
 		Usage:     "have the preferred leaders lead again, or a replica that is out of sync",
 		ArgsUsage: "TOPIC[:P,P]... | --all",
-		Description: cmdline.Describe("--unclean elects a replica that lacks records where no replica in sync is left: acknowledged records are lost. It asks first; scripts say --yes.",
+		Description: cmdline.Describe("--unclean elects a replica that lacks records where no replica in sync is left: acknowledged records "+
+			"are lost. It asks first; scripts say --yes.",
 			"kctl partition elect --all",
 			"kctl partition elect orders:0,1",
 			"kctl partition elect --unclean orders:1"),
@@ -312,7 +326,9 @@ func elect(ctx context.Context, l *admin.Client, how kadm.ElectLeadersHow, kind 
 }
 
 // ElectLeaders returns the outcome for each partition; an empty set means all. kadm would drop a refusal of the whole request.
-func ElectLeaders(ctx context.Context, l *admin.Client, how kadm.ElectLeadersHow, set kadm.TopicsSet) (map[admin.TopicPartition]error, error) {
+func ElectLeaders(ctx context.Context, l *admin.Client, how kadm.ElectLeadersHow, set kadm.TopicsSet) (map[admin.TopicPartition]error,
+	error,
+) {
 	req := kmsg.NewPtrElectLeadersRequest()
 	req.ElectionType = int8(how)
 	for _, t := range set.Sorted() {

@@ -106,7 +106,8 @@ func (p *Planner) better(a, b int32, have []int32) bool {
 		}
 		return n
 	}
-	return cmp.Or(cmp.Compare(taken(a), taken(b)), cmp.Compare(p.replicas[a], p.replicas[b]), cmp.Compare(p.leaders[a], p.leaders[b]), cmp.Compare(a, b)) < 0
+	return cmp.Or(cmp.Compare(taken(a), taken(b)), cmp.Compare(p.replicas[a], p.replicas[b]), cmp.Compare(p.leaders[a], p.leaders[b]),
+		cmp.Compare(a, b)) < 0
 }
 
 // even moves replicas from the fullest to the emptiest brokers until they differ by one at most, and then changes the order

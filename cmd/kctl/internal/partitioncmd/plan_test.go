@@ -58,7 +58,9 @@ func TestRebalanceEvensOut(t *testing.T) {
 		var rows []PartitionRow
 		for i := range rapid.IntRange(1, 40).Draw(t, "partitions") {
 			all := rapid.Permutation(ids).Draw(t, "replicas")
-			rows = append(rows, PartitionRow{TopicPartition: admin.TopicPartition{Topic: "t", Partition: int32(i)}, Replicas: all[:rapid.IntRange(1, len(all)).Draw(t, "rf")]})
+			rows = append(rows, PartitionRow{
+				TopicPartition: admin.TopicPartition{Topic: "t", Partition: int32(i)}, Replicas: all[:rapid.IntRange(1, len(all)).Draw(t, "rf")],
+			})
 		}
 		before := slices.Clone(rows)
 		p := NewPlanner(brokers, rows)

@@ -21,9 +21,18 @@ func replicaMoveColumns() []output.Column[ReplicaMove] {
 	return []output.Column[ReplicaMove]{
 		{Key: "topic", Doc: "the topic", Value: func(m ReplicaMove) any { return m.Topic }},
 		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(m ReplicaMove) any { return m.Partition }},
-		{Key: "from", Doc: "replicas before, the preferred leader first", Value: func(m ReplicaMove) any { return output.NotNil(m.From) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.From) }},
-		{Key: "to", Doc: "replicas after", Value: func(m ReplicaMove) any { return output.NotNil(m.To) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.To) }},
-		{Key: "copied_to", Doc: "brokers that must copy the partition", Value: func(m ReplicaMove) any { return output.NotNil(m.moved()) }, Text: func(m ReplicaMove) string { return output.JoinInts(m.moved()) }},
+		{
+			Key: "from", Doc: "replicas before, the preferred leader first", Value: func(m ReplicaMove) any { return output.NotNil(m.From) },
+			Text: func(m ReplicaMove) string { return output.JoinInts(m.From) },
+		},
+		{
+			Key: "to", Doc: "replicas after", Value: func(m ReplicaMove) any { return output.NotNil(m.To) },
+			Text: func(m ReplicaMove) string { return output.JoinInts(m.To) },
+		},
+		{
+			Key: "copied_to", Doc: "brokers that must copy the partition", Value: func(m ReplicaMove) any { return output.NotNil(m.moved()) },
+			Text: func(m ReplicaMove) string { return output.JoinInts(m.moved()) },
+		},
 		{Key: "status", Doc: "planned, started, done, running, cancelled, failed", Value: func(m ReplicaMove) any { return m.status }},
 	}
 }
@@ -42,7 +51,8 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 		Name:      "reassign",
 		Usage:     "move partitions to other brokers, or change how many replicas they have; a dry run unless --yes is given",
 		ArgsUsage: "TOPIC[:P,P]... | --all | --file FILE | --status [TOPIC[:P,P]...] | --cancel [TOPIC[:P,P]...]",
-		Description: cmdline.Describe("Replicas stay where they are if they may; missing ones go to the brokers with the fewest replicas, in different racks if there are any.",
+		Description: cmdline.Describe("Replicas stay where they are if they may; missing ones go to the brokers with the fewest replicas, in "+
+			"different racks if there are any.",
 			"kctl partition reassign orders --to 2,3 -r 2",
 			"kctl partition reassign orders payments -r 3 --yes --wait",
 			"kctl partition reassign --all --away-from 3 --yes",
@@ -63,7 +73,9 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 // checkReassign refuses what contradicts itself before anything is asked.
 func checkReassign(c *cli.Context) error {
 	modes := 0
-	for _, set := range []bool{c.Bool("status"), c.Bool("cancel"), c.String("file") != "", c.IsSet("to") || c.IsSet("replication-factor") || c.IsSet("away-from")} {
+	for _, set := range []bool{
+		c.Bool("status"), c.Bool("cancel"), c.String("file") != "", c.IsSet("to") || c.IsSet("replication-factor") || c.IsSet("away-from"),
+	} {
 		if set {
 			modes++
 		}
@@ -263,7 +275,8 @@ func partitionRebalanceCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "rebalance",
 		Usage: "spread replicas and leaders evenly over the brokers; a dry run unless --yes is given",
-		Description: cmdline.Describe("Moves as few replicas as it takes to have the brokers differ by one at most, keeps replicas in different racks, and then spreads the preferred leaders. "+
+		Description: cmdline.Describe("Moves as few replicas as it takes to have the brokers differ by one at most, keeps replicas in "+
+			"different racks, and then spreads the preferred leaders. "+
 			"Afterwards, `kctl partition elect --all` has them lead.",
 			"kctl partition rebalance",
 			"kctl partition rebalance --detailed-exitcode -o json",

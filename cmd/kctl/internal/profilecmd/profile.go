@@ -29,8 +29,15 @@ func profileColumns() []output.Column[profileRow] {
 	return []output.Column[profileRow]{
 		{Key: "name", Doc: "the profile", Value: func(p profileRow) any { return p.name }},
 		{Key: "current", Doc: "whether it is used when no other is named", Value: func(p profileRow) any { return p.current }},
-		{Key: "bootstrap", Doc: "brokers", Value: func(p profileRow) any { return output.NotNil(p.Bootstrap) }, Text: func(p profileRow) string { return strings.Join(p.Bootstrap, ",") }},
-		{Key: "properties", Doc: "names of its client properties; values may be secret", Value: func(p profileRow) any { return output.NotNil(slices.Sorted(maps.Keys(p.Properties))) }, Text: func(p profileRow) string { return strings.Join(slices.Sorted(maps.Keys(p.Properties)), ",") }},
+		{
+			Key: "bootstrap", Doc: "brokers", Value: func(p profileRow) any { return output.NotNil(p.Bootstrap) },
+			Text: func(p profileRow) string { return strings.Join(p.Bootstrap, ",") },
+		},
+		{
+			Key: "properties", Doc: "names of its client properties; values may be secret",
+			Value: func(p profileRow) any { return output.NotNil(slices.Sorted(maps.Keys(p.Properties))) },
+			Text:  func(p profileRow) string { return strings.Join(slices.Sorted(maps.Keys(p.Properties)), ",") },
+		},
 		{Key: "file", Wide: true, Doc: "where it stands", Value: func(p profileRow) any { return p.file }},
 	}
 }
@@ -42,9 +49,11 @@ func Command(s *ui.Session) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "list profiles",
-				Description: cmdline.Describe("Profiles stand in .kctl.yaml of a project (searched from here up to the root of the git tree) and in ~/.config/kctl/config.yaml (or KCTL_CONFIG).",
+				Description: cmdline.Describe("Profiles stand in .kctl.yaml of a project (searched from here up to the root of the git tree) and "+
+					"in ~/.config/kctl/config.yaml (or KCTL_CONFIG).",
 					"kctl profile list", "kctl profile list -o wide"),
-				Flags: cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) { return profileRows(s) }),
+				Flags:  cmdline.FlagSet(nil, output.Flags()),
+				Action: output.Listing(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) { return profileRows(s) }),
 			},
 			{
 				Name: "current", Usage: "print the name of the profile in use, for a prompt",
@@ -53,8 +62,10 @@ func Command(s *ui.Session) *cli.Command {
 			},
 			{
 				Name: "add", Usage: "add or replace a profile", ArgsUsage: "NAME",
-				Description: cmdline.Describe("Takes brokers from -b and client properties from -X. Secrets are better named than written: -X sasl.password=@FILE or env:NAME. The first profile becomes the current one.",
-					"kctl profile add local -b localhost:9092", "kctl profile add prod -b k1:9092,k2:9092 -X security.protocol=SASL_SSL -X sasl.password=env:PROD_PASSWORD"),
+				Description: cmdline.Describe("Takes brokers from -b and client properties from -X. Secrets are better named than written: -X "+
+					"sasl.password=@FILE or env:NAME. The first profile becomes the current one.",
+					"kctl profile add local -b localhost:9092",
+					"kctl profile add prod -b k1:9092,k2:9092 -X security.protocol=SASL_SSL -X sasl.password=env:PROD_PASSWORD"),
 				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, profileColumns(), profileAdd),
 			},
 			{

@@ -27,7 +27,8 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 		Name:      "consume",
 		Usage:     "read records and write them to stdout",
 		ArgsUsage: "TOPIC... | --regex REGEX",
-		Description: cmdline.Describe("Without -s, -n, --tail or --follow: on a terminal the last 10 records, otherwise everything that is there now. It ends at the end, but "+
+		Description: cmdline.Describe("Without -s, -n, --tail or --follow: on a terminal the last 10 records, otherwise everything that is "+
+			"there now. It ends at the end, but "+
 			"with --follow it goes on, and with -n it waits for that many records unless --exit is given.\n\n"+
 			"Positions (-s, -e): "+admin.PositionGrammar+". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
@@ -46,8 +47,13 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "follow", Usage: "keep reading new records (without -s: only those)"},
 			&cli.BoolFlag{Name: "exit", Usage: "stop at the end offsets seen at the start, even with -n"},
 			&cli.StringFlag{Name: "grep", Usage: "only records with a match of `REGEX` in key or value"},
-			&cli.StringFlag{Name: "group", Aliases: []string{"g"}, Usage: "as a member of `GROUP`, from its committed offsets; -s start or end applies to partitions without one"},
-			&cli.StringFlag{Name: "commit", Usage: "`WHEN` the group's offsets are committed: every (default: after each batch that was written), end or none"},
+			&cli.StringFlag{
+				Name: "group", Aliases: []string{"g"},
+				Usage: "as a member of `GROUP`, from its committed offsets; -s start or end applies to partitions without one",
+			},
+			&cli.StringFlag{
+				Name: "commit", Usage: "`WHEN` the group's offsets are committed: every (default: after each batch that was written), end or none",
+			},
 			&cli.StringFlag{Name: "isolation", Usage: "`LEVEL`: read_uncommitted (default) or read_committed"},
 			&cli.BoolFlag{Name: "meta-only", Usage: "sizes instead of key, value and headers"},
 			&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Usage: "`FORMAT` of each record, see above"},
@@ -274,7 +280,8 @@ func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.Is
 	for _, g := range logs {
 		end, _ := ends.Lookup(g.Topic, g.Partition)
 		if stable, ok := stables.Lookup(g.Topic, g.Partition); ok && stable.Err == nil && stable.Offset < end.Offset {
-			l.Session.Say("an open transaction holds back %s from offset %d on; `kctl txn producers %s` lists all that are open", g, stable.Offset, g.Topic)
+			l.Session.Say("an open transaction holds back %s from offset %d on; `kctl txn producers %s` lists all that are open", g, stable.Offset,
+				g.Topic)
 			return
 		}
 	}
@@ -397,7 +404,10 @@ func tail(ctx context.Context, l *admin.Client, q consumption, spans []Span, out
 // lastOf keeps the n newest.
 func lastOf(found []taken, n int) []taken {
 	slices.SortStableFunc(found, func(a, b taken) int {
-		return cmp.Or(a.r.Timestamp.Compare(b.r.Timestamp), admin.TopicPartition{Topic: a.r.Topic, Partition: a.r.Partition}.Compare(admin.TopicPartition{Topic: b.r.Topic, Partition: b.r.Partition}),
+		return cmp.Or(a.r.Timestamp.Compare(b.r.Timestamp),
+			admin.TopicPartition{Topic: a.r.Topic, Partition: a.r.Partition}.Compare(admin.TopicPartition{
+				Topic: b.r.Topic, Partition: b.r.Partition,
+			}),
 			cmp.Compare(a.r.Offset, b.r.Offset))
 	})
 	if len(found) <= n {

@@ -43,7 +43,8 @@ func newRecordWriter(format, output string, metaOnly bool) (recordWriter, error)
 		return func(b []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte { return appendHexDump(b, r, metaOnly) }, nil
 	}
 	known := []string{"value", "json", "jsonl", "hex"}
-	return nil, exit.Usagef("unknown output format %q%s; records come as %s, or as -f says", output, exit.DidYouMean(output, known), strings.Join(known, ", "))
+	return nil, exit.Usagef("unknown output format %q%s; records come as %s, or as -f says", output, exit.DidYouMean(output, known),
+		strings.Join(known, ", "))
 }
 
 func appendIndented(b, compact []byte) []byte {
@@ -51,7 +52,8 @@ func appendIndented(b, compact []byte) []byte {
 }
 
 func appendHexDump(b []byte, r *kgo.Record, metaOnly bool) []byte {
-	b = fmt.Appendf(b, "%s-%d@%d %s key=%s value=%s\n", r.Topic, r.Partition, r.Offset, units.FormatMillis(r.Timestamp.UnixMilli()), sizeWord(r.Key), sizeWord(r.Value))
+	b = fmt.Appendf(b, "%s-%d@%d %s key=%s value=%s\n", r.Topic, r.Partition, r.Offset, units.FormatMillis(r.Timestamp.UnixMilli()),
+		sizeWord(r.Key), sizeWord(r.Value))
 	if metaOnly {
 		return b
 	}
@@ -70,8 +72,10 @@ func sizeWord(v []byte) string {
 	return strconv.Itoa(len(v))
 }
 
-const formatVerbs = "%t topic, %p partition, %o offset, %k key, %v or %s value, %h{%k=%v } headers, %d timestamp (%d{rfc3339}), %T %K %V (or %S) lengths, " +
-	"%H header count, %e leader epoch, %x producer id, %y producer epoch, %i number of the line; modifiers {hex} {base64} {json}; \\n \\t \\xNN"
+const formatVerbs = "%t topic, %p partition, %o offset, %k key, %v or %s value, %h{%k=%v } headers, %d timestamp (%d{rfc3339}), %T %K " +
+	"%V (or %S) lengths, " +
+	"%H header count, %e leader epoch, %x producer id, %y producer epoch, %i number of the line; modifiers {hex} {base64} " +
+	"{json}; \\n \\t \\xNN"
 
 // formatWriter understands rpk's and kcl's format language, which is the client library's, and besides what people know
 // from kcat: %s and %S for the value and its length; {json} for a text as a json string or the json that it is;

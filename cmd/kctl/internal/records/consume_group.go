@@ -49,7 +49,8 @@ func (q *consumption) checkGroup(c *cli.Context) error {
 		return exit.Usagef("name topics: --regex does not go with --group")
 	}
 	if q.start != nil && q.start.Kind != admin.AtStart && q.start.Kind != admin.AtEnd {
-		return exit.Usagef("with --group, -s is start or end: where partitions begin that the group has no offset of. `kctl group reset` moves a group")
+		return exit.Usagef("with --group, -s is start or end: where partitions begin that the group has no offset of. `kctl group " +
+			"reset` moves a group")
 	}
 	switch c.String("commit") {
 	case "", "every", "end", "none":
@@ -68,7 +69,10 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 	if q.isolation, err = IsolationLevel(c, l.Props); err != nil {
 		return err
 	}
-	r := &groupReading{s: s, q: q, out: &recordOutput{s: s, q: q}, commit: cmp.Or(c.String("commit"), "every"), next: map[admin.TopicPartition]int64{}, quiet: s.Now()}
+	r := &groupReading{
+		s: s, q: q, out: &recordOutput{s: s, q: q}, commit: cmp.Or(c.String("commit"), "every"), next: map[admin.TopicPartition]int64{},
+		quiet: s.Now(),
+	}
 	r.mu.assigned = map[admin.TopicPartition]bool{}
 	if err := r.findEnds(c, l); err != nil {
 		return err

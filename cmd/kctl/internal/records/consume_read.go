@@ -187,7 +187,9 @@ func (r *reader) skipEmpty(ctx context.Context, sp *Span) (int64, error) {
 }
 
 // fetch asks the leader once for what lies at an offset; nil when the leader has moved.
-func fetch(ctx context.Context, l *admin.Client, g admin.PartitionLog, from int64, isolation kgo.IsolationLevel) (*kmsg.FetchResponseTopicPartition, error) {
+func fetch(ctx context.Context, l *admin.Client, g admin.PartitionLog, from int64,
+	isolation kgo.IsolationLevel,
+) (*kmsg.FetchResponseTopicPartition, error) {
 	topics, err := l.Topics(ctx, []string{g.Topic}, "", true)
 	if err != nil {
 		return nil, err

@@ -50,11 +50,13 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 		Name:      "produce",
 		Usage:     "write records from stdin, a file or a generator",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Inputs (--input): lines (each line a value), raw (all of it one value), jsonl (as consume -o jsonl writes), csv (first line names the columns: key, value, partition, timestamp, "+
+		Description: cmdline.Describe("Inputs (--input): lines (each line a value), raw (all of it one value), jsonl (as consume -o jsonl "+
+			"writes), csv (first line names the columns: key, value, partition, timestamp, "+
 			"headers, header.NAME), nul (values ended by a zero byte), fixed:N, len32 (four bytes of length before each value). "+
 			"lines, jsonl and csv are text: CRLF, a byte order mark and UTF-16 are converted. The other inputs and --parse keep every byte.\n\n"+
 			"--parse reads by a format instead: '%k:%v\\n' is a key, a colon and a value on a line; verbs as for consume -f.\n\n"+
-			"Says on stderr what was written; with -o, on stdout. Every record is acknowledged before it ends, in the order of the input; the first error stops it.",
+			"Says on stderr what was written; with -o, on stdout. Every record is acknowledged before it ends, in the order of the input; the "+
+			"first error stops it.",
 			"echo hello | kctl produce greetings",
 			"kctl produce orders --parse '%k:%v\\n' --file orders.txt -H source=import",
 			"kctl produce load --gen 'size=1KiB keys=1000' --repeat 5000 --rate 10MiB/s -z zstd",
@@ -77,7 +79,10 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "rate", Usage: "at most `RATE`: 100/s, 10MiB/s (default: max)"},
 			&cli.StringFlag{Name: "gen", Usage: "`SPEC` of the records to generate: 'size=1KiB keys=1000 seed=1'"},
 			&cli.IntFlag{Name: "repeat", Usage: "each record `N` times; with --gen, N records; 0 without end", Value: 1},
-			&cli.BoolFlag{Name: "auto-create", Value: true, Usage: "let the broker create a missing topic, if its auto.create.topics.enable says so; --auto-create=false does not"},
+			&cli.BoolFlag{
+				Name: "auto-create", Value: true,
+				Usage: "let the broker create a missing topic, if its auto.create.topics.enable says so; --auto-create=false does not",
+			},
 			&cli.BoolFlag{Name: "print", Usage: "a line of json on stdout for each record written: topic, partition, offset, timestamp"},
 		}, output.Flags(), admin.Flags()),
 		Action: s.Action(produce),
@@ -150,9 +155,11 @@ func (p produced) String() string {
 	if p.records == 1 {
 		records = "record"
 	}
-	text := fmt.Sprintf("%s %s, %s, to %s in %s", units.FormatCount(p.records), records, units.FormatSize(p.bytes), p.topic, p.elapsed.Round(time.Millisecond))
+	text := fmt.Sprintf("%s %s, %s, to %s in %s", units.FormatCount(p.records), records, units.FormatSize(p.bytes), p.topic,
+		p.elapsed.Round(time.Millisecond))
 	if p.elapsed > 500*time.Millisecond {
-		text += fmt.Sprintf(" (%s/s, %s/s)", units.FormatCount(int64(float64(p.records)/p.elapsed.Seconds())), units.FormatSize(int64(float64(p.bytes)/p.elapsed.Seconds())))
+		text += fmt.Sprintf(" (%s/s, %s/s)", units.FormatCount(int64(float64(p.records)/p.elapsed.Seconds())),
+			units.FormatSize(int64(float64(p.bytes)/p.elapsed.Seconds())))
 	}
 	return text
 }
@@ -370,7 +377,8 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 		if err == nil && len(resp.Topics) == 1 {
 			t := resp.Topics[0]
 			err = exit.KafkaError(t.ErrorCode, nil)
-			if err == nil && len(t.Partitions) > 0 && !slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }) {
+			if err == nil && len(t.Partitions) > 0 &&
+				!slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }) {
 				l.Session.Say("the broker created topic %s with %d partitions", topic, len(t.Partitions))
 				return resp.Topics, nil
 			}

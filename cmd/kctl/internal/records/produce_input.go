@@ -175,7 +175,8 @@ func jsonSource(r io.Reader, warn textfile.Warn) source {
 // checkTimestamp warns of seconds, or a spreadsheet's day number, where milliseconds belong.
 func checkTimestamp(r *kgo.Record, warn textfile.Warn) {
 	if r.Timestamp.UTC().Year() == 1970 {
-		warn("timestamp %d is in 1970, so retention may delete the record at once; numbers are milliseconds, not seconds or days", r.Timestamp.UnixMilli())
+		warn("timestamp %d is in 1970, so retention may delete the record at once; numbers are milliseconds, not seconds or days",
+			r.Timestamp.UnixMilli())
 	}
 }
 

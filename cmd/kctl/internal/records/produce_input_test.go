@@ -89,7 +89,8 @@ func TestBrokenInputSaysSo(t *testing.T) {
 }
 
 func TestTablesHaveNamedColumns(t *testing.T) {
-	src, err := newSource("csv", strings.NewReader("key,value,partition,timestamp,header.a,headers\nk,\"v\n2\",3,2026-01-01,x,\"[[\"\"b\"\",null]]\"\n"), t.Logf)
+	src, err := newSource("csv",
+		strings.NewReader("key,value,partition,timestamp,header.a,headers\nk,\"v\n2\",3,2026-01-01,x,\"[[\"\"b\"\",null]]\"\n"), t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}

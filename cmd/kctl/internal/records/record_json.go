@@ -165,7 +165,8 @@ func parseRecordJSON(line []byte) (*kgo.Record, error) {
 		case "headers":
 			err = addHeaders(r, raw)
 		default:
-			return fmt.Errorf("no such field %q; there are key, value, headers, partition and timestamp; use --input lines to send each line as the value", name)
+			return fmt.Errorf("no such field %q; there are key, value, headers, partition and timestamp; use --input lines to send each "+
+				"line as the value", name)
 		}
 		return exit.About(name, err)
 	})

@@ -33,11 +33,15 @@ func TestRecordsSurviveALineOfJSON(t *testing.T) {
 	}
 	for _, a := range testkit.Samples {
 		for _, b := range testkit.Samples {
-			check(t, &kgo.Record{Topic: "t", Key: a, Value: b, Headers: []kgo.RecordHeader{{Key: string(b), Value: a}}, Timestamp: time.UnixMilli(1)})
+			check(t, &kgo.Record{
+				Topic: "t", Key: a, Value: b, Headers: []kgo.RecordHeader{{Key: string(b), Value: a}}, Timestamp: time.UnixMilli(1),
+			})
 		}
 	}
 	check(t, &kgo.Record{Topic: "t", Key: testkit.Deep, Value: testkit.Deep[:9999], Timestamp: time.UnixMilli(1)})
-	for _, ms := range []int64{-1, 0, 1, 1700000000123, -62135596800000, -62167219200001, 253402300799999, 253402300800000, 1<<63 - 1, -1 << 63} {
+	for _, ms := range []int64{
+		-1, 0, 1, 1700000000123, -62135596800000, -62167219200001, 253402300799999, 253402300800000, 1<<63 - 1, -1 << 63,
+	} {
 		check(t, &kgo.Record{Topic: "t", Timestamp: time.UnixMilli(ms)})
 	}
 	rng := rand.New(rand.NewPCG(1, 2))

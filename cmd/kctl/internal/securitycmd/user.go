@@ -148,7 +148,9 @@ func userCreate(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		case c.Bool("if-not-exists"):
 			return []userRow{u}, nil
 		}
-		return nil, &exit.Error{Status: exit.Conflict, Text: "user " + u.name + " exists", Advice: "`kctl user set-password` changes its password"}
+		return nil, &exit.Error{
+			Status: exit.Conflict, Text: "user " + u.name + " exists", Advice: "`kctl user set-password` changes its password",
+		}
 	})
 }
 
@@ -241,9 +243,10 @@ func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if err := s.Confirm(c, []string{"user " + u.name + " will no longer be able to log in"}, u.name); err != nil {
 			return nil, err
 		}
-		err := changeCredentials(l, c, u, admin.Credentials{scram.SHA256: 0, scram.SHA512: 0}, func(ctx context.Context, m scram.Mechanism) error {
-			return l.DeleteCredential(ctx, u.name, m)
-		})
+		err := changeCredentials(l, c, u, admin.Credentials{scram.SHA256: 0, scram.SHA512: 0},
+			func(ctx context.Context, m scram.Mechanism) error {
+				return l.DeleteCredential(ctx, u.name, m)
+			})
 		u.status = exit.Outcome(err, "done")
 		return []userRow{u}, err
 	})

@@ -25,8 +25,9 @@ type banner struct {
 
 func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 	b := banner{
-		headline: fmt.Sprintf("karst %s  node %d  cluster %s  data %s  ready in %d ms", version, n.ID(), n.ClusterID(), c.Data, n.Started().Milliseconds()),
-		cluster:  n.ClusterAddr(), gossip: n.GossipAddr(), partitions: n.Partitions(),
+		headline: fmt.Sprintf("karst %s  node %d  cluster %s  data %s  ready in %d ms", version, n.ID(), n.ClusterID(), c.Data,
+			n.Started().Milliseconds()),
+		cluster: n.ClusterAddr(), gossip: n.GossipAddr(), partitions: n.Partitions(),
 	}
 	var bootstrap string
 	for _, told := range c.Advertised {

@@ -42,14 +42,27 @@ var serveOptions = []struct{ flag, option, usage string }{
 
 func Command(s *ui.Session) *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringSliceFlag{Name: "listen", Aliases: []string{"listeners"}, Usage: "address for clients, [NAME://]HOST:PORT; repeat or separate by commas (default 127.0.0.1:9092)"},
-		&cli.StringSliceFlag{Name: "advertise", Aliases: []string{"advertised-listeners"}, Usage: "address advertised to clients, [NAME://]HOST:PORT (default: the listener's address; for 0.0.0.0 this host's name or address)"},
+		&cli.StringSliceFlag{
+			Name: "listen", Aliases: []string{"listeners"},
+			Usage: "address for clients, [NAME://]HOST:PORT; repeat or separate by commas (default 127.0.0.1:9092)",
+		},
+		&cli.StringSliceFlag{
+			Name: "advertise", Aliases: []string{"advertised-listeners"},
+			Usage: "address advertised to clients, [NAME://]HOST:PORT (default: the listener's address; for 0.0.0.0 this host's name or address)",
+		},
 		&cli.StringFlag{Name: "config", Usage: "a server.properties of Karst or Apache Kafka"},
 		&cli.StringSliceFlag{Name: "set", Usage: "an option, NAME=VALUE; repeat for more"},
 		&cli.BoolFlag{Name: "strict-config", Usage: "refuse unknown options instead of warning of them"},
-		&cli.BoolFlag{Name: "import", Usage: "take over the topics, users, ACLs and quotas of log directories that Apache Kafka wrote, at the first start"},
-		&cli.BoolFlag{Name: "bootstrap", Usage: "begin a new cluster with this broker alone, and open the ports for others; data that belongs to a cluster keeps it"},
-		&cli.StringSliceFlag{Name: "join", Usage: "HOST:PORT of gossip of brokers to join; repeat or separate by commas, the own address is ignored"},
+		&cli.BoolFlag{
+			Name: "import", Usage: "take over the topics, users, ACLs and quotas of log directories that Apache Kafka wrote, at the first start",
+		},
+		&cli.BoolFlag{
+			Name:  "bootstrap",
+			Usage: "begin a new cluster with this broker alone, and open the ports for others; data that belongs to a cluster keeps it",
+		},
+		&cli.StringSliceFlag{
+			Name: "join", Usage: "HOST:PORT of gossip of brokers to join; repeat or separate by commas, the own address is ignored",
+		},
 		&cli.BoolFlag{Name: "dry-run", Usage: "print the configuration in force, defaults included, and exit"},
 	}
 	for _, o := range serveOptions {
@@ -59,8 +72,10 @@ func Command(s *ui.Session) *cli.Command {
 		Name:  "serve",
 		Usage: "run a broker",
 		Description: cmdline.Describe("Without flags: data in ./karst-data, clients on 127.0.0.1:9092, health and metrics on 127.0.0.1:9644. "+
-			"SIGTERM stops it cleanly; kill -9 loses nothing that was acknowledged. Settings come from flags, --set, KARST_* and KAFKA_* variables and "+
-			"--config, in this order. A first broker with --bootstrap and others with --join, or all of them with --bootstrap-expect N and --join, are a cluster.",
+			"SIGTERM stops it cleanly; kill -9 loses nothing that was acknowledged. Settings come from flags, --set, KARST_* and "+
+			"KAFKA_* variables and "+
+			"--config, in this order. A first broker with --bootstrap and others with --join, or all of them with --bootstrap-expect N and "+
+			"--join, are a cluster.",
 			"kctl serve",
 			"kctl serve --bootstrap-expect 3 --join k1:7946,k2:7946,k3:7946 --listen 0.0.0.0:9092",
 			"kctl serve --config server.properties --set num.partitions=6",
@@ -113,16 +128,21 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 		}
 	}
 	tuneMemory(loaded.Broker.Process.MemoryLimit)
-	n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version, Fatal: func(err error) {
-		log.Error("this broker cannot go on", "err", err)
-		os.Exit(1) // what hangs in I/O would keep the sockets open
-	}})
+	n := node.New(node.Options{
+		Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version,
+		Fatal: func(err error) {
+			log.Error("this broker cannot go on", "err", err)
+			os.Exit(1) // what hangs in I/O would keep the sockets open
+		},
+	})
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
 	select {
 	case err := <-done:
 		if loaded.CompatImage && errors.Is(err, fs.ErrPermission) {
-			return &exit.Error{Err: err, Advice: "start the container as root once (user: root): it takes over the volume and then changes to uid 1001"}
+			return &exit.Error{
+				Err: err, Advice: "start the container as root once (user: root): it takes over the volume and then changes to uid 1001",
+			}
 		}
 		return err
 	case <-n.Ready():
@@ -156,7 +176,9 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 }
 
 func loadOptions(c *cli.Context) settings.Options {
-	o := settings.Options{Flags: map[string]string{}, Sets: c.StringSlice("set"), Environ: os.Environ(), File: c.String("config"), Strict: c.Bool("strict-config")}
+	o := settings.Options{
+		Flags: map[string]string{}, Sets: c.StringSlice("set"), Environ: os.Environ(), File: c.String("config"), Strict: c.Bool("strict-config"),
+	}
 	for _, f := range serveOptions {
 		if c.IsSet(f.flag) {
 			o.Flags[f.option] = c.String(f.flag)

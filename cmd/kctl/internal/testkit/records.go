@@ -15,7 +15,9 @@ import (
 // SameRecord compares what a line of json carries; nil and empty differ, as they do on the wire.
 func SameRecord(want, got *kgo.Record) string {
 	same := func(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
-	headers := slices.EqualFunc(want.Headers, got.Headers, func(a, b kgo.RecordHeader) bool { return a.Key == b.Key && same(a.Value, b.Value) })
+	headers := slices.EqualFunc(want.Headers, got.Headers, func(a, b kgo.RecordHeader) bool {
+		return a.Key == b.Key && same(a.Value, b.Value)
+	})
 	if same(want.Key, got.Key) && same(want.Value, got.Value) && headers && want.Timestamp.UnixMilli() == got.Timestamp.UnixMilli() {
 		return ""
 	}
@@ -47,7 +49,10 @@ var Deep = append(bytes.Repeat([]byte("["), 9999), bytes.Repeat([]byte("]"), 999
 
 // RandomRecord has null, empty, text, json and binary in every place, and headers with equal names.
 func RandomRecord(rng *rand.Rand) *kgo.Record {
-	r := &kgo.Record{Topic: "t", Partition: rng.Int32N(3), Key: randomBytes(rng), Value: randomBytes(rng), Timestamp: time.UnixMilli(1_600_000_000_000 + rng.Int64N(1e11))}
+	r := &kgo.Record{
+		Topic: "t", Partition: rng.Int32N(3), Key: randomBytes(rng), Value: randomBytes(rng),
+		Timestamp: time.UnixMilli(1_600_000_000_000 + rng.Int64N(1e11)),
+	}
 	for range rng.IntN(4) {
 		key := randomBytes(rng)
 		if rng.IntN(2) == 0 {

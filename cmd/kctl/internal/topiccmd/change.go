@@ -35,9 +35,14 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 			"kctl topic create placed --assignments '0:1,2;1:2,3'"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.IntFlag{Name: "partitions", Aliases: []string{"p"}, Usage: "`N` partitions (default: the broker's num.partitions)"},
-			&cli.IntFlag{Name: "replication-factor", Aliases: []string{"r"}, Usage: "`N` replicas of each (default: the broker's default.replication.factor)"},
+			&cli.IntFlag{
+				Name: "replication-factor", Aliases: []string{"r"}, Usage: "`N` replicas of each (default: the broker's default.replication.factor)",
+			},
 			cmdline.ConfigFlag(),
-			&cli.StringSliceFlag{Name: "assignments", Usage: "`PARTITION:BROKER,BROKER`: place replicas by hand, the preferred leader first; repeat or separate by semicolons"},
+			&cli.StringSliceFlag{
+				Name:  "assignments",
+				Usage: "`PARTITION:BROKER,BROKER`: place replicas by hand, the preferred leader first; repeat or separate by semicolons",
+			},
 			&cli.BoolFlag{Name: "if-not-exists", Usage: "no error when the topic is there already"},
 			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
@@ -191,7 +196,8 @@ func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
 		Name:      "add-partitions",
 		Usage:     "add partitions to topics",
 		ArgsUsage: "TOPIC...",
-		Description: cmdline.Describe("Partitions cannot be taken away again. Records with a key go to other partitions afterwards than before, so their order across the change is lost.",
+		Description: cmdline.Describe("Partitions cannot be taken away again. Records with a key go to other partitions afterwards than "+
+			"before, so their order across the change is lost.",
 			"kctl topic add-partitions orders --to 12",
 			"kctl topic add-partitions orders --to 12 --dry-run"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -242,7 +248,9 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 			return exit.About("topic "+t.Topic, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
 		}
 		grown = append(grown, t.Topic)
-		done = append(done, change{t.Topic, "add-partitions", cmdline.Status(req.ValidateOnly), output.Object{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}}})
+		done = append(done, change{
+			t.Topic, "add-partitions", cmdline.Status(req.ValidateOnly), output.Object{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}},
+		})
 		return nil
 	})
 	if len(grown) > 0 && !req.ValidateOnly && !c.Bool("no-wait") {

@@ -80,7 +80,9 @@ func unchanged(topics []string, action string) []change {
 	return out
 }
 
-func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, dryRun bool) (plan []change, losses []string, err error) {
+func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, dryRun bool) (plan []change, losses []string,
+	err error,
+) {
 	rows, err := topicRows(ctx, l, topics, "")
 	for _, r := range rows {
 		details := output.Object{{Key: "partitions", Value: r.partitions}}

@@ -55,8 +55,13 @@ func topicDetailColumns() []output.Column[topicDetail] {
 			}
 			return o
 		}},
-		output.Column[topicDetail]{Key: "partition_details", Doc: "each partition: leader (-1 none), leader_epoch, replicas, isr, elr (may lead though out of sync; null: unknown), offline_replicas, start, " +
-			"stable_end (the end that read_committed sees), end, size_bytes, last_timestamp", Value: func(t topicDetail) any { return t.partitions }},
+		output.Column[topicDetail]{
+			Key: "partition_details",
+			Doc: "each partition: leader (-1 none), leader_epoch, replicas, isr, elr (may lead though out of sync; null: unknown), " +
+				"offline_replicas, start, " +
+				"stable_end (the end that read_committed sees), end, size_bytes, last_timestamp",
+			Value: func(t topicDetail) any { return t.partitions },
+		},
 	)
 }
 
@@ -248,18 +253,36 @@ func partitionColumns(now time.Time) []output.Column[partitionDetail] {
 			return fmt.Sprint(p.Leader)
 		}},
 		{Key: "leader_epoch", Head: "EPOCH", Right: true, Value: func(p partitionDetail) any { return p.LeaderEpoch }},
-		{Key: "replicas", Value: func(p partitionDetail) any { return p.Replicas }, Text: func(p partitionDetail) string { return output.JoinInts(p.Replicas) }},
+		{
+			Key: "replicas", Value: func(p partitionDetail) any { return p.Replicas },
+			Text: func(p partitionDetail) string { return output.JoinInts(p.Replicas) },
+		},
 		{Key: "isr", Value: func(p partitionDetail) any { return p.ISR }, Text: func(p partitionDetail) string { return output.JoinInts(p.ISR) }},
 		{Key: "elr", Value: func(p partitionDetail) any { return p.ELR }, Text: func(p partitionDetail) string { return output.JoinInts(p.ELR) }},
-		{Key: "start", Right: true, Value: func(p partitionDetail) any { return p.Start }, Text: func(p partitionDetail) string { return number(p.Start) }},
-		{Key: "stable_end", Head: "LSO", Right: true, Value: func(p partitionDetail) any { return p.Stable }, Text: func(p partitionDetail) string { return number(p.Stable) }},
-		{Key: "end", Right: true, Value: func(p partitionDetail) any { return p.End }, Text: func(p partitionDetail) string { return number(p.End) }},
-		{Key: "size_bytes", Head: "SIZE", Right: true, Value: func(p partitionDetail) any { return p.Size }, Text: func(p partitionDetail) string { return sizeOrNothing(p.Size) }},
-		{Key: "last_timestamp", Head: "LAST RECORD", Value: func(p partitionDetail) any { return p.LastWrite }, Text: func(p partitionDetail) string {
-			if p.lastMillis < 0 {
-				return ""
-			}
-			return units.FormatAgo(time.UnixMilli(p.lastMillis), now)
-		}},
+		{
+			Key: "start", Right: true, Value: func(p partitionDetail) any { return p.Start },
+			Text: func(p partitionDetail) string { return number(p.Start) },
+		},
+		{
+			Key: "stable_end", Head: "LSO", Right: true, Value: func(p partitionDetail) any { return p.Stable },
+			Text: func(p partitionDetail) string { return number(p.Stable) },
+		},
+		{
+			Key: "end", Right: true, Value: func(p partitionDetail) any { return p.End },
+			Text: func(p partitionDetail) string { return number(p.End) },
+		},
+		{
+			Key: "size_bytes", Head: "SIZE", Right: true, Value: func(p partitionDetail) any { return p.Size },
+			Text: func(p partitionDetail) string { return sizeOrNothing(p.Size) },
+		},
+		{
+			Key: "last_timestamp", Head: "LAST RECORD", Value: func(p partitionDetail) any { return p.LastWrite },
+			Text: func(p partitionDetail) string {
+				if p.lastMillis < 0 {
+					return ""
+				}
+				return units.FormatAgo(time.UnixMilli(p.lastMillis), now)
+			},
+		},
 	}
 }

@@ -52,13 +52,27 @@ type topicRow struct {
 func topicColumns() []output.Column[topicRow] {
 	return []output.Column[topicRow]{
 		{Key: "name", Doc: "the topic", Value: func(t topicRow) any { return t.name }},
-		{Key: "id", Wide: true, Doc: "its id, which a topic made anew under the same name does not have", Value: func(t topicRow) any { return t.id }},
+		{
+			Key: "id", Wide: true, Doc: "its id, which a topic made anew under the same name does not have",
+			Value: func(t topicRow) any { return t.id },
+		},
 		{Key: "partitions", Right: true, Doc: "number of partitions", Value: func(t topicRow) any { return t.partitions }},
-		{Key: "replication_factor", Head: "RF", Right: true, Doc: "replicas of partition 0", Value: func(t topicRow) any { return t.replication }},
-		{Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes on the leaders' disks, null when the brokers do not say", Value: func(t topicRow) any { return t.size }, Text: func(t topicRow) string { return sizeOrNothing(t.size) }},
+		{
+			Key: "replication_factor", Head: "RF", Right: true, Doc: "replicas of partition 0", Value: func(t topicRow) any { return t.replication },
+		},
+		{
+			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes on the leaders' disks, null when the brokers do not say",
+			Value: func(t topicRow) any { return t.size }, Text: func(t topicRow) string { return sizeOrNothing(t.size) },
+		},
 		{Key: "leaderless", Right: true, Doc: "partitions that nobody leads", Value: func(t topicRow) any { return t.leaderless }},
-		{Key: "under_replicated", Head: "UNDER-REPL", Right: true, Doc: "partitions with replicas out of sync", Value: func(t topicRow) any { return t.underReplicated }},
-		{Key: "cleanup_policy", Head: "CLEANUP", Wide: true, Doc: "delete, compact or both, null when the brokers do not say", Value: func(t topicRow) any { return t.cleanup }},
+		{
+			Key: "under_replicated", Head: "UNDER-REPL", Right: true, Doc: "partitions with replicas out of sync",
+			Value: func(t topicRow) any { return t.underReplicated },
+		},
+		{
+			Key: "cleanup_policy", Head: "CLEANUP", Wide: true, Doc: "delete, compact or both, null when the brokers do not say",
+			Value: func(t topicRow) any { return t.cleanup },
+		},
 		{Key: "internal", Wide: true, Doc: "whether it belongs to the brokers", Value: func(t topicRow) any { return t.internal }},
 	}
 }
@@ -107,7 +121,9 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 		cleanup = cleanupPolicies(ctx, l, topics)
 	}
 	for _, t := range topics {
-		row := topicRow{name: *t.Topic, id: admin.TopicID(t.TopicID), internal: t.IsInternal, partitions: len(t.Partitions), cleanup: cleanup[*t.Topic]}
+		row := topicRow{
+			name: *t.Topic, id: admin.TopicID(t.TopicID), internal: t.IsInternal, partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
+		}
 		for _, p := range t.Partitions {
 			if p.Leader < 0 {
 				row.leaderless++
@@ -230,7 +246,10 @@ func changeColumns(details ...output.Column[change]) []output.Column[change] {
 		{Key: "topic", Doc: "the topic", Value: func(c change) any { return c.topic }},
 		{Key: "action", Doc: "what is done to it", Value: func(c change) any { return c.action }},
 	}, details, []output.Column[change]{
-		{Key: "status", Doc: "done; planned with --dry-run; unchanged when there was nothing to do", Value: func(c change) any { return c.status }},
+		{
+			Key: "status", Doc: "done; planned with --dry-run; unchanged when there was nothing to do",
+			Value: func(c change) any { return c.status },
+		},
 	})
 }
 

@@ -34,14 +34,18 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 		{Key: "start", Right: true, Doc: "first offset before", Value: func(t trimRow) any { return t.start }},
 		{Key: "new_start", Right: true, Doc: "first offset after", Value: func(t trimRow) any { return t.newStart }},
 		{Key: "end", Right: true, Doc: "the offset that the next record gets", Value: func(t trimRow) any { return t.end }},
-		{Key: "offsets", Right: true, Doc: "how many offsets go; records, unless compaction or transactions left gaps", Value: func(t trimRow) any { return t.newStart - t.start }},
+		{
+			Key: "offsets", Right: true, Doc: "how many offsets go; records, unless compaction or transactions left gaps",
+			Value: func(t trimRow) any { return t.newStart - t.start },
+		},
 		{Key: "status", Doc: "done; planned with --dry-run; unchanged; failed", Value: func(t trimRow) any { return t.status }},
 	}
 	return &cli.Command{
 		Name:      "trim",
 		Usage:     "delete the oldest records of a topic",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Moves the start of partitions forward (DeleteRecords). Only whole segments free space; a partition that is trimmed to its end frees all of it. "+
+		Description: cmdline.Describe("Moves the start of partitions forward (DeleteRecords). Only whole segments free space; a partition "+
+			"that is trimmed to its end frees all of it. "+
 			"Compacted and internal topics cannot be trimmed.",
 			"kctl topic trim orders --before 2026-01-01 --dry-run",
 			"kctl topic trim orders --before -7d --yes",
@@ -49,7 +53,9 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 			"kctl topic trim orders --before-offset end --yes"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "before", Usage: "delete the records older than `TIME`: 2026-01-31, 2026-01-31T14:00Z, -7d"},
-			&cli.StringFlag{Name: "before-offset", Usage: "delete the records before `OFFSET`: P:OFFSET,P:OFFSET, or one offset (or end) for all partitions"},
+			&cli.StringFlag{
+				Name: "before-offset", Usage: "delete the records before `OFFSET`: P:OFFSET,P:OFFSET, or one offset (or end) for all partitions",
+			},
 			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, topicTrim),
@@ -100,7 +106,8 @@ func refuseTrim(t kmsg.MetadataResponseTopic, policy string) error {
 	case strings.Contains(policy, "compact") && !strings.Contains(policy, "delete"):
 		return &exit.Error{
 			Status: exit.Precondition, Text: "topic " + *t.Topic + " is compacted and cannot be trimmed: that would delete the last value of keys",
-			Advice: "write tombstones, or allow deletion with `kctl topic alter " + *t.Topic + " -c cleanup.policy=compact,delete`, which also turns on retention.ms",
+			Advice: "write tombstones, or allow deletion with `kctl topic alter " + *t.Topic +
+				" -c cleanup.policy=compact,delete`, which also turns on retention.ms",
 		}
 	}
 	return nil
@@ -121,7 +128,8 @@ func noteFreedSpace(s *ui.Session, rows []trimRow, sizes map[admin.TopicPartitio
 	}
 	switch {
 	case partial > 0:
-		s.Say("this frees from %s to about %s per replica %s; a segment stays while it has a record that is kept", units.FormatSize(whole), units.FormatSize(whole+partial), whenFreed)
+		s.Say("this frees from %s to about %s per replica %s; a segment stays while it has a record that is kept", units.FormatSize(whole),
+			units.FormatSize(whole+partial), whenFreed)
 	case whole > 0:
 		s.Say("this frees %s per replica %s", units.FormatSize(whole), whenFreed)
 	}
@@ -133,7 +141,8 @@ func confirmAndTrim(l *admin.Client, c *cli.Context, rows []trimRow) ([]trimRow,
 	var losses []string
 	for _, r := range rows {
 		if r.newStart > r.start {
-			losses = append(losses, fmt.Sprintf("%s-%d: offsets %d to %d, %s in all", r.topic, r.partition, r.start, r.newStart-1, units.FormatCount(r.newStart-r.start)))
+			losses = append(losses,
+				fmt.Sprintf("%s-%d: offsets %d to %d, %s in all", r.topic, r.partition, r.start, r.newStart-1, units.FormatCount(r.newStart-r.start)))
 		}
 	}
 	if len(losses) == 0 {

@@ -27,7 +27,10 @@ type txnAborted struct {
 
 func txnAbortedColumns() []output.Column[txnAborted] {
 	return []output.Column[txnAborted]{
-		{Key: "transaction", Doc: "the transactional id, or the partition and where the transaction begins", Value: func(t txnAborted) any { return t.what }},
+		{
+			Key: "transaction", Doc: "the transactional id, or the partition and where the transaction begins",
+			Value: func(t txnAborted) any { return t.what },
+		},
 		{Key: "status", Doc: "aborted; planned with --dry-run; failed", Value: func(t txnAborted) any { return t.status }},
 	}
 }
@@ -36,7 +39,8 @@ func txnAbortCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "abort",
 		Usage: "abort the open transaction of a transactional id, or one that hangs in a partition",
-		Description: cmdline.Describe("With --txn-id and --fence the id gets a new epoch: its producer is refused from then on. A transaction that no coordinator "+
+		Description: cmdline.Describe("With --txn-id and --fence the id gets a new epoch: its producer is refused from then on. A "+
+			"transaction that no coordinator "+
 			"knows is ended in its partition alone. Asks first; scripts say --yes.",
 			"kctl txn abort --txn-id pay-3 --fence",
 			"kctl txn abort --topic orders --partition 1 --start-offset 1000"),
@@ -86,7 +90,9 @@ func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Clien
 	if c.Bool("dry-run") {
 		return []txnAborted{{id, "planned"}}, nil
 	}
-	losses := []string{fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted", id, t.producer, t.state, t.count)}
+	losses := []string{
+		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted", id, t.producer, t.state, t.count),
+	}
 	if err := s.Confirm(c, losses, id); err != nil {
 		return nil, err
 	}

@@ -106,7 +106,8 @@ func FindHanging(ctx context.Context, l *admin.Client, topics []string) ([]Produ
 	}
 	return slices.DeleteFunc(open, func(p Producer) bool {
 		return !slices.ContainsFunc(again, func(q Producer) bool {
-			return q.Topic == p.Topic && q.Partition == p.Partition && q.ProducerID == p.ProducerID && q.CurrentTxnStartOffset == p.CurrentTxnStartOffset
+			return q.Topic == p.Topic && q.Partition == p.Partition && q.ProducerID == p.ProducerID &&
+				q.CurrentTxnStartOffset == p.CurrentTxnStartOffset
 		})
 	}), nil
 }

@@ -51,12 +51,29 @@ type transaction struct {
 func txnColumns() []output.Column[transaction] {
 	return []output.Column[transaction]{
 		{Key: "txn_id", Head: "TXN ID", Doc: "the transactional id", Value: func(t transaction) any { return t.id }},
-		{Key: "producer_id", Head: "PRODUCER", Right: true, Doc: "the producer id it stands for", Value: func(t transaction) any { return t.producer }},
+		{
+			Key: "producer_id", Head: "PRODUCER", Right: true, Doc: "the producer id it stands for",
+			Value: func(t transaction) any { return t.producer },
+		},
 		{Key: "producer_epoch", Head: "EPOCH", Right: true, Doc: "the producer's epoch", Value: func(t transaction) any { return t.epoch }},
-		{Key: "state", Doc: "Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort", Value: func(t transaction) any { return t.state }},
-		{Key: "age_seconds", Head: "AGE", Right: true, Doc: "how long its transaction is open; null: none is", Value: func(t transaction) any { return secondsOf(t.open) }, Text: func(t transaction) string { return output.SecondsOrNothing(secondsOf(t.open)) }},
-		{Key: "timeout_seconds", Head: "TIMEOUT", Right: true, Doc: "after which it is aborted", Value: func(t transaction) any { return t.timeout.Seconds() }, Text: func(t transaction) string { return units.ShortDuration(t.timeout) }},
-		{Key: "partition_count", Head: "PARTITIONS", Right: true, Doc: "how many partitions are in it", Value: func(t transaction) any { return t.count }},
+		{
+			Key: "state", Doc: "Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort",
+			Value: func(t transaction) any { return t.state },
+		},
+		{
+			Key: "age_seconds", Head: "AGE", Right: true, Doc: "how long its transaction is open; null: none is",
+			Value: func(t transaction) any { return secondsOf(t.open) },
+			Text:  func(t transaction) string { return output.SecondsOrNothing(secondsOf(t.open)) },
+		},
+		{
+			Key: "timeout_seconds", Head: "TIMEOUT", Right: true, Doc: "after which it is aborted",
+			Value: func(t transaction) any { return t.timeout.Seconds() },
+			Text:  func(t transaction) string { return units.ShortDuration(t.timeout) },
+		},
+		{
+			Key: "partition_count", Head: "PARTITIONS", Right: true, Doc: "how many partitions are in it",
+			Value: func(t transaction) any { return t.count },
+		},
 		{Key: "coordinator", Right: true, Doc: "the broker that coordinates it", Value: func(t transaction) any { return t.coordinator }},
 		{Key: "partitions", Head: "-", Doc: "the partitions in it, by topic", Value: func(t transaction) any { return t.partitions }},
 	}
@@ -212,11 +229,26 @@ func txnProducerColumns() []output.Column[Producer] {
 		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(p Producer) any { return p.Partition }},
 		{Key: "producer_id", Head: "PRODUCER", Right: true, Doc: "the producer id", Value: func(p Producer) any { return p.ProducerID }},
 		{Key: "producer_epoch", Head: "EPOCH", Right: true, Doc: "its epoch", Value: func(p Producer) any { return p.ProducerEpoch }},
-		{Key: "last_sequence", Head: "SEQUENCE", Right: true, Doc: "of its last record, -1 when none is remembered", Value: func(p Producer) any { return p.LastSequence }},
-		{Key: "last_timestamp_ms", Head: "LAST WRITE", Doc: "timestamp of its last batch", Value: func(p Producer) any { return p.LastTimestamp }, Text: func(p Producer) string { return at(p.LastTimestamp) }},
-		{Key: "txn_start_offset", Head: "TXN START", Right: true, Doc: "first offset of its open transaction, null for none", Value: func(p Producer) any { return p.start() }},
-		{Key: "txn_id", Head: "TXN ID", Doc: "the transactional id whose producer it is, as far as a coordinator knows", Value: func(p Producer) any { return p.txnID }},
-		{Key: "coordinator_epoch", Wide: true, Right: true, Doc: "of the last marker, -1 before any", Value: func(p Producer) any { return p.CoordinatorEpoch }},
+		{
+			Key: "last_sequence", Head: "SEQUENCE", Right: true, Doc: "of its last record, -1 when none is remembered",
+			Value: func(p Producer) any { return p.LastSequence },
+		},
+		{
+			Key: "last_timestamp_ms", Head: "LAST WRITE", Doc: "timestamp of its last batch",
+			Value: func(p Producer) any { return p.LastTimestamp }, Text: func(p Producer) string { return at(p.LastTimestamp) },
+		},
+		{
+			Key: "txn_start_offset", Head: "TXN START", Right: true, Doc: "first offset of its open transaction, null for none",
+			Value: func(p Producer) any { return p.start() },
+		},
+		{
+			Key: "txn_id", Head: "TXN ID", Doc: "the transactional id whose producer it is, as far as a coordinator knows",
+			Value: func(p Producer) any { return p.txnID },
+		},
+		{
+			Key: "coordinator_epoch", Wide: true, Right: true, Doc: "of the last marker, -1 before any",
+			Value: func(p Producer) any { return p.CoordinatorEpoch },
+		},
 	}
 }
 

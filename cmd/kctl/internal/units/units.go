@@ -104,7 +104,8 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, exit.Usagef("%q is not a time such as 2026-01-31T14:00Z, 2026-01-31, -2h or milliseconds since 1970 (UTC unless it says otherwise)", s)
+	return time.Time{}, exit.Usagef("%q is not a time such as 2026-01-31T14:00Z, 2026-01-31, -2h or milliseconds since 1970 (UTC unless "+
+		"it says otherwise)", s)
 }
 
 // Rate is a limit in records or in bytes; zero is none.
