@@ -46,6 +46,12 @@ const (
 	maxRepeats = 10 // identical events other than allowed changes, such as those of a client in a retry loop
 )
 
+// Refusals need no login, so their volume is limited too. Otherwise anybody could rotate the history away in seconds.
+const (
+	refusalBytesPerSecond = 16 << 10
+	refusalBurst          = 256 * time.Second // 4 MiB
+)
+
 // maxField is the length at which a text that a client chose is truncated.
 const maxField = 1024
 
@@ -77,13 +83,14 @@ type Logger struct {
 	counts  map[class]int
 	repeats map[Event]int
 	dropped map[class]int
+	repaid  map[Kind]time.Time // when the refusals so far are within refusalBytesPerSecond; never reset
 }
 
 // New returns a logger that writes to out while Run runs. It reports failed writes to log.
 func New(out io.Writer, log *slog.Logger, now func() time.Time) *Logger {
 	return &Logger{
 		out: out, log: log, now: now, wake: make(chan struct{}, 1),
-		counts: map[class]int{}, repeats: map[Event]int{}, dropped: map[class]int{},
+		counts: map[class]int{}, repeats: map[Event]int{}, dropped: map[class]int{}, repaid: map[Kind]time.Time{},
 	}
 }
 
@@ -92,7 +99,7 @@ func (l *Logger) Log(e Event) {
 	if l == nil {
 		return
 	}
-	for _, s := range [...]*string{&e.Principal, &e.Mechanism, &e.ClientID, &e.Resource, &e.Rule, &e.Detail} {
+	for _, s := range [...]*string{&e.Principal, &e.Mechanism, &e.ClientID, &e.Request, &e.Resource, &e.Rule, &e.Detail} {
 		if len(*s) > maxField {
 			*s = (*s)[:maxField] + "..."
 		}
@@ -100,13 +107,15 @@ func (l *Logger) Log(e Event) {
 	c := class{e.Kind, e.Allowed}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.admit(c, e) {
-		l.dropped[c]++
+	if l.admit(c, e) {
+		l.counts[c]++
+		l.enqueue(e, 0)
+	} else {
 		l.lost.Add(1)
-		return
+		if l.dropped[c]++; l.dropped[c] > 1 {
+			return
+		}
 	}
-	l.counts[c]++
-	l.enqueue(e, 0)
 	select {
 	case l.wake <- struct{}{}:
 	default:
@@ -120,8 +129,22 @@ func (l *Logger) admit(c class, e Event) bool {
 	if l.counts[c] >= maxOthers {
 		return false
 	}
+	if l.repeats[e] >= maxRepeats || !e.Allowed && !l.chargeRefusal(e) {
+		return false
+	}
 	l.repeats[e]++
-	return l.repeats[e] <= maxRepeats
+	return true
+}
+
+func (l *Logger) chargeRefusal(e Event) bool {
+	now := l.now()
+	debt := max(l.repaid[e.Kind].Sub(now), 0)
+	if debt > refusalBurst {
+		return false
+	}
+	text, _ := json.Marshal(e) // cannot fail; escapes make a text up to six times as long
+	l.repaid[e.Kind] = now.Add(debt + time.Duration(len(text))*time.Second/refusalBytesPerSecond)
+	return true
 }
 
 func (l *Logger) enqueue(e Event, dropped int) {
