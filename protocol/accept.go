@@ -155,9 +155,14 @@ func (s *Server) watch(ctx context.Context) {
 		case <-t.C:
 		}
 		allow := s.opts.patience(s.budget.waiting.Load() > 0)
+		beforeLogin := s.opts.patience(s.loginBuffers.budget.waiting.Load() > 0)
 		now := s.now()
 		for _, c := range s.connections() {
-			c.check(now, allow)
+			if c.loginBy.Load() != 0 {
+				c.check(now, beforeLogin)
+			} else {
+				c.check(now, allow)
+			}
 		}
 	}
 }
