@@ -47,6 +47,20 @@ func changedSettings(c controller.ConfigChange) string {
 	return fmt.Sprintf("%s %q: %s", kmsg.ConfigResourceType(c.Resource.Type), c.Resource.Name, strings.Join(names, ", "))
 }
 
+// checkOwnSettings runs Options.CheckSettings on a change that is otherwise valid. The controller reports other faults.
+func checkOwnSettings(a *adminAPI, c controller.ConfigChange) error {
+	if a.checkSettings == nil || c.Resource.Type != metadata.ResourceBroker || c.Resource.Name == "" {
+		return nil
+	}
+	view := a.admin.View()
+	if cmd, invalid := view.AlterConfigs(c); invalid == nil {
+		if err := a.checkSettings(view.Image, cmd); err != nil {
+			return &controller.ConfigError{Reason: err.Error()}
+		}
+	}
+	return nil
+}
+
 // alter changes settings and waits until they are in force here. A resource that the request names twice is not changed.
 func (a *adminAPI) alter(ctx context.Context, call *protocol.Call, changes []controller.ConfigChange, validateOnly bool) []error {
 	errs := make([]error, len(changes))
@@ -69,7 +83,9 @@ func (a *adminAPI) alter(ctx context.Context, call *protocol.Call, changes []con
 			errs[i] = a.alterLoggers(c, validateOnly)
 			continue
 		}
-		once, rows = append(once, c), append(rows, i)
+		if errs[i] = checkOwnSettings(a, c); errs[i] == nil {
+			once, rows = append(once, c), append(rows, i)
+		}
 	}
 	if len(once) == 0 {
 		return errs

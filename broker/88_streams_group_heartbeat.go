@@ -149,6 +149,9 @@ func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []s
 			topic.Configs = append(topic.Configs, controller.ConfigValue{Name: p.Key, Value: &p.Value})
 		}
 		if _, err := h.admin.View().CreateTopic(topic, controller.Draw{}); err == nil {
+			if !h.quotas.autoCreate(c, t.Partitions) {
+				return "; " + errMutationQuota.Error(), nil
+			}
 			h.admin.CreateLater(topic)
 		} else if !errors.As(err, new(*metadata.TopicExistsError)) {
 			return fmt.Sprintf("; %s cannot be created: %.1000s", t.Name, err.Error()), nil

@@ -51,6 +51,8 @@ type adminAPI struct {
 	quotas *Quotas
 	groups config.Groups
 
+	checkSettings func(*metadata.Image, metadata.SetConfigs) error
+
 	autoCreate    bool  // auto.create.topics.enable
 	deleteEnabled bool  // delete.topic.enable
 	maxDescribe   int32 // max.request.partition.size.limit
@@ -61,6 +63,7 @@ func newAdminAPI(o Options) *adminAPI {
 	return &adminAPI{
 		id: o.ID, set: o.Set, admin: o.Admin, autoCreate: o.Topics.AutoCreate, deleteEnabled: o.Topics.DeleteEnable,
 		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig, guard: o.Guard, quotas: o.Quotas,
+		checkSettings: o.CheckSettings,
 	}
 }
 

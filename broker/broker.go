@@ -49,6 +49,9 @@ type Options struct {
 	FetchMaxBytes int // fetch.max.bytes; 0: Kafka's default of 55 MiB
 	SessionSlots  int // max.incremental.fetch.session.cache.slots; 0: Kafka's default of 1,000
 
+	// CheckSettings refuses a change of this broker's own settings that it could not apply. It may be nil.
+	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
+
 	Telemetry *telemetry.Receiver // nil: one without subscriptions
 }
 
@@ -99,7 +102,7 @@ func New(o Options) *Broker {
 		b.groups = append(b.groups, newGroupAPI(o))
 	}
 	if o.Share != nil {
-		b.groups = append(b.groups, &shareAPI{groupAPI: newGroupAPI(o), quotas: o.Quotas, maxBytes: o.FetchMaxBytes})
+		b.groups = append(b.groups, &shareAPI{groupAPI: newGroupAPI(o), maxBytes: o.FetchMaxBytes})
 	}
 	return b
 }

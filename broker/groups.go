@@ -27,6 +27,7 @@ type groupAPI struct {
 	set    *replica.Set
 	admin  Admin
 	guard  *Guard
+	quotas *Quotas
 	conf   config.Groups
 	txns   bool // transactions are served
 }
@@ -34,6 +35,7 @@ type groupAPI struct {
 func newGroupAPI(o Options) *groupAPI {
 	return &groupAPI{
 		id: o.ID, groups: o.Groups, share: o.Share, set: o.Set, admin: o.Admin, guard: o.Guard, conf: o.GroupConfig, txns: o.Txns != nil,
+		quotas: o.Quotas,
 	}
 }
 

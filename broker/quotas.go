@@ -221,7 +221,7 @@ func (m *mutations) finish() {
 	}
 }
 
-// autoCreate charges a topic that a Metadata request creates, and returns false if the budget is used up.
+// autoCreate charges a topic that Metadata or a streams heartbeat creates, and returns false if the budget is used up.
 func (q *Quotas) autoCreate(c *protocol.Call, partitions int32) bool {
 	return q.mutations(c, 0, false).reserve("", int(partitions)) == nil
 }

@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -163,6 +164,15 @@ func TestMutationQuota(t *testing.T) {
 	remove := &kmsg.DeleteTopicsRequest{TopicNames: []string{"a"}}
 	want(t, "DeleteTopics v5", ask[*kmsg.DeleteTopicsResponse](dial(t, b), 5, remove).Topics[0].ErrorCode, 89)
 	want(t, "DeleteTopics v4", ask[*kmsg.DeleteTopicsResponse](dial(t, b), 4, remove).Topics[0].ErrorCode, 0)
+}
+
+func TestMutationQuotaCoversTheTopicsOfStreamsGroups(t *testing.T) {
+	w, req := withStreams(t), streamsJoin("a")
+	setQuota(w, "client-id", "controller_mutation_rate", 0.001)
+	req.Topology.Subtopologies[0].StateChangelogTopics = []kmsg.TopicInfo{{Topic: "app-first"}, {Topic: "app-second"}}
+	if status := fmt.Sprint(ask[streamsAnswer](w, 1, req).Status); !strings.Contains(status, "controller_mutation_rate") {
+		t.Errorf("status %s", status)
+	}
 }
 
 // resetsConnections opens connections, twice as many each time, until the broker resets one.

@@ -25,7 +25,6 @@ type Share struct {
 // shareAPI is the handlers of share groups. Those for offsets and state block their connection until they are done.
 type shareAPI struct {
 	*groupAPI
-	quotas   *Quotas
 	maxBytes int // fetch.max.bytes
 }
 

@@ -35,13 +35,15 @@ func (n *Node) followSettings(ctx context.Context) error {
 
 // applySettings takes over what may be changed while the broker runs.
 func (n *Node) applySettings(im *metadata.Image) {
+	if b, err := loginSettings(n, im); err == nil { // an error recurs below
+		n.logins.Apply(b)
+	}
 	b, err := n.effectiveSettings(im)
 	if err != nil { // each was checked when it was set
 		n.log.Error("settings are not usable together, going on with those before", "err", err)
 		return
 	}
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
-	n.logins.Apply(b)
 	n.quotas.SetConnectionRates(b.Quotas.ConnectionRates)
 	n.dirs.SetCleaner(cleaner(b.Storage.Cleaner))
 	n.quorum.SetStallLimit(b.Storage.MetadataStall)

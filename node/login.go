@@ -2,16 +2,24 @@ package node
 
 import (
 	"context"
+	"maps"
+	"strconv"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/node/login"
 	"github.com/karstlog/karst/security/sasl"
 	"github.com/karstlog/karst/security/scram"
 )
 
 // openLogins loads the certificates and users of the client listeners.
-func (n *Node) openLogins(_ context.Context, parts *stages) (err error) {
-	n.logins, err = login.Open(n.o.Config, n.settingsAtStart(), login.Options{
+func (n *Node) openLogins(_ context.Context, parts *stages) error {
+	effective, err := loginSettings(n, n.quorum.Image())
+	if err != nil {
+		return err
+	}
+	n.logins, err = login.Open(n.o.Config, effective, login.Options{
 		Audit: n.audit,
 		Store: storedAccounts{n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
 	})
@@ -19,6 +27,27 @@ func (n *Node) openLogins(_ context.Context, parts *stages) (err error) {
 		parts.onStop("logins", n.logins.Close)
 	}
 	return err
+}
+
+// loginSettings returns settings whose Logins include the changes made at run time.
+func loginSettings(n *Node, im *metadata.Image) (*config.Broker, error) {
+	if len(n.o.Config.Logins) == 0 {
+		return n.o.Config, nil
+	}
+	return login.Effective(n.o.Static, im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
+}
+
+// checkLoginChange returns the value for broker.Options.CheckSettings.
+func checkLoginChange(n *Node) func(*metadata.Image, metadata.SetConfigs) error {
+	return func(im *metadata.Image, change metadata.SetConfigs) error {
+		before, after := im.Configs(change.Resource), map[string]string{}
+		maps.Copy(after, before)
+		maps.Copy(after, change.Set)
+		for _, name := range change.Delete {
+			delete(after, name)
+		}
+		return n.logins.CheckChange(n.o.Static, before, after)
+	}
 }
 
 // storedAccounts reads users and delegation tokens from the newest metadata image.

@@ -65,6 +65,18 @@ func (w *Watcher) Reconfigure(s *Source, c Config) error {
 	return s.reload(c, time.Now())
 }
 
+// Copy returns an unwatched copy of a source, on which a change can be tried. The copy of nil is nil.
+func (w *Watcher) Copy(s *Source) *Source {
+	if s == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	c := &Source{name: s.name, config: s.config}
+	c.current.Store(s.Current())
+	return c
+}
+
 // Run reloads until ctx ends. It returns nil.
 func (w *Watcher) Run(ctx context.Context) error {
 	select {

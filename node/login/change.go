@@ -1,0 +1,70 @@
+package login
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"regexp"
+	"strings"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/security/certs"
+)
+
+// placeholder is a reference to one of Kafka's config providers. Unresolved, it would serve as a password.
+var placeholder = regexp.MustCompile(`\$\{[\w.-]+:[^}]*\}`)
+
+// securitySettings selects the TLS and SASL settings among those that were made for one broker at run time.
+func securitySettings(dynamic map[string]string) map[string]string {
+	selected := map[string]string{}
+	for name, value := range dynamic {
+		o, known := config.Lookup(config.ScopeBroker, name)
+		if known && o.Update == config.PerBroker && (strings.Contains(o.Name, "ssl.") || strings.Contains(o.Name, "sasl.")) {
+			selected[name] = value
+		}
+	}
+	return selected
+}
+
+// Effective returns the static settings with a broker's run-time security settings. It leaves out the other run-time
+// settings, so that a conflict among them cannot bring back a removed user or CA.
+func Effective(static, dynamic map[string]string) (*config.Broker, error) {
+	merged := map[string]string{}
+	maps.Copy(merged, static)
+	maps.Copy(merged, securitySettings(dynamic))
+	b, _, err := config.ParseBroker(merged)
+	return b, err
+}
+
+// CheckChange returns an error if a change of the run-time settings could not be applied. Once stored, such a change
+// would stop the next start.
+func (ls *Listeners) CheckChange(static, before, after map[string]string) error {
+	if after = securitySettings(after); len(ls.byName) == 0 || maps.Equal(securitySettings(before), after) {
+		return nil
+	}
+	for name, value := range after {
+		if placeholder.MatchString(value) {
+			return fmt.Errorf("%s: there are no config providers here; set the value itself", name)
+		}
+	}
+	b, err := Effective(static, after)
+	if err != nil {
+		return err
+	}
+	quiet := slog.New(slog.DiscardHandler)
+	trial := &Listeners{o: Options{Logger: quiet, Certs: certs.NewWatcher(quiet, nil)}}
+	trial.ctx, trial.cancel = context.WithCancel(context.Background())
+	trial.cancel() // a trial fetches no key set
+	defer trial.Close()
+	for name, l := range ls.byName {
+		if reflect.DeepEqual(b.Logins[name], l.current.Load().settings) {
+			continue
+		}
+		if err := trial.configure(&listener{name: name, source: ls.o.Certs.Copy(l.source)}, b.Logins[name]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
