@@ -66,8 +66,15 @@ func (g *Group) Offset(topic string, partition int32) (Offset, bool) {
 	return v, ok
 }
 
-// Commits counts the offsets that were applied, including those read while loading.
-func (g *Group) Commits() int64 { return g.commit.commits }
+// Progress visits the committed offsets in no order. It returns how many were ever applied, also while loading.
+func (g *Group) Progress(visit func(topic string, partition int32, offset int64)) (commits int64) {
+	for topic, partitions := range g.commit.byTopic {
+		for p, o := range partitions {
+			visit(topic, p, o.Offset)
+		}
+	}
+	return g.commit.commits
+}
 
 // Offsets are all committed offsets, by topic and partition.
 func (g *Group) Offsets() []CommittedOffset {

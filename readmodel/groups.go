@@ -63,7 +63,7 @@ type groupState struct {
 func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) *groupState {
 	s := &groupState{shared: coordinator.SharePartitions(g), Group: Group{
 		ID: g.ID(), Type: g.Type().String(), State: g.State().String(), ProtocolType: g.ProtocolType(), Assignor: assignor(g),
-		Coordinator: int32(m.o.ID), Members: len(members), Commits: g.Commits(),
+		Coordinator: int32(m.o.ID), Members: len(members),
 	}}
 	topics := map[string]*TopicLag{}
 	topic := func(name string) *TopicLag {
@@ -81,9 +81,7 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	for _, p := range s.shared {
 		topic(p.Name)
 	}
-	for _, o := range g.Offsets() {
-		topic(o.Topic).commit(o.Partition, o.Offset.Offset)
-	}
+	s.Commits = g.Progress(func(name string, partition int32, offset int64) { topic(name).commit(partition, offset) })
 	for _, member := range members {
 		s.IdleMembers += oneIf(len(member.Assignment) == 0)
 		for name, partitions := range member.Assignment {

@@ -27,10 +27,11 @@ const (
 type ends map[uuid.UUID][]replica.LogStats
 
 func (m *Model) serveEnds(_ context.Context, topics []uuid.UUID) (ends, error) {
-	led := ends{}
+	led, im := make(ends, len(topics)), m.o.Set.Image()
 	for _, id := range topics {
-		stats, _ := replica.Stats(m.o.Set, id)
-		led[id] = slices.DeleteFunc(stats.Logs, func(l replica.LogStats) bool { return !l.Leads })
+		if t, ok := im.TopicByID(id); ok {
+			led[id] = replica.LeaderStats(m.o.Set, t)
+		}
 	}
 	return led, nil
 }

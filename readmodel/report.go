@@ -88,6 +88,7 @@ func (r *reporter) report(ctx context.Context, _ time.Time) (*report, time.Time)
 	slices.SortFunc(groups, func(a, b *groupState) int { return cmp.Compare(a.ID, b.ID) })
 	r.timestamps = r.measure(ctx, im, groups, r.timestamps)
 	positions := 0
+	out.Groups = make([]Group, 0, len(groups))
 	for _, g := range groups {
 		out.Groups = append(out.Groups, g.Group)
 		for _, t := range g.Topics {

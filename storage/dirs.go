@@ -132,10 +132,9 @@ func (d *Dirs) SetConfig(tp files.TopicPartition, c commitlog.Config) {
 
 // Describe lists the directories and the logs in them, in order.
 func (d *Dirs) Describe() []DirInfo {
-	out := make([]DirInfo, 0, len(d.dirs))
-	for _, dir := range d.dirs {
-		slots := d.table.slotsOf(dir)
-		i := DirInfo{Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load()}
+	out := d.Space()
+	for n, dir := range d.dirs {
+		slots, i := d.table.slotsOf(dir), &out[n]
 		d.table.mu.RLock()
 		for _, s := range slots {
 			size := int64(0)
@@ -148,7 +147,15 @@ func (d *Dirs) Describe() []DirInfo {
 		}
 		d.table.mu.RUnlock()
 		i.Logs = append(i.Logs, d.mover.future(dir)...)
-		out = append(out, i)
+	}
+	return out
+}
+
+// Space is Describe without the logs.
+func (d *Dirs) Space() []DirInfo {
+	out := make([]DirInfo, len(d.dirs))
+	for i, dir := range d.dirs {
+		out[i] = DirInfo{Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load()}
 	}
 	return out
 }

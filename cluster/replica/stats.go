@@ -1,6 +1,9 @@
 package replica
 
-import "github.com/karstlog/karst/internal/uuid"
+import (
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+)
 
 // TopicStats is the state of a topic on this broker. Brokers exchange it, so its fields keep their names.
 type TopicStats struct {
@@ -33,20 +36,38 @@ func Stats(s *Set, id uuid.UUID) (TopicStats, bool) {
 	stats := TopicStats{
 		Traffic: Traffic{t.bytesIn.Load(), t.bytesOut.Load(), t.recordsIn.Load(), t.appends.Load(), t.reads.Load()},
 		MinISR:  int(t.settings.Load().Topic.Replication.MinInsyncReplicas),
+		Logs:    make([]LogStats, 0, len(slots)),
 	}
 	for _, slot := range slots {
-		p := slot.Load()
-		if p == nil || p.log == nil {
-			continue
-		}
-		if r := p.role.Load(); r.err == nil {
-			l := LogStats{
-				Index: p.index, Start: p.log.Start(), Stable: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(),
-				End: p.log.End(), Size: p.log.Size(),
-			}
-			l.Leads = r.leads && l.HighWatermark >= r.epochStart && p.Confirmed()
-			stats.Logs = append(stats.Logs, l)
-		}
+		stats.Logs = appendStats(stats.Logs, slot.Load())
 	}
 	return stats, true
+}
+
+// LeaderStats is the part of Stats for the partitions whose metadata names this broker as the leader.
+func LeaderStats(s *Set, meta *metadata.Topic) (logs []LogStats) {
+	if t, ok := s.byID.get(meta.ID); ok {
+		for i := range meta.Partitions {
+			if meta.Partitions[i].Leader == s.self {
+				logs = appendStats(logs, t.partition(int32(i)))
+			}
+		}
+	}
+	return logs
+}
+
+func appendStats(logs []LogStats, p *Partition) []LogStats {
+	if p == nil || p.log == nil {
+		return logs
+	}
+	r := p.role.Load()
+	if r.err != nil {
+		return logs
+	}
+	l := LogStats{
+		Index: p.index, Start: p.log.Start(), Stable: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(),
+		End: p.log.End(), Size: p.log.Size(),
+	}
+	l.Leads = r.leads && l.HighWatermark >= r.epochStart && p.Confirmed()
+	return append(logs, l)
 }

@@ -172,7 +172,7 @@ func (h *Handlers) DescribeNode() private.Node {
 			out.Strangers = append(out.Strangers, private.Stranger{Addr: addr, ClusterID: strangers[addr].String()})
 		}
 	}
-	for _, d := range h.o.Dirs.Describe() {
+	for _, d := range h.o.Dirs.Space() {
 		dir := private.Directory{Path: d.Path, Total: d.Total, Usable: d.Usable}
 		if d.Err != nil {
 			dir.Error = d.Err.Error()

@@ -27,11 +27,11 @@ var sets = map[string]func(*scrape){"exporter": (*scrape).exporter, "kminion": (
 
 // Source is a running broker.
 type Source struct {
-	ID       int32
-	Version  string
-	Model    *readmodel.Model
-	Set      *replica.Set
-	Quorum   *quorum.Quorum
+	ID      int32
+	Version string
+	Model   *readmodel.Model
+	Set     *replica.Set
+	Quorum  *quorum.Quorum
 }
 
 // Handler serves the native metrics and the sets that ?compat= names. Each topic and group is exported by one broker.
@@ -110,6 +110,8 @@ type scrape struct {
 	cpu      *cpuMeter
 	all      []*dto.MetricFamily
 	byName   map[string]*dto.MetricFamily
+	labels   []string // of the last series
+	pairs    []*dto.LabelPair
 }
 
 // exports reports whether this scrape includes what a broker owns.
@@ -122,18 +124,26 @@ func (s *scrape) add(typ dto.MetricType, name string, value float64, labels ...s
 		f = &dto.MetricFamily{Name: new(name), Type: new(typ)}
 		s.byName[name], s.all = f, append(s.all, f)
 	}
-	m := &dto.Metric{}
+	m := &dto.Metric{Label: s.labelPairs(labels)}
 	if typ == dto.MetricType_COUNTER {
 		m.Counter = &dto.Counter{Value: &value}
 	} else {
 		m.Gauge = &dto.Gauge{Value: &value}
 	}
-	for pair := range slices.Chunk(labels, 2) {
-		if pair[1] != "" {
-			m.Label = append(m.Label, &dto.LabelPair{Name: new(pair[0]), Value: new(readmodel.Label(pair[1]))})
+	f.Metric = append(f.Metric, m)
+}
+
+// labelPairs shares its result between consecutive series with the same labels.
+func (s *scrape) labelPairs(labels []string) []*dto.LabelPair {
+	if !slices.Equal(labels, s.labels) {
+		s.labels, s.pairs = append(s.labels[:0], labels...), make([]*dto.LabelPair, 0, len(labels)/2)
+		for pair := range slices.Chunk(labels, 2) {
+			if pair[1] != "" {
+				s.pairs = append(s.pairs, &dto.LabelPair{Name: new(pair[0]), Value: new(readmodel.Label(pair[1]))})
+			}
 		}
 	}
-	f.Metric = append(f.Metric, m)
+	return s.pairs
 }
 
 func (s *scrape) gauge(name string, value float64, labels ...string) {
