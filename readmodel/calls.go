@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/gob"
 	"errors"
+	"reflect"
 	"sync"
 	"time"
 
@@ -66,6 +67,9 @@ func decode[T any](b []byte) (T, error) {
 	err := gob.NewDecoder(bytes.NewReader(b)).Decode(&e)
 	if err == nil && e.Err != "" {
 		err = errors.New(e.Err)
+	}
+	if v := reflect.ValueOf(e.Body); err == nil && v.Kind() == reflect.Pointer && v.IsNil() {
+		err = errors.New("the answer is empty")
 	}
 	return e.Body, err
 }

@@ -112,6 +112,9 @@ func (m *Model) History(ctx context.Context, span time.Duration, series ...Serie
 	for i := range series {
 		points := slices.Repeat([]Count{Unknown}, int(n))
 		for _, part := range parts {
+			if i >= len(part) || len(part[i]) != len(points) {
+				continue
+			}
 			for j, value := range part[i] {
 				points[j] = max(points[j], value)
 			}

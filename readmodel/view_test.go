@@ -19,7 +19,7 @@ import (
 var near, both = uuid.UUID{1}, uuid.UUID{2}
 
 // viewOf is a cluster in which broker 1 reports that it has received some bytes, and broker 2 is silent.
-func viewOf(t *testing.T, bytesIn int64) *View {
+func viewOf(t testing.TB, bytesIn int64) *View {
 	im := metadata.Empty()
 	for i, c := range []metadata.Command{
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}},
@@ -110,6 +110,19 @@ func TestFreshCallerDoesNotShareAnEarlierComputation(t *testing.T) {
 		time.Sleep(time.Hour)
 		if stale, next := *c.recent(t.Context(), time.Millisecond), *c.recent(t.Context(), time.Hour); stale != 2 || next != 3 {
 			t.Errorf("the impatient caller got %d and the patient one %d", stale, next)
+		}
+	})
+}
+
+func FuzzReport(f *testing.F) {
+	v := viewOf(f, 1)
+	f.Add(encode(v.reports[1], nil))
+	f.Add(encode[*report](nil, nil))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if r, err := decode[*report](data); err == nil {
+			if got := join(v.Image, map[metadata.BrokerID]*report{1: r}, nil, nil); len(got.Topics) != len(v.Topics) {
+				t.Errorf("a report changed the topics to %v", got.Topics)
+			}
 		}
 	})
 }

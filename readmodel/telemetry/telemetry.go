@@ -23,7 +23,7 @@ import (
 
 // Reasons for refusing a push.
 var (
-	ErrInstance     = errors.New("the client instance id is missing or has terminated")
+	ErrInstance     = errors.New("the client instance id is missing, has terminated or belongs to another user")
 	ErrSubscription = errors.New("the telemetry subscription has changed")
 	ErrTooEarly     = errors.New("the push interval has not passed")
 	ErrTooLarge     = errors.New("the metrics exceed telemetry.max.bytes")
@@ -35,6 +35,8 @@ const (
 	defaultInterval = 5 * time.Minute
 	// maxStored bounds the memory for all pushes. Further ones are accepted and dropped.
 	maxStored = 8 << 20
+	// maxPerSender is the part of maxStored that one principal on one host may use.
+	maxPerSender = maxStored / 4
 	// maxExpansion bounds a decompressed push, as a multiple of telemetry.max.bytes.
 	maxExpansion = 8
 )
@@ -77,14 +79,22 @@ type Receiver struct {
 
 	rules atomic.Pointer[[]rule]
 
-	mu     sync.Mutex
-	pushes map[uuid.UUID]Push
-	bytes  int
+	mu      sync.Mutex
+	pushes  map[uuid.UUID]Push
+	bytes   int
+	senders map[sender]int // bytes
 }
+
+type sender struct {
+	principal string
+	host      netip.Addr
+}
+
+func (c Client) sender() sender { return sender{c.Principal, c.Addr.Addr()} }
 
 // NewReceiver returns a Receiver without subscriptions.
 func NewReceiver(maxBytes int32) *Receiver {
-	r := &Receiver{MaxBytes: maxBytes, pushes: map[uuid.UUID]Push{}}
+	r := &Receiver{MaxBytes: maxBytes, pushes: map[uuid.UUID]Push{}, senders: map[sender]int{}}
 	r.rules.Store(&[]rule{})
 	return r
 }
@@ -159,12 +169,14 @@ func (r *Receiver) Accept(now time.Time, c Client, req Request) error {
 	last := r.pushes[c.Instance]
 	r.mu.Unlock()
 	switch {
-	case c.Instance.IsZero() || last.terminated:
+	case c.Instance.IsZero() || last.terminated || !last.At.IsZero() && last.Principal != c.Principal:
 		return ErrInstance
 	case req.Subscription != s.ID:
 		return ErrSubscription
 	case !req.Terminating && last.subscription == s.ID && now.Sub(last.At) < s.Interval/2: // clients add jitter
 		return ErrTooEarly
+	case len(s.Metrics) == 0:
+		return nil
 	}
 	metrics, err := r.read(req)
 	if err != nil {
@@ -211,19 +223,30 @@ func (r *Receiver) store(p Push) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if total := r.bytes - r.pushes[p.Instance].bytes + p.bytes; total <= maxStored {
-		r.bytes, r.pushes[p.Instance] = total, p
+	r.removeLocked(p.Instance)
+	if r.bytes+p.bytes <= maxStored && r.senders[p.sender()]+p.bytes <= maxPerSender {
+		r.pushes[p.Instance] = p
+		r.bytes += p.bytes
+		r.senders[p.sender()] += p.bytes
 	}
 }
 
-// Pushes returns the metrics of the instances that are still pushing, and frees expired ones.
+func (r *Receiver) removeLocked(instance uuid.UUID) {
+	p := r.pushes[instance]
+	delete(r.pushes, instance)
+	r.bytes -= p.bytes
+	if r.senders[p.sender()] -= p.bytes; r.senders[p.sender()] == 0 {
+		delete(r.senders, p.sender())
+	}
+}
+
+// Pushes returns the metrics of the instances that are still pushing, and frees expired ones. Call it periodically.
 func (r *Receiver) Pushes(now time.Time) (all []Push) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, p := range r.pushes {
 		if now.After(p.expires) {
-			r.bytes -= p.bytes
-			delete(r.pushes, id)
+			r.removeLocked(id)
 		} else if !p.terminated && len(p.Metrics) > 0 {
 			all = append(all, p)
 		}

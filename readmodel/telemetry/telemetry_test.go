@@ -64,6 +64,9 @@ func TestPushes(t *testing.T) {
 	if got := r.Pushes(now)[0].Metrics; !slices.Equal(got, []Metric{{"a.avg", 3, 3}, {"a.max", 5, 2}, {"a.total", 3, 2}}) {
 		t.Errorf("stored %v", got)
 	}
+	c.Principal = "User:other"
+	push(Request{Terminating: true}, ErrInstance)
+	c.Principal = ""
 	push(Request{Data: data, Terminating: true}, nil)
 	push(Request{}, ErrInstance)
 	if got := r.Pushes(now); len(got) > 0 {
@@ -75,11 +78,15 @@ func TestMemoryIsBoundedAndFreed(t *testing.T) {
 	r, now := subscribed(t), time.Unix(1e9, 0)
 	for i := range 200 {
 		c := Client{Instance: uuid.UUID{1, byte(i)}, ID: "app", Software: strings.Repeat("x", maxStored/100)}
+		c.Principal = strings.Repeat("u", i/40)
+		if i == 40 && len(r.pushes) != 24 {
+			t.Errorf("one sender holds %d pushes", len(r.pushes))
+		}
 		if err := r.Accept(now, c, Request{Subscription: r.Subscription(c).ID, Data: gauge("a.b", 1)}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if held, left := len(r.Pushes(now)), len(r.Pushes(now.Add(time.Hour))); held != 99 || left != 0 || r.bytes != 0 {
+	if held, left := len(r.Pushes(now)), len(r.Pushes(now.Add(time.Hour))); held != 99 || left != 0 || r.bytes+len(r.senders) != 0 {
 		t.Errorf("%d pushes held, %d with %d bytes left after an hour", held, left, r.bytes)
 	}
 }

@@ -108,7 +108,7 @@ func measureRest(t *testing.T, c *proc.Cluster) {
 	}
 }
 
-// crawl follows the links from the first page, one of each shape.
+// crawl follows the links from the first page, one of each shape. It skips exports, which hold all rows.
 func crawl(t *testing.T, b *proc.Broker) {
 	links, digits := regexp.MustCompile(`<a [^>]*href="([^"#]+)`), regexp.MustCompile(`\d+`)
 	queue, seen := []*url.URL{{Path: "/"}}, map[string]bool{}
@@ -122,7 +122,7 @@ func crawl(t *testing.T, b *proc.Broker) {
 		report("%d %6d ms %8d bytes  %s", status, took.Milliseconds(), len(body), queue[i])
 		for _, link := range links.FindAllStringSubmatch(body, -1) {
 			u, err := queue[i].Parse(html.UnescapeString(link[1]))
-			if err != nil || u.Host != "" || strings.HasPrefix(u.Path, "/debug") || len(u.Query()) > 2 {
+			if err != nil || u.Host != "" || strings.HasPrefix(u.Path, "/debug") || len(u.Query()) > 2 || u.Query().Has("format") {
 				continue
 			}
 			if shape := fmt.Sprint(digits.ReplaceAllString(u.Path, ""), slices.Sorted(maps.Keys(u.Query())), u.Query().Get("tab")); !seen[shape] {
