@@ -1,0 +1,249 @@
+package console
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func stateBadge(state string) page.Badge {
+	switch state {
+	case "Stable", "alive":
+		return badge(page.Good, state)
+	case "Empty", "Ongoing":
+		return badge(page.Info, state)
+	case "Dead", "fenced":
+		return badge(page.Bad, state)
+	}
+	return badge(page.Warn, state)
+}
+
+// visiblePart leaves out the topics that the user may not describe, and their lag.
+func visiblePart(v *visit, g readmodel.Group) (_ readmodel.Group, whole bool) {
+	hidden := func(t readmodel.TopicLag) bool { return !v.seesTopic(t.Topic) }
+	if !slices.ContainsFunc(g.Topics, hidden) {
+		return g, true
+	}
+	g.Topics, g.Lag, g.TimeLagMs = slices.DeleteFunc(slices.Clone(g.Topics), hidden), 0, readmodel.Unknown
+	for _, t := range g.Topics {
+		g.Lag, g.TimeLagMs = g.Lag.Plus(t.Lag), max(g.TimeLagMs, t.TimeLagMs)
+	}
+	return g, false
+}
+
+func groupsPage(v *visit) error {
+	if !v.view.GroupsComplete {
+		v.Note(page.Warn, "Some groups may be missing: a coordinator is loading or cannot be reached.")
+	}
+	state := v.param("state")
+	v.Tab, v.Tabs = cmp.Or(state, "All"), []page.Link{link("All", "/groups")}
+	var rows [][]any
+	states, partly := map[string]bool{}, map[string]bool{}
+	for _, g := range v.view.Groups {
+		if !v.may(acl.Describe, acl.Group, g.ID) {
+			continue
+		}
+		if states[g.State] = true; state == "" || state == g.State {
+			g, whole := visiblePart(v, g)
+			partly[g.ID] = !whole
+			rows = append(rows, []any{groupLink(g.ID), stateBadge(g.State), g.Type, g.Members, len(g.Topics), g.Lag, page.Millis(g.TimeLagMs)})
+		}
+	}
+	for _, s := range slices.Sorted(maps.Keys(states)) {
+		v.Tabs = append(v.Tabs, link(s, "/groups?state="+s))
+	}
+	t := v.Table("Groups", "Group, State, Type, Members, Topics, Lag, Time lag", rows)
+	if v.Format() != "" {
+		return nil
+	}
+	var series []readmodel.Series
+	for _, row := range t.Rows {
+		series = append(series, readmodel.Series{Of: readmodel.Lag, Name: row[0].(page.Link).Value.(string)})
+	}
+	_, trends := v.history(30*time.Minute, series...)
+	t.Heads = append(t.Heads, page.Head{Title: "Last 30 minutes"})
+	for i, trend := range trends {
+		if partly[series[i].Name] {
+			trend = nil
+		}
+		t.Rows[i] = append(t.Rows[i], trend)
+	}
+	return nil
+}
+
+func groupTab(tab string, show func(*visit, *readmodel.GroupDetail) error) func(*visit) error {
+	return func(v *visit) error {
+		id := v.idParam()
+		if !v.may(acl.Describe, acl.Group, id) {
+			return refuse(http.StatusForbidden, "%s may not describe this group.", v.principal)
+		}
+		g, err := v.Model.Group(v.ctx, id)
+		if errors.Is(err, group.ErrNotFound) {
+			return refuse(http.StatusNotFound, "There is no group %q.", id)
+		} else if err != nil {
+			return err
+		}
+		v.Title, v.Tab, v.Tabs = id, tab, []page.Link{link("Overview", byID("/group", id)), link("Reset offsets", byID("/group/reset", id))}
+		return show(v, g)
+	}
+}
+
+func groupPage(v *visit, detail *readmodel.GroupDetail) error {
+	g, whole := visiblePart(v, detail.Group)
+	v.Tile("State", stateBadge(g.State))
+	v.Tile("Type", g.Type)
+	v.Tile("Members", g.Members)
+	v.Tile("Lag", g.Lag)
+	v.Tile("Time lag", page.Millis(g.TimeLagMs))
+	v.Tile("Coordinator", brokerLink(g.Coordinator))
+	if whole {
+		v.charts([]readmodel.Series{{Of: readmodel.Lag, Name: g.ID}}, g.Lag)
+	}
+	var offsets, members, rebalances [][]any
+	for _, t := range g.Topics {
+		for i, p := range t.Positions {
+			offsets = append(offsets, []any{
+				topicLink(t.Topic), page.ID(i), optional(int64(p.Committed)), page.ID(p.End), p.Lag, page.Millis(p.TimeLagMs),
+			})
+		}
+	}
+	for _, m := range detail.MemberList {
+		var assigned []string
+		for _, topic := range slices.Sorted(maps.Keys(m.Assignment)) {
+			if v.seesTopic(topic) {
+				assigned = append(assigned, fmt.Sprint(topic, " ", m.Assignment[topic]))
+			}
+		}
+		members = append(members, []any{m.ID, m.InstanceID, m.ClientID, m.Host, assigned})
+	}
+	for _, r := range slices.Backward(detail.Rebalances) {
+		rebalances = append(rebalances, []any{
+			time.UnixMilli(r.Started), r.Generation, r.Cause, r.Reason, r.Members, page.Millis(r.Took.Milliseconds()),
+		})
+	}
+	v.Table("Offsets", "Topic, Partition, Committed, End, Lag, Time lag", offsets)
+	v.Table("Members", "Member, Instance, Client, Host, Assignment", members)
+	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
+	v.destructive(page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}, "delete", func() error {
+		v.redirect = "/groups?done=1"
+		r, err := v.admin.DeleteGroups(v.ctx, g.ID)
+		return cmp.Or(err, r.Error())
+	})
+	return nil
+}
+
+const allTopics = "all topics"
+
+// resetPage previews a reset. The form carries the previewed offsets, so exactly those are committed.
+func resetPage(v *visit, detail *readmodel.GroupDetail) error {
+	g, _ := visiblePart(v, detail.Group)
+	topics := []string{allTopics}
+	for _, t := range g.Topics {
+		topics = append(topics, t.Topic)
+	}
+	v.query("Preview", nameField, page.Field{Name: "topic", Label: "Topic", Options: topics}, partitionField,
+		page.Field{Name: "to", Label: "Move to", Options: []string{"oldest", "newest", "offset", "time", "shift"}},
+		page.Field{Name: "at", Label: "Offset, time or shift", Hint: "42, -2h, 2026-01-31, -100"})
+	if g.Members > 0 {
+		v.Note(page.Warn, "The group has members. Stop them before you reset its offsets.")
+	}
+	if v.param("to") == "" {
+		return nil
+	}
+	var rows [][]any
+	var plan strings.Builder
+	for _, t := range g.Topics {
+		if chosen := cmp.Or(v.param("topic"), allTopics); chosen != allTopics && chosen != t.Topic {
+			continue
+		}
+		targets, err := resetTargets(v, t)
+		if err != nil {
+			return err
+		}
+		for i, p := range t.Positions {
+			if r, ok := targets[int32(i)]; ok {
+				rows = append(rows, []any{t.Topic, page.ID(i), optional(int64(p.Committed)), page.ID(r.From), p.Lag, r.To - r.From})
+				fmt.Fprintf(&plan, "%s %d %d\n", t.Topic, i, r.From)
+			}
+		}
+	}
+	v.Table("Preview", "Topic, Partition, Committed, New offset, Lag, New lag", rows)
+	if len(rows) > 0 && g.Members == 0 {
+		v.action(page.Form{
+			Title: "Apply reset", Open: true, Danger: true, Help: "Nothing has changed yet. This commits all the new offsets of the preview.",
+			Fields: []page.Field{{Name: "plan", Type: "hidden", Value: plan.String()}},
+		}, func() error { return applyReset(v, g) })
+	}
+	return nil
+}
+
+// resetTargets returns what the group would have left to read.
+func resetTargets(v *visit, lag readmodel.TopicLag) (records.Cursor, error) {
+	topic, ok := v.Image().Topic(lag.Topic)
+	if !ok {
+		return nil, nil
+	}
+	only, err := partitionOf(topic, v.param("partition"))
+	if err != nil {
+		return nil, err
+	}
+	t := records.Topic{Topic: topic, Client: v.client, Only: only}
+	c, err := t.Bounds(v.ctx)
+	if err != nil {
+		return nil, err
+	}
+	switch to, at := v.param("to"), strings.TrimSpace(v.param("at")); {
+	case at != "" && (to == "newest" || to == "oldest"):
+		err = invalid("Moving to %s takes no value. Clear it, or choose offset, time or shift.", to)
+	case to == "newest":
+		for p, r := range c {
+			c[p] = records.Range{From: r.To, To: r.To}
+		}
+	case to == "shift":
+		by, err := strconv.ParseInt(at, 10, 56)
+		if err != nil {
+			return nil, invalid("Shift: %q is not a number of offsets, such as -100.", at)
+		}
+		for i, p := range lag.Positions {
+			if r, ok := c[int32(i)]; ok && p.Committed.Known() {
+				c[int32(i)] = records.Range{From: min(max(int64(p.Committed)+by, r.From), r.To), To: r.To}
+			} else {
+				delete(c, int32(i))
+			}
+		}
+	default:
+		_, err = seek(v, t, c, to, at)
+	}
+	return c, err
+}
+
+func applyReset(v *visit, g readmodel.Group) error {
+	var offsets kadm.Offsets
+	for line := range strings.SplitSeq(strings.TrimSpace(v.input("plan")), "\n") {
+		o := kadm.Offset{LeaderEpoch: -1}
+		if _, err := fmt.Sscan(line, &o.Topic, &o.Partition, &o.At); err != nil || o.At < 0 {
+			return invalid("The plan cannot be read. Preview it again.")
+		}
+		offsets.Add(o)
+	}
+	v.redirect = byID("/group", g.ID) + "&done=1"
+	if g.Type == "share" {
+		r, err := v.admin.AlterShareGroupOffsets(v.ctx, g.ID, offsets)
+		return cmp.Or(err, r.Error())
+	}
+	return v.admin.CommitAllOffsets(v.ctx, g.ID, offsets)
+}

@@ -1,0 +1,167 @@
+package page
+
+import (
+	"cmp"
+	"encoding/csv"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Size is the number of rows that a table shows at once. Exports have all rows.
+const Size = 50
+
+// Table is a list that is searched, sorted and paged by the parameters ID.q, ID.sort and ID.page.
+type Table struct {
+	ID, Title, Search, Previous, Next string
+	Heads                             []Head
+	Rows                              [][]any
+	First, Last, Total                int
+}
+
+// Head is the heading of a column.
+type Head struct{ Title, Href, Order, Kind string }
+
+var keyReplacer = strings.NewReplacer(" ", "_", "-", "_")
+
+func keyOf(title string) string { return keyReplacer.Replace(strings.ToLower(title)) }
+
+// Table adds a table, and takes over rows. The title and the comma-separated columns also name it in exports, so they must be
+// constants, and renaming one changes the JSON.
+func (p *Page) Table(title, columns string, rows [][]any) *Table {
+	q := p.URL.Query()
+	t := &Table{ID: keyOf(title), Title: title}
+	if only := q.Get("table"); only != "" && only != t.ID {
+		return t
+	}
+	p.Tables = append(p.Tables, t)
+	if t.Search = q.Get(t.ID + ".q"); t.Search != "" {
+		wanted := strings.ToLower(strings.TrimSpace(t.Search))
+		rows = slices.DeleteFunc(rows, func(row []any) bool {
+			return !slices.ContainsFunc(row, func(v any) bool { return strings.Contains(strings.ToLower(textOf(plain(v))), wanted) })
+		})
+	}
+	for i, title := range strings.Split(columns, ", ") {
+		h, next := Head{Title: title}, keyOf(title)
+		switch q.Get(t.ID + ".sort") {
+		case next:
+			h.Order, next = "ascending", "-"+next
+			sortRows(rows, i, 1)
+		case "-" + next:
+			h.Order = "descending"
+			sortRows(rows, i, -1)
+		}
+		if len(rows) > 0 {
+			h.Kind = cellOf(rows[0][i]).Kind
+		}
+		if h.Kind == "num" && h.Order == "" {
+			next = "-" + next
+		}
+		if len(rows) > 1 && h.Kind != "trend" && p.Tail == "" {
+			h.Href = p.With(t.ID+".sort", next, t.ID+".page", "")
+		}
+		t.Heads = append(t.Heads, h)
+	}
+	if t.Rows, t.Total = rows, len(rows); p.Format() != "" {
+		return t
+	}
+	n, _ := strconv.Atoi(q.Get(t.ID + ".page"))
+	n = max(1, min(n, (t.Total+Size-1)/Size))
+	t.First, t.Last = (n-1)*Size+1, min(n*Size, t.Total)
+	t.Rows = rows[t.First-1 : t.Last]
+	if n > 1 {
+		t.Previous = p.With(t.ID+".page", strconv.Itoa(n-1))
+	}
+	if t.Last < t.Total {
+		t.Next = p.With(t.ID+".page", strconv.Itoa(n+1))
+	}
+	return t
+}
+
+func textOf(v any) string {
+	if s, ok := v.(string); ok || v == nil {
+		return s
+	}
+	return fmt.Sprint(v)
+}
+
+func sortRows(rows [][]any, column, sign int) {
+	type keyed struct {
+		number float64
+		text   string
+		index  int
+		row    []any
+	}
+	all := make([]keyed, len(rows))
+	for i, row := range rows {
+		all[i] = keyed{number: -1, index: i, row: row}
+		switch v := plain(row[column]).(type) {
+		case int64:
+			all[i].number = float64(v)
+		case float64:
+			all[i].number = v
+		default:
+			all[i].text = textOf(v)
+		}
+	}
+	slices.SortFunc(all, func(a, b keyed) int {
+		return cmp.Or(sign*cmp.Compare(a.number, b.number), sign*cmp.Compare(a.text, b.text), a.index-b.index)
+	})
+	for i, k := range all {
+		rows[i] = k.row
+	}
+}
+
+// RowsHTML renders rows for a table that the browser already shows.
+func RowsHTML(rows [][]any) (string, error) {
+	var b strings.Builder
+	err := templates().ExecuteTemplate(&b, "rows", rows)
+	return b.String(), err
+}
+
+func (t *Table) keys() (keys []string) {
+	for _, h := range t.Heads {
+		keys = append(keys, keyOf(h.Title))
+	}
+	return keys
+}
+
+func (t *Table) objects() []map[string]any {
+	all, keys := make([]map[string]any, len(t.Rows)), t.keys()
+	for i, row := range t.Rows {
+		all[i] = map[string]any{}
+		for j, key := range keys {
+			all[i][key] = plain(row[j])
+		}
+	}
+	return all
+}
+
+func (t *Table) writeCSV(w io.Writer) error {
+	lines := [][]string{t.keys()}
+	for _, row := range t.Rows {
+		line := make([]string, len(t.Heads))
+		for i := range line {
+			line[i] = withoutFormula(textOf(plain(row[i])))
+		}
+		lines = append(lines, line)
+	}
+	return csv.NewWriter(w).WriteAll(lines)
+}
+
+// withoutFormula puts an apostrophe wherever a spreadsheet could start a formula. That includes the places after a semicolon,
+// tab or line break, where one that expects another separator starts a new cell.
+func withoutFormula(text string) string {
+	var b strings.Builder
+	start := true
+	for _, r := range text {
+		if start && strings.ContainsRune("=+-@＝＋－＠", r) {
+			b.WriteByte('\'')
+		}
+		start = strings.ContainsRune(";\t\r\n", r) || start && (r <= ' ' || r == '"')
+		b.WriteRune(r)
+	}
+	return b.String()
+}

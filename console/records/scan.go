@@ -1,0 +1,174 @@
+package records
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Range is the offsets from From up to, but not including, To.
+type Range struct{ From, To int64 }
+
+// Cursor is what remains to be read, by partition.
+type Cursor map[int32]Range
+
+// String is the form that ParseCursor reads.
+func (c Cursor) String() string {
+	var parts []string
+	for _, p := range slices.Sorted(maps.Keys(c)) {
+		parts = append(parts, fmt.Sprintf("%d.%d.%d", p, c[p].From, c[p].To))
+	}
+	return strings.Join(parts, "-")
+}
+
+// ParseCursor reads a cursor for a topic with so many partitions.
+func ParseCursor(text string, partitions int) (Cursor, error) {
+	c := Cursor{}
+	for part := range strings.SplitSeq(text, "-") {
+		var p int32
+		var r Range
+		if _, err := fmt.Sscanf(part, "%d.%d.%d", &p, &r.From, &r.To); err != nil || int(p) >= partitions {
+			return nil, fmt.Errorf("%q is not a position in this topic", part)
+		}
+		c[p] = r
+	}
+	return c, nil
+}
+
+// Offsets counts the offsets in all ranges.
+func (c Cursor) Offsets() (n int64) {
+	for _, r := range c {
+		n += max(0, r.To-r.From)
+	}
+	return n
+}
+
+// Scan describes how to read one page.
+type Scan struct {
+	Fetch    func(ctx context.Context, partition int32, offset int64) (Chunk, error)
+	Backward bool
+	Filter   *regexp.Regexp // for the key, the value or a header; nil: every record
+	Limit    int            // of records
+	Bytes    int            // to read
+	Until    time.Time
+}
+
+// firstWindow is the number of offsets in a partition's first step backward. That step is finished whatever it costs, so that
+// every page makes progress.
+const firstWindow = 4
+
+type partition struct {
+	index  int32
+	unread Range
+	window int64
+	found  []*kgo.Record // in the order of the scan
+	failed bool
+}
+
+// Run returns the next records, merged by timestamp, and what remains. If the limit of bytes or time ends the page, order
+// across partitions is approximate, but no record is skipped or repeated. Partitions that fail stay in the cursor.
+func (s Scan) Run(ctx context.Context, c Cursor) (found []*kgo.Record, rest Cursor, failure error) {
+	var all []*partition
+	for _, p := range slices.Sorted(maps.Keys(c)) {
+		all = append(all, &partition{index: p, unread: c[p], window: firstWindow})
+	}
+	for spent := false; len(found) < s.Limit; {
+		var next *partition
+		loaded := false
+		for _, p := range all {
+			if len(p.found) == 0 && p.unread.From < p.unread.To && !p.failed && !spent {
+				if err := s.load(ctx, p); err != nil {
+					p.failed, failure = true, fmt.Errorf("partition %d: %w", p.index, err)
+				}
+				loaded, spent = true, s.spent()
+			}
+			if len(p.found) > 0 && (next == nil || p.found[0].Timestamp.Before(next.found[0].Timestamp) != s.Backward) {
+				next = p
+			}
+		}
+		if loaded {
+			continue
+		}
+		if next == nil {
+			break
+		}
+		found, next.found = append(found, next.found[0]), next.found[1:]
+	}
+	rest = Cursor{}
+	for _, p := range all {
+		if s.keep(p, 0); p.unread.From < p.unread.To {
+			rest[p.index] = p.unread
+		}
+	}
+	return found, rest, failure
+}
+
+func (s *Scan) spent() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
+
+// keep returns all but n of the found records to the unread range.
+func (s *Scan) keep(p *partition, n int) {
+	if len(p.found) <= n {
+		return
+	}
+	if s.Backward {
+		p.unread.To = p.found[n].Offset + 1
+	} else {
+		p.unread.From = p.found[n].Offset
+	}
+	p.found = slices.Clone(p.found[:n])
+}
+
+// load takes one step. Logs can only be read forward, so a step backward reads a window, which grows while one fetch covers it.
+func (s *Scan) load(ctx context.Context, p *partition) (err error) {
+	defer s.keep(p, s.Limit)
+	if !s.Backward {
+		p.found, p.unread.From, err = s.read(ctx, p, p.unread.From)
+		return err
+	}
+	from, fetches := max(p.unread.From, p.unread.To-p.window), 0
+	var found, more []*kgo.Record
+	for at := from; at < p.unread.To; fetches++ {
+		if p.window > firstWindow && s.spent() {
+			return nil
+		}
+		if more, at, err = s.read(ctx, p, at); err != nil {
+			return err
+		}
+		found = append(found, more...)
+		found = found[max(0, len(found)-s.Limit-1):] // one extra tells keep where to resume
+	}
+	slices.Reverse(found)
+	p.found, p.unread.To = found, from
+	if fetches == 1 {
+		p.window = min(4*p.window, 1<<40)
+	}
+	return nil
+}
+
+func (s *Scan) read(ctx context.Context, p *partition, at int64) (found []*kgo.Record, next int64, err error) {
+	chunk, err := s.Fetch(ctx, p.index, at)
+	if err != nil {
+		return nil, at, err
+	}
+	if chunk.Next <= at { // compaction has removed the rest
+		return nil, p.unread.To, nil
+	}
+	s.Bytes -= chunk.Bytes
+	for _, r := range chunk.Records {
+		if r.Offset < p.unread.To && s.matches(r) {
+			found = append(found, new(*r)) // the copy does not keep the batch's other records alive
+		}
+	}
+	return found, chunk.Next, nil
+}
+
+func (s *Scan) matches(r *kgo.Record) bool {
+	return s.Filter == nil || s.Filter.Match(r.Key) || s.Filter.Match(r.Value) ||
+		slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return s.Filter.MatchString(h.Key) || s.Filter.Match(h.Value) })
+}

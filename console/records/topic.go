@@ -1,0 +1,145 @@
+// Package records reads pages of a topic's records in either direction, within limits of time and bytes.
+package records
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// The special timestamps of Topic.Offsets.
+const (
+	End   = -1
+	Start = -2
+)
+
+const (
+	fetchBytes    = 512 << 10
+	expandedBytes = 4 << 20 // a fetch is not decompressed beyond the batch that reaches this
+	maxBatchBytes = 128 << 20
+	brokerTimeout = 5 * time.Second
+)
+
+// Topic reads from the leaders of a topic's partitions.
+type Topic struct {
+	*metadata.Topic
+	Client    *kgo.Client
+	Only      int32 // a partition, or -1 for all
+	Committed bool  // read_committed
+}
+
+func (t Topic) ask(ctx context.Context, leader metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	if leader == metadata.NoBroker {
+		return nil, kerr.LeaderNotAvailable
+	}
+	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
+	defer cancel()
+	return t.Client.Broker(int(leader)).Request(ctx, req)
+}
+
+// Offsets returns each partition's first offset at or after a timestamp, or -1. With an error, some partitions are missing.
+func (t Topic) Offsets(ctx context.Context, timestamp int64) (offsets map[int32]int64, failure error) {
+	byLeader := map[metadata.BrokerID][]kmsg.ListOffsetsRequestTopicPartition{}
+	for i, p := range t.Partitions {
+		if t.Only < 0 || t.Only == int32(i) {
+			q := kmsg.NewListOffsetsRequestTopicPartition()
+			q.Partition, q.Timestamp = int32(i), timestamp
+			byLeader[p.Leader] = append(byLeader[p.Leader], q)
+		}
+	}
+	offsets = map[int32]int64{}
+	for leader, partitions := range byLeader {
+		req := kmsg.NewPtrListOffsetsRequest()
+		req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: t.Name, Partitions: partitions}}
+		if t.Committed {
+			req.IsolationLevel = 1
+		}
+		resp, err := t.ask(ctx, leader, req)
+		if err != nil {
+			failure = fmt.Errorf("partition %d: %w", partitions[0].Partition, err)
+			continue
+		}
+		for _, topic := range resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range topic.Partitions {
+				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+					failure = fmt.Errorf("partition %d: %w", p.Partition, err)
+				} else {
+					offsets[p.Partition] = p.Offset
+				}
+			}
+		}
+	}
+	return offsets, failure
+}
+
+// Bounds returns the offsets that each partition holds. With an error, some partitions are missing.
+func (t Topic) Bounds(ctx context.Context) (Cursor, error) {
+	starts, failure := t.Offsets(ctx, Start)
+	ends, err := t.Offsets(ctx, End)
+	if err != nil {
+		failure = err
+	}
+	c := Cursor{}
+	for p, start := range starts {
+		if end, ok := ends[p]; ok {
+			c[p] = Range{start, end}
+		}
+	}
+	return c, failure
+}
+
+// Chunk is the result of one fetch.
+type Chunk struct {
+	Records []*kgo.Record
+	Next    int64 // the offset to fetch next
+	Bytes   int   // transferred and decompressed
+}
+
+// Fetch reads from an offset without waiting.
+func (t Topic) Fetch(ctx context.Context, partition int32, offset int64) (Chunk, error) {
+	p := kmsg.NewFetchRequestTopicPartition()
+	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, offset, fetchBytes
+	req := kmsg.NewPtrFetchRequest()
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.Name, TopicID: t.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
+	o := kgo.ProcessFetchPartitionOpts{Topic: t.Name, Partition: partition, Offset: offset}
+	if t.Committed {
+		req.IsolationLevel, o.IsolationLevel = 1, kgo.ReadCommitted()
+	}
+	answer, err := t.ask(ctx, t.Partitions[partition].Leader, req)
+	if err != nil {
+		return Chunk{}, err
+	}
+	resp := answer.(*kmsg.FetchResponse)
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return Chunk{}, errors.Join(errors.New("the broker sent no records; a quota may be exceeded"), kerr.ErrorForCode(resp.ErrorCode))
+	}
+	var d decompressor
+	raw := &resp.Topics[0].Partitions[0]
+	got, next := kgo.ProcessFetchPartition(o, raw, &d, nil)
+	if next <= offset {
+		return Chunk{Next: offset}, errors.Join(got.Err, d.err)
+	}
+	return Chunk{got.Records, next, len(raw.RecordBatches) + d.bytes}, nil
+}
+
+type decompressor struct {
+	bytes int
+	err   error
+}
+
+func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (out []byte, _ error) {
+	if d.bytes > expandedBytes {
+		return nil, errors.New("the batch is left for the next fetch")
+	}
+	out, d.err = batch.Decompress(nil, batch.Codec(codec), src, maxBatchBytes)
+	d.bytes += len(out)
+	return out, d.err
+}

@@ -1,0 +1,227 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const scramIterations = 8192
+
+func securityTab(tab string, show func(*visit) error) func(*visit) error {
+	return func(v *visit) error {
+		v.Tab, v.Tabs = tab, []page.Link{link("Users", "/users"), link("ACLs", "/acls"), link("Quotas", "/quotas")}
+		return show(v)
+	}
+}
+
+func usersPage(v *visit) error {
+	users, err := v.admin.DescribeUserSCRAMs(v.ctx)
+	if err != nil {
+		return err
+	}
+	var rows [][]any
+	for _, u := range users.Sorted() {
+		for _, c := range u.CredInfos {
+			rows = append(rows, []any{u.User, c.Mechanism, c.Iterations})
+		}
+	}
+	v.Table("SCRAM users", "User, Mechanism, Iterations", rows)
+	user, field := v.input("user"), page.Field{Name: "user", Label: "User"}
+	// A request may name a user only once, so each mechanism takes its own.
+	alter := func(remove []kadm.DeleteSCRAM, set ...kadm.UpsertSCRAM) error {
+		r, err := v.admin.AlterUserSCRAMs(v.ctx, remove, set)
+		return cmp.Or(err, explained(r.Error(), r[user].ErrMessage))
+	}
+	v.action(page.Form{
+		Title: "Set password", Help: "Creates the user if needed, with SCRAM-SHA-256 and SCRAM-SHA-512.",
+		Fields: []page.Field{field, {Name: "password", Label: "Password", Type: "password"}},
+	}, func() (err error) {
+		if v.input("password") == "" {
+			return invalid("A password is needed.")
+		}
+		for _, m := range []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512} {
+			err = cmp.Or(err, alter(nil, kadm.UpsertSCRAM{User: user, Mechanism: m, Iterations: scramIterations, Password: v.input("password")}))
+		}
+		return err
+	})
+	v.destructive(page.Form{Title: "Delete user", Help: "The user's ACLs stay.", Fields: []page.Field{field}}, "delete", func() (err error) {
+		if len(users[user].CredInfos) == 0 {
+			return refuse(http.StatusNotFound, "There is no SCRAM user %q.", user)
+		}
+		for _, c := range users[user].CredInfos {
+			err = cmp.Or(err, alter([]kadm.DeleteSCRAM{{User: user, Mechanism: c.Mechanism}}))
+		}
+		return err
+	})
+	return nil
+}
+
+func codeError(code int16, message *string) error {
+	return explained(kerr.ErrorForCode(code), *cmp.Or(message, new("")))
+}
+
+func accessFields() []page.Field {
+	return []page.Field{
+		{Name: "principal", Label: "Principal", Hint: "User:alice"},
+		{Name: "operation", Label: "Operation", Options: strings.Fields(
+			"READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS CLUSTER_ACTION IDEMPOTENT_WRITE ALL")},
+		{Name: "type", Label: "Resource type", Options: strings.Fields("TOPIC GROUP CLUSTER TRANSACTIONAL_ID DELEGATION_TOKEN")},
+		{Name: "resource", Label: "Resource"},
+		{Name: "host", Label: "Host", Hint: "any"},
+	}
+}
+
+func readACL(get func(string) string) (kmsg.CreateACLsRequestCreation, error) {
+	a := kmsg.CreateACLsRequestCreation{Principal: get("principal"), ResourceName: get("resource"), Host: cmp.Or(get("host"), "*")}
+	if err := cmp.Or(
+		a.Operation.UnmarshalText([]byte(get("operation"))), a.ResourceType.UnmarshalText([]byte(get("type"))),
+		a.ResourcePatternType.UnmarshalText([]byte(cmp.Or(get("pattern"), "LITERAL"))),
+		a.PermissionType.UnmarshalText([]byte(cmp.Or(get("permission"), "ALLOW"))),
+	); err != nil {
+		return a, invalid("%v", err)
+	}
+	if a.ResourceType == kmsg.ACLResourceTypeCluster {
+		a.ResourceName = cmp.Or(a.ResourceName, "kafka-cluster")
+	}
+	if a.Principal == "" || a.ResourceName == "" {
+		return a, invalid("A principal and a resource are needed.")
+	}
+	return a, nil
+}
+
+func aclsPage(v *visit) error {
+	resp, err := (&kmsg.DescribeACLsRequest{
+		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+	}).RequestWith(v.ctx, v.client)
+	switch {
+	case err != nil:
+		return err
+	case resp.ErrorCode == kerr.SecurityDisabled.Code:
+		v.Note(page.Info, "Every user may do everything, because authorizer.class.name is not set.")
+		return nil
+	case resp.ErrorCode != 0:
+		return codeError(resp.ErrorCode, resp.ErrorMessage)
+	}
+	var rows [][]any
+	for _, r := range resp.Resources {
+		for _, a := range r.ACLs {
+			permission := badge(page.Bad, a.PermissionType.String())
+			if a.PermissionType == kmsg.ACLPermissionTypeAllow {
+				permission.Tone = page.Good
+			}
+			rows = append(rows, []any{a.Principal, permission, a.Operation, r.ResourceType, r.ResourceName, r.ResourcePatternType, a.Host})
+		}
+	}
+	v.Table("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
+	fields := append(accessFields(), page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
+		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
+	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() error { return addACL(v) })
+	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true}, func() error { return removeACL(v) })
+	if v.query("Check access", accessFields()...); v.param("operation") == "" {
+		return nil
+	}
+	return checkAccess(v)
+}
+
+func checkAccess(v *visit) error {
+	a, err := readACL(v.param)
+	if err != nil {
+		return err
+	}
+	d, err := private.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], private.ACLQuestion{
+		Principal: a.Principal, Host: v.param("host"), Operation: int8(a.Operation), ResourceType: int8(a.ResourceType), Resource: a.ResourceName,
+	})
+	if err := cmp.Or(err, d.Err()); err != nil {
+		return err
+	}
+	if d.Allowed {
+		v.Note(page.Good, "Allowed: "+cmp.Or(d.ACL, d.Basis))
+	} else {
+		v.Note(page.Warn, "Denied: "+cmp.Or(d.ACL, "no ACL allows it"))
+	}
+	return nil
+}
+
+func addACL(v *visit) error {
+	a, err := readACL(v.input)
+	if err != nil {
+		return err
+	}
+	resp, err := (&kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{a}}).RequestWith(v.ctx, v.client)
+	if err != nil {
+		return err
+	}
+	return codeError(resp.Results[0].ErrorCode, resp.Results[0].ErrorMessage)
+}
+
+func removeACL(v *visit) error {
+	a, err := readACL(v.input)
+	if err != nil {
+		return err
+	}
+	resp, err := (&kmsg.DeleteACLsRequest{Filters: []kmsg.DeleteACLsRequestFilter{{
+		ResourceType: a.ResourceType, ResourceName: &a.ResourceName, ResourcePatternType: a.ResourcePatternType,
+		Principal: &a.Principal, Host: &a.Host, Operation: a.Operation, PermissionType: a.PermissionType,
+	}}}).RequestWith(v.ctx, v.client)
+	if err != nil {
+		return err
+	}
+	if r := resp.Results[0]; r.ErrorCode != 0 || len(r.MatchingACLs) > 0 {
+		return codeError(r.ErrorCode, r.ErrorMessage)
+	}
+	return refuse(http.StatusNotFound, "There is no such ACL.")
+}
+
+func quotasPage(v *visit) error {
+	quotas, err := v.admin.DescribeClientQuotas(v.ctx, false, nil)
+	if err != nil {
+		return err
+	}
+	var rows [][]any
+	for _, q := range quotas {
+		for _, value := range q.Values {
+			rows = append(rows, []any{[]kadm.ClientQuotaEntityComponent(q.Entity), value.Key, value.Value})
+		}
+	}
+	slices.SortFunc(rows, func(a, b []any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
+	v.Table("Quotas", "Entity, Quota, Value", rows)
+	v.action(page.Form{Title: "Set quota", Help: "An empty value removes the quota.", Fields: []page.Field{
+		{Name: "type", Label: "For", Options: []string{"user", "client-id", "ip"}},
+		{Name: "entity", Label: "Name", Hint: "the default for all"},
+		{Name: "quota", Label: "Quota", Options: strings.Fields(
+			"producer_byte_rate consumer_byte_rate request_percentage controller_mutation_rate connection_creation_rate")},
+		{Name: "value", Label: "Value"},
+	}}, func() error { return setQuota(v) })
+	return nil
+}
+
+func setQuota(v *visit) error {
+	entity := kadm.ClientQuotaEntity{{Type: v.input("type")}}
+	if name := v.input("entity"); name != "" {
+		entity[0].Name = &name
+	}
+	text := strings.TrimSpace(v.input("value"))
+	value, err := strconv.ParseFloat(cmp.Or(text, "0"), 64)
+	if err != nil {
+		return invalid("Value: %q is not a number.", text)
+	}
+	results, err := v.admin.AlterClientQuotas(v.ctx, []kadm.AlterClientQuotaEntry{{
+		Entity: entity, Ops: []kadm.AlterClientQuotaOp{{Key: v.input("quota"), Value: value, Remove: text == ""}},
+	}})
+	for _, r := range results {
+		err = cmp.Or(err, explained(r.Err, r.ErrMessage))
+	}
+	return err
+}

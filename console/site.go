@@ -1,0 +1,185 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/console/relay"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const (
+	pageTimeout  = 20 * time.Second
+	writeTimeout = time.Minute
+	maxFormBytes = 8 << 20
+	maxScans     = 4
+	maxTails     = 16
+
+	contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+
+// Backend is what the pages need of a running broker.
+type Backend struct {
+	ID     int32
+	Model  *readmodel.Model
+	Relay  *relay.Relay
+	Image  func() *metadata.Image
+	Decide func(acl.Request) acl.Decision
+}
+
+// PageOptions says who may see and change what.
+type PageOptions struct {
+	// Backend returns nil while the broker starts.
+	Backend func() *Backend
+	// CheckPassword is nil if security is off.
+	CheckPassword func(r *http.Request, user, password string) bool
+	// LoggedIn is told of each new session.
+	LoggedIn func(r *http.Request, user string)
+	// Without security, Loopback or Records allows reading records, and Loopback or Write allows changes.
+	Loopback, Records, Write bool
+	// Hosts are accepted in the Host header, beside addresses, localhost and advertised hosts.
+	Hosts []string
+}
+
+type site struct {
+	PageOptions
+	sessions     *sessions
+	scans, tails chan struct{}
+}
+
+type route struct {
+	path, section string
+	cluster       bool // needs the right to describe the cluster
+	show          func(*visit) error
+}
+
+// routes lists the pages. The first one of each section is in the menu. Names are parameters, because a group may be called "..".
+func routes() []route {
+	return []route{
+		{"/", "Overview", true, overviewPage},
+		{"/brokers", "Brokers", true, brokersPage},
+		{"/broker", "Brokers", true, brokerPage},
+		{"/topics", "Topics", false, topicsPage},
+		{"/topic", "Topics", false, topicTab("Overview", topicPage)},
+		{"/topic/messages", "Topics", false, topicTab("Messages", messagesPage)},
+		{"/topic/record", "Topics", false, topicTab("Messages", recordPage)},
+		{"/topic/tail", "Topics", false, topicTab("Messages", tailStream)},
+		{"/topic/producers", "Topics", false, topicTab("Producers", producersPage)},
+		{"/topic/settings", "Topics", false, topicTab("Settings", topicSettingsPage)},
+		{"/groups", "Groups", false, groupsPage},
+		{"/group", "Groups", false, groupTab("Overview", groupPage)},
+		{"/group/reset", "Groups", false, groupTab("Reset offsets", resetPage)},
+		{"/transactions", "Transactions", false, transactionsPage},
+		{"/transaction", "Transactions", false, transactionPage},
+		{"/clients", "Clients", true, clientsPage},
+		{"/quorum", "Quorum", true, quorumPage},
+		{"/storage", "Storage", true, storagePage},
+		{"/moves", "Moves", true, movesPage},
+		{"/config", "Config", true, configPage},
+		{"/doctor", "Doctor", true, doctorPage},
+		{"/users", "Security", true, securityTab("Users", usersPage)},
+		{"/acls", "Security", true, securityTab("ACLs", aclsPage)},
+		{"/quotas", "Security", true, securityTab("Quotas", quotasPage)},
+	}
+}
+
+// Pages serves the web console and leaves all other paths to next.
+func Pages(o PageOptions, next http.Handler) http.Handler {
+	s := &site{o, newSessions(), make(chan struct{}, maxScans), make(chan struct{}, maxTails)}
+	mux := http.NewServeMux()
+	mux.Handle("/", next)
+	mux.Handle("GET /assets/{file}", page.Assets())
+	for _, rt := range routes() {
+		if rt.path == "/" {
+			rt.path = "/{$}"
+		}
+		if s.serves(rt) {
+			mux.Handle("GET "+rt.path, s.handler(rt))
+			mux.Handle("POST "+rt.path, s.handler(rt))
+		}
+	}
+	mux.Handle("POST /logout", s.handler(route{section: "Log out", show: logOut}))
+	return mux
+}
+
+func (s *site) secured() bool { return s.CheckPassword != nil }
+
+func (s *site) serves(rt route) bool { return rt.section != "Security" || s.secured() }
+
+func (s *site) handler(rt route) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Security-Policy", contentPolicy)
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Referrer-Policy", "same-origin")
+		w.Header().Set("Cache-Control", "no-store")
+		ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
+		defer cancel()
+		from, _ := netip.ParseAddrPort(r.RemoteAddr)
+		v := &visit{
+			Page:    &page.Page{URL: r.URL, Status: http.StatusOK, Section: rt.section, Title: rt.section},
+			Backend: s.Backend(), site: s, ctx: ctx, w: w, r: r, host: from.Addr().Unmap(),
+		}
+		err := admit(v)
+		if err == nil {
+			err = show(v, rt)
+		}
+		switch {
+		case errors.Is(err, errStreamed):
+		case v.redirect != "":
+			http.Redirect(w, r, v.redirect, http.StatusSeeOther)
+		default:
+			if !errors.Is(err, errLogin) {
+				v.fail(err)
+			}
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout))
+			v.Write(w)
+		}
+	}
+}
+
+func show(v *visit, rt route) (err error) {
+	operator, last := v.may(acl.Describe, acl.Cluster, acl.ClusterName), ""
+	for _, entry := range routes() {
+		if entry.section != last && v.site.serves(entry) && (operator || !entry.cluster) {
+			v.Menu, last = append(v.Menu, link(entry.section, entry.path)), entry.section
+		}
+	}
+	if rt.cluster && !operator {
+		if v.URL.Path == "/" {
+			v.redirect = "/topics"
+		}
+		return refuse(http.StatusForbidden, "%s may not describe the cluster.", v.principal)
+	}
+	if v.posted() && !v.open(v.site.Write) {
+		return refuse(http.StatusForbidden, readOnly)
+	}
+	if v.view, err = v.Model.View(v.ctx); err != nil {
+		return err
+	}
+	v.Footer = fmt.Sprintf("Measured at %s by broker %d. Times are UTC.", v.view.At.UTC().Format(time.TimeOnly), v.ID)
+	if len(v.view.Silent) > 0 {
+		v.Note(page.Warn, fmt.Sprintf("No report from brokers %v. Their sizes, rates, groups and clients are missing.", v.view.Silent))
+	}
+	if v.param("done") != "" {
+		v.Note(page.Good, "Done.")
+	}
+	if v.client, err = v.Relay.Client(v.principal, v.host); err != nil {
+		return err
+	}
+	defer v.client.Close()
+	v.admin = kadm.NewClient(v.client)
+	if err = rt.show(v); err == nil && v.posted() && v.redirect == "" && v.Status == http.StatusOK {
+		return refuse(http.StatusConflict, "Nothing was changed: this action is not available now.")
+	}
+	return err
+}

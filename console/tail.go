@@ -1,0 +1,83 @@
+package console
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// tailStream sends the newest records of each interval as server-sent events. It skips the others instead of falling behind.
+func tailStream(v *visit, t *metadata.Topic) error {
+	b, err := newBrowser(v, t)
+	if err != nil {
+		return err
+	}
+	select {
+	case v.site.tails <- struct{}{}:
+		defer func() { <-v.site.tails }()
+	default:
+		return refuse(http.StatusTooManyRequests, "This broker already serves %d live tails.", maxTails)
+	}
+	v.ctx, v.view = v.r.Context(), nil // a stream has no time limit and must not keep an old view alive
+	v.w.Header().Set("Content-Type", "text/event-stream")
+	v.w.Header().Set("X-Accel-Buffering", "no")
+	state := tail{next: map[int32]int64{}}
+	for turn := 1; turn%tailRecheck != 0 || authenticate(v); turn++ {
+		current, ok := v.Image().TopicByID(t.ID)
+		if !ok {
+			break
+		}
+		b.Topic.Topic = current
+		found, status := state.poll(b)
+		if sendEvent(v.w, b.rows(found), status) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
+			break
+		}
+	}
+	return errStreamed
+}
+
+type tail struct {
+	next    map[int32]int64
+	skipped int64
+}
+
+func (t *tail) poll(b browser) (found []*kgo.Record, status string) {
+	ends, failure := b.Offsets(b.v.ctx, records.End)
+	c := records.Cursor{}
+	for p, end := range ends {
+		if next, ok := t.next[p]; ok && next < end {
+			c[p] = records.Range{From: next, To: end}
+		}
+		t.next[p] = end
+	}
+	found, rest, err := b.scan(c, true, scanBytes/16)
+	t.skipped += rest.Offsets()
+	if err := cmp.Or(failure, err); err != nil {
+		return found, err.Error()
+	}
+	if t.skipped > 0 {
+		return found, fmt.Sprintf("Live, %d offsets skipped", t.skipped)
+	}
+	return found, "Live"
+}
+
+func sendEvent(w http.ResponseWriter, rows [][]any, status string) error {
+	html, err := page.RowsHTML(rows)
+	if err != nil {
+		return err
+	}
+	data, _ := json.Marshal(map[string]string{"rows": html, "status": status}) // strings always encode
+	control := http.NewResponseController(w)
+	_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
+	fmt.Fprintf(w, "data: %s\n\n", data)
+	return control.Flush()
+}

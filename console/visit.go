@@ -1,0 +1,270 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const readOnly = "The console is read-only here. To allow changes, turn on security or set karst.console.write=true"
+
+// visit is one request and the page that answers it.
+type visit struct {
+	*page.Page
+	*Backend
+	site *site
+	ctx  context.Context
+	w    http.ResponseWriter
+	r    *http.Request
+
+	cookie, principal string
+	host              netip.Addr
+	view              *readmodel.View // not filtered: pages must ask may
+	client            *kgo.Client     // acts as the principal
+	admin             *kadm.Client
+	redirect          string
+}
+
+type refusal struct {
+	status int
+	text   string
+}
+
+func (r refusal) Error() string { return r.text }
+
+func refuse(status int, format string, args ...any) error {
+	return refusal{status, fmt.Sprintf(format, args...)}
+}
+
+func invalid(format string, args ...any) error { return refuse(http.StatusBadRequest, format, args...) }
+
+// explained adds the broker's message to its error code.
+func explained(err error, message string) error {
+	if err == nil || message == "" {
+		return err
+	}
+	return refusal{statusOf(err), message}
+}
+
+func statusOf(err error) int {
+	if r, ok := errors.AsType[refusal](err); ok {
+		return r.status
+	}
+	switch k, ok := errors.AsType[*kerr.Error](err); {
+	case !ok || k.Retriable:
+		return http.StatusServiceUnavailable
+	case strings.HasSuffix(k.Message, "AUTHORIZATION_FAILED"):
+		return http.StatusForbidden
+	}
+	return http.StatusBadRequest
+}
+
+func (v *visit) fail(err error) {
+	if err != nil {
+		v.Status = statusOf(err)
+		v.Note(page.Bad, page.Clip(err.Error(), 1000))
+	}
+}
+
+// partial reports an error that leaves the rest of the page valid.
+func (v *visit) partial(err error) {
+	if err != nil {
+		v.Note(page.Warn, "This page is incomplete: "+err.Error())
+	}
+}
+
+func (v *visit) posted() bool { return v.r.Method == http.MethodPost }
+
+func (v *visit) param(name string) string { return v.URL.Query().Get(name) }
+
+func (v *visit) input(name string) string { return v.r.PostForm.Get(name) }
+
+func (v *visit) may(op acl.Operation, t acl.ResourceType, name string) bool {
+	return v.Decide(acl.Request{Principal: v.principal, Host: v.host, Operation: op, Type: t, Name: name}).Allowed
+}
+
+func (v *visit) seesTopic(name string) bool { return v.may(acl.Describe, acl.Topic, name) }
+
+// open reports whether something that a setting guards is available. A request through a proxy does not count as local.
+func (v *visit) open(setting bool) bool {
+	h := v.r.Header
+	return setting || v.site.secured() || v.site.Loopback && h.Get("Forwarded")+h.Get("X-Forwarded-For")+h.Get("X-Real-Ip") == ""
+}
+
+// action offers a form, and runs do if this request submits it. After a failure the form keeps its contents.
+func (v *visit) action(f page.Form, do func() error) {
+	if !v.open(v.site.Write) {
+		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {
+			v.Notes = append(v.Notes, note)
+		}
+		return
+	}
+	if v.input("do") == f.Title {
+		err := do()
+		if err == nil {
+			v.redirect = cmp.Or(v.redirect, v.With("done", "1"))
+			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
+			return
+		}
+		v.fail(err)
+		v.redirect, f.Open, f.Fields = "", true, slices.Clone(f.Fields)
+		for i, field := range f.Fields {
+			if field.Type != "password" && field.Type != "hidden" {
+				f.Fields[i].Value = v.input(field.Name)
+			}
+		}
+	}
+	v.Forms = append(v.Forms, f)
+}
+
+// destructive is an action that the user confirms by typing a word.
+func (v *visit) destructive(f page.Form, word string, do func() error) {
+	f.Danger, f.Fields = true, append(f.Fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"})
+	v.action(f, func() error {
+		if v.input("confirm") != word {
+			return invalid("Nothing was changed. Type %s to confirm.", word)
+		}
+		return do()
+	})
+}
+
+// query adds the form that chooses what the page shows.
+func (v *visit) query(title string, fields ...page.Field) {
+	for i, f := range fields {
+		fields[i].Value = v.param(f.Name)
+	}
+	v.Query = &page.Form{Title: title, Fields: fields}
+}
+
+func (v *visit) history(span time.Duration, series ...readmodel.Series) (time.Time, []page.Trend) {
+	h := v.Model.History(v.ctx, span, series...)
+	trends := make([]page.Trend, len(series))
+	for i, points := range h.Points {
+		for _, p := range points {
+			trends[i] = append(trends[i], int64(p))
+		}
+	}
+	return h.Start, trends
+}
+
+// charts draws series over the span that the user chose. now has their present values.
+func (v *visit) charts(series []readmodel.Series, now ...readmodel.Count) {
+	span := 15 * time.Minute
+	v.Span = "15m"
+	for _, choice := range []string{"15m", "1h", "6h", "24h"} {
+		v.Spans = append(v.Spans, link(choice, v.With("span", choice)))
+		if v.param("span") == choice {
+			v.Span = choice
+			span, _ = time.ParseDuration(choice)
+		}
+	}
+	start, trends := v.history(span, series...)
+	for i, s := range series {
+		switch s.Of {
+		case readmodel.BytesIn:
+			page.AddChart(v.Page, "Produced", start, trends[i], page.Rate(now[i]))
+		case readmodel.BytesOut:
+			page.AddChart(v.Page, "Consumed", start, trends[i], page.Rate(now[i]))
+		case readmodel.Lag:
+			page.AddChart(v.Page, "Lag in records", start, trends[i], now[i])
+		}
+	}
+}
+
+// number reads a whole number that is not negative. Empty text gives -1.
+func number[N int16 | int32 | int64](label, text string) (N, error) {
+	if text = strings.TrimSpace(text); text == "" {
+		return -1, nil
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < 0 || int64(N(n)) != n {
+		return 0, invalid("%s: %q is not a whole number, or is out of range.", label, text)
+	}
+	return N(n), nil
+}
+
+func requiredNumber[N int32 | int64](label, text string) (N, error) {
+	n, err := number[N](label, text)
+	if n < 0 {
+		return 0, invalid("%s: a number is needed.", label)
+	}
+	return n, err
+}
+
+// parseTime reads a date and time, which is UTC unless it names a zone, or an age such as -2h.
+func parseTime(text string) (time.Time, error) {
+	text = strings.TrimSpace(text)
+	if d, err := time.ParseDuration(text); err == nil && time.Now().Add(-d.Abs()).Unix() >= 0 {
+		return time.Now().Add(-d.Abs()), nil
+	}
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
+		if t, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil && t.Unix() >= 0 {
+			return t, nil
+		}
+	}
+	return time.Time{}, invalid("%q is not a time. Write 2026-01-31 14:30 (UTC) or -2h.", text)
+}
+
+// pairs reads lines of the form name=value.
+func pairs(text string) (all [][2]string, _ error) {
+	for line := range strings.Lines(text) {
+		if name, value, ok := strings.Cut(line, "="); ok {
+			all = append(all, [2]string{strings.TrimSpace(name), strings.TrimSpace(value)})
+		} else if line = strings.TrimSpace(line); line != "" {
+			return nil, invalid("%q is not of the form name=value.", line)
+		}
+	}
+	return all, nil
+}
+
+func link(value any, href string) page.Link { return page.Link{Value: value, Href: href} }
+
+func badge(tone page.Tone, text string) page.Badge { return page.Badge{Tone: tone, Text: text} }
+
+func named(path, name string) string { return path + "?name=" + url.QueryEscape(name) }
+
+func topicLink(name string) page.Link { return link(name, named("/topic", name)) }
+
+// byID is the address of a group or transaction. The id is escaped twice, because browsers rewrite line breaks and invalid
+// UTF-8 in the hidden fields of forms.
+func byID(path, id string) string { return named(path, url.PathEscape(id)) }
+
+func (v *visit) idParam() string {
+	if id, err := url.PathUnescape(v.param("name")); err == nil {
+		return id
+	}
+	return v.param("name")
+}
+
+func groupLink(id string) page.Link { return link(id, byID("/group", id)) }
+
+func brokerLink(id int32) any {
+	if id < 0 {
+		return nil
+	}
+	return link(page.ID(id), fmt.Sprint("/broker?id=", id))
+}
+
+// optional shows a negative offset as absent instead of unknown.
+func optional(offset int64) any {
+	if offset < 0 {
+		return nil
+	}
+	return page.ID(offset)
+}

@@ -1,0 +1,18 @@
+package protocol
+
+import (
+	"context"
+	"net"
+)
+
+// ServeAs serves a connection whose client has logged in elsewhere, until it or ctx ends, and closes it. The client gets the
+// addresses of the named listener, whose TLS and SASL do not apply.
+func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, who Identity) {
+	defer nc.Close()
+	l := &listener{ListenerOptions: ListenerOptions{Name: listenerName}, metrics: s.metrics.listener(who.Listener)}
+	if c := s.admit(ctx, l, nc); c != nil {
+		c.identity.Store(&who)
+		defer context.AfterFunc(ctx, func() { c.stop(stopGrace) })()
+		c.run()
+	}
+}
