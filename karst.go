@@ -30,7 +30,7 @@ type Config struct {
 	// Listen is the address for clients, host:port; port 0 chooses a free one. Empty: 127.0.0.1:9092.
 	Listen string
 	// HTTP is the address for /healthz, /readyz and /metrics. Empty: not opened, unless Settings has karst.http.addr;
-	// Handler serves the same.
+	// Handler serves the same. With karst.console=true in Settings, this address also serves the web console.
 	HTTP string
 	// Settings are options as in a server.properties file, by name (docs/configuration.md).
 	Settings map[string]string
@@ -65,6 +65,9 @@ func New(c Config) (*Broker, error) {
 		if _, ok := c.Settings[option]; ok && field == "" {
 			delete(flags, option)
 		}
+	}
+	if _, ok := c.Settings["karst.console"]; !ok {
+		flags["karst.console"] = "false"
 	}
 	sets := make([]string, 0, len(c.Settings))
 	for name, value := range c.Settings {

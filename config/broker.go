@@ -17,6 +17,11 @@ type Broker struct {
 	Console    bool   // karst.console
 	// PublicMetrics is karst.metrics.public.
 	PublicMetrics bool
+
+	ConsoleRecords bool     // karst.console.records
+	ConsoleWrite   bool     // karst.console.write
+	HTTPHosts      []string // karst.http.hosts
+
 	// OptionalAddrs are default addresses among Listeners and HTTPAddr: if one is in use, the broker starts without it.
 	OptionalAddrs []string
 	Logins        map[string]Login // by listener name; a PLAINTEXT listener has no entry

@@ -176,6 +176,10 @@ var shownElsewhere = map[string]string{
 	"karst.cluster.addr":                            "TestBootstrapAndJoin",
 	"karst.cluster.name":                            "TestOtherLabelsAndKeysAreNotHeard",
 	"karst.cluster.tls":                             "TestRollingChangeToSASLSSL",
+	"karst.console":                                 "TestConsoleOpensNothingUnasked",
+	"karst.console.records":                         "TestConsoleOpensNothingUnasked",
+	"karst.console.write":                           "TestConsoleOpensNothingUnasked",
+	"karst.http.hosts":                              "TestConsoleOpensNothingUnasked",
 	"karst.metrics.public":                          "TestMetricsNeedALoginBeyondLoopback",
 	"karst.cluster.tls.ca":                          "TestBrokersAmongThemselvesAreProtected",
 	"karst.cluster.tls.cert":                        "TestBrokersAmongThemselvesAreProtected",
@@ -333,7 +337,6 @@ func testsOfTheTree(t *testing.T) (all, outside string) {
 var unread = map[string]string{
 	"Replication.UncleanElection": "the controller reads the setting by its name",
 	"Broker.ClusterName":          "Together.Name says the same",
-	"Broker.Console":              "karst.console waits for the console",
 	"Topics.DeleteGrace":          "karst.delete.grace waits too",
 }
 

@@ -1,5 +1,4 @@
-// Package console is the HTTP side of a broker: is it alive, is it ready, what does it count. Record contents are never
-// shown here.
+// Package console is the HTTP side of a broker: health checks, metrics and the pages of the web console.
 package console
 
 import (

@@ -88,8 +88,8 @@ func groupsPage(v *visit) error {
 func groupTab(tab string, show func(*visit, *readmodel.GroupDetail) error) func(*visit) error {
 	return func(v *visit) error {
 		id := v.idParam()
-		if !v.may(acl.Describe, acl.Group, id) {
-			return refuse(http.StatusForbidden, "%s may not describe this group.", v.principal)
+		if err := v.require(acl.Describe, acl.Group, id); err != nil {
+			return err
 		}
 		g, err := v.Model.Group(v.ctx, id)
 		if errors.Is(err, group.ErrNotFound) {
@@ -131,6 +131,9 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 		members = append(members, []any{m.ID, m.InstanceID, m.ClientID, m.Host, assigned})
 	}
 	for _, r := range slices.Backward(detail.Rebalances) {
+		if !whole {
+			r.Reason = "" // clients name topics in it
+		}
 		rebalances = append(rebalances, []any{
 			time.UnixMilli(r.Started), r.Generation, r.Cause, r.Reason, r.Members, page.Millis(r.Took.Milliseconds()),
 		})

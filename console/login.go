@@ -22,6 +22,7 @@ import (
 const (
 	sessionLifetime = 12 * time.Hour
 	sessionsPerUser = 64
+	maxLoginBytes   = 16 << 10
 )
 
 // errLogin means that the page is the login form.
@@ -90,12 +91,16 @@ func admit(v *visit) error {
 		newCookie(v)
 	}
 	v.Token = v.site.sessions.token(v.cookie)
+	known, limit := authenticate(v), int64(maxLoginBytes)
+	if known && v.open(v.site.Write) {
+		limit = maxFormBytes
+	}
 	if v.posted() {
-		if err := checkForm(v); err != nil {
+		if err := checkForm(v, limit); err != nil {
 			return err
 		}
 	}
-	if !authenticate(v) {
+	if !known {
 		loginPage(v)
 		return errLogin
 	}
@@ -119,13 +124,13 @@ func knownHost(v *visit, host string) bool {
 	})
 }
 
-func checkForm(v *visit) error {
+func checkForm(v *visit, limit int64) error {
 	if err := new(http.CrossOriginProtection).Check(v.r); err != nil {
 		return refuse(http.StatusForbidden, "The form was sent from another site.")
 	}
 	control := http.NewResponseController(v.w)
 	_ = control.SetReadDeadline(time.Now().Add(pageTimeout))
-	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, maxFormBytes)
+	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
 	if err := v.r.ParseForm(); err != nil {
 		return invalid("The form cannot be read: %v", err)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/security/acl"
 )
 
 const (
@@ -54,6 +55,9 @@ func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 	if !v.open(v.site.Records) {
 		v.Query = nil
 		return b, refuse(http.StatusForbidden, "Records are hidden here. To show them, turn on security or set karst.console.records=true")
+	}
+	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
+		return b, err
 	}
 	b = browser{v: v, Topic: records.Topic{Topic: t, Client: v.client, Committed: v.param("isolation") == "committed"}}
 	if filter := v.param("filter"); len(filter) > maxFilter {

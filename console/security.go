@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-const scramIterations = 8192
+// scramIterations is what unknown users are told too, so a login attempt does not reveal that a user exists.
+const scramIterations = 4096
 
 func securityTab(tab string, show func(*visit) error) func(*visit) error {
 	return func(v *visit) error {

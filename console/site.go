@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
 )
 
 const (
@@ -35,6 +36,7 @@ type Backend struct {
 	Relay  *relay.Relay
 	Image  func() *metadata.Image
 	Decide func(acl.Request) acl.Decision
+	Audit  *audit.Logger
 }
 
 // PageOptions says who may see and change what.
@@ -157,8 +159,9 @@ func show(v *visit, rt route) (err error) {
 	if rt.cluster && !operator {
 		if v.URL.Path == "/" {
 			v.redirect = "/topics"
+			return nil
 		}
-		return refuse(http.StatusForbidden, "%s may not describe the cluster.", v.principal)
+		return v.require(acl.Describe, acl.Cluster, acl.ClusterName)
 	}
 	if v.posted() && !v.open(v.site.Write) {
 		return refuse(http.StatusForbidden, readOnly)

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // tailStream sends the newest records of each interval as server-sent events. It skips the others instead of falling behind.
@@ -33,7 +34,7 @@ func tailStream(v *visit, t *metadata.Topic) error {
 	state := tail{next: map[int32]int64{}}
 	for turn := 1; turn%tailRecheck != 0 || authenticate(v); turn++ {
 		current, ok := v.Image().TopicByID(t.ID)
-		if !ok {
+		if !ok || !v.may(acl.Read, acl.Topic, t.Name) {
 			break
 		}
 		b.Topic.Topic = current

@@ -80,8 +80,8 @@ func createTopic(v *visit) error {
 func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit) error {
 	return func(v *visit) error {
 		name := v.param("name")
-		if !v.seesTopic(name) {
-			return refuse(http.StatusForbidden, "%s may not describe this topic.", v.principal)
+		if err := v.require(acl.Describe, acl.Topic, name); err != nil {
+			return err
 		}
 		t, ok := v.Image().Topic(name)
 		if !ok {

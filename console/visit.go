@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/audit"
 )
 
 const readOnly = "The console is read-only here. To allow changes, turn on security or set karst.console.write=true"
@@ -101,10 +102,24 @@ func (v *visit) may(op acl.Operation, t acl.ResourceType, name string) bool {
 
 func (v *visit) seesTopic(name string) bool { return v.may(acl.Describe, acl.Topic, name) }
 
+// require is may for a resource that the request names. It audits a refusal.
+func (v *visit) require(op acl.Operation, t acl.ResourceType, name string) error {
+	if v.may(op, t, name) {
+		return nil
+	}
+	v.Audit.Log(audit.Event{
+		Kind: audit.Access, Principal: v.principal, Host: v.host.String(), Listener: "http", Request: v.URL.Path,
+		Operation: op.String(), ResourceType: t.String(), Resource: page.Clip(name, 1000),
+	})
+	return refuse(http.StatusForbidden, "%s lacks the right %s on %s %q.", v.principal, op, t, name)
+}
+
+var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"}
+
 // open reports whether something that a setting guards is available. A request through a proxy does not count as local.
 func (v *visit) open(setting bool) bool {
-	h := v.r.Header
-	return setting || v.site.secured() || v.site.Loopback && h.Get("Forwarded")+h.Get("X-Forwarded-For")+h.Get("X-Real-Ip") == ""
+	proxied := !v.r.ProtoAtLeast(1, 1) || slices.ContainsFunc(proxyHeaders, func(name string) bool { return v.r.Header.Get(name) != "" })
+	return setting || v.site.secured() || v.site.Loopback && !proxied
 }
 
 // action offers a form, and runs do if this request submits it. After a failure the form keeps its contents.

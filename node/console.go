@@ -13,13 +13,12 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/console"
-	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
 )
 
-// Handler is the console: health, readiness, metrics.
+// Handler serves health, readiness and metrics. It has no pages, because the node cannot know who reaches it.
 func (n *Node) Handler() http.Handler {
 	c := n.o.Config
 	o := console.Options{Metrics: metricsHandler(n), NotReady: n.notReady, Profiles: n.loopbackHTTP()}
@@ -46,13 +45,11 @@ func (n *Node) authorizeHTTP(r *http.Request) int {
 	}
 	from, _ := netip.ParseAddrPort(r.RemoteAddr)
 	q := acl.Request{Principal: "User:" + user, Host: from.Addr().Unmap(), Operation: acl.Describe, Type: acl.Cluster, Name: acl.ClusterName}
-	event := audit.Event{Kind: audit.Login, Principal: q.Principal, Host: q.Host.String(), Listener: "http", Request: r.URL.Path}
-	if !n.logins.CheckPassword(r.Context(), user, password) {
-		n.audit.Log(event)
-		tick.Sleep(r.Context().Done(), failedLoginDelay)
+	if !checkHTTPPassword(n, r, user, password) {
 		return http.StatusUnauthorized
 	}
 	if !n.guard.Decide(q).Allowed {
+		event := httpLogin(r, user, false)
 		event.Kind, event.Operation, event.ResourceType, event.Resource = audit.Access, q.Operation.String(), q.Type.String(), q.Name
 		n.audit.Log(event)
 		return http.StatusForbidden
@@ -73,7 +70,10 @@ func (n *Node) openConsole(ctx context.Context, parts *stages) error {
 		return fmt.Errorf("console: %w", err)
 	}
 	n.http = l
-	server := &http.Server{Handler: n.Handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug)}
+	server := &http.Server{
+		Handler: withPages(n, n.Handler()), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 5 * time.Minute,
+		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
+	}
 	parts.start("console", func(ctx context.Context) error {
 		stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 		defer stop()

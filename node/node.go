@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
@@ -86,6 +87,7 @@ type Node struct {
 	logins      *login.Listeners
 	server      *protocol.Server
 	http        net.Listener
+	relay       *relay.Relay
 	phase       atomic.Pointer[string] // why the node is not ready; nil: it is
 }
 
@@ -281,5 +283,6 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 func (n *Node) serve(_ context.Context, parts *stages) error {
 	parts.start("read model", n.model.Run, nil)
 	parts.start("clients", n.server.Run, nil)
+	startRelay(n, parts)
 	return nil
 }

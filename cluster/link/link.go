@@ -25,6 +25,8 @@ const (
 	Raft  byte = 'R' // hashicorp/raft's own protocol
 	Kafka byte = 'K' // requests in Kafka's framing, between members
 	Join  byte = 'J' // the same, from a node that has no identity yet; only its level is checked
+
+	Console byte = 'C' // requests of a user of the web console, between members
 )
 
 const (
@@ -89,7 +91,7 @@ func New(o Options) *Link {
 	}
 	l := &Link{o: o, greeting: make(chan struct{}, maxGreeting), stop: make(chan struct{}), metrics: newMetrics()}
 	l.kinds = map[byte]*kindListener{}
-	for _, kind := range []byte{Raft, Kafka, Join} {
+	for _, kind := range []byte{Raft, Kafka, Join, Console} {
 		l.kinds[kind] = &kindListener{addr: o.Listener.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
 	}
 	l.mu.conns = map[net.Conn]struct{}{}

@@ -2,6 +2,7 @@ package page
 
 import (
 	"fmt"
+	"math"
 	"reflect"
 	"strconv"
 	"strings"
@@ -109,7 +110,7 @@ func cellOf(value any) cell {
 		percent, _ := value.(Percent)
 		return cell{Kind: "num", Text: withUnit(value, v), Percent: percent}
 	case float64:
-		return cell{Kind: "num", Text: strconv.FormatFloat(v, 'f', -1, 32)}
+		return cell{Kind: "num", Text: strconv.FormatFloat(math.Round(v*1e4)/1e4, 'f', -1, 64)}
 	default:
 		text := visible(Clip(fmt.Sprint(v), maxText))
 		if len(text) > 36 {

@@ -18,6 +18,7 @@ type banner struct {
 	headline              string
 	clients               []string
 	http, cluster, gossip string // empty: not open
+	console               bool
 	partitions            int
 	next                  []string
 	kafkaLines            []string
@@ -27,7 +28,7 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 	b := banner{
 		headline: fmt.Sprintf("karst %s  node %d  cluster %s  data %s  ready in %d ms", version, n.ID(), n.ClusterID(), c.Data,
 			n.Started().Milliseconds()),
-		cluster: n.ClusterAddr(), gossip: n.GossipAddr(), partitions: n.Partitions(),
+		cluster: n.ClusterAddr(), gossip: n.GossipAddr(), partitions: n.Partitions(), console: c.Console,
 	}
 	var bootstrap string
 	for _, told := range c.Advertised {
@@ -79,6 +80,9 @@ func (b banner) summary() string {
 	}
 	if b.http != "" {
 		fmt.Fprintf(w, "  health    http://%s/readyz\n  metrics   http://%[1]s/metrics\n", b.http)
+		if b.console {
+			fmt.Fprintf(w, "  console   http://%s/\n", b.http)
+		}
 	}
 	if b.cluster != "" {
 		fmt.Fprintf(w, "  brokers   %s   gossip %s\n  others join with --join %[2]s\n", b.cluster, b.gossip)

@@ -1,0 +1,55 @@
+package records
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"pgregory.net/rapid"
+)
+
+func TestPagesHaveEveryMatchOnce(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		logs, c := map[int32][]*kgo.Record{}, Cursor{}
+		var want, got []int64
+		for i := range rapid.Int64Range(1, 200).Draw(t, "records") {
+			p := rapid.Int32Range(0, 3).Draw(t, "partition")
+			r := &kgo.Record{Offset: c[p].To + rapid.SampledFrom([]int64{0, 0, 0, 1, 500}).Draw(t, "gap"), Timestamp: time.Unix(i, 0)}
+			if rapid.Bool().Draw(t, "match") {
+				r.Value, want = []byte("x"), append(want, i)
+			}
+			logs[p], c[p] = append(logs[p], r), Range{0, r.Offset + 1}
+		}
+		size := rapid.IntRange(1, 30).Draw(t, "records per fetch")
+		s := Scan{
+			Backward: rapid.Bool().Draw(t, "backward"), Filter: regexp.MustCompile("x"), Limit: rapid.IntRange(1, 20).Draw(t, "limit"),
+			Bytes: rapid.SampledFrom([]int{1, 7, 1e9}).Draw(t, "bytes"), Until: time.Now().Add(time.Hour),
+			Fetch: func(_ context.Context, p int32, offset int64) (Chunk, error) {
+				rs := logs[p][slices.IndexFunc(logs[p], func(r *kgo.Record) bool { return r.Offset >= offset }):]
+				rs = rs[:min(size, len(rs))]
+				return Chunk{rs, rs[len(rs)-1].Offset + 1, 1}, nil
+			},
+		}
+		for len(c) > 0 {
+			found, rest, err := s.Run(t.Context(), c)
+			if err != nil || len(found) > s.Limit || rest.Offsets() >= c.Offsets() {
+				t.Fatalf("from %v to %v: %d records, %v", c, rest, len(found), err)
+			}
+			for _, r := range found {
+				got = append(got, r.Timestamp.Unix())
+			}
+			c = rest
+		}
+		if s.Bytes < 1e9 {
+			slices.Sort(got)
+		} else if s.Backward {
+			slices.Reverse(got)
+		}
+		if !slices.Equal(got, want) {
+			t.Fatalf("got %v, want %v", got, want)
+		}
+	})
+}
