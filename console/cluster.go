@@ -210,7 +210,7 @@ func reassign(v *visit, brokers []int32) error {
 }
 
 func clientsPage(v *visit) error {
-	var clients, metrics [][]any
+	var clients, metrics, versions [][]any
 	for _, c := range v.view.Clients {
 		connections := 0
 		for _, n := range c.Connections {
@@ -221,13 +221,15 @@ func clientsPage(v *visit) error {
 			apis = append(apis, fmt.Sprint(api, " v", c.APIs[api]))
 		}
 		clients = append(clients, []any{
-			c.ClientID, c.Software + " " + c.Version, c.Principal, c.Host, connections, c.Requests, page.Millis(c.ThrottledMs), apis,
+			c.ClientID, c.Software + " " + c.Version, c.Principal, c.Host, connections, c.Requests, page.Millis(c.ThrottledMs),
 		})
+		versions = append(versions, []any{c.ClientID, c.Host, apis})
 		for _, m := range c.Telemetry {
 			metrics = append(metrics, []any{c.ClientID, c.Host, m.Name, m.Value})
 		}
 	}
-	v.Table("Clients", "Client, Software, Principal, Host, Connections, Requests, Throttled, API versions", clients)
+	v.Table("Clients", "Client, Software, Principal, Host, Connections, Requests, Throttled", clients)
+	v.Table("API versions", "Client, Host, Lowest in use", versions)
 	v.Table("Telemetry", "Client, Host, Metric, Value", metrics)
 	return nil
 }

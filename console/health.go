@@ -44,7 +44,8 @@ func examine(view *readmodel.View) findings {
 	}
 	count := func(tone page.Tone, id string, n int, what, fix string) {
 		if n > 0 {
-			f.add(tone, id, link("topics", "/topics?topics.sort=-health"), fmt.Sprintf("%d of %d partitions %s", n, view.Partitions, what), fix)
+			evidence := fmt.Sprintf("%d of %d partitions %s", n, view.Health.Partitions, what)
+			f.add(tone, id, link("topics", "/topics?topics.sort=-health"), evidence, fix)
 		}
 	}
 	count(page.Bad, "leaderless", view.Leaderless, "have no leader", "start the brokers that hold their replicas")
@@ -98,7 +99,7 @@ func overviewPage(v *visit) error {
 	view := v.view
 	examine(view).show(v)
 	v.Tile("Brokers", fmt.Sprintf("%d of %d", len(reporting(v)), len(view.Brokers)))
-	v.Tile("Partitions", view.Partitions)
+	v.Tile("Partitions", view.Health.Partitions)
 	v.Tile("Leaderless", view.Leaderless)
 	v.Tile("Under-replicated", view.UnderReplicated)
 	v.Tile("Groups", len(view.Groups))
@@ -109,10 +110,10 @@ func overviewPage(v *visit) error {
 	var rows [][]any
 	for _, e := range v.Model.Events() {
 		if (e.Topic == "" || v.seesTopic(e.Topic)) && (e.Kind != "config" || v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)) {
-			rows = append(rows, []any{e.At, badge(page.Info, e.Kind), e.Topic, e.Text})
+			rows = append(rows, []any{e.At, badge(page.Info, e.Kind), e.Text})
 		}
 	}
-	v.Table("Recent events", "Time, Kind, Topic, Event", rows)
+	v.Table("Recent events", "Time, Kind, Event", rows)
 	return nil
 }
 

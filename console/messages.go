@@ -24,6 +24,8 @@ import (
 )
 
 const (
+	messageColumns = "Partition, Offset, Time, Key, Value"
+
 	scanBytes    = 64 << 20
 	scanTime     = 5 * time.Second
 	maxFilter    = 1000
@@ -159,7 +161,7 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 		v.Note(page.Info, fmt.Sprintf("Searched %d of %d offsets and found %d.", c.Offsets()-rest.Offsets(), c.Offsets(), len(found)))
 	}
 	v.Tail, v.Command = "/topic/tail?"+v.Without("cursor").Encode(), b.command(start)
-	columns := "Partition, Offset, Time, Key, Value"
+	columns := messageColumns
 	if v.Format() != "" {
 		columns += ", Headers, Encoding"
 	}

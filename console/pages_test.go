@@ -150,6 +150,7 @@ func TestConsoleChangesTopics(t *testing.T) {
 	u.post(200, page, "do=Change setting&setting=segment.ms&value=88888888")
 	u.await(200, page+"&format=csv", "retention.ms,77777777,dynamic topic\nsegment.ms,88888888")
 	u.post(200, page, "do=Add partitions&total=2")
+	u.await(200, "/?format=json", `"partitions":2,`)
 	for _, value := range []string{"value=gone", "kind=hex&value=ff 00&headers=a=b", "key=k&kind=null (tombstone)"} {
 		u.post(200, messages, "do=Produce&partition=1&"+value)
 	}

@@ -142,7 +142,8 @@ func checkAccess(v *visit) error {
 		return err
 	}
 	d, err := private.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], private.ACLQuestion{
-		Principal: a.Principal, Host: v.param("host"), Operation: int8(a.Operation), ResourceType: int8(a.ResourceType), Resource: a.ResourceName,
+		Principal: a.Principal, Host: v.param("host"),
+		Operation: int8(a.Operation), ResourceType: int8(a.ResourceType), Resource: a.ResourceName,
 	})
 	if err := cmp.Or(err, d.Err()); err != nil {
 		return err

@@ -72,7 +72,7 @@ func (t *tail) poll(b browser) (found []*kgo.Record, status string) {
 }
 
 func sendEvent(w http.ResponseWriter, rows [][]any, status string) error {
-	html, err := page.RowsHTML(rows)
+	html, err := page.RowsHTML(messageColumns, rows)
 	if err != nil {
 		return err
 	}

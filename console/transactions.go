@@ -34,7 +34,8 @@ func transactionsPage(v *visit) error {
 	}
 	for topic, p := range visiblePartitions(v) {
 		if p.Stable.Known() && p.Stable < p.HighWatermark {
-			held = append(held, []any{link(topic, named("/topic/producers", topic)), page.ID(p.Index), page.ID(p.Stable), p.HighWatermark - p.Stable})
+			producers := link(topic, named("/topic/producers", topic))
+			held = append(held, []any{producers, page.ID(p.Index), page.ID(p.Stable), p.HighWatermark - p.Stable})
 		}
 	}
 	v.Table("Open transactions", "Transactional ID, State, Producer, Partitions, Age, Timeout", open)

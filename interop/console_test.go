@@ -1,9 +1,12 @@
 package interop
 
 import (
+	"context"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // TestConsoleInChromium runs clients/console_browser.js. With SCREENSHOTS=dir it saves each page at two widths.
@@ -15,7 +18,11 @@ func TestConsoleInChromium(t *testing.T) {
 		"--set", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"--set", `listener.name.sasl_plaintext.plain.sasl.jaas.config=`+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="secret";`)
-	t.Log(run(t, nil, "node", script, chromium, s.addr, "http://"+free[1]))
+	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
+	defer cancel()
+	if out, err := exec.CommandContext(ctx, "node", script, chromium, s.addr, "http://"+free[1]).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
 	if log := run(t, nil, "cat", s.log.Name()); !strings.Contains(log, "console   http://"+free[1]) {
 		t.Error("kctl serve did not print the console's address")
 	}

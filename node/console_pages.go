@@ -55,6 +55,7 @@ func checkHTTPPassword(n *Node, r *http.Request, user, password string) bool {
 func httpLogin(r *http.Request, user string, allowed bool) audit.Event {
 	from, _ := netip.ParseAddrPort(r.RemoteAddr)
 	return audit.Event{
-		Kind: audit.Login, Allowed: allowed, Principal: "User:" + user, Host: from.Addr().Unmap().String(), Listener: "http", Request: r.URL.Path,
+		Kind: audit.Login, Allowed: allowed, Principal: "User:" + user, Host: from.Addr().Unmap().String(),
+		Listener: "http", Request: r.URL.Path,
 	}
 }

@@ -18,6 +18,8 @@ need gcc gcc libc6-dev
 need javac openjdk-17-jdk-headless
 need mvn maven
 need node nodejs npm
+need chromium chromium fonts-dejavu-core
+export CHROMIUM=$(command -v chromium)
 need python3 python3 python3-venv
 export KCAT=$(command -v kcat)
 # Database servers for the SQL sink, which the tests start themselves. Debian's PostgreSQL would start its own, too.
@@ -49,7 +51,7 @@ export OLD_PYTHON=$BUILD/old-venv/bin/python
 
 mkdir -p "$BUILD/node"
 cp interop/clients/*.js interop/clients/package.json "$BUILD/node/"
-[ -e "$BUILD/node/node_modules/kafkajs" ] || (cd "$BUILD/node" && npm install --silent --no-audit --no-fund)
+[ -e "$BUILD/node/node_modules/playwright-core" ] || (cd "$BUILD/node" && npm install --silent --no-audit --no-fund)
 export NODE_CLIENTS=$BUILD/node
 
 [ "$BUILD/jars/.complete" -nt interop/clients/pom.xml ] ||

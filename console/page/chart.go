@@ -16,6 +16,12 @@ type Chart struct {
 // AddChart adds a series of one point per minute that ends with the present value.
 func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, now U) {
 	points = append(slices.Clone(points), int64(now))
+	for len(points) > 1 && points[0] < 0 { // a young series gets the whole width
+		points, start = points[1:], start.Add(time.Minute)
+	}
+	if len(points) == 1 {
+		points, start = append(points, points[0]), time.Now()
+	}
 	c := Chart{Title: title, Now: now, Peak: U(slices.Max(points)), From: start.UTC().Format("Jan 2 15:04")}
 	c.Line, c.Area = paths(points)
 	p.Charts = append(p.Charts, c)

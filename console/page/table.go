@@ -115,9 +115,13 @@ func sortRows(rows [][]any, column, sign int) {
 }
 
 // RowsHTML renders rows for a table that the browser already shows.
-func RowsHTML(rows [][]any) (string, error) {
+func RowsHTML(columns string, rows [][]any) (string, error) {
+	t := Table{Rows: rows}
+	for title := range strings.SplitSeq(columns, ", ") {
+		t.Heads = append(t.Heads, Head{Title: title})
+	}
 	var b strings.Builder
-	err := templates().ExecuteTemplate(&b, "rows", rows)
+	err := templates().ExecuteTemplate(&b, "rows", t)
 	return b.String(), err
 }
 

@@ -141,6 +141,7 @@ async function main() {
   const [browser] = await Promise.all([chromium.launch({ executablePath, args }), seed()]);
   const page = await logIn(browser, { javaScriptEnabled: true });
   const plain = await logIn(browser, { javaScriptEnabled: false });
+  await shows(page, "/topic?name=orders", "billing");
   for (const path of pages) {
     for (const response of await Promise.all([page.goto(path), plain.goto(path)])) assert.equal(response.status(), 200, path);
     const headings = (p) => p.locator("h1, dt").allInnerTexts();
