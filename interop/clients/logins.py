@@ -24,8 +24,9 @@ def confluent(addr, ca, method, user, secret, topic):
         producer.poll(0.05)
     if results[0] is None:
         return "written"
-    refusal = KafkaError._SSL if method == "certificate" else KafkaError._AUTHENTICATION
-    outcomes = {refusal: "not authenticated", KafkaError.TOPIC_AUTHORIZATION_FAILED: "not authorized"}
+    if "alert certificate expired" in results[0].str():  # librdkafka reports this alert as _SSL or as _TRANSPORT
+        return "not authenticated"
+    outcomes = {KafkaError._AUTHENTICATION: "not authenticated", KafkaError.TOPIC_AUTHORIZATION_FAILED: "not authorized"}
     return outcomes.get(results[0].code(), repr(results[0]))
 
 
