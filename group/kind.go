@@ -15,6 +15,7 @@ type kind struct {
 	ahead   Records    // the stored records with those in flight applied
 	last    Write      // the newest write that changed them
 	jobs    []*Job
+	dropped uint64 // see Step.Dropped
 }
 
 // load sets the members to what records say. The newest record decides the type: a release that served classic groups only
@@ -101,6 +102,7 @@ func (k *kind) finish(s *step, st *Step) {
 	case f.failed == nil:
 		f.held = append(f.held, st.replies...)
 	default:
+		k.dropped++
 		for _, r := range st.replies {
 			s.refuse(r.Ticket, f.failed)
 		}

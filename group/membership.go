@@ -107,6 +107,10 @@ func (s *Step) reply(a Answer, err error) {
 	s.ticket = 0
 }
 
+// Dropped rises whenever answers are replaced by errors because a write is overdue. The Membership keeps its state then, so
+// it must repeat what it tells members only once.
+func (s *Step) Dropped() uint64 { return s.kind.dropped }
+
 // Put writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
 func (s *Step) Put(typ int16, name string, value []byte) {
 	k := Key{typ, name}

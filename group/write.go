@@ -90,6 +90,9 @@ func (g *Group) abandon(s *step, id Write, f *flight, err error) {
 		s.refuse(r.Ticket, err)
 	}
 	f.held, f.failed = nil, err
+	if f.kind {
+		g.kind.dropped++
+	}
 	if f.assign && g.class.round.assign == id {
 		g.dropSyncs(s, err)
 		g.rebalance(s, cause{kind: CauseUnwritten, member: g.class.leader})

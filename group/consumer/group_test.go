@@ -376,3 +376,51 @@ func FuzzStoredGroup(f *testing.F) {
 		r.equal(r.g.State(), "Empty")
 	})
 }
+
+// overdue sends h several times while the write of the first attempt is slow, as a client does that retries on one connection.
+func (r *rig) overdue(h *Heartbeat, attempts int) {
+	for i := range attempts {
+		r.send(r.request(h), func(_ group.Answer, err error) { r.equal(err, errUnavailable.Error()) })
+		if i == 0 || len(r.waiting) > 0 {
+			r.take(r.g.Overdue(r.now, r.queue[len(r.queue)-1].Write, errUnavailable))
+		}
+	}
+	r.drain()
+}
+
+func TestAssignmentIsRepeatedAfterASlowWrite(t *testing.T) {
+	for attempts := 1; attempts <= 2; attempts++ {
+		r, _ := start(t)
+		old, m := joining("old", "a"), joining("m", "a")
+		r.settle(old)
+		r.beat(m)
+		r.beat(old)
+		r.beat(old)
+		short := &Heartbeat{Caller: m.Caller, RebalanceTimeout: -1}
+		r.overdue(short, attempts) // grants the partitions within the same epoch
+		r.equal(r.beat(short).Assignment, "[{a [2 3]}]")
+		r.equal(r.beat(short).Assignment == nil, "true")
+	}
+}
+
+func TestRetriesDuringASlowWriteDoNotFence(t *testing.T) {
+	r, _ := start(t)
+	m := joining("m", "a")
+	r.settle(joining("old", "a"))
+	r.beat(m)
+	r.beat(joining("new", "a"))
+	r.overdue(m, 2) // raises its epoch while it still waits for partitions
+	r.equal(r.beat(m).Epoch, "4")
+}
+
+func TestRegexSizeIsBounded(t *testing.T) {
+	for regex, want := range map[string]error{
+		strings.Repeat(`team\.[a-z]{1,20}\.events|`, 1200): nil,
+		strings.Repeat("a{1000}", 500):                     group.ErrInvalidRegex,
+		strings.Repeat("((ab){30,}){30}", 500):             group.ErrInvalidRegex,
+	} {
+		if _, err := compile(regex); !errors.Is(err, want) {
+			t.Errorf("%.30s...: got %v, want %v", regex, err, want)
+		}
+	}
+}

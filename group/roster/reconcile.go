@@ -84,7 +84,8 @@ func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) {
 // partitions that are free. owned is nil if the heartbeat does not say what the member owns. Unless wanted is nil, the member
 // keeps and gets only keys for which it is true. The result says that the answer must carry m.Assigned.
 func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], wanted func(K) bool) (send bool) {
-	send, m.informed = !m.informed, true
+	send = !m.informed || m.dropped != s.Dropped()
+	m.informed, m.dropped = true, s.Dropped()
 	if _, behind := r.behind[m]; !behind && wanted == nil {
 		return send
 	}
@@ -94,7 +95,9 @@ func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], w
 	if mayOwn(m.Revoking) {
 		return send
 	}
-	m.PreviousEpoch = max(m.Epoch, JoinEpoch)
+	if !m.missedEpoch { // this answer may be lost too
+		m.PreviousEpoch = max(m.Epoch, JoinEpoch)
+	}
 	before, target := m.Assigned, m.Target
 	if wanted != nil {
 		target = target.Filter(func(k K, _ int32) bool { return wanted(k) })

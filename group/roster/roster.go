@@ -46,6 +46,8 @@ type Member[K comparable, D any] struct {
 	session, rebalance time.Duration // deadlines
 	requests           uint64        // counts Touch
 	informed           bool          // this coordinator has sent it Assigned
+	dropped            uint64        // Step.Dropped at its last answer
+	missedEpoch        bool          // its last heartbeat had PreviousEpoch
 }
 
 // Codec is the record type and the value format of one part of a member. Decode gets a reader behind the version.
@@ -209,6 +211,7 @@ func (r *Roster[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int)
 	if err != nil {
 		return nil, false, err
 	}
+	m.missedEpoch = c.Epoch != m.Epoch && c.Epoch != JoinEpoch
 	m.informed = m.informed && c.Epoch == m.Epoch && c.Epoch != JoinEpoch
 	r.Touch(s.Now, m)
 	return m, added, nil
