@@ -20,8 +20,12 @@ func (h *groupAPI) consumerGroupDescribe(c *protocol.Call, req *kmsg.ConsumerGro
 	if !proper(c, req.Groups...) {
 		return
 	}
-	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
+	resp, seen := kmsg.NewPtrConsumerGroupDescribeResponse(), map[string]bool{}
 	for _, id := range req.Groups {
+		if seen[id] {
+			continue
+		}
+		seen[id] = true
 		g, err := h.describeConsumerGroup(c, id)
 		if err != nil {
 			g = kmsg.ConsumerGroupDescribeResponseGroup{ErrorCode: codeOf(err), ErrorMessage: message(err)}

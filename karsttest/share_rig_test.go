@@ -90,8 +90,10 @@ func (r *shareRig) request(req kmsg.Request) kmsg.Response {
 
 // produce writes one record batch for each value.
 func (r *shareRig) produce(cl *kgo.Client, values ...string) {
+	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+	defer cancel()
 	for _, v := range values {
-		r.want(cl.ProduceSync(r.Context(), kgo.KeyStringRecord("key", v)).FirstErr(), nil)
+		r.want(cl.ProduceSync(ctx, kgo.KeyStringRecord("key", v)).FirstErr(), nil)
 	}
 }
 

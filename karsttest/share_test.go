@@ -3,6 +3,8 @@ package karsttest_test
 import (
 	"encoding/base64"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -246,4 +248,42 @@ func TestShareFetchCountsAgainstTheQuota(t *testing.T) {
 	r.produce(r.cl, "1")
 	r.want(s.fetch(1, 0), "E0")
 	r.want(s.throttled, true)
+}
+
+// A power failure or an unclean election takes records from the log, and new records get their offsets.
+func TestShareGroupDeliversRecordsAtReusedOffsets(t *testing.T) {
+	for kept, want := range map[int64]string{0: "0-3#1", 1: "1-4#1", 3: "2-2#2 3-6#1", 4: "2-2#2 4-7#1"} {
+		t.Run(fmt.Sprint(kept), func(t *testing.T) {
+			dir := t.TempDir()
+			b := karsttest.Start(t, append(shareOptions("group.share.record.lock.duration.ms=60000"), karsttest.OnDisk(dir))...)
+			r := newShareRig(t, b.Bootstrap(), "jobs")
+			r.produce(r.cl, "a", "b", "c", "d")
+			r.want(r.reset(0), nil)
+			s := r.session("a")
+			r.want(s.next(4), "0-3#1")
+			r.want(s.ack(0, kgo.AckAccept, kgo.AckAccept, kgo.AckRelease, kgo.AckAccept), 0)
+			b.Stop()
+			segment := filepath.Join(dir, "log", "jobs-0", "00000000000000000000.log")
+			info, err := os.Stat(segment)
+			r.want(err, nil)
+			r.want(os.Truncate(segment, info.Size()/4*kept), nil)
+			for _, name := range []string{ // they would show that the records had been synced
+				"karst.cleanshutdown", ".kafka_cleanshutdown", "recovery-point-offset-checkpoint", "replication-offset-checkpoint",
+			} {
+				r.want(os.RemoveAll(filepath.Join(dir, "log", name)), nil)
+			}
+			b.Restart()
+			r.produce(r.client(), "e", "f", "g", "h")
+			r.want(r.session("b").next(10), want)
+			b.Restart()
+			r.want(r.session("c").next(10), strings.NewReplacer("#1", "#2", "#2", "#3").Replace(want))
+		})
+	}
+}
+
+func TestGroupsAreDescribedOncePerRequest(t *testing.T) {
+	s := newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs").session("")
+	ids := []string{"b", "a", "b", "a"}
+	s.want(len(s.send(&kmsg.ConsumerGroupDescribeRequest{Groups: ids}).(*kmsg.ConsumerGroupDescribeResponse).Groups), 2)
+	s.want(len(s.send(&kmsg.ShareGroupDescribeRequest{GroupIDs: ids}).(*kmsg.ShareGroupDescribeResponse).Groups), 2)
 }

@@ -89,6 +89,21 @@ type State struct {
 	Created, Written int64 // milliseconds since 1970
 	Complete         int32 // offsets from Start on that are acknowledged or archived; -1: unknown
 	Batches          []Batch
+	// UnseenEpoch is the leader epoch of the last OpSave plus one, or 0 before the first. The state knows no record that was
+	// appended in it or later. Kafka has no such field.
+	UnseenEpoch int32
+}
+
+// Truncated returns the state without the offsets from end on.
+func (s State) Truncated(end int64) State {
+	var kept []Batch
+	for _, b := range s.Batches {
+		if b.Last = min(b.Last, end-1); b.Len() > 0 {
+			kept = append(kept, b)
+		}
+	}
+	s.Start, s.Batches = min(s.Start, end), kept
+	return s
 }
 
 // OpKind is an operation on a State. The numbers are sent between brokers.
@@ -174,9 +189,13 @@ func (op *Op) write(old *State, now int64) (*State, error) {
 	case op.StateEpoch < old.StateEpoch:
 		return old, ErrStateEpoch
 	}
-	next := old.merged(&op.State)
+	base := *old
+	if op.Kind == OpSave && op.LeaderEpoch >= old.UnseenEpoch { // a new leader may have truncated the state, so it replaces it
+		base.Start, base.Batches, base.UnseenEpoch = NoStart, nil, op.LeaderEpoch+1
+	}
+	next := base.merged(&op.State)
 	next.StateEpoch, next.Written = op.StateEpoch, now
-	sameEpochs := next.StateEpoch == old.StateEpoch && next.LeaderEpoch == old.LeaderEpoch
+	sameEpochs := next.StateEpoch == old.StateEpoch && next.LeaderEpoch == old.LeaderEpoch && next.UnseenEpoch == old.UnseenEpoch
 	if sameEpochs && next.Start == old.Start && slices.Equal(next.Batches, old.Batches) {
 		return old, nil
 	}

@@ -12,6 +12,12 @@ const (
 	typeUpdate   = 1
 )
 
+// Tagged fields of their values.
+const (
+	tagComplete    = 0
+	tagUnseenEpoch = 100 // far from Kafka's tags; its readers skip it
+)
+
 // StateRecord is a record of __share_group_state.
 type StateRecord struct {
 	Key Key
@@ -40,11 +46,14 @@ func (r StateRecord) EncodeValue() []byte {
 	for _, b := range s.Batches {
 		w = w.Int64(b.First).Int64(b.Last).Int8(int8(b.Status)).Int16(b.Deliveries).Tags()
 	}
-	var complete codec.Writer
+	var tags [tagUnseenEpoch + 1]codec.Writer
 	if s.Complete != -1 {
-		complete = complete.Int32(s.Complete)
+		tags[tagComplete] = codec.Writer{}.Int32(s.Complete)
 	}
-	return w.Tags(complete)
+	if s.UnseenEpoch != 0 {
+		tags[tagUnseenEpoch] = codec.Writer{}.Int32(s.UnseenEpoch)
+	}
+	return w.Tags(tags[:]...)
 }
 
 // DecodeStateRecord decodes a record. The result keeps none of the bytes.
@@ -73,8 +82,11 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 		s.Batches = append(s.Batches, b)
 	}
 	v.Tags(func(tag uint64, data []byte) {
-		if tag == 0 {
+		switch tag {
+		case tagComplete:
 			s.Complete = codec.ReadTag(data).Int32()
+		case tagUnseenEpoch:
+			s.UnseenEpoch = codec.ReadTag(data).Int32()
 		}
 	})
 	s.Batches, r.State = normalize(s.Batches), s

@@ -3,6 +3,7 @@ package delivery
 import (
 	"context"
 	"errors"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -237,7 +238,18 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 			reset = at.Offset
 		}
 	}
-	return share.NewPartition(*r.State, reset, conf), nil
+	return share.NewPartition(q.surviving(*r.State, ends), reset, conf), nil
+}
+
+// surviving drops the state of records that the log has lost in a power failure or an unclean election. New records get
+// their offsets, and would otherwise count as done.
+func (q *queue) surviving(s share.State, ends replica.Ends) share.State {
+	unseen := metadata.LeaderEpoch(s.UnseenEpoch)
+	if unseen == 0 || unseen > q.epoch {
+		return s
+	}
+	older := sort.Search(int(ends.End-ends.Start), func(i int) bool { return q.part.EpochAt(ends.Start+int64(i)) >= unseen })
+	return s.Truncated(ends.Start + int64(older))
 }
 
 // sweep lets time pass.
