@@ -112,7 +112,7 @@ func workload(t *testing.T, c *cluster) func() error {
 	}
 	t.Cleanup(producer.Close)
 	consumer := func(group string) *kafka.Consumer {
-		cl, err := kafka.NewConsumer(&kafka.ConfigMap{"bootstrap.servers": c.bootstrap(), "group.id": group, "auto.commit.interval.ms": 200})
+		cl, err := kafka.NewConsumer(&kafka.ConfigMap{"bootstrap.servers": c.bootstrap(), "group.id": group, "auto.commit.interval.ms": 90})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,8 @@ func newModel(n *Node, kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *read
 	}
 	return readmodel.New(readmodel.Options{
 		ID: n.id, Quorum: n.quorum, Set: n.set, Groups: n.groups, Telemetry: pushes, Node: kctl.DescribeNode, Peer: peers.Peer,
-		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes, Wall: n.o.Wall, Registry: n.registry,
+		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes,
+		Wall: n.o.Wall, Registry: n.registry,
 	})
 }
 

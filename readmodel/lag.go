@@ -114,7 +114,8 @@ func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
 		lags, err := m.o.Groups.ShareLags(ctx, g.ID, g.shared)
 		g.unreadable, g.complete = err != nil, map[group.TopicPartition]Count{}
 		for _, l := range lags {
-			if i, ok := slices.BinarySearchFunc(g.Topics, l.Topic, func(t TopicLag, name string) int { return cmp.Compare(t.Topic, name) }); ok {
+			i, ok := slices.BinarySearchFunc(g.Topics, l.Topic, func(t TopicLag, name string) int { return cmp.Compare(t.Topic, name) })
+			if ok {
 				g.Topics[i].commit(l.Partition, l.Offset)
 				g.complete[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = Count(l.Complete)
 			}

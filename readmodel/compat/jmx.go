@@ -166,7 +166,8 @@ func (s *scrape) jmxController() {
 func (s *scrape) jmxRequests() {
 	const prefix = "kafka_network_requestmetrics_"
 	requests := map[[2]string]float64{}
-	for family, fetch := range map[string]string{"karst_requests_total": "FetchConsumer", "karst_internal_requests_total": "FetchFollower"} {
+	fetches := map[string]string{"karst_requests_total": "FetchConsumer", "karst_internal_requests_total": "FetchFollower"}
+	for family, fetch := range fetches {
 		for _, m := range s.byName[family].GetMetric() {
 			api, version, n := label(m, "api"), label(m, "version"), m.GetCounter().GetValue()
 			if api == "Fetch" {

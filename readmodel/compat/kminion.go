@@ -40,7 +40,9 @@ func (s *scrape) kminion() {
 
 func (s *scrape) kminionTopic(t readmodel.Topic) {
 	const prefix = "kminion_kafka_topic_"
-	info := []string{"topic_name", t.Name, "partition_count", fmt.Sprint(t.Partitions), "replication_factor", fmt.Sprint(t.ReplicationFactor)}
+	info := []string{
+		"topic_name", t.Name, "partition_count", fmt.Sprint(t.Partitions), "replication_factor", fmt.Sprint(t.ReplicationFactor),
+	}
 	layers := s.Set.Layers(s.view.Image, t.Name)
 	for _, name := range []string{"cleanup.policy", "min.insync.replicas", "retention.ms", "retention.bytes"} {
 		v, _ := layers.TopicValue(name)
@@ -65,8 +67,8 @@ func (s *scrape) kminionTopic(t readmodel.Topic) {
 
 func (s *scrape) kminionGroup(g readmodel.Group) {
 	const prefix = "kminion_kafka_consumer_group_"
-	s.known(prefix+"info", oneIf(g.State == group.Stable.String()),
-		"group_id", g.ID, "protocol", g.Assignor, "protocol_type", g.ProtocolType, "state", g.State, "coordinator_id", fmt.Sprint(g.Coordinator))
+	s.known(prefix+"info", oneIf(g.State == group.Stable.String()), "group_id", g.ID,
+		"protocol", g.Assignor, "protocol_type", g.ProtocolType, "state", g.State, "coordinator_id", fmt.Sprint(g.Coordinator))
 	s.known(prefix+"members", count(g.Members), "group_id", g.ID)
 	s.counter(prefix+"offset_commits_total", float64(g.Commits), "group_id", g.ID)
 	if g.IdleMembers > 0 && len(g.Topics) > 0 {

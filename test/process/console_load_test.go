@@ -62,7 +62,8 @@ func populate(t *testing.T, c *proc.Cluster) {
 		topics, records = append(topics, fmt.Sprint("topic-", i)), append(records, &kgo.Record{Topic: fmt.Sprint("topic-", i)})
 	}
 	for some := range slices.Chunk(topics, 50) {
-		if made, err := admin.CreateTopics(t.Context(), loadPartitions, int16(*loadReplicas), nil, some...); err != nil || made.Error() != nil {
+		made, err := admin.CreateTopics(t.Context(), loadPartitions, int16(*loadReplicas), nil, some...)
+		if err != nil || made.Error() != nil {
 			t.Fatal(err, made.Error())
 		}
 	}
@@ -125,7 +126,8 @@ func crawl(t *testing.T, b *proc.Broker) {
 			if err != nil || u.Host != "" || strings.HasPrefix(u.Path, "/debug") || len(u.Query()) > 2 || u.Query().Has("format") {
 				continue
 			}
-			if shape := fmt.Sprint(digits.ReplaceAllString(u.Path, ""), slices.Sorted(maps.Keys(u.Query())), u.Query().Get("tab")); !seen[shape] {
+			shape := fmt.Sprint(digits.ReplaceAllString(u.Path, ""), slices.Sorted(maps.Keys(u.Query())), u.Query().Get("tab"))
+			if !seen[shape] {
 				seen[shape], queue = true, append(queue, u)
 			}
 		}

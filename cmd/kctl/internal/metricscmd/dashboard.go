@@ -66,10 +66,11 @@ func writeDashboard(w io.Writer) error {
 	e.SetIndent("", "  ")
 	e.SetEscapeHTML(false)
 	return e.Encode(object{
-		"uid": "karst", "title": "Karst", "schemaVersion": 39, "refresh": "30s", "time": object{"from": "now-1h", "to": "now"}, "panels": list,
+		"uid": "karst", "title": "Karst", "schemaVersion": 39, "refresh": "30s", "time": object{"from": "now-1h", "to": "now"},
+		"panels": list,
 		"templating": object{"list": []object{
 			{"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus"},
-			{"name": "job", "label": "Cluster", "type": "query", "datasource": source, "query": "label_values(karst_ready, job)", "refresh": 2},
+			{"name": "job", "type": "query", "datasource": source, "query": "label_values(karst_ready, job)", "refresh": 2},
 		}},
 	})
 }
