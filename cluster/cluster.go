@@ -118,7 +118,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 		wg.Go(func() { c.lease.run(ctx) })
 		wg.Go(func() { c.runLease(ctx) })
 		wg.Go(func() { c.runController(ctx) })
-		for _, run := range []func(context.Context) error{c.runHeartbeats, c.runMembership, c.awaitDivergence} {
+		for _, run := range []func(context.Context) error{c.runHeartbeats, c.runMembership, c.awaitMetadataDivergence} {
 			wg.Go(func() {
 				if err := run(ctx); err != nil {
 					fail(err)
@@ -133,7 +133,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	return nil
 }
 
-func (c *Cluster) awaitDivergence(ctx context.Context) error {
+func (c *Cluster) awaitMetadataDivergence(ctx context.Context) error {
 	select {
 	case err := <-c.diverged:
 		return err

@@ -387,17 +387,17 @@ func TestLostAnswersAreRecognised(t *testing.T) {
 		},
 		metadata.DeleteTopic{ID: old.ID},
 	} {
-		if settled(r.Image(), cmd, errors.New("refused")) {
+		if alreadyApplied(r.Image(), cmd, errors.New("refused")) {
 			t.Errorf("%T: settled before it was made", cmd)
 		}
 		if err := r.quorum.Propose(ctx, cmd); err != nil {
 			t.Fatal(err)
 		}
 		err := r.quorum.Propose(ctx, cmd)
-		if err == nil || !settled(r.Image(), cmd, err) {
+		if err == nil || !alreadyApplied(r.Image(), cmd, err) {
 			t.Errorf("%T: the second attempt was answered %v and not recognised", cmd, err)
 		}
-		if settled(r.Image(), cmd, &quorum.UnknownOutcomeError{Err: err}) {
+		if alreadyApplied(r.Image(), cmd, &quorum.UnknownOutcomeError{Err: err}) {
 			t.Errorf("%T: an unknown outcome is none", cmd)
 		}
 	}

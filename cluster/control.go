@@ -39,14 +39,14 @@ type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, 
 func (c *Cluster) alone() bool { return c.o.Peers == nil }
 
 const (
-	// lookInterval is how often the controller looks who lives while somebody has been silent for a while, calmInterval
+	// suspectCheckInterval is how often the controller looks who lives while somebody has been silent for a while, idleCheckInterval
 	// how often when all have said something just now. It hears at once of a process that has ended.
-	lookInterval = 25 * time.Millisecond
-	calmInterval = tickInterval
+	suspectCheckInterval = 25 * time.Millisecond
+	idleCheckInterval    = tickInterval
 	// standbyInterval is how often the others look whether they have become the controller, of which they are told as well.
 	standbyInterval = time.Second
-	// tidyInterval is how often the controller looks at what nobody waits for.
-	tidyInterval = time.Second
+	// maintenanceInterval is how often the controller looks at what nobody waits for.
+	maintenanceInterval = time.Second
 	// maxChanges is how many partitions one command changes.
 	maxChanges = 1000
 )
@@ -84,7 +84,7 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 	changes := make(chan metadata.Delta)
 	wg.Go(func() { c.watch(ctx, changes) })
 	t := newControllerTerm(c, term, &wg)
-	look, tidy := time.NewTimer(lookInterval), time.NewTicker(tidyInterval)
+	look, tidy := time.NewTimer(suspectCheckInterval), time.NewTicker(maintenanceInterval)
 	defer look.Stop()
 	defer tidy.Stop()
 	for {
@@ -102,9 +102,9 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 		case <-c.liveness.wake:
 			t.checkLiveness(ctx)
 		case <-look.C:
-			pause := tick.Until(time.Now(), calmInterval)
+			pause := tick.Until(time.Now(), idleCheckInterval)
 			if t.checkLiveness(ctx) {
-				pause = lookInterval
+				pause = suspectCheckInterval
 			}
 			look.Reset(pause)
 			t.updateLevel(ctx)
@@ -141,14 +141,14 @@ func (c *Cluster) watch(ctx context.Context, changes chan<- metadata.Delta) {
 // is found by looking often. What asks them runs beside it: ping, and chooseLongest.
 type controllerTerm struct {
 	*Cluster
-	term        uint64
-	work        *sync.WaitGroup                 // of what runs beside
-	there, away map[metadata.BrokerID]time.Time // since when brokers are in use, or fenced
-	rebalanced  time.Time
-	raisedAt    uint64    // index of the image looked at
-	warned      time.Time // that a broker is far behind in the metadata log
-	unproven    bool      // there may be partitions to recover
-	recovering  atomic.Bool
+	term                     uint64
+	work                     *sync.WaitGroup                 // of what runs beside
+	activeSince, fencedSince map[metadata.BrokerID]time.Time // since when brokers are in use, or fenced
+	rebalanced               time.Time
+	raisedAt                 uint64    // index of the image looked at
+	warned                   time.Time // that a broker is far behind in the metadata log
+	unproven                 bool      // there may be partitions to recover
+	recovering               atomic.Bool
 
 	pings struct {
 		sync.Mutex
@@ -158,16 +158,16 @@ type controllerTerm struct {
 
 func newControllerTerm(c *Cluster, term uint64, work *sync.WaitGroup) *controllerTerm {
 	t := &controllerTerm{
-		Cluster: c, term: term, work: work, there: map[metadata.BrokerID]time.Time{}, away: map[metadata.BrokerID]time.Time{},
+		Cluster: c, term: term, work: work, activeSince: map[metadata.BrokerID]time.Time{}, fencedSince: map[metadata.BrokerID]time.Time{},
 		rebalanced: c.o.Mono(), unproven: true,
 	}
 	t.pings.under = map[metadata.BrokerID]bool{}
 	return t
 }
 
-// decided proposes what was decided and says what was refused. Whoever decided it looks at the image again, so that
+// proposeInTerm proposes what was decided and says what was refused. Whoever decided it looks at the image again, so that
 // nothing is repeated here.
-func (t *controllerTerm) decided(ctx context.Context, cmds []metadata.Command) {
+func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Command) {
 	if len(cmds) == 0 || !t.leads(t.term) {
 		return
 	}
@@ -207,17 +207,17 @@ func (t *controllerTerm) repair(ctx context.Context, d metadata.Delta) {
 		}
 	}
 	for i := range changes {
-		t.report(v, &changes[i])
+		t.logElection(v, &changes[i])
 	}
-	t.decided(ctx, alter(changes))
+	t.proposeInTerm(ctx, alter(changes))
 	if len(d.Brokers) > 0 {
 		t.unproven = true
 		t.recover(ctx)
 	}
 }
 
-// report logs elections that may have lost something.
-func (t *controllerTerm) report(v controller.View, ch *metadata.PartitionChange) {
+// logElection logs elections that may have lost something.
+func (t *controllerTerm) logElection(v controller.View, ch *metadata.PartitionChange) {
 	switch ch.Kind {
 	case metadata.ChangeUnclean:
 		topic, _ := v.Image.TopicByID(ch.TopicID)
@@ -244,11 +244,11 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (silent bool) {
 		}
 		t.o.Logger.Warn("broker is fenced", "broker", cmd.ID, "reason", string(verdict.Reason), "partitions", len(cmd.Changes))
 		t.metrics.fenced.Inc()
-		t.decided(ctx, []metadata.Command{cmd})
+		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
 	for _, b := range brokers {
 		m := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
-		if b.Fenced || b.ID == t.o.BrokerID || t.liveness.silence(m, now) < standstill {
+		if b.Fenced || b.ID == t.o.BrokerID || t.liveness.silence(m, now) < maxPause {
 			continue
 		}
 		silent = true

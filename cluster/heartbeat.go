@@ -95,7 +95,7 @@ func (c *Cluster) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 			c.unwritable.set(m.Broker, q.GetCannotWrite())
 		}
 		if sum, known := c.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
-			a.Diverged = c.compare(m.Broker, q, sum)
+			a.Diverged = c.compareChecksum(m.Broker, q, sum)
 		}
 	}
 	for _, id := range c.unwritable.list() {
@@ -112,9 +112,9 @@ func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {
 	return m, !m.Incarnation.IsZero()
 }
 
-// compare notes whether a broker's image agrees with this one, the controller's. It answers whether the broker is the odd
+// compareChecksum notes whether a broker's image agrees with this one, the controller's. It answers whether the broker is the odd
 // one: when most others disagree, this one is, and gives up instead.
-func (c *Cluster) compare(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
+func (c *Cluster) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
 	same := q.GetChecksum() == own
 	differ, others := c.liveness.compared(id, same), len(c.Image().Brokers())-1
 	if same {

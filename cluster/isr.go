@@ -33,16 +33,16 @@ func (c *Cluster) ChangeISR(ctx context.Context, changes []controller.ISRChange)
 	err := c.o.Quorum.ProposeEach(ctx, []metadata.Command{all})[0]
 	im := c.Image()
 	for _, i := range at {
-		if errs[i] = err; err == nil && !passed(im, &changes[i]) {
+		if errs[i] = err; err == nil && !epochsChanged(im, &changes[i]) {
 			errs[i] = &metadata.IneligibleReplicaError{Broker: self.Broker, Reason: "not to be joined by some member of its in-sync set"}
 		}
 	}
 	return errs
 }
 
-// passed tells whether a partition has changed since a proposal was made for it: by the proposal, or so that the
+// epochsChanged tells whether a partition has changed since a proposal was made for it: by the proposal, or so that the
 // proposal will never be applied. Of a command with many changes this tells which of them were refused.
-func passed(im *metadata.Image, ch *controller.ISRChange) bool {
+func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 	t, ok := im.TopicByID(ch.TopicID)
 	if !ok || int(ch.Partition) >= len(t.Partitions) {
 		return true

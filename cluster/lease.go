@@ -11,20 +11,20 @@ import (
 const (
 	// tickInterval is how often the process notes that it runs.
 	tickInterval = 100 * time.Millisecond
-	// standstill is how long it may not have run before it asks whether it still leads what it led. Others may have taken
+	// maxPause is how long it may not have run before it asks whether it still leads what it led. Others may have taken
 	// it for dead meanwhile; its logs would diverge from theirs.
-	standstill = 500 * time.Millisecond
+	maxPause = 500 * time.Millisecond
 )
 
 // lease is this process's right to append as a leader. It ends with each standstill, noticed by whoever looks at the clock
 // first, and is renewed by the controller's word.
 type lease struct {
-	mono  func() time.Time
-	begin time.Time
-	beat  atomic.Int64  // when the process last noted that it runs, since begin; 0: not yet
-	lost  atomic.Uint64 // standstills
-	held  atomic.Uint64 // standstills after which the lease was renewed
-	wake  chan struct{} // one slot
+	mono     func() time.Time
+	begin    time.Time
+	lastTick atomic.Int64  // when the process last noted that it runs, since begin; 0: not yet
+	pauses   atomic.Uint64 // standstills
+	renewed  atomic.Uint64 // standstills after which the lease was renewed
+	wake     chan struct{} // one slot
 }
 
 func newLease(mono func() time.Time) *lease {
@@ -34,19 +34,19 @@ func newLease(mono func() time.Time) *lease {
 // valid may be asked at each append.
 func (l *lease) valid() bool {
 	l.check()
-	return l.held.Load() == l.lost.Load()
+	return l.renewed.Load() == l.pauses.Load()
 }
 
 // check ends the lease if the process stood still, and says when it looked. The one who notes the new time first counts it.
 func (l *lease) check() (now int64) {
 	now = int64(l.mono().Sub(l.begin))
 	for {
-		last := l.beat.Load()
-		if last == 0 || now-last <= int64(standstill) {
+		last := l.lastTick.Load()
+		if last == 0 || now-last <= int64(maxPause) {
 			return now
 		}
-		if l.beat.CompareAndSwap(last, now) {
-			l.lost.Add(1)
+		if l.lastTick.CompareAndSwap(last, now) {
+			l.pauses.Add(1)
 			select {
 			case l.wake <- struct{}{}:
 			default:
@@ -58,14 +58,14 @@ func (l *lease) check() (now int64) {
 
 // run notes that the process runs.
 func (l *lease) run(ctx context.Context) {
-	l.beat.CompareAndSwap(0, max(1, int64(l.mono().Sub(l.begin))))
+	l.lastTick.CompareAndSwap(0, max(1, int64(l.mono().Sub(l.begin))))
 	timer := time.NewTimer(tick.Until(time.Now(), tickInterval))
 	defer timer.Stop()
 	for {
 		select {
 		case <-timer.C:
 		case <-ctx.Done():
-			l.beat.Store(0) // nobody notes the time any more
+			l.lastTick.Store(0) // nobody notes the time any more
 			return
 		}
 		l.note()
@@ -74,7 +74,7 @@ func (l *lease) run(ctx context.Context) {
 }
 
 // note says that the process runs, at the time at which it looked: it may stand still between the two.
-func (l *lease) note() { l.beat.Store(l.check()) }
+func (l *lease) note() { l.lastTick.Store(l.check()) }
 
 // Writable says whether this broker may append as a leader. It is false from when the process stood still for longer than
 // 500 ms until the controller has confirmed that this start of it is registered and what it leads. It costs a look at the
@@ -91,14 +91,14 @@ func (c *Cluster) runLease(ctx context.Context) {
 			return
 		}
 		for ctx.Err() == nil {
-			lost := c.lease.lost.Load()
+			lost := c.lease.pauses.Load()
 			if c.confirmed(ctx) {
-				c.lease.held.Store(lost)
+				c.lease.renewed.Store(lost)
 				break
 			}
 			tick.Sleep(ctx.Done(), retryPause)
 		}
-		if c.lease.held.Load() != c.lease.lost.Load() { // it stood still once more meanwhile
+		if c.lease.renewed.Load() != c.lease.pauses.Load() { // it stood still once more meanwhile
 			select {
 			case c.lease.wake <- struct{}{}:
 			default:

@@ -21,7 +21,7 @@ func (h *hands) lease(beat bool) *lease {
 	l := newLease(h.mono)
 	if beat {
 		h.move(time.Millisecond)
-		l.beat.Store(int64(time.Millisecond))
+		l.lastTick.Store(int64(time.Millisecond))
 	}
 	return l
 }
@@ -35,13 +35,13 @@ func TestStandstillEndsTheLease(t *testing.T) {
 		if !l.valid() {
 			t.Fatal("not valid while the process runs")
 		}
-		l.beat.Store(int64(h.mono().Sub(l.begin)))
+		l.lastTick.Store(int64(h.mono().Sub(l.begin)))
 	}
-	h.move(standstill + time.Millisecond)
+	h.move(maxPause + time.Millisecond)
 	if first, second := l.valid(), l.valid(); first || second {
 		t.Fatal("valid after a standstill")
 	}
-	if got := l.lost.Load(); got != 1 {
+	if got := l.pauses.Load(); got != 1 {
 		t.Errorf("%d standstills were counted", got)
 	}
 	select {
@@ -49,7 +49,7 @@ func TestStandstillEndsTheLease(t *testing.T) {
 	default:
 		t.Error("nobody is told to renew it")
 	}
-	l.held.Store(1)
+	l.renewed.Store(1)
 	if !l.valid() {
 		t.Error("not valid after it was renewed")
 	}
@@ -87,11 +87,11 @@ func TestStandstillIsNoticedByWhoeverLooksFirst(t *testing.T) {
 	<-l.wake
 	cancel()
 	<-done
-	if l.held.Load() == l.lost.Load() {
+	if l.renewed.Load() == l.pauses.Load() {
 		t.Error("the lease goes on")
 	}
 	h.move(time.Hour)
-	if before := l.lost.Load(); !l.valid() && l.lost.Load() != before {
+	if before := l.pauses.Load(); !l.valid() && l.pauses.Load() != before {
 		t.Error("a standstill was counted after the end")
 	}
 }
@@ -105,7 +105,7 @@ func TestLeaseIsRenewedByTheController(t *testing.T) {
 	if !m.Writable() {
 		t.Fatal("not writable at first")
 	}
-	m.lease.beat.Add(-int64(time.Second))
+	m.lease.lastTick.Add(-int64(time.Second))
 	if m.Writable() {
 		t.Error("writable after a standstill")
 	}

@@ -24,7 +24,7 @@ func (c *Cluster) Leave(ctx context.Context) {
 	c.mu.Lock()
 	c.mu.leaving = true
 	c.mu.Unlock()
-	if c.alone() || len(c.Image().Brokers()) < 2 || !c.handsOver() {
+	if c.alone() || len(c.Image().Brokers()) < 2 || !c.controlledShutdown() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
@@ -43,8 +43,8 @@ func (c *Cluster) Leave(ctx context.Context) {
 	}
 }
 
-// handsOver: controlled.shutdown.enable.
-func (c *Cluster) handsOver() bool {
+// controlledShutdown: controlled.shutdown.enable.
+func (c *Cluster) controlledShutdown() bool {
 	l := c.View().Layers()
 	v, ok := l.BrokerValue("controlled.shutdown.enable")
 	return !ok || v.Value != "false"

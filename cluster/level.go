@@ -49,7 +49,7 @@ func (c *Cluster) levelChange() []metadata.Command {
 // updateLevel stores the level that all members support.
 func (t *controllerTerm) updateLevel(ctx context.Context) {
 	before := t.Image().Level()
-	t.decided(ctx, t.levelChange())
+	t.proposeInTerm(ctx, t.levelChange())
 	if after := t.Image().Level(); after != before {
 		t.o.Logger.Info("cluster level changed", "from", before, "to", after)
 	}

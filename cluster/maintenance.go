@@ -32,24 +32,24 @@ const (
 // maintain does what nobody waits for: preferred leaders, replicas of internal topics, voters, partitions to recover.
 func (t *controllerTerm) maintain(ctx context.Context) {
 	now := t.o.Mono()
-	t.keepTimes(now)
+	t.trackBrokerStates(now)
 	t.recover(ctx)
 	t.moveToWriters(ctx)
 	t.raiseReplication(ctx)
 	t.expel(ctx)
 	t.voters(ctx, now)
-	t.slowest(now)
+	t.reportMetadataLag(now)
 	if pause, on := rebalancing(t.View().Layers()); !on || now.Sub(t.rebalanced) < pause {
 		return
 	}
 	t.rebalanced = now
 	changes := t.View().PreferredLeaders(maxMoves, func(id metadata.BrokerID) bool {
-		since, ok := t.there[id]
+		since, ok := t.activeSince[id]
 		return ok && now.Sub(since) >= settleTime
 	})
 	if len(changes) > 0 {
 		t.o.Logger.Info("leaderships go back to their preferred brokers", "partitions", len(changes))
-		t.decided(ctx, alter(changes))
+		t.proposeInTerm(ctx, alter(changes))
 	}
 }
 
@@ -66,12 +66,12 @@ func rebalancing(l config.Layers) (pause time.Duration, on bool) {
 	return pause, !ok || v.Value != "false"
 }
 
-// keepTimes notes since when brokers are there, or fenced.
-func (t *controllerTerm) keepTimes(now time.Time) {
+// trackBrokerStates notes since when brokers are there, or fenced.
+func (t *controllerTerm) trackBrokerStates(now time.Time) {
 	seen := map[metadata.BrokerID]bool{}
 	for _, b := range t.Image().Brokers() {
 		seen[b.ID] = true
-		in, out := t.there, t.away
+		in, out := t.activeSince, t.fencedSince
 		if b.Fenced {
 			in, out = out, in
 		}
@@ -81,9 +81,9 @@ func (t *controllerTerm) keepTimes(now time.Time) {
 		delete(out, b.ID)
 	}
 	for _, id := range t.unwritable.list() { // it must be able to write for settleTime before it leads again
-		delete(t.there, id)
+		delete(t.activeSince, id)
 	}
-	for _, times := range []map[metadata.BrokerID]time.Time{t.there, t.away} {
+	for _, times := range []map[metadata.BrokerID]time.Time{t.activeSince, t.fencedSince} {
 		for id := range times {
 			if !seen[id] {
 				delete(times, id)
@@ -109,10 +109,10 @@ func (t *controllerTerm) raiseTopic(ctx context.Context, topic string, factor in
 	changes := v.RaiseReplication(topic, factor, maxRaises)
 	if len(changes) > 0 {
 		t.o.Logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
-		t.decided(ctx, alter(changes))
+		t.proposeInTerm(ctx, alter(changes))
 	}
 	if cmd, ok := v.Safeguard(topic); ok {
-		t.decided(ctx, []metadata.Command{cmd})
+		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
 }
 
@@ -158,7 +158,7 @@ func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done boo
 		}
 	}
 	step, ok := t.View().NextVoterStep(list, t.o.Quorum.ServerID(), func(id metadata.BrokerID) bool {
-		since, away := t.away[id]
+		since, away := t.fencedSince[id]
 		return away && now.Sub(since) >= voterGrace
 	})
 	if !ok {
@@ -183,9 +183,9 @@ func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done boo
 	return true
 }
 
-// slowest tells of the broker that is farthest behind in the metadata log: one that falls out of what the log keeps needs a
+// reportMetadataLag tells of the broker that is farthest behind in the metadata log: one that falls out of what the log keeps needs a
 // snapshot of everything.
-func (t *controllerTerm) slowest(now time.Time) {
+func (t *controllerTerm) reportMetadataLag(now time.Time) {
 	id, behind := farthestBehind(t.Image(), t.o.BrokerID, t.liveness.progress)
 	t.metrics.behind.Set(float64(behind))
 	switch late := behind > quorum.KeptEntries/2; {

@@ -42,7 +42,7 @@ func (c *Cluster) propose(ctx context.Context, cs []metadata.Command) []error {
 			if err != nil && errors.Is(err, ctx.Err()) {
 				continue // the earlier error says more
 			}
-			if settled(c.Image(), cs[i], err) {
+			if alreadyApplied(c.Image(), cs[i], err) {
 				err = nil
 			}
 			errs[i] = err
@@ -62,8 +62,8 @@ func retriable(err error) bool {
 	return errors.As(err, &unknown)
 }
 
-// settled tells that a command was refused because the first attempt at it had come through.
-func settled(im *metadata.Image, cmd metadata.Command, err error) bool {
+// alreadyApplied tells that a command was refused because the first attempt at it had come through.
+func alreadyApplied(im *metadata.Image, cmd metadata.Command, err error) bool {
 	if err == nil || retriable(err) {
 		return false
 	}

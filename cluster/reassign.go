@@ -63,7 +63,7 @@ func (c *Cluster) ElectLeaders(ctx context.Context, of []controller.Partition, u
 func (c *Cluster) decideEach(ctx context.Context, n int, decision func(v controller.View, i int) (metadata.PartitionChange, error)) []error {
 	errs := make([]error, n)
 	if err := c.catchUp(ctx); err != nil {
-		return same(err, errs)
+		return fillErrors(err, errs)
 	}
 	open := make([]int, n)
 	for i := range open {

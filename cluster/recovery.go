@@ -46,11 +46,11 @@ func (t *controllerTerm) chooseLongest(ctx context.Context, v controller.View, l
 		topic, _ := v.Image.Topic(l.Topic)
 		if ch, ok := v.Recover(topic, l.Partition, ends[l]); ok {
 			t.o.Logger.Info("log ends of the last known replicas", "topic", l.Topic, "partition", l.Partition, "ends", ends[l])
-			t.report(v, &ch)
+			t.logElection(v, &ch)
 			changes = append(changes, ch)
 		}
 	}
-	t.decided(ctx, alter(changes))
+	t.proposeInTerm(ctx, alter(changes))
 }
 
 // collectLogEnds asks the candidates of leaderless partitions where their logs end, with one request for each broker.

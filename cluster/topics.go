@@ -68,8 +68,8 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []controller.NewTopic
 	return results
 }
 
-// same answers everything with one error.
-func same(err error, errs []error) []error {
+// fillErrors answers everything with one error.
+func fillErrors(err error, errs []error) []error {
 	for i := range errs {
 		errs[i] = err
 	}
@@ -109,7 +109,7 @@ func (c *Cluster) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []
 func (c *Cluster) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	errs := make([]error, len(ids))
 	if err := c.catchUp(ctx); err != nil {
-		return same(err, errs)
+		return fillErrors(err, errs)
 	}
 	times := map[uuid.UUID]int{}
 	for _, id := range ids {
@@ -137,7 +137,7 @@ func (c *Cluster) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 func (c *Cluster) CreatePartitions(ctx context.Context, topics []controller.MorePartitions, validateOnly bool) []error {
 	errs := make([]error, len(topics))
 	if err := c.catchUp(ctx); err != nil {
-		return same(err, errs)
+		return fillErrors(err, errs)
 	}
 	times := map[string]int{}
 	for _, t := range topics {
@@ -183,7 +183,7 @@ func (c *Cluster) createPartitions(ctx context.Context, t controller.MorePartiti
 func (c *Cluster) AlterConfigs(ctx context.Context, changes []controller.ConfigChange, validateOnly bool) []error {
 	errs := make([]error, len(changes))
 	if err := c.catchUp(ctx); err != nil {
-		return same(err, errs)
+		return fillErrors(err, errs)
 	}
 	times := map[metadata.Resource]int{}
 	for _, ch := range changes {

@@ -49,6 +49,6 @@ func (t *controllerTerm) moveToWriters(ctx context.Context) {
 	v := t.View()
 	if changes := v.WritableLeaders(); len(changes) > 0 {
 		t.o.Logger.Warn("leaderships move away from brokers whose disks are full or stalled", "brokers", v.Unwritable, "partitions", len(changes))
-		t.decided(ctx, alter(changes))
+		t.proposeInTerm(ctx, alter(changes))
 	}
 }

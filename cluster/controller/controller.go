@@ -27,11 +27,11 @@ type View struct {
 	// Unwritable are the brokers with a full or stalled disk. They lead only where no member of the ISR can write.
 	Unwritable []metadata.BrokerID
 
-	minimum *minimumOf // of the topic that was asked about last; nil: nothing is remembered
+	minimum *minISRCache // of the topic that was asked about last; nil: nothing is remembered
 }
 
-// minimumOf is min.insync.replicas of a topic.
-type minimumOf struct {
+// minISRCache is min.insync.replicas of a topic.
+type minISRCache struct {
 	topic string
 	value int
 }

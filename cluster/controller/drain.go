@@ -22,7 +22,7 @@ func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuc
 	if v.Image, _, err = v.Image.Apply(v.Image.Index(), c); err != nil {
 		return c, nil, err
 	}
-	v.minimum = &minimumOf{}
+	v.minimum = &minISRCache{}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
 			change, moved, stays := v.without(t, int32(i), id)
@@ -47,7 +47,7 @@ func (v View) without(t *metadata.Topic, partition int32, id metadata.BrokerID) 
 	rest := *p
 	rest.ISR = minus(v.remaining(p), []metadata.BrokerID{id})
 	rest.ELR = nil
-	c = v.present(t, partition)
+	c = v.withoutFenced(t, partition)
 	if p.Leader == id {
 		next, ok := v.successor(&rest)
 		if !ok || !v.eligible(next) {
@@ -57,7 +57,7 @@ func (v View) without(t *metadata.Topic, partition int32, id metadata.BrokerID) 
 	}
 	if len(rest.ISR) > 0 && len(rest.ISR) >= int(c.MinInsync) && p.Leader != metadata.NoBroker {
 		c.ISR = members(rest.ISR)
-		v.shrinkTo(&c, p)
+		v.updateELR(&c, p)
 	}
 	return c, c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR), false
 }
@@ -75,7 +75,7 @@ func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChan
 	if len(rest.ISR)+len(rest.ELR) == 0 || len(rest.ISR)+len(rest.ELR) == len(p.ISR)+len(p.ELR) {
 		return metadata.PartitionChange{}, false
 	}
-	c := v.keep(t, of.Partition)
+	c := v.unchanged(t, of.Partition)
 	rest.ISR = v.remaining(&rest)
 	c.ISR = members(rest.ISR)
 	if p.Leader == id || !v.usable(p.Leader) {
@@ -83,7 +83,7 @@ func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChan
 		v.elect(&c, t, &rest, rest.ISR)
 	}
 	if c.Kind == metadata.ChangeClean {
-		v.shrinkTo(&c, &rest)
+		v.updateELR(&c, &rest)
 	}
 	return c, true
 }
@@ -123,7 +123,7 @@ func (v View) CheckEvacuation(id metadata.BrokerID) error {
 	if err != nil {
 		return err
 	}
-	v.minimum = &minimumOf{}
+	v.minimum = &minISRCache{}
 	for _, r := range moves {
 		c, err := v.Reassign(r)
 		switch {

@@ -14,7 +14,7 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 		return metadata.PartitionChange{}, &metadata.UnknownTopicError{Name: of.Topic}
 	}
 	p := &t.Partitions[of.Partition]
-	c := v.present(t, of.Partition)
+	c := v.withoutFenced(t, of.Partition)
 	if !unclean {
 		c.Leader = p.Replicas[0]
 		switch {
@@ -33,7 +33,7 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 		return c, &NoEligibleLeaderError{}
 	}
 	if c.Kind == metadata.ChangeClean {
-		v.shrinkTo(&c, p)
+		v.updateELR(&c, p)
 	}
 	return c, nil
 }
@@ -67,7 +67,7 @@ func (v View) mayLead(p *metadata.Partition, id metadata.BrokerID) bool {
 // most limit at a time. settled says which brokers are there for long enough to be worth it.
 func (v View) PreferredLeaders(limit int, settled func(metadata.BrokerID) bool) []metadata.PartitionChange {
 	var out []metadata.PartitionChange
-	v.minimum = &minimumOf{}
+	v.minimum = &minISRCache{}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
@@ -78,7 +78,7 @@ func (v View) PreferredLeaders(limit int, settled func(metadata.BrokerID) bool) 
 			if len(out) == limit {
 				return out
 			}
-			c := v.present(t, int32(i))
+			c := v.withoutFenced(t, int32(i))
 			c.Leader = first
 			out = append(out, c)
 		}

@@ -26,7 +26,7 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	if err != nil {
 		return metadata.FenceBroker{}, false
 	}
-	v.Image, v.minimum = after, &minimumOf{}
+	v.Image, v.minimum = after, &minISRCache{}
 	for t := range after.Topics() {
 		c.Changes = v.appendRepairs(c.Changes, t, func(p *metadata.Partition) bool {
 			return p.Leader == id || slices.Contains(p.ISR, id)
@@ -38,7 +38,7 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 // Repair finds what is to be changed in partitions of a topic because of who is there: members of an ISR that are fenced,
 // partitions without a leader that could have one, reassignments that are complete. Empty when all is well.
 func (v View) Repair(t *metadata.Topic) []metadata.PartitionChange {
-	v.minimum = &minimumOf{}
+	v.minimum = &minISRCache{}
 	return v.appendRepairs(nil, t, func(*metadata.Partition) bool { return true })
 }
 
@@ -62,7 +62,7 @@ func (v View) repair(t *metadata.Topic, partition int32) (metadata.PartitionChan
 	if c, ok := v.complete(t, partition); ok {
 		return c, true
 	}
-	c := v.keep(t, partition)
+	c := v.unchanged(t, partition)
 	isr := v.remaining(p)
 	c.ISR = members(isr)
 	leads := slices.Contains(isr, p.Leader) && v.usable(p.Leader)
@@ -71,7 +71,7 @@ func (v View) repair(t *metadata.Topic, partition int32) (metadata.PartitionChan
 		v.elect(&c, t, p, isr)
 	}
 	if c.Kind == metadata.ChangeClean {
-		v.shrinkTo(&c, p)
+		v.updateELR(&c, p)
 	}
 	changed := c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR) || !slices.Equal(c.ELR, p.ELR)
 	return c, changed
@@ -193,7 +193,7 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metada
 	if best == nil || best.End == 0 && len(p.Replicas) > len(p.LastKnown) {
 		return metadata.PartitionChange{}, false
 	}
-	c := v.keep(t, partition)
+	c := v.unchanged(t, partition)
 	c.Kind, c.Leader, c.ELR = metadata.ChangeRecovered, best.Replica.Broker, nil
 	c.ISR = []metadata.Member{best.Replica}
 	return c, true
@@ -247,7 +247,7 @@ func (v View) minISR(topic string, replicas int) int32 {
 		n = 1
 	}
 	if v.minimum != nil {
-		*v.minimum = minimumOf{topic, n}
+		*v.minimum = minISRCache{topic, n}
 	}
 	return int32(metadata.MinISR(n, replicas))
 }

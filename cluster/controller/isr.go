@@ -35,9 +35,9 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 			WantEpoch: c.LeaderEpoch, HasEpoch: p.LeaderEpoch,
 		}
 	}
-	change := v.keep(t, c.Partition)
+	change := v.unchanged(t, c.Partition)
 	change.ISR = c.ISR
-	v.shrinkTo(&change, p)
+	v.updateELR(&change, p)
 	if c.Successor != nil {
 		change.Leader, change.ELR = c.Successor.Broker, minus(change.ELR, []metadata.BrokerID{self.Broker})
 	}
@@ -57,8 +57,8 @@ func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata
 	return changes
 }
 
-// keep is the change that changes nothing.
-func (v View) keep(t *metadata.Topic, partition int32) metadata.PartitionChange {
+// unchanged is the change that changes nothing.
+func (v View) unchanged(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]
 	return metadata.PartitionChange{
 		TopicID: t.ID, Partition: partition, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
@@ -67,12 +67,12 @@ func (v View) keep(t *metadata.Topic, partition int32) metadata.PartitionChange 
 	}
 }
 
-// present is the change that only takes those out of the ISR who are fenced.
-func (v View) present(t *metadata.Topic, partition int32) metadata.PartitionChange {
+// withoutFenced is the change that only takes those out of the ISR who are fenced.
+func (v View) withoutFenced(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]
-	c := v.keep(t, partition)
+	c := v.unchanged(t, partition)
 	c.ISR = members(v.remaining(p))
-	v.shrinkTo(&c, p)
+	v.updateELR(&c, p)
 	return c
 }
 
@@ -85,8 +85,8 @@ func members(ids []metadata.BrokerID) []metadata.Member {
 	return out
 }
 
-// shrinkTo gives c the eligible leader replicas that follow from its ISR.
-func (v View) shrinkTo(c *metadata.PartitionChange, p *metadata.Partition) {
+// updateELR gives c the eligible leader replicas that follow from its ISR.
+func (v View) updateELR(c *metadata.PartitionChange, p *metadata.Partition) {
 	if len(c.ISR) >= int(c.MinInsync) {
 		c.ELR = nil
 		return

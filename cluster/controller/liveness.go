@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// silence is how long a broker may say nothing before it is taken for dead, suspected how long when gossip has
+	// silenceTimeout is how long a broker may say nothing before it is taken for dead, suspected how long when gossip has
 	// given it up as well. Brokers say something every 200 ms.
-	silence   = 2 * time.Second
-	suspected = time.Second
-	// doubt is how much longer the controller waits when several brokers fall silent at once: then it may be its own
+	silenceTimeout   = 2 * time.Second
+	suspectedTimeout = time.Second
+	// multiFailureDelay is how much longer the controller waits when several brokers fall silent at once: then it may be its own
 	// network or processor.
-	doubt = time.Second
-	// standstill between two ticks means that this process did not run: what it missed is no sign of anything.
-	standstill = 500 * time.Millisecond
-	// forget is how long something said of a process that is not registered is kept.
-	forget = time.Minute
+	multiFailureDelay = time.Second
+	// maxPause between two ticks means that this process did not run: what it missed is no sign of anything.
+	maxPause = 500 * time.Millisecond
+	// unregisteredTTL is how long something said of a process that is not registered is kept.
+	unregisteredTTL = time.Minute
 )
 
 // Reason says why a broker is taken for dead.
@@ -46,9 +46,9 @@ type Liveness struct {
 
 // processLiveness is what is known of one start of a process.
 type processLiveness struct {
-	heard, noted time.Time
-	gone, given  bool // ended; given up by gossip
-	asked        bool // and asked again all the time, until now
+	lastContact, noted time.Time
+	gone, gossipDead   bool // ended; given up by gossip
+	polled             bool // and asked again all the time, until now
 }
 
 // NewLiveness begins at now: nobody is suspected.
@@ -56,10 +56,10 @@ func NewLiveness(now time.Time) *Liveness {
 	return &Liveness{of: map[metadata.Member]*processLiveness{}, since: now, last: now}
 }
 
-func (l *Liveness) sign(m metadata.Member, now time.Time) *processLiveness {
+func (l *Liveness) entry(m metadata.Member, now time.Time) *processLiveness {
 	s, ok := l.of[m]
 	if !ok {
-		s = &processLiveness{heard: now} // before this nothing could be heard
+		s = &processLiveness{lastContact: now} // before this nothing could be heard
 		l.of[m] = s
 	}
 	s.noted = now
@@ -67,21 +67,21 @@ func (l *Liveness) sign(m metadata.Member, now time.Time) *processLiveness {
 }
 
 // Heard says that a process asked something.
-func (l *Liveness) Heard(m metadata.Member, now time.Time) { l.sign(m, now).heard = now }
+func (l *Liveness) Heard(m metadata.Member, now time.Time) { l.entry(m, now).lastContact = now }
 
 // Answered says that a process answered a question which is asked every 200 ms. Its silence counts even from before this
 // one was the controller: the one before that hangs is found as soon as any other broker that does.
 func (l *Liveness) Answered(m metadata.Member, now time.Time) {
-	s := l.sign(m, now)
-	s.heard, s.asked = now, true
+	s := l.entry(m, now)
+	s.lastContact, s.polled = now, true
 }
 
 // Gone says that a process has ended: its connections broke and its port refuses.
-func (l *Liveness) Gone(m metadata.Member, now time.Time) { l.sign(m, now).gone = true }
+func (l *Liveness) Gone(m metadata.Member, now time.Time) { l.entry(m, now).gone = true }
 
 // Gossip says what gossip thinks.
 func (l *Liveness) Gossip(m metadata.Member, alive bool, now time.Time) {
-	l.sign(m, now).given = !alive
+	l.entry(m, now).gossipDead = !alive
 }
 
 // Begin is a new term as controller: who was silent towards somebody else is not for that reason.
@@ -90,10 +90,10 @@ func (l *Liveness) Begin(now time.Time) { l.since, l.last = now, now }
 // Tick says who is dead, in the order of brokers, which are the registered ones. self is this process, which lives. It is to be called much more often than
 // the shortest wait.
 func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []Verdict {
-	if now.Sub(l.last) > standstill {
+	if now.Sub(l.last) > maxPause {
 		l.since = now
 		for _, s := range l.of {
-			s.asked = false
+			s.polled = false
 		}
 	}
 	l.last = now
@@ -108,24 +108,24 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		s := l.of[m]
 		if b.Fenced { // what is known of it counts no more when it registers again
 			if s != nil {
-				*s = processLiveness{heard: now, noted: now}
+				*s = processLiveness{lastContact: now, noted: now}
 			}
 			continue
 		}
 		if s == nil { // it has registered just now: its silence begins here
-			s = l.sign(m, now)
+			s = l.entry(m, now)
 		}
 		switch {
 		case s.gone:
 			out = append(out, Verdict{m, ReasonGone})
-		case s.given && l.silence(s, now) > suspected:
+		case s.gossipDead && l.silence(s, now) > suspectedTimeout:
 			silent = append(silent, Verdict{m, ReasonGossip})
-		case l.silence(s, now) > silence:
+		case l.silence(s, now) > silenceTimeout:
 			silent = append(silent, Verdict{m, ReasonSilent})
 		}
 	}
 	for m, s := range l.of {
-		if !registered[m] && now.Sub(s.noted) > forget {
+		if !registered[m] && now.Sub(s.noted) > unregisteredTTL {
 			delete(l.of, m)
 		}
 	}
@@ -133,7 +133,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		return append(out, silent...)
 	}
 	for _, v := range silent {
-		if l.silence(l.of[v.Member], now) > silence+doubt {
+		if l.silence(l.of[v.Member], now) > silenceTimeout+multiFailureDelay {
 			out = append(out, v)
 		}
 	}
@@ -147,8 +147,8 @@ func (l *Liveness) Silence(m metadata.Member, now time.Time) time.Duration {
 
 // silence is how long nothing was heard.
 func (l *Liveness) silence(s *processLiveness, now time.Time) time.Duration {
-	if s == nil || s.heard.Before(l.since) && !s.asked {
+	if s == nil || s.lastContact.Before(l.since) && !s.polled {
 		return now.Sub(l.since)
 	}
-	return now.Sub(s.heard)
+	return now.Sub(s.lastContact)
 }

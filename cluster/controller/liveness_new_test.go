@@ -30,7 +30,7 @@ func TestNewBrokerIsNotTakenForSilentFromBeforeItWasThere(t *testing.T) {
 				break
 			}
 		}
-		if waited := now.Sub(since); waited < silence {
+		if waited := now.Sub(since); waited < silenceTimeout {
 			t.Errorf("%s: taken for dead after %s", name, waited)
 		}
 	}

@@ -70,7 +70,7 @@ func TestEvidenceFromBeforeTheTermCounts(t *testing.T) {
 func TestSilenceCountsAfterAWhile(t *testing.T) {
 	b := newBench()
 	v, after := b.run(5*time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (Verdict{b.member(3), ReasonSilent}) || after < silence || after > silence+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (Verdict{b.member(3), ReasonSilent}) || after < silenceTimeout || after > silenceTimeout+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
@@ -86,12 +86,12 @@ func TestGossipAloneProvesNothing(t *testing.T) {
 		t.Errorf("brokers that answer are dead: %v", v)
 	}
 	v, after := b.run(5*time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (Verdict{b.member(3), ReasonGossip}) || after < suspected || after > suspected+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (Verdict{b.member(3), ReasonGossip}) || after < suspectedTimeout || after > suspectedTimeout+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 	b.Gossip(b.member(3), true, b.now)
 	b.Heard(b.member(3), b.now)
-	if _, after := b.run(5*time.Second, 2, 4); after < silence {
+	if _, after := b.run(5*time.Second, 2, 4); after < silenceTimeout {
 		t.Errorf("gossip has taken it back, and it was dead after %s", after)
 	}
 }
@@ -101,7 +101,7 @@ func TestSeveralAtOnceAreDoubted(t *testing.T) {
 	b := newBench()
 	b.run(time.Second, 2, 3, 4)
 	v, after := b.run(10*time.Second, 4)
-	if len(v) != 2 || after < silence+doubt || after > silence+doubt+100*time.Millisecond {
+	if len(v) != 2 || after < silenceTimeout+multiFailureDelay || after > silenceTimeout+multiFailureDelay+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
@@ -112,7 +112,7 @@ func TestOwnStandstillIsNoSilenceOfOthers(t *testing.T) {
 	b.Answered(b.member(4), b.now)
 	b.run(time.Second, 2, 3, 4)
 	b.now = b.now.Add(30 * time.Second)
-	if v, _ := b.run(silence - 100*time.Millisecond); v != nil {
+	if v, _ := b.run(silenceTimeout - 100*time.Millisecond); v != nil {
 		t.Errorf("dead after this process slept: %v", v)
 	}
 }
@@ -124,7 +124,7 @@ func TestHangingControllerIsFoundByItsSuccessor(t *testing.T) {
 	b.now = b.now.Add(time.Second)
 	b.Begin(b.now)
 	v, after := b.run(5*time.Second, 2, 3)
-	if len(v) != 1 || v[0] != (Verdict{b.member(4), ReasonSilent}) || after > silence-time.Second+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (Verdict{b.member(4), ReasonSilent}) || after > silenceTimeout-time.Second+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
@@ -132,7 +132,7 @@ func TestHangingControllerIsFoundByItsSuccessor(t *testing.T) {
 // TestFencedBrokerBeginsAnew: what was known of it does not fence it once more when it is back.
 func TestFencedBrokerBeginsAnew(t *testing.T) {
 	b := newBench()
-	b.run(silence+time.Second, 2, 4)
+	b.run(silenceTimeout+time.Second, 2, 4)
 	b.Gone(b.member(3), b.now)
 	fenced := *b.brokers[2]
 	fenced.Fenced = true
@@ -140,7 +140,7 @@ func TestFencedBrokerBeginsAnew(t *testing.T) {
 	b.brokers[2] = &fenced
 	b.run(10*time.Second, 2, 4)
 	b.brokers[2] = back
-	if v, after := b.run(silence-100*time.Millisecond, 2, 4); v != nil {
+	if v, after := b.run(silenceTimeout-100*time.Millisecond, 2, 4); v != nil {
 		t.Errorf("fenced again %s after it was back: %v", after, v)
 	}
 }
@@ -150,7 +150,7 @@ func TestForgetsWhoIsNotRegistered(t *testing.T) {
 	for i := range 1000 {
 		b.Heard(metadata.Member{Broker: 9, Incarnation: uuid.UUID{1, byte(i >> 8), byte(i)}}, b.now)
 	}
-	b.run(2*forget, 2, 3, 4)
+	b.run(2*unregisteredTTL, 2, 3, 4)
 	if len(b.of) > len(b.brokers) {
 		t.Errorf("%d processes are remembered", len(b.of))
 	}
@@ -165,27 +165,27 @@ func TestStarvationBelowTheLimitsFencesNobody(t *testing.T) {
 	due := map[metadata.BrokerID]time.Time{2: b.now, 3: b.now, 4: b.now}
 	given := map[metadata.BrokerID]bool{}
 	for end := b.now.Add(10 * time.Minute); b.now.Before(end); {
-		pause := upTo(standstill - 50*time.Millisecond)
+		pause := upTo(maxPause - 50*time.Millisecond)
 		if rng.IntN(50) == 0 {
-			pause = standstill + upTo(time.Minute)
+			pause = maxPause + upTo(time.Minute)
 		}
 		next := b.now.Add(pause)
 		for id := metadata.BrokerID(2); id <= 4; id++ {
-			limit := silence
+			limit := silenceTimeout
 			if given[id] {
-				limit = suspected
+				limit = suspectedTimeout
 			}
-			if pause > standstill { // what was said meanwhile lies in the sockets
-				due[id] = next.Add(upTo(limit - standstill))
+			if pause > maxPause { // what was said meanwhile lies in the sockets
+				due[id] = next.Add(upTo(limit - maxPause))
 			}
 			for !due[id].After(next) {
 				at := due[id]
 				b.Heard(b.member(id), at)
 				given[id] = rng.IntN(3) == 0
 				b.Gossip(b.member(id), !given[id], at)
-				limit = silence
+				limit = silenceTimeout
 				if given[id] {
-					limit = suspected
+					limit = suspectedTimeout
 				}
 				due[id] = at.Add(100*time.Millisecond + upTo(limit-100*time.Millisecond))
 			}

@@ -35,7 +35,7 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	} else if err := v.checkTarget(r, len(old)); err != nil {
 		return metadata.PartitionChange{}, err
 	}
-	c := v.keep(t, r.Partition.Partition)
+	c := v.unchanged(t, r.Partition.Partition)
 	c.Adding, c.Removing = minus(target, old), minus(old, target)
 	c.Replicas = append(slices.Clone(target), c.Removing...)
 	c.NewEpoch = r.Replicas == nil
@@ -88,7 +88,7 @@ func (v View) restrict(c *metadata.PartitionChange, t *metadata.Topic, p *metada
 		v.elect(c, t, &after, isr)
 	}
 	if c.Kind == metadata.ChangeClean {
-		v.shrinkTo(c, &after)
+		v.updateELR(c, &after)
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func (v View) complete(t *metadata.Topic, partition int32) (metadata.PartitionCh
 	if len(p.Adding)+len(p.Removing) == 0 || p.Leader == metadata.NoBroker {
 		return metadata.PartitionChange{}, false
 	}
-	return v.completed(v.keep(t, partition), t, p)
+	return v.completed(v.unchanged(t, partition), t, p)
 }
 
 // completed is c with its reassignment done: the replicas to remove are gone, and the leader epoch is a new one. That

@@ -55,7 +55,7 @@ func (v View) CreateTopic(t NewTopic, d Draw) (metadata.CreateTopic, error) {
 	if err := checkOwnPolicy(t.Name, configs); err != nil {
 		return metadata.CreateTopic{}, err
 	}
-	if v.chooses(t) && len(replicas[0]) >= safeFactor {
+	if v.choosesFactor(t) && len(replicas[0]) >= safeFactor {
 		configs = v.withSafeMinimum(configs)
 	}
 	return metadata.CreateTopic{ID: d.ID, Name: t.Name, Partitions: replicas, Configs: configs}, nil
@@ -68,8 +68,8 @@ const (
 	safeMinimum = "2"
 )
 
-// chooses tells whether the number of replicas is chosen here: by the number of brokers, or for a topic of the broker's own.
-func (v View) chooses(t NewTopic) bool {
+// choosesFactor tells whether the number of replicas is chosen here: by the number of brokers, or for a topic of the broker's own.
+func (v View) choosesFactor(t NewTopic) bool {
 	return metadata.IsOwn(t.Name) || t.ReplicationFactor == Default && len(t.Assignment) == 0 && v.Defaults.ReplicationFactor == 0
 }
 

@@ -39,7 +39,7 @@ func (v View) WritableLeaders() []metadata.PartitionChange {
 		return nil
 	}
 	var out []metadata.PartitionChange
-	v.minimum = &minimumOf{}
+	v.minimum = &minISRCache{}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]

@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// lookInterval is how often the members are looked at while nothing changes.
-	lookInterval = 50 * time.Millisecond
+	// pollInterval is how often the members are looked at while nothing changes.
+	pollInterval = 50 * time.Millisecond
 	// dialInterval is how often the addresses of --join are tried until somebody has answered, redialInterval how often after
 	// that: those who were not there may have come, and know each other only.
 	dialInterval   = 250 * time.Millisecond
 	redialInterval = 2 * time.Second
 	callTimeout    = 2 * time.Second
-	// patience is how long a reason to wait is kept to oneself.
-	patience = 5 * time.Second
+	// waitLogDelay is how long a reason to wait is kept to oneself.
+	waitLogDelay = 5 * time.Second
 )
 
 // Gossip is what forming needs of *gossip.Gossip.
@@ -243,13 +243,13 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 			}
 			dialled, members = true, f.o.Gossip.Members()
 		}
-		out, reason, err := f.take(ctx, decide(r, f.o.Join, members, dialled))
+		out, reason, err := f.runStep(ctx, decide(r, f.o.Join, members, dialled))
 		if err != nil || out != nil {
 			return *cmpOr(out, &Outcome{}), err
 		}
-		said.say(f.o, reason)
+		said.report(f.o, reason)
 		select {
-		case <-time.After(lookInterval):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return Outcome{}, ctx.Err()
 		}
@@ -272,8 +272,8 @@ func (f *Forming) dial(ctx context.Context) error {
 	return nil
 }
 
-// take does one step. Nil: look again; reason says what is missing.
-func (f *Forming) take(ctx context.Context, s step) (*Outcome, string, error) {
+// runStep does one step. Nil: look again; reason says what is missing.
+func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error) {
 	switch s.kind {
 	case refuse:
 		return nil, "", errors.New(s.reason)
@@ -293,7 +293,7 @@ func (f *Forming) take(ctx context.Context, s step) (*Outcome, string, error) {
 // promise is void.
 func (f *Forming) follow(ctx context.Context, s step) (*Outcome, string, error) {
 	p := f.Record().Promise
-	a, err := f.one(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
+	a, err := f.callJoin(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	switch {
 	case err != nil || p == nil || a.Directory != p.From:
 		return nil, s.reason, nil
@@ -464,7 +464,7 @@ func (f *Forming) request(ctx context.Context, addrs []string, q JoinRequest) (J
 			continue
 		}
 		tried[addr] = true
-		a, err := f.one(ctx, addr, q)
+		a, err := f.callJoin(ctx, addr, q)
 		switch {
 		case ctx.Err() != nil:
 			return JoinAnswer{}, ctx.Err()
@@ -484,7 +484,7 @@ func (f *Forming) request(ctx context.Context, addrs []string, q JoinRequest) (J
 	return JoinAnswer{Wait: wait}, nil
 }
 
-func (f *Forming) one(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error) {
+func (f *Forming) callJoin(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return f.o.Peers.Join(ctx, addr, q)
@@ -506,7 +506,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 			return err
 		}
 		if a.Wait != "" {
-			said.say(f.o, a.Wait)
+			said.report(f.o, a.Wait)
 		}
 		if len(addrs) == 0 {
 			if err := f.dial(ctx); err != nil {
@@ -514,7 +514,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 			}
 		}
 		select {
-		case <-time.After(lookInterval):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -526,10 +526,10 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 type waiting struct {
 	reason string
 	since  time.Time
-	said   bool
+	logged bool
 }
 
-func (w *waiting) say(o Options, reason string) {
+func (w *waiting) report(o Options, reason string) {
 	if reason == "" {
 		return
 	}
@@ -537,8 +537,8 @@ func (w *waiting) say(o Options, reason string) {
 	if reason != w.reason {
 		*w = waiting{reason: reason, since: time.Now()}
 	}
-	if !w.said && time.Since(w.since) >= patience {
-		w.said = true
+	if !w.logged && time.Since(w.since) >= waitLogDelay {
+		w.logged = true
 		o.Logger.Info("waiting for the cluster", "reason", reason)
 	}
 }

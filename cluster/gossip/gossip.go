@@ -303,7 +303,7 @@ func (g *Gossip) publish(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if err := g.tell(func() error { return g.list.UpdateNode(updateTimeout) }); err != nil {
+		if err := g.broadcast(func() error { return g.list.UpdateNode(updateTimeout) }); err != nil {
 			g.o.Logger.Debug("gossip: metadata goes out with the next exchange", "err", err)
 		}
 	}
@@ -325,14 +325,14 @@ func (g *Gossip) Leave() {
 	g.view.setOwn(m)
 	update := func() error { return g.list.UpdateNode(leaveTimeout) }
 	leave := func() error { return g.list.Leave(leaveTimeout) }
-	if err := errors.Join(g.tell(update), g.tell(leave)); err != nil {
+	if err := errors.Join(g.broadcast(update), g.broadcast(leave)); err != nil {
 		g.o.Logger.Debug("gossip: left before everybody was told", "err", err)
 	}
 }
 
-// tell calls what queues something about this process and returns when it was sent, and hastens that: what is queued goes
+// broadcast calls what queues something about this process and returns when it was sent, and hastens that: what is queued goes
 // along with pings.
-func (g *Gossip) tell(queue func() error) error {
+func (g *Gossip) broadcast(queue func() error) error {
 	sent, err := make(chan struct{}), error(nil)
 	var wg sync.WaitGroup
 	wg.Go(func() {

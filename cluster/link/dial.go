@@ -28,7 +28,7 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 			"broker %d answers at %s, where broker %d was", peer.Broker, addr, to)}, c.Close())
 	}
 	if err != nil {
-		return nil, l.explain(to, addr, err)
+		return nil, l.dialError(to, addr, err)
 	}
 	l.established(to, peer.Incarnation, peer.Level)
 	return &watched{Conn: c, link: l, to: to, incarnation: peer.Incarnation}, nil
@@ -38,13 +38,13 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 func (l *Link) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
 	c, peer, err := l.connect(ctx, addr, kind)
 	if err != nil {
-		return nil, peer, l.explain(metadata.NoBroker, addr, err)
+		return nil, peer, l.dialError(metadata.NoBroker, addr, err)
 	}
 	return c, peer, nil
 }
 
-// explain gives a failed dial its type. Evidence of a death is taken from it.
-func (l *Link) explain(to metadata.BrokerID, addr string, err error) error {
+// dialError gives a failed dial its type. Evidence of a death is taken from it.
+func (l *Link) dialError(to metadata.BrokerID, addr string, err error) error {
 	l.metrics.dialFailures.Inc()
 	switch {
 	case errors.As(err, new(*IdentityError)):
@@ -83,7 +83,7 @@ func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure b
 	}
 	var peer Hello
 	if err == nil {
-		peer, err = l.introduce(c, kind)
+		peer, err = l.dialHandshake(c, kind)
 	}
 	if !stop() {
 		err = errors.Join(ctx.Err(), err) // the caller knows its own end, not that of a read

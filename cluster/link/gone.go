@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// standing is what is known of a broker's process. It has ended when a connection to it broke and after that its port
+// peerState is what is known of a broker's process. It has ended when a connection to it broke and after that its port
 // refuses, or another process answers there. One of the two is not enough: connections break on a bad network, and a port
 // may never have been open.
-type standing struct {
+type peerState struct {
 	incarnation uuid.UUID      // of the process that answered last
 	level       metadata.Level // that it supports
 	broken      bool           // a connection to it broke, none was made since
-	told        bool           // that it has ended
+	reported    bool           // that it has ended
 }
 
 // probePauses lie before the attempts to reach a broker again whose connection broke, when it neither answers nor refuses.
@@ -40,14 +40,14 @@ func (l *Link) established(id metadata.BrokerID, incarnation uuid.UUID, level me
 	l.mu.Lock()
 	s := l.mu.peers[id]
 	if s == nil {
-		s = &standing{}
+		s = &peerState{}
 		l.mu.peers[id] = s
 	}
-	old, other := s.incarnation, s.incarnation != incarnation && !s.incarnation.IsZero() && !s.told
-	*s = standing{incarnation: incarnation, level: level}
+	old, other := s.incarnation, s.incarnation != incarnation && !s.incarnation.IsZero() && !s.reported
+	*s = peerState{incarnation: incarnation, level: level}
 	l.mu.Unlock()
 	if other {
-		l.tell(id, old)
+		l.notifyGone(id, old)
 	}
 }
 
@@ -75,15 +75,15 @@ func (l *Link) probe(id metadata.BrokerID) {
 		ctx, cancel := context.WithTimeout(context.Background(), helloTimeout)
 		c, err := l.Dial(ctx, id, Kafka)
 		cancel()
-		if err == nil && l.stays(c.(*watched)) || errors.As(err, new(*RefusedError)) || errors.As(err, new(*IdentityError)) {
+		if err == nil && l.staysOpen(c.(*watched)) || errors.As(err, new(*RefusedError)) || errors.As(err, new(*IdentityError)) {
 			return
 		}
 	}
 }
 
-// stays closes a connection on which nothing is said, once a kept one has had the time to take its place. It returns false
+// staysOpen closes a connection on which nothing is said, once a kept one has had the time to take its place. It returns false
 // when the other side was faster, which is noted.
-func (l *Link) stays(w *watched) bool {
+func (l *Link) staysOpen(w *watched) bool {
 	if !l.own(w.Conn) {
 		_ = w.Close()
 		return true // nobody asks any more
@@ -107,18 +107,18 @@ func (l *Link) stays(w *watched) bool {
 func (l *Link) refused(id metadata.BrokerID) {
 	l.mu.Lock()
 	s := l.mu.peers[id]
-	gone := s != nil && s.broken && !s.told
+	gone := s != nil && s.broken && !s.reported
 	var incarnation uuid.UUID
 	if gone {
-		s.told, incarnation = true, s.incarnation
+		s.reported, incarnation = true, s.incarnation
 	}
 	l.mu.Unlock()
 	if gone {
-		l.tell(id, incarnation)
+		l.notifyGone(id, incarnation)
 	}
 }
 
-func (l *Link) tell(id metadata.BrokerID, incarnation uuid.UUID) {
+func (l *Link) notifyGone(id metadata.BrokerID, incarnation uuid.UUID) {
 	l.metrics.gone.Inc()
 	l.o.Logger.Debug("a broker's process has ended", "broker", id, "incarnation", incarnation)
 	l.mu.Lock()

@@ -103,8 +103,8 @@ func readGreeting(r io.Reader) (greeting, error) {
 	return decodeGreeting(b)
 }
 
-// welcome is the acceptor's part.
-func (l *Link) welcome(c net.Conn) (net.Conn, byte, error) {
+// acceptHandshake is the acceptor's part.
+func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, 0, err
 	}
@@ -134,8 +134,8 @@ func (l *Link) welcome(c net.Conn) (net.Conn, byte, error) {
 	return c, kind, c.SetDeadline(time.Time{})
 }
 
-// introduce is the dialer's part; whoever calls ends it in time.
-func (l *Link) introduce(c net.Conn, kind byte) (Hello, error) {
+// dialHandshake is the dialer's part; whoever calls ends it in time.
+func (l *Link) dialHandshake(c net.Conn, kind byte) (Hello, error) {
 	own := l.hello()
 	if _, err := c.Write(greeting{hello: own}.append([]byte{kind})); err != nil {
 		return Hello{}, err

@@ -76,7 +76,7 @@ type Link struct {
 		conns    map[net.Conn]struct{} // that the link itself reads
 		controls map[metadata.BrokerID]*control
 		kept     map[metadata.BrokerID]chan struct{} // closed when it is not to be kept any longer
-		peers    map[metadata.BrokerID]*standing
+		peers    map[metadata.BrokerID]*peerState
 		onGone   []func(metadata.BrokerID, uuid.UUID)
 
 		warned      map[string]bool // warnings logged since warnedSince
@@ -97,7 +97,7 @@ func New(o Options) *Link {
 	l.mu.conns = map[net.Conn]struct{}{}
 	l.mu.controls = map[metadata.BrokerID]*control{}
 	l.mu.kept = map[metadata.BrokerID]chan struct{}{}
-	l.mu.peers = map[metadata.BrokerID]*standing{}
+	l.mu.peers = map[metadata.BrokerID]*peerState{}
 	return l
 }
 
@@ -228,7 +228,7 @@ func (l *Link) admit(c net.Conn) {
 
 // greet does the greeting and hands the stream to whoever serves its kind.
 func (l *Link) greet(nc net.Conn) {
-	c, kind, err := l.welcome(nc)
+	c, kind, err := l.acceptHandshake(nc)
 	l.disown(nc)
 	if err != nil {
 		l.metrics.turnedAway("greeting")

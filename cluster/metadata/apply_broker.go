@@ -30,11 +30,11 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 	b.Endpoints = slices.Clone(b.Endpoints)
 	b.ProducerIDs, b.Draining = ProducerIDBlock{}, false
 	old, known := im.Broker(b.ID)
-	r := returning{broker: &b, im: im, fsync: c.Fsync, proof: c.Proof}
+	r := registration{broker: &b, im: im, fsync: c.Fsync, proof: c.Proof}
 	switch {
 	case known && old.Incarnation == b.Incarnation:
 		b.ProducerIDs, b.Draining = old.ProducerIDs, old.Draining
-		r.sameLife = true
+		r.sameProcess = true
 	case known && slices.Contains(c.Starts, old.Incarnation):
 		r.sameDisk = true
 	case known && !old.Fenced && len(c.Starts) > 0:
@@ -50,23 +50,23 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 	return d, nil
 }
 
-// returning is a broker that registers.
-type returning struct {
-	broker   *Broker
-	im       *Image // with the broker in it
-	sameLife bool   // the incarnation is the one on record
-	sameDisk bool   // its directories are those of the incarnation on record
-	proof    Proof
-	fsync    bool
+// registration is a broker that registers.
+type registration struct {
+	broker      *Broker
+	im          *Image // with the broker in it
+	sameProcess bool   // the incarnation is the one on record
+	sameDisk    bool   // its directories are those of the incarnation on record
+	proof       Proof
+	fsync       bool
 }
 
 // places works out what the broker has in the partitions of a topic.
-func (r returning) places(topic string) func(*Partition) bool {
-	proven := r.sameLife || r.sameDisk && (r.proof == ProofFull || r.proof == ProofSynced && r.im.fsync(topic, r.fsync))
+func (r registration) places(topic string) func(*Partition) bool {
+	proven := r.sameProcess || r.sameDisk && (r.proof == ProofFull || r.proof == ProofSynced && r.im.fsync(topic, r.fsync))
 	return func(p *Partition) bool {
 		id := r.broker.ID
 		led := p.Leader == id
-		broke := led && (!r.sameLife || r.broker.Fenced)
+		broke := led && (!r.sameProcess || r.broker.Fenced)
 		if broke {
 			p.Leader = NoBroker
 		}
@@ -83,7 +83,7 @@ func (r returning) places(topic string) func(*Partition) bool {
 }
 
 // demote removes the broker, which proved nothing, from ISR and ELR of p, unless it is the last of both.
-func (r returning) demote(p *Partition) {
+func (r registration) demote(p *Partition) {
 	id := r.broker.ID
 	known := p.LastKnown
 	if len(known) == 0 {
@@ -135,8 +135,8 @@ func (im *Image) setNextBrokerID(next BrokerID) {
 	im.nextBrokerID = next
 }
 
-// incarnated finds a broker that must have this incarnation.
-func (im *Image) incarnated(id BrokerID, incarnation uuid.UUID) (*Broker, error) {
+// brokerWithIncarnation finds a broker that must have this incarnation.
+func (im *Image) brokerWithIncarnation(id BrokerID, incarnation uuid.UUID) (*Broker, error) {
 	b, ok := im.Broker(id)
 	if !ok {
 		return nil, &UnknownBrokerError{id}
@@ -148,7 +148,7 @@ func (im *Image) incarnated(id BrokerID, incarnation uuid.UUID) (*Broker, error)
 }
 
 func (im *Image) fenceBroker(c FenceBroker) (Delta, error) {
-	b, err := im.incarnated(c.ID, c.Incarnation)
+	b, err := im.brokerWithIncarnation(c.ID, c.Incarnation)
 	if err != nil {
 		return Delta{}, err
 	}
@@ -158,7 +158,7 @@ func (im *Image) fenceBroker(c FenceBroker) (Delta, error) {
 }
 
 func (im *Image) drainBroker(c DrainBroker) (Delta, error) {
-	b, err := im.incarnated(c.ID, c.Incarnation)
+	b, err := im.brokerWithIncarnation(c.ID, c.Incarnation)
 	if err != nil {
 		return Delta{}, err
 	}
@@ -178,7 +178,7 @@ func (im *Image) changeBroker(b, next *Broker, changes []PartitionChange) Delta 
 }
 
 func (im *Image) unregisterBroker(c UnregisterBroker) (Delta, error) {
-	b, err := im.incarnated(c.ID, c.Incarnation)
+	b, err := im.brokerWithIncarnation(c.ID, c.Incarnation)
 	if err != nil {
 		return Delta{}, err
 	}

@@ -22,7 +22,7 @@ import (
 
 func (im *Image) alterPartitions(c AlterPartitions) (Delta, error) {
 	if c.Broker != NoBroker {
-		if _, err := im.incarnated(c.Broker, c.Incarnation); err != nil {
+		if _, err := im.brokerWithIncarnation(c.Broker, c.Incarnation); err != nil {
 			return Delta{}, err
 		}
 	}

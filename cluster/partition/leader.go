@@ -34,10 +34,10 @@ type Leader struct {
 	hw         int64
 	followers  []follower // all replicas but this one, in the order of View.Replicas
 
-	open    []openProposal // made on view.PartitionEpoch and not refused for certain
-	asking  bool           // one waits for its answer
-	applied bool           // one was applied; the image that has it is still to come
-	retryAt time.Time      // nothing is proposed before
+	open     []openProposal // made on view.PartitionEpoch and not refused for certain
+	inFlight bool           // one waits for its answer
+	applied  bool           // one was applied; the image that has it is still to come
+	retryAt  time.Time      // nothing is proposed before
 }
 
 // openProposal may have been applied, or may still be. While unknown is set, no later refusal closes it.
@@ -248,7 +248,7 @@ func (l *Leader) Tick(now time.Time) Effects {
 
 // ProposalDone takes the outcome of the proposal that waits for it.
 func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
-	l.asking = false
+	l.inFlight = false
 	if o != Applied {
 		l.retryAt = now.Add(retryAfter)
 	}

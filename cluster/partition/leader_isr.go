@@ -14,11 +14,11 @@ import (
 // After an unknown outcome it asks again, if need be for what is committed already: whatever is applied raises the
 // partition epoch, and with that the outcome is known.
 func (l *Leader) propose(now time.Time) *Proposal {
-	if l.asking || l.applied || now.Before(l.retryAt) {
+	if l.inFlight || l.applied || now.Before(l.retryAt) {
 		return nil
 	}
 	if to := l.successor(); to != nil {
-		l.asking = true
+		l.inFlight = true
 		return l.handOver(to)
 	}
 	if l.Verifying(now) {
@@ -46,7 +46,7 @@ func (l *Leader) propose(now time.Time) *Proposal {
 	if !slices.ContainsFunc(l.open, func(q openProposal) bool { return slices.Equal(q.isr, p.ISR) }) {
 		l.open = append(l.open, openProposal{isr: p.ISR})
 	}
-	l.asking = true
+	l.inFlight = true
 	return &p
 }
 

@@ -34,8 +34,8 @@ const (
 	committedRecords         // records below the follower's high watermark
 )
 
-// spares reports whether a follower must keep its log as it is for now. a is the answer that it would get otherwise.
-func (l *Leader) spares(f *follower, x Fetch, a FetchResponse, now time.Time) bool {
+// defersTruncation reports whether a follower must keep its log as it is for now. a is the answer that it would get otherwise.
+func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now time.Time) bool {
 	v := &l.verification
 	agreed := x.End // the offset up to which both logs may agree
 	switch {

@@ -26,15 +26,15 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {
 		return wait, l.effects(false, now)
 	}
-	a := log.compare(q, l.view.Eligible(x.Broker))
-	if (a.Failure != None || a.Diverging != nil) && l.spares(l.follower(x.Broker), x, a, now) {
+	a := log.findDivergence(q, l.view.Eligible(x.Broker))
+	if (a.Failure != None || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, now) {
 		return wait, l.effects(true, now)
 	}
 	return a, l.effects(false, now)
 }
 
-// compare checks the end of a follower's log against the leader's log.
-func (log LeaderLog) compare(q FetchRequest, eligible bool) FetchResponse {
+// findDivergence checks the end of a follower's log against the leader's log.
+func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
 	a := FetchResponse{To: q}
 	if q.LastEpoch >= 0 {
 		e := log.EndOf(q.LastEpoch)

@@ -23,14 +23,14 @@ type attempt struct {
 	settled     func()        // called then; may be nil
 	verdict     verdict
 
-	answer  *Answer // the leader says it is applied
-	blurred bool    // a snapshot may have swallowed it
+	answer          *Answer // the leader says it is applied
+	maybeInSnapshot bool    // a snapshot may have swallowed it
 }
 
 // verdict is what became of an attempt.
 type verdict struct {
 	errs  []error // of each command; nil: see the others
-	again bool    // nothing took effect, nor ever will
+	retry bool    // nothing took effect, nor ever will
 	err   error
 }
 
@@ -63,7 +63,7 @@ func (as *attempts) begin(term uint64, commands [][]byte, settled func()) *attem
 	case as.mu.stopped != nil:
 		a.finish(verdict{err: as.mu.stopped})
 	case as.mu.term > term:
-		a.finish(verdict{again: true})
+		a.finish(verdict{retry: true})
 	default:
 		as.mu.open[a.first] = a
 	}
@@ -126,7 +126,7 @@ func (as *attempts) applied(outcomes []outcome, term uint64) {
 	defer as.mu.Unlock()
 	for _, o := range outcomes {
 		if a := as.mu.open[o.first]; a != nil {
-			as.settleLocked(a, verdict{errs: o.errs, again: o.void})
+			as.settleLocked(a, verdict{errs: o.errs, retry: o.void})
 		}
 	}
 	if term <= as.mu.term {
@@ -138,10 +138,10 @@ func (as *attempts) applied(outcomes []outcome, term uint64) {
 		case a.term >= term:
 		case a.answer != nil:
 			as.settleLocked(a, a.answerVerdict())
-		case a.blurred:
+		case a.maybeInSnapshot:
 			as.settleLocked(a, verdict{err: &UnknownOutcomeError{errSnapshot}})
 		default:
-			as.settleLocked(a, verdict{again: true})
+			as.settleLocked(a, verdict{retry: true})
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (as *attempts) restored(index uint64) {
 	defer as.mu.Unlock()
 	as.mu.restored = max(as.mu.restored, index)
 	for _, a := range as.openLocked() {
-		a.blurred = true
+		a.maybeInSnapshot = true
 		if a.answer != nil && a.answer.Index <= index {
 			as.settleLocked(a, a.answerVerdict())
 		}

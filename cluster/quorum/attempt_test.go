@@ -63,11 +63,11 @@ func TestWhatTheLogTellsAProposer(t *testing.T) {
 			func(m *machine, a *attempt) {
 				m.entry(5, 3, []span{{7, a.first, 2, 2}}, a.commands...)
 			},
-			func(v *verdict) bool { return v != nil && v.again },
+			func(v *verdict) bool { return v != nil && v.retry },
 		},
 		"passed by a later leadership": {
 			func(m *machine, a *attempt) { m.entry(5, 3, nil) },
-			func(v *verdict) bool { return v != nil && v.again },
+			func(v *verdict) bool { return v != nil && v.retry },
 		},
 		"nothing yet": {
 			func(m *machine, a *attempt) { m.entry(5, 2, nil) },
@@ -151,7 +151,7 @@ func TestLateCommandsAreVoidEverywhere(t *testing.T) {
 func TestAttemptsThatBeginLate(t *testing.T) {
 	m := machineOf()
 	m.entry(5, 3, nil)
-	if v := told(m.attempts.begin(2, nil, nil)); v == nil || !v.again {
+	if v := told(m.attempts.begin(2, nil, nil)); v == nil || !v.retry {
 		t.Errorf("of an older term: %+v", v)
 	}
 	m.attempts.stop()

@@ -41,9 +41,9 @@ func (l *leadership) follow(notify <-chan bool, observed <-chan raft.Observation
 func (l *leadership) observe(data interface{}) {
 	switch o := data.(type) {
 	case raft.FailedHeartbeatObservation:
-		l.hear(o.PeerID, true)
+		l.setSilent(o.PeerID, true)
 	case raft.ResumedHeartbeatObservation:
-		l.hear(o.PeerID, false)
+		l.setSilent(o.PeerID, false)
 	default:
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -51,7 +51,7 @@ func (l *leadership) observe(data interface{}) {
 	}
 }
 
-func (l *leadership) hear(peer raft.ServerID, silent bool) {
+func (l *leadership) setSilent(peer raft.ServerID, silent bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if silent {

@@ -94,7 +94,7 @@ func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 	}
 	head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.serverID), Addr: []byte(q.serverID)}
 	last := node.CommitIndex()
-	for from := last; last-from < maxFarewell && node.State() == raft.Leader; {
+	for from := last; last-from < maxRemovalEntries && node.State() == raft.Leader; {
 		req := &raft.AppendEntriesRequest{RPCHeader: head, Term: node.CurrentTerm(), PrevLogEntry: from - 1, LeaderCommitIndex: last}
 		var prev raft.Log
 		if q.log.GetLog(from-1, &prev) != nil {
@@ -117,8 +117,8 @@ func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 	}
 }
 
-// maxFarewell bounds the entries that a removed server is sent.
-const maxFarewell = 1000
+// maxRemovalEntries bounds the entries that a removed server is sent.
+const maxRemovalEntries = 1000
 
 func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, raft.ServerID) raft.IndexFuture) error {
 	node := q.node.Load()
@@ -188,35 +188,35 @@ func configuration(node *raft.Raft) raft.Configuration {
 	return c.Clone()
 }
 
-// evidencePause lies between the voters that become candidates after a leader's death, so that they do not share the
+// campaignStagger lies between the voters that become candidates after a leader's death, so that they do not share the
 // votes: that costs an election timeout. A vote is two synced writes at each end, which on a busy disk take longer than
 // one would think.
-const evidencePause = 150 * time.Millisecond
+const campaignStagger = 150 * time.Millisecond
 
 // ReportDead says that a broker's process has ended. When it led, the voters do not wait for its silence to last: the
 // first of them becomes a candidate at once, the next 150 ms later, and so on. It does not wait.
 func (q *Quorum) ReportDead(id metadata.BrokerID) {
 	select {
-	case q.evidence <- id:
+	case q.deadBrokers <- id:
 	default: // so many are dead that the silence will tell
 	}
 }
 
-// followEvidence acts on it, one death at a time.
-func (q *Quorum) followEvidence(stop <-chan struct{}) {
+// watchDeadBrokers acts on it, one death at a time.
+func (q *Quorum) watchDeadBrokers(stop <-chan struct{}) {
 	var acted uint64 // a lost leader is replaced once
 	for {
 		select {
 		case <-stop:
 			return
-		case id := <-q.evidence:
+		case id := <-q.deadBrokers:
 			node := q.node.Load()
 			leader, _ := q.Leader()
 			if node == nil || leader != id || id == q.o.LocalID || node.CurrentTerm() == acted {
 				continue
 			}
 			term := node.CurrentTerm()
-			delay, votes := q.turn(node, id)
+			delay, votes := q.campaignDelay(node, id)
 			if votes && tick.Sleep(stop, delay) && node.CurrentTerm() == term && node.State() == raft.Follower {
 				acted = term
 				q.o.Logger.Debug("leader of the metadata log is gone", "broker", id, "epoch", term)
@@ -226,15 +226,15 @@ func (q *Quorum) followEvidence(stop <-chan struct{}) {
 	}
 }
 
-// turn is how long this node waits before it becomes a candidate in place of a dead leader.
-func (q *Quorum) turn(node *raft.Raft, dead metadata.BrokerID) (delay time.Duration, votes bool) {
+// campaignDelay is how long this node waits before it becomes a candidate in place of a dead leader.
+func (q *Quorum) campaignDelay(node *raft.Raft, dead metadata.BrokerID) (delay time.Duration, votes bool) {
 	voters := configuration(node).Servers
 	voters = slices.DeleteFunc(voters, func(s raft.Server) bool {
 		broker, _ := nodeOf(s.ID)
 		return s.Suffrage != raft.Voter || broker == dead
 	})
 	i := slices.IndexFunc(voters, func(s raft.Server) bool { return s.ID == q.serverID })
-	return time.Duration(i) * evidencePause, i >= 0
+	return time.Duration(i) * campaignStagger, i >= 0
 }
 
 // campaignNow makes this server a candidate at once: it gets what a leader sends to hand over its place.

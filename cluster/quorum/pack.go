@@ -217,7 +217,7 @@ func (q *Quorum) answer(p *proposal, a Answer, err error) {
 	case p.own == nil:
 		p.answer(a)
 	case a.Outcome == OutcomeNotLeader:
-		q.machine.attempts.settle(p.own, verdict{again: true})
+		q.machine.attempts.settle(p.own, verdict{retry: true})
 	case a.Outcome == OutcomeUnknown && err != nil:
 		q.machine.attempts.settle(p.own, verdict{err: &UnknownOutcomeError{err}})
 	}

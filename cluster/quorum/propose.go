@@ -114,7 +114,7 @@ func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error
 		} else {
 			v = q.forward(ctx, leader, term, commands)
 		}
-		if !v.again {
+		if !v.retry {
 			return v.errs, v.err
 		}
 		if err := q.wait(ctx, changed); err != nil {
@@ -203,7 +203,7 @@ func (q *Quorum) forward(ctx context.Context, leader metadata.BrokerID, term uin
 	})
 	switch {
 	case errors.As(err, new(*NotSentError)):
-		q.machine.attempts.settle(a, verdict{again: true})
+		q.machine.attempts.settle(a, verdict{retry: true})
 	case err != nil:
 		return q.await(ctx, a, err)
 	}
@@ -212,7 +212,7 @@ func (q *Quorum) forward(ctx context.Context, leader metadata.BrokerID, term uin
 		q.machine.attempts.answered(a, answer)
 		return q.await(ctx, a, nil)
 	case OutcomeNotLeader:
-		q.machine.attempts.settle(a, verdict{again: true})
+		q.machine.attempts.settle(a, verdict{retry: true})
 	case OutcomeBusy:
 		q.machine.attempts.settle(a, verdict{err: &BusyError{maxQueuedCommands}})
 	case OutcomeInvalid:

@@ -41,7 +41,7 @@ const (
 	defaultStallLimit   = time.Minute
 	stopTimeout         = 900 * time.Millisecond
 	handOverTimeout     = 600 * time.Millisecond
-	arriveTimeout       = 200 * time.Millisecond
+	drainTimeout        = 200 * time.Millisecond
 )
 
 // Options say where the log is and who this node is.
@@ -71,25 +71,25 @@ type Options struct {
 
 // Quorum is this node's part in the metadata log. Open restores the last snapshot; Run applies what came after it.
 type Quorum struct {
-	o        Options
-	serverID raft.ServerID
-	log      *logStore
-	stable   raft.StableStore
-	snaps    raft.SnapshotStore
-	machine  *machine
-	queue    *queue
-	lead     *leadership
-	metrics  *metrics
-	node     atomic.Pointer[raft.Raft]      // nil before Run
-	trans    atomic.Pointer[raft.Transport] // of node
-	streams  atomic.Pointer[streams]        // of trans; nil without a Network
-	idle     atomic.Pointer[coalescer]      // of trans; nil without a Network
-	evidence chan metadata.BrokerID
-	halted   atomic.Pointer[chan struct{}] // closed when node has stopped
-	packed   chan struct{}                 // closed when nothing more is proposed
-	restart  chan struct{}                 // one slot: Raft must begin anew
-	fresh    bool                          // this start has written the first configuration
-	tune     func(*raft.Config)            // by tests, before Run
+	o           Options
+	serverID    raft.ServerID
+	log         *logStore
+	stable      raft.StableStore
+	snaps       raft.SnapshotStore
+	machine     *machine
+	queue       *queue
+	lead        *leadership
+	metrics     *metrics
+	node        atomic.Pointer[raft.Raft]      // nil before Run
+	trans       atomic.Pointer[raft.Transport] // of node
+	streams     atomic.Pointer[streams]        // of trans; nil without a Network
+	idle        atomic.Pointer[coalescer]      // of trans; nil without a Network
+	deadBrokers chan metadata.BrokerID
+	halted      atomic.Pointer[chan struct{}] // closed when node has stopped
+	packed      chan struct{}                 // closed when nothing more is proposed
+	restart     chan struct{}                 // one slot: Raft must begin anew
+	fresh       bool                          // this start has written the first configuration
+	tune        func(*raft.Config)            // by tests, before Run
 
 	support atomic.Pointer[func() metadata.Support] // see SetSupport
 
@@ -115,7 +115,7 @@ func Open(o Options) (*Quorum, error) {
 	}
 	q := &Quorum{
 		o: o, queue: newQueue(), lead: newLeadership(), metrics: newMetrics(), fatal: make(chan error, 1),
-		evidence: make(chan metadata.BrokerID, 16), restart: make(chan struct{}, 1), packed: make(chan struct{}),
+		deadBrokers: make(chan metadata.BrokerID, 16), restart: make(chan struct{}, 1), packed: make(chan struct{}),
 	}
 	if err := q.open(); err != nil {
 		return nil, errors.Join(err, q.Close())
@@ -145,7 +145,7 @@ func (q *Quorum) Run(ctx context.Context) error {
 	var rest sync.WaitGroup
 	notify, observed := make(chan bool, 16), make(chan raft.Observation, 64)
 	rest.Go(func() { q.lead.follow(notify, observed, stop) })
-	rest.Go(func() { q.followEvidence(stop) })
+	rest.Go(func() { q.watchDeadBrokers(stop) })
 	rest.Go(func() { q.watchMembership(stop) })
 	if q.o.Network != nil {
 		rest.Go(q.acceptStreams)
@@ -208,17 +208,17 @@ func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {
 		}
 		return errRestart
 	}
-	q.arrive()
+	q.drainProposals()
 	return errors.Join(err, q.stopNode(node))
 }
 
-// arrive takes no more proposals and lets the entry that is on its way arrive: Raft answers none that it has handed to the
+// drainProposals takes no more proposals and lets the entry that is on its way arrive: Raft answers none that it has handed to the
 // machine when it stops.
-func (q *Quorum) arrive() {
+func (q *Quorum) drainProposals() {
 	q.queue.close()
 	select {
 	case <-q.packed:
-	case <-time.After(arriveTimeout):
+	case <-time.After(drainTimeout):
 	}
 }
 

@@ -86,12 +86,12 @@ type followed struct {
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 
 	// Guarded by f.mu.
-	listed bool                   // in dirty
-	asked  partition.FetchRequest // the last one sent
-	synced int64                  // what the leader was told
-	delay  time.Duration
-	until  time.Time // in delayed until then
-	gone   bool
+	listed      bool                   // in dirty
+	lastRequest partition.FetchRequest // the last one sent
+	synced      int64                  // what the leader was told
+	delay       time.Duration
+	until       time.Time // in delayed until then
+	gone        bool
 }
 
 // follow makes p follow in a leadership; it follows nowhere else from then on.

@@ -21,7 +21,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	d := f.mu.parts[partitionKey{res.TopicID, res.Index}]
 	var asked partition.FetchRequest
 	if d != nil {
-		asked = d.asked
+		asked = d.lastRequest
 	}
 	f.mu.Unlock()
 	if d == nil {

@@ -19,12 +19,12 @@ import (
 // the first waits at the leader when something is to be said at once: a partition is followed from now on, or a log was
 // synced.
 type session struct {
-	f      *fetcher
-	conn   net.Conn
-	frames frameReader
-	answer protocol.FollowerAnswer
-	lost   bool        // the leader did not know the session; nothing good has come since
-	took   []*followed // being built into a request; guarded by send
+	f        *fetcher
+	conn     net.Conn
+	frames   frameReader
+	answer   protocol.FollowerAnswer
+	lost     bool        // the leader did not know the session; nothing good has come since
+	building []*followed // being built into a request; guarded by send
 
 	send struct {
 		sync.Mutex  // held while the request is written: requests must not overtake each other
@@ -40,11 +40,11 @@ type session struct {
 // dialTimeout is how long a broker that says nothing is waited for before it is tried again.
 const dialTimeout = 5 * time.Second
 
-// maxAhead is how many requests may be without an answer.
-const maxAhead = 2
+// maxInFlight is how many requests may be without an answer.
+const maxInFlight = 2
 
-// maxNamed is how many partitions one request names; the others come with the next.
-const maxNamed = 20_000
+// maxRequestPartitions is how many partitions one request names; the others come with the next.
+const maxRequestPartitions = 20_000
 
 // session connects, and follows until the connection breaks, ctx ends, or nothing is left to follow (nil).
 func (f *fetcher) session(ctx context.Context) error {
@@ -64,7 +64,7 @@ func (f *fetcher) session(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
 	defer cancel()
-	g.Go(func() { s.nudge(ctx) })
+	g.Go(func() { s.sendUpdates(ctx) })
 	for {
 		if err := s.request(); err != nil {
 			return s.over(err)
@@ -96,8 +96,8 @@ func (f *fetcher) begin() {
 	}
 }
 
-// nudge sends what is to be said between two answers.
-func (s *session) nudge(ctx context.Context) {
+// sendUpdates sends what is to be said between two answers.
+func (s *session) sendUpdates(ctx context.Context) {
 	t := time.NewTimer(time.Hour)
 	defer t.Stop()
 	for {
@@ -128,7 +128,7 @@ func (s *session) request() error {
 	switch o := &s.send; {
 	case o.waiting == 0:
 		s.f.due(time.Now())
-	case o.waiting >= maxAhead || o.id == 0:
+	case o.waiting >= maxInFlight || o.id == 0:
 		return nil
 	}
 	named := s.build()
@@ -150,18 +150,18 @@ func (s *session) request() error {
 func (s *session) build() bool {
 	f, o, settings := s.f, &s.send, &s.f.all.settings
 	f.mu.Lock()
-	n := min(len(f.mu.dirty), maxNamed)
-	s.took = append(s.took[:0], f.mu.dirty[:n]...)
+	n := min(len(f.mu.dirty), maxRequestPartitions)
+	s.building = append(s.building[:0], f.mu.dirty[:n]...)
 	rest := copy(f.mu.dirty, f.mu.dirty[n:])
 	clear(f.mu.dirty[rest:])
 	f.mu.dirty = f.mu.dirty[:rest]
-	for _, d := range s.took {
+	for _, d := range s.building {
 		d.listed = false
 	}
 	forgotten := f.mu.forgotten
 	f.mu.forgotten = nil
 	f.mu.Unlock()
-	for _, d := range s.took {
+	for _, d := range s.building {
 		s.start(d)
 	}
 	env := f.all.set.env
@@ -198,11 +198,11 @@ func (s *session) addPartitions() {
 	o.parts = o.parts[:0]
 	s.f.mu.Lock()
 	defer s.f.mu.Unlock()
-	for _, d := range s.took {
+	for _, d := range s.building {
 		if d.gone || !d.begun.Load() {
 			continue
 		}
-		d.asked = d.machine.NextFetch(d.p.logState())
+		d.lastRequest = d.machine.NextFetch(d.p.logState())
 		synced := int64(-1)
 		if d.p.Settings().Log.Fsync {
 			synced = d.p.log.SyncedEnd()
@@ -212,7 +212,7 @@ func (s *session) addPartitions() {
 			o.req.Topics = append(o.req.Topics, protocol.FetchTopic{ID: d.key.topic})
 		}
 		o.parts = append(o.parts, protocol.FetchPartition{
-			Index: d.key.index, CurrentEpoch: int32(d.asked.Epoch), Offset: d.asked.From, LastFetchedEpoch: int32(d.asked.LastEpoch),
+			Index: d.key.index, CurrentEpoch: int32(d.lastRequest.Epoch), Offset: d.lastRequest.From, LastFetchedEpoch: int32(d.lastRequest.LastEpoch),
 			LogStart: d.p.log.Start(), MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced, HighWatermark: d.p.log.HighWatermark(),
 		})
 		t := &o.req.Topics[len(o.req.Topics)-1]

@@ -50,15 +50,15 @@ type cursor struct {
 	p       *Partition // nil: not here; err says why
 
 	// Guarded by p.mu, or by the one who asks while p is nil.
-	kept      bool  // on the partition's list
-	asked     bool  // the last answer had something to deal with, and the follower has not asked again
-	from      int64 // what it asks for
-	maxBytes  int32
-	sentHW    int64 // what it knows
-	sentStart int64
-	answer    partition.FetchResponse // what the machine said to the question
-	err       error                   // instead
-	paused    bool                    // throttled: it gets no records for a while
+	kept        bool  // on the partition's list
+	awaitsFetch bool  // the last answer had something to deal with, and the follower has not asked again
+	from        int64 // what it asks for
+	maxBytes    int32
+	sentHW      int64 // what it knows
+	sentStart   int64
+	answer      partition.FetchResponse // what the machine said to the question
+	err         error                   // instead
+	paused      bool                    // throttled: it gets no records for a while
 
 	// Guarded by feed.mu.
 	listed, urgent bool
@@ -110,16 +110,16 @@ func (f *followerSessions) nextID() int32 {
 
 // OpenFollowerSession begins a session, and ends the one that the broker had before.
 func (s *Set) OpenFollowerSession(f Follower) *FollowerSession {
-	feed := &FollowerSession{set: s, follower: f, id: s.sessions.nextID()}
-	feed.mu.cursors = map[partitionKey]*cursor{}
+	opened := &FollowerSession{set: s, follower: f, id: s.sessions.nextID()}
+	opened.mu.cursors = map[partitionKey]*cursor{}
 	s.sessions.mu.Lock()
 	old := s.sessions.mu.byBroker[f.Broker]
-	s.sessions.mu.byBroker[f.Broker] = feed
+	s.sessions.mu.byBroker[f.Broker] = opened
 	s.sessions.mu.Unlock()
 	if old != nil {
 		old.Close()
 	}
-	return feed
+	return opened
 }
 
 // ID is the session's id, not zero.
@@ -230,7 +230,7 @@ func (f *FollowerSession) Fetch(q FollowerFetch) {
 	})
 	if err != nil {
 		p.mu.Lock()
-		c.err, c.asked = err, false
+		c.err, c.awaitsFetch = err, false
 		p.leftLocked(c) // it may follow a newer epoch
 		p.mu.Unlock()
 		f.ready(c, true)
@@ -252,7 +252,7 @@ func (f *FollowerSession) Forget(topic uuid.UUID, index int32) {
 func (c *cursor) offerLocked(end, hw int64, w *Wakeups) {
 	start := c.p.log.Start()
 	switch {
-	case c.asked || c.paused:
+	case c.awaitsFetch || c.paused:
 	case c.answer.Diverging != nil || c.answer.Failure != partition.None || c.from != end || c.from < start:
 		if c.session.enqueue(c, true, w == nil) {
 			w.add(c.session)
@@ -279,25 +279,25 @@ func (c *cursor) pauseLocked(pause time.Duration) {
 
 // Wakeups gathers the followers that appends have something for, so that what one request appends to several partitions
 // reaches a follower in one answer. It belongs to one goroutine. Nil wakes at once.
-type Wakeups struct{ feeds []*FollowerSession }
+type Wakeups struct{ sessions []*FollowerSession }
 
 func (w *Wakeups) add(f *FollowerSession) {
-	if w != nil && !slices.Contains(w.feeds, f) {
-		w.feeds = append(w.feeds, f)
+	if w != nil && !slices.Contains(w.sessions, f) {
+		w.sessions = append(w.sessions, f)
 	}
 }
 
 // Fire wakes them. It must be called after the last append.
 func (w *Wakeups) Fire() {
-	for _, f := range w.feeds {
+	for _, f := range w.sessions {
 		f.mu.Lock()
 		if f.mu.urgent > 0 {
 			f.wakeLocked(true)
 		}
 		f.mu.Unlock()
 	}
-	clear(w.feeds)
-	w.feeds = w.feeds[:0]
+	clear(w.sessions)
+	w.sessions = w.sessions[:0]
 }
 
 // ready puts a cursor in line for the next answer, and wakes the fetch that waits if it is urgent. It never waits.
@@ -353,13 +353,13 @@ func (f *FollowerSession) CancelWait() {
 	f.mu.Unlock()
 }
 
-// maxGiven is how many partitions with records one answer has: each holds a file open until it has left.
-const maxGiven = 512
+// maxResponseSlices is how many partitions with records one answer has: each holds a file open until it has left.
+const maxResponseSlices = 512
 
 // Read reads what is in line, up to maxBytes or a batch more, and appends it to into. What does not fit stays in line.
 func (f *FollowerSession) Read(maxBytes int, into []FollowerRead) []FollowerRead {
 	given := 0
-	for maxBytes > 0 && given < maxGiven {
+	for maxBytes > 0 && given < maxResponseSlices {
 		f.mu.Lock()
 		c := f.mu.ready.pop()
 		if c == nil {

@@ -93,7 +93,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 			q.logger.Info("leadership handed to a replica with a longer log", "topic", b.p.Topic(), "partition", b.p.Index(),
 				"broker", to.Broker)
 		}
-		b.p.answered(b.c, o)
+		b.p.proposalDone(b.c, o)
 	}
 }
 

@@ -51,8 +51,8 @@ func (p *Partition) settingsChanged() {
 // tick lets the leader look for followers that have fallen behind.
 func (p *Partition) tick() { p.leaderEvent((*partition.Leader).Tick) }
 
-// answered takes the outcome of a proposal.
-func (p *Partition) answered(c *partition.Proposal, o partition.Outcome) {
+// proposalDone takes the outcome of a proposal.
+func (p *Partition) proposalDone(c *partition.Proposal, o partition.Outcome) {
 	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
 }
 
@@ -103,7 +103,7 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 		if err := r.checkEpoch(q.Epoch); err != nil {
 			return err
 		}
-		proven, end := p.compare(r, q.FetchRequest)
+		proven, end := p.matchFollowerLog(r, q.FetchRequest)
 		if !proven && q.LastEpoch >= 0 && end.Epoch < 0 {
 			if err := p.loadable(); err != nil {
 				return p.readFailed(err)
@@ -116,10 +116,10 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	}
 }
 
-// compare holds the end of a follower's log against this one's without looking into it, which is what happens nearly
+// matchFollowerLog holds the end of a follower's log against this one's without looking into it, which is what happens nearly
 // always: the follower's last batch is of this leadership, or both logs end alike and were not used since the start. If
 // that says nothing, end is where this log leaves the follower's last epoch.
-func (p *Partition) compare(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
+func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
 		q.From == logEnd && int32(q.LastEpoch) == p.log.LastEpoch() && q.LastEpoch >= 0 {
@@ -147,7 +147,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	p.keepLocked(c)
 	start, end := p.log.Start(), p.log.End()
 	p.mu.lead.Appended(end, p.counted(end))
-	c.from, c.maxBytes, c.asked, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
+	c.from, c.maxBytes, c.awaitsFetch, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
 	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	if p.Settings().Log.Fsync {
 		f.Counted = q.syncedEnd
@@ -240,7 +240,7 @@ type FollowerRead struct {
 func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
 	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index}
 	p.mu.Lock()
-	if c.asked {
+	if c.awaitsFetch {
 		p.mu.Unlock()
 		return res, false
 	}
@@ -249,7 +249,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		res.Err = r.leading()
 	}
 	if res.Err != nil {
-		c.asked = true
+		c.awaitsFetch = true
 		p.mu.Unlock()
 		return res, true
 	}
@@ -274,7 +274,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
-	c.asked = res.Err != nil || res.Diverging != nil || from < end
+	c.awaitsFetch = res.Err != nil || res.Diverging != nil || from < end
 	maxBytes = min(maxBytes, int(c.maxBytes))
 	p.mu.Unlock()
 	if res.Err != nil || res.Diverging != nil || from >= end {
@@ -290,7 +290,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		res.Err = p.readFailed(err)
 	case res.Slice.Len() == 0: // the start of the log moved: ask the log again at the next change
 		p.mu.Lock()
-		c.asked = false
+		c.awaitsFetch = false
 		p.mu.Unlock()
 	default:
 		p.topic.replicated.Add(int64(res.Slice.Len()))

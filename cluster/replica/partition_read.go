@@ -53,7 +53,7 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	}
 	res := ReadResult{StableOffset: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(), LogStart: p.log.Start()}
 	if q.FetchedEpoch >= 0 {
-		diverging, err := p.diverging(r, q)
+		diverging, err := p.checkConsumerEpoch(r, q)
 		if err != nil || diverging != nil {
 			res.Diverging = diverging
 			return res, err
@@ -160,8 +160,8 @@ func (p *Partition) firstFits(o commitlog.ReadOptions) (bool, error) {
 // peekBytes is how much of a batch tells its length.
 const peekBytes = 12
 
-// diverging compares the epoch of the client's last record with this log's history. It overrides "out of range".
-func (p *Partition) diverging(r *role, q ReadRequest) (*commitlog.EpochEnd, error) {
+// checkConsumerEpoch compares the epoch of the client's last record with this log's history. It overrides "out of range".
+func (p *Partition) checkConsumerEpoch(r *role, q ReadRequest) (*commitlog.EpochEnd, error) {
 	e, err := p.epochEnd(q.FetchedEpoch)
 	if err != nil || e.Epoch == int32(q.FetchedEpoch) && e.End >= q.From {
 		return nil, err

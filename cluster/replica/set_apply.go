@@ -58,7 +58,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 		}
 	}
 	if len(delta.Brokers) > 0 {
-		s.review(im, delta.Brokers)
+		s.refreshPeers(im, delta.Brokers)
 	}
 	if err := s.open(ctx, im, opens, first && s.restarted); err != nil {
 		return err
@@ -96,8 +96,8 @@ func peers(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
 	return list
 }
 
-// review tells the partitions that have a replica on one of the brokers what became of these.
-func (s *Set) review(im *metadata.Image, changed []metadata.BrokerID) {
+// refreshPeers tells the partitions that have a replica on one of the brokers what became of these.
+func (s *Set) refreshPeers(im *metadata.Image, changed []metadata.BrokerID) {
 	concerned := func(id metadata.BrokerID) bool { return slices.Contains(changed, id) }
 	for here := range s.byID.all() {
 		t, ok := im.TopicByID(here.id)

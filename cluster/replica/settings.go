@@ -75,7 +75,7 @@ func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 	if all {
 		s.rates(im)
 		for t := range s.byID.all() {
-			s.resettle(im, t)
+			s.reloadSettings(im, t)
 		}
 		return
 	}
@@ -84,12 +84,12 @@ func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 			continue
 		}
 		if t, ok := s.byName.get(r.Name); ok {
-			s.resettle(im, t)
+			s.reloadSettings(im, t)
 		}
 	}
 }
 
-func (s *Set) resettle(im *metadata.Image, t *topic) {
+func (s *Set) reloadSettings(im *metadata.Image, t *topic) {
 	next := s.settings(im, t.name)
 	t.settings.Store(next)
 	for _, slot := range *t.slots.Load() {

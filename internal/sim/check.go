@@ -19,7 +19,7 @@ type truth struct {
 	current *replica // leads in the newest epoch
 	epoch   metadata.LeaderEpoch
 
-	bar     int            // the least in-sync members that records were committed with since all replicas were in sync
+	minISR  int            // the least in-sync members that records were committed with since all replicas were in sync
 	damaged map[*node]bool // lost power or disk since they were in sync
 	victim  *node          // of damaged: its files were damaged, which it may not have noticed
 	losses  int            // how often records were lost that could not be kept
@@ -29,7 +29,7 @@ func (w *World) truthOf(p part) *truth {
 	t := w.truths[p]
 	if t == nil {
 		t = &truth{acked: map[int64]int64{}, leaders: map[metadata.LeaderEpoch]uuid.UUID{}, epoch: -1, damaged: map[*node]bool{}}
-		t.bar = minInsync(w.newest(), p.name)
+		t.minISR = minInsync(w.newest(), p.name)
 		w.truths[p] = t
 		w.parts = append(w.parts, p)
 	}
@@ -223,8 +223,8 @@ func (w *World) checkCommitted(r *replica, hw int64) {
 	}
 }
 
-// checkCut: what was verified above the cut will have to be verified again.
-func (w *World) checkCut(r *replica, to int64) { r.checked = min(r.checked, to) }
+// noteTruncation: what was verified above the cut will have to be verified again.
+func (w *World) noteTruncation(r *replica, to int64) { r.checked = min(r.checked, to) }
 
 // checkSeen: a consumer is given only what is committed, save by a leader that does not know yet that it is none, whose
 // past was lost.
@@ -277,7 +277,7 @@ func (w *World) afterLoss(n *node, wiped bool) {
 			continue // what counts was on disk
 		}
 		t.damaged[n] = true
-		if len(t.damaged) < min(t.bar, minInsync(im, p.name), len(m.Replicas)) {
+		if len(t.damaged) < min(t.minISR, minInsync(im, p.name), len(m.Replicas)) {
 			continue
 		}
 		keep := int64(len(t.recs))
@@ -352,8 +352,8 @@ func (w *World) trim(r *replica) {
 	}
 }
 
-// mended takes note of machines that are in sync again.
-func (w *World) mended() {
+// noteResynced takes note of machines that are in sync again.
+func (w *World) noteResynced() {
 	im := w.newest()
 	for _, p := range w.parts {
 		t := w.truthOf(p)
@@ -362,8 +362,8 @@ func (w *World) mended() {
 			continue
 		}
 		m := &topic.Partitions[p.index]
-		if bar := minInsync(im, p.name); bar < t.bar || len(m.ISR) == len(m.Replicas) {
-			t.bar = bar
+		if bar := minInsync(im, p.name); bar < t.minISR || len(m.ISR) == len(m.Replicas) {
+			t.minISR = bar
 		}
 		for _, n := range w.nodes {
 			if n == t.victim {

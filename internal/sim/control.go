@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// brain is the controller on the node that leads the quorum: the shell around the decisions of package controller.
-type brain struct {
+// activeController is the controller on the node that leads the quorum: the shell around the decisions of package controller.
+type activeController struct {
 	n       *node
 	alive   *controller.Liveness
 	fencing map[metadata.BrokerID]bool
@@ -38,16 +38,16 @@ func (n *node) self() metadata.Member {
 
 // beginControl: the barrier is passed, so the image is as new as anybody's was before.
 func (n *node) beginControl() {
-	b := &brain{n: n, alive: controller.NewLiveness(n.mono()), fencing: map[metadata.BrokerID]bool{}}
-	n.brain = b
-	b.beat()
+	b := &activeController{n: n, alive: controller.NewLiveness(n.mono()), fencing: map[metadata.BrokerID]bool{}}
+	n.controller = b
+	b.tick()
 }
 
-func (n *node) endControl() { n.brain = nil }
+func (n *node) endControl() { n.controller = nil }
 
-// beat asks every broker for a sign of life, fences those that give none, and looks for what is to be repaired.
-func (b *brain) beat() {
-	if b.n.brain != b {
+// tick asks every broker for a sign of life, fences those that give none, and looks for what is to be repaired.
+func (b *activeController) tick() {
+	if b.n.controller != b {
 		return
 	}
 	for _, x := range b.n.image.Brokers() {
@@ -61,10 +61,10 @@ func (b *brain) beat() {
 	if !b.fixing && b.n.w.chance(0.05) {
 		b.alter(b.n.view().PreferredLeaders(10, func(metadata.BrokerID) bool { return true }))
 	}
-	b.n.later(beatEvery, b.beat)
+	b.n.later(beatEvery, b.tick)
 }
 
-func (b *brain) ask(who metadata.Member) {
+func (b *activeController) ask(who metadata.Member) {
 	m := b.n.w.nodeByID(who.Broker)
 	if m == b.n {
 		return
@@ -87,7 +87,7 @@ func (b *brain) ask(who metadata.Member) {
 	})
 }
 
-func (b *brain) fence(id metadata.BrokerID) {
+func (b *activeController) fence(id metadata.BrokerID) {
 	if b.fencing[id] {
 		return
 	}
@@ -101,7 +101,7 @@ func (b *brain) fence(id metadata.BrokerID) {
 }
 
 // repair proposes what follows from who is there.
-func (b *brain) repair() {
+func (b *activeController) repair() {
 	if b.fixing {
 		return
 	}
@@ -113,7 +113,7 @@ func (b *brain) repair() {
 	b.alter(changes)
 }
 
-func (b *brain) alter(changes []metadata.PartitionChange) {
+func (b *activeController) alter(changes []metadata.PartitionChange) {
 	if len(changes) == 0 {
 		return
 	}
@@ -124,7 +124,7 @@ func (b *brain) alter(changes []metadata.PartitionChange) {
 }
 
 // recover asks those who may have everything where their logs end, when nobody has proof.
-func (b *brain) recover() {
+func (b *activeController) recover() {
 	for t := range b.n.image.Topics() {
 		for i := range t.Partitions {
 			if p := &t.Partitions[i]; b.n.view().NeedsRecovery(p) && b.n.w.chance(0.3) {
@@ -134,7 +134,7 @@ func (b *brain) recover() {
 	}
 }
 
-func (b *brain) collect(t *metadata.Topic, index int32, from []metadata.BrokerID) {
+func (b *activeController) collect(t *metadata.Topic, index int32, from []metadata.BrokerID) {
 	var ends []controller.LogEnd
 	p := part{t.ID, t.Name, index}
 	for _, id := range from {
@@ -160,13 +160,13 @@ func (b *brain) collect(t *metadata.Topic, index int32, from []metadata.BrokerID
 
 // operate is what an operator does at last: give a partition a leader whose last replicas came back empty.
 func (w *World) operate() {
-	if l := w.raft.leader; l != nil && l.brain != nil && !l.brain.fixing {
+	if l := w.raft.leader; l != nil && l.controller != nil && !l.controller.fixing {
 		for t := range l.image.Topics() {
 			for i := range t.Partitions {
 				c, err := l.view().ElectLeader(controller.Partition{Topic: t.Name, Partition: int32(i)}, true)
 				if err == nil && t.Partitions[i].Unproven {
 					w.logf("operator: unclean leader %d of %s-%d", c.Leader, t.Name, i)
-					l.brain.alter([]metadata.PartitionChange{c})
+					l.controller.alter([]metadata.PartitionChange{c})
 				}
 			}
 		}
@@ -177,7 +177,7 @@ func (w *World) operate() {
 // reassign moves a partition to other brokers, or gives up a move that is under way.
 func (w *World) reassign() {
 	l, p := w.raft.leader, w.parts[w.rng.IntN(len(w.parts))]
-	if l == nil || l.brain == nil || l.brain.fixing {
+	if l == nil || l.controller == nil || l.controller.fixing {
 		return
 	}
 	t, ok := l.image.TopicByID(p.topic)
@@ -194,7 +194,7 @@ func (w *World) reassign() {
 	c, err := l.view().Reassign(r)
 	w.logf("%s-%d: reassign from %v to %v: %v", p.name, p.index, m.Replicas, r.Replicas, err)
 	if err == nil {
-		l.brain.alter([]metadata.PartitionChange{c})
+		l.controller.alter([]metadata.PartitionChange{c})
 	}
 }
 
@@ -217,9 +217,9 @@ func (n *node) leave(stopped func()) {
 	n.propose([]metadata.Command{c}, func([]error, error) { n.later(50*time.Millisecond, end) })
 }
 
-func (b *brain) decide(id uuid.UUID, index int32, ends []controller.LogEnd) {
+func (b *activeController) decide(id uuid.UUID, index int32, ends []controller.LogEnd) {
 	t, ok := b.n.image.TopicByID(id)
-	if b.n.brain != b || !ok {
+	if b.n.controller != b || !ok {
 		return
 	}
 	if c, ok := b.n.view().Recover(t, index, ends); ok {
@@ -258,8 +258,8 @@ func (n *node) register(proof metadata.Proof) {
 	})
 }
 
-// stay registers again when the image says that this process was fenced.
-func (n *node) stay() {
+// stayRegistered registers again when the image says that this process was fenced.
+func (n *node) stayRegistered() {
 	b, ok := n.image.Broker(n.id)
 	if !n.confirmed || !ok || b.Incarnation != n.incarnation || !b.Fenced {
 		return
@@ -270,7 +270,7 @@ func (n *node) stay() {
 
 // imageChanged gives the partitions their new state, once this start of the process is the registered one.
 func (n *node) imageChanged() {
-	n.stay()
+	n.stayRegistered()
 	self, ok := n.image.Broker(n.id)
 	if !ok || self.Incarnation != n.incarnation {
 		return

@@ -34,7 +34,7 @@ func (w *World) damage() {
 			w.fail("%s: damage: %v", r, err)
 		}
 		n.examine(p, r.base, sound)
-		n.look(true)
+		n.inspectDisk(true)
 	})
 	t := w.truthOf(p)
 	t.damaged[n], t.victim = true, n
@@ -52,7 +52,7 @@ func (w *World) victim(p part) *replica {
 	}
 	topic, ok := w.newest().TopicByID(p.topic)
 	t := w.truthOf(p)
-	if !ok || len(t.damaged) > 0 || min(t.bar, minInsync(w.newest(), p.name)) < 2 {
+	if !ok || len(t.damaged) > 0 || min(t.minISR, minInsync(w.newest(), p.name)) < 2 {
 		return nil
 	}
 	m := &topic.Partitions[p.index]
@@ -169,7 +169,7 @@ func (n *node) failSync() {
 	n.end()
 	n.disk.KillProcess()
 	n.kept.doubts = true
-	n.look(false)
+	n.inspectDisk(false)
 	n.w.afterLoss(n, false)
 }
 

@@ -101,10 +101,10 @@ func (w *World) inflict(f Fault) {
 	case Pause, PauseLeader:
 		w.halt(n)
 	case Suspect:
-		if l := w.raft.leader; l != nil && l.brain != nil && l != n {
+		if l := w.raft.leader; l != nil && l.controller != nil && l != n {
 			l.deliver(func() {
-				if l.brain != nil {
-					l.brain.fence(n.id)
+				if l.controller != nil {
+					l.controller.fence(n.id)
 				}
 			})
 		}

@@ -38,10 +38,10 @@ func (r *replica) park(again func()) {
 	})
 }
 
-// ask sends the follower's next question to the leader.
-func (r *replica) ask() {
+// fetch sends the follower's next question to the leader.
+func (r *replica) fetch() {
 	f, leader := r.follower, r.n.w.nodeByID(r.view.Leader)
-	if f == nil || leader == nil || r.asking != 0 {
+	if f == nil || leader == nil || r.inFlight != 0 {
 		return
 	}
 	for !r.begun {
@@ -53,15 +53,15 @@ func (r *replica) ask() {
 	}
 	r.asked++
 	id, q, state := r.asked, f.NextFetch(r.state()), r.state()
-	r.asking = id
+	r.inFlight = id
 	fetch := partition.Fetch{
 		Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start, HighWatermark: state.HighWatermark,
 		Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 	}
 	answered := func(a partition.FetchResponse, p []byte) {
-		if r.asking == id && r.follower == f {
-			r.asking = 0
-			r.answered(a, p)
+		if r.inFlight == id && r.follower == f {
+			r.inFlight = 0
+			r.handleResponse(a, p)
 		}
 	}
 	c, back := r.n.conn(leader, toReplica), leader.conn
@@ -73,10 +73,10 @@ func (r *replica) ask() {
 		})
 	})
 	r.n.later(askTimeout, func() {
-		if r.asking == id {
+		if r.inFlight == id {
 			c.broken = true
-			r.asking = 0
-			r.ask()
+			r.inFlight = 0
+			r.fetch()
 		}
 	})
 }
@@ -116,14 +116,14 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 	reply(a, bytes)
 }
 
-// answered does what the follower's machine makes of an answer.
-func (r *replica) answered(a partition.FetchResponse, p []byte) {
+// handleResponse does what the follower's machine makes of an answer.
+func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
 	action := r.follower.HandleResponse(a, r.state(), r.endOf)
 	r.do(action, p)
 	if action.Kind == partition.Wait || action.Kind == partition.Refuse || r.n.cannotWrite() {
 		return // the next tick asks again
 	}
-	r.ask()
+	r.fetch()
 }
 
 // do is a follower's work on its log.
@@ -148,7 +148,7 @@ func (r *replica) do(a partition.Action, p []byte) {
 		}
 	case partition.Truncate:
 		r.n.w.logf("%s cuts its log from %d to %d", r, r.log.End(), a.To)
-		r.n.w.checkCut(r, a.To)
+		r.n.w.noteTruncation(r, a.To)
 		err = r.log.TruncateTo(epoch, a.To)
 		r.forget()
 	case partition.Restart:

@@ -49,7 +49,7 @@ type node struct {
 	confirmed   bool // the image had this incarnation, not fenced
 	cache       *commitlog.FileCache
 	replicas    map[part]*replica
-	brain       *brain
+	controller  *activeController
 }
 
 // kept is what a log directory keeps in small files, each written atomically and synced.
@@ -163,7 +163,7 @@ func (n *node) start() {
 	n.incarnation, n.confirmed = n.w.newID(), false
 	n.cache = commitlog.NewFileCache(64)
 	n.replicas = map[part]*replica{}
-	n.brain = nil
+	n.controller = nil
 	n.w.logf("broker %d starts", n.id)
 	n.beginMembership()
 	n.later(n.w.between(0, flushEvery), n.flush)
@@ -175,7 +175,7 @@ func (n *node) crash() {
 	n.w.logf("broker %d is killed", n.id)
 	n.end()
 	n.disk.KillProcess()
-	n.look(true)
+	n.inspectDisk(true)
 }
 
 // stop is a clean end of the process: everything is on disk.
@@ -190,7 +190,7 @@ func (n *node) stop() {
 	n.kept.clean = true
 	n.end()
 	n.disk.KillProcess()
-	n.look(true)
+	n.inspectDisk(true)
 }
 
 // powerCut is a machine that loses power: what was not synced may be gone, and the next start is another boot.
@@ -199,7 +199,7 @@ func (n *node) powerCut() {
 	n.end()
 	n.disk.PowerCut()
 	n.boot = n.w.newID()
-	n.look(false)
+	n.inspectDisk(false)
 	n.w.afterLoss(n, false)
 }
 
@@ -216,8 +216,8 @@ func (n *node) wipe() {
 	n.w.afterLoss(n, true)
 }
 
-// look recovers what the end of the process left on the disk. Without sameBoot, unsynced pages may be missing.
-func (n *node) look(sameBoot bool) {
+// inspectDisk recovers what the end of the process left on the disk. Without sameBoot, unsynced pages may be missing.
+func (n *node) inspectDisk(sameBoot bool) {
 	n.left = map[part]remnant{}
 	n.cache = commitlog.NewFileCache(64)
 	for _, p := range n.w.parts {
@@ -240,7 +240,7 @@ func (n *node) end() {
 		n.life++
 	}
 	n.up, n.paused, n.stalled = false, false, nil
-	n.leadTerm, n.leads, n.brain = 0, false, nil
+	n.leadTerm, n.leads, n.controller = 0, false, nil
 	for _, r := range n.replicas { // what is on its way to the old process finds nobody
 		r.leader, r.follower, r.waits, r.parked = nil, nil, nil, nil
 	}

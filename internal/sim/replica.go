@@ -29,7 +29,7 @@ type replica struct {
 	leader   *partition.Leader
 	follower *partition.Follower
 	begun    bool   // the follower's Begin is done
-	asking   uint64 // the question that is on its way, 0 for none
+	inFlight uint64 // the question that is on its way, 0 for none
 	asked    uint64
 	waits    []*wait
 	parked   []*parkedFetch
@@ -233,7 +233,7 @@ func (r *replica) become(v partition.View) {
 }
 
 func (r *replica) newRole() {
-	r.leader, r.follower, r.asking = nil, nil, 0
+	r.leader, r.follower, r.inFlight = nil, nil, 0
 	r.endWaits(errNotLeader)
 	r.wake()
 	if err := r.log.SetEpoch(int32(r.view.LeaderEpoch)); err != nil {
@@ -247,7 +247,7 @@ func (r *replica) newRole() {
 	default:
 		r.follower = &partition.Follower{Epoch: r.view.LeaderEpoch}
 		r.begun = false
-		r.ask()
+		r.fetch()
 	}
 }
 
@@ -328,8 +328,8 @@ func (r *replica) tick() {
 	if r.leader != nil {
 		r.act(r.leader.Tick(r.n.mono()))
 	}
-	if r.follower != nil && r.asking == 0 {
-		r.ask()
+	if r.follower != nil && r.inFlight == 0 {
+		r.fetch()
 	}
 }
 
@@ -367,8 +367,8 @@ func (r *replica) synced() {
 			r.wake()
 		}
 	case r.follower != nil:
-		r.asking = 0
-		r.ask()
+		r.inFlight = 0
+		r.fetch()
 	}
 }
 

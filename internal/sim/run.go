@@ -119,7 +119,7 @@ func (w *World) begin() {
 		n.start()
 	}
 	w.raft.tick()
-	w.watchMended()
+	w.watchResynced()
 	w.watchStaleLeaders()
 	w.await(10*time.Second, "registered brokers", func() bool { return len(w.newest().Brokers()) == len(w.nodes) })
 	for i, t := range w.o.Topics {
@@ -245,9 +245,9 @@ func (w *World) nodeByID(id metadata.BrokerID) *node {
 	return w.nodes[id-1]
 }
 
-func (w *World) watchMended() {
-	w.mended()
-	w.after(100*time.Millisecond, w.watchMended)
+func (w *World) watchResynced() {
+	w.noteResynced()
+	w.after(100*time.Millisecond, w.watchResynced)
 }
 
 // heal ends all faults and starts what is down.
@@ -334,7 +334,7 @@ func (w *World) describe() {
 		}
 		for _, n := range w.nodes {
 			if r := n.replicas[p]; r != nil {
-				w.logf("  %s: end %d hw %d epoch %d leads %v asking %d view %+v", r, r.log.End(), r.log.HighWatermark(), r.view.LeaderEpoch, r.leader != nil, r.asking, r.view)
+				w.logf("  %s: end %d hw %d epoch %d leads %v asking %d view %+v", r, r.log.End(), r.log.HighWatermark(), r.view.LeaderEpoch, r.leader != nil, r.inFlight, r.view)
 			}
 		}
 	}
@@ -348,7 +348,7 @@ func (w *World) describe() {
 	}
 	w.logf("raft: leader %+v term %d busy %v tail %+v lost %v", w.raft.leader.id, w.raft.term, w.raft.busy, w.raft.tail, w.raft.lostSince)
 	for _, n := range w.nodes {
-		w.logf("broker %d: up %v applied %d of %d, stored %d, term %d leads %v, brain %v, voter %v, raft leader %v", n.id, n.up, n.applied, len(w.raft.log), n.stored, n.leadTerm, n.leads, n.brain != nil, n.voter, n.raftLeader != nil)
+		w.logf("broker %d: up %v applied %d of %d, stored %d, term %d leads %v, brain %v, voter %v, raft leader %v", n.id, n.up, n.applied, len(w.raft.log), n.stored, n.leadTerm, n.leads, n.controller != nil, n.voter, n.raftLeader != nil)
 	}
 }
 

@@ -30,7 +30,7 @@ func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error
 		return txn.Producer{}, err
 	}
 	q.FreshID = -1
-	return c.ask(ctx, q.ID, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
+	return c.decideAndApply(ctx, q.ID, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
 		return c.o.Rules.Init(t, q)
 	})
@@ -57,7 +57,7 @@ func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, part
 }
 
 func (c *Coordinator) add(ctx context.Context, id string, q txn.Add) error {
-	_, err := c.ask(ctx, id, func(t *metadata.Txn, _ int64) (txn.Decision, error) {
+	_, err := c.decideAndApply(ctx, id, func(t *metadata.Txn, _ int64) (txn.Decision, error) {
 		q.NowMillis = c.wallMillis()
 		return c.o.Rules.Add(t, q)
 	})
@@ -122,7 +122,7 @@ func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Produc
 	if err := c.leading(ctx); err != nil {
 		return txn.Producer{}, err
 	}
-	next, err := c.ask(ctx, id, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
+	next, err := c.decideAndApply(ctx, id, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
 		return c.o.Rules.End(t, q)
 	})
@@ -132,12 +132,12 @@ func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Produc
 	return next, err
 }
 
-// question is a decision of package txn with what it is asked filled in.
-type question func(t *metadata.Txn, fresh int64) (txn.Decision, error)
+// decider is a decision of package txn with what it is asked filled in.
+type decider func(t *metadata.Txn, fresh int64) (txn.Decision, error)
 
-// ask decides until the decision is applied, or an answer that needs no command is certain: on an image that is not the
+// decideAndApply decides until the decision is applied, or an answer that needs no command is certain: on an image that is not the
 // newest, what looks like a repeated question may be one about the next transaction.
-func (c *Coordinator) ask(ctx context.Context, id string, decide question) (txn.Producer, error) {
+func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide decider) (txn.Producer, error) {
 	fresh, certain := int64(-1), c.alone()
 	until := time.Now().Add(completionWait)
 	for range maxDecisions {

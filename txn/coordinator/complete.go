@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// lookInterval is how often decided transactions are looked for that nobody works on.
-	lookInterval = 200 * time.Millisecond
-	retryPause   = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryPause
+	// sweepInterval is how often decided transactions are looked for that nobody works on.
+	sweepInterval = 200 * time.Millisecond
+	retryPause    = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryPause
 	// maxRetryPause is short, since what holds back a partition's readers should end with the fault.
 	maxRetryPause = 250 * time.Millisecond
 	// attempts is how often a worker tries before it takes another transaction. The next look finds this one again.
@@ -183,7 +183,7 @@ func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Mark
 
 // sweep looks for what nobody works on: decided transactions whose coordinator died, overdue ones, unused ids.
 func (c *Coordinator) sweep(ctx context.Context) {
-	look, abort, expire := time.NewTimer(tick.Until(time.Now(), lookInterval)), time.NewTicker(c.o.AbortInterval), time.NewTicker(c.o.ExpireInterval)
+	look, abort, expire := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval), time.NewTicker(c.o.ExpireInterval)
 	defer look.Stop()
 	defer abort.Stop()
 	defer expire.Stop()
@@ -191,12 +191,12 @@ func (c *Coordinator) sweep(ctx context.Context) {
 	for {
 		select {
 		case <-look.C:
-			look.Reset(tick.Until(time.Now(), lookInterval))
+			look.Reset(tick.Until(time.Now(), sweepInterval))
 			if !c.o.Quorum.IsLeader() {
 				clock = txn.Clock{} // another coordinator's time counts
 				continue
 			}
-			c.lookForDecided()
+			c.enqueuePrepared()
 			clock.Observe(c.o.Quorum.Image(), c.mono())
 		case <-abort.C:
 			if c.leading(ctx) == nil {
@@ -213,7 +213,7 @@ func (c *Coordinator) sweep(ctx context.Context) {
 	}
 }
 
-func (c *Coordinator) lookForDecided() {
+func (c *Coordinator) enqueuePrepared() {
 	for t := range c.o.Quorum.Image().BusyTxns() {
 		if t.State.Prepared() {
 			c.enqueue(t.ID)

@@ -130,7 +130,7 @@ func TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne(t *testing.T) {
 		old.lead(4)
 		l.open(1, at)
 		l.decide("x-0")
-		time.Sleep(10 * lookInterval)
+		time.Sleep(10 * sweepInterval)
 		if n := len(proposed[metadata.CompleteTxn](old)); n > 0 {
 			t.Errorf("the old coordinator said %d times that the transaction is over", n)
 		}
@@ -180,7 +180,7 @@ func TestWorkOnMarkersIsBounded(t *testing.T) {
 			}
 		})
 		s.lead(1)
-		time.Sleep(lookInterval + time.Millisecond)
+		time.Sleep(sweepInterval + time.Millisecond)
 		synctest.Wait()
 		c.mu.Lock()
 		working := len(c.mu.working)
@@ -189,7 +189,7 @@ func TestWorkOnMarkersIsBounded(t *testing.T) {
 			t.Errorf("%d wait, %d at a time", working, most)
 		}
 		close(release)
-		time.Sleep(10 * lookInterval)
+		time.Sleep(10 * sweepInterval)
 		for x := range s.Image().Txns() {
 			if x.State != metadata.TxnCompleteCommit {
 				t.Fatalf("%s is %s", x.ID, x.State)

@@ -141,7 +141,7 @@ func (c *Coordinator) follow(ctx context.Context) error {
 	for {
 		im, _, err := sub.Next(ctx)
 		if err == nil {
-			c.tell(&c.mu.changed)
+			c.broadcast(&c.mu.changed)
 			err = c.o.Set.WaitApplied(ctx, im.Index())
 		}
 		if err != nil {
@@ -150,13 +150,13 @@ func (c *Coordinator) follow(ctx context.Context) error {
 			}
 			return fmt.Errorf("follow the metadata: %w", err)
 		}
-		c.tell(&c.mu.applied)
+		c.broadcast(&c.mu.applied)
 		c.marker.advance()
 	}
 }
 
-// tell closes one of the channels under mu and puts a new one in its place.
-func (c *Coordinator) tell(who *chan struct{}) {
+// broadcast closes one of the channels under mu and puts a new one in its place.
+func (c *Coordinator) broadcast(who *chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	close(*who)

@@ -55,7 +55,7 @@ func TestOnlyTheLeaderOfTheLogCoordinates(t *testing.T) {
 			t.Errorf("Begin: %v", err)
 		}
 		l.decide("x-0")
-		time.Sleep(10 * lookInterval)
+		time.Sleep(10 * sweepInterval)
 		if x := l.txn("x-0"); x.State != metadata.TxnPrepareCommit {
 			t.Errorf("a broker that does not coordinate brought the transaction to %s", x.State)
 		}
@@ -143,7 +143,7 @@ func TestLeadershipLostDuringACommit(t *testing.T) {
 		sa.change(func() { sa.mu.lost, sa.mu.after = &quorum.UnknownOutcomeError{Err: context.Canceled}, sa.depose })
 		_, err := a.commit("x-0", p)
 		wantError(t, "the answer that was lost", err, ErrNotAvailable)
-		time.Sleep(5 * lookInterval)
+		time.Sleep(5 * sweepInterval)
 		if x := l.txn("x-0"); x.State != metadata.TxnPrepareCommit {
 			t.Fatalf("state %s", x.State)
 		}
@@ -152,7 +152,7 @@ func TestLeadershipLostDuringACommit(t *testing.T) {
 		if err != nil || next != (txn.Producer{ID: 1000, Epoch: 1}) {
 			t.Errorf("asked again: %+v, %v", next, err)
 		}
-		time.Sleep(2 * lookInterval)
+		time.Sleep(2 * sweepInterval)
 		if x := l.txn("x-0"); x.State != metadata.TxnCompleteCommit {
 			t.Errorf("state %s", x.State)
 		}
