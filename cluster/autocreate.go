@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// maxAutoCreate bounds the names that wait; clients ask again for those that are dropped.
+	// maxAutoCreate bounds the queue. Clients retry for the topics that are dropped.
 	maxAutoCreate     = 1000
 	autoCreateTimeout = 10 * time.Second
 )
@@ -23,7 +23,7 @@ type autoCreator struct {
 		waiting []controller.NewTopic
 		known   map[string]struct{} // waiting or being created
 	}
-	wake chan struct{} // one slot
+	wake chan struct{} // capacity 1
 }
 
 func newAutoCreator() *autoCreator {
@@ -32,9 +32,8 @@ func newAutoCreator() *autoCreator {
 	return a
 }
 
-// AutoCreate creates topics in the background, with the default numbers of partitions and replicas. It does not wait and
-// does not tell how that ended: clients ask for metadata until the topic is there. Whether auto.create.topics.enable is
-// on and the client may do it is the caller's business.
+// AutoCreate creates topics in the background, with the default numbers of partitions and replicas. It reports no result: clients
+// poll the metadata until the topic exists. The caller checks auto.create.topics.enable and the client's rights.
 func (c *Cluster) AutoCreate(names []string) {
 	im := c.Image()
 	for _, name := range names {
@@ -45,7 +44,7 @@ func (c *Cluster) AutoCreate(names []string) {
 	}
 }
 
-// CreateLater creates one topic in the background, as it is described: the broker's own topics on the first use.
+// CreateLater creates one topic in the background. Internal topics are created this way on first use.
 func (c *Cluster) CreateLater(t controller.NewTopic) {
 	if !c.auto.add(t) {
 		c.metrics.autoCreateDropped.Inc()

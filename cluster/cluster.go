@@ -1,6 +1,6 @@
-// Package cluster is this node as a member of its cluster: it registers the broker, does what admin requests ask for,
-// creates topics on first use and hands out producer ids. Decisions are made by package controller on the image of the
-// moment and put into the metadata log; who loses against another change decides again.
+// Package cluster makes this node a member of its cluster. It registers the broker, sends heartbeats, runs the controller loop,
+// serves admin requests and hands out producer ids. Package controller makes each decision on the current image, and this package
+// proposes it to the metadata log. After a conflict with a concurrent change it decides again.
 package cluster
 
 import (
@@ -24,7 +24,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Options are what a Cluster works with.
+// Options configures a Cluster.
 type Options struct {
 	Quorum   *quorum.Quorum
 	BrokerID metadata.BrokerID
@@ -41,19 +41,19 @@ type Options struct {
 	Peers Peers
 	// Start is this start of the process, as the log directories name it. The zero Start claims nothing.
 	Start Start
-	// Proof is asked by Register, after the logs were recovered; nil: Start.Proof counts.
+	// Proof is called by Register, after log recovery; nil: Start.Proof is used.
 	Proof func() metadata.Proof
 	// CannotWrite reports that a log directory is full or stalled. It must not block; nil: never.
 	CannotWrite func() bool
 	// Unservable reports that a replica's log is damaged or offline. It is asked before LogEnd; nil: never.
 	Unservable func(topic uuid.UUID, partition int32) bool
-	// Confirm tells the log directories that Start is on record; nil: nobody.
+	// Confirm records in the log directories that Start is registered. It may be nil.
 	Confirm func() error
-	// LogEnd is asked when a partition has lost all who are known to have everything; nil: no log is known.
+	// LogEnd is called for elections by the longest log; nil: no log is known.
 	LogEnd LogEnd
 	// Applied waits until this broker's partitions have taken their roles of the image at index.
 	Applied func(ctx context.Context, index uint64) error
-	// Mono is the steady clock that scheduling gaps are measured with; nil: time.Now.
+	// Mono is the monotonic clock that detects process pauses; nil: time.Now.
 	Mono func() time.Time
 }
 
@@ -65,7 +65,7 @@ type Cluster struct {
 	metrics  *metrics
 	lease    *lease
 	liveness *liveness
-	diverged chan error // one slot: this broker's image is not that of the others
+	diverged chan error // capacity 1: this broker's image differs from the majority's
 	expelled expulsions
 	// unwritable are the brokers whose last heartbeat said that they cannot write.
 	unwritable brokerSet
@@ -104,9 +104,8 @@ func New(o Options) (*Cluster, error) {
 	return c, c.metrics.register(o.Registry)
 }
 
-// Run creates topics and loads producer ids in the background until ctx ends; with other brokers around it also says that
-// this one lives, and makes the cluster's decisions while it is the controller. It ends early with *ReplacedError or
-// *DivergedError: then this process must not go on.
+// Run creates topics and loads producer ids in the background until ctx ends. With Peers it also sends heartbeats, and acts as the
+// controller while it leads the metadata log. After *ReplacedError or *DivergedError the process must stop.
 func (c *Cluster) Run(ctx context.Context) error {
 	defer c.metrics.unregister(c.o.Registry)
 	ctx, fail := context.WithCancelCause(ctx)
@@ -145,19 +144,19 @@ func (c *Cluster) awaitMetadataDivergence(ctx context.Context) error {
 // Image is the cluster as this node knows it.
 func (c *Cluster) Image() *metadata.Image { return c.o.Quorum.Image() }
 
-// ForeignClusterError says that this node's directories belong to another cluster than its metadata log.
+// ForeignClusterError means that this node's directories belong to another cluster than its metadata log.
 type ForeignClusterError struct{ Directories, Log uuid.UUID }
 
 func (e *ForeignClusterError) Error() string {
 	return fmt.Sprintf("the data directories belong to cluster %s, the metadata log to cluster %s", e.Directories, e.Log)
 }
 
-// registerTimeout is how long another process with this broker's id may take to be found dead.
+// registerTimeout is how long Register waits for another process with this broker's id to be fenced.
 const registerTimeout = 10 * time.Second
 
-// Register makes this broker known: its listeners, its rack and this start of the process (b.Incarnation, drawn when
-// neither it nor Options.Start has it). The first broker of a cluster also gives it its id. It waits for the quorum to
-// have a leader, and for a while for another process that has this broker's id (*metadata.BrokerInUseError).
+// Register records this broker's listeners, rack and incarnation in the metadata log. The incarnation is random unless b or
+// Options.Start has one. The first broker also sets the cluster id. Register waits for a quorum leader, and up to registerTimeout
+// while another process has this broker's id (*metadata.BrokerInUseError).
 func (c *Cluster) Register(ctx context.Context, b metadata.Broker) error {
 	cmd, err := c.registration(b)
 	if err != nil {
@@ -171,7 +170,7 @@ func (c *Cluster) Register(ctx context.Context, b metadata.Broker) error {
 		if !errors.As(err, new(*metadata.BrokerInUseError)) || c.o.Mono().Sub(begin) > registerTimeout {
 			return err
 		}
-		// Who leads the metadata log with this id knows that nobody else has it.
+		// This process leads the metadata log under this id, so the old registration is stale.
 		if old, ok := c.Image().Broker(cmd.Broker.ID); ok && c.o.Quorum.IsLeader() {
 			if fence, ok := c.View().Fence(old.ID); ok {
 				c.propose(ctx, []metadata.Command{fence})
@@ -224,7 +223,7 @@ func (c *Cluster) register(ctx context.Context, cmd metadata.RegisterBroker) err
 			return err
 		}
 	}
-	// One entry, one sync. That the cluster has an id already is no reason not to register.
+	// One entry costs one sync. SetClusterID may fail because the cluster already has an id; that error is ignored.
 	cmds := []metadata.Command{
 		metadata.SetClusterID{ID: id},
 		cmd,
@@ -243,14 +242,14 @@ func (c *Cluster) register(ctx context.Context, cmd metadata.RegisterBroker) err
 	return nil
 }
 
-// Incarnation is this start of the process, as Register made it known; zero before.
+// Incarnation identifies this start of the process. It is zero before Register.
 func (c *Cluster) Incarnation() uuid.UUID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.incarnation
 }
 
-// View is what a decision taken at this moment is taken on.
+// View returns the current input for the decisions of package controller.
 func (c *Cluster) View() controller.View {
 	return controller.View{
 		Image: c.Image(), Self: c.o.BrokerID, Static: c.o.Static, Defaults: c.o.Config.Topics, Unwritable: c.unwritable.list(),
@@ -260,7 +259,7 @@ func (c *Cluster) View() controller.View {
 // Leader is the broker that leads the metadata log, if one does.
 func (c *Cluster) Leader() (metadata.BrokerID, bool) { return c.o.Quorum.Leader() }
 
-// draw takes what a new topic needs of chance.
+// draw generates the random values for a new topic.
 func (c *Cluster) draw() (controller.Draw, error) {
 	id, err := uuid.New(c.o.Random)
 	if err != nil {

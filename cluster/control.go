@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Peers are the other brokers' cluster ports; *link.Link is it.
+// Peers calls the other brokers' cluster ports. *link.Link implements it.
 type Peers interface {
 	wire.Caller
-	// Keep says to whom a connection is to be kept, OnGone adds a function that is told of processes that have ended.
+	// Keep sets the brokers to stay connected to. OnGone adds a callback for processes that have exited.
 	Keep(ids []metadata.BrokerID)
 	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))
 	// LevelOf is the level in a process's greeting. CheckLevels sets the function that refuses peers by their level.
@@ -35,17 +35,17 @@ type Start struct {
 // LogEnd says where the log of a replica of this broker ends; false when it is not open.
 type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, end int64, ok bool)
 
-// alone: a broker without a cluster port is its own controller, and nobody takes its place.
+// alone reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.
 func (c *Cluster) alone() bool { return c.o.Peers == nil }
 
 const (
-	// suspectCheckInterval is how often the controller looks who lives while somebody has been silent for a while, idleCheckInterval
-	// how often when all have said something just now. It hears at once of a process that has ended.
+	// The controller checks liveness every suspectCheckInterval while some broker is silent, otherwise every idleCheckInterval. A
+	// process exit triggers a check at once.
 	suspectCheckInterval = 25 * time.Millisecond
 	idleCheckInterval    = tickInterval
-	// standbyInterval is how often the others look whether they have become the controller, of which they are told as well.
+	// standbyInterval is how often other brokers check whether they have become the controller. They are also notified.
 	standbyInterval = time.Second
-	// maintenanceInterval is how often the controller looks at what nobody waits for.
+	// maintenanceInterval is how often the controller does its background work.
 	maintenanceInterval = time.Second
 	// maxChanges is how many partitions one command changes.
 	maxChanges = 1000
@@ -69,7 +69,7 @@ func (c *Cluster) runController(ctx context.Context) {
 	}
 }
 
-// control is one term as controller. Nothing is decided before what the ones before decided is known here.
+// control runs one term as controller. It begins with a barrier, so that it sees all decisions of earlier controllers.
 func (c *Cluster) control(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -120,7 +120,7 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 
 func (c *Cluster) leads(term uint64) bool { return c.o.Quorum.IsLeader() && c.o.Quorum.Term() == term }
 
-// watch hands on what changes, beginning with everything.
+// watch forwards metadata changes. The first delta covers the whole image.
 func (c *Cluster) watch(ctx context.Context, changes chan<- metadata.Delta) {
 	sub := c.o.Quorum.Subscribe()
 	defer sub.Close()
@@ -137,22 +137,22 @@ func (c *Cluster) watch(ctx context.Context, changes chan<- metadata.Delta) {
 	}
 }
 
-// controllerTerm is one term as controller. Its methods are called by one goroutine, which waits for no other broker: who is dead
-// is found by looking often. What asks them runs beside it: ping, and chooseLongest.
+// controllerTerm is one term as controller. One goroutine calls its methods. It must check liveness often, so it never waits for a
+// single broker: ping and chooseLongest run in the background.
 type controllerTerm struct {
 	*Cluster
 	term                     uint64
-	work                     *sync.WaitGroup                 // of what runs beside
-	activeSince, fencedSince map[metadata.BrokerID]time.Time // since when brokers are in use, or fenced
+	work                     *sync.WaitGroup                 // background goroutines
+	activeSince, fencedSince map[metadata.BrokerID]time.Time // see trackBrokerStates
 	rebalanced               time.Time
-	raisedAt                 uint64    // index of the image looked at
-	warned                   time.Time // that a broker is far behind in the metadata log
+	raisedAt                 uint64    // image index at the last raiseReplication
+	warned                   time.Time // last warning about metadata lag
 	unproven                 bool      // there may be partitions to recover
 	recovering               atomic.Bool
 
 	pings struct {
 		sync.Mutex
-		under map[metadata.BrokerID]bool // way
+		under map[metadata.BrokerID]bool // brokers with a ping in flight
 	}
 }
 
@@ -165,8 +165,8 @@ func newControllerTerm(c *Cluster, term uint64, work *sync.WaitGroup) *controlle
 	return t
 }
 
-// proposeInTerm proposes what was decided and says what was refused. Whoever decided it looks at the image again, so that
-// nothing is repeated here.
+// proposeInTerm proposes commands unless the term has ended, and logs failures. It does not retry: callers decide again on a newer
+// image.
 func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Command) {
 	if len(cmds) == 0 || !t.leads(t.term) {
 		return
@@ -191,7 +191,7 @@ func alter(changes []metadata.PartitionChange) []metadata.Command {
 	return cmds
 }
 
-// repair looks at what changed: at all topics when it was a broker.
+// repair fixes the leaders and ISRs of changed topics, or of all topics if a broker changed.
 func (t *controllerTerm) repair(ctx context.Context, d metadata.Delta) {
 	v := t.View()
 	var changes []metadata.PartitionChange
@@ -216,7 +216,7 @@ func (t *controllerTerm) repair(ctx context.Context, d metadata.Delta) {
 	}
 }
 
-// logElection logs elections that may have lost something.
+// logElection logs and counts elections that may have lost records.
 func (t *controllerTerm) logElection(v controller.View, ch *metadata.PartitionChange) {
 	switch ch.Kind {
 	case metadata.ChangeUnclean:
@@ -232,7 +232,7 @@ func (t *controllerTerm) logElection(v controller.View, ch *metadata.PartitionCh
 	}
 }
 
-// checkLiveness fences who is dead and asks those who have been silent for a while. It says whether there are any.
+// checkLiveness fences dead brokers and pings silent ones. It reports whether any broker is silent.
 func (t *controllerTerm) checkLiveness(ctx context.Context) (silent bool) {
 	now := t.o.Mono()
 	brokers := t.Image().Brokers()
@@ -279,7 +279,7 @@ func (t *controllerTerm) endPing(id metadata.BrokerID) {
 	delete(t.pings.under, id)
 }
 
-// ping asks a silent broker over a connection of the controller's own.
+// ping sends a heartbeat from the controller to a silent broker.
 func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 	a, err := t.sendHeartbeat(ctx, m.Broker)
 	if err != nil {

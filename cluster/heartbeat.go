@@ -14,11 +14,11 @@ import (
 
 const (
 	callTimeout = 500 * time.Millisecond
-	// heartbeatInterval is how often a broker tells the controller that it lives. The controller asks those who have missed two.
+	// heartbeatInterval is how often a broker sends a heartbeat. The controller pings a broker that has missed two.
 	heartbeatInterval = 200 * time.Millisecond
 )
 
-// APIs are the rows of the cluster port that are the cluster's own.
+// APIs returns this package's handlers for the cluster port.
 func (c *Cluster) APIs() []protocol.API {
 	return []protocol.API{
 		wire.Heartbeat.Route(c.heartbeat), wire.LogEnds.Route(c.logEnds), wire.DescribeQuorum.Route(c.serveQuorum),
@@ -26,21 +26,21 @@ func (c *Cluster) APIs() []protocol.API {
 	}
 }
 
-// DivergedError says that this broker's image of the cluster differs from that of the others. It must not go on.
+// DivergedError means that this broker's image of the cluster differs from that of the others. It must not go on.
 type DivergedError struct{ Index uint64 }
 
 func (e *DivergedError) Error() string {
 	return fmt.Sprintf("the metadata of this broker differs from that of the others at index %d: empty its --data and let it join again", e.Index)
 }
 
-// ReplacedError says that another process has registered with this broker's id.
+// ReplacedError means that another process has registered with this broker's id.
 type ReplacedError struct{ Broker metadata.BrokerID }
 
 func (e *ReplacedError) Error() string {
 	return fmt.Sprintf("another process has registered as broker %d; stop one of them", e.Broker)
 }
 
-// runHeartbeats tells the controller that this process lives.
+// runHeartbeats sends periodic heartbeats to the controller.
 func (c *Cluster) runHeartbeats(ctx context.Context) error {
 	timer := time.NewTimer(tick.Until(time.Now(), heartbeatInterval))
 	defer timer.Stop()
@@ -83,7 +83,7 @@ func (c *Cluster) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wir
 	})
 }
 
-// heartbeat takes a broker's sign of life. It is answered by whoever is asked, so that a controller can ask, too.
+// heartbeat handles a heartbeat. Every broker responds, so that the controller can also use it as a ping.
 func (c *Cluster) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	self := c.Incarnation()
 	a := &wire.PbHeartbeatAnswer{Broker: int32(c.o.BrokerID), Incarnation: self[:], Leads: c.o.Quorum.IsLeader()}
@@ -112,8 +112,8 @@ func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {
 	return m, !m.Incarnation.IsZero()
 }
 
-// compareChecksum notes whether a broker's image agrees with this one, the controller's. It answers whether the broker is the odd
-// one: when most others disagree, this one is, and gives up instead.
+// compareChecksum compares a broker's image with the controller's, and reports whether that broker has diverged. If most other
+// brokers disagree, the controller itself has diverged and stops instead.
 func (c *Cluster) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
 	same := q.GetChecksum() == own
 	differ, others := c.liveness.compared(id, same), len(c.Image().Brokers())-1
@@ -131,19 +131,19 @@ func (c *Cluster) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own
 	return others > 1
 }
 
-// ObserveGossip takes what gossip thinks of a broker's process. It only hastens what the controller finds out by itself.
+// ObserveGossip records gossip's state of a broker's process. It only shortens the controller's own timeout.
 func (c *Cluster) ObserveGossip(id metadata.BrokerID, incarnation uuid.UUID, alive bool) {
 	c.liveness.gossip(metadata.Member{Broker: id, Incarnation: incarnation}, alive, c.o.Mono())
 }
 
-// gone takes the evidence that a process has ended. Every broker keeps it, since any may be the next controller.
+// gone records a process exit. Every broker does so, since any may be the next controller.
 func (c *Cluster) gone(id metadata.BrokerID, incarnation uuid.UUID) {
 	c.liveness.gone(metadata.Member{Broker: id, Incarnation: incarnation}, c.o.Mono())
 	c.o.Quorum.ReportDead(id)
 }
 
-// runMembership keeps this broker registered: one that finds itself fenced registers again. It also says to whom
-// connections are kept. It ends with *ReplacedError when another process has taken this broker's place.
+// runMembership keeps this broker registered: one that finds itself fenced registers again. It also updates the set of peers to
+// stay connected to. It ends with *ReplacedError when another process has taken this broker's place.
 func (c *Cluster) runMembership(ctx context.Context) error {
 	sub := c.o.Quorum.Subscribe()
 	defer sub.Close()

@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// ChangeISR proposes in-sync sets of partitions that this broker leads, each with its own answer: nil once this broker's
-// image has it. Errors: *metadata.StalePartitionError and *metadata.StaleIncarnationError (look at the image again),
+// ChangeISR proposes ISRs of partitions that this broker leads, each with its own answer: nil once this broker's image has it.
+// Errors: *metadata.StalePartitionError and *metadata.StaleIncarnationError (look at the image again),
 // *metadata.IneligibleReplicaError (a member must not join), *metadata.UnknownTopicIDError, those of quorum;
 // *quorum.UnknownOutcomeError may still come into force.
 func (c *Cluster) ChangeISR(ctx context.Context, changes []controller.ISRChange) []error {
@@ -29,7 +29,7 @@ func (c *Cluster) ChangeISR(ctx context.Context, changes []controller.ISRChange)
 	if len(at) == 0 {
 		return errs
 	}
-	// One command: whatever changes in a topic costs as much as all that changes in it at once.
+	// Use one command: changing many partitions of a topic costs about as much as changing one.
 	err := c.o.Quorum.ProposeEach(ctx, []metadata.Command{all})[0]
 	im := c.Image()
 	for _, i := range at {
@@ -40,8 +40,8 @@ func (c *Cluster) ChangeISR(ctx context.Context, changes []controller.ISRChange)
 	return errs
 }
 
-// epochsChanged tells whether a partition has changed since a proposal was made for it: by the proposal, or so that the
-// proposal will never be applied. Of a command with many changes this tells which of them were refused.
+// epochsChanged reports whether a partition has changed since the proposal, which was then either applied or never will be. This
+// identifies the refused changes of a batched command.
 func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 	t, ok := im.TopicByID(ch.TopicID)
 	if !ok || int(ch.Partition) >= len(t.Partitions) {

@@ -9,35 +9,35 @@ import (
 )
 
 const (
-	// tickInterval is how often the process notes that it runs.
+	// tickInterval is how often the lease records that the process runs.
 	tickInterval = 100 * time.Millisecond
-	// maxPause is how long it may not have run before it asks whether it still leads what it led. Others may have taken
-	// it for dead meanwhile; its logs would diverge from theirs.
+	// maxPause is the longest process pause that keeps the lease. After a longer one the broker may have been fenced, and appends
+	// would make its logs diverge.
 	maxPause = 500 * time.Millisecond
 )
 
-// lease is this process's right to append as a leader. It ends with each standstill, noticed by whoever looks at the clock
-// first, and is renewed by the controller's word.
+// lease is this process's right to append as a leader. A process pause revokes it; the first goroutine to read the clock detects
+// that. A barrier through the metadata log renews it.
 type lease struct {
 	mono     func() time.Time
 	begin    time.Time
-	lastTick atomic.Int64  // when the process last noted that it runs, since begin; 0: not yet
-	pauses   atomic.Uint64 // standstills
-	renewed  atomic.Uint64 // standstills after which the lease was renewed
-	wake     chan struct{} // one slot
+	lastTick atomic.Int64  // nanoseconds since begin; 0: not running
+	pauses   atomic.Uint64 // number of pauses detected
+	renewed  atomic.Uint64 // value of pauses at the last renewal
+	wake     chan struct{} // capacity 1
 }
 
 func newLease(mono func() time.Time) *lease {
 	return &lease{mono: mono, begin: mono(), wake: make(chan struct{}, 1)}
 }
 
-// valid may be asked at each append.
+// valid is cheap enough to call at each append.
 func (l *lease) valid() bool {
 	l.check()
 	return l.renewed.Load() == l.pauses.Load()
 }
 
-// check ends the lease if the process stood still, and says when it looked. The one who notes the new time first counts it.
+// check revokes the lease if the process was paused, and returns the time that it read. Only one caller counts each pause.
 func (l *lease) check() (now int64) {
 	now = int64(l.mono().Sub(l.begin))
 	for {
@@ -56,7 +56,7 @@ func (l *lease) check() (now int64) {
 	}
 }
 
-// run notes that the process runs.
+// run ticks until ctx ends.
 func (l *lease) run(ctx context.Context) {
 	l.lastTick.CompareAndSwap(0, max(1, int64(l.mono().Sub(l.begin))))
 	timer := time.NewTimer(tick.Until(time.Now(), tickInterval))
@@ -65,7 +65,7 @@ func (l *lease) run(ctx context.Context) {
 		select {
 		case <-timer.C:
 		case <-ctx.Done():
-			l.lastTick.Store(0) // nobody notes the time any more
+			l.lastTick.Store(0) // turns pause detection off
 			return
 		}
 		l.note()
@@ -73,16 +73,15 @@ func (l *lease) run(ctx context.Context) {
 	}
 }
 
-// note says that the process runs, at the time at which it looked: it may stand still between the two.
+// note stores the time that check read. Reading the clock again could hide a pause between the two reads.
 func (l *lease) note() { l.lastTick.Store(l.check()) }
 
-// Writable says whether this broker may append as a leader. It is false from when the process stood still for longer than
-// 500 ms until the controller has confirmed that this start of it is registered and what it leads. It costs a look at the
-// clock and is asked at each append; the answer does not depend on acks.
+// Writable reports whether this broker may append as a leader. After a process pause above 500 ms it is false until the controller
+// has confirmed this incarnation and its leaderships. It costs one clock read and applies to every append, whatever its acks.
 func (c *Cluster) Writable() bool { return c.alone() || c.lease.valid() }
 
-// runLease renews the lease after each standstill: once a barrier has passed, the image is at least as new as the question,
-// and what it says about this broker and its leaderships is the controller's word.
+// runLease renews the lease after each process pause. After a barrier, the image has all that the controller decided during the
+// pause.
 func (c *Cluster) runLease(ctx context.Context) {
 	for {
 		select {
@@ -98,7 +97,7 @@ func (c *Cluster) runLease(ctx context.Context) {
 			}
 			tick.Sleep(ctx.Done(), retryPause)
 		}
-		if c.lease.renewed.Load() != c.lease.pauses.Load() { // it stood still once more meanwhile
+		if c.lease.renewed.Load() != c.lease.pauses.Load() { // it was paused once more meanwhile
 			select {
 			case c.lease.wake <- struct{}{}:
 			default:
@@ -118,7 +117,7 @@ func (c *Cluster) confirmed(ctx context.Context) bool {
 	im := c.Image()
 	me, ok := im.Broker(c.o.BrokerID)
 	if !ok || me.Fenced || me.Incarnation != c.Incarnation() {
-		return false // runMembership registers anew
+		return false // runMembership registers again
 	}
 	return c.o.Applied == nil || c.o.Applied(ctx, im.Index()) == nil
 }

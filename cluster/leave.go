@@ -11,15 +11,15 @@ import (
 const (
 	// leaveTimeout bounds how long a broker that stops waits for others to lead what it led.
 	leaveTimeout = 10 * time.Second
-	// deregisterTimeout bounds the last word of a broker that stops: others find out without it.
+	// deregisterTimeout bounds Deregister. Without it, the controller detects the exit by itself.
 	deregisterTimeout = time.Second
 	// transferAttempts is how often the controller tries to hand over. Raft gives each attempt one election timeout.
 	transferAttempts = 3
 )
 
-// Leave prepares the end of this process: leaderships go to other members of the ISRs, this broker leaves the ISRs that are
-// large enough without it, and another node becomes the controller. Partitions that nobody else can lead are told in the
-// log and keep this broker. Its clients are to be served until it returns.
+// Leave performs a controlled shutdown. Leaderships move to other ISR members, this broker leaves the ISRs that are large enough
+// without it, and another node becomes the controller. It logs and keeps the partitions that no other broker can lead. Clients must
+// be served until it returns.
 func (c *Cluster) Leave(ctx context.Context) {
 	c.mu.Lock()
 	c.mu.leaving = true
@@ -43,14 +43,14 @@ func (c *Cluster) Leave(ctx context.Context) {
 	}
 }
 
-// controlledShutdown: controlled.shutdown.enable.
+// controlledShutdown returns controlled.shutdown.enable.
 func (c *Cluster) controlledShutdown() bool {
 	l := c.View().Layers()
 	v, ok := l.BrokerValue("controlled.shutdown.enable")
 	return !ok || v.Value != "false"
 }
 
-// Deregister is the last word of a process whose partitions are closed: it is out of use from here on.
+// Deregister fences this broker. Call it last, after the partitions are closed.
 func (c *Cluster) Deregister(ctx context.Context) {
 	if c.alone() || len(c.Image().Brokers()) < 2 || c.Incarnation().IsZero() {
 		return
@@ -70,8 +70,8 @@ func (c *Cluster) Deregister(ctx context.Context) {
 	}
 }
 
-// Drain takes a broker's leaderships and places in ISRs away, as far as others can do without it, or with on false takes
-// that back. stuck are the partitions it still leads. Error: *metadata.UnknownBrokerError and those of quorum.
+// Drain proposes controller.View.Drain. With on false it cancels the draining. stuck lists the partitions that the broker still
+// leads. Error: *metadata.UnknownBrokerError and those of quorum.
 func (c *Cluster) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
 	if err := c.catchUp(ctx); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (c *Cluster) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stu
 	return stuck, err
 }
 
-// decideAll decides and proposes until nothing is left to do: what lost against other changes is decided again.
+// decideAll decides and proposes until nothing is left to do, at most maxDecisions times.
 func (c *Cluster) decideAll(ctx context.Context, decision func(controller.View) []metadata.Command) error {
 	var last error
 	for range maxDecisions {

@@ -12,12 +12,12 @@ import (
 // liveness is what this broker has seen of the others' processes. Every broker keeps it, so that a new controller does not
 // begin without it.
 type liveness struct {
-	wake chan struct{} // one slot: there is evidence of an end
+	wake chan struct{} // capacity 1: a process has exited
 	mu   struct {
 		sync.Mutex
 		live    *controller.Liveness
 		applied map[metadata.BrokerID]progress
-		differ  map[metadata.BrokerID]bool      // its image is another one, by its last heartbeat
+		differ  map[metadata.BrokerID]bool      // its last heartbeat had a different image checksum
 		fenced  map[metadata.BrokerID]time.Time // when it was first seen fenced
 	}
 }
@@ -57,7 +57,7 @@ func (s *liveness) answered(m metadata.Member, now time.Time) {
 	s.mu.live.Answered(m, now)
 }
 
-// reached notes how far a broker is. Only registered ones are asked about, so that the map is bounded by who may connect.
+// reached records a broker's progress. It is called only for registered brokers, which bounds the map.
 func (s *liveness) reached(p progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +106,7 @@ func (s *liveness) silence(m metadata.Member, now time.Time) time.Duration {
 	return s.mu.live.Silence(m, now)
 }
 
-// compared notes whether a broker's image agrees, and counts those that do not.
+// compared records whether a broker's image agrees, and counts those that do not.
 func (s *liveness) compared(id metadata.BrokerID, same bool) (differ int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

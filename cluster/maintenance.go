@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// rebalanceInterval and maxMoves bound how fast leaderships go back to their preferred brokers; settleTime is how long
-	// one of these must have been there.
+	// rebalanceInterval and maxMoves bound how fast leaderships go back to their preferred brokers; settleTime is how long such a
+	// broker must have been up.
 	rebalanceInterval = 5 * time.Second
 	maxMoves          = 500
 	settleTime        = 5 * time.Second
@@ -23,13 +23,13 @@ const (
 	voterGrace = time.Minute
 	// caughtUp is how many entries a server may be behind and still become a voter.
 	caughtUp = 1000
-	// warnInterval lies between two warnings about the same thing.
+	// warnInterval is the minimum time between repeated warnings.
 	warnInterval = time.Minute
 	// maxVoterSteps is more than any change of brokers needs; the rest comes a moment later.
 	maxVoterSteps = 8
 )
 
-// maintain does what nobody waits for: preferred leaders, replicas of internal topics, voters, partitions to recover.
+// maintain does the background work: preferred leaders, replicas of internal topics, voters, partitions to recover.
 func (t *controllerTerm) maintain(ctx context.Context) {
 	now := t.o.Mono()
 	t.trackBrokerStates(now)
@@ -53,8 +53,8 @@ func (t *controllerTerm) maintain(ctx context.Context) {
 	}
 }
 
-// rebalancing is how often leaderships go back, and whether they do: leader.imbalance.check.interval.seconds and
-// auto.leader.rebalance.enable. Nobody waits for five minutes, Kafka's default, unless somebody has asked for it.
+// rebalancing returns leader.imbalance.check.interval.seconds and auto.leader.rebalance.enable. Unless the interval is set
+// explicitly, it is rebalanceInterval and not Kafka's five minutes.
 func rebalancing(l config.Layers) (pause time.Duration, on bool) {
 	pause = rebalanceInterval
 	if v, ok := l.BrokerValue("leader.imbalance.check.interval.seconds"); ok && v.Source != config.SourceDefault {
@@ -66,7 +66,7 @@ func rebalancing(l config.Layers) (pause time.Duration, on bool) {
 	return pause, !ok || v.Value != "false"
 }
 
-// trackBrokerStates notes since when brokers are there, or fenced.
+// trackBrokerStates records since when each broker has been active or fenced.
 func (t *controllerTerm) trackBrokerStates(now time.Time) {
 	seen := map[metadata.BrokerID]bool{}
 	for _, b := range t.Image().Brokers() {
@@ -137,8 +137,8 @@ func (t *controllerTerm) expel(ctx context.Context) {
 	}
 }
 
-// voters brings the quorum nearer to what it should be, step after step: what lies between two of them, such as an even
-// number of voters, is worse than either end.
+// voters adjusts the set of voters. It takes the steps back to back, because intermediate states, such as an even number of voters,
+// are worse than the first and the last.
 func (t *controllerTerm) voters(ctx context.Context, now time.Time) {
 	for range maxVoterSteps {
 		if !t.voterStep(ctx, now) {
@@ -183,8 +183,8 @@ func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done boo
 	return true
 }
 
-// reportMetadataLag tells of the broker that is farthest behind in the metadata log: one that falls out of what the log keeps needs a
-// snapshot of everything.
+// reportMetadataLag exports the largest lag in the metadata log and warns if it is high. A broker that falls behind the retained
+// entries needs a full snapshot.
 func (t *controllerTerm) reportMetadataLag(now time.Time) {
 	id, behind := farthestBehind(t.Image(), t.o.BrokerID, t.liveness.progress)
 	t.metrics.behind.Set(float64(behind))
@@ -197,7 +197,7 @@ func (t *controllerTerm) reportMetadataLag(now time.Time) {
 	}
 }
 
-// farthestBehind is, of the brokers in use, the one that has applied the least, by its last heartbeat.
+// farthestBehind returns the unfenced broker with the lowest applied index in its last heartbeat.
 func farthestBehind(im *metadata.Image, self metadata.BrokerID, of func(metadata.BrokerID) progress) (id metadata.BrokerID, behind uint64) {
 	id = metadata.NoBroker
 	for _, b := range im.Brokers() {

@@ -2,7 +2,7 @@ package cluster
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics counts for this package.
+// metrics holds this package's metrics.
 type metrics struct {
 	autoCreateDropped prometheus.Counter
 	producerIDBlocks  prometheus.Counter

@@ -26,7 +26,7 @@ type producerIDs struct {
 		waiters   []chan error // told when a block came, or could not be had
 		stopped   bool         // no block will come any more
 	}
-	want chan struct{} // one slot: a block is needed
+	want chan struct{} // capacity 1: a block is needed
 }
 
 func newProducerIDs() *producerIDs {
@@ -98,7 +98,7 @@ func (p *producerIDs) fail(err error) {
 	p.wakeLocked(err)
 }
 
-// stop lets nobody wait any longer.
+// stop fails all waiters.
 func (p *producerIDs) stop() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -113,7 +113,7 @@ func (p *producerIDs) wakeLocked(err error) {
 	p.mu.waiters = nil
 }
 
-// full tells that a block is there that was not begun.
+// full reports whether an unused block is ready.
 func (p *producerIDs) full() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,13 +14,12 @@ import (
 
 const (
 	retryPause = 20 * time.Millisecond
-	// maxDecisions is how often a change is decided again when others were faster.
+	// maxDecisions bounds the retries after conflicts with concurrent changes.
 	maxDecisions = 10
 )
 
-// propose puts commands into the metadata log and answers each. What was proposed with an unknown outcome, or while no
-// node led, is proposed again until ctx ends: commands carry their precondition, so a second one is refused when the
-// first has come through, and settled recognises that.
+// propose appends commands to the metadata log and returns an error for each. After an unknown outcome or without a leader, it
+// retries until ctx ends. If the first attempt succeeded, the retry fails its precondition, which alreadyApplied detects.
 func (c *Cluster) propose(ctx context.Context, cs []metadata.Command) []error {
 	errs := c.o.Quorum.ProposeEach(ctx, cs)
 	for {
@@ -62,7 +61,7 @@ func retriable(err error) bool {
 	return errors.As(err, &unknown)
 }
 
-// alreadyApplied tells that a command was refused because the first attempt at it had come through.
+// alreadyApplied reports whether a retry was refused because an earlier attempt succeeded.
 func alreadyApplied(im *metadata.Image, cmd metadata.Command, err error) bool {
 	if err == nil || retriable(err) {
 		return false
@@ -95,9 +94,8 @@ func hasConfigs(have map[string]string, cmd metadata.SetConfigs) bool {
 	return maps.Equal(have, want)
 }
 
-// catchUp makes sure that a decision sees what was answered to anybody before it was asked for, by any broker. The leader of
-// the metadata log has no more of it than others: a follower may have applied, and answered, what the leader has committed
-// and is still to apply.
+// catchUp waits until the image has every change that any broker has acknowledged. The leader of the metadata log needs this too: a
+// follower may apply and acknowledge a committed entry before the leader applies it.
 func (c *Cluster) catchUp(ctx context.Context) error {
 	if c.alone() {
 		return nil
@@ -105,8 +103,8 @@ func (c *Cluster) catchUp(ctx context.Context) error {
 	return c.o.Quorum.Barrier(ctx)
 }
 
-// decide makes one decision on the image of the moment and proposes it; when another change was faster, it decides again.
-// A decision that there is nothing to do is nil.
+// decide makes a decision on the current image and proposes it. After a conflict it decides again. A nil command means that there
+// is nothing to do.
 func (c *Cluster) decide(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
 	for n := 0; ; n++ {
 		cmd, err := decision(c.View())

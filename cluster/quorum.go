@@ -25,7 +25,7 @@ type QuorumInfo struct {
 type ServerInfo struct {
 	quorum.Server
 	LogEnd  uint64
-	Contact time.Duration // since it was heard; negative: never
+	Contact time.Duration // since its last heartbeat; negative: never
 }
 
 // DescribeQuorum asks the leader of the metadata log about the quorum. Errors: *quorum.NotLeaderError while nobody leads,

@@ -59,7 +59,7 @@ func (c *Cluster) ElectLeaders(ctx context.Context, of []controller.Partition, u
 	return out
 }
 
-// decideEach makes n decisions about partitions and proposes them together; what lost is decided again.
+// decideEach makes n decisions about partitions and proposes them together; after a conflict it decides again.
 func (c *Cluster) decideEach(ctx context.Context, n int, decision func(v controller.View, i int) (metadata.PartitionChange, error)) []error {
 	errs := make([]error, n)
 	if err := c.catchUp(ctx); err != nil {
@@ -90,7 +90,7 @@ func (c *Cluster) decideEach(ctx context.Context, n int, decision func(v control
 	return errs
 }
 
-// NotEmptyError refuses to remove a broker that lives and has replicas.
+// NotEmptyError refuses to remove a broker that is alive and has replicas.
 type NotEmptyError struct {
 	Broker     metadata.BrokerID
 	Partitions int
@@ -162,7 +162,7 @@ func (c *Cluster) checkOtherVoter(id metadata.BrokerID) error {
 }
 
 // Unregister forgets a broker that is fenced (UnregisterBroker). Partitions that name it keep doing so. Errors:
-// *metadata.UnknownBrokerError, *metadata.BrokerInUseError while it lives.
+// *metadata.UnknownBrokerError, *metadata.BrokerInUseError while it is alive.
 func (c *Cluster) Unregister(ctx context.Context, id metadata.BrokerID) error {
 	if err := c.catchUp(ctx); err != nil {
 		return err
@@ -174,8 +174,8 @@ func (c *Cluster) Unregister(ctx context.Context, id metadata.BrokerID) error {
 	return c.propose(ctx, []metadata.Command{metadata.UnregisterBroker{ID: id, Incarnation: b.Incarnation}})[0]
 }
 
-// RemoveBroker takes a broker out of the cluster: out of the quorum, and then out of the image. One that lives must have
-// no replicas (*NotEmptyError); one that is dead takes its replicas with it.
+// RemoveBroker takes a broker out of the cluster: out of the quorum, and then out of the image. One that is alive must have no
+// replicas (*NotEmptyError); one that is dead takes its replicas with it.
 func (c *Cluster) RemoveBroker(ctx context.Context, id metadata.BrokerID) error {
 	if err := c.catchUp(ctx); err != nil {
 		return err

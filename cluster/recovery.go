@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// recover finds leaders for partitions all of whose in-sync replicas came back without proof.
+// recover elects leaders for partitions whose ISR and ELR all restarted without proof that their logs are intact.
 func (t *controllerTerm) recover(ctx context.Context) {
 	if !t.unproven || !t.recovering.CompareAndSwap(false, true) {
 		return

@@ -21,7 +21,7 @@ type CreateResult struct {
 	Err     error             // of package controller, metadata or quorum
 }
 
-// CreateTopics creates topics; each succeeds or fails by itself. A name that is there twice fails both times with a
+// CreateTopics creates topics; each succeeds or fails by itself. A name that appears twice fails both times with a
 // *controller.RequestError. When it returns, this node's image has the topics.
 func (c *Cluster) CreateTopics(ctx context.Context, topics []controller.NewTopic, o CreateOptions) []CreateResult {
 	results := make([]CreateResult, len(topics))
@@ -68,7 +68,7 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []controller.NewTopic
 	return results
 }
 
-// fillErrors answers everything with one error.
+// fillErrors sets every element of errs to err.
 func fillErrors(err error, errs []error) []error {
 	for i := range errs {
 		errs[i] = err
@@ -104,8 +104,8 @@ func (c *Cluster) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []
 	}
 }
 
-// DeleteTopics deletes topics by id. An id that is there twice fails both times with a *controller.RequestError, an
-// unknown one with a *metadata.UnknownTopicIDError.
+// DeleteTopics deletes topics by id. An id that appears twice fails both times with a *controller.RequestError, an unknown one with
+// a *metadata.UnknownTopicIDError.
 func (c *Cluster) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	errs := make([]error, len(ids))
 	if err := c.catchUp(ctx); err != nil {
@@ -178,8 +178,8 @@ func (c *Cluster) createPartitions(ctx context.Context, t controller.MorePartiti
 	})
 }
 
-// AlterConfigs changes settings; each resource succeeds or fails by itself. A resource that is there twice fails both
-// times with a *controller.RequestError.
+// AlterConfigs changes settings; each resource succeeds or fails by itself. A resource that appears twice fails both times with a
+// *controller.RequestError.
 func (c *Cluster) AlterConfigs(ctx context.Context, changes []controller.ConfigChange, validateOnly bool) []error {
 	errs := make([]error, len(changes))
 	if err := c.catchUp(ctx); err != nil {

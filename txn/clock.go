@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Clock aborts transactions that take too long. It goes by the time since this coordinator saw the transaction first, on
-// its monotonic clock: a step of a wall clock aborts nothing, and a new coordinator gives everybody a full term.
+// Clock aborts transactions that time out. It measures monotonic time since this coordinator first saw a transaction. So a
+// wall-clock step aborts nothing, and a new coordinator restarts all timeouts.
 //
 // The zero Clock is ready. It is not safe for concurrent use.
 type Clock struct{ seen map[string]open }
@@ -17,7 +17,7 @@ type open struct {
 	since    time.Duration
 }
 
-// Observe takes note of the open transactions. A transaction's time begins with the first look that saw it.
+// Observe starts the timeout of each open transaction that it has not seen before.
 func (c *Clock) Observe(im *metadata.Image, mono time.Duration) {
 	next := make(map[string]open, len(c.seen))
 	for t := range im.BusyTxns() {
@@ -33,8 +33,8 @@ func (c *Clock) Observe(im *metadata.Image, mono time.Duration) {
 	c.seen = next
 }
 
-// Overdue returns the commands that abort what is overdue at this time. The producer may recover with the epoch that it
-// had: it finds out by its next call that it must ask for a new one.
+// Overdue returns the commands that abort timed-out transactions. The producer's next call fails, and it may then get a new epoch
+// by presenting its old one.
 func (c *Clock) Overdue(im *metadata.Image, mono time.Duration, nowMillis int64, r Rules) []metadata.Command {
 	c.Observe(im, mono)
 	var out []metadata.Command

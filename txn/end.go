@@ -10,12 +10,12 @@ type End struct {
 	Producer  Producer
 	Commit    bool
 	Bump      bool  // the client goes on with the next epoch (transaction version 2, KIP-890)
-	FreshID   int64 // a producer id that nobody has had, -1: none was drawn
+	FreshID   int64 // an unused producer id, or -1
 	NowMillis int64
 }
 
-// End decides on the outcome of a transaction. The decision stands once its command is applied; the markers come after
-// it. Asked again it gives the same answer, and refuses the other outcome.
+// End decides on the outcome of a transaction. The decision stands once its command is applied; the markers come after it. A retry
+// gets the same answer; one with the opposite outcome is refused.
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrState.
 func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
@@ -45,7 +45,7 @@ func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
 	return q.repeated(t)
 }
 
-// repeated answers what was decided already.
+// repeated answers a retry of an EndTxn that is already decided.
 func (q End) repeated(t *metadata.Txn) (Decision, error) {
 	if committed := t.State == metadata.TxnPrepareCommit || t.State == metadata.TxnCompleteCommit; committed != q.Commit {
 		return Decision{}, ErrState
@@ -53,7 +53,7 @@ func (q End) repeated(t *metadata.Txn) (Decision, error) {
 	return Decision{Answer: after(t.ProducerID, t.Epoch, t.NextProducerID)}, nil
 }
 
-// after is what a producer goes on with when the transaction is over.
+// after returns the producer id and epoch for the next transaction.
 func after(id int64, epoch int16, next int64) Producer {
 	if next >= 0 {
 		return Producer{next, 0}
@@ -77,8 +77,7 @@ func (r Rules) prepare(t *metadata.Txn, q End) Decision {
 	return Decision{Command: c, Answer: after(t.ProducerID, c.Epoch, c.NextProducerID)}
 }
 
-// bumpEmpty gives the next epoch to a producer that aborts a transaction in which nothing is: it cannot know whether a
-// write that it has no answer to will begin one.
+// bumpEmpty bumps the epoch of a producer that aborts an empty transaction. Otherwise a write still in flight could begin one.
 func (r Rules) bumpEmpty(t *metadata.Txn, q End) Decision {
 	again := Init{ID: t.ID, TimeoutMillis: t.TimeoutMillis, Producer: q.Producer, FreshID: q.FreshID, NowMillis: q.NowMillis}
 	if t.Epoch >= r.maxEpoch() {

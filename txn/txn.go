@@ -1,13 +1,13 @@
-// Package txn decides about transactions: who owns a transactional id, what is in its transaction, how it ends. The state
-// is metadata.Txn in the image, and changes only by the commands decided on here (decide, propose, apply): so a new
-// coordinator has nothing to load, and two that decide at the same time are kept apart by the revision that each command
-// carries. Whoever loses decides again.
+// Package txn decides about transactions: who owns a transactional id, what is in its transaction, how it ends. The state is
+// metadata.Txn in the image, and changes only by the commands decided on here (decide, propose, apply): so a new coordinator has
+// nothing to load, and two that decide at the same time are kept apart by the revision that each command carries. The loser decides
+// again.
 //
 // The package is pure: time and fresh producer ids are handed in.
 //
-// Two protocols are served. With the old one (transaction version 0) a producer keeps its epoch from one transaction to
-// the next, and a partition's leader asks before it takes a transaction's first write. With version 2 (KIP-890) the epoch
-// goes up with every transaction, so that nothing late can get into the next one.
+// Two protocols are served. With the old one (transaction version 0) a producer keeps its epoch from one transaction to the next,
+// and a partition's leader asks before it takes a transaction's first write. With version 2 (KIP-890) the epoch goes up with every
+// transaction, so that nothing late can get into the next one.
 package txn
 
 import (
@@ -19,8 +19,7 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// Refusals. Each is found on the image that was decided on: a coordinator that is not sure that its image is the newest
-// makes sure before it says so, since clients give up on most of them.
+// Refusals. Most are fatal for a client, so a coordinator confirms that its image is current before it returns one.
 var (
 	ErrUnknownProducer = errors.New("the producer id is not that of the transactional id")              // INVALID_PRODUCER_ID_MAPPING
 	ErrFenced          = errors.New("there is a newer producer with the same transactional id")         // PRODUCER_FENCED
@@ -36,7 +35,7 @@ const MaxEpoch = 32766
 // Rules are the limits that decisions keep to.
 type Rules struct {
 	MaxEpoch   int16         // 0: MaxEpoch; smaller in tests
-	MaxTimeout time.Duration // transaction.max.timeout.ms, for transactions of a time when it was larger
+	MaxTimeout time.Duration // transaction.max.timeout.ms; caps timeouts accepted under a larger value
 	Expiry     time.Duration // transactional.id.expiration.ms
 }
 
@@ -53,16 +52,16 @@ type Producer struct {
 	Epoch int16
 }
 
-// Decision is what comes out of a question. At most one of the first three is set; with none of them the answer counts.
+// Decision is the result of a rule. At most one of Command, NeedID and Wait is set. If none is, Answer is final.
 type Decision struct {
-	Command metadata.Command // propose it. Applied, the answer counts, unless Again is set. Refused for a conflict: decide again
-	NeedID  bool             // decide again with a producer id that nobody has had
+	Command metadata.Command // propose it; once applied, Answer is final unless Again is set. After a conflict, decide again
+	NeedID  bool             // decide again with an unused producer id
 	Wait    bool             // a transaction is being completed: decide again when it is over
 	Again   bool             // once the command is applied, decide again
-	Answer  Producer         // what the client goes on with
+	Answer  Producer         // the client's producer id and epoch from now on
 }
 
-// Done tells that nothing is to be proposed or waited for: the answer counts, if the image it was decided on is the newest.
+// Done reports whether nothing is to be proposed or waited for: the answer counts, if the image it was decided on is the newest.
 func (d Decision) Done() bool { return d.Command == nil && !d.NeedID && !d.Wait }
 
 // Init is InitProducerId with a transactional id. The owner so far is fenced, and its transaction aborted.
@@ -70,7 +69,7 @@ type Init struct {
 	ID            string
 	TimeoutMillis int32
 	Producer      Producer // what the client had before (KIP-360), or none
-	FreshID       int64    // a producer id that nobody has had, -1: none was drawn
+	FreshID       int64    // an unused producer id, or -1
 	NowMillis     int64    // wall clock
 }
 
@@ -102,8 +101,8 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 	}, Answer: next}, nil
 }
 
-// mayInit lets a producer recover that has the current epoch, or the one before (KIP-360). A client without a producer id
-// is a new owner. Who has begun a transaction with the current epoch knows of it: then the one before is a zombie's.
+// mayInit accepts a new producer, or one with the current or the previous epoch (KIP-360). Once a transaction has begun in the
+// current epoch, the previous epoch can only be a zombie's.
 func (q Init) mayInit(t *metadata.Txn) error {
 	if q.Producer.ID < 0 || owns(t, q.Producer) || owned(t, q.Producer) && t.State != metadata.TxnOngoing {
 		return nil
@@ -111,7 +110,7 @@ func (q Init) mayInit(t *metadata.Txn) error {
 	return ErrFenced
 }
 
-// fresh binds the transactional id to a producer id of its own.
+// fresh binds the transactional id to a new producer id.
 func (q Init) fresh(revision uint64, previous int64, last int16) Decision {
 	if q.FreshID < 0 {
 		return Decision{NeedID: true}
@@ -122,10 +121,10 @@ func (q Init) fresh(revision uint64, previous int64, last int16) Decision {
 	}, Answer: Producer{q.FreshID, 0}}
 }
 
-// owns tells that the producer is the current one.
+// owns reports whether the producer is the current one.
 func owns(t *metadata.Txn, p Producer) bool { return p.ID == t.ProducerID && p.Epoch == t.Epoch }
 
-// owned tells that the producer is the one before, which became the current one by a bump that it may not know of.
+// owned reports whether p is the current producer before its last epoch bump, which it may not know of.
 func owned(t *metadata.Txn, p Producer) bool {
 	id := t.ProducerID
 	if t.PreviousProducerID >= 0 {
@@ -164,8 +163,7 @@ func (r Rules) Add(t *metadata.Txn, q Add) (Decision, error) {
 	}}, nil
 }
 
-// current lets the current producer pass, once the transaction before is over. The epoch counts before the state: a fenced
-// producer must learn that it is (KAFKA-19690).
+// current accepts the current producer, once the previous transaction is complete. Fencing errors take precedence (KAFKA-19690).
 func current(t *metadata.Txn, p Producer) (Decision, error) {
 	switch {
 	case t == nil:
@@ -182,8 +180,8 @@ func current(t *metadata.Txn, p Producer) (Decision, error) {
 	return Decision{}, nil
 }
 
-// Verify tells whether a partition is in the open transaction of the producer: what a partition's leader asks before the
-// first write of a transaction of the old protocol (KIP-890).
+// Verify reports whether a partition is in the open transaction of the producer: what a partition's leader asks before the first
+// write of a transaction of the old protocol (KIP-890).
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrBusy, ErrNotInTxn.
 func (r Rules) Verify(t *metadata.Txn, p Producer, at metadata.TxnPartition) error {

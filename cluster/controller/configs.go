@@ -38,9 +38,8 @@ type ConfigChange struct {
 	Replace bool
 }
 
-// AlterConfigs checks a change of settings and works out what it comes to. The command holds the version of the
-// settings that it was worked out from. Errors: *metadata.UnknownTopicError, *metadata.TopicNameError, *ConfigError,
-// *RequestError, *ConfigOperationError.
+// AlterConfigs validates a change of settings and returns its command, with the current version of the settings as its
+// precondition. Errors: *metadata.UnknownTopicError, *metadata.TopicNameError, *ConfigError, *RequestError, *ConfigOperationError.
 func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	scope, err := v.scope(c.Resource)
 	if err != nil {
@@ -100,7 +99,7 @@ func (v View) scope(r metadata.Resource) (config.Scope, error) {
 	return 0, badRequest("Settings of resource type %d cannot be changed here.", r.Type)
 }
 
-// checkBroker: "" for all brokers, or this broker's id in the one way it is written.
+// checkBroker accepts "" (all brokers) or this broker's id in canonical form.
 func (v View) checkBroker(name string) error {
 	if name == "" {
 		return nil
@@ -245,7 +244,7 @@ func unknownOption(scope config.Scope, name string) error {
 	return &ConfigError{Name: name, Reason: err.Error(), Err: err}
 }
 
-// difference is the command that makes after from before.
+// difference returns the command that turns before into after.
 func difference(r metadata.Resource, before, after map[string]string, version uint64) metadata.SetConfigs {
 	c := metadata.SetConfigs{Resource: r, CheckVersion: true, Version: version}
 	for _, name := range slices.Sorted(maps.Keys(before)) {
@@ -264,7 +263,7 @@ func difference(r metadata.Resource, before, after map[string]string, version ui
 	return c
 }
 
-// IsConflict tells that a command lost against a change made since its View was taken: decide again on a new one.
+// IsConflict reports whether a command failed because the image changed after its View was taken. Decide again on a new View.
 func IsConflict(err error) bool {
 	var version *metadata.ConfigVersionError
 	var precondition *metadata.PreconditionError

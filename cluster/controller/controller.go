@@ -1,7 +1,6 @@
-// Package controller decides what should change: given the image of the cluster and what somebody asks for, it checks
-// the wish, places replicas, merges settings, and answers with the command to put into the Raft log. It changes
-// nothing, and has no clock and no dice: ids and random numbers are handed in. A command it made can still lose against
-// another that was applied before it; the command's own precondition sees to that.
+// Package controller turns the metadata image and a request into a command for the Raft log. It validates requests, places
+// replicas, elects leaders and merges settings. It is pure: callers pass in time, ids and random numbers. Each command carries a
+// precondition, so it is refused if a conflicting one is applied first.
 package controller
 
 import (
@@ -15,19 +14,19 @@ import (
 // MaxPartitionsPerRequest bounds what one request may create. Kafka's controller has the same bound.
 const MaxPartitionsPerRequest = 10_000
 
-// View is what decisions are made on.
+// View is the input of all decisions.
 type View struct {
 	Image *metadata.Image
 	// Self is the broker that decides; settings of another broker are refused.
 	Self metadata.BrokerID
 	// Static are this broker's settings from file, environment and flags.
 	Static map[string]string
-	// Defaults are for topics whose creator does not say.
+	// Defaults apply where a request to create a topic gives no value.
 	Defaults config.Topics
 	// Unwritable are the brokers with a full or stalled disk. They lead only where no member of the ISR can write.
 	Unwritable []metadata.BrokerID
 
-	minimum *minISRCache // of the topic that was asked about last; nil: nothing is remembered
+	minimum *minISRCache // for the most recent topic; nil: no caching
 }
 
 // minISRCache is min.insync.replicas of a topic.
@@ -36,7 +35,7 @@ type minISRCache struct {
 	value int
 }
 
-// Draw is what a decision needs of chance.
+// Draw holds the random inputs of a decision.
 type Draw struct {
 	ID    uuid.UUID // of the new topic
 	Start uint64    // which broker comes first

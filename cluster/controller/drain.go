@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Drain prepares a broker's end: it leads nothing any more where another member of the ISR can, and leaves the ISRs that are
-// large enough without it, so that nobody waits for it when it stops. stuck are the partitions it still leads. With on
-// false the broker is to stay after all. Error: *metadata.UnknownBrokerError.
+// Drain prepares a controlled shutdown. The broker gives up each leadership that another ISR member can take. It also leaves the
+// ISRs that are large enough without it, so that no producer waits for it. stuck lists the partitions that it still leads. With on
+// false, Drain cancels the draining. Error: *metadata.UnknownBrokerError.
 func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuck []Partition, err error) {
 	b, ok := v.Image.Broker(id)
 	if !ok {
@@ -62,8 +62,8 @@ func (v View) without(t *metadata.Topic, partition int32, id metadata.BrokerID) 
 	return c, c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR), false
 }
 
-// Resign is for replicas whose log a broker cannot serve any more: it leaves the ISR, and with it the leadership, where
-// another one can take over. Unlike in Drain it leaves a small ISR too, and is not eligible afterwards.
+// Resign removes a replica that cannot be served from the ISR and the leadership, if another replica can take over. Unlike in
+// Drain, the replica also leaves a small ISR and does not join the ELR.
 func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)
 	if !ok || of.Partition < 0 || int(of.Partition) >= len(t.Partitions) {
@@ -88,9 +88,9 @@ func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChan
 	return c, true
 }
 
-// Evacuate finds other brokers for all replicas of a broker, those with the fewest replicas first and in other racks if
-// possible; at most limit partitions, which are not being reassigned yet. left is how many partitions have a replica there
-// or wait for one to be removed. Error: *AssignmentError when there are too few brokers.
+// Evacuate plans up to limit reassignments that move replicas off a broker. It prefers unused racks, then brokers with few
+// replicas, and skips replicas that are already being removed. left counts the replicas still on the broker. Error:
+// *AssignmentError when there are too few brokers.
 func (v View) Evacuate(id metadata.BrokerID, limit int) (out []Reassignment, left int, err error) {
 	load := v.load()
 	for t := range v.Image.Topics() {
@@ -164,7 +164,7 @@ func (v View) load() map[metadata.BrokerID]int {
 	return load
 }
 
-// spare is the broker with the fewest replicas that could hold another one beside those of replicas, without gone.
+// spare picks a broker to add to replicas in place of gone. It prefers an unused rack, then the lowest load.
 func (v View) spare(replicas []metadata.BrokerID, gone metadata.BrokerID, load map[metadata.BrokerID]int) (metadata.BrokerID, bool) {
 	racks := map[string]bool{}
 	for _, id := range replicas {

@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// ElectLeader makes the preferred replica leader; or, with unclean, gives a partition that nobody leads any leader that
-// is there. Errors: *metadata.UnknownTopicError, *ElectionNotNeededError, *PreferredLeaderError, *NoEligibleLeaderError.
+// ElectLeader elects the preferred replica. With unclean, it elects any unfenced replica of a leaderless partition. Errors:
+// *metadata.UnknownTopicError, *ElectionNotNeededError, *PreferredLeaderError, *NoEligibleLeaderError.
 func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange, error) {
 	t, ok := v.Image.Topic(of.Topic)
 	if !ok || of.Partition < 0 || int(of.Partition) >= len(t.Partitions) {
@@ -63,8 +63,8 @@ func (v View) mayLead(p *metadata.Partition, id metadata.BrokerID) bool {
 	return slices.Contains(p.ISR, id) && v.eligible(id) && v.writable(id) && !p.Unproven
 }
 
-// PreferredLeaders moves leaderships back to the first replica where that is in sync (auto.leader.rebalance.enable); at
-// most limit at a time. settled says which brokers are there for long enough to be worth it.
+// PreferredLeaders moves leaderships back to the first replica where that is in sync (auto.leader.rebalance.enable); at most limit
+// at a time. settled reports whether a broker has been up long enough.
 func (v View) PreferredLeaders(limit int, settled func(metadata.BrokerID) bool) []metadata.PartitionChange {
 	var out []metadata.PartitionChange
 	v.minimum = &minISRCache{}
@@ -86,8 +86,8 @@ func (v View) PreferredLeaders(limit int, settled func(metadata.BrokerID) bool) 
 	return out
 }
 
-// RaiseReplication gives topics of the broker's own more replicas as brokers join, up to the given factor; at most limit
-// partitions at a time.
+// RaiseReplication gives an internal topic more replicas as brokers join, up to the given factor; at most limit partitions at a
+// time.
 func (v View) RaiseReplication(topic string, factor, limit int) []metadata.PartitionChange {
 	t, ok := v.Image.Topic(topic)
 	if !ok {

@@ -64,21 +64,21 @@ type NoReassignmentError struct{}
 
 func (e *NoReassignmentError) Error() string { return "No partition reassignment is in progress." }
 
-// PreferredLeaderError says that the preferred leader cannot lead: it is fenced or not in sync.
+// PreferredLeaderError means that the preferred leader cannot lead: it is fenced or not in sync.
 type PreferredLeaderError struct{ Broker metadata.BrokerID }
 
 func (e *PreferredLeaderError) Error() string {
 	return fmt.Sprintf("The preferred leader %d is not available.", e.Broker)
 }
 
-// NoEligibleLeaderError says that no replica could be made leader.
+// NoEligibleLeaderError means that no replica could be made leader.
 type NoEligibleLeaderError struct{}
 
 func (e *NoEligibleLeaderError) Error() string {
 	return "No replica is available to lead the partition."
 }
 
-// ElectionNotNeededError says that who would be elected leads already.
+// ElectionNotNeededError means that the election would not change the leader.
 type ElectionNotNeededError struct{}
 
 func (e *ElectionNotNeededError) Error() string {

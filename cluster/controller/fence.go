@@ -14,8 +14,8 @@ type Partition struct {
 	Partition int32
 }
 
-// Fence takes a broker out of use: out of every ISR that has another member (below min.insync.replicas it stays eligible,
-// KIP-966), and away from what it leads. False when it is not registered or fenced already.
+// Fence returns the command that fences a broker. The broker loses its leaderships and leaves every ISR that has another member.
+// Below min.insync.replicas it joins the ELR (KIP-966). Fence returns false if it is unregistered or already fenced.
 func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	b, ok := v.Image.Broker(id)
 	if !ok || b.Fenced {
@@ -35,8 +35,7 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	return c, true
 }
 
-// Repair finds what is to be changed in partitions of a topic because of who is there: members of an ISR that are fenced,
-// partitions without a leader that could have one, reassignments that are complete. Empty when all is well.
+// Repair returns the changes that a topic needs: it removes fenced ISR members, elects missing leaders and completes reassignments.
 func (v View) Repair(t *metadata.Topic) []metadata.PartitionChange {
 	v.minimum = &minISRCache{}
 	return v.appendRepairs(nil, t, func(*metadata.Partition) bool { return true })
@@ -77,7 +76,7 @@ func (v View) repair(t *metadata.Topic, partition int32) (metadata.PartitionChan
 	return c, changed
 }
 
-// needsRepair tells the many partitions apart in which all is well.
+// needsRepair is a cheap check that skips healthy partitions.
 func (v View) needsRepair(p *metadata.Partition) bool {
 	if p.Leader == metadata.NoBroker || len(p.Adding)+len(p.Removing) > 0 {
 		return true
@@ -85,7 +84,7 @@ func (v View) needsRepair(p *metadata.Partition) bool {
 	return slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return !v.usable(id) })
 }
 
-// remaining is the ISR without those that are fenced; the last stays, the leader rather than others.
+// remaining returns the ISR without fenced brokers. If all are fenced, one stays, preferably the leader.
 func (v View) remaining(p *metadata.Partition) []metadata.BrokerID {
 	var isr []metadata.BrokerID
 	for _, id := range p.ISR {
@@ -102,7 +101,7 @@ func (v View) remaining(p *metadata.Partition) []metadata.BrokerID {
 	return p.ISR[:1]
 }
 
-// elect gives a partition that nobody leads a leader, if anybody may.
+// elect chooses a leader for a leaderless partition, if any replica qualifies.
 func (v View) elect(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition, isr []metadata.BrokerID) {
 	after := *p
 	after.ISR = isr
@@ -117,7 +116,7 @@ func (v View) elect(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.
 	}
 }
 
-// electUnclean takes the first replica that is there; one that was last known to have everything rather than others.
+// electUnclean elects the first unfenced replica, preferring those in LastKnown.
 func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) bool {
 	for _, only := range [][]metadata.BrokerID{p.LastKnown, p.Replicas} {
 		for _, id := range p.Replicas {
@@ -132,7 +131,7 @@ func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) b
 
 // LogEnd is where a replica's log ends.
 type LogEnd struct {
-	Replica metadata.Member      // who said it, in which start
+	Replica metadata.Member      // the broker and incarnation that reported it
 	Epoch   metadata.LeaderEpoch // of its last batch, -1 when it is empty
 	End     int64
 	// Unservable means that the log is damaged or offline. The replica counts as asked and cannot win.
@@ -147,8 +146,8 @@ func (e *LogEnd) beats(other *LogEnd) bool {
 	return other == nil || e.Epoch > other.Epoch || e.Epoch == other.Epoch && e.End > other.End
 }
 
-// NeedsRecovery tells that a partition's ISR came back without proof, and that all who may have everything are there: ask
-// them where their logs end, and let Recover decide.
+// NeedsRecovery reports whether a partition is Unproven and all of LastKnown are unfenced. The caller then collects their log ends
+// and calls Recover.
 func (v View) NeedsRecovery(p *metadata.Partition) bool {
 	return p.Unproven && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.usable(id) })
 }
@@ -171,10 +170,9 @@ func (v View) Awaiting(id metadata.BrokerID) (partitions int, topics []string) {
 	return partitions, topics
 }
 
-// Recover makes the one of LastKnown leader whose log is the longest: by the epoch of its last batch, then by its end. It
-// is not unclean: nobody else can have more of what was acknowledged. ends has the answer of each of LastKnown, in their
-// present start; without one, when no log can be served, or when all logs are empty though there are other replicas, there
-// is no decision.
+// Recover elects the member of LastKnown with the longest log: by last epoch, then by end offset. This is not an unclean election,
+// because no other replica can have more acknowledged records. It returns false if ends lacks a member's current incarnation, if no
+// log can be served, or if all logs are empty and there are replicas outside LastKnown.
 func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metadata.PartitionChange, bool) {
 	p := &t.Partitions[partition]
 	if !v.NeedsRecovery(p) {
@@ -212,7 +210,7 @@ func (v View) usable(id metadata.BrokerID) bool {
 	return ok && !b.Fenced
 }
 
-// eligible: usable and here to stay.
+// eligible reports whether a broker is registered, unfenced and not draining.
 func (v View) eligible(id metadata.BrokerID) bool {
 	b, ok := v.Image.Broker(id)
 	return ok && !b.Fenced && !b.Draining

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// ISRChange is the in-sync set that a partition's leader wants, decided in the given epochs (AlterPartition, KIP-497).
+// ISRChange is the ISR that a partition's leader wants, decided in the given epochs (AlterPartition, KIP-497).
 type ISRChange struct {
 	TopicID        uuid.UUID
 	Partition      int32
@@ -19,10 +19,11 @@ type ISRChange struct {
 	Successor *metadata.Member
 }
 
-// ChangeISR works out what follows from an in-sync set: who leaves it while it is below min.insync.replicas stays
-// eligible to lead (KIP-966), and an in-sync set that is large enough ends that for everybody. The set may be the present
-// one: that ends the eligibility of others when the bar was lowered. Errors: *metadata.UnknownTopicIDError,
-// *metadata.StalePartitionError. Who may not join is found out when the command is applied.
+// ChangeISR returns the command for an ISR change. Replicas that leave join the ELR if the new ISR is below min.insync.replicas
+// (KIP-966). A large enough ISR empties the ELR; proposing an unchanged ISR does that after the minimum was lowered. New members
+// are checked only when the command is applied.
+//
+// Errors: *metadata.UnknownTopicIDError, *metadata.StalePartitionError.
 func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartitions, error) {
 	t, ok := v.Image.TopicByID(c.TopicID)
 	if !ok || c.Partition < 0 || int(c.Partition) >= len(t.Partitions) {
@@ -57,7 +58,7 @@ func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata
 	return changes
 }
 
-// unchanged is the change that changes nothing.
+// unchanged returns the partition's current state as a change, for the caller to edit.
 func (v View) unchanged(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]
 	return metadata.PartitionChange{
@@ -67,7 +68,7 @@ func (v View) unchanged(t *metadata.Topic, partition int32) metadata.PartitionCh
 	}
 }
 
-// withoutFenced is the change that only takes those out of the ISR who are fenced.
+// withoutFenced returns the change that only removes fenced brokers from the ISR.
 func (v View) withoutFenced(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]
 	c := v.unchanged(t, partition)

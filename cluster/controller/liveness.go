@@ -7,20 +7,20 @@ import (
 )
 
 const (
-	// silenceTimeout is how long a broker may say nothing before it is taken for dead, suspected how long when gossip has
-	// given it up as well. Brokers say something every 200 ms.
+	// A broker is fenced after silenceTimeout without a heartbeat, or after suspectedTimeout if gossip also reports it dead. Brokers
+	// send a heartbeat every 200 ms.
 	silenceTimeout   = 2 * time.Second
 	suspectedTimeout = time.Second
-	// multiFailureDelay is how much longer the controller waits when several brokers fall silent at once: then it may be its own
-	// network or processor.
+	// multiFailureDelay is how much longer the controller waits when several brokers fall silent at once: then its own network or CPU
+	// may be the cause.
 	multiFailureDelay = time.Second
-	// maxPause between two ticks means that this process did not run: what it missed is no sign of anything.
+	// A gap above maxPause between two ticks means that this process was paused. Heartbeats missed meanwhile do not count.
 	maxPause = 500 * time.Millisecond
-	// unregisteredTTL is how long something said of a process that is not registered is kept.
+	// unregisteredTTL is how long the state of an unregistered process is kept.
 	unregisteredTTL = time.Minute
 )
 
-// Reason says why a broker is taken for dead.
+// Reason says why a broker is considered dead.
 type Reason string
 
 // The reasons.
@@ -36,8 +36,8 @@ type Verdict struct {
 	Reason Reason
 }
 
-// Liveness is what a controller knows about which processes live. Evidence of an end counts at once, silence after a
-// while; gossip alone proves nothing, it only shortens the wait. It is not safe for concurrent use.
+// Liveness is the controller's failure detector. A process exit counts at once, missing heartbeats after a timeout. Gossip only
+// shortens that timeout. Liveness is not safe for concurrent use.
 type Liveness struct {
 	of    map[metadata.Member]*processLiveness
 	since time.Time // silence from before does not count
@@ -47,8 +47,8 @@ type Liveness struct {
 // processLiveness is what is known of one start of a process.
 type processLiveness struct {
 	lastContact, noted time.Time
-	gone, gossipDead   bool // ended; given up by gossip
-	polled             bool // and asked again all the time, until now
+	gone, gossipDead   bool // exited; dead according to gossip
+	polled             bool // this process has been sending it heartbeats; see Answered
 }
 
 // NewLiveness begins at now: nobody is suspected.
@@ -59,36 +59,35 @@ func NewLiveness(now time.Time) *Liveness {
 func (l *Liveness) entry(m metadata.Member, now time.Time) *processLiveness {
 	s, ok := l.of[m]
 	if !ok {
-		s = &processLiveness{lastContact: now} // before this nothing could be heard
+		s = &processLiveness{lastContact: now} // the timeout starts now
 		l.of[m] = s
 	}
 	s.noted = now
 	return s
 }
 
-// Heard says that a process asked something.
+// Heard records a heartbeat from a process.
 func (l *Liveness) Heard(m metadata.Member, now time.Time) { l.entry(m, now).lastContact = now }
 
-// Answered says that a process answered a question which is asked every 200 ms. Its silence counts even from before this
-// one was the controller: the one before that hangs is found as soon as any other broker that does.
+// Answered records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this
+// controller's term, so a hung former controller is fenced as fast as any other broker.
 func (l *Liveness) Answered(m metadata.Member, now time.Time) {
 	s := l.entry(m, now)
 	s.lastContact, s.polled = now, true
 }
 
-// Gone says that a process has ended: its connections broke and its port refuses.
+// Gone records a process exit: its connections broke and its port refuses new ones.
 func (l *Liveness) Gone(m metadata.Member, now time.Time) { l.entry(m, now).gone = true }
 
-// Gossip says what gossip thinks.
+// Gossip records whether gossip reports a process as alive.
 func (l *Liveness) Gossip(m metadata.Member, alive bool, now time.Time) {
 	l.entry(m, now).gossipDead = !alive
 }
 
-// Begin is a new term as controller: who was silent towards somebody else is not for that reason.
+// Begin starts a term as controller. Timeouts restart, because heartbeats went to the previous controller.
 func (l *Liveness) Begin(now time.Time) { l.since, l.last = now, now }
 
-// Tick says who is dead, in the order of brokers, which are the registered ones. self is this process, which lives. It is to be called much more often than
-// the shortest wait.
+// Tick returns the registered brokers that are to be fenced, never self. Call it much more often than the shortest timeout.
 func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []Verdict {
 	if now.Sub(l.last) > maxPause {
 		l.since = now
@@ -106,7 +105,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 			continue
 		}
 		s := l.of[m]
-		if b.Fenced { // what is known of it counts no more when it registers again
+		if b.Fenced { // start afresh when it registers again
 			if s != nil {
 				*s = processLiveness{lastContact: now, noted: now}
 			}
@@ -140,12 +139,12 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 	return out
 }
 
-// Silence is how long nothing was heard of a process.
+// Silence returns the time since the last contact with a process.
 func (l *Liveness) Silence(m metadata.Member, now time.Time) time.Duration {
 	return l.silence(l.of[m], now)
 }
 
-// silence is how long nothing was heard.
+// silence ignores the time before l.since, unless the process was polled.
 func (l *Liveness) silence(s *processLiveness, now time.Time) time.Duration {
 	if s == nil || s.lastContact.Before(l.since) && !s.polled {
 		return now.Sub(l.since)

@@ -34,7 +34,7 @@ func (v View) candidates() (usable, fenced []*metadata.Broker) {
 
 func byRack(brokers []*metadata.Broker) []*metadata.Broker {
 	rank := map[string]int{}
-	turn := make(map[metadata.BrokerID]int, len(brokers)) // the how-manieth of its rack
+	turn := make(map[metadata.BrokerID]int, len(brokers)) // position within its rack
 	for _, b := range brokers {
 		turn[b.ID] = rank[b.Rack]
 		rank[b.Rack]++
@@ -84,7 +84,7 @@ func pick(usable, fenced []*metadata.Broker, n uint64, factor int) []metadata.Br
 	return ids
 }
 
-// rackUsed: brokers without a rack share none.
+// rackUsed reports whether a chosen broker is in rack. Brokers without a rack never match.
 func rackUsed(chosen []*metadata.Broker, rack string) bool {
 	return rack != "" && slices.ContainsFunc(chosen, func(b *metadata.Broker) bool { return b.Rack == rack })
 }

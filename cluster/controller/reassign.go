@@ -67,7 +67,7 @@ func (v View) checkTarget(r Reassignment, size int) error {
 	return nil
 }
 
-// restrict takes out of ISR and ELR who is no replica any more, and finds another leader if it was the leader.
+// restrict removes former replicas from ISR and ELR, and elects another leader if necessary.
 func (v View) restrict(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition) error {
 	var isr []metadata.BrokerID
 	for _, id := range p.ISR {
@@ -102,8 +102,8 @@ func (v View) complete(t *metadata.Topic, partition int32) (metadata.PartitionCh
 	return v.completed(v.unchanged(t, partition), t, p)
 }
 
-// completed is c with its reassignment done: the replicas to remove are gone, and the leader epoch is a new one. That
-// takes that all who were added are in the ISR, and that enough of it remain for the high watermark to move.
+// completed returns c with its reassignment finished: Removing is dropped and the leader epoch is bumped. This requires that all
+// added replicas are in the ISR, and that the remaining ISR is large enough for the high watermark to move.
 func (v View) completed(c metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition) (metadata.PartitionChange, bool) {
 	if len(c.Adding)+len(c.Removing) == 0 {
 		return c, true
@@ -135,5 +135,5 @@ func minus(a, b []metadata.BrokerID) []metadata.BrokerID {
 	return out
 }
 
-// Reassigning tells whether a partition is being reassigned.
+// Reassigning reports whether a partition is being reassigned.
 func Reassigning(p *metadata.Partition) bool { return len(p.Adding)+len(p.Removing) > 0 }

@@ -61,19 +61,19 @@ func (v View) CreateTopic(t NewTopic, d Draw) (metadata.CreateTopic, error) {
 	return metadata.CreateTopic{ID: d.ID, Name: t.Name, Partitions: replicas, Configs: configs}, nil
 }
 
-// A topic whose number of replicas nobody has chosen is safe against the loss of a broker if there are three of them: two
-// must have a record before it counts.
+// If Karst chooses the replication factor and it reaches safeFactor, min.insync.replicas defaults to safeMinimum. Acknowledged
+// records then survive the loss of a broker.
 const (
 	safeFactor  = 3
 	safeMinimum = "2"
 )
 
-// choosesFactor tells whether the number of replicas is chosen here: by the number of brokers, or for a topic of the broker's own.
+// choosesFactor reports whether Karst chooses the replication factor: for an internal topic, or if none is requested or configured.
 func (v View) choosesFactor(t NewTopic) bool {
 	return metadata.IsOwn(t.Name) || t.ReplicationFactor == Default && len(t.Assignment) == 0 && v.Defaults.ReplicationFactor == 0
 }
 
-// withSafeMinimum sets min.insync.replicas unless somebody has.
+// withSafeMinimum sets min.insync.replicas unless it is configured explicitly.
 func (v View) withSafeMinimum(configs map[string]string) map[string]string {
 	l := v.Layers()
 	l.Topic = configs
@@ -146,8 +146,7 @@ func (v View) anyUsable() bool {
 	return slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool { return v.eligible(b.ID) })
 }
 
-// assigned checks an assignment by hand: partitions 0 to n-1 once each, all with the same number of different,
-// registered brokers.
+// assigned checks a manual assignment: partitions 0 to n-1 once each, all with the same number of different, registered brokers.
 func (v View) assigned(t NewTopic) ([][]metadata.BrokerID, error) {
 	if t.Partitions != Default || t.ReplicationFactor != Default {
 		return nil, badRequest("A manual partition assignment was given: partition count and replication factor must both be -1.")

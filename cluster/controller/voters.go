@@ -9,7 +9,7 @@ type Server struct {
 	ID       string
 	Broker   metadata.BrokerID
 	Voter    bool
-	CaughtUp bool // has nearly everything and was heard lately
+	CaughtUp bool // small lag and a recent heartbeat
 }
 
 // VoterAction is one change of the quorum.
@@ -18,7 +18,7 @@ type VoterAction int
 // The changes.
 const (
 	Promote VoterAction = iota + 1 // make it a voter
-	Demote                         // it only follows
+	Demote                         // make it a nonvoter
 	Expel                          // remove it
 )
 
@@ -40,14 +40,13 @@ type VoterStep struct {
 	Server string
 }
 
-// NextVoterStep says which one change brings the quorum nearer to what it should be: one voter for one or two brokers,
-// three up to four brokers, else five. Only one step is done at a time, and another is decided on what came of it.
+// NextVoterStep returns the next single change towards the number of voters that metadata.Voters asks for.
 //
-// A server that only follows is promoted once it has caught up; when that leaves an even number of voters, only if
-// another one can follow at once or a dead one is there to go. A voter that is dead (for longer than a grace period)
-// goes when it is replaced. self leads and is never touched. A server of a broker that is registered with another one
-// lost its directory and is expelled; but one that only follows may be the broker's new one, let in a moment before it
-// registers, unless the registered one is there too.
+// A nonvoter is promoted once it has caught up. If that makes the number of voters even, another candidate must be ready or a dead
+// voter must be about to go. A dead voter is demoted once it is replaced. self is the leader and is never changed.
+//
+// A server whose broker is registered with another server id has lost its directory and is expelled. A nonvoter is spared unless
+// the registered server is in the quorum too: it may be the broker's new server, added just before it registers.
 func (v View) NextVoterStep(servers []Server, self string, dead func(metadata.BrokerID) bool) (VoterStep, bool) {
 	q := v.sort(servers, dead)
 	want := metadata.Voters(q.members)
@@ -68,7 +67,7 @@ func (v View) NextVoterStep(servers []Server, self string, dead func(metadata.Br
 	return VoterStep{}, false
 }
 
-// serverCensus is the servers by what is to be thought of them.
+// serverCensus groups the servers by state.
 type serverCensus struct {
 	members                int // brokers that take part
 	live                   int
@@ -110,7 +109,7 @@ func (v View) sort(servers []Server, dead func(metadata.BrokerID) bool) serverCe
 	return q
 }
 
-// mayPromote: not to an even number that would last.
+// mayPromote returns false if a promotion would leave a lasting even number of voters.
 func (q *serverCensus) mayPromote() bool {
 	after := q.live + len(q.deadVoters) + 1
 	return after%2 == 1 || len(q.candidates) > 1 || len(q.deadVoters) > 0

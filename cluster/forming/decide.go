@@ -25,9 +25,9 @@ const (
 	wait   kind = iota // for more brokers, or for the one that forms
 	begin              // a cluster of this broker alone
 	ask                // all members of the promise to agree to it
-	follow             // ask the one who was given a promise what became of it
-	join               // a cluster that is there
-	refuse             // with a sentence
+	follow             // ask the initiator of the promise for the outcome
+	join               // an existing cluster
+	refuse             // fail with the reason
 )
 
 // step is a decision.
@@ -39,7 +39,7 @@ type step struct {
 	reason  string      // wait, refuse
 }
 
-// decide says what a broker without a cluster does, given what it remembers and whom it sees. dialled says that the
+// decide returns the next step of a broker without a cluster, given its record and the gossip members. dialled is set once the
 // addresses of --join were tried.
 func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 	if r.Promise != nil && !r.mine() {
@@ -65,7 +65,7 @@ func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 	return step{kind: wait, reason: "no broker of a cluster answers at the addresses of --join"}
 }
 
-// promised: only the one who asked for the promise can say what became of it. Its address may have changed.
+// promised returns the step that polls the initiator, which alone knows the outcome. Its address may have changed.
 func promised(p *Promise, seen []gossip.Member) step {
 	from, _ := p.find(p.From)
 	s := step{kind: follow, addrs: []string{from.Addr}}
@@ -88,15 +88,14 @@ func formed(seen []gossip.Member) (cluster uuid.UUID, addrs []string) {
 	return cluster, addrs
 }
 
-// expect waits for all who want to form a cluster of this size; the first of them, in an order that all agree on, asks the
-// others.
+// expect waits for --bootstrap-expect candidates. The first, in an order that all agree on, becomes the initiator.
 func expect(r Record, w JoinOptions, seen []gossip.Member) step {
 	all := []Candidate{{Directory: r.Directory, Node: w.Node, Addr: w.Addr}}
 	for _, m := range seen {
 		switch {
 		case m.Leaving || m.Expect == 0:
 		case slices.ContainsFunc(all, func(c Candidate) bool { return c.Directory == m.Directory }):
-			// An earlier life of the same broker, which gossip has not given up yet.
+			// An earlier process of the same broker, which gossip still lists.
 		case m.Expect != w.Expect:
 			return step{kind: refuse, reason: fmt.Sprintf("%s was started with --bootstrap-expect %d, this broker with %d: they must be the same", m.ClusterAddr, m.Expect, w.Expect)}
 		default:

@@ -1,6 +1,6 @@
-// Package forming is how a broker whose data belongs to no cluster finds one or makes one. Exactly one cluster comes out of
-// it, whatever the order of starts and however often brokers crash on the way: who forms it first gets a promise from each
-// of its members, each promises once, and writes it down before it says so.
+// Package forming lets a broker with new data join or bootstrap a cluster. Exactly one cluster results, in any order of starts and
+// crashes: an initiator first collects a promise from each founding member. A member holds one promise at a time, and syncs it to
+// disk before it responds.
 package forming
 
 import (
@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	// pollInterval is how often the members are looked at while nothing changes.
+	// pollInterval is the pause between two attempts.
 	pollInterval = 50 * time.Millisecond
-	// dialInterval is how often the addresses of --join are tried until somebody has answered, redialInterval how often after
-	// that: those who were not there may have come, and know each other only.
+	// The addresses of --join are dialled every dialInterval until one responds, then every redialInterval: brokers that start later
+	// may know only each other.
 	dialInterval   = 250 * time.Millisecond
 	redialInterval = 2 * time.Second
 	callTimeout    = 2 * time.Second
-	// waitLogDelay is how long a reason to wait is kept to oneself.
+	// waitLogDelay is how long a wait lasts before its reason is logged.
 	waitLogDelay = 5 * time.Second
 )
 
@@ -49,27 +49,27 @@ type JoinRequest struct {
 	Directory uuid.UUID
 	Node      metadata.BrokerID // NoBroker: one is to be allotted
 	Addr      string            // of its cluster port
-	// Admit: its part of the metadata log is open, the leader may send to it. Before that it only gets its id.
+	// Admit is set once the broker's metadata log is open for replication. Without it, the broker only gets its id.
 	Admit bool
 }
 
-// JoinAnswer is what a member says. Refused is final, Wait is not.
+// JoinAnswer is the response to a JoinRequest. Refused is final; Wait means retry.
 type JoinAnswer struct {
-	Directory uuid.UUID         // of who answers
+	Directory uuid.UUID         // of the responder
 	ClusterID uuid.UUID         // that it belongs to; zero: none
 	Promise   uuid.UUID         // the cluster that it has promised to form; zero: none
-	Node      metadata.BrokerID // of who asked
-	Leader    string            // cluster port of who decides, when it is another
+	Node      metadata.BrokerID // of the requester
+	Leader    string            // the leader's cluster port, if the responder does not lead
 	Wait      string
 	Refused   string
 }
 
-// RefusedError is another broker's sentence that says why not.
+// RefusedError carries another broker's reason for a refusal.
 type RefusedError struct{ Reason string }
 
 func (e *RefusedError) Error() string { return e.Reason }
 
-// PromisedError refuses a promise since another cluster has it.
+// PromisedError means that the broker has already promised to form another cluster.
 type PromisedError struct {
 	Addr      string
 	ClusterID uuid.UUID
@@ -79,7 +79,7 @@ func (e *PromisedError) Error() string {
 	return fmt.Sprintf("the broker at %s has promised to form cluster %s", e.Addr, e.ClusterID)
 }
 
-// Options are what Forming works with.
+// Options configures Forming.
 type Options struct {
 	FS     vfs.FS
 	Dir    string // the data directory
@@ -117,7 +117,7 @@ type Forming struct {
 	}
 }
 
-// Open reads what a data directory remembers; at the first start it draws the directory's id.
+// Open reads a data directory's record. At the first start it generates the directory's id.
 func Open(files vfs.FS, dir string) (Record, error) {
 	r, found, err := Load(files, dir)
 	if err != nil || found {
@@ -154,14 +154,14 @@ func (f *Forming) checkID(r Record) error {
 	return nil
 }
 
-// Record is what the data directory remembers.
+// Record is the data directory's stored state.
 func (f *Forming) Record() Record {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.record
 }
 
-// Answer is what this broker says of itself to one that asks to join.
+// Answer returns this broker's own state, for a response to a join request.
 func (f *Forming) Answer() JoinAnswer {
 	r := f.Record()
 	a := JoinAnswer{Directory: r.Directory, ClusterID: r.ClusterID, Node: metadata.NoBroker, Wait: "the broker at " + f.o.Join.Addr + " does not take part in a cluster yet"}
@@ -171,7 +171,7 @@ func (f *Forming) Answer() JoinAnswer {
 	return a
 }
 
-// Known tells that this broker already belongs to a cluster, as found in its metadata log.
+// Known records the cluster and broker id found in the metadata log.
 func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
 	return f.change(func(r *Record) error {
 		if !r.ClusterID.IsZero() && r.ClusterID != cluster {
@@ -182,8 +182,7 @@ func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
 	})
 }
 
-// change decides on the record and writes it, one at a time: the mutex covers the write, so that no two promises are
-// given in the same moment.
+// change updates and saves the record. The mutex covers the write, so two promises cannot be given concurrently.
 func (f *Forming) change(decide func(*Record) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -221,7 +220,7 @@ func (f *Forming) Promise(p Promise) error {
 	})
 }
 
-// Find returns when this broker knows its cluster. An error is a sentence about what the operator has to change, or ctx's.
+// Find returns when this broker knows its cluster. An error other than ctx's tells the operator what to change.
 func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 	var said waiting
 	var lastDial time.Time
@@ -263,7 +262,7 @@ func cmpOr(a, b *Outcome) *Outcome {
 	return b
 }
 
-// dial tries the addresses of --join. Only that they belong to another cluster is an error.
+// dial tries the addresses of --join. It fails only if they belong to another cluster.
 func (f *Forming) dial(ctx context.Context) error {
 	_, err := f.o.Gossip.Join(ctx, f.o.Seeds)
 	if errors.As(err, new(*gossip.ForeignClusterError)) {
@@ -272,7 +271,7 @@ func (f *Forming) dial(ctx context.Context) error {
 	return nil
 }
 
-// runStep does one step. Nil: look again; reason says what is missing.
+// runStep executes one step. A nil outcome means retry, for the returned reason.
 func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error) {
 	switch s.kind {
 	case refuse:
@@ -289,8 +288,7 @@ func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error)
 	return nil, s.reason, nil
 }
 
-// follow asks the one who was given a promise. That cluster has begun: this broker is its member. It will not begin: the
-// promise is void.
+// follow polls the initiator. If the cluster has formed, this broker is a member. If it was abandoned, the promise is void.
 func (f *Forming) follow(ctx context.Context, s step) (*Outcome, string, error) {
 	p := f.Record().Promise
 	a, err := f.callJoin(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
@@ -392,7 +390,7 @@ func (f *Forming) ask(ctx context.Context, members []Candidate) (*Outcome, strin
 	return &out, "", nil
 }
 
-// collect asks all at once; the error says what is missing.
+// collect requests all promises in parallel. The error lists the missing ones.
 func (f *Forming) collect(ctx context.Context, p Promise) error {
 	self := f.Record().Directory
 	now := map[uuid.UUID]string{} // addresses change; directories do not
@@ -420,8 +418,8 @@ func (f *Forming) collect(ctx context.Context, p Promise) error {
 	return errors.Join(errs...)
 }
 
-// yield gives a cluster up that has not begun when a member has promised another one, so that two who ask do not wait for
-// each other for ever. Of any two one yields: the one with the larger id. Those who promised are told when they ask.
+// yield breaks a deadlock between two initiators. If a member has promised another cluster, the initiator with the larger cluster
+// id abandons its own. Its members find out when they poll it.
 func (f *Forming) yield(p Promise, reason error) error {
 	var other *PromisedError
 	if !errors.As(reason, &other) || other.ClusterID.Compare(p.ClusterID) > 0 {
@@ -444,7 +442,7 @@ func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, e
 	}
 	err = f.change(func(r *Record) error {
 		if r.Promise != nil && !r.mine() {
-			return nil // given meanwhile; the next look decides
+			return nil // promised meanwhile; decide again
 		}
 		// A cluster that this broker itself wanted to form has not begun, and now never will.
 		r.ClusterID, r.Node, r.Promise = a.ClusterID, a.Node, nil
@@ -522,7 +520,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// waiting says why nothing happens, once it has not for a while.
+// waiting reports the reason for a wait, and logs it after waitLogDelay.
 type waiting struct {
 	reason string
 	since  time.Time

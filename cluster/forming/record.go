@@ -19,9 +19,9 @@ const recordName = "cluster.json"
 
 const maxRecordBytes = 1 << 20
 
-// Record is what a data directory remembers of its cluster. It is written and synced before anybody is told of it.
+// Record is a data directory's cluster membership. It is synced before any other broker learns of it.
 type Record struct {
-	Directory uuid.UUID         // of this data: drawn at the first start, never changed
+	Directory uuid.UUID         // of this data: generated at the first start, never changed
 	ClusterID uuid.UUID         // zero: it belongs to none yet
 	Node      metadata.BrokerID // counts when ClusterID or Promise is set
 	// Promise is the one cluster that this broker is willing to form; nil: none. It stays until that cluster is there.
@@ -37,8 +37,8 @@ type Record struct {
 type Promise struct {
 	ClusterID uuid.UUID
 	Members   []Candidate
-	// From is the directory of the member that asked the others. It alone writes the first entry of the log, when all have
-	// agreed; so its word that it no longer will is enough to take a promise back.
+	// From is the initiator's directory. Only the initiator writes the first log entry, after all have agreed. A promise is therefore
+	// void once the initiator reports that it has abandoned the cluster.
 	From uuid.UUID
 }
 
@@ -49,7 +49,7 @@ type Candidate struct {
 	Addr      string            // of its cluster port
 }
 
-// mine tells whether this directory is the one that asks.
+// mine reports whether this directory is the initiator.
 func (r Record) mine() bool { return r.Promise != nil && r.Promise.From == r.Directory }
 
 // find returns the member with a directory.
@@ -62,7 +62,7 @@ func (p *Promise) find(directory uuid.UUID) (Candidate, bool) {
 	return Candidate{}, false
 }
 
-// same tells whether two promises are about the same cluster; addresses may have changed.
+// same reports whether two promises are about the same cluster; addresses may have changed.
 func (p *Promise) same(q *Promise) bool {
 	if p.ClusterID != q.ClusterID || len(p.Members) != len(q.Members) {
 		return false
@@ -75,7 +75,7 @@ func (p *Promise) same(q *Promise) bool {
 	return true
 }
 
-// The file: JSON with ids in their text form, for people who have to look.
+// fileRecord is the JSON form of Record, with ids as readable text.
 type fileRecord struct {
 	Directory string       `json:"directory_id"`
 	Cluster   string       `json:"cluster_id,omitempty"`
@@ -173,7 +173,7 @@ func Load(files vfs.FS, dir string) (Record, bool, error) {
 	return r, true, nil
 }
 
-// Save replaces the record, durably: after it has returned the new one is there whatever happens, before the old one.
+// Save replaces the record atomically and durably.
 func Save(files vfs.FS, dir string, r Record) error {
 	b, err := r.encode()
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package gossip lets the brokers of a cluster find each other and suspect each other's death: hashicorp/memberlist behind
-// members with an identity. What it says is a hint and nothing more: anybody who reaches the port (or holds the key) can say
-// it, so it carries no rights, no leaders and no commands. Whoever acts on it asks the broker itself, over the cluster port.
+// Package gossip wraps hashicorp/memberlist for broker discovery and failure suspicion. Its information is only a hint, because
+// anybody who reaches the port (or holds the key) can forge it. It carries no rights, leaders or commands. Callers verify it with
+// the broker itself, over the cluster port.
 package gossip
 
 import (
@@ -31,14 +31,14 @@ const (
 	suspicionMostMult = 4
 	gossipInterval    = 100 * time.Millisecond
 	pushPullInterval  = 10 * time.Second
-	// A dead member is forgotten after half a minute and never dialled again, so brokers that should be there and are not are
-	// dialled again at this interval: after a cut network heals, gossip does. At first it is shorter.
+	// memberlist forgets a dead member after half a minute and never dials it again. Missing brokers are therefore redialled, with a
+	// backoff from rejoinFirst to rejoinInterval, so that gossip recovers after a network partition.
 	rejoinInterval = 10 * time.Second
 	rejoinFirst    = 100 * time.Millisecond
 	streamTimeout  = 2 * time.Second
 	leaveTimeout   = 300 * time.Millisecond
 	updateTimeout  = time.Second
-	// What is new about this process goes at once to so many others, by pings with growing pauses.
+	// An update about this process goes at once to up to maxPinged members, piggybacked on pings with a backoff.
 	maxPinged = 16
 	firstPing = time.Millisecond
 	lastPing  = 64 * time.Millisecond
@@ -56,8 +56,7 @@ type Options struct {
 	Keys [][]byte
 	// Meta is what the others learn at first; SetMeta changes it.
 	Meta Meta
-	// Missing names gossip addresses of brokers that should be there and that are dialled again when they are not; may be
-	// nil. known are those who are there.
+	// Missing returns the gossip addresses of expected brokers that are not in known. They are redialled. It may be nil.
 	Missing func(known []Member) []string
 	// Registered reports whether this broker has ever been a member of its cluster. If so, a broker of another cluster at
 	// one of the Missing addresses does not end Run. Nil: it has not.
@@ -69,13 +68,13 @@ type Options struct {
 // Gossip is this process as a member. Its methods may be called from any goroutine once Opened is closed.
 type Gossip struct {
 	o       Options
-	name    string // a random one for each process: an old address never stands in the way of a new one
+	name    string // random per process, so an old address never conflicts with a new one
 	opened  chan struct{}
 	list    *memberlist.Memberlist // set before opened is closed
 	addr    string                 // likewise
 	view    *view
 	metrics *metrics
-	renew   chan struct{}            // one slot: own metadata has changed
+	renew   chan struct{}            // capacity 1: own metadata has changed
 	tune    func(*memberlist.Config) // by tests, before Run
 
 	strangers atomic.Pointer[map[string]uuid.UUID]
@@ -122,8 +121,8 @@ func New(o Options) (*Gossip, error) {
 // Opened is closed when the port is open.
 func (g *Gossip) Opened() <-chan struct{} { return g.opened }
 
-// Run opens the port, delivers changes and dials those who are missing, until ctx ends; it then goes without a word (see
-// Leave). An error means that the port could not be opened, or a *ForeignClusterError that only another cluster was found.
+// Run opens the port, delivers changes and redials missing brokers until ctx ends. It does not announce its end; see Leave. It
+// fails if the port cannot be opened, or with *ForeignClusterError if it finds only another cluster.
 func (g *Gossip) Run(ctx context.Context) error {
 	defer g.metrics.unregister(g.o.Registry)
 	conf, err := g.config(ctx)
@@ -177,7 +176,7 @@ func (g *Gossip) config(ctx context.Context) (*memberlist.Config, error) {
 	c.ProbeInterval, c.ProbeTimeout = probeInterval, probeTimeout
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = suspicion, suspicionMostMult
 	c.GossipInterval, c.PushPullInterval, c.TCPTimeout = gossipInterval, pushPullInterval, streamTimeout
-	c.EnableCompression = false // of a ping it saves nothing, and takes more time and memory than all the rest of it
+	c.EnableCompression = false // saves nothing on a ping, but dominates its CPU and memory cost
 	if len(g.o.Keys) > 0 {
 		if c.Keyring, err = memberlist.NewKeyring(g.o.Keys[1:], g.o.Keys[0]); err != nil {
 			return nil, err
@@ -191,8 +190,8 @@ func (g *Gossip) config(ctx context.Context) (*memberlist.Config, error) {
 	return c, nil
 }
 
-// rejoin dials brokers that should be there and are not in the list. An error is about those of another cluster, as long
-// as this broker has neither registered nor met a member of its own cluster.
+// rejoin redials missing brokers. Finding another cluster is an error only while this broker has neither registered nor met a
+// member of its own cluster.
 func (g *Gossip) rejoin(ctx context.Context) error {
 	met := false
 	for pause := rejoinFirst; ; pause = min(2*pause, rejoinInterval) {
@@ -275,7 +274,7 @@ func (g *Gossip) Addr() string { return g.addr }
 // Members are the others that are not known to be dead, in order of their names.
 func (g *Gossip) Members() []Member { return g.view.members() }
 
-// Find is the living member with a broker's id in this cluster; of several the one that was heard of last.
+// Find returns the live member with a broker's id in this cluster; of several, the most recently updated.
 func (g *Gossip) Find(broker int32) (Member, bool) { return g.view.find(broker) }
 
 // OnChange calls f with each member that appears, changes or goes, in order for each member, from Run's goroutine: f may
@@ -312,8 +311,8 @@ func (g *Gossip) publish(ctx context.Context) {
 // Meta is what the others know of this process.
 func (g *Gossip) Meta() Meta { return g.view.getOwn() }
 
-// Leave tells the others that this process goes on purpose, and waits for a moment until some know. Run is to be ended
-// after it; once Run has ended, Leave does nothing.
+// Leave announces a graceful departure and waits briefly for it to be sent. End Run afterwards. Once Run has ended, Leave does
+// nothing.
 func (g *Gossip) Leave() {
 	g.shutdown.Lock()
 	defer g.shutdown.Unlock()
@@ -330,8 +329,7 @@ func (g *Gossip) Leave() {
 	}
 }
 
-// broadcast calls what queues something about this process and returns when it was sent, and hastens that: what is queued goes
-// along with pings.
+// broadcast calls queue, which blocks until its update is sent. Meanwhile it pings members, because updates piggyback on pings.
 func (g *Gossip) broadcast(queue func() error) error {
 	sent, err := make(chan struct{}), error(nil)
 	var wg sync.WaitGroup
@@ -351,7 +349,7 @@ func (g *Gossip) broadcast(queue func() error) error {
 	return err
 }
 
-// ping asks a member for a sign of life until sent is closed or there is none, a few times.
+// ping pings a member a few times, until sent is closed or a ping fails.
 func (g *Gossip) ping(name string, addr net.Addr, sent <-chan struct{}) {
 	for pause := firstPing; pause <= lastPing; pause *= 2 {
 		if _, err := g.list.Ping(name, addr); err != nil {

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 )
 
-// libraryLogger sends what memberlist says about its work to debug: what a user must know, this package says itself.
+// libraryLogger logs memberlist's messages at debug level. This package logs what users need itself.
 func libraryLogger(l *slog.Logger) *log.Logger { return log.New(lines{l}, "", 0) }
 
 type lines struct{ log *slog.Logger }

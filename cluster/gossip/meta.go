@@ -14,8 +14,7 @@ import (
 // NoBroker is the id of a process that has none yet.
 const NoBroker int32 = -1
 
-// Meta is what a process tells the others of itself. It must fit into 512 bytes, so it is little: all else is asked for at
-// the cluster port.
+// Meta is the metadata that a process gossips. It must fit into 512 bytes; everything else goes over the cluster port.
 type Meta struct {
 	ClusterID   uuid.UUID // zero: it belongs to none yet
 	Broker      int32     // NoBroker: none was given or allotted yet
@@ -24,7 +23,7 @@ type Meta struct {
 	ClusterAddr string    // HOST:PORT where brokers connect
 	// Expect is how many brokers this one wants to form a cluster with; 0: it does not.
 	Expect  int32
-	Leaving bool // it is about to go on purpose
+	Leaving bool // a graceful shutdown has begun
 }
 
 // State is what gossip says about a member.
@@ -33,8 +32,8 @@ type State int8
 // The states.
 const (
 	Alive State = iota + 1
-	Dead        // it answers nobody, and nobody vouches for it
-	Left        // it said that it goes
+	Dead        // direct and indirect probes failed
+	Left        // it announced its departure
 )
 
 // String names the state as kctl prints it.

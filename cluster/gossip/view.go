@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// ForeignClusterError says that two clusters tried to gossip with each other.
+// ForeignClusterError means that two clusters tried to gossip with each other.
 type ForeignClusterError struct {
 	Own, Other uuid.UUID
 	Member     Meta
@@ -31,7 +31,7 @@ type view struct {
 	self     string
 	log      *slog.Logger
 	onChange []func(Member, State)
-	wake     chan struct{} // one slot
+	wake     chan struct{} // capacity 1
 
 	mu struct {
 		sync.Mutex
@@ -40,7 +40,7 @@ type view struct {
 		events  []event           // not delivered yet; at most one for each member and state
 		refused *ForeignClusterError
 		foreign map[uuid.UUID]bool // clusters that were refused: one line in the log for each
-		heard   map[string]uint64  // when a member was last heard of, as a count
+		heard   map[string]uint64  // value of count at a member's last update
 		count   uint64
 	}
 }
@@ -92,7 +92,7 @@ func (v *view) find(broker int32) (Member, bool) {
 	return best, last > 0
 }
 
-// refusal is why the last merge was refused, once.
+// refusal returns and clears the reason why the last merge was refused.
 func (v *view) refusal() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -126,7 +126,7 @@ func (v *view) admit(n *memberlist.Node) error {
 	v.mu.refused = refusal
 	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < 64 {
 		v.mu.foreign[m.ClusterID] = true
-		v.push(event{member: Member{Meta: m}}) // said by deliver: a logger may block
+		v.push(event{member: Member{Meta: m}}) // deliver logs it: a logger may block
 	}
 	return refusal
 }
@@ -144,7 +144,7 @@ func (v *view) clusterLocked() uuid.UUID {
 	return uuid.UUID{}
 }
 
-// NotifyMerge is part of memberlist.MergeDelegate.
+// NotifyMerge implements memberlist.MergeDelegate.
 func (v *view) NotifyMerge(peers []*memberlist.Node) error {
 	seen := uuid.UUID{}
 	for _, p := range peers {
@@ -163,13 +163,13 @@ func (v *view) NotifyMerge(peers []*memberlist.Node) error {
 	return nil
 }
 
-// NotifyAlive is part of memberlist.AliveDelegate: clusters must not merge by hearsay either.
+// NotifyAlive implements memberlist.AliveDelegate: clusters must not merge through third parties either.
 func (v *view) NotifyAlive(n *memberlist.Node) error { return v.admit(n) }
 
-// NotifyJoin is part of memberlist.EventDelegate.
+// NotifyJoin implements memberlist.EventDelegate.
 func (v *view) NotifyJoin(n *memberlist.Node) { v.changed(n) }
 
-// NotifyUpdate is part of memberlist.EventDelegate.
+// NotifyUpdate implements memberlist.EventDelegate.
 func (v *view) NotifyUpdate(n *memberlist.Node) { v.changed(n) }
 
 func (v *view) changed(n *memberlist.Node) {
@@ -187,7 +187,7 @@ func (v *view) changed(n *memberlist.Node) {
 	v.push(event{m, Alive})
 }
 
-// NotifyLeave is part of memberlist.EventDelegate.
+// NotifyLeave implements memberlist.EventDelegate.
 func (v *view) NotifyLeave(n *memberlist.Node) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -204,7 +204,7 @@ func (v *view) NotifyLeave(n *memberlist.Node) {
 	v.push(event{m, state})
 }
 
-// push keeps the newest event of each member, so that a slow reader bounds nothing but itself.
+// push keeps only the newest event of each member, so the queue stays bounded with a slow reader.
 func (v *view) push(e event) {
 	v.mu.events = slices.DeleteFunc(v.mu.events, func(old event) bool { return old.member.Name == e.member.Name && e.member.Name != "" })
 	v.mu.events = append(v.mu.events, e)
@@ -219,7 +219,7 @@ func memberOf(n *memberlist.Node) (Member, error) {
 	return Member{Name: n.Name, Addr: net.JoinHostPort(n.Addr.String(), strconv.Itoa(int(n.Port))), Meta: meta}, err
 }
 
-// deliver hands events to those who asked for them.
+// deliver passes events to the OnChange callbacks.
 func (v *view) deliver(ctx context.Context) {
 	for {
 		select {
@@ -244,17 +244,17 @@ func (v *view) deliver(ctx context.Context) {
 	}
 }
 
-// NodeMeta is part of memberlist.Delegate.
+// NodeMeta implements memberlist.Delegate.
 func (v *view) NodeMeta(int) []byte { return v.getOwn().encode() }
 
-// NotifyMsg is part of memberlist.Delegate: gossip carries no messages.
+// NotifyMsg implements memberlist.Delegate: gossip carries no messages.
 func (v *view) NotifyMsg([]byte) {}
 
-// GetBroadcasts is part of memberlist.Delegate.
+// GetBroadcasts implements memberlist.Delegate.
 func (v *view) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState is part of memberlist.Delegate.
+// LocalState implements memberlist.Delegate.
 func (v *view) LocalState(bool) []byte { return nil }
 
-// MergeRemoteState is part of memberlist.Delegate.
+// MergeRemoteState implements memberlist.Delegate.
 func (v *view) MergeRemoteState([]byte, bool) {}

@@ -16,12 +16,12 @@ import (
 
 const (
 	clientReadBytes = 64 << 10
-	// A client's buffer of more than this is given back once answers are small again.
+	// A client's buffer above this size is released once responses are small again.
 	keptBytes = 8 << 20
 )
 
-// Client is a connection of one user's own, for requests that must not hold up others: a replica fetcher has one. One
-// request at a time; it is for one goroutine, but for Close.
+// Client is a dedicated connection, for requests that must not delay others. It sends one request at a time. Only Close may be
+// called concurrently.
 type Client struct {
 	link *Link
 	to   metadata.BrokerID
@@ -40,7 +40,7 @@ type Client struct {
 // Client makes a client. It is dialled when it is used, and again after an error.
 func (l *Link) Client(to metadata.BrokerID) *Client { return &Client{link: l, to: to} }
 
-// Call sends a request and waits for the answer. Errors as Link.Call.
+// Call sends a request and waits for the response. Errors as Link.Call.
 func (c *Client) Call(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	body, _, err := c.Do(ctx, req)
 	if err != nil {
@@ -49,7 +49,7 @@ func (c *Client) Call(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	return decodeAnswer(body, req)
 }
 
-// Do is Call for who decodes the answer itself: its body without the header, valid until the next call, and the version.
+// Do is Call without decoding. It returns the response body, valid until the next call, and its version.
 func (c *Client) Do(ctx context.Context, req kmsg.Request) (body []byte, version int16, err error) {
 	conn, err := c.connected(ctx)
 	if err != nil {
@@ -88,7 +88,7 @@ func (c *Client) connected(ctx context.Context) (net.Conn, error) {
 	return conn, nil
 }
 
-// drop closes a connection of which nobody knows what comes next on it.
+// drop closes a connection whose state is unknown.
 func (c *Client) drop(conn net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,7 +158,7 @@ func (c *Client) Close() error {
 	return c.mu.conn.Close()
 }
 
-// CallAddr is Call to whoever listens at addr, on a Join stream of its own.
+// CallAddr is Call to the process at addr, on a Join stream of its own.
 func (l *Link) CallAddr(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error) {
 	conn, _, err := l.DialAddr(ctx, addr, Join)
 	if err != nil {

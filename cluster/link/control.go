@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// maxWaiting is how many calls on one connection may wait for an answer.
+	// maxWaiting is how many calls on one connection may wait for a response.
 	maxWaiting = 4096
-	// writeTimeout is how long a peer may not take what is sent.
+	// writeTimeout bounds a write to a peer that does not read.
 	writeTimeout = 5 * time.Second
-	// writeBytes of frames that are ready leave with one write.
+	// Queued frames are batched into writes of about writeBytes.
 	writeBytes = 64 << 10
 	// Pauses before a kept connection is dialled again.
 	minRedial = 20 * time.Millisecond
 	maxRedial = time.Second
 )
 
-// Call sends a request, in the version it says, over the one control connection to a broker and waits for the answer. The
+// Call sends a request, in the version it says, over the one control connection to a broker and waits for the response. The
 // connection is dialled when it is not there; calls share it without waiting for each other. Nothing was sent: *RefusedError,
 // *UnreachableError, *IdentityError, *BusyError. Otherwise (*BrokenError, ctx's error) the request may have been received.
 func (l *Link) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
@@ -44,20 +44,20 @@ func (l *Link) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request)
 	return decodeAnswer(body, req)
 }
 
-// NotSent tells whether an error of Call means that nothing was sent.
+// NotSent reports whether an error of Call means that nothing was sent.
 func NotSent(err error) bool {
 	return errors.As(err, new(*RefusedError)) || errors.As(err, new(*UnreachableError)) ||
 		errors.As(err, new(*IdentityError)) || errors.As(err, new(*BusyError))
 }
 
-// control is the control connection to one broker, or what is left of it.
+// control manages the control connection to one broker.
 type control struct {
 	link *Link
 	to   metadata.BrokerID
 	mu   struct {
 		sync.Mutex
 		pipe    *pipe
-		dialing chan struct{} // closed when a dial that is under way ends
+		dialing chan struct{} // closed when a dial that is in progress ends
 		err     error         // of that dial
 	}
 }
@@ -132,8 +132,7 @@ func (c *control) dial() {
 	c.mu.dialing = nil
 }
 
-// Keep says to which brokers a control connection is kept open from now on, so that the end of one of these processes is
-// noticed when it happens. It replaces what was said before.
+// Keep replaces the set of brokers to which a control connection stays open, so that their exit is detected at once.
 func (l *Link) Keep(ids []metadata.BrokerID) {
 	l.mu.Lock()
 	want := map[metadata.BrokerID]bool{}
@@ -212,7 +211,7 @@ type pipe struct {
 	}
 }
 
-// waiter is a call that waits for its answer. The channel has one slot.
+// waiter is a call that waits for a response. The channel has capacity 1.
 type waiter struct {
 	req     kmsg.Request
 	answers chan []byte // the body
@@ -321,7 +320,7 @@ func (p *pipe) read() error {
 	}
 }
 
-// write sends requests; those that are ready leave together.
+// write sends queued requests in batches.
 func (p *pipe) write() error {
 	for {
 		var b []byte

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// keepAlive finds hosts that are gone without a word, for streams that have no deadline of their own.
+// keepAlive detects vanished hosts on streams that have no deadline.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
 // Dial opens a stream to a broker. Errors: *RefusedError, *UnreachableError, *IdentityError.
@@ -34,7 +34,7 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 	return &watched{Conn: c, link: l, to: to, incarnation: peer.Incarnation}, nil
 }
 
-// DialAddr opens a stream to whoever listens at addr, and says who that is.
+// DialAddr opens a stream to addr and returns the peer's identity.
 func (l *Link) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
 	c, peer, err := l.connect(ctx, addr, kind)
 	if err != nil {
@@ -43,7 +43,7 @@ func (l *Link) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, 
 	return c, peer, nil
 }
 
-// dialError gives a failed dial its type. Evidence of a death is taken from it.
+// dialError classifies a failed dial. It records a refused connection as evidence of a process exit.
 func (l *Link) dialError(to metadata.BrokerID, addr string, err error) error {
 	l.metrics.dialFailures.Inc()
 	switch {
@@ -56,7 +56,7 @@ func (l *Link) dialError(to metadata.BrokerID, addr string, err error) error {
 	return &UnreachableError{Broker: to, Addr: addr, Err: err}
 }
 
-// connect dials and greets.
+// connect dials and performs the handshake.
 func (l *Link) connect(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
@@ -86,7 +86,7 @@ func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure b
 		peer, err = l.dialHandshake(c, kind)
 	}
 	if !stop() {
-		err = errors.Join(ctx.Err(), err) // the caller knows its own end, not that of a read
+		err = errors.Join(ctx.Err(), err) // report the cancellation, not just the read timeout
 	}
 	if err == nil {
 		err = c.SetDeadline(time.Time{})
@@ -97,7 +97,7 @@ func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure b
 	return c, peer, nil
 }
 
-// watched is a stream whose end is evidence when nobody here has closed it.
+// watched is a stream that notifies the link when it breaks, unless this side closed it.
 type watched struct {
 	net.Conn
 	link        *Link
@@ -106,7 +106,7 @@ type watched struct {
 	closed      atomic.Bool
 }
 
-// Close also says that the end is no evidence.
+// Close closes the stream without reporting it as broken.
 func (w *watched) Close() error {
 	w.closed.Store(true)
 	return w.Conn.Close()

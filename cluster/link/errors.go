@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// RefusedError says that nobody listens where a broker should: its process has ended, or it was never there.
+// RefusedError means that nobody listens where a broker should: its process has ended, or it was never there.
 type RefusedError struct {
 	Broker metadata.BrokerID
 	Addr   string
@@ -19,7 +19,7 @@ func (e *RefusedError) Error() string {
 
 func (e *RefusedError) Unwrap() error { return e.Err }
 
-// UnreachableError says that no connection to a broker could be made. Nothing was sent.
+// UnreachableError means that no connection to a broker could be made. Nothing was sent.
 type UnreachableError struct {
 	Broker metadata.BrokerID // NoBroker: only the address is known
 	Addr   string            // "": not known
@@ -38,15 +38,15 @@ func (e *UnreachableError) Error() string {
 
 func (e *UnreachableError) Unwrap() error { return e.Err }
 
-// IdentityError says that the process which answered is not the one that was meant, or that it refused this one.
+// IdentityError means that the process which answered is not the one that was meant, or that it refused this one.
 type IdentityError struct {
 	Want, Have Hello
-	Reason     string // in a sentence that says what to do
+	Reason     string // tells the operator what to do
 }
 
 func (e *IdentityError) Error() string { return e.Reason }
 
-// BrokenError says that a connection broke after a request was sent: it may have been received.
+// BrokenError means that a connection broke after a request was sent: it may have been received.
 type BrokenError struct {
 	Broker metadata.BrokerID
 	Err    error
@@ -58,7 +58,7 @@ func (e *BrokenError) Error() string {
 
 func (e *BrokenError) Unwrap() error { return e.Err }
 
-// BusyError refuses a request while too many on the same connection wait for an answer.
+// BusyError refuses a request while too many on the same connection wait for a response.
 type BusyError struct {
 	Broker  metadata.BrokerID
 	Waiting int

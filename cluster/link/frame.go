@@ -15,7 +15,7 @@ const (
 	// maxControlBytes bounds an answer on a control connection, maxClientBytes one of a fetch.
 	maxControlBytes = 16 << 20
 	maxClientBytes  = 256 << 20
-	// frameStep is how much is allocated for an answer before any of it has arrived.
+	// frameStep is how much is allocated for a response before any of it has arrived.
 	frameStep = 256 << 10
 
 	keyAPIVersions = 18
@@ -54,7 +54,7 @@ func readFrame(r io.Reader, buf []byte, maxBytes int) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// splitAnswer takes the header off an answer to req.
+// splitAnswer takes the header off an response to req.
 func splitAnswer(b []byte, req kmsg.Request) (correlation int32, body []byte, err error) {
 	correlation, body = int32(binary.BigEndian.Uint32(b)), b[4:]
 	if !req.IsFlexible() || req.Key() == keyAPIVersions {

@@ -11,28 +11,27 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// peerState is what is known of a broker's process. It has ended when a connection to it broke and after that its port
-// refuses, or another process answers there. One of the two is not enough: connections break on a bad network, and a port
-// may never have been open.
+// peerState tracks a broker's process. The process has exited if a connection to it broke and its port then refuses connections, or
+// if another process responds there. A break or a refusal alone is not enough: networks fail, and a port may never have been open.
 type peerState struct {
 	incarnation uuid.UUID      // of the process that answered last
 	level       metadata.Level // that it supports
 	broken      bool           // a connection to it broke, none was made since
-	reported    bool           // that it has ended
+	reported    bool           // the OnGone callbacks were called
 }
 
-// probePauses lie before the attempts to reach a broker again whose connection broke, when it neither answers nor refuses.
+// probePauses is the backoff for redialling a broker whose connection broke, while it neither responds nor refuses.
 var probePauses = []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond, 500 * time.Millisecond}
 
-// OnGone adds a function that is told, once for each, of processes that have ended: an established connection to one
-// broke, and its port refuses or another process answers there. It is called on a goroutine of the link and must not wait.
+// OnGone adds a callback that is called once for each process that has exited; see peerState. It runs on a goroutine of the link
+// and must not block.
 func (l *Link) OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.onGone = append(l.mu.onGone, f)
 }
 
-// established: a process has answered.
+// established records a successful handshake.
 func (l *Link) established(id metadata.BrokerID, incarnation uuid.UUID, level metadata.Level) {
 	if incarnation.IsZero() {
 		return
@@ -51,7 +50,7 @@ func (l *Link) established(id metadata.BrokerID, incarnation uuid.UUID, level me
 	}
 }
 
-// broke: a connection to a process ended, not by this side.
+// broke records that a connection failed, and starts a probe.
 func (l *Link) broke(id metadata.BrokerID, incarnation uuid.UUID) {
 	l.mu.Lock()
 	s := l.mu.peers[id]
@@ -65,8 +64,8 @@ func (l *Link) broke(id metadata.BrokerID, incarnation uuid.UUID) {
 	}
 }
 
-// probe tries to reach a broker again, which tells established or refused. A process that is about to end may still answer,
-// and nobody reads another connection to it yet: so the one that was made here is looked at for a while.
+// probe redials a broker; Dial records the result. An exiting process may still accept, and no other connection to it is being read
+// yet. So probe watches the new connection for a while.
 func (l *Link) probe(id metadata.BrokerID) {
 	for _, pause := range probePauses {
 		if !tick.Sleep(l.stop, pause) {
@@ -81,17 +80,17 @@ func (l *Link) probe(id metadata.BrokerID) {
 	}
 }
 
-// staysOpen closes a connection on which nothing is said, once a kept one has had the time to take its place. It returns false
-// when the other side was faster, which is noted.
+// staysOpen watches an idle connection until a kept one has had time to replace it, then closes it. If the peer closes it first,
+// staysOpen records the break and returns false.
 func (l *Link) staysOpen(w *watched) bool {
 	if !l.own(w.Conn) {
 		_ = w.Close()
-		return true // nobody asks any more
+		return true // the link has stopped
 	}
 	defer l.disown(w.Conn)
 	_ = w.SetReadDeadline(time.Now().Add(maxRedial))
 	_, err := w.Conn.Read(make([]byte, 1))
-	_ = w.Close() // it has served
+	_ = w.Close() // the probe is over
 	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) || l.ended() {
 		return true
 	}
@@ -103,7 +102,7 @@ func (l *Link) staysOpen(w *watched) bool {
 	return false
 }
 
-// refused: nobody listens on a broker's port.
+// refused records that a broker's port refused a connection.
 func (l *Link) refused(id metadata.BrokerID) {
 	l.mu.Lock()
 	s := l.mu.peers[id]

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Hello is who a process is.
+// Hello is the identity of a process.
 type Hello struct {
 	ClusterID   uuid.UUID         // zero: not known yet
 	Broker      metadata.BrokerID // counts when Incarnation is not zero
@@ -35,7 +35,7 @@ const (
 	maxReason     = 1 << 10
 )
 
-// greeting is a hello with what the acceptor says about the dialer's; a dialer says nothing.
+// greeting is a handshake message. Only the acceptor sets refused and reason.
 type greeting struct {
 	hello   Hello
 	refused bool
@@ -86,7 +86,7 @@ func decodeGreeting(b []byte) (greeting, error) {
 	return g, nil
 }
 
-// readGreeting takes exactly its bytes off the stream.
+// readGreeting reads one greeting and no byte more.
 func readGreeting(r io.Reader) (greeting, error) {
 	var size [2]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
@@ -103,7 +103,7 @@ func readGreeting(r io.Reader) (greeting, error) {
 	return decodeGreeting(b)
 }
 
-// acceptHandshake is the acceptor's part.
+// acceptHandshake performs the acceptor's side of the handshake.
 func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, 0, err
@@ -134,7 +134,7 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 	return c, kind, c.SetDeadline(time.Time{})
 }
 
-// dialHandshake is the dialer's part; whoever calls ends it in time.
+// dialHandshake performs the dialer's side of the handshake. The caller enforces the timeout.
 func (l *Link) dialHandshake(c net.Conn, kind byte) (Hello, error) {
 	own := l.hello()
 	if _, err := c.Write(greeting{hello: own}.append([]byte{kind})); err != nil {
@@ -144,7 +144,7 @@ func (l *Link) dialHandshake(c net.Conn, kind byte) (Hello, error) {
 	if err != nil {
 		return Hello{}, err
 	}
-	// What this side has to say counts even when the other has refused: it may be this process that must stop.
+	// Run the local check even if the peer has refused: it may find that this process must stop.
 	if err := l.check(own, g.hello, kind); err != nil {
 		return g.hello, err
 	}

@@ -1,6 +1,6 @@
-// Package link is the port on which brokers talk to each other: one TCP address for Raft, for internal requests in Kafka's
-// framing and for nodes that want to join. Whoever dials says which of these it wants and who it is; both sides check that
-// they belong to the same cluster before anything else is said.
+// Package link implements the cluster port: one TCP address for Raft, for internal requests in Kafka's framing, and for joining
+// nodes. In a handshake the dialer names the kind of stream and its identity. Except on join streams, both sides check that they
+// belong to the same cluster.
 package link
 
 import (
@@ -32,7 +32,7 @@ const (
 const (
 	// helloTimeout bounds what comes before the first request: connecting, TLS, greeting.
 	helloTimeout = 2 * time.Second
-	// maxGreeting is how many that came in may be busy with it.
+	// maxGreeting bounds concurrent incoming handshakes.
 	maxGreeting = 256
 	// handOverTimeout is how long an accepted stream waits for whoever serves its kind.
 	handOverTimeout = 5 * time.Second
@@ -41,13 +41,13 @@ const (
 	maxAcceptPause = time.Second
 )
 
-// Options are what a Link works with.
+// Options configures a Link.
 type Options struct {
 	Listener net.Listener // closed by Run
-	// Hello is who this process is at the moment. It must not wait.
+	// Hello returns this process's current identity. It must not block.
 	Hello func() Hello
-	// Check refuses a peer that the link itself would accept; nil: nobody. It is called on both sides, but not for Join,
-	// and must not wait.
+	// Check refuses a peer that the link itself would accept; nil: nobody. It is called on both sides, but not for Join, and must not
+	// block.
 	Check func(peer Hello, kind byte) error
 	// Addr is where a broker's cluster port is.
 	Addr func(metadata.BrokerID) (string, bool)
@@ -64,7 +64,7 @@ type Link struct {
 	o        Options
 	kinds    map[byte]*kindListener
 	metrics  *metrics
-	greeting chan struct{} // a token for each
+	greeting chan struct{} // semaphore for handshakes
 	stop     chan struct{}
 	work     sync.WaitGroup
 
@@ -101,7 +101,7 @@ func New(o Options) *Link {
 	return l
 }
 
-// Run accepts and keeps connections until ctx ends, and ends them all but those that it has handed out.
+// Run accepts and maintains connections until ctx ends. It then closes all except those that it has handed out.
 func (l *Link) Run(ctx context.Context) error {
 	if err := l.metrics.register(l.o.Registry); err != nil {
 		return errors.Join(err, l.o.Listener.Close())
@@ -122,7 +122,7 @@ func (l *Link) Run(ctx context.Context) error {
 	return err
 }
 
-// end keeps anything from beginning and ends what waits.
+// end refuses new work and closes listeners and connections.
 func (l *Link) end() {
 	l.mu.Lock()
 	if l.mu.stopped {
@@ -140,7 +140,7 @@ func (l *Link) end() {
 		_ = k.Close() // it cannot fail
 	}
 	for _, c := range conns {
-		_ = c.Close() // who reads it learns
+		_ = c.Close() // its reader gets an error
 	}
 }
 
@@ -159,7 +159,7 @@ func (l *Link) spawn(f func()) bool {
 	return true
 }
 
-// own notes a connection that the link itself reads, so that Run ends it; false when the link has ended.
+// own records a connection that the link itself reads, so that Run ends it; false when the link has ended.
 func (l *Link) own(c net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -207,13 +207,13 @@ func (l *Link) ended() bool {
 	}
 }
 
-// admit greets a connection, unless too many are being greeted.
+// admit starts the handshake on a connection, unless too many are in progress.
 func (l *Link) admit(c net.Conn) {
 	select {
 	case l.greeting <- struct{}{}:
 	default:
 		l.metrics.turnedAway("busy")
-		_ = c.Close() // nothing was said
+		_ = c.Close() // nothing was written
 		return
 	}
 	ok := l.own(c) && l.spawn(func() {
@@ -226,7 +226,7 @@ func (l *Link) admit(c net.Conn) {
 	}
 }
 
-// greet does the greeting and hands the stream to whoever serves its kind.
+// greet performs the handshake and passes the stream to the listener of its kind.
 func (l *Link) greet(nc net.Conn) {
 	c, kind, err := l.acceptHandshake(nc)
 	l.disown(nc)
@@ -264,7 +264,7 @@ type kindListener struct {
 	once   sync.Once
 }
 
-// Accept is part of net.Listener.
+// Accept implements net.Listener.
 func (k *kindListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-k.conns:
@@ -274,11 +274,11 @@ func (k *kindListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close is part of net.Listener. The other kinds go on.
+// Close implements net.Listener. The other kinds go on.
 func (k *kindListener) Close() error {
 	k.once.Do(func() { close(k.closed) })
 	return nil
 }
 
-// Addr is part of net.Listener.
+// Addr implements net.Listener.
 func (k *kindListener) Addr() net.Addr { return k.addr }

@@ -2,7 +2,7 @@ package link
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics counts for this package.
+// metrics holds this package's metrics.
 type metrics struct {
 	accepted     *prometheus.CounterVec
 	refused      *prometheus.CounterVec

@@ -8,9 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Apply makes the image after c, which stands at this index of the Raft log (several commands may share one). An error
-// means that c's precondition does not hold: then the image is the same but for its index, the delta is empty, and every
-// broker came to the same result.
+// Apply returns the image after c, which is at this index of the Raft log (several commands may share one). An error means that c's
+// precondition failed, as it does on every broker. Only the index changes then, and the delta is empty.
 func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	next := *im
 	next.index = index
@@ -136,7 +135,7 @@ func (im *Image) checkCreate(c CreateTopic) error {
 	return checkReplicas(c.Partitions)
 }
 
-// checkReplicas: at least one partition, and each with at least one replica, none twice.
+// checkReplicas requires at least one partition, each with a non-empty list of distinct replicas.
 func checkReplicas(partitions [][]BrokerID) error {
 	if len(partitions) == 0 {
 		return refuse("no partitions")
@@ -253,7 +252,7 @@ func (im *Image) setConfigs(c SetConfigs) (Delta, error) {
 
 const minInsync = "min.insync.replicas"
 
-// emptyELRs is for a change of min.insync.replicas of a topic, or of a broker setting behind those of topics.
+// emptyELRs empties the ELRs affected by a change of min.insync.replicas on a topic or broker resource.
 func (im *Image) emptyELRs(r Resource) []TopicChange {
 	return im.changeTopics(func(t *Topic) func(*Partition) bool {
 		_, own := im.Configs(Resource{ResourceTopic, t.Name})[minInsync]
@@ -261,7 +260,7 @@ func (im *Image) emptyELRs(r Resource) []TopicChange {
 			return nil
 		}
 		return func(p *Partition) bool {
-			had := len(p.ELR) > 0 && len(p.ISR) > 0 // else the ELR has the last who may lead
+			had := len(p.ELR) > 0 && len(p.ISR) > 0 // otherwise the ELR holds the only candidates
 			if had {
 				p.ELR = nil
 			}

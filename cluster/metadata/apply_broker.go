@@ -9,18 +9,17 @@ import (
 // maxBrokerID leaves room above it for ids that are allotted.
 const maxBrokerID = 1 << 30
 
-// What a broker keeps when it registers:
+// registerBroker decides which roles a registering broker keeps:
 //
-//   - The same incarnation is the same process: everything.
-//   - A new one with proof that its logs are as they were keeps its places in ISR and ELR. Where it led it leads on with
-//     the next epoch, by which clients and followers learn of the break (KIP-101).
-//   - Without proof it is removed from both, unless it is the last of both together. What they were is kept in LastKnown
-//     until a leader shows that it lives by proposing something. The last one stays and is Unproven, unless it is alone in
-//     LastKnown: then it leads at once.
+//   - The same incarnation keeps everything.
+//   - A new incarnation with proof that its logs are intact stays in ISR and ELR. Partitions that it led get a new leader epoch, so
+//     clients and followers notice the restart (KIP-101).
+//   - Without proof it leaves ISR and ELR. Their former members are kept in LastKnown until a leader proposes a change. The last
+//     member stays and the partition becomes Unproven, unless that member is alone in LastKnown; see demote.
 //
-// In each case partitions that nobody leads get a leader if one of ISR or ELR may lead now. It need not live: when power
-// failed everywhere, those that have not registered yet look as if they did. They are then removed one by one, and the
-// last of them meets the LastKnown of the first.
+// Leaderless partitions then elect a leader from ISR or ELR if possible. That broker may be down: after a cluster-wide power
+// failure, brokers look alive until they register again. They are then removed one by one, and the last one finds the LastKnown
+// recorded for the first.
 
 func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 	b := c.Broker
@@ -60,7 +59,7 @@ type registration struct {
 	fsync       bool
 }
 
-// places works out what the broker has in the partitions of a topic.
+// places returns the function that updates the broker's roles in a topic's partitions.
 func (r registration) places(topic string) func(*Partition) bool {
 	proven := r.sameProcess || r.sameDisk && (r.proof == ProofFull || r.proof == ProofSynced && r.im.fsync(topic, r.fsync))
 	return func(p *Partition) bool {
@@ -102,7 +101,7 @@ func (r registration) demote(p *Partition) {
 	}
 }
 
-// fsync tells whether replicas of the topic count only what they have synced.
+// fsync reports whether replicas of the topic count only what they have synced.
 func (im *Image) fsync(topic string, otherwise bool) bool {
 	for _, r := range []Resource{{ResourceTopic, topic}, {ResourceBroker, ""}} {
 		if v, ok := im.Configs(r)["karst.durability"]; ok {
@@ -197,7 +196,7 @@ type allotment struct {
 	id      BrokerID
 }
 
-// maxAllotments bounds those that never register. The lowest request is forgotten: it is random.
+// maxAllotments bounds the allotments of nodes that never register. The lowest request id, a random one, is evicted.
 const maxAllotments = 1000
 
 // Allotted is the id that AllotBrokerID gave to a request.

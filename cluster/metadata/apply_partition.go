@@ -8,17 +8,17 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Rules that hold for every partition after every command:
+// alterPartitions applies c. These invariants hold for every partition after every command:
 //
-//  1. ISR, ELR, Adding and Removing are parts of Replicas, in its order and without repetition; ISR and ELR share nobody,
-//     Adding and Removing neither.
-//  2. ISR and ELR together are not empty: the last who may have everything is never removed.
-//  3. The leader is in the ISR. Unproven implies that nobody leads, an ISR of one and no ELR.
-//  4. Everybody in ISR and ELR has everything below the high watermark. So nobody joins the ELR but from the ISR, and a
-//     command that makes the high watermark movable, by an ISR of at least MinInsync, leaves no ELR.
+//  1. ISR, ELR, Adding and Removing are subsets of Replicas, in its order and without duplicates. ISR and ELR are disjoint, and so
+//     are Adding and Removing.
+//  2. ISR and ELR are not both empty: the last replica that may have all records is never removed.
+//  3. The leader is in the ISR. Unproven implies no leader, an ISR of one and no ELR.
+//  4. Every member of ISR and ELR has all records below the high watermark. So replicas join the ELR only from the ISR, and an ISR
+//     of at least MinInsync, which lets the high watermark move, empties the ELR.
 //
-// A broker that is fenced is in no ISR that has another member, and leads nothing. For a moment it may: the changes that
-// come with FenceBroker lose against others that are under way; the controller then decides again.
+// A fenced broker leads nothing and is in no ISR that has another member. That may be briefly untrue if the changes in FenceBroker
+// conflict with concurrent ones; the controller then decides again.
 
 func (im *Image) alterPartitions(c AlterPartitions) (Delta, error) {
 	if c.Broker != NoBroker {
@@ -33,13 +33,14 @@ func (im *Image) alterPartitions(c AlterPartitions) (Delta, error) {
 	return Delta{Topics: topics}, err
 }
 
-// changePartitions applies changes that a broker or the controller (NoBroker) proposes, each on its own. The error is that of the first that was refused.
+// changePartitions applies changes that a broker or the controller (NoBroker) proposes, each on its own. The error is that of the
+// first that was refused.
 func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]TopicChange, error) {
 	var refused error
 	var out []TopicChange
 	at := map[uuid.UUID]int{}
 	lists := sharedLists{}
-	for begin := 0; begin < len(changes); { // one topic's after the other, as they mostly come
+	for begin := 0; begin < len(changes); { // changes usually arrive grouped by topic
 		id, end := changes[begin].TopicID, begin+1
 		for end < len(changes) && changes[end].TopicID == id {
 			end++
@@ -73,8 +74,7 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 	return out, refused
 }
 
-// sharedLists are the lists of brokers that a command has made, by what is in them: the many partitions that it changes
-// need few different ones.
+// sharedLists interns the broker lists of one command. Its many partitions need few distinct lists.
 type sharedLists map[[4]BrokerID][]BrokerID
 
 // inOrder are the replicas that are in list, in their own order.
@@ -132,7 +132,7 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 	if next.Leader != old.Leader || c.NewEpoch {
 		next.LeaderEpoch++
 	}
-	if next.Leader != NoBroker && (by == old.Leader || c.Kind != ChangeClean) { // a leader that lives: there is nobody to wait for
+	if next.Leader != NoBroker && (by == old.Leader || c.Kind != ChangeClean) { // the leader is alive, so recovery is over
 		next.LastKnown, next.Unproven = nil, false
 	}
 	for _, list := range []struct{ got, want int }{
@@ -151,8 +151,8 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 	return next, nil
 }
 
-// checkMembers: who joins the ISR is registered, with this incarnation, not fenced and not draining (KIP-841, KIP-903). A
-// fenced broker stays only where it is the last.
+// checkMembers requires that a broker joining the ISR is registered, with this incarnation, not fenced and not draining (KIP-841,
+// KIP-903). A fenced broker stays only where it is the last.
 func (im *Image) checkMembers(old *Partition, c *PartitionChange) error {
 	for _, m := range c.ISR {
 		b, ok := im.Broker(m.Broker)
@@ -172,7 +172,7 @@ func (im *Image) checkMembers(old *Partition, c *PartitionChange) error {
 	return nil
 }
 
-// check holds a partition against the rules above; empty when it keeps them.
+// check returns the invariant that p violates, or "". See alterPartitions.
 func (p *Partition) check(bar int) string {
 	switch {
 	case !different(p.Replicas):
@@ -193,7 +193,7 @@ func (p *Partition) check(bar int) string {
 	return ""
 }
 
-// checkLeader: on which grounds the leader leads, and who may be in ISR and ELR beside it.
+// checkLeader returns the reason why this kind of change may not produce next's leader, ISR and ELR, or "".
 func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID) string {
 	if b, ok := im.Broker(next.Leader); next.Leader != NoBroker && (!ok || b.Fenced) {
 		return "the leader is fenced"
@@ -222,14 +222,14 @@ func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID)
 	return ""
 }
 
-// Successor is who leads a partition next: the first of the ISR that is usable, one that is not draining if there is
-// one, else the first such of the ELR. False when nobody may lead for now.
+// Successor returns the next leader: the first unfenced ISR member, preferably one that is not draining, else the same from the
+// ELR. It returns false if no replica may lead now.
 func (im *Image) Successor(p *Partition) (BrokerID, bool) {
 	if p.Unproven {
 		return NoBroker, false
 	}
 	order := p.Replicas
-	if mutant.On(12) { // as a map has it
+	if mutant.On(12) { // in map order
 		order = slices.Collect(maps.Keys(map[BrokerID]bool{order[0]: true, order[len(order)/2]: true, order[len(order)-1]: true}))
 	}
 	for _, list := range [][]BrokerID{p.ISR, p.ELR} {
@@ -244,8 +244,8 @@ func (im *Image) Successor(p *Partition) (BrokerID, bool) {
 	return NoBroker, false
 }
 
-// elect gives p a leader, but not its new epochs. One from the ELR changes places with the ISR: that stays below
-// min.insync.replicas and has all that was committed, too.
+// elect sets p's leader but not its epochs. A leader from the ELR becomes the whole ISR. The old ISR moves to the ELR, since it
+// also has all committed records.
 func (p *Partition) elect(im *Image) bool {
 	id, ok := im.Successor(p)
 	if !ok {
@@ -259,19 +259,19 @@ func (p *Partition) elect(im *Image) bool {
 	return true
 }
 
-// usable: registered and not fenced.
+// usable reports whether a broker is registered and not fenced.
 func (im *Image) usable(id BrokerID) bool {
 	b, ok := im.Broker(id)
 	return ok && !b.Fenced
 }
 
-// eligible: usable, and here to stay.
+// eligible reports whether a broker is usable and not draining.
 func (im *Image) eligible(id BrokerID) bool {
 	b, ok := im.Broker(id)
 	return ok && !b.Fenced && !b.Draining
 }
 
-// shared is the list that is there already if the new one is the same: images share what did not change.
+// shared returns old if list equals it, so that images share unchanged lists; otherwise a copy of list.
 func shared(old, list []BrokerID) []BrokerID {
 	if slices.Equal(old, list) {
 		return old
@@ -316,8 +316,8 @@ func overlap(a, b []BrokerID) bool {
 	return slices.ContainsFunc(a, func(id BrokerID) bool { return slices.Contains(b, id) })
 }
 
-// changeTopics changes partitions of all topics. of gives the change of a topic, or nil; it gets a copy to write to and
-// says whether it did.
+// changeTopics updates partitions of all topics. of returns a topic's update function, or nil. That function edits a copy of a
+// partition and reports whether it changed it.
 func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChange {
 	var changes []TopicChange
 	for t := range im.Topics() {

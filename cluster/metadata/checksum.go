@@ -9,15 +9,14 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// The image's checksum is the XOR of a hash of each thing in it, so that a change costs the hash of what was and of what
-// is, not a walk over everything. Things are hashed with their key: two things that swap values change the sum.
+// The image's checksum is the XOR of the hashes of its items, so a change hashes only the old and the new item. Each hash includes
+// the item's key, so swapping two values changes the sum.
 //
-// A field that is zero adds nothing to its hash. A release that adds a field therefore computes the same sum for an
-// image that does not use it.
+// A zero field adds nothing to its hash. A release that adds a field therefore computes the same sum for an image that does not use
+// it.
 
-// hasher takes numbered fields, one 64-bit word after the other: each is folded in by a 64x64 multiplication, so that
-// every bit of the sum depends on every bit of the input, as XOR needs it. It is no defence against somebody who
-// chooses values to collide; it finds images that went apart by a fault.
+// hasher takes numbered fields, one 64-bit word after the other: each is folded in by a 64x64 multiplication, so that every bit of
+// the sum depends on every bit of the input, as XOR needs it. It detects accidental divergence, not deliberate collisions.
 type hasher uint64
 
 const (
@@ -25,7 +24,7 @@ const (
 	hashPrime = 0xd6e8feb86659fd93
 )
 
-// The kinds of things, which begin the hash of each.
+// Each item's hash begins with its kind.
 const (
 	hashClusterID  = 1
 	hashProducerID = 2

@@ -9,11 +9,11 @@ type Command interface{ isCommand() }
 // SetClusterID names the cluster. Setting the id it has already is no error; another one is (*PreconditionError).
 type SetClusterID struct{ ID uuid.UUID }
 
-// RegisterBroker puts a broker into the image or renews it; see apply_broker.go for what it keeps. A broker that was
-// fenced and registers again with the same incarnation is the same process, and in again.
+// RegisterBroker puts a broker into the image or renews it; see apply_broker.go for what it keeps. A broker that was fenced and
+// registers again with the same incarnation is the same process, and is unfenced.
 //
-// Refused with *BrokerInUseError when the id belongs to a broker that is not fenced and whose incarnation is not in
-// Starts: another process has it. Broker.ProducerIDs is not looked at.
+// Refused with *BrokerInUseError when the id belongs to a broker that is not fenced and whose incarnation is not in Starts: another
+// process has it. Broker.ProducerIDs is not looked at.
 type RegisterBroker struct {
 	Broker Broker
 	// Starts are the start ids that the broker's directories name: that of the last run that registered and any later
@@ -31,11 +31,11 @@ type Proof int8
 // The proofs.
 const (
 	ProofNone   Proof = 0 // an I/O error was seen, or nothing is known
-	ProofSynced Proof = 1 // what was synced is there; the machine was started again without a clean stop
-	ProofFull   Proof = 2 // everything is there: a clean stop, or the machine has not been started again since
+	ProofSynced Proof = 1 // synced data is intact; the machine rebooted without a clean stop
+	ProofFull   Proof = 2 // all data is intact: a clean stop, or no reboot since
 )
 
-// FenceBroker takes a broker out of use and applies Changes; those that lost against another change are left out.
+// FenceBroker fences a broker and applies Changes. It skips changes that conflict with earlier ones.
 type FenceBroker struct {
 	ID          BrokerID
 	Incarnation uuid.UUID // precondition
@@ -63,22 +63,22 @@ type AllotBrokerID struct {
 	Want    BrokerID // NoBroker: the next free one
 }
 
-// AlterPartitions changes partitions, each on its own. With one change, its refusal is the command's; with several, the
-// command is refused when all are. Broker is who proposes: a leader with its incarnation, or NoBroker for the controller.
+// AlterPartitions applies each change independently. The command fails only if all changes do. Broker is the proposer: a leader
+// with its incarnation, or NoBroker for the controller.
 type AlterPartitions struct {
 	Broker      BrokerID
 	Incarnation uuid.UUID
 	Changes     []PartitionChange
 }
 
-// Member is a broker in an ISR, by the incarnation that was found to be in sync. A zero incarnation is not checked, and
-// allowed only for who is in the ISR already.
+// Member is a broker in an ISR, by the incarnation that was found to be in sync. A zero incarnation is not checked, and allowed
+// only for existing ISR members.
 type Member struct {
 	Broker      BrokerID
 	Incarnation uuid.UUID
 }
 
-// ChangeKind says on what grounds a new leader is taken.
+// ChangeKind is the kind of leader election.
 type ChangeKind int8
 
 // The kinds of changes. Recovered and unclean ones leave the leader alone in the ISR and nobody in the ELR.
@@ -88,8 +88,8 @@ const (
 	ChangeUnclean   ChangeKind = 2 // of Replicas: what the others had may be lost
 )
 
-// PartitionChange is the whole state a partition is to have, given that it has the two epochs. LastKnown and Unproven
-// follow from it.
+// PartitionChange is the complete new state of a partition, conditional on its two epochs. LastKnown and Unproven are derived from
+// it.
 type PartitionChange struct {
 	TopicID        uuid.UUID
 	Partition      int32
@@ -132,8 +132,8 @@ type CreatePartitions struct {
 }
 
 // SetConfigs changes settings of a resource: Delete first, then Set. A change of min.insync.replicas empties the ELR of the
-// partitions it may concern: with a lower bar the high watermark moves on without them. With CheckVersion the settings must be those of
-// ConfigVersion Version.
+// partitions it may concern: with a lower minimum the high watermark moves on without them. With CheckVersion the settings must be
+// those of ConfigVersion Version.
 type SetConfigs struct {
 	Resource     Resource
 	Set          map[string]string

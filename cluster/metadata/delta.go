@@ -20,11 +20,11 @@ type Delta struct {
 	Brokers   []BrokerID // registered, changed or gone
 	Configs   []Resource
 	ClusterID bool
-	Txns      bool // some transactional id: for what goes by the image's index
+	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
 }
 
-// IsEmpty tells that nothing changed.
+// IsEmpty reports whether nothing changed.
 func (d Delta) IsEmpty() bool {
 	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 && !d.ClusterID && !d.Txns && !d.Security
 }
@@ -104,7 +104,7 @@ func (m *Merger) compact() {
 	}
 }
 
-// Take hands out the sum and begins anew.
+// Take returns the merged delta and resets the Merger.
 func (m *Merger) Take() Delta {
 	if m.dropped > 0 {
 		m.compact()
@@ -114,7 +114,7 @@ func (m *Merger) Take() Delta {
 	return d
 }
 
-// Diff is the change from one image to another, whatever lies between: all that is new, other or gone, by name.
+// Diff returns the delta between any two images. Topics are sorted by name.
 func Diff(from, to *Image) Delta {
 	var d Delta
 	for after := range to.Topics() {

@@ -10,8 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Encode writes commands as one entry of the Raft log. Entries may be put behind each other: Decode then reads the
-// commands of all of them.
+// Encode writes commands as one entry of the Raft log. Entries may be concatenated: Decode then reads the commands of all of them.
 func Encode(cs []Command) []byte {
 	e := &PbEntry{Commands: make([]*PbCommand, len(cs))}
 	for i, c := range cs {
@@ -24,7 +23,7 @@ func Encode(cs []Command) []byte {
 	return b
 }
 
-// Decode reads an entry. What this release does not know makes it a *CorruptError: a command must not be applied in part.
+// Decode reads an entry. An unknown command or field is a *CorruptError, because a command must not be applied in part.
 func Decode(b []byte) ([]Command, error) {
 	var e PbEntry
 	if err := proto.Unmarshal(b, &e); err != nil {

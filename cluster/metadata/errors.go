@@ -6,8 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// PreconditionError says that the image is not what the command was decided on, or that the command makes no sense in
-// it. Who proposed it looks at the image again.
+// PreconditionError means that a command is stale or invalid for the current image. The proposer should read the image again.
 type PreconditionError struct{ Reason string }
 
 func (e *PreconditionError) Error() string { return e.Reason }
@@ -29,14 +28,14 @@ type TopicNameError struct{ Name, Reason string }
 
 func (e *TopicNameError) Error() string { return fmt.Sprintf("Topic name is invalid: %s", e.Reason) }
 
-// UnknownTopicError says that no topic has this name.
+// UnknownTopicError means that no topic has this name.
 type UnknownTopicError struct{ Name string }
 
 func (e *UnknownTopicError) Error() string {
 	return fmt.Sprintf("The topic '%s' does not exist.", e.Name)
 }
 
-// UnknownTopicIDError says that no topic has this id.
+// UnknownTopicIDError means that no topic has this id.
 type UnknownTopicIDError struct{ ID uuid.UUID }
 
 func (e *UnknownTopicIDError) Error() string { return fmt.Sprintf("No topic has the id %s.", e.ID) }
@@ -51,7 +50,7 @@ func (e *StaleIncarnationError) Error() string {
 	return fmt.Sprintf("broker %d is not registered with incarnation %s", e.Broker, e.Incarnation)
 }
 
-// UnknownBrokerError says that no broker of this id is registered.
+// UnknownBrokerError means that no broker of this id is registered.
 type UnknownBrokerError struct{ Broker BrokerID }
 
 func (e *UnknownBrokerError) Error() string {
@@ -65,7 +64,7 @@ func (e *BrokerInUseError) Error() string {
 	return fmt.Sprintf("broker id %d is in use by another process; give this one another --id or stop the other one", e.Broker)
 }
 
-// StalePartitionError says that a partition changed since the change was decided. Decide again.
+// StalePartitionError means that a partition changed since the change was decided. Decide again.
 type StalePartitionError struct {
 	Topic               string
 	Partition           int32
@@ -89,7 +88,7 @@ func (e *IneligibleReplicaError) Error() string {
 	return fmt.Sprintf("broker %d is %s", e.Broker, e.Reason)
 }
 
-// ConfigVersionError says that the settings of a resource changed since they were looked at.
+// ConfigVersionError means that the settings of a resource changed since they were looked at.
 type ConfigVersionError struct {
 	Resource   Resource
 	Want, Have uint64
@@ -99,8 +98,8 @@ func (e *ConfigVersionError) Error() string {
 	return fmt.Sprintf("settings of %q changed at %d, expected %d", e.Resource.Name, e.Have, e.Want)
 }
 
-// CorruptError says that bytes which this package wrote (an entry of the log, a snapshot) are not what was written, or
-// were written by a newer release.
+// CorruptError means that bytes which this package wrote (an entry of the log, a snapshot) are not what was written, or were
+// written by a newer release.
 type CorruptError struct{ Reason string }
 
 func (e *CorruptError) Error() string { return "damaged metadata: " + e.Reason }

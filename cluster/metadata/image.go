@@ -21,15 +21,16 @@ type LeaderEpoch int32
 // PartitionEpoch counts all changes of a partition: a proposal made on an older one is refused.
 type PartitionEpoch int32
 
-// Image is the state of the cluster after the command at Index. It never changes, so that any number of readers may
-// hold it; a change costs the path to what changed (persistent radix trees), not a copy of the whole.
+// Image is the state of the cluster after the command at Index. It is immutable, so any number of readers may hold it. A change
+// copies only the path to what changed (persistent radix trees).
 //
 // Invariants:
+//
 //  1. topics and topicIDs hold the same topics.
 //  2. near holds one entry for each topic whose name has a '.' or '_', keyed by the name with '_' for '.'.
-//  3. checksum is the XOR of the hashes of all that is in the image (see checksum.go), whatever way led there.
+//  3. checksum is the XOR of the hashes of all items (see checksum.go), independent of the order of changes.
 //  4. brokers is sorted by id, allotted by request.
-//  5. of each partition: see checkPartition.
+//  5. each partition keeps the invariants listed at alterPartitions.
 type Image struct {
 	index          uint64
 	clusterID      uuid.UUID
@@ -40,7 +41,7 @@ type Image struct {
 	near           *iradix.Tree[string]
 	configs        *iradix.Tree[*configSet]
 	txns           *iradix.Tree[*Txn]
-	busyTxns       *iradix.Tree[*Txn] // those of txns whose transaction is open or undecided
+	busyTxns       *iradix.Tree[*Txn] // those of txns that are ongoing or prepared
 	security       *Security
 	partitionCount int
 	nextProducerID int64
@@ -55,7 +56,7 @@ type Topic struct {
 	Partitions []Partition // the index is the partition's number
 }
 
-// Partition says who has a partition and who leads it. Lists of brokers are shared between images: do not modify.
+// Partition holds a partition's replicas, leader and epochs. Lists of brokers are shared between images: do not modify.
 type Partition struct {
 	Replicas []BrokerID // the first is the preferred leader
 	ISR      []BrokerID // in the order of Replicas
@@ -68,8 +69,8 @@ type Partition struct {
 	LeaderEpoch    LeaderEpoch
 	PartitionEpoch PartitionEpoch
 
-	// LastKnown is ISR and ELR as they stood when the first of them came back without proof that its log is as it was.
-	// Emptied by the first thing that a leader proposes.
+	// LastKnown is ISR plus ELR at the time when the first of them restarted without proof that its log is intact. A leader's first
+	// proposal clears it.
 	LastKnown []BrokerID
 	// Unproven says that the last of ISR and ELR came back without proof as well. It stays in the ISR, but leads only
 	// if it has the longest log of all of LastKnown (see ChangeRecovered).
@@ -189,7 +190,7 @@ func (im *Image) findBroker(id BrokerID) (int, bool) {
 // Brokers are all registered brokers by id. Do not modify.
 func (im *Image) Brokers() []*Broker { return im.brokers }
 
-// Configs are the settings of a resource that somebody gave it; nil when there are none. Do not modify.
+// Configs are the explicit settings of a resource; nil when there are none. Do not modify.
 func (im *Image) Configs(r Resource) map[string]string {
 	c, ok := im.configs.Get(configKey(r))
 	if !ok {

@@ -170,7 +170,7 @@ func (s *snapshotReader) length() (uint64, error) {
 	return 0, &CorruptError{"length of a record is no number of 64 bits"}
 }
 
-// next reads one record. Memory grows with what is there, not with what a length promises.
+// next reads one record. Memory grows with the bytes read, not with the declared length.
 func (s *snapshotReader) next() (*PbSnapshotRecord, error) {
 	size, err := s.length()
 	if err != nil {

@@ -33,7 +33,7 @@ func (s TxnState) String() string {
 	return txnStateNames[s]
 }
 
-// Prepared tells that the transaction is decided and not over: markers are being written.
+// Prepared reports whether the transaction is decided and not over: markers are being written.
 func (s TxnState) Prepared() bool { return s == TxnPrepareCommit || s == TxnPrepareAbort }
 
 // TxnPartition is a partition in a transaction. It is named by the id of its topic: a topic that is deleted and made again
@@ -52,8 +52,8 @@ type Txn struct {
 	ID         string
 	ProducerID int64
 	Epoch      int16 // of the producer; while markers are written, theirs
-	// LastEpoch is the epoch before Epoch, -1 when its owner cannot be the one of Epoch. Its owner may ask again for what
-	// it was told (KIP-360, KIP-890).
+	// LastEpoch is the epoch before Epoch, or -1 if it belonged to another producer. It lets a producer retry a request whose response
+	// was lost (KIP-360, KIP-890).
 	LastEpoch int16
 	// PreviousProducerID is the producer id that LastEpoch belongs to when that is another one, else -1.
 	PreviousProducerID int64
@@ -72,20 +72,20 @@ type Txn struct {
 	Revision uint64
 }
 
-// Has tells whether a partition is in the transaction.
+// Has reports whether a partition is in the transaction.
 func (t *Txn) Has(p TxnPartition) bool {
 	_, ok := slices.BinarySearchFunc(t.Partitions, p, comparePartition)
 	return ok
 }
 
-// Limits of what clients can make the image grow by.
+// Limits on how far clients can grow the image.
 const (
 	MaxTxns          = 1_000_000 // transactional ids
 	MaxTxnPartitions = 100_000   // in one transaction
 )
 
-// InitTxn binds a transactional id to a producer id and epoch, or renews the binding. The id must be at Revision, 0: not
-// there; no transaction may be open or undecided.
+// InitTxn binds a transactional id to a producer id and epoch, or renews the binding. The id must be at Revision, 0 for a new id.
+// No transaction may be ongoing or prepared.
 type InitTxn struct {
 	ID                 string
 	Revision           uint64
@@ -132,7 +132,7 @@ type ForgetTxn struct {
 	Revision uint64
 }
 
-// SyncTxns changes nothing. Whoever proposed it and saw it applied has an image that is not older than the proposal.
+// SyncTxns is a no-op that acts as a read barrier. Once it is applied, the proposer's image is at least as new as the proposal.
 type SyncTxns struct{}
 
 func (InitTxn) isCommand()     {}
@@ -142,8 +142,8 @@ func (CompleteTxn) isCommand() {}
 func (ForgetTxn) isCommand()   {}
 func (SyncTxns) isCommand()    {}
 
-// TxnConflictError says that a transactional id is not at the revision that a command was decided on. Who proposed it
-// looks at the image again.
+// TxnConflictError means that a transactional id is not at the revision that a command was decided on. The proposer should read the
+// image again.
 type TxnConflictError struct {
 	ID         string
 	Want, Have uint64
@@ -163,7 +163,7 @@ func (im *Image) Txns() iter.Seq[*Txn] {
 	}
 }
 
-// BusyTxns walks the transactional ids whose transaction is open or undecided, in order.
+// BusyTxns walks the transactional ids whose transaction is ongoing or prepared, in order.
 func (im *Image) BusyTxns() iter.Seq[*Txn] {
 	return func(yield func(*Txn) bool) {
 		im.busyTxns.Root().Walk(func(_ []byte, t *Txn) bool { return !yield(t) })
@@ -186,7 +186,7 @@ func (im *Image) txnAt(id string, revision uint64) (*Txn, error) {
 	return t, nil
 }
 
-// putTxn makes next the state of its transactional id, one revision on.
+// putTxn stores next with a higher revision.
 func (im *Image) putTxn(old *Txn, next Txn) (Delta, error) {
 	next.Revision = im.index
 	if old != nil {
@@ -343,7 +343,7 @@ func (t *Txn) sum() uint64 {
 	return h.sum()
 }
 
-// sameTxns tells whether two images have the same transactional ids in the same states.
+// sameTxns reports whether two images have the same transactional ids in the same states.
 func sameTxns(a, b *Image) bool {
 	if a.TxnCount() != b.TxnCount() {
 		return false

@@ -76,7 +76,7 @@ func txnCommandFromProto(p *PbTxnCommand) (Command, error) {
 	return nil, &CorruptError{"transaction command of an unknown kind"}
 }
 
-// epochs narrows numbers and keeps the first that is none of 16 bits.
+// epochs converts numbers to int16 and keeps the first overflow error.
 type epochs struct{ err error }
 
 func (e *epochs) get(v int32) int16 {

@@ -1,8 +1,8 @@
-// Package partition is what a partition's leader and its followers know and decide: log ends, the high watermark, the
-// in-sync set, and truncation by leader epoch. It is pure: no log, no network, no clock. Time comes as an argument.
+// Package partition holds the replication state machines of a partition's leader and followers: log end offsets, the high
+// watermark, the ISR, and truncation by leader epoch (divergence.go). It is pure: it has no log, network or clock.
 //
-// Package replica feeds a Leader and a Follower with what happens to the log and on the wire, and does what they return.
-// Neither is safe for concurrent use; the partition's lock guards them.
+// Package replica passes events to a Leader or a Follower and executes the results. Neither is safe for concurrent use; the
+// partition's lock guards them.
 package partition
 
 import (
@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Member is a broker in one start of its process. In-sync sets are proposed in members, so that a broker which was
-// started again does not join on what it had before (KIP-841, KIP-903).
+// Member is one incarnation of a broker. ISR proposals name incarnations, so that a restarted broker cannot join on the strength of
+// its earlier fetches (KIP-841, KIP-903).
 type Member = metadata.Member
 
 // View is what one metadata image says about a partition and about the brokers that have it. It never changes; a newer
@@ -40,16 +40,16 @@ func (v *View) Eligible(id metadata.BrokerID) bool {
 // Peer is a registered broker that has a replica.
 type Peer struct {
 	Member
-	MayJoin bool // neither fenced nor draining: it may enter the in-sync set (KIP-841)
+	MayJoin bool // neither fenced nor draining: it may enter the ISR (KIP-841)
 }
 
-// minISR is the size of the in-sync set that acks=all and the high watermark ask for: never more than there are replicas.
+// minISR is the size of the ISR that acks=all and the high watermark ask for: never more than there are replicas.
 func (v *View) minISR() int { return metadata.MinISR(v.MinInsync, len(v.Replicas)) }
 
-// hasMinISR tells whether the committed in-sync set has the size that the high watermark asks for.
+// hasMinISR reports whether the committed ISR has the size that the high watermark asks for.
 func (v *View) hasMinISR() bool { return len(v.ISR) >= v.minISR() }
 
-// peer finds the registered start of a broker.
+// peer finds the registered incarnation of a broker.
 func (v *View) peer(id metadata.BrokerID) (Peer, bool) {
 	for _, p := range v.Peers {
 		if p.Broker == id {

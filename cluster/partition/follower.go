@@ -20,7 +20,7 @@ type Follower struct {
 // Action is what the shell does to the log. Exactly one of the kinds is asked for.
 type Action struct {
 	Kind ActionKind
-	// To is where Truncate cuts the log, and where Restart makes it begin anew.
+	// To is the offset to truncate to, or to restart at.
 	To int64
 	// Loses marks a Truncate that drops committed records which the leader lacks and has not deleted.
 	Loses bool
@@ -35,18 +35,18 @@ type ActionKind int
 // The kinds of actions. After each but Wait and Refuse the shell fetches again at once.
 const (
 	Append   ActionKind = iota // write the bytes, if there are any
-	Truncate                   // cut the log at To, with the epochs that begin there or behind
+	Truncate                   // truncate the log at To, and drop the epochs that begin at or after it
 	Restart                    // drop the whole log and begin at To
-	Wait                       // the leader or its epoch is another one; fetch again after a pause or when the image says more
-	Ignore                     // an answer to an older question
+	Wait                       // wrong leader or epoch; retry after a pause or a metadata change
+	Ignore                     // a stale response
 	Refuse                     // following would drop committed records from To on; report it, keep the log, and fetch again after a pause
 )
 
-// Begin is asked before the first question, until it returns Ignore. The high watermark cuts a log only when it knows no
-// epoch at all; any other log keeps what it has until the leader's epochs prove it wrong (KIP-101).
+// Begin is called before the first fetch, until it returns Ignore. Only a log without epochs is truncated to the high watermark.
+// Any other keeps its records until the leader's epochs show a divergence (KIP-101).
 //
-// A replica that led without ever verifying its tail drops its own uncommitted appends. No eligible replica has copied
-// them, and their epoch would make a log that lacks committed records look like the longest.
+// A replica that led without ever verifying its tail drops its own uncommitted appends. No eligible replica has copied them, and
+// their epoch would make a log that lacks committed records look like the longest.
 func (f Follower) Begin(log LogState, tail *Tail) Action {
 	if keep := max(tail.inherited.End, log.HighWatermark); tail.led && log.End > keep && !mutant.On(26) {
 		return Action{Kind: Truncate, To: keep}
@@ -62,10 +62,10 @@ func (f Follower) Begin(log LogState, tail *Tail) Action {
 type FetchRequest struct {
 	From      int64
 	LastEpoch metadata.LeaderEpoch // of its last batch, -1 for none
-	Epoch     metadata.LeaderEpoch // the leadership it believes in
+	Epoch     metadata.LeaderEpoch // the follower's current leader epoch
 }
 
-// NextFetch returns the next question.
+// NextFetch returns the next request.
 func (f Follower) NextFetch(log LogState) FetchRequest {
 	q := FetchRequest{From: log.End, LastEpoch: log.LastEpoch, Epoch: f.Epoch}
 	if mutant.On(4) {
@@ -74,19 +74,19 @@ func (f Follower) NextFetch(log LogState) FetchRequest {
 	return q
 }
 
-// FetchResponse is the leader's answer to a Question.
+// FetchResponse is the leader's response to a FetchRequest.
 type FetchResponse struct {
 	To      FetchRequest
 	Failure Failure
-	// Diverging is set when the leader's log leaves the follower's: the largest epoch at or below the follower's last one
-	// that the leader has, and where it ends there (KIP-595).
+	// Diverging is set when the leader's log diverges from the follower's: the largest epoch at or below the follower's last one that
+	// the leader has, and where it ends there (KIP-595).
 	Diverging     *EpochEnd
 	HighWatermark int64
 	LogStart      int64 // also with OutOfRange
 	LeaderEnd     int64 // with OutOfRange only
 }
 
-// Failure is why a leader gives nothing.
+// Failure is the reason why a fetch failed.
 type Failure int
 
 // The failures a follower can do something about.
@@ -96,8 +96,8 @@ const (
 	Elsewhere          // not the leader, an older or newer epoch, an unknown topic, a broken disk
 )
 
-// HandleResponse decides on an answer. endOf is the follower's own log: the largest epoch at or below the one asked for, and
-// its end; -1, -1 when it has none.
+// HandleResponse returns the action for a fetch response. endOf searches the follower's own log for the largest epoch at or below
+// the given one, and its end; -1, -1 if there is none.
 func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
 	if a.To != f.NextFetch(log) {
 		return Action{Kind: Ignore}
@@ -128,8 +128,9 @@ func protectCommitted(a Action, log LogState) Action {
 	return a
 }
 
-// divergencePoint is where both logs still may agree: the smaller end of the epoch that the leader named. A follower that lacks the
-// epoch cuts to the end of the one before and asks again (KIP-279); one that has nothing that old keeps nothing.
+// divergencePoint returns the offset to truncate to: the smaller of the two logs' ends of the epoch that the leader named. A
+// follower that lacks the epoch truncates to the end of the one before and fetches again (KIP-279). One with no epoch that old
+// keeps nothing.
 func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) int64 {
 	if leader.Epoch < 0 && log.Eligible && log.End > leader.End { // all below the leader's start was committed
 		return leader.End
@@ -141,9 +142,9 @@ func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEp
 	return max(min(leader.End, own.End), 0)
 }
 
-// outOfRange: below the leader's start the log begins anew there (KAFKA-9491). Above its end only epochs may cut
-// (KAFKA-7414), which the leader answers with Diverging; the end itself is used when no epoch is known. In between the
-// leader's log changed meanwhile, and nothing is done (KAFKA-2143).
+// outOfRange handles a fetch offset outside the leader's log. Below the leader's start, the log restarts there (KAFKA-9491). Above
+// its end, only a Diverging response may truncate (KAFKA-7414), unless the log has no epochs. In between, the leader's log has
+// changed meanwhile and the follower retries (KAFKA-2143).
 func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
 	switch {
 	case log.End < a.LogStart:

@@ -9,16 +9,16 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Leader is what a partition's leader knows about its replicas in one leader epoch.
+// Leader tracks a partition's replicas during one leader epoch.
 //
 // Invariants:
-//  1. the high watermark is at most the counted end of every member of the maximal in-sync set: the committed one plus
-//     all that was proposed and may still be committed (KIP-497).
-//  2. it moves only while the committed in-sync set has min(min.insync.replicas, replicas) members (KIP-966), and never
-//     goes back.
-//  3. one proposal waits for its answer at a time. One whose outcome is unknown counts until the image's partition
-//     epoch has passed the one it was made on: then it was either applied or can be no more.
-//  4. a follower counts only with fetches of its registered start.
+//
+//  1. The high watermark is at most the counted end of every member of the maximal ISR: the committed ISR plus all proposed members
+//     that may still be committed (KIP-497).
+//  2. It moves only while the committed ISR has min(min.insync.replicas, replicas) members (KIP-966), and never goes back.
+//  3. One proposal is in flight at a time. One with an unknown outcome counts until the partition epoch has moved on: by then it
+//     was either applied or never will be.
+//  4. Only fetches from a follower's registered incarnation count.
 type Leader struct {
 	self   Member
 	view   View
@@ -35,7 +35,7 @@ type Leader struct {
 	followers  []follower // all replicas but this one, in the order of View.Replicas
 
 	open     []openProposal // made on view.PartitionEpoch and not refused for certain
-	inFlight bool           // one waits for its answer
+	inFlight bool           // a proposal awaits its response
 	applied  bool           // one was applied; the image that has it is still to come
 	retryAt  time.Time      // nothing is proposed before
 }
@@ -51,12 +51,12 @@ type follower struct {
 	broker      metadata.BrokerID
 	incarnation uuid.UUID // registered; zero: not registered
 	mayJoin     bool
-	committed   bool // member of the committed in-sync set
+	committed   bool // member of the committed ISR
 	proposed    bool // of an open proposal
 
 	end, counted, logStart int64 // of its log, -1 until it fetched in this leadership
 	caughtUp               time.Time
-	// The next end to reach: where the leader's log ended at that time. Once the follower has that, it was caught up then.
+	// markEnd was the leader's log end at markAt. A follower that reaches it counts as caught up as of markAt.
 	markEnd int64
 	markAt  time.Time
 
@@ -99,15 +99,14 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 
 // Effects is what the shell does after an event.
 type Effects struct {
-	// HighWatermark is where it stands. The log takes it first; then whoever waited for it is told.
+	// HighWatermark is the current value. Set it on the log first, then notify waiters.
 	HighWatermark int64
 	Advanced      bool // it moved with this event
-	// Propose, if set, is to be proposed to the controller, at once and without waiting for it under a lock. The outcome
-	// comes back by Answered.
+	// Propose, if set, must be sent to the controller at once, without blocking under a lock. Report the outcome with ProposalDone.
 	Propose *Proposal
 }
 
-// Proposal is a change of the in-sync set. It carries the epochs that must still be in force for it to be applied.
+// Proposal is a change of the ISR. It carries the epochs that must still be in force for it to be applied.
 type Proposal struct {
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
@@ -115,7 +114,7 @@ type Proposal struct {
 	Successor      *Member  // if set, this member of ISR takes the leadership over
 }
 
-// Outcome is what became of a proposal.
+// Outcome is the outcome of a proposal.
 type Outcome int
 
 // The outcomes.
@@ -131,14 +130,14 @@ func (l *Leader) Update(v View, now time.Time) Effects {
 		return l.effects(false, now)
 	}
 	if v.PartitionEpoch > l.view.PartitionEpoch {
-		l.open, l.applied = nil, false // asking stays: its answer is still to come
+		l.open, l.applied = nil, false // inFlight stays set until the response arrives
 	}
 	l.view = v
 	l.follow(now)
 	return l.effects(true, now)
 }
 
-// follow makes the list of followers fit to the view, keeping what is known of the same start of the same broker.
+// follow updates the list of followers from the view. It keeps the state of those whose incarnation is unchanged.
 func (l *Leader) follow(now time.Time) {
 	next := make([]follower, 0, len(l.view.Replicas))
 	for _, id := range l.view.Replicas {
@@ -154,7 +153,7 @@ func (l *Leader) follow(now time.Time) {
 		f.incarnation, f.mayJoin = p.Incarnation, p.MayJoin
 		f.committed = slices.Contains(l.view.ISR, id)
 		if f.committed && !was && f.end < 0 {
-			f.caughtUp, f.fetchedAt = now, now // it has replica.lag.time.max.ms to show itself
+			f.caughtUp, f.fetchedAt = now, now // it has replica.lag.time.max.ms for its first fetch
 		}
 		if !l.view.Eligible(id) {
 			f.surplus = noSurplus
@@ -185,7 +184,7 @@ func (l *Leader) follower(id metadata.BrokerID) *follower {
 	return nil
 }
 
-// Appended says where the leader's own log ends now, and up to where it counts for the high watermark.
+// Appended records the leader's log end, and the end that counts for the high watermark.
 func (l *Leader) Appended(end, counted int64) (hw int64, advanced bool) {
 	l.end, l.counted = max(l.end, end), max(l.counted, counted)
 	advanced = l.advance()
@@ -204,15 +203,14 @@ type Fetch struct {
 	Session       Session
 }
 
-// Accepts tells whether fetches of m count: it is the registered start of a broker that has a replica.
+// Accepts reports whether fetches of m count: it is the registered incarnation of a broker that has a replica.
 func (l *Leader) Accepts(m Member) bool {
 	f := l.follower(m.Broker)
 	return f != nil && (f.incarnation == m.Incarnation && !m.Incarnation.IsZero())
 }
 
-// Fetched takes note of a follower's fetch. The shell has called Appended with the log's end before. A fetch that
-// Accepts refuses, or from beyond the leader's end, changes nothing. Fetches of one follower must come in the order in
-// which it sent them.
+// Fetched records a follower's fetch. The shell has called Appended with the log's end before. A fetch that Accepts refuses, or
+// from beyond the leader's end, changes nothing. Fetches of one follower must come in the order in which it sent them.
 func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	f := l.follower(x.Broker)
 	if f == nil || !l.Accepts(x.Member) || x.End > l.end {
@@ -246,7 +244,7 @@ func (l *Leader) Tick(now time.Time) Effects {
 	return l.effects(true, now)
 }
 
-// ProposalDone takes the outcome of the proposal that waits for it.
+// ProposalDone records the outcome of the proposal in flight.
 func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 	l.inFlight = false
 	if o != Applied {
@@ -270,10 +268,10 @@ func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 	return l.effects(true, now)
 }
 
-// retryAfter is how long to wait after a proposal that was not applied: the image is about to say why.
+// retryAfter is the backoff after a proposal that was not applied. A newer image usually arrives meanwhile.
 const retryAfter = 100 * time.Millisecond
 
-// effects moves the high watermark and, if propose, looks whether the in-sync set should change.
+// effects moves the high watermark and, if propose, looks whether the ISR should change.
 func (l *Leader) effects(propose bool, now time.Time) Effects {
 	e := Effects{Advanced: l.advance()}
 	if propose {
@@ -283,7 +281,7 @@ func (l *Leader) effects(propose bool, now time.Time) Effects {
 	return e
 }
 
-// advance moves the high watermark to the smallest counted end of the maximal in-sync set, if it may move at all.
+// advance moves the high watermark to the smallest counted end of the maximal ISR, if it may move at all.
 func (l *Leader) advance() bool {
 	if (!l.view.hasMinISR() || len(l.view.ELR) > 0) && !mutant.On(13) {
 		return false

@@ -20,7 +20,7 @@ type Session interface {
 type Contact struct {
 	// Sent is a time before which the follower cannot have sent it.
 	Sent time.Time
-	// Received is when it arrived. It equals Sent if the fetch may have waited in a socket while this process stood still.
+	// Received is when it arrived. It equals Sent if the fetch may have waited in a socket while this process was paused.
 	Received time.Time
 }
 

@@ -8,11 +8,11 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// propose returns the in-sync set that should be, when it differs from the committed one and may be asked for now. Its
-// members count for the high watermark from here on.
+// propose returns the desired ISR, if it differs from the committed one and may be proposed now. Its members count for the high
+// watermark from here on.
 //
-// After an unknown outcome it asks again, if need be for what is committed already: whatever is applied raises the
-// partition epoch, and with that the outcome is known.
+// After an unknown outcome it proposes again, even an unchanged ISR. Any applied proposal raises the partition epoch, which
+// resolves the unknown one.
 func (l *Leader) propose(now time.Time) *Proposal {
 	if l.inFlight || l.applied || now.Before(l.retryAt) {
 		return nil
@@ -24,8 +24,7 @@ func (l *Leader) propose(now time.Time) *Proposal {
 	if l.Verifying(now) {
 		return nil
 	}
-	// An in-sync set that is large enough ends the eligibility of others: proposed as it is, if need be, when it became
-	// large enough by a change of min.insync.replicas.
+	// A large enough ISR empties the ELR. If min.insync.replicas was lowered, that takes a proposal of the unchanged ISR.
 	changed := len(l.view.ELR) > 0 && l.view.hasMinISR()
 	for i := range l.followers {
 		f := &l.followers[i]
@@ -50,11 +49,11 @@ func (l *Leader) propose(now time.Time) *Proposal {
 	return &p
 }
 
-// belongsInISR tells whether a follower should be in the in-sync set. A member stays while it reached the leader's end within
-// replica.lag.time.max.ms (records behind do not matter), or has all there is. Another one joins when it has all that is
-// committed and has reached this leadership (KIP-101), its broker may, and it would not be sent away again at once.
+// belongsInISR reports whether a follower should be in the ISR. A member stays if it has all records, or was caught up within
+// replica.lag.time.max.ms. A non-member must also have reached the high watermark and the start of this epoch (KIP-101), and its
+// broker must be allowed to join.
 //
-// A member that has everything still leaves if its silence has kept the leader unconfirmed for as long. Otherwise an idle
+// A member that has all records still leaves if its silence has kept the leader unconfirmed for as long. Otherwise an idle
 // partition would refuse its readers for ever.
 func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	keepsUp := f.counted >= l.end || now.Sub(f.caughtUp) <= l.maxLag
@@ -77,14 +76,14 @@ func (l *Leader) HighWatermark() int64 { return l.hw }
 // seen a higher one under an earlier leader (KIP-207).
 func (l *Leader) EpochStart() int64 { return l.epochStart }
 
-// InSync returns the size of the committed in-sync set, and how many acks=all asks for.
+// InSync returns the size of the committed ISR, and how many acks=all asks for.
 func (l *Leader) InSync() (have, want int) { return len(l.view.ISR), l.view.minISR() }
 
 // Replica is what the leader knows of a follower, for readers.
 type Replica struct {
 	Broker             metadata.BrokerID
 	End, LogStart      int64 // -1 until it fetched in this leadership
-	Committed, Maximal bool  // member of the committed in-sync set; of the maximal one
+	Committed, Maximal bool  // member of the committed ISR; of the maximal one
 	CaughtUp           time.Time
 }
 

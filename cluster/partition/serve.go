@@ -7,20 +7,19 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// LeaderLog is the leader's own log at the moment of a question.
+// LeaderLog is the leader's own log at the moment of a request.
 type LeaderLog struct {
 	Start, End int64
 	// EndOf gives the largest epoch at or below the one asked for, and its end; -1, -1 when there is none.
 	EndOf func(metadata.LeaderEpoch) EpochEnd
 }
 
-// Serve decides what a follower's question is answered. With neither a Failure nor Diverging the follower's log is the
-// leader's below From: the shell then calls Fetched, and adds bytes, high watermark and log start to the answer.
+// Serve validates a follower's fetch. With neither Failure nor Diverging, the logs match below From: the shell then calls Fetched,
+// and adds records, high watermark and log start to the response.
 //
-// The epochs are looked at before the offsets: a follower whose log is longer than the leader's has something to cut,
-// and is not out of range (KAFKA-7414).
+// Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of range (KAFKA-7414).
 //
-// A follower that is ahead of the leader is told Elsewhere, and the effects propose it as the next leader.
+// A follower that has records which the leader may have lost gets Elsewhere, and the effects propose it as the next leader.
 func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
 	wait := FetchResponse{To: q, Failure: Elsewhere}
 	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {
@@ -55,6 +54,6 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 	return a
 }
 
-// Committed tells whether what was appended in this leadership below end may be acknowledged to acks=all, provided that
-// the in-sync set is still large enough (InSync).
+// Committed reports whether what was appended in this leadership below end may be acknowledged to acks=all, provided that the ISR
+// is still large enough (InSync).
 func (l *Leader) Committed(end int64) bool { return l.hw >= end || mutant.On(1) }

@@ -8,14 +8,13 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// attempt is one Proposal of this node under way. What became of it is told by the log itself, when this node applies it:
+// attempt is one Proposal of this node in flight. The node learns the outcome as it applies the log:
 //
-//   - its entry comes, in the term that the proposal names: each command has its error, or none;
-//   - its entry comes in another term, or an entry of a newer term comes first: nothing of it ever takes effect, and it is
-//     made again;
-//   - a snapshot takes the place of entries: the leader's answer tells, if there is one, otherwise it is not known.
+//   - The entry arrives in the proposal's term: each command has its result.
+//   - It arrives in another term, or an entry of a newer term arrives first: it never takes effect and is retried.
+//   - A snapshot replaces the entries: the leader's response decides. Without one the outcome is unknown.
 //
-// The attempts' mutex guards what changes.
+// The mutex of attempts guards the mutable fields.
 type attempt struct {
 	first, term uint64
 	commands    [][]byte
@@ -24,17 +23,17 @@ type attempt struct {
 	verdict     verdict
 
 	answer          *Answer // the leader says it is applied
-	maybeInSnapshot bool    // a snapshot may have swallowed it
+	maybeInSnapshot bool    // a snapshot may contain its entry
 }
 
-// verdict is what became of an attempt.
+// verdict is the outcome of an attempt.
 type verdict struct {
 	errs  []error // of each command; nil: see the others
 	retry bool    // nothing took effect, nor ever will
 	err   error
 }
 
-// attempts are those of this node.
+// attempts tracks this node's proposals in flight.
 type attempts struct {
 	mu struct {
 		sync.Mutex
@@ -92,7 +91,8 @@ func (as *attempts) settleLocked(a *attempt, v verdict) {
 	}
 }
 
-// answered notes that the leader has applied an attempt. This node's own entry will tell, unless a snapshot took its place.
+// answered records that the leader has applied an attempt. Applying the entry locally settles it, unless a snapshot replaced the
+// entry.
 func (as *attempts) answered(a *attempt, answer Answer) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -102,7 +102,7 @@ func (as *attempts) answered(a *attempt, answer Answer) {
 	}
 }
 
-// answerVerdict takes the leader's word, which does not say why a command was refused.
+// answerVerdict builds a verdict from the leader's response, which omits why a command was refused.
 func (a *attempt) answerVerdict() verdict {
 	v := verdict{errs: make([]error, max(1, len(a.commands)))}
 	for _, i := range a.answer.Refused {
@@ -113,14 +113,14 @@ func (a *attempt) answerVerdict() verdict {
 	return v
 }
 
-// outcome is what one run of this node came to when it was applied.
+// outcome is the result of applying one span of this node.
 type outcome struct {
 	first uint64
 	void  bool // it was of another term
 	errs  []error
 }
 
-// applied settles what a batch of entries has told: the runs of this node, and the newest term among the entries.
+// applied settles attempts after a batch of entries, given the outcomes of this node's spans and the batch's newest term.
 func (as *attempts) applied(outcomes []outcome, term uint64) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -161,7 +161,7 @@ func (as *attempts) restored(index uint64) {
 	}
 }
 
-// openLocked is a copy, in the order of proposing.
+// openLocked returns the open attempts in the order of proposing.
 func (as *attempts) openLocked() []*attempt {
 	list := make([]*attempt, 0, len(as.mu.open))
 	for _, a := range as.mu.open {
@@ -171,7 +171,7 @@ func (as *attempts) openLocked() []*attempt {
 	return list
 }
 
-// olderThan tells whether one of an older term is open.
+// olderThan reports whether an attempt of an older term is open.
 func (as *attempts) olderThan(term uint64) bool {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -183,7 +183,7 @@ func (as *attempts) olderThan(term uint64) bool {
 	return false
 }
 
-// stop ends all, and those that begin later.
+// stop fails all current and future attempts.
 func (as *attempts) stop() {
 	as.mu.Lock()
 	defer as.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	bberrors "go.etcd.io/bbolt/errors"
 )
 
-// openBolt opens the log's file, after writing it anew when it has at least large bytes and is mostly free.
+// openBolt opens the log's file. It first compacts a file of at least large bytes that is mostly free.
 func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltStore, error) {
 	store, err := openBoltStore(path)
 	if err != nil {
@@ -62,7 +62,7 @@ func openBoltStore(path string) (store *raftboltdb.BoltStore, err error) {
 	return store, nil
 }
 
-// boltOptions: the list of free pages is not written with each commit but found again at start.
+// boltOptions makes bbolt rebuild its free list at start instead of writing it with each commit.
 func boltOptions() *bbolt.Options {
 	return &bbolt.Options{
 		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: mapBytes,
@@ -90,8 +90,7 @@ func compact(path string) error {
 	return os.Rename(tmp, path)
 }
 
-// guard runs f, which reads pages that may be damaged: bbolt panics on those, and a file that is shorter than its pages
-// say is a fault of the mapping.
+// guard runs f and turns panics into errors. bbolt panics on damaged pages, and a truncated file causes a memory fault.
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

@@ -10,13 +10,13 @@ import (
 
 // Proposal is what a node asks the leader to append: commands as package metadata encodes them, none for a barrier.
 type Proposal struct {
-	Proposer uint64 // a start of the asking process
+	Proposer uint64 // identifies one start of the proposing process
 	First    uint64 // number of the first command; the others follow
 	Term     uint64 // the leader's; in another term nothing may be appended
 	Commands [][]byte
 }
 
-// Outcome says what became of a Proposal.
+// Outcome says the outcome of a Proposal.
 type Outcome int32
 
 // Outcomes. Only after OutcomeUnknown may something have been appended that is not applied yet.
@@ -41,17 +41,17 @@ type Answer struct {
 // knows. Brokers compare it: (Image().Index(), Image().Checksum()) of one is looked up by the others.
 func (q *Quorum) ChecksumAt(index uint64) (uint64, bool) { return q.machine.sums.at(index) }
 
-// Stats tells about this node's part.
+// Stats is this node's Raft state.
 type Stats struct {
 	State        string // Leader, Follower, Candidate, Shutdown
 	Term         uint64
 	CommitIndex  uint64
 	AppliedIndex uint64
 	LastIndex    uint64
-	LastContact  time.Duration // since the leader was heard; 0 on the leader, -1: never
+	LastContact  time.Duration // since the last contact with the leader; 0 on the leader, -1: never
 }
 
-// Stats tells about this node's part; zero before Run.
+// Stats returns this node's Raft state; zero before Run.
 func (q *Quorum) Stats() Stats {
 	node := q.node.Load()
 	if node == nil {

@@ -9,11 +9,9 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// coalescer holds back requests that tell a follower nothing. Raft repeats what it said last every few milliseconds, so that a
-// follower learns of a commit soon (Config.CommitTimeout, which cannot depend on whether there is one): with nothing to
-// tell, that is the better part of what an idle leader costs. Such a request waits here until there is an entry or a
-// commit to tell, or maxCoalesceDelay has passed. Heartbeats, by which followers and the leader's lease go, are only gathered: see
-// gather.
+// coalescer delays AppendEntries requests that carry no entries and no new commit index. Raft sends one every Config.CommitTimeout
+// so that followers learn of commits quickly, and that is most of an idle leader's cost. Such a request waits for a new entry, a
+// commit or maxCoalesceDelay. Heartbeats, on which elections and the leader's lease depend, are only aligned; see alignHeartbeat.
 type coalescer struct {
 	closed    <-chan struct{}
 	last      func() uint64 // index of the last entry written here
@@ -23,16 +21,16 @@ type coalescer struct {
 		sync.Mutex
 		sent          map[raft.ServerID]followerState
 		lastHeartbeat map[raft.ServerID]time.Time // when the last heartbeat was answered
-		news          chan struct{}               // closed when there is some; nil: nobody waits
+		news          chan struct{}               // closed at the next entry or commit; nil: no waiter
 	}
 }
 
-// followerState is what a follower is known to have been told.
+// followerState is the state that a follower has acknowledged.
 type followerState struct{ term, last, commit uint64 }
 
 const (
-	// maxCoalesceDelay is how long a request is held. A follower that is not told what this one takes for told, since it began
-	// anew, has broken its connections: that ends it as well.
+	// maxCoalesceDelay bounds the delay of a request. A restarted follower may have lost acknowledged state, but its broken connection
+	// ends the delay too.
 	maxCoalesceDelay = 500 * time.Millisecond
 	// heartbeatInterval is the longest that Raft lets pass between two heartbeats to a follower.
 	heartbeatInterval = heartbeatTimeout / 5
@@ -48,12 +46,12 @@ func followerStateOf(r *raft.AppendEntriesRequest) followerState {
 	return followerState{r.Term, r.PrevLogEntry, r.LeaderCommitIndex}
 }
 
-// heartbeat tells a request that only says that the leader lives.
+// heartbeat reports whether r is only a heartbeat.
 func heartbeat(r *raft.AppendEntriesRequest) bool {
 	return len(r.Entries) == 0 && r.PrevLogEntry == 0 && r.LeaderCommitIndex == 0
 }
 
-// delayEmpty waits while a request is no news.
+// delayEmpty blocks while r carries nothing new for the follower.
 func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
 	if len(r.Entries) > 0 {
 		return
@@ -72,16 +70,15 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
 	}
 	news := q.mu.news
 	q.mu.Unlock()
-	if q.last() > r.PrevLogEntry || q.committed() > r.LeaderCommitIndex { // before there was somebody to tell
+	if q.last() > r.PrevLogEntry || q.committed() > r.LeaderCommitIndex { // changed before the channel existed
 		return
 	}
 	tick.SleepOr(q.closed, news, maxCoalesceDelay)
 }
 
-// alignHeartbeat holds a heartbeat until the next of the moments at which those to all followers leave, which are those of the
-// wall clock at which the rest of the process does what it does again and again: an idle process is woken as rarely as
-// can be, which is what it costs. Raft draws a pause of half to one interval between an answer and the next heartbeat;
-// none comes later for this than the longest of them.
+// alignHeartbeat delays a heartbeat until the next wall-clock tick shared by all followers and the process's other periodic work.
+// Wake-ups are the main cost of an idle process. Raft pauses for half to one interval between heartbeats, and alignment keeps the
+// pause within about one interval.
 func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	q.mu.Lock()
 	last := q.mu.lastHeartbeat[to]
@@ -93,7 +90,7 @@ func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	}
 }
 
-// answered notes what a follower knows now.
+// answered records what a follower knows now.
 func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -117,7 +114,7 @@ func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *
 	q.mu.sent[to] = known
 }
 
-// flush ends what is held.
+// flush releases the delayed requests.
 func (q *coalescer) flush() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

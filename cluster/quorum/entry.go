@@ -11,17 +11,16 @@ import (
 //
 //	0 u8 · version u8 · runs uvarint · runs × (proposer u64 · first uvarint · term uvarint · commands uvarint) · commands
 //
-// The commands of all runs stand behind each other as package metadata encodes them. An entry that does not begin with 0
-// is commands alone: what releases of one broker wrote.
+// The commands of all runs are concatenated as package metadata encodes them. An entry that does not begin with 0
+// is commands alone: what single-broker releases wrote.
 const (
 	entryMark    = 0
 	entryVersion = 1
 	maxRuns      = maxPackedCommands
 )
 
-// span is one Proposal within an entry. Its commands count only in the term that it names: a proposal that was late and
-// met a later leadership is void, everywhere. So who proposed it knows what became of it once an entry of a newer term is
-// applied.
+// span is one Proposal within an entry. It is void on all nodes unless the entry has the term that it names. The proposer therefore
+// knows the outcome once an entry of a newer term is applied.
 type span struct {
 	proposer uint64
 	first    uint64

@@ -10,8 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// DamageError says that the metadata log or a snapshot is not what was written. Nothing is cut or skipped: this node
-// must not take part with it.
+// DamageError means that the metadata log or a snapshot is corrupt. Nothing is truncated or skipped: the node must not run with it.
 type DamageError struct {
 	Path string
 	Err  error
@@ -32,7 +31,7 @@ func readFailure(path string, err error) error {
 	return &DamageError{Path: path, Err: err}
 }
 
-// IdentityError says that the directory belongs to another node, or its node is none of the cluster's servers.
+// IdentityError means that the directory belongs to another node, or its node is none of the cluster's servers.
 type IdentityError struct{ Dir, Want, Have string }
 
 func (e *IdentityError) Error() string {
@@ -42,12 +41,12 @@ func (e *IdentityError) Error() string {
 	return fmt.Sprintf("metadata log %s belongs to server %s, this is node %s", e.Dir, e.Have, e.Want)
 }
 
-// LockedError says that another process has the log open.
+// LockedError means that another process has the log open.
 type LockedError struct{ Path string }
 
 func (e *LockedError) Error() string { return fmt.Sprintf("%s is in use by another process", e.Path) }
 
-// StallError says that a write to the log has taken longer than it may.
+// StallError means that a write to the log has taken longer than it may.
 type StallError struct {
 	Path  string
 	After time.Duration
@@ -57,7 +56,7 @@ func (e *StallError) Error() string {
 	return fmt.Sprintf("write to the metadata log %s did not end within %s", e.Path, e.After)
 }
 
-// StuckError says that Raft did not stop in time, most likely since the disk hangs.
+// StuckError means that Raft did not stop in time, most likely since the disk hangs.
 type StuckError struct {
 	Dir   string
 	After time.Duration
@@ -67,15 +66,15 @@ func (e *StuckError) Error() string {
 	return fmt.Sprintf("raft in %s did not stop within %s", e.Dir, e.After)
 }
 
-// NotLeaderError says that another node leads, so that this one cannot propose. Nothing was proposed.
+// NotLeaderError means that another node leads, so that this one cannot propose. Nothing was proposed.
 type NotLeaderError struct{ Leader metadata.BrokerID }
 
 func (e *NotLeaderError) Error() string {
 	return fmt.Sprintf("not the leader of the metadata log; broker %d is", e.Leader)
 }
 
-// UnknownOutcomeError says that a proposal was made and its outcome is not known: it may still be applied. Look at the
-// image before proposing again.
+// UnknownOutcomeError means that a proposal was made and its outcome is not known: it may still be applied. Look at the image
+// before proposing again.
 type UnknownOutcomeError struct{ Err error }
 
 func (e *UnknownOutcomeError) Error() string {
@@ -84,7 +83,7 @@ func (e *UnknownOutcomeError) Error() string {
 
 func (e *UnknownOutcomeError) Unwrap() error { return e.Err }
 
-// StoppedError says that this node no longer takes part.
+// StoppedError means that this node no longer takes part.
 type StoppedError struct{}
 
 func (e *StoppedError) Error() string { return "the metadata log is closed" }
@@ -94,7 +93,7 @@ type BusyError struct{ Waiting int }
 
 func (e *BusyError) Error() string { return fmt.Sprintf("%d metadata changes wait already", e.Waiting) }
 
-// NotSentError says that the leader was not asked.
+// NotSentError means that the proposal never reached the leader.
 type NotSentError struct{ Err error }
 
 func (e *NotSentError) Error() string { return "the leader was not asked: " + e.Err.Error() }
@@ -113,14 +112,14 @@ func (e *MembershipError) Error() string {
 
 func (e *MembershipError) Unwrap() error { return e.Err }
 
-// RemovedError says that this server was taken out of the quorum.
+// RemovedError means that this server was taken out of the quorum.
 type RemovedError struct{ Server string }
 
 func (e *RemovedError) Error() string {
 	return fmt.Sprintf("server %s was removed from its cluster; to join again, start with an empty --data", e.Server)
 }
 
-// FencedError says that the cluster was recovered from a lost quorum, and one of two nodes does not know of it.
+// FencedError means that the cluster was recovered from a lost quorum, and one of two nodes does not know of it.
 type FencedError struct{ Own, Peer uint64 }
 
 func (e *FencedError) Error() string {

@@ -6,13 +6,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// leadership is what Raft last said about it. Raft blocks when nobody reads its channel, so one goroutine reads it and
-// does nothing else.
+// leadership caches Raft's leadership notifications. Raft blocks if its channel is not read, so a dedicated goroutine reads it.
 type leadership struct {
 	mu struct {
 		sync.Mutex
 		leading bool
-		changed chan struct{}          // closed at the next change, of whoever leads
+		changed chan struct{}          // closed at the next change of leader
 		silent  map[raft.ServerID]bool // followers that do not answer this leader
 	}
 }
@@ -24,7 +23,7 @@ func newLeadership() *leadership {
 	return l
 }
 
-// follow also takes observations, of which Raft drops those that find the channel full.
+// follow consumes notifications and observations. Raft drops observations when the channel is full.
 func (l *leadership) follow(notify <-chan bool, observed <-chan raft.Observation, stop <-chan struct{}) {
 	for {
 		select {
@@ -83,14 +82,14 @@ func (l *leadership) get() (leading bool, changed <-chan struct{}) {
 	return l.mu.leading, l.mu.changed
 }
 
-// isSilent tells whether a follower does not answer.
+// isSilent reports whether a follower does not answer.
 func (l *leadership) isSilent(peer raft.ServerID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.silent[peer]
 }
 
-// observer watches what leadership is about.
+// observer subscribes to changes of leader and to failed and resumed heartbeats.
 func observer(ch chan raft.Observation) *raft.Observer {
 	return raft.NewObserver(ch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogger sends what Raft says about its work to debug: what a user must know, this package says itself.
+// raftLogger logs Raft's messages at debug level. This package logs what users need itself.
 func raftLogger(l *slog.Logger) hclog.Logger {
 	out := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off, Output: io.Discard})
 	if l.Enabled(context.Background(), slog.LevelDebug) {
@@ -19,7 +19,7 @@ func raftLogger(l *slog.Logger) hclog.Logger {
 
 type sink struct{ log *slog.Logger }
 
-// Accept is part of hclog.SinkAdapter.
+// Accept implements hclog.SinkAdapter.
 func (s sink) Accept(_ string, level hclog.Level, msg string, args ...interface{}) {
 	s.log.Debug("raft: "+msg, append(args, "raft_level", level.String())...)
 }

@@ -23,17 +23,17 @@ type machine struct {
 	term       uint64        // of the last entry
 
 	failed   error        // the entry that could not be read: nothing is applied after it
-	fail     func(error)  // told of it
-	applied  func(uint64) // told of the last index of each batch
-	proposer uint64       // whose outcomes are told to attempts
+	fail     func(error)  // called with failed
+	applied  func(uint64) // called with the last index of each batch
+	proposer uint64       // this process, whose outcomes go to attempts
 	attempts *attempts
 	snapshot func() members // of the newest snapshot
 
 	self    raft.ServerID
 	member  bool   // self is one of the members, or was
-	removed func() // told when self is no longer one
+	removed func() // called when self is removed
 	last    uint64 // the index of the last snapshot that the leader sent
-	stuck   func() // told when the same one comes again and nothing came of the first
+	stuck   func() // called when the same snapshot arrives twice without progress
 
 	subs struct {
 		sync.Mutex
@@ -47,7 +47,7 @@ type members struct {
 	index   uint64
 }
 
-// result is the answer to one entry: one error for each command, or err when the entry was not applied.
+// result is the response to one entry: one error for each command, or err when the entry was not applied.
 type result struct {
 	void []bool // by run: of another term
 	errs []error
@@ -61,7 +61,7 @@ func newMachine(im *metadata.Image, fail func(error)) *machine {
 	return m
 }
 
-// Apply is part of raft.FSM; Raft calls ApplyBatch instead.
+// Apply implements raft.FSM; Raft calls ApplyBatch instead.
 func (m *machine) Apply(l *raft.Log) interface{} { return m.ApplyBatch([]*raft.Log{l})[0] }
 
 // ApplyBatch applies entries and publishes one image and one delta for all of them.
@@ -93,14 +93,14 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 	return out
 }
 
-// applyEntry applies the commands of an entry and collects what became of those of this node.
+// applyEntry applies the commands of an entry and collects the outcome of those of this node.
 func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, outcomes *[]outcome) (*metadata.Image, *result) {
 	if m.failed != nil {
 		return im, &result{err: m.failed}
 	}
 	runs, cs, err := decodeEntry(l.Data)
 	if err != nil {
-		// To skip it would make this node's image another one than everybody's.
+		// Skipping it would make this node's image diverge.
 		m.failed = fmt.Errorf("apply entry %d of the metadata log: %w", l.Index, err)
 		m.fail(m.failed)
 		return im, &result{err: m.failed}
@@ -203,7 +203,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// setMembers takes a committed configuration. One without this server, after one with it, ends its part.
+// setMembers stores a committed configuration, and calls removed if it drops this server.
 func (m *machine) setMembers(c members) {
 	m.members.Store(&c)
 	self := slices.ContainsFunc(c.servers, func(s raft.Server) bool { return s.ID == m.self })

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Suffrage is what a server counts for.
+// Suffrage distinguishes voters from nonvoters.
 type Suffrage int
 
 // Voters elect and make a majority; nonvoters only follow.
@@ -30,14 +30,13 @@ type Server struct {
 	Suffrage Suffrage
 }
 
-// ServerID names a server: a broker that lost its directory is another server, since it may have voted with what it lost.
+// ServerID names a server. A broker that lost its directory becomes a new server, because it has forgotten its votes.
 func ServerID(broker metadata.BrokerID, dir uuid.UUID) string { return string(serverID(broker, dir)) }
 
 // ServerID is this server's own.
 func (q *Quorum) ServerID() string { return string(q.serverID) }
 
-// Servers is the last committed configuration that this node knows, and its index, which a change names as what it was
-// decided on. Empty while this node knows of none.
+// Servers returns the last committed configuration known here, if any, and its index, which is the precondition of a change.
 func (q *Quorum) Servers() ([]Server, uint64) {
 	m := q.machine.members.Load()
 	out := make([]Server, 0, len(m.servers))
@@ -141,7 +140,7 @@ func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, 
 	return &MembershipError{server, err}
 }
 
-// within waits for f, which ends by itself when Raft does, no longer than ctx.
+// within waits for f or for ctx to end. f must return when Raft stops.
 func within(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
@@ -153,8 +152,8 @@ func within(ctx context.Context, f func() error) error {
 	}
 }
 
-// TransferLeadership hands leadership to a voter that answers, and returns when this node no longer leads; nil when it did
-// not. It takes at most half a second.
+// TransferLeadership hands leadership to a voter that answers, and returns when this node no longer leads; nil if it was not the
+// leader. It takes at most half a second.
 func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	node := q.node.Load()
 	if node == nil || node.State() != raft.Leader {
@@ -164,7 +163,7 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	if !ok {
 		return &MembershipError{string(q.serverID), errors.New("no other voter answers")}
 	}
-	q.flushAppends() // nothing that is held back keeps it waiting
+	q.flushAppends() // delayed requests would slow the transfer
 	err := within(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })
 	if err != nil && node.State() == raft.Leader {
 		return fmt.Errorf("transfer leadership of the metadata log to %s: %w", to.ID, err)
@@ -188,21 +187,20 @@ func configuration(node *raft.Raft) raft.Configuration {
 	return c.Clone()
 }
 
-// campaignStagger lies between the voters that become candidates after a leader's death, so that they do not share the
-// votes: that costs an election timeout. A vote is two synced writes at each end, which on a busy disk take longer than
-// one would think.
+// campaignStagger separates the voters' campaigns after a leader's death, because a split vote costs an election timeout. A vote
+// takes two synced writes on each side, which is slow on a busy disk.
 const campaignStagger = 150 * time.Millisecond
 
-// ReportDead says that a broker's process has ended. When it led, the voters do not wait for its silence to last: the
-// first of them becomes a candidate at once, the next 150 ms later, and so on. It does not wait.
+// ReportDead reports that a broker's process has exited. If it was the leader, the voters skip the heartbeat timeout: the first
+// campaigns at once, the next 150 ms later, and so on. ReportDead does not block.
 func (q *Quorum) ReportDead(id metadata.BrokerID) {
 	select {
 	case q.deadBrokers <- id:
-	default: // so many are dead that the silence will tell
+	default: // queue full: fall back to the heartbeat timeout
 	}
 }
 
-// watchDeadBrokers acts on it, one death at a time.
+// watchDeadBrokers handles the reports of ReportDead, one at a time.
 func (q *Quorum) watchDeadBrokers(stop <-chan struct{}) {
 	var acted uint64 // a lost leader is replaced once
 	for {
@@ -237,7 +235,7 @@ func (q *Quorum) campaignDelay(node *raft.Raft, dead metadata.BrokerID) (delay t
 	return time.Duration(i) * campaignStagger, i >= 0
 }
 
-// campaignNow makes this server a candidate at once: it gets what a leader sends to hand over its place.
+// campaignNow starts an election at once, by sending this server the TimeoutNow request of a leadership transfer.
 func (q *Quorum) campaignNow(node *raft.Raft) {
 	trans := q.trans.Load()
 	if trans == nil {
@@ -251,8 +249,8 @@ func (q *Quorum) campaignNow(node *raft.Raft) {
 	}
 }
 
-// watchMembership ends this node's part when the leader has taken it out but not told that it is committed: a leader stops
-// talking to a server that it removes.
+// watchMembership stops this node if it was removed but never saw the removal commit. A leader stops replicating to a server that
+// it removes.
 func (q *Quorum) watchMembership(stop <-chan struct{}) {
 	for tick.Sleep(stop, removedAfter/3) {
 		node := q.node.Load()
@@ -268,13 +266,13 @@ func (q *Quorum) watchMembership(stop <-chan struct{}) {
 	}
 }
 
-// wasMember tells whether the last committed configuration has this server.
+// wasMember reports whether the last committed configuration has this server.
 func (q *Quorum) wasMember() bool {
 	servers, _ := q.Servers()
 	return slices.ContainsFunc(servers, func(s Server) bool { return s.ID == string(q.serverID) })
 }
 
-// wasRemoved ends this node's part, unless it is a member again: a replayed log tells old stories.
+// wasRemoved stops this node unless the latest configuration includes it. A replayed log may contain an old removal.
 func (q *Quorum) wasRemoved() {
 	if node := q.node.Load(); node != nil {
 		if _, self := q.voters(node); !self {
@@ -283,5 +281,5 @@ func (q *Quorum) wasRemoved() {
 	}
 }
 
-// removedAfter is how long nobody has talked to a server that is not a member.
+// removedAfter is how long a non-member waits without contact before it stops.
 const removedAfter = 3 * time.Second

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// metrics counts for this package. Figures of the store are read when somebody asks.
+// metrics holds this package's metrics. Those of the store are read at scrape time.
 type metrics struct {
 	storeSeconds  prometheus.Histogram
 	storeEntries  prometheus.Histogram

@@ -27,14 +27,13 @@ const (
 type Network struct {
 	Listener net.Listener // accepted streams; Run closes it
 	Dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)
-	// Forward asks the leader to propose; see HandlePropose. An error means that the question may have arrived, unless
-	// it is a *NotSentError.
+	// Forward asks the leader to propose; see HandlePropose. An error means that the request may have arrived, unless it is a
+	// *NotSentError.
 	Forward func(ctx context.Context, leader metadata.BrokerID, p Proposal) (Answer, error)
 }
 
-// streams is Raft's raft.StreamLayer over a Network. A server's address is its id; where its broker is, is looked up when
-// it is dialled. A stream begins with the id of the server that is meant, so that a broker that lost its directory does
-// not answer for the server it was.
+// streams implements raft.StreamLayer over a Network. A server's address is its id, which is resolved at dial time. A stream begins
+// with the target's id, so a broker that lost its directory cannot respond as its former server.
 type streams struct {
 	self     raft.ServerID
 	dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)
@@ -58,7 +57,7 @@ func newStreams(self raft.ServerID, n *Network) *streams {
 type stream struct {
 	net.Conn
 	of      *streams
-	checked bool // what the dialer said; it is the reader's
+	checked bool // the target id was verified; only the reader uses this
 	accept  bool
 }
 
@@ -124,7 +123,7 @@ func (s *streams) offer(c net.Conn) {
 	}
 }
 
-// Accept is part of raft.StreamLayer.
+// Accept implements raft.StreamLayer.
 func (s *streams) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.incoming:
@@ -134,7 +133,7 @@ func (s *streams) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial is part of raft.StreamLayer.
+// Dial implements raft.StreamLayer.
 func (s *streams) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -178,7 +177,7 @@ func (s *streams) loop() (net.Conn, error) {
 	}
 }
 
-// Close is part of raft.StreamLayer: it ends all streams, so that no goroutine of Raft waits for a peer.
+// Close implements raft.StreamLayer: it ends all streams, so that no goroutine of Raft waits for a peer.
 func (s *streams) Close() error {
 	s.mu.Lock()
 	list := make([]net.Conn, 0, len(s.mu.open))
@@ -198,13 +197,13 @@ func (s *streams) Close() error {
 	return nil
 }
 
-// Addr is part of raft.StreamLayer.
+// Addr implements raft.StreamLayer.
 func (s *streams) Addr() net.Addr { return serverAddr(s.self) }
 
 // serverAddr is a server's id as an address.
 type serverAddr raft.ServerID
 
-// Network is part of net.Addr.
+// Network implements net.Addr.
 func (serverAddr) Network() string { return "karst" }
 
 func (a serverAddr) String() string { return string(a) }
@@ -235,15 +234,15 @@ func (q *Quorum) committed() uint64 {
 	return 0
 }
 
-// flushAppends ends what is held back for want of it.
+// flushAppends releases the AppendEntries requests that the coalescer delays.
 func (q *Quorum) flushAppends() {
 	if idle := q.idle.Load(); idle != nil {
 		idle.flush()
 	}
 }
 
-// transport asks for no votes while this server's disk hangs: it would win, having all entries, and lead nobody. What
-// others ask comes by way of ballots.
+// transport requests no votes while this server's disk hangs: it could win the election but not append. Incoming requests pass
+// through filterVotes.
 type transport struct {
 	*raft.NetworkTransport
 	log   *logStore
@@ -251,7 +250,7 @@ type transport struct {
 	asked <-chan raft.RPC
 }
 
-// AppendEntries is part of raft.Transport.
+// AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse) error {
 	t.idle.delayEmpty(id, q)
 	err := t.NetworkTransport.AppendEntries(id, to, q, a)
@@ -259,10 +258,10 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 	return err
 }
 
-// Consumer is part of raft.Transport.
+// Consumer implements raft.Transport.
 func (t *transport) Consumer() <-chan raft.RPC { return t.asked }
 
-// RequestVote is part of raft.Transport.
+// RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestVoteRequest, a *raft.RequestVoteResponse) error {
 	if t.log.watch.stalled() {
 		return &StallError{Path: t.log.path, After: t.log.watch.timeout}
@@ -270,7 +269,7 @@ func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft
 	return t.NetworkTransport.RequestVote(id, to, q, a)
 }
 
-// RequestPreVote is part of raft.WithPreVote.
+// RequestPreVote implements raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, a *raft.RequestPreVoteResponse) error {
 	if t.log.watch.stalled() {
 		return &StallError{Path: t.log.path, After: t.log.watch.timeout}
@@ -285,7 +284,7 @@ func loopback(id raft.ServerID) raft.Transport {
 	return t
 }
 
-// acceptStreams hands accepted streams to the Raft of the moment until the listener is closed.
+// acceptStreams hands accepted streams to the current Raft instance until the listener is closed.
 func (q *Quorum) acceptStreams() {
 	for {
 		c, err := q.o.Network.Listener.Accept()
@@ -295,7 +294,7 @@ func (q *Quorum) acceptStreams() {
 		if s := q.streams.Load(); s != nil {
 			s.offer(c)
 		} else {
-			_ = c.Close() // too early; the dialer comes again
+			_ = c.Close() // too early; the dialer retries
 		}
 	}
 }

@@ -25,13 +25,13 @@ const (
 	snapshotsDir  = "snapshots" // as raft names it
 	// lockTimeout is how long another process may take to let go of the log.
 	lockTimeout = 250 * time.Millisecond
-	// mapBytes are reserved as addresses, not as memory: a mapping that never has to move never waits for a reader.
+	// mapBytes reserves address space, not memory. bbolt then need not remap, which would wait for readers.
 	mapBytes = 1 << 30
-	// A file of this size of which three quarters are free pages is written anew at start; bbolt never gives back.
+	// A file of at least this size with three quarters free pages is compacted at start. bbolt never shrinks a file.
 	compactBytes = 64 << 20
 )
 
-// term is the key under which Raft keeps its term.
+// termKey is the key under which Raft keeps its term.
 var termKey = []byte("CurrentTerm")
 
 // open sets up the parts that Run works with.
@@ -86,7 +86,7 @@ func (q *Quorum) storedTerm() (uint64, error) {
 	return term, nil
 }
 
-// checkTerm: a server's term is never behind that of its entries. One that were would vote for what is past.
+// checkTerm refuses a stored term below that of the last entry. Such a server could vote in a past term.
 func (q *Quorum) checkTerm(last, snapshot uint64) error {
 	term, err := q.storedTerm()
 	if err != nil {
@@ -131,7 +131,7 @@ func (q *Quorum) newMachine(snap restored) error {
 	return nil
 }
 
-// applied follows what the machine has applied, which was committed just before.
+// applied is called after the machine has applied newly committed entries.
 func (q *Quorum) applied(index uint64) {
 	q.log.applied(index)
 	q.flushAppends()
@@ -162,8 +162,7 @@ func (q *Quorum) dirID() (uuid.UUID, error) {
 	return uuid.New(q.o.Random)
 }
 
-// serverID is the node's id and the directory's: a node that lost its directory is another server, since it may have
-// voted with what it lost.
+// serverID combines the node's id and the directory's; see ServerID.
 func serverID(node metadata.BrokerID, dir uuid.UUID) raft.ServerID {
 	return raft.ServerID(fmt.Sprintf("%d-%s", node, dir))
 }
@@ -217,7 +216,7 @@ func (q *Quorum) removeUnfinished() {
 	}
 }
 
-// knownServerID reads the file that says whose directory this is. There is none before the first start has come so far.
+// knownServerID reads the server-id file. It returns false if no start has written it yet.
 func (q *Quorum) knownServerID() (bool, error) {
 	path := filepath.Join(q.o.Dir, serverIDName)
 	b, err := os.ReadFile(path)
@@ -240,7 +239,7 @@ func (q *Quorum) knownServerID() (bool, error) {
 	return true, nil
 }
 
-// newServerID makes the directory this node's. The log must be empty: a log without the file has lost it.
+// newServerID writes the server-id file. The log must be empty; otherwise the file was lost.
 func (q *Quorum) newServerID() error {
 	used, err := raft.HasExistingState(q.log, q.stable, q.snaps)
 	if err != nil || used {
@@ -257,8 +256,7 @@ func (q *Quorum) newServerID() error {
 	return syncDir(filepath.Dir(q.o.Dir)) // Dir itself may be new
 }
 
-// writeFile replaces a file so that it has the old or the new content, whenever power is cut. What else was created in
-// its directory is durable then as well.
+// writeFile replaces a file atomically and durably. It syncs the directory, so other new entries there become durable too.
 func writeFile(path, content string) error {
 	tmp := path + ".tmp"
 	f, err := os.Create(tmp)

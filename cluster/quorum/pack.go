@@ -47,7 +47,7 @@ type queue struct {
 		commands int // of those in the list
 		closed   bool
 	}
-	wake chan struct{} // one slot
+	wake chan struct{} // capacity 1
 	stop chan struct{}
 }
 
@@ -73,7 +73,7 @@ func (q *queue) add(p *proposal) error {
 	return nil
 }
 
-// cancel keeps a proposal from being sent; it says whether it was sent already.
+// cancel keeps a proposal from being sent; it reports whether it was sent already.
 func (q *queue) cancel(p *proposal) (sent bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -147,7 +147,7 @@ func (q *Quorum) HandlePropose(p Proposal, answer func(Answer)) {
 	answer(out)
 }
 
-// decodes: what stands in the log is applied everywhere, so what cannot be read must not get there.
+// decodes reports whether all commands can be decoded. An unreadable entry in the log would stop every node.
 func decodes(commands [][]byte) bool {
 	if len(commands) > maxPackedCommands {
 		return false
@@ -160,8 +160,8 @@ func decodes(commands [][]byte) bool {
 	return true
 }
 
-// pack is the goroutine between the queue and Raft. One entry is in flight at a time: a proposal that finds none goes at
-// once, and what arrives meanwhile is the next entry, so that a disk sync is shared by as many as there are.
+// pack moves proposals from the queue to Raft, with one entry in flight at a time. Proposals that arrive meanwhile form the next
+// entry and share one disk sync.
 func (q *Quorum) pack() {
 	var opened uint64 // the term whose first entry was proposed
 	for {
@@ -197,7 +197,7 @@ func (q *Quorum) pack() {
 	}
 }
 
-// mustOpen: an entry of this term tells everybody what became of proposals of older ones.
+// mustOpen reports whether a new term needs an empty first entry, which settles the proposals of older terms on all nodes.
 func (q *Quorum) mustOpen(term uint64) bool {
 	return q.o.Network != nil || q.machine.attempts.olderThan(term)
 }
@@ -211,7 +211,7 @@ func (q *Quorum) reject(items []*proposal) {
 	}
 }
 
-// answer tells the proposer what is known. Nodes learn of applied entries by the log: this one too.
+// answer responds to the proposer. Local attempts that were applied are settled by the machine instead.
 func (q *Quorum) answer(p *proposal, a Answer, err error) {
 	switch {
 	case p.own == nil:
@@ -234,7 +234,7 @@ func (q *Quorum) send(items []*proposal) {
 		commands = append(commands, p.commands...)
 		size += p.bytes()
 	}
-	halted := *q.halted.Load() // before the node: it is then this one's, or an older one's
+	halted := *q.halted.Load() // load before the node, so that it never belongs to a newer one
 	future := q.node.Load().Apply(appendEntry(make([]byte, 0, size+32*len(items)+8), runs, commands...), enqueueTimeout)
 	err := outcomeOf(future, halted)
 	if refused(err) {
@@ -251,7 +251,7 @@ func (q *Quorum) send(items []*proposal) {
 		err = fmt.Errorf("response %v to %d commands", future.Response(), len(commands))
 	}
 	if errors.Is(err, raft.ErrLeadershipLost) {
-		err = nil // the next leadership tells
+		err = nil // the next term settles it
 	} else if errors.Is(err, raft.ErrRaftShutdown) {
 		err = &StoppedError{}
 	}
@@ -294,7 +294,7 @@ func (q *Quorum) answerApplied(items []*proposal, r *result, answer Answer) {
 	}
 }
 
-// refused are the errors with which Raft says that the entry is in no log.
+// refused reports whether err guarantees that the entry is in no log.
 func refused(err error) bool {
 	return errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) ||
 		errors.Is(err, raft.ErrLeadershipTransferInProgress)

@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// maxForwardBytes bounds one Proposal, but for a single command that is larger.
+	// maxForwardBytes bounds one Proposal, except for a single command that is larger.
 	maxForwardBytes = maxPackedBytes
-	// followerPause is how long is waited before it is looked again who leads.
+	// followerPause is the polling interval while waiting for a leader.
 	followerPause = 50 * time.Millisecond
-	// settleTimeout is how long after an answer that says nothing the log may still tell what became of a proposal.
+	// settleTimeout is how long to wait for the log to settle a proposal after an inconclusive response.
 	settleTimeout = 2 * time.Second
 )
 
-// Propose puts commands into the log, in this order, and returns once they are applied to this node's image: nil, or the
-// error of Apply (several joined). Any node may propose: what the leader must do goes to it. Other errors: *BusyError,
-// *metadata.LevelError, *StoppedError, *NotLeaderError (when this node cannot ask the leader) and ctx's own, when nothing was proposed;
+// Propose puts commands into the log, in this order, and returns once they are applied to this node's image: nil, or the error of
+// Apply (several joined). Any node may propose: followers forward to the leader. Other errors: *BusyError, *metadata.LevelError,
+// *StoppedError, *NotLeaderError (when this node cannot ask the leader) and ctx's own, when nothing was proposed;
 // *UnknownOutcomeError. While nobody leads it waits.
 func (q *Quorum) Propose(ctx context.Context, cs ...metadata.Command) error {
 	errs := q.ProposeEach(ctx, cs)
@@ -74,8 +74,8 @@ func fitting(encoded [][]byte) int {
 	return len(encoded)
 }
 
-// Barrier returns when everything that was proposed before, by any node, is applied to this node's image. It changes
-// nothing, so that it is made again when its outcome is not known. Errors as Propose; *UnknownOutcomeError at the end only.
+// Barrier returns when everything that was proposed before, by any node, is applied to this node's image. It is a no-op, so it
+// retries after an unknown outcome. Errors as Propose; *UnknownOutcomeError only when ctx ends or the node stops.
 func (q *Quorum) Barrier(ctx context.Context) error {
 	for {
 		_, changed := q.lead.get()
@@ -100,7 +100,7 @@ func repeat(err error, n int) []error {
 	return errs
 }
 
-// propose makes attempts, each with the leader of the moment, until one is settled.
+// propose retries with the current leader until an attempt has a final verdict.
 func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error) {
 	for {
 		_, changed := q.lead.get()
@@ -139,7 +139,7 @@ func (q *Quorum) append(ctx context.Context, term uint64, commands [][]byte) ver
 	return q.giveUp(a, ctx.Err(), sent)
 }
 
-// giveUp ends an attempt that nobody waits for any longer. It may have been settled in this moment.
+// giveUp abandons an attempt. If it was settled concurrently, that verdict is returned.
 func (q *Quorum) giveUp(a *attempt, err error, sent bool) verdict {
 	if sent {
 		err = &UnknownOutcomeError{err}
@@ -221,8 +221,8 @@ func (q *Quorum) forward(ctx context.Context, leader metadata.BrokerID, term uin
 	return q.await(ctx, a, errors.New("the leader does not know it either"))
 }
 
-// await waits until the log tells. With an error that says nothing it does not wait for ever: a leader that still leads
-// will not let another one tell.
+// await waits for the log to settle an attempt. After an inconclusive error it waits at most settleTimeout: if the leader stays, no
+// newer term will settle it.
 func (q *Quorum) await(ctx context.Context, a *attempt, err error) verdict {
 	var late <-chan time.Time
 	if err != nil {

@@ -1,9 +1,9 @@
-// Package quorum keeps the metadata log: hashicorp/raft behind an image, proposals and a barrier. Nobody outside sees a
-// future, an interface{} or a type of that library.
+// Package quorum replicates the metadata log. It wraps hashicorp/raft in an image, proposals and a barrier, and exposes no type of
+// that library.
 //
-// Every node may propose. What the leader has to do is asked of it (Network.Forward, HandlePropose), and each proposal is
-// answered by the log itself, as this node applies it: so the errors of Apply need no encoding, and whoever proposed reads
-// what it wrote. A node without a Network is its cluster's only one and opens no port.
+// Every node may propose; followers forward to the leader (Network.Forward, HandlePropose). A proposal completes when the proposer
+// itself applies it. So the errors of Apply need no encoding, and a proposer reads its own writes. A node without a Network is the
+// only member and opens no port.
 package quorum
 
 import (
@@ -50,7 +50,7 @@ type Options struct {
 	Dir string
 	// LocalID is this node's id. A directory that belongs to another id is refused.
 	LocalID metadata.BrokerID
-	// DirID makes LocalID the server's id, see ServerID, when the directory has none yet. Zero: it is drawn.
+	// DirID is the directory part of a new server's id; see ServerID. Zero: a random one.
 	DirID uuid.UUID
 	// Network connects the servers. Nil: this node is the only one, for good.
 	Network *Network
@@ -87,14 +87,14 @@ type Quorum struct {
 	deadBrokers chan metadata.BrokerID
 	halted      atomic.Pointer[chan struct{}] // closed when node has stopped
 	packed      chan struct{}                 // closed when nothing more is proposed
-	restart     chan struct{}                 // one slot: Raft must begin anew
+	restart     chan struct{}                 // capacity 1: Raft must restart
 	fresh       bool                          // this start has written the first configuration
 	tune        func(*raft.Config)            // by tests, before Run
 
 	support atomic.Pointer[func() metadata.Support] // see SetSupport
 
 	fatalOnce sync.Once
-	fatal     chan error // one slot
+	fatal     chan error // capacity 1
 
 	closeOnce sync.Once
 	closeErr  error
@@ -126,7 +126,7 @@ func Open(o Options) (*Quorum, error) {
 	return q, nil
 }
 
-// fail reports what this node cannot go on from. The first call counts.
+// fail reports a fatal error. Only the first call counts.
 func (q *Quorum) fail(err error) {
 	q.fatalOnce.Do(func() {
 		q.fatal <- err
@@ -141,7 +141,7 @@ func (q *Quorum) fail(err error) {
 func (q *Quorum) Run(ctx context.Context) error {
 	stop := make(chan struct{})
 	q.log.begin()
-	go q.log.work() // ended by stop, but for a disk that hangs
+	go q.log.work() // ended by stop, except for a disk that hangs
 	var rest sync.WaitGroup
 	notify, observed := make(chan bool, 16), make(chan raft.Observation, 64)
 	rest.Go(func() { q.lead.follow(notify, observed, stop) })
@@ -175,7 +175,7 @@ func (q *Quorum) Run(ctx context.Context) error {
 	return err
 }
 
-// serve runs one Raft after the other until one ends for another reason than a restart.
+// serve calls run again for as long as it returns errRestart.
 func (q *Quorum) serve(ctx context.Context, run func() error) error {
 	for {
 		if err := run(); err != errRestart {
@@ -212,8 +212,8 @@ func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {
 	return errors.Join(err, q.stopNode(node))
 }
 
-// drainProposals takes no more proposals and lets the entry that is on its way arrive: Raft answers none that it has handed to the
-// machine when it stops.
+// drainProposals closes the queue and waits for the entry in flight. Once stopped, Raft never completes an entry that it has handed
+// to the machine.
 func (q *Quorum) drainProposals() {
 	q.queue.close()
 	select {
@@ -255,7 +255,7 @@ func (q *Quorum) start(notify chan<- bool, observed chan raft.Observation) (*raf
 		return nil, errors.Join(&IdentityError{Dir: q.o.Dir, Want: string(q.serverID)}, q.stopNode(node))
 	}
 	if len(voters) > 0 && voters[0] == q.serverID && (len(voters) == 1 || q.fresh) {
-		// Nobody else leads: do not wait for a heartbeat that nobody sends.
+		// There is no other leader, so skip the heartbeat timeout.
 		q.campaignNow(node)
 	}
 	q.fresh = false
@@ -267,7 +267,7 @@ func (q *Quorum) config(notify chan<- bool) *raft.Config {
 	c.LocalID = q.serverID
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = heartbeatTimeout, electionTimeout, leaderLease
 	c.CommitTimeout = commitTimeout
-	// One entry is in flight at a time. A channel with room would keep one that nobody answers once Raft has stopped.
+	// One entry is in flight at a time. A buffered channel could strand it when Raft stops.
 	c.BatchApplyCh = false
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = KeptEntries, snapshotThreshold, snapshotInterval
 	c.NoSnapshotRestoreOnStart = true // Open has done it, and refuses what Raft would skip
@@ -281,7 +281,7 @@ func (q *Quorum) config(notify chan<- bool) *raft.Config {
 	return c
 }
 
-// voters lists them, and says whether this node is one of the servers.
+// voters returns the voters, and whether this node is a member.
 func (q *Quorum) voters(node *raft.Raft) (voters []raft.ServerID, self bool) {
 	for _, s := range configuration(node).Servers {
 		if s.Suffrage == raft.Voter {
@@ -347,13 +347,13 @@ func nodeOf(id raft.ServerID) (metadata.BrokerID, bool) {
 	return metadata.BrokerID(n), true
 }
 
-// IsLeader tells whether this node leads, as far as it knows. Whoever decides something passes Barrier first.
+// IsLeader reports whether this node leads, as far as it knows. Call Barrier before acting as the leader.
 func (q *Quorum) IsLeader() bool {
 	node := q.node.Load()
 	return node != nil && node.State() == raft.Leader
 }
 
-// LeadershipChanged is closed when IsLeader may answer otherwise than now. Ask for it before IsLeader.
+// LeadershipChanged returns a channel that is closed when IsLeader may have changed. Call it before IsLeader.
 func (q *Quorum) LeadershipChanged() <-chan struct{} {
 	_, changed := q.lead.get()
 	return changed

@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Generation of the cluster, for the greeting between brokers: 1 from its first entry on, one more after each Recover; 0
-// while nothing of a cluster is here. It comes with snapshots, which is all that a recovered server has to give to others.
+// Generation is compared in the handshake between brokers. It is 0 before the first entry, then 1, and each Recover raises it.
+// Snapshots carry it, because a recovered server always sends new members a snapshot first.
 func (q *Quorum) Generation() uint64 { return q.machine.generation.Load() }
 
 // CheckGeneration compares a peer's generation with this node's. When the peer's is newer, the cluster was recovered from a
@@ -99,7 +99,7 @@ func (q *Quorum) recover(server Server, dry bool) (Recovery, error) {
 		return r, nil
 	}
 	q.machine.generation.Store(r.Generation)
-	// Raft applies the log once more, to which this machine says that it is done, and takes its snapshot.
+	// Raft replays the log, which this machine skips as already applied, and takes a snapshot.
 	err := raft.RecoverCluster(q.config(nil), recovering{q.machine}, q.log, q.stable, q.snaps, loopback(q.serverID), raft.Configuration{
 		Servers: []raft.Server{{Suffrage: raft.Voter, ID: q.serverID, Address: raft.ServerAddress(q.serverID)}},
 	})
@@ -133,7 +133,7 @@ func (q *Quorum) replayAll() error {
 // recovering is a machine that has everything already.
 type recovering struct{ *machine }
 
-// Restore is part of raft.FSM.
+// Restore implements raft.FSM.
 func (recovering) Restore(r io.ReadCloser) error { return r.Close() }
 
 // parseServerID returns the broker of a server id.

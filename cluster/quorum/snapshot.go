@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A snapshot is a head, then the image as package metadata writes it. One without a head is of a release of one broker.
+// A snapshot is a head, then the image as package metadata writes it. One without a head comes from a single-broker release.
 //
 //	magic "KRSTQRM" · version u8 · generation u64 · index u64 · term u64 · CRC-32C of all that u32
 const (
@@ -45,7 +45,7 @@ func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-// Release is part of raft.FSMSnapshot. An image needs no release.
+// Release implements raft.FSMSnapshot. An image needs no release.
 func (snapshot) Release() {}
 
 func (h snapshotHead) encode() []byte {

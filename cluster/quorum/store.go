@@ -63,7 +63,7 @@ const (
 	jobGivenUp
 )
 
-// IsMonotonic is part of raft.MonotonicLogStore.
+// IsMonotonic implements raft.MonotonicLogStore.
 func (s *logStore) IsMonotonic() bool { return true }
 
 // begin makes work the one that writes. Before it, writes are made by the caller.
@@ -110,7 +110,7 @@ func (s *logStore) stop() {
 	}
 }
 
-// abandon says that nothing more can be expected of the disk.
+// abandon marks the disk as hung, so that close does not wait for it.
 func (s *logStore) abandon() { s.stuck.Store(true) }
 
 func (s *logStore) close() error {
@@ -120,10 +120,10 @@ func (s *logStore) close() error {
 	return s.closer()
 }
 
-// StoreLog is part of raft.LogStore.
+// StoreLog implements raft.LogStore.
 func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs is part of raft.LogStore. Raft calls it from one goroutine.
+// StoreLogs implements raft.LogStore. Raft calls it from one goroutine.
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -184,8 +184,8 @@ func (s *logStore) store(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(out)
 }
 
-// GetLog is part of raft.LogStore. What is not there as it was written is a *DamageError, but for entries that are not
-// there at all.
+// GetLog implements raft.LogStore. What is not there as it was written is a *DamageError, except for entries that are not there at
+// all.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	if r := s.replay.Load(); r != nil && index >= r.first && index-r.first < uint64(len(r.logs)) {
 		*l = r.logs[index-r.first]
@@ -203,7 +203,7 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// DeleteRange is part of raft.LogStore.
+// DeleteRange implements raft.LogStore.
 func (s *logStore) DeleteRange(first, last uint64) error {
 	s.replay.Store(nil)
 	s.tail.clear()
@@ -216,7 +216,7 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 	return s.watch.write(func() error { return s.LogStore.DeleteRange(first, last) })
 }
 
-// applied lets go of what open has read, once Raft is past it.
+// applied frees the replay cache once Raft has applied all of it.
 func (s *logStore) applied(index uint64) {
 	if r := s.replay.Load(); r != nil && index >= r.first+uint64(len(r.logs))-1 {
 		s.replay.Store(nil)

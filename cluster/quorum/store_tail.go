@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// tailBytes bounds the memory for the last entries, but for a single one that is larger.
+// tailBytes bounds the memory for the last entries, except for a single one that is larger.
 const tailBytes = 2 << 20
 
 // tail keeps the last entries in memory. A leader reads the last one each time that it tells a follower of its commits,

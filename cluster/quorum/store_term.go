@@ -23,12 +23,12 @@ func (q *Quorum) newTermStore() (*termStore, error) {
 	return s, err
 }
 
-// Set is part of raft.StableStore.
+// Set implements raft.StableStore.
 func (s *termStore) Set(key, value []byte) error {
 	return s.watch.write(func() error { return s.StableStore.Set(key, value) })
 }
 
-// SetUint64 is part of raft.StableStore.
+// SetUint64 implements raft.StableStore.
 func (s *termStore) SetUint64(key []byte, value uint64) error {
 	write := func() error { return s.StableStore.SetUint64(key, value) }
 	if !bytes.Equal(key, termKey) {

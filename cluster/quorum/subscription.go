@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Subscription tells one subscriber what changes. Changes that come while it is busy are added up: what it holds is
-// bounded by the number of things that changed, and who applies them never waits for it.
+// Subscription delivers metadata changes to one subscriber. Changes are merged while the subscriber is busy, so memory is bounded
+// by the number of changed items and applying never blocks.
 type Subscription struct {
 	machine *machine
 	mu      struct {
@@ -18,11 +18,11 @@ type Subscription struct {
 		pending metadata.Merger
 		some    bool
 	}
-	wake chan struct{} // one slot
+	wake chan struct{} // capacity 1
 }
 
-// Subscribe begins with everything: the first Next returns at once, with the image of this moment and a delta that names
-// all that is in it. Close it when done.
+// Subscribe starts a subscription. The first Next returns at once, with the current image and a delta that covers all of it. Close
+// it when done.
 func (q *Quorum) Subscribe() *Subscription {
 	s := &Subscription{machine: q.machine, wake: make(chan struct{}, 1)}
 	q.machine.subs.Lock()

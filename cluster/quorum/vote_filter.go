@@ -2,15 +2,14 @@ package quorum
 
 import "github.com/hashicorp/raft"
 
-// filterVotes hands on to Raft what others ask, and gives those a fair hearing that ask for a vote and are no voters yet by
-// what this server knows. A change of members is committed once a majority has it. When the leader then dies for good, of
-// two servers left one may have the promotion of the other still to come, and Raft refuses by its own configuration: as
-// neither can do without the other, nobody would lead again. Raft as its author describes it votes by the logs alone, and
-// that is safe: whoever wins has a majority of a configuration that is in its log, and its log has all that is committed
-// (Ongaro, "Consensus: bridging theory and practice", 4.2.2; hashicorp/raft pull 526 for why the library looks).
+// filterVotes passes incoming requests to Raft, and lets it vote for a candidate that is not yet a voter in the local
+// configuration. A promotion commits once a majority has it. If the leader then dies for good, one of two survivors may lack the
+// other's promotion. hashicorp/raft would refuse the vote, and no leader could be elected again. Voting by logs alone is safe: the
+// winner has a majority of a configuration in its log, and its log has all committed entries (Ongaro, "Consensus: bridging theory
+// and practice", 4.2.2; hashicorp/raft pull 526 explains the library's check).
 //
-// Only a candidate with a newer log than this server's is heard so: it may know of a change that this one does not. One
-// that was taken out and was not told has an older one and goes on being refused.
+// This applies only to a candidate with a newer log, which may hold a change unknown here. A removed server that missed its removal
+// has an older log and is still refused.
 func (q *Quorum) filterVotes(in <-chan raft.RPC, done <-chan struct{}) <-chan raft.RPC {
 	out := make(chan raft.RPC)
 	go func() {
@@ -31,12 +30,12 @@ func (q *Quorum) filterVotes(in <-chan raft.RPC, done <-chan struct{}) <-chan ra
 	return out
 }
 
-// admit makes a request for a vote one that Raft decides by the logs, when it should.
+// admit rewrites a newcomer's vote request so that it passes Raft's membership check.
 func (q *Quorum) admit(command any) {
 	switch r := command.(type) {
 	case *raft.RequestVoteRequest:
 		if _, ok := q.newcomer(raft.ServerID(r.ID), r.LastLogTerm, r.LastLogIndex); ok {
-			r.ID = nil // as from a server so old that it does not say; its address stays, which is what is voted for
+			r.ID = nil // like an old server that sends no id; the vote is recorded by address
 		}
 	case *raft.RequestPreVoteRequest:
 		if voter, ok := q.newcomer(raft.ServerID(r.ID), r.LastLogTerm, r.LastLogIndex); ok {
@@ -45,7 +44,7 @@ func (q *Quorum) admit(command any) {
 	}
 }
 
-// newcomer tells whether a candidate is no voter here while its log is newer than this server's, and names one that is.
+// newcomer reports whether a candidate is not a voter here but has a newer log. It also returns the id of some voter.
 func (q *Quorum) newcomer(candidate raft.ServerID, term, index uint64) (voter raft.ServerID, ok bool) {
 	node := q.node.Load()
 	if node == nil {
@@ -58,7 +57,7 @@ func (q *Quorum) newcomer(candidate raft.ServerID, term, index uint64) (voter ra
 			voter = s.ID
 		}
 	}
-	var last raft.Log // of an empty log, or one that a snapshot replaced, any other is newer: Raft compares once more
+	var last raft.Log // zero if the log is empty, as after a snapshot; Raft compares again itself
 	if n, err := q.log.LastIndex(); err != nil || n > 0 && q.log.GetLog(n, &last) != nil {
 		return "", false
 	}

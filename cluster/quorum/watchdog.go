@@ -96,7 +96,7 @@ func (w *watchdog) start(late chan<- struct{}) (end func()) {
 	}
 }
 
-// record notes a write's result and returns it.
+// record records a write's result and returns it.
 func (w *watchdog) record(err error) error {
 	if err == nil {
 		w.failure.Store(nil)

@@ -9,9 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Bytes that fit their checksum may still not be what the other replicas have, by an error in a program or after an
-// unclean election. So a follower compares what its scrubber has read with its leader's, range by range. Which of the two
-// is right nobody can tell: a difference is reported, and left to a person.
+// Batches with valid checksums may still differ between replicas, after a bug or an unclean election. So a follower compares each
+// range that its scrubber has read with the leader's. Either copy may be the right one, so a difference is only reported.
 
 // SumRequest asks a leader for the sum of a range of offsets below its high watermark.
 type SumRequest struct {
@@ -29,12 +28,12 @@ type Difference struct {
 
 const (
 	compareTimeout = 30 * time.Second
-	// comparePause is until a difference is looked at again: a follower may just be about to cut what its leader never had.
+	// comparePause is the delay before a difference is rechecked. The follower may be about to truncate the range.
 	comparePause = 2 * time.Second
 )
 
-// Compare holds a range of a log against its leader's. It is to be called by storage.DirsOptions.OnVerified. What cannot be
-// compared now, since the leader does not answer, has deleted or compacted it, is compared in the next round.
+// Compare checks a range of a log against the leader's. storage.DirsOptions.OnVerified calls it. If the leader does not respond, or
+// has deleted or compacted the range, it is skipped until the next round.
 func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum) {
 	tp := l.TopicPartition()
 	t, ok := s.byName.get(tp.Topic)
@@ -74,7 +73,7 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	}
 }
 
-// sameAs tells whether the leader has the same bytes in a range; nil: not known.
+// sameAs reports whether the leader has the same bytes in a range; nil: not known.
 func (s *Set) sameAs(ctx context.Context, p *Partition, mine commitlog.Sum) (same *bool, leader metadata.BrokerID) {
 	r := p.role.Load()
 	leader = r.meta.Leader

@@ -46,16 +46,15 @@ func (e *UnknownEpochError) Error() string {
 	return fmt.Sprintf("leader epoch %d is newer than the known %d", e.Asked, e.Current)
 }
 
-// NotEnoughReplicasError refuses an append with acks=all while the in-sync set is smaller than min.insync.replicas.
-// Nothing was written.
+// NotEnoughReplicasError refuses an append with acks=all while the ISR is smaller than min.insync.replicas. Nothing was written.
 type NotEnoughReplicasError struct{ InSync, Wanted int }
 
 func (e *NotEnoughReplicasError) Error() string {
 	return fmt.Sprintf("%d replicas in sync, %d wanted", e.InSync, e.Wanted)
 }
 
-// ShrunkAfterAppendError says that the in-sync set fell below min.insync.replicas after the append: the records are in
-// the log and may become visible; the outcome is open.
+// ShrunkAfterAppendError means that the ISR fell below min.insync.replicas after the append: the records are in the log and may
+// become visible; the outcome is unknown.
 type ShrunkAfterAppendError struct{ InSync, Wanted int }
 
 func (e *ShrunkAfterAppendError) Error() string {
@@ -75,14 +74,14 @@ type NotReplicaError struct{ Broker metadata.BrokerID }
 
 func (e *NotReplicaError) Error() string { return fmt.Sprintf("broker %d has no replica", e.Broker) }
 
-// StaleBrokerError refuses a follower that is not the registered start of its broker (KIP-903).
+// StaleBrokerError refuses a follower that is not the registered incarnation of its broker (KIP-903).
 type StaleBrokerError struct{ Broker metadata.BrokerID }
 
 func (e *StaleBrokerError) Error() string {
 	return fmt.Sprintf("broker %d is registered with another incarnation", e.Broker)
 }
 
-// RemovedError says that this broker has no replica of the partition any more.
+// RemovedError means that this broker has no replica of the partition any more.
 type RemovedError struct {
 	Leader metadata.BrokerID
 	Epoch  metadata.LeaderEpoch
@@ -92,7 +91,7 @@ func (e *RemovedError) Error() string {
 	return fmt.Sprintf("the replica was moved elsewhere; broker %d leads in epoch %d", e.Leader, e.Epoch)
 }
 
-// DeleteRecordsTimeoutError says that not every live replica had deleted the records in time. They are deleted on this one.
+// DeleteRecordsTimeoutError means that not every live replica had deleted the records in time. They are deleted on this one.
 type DeleteRecordsTimeoutError struct{}
 
 func (e *DeleteRecordsTimeoutError) Error() string {

@@ -42,7 +42,7 @@ func setDefault[T int32 | time.Duration](p *T, value T) {
 // minBackoff is the first pause after an error: the leader is often only a few milliseconds behind in the metadata.
 const minBackoff = 5 * time.Millisecond
 
-// fetchers are the connections to the brokers that lead what this one follows, one for each.
+// fetchers holds one fetcher for each broker that leads a partition which this broker follows.
 type fetchers struct {
 	set      *Set
 	settings FetchSettings
@@ -56,7 +56,7 @@ type fetchers struct {
 	}
 	more        chan struct{}
 	interrupted atomic.Int64 // sessions that ended with an error
-	truncated   atomic.Int64 // logs that were cut or begun anew
+	truncated   atomic.Int64 // partial and full truncations
 	lost        atomic.Int64 // truncations that dropped committed records
 }
 
@@ -68,7 +68,7 @@ type fetcher struct {
 	mu struct {
 		sync.Mutex
 		parts     map[partitionKey]*followed
-		dirty     []*followed // to be named in the next request
+		dirty     []*followed // to be included in the next request
 		forgotten []partitionKey
 		delayed   []*followed
 	}
@@ -88,13 +88,13 @@ type followed struct {
 	// Guarded by f.mu.
 	listed      bool                   // in dirty
 	lastRequest partition.FetchRequest // the last one sent
-	synced      int64                  // what the leader was told
+	synced      int64                  // synced end last reported to the leader
 	delay       time.Duration
 	until       time.Time // in delayed until then
 	gone        bool
 }
 
-// follow makes p follow in a leadership; it follows nowhere else from then on.
+// follow assigns p to the leader's fetcher for this epoch, and removes it from any other.
 func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata.LeaderEpoch) {
 	if a.dial == nil {
 		return
@@ -128,7 +128,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 	notify(f.kick)
 }
 
-// drop makes p follow nobody.
+// drop stops fetching for p.
 func (a *fetchers) drop(p *Partition) {
 	a.mu.Lock()
 	old := a.mu.of[p]
@@ -147,7 +147,7 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
 }
 
-// synced tells the leader how much is on disk now, without waiting for its answer to the last request.
+// synced tells the leader how much is on disk now, without waiting for a response to the last request.
 func (a *fetchers) synced(p *Partition) {
 	a.mu.Lock()
 	d := a.mu.of[p]
@@ -205,14 +205,14 @@ func (f *fetcher) remove(d *followed) {
 	notify(f.kick)
 }
 
-// idle tells that there is nothing to follow.
+// idle reports whether there is nothing to follow.
 func (f *fetcher) idle() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.mu.parts) == 0
 }
 
-// refetch has a partition named in the next request.
+// refetch includes a partition in the next request.
 func (f *fetcher) refetch(d *followed) {
 	f.mu.Lock()
 	d.delay = 0
@@ -220,14 +220,14 @@ func (f *fetcher) refetch(d *followed) {
 	f.mu.Unlock()
 }
 
-// backOff has a partition named after a pause that grows from one to the next.
+// backOff fetches a partition again after an exponential backoff.
 func (f *fetcher) backOff(d *followed) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.pauseLocked(d, min(max(2*d.delay, minBackoff), f.all.settings.MaxBackoff))
 }
 
-// pause has a partition named after a while.
+// pause fetches a partition again after a fixed delay.
 func (f *fetcher) pause(d *followed, pause time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -245,7 +245,7 @@ func (f *fetcher) pauseLocked(d *followed, pause time.Duration) {
 	notify(f.kick)
 }
 
-// due moves what was delayed for long enough to what is dirty, and says when to look again; 0: never.
+// due marks partitions dirty whose delay has expired. It returns the time until the next expiry, or 0 if there is none.
 func (f *fetcher) due(now time.Time) (next time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

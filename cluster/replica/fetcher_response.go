@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// handle does what an answer about one partition asks for.
+// handle processes one partition of a fetch response.
 func (s *session) handle(res *protocol.FollowedPartition) {
 	f := s.f
 	f.mu.Lock()
@@ -75,7 +75,7 @@ func (s *session) reportRefusedTruncation(d *followed, from int64) {
 	}
 }
 
-// applyAction does to the log what the machine decided.
+// applyAction executes the follower's action on the log.
 func (s *session) applyAction(d *followed, a partition.Action, records []byte) error {
 	log, epoch := d.p.log, int32(d.machine.Epoch)
 	if d.p.ahead.Load() != nil {
@@ -131,7 +131,7 @@ func (s *session) logger(d *followed) *slog.Logger {
 	return s.f.all.set.logger.With("topic", d.p.Topic(), "partition", d.p.Index(), "broker", s.f.source, "epoch", d.machine.Epoch)
 }
 
-// failed treats what went wrong with one partition; the others go on.
+// failed handles an error of one partition. The others continue.
 func (s *session) failed(d *followed, err error) {
 	var off *files.OfflineError
 	var damaged *files.CorruptError
@@ -144,7 +144,7 @@ func (s *session) failed(d *followed, err error) {
 		d.p.fail(offline(d.p, err))
 		s.f.all.drop(d.p)
 		return
-	case errors.As(err, &late): // the answer to a question that was asked twice
+	case errors.As(err, &late): // the response to a duplicate request
 		s.f.refetch(d)
 		return
 	case errors.As(err, &stale): // another leadership has begun; or the leader sends what is older than the log

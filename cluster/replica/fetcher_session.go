@@ -15,16 +15,15 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// session is one connection of a fetcher. Whoever receives an answer sends the next request; a second one goes out while
-// the first waits at the leader when something is to be said at once: a partition is followed from now on, or a log was
-// synced.
+// session is one connection of a fetcher. Each response triggers the next request. While that is parked at the leader, a second one
+// may carry urgent updates: a newly followed partition, or a synced log.
 type session struct {
 	f        *fetcher
 	conn     net.Conn
 	frames   frameReader
 	answer   protocol.FollowerAnswer
-	lost     bool        // the leader did not know the session; nothing good has come since
-	building []*followed // being built into a request; guarded by send
+	lost     bool        // the leader lost the session, and no fetch has succeeded since
+	building []*followed // partitions of the request being built; guarded by send
 
 	send struct {
 		sync.Mutex  // held while the request is written: requests must not overtake each other
@@ -37,10 +36,10 @@ type session struct {
 	}
 }
 
-// dialTimeout is how long a broker that says nothing is waited for before it is tried again.
+// dialTimeout bounds one attempt to connect.
 const dialTimeout = 5 * time.Second
 
-// maxInFlight is how many requests may be without an answer.
+// maxInFlight bounds the requests that await a response.
 const maxInFlight = 2
 
 // maxRequestPartitions is how many partitions one request names; the others come with the next.
@@ -75,7 +74,7 @@ func (f *fetcher) session(ctx context.Context) error {
 	}
 }
 
-// over makes the end of a session that has nothing left to do no error.
+// over returns err, or nil if no partition is left to follow.
 func (s *session) over(err error) error {
 	if s.f.idle() {
 		return nil
@@ -83,7 +82,7 @@ func (s *session) over(err error) error {
 	return err
 }
 
-// begin has all partitions named in the first request.
+// begin includes all partitions that are not delayed in the first request.
 func (f *fetcher) begin() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -96,7 +95,7 @@ func (f *fetcher) begin() {
 	}
 }
 
-// sendUpdates sends what is to be said between two answers.
+// sendUpdates sends additional requests between responses, when partitions become dirty.
 func (s *session) sendUpdates(ctx context.Context) {
 	t := time.NewTimer(time.Hour)
 	defer t.Stop()
@@ -121,7 +120,7 @@ func (s *session) sendUpdates(ctx context.Context) {
 	}
 }
 
-// request sends one if the leader has none, or if there is news and it has one only.
+// request sends a fetch if none is in flight, or if there are updates and only one is.
 func (s *session) request() error {
 	s.send.Lock()
 	defer s.send.Unlock()
@@ -146,7 +145,7 @@ func (s *session) request() error {
 	return err
 }
 
-// build makes the next request out of what is dirty, and reports whether it says anything.
+// build builds the next request from the dirty and forgotten partitions, and reports whether there were any.
 func (s *session) build() bool {
 	f, o, settings := s.f, &s.send, &s.f.all.settings
 	f.mu.Lock()
@@ -171,7 +170,7 @@ func (s *session) build() bool {
 		Topics: o.req.Topics[:0], Forgotten: o.req.Forgotten[:0],
 	}
 	if o.id == 0 {
-		o.req.MaxWait = 0 // so that the session's id is known before there is more to say
+		o.req.MaxWait = 0 // get the session id at once, so that updates can follow
 	}
 	s.addPartitions()
 	for _, k := range forgotten {
@@ -180,7 +179,7 @@ func (s *session) build() bool {
 	return len(o.req.Topics) > 0 || len(forgotten) > 0
 }
 
-// start does what the machine wants before the first question. If that fails, the partition is tried again later.
+// start runs Follower.Begin before the first fetch. If that fails, the partition is retried later.
 func (s *session) start(d *followed) {
 	for !d.begun.Load() {
 		a := d.p.begin(d.machine)
@@ -192,7 +191,7 @@ func (s *session) start(d *followed) {
 	}
 }
 
-// addPartitions writes the questions about the partitions in took.
+// addPartitions adds the partitions in building to the request.
 func (s *session) addPartitions() {
 	o := &s.send
 	o.parts = o.parts[:0]
@@ -218,7 +217,7 @@ func (s *session) addPartitions() {
 		t := &o.req.Topics[len(o.req.Topics)-1]
 		t.Partitions = o.parts[len(o.parts)-len(t.Partitions)-1:]
 	}
-	at := 0 // the slices above may lie in memory that was outgrown
+	at := 0 // append may have reallocated the slices above
 	for i := range o.req.Topics {
 		n := len(o.req.Topics[i].Partitions)
 		o.req.Topics[i].Partitions = o.parts[at : at+n]
@@ -226,7 +225,7 @@ func (s *session) addPartitions() {
 	}
 }
 
-// receive takes one answer.
+// receive reads and applies one response.
 func (s *session) receive() error {
 	if err := s.conn.SetReadDeadline(time.Now().Add(s.f.all.settings.MaxWait + s.f.all.settings.Timeout)); err != nil {
 		return err
@@ -254,8 +253,8 @@ func (s *session) receive() error {
 	return nil
 }
 
-// refused begins the session anew over the same connection when the leader has lost it, once: a leader that does not know
-// the new one either is better left alone for a moment.
+// refused restarts the session on the same connection if the leader has lost it. If the new session fails too, it returns an error
+// so that the fetcher backs off.
 func (s *session) refused(err error) error {
 	if !errors.Is(err, kerr.FetchSessionIDNotFound) && !errors.Is(err, kerr.InvalidFetchSessionEpoch) {
 		return fmt.Errorf("answer to a fetch: %w", err)
@@ -263,7 +262,7 @@ func (s *session) refused(err error) error {
 	s.send.Lock()
 	defer s.send.Unlock()
 	s.send.waiting--
-	if s.send.id != 0 { // else this is what became of a request that was under way as well
+	if s.send.id != 0 { // otherwise this answers a second request that was in flight
 		s.send.id, s.send.epoch = 0, 0
 		s.f.begin()
 	} else if s.lost && s.send.waiting == 0 && s.send.epoch > 0 {
@@ -273,7 +272,7 @@ func (s *session) refused(err error) error {
 	return nil
 }
 
-// frameReader cuts answers out of a stream. What it returns is valid until the next call.
+// frameReader splits a stream into responses. A frame is valid until the next call.
 type frameReader struct {
 	conn  net.Conn
 	buf   []byte

@@ -12,15 +12,15 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Follower is a broker, in one start, that fetches from this one.
+// Follower is the incarnation of a broker that fetches from this one.
 type Follower struct {
 	Broker metadata.BrokerID
 	Epoch  int64 // see BrokerEpoch
 }
 
-// FollowerSession is the fetch session of one follower with this broker: what it follows, and where something has happened that it
-// does not know yet. A fetch looks at the latter only, so that ten thousand idle partitions cost nothing (KIP-227 in
-// spirit; Karst's followers do not repeat a partition before they have dealt with the last answer about it).
+// FollowerSession is the leader's side of one follower's fetch session. It tracks the followed partitions and queues those with
+// changes. A fetch reads only that queue, so idle partitions cost nothing. It resembles KIP-227, but a follower lists a partition
+// again only after it has processed the last response for it.
 type FollowerSession struct {
 	set      *Set
 	follower Follower
@@ -43,24 +43,24 @@ type partitionKey struct {
 	index int32
 }
 
-// cursor is one followed partition of a Feed.
+// cursor is one partition of a FollowerSession.
 type cursor struct {
 	session *FollowerSession
 	key     partitionKey
 	p       *Partition // nil: not here; err says why
 
-	// Guarded by p.mu, or by the one who asks while p is nil.
+	// Guarded by p.mu. While p is nil, only the fetching goroutine uses them.
 	kept        bool  // on the partition's list
-	awaitsFetch bool  // the last answer had something to deal with, and the follower has not asked again
-	from        int64 // what it asks for
+	awaitsFetch bool  // records or an error were sent, and the follower has not fetched since
+	from        int64 // the fetch offset
 	maxBytes    int32
-	sentHW      int64 // what it knows
+	sentHW      int64 // last sent to the follower
 	sentStart   int64
-	answer      partition.FetchResponse // what the machine said to the question
-	err         error                   // instead
+	answer      partition.FetchResponse // result of Leader.Serve
+	err         error                   // sent instead of records
 	paused      bool                    // throttled: it gets no records for a while
 
-	// Guarded by feed.mu.
+	// Guarded by session.mu.
 	listed, urgent bool
 	next           *cursor
 }
@@ -150,14 +150,14 @@ func (f *FollowerSession) Close() {
 	}
 }
 
-// Ended tells that the session is over.
+// Ended reports whether the session is over.
 func (f *FollowerSession) Ended() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.ended
 }
 
-// Touch records a fetch that the follower sent at t or later. Call it after the fetch's questions and forgotten partitions.
+// Touch records a fetch that the follower sent at t or later. Call it after Fetch and Forget.
 func (f *FollowerSession) Touch(t time.Time) {
 	env := f.set.env
 	c := partition.Contact{Sent: t, Received: env.mono()}
@@ -187,15 +187,15 @@ func (f *FollowerSession) answerNow() {
 type FollowerFetch struct {
 	TopicID             uuid.UUID
 	Partition           int32
-	Epoch               metadata.LeaderEpoch // of the leader it believes in
+	Epoch               metadata.LeaderEpoch // the follower's current leader epoch
 	From                int64
 	LastEpoch           metadata.LeaderEpoch // of its last batch; -1 none
-	LogStart, SyncedEnd int64                // of its log; SyncedEnd -1: not said
-	HighWatermark       int64                // as far as it knows; 0: not said
+	LogStart, SyncedEnd int64                // of its log; SyncedEnd -1: not reported
+	HighWatermark       int64                // as far as it knows; 0: not reported
 	MaxBytes            int32
 }
 
-// Fetch takes a follower's question. One goroutine at a time.
+// Fetch records a follower's fetch of one partition. It must not be called concurrently.
 func (f *FollowerSession) Fetch(q FollowerFetch) {
 	key := partitionKey{q.TopicID, q.Partition}
 	p, err := f.set.ByID(q.TopicID, q.Partition)
@@ -277,8 +277,8 @@ func (c *cursor) pauseLocked(pause time.Duration) {
 	})
 }
 
-// Wakeups gathers the followers that appends have something for, so that what one request appends to several partitions
-// reaches a follower in one answer. It belongs to one goroutine. Nil wakes at once.
+// Wakeups defers the waking of followers, so that one request's appends to several partitions reach a follower in one response. It
+// belongs to one goroutine. A nil Wakeups wakes at once.
 type Wakeups struct{ sessions []*FollowerSession }
 
 func (w *Wakeups) add(f *FollowerSession) {
@@ -300,10 +300,10 @@ func (w *Wakeups) Fire() {
 	w.sessions = w.sessions[:0]
 }
 
-// ready puts a cursor in line for the next answer, and wakes the fetch that waits if it is urgent. It never waits.
+// ready queues a cursor for the next response and notifies the parked fetch. It never blocks.
 func (f *FollowerSession) ready(c *cursor, urgent bool) { f.enqueue(c, urgent, true) }
 
-// enqueue puts a cursor in line. With wake unset it only tells whether a fetch is to be woken.
+// enqueue queues a cursor. Without wake, it only reports whether a fetch is parked.
 func (f *FollowerSession) enqueue(c *cursor, urgent, wake bool) (waits bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -333,9 +333,9 @@ func (f *FollowerSession) wakeLocked(urgent bool) {
 	}
 }
 
-// Wait registers a fetch that found nothing urgent. wake is called under a lock and must not wait: with true, at most
-// once, when there is something urgent or the session ends; with false whenever there is something less urgent, which
-// may be gathered for a while. It reports false, and keeps nothing, when something urgent is there already.
+// Wait registers a fetch that found nothing urgent. wake is called under a lock and must not block: with true, at most once, when
+// there is something urgent or the session ends; with false whenever there is something less urgent, which may be gathered for a
+// while. It reports false, and keeps nothing, when something urgent is there already.
 func (f *FollowerSession) Wait(wake func(urgent bool)) (waits, lesser bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -353,10 +353,10 @@ func (f *FollowerSession) CancelWait() {
 	f.mu.Unlock()
 }
 
-// maxResponseSlices is how many partitions with records one answer has: each holds a file open until it has left.
+// maxResponseSlices bounds the partitions with records in one response. Each holds a file open until it is sent.
 const maxResponseSlices = 512
 
-// Read reads what is in line, up to maxBytes or a batch more, and appends it to into. What does not fit stays in line.
+// Read reads the queued partitions, up to maxBytes plus one batch, and appends them to into. The rest stays queued.
 func (f *FollowerSession) Read(maxBytes int, into []FollowerRead) []FollowerRead {
 	given := 0
 	for maxBytes > 0 && given < maxResponseSlices {

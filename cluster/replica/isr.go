@@ -13,8 +13,7 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// changeTimeout is how long one round of changes may take. What it did not tell by then counts as unknown, and is asked
-// for again.
+// changeTimeout bounds one batch of ISR changes. After it the outcome is unknown, and the leaders propose again.
 const changeTimeout = 5 * time.Second
 
 const (
@@ -22,7 +21,7 @@ const (
 	changers    = 2   // rounds at a time
 )
 
-// isrQueue are the proposals of this broker's leaders on their way to the controller.
+// isrQueue batches the ISR proposals of this broker's leaders for the controller.
 type isrQueue struct {
 	change func(context.Context, []controller.ISRChange) []error
 	logger *slog.Logger
@@ -39,7 +38,7 @@ type pendingChange struct {
 	c *partition.Proposal
 }
 
-// add hands a proposal in. There is at most one of each partition.
+// add queues a proposal. Each partition has at most one.
 func (q *isrQueue) add(p *Partition, c *partition.Proposal) {
 	q.mu.Lock()
 	q.mu.waiting = append(q.mu.waiting, pendingChange{p, c})
@@ -47,7 +46,7 @@ func (q *isrQueue) add(p *Partition, c *partition.Proposal) {
 	notify(q.more)
 }
 
-// run proposes what is handed in, what gathered meanwhile together, until ctx ends. Several may run.
+// run proposes queued changes in batches until ctx ends. Several may run.
 func (q *isrQueue) run(ctx context.Context) {
 	for {
 		select {
@@ -97,7 +96,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 	}
 }
 
-// outcome: anything but a certain refusal leaves it open (KIP-497).
+// outcome classifies a proposal's error. Anything but a definite refusal is Unknown (KIP-497).
 func outcome(err error) partition.Outcome {
 	var gone *metadata.UnknownTopicIDError
 	var stale *metadata.StaleIncarnationError
@@ -110,7 +109,7 @@ func outcome(err error) partition.Outcome {
 	return partition.Unknown
 }
 
-// notify leaves a note in a channel of length one.
+// notify signals a channel of capacity 1 without blocking.
 func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// startWait is a DeleteRecords that waits until the logs of all live replicas begin at its offset or behind (KIP-107).
+// startWait is a DeleteRecords that waits until the logs of all live replicas begin at its offset or later (KIP-107).
 type startWait struct {
 	p      *Partition
 	target int64
@@ -16,7 +16,7 @@ type startWait struct {
 	listed bool // guarded by p.mu
 }
 
-// startWaits are waits that have ended. finish tells them.
+// startWaits are completed waits. finish runs their callbacks.
 type startWaits struct {
 	waits []*startWait
 	low   int64
@@ -30,8 +30,8 @@ func (s startWaits) finish() {
 	}
 }
 
-// AwaitStarts calls done, once, when the logs of all live replicas begin at target or behind, with the smallest of these
-// starts; with *DeleteRecordsTimeoutError after the timeout, or why this broker leads no more.
+// AwaitStarts calls done once: with the lowest log start, when that of every live replica has reached target; with
+// *DeleteRecordsTimeoutError after the timeout; or with the error that ended the leadership.
 func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(lowWatermark int64, err error)) {
 	w := &startWait{p: p, target: target, done: done, listed: true}
 	p.mu.Lock()
@@ -92,7 +92,7 @@ func (p *Partition) takeWaitsLocked(over func(*startWait) bool) (taken []*startW
 	return taken
 }
 
-// liveLocked: a broker that is not fenced is in the in-sync set or may join it, unless it is leaving.
+// liveLocked reports whether a replica is in the ISR or may join it.
 func (p *Partition) liveLocked(r partition.Replica) bool {
 	if r.Committed {
 		return true

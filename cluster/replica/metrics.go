@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// maxDetailed is up to how many partitions each one has series of its own.
+// maxDetailed is the largest number of partitions for which per-partition series are exported.
 const maxDetailed = 2000
 
 // collector reads the counters of topics and the ends of partitions when it is asked: nothing is kept twice, and the
@@ -151,7 +151,7 @@ type lag struct {
 	time    time.Duration
 }
 
-// lags raises what is known of the followers to their lag on this partition.
+// lags raises each follower's entry in of to its lag on this partition.
 func (p *Partition) lags(of map[metadata.BrokerID]lag) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -175,7 +175,7 @@ func count(yes bool) int {
 	return 0
 }
 
-// outcomes counts the proposals of in-sync sets by what became of them.
+// outcomes counts the proposals of ISRs by the outcome of them.
 func (s *Set) outcomes() map[string]int64 {
 	all := map[string]int64{"applied": 0, "refused": 0, "unknown": 0}
 	if q := s.changes; q != nil {

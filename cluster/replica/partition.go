@@ -1,11 +1,10 @@
-// Package replica holds the partitions of which this broker has a replica, at work: a log, the role that the metadata
-// image gives this broker, the high watermark, and those who wait for it.
+// Package replica runs this broker's partitions. Each has a log, a role from the metadata image, a high watermark, and requests
+// that wait for it.
 //
-// What a leader and a follower decide is in package partition. Here a leader's partitions give their records to one Feed
-// for each follower, and a follower's partitions get theirs from one fetcher for each leading broker: a connection carries
-// all partitions of a pair of brokers, and costs nothing for those in which nothing happens.
+// Package partition makes the decisions. A leader serves records through one FollowerSession per follower, and a follower copies
+// them through one fetcher per leading broker. One connection carries all those partitions, and idle ones cost nothing.
 //
-// Lock order: Set, Partition, then Feed, fetcher or commitlog.Log, which take no other lock.
+// Lock order: Set, Partition, then FollowerSession, fetcher or commitlog.Log, which take no other lock.
 package replica
 
 import (
@@ -42,7 +41,7 @@ type Partition struct {
 	differs  atomic.Pointer[Difference]
 	// ahead is set while this follower refuses to truncate committed records.
 	ahead atomic.Pointer[Difference]
-	// verifying is set if the leader's machine may refuse appends. It changes under mu.
+	// verifying is set if the leader's state machine may refuse appends. It changes under mu.
 	verifying atomic.Bool
 
 	mu struct {
@@ -66,18 +65,18 @@ type env struct {
 	fetchWait   time.Duration // replica.fetch.wait.max.ms
 	writable    func() error  // refuses appends while this broker may have been replaced without knowing
 	requestSync func(*commitlog.Log)
-	// propose hands in a change of an in-sync set, without waiting. Its outcome comes back by Partition.answered.
+	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
 	propose func(*Partition, *partition.Proposal)
-	// synced is told of syncs of a follower's log with karst.durability=fsync.
+	// synced is notified of syncs of a follower's log with karst.durability=fsync.
 	synced func(*Partition)
 	// rackOf tells a broker's rack; nil: clients are not sent to followers.
 	rackOf             func(metadata.BrokerID) string
-	leading, following throttle // of what is given to, and taken as, throttled followers
-	// failed is told of a partition whose log cannot be used any more.
+	leading, following throttle // outgoing and incoming throttled replication
+	// failed is notified of a partition whose log cannot be used any more.
 	failed func(*Partition, error)
 }
 
-// role is what this broker is for a partition. It never changes but is replaced.
+// role is this broker's role for a partition. It is immutable.
 type role struct {
 	meta  metadata.Partition
 	leads bool
@@ -110,7 +109,7 @@ func (r *role) serving(anywhere bool) error {
 	return r.leading()
 }
 
-// checkEpoch compares the leader epoch that a client believes in with the current one (KIP-320); -1 is no belief.
+// checkEpoch compares a client's leader epoch with the current one (KIP-320); -1 skips the check.
 func (r *role) checkEpoch(asked metadata.LeaderEpoch) error {
 	switch current := r.meta.LeaderEpoch; {
 	case asked < 0 || asked == current:
@@ -260,8 +259,8 @@ func (p *Partition) fail(err error) {
 	}
 }
 
-// inSync returns the size of the in-sync set and how many members acks=all asks for: min.insync.replicas, but never more
-// than the partition has replicas.
+// inSync returns the size of the ISR and how many members acks=all asks for: min.insync.replicas, but never more than the partition
+// has replicas.
 func (p *Partition) inSync(r *role) (have, want int) {
 	want = metadata.MinISR(int(p.Settings().Topic.Replication.MinInsyncReplicas), len(r.meta.Replicas))
 	return len(r.meta.ISR), want

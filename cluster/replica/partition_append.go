@@ -17,17 +17,17 @@ const maxOffset = math.MaxInt64
 
 // AppendOptions is what an append needs besides its batch.
 type AppendOptions struct {
-	Acks    int16     // -1 all, 1 leader, 0 none: with -1 the in-sync set must be large enough
+	Acks    int16     // -1 all, 1 leader, 0 none: with -1 the ISR must be large enough
 	Now     time.Time // wall clock, once per request
 	Records int       // for the topic's counter
-	// Guard is set for a batch that begins a transaction about which the coordinator was asked after it was taken.
+	// Guard is set for the first batch of a transaction. It was taken before the coordinator was asked about the transaction.
 	Guard *producer.TxnGuard
-	// Wakes, if set, gathers the followers to be woken; the caller fires it after its last append.
+	// Wakes, if set, collects the followers to be woken; the caller fires it after its last append.
 	Wakes  *Wakeups
 	marker bool // b ends a transaction
 }
 
-// Appended is where a batch came to lie, in which leadership, and whether the high watermark has passed it already.
+// Appended holds a batch's offsets, its leader epoch, and whether the high watermark has already passed it.
 type Appended struct {
 	commitlog.Appended
 	Epoch     metadata.LeaderEpoch
@@ -42,8 +42,7 @@ func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return p.append(p.role.Load(), b, o)
 }
 
-// AppendIn is Append for what was decided in a certain leadership: in a later one of this broker it is refused too, with
-// *NotLeaderError.
+// AppendIn is Append, but fails with *NotLeaderError unless the leader epoch is still epoch.
 func (p *Partition) AppendIn(epoch metadata.LeaderEpoch, b batch.Batch, o AppendOptions) (Appended, error) {
 	r := p.role.Load()
 	if r.err == nil && r.meta.LeaderEpoch != epoch {
@@ -83,7 +82,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }
 
-// appendFailed turns the log's refusal of an old epoch into what it means here, and takes note of a failed directory.
+// appendFailed maps a stale epoch to *NotLeaderError, and takes the partition offline if its directory has failed.
 func (p *Partition) appendFailed(err error) error {
 	var stale *commitlog.StaleEpochError
 	if errors.As(err, &stale) {
@@ -96,7 +95,7 @@ func (p *Partition) appendFailed(err error) error {
 	return err
 }
 
-// advance moves the high watermark after an append and reports whether it has passed end in the leadership of epoch.
+// advance moves the high watermark after an append and reports whether it has passed end in the given leader epoch.
 func (p *Partition) advance(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
 	var space [8]*Waiter
 	p.mu.Lock()
@@ -109,8 +108,7 @@ func (p *Partition) advance(epoch metadata.LeaderEpoch, end int64, w *Wakeups) b
 	return committed
 }
 
-// advanceLocked asks the leader's machine where the high watermark stands, offers the followers what is new, and returns
-// who is to be told after the lock.
+// advanceLocked updates the high watermark and offers new data to the followers. It returns the waiters to notify after unlocking.
 func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*Waiter) {
 	if p.mu.lead == nil {
 		return nil, woken
@@ -159,7 +157,7 @@ func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 	return readable
 }
 
-// shrunk returns *ShrunkAfterAppendError when the in-sync set has become too small for what was appended before.
+// shrunk returns *ShrunkAfterAppendError when the ISR has become too small for what was appended before.
 func (p *Partition) shrunk(r *role) error {
 	if have, want := p.inSync(r); have < want {
 		return &ShrunkAfterAppendError{InSync: have, Wanted: want}
@@ -167,8 +165,8 @@ func (p *Partition) shrunk(r *role) error {
 	return nil
 }
 
-// Await tells w.Done once the high watermark has reached w.End in the leadership of w.Epoch, at once when it has. With
-// karst.durability=fsync it asks for a sync, which is shared with all who wait at that moment.
+// Await calls w.Done once the high watermark has reached w.End in leader epoch w.Epoch, possibly at once. With
+// karst.durability=fsync it requests a sync, which concurrent waiters share.
 func (p *Partition) Await(w *CommitWait) {
 	p.mu.Lock()
 	r := p.role.Load()
@@ -191,7 +189,7 @@ func (p *Partition) Await(w *CommitWait) {
 	w.Done.Committed(w, err)
 }
 
-// Forget ends a wait without telling Done. It reports false when Done was told, or is about to be.
+// Forget cancels a wait. It returns false if Done was called or is about to be.
 func (p *Partition) Forget(w *CommitWait) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -202,8 +200,8 @@ func (p *Partition) Forget(w *CommitWait) bool {
 	return true
 }
 
-// synced is called after a sync of the log: with karst.durability=fsync the high watermark may move, or the leader is to
-// hear of it.
+// synced is called after a sync of the log: with karst.durability=fsync the high watermark may move, or a follower reports it to
+// its leader.
 func (p *Partition) synced() {
 	r := p.role.Load()
 	switch {

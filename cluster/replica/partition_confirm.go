@@ -10,8 +10,8 @@ import (
 // confirmTimeout is how long a client's request waits for the followers to confirm the leadership.
 const confirmTimeout = time.Second
 
-// resumedWindow is how old a confirmation may be after a standstill. A broker that gossip has given up too is replaced
-// after one second, before the usual window ends.
+// resumedWindow is how old a confirmation may be after a process pause. A broker that gossip also reports dead is replaced after
+// one second, before the usual window ends.
 const resumedWindow = 750 * time.Millisecond
 
 // Confirmed reports whether this broker leads and enough in-sync followers have fetched recently. An unconfirmed leader
@@ -27,7 +27,7 @@ func (p *Partition) Confirmed() bool {
 	return lead != nil && lead.Confirmed(now) && (!resumed || lead.ConfirmedSince(now.Add(-resumedWindow)))
 }
 
-// resumed reports whether the process stood still and the controller has not confirmed its leaderships since.
+// resumed reports whether the process was paused and the controller has not confirmed its leaderships since.
 func (e *env) resumed() bool { return e.writable != nil && e.writable() != nil }
 
 // unconfirmed is the refusal of a leader that cannot tell who leads.

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// logState is what the follower's machine looks at. It takes no lock and does not load the log.
+// logState is what the follower's state machine looks at. It takes no lock and does not load the log.
 func (p *Partition) logState() partition.LogState {
 	return partition.LogState{
 		Start: p.log.Start(), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
@@ -41,7 +41,7 @@ func (p *Partition) endOf(epoch metadata.LeaderEpoch) partition.EpochEnd {
 	return partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: e.End}
 }
 
-// follows tells whether this broker follows in that leadership.
+// follows reports whether this broker follows in that leadership.
 func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
 	r := p.role.Load()
 	return r.err == nil && !r.leads && r.meta.LeaderEpoch == epoch

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// viewOf is what the machine sees of an image.
+// viewOf builds the state machine's view from the partition's metadata.
 func (p *Partition) viewOf(m metadata.Partition, peers []partition.Peer) partition.View {
 	return partition.View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
@@ -18,8 +18,7 @@ func (p *Partition) viewOf(m metadata.Partition, peers []partition.Peer) partiti
 	}
 }
 
-// leadLocked begins, goes on with, or ends the leader's machine, according to the role. The change it returns is to be
-// handed to send after the lock.
+// leadLocked creates, updates or drops the leader state machine, according to the role. Pass the result to send after unlocking.
 func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	if !r.leads || r.err != nil {
 		p.mu.lead = nil
@@ -39,8 +38,7 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	return effects.Propose
 }
 
-// settingsChanged takes a change of the topic's settings: min.insync.replicas may be another one, and without fsync what was not
-// synced is committed.
+// settingsChanged applies new topic settings. min.insync.replicas may differ, and turning fsync off may commit unsynced records.
 func (p *Partition) settingsChanged() {
 	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
 		p.mu.view.MinInsync = int(p.Settings().Topic.Replication.MinInsyncReplicas)
@@ -56,7 +54,7 @@ func (p *Partition) proposalDone(c *partition.Proposal, o partition.Outcome) {
 	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
 }
 
-// leaderEvent runs one event of the leader's machine, if this broker leads, and does what follows from it.
+// leaderEvent runs one event of the leader's state machine, if this broker leads, and does what follows from it.
 func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partition.Effects) {
 	p.mu.Lock()
 	if p.mu.lead == nil {
@@ -71,14 +69,14 @@ func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partiti
 	fire(woken)
 }
 
-// send hands a proposal in.
+// send queues a proposal, if there is one.
 func (p *Partition) send(c *partition.Proposal) {
 	if c != nil && p.env.propose != nil {
 		p.env.propose(p, c)
 	}
 }
 
-// BrokerEpoch is what stands for a start of a broker in the fields that Kafka has for it (KIP-903).
+// BrokerEpoch derives Kafka's broker epoch (KIP-903) from an incarnation.
 func BrokerEpoch(incarnation uuid.UUID) int64 {
 	return int64(binary.BigEndian.Uint64(incarnation[:8]) >> 1)
 }
@@ -88,12 +86,11 @@ type fetchPosition struct {
 	partition.FetchRequest
 	maxBytes      int32
 	logStart      int64 // of the follower's log
-	syncedEnd     int64 // of the follower's log; -1: not said
+	syncedEnd     int64 // of the follower's log; -1: not reported
 	highWatermark int64 // as far as the follower knows
 }
 
-// handleFetch takes a follower's question: its log end counts, and its cursor waits for what comes behind it. The error, if there
-// is one, is the answer.
+// handleFetch records a follower's log end and positions its cursor there. An error is sent to the follower.
 func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	for {
 		r := p.role.Load()
@@ -116,9 +113,9 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	}
 }
 
-// matchFollowerLog holds the end of a follower's log against this one's without looking into it, which is what happens nearly
-// always: the follower's last batch is of this leadership, or both logs end alike and were not used since the start. If
-// that says nothing, end is where this log leaves the follower's last epoch.
+// matchFollowerLog checks a follower's log end without loading the log, which nearly always suffices: its last batch is of this
+// leader epoch, or both logs end at the same offset and epoch. Otherwise it returns where the follower's last epoch ends in this
+// log.
 func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
@@ -128,7 +125,7 @@ func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven 
 	return false, p.endOf(q.LastEpoch)
 }
 
-// handleFetchIn takes the question in the leadership of r; false when that is over.
+// handleFetchIn handles the fetch under role r. It returns false if the role has changed.
 func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bool, epochEnd partition.EpochEnd) (done bool, err error) {
 	p.mu.Lock()
 	if p.role.Load() != r || p.mu.lead == nil {
@@ -173,8 +170,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	return true, nil
 }
 
-// registeredLocked checks that fetches of this start of a broker are served: uncommitted records are given to nobody but
-// a replica, and to that only in its registered start (KIP-903).
+// registeredLocked checks that f is the registered incarnation of a replica. No other may read uncommitted records (KIP-903).
 func (p *Partition) registeredLocked(f Follower) (uuid.UUID, error) {
 	for _, peer := range p.mu.view.Peers {
 		if peer.Broker != f.Broker {
@@ -210,7 +206,7 @@ func (p *Partition) leave(c *cursor) {
 	}
 }
 
-// leftLocked tells the leader's machine that a cursor's session no longer counts for this partition.
+// leftLocked tells the leader's state machine that a cursor's session no longer counts for this partition.
 func (p *Partition) leftLocked(c *cursor) {
 	if p.mu.lead != nil {
 		p.mu.lead.Left(c.session.follower.Broker, c.session)
@@ -232,11 +228,11 @@ type FollowerRead struct {
 	TopicID   uuid.UUID
 	Partition int32
 	LogEnd    int64
-	Err       error // instead
+	Err       error // sent instead of records
 }
 
-// readForFollower reads what a cursor waits for. If that is more than ends, the follower has to ask again before it gets more of the
-// partition. It reports false when the follower still has to deal with the last answer.
+// readForFollower reads at a cursor. After records or an error, the follower must fetch the partition again before it gets more.
+// Until then readForFollower returns false.
 func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
 	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index}
 	p.mu.Lock()

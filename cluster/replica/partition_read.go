@@ -18,7 +18,7 @@ type ReadRequest struct {
 	MaxBytes     int
 	WholeFirst   bool                 // the first batch is given whole even if larger than MaxBytes (KIP-74)
 	Committed    bool                 // isolation level read_committed: up to the last stable offset, with aborted lists
-	CurrentEpoch metadata.LeaderEpoch // the leader epoch the client believes in; -1 none (KIP-320)
+	CurrentEpoch metadata.LeaderEpoch // the client's leader epoch; -1 none (KIP-320)
 	FetchedEpoch metadata.LeaderEpoch // epoch of the last record the client has; -1 none (KIP-595)
 	Anywhere     bool                 // a follower may answer (KIP-392)
 	Rack         string               // the client's, if it asks which replica to read from; empty: it does not
@@ -241,12 +241,12 @@ func (p *Partition) Sent(bytes int64) {
 type Ends struct {
 	Start, Stable, HighWatermark, End int64
 	Epoch                             metadata.LeaderEpoch // of the current leader
-	// Behind, if set, is why the ends of what is committed cannot be told yet: an older leader may have told higher ones
-	// (KIP-207). What lies below HighWatermark is committed in any case.
+	// Behind, if set, is why the high watermark must not be reported yet: an earlier leader may have reported a higher one (KIP-207).
+	// Records below HighWatermark are committed in any case.
 	Behind error
 }
 
-// Ends returns the offsets of the partition to a caller that believes in the leader epoch asked (-1: in none).
+// Ends returns the partition's offsets. asked is the caller's leader epoch, or -1.
 func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 	r := p.role.Load()
 	if err := r.leading(); err != nil {
@@ -348,7 +348,7 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 		if err := p.log.AdvanceStart(offset); err != nil {
 			return -1, p.appendFailed(err)
 		}
-		p.advance(-1, 0, nil) // the followers are to hear of it
+		p.advance(-1, 0, nil) // notify the followers
 	}
 	return p.log.Start(), nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// WaitCommitted blocks until the high watermark has reached end in the leadership of epoch.
+// WaitCommitted blocks until the high watermark has reached end in the given leader epoch.
 func WaitCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
 	done := make(commitSignal, 1)
 	w := &CommitWait{End: end, Epoch: epoch, Done: done}

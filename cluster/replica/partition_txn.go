@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Transactions on the side of the partition: see producer.TxnGuard for what the guard is about.
+// This file is the partition's side of transactions. producer.TxnGuard explains the guard.
 
 // TxnGuard returns how far the transactions of a producer have come in this leader's log.
 //
@@ -24,7 +24,7 @@ func (p *Partition) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 // MarkerOptions is what the append of a transaction marker needs besides the marker.
 type MarkerOptions struct {
 	Epoch metadata.LeaderEpoch // of the leadership it is for; -1: any
-	Guard *producer.TxnGuard   // nil: nothing was asked
+	Guard *producer.TxnGuard   // nil: append unconditionally
 	Now   time.Time
 }
 
@@ -40,7 +40,7 @@ func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, erro
 	return p.append(r, b, AppendOptions{Acks: 1, Now: o.Now, Records: 1, Guard: o.Guard, marker: true})
 }
 
-// write appends to the log what b is.
+// write appends b as records or as a marker, with the guard if there is one.
 func (p *Partition) write(b batch.Batch, epoch int32, o AppendOptions) (commitlog.Appended, error) {
 	switch {
 	case o.marker && o.Guard != nil:

@@ -7,14 +7,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Problem is a replica on this broker with which something is not as it should be. One of the fields is set.
+// Problem describes an unhealthy replica on this broker. One of the fields after Partition is set.
 type Problem struct {
 	Topic     string
 	Partition int32
 
 	Damage   *commitlog.Damage   // its bytes are not those that were written
 	Unopened error               // its log cannot be opened, for another reason than damage
-	Differs  *Difference         // nor the leader's
+	Differs  *Difference         // its bytes differ from the leader's
 	Ahead    *Difference         // it keeps committed records that its leader lacks
 	Held     *commitlog.Blockage // it is not deleted or compacted although it should be
 }

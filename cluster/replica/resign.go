@@ -114,13 +114,13 @@ func isTransient(err error) bool {
 		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// isBroken tells that the log cannot be served, or holds something that must not be.
+// isBroken reports whether the log is offline or damaged.
 func (p *Partition) isBroken() bool {
 	r := p.role.Load()
 	return r.err != nil && !p.Gone() || p.log != nil && p.log.Damaged() != nil
 }
 
-// isDamaged tells that it is the log's bytes that are wrong, not the whole directory.
+// isDamaged reports whether the log's data is corrupt, as opposed to a failed directory.
 func (p *Partition) isDamaged() bool {
 	var damage *files.CorruptError
 	return errors.As(p.role.Load().err, &damage) || p.log != nil && p.log.Damaged() != nil
@@ -129,7 +129,7 @@ func (p *Partition) isDamaged() bool {
 // Offline reports whether the replica's log could not be opened or has failed.
 func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone() }
 
-// Damaged tells the set of damage that was found in a log: it is to be called by storage.DirsOptions.OnDamaged.
+// Damaged tells the set of damage that was found in a log: it is called by storage.DirsOptions.OnDamaged.
 func (s *Set) Damaged(*commitlog.Log, commitlog.Damage) { notify(s.broken) }
 
 // rebuild sets a damaged log aside and begins a new one, which the leader fills.
@@ -169,7 +169,7 @@ func (p *Partition) openRequest() storage.OpenRequest {
 	}
 }
 
-// failedHere is told of partitions that went offline.
+// failedHere is notified of partitions that went offline.
 func (s *Set) failedHere(_ *Partition, err error) {
 	var gone *metadata.UnknownTopicIDError
 	var moved *RemovedError

@@ -27,7 +27,7 @@ type Subscription interface {
 	Next(ctx context.Context) (*metadata.Image, metadata.Delta, error)
 }
 
-// Options is what a Set is built from.
+// Options configures a Set.
 type Options struct {
 	BrokerID  metadata.BrokerID
 	Dirs      *storage.Dirs
@@ -36,18 +36,18 @@ type Options struct {
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer // nil: nothing is counted
 
-	// The rest is about other brokers. Without Dial nothing is followed, without ChangeISR in-sync sets stay as they are.
+	// The rest is about other brokers. Without Dial nothing is followed, without ChangeISR ISRs stay as they are.
 
 	// Incarnation is this start of the process, as it is registered.
 	Incarnation func() uuid.UUID
 	// Dial opens a connection for Kafka-framed requests to another broker's cluster port, on which that serves
 	// broker.InternalAPIs.
 	Dial func(context.Context, metadata.BrokerID) (net.Conn, error)
-	// ChangeISR proposes in-sync sets of partitions that this broker leads: cluster.Cluster.ChangeISR.
+	// ChangeISR proposes ISRs of partitions that this broker leads: cluster.Cluster.ChangeISR.
 	ChangeISR func(context.Context, []controller.ISRChange) []error
-	// Resign leaves in-sync sets and leaderships of partitions whose logs cannot be served here: cluster.Cluster.Resign.
+	// Resign leaves ISRs and leaderships of partitions whose logs cannot be served here: cluster.Cluster.Resign.
 	Resign func(context.Context, []controller.Partition) error
-	// LeaveISR leaves in-sync sets that are large enough without this broker: cluster.Cluster.LeaveISR.
+	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
 	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
 	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
@@ -108,7 +108,7 @@ func NewSet(o Options) *Set {
 	return s
 }
 
-// replicate prepares what has to do with other brokers.
+// replicate sets up replication.
 func (s *Set) replicate(o Options) {
 	if o.Mono == nil {
 		o.Mono = time.Now
@@ -210,8 +210,8 @@ func (s *Set) apply(ctx context.Context) error {
 	}
 }
 
-// Image returns the newest image that this set has applied: what it says about this broker's partitions can be used.
-// Metadata is answered from it, so that no client learns of a leader before it takes writes.
+// Image returns the newest image that this set has applied. Metadata is answered from it, so that no client learns of a leader
+// before it takes writes.
 func (s *Set) Image() *metadata.Image { return s.applied.Load() }
 
 // WaitApplied returns once the image of index, or a newer one, has been applied here.
@@ -270,9 +270,9 @@ func elsewhere(t *metadata.Topic, partition int32) error {
 	return &NotLeaderError{Leader: m.Leader, Epoch: m.LeaderEpoch}
 }
 
-// SetStraysAside renames the logs on disk that no topic has, so that they are kept for some days and then deleted. It is
-// to be called once, after the set has applied an image that is known to be current (quorum.Barrier): an image that is
-// behind would make strays of what it has not heard of yet.
+// SetStraysAside renames the logs on disk that no topic has, so that they are kept for some days and then deleted. It is to be
+// called once, after the set has applied an image that is known to be current (quorum.Barrier): a stale image would treat the logs
+// of newer topics as strays.
 func (s *Set) SetStraysAside() error {
 	s.applying.Lock() // a newer image may give the broker what would be set aside
 	defer s.applying.Unlock()
@@ -292,7 +292,7 @@ func (s *Set) SetStraysAside() error {
 	return s.dirs.Stray(strays...)
 }
 
-// Synced tells the set that a log was synced: waits with karst.durability=fsync may end. It is to be called by
+// Synced tells the set that a log was synced: waits with karst.durability=fsync may end. It is called by
 // storage.DirsOptions.OnSynced.
 func (s *Set) Synced(l *commitlog.Log) {
 	tp := l.TopicPartition()

@@ -96,7 +96,7 @@ func peers(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
 	return list
 }
 
-// refreshPeers tells the partitions that have a replica on one of the brokers what became of these.
+// refreshPeers updates the partitions that have a replica on one of the changed brokers.
 func (s *Set) refreshPeers(im *metadata.Image, changed []metadata.BrokerID) {
 	concerned := func(id metadata.BrokerID) bool { return slices.Contains(changed, id) }
 	for here := range s.byID.all() {
@@ -202,7 +202,7 @@ func (s *Set) leave(t *topic, index int32, m metadata.Partition) {
 	s.end(p, &RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch})
 }
 
-// end ends a partition here.
+// end stops a replica and deletes its log.
 func (s *Set) end(p *Partition, why error) {
 	p.fail(why)
 	s.fetchers.drop(p)

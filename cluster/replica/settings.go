@@ -55,7 +55,7 @@ func expiryOf(l *config.Layers) time.Duration {
 	return time.Duration(ms) * time.Millisecond
 }
 
-// newSettings tells the parts of a partition what is in force.
+// newSettings derives the log's configuration, the batch rules and the throttled replicas from a topic's configuration.
 func newSettings(c *config.TopicConfig, producerExpiry time.Duration) *Settings {
 	return &Settings{
 		Topic: *c, Log: logConfig(c, producerExpiry), Rules: rules(c),

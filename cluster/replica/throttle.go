@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// throttle bounds the bytes a second of replication that somebody has asked to be slow: reassignments, as a rule. It is
-// a bucket of a second's worth. Whoever is in the in-sync set is never slowed, since producers wait for it (KIP-73).
+// throttle is a token bucket that limits replication traffic, usually of reassignments. It holds one second's worth of bytes. ISR
+// members are never throttled, because producers wait for them (KIP-73).
 type throttle struct {
 	rate atomic.Int64 // bytes a second; math.MaxInt64: no limit
 	mu   struct {
@@ -25,10 +25,10 @@ type throttle struct {
 // set changes the rate.
 func (t *throttle) set(rate int64) { t.rate.Store(max(rate, 0)) }
 
-// limits tells whether there is a limit at all.
+// limits reports whether there is a limit at all.
 func (t *throttle) limits() bool { return t.rate.Load() != math.MaxInt64 }
 
-// took counts bytes that have passed. The bucket may go below empty.
+// took counts transferred bytes. The balance may become negative.
 func (t *throttle) took(n int, now time.Time) {
 	if !t.limits() {
 		return
@@ -39,7 +39,7 @@ func (t *throttle) took(n int, now time.Time) {
 	t.mu.left -= float64(n)
 }
 
-// pause is how long nothing may pass; 0: it may.
+// pause returns how long to wait before the next transfer, or 0.
 func (t *throttle) pause(now time.Time) time.Duration {
 	if !t.limits() {
 		return 0
@@ -59,7 +59,7 @@ func (t *throttle) pause(now time.Time) time.Duration {
 
 const (
 	shortestPause = 10 * time.Millisecond
-	longestPause  = time.Second // then the rate may be another one
+	longestPause  = time.Second // the rate may have changed by then
 )
 
 func (t *throttle) fillLocked(now time.Time) {
@@ -130,7 +130,7 @@ func (s *Set) rates(im *metadata.Image) {
 	s.env.following.set(read(followerRate))
 }
 
-// throttleDelay is how long a throttled follower outside of the in-sync set must wait for records; 0: it need not.
+// throttleDelay is how long a throttled follower outside of the ISR must wait for records; 0: it need not.
 func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) time.Duration {
 	t := &p.env.leading
 	if !t.limits() || slices.Contains(isr, follower) || !p.Settings().leaderThrottled.has(p.index, p.env.self) {
@@ -139,7 +139,7 @@ func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.Bro
 	return t.pause(p.env.mono())
 }
 
-// isThrottled tells whether this broker, as a follower outside of the in-sync set, is throttled.
+// isThrottled reports whether this broker, as a follower outside of the ISR, is throttled.
 func (p *Partition) isThrottled() bool {
 	return p.env.following.limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
 		!slices.Contains(p.role.Load().meta.ISR, p.env.self)

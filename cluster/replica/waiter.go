@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// CommitWait is one wait until a partition's high watermark has reached End in the leadership of Epoch: a produce with
-// acks=all. It belongs to the caller, who must not move or reuse it before Done was called or Forget returned true.
+// CommitWait is one wait until a partition's high watermark has reached End in the given leader epoch: a produce with acks=all. It
+// belongs to the caller, who must not move or reuse it before Done was called or Forget returned true.
 type CommitWait struct {
 	End   int64
 	Epoch metadata.LeaderEpoch
@@ -82,7 +82,7 @@ func (l *commitList) take(end int64, err error) *CommitWait {
 	return first
 }
 
-// finish tells a chain made by take. No lock may be held.
+// finish runs the callbacks of a chain made by take. No lock may be held.
 func finish(w *CommitWait) {
 	for w != nil {
 		next, err := w.next, w.err
@@ -92,9 +92,8 @@ func finish(w *CommitWait) {
 	}
 }
 
-// Waiter is one parked fetch. It is registered on every partition the fetch reads, wakes exactly once when the bytes
-// that became readable reach what was missing, or a partition changed its role, and is then off all of them once
-// Unpark was called.
+// Waiter is one parked fetch, registered on every partition that it reads. It wakes exactly once: when enough bytes are readable or
+// a partition's role changes. Unpark then removes it from all partitions.
 type Waiter struct {
 	// Wake is called exactly once per Arm, from whichever goroutine made the data readable, without a lock held. It must
 	// not block.

@@ -20,7 +20,7 @@ import (
 // Propose carries commands to the leader of the metadata log.
 var Propose = Method[PbPropose, PbProposed, *PbPropose, *PbProposed]{Key: 10100}
 
-// Form asks for a promise to form a cluster, Join to become a member of one. Both are served to strangers.
+// Form asks for a promise to form a cluster, Join to become a member of one. Both are served to non-members.
 var (
 	Form = Method[PbForm, PbFormed, *PbForm, *PbFormed]{Key: 10120}
 	Join = Method[PbJoin, PbJoined, *PbJoin, *PbJoined]{Key: 10121}
@@ -32,7 +32,7 @@ type message[M any] interface {
 	proto.Message
 }
 
-// Method is one internal call: question Q, answer A.
+// Method is one internal call: request Q, answer A.
 type Method[Q, A any, PQ message[Q], PA message[A]] struct{ Key int16 }
 
 // Caller sends a request to a broker; *link.Link is one.
@@ -40,7 +40,7 @@ type Caller interface {
 	Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
 }
 
-// AddrCaller sends a request to whoever answers at an address; *link.Link is one.
+// AddrCaller sends a request to the process at an address; *link.Link is one.
 type AddrCaller interface {
 	CallAddr(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error)
 }
@@ -54,7 +54,7 @@ func (m Method[Q, A, PQ, PA]) Call(ctx context.Context, c Caller, to metadata.Br
 	return m.answer(resp)
 }
 
-// CallAddr asks whoever answers at addr.
+// CallAddr asks the process at addr.
 func (m Method[Q, A, PQ, PA]) CallAddr(ctx context.Context, c AddrCaller, addr string, q *Q) (*A, error) {
 	resp, err := c.CallAddr(ctx, addr, m.request(q))
 	if err != nil {
@@ -98,22 +98,22 @@ type frame struct {
 	body proto.Message
 }
 
-// Key is part of kmsg.Request and kmsg.Response.
+// Key implements kmsg.Request and kmsg.Response.
 func (f *frame) Key() int16 { return f.key }
 
-// MaxVersion is part of kmsg.Request and kmsg.Response.
+// MaxVersion implements kmsg.Request and kmsg.Response.
 func (f *frame) MaxVersion() int16 { return 0 }
 
-// SetVersion is part of kmsg.Request and kmsg.Response.
+// SetVersion implements kmsg.Request and kmsg.Response.
 func (f *frame) SetVersion(int16) {}
 
-// GetVersion is part of kmsg.Request and kmsg.Response.
+// GetVersion implements kmsg.Request and kmsg.Response.
 func (f *frame) GetVersion() int16 { return 0 }
 
-// IsFlexible is part of kmsg.Request and kmsg.Response.
+// IsFlexible implements kmsg.Request and kmsg.Response.
 func (f *frame) IsFlexible() bool { return true }
 
-// AppendTo is part of kmsg.Request and kmsg.Response.
+// AppendTo implements kmsg.Request and kmsg.Response.
 func (f *frame) AppendTo(b []byte) []byte {
 	out, err := proto.MarshalOptions{}.MarshalAppend(b, f.body)
 	if err != nil {
@@ -122,7 +122,7 @@ func (f *frame) AppendTo(b []byte) []byte {
 	return out
 }
 
-// ReadFrom is part of kmsg.Request and kmsg.Response.
+// ReadFrom implements kmsg.Request and kmsg.Response.
 func (f *frame) ReadFrom(b []byte) error { return proto.Unmarshal(b, f.body) }
 
 type request struct {
@@ -130,12 +130,12 @@ type request struct {
 	newAnswer func() proto.Message
 }
 
-// ResponseKind is part of kmsg.Request.
+// ResponseKind implements kmsg.Request.
 func (r *request) ResponseKind() kmsg.Response {
 	return &response{frame{key: r.key, body: r.newAnswer()}}
 }
 
 type response struct{ frame }
 
-// RequestKind is part of kmsg.Response. Nobody makes a request from an answer.
+// RequestKind implements kmsg.Response. Nobody makes a request from an answer.
 func (r *response) RequestKind() kmsg.Request { return nil }

@@ -2,7 +2,7 @@ package check
 
 import "time"
 
-// BankOptions describe transfers: transactions of two records in two partitions, which add up to nothing.
+// BankOptions describe transfers: transactions of two records in two partitions, which add up to zero.
 type BankOptions struct {
 	Amount func(value int64) int64 // of a record
 	// Whole is how long after one half was seen the other may stay hidden. Kafka promises no snapshot over partitions, so
@@ -10,8 +10,8 @@ type BankOptions struct {
 	Whole time.Duration
 }
 
-// Bank judges transfers: both halves are there in the end or none, a half that was seen becomes whole in time, and no
-// money is made or lost. It needs Final at read_committed, and Sights of stable offsets for what is seen meanwhile.
+// Bank checks transfers: both halves are there in the end or none, a half that was seen becomes whole in time, and no money is made
+// or lost. It needs Final at read_committed, and Sights of stable offsets for what is seen meanwhile.
 func Bank(h History, o BankOptions) []Anomaly {
 	g := newTxnGraph(h)
 	var r report

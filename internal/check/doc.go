@@ -1,8 +1,8 @@
-// Package check judges what clients saw of a cluster under faults: histories go in, anomalies come out. It knows nothing
-// of brokers, so that the simulator, tests with real processes and histories written by hand use the same judges.
+// Package check finds anomalies in the histories that clients record under faults. It knows nothing of brokers, so the simulator,
+// process tests and hand-written histories use the same checkers.
 //
-// What a client cannot know is unknown: a request that timed out or lost its connection may have happened or not, now or
-// later. A judge accuses only where every way it can have been is wrong.
+// A request that timed out or lost its connection has an unknown outcome: it may take effect now, later or never. A checker reports
+// an anomaly only if no possible outcome explains the history.
 package check
 
 import (
@@ -61,12 +61,12 @@ const (
 const (
 	AbortedRead      Kind = "G1a"             // a record of an aborted transaction was read
 	IntermediateRead Kind = "G1b"             // a reader saw a part of what a transaction wrote to one partition
-	CyclicFlow       Kind = "G1c"             // information flows in a circle
+	CyclicFlow       Kind = "G1c"             // a cycle of write-read dependencies
 	WriteCycle       Kind = "G0"              // two transactions wrote in different order to two partitions; legal in Kafka's model
-	MixedCycle       Kind = "G1c with writes" // a circle of reads and of the order of writes; legal like WriteCycle
+	MixedCycle       Kind = "G1c with writes" // a cycle of reads and of the order of writes; legal like WriteCycle
 	Overtaken        Kind = "overtaken"       // records lie before those of a transaction that had ended before; never legal
-	Torn             Kind = "torn"            // a part of a transaction is there for good
-	OpenTransaction  Kind = "open"            // undecided although all is quiet
+	Torn             Kind = "torn"            // only a part of a transaction is in the final logs
+	OpenTransaction  Kind = "open"            // still undecided after the workload has ended
 	HalfVisible      Kind = "half visible"
 	TotalChanged     Kind = "total changed"
 )
@@ -79,7 +79,7 @@ const (
 	Stuck          Kind = "stuck"
 )
 
-// Anomaly is one thing that must not be.
+// Anomaly is one violated guarantee.
 type Anomaly struct {
 	Kind      Kind
 	Partition Partition

@@ -21,7 +21,7 @@ type Write struct {
 	Invoke     time.Duration `json:"invoke"`
 	Complete   time.Duration `json:"complete"`
 	Outcome    Outcome       `json:"outcome"`
-	Offset     int64         `json:"offset"` // where it was said to be; -1 when nobody said
+	Offset     int64         `json:"offset"` // as acknowledged; -1 if unknown
 	Acks       int8          `json:"acks"`   // 0, 1, or -1 for all
 	Idempotent bool          `json:"idempotent"`
 	Txn        int64         `json:"txn"` // transaction it belongs to, 0 for none
@@ -52,8 +52,8 @@ const (
 	LogStart      Bound = "start"
 )
 
-// Sight is what a client was told about a bound. Bounds never go back for one process: it refuses leaders older than
-// the newest it knows, so it is not told by one that has been deposed (KIP-320).
+// Sight is a client's observation of a bound. Bounds never go back for one process, because it rejects leaders older than the
+// newest that it knows (KIP-320).
 type Sight struct {
 	Process   int           `json:"process"`
 	Bound     Bound         `json:"bound"`
@@ -70,7 +70,7 @@ type Entry struct {
 	Epoch  int32 // of the leader; -1 when it is not known
 }
 
-// Dump is the log of one replica, read when all was quiet.
+// Dump is the log of one replica, read when the workload had ended.
 type Dump struct {
 	Broker        int32
 	Partition     Partition
@@ -79,7 +79,7 @@ type Dump struct {
 	Entries       []Entry
 }
 
-// Txn is how a transaction ended, as its producer knows it. What it wrote and read says so itself.
+// Txn is how a transaction ended, as its producer knows it. Its writes and reads refer to it by ID.
 type Txn struct {
 	ID       int64         `json:"id"` // 1 and up
 	Process  int           `json:"process"`
@@ -92,10 +92,10 @@ type Txn struct {
 
 func (t *Txn) committed() bool { return t.Outcome == OK && t.Commit }
 
-// aborted: nobody but its producer can commit a transaction, so one that was not asked to commit never did.
+// aborted reports whether t certainly did not commit. Only its producer can request a commit.
 func (t *Txn) aborted() bool { return t.Outcome == Failed || !t.Commit }
 
-// Pending is a transaction that a partition holds for undecided.
+// Pending is a transaction that is still open in a partition.
 type Pending struct {
 	Partition  Partition
 	ProducerID int64
@@ -110,7 +110,7 @@ type History struct {
 	Sights []Sight
 	Dumps  []Dump
 	Txns   []Txn
-	Open   []Pending // after all was quiet
+	Open   []Pending // after the workload had ended
 	Final  map[Partition][]Entry
 	End    time.Duration // when the history was closed
 }
@@ -147,7 +147,7 @@ func NewRecorder(out io.Writer) *Recorder {
 	return r
 }
 
-// Write notes a record that is about to be sent (Outcome Unknown), and again what became of it.
+// Write records a record that is about to be sent (Outcome Unknown), and again the outcome of it.
 func (r *Recorder) Write(w Write) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -155,7 +155,7 @@ func (r *Recorder) Write(w Write) {
 	r.putLocked(line{Write: &w})
 }
 
-// Read notes a record that a consumer was given.
+// Read records a record that a consumer was given.
 func (r *Recorder) Read(x Read) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -163,7 +163,7 @@ func (r *Recorder) Read(x Read) {
 	r.putLocked(line{Read: &x})
 }
 
-// Sight notes a bound that a client was told.
+// Sight records a bound that a client was told.
 func (r *Recorder) Sight(s Sight) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -171,7 +171,7 @@ func (r *Recorder) Sight(s Sight) {
 	r.putLocked(line{Sight: &s})
 }
 
-// Txn notes how a transaction ended.
+// Txn records how a transaction ended.
 func (r *Recorder) Txn(t Txn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

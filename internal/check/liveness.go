@@ -19,8 +19,8 @@ type LivenessOptions struct {
 	Hang   time.Duration // longest that any request may take; 0 is not checked
 }
 
-// Liveness judges progress: with enough of the cluster whole, writes succeed again in time, and no request hangs. Only
-// partitions that somebody wrote to can be stuck.
+// Liveness checks progress: with enough of the cluster whole, writes succeed again in time, and no request hangs. Only partitions
+// that somebody wrote to can be stuck.
 func Liveness(h History, o LivenessOptions) []Anomaly {
 	var r report
 	for _, w := range h.Writes {
@@ -74,7 +74,7 @@ func Gaps(h History) []Gap {
 	return out
 }
 
-// firstAttempt is when, in [from, to), a write was under way for the first time.
+// firstAttempt is when, in [from, to), a write was in progress for the first time.
 func firstAttempt(ws []Write, from, to time.Duration) (time.Duration, bool) {
 	i, _ := slices.BinarySearchFunc(ws, from, func(w Write, at time.Duration) int { return cmp.Compare(w.Invoke, at) })
 	if i > 0 && slices.ContainsFunc(ws[max(0, i-64):i], func(w Write) bool { return w.Complete > from || w.Outcome == Unknown && w.Complete == 0 }) {

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Order judges offsets: one offset has one value for every reader and replica; records of an idempotent producer are
-// there once and in the order in which it sent them; a session sees every record in turn; bounds never go back; replicas
-// agree below the high watermark.
+// Order checks offsets: one offset has one value for every reader and replica; records of an idempotent producer are there once and
+// in the order in which it sent them; a session sees every record in turn; bounds never go back; replicas agree below the high
+// watermark.
 func Order(h History) []Anomaly {
 	var r report
 	r.oneValue(h)
@@ -118,7 +118,7 @@ type boundKey struct {
 	partition Partition
 }
 
-// bounds: what was told before a question was asked is a lower bound of its answer.
+// bounds checks that no response is lower than one received before its request was sent.
 func (r *report) bounds(h History) {
 	byKey := map[boundKey][]Sight{}
 	var keys []boundKey

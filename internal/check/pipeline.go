@@ -7,8 +7,8 @@ type Stage struct {
 	Offsets map[Partition]int64        // committed in the end, by input partition
 }
 
-// Pipeline judges a stage after it has come to rest: each input has one output, in order, and the offsets are the inputs'
-// ends. It needs Final at read_committed of both sides.
+// Pipeline checks a stage after it has come to rest: each input has one output, in order, and the offsets are the inputs' ends. It
+// needs Final at read_committed of both sides.
 func Pipeline(h History, s Stage) []Anomaly {
 	var r report
 	from := map[int64]place{}

@@ -14,8 +14,8 @@ type SetOptions struct {
 	MayLose func(w Write) bool
 }
 
-// Set compares what was sent with what is in the logs: nothing acknowledged is lost, nothing refused comes up, nothing
-// is there that nobody sent, and a record is where its producer was told. It needs Final.
+// Set compares the writes with the logs: acknowledged records are at their offsets, and refused or unsent records are absent. It
+// needs Final.
 func Set(h History, o SetOptions) []Anomaly {
 	mayLose := o.MayLose
 	if mayLose == nil {

@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// Transactions judges a history of transactions as Elle judges lists that are appended to: the order of the versions of a
-// partition is the order of its offsets, so nothing has to be guessed. It needs Final at read_committed.
+// Transactions checks a history of transactions as Elle checks lists that are appended to: the order of the versions of a partition
+// is the order of its offsets, so nothing has to be guessed. It needs Final at read_committed.
 //
-// WriteCycle and MixedCycle are legal in Kafka's model, where transactions of several producers interleave in a partition:
-// Illegal leaves them out. What no model allows is Overtaken: a write cycle with real time in it.
+// WriteCycle and MixedCycle are legal in Kafka's model, where transactions of several producers interleave in a partition: Illegal
+// leaves them out. What no model allows is Overtaken: a write cycle with real time in it.
 func Transactions(h History) []Anomaly {
 	g := newTxnGraph(h)
 	var r report
@@ -71,7 +71,7 @@ func (g *txnGraph) ids() []int64 { return slices.Sorted(maps.Keys(g.writes)) }
 
 func (g *txnGraph) isAborted(id int64) bool { return g.txns[id] != nil && g.txns[id].aborted() }
 
-// aborted: a reader at read_committed was given a record of a transaction that was aborted.
+// aborted reports read_committed reads of records of aborted transactions.
 func (g *txnGraph) aborted(r *report) {
 	for _, x := range g.h.Reads {
 		if w := g.writer[x.Value]; w != nil && x.Committed && !x.Damaged && g.isAborted(w.Txn) {
@@ -87,8 +87,8 @@ func (g *txnGraph) aborted(r *report) {
 	}
 }
 
-// torn: all of a transaction is there in the end, or nothing. Of one whose outcome is unknown only acknowledged records
-// count: the others may not have been part of it.
+// torn checks that each transaction is in the final logs entirely or not at all. If its outcome is unknown, only acknowledged
+// records count: the others may not have been part of it.
 func (g *txnGraph) torn(r *report) {
 	for _, id := range g.ids() {
 		t := g.txns[id]
@@ -142,8 +142,7 @@ func (g *txnGraph) spans() map[Partition][]span {
 	return out
 }
 
-// intermediate: where the stable offset stands inside a transaction, it is another one that begins there. Its
-// own records would be held back together.
+// intermediate checks that a last stable offset lies inside a transaction only where another transaction begins.
 func (g *txnGraph) intermediate(r *report) {
 	spans := g.spans()
 	begins := g.acknowledgedAt()
@@ -170,8 +169,8 @@ func (g *txnGraph) acknowledgedAt() map[place]*Write {
 	return out
 }
 
-// mayBeHeldAt tells whether a transaction other than id may begin at a stable offset. When it was answered that it ended
-// says nothing: its markers follow. A record that nobody was answered for may be anything.
+// mayBeHeldAt reports whether a transaction other than id may begin at a stable offset. An EndTxn response proves nothing, because
+// the markers follow it. An unacknowledged record may belong to any transaction.
 func (g *txnGraph) mayBeHeldAt(at map[place]*Write, s Sight, id int64) bool {
 	w := at[place{s.Partition, s.Offset}]
 	if w == nil {
@@ -182,8 +181,7 @@ func (g *txnGraph) mayBeHeldAt(at map[place]*Write, s Sight, id int64) bool {
 	})
 }
 
-// future: nobody reads, as committed, what its writer began only afterwards, or had not asked to commit. The latter shows
-// what a transaction has written so far.
+// future reports read_committed reads that precede the start of the writing transaction, or its commit request.
 func (g *txnGraph) future(r *report) {
 	for _, x := range g.h.Reads {
 		w := g.writer[x.Value]
@@ -234,7 +232,7 @@ func (g *txnGraph) writeOrder() edges {
 	return out
 }
 
-// overtaken: what a transaction wrote that was committed when another began lies before what that one wrote.
+// overtaken checks real-time order: a transaction that committed before another began has the lower offsets.
 func (g *txnGraph) overtaken(r *report) {
 	for _, p := range partitionsOf(g.h.Final) {
 		var newest *Txn // of those with records so far, the one that began last
@@ -255,7 +253,7 @@ func (g *txnGraph) overtaken(r *report) {
 	}
 }
 
-// mixed are the circles that need both kinds of edges.
+// mixed are the cycles that need both kinds of edges.
 func (g *txnGraph) mixed(r *report, flows, order edges) {
 	both := edges{}
 	for _, e := range []edges{flows, order} {

@@ -23,7 +23,7 @@ func At(step, id string) {
 	}
 }
 
-// Here tells whether the id is held at the step.
+// Here reports whether the id is held at the step.
 func Here(step, id string) bool {
 	dir := os.Getenv("KARST_TEST_FAILPOINTS")
 	if dir == "" {
@@ -42,7 +42,7 @@ func Here(step, id string) bool {
 	return err == nil
 }
 
-// Marker tells whether the marker to a partition is held.
+// Marker reports whether the marker to a partition is held.
 func Marker(id, topic string, partition int32) bool {
 	return Here("before-marker."+topic+"-"+strconv.Itoa(int(partition)), id)
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// truth is what a partition may never lose: what some leader has found committed, and what was acknowledged.
+// truth is the oracle for one partition: the records that were committed or acknowledged, and must not be lost.
 type truth struct {
 	recs    []rec           // committed; the index is the offset
-	firm    int64           // up to here they must be kept; what is above may be lost with nobody to blame
+	firm    int64           // records below must survive; the loss of later ones is excused
 	acked   map[int64]int64 // value by offset, acknowledged with acks=all
 	leaders map[metadata.LeaderEpoch]uuid.UUID
 	current *replica // leads in the newest epoch
 	epoch   metadata.LeaderEpoch
 
-	minISR  int            // the least in-sync members that records were committed with since all replicas were in sync
+	minISR  int            // lowest ISR size behind a commit since all replicas were in sync
 	damaged map[*node]bool // lost power or disk since they were in sync
 	victim  *node          // of damaged: its files were damaged, which it may not have noticed
-	losses  int            // how often records were lost that could not be kept
+	losses  int            // number of unavoidable data losses
 }
 
 func (w *World) truthOf(p part) *truth {
@@ -42,7 +42,7 @@ func (p part) checked() check.Partition {
 
 func valueOf(payload []byte) (int64, error) { return check.Value(payload) }
 
-// imageAt is the image after the entry of that index, as the first who applied it found it.
+// imageAt returns the reference image after the entry at index.
 func (w *World) imageAt(index int) *metadata.Image {
 	for len(w.images) <= index {
 		i := len(w.images)
@@ -82,7 +82,7 @@ func (w *World) sayCommand(index int, c metadata.Command, d metadata.Delta, err 
 // newest is the image after all that is committed.
 func (w *World) newest() *metadata.Image { return w.imageAt(len(w.raft.log)) }
 
-// checkImage: one log leads to one image.
+// checkImage checks that a node's image equals the reference image.
 func (w *World) checkImage(n *node) {
 	want := w.imageAt(n.applied)
 	if n.image.Checksum() != want.Checksum() {
@@ -90,7 +90,7 @@ func (w *World) checkImage(n *node) {
 	}
 }
 
-// checkDelta holds what a command did to partitions against the rules of their epochs.
+// checkDelta checks a command's partition changes against the rules for epochs.
 func (w *World) checkDelta(_, after *metadata.Image, d metadata.Delta, c metadata.Command) {
 	for _, t := range d.Topics {
 		if t.Before == nil || t.After == nil {
@@ -123,7 +123,7 @@ func brokenStep(a, b *metadata.Partition, after *metadata.Image) string {
 	}
 	for _, id := range b.ISR {
 		x, ok := after.Broker(id)
-		// With the longest log of all that may have everything it leads, if it leaves or not: nobody else can.
+		// The longest log of LastKnown leads even on a draining broker, because no other can.
 		recovered := a.Unproven && id == b.Leader && slices.Contains(a.LastKnown, id)
 		if joined := !slices.Contains(a.ISR, id) && !slices.Contains(a.ELR, id); joined && (!ok || x.Fenced || x.Draining && !recovered) {
 			return fmt.Sprintf("broker %d joined the in-sync set although it may not", id)
@@ -132,7 +132,7 @@ func brokenStep(a, b *metadata.Partition, after *metadata.Image) string {
 	return ""
 }
 
-// checkAppend: one leader in an epoch, in one start of its process.
+// checkAppend checks that only one incarnation appends in each leader epoch.
 func (w *World) checkAppend(r *replica) {
 	t := w.truthOf(r.part)
 	if who, ok := t.leaders[r.view.LeaderEpoch]; ok && who != r.n.incarnation {
@@ -141,7 +141,7 @@ func (w *World) checkAppend(r *replica) {
 	t.leaders[r.view.LeaderEpoch] = r.n.incarnation
 }
 
-// checkLeader: who begins to lead has everything that was committed or acknowledged.
+// checkLeader checks that a new leader has all committed and acknowledged records.
 func (w *World) checkLeader(r *replica) {
 	w.checkAppend(r)
 	t := w.truthOf(r.part)
@@ -191,7 +191,7 @@ func (r *replica) at(offset int64) (rec, bool) {
 	return r.recs[offset-r.base], true
 }
 
-// checkCommitted: logs are the same up to the high watermark, whoever knows it.
+// checkCommitted checks that a replica matches the committed records up to its high watermark.
 func (w *World) checkCommitted(r *replica, hw int64) {
 	t := w.truthOf(r.part)
 	for i := max(r.base, r.checked); i < hw; i++ {
@@ -203,7 +203,7 @@ func (w *World) checkCommitted(r *replica, hw int64) {
 		w.mix(uint64(i), uint64(got.value), uint64(got.epoch))
 		switch {
 		case i >= t.firm && r.view.LeaderEpoch < t.epoch && (i >= int64(len(t.recs)) || t.recs[i] != got) && t.losses > 0:
-			return // of a past that was lost
+			return // from before an excused data loss
 		case i < int64(len(t.recs)) && t.recs[i] != got:
 			w.fail("%s: committed offset %d holds %v, elsewhere %v", r, i, got, t.recs[i])
 			return
@@ -223,11 +223,10 @@ func (w *World) checkCommitted(r *replica, hw int64) {
 	}
 }
 
-// noteTruncation: what was verified above the cut will have to be verified again.
+// noteTruncation makes the checks verify offsets from to on again.
 func (w *World) noteTruncation(r *replica, to int64) { r.checked = min(r.checked, to) }
 
-// checkSeen: a consumer is given only what is committed, save by a leader that does not know yet that it is none, whose
-// past was lost.
+// checkSeen checks that a consumer gets only committed records. A deposed leader is exempt after an excused data loss.
 func (w *World) checkSeen(p part, epoch metadata.LeaderEpoch, offset int64, x rec) {
 	t := w.truthOf(p)
 	if t.losses > 0 && (offset >= t.firm || epoch < t.epoch) {
@@ -238,14 +237,14 @@ func (w *World) checkSeen(p part, epoch metadata.LeaderEpoch, offset int64, x re
 	}
 }
 
-// checkReadable: a consumer that has seen records finds them.
+// checkReadable fails if the current leader calls a committed offset out of range.
 func (w *World) checkReadable(r *replica, from int64) {
 	if t := w.truthOf(r.part); from <= int64(len(t.recs)) && r == t.current {
 		w.fail("%s: a consumer at %d is out of range, the log ends at %d", r, from, r.log.End())
 	}
 }
 
-// acked notes an acknowledgement.
+// acked records an acknowledgement.
 func (w *World) acked(p part, ws []check.Write, offset int64, acks int8) {
 	if acks != -1 {
 		return
@@ -352,7 +351,7 @@ func (w *World) trim(r *replica) {
 	}
 }
 
-// noteResynced takes note of machines that are in sync again.
+// noteResynced records machines that are in sync again.
 func (w *World) noteResynced() {
 	im := w.newest()
 	for _, p := range w.parts {

@@ -130,12 +130,12 @@ type stream struct {
 	attempt uint64
 }
 
-// sending is a batch that is not decided.
+// sending is a batch without an outcome yet.
 type sending struct {
 	writes  []check.Write
 	base    int32
 	tries   int
-	flying  uint64 // the attempt that is under way, 0 for none
+	flying  uint64 // the attempt that is in progress, 0 for none
 	created time.Duration
 }
 
@@ -167,7 +167,7 @@ func (p *producerClient) add(x part) {
 	p.streams = append(p.streams, s)
 }
 
-// renew gives the stream a producer id of its own: after a gap in its sequence it can go on in no other way.
+// renew gives the stream a new producer id, the only way to continue after a sequence gap.
 func (s *stream) renew() {
 	if s.p.idempotent {
 		s.p.w.producerIDs++
@@ -297,7 +297,7 @@ func (s *stream) build(x *sending) batch.Batch {
 	return bytes
 }
 
-// answered follows the rules of real clients: what may be tried again is, for a while, with the same sequence.
+// answered handles a response like a real client: it retries retriable errors for a while, with the same sequence.
 func (s *stream) answered(x *sending, offset int64, err error) {
 	var gap *producer.OutOfOrderSequenceError
 	first := len(s.queue) > 0 && s.queue[0] == x
@@ -315,7 +315,7 @@ func (s *stream) answered(x *sending, offset int64, err error) {
 	}
 }
 
-// giveUp leaves all that is under way undecided and begins anew.
+// giveUp leaves the outcome of all queued batches unknown and starts over.
 func (s *stream) giveUp() {
 	for _, x := range s.queue {
 		x.flying = 0

@@ -83,7 +83,7 @@ type answer struct {
 	epoch   metadata.LeaderEpoch
 	from    int64 // the log start, when that lies above what was asked for
 	recs    []rec
-	visible int64 // -1: not said
+	visible int64 // -1: not reported
 	asked   time.Duration
 }
 
@@ -116,7 +116,7 @@ func (r *reader) got(a answer) {
 	}
 }
 
-// consume is a broker's side of a consumer's fetch: where they begin, records below the high watermark, and where that stands, -1 while a
+// consume serves a consumer's fetch. done gets the first offset, the committed records and the high watermark, which is -1 while a
 // client may have seen a higher one (KIP-207).
 func (n *node) consume(p part, epoch metadata.LeaderEpoch, from int64, done func(int64, []rec, int64, error)) {
 	r := n.replicas[p]

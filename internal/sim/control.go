@@ -36,7 +36,7 @@ func (n *node) self() metadata.Member {
 	return metadata.Member{Broker: n.id, Incarnation: n.incarnation}
 }
 
-// beginControl: the barrier is passed, so the image is as new as anybody's was before.
+// beginControl starts the controller. The barrier has passed, so the image is current.
 func (n *node) beginControl() {
 	b := &activeController{n: n, alive: controller.NewLiveness(n.mono()), fencing: map[metadata.BrokerID]bool{}}
 	n.controller = b
@@ -45,7 +45,7 @@ func (n *node) beginControl() {
 
 func (n *node) endControl() { n.controller = nil }
 
-// tick asks every broker for a sign of life, fences those that give none, and looks for what is to be repaired.
+// tick pings every broker, fences those that time out, and repairs partitions.
 func (b *activeController) tick() {
 	if b.n.controller != b {
 		return
@@ -100,7 +100,7 @@ func (b *activeController) fence(id metadata.BrokerID) {
 	b.n.propose([]metadata.Command{c}, func([]error, error) { delete(b.fencing, id) })
 }
 
-// repair proposes what follows from who is there.
+// repair proposes the leader and ISR changes that the brokers' states require.
 func (b *activeController) repair() {
 	if b.fixing {
 		return
@@ -123,7 +123,7 @@ func (b *activeController) alter(changes []metadata.PartitionChange) {
 	})
 }
 
-// recover asks those who may have everything where their logs end, when nobody has proof.
+// recover collects the log ends of LastKnown for Unproven partitions.
 func (b *activeController) recover() {
 	for t := range b.n.image.Topics() {
 		for i := range t.Partitions {
@@ -158,7 +158,7 @@ func (b *activeController) collect(t *metadata.Topic, index int32, from []metada
 	}
 }
 
-// operate is what an operator does at last: give a partition a leader whose last replicas came back empty.
+// operate plays an operator's last resort: an unclean election for a partition whose last replicas came back empty.
 func (w *World) operate() {
 	if l := w.raft.leader; l != nil && l.controller != nil && !l.controller.fixing {
 		for t := range l.image.Topics() {
@@ -174,7 +174,7 @@ func (w *World) operate() {
 	w.after(time.Second, w.operate)
 }
 
-// reassign moves a partition to other brokers, or gives up a move that is under way.
+// reassign moves a partition to other brokers, or gives up a move that is in progress.
 func (w *World) reassign() {
 	l, p := w.raft.leader, w.parts[w.rng.IntN(len(w.parts))]
 	if l == nil || l.controller == nil || l.controller.fixing {
@@ -202,7 +202,7 @@ func (w *World) reassign() {
 func (n *node) leave(stopped func()) {
 	end := func() {
 		n.w.logf("broker %d stops", n.id)
-		if f, ok := n.view().Fence(n.id); ok { // its last word may get lost
+		if f, ok := n.view().Fence(n.id); ok { // the deregistration may get lost
 			n.propose([]metadata.Command{f}, func([]error, error) {})
 		}
 		n.stop()
@@ -334,7 +334,7 @@ func (n *node) drop(r *replica) {
 	n.removeLog(r.part)
 }
 
-// proposeISR is the way of a leader's proposal to the controller.
+// proposeISR sends a leader's proposal to the controller.
 func (n *node) proposeISR(p part, x *partition.Proposal, done func(partition.Outcome)) {
 	change := controller.ISRChange{TopicID: p.topic, Partition: p.index, LeaderEpoch: x.LeaderEpoch, PartitionEpoch: x.PartitionEpoch}
 	change.ISR, change.Successor = x.ISR, x.Successor

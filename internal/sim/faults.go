@@ -23,7 +23,7 @@ const (
 	Isolate      Fault = "isolate"       // one broker from all others
 	IsolateRaft  Fault = "isolate-raft"  // the quorum's leader
 	OneWay       Fault = "one-way"       // one direction of one link
-	Bridge       Fault = "bridge"        // two brokers do not hear each other
+	Bridge       Fault = "bridge"        // two brokers cannot reach each other
 	Halves       Fault = "halves"        // brokers in two groups
 	Slow         Fault = "slow"          // one link
 	Lossy        Fault = "lossy"         // connections break
@@ -52,7 +52,7 @@ func allFaults() []Fault {
 	}
 }
 
-// nextFault breaks something, and comes again.
+// nextFault injects a fault and schedules the next.
 func (w *World) nextFault() {
 	if w.healed {
 		return
@@ -135,7 +135,7 @@ func (w *World) inflict(f Fault) {
 	}
 }
 
-// spare tells whether the quorum survives the loss of n's disk.
+// spare reports whether the quorum survives the loss of n's disk.
 func (w *World) spare(n *node) bool {
 	whole := 0
 	for _, m := range w.nodes {
@@ -203,8 +203,7 @@ func (w *World) strand() {
 	})
 }
 
-// trap springs when a leader proposes a larger in-sync set: those who join do not hear of anything more, and the leader
-// ends soon after.
+// trap fires when a leader proposes a larger ISR. It cuts the joining replicas off and stops the leader soon after.
 func (w *World) trap(r *replica, p *partition.Proposal) {
 	n, life := r.n, r.n.life
 	if w.healed || len(p.ISR) <= len(r.view.ISR) || w.chance(0.3) {
@@ -254,7 +253,7 @@ func (w *World) halt(n *node) {
 	})
 }
 
-// disturb cuts or slows ways of the network for a while.
+// disturb cuts or slows network links for a while.
 func (w *World) disturb(f Fault, n *node) {
 	var links []link
 	both := func(a, b *node) { links = append(links, link{a.host, b.host}, link{b.host, a.host}) }

@@ -14,7 +14,7 @@ type parkedFetch struct {
 	over  bool
 }
 
-// wake lets those look again who wait for something new.
+// wake retries the parked fetches.
 func (r *replica) wake() {
 	parked := r.parked
 	r.parked = nil
@@ -38,7 +38,7 @@ func (r *replica) park(again func()) {
 	})
 }
 
-// fetch sends the follower's next question to the leader.
+// fetch sends the follower's next request to the leader.
 func (r *replica) fetch() {
 	f, leader := r.follower, r.n.w.nodeByID(r.view.Leader)
 	if f == nil || leader == nil || r.inFlight != 0 {
@@ -81,7 +81,7 @@ func (r *replica) fetch() {
 	})
 }
 
-// serveFollower answers a follower's question, as the leader.
+// serveFollower answers a follower's request, as the leader.
 func (n *node) serveFollower(p part, x partition.Fetch, q partition.FetchRequest, reply func(partition.FetchResponse, []byte)) {
 	r := n.replicas[p]
 	if r == nil || r.leader == nil {
@@ -116,7 +116,7 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 	reply(a, bytes)
 }
 
-// handleResponse does what the follower's machine makes of an answer.
+// handleResponse executes the follower's action for a response.
 func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
 	action := r.follower.HandleResponse(a, r.state(), r.endOf)
 	r.do(action, p)
@@ -167,7 +167,7 @@ func (r *replica) do(a partition.Action, p []byte) {
 	}
 }
 
-// changeISR asks the controller for another in-sync set.
+// changeISR asks the controller for another ISR.
 func (n *node) changeISR(r *replica, p *partition.Proposal) {
 	leader := r.leader
 	n.w.logf("%s proposes isr %v at epoch %d", r, brokersOf(p.ISR), p.PartitionEpoch)

@@ -8,14 +8,14 @@ type network struct {
 	cut   map[link]bool          // one direction
 	delay map[link]time.Duration // added to every message of that direction
 	loss  float64                // probability that a connection breaks under a message
-	slow  time.Duration          // most of an ordinary delay
+	slow  time.Duration          // upper bound of an ordinary delay
 }
 
 // link is a direction between two hosts.
 type link struct{ from, to int }
 
-// conn carries messages in order, one way, until it is broken. Messages that are under way then may still arrive: they
-// lie in a buffer on the other side.
+// conn carries messages in order, one way, until it is broken. Messages that are in progress then may still arrive: they lie in a
+// buffer on the other side.
 type conn struct {
 	link   link
 	last   time.Duration // when the last message arrives
@@ -28,10 +28,10 @@ func newNetwork(w *World) *network {
 
 func (n *network) dial(from, to int) *conn { return &conn{link: link{from, to}} }
 
-// open tells whether a message may pass in that direction now.
+// open reports whether a message may pass in that direction now.
 func (n *network) open(from, to int) bool { return from == to || !n.cut[link{from, to}] }
 
-// both tells whether two hosts hear each other.
+// both reports whether two hosts can reach each other.
 func (n *network) both(a, b int) bool { return n.open(a, b) && n.open(b, a) }
 
 // send puts a message on a connection. deliver runs at the receiver, or never: the sender learns of that by silence only.
@@ -54,7 +54,7 @@ func (n *network) send(c *conn, deliver func()) {
 	n.w.after(at-n.w.now, func() { n.arrive(c, deliver, 0) })
 }
 
-// arrive delivers a message, or holds it back while its way is cut, as TCP does by sending again.
+// arrive delivers a message, or delays it while its link is cut, like TCP retransmission.
 func (n *network) arrive(c *conn, deliver func(), tries int) {
 	if n.open(c.link.from, c.link.to) {
 		deliver()
@@ -66,7 +66,7 @@ func (n *network) arrive(c *conn, deliver func(), tries int) {
 	n.w.after(n.w.between(50*time.Millisecond, 400*time.Millisecond), func() { n.arrive(c, deliver, tries+1) })
 }
 
-// heal opens all ways.
+// heal restores all links.
 func (n *network) heal() {
 	clear(n.cut)
 	clear(n.delay)

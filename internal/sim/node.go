@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// node is a machine with a broker on it. What a crash takes stands in life and below, the rest stays.
+// node is a machine with a broker on it. A crash loses the fields from life on; the others survive.
 type node struct {
 	w    *World
 	host int
@@ -40,7 +40,7 @@ type node struct {
 	applied     int
 	raftTerm    int
 	raftLeader  *node // as this node knows
-	leadTerm    int   // it believes to lead this term of the quorum; 0: it does not
+	leadTerm    int   // the term in which it considers itself the quorum's leader; 0: none
 	leads       bool  // and has passed the barrier
 	waiters     map[uint64]func([]error, error)
 	proposalSeq uint64
@@ -114,7 +114,7 @@ const logDir = "/log"
 func (n *node) mono() time.Time { return epoch0.Add(n.w.now) }
 func (n *node) wall() time.Time { return epoch0.Add(n.w.now + n.skew) }
 
-// later does something on this node in this life of its process.
+// later schedules do on this node. A restart of the process cancels it.
 func (n *node) later(d time.Duration, do func()) {
 	life := n.life
 	n.w.after(d, func() {
@@ -124,7 +124,7 @@ func (n *node) later(d time.Duration, do func()) {
 	})
 }
 
-// deliver does something now, unless the process is stopped: then it waits until it goes on.
+// deliver runs do now, or when a paused process resumes.
 func (n *node) deliver(do func()) {
 	switch {
 	case !n.up:
@@ -241,7 +241,7 @@ func (n *node) end() {
 	}
 	n.up, n.paused, n.stalled = false, false, nil
 	n.leadTerm, n.leads, n.controller = 0, false, nil
-	for _, r := range n.replicas { // what is on its way to the old process finds nobody
+	for _, r := range n.replicas { // drop messages in flight to the old process
 		r.leader, r.follower, r.waits, r.parked = nil, nil, nil, nil
 	}
 	n.replicas = nil
@@ -281,7 +281,7 @@ func (n *node) flush() {
 	n.later(n.w.between(flushEvery/2, flushEvery), n.flush)
 }
 
-// tick is what partitions do now and then.
+// tick runs the partitions' periodic work.
 func (n *node) tick() {
 	for _, r := range n.sorted() {
 		r.tick()

@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// raft is a model of what the quorum promises, not of how it keeps the promise: one log of committed entries, a leader
-// with a majority or none, proposals whose outcome may stay unknown, entries of a deposed leader that are committed after
-// all, leaders that have not noticed yet that they are none.
+// raft models the quorum's guarantees, not its algorithm. It has one log of committed entries and at most one leader with a
+// majority. Outcomes may stay unknown, a deposed leader's entries may still commit, and a leader may notice late that it was
+// deposed.
 type raft struct {
 	w      *World
 	log    []entry // committed; index i+1
@@ -47,7 +47,7 @@ const (
 	proposalWait = 2 * time.Second
 )
 
-// tick looks after the leader, for ever.
+// tick checks the leader periodically.
 func (r *raft) tick() {
 	r.watch()
 	r.w.after(raftTick, r.tick)
@@ -86,12 +86,12 @@ func (r *raft) promote() {
 	}
 }
 
-// sound tells whether a leader can do what leaders do, in the same life in which it was elected.
+// sound reports whether the leader runs, has not restarted since its election, and reaches a majority.
 func (r *raft) sound(l *node) bool {
 	return l.up && !l.paused && l.leadTerm == r.term && r.majority(l)
 }
 
-// majority tells whether n and a majority of the voters hear each other.
+// majority reports whether n and a majority of the voters can reach each other.
 func (r *raft) majority(n *node) bool {
 	voters, heard := 0, 0
 	for _, m := range r.w.nodes {
@@ -106,8 +106,8 @@ func (r *raft) majority(n *node) bool {
 	return heard > voters/2
 }
 
-// elect makes a voter leader that has all that is committed and a majority behind it. Some of what the old leader had
-// under way is committed by the new one.
+// elect makes a voter leader that has all that is committed and a majority behind it. Some of what the old leader had in progress
+// is committed by the new one.
 func (r *raft) elect() {
 	if old := r.leader; old != nil {
 		old.noticeDeposed()
@@ -135,7 +135,7 @@ func (r *raft) elect() {
 	r.push()
 }
 
-// propose takes what reached a node that believes to lead. If it does not lead any more, nothing comes of it.
+// propose accepts a proposal at node n. It drops the proposal if n was deposed.
 func (r *raft) propose(n *node, p proposal) {
 	if r.leader != n || n.leadTerm != r.term {
 		return
@@ -230,7 +230,7 @@ func (n *node) apply(e entry) {
 	}
 }
 
-// propose hands commands to the leader, wherever it is. done is told, once, what became of each, or errNoLeader, or
+// propose hands commands to the leader, wherever it is. done is told, once, the outcome of each, or errNoLeader, or
 // errUnknownOutcome.
 func (n *node) propose(cs []metadata.Command, done func([]error, error)) {
 	n.proposalSeq++
@@ -283,13 +283,13 @@ func (n *node) forward(p proposal, sent *bool) {
 	}
 }
 
-// beginTerm makes a node believe that it leads. It acts when it has applied its barrier.
+// beginTerm tells a node that it was elected. The node acts once it has applied its barrier.
 func (n *node) beginTerm(term int) {
 	n.leadTerm, n.leads = term, false
 	n.raftTerm, n.raftLeader = term, n
 }
 
-// noticeDeposed lets a leader find out that it is none any more, in its own time.
+// noticeDeposed tells a leader, after a random delay, that it was deposed.
 func (n *node) noticeDeposed() {
 	term := n.leadTerm
 	n.later(n.w.between(0, 300*time.Millisecond), func() {

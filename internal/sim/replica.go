@@ -29,7 +29,7 @@ type replica struct {
 	leader   *partition.Leader
 	follower *partition.Follower
 	begun    bool   // the follower's Begin is done
-	inFlight uint64 // the question that is on its way, 0 for none
+	inFlight uint64 // the request that is on its way, 0 for none
 	asked    uint64
 	waits    []*wait
 	parked   []*parkedFetch
@@ -53,11 +53,11 @@ type wait struct {
 var (
 	errNotLeader  = errors.New("not leader")
 	errNotEnough  = errors.New("not enough replicas")
-	errShrunk     = errors.New("not enough replicas after append") // the outcome is open
+	errShrunk     = errors.New("not enough replicas after append") // the outcome is unknown
 	errOutOfRange = errors.New("offset out of range")
 )
 
-// logConfig has small segments, so that rolls, indexes and cuts across segments are common.
+// logConfig has small segments, so that rolls, indexes and truncations across segments are common.
 func logConfig() commitlog.Config {
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge, c.SegmentAge = 4096, 256, -1, 0
@@ -142,7 +142,7 @@ func (r *replica) read(from, before int64, maxBytes int) ([]byte, error) {
 	return out, nil
 }
 
-// remember takes note of batches that continue the log.
+// remember records batches that continue the log.
 func (r *replica) remember(p []byte) error {
 	return eachRecord(p, func(offset int64, x rec) error {
 		if want := r.base + int64(len(r.recs)); offset < want {
@@ -184,7 +184,7 @@ func eachRecord(p []byte, do func(offset int64, x rec) error) error {
 	return nil
 }
 
-// forget takes note that the log was cut or began anew.
+// forget updates recs after a truncation.
 func (r *replica) forget() {
 	if start := r.log.Start(); start != r.base {
 		r.recs = r.recs[min(int64(len(r.recs)), max(0, start-r.base)):]
@@ -264,7 +264,7 @@ func (r *replica) lead() {
 	r.act(effects)
 }
 
-// act does what the leader's machine asks for.
+// act does what the leader's state machine asks for.
 func (r *replica) act(e partition.Effects) {
 	if mayLack := r.n.w.truthOf(r.part).victim == r.n && !r.tail.Verified() && len(r.view.ISR)+len(r.view.ELR) > 1; r.onTrial && !mayLack {
 		r.onTrial = false
@@ -323,7 +323,7 @@ func (r *replica) endWaits(err error) {
 	}
 }
 
-// tick is what a leader and a follower do now and then.
+// tick runs the replica's periodic work.
 func (r *replica) tick() {
 	if r.leader != nil {
 		r.act(r.leader.Tick(r.n.mono()))
@@ -357,7 +357,7 @@ func (r *replica) requestSync() {
 	})
 }
 
-// synced: a leader counts more, a follower tells its leader at once.
+// synced advances a leader's high watermark, or makes a follower report the sync at once.
 func (r *replica) synced() {
 	switch {
 	case r.leader != nil:

@@ -27,7 +27,7 @@ type Options struct {
 	SafeClients          bool          // all producers use acks=all
 	RaftLag              time.Duration // how late brokers may learn what the quorum committed
 	Pace                 time.Duration // between the batches of a producer; 0 draws one for each
-	Trap                 bool          // a leader that lets a follower in loses sight of it, and then ends
+	Trap                 bool          // see World.trap
 }
 
 // TopicOptions describe a topic.
@@ -65,7 +65,7 @@ func (o Options) Only(faults ...Fault) Options {
 	return o
 }
 
-// Result is what became of a run.
+// Result is the outcome of a run.
 type Result struct {
 	Options    Options
 	Err        error // the first broken invariant, nil when all held
@@ -73,11 +73,11 @@ type Result struct {
 	Events     int64
 	Faults     int64
 	Acked      int64         // records acknowledged with acks=all
-	Simulated  time.Duration // how long the run lasted for those in it
-	Recoveries int64         // partitions that had lost what could not be kept
+	Simulated  time.Duration // simulated duration of the run
+	Recoveries int64         // unavoidable data losses
 }
 
-// Run runs one world. say is told what happens; nil for nobody.
+// Run runs one simulation. It writes a trace to say, which may be nil.
 func Run(o Options, say io.Writer) Result {
 	w := newWorld(o, say)
 	w.begin()
@@ -143,7 +143,7 @@ func (w *World) begin() {
 	w.after(w.between(0, w.o.FaultEvery), w.nextFault)
 }
 
-// await runs until something holds; that it does not in time is a failure.
+// await runs until ok holds, and fails the run on a timeout.
 func (w *World) await(patience time.Duration, what string, ok func() bool) {
 	for end := w.now + patience; !ok() && w.failure == nil; {
 		if w.now >= end {
@@ -171,7 +171,7 @@ func (w *World) createTopic(name string, o TopicOptions) {
 	w.command(c)
 }
 
-// command has some broker propose a command until it is certain that it was or can be no more.
+// command has some broker propose a command, and retries until the outcome is known.
 func (w *World) command(c metadata.Command) {
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	if !n.up {
@@ -232,7 +232,7 @@ func (w *World) useTopic(t *metadata.Topic) {
 	}
 }
 
-// exists tells whether a partition's topic was not deleted.
+// exists reports whether a partition's topic was not deleted.
 func (w *World) exists(p part) bool {
 	_, ok := w.newest().TopicByID(p.topic)
 	return ok
@@ -265,7 +265,7 @@ func (w *World) heal() {
 	}
 }
 
-// settleDown demands progress: leaders, full in-sync sets, producers that are answered, replicas that have caught up.
+// settleDown demands progress: leaders, full ISRs, producers that are answered, replicas that have caught up.
 func (w *World) settleDown() {
 	w.after(3*time.Second, w.operate)
 	w.await(60*time.Second, "leaders and in-sync sets", w.inSync)
@@ -326,7 +326,7 @@ func (w *World) caughtUp() bool {
 	return true
 }
 
-// describe tells what a run that makes no progress hangs on.
+// describe logs the state of a stuck run.
 func (w *World) describe() {
 	for _, p := range w.parts {
 		if t, ok := w.newest().TopicByID(p.topic); ok {
@@ -352,7 +352,7 @@ func (w *World) describe() {
 	}
 }
 
-// judge reads all logs from their disks and gives the history to the judges.
+// judge reads all logs from their disks and gives the history to package check.
 func (w *World) judge() {
 	h, _ := w.recorder.History()
 	h.End = w.now
@@ -379,7 +379,7 @@ func (w *World) judge() {
 			}
 		}
 	}
-	// What a partition that lost everything it could showed before is of another past.
+	// Ignore the observations of partitions with an excused data loss.
 	h.Reads = slices.DeleteFunc(h.Reads, func(x check.Read) bool { return lossy[x.Partition] })
 	h.Sights = slices.DeleteFunc(h.Sights, func(x check.Sight) bool { return lossy[x.Partition] })
 	found := check.Set(h, check.SetOptions{MayLose: func(x check.Write) bool {

@@ -27,7 +27,7 @@ type World struct {
 	queue eventQueue
 	trace uint64 // hash of all that happened
 	steps int64
-	say   io.Writer // nil: nobody listens
+	say   io.Writer // nil: no trace
 
 	nodes     []*node
 	net       *network
@@ -40,7 +40,7 @@ type World struct {
 	truths  map[part]*truth
 	topics  []uuid.UUID    // that clients use, or used
 	parts   []part         // keys of truths, in the order of their making
-	excused map[int64]bool // values that were lost with nobody to blame
+	excused map[int64]bool // values whose loss was unavoidable
 
 	clients     int
 	values      int64
@@ -76,7 +76,7 @@ func (q *eventQueue) Pop() any {
 	return e
 }
 
-// after does something later. Things of the same time are done in the order in which they were asked for.
+// after schedules do. Events with the same time run in the order of scheduling.
 func (w *World) after(d time.Duration, do func()) {
 	w.seq++
 	heap.Push(&w.queue, event{w.now + max(d, 0), w.seq, do})
@@ -104,7 +104,7 @@ func (w *World) mix(ns ...uint64) {
 	w.trace = h
 }
 
-// logf notes what happens for whoever reads along.
+// logf writes a line of the trace.
 func (w *World) logf(format string, args ...any) {
 	if w.say != nil {
 		fmt.Fprintf(w.say, "%10.6f %s\n", w.now.Seconds(), fmt.Sprintf(format, args...))

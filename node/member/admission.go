@@ -21,7 +21,7 @@ const (
 	admissionTimeout = 1500 * time.Millisecond
 )
 
-// admission is one broker's request to be let in.
+// admission is a queued join request.
 type admission struct {
 	call *protocol.Call
 	q    *wire.PbJoin
@@ -51,7 +51,7 @@ func (a *addresses) put(id metadata.BrokerID, addr string) {
 	a.mu.byID[id] = addr
 }
 
-// serveForm promises, or says why not.
+// serveForm handles a request for a promise to form a cluster.
 func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 	p := forming.Promise{ClusterID: toID(q.ClusterId), From: toID(q.From)}
 	for _, m := range q.Members {
@@ -69,7 +69,7 @@ func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 	wire.Form.Reply(c, a)
 }
 
-// serveJoin answers at once where it can; what needs the metadata log waits in line.
+// serveJoin responds at once if it can, and queues requests that need the metadata log.
 func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	if q.Probe || m.cluster.Load() == nil {
 		wire.Join.Reply(c, m.aboutMe())
@@ -84,7 +84,7 @@ func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	}
 }
 
-// aboutMe is what any stranger may know.
+// aboutMe returns the part of a join response that any non-member may see.
 func (m *Member) aboutMe() *wire.PbJoined {
 	a := m.forming.Answer()
 	return &wire.PbJoined{
@@ -154,7 +154,8 @@ func (m *Member) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID,
 	return id, m.addServer(ctx, id, quorum.ServerID(id, directory))
 }
 
-// mayReplace decides on other data under the id of a broker that is not known to be dead.
+// mayReplace handles a new data directory that claims the id of an unfenced broker. It refuses if that broker responds, and
+// otherwise returns a retriable error.
 func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
 	conn, peer, err := m.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
 	if err != nil {
@@ -187,7 +188,7 @@ func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server str
 // peers calls other brokers for package forming.
 type peers struct{ m *Member }
 
-// Form is part of forming.Peers.
+// Form implements forming.Peers.
 func (p peers) Form(ctx context.Context, addr string, promise forming.Promise) error {
 	q := &wire.PbForm{ClusterId: fromID(promise.ClusterID), From: fromID(promise.From)}
 	for _, c := range promise.Members {
@@ -205,7 +206,7 @@ func (p peers) Form(ctx context.Context, addr string, promise forming.Promise) e
 	return nil
 }
 
-// Join is part of forming.Peers.
+// Join implements forming.Peers.
 func (p peers) Join(ctx context.Context, addr string, q forming.JoinRequest) (forming.JoinAnswer, error) {
 	a, err := wire.Join.CallAddr(ctx, p.m.link, addr, &wire.PbJoin{Directory: fromID(q.Directory), Node: int32(q.Node), Addr: q.Addr, Admit: q.Admit})
 	if err != nil {

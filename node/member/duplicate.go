@@ -9,19 +9,19 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// A start waits this long for somebody who gossips, to learn of copies of its data before it takes part in anything; it goes
-// on looking for them, with this pause, until it is registered.
+// A starting broker waits firstPeerTimeout for a gossip peer, to detect a duplicate data directory before it takes part in the
+// quorum. It then checks every duplicatePoll until it is registered.
 const (
 	firstPeerTimeout = 500 * time.Millisecond
 	duplicatePoll    = 50 * time.Millisecond
 	probeTimeout     = time.Second
 )
 
-// refuseDuplicate ends a start with a copy of the data of a broker that is alive: two servers under one id would vote twice, and
-// the others would send to one what the other has to get. When nobody is met in time, it goes on looking during the start.
+// refuseDuplicate fails the start if a running broker has the same data directory id. Two servers with one id would vote twice and
+// receive each other's messages. The check continues in the background during the start.
 func (m *Member) refuseDuplicate(ctx context.Context) error {
 	if !m.forming.Record().Settled {
-		return nil // it begins with this data
+		return nil // the data directory is new
 	}
 	if len(m.seeds) > 0 {
 		for end := time.Now().Add(firstPeerTimeout); len(m.gossip.Members()) == 0 && time.Now().Before(end); {
@@ -37,7 +37,7 @@ func (m *Member) refuseDuplicate(ctx context.Context) error {
 	return nil
 }
 
-// watchDuplicates looks until this broker is registered. Whoever is stays: it is the other that has to go.
+// watchDuplicates checks until this broker is registered. From then on it is the duplicate that must stop.
 func (m *Member) watchDuplicates(ctx context.Context) error {
 	for tick.Sleep(ctx.Done(), duplicatePoll) {
 		if c := m.cluster.Load(); c != nil && !c.Incarnation().IsZero() {
@@ -50,8 +50,8 @@ func (m *Member) watchDuplicates(ctx context.Context) error {
 	return nil
 }
 
-// checkDuplicate asks those who gossip about the same data directory. Its own earlier lives, which gossip remembers, answer no more,
-// or it is this process that answers.
+// checkDuplicate probes the gossip members that have this data directory's id. Stale entries of this broker's earlier processes are
+// harmless: they do not respond, or this process responds.
 func (m *Member) checkDuplicate(ctx context.Context) error {
 	own := m.forming.Record().Directory
 	for _, g := range m.gossip.Members() {

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// openForming reads what the data remembers, and starts gossip.
+// openForming reads the data directory's record and starts gossip.
 func (m *Member) openForming(ctx context.Context) error {
 	c, t := m.o.Config, m.o.Config.Cluster
 	keys, err := gossipKeys(t.GossipKeyFile)

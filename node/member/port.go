@@ -85,7 +85,7 @@ func (m *Member) openLink() error {
 	return nil
 }
 
-// hello is who this process is at the moment.
+// hello returns this process's current identity.
 func (m *Member) hello() link.Hello {
 	h := *m.self.Load()
 	if q := m.quorum.Load(); q != nil {
@@ -106,8 +106,8 @@ func (m *Member) checkPeer(peer link.Hello) error {
 	return nil
 }
 
-// addrOf is where a broker's cluster port is. Registered addresses count; one that gossip tells of a later start of the
-// broker is tried instead, since it may be its only way back: who answers there has to say who it is.
+// addrOf returns a broker's cluster address, normally the registered one. If gossip reports another incarnation, its address is
+// used instead, since the broker may have no other way to register again. The handshake verifies the identity.
 func (m *Member) addrOf(id metadata.BrokerID) (string, bool) {
 	heard, alive := m.gossip.Find(int32(id))
 	if q := m.quorum.Load(); q != nil {

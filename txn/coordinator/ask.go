@@ -15,10 +15,9 @@ import (
 )
 
 const (
-	// completionWait is how long a call waits for the transaction before it to be completed. After that the client is told
-	// to come again.
+	// completionWait is how long a call waits for the previous transaction to complete. After that the client must retry.
 	completionWait = time.Second
-	// maxDecisions is how often a call is decided again when others were faster.
+	// maxDecisions bounds the retries after conflicts with concurrent changes.
 	maxDecisions = 50
 )
 
@@ -46,9 +45,8 @@ func (c *Coordinator) Add(ctx context.Context, id string, p txn.Producer, partit
 	return c.add(ctx, id, txn.Add{Producer: p, Partitions: partitions})
 }
 
-// Begin adds partitions that this broker leads to a transaction, because of the first write to them (transaction version
-// 2). It works on every broker, whose partitions know the transaction when it returns. Errors as Add, but for
-// ErrNotCoordinator.
+// Begin adds partitions that this broker leads to a transaction, because of the first write to them (transaction version 2). It
+// works on every broker, whose partitions know the transaction when it returns. Errors as Add, except for ErrNotCoordinator.
 func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
 	if err := c.add(ctx, id, txn.Add{Producer: p, Partitions: partitions, Version: 2}); err != nil {
 		return err
@@ -64,9 +62,9 @@ func (c *Coordinator) add(ctx context.Context, id string, q txn.Add) error {
 	return err
 }
 
-// Verify tells of each partition whether it is in the open transaction of a producer. It works on every broker, whose
-// partitions know the transaction when it returns; every answer is nil or an error of txn.Rules.Verify, and ErrNotAvailable,
-// or txn.ErrBusy while the metadata log is full, when that cannot be found out.
+// Verify checks whether each partition is in the producer's open transaction. It works on every broker, and returns once the local
+// partitions know the transaction. Each result is nil or an error of txn.Rules.Verify. If the check is impossible, it is
+// ErrNotAvailable, or txn.ErrBusy while the metadata log's queue is full.
 func (c *Coordinator) Verify(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) []error {
 	errs := c.verify(id, p, partitions)
 	if slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
@@ -81,10 +79,9 @@ func (c *Coordinator) Verify(ctx context.Context, id string, p txn.Producer, par
 	return errs
 }
 
-// awaitApplied returns once the partitions here know of a transaction what this broker's image does. Who writes to a
-// partition afterwards does so as its leader in an image that has the transaction. So a marker of the one before, which comes
-// once more and finds the new one open in the log, finds in the image of the partitions too that its own is over: here,
-// and on a later leader that has the write as a copy.
+// awaitApplied waits until the replica set's image has caught up with the quorum's for one transactional id. Later writes are then
+// made under an image that contains the transaction. So if a duplicate marker of the previous transaction finds the new one open in
+// the log, the image also shows that its own is complete. That holds here and on any later leader that has copied the write.
 func (c *Coordinator) awaitApplied(ctx context.Context, id string) error {
 	for {
 		applied := c.nextApplied()
@@ -132,11 +129,11 @@ func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Produc
 	return next, err
 }
 
-// decider is a decision of package txn with what it is asked filled in.
+// decider is a rule of package txn, bound to a request.
 type decider func(t *metadata.Txn, fresh int64) (txn.Decision, error)
 
-// decideAndApply decides until the decision is applied, or an answer that needs no command is certain: on an image that is not the
-// newest, what looks like a repeated question may be one about the next transaction.
+// decideAndApply decides until the command is applied. A result that needs no command is first confirmed on a current image: on a
+// stale one, a request about the next transaction may look like a retry.
 func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide decider) (txn.Producer, error) {
 	fresh, certain := int64(-1), c.alone()
 	until := time.Now().Add(completionWait)
@@ -175,7 +172,7 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide deci
 	return txn.Producer{}, txn.ErrBusy
 }
 
-// alone tells that this broker's image is the newest there is, since nobody else writes to the log.
+// alone reports whether this broker's image is the newest there is, since nobody else writes to the log.
 func (c *Coordinator) alone() bool { return len(c.o.Quorum.Image().Brokers()) <= 1 }
 
 // confirm returns once this broker's image is not older than the call.
@@ -186,7 +183,7 @@ func (c *Coordinator) confirm(ctx context.Context) error {
 	return nil
 }
 
-// propose puts a command into the log. Not applied and no error: somebody else was faster.
+// propose appends a command to the log. It returns false and no error after a conflict with a concurrent change.
 func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applied bool, err error) {
 	prepare, decides := cmd.(metadata.PrepareTxn)
 	if decides {
@@ -210,8 +207,8 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 	return true, nil
 }
 
-// unavailable says why the metadata log took nothing. One that is full is no reason to look for another coordinator: the
-// client is told to come again, and waits on its own side instead of in a queue here.
+// unavailable wraps an error of the metadata log. A full queue is no reason to look for another coordinator, so it becomes
+// txn.ErrBusy: the client backs off and retries.
 func unavailable(err error) error {
 	if errors.As(err, new(*quorum.BusyError)) {
 		return fmt.Errorf("%w: %w", txn.ErrBusy, err)

@@ -15,18 +15,19 @@ import (
 )
 
 const (
-	// sweepInterval is how often decided transactions are looked for that nobody works on.
+	// sweepInterval is how often sweep looks for prepared transactions without a worker.
 	sweepInterval = 200 * time.Millisecond
 	retryPause    = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryPause
-	// maxRetryPause is short, since what holds back a partition's readers should end with the fault.
+	// maxRetryPause is short, because a missing marker blocks read_committed consumers.
 	maxRetryPause = 250 * time.Millisecond
-	// attempts is how often a worker tries before it takes another transaction. The next look finds this one again.
+	// attempts is how often a worker tries before it takes another transaction. The next sweep finds this one again.
 	attempts      = 8
 	peerTimeout   = 5 * time.Second
 	expireAtATime = 256
 )
 
-// enqueue has a decided transaction completed, if this broker is the coordinator. What does not fit is found by sweep.
+// enqueue queues a prepared transaction for completion, if this broker is the coordinator. If the queue is full, sweep finds it
+// later.
 func (c *Coordinator) enqueue(id string) {
 	if !c.o.Quorum.IsLeader() {
 		return
@@ -39,7 +40,7 @@ func (c *Coordinator) enqueue(id string) {
 	}
 	c.mu.Unlock()
 	if !known && !full {
-		c.work <- id // there is room: it holds as many as working may have
+		c.work <- id // never blocks: the capacity is workQueue
 	}
 }
 
@@ -57,10 +58,9 @@ func (c *Coordinator) completeAll(ctx context.Context) {
 	}
 }
 
-// complete has every partition of a decided transaction marked and then says that it is over. It acts only on an image
-// that is not older than this broker's leadership: who was deposed meanwhile loses, because the log of a partition knows a
-// newer coordinator epoch, or by the revision. What was marked counts for that decision alone: while a broker was asked,
-// another coordinator may have completed it, and the next transaction be decided.
+// complete writes the markers of a prepared transaction and then proposes CompleteTxn. It uses only an image at least as new as
+// this broker's term. A deposed coordinator is fenced by a partition's coordinator epoch or by the revision. Written markers count
+// for one revision only: meanwhile another coordinator may have completed the transaction and prepared the next.
 func (c *Coordinator) complete(ctx context.Context, id string) {
 	pause := retryPause
 	var done []metadata.TxnPartition
@@ -97,7 +97,7 @@ func (c *Coordinator) finish(ctx context.Context, t *metadata.Txn) {
 		return
 	}
 	_, err := c.propose(ctx, metadata.CompleteTxn{ID: t.ID, Revision: t.Revision, NowMillis: c.wallMillis()})
-	if err != nil { // the next look finds it again
+	if err != nil { // the next sweep retries
 		c.o.Logger.Debug("transaction is marked but not completed", "txn", t.ID, "err", err)
 		return
 	}
@@ -181,7 +181,7 @@ func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Mark
 	return markAnswer{m, errs}
 }
 
-// sweep looks for what nobody works on: decided transactions whose coordinator died, overdue ones, unused ids.
+// sweep periodically completes orphaned transactions, aborts timed-out ones and expires unused ids.
 func (c *Coordinator) sweep(ctx context.Context) {
 	look, abort, expire := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval), time.NewTicker(c.o.ExpireInterval)
 	defer look.Stop()
@@ -193,7 +193,7 @@ func (c *Coordinator) sweep(ctx context.Context) {
 		case <-look.C:
 			look.Reset(tick.Until(time.Now(), sweepInterval))
 			if !c.o.Quorum.IsLeader() {
-				clock = txn.Clock{} // another coordinator's time counts
+				clock = txn.Clock{} // timeouts restart in the next term
 				continue
 			}
 			c.enqueuePrepared()
@@ -221,7 +221,7 @@ func (c *Coordinator) enqueuePrepared() {
 	}
 }
 
-// proposeAll proposes what may lose: it is decided again at the next look.
+// proposeAll proposes commands without retrying. The next sweep decides again on those that fail.
 func (c *Coordinator) proposeAll(ctx context.Context, cs []metadata.Command) {
 	if len(cs) == 0 {
 		return

@@ -1,10 +1,9 @@
-// Package coordinator runs the transactions of a cluster. Their state is in the metadata log (package txn decides what
-// happens to it), so that there is nothing to load: the coordinator is the broker that leads the log. It answers the
-// clients, and it, and only it, sends markers to the partitions of decided transactions until all of them have theirs,
-// aborts what takes too long and forgets transactional ids that nobody uses.
+// Package coordinator is the transaction coordinator, which runs on the leader of the metadata log. The state is in that log, so
+// there is nothing to load; package txn decides how it changes. The coordinator serves clients, retries markers until every
+// partition has one, aborts timed-out transactions and expires unused transactional ids.
 //
-// A part of it works on every broker: the leader of a partition asks about the transaction that a batch is in (Begin,
-// Verify) and writes the markers that the coordinator asks for (Mark). Both look at this broker's own image.
+// Begin, Verify and Mark run on every broker, against its own image. A partition's leader uses them to check a batch's transaction
+// and to write the markers that the coordinator requests.
 package coordinator
 
 import (
@@ -24,7 +23,7 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Why a call is not decided here. Clients look for the coordinator again, or wait.
+// Errors of the coordinator itself. Clients look the coordinator up again, or retry.
 var (
 	ErrNotCoordinator = errors.New("this broker does not coordinate transactions")         // NOT_COORDINATOR
 	ErrNotAvailable   = errors.New("there is no coordinator of transactions, for now")     // COORDINATOR_NOT_AVAILABLE
@@ -52,7 +51,7 @@ type Peers interface {
 	Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
 }
 
-// Options is what a Coordinator is built from.
+// Options configures a Coordinator.
 type Options struct {
 	BrokerID metadata.BrokerID
 	Quorum   Quorum
@@ -73,8 +72,8 @@ type Options struct {
 	Registry                      prometheus.Registerer // nil: nothing is counted
 }
 
-// Coordinator is the transactions of this broker, as their coordinator and as a leader of partitions. Its methods may be
-// called from any goroutine; what is waited for needs Run.
+// Coordinator handles transactions on this broker, as their coordinator and as a partition leader. It is safe for concurrent use.
+// Calls that wait need Run.
 type Coordinator struct {
 	o       Options
 	start   time.Time // zero of the monotonic clock
@@ -94,7 +93,7 @@ type Coordinator struct {
 // Bounds of the work on markers.
 const (
 	workers   = 64   // transactions completed at a time
-	workQueue = 8192 // waiting for it; what does not fit is found again by looking
+	workQueue = 8192 // queued transactions; sweep finds the overflow
 )
 
 // New makes a Coordinator. It starts nothing.
@@ -135,7 +134,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	return err
 }
 
-// follow tells those who wait for a change of the image, once the partitions here have applied it.
+// follow notifies waiters of each new image, and again once the local partitions have applied it.
 func (c *Coordinator) follow(ctx context.Context) error {
 	sub := c.o.Subscribe()
 	for {
@@ -177,7 +176,7 @@ func (c *Coordinator) nextApplied() <-chan struct{} {
 	return c.mu.applied
 }
 
-// leading lets the coordinator pass, whose image is not older than its leadership.
+// leading returns an error unless this broker is the coordinator. It passes a barrier once per term, so that the image is current.
 func (c *Coordinator) leading(ctx context.Context) error {
 	if !c.o.Quorum.IsLeader() {
 		return ErrNotCoordinator

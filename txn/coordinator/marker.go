@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Marks asks the leader of partitions for the markers of a decided transaction. It is a hint: what the markers say stands
-// in the image, and they are written only while the image of the partitions there says that the transaction is at this
-// revision. So one that comes late, or twice, cannot end the next transaction of the same producer.
+// Marks asks a leader to write the markers of a prepared transaction. It is only a hint: the markers' content comes from the
+// leader's image, and they are written only while the transaction is at this revision there. So a late or duplicate request cannot
+// end the producer's next transaction.
 type Marks struct {
 	ID               string // transactional id
 	Revision         uint64 // of the decision
@@ -57,7 +57,7 @@ const (
 	maxEarly  = 10_000
 	// commitWait is how long a marker may take to be on all in-sync replicas before its sender is told to try again.
 	commitWait = 5 * time.Second
-	// markTries bounds how often a marker is tried again because the log went on meanwhile.
+	// markTries bounds the retries of a marker whose guard was invalidated by a concurrent append.
 	markTries = 8
 )
 
@@ -81,7 +81,7 @@ func (m *marker) mark(q Marks, done func([]error)) {
 	}
 	w := &markWait{errs: make([]error, len(q.Partitions)), done: done}
 	w.open.Store(int32(len(q.Partitions)) + 1)
-	if t.Revision > q.Revision { // over long since
+	if t.Revision > q.Revision { // already complete
 		w.open.Store(1)
 	} else {
 		for i, at := range q.Partitions {
@@ -91,7 +91,7 @@ func (m *marker) mark(q Marks, done func([]error)) {
 	w.end()
 }
 
-// wait keeps a request until the image is new enough. The image may have become so meanwhile: then nobody else would look.
+// wait parks a request until the image is new enough. It checks again afterwards, so that no wake-up is lost.
 func (m *marker) wait(q Marks, done func([]error)) bool {
 	m.mu.Lock()
 	ok := !m.mu.stopped && len(m.mu.early) < maxEarly
@@ -105,7 +105,7 @@ func (m *marker) wait(q Marks, done func([]error)) bool {
 	return ok
 }
 
-// advance looks at the requests that wait, after a change of the image that the partitions have.
+// advance retries the parked requests after the partitions' image has changed.
 func (m *marker) advance() {
 	m.mu.Lock()
 	early := m.mu.early
@@ -132,7 +132,7 @@ func (m *marker) stop() {
 	}
 }
 
-// markOne writes one marker. The guard is taken before the look at the image: what the log does after it is noticed.
+// markOne writes one marker. The guard is taken before the image is read, so that any later append is detected.
 func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, done func(error)) {
 	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
@@ -162,8 +162,8 @@ func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, don
 	}, done)
 }
 
-// markerEpoch is the epoch of the decision. Only when somebody else wrote to the log with a higher one is it that one: the
-// transaction that is open in the log must end all the same (KAFKA-19999).
+// markerEpoch returns the transaction's epoch, or the log's if a transaction is open there with a higher one. That transaction must
+// end all the same (KAFKA-19999).
 func markerEpoch(t *metadata.Txn, g *producer.TxnGuard) int16 {
 	if g.First >= 0 {
 		return max(t.Epoch, g.Epoch)
@@ -171,7 +171,8 @@ func markerEpoch(t *metadata.Txn, g *producer.TxnGuard) int16 {
 	return t.Epoch
 }
 
-// guarded writes a marker for as long as the transaction is undecided here, and again when the log went on meanwhile.
+// guarded writes a marker if the transaction is still at t's revision here. It retries if a concurrent append invalidates the
+// guard.
 func (m *marker) guarded(t *metadata.Txn, p *replica.Partition, write func(*producer.TxnGuard, func(error)), done func(error)) {
 	tries := 0
 	var try func()
@@ -199,7 +200,7 @@ func (m *marker) guarded(t *metadata.Txn, p *replica.Partition, write func(*prod
 	try()
 }
 
-// markWait gathers the answers for the partitions of one request.
+// markWait collects the answers for the partitions of one request.
 type markWait struct {
 	open atomic.Int32
 	errs []error
@@ -239,7 +240,7 @@ func newCommitted(p *replica.Partition, a replica.Appended, done func(error)) {
 	p.Await(&w.CommitWait)
 }
 
-// Committed implements replica.Committer. An in-sync set that shrank is no reason to repeat the marker.
+// Committed implements replica.Committer. An ISR that shrank is no reason to repeat the marker.
 func (w *committed) Committed(_ *replica.CommitWait, err error) {
 	w.timer.Stop()
 	if errors.As(err, new(*replica.ShrunkAfterAppendError)) {
