@@ -32,28 +32,6 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 	return a, l.effects(false, now)
 }
 
-// findDivergence checks the end of a follower's log against the leader's log.
-func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
-	a := FetchResponse{To: q}
-	if q.LastEpoch >= 0 {
-		e := log.EndOf(q.LastEpoch)
-		if e.Epoch < 0 { // older than all that is here
-			if eligible && q.From == log.Start { // it has exactly the committed records that were deleted here
-				return a
-			}
-			e.End = log.Start
-		}
-		if e.Epoch < q.LastEpoch || e.End < q.From {
-			a.Diverging = &e
-			return a
-		}
-	}
-	if q.From < log.Start || q.From > log.End {
-		a.Failure, a.LogStart, a.LeaderEnd = OutOfRange, log.Start, log.End
-	}
-	return a
-}
-
 // Committed reports whether what was appended in this leadership below end may be acknowledged to acks=all, provided that the ISR
 // is still large enough (InSync).
 func (l *Leader) Committed(end int64) bool { return l.hw >= end || mutant.On(1) }

@@ -66,18 +66,8 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	}
 }
 
-// reportRefusedTruncation reports, once, that the leader lacks committed records from an offset on.
-func (s *session) reportRefusedTruncation(d *followed, from int64) {
-	hw := d.p.log.HighWatermark()
-	if d.p.ahead.Swap(&Difference{From: from, To: hw, Leader: s.f.source}) == nil {
-		s.logger(d).Error("in-sync follower refuses to truncate committed records that its leader lacks",
-			"offset", from, "high_watermark", hw)
-	}
-}
-
 // applyAction executes the follower's action on the log.
 func (s *session) applyAction(d *followed, a partition.Action, records []byte) error {
-	log, epoch := d.p.log, int32(d.machine.Epoch)
 	if d.p.ahead.Load() != nil {
 		d.p.ahead.Store(nil)
 	}
@@ -85,19 +75,9 @@ func (s *session) applyAction(d *followed, a partition.Action, records []byte) e
 	case partition.Append:
 		return s.copy(d, a, records)
 	case partition.Truncate:
-		s.f.all.truncated.Add(1)
-		logger := s.logger(d).With("from", log.End(), "to", a.To, "high_watermark", log.HighWatermark())
-		if a.Loses {
-			s.f.all.lost.Add(1)
-			logger.Error("follower truncates committed records that its leader lacks")
-		} else {
-			logger.Info("follower's log is cut to where it agrees with the leader's")
-		}
-		return log.TruncateTo(epoch, a.To)
+		return s.truncateDivergedLog(d, a)
 	case partition.Restart:
-		s.f.all.truncated.Add(1)
-		s.logger(d).Warn("follower's log is before the leader's and begins anew", "end", log.End(), "offset", a.To)
-		return log.TruncateFully(epoch, a.To)
+		return s.restartAtLeaderStart(d, a)
 	}
 	return nil
 }

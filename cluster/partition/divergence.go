@@ -1,0 +1,72 @@
+package partition
+
+import (
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/mutant"
+)
+
+// When a follower's log diverges, the leader detects it in findDivergence and returns the end of the last epoch that
+// both may share. Follower.HandleResponse then picks the offset with divergencePoint, unless protectCommitted refuses.
+// Package replica truncates the log, in fetcher_divergence.go.
+
+// findDivergence checks the end of a follower's log against the leader's log.
+func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
+	a := FetchResponse{To: q}
+	if q.LastEpoch >= 0 {
+		e := log.EndOf(q.LastEpoch)
+		if e.Epoch < 0 { // older than all that is here
+			if eligible && q.From == log.Start { // it has exactly the committed records that were deleted here
+				return a
+			}
+			e.End = log.Start
+		}
+		if e.Epoch < q.LastEpoch || e.End < q.From {
+			a.Diverging = &e
+			return a
+		}
+	}
+	if q.From < log.Start || q.From > log.End {
+		a.Failure, a.LogStart, a.LeaderEnd = OutOfRange, log.Start, log.End
+	}
+	return a
+}
+
+// divergencePoint returns the offset to truncate to: the smaller of the two logs' ends of the epoch that the leader named. A
+// follower that lacks the epoch truncates to the end of the one before and fetches again (KIP-279). One with no epoch that old
+// keeps nothing.
+func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) int64 {
+	if leader.Epoch < 0 && log.Eligible && log.End > leader.End { // all below the leader's start was committed
+		return leader.End
+	}
+	own := endOf(leader.Epoch)
+	if own.Epoch < 0 {
+		return min(leader.End, log.Start)
+	}
+	return max(min(leader.End, own.End), 0)
+}
+
+// outOfRange handles a fetch offset outside the leader's log. Below the leader's start, the log restarts there (KAFKA-9491). Above
+// its end, only a Diverging response may truncate (KAFKA-7414), unless the log has no epochs. In between, the leader's log has
+// changed meanwhile and the follower retries (KAFKA-2143).
+func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
+	switch {
+	case log.End < a.LogStart:
+		return Action{Kind: Restart, To: a.LogStart}
+	case log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
+		return Action{Kind: Truncate, To: a.LeaderEnd, Loses: a.LeaderEnd < log.HighWatermark}
+	}
+	return Action{Kind: Wait}
+}
+
+// protectCommitted refuses an action that takes committed records from a replica in the ISR or the ELR. An unclean election and a
+// recovery by the longest log leave the leader alone in the ISR, so their followers do truncate.
+func protectCommitted(a Action, log LogState) Action {
+	switch {
+	case !log.Eligible || mutant.On(20):
+	case a.Kind == Truncate && a.To < log.HighWatermark:
+		return Action{Kind: Refuse, To: a.To}
+	case a.Kind == Restart && log.End > log.Start:
+		return Action{Kind: Refuse, To: log.Start}
+	}
+	return a
+}

@@ -1,0 +1,34 @@
+package replica
+
+import "github.com/karstlog/karst/cluster/partition"
+
+// truncateDivergedLog removes the records from a.To on. Package partition chooses that offset; see divergence.go.
+func (s *session) truncateDivergedLog(d *followed, a partition.Action) error {
+	log, epoch := d.p.log, int32(d.machine.Epoch)
+	s.f.all.truncated.Add(1)
+	logger := s.logger(d).With("from", log.End(), "to", a.To, "high_watermark", log.HighWatermark())
+	if a.Loses {
+		s.f.all.lost.Add(1)
+		logger.Error("follower truncates committed records that its leader lacks")
+	} else {
+		logger.Info("follower's log is cut to where it agrees with the leader's")
+	}
+	return log.TruncateTo(epoch, a.To)
+}
+
+// restartAtLeaderStart discards a log that ends before the leader's log start, and begins an empty one there.
+func (s *session) restartAtLeaderStart(d *followed, a partition.Action) error {
+	log, epoch := d.p.log, int32(d.machine.Epoch)
+	s.f.all.truncated.Add(1)
+	s.logger(d).Warn("follower's log is before the leader's and begins anew", "end", log.End(), "offset", a.To)
+	return log.TruncateFully(epoch, a.To)
+}
+
+// reportRefusedTruncation reports, once, that the leader lacks committed records from an offset on.
+func (s *session) reportRefusedTruncation(d *followed, from int64) {
+	hw := d.p.log.HighWatermark()
+	if d.p.ahead.Swap(&Difference{From: from, To: hw, Leader: s.f.source}) == nil {
+		s.logger(d).Error("in-sync follower refuses to truncate committed records that its leader lacks",
+			"offset", from, "high_watermark", hw)
+	}
+}
