@@ -175,7 +175,7 @@ func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Comm
 	defer cancel()
 	for i, err := range t.o.Quorum.ProposeEach(ctx, cmds) {
 		if err != nil && !controller.IsConflict(err) {
-			t.o.Logger.Warn("a decision was not carried out", "command", fmt.Sprintf("%T", cmds[i]), "err", err)
+			t.o.Logger.Warn("controller command failed", "command", fmt.Sprintf("%T", cmds[i]), "err", err)
 		}
 	}
 }
@@ -227,7 +227,7 @@ func (t *controllerTerm) logElection(v controller.View, ch *metadata.PartitionCh
 	case metadata.ChangeRecovered:
 		topic, _ := v.Image.TopicByID(ch.TopicID)
 		t.metrics.recovered.Inc()
-		t.o.Logger.Warn("leader taken by the longest log: no replica could prove that it has everything", "topic", topic.Name,
+		t.o.Logger.Warn("elected the replica with the longest log: no replica could prove that its log is complete", "topic", topic.Name,
 			"partition", ch.Partition, "broker", ch.Leader, "last-known", topic.Partitions[ch.Partition].LastKnown)
 	}
 }

@@ -34,7 +34,7 @@ func (c *Cluster) ChangeISR(ctx context.Context, changes []controller.ISRChange)
 	im := c.Image()
 	for _, i := range at {
 		if errs[i] = err; err == nil && !epochsChanged(im, &changes[i]) {
-			errs[i] = &metadata.IneligibleReplicaError{Broker: self.Broker, Reason: "not to be joined by some member of its in-sync set"}
+			errs[i] = &metadata.IneligibleReplicaError{Broker: self.Broker, Reason: "proposing an ISR with an ineligible member"}
 		}
 	}
 	return errs

@@ -38,7 +38,7 @@ func (c *Cluster) Leave(ctx context.Context) {
 	}
 	for try := 0; try < transferAttempts && c.o.Quorum.IsLeader() && ctx.Err() == nil; try++ {
 		if err := c.o.Quorum.TransferLeadership(ctx); err != nil {
-			c.o.Logger.Warn("the controller's place was not handed over", "err", err)
+			c.o.Logger.Warn("controller role not handed over", "err", err)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func (c *Cluster) Deregister(ctx context.Context) {
 		return []metadata.Command{fence}
 	})
 	if err != nil {
-		c.o.Logger.Debug("not fenced at the end", "err", err)
+		c.o.Logger.Debug("deregistration failed", "err", err)
 	}
 }
 

@@ -15,23 +15,23 @@ type metrics struct {
 func newMetrics() *metrics {
 	return &metrics{
 		autoCreateDropped: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_cluster_auto_create_dropped_total", Help: "Topics not created on first use since too many waited.",
+			Name: "karst_cluster_auto_create_dropped_total", Help: "Automatic topic creations dropped because the queue was full.",
 		}),
 		producerIDBlocks: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_producer_id_blocks_total", Help: "Blocks of producer ids loaded after the first.",
 		}),
 		fenced: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_cluster_brokers_fenced_total", Help: "Brokers that this one, as the controller, has taken out of use.",
+			Name: "karst_cluster_brokers_fenced_total", Help: "Brokers that this broker fenced as the controller.",
 		}),
 		unclean: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_unclean_elections_total", Help: "Leaders elected that may lack acknowledged records.",
 		}),
 		recovered: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_cluster_recovered_elections_total", Help: "Leaders elected by the longest log, since nobody could prove to have everything.",
+			Name: "karst_cluster_recovered_elections_total", Help: "Leaders elected by the longest log because no replica could prove its log complete.",
 		}),
 		behind: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "karst_cluster_metadata_lag_entries",
-			Help: "Entries of the metadata log that the slowest broker in use is behind, as its controller knows; 0 elsewhere.",
+			Help: "Metadata log entries by which the slowest unfenced broker lags. Only the controller reports it.",
 		}),
 	}
 }

@@ -104,7 +104,7 @@ func (c *Cluster) askLogEnds(ctx context.Context, of metadata.BrokerID, q *wire.
 	}
 	m, ok := memberOf(a.GetBroker(), a.GetIncarnation())
 	if !ok || len(a.GetEnds()) != len(q.GetReplicas()) {
-		return metadata.Member{}, nil, errors.New("the answer does not fit the question")
+		return metadata.Member{}, nil, errors.New("the response does not match the request")
 	}
 	return m, a.GetEnds(), nil
 }

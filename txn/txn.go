@@ -25,7 +25,7 @@ var (
 	ErrFenced          = errors.New("there is a newer producer with the same transactional id")         // PRODUCER_FENCED
 	ErrState           = errors.New("the transaction is not in a state that allows this")               // INVALID_TXN_STATE
 	ErrNotInTxn        = errors.New("the partition is not in the producer's transaction")               // TRANSACTION_ABORTABLE
-	ErrBusy            = errors.New("the transaction before is still being completed; try again later") // CONCURRENT_TRANSACTIONS
+	ErrBusy            = errors.New("the previous transaction is still being completed; try again later") // CONCURRENT_TRANSACTIONS
 	ErrNotFound        = errors.New("there is no such transactional id")                                // TRANSACTIONAL_ID_NOT_FOUND
 )
 

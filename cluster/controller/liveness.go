@@ -27,7 +27,7 @@ type Reason string
 const (
 	ReasonGone   Reason = "its process has ended"
 	ReasonSilent Reason = "it does not answer"
-	ReasonGossip Reason = "it does not answer, and gossip has given it up"
+	ReasonGossip Reason = "it does not answer, and gossip reports it dead"
 )
 
 // Verdict is a broker that is to be fenced.

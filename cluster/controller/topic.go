@@ -92,7 +92,7 @@ func (v View) checkName(name string) error {
 		return err
 	}
 	if metadata.IsKafkasOwn(name) {
-		return &metadata.TopicNameError{Name: name, Reason: fmt.Sprintf("'%s' is reserved: what Kafka keeps there has another place here", name)}
+		return &metadata.TopicNameError{Name: name, Reason: fmt.Sprintf("'%s' is reserved: Karst stores this state in its metadata log", name)}
 	}
 	if _, ok := v.Image.Topic(name); ok {
 		return &metadata.TopicExistsError{Name: name}

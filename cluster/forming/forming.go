@@ -203,7 +203,7 @@ func (f *Forming) Promise(p Promise) error {
 		me, ok := p.find(r.Directory)
 		switch {
 		case !ok:
-			return &RefusedError{"the broker at " + f.o.Join.Addr + " is not the one that was seen there: it has other data"}
+			return &RefusedError{"the broker at " + f.o.Join.Addr + " has another data directory than gossip reported"}
 		case !r.ClusterID.IsZero() && r.ClusterID != p.ClusterID:
 			return &RefusedError{fmt.Sprintf("the broker at %s belongs to cluster %s already", f.o.Join.Addr, r.ClusterID)}
 		case r.Promise != nil && !r.Promise.same(&p):

@@ -16,7 +16,7 @@ func (m *metrics) register(r prometheus.Registerer, v *view) error {
 	}
 	m.list = []prometheus.Collector{
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "karst_gossip_members", Help: "Other brokers that gossip holds for alive.",
+			Name: "karst_gossip_members", Help: "Other brokers that gossip reports as alive.",
 		}, func() float64 { return float64(len(v.members())) }),
 	}
 	var errs []error

@@ -22,12 +22,12 @@ func newMetrics() *metrics {
 			Name: "karst_link_accepted_total", Help: "Streams accepted on the cluster port, by kind: R Raft, K internal requests, J joining.",
 		}, []string{"kind"}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "karst_link_turned_away_total", Help: "Connections to the cluster port that became no stream, by reason.",
+			Name: "karst_link_turned_away_total", Help: "Connections to the cluster port that were rejected, by reason.",
 		}, []string{"reason"}),
 		connected:    counter("control_connections_total", "Control connections made to other brokers."),
 		dialFailures: counter("dial_failures_total", "Streams to other brokers that could not be opened."),
-		calls:        counter("calls_total", "Requests over control connections."),
-		gone:         counter("gone_total", "Processes of other brokers that were seen to have ended."),
+		calls:        counter("calls_total", "Requests to other brokers over control connections."),
+		gone:         counter("gone_total", "Exits of other brokers' processes that this broker detected."),
 	}
 	m.collectors = []prometheus.Collector{m.accepted, m.refused, m.connected, m.dialFailures, m.calls, m.gone}
 	return m

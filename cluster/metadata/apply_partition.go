@@ -188,7 +188,7 @@ func (p *Partition) check(bar int) string {
 	case len(p.ELR) > 0 && len(p.ISR) >= max(1, bar):
 		return "an ISR of min.insync.replicas leaves no ELR"
 	case p.Unproven && (len(p.ISR) != 1 || len(p.ELR) != 0):
-		return "the last who may lead must stay alone in the ISR"
+		return "an unproven partition must have an ISR of one and no ELR"
 	}
 	return ""
 }
@@ -200,7 +200,7 @@ func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID)
 	}
 	had := func(id BrokerID) bool { return slices.Contains(old.ISR, id) || slices.Contains(old.ELR, id) }
 	if slices.ContainsFunc(next.ELR, func(id BrokerID) bool { return !had(id) }) {
-		return "nobody joins the ELR but from the ISR"
+		return "only a member of the ISR may join the ELR"
 	}
 	joins := slices.ContainsFunc(next.ISR, func(id BrokerID) bool { return !had(id) })
 	switch {

@@ -91,12 +91,12 @@ func (e *StoppedError) Error() string { return "the metadata log is closed" }
 // BusyError refuses a proposal while too many wait.
 type BusyError struct{ Waiting int }
 
-func (e *BusyError) Error() string { return fmt.Sprintf("%d metadata changes wait already", e.Waiting) }
+func (e *BusyError) Error() string { return fmt.Sprintf("%d metadata changes are already queued", e.Waiting) }
 
 // NotSentError means that the proposal never reached the leader.
 type NotSentError struct{ Err error }
 
-func (e *NotSentError) Error() string { return "the leader was not asked: " + e.Err.Error() }
+func (e *NotSentError) Error() string { return "the proposal was not sent to the leader: " + e.Err.Error() }
 
 func (e *NotSentError) Unwrap() error { return e.Err }
 

@@ -125,7 +125,7 @@ func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, 
 		return &NotLeaderError{metadata.NoBroker}
 	}
 	if _, ok := nodeOf(raft.ServerID(server)); !ok {
-		return &MembershipError{server, errors.New("it is no server id")}
+		return &MembershipError{server, errors.New("it is not a server id")}
 	}
 	err := within(ctx, func() error { return do(node, raft.ServerID(server)).Error() })
 	leader, _ := q.Leader()
@@ -245,7 +245,7 @@ func (q *Quorum) campaignNow(node *raft.Raft) {
 		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.serverID), Addr: []byte(q.serverID),
 	}}
 	if err := (*trans).TimeoutNow(q.serverID, raft.ServerAddress(q.serverID), request, &raft.TimeoutNowResponse{}); err != nil {
-		q.o.Logger.Debug("raft: election not hastened", "err", err)
+		q.o.Logger.Debug("raft: early election failed", "err", err)
 	}
 }
 

@@ -31,19 +31,19 @@ func newMetrics() *metrics {
 	m := &metrics{
 		storeSeconds:  histogram("store_seconds", "Time to write entries to the metadata log and sync them.", seconds),
 		storeEntries:  histogram("store_entries", "Entries written to the metadata log at once.", counts),
-		entrySeconds:  histogram("entry_seconds", "Time from proposing an entry to having applied it.", seconds),
+		entrySeconds:  histogram("entry_seconds", "Time from proposing a metadata log entry to applying it.", seconds),
 		entryCommands: histogram("entry_commands", "Commands in one entry of the metadata log.", counts),
 		storeFailures: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_quorum_store_failures_total", Help: "Writes to the metadata log that failed or took too long.",
 		}),
 		entryBytes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_quorum_entry_bytes_total", Help: "Bytes of commands proposed.",
+			Name: "karst_quorum_entry_bytes_total", Help: "Bytes of commands proposed to the metadata log.",
 		}),
 		forwarded: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_quorum_forwarded_total", Help: "Proposals that were sent to a leader elsewhere.",
+			Name: "karst_quorum_forwarded_total", Help: "Proposals forwarded to the leader of the metadata log.",
 		}),
 		restarts: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_quorum_restarts_total", Help: "Times that Raft began anew since the same snapshot came twice.",
+			Name: "karst_quorum_restarts_total", Help: "Restarts of Raft after it received the same snapshot twice.",
 		}),
 	}
 	m.collectors = []prometheus.Collector{
@@ -72,20 +72,20 @@ func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 		m.collectors = append(m.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_quorum_" + name, Help: help}, f))
 	}
 	gauge("image_index", "Index of the last command in this node's image.", func() float64 { return float64(q.Image().Index()) })
-	gauge("apply_lag_entries", "Entries in the log that are not applied yet.", q.applyLag)
-	gauge("snapshot_lag_entries", "Entries applied since the last snapshot.", q.snapshotLag)
+	gauge("apply_lag_entries", "Metadata log entries that are not applied yet.", q.applyLag)
+	gauge("snapshot_lag_entries", "Metadata log entries applied since the last snapshot.", q.snapshotLag)
 	gauge("leader", "1 while this node leads the metadata log.", func() float64 {
 		if q.IsLeader() {
 			return 1
 		}
 		return 0
 	})
-	gauge("queued_commands", "Commands waiting to be proposed.", func() float64 { return float64(q.queue.waiting()) })
+	gauge("queued_commands", "Commands waiting to be proposed to the metadata log.", func() float64 { return float64(q.queue.waiting()) })
 	gauge("file_bytes", "Size of the metadata log's file.", q.fileBytes)
 	if m.bolt != nil {
 		page := float64(os.Getpagesize())
 		gauge("file_free_bytes", "Free pages in the metadata log's file.", func() float64 { return float64(m.bolt().FreePageN) * page })
-		gauge("file_free_list_bytes", "Memory for the list of free pages.", func() float64 { return float64(m.bolt().FreelistInuse) })
+		gauge("file_free_list_bytes", "Memory used by the free-page list of the metadata log's file.", func() float64 { return float64(m.bolt().FreelistInuse) })
 	}
 	if r == nil {
 		return nil

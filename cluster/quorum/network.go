@@ -157,7 +157,7 @@ func (s *streams) connect(ctx context.Context, id raft.ServerID) (net.Conn, erro
 	}
 	broker, ok := nodeOf(id)
 	if !ok {
-		return nil, fmt.Errorf("%q is no server id", id)
+		return nil, fmt.Errorf("%q is not a server id", id)
 	}
 	return s.dial(ctx, broker)
 }

@@ -230,7 +230,7 @@ func (q *Quorum) knownServerID() (bool, error) {
 	_, dir, _ := strings.Cut(string(id), "-")
 	node, ok := nodeOf(id)
 	if _, err := uuid.Parse(dir); !ok || err != nil {
-		return false, &DamageError{Path: path, Err: fmt.Errorf("%q is no server id", id)}
+		return false, &DamageError{Path: path, Err: fmt.Errorf("%q is not a server id", id)}
 	}
 	if node != q.o.LocalID {
 		return false, &IdentityError{Dir: q.o.Dir, Want: fmt.Sprint(q.o.LocalID), Have: string(id)}

@@ -218,7 +218,7 @@ func (q *Quorum) forward(ctx context.Context, leader metadata.BrokerID, term uin
 	case OutcomeInvalid:
 		q.machine.attempts.settle(a, verdict{err: &metadata.CorruptError{Reason: "the leader does not know such a command"}})
 	}
-	return q.await(ctx, a, errors.New("the leader does not know it either"))
+	return q.await(ctx, a, errors.New("the leader reported no outcome"))
 }
 
 // await waits for the log to settle an attempt. After an inconclusive error it waits at most settleTimeout: if the leader stays, no

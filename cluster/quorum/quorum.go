@@ -182,14 +182,14 @@ func (q *Quorum) serve(ctx context.Context, run func() error) error {
 			return err
 		}
 		q.metrics.restarts.Inc()
-		q.o.Logger.Warn("the metadata log begins anew: the same snapshot came twice and led nowhere")
+		q.o.Logger.Warn("restarting Raft: it received the same snapshot twice without progress")
 		if ctx.Err() != nil {
 			return nil
 		}
 	}
 }
 
-var errRestart = errors.New("raft must begin anew")
+var errRestart = errors.New("raft must restart")
 
 // serveNode waits for the end of one Raft and stops it.
 func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {

@@ -11,7 +11,7 @@ func (s *session) truncateDivergedLog(d *followed, a partition.Action) error {
 		s.f.all.lost.Add(1)
 		logger.Error("follower truncates committed records that its leader lacks")
 	} else {
-		logger.Info("follower's log is cut to where it agrees with the leader's")
+		logger.Info("follower truncates its diverged log")
 	}
 	return log.TruncateTo(epoch, a.To)
 }
@@ -20,7 +20,7 @@ func (s *session) truncateDivergedLog(d *followed, a partition.Action) error {
 func (s *session) restartAtLeaderStart(d *followed, a partition.Action) error {
 	log, epoch := d.p.log, int32(d.machine.Epoch)
 	s.f.all.truncated.Add(1)
-	s.logger(d).Warn("follower's log is before the leader's and begins anew", "end", log.End(), "offset", a.To)
+	s.logger(d).Warn("follower's log ends before the leader's log start and is truncated fully", "end", log.End(), "offset", a.To)
 	return log.TruncateFully(epoch, a.To)
 }
 

@@ -36,7 +36,7 @@ func (s *Set) resign(ctx context.Context) {
 		s.withdraw(ctx, "leaves in-sync sets because the disk takes no writes", s.leaveISR, f.blocked)
 		for _, p := range f.damaged {
 			if err := s.rebuild(ctx, p); err != nil {
-				s.logger.Error("damaged replica cannot be made anew", "topic", p.Topic(), "partition", p.Index(), "err", err)
+				s.logger.Error("damaged replica cannot be rebuilt", "topic", p.Topic(), "partition", p.Index(), "err", err)
 			}
 		}
 		if len(f.unopened) > 0 {

@@ -141,7 +141,7 @@ func (m *Member) takeIn(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID,
 	}
 	directory, want := toID(q.Directory), metadata.BrokerID(q.Node)
 	if directory.IsZero() || want < metadata.NoBroker {
-		return metadata.NoBroker, &forming.RefusedError{Reason: "the request to join says neither who nor what"}
+		return metadata.NoBroker, &forming.RefusedError{Reason: "the join request has no directory id or an invalid broker id"}
 	}
 	if b, taken := m.quorum.Load().Image().Broker(want); taken && b.RaftServer != quorum.ServerID(want, directory) && !b.Fenced {
 		return metadata.NoBroker, m.mayReplace(ctx, b)

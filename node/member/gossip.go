@@ -110,7 +110,7 @@ func gossipKeys(name string) ([][]byte, error) {
 	for _, line := range strings.Fields(string(b)) {
 		key, err := base64.StdEncoding.DecodeString(line)
 		if err != nil {
-			return nil, fmt.Errorf("karst.gossip.key.file: line %d is no base64", len(keys)+1)
+			return nil, fmt.Errorf("karst.gossip.key.file: line %d is not base64", len(keys)+1)
 		}
 		keys = append(keys, key)
 	}

@@ -26,8 +26,8 @@ import (
 // Errors of the coordinator itself. Clients look the coordinator up again, or retry.
 var (
 	ErrNotCoordinator = errors.New("this broker does not coordinate transactions")         // NOT_COORDINATOR
-	ErrNotAvailable   = errors.New("there is no coordinator of transactions, for now")     // COORDINATOR_NOT_AVAILABLE
-	ErrNotCommitted   = errors.New("the marker is not on all in-sync replicas, for now")   // REQUEST_TIMED_OUT
+	ErrNotAvailable   = errors.New("the transaction coordinator is not available")     // COORDINATOR_NOT_AVAILABLE
+	ErrNotCommitted   = errors.New("the marker has not reached all in-sync replicas yet")   // REQUEST_TIMED_OUT
 	ErrTermTooLarge   = errors.New("the metadata log's term is too large for the markers") // UNKNOWN_SERVER_ERROR
 )
 

@@ -18,10 +18,10 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	return &metrics{
 		committed: counter("commits_total", "Transactions that clients committed."),
 		aborted:   counter("aborts_total", "Transactions that clients aborted."),
-		completed: counter("completed_total", "Transactions whose markers all partitions have."),
+		completed: counter("completed_total", "Transactions whose markers were written to all their partitions."),
 		timedOut:  counter("timeouts_total", "Transactions that were aborted because they took too long."),
-		expired:   counter("expired_ids_total", "Transactional ids that were forgotten because nobody used them."),
-		conflicts: counter("conflicts_total", "Decisions that lost against another one and were made again."),
+		expired:   counter("expired_ids_total", "Unused transactional ids that expired."),
+		conflicts: counter("conflicts_total", "Transaction state changes retried after a conflict with a concurrent change."),
 	}
 }
 
