@@ -25,14 +25,14 @@ type Peers interface {
 	CheckLevels(admit func(peer metadata.Member, supports metadata.Level) error)
 }
 
-// Start is what this node's directories say about this start of the process and the ones before.
+// Start describes this start of the process and earlier ones, as recorded in the log directories.
 type Start struct {
 	Incarnation uuid.UUID   // the start id written into the directories for this start
 	Known       []uuid.UUID // the last start id that was confirmed and all written since, Incarnation included
 	Proof       metadata.Proof
 }
 
-// LogEnd says where the log of a replica of this broker ends; false when it is not open.
+// LogEnd returns the last epoch and log end offset of a local replica; false if its log is not open.
 type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, end int64, ok bool)
 
 // alone reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.

@@ -26,7 +26,7 @@ func (c *Cluster) APIs() []protocol.API {
 	}
 }
 
-// DivergedError means that this broker's image of the cluster differs from that of the others. It must not go on.
+// DivergedError means that this broker's image of the cluster differs from that of the others. The broker must stop.
 type DivergedError struct{ Index uint64 }
 
 func (e *DivergedError) Error() string {

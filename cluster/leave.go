@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// leaveTimeout bounds how long a broker that stops waits for others to lead what it led.
+	// leaveTimeout bounds a controlled shutdown.
 	leaveTimeout = 10 * time.Second
 	// deregisterTimeout bounds Deregister. Without it, the controller detects the exit by itself.
 	deregisterTimeout = time.Second

@@ -9,8 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// liveness is what this broker has seen of the others' processes. Every broker keeps it, so that a new controller does not
-// begin without it.
+// liveness tracks the other brokers' processes. Every broker keeps it, so that a new controller does not start from nothing.
 type liveness struct {
 	wake chan struct{} // capacity 1: a process has exited
 	mu   struct {

@@ -25,7 +25,7 @@ const (
 	caughtUp = 1000
 	// warnInterval is the minimum time between repeated warnings.
 	warnInterval = time.Minute
-	// maxVoterSteps is more than any change of brokers needs; the rest comes a moment later.
+	// maxVoterSteps bounds the voter changes in one round of maintenance.
 	maxVoterSteps = 8
 )
 

@@ -23,7 +23,7 @@ type producerIDs struct {
 		sync.Mutex
 		next, end int64 // of the current block
 		ahead     metadata.ProducerIDBlock
-		waiters   []chan error // told when a block came, or could not be had
+		waiters   []chan error // notified when loading a block succeeds or fails
 		stopped   bool         // no block will come any more
 	}
 	want chan struct{} // capacity 1: a block is needed

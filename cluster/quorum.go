@@ -21,7 +21,7 @@ type QuorumInfo struct {
 	Servers     []ServerInfo
 }
 
-// ServerInfo is a member of the quorum. LogEnd is the index it has applied, as far as the leader was told.
+// ServerInfo is a member of the quorum. LogEnd is the index it has applied, according to its last heartbeat.
 type ServerInfo struct {
 	quorum.Server
 	LogEnd  uint64
@@ -138,7 +138,7 @@ type expulsions struct {
 	ids []metadata.BrokerID
 }
 
-// add answers false when there are too many.
+// add returns false if the queue is full.
 func (e *expulsions) add(id metadata.BrokerID) bool {
 	e.Lock()
 	defer e.Unlock()

@@ -18,7 +18,7 @@ func (c *Cluster) Reassign(ctx context.Context, rs []controller.Reassignment) []
 	})
 }
 
-// Election is one partition that ElectLeaders looked at.
+// Election is the result of ElectLeaders for one partition.
 type Election struct {
 	controller.Partition
 	Err error

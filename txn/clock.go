@@ -54,7 +54,7 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 	return d
 }
 
-// Expired returns the commands that forget transactional ids which nobody has used for long, at most limit of them.
+// Expired returns up to limit commands that remove transactional ids unused for longer than Expiry.
 func (r Rules) Expired(im *metadata.Image, nowMillis int64, limit int) []metadata.Command {
 	var out []metadata.Command
 	if r.Expiry <= 0 {

@@ -21,12 +21,12 @@ import (
 
 // Refusals. Most are fatal for a client, so a coordinator confirms that its image is current before it returns one.
 var (
-	ErrUnknownProducer = errors.New("the producer id is not that of the transactional id")              // INVALID_PRODUCER_ID_MAPPING
-	ErrFenced          = errors.New("there is a newer producer with the same transactional id")         // PRODUCER_FENCED
-	ErrState           = errors.New("the transaction is not in a state that allows this")               // INVALID_TXN_STATE
-	ErrNotInTxn        = errors.New("the partition is not in the producer's transaction")               // TRANSACTION_ABORTABLE
+	ErrUnknownProducer = errors.New("the producer id is not that of the transactional id")                // INVALID_PRODUCER_ID_MAPPING
+	ErrFenced          = errors.New("there is a newer producer with the same transactional id")           // PRODUCER_FENCED
+	ErrState           = errors.New("the transaction is not in a state that allows this")                 // INVALID_TXN_STATE
+	ErrNotInTxn        = errors.New("the partition is not in the producer's transaction")                 // TRANSACTION_ABORTABLE
 	ErrBusy            = errors.New("the previous transaction is still being completed; try again later") // CONCURRENT_TRANSACTIONS
-	ErrNotFound        = errors.New("there is no such transactional id")                                // TRANSACTIONAL_ID_NOT_FOUND
+	ErrNotFound        = errors.New("there is no such transactional id")                                  // TRANSACTIONAL_ID_NOT_FOUND
 )
 
 // MaxEpoch is the highest epoch that a producer is given. One more is left for the markers that end its last transaction.
@@ -61,7 +61,7 @@ type Decision struct {
 	Answer  Producer         // the client's producer id and epoch from now on
 }
 
-// Done reports whether nothing is to be proposed or waited for: the answer counts, if the image it was decided on is the newest.
+// Done reports whether there is nothing to propose or wait for. Answer is then final, provided that the image was current.
 func (d Decision) Done() bool { return d.Command == nil && !d.NeedID && !d.Wait }
 
 // Init is InitProducerId with a transactional id. The owner so far is fenced, and its transaction aborted.
@@ -89,7 +89,7 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 	case t.State == metadata.TxnOngoing:
 		return Decision{Command: fence(t, q.Producer.Epoch, q.NowMillis), Again: true}, nil
 	case q.Producer.ID >= 0 && t.State == metadata.TxnEmpty && !owns(t, q.Producer):
-		// It was given this epoch already, and the answer was lost.
+		// A retry: the producer was given this epoch, and the response was lost.
 		return Decision{Answer: Producer{t.ProducerID, t.Epoch}}, nil
 	case t.Epoch >= r.maxEpoch():
 		return q.fresh(t.Revision, t.ProducerID, q.Producer.Epoch), nil

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// Op is what IncrementalAlterConfigs does with a setting (KIP-339), with its numbers.
+// Op is an operation of IncrementalAlterConfigs (KIP-339), with Kafka's numbering.
 type Op int8
 
 // The operations. Append and Subtract are for lists.

@@ -29,7 +29,7 @@ type View struct {
 	minimum *minISRCache // for the most recent topic; nil: no caching
 }
 
-// minISRCache is min.insync.replicas of a topic.
+// minISRCache caches min.insync.replicas of one topic.
 type minISRCache struct {
 	topic string
 	value int

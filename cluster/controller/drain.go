@@ -37,8 +37,8 @@ func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuc
 	return c, stuck, nil
 }
 
-// without takes the leadership of a partition away from a broker, and its place in the ISR when enough remain. stays says
-// that it goes on leading.
+// without moves a partition's leadership off a broker, and removes it from the ISR if enough members remain. stays is true if it
+// must keep leading.
 func (v View) without(t *metadata.Topic, partition int32, id metadata.BrokerID) (c metadata.PartitionChange, changed, stays bool) {
 	p := &t.Partitions[partition]
 	if !slices.Contains(p.ISR, id) || p.Leader != metadata.NoBroker && !v.usable(p.Leader) {

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// PartitionCountError refuses a number of partitions: none, or not more than there are.
+// PartitionCountError refuses a partition count that is not positive or not an increase.
 type PartitionCountError struct{ Reason string }
 
 func (e *PartitionCountError) Error() string { return e.Reason }

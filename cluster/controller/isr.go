@@ -86,7 +86,7 @@ func members(ids []metadata.BrokerID) []metadata.Member {
 	return out
 }
 
-// updateELR gives c the eligible leader replicas that follow from its ISR.
+// updateELR derives c's ELR from its ISR.
 func (v View) updateELR(c *metadata.PartitionChange, p *metadata.Partition) {
 	if len(c.ISR) >= int(c.MinInsync) {
 		c.ELR = nil

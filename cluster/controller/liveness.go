@@ -44,14 +44,14 @@ type Liveness struct {
 	last  time.Time // of Tick
 }
 
-// processLiveness is what is known of one start of a process.
+// processLiveness is the failure detector's state for one incarnation.
 type processLiveness struct {
 	lastContact, noted time.Time
 	gone, gossipDead   bool // exited; dead according to gossip
 	polled             bool // this process has been sending it heartbeats; see Answered
 }
 
-// NewLiveness begins at now: nobody is suspected.
+// NewLiveness returns a Liveness whose timeouts start at now.
 func NewLiveness(now time.Time) *Liveness {
 	return &Liveness{of: map[metadata.Member]*processLiveness{}, since: now, last: now}
 }

@@ -15,9 +15,9 @@ type Reassignment struct {
 	KeepFactor bool
 }
 
-// Reassign begins, replaces or cancels a reassignment. New replicas are added to the old ones, which are removed when the
-// new ones are in the ISR (see complete). A target that only orders the replicas anew is done at once. Errors:
-// *metadata.UnknownTopicError, *AssignmentError, *ReplicationFactorError, *NoReassignmentError.
+// Reassign begins, replaces or cancels a reassignment. New replicas are added to the old ones, which are removed when the new ones
+// are in the ISR (see complete). A target that only reorders the replicas is done at once. Errors: *metadata.UnknownTopicError,
+// *AssignmentError, *ReplicationFactorError, *NoReassignmentError.
 func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	t, ok := v.Image.Topic(r.Topic)
 	if !ok || r.Partition.Partition < 0 || int(r.Partition.Partition) >= len(t.Partitions) {

@@ -28,7 +28,7 @@ type Assignment struct {
 	Brokers   []metadata.BrokerID
 }
 
-// ConfigValue is a setting as it came; Value is nil for null.
+// ConfigValue is a setting from a request; Value is nil for null.
 type ConfigValue struct {
 	Name  string
 	Value *string
@@ -219,7 +219,7 @@ type ImportTopic struct {
 	Name       string
 	ID         uuid.UUID // zero: Draw.ID is taken
 	Partitions int32     // the largest partition found, plus one
-	// LeaderEpoch is larger than every epoch in the logs, so that what this broker writes is told apart.
+	// LeaderEpoch is larger than every epoch in the logs, so that new batches can be distinguished.
 	LeaderEpoch metadata.LeaderEpoch
 }
 

@@ -38,7 +38,7 @@ type Gossip interface {
 
 // Peers are calls to other brokers' cluster ports.
 type Peers interface {
-	// Form asks a broker to promise. *RefusedError and *PromisedError are its answers; others mean that there was none.
+	// Form asks a broker to promise. *RefusedError and *PromisedError are refusals; any other error means that it did not respond.
 	Form(ctx context.Context, addr string, p Promise) error
 	// Join asks any member of a cluster to take this broker in.
 	Join(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error)
@@ -88,7 +88,7 @@ type Options struct {
 	Gossip Gossip
 	Peers  Peers
 	Logger *slog.Logger
-	// Waiting is told why there is no cluster yet, for /readyz; may be nil.
+	// Waiting receives the reason why there is no cluster yet, for /readyz; may be nil.
 	Waiting func(reason string)
 	// ClusterID is the id of a cluster that begins here; zero: a random one.
 	ClusterID uuid.UUID
@@ -102,9 +102,9 @@ type Outcome struct {
 	// Bootstrap is the first configuration of the metadata log, which this broker is to write unless the log has entries;
 	// nil: another one does. The first metadata.Voters(len(Bootstrap)) are the voters.
 	Bootstrap []Candidate
-	// Admit: the leader has to be asked to send the log here, see Forming.Admit.
+	// Admit is set if the caller must call Forming.Admit to receive the metadata log.
 	Admit bool
-	// Addrs are cluster ports of members, for the time before the log says more.
+	// Addrs are the members' cluster ports, used until the metadata log has them.
 	Addrs map[metadata.BrokerID]string
 }
 
@@ -488,7 +488,7 @@ func (f *Forming) callJoin(ctx context.Context, addr string, q JoinRequest) (Joi
 	return f.o.Peers.Join(ctx, addr, q)
 }
 
-// Admit asks the leader to send the metadata log to this broker, until done says that it comes.
+// Admit asks the leader to replicate the metadata log to this broker, until done returns true.
 func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 	var said waiting
 	for !done() {

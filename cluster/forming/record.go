@@ -24,11 +24,11 @@ type Record struct {
 	Directory uuid.UUID         // of this data: generated at the first start, never changed
 	ClusterID uuid.UUID         // zero: it belongs to none yet
 	Node      metadata.BrokerID // counts when ClusterID or Promise is set
-	// Promise is the one cluster that this broker is willing to form; nil: none. It stays until that cluster is there.
+	// Promise is the one cluster that this broker is willing to form; nil: none. It stays until that cluster has formed.
 	Promise *Promise
-	// Settled says that the metadata log of the cluster has been seen. An empty log after that is a lost one.
+	// Settled is set once this broker has seen the cluster's metadata log. From then on an empty log means data loss.
 	Settled bool
-	// FromVoters says that Kafka's quorum settings configured this broker when it had no data. Other data ignores them.
+	// FromVoters is set if Kafka's quorum settings configured this broker at its first start. Otherwise those settings are ignored.
 	FromVoters  bool
 	ClusterPort int // bound at the last start; only with FromVoters
 }

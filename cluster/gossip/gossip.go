@@ -42,19 +42,19 @@ const (
 	maxPinged = 16
 	firstPing = time.Millisecond
 	lastPing  = 64 * time.Millisecond
-	// maxMembers bounds what strangers on the network can make this process remember.
+	// maxMembers bounds the memory that unknown hosts can make this process use.
 	maxMembers = 4096
 )
 
 // Options are how a member takes part.
 type Options struct {
 	BindAddr  string // HOST:PORT, for TCP and UDP; port 0 takes a free one
-	Advertise string // HOST:PORT that the others are told, port 0 for the one that was bound; empty: what was bound
+	Advertise string // advertised HOST:PORT; port 0: the bound port; empty: the bound address
 	// Label is the cluster's name. Packets of another name are dropped before anything is read from them.
 	Label string
 	// Keys encrypt and authenticate; the first is for sending, all are accepted. 16, 24 or 32 bytes each; none: plain text.
 	Keys [][]byte
-	// Meta is what the others learn at first; SetMeta changes it.
+	// Meta is the initial metadata; SetMeta changes it.
 	Meta Meta
 	// Missing returns the gossip addresses of expected brokers that are not in known. They are redialled. It may be nil.
 	Missing func(known []Member) []string
@@ -268,7 +268,7 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 	return 0, errors.Join(errs...)
 }
 
-// Addr is the address that the others are told.
+// Addr returns the advertised gossip address.
 func (g *Gossip) Addr() string { return g.addr }
 
 // Members are the others that are not known to be dead, in order of their names.
@@ -277,11 +277,11 @@ func (g *Gossip) Members() []Member { return g.view.members() }
 // Find returns the live member with a broker's id in this cluster; of several, the most recently updated.
 func (g *Gossip) Find(broker int32) (Member, bool) { return g.view.find(broker) }
 
-// OnChange calls f with each member that appears, changes or goes, in order for each member, from Run's goroutine: f may
-// take its time. It is to be called before Run.
+// OnChange adds a callback for members that join, change or leave. It runs in order for each member, on a goroutine of Run, and may
+// block. Call OnChange before Run.
 func (g *Gossip) OnChange(f func(Member, State)) { g.view.onChange = append(g.view.onChange, f) }
 
-// SetMeta changes what the others know of this process; it does not wait until they know.
+// SetMeta updates this process's metadata. It does not wait for the broadcast.
 func (g *Gossip) SetMeta(m Meta) error {
 	if err := m.check(); err != nil {
 		return err
@@ -294,7 +294,7 @@ func (g *Gossip) SetMeta(m Meta) error {
 	return nil
 }
 
-// publish tells the others what SetMeta was given.
+// publish broadcasts the updates of SetMeta.
 func (g *Gossip) publish(ctx context.Context) {
 	for {
 		select {
@@ -308,7 +308,7 @@ func (g *Gossip) publish(ctx context.Context) {
 	}
 }
 
-// Meta is what the others know of this process.
+// Meta returns this process's metadata.
 func (g *Gossip) Meta() Meta { return g.view.getOwn() }
 
 // Leave announces a graceful departure and waits briefly for it to be sent. End Run afterwards. Once Run has ended, Leave does

@@ -146,7 +146,7 @@ func exchange(ctx context.Context, conn net.Conn, x exchanged) (body, in []byte,
 	return body, in, err
 }
 
-// Close ends the connection, and a call that waits.
+// Close closes the connection and fails a call in progress.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

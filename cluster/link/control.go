@@ -27,9 +27,9 @@ const (
 	maxRedial = time.Second
 )
 
-// Call sends a request, in the version it says, over the one control connection to a broker and waits for the response. The
-// connection is dialled when it is not there; calls share it without waiting for each other. Nothing was sent: *RefusedError,
-// *UnreachableError, *IdentityError, *BusyError. Otherwise (*BrokenError, ctx's error) the request may have been received.
+// Call sends a request over the shared control connection to a broker, dialling it if necessary, and waits for the response. Calls
+// are pipelined. After *RefusedError, *UnreachableError, *IdentityError or *BusyError nothing was sent. After *BrokenError or ctx's
+// error the request may have been received.
 func (l *Link) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	l.metrics.calls.Inc()
 	c := l.control(to)
@@ -85,7 +85,7 @@ func (c *control) pipe(ctx context.Context) (*pipe, error) {
 		case <-ctx.Done():
 			return nil, &UnreachableError{Broker: c.to, Addr: "its port", Err: ctx.Err()}
 		}
-		// With neither, the connection has broken since, and somebody dials again.
+		// If both are nil, the connection has broken since and is being redialled.
 		if p, err := c.current(); p != nil || err != nil {
 			return p, err
 		}
@@ -196,7 +196,7 @@ func (c *control) current() (*pipe, error) {
 	return c.mu.pipe, c.mu.err
 }
 
-// pipe is an open control connection. Answers may come in any order, though a broker gives them in that of the requests.
+// pipe is an open control connection. It accepts responses in any order, although brokers send them in request order.
 type pipe struct {
 	conn net.Conn
 	to   metadata.BrokerID
@@ -294,7 +294,7 @@ func (p *pipe) forget(correlation int32) {
 	delete(p.mu.waiting, correlation)
 }
 
-// read hands out answers until the connection ends. One whose call has given up is dropped.
+// read dispatches responses until the connection ends. It drops those of cancelled calls.
 func (p *pipe) read() error {
 	r := bufio.NewReader(p.conn)
 	for {

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// RefusedError means that nobody listens where a broker should: its process has ended, or it was never there.
+// RefusedError means that a broker's port refuses connections: its process has exited or never ran there.
 type RefusedError struct {
 	Broker metadata.BrokerID
 	Addr   string

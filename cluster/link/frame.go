@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// clientID is what stands in the header of internal requests.
+	// clientID is the client id of internal requests.
 	clientID = "karst"
 	// maxControlBytes bounds an answer on a control connection, maxClientBytes one of a fetch.
 	maxControlBytes = 16 << 20
@@ -54,7 +54,7 @@ func readFrame(r io.Reader, buf []byte, maxBytes int) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// splitAnswer takes the header off an response to req.
+// splitAnswer separates the header and the body of a response to req.
 func splitAnswer(b []byte, req kmsg.Request) (correlation int32, body []byte, err error) {
 	correlation, body = int32(binary.BigEndian.Uint32(b)), b[4:]
 	if !req.IsFlexible() || req.Key() == keyAPIVersions {

@@ -46,7 +46,7 @@ type Options struct {
 	Listener net.Listener // closed by Run
 	// Hello returns this process's current identity. It must not block.
 	Hello func() Hello
-	// Check refuses a peer that the link itself would accept; nil: nobody. It is called on both sides, but not for Join, and must not
+	// Check, if set, may refuse a peer that the link itself would accept. It is called on both sides, except for Join, and must not
 	// block.
 	Check func(peer Hello, kind byte) error
 	// Addr is where a broker's cluster port is.

@@ -49,7 +49,7 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 	return d, nil
 }
 
-// registration is a broker that registers.
+// registration is the state of one RegisterBroker command.
 type registration struct {
 	broker      *Broker
 	im          *Image // with the broker in it
@@ -97,7 +97,7 @@ func (r registration) demote(p *Partition) {
 	p.LastKnown, p.Unproven = known, true
 	alone := len(known) == 1 && known[0] == id
 	if alone && (r.sameDisk || len(p.Replicas) == 1) {
-		p.LastKnown, p.Unproven = nil, false // there is nobody to wait for
+		p.LastKnown, p.Unproven = nil, false // no other replica to wait for
 	}
 }
 

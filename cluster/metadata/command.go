@@ -56,8 +56,8 @@ type UnregisterBroker struct {
 	Incarnation uuid.UUID // precondition
 }
 
-// AllotBrokerID gives the node that drew Request a broker id, which is then in Image.Allotted until it is registered.
-// The same request again changes nothing.
+// AllotBrokerID gives the node that generated Request a broker id, which is then in Image.Allotted until it is registered. The same
+// request again changes nothing.
 type AllotBrokerID struct {
 	Request uuid.UUID
 	Want    BrokerID // NoBroker: the next free one
@@ -109,9 +109,9 @@ type PartitionChange struct {
 	MinInsync int32
 }
 
-// CreateTopic adds a topic. Partitions lists the replicas of each partition, the preferred leader first. The first
-// replica that is registered, not fenced and not draining leads; the ISR is all such replicas. When none is, the ISR is
-// all replicas, since nothing is there that one of them could miss.
+// CreateTopic adds a topic. Partitions lists the replicas of each partition, the preferred leader first. The first replica that is
+// registered, not fenced and not draining leads; the ISR is all such replicas. When none is, the ISR is all replicas, since the
+// partition has no records that they could lack.
 type CreateTopic struct {
 	ID         uuid.UUID
 	Name       string

@@ -5,9 +5,9 @@ import "fmt"
 // maxTopicName leaves room for "-" and a partition number in a file name of 255 bytes.
 const maxTopicName = 249
 
-// CheckTopicName reports whether a topic may have this name: 1 to 249 of [a-zA-Z0-9._-], and neither "." nor "..". The name becomes
-// part of a directory's name, so this is checked on the way in, when a command is applied and when a snapshot is read. The error is
-// a *TopicNameError.
+// CheckTopicName validates a topic name: 1 to 249 of [a-zA-Z0-9._-], and neither "." nor "..". The name becomes part of a
+// directory's name, so this is checked on the way in, when a command is applied and when a snapshot is read. The error is a
+// *TopicNameError.
 func CheckTopicName(name string) error {
 	refuse := func(format string, args ...any) error {
 		return &TopicNameError{Name: name, Reason: fmt.Sprintf(format, args...)}

@@ -151,7 +151,7 @@ func (s *snapshotReader) read() (*Image, error) {
 	}
 }
 
-// length reads a varint. binary.ReadUvarint does not tell one that is too long from an error of the reader.
+// length reads a varint. binary.ReadUvarint does not distinguish an overflow from a read error.
 func (s *snapshotReader) length() (uint64, error) {
 	var b [binary.MaxVarintLen64]byte
 	for i := range b {

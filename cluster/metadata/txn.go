@@ -67,8 +67,8 @@ type Txn struct {
 	// Version is the transaction protocol of the client that began the transaction: 2 when its epoch goes up with each
 	// transaction (KIP-890), else 0.
 	Version int8
-	// Revision grows with every change but the adding of partitions to an open transaction. It names one step of one
-	// transaction: what was decided on an older one is refused.
+	// Revision increases with every change except adding partitions to an open transaction. Commands decided on an older revision are
+	// refused.
 	Revision uint64
 }
 

@@ -15,8 +15,7 @@ import (
 // its earlier fetches (KIP-841, KIP-903).
 type Member = metadata.Member
 
-// View is what one metadata image says about a partition and about the brokers that have it. It never changes; a newer
-// image gives another View.
+// View is an immutable extract of one metadata image: a partition and the brokers of its replicas.
 type View struct {
 	Leader         metadata.BrokerID
 	LeaderEpoch    metadata.LeaderEpoch

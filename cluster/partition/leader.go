@@ -36,7 +36,7 @@ type Leader struct {
 
 	open     []openProposal // made on view.PartitionEpoch and not refused for certain
 	inFlight bool           // a proposal awaits its response
-	applied  bool           // one was applied; the image that has it is still to come
+	applied  bool           // a proposal was applied, but its image has not arrived
 	retryAt  time.Time      // nothing is proposed before
 }
 
@@ -114,7 +114,7 @@ type Proposal struct {
 	Successor      *Member  // if set, this member of ISR takes the leadership over
 }
 
-// Outcome is the outcome of a proposal.
+// Outcome is the result of a proposal.
 type Outcome int
 
 // The outcomes.
@@ -191,7 +191,7 @@ func (l *Leader) Appended(end, counted int64) (hw int64, advanced bool) {
 	return l.hw, advanced
 }
 
-// Fetch is what a follower's fetch tells about it.
+// Fetch is the state that a follower reports in a fetch.
 type Fetch struct {
 	Member
 	// End is the offset it fetches from: it has everything below, which the shell has checked against the leader's epochs.
@@ -199,7 +199,7 @@ type Fetch struct {
 	// Counted is its end for the high watermark: End, or its synced end with karst.durability=fsync.
 	Counted       int64
 	LogStart      int64 // of its log
-	HighWatermark int64 // as far as it knows; 0 if it does not say
+	HighWatermark int64 // as far as it knows; 0: not reported
 	Session       Session
 }
 
@@ -271,7 +271,7 @@ func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 // retryAfter is the backoff after a proposal that was not applied. A newer image usually arrives meanwhile.
 const retryAfter = 100 * time.Millisecond
 
-// effects moves the high watermark and, if propose, looks whether the ISR should change.
+// effects moves the high watermark and, if propose, checks whether the ISR should change.
 func (l *Leader) effects(propose bool, now time.Time) Effects {
 	e := Effects{Advanced: l.advance()}
 	if propose {

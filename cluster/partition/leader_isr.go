@@ -61,7 +61,7 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 		if f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.Confirmed(now) {
 			return false
 		}
-		return keepsUp && (f.end < 0 || f.end >= l.hw) // less: it lost what it had
+		return keepsUp && (f.end < 0 || f.end >= l.hw) // below the high watermark it has lost records
 	}
 	if f.session == nil && !mutant.On(28) || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin && !mutant.On(6) {
 		return false
@@ -79,7 +79,7 @@ func (l *Leader) EpochStart() int64 { return l.epochStart }
 // InSync returns the size of the committed ISR, and how many acks=all asks for.
 func (l *Leader) InSync() (have, want int) { return len(l.view.ISR), l.view.minISR() }
 
-// Replica is what the leader knows of a follower, for readers.
+// Replica is a snapshot of the leader's state for one follower.
 type Replica struct {
 	Broker             metadata.BrokerID
 	End, LogStart      int64 // -1 until it fetched in this leadership

@@ -32,6 +32,6 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 	return a, l.effects(false, now)
 }
 
-// Committed reports whether what was appended in this leadership below end may be acknowledged to acks=all, provided that the ISR
-// is still large enough (InSync).
+// Committed reports whether this epoch's records below end may be acknowledged to acks=all, provided that the ISR is still large
+// enough (InSync).
 func (l *Leader) Committed(end int64) bool { return l.hw >= end || mutant.On(1) }

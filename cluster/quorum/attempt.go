@@ -148,7 +148,7 @@ func (as *attempts) applied(outcomes []outcome, term uint64) {
 
 var errSnapshot = errors.New("a snapshot replaced the entries that held the outcome")
 
-// restored says that a snapshot took the place of all entries up to index.
+// restored records that a snapshot replaced all entries up to index.
 func (as *attempts) restored(index uint64) {
 	as.mu.Lock()
 	defer as.mu.Unlock()

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// bbolt meets a damaged page with a panic, at start in a goroutine of its own where nobody can catch it. So the tree is
-// checked before bbolt opens the file: every page that can be reached is in the file, says itself which page it is, is
-// there once, and has its keys in order and within the page. The layout is bbolt's version 2, in the machine's byte order:
+// bbolt panics on a damaged page, at start in its own goroutine, where the panic cannot be recovered. So the tree is checked
+// before bbolt opens the file. Every reachable page must be inside the file, carry its own id, be referenced once, and have
+// its keys sorted and within the page. The layout is bbolt's version 2, in the machine's byte order:
 //
 //	page     id u64 · flags u16 · count u16 · overflow u32, then count elements, then keys and values
 //	branch   pos u32 · key size u32 · page u64                            pos counts from the element
@@ -45,7 +45,7 @@ type boltCheck struct {
 	seen map[uint64]struct{}
 }
 
-// checkBolt returns what is wrong with a file, nil for one that is not there or empty. It does not look into values.
+// checkBolt validates a file's page structure, not its values. A missing or empty file is valid.
 func checkBolt(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {

@@ -16,7 +16,7 @@ type Proposal struct {
 	Commands [][]byte
 }
 
-// Outcome says the outcome of a Proposal.
+// Outcome is the result of a Proposal.
 type Outcome int32
 
 // Outcomes. Only after OutcomeUnknown may something have been appended that is not applied yet.
@@ -37,8 +37,8 @@ type Answer struct {
 	Refused []int32 // positions of commands whose precondition did not hold
 }
 
-// ChecksumAt is the checksum of the image after the command at index; false when this node has another image, or no longer
-// knows. Brokers compare it: (Image().Index(), Image().Checksum()) of one is looked up by the others.
+// ChecksumAt returns the checksum of the image at index; false if this node has had no image at that index recently. The controller
+// compares it with the checksum in a heartbeat.
 func (q *Quorum) ChecksumAt(index uint64) (uint64, bool) { return q.machine.sums.at(index) }
 
 // Stats is this node's Raft state.

@@ -90,7 +90,7 @@ func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	}
 }
 
-// answered records what a follower knows now.
+// answered records the state that a follower has acknowledged.
 func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

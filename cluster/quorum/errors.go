@@ -83,7 +83,7 @@ func (e *UnknownOutcomeError) Error() string {
 
 func (e *UnknownOutcomeError) Unwrap() error { return e.Err }
 
-// StoppedError means that this node no longer takes part.
+// StoppedError means that this node has stopped its quorum.
 type StoppedError struct{}
 
 func (e *StoppedError) Error() string { return "the metadata log is closed" }
@@ -91,12 +91,16 @@ func (e *StoppedError) Error() string { return "the metadata log is closed" }
 // BusyError refuses a proposal while too many wait.
 type BusyError struct{ Waiting int }
 
-func (e *BusyError) Error() string { return fmt.Sprintf("%d metadata changes are already queued", e.Waiting) }
+func (e *BusyError) Error() string {
+	return fmt.Sprintf("%d metadata changes are already queued", e.Waiting)
+}
 
 // NotSentError means that the proposal never reached the leader.
 type NotSentError struct{ Err error }
 
-func (e *NotSentError) Error() string { return "the proposal was not sent to the leader: " + e.Err.Error() }
+func (e *NotSentError) Error() string {
+	return "the proposal was not sent to the leader: " + e.Err.Error()
+}
 
 func (e *NotSentError) Unwrap() error { return e.Err }
 

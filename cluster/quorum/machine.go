@@ -47,7 +47,7 @@ type members struct {
 	index   uint64
 }
 
-// result is the response to one entry: one error for each command, or err when the entry was not applied.
+// result is the result of one entry: one error for each command, or err when the entry was not applied.
 type result struct {
 	void []bool // by run: of another term
 	errs []error
@@ -93,7 +93,7 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 	return out
 }
 
-// applyEntry applies the commands of an entry and collects the outcome of those of this node.
+// applyEntry applies an entry's commands and collects the outcomes of this node's proposals.
 func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, outcomes *[]outcome) (*metadata.Image, *result) {
 	if m.failed != nil {
 		return im, &result{err: m.failed}

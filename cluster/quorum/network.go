@@ -27,8 +27,7 @@ const (
 type Network struct {
 	Listener net.Listener // accepted streams; Run closes it
 	Dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)
-	// Forward asks the leader to propose; see HandlePropose. An error means that the request may have arrived, unless it is a
-	// *NotSentError.
+	// Forward sends a proposal to the leader; see HandlePropose. After any error but *NotSentError it may have arrived.
 	Forward func(ctx context.Context, leader metadata.BrokerID, p Proposal) (Answer, error)
 }
 

@@ -154,7 +154,7 @@ func (q *Quorum) openMemory() error {
 	return err
 }
 
-// dirID is what tells this directory from others of the same node.
+// dirID distinguishes this directory from others of the same node.
 func (q *Quorum) dirID() (uuid.UUID, error) {
 	if !q.o.DirID.IsZero() {
 		return q.o.DirID, nil
@@ -351,9 +351,8 @@ func (q *Quorum) newestSnapshot() (string, error) {
 	return newest, nil
 }
 
-// bootstrap writes the first entry of an empty log, the first configuration: Options.Bootstrap, or this node as the one
-// voter. A first start that was cut off between the term and that entry is made again; nothing can have been voted for in
-// it.
+// bootstrap writes the first entry of an empty log, the first configuration: Options.Bootstrap, or this node as the one voter. A
+// first start that crashed between writing the term and that entry is repeated; it cannot have voted.
 func (q *Quorum) bootstrap(snapshot uint64) error {
 	last, err := q.log.LastIndex()
 	if err != nil || last > 0 || snapshot > 0 || q.o.Network != nil && len(q.o.Bootstrap) == 0 {

@@ -28,7 +28,7 @@ type proposal struct {
 	sent, cancelled bool // guarded by the queue's mutex
 }
 
-// weight is what counts for maxPackedCommands and maxQueuedCommands.
+// weight is the proposal's size for maxPackedCommands and maxQueuedCommands.
 func (p *proposal) weight() int { return max(1, len(p.commands)) }
 
 func (p *proposal) bytes() int {
@@ -91,7 +91,7 @@ func (q *queue) close() {
 	}
 }
 
-// take removes what goes into the next entry: proposals up to the bounds. Empty when nothing waits.
+// take dequeues the proposals for the next entry, up to its size limits.
 func (q *queue) take() []*proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()

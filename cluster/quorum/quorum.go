@@ -44,7 +44,7 @@ const (
 	drainTimeout        = 200 * time.Millisecond
 )
 
-// Options say where the log is and who this node is.
+// Options configures a Quorum.
 type Options struct {
 	// Dir holds raft.db, snapshots/ and server-id. Empty: everything is in memory and gone with the process.
 	Dir string
@@ -136,12 +136,12 @@ func (q *Quorum) fail(err error) {
 	})
 }
 
-// Run takes part until ctx ends or this node must stop, and ends all it started. A leader first hands leadership over. It
-// may be called once.
+// Run runs Raft until ctx ends or a fatal error occurs, and stops its goroutines. A leader first hands leadership over. It may be
+// called once.
 func (q *Quorum) Run(ctx context.Context) error {
 	stop := make(chan struct{})
 	q.log.begin()
-	go q.log.work() // ended by stop, except for a disk that hangs
+	go q.log.work() // ended by stop, unless the disk hangs
 	var rest sync.WaitGroup
 	notify, observed := make(chan bool, 16), make(chan raft.Observation, 64)
 	rest.Go(func() { q.lead.follow(notify, observed, stop) })

@@ -17,9 +17,9 @@ import (
 // Snapshots carry it, because a recovered server always sends new members a snapshot first.
 func (q *Quorum) Generation() uint64 { return q.machine.generation.Load() }
 
-// CheckGeneration compares a peer's generation with this node's. When the peer's is newer, the cluster was recovered from a
-// lost quorum without this node, which must then stop (*FencedError, also from Run): what it would vote for or serve is of
-// a cluster that no longer exists. An older peer is refused.
+// CheckGeneration compares a peer's generation with this node's. When the peer's is newer, the cluster was recovered from a lost
+// quorum without this node, which must then stop (*FencedError, also from Run): its state belongs to a cluster that no longer
+// exists. An older peer is refused.
 func (q *Quorum) CheckGeneration(peer uint64) error {
 	own := q.Generation()
 	if own == peer || own == 0 || peer == 0 {
@@ -50,7 +50,7 @@ func Existing(dir string) (Server, bool, error) {
 	return Server{ID: id, Broker: broker}, true, nil
 }
 
-// Recovery is what Recover gives up and keeps.
+// Recovery describes the result of Recover.
 type Recovery struct {
 	Server     Server   // the only voter from then on
 	GivenUp    []Server // the other members: their directories must not take part again
@@ -60,10 +60,10 @@ type Recovery struct {
 	Topics     int
 }
 
-// Recover makes the server of a directory the only member of its quorum, when too many of the others are lost for good. No
-// process may have the directory open (*LockedError). All entries of its log count as committed, also those that were
-// not; what only the lost servers had is gone. The raised generation keeps the other members, should they come back, from
-// taking part: their directories must be emptied and join anew. With dry nothing is changed.
+// Recover makes the server of a directory the only member of its quorum, when too many of the others are lost for good. No process
+// may have the directory open (*LockedError). All entries of its log count as committed, also those that were not; what only the
+// lost servers had is gone. The raised generation keeps the other members, should they come back, from taking part: their
+// directories must be emptied and join again. With dry nothing is changed.
 func Recover(dir string, dry bool) (Recovery, error) {
 	server, ok, err := Existing(dir)
 	if err != nil {

@@ -47,7 +47,7 @@ type replay struct {
 	logs  []raft.Log
 }
 
-// storeJob is one write. state says who comes first: the write's end or the deadline.
+// storeJob is one write. state decides the race between its completion and its deadline.
 type storeJob struct {
 	logs  []*raft.Log
 	err   error

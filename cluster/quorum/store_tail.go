@@ -19,7 +19,7 @@ type tail struct {
 	}
 }
 
-// add takes entries that were written. Nobody changes them any more.
+// add caches written entries, which must not change afterwards.
 func (t *tail) add(logs []*raft.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 const (
 	// A write's age is counted in steps of a timer, so that a process that was suspended ages by one step only.
 	watchStep = 250 * time.Millisecond
-	// rewritePause lies between two attempts at a write that must not fail.
+	// rewritePause is the delay between retries of a write that must not fail.
 	rewritePause = 100 * time.Millisecond
 	warnInterval = time.Minute
 )
@@ -96,7 +96,7 @@ func (w *watchdog) start(late chan<- struct{}) (end func()) {
 	}
 }
 
-// record records a write's result and returns it.
+// record stores a write's result and returns it.
 func (w *watchdog) record(err error) error {
 	if err == nil {
 		w.failure.Store(nil)

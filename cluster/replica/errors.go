@@ -61,8 +61,8 @@ func (e *ShrunkAfterAppendError) Error() string {
 	return fmt.Sprintf("%d replicas in sync after the append, %d wanted", e.InSync, e.Wanted)
 }
 
-// HighWatermarkBehindError refuses to tell a new leader's high watermark while it may be lower than the one that clients
-// have seen under the leader before (KIP-207).
+// HighWatermarkBehindError refuses to report a new leader's high watermark while it may be lower than the one that clients have
+// seen under the leader before (KIP-207).
 type HighWatermarkBehindError struct{ HighWatermark, EpochStart int64 }
 
 func (e *HighWatermarkBehindError) Error() string {

@@ -147,7 +147,7 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
 }
 
-// synced tells the leader how much is on disk now, without waiting for a response to the last request.
+// synced reports the log's synced end to the leader, without waiting for the response to the last request.
 func (a *fetchers) synced(p *Partition) {
 	a.mu.Lock()
 	d := a.mu.of[p]

@@ -283,7 +283,7 @@ type frameReader struct {
 const (
 	firstFrameBuffer = 16 << 10
 	largestFrame     = 1 << 30
-	keptFrameBuffer  = 256 << 10 // a larger one goes after a while of small frames
+	keptFrameBuffer  = 256 << 10 // a larger buffer is released after smallFrames small frames
 	smallFrames      = 200
 )
 

@@ -333,9 +333,9 @@ func (f *FollowerSession) wakeLocked(urgent bool) {
 	}
 }
 
-// Wait registers a fetch that found nothing urgent. wake is called under a lock and must not block: with true, at most once, when
-// there is something urgent or the session ends; with false whenever there is something less urgent, which may be gathered for a
-// while. It reports false, and keeps nothing, when something urgent is there already.
+// Wait parks a fetch. wake is called under a lock and must not block. It gets true, at most once, for urgent data or the end of the
+// session. It gets false for each other update, which the caller may batch. If urgent data is already queued or the session has
+// ended, waits is false and nothing is registered. lesser reports whether other updates are queued.
 func (f *FollowerSession) Wait(wake func(urgent bool)) (waits, lesser bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -346,7 +346,7 @@ func (f *FollowerSession) Wait(wake func(urgent bool)) (waits, lesser bool) {
 	return true, f.mu.ready.head != nil
 }
 
-// CancelWait ends a Wait without calling it.
+// CancelWait cancels a Wait without calling its callback.
 func (f *FollowerSession) CancelWait() {
 	f.mu.Lock()
 	f.mu.wake = nil

@@ -73,7 +73,7 @@ func (p *Partition) startedLocked() startWaits {
 	return startWaits{waits: p.takeWaitsLocked(func(w *startWait) bool { return w.target <= low }), low: low}
 }
 
-// endWaitsLocked takes all waits off the list, to be told err.
+// endWaitsLocked removes all waits, which are to fail with err.
 func (p *Partition) endWaitsLocked(err error) startWaits {
 	return startWaits{waits: p.takeWaitsLocked(func(*startWait) bool { return true }), low: -1, err: err}
 }

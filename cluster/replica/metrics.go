@@ -13,8 +13,8 @@ import (
 // maxDetailed is the largest number of partitions for which per-partition series are exported.
 const maxDetailed = 2000
 
-// collector reads the counters of topics and the ends of partitions when it is asked: nothing is kept twice, and the
-// produce path pays for an atomic addition only.
+// collector reads the counters of topics and the ends of partitions at scrape time: nothing is kept twice, and the produce path
+// pays for an atomic addition only.
 type collector struct {
 	set *Set
 
@@ -175,7 +175,7 @@ func count(yes bool) int {
 	return 0
 }
 
-// outcomes counts the proposals of ISRs by the outcome of them.
+// outcomes counts ISR proposals by outcome.
 func (s *Set) outcomes() map[string]int64 {
 	all := map[string]int64{"applied": 0, "refused": 0, "unknown": 0}
 	if q := s.changes; q != nil {

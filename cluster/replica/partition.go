@@ -69,7 +69,7 @@ type env struct {
 	propose func(*Partition, *partition.Proposal)
 	// synced is notified of syncs of a follower's log with karst.durability=fsync.
 	synced func(*Partition)
-	// rackOf tells a broker's rack; nil: clients are not sent to followers.
+	// rackOf returns a broker's rack; nil: clients are not sent to followers.
 	rackOf             func(metadata.BrokerID) string
 	leading, following throttle // outgoing and incoming throttled replication
 	// failed is notified of a partition whose log cannot be used any more.
@@ -100,8 +100,7 @@ func (r *role) leading() error {
 	return nil
 }
 
-// serving returns an error unless this broker leads, or follows and anywhere is true: a client of its rack may read what
-// it knows to be committed from it (KIP-392).
+// serving returns an error unless this broker may serve a consumer: as the leader, or with anywhere also as a follower (KIP-392).
 func (r *role) serving(anywhere bool) error {
 	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 {
 		return nil
@@ -220,7 +219,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	fire(more)
 }
 
-// offline says that p cannot be used, keeping what storage says about it.
+// offline wraps err in a *files.OfflineError, unless it already contains one.
 func offline(p *Partition, err error) *files.OfflineError {
 	var off *files.OfflineError
 	if errors.As(err, &off) {

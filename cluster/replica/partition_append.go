@@ -113,7 +113,7 @@ func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*
 	if p.mu.lead == nil {
 		return nil, woken
 	}
-	// Loaded before the end: an append that is not counted yet counts itself when it comes here.
+	// Load this before the log end. An append that it misses calls advanceLocked itself.
 	appended := p.appended.Load()
 	before, end := p.log.HighWatermark(), p.log.End()
 	if to, _ := p.mu.lead.Appended(end, p.counted(end)); to > before {
@@ -141,9 +141,8 @@ func (p *Partition) counted(end int64) int64 {
 	return end
 }
 
-// countReadable returns how many bytes have come below the high watermark so far, now that it moved from before to hw.
-// Short of the log's end it is an estimate by the share of offsets, at least one byte for a step, never going back:
-// parked fetches are woken by it and then look for themselves.
+// countReadable updates the count of bytes below the high watermark, which moved from before to hw. Short of the log end it is a
+// monotonic estimate, proportional to offsets and at least one byte per move. That suffices, because it only wakes parked fetches.
 func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 	readable := p.readable.Load()
 	switch {

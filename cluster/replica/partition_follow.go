@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// logState is what the follower's state machine looks at. It takes no lock and does not load the log.
+// logState returns the input of the follower's state machine. It takes no lock and does not load the log.
 func (p *Partition) logState() partition.LogState {
 	return partition.LogState{
 		Start: p.log.Start(), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
@@ -47,8 +47,7 @@ func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
 	return r.err == nil && !r.leads && r.meta.LeaderEpoch == epoch
 }
 
-// adoptLeaderOffsets takes what the leader says about the high watermark and the log start, after bytes more were copied.
-// Consumers who read here are woken.
+// adoptLeaderOffsets applies the leader's high watermark and log start after a copy of the given size, and wakes local consumers.
 func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action, bytes int) error {
 	p.mu.Lock()
 	if !p.follows(f.Epoch) {

@@ -54,7 +54,7 @@ func (p *Partition) proposalDone(c *partition.Proposal, o partition.Outcome) {
 	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
 }
 
-// leaderEvent runs one event of the leader's state machine, if this broker leads, and does what follows from it.
+// leaderEvent runs one event of the leader's state machine, if this broker leads, and executes its effects.
 func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partition.Effects) {
 	p.mu.Lock()
 	if p.mu.lead == nil {
@@ -213,7 +213,7 @@ func (p *Partition) leftLocked(c *cursor) {
 	}
 }
 
-// dropCursorsLocked tells all followers that this broker leads no more.
+// dropCursorsLocked fails all followers' cursors with err, because the leadership has ended.
 func (p *Partition) dropCursorsLocked(err error) {
 	for _, c := range p.mu.cursors {
 		c.kept, c.err = false, err
@@ -222,7 +222,7 @@ func (p *Partition) dropCursorsLocked(err error) {
 	p.mu.cursors = nil
 }
 
-// FollowerRead is what a partition has for a follower.
+// FollowerRead is one partition of a response to a follower.
 type FollowerRead struct {
 	ReadResult
 	TopicID   uuid.UUID

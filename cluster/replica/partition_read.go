@@ -25,7 +25,7 @@ type ReadRequest struct {
 	Asked        time.Time            // when the request arrived; zero: now
 }
 
-// ReadResult is what a partition has for a fetch. Slice must be released when the answer was sent.
+// ReadResult is one partition of a fetch response. Release Slice after sending it.
 type ReadResult struct {
 	Slice         commitlog.Slice
 	HighWatermark int64
@@ -140,7 +140,7 @@ func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) 
 	return s, err
 }
 
-// firstFits looks at the length of the first batch.
+// firstFits reports whether the first batch fits into o.MaxBytes.
 func (p *Partition) firstFits(o commitlog.ReadOptions) (bool, error) {
 	limit := o.MaxBytes
 	o.MaxBytes = min(limit, peekBytes)
@@ -157,7 +157,7 @@ func (p *Partition) firstFits(o commitlog.ReadOptions) (bool, error) {
 	return ok && size <= limit, nil
 }
 
-// peekBytes is how much of a batch tells its length.
+// peekBytes is the size of the batch prefix that includes its length.
 const peekBytes = 12
 
 // checkConsumerEpoch compares the epoch of the client's last record with this log's history. It overrides "out of range".

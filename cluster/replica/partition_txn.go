@@ -11,7 +11,7 @@ import (
 
 // This file is the partition's side of transactions. producer.TxnGuard explains the guard.
 
-// TxnGuard returns how far the transactions of a producer have come in this leader's log.
+// TxnGuard returns a producer's transaction state in this leader's log.
 //
 // Errors: *NotLeaderError, *files.OfflineError.
 func (p *Partition) TxnGuard(producerID int64) (producer.TxnGuard, error) {

@@ -17,8 +17,8 @@ import (
 // resignInterval is how often the set checks for replicas that cannot be served or written.
 const resignInterval = time.Second
 
-// resign deals with replicas whose logs cannot be served or written. They give up their places where others can take over,
-// and damaged logs are copied from their leaders. The only copy stays as it is, for a person to look at.
+// resign handles replicas whose logs cannot be served or written. They leave the ISR and the leadership if others can take over,
+// and damaged logs are copied from their leaders. A sole copy is left untouched for the operator.
 func (s *Set) resign(ctx context.Context) {
 	var again <-chan time.Time
 	for {

@@ -34,9 +34,9 @@ type Options struct {
 	Static    map[string]string // the broker's settings from file, flags and environment
 	Subscribe func() Subscription
 	Logger    *slog.Logger
-	Registry  prometheus.Registerer // nil: nothing is counted
+	Registry  prometheus.Registerer // nil: metrics are not registered
 
-	// The rest is about other brokers. Without Dial nothing is followed, without ChangeISR ISRs stay as they are.
+	// The remaining options configure replication. Without Dial nothing is fetched; without ChangeISR no ISR changes.
 
 	// Incarnation is this start of the process, as it is registered.
 	Incarnation func() uuid.UUID
@@ -261,7 +261,7 @@ func (s *Set) ByID(id uuid.UUID, partition int32) (*Partition, error) {
 	return nil, elsewhere(t, partition)
 }
 
-// elsewhere says why a partition of a known topic is not here.
+// elsewhere returns the error for a partition of a known topic that is not open here.
 func elsewhere(t *metadata.Topic, partition int32) error {
 	if partition < 0 || int(partition) >= len(t.Partitions) {
 		return &UnknownPartitionError{Topic: t.Name, Partition: partition}

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Recover opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers,
-// because what recovery finds decides which places the broker may keep. Apply reports the logs that cannot be opened.
+// Recover opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers, because
+// what recovery finds decides whether the broker stays in its ISRs. Apply reports the logs that cannot be opened.
 func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 	var requests []storage.OpenRequest
 	for t := range im.Topics() {

@@ -33,8 +33,8 @@ func (s *Set) Layers(im *metadata.Image, topic string) config.Layers {
 	}
 }
 
-// settings parses what is in force for a topic. Values were checked when they were set; one that does not parse all the
-// same leaves the topic with the settings it would have without its own.
+// settings parses a topic's effective settings. Values were validated when they were set. If one still fails to parse, the topic's
+// overrides are ignored.
 func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 	l := s.Layers(im, topic)
 	c, err := config.ParseTopic(l)

@@ -25,8 +25,8 @@ type Committer interface {
 	Committed(w *CommitWait, err error)
 }
 
-// commitList holds the waits of one partition, ordered by End. Appenders come in the order of their offsets, nearly, so
-// that insertion from the back takes a step or two.
+// commitList holds the waits of one partition, ordered by End. Waits arrive almost in order, so insertion from the back takes a
+// step or two.
 type commitList struct{ head, tail *CommitWait }
 
 func (l *commitList) insert(w *CommitWait) {
@@ -98,7 +98,7 @@ type Waiter struct {
 	// Wake is called exactly once per Arm, from whichever goroutine made the data readable, without a lock held. It must
 	// not block.
 	Wake func()
-	// Anywhere says that it reads from followers too.
+	// Anywhere is set if the fetch may read from followers.
 	Anywhere bool
 
 	need  atomic.Int64 // bytes still missing

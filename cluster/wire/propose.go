@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Forward makes quorum.Network.Forward of a Caller. notSent tells which errors of the caller mean that nothing was sent.
+// Forward implements quorum.Network.Forward with a Caller. notSent reports whether an error guarantees that nothing was sent.
 func Forward(c Caller, notSent func(error) bool) func(context.Context, metadata.BrokerID, quorum.Proposal) (quorum.Answer, error) {
 	return func(ctx context.Context, leader metadata.BrokerID, p quorum.Proposal) (quorum.Answer, error) {
 		a, err := Propose.Call(ctx, c, leader, &PbPropose{Proposer: p.Proposer, First: p.First, Term: p.Term, Commands: p.Commands})

@@ -32,7 +32,7 @@ type message[M any] interface {
 	proto.Message
 }
 
-// Method is one internal call: request Q, answer A.
+// Method is one internal call: request Q, response A.
 type Method[Q, A any, PQ message[Q], PA message[A]] struct{ Key int16 }
 
 // Caller sends a request to a broker; *link.Link is one.

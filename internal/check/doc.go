@@ -84,7 +84,7 @@ type Anomaly struct {
 	Kind      Kind
 	Partition Partition
 	Text      string
-	// Age is, of a lost record, how long before the end of the history it was acknowledged.
+	// Age is the time from a lost record's acknowledgement to the end of the history.
 	Age time.Duration
 }
 

@@ -84,7 +84,7 @@ type Txn struct {
 	ID       int64         `json:"id"` // 1 and up
 	Process  int           `json:"process"`
 	Invoke   time.Duration `json:"invoke"` // before its first operation
-	Decide   time.Duration `json:"decide"` // before its end was asked for; 0: it was not, or nobody knows
+	Decide   time.Duration `json:"decide"` // before EndTxn was sent; 0: not sent, or unknown
 	Complete time.Duration `json:"complete"`
 	Commit   bool          `json:"commit"`  // what was asked for
 	Outcome  Outcome       `json:"outcome"` // Failed: it was aborted, whatever was asked for
@@ -115,8 +115,8 @@ type History struct {
 	End    time.Duration // when the history was closed
 }
 
-// Recorder keeps a history as it happens: in memory, and, one line of JSON for each invocation and each completion, in a
-// file, so that what a test that was killed had seen is not lost. It may be used by many goroutines.
+// Recorder keeps a history in memory and in a file, with one JSON line per invocation and completion. The file survives a killed
+// test. It is safe for concurrent use.
 type Recorder struct {
 	out io.Writer
 	mu  struct {
@@ -147,7 +147,7 @@ func NewRecorder(out io.Writer) *Recorder {
 	return r
 }
 
-// Write records a record that is about to be sent (Outcome Unknown), and again the outcome of it.
+// Write adds a write. Call it before sending (Outcome Unknown), and again with the outcome.
 func (r *Recorder) Write(w Write) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -155,7 +155,7 @@ func (r *Recorder) Write(w Write) {
 	r.putLocked(line{Write: &w})
 }
 
-// Read records a record that a consumer was given.
+// Read adds a record that a consumer received.
 func (r *Recorder) Read(x Read) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -163,7 +163,7 @@ func (r *Recorder) Read(x Read) {
 	r.putLocked(line{Read: &x})
 }
 
-// Sight records a bound that a client was told.
+// Sight adds a bound that a client observed.
 func (r *Recorder) Sight(s Sight) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -190,7 +190,7 @@ func (r *Recorder) putLocked(l line) {
 	r.mu.err = err
 }
 
-// History is what was noted so far, writes in the order of process and sequence. The error is the file's.
+// History returns the history so far, with writes sorted by process and sequence, and any error from writing the file.
 func (r *Recorder) History() (History, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -36,7 +36,7 @@ func Liveness(h History, o LivenessOptions) []Anomaly {
 	return r
 }
 
-// Gap is a time in which somebody tried to write to a partition and nobody succeeded.
+// Gap is a period in which writes to a partition were attempted and none succeeded.
 type Gap struct {
 	Partition Partition
 	From, To  time.Duration

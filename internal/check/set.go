@@ -64,7 +64,7 @@ type lookup struct {
 	present map[int64]bool
 }
 
-// checkSource asks where a record that is there came from.
+// checkSource checks that a record in a log was sent to that partition and not refused.
 func (r *report) checkSource(sent map[int64]*Write, p Partition, e Entry) {
 	switch w := sent[e.Value]; {
 	case w == nil:

@@ -19,7 +19,7 @@ type truth struct {
 	current *replica // leads in the newest epoch
 	epoch   metadata.LeaderEpoch
 
-	minISR  int            // lowest ISR size behind a commit since all replicas were in sync
+	minISR  int            // lowest min.insync.replicas since all replicas were in sync
 	damaged map[*node]bool // lost power or disk since they were in sync
 	victim  *node          // of damaged: its files were damaged, which it may not have noticed
 	losses  int            // number of unavoidable data losses
@@ -262,8 +262,8 @@ func (w *World) acked(p part, ws []check.Write, offset int64, acks int8) {
 	}
 }
 
-// afterLoss works out what had to survive a power cut or a lost disk: everything, while fewer than min.insync.replicas
-// machines have lost something since they were last in sync. Otherwise what the worst of them has left is what counts.
+// afterLoss works out what had to survive a power cut or a lost disk: everything, while fewer than min.insync.replicas machines
+// have lost something since they were last in sync. Otherwise only the records that the worst-hit one retains.
 func (w *World) afterLoss(n *node, wiped bool) {
 	im := w.newest()
 	for _, p := range w.parts {
@@ -273,7 +273,7 @@ func (w *World) afterLoss(n *node, wiped bool) {
 		}
 		m, t := &topic.Partitions[p.index], w.truthOf(p)
 		if !wiped && isFsync(im, p.name) && (t.victim == nil || !n.kept.doubts) {
-			continue // what counts was on disk
+			continue // committed records were synced
 		}
 		t.damaged[n] = true
 		if len(t.damaged) < min(t.minISR, minInsync(im, p.name), len(m.Replicas)) {

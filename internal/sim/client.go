@@ -13,7 +13,7 @@ import (
 // clientHost is the host of the first client; the others follow.
 const clientHost = 100
 
-// client is what producers and consumers share: a place on the network and what they know about who leads what.
+// client is the part common to producers and consumers: a network address and cached leaders.
 type client struct {
 	w       *World
 	host    int
@@ -135,7 +135,7 @@ type sending struct {
 	writes  []check.Write
 	base    int32
 	tries   int
-	flying  uint64 // the attempt that is in progress, 0 for none
+	flying  uint64 // the attempt in flight, 0 for none
 	created time.Duration
 }
 

@@ -134,7 +134,7 @@ func (r *replica) do(a partition.Action, p []byte) {
 	case partition.Append:
 		if len(p) > 0 {
 			if _, err = r.log.AppendAsFollower(epoch, p); err == nil {
-				r.forget() // it may have begun anew
+				r.forget() // the log may have restarted
 				err = r.remember(p)
 				r.requestSync()
 			}

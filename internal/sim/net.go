@@ -14,7 +14,7 @@ type network struct {
 // link is a direction between two hosts.
 type link struct{ from, to int }
 
-// conn carries messages in order, one way, until it is broken. Messages that are in progress then may still arrive: they lie in a
+// conn carries messages in order, one way, until it is broken. Messages that are in flight then may still arrive: they lie in a
 // buffer on the other side.
 type conn struct {
 	link   link
@@ -38,7 +38,7 @@ func (n *network) both(a, b int) bool { return n.open(a, b) && n.open(b, a) }
 func (n *network) send(c *conn, deliver func()) {
 	if n.w.chance(n.loss) {
 		c.broken = true
-		if n.w.chance(0.5) { // lost with it; otherwise it has arrived, and only the answer will not
+		if n.w.chance(0.5) { // the request is lost; otherwise only the response is
 			return
 		}
 	}

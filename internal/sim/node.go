@@ -255,7 +255,7 @@ func (n *node) pause() {
 	n.paused = true
 }
 
-// resume lets a stopped process go on: first with what it was about to do.
+// resume continues a paused process, beginning with its pending events.
 func (n *node) resume() {
 	n.w.logf("broker %d goes on", n.id)
 	n.paused = false

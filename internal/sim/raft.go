@@ -22,7 +22,7 @@ type raft struct {
 	busy      bool          // a commit is on its way
 }
 
-// entry is one entry of the log: what was proposed while the one before was on its way.
+// entry is one entry of the log: the proposals that arrived while the previous entry was in flight.
 type entry struct {
 	term      int
 	barrier   bool
@@ -36,7 +36,7 @@ type proposal struct {
 	commands   []metadata.Command
 }
 
-// errUnknownOutcome says that nobody knows whether the commands were, or will be, applied.
+// errUnknownOutcome means that the commands may have been applied, or may still be.
 var errUnknownOutcome = errors.New("outcome unknown")
 
 // errNoLeader says that nothing was proposed.
@@ -106,8 +106,8 @@ func (r *raft) majority(n *node) bool {
 	return heard > voters/2
 }
 
-// elect makes a voter leader that has all that is committed and a majority behind it. Some of what the old leader had in progress
-// is committed by the new one.
+// elect elects a voter that has all committed entries and reaches a majority. It commits some of the old leader's entries in
+// flight.
 func (r *raft) elect() {
 	if old := r.leader; old != nil {
 		old.noticeDeposed()
@@ -230,8 +230,7 @@ func (n *node) apply(e entry) {
 	}
 }
 
-// propose hands commands to the leader, wherever it is. done is told, once, the outcome of each, or errNoLeader, or
-// errUnknownOutcome.
+// propose sends commands to the leader. done is called once, with each command's result, errNoLeader or errUnknownOutcome.
 func (n *node) propose(cs []metadata.Command, done func([]error, error)) {
 	n.proposalSeq++
 	p := proposal{from: n.host, life: n.life, seq: n.proposalSeq, commands: cs}

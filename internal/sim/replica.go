@@ -384,7 +384,7 @@ func (r *replica) sync() {
 	r.n.kept.points[r.part] = at
 }
 
-// append is a produce. done is told the first offset, at once or when the acknowledgement is due.
+// append is a produce. done receives the first offset, at once or when the acknowledgement is due.
 func (r *replica) append(b batch.Batch, acks int8, done func(offset int64, err error)) {
 	if r.leader == nil || r.leader.Verifying(r.n.mono()) {
 		done(-1, errNotLeader)

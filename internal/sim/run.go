@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/check"
 )
 
-// Options is what a seed stands for. Draw makes them from the seed; a test may change them.
+// Options configures a run. Draw derives them from a seed; a test may change them.
 type Options struct {
 	Seed    uint64
 	Brokers int
@@ -401,7 +401,7 @@ func (r *replica) entries() []check.Entry {
 	return es
 }
 
-// String is the whole set of options, for whoever wants to see what a seed stood for.
+// String summarizes the options.
 func (o Options) String() string {
 	return fmt.Sprintf("seed %d: %d brokers, topics %v, %d producers, %d consumers, %s of %v every %s, lag %s",
 		o.Seed, o.Brokers, o.Topics, o.Producers, o.Consumers, o.Chaos, o.Faults, o.FaultEvery, cmp.Or(o.MaxLag, 0))

@@ -8,7 +8,7 @@ import (
 // confirmWindow is how long a replaced leader may still count as confirmed.
 const confirmWindow = 2 * time.Second
 
-// watchStaleLeaders plays a new group member that knows a committed offset and asks whoever takes itself for the leader.
+// watchStaleLeaders plays a new group member that knows a committed offset and asks each replica that considers itself the leader.
 // A leader cannot know of replicas or a min.insync.replicas that changed after it was cut off, so such worlds are left out.
 func (w *World) watchStaleLeaders() {
 	if w.healed || slices.Contains(w.o.Faults, Bar) || slices.Contains(w.o.Faults, Reassign) {

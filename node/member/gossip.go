@@ -128,7 +128,8 @@ func (m *Member) observeGossip(g gossip.Member, s gossip.State) {
 	m.o.Logger.Debug("gossip", "broker", g.Broker, "addr", g.ClusterAddr, "state", s.String())
 }
 
-// missing are gossip addresses of registered brokers that gossip does not know, and of --join while it knows nobody.
+// missing returns the gossip addresses of registered brokers that gossip does not list, and those of --join while it lists no
+// member.
 func (m *Member) missing(known []gossip.Member) []string {
 	var addrs []string
 	if len(known) == 0 {

@@ -9,8 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Measure asks the leader of partitions how far groups are from their ends. A broker that does not answer leaves
-// them unknown.
+// Measure asks a leader for the lag of groups on its partitions. It returns nil if the broker does not respond.
 func (c Client) Measure(ctx context.Context, leader metadata.BrokerID, places []coordinator.Place) []coordinator.Distance {
 	if c.Link == nil {
 		return nil

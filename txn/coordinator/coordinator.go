@@ -26,8 +26,8 @@ import (
 // Errors of the coordinator itself. Clients look the coordinator up again, or retry.
 var (
 	ErrNotCoordinator = errors.New("this broker does not coordinate transactions")         // NOT_COORDINATOR
-	ErrNotAvailable   = errors.New("the transaction coordinator is not available")     // COORDINATOR_NOT_AVAILABLE
-	ErrNotCommitted   = errors.New("the marker has not reached all in-sync replicas yet")   // REQUEST_TIMED_OUT
+	ErrNotAvailable   = errors.New("the transaction coordinator is not available")         // COORDINATOR_NOT_AVAILABLE
+	ErrNotCommitted   = errors.New("the marker has not reached all in-sync replicas yet")  // REQUEST_TIMED_OUT
 	ErrTermTooLarge   = errors.New("the metadata log's term is too large for the markers") // UNKNOWN_SERVER_ERROR
 )
 
@@ -59,7 +59,7 @@ type Options struct {
 	IDs      ProducerIDs
 	// Subscribe delivers the images that Set follows as well.
 	Subscribe func() replica.Subscription
-	Offsets   Offsets // writes the markers of __consumer_offsets; nil: nobody keeps groups
+	Offsets   Offsets // writes the markers of __consumer_offsets; nil: no group coordinator
 	Peers     Peers   // nil: there are no other brokers
 	Rules     txn.Rules
 	// AbortInterval is how often overdue transactions are looked for
@@ -69,7 +69,7 @@ type Options struct {
 	Wall                          func() time.Time // nil: time.Now
 	Steady                        func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
 	Logger                        *slog.Logger
-	Registry                      prometheus.Registerer // nil: nothing is counted
+	Registry                      prometheus.Registerer // nil: metrics are not registered
 }
 
 // Coordinator handles transactions on this broker, as their coordinator and as a partition leader. It is safe for concurrent use.

@@ -121,7 +121,7 @@ func (m *marker) advance() {
 	}
 }
 
-// stop answers what still waits.
+// stop fails the parked requests.
 func (m *marker) stop() {
 	m.mu.Lock()
 	early := m.mu.early
@@ -213,7 +213,7 @@ func (w *markWait) end() {
 	}
 }
 
-// ender ends the wait for one partition.
+// ender returns the callback for partition i.
 func (w *markWait) ender(i int) func(error) {
 	return func(err error) {
 		w.errs[i] = err

@@ -112,7 +112,7 @@ func (c *Coordinator) verify(id string, p txn.Producer, partitions []metadata.Tx
 	return errs
 }
 
-// End decides on the outcome of a transaction (EndTxn) and returns what the producer goes on with. The markers follow.
+// End decides on the outcome of a transaction (EndTxn) and returns the producer's next id and epoch. The markers follow.
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.End; txn.ErrBusy.
 func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Producer, error) {
@@ -172,7 +172,7 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide deci
 	return txn.Producer{}, txn.ErrBusy
 }
 
-// alone reports whether this broker's image is the newest there is, since nobody else writes to the log.
+// alone reports whether this is the only broker, whose image is therefore always current.
 func (c *Coordinator) alone() bool { return len(c.o.Quorum.Image().Brokers()) <= 1 }
 
 // confirm returns once this broker's image is not older than the call.
