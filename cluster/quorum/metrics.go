@@ -85,7 +85,8 @@ func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 	if m.bolt != nil {
 		page := float64(os.Getpagesize())
 		gauge("file_free_bytes", "Free pages in the metadata log's file.", func() float64 { return float64(m.bolt().FreePageN) * page })
-		gauge("file_free_list_bytes", "Memory used by the free-page list of the metadata log's file.", func() float64 { return float64(m.bolt().FreelistInuse) })
+		gauge("file_free_list_bytes", "Memory used by the free-page list of the metadata log's file.",
+			func() float64 { return float64(m.bolt().FreelistInuse) })
 	}
 	if r == nil {
 		return nil
