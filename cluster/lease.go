@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,7 @@ type lease struct {
 	pauses   atomic.Uint64 // number of pauses detected
 	renewed  atomic.Uint64 // value of pauses at the last renewal
 	wake     chan struct{} // capacity 1
+	revoking sync.Mutex    // held while a pause is counted
 }
 
 func newLease(mono func() time.Time) *lease {
@@ -40,20 +42,25 @@ func (l *lease) valid() bool {
 // check revokes the lease if the process was paused, and returns the time that it read. Only one caller counts each pause.
 func (l *lease) check() (now int64) {
 	now = int64(l.mono().Sub(l.begin))
-	for {
-		last := l.lastTick.Load()
-		if last == 0 || now-last <= int64(maxPause) {
-			return now
-		}
-		if l.lastTick.CompareAndSwap(last, now) {
-			l.pauses.Add(1)
-			select {
-			case l.wake <- struct{}{}:
-			default:
-			}
-			return now
+	if !l.pausedBefore(now) {
+		return now
+	}
+	l.revoking.Lock()
+	defer l.revoking.Unlock()
+	if l.pausedBefore(now) {
+		l.pauses.Add(1) // first: a caller that sees the new tick must find the lease revoked
+		l.lastTick.Store(now)
+		select {
+		case l.wake <- struct{}{}:
+		default:
 		}
 	}
+	return now
+}
+
+func (l *lease) pausedBefore(now int64) bool {
+	last := l.lastTick.Load()
+	return last != 0 && now-last > int64(maxPause)
 }
 
 // run ticks until ctx ends.
