@@ -113,10 +113,11 @@ func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {
 }
 
 // compareChecksum compares a broker's image with the controller's, and reports whether that broker has diverged. If most other
-// brokers disagree, the controller itself has diverged and stops instead.
+// brokers disagree, the controller itself has diverged and stops instead. Neither stops before a third broker has taken a side.
 func (c *Cluster) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
 	same := q.GetChecksum() == own
-	differ, others := c.liveness.compared(id, same), len(c.Image().Brokers())-1
+	differ, outvoted := c.liveness.compared(id, q.GetIndex(), same)
+	others := len(c.Image().Brokers()) - 1
 	if same {
 		return false
 	}
@@ -128,7 +129,7 @@ func (c *Cluster) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own
 		}
 		return false
 	}
-	return others > 1
+	return others > 1 && outvoted
 }
 
 // ObserveGossip records gossip's state of a broker's process. It only shortens the controller's own timeout.

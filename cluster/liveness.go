@@ -16,7 +16,8 @@ type liveness struct {
 		sync.Mutex
 		live    *controller.Liveness
 		applied map[metadata.BrokerID]progress
-		differ  map[metadata.BrokerID]bool      // its last heartbeat had a different image checksum
+		differ  map[metadata.BrokerID]uint64    // the index since which its image checksum differs
+		agreed  map[metadata.BrokerID]uint64    // the highest index at which it matched
 		fenced  map[metadata.BrokerID]time.Time // when it was first seen fenced
 	}
 }
@@ -33,7 +34,7 @@ func newLiveness(now time.Time) *liveness {
 	s := &liveness{wake: make(chan struct{}, 1)}
 	s.mu.live = controller.NewLiveness(now)
 	s.mu.applied = map[metadata.BrokerID]progress{}
-	s.mu.differ = map[metadata.BrokerID]bool{}
+	s.mu.differ, s.mu.agreed = map[metadata.BrokerID]uint64{}, map[metadata.BrokerID]uint64{}
 	return s
 }
 
@@ -105,16 +106,22 @@ func (s *liveness) silence(m metadata.Member, now time.Time) time.Duration {
 	return s.mu.live.Silence(m, now)
 }
 
-// compared records whether a broker's image agrees, and counts those that do not.
-func (s *liveness) compared(id metadata.BrokerID, same bool) (differ int) {
+// compared records whether a broker's image agrees at index, and counts those that do not. outvoted is set if this one
+// differs and another broker has agreed at or after the index where the difference began.
+func (s *liveness) compared(id metadata.BrokerID, index uint64, same bool) (differ int, outvoted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if same {
 		delete(s.mu.differ, id)
-	} else {
-		s.mu.differ[id] = true
+		s.mu.agreed[id] = max(s.mu.agreed[id], index)
+		return len(s.mu.differ), false
 	}
-	return len(s.mu.differ)
+	since := cmp.Or(s.mu.differ[id], index)
+	s.mu.differ[id] = since
+	for other, at := range s.mu.agreed {
+		outvoted = outvoted || other != id && at >= since
+	}
+	return len(s.mu.differ), outvoted
 }
 
 // noteFenced records since when each of the registered brokers is fenced.

@@ -511,9 +511,10 @@ func TestImageThatDiffersStopsTheOddOne(t *testing.T) {
 	s := startSeveral(t, 3)
 	leader := s.leader()
 	others := []*member{s.other(leader), s.other(leader, s.other(leader))}
+	im := leader.Image()
 	beat := func(m *member, sum uint64) bool {
 		t.Helper()
-		self, im := life(m.id, 1), leader.Image()
+		self := life(m.id, 1)
 		a, err := wire.Heartbeat.Call(s.within(), m.link, leader.id, &wire.PbHeartbeat{
 			Broker: int32(m.id), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum() ^ sum,
 		})
@@ -522,7 +523,7 @@ func TestImageThatDiffersStopsTheOddOne(t *testing.T) {
 		}
 		return a.GetDiverged()
 	}
-	if beat(others[0], 0) {
+	if beat(others[0], 0) || beat(others[1], 0) {
 		t.Error("the same image is told to be another one")
 	}
 	if !beat(others[0], 1) {
