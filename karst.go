@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/node/settings"
 )
 
-// Config is how a broker is set up. The zero Config keeps its data in ./karst-data and listens on 127.0.0.1:9092.
+// Config configures a broker. The zero Config keeps its data in ./karst-data and listens on 127.0.0.1:9092.
 type Config struct {
 	// DataDir holds everything the broker keeps. Empty: ./karst-data. Ignored with InMemory.
 	DataDir string
@@ -40,7 +40,7 @@ type Config struct {
 	Clock func() time.Time
 }
 
-// Broker is a broker that is to be started, runs, or has stopped.
+// Broker is an embedded broker.
 type Broker struct {
 	node   *node.Node
 	cancel context.CancelFunc
@@ -52,7 +52,7 @@ type Broker struct {
 	}
 }
 
-// New checks the configuration; an error says which setting is wrong, and what would be right. Nothing is started.
+// New checks the configuration; an error says which setting is wrong, and what was expected. Nothing is started.
 func New(c Config) (*Broker, error) {
 	flags := map[string]string{"listeners": "127.0.0.1:9092", "karst.http.addr": c.HTTP}
 	if c.Listen != "" {
@@ -84,8 +84,8 @@ func New(c Config) (*Broker, error) {
 	return &Broker{node: n, done: make(chan struct{})}, nil
 }
 
-// Start opens the data and returns when clients are served, or with the reason why it did not come to that. ctx limits
-// the start, not the life of the broker. A Broker is started once.
+// Start opens the data and returns once the broker serves clients, or with the error that prevented it. ctx limits only the
+// startup. A Broker can be started only once.
 func (b *Broker) Start(ctx context.Context) error {
 	b.mu.Lock()
 	if b.mu.started {
@@ -116,8 +116,8 @@ func (b *Broker) Start(ctx context.Context) error {
 	}
 }
 
-// Shutdown stops the broker and waits until all is written and closed, or until ctx ends; the stop then goes on without
-// the caller.
+// Shutdown stops the broker and waits until all is written and closed, or until ctx ends; the shutdown then continues in the
+// background.
 func (b *Broker) Shutdown(ctx context.Context) error {
 	b.mu.Lock()
 	started := b.mu.started
@@ -134,7 +134,7 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 	}
 }
 
-// Done is closed when the broker has stopped, by Shutdown or since it could not go on; Err says why.
+// Done is closed when the broker has stopped, after Shutdown or a fatal error; Err says why.
 func (b *Broker) Done() <-chan struct{} { return b.done }
 
 // Err is why the broker stopped; nil while it runs and after a clean Shutdown.
@@ -157,7 +157,7 @@ func (b *Broker) Addr(listener ...string) string {
 	return ""
 }
 
-// GossipAddr is what other brokers are given as karst.join; empty when this one is alone.
+// GossipAddr returns the address for other brokers' karst.join, or "" for a standalone broker.
 func (b *Broker) GossipAddr() string { return b.node.GossipAddr() }
 
 // HTTPAddr is where /healthz, /readyz and /metrics are served; empty when they are not.
@@ -168,7 +168,7 @@ func (b *Broker) HTTPAddr() string {
 	return ""
 }
 
-// Metrics are what /metrics shows.
+// Metrics returns the metrics that /metrics serves.
 func (b *Broker) Metrics() prometheus.Gatherer { return b.node.Gatherer() }
 
 // Handler serves /healthz, /readyz and /metrics, to be mounted in the program's own HTTP server.

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
@@ -19,7 +18,7 @@ import (
 // v5 log start · v7 zstd (KIP-110) · v8 record errors (KIP-467) · v10 leader hints (KIP-951)
 // v11 TRANSACTION_ABORTABLE (KIP-890) · v12 the first write adds a partition to the transaction · v13 topic ids (KIP-516)
 
-// firstBatchVersion is the version from which on a request carries record batches instead of message sets (KIP-98).
+// firstBatchVersion is the first version that carries record batches instead of message sets (KIP-98).
 const firstBatchVersion = 3
 
 // produceAPI appends records.
@@ -39,7 +38,7 @@ func (h *produceAPI) apis() []protocol.API {
 
 func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	if len(r.Topics) == 0 && (r.Acks == 0 || c.Version() < firstBatchVersion) {
-		c.Fail(errNothingSent) // more likely garbage than a client
+		c.Fail(errEmptyProduce) // more likely garbage than a client
 		return
 	}
 	p := h.pool.Get().(*produce)
@@ -47,12 +46,12 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	p.begin(r)
 	if r.HasTransactionalID {
 		p.denied = p.checkTxnID(r)
-		p.askAll(r)
+		p.verifyTxns(r)
 	}
 	p.appendAll(r)
 	switch {
 	case r.Acks == 0:
-		p.endSilently()
+		p.endWithoutReply()
 	case len(p.waits) == 0:
 		p.reply()
 	default:
@@ -61,30 +60,30 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	}
 }
 
-// produce is one request on its way. It is reused when it was answered and no timer can touch it any more.
+// produce is a request in flight. It is reused once it is answered and its timer can no longer fire.
 type produce struct {
 	api  *produceAPI
 	call *protocol.Call
 	resp protocol.ProduceResponse
-	all  []protocol.ProducePartitionResult // what resp's topics are cut from
+	all  []protocol.ProducePartitionResult // backing array of the partitions in resp
 
 	access topicAccess
 	denied error // the caller may not use the transactional id
 
-	rules batch.Rules
-	opts  replica.AppendOptions
-	seen  map[*replica.Partition]struct{} // only in requests for several partitions
-	wakes replica.Wakeups                 // followers to be woken when all partitions are appended
-	first error                           // for acks=0, whose only answer is the end of the connection
-	asked []txnAsked                      // partitions whose transaction had to be asked about
+	rules     batch.Rules
+	opts      replica.AppendOptions
+	seen      map[*replica.Partition]struct{} // only in requests for several partitions
+	wakes     replica.Wakeups                 // followers to be woken when all partitions are appended
+	firstErr  error                           // with acks=0, the reason to close the connection
+	txnChecks []txnCheck                      // partitions whose transaction needed verification
 
 	waits   []produceWait
-	waiting atomic.Int32 // waits not ended, plus one while they are being registered
+	waiting atomic.Int32 // pending waits, plus one while they are being registered
 	timer   *time.Timer
-	late    atomic.Bool // the timer has fired
+	expired atomic.Bool // the timer has fired
 }
 
-// produceWait is a partition whose high watermark must pass before the answer.
+// produceWait waits for a partition's high watermark to pass the appended records.
 type produceWait struct {
 	replica.CommitWait
 	produce   *produce
@@ -95,10 +94,10 @@ type produceWait struct {
 
 func newProduce() any { return &produce{seen: map[*replica.Partition]struct{}{}} }
 
-// maxKeptResults bounds what a pooled request or answer keeps.
+// maxKeptResults bounds the partition results that a pooled request retains.
 const maxKeptResults = 4096
 
-// begin lays out the answer, so that pointers into it stay valid.
+// begin allocates the whole response up front, so that pointers into it stay valid.
 func (p *produce) begin(r *protocol.ProduceRequest) {
 	n := 0
 	for i := range r.Topics {
@@ -107,7 +106,7 @@ func (p *produce) begin(r *protocol.ProduceRequest) {
 	p.resp.Topics = p.resp.Topics[:0]
 	p.resp.Endpoints = p.resp.Endpoints[:0]
 	p.all = resize(p.all, n)
-	p.first, p.denied = nil, nil
+	p.firstErr, p.denied = nil, nil
 	p.access = topicAccess{guard: p.api.guard, set: p.api.set, op: acl.Write}
 	p.opts = replica.AppendOptions{Acks: r.Acks, Now: p.api.wall()}
 }
@@ -124,15 +123,15 @@ func (p *produce) appendAll(r *protocol.ProduceRequest) {
 		for j := range t.Partitions {
 			in, out := &t.Partitions[j], &results[j]
 			*out = protocol.ProducePartitionResult{Index: in.Index, BaseOffset: -1, LogAppendTime: -1, LogStart: -1}
-			part, err := p.find(t, in.Index)
+			part, err := p.writablePartition(t, in.Index)
 			if err == nil && several {
-				err = p.once(part)
+				err = p.checkDuplicate(part)
 			}
 			if err == nil {
 				err = p.append(r, part, in, out)
 			}
 			if err != nil {
-				p.failed(err, part, out)
+				p.refuse(err, part, out)
 			}
 		}
 		p.resp.Topics = append(p.resp.Topics, protocol.ProduceTopicResult{Name: t.Name, ID: t.ID, Partitions: results})
@@ -142,43 +141,11 @@ func (p *produce) appendAll(r *protocol.ProduceRequest) {
 	}
 }
 
-func (p *produce) find(t *protocol.ProduceTopic, partition int32) (*replica.Partition, error) {
-	if p.denied != nil {
-		return nil, p.denied
-	}
-	var part *replica.Partition
-	var err error
-	if p.call.Version() >= 13 {
-		part, err = p.api.set.ByID(t.ID, partition)
-	} else {
-		part, err = p.api.set.Get(t.Name, partition)
-	}
-	if denied := p.access.check(p.call, part, t.Name, t.ID); denied != nil {
-		return nil, denied
-	}
-	if p.opts.Acks < -1 || p.opts.Acks > 1 {
-		return nil, errInvalidAcks
-	}
-	if err == nil && metadata.IsInternal(part.Topic()) {
-		return nil, errInternalTopic
-	}
-	return part, err
-}
-
-// once refuses a partition that is in the request a second time.
-func (p *produce) once(part *replica.Partition) error {
-	if _, twice := p.seen[part]; twice {
-		return errTwice
-	}
-	p.seen[part] = struct{}{}
-	return nil
-}
-
-// append checks and stores the records of one partition and notes what has to be waited for.
+// append validates and stores the records of one partition. With acks=all it adds a wait unless they are already committed.
 func (p *produce) append(r *protocol.ProduceRequest, part *replica.Partition, in *protocol.ProducePartition,
 	out *protocol.ProducePartitionResult,
 ) error {
-	admitted, err := p.admit(r, part, in.Records)
+	admitted, err := p.validateRecords(r, part, in.Records)
 	if err != nil {
 		return err
 	}
@@ -199,63 +166,10 @@ func (p *produce) append(r *protocol.ProduceRequest, part *replica.Partition, in
 	return nil
 }
 
-func (p *produce) admit(r *protocol.ProduceRequest, part *replica.Partition, records []byte) (batch.Admitted, error) {
-	if records == nil {
-		return batch.Admitted{}, errNullRecords
-	}
-	version := p.call.Version()
-	if err := checkTransaction(r, records); err != nil {
-		return batch.Admitted{}, err
-	}
-	p.rules = *part.Rules()
-	p.rules.Now = p.opts.Now.UnixMilli()
-	p.rules.NoZstd = version < 7
-	if version < firstBatchVersion {
-		return p.admitLegacy(records)
-	}
-	return batch.Admit(records, &p.rules)
-}
-
-func (p *produce) admitLegacy(records []byte) (batch.Admitted, error) {
-	a, err := batch.AdmitLegacy(records, &p.rules)
-	if err == nil && a.Rebuilt {
-		p.api.metrics.produceConversions(records)
-	}
-	return a, err
-}
-
-// checkTransaction refuses transactional batches outside of a transactional producer's request.
-func checkTransaction(r *protocol.ProduceRequest, records []byte) error {
-	if transactional(records) && !r.HasTransactionalID {
-		return errTransactionalBatch
-	}
-	return nil
-}
-
-// transactional looks at the header only as far as it is there; Admit checks it.
-func transactional(records []byte) bool {
-	b := batch.Batch(records)
-	return len(b) >= batch.HeaderSize && b.Magic() == 2 && b.Transactional()
-}
-
-// failed writes an error into a result. part is nil when the partition was not found.
-func (p *produce) failed(err error, part *replica.Partition, out *protocol.ProducePartitionResult) {
-	code := produceCode(err, p.call.Version())
-	p.api.metrics.produceFailed(part, code)
-	if p.first == nil {
-		p.first = err
-	}
-	out.ErrorCode = code
-	out.ErrorMessage, out.RecordErrors = explain(err)
-	if out.Leader = p.api.hint.leader(err); out.Leader != nil {
-		p.resp.Endpoints = p.api.hint.addEndpoint(p.resp.Endpoints, out.Leader, p.call.Conn().Listener)
-	}
-}
-
-// endSilently ends acks=0: no answer, or the end of the connection, from which the client learns that it should look for
-// the leader.
-func (p *produce) endSilently() {
-	c, err := p.call, p.first
+// endWithoutReply completes a request with acks=0. On an error it closes the connection, which makes the client refresh its
+// metadata.
+func (p *produce) endWithoutReply() {
+	c, err := p.call, p.firstErr
 	p.recycle()
 	if err != nil {
 		c.Fail(err)
@@ -264,12 +178,12 @@ func (p *produce) endSilently() {
 	c.NoReply()
 }
 
-// reply answers, with what the waits ended in.
+// reply adds the results of the waits to the response and sends it.
 func (p *produce) reply() {
 	for i := range p.waits {
 		if w := &p.waits[i]; w.err != nil {
 			base := w.result.BaseOffset
-			p.failed(w.err, w.partition, w.result)
+			p.refuse(w.err, w.partition, w.result)
 			if !appendedAnyway(w.err) {
 				base = -1
 			}
@@ -277,13 +191,13 @@ func (p *produce) reply() {
 		}
 	}
 	p.call.ReplyProduce(&p.resp)
-	// A timer that cannot be stopped any more may still look at p, which is then left to the collector.
+	// A timer that has fired may still use p, so p is left to the garbage collector in that case.
 	if p.timer == nil || len(p.waits) == 0 || p.timer.Stop() {
 		p.recycle()
 	}
 }
 
-// appendedAnyway says that the records are in the log although acks=all did not come about.
+// appendedAnyway reports whether the records are in the log although acks=all failed.
 func appendedAnyway(err error) bool {
 	return errors.Is(err, errTimedOut) || codeOf(err) == codeShrunkAfterAppend
 }
@@ -296,17 +210,17 @@ func (p *produce) recycle() {
 	clear(p.resp.Topics)
 	clear(p.waits)
 	p.waits = p.waits[:0]
-	p.asked = nil
+	p.txnChecks = nil
 	pool := p.api.pool
-	p.call, p.api, p.first = nil, nil, nil
+	p.call, p.api, p.firstErr = nil, nil, nil
 	p.rules = batch.Rules{}
 	pool.Put(p)
 }
 
-// await answers once all partitions of acks=all are committed, or the client's time is over.
+// await answers once all partitions of acks=all are committed, or the request times out.
 func (p *produce) await(timeout time.Duration) {
 	p.waiting.Store(int32(len(p.waits)) + 1)
-	p.late.Store(false)
+	p.expired.Store(false)
 	if p.timer == nil {
 		p.timer = time.AfterFunc(max(timeout, 0), p.timedOut)
 	} else {
@@ -317,23 +231,23 @@ func (p *produce) await(timeout time.Duration) {
 		w.Done = w
 		w.partition.Await(&w.CommitWait)
 	}
-	if p.late.Load() { // the timer came before the last Await
-		p.forgetAll()
+	if p.expired.Load() { // the timer came before the last Await
+		p.cancelWaits()
 	}
-	p.ended()
+	p.waitEnded()
 }
 
 func (p *produce) timedOut() {
-	p.late.Store(true)
-	p.forgetAll()
+	p.expired.Store(true)
+	p.cancelWaits()
 }
 
-func (p *produce) forgetAll() {
+func (p *produce) cancelWaits() {
 	waits := p.waits
 	for i := range waits {
 		if w := &waits[i]; w.partition.Forget(&w.CommitWait) {
 			w.err = errTimedOut
-			p.ended()
+			p.waitEnded()
 		}
 	}
 }
@@ -341,11 +255,11 @@ func (p *produce) forgetAll() {
 // Committed ends the wait for one partition.
 func (w *produceWait) Committed(_ *replica.CommitWait, err error) {
 	w.err = err
-	w.produce.ended()
+	w.produce.waitEnded()
 }
 
-// ended counts a wait that is over. The last one answers.
-func (p *produce) ended() {
+// waitEnded counts a completed wait. The last one sends the response.
+func (p *produce) waitEnded() {
 	if p.waiting.Add(-1) == 0 {
 		p.reply()
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// Fetch, key 1, versions 0-18. Answers at once when min bytes are there, an error is due or max wait is 0; else it waits
-// as one Waiter on all its partitions and a deadline, and reads again when woken.
+// Fetch, key 1, versions 0-18. Responds at once if min bytes are available, a partition has an error or max wait is 0.
+// Otherwise it parks: one Waiter watches all its partitions until the deadline, and the fetch reads again when woken.
 // v0-v1 message sets of magic 0 · v2-v3 of magic 1 (KIP-31, KIP-32) · v3 max bytes, the first batch whole (KIP-74)
 // v4 isolation level (KIP-98) · v7 sessions (KIP-227) · v9 leader epoch (KIP-320) · v11 rack (KIP-392)
 // v12 diverging epoch instead of OffsetForLeaderEpoch (KIP-595) · v13 topic ids (KIP-516) · v16 leader hints (KIP-951)
@@ -26,11 +26,11 @@ type fetchAPI struct {
 	metrics  *metrics
 	guard    *Guard
 	quotas   *Quotas
-	maxBytes int // fetch.max.bytes: of one answer, whatever the client asks for
+	maxBytes int // fetch.max.bytes: caps a response, whatever the client requests
 
 	converting *conversions
 	parked     atomic.Int64  // partitions of all parked fetches
-	check      time.Duration // how often a parked fetch looks whether its connection still exists
+	check      time.Duration // how often a parked fetch checks that its connection is open
 	pool       *sync.Pool
 }
 
@@ -49,7 +49,7 @@ func (h *fetchAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	f.resume()
 }
 
-// fetch is one request on its way. It is reused when it was answered and no timer can touch it any more.
+// fetch is a request in flight. It is reused once it is answered and its timer can no longer fire.
 type fetch struct {
 	api       *fetchAPI
 	call      *protocol.Call
@@ -59,7 +59,7 @@ type fetch struct {
 	deadline  time.Time
 	committed bool // isolation level read_committed
 	follower  bool // claims to be a broker
-	anywhere  bool // knows that followers may answer
+	anywhere  bool // the client can fetch from followers
 	throttled bool // over its quota: gets no records
 	rack      string
 	session   *session
@@ -71,7 +71,7 @@ type fetch struct {
 	wait  replica.Waiter
 	timer *time.Timer
 	timed bool // the timer was started for this request
-	holds int  // what it has taken of fetchAPI.parked
+	holds int  // its share of fetchAPI.parked
 	out   fetchAnswer
 }
 
@@ -140,7 +140,7 @@ func (f *fetch) attempt() (reuse bool) {
 	return !f.timed || f.timer.Stop()
 }
 
-// read asks every partition, in order, for what the limits leave it. due: there is something to say at once.
+// read reads each partition in order, within the remaining byte limits. due means that the response must not wait.
 func (f *fetch) read() (bytes int, due bool) {
 	left := f.maxBytes
 	whole := f.version >= 3 && !f.throttled
@@ -184,7 +184,7 @@ func (f *fetch) authorize(access *topicAccess, it *fetchItem) error {
 	return nil
 }
 
-// find looks the partition up, unless an earlier fetch of the session did and it is still there.
+// find looks up the partition, unless the session has cached it and it still exists.
 func (it *fetchItem) find(f *fetch) {
 	it.err, it.res = nil, replica.ReadResult{}
 	switch {
@@ -200,7 +200,7 @@ func (it *fetchItem) find(f *fetch) {
 	}
 }
 
-// findByID keeps a session's partition of a deleted topic, whose name tells whether the topic was created again (KIP-516).
+// findByID keeps a session's partition of a deleted topic, whose name reports whether the topic was created again (KIP-516).
 func (it *fetchItem) findByID(set *replica.Set) {
 	old := it.part
 	it.part, it.err = set.ByID(it.id, it.partition)
@@ -213,11 +213,11 @@ func (it *fetchItem) findByID(set *replica.Set) {
 	}
 }
 
-// maxParked bounds the memory of parked fetches: this many partitions of all of them together, about 250 bytes each. A
-// fetch for which there is no room answers with what it has.
+// maxParked bounds the partitions of all parked fetches, at about 250 bytes each. A fetch that would exceed it responds at
+// once.
 const maxParked = 500_000
 
-// mayPark takes room for a wait. A fetch of more partitions than there are names some twice and does not wait.
+// mayPark reserves a share of maxParked. A fetch that names more partitions than exist has duplicates and may not wait.
 func (f *fetch) mayPark() bool {
 	n := len(f.items)
 	if f.holds > 0 {
@@ -234,14 +234,14 @@ func (f *fetch) mayPark() bool {
 	return true
 }
 
-// end says that the request is over, and gives its room back.
+// end marks the request as finished and releases its share of maxParked.
 func (f *fetch) end() {
 	f.over = true
 	f.api.parked.Add(-int64(f.holds))
 	f.holds = 0
 }
 
-// park waits for the bytes that are missing. What was read is given back: the next attempt reads again.
+// park waits for the missing bytes. It releases the records read so far, because the next attempt reads again.
 func (f *fetch) park(have int) {
 	f.wait.Arm(int64(f.minBytes-have), len(f.items))
 	for i := range f.items {
@@ -264,8 +264,8 @@ func (f *fetch) park(have int) {
 	}
 }
 
-// tick ends the wait at the deadline. A wake is lost when the connection ends before it is run, so that the timer also
-// takes a fetch off the partitions whose client is gone.
+// tick ends the wait at the deadline. It also unparks a fetch whose connection has closed, because such a fetch loses its
+// wake-up.
 func (f *fetch) tick() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

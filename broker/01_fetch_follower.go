@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Fetch as followers send it on the cluster's port, in protocol.FollowerFetchVersion only. Always a session (KIP-227),
-// which lives as long as its connection; replica id and epoch are checked against the registration (KIP-903). A partition
-// that was answered with records, a diverging epoch or an error is answered again after it was named again.
+// Fetch as followers send it on the cluster's port, in protocol.FollowerFetchVersion only. Always a session (KIP-227), which
+// lives as long as its connection; replica id and epoch are checked against the registration (KIP-903). After a response
+// with records, a diverging epoch or an error, a partition is not served until a request names it again.
 //
-// While one fetch waits for records, the next may come: the first is answered at once with what there is, so that a
-// follower can say at any time what else it follows, or that it has synced.
+// A new fetch may arrive while one is waiting. The waiting fetch is then answered at once, so a follower can add partitions
+// or report a sync at any time.
 
-// followerAPI gives followers their records.
+// followerAPI serves the fetches of followers.
 type followerAPI struct {
 	set      *replica.Set
 	maxBytes int
@@ -37,14 +37,14 @@ func (h *followerAPI) apis() []protocol.API {
 	return []protocol.API{protocol.RouteFetch(protocol.FollowerFetchVersion, protocol.FollowerFetchVersion, h.fetch)}
 }
 
-// follower is a session with the fetch that waits in it.
+// follower is a follower's fetch session and its parked fetch.
 type follower struct {
 	api  *followerAPI
 	feed *replica.FollowerSession
 	wake func(urgent bool) // what the feed calls
 
 	mu struct {
-		sync.Mutex              // one fetch at a time is looked at
+		sync.Mutex              // serializes the fetches of the session
 		epoch      int32        // expected in the next request
 		answered   [2]time.Time // when the last answer and the one before were made
 		maxBytes   int
@@ -53,20 +53,21 @@ type follower struct {
 		parts      []protocol.FetchPartitionResult
 	}
 
-	// The fetch that waits. Its lock is never held while anything else is done: the feed's wake takes it under its own.
+	// The parked fetch. Its lock must be a leaf lock, because the wake-up callback takes it while holding others.
 	wait struct {
 		sync.Mutex
 		call     *protocol.Call // nil: none
 		resume   func()
 		deadline time.Time
 		timer    *time.Timer
-		soon     bool // the timer was set to lesserWait
+		soon     bool // the timer was set to offsetUpdateDelay
 	}
 }
 
 const (
-	// lesserWait is how long a new high watermark or log start waits for records to travel with.
-	lesserWait = 3 * time.Millisecond
+	// offsetUpdateDelay is how long a new high watermark or log start offset is held back, so that it can be sent together with
+	// records.
+	offsetUpdateDelay = 3 * time.Millisecond
 )
 
 // until is when a fetch that finds nothing is answered: on a tick, so that an idle process wakes once for all followers.
@@ -87,7 +88,7 @@ func (h *followerAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	s.fetch(c, r)
 }
 
-// session finds the one the request continues, or begins one.
+// session returns the session that the request continues, or starts a new one.
 func (h *followerAPI) session(c *protocol.Call, r *protocol.FetchRequest) (*follower, error) {
 	if r.ReplicaID < 0 {
 		return nil, &replica.NotReplicaError{Broker: metadata.BrokerID(r.ReplicaID)}
@@ -101,7 +102,7 @@ func (h *followerAPI) session(c *protocol.Call, r *protocol.FetchRequest) (*foll
 		return h.begin(c, who), nil
 	case s == nil || s.feed.Follower() != who:
 		return nil, errSessionNotFound
-	case s.feed.Ended(): // its follower begins anew, perhaps over the same connection
+	case s.feed.Ended(): // the follower starts a new session, perhaps on this connection
 		h.mu.Lock()
 		delete(h.mu.byID, r.SessionID)
 		h.mu.Unlock()
@@ -128,11 +129,11 @@ func (h *followerAPI) begin(c *protocol.Call, who replica.Follower) *follower {
 	return s
 }
 
-// fetch takes the questions in, and answers or waits.
+// fetch applies the request to the session, then responds or parks.
 func (s *follower) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if earlier := s.unwait(); earlier != nil {
+	if earlier := s.takeParked(); earlier != nil {
 		s.answer(earlier)
 	}
 	if r.SessionEpoch != s.mu.epoch {
@@ -148,8 +149,8 @@ func (s *follower) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	}
 }
 
-// sentAfter returns a time before which the follower cannot have sent r. It sends a request when it has all earlier
-// answers, or all but the last if the request has news and the session's id is known.
+// sentAfter returns a time before which the follower cannot have sent r. It sends a request when it has all earlier answers,
+// or all but the last if the request carries changes and the session's id is known.
 func (s *follower) sentAfter(r *protocol.FetchRequest) time.Time {
 	if len(r.Topics)+len(r.Forgotten) > 0 && r.SessionEpoch != 1 {
 		return s.mu.answered[1]
@@ -179,7 +180,7 @@ func (s *follower) take(r *protocol.FetchRequest) {
 	}
 }
 
-// park lets a fetch wait, unless there is something for it.
+// park makes a fetch wait, unless data is ready for it.
 func (s *follower) park(c *protocol.Call, deadline time.Time) bool {
 	w := &s.wait
 	w.Lock()
@@ -187,7 +188,7 @@ func (s *follower) park(c *protocol.Call, deadline time.Time) bool {
 	w.Unlock()
 	waits, lesser := s.feed.Wait(s.wake)
 	if !waits {
-		s.unwait()
+		s.takeParked()
 		return false
 	}
 	w.Lock()
@@ -198,13 +199,13 @@ func (s *follower) park(c *protocol.Call, deadline time.Time) bool {
 	left := time.Until(deadline)
 	if lesser || w.soon {
 		w.soon = true
-		left = min(left, lesserWait)
+		left = min(left, offsetUpdateDelay)
 	}
 	w.timer.Reset(left)
 	return true
 }
 
-// woken is called by the feed, under locks, and by the timer.
+// woken is called by the replicas, with locks held, and by the timer.
 func (s *follower) woken(urgent bool) {
 	w := &s.wait
 	w.Lock()
@@ -216,7 +217,7 @@ func (s *follower) woken(urgent bool) {
 		c.Later(func() { s.resume(c) })
 	case !w.soon:
 		w.soon = true
-		w.timer.Reset(min(time.Until(w.deadline), lesserWait))
+		w.timer.Reset(min(time.Until(w.deadline), offsetUpdateDelay))
 	}
 }
 
@@ -229,13 +230,13 @@ func (s *follower) resume(c *protocol.Call) {
 	waits := w.call == c
 	w.Unlock()
 	if waits {
-		s.unwait()
+		s.takeParked()
 		s.answer(c)
 	}
 }
 
-// unwait takes the waiting fetch out; nil: none.
-func (s *follower) unwait() *protocol.Call {
+// takeParked removes and returns the parked fetch, or nil.
+func (s *follower) takeParked() *protocol.Call {
 	s.feed.CancelWait()
 	w := &s.wait
 	w.Lock()
@@ -246,7 +247,7 @@ func (s *follower) unwait() *protocol.Call {
 	return c
 }
 
-// answer sends what is in line.
+// answer responds with the partitions that are ready.
 func (s *follower) answer(c *protocol.Call) {
 	m := &s.mu
 	m.answered = [2]time.Time{time.Now(), m.answered[0]}
@@ -273,7 +274,8 @@ func (s *follower) answer(c *protocol.Call) {
 	}
 }
 
-// followerResult writes one partition's part of the answer. Out of range, the stable offset is the log's end.
+// followerResult writes one partition's part of the answer. With OFFSET_OUT_OF_RANGE, the stable offset field carries the
+// log end offset.
 func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: r.Partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}
 	var outside *commitlog.OffsetRangeError

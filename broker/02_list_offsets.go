@@ -17,7 +17,7 @@ import (
 // v4 leader epoch (KIP-320) · v7 max timestamp (KIP-734) · v8 earliest local (KIP-405) · v9 latest tiered (KIP-1005)
 // v11 earliest pending upload (KIP-1023)
 
-// The timestamps that ask for something else than a time.
+// Special timestamps that select an offset instead of a time.
 const (
 	tsLatest          = -1
 	tsEarliest        = -2
@@ -27,7 +27,7 @@ const (
 	tsEarliestPending = -6 // v11
 )
 
-// offsetsAPI answers and moves the ends of partitions.
+// offsetsAPI looks up offsets and producers of partitions, and deletes records.
 type offsetsAPI struct {
 	set   *replica.Set
 	guard *Guard
@@ -58,7 +58,7 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 		for j := range t.Partitions {
 			q := &t.Partitions[j]
 			var a kmsg.ListOffsetsResponseTopicPartition
-			err := cmp.Or(denied, errTwice)
+			err := cmp.Or(denied, errDuplicatePartition)
 			if denied == nil && twice[fetchKey{name: t.Topic, partition: q.Partition}] == 1 {
 				a, err = h.listOffset(r, t.Topic, q)
 			}
@@ -114,15 +114,15 @@ func checkSpecial(version int16, ts int64) error {
 	case ts == tsEarliestPending:
 		from = 11
 	default:
-		return errTooOld
+		return errVersionTooOld
 	}
 	if version < from {
-		return errTooOld
+		return errVersionTooOld
 	}
 	return nil
 }
 
-// resolve fills in the answer to versions from 1 on. What is not found stays -1.
+// resolve fills in the response for version 1 and later. Fields stay -1 if no offset is found.
 func (h *offsetsAPI) resolve(p *replica.Partition, ends replica.Ends, visible, ts int64,
 	a *kmsg.ListOffsetsResponseTopicPartition,
 ) error {
@@ -154,8 +154,8 @@ func (h *offsetsAPI) resolve(p *replica.Partition, ends replica.Ends, visible, t
 	return nil
 }
 
-// oldStyleOffsets answers version 0: offsets at which segments begin, newest first, before them the high watermark when
-// everything is older than asked. Kafka goes by the files' modification time, here it is the largest timestamp in them.
+// oldStyleOffsets answers version 0 with the base offsets of segments, newest first. The high watermark comes first if all
+// records are older than the requested time. Kafka uses each file's modification time; Karst uses its largest timestamp.
 func oldStyleOffsets(p *replica.Partition, ends replica.Ends, q *kmsg.ListOffsetsRequestTopicPartition) []int64 {
 	var list []int64
 	if q.Timestamp == tsEarliest {

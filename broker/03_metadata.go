@@ -49,7 +49,7 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	c.Reply(resp)
 }
 
-// byIDTooEarly: versions 10 and 11 have a field for the id but do not look topics up by it (KAFKA-10774).
+// byIDTooEarly reports a lookup by topic id in version 10 or 11, which have the field but do not support it (KAFKA-10774).
 func byIDTooEarly(req *kmsg.MetadataRequest) bool {
 	if req.Version > 11 {
 		return false
@@ -133,7 +133,7 @@ func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.M
 	return unknownTopic(&name, uuid.UUID{}, code)
 }
 
-// mayCreate: before version 4 a client could not say that it does not want topics created.
+// mayCreate reports whether missing topics may be auto-created. Clients cannot opt out before version 4.
 func (a *adminAPI) mayCreate(req *kmsg.MetadataRequest) bool {
 	return a.autoCreate && (req.Version < 4 || req.AllowAutoTopicCreation)
 }

@@ -15,7 +15,7 @@ import (
 // v2-v4 retention of its own · v6 leader epoch (KIP-320) · v7 static members (KIP-345) · v9 GROUP_ID_NOT_FOUND
 // v10 topic ids (KIP-848)
 func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest) {
-	if !proper(c, req.Group, req.MemberID, text(req.InstanceID)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID)) {
 		return
 	}
 	o := &offsetCommit{call: c, resp: kmsg.NewPtrOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 10}}
@@ -39,7 +39,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 // maxRetentionMillis keeps a client's retention within what a time.Duration can hold.
 const maxRetentionMillis = 1 << 40
 
-// offsetCommit is one request on its way.
+// offsetCommit is a request in flight.
 type offsetCommit struct {
 	call *protocol.Call
 	resp *kmsg.OffsetCommitResponse
@@ -62,7 +62,7 @@ func (o *offsetCommit) topic(t *kmsg.OffsetCommitRequestTopic) {
 	o.resp.Topics = append(o.resp.Topics, out)
 }
 
-// done answers.
+// done sends the response.
 func (o *offsetCommit) done(a group.Answer, err error) {
 	o.set.answer(a, err, func(at commitPlace, err error) {
 		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = codeSince(err, o.call.Version(), 9)

@@ -13,12 +13,11 @@ import (
 )
 
 // OffsetFetch, key 9, versions 0-10. A partition without a commit has offset -1 and no error, in groups that do not exist
-// too. An offset that an open transaction has
-// committed is not stable: who asks for stable ones is told to come again.
+// too. An offset with a pending transactional commit is unstable: a client that requires stable offsets must retry.
 // v0 from ZooKeeper once, here from the group · v2 all topics, error of the whole group · v5 leader epoch (KIP-320)
 // v7 require stable (KIP-447) · v8 several groups (KIP-709) · v9 member (KIP-848) · v10 topic ids
 func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
-	if !proper(c, req.Group) {
+	if !checkNameLengths(c, req.Group) {
 		return
 	}
 	im := h.set.Image()
@@ -30,7 +29,7 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 	}
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, 0, len(req.Groups))
 	for i := range req.Groups {
-		if !proper(c, req.Groups[i].Group) {
+		if !checkNameLengths(c, req.Groups[i].Group) {
 			return
 		}
 		resp.Groups = append(resp.Groups, h.fetchGroup(c, im, req, &req.Groups[i]))
@@ -38,7 +37,7 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 	c.Reply(resp)
 }
 
-// fetchOne answers the versions for one group, by way of those for several.
+// fetchOne serves the single-group versions by converting from the multi-group form.
 func (h *groupAPI) fetchOne(c *protocol.Call, im *metadata.Image, req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
 	q := kmsg.OffsetFetchRequestGroup{Group: req.Group}
 	if req.Topics != nil {
@@ -60,7 +59,7 @@ func (h *groupAPI) fetchOne(c *protocol.Call, im *metadata.Image, req *kmsg.Offs
 	}
 }
 
-// fetchGroup answers for one group. Versions 0 and 1 have no place for the error of a group but its partitions.
+// fetchGroup answers for one group. Versions 0 and 1 have no group-level error, so each partition carries it.
 func (h *groupAPI) fetchGroup(c *protocol.Call, im *metadata.Image, req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup,
 ) kmsg.OffsetFetchResponseGroup {
 	version := req.Version
@@ -109,7 +108,8 @@ type offsetFetch struct {
 	version int16
 	out     *kmsg.OffsetFetchResponseGroup
 	failed  int16 // the code of every partition
-	// unstable tells of which partitions an open transaction has committed an offset; nil: it does not matter.
+	// unstable reports whether a partition has a pending transactional commit. It is nil if the client does not require
+	// stable offsets.
 	unstable func(topic string, partition int32) bool
 }
 
@@ -169,13 +169,12 @@ func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(st
 	f.out.Topics = append(f.out.Topics, t)
 }
 
-// current tells whether an offset is of the topic that has the name now: one that was deleted and made again has none of
-// its own.
+// current reports whether an offset belongs to the current topic of that name. A recreated topic does not inherit offsets.
 func current(now *metadata.Topic, o *group.Offset) bool {
 	return now == nil || o.TopicID.IsZero() || o.TopicID == now.ID
 }
 
-// stable is the answer for a partition, or that its offset is not decided.
+// stable returns the result for a partition, which is an error while its offset is unstable.
 func (f *offsetFetch) stable(topic string, index int32, o *group.Offset) kmsg.OffsetFetchResponseGroupTopicPartition {
 	if f.unstable != nil && f.unstable(topic, index) {
 		a := f.partition(index, nil)

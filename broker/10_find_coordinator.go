@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// FindCoordinator, key 10, versions 0-6: who coordinates a group. The first one has the topic of the groups created and
-// is told to ask again.
+// FindCoordinator, key 10, versions 0-6. The first request for a group triggers the creation of __consumer_offsets and gets
+// a retriable error.
 // v1 transactions · v4 several keys at once (KIP-699) · v6 share groups (KIP-932)
 
 // Kinds of keys.
@@ -26,7 +26,7 @@ const (
 )
 
 func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRequest) {
-	if !proper(c, req.CoordinatorKey) || !proper(c, req.CoordinatorKeys...) {
+	if !checkNameLengths(c, req.CoordinatorKey) || !checkNameLengths(c, req.CoordinatorKeys...) {
 		return
 	}
 	resp := req.ResponseKind().(*kmsg.FindCoordinatorResponse)
@@ -88,7 +88,7 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 	default:
 		return -1, metadata.Endpoint{}, errInvalidRequest
 	}
-	// What the partitions here have applied, so that a broker is named only when it will not deny it.
+	// Use the image that the local replicas have applied, so that this broker names itself only once it accepts the role.
 	im := h.set.Image()
 	t, ok := im.Topic(coordinator.Topic)
 	if !ok {

@@ -11,12 +11,12 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// JoinGroup, key 11, versions 0-9. Answered when the round of the group is over: the leader gets all members and makes
+// JoinGroup, key 11, versions 0-9. Answered when the join phase of the rebalance ends: the leader gets all members and makes
 // the assignments.
 // v1 rebalance timeout of its own · v4 MEMBER_ID_REQUIRED (KIP-394) · v5 static members (KIP-345) · v7 protocol type
 // v8 reason (KIP-800) · v9 skip assignment (KIP-814)
 func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
-	if !proper(c, req.Group, req.MemberID, req.ProtocolType, text(req.InstanceID), text(req.Reason)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, req.ProtocolType, text(req.InstanceID), text(req.Reason)) {
 		return
 	}
 	if err := h.admitMember(c, req.Group); err != nil {
@@ -39,7 +39,7 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 	}
 	size := 0
 	for i, p := range req.Protocols {
-		if !proper(c, p.Name) {
+		if !checkNameLengths(c, p.Name) {
 			return
 		}
 		size += len(p.Name) + len(p.Metadata)
@@ -58,8 +58,8 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 	})
 }
 
-// maxJoinBytes bounds what a member brings along: it is held as long as the member is there. One protocol's worth goes
-// into the group's record, which has to fit into a batch.
+// maxJoinBytes bounds a member's protocol metadata, which stays in memory until the member leaves. The chosen protocol's
+// metadata also goes into the group's record, which must fit in a batch.
 const maxJoinBytes = 1 << 20
 
 func millis(n int32) time.Duration { return time.Duration(n) * time.Millisecond }

@@ -7,10 +7,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Heartbeat, key 12, versions 0-4: a member is alive, and learns that it has to join again.
+// Heartbeat, key 12, versions 0-4: renews a member's session and tells it when to rejoin.
 // v3 static members (KIP-345)
 func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
-	if !proper(c, req.Group, req.MemberID, text(req.InstanceID)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID)) {
 		return
 	}
 	answer := func(_ group.Answer, err error) {

@@ -10,7 +10,7 @@ import (
 // LeaveGroup, key 13, versions 0-5.
 // v3 several members, also by instance id (KIP-345) · v5 reason (KIP-800)
 func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
-	if !proper(c, req.Group, req.MemberID) {
+	if !checkNameLengths(c, req.Group, req.MemberID) {
 		return
 	}
 	if err := h.admitMember(c, req.Group); err != nil {
@@ -24,7 +24,7 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 		r.Members = []group.Leaver{{MemberID: req.MemberID}}
 	}
 	for _, m := range req.Members {
-		if !proper(c, m.MemberID, text(m.InstanceID)) {
+		if !checkNameLengths(c, m.MemberID, text(m.InstanceID)) {
 			return
 		}
 		r.Members = append(r.Members, group.Leaver{MemberID: m.MemberID, InstanceID: text(m.InstanceID), Reason: text(m.Reason)})

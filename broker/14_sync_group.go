@@ -7,10 +7,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// SyncGroup, key 14, versions 0-5: the leader brings the assignments, everybody gets their own once these are stored.
+// SyncGroup, key 14, versions 0-5: the leader sends the assignments, and each member receives its own once they are stored.
 // v3 static members (KIP-345) · v5 protocol type and name are checked
 func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
-	if !proper(c, req.Group, req.MemberID, text(req.InstanceID), text(req.ProtocolType), text(req.Protocol)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID), text(req.ProtocolType), text(req.Protocol)) {
 		return
 	}
 	r := &group.Sync{

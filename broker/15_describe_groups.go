@@ -13,7 +13,7 @@ import (
 // DescribeGroups, key 15, versions 0-6. A group that does not exist or is not classic is described as dead.
 // v3 authorised operations (KIP-430) · v4 static members (KIP-345) · v6 GROUP_ID_NOT_FOUND instead of a dead group
 func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequest) {
-	if !proper(c, req.Groups...) {
+	if !checkNameLengths(c, req.Groups...) {
 		return
 	}
 	resp := kmsg.NewPtrDescribeGroupsResponse()

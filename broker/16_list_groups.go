@@ -18,7 +18,7 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	resp := kmsg.NewPtrListGroupsResponse()
 	err := h.groups.Each(func(g *group.Group) {
 		state, typ := g.State().String(), g.Type().String()
-		if !wanted(req.StatesFilter, state) || !wanted(req.TypesFilter, typ) {
+		if !matchesFilter(req.StatesFilter, state) || !matchesFilter(req.TypesFilter, typ) {
 			return
 		}
 		out := kmsg.NewListGroupsResponseGroup()
@@ -34,7 +34,7 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	c.Reply(resp)
 }
 
-// wanted tells whether a filter lets a value through; an empty one lets all.
-func wanted(filter []string, value string) bool {
+// matchesFilter reports whether a value passes a filter. An empty filter passes everything.
+func matchesFilter(filter []string, value string) bool {
 	return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
 }

@@ -18,7 +18,7 @@ import (
 // CreateTopics, key 19, versions 0-7. Answers when the partitions take writes on this broker.
 // v1 validate only, messages · v4 defaults by -1 · v5 the answer has the settings (KIP-525) · v6 quota (KIP-599) · v7 topic ids
 func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest) {
-	ctx, cancel := within(c, req.TimeoutMillis)
+	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 	names := make(map[string]int, len(req.Topics))
@@ -49,7 +49,7 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 	if len(topics) > 0 {
 		results := a.admin.CreateTopics(ctx, topics, cluster.CreateOptions{ValidateOnly: req.ValidateOnly})
 		if !req.ValidateOnly {
-			a.settled(ctx)
+			a.awaitApplied(ctx)
 		}
 		for i, r := range results {
 			quota.settle(topics[i].Name, r.Err)

@@ -14,7 +14,7 @@ import (
 // DeleteTopics, key 20, versions 0-6. The topic is gone from Metadata when this answers; its files go later.
 // v5 messages · v6 by id (KIP-516)
 func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest) {
-	ctx, cancel := within(c, req.TimeoutMillis)
+	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()
 	im := a.admin.Image()
 	resp := req.ResponseKind().(*kmsg.DeleteTopicsResponse)
@@ -54,7 +54,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 		for i, err := range errs {
 			quota.settle(ids[i].String(), err)
 		}
-		a.settled(ctx)
+		a.awaitApplied(ctx)
 		return errs
 	})
 	quota.finish()

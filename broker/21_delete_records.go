@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// DeleteRecords, key 21, versions 0-2 (KIP-107): moves the start of partitions. Offset -1 is the high watermark; an offset
-// below the start changes nothing. It is answered when all live replicas have done it, with the smallest start of theirs.
+// DeleteRecords, key 21, versions 0-2 (KIP-107): advances log start offsets. Offset -1 is the high watermark; an offset
+// below the start changes nothing. The response waits for all live replicas and carries their lowest log start offset.
 func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsRequest) {
 	resp := kmsg.NewPtrDeleteRecordsResponse()
 	var left atomic.Int64

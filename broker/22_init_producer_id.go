@@ -11,11 +11,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// InitProducerId, key 22, versions 0-5: a fresh producer id for an idempotent producer; the producer id of a transactional
-// id, with an epoch that fences who had it before. That one's open transaction is aborted first.
+// InitProducerId, key 22, versions 0-5: an idempotent producer gets a new producer id. A transactional producer gets the id
+// of its transactional id, with an epoch that fences the previous producer, whose open transaction is aborted first.
 // v3 id and epoch to go on with (KIP-360) · v4 PRODUCER_FENCED (KIP-588) · v5 TRANSACTION_ABORTABLE (KIP-890)
 
-// ProducerIDs hands out producer ids that no other producer of the cluster has had. cluster.Cluster does.
+// ProducerIDs allocates producer ids that are unique in the cluster. cluster.Cluster implements it.
 type ProducerIDs interface {
 	ProducerID(ctx context.Context) (int64, error)
 }
@@ -24,7 +24,7 @@ type ProducerIDs interface {
 const producerIDWait = 5 * time.Second
 
 func (h *txnAPI) initProducerID(c *protocol.Call, r *kmsg.InitProducerIDRequest) {
-	if !proper(c, text(r.TransactionalID)) {
+	if !checkNameLengths(c, text(r.TransactionalID)) {
 		return
 	}
 	resp := kmsg.NewPtrInitProducerIDResponse()
@@ -61,8 +61,8 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 	ctx, cancel := context.WithTimeout(c.Ctx(), producerIDWait)
 	defer cancel()
 	id, err := h.ids.ProducerID(ctx)
-	if err != nil { // no block could be had for now, whatever the reason
-		return txn.Producer{}, errNoIDs
+	if err != nil { // any failure to get a block of ids is temporary
+		return txn.Producer{}, errNoProducerIDs
 	}
 	return txn.Producer{ID: id}, nil
 }

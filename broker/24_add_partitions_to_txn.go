@@ -25,7 +25,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 		}
 		for i := range req.Transactions {
 			t := &req.Transactions[i]
-			if !proper(c, t.TransactionalID) {
+			if !checkNameLengths(c, t.TransactionalID) {
 				return
 			}
 			resp.Transactions = append(resp.Transactions, h.addBatched(c, req.Version, t))
@@ -33,7 +33,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 		c.Reply(resp)
 		return
 	}
-	if !proper(c, req.TransactionalID) {
+	if !checkNameLengths(c, req.TransactionalID) {
 		return
 	}
 	a := h.addForClient(c, req)
@@ -78,7 +78,7 @@ func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequ
 	return a
 }
 
-// addBatched adds to, or asks about, one of several transactions.
+// addBatched adds or verifies the partitions of one transaction in a batched request.
 func (h *txnAPI) addBatched(c *protocol.Call, version int16, t *kmsg.AddPartitionsToTxnRequestTransaction,
 ) kmsg.AddPartitionsToTxnResponseTransaction {
 	a := newTxnAdd(h.set.Image())
@@ -109,7 +109,7 @@ func (h *txnAPI) addBatched(c *protocol.Call, version int16, t *kmsg.AddPartitio
 	return out
 }
 
-// txnAdd is partitions by topic, with an answer for each.
+// txnAdd holds the partitions to add, by topic, with a result for each.
 type txnAdd struct {
 	image *metadata.Image
 	at    []metadata.TxnPartition
@@ -134,7 +134,7 @@ func (a *txnAdd) refuse(partitions int, err error) {
 	a.errs = append(a.errs, slices.Repeat([]error{err}, partitions))
 }
 
-// fail gives err to all that have none.
+// fail sets err for every partition that has no error yet.
 func (a *txnAdd) fail(err error) {
 	for _, topic := range a.errs {
 		for i := range topic {
@@ -162,7 +162,7 @@ func (h *txnAPI) add(c *protocol.Call, id string, p txn.Producer, a *txnAdd) {
 	a.fail(h.txns.Add(ctx, id, p, a.at))
 }
 
-// unknownProducer tells a producer that is not the current one so, rather than which partitions do not exist.
+// unknownProducer checks the producer, because fencing errors take precedence over unknown partitions.
 func (h *txnAPI) unknownProducer(c *protocol.Call, id string, p txn.Producer, a *txnAdd) bool {
 	ctx, cancel := txnContext(c)
 	defer cancel()

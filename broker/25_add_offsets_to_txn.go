@@ -8,11 +8,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// AddOffsetsToTxn, key 25, versions 0-4: a group whose offsets a producer is about to commit. What is added is the partition
-// of __consumer_offsets that the group is kept in.
+// AddOffsetsToTxn, key 25, versions 0-4: adds a group's partition of __consumer_offsets to the transaction, before the
+// producer commits offsets.
 // v2 PRODUCER_FENCED (KIP-588) · v4 TRANSACTION_ABORTABLE (KIP-890)
 func (h *txnAPI) addOffsetsToTxn(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequest) {
-	if !proper(c, req.TransactionalID, req.Group) {
+	if !checkNameLengths(c, req.TransactionalID, req.Group) {
 		return
 	}
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()

@@ -8,11 +8,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// EndTxn, key 26, versions 0-5: the outcome of a transaction. Answered once it is in the metadata log: from then on it
-// stands, and the markers follow.
+// EndTxn, key 26, versions 0-5: commits or aborts a transaction. The response is sent once the decision is in the metadata
+// log, which makes it final. The markers follow.
 // v2 PRODUCER_FENCED (KIP-588) · v5 the epoch goes up, the answer says to which (KIP-890)
 func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
-	if !proper(c, req.TransactionalID) {
+	if !checkNameLengths(c, req.TransactionalID) {
 		return
 	}
 	resp := kmsg.NewPtrEndTxnResponse()

@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// WriteTxnMarkers, key 27, versions 0-2: markers as an admin asks for them, to end a transaction that holds a partition back
-// and that no coordinator knows (KIP-664). Karst's own coordinator asks in its own way, by topic id.
+// WriteTxnMarkers, key 27, versions 0-2: lets an administrator end a hanging transaction (KIP-664). Karst's coordinator does
+// not use it: it has an internal request with topic ids.
 // v1 flexible · v2 transaction version (KIP-1228)
 func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequest) {
 	w := &txnMarkers{call: c, resp: kmsg.NewPtrWriteTxnMarkersResponse()}
 	n := int32(1)
 	for i := range req.Markers {
-		w.resp.Markers = append(w.resp.Markers, layMarker(&req.Markers[i]))
+		w.resp.Markers = append(w.resp.Markers, markerResponse(&req.Markers[i]))
 		for _, t := range req.Markers[i].Topics {
 			n += int32(len(t.Partitions))
 		}
@@ -51,7 +51,7 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 	w.end()
 }
 
-// txnMarkers is one request on its way.
+// txnMarkers is a request in flight.
 type txnMarkers struct {
 	call *protocol.Call
 	resp *kmsg.WriteTxnMarkersResponse
@@ -64,8 +64,8 @@ func (w *txnMarkers) end() {
 	}
 }
 
-// layMarker lays out the answer to one marker.
-func layMarker(m *kmsg.WriteTxnMarkersRequestMarker) kmsg.WriteTxnMarkersResponseMarker {
+// markerResponse prepares the response for one marker.
+func markerResponse(m *kmsg.WriteTxnMarkersRequestMarker) kmsg.WriteTxnMarkersResponseMarker {
 	out := kmsg.NewWriteTxnMarkersResponseMarker()
 	out.ProducerID = m.ProducerID
 	for _, t := range m.Topics {

@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// TxnOffsetCommit, key 28, versions 0-6: offsets that count when the producer's transaction is committed.
+// TxnOffsetCommit, key 28, versions 0-6: commits offsets that take effect when the producer's transaction is committed.
 // v2 leader epoch (KIP-320) · v3 member and generation (KIP-447) · v5 adds the group to the transaction itself (KIP-890)
 // v6 topic ids
 func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest) {
-	if !proper(c, req.TransactionalID, req.Group, req.MemberID, text(req.InstanceID)) {
+	if !checkNameLengths(c, req.TransactionalID, req.Group, req.MemberID, text(req.InstanceID)) {
 		return
 	}
 	o := &txnOffsetCommit{call: c, resp: kmsg.NewPtrTxnOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 6}}
@@ -51,13 +51,13 @@ func (h *txnAPI) admitOffsets(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest
 		return producer.TxnGuard{}, err
 	}
 	guard, err := h.groups.TxnGuard(req.Group, p.ID)
-	if err != nil || open(guard, p) {
+	if err != nil || txnIsOpen(guard, p) {
 		return guard, err
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
 	gate := txnGate{txns: h.txns, verify: h.verify}
-	err = gate.ask(ctx, req.TransactionalID, p, []metadata.TxnPartition{at}, req.Version >= 5)[0]
+	err = gate.addOrVerify(ctx, req.TransactionalID, p, []metadata.TxnPartition{at}, req.Version >= 5)[0]
 	switch {
 	case errors.Is(err, txn.ErrFenced):
 		err = errFencedProducer
@@ -67,7 +67,7 @@ func (h *txnAPI) admitOffsets(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest
 	return guard, err
 }
 
-// txnOffsetCommit is one request on its way.
+// txnOffsetCommit is a request in flight.
 type txnOffsetCommit struct {
 	call *protocol.Call
 	resp *kmsg.TxnOffsetCommitResponse
@@ -90,7 +90,7 @@ func (o *txnOffsetCommit) topic(t *kmsg.TxnOffsetCommitRequestTopic) {
 	o.resp.Topics = append(o.resp.Topics, out)
 }
 
-// done answers.
+// done sends the response.
 func (o *txnOffsetCommit) done(a group.Answer, err error) {
 	o.set.answer(a, err, func(at commitPlace, err error) {
 		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = txnOffsetCommitCode(err, o.call.Version())

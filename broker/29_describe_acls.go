@@ -32,7 +32,7 @@ func (h aclAPI) apis() []protocol.API {
 // answers from the ACLs that this broker enforces.
 func (h aclAPI) catchUp(c *protocol.Call) {
 	const patienceMillis = 3000
-	ctx, cancel := within(c, patienceMillis)
+	ctx, cancel := adminContext(c, patienceMillis)
 	defer cancel()
 	_ = h.guard.Store.Sync(ctx)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// CreateAcls, key 30, versions 0-3. The valid ACLs of a request take effect together; an existing one is no error.
+// CreateAcls, key 30, versions 0-3. The valid ACLs of a request take effect together; an existing one is not an error.
 func (h aclAPI) createACLs(c *protocol.Call, req *kmsg.CreateACLsRequest) {
-	ctx, cancel := within(c, 0)
+	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	failure := h.admit(c, acl.Alter, fmt.Sprintf("%d ACLs", len(req.Creations)))
 	invalid := make([]error, len(req.Creations))

@@ -17,7 +17,7 @@ const maxACLMatches = 100_000
 
 // DeleteAcls, key 31, versions 0-3. The answer lists a deleted ACL under every filter that matches it.
 func (h aclAPI) deleteACLs(c *protocol.Call, req *kmsg.DeleteACLsRequest) {
-	ctx, cancel := within(c, 0)
+	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	d := aclDeletion{filters: make([]acl.Filter, len(req.Filters))}
 	for i, f := range req.Filters {

@@ -90,7 +90,7 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 	return nil, &controller.RequestError{Reason: "Unsupported resource type " + strconv.Itoa(int(r.ResourceType)) + "."}
 }
 
-var errOtherBroker = errors.New("the settings of a broker are answered by that broker")
+var errOtherBroker = errors.New("a broker's settings must be requested from that broker")
 
 // thisBroker refuses names that are not this broker's id.
 func (a *adminAPI) thisBroker(name string) error {
@@ -100,8 +100,8 @@ func (a *adminAPI) thisBroker(name string) error {
 	return nil
 }
 
-// withListeners adds the listeners as clients reach them when nobody set advertised.listeners: they follow from listeners,
-// and a port of 0 is known only now. Clients ask for them (kafka-python holds them to be static).
+// withListeners fills in advertised.listeners if it is not set. The value derives from listeners, and a port of 0 is known
+// only after binding. Clients read it, and kafka-python expects it to be static.
 func (a *adminAPI) withListeners(static map[string]string, im *metadata.Image) map[string]string {
 	const name = "advertised.listeners"
 	self, ok := im.Broker(a.id)
@@ -120,7 +120,7 @@ func (a *adminAPI) withListeners(static map[string]string, im *metadata.Image) m
 	return out
 }
 
-// entries answers for the options whose names are asked for; no names ask for all.
+// entries describes the requested options, or all if no names are given.
 func entries(options []config.Option, names []string, req *kmsg.DescribeConfigsRequest, value func(string) (config.Value, bool)) []configEntry {
 	out := []configEntry{}
 	for _, o := range options {
@@ -174,7 +174,7 @@ func synonym(o config.Option, s config.Synonym) kmsg.DescribeConfigsResponseReso
 	return out
 }
 
-// shown is the value for the answer: null when there is none and when it is a secret.
+// shown returns the value to send: null if it is unset or sensitive.
 func shown(o config.Option, v config.Value) *string {
 	if v.Null || o.Sensitive {
 		return nil

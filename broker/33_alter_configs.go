@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// AlterConfigs, key 33, versions 0-2: replaces the whole set, what is not given goes back to its default.
+// AlterConfigs, key 33, versions 0-2: replaces the whole set of settings. Omitted ones return to their defaults.
 func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest) {
-	ctx, cancel := within(c, 0)
+	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.AlterConfigsResponse)
 	changes := make([]controller.ConfigChange, len(req.Resources))
@@ -94,7 +94,7 @@ func (a *adminAPI) alter(ctx context.Context, call *protocol.Call, changes []con
 		errs[rows[i]] = err
 	}
 	if !validateOnly {
-		a.settled(ctx)
+		a.awaitApplied(ctx)
 	}
 	return errs
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// AlterReplicaLogDirs, key 34, versions 0-2 (KIP-113): takes logs of this broker to another of its directories. The answer
-// says that the move was accepted; DescribeLogDirs shows how far it is.
+// AlterReplicaLogDirs, key 34, versions 0-2 (KIP-113): moves logs of this broker to another of its directories. The answer
+// says that the move was accepted; DescribeLogDirs shows its progress.
 // v2 flexible
 func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaLogDirsRequest) {
 	resp := kmsg.NewPtrAlterReplicaLogDirsResponse()

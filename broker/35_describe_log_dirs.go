@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// DescribeLogDirs, key 35, versions 0-5 (KIP-113): what lies in which directory. Topics null is all; partitions that are
-// not here are left out.
+// DescribeLogDirs, key 35, versions 0-5 (KIP-113): lists the logs in each directory. Null topics mean all. Partitions
+// without a replica on this broker are omitted.
 // v3 a code for the whole answer · v4 size and free bytes of the volume (KIP-827)
 
-// LogDirs knows the directories. storage.Dirs does.
+// LogDirs gives access to the log directories. storage.Dirs implements it.
 type LogDirs interface {
 	Describe() []storage.DirInfo
 	Move(tp files.TopicPartition, path string) error
@@ -54,7 +54,7 @@ func (h *logDirsAPI) describeLogDirs(c *protocol.Call, r *kmsg.DescribeLogDirsRe
 	c.Reply(resp)
 }
 
-// wantedPartitions is nil for all.
+// wantedPartitions returns the requested partitions, or nil for all.
 func wantedPartitions(r *kmsg.DescribeLogDirsRequest) map[files.TopicPartition]struct{} {
 	if r.Topics == nil {
 		return nil

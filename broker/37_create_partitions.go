@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// CreatePartitions, key 37, versions 0-3. Count is that of all partitions afterwards.
+// CreatePartitions, key 37, versions 0-3. Count is the new total number of partitions.
 func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitionsRequest) {
-	ctx, cancel := within(c, req.TimeoutMillis)
+	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.CreatePartitionsResponse)
 	names := make(map[string]int, len(req.Topics))
@@ -44,7 +44,7 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 	if len(more) > 0 {
 		errs := a.admin.CreatePartitions(ctx, more, req.ValidateOnly)
 		if !req.ValidateOnly {
-			a.settled(ctx)
+			a.awaitApplied(ctx)
 		}
 		for i, err := range errs {
 			quota.settle(more[i].Name, err)

@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// DeleteGroups, key 42, versions 0-3 (KIP-229): groups without members, with their offsets.
+// DeleteGroups, key 42, versions 0-3 (KIP-229): deletes empty groups and their offsets.
 func (h *groupAPI) deleteGroups(c *protocol.Call, req *kmsg.DeleteGroupsRequest) {
-	if !proper(c, req.Groups...) {
+	if !checkNameLengths(c, req.Groups...) {
 		return
 	}
 	resp := kmsg.NewPtrDeleteGroupsResponse()

@@ -20,7 +20,7 @@ const (
 // ElectLeaders, key 43, versions 0-2 (KIP-183). Null topics mean all partitions; those that need no election are left out then.
 // v1 unclean elections (KIP-460)
 func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest) {
-	ctx, cancel := within(c, req.TimeoutMillis)
+	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.ElectLeadersResponse)
 	if req.ElectionType != electPreferred && req.ElectionType != electUnclean {
@@ -45,7 +45,7 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 		}
 	} else {
 		elections = a.admin.ElectLeaders(ctx, of, req.ElectionType == electUnclean)
-		a.settled(ctx)
+		a.awaitApplied(ctx)
 	}
 	for _, e := range elections {
 		t := electedTopic(resp, e.Topic)

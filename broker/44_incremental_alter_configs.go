@@ -9,7 +9,7 @@ import (
 
 // IncrementalAlterConfigs, key 44, versions 0-1 (KIP-339): set, delete, append to and subtract from lists.
 func (a *adminAPI) incrementalAlterConfigs(c *protocol.Call, req *kmsg.IncrementalAlterConfigsRequest) {
-	ctx, cancel := within(c, 0)
+	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
 	changes := make([]controller.ConfigChange, len(req.Resources))

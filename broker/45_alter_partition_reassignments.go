@@ -16,7 +16,7 @@ import (
 // cancel the one that runs.
 // v1 a target of another size can be refused (KIP-860)
 func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartitionAssignmentsRequest) {
-	ctx, cancel := within(c, req.TimeoutMillis)
+	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
@@ -38,7 +38,7 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 	errs := slices.Repeat([]error{denied}, len(rs))
 	if denied == nil {
 		errs = a.admin.Reassign(ctx, rs)
-		a.settled(ctx)
+		a.awaitApplied(ctx)
 	}
 	for i := 0; len(req.Topics) > 0; req.Topics = req.Topics[1:] {
 		rt := kmsg.NewAlterPartitionAssignmentsResponseTopic()

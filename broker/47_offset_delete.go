@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// OffsetDelete, key 47, version 0 (KIP-496): single offsets of a group, of topics that nobody in it subscribes to.
+// OffsetDelete, key 47, version 0 (KIP-496): deletes a group's offsets for topics that no member subscribes to.
 func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest) {
-	if !proper(c, req.Group) {
+	if !checkNameLengths(c, req.Group) {
 		return
 	}
 	im := h.set.Image()

@@ -15,7 +15,7 @@ import (
 )
 
 // AlterClientQuotas, key 49, versions 0-1 (KIP-546). Each entity changes entirely or not at all. Removing a quota that is
-// not set is no error.
+// not set is not an error.
 func (h *accountsAPI) alterQuotas(c *protocol.Call, req *kmsg.AlterClientQuotasRequest) {
 	changes, errs := make([]quotaChange, len(req.Entries)), make([]error, len(req.Entries))
 	first := map[metadata.QuotaEntity]int{}

@@ -15,11 +15,12 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// DescribeQuorum, key 55, versions 0-2 (KIP-595, KIP-836): Raft's servers, in the words of Kafka's tools. Offsets are indexes of
-// the metadata log, the leader epoch is Raft's term. What a server has is what it has applied, as its last heartbeat says.
+// DescribeQuorum, key 55, versions 0-2 (KIP-595, KIP-836): describes the Raft servers in KRaft's terms. Offsets are indexes
+// of the metadata log, the leader epoch is Raft's term. A server's log end offset is the applied index from its last
+// heartbeat.
 // v1 times of the last fetch · v2 directory ids and addresses (KIP-853)
 func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequest) {
-	ctx, cancel := within(c, 0)
+	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.DescribeQuorumResponse)
 	if err := a.guard.cluster(c, acl.Describe); err != nil {

@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// UnregisterBroker, key 64, version 0: forgets a broker that is dead, and takes its server out of the quorum.
+// UnregisterBroker, key 64, version 0: unregisters a dead broker and removes it from the quorum.
 func (a *adminAPI) unregisterBroker(c *protocol.Call, req *kmsg.UnregisterBrokerRequest) {
-	ctx, cancel := within(c, 0)
+	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.UnregisterBrokerResponse)
 	if err := a.guard.alterCluster(c, "broker %d", req.BrokerID); err != nil {
@@ -19,6 +19,6 @@ func (a *adminAPI) unregisterBroker(c *protocol.Call, req *kmsg.UnregisterBroker
 	}
 	err := a.admin.RemoveBroker(ctx, metadata.BrokerID(req.BrokerID))
 	resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
-	a.settled(ctx)
+	a.awaitApplied(ctx)
 	c.Reply(resp)
 }

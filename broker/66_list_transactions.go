@@ -35,7 +35,7 @@ func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRe
 		return
 	}
 	for t := range im.Txns() {
-		if !f.takes(t) || !h.guard.allows(c, acl.Describe, acl.TransactionalID, t.ID) {
+		if !f.matches(t) || !h.guard.allows(c, acl.Describe, acl.TransactionalID, t.ID) {
 			continue
 		}
 		out := kmsg.NewListTransactionsResponseTransactionState()
@@ -45,11 +45,11 @@ func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRe
 	c.Reply(resp)
 }
 
-// txnFilter is what a transactional id must be like to be listed.
+// txnFilter selects the transactional ids to list.
 type txnFilter struct {
 	states    []string
 	producers []int64
-	open      time.Duration // at least that long; negative: whatever
+	open      time.Duration // minimum time open; negative: no filter
 	now       time.Time
 	pattern   *regexp.Regexp // of the whole id
 	unknown   []string       // states that there are not
@@ -85,7 +85,7 @@ func allTxnStates() []metadata.TxnState {
 	}
 }
 
-func (f *txnFilter) takes(t *metadata.Txn) bool {
+func (f *txnFilter) matches(t *metadata.Txn) bool {
 	switch {
 	case f.none:
 		return false

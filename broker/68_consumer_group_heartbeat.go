@@ -19,8 +19,8 @@ import (
 // ConsumerGroupHeartbeat, key 68, versions 0-1 (KIP-848). Answered when the group's changes so far are committed.
 // v1 regular expressions; the client makes its member id (KIP-1082)
 func (h *groupAPI) consumerGroupHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) {
-	if !proper(c, req.Group, req.MemberID, text(req.InstanceID), text(req.RackID), text(req.SubscribedTopicRegex), text(req.ServerAssignor)) ||
-		!proper(c, req.SubscribedTopicNames...) {
+	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID), text(req.RackID), text(req.SubscribedTopicRegex), text(req.ServerAssignor)) ||
+		!checkNameLengths(c, req.SubscribedTopicNames...) {
 		return
 	}
 	done := func(a group.Answer, err error) {
@@ -74,7 +74,7 @@ func (h *groupAPI) admitConsumer(c *protocol.Call, req *kmsg.ConsumerGroupHeartb
 
 func (h *groupAPI) servesConsumerGroups() error {
 	if !h.groups.Config("").Consumer.Enabled {
-		return fmt.Errorf("%w: group.coordinator.rebalance.protocols does not list consumer", errTooOld)
+		return fmt.Errorf("%w: group.coordinator.rebalance.protocols does not list consumer", errVersionTooOld)
 	}
 	return checkGroupLevel(h.admin, "a consumer group")
 }

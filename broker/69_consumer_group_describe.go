@@ -17,7 +17,7 @@ import (
 // ConsumerGroupDescribe, key 69, versions 0-1 (KIP-848). Clients fall back to DescribeGroups on GROUP_ID_NOT_FOUND.
 // v1 member type (KIP-1099)
 func (h *groupAPI) consumerGroupDescribe(c *protocol.Call, req *kmsg.ConsumerGroupDescribeRequest) {
-	if !proper(c, req.Groups...) {
+	if !checkNameLengths(c, req.Groups...) {
 		return
 	}
 	resp, seen := kmsg.NewPtrConsumerGroupDescribeResponse(), map[string]bool{}

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// DescribeTopicPartitions, key 75, version 0 (KIP-966): topics by name, a bounded number of partitions in one answer,
-// with the place to go on from.
+// DescribeTopicPartitions, key 75, version 0 (KIP-966): topics by name, a bounded number of partitions in one answer, with a
+// cursor for the next page.
 func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeTopicPartitionsRequest) {
 	resp := req.ResponseKind().(*kmsg.DescribeTopicPartitionsResponse)
 	if !validCursor(req) {

@@ -13,7 +13,7 @@ import (
 
 // ShareGroupHeartbeat, key 76, version 1 (KIP-932): joins, stays in or leaves a share group.
 func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHeartbeatRequest) {
-	if !proper(c, req.MemberID, text(req.RackID)) || !proper(c, req.SubscribedTopicNames...) {
+	if !checkNameLengths(c, req.MemberID, text(req.RackID)) || !checkNameLengths(c, req.SubscribedTopicNames...) {
 		return
 	}
 	beat := &share.Heartbeat{

@@ -28,7 +28,7 @@ const maxCreatedPerHeartbeat = 100
 // StreamsGroupHeartbeat, key 88, versions 0-1 (KIP-1071).
 // v1 a 64-bit recovery lag, the status for missing client tags
 func (h streamsAPI) streamsGroupHeartbeat(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) {
-	if !proper(c, req.Group, req.MemberID, text(req.InstanceID), text(req.RackID), text(req.ProcessID)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID), text(req.RackID), text(req.ProcessID)) {
 		return
 	}
 	done := func(answer group.Answer, err error) {
@@ -63,7 +63,7 @@ func (h streamsAPI) admit(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatReque
 
 func (h streamsAPI) enabled() error {
 	if !h.groups.Config("").Streams.Enabled {
-		return fmt.Errorf("%w: group.coordinator.rebalance.protocols does not list streams", errTooOld)
+		return fmt.Errorf("%w: group.coordinator.rebalance.protocols does not list streams", errVersionTooOld)
 	}
 	return checkGroupLevel(h.admin, "a streams group")
 }

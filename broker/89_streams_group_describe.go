@@ -18,7 +18,7 @@ const descriptionNotStored = 1
 // StreamsGroupDescribe, key 89, versions 0-1 (KIP-1071).
 // v1 the assignor's name, topology descriptions
 func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGroupDescribeRequest) {
-	if !proper(c, req.Groups...) {
+	if !checkNameLengths(c, req.Groups...) {
 		return
 	}
 	resp := kmsg.NewPtrStreamsGroupDescribeResponse()

@@ -39,7 +39,7 @@ const syncMillis = 2000
 
 // current returns the state for a listing. Without a quorum it is the last one that this broker knows.
 func (h *accountsAPI) current(c *protocol.Call) *metadata.Security {
-	ctx, cancel := within(c, syncMillis)
+	ctx, cancel := adminContext(c, syncMillis)
 	defer cancel()
 	_ = h.store.Sync(ctx)
 	return h.store.State()
@@ -47,7 +47,7 @@ func (h *accountsAPI) current(c *protocol.Call) *metadata.Security {
 
 // alter proposes the command that fill builds from the current state.
 func (h *accountsAPI) alter(c *protocol.Call, fill func(*metadata.Security, *metadata.AlterSecurity) error) error {
-	ctx, cancel := within(c, 0)
+	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	return h.store.Alter(ctx, func(s *metadata.Security) (cmd metadata.AlterSecurity, err error) {
 		err = fill(s, &cmd)

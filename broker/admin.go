@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Admin changes the cluster. *cluster.Cluster is one.
+// Admin changes the cluster. *cluster.Cluster implements it.
 type Admin interface {
 	CreateTopics(ctx context.Context, topics []controller.NewTopic, o cluster.CreateOptions) []cluster.CreateResult
 	DeleteTopics(ctx context.Context, ids []uuid.UUID) []error
@@ -31,7 +31,7 @@ type Admin interface {
 	AutoCreate(names []string)
 	// CreateLater creates one topic in the background, as described.
 	CreateLater(t controller.NewTopic)
-	// View is what a decision taken now would be taken on.
+	// View returns the controller's input: the current state of the cluster.
 	View() controller.View
 	Leader() (metadata.BrokerID, bool)
 	Image() *metadata.Image
@@ -42,7 +42,7 @@ type Admin interface {
 	UseFeature(ctx context.Context, f metadata.Feature) error
 }
 
-// adminAPI is the handlers that look at the cluster or change it.
+// adminAPI holds the handlers that describe or change the cluster.
 type adminAPI struct {
 	id     metadata.BrokerID
 	set    *replica.Set
@@ -88,7 +88,7 @@ func (a *adminAPI) apis() []protocol.API {
 	}
 }
 
-// controllerID is the broker that admin requests end at; any broker may be asked.
+// controllerID returns the controller to report to clients. Any broker accepts admin requests.
 func (a *adminAPI) controllerID() int32 {
 	if id, ok := a.admin.Leader(); ok {
 		return int32(id)
@@ -96,7 +96,7 @@ func (a *adminAPI) controllerID() int32 {
 	return -1
 }
 
-// endpoint is where a broker listens for clients that came by the given listener.
+// endpoint returns a broker's address on the given listener.
 func endpoint(b *metadata.Broker, listener string) (metadata.Endpoint, bool) {
 	i := slices.IndexFunc(b.Endpoints, func(e metadata.Endpoint) bool { return e.Name == listener })
 	if i < 0 {
@@ -113,8 +113,8 @@ func ids(brokers []metadata.BrokerID) []int32 {
 	return out
 }
 
-// inSync is the ISR as clients are told it. The last of it stays there while its broker is gone, since it has everything;
-// Apache Kafka calls it eligible then.
+// inSync returns the ISR to report to clients. Karst keeps the last member in the ISR while its broker is down, because it
+// has all records. Apache Kafka reports such a replica as eligible instead.
 func inSync(im *metadata.Image, p metadata.Partition) []int32 {
 	out := []int32{}
 	for _, id := range p.ISR {
@@ -125,7 +125,7 @@ func inSync(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// eligible are those that may lead beside the ISR that clients are told.
+// eligible returns the eligible leader replicas to report to clients: those that may lead but are not in the reported ISR.
 func eligible(im *metadata.Image, p metadata.Partition) []int32 {
 	isr, out := inSync(im, p), []int32{}
 	for _, id := range p.Replicas {
@@ -137,7 +137,7 @@ func eligible(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// offline lists the replicas whose broker is not there.
+// offline lists the replicas whose broker is down.
 func offline(im *metadata.Image, p metadata.Partition) []int32 {
 	out := []int32{}
 	for _, r := range p.Replicas {
@@ -148,7 +148,7 @@ func offline(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// message is err's text for the answer; nil when there is no error.
+// message is err's text for the answer; nil when there is not an error.
 func message(err error) *string {
 	if err == nil {
 		return nil
@@ -164,8 +164,9 @@ func optional(s string) *string {
 	return &s
 }
 
-// within gives an admin request its time: what the client allows, at most a minute, so that a stuck quorum ends it.
-func within(c *protocol.Call, millis int32) (context.Context, context.CancelFunc) {
+// adminContext returns a context with the client's timeout, capped at a minute so that a stuck quorum cannot block the request
+// forever.
+func adminContext(c *protocol.Call, millis int32) (context.Context, context.CancelFunc) {
 	limit := time.Minute
 	if d := time.Duration(millis) * time.Millisecond; d > 0 && d < limit {
 		limit = d
@@ -173,9 +174,9 @@ func within(c *protocol.Call, millis int32) (context.Context, context.CancelFunc
 	return context.WithTimeout(c.Ctx(), limit)
 }
 
-// settled waits until this broker has applied what was just committed, so that the client can use what it is told of. A
-// wait that takes too long is no error: the change is made.
-func (a *adminAPI) settled(ctx context.Context) {
+// awaitApplied waits until this broker has applied the committed change, so that the client can use it at once. A timeout is not
+// an error, because the change is already committed.
+func (a *adminAPI) awaitApplied(ctx context.Context) {
 	_ = a.set.WaitApplied(ctx, a.admin.Image().Index())
 }
 

@@ -1,7 +1,8 @@
-// Package broker answers Kafka's requests: one file per API, named after its key. A handler checks the request, asks one
-// domain and replies; it decides nothing. Errors climb up untranslated and become codes here (errors.go).
+// Package broker handles Kafka's requests, with one file per API, named after its key. A handler validates the request,
+// calls the package that owns the logic, and responds. Those packages return Go errors; errors.go maps them to Kafka's
+// codes.
 //
-// Handlers are methods of small structs which hold the few parts they need; each struct lists its rows in apis().
+// Handlers are methods of small structs that hold only their dependencies. Each struct lists its routes in apis().
 package broker
 
 import (
@@ -22,7 +23,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// Options is what a Broker is built from.
+// Options configures a Broker.
 type Options struct {
 	ID     metadata.BrokerID
 	Set    *replica.Set
@@ -31,7 +32,7 @@ type Options struct {
 	Guard  *Guard  // nil: everything is allowed and nothing is audited
 	Quotas *Quotas // nil: nobody is throttled
 	Tokens config.Tokens
-	Admin  Admin         // nil: the cluster is neither described nor changed
+	Admin  Admin         // nil: the admin APIs are not served
 	Topics config.Topics // rules for creating, deleting and describing topics
 	// Groups runs the consumer groups; nil: they are not served. It needs Admin too.
 	Groups *coordinator.Coordinator
@@ -43,7 +44,7 @@ type Options struct {
 	GroupConfig  config.Groups
 	Wall         func() time.Time // record timestamps; time.Now unless a test says otherwise
 	Logger       *slog.Logger
-	Level        *slog.LevelVar        // what Logger logs, which clients may change; nil: they may not
+	Level        *slog.LevelVar        // Logger's level, which clients may change; nil: fixed
 	Registry     prometheus.Registerer // nil: nothing is counted
 
 	FetchMaxBytes int // fetch.max.bytes; 0: Kafka's default of 55 MiB
@@ -60,7 +61,7 @@ type Broker struct {
 	set    *replica.Set
 	admin  Admin
 	groups []handlers
-	verify *atomic.Bool // shared by the handlers that ask about transactions
+	verify *atomic.Bool // shared by the handlers that verify transactions
 
 	telemetry *telemetry.Receiver
 }
@@ -125,15 +126,14 @@ func (o *Options) setDefaults() {
 	}
 }
 
-// InternalOptions is what the handlers of the cluster's port are built from.
+// InternalOptions configures the handlers of the cluster port.
 type InternalOptions struct {
 	Set *replica.Set
 	// FetchMaxBytes bounds one answer to a follower, whatever it asks for; 0: Kafka's default of 55 MiB.
 	FetchMaxBytes int
 }
 
-// InternalAPIs are the rows that a broker's followers need. They give records that are not committed to whoever is a
-// replica, and belong on the cluster's port only.
+// InternalAPIs returns the routes for followers. They expose uncommitted records, so serve them on the cluster port only.
 func InternalAPIs(o InternalOptions) []protocol.API {
 	if o.FetchMaxBytes <= 0 {
 		o.FetchMaxBytes = 55 << 20
@@ -141,7 +141,7 @@ func InternalAPIs(o InternalOptions) []protocol.API {
 	return (&followerAPI{set: o.Set, maxBytes: o.FetchMaxBytes}).apis()
 }
 
-// SetVerification changes transaction.partition.verification.enable, for the requests that come from here on.
+// SetVerification changes transaction.partition.verification.enable for later requests.
 func (b *Broker) SetVerification(on bool) { b.verify.Store(on) }
 
 // APIs returns the rows of all handlers, for protocol.NewServer.

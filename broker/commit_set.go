@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// commitSet is the offsets of an OffsetCommit or TxnOffsetCommit that the group decides on, and where they stand in the
-// answer.
+// commitSet holds the offsets of an OffsetCommit or TxnOffsetCommit that go to the group, and their positions in the
+// response.
 type commitSet struct {
 	im      *metadata.Image
 	byID    bool // topics have ids instead of names
@@ -32,8 +32,8 @@ func (s *commitSet) name(c *protocol.Call, topic string, id [16]byte) (string, e
 	return topic, s.guard.check(c, acl.Read, acl.Topic, topic)
 }
 
-// add takes an offset whose topic and partition exist, and otherwise returns the code that says why not. missing is what
-// was wrong with the topic.
+// add accepts an offset if its topic and partition exist, and otherwise returns an error code. missing is the error of the
+// topic lookup.
 func (s *commitSet) add(missing error, at commitPlace, o group.CommitOffset) int16 {
 	err := missing
 	if err == nil {
@@ -45,7 +45,7 @@ func (s *commitSet) add(missing error, at commitPlace, o group.CommitOffset) int
 	return codeOf(err)
 }
 
-// answer gives each offset its error. What the group refuses as a whole is the error of each.
+// answer sets the error of each offset. An error of the whole request applies to all of them.
 func (s *commitSet) answer(a group.Answer, err error, put func(at commitPlace, err error)) {
 	for i, at := range s.at {
 		each := err

@@ -9,7 +9,7 @@ import (
 // Clients treat a code that they do not expect from an API as fatal. These functions hold the exceptions to errorTable
 // that depend on the API and its version.
 
-// codeSince is the code for a client whose version of the request is at least first, or the one from before it.
+// codeSince returns err's current code if the request version is at least first, and its older code otherwise.
 func codeSince(err error, version, first int16) int16 {
 	if version < first {
 		return oldCodeOf(err)

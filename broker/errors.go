@@ -141,34 +141,33 @@ const (
 	codeInvalidTopology      int16 = 130
 )
 
-// Refusals that are found in this package: about the request itself, not about what it is for.
+// Errors that the handlers detect themselves.
 var (
 	errInvalidAcks        = errors.New("acks must be -1, 0 or 1")
-	errTwice              = errors.New("the same partition twice in a request")
+	errDuplicatePartition = errors.New("duplicate partition in the request")
 	errNullRecords        = errors.New("records are null")
-	errTooOld             = errors.New("not in this version")
+	errVersionTooOld      = errors.New("not supported in this request version")
 	errSessionNotFound    = errors.New("fetch session unknown")
 	errSessionEpoch       = errors.New("fetch session epoch is not the expected one")
 	errSessionTopicIDs    = errors.New("fetch session mixes topic names and ids")
 	errInvalidRequest     = errors.New("invalid request")
-	errTimedOut           = errors.New("timed out before all in-sync replicas had it")
-	errNoIDs              = errors.New("no producer ids for now")
+	errTimedOut           = errors.New("timed out before all in-sync replicas had the records")
+	errNoProducerIDs      = errors.New("producer ids are temporarily unavailable")
 	errInternalTopic      = errors.New("the topic is internal: clients cannot write to it, empty it or delete it")
 	errInternalInTxn      = errors.New("an internal topic cannot be added to a transaction")
 	errCompacted          = errors.New("records cannot be deleted from a topic with cleanup.policy=compact")
 	errTopicRecreated     = errors.New("the topic was deleted and created again")
 	errTxnTimeout         = errors.New("transaction timeout is not between 1 ms and transaction.max.timeout.ms")
-	errNothingSent        = errors.New("nothing to append")
+	errEmptyProduce       = errors.New("nothing to append")
 	errNoTransactions     = errors.New("transactions are not served")
 	errNotInTransaction   = errors.New("partition was not added to the transaction")
 	errNotInTxnAbortable  = errors.New("partition was not added to the transaction, which must be aborted")
 	errTransactionalBatch = errors.New("transactional batch in a request without transactional id")
 )
 
-// errorRow says which code an error is answered with: code to the clients of today, old to those whose request version
-// is from before that code existed.
+// errorRow maps an error to its code. old is the code for request versions that predate it.
 type errorRow struct {
-	name      string // package and type or variable: the test that holds the domains against this table reads it
+	name      string // qualified name of the error; a test uses it to find errors without a row
 	is        func(error) bool
 	code, old int16
 }
@@ -277,7 +276,7 @@ var errorTable = []errorRow{
 	typed[*producer.OutOfOrderSequenceError]("producer.OutOfOrderSequenceError", codeOutOfOrderSequence, codeOutOfOrderSequence),
 	typed[*producer.EpochError]("producer.EpochError", codeInvalidProducerEpoch, codeInvalidProducerEpoch),
 	typed[*producer.TxnStateError]("producer.TxnStateError", codeInvalidTxnState, codeInvalidTxnState),
-	// The partition begins another transaction than the one that was asked about: the client asks again.
+	// The producer's transaction changed between verification and append. The client retries.
 	typed[*producer.TxnChangedError]("producer.TxnChangedError", codeConcurrentTxns, codeNotEnoughReplicas),
 	typed[*metadata.TxnConflictError]("metadata.TxnConflictError", codeConcurrentTxns, codeConcurrentTxns),
 	typed[*producer.CoordinatorEpochError]("producer.CoordinatorEpochError", codeTxnCoordinatorFenced, codeTxnCoordinatorFenced),
@@ -295,7 +294,7 @@ var errorTable = []errorRow{
 	typed[*files.StallError]("files.StallError", codeStorage, codeNotLeader),
 	typed[*storage.ForeignDirError]("storage.ForeignDirError", codeStorage, codeNotLeader),
 	typed[*storage.EmptyDirError]("storage.EmptyDirError", codeStorage, codeNotLeader),
-	// What the operating system says: a failed write whose bytes were cut off again, a failed read.
+	// I/O errors: a failed read, or a failed write whose bytes were truncated.
 	typed[*fs.PathError]("fs.PathError", codeStorage, codeNotLeader),
 	typed[syscall.Errno]("syscall.Errno", codeStorage, codeNotLeader),
 	typed[*vfs.FaultError]("vfs.FaultError", codeStorage, codeNotLeader),
@@ -335,7 +334,7 @@ var errorTable = []errorRow{
 	typed[*cluster.NotEmptyError]("cluster.NotEmptyError", codeInvalidRequest, codeInvalidRequest),
 	typed[*cluster.ExpelError]("cluster.ExpelError", codeRequestTimedOut, codeRequestTimedOut),
 	value("private.ErrBusy", private.ErrBusy, codeThrottled, codeThrottled),
-	// These stop a start or the process, and meet no client.
+	// These abort startup or stop the process. They never reach a client.
 	typed[*cluster.ReplacedError]("cluster.ReplacedError", codeUnknown, codeUnknown),
 	typed[*cluster.DivergedError]("cluster.DivergedError", codeUnknown, codeUnknown),
 	typed[*cluster.ForeignClusterError]("cluster.ForeignClusterError", codeUnknown, codeUnknown),
@@ -375,15 +374,15 @@ var errorTable = []errorRow{
 	value("errOtherBroker", errOtherBroker, codeInvalidRequest, codeInvalidRequest),
 
 	value("errInvalidAcks", errInvalidAcks, codeInvalidAcks, codeInvalidAcks),
-	value("errTwice", errTwice, codeInvalidRequest, codeInvalidRequest),
+	value("errDuplicatePartition", errDuplicatePartition, codeInvalidRequest, codeInvalidRequest),
 	value("errNullRecords", errNullRecords, codeInvalidRecord, codeInvalidRecord),
-	value("errTooOld", errTooOld, codeUnsupportedVersion, codeUnsupportedVersion),
+	value("errVersionTooOld", errVersionTooOld, codeUnsupportedVersion, codeUnsupportedVersion),
 	value("errSessionNotFound", errSessionNotFound, codeSessionNotFound, codeSessionNotFound),
 	value("errSessionEpoch", errSessionEpoch, codeSessionEpoch, codeSessionEpoch),
 	value("errSessionTopicIDs", errSessionTopicIDs, codeSessionTopicIDs, codeSessionTopicIDs),
 	value("errInvalidRequest", errInvalidRequest, codeInvalidRequest, codeInvalidRequest),
 	value("errTimedOut", errTimedOut, codeRequestTimedOut, codeRequestTimedOut),
-	value("errNoIDs", errNoIDs, codeLoading, codeLoading),
+	value("errNoProducerIDs", errNoProducerIDs, codeLoading, codeLoading),
 	value("errInternalTopic", errInternalTopic, codeInvalidTopic, codeInvalidTopic),
 	value("errInternalInTxn", errInternalInTxn, codeTopicNotAuthorized, codeTopicNotAuthorized),
 	value("errCompacted", errCompacted, codePolicyViolation, codePolicyViolation),
@@ -404,7 +403,7 @@ var errorTable = []errorRow{
 	value("errDuplicateUser", errDuplicateUser, codeDuplicateResource, codeDuplicateResource),
 	value("errNoSuchUser", errNoSuchUser, codeResourceNotFound, codeResourceNotFound),
 	value("errTxnTimeout", errTxnTimeout, codeTxnTimeout, codeTxnTimeout),
-	value("errNothingSent", errNothingSent, codeInvalidRequest, codeInvalidRequest),
+	value("errEmptyProduce", errEmptyProduce, codeInvalidRequest, codeInvalidRequest),
 	value("errNoTransactions", errNoTransactions, codeUnsupportedVersion, codeUnsupportedVersion),
 	value("errNotInTransaction", errNotInTransaction, codeInvalidTxnState, codeInvalidTxnState),
 	value("errNotInTxnAbortable", errNotInTxnAbortable, codeTransactionAbortable, codeInvalidTxnState),
@@ -416,7 +415,7 @@ var errorTable = []errorRow{
 	value("context.Canceled", context.Canceled, codeRequestTimedOut, codeRequestTimedOut),
 }
 
-// codeOf returns the code for a client of today; nil is none, an error that no row knows is UNKNOWN_SERVER_ERROR.
+// codeOf returns the code for current clients: 0 for nil, UNKNOWN_SERVER_ERROR for an error without a row.
 func codeOf(err error) int16 {
 	if err == nil {
 		return codeNone
@@ -429,7 +428,7 @@ func codeOf(err error) int16 {
 	return codeUnknown
 }
 
-// oldCodeOf returns the code for a client whose version of the request is from before the newer codes.
+// oldCodeOf returns the code for request versions that predate the newer codes.
 func oldCodeOf(err error) int16 {
 	if err == nil {
 		return codeNone
@@ -442,11 +441,11 @@ func oldCodeOf(err error) int16 {
 	return codeUnknown
 }
 
-// maxRecordErrors bounds what one answer says about single records.
+// maxRecordErrors bounds the per-record errors in a response.
 const maxRecordErrors = 1000
 
-// explain returns the words that go with a code in a Produce answer (KIP-467), and what is said about single records.
-func explain(err error) (message string, records []protocol.RecordError) {
+// produceErrorDetails returns the error message and the per-record errors of a Produce response (KIP-467).
+func produceErrorDetails(err error) (message string, records []protocol.RecordError) {
 	var invalid *batch.InvalidError
 	var late *batch.TimestampError
 	switch {

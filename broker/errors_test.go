@@ -152,7 +152,7 @@ func TestErrorsAreFoundThroughWrapping(t *testing.T) {
 
 func TestExplainBoundsRecordErrors(t *testing.T) {
 	e := &batch.InvalidError{Reason: "bad", Records: slices.Repeat([]batch.RecordError{{Index: 1, Message: "m"}}, maxRecordErrors+5)}
-	text, records := explain(fmt.Errorf("wrapped: %w", e))
+	text, records := produceErrorDetails(fmt.Errorf("wrapped: %w", e))
 	if text == "" || len(records) != maxRecordErrors || records[0].Index != 1 || records[0].Message != "m" {
 		t.Errorf("explain gave %q and %d records", text, len(records))
 	}

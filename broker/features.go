@@ -24,7 +24,7 @@ var features = []feature{
 	{name: "metadata.version", min: 7, max: 33, finalized: 33},
 	{name: "kraft.version", max: 1},
 	{name: "eligible.leader.replicas.version", max: 1, finalized: 1},
-	// Producers go on with the next epoch after each transaction, and add partitions by writing to them (KIP-890).
+	// Producers bump their epoch after each transaction, and add partitions by writing to them (KIP-890).
 	{name: "transaction.version", max: 2, finalized: 2},
 	{name: protocol.FeatureConsumerGroups, max: 1, finalized: 1, since: groupLevel},
 	{name: protocol.FeatureShareGroups, max: 2, finalized: 2, since: groupLevel},
@@ -63,7 +63,7 @@ func checkFeature(admin Admin, name string, level int16) error {
 
 // checkGroupLevel refuses a kind of group, such as "a share group", with UNSUPPORTED_VERSION until every broker supports it.
 func checkGroupLevel(admin Admin, what string) error {
-	return checkLevel(admin, what, groupLevel, errTooOld)
+	return checkLevel(admin, what, groupLevel, errVersionTooOld)
 }
 
 // checkLevel wraps refusal with the brokers that keep the cluster below a level.

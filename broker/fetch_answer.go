@@ -6,11 +6,11 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// fetchAnswer is the memory of an answer, reused with its fetch.
+// fetchAnswer holds the buffers of a response. It is reused with its fetch.
 type fetchAnswer struct {
 	resp  protocol.FetchResponse
-	parts []protocol.FetchPartitionResult // what resp's topics are cut from
-	spent int                             // bytes that conversion has made
+	parts []protocol.FetchPartitionResult // backing array of the partitions in resp
+	spent int                             // bytes produced by down-conversion
 }
 
 func (a *fetchAnswer) reset() {
@@ -19,8 +19,8 @@ func (a *fetchAnswer) reset() {
 	a.resp.Topics, a.resp.Endpoints = a.resp.Topics[:0], a.resp.Endpoints[:0]
 }
 
-// answer makes the response out of what the items have read. In an incremental session it leaves out what did not
-// change, and puts what had records last for the next fetch.
+// answer builds the response from the items. In an incremental session it omits unchanged partitions, and moves those that
+// returned records to the end of the read order.
 func (f *fetch) answer() *protocol.FetchResponse {
 	a := &f.out
 	a.parts = resize(a.parts, len(f.items))
@@ -35,7 +35,7 @@ func (f *fetch) answer() *protocol.FetchResponse {
 	var last *fetchItem
 	for i := range f.items {
 		it := &f.items[i]
-		if it.member != nil && !it.tell(f) {
+		if it.member != nil && !it.recordSent(f) {
 			continue
 		}
 		if last == nil || !it.sameTopic(last) {
@@ -50,17 +50,17 @@ func (f *fetch) answer() *protocol.FetchResponse {
 	return &a.resp
 }
 
-// tell notes what the session's client will know after this answer, and reports whether the partition belongs into it.
-func (it *fetchItem) tell(f *fetch) bool {
+// recordSent records the offsets sent to the session's client, and reports whether the response must include the partition.
+func (it *fetchItem) recordSent(f *fetch) bool {
 	m := it.member
 	m.replica = it.part
 	if it.err != nil {
-		m.told = nothingTold // so that the next answer is complete again
+		m.sentState = nothingSent // so that the next answer is complete again
 		return true
 	}
-	now := told{highWatermark: it.res.HighWatermark, stable: it.res.StableOffset, logStart: it.res.LogStart}
-	changed := m.told != now
-	m.told = now
+	now := sentState{highWatermark: it.res.HighWatermark, stable: it.res.StableOffset, logStart: it.res.LogStart}
+	changed := m.sentState != now
+	m.sentState = now
 	records := it.res.Slice.Len() > 0
 	if records {
 		f.session.rotateLocked(m)
@@ -115,9 +115,10 @@ func (f *fetch) failed(it *fetchItem, out *protocol.FetchPartitionResult) {
 	}
 }
 
-// records hands the range over, or converts it for a client from before batches. The range is gone from it afterwards.
+// records moves the item's file range into the response, or down-converts it for an old client. The item no longer owns the
+// range.
 func (f *fetch) records(it *fetchItem, out *protocol.FetchPartitionResult) {
-	slice := it.res.Slice // on the heap from here on, until the answer has left
+	slice := it.res.Slice // escapes to the heap until the response is sent
 	it.res.Slice = commitlog.Slice{}
 	it.part.Sent(int64(slice.Len()))
 	if f.version > lastConverted {
@@ -131,7 +132,7 @@ func (f *fetch) records(it *fetchItem, out *protocol.FetchPartitionResult) {
 	}
 }
 
-// openSession finds out which partitions the request is about: its own, or those of its session (KIP-227).
+// openSession selects the partitions to read, from the request or from its session (KIP-227).
 func (f *fetch) openSession(r *protocol.FetchRequest) error {
 	if f.version < 7 || r.SessionEpoch <= 0 {
 		if r.SessionID != 0 {

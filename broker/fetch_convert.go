@@ -9,26 +9,25 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// maxConverting bounds, in bytes, what conversions for old clients hold in memory together: what was read, and message
-// sets until they have left.
+// maxConverting bounds the bytes that all down-conversions hold: the batches read, and the message sets until they are sent.
 const maxConverting = 64 << 20
 
-// conversions is that bound. One conversion may go over it when it is alone, so that a large batch can be served at all.
-// It also leaves a processor to clients of this decade, however many old ones there are.
+// conversions enforces maxConverting. A single conversion may exceed it, so that a large batch can still be served. It also
+// limits concurrency, so that old clients cannot occupy every CPU.
 type conversions struct {
 	held  atomic.Int64
-	turns chan struct{} // has one for each that is at work
+	turns chan struct{} // semaphore: one token per running conversion
 }
 
 func newConversions() *conversions {
 	return &conversions{turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))}
 }
 
-// begin waits for a turn, which a conversion keeps for some ten milliseconds; end gives it to the next one.
+// begin waits for a slot, which a conversion holds for tens of milliseconds. end releases it.
 func (c *conversions) begin() { c.turns <- struct{}{} }
 func (c *conversions) end()   { <-c.turns }
 
-func (c *conversions) take(bytes int) bool {
+func (c *conversions) reserve(bytes int) bool {
 	n := int64(bytes)
 	if held := c.held.Add(n); held > maxConverting && held != n {
 		c.held.Add(-n)
@@ -37,9 +36,9 @@ func (c *conversions) take(bytes int) bool {
 	return true
 }
 
-func (c *conversions) give(bytes int) { c.held.Add(-int64(bytes)) }
+func (c *conversions) release(bytes int) { c.held.Add(-int64(bytes)) }
 
-// messageSet is a converted part of an answer. It gives its share of the bound back when the answer has left.
+// messageSet is a down-converted part of a response. It releases its memory reservation once the response is sent.
 type messageSet struct {
 	set  []byte
 	from *conversions
@@ -54,21 +53,20 @@ func (m *messageSet) WriteTo(w io.Writer) (int64, error) {
 
 func (m *messageSet) Append(dst []byte) ([]byte, error) { return append(dst, m.set...), nil }
 
-func (m *messageSet) Release() { m.from.give(len(m.set)) }
+func (m *messageSet) Release() { m.from.release(len(m.set)) }
 
-// lastConverted is the last version of Fetch whose clients do not know today's batches.
+// lastConverted is the last Fetch version that needs down-conversion.
 const lastConverted = 3
 
-// convert makes a message set for a request of version 0 to 3, nil when there is no room for it now: the client asks
-// again. It is bounded by what the client asked for, but for the first batch of a v3 answer, and by the topic's limit for
-// unpacking.
+// convert builds a message set for a request of version 0 to 3. It returns nil if memory is short, and the client retries.
+// The client's limits bound the size, except for the first batch in version 3. The topic's decompression limit also applies.
 func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) (*messageSet, error) {
 	c := f.api.converting
 	raw := slice.Len()
-	if !c.take(raw) {
+	if !c.reserve(raw) {
 		return nil, nil
 	}
-	defer c.give(raw)
+	defer c.release(raw)
 	batches, err := slice.Append(make([]byte, 0, raw))
 	if err != nil {
 		return nil, err
@@ -82,7 +80,7 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) (*messageSet, err
 		From: it.from, MaxBytes: max(1, min(f.maxBytes-f.out.spent, int(it.maxBytes))), WholeFirst: f.version == 3,
 		MaxDecompressedBytes: it.part.Rules().MaxDecompressedBytes,
 	})
-	if err != nil || !c.take(len(set)) {
+	if err != nil || !c.reserve(len(set)) {
 		return nil, err
 	}
 	f.out.spent += len(set)

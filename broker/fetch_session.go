@@ -16,7 +16,7 @@ type fetchKey struct {
 	partition int32
 }
 
-// fetchTarget is what a fetch asks of one partition.
+// fetchTarget holds the fetch parameters of one partition.
 type fetchTarget struct {
 	fetchKey
 	from         int64
@@ -25,19 +25,19 @@ type fetchTarget struct {
 	fetchedEpoch int32 // -1 not given
 }
 
-// told is what a session's client knows of a partition from earlier answers. Only what differs is sent (KIP-227).
-type told struct {
+// sentState is a partition's state as last sent to the session's client. Only changes are sent (KIP-227).
+type sentState struct {
 	highWatermark, stable, logStart int64
 }
 
-// nothingTold makes the first answer of a session complete.
-var nothingTold = told{highWatermark: -2, stable: -2, logStart: -2}
+// nothingSent makes the first answer of a session complete.
+var nothingSent = sentState{highWatermark: -2, stable: -2, logStart: -2}
 
 // sessionPartition is a partition of a session. They form a ring in the order in which the next fetch reads them.
 type sessionPartition struct {
 	fetchTarget
-	told
-	replica    *replica.Partition // the last one found under this key
+	sentState
+	replica    *replica.Partition // cached result of the last lookup
 	prev, next *sessionPartition
 }
 
@@ -76,14 +76,14 @@ func unlink(p *sessionPartition) {
 	p.prev, p.next = nil, nil
 }
 
-// setLocked adds a partition or changes what is asked of it. Its place in the order stays.
+// setLocked adds a partition or updates its fetch parameters. An update keeps its position in the read order.
 func (s *session) setLocked(t fetchTarget) (added bool) {
 	if p, ok := s.mu.parts[t.fetchKey]; ok {
 		t.name = p.name // the key's own copy
 		p.fetchTarget = t
 		return false
 	}
-	p := &sessionPartition{fetchTarget: t, told: nothingTold}
+	p := &sessionPartition{fetchTarget: t, sentState: nothingSent}
 	s.mu.parts[p.fetchKey] = p
 	s.pushLocked(p)
 	return true
@@ -99,7 +99,7 @@ func (s *session) forgetLocked(k fetchKey) (removed bool) {
 	return true
 }
 
-// rotateLocked puts p last: what was served now is read last by the next fetch, so that no partition starves.
+// rotateLocked moves p to the end of the read order, so that no partition starves.
 func (s *session) rotateLocked(p *sessionPartition) {
 	if p.next == nil { // forgotten meanwhile
 		return
@@ -116,8 +116,8 @@ func (s *session) eachLocked(visit func(*sessionPartition)) {
 }
 
 const (
-	// sessionIdle is how long a session is safe from being replaced: from its last use by anyone, from its creation by
-	// one with more partitions (FetchSessionCache, EVICTION_MS).
+	// sessionIdle protects a session from eviction. Any new session may evict one that has been idle this long, and a larger
+	// session may evict one that is this old (Kafka: FetchSessionCache, EVICTION_MS).
 	sessionIdle = 2 * time.Minute
 	// maxSessionPartitions bounds the memory of all sessions together; at about 300 bytes each.
 	maxSessionPartitions = 250_000
@@ -181,8 +181,8 @@ func (c *sessionCache) freeIDLocked() int32 {
 	}
 }
 
-// makeRoomLocked evicts at most one session for a newcomer of size partitions: the one that has been idle longest if it
-// is idle for long, else the smallest of those that have lived long and are smaller than the newcomer.
+// makeRoomLocked evicts at most one session for a new one of size partitions. It picks the least recently used if that has
+// been idle for sessionIdle. Otherwise it picks the smallest that is older than sessionIdle and smaller than the new one.
 func (c *sessionCache) makeRoomLocked(size int, now time.Time) bool {
 	if len(c.mu.byID) < c.slots && c.mu.partitions+size <= c.maxPartitions {
 		return true
@@ -246,7 +246,8 @@ type sessionUpdate struct {
 
 // update applies an incremental fetch. It reports that no partition is left, in which case the session is over.
 //
-// Errors: errSessionEpoch, errSessionTopicIDs, errSessionFull when the partitions of all sessions are too many.
+// Errors: errSessionEpoch, errSessionTopicIDs and errSessionNotFound. The last also means that the session was evicted
+// because the update exceeded the cache's partition limit.
 func (c *sessionCache) update(s *session, u sessionUpdate) (over bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// groupAPI is the handlers of consumer groups. A call that waits for others (JoinGroup, SyncGroup) or for a write holds
+// groupAPI holds the handlers of consumer groups. A call that waits for others (JoinGroup, SyncGroup) or for a write holds
 // no goroutine: the coordinator calls back.
 type groupAPI struct {
 	id     metadata.BrokerID
@@ -61,8 +61,8 @@ func (h *groupAPI) apis() []protocol.API {
 	}
 }
 
-// maxGroupBody is the largest JoinGroup and SyncGroup that is answered: the leader of a large group brings everybody's
-// assignment. What cannot be stored is refused.
+// maxGroupBody is the largest JoinGroup or SyncGroup body. It is high because the leader sends every member's assignment.
+// Data too large to store is refused.
 const maxGroupBody = 16 << 20
 
 // admitMember checks that the caller may be a member of the group. Every broker refuses the empty id, which has no
@@ -79,15 +79,15 @@ var (
 	errNoShareCoordinator = errors.New("share groups are not served by this broker")
 	errShareKey           = errors.New("the key of a share coordinator is group:topicId:partition")
 	errNameTooLong        = errors.New("a string is longer than 32767 bytes")
-	errInternalPartitions = errors.New("the number of partitions of the broker's own topics is fixed: it says where a group is kept")
+	errInternalPartitions = errors.New("an internal topic's partition count is fixed: it decides where groups are stored")
 )
 
-// maxName is the longest string that the protocol's types allow. Compact strings could say more; Kafka closes the
+// maxName is the longest string that the protocol's types allow. Compact strings can encode longer ones; Kafka closes the
 // connection then.
 const maxName = 1<<15 - 1
 
-// proper closes the connection of a client that sends names which no other field of the protocol could carry.
-func proper(c *protocol.Call, names ...string) bool {
+// checkNameLengths closes the connection and returns false if a name exceeds maxName.
+func checkNameLengths(c *protocol.Call, names ...string) bool {
 	for _, n := range names {
 		if len(n) > maxName {
 			c.Fail(errNameTooLong)
@@ -99,8 +99,7 @@ func proper(c *protocol.Call, names ...string) bool {
 
 func (h *groupAPI) ensureTopic() { ensureGroupTopic(h.admin, h.conf) }
 
-// ensureGroupTopic has the topic of the groups created if it is not there yet; that takes a moment, in which clients are
-// told to come again.
+// ensureGroupTopic starts creating __consumer_offsets if it does not exist. Clients get a retriable error meanwhile.
 func ensureGroupTopic(admin Admin, conf config.Groups) {
 	im := admin.Image()
 	if _, ok := im.Topic(coordinator.Topic); ok {
@@ -117,7 +116,7 @@ func ensureGroupTopic(admin Admin, conf config.Groups) {
 	})
 }
 
-// call passes a request on to the group. done gets the answer, or the error as a code's cause.
+// call passes a request to the group. done receives the answer or the error.
 func (h *groupAPI) call(id string, r group.Request, done coordinator.Done) {
 	if h.groups.Partitions() == 0 {
 		h.ensureTopic()
@@ -153,7 +152,7 @@ func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string,
 	return nil
 }
 
-// freshID is the random part of a member id, in the form of Kafka's: clients and people know it.
+// freshID returns the random part of a member id, in Kafka's format.
 func freshID() (string, error) {
 	id, err := uuid.New(rand.Reader)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 // leaderHint tells clients who leads when this broker does not (KIP-951), so that they need not ask for metadata.
 type leaderHint struct{ set *replica.Set }
 
-// leader returns the hint that belongs to err; nil when err is no refusal of that kind or nobody leads.
+// leader returns the leader hint for err, or nil if err is not a leadership error or the partition has no leader.
 func (h leaderHint) leader(err error) *protocol.Leader {
 	var not *replica.NotLeaderError
 	if errors.As(err, &not) && not.Leader >= 0 {
@@ -25,7 +25,7 @@ func (h leaderHint) leader(err error) *protocol.Leader {
 	return nil
 }
 
-// addEndpoint adds where that leader listens, on the listener which the client uses, unless it is there already.
+// addEndpoint adds the leader's address on the client's listener, unless it is already listed.
 func (h leaderHint) addEndpoint(to []protocol.Endpoint, l *protocol.Leader, listener string) []protocol.Endpoint {
 	if slices.ContainsFunc(to, func(e protocol.Endpoint) bool { return e.NodeID == l.ID }) {
 		return to

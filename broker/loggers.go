@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// rootLogger is the one logger that there is; its level is that of all that the broker logs (KIP-412).
+// rootLogger is the only logger. Its level applies to the whole broker (KIP-412).
 const rootLogger = "root"
 
 // logLevels are Kafka's names for levels. There is none below debug and none above error here.
@@ -29,8 +29,8 @@ func (a *adminAPI) describeLoggers(names []string) []configEntry {
 	return []configEntry{e}
 }
 
-// alterLoggers changes the level until this process ends. *controller.RequestError for what cannot be done with a logger,
-// *config.ValueError for a logger or a level that does not exist.
+// alterLoggers changes the level until this process ends. It returns *controller.RequestError for an unsupported operation,
+// and *config.ValueError for a logger or a level that does not exist.
 func (a *adminAPI) alterLoggers(c controller.ConfigChange, validateOnly bool) error {
 	if err := a.thisBroker(c.Resource.Name); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (a *adminAPI) alterLoggers(c controller.ConfigChange, validateOnly bool) er
 		case op.Op == controller.OpDelete:
 			return &controller.RequestError{Reason: "The level of the root logger cannot be removed."}
 		case op.Op != controller.OpSet:
-			return &controller.RequestError{Reason: "A level is set, nothing is added to it or taken from it."}
+			return &controller.RequestError{Reason: "APPEND and SUBTRACT are not allowed for log levels."}
 		case !known:
 			return &config.ValueError{Name: op.Name, Value: value, Reason: "Expected TRACE, DEBUG, INFO, WARN, ERROR or FATAL"}
 		}

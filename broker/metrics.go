@@ -53,10 +53,10 @@ func (m *metrics) watchFetches(f *fetchAPI) {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, get)
 	}
 	m.registry.MustRegister(
-		gauge("karst_fetch_parked_partitions", "Partitions that fetches wait on.", func() float64 {
+		gauge("karst_fetch_parked_partitions", "Partitions of all fetches waiting for records.", func() float64 {
 			return float64(f.parked.Load())
 		}),
-		gauge("karst_fetch_conversion_bytes", "Bytes held by conversions for old clients.", func() float64 {
+		gauge("karst_fetch_conversion_bytes", "Memory used to down-convert batches for old clients.", func() float64 {
 			return float64(f.converting.held.Load())
 		}),
 		gauge("karst_fetch_sessions", "Incremental fetch sessions that are cached.", func() float64 {

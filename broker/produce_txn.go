@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// txnVersion2 is the version of Produce from which on a first write adds its partition to the transaction (KIP-890).
+// txnVersion2 is the first Produce version in which a first write adds its partition to the transaction (KIP-890).
 const txnVersion2 = 12
 
-// maxAsks is how often a batch's transaction is asked about, when the log goes on meanwhile.
-const maxAsks = 3
+// maxTxnChecks bounds the attempts to verify and append a batch while the producer's transaction keeps changing.
+const maxTxnChecks = 3
 
-// txnAsked is a partition for which a batch begins a transaction in the log, and what came of asking about it.
-type txnAsked struct {
+// txnCheck is the verification of a partition in which a batch starts a transaction.
+type txnCheck struct {
 	part     *replica.Partition
 	producer txn.Producer
 	guard    producer.TxnGuard
@@ -38,9 +38,9 @@ func (p *produce) checkTxnID(r *protocol.ProduceRequest) error {
 	return nil
 }
 
-// askAll asks about the transactions of a request's batches, once for all that one producer sends. Nobody is asked about
-// partitions that have the transaction open already: their leader knows.
-func (p *produce) askAll(r *protocol.ProduceRequest) {
+// verifyTxns verifies the transactions of a request's batches, with one call per producer. It skips partitions whose log already
+// has the transaction open.
+func (p *produce) verifyTxns(r *protocol.ProduceRequest) {
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		for j := range t.Partitions {
@@ -48,14 +48,14 @@ func (p *produce) askAll(r *protocol.ProduceRequest) {
 			if !transactional(records) {
 				continue
 			}
-			part, err := p.find(t, t.Partitions[j].Index)
-			if err != nil { // found again, and told, by appendAll
+			part, err := p.writablePartition(t, t.Partitions[j].Index)
+			if err != nil { // appendAll repeats the lookup and reports the error
 				continue
 			}
-			p.note(part, producerOf(records))
+			p.addTxnCheck(part, producerOf(records))
 		}
 	}
-	p.askAbout(r, p.asked)
+	p.runTxnChecks(r, p.txnChecks)
 }
 
 func producerOf(records []byte) txn.Producer {
@@ -63,28 +63,28 @@ func producerOf(records []byte) txn.Producer {
 	return txn.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
 }
 
-// note takes a partition's guard, if its transaction has to be asked about.
-func (p *produce) note(part *replica.Partition, producer txn.Producer) {
-	a := txnAsked{part: part, producer: producer}
-	if a.guard, a.err = part.TxnGuard(producer.ID); a.err == nil && open(a.guard, producer) {
+// addTxnCheck queues a check with the partition's guard, unless the transaction is already open there.
+func (p *produce) addTxnCheck(part *replica.Partition, producer txn.Producer) {
+	a := txnCheck{part: part, producer: producer}
+	if a.guard, a.err = part.TxnGuard(producer.ID); a.err == nil && txnIsOpen(a.guard, producer) {
 		return
 	}
-	p.asked = append(p.asked, a)
+	p.txnChecks = append(p.txnChecks, a)
 }
 
-// askAbout asks for runs of partitions with the same producer; a request has one.
-func (p *produce) askAbout(r *protocol.ProduceRequest, list []txnAsked) {
+// runTxnChecks verifies each run of partitions that share a producer. A request normally has one run.
+func (p *produce) runTxnChecks(r *protocol.ProduceRequest, list []txnCheck) {
 	for len(list) > 0 {
 		n := 1
 		for n < len(list) && list[n].producer == list[0].producer {
 			n++
 		}
-		p.askOne(r, list[:n])
+		p.verifyProducer(r, list[:n])
 		list = list[n:]
 	}
 }
 
-func (p *produce) askOne(r *protocol.ProduceRequest, list []txnAsked) {
+func (p *produce) verifyProducer(r *protocol.ProduceRequest, list []txnCheck) {
 	var at []metadata.TxnPartition
 	for i := range list {
 		if list[i].err == nil {
@@ -96,19 +96,19 @@ func (p *produce) askOne(r *protocol.ProduceRequest, list []txnAsked) {
 	}
 	ctx, cancel := context.WithTimeout(p.call.Ctx(), txnWait)
 	defer cancel()
-	errs := p.api.txns.ask(ctx, r.TransactionalID, list[0].producer, at, p.call.Version() >= txnVersion2)
+	errs := p.api.txns.addOrVerify(ctx, r.TransactionalID, list[0].producer, at, p.call.Version() >= txnVersion2)
 	for i := range list {
 		if list[i].err != nil {
 			continue
 		}
 		if errs[0] != nil {
-			list[i].err = notTaken(errs[0], p.call.Version())
+			list[i].err = txnRefusal(errs[0], p.call.Version())
 		}
 		errs = errs[1:]
 	}
 }
 
-// store appends a batch, with what was learned about its transaction.
+// store appends a batch. If its transaction changed since the verification, it verifies again and retries.
 func (p *produce) store(r *protocol.ProduceRequest, part *replica.Partition, b batch.Batch) (replica.Appended, error) {
 	if !b.Transactional() {
 		return part.Append(b, p.opts)
@@ -121,25 +121,25 @@ func (p *produce) store(r *protocol.ProduceRequest, part *replica.Partition, b b
 		o := p.opts
 		o.Guard = guard
 		a, err := part.Append(b, o)
-		if !errors.As(err, new(*producer.TxnChangedError)) || tries == maxAsks {
+		if !errors.As(err, new(*producer.TxnChangedError)) || tries == maxTxnChecks {
 			return a, err
 		}
-		p.askAgain(r, part, producerOf(b))
+		p.reverifyTxn(r, part, producerOf(b))
 	}
 }
 
-// askAgain asks once more about one partition. What was learned about the others stands.
-func (p *produce) askAgain(r *protocol.ProduceRequest, part *replica.Partition, producer txn.Producer) {
-	p.asked = slices.DeleteFunc(p.asked, func(a txnAsked) bool { return a.part == part })
-	n := len(p.asked)
-	p.note(part, producer)
-	p.askAbout(r, p.asked[n:])
+// reverifyTxn repeats the verification of one partition and keeps the results of the others.
+func (p *produce) reverifyTxn(r *protocol.ProduceRequest, part *replica.Partition, producer txn.Producer) {
+	p.txnChecks = slices.DeleteFunc(p.txnChecks, func(a txnCheck) bool { return a.part == part })
+	n := len(p.txnChecks)
+	p.addTxnCheck(part, producer)
+	p.runTxnChecks(r, p.txnChecks[n:])
 }
 
-// guardOf is nil when the transaction was open and nobody was asked.
+// guardOf returns the result of a partition's verification, or nil if none was needed.
 func (p *produce) guardOf(part *replica.Partition) (*producer.TxnGuard, error) {
-	for i := range p.asked {
-		if a := &p.asked[i]; a.part == part {
+	for i := range p.txnChecks {
+		if a := &p.txnChecks[i]; a.part == part {
 			return &a.guard, a.err
 		}
 	}

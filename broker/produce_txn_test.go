@@ -34,9 +34,9 @@ func TestAskingAgainForgetsNoOtherPartition(t *testing.T) {
 	}
 	p := &produce{}
 	for _, part := range parts {
-		p.asked = append(p.asked, txnAsked{part: part, producer: txn.Producer{ID: 7}, guard: producer.TxnGuard{Epoch: -1, First: -1, Marker: 3}})
+		p.txnChecks = append(p.txnChecks, txnCheck{part: part, producer: txn.Producer{ID: 7}, guard: producer.TxnGuard{Epoch: -1, First: -1, Marker: 3}})
 	}
-	p.askAgain(nil, parts[0], txn.Producer{ID: 7})
+	p.reverifyTxn(nil, parts[0], txn.Producer{ID: 7})
 	if g, err := p.guardOf(parts[0]); g != nil || err != nil {
 		t.Errorf("the transaction is open, and yet: %+v, %v", g, err)
 	}

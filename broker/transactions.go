@@ -19,7 +19,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// txnAPI is the handlers of transactions. A call that waits for the metadata log holds up the requests behind it on its
+// txnAPI holds the handlers of transactions. A call that waits for the metadata log holds up the requests behind it on its
 // connection: they are the same producer's, and depend on it.
 type txnAPI struct {
 	txns   *txncoordinator.Coordinator
@@ -29,7 +29,7 @@ type txnAPI struct {
 	groups *coordinator.Coordinator // nil: there are no groups
 	conf   config.Transactions
 	verify *atomic.Bool // of txnGate
-	ensure func()       // has the topic of the groups created
+	ensure func()       // starts creating __consumer_offsets
 
 	logger   *slog.Logger
 	loggedAt atomic.Int64 // Unix second in which a refused timeout was last logged
@@ -54,7 +54,7 @@ func (h *txnAPI) mayCommitOffsets(c *protocol.Call, txnID, group string) error {
 	return h.guard.check(c, acl.Read, acl.Group, group)
 }
 
-// groupPartition is the partition that the offsets of a group go to. A producer may be the first who asks about a group.
+// groupPartition returns the partition that stores a group's offsets. A producer may be the first client to need that topic.
 func (h *txnAPI) groupPartition(group string) (metadata.TxnPartition, error) {
 	at, err := h.groups.TxnPartition(group)
 	if errors.Is(err, coordinator.ErrNotAvailable) {
@@ -89,7 +89,7 @@ func txnContext(c *protocol.Call) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.Ctx(), txnWait)
 }
 
-// partitionsOf names partitions of a topic as transactions do. Errors: *metadata.UnknownTopicError,
+// partitionsOf identifies partitions by topic id, as transactions store them. Errors: *metadata.UnknownTopicError,
 // *replica.UnknownPartitionError, for each partition.
 func partitionsOf(im *metadata.Image, topic string, partitions []int32) ([]metadata.TxnPartition, []error) {
 	out, errs := make([]metadata.TxnPartition, len(partitions)), make([]error, len(partitions))
@@ -101,15 +101,15 @@ func partitionsOf(im *metadata.Image, topic string, partitions []int32) ([]metad
 	return out, errs
 }
 
-// txnGate asks about the transactions of batches before they are appended, at their partitions' leader.
+// txnGate verifies the transaction of a batch on the partition's leader, before the append.
 type txnGate struct {
 	txns   *txncoordinator.Coordinator
 	verify *atomic.Bool // transaction.partition.verification.enable
 }
 
-// ask makes sure that partitions are in the open transaction of a producer. With begin they are added to it (transaction
-// version 2), else they must be in it. The answers are nil or an error of txn.
-func (g txnGate) ask(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
+// addOrVerify makes sure that partitions are in the open transaction of a producer. With begin they are added to it (transaction
+// version 2), else they must be in it. Each result is nil or an error of package txn.
+func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
 	errs := make([]error, len(at))
 	switch {
 	case g.txns == nil:
@@ -127,12 +127,12 @@ func (g txnGate) ask(ctx context.Context, id string, p txn.Producer, at []metada
 	return errs
 }
 
-// open tells that the log has the producer's transaction open already: nobody need be asked.
-func open(g producer.TxnGuard, p txn.Producer) bool { return g.First >= 0 && g.Epoch == p.Epoch }
+// txnIsOpen reports whether the log already has the producer's transaction open, so that no verification is needed.
+func txnIsOpen(g producer.TxnGuard, p txn.Producer) bool { return g.First >= 0 && g.Epoch == p.Epoch }
 
-// notTaken is what a producer hears whose batch does not get into its transaction. Clients from before an error existed
-// get one that makes them try again, or give the transaction up (KIP-890, ReplicaManager.maybeSendPartitionsToTransactionCoordinator).
-func notTaken(err error, version int16) error {
+// txnRefusal translates a failed verification for the producer. Versions that predate an error get one that makes the client
+// retry or abort (KIP-890, ReplicaManager.maybeSendPartitionsToTransactionCoordinator).
+func txnRefusal(err error, version int16) error {
 	switch {
 	case errors.Is(err, txn.ErrFenced):
 		return errFencedProducer
@@ -150,5 +150,5 @@ func notTaken(err error, version int16) error {
 
 var (
 	errFencedProducer = errors.New("the producer's epoch is older than the one of the transactional id")
-	errNotVerified    = errors.New("the coordinator of transactions cannot be asked, for now")
+	errNotVerified    = errors.New("the transaction coordinator is temporarily unavailable")
 )

@@ -21,24 +21,24 @@ var (
 	errBoth        = errors.New("partitions are chosen by the group; give Topics with Group, or Partitions without")
 )
 
-// ErrNoGroup says that a consumer without a group has nowhere to keep offsets: its program keeps them.
+// ErrNoGroup is returned when a consumer without a group commits. Such a program stores its offsets itself.
 var ErrNoGroup = errors.New("the consumer has no group")
 
-// Delivery is when a group's offsets are committed.
+// Delivery selects when a group's offsets are committed.
 type Delivery int8
 
 // The values of Delivery.
 const (
-	// AtLeastOnce commits records after they were handled: when the next Poll comes, or by Commit. Whoever dies in between
-	// leaves records that another member handles again.
+	// AtLeastOnce commits records after they are handled: at the next Poll, or by Commit. If the consumer crashes before
+	// that, another member handles them again.
 	AtLeastOnce Delivery = iota
-	// AtMostOnce commits records before Poll returns them. Whoever dies while handling them loses them.
+	// AtMostOnce commits records before Poll returns them. If the consumer crashes while handling them, they are lost.
 	AtMostOnce
 	// Manual commits by Commit only.
 	Manual
 )
 
-// ConsumerOptions is how a consumer works. Bootstrap and either Topics or Partitions must be given.
+// ConsumerOptions configures a Consumer. Bootstrap and either Topics or Partitions must be given.
 type ConsumerOptions struct {
 	Bootstrap []string // host:port of some brokers (bootstrap.servers)
 	ClientID  string   // client.id; "": karst
@@ -47,25 +47,25 @@ type ConsumerOptions struct {
 	Partitions map[string][]int32 // without a group: just these partitions
 	// Group is the group to join (group.id). "": the consumer reads by offset, alone, and nothing is committed.
 	Group    string
-	Member   string // group.instance.id: a member that restarts within SessionTimeout gets its partitions back without a rebalance
+	Member   string // group.instance.id: a restart within SessionTimeout causes no rebalance
 	Delivery Delivery
 
 	// Start is where to begin when the group has no offset yet, and without a group; zero: Earliest. A group commits Earliest
 	// and Latest when it gets the partition (with Manual, at the next Commit), so a restart skips nothing.
 	Start Position
 
-	CommitInterval  time.Duration // at the latest (auto.commit.interval.ms); 0: 5 s
+	CommitInterval  time.Duration // longest time between commits (auto.commit.interval.ms); 0: 5 s
 	SessionTimeout  time.Duration // until a silent member is replaced (session.timeout.ms); 0: 45 s
 	RebalanceWithin time.Duration // how long a rebalance waits for a member that handles records (max.poll.interval.ms); 0: 5 min
 
-	// MinBytes and MaxWait make Poll's requests long: brokers answer when so much is there or the time is over
+	// MinBytes and MaxWait control long polling: a broker responds once MinBytes are available or MaxWait has passed
 	// (fetch.min.bytes, fetch.max.wait.ms). 0: one byte, 500 ms.
 	MinBytes int
 	MaxWait  time.Duration
 
 	ReadCommitted bool // hold back records of open transactions, leave out aborted ones (isolation.level)
 
-	Extra []kgo.Opt // options of franz-go, which win over those above
+	Extra []kgo.Opt // franz-go options, which override those above
 }
 
 // Consumer reads records. Poll, Run, Commit and the rewinding methods are for one goroutine; Close may come from another.
@@ -83,7 +83,7 @@ type Consumer struct {
 	}
 }
 
-// NewConsumer makes a consumer, which begins to fetch at once. It does not wait for a broker: Poll finds out.
+// NewConsumer makes a consumer, which begins to fetch at once. It does not wait for a broker: Poll reports failures.
 func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	switch {
 	case len(o.Bootstrap) == 0:
@@ -130,12 +130,12 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 		kgo.ConsumerGroup(o.Group),
 		kgo.SessionTimeout(cmp.Or(o.SessionTimeout, 45*time.Second)),
 		kgo.RebalanceTimeout(cmp.Or(o.RebalanceWithin, 5*time.Minute)),
-		kgo.BlockRebalanceOnPoll(), // no partition goes while its records are being handled
+		kgo.BlockRebalanceOnPoll(), // no partition is revoked while its records are being handled
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) { c.assign(got) }),
 		kgo.OnPartitionsLost(forget),
 		kgo.OnPartitionsRevoked(func(ctx context.Context, cl *kgo.Client, lost map[string][]int32) {
 			if o.Delivery == AtLeastOnce {
-				_ = cl.CommitMarkedOffsets(ctx) // what cannot be committed is handled again by who gets the partition
+				_ = cl.CommitMarkedOffsets(ctx) // on failure, the next owner handles the records again
 			}
 			c.unassign(lost)
 		}),
@@ -217,9 +217,9 @@ func (c *Consumer) change(partitions map[string][]int32, have bool) {
 	c.mu.changed = make(chan struct{})
 }
 
-// Poll returns up to limit records (0: what is there), waiting for one until ctx ends, which is no error: it returns none.
-// With AtLeastOnce, the records of the Poll before count as handled from here on. Errors of single partitions come
-// together with the records of others; after an error, Poll may be called again.
+// Poll returns up to limit records (0: all that are buffered). It waits for at least one; if ctx ends first, it returns no
+// records and no error. With AtLeastOnce, the records of the previous Poll count as handled from here on. Errors of single
+// partitions come together with the records of others; after an error, Poll may be called again.
 func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 	if c.group != "" {
 		if c.delivery == AtLeastOnce {
@@ -248,7 +248,7 @@ func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 		})
 	}
 	if c.group != "" && c.delivery == AtMostOnce && len(records) > 0 {
-		c.held = records // nobody has seen them: they come again if they cannot be committed
+		c.held = records // not delivered yet: the next Poll retries if the commit fails
 		if e := c.cl.CommitRecords(ctx, records...); e != nil {
 			return nil, fmt.Errorf("commit before handling: %w", e)
 		}
@@ -258,8 +258,8 @@ func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 	return records, err
 }
 
-// Run polls and has handle work on what came, until ctx ends (it returns nil then) or handle returns an error (it returns
-// that). It commits what was handled before it returns.
+// Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of Poll or handle. Unless
+// Poll failed, it commits the handled records first.
 func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Record) error) error {
 	for {
 		records, err := c.Poll(ctx, 0)
@@ -268,7 +268,7 @@ func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Reco
 		}
 		if len(records) > 0 {
 			if err := handle(ctx, records); err != nil {
-				c.handled = nil // they come again, here or elsewhere
+				c.handled = nil // keep the failed records out of the commit
 				return errors.Join(err, c.commitAtEnd(ctx))
 			}
 		}
@@ -278,7 +278,7 @@ func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Reco
 	}
 }
 
-// commitAtEnd commits although ctx is over.
+// commitAtEnd commits even though ctx has ended.
 func (c *Consumer) commitAtEnd(ctx context.Context) error {
 	if c.group == "" || c.delivery != AtLeastOnce {
 		return nil
@@ -288,8 +288,8 @@ func (c *Consumer) commitAtEnd(ctx context.Context) error {
 	return c.Commit(ctx)
 }
 
-// Commit commits every record that Poll has returned and waits for the answer. Errors: ErrNoGroup, and Kafka's, of which
-// a member that was replaced gets ILLEGAL_GENERATION or UNKNOWN_MEMBER_ID.
+// Commit commits every record that Poll has returned and waits for the answer. It returns ErrNoGroup or a Kafka error. A
+// member that was replaced gets ILLEGAL_GENERATION or UNKNOWN_MEMBER_ID.
 func (c *Consumer) Commit(ctx context.Context) error {
 	if c.group == "" {
 		return ErrNoGroup
@@ -303,7 +303,8 @@ func (c *Consumer) Commit(ctx context.Context) error {
 	return cmp.Or(c.cl.CommitUncommittedOffsets(ctx), startsErr)
 }
 
-// Close leaves the group and ends the consumer. What the last Poll returned is not committed by it: Run does so, or Commit.
+// Close leaves the group and stops the consumer. It does not commit the records of the last Poll; use Run or Commit for
+// that.
 func (c *Consumer) Close() {
 	c.cl.CloseAllowingRebalance()
 }

@@ -1,6 +1,6 @@
-// Package client is a small Go API for programs that write to and read from Karst, Apache Kafka or anything else that
-// speaks Kafka's protocol. It is a thin layer over github.com/twmb/franz-go: the options that people know from Kafka's
-// own clients under plain names, defaults that lose nothing, and records of franz-go as they are.
+// Package client is a small Go API for programs that write to and read from Karst, Apache Kafka or anything else that speaks
+// Kafka's protocol. It is a thin layer over github.com/twmb/franz-go. It offers the familiar options of Kafka's clients, has
+// defaults that lose no records, and uses franz-go's record type.
 //
 //	p, err := client.NewProducer(client.ProducerOptions{Bootstrap: []string{"localhost:9092"}})
 //	err = p.Send(ctx, &client.Record{Topic: "orders", Key: []byte("17"), Value: []byte("...")})
@@ -8,8 +8,7 @@
 //	c, err := client.NewConsumer(client.ConsumerOptions{Bootstrap: []string{"localhost:9092"}, Topics: []string{"orders"}, Group: "billing"})
 //	err = c.Run(ctx, func(ctx context.Context, records []*client.Record) error { ... })
 //
-// Whatever is not here is in franz-go: every option struct takes more of its options in Extra, and Client gives the
-// client itself.
+// For other features, pass franz-go options in Extra, or get the underlying client from the Client method.
 package client
 
 import "github.com/twmb/franz-go/pkg/kgo"

@@ -24,10 +24,10 @@ const (
 	instant
 )
 
-// Earliest is the first record that is still there.
+// Earliest is the oldest retained record.
 func Earliest() Position { return Position{} }
 
-// Latest is after the last record that is there now.
+// Latest is the current end of the partition.
 func Latest() Position { return Position{kind: latest} }
 
 // Offset is an offset, the same in each partition.
@@ -48,8 +48,8 @@ func (p Position) offset() kgo.Offset {
 	return kgo.NewOffset().AtStart()
 }
 
-// Seek has Poll go on at an offset of one partition, which the consumer must have. What was fetched already is dropped.
-// With a group, the next commit commits from there, also backwards.
+// Seek makes Poll continue at an offset of one assigned partition, and drops the records already fetched. With a group,
+// commits continue from there, even if that moves the offset back.
 func (c *Consumer) Seek(topic string, partition int32, o int64) {
 	c.set(map[string]map[int32]kgo.EpochOffset{topic: {partition: {Epoch: -1, Offset: o}}})
 }
@@ -63,8 +63,8 @@ func (c *Consumer) set(offsets map[string]map[int32]kgo.EpochOffset) {
 	c.cl.SetOffsets(offsets)
 }
 
-// Rewind has Poll go on at a position in all partitions that the consumer has: back to an hour ago, to the start, or
-// forward to the end. A member of a group waits for its partitions first.
+// Rewind makes Poll continue at a position in all assigned partitions: back to an hour ago, to the start, or forward to the
+// end. A member of a group waits for its partitions first.
 func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 	partitions, err := c.partitions(ctx)
 	if err != nil {
@@ -139,7 +139,7 @@ func (c *Consumer) partitions(ctx context.Context) (map[string][]int32, error) {
 	}
 }
 
-// allPartitions are those of the topics of a consumer that reads whole topics without a group.
+// allPartitions lists the partitions of a consumer that reads whole topics without a group.
 func (c *Consumer) allPartitions(ctx context.Context) (map[string][]int32, error) {
 	topics, err := kadm.NewClient(c.cl).ListTopics(ctx, c.cl.GetConsumeTopics()...)
 	if err != nil {

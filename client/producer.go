@@ -16,11 +16,11 @@ type Acks int8
 // The values of Acks. The zero value is the safe one.
 const (
 	AcksAll    Acks = iota // all in-sync replicas, at least min.insync.replicas
-	AcksLeader             // the leader alone; lost when it dies before the others have it
-	AcksNone               // nobody answers; lost without anybody noticing
+	AcksLeader             // the leader only; lost if it fails before replication
+	AcksNone               // no acknowledgement; losses are not reported
 )
 
-// Compression is how batches are packed (compression.type, compression.codec).
+// Compression is the codec of batches (compression.type, compression.codec).
 type Compression int8
 
 // The values of Compression.
@@ -32,30 +32,30 @@ const (
 	Zstd
 )
 
-// ProducerOptions is how a producer works. Only Bootstrap must be given.
+// ProducerOptions configures a Producer. Only Bootstrap must be given.
 type ProducerOptions struct {
 	Bootstrap []string // host:port of some brokers (bootstrap.servers)
 	ClientID  string   // client.id; "": karst
 
 	Acks Acks
-	// Retries is how often a batch is sent again when that may help (retries). 0: as often as DeliveryTimeout has room
-	// for; below 0: never. With AcksAll, retries make no duplicates: the producer is idempotent.
+	// Retries is how often a batch is resent after a retriable error (retries). 0: unlimited within DeliveryTimeout; below
+	// 0: never. With AcksAll, retries make no duplicates: the producer is idempotent.
 	Retries         int
 	DeliveryTimeout time.Duration // from Send to the last retry (delivery.timeout.ms); 0: two minutes
 	RequestTimeout  time.Duration // how long brokers wait for replicas (request.timeout.ms); 0: 30 s
 
 	Partitioner Partitioner // nil: ByKey
 	Compression Compression
-	// CompressedTopics are the only topics whose batches are packed (compressed.topics); empty: all.
+	// CompressedTopics are the only topics whose batches are compressed (compressed.topics); empty: all.
 	CompressedTopics []string
 
 	Linger     time.Duration // how long a batch waits for more records (linger.ms); 0: not at all
 	BatchBytes int           // largest batch (batch.size, max.request.size); 0: 1 MiB
-	BufferMax  int           // records that may wait to be sent, after which Send and SendAsync wait too; 0: 10,000
+	BufferMax  int           // buffered records at which Send and SendAsync block; 0: 10,000
 
 	AutoCreateTopics bool // ask brokers to create topics that do not exist (auto.create.topics.enable there)
 
-	Extra []kgo.Opt // options of franz-go, which win over those above
+	Extra []kgo.Opt // franz-go options, which override those above
 }
 
 // Producer writes records. It may be used from many goroutines at once. The records of one goroutine to one partition
@@ -100,7 +100,7 @@ func (o ProducerOptions) opts() ([]kgo.Opt, error) {
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ClientID(cmp.Or(o.ClientID, "karst")),
 		kgo.RecordPartitioner(o.Partitioner),
 		kgo.ProducerLinger(o.Linger),
-		kgo.AllowIdempotentProduceCancellation(), // DeliveryTimeout is a context's
+		kgo.AllowIdempotentProduceCancellation(), // DeliveryTimeout is enforced through a context
 		kgo.ProduceRequestTimeout(cmp.Or(o.RequestTimeout, 30*time.Second)),
 		kgo.ProducerBatchMaxBytes(int32(cmp.Or(o.BatchBytes, 1<<20))),
 		kgo.MaxBufferedRecords(cmp.Or(o.BufferMax, 10_000)),
@@ -138,7 +138,7 @@ func (c Compression) codec() kgo.CompressionCodec {
 }
 
 // Send writes records and waits until all are acknowledged. It returns the first error; records after one that failed may
-// have been written. Many records in one call travel together.
+// have been written. The records of one call are batched.
 func (p *Producer) Send(ctx context.Context, records ...*Record) error {
 	ctx, cancel := context.WithTimeout(ctx, p.limit) // franz-go's own limit counts from the record's timestamp, which may be old
 	defer cancel()
@@ -158,8 +158,8 @@ func (p *Producer) Send(ctx context.Context, records ...*Record) error {
 	return first
 }
 
-// SendAsync hands a record over and returns; it waits only while BufferMax records are on their way. done is called once,
-// when the record is acknowledged or given up; it may be nil and must not block. ctx ends a record that was not sent yet.
+// SendAsync queues a record and returns. It blocks only while BufferMax records are buffered. done is called once, when the
+// record is acknowledged or fails; it may be nil and must not block. ctx cancels a record that is not sent yet.
 func (p *Producer) SendAsync(ctx context.Context, r *Record, done func(*Record, error)) {
 	ctx, cancel := context.WithTimeout(ctx, p.limit)
 	p.of(r).Produce(ctx, r, func(r *Record, err error) {
@@ -170,7 +170,7 @@ func (p *Producer) SendAsync(ctx context.Context, r *Record, done func(*Record, 
 	})
 }
 
-// of is the client that packs a record's topic as asked for.
+// of returns the client with the right compression for a record's topic.
 func (p *Producer) of(r *Record) *kgo.Client {
 	if p.plain == nil || slices.Contains(p.topics, r.Topic) {
 		return p.packed
@@ -178,7 +178,7 @@ func (p *Producer) of(r *Record) *kgo.Client {
 	return p.plain
 }
 
-// Flush waits until everything that was handed over is acknowledged or given up.
+// Flush waits until every queued record is acknowledged or has failed.
 func (p *Producer) Flush(ctx context.Context) error {
 	err := p.packed.Flush(ctx)
 	if p.plain != nil {
@@ -187,7 +187,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 	return err
 }
 
-// Close sends what is left, for as long as ctx allows, and ends the producer.
+// Close flushes the queued records until ctx ends, and stops the producer.
 func (p *Producer) Close(ctx context.Context) error {
 	err := p.Flush(ctx)
 	p.packed.Close()

@@ -7,11 +7,11 @@ type Broker struct {
 	NodeID      int32  // node.id, broker.id; -1: not given
 	Rack        string // broker.rack; empty: none
 	ClusterName string // karst.cluster.name
-	ClusterID   string // karst.cluster.id: the id of a cluster that begins here, 22 characters; empty: a random one
+	ClusterID   string // karst.cluster.id: the id of a new cluster, 22 characters; empty: random
 
 	Listeners []Listener // listeners: at least one
-	// Advertised is what clients are told, one for each of Listeners in the same order (advertised.listeners). Where Host
-	// is empty nothing was said and the listener is on every interface: settings.Load fills it in. Port 0: the one bound.
+	// Advertised holds the address advertised for each of Listeners, in the same order (advertised.listeners). Host is empty
+	// for a wildcard listener without an advertised address; settings.Load fills it in. Port 0 means the bound port.
 	Advertised []Listener
 	HTTPAddr   string // karst.http.addr, host:port; empty: not opened
 	Console    bool   // karst.console
@@ -50,7 +50,7 @@ type Broker struct {
 	Quotas        Quotas
 }
 
-// Network bounds what clients may ask of the sockets.
+// Network holds the limits on client connections and requests.
 type Network struct {
 	MaxRequestBytes       int32            // socket.request.max.bytes
 	QueuedMaxRequestBytes int64            // queued.max.request.bytes: memory for requests being read; -1: chosen by the server
@@ -72,8 +72,8 @@ type Topics struct {
 	MaxDescribePartitions int32
 }
 
-// Replicas is how many replicas a topic gets when neither its creator nor default.replication.factor says it:
-// one on each broker, at most three.
+// Replicas is how many replicas a topic gets when neither its creator nor default.replication.factor specifies a number: one
+// on each broker, at most three.
 func (t Topics) Replicas(brokers int) int16 {
 	if t.ReplicationFactor > 0 {
 		return t.ReplicationFactor
@@ -81,7 +81,7 @@ func (t Topics) Replicas(brokers int) int16 {
 	return int16(max(1, min(3, brokers)))
 }
 
-// Storage is what the log directories do by themselves.
+// Storage configures the background work of the log directories.
 type Storage struct {
 	RetentionCheckInterval time.Duration // log.retention.check.interval.ms
 	FlushInterval          time.Duration // karst.flush.interval.ms; 0: never
@@ -98,7 +98,7 @@ type Storage struct {
 	ScrubBytesPerSecond    int64         // karst.scrub.bytes.per.second; 0: no scrubbing
 }
 
-// Cleaner says how compacted logs are worked on.
+// Cleaner configures log compaction.
 type Cleaner struct {
 	Enable         bool          // log.cleaner.enable
 	Threads        int           // log.cleaner.threads
@@ -108,13 +108,13 @@ type Cleaner struct {
 	Backoff        time.Duration // log.cleaner.backoff.ms
 }
 
-// Fetch bounds answers to Fetch.
+// Fetch holds the limits on Fetch responses and sessions.
 type Fetch struct {
 	MaxBytes     int32 // fetch.max.bytes
 	SessionSlots int   // max.incremental.fetch.session.cache.slots (KIP-227)
 }
 
-// Follow is about followers and those who lead them.
+// Follow configures replication.
 type Follow struct {
 	MaxLag           time.Duration // replica.lag.time.max.ms
 	MaxWait          time.Duration // replica.fetch.wait.max.ms
@@ -126,7 +126,7 @@ type Follow struct {
 	RackAware        bool          // replica.selector.class: consumers read from followers in their rack (KIP-392)
 }
 
-// Transactions is about transactional producers.
+// Transactions configures the transaction coordinator.
 type Transactions struct {
 	MaxTimeout     time.Duration // transaction.max.timeout.ms
 	AbortInterval  time.Duration // transaction.abort.timed.out.transaction.cleanup.interval.ms
@@ -135,7 +135,7 @@ type Transactions struct {
 	Verify         bool          // transaction.partition.verification.enable
 }
 
-// Groups is about consumer groups and the topic that keeps them.
+// Groups configures consumer groups and __consumer_offsets.
 type Groups struct {
 	MinSession       time.Duration // group.min.session.timeout.ms
 	MaxSession       time.Duration // group.max.session.timeout.ms
@@ -146,19 +146,19 @@ type Groups struct {
 	RetentionCheck   time.Duration // offsets.retention.check.interval.ms
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	LoadBufferBytes  int           // offsets.load.buffer.size
-	Partitions       int32         // offsets.topic.num.partitions; holds for the creation only
+	Partitions       int32         // offsets.topic.num.partitions; used only at creation
 	SegmentBytes     int32         // offsets.topic.segment.bytes, at least 1 MiB; likewise
 	// ReplicationFactor is offsets.topic.replication.factor, for the creation only; see Groups.Replicas.
 	ReplicationFactor int16
 	Codec             int8 // offsets.topic.compression.codec, by Kafka's number
 }
 
-// Replicas is how many replicas the topic of the groups gets: as many as configured, or as there are brokers.
+// Replicas returns the replication factor of __consumer_offsets: the configured one, capped at the number of brokers.
 func (g Groups) Replicas(brokers int) int16 {
 	return int16(max(1, min(int(g.ReplicationFactor), brokers)))
 }
 
-// Process is about the process itself.
+// Process holds the process-wide settings.
 type Process struct {
 	MemoryLimit int64  // karst.memory.limit in bytes; 0: chosen at start
 	LogLevel    string // karst.log.level
@@ -167,8 +167,8 @@ type Process struct {
 
 // Cluster is about clusters of several brokers.
 type Cluster struct {
-	// Enabled says that one of the settings below was given: the ports for other brokers are opened. Without, a broker whose
-	// data belongs to no cluster of several is alone.
+	// Enabled reports that a setting below was given, which opens the cluster and gossip ports. Otherwise the broker runs
+	// standalone, unless its data belongs to a multi-broker cluster.
 	Enabled                       bool
 	Name                          string   // karst.cluster.name
 	ClusterAddr, ClusterAdvertise string   // karst.cluster.addr, karst.cluster.advertise; the first one is never empty
@@ -204,8 +204,8 @@ func (l Listener) Addr() string { return joinHostPort(l.Host, l.Port) }
 // String is NAME://host:port, the form of the listeners option.
 func (l Listener) String() string { return l.Name + "://" + l.Addr() }
 
-// ParseBroker makes the typed settings from the static ones: canonical or as written in a file. It refuses what is
-// wrong (*ValueError, *ConflictError, joined) and what this build does not serve, and warns of what has no effect.
+// ParseBroker converts the static settings, canonical or as written, to typed ones. It refuses invalid and unsupported
+// settings (*ValueError and *ConflictError, joined), and warns about those that have no effect.
 func ParseBroker(static map[string]string) (*Broker, []Warning, error) {
 	return ResolveBroker(Layers{Static: static})
 }

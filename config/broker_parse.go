@@ -12,7 +12,7 @@ import (
 func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p := &brokerParser{parser: parser{layers: &l, scope: ScopeBroker}}
 	p.checkAll(l.Static)
-	if p.err != nil { // reading on would report their consequences too
+	if p.err != nil { // continuing would report follow-up errors
 		return nil, nil, errors.Join(p.errs...)
 	}
 	p.refuseForeign()
@@ -83,7 +83,7 @@ func (p *brokerParser) checkAll(static map[string]string) {
 	}
 }
 
-// defaults checks what the static settings make of a topic that sets nothing.
+// defaults validates the topic defaults that result from the static settings.
 func (p *brokerParser) defaults(l *Layers) {
 	_, err := ParseTopic(Layers{Broker: l.Broker, ClusterDefault: l.ClusterDefault, Static: l.Static})
 	p.fail(err)
@@ -106,11 +106,11 @@ func (p *brokerParser) refuseForeign() {
 	}
 	const builder = "principal.builder.class"
 	if v := p.string(builder); v != p.option(builder).Default {
-		p.conflict(builder+": "+v+" cannot run here; principals would be others than you expect", builder)
+		p.conflict(builder+": "+v+" cannot run here; ignoring it would change principal names", builder)
 	}
 	const handler = "sasl.server.callback.handler.class"
 	if v := p.string(handler); v != "" && !strings.HasPrefix(v, "org.apache.kafka.common.security.") {
-		p.conflict(handler+": "+v+" cannot run here; who may log in would be decided otherwise than you expect", handler)
+		p.conflict(handler+": "+v+" cannot run here; ignoring it would change who may log in", handler)
 	}
 	const selector = "replica.selector.class"
 	if v := p.string(selector); v != "" && v != "org.apache.kafka.common.replica.RackAwareReplicaSelector" {
@@ -146,7 +146,7 @@ func (p *brokerParser) network() Network {
 	return n
 }
 
-// parseOverrides reads host:count pairs; an IPv6 address may stand bare, since the count follows the last colon.
+// parseOverrides reads host:count pairs; an IPv6 address needs no brackets, since the count follows the last colon.
 func parseOverrides(v string) (map[string]int32, error) {
 	var out map[string]int32
 	for _, e := range SplitList(v) {
@@ -240,7 +240,7 @@ func (p *brokerParser) transactions() Transactions {
 	}
 }
 
-// minSegmentBytes is the least that a topic takes for segment.bytes; the setting for the offsets topic may be less.
+// minSegmentBytes is the minimum of a topic's segment.bytes; the setting for the offsets topic may be less.
 const minSegmentBytes = 1 << 20
 
 func (p *brokerParser) groups() Groups {
@@ -285,7 +285,7 @@ const (
 	DefaultGossipPort  = 7946
 )
 
-// together reads the settings of a cluster.
+// cluster reads the cluster settings.
 func (p *brokerParser) cluster(listeners []Listener) Cluster {
 	t := Cluster{
 		Name:             p.string("karst.cluster.name"),

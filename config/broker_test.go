@@ -92,11 +92,11 @@ func TestParseBrokerListeners(t *testing.T) {
 		},
 		{
 			name: "not in the map", listeners: "CLIENT://:9093", protocol: "OTHER:PLAINTEXT",
-			want: "!listener.security.protocol.map says nothing of the listener CLIENT",
+			want: "!listener.security.protocol.map has no entry for the listener CLIENT",
 		},
 		{
 			name: "a name that hints at safety", listeners: "MY_SSL://:9093",
-			want: "!listener.security.protocol.map says nothing of the listener MY_SSL",
+			want: "!listener.security.protocol.map has no entry for the listener MY_SSL",
 		},
 		{name: "bad protocol", listeners: "A://:1", protocol: "A:TLS", want: "!Invalid value A:TLS for configuration listener.security.protocol.map"},
 		{name: "same name", listeners: "A://:1,A://:2", protocol: "A:PLAINTEXT", want: "!listeners: each listener needs a name of its own"},

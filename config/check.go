@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// checker says what is wrong with a canonical value; empty: nothing.
+// checker returns why a canonical value is invalid, or "" if it is valid.
 type checker func(value string) string
 
 // parseValid makes the checker for a description in the form of Kafka's documentation: "[0,...]", "[1,...,9] or -1",
@@ -197,15 +197,17 @@ func checkSelectors(v string) string {
 	for _, e := range SplitList(v) {
 		selector, pattern, ok := strings.Cut(e, "=")
 		pattern = strings.TrimSpace(pattern)
-		if !ok || pattern == "" || strings.Contains(pattern, "=") || !slices.Contains(clientSelectors, strings.TrimSpace(selector)) || !closed(pattern) {
+		if !ok || pattern == "" || strings.Contains(pattern, "=") || !slices.Contains(clientSelectors, strings.TrimSpace(selector)) ||
+			!plausibleRegexp(pattern) {
 			return "Illegal client matching pattern: " + e
 		}
 	}
 	return ""
 }
 
-// closed tells whether a regular expression of Java's is one: those of Go are fewer, so only what no dialect takes counts.
-func closed(pattern string) bool {
+// plausibleRegexp reports whether pattern may be a valid Java regular expression. Go's syntax is narrower, so it rejects only errors
+// common to both, such as unbalanced brackets.
+func plausibleRegexp(pattern string) bool {
 	_, err := syntax.Parse(pattern, syntax.Perl)
 	var e *syntax.Error
 	if !errors.As(err, &e) {
@@ -263,7 +265,7 @@ func checkReserve(v string) string {
 	return ""
 }
 
-// checkAddress reads where a port of the broker's own is opened; empty: not at all.
+// checkAddress validates a listen address. The empty value disables the port.
 func checkAddress(v string) string {
 	if v == "" {
 		return ""

@@ -16,8 +16,8 @@ type ReadOnlyError struct {
 // Error is a sentence beginning with the reason, as Kafka puts it.
 func (e *ReadOnlyError) Error() string { return e.Reason + ": [" + e.Name + "]" }
 
-// CheckTopic checks the whole set of a topic's own settings, one by one and together with what is in force around them
-// (l.Topic is not looked at). The error is the first in order of names: *UnknownError, *ValueError or *ConflictError.
+// CheckTopic checks the whole set of a topic's own settings, one by one and together with the inherited values (l.Topic is
+// ignored). The error is the first in order of names: *UnknownError, *ValueError or *ConflictError.
 func CheckTopic(l Layers, set map[string]string) error {
 	if err := checkKnown(ScopeTopic, set); err != nil {
 		return err
@@ -141,7 +141,7 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 	return o.Check(value)
 }
 
-// CheckBrokerName says whether an option may be changed at run time, be it set or deleted.
+// CheckBrokerName returns an error if an option cannot be set or deleted at run time.
 func CheckBrokerName(name string, wholeCluster bool) error {
 	o, ok := Lookup(ScopeBroker, name)
 	if !ok {
@@ -166,10 +166,10 @@ func CheckBrokerName(name string, wholeCluster bool) error {
 	return nil
 }
 
-// DescribeTopic returns every option of a topic with its value in force, by name.
+// DescribeTopic returns every option of a topic with its effective value, by name.
 func (l *Layers) DescribeTopic() []Value { return l.describe(ScopeTopic) }
 
-// DescribeGroup returns every option of a group with its value in force, by name.
+// DescribeGroup returns every option of a group with its effective value, by name.
 func (l *Layers) DescribeGroup() []Value { return l.describe(ScopeGroup) }
 
 func (l *Layers) describe(s Scope) []Value {
@@ -185,8 +185,8 @@ func (l *Layers) describe(s Scope) []Value {
 	return out
 }
 
-// DescribeBroker returns every option of this broker with its value in force, by name; also what is set for single
-// listeners and names that are not known, whose values are kept back since they may be secrets.
+// DescribeBroker returns the effective value of every broker option, sorted by name. It includes per-listener settings and
+// unknown names. The values of unknown names are hidden, because they may be secrets.
 func (l *Layers) DescribeBroker() []Value {
 	names := map[string]bool{}
 	for _, o := range table().all {

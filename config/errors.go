@@ -6,10 +6,10 @@ type ValueError struct {
 	Name, Value string
 	Null        bool   // there was no value at all
 	Reason      string // why, beginning with a capital letter
-	Sensitive   bool   // the value must not be repeated
+	Sensitive   bool   // the value must not appear in messages
 }
 
-// Error names option, value and what would be right.
+// Error names the option, the value and what was expected.
 func (e *ValueError) Error() string {
 	v := e.Value
 	switch {
@@ -41,7 +41,7 @@ func (e *UnknownError) Error() string {
 	return s
 }
 
-// ConflictError refuses values that are right by themselves but not together.
+// ConflictError refuses values that are valid individually but not together.
 type ConflictError struct {
 	Names  []string
 	Reason string

@@ -32,7 +32,7 @@ type Layers struct {
 	Brokers int
 }
 
-// Value is an option's value in force and where it came from.
+// Value is an option's effective value and where it came from.
 type Value struct {
 	Option   Option
 	Value    string // canonical; empty when Null
@@ -49,8 +49,8 @@ type Synonym struct {
 	Source      Source
 }
 
-// TopicValue resolves a topic's option: the topic's own setting, else the broker options behind it, else the default.
-// ok is false when there is no such option. The values of sensitive options are left out, here and below.
+// TopicValue resolves a topic's option: the topic's own setting, else its broker synonyms, else the default. ok is false
+// when there is no such option. The values of sensitive options are left out, here and below.
 func (l *Layers) TopicValue(name string) (v Value, ok bool) {
 	return l.resourceValue(ScopeTopic, name)
 }
@@ -65,16 +65,16 @@ func (l *Layers) ClientMetricsValue(name string) (v Value, ok bool) {
 	return l.resourceValue(ScopeClientMetrics, name)
 }
 
-// resourceValue lists the broker options behind an option unless they are at their default and the leading one has none
-// (retention.ms stands for log.retention.ms, which has no default beside log.retention.hours). Kafka leaves them out also
-// when log.retention.hours was set, and so says "default" of a value that comes from the file; here that is shown.
+// resourceValue resolves an option and lists its broker synonyms. It omits them if all are unset and the first has no
+// default (log.retention.ms has none; log.retention.hours does). Kafka also omits them when log.retention.hours is set, and
+// so reports a value from the file as a default. Karst reports the real source.
 func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	o, ok := find(s, name)
 	if !ok || o.Treatment == Hidden {
 		return Value{}, false
 	}
 	v := Value{Option: *o}
-	v.Value, v.Null, v.Source = l.inForce(o)
+	v.Value, v.Null, v.Source = l.effective(o)
 	v.Text = v.Value
 	if own, set := l.own(s)[name]; set {
 		v.Text = spelling(o, own)
@@ -91,8 +91,8 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	return v, true
 }
 
-// BrokerValue resolves a broker's option, also one of a single listener (listener.name.<listener>.<option>). Unlike a
-// topic's value it is that of the very name: log.retention.ms stays without a value while log.retention.hours has one.
+// BrokerValue resolves a broker's option, also one of a single listener (listener.name.<listener>.<option>). Unlike
+// TopicValue it does not fall back to synonyms: log.retention.ms stays without a value while log.retention.hours has one.
 func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	o, ok := Lookup(ScopeBroker, name)
 	if !ok || o.Treatment == Hidden {
@@ -106,10 +106,10 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	if base, isListeners := baseName(name); isListeners {
 		names = []string{name, base}
 	}
-	v.Value, v.Null, v.Source = l.inForce(&o)
+	v.Value, v.Null, v.Source = l.effective(&o)
 	v.Synonyms = l.brokerSynonyms(names)
 	for len(v.Synonyms) > 0 && v.Synonyms[0].Name != name {
-		v.Synonyms = v.Synonyms[1:] // what a less specific name says is only shown below the name asked for
+		v.Synonyms = v.Synonyms[1:] // less specific names appear only below the requested one
 	}
 	if o.Sensitive {
 		v.Value, v.Null = "", true
@@ -121,7 +121,7 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	return v, true
 }
 
-// brokerSynonyms lists what the broker's layers say under names, the defaults last.
+// brokerSynonyms lists the values that the broker's layers have for names, defaults last.
 func (l *Layers) brokerSynonyms(names []string) []Synonym {
 	var out []Synonym
 	for _, layer := range l.brokerLayers() {
@@ -147,8 +147,8 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 	return Synonym{Name: name, Value: spelling(&o, raw), Source: src}
 }
 
-// inForce is the value that counts, without the list it was chosen from.
-func (l *Layers) inForce(o *Option) (value string, null bool, src Source) {
+// effective returns the effective value without building the list of synonyms.
+func (l *Layers) effective(o *Option) (value string, null bool, src Source) {
 	if o.Scope != ScopeBroker {
 		if raw, set := l.own(o.Scope)[o.Name]; set {
 			return canonical(o, raw), false, ownSource(o.Scope)
@@ -221,8 +221,8 @@ func ownSource(s Scope) Source {
 	return SourceTopic
 }
 
-// defaultOf is the option's default; that of the replication factors follows the number of brokers, so that a topic is
-// as safe as the cluster can make it without anybody asking.
+// defaultOf returns the option's default. Default replication factors follow the number of brokers, so that topics are
+// replicated without configuration.
 func (l *Layers) defaultOf(o *Option) string {
 	if l.Brokers > 0 && o.Scope == ScopeBroker {
 		switch o.Name {
@@ -233,7 +233,7 @@ func (l *Layers) defaultOf(o *Option) string {
 	return o.Default
 }
 
-// canonical is Option.Canonical for values that were checked on the way in; another stays as it is.
+// canonical is Option.Canonical for values that were already validated. It returns an invalid value unchanged.
 func canonical(o *Option, raw string) string {
 	if v, err := o.Canonical(raw); err == nil {
 		return v
@@ -241,7 +241,7 @@ func canonical(o *Option, raw string) string {
 	return raw
 }
 
-// convert turns a time in one unit into another; what means "no limit" stays, what does not fit is the largest.
+// convert converts a time between units. It preserves "no limit" and saturates on overflow.
 func convert(v string, from, to Unit) string {
 	if from == to || from <= Bytes || to <= Bytes {
 		return v

@@ -35,12 +35,12 @@ func ParseListener(s string) (Listener, error) {
 	l.Host = addr[:i]
 	if inner, ok := strings.CutPrefix(l.Host, "["); ok {
 		if l.Host, ok = strings.CutSuffix(inner, "]"); !ok || !strings.Contains(l.Host, ":") {
-			return bad("An IPv6 address stands in brackets: [::1]:9092")
+			return bad("An IPv6 address needs brackets: [::1]:9092")
 		}
 		return l, nil
 	}
 	if strings.ContainsAny(l.Host, ":[]/ \t@?#,") {
-		return bad("The host must be a name or an address; an IPv6 address stands in brackets: [::1]:9092")
+		return bad("The host must be a name or an address; an IPv6 address needs brackets: [::1]:9092")
 	}
 	return l, nil
 }
@@ -73,7 +73,7 @@ func (p *brokerParser) listeners(b *Broker) {
 		return // incomplete lists cannot be compared
 	}
 	if !p.isSet("listeners") && len(advertised) > 0 {
-		b.Listeners = everywhere(advertised) // as the images of Kafka do
+		b.Listeners = isWildcardHost(advertised) // as the images of Kafka do
 	}
 	if len(b.Listeners) == 0 {
 		p.conflict("listeners: there is no listener for clients", "listeners")
@@ -127,7 +127,7 @@ func (p *brokerParser) addresses(option string, skip []string) []Listener {
 	return out
 }
 
-func everywhere(advertised []Listener) []Listener {
+func isWildcardHost(advertised []Listener) []Listener {
 	var out []Listener
 	for _, a := range advertised {
 		a.Host = ""
@@ -156,8 +156,8 @@ func (p *brokerParser) protocolMap() map[string]string {
 	return m
 }
 
-// protocol tells a listener's security protocol. Without a map a name that is no protocol means PLAINTEXT, with a
-// warning, unless it hints at something safer.
+// protocol returns a listener's security protocol. Without a map, a name that is not a protocol means PLAINTEXT with a
+// warning, unless the name suggests TLS or SASL.
 func (p *brokerParser) protocol(name string, m map[string]string) string {
 	if proto, ok := m[name]; ok {
 		return proto
@@ -168,14 +168,15 @@ func (p *brokerParser) protocol(name string, m map[string]string) string {
 	safer := strings.Contains(name, "SSL") || strings.Contains(name, "TLS") || strings.Contains(name, "SASL") ||
 		strings.Contains(name, "SECURE")
 	if m != nil || safer {
-		p.conflict("listener.security.protocol.map says nothing of the listener "+name+"; add "+name+":PLAINTEXT if it needs no TLS or login", "listener.security.protocol.map")
+		p.conflict("listener.security.protocol.map has no entry for the listener "+name+"; add "+name+":PLAINTEXT if it needs no TLS or login",
+			"listener.security.protocol.map")
 		return ""
 	}
 	p.warn("no protocol is given for the listener "+name+"; it is PLAINTEXT", "listener.security.protocol.map")
 	return "PLAINTEXT"
 }
 
-// advertise decides what clients are told for each listener.
+// advertise chooses the advertised address of each listener.
 func (p *brokerParser) advertise(b *Broker, given []Listener) {
 	for _, l := range b.Listeners {
 		told := l
@@ -195,7 +196,7 @@ func (p *brokerParser) advertise(b *Broker, given []Listener) {
 	}
 	for _, a := range given {
 		if !hasListener(b.Listeners, a.Name) {
-			p.conflict("advertised.listeners: there is no listener "+a.Name+"; add "+everywhere([]Listener{a})[0].String()+" to listeners",
+			p.conflict("advertised.listeners: there is no listener "+a.Name+"; add "+isWildcardHost([]Listener{a})[0].String()+" to listeners",
 				"advertised.listeners", "listeners")
 		}
 	}

@@ -1,9 +1,9 @@
-// Package config knows every option of Karst: name, type, default, bounds, who may change it and when, and what Karst
-// does with it. The names, types, defaults and units are those of Apache Kafka 4.4, so that a server.properties file,
-// a topic's settings and an admin client's requests mean the same here; options of our own begin with "karst.".
+// Package config defines every option of Karst: name, type, default, bounds, who may change it and when, and what Karst does
+// with it. The names, types, defaults and units are those of Apache Kafka 4.4, so that a server.properties file, a topic's
+// settings and an admin client's requests mean the same here; options of our own begin with "karst.".
 //
-// The package is pure. It checks values and resolves layers of settings; reading files, flags and the environment is
-// package node's work, answering DescribeConfigs that of package broker.
+// The package is pure. It checks values and resolves layers of settings. Package node/settings reads files, flags and the
+// environment; package broker answers DescribeConfigs.
 package config
 
 // Type is how an option's value is written and checked. The numbers are the codes of DescribeConfigs (KIP-569).
@@ -30,7 +30,7 @@ var typeNames = [...]string{
 	"UNKNOWN", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD",
 }
 
-// Scope says whose option it is.
+// Scope is the kind of resource that an option applies to.
 type Scope int8
 
 // The scopes. Broker options serve as the default of topic and group options through Option.Synonyms.
@@ -66,13 +66,13 @@ var updateNames = [...]string{"read-only", "per-broker", "cluster-wide", "per-re
 type Treatment int8
 
 const (
-	// Honour: it means what it means in Kafka.
+	// Honour: the option has the same effect as in Kafka.
 	Honour Treatment = iota + 1
 	// Later: it is checked, kept and shown, and takes effect once the part named in Option.Reason is served.
 	Later
 	// Ignore: it is checked, kept and shown, and will not have an effect; Option.Reason says why.
 	Ignore
-	// Hidden: Kafka's, without a counterpart here (ZooKeeper, KRaft roles, tiered storage, plug-ins). Accepted in a
+	// Hidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, tiered storage, plug-ins). Accepted in a
 	// file without effect, and at run time where Kafka accepts it; not listed, not shown.
 	Hidden
 )
@@ -107,10 +107,10 @@ type Option struct {
 	// Valid describes the accepted values as Kafka's documentation does, "[0,...]" for example; empty: any of the type.
 	Valid  string
 	Update Update
-	// Synonyms are the broker options that give a topic or group option its default, and for a broker option the names
-	// (its own among them) that say the same in other units. Within one layer the first that is set wins.
+	// Synonyms are the broker options that give a topic or group option its default, and for a broker option the names (its
+	// own among them) of the same setting in other units. Within one layer the first that is set wins.
 	Synonyms []string
-	// Sensitive values leave this process nowhere: not in DescribeConfigs, logs or reports.
+	// Sensitive values never leave the process: not in DescribeConfigs, logs or reports.
 	Sensitive bool
 	Treatment Treatment
 	Reason    string // with Later: what it waits for; with Ignore and Hidden: why it has no effect

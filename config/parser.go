@@ -26,7 +26,7 @@ func (p *parser) option(name string) *Option {
 // string returns the value in force, empty when there is none. It is checked here, since a file may hold anything.
 func (p *parser) string(name string) string {
 	o := p.option(name)
-	v, null, src := p.layers.inForce(o)
+	v, null, src := p.layers.effective(o)
 	if null || src == SourceDefault {
 		return v
 	}
@@ -43,7 +43,7 @@ func (p *parser) fail(err error) {
 }
 
 func (p *parser) source(name string) Source {
-	_, _, src := p.layers.inForce(p.option(name))
+	_, _, src := p.layers.effective(p.option(name))
 	return src
 }
 

@@ -2,19 +2,19 @@ package config
 
 import "strings"
 
-// Suggest returns the known option of the scope whose name is nearest to name, or "" when none is near: a slip of up to
-// a fifth of the letters, or words that are right in the wrong order or with the wrong separator.
+// Suggest returns the known option of the scope whose name is nearest to name, or "" when none is near: a typo in up to a
+// fifth of the letters, or the right words in the wrong order or with the wrong separator.
 func Suggest(s Scope, name string) string {
-	want := normal(name)
+	want := normalizeName(name)
 	if o, ok := find(ScopeTopic, want); ok && s == ScopeBroker && len(o.Synonyms) > 0 {
 		return o.Synonyms[0] // the broker's name for a topic option
 	}
 	best, bestDistance := "", len(want)/5+2
-	for _, o := range table().all { // sorted, so that the first of equals wins
+	for _, o := range table().all { // sorted, so that ties go to the first name
 		if o.Scope != s || o.Treatment == Hidden {
 			continue
 		}
-		d := distance(want, normal(o.Name), bestDistance)
+		d := distance(want, normalizeName(o.Name), bestDistance)
 		if s == ScopeBroker && "log."+want == o.Name || want == strings.TrimPrefix(o.Name, "karst.") {
 			d = 0
 		}
@@ -25,11 +25,11 @@ func Suggest(s Scope, name string) string {
 	return best
 }
 
-func normal(name string) string {
+func normalizeName(name string) string {
 	return strings.NewReplacer("_", ".", "-", ".", " ", ".").Replace(strings.ToLower(name))
 }
 
-// distance is the number of letters to insert, drop, change or swap with a neighbour, at most limit.
+// distance is the edit distance (insertions, deletions, substitutions and adjacent swaps), capped at limit.
 func distance(a, b string, limit int) int {
 	if len(a)-len(b) >= limit || len(b)-len(a) >= limit {
 		return limit

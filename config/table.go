@@ -23,12 +23,12 @@ type options struct {
 var table = sync.OnceValue(func() *options {
 	t, err := parseTable(optionsTSV)
 	if err != nil {
-		panic("config: options.tsv: " + err.Error()) // built into the binary and held by a test
+		panic("config: options.tsv: " + err.Error()) // the file is embedded and covered by a test
 	}
 	return t
 })
 
-// Scopes are all of them, those that people ask about most first.
+// Scopes lists all scopes, the most commonly used first.
 func Scopes() []Scope { return []Scope{ScopeTopic, ScopeBroker, ScopeGroup, ScopeClientMetrics} }
 
 // Options returns the options of a scope by name, without the hidden ones. The slice is the caller's.
@@ -52,8 +52,8 @@ func find(s Scope, name string) (*Option, bool) {
 	return &t.all[i], true
 }
 
-// Lookup finds an option by scope and name. Hidden options are found too: whoever reads a file wants to know them, and
-// whoever answers a client asks Option.Treatment. A broker option of one listener, such as
+// Lookup finds an option by scope and name. Hidden options are found too, because files may contain them; check
+// Option.Treatment before showing one to a client. A broker option of one listener, such as
 // listener.name.external.ssl.keystore.location, is found under the name it overrides and returned with its full name.
 func Lookup(s Scope, name string) (Option, bool) {
 	if o, ok := find(s, name); ok {
@@ -192,7 +192,7 @@ func parseOption(f []string) (Option, error) {
 // treatmentWords are what options.tsv says for a treatment.
 var treatmentWords = [...]string{"", "honour", "later", "ignore", "hidden"}
 
-// unitOf tells the unit by the name, as Kafka's names do.
+// unitOf derives the unit from the name, following Kafka's naming convention.
 func unitOf(name string, t Type) Unit {
 	if t != TypeInt && t != TypeLong && t != TypeShort && t != TypeDouble {
 		return NoUnit

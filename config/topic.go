@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TopicConfig is a topic's settings in force, typed. Durations of -1 and sizes of -1 mean "no limit".
+// TopicConfig is a topic's effective settings, typed. Durations of -1 and sizes of -1 mean "no limit".
 type TopicConfig struct {
 	Retention   Retention
 	Segment     Segment
@@ -23,7 +23,7 @@ type Retention struct {
 	Compact bool          // cleanup.policy has compact
 	Bytes   int64         // retention.bytes, per partition; -1: no limit
 	Age     time.Duration // retention.ms; -1: no limit
-	// FileDeleteDelay is how long a deleted file keeps its bytes under another name (file.delete.delay.ms).
+	// FileDeleteDelay is how long a deleted file stays on disk after its rename (file.delete.delay.ms).
 	FileDeleteDelay time.Duration
 }
 
@@ -44,13 +44,13 @@ type Flush struct {
 	Interval time.Duration // flush.ms, or karst.flush.interval.ms while that is at its default; 0: never by time
 }
 
-// Records says which records are taken and in which form they are kept.
+// Records configures the validation and the stored form of records.
 type Records struct {
 	MaxBatchBytes        int32         // max.message.bytes: a batch as stored, header included
 	MaxDecompressedBytes int32         // max.decompressed.message.bytes, where the broker decompresses
 	LogAppendTime        bool          // message.timestamp.type
 	BeforeMax, AfterMax  time.Duration // message.timestamp.before.max.ms, .after.max.ms
-	// Codec is compression.type: "producer" keeps what comes, "uncompressed", "gzip", "snappy", "lz4" or "zstd".
+	// Codec is compression.type: "producer" (keep the producer's codec), "uncompressed", "gzip", "snappy", "lz4" or "zstd".
 	Codec                          string
 	GzipLevel, LZ4Level, ZstdLevel int  // compression.*.level; gzip -1: the codec's default
 	HeaderOnly                     bool // karst.record.validation=header: a batch's header and CRC are checked, its records are not
@@ -116,8 +116,8 @@ func (p *parser) segment() Segment {
 	}
 }
 
-// flush takes flush.ms when it is set anywhere. Its default, "never", leaves acknowledged records in the page cache for
-// as long as the kernel likes, so then the broker's own bound holds.
+// flush takes flush.ms when it is set anywhere. Its default, "never", leaves acknowledged records in the page cache for as
+// long as the kernel likes, so karst.flush.interval.ms applies instead.
 func (p *parser) flush() Flush {
 	f := Flush{Fsync: p.string("karst.durability") == "fsync", Messages: p.int64("flush.messages")}
 	ms, src := p.int64("flush.ms"), p.source("flush.ms")

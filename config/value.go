@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Check says whether a value is right for the option; the error is a *ValueError in the words of Kafka's ConfigDef.
-// Numbers may carry a unit where the option has one ("7d", "512MiB").
+// Check validates a value for the option; the error is a *ValueError in the words of Kafka's ConfigDef. Numbers may carry a
+// unit where the option has one ("7d", "512MiB").
 func (o Option) Check(value string) error {
 	_, err := o.Canonical(value)
 	return err
@@ -53,7 +53,7 @@ func (o Option) parse(v string) (out, reason string) {
 	return v, ""
 }
 
-// parseList drops what is there twice, as Kafka does.
+// parseList drops duplicates, as Kafka does.
 func parseList(v string) (out, reason string) {
 	list := SplitList(v)
 	for _, e := range list {
@@ -126,7 +126,7 @@ func (o Option) unitHint() string {
 
 var unitNames = [...]string{"", "bytes", "milliseconds", "seconds", "minutes", "hours"}
 
-// unitSize is what one of the unit is in bytes, or in milliseconds.
+// unitSize is the size of a unit in bytes or milliseconds.
 var unitSize = [...]int64{NoUnit: 1, Bytes: 1, Milliseconds: 1, Seconds: 1000, Minutes: 60_000, Hours: 3_600_000}
 
 // sizeSuffixes are understood without regard to case; "K" and "KB" mean 1024 as they do in Kafka's and Java's tools.
@@ -141,8 +141,8 @@ var timeSuffixes = map[string]int64{
 
 var errUnit = errors.New("not a number with a unit")
 
-// parseUnit reads "512MiB", "1.5h" or "7d" as a whole number of units u. What is not whole ("1500ms" in seconds) is an
-// error: nothing is rounded in silence.
+// parseUnit reads "512MiB", "1.5h" or "7d" as a whole number of units u. A fractional result ("1500ms" in seconds) is an
+// error; nothing is rounded.
 func parseUnit(v string, u Unit) (int64, error) {
 	i := strings.IndexFunc(v, func(r rune) bool { return r != '.' && (r < '0' || r > '9') })
 	if i <= 0 {
@@ -191,7 +191,7 @@ func SplitList(v string) []string {
 	return parts
 }
 
-// AppendList is IncrementalAlterConfigs' APPEND: what is there already is not added again.
+// AppendList is IncrementalAlterConfigs' APPEND: existing elements are not added again.
 func AppendList(current, add string) string {
 	list := SplitList(current)
 	for _, a := range SplitList(add) {
@@ -202,8 +202,8 @@ func AppendList(current, add string) string {
 	return strings.Join(list, ",")
 }
 
-// SubtractList is IncrementalAlterConfigs' SUBTRACT: what is not there is no error, and taking away all leaves the empty
-// value, not the default.
+// SubtractList is IncrementalAlterConfigs' SUBTRACT: missing elements are ignored, and removing all leaves the empty value,
+// not the default.
 func SubtractList(current, remove string) string {
 	gone := SplitList(remove)
 	var left []string
@@ -215,7 +215,7 @@ func SubtractList(current, remove string) string {
 	return strings.Join(left, ",")
 }
 
-// millis turns a number of milliseconds into a duration: -1 stays -1 ("no limit"), what does not fit is the longest.
+// millis turns a number of milliseconds into a duration: -1 stays -1 ("no limit"), and an overflow saturates.
 func millis(n int64) time.Duration {
 	switch {
 	case n < 0:

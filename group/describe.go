@@ -8,7 +8,7 @@ func (g *Group) ProtocolType() string {
 	return g.class.protocolType
 }
 
-// Description is what DescribeGroups tells.
+// Description is a group in a DescribeGroups response.
 type Description struct {
 	State        State
 	ProtocolType string
@@ -18,7 +18,7 @@ type Description struct {
 	Members      []MemberDescription // by member id
 }
 
-// MemberDescription is a member as DescribeGroups tells of it.
+// MemberDescription is a member in a DescribeGroups response.
 type MemberDescription struct {
 	MemberID   string
 	InstanceID string

@@ -18,7 +18,7 @@ var (
 	ErrMetadataTooLarge     = errors.New("metadata of the commit is too large")                              // OFFSET_METADATA_TOO_LARGE
 	ErrNonEmpty             = errors.New("group is not empty")                                               // NON_EMPTY_GROUP
 	ErrNotFound             = errors.New("group does not exist")                                             // GROUP_ID_NOT_FOUND
-	ErrMaxSize              = errors.New("group has as many members as it may have")                         // GROUP_MAX_SIZE_REACHED
+	ErrMaxSize              = errors.New("group has reached its maximum size")                               // GROUP_MAX_SIZE_REACHED
 	ErrFencedInstance       = errors.New("another member has taken over this group instance id")             // FENCED_INSTANCE_ID
 	ErrSubscribed           = errors.New("group is subscribed to the topic whose offsets are to be deleted") // GROUP_SUBSCRIBED_TO_TOPIC
 )

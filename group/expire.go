@@ -1,13 +1,13 @@
 package group
 
-// Expire removes the offsets that were kept long enough, and the group with its last one. When that is depends on who
-// uses the group (KIP-211):
+// Expire removes expired offsets, and the group together with its last offset. The expiry time depends on the group
+// (KIP-211):
 //   - a group that had members: offsets.retention.minutes after the last of them left. While it is rebalancing nothing
 //     expires; while it is Stable, the offsets of topics that no consumer of it subscribes to, counted from the commit;
 //   - a group that never had members: counted from the commit;
 //   - an offset with a retention of its own: at its time, under the same conditions.
 //
-// Offsets that are in flight, or that an open transaction has committed anew, stay.
+// Offsets with a write in flight or a pending transactional commit do not expire.
 func (g *Group) Expire(now Now) Decision {
 	s := &step{now: now}
 	if !g.exists() || g.writes.deleting != 0 || g.kind.typ == Share {
@@ -19,16 +19,16 @@ func (g *Group) Expire(now Now) Decision {
 			tps = append(tps, o.TopicPartition)
 		}
 	}
-	f := &flight{offsets: tps}
+	f := &pendingWrite{offsets: tps}
 	if g.State() == Empty && len(g.class.reserved) == 0 && len(tps) == g.commit.count && len(g.writes.open) == 0 {
-		g.bury(s, f)
+		g.writeTombstones(s, f)
 	} else if len(tps) > 0 {
 		g.write(s, f, g.tombstones(tps)...)
 	}
 	return s.out
 }
 
-// expired tells whether an offset was kept long enough.
+// expired reports whether an offset's retention has passed.
 func (g *Group) expired(o *CommittedOffset, now Now) bool {
 	since, ok := g.unusedSince(o)
 	if !ok || g.writes.touched[o.TopicPartition] > 0 || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {

@@ -1,11 +1,11 @@
-// Package group is the coordinator's side of a consumer group as a machine: who is in it, which generation it is in, who
-// may commit offsets and which offsets are committed. It also knows the record formats of __consumer_offsets.
+// Package group is the coordinator's side of a consumer group as a state machine: who is in it, which generation it is in,
+// who may commit offsets and which offsets are committed. It also knows the record formats of __consumer_offsets.
 //
-// What must survive changes in one way only: decide -> write -> apply. Decide answers and says what must be written; the
-// shell writes it to the group's partition of __consumer_offsets; Apply takes what is committed there. So loading a group
-// after a failover is Apply over the log, followed by Resume. What need not survive (who has joined a round that is not
-// over, sessions, parked calls) changes in Decide and Tick at once and is lost with the coordinator, as in Kafka: members
-// find out by their next call and join again.
+// Durable state changes in one way only: decide -> write -> apply. Decide answers and says what must be written; the shell
+// writes it to the group's partition of __consumer_offsets; Apply takes what is committed there. So loading a group after a
+// failover is Apply over the log, followed by Resume. Transient state (the joins of a running rebalance, sessions, parked
+// calls) changes in Decide and Tick at once and is lost with the coordinator, as in Kafka: members find out by their next
+// call and join again.
 //
 // The package is pure: no clock, no I/O, no goroutines. The shell calls one Group from one goroutine (or under one lock),
 // hands in both clocks with each call and asks NextDeadline after it.
@@ -23,11 +23,11 @@ import (
 
 // Now is one reading of both clocks.
 type Now struct {
-	Mono time.Duration // monotonic, from any fixed zero: sessions and rebalances. A step of the wall clock does not end one
+	Mono time.Duration // monotonic: for sessions and rebalances, which a wall clock step must not end
 	Wall int64         // milliseconds since 1970: times in records, retention of offsets
 }
 
-// Config is what the broker's settings say about groups. It does not change while a Group uses it.
+// Config holds the broker's group settings. It does not change while a Group uses it.
 type Config struct {
 	MinSession        time.Duration   // group.min.session.timeout.ms
 	MaxSession        time.Duration   // group.max.session.timeout.ms
@@ -38,7 +38,7 @@ type Config struct {
 	Kinds             map[Type]Loader // the types that are served besides Classic
 }
 
-// DefaultConfig is Kafka's.
+// DefaultConfig returns Kafka's defaults.
 func DefaultConfig() Config {
 	return Config{
 		MinSession: 6 * time.Second, MaxSession: 30 * time.Minute, InitialDelay: 3 * time.Second,
@@ -85,8 +85,8 @@ type Group struct {
 	commit offsets // what was applied
 	stored stored  // what was applied
 	class  classic // what this coordinator knows
-	writes writes  // what it has decided and not seen applied
-	pend   pending // what was applied and awaits the end of its transaction
+	writes writes  // decided but not yet applied
+	pend   pending // offsets of open transactions
 	kind   kind    // the members, if the group is not classic
 }
 
@@ -123,8 +123,8 @@ func New(id string, c *Config) *Group {
 // ID is the group id.
 func (g *Group) ID() string { return g.id }
 
-// Apply changes the group to what a committed record says. Records come in the order of the log, at loading and
-// afterwards; those of other groups and a second application of the same record change nothing that matters.
+// Apply updates the group from a committed record. Records come in the order of the log, at loading and afterwards; those of
+// other groups and a second application of the same record change nothing that matters.
 func (g *Group) Apply(r Record) {
 	switch r := r.(type) {
 	case *OffsetRecord:
@@ -137,7 +137,7 @@ func (g *Group) Apply(r Record) {
 }
 
 // Resume makes this broker the coordinator, after Apply of everything that was in the log when it became the leader. The
-// sessions of the stored members start now: they did not see the old coordinator go.
+// sessions of the stored members start now, so the failover does not count against them.
 func (g *Group) Resume(now Now) { g.kind.load(now, &g.stored) }
 
 // resumeClassic starts the classic protocol at a stored generation.
@@ -154,7 +154,7 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 	if len(c.members) > 0 && c.leader == "" && !mutant.On(89) { // see Step.Downgrade
 		g.rebalance(&step{now: now}, cause{kind: CauseDowngrade})
 	}
-	g.wakeAgain()
+	g.updateDeadline()
 }
 
 // Decide answers a request, or parks it, and says what must be written.
@@ -188,12 +188,12 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	return s.out
 }
 
-// Committed releases what waited for write w. The shell calls it after Apply of every record of w.
+// Committed answers the calls that waited for write w. The shell calls it after Apply of every record of w.
 func (g *Group) Committed(now Now, w Write) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
 		s.out.Replies = f.held
-		g.landed(s, w, f)
+		g.writeCommitted(s, w, f)
 	}
 	return s.out
 }
@@ -231,12 +231,12 @@ func (g *Group) Close(err error) []Reply {
 	return s.out.Replies
 }
 
-// Vacant tells that the group is the same as a new one: nothing stored, nobody in it, nothing in flight.
+// Vacant reports whether the group has no stored state, no members and no writes in flight.
 func (g *Group) Vacant() bool {
 	return !g.exists() && len(g.writes.open) == 0 && len(g.pend.byProducer) == 0
 }
 
-// exists tells whether the group is there for a caller. One whose tombstone is being written is not.
+// exists reports whether clients can see the group. It is false while the group's tombstone is being written.
 func (g *Group) exists() bool {
 	if g.kind.members != nil || len(g.class.members) > 0 || len(g.class.reserved) > 0 || g.class.state != Empty {
 		return true
@@ -244,7 +244,7 @@ func (g *Group) exists() bool {
 	return g.writes.deleting == 0 && (g.stored.exists || g.commit.count > 0)
 }
 
-// step is one call of the machine: its time, its ticket, and what comes out of it.
+// step holds the time, the ticket and the output of one call to the state machine.
 type step struct {
 	now    Now
 	ticket Ticket

@@ -39,10 +39,10 @@ func (g *Group) join(s *step, r *Join) error {
 	if r.MemberID == "" {
 		return g.joinNew(s, r)
 	}
-	return g.joinAgain(s, r)
+	return g.rejoin(s, r)
 }
 
-// checkID refuses group ids that calls of members cannot have.
+// checkID refuses group ids that are invalid in a member's request.
 func (g *Group) checkID() error {
 	if g.id == "" || len(g.id) > maxString {
 		return ErrInvalidGroupID
@@ -50,7 +50,7 @@ func (g *Group) checkID() error {
 	return nil
 }
 
-// tooLong tells whether something in the request does not fit into the record of the group. Flexible versions can carry
+// tooLong reports whether something in the request does not fit into the record of the group. Flexible versions can carry
 // more than the 32767 bytes of a stored string.
 func tooLong(r *Join) bool {
 	// The id of a new member is made of these: leave room.
@@ -61,8 +61,8 @@ func tooLong(r *Join) bool {
 		slices.ContainsFunc(r.Protocols, func(p Protocol) bool { return len(p.Name) > maxString })
 }
 
-// hasRoom holds the group to its size. Members are let in again, static ones that have lost their id too; while the group
-// is joining, those count who have joined.
+// hasRoom enforces the maximum group size. During the join phase only the members that have joined count. In other states
+// existing members may always rejoin, including static ones without their member id.
 func (g *Group) hasRoom(r *Join) bool {
 	c := &g.class
 	m := c.members[r.MemberID]
@@ -79,7 +79,7 @@ func (g *Group) hasRoom(r *Join) bool {
 	}
 }
 
-// joinNew lets somebody in who has no member id.
+// joinNew handles a JoinGroup without a member id.
 func (g *Group) joinNew(s *step, r *Join) error {
 	c := &g.class
 	if r.InstanceID != "" {
@@ -102,8 +102,8 @@ func (g *Group) joinNew(s *step, r *Join) error {
 	return &MemberIDRequiredError{MemberID: id}
 }
 
-// joinAgain lets somebody in who has a member id: one that was reserved, or that of a member.
-func (g *Group) joinAgain(s *step, r *Join) error {
+// rejoin handles a JoinGroup with a reserved or existing member id.
+func (g *Group) rejoin(s *step, r *Join) error {
 	c := &g.class
 	if _, ok := c.reserved[r.MemberID]; ok && r.InstanceID == "" {
 		delete(c.reserved, r.MemberID)
@@ -117,37 +117,37 @@ func (g *Group) joinAgain(s *step, r *Join) error {
 	same := m.sameProtocols(r.Protocols)
 	switch {
 	case c.state == CompletingRebalance && same:
-		// The answer got lost: the round goes on without another.
-		g.answerAgain(s, m, m.id == c.leader)
+		// The member missed the response. Repeat it without another rebalance.
+		g.repeatJoinAnswer(s, m, m.id == c.leader)
 	case c.state == Stable && same && m.id != c.leader:
-		g.answerAgain(s, m, false)
+		g.repeatJoinAnswer(s, m, false)
 	default:
 		g.park(s, m, r)
-		g.rebalance(s, cause{g.whyAgain(m, same), m.id, r.Reason})
+		g.rebalance(s, cause{g.rejoinCause(m, same), m.id, r.Reason})
 	}
 	return nil
 }
 
-// whyAgain is the cause that a member's joining again is.
-func (g *Group) whyAgain(m *member, same bool) Cause {
+// rejoinCause returns the rebalance cause for a member that rejoins.
+func (g *Group) rejoinCause(m *member, same bool) Cause {
 	if same && m.id == g.class.leader {
 		return CauseLeader
 	}
 	return CauseChanged
 }
 
-// answerAgain answers with the generation as it is.
-func (g *Group) answerAgain(s *step, m *member, withMembers bool) {
+// repeatJoinAnswer responds with the current generation.
+func (g *Group) repeatJoinAnswer(s *step, m *member, withMembers bool) {
 	s.answer(s.ticket, g.joined(m, withMembers))
 	g.class.renew(m, s.now)
 }
 
-// add makes a member and begins a round for it.
+// add creates a member and starts a rebalance.
 func (g *Group) add(s *step, r *Join, id string) {
 	c := &g.class
 	m := &member{
 		id: id, instanceID: r.InstanceID, client: client{r.ClientID, r.ClientHost},
-		session: r.Session, rebalance: patience(r), protocols: distinct(r.Protocols),
+		session: r.Session, rebalance: rebalanceTimeout(r), protocols: distinct(r.Protocols),
 		deadline: s.now.Mono + newMemberTimeout, join: s.ticket, fresh: true,
 	}
 	if len(c.members) == 0 {
@@ -163,8 +163,8 @@ func (g *Group) add(s *step, r *Join, id string) {
 	g.rebalance(s, cause{CauseJoined, id, r.Reason})
 }
 
-// park keeps the member's JoinGroup until the round ends. An earlier one of the same member, whose connection must be
-// gone, is answered that it has to try again.
+// park holds the member's JoinGroup until the join phase ends. An earlier JoinGroup of that member, presumably from a lost
+// connection, gets a retriable error.
 func (g *Group) park(s *step, m *member, r *Join) {
 	c := &g.class
 	g.adopt(m, r)
@@ -176,23 +176,23 @@ func (g *Group) park(s *step, m *member, r *Join) {
 	c.joining++
 }
 
-// adopt takes over what the member now asks for.
+// adopt updates the member from its JoinGroup request.
 func (g *Group) adopt(m *member, r *Join) {
 	g.class.count(m.protocols, -1)
 	m.client = client{r.ClientID, r.ClientHost}
-	m.session, m.rebalance, m.protocols = r.Session, patience(r), distinct(r.Protocols)
+	m.session, m.rebalance, m.protocols = r.Session, rebalanceTimeout(r), distinct(r.Protocols)
 	g.class.count(m.protocols, 1)
 }
 
-// patience is how long the member may take for a round. Version 0 has only the session timeout.
-func patience(r *Join) time.Duration {
+// rebalanceTimeout is how long the member may take to rejoin. Version 0 has only the session timeout.
+func rebalanceTimeout(r *Join) time.Duration {
 	if r.Rebalance <= 0 {
 		return r.Session
 	}
 	return min(r.Rebalance, math.MaxInt32*time.Millisecond)
 }
 
-// distinct is the list without second mentions.
+// distinct returns the list without duplicates.
 func distinct(ps []Protocol) []Protocol {
 	out := make([]Protocol, 0, len(ps))
 	for _, p := range ps {
@@ -203,8 +203,8 @@ func distinct(ps []Protocol) []Protocol {
 	return out
 }
 
-// replace lets a static member in that comes back without its member id: it takes over the place of the old one, whose
-// waiting calls are fenced (KIP-345). In a Stable group nothing else changes if it reads what it read before.
+// replace handles a static member that returns without its member id. It replaces the old member, whose waiting calls are
+// fenced (KIP-345). A Stable group does not rebalance if the subscription is unchanged.
 func (g *Group) replace(s *step, r *Join, old *member, id string) {
 	c := &g.class
 	wasLeader, leaderBefore := c.leader == old.id, c.leader
@@ -212,7 +212,7 @@ func (g *Group) replace(s *step, r *Join, old *member, id string) {
 	s.refuse(old.sync, ErrFencedInstance)
 	c.remove(old)
 	m := *old
-	m.id, m.join, m.sync, m.fresh, m.owes = id, 0, 0, false, false
+	m.id, m.join, m.sync, m.fresh, m.syncPending = id, 0, 0, false, false
 	c.insert(&m)
 	g.adopt(&m, r)
 	if wasLeader {
@@ -222,26 +222,26 @@ func (g *Group) replace(s *step, r *Join, old *member, id string) {
 	same := c.choose() == c.protocol && c.sameTopics(old, &m)
 	if c.state != Stable || !same {
 		g.park(s, &m, r)
-		g.rebalance(s, cause{g.whyReturned(same), id, r.Reason})
+		g.rebalance(s, cause{g.staticRejoinCause(same), id, r.Reason})
 		return
 	}
 	a := g.joined(&m, wasLeader && r.SkipAssignment)
 	a.SkipAssignment = wasLeader && r.SkipAssignment
 	if !r.SkipAssignment {
-		// A leader that cannot be told to skip must not find itself in the answer: it would make assignments.
+		// A client without SkipAssignment must not see itself as the leader, or it would compute new assignments.
 		a.Leader = leaderBefore
 	}
-	g.write(s, &flight{held: []Reply{{Ticket: s.ticket, Answer: a}}}, g.record(nil, s.now))
+	g.write(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: a}}}, g.record(nil, s.now))
 }
 
-func (g *Group) whyReturned(same bool) Cause {
+func (g *Group) staticRejoinCause(same bool) Cause {
 	if same {
 		return CauseReturned
 	}
 	return CauseChanged
 }
 
-// sameTopics tells whether a returning static member subscribes to the topics of its predecessor. Its metadata as a whole
+// sameTopics reports whether a returning static member subscribes to the topics of its predecessor. Its metadata as a whole
 // differs often, for a sticky assignor puts into it what the member owned. Kafka compares nothing here, so that new
 // topics of a static member wait for the next rebalance.
 func (c *classic) sameTopics(old, m *member) bool {

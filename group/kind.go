@@ -94,7 +94,7 @@ func (k *kind) finish(s *step, st *Step) {
 		k.jobs = append(k.jobs, st.job)
 	}
 	if len(st.records) > 0 {
-		k.write(s, &flight{}, st.records)
+		k.write(s, &pendingWrite{}, st.records)
 	}
 	switch f := g.writes.open[k.last]; {
 	case f == nil || mutant.On(80):
@@ -109,7 +109,7 @@ func (k *kind) finish(s *step, st *Step) {
 	}
 }
 
-func (k *kind) write(s *step, f *flight, rs []Record) {
+func (k *kind) write(s *step, f *pendingWrite, rs []Record) {
 	f.kind = true
 	k.g.write(s, f, rs...)
 	k.last, s.out.Caller = s.out.Write, s.ticket
@@ -185,7 +185,7 @@ func (k *kind) replaceEmpty(s *step, r *Join) error {
 	case !k.g.class.admitsProtocols(r.ProtocolType, r.Protocols):
 		return ErrInconsistentProtocol
 	}
-	k.write(s, &flight{}, append(k.reset(), k.g.record(nil, s.now)))
+	k.write(s, &pendingWrite{}, append(k.reset(), k.g.record(nil, s.now)))
 	return nil
 }
 

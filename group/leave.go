@@ -17,7 +17,8 @@ func (g *Group) heartbeat(s *step, r *Heartbeat) error {
 	return nil
 }
 
-// leave decides on LeaveGroup. It is answered at once: should the coordinator change, those who left time out there.
+// leave decides on LeaveGroup. It is answered at once: after a failover, the members that left time out on the new
+// coordinator.
 func (g *Group) leave(s *step, r *Leave) error {
 	if err := g.checkID(); err != nil {
 		return err
@@ -55,12 +56,12 @@ func (g *Group) leaveOne(s *step, l Leaver) (id string, err error) {
 	if err != nil {
 		return "", err
 	}
-	g.dismiss(s, m)
+	g.removeMember(s, m)
 	return m.id, nil
 }
 
-// dismiss removes a member and answers its parked calls: whoever is still there has to join anew.
-func (g *Group) dismiss(s *step, m *member) {
+// removeMember removes a member and fails its parked calls, so that a client that is still running rejoins.
+func (g *Group) removeMember(s *step, m *member) {
 	g.class.remove(m)
 	s.refuse(m.join, ErrUnknownMember)
 	s.refuse(m.sync, ErrUnknownMember)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// never is the deadline of what does not end by itself.
+// never means that there is no deadline.
 const never = time.Duration(1<<63 - 1)
 
 // member is one member of a classic group.
@@ -21,22 +21,22 @@ type member struct {
 	protocols  []Protocol
 	assignment []byte
 
-	deadline time.Duration // when the session ends, unless a call is parked
-	join     Ticket        // the parked JoinGroup, 0: none
-	sync     Ticket        // the parked SyncGroup, 0: none
-	fresh    bool          // in its first round: the session may end although a call is parked
-	owes     bool          // was answered a JoinGroup and has not called SyncGroup since
+	deadline    time.Duration // when the session ends, unless a call is parked
+	join        Ticket        // the parked JoinGroup, 0: none
+	sync        Ticket        // the parked SyncGroup, 0: none
+	fresh       bool          // first rebalance: the session can expire even while a call is parked
+	syncPending bool          // got a JoinGroup response and has not sent SyncGroup yet
 }
 
-// client is who a member says it is, for people.
+// client identifies a member's client, for display.
 type client struct {
 	id, host string
 }
 
-// parked tells whether the member waits for the coordinator. It cannot send heartbeats then, so its session stands still.
+// parked reports whether the member waits for the coordinator. It cannot send heartbeats then, so its session is suspended.
 func (m *member) parked() bool { return m.join != 0 || m.sync != 0 }
 
-// expired tells whether the session is over.
+// expired reports whether the session is over.
 func (m *member) expired(mono time.Duration) bool {
 	return mono >= m.deadline && (m.fresh || !m.parked())
 }
@@ -51,14 +51,14 @@ func (m *member) metadata(protocol string) []byte {
 	return nil
 }
 
-// sameProtocols tells whether the member asks for what it has asked for before.
+// sameProtocols reports whether the member's protocols are unchanged.
 func (m *member) sameProtocols(ps []Protocol) bool {
 	return slices.EqualFunc(m.protocols, ps, func(a, b Protocol) bool {
 		return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata)
 	})
 }
 
-// classic is the membership as this coordinator knows it, ahead of what is stored.
+// classic is the in-memory membership, which can be ahead of the stored one.
 type classic struct {
 	state        State // Empty when there is nothing yet
 	since        int64 // when the state began, milliseconds; -1 unknown
@@ -75,7 +75,7 @@ type classic struct {
 	topics    topics // subscribed
 	round     round
 	history   []Rebalance
-	wake      time.Duration // nothing ends before this; may be too early
+	wake      time.Duration // lower bound of the next deadline
 }
 
 func newClassic() classic {
@@ -85,7 +85,7 @@ func newClassic() classic {
 	}
 }
 
-// due notes that something ends at d.
+// due registers a deadline at d.
 func (c *classic) due(d time.Duration) { c.wake = min(c.wake, d) }
 
 // insert adds a member.
@@ -101,7 +101,7 @@ func (c *classic) insert(m *member) {
 	c.due(m.deadline)
 }
 
-// remove takes a member out. Its parked calls are the caller's to answer.
+// remove deletes a member. The caller must answer its parked calls.
 func (c *classic) remove(m *member) {
 	delete(c.members, m.id)
 	if m.instanceID != "" && c.instances[m.instanceID] == m.id {
@@ -116,7 +116,7 @@ func (c *classic) remove(m *member) {
 	}
 }
 
-// count keeps how many members support a protocol.
+// count updates the number of members that support each protocol.
 func (c *classic) count(ps []Protocol, by int) {
 	for _, p := range ps {
 		if c.supported[p.Name] += by; c.supported[p.Name] == 0 {
@@ -125,7 +125,7 @@ func (c *classic) count(ps []Protocol, by int) {
 	}
 }
 
-// admitsProtocols tells whether somebody with these protocols can be in the group.
+// admitsProtocols reports whether a member with these protocols is compatible with the group.
 func (c *classic) admitsProtocols(protocolType string, ps []Protocol) bool {
 	if protocolType == "" || len(ps) == 0 {
 		return false
@@ -137,8 +137,8 @@ func (c *classic) admitsProtocols(protocolType string, ps []Protocol) bool {
 		slices.ContainsFunc(ps, func(p Protocol) bool { return c.supported[p.Name] == len(c.members) })
 }
 
-// choose is the protocol of the next generation: each member votes for the first of its list that all support. Of equal
-// ones that wins which the leader likes better.
+// choose is the protocol of the next generation: each member votes for the first of its list that all support. The leader's
+// preference breaks ties.
 func (c *classic) choose() string {
 	votes := map[string]int{}
 	for _, m := range c.members {
@@ -164,13 +164,13 @@ func (c *classic) choose() string {
 	return names[0]
 }
 
-// inOrder lists the members by id: nothing may hang on the order of a map.
+// inOrder lists the members by id, so that decisions are deterministic.
 func (c *classic) inOrder() []*member {
 	return slices.SortedFunc(maps.Values(c.members), func(a, b *member) int { return cmp.Compare(a.id, b.id) })
 }
 
-// slowest is the longest time any member may take for a round.
-func (c *classic) slowest() time.Duration {
+// maxRebalanceTimeout returns the longest rebalance timeout of any member.
+func (c *classic) maxRebalanceTimeout() time.Duration {
 	var d time.Duration
 	for _, m := range c.members {
 		d = max(d, m.rebalance)
@@ -178,7 +178,7 @@ func (c *classic) slowest() time.Duration {
 	return d
 }
 
-// fence checks who calls. An instance id that another member has taken over fences before the member id is looked up.
+// fence validates the caller's ids. A fenced instance id takes precedence over an unknown member id.
 func (c *classic) fence(memberID, instanceID string) (*member, error) {
 	if instanceID != "" {
 		id, ok := c.instances[instanceID]
@@ -196,7 +196,7 @@ func (c *classic) fence(memberID, instanceID string) (*member, error) {
 	return m, nil
 }
 
-// current checks who calls and for which generation. A member in its first round belongs to none yet.
+// current validates the caller's ids and generation. A member in its first rebalance has no generation yet.
 func (c *classic) current(memberID, instanceID string, generation int32) (*member, error) {
 	m, err := c.fence(memberID, instanceID)
 	if err != nil {
@@ -244,7 +244,7 @@ func (c *classic) subscribe() {
 	}
 }
 
-// Subscribed tells whether members read the topic, as far as the coordinator can tell: consumers whose subscription does
+// Subscribed reports whether members read the topic, as far as the coordinator can tell: consumers whose subscription does
 // not parse may read anything; groups that are not consumers subscribe to nothing.
 func (g *Group) Subscribed(topic string) bool {
 	if m := g.kind.members; m != nil {
@@ -262,7 +262,7 @@ func (g *Group) Subscribed(topic string) bool {
 // is dropped.
 type reserved map[string]time.Duration
 
-// maxReserved bounds the ids that callers who never come back can hold. The one that would be dropped first makes room.
+// maxReserved bounds the ids reserved for clients that never return. At the limit, the id that expires first is evicted.
 const maxReserved = 10_000
 
 // add reserves an id until a time.

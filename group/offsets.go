@@ -109,11 +109,11 @@ func (g *Group) commitOffsets(s *step, r *Commit) error {
 	return nil
 }
 
-// commitRecords makes the records of a commit, and what holds its answer until they are committed. Offsets whose metadata
-// is too large are left out, and refused one by one.
-func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Duration) (*flight, []Record) {
+// commitRecords makes the records of a commit, and the pending write that holds its answer until they are committed. Offsets
+// whose metadata is too large are left out, and refused one by one.
+func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Duration) (*pendingWrite, []Record) {
 	a := &CommitAnswer{Errs: make([]error, len(offsets))}
-	f := &flight{}
+	f := &pendingWrite{}
 	if s.ticket != 0 {
 		f.held = []Reply{{Ticket: s.ticket, Answer: a}}
 	}
@@ -128,7 +128,8 @@ func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Du
 			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, CommitTime: s.now.Wall, ExpireTime: -1, TopicID: o.TopicID,
 		}
 		if retention >= 0 {
-			// The version of the record that has an expiry has nothing else; those who ask for one know nothing else.
+			// The record version with an expiry time has no leader epoch or topic id. Clients that set an expiry send
+			// neither.
 			v.ExpireTime, v.LeaderEpoch, v.TopicID = s.now.Wall+retention.Milliseconds(), -1, uuid.UUID{}
 		}
 		f.offsets = append(f.offsets, TopicPartition{o.Topic, o.Partition})
@@ -137,10 +138,9 @@ func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Du
 	return f, rs
 }
 
-// mayCommit lets members of the current generation commit, and while there are no members whoever claims to be none: a
-// consumer that assigns itself its partitions, or a tool. A commit of the running generation is welcome while the group
-// joins again, for that is when members commit what they are about to lose; but not between joining and assignment, when
-// nobody owns anything.
+// mayCommit accepts commits from members of the current generation. An empty group also accepts them from non-members, such
+// as tools and consumers with manual assignment. Commits are allowed during the join phase, when members commit the
+// partitions they are about to lose. They are refused between join and sync, when no member owns a partition.
 func (g *Group) mayCommit(s *step, r *Commit) error {
 	if g.kind.members != nil {
 		return g.kind.mayCommit(r)
@@ -203,12 +203,12 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 		s.answer(s.ticket, a)
 		return nil
 	}
-	f := &flight{held: []Reply{{Ticket: s.ticket, Answer: a}}, offsets: tps}
+	f := &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: a}}, offsets: tps}
 	g.write(s, f, g.tombstones(tps)...)
 	return nil
 }
 
-// mayDeleteOffsets refuses while members are there that are not consumers: what they read is not known.
+// mayDeleteOffsets refuses a group whose members are not consumers, because their subscriptions are unknown.
 func (g *Group) mayDeleteOffsets(r *DeleteOffsets) error {
 	switch {
 	case r.Gone:
@@ -223,7 +223,7 @@ func (g *Group) mayDeleteOffsets(r *DeleteOffsets) error {
 	return nil
 }
 
-// touches tells whether there is, or is about to be, an offset of the partition.
+// touches reports whether the partition has an offset that is stored or in flight.
 func (g *Group) touches(tp TopicPartition) bool {
 	_, ok := g.Offset(tp.Topic, tp.Partition)
 	return ok || g.writes.touched[tp] > 0
@@ -238,7 +238,8 @@ func (g *Group) tombstones(tps []TopicPartition) []Record {
 	return rs
 }
 
-// delete decides on DeleteGroups. It takes offsets along that are still in flight: they come before it in the log.
+// delete decides on DeleteGroups. It also deletes offsets that are in flight, because they precede the tombstones in the
+// log.
 func (g *Group) delete(s *step) error {
 	if !g.exists() {
 		return ErrNotFound
@@ -247,12 +248,12 @@ func (g *Group) delete(s *step) error {
 		return ErrNonEmpty
 	}
 	clear(g.class.reserved)
-	g.bury(s, &flight{held: []Reply{{Ticket: s.ticket, Answer: &DeleteAnswer{}}}, offsets: g.partitions()})
+	g.writeTombstones(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: &DeleteAnswer{}}}, offsets: g.partitions()})
 	return nil
 }
 
-// bury writes the tombstones of the group and of the flight's offsets.
-func (g *Group) bury(s *step, f *flight) {
+// writeTombstones writes the tombstones of the group and of the offsets in f.
+func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 	f.delete = true
 	rs := g.tombstones(f.offsets)
 	if g.kind.typ == Classic {

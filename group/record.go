@@ -17,7 +17,7 @@ const (
 // Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *KindRecord.
 type Record interface {
 	GroupID() string
-	Tombstone() bool // the record says that there is nothing any more: its value is null
+	Tombstone() bool // the value is null, which deletes the key
 }
 
 // OffsetRecord is the committed offset of one partition (types 0 and 1).
@@ -62,10 +62,10 @@ func (r *OffsetRecord) GroupID() string { return r.Group }
 // GroupID is the group that the record is about.
 func (r *MetadataRecord) GroupID() string { return r.Group }
 
-// Tombstone tells whether the record removes the offset.
+// Tombstone reports whether the record removes the offset.
 func (r *OffsetRecord) Tombstone() bool { return r.Offset == nil }
 
-// Tombstone tells whether the record removes the group.
+// Tombstone reports whether the record removes the group.
 func (r *MetadataRecord) Tombstone() bool { return r.Metadata == nil }
 
 // maxString is the longest string that a record can hold: lengths are 16 bits.
@@ -105,8 +105,8 @@ func AppendValue(dst []byte, r Record) []byte {
 	return dst
 }
 
-// appendOffset writes the version that can hold what is there: 1 for an expiry of its own (which has no leader epoch; the
-// clients that ask for one know none), 4 with the topic id, 3 without.
+// appendOffset picks the version by content: 1 with an expiry time, 4 with a topic id, otherwise 3. Version 1 has no leader
+// epoch, but clients that set an expiry send none.
 func appendOffset(dst []byte, o *Offset) []byte {
 	if o.ExpireTime >= 0 {
 		dst = appendInt16(dst, 1)

@@ -6,7 +6,7 @@ import (
 )
 
 // DecodeRecord reads a record of __consumer_offsets; value nil is a tombstone. It copies what it keeps. Errors:
-// *UnknownTypeError for what a loader has to skip, *CorruptError for what does not parse.
+// *UnknownTypeError for a record that the loader must skip, *CorruptError for a malformed one.
 func DecodeRecord(key, value []byte) (Record, error) {
 	k := codec.Reader{Rest: key}
 	switch t := k.Int16(); {

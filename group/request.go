@@ -9,7 +9,7 @@ import (
 // Request is one of the calls a group decides on: *Join, *Sync, *Heartbeat, *Leave, *Commit, *DeleteOffsets, *Delete. The
 // machine keeps the byte slices of Join and Sync; nobody may change them afterwards.
 //
-// An empty instance id is none: the member is not static.
+// An empty instance id means a dynamic member.
 type Request interface{ isRequest() }
 
 // Join is JoinGroup (11).
@@ -28,7 +28,7 @@ type Join struct {
 	Reason         string        // KIP-800, for people
 }
 
-// Protocol is an assignor that a member supports, with what it wants to tell the leader.
+// Protocol is an assignor that a member supports, with its metadata for the leader.
 type Protocol struct {
 	Name     string
 	Metadata []byte
@@ -63,7 +63,8 @@ type Leave struct {
 	Members []Leaver
 }
 
-// Leaver is who leaves: by member id, by instance id alone (an administrator removes a static member), or by both.
+// Leaver identifies a leaving member: by member id, by instance id alone (an administrator removes a static member), or by
+// both.
 type Leaver struct {
 	MemberID   string
 	InstanceID string
@@ -96,10 +97,10 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// DeleteOffsets is OffsetDelete (47), and the end of a topic.
+// DeleteOffsets is OffsetDelete (47). It also removes the offsets of deleted topics.
 type DeleteOffsets struct {
 	Partitions []TopicPartition
-	Gone       bool // the topics were deleted: that members subscribe to them does not matter
+	Gone       bool // the topics were deleted, so subscriptions to them are ignored
 }
 
 // Delete is DeleteGroups (42), for this group.
@@ -125,7 +126,7 @@ type JoinAnswer struct {
 	ProtocolType   string
 	Protocol       string
 	Leader         string
-	SkipAssignment bool // the leader shall not make assignments: those of the generation stand
+	SkipAssignment bool // the leader must keep the current assignments
 	Members        []JoinMember
 }
 
@@ -151,7 +152,7 @@ type LeaveAnswer struct {
 	Results []LeaveResult
 }
 
-// LeaveResult is what came of one leaver.
+// LeaveResult is the result for one Leaver.
 type LeaveResult struct {
 	MemberID   string
 	InstanceID string

@@ -5,15 +5,15 @@ import (
 	"unicode/utf8"
 )
 
-// newMemberTimeout bounds how long a new member may wait for the end of its first round. It cannot send heartbeats before
-// it knows its id, and its client may be gone; Kafka has the same five minutes.
+// newMemberTimeout bounds how long a new member may wait for the end of its first rebalance. It cannot send heartbeats
+// before it knows its id, and its client may be gone; Kafka has the same five minutes.
 const newMemberTimeout = 5 * time.Minute
 
-// round is the way from one generation to the next: first the members join, then they sync.
+// round is a rebalance in progress: first the members join, then they sync.
 type round struct {
-	deadline  time.Duration // joining: when those who have not joined are left out; afterwards: when those who owe a sync are
-	initial   bool          // began in an Empty group: it ends by its delay only, so that others can come
-	newcomer  bool          // somebody came since the delay began
+	deadline  time.Duration // end of the join or sync phase; late members are removed
+	initial   bool          // started in an Empty group: it waits out the initial delay
+	newcomer  bool          // a member joined during the current delay
 	remaining time.Duration // by how much the delay can still be extended
 	assign    Write         // the leader's assignments are being written
 	started   Now
@@ -47,7 +47,7 @@ const (
 	maxReasonBytes       = 255
 )
 
-// Rebalance is a finished rebalance, for people.
+// Rebalance describes a finished rebalance, for operators.
 type Rebalance struct {
 	Generation int32 // that it led to
 	Cause      Cause
@@ -64,7 +64,7 @@ func (g *Group) History() []Rebalance {
 	return append([]Rebalance(nil), g.class.history...)
 }
 
-// rebalance begins a round, or goes on with the one that is running.
+// rebalance starts a rebalance, or continues the running one.
 func (g *Group) rebalance(s *step, why cause) {
 	if g.class.state == PreparingRebalance {
 		g.maybeComplete(s)
@@ -74,16 +74,16 @@ func (g *Group) rebalance(s *step, why cause) {
 	g.dropSyncs(s, ErrRebalanceInProgress)
 	initial := c.state == Empty
 	c.round = round{started: s.now, cause: why, initial: initial}
-	wait := c.slowest()
+	wait := c.maxRebalanceTimeout()
 	if initial {
 		wait = g.conf.InitialDelay
-		c.round.remaining = max(c.slowest()-wait, 0)
+		c.round.remaining = max(c.maxRebalanceTimeout()-wait, 0)
 	}
 	c.round.deadline = s.now.Mono + wait
 	c.due(c.round.deadline)
 	c.enter(PreparingRebalance, s.now)
 	for _, m := range c.members {
-		m.owes = false
+		m.syncPending = false
 	}
 	if initial && wait <= 0 {
 		g.complete(s)
@@ -106,7 +106,7 @@ func (g *Group) dropSyncs(s *step, err error) {
 	}
 }
 
-// maybeComplete ends the joining when all members have joined and nobody is about to with a reserved id.
+// maybeComplete ends the join phase once all members have joined and no reserved id is outstanding.
 func (g *Group) maybeComplete(s *step) {
 	c := &g.class
 	if c.state == PreparingRebalance && !c.round.initial && c.joining == len(c.members) && len(c.reserved) == 0 {
@@ -114,9 +114,9 @@ func (g *Group) maybeComplete(s *step) {
 	}
 }
 
-// joiningOver acts on the deadline of the joining: an initial delay is extended while new members come, up to the time
-// that the slowest of them allows.
-func (g *Group) joiningOver(s *step) {
+// joinTimedOut handles the deadline of the join phase. The initial delay is extended while new members arrive, up to the
+// rebalance timeout.
+func (g *Group) joinTimedOut(s *step) {
 	r := &g.class.round
 	if r.initial && r.newcomer && r.remaining > 0 {
 		wait := min(g.conf.InitialDelay, r.remaining)
@@ -129,9 +129,8 @@ func (g *Group) joiningOver(s *step) {
 	g.complete(s)
 }
 
-// complete ends the joining: members who have not joined are out, unless they are static, who have as long as their session
-// (Kafka drops them too when they do not sync, which they cannot while they are away); the others are told the
-// generation and the leader.
+// complete ends the join phase. It removes dynamic members that have not joined, and sends the generation and leader to
+// those that have. Absent static members stay until their session expires; Kafka removes them when they fail to sync.
 func (g *Group) complete(s *step) {
 	c := &g.class
 	for _, m := range c.inOrder() {
@@ -141,8 +140,8 @@ func (g *Group) complete(s *step) {
 		}
 	}
 	if len(c.members) > 0 && c.joining == 0 {
-		// Only static members are left, and none of them is here: wait until they are back or their sessions are over.
-		c.round.deadline = s.now.Mono + c.slowest()
+		// Only absent static members remain. Wait until they return or their sessions expire.
+		c.round.deadline = s.now.Mono + c.maxRebalanceTimeout()
 		c.due(c.round.deadline)
 		return
 	}
@@ -152,7 +151,7 @@ func (g *Group) complete(s *step) {
 		c.protocol, c.leader = "", ""
 		c.enter(Empty, s.now)
 		c.subscribe()
-		g.write(s, &flight{}, g.record(nil, s.now))
+		g.write(s, &pendingWrite{}, g.record(nil, s.now))
 		return
 	}
 	g.elect()
@@ -176,10 +175,10 @@ func (g *Group) elect() {
 	}
 }
 
-// answerJoins tells all who have joined. From here on they owe a SyncGroup.
+// answerJoins responds to all parked JoinGroup calls. Each of those members must now send SyncGroup.
 func (g *Group) answerJoins(s *step) {
 	c := &g.class
-	c.round.deadline = s.now.Mono + c.slowest()
+	c.round.deadline = s.now.Mono + c.maxRebalanceTimeout()
 	c.due(c.round.deadline)
 	for _, m := range c.inOrder() {
 		if m.join == 0 {
@@ -187,13 +186,13 @@ func (g *Group) answerJoins(s *step) {
 		}
 		s.answer(m.join, g.joined(m, m.id == c.leader))
 		m.join = 0
-		m.fresh, m.owes = false, true
+		m.fresh, m.syncPending = false, true
 		c.renew(m, s.now)
 	}
 	c.joining = 0
 }
 
-// joined is what a member is told about the current generation.
+// joined builds a member's JoinGroup answer for the current generation.
 func (g *Group) joined(m *member, withMembers bool) *JoinAnswer {
 	c := &g.class
 	a := &JoinAnswer{
@@ -211,7 +210,7 @@ func (g *Group) joined(m *member, withMembers bool) *JoinAnswer {
 func (g *Group) remember(now Now) {
 	c := &g.class
 	c.record(Rebalance{
-		Generation: c.generation, Cause: c.round.cause.kind, Member: c.round.cause.member, Reason: clip(c.round.cause.reason),
+		Generation: c.generation, Cause: c.round.cause.kind, Member: c.round.cause.member, Reason: truncateReason(c.round.cause.reason),
 		Started: c.round.started.Wall, Took: now.Mono - c.round.started.Mono, Members: len(c.members), Removed: c.round.removed,
 	})
 }
@@ -223,8 +222,8 @@ func (c *classic) record(r Rebalance) {
 	c.history = append(c.history, r)
 }
 
-// clip cuts a reason without cutting a character.
-func clip(s string) string {
+// truncateReason shortens a reason at a character boundary.
+func truncateReason(s string) string {
 	if len(s) <= maxReasonBytes {
 		return s
 	}

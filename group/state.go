@@ -1,6 +1,6 @@
 package group
 
-// State is where a group stands between two generations, under Kafka's names.
+// State is a group's state, with Kafka's names.
 type State int8
 
 // The states of groups. A group that does not exist is Dead.

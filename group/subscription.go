@@ -13,7 +13,7 @@ const consumerType = "consumer"
 var errSubscription = errors.New("metadata is not a consumer's subscription")
 
 // SubscribedTopics reads the topics out of a subscription of the consumer protocol (ConsumerProtocolSubscription, any
-// version: later ones only add fields at the end). What follows the topics is not looked at.
+// version: later ones only add fields at the end). What follows the topics is ignored.
 func SubscribedTopics(metadata []byte) ([]string, error) {
 	r := codec.Reader{Rest: metadata}
 	if version := r.Int16(); version < 0 {

@@ -18,31 +18,31 @@ func (g *Group) sync(s *step, r *Sync) error {
 		return ErrRebalanceInProgress
 	case CompletingRebalance:
 		s.refuse(m.sync, ErrRebalanceInProgress) // of a connection that is gone
-		m.sync, m.owes = s.ticket, false
+		m.sync, m.syncPending = s.ticket, false
 		if m.id == c.leader && c.round.assign == 0 {
 			g.assign(s, r.Assignments)
 		}
 	default:
-		m.owes = false
+		m.syncPending = false
 		c.renew(m, s.now)
 		s.answer(s.ticket, g.synced(m))
 	}
 	return nil
 }
 
-// synced is what a member is told of its assignment.
+// synced builds a member's SyncGroup answer.
 func (g *Group) synced(m *member) *SyncAnswer {
 	return &SyncAnswer{ProtocolType: g.class.protocolType, Protocol: g.class.protocol, Assignment: m.assignment}
 }
 
-// assign writes the generation with the leader's assignments. Those for strangers are dropped; who is left out gets an
-// empty one.
+// assign writes the generation with the leader's assignments. Assignments for unknown members are dropped, and a member
+// without one gets an empty one.
 func (g *Group) assign(s *step, as []Assignment) {
 	data := make(map[string][]byte, len(as))
 	for _, a := range as {
 		data[a.MemberID] = a.Data
 	}
-	f := &flight{assign: true}
+	f := &pendingWrite{assign: true}
 	g.write(s, f, g.record(data, s.now))
 	g.class.round.assign = s.out.Write
 }
@@ -68,7 +68,7 @@ func (g *Group) assigned(s *step) {
 	}
 }
 
-// record is the group as it has to be stored, with other assignments than those of the members unless data is nil.
+// record builds the group's stored form. If data is not nil, it replaces the members' assignments.
 func (g *Group) record(data map[string][]byte, now Now) *MetadataRecord {
 	c := &g.class
 	meta := &Metadata{
@@ -87,8 +87,7 @@ func (g *Group) record(data map[string][]byte, now Now) *MetadataRecord {
 	return &MetadataRecord{Group: g.id, Metadata: meta}
 }
 
-// memberFromRecord is a stored member in the first moment of a new coordinator. Of its protocols only the chosen one was
-// stored.
+// memberFromRecord restores a stored member on a new coordinator. Only its chosen protocol was stored.
 func memberFromRecord(r *MemberRecord, protocol string, now Now) *member {
 	rebalance := r.Rebalance
 	if rebalance <= 0 {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// NextDeadline is when Tick has something to do, on Now.Mono; it may be too early, then Tick does nothing and the next one
-// is exact. False: nothing ends by itself.
+// NextDeadline returns when to call Tick, on Now.Mono, or false if there is no deadline. The time may be early; Tick then
+// does nothing and the next deadline is exact.
 func (g *Group) NextDeadline() (time.Duration, bool) {
 	if m := g.kind.members; m != nil {
 		return m.NextDeadline()
@@ -14,7 +14,7 @@ func (g *Group) NextDeadline() (time.Duration, bool) {
 	return g.class.wake, g.class.wake != never
 }
 
-// Tick ends what has ended by now: reserved ids, sessions, the time to sync, the time to join.
+// Tick handles the expired deadlines of reserved ids, sessions, and the sync and join phases.
 func (g *Group) Tick(now Now) Decision {
 	s := &step{now: now}
 	if m := g.kind.members; m != nil {
@@ -29,15 +29,15 @@ func (g *Group) Tick(now Now) Decision {
 	g.endSyncs(s)
 	c := &g.class
 	if c.state == PreparingRebalance && now.Mono >= c.round.deadline {
-		g.joiningOver(s)
+		g.joinTimedOut(s)
 	} else {
 		g.maybeComplete(s)
 	}
-	g.wakeAgain()
+	g.updateDeadline()
 	return s.out
 }
 
-// dropReserved forgets the ids that nobody came back with.
+// dropReserved removes the reserved ids that have expired.
 func (g *Group) dropReserved(now Now) {
 	for id, until := range g.class.reserved {
 		if now.Mono >= until {
@@ -46,9 +46,9 @@ func (g *Group) dropReserved(now Now) {
 	}
 }
 
-// endSessions removes the members that were not heard of.
+// endSessions removes the members whose session has expired.
 func (g *Group) endSessions(s *step) {
-	g.expel(s, CauseSession, func(m *member) bool { return m.expired(s.now.Mono) })
+	g.removeAndRebalance(s, CauseSession, func(m *member) bool { return m.expired(s.now.Mono) })
 }
 
 // endSyncs removes the members that joined and did not ask for their assignments.
@@ -57,15 +57,15 @@ func (g *Group) endSyncs(s *step) {
 	if s.now.Mono < c.round.deadline || c.state != CompletingRebalance && c.state != Stable {
 		return
 	}
-	g.expel(s, CauseUnsynced, func(m *member) bool { return m.owes })
+	g.removeAndRebalance(s, CauseUnsynced, func(m *member) bool { return m.syncPending })
 }
 
-// expel removes members and begins a round for the rest.
-func (g *Group) expel(s *step, kind Cause, out func(*member) bool) {
+// removeAndRebalance removes the selected members and starts a rebalance.
+func (g *Group) removeAndRebalance(s *step, kind Cause, out func(*member) bool) {
 	var gone []string
 	for _, m := range g.class.inOrder() {
 		if out(m) {
-			g.dismiss(s, m)
+			g.removeMember(s, m)
 			gone = append(gone, m.id)
 		}
 	}
@@ -74,8 +74,8 @@ func (g *Group) expel(s *step, kind Cause, out func(*member) bool) {
 	}
 }
 
-// wakeAgain finds out when the next thing ends.
-func (g *Group) wakeAgain() {
+// updateDeadline recomputes the earliest deadline.
+func (g *Group) updateDeadline() {
 	c := &g.class
 	c.wake = never
 	owing := false
@@ -83,7 +83,7 @@ func (g *Group) wakeAgain() {
 		if m.fresh || !m.parked() {
 			c.due(m.deadline)
 		}
-		owing = owing || m.owes
+		owing = owing || m.syncPending
 	}
 	for _, until := range c.reserved {
 		c.due(until)

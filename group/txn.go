@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// Offsets that are committed inside of a transaction are records like others, in a batch of the producer. They count when
-// the transaction's COMMIT marker is in the partition of the group, and never when it is ABORT (KIP-98). Until then they
-// are pending: readers that want stable offsets are told to come again (KIP-447).
+// Transactional offsets are ordinary offset records in a batch with the producer's id. A COMMIT marker in the group's
+// partition applies them, and an ABORT marker discards them (KIP-98). Until then they are pending, and clients that require
+// stable offsets must retry (KIP-447).
 //
 // Of two records for one partition the later one in the log wins, whenever its marker comes. Compaction keeps that one too.
 
@@ -30,12 +30,12 @@ type Producer struct {
 	Epoch int16
 }
 
-// pending is what transactions have committed that are not over.
+// pending holds the offsets of open transactions.
 type pending struct {
 	byProducer map[int64][]pendingRecord
-	unstable   map[TopicPartition]int    // records pending or on their way to it
+	unstable   map[TopicPartition]int    // number of pending or in-flight records
 	seq        uint64                    // numbers offset records in the order of the log
-	inForce    map[TopicPartition]uint64 // of unstable partitions: the number of the record in force
+	inForce    map[TopicPartition]uint64 // per unstable partition, the seq of the effective record
 }
 
 type pendingRecord struct {
@@ -47,7 +47,7 @@ func newPending() pending {
 	return pending{byProducer: map[int64][]pendingRecord{}, unstable: map[TopicPartition]int{}, inForce: map[TopicPartition]uint64{}}
 }
 
-// supersede notes a record outside of transactions: what is pending for its partition can no longer win.
+// supersede records a non-transactional commit, which overrides the earlier pending commits of its partition.
 func (p *pending) supersede(tp TopicPartition) {
 	if p.unstable[tp] > 0 {
 		p.seq++
@@ -55,7 +55,7 @@ func (p *pending) supersede(tp TopicPartition) {
 	}
 }
 
-// hold counts partitions with an offset that is not decided; n is 1 or -1.
+// hold adds n, which is 1 or -1, to the count of unstable offsets.
 func (p *pending) hold(tps []TopicPartition, n int) {
 	for _, tp := range tps {
 		if p.unstable[tp] += n; p.unstable[tp] <= 0 {
@@ -85,8 +85,8 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 	return nil
 }
 
-// mayCommitInTxn fences members of old generations, if the client says which one it is: its partitions may have gone to
-// another member, which goes on from what was committed before (KIP-447).
+// mayCommitInTxn fences members of old generations, if the client identifies itself. Their partitions may belong to another
+// member, which resumes from the last committed offset (KIP-447).
 func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
 	if g.kind.members != nil {
 		return g.kind.mayCommitInTxn(r)
@@ -105,7 +105,7 @@ func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
 	return nil
 }
 
-// ApplyTxn takes a committed record of a transaction that is open: it waits for EndTxn.
+// ApplyTxn applies a replicated record of an open transaction. The offset stays pending until EndTxn.
 func (g *Group) ApplyTxn(producer int64, r Record) {
 	if o, ok := r.(*OffsetRecord); ok {
 		g.pend.seq++
@@ -114,7 +114,7 @@ func (g *Group) ApplyTxn(producer int64, r Record) {
 	}
 }
 
-// EndTxn takes a committed marker: what the producer's transaction committed counts from here on, or not at all.
+// EndTxn handles a replicated marker: it applies or discards the producer's pending offsets.
 func (g *Group) EndTxn(producer int64, commit bool) {
 	for _, r := range g.pend.byProducer[producer] {
 		tp := TopicPartition{r.Topic, r.Partition}
@@ -127,10 +127,10 @@ func (g *Group) EndTxn(producer int64, commit bool) {
 	delete(g.pend.byProducer, producer)
 }
 
-// PendingProducers are the producers with a transaction that has committed offsets of the group and is not over.
+// PendingProducers lists the producers whose open transaction has pending offsets in the group.
 func (g *Group) PendingProducers() []int64 { return slices.Sorted(maps.Keys(g.pend.byProducer)) }
 
-// Unstable tells whether a transaction that is not over has committed an offset of the partition.
+// Unstable reports whether an open transaction has a pending offset for the partition.
 func (g *Group) Unstable(topic string, partition int32) bool {
 	return g.pend.unstable[TopicPartition{topic, partition}] > 0
 }

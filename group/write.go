@@ -1,19 +1,19 @@
 package group
 
-// writes is what was decided and not seen committed.
+// writes tracks the writes that are decided but not yet committed.
 type writes struct {
 	last     Write
-	open     map[Write]*flight
+	open     map[Write]*pendingWrite
 	deleting Write                  // the group's tombstone is among them
 	touched  map[TopicPartition]int // offsets in flight
 }
 
 func newWrites() writes {
-	return writes{open: map[Write]*flight{}, touched: map[TopicPartition]int{}}
+	return writes{open: map[Write]*pendingWrite{}, touched: map[TopicPartition]int{}}
 }
 
-// flight is one decision's records on their way.
-type flight struct {
+// pendingWrite tracks the records of one decision until they are committed.
+type pendingWrite struct {
 	held    []Reply          // to be sent when they are committed
 	assign  bool             // the leader's assignments are in them
 	delete  bool             // the group's tombstone is in them
@@ -25,7 +25,7 @@ type flight struct {
 }
 
 // write makes records part of the decision. A decision has at most one write.
-func (g *Group) write(s *step, f *flight, rs ...Record) {
+func (g *Group) write(s *step, f *pendingWrite, rs ...Record) {
 	if s.out.Write != 0 {
 		panic("group: a second write in one decision")
 	}
@@ -46,7 +46,7 @@ func (g *Group) write(s *step, f *flight, rs ...Record) {
 func (g *Group) Writing(w Write) bool { return g.writes.open[w] != nil }
 
 // endWrite takes a write off the list.
-func (g *Group) endWrite(id Write) *flight {
+func (g *Group) endWrite(id Write) *pendingWrite {
 	f := g.writes.end(id)
 	if f != nil && f.txn {
 		g.pend.hold(f.offsets, -1)
@@ -55,7 +55,7 @@ func (g *Group) endWrite(id Write) *flight {
 }
 
 // end takes a write off the list.
-func (w *writes) end(id Write) *flight {
+func (w *writes) end(id Write) *pendingWrite {
 	f := w.open[id]
 	if f == nil {
 		return nil
@@ -72,20 +72,20 @@ func (w *writes) end(id Write) *flight {
 	return f
 }
 
-// landed goes on with what needed the records to be committed.
-func (g *Group) landed(s *step, id Write, f *flight) {
+// writeCommitted completes the work that waited for the records to be committed.
+func (g *Group) writeCommitted(s *step, id Write, f *pendingWrite) {
 	c := &g.class
 	if f.assign && c.round.assign == id {
 		g.assigned(s)
 	}
 	if f.delete && c.state == Empty && !g.stored.exists {
-		// Whoever comes now finds a new group.
+		// The next request finds a new group.
 		c.generation, c.protocolType, c.since = 0, "", -1
 	}
 }
 
-// abandon fails the calls that wait for a write. A generation whose assignments are not there is given up.
-func (g *Group) abandon(s *step, id Write, f *flight, err error) {
+// abandon fails the calls that wait for a write. If the write held assignments, the group rebalances again.
+func (g *Group) abandon(s *step, id Write, f *pendingWrite, err error) {
 	for _, r := range f.held {
 		s.refuse(r.Ticket, err)
 	}

@@ -16,15 +16,15 @@ import (
 	"github.com/karstlog/karst"
 )
 
-// Cluster is several running brokers that belong together.
+// Cluster is a running cluster of brokers.
 type Cluster struct {
 	t       testing.TB
 	brokers []*Broker
 }
 
-// StartCluster runs n brokers as one cluster until the test ends: real Raft and replication over loopback, each broker
-// with its data in memory (see OnDisk for one directory each). Options hold for every broker; topics get as many replicas
-// as there are brokers, at most three.
+// StartCluster runs n brokers as one cluster until the test ends: real Raft and replication over loopback, each broker with
+// its data in memory (see OnDisk for one directory each). Options apply to every broker; topics get as many replicas as
+// there are brokers, at most three.
 func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t}
@@ -39,7 +39,7 @@ func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 		if o.config.DataDir != "" {
 			o.config.DataDir = fmt.Sprintf("%s/%d", o.config.DataDir, i+1)
 		}
-		// The first begins the cluster, the others join it: so ports may be chosen by the system.
+		// The first broker bootstraps the cluster and the others join it, so no port must be known in advance.
 		o.config.Settings["node.id"] = strconv.Itoa(i + 1)
 		o.config.Settings["karst.cluster.addr"], o.config.Settings["karst.gossip.addr"] = "127.0.0.1:0", "127.0.0.1:0"
 		if i == 0 {
@@ -60,7 +60,7 @@ func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 	return c
 }
 
-// await waits until the metadata of every broker is as it should be.
+// await waits until the metadata of every broker meets the condition.
 func (c *Cluster) await(ok func(kadm.Metadata) bool) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
@@ -71,7 +71,7 @@ func (c *Cluster) await(ok func(kadm.Metadata) bool) {
 			c.t.Fatalf("karsttest: %v", err)
 		}
 		for {
-			// A new request each time, to this broker alone: a client would ask any.
+			// Query this broker directly; the client would otherwise pick any broker.
 			m, err := metadataOf(ctx, client.SeedBrokers()[0])
 			if err == nil && ok(m) {
 				break
@@ -106,7 +106,7 @@ func metadataOf(ctx context.Context, b *kgo.Broker) (kadm.Metadata, error) {
 	return m, nil
 }
 
-// Bootstrap is what a client is given as its servers.
+// Bootstrap returns the bootstrap servers for clients.
 func (c *Cluster) Bootstrap() []string {
 	var addrs []string
 	for _, b := range c.brokers {
@@ -115,7 +115,7 @@ func (c *Cluster) Bootstrap() []string {
 	return addrs
 }
 
-// Broker is the one with an id, 1 to n.
+// Broker returns the broker with the given id, from 1 to n.
 func (c *Cluster) Broker(id int) *Broker { return c.brokers[id-1] }
 
 // Stop stops all brokers at once. It may be called more than once.

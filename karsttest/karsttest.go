@@ -1,5 +1,5 @@
-// Package karsttest starts a real broker inside a Go test, in milliseconds, on a port of its own, and stops it when the
-// test ends. It is the broker that `kctl serve` runs: what a client does to one it can do to the other.
+// Package karsttest starts a real broker inside a Go test, in milliseconds, on a port of its own, and stops it when the test
+// ends. It is the broker that `kctl serve` runs, so clients see the same behaviour.
 //
 //	func TestOrders(t *testing.T) {
 //		b := karsttest.Start(t, karsttest.Topic("orders", 6))
@@ -23,8 +23,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 )
 
-// startLimit is how long a start or a stop may take before the test fails; it is for machines that do nothing else than
-// something else.
+// startLimit is how long a start or a stop may take before the test fails. It is generous, for overloaded machines.
 const startLimit = time.Minute
 
 // Broker is a running broker.
@@ -77,7 +76,7 @@ func OnDisk(dir string) Option {
 	return func(o *options) { o.config.DataDir, o.config.InMemory = dir, false }
 }
 
-// Clock makes the broker's wall clock (record timestamps, retention) that of now. Retention and the expiry of offsets
+// Clock sets the broker's wall clock, which drives record timestamps and retention. Retention and the expiry of offsets
 // ignore a step of more than an hour, as they do for a real clock.
 func Clock(now func() time.Time) Option {
 	return func(o *options) { o.config.Clock = now }
@@ -88,7 +87,7 @@ func Logs() Option {
 	return func(o *options) { o.config.Logger = nil }
 }
 
-// Start runs a broker until the test ends. What goes wrong fails the test.
+// Start runs a broker until the test ends. Any error fails the test.
 func Start(t testing.TB, opts ...Option) *Broker {
 	t.Helper()
 	o := options{config: karst.Config{InMemory: true, Listen: "127.0.0.1:0", Settings: map[string]string{}, Logger: slog.New(slog.DiscardHandler)}}
@@ -136,10 +135,10 @@ func (b *Broker) create(topics []topic) {
 	}
 }
 
-// Bootstrap is what a client is given as its servers.
+// Bootstrap returns the bootstrap servers for clients.
 func (b *Broker) Bootstrap() []string { return []string{b.broker.Addr()} }
 
-// Broker is the broker itself.
+// Broker returns the underlying broker.
 func (b *Broker) Broker() *karst.Broker { return b.broker }
 
 // Stop stops the broker before the test ends. It may be called more than once.
@@ -162,7 +161,7 @@ func (b *Broker) stopOnce() {
 	}
 }
 
-// Restart stops the broker and starts it again on the same address. What it had in memory is gone; see OnDisk.
+// Restart stops the broker and starts it again on the same address. In-memory data is lost; see OnDisk.
 func (b *Broker) Restart() {
 	b.t.Helper()
 	b.config.Listen = b.broker.Addr()

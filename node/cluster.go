@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/node/peerapi"
 )
 
-// clustered tells whether this node has other brokers: it was told so, or its data remembers it.
+// clustered reports whether this node has other brokers: it was told so, or its data remembers it.
 func (n *Node) clustered() (bool, error) {
 	if n.o.Config.Cluster.Enabled {
 		return true, nil
@@ -21,7 +21,7 @@ func (n *Node) clustered() (bool, error) {
 	return found, err
 }
 
-// openCluster gives this node its id: its own to choose when it is alone, else its cluster's.
+// openCluster determines this node's id. A standalone node chooses it; a member gets it from its cluster.
 func (n *Node) openCluster(ctx context.Context, parts *stages) error {
 	lock, err := n.lockData(ctx)
 	if err != nil {
@@ -53,7 +53,8 @@ func (n *Node) refuseLostMetadata() error {
 		"or move cluster.json away and start with --id %[2]d and --join to get the log from the other brokers", dir, r.Node, r.ClusterID)
 }
 
-// wasAlone tells whether this data has been a broker's without others until now: its metadata log knows its cluster.
+// wasAlone reports whether the data belongs to a standalone broker: it has a metadata log but no record of forming a
+// cluster.
 func (n *Node) wasAlone(r forming.Record) (bool, error) {
 	if n.o.Memory || !r.ClusterID.IsZero() || r.Promise != nil {
 		return false, nil

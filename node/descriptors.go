@@ -2,14 +2,13 @@ package node
 
 import "github.com/karstlog/karst/internal/vfs"
 
-// mostLogFiles bounds the half of the descriptors that the logs may hold, as in package storage.
-const mostLogFiles = 10_000
+// maxLogFiles caps the logs' share of the file descriptors, which is otherwise half, as in package storage.
+const maxLogFiles = 10_000
 
-// connectionLimit is how many clients may be connected: max.connections, but never so many that their sockets take the
-// descriptors of the logs, and of whatever has to be opened for a moment: checkpoints, snapshots, new segments. Without
-// a descriptor a sync cannot be done and a segment cannot be rolled; a client can connect again.
+// connectionLimit returns max.connections, lowered to leave file descriptors for the logs, checkpoints, snapshots and new
+// segments. Without descriptors, syncs and segment rolls fail; a refused client can reconnect.
 func connectionLimit(configured int, descriptors uint64) int {
-	logs := min(descriptors/2, mostLogFiles)
+	logs := min(descriptors/2, maxLogFiles)
 	reserve := max(descriptors/8, 32)
 	if descriptors < logs+reserve {
 		return min(configured, 1)

@@ -11,8 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// followSettings has settings of this broker that are changed at run time take effect. Those of topics are followed by the
-// partitions themselves.
+// followSettings applies changes of dynamic broker settings. Partitions apply topic settings themselves.
 func (n *Node) followSettings(ctx context.Context) error {
 	sub := n.quorum.Subscribe()
 	defer sub.Close()
@@ -33,14 +32,14 @@ func (n *Node) followSettings(ctx context.Context) error {
 	}
 }
 
-// applySettings takes over what may be changed while the broker runs.
+// applySettings applies the settings that can change at run time.
 func (n *Node) applySettings(im *metadata.Image) {
 	if b, err := loginSettings(n, im); err == nil { // an error recurs below
 		n.logins.Apply(b)
 	}
 	b, err := n.effectiveSettings(im)
 	if err != nil { // each was checked when it was set
-		n.log.Error("settings are not usable together, going on with those before", "err", err)
+		n.log.Error("the new settings conflict; keeping the previous ones", "err", err)
 		return
 	}
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
@@ -52,7 +51,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 	n.handlers.SetVerification(b.Transactions.Verify)
 }
 
-// settingsAtStart are the settings with which the logs are opened: what was set at run time counts here too.
+// settingsAtStart returns the settings for opening the logs, including dynamic ones.
 func (n *Node) settingsAtStart() *config.Broker {
 	b, err := n.effectiveSettings(n.quorum.Image())
 	if err != nil { // applySettings tells of it
@@ -61,7 +60,7 @@ func (n *Node) settingsAtStart() *config.Broker {
 	return b
 }
 
-// effectiveSettings are the broker's settings with those that were set for it, and for all brokers, at run time.
+// effectiveSettings overlays the static settings with the cluster-wide and per-broker dynamic ones.
 func (n *Node) effectiveSettings(im *metadata.Image) (*config.Broker, error) {
 	merged := maps.Clone(n.o.Static)
 	if merged == nil {

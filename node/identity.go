@@ -21,7 +21,7 @@ import (
 // firstNodeID is the id of a node that was not given one and is the first of its cluster.
 const firstNodeID = 1
 
-// identify finds this node's id: given, else what its directories say, else the first.
+// identify returns the configured node id, else the one stored in the directories, else firstNodeID.
 func (n *Node) identify() error {
 	given := n.o.Config.NodeID
 	if given >= 0 {
@@ -39,7 +39,7 @@ func (n *Node) identify() error {
 	return nil
 }
 
-// form gives a new cluster its id; the image of an old one has it. With --import the topics of Kafka's directories
+// form gives a new cluster its id; an existing cluster has one in its image. With --import the topics of Kafka's directories
 // become the first commands of the metadata log.
 func (n *Node) form(ctx context.Context) error {
 	if id := n.quorum.Image().ClusterID(); !id.IsZero() {
@@ -72,7 +72,7 @@ func (n *Node) form(ctx context.Context) error {
 	if err := n.importMetadata(ctx); err != nil {
 		return err
 	}
-	// The id comes last: a start that is cut off before it begins again and skips the topics that are there.
+	// The id is written last, so an interrupted start repeats the import and skips the existing topics.
 	if err := n.quorum.Propose(ctx, metadata.SetClusterID{ID: id}); err != nil {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
@@ -125,7 +125,8 @@ func (n *Node) newClusterID(found inspect.Import) (uuid.UUID, error) {
 	return id, nil
 }
 
-// importTopics makes the commands for what was found. Topics that Kafka keeps for itself stay files.
+// importTopics builds the commands that import the topics found on disk. It skips Kafka-only internal topics and leaves
+// their files.
 func (n *Node) importTopics(found inspect.Import) ([]metadata.Command, error) {
 	var commands []metadata.Command
 	view := controller.View{Image: n.quorum.Image(), Self: n.id}

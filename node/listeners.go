@@ -22,7 +22,7 @@ func (n *Node) clientListeners() []config.Listener {
 	})
 }
 
-// endpoints are what clients are told, by listener; a port that was to be chosen is the chosen one.
+// endpoints returns the advertised address of each listener, with port 0 replaced by the bound port.
 func (n *Node) endpoints() []metadata.Endpoint {
 	var out []metadata.Endpoint
 	for _, a := range n.o.Config.Advertised {
@@ -39,7 +39,7 @@ func (n *Node) endpoints() []metadata.Endpoint {
 	return out
 }
 
-// perIP resolves max.connections.per.ip.overrides; a name that does not resolve limits nobody.
+// perIP resolves max.connections.per.ip.overrides; a name that does not resolve is ignored.
 func perIP(overrides map[string]int32) map[netip.Addr]int {
 	out := make(map[netip.Addr]int, len(overrides))
 	for host, limit := range overrides {

@@ -11,12 +11,12 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// lockTimeout is how long a start waits for the process that has the data directory. One that was killed keeps it until
-// the kernel has let go of it, and a sync of gigabytes that is under way takes its time.
+// lockTimeout is how long startup waits for the lock on the data directory. A killed process holds the lock until it has
+// exited, which a large sync in flight can delay.
 const lockTimeout = 10 * time.Second
 
-// lockData keeps another process away from the data directory: before the metadata log is open, which is locked, two
-// could find a cluster for the same data.
+// lockData locks the data directory. The metadata log has its own lock, but before it is open two processes could each form
+// or join a cluster with the same data.
 func (n *Node) lockData(ctx context.Context) (io.Closer, error) {
 	data := n.o.Config.Data
 	if err := n.o.FS.MkdirAll(data, 0o755); err != nil {

@@ -23,15 +23,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// While a broker stops, this many looks without a leader of the metadata log, with this pause between them, are enough: an
-// election takes less.
+// A stopping broker checks this many times, with this pause, for a leader of the metadata log. An election takes less time.
 const (
 	leaderlessLooks = 10
 	leaderlessPause = 100 * time.Millisecond
 )
 
-// openMembership makes the cluster as this node takes part in it. The partitions, which it knows by functions only, come
-// after it.
+// openMembership builds this node's cluster membership. The partitions are built later, so it reaches them through
+// callbacks.
 func (n *Node) openMembership() error {
 	start := n.dirs.Start()
 	o := cluster.Options{
@@ -58,8 +57,8 @@ func (n *Node) proof() metadata.Proof {
 	return proofOf(s)
 }
 
-// proofOf is what the recovered logs prove. A killed process leaves the page cache, a machine that lost power does not, and
-// any doubt about one log costs the broker its places in all: its replicas catch up and rejoin.
+// proofOf returns the evidence that the recovered logs are complete. The page cache survives a kill but not a power cut. If
+// any log is in doubt, the broker leaves all ISRs and rejoins them after catching up.
 func proofOf(s storage.Start) metadata.Proof {
 	switch {
 	case len(s.Doubts) > 0 && !mutant.On(27):
@@ -70,7 +69,7 @@ func proofOf(s storage.Start) metadata.Proof {
 	return metadata.ProofSynced
 }
 
-// cannotWrite reports whether a log directory is full or stalled. The replicas of an offline one give up their places
+// cannotWrite reports whether a log directory is full or stalled. The replicas of an offline one leave their ISRs
 // themselves.
 func (n *Node) cannotWrite() bool {
 	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirOffline })
@@ -82,7 +81,7 @@ func (n *Node) unservable(topic uuid.UUID, partition int32) bool {
 	return err == nil && p.Offline()
 }
 
-// logEnd is where a replica's log ends, for the choice of a leader among those that nobody vouches for.
+// logEnd returns the end of a replica's log, for an election in which no replica is known to be complete.
 func (n *Node) logEnd(topic uuid.UUID, partition int32) (metadata.LeaderEpoch, int64, bool) {
 	p, err := n.set.ByID(topic, partition)
 	if err != nil || p.Offline() { // a log's epochs are checked only when it gets its role
@@ -149,8 +148,8 @@ func (n *Node) serveBrokers(parts *stages) error {
 	return n.member.Serve(n.cluster)
 }
 
-// leave hands over what this broker leads while it still serves clients. Without a leader of the metadata log, when the
-// others stopped before, there is nobody to hand over to, and no use in waiting.
+// leave hands over this broker's leaderships while it still serves clients. It gives up if the metadata log has no leader,
+// as when the other brokers stopped first.
 func (n *Node) leave() {
 	if n.member == nil {
 		return

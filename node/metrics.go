@@ -7,8 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 )
 
-// measure registers what is about the process and the node as a whole.
-func (n *Node) measure() {
+// registerMetrics registers the process-wide and node-wide metrics.
+func (n *Node) registerMetrics() {
 	version := n.o.Version
 	if version == "" {
 		version = "unknown"
@@ -19,7 +19,7 @@ func (n *Node) measure() {
 	build.Set(1)
 	n.registry.MustRegister(
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), build,
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_ready", Help: "1 while /readyz says that this broker takes clients."}, func() float64 {
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_ready", Help: "1 while /readyz reports that this broker is ready."}, func() float64 {
 			if len(n.notReady()) > 0 {
 				return 0
 			}

@@ -39,12 +39,12 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// Options is what a node is built from.
+// Options configures a Node.
 type Options struct {
 	Config *config.Broker
 	Static map[string]string // the settings behind Config, for DescribeConfigs
 	Logger *slog.Logger      // nil discards
-	Level  *slog.LevelVar    // what Logger logs, which clients may change; nil: they may not
+	Level  *slog.LevelVar    // Logger's level, which clients may change; nil: fixed
 	// Memory keeps everything in memory: for tests. Nothing is left when the node stops.
 	Memory bool
 	// FS replaces the file system; nil: the real one, or with Memory one in memory.
@@ -53,11 +53,11 @@ type Options struct {
 	Version string           // of this build, for metrics
 	// Fatal is called when the node must not go on and may be stuck in I/O; nil: Run returns the error.
 	Fatal func(error)
-	// Poison overwrites request memory that was given back, so that tests see who still reads it.
+	// Poison overwrites released request buffers, so that tests detect a use after release.
 	Poison bool
 }
 
-// Node is one broker. Run does everything; the other methods tell about it once Ready is closed.
+// Node is one broker. Run runs it; the accessors are valid once Ready is closed.
 type Node struct {
 	o        Options
 	log      *slog.Logger
@@ -67,7 +67,7 @@ type Node struct {
 
 	id        metadata.BrokerID
 	clusterID uuid.UUID
-	// incarnation is this start of the process.
+	// incarnation identifies this run of the process.
 	incarnation uuid.UUID
 	member      *member.Member // nil: this broker is alone
 	peers       peerapi.Client
@@ -113,7 +113,7 @@ func New(o Options) *Node {
 // Ready is closed when clients are served.
 func (n *Node) Ready() <-chan struct{} { return n.ready.c }
 
-// Addr is the address of a listener, with the port that was chosen; nil for a name that there is not.
+// Addr is the address of a listener, with the port that was chosen; nil for an unknown name.
 func (n *Node) Addr(listener string) net.Addr { return n.server.Addr(listener) }
 
 // HTTPAddr is the address of the console; nil when it is not open.
@@ -124,7 +124,7 @@ func (n *Node) HTTPAddr() net.Addr {
 	return n.http.Addr()
 }
 
-// ClusterAddr is where other brokers connect, as they are told; empty when this broker is alone.
+// ClusterAddr returns the advertised address of the cluster port, or "" for a standalone broker.
 func (n *Node) ClusterAddr() string {
 	if n.member == nil {
 		return ""
@@ -132,7 +132,7 @@ func (n *Node) ClusterAddr() string {
 	return n.member.Addr()
 }
 
-// GossipAddr is what others give as --join; empty when this broker is alone.
+// GossipAddr returns the address for other brokers' --join, or "" for a standalone broker.
 func (n *Node) GossipAddr() string {
 	if n.member == nil {
 		return ""
@@ -140,7 +140,7 @@ func (n *Node) GossipAddr() string {
 	return n.member.Gossip().Addr()
 }
 
-// ID is this broker's node id, ClusterID the id of its cluster.
+// ID returns this broker's node id.
 func (n *Node) ID() int32 { return int32(n.id) }
 
 // ClusterID is the cluster's id in text.
@@ -157,8 +157,8 @@ func (n *Node) Gatherer() prometheus.Gatherer { return n.registry }
 
 func (n *Node) enter(phase string) { n.phase.Store(&phase) }
 
-// Run builds the parts in order, serves until ctx ends, and stops them in reverse. An error is why the node did not come
-// up or could not go on; a stop that leaves nothing undone returns nil.
+// Run builds the parts in order, serves until ctx ends, and stops them in reverse. It returns nil after a clean shutdown,
+// and otherwise the error that stopped the node.
 func (n *Node) Run(ctx context.Context) (err error) {
 	if runtime.GOOS == "windows" {
 		return errors.New("the broker does not run on Windows: run it in WSL or in a container; the other commands of kctl work here")
@@ -171,7 +171,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		n.enter("stopping")
 		err = parts.stop(err)
 	}()
-	n.measure()
+	n.registerMetrics()
 	if n.incarnation, err = uuid.New(rand.Reader); err != nil {
 		return err
 	}
@@ -179,8 +179,8 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	n.certs = certs.NewWatcher(n.log, n.registry)
 	parts.start("certificates", n.certs.Run, nil)
 	storage.MakeRoom(n.o.FS, n.o.Config.LogDirs, n.log)
-	// The console comes before the partitions, so that /readyz tells why a long recovery keeps clients out, and after the
-	// data, so that a second process is told whose data it is and not which port is taken.
+	// The console starts before the partitions, so that /readyz can explain a long recovery. It starts after the data lock,
+	// so that a second process reports the locked directory and not a port in use.
 	for _, step := range []func(context.Context, *stages) error{
 		n.openCluster, n.openMetadata, n.openLogs, n.openGuard, n.openLogins, n.openConsole,
 		n.listen, n.join, n.openAccounts, n.createInitialTopics, n.serve,
@@ -209,7 +209,7 @@ func ignoreCanceled(err error) error {
 	return err
 }
 
-// openMetadata starts the metadata log and waits until the image is that of the last commit.
+// openMetadata starts the metadata log and waits until the image includes the last committed entry.
 func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 	n.enter("reading the metadata log")
 	o := quorum.Options{LocalID: n.id, Logger: n.log, Registry: n.registry, Fatal: n.o.Fatal, StallLimit: n.o.Config.Storage.MetadataStall}

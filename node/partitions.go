@@ -18,7 +18,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	n.enter("recovering partitions")
 	before, existing := n.quorum.Image().Broker(n.id)
 	if existing && before.RaftServer != "" {
-		existing = before.RaftServer == n.quorum.ServerID() // else it was another, whose data is lost
+		existing = before.RaftServer == n.quorum.ServerID() // else the id belonged to a broker whose data is lost
 	}
 	c := n.settingsAtStart().Storage
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
@@ -103,6 +103,6 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 	n.applySettings(n.quorum.Image())
 	parts.start("settings", n.followSettings, nil)
 	parts.start("transactions", n.txns.Run, nil)
-	// The image is that of the last commit: what it does not know was deleted.
+	// The image is up to date, so a partition that it lacks was deleted.
 	return n.set.SetStraysAside()
 }

@@ -19,7 +19,7 @@ func Recover(data string, dry bool) (quorum.Recovery, error) {
 	return quorum.Recover(filepath.Join(data, "raft"), dry)
 }
 
-// ForgetPromise takes back the promise to form a cluster that will never be: its proposer's data is lost. It returns that
+// ForgetPromise withdraws this broker's agreement to form a cluster whose proposer has lost its data. It returns that
 // cluster's id. The broker must not run.
 func ForgetPromise(data string, dry bool) (string, error) {
 	lock, err := lockOffline(data)

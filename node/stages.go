@@ -35,7 +35,7 @@ func (s *stages) start(name string, run func(context.Context) error, last func()
 	}()
 }
 
-// onStop only has something to do at the end.
+// onStop registers a function that runs at shutdown.
 func (s *stages) onStop(name string, last func() error) {
 	done := make(chan struct{})
 	close(done)
@@ -67,7 +67,7 @@ func named(name string, err error) error {
 	return fmt.Errorf("%s: %w", name, err)
 }
 
-// gate is closed once.
+// gate is a one-time signal.
 type gate struct {
 	once sync.Once
 	c    chan struct{}

@@ -6,7 +6,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// newTxns makes what runs transactions. It needs the groups.
+// newTxns builds the transaction coordinator. The group coordinator must exist first.
 func (n *Node) newTxns() *txncoordinator.Coordinator {
 	c := n.o.Config.Transactions
 	var peers txncoordinator.Peers

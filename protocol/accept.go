@@ -17,7 +17,7 @@ const (
 	maxAcceptPause = time.Second
 )
 
-// stopGrace is how long a stopping server lets ready answers leave.
+// stopGrace is how long a stopping server keeps sending completed responses.
 const stopGrace = 250 * time.Millisecond
 
 // accept takes connections until ctx ends.
@@ -110,7 +110,7 @@ func (s *Server) tune(nc net.Conn) {
 	}
 }
 
-// forget takes a connection that has ended off the books.
+// forget unregisters a closed connection.
 func (s *Server) forget(c *conn, reason error) {
 	ip := c.info.Load().Remote.Addr()
 	s.mu.Lock()
@@ -129,7 +129,7 @@ func (s *Server) forget(c *conn, reason error) {
 	s.log.Debug("connection ended", "listener", c.l.Name, "remote", info.Remote, "client", info.ClientName, "err", reason)
 }
 
-// connections is a copy of those that are open.
+// connections returns a snapshot of the open connections.
 func (s *Server) connections() []*conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,7 +143,7 @@ func (s *Server) connections() []*conn {
 // now is the time since the server was made; never zero.
 func (s *Server) now() time.Duration { return max(1, time.Since(s.started)) }
 
-// watch ends connections whose peer has stalled or is gone. It is the only clock that connections have.
+// watch ends connections whose peer has stalled or is gone. It enforces the timeouts of all connections.
 func (s *Server) watch(ctx context.Context) {
 	interval := min(max(min(s.opts.IdleTimeout, s.opts.StallTimeout)/8, 5*time.Millisecond), time.Second)
 	t := time.NewTicker(interval)
@@ -154,8 +154,8 @@ func (s *Server) watch(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		allow := s.opts.patience(s.budget.waiting.Load() > 0)
-		beforeLogin := s.opts.patience(s.loginBuffers.budget.waiting.Load() > 0)
+		allow := s.opts.timeouts(s.budget.waiting.Load() > 0)
+		beforeLogin := s.opts.timeouts(s.loginBuffers.budget.waiting.Load() > 0)
 		now := s.now()
 		for _, c := range s.connections() {
 			if c.loginBy.Load() != 0 {

@@ -12,21 +12,21 @@ import (
 type API struct {
 	Key, Min, Max int16
 
-	// Serve runs on the connection's reading goroutine. When it returns the request is ordered; it is answered by
+	// Serve runs on the connection's reading goroutine. The next request starts when it returns. The call is answered by
 	// Reply, ReplyParts, ReplyProduce, ReplyFetch, NoReply or Fail, then or later. A Serve that waits holds up only the
 	// requests behind it: earlier answers have been written before it is called, unless burst is set.
 	Serve func(*Call)
 
-	// MaxBodyBytes is the largest body that is decoded; 0: 4 MiB, which is plenty unless a request carries what clients
-	// made of their own. A larger one closes the connection.
+	// MaxBodyBytes is the largest body that is decoded; 0: 4 MiB, which is plenty unless a request carries opaque client
+	// data. A larger one closes the connection.
 	MaxBodyBytes int
 
-	// burst lets ready answers wait until Serve has returned, so that several leave with one write. For what never waits.
+	// burst delays completed responses until Serve returns, so that several share one write. Set it only for handlers that
+	// never block.
 	burst bool
 }
 
-// Route makes the row of an API whose body kmsg decodes. The decoded request holds nothing of the frame and may
-// be kept.
+// Route makes the row of an API whose body kmsg decodes. The decoded request does not reference the frame and may be kept.
 func Route[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R)) API {
 	var zero R
 	key := zero.Key()
@@ -51,7 +51,7 @@ func RouteNew[R kmsg.Request](key, minVersion, maxVersion int16, newRequest func
 	}}
 }
 
-// entry is a row with what is worked out once.
+// entry is a row with its precomputed values.
 type entry struct {
 	API
 	name     string
@@ -66,7 +66,7 @@ type table struct {
 	sorted  []*entry // all, by key, with ApiVersions
 }
 
-// firstPrivateKey is where the keys begin that Apache Kafka will never use. They are listed to kctl only.
+// firstPrivateKey is the first of the keys that Apache Kafka will never use. They are listed to kctl only.
 const firstPrivateKey = 10000
 
 func newTable(apis []API) (*table, error) {
@@ -114,7 +114,7 @@ func (t *table) find(key int16) *entry {
 	return nil
 }
 
-// firstFlexible asks kmsg from which version on requests have tagged fields (KIP-482). Private keys always have them.
+// firstFlexible returns the first version with tagged fields (KIP-482), according to kmsg. Private keys always have them.
 func firstFlexible(a API) int16 {
 	req := kmsg.RequestForKey(a.Key)
 	if req == nil {

@@ -37,7 +37,7 @@ func (s *Server) serveAPIVersions(c *Call, req *kmsg.ApiVersionsRequest) {
 	resp.ErrorCode = s.checkClient(c, req)
 	if resp.ErrorCode == 0 {
 		if req.Version >= 3 {
-			c.introduce(req.ClientSoftwareName, req.ClientSoftwareVersion)
+			c.setClientSoftware(req.ClientSoftwareName, req.ClientSoftwareVersion)
 		}
 		features := Features{FinalizedEpoch: -1}
 		if s.opts.Features != nil {
@@ -49,7 +49,7 @@ func (s *Server) serveAPIVersions(c *Call, req *kmsg.ApiVersionsRequest) {
 	c.Reply(resp)
 }
 
-// checkClient returns the code of what is wrong with the request, 0 for nothing.
+// checkClient returns the error code for an invalid request, or 0.
 func (s *Server) checkClient(c *Call, req *kmsg.ApiVersionsRequest) int16 {
 	if req.Version >= 3 && !(softwareName(req.ClientSoftwareName) && softwareName(req.ClientSoftwareVersion)) {
 		return codeInvalidRequest
@@ -73,7 +73,7 @@ func (s *Server) clusterID() string {
 	return s.opts.ClusterID()
 }
 
-// softwareName tells whether a client's name or version is one by KIP-511: letters, digits, dots and dashes, the last
+// softwareName reports whether a client's name or version is valid under KIP-511: letters, digits, dots and dashes, the last
 // two not at the ends.
 func softwareName(name string) bool {
 	for i := range len(name) {
@@ -87,8 +87,8 @@ func softwareName(name string) bool {
 	return name != ""
 }
 
-// introduce remembers what client software this is.
-func (c *Call) introduce(name, version string) {
+// setClientSoftware stores the client's software name and version on the connection.
+func (c *Call) setClientSoftware(name, version string) {
 	info := *c.conn.info.Load()
 	info.ClientName, info.ClientVersion = name, version
 	c.conn.info.Store(&info)
@@ -157,9 +157,9 @@ func listFeatures(resp *kmsg.ApiVersionsResponse, version int16, all Features) {
 	resp.FinalizedFeaturesEpoch = all.FinalizedEpoch
 }
 
-// newAskedTooNew makes what answers a version of ApiVersions that is yet to be: in version 0, naming the range of this
-// one API, so that the client asks again with what it finds there (KIP-511).
-func (s *Server) newAskedTooNew() *entry {
+// newVersionFallback builds the handler for ApiVersions requests that are too new. It responds in version 0 with the supported
+// range of ApiVersions, so that the client retries with one of those (KIP-511).
+func (s *Server) newVersionFallback() *entry {
 	e := *s.table.find(keyAPIVersions)
 	own := listed(&e)
 	e.Serve = func(c *Call) {

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// budget bounds the bytes that all frames of a server hold together. Whoever finds it spent waits in line; the first in
-// line may go over it, one at a time, so that there always is a request that can be read to its end (also one that is
-// larger than the budget). Memory is therefore bounded by the limit plus one request.
+// budget bounds the total bytes of a server's request frames. When it is exhausted, readers queue. One reader at a time may
+// exceed the limit, so some request can always be read completely, even one larger than the budget. Memory is therefore
+// bounded by the limit plus one request.
 type budget struct {
 	limit   int64
 	used    atomic.Int64
@@ -22,33 +22,33 @@ type budget struct {
 	}
 }
 
-// claim is a place in the line.
+// claim is a queued request for memory.
 type claim struct {
 	bytes   int64
-	holds   *buffer // what the waiting reader has and will leave for the new one; nil: nothing
+	holds   *buffer // the buffer that the new one replaces; may be nil
 	granted chan struct{}
 	over    bool // granted beyond the limit; set before granted is closed
 }
 
 func newBudget(limit int64) *budget { return &budget{limit: limit} }
 
-// try takes n bytes if they are there and nobody is waiting.
+// try reserves n bytes if they are available and the queue is empty.
 func (b *budget) try(n int64) bool {
 	if b.waiting.Load() > 0 {
 		return false
 	}
 	if b.used.Add(n) > b.limit {
-		b.give(n)
+		b.release(n)
 		return false
 	}
 	return true
 }
 
-// ample tells whether less than half is used, so that memory may be taken ahead of what has arrived.
+// ample reports whether less than half is used, so that buffers may be allocated before their data arrives.
 func (b *budget) ample() bool { return b.used.Load() < b.limit/2 }
 
-// wait takes n bytes, in line. over tells that they are beyond the limit, and has to be given back with end. A reader
-// whose buffer is over the limit takes that right along to the new one, once no call has its body in the old one.
+// wait queues for n bytes. If over is true, they exceed the limit and the caller must call endOverdraft later. A reader
+// whose buffer exceeds the limit passes that right to its new buffer, once no call references the old one.
 func (b *budget) wait(ctx context.Context, n int64, holds *buffer) (over bool, err error) {
 	if b.try(n) {
 		return false, nil
@@ -68,23 +68,23 @@ func (b *budget) wait(ctx context.Context, n int64, holds *buffer) (over bool, e
 	}
 }
 
-// give returns n bytes.
-func (b *budget) give(n int64) {
+// release returns n bytes.
+func (b *budget) release(n int64) {
 	b.used.Add(-n)
 	if b.waiting.Load() > 0 {
-		b.nudge()
+		b.recheck()
 	}
 }
 
-// nudge looks at the line again.
-func (b *budget) nudge() {
+// recheck grants the queued claims that can now proceed.
+func (b *budget) recheck() {
 	b.mu.Lock()
 	b.grantLocked()
 	b.mu.Unlock()
 }
 
-// end lets the next one go over the limit.
-func (b *budget) end() {
+// endOverdraft allows the next reader to exceed the limit.
+func (b *budget) endOverdraft() {
 	b.mu.Lock()
 	b.mu.over = false
 	b.grantLocked()
@@ -110,7 +110,7 @@ func (b *budget) grantLocked() {
 	}
 }
 
-// inherits tells whether the claim's reader holds the right to be over the limit, and nothing else in that buffer.
+// inherits reports whether the claim replaces a buffer that exceeds the limit and that no call references.
 func (c *claim) inherits() bool { return c.holds != nil && c.holds.over && c.holds.alone() }
 
 func (b *budget) grantAtLocked(i int) {
@@ -121,7 +121,7 @@ func (b *budget) grantAtLocked(i int) {
 	close(c.granted)
 }
 
-// abandon leaves the line, or gives back what was granted at the last moment.
+// abandon removes a claim from the queue, or releases it if it was granted concurrently.
 func (b *budget) abandon(c *claim) {
 	b.mu.Lock()
 	if i := slices.Index(b.mu.line, c); i >= 0 {
@@ -133,7 +133,7 @@ func (b *budget) abandon(c *claim) {
 	}
 	b.mu.Unlock()
 	if c.over {
-		b.end()
+		b.endOverdraft()
 	}
-	b.give(c.bytes)
+	b.release(c.bytes)
 }

@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	// smallBytes is what each connection may always have, outside the budget: enough for what keeps a client alive.
+	// smallBytes is what each connection may always have, outside the budget: enough for small requests such as heartbeats.
 	smallBytes = 4 << 10
-	// chunkBytes is how much a connection reads at once. Requests up to this size lie in a chunk, several in one.
+	// chunkBytes is how much a connection reads at once. Requests up to this size share a chunk.
 	chunkBytes = 64 << 10
 	// firstBytes of a larger request must have arrived before memory is taken for it.
 	firstBytes = 16 << 10
-	// aheadBytes is the most that is taken for a request ahead of its arrival, and only while the budget is ample.
+	// aheadBytes is the most that is allocated for a request before its bytes arrive, and only while the budget is ample.
 	aheadBytes = 1 << 20
 
 	minClass = 12 // 4 KiB
@@ -22,7 +22,7 @@ const (
 	poison   = 0xdb
 )
 
-// buffers is where frames lie: one pool for each power of two, every byte of a buffer in use counted by the budget.
+// buffers allocates frame buffers from one pool per power of two. The budget counts the full size of each buffer in use.
 type buffers struct {
 	budget *budget
 	poison bool
@@ -36,7 +36,7 @@ type buffer struct {
 	refs     atomic.Int32
 	reserved int64        // of the budget
 	over     bool         // beyond its limit; changed by the reader or, while that waits, under the budget's mutex
-	small    *atomic.Bool // the connection's allowance, which this buffer is
+	small    *atomic.Bool // set if this buffer is the connection's allowance
 }
 
 func newBuffers(b *budget, poison bool) *buffers { return &buffers{budget: b, poison: poison} }
@@ -95,14 +95,14 @@ func (p *buffers) make(n int, over bool) *buffer {
 
 func (b *buffer) retain() { b.refs.Add(1) }
 
-// alone tells the reader that no call has its body here. Only the reader adds references, so it stays so.
+// alone reports whether only the reader references the buffer. A true result stays true until the reader adds a reference.
 func (b *buffer) alone() bool { return b.refs.Load() == 1 }
 
 func (b *buffer) release() {
 	p, reserved, over, small := b.owner, b.reserved, b.over, b.small
 	switch n := b.refs.Add(-1); {
 	case n == 1 && over:
-		p.budget.nudge() // its reader may be waiting for this
+		p.budget.recheck() // its reader may be waiting for this
 		return
 	case n > 0:
 		return
@@ -122,8 +122,8 @@ func (b *buffer) release() {
 		small.Store(false)
 		return
 	}
-	p.budget.give(reserved)
+	p.budget.release(reserved)
 	if over {
-		p.budget.end()
+		p.budget.endOverdraft()
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Call is one request on its way through the broker. A handler keeps it until it is answered; each call is answered
-// once, by Reply, ReplyParts, ReplyProduce, ReplyFetch, NoReply or Fail, from any goroutine. A second answer is a bug
-// and panics. Answering a call whose connection is gone is no error: what the answer held is released.
+// Call is a request in flight. A handler keeps it until it is answered; each call is answered once, by Reply, ReplyParts,
+// ReplyProduce, ReplyFetch, NoReply or Fail, from any goroutine. A second answer is a bug and panics. Answering a call whose
+// connection is gone is not an error: what the answer held is released.
 type Call struct {
 	conn     *conn
 	api      *entry
@@ -35,10 +35,10 @@ type Call struct {
 	out      *Parts // nil: nothing is sent
 }
 
-// recycler is a decoded request that is used again.
+// recycler is a pooled decoded request.
 type recycler interface{ giveBack() }
 
-// ConnInfo is what is known of a connection. It never changes; a client that introduces itself gets a new one.
+// ConnInfo describes a connection. It is immutable, and is replaced when the client reports its software.
 type ConnInfo struct {
 	ID            uint64 // unique in this process
 	Listener      string
@@ -47,7 +47,8 @@ type ConnInfo struct {
 	ClientVersion string
 }
 
-// Ctx ends when the connection does. Whoever parks a call watches it, so that nothing waits for a client that is gone.
+// Ctx ends when the connection does. A handler that parks a call must watch it, so that nothing waits for a client that is
+// gone.
 func (c *Call) Ctx() context.Context { return c.conn.ctx }
 
 // Key is the API key.
@@ -80,7 +81,7 @@ func (c *Call) Reply(resp kmsg.Response) {
 	c.replyEncoded(resp)
 }
 
-// replyEncoded answers with r in whatever version r says.
+// replyEncoded answers with r in r's own version.
 func (c *Call) replyEncoded(r kmsg.Response) {
 	p := NewParts()
 	p.buf = r.AppendTo(p.buf)
@@ -123,15 +124,15 @@ func (c *Call) NoReply() {
 	c.conn.finish(c, nil)
 }
 
-// Fail closes the connection instead of answering. Requests before this one are answered if they already are.
+// Fail closes the connection instead of answering. Earlier responses are still sent if they are complete.
 func (c *Call) Fail(reason error) {
 	c.answer()
 	c.conn.fail(c, reason)
 }
 
-// Later runs f soon on the connection's own second goroutine, without locks held. It never waits, so it may be called
-// under any lock. f does not run if the connection has ended or ends first: what must be undone then hangs on Ctx.
-// Functions of one connection run one after the other, but beside the handler of a newer request.
+// Later runs f soon on the connection's own second goroutine, without locks held. It never waits, so it may be called under
+// any lock. f does not run if the connection has ended or ends first: use Ctx for cleanup. Functions of one connection run
+// one after the other, but concurrently with the handler of a newer request.
 func (c *Call) Later(f func()) { c.conn.later(f) }
 
 // ReleaseBody says that the frame is no longer needed: every byte slice of the request is invalid from here on. A call
@@ -153,6 +154,6 @@ func (c *Call) answer() {
 	}
 }
 
-// answerTags tells whether the answer's header has tagged fields. ApiVersions' never has: the client that asks may not
+// answerTags reports whether the answer's header has tagged fields. ApiVersions' never has: the client that asks may not
 // know of them yet.
 func (c *Call) answerTags() bool { return c.version >= c.api.flexible && c.api.Key != keyAPIVersions }

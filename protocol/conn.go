@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// A connection gives way to others after so many requests or bytes.
+// A connection yields to others after this many requests or bytes.
 const (
 	turnRequests = 64
 	turnBytes    = 1 << 20
@@ -22,17 +22,17 @@ const (
 
 // conn is one connection. Its first goroutine is run.
 type conn struct {
-	srv     *Server
-	l       *listener
-	nc      net.Conn
-	ctx     context.Context // what Call.Ctx gives
-	cancel  context.CancelFunc
-	info    atomic.Pointer[ConnInfo]
-	frames  frames
-	replies replies
-	pulse   pulse
-	names   interner
-	usage   usage
+	srv      *Server
+	l        *listener
+	nc       net.Conn
+	ctx      context.Context // what Call.Ctx gives
+	cancel   context.CancelFunc
+	info     atomic.Pointer[ConnInfo]
+	frames   frames
+	replies  replies
+	activity activity
+	names    interner
+	usage    usage
 
 	tls     atomic.Pointer[tlsSocket] // nil: plain text, or still in the handshake
 	sasl    *saslSession              // nil: the listener has no SASL
@@ -55,7 +55,7 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.info.Store(&ConnInfo{ID: s.nextID.Add(1), Listener: l.Name, Remote: addrPort(nc.RemoteAddr()), Local: addrPort(nc.LocalAddr())})
 	c.identity.Store(&Identity{Principal: Anonymous, Host: c.info.Load().Remote.Addr(), Listener: l.Name})
-	c.frames = frames{ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.idle, busy: c.pulse.work}
+	c.frames = frames{ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.idle, busy: c.activity.work}
 	c.frames.open(nc)
 	c.replies.open(c)
 	return c
@@ -63,7 +63,7 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 
 func (r *replies) open(c *conn) {
 	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw}
-	r.pulse, r.now, r.maxInFlight = &c.pulse, c.srv.now, c.srv.opts.MaxInFlight
+	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
 	r.metrics = c.srv.metrics
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
@@ -78,10 +78,10 @@ func addrPort(a net.Addr) netip.AddrPort {
 
 // run serves the connection until it ends.
 func (c *conn) run() {
-	c.pulse.framed(c.srv.now())
+	c.activity.framed(c.srv.now())
 	reason := c.serve()
 	c.explain(reason)
-	_ = c.replies.flush() // what is ready still leaves, if it can; the reason stays the first one
+	_ = c.replies.flush() // best effort; the first error remains the reason
 	c.end(reason)
 	c.late.Wait()
 	c.frames.drop()
@@ -102,7 +102,7 @@ func (c *conn) serve() (reason error) {
 			if err := c.waitForRoom(); err != nil {
 				return err
 			}
-			if err := c.ctx.Err(); err != nil { // what has been read of somebody who is gone is not worth the work
+			if err := c.ctx.Err(); err != nil { // skip the buffered requests of a closed connection
 				return err
 			}
 			f, err := c.nextFrame()
@@ -121,12 +121,12 @@ func (c *conn) serve() (reason error) {
 	}
 }
 
-// idle is called before the reader waits: what is ready leaves now.
+// idle sends the completed responses before the reader blocks.
 func (c *conn) idle(r reading, got int) error {
 	if err := c.replies.flush(); err != nil {
 		return err
 	}
-	c.pulse.wait(c.srv.now(), r, got)
+	c.activity.wait(c.srv.now(), r, got)
 	return nil
 }
 
@@ -139,18 +139,18 @@ func (c *conn) waitForRoom() error {
 		if !c.replies.full() {
 			return nil
 		}
-		c.pulse.wait(c.srv.now(), readingRoom, 0)
+		c.activity.wait(c.srv.now(), readingRoom, 0)
 		select {
 		case <-c.replies.room:
 		case <-c.ctx.Done():
 			return c.ctx.Err()
 		}
-		c.pulse.work()
+		c.activity.work()
 	}
 	return nil
 }
 
-// dispatch orders one request and runs its handler.
+// dispatch queues one request and runs its handler.
 func (c *conn) dispatch(f frame) error {
 	now := time.Now()
 	h, err := c.header(f.bytes)
@@ -161,7 +161,7 @@ func (c *conn) dispatch(f frame) error {
 		f.buf.release()
 		return err
 	}
-	c.pulse.framed(now.Sub(c.srv.started))
+	c.activity.framed(now.Sub(c.srv.started))
 	c.usage.note(h.api.Key, h.version, h.clientID)
 	call := &Call{conn: c, api: h.api, version: h.version, corr: h.corr, clientID: h.clientID, received: now, size: len(f.bytes) + 4, body: h.rest}
 	call.frame.Store(f.buf)
@@ -196,7 +196,7 @@ func (c *conn) served(call *Call) error {
 	return nil
 }
 
-// takeTurn waits until no other request with a big body is at work.
+// takeTurn waits until no other request with a big body is being handled.
 func (c *conn) takeTurn(call *Call) error {
 	if err := c.idle(readingNothing, 0); err != nil {
 		return err
@@ -217,14 +217,14 @@ func (c *conn) endTurn(call *Call) {
 	}
 }
 
-// finish, fail and later are what a Call hands in.
+// finish, fail and later are the callbacks of a Call.
 func (c *conn) finish(call *Call, p *Parts) { c.replies.finish(call, p) }
 func (c *conn) later(f func())              { c.replies.later(f) }
 func (c *conn) fail(call *Call, reason error) {
 	c.replies.fail(fmt.Errorf("%s v%d: %w", call.api.name, call.version, reason))
 }
 
-// end closes the connection, once. What is parked learns it from the context.
+// end closes the connection, once. Parked calls see their context end.
 func (c *conn) end(reason error) {
 	c.ending.Do(func() {
 		c.reason = reason
@@ -239,25 +239,25 @@ func (c *conn) end(reason error) {
 	})
 }
 
-// stop ends reading, so that run writes what is ready and returns. A peer that does not take it is cut off.
+// stop ends reading, so that run sends the completed responses and returns. A peer that does not read them is disconnected.
 func (c *conn) stop(grace time.Duration) {
 	now := time.Now()
 	c.nc.SetReadDeadline(now)
 	c.nc.SetWriteDeadline(now.Add(grace))
 }
 
-// reset has the peer see a connection that broke. A client whose first request ends with the stream takes that for settings
-// that do not fit, as franz-go does, and gives its records up; it is to try again elsewhere.
+// reset makes the close a TCP reset, so that the client retries elsewhere. Clients such as franz-go treat EOF on their first
+// request as a configuration error and fail their records.
 func (c *conn) reset() {
 	if tcp, ok := c.nc.(interface{ SetLinger(sec int) error }); ok {
 		_ = tcp.SetLinger(0)
 	}
 }
 
-// check ends the connection if it has waited for too long, or for a peer that is gone.
-func (c *conn) check(now time.Duration, allow patience) {
-	end, ask := c.pulse.check(now, c.replies.busy(), allow)
-	if ask && c.hungUp() {
+// check closes the connection if it has timed out or the peer has closed it.
+func (c *conn) check(now time.Duration, allow timeouts) {
+	end, ask := c.activity.check(now, c.replies.busy(), allow)
+	if ask && c.closedByPeer() {
 		end = errors.New("peer hung up")
 	}
 	if by := c.loginBy.Load(); by != 0 && now > time.Duration(by) {
@@ -268,8 +268,8 @@ func (c *conn) check(now time.Duration, allow patience) {
 	}
 }
 
-// hungUp asks for the end of the peer's stream, which a connection that is not read does not learn.
-func (c *conn) hungUp() bool {
+// closedByPeer polls the socket for a close by the peer, which a connection misses while it is not reading.
+func (c *conn) closedByPeer() bool {
 	if c.frames.raw == nil {
 		return false
 	}

@@ -202,9 +202,9 @@ func TestInFlightLimitStopsReading(t *testing.T) {
 	p.wait(t, 3)
 	eventually(t, "the reader waits for room", func() bool {
 		for _, c := range s.connections() {
-			c.pulse.mu.Lock()
-			defer c.pulse.mu.Unlock()
-			return c.pulse.mu.reading == readingRoom
+			c.activity.mu.Lock()
+			defer c.activity.mu.Unlock()
+			return c.activity.mu.reading == readingRoom
 		}
 		return false
 	})

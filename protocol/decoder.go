@@ -28,8 +28,7 @@ type bodyDecoder interface {
 	decodeBody(version int16, body []byte, names *interner) error
 }
 
-// decode reads the body into req. What kmsg decodes is made from a copy and holds nothing of the frame, which is
-// released.
+// decode reads the body into req. kmsg decodes from a copy, so the frame is released.
 func (c *Call) decode(req kmsg.Request) error {
 	if limit := cmp.Or(c.api.MaxBodyBytes, maxBodyBytes); len(c.body) > limit {
 		return fmt.Errorf("%w: body of %d bytes", ErrMalformed, len(c.body))
@@ -141,7 +140,7 @@ func (d *decoder) uvarint() uint32 {
 // compactLen reads a compact length; -1 is null.
 func (d *decoder) compactLen() int { return int(d.uvarint()) - 1 }
 
-// nullableString reads a string of the old kind; nil is null.
+// nullableString reads a non-compact string; nil is null.
 func (d *decoder) nullableString() []byte {
 	n := d.int16()
 	if n == -1 || d.bad {
@@ -150,7 +149,7 @@ func (d *decoder) nullableString() []byte {
 	return notNil(d.take(int(n)))
 }
 
-// string reads a string of either kind; nil is null.
+// string reads a compact or non-compact string; nil is null.
 func (d *decoder) string(flexible bool) []byte {
 	if !flexible {
 		return d.nullableString()
@@ -162,7 +161,7 @@ func (d *decoder) string(flexible bool) []byte {
 	return notNil(d.take(n))
 }
 
-// bytes reads a byte field of either kind; nil is null.
+// bytes reads a compact or non-compact byte field; nil is null.
 func (d *decoder) bytes(flexible bool) []byte {
 	n := 0
 	if flexible {

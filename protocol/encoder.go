@@ -50,7 +50,7 @@ func appendNoTags(dst []byte, flexible bool) []byte {
 	return dst
 }
 
-// appendName writes a topic's name, or its id from version idFrom on.
+// appendName writes a topic's id if ids is set, and otherwise its name.
 func appendName(dst []byte, name string, id uuid.UUID, ids, flexible bool) []byte {
 	if ids {
 		return append(dst, id[:]...)

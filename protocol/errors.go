@@ -9,7 +9,7 @@ import (
 // connection that sent it is closed, as Apache Kafka does.
 var ErrMalformed = errors.New("malformed request")
 
-// ErrStalled is a peer that keeps half a frame back, or does not take its answers, for longer than it is given.
+// ErrStalled reports a peer that is too slow to complete a frame or to read its responses.
 var ErrStalled = errors.New("peer stalled")
 
 // ErrIdle is a connection without a request for longer than connections.max.idle.ms.
@@ -33,10 +33,10 @@ func (e *UnsupportedError) Error() string {
 	return fmt.Sprintf("api key %d version %d is not served", e.Key, e.Version)
 }
 
-// ShortFileError is a file range that had fewer bytes than the answer's header promised. What follows on the
-// connection would be taken for records, so it is closed.
+// ShortFileError is a file range that had fewer bytes than the answer's header declared. The connection is closed, because
+// the client would read the following bytes as records.
 type ShortFileError struct{ Want, Got int64 }
 
 func (e *ShortFileError) Error() string {
-	return fmt.Sprintf("file range gave %d of %d promised bytes", e.Got, e.Want)
+	return fmt.Sprintf("file range returned %d of %d expected bytes", e.Got, e.Want)
 }

@@ -13,7 +13,7 @@ import (
 //go:embed testdata/apis.tsv
 var factsTSV string
 
-// Fact is what one API key is and which versions of it Karst is to serve.
+// Fact describes an API key and the versions that Karst must serve.
 type Fact struct {
 	Key      int16
 	Name     string
@@ -43,9 +43,8 @@ func number(s string) int16 {
 	return int16(n)
 }
 
-// CompareFacts says, one line each, where a table differs from what it is to serve: versions that are not those of the
-// facts, keys that are to be refused, keys that are missing. ApiVersions is served by the server itself; private keys
-// are nobody's facts.
+// CompareFacts returns one line for each difference between a table and Facts: wrong versions, keys that must be refused,
+// and missing keys. It ignores private keys, and ApiVersions, which the server handles itself.
 func CompareFacts(apis []API) []string {
 	byKey := map[int16]API{}
 	for _, a := range apis {
@@ -67,7 +66,7 @@ func CompareFacts(apis []API) []string {
 	return diff
 }
 
-// checkServed refuses a table that promises what does not exist: clients would use it.
+// checkServed refuses a table that advertises unsupported APIs or versions, because clients would use them.
 func checkServed(apis []API) error {
 	facts := map[int16]Fact{}
 	for _, f := range Facts() {

@@ -24,8 +24,8 @@ type FetchRequest struct {
 	ClusterID    string           // v12+, tag
 	HasClusterID bool
 
-	partitions []FetchPartition // what Topics' partitions are cut from
-	indexes    []int32          // what Forgotten's partitions are cut from
+	partitions []FetchPartition // backing array of the partitions in Topics
+	indexes    []int32          // backing array of the partitions in Forgotten
 }
 
 // FetchTopic names its topic up to v12 and gives its id from v13 on.
@@ -44,8 +44,8 @@ type FetchPartition struct {
 	LogStart         int64 // v5+; a follower's log start, -1 for clients
 	MaxBytes         int32
 	DirectoryID      uuid.UUID // v17+, tag
-	HighWatermark    int64     // v18+, tag; what a follower knows (KIP-1166); MaxInt64: not said
-	SyncedEnd        int64     // Karst's own tag; what a follower has on disk; -1: not said
+	HighWatermark    int64     // v18+, tag; the follower's (KIP-1166); MaxInt64: absent
+	SyncedEnd        int64     // Karst's own tag; the follower's synced offset; -1: absent
 }
 
 // ForgottenTopic lists partitions that leave a fetch session.
@@ -55,7 +55,7 @@ type ForgottenTopic struct {
 	Partitions []int32
 }
 
-// RouteFetch makes the row of Fetch with the hot decoder.
+// RouteFetch makes the row of Fetch with the hand-written decoder.
 func RouteFetch(minVersion, maxVersion int16, serve func(*Call, *FetchRequest)) API {
 	return API{Key: keyFetch, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
 		req := fetchRequests.Get().(*FetchRequest)
@@ -85,8 +85,8 @@ type FetchTopicResult struct {
 	Partitions []FetchPartitionResult
 }
 
-// FetchPartitionResult is what one partition gives. Records and Bytes exclude each other; neither is an empty record
-// set (never null: that is what Apache Kafka sends).
+// FetchPartitionResult is the result for one partition. At most one of Records and Bytes is set. With neither, the record
+// set is empty and not null, as in Apache Kafka.
 type FetchPartitionResult struct {
 	Index         int32
 	ErrorCode     int16
@@ -102,11 +102,11 @@ type FetchPartitionResult struct {
 	Leader        *Leader   // v12+ on the wire; Kafka sends it from v16 on
 }
 
-// AbortedTransaction is a transaction in the returned range of which a reader of committed records drops everything
-// from First on.
+// AbortedTransaction is an aborted transaction in the returned range. A read_committed consumer drops its records from First
+// on.
 type AbortedTransaction struct{ ProducerID, First int64 }
 
-// EpochEnd is the largest epoch that leader and follower may share, and where the leader's log leaves it.
+// EpochEnd is the largest epoch that leader and follower may share, and its end offset in the leader's log.
 type EpochEnd struct {
 	Epoch int32
 	End   int64

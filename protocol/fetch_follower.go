@@ -10,8 +10,8 @@ import (
 // diverging epochs.
 const FollowerFetchVersion = 17
 
-// syncedEndTag is the tagged field of a fetched partition in which a follower says up to where its log is on disk. It is
-// Karst's own: Kafka's brokers acknowledge without asking for that.
+// syncedEndTag is the tagged field of a fetched partition in which a follower reports its synced offset. It is Karst's own:
+// Kafka's brokers acknowledge without asking for that.
 const syncedEndTag = 10000
 
 // highWatermarkTag is the tagged field in which a follower reports its own high watermark. A leader whose log ends below it
@@ -80,7 +80,7 @@ func appendOffsetTag(dst []byte, tag int, offset int64) []byte {
 	return appendInt64(append(appendUvarint(dst, tag), 8), offset)
 }
 
-// FollowerAnswer is the answer to a follower's fetch. It is decoded again and again into the same memory.
+// FollowerAnswer is the answer to a follower's fetch. Decode reuses its memory.
 type FollowerAnswer struct {
 	ErrorCode  int16
 	SessionID  int32

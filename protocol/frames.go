@@ -13,13 +13,13 @@ import (
 // minFrameBytes is the shortest frame: key, version, correlation id and a null client id.
 const minFrameBytes = 10
 
-// shrinkBytes is how much of a frame is moved out of a chunk, so that a peer that says nothing more does not hold one.
+// shrinkBytes is the largest partial frame that is copied out of a chunk, so that a silent peer does not pin the chunk.
 const shrinkBytes = 2 << 10
 
 // errNoBuffer says that the socket cannot be read before memory is free.
 var errNoBuffer = errors.New("no buffer")
 
-// frames cuts a connection's bytes into frames. Requests that arrive together are read together; a request beyond a
+// frames splits a connection's bytes into frames. Requests that arrive together are read together; a request larger than a
 // chunk is read straight into a buffer of its own, which grows with what arrives. A connection that waits between two
 // requests holds no buffer at all.
 type frames struct {
@@ -63,7 +63,7 @@ func (f *frames) open(nc net.Conn) {
 	f.attempt.fn = f.tryRead
 }
 
-// next returns the next frame. io.EOF: the peer ended the connection between two.
+// next returns the next frame. io.EOF: the peer ended the connection between frames.
 func (f *frames) next() (frame, error) {
 	if err := f.need(4); err != nil {
 		return frame{}, err
@@ -114,7 +114,7 @@ func (f *frames) nextLarge(total int) (frame, error) {
 	return frame{b, b.bytes[4:total:total]}, nil
 }
 
-// grow makes room in a large frame's buffer; on an error it is gone.
+// grow enlarges the buffer of a large frame. On an error the buffer is released.
 func (f *frames) grow(b *buffer, got, total int) (*buffer, error) {
 	err := f.idle(readingNothing, 0)
 	if err == nil {
@@ -129,7 +129,7 @@ func (f *frames) grow(b *buffer, got, total int) (*buffer, error) {
 	return nil, err
 }
 
-// target is how large a buffer to take for a frame of which got bytes are there.
+// target returns the buffer size for a frame of which got bytes have arrived.
 func (f *frames) target(total, got int) int {
 	ahead := 4 * got
 	if f.buffers.budget.ample() {
@@ -161,10 +161,10 @@ func (f *frames) need(n int) error {
 	return nil
 }
 
-// makeRoom sees to it that n bytes from f.r on fit in the buffer.
+// makeRoom ensures that n bytes from f.r on fit in the buffer.
 func (f *frames) makeRoom(n int) error {
 	if f.buf == nil {
-		return nil // taken when there is something to read
+		return nil // allocated once data arrives
 	}
 	if f.r == f.w {
 		if !f.buf.alone() && len(f.buf.bytes)-f.w < smallBytes {
@@ -194,7 +194,7 @@ func (f *frames) makeRoom(n int) error {
 	return nil
 }
 
-// await waits for a buffer; ready answers do not wait with it.
+// await sends the completed responses and then waits for a buffer.
 func (f *frames) await(n int) (*buffer, error) {
 	if err := f.idle(readingNothing, 0); err != nil {
 		return nil, err
@@ -213,7 +213,7 @@ func (f *frames) take(n int) *buffer {
 	return nil
 }
 
-// move takes what is there over to another buffer.
+// move copies the buffered bytes to another buffer.
 func (f *frames) move(b *buffer) {
 	n := copy(b.bytes, f.buf.bytes[f.r:f.w])
 	f.drop()
@@ -227,7 +227,7 @@ func (f *frames) drop() {
 	f.buf, f.r, f.w = nil, 0, 0
 }
 
-// read reads into dst, or behind f.w if that is nil. Before it waits for the socket it says so to f.idle.
+// read reads into dst, or into the buffer at f.w if dst is nil. It calls f.idle before it blocks.
 func (f *frames) read(dst []byte, got int) (int, error) {
 	a := &f.attempt
 	a.dst, a.got, a.n, a.err, a.waited = dst, got, 0, nil, false
@@ -244,7 +244,7 @@ func (f *frames) read(dst []byte, got int) (int, error) {
 	return a.n, a.err
 }
 
-// readPlain reads from what is not a TCP socket and cannot be asked whether it would wait.
+// readPlain reads from a connection that does not support non-blocking reads.
 func (f *frames) readPlain() (int, error) {
 	if err := f.idle(f.waitsFor(), f.attempt.got); err != nil {
 		return 0, err
@@ -286,7 +286,7 @@ func (f *frames) tryRead(fd uintptr) bool {
 	}
 }
 
-// beforeWait gives back what a silent peer must not hold, and lets the ready answers go.
+// beforeWait releases the memory that a silent peer must not pin, and sends the completed responses.
 func (f *frames) beforeWait() error {
 	a := &f.attempt
 	if a.dst == nil {
@@ -306,7 +306,7 @@ func (f *frames) waitsFor() reading {
 	return readingRest
 }
 
-// shrink leaves a chunk that holds nothing, or so little that it fits in the allowance.
+// shrink releases a chunk that is empty or whose bytes fit in the allowance.
 func (f *frames) shrink() {
 	switch have := f.w - f.r; {
 	case f.buf == nil:
@@ -331,7 +331,7 @@ func (f *frames) space() []byte {
 	}
 	dst := f.buf.bytes[f.w:]
 	if f.large && f.w-f.r < firstBytes && len(dst) > firstBytes {
-		return dst[:firstBytes] // the rest is read to where it belongs
+		return dst[:firstBytes] // the rest is read directly into the frame's buffer
 	}
 	return dst
 }

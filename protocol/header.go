@@ -1,6 +1,6 @@
 package protocol
 
-// header is a request's header, worked out as far as the table goes.
+// header is a request header, resolved against the API table.
 type header struct {
 	api      *entry
 	version  int16
@@ -9,7 +9,7 @@ type header struct {
 	rest     []byte // the body
 }
 
-// rawHeader is what stands in front of every body, whatever the API.
+// rawHeader holds the header fields common to all APIs.
 type rawHeader struct {
 	key, version int16
 	corr         int32
@@ -25,8 +25,8 @@ func parseHeader(b []byte) (h rawHeader, rest []byte, err error) {
 	return h, d.b, d.err()
 }
 
-// header finds who serves a frame. A version that is not served ends the connection, except for ApiVersions, which is
-// how a client learns what is.
+// header finds the handler of a frame. An unsupported version closes the connection, except for ApiVersions, which clients
+// use to discover the versions.
 func (c *conn) header(b []byte) (header, error) {
 	raw, rest, err := parseHeader(b)
 	if err != nil && raw.key != keyAPIVersions {
@@ -38,7 +38,7 @@ func (c *conn) header(b []byte) (header, error) {
 	}
 	if raw.version < e.Min || raw.version > e.Max {
 		if raw.key == keyAPIVersions && raw.version > e.Max {
-			return header{api: c.srv.askedTooNew, version: 0, corr: raw.corr}, nil
+			return header{api: c.srv.versionFallback, version: 0, corr: raw.corr}, nil
 		}
 		return header{}, &UnsupportedError{raw.key, raw.version}
 	}

@@ -312,14 +312,14 @@ func TestFloodLeavesOthersTheirTurn(t *testing.T) {
 func TestPausedReaderKeepsItsConnection(t *testing.T) {
 	var o ServerOptions
 	o.setDefaults()
-	var p pulse
+	var p activity
 	p.write(time.Second, 1000)
 	for _, c := range []struct {
-		after   time.Duration
-		pressed bool
-		want    error
+		after     time.Duration
+		lowMemory bool
+		want      error
 	}{{9 * time.Minute, false, nil}, {11 * time.Minute, false, ErrStalled}, {time.Minute, true, ErrStalled}} {
-		if got, _ := p.check(c.after, true, o.patience(c.pressed)); !errors.Is(got, c.want) {
+		if got, _ := p.check(c.after, true, o.timeouts(c.lowMemory)); !errors.Is(got, c.want) {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}

@@ -47,23 +47,23 @@ func newMetrics(s *Server) *metrics {
 	}
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "requests_total", Help: "Requests that have ended, by API and version.",
+			Name: prefix + "requests_total", Help: "Completed requests, by API and version.",
 		}, []string{"api", "version"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: prefix + "request_seconds", Help: "From the request's last byte to the answer's, time parked included.",
+			Name: prefix + "request_seconds", Help: "Time from receiving a request to sending its response, including waits.",
 			Buckets: prometheus.ExponentialBuckets(50e-6, 4, 11),
 		}, []string{"api"}),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "request_bytes", Help: "Bytes of requests (in) and answers (out).",
+			Name: prefix + "request_bytes", Help: "Bytes of requests (in) and responses (out).",
 		}, []string{"api", "dir"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: prefix + "requests_inflight", Help: "Requests whose answer has not left.",
+			Name: prefix + "requests_inflight", Help: "Requests whose response is not sent yet.",
 		}),
 		open: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: prefix + "connections", Help: "Open connections.",
 		}, []string{"listener"}),
 		accepted: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "connections_total", Help: "Connections by what became of them: accepted, rejected, failed.",
+			Name: prefix + "connections_total", Help: "Connections, by outcome: accepted, rejected, failed.",
 		}, []string{"listener", "result"}),
 		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: prefix + "connection_rejected_total", Help: "Connections reset because a limit was reached.",
@@ -75,7 +75,7 @@ func newMetrics(s *Server) *metrics {
 	m.collectors = []prometheus.Collector{
 		m.requests, m.seconds, m.bytes, m.inFlight, m.open, m.accepted, m.rejected, m.ended,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: prefix + "protocol_frame_bytes", Help: "Memory that requests hold, of the budget.",
+			Name: prefix + "protocol_frame_bytes", Help: "Memory used by request buffers.",
 		},
 			func() float64 { return float64(s.budget.used.Load()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -109,7 +109,7 @@ func (m *metrics) listener(name string) *listenerMetrics {
 	}
 }
 
-// done counts a call whose answer of n bytes has left.
+// done counts a call whose response of n bytes was sent.
 func (a *apiMetrics) done(c *Call, n int, now time.Duration) {
 	a.versions[c.version-a.first].Inc()
 	a.seconds.Observe((now - c.received.Sub(a.started.started)).Seconds())
@@ -117,7 +117,7 @@ func (a *apiMetrics) done(c *Call, n int, now time.Duration) {
 	a.out.Add(float64(n))
 }
 
-// register hands the metrics over.
+// register adds the metrics to a registry.
 func (m *metrics) register(r prometheus.Registerer) error {
 	if r == nil {
 		return nil
@@ -130,7 +130,7 @@ func (m *metrics) register(r prometheus.Registerer) error {
 	return nil
 }
 
-// endLabel is the metric's word for why a connection ended.
+// endLabel is the label value for why a connection ended.
 func endLabel(reason error) string {
 	var size *FrameSizeError
 	var unsupported *UnsupportedError

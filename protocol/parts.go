@@ -12,13 +12,13 @@ type FileRange interface {
 	Len() int
 	// WriteTo sends the range; given a bare *net.TCPConn it uses sendfile. Fewer bytes than Len are an error.
 	WriteTo(io.Writer) (int64, error)
-	// Append copies the range behind dst.
+	// Append appends the range's bytes to dst.
 	Append(dst []byte) ([]byte, error)
-	// Release is called once, when the answer has left or never will.
+	// Release is called once, when the answer is sent or discarded.
 	Release()
 }
 
-// headRoom is what stands before the body of an answer: size, correlation id, and one byte for no tagged fields.
+// headRoom is the space reserved before the body of an answer: size, correlation id, and one byte for no tagged fields.
 const headRoom = 4 + 4 + 1
 
 // maxKeptParts is the capacity up to which an answer's buffer is kept for the next one.
@@ -32,7 +32,7 @@ type Parts struct {
 	fileBytes int
 }
 
-// filePart says that file stands before buf[at:].
+// filePart places file before buf[at:].
 type filePart struct {
 	at   int
 	file FileRange

@@ -15,7 +15,7 @@ type ProduceRequest struct {
 	Timeout            time.Duration // as sent: may be negative
 	Topics             []ProduceTopic
 
-	partitions []ProducePartition // what Topics' partitions are cut from
+	partitions []ProducePartition // backing array of the partitions in Topics
 }
 
 // ProduceTopic names its topic up to v12 and gives its id from v13 on (KIP-516).
@@ -31,7 +31,7 @@ type ProducePartition struct {
 	Records []byte
 }
 
-// RouteProduce makes the row of Produce with the hot decoder.
+// RouteProduce makes the row of Produce with the hand-written decoder.
 func RouteProduce(minVersion, maxVersion int16, serve func(*Call, *ProduceRequest)) API {
 	return API{Key: keyProduce, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
 		req := produceRequests.Get().(*ProduceRequest)
@@ -58,8 +58,7 @@ type ProduceTopicResult struct {
 	Partitions []ProducePartitionResult
 }
 
-// ProducePartitionResult is what became of one partition's records. Set the offsets and the time to -1 where there is
-// none.
+// ProducePartitionResult is the result for one partition. Set the offsets and the time to -1 where there is none.
 type ProducePartitionResult struct {
 	Index         int32
 	ErrorCode     int16

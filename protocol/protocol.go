@@ -6,6 +6,6 @@
 // returns without an answer; it runs what Call.Later was given and writes the answers that come late. Nobody else
 // touches the socket, so a handler may be answered from any goroutine, under any lock.
 //
-// Answers leave in the order of the requests. A handler that returns has ordered its request: the next one of that
-// connection may start. Only Reply and its kin end it.
+// Responses are sent in request order. When a handler returns, the next request of that connection may start, but the call
+// stays open until Reply or one of its variants completes it.
 package protocol

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// maxPendingBytes of finished answers wait for a connection's socket; then its requests are not read on.
+// maxPendingBytes bounds a connection's unsent responses. At the limit, the connection stops reading requests.
 const maxPendingBytes = 1 << 20
 
-// replies brings the answers of a connection into the order of its requests and writes them. Two goroutines may write:
-// the reader before it waits, and the second goroutine (late) when an answer comes from elsewhere. One does at a time.
+// replies writes a connection's responses in request order. Two goroutines may write: the reader before it waits, and the
+// second goroutine (late) when an answer comes from elsewhere. Only one writes at a time.
 type replies struct {
 	writer      answerWriter
-	pulse       *pulse
+	activity    *activity
 	now         func() time.Duration
 	maxInFlight int
 	metrics     *metrics
@@ -23,7 +23,7 @@ type replies struct {
 
 	mu struct {
 		sync.Mutex
-		head, tail *Call // requests whose answer has not been taken to be written
+		head, tail *Call // queue of calls whose response is not being written yet
 		count      int
 		bytes      int   // finished, not written
 		serving    *Call // whose Serve is running: the reader writes its answer
@@ -35,7 +35,7 @@ type replies struct {
 	}
 }
 
-// add lines up a request; its Serve is about to run.
+// add queues a request; its Serve is about to run.
 func (r *replies) add(c *Call) {
 	r.mu.Lock()
 	if r.mu.tail == nil {
@@ -50,7 +50,7 @@ func (r *replies) add(c *Call) {
 	r.metrics.inFlight.Inc()
 }
 
-// served says that Serve has returned. late: something is left for the second goroutine.
+// served records that Serve has returned. late reports that the second goroutine has work.
 func (r *replies) served(c *Call) (late bool, failed error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -58,7 +58,7 @@ func (r *replies) served(c *Call) (late bool, failed error) {
 	return !c.done || len(r.mu.laters) > 0, r.mu.failed
 }
 
-// finish hands in an answer, nil for none. Nothing waits here.
+// finish stores a call's response, or nil for none. It never blocks.
 func (r *replies) finish(c *Call, p *Parts) {
 	r.mu.Lock()
 	if r.mu.ended {
@@ -98,7 +98,7 @@ func (r *replies) later(f func()) {
 	signal(r.wake)
 }
 
-// flush writes the answers that are ready, unless the other goroutine is at it, which then writes these too.
+// flush writes the completed responses. If the other goroutine is already writing, it writes these too.
 func (r *replies) flush() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -121,7 +121,7 @@ func (r *replies) flush() error {
 	}
 }
 
-// takeLocked cuts the finished calls off the front of the line.
+// takeLocked removes the finished calls from the front of the queue.
 func (r *replies) takeLocked() (batch *Call, bytes int) {
 	var last *Call
 	n := 0
@@ -149,11 +149,11 @@ func (r *replies) takeLocked() (batch *Call, bytes int) {
 func (r *replies) write(batch *Call, bytes int) error {
 	signal(r.room)
 	if bytes > 0 {
-		r.pulse.write(r.now(), bytes)
+		r.activity.write(r.now(), bytes)
 	}
 	err := r.writer.write(batch)
 	now := r.now()
-	r.pulse.write(now, 0)
+	r.activity.write(now, 0)
 	for c := batch; c != nil; c = c.next {
 		n := 0
 		if c.out != nil {
@@ -166,14 +166,14 @@ func (r *replies) write(batch *Call, bytes int) error {
 	return err
 }
 
-// full tells that no request may be taken on before an answer has left.
+// full reports whether a response must be sent before another request is read.
 func (r *replies) full() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.count >= r.maxInFlight || r.mu.bytes > maxPendingBytes
 }
 
-// busy tells whether a request is in flight.
+// busy reports whether a request is in flight.
 func (r *replies) busy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -215,8 +215,7 @@ func (r *replies) failure() error {
 	return r.mu.failed
 }
 
-// end drops what has not been written, and says whether anything was answered. Calls that are still to be answered answer
-// into the void.
+// end drops the unsent responses and reports whether any request was answered. Later responses are discarded.
 func (r *replies) end() (answered bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -235,7 +234,7 @@ func (r *replies) end() (answered bool) {
 	return r.mu.answered
 }
 
-// signal leaves a note in a channel of length one.
+// signal does a non-blocking send on a channel of capacity 1.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -135,9 +135,9 @@ func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Dur
 func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration, err error) {
 	c := s.conn
 	if s.failure == nil {
-		c.pulse.wait(c.srv.now(), readingRoom, 0) // a client that hangs up leaves the queue of password checks
+		c.activity.wait(c.srv.now(), readingRoom, 0) // a client that hangs up leaves the queue of password checks
 		step := s.exchange(c.ctx, message)
-		c.pulse.work()
+		c.activity.work()
 		switch before := c.identity.Load().Principal; {
 		case c.ctx.Err() != nil:
 			if !c.stopped() { // or guesses that do not wait for the response would leave no trace
@@ -202,7 +202,7 @@ func (s *saslSession) exchangeBare() error {
 		if err != nil {
 			return err
 		}
-		c.pulse.framed(c.srv.now())
+		c.activity.framed(c.srv.now())
 		reply, _, err := s.step(f.bytes)
 		f.buf.release()
 		if err != nil {

@@ -24,7 +24,7 @@ const (
 	DefaultMaxInFlight   = 256
 )
 
-// ServerOptions is what a server is made of. Zero fields have the defaults above; zero limits are none.
+// ServerOptions configures a Server. A zero field takes its default above; a zero limit means unlimited.
 type ServerOptions struct {
 	APIs      []API
 	Listeners []ListenerOptions
@@ -37,7 +37,7 @@ type ServerOptions struct {
 	MemoryBudget  int64         // bytes of all frames together; one frame at a time may go over it
 	MaxInFlight   int           // requests of one connection without an answer; then its socket is not read
 	IdleTimeout   time.Duration // without a request, none in flight
-	StallTimeout  time.Duration // for half a frame to move on, and for an answer to be read while memory is short
+	StallTimeout  time.Duration // for progress on a partial frame, and on a response while memory is short
 
 	MaxConnections      int
 	MaxConnectionsPerIP int
@@ -47,13 +47,13 @@ type ServerOptions struct {
 
 	SendBufferBytes, ReceiveBufferBytes int // of sockets; 0: the system decides and adapts
 
-	// Internal says that brokers are served, not clients: the table is not held against the facts about Kafka's APIs.
-	// The metrics of such a server have names of their own; pass the same Registry.
+	// Internal says that brokers are served, not clients: the table is not checked against Facts. The metrics of such a
+	// server have names of their own; pass the same Registry.
 	Internal bool
 
 	Logger   *slog.Logger          // nil: discarded
 	Registry prometheus.Registerer // nil: none
-	Poison   bool                  // overwrite frames that are released, so that tests catch who still reads them
+	Poison   bool                  // overwrite released frames, so that tests detect a use after release
 }
 
 // ListenerOptions is one address to serve. Listener takes precedence over Addr, which is listened on by NewServer.
@@ -99,8 +99,8 @@ type Server struct {
 	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
 	failureLines lineLimit
 
-	bigBodies   chan struct{} // a token for the one big body that may be decoded
-	askedTooNew *entry        // answers ApiVersions in a version that does not exist
+	bigBodies       chan struct{} // a token for the one big body that may be decoded
+	versionFallback *entry        // answers ApiVersions requests that are too new
 
 	mu struct {
 		sync.Mutex
@@ -111,15 +111,15 @@ type Server struct {
 	}
 }
 
-// listener is a ListenerOptions at work.
+// listener is an open listener with its options.
 type listener struct {
 	ListenerOptions
 	metrics *listenerMetrics
 	open    int // connections; guarded by Server.mu
 }
 
-// NewServer checks the table and opens the listeners; connections wait in the backlog until Run. A server that is never
-// run is given up with Close.
+// NewServer checks the table and opens the listeners; connections wait in the backlog until Run. Call Close on a server that
+// is never run.
 func NewServer(o ServerOptions) (*Server, error) {
 	o.setDefaults()
 	s := &Server{opts: o, log: o.Logger, started: time.Now()}
@@ -141,7 +141,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 		return nil, err
 	}
 	s.metrics = newMetrics(s)
-	s.askedTooNew = s.newAskedTooNew()
+	s.versionFallback = s.newVersionFallback()
 	if err := s.metrics.register(o.Registry); err != nil {
 		return nil, err
 	}

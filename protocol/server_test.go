@@ -129,37 +129,46 @@ func value(t *testing.T, reg *prometheus.Registry, name string, labels ...string
 
 func TestPulse(t *testing.T) {
 	const s = time.Second
-	allow := patience{idle: 100 * s, stall: 10 * s, unread: 10 * s}
-	pressed := patience{idle: 100 * s, stall: 10 * s, unread: 10 * s, pressed: true}
+	allow := timeouts{idle: 100 * s, stall: 10 * s, unread: 10 * s}
+	lowMemory := timeouts{idle: 100 * s, stall: 10 * s, unread: 10 * s, lowMemory: true}
 	tests := []struct {
 		name     string
-		set      func(p *pulse)
+		set      func(p *activity)
 		now      time.Duration
 		inFlight bool
-		allow    patience
+		allow    timeouts
 		want     error
 		ask      bool
 	}{
-		{"quiet", func(p *pulse) { p.framed(1 * s); p.wait(2*s, readingRequest, 0) }, 100 * s, false, allow, nil, false},
-		{"idle", func(p *pulse) { p.framed(1 * s); p.wait(2*s, readingRequest, 0) }, 102 * s, false, allow, ErrIdle, false},
-		{"a request is parked", func(p *pulse) { p.framed(1 * s); p.wait(2*s, readingRequest, 0) }, 102 * s, true, allow, nil, false},
-		{"idle since the last answer", func(p *pulse) { p.wait(2*s, readingRequest, 0); p.write(50*s, 9); p.write(51*s, 0) }, 102 * s, false, allow, nil, false},
-		{"works for long", func(p *pulse) { p.framed(1 * s); p.wait(2*s, readingRequest, 0); p.work() }, 500 * s, false, allow, nil, false},
-		{"half a frame", func(p *pulse) { p.wait(2*s, readingRest, 100) }, 12 * s, false, allow, nil, false},
-		{"half a frame for too long", func(p *pulse) { p.wait(2*s, readingRest, 100) }, 13 * s, false, allow, ErrStalled, false},
-		{"half a frame drop by drop", func(p *pulse) { p.wait(2*s, readingRest, 100); p.work(); p.wait(11*s, readingRest, 101) }, 13 * s, false, allow, ErrStalled, false},
-		{"much of a frame", func(p *pulse) { p.wait(2*s, readingRest, 100); p.wait(11*s, readingRest, 5*minRate) }, 16 * s, false, allow, nil, false},
-		{"much of a frame for too long", func(p *pulse) { p.wait(2*s, readingRest, 5*minRate) }, 18 * s, false, allow, ErrStalled, false},
-		{"a new frame", func(p *pulse) { p.wait(2*s, readingRest, 1); p.framed(9 * s); p.wait(10*s, readingRest, 1) }, 19 * s, false, allow, nil, false},
-		{"holds memory that others want", func(p *pulse) { p.wait(2*s, readingRest, smallBytes+1) }, 5 * s, false, pressed, ErrStalled, false},
-		{"holds next to nothing", func(p *pulse) { p.wait(2*s, readingRest, 100) }, 5 * s, false, pressed, nil, false},
-		{"an answer is not taken", func(p *pulse) { p.write(2*s, 100) }, 13 * s, true, allow, ErrStalled, false},
-		{"a large answer is taken slowly", func(p *pulse) { p.write(2*s, 10*minRate) }, 21 * s, true, allow, nil, false},
-		{"full", func(p *pulse) { p.wait(2*s, readingRoom, 0) }, 500 * s, true, allow, nil, true},
+		{"quiet", func(p *activity) { p.framed(1 * s); p.wait(2*s, readingRequest, 0) }, 100 * s, false, allow, nil, false},
+		{"idle", func(p *activity) { p.framed(1 * s); p.wait(2*s, readingRequest, 0) }, 102 * s, false, allow, ErrIdle, false},
+		{"a request is parked", func(p *activity) { p.framed(1 * s); p.wait(2*s, readingRequest, 0) }, 102 * s, true, allow, nil, false},
+		{
+			"idle since the last answer", func(p *activity) { p.wait(2*s, readingRequest, 0); p.write(50*s, 9); p.write(51*s, 0) },
+			102 * s, false, allow, nil, false,
+		},
+		{"works for long", func(p *activity) { p.framed(1 * s); p.wait(2*s, readingRequest, 0); p.work() }, 500 * s, false, allow, nil, false},
+		{"half a frame", func(p *activity) { p.wait(2*s, readingRest, 100) }, 12 * s, false, allow, nil, false},
+		{"half a frame for too long", func(p *activity) { p.wait(2*s, readingRest, 100) }, 13 * s, false, allow, ErrStalled, false},
+		{
+			"half a frame drop by drop", func(p *activity) { p.wait(2*s, readingRest, 100); p.work(); p.wait(11*s, readingRest, 101) },
+			13 * s, false, allow, ErrStalled, false,
+		},
+		{"much of a frame", func(p *activity) { p.wait(2*s, readingRest, 100); p.wait(11*s, readingRest, 5*minRate) }, 16 * s, false, allow, nil, false},
+		{"much of a frame for too long", func(p *activity) { p.wait(2*s, readingRest, 5*minRate) }, 18 * s, false, allow, ErrStalled, false},
+		{
+			"a new frame", func(p *activity) { p.wait(2*s, readingRest, 1); p.framed(9 * s); p.wait(10*s, readingRest, 1) },
+			19 * s, false, allow, nil, false,
+		},
+		{"holds memory that others want", func(p *activity) { p.wait(2*s, readingRest, smallBytes+1) }, 5 * s, false, lowMemory, ErrStalled, false},
+		{"holds next to nothing", func(p *activity) { p.wait(2*s, readingRest, 100) }, 5 * s, false, lowMemory, nil, false},
+		{"an answer is not taken", func(p *activity) { p.write(2*s, 100) }, 13 * s, true, allow, ErrStalled, false},
+		{"a large answer is taken slowly", func(p *activity) { p.write(2*s, 10*minRate) }, 21 * s, true, allow, nil, false},
+		{"full", func(p *activity) { p.wait(2*s, readingRoom, 0) }, 500 * s, true, allow, nil, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			var p pulse
+			var p activity
 			tt.set(&p)
 			got, asks := p.check(tt.now, tt.inFlight, tt.allow)
 			if !errors.Is(got, tt.want) || asks != tt.ask {
@@ -188,8 +197,8 @@ func TestBudget(t *testing.T) {
 	if b.try(1) {
 		t.Error("somebody jumped the line")
 	}
-	b.give(500)
-	b.end()
+	b.release(500)
+	b.endOverdraft()
 	if over := <-second; !over {
 		t.Error("60 and 50 of 100 are not over the limit")
 	}
@@ -203,9 +212,9 @@ func TestBudget(t *testing.T) {
 	if err := <-third; !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}
-	b.give(50)
-	b.end()
-	b.give(60)
+	b.release(50)
+	b.endOverdraft()
+	b.release(60)
 	if n := b.used.Load(); n != 0 || b.waiting.Load() != 0 {
 		t.Errorf("%d bytes used, %d waiting", n, b.waiting.Load())
 	}

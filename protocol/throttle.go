@@ -79,8 +79,8 @@ func (c *conn) waitWhileMuted() error {
 		if tick.Sleep(c.ctx.Done(), time.Duration(until)-c.srv.now()); c.ctx.Err() != nil {
 			return c.ctx.Err()
 		}
-		c.pulse.framed(c.srv.now()) // throttled time is not idle time
-		c.pulse.work()
+		c.activity.framed(c.srv.now()) // throttled time is not idle time
+		c.activity.work()
 		c.mutedUntil.CompareAndSwap(until, 0)
 	}
 	return nil

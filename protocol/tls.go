@@ -121,7 +121,7 @@ func (s *tlsSocket) readHandshake(ctx context.Context, dst []byte) (int, error) 
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	if !s.received && s.owner.hungUp() { // the client gave up in the queue: save the signature
+	if !s.received && s.owner.closedByPeer() { // the client gave up in the queue: save the signature
 		return 0, io.EOF
 	}
 	s.received = true

@@ -13,7 +13,7 @@ const (
 	// sendfileBytes is the size from which a file range is sent by the kernel. Smaller ones are copied, so that they
 	// leave with their header, and with other answers, in one write.
 	sendfileBytes = 64 << 10
-	// directBytes is the size from which bytes are written where they lie instead of being collected.
+	// directBytes is the size from which bytes are written directly instead of being buffered.
 	directBytes = 16 << 10
 	// collectBytes is how much is collected for one write.
 	collectBytes = 64 << 10
@@ -104,7 +104,7 @@ func (o *collector) append(b []byte) {
 	o.out = append(o.out, b...)
 }
 
-// file adds a range. One that gives fewer bytes than it promised ends the connection; answers before it still leave.
+// file adds a file range. A short read closes the connection, after the earlier responses are sent.
 func (o *collector) file(f FileRange) {
 	n := f.Len()
 	if n < sendfileBytes {
@@ -141,8 +141,8 @@ func (o *collector) copyFile(f FileRange, n int) {
 	o.out = out
 }
 
-// flushAhead writes what is collected before a range that the kernel sends. MSG_MORE keeps the two together: a header
-// in a packet of its own would wake the reader twice, which costs a tenth of the whole on loopback.
+// flushAhead writes what is collected before a range that the kernel sends. MSG_MORE keeps the two together: a header in a
+// packet of its own would wake the reader twice, which costs about 10 % on loopback.
 func (o *collector) flushAhead() {
 	if o.raw == nil || o.err != nil {
 		o.flush()

@@ -1,6 +1,5 @@
-// Package sqlsink writes what it reads from topics into an SQL database, each record exactly once: the result and the
-// offset that it came from are stored in one transaction of the database, and reading goes on from the offset that is
-// stored there, whatever happened in between.
+// Package sqlsink writes records from topics to an SQL database exactly once. It stores the results and the next offset in
+// one database transaction, and resumes from the stored offset after any failure.
 //
 //	s, err := sqlsink.New(sqlsink.Options{
 //		Bootstrap: []string{"localhost:9092"}, Topics: []string{"orders"}, Group: "billing", DB: db,
@@ -8,9 +7,9 @@
 //	})
 //	err = s.Run(ctx)
 //
-// Several processes may share a group. One that was taken for dead and goes on with a partition that another one has got is
-// fenced in the database: by the generation of the group, and because an offset is only ever moved on from where it is.
-// Handle must write through tx alone; what it does elsewhere is done at least once.
+// Several processes may share a group. The database fences a process that has lost a partition without noticing: each update
+// checks the group's generation and the previous offset. Handle must write only through tx; any other side effect happens at
+// least once.
 package sqlsink
 
 import (
@@ -29,19 +28,19 @@ type Record = kgo.Record
 // Placeholders are how a database marks arguments in a statement.
 type Placeholders int8
 
-// The marks of MySQL, MariaDB and SQLite, and of PostgreSQL.
+// The placeholder styles of MySQL, MariaDB and SQLite, and of PostgreSQL.
 const (
 	Question Placeholders = iota // ?
 	Dollar                       // $1
 )
 
-// Options is what a Sink is built from.
+// Options configures a Sink.
 type Options struct {
 	Bootstrap []string
 	Topics    []string
 	Group     string // the consumer group, and the name of the offsets in Table
 	DB        *sql.DB
-	// Table has the offsets; it is created if need be. "": karst_offsets.
+	// Table stores the offsets and is created if it is missing. "": karst_offsets.
 	Table        string
 	Placeholders Placeholders
 	// Handle writes the results of records, all of one partition and in order, through tx. An error ends Run; nothing of
@@ -52,7 +51,7 @@ type Options struct {
 	Extra      []kgo.Opt // more options of franz-go
 }
 
-// Sink reads and stores. It is used once.
+// Sink copies records to the database. It can be run only once.
 type Sink struct {
 	o     Options
 	store store
@@ -91,7 +90,7 @@ func New(o Options) (*Sink, error) {
 	s.opts = append([]kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ConsumerGroup(o.Group), kgo.ConsumeTopics(o.Topics...),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		// The group's own offsets are for those who watch its lag; nothing is read from them.
+		// The group's offsets are committed only for lag monitoring. The sink never resumes from them.
 		kgo.AutoCommitMarks(), kgo.AdjustFetchOffsetsFn(s.claim),
 	}, o.Extra...)
 	if err := kgo.ValidateOpts(s.opts...); err != nil {
@@ -100,7 +99,7 @@ func New(o Options) (*Sink, error) {
 	return s, nil
 }
 
-// Run reads and stores until ctx ends, which is no error, or Handle or the database fail.
+// Run reads and stores until ctx ends, which is not an error, or Handle or the database fail.
 func (s *Sink) Run(ctx context.Context) error {
 	if err := s.store.create(ctx, s.o.DB); ctx.Err() != nil {
 		return nil
@@ -133,8 +132,8 @@ func (s *Sink) Run(ctx context.Context) error {
 	}
 }
 
-// keep stores the results of records with the offset behind them. A partition that another process has got meanwhile is
-// left to it.
+// keep stores the results of records together with the next offset. It skips a partition that another process has taken
+// over.
 func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	_, generation := s.cl.GroupMetadata()
 	s.mu.Lock()
@@ -165,8 +164,8 @@ func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	return nil
 }
 
-// claim takes partitions over in the database when the group has given them to this process, and says where to read on. The
-// client may call it before it is handed to Run.
+// claim takes ownership of newly assigned partitions in the database and returns the offsets to resume from. The client may
+// call it before Run has stored the client.
 func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	select {
 	case <-s.begun:

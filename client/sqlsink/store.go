@@ -19,7 +19,7 @@ type store struct {
 // errFenced: the partition belongs to another process now.
 var errFenced = errors.New("the partition belongs to another member of the group")
 
-// statement puts the table and the database's marks into a statement.
+// statement substitutes the table name and the database's placeholders.
 func (s store) statement(text string) string {
 	text = strings.ReplaceAll(text, "TABLE_", s.table)
 	if s.marks != Dollar {
@@ -46,7 +46,7 @@ func (s store) create(ctx context.Context, db *sql.DB) error {
 	return err
 }
 
-// claim writes the generation of the owner, which keeps owners of older ones out, and returns the offset, -1 for none.
+// claim writes the generation of the owner, which fences older owners, and returns the offset, -1 for none.
 func (s store) claim(ctx context.Context, tx *sql.Tx, at place, generation int32) (int64, error) {
 	res, err := tx.ExecContext(ctx, s.statement(`UPDATE TABLE_ SET generation = ? WHERE sink = ? AND topic = ? AND part = ? AND generation <= ?`),
 		generation, s.group, at.topic, at.partition, generation)
@@ -64,7 +64,7 @@ func (s store) claim(ctx context.Context, tx *sql.Tx, at place, generation int32
 	if err != nil {
 		return 0, err
 	}
-	// MySQL counts rows that changed, not those that were found: one that has the generation already counts as none.
+	// MySQL counts changed rows, not matched ones, so a row that already has this generation counts as 0.
 	if n, err := res.RowsAffected(); err == nil && n == 0 && stored > int64(generation) {
 		return 0, fmt.Errorf("generation %d of the group is older than %d in %s: %w (was the group deleted? then set its generation there to 0)",
 			generation, stored, s.table, errFenced)
@@ -72,13 +72,14 @@ func (s store) claim(ctx context.Context, tx *sql.Tx, at place, generation int32
 	return next, nil
 }
 
-// move is the step of an offset.
+// move is an update of a stored offset.
 type move struct {
 	from, to   int64
 	generation int32
 }
 
-// advance moves the offset on, if it is where this process left it and no later owner has come. Otherwise errFenced.
+// advance updates the offset if it still has the value that this process stored and no newer owner exists. Otherwise it
+// returns errFenced.
 func (s store) advance(ctx context.Context, tx *sql.Tx, at place, m move) error {
 	res, err := tx.ExecContext(ctx, s.statement(`UPDATE TABLE_ SET next_offset = ?, generation = ?
 	WHERE sink = ? AND topic = ? AND part = ? AND next_offset = ? AND generation <= ?`),

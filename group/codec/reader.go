@@ -37,7 +37,7 @@ func (r *Reader) Fail(reason string) {
 	r.Rest = nil
 }
 
-// take gives the next n bytes, nil when there are not so many.
+// take returns the next n bytes, or nil if fewer remain.
 func (r *Reader) take(n int) []byte {
 	if n < 0 || n > len(r.Rest) {
 		r.Fail("cut off")
@@ -82,7 +82,7 @@ func (r *Reader) uvarint() uint64 {
 	return v
 }
 
-// millis reads a timeout; a negative one is none.
+// Millis reads a timeout. A negative one reads as 0.
 func (r *Reader) Millis() time.Duration {
 	return time.Duration(max(r.Int32(), 0)) * time.Millisecond
 }
@@ -97,7 +97,7 @@ func (r *Reader) compact() int {
 	return int(n) - 1
 }
 
-// string reads a string, nullable or not; null reads as empty.
+// String reads a string, nullable or not; null reads as empty.
 func (r *Reader) String() string {
 	n := 0
 	if r.Flexible {
@@ -111,7 +111,7 @@ func (r *Reader) String() string {
 	return string(r.take(max(n, 0)))
 }
 
-// bytes reads a byte string into memory of its own; null reads as nil.
+// Bytes returns a copy of a byte string; null reads as nil.
 func (r *Reader) Bytes() []byte {
 	n := 0
 	if r.Flexible {
@@ -128,7 +128,7 @@ func (r *Reader) Bytes() []byte {
 	return bytes.Clone(r.take(n))
 }
 
-// count reads the length of an array whose elements have at least so many bytes each.
+// Count reads the length of an array whose elements have at least smallest bytes each.
 func (r *Reader) Count(smallest int) int {
 	n := 0
 	if r.Flexible {
@@ -143,7 +143,7 @@ func (r *Reader) Count(smallest int) int {
 	return max(n, 0)
 }
 
-// tags reads the tagged fields at the end of a structure, if the version has them.
+// Tags reads the tagged fields at the end of a structure, if the version has them.
 func (r *Reader) Tags(each func(tag uint64, data []byte)) {
 	if !r.Flexible {
 		return

@@ -1,11 +1,11 @@
-// Package coordinator runs the consumer groups of this broker. A group lives with the leader of the partition of
-// __consumer_offsets that its id hashes to: for each such partition there is a shard, which is loaded when this broker
-// becomes the leader and dropped when it is no longer.
+// Package coordinator runs the consumer groups of this broker. A group's coordinator is the leader of the __consumer_offsets
+// partition that its id hashes to. Each such partition has a shard, which is loaded when this broker becomes its leader and
+// dropped when the leadership ends.
 //
-// A shard drives the machines of package group: it decides under its lock, appends what is to be written outside of it,
-// and answers once the high watermark has passed. What is appended while an append runs goes into the next batch.
+// A shard drives the state machines of package group. It decides under its lock, appends the records outside the lock, and
+// responds once the high watermark has passed them. Records queued during an append form the next batch.
 //
-// Lock order: a shard's lock, then nothing. Nobody waits or writes while holding it.
+// A shard's lock is a leaf lock. No code blocks or writes while holding it.
 package coordinator
 
 import (
@@ -29,14 +29,14 @@ import (
 // Topic is where groups are kept.
 const Topic = metadata.OffsetsTopic
 
-// Why a call is not decided here. Clients look for the coordinator again, or wait.
+// Errors that make a client find the coordinator again or retry later.
 var (
-	ErrNotCoordinator = errors.New("this broker does not coordinate the group")         // NOT_COORDINATOR
-	ErrLoading        = errors.New("the coordinator is still reading its partition")    // COORDINATOR_LOAD_IN_PROGRESS
-	ErrNotAvailable   = errors.New("there is no coordinator that could write, for now") // COORDINATOR_NOT_AVAILABLE
+	ErrNotCoordinator = errors.New("this broker does not coordinate the group")      // NOT_COORDINATOR
+	ErrLoading        = errors.New("the coordinator is still reading its partition") // COORDINATOR_LOAD_IN_PROGRESS
+	ErrNotAvailable   = errors.New("the coordinator is temporarily unavailable")     // COORDINATOR_NOT_AVAILABLE
 )
 
-// Options is what a Coordinator is built from.
+// Options configures a Coordinator.
 type Options struct {
 	BrokerID metadata.BrokerID
 	Set      *replica.Set
@@ -50,8 +50,8 @@ type Options struct {
 	Registry  prometheus.Registerer // nil: nothing is counted
 	// ShareStates has the start offsets of share groups.
 	ShareStates *store.Store
-	// Remote measures places in partitions that another broker leads, in their order; fewer answers than places leave the
-	// rest unknown. nil: nobody is asked.
+	// Remote measures offsets in partitions that another broker leads and returns the results in order. Missing results
+	// count as unknown. It may be nil.
 	Remote func(ctx context.Context, leader metadata.BrokerID, places []Place) []Distance
 }
 
@@ -72,15 +72,15 @@ type Coordinator struct {
 	start    time.Time // zero of the monotonic clock of the machines
 
 	shards   atomic.Pointer[[]*shard] // by partition; nil where another broker leads
-	poke     chan struct{}            // one slot: the scheduler looks again
-	sleeping atomic.Int64             // until when it does not, on the monotonic clock
+	wake     chan struct{}            // capacity 1: wakes the scheduler
+	sleeping atomic.Int64             // the scheduler's next wake-up, on the monotonic clock
 	loading  chan struct{}            // a slot for each shard that may be loaded at a time
 	metrics  *metrics
 }
 
-// atOnce is how long a first round waits when no delay is wanted: members that are started together get into it together,
-// which spares them a second round.
-const atOnce = 10 * time.Millisecond
+// minInitialDelay is the initial rebalance delay when none is configured. It lets members that start together join one rebalance
+// instead of causing two.
+const minInitialDelay = 10 * time.Millisecond
 
 // maxLoading is how many partitions are read at a time.
 const maxLoading = 4
@@ -99,10 +99,10 @@ func New(o Options) *Coordinator {
 	c := &Coordinator{
 		self: o.BrokerID, set: o.Set, remote: o.Remote, sub: o.Subscribe, wall: o.Wall, logger: o.Logger, conf: o.Config, codec: batch.Codec(o.Config.Codec),
 		groups: &group.Config{
-			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, atOnce),
+			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, minInitialDelay),
 			Retention: o.Config.Retention, MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
 		},
-		states: o.ShareStates, steady: o.Steady, start: time.Now(), poke: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
+		states: o.ShareStates, steady: o.Steady, start: time.Now(), wake: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
 	}
 	c.settings = NewSettings(o.BrokerID, o.Static)
 	c.groups.Kinds = c.kinds()
@@ -111,8 +111,8 @@ func New(o Options) *Coordinator {
 	return c
 }
 
-// Run follows the metadata, loads and unloads shards, and lets time pass for the groups, until ctx ends. Every call that
-// waits then is answered with ErrNotCoordinator.
+// Run follows the metadata, loads and unloads shards, and runs the groups' timers, until ctx ends. Every call that waits
+// then is answered with ErrNotCoordinator.
 func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -158,7 +158,7 @@ func (c *Coordinator) shardOf(id string) (*shard, error) {
 	return shards[i], nil
 }
 
-// missing says why there is no shard. That this broker leads and the shard is not made yet takes a moment only.
+// missing returns the error for a partition without a shard. A new leader lacks one only briefly.
 func (c *Coordinator) missing(partition int) error {
 	if p, err := c.set.Get(Topic, int32(partition)); err == nil && p.Confirmed() {
 		return ErrLoading
@@ -166,11 +166,11 @@ func (c *Coordinator) missing(partition int) error {
 	return ErrNotCoordinator
 }
 
-// Done gets the answer to a call, or why it is refused: an error of this package or of package group. It is called once,
-// from any goroutine, without a lock held; it must not block.
+// Done receives the answer to a call, or an error of this package or of package group. It is called once, from any
+// goroutine, without a lock held; it must not block.
 type Done func(a group.Answer, err error)
 
-// Call has a group decide on a request. Done may be called before Call returns, or much later.
+// Call passes a request to a group. Done may be called before Call returns, or much later.
 func (c *Coordinator) Call(id string, r group.Request, done Done) {
 	s, err := c.shardOf(id)
 	if err == nil {
@@ -181,8 +181,8 @@ func (c *Coordinator) Call(id string, r group.Request, done Done) {
 	}
 }
 
-// View shows a group to f, which must only read and must not block. Errors as for calls, which f does not see then. The
-// group may be one that does not exist: its state is Dead.
+// View calls f with a group. f must not modify it or block. On an error, which is one of Call's, f is not called. A group
+// that does not exist has the state Dead.
 func (c *Coordinator) View(id string, f func(*group.Group)) error {
 	s, err := c.shardOf(id)
 	if err != nil {
@@ -191,7 +191,7 @@ func (c *Coordinator) View(id string, f func(*group.Group)) error {
 	return s.view(id, f)
 }
 
-// Each shows every group that this broker coordinates to f, in no order; groups that do not exist are left out. ErrLoading
+// Each calls f with every group that this broker coordinates, in no order; groups that do not exist are left out. ErrLoading
 // says that some may be missing.
 func (c *Coordinator) Each(f func(*group.Group)) error {
 	var err error

@@ -54,7 +54,7 @@ func (c *Coordinator) follow(ctx context.Context, wg *sync.WaitGroup) error {
 func (c *Coordinator) next(ctx context.Context, sub replica.Subscription, t *metadata.Topic) (*metadata.Image, metadata.Delta, error) {
 	if c.lacksLog(t) {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, loadAgain)
+		ctx, cancel = context.WithTimeout(ctx, loadRetryDelay)
 		defer cancel()
 	}
 	return sub.Next(ctx)
@@ -70,7 +70,7 @@ func (c *Coordinator) lacksLog(t *metadata.Topic) bool {
 	return false
 }
 
-// reconcile makes the shards be those of the partitions that this broker leads.
+// reconcile creates and drops shards to match the partitions that this broker leads.
 func (c *Coordinator) reconcile(ctx context.Context, wg *sync.WaitGroup, t *metadata.Topic) {
 	old := *c.shards.Load()
 	var next []*shard
@@ -106,8 +106,8 @@ func (c *Coordinator) reconcile(ctx context.Context, wg *sync.WaitGroup, t *meta
 	}
 }
 
-// dropTopics removes what was committed for topics that were deleted (KIP-211 leaves it to expire; a topic that is made
-// again under the name must not begin where the old one was read to).
+// dropTopics removes the offsets of deleted topics, so that a recreated topic does not inherit them. KIP-211 only lets them
+// expire.
 func (c *Coordinator) dropTopics(names []string) {
 	if len(names) == 0 {
 		return

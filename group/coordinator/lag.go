@@ -22,14 +22,14 @@ const noOffset = -1
 
 // Distance is how far a place is from the end of its partition.
 type Distance struct {
-	Known     bool   // false: nobody could be asked, or the partition does not exist
+	Known     bool   // false: the leader was unreachable, or the partition does not exist
 	End       int64  // the high watermark
-	Timestamp int64  // of the record at the place, milliseconds since 1970; -1: there is none, or it does not say
+	Timestamp int64  // of the record at the offset, in Unix milliseconds; -1: none
 	Start     *int64 // the log start; nil from a broker too old to report it
 }
 
 // Records is the number of records between a place and the end. It is never negative: an offset beyond the end is left over
-// from a log that was cut or a topic that was made anew.
+// from a truncated log or a recreated topic.
 func (d Distance) Records(p Place) int64 { return max(0, d.End-p.Offset) }
 
 // Behind is the age of the record at the place, 0 when the place is at the end; ok is false when it is not known.
@@ -40,7 +40,7 @@ func (d Distance) Behind(p Place, now time.Time) (age time.Duration, ok bool) {
 	case d.Records(p) == 0:
 		return 0, true
 	}
-	return max(0, now.Sub(time.UnixMilli(d.Timestamp))), true // timestamps of clients may lie ahead
+	return max(0, now.Sub(time.UnixMilli(d.Timestamp))), true // client timestamps may be in the future
 }
 
 // Lag is what a group has yet to read of one partition.
@@ -54,8 +54,8 @@ type Lag struct {
 	LeaderEpoch int32
 }
 
-// Lag measures a group now: a line for each partition it has an offset of, in order. Errors as of View. It may ask other
-// brokers for partitions that they lead.
+// Lag measures a group's lag in each partition with a committed offset, in order. It returns the same errors as View. It may
+// ask other brokers for partitions that they lead.
 func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	var out []Lag
 	var shared []share.Position
@@ -133,7 +133,7 @@ func (c *Coordinator) Measure(p Place) Distance {
 }
 
 // timestampAt is when the record at an offset was written, -1 when that cannot be read. The batch's header gives it for the
-// first and the last record of the batch; in between, records are taken to have come evenly.
+// first and the last record of the batch; in between, it is interpolated.
 func timestampAt(p *replica.Partition, offset int64) int64 {
 	b, ok := p.Header(offset)
 	if !ok {

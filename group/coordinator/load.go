@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// loadAgain is how long after a failed load the next one starts.
-const loadAgain = time.Second
+// loadRetryDelay is how long after a failed load the next one starts.
+const loadRetryDelay = time.Second
 
-// load reads the partition and makes the shard answer. It tries again for as long as the leadership lasts.
+// load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {
 	for {
 		err := s.loadOnce(ctx)
@@ -26,14 +26,14 @@ func (s *shard) load(ctx context.Context) {
 		s.c.metrics.loadFailures.Inc()
 		s.c.logger.Error("cannot load the groups of a partition", "topic", Topic, "partition", s.part.Index(), "err", err)
 		select {
-		case <-time.After(loadAgain):
+		case <-time.After(loadRetryDelay):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// replaced tells whether the leadership that the shard is for is over.
+// replaced reports whether the shard's leader epoch has ended.
 func (s *shard) replaced() bool {
 	leader, epoch := s.part.Leader()
 	return leader != s.c.self || epoch != s.epoch || s.part.Gone()
@@ -44,8 +44,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// What the last leader answered is below its high watermark, and so below this log's end. It counts once this leader's
-	// high watermark has passed it.
+	// This log contains everything that the previous leader acknowledged. Wait until the new high watermark has passed it.
 	if err := replica.WaitCommitted(ctx, s.part, s.epoch, ends.End); err != nil {
 		return err
 	}
@@ -64,7 +63,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	s.activate(l.groups)
 	s.c.metrics.loaded(time.Since(began), l.records)
 	if l.damaged > 0 {
-		s.c.logger.Warn("records of groups that cannot be read were left out", "topic", Topic, "partition", s.part.Index(),
+		s.c.logger.Warn("skipped unreadable group records", "topic", Topic, "partition", s.part.Index(),
 			"records", l.damaged)
 	}
 	s.c.logger.Debug("groups of a partition are loaded", "partition", s.part.Index(), "epoch", int32(s.epoch),
@@ -137,7 +136,7 @@ func (l *loader) batch(b batch.Batch) error {
 	return l.reader.Err()
 }
 
-// marker ends a transaction: its commits count from here on, or not at all.
+// marker applies or discards the pending offsets of a transaction.
 func (l *loader) marker(b batch.Batch) error {
 	kind, _, err := batch.ParseControl(b)
 	if err != nil {

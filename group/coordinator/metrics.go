@@ -18,7 +18,7 @@ type metrics struct {
 func newMetrics(c *Coordinator, r prometheus.Registerer) *metrics {
 	m := &metrics{
 		loadFailures: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_group_load_failures_total", Help: "Partitions of the offsets topic that could not be read; they are tried again.",
+			Name: "karst_group_load_failures_total", Help: "Failed loads of partitions of the offsets topic. They are retried.",
 		}),
 		loadSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "karst_group_load_seconds", Help: "How long it took to read a partition of the offsets topic.",
@@ -39,7 +39,7 @@ func newMetrics(c *Coordinator, r prometheus.Registerer) *metrics {
 			members: desc("karst_group_members", "Members of the groups that this broker coordinates."),
 			partitions: desc("karst_group_partitions", "Partitions of the offsets topic that this broker coordinates, by phase.",
 				"phase"),
-			waiting: desc("karst_group_waiting_calls", "Calls that wait for a rebalance or a write."),
+			waiting: desc("karst_group_waiting_calls", "Group requests waiting for a rebalance or a write."),
 		})
 	}
 	return m
@@ -50,7 +50,7 @@ func (m *metrics) loaded(took time.Duration, records int) {
 	m.loadRecords.Add(float64(records))
 }
 
-// collector counts groups when it is asked.
+// collector counts groups at each scrape.
 type collector struct {
 	c                                    *Coordinator
 	groups, members, partitions, waiting *prometheus.Desc

@@ -9,14 +9,14 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// schedule calls shards when something in them is due. One goroutine with one timer for all.
+// schedule runs the timers of all shards on one goroutine.
 func (c *Coordinator) schedule(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
 		next := c.earliest()
 		c.sleeping.Store(next)
-		// Who set an earlier time before the store above did not poke.
+		// A shard that set an earlier deadline before the store above sent no wake-up.
 		next = min(next, c.earliest())
 		wait := time.Hour
 		if next != maxTime {
@@ -26,7 +26,7 @@ func (c *Coordinator) schedule(ctx context.Context) {
 			timer.Reset(wait)
 			select {
 			case <-timer.C:
-			case <-c.poke:
+			case <-c.wake:
 			case <-ctx.Done():
 				return
 			}
@@ -53,13 +53,13 @@ func (c *Coordinator) earliest() int64 {
 	return next
 }
 
-// planLocked finds out when the shard is to be called next and wakes the scheduler if that is earlier than it knows.
+// planLocked computes the shard's next deadline and wakes the scheduler if it would sleep past it.
 func (s *shard) planLocked() {
 	next := int64(maxTime)
 	if len(s.mu.due) > 0 {
 		next = int64(s.mu.due[0].due)
 	}
-	for i := range s.mu.flight { // by age: the first that nobody was told about is the oldest of them
+	for i := range s.mu.flight { // oldest first: find the first write that has not timed out
 		if w := &s.mu.flight[i]; !w.overdue {
 			next = min(next, int64(w.since+s.c.conf.CommitTimeout))
 			break
@@ -68,13 +68,13 @@ func (s *shard) planLocked() {
 	s.next.Store(next)
 	if next < s.c.sleeping.Load() {
 		select {
-		case s.c.poke <- struct{}{}:
+		case s.c.wake <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// tick lets time pass for the groups that asked for it, and gives up commits that take too long.
+// tick runs the groups whose deadline has passed, and times out slow commits.
 func (s *shard) tick() {
 	now := s.c.now()
 	var out outbox
@@ -82,19 +82,19 @@ func (s *shard) tick() {
 	for len(s.mu.due) > 0 && s.mu.due[0].due <= now.Mono {
 		e := s.mu.due[0]
 		out = s.takeLocked(out, e, e.Tick(now))
-		if e.at >= 0 && e.due <= now.Mono { // it wants to be called again: not in this round
+		if e.at >= 0 && e.due <= now.Mono { // still due: defer it to the next tick
 			s.mu.due.set(e, now.Mono+time.Millisecond)
 		}
 	}
-	out = s.giveUpLocked(now, out)
+	out = s.timeOutWritesLocked(now, out)
 	s.planLocked()
 	s.mu.Unlock()
 	out.send()
 	s.flush()
 }
 
-// giveUpLocked tells those who wait for records that were appended offsets.commit.timeout.ms ago and are not committed.
-func (s *shard) giveUpLocked(now group.Now, out outbox) outbox {
+// timeOutWritesLocked fails the callers of writes that are not committed within offsets.commit.timeout.ms.
+func (s *shard) timeOutWritesLocked(now group.Now, out outbox) outbox {
 	err := fmt.Errorf("%w: not replicated within %v", ErrNotAvailable, s.c.conf.CommitTimeout)
 	for i := range s.mu.flight {
 		w := &s.mu.flight[i]
@@ -110,10 +110,10 @@ func (s *shard) giveUpLocked(now group.Now, out outbox) outbox {
 	return out
 }
 
-// expireChunk is how many groups are searched for expired offsets before others get the shard.
+// expireChunk is how many groups are searched for expired offsets before the shard's lock is released.
 const expireChunk = 100
 
-// expire searches for offsets that were kept long enough, every offsets.retention.check.interval.ms.
+// expire removes expired offsets every offsets.retention.check.interval.ms.
 func (c *Coordinator) expire(ctx context.Context) {
 	ticker := time.NewTicker(c.conf.RetentionCheck)
 	defer ticker.Stop()
@@ -142,7 +142,7 @@ func (s *shard) expire() {
 	})
 }
 
-// forEach has every group decide, some at a time.
+// forEach runs a decision on every group, in chunks.
 func (s *shard) forEach(decide func(*entry, group.Now) group.Decision) {
 	s.mu.Lock()
 	ids := make([]string, 0, len(s.mu.groups))

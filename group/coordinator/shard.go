@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// shard is the groups of one partition of __consumer_offsets in one leadership of this broker.
+// shard holds the groups of one __consumer_offsets partition for one leader epoch.
 //
 // Invariants:
 //  1. it answers only while the partition is led by this broker in the shard's epoch, is confirmed, and is loaded.
@@ -37,8 +37,8 @@ type shard struct {
 		tickets  group.Ticket          // the last one given
 		queue    []write               // decided, not appended
 		flushing bool                  // some goroutine appends the queue
-		flight   []write               // appended, not committed, by end
-		pending  pendingGroups         // of transactions that are not over
+		flight   []write               // appended but not committed, by end offset
+		pending  pendingGroups         // offsets of open transactions
 	}
 }
 
@@ -47,7 +47,7 @@ const maxTime = math.MaxInt64
 // maxGroups bounds the groups of a shard that calls can make; loading is not bounded.
 const maxGroups = 200_000
 
-// phase is where a shard is in its life.
+// phase is a shard's lifecycle state.
 type phase int8
 
 const (
@@ -56,23 +56,23 @@ const (
 	phaseClosed
 )
 
-// entry is a group and when it wants to be called.
+// entry is a group with its next deadline.
 type entry struct {
 	*group.Group
 	due time.Duration
 	at  int // place in the heap; -1: nothing is due
 }
 
-// write is the records of one decision, or the marker of a transaction, on their way.
+// write holds the records of one decision, or a transaction marker, until they are committed.
 type write struct {
-	txn     *txnWrite // set for what belongs to a transaction
+	txn     *txnWrite // set for transactional writes
 	of      *entry
 	id      group.Write
 	caller  group.Ticket // see group.Decision
 	records []group.Record
-	end     int64         // after its records, once appended
+	end     int64         // offset after its records, once appended
 	since   time.Duration // when it was appended
-	overdue bool          // those who wait have been told
+	overdue bool          // its callers have received a timeout
 }
 
 func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) *shard {
@@ -85,7 +85,7 @@ func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) 
 	return s
 }
 
-// outbox gathers answers under the lock, to be given after it.
+// outbox collects answers under the lock, to be delivered after unlocking.
 type outbox []outgoing
 
 type outgoing struct {
@@ -201,8 +201,7 @@ func (s *shard) addLocked(g *group.Group) *entry {
 	return e
 }
 
-// takeLocked does what a decision asks for: answers go to the outbox, records to the queue. A group that is as good as
-// new is forgotten.
+// takeLocked carries out a decision: answers go to the outbox and records to the queue. It drops a vacant group.
 func (s *shard) takeLocked(out outbox, e *entry, d group.Decision) outbox {
 	for _, r := range d.Replies {
 		out = s.replyLocked(out, r)
@@ -237,8 +236,8 @@ func (s *shard) replyLocked(out outbox, r group.Reply) outbox {
 	return append(out, outgoing{done, r.Answer, r.Err})
 }
 
-// close ends the shard: everyone who waits is answered with err. What was appended and not committed may still become
-// so; who leads next finds it in the log.
+// close fails all waiting calls with err. Appended records may still be committed; the next leader then finds them in the
+// log.
 func (s *shard) close(err error) {
 	if s == nil {
 		return
@@ -262,7 +261,7 @@ func (s *shard) close(err error) {
 	out.send()
 }
 
-// dueHeap orders the groups by when they want to be called.
+// dueHeap orders the groups by deadline.
 type dueHeap []*entry
 
 func (h dueHeap) Len() int           { return len(h) }
@@ -289,7 +288,7 @@ func (h *dueHeap) Pop() any {
 	return e
 }
 
-// set moves e to its time; maxTime takes it out.
+// set updates e's deadline. maxTime removes e from the heap.
 func (h *dueHeap) set(e *entry, when time.Duration) {
 	switch {
 	case when == maxTime && e.at >= 0:

@@ -10,8 +10,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// flush appends what is queued, unless another goroutine is at it: that one takes what was queued meanwhile along, in one
-// batch.
+// flush appends the queued writes. If another goroutine is already flushing, that one appends them in its next batch.
 func (s *shard) flush() {
 	for {
 		s.mu.Lock()
@@ -55,7 +54,7 @@ func (s *shard) append(ws []write) []write {
 	return ws[n:]
 }
 
-// appended notes what is in the log and goes on with it once it is committed.
+// appended tracks appended writes until they are committed.
 func (s *shard) appended(ws []write, a replica.Appended) {
 	end := a.Last + 1
 	now := s.c.now().Mono
@@ -81,8 +80,8 @@ func (s *shard) appended(ws []write, a replica.Appended) {
 	s.part.Await(&w.CommitWait)
 }
 
-// pack makes the batch. When even the first of ws does not fit, it alone is refused with a *batch.TooLargeError. What
-// belongs to a transaction has a batch of its own.
+// pack makes the batch. When even the first of ws does not fit, it alone is refused with a *batch.TooLargeError. A
+// transactional write gets a batch of its own.
 func (s *shard) pack(ws []write) (b batch.Batch, taken, records int, err error) {
 	limit := s.part.Rules().MaxBytes
 	now := s.c.wall().UnixMilli()
@@ -173,15 +172,15 @@ func (s *shard) refused(ws, rest []write, err error) []write {
 	return rest
 }
 
-// translate says what a refused append means for a client of a group: look for the coordinator again, or try again
-// later. What is too large stays what it is.
+// translate maps an append error to one that makes the client find the coordinator again or retry. Size errors pass
+// unchanged.
 func translate(err error) error {
 	var moved *replica.NotLeaderError
 	var large *batch.TooLargeError
 	switch {
 	case errors.As(err, &moved):
 		return fmt.Errorf("%w: %w", ErrNotCoordinator, err)
-	case errors.As(err, &large) || inTxn(err):
+	case errors.As(err, &large) || isTxnError(err):
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrNotAvailable, err)
@@ -193,8 +192,8 @@ type commitWait struct {
 	shard *shard
 }
 
-// Committed implements replica.Committer. An in-sync set that shrank is no reason not to go on: the high watermark has
-// passed.
+// Committed implements replica.Committer. A shrunken ISR is not an error here, because the high watermark has passed the
+// records.
 func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
 	var shrunk *replica.ShrunkAfterAppendError
 	if err == nil || errors.As(err, &shrunk) {
@@ -205,7 +204,7 @@ func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
 	w.shard.close(translate(err))
 }
 
-// committed applies what is below the high watermark and lets the groups go on with it.
+// committed applies the writes below the high watermark and notifies their groups.
 func (s *shard) committed(end int64) {
 	now := s.c.now()
 	var out outbox

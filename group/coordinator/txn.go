@@ -14,18 +14,17 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Offsets inside of transactions. They are written like others, but in batches of the producer, and wait in their groups
-// for the marker, which the coordinator of transactions has written here by way of Mark: the shard must see it in its place
-// in the log.
+// Transactional offsets are written in batches with the producer's id, and stay pending in their groups until the marker.
+// The transaction coordinator writes the marker through Mark, because the shard must see it in log order.
 
-// txnWrite is what a write has that belongs to a transaction.
+// txnWrite is the transactional part of a write.
 type txnWrite struct {
 	producer group.Producer
 	guard    *producer.TxnGuard // of a commit: taken before the coordinator of transactions was asked
 	mark     *mark              // nil: a commit
 }
 
-// mark is a marker on its way.
+// mark is a marker in flight.
 type mark struct {
 	batch   batch.Batch
 	options replica.MarkerOptions
@@ -59,7 +58,7 @@ func (c *Coordinator) Topic() uuid.UUID {
 	return t.ID
 }
 
-// TxnPartition is the partition that the commits of a group go to: what a transaction with such a commit has to contain.
+// TxnPartition returns the partition that stores a group's offsets. A transaction must include it to commit them.
 //
 // Error: ErrNotAvailable while there is no topic.
 func (c *Coordinator) TxnPartition(id string) (metadata.TxnPartition, error) {
@@ -70,8 +69,8 @@ func (c *Coordinator) TxnPartition(id string) (metadata.TxnPartition, error) {
 	return metadata.TxnPartition{Topic: t.ID, Partition: group.PartitionFor(id, int32(len(t.Partitions)))}, nil
 }
 
-// TxnGuard tells how far the transactions of a producer have come in the partition of a group. It is taken before the
-// coordinator of transactions is asked, and handed to CallInTxn.
+// TxnGuard returns the state of a producer's transaction in the group's partition. Take it before verifying the transaction,
+// and pass it to CallInTxn.
 func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, error) {
 	s, err := c.shardOf(id)
 	if err != nil {
@@ -96,8 +95,8 @@ func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.Tx
 	}
 }
 
-// Mark writes the marker that ends a producer's transaction in a partition which this broker leads. done is called once:
-// nil, the marker is committed and what the transaction committed counts, or does not. Like Done it must not block.
+// Mark writes the marker that ends a producer's transaction in a partition which this broker leads. done is called once,
+// with nil after the marker is committed and the pending offsets are applied or discarded. Like Done it must not block.
 func (c *Coordinator) Mark(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error)) {
 	shards := *c.shards.Load()
 	if int(partition) >= len(shards) || shards[partition] == nil {
@@ -127,7 +126,7 @@ func (c *Coordinator) Mark(partition int32, b batch.Batch, o replica.MarkerOptio
 	s.flush()
 }
 
-// appendMarker writes a marker, in its turn.
+// appendMarker writes a marker, in queue order.
 func (s *shard) appendMarker(w write) {
 	m := w.txn.mark
 	m.options.Epoch = s.epoch
@@ -139,7 +138,7 @@ func (s *shard) appendMarker(w write) {
 	s.appended([]write{w}, a)
 }
 
-// txnCommittedLocked goes on with what belongs to a transaction and is below the high watermark.
+// txnCommittedLocked applies a transactional write that is below the high watermark.
 func (s *shard) txnCommittedLocked(out outbox, now group.Now, w write) outbox {
 	producer := w.txn.producer.ID
 	if w.txn.mark == nil {
@@ -186,7 +185,7 @@ func (s *shard) overdueLocked(out outbox, now group.Now, w *write, err error) ou
 	return append(out, outgoing{done: func(_ group.Answer, err error) { done(err) }, err: err})
 }
 
-// inTxn tells what a transactional producer must hear as it is.
-func inTxn(err error) bool {
+// isTxnError reports whether err must reach a transactional producer untranslated.
+func isTxnError(err error) bool {
 	return errors.As(err, new(*producer.TxnChangedError)) || errors.As(err, new(*producer.EpochError))
 }

@@ -34,7 +34,7 @@ type Answer struct {
 	Create     []InternalTopic // the caller creates these topics
 }
 
-// Status tells a member of a condition that is no error of its request.
+// Status tells a member of a condition that is not an error of its request.
 type Status struct {
 	Code   StatusCode
 	Detail string

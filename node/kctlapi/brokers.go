@@ -89,7 +89,7 @@ func (h *Handlers) remove(ctx context.Context, q private.RemoveRequest) (a priva
 	return a
 }
 
-// transferRaft makes another voter the controller. It is asked of the controller.
+// transferRaft makes another voter the controller. The request must go to the controller.
 func (h *Handlers) transferRaft(ctx context.Context, _ private.Empty) (a private.Done) {
 	a.Failure = broker.PrivateFailure(h.o.Quorum.TransferLeadership(ctx))
 	return a

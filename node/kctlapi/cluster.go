@@ -20,7 +20,7 @@ const (
 	notKnownIndex = -1
 )
 
-// describeCluster tells what this broker knows, whether or not there is a leader.
+// describeCluster returns this broker's view of the cluster, even without a controller.
 func (h *Handlers) describeCluster(ctx context.Context, listener string, _ private.Empty) private.Cluster {
 	im, stats := h.o.Quorum.Image(), h.o.Quorum.Stats()
 	leader, known := h.o.Quorum.Leader()
@@ -39,7 +39,7 @@ func (h *Handlers) describeCluster(ctx context.Context, listener string, _ priva
 	return c
 }
 
-// servers asks the leader how far the others are; without one, only who they are is known.
+// servers lists the quorum's servers. Their progress comes from the leader and is unknown without one.
 func (h *Handlers) servers(ctx context.Context, leader metadata.BrokerID) []private.Server {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// describeGroups tells what the coordinator knows of groups: lag, time lag and the last rebalances.
+// describeGroups returns each group's lag, time lag and the last rebalances.
 func (h *Handlers) describeGroups(ctx context.Context, q private.GroupsRequest) private.Groups {
 	a := private.Groups{Groups: []private.Group{}}
 	now := h.o.Wall()

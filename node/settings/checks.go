@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// directoryOptions decide where data goes. Almost any text is a valid path, so a slip would create a directory.
+// directoryOptions decide where data goes. Almost any text is a valid path, so a typo would create a directory.
 var directoryOptions = []string{"karst.data", "log.dirs", "log.dir", "metadata.log.dir"}
 
 // addressOptions decide where clients and replicas go.

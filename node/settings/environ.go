@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// setting is one name with a value, before anybody has looked at what it means.
+// setting is a name and a value, not yet interpreted.
 type setting struct {
 	name, value string
 	source      string // "flag", "--set", "KAFKA_NODE_ID", "server.properties:12"
@@ -18,7 +18,7 @@ type setting struct {
 
 const flagSource = "flag"
 
-// environment is what the environment says.
+// environment holds the settings found in environment variables.
 type environment struct {
 	karst, kafka []setting // by name of the variable
 	ignored      int       // variables under KAFKA_ that are no settings, such as KAFKA_HEAP_OPTS
@@ -26,8 +26,8 @@ type environment struct {
 }
 
 // readEnviron finds the settings among the variables: KARST_<NAME> for every option and, so that a compose file made for
-// Kafka needs another image only, KAFKA_<NAME> (Apache, Confluent), KAFKA_CFG_<NAME> (Bitnami) and CLUSTER_ID. A variable
-// that ends in _FILE names a file with the value, for secrets. Empty variables count as not set.
+// Kafka only needs a different image, KAFKA_<NAME> (Apache, Confluent), KAFKA_CFG_<NAME> (Bitnami) and CLUSTER_ID. A
+// variable that ends in _FILE names a file with the value, for secrets. Empty variables count as not set.
 func readEnviron(environ []string, readFile func(string) ([]byte, error)) (environment, error) {
 	var env environment
 	for _, kv := range slices.Sorted(slices.Values(environ)) {
@@ -51,7 +51,7 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 			}
 		}
 	}
-	slices.SortStableFunc(env.kafka, func(a, b setting) int { // the spelling of one image only is the weaker one
+	slices.SortStableFunc(env.kafka, func(a, b setting) int { // an image-specific prefix has lower precedence
 		return strings.Compare(rank(b.source), rank(a.source))
 	})
 	return env, nil
@@ -106,7 +106,7 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 	return setting{name: spelled(rest, apacheSpelling), value: value, source: name}, false, nil
 }
 
-// optionOf finds the option that the rest of a variable's name spells. KARST_DATA may stand for KARST_KARST_DATA.
+// optionOf finds the option for a variable name without its prefix. KARST_DATA may stand for KARST_KARST_DATA.
 func optionOf(rest string) (string, bool) {
 	for _, sp := range []*strings.Replacer{apacheSpelling, confluentSpelling} {
 		name := spelled(rest, sp)

@@ -154,7 +154,7 @@ var commandPlaceholder = regexp.MustCompile(`_\{(HOSTNAME|PORT)_COMMAND\}`)
 // runCommands fills in the settings that come from shell commands.
 func (l *loader) runCommands() {
 	for _, c := range commandVariables {
-		if l.getenv(c.variable) == "" || l.has(c.option) || slices.ContainsFunc(sameThing(c.option), l.has) {
+		if l.getenv(c.variable) == "" || l.has(c.option) || slices.ContainsFunc(synonymsOf(c.option), l.has) {
 			continue
 		}
 		if out, ok := l.commandOutput(c.variable, c.option); ok {

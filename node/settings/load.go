@@ -58,7 +58,7 @@ type Loaded struct {
 	CompatImage bool
 }
 
-// Warning is something the operator should know of, and no reason not to start.
+// Warning is a problem that the operator should see but that does not prevent startup.
 type Warning struct {
 	Names     []string // settings, by name
 	Text      string   // a sentence in lower case without the names
@@ -75,7 +75,7 @@ func (l *Loaded) LogWarnings(log *slog.Logger) {
 	}
 }
 
-// Class is what becomes of a setting.
+// Class says how a setting is treated.
 type Class int8
 
 // The classes.
@@ -92,7 +92,7 @@ func (c Class) String() string {
 	return [...]string{"", "honoured", "not yet", "no effect", "unknown", "rejected"}[c]
 }
 
-// Entry is one setting with what becomes of it.
+// Entry is one setting with its class.
 type Entry struct {
 	Name, Value string // a secret's value is "[hidden]"
 	Source      string
@@ -101,8 +101,8 @@ type Entry struct {
 	Suggest     string // for an unknown name the nearest known one, if any
 }
 
-// Load reads and checks the settings; the precedence is flag, --set, KARST_*, KAFKA_*, file, default. On settings
-// that stop the start it returns both: all errors joined, one for each, and what was read, with Broker nil.
+// Load reads and checks the settings; the precedence is flag, --set, KARST_*, KAFKA_*, file, default. If any are invalid, it
+// returns their errors joined, together with a result whose Broker is nil.
 func Load(o Options) (*Loaded, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = os.ReadFile
@@ -185,14 +185,14 @@ func splitSets(sets []string) ([]setting, error) {
 	return out, nil
 }
 
-// merge lets stronger layers replace weaker ones. A setting also takes away what weaker layers say by another name:
+// merge lets stronger layers replace weaker ones. A setting also overrides its synonyms in weaker layers:
 // KAFKA_LOG_RETENTION_HOURS in the environment wins over log.retention.ms in the file.
 func merge(layers [][]setting) map[string]setting {
 	out := map[string]setting{}
 	depth := map[string]int{}
 	for i, layer := range layers {
 		for _, s := range layer {
-			for _, other := range sameThing(s.name) {
+			for _, other := range synonymsOf(s.name) {
 				if d, ok := depth[other]; ok && d < i {
 					delete(out, other)
 				}
@@ -203,8 +203,8 @@ func merge(layers [][]setting) map[string]setting {
 	return out
 }
 
-// sameThing lists the options that say the same as name, itself left out.
-func sameThing(name string) []string {
+// synonymsOf lists the other names of the same setting.
+func synonymsOf(name string) []string {
 	switch name {
 	case "node.id":
 		return []string{"broker.id"}
@@ -235,7 +235,7 @@ func (l *loader) classifyAll() {
 	}
 }
 
-// classify puts one setting into Static and says what becomes of it.
+// classify puts one setting into Static and classifies it.
 func (l *loader) classify(s setting) (Entry, error) {
 	e := Entry{Name: s.name, Value: s.value, Source: s.source}
 	o, known := config.Lookup(config.ScopeBroker, s.name)

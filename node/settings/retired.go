@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// retiredNames are settings of Kafka's brokers that are not in its present table: of ZooKeeper's days, of other
-// distributions, of the JVM. A file may have them. A name that ends in '.' stands for all that begin with it.
+// retiredNames are accepted in files although current Kafka lacks them: settings for ZooKeeper, other distributions and the
+// JVM. A name that ends in '.' stands for all that begin with it.
 var retiredNames = []struct{ name, reason string }{
 	{"zookeeper.", "there is no ZooKeeper"},
 	{"kafka.zookeeper.", "there is no ZooKeeper"},

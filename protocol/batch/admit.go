@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// Rules are what a topic admits. They are read only; Now and NoZstd differ from request to request, so that a caller who
-// keeps the rules of a topic copies them and sets these two.
+// Rules are a topic's validation rules. They are read only. Now and NoZstd vary by request, so callers copy the topic's
+// rules and set those two.
 type Rules struct {
 	// MaxBytes is max.message.bytes: the largest batch as sent and as stored, header included. 0 is no limit.
 	MaxBytes int
-	// MaxDecompressedBytes is max.decompressed.message.bytes: how much a compressed batch may unpack to. 0 is the
+	// MaxDecompressedBytes is max.decompressed.message.bytes: how much a compressed batch may decompress to. 0 is the
 	// format's own limit of 2147483639 bytes.
 	MaxDecompressedBytes int
 	// Compacted refuses records without a key.
@@ -25,18 +25,18 @@ type Rules struct {
 	// without a timestamp (-1) nor with LogAppendTime.
 	BeforeMax, AfterMax time.Duration
 	// Producer keeps the codec of the producer (compression.type=producer); otherwise batches of another codec are
-	// repacked with Target at Level.
+	// recompressed with Target at Level.
 	Producer bool
 	Target   Codec
 	// Level is the level of Target in its own scale, 0 for its default.
 	Level int
-	// HeaderOnly trusts the producer with what lies behind the header: CRC and header are checked, records are not
-	// unpacked (karst.record.validation=header). Records are walked all the same where a rule needs them: on compacted
-	// topics, and when the batch is repacked.
+	// HeaderOnly skips the validation of records: CRC and header are checked, records are not decompressed
+	// (karst.record.validation=header). Records are still read where a rule needs them: on compacted topics, and when the
+	// batch is recompressed.
 	HeaderOnly bool
 	// NoZstd refuses zstd, which requests before Produce 7 may not carry (KIP-110).
 	NoZstd bool
-	// AllowControl admits control batches: for what brokers write themselves.
+	// AllowControl accepts control batches, which only brokers write.
 	AllowControl bool
 }
 
@@ -45,21 +45,21 @@ const NoLimit = time.Duration(1<<63 - 1)
 
 // Admitted is a batch that may be appended.
 type Admitted struct {
-	// Batch lies in the bytes given to Admit, which were stamped in place, unless Rebuilt. Base offset and leader epoch
-	// are still the producer's: the log stamps them.
+	// Batch aliases the bytes given to Admit, which were stamped in place, unless Rebuilt. Base offset and leader epoch are
+	// still the producer's: the log stamps them.
 	Batch Batch
-	// Records is how many there are.
+	// Records is the number of records.
 	Records int
-	// Rebuilt tells that Batch is in memory of its own: it was repacked or converted.
+	// Rebuilt reports that Batch is a new allocation, because it was recompressed or converted.
 	Rebuilt bool
 }
 
 // Admit checks what a Produce request of version 3 or later carries for a partition: exactly one batch of magic 2. Bytes
 // after it that do not make a whole batch are ignored, as Kafka does. The batch is stamped with the timestamp type and
-// the true maximum timestamp, and repacked when the topic has a codec of its own.
+// the true maximum timestamp, and recompressed when the topic has a codec of its own.
 //
 // The errors are those of this package: *CorruptError, *InvalidError, *TimestampError, *TooLargeError,
-// *UnsupportedCodecError and ErrProducerEpoch. After one the bytes are as they were. See LogValidator in Kafka.
+// *UnsupportedCodecError and ErrProducerEpoch. On an error the bytes are unchanged. See LogValidator in Kafka.
 func Admit(set []byte, r *Rules) (Admitted, error) {
 	b, err := single(set)
 	if err != nil {
@@ -118,8 +118,8 @@ func single(set []byte) (Batch, error) {
 	return Batch(first), nil
 }
 
-// cutEntry cuts the first whole batch or message set entry off p. It is nil when there is none: no bytes, a few stray
-// ones, or an entry that p does not hold to its end (ByteBufferLogInputStream in Kafka draws the same line).
+// cutEntry splits the first complete batch or message set entry off p. It returns nil if p is empty or ends inside the
+// entry, as Kafka's ByteBufferLogInputStream does.
 func cutEntry(p []byte) (entry, rest []byte, err error) {
 	if len(p) < overhead {
 		return nil, nil, nil
@@ -168,7 +168,7 @@ func checkHeader(b Batch, r *Rules) error {
 	return nil
 }
 
-// admitHeader believes the header. Its two timestamps have to keep the topic's bounds.
+// admitHeader trusts the header and checks only that its two timestamps are within the topic's bounds.
 func admitHeader(b Batch, r *Rules) (Admitted, error) {
 	bounds := r.bounds()
 	for _, ts := range [...]int64{b.BaseTimestamp(), b.MaxTimestamp()} {
@@ -180,7 +180,7 @@ func admitHeader(b Batch, r *Rules) (Admitted, error) {
 	return Admitted{Batch: b, Records: int(b.RecordCount())}, nil
 }
 
-// admitRecords walks the records, and repacks them on the way when the codec is to be another.
+// admitRecords validates each record, and recompresses in the same pass if the codec changes.
 func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
 	var s stream
 	repack := target != b.Codec()
@@ -205,14 +205,14 @@ func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
 	return Admitted{Batch: b, Records: int(b.RecordCount()), Rebuilt: repack}, nil
 }
 
-// setCodec puts length and codec into the header of a batch whose records were replaced; its CRC is not right after it.
+// setCodec puts length and codec into the header of a batch whose records were replaced; the CRC is stale afterwards.
 func (b Batch) setCodec(c Codec) {
 	putInt32(b[posSize:], int32(len(b)-overhead))
 	binary.BigEndian.PutUint16(b[posAttrs:], uint16(b.Attributes()&^maskCodec|int16(c)))
 }
 
-// stamp makes the header say what the topic wants of timestamps; a delete horizon is the cleaner's to set. The CRC is
-// renewed only when something changed, here or before (stale).
+// stamp sets the header's timestamp fields as the topic requires. Only the cleaner may set a delete horizon. It recomputes
+// the CRC if it changed a field or stale is set.
 func (r *Rules) stamp(b Batch, maxTimestamp int64, stale bool) {
 	attrs := b.Attributes() &^ (bitAppend | bitHorizon)
 	if r.LogAppendTime {

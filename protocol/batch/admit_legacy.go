@@ -4,10 +4,10 @@ import "io"
 
 // AdmitLegacy checks what a Produce request of version 0 to 2 carries: a message set of magic 0 or 1, which is rewritten
 // as one batch of magic 2, or a batch of magic 2, which Kafka 3.9 takes in these versions too. Admitted.Batch is nil when
-// the set holds no whole entry; there is nothing to append then, and that is no error. The errors are those of Admit.
+// the set holds no whole entry; there is nothing to append then, and that is not an error. The errors are those of Admit.
 //
-// A set is either plain entries of one magic or one wrapper, whose value is a packed set of plain entries (KIP-31). Kept
-// are timestamps, keys and values; lost are the key of a wrapper and, as the log numbers records itself, all offsets.
+// A set is either plain entries of one magic or one wrapper, whose value is a compressed set of plain entries (KIP-31).
+// Timestamps, keys and values are kept. The wrapper's key is dropped, as are all offsets, which the log assigns.
 func AdmitLegacy(set []byte, r *Rules) (Admitted, error) {
 	first, rest, err := cutEntry(set)
 	if err != nil {
@@ -172,10 +172,10 @@ func inner(e entry, wrapper *legacyRecord) (legacyRecord, error) {
 		return m, err
 	}
 	if m.magic != wrapper.magic {
-		return m, invalidf("message of magic %d lies in a compressed one of magic %d", m.magic, wrapper.magic)
+		return m, invalidf("message of magic %d is inside a compressed one of magic %d", m.magic, wrapper.magic)
 	}
 	if m.codec != None {
-		return m, invalidf("compressed message lies in a compressed message")
+		return m, invalidf("compressed messages are nested")
 	}
 	if wrapper.logAppend {
 		m.timestamp = wrapper.timestamp

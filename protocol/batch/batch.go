@@ -1,4 +1,4 @@
-// Package batch knows record batches: the magic 2 batches that Karst stores and sends, and the message sets of magic 0
+// Package batch implements record batches: the magic 2 batches that Karst stores and sends, and the message sets of magic 0
 // and 1 that old clients speak. It checks what a producer sends, stamps it, walks its records, and converts between the
 // formats. Everything works on views over bytes; nothing here reads a clock, a file or a socket.
 //
@@ -42,12 +42,12 @@ const (
 // castagnoli is the table with which hash/crc32 uses the CPU's CRC-32C instruction.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Batch is a view over exactly one batch of magic 2: header and records. It owns no bytes; whoever made it says how long
-// they live. Next, Check, Admit and Builder make one; the accessors expect at least HeaderSize bytes and panic on less.
+// Batch is a view over exactly one batch of magic 2: header and records. It owns no bytes; its creator controls their
+// lifetime. Next, Check, Admit and Builder make one; the accessors expect at least HeaderSize bytes and panic on less.
 type Batch []byte
 
 // Next cuts the first whole batch off p. The error is ErrShort when p ends inside that batch (or is empty), and a
-// *CorruptError when its length or magic is impossible. The CRC is not looked at: Check does.
+// *CorruptError when its length or magic is impossible. The CRC is verified by Check.
 func Next(p []byte) (b Batch, rest []byte, err error) {
 	if len(p) < overhead {
 		return nil, p, ErrShort
@@ -87,7 +87,7 @@ func (b Batch) Check() error {
 		return badMagic(b.Magic())
 	}
 	if want, got := b.CRC(), crc32.Checksum(b[crcStart:], castagnoli); want != got {
-		return &CorruptError{Reason: fmt.Sprintf("batch CRC is %08x, its bytes give %08x", want, got)}
+		return &CorruptError{Reason: fmt.Sprintf("stored batch CRC is %08x, computed CRC is %08x", want, got)}
 	}
 	return nil
 }
@@ -118,16 +118,16 @@ func (b Batch) CRC() uint32 { return binary.BigEndian.Uint32(b[posCRC:]) }
 // Attributes are the raw attribute bits.
 func (b Batch) Attributes() int16 { return b.i16(posAttrs) }
 
-// Codec is how the records are compressed. Values above Zstd are possible in bytes that nobody admitted.
+// Codec is how the records are compressed. Values above Zstd are possible in unvalidated batches.
 func (b Batch) Codec() Codec { return Codec(b.Attributes() & maskCodec) }
 
-// LogAppendTime tells that every record has the timestamp MaxTimestamp, whatever its delta says.
+// LogAppendTime reports that every record has the timestamp MaxTimestamp, whatever its delta says.
 func (b Batch) LogAppendTime() bool { return b.Attributes()&bitAppend != 0 }
 
-// Transactional tells that the batch is part of a transaction (data or marker).
+// Transactional reports that the batch is part of a transaction (data or marker).
 func (b Batch) Transactional() bool { return b.Attributes()&bitTxn != 0 }
 
-// Control tells that the batch holds a control record, which consumers skip.
+// Control reports that the batch holds a control record, which consumers skip.
 func (b Batch) Control() bool { return b.Attributes()&bitControl != 0 }
 
 // DeleteHorizon is the time in ms since 1970 from which compaction may drop the tombstones (or marker) of the batch; ok

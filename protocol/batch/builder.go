@@ -16,8 +16,8 @@ type BuilderOptions struct {
 	// numbered from BaseOffset without gaps.
 	KeepOffsets bool
 
-	// HasProducer tells that the three fields below are meant. Without it they are too as soon as one is not zero;
-	// otherwise the batch has no producer (-1 in all three).
+	// HasProducer forces the use of the three fields below. They are also used if any of them is not zero. Otherwise the
+	// batch has no producer (-1 in all three).
 	HasProducer   bool
 	ProducerID    int64
 	ProducerEpoch int16
@@ -32,8 +32,8 @@ type BuilderOptions struct {
 	MaxBytes int
 }
 
-// Builder makes a batch record by record. It packs as it goes, so that it never holds more than the packed bytes and a
-// block. Build or Drop must end it. Not safe for concurrent use.
+// Builder makes a batch record by record. It compresses as it goes, so that it never holds more than the compressed bytes
+// and a block. Build or Drop must end it. Not safe for concurrent use.
 type Builder struct {
 	o             BuilderOptions
 	pack          *packer
@@ -112,7 +112,7 @@ func (w *Builder) delta(r *Record) (int32, error) {
 	return int32(delta), nil
 }
 
-// field adds a length and what it measures. Long fields go to the packer directly.
+// field adds a length-prefixed field. Long fields go to the packer directly.
 func (w *Builder) field(p []byte, null bool) {
 	if null {
 		w.scratch = appendVarint(w.scratch, -1)
@@ -146,11 +146,10 @@ func fieldSize(p []byte) int {
 // Len is how many records were appended.
 func (w *Builder) Len() int { return int(w.count) }
 
-// Drop ends a builder whose batch is not wanted.
+// Drop discards the batch and releases the builder.
 func (w *Builder) Drop() { w.pack.drop() }
 
-// Build finishes the batch, which is in memory of its own, and ends the builder. A batch of no records is an
-// *InvalidError.
+// Build finishes the batch, which is a new allocation, and ends the builder. A batch of no records is an *InvalidError.
 func (w *Builder) Build() (Batch, error) {
 	if w.err == nil && w.count == 0 {
 		w.err = invalidf("batch has no records")

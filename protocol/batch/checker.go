@@ -41,7 +41,7 @@ func (b timeBounds) refusal(ts int64) string {
 		ts, b.first, b.last)
 }
 
-// checker holds the records of one batch against the rules and gathers what must be known of all of them.
+// checker validates the records of one batch against the rules and accumulates the results.
 type checker struct {
 	bounds        timeBounds
 	baseTimestamp int64
@@ -116,7 +116,7 @@ func (c *checker) record(h head) {
 	c.index++
 }
 
-// refuse notes the first reason for which the record at hand is refused, in Kafka's order.
+// refuse notes the first reason for which the current record is refused, in Kafka's order.
 func (c *checker) refuse(wrongOffset, noKey bool, ts int64) {
 	message := ""
 	switch {

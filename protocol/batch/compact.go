@@ -7,19 +7,19 @@ import (
 
 // Kept says what compaction leaves of a batch.
 type Kept struct {
-	// Keep is asked for each record by its index in the batch, in order.
+	// Keep is called for each record by its index in the batch, in order.
 	Keep func(index int) bool
-	// Horizon, in ms since 1970, becomes the time from which tombstones or the marker in the batch may be dropped
-	// (KIP-534). Negative leaves the batch with the one it has, or without.
+	// Horizon, in ms since 1970, becomes the time from which tombstones or the marker in the batch may be dropped (KIP-534).
+	// A negative value leaves the batch's horizon unchanged.
 	Horizon int64
-	// MaxDecompressedBytes bounds what the batch unpacks to; 0 is the format's own limit.
+	// MaxDecompressedBytes bounds what the batch decompresses to; 0 is the format's own limit.
 	MaxDecompressedBytes int
 }
 
-// Shrink makes the batch that is left of b when only some records are kept: with the same offsets, producer, sequence,
-// codec and attributes, and timestamps of records as they were (Kafka: MemoryRecords.filterTo). Base offset and last offset
-// delta stay although the first or last record may be gone. The result is in memory of its own. When no record is kept
-// it is what Hollow makes. Errors are *InvalidError and *TooLargeError.
+// Shrink returns a new batch with only the kept records of b. Offsets, producer, sequence, codec, attributes and record
+// timestamps are unchanged (Kafka: MemoryRecords.filterTo). The base offset and last offset delta stay even if the first or
+// last record is removed. If no record is kept, the result equals that of WithoutRecords. Errors are *InvalidError and
+// *TooLargeError.
 func Shrink(b Batch, k Kept) (Batch, error) {
 	base := b.BaseTimestamp()
 	horizon, has := b.DeleteHorizon()
@@ -41,7 +41,7 @@ func Shrink(b Batch, k Kept) (Batch, error) {
 	}
 	if w.Len() == 0 {
 		w.Drop()
-		return Hollow(b), nil
+		return WithoutRecords(b), nil
 	}
 	out, err := w.Build()
 	if err != nil {
@@ -72,9 +72,9 @@ func (w *Builder) appendKept(b Batch, k Kept) error {
 	return r.Err()
 }
 
-// Hollow is b without records: a bare header that keeps the offsets, and the producer's last sequence, of what was
-// compacted away.
-func Hollow(b Batch) Batch {
+// WithoutRecords returns b's header alone. It preserves the offsets and the producer's last sequence after compaction has removed
+// all records.
+func WithoutRecords(b Batch) Batch {
 	out := make(Batch, HeaderSize)
 	copy(out, b[:HeaderSize])
 	putInt32(out[posSize:], HeaderSize-overhead)

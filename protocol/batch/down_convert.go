@@ -14,17 +14,17 @@ type DownOptions struct {
 	MaxBytes int
 	// WholeFirst writes the first entry or wrapper even when it exceeds MaxBytes.
 	WholeFirst bool
-	// MaxDecompressedBytes bounds what one batch unpacks to; 0 is the format's own limit.
+	// MaxDecompressedBytes bounds what one batch decompresses to; 0 is the format's own limit.
 	MaxDecompressedBytes int
 }
 
 // DownConvert appends to dst the records of batches (whole batches of magic 2, of which the last may be cut) as a message
-// set of the given magic, 0 or 1: for Fetch below version 4. A batch without a codec becomes plain entries, one with a
-// codec becomes a wrapper. Offsets are kept. Lost are record headers, producer ids, control batches and, in magic 0,
+// set of the given magic, 0 or 1: for Fetch below version 4. A batch without a codec becomes plain entries, one with a codec
+// becomes a wrapper. Offsets are kept. The conversion drops record headers, producer ids, control batches and, in magic 0,
 // timestamps.
 //
-// Of what cannot be converted, the first thing is an error (*UnsupportedCodecError for zstd, *CorruptError and
-// *InvalidError) and dst is returned as it was; anything later ends the set, and the client's next fetch begins there.
+// If the first batch cannot be converted, it returns dst unchanged and an error: *UnsupportedCodecError for zstd,
+// *CorruptError or *InvalidError. A later such batch ends the set, and the client's next fetch starts there.
 func DownConvert(dst []byte, batches []byte, magic int8, o DownOptions) ([]byte, error) {
 	d := downConverter{o: o, magic: magic, dst: dst, start: len(dst), r: NewReader(o.MaxDecompressedBytes)}
 	defer d.r.Close()
@@ -73,7 +73,7 @@ func (d *downConverter) batch(b Batch) error {
 	return d.wrapper(b)
 }
 
-// room is how many bytes dst may hold; the first thing in it may have any size with WholeFirst.
+// room is how many bytes dst may hold; the first entry may have any size with WholeFirst.
 func (d *downConverter) room() int {
 	if d.o.MaxBytes <= 0 || d.o.WholeFirst && len(d.dst) == d.start {
 		return sizeLimitOr(0)
@@ -89,7 +89,7 @@ func (d *downConverter) plain(b Batch) error {
 		}
 		m := d.message(rec)
 		m.logAppend = b.LogAppendTime()
-		if len(d.dst)+overhead+leastMessage(d.magic)+len(rec.Key)+len(rec.Value) > d.room() {
+		if len(d.dst)+overhead+minMessageSize(d.magic)+len(rec.Key)+len(rec.Value) > d.room() {
 			return errFull
 		}
 		d.dst = appendEntry(d.dst, &m, rec.Offset)
@@ -101,7 +101,7 @@ func (d *downConverter) message(rec *Record) legacyRecord {
 	return legacyRecord{magic: d.magic, timestamp: rec.Timestamp, key: rec.Key, value: rec.Value}
 }
 
-// wrapper packs a batch as one message. Its head is written last, when the offset and timestamp are known.
+// wrapper compresses a batch as one message. Its header is written last, when the offset and timestamp are known.
 func (d *downConverter) wrapper(b Batch) error {
 	if !d.r.Next() {
 		return d.r.Err() // compaction left no record
@@ -132,7 +132,7 @@ func (d *downConverter) wrapper(b Batch) error {
 	return nil
 }
 
-// packMessages writes the record at hand and all after it as inner messages. Their offsets are relative to the first in
+// packMessages writes the current record and all after it as inner messages. Their offsets are relative to the first in
 // magic 1 (KIP-31).
 func (d *downConverter) packMessages(pack *packer) (last, maxTimestamp int64, err error) {
 	base := d.r.Record().Offset

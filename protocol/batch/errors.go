@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// ErrShort says that the bytes end inside a batch: read more, or cut the tail.
-var ErrShort = errors.New("bytes end inside a batch")
+// ErrShort says that the bytes end inside a batch: read more, or truncate the tail.
+var ErrShort = errors.New("batch is truncated")
 
 // ErrProducerEpoch refuses a batch that has a producer id and no producer epoch (Kafka: INVALID_PRODUCER_EPOCH).
 var ErrProducerEpoch = errors.New("batch has a producer id and no producer epoch")

@@ -23,7 +23,7 @@ const (
 // entry is a view over one whole entry of a message set of magic 0 or 1, checked by parse.
 type entry []byte
 
-// legacyRecord is what an entry says.
+// legacyRecord is a decoded entry.
 type legacyRecord struct {
 	magic     int8
 	codec     Codec
@@ -36,7 +36,7 @@ type legacyRecord struct {
 // parse checks size and CRC (*CorruptError) and cuts the entry into fields (*InvalidError).
 func (e entry) parse() (legacyRecord, error) {
 	r := legacyRecord{magic: int8(e[posMagic]), timestamp: noTimestamp}
-	if len(e)-overhead < leastMessage(r.magic) {
+	if len(e)-overhead < minMessageSize(r.magic) {
 		return r, &CorruptError{Reason: "message is smaller than its format allows"}
 	}
 	if crc32.ChecksumIEEE(e[legacyCRCStart:]) != binary.BigEndian.Uint32(e[legacyCRC:]) {
@@ -59,8 +59,8 @@ func (e entry) parse() (legacyRecord, error) {
 	return r, nil
 }
 
-// leastMessage is the size in bytes of a message without key and value.
-func leastMessage(magic int8) int {
+// minMessageSize is the size in bytes of a message without key and value.
+func minMessageSize(magic int8) int {
 	if magic == 1 {
 		return minMessageV1
 	}
@@ -83,7 +83,7 @@ func legacyField(p []byte) (field, rest []byte, ok bool) {
 	return p[:size:size], p[size:], true
 }
 
-// takeEntry is the next entry of an unpacked message set; io.EOF at its end.
+// takeEntry is the next entry of an decompressed message set; io.EOF at its end.
 func (s *stream) takeEntry() (entry, error) {
 	ended, err := s.ended()
 	if err != nil {
@@ -123,7 +123,7 @@ func appendEntry(dst []byte, r *legacyRecord, offset int64) []byte {
 	return dst
 }
 
-// beginEntry appends what stands before the key; size and CRC are for endEntry.
+// beginEntry appends the fields before the key. endEntry fills in the size and CRC.
 func beginEntry(dst []byte, r *legacyRecord, offset int64) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(offset))
 	dst = append(dst, 0, 0, 0, 0, 0, 0, 0, 0)

@@ -10,14 +10,15 @@ import (
 )
 
 // packer compresses what is written to it and appends it to out. It stops with a *TooLargeError as soon as out is longer
-// than max bytes, so that repacking a bomb costs no more than a batch. Every packer must be finished or dropped.
+// than max bytes, so that recompressing a decompression bomb costs no more than a batch. Every packer must be finished or
+// dropped.
 type packer struct {
 	out     []byte
 	max     int
 	codec   Codec
 	level   int
 	encoder io.WriteCloser // nil for None
-	giveUp  func()         // returns the encoder to its pool
+	release func()         // returns the encoder to its pool
 }
 
 // newPacker appends to dst, whose bytes count for max. level 0 is the codec's default; oldLZ4 writes frames for message
@@ -49,7 +50,7 @@ func (p *packer) write(b []byte) error {
 	return err
 }
 
-// finish is dst with everything that was written.
+// finish flushes the encoder and returns dst with the compressed bytes.
 func (p *packer) finish() ([]byte, error) {
 	var err error
 	if p.encoder != nil {
@@ -59,11 +60,11 @@ func (p *packer) finish() ([]byte, error) {
 	return p.out, err
 }
 
-// drop ends a packer whose result is not wanted.
+// drop discards the output and releases the packer.
 func (p *packer) drop() {
-	if p.giveUp != nil {
-		p.giveUp()
-		p.giveUp, p.encoder = nil, nil
+	if p.release != nil {
+		p.release()
+		p.release, p.encoder = nil, nil
 	}
 }
 
@@ -93,7 +94,7 @@ func (p *packer) gzip() {
 	}
 	z.Reset(sink{p})
 	p.encoder = z
-	p.giveUp = func() {
+	p.release = func() {
 		z.Reset(nil)
 		gzipPackers[slot].Put(z)
 	}
@@ -117,7 +118,7 @@ func (p *packer) zstd() {
 	}
 	z.Reset(sink{p})
 	p.encoder = z
-	p.giveUp = func() {
+	p.release = func() {
 		z.Reset(nil)
 		zstdPackers[level].Put(z)
 	}
@@ -135,7 +136,7 @@ type blockEncoder interface {
 func (p *packer) blocks(w blockEncoder, pool *sync.Pool) {
 	w.reset(p)
 	p.encoder = w
-	p.giveUp = func() {
+	p.release = func() {
 		w.reset(nil)
 		pool.Put(w)
 	}
@@ -193,7 +194,7 @@ func cutBlocks(block *[]byte, b []byte, flush func() error) (int, error) {
 	return size, nil
 }
 
-// Compress appends the packed form of src to dst. level is in the codec's own scale, 0 its default.
+// Compress appends the compressed form of src to dst. level is in the codec's own scale, 0 its default.
 func Compress(dst []byte, c Codec, level int, src []byte) ([]byte, error) {
 	if !c.known() {
 		return dst, invalidf("unknown %s", c)

@@ -9,7 +9,7 @@ import (
 
 const (
 	// lz4DefaultLevel is the default of compression.lz4.level; at it Kafka uses the fast compressor, at the others the
-	// thorough one.
+	// high-compression one.
 	lz4DefaultLevel = 9
 	lz4MaxLevel     = 9 // of the library; Kafka's levels up to 17 are the same from there on
 	lz4BlockID      = 4 // of 64 KiB

@@ -17,8 +17,8 @@ type Header struct {
 	Value []byte
 }
 
-// Reader walks the records of a batch. It may be used for one batch after the other, allocates nothing for a record that
-// a piece of the unpacked payload holds whole, and is not safe for concurrent use.
+// Reader iterates over the records of a batch and can be reused for other batches. It does not allocate for a record that
+// lies within one decompressed chunk. It is not safe for concurrent use.
 type Reader struct {
 	limit int
 	s     stream
@@ -32,11 +32,11 @@ type Reader struct {
 	logAppendTime bool
 }
 
-// NewReader makes a reader that refuses batches that unpack to more than maxDecompressed bytes (0: the format's limit).
+// NewReader makes a reader that refuses batches that decompress to more than maxDecompressed bytes (0: the format's limit).
 func NewReader(maxDecompressed int) *Reader { return &Reader{limit: maxDecompressed} }
 
 // Reset starts over with b, whose bytes must stay as they are until the next Reset or Close. b must have passed Next or
-// Check; its records may be anything. An error is kept for Err too.
+// Check; its records may be malformed. An error is kept for Err too.
 func (r *Reader) Reset(b Batch) error {
 	r.Close()
 	r.err = nil
@@ -104,8 +104,8 @@ func (r *Reader) parse(body []byte) error {
 	return nil
 }
 
-// Record is the record that Next went to. It and everything it points to is valid until the next call of Next, Reset or
-// Close; Clone makes a copy that stays.
+// Record returns the current record. It and everything it points to is valid until the next call of Next, Reset or Close;
+// Clone makes a copy that stays.
 func (r *Reader) Record() *Record { return &r.rec }
 
 // Err is what ended the walk early: an *InvalidError, or nil.
@@ -127,7 +127,7 @@ func keepHeaders(h []Header) []Header {
 	return h[:0]
 }
 
-// Clone is a record with memory of its own.
+// Clone returns a deep copy.
 func (r *Record) Clone() Record {
 	c := *r
 	c.Key, c.Value = slices.Clone(r.Key), slices.Clone(r.Value)
@@ -139,7 +139,7 @@ func (r *Record) Clone() Record {
 	return c
 }
 
-// cursor takes fields off bytes. It keeps the first error; what it returns is then worth nothing.
+// cursor reads fields from a byte slice. It keeps the first error, after which its results are meaningless.
 type cursor struct {
 	p   []byte
 	bad string
@@ -180,7 +180,7 @@ func (c *cursor) varint64() int64 {
 	return v
 }
 
-// field is nil when it is null.
+// field reads a length-prefixed field; null reads as nil.
 func (c *cursor) field() []byte {
 	size := c.varint32()
 	if size < -1 || int(size) > len(c.p) {

@@ -1,6 +1,6 @@
 package batch
 
-// head is what the rules ask of a record; keys and values are skipped.
+// head holds the fields of a record that validation needs. Keys and values are skipped.
 type head struct {
 	timestampDelta int64
 	offsetDelta    int32
@@ -16,8 +16,8 @@ const (
 	badHeader  = "record header has no key"
 )
 
-// parseHead reads the record that begins p. n is its size in bytes with its length; 0 when p ends inside it. bad tells
-// why a record cannot be one.
+// parseHead reads the record that begins p. n is its size in bytes with its length; 0 when p ends inside it. bad is the
+// reason if the record is malformed.
 //
 // Nearly every record has lengths below 8192 and no headers: those are read here, with numbers of at most two bytes, and
 // all others by parseAnyHead.
@@ -52,8 +52,8 @@ func parseHead(p []byte) (h head, n int, bad string) {
 	return h, n, ""
 }
 
-// shortVarint reads a number of one or two bytes at p[at:], before zigzag, that is not the last thing in p. next is 0
-// when it is something else.
+// shortVarint reads a varint of one or two bytes at p[at:], without zigzag decoding. next is 0 if the varint is longer or no
+// byte follows it.
 func shortVarint(p []byte, at int) (u uint32, next int) {
 	if at+1 < len(p) {
 		u = uint32(p[at])
@@ -157,7 +157,7 @@ func skipHeaders(p []byte) string {
 	return ""
 }
 
-// headAcross reads a record that the piece at hand does not hold whole, without gathering its bytes.
+// headAcross reads a record that spans chunks, without copying its bytes.
 func (s *stream) headAcross() (head, error) {
 	size, err := s.varint32()
 	if err != nil {
@@ -182,7 +182,7 @@ func (s *stream) headAcross() (head, error) {
 	return h, f.err
 }
 
-// fields takes the fields of one record from a stream. It keeps the first error; what it returns is then worth nothing.
+// fields reads the fields of one record from a stream. It keeps the first error, after which its results are meaningless.
 type fields struct {
 	s    *stream
 	left int // bytes of the record
@@ -205,7 +205,7 @@ func (f *fields) skip(n int) {
 	}
 }
 
-// field skips a field and returns its length, which is at least least.
+// field skips a field and returns its length. A length below least is an error.
 func (f *fields) field(least int32) int32 {
 	size := f.varint32()
 	if size < least {

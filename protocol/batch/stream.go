@@ -6,19 +6,19 @@ import (
 	"io"
 )
 
-// errEnds says that the records end before their lengths say so.
-var errEnds = errors.New("records end early")
+// errTruncated reports records that are shorter than their declared lengths.
+var errTruncated = errors.New("records end early")
 
-// stream is the unpacked payload of a batch as bytes to take one after the other. Its errors are *InvalidError, but for
-// io.EOF of fill. The zero value is an empty stream.
+// stream reads the decompressed payload of a batch sequentially. Its errors are *InvalidError, except for io.EOF from fill.
+// The zero value is an empty stream.
 type stream struct {
-	buf     []byte // the piece at hand, without what was taken
+	buf     []byte // unread part of the current chunk
 	src     unpacker
 	codec   Codec
-	total   int // bytes unpacked so far
+	total   int // bytes decompressed so far
 	limit   int
 	scratch []byte  // of take
-	tee     *packer // gets every piece, when a batch is repacked while it is checked
+	tee     *packer // receives every chunk, to recompress during validation
 }
 
 // open begins with the payload of a batch.
@@ -41,7 +41,7 @@ func (s *stream) openAs(c Codec, payload []byte, limit int, oldLZ4 bool) error {
 	return nil
 }
 
-// close gives the unpacker back; what take and fill returned is gone.
+// close releases the unpacker, which invalidates the bytes from take and fill.
 func (s *stream) close() {
 	if s.src != nil {
 		s.src.release()
@@ -57,10 +57,10 @@ func (s *stream) copyOut() error {
 }
 
 func (s *stream) unpackError(err error) error {
-	return &InvalidError{Reason: fmt.Sprintf("payload cannot be unpacked with %s: %v", s.codec, err)}
+	return &InvalidError{Reason: fmt.Sprintf("payload cannot be decompressed with %s: %v", s.codec, err)}
 }
 
-// fill replaces the piece at hand, which was taken to its end, by the next one; io.EOF when there is none.
+// fill replaces the exhausted chunk with the next one. It returns io.EOF at the end.
 func (s *stream) fill() error {
 	s.buf = nil
 	if s.src == nil {
@@ -80,21 +80,21 @@ func (s *stream) fill() error {
 	return s.copyOut()
 }
 
-// need makes the piece at hand hold at least a byte.
+// need ensures that the current chunk has at least one byte.
 func (s *stream) need() error {
 	if len(s.buf) > 0 {
 		return nil
 	}
 	if err := s.fill(); err != nil {
 		if err == io.EOF {
-			return &InvalidError{Reason: errEnds.Error()}
+			return &InvalidError{Reason: errTruncated.Error()}
 		}
 		return err
 	}
 	return nil
 }
 
-// ended tells whether everything was taken.
+// ended reports whether the stream is exhausted.
 func (s *stream) ended() (bool, error) {
 	if len(s.buf) > 0 {
 		return false, nil
@@ -118,8 +118,8 @@ func (s *stream) skip(n int) error {
 	return nil
 }
 
-// take is the next n bytes in one piece, valid until the next call of anything. Memory grows with what there is, not with
-// what n claims.
+// take returns the next n bytes contiguously, valid until the next call on the stream. Memory grows with the actual data,
+// not with n.
 func (s *stream) take(n int) ([]byte, error) {
 	if n <= len(s.buf) {
 		p := s.buf[:n:n]
@@ -133,7 +133,7 @@ func (s *stream) take(n int) ([]byte, error) {
 // gather adds to scratch until it holds n bytes.
 func (s *stream) gather(n int) ([]byte, error) {
 	if s.src == nil || n > s.limit {
-		return nil, &InvalidError{Reason: errEnds.Error()}
+		return nil, &InvalidError{Reason: errTruncated.Error()}
 	}
 	for len(s.scratch) < n {
 		if err := s.need(); err != nil {
@@ -146,7 +146,7 @@ func (s *stream) gather(n int) ([]byte, error) {
 	return s.scratch, nil
 }
 
-// varint32 takes a number that may lie across two pieces.
+// varint32 reads a varint that may span two chunks.
 func (s *stream) varint32() (int32, error) {
 	if v, n := varint32(s.buf); n > 0 {
 		s.buf = s.buf[n:]

@@ -15,20 +15,19 @@ const (
 	formatLimit = 2147483639
 	// keepBytes is the largest buffer that goes back to a pool; larger ones are left to the garbage collector.
 	keepBytes = 4<<20 + zstdSlack
-	// gzipChunk is how much is unpacked at once: it stays in the processor's second cache until the records are walked.
+	// gzipChunk is how much is decompressed at once. It stays in the L2 cache until the records are read.
 	gzipChunk = 64 << 10
 )
 
-// unpacker hands out the unpacked form of a payload piece by piece, so that what a payload unpacks to is never in memory
-// at once. One that comes from a pool goes back there with release.
+// unpacker decompresses a payload in chunks, so that the whole result need not be in memory. release returns it to its pool.
 type unpacker interface {
-	// next is the next piece, not empty, valid until the call after it; io.EOF at the end.
+	// next returns the next non-empty chunk, valid until the next call, or io.EOF.
 	next() ([]byte, error)
 	release()
 }
 
-// newUnpacker begins to unpack src. limit bounds what an unpacker allocates on the word of a header; it is the caller's
-// task to count what comes out. oldLZ4 is for message sets of magic 0, see newLZ4Unpacker.
+// newUnpacker starts decompressing src. limit bounds allocations based on sizes in headers; the caller must limit the total
+// output. oldLZ4 is for message sets of magic 0, see newLZ4Unpacker.
 func newUnpacker(c Codec, src []byte, limit int, oldLZ4 bool) (unpacker, error) {
 	switch c {
 	case Gzip:
@@ -78,7 +77,7 @@ func (u *gzipUnpacker) release() {
 	gzipUnpackers.Put(u)
 }
 
-// noEOF tells an end inside something from the end that was expected.
+// noEOF keeps a premature end from being mistaken for io.EOF.
 func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
@@ -94,7 +93,7 @@ func room(buf []byte, n int) []byte {
 	return make([]byte, n)
 }
 
-// keep is buf when it may go back to a pool.
+// keep returns buf if it is small enough to be pooled.
 func keep(buf []byte) []byte {
 	if cap(buf) > keepBytes {
 		return nil
@@ -102,7 +101,7 @@ func keep(buf []byte) []byte {
 	return buf[:0]
 }
 
-// Decompress appends the unpacked form of src to dst. More than limit bytes of it (0: the format's limit) are an
+// Decompress appends the decompressed form of src to dst. More than limit bytes of it (0: the format's limit) are an
 // *InvalidError, as is whatever the codec cannot read.
 func Decompress(dst []byte, c Codec, src []byte, limit int) ([]byte, error) {
 	var s stream

@@ -20,7 +20,7 @@ const (
 	lz4ContentSum   = 0x04
 	lz4Reserved     = 0x03
 	lz4SmallBlock   = 64 << 10
-	lz4UsualRatio   = 16  // blocks that unpack to more are tried a second time with the largest buffer
+	lz4UsualRatio   = 16  // blocks that decompress to more are tried a second time with the largest buffer
 	lz4LargestRatio = 255 // of the format: a byte of a length stands for at most 255 bytes
 )
 
@@ -45,7 +45,7 @@ type lz4Unpacker struct {
 
 var lz4Unpackers = sync.Pool{New: func() any { return new(lz4Unpacker) }}
 
-// newLZ4Unpacker reads the frame's header. With old its checksum is not looked at: clients computed it over the wrong
+// newLZ4Unpacker reads the frame's header. With old its checksum is ignored: clients computed it over the wrong
 // bytes in message sets of magic 0 (KIP-57).
 func newLZ4Unpacker(src []byte, old bool) (unpacker, error) {
 	if len(src) < 7 || binary.LittleEndian.Uint32(src) != lz4Magic {
@@ -124,7 +124,7 @@ func (u *lz4Unpacker) block() (block []byte, raw bool, err error) {
 	return block, word&lz4Raw != 0, nil
 }
 
-// unpack takes a buffer that fits most blocks, and the largest that this block can need when it does not.
+// unpack first tries a buffer that fits most blocks, then the largest that this block can need.
 func (u *lz4Unpacker) unpack(block []byte) ([]byte, error) {
 	most := min(u.maxBlock, lz4LargestRatio*len(block)+16)
 	usual := min(most, max(lz4SmallBlock, lz4UsualRatio*len(block)))

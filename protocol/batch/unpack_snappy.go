@@ -16,7 +16,7 @@ const (
 	xerialMagic  = 0x82534e4150505900
 	xerialHeader = 16
 	xerialBlock  = 32 << 10 // unpacked bytes in a block, as snappy-java has it
-	// snappyRatio is more than a block can unpack to per byte: a copy of three bytes makes at most 64.
+	// snappyRatio is an upper bound of the compression ratio: a three-byte copy produces at most 64 bytes.
 	snappyRatio = 22
 )
 
@@ -96,7 +96,7 @@ func (u *snappyUnpacker) unpack(block []byte) ([]byte, error) {
 	return s2.Decode(u.buf, block)
 }
 
-// plainSnappy tells whether a block keeps to Snappy. The decoder also reads S2, in which a copy of offset 0 repeats the
+// plainSnappy reports whether a block is standard Snappy. The decoder also reads S2, in which a copy of offset 0 repeats the
 // last one; no Kafka client but Go's could read that. Blocks that end inside an element are left to the decoder.
 func plainSnappy(block []byte) bool {
 	_, i := binary.Uvarint(block)

@@ -13,20 +13,20 @@ const (
 	// zstdWindow is the largest window that is kept for a stream of any length: what RFC 8878 asks of every decoder and
 	// what levels up to 19 use.
 	zstdWindow = 8 << 20
-	// zstdMaxWindow is what levels 20 to 22 may ask for. Such frames are read in memory and may not unpack to more than
+	// zstdMaxWindow is what levels 20 to 22 may ask for. Such frames are read in memory and may not decompress to more than
 	// zstdMaxWhole.
 	zstdMaxWindow = 128 << 20
 	zstdMaxWhole  = 32 << 20
-	// zstdWhole is the largest payload that is unpacked at one go: it saves the stream's copy.
+	// zstdWhole is the largest payload that is decompressed at one go: it saves the stream's copy.
 	zstdWhole = 4 << 20
-	// zstdGuess is the ratio that frames of unknown size (Java, librdkafka) are given room for at the first try.
+	// zstdGuess is the compression ratio first assumed for frames of unknown size (Java, librdkafka).
 	zstdGuess = 32
-	// zstdSlack behind the expected end lets the decoder use its faster copies to the last block.
+	// zstdSlack is spare room after the expected end, which lets the decoder use its fast copies up to the last block.
 	zstdSlack = 129 << 10
 	zstdChunk = 128 << 10
 )
 
-// zstdUnpacker unpacks small payloads whole and others as a stream through a window.
+// zstdUnpacker decompresses small payloads whole and others as a stream through a window.
 type zstdUnpacker struct {
 	src    []byte
 	limit  int
@@ -75,8 +75,8 @@ func (u *zstdUnpacker) next() ([]byte, error) {
 	return u.begin()
 }
 
-// begin reads the header of the first frame to choose how to unpack. What it says is a claim: it decides the way, and the
-// memory taken at once stays small whatever it is.
+// begin reads the header of the first frame to choose how to unpack. The header is untrusted, so the initial allocation
+// stays small whatever size it declares.
 func (u *zstdUnpacker) begin() ([]byte, error) {
 	var h zstd.Header
 	if err := h.Decode(u.src); err != nil {
@@ -151,7 +151,7 @@ func (u *zstdUnpacker) release() {
 	u.src, u.buf = nil, keep(u.buf)
 	if u.stream != nil {
 		u.reader.Reset(nil)
-		_ = u.stream.Reset(nil) // lets go of the source; always answers that there is none
+		_ = u.stream.Reset(nil) // releases the source; the error is expected
 	}
 	zstdUnpackers.Put(u)
 }

@@ -5,8 +5,8 @@ import (
 	"math/bits"
 )
 
-// xxh32 is xxHash of 32 bits with seed 0, the checksum of LZ4 frames (https://github.com/Cyan4973/xxHash, the
-// specification in doc/). The LZ4 package has it inside only.
+// xxh32 is xxHash of 32 bits with seed 0, the checksum of LZ4 frames (https://github.com/Cyan4973/xxHash, the specification
+// in doc/). The LZ4 package does not export its own.
 func xxh32(p []byte) uint32 {
 	const (
 		p1 = 2654435761

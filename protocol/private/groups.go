@@ -4,7 +4,7 @@ package private
 var (
 	// DescribeGroups is answered by the coordinator of each group.
 	DescribeGroups = Method[GroupsRequest, Groups]{10020}
-	// Measure is what brokers ask of one another, on the cluster port alone.
+	// Measure is sent between brokers, on the cluster port only.
 	Measure = Method[MeasureRequest, Measured]{10021}
 )
 
@@ -18,7 +18,7 @@ type Groups struct {
 	Groups []Group `json:"groups"`
 }
 
-// Group is what its coordinator knows beyond Kafka's answers.
+// Group holds the details of a group that Kafka's APIs do not report.
 type Group struct {
 	Group      string      `json:"group"`
 	State      string      `json:"state"`
@@ -38,7 +38,7 @@ type GroupLag struct {
 	TimeLagMs   int64  `json:"time_lag_ms"`  // -1: not known
 }
 
-// Rebalance is one that ended.
+// Rebalance is a finished rebalance.
 type Rebalance struct {
 	Generation int32  `json:"generation"`
 	Cause      string `json:"cause"`
@@ -62,7 +62,7 @@ type Place struct {
 	Offset    int64  `json:"offset"`
 }
 
-// Measured is in the order of the places.
+// Measured holds the results in request order.
 type Measured struct {
 	Distances []Distance `json:"distances"`
 }

@@ -4,20 +4,20 @@ package private
 var (
 	// DescribeLogs is answered by each broker for the logs that it has.
 	DescribeLogs = Method[Empty, Logs]{10006}
-	// Checksum is what followers ask of leaders, on the cluster port alone.
+	// Checksum is sent by followers to leaders, on the cluster port only.
 	Checksum = Method[ChecksumRequest, ChecksumAnswer]{10022}
 )
 
-// Logs are those about which there is something to tell.
+// Logs lists the logs that have a problem.
 type Logs struct {
 	Broker int32 `json:"broker"`
 	Logs   []Log `json:"logs"`
 	More   int   `json:"more"` // that were left out
-	// ClockJumpMs is how far the wall clock is off while it is not believed: retention by time goes by the monotonic one.
+	// ClockJumpMs is the size of a wall clock jump that is being ignored. Meanwhile retention uses the monotonic clock.
 	ClockJumpMs int64 `json:"clock_jump_ms"`
 }
 
-// What is wrong with a log directory.
+// Problems of a log directory.
 const (
 	DirOffline = "offline" // it had an I/O error and is not used until the broker restarts
 	DirStalled = "stalled" // an operation is overdue
@@ -31,7 +31,7 @@ type Dir struct {
 	Reason string `json:"reason"`
 }
 
-// What is wrong with a log.
+// Problems of a log.
 const (
 	LogDamaged  = "damaged"  // bytes are not those that were written
 	LogUnopened = "unopened" // it cannot be opened, for another reason than damage
@@ -40,7 +40,7 @@ const (
 	LogAhead    = "ahead"    // an in-sync follower refuses to truncate committed records (From to To) that its leader lacks
 )
 
-// Log is what is wrong with one.
+// Log describes the problem of one log.
 type Log struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -63,7 +63,7 @@ type ChecksumRequest struct {
 	To        int64  `json:"to"`
 }
 
-// ChecksumAnswer is the sum over the headers of the batches. Not whole: compaction was at work, so nothing can be compared.
+// ChecksumAnswer is the checksum of the batch headers. A range that is not whole was compacted and cannot be compared.
 type ChecksumAnswer struct {
 	From  int64  `json:"from"`
 	To    int64  `json:"to"`

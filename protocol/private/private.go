@@ -1,6 +1,6 @@
-// Package private holds the requests of kctl that Kafka's protocol has no words for: how the cluster itself does. They are
-// served on client listeners with keys that Apache Kafka will never use, and listed in ApiVersions to kctl alone. Bodies are
-// JSON, so that an older kctl reads what it knows of a newer broker's answer; fields are only ever added.
+// Package private defines kctl's requests for cluster status and maintenance, which Kafka's protocol lacks. They are served
+// on client listeners with keys that Apache Kafka will never use, and ApiVersions lists them only to kctl. Bodies are JSON
+// and fields are only ever added, so an older kctl can read a newer broker's response.
 package private
 
 import (
@@ -24,10 +24,10 @@ var (
 	TransferRaft    = Method[Empty, Done]{10005}
 )
 
-// Empty asks without saying more.
+// Empty is a request without parameters.
 type Empty struct{}
 
-// Cluster is what the broker that answers knows. Without a leader of the metadata log it may be old.
+// Cluster is the responding broker's view of the cluster. It may be stale while the metadata log has no leader.
 type Cluster struct {
 	ClusterID  string     `json:"cluster_id"`
 	Name       string     `json:"name"`
@@ -73,7 +73,7 @@ type Server struct {
 	ContactMs int64  `json:"last_contact_ms"`
 }
 
-// Partitions counts them.
+// Partitions holds partition counts.
 type Partitions struct {
 	Total           int `json:"total"`
 	Leaderless      int `json:"leaderless"`
@@ -140,10 +140,10 @@ type Progress struct {
 	Failure
 }
 
-// RemoveRequest forgets a broker that is gone for good.
+// RemoveRequest unregisters a broker that is permanently lost.
 type RemoveRequest struct {
 	Broker int32 `json:"broker"`
-	// Force forgets it although partitions still have replicas there.
+	// Force unregisters it even if it still has replicas.
 	Force  bool `json:"force"`
 	DryRun bool `json:"dry_run"`
 }
@@ -151,11 +151,11 @@ type RemoveRequest struct {
 // Done is the answer to a change.
 type Done struct {
 	Failure
-	Leaders  int `json:"leaders"`  // that the broker still has, or would lose
+	Leaders  int `json:"leaders"`  // leaderships that the broker still has, or would lose
 	Replicas int `json:"replicas"` // likewise
 }
 
-// Failure is why a request was refused; the zero Failure: it was not.
+// Failure is the reason for a refusal. The zero value means success.
 type Failure struct {
 	Code   int16  `json:"error_code,omitempty"` // Kafka's number
 	Reason string `json:"error,omitempty"`
@@ -169,15 +169,15 @@ func (f Failure) Err() error {
 	return errors.New(f.Reason)
 }
 
-// Method is one request with question Q and answer A.
+// Method is a private API with request type Q and response type A.
 type Method[Q, A any] struct{ key int16 }
 
-// Requester is a broker as a client knows it; *kgo.Broker is one.
+// Requester sends requests to one broker. *kgo.Broker implements it.
 type Requester interface {
 	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
 }
 
-// Call asks a broker.
+// Call sends the request to a broker and returns its response.
 func (m Method[Q, A]) Call(ctx context.Context, to Requester, q Q) (A, error) {
 	var none A
 	resp, err := to.Request(ctx, &request[Q, A]{frame[Q]{key: m.key, body: q}})

@@ -109,7 +109,7 @@ func (w *outputWriter) flush(o *outputSegment) error {
 func (w *outputWriter) finish() error {
 	// Recovery derives the replaced segments from the output's end offset, so the output must reach into the last of them.
 	if len(w.last) > 0 && w.cur.next <= w.lastIn {
-		if err := w.write(batch.Hollow(w.last)); err != nil {
+		if err := w.write(batch.WithoutRecords(w.last)); err != nil {
 			return err
 		}
 	}

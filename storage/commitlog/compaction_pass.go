@@ -297,7 +297,7 @@ func hollowIf(needed bool, b batch.Batch) batch.Batch {
 	case len(b) == batch.HeaderSize:
 		return b
 	}
-	return batch.Hollow(b)
+	return batch.WithoutRecords(b)
 }
 
 // needed reports whether a batch stays even without records: it is its producer's last one, or the last one of the pass,

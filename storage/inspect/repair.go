@@ -199,7 +199,7 @@ func emptyBatch(from, to int64, epoch int32) batch.Batch {
 	if err != nil { // impossible without compression
 		panic(err)
 	}
-	return batch.Hollow(b)
+	return batch.WithoutRecords(b)
 }
 
 // dropCaches removes the files that recovery rebuilds. It keeps the snapshot at the first segment, which describes deleted

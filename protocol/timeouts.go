@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// A peer that has not moved its bytes after StallTimeout is seen as slow, and not as stalled, if it moves minRate bytes
-// a second. While others wait for memory, half a frame that holds some is given less.
+// After StallTimeout, a peer counts as slow and not as stalled if it transfers minRate bytes per second. Stricter limits
+// apply to a partial frame that holds memory while other connections wait for some.
 const (
-	minRate      = 8 << 10
-	pressedStall = 2 * time.Second
-	pressedRate  = 256 << 10
+	minRate        = 8 << 10
+	lowMemoryStall = 2 * time.Second
+	lowMemoryRate  = 256 << 10
 )
 
 // reading is what the reading goroutine of a connection waits for.
@@ -23,40 +23,40 @@ const (
 	readingRoom                   // something other than the socket: an answer to leave, the end of a throttle, a password check
 )
 
-// pulse is what a connection is waiting for and since when. One goroutine of the server looks at all pulses, so that no
-// read or write sets a deadline of its own. Times are since the server's start.
-type pulse struct {
+// activity records what a connection is waiting for and since when. One server goroutine checks all connections, so reads and
+// writes need no deadlines. Times are relative to the server's start.
+type activity struct {
 	mu struct {
 		sync.Mutex
 		reading      reading
 		active       time.Duration // when the last request ended or the last answer left
-		frameSince   time.Duration // when half a frame was first waited for, 0: none
+		frameSince   time.Duration // start of the wait for a partial frame; 0: none
 		got          int           // bytes of it
 		writingSince time.Duration // 0: not writing
 		writing      int           // bytes
 	}
 }
 
-// patience is what a connection is given.
-type patience struct {
+// timeouts holds the time limits of a connection.
+type timeouts struct {
 	idle, stall time.Duration
 	unread      time.Duration // for the peer to read an answer
-	pressed     bool          // others wait for memory
+	lowMemory   bool          // others wait for memory
 }
 
-// patience returns the timeouts that apply now. A client that does not read, such as a consumer paused in a debugger,
+// timeouts returns the timeouts that apply now. A client that does not read, such as a consumer paused in a debugger,
 // keeps its connection as long as an idle one does, unless memory is short. The default idle timeout is the limit:
 // an unread answer keeps deleted segments on the disk.
-func (o *ServerOptions) patience(pressed bool) patience {
-	p := patience{idle: o.IdleTimeout, stall: o.StallTimeout, unread: o.StallTimeout, pressed: pressed}
-	if !pressed && !o.Internal {
+func (o *ServerOptions) timeouts(lowMemory bool) timeouts {
+	p := timeouts{idle: o.IdleTimeout, stall: o.StallTimeout, unread: o.StallTimeout, lowMemory: lowMemory}
+	if !lowMemory && !o.Internal {
 		p.unread = max(p.stall, min(p.idle, DefaultIdleTimeout))
 	}
 	return p
 }
 
-// wait notes that the reader waits; got is how much of a frame is there.
-func (p *pulse) wait(now time.Duration, r reading, got int) {
+// wait records that the reader blocks after got bytes of a frame.
+func (p *activity) wait(now time.Duration, r reading, got int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.reading, p.mu.got = r, got
@@ -65,22 +65,22 @@ func (p *pulse) wait(now time.Duration, r reading, got int) {
 	}
 }
 
-// work notes that the reader goes on.
-func (p *pulse) work() {
+// work records that the reader has resumed.
+func (p *activity) work() {
 	p.mu.Lock()
 	p.mu.reading = readingNothing
 	p.mu.Unlock()
 }
 
 // framed notes that a frame is complete.
-func (p *pulse) framed(now time.Duration) {
+func (p *activity) framed(now time.Duration) {
 	p.mu.Lock()
 	p.mu.active, p.mu.frameSince, p.mu.got = now, 0, 0
 	p.mu.Unlock()
 }
 
-// write notes that n bytes are being written; 0: they have been.
-func (p *pulse) write(now time.Duration, n int) {
+// write records the start of a write of n bytes, or its end if n is 0.
+func (p *activity) write(now time.Duration, n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.writing, p.mu.writingSince = n, now
@@ -89,8 +89,8 @@ func (p *pulse) write(now time.Duration, n int) {
 	}
 }
 
-// check returns why the connection must end, or nil, and whether it should be asked if its peer is still there.
-func (p *pulse) check(now time.Duration, inFlight bool, allow patience) (end error, ask bool) {
+// check returns why the connection must end, or nil, and whether to poll it for a close by the peer.
+func (p *activity) check(now time.Duration, inFlight bool, allow timeouts) (end error, ask bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m := &p.mu
@@ -100,8 +100,8 @@ func (p *pulse) check(now time.Duration, inFlight bool, allow patience) (end err
 	switch m.reading {
 	case readingRest:
 		limit := allowed(allow.stall, m.got, minRate)
-		if allow.pressed && m.got > smallBytes {
-			limit = min(limit, allowed(pressedStall, m.got, pressedRate))
+		if allow.lowMemory && m.got > smallBytes {
+			limit = min(limit, allowed(lowMemoryStall, m.got, lowMemoryRate))
 		}
 		if now-m.frameSince > limit {
 			return ErrStalled, false
@@ -116,7 +116,7 @@ func (p *pulse) check(now time.Duration, inFlight bool, allow patience) (end err
 	return nil, false
 }
 
-// allowed is how long bytes may take.
+// allowed returns the time limit for transferring a number of bytes.
 func allowed(stall time.Duration, bytes int, rate time.Duration) time.Duration {
 	return stall + time.Duration(bytes)*time.Second/rate
 }

@@ -1,0 +1,103 @@
+package broker
+
+import (
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// Produce can refuse a partition in four places, listed by precedence:
+//  1. writablePartition and checkDuplicate: ACLs, acks, and unknown, internal or repeated partitions.
+//  2. validateRecords, through batch.Admit: size, CRC, format, timestamps and keys.
+//  3. verifyTxns: the partition is not in the producer's transaction, or the producer is fenced.
+//  4. replica.Partition.Append: leadership, min.insync.replicas, sequence numbers and the disk.
+//
+// With acks=all, the wait for replication can still fail after the append. errorTable maps each error to its Kafka code.
+
+// writablePartition returns the local replica of a partition, or the reason why the request may not write to it.
+func (p *produce) writablePartition(t *protocol.ProduceTopic, partition int32) (*replica.Partition, error) {
+	if p.denied != nil {
+		return nil, p.denied
+	}
+	var part *replica.Partition
+	var err error
+	if p.call.Version() >= 13 {
+		part, err = p.api.set.ByID(t.ID, partition)
+	} else {
+		part, err = p.api.set.Get(t.Name, partition)
+	}
+	if denied := p.access.check(p.call, part, t.Name, t.ID); denied != nil {
+		return nil, denied
+	}
+	if p.opts.Acks < -1 || p.opts.Acks > 1 {
+		return nil, errInvalidAcks
+	}
+	if err == nil && metadata.IsInternal(part.Topic()) {
+		return nil, errInternalTopic
+	}
+	return part, err
+}
+
+// checkDuplicate refuses a partition that already appeared in the request.
+func (p *produce) checkDuplicate(part *replica.Partition) error {
+	if _, twice := p.seen[part]; twice {
+		return errDuplicatePartition
+	}
+	p.seen[part] = struct{}{}
+	return nil
+}
+
+// validateRecords checks the records against the topic's rules and returns the batch to append.
+func (p *produce) validateRecords(r *protocol.ProduceRequest, part *replica.Partition, records []byte) (batch.Admitted, error) {
+	if records == nil {
+		return batch.Admitted{}, errNullRecords
+	}
+	version := p.call.Version()
+	if err := checkTransaction(r, records); err != nil {
+		return batch.Admitted{}, err
+	}
+	p.rules = *part.Rules()
+	p.rules.Now = p.opts.Now.UnixMilli()
+	p.rules.NoZstd = version < 7
+	if version < firstBatchVersion {
+		return p.validateMessageSet(records)
+	}
+	return batch.Admit(records, &p.rules)
+}
+
+func (p *produce) validateMessageSet(records []byte) (batch.Admitted, error) {
+	a, err := batch.AdmitLegacy(records, &p.rules)
+	if err == nil && a.Rebuilt {
+		p.api.metrics.produceConversions(records)
+	}
+	return a, err
+}
+
+// checkTransaction refuses transactional batches outside of a transactional producer's request.
+func checkTransaction(r *protocol.ProduceRequest, records []byte) error {
+	if transactional(records) && !r.HasTransactionalID {
+		return errTransactionalBatch
+	}
+	return nil
+}
+
+// transactional reports whether records start with a transactional batch header. Admit validates the header later.
+func transactional(records []byte) bool {
+	b := batch.Batch(records)
+	return len(b) >= batch.HeaderSize && b.Magic() == 2 && b.Transactional()
+}
+
+// refuse writes an error into a result. part is nil when the partition was not found.
+func (p *produce) refuse(err error, part *replica.Partition, out *protocol.ProducePartitionResult) {
+	code := produceCode(err, p.call.Version())
+	p.api.metrics.produceFailed(part, code)
+	if p.firstErr == nil {
+		p.firstErr = err
+	}
+	out.ErrorCode = code
+	out.ErrorMessage, out.RecordErrors = produceErrorDetails(err)
+	if out.Leader = p.api.hint.leader(err); out.Leader != nil {
+		p.resp.Endpoints = p.api.hint.addEndpoint(p.resp.Endpoints, out.Leader, p.call.Conn().Listener)
+	}
+}
