@@ -258,24 +258,51 @@ func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 	return records, err
 }
 
-// Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of Poll or handle. Unless
-// Poll failed, it commits the handled records first.
+// Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of Poll or handle. Records that
+// arrive together with an error of Poll are handled first. With AtLeastOnce it commits the handled records before it returns,
+// and the next Run or Poll delivers the records of a failed handle again.
 func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Record) error) error {
 	for {
-		records, err := c.Poll(ctx, 0)
-		if ctx.Err() == nil && err != nil {
-			return err
+		records, pollErr := c.Poll(ctx, 0)
+		if ctx.Err() != nil {
+			pollErr = nil
+		}
+		if errors.Is(pollErr, kgo.ErrClientClosed) {
+			return pollErr
 		}
 		if len(records) > 0 {
 			if err := handle(ctx, records); err != nil {
-				c.handled = nil // keep the failed records out of the commit
-				return errors.Join(err, c.commitAtEnd(ctx))
+				failed := c.handled
+				c.handled = nil
+				err = errors.Join(err, pollErr, c.commitAtEnd(ctx))
+				c.redeliver(failed) // after the commit, because seeking discards the offsets marked for it
+				return err
 			}
+		}
+		if pollErr != nil {
+			return errors.Join(pollErr, c.commitAtEnd(ctx))
 		}
 		if ctx.Err() != nil {
 			return c.commitAtEnd(ctx)
 		}
 	}
+}
+
+// redeliver seeks back to the first of records in each partition, if delivery is AtLeastOnce.
+func (c *Consumer) redeliver(records []*Record) {
+	if c.delivery != AtLeastOnce {
+		return
+	}
+	first := map[string]map[int32]kgo.EpochOffset{}
+	for _, r := range records {
+		if first[r.Topic] == nil {
+			first[r.Topic] = map[int32]kgo.EpochOffset{}
+		}
+		if o, ok := first[r.Topic][r.Partition]; !ok || r.Offset < o.Offset {
+			first[r.Topic][r.Partition] = kgo.EpochOffset{Epoch: -1, Offset: r.Offset}
+		}
+	}
+	c.cl.SetOffsets(first)
 }
 
 // commitAtEnd commits even though ctx has ended.
