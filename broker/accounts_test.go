@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -165,5 +166,5 @@ func TestExpiredTokensAreRemoved(t *testing.T) {
 		want(t, "creation", newToken(ann, "", "User").ErrorCode, 0)
 		clock.Add(600_000)
 	}
-	until(t, "only the newer token is left", func() bool { return visibleTokens(ann, nil) == 1 })
+	testkit.Eventually(t, "only the newer token is left", func() bool { return visibleTokens(ann, nil) == 1 })
 }

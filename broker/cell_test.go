@@ -16,6 +16,8 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/testkit/logkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
@@ -89,14 +91,11 @@ func (n *cellNode) start() {
 	t.Helper()
 	var err error
 	n.inc = newID()
-	n.dirs, err = storage.OpenDirs(storage.DirsOptions{
-		FS: n.fs, Paths: []string{n.path}, ClusterID: "c", NodeID: int32(n.id), BootID: func() string { return "boot" },
+	n.dirs = logkit.OpenDirs(t, storage.DirsOptions{
+		FS: n.fs, Paths: []string{n.path}, NodeID: int32(n.id),
 		OnSynced:  func(l *commitlog.Log, _ int64) { n.set.Synced(l) },
 		OnDamaged: func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) }, HighWatermarkInterval: 50 * time.Millisecond,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	inc := n.inc
 	n.counts = prometheus.NewRegistry()
 	n.set = replica.NewSet(replica.Options{
@@ -424,11 +423,7 @@ func (c *cell) wait(w *commit) {
 // until waits for a condition.
 func (c *cell) until(what string, ok func() bool) {
 	c.t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			c.t.Fatalf("not within a minute: %s", what)
-		}
-	}
+	testkit.Eventually(c.t, what, ok)
 }
 
 // untilISR waits for an in-sync set.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -16,7 +17,7 @@ func TestOffsetFetchBeforeTheOffsetsTopicExists(t *testing.T) {
 
 func TestGroupWithAnEmptyNameCanBeDeleted(t *testing.T) {
 	w := dial(t, withGroups(t))
-	until(t, "a commit", func() bool { return codes(ask[*kmsg.OffsetCommitResponse](w, 8, commitReq(w, 8, "", 5, 0)))[0] == 0 })
+	testkit.Eventually(t, "a commit", func() bool { return codes(ask[*kmsg.OffsetCommitResponse](w, 8, commitReq(w, 8, "", 5, 0)))[0] == 0 })
 	want(t, "DeleteGroups", ask[*kmsg.DeleteGroupsResponse](w, 2, &kmsg.DeleteGroupsRequest{Groups: []string{""}}).Groups[0].ErrorCode, 0)
 	if got, _ := seenOffsets(w, "", false); got[0] != -1 {
 		t.Errorf("offset %d is left", got[0])
@@ -115,7 +116,7 @@ func TestFetchListsOnlyTheAbortsOfWhatItReturns(t *testing.T) {
 	p := newTxnProducer(w, "x")
 	const aborts = 120
 	for range aborts {
-		until(t, "a write", func() bool { return p.write(12, 0, "v") == 0 })
+		testkit.Eventually(t, "a write", func() bool { return p.write(12, 0, "v") == 0 })
 		want(t, "EndTxn", p.end(5, false), 0)
 	}
 	req, part := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()

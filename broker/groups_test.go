@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -31,19 +32,10 @@ func coordinated(w *wire, id string) {
 	w.t.Helper()
 	find := kmsg.NewPtrFindCoordinatorRequest()
 	find.CoordinatorKey = id
-	until(w.t, "a coordinator", func() bool { return ask[*kmsg.FindCoordinatorResponse](w, 1, find).ErrorCode == 0 })
+	testkit.Eventually(w.t, "a coordinator", func() bool { return ask[*kmsg.FindCoordinatorResponse](w, 1, find).ErrorCode == 0 })
 	beat := kmsg.NewPtrHeartbeatRequest()
 	beat.Group, beat.MemberID = id, "nobody"
-	until(w.t, "a loaded coordinator", func() bool { return ask[*kmsg.HeartbeatResponse](w, 0, beat).ErrorCode == 25 })
-}
-
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in time: %s", what)
-		}
-	}
+	testkit.Eventually(w.t, "a loaded coordinator", func() bool { return ask[*kmsg.HeartbeatResponse](w, 0, beat).ErrorCode == 25 })
 }
 
 func TestFirstSearchForACoordinatorMakesTheTopic(t *testing.T) {
@@ -533,9 +525,9 @@ func share(ctx context.Context, t *testing.T, b *karsttest.Broker, balancer kgo.
 			}
 		})
 	}
-	until(t, "three partitions each", func() bool { return count(0) == 3 && count(1) == 3 })
+	testkit.Eventually(t, "three partitions each", func() bool { return count(0) == 3 && count(1) == 3 })
 	two.Close()
-	until(t, "all partitions for the one that is left", func() bool { return count(0) == 6 })
+	testkit.Eventually(t, "all partitions for the one that is left", func() bool { return count(0) == 6 })
 	one.Close()
 	wg.Wait()
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
@@ -170,7 +171,7 @@ func TestACLsHoldOnEveryBrokerAndAfterARestart(t *testing.T) {
 			!slices.ContainsFunc(brokers, func(w *wire) bool { return metadataOf(w, 12, topic).Topics[0].ErrorCode != 29 })
 	}
 	n, streak := 0, 0
-	until(t, "20 ACLs in a row in force everywhere when answered", func() bool { // a broker that stalls may miss one
+	testkit.Eventually(t, "20 ACLs in a row in force everywhere when answered", func() bool { // a broker that stalls may miss one
 		if n, streak = n+1, streak+1; !inForceAtOnce(fmt.Sprint("t", n)) {
 			streak = 0
 		}
@@ -220,7 +221,7 @@ func TestAutoCreationNeedsCreate(t *testing.T) {
 		"a": allow(acl.Create, acl.Topic, "a"), "b": allow(acl.Create, acl.Cluster, acl.ClusterName),
 	} {
 		s.grantOnly(describe, b)
-		until(t, "topic "+name, func() bool { return metadataOf(s.alice, 1, name).Topics[0].ErrorCode == 0 })
+		testkit.Eventually(t, "topic "+name, func() bool { return metadataOf(s.alice, 1, name).Topics[0].ErrorCode == 0 })
 	}
 	s.expect("the refused topic", metadataOf(s.admin, 12, "refused").Topics[0].ErrorCode, 3)
 }

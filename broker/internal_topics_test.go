@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -87,7 +88,7 @@ func TestOffsetsTopicIsCompactedWhoeverCreatesIt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := dial(t, withGroups(t, karsttest.Setting("num.partitions", "1")))
 			cause(w)
-			until(t, "the topic", func() bool { return metadata(w, offsetsTopic).ErrorCode == 0 })
+			testkit.Eventually(t, "the topic", func() bool { return metadata(w, offsetsTopic).ErrorCode == 0 })
 			policy, _ := setting(w, offsetsTopic, "cleanup.policy")
 			if n := len(metadata(w, offsetsTopic).Partitions); policy != "compact" || n != 3 {
 				t.Errorf("policy %q, %d partitions", policy, n)

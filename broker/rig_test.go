@@ -16,6 +16,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/testkit/logkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
@@ -63,13 +65,10 @@ func newRig(t testing.TB, o rigOptions) *rig {
 		fs, path = vfs.OS(), t.TempDir()
 	}
 	var err error
-	r.dirs, err = storage.OpenDirs(storage.DirsOptions{
-		FS: fs, Paths: []string{path}, ClusterID: "c", NodeID: 1, BootID: func() string { return "boot" },
+	r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
+		FS: fs, Paths: []string{path},
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler)})
 	b := New(Options{
 		ID: 1, Set: r.set, IDs: r, Logger: o.logger, Dirs: r.dirs, Wall: func() time.Time { return testTime },
@@ -89,21 +88,13 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 2)
-	go func() { done <- r.srv.Run(ctx) }()
-	running := 1
+	parts := []func(context.Context) error{r.srv.Run}
 	if o.sync {
-		running++
-		go func() { done <- r.dirs.Run(ctx) }()
+		parts = append(parts, r.dirs.Run)
 	}
+	stop := testkit.Run(t, parts...)
 	t.Cleanup(func() {
-		cancel()
-		for range running {
-			if err := <-done; err != nil {
-				t.Error(err)
-			}
-		}
+		stop()
 		if err := r.dirs.Close(); err != nil {
 			t.Error(err)
 		}
@@ -128,14 +119,7 @@ func (r *rig) ProducerID(context.Context) (int64, error) {
 func (r *rig) apply(cs ...metadata.Command) {
 	r.t.Helper()
 	for _, c := range cs {
-		im, delta, err := r.im.Apply(r.im.Index()+1, c)
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		r.im = im
-		if err := r.set.Apply(context.Background(), im, delta); err != nil {
-			r.t.Fatal(err)
-		}
+		r.im = logkit.Apply(r.t, r.im, r.set, c).Image
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -41,7 +42,7 @@ func TestStreamsGroupCreatesItsTopicsAndFencesCommits(t *testing.T) {
 	for version := range int16(2) {
 		w := withStreams(t)
 		var a streamsAnswer
-		until(t, "tasks", func() bool { a = ask[streamsAnswer](w, version, streamsJoin("a")); return len(a.ActiveTasks) > 0 })
+		testkit.Eventually(t, "tasks", func() bool { a = ask[streamsAnswer](w, version, streamsJoin("a")); return len(a.ActiveTasks) > 0 })
 		if len(a.ActiveTasks[0].Partitions) != 4 || a.StandbyTasks == nil || a.WarmupTasks == nil || a.Status == nil || len(a.Status) > 0 {
 			t.Errorf("v%d: %+v", version, a)
 		}
@@ -118,7 +119,7 @@ func TestStreamsSettingsTakeEffect(t *testing.T) {
 		"streams.initial.rebalance.delay.ms=1h":         status("waits for more members"),
 		"streams.rack.aware.assignment.tags=zone":       status("client tags: zone"),
 		"streams.session.timeout.ms=20": func(w *wire, _ streamsAnswer) bool {
-			until(t, "the sessions to end", func() bool { return describeStreams(w, 1).State == "Empty" })
+			testkit.Eventually(t, "the sessions to end", func() bool { return describeStreams(w, 1).State == "Empty" })
 			return true
 		},
 	} {

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -97,7 +98,7 @@ func (p *producer) end(version int16, commit bool) int16 {
 func committed(t *testing.T, b *karsttest.Broker, partitions int) []string {
 	t.Helper()
 	w := dial(t, b)
-	until(t, "every transaction to be over", func() bool {
+	testkit.Eventually(t, "every transaction to be over", func() bool {
 		for p := range int32(partitions) {
 			if lastOffset(w, p, 1) != lastOffset(w, p, 0) {
 				return false
@@ -171,7 +172,7 @@ func TestTransactionOfTheOldProtocol(t *testing.T) {
 	want(t, "commit again", p.end(4, true), 0)
 	want(t, "abort after it", p.end(4, false), 48)
 	late := int16(19) // "try again", while the markers are on their way
-	until(t, "an answer to a late write", func() bool {
+	testkit.Eventually(t, "an answer to a late write", func() bool {
 		late = p.write(9, 1, "no")
 		return late != 19
 	})
@@ -202,7 +203,7 @@ func TestTransactionVersion2(t *testing.T) {
 	}
 	opposite := before
 	want(t, "its opposite", opposite.end(5, false), 48)
-	until(t, "the markers", func() bool { return lastOffset(p.wire, 0, 1) == 2 })
+	testkit.Eventually(t, "the markers", func() bool { return lastOffset(p.wire, 0, 1) == 2 })
 	late := before
 	want(t, "late write with the epoch of the transaction before", late.write(12, 0, "late"), 47)
 	want(t, "commit of nothing", p.end(5, true), 48)
@@ -256,7 +257,7 @@ func TestTransactionsSurviveARestartAtEachStep(t *testing.T) {
 		{"afterSecondWrite", func(p *producer) { want(t, "write", p.write(12, 1, p.id), 0) }},
 		{"afterPrepare", func(p *producer) { want(t, "commit", p.end(5, true), 0) }},
 		{"afterMarkers", func(p *producer) {
-			until(t, "the markers", func() bool { return lastOffset(p.wire, 0, 1) == lastOffset(p.wire, 0, 0) })
+			testkit.Eventually(t, "the markers", func() bool { return lastOffset(p.wire, 0, 1) == lastOffset(p.wire, 0, 0) })
 		}},
 	}
 	b := karsttest.Start(t, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 2),
@@ -274,7 +275,7 @@ func TestTransactionsSurviveARestartAtEachStep(t *testing.T) {
 			expect = append(expect, last.name, last.name)
 			continue
 		}
-		until(t, "abort by a new owner", func() bool { return p.init(-1, -1, 5) == 0 })
+		testkit.Eventually(t, "abort by a new owner", func() bool { return p.init(-1, -1, 5) == 0 })
 	}
 	slices.Sort(expect)
 	if got := committed(t, b, 2); !slices.Equal(got, expect) {
@@ -288,7 +289,7 @@ func TestOffsetsOfAGroupThatNobodyAskedFor(t *testing.T) {
 	p := newTxnProducer(dial(t, b), "x")
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = p.id, p.pid, p.epoch, "g"
-	until(t, "the offsets to be in the transaction", func() bool { return ask[*kmsg.AddOffsetsToTxnResponse](p.wire, 3, req).ErrorCode == 0 })
+	testkit.Eventually(t, "the offsets to be in the transaction", func() bool { return ask[*kmsg.AddOffsetsToTxnResponse](p.wire, 3, req).ErrorCode == 0 })
 }
 
 // TestOverdueTransactionIsAborted: its producer finds out, and may go on with a new epoch.
@@ -302,7 +303,7 @@ func TestOverdueTransactionIsAborted(t *testing.T) {
 	r := ask[*kmsg.InitProducerIDResponse](p.wire, 5, req)
 	p.epoch = r.ProducerEpoch
 	want(t, "write", p.write(12, 0, "overdue"), 0)
-	until(t, "the abort", func() bool { return lastOffset(p.wire, 0, 1) == 2 })
+	testkit.Eventually(t, "the abort", func() bool { return lastOffset(p.wire, 0, 1) == 2 })
 	want(t, "late write", p.write(12, 0, "late"), 47)
 	old := *p
 	want(t, "commit of what was aborted", old.end(5, true), 48)
@@ -324,8 +325,8 @@ func TestMarkerEndsATransactionThatSomebodyElseWroteTo(t *testing.T) {
 	impostor.epoch, impostor.seq = 30_000, 0
 	_ = impostor.write(9, 0, "b")
 	want(t, "commit", p.end(4, true), 0)
-	until(t, "a stable end", func() bool { return lastOffset(p.wire, 0, 1) == lastOffset(p.wire, 0, 0) })
-	until(t, "the next transaction", func() bool { return p.add(3, 0)[0] == 0 })
+	testkit.Eventually(t, "a stable end", func() bool { return lastOffset(p.wire, 0, 1) == lastOffset(p.wire, 0, 0) })
+	testkit.Eventually(t, "the next transaction", func() bool { return p.add(3, 0)[0] == 0 })
 }
 
 func TestTransactionsAreDescribed(t *testing.T) {
@@ -338,7 +339,7 @@ func TestTransactionsAreDescribed(t *testing.T) {
 	want(t, "commit", q.end(5, true), 0)
 	req := kmsg.NewPtrDescribeTransactionsRequest()
 	req.TransactionalIDs = []string{"open", "over", "none"}
-	until(t, "the end of one", func() bool {
+	testkit.Eventually(t, "the end of one", func() bool {
 		d := ask[*kmsg.DescribeTransactionsResponse](w, 0, req).TransactionStates
 		return d[1].State == "CompleteCommit"
 	})
@@ -404,7 +405,7 @@ func TestFranzGoCopiesExactlyOnce(t *testing.T) {
 	for i := range 2 {
 		go func() { done <- copyRecords(copying, b, fmt.Sprint("copy-", i)) }()
 	}
-	until(t, "all records to be copied", func() bool { return len(committed(t, b, 4)) >= n })
+	testkit.Eventually(t, "all records to be copied", func() bool { return len(committed(t, b, 4)) >= n })
 	stop()
 	for range 2 {
 		if err := <-done; err != nil {
@@ -460,5 +461,5 @@ func TestVerificationOfTransactionsIsSwitchedOff(t *testing.T) {
 	if resp, err := adm.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "transaction.partition.verification.enable", Value: &off}}); err != nil || resp[0].Err != nil {
 		t.Fatal(resp, err)
 	}
-	until(t, "a batch that nobody asks about", func() bool { return p.write(9, 1, "never added") == 0 })
+	testkit.Eventually(t, "a batch that nobody asks about", func() bool { return p.write(9, 1, "never added") == 0 })
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -87,7 +88,7 @@ func TestOffsetsOfATransaction(t *testing.T) {
 		if c.commit {
 			after = []int64{at, at}
 		}
-		until(t, "the offsets to be stable", func() bool {
+		testkit.Eventually(t, "the offsets to be stable", func() bool {
 			got, _ := seenOffsets(w, "g", false)
 			if !slices.Equal(got, before) && !slices.Equal(got, after) {
 				t.Fatalf("%+v: %v is a part of the transaction", c, got)
@@ -127,7 +128,7 @@ func TestZombieCommitsNothingInATransaction(t *testing.T) {
 	want(t, "a producer that was replaced", old.offsets(5, "g", 7, as(m.id, m.resp.Generation)), 47)
 	want(t, "the member", p.offsets(5, "g", 9, as(m.id, m.resp.Generation)), 0)
 	want(t, "EndTxn", p.end(5, true), 0)
-	until(t, "its offsets", func() bool {
+	testkit.Eventually(t, "its offsets", func() bool {
 		got, code := seenOffsets(w, "g", true)
 		return code == 0 && slices.Equal(got, []int64{9, 9})
 	})
@@ -140,7 +141,7 @@ func TestLaterCommitWinsOverAnEarlierTransaction(t *testing.T) {
 	coordinated(w, "g")
 	first, second := newTxnProducer(w, "first"), newTxnProducer(w, "second")
 	stage := func(p *producer, offset int64) { // the previous transaction may still be completing
-		until(t, "TxnOffsetCommit", func() bool { return p.offsets(5, "g", offset, nil) == 0 })
+		testkit.Eventually(t, "TxnOffsetCommit", func() bool { return p.offsets(5, "g", offset, nil) == 0 })
 	}
 	restart := func() {
 		b.Restart()
@@ -150,7 +151,7 @@ func TestLaterCommitWinsOverAnEarlierTransaction(t *testing.T) {
 	check := func(what string, offsets ...int64) {
 		t.Helper()
 		for _, when := range []string{"before", "after"} {
-			until(t, "stable offsets", func() bool { _, code := seenOffsets(w, "g", true); return code == 0 })
+			testkit.Eventually(t, "stable offsets", func() bool { _, code := seenOffsets(w, "g", true); return code == 0 })
 			if got, _ := seenOffsets(w, "g", true); !slices.Equal(got, offsets) {
 				t.Errorf("%s, %s a restart: %v, want %v", what, when, got, offsets)
 			}
@@ -167,7 +168,7 @@ func TestLaterCommitWinsOverAnEarlierTransaction(t *testing.T) {
 	stage(first, 30)
 	stage(second, 40)
 	want(t, "EndTxn", second.end(5, true), 0)
-	until(t, "the second transaction", func() bool { got, _ := seenOffsets(w, "g", false); return got[0] == 40 })
+	testkit.Eventually(t, "the second transaction", func() bool { got, _ := seenOffsets(w, "g", false); return got[0] == 40 })
 	want(t, "EndTxn", first.end(5, true), 0)
 	check("another transaction", 40, 40)
 }

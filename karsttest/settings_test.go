@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -122,19 +123,9 @@ func alterAllBrokers(t *testing.T, c *kgo.Client, name, value string) {
 	}
 }
 
-// until tries again until it holds: settings reach the parts of a broker a moment after they are answered.
-func until(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("not seen: " + what)
-		}
-	}
-}
-
 // refusesConnections: with a limit of three, some of six are closed at once.
 func refusesConnections(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
-	until(t, "a connection that is refused", func() bool {
+	testkit.Eventually(t, "a connection that is refused", func() bool {
 		var open []net.Conn
 		defer func() {
 			for _, c := range open {
@@ -164,7 +155,7 @@ func refusesRecord(r *kgo.Record, code string) func(*testing.T, *karsttest.Broke
 	return func(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 		c := client(t, b, kgo.DefaultProduceTopic("t"), kgo.RecordRetries(1), kgo.ProducerBatchCompression(kgo.NoCompression()))
 		defer c.Close()
-		until(t, code, func() bool {
+		testkit.Eventually(t, code, func() bool {
 			again := *r
 			err := c.ProduceSync(soon(t), &again).FirstErr()
 			return err != nil && strings.Contains(err.Error(), code)
@@ -177,7 +168,7 @@ func refusesWhatUnpacksTo(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Cl
 	return func(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 		c := client(t, b, kgo.DefaultProduceTopic("t"), kgo.RecordRetries(1), kgo.ProducerBatchCompression(kgo.GzipCompression()))
 		defer c.Close()
-		until(t, "a refusal of what unpacks to much", func() bool {
+		testkit.Eventually(t, "a refusal of what unpacks to much", func() bool {
 			return c.ProduceSync(soon(t), kgo.StringRecord(strings.Repeat("x", bytes))).FirstErr() != nil
 		})
 		if err := c.ProduceSync(soon(t), kgo.StringRecord(strings.Repeat("x", 500))).FirstErr(); err != nil {
@@ -240,7 +231,7 @@ func roundTrip(t *testing.T, b *karsttest.Broker, c *kgo.Client, r *kgo.Record) 
 }
 
 func stampsItself(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
-	until(t, "a record stamped by the broker", func() bool {
+	testkit.Eventually(t, "a record stamped by the broker", func() bool {
 		return roundTrip(t, b, c, kgo.StringRecord("x")).Attrs.TimestampType() == 1
 	})
 }
@@ -248,14 +239,14 @@ func stampsItself(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
 func compresses(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	defer c.Close()
-	until(t, "a batch packed by the broker", func() bool {
+	testkit.Eventually(t, "a batch packed by the broker", func() bool {
 		return roundTrip(t, b, c, kgo.StringRecord(strings.Repeat("x", 500))).Attrs.CompressionType() == 4
 	})
 }
 
 func topicHas(name, value string) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
-		until(t, name+"="+value, func() bool { return topicConfig(t, c, "t", name) == value })
+		testkit.Eventually(t, name+"="+value, func() bool { return topicConfig(t, c, "t", name) == value })
 	}
 }
 
@@ -452,11 +443,11 @@ func forgetsTransactionalIDs(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	id := "idle"
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &id, 60_000
-	until(t, "a producer", func() bool {
+	testkit.Eventually(t, "a producer", func() bool {
 		resp, err := req.RequestWith(soon(t), c)
 		return err == nil && resp.ErrorCode == 0
 	})
-	until(t, "no transactional id", func() bool { return known() == 0 })
+	testkit.Eventually(t, "no transactional id", func() bool { return known() == 0 })
 }
 
 // answersWithAtMost: a fetch that asks for everything gets some of the batches.
@@ -501,7 +492,7 @@ func forgetsProducers(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	if err := c.ProduceSync(soon(t), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "no producer", func() bool {
+	testkit.Eventually(t, "no producer", func() bool {
 		described, err := kadm.NewClient(c).DescribeProducers(soon(t), kadm.TopicsSet{"t": {0: {}}})
 		return err == nil && described["t"].Partitions[0].Err == nil && len(described["t"].Partitions[0].ActiveProducers) == 0
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/storage/files"
@@ -70,15 +71,6 @@ func set(t *testing.T, adm *kadm.Client, name, value string, brokers ...int32) {
 	}
 }
 
-func until(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("not seen: " + what)
-		}
-	}
-}
-
 // What the log directories do by themselves is as configured, each setting in its place.
 func TestDirectoriesWorkAsConfigured(t *testing.T) {
 	b, _, err := config.ParseBroker(map[string]string{
@@ -107,9 +99,9 @@ func TestSettingsOfRunTimeCountAtTheNextStart(t *testing.T) {
 	}
 	adm := n.admin(t)
 	set(t, adm, "num.recovery.threads.per.data.dir", "5")
-	until(t, "five threads", func() bool { return n.settingsAtStart().Storage.RecoveryThreads == 5 })
+	testkit.Eventually(t, "five threads", func() bool { return n.settingsAtStart().Storage.RecoveryThreads == 5 })
 	set(t, adm, "num.recovery.threads.per.data.dir", "7", n.ID())
-	until(t, "seven threads", func() bool { return n.settingsAtStart().Storage.RecoveryThreads == 7 })
+	testkit.Eventually(t, "seven threads", func() bool { return n.settingsAtStart().Storage.RecoveryThreads == 7 })
 }
 
 // karst.disk.stall.ms: a directory whose disk does not come back from a write is given up, and told of as offline. The
@@ -151,7 +143,7 @@ func TestStallLimitIsChangedAtRunTime(t *testing.T) {
 		t.Fatal("stalled without a limit")
 	}
 	set(t, adm, "karst.disk.stall.ms", "1000")
-	until(t, "the directory is stalled", func() bool {
+	testkit.Eventually(t, "the directory is stalled", func() bool {
 		p := n.dirs.Problems()
 		return len(p) == 1 && p[0].Path == "/a" && p[0].Kind == "stalled"
 	})
@@ -191,7 +183,7 @@ func TestCleanerIsSetAtRunTime(t *testing.T) {
 	}
 	set(t, adm, "log.cleaner.backoff.ms", "20")
 	set(t, adm, "log.cleaner.threads", "1")
-	until(t, "a smaller log", func() bool {
+	testkit.Eventually(t, "a smaller log", func() bool {
 		write()
 		return l.Size() < largest
 	})
@@ -212,7 +204,7 @@ func TestOtherBrokersAreToldTheAdvertisedAddresses(t *testing.T) {
 	if !ok || b.ClusterAddr != first.ClusterAddr() {
 		t.Errorf("the second broker knows the first as %+v", b)
 	}
-	until(t, "the first broker by gossip", func() bool {
+	testkit.Eventually(t, "the first broker by gossip", func() bool {
 		m, ok := second.member.Gossip().Find(1)
 		return ok && m.ClusterAddr == first.ClusterAddr()
 	})

@@ -16,6 +16,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestAnswersLeaveInRequestOrder(t *testing.T) {
@@ -200,7 +202,7 @@ func TestInFlightLimitStopsReading(t *testing.T) {
 		c.send(request(i, kmsg.NewPtrHeartbeatRequest()))
 	}
 	p.wait(t, 3)
-	eventually(t, "the reader waits for room", func() bool {
+	testkit.Eventually(t, "the reader waits for room", func() bool {
 		for _, c := range s.connections() {
 			c.activity.mu.Lock()
 			defer c.activity.mu.Unlock()

@@ -175,13 +175,3 @@ func (p *parked) wait(t testing.TB, n int) []*Call {
 		}
 	}
 }
-
-// eventually waits for a condition.
-func eventually(t testing.TB, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patienceOfTests); !f(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
-		}
-	}
-}

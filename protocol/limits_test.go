@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestHalfFrameIsCutOff(t *testing.T) {
@@ -63,7 +65,7 @@ func TestClientThatDoesNotReadIsCutOff(t *testing.T) {
 			}
 		}
 	}()
-	eventually(t, "the connection is gone", func() bool { return served.Load() > 0 && len(s.connections()) == 0 })
+	testkit.Eventually(t, "the connection is gone", func() bool { return served.Load() > 0 && len(s.connections()) == 0 })
 	if n := served.Load(); n > 2000 {
 		t.Errorf("%d requests were served for a client that reads nothing", n)
 	}
@@ -103,7 +105,7 @@ func TestGreedyConnectionsStayUnderTheBudget(t *testing.T) {
 	for _, c := range greedy {
 		c.Close()
 	}
-	eventually(t, "the budget is given back", func() bool { return s.budget.used.Load() == 0 })
+	testkit.Eventually(t, "the budget is given back", func() bool { return s.budget.used.Load() == 0 })
 }
 
 func TestConnectionLimitsResetTheNewOne(t *testing.T) {
@@ -128,7 +130,7 @@ func TestConnectionLimitsResetTheNewOne(t *testing.T) {
 				over.Close()
 			}
 			a.Close()
-			eventually(t, "one has ended", func() bool { return len(s.connections()) == 1 })
+			testkit.Eventually(t, "one has ended", func() bool { return len(s.connections()) == 1 })
 			again := dial(t, addr)
 			again.send(request(1, metadata()))
 			again.answer()

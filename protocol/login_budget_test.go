@@ -3,6 +3,8 @@ package protocol
 import (
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestStalledLoginsGiveTheirMemoryToWaitingOnes(t *testing.T) {
@@ -12,5 +14,5 @@ func TestStalledLoginsGiveTheirMemoryToWaitingOnes(t *testing.T) {
 	for range stalled {
 		dial(t, addr).send(be32(500<<10), make([]byte, chunkBytes))
 	}
-	eventually(t, "a stalled connection is closed", func() bool { return s.nextID.Load() == stalled && len(s.connections()) < stalled })
+	testkit.Eventually(t, "a stalled connection is closed", func() bool { return s.nextID.Load() == stalled && len(s.connections()) < stalled })
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestTableRefusesWhatDoesNotExist(t *testing.T) {
@@ -89,7 +91,7 @@ func TestMetricsCount(t *testing.T) {
 	}
 	call.Reply(kmsg.NewPtrHeartbeatResponse())
 	c.answer()
-	eventually(t, "three requests are counted", func() bool {
+	testkit.Eventually(t, "three requests are counted", func() bool {
 		return value(t, reg, "karst_requests_total", "Heartbeat", "0") == 1
 	})
 	if n := value(t, reg, "karst_requests_total", "Metadata", "1"); n != 2 {
@@ -101,9 +103,9 @@ func TestMetricsCount(t *testing.T) {
 	if n := value(t, reg, "karst_connections", "PLAINTEXT"); n != 1 {
 		t.Errorf("%v connections", n)
 	}
-	eventually(t, "none is in flight", func() bool { return value(t, reg, "karst_requests_inflight") == 0 })
+	testkit.Eventually(t, "none is in flight", func() bool { return value(t, reg, "karst_requests_inflight") == 0 })
 	c.Close()
-	eventually(t, "the connection has ended", func() bool { return value(t, reg, "karst_protocol_connections_ended_total", "closed_by_peer") == 1 })
+	testkit.Eventually(t, "the connection has ended", func() bool { return value(t, reg, "karst_protocol_connections_ended_total", "closed_by_peer") == 1 })
 }
 
 // value is a counter or gauge with these label values, in the order of the labels' names.
@@ -193,7 +195,7 @@ func TestBudget(t *testing.T) {
 		over, _ := b.wait(ctx, 50, nil)
 		second <- over
 	}()
-	eventually(t, "the second waits", func() bool { return b.waiting.Load() == 1 })
+	testkit.Eventually(t, "the second waits", func() bool { return b.waiting.Load() == 1 })
 	if b.try(1) {
 		t.Error("somebody jumped the line")
 	}
@@ -207,7 +209,7 @@ func TestBudget(t *testing.T) {
 		_, err := b.wait(ctx, 80, nil)
 		third <- err
 	}()
-	eventually(t, "the third waits", func() bool { return b.waiting.Load() == 1 })
+	testkit.Eventually(t, "the third waits", func() bool { return b.waiting.Load() == 1 })
 	cancel()
 	if err := <-third; !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
@@ -235,7 +237,7 @@ func TestRightToExceedMovesWithTheReader(t *testing.T) {
 		next, _ := p.wait(ctx, 10_000, first)
 		got <- next
 	}()
-	eventually(t, "the reader waits", func() bool { return b.waiting.Load() == 1 })
+	testkit.Eventually(t, "the reader waits", func() bool { return b.waiting.Load() == 1 })
 	first.release()
 	next := <-got
 	if !next.over || first.over {

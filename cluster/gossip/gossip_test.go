@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"go.uber.org/goleak"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -104,15 +105,6 @@ func startWith(t *testing.T, o Options, prepare func(*Gossip)) *running {
 	return r
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within 30 s: %s", what)
-		}
-	}
-}
-
 func TestMembersFindEachOtherAndLearnWhatChanges(t *testing.T) {
 	cluster := newID(t)
 	a := start(t, Options{Meta: Meta{ClusterID: cluster, Broker: 1, ClusterAddr: "a:9093"}})
@@ -120,16 +112,16 @@ func TestMembersFindEachOtherAndLearnWhatChanges(t *testing.T) {
 	if n, err := b.Join(t.Context(), []string{a.Addr()}); n != 1 || err != nil {
 		t.Fatalf("join: %d, %v", n, err)
 	}
-	eventually(t, "both know each other", func() bool { return len(a.Members()) == 1 && len(b.Members()) == 1 })
+	testkit.Eventually(t, "both know each other", func() bool { return len(a.Members()) == 1 && len(b.Members()) == 1 })
 	if m := a.Members()[0]; m.Broker != NoBroker || m.Expect != 3 || m.ClusterAddr != "b:9093" || m.Addr != b.Addr() {
 		t.Errorf("a knows %+v", m)
 	}
 	if err := b.SetMeta(Meta{ClusterID: cluster, Broker: 2, ClusterAddr: "b:9093"}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the new id is known", func() bool { m, ok := a.Find(2); return ok && m.Addr == b.Addr() })
+	testkit.Eventually(t, "the new id is known", func() bool { m, ok := a.Find(2); return ok && m.Addr == b.Addr() })
 	b.Leave()
-	eventually(t, "b is known to have left", func() bool { return a.events.has("2 left") })
+	testkit.Eventually(t, "b is known to have left", func() bool { return a.events.has("2 left") })
 	if _, ok := a.Find(2); ok {
 		t.Error("b is still found")
 	}
@@ -145,7 +137,7 @@ func TestNewsOfAMemberGoesOutAtOnce(t *testing.T) {
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the new id is known", func() bool {
+	testkit.Eventually(t, "the new id is known", func() bool {
 		if err := b.SetMeta(Meta{Broker: 2}); err != nil {
 			t.Fatal(err)
 		}
@@ -160,9 +152,9 @@ func TestMemberThatFallsSilentIsDeclaredDead(t *testing.T) {
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "b is known", func() bool { _, ok := a.Find(2); return ok })
+	testkit.Eventually(t, "b is known", func() bool { _, ok := a.Find(2); return ok })
 	b.stop()
-	eventually(t, "b is declared dead", func() bool { return a.events.has("2 dead") })
+	testkit.Eventually(t, "b is declared dead", func() bool { return a.events.has("2 dead") })
 }
 
 func TestBrokerComesBackAtAnotherAddressAtOnce(t *testing.T) {
@@ -176,7 +168,7 @@ func TestBrokerComesBackAtAnotherAddressAtOnce(t *testing.T) {
 	if _, err := again.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "b is found at its new address", func() bool {
+	testkit.Eventually(t, "b is found at its new address", func() bool {
 		m, ok := a.Find(2)
 		return ok && m.Addr == again.Addr()
 	})
@@ -238,7 +230,7 @@ func TestMissingBrokersAreDialledAgain(t *testing.T) {
 		}
 		return []string{a.Addr()}
 	}})
-	eventually(t, "b has dialled a", func() bool { return len(b.Members()) == 1 && len(a.Members()) == 1 })
+	testkit.Eventually(t, "b has dialled a", func() bool { return len(b.Members()) == 1 && len(a.Members()) == 1 })
 	<-asked
 }
 
@@ -272,7 +264,7 @@ func TestForgedPacketsChangeNothing(t *testing.T) {
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a knows b and nobody else", func() bool { return len(a.Members()) == 1 }) // b's Join does not wait for a
+	testkit.Eventually(t, "a knows b and nobody else", func() bool { return len(a.Members()) == 1 }) // b's Join does not wait for a
 }
 
 func FuzzMeta(f *testing.F) {

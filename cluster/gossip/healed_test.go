@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // network is a transport that can be cut, and counts what it is given to send.
@@ -131,7 +133,7 @@ func TestHealedCutHealsGossip(t *testing.T) {
 	whole := func() bool {
 		return !slices.ContainsFunc(members, func(m *running) bool { return len(m.Members()) != 2 })
 	}
-	eventually(t, "all know each other", whole)
+	testkit.Eventually(t, "all know each other", whole)
 
 	lost := members[2].Addr()
 	cut := func(is bool) {
@@ -141,11 +143,11 @@ func TestHealedCutHealsGossip(t *testing.T) {
 		}
 	}
 	cut(true)
-	eventually(t, "both sides have given each other up", func() bool {
+	testkit.Eventually(t, "both sides have given each other up", func() bool {
 		return len(members[0].Members()) == 1 && len(members[1].Members()) == 1 && len(members[2].Members()) == 0
 	})
 	// Who is remembered gets gossip still; who is forgotten gets nothing but calls, which come ever more rarely.
-	eventually(t, "the lost one is forgotten", func() bool { return networks[0].quiet(lost) > 6 && networks[1].quiet(lost) > 6 })
+	testkit.Eventually(t, "the lost one is forgotten", func() bool { return networks[0].quiet(lost) > 6 && networks[1].quiet(lost) > 6 })
 	cut(false)
-	eventually(t, "all know each other again", whole)
+	testkit.Eventually(t, "all know each other again", whole)
 }

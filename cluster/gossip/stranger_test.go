@@ -3,6 +3,8 @@ package gossip
 import (
 	"errors"
 	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestNewBrokerEndsAtAStrangerWithoutAPanic(t *testing.T) {
@@ -26,7 +28,7 @@ func TestStrangerThatDialsInIsNotBlamedOnAJoinAddress(t *testing.T) {
 	if _, err := stranger.Join(t.Context(), []string{g.Addr()}); !errors.As(err, new(*ForeignClusterError)) {
 		t.Fatalf("join: %v", err)
 	}
-	eventually(t, "the stranger is refused", func() bool {
+	testkit.Eventually(t, "the stranger is refused", func() bool {
 		g.view.mu.Lock()
 		defer g.view.mu.Unlock()
 		return g.view.mu.refused != nil
@@ -44,7 +46,7 @@ func TestRegisteredBrokerReportsAStrangerUntilItIsGone(t *testing.T) {
 		Meta: Meta{ClusterID: newID(t), Broker: 1}, Registered: func() bool { return true },
 		Missing: func([]Member) []string { return []string{addr} },
 	})
-	eventually(t, "the stranger is reported", func() bool { return g.Strangers()[addr] == stranger.Meta().ClusterID })
+	testkit.Eventually(t, "the stranger is reported", func() bool { return g.Strangers()[addr] == stranger.Meta().ClusterID })
 	stranger.stop()
-	eventually(t, "the report ends", func() bool { return len(g.Strangers()) == 0 })
+	testkit.Eventually(t, "the report ends", func() bool { return len(g.Strangers()) == 0 })
 }

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -273,7 +273,7 @@ func (tr *trio) all() []*member {
 func (tr *trio) leader() *member {
 	tr.t.Helper()
 	var leader *member
-	eventually(tr.t, "a node leads", func() bool {
+	testkit.Eventually(tr.t, "a node leads", func() bool {
 		for _, m := range tr.all() {
 			if m.IsLeader() {
 				leader = m
@@ -297,15 +297,6 @@ func (tr *trio) followers() []*member {
 	return out
 }
 
-func eventually(t testing.TB, what string, is func() bool) {
-	t.Helper()
-	for begin := time.Now(); !is(); time.Sleep(time.Millisecond) {
-		if time.Since(begin) > 30*time.Second {
-			t.Fatalf("not within 30 s: %s", what)
-		}
-	}
-}
-
 // agree waits until all have the same image.
 func (tr *trio) agree() {
 	tr.t.Helper()
@@ -314,7 +305,7 @@ func (tr *trio) agree() {
 	}
 	want := tr.leader().Image()
 	for _, m := range tr.all() {
-		eventually(tr.t, fmt.Sprintf("node %d has the image of %d", m.id, want.Index()), func() bool {
+		testkit.Eventually(tr.t, fmt.Sprintf("node %d has the image of %d", m.id, want.Index()), func() bool {
 			return m.Image().Index() >= want.Index()
 		})
 		if sum, ok := m.ChecksumAt(want.Index()); !ok || sum != want.Checksum() {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // TestAnIdleLeaderSaysLittle: heartbeats, and hardly anything else.
@@ -58,7 +60,7 @@ func TestNewsIsNotHeld(t *testing.T) {
 				t.Errorf("proposal %d took %s", n, took)
 			}
 			for _, m := range tr.followers() {
-				eventually(t, "a follower has it", func() bool {
+				testkit.Eventually(t, "a follower has it", func() bool {
 					_, ok := m.Image().Topic(topic(n).Name)
 					return ok
 				})

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -61,7 +62,7 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 			}
 			first.change(t, first.AddNonvoter, serverOf(n).ID)
 			tr.agree()
-			eventually(t, "the node knows that it is a nonvoter", func() bool {
+			testkit.Eventually(t, "the node knows that it is a nonvoter", func() bool {
 				s, ok := m.has(serverOf(n).ID)
 				return ok && s == Nonvoter && m.Generation() == 1
 			})
@@ -73,7 +74,7 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 			first.change(t, first.AddVoter, serverOf(n).ID)
 		}
 		for _, m := range tr.all() {
-			eventually(t, "all know of three voters", func() bool { return m.voters() == 3 })
+			testkit.Eventually(t, "all know of three voters", func() bool { return m.voters() == 3 })
 		}
 		tr.isolate(1, true) // two of three go on
 		tr.followersOf(1)[0].create(t, 200, 201)
@@ -82,7 +83,7 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 		leader := tr.leader()
 		gone := tr.followers()[0]
 		leader.change(t, leader.Demote, gone.ServerID())
-		eventually(t, "the node knows that it is demoted", func() bool {
+		testkit.Eventually(t, "the node knows that it is demoted", func() bool {
 			s, ok := gone.has(gone.ServerID())
 			return ok && s == Nonvoter
 		})
@@ -100,7 +101,7 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 // followersOf waits until somebody else than id leads and gives that one first.
 func (tr *trio) followersOf(id metadata.BrokerID) []*member {
 	var out []*member
-	eventually(tr.t, "another node leads", func() bool {
+	testkit.Eventually(tr.t, "another node leads", func() bool {
 		for _, m := range tr.all() {
 			if m.id != id && m.IsLeader() {
 				out = []*member{m}
@@ -261,7 +262,7 @@ func promotedUnheard(t *testing.T, evidence, known bool) {
 		leader.change(t, leader.AddNonvoter, promoted.ServerID())
 		tr.agree()
 	}
-	eventually(t, "the third knows of both voters", func() bool { return third.voters() == 2 })
+	testkit.Eventually(t, "the third knows of both voters", func() bool { return third.voters() == 2 })
 	tr.deafen(leader.id, third.id, true) // from here on it hears nothing
 	leader.change(t, leader.AddVoter, promoted.ServerID())
 	if n := third.voters(); n != 2 {

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // small makes snapshots at every chance and keeps few entries after them.
@@ -149,7 +150,7 @@ func TestSnapshotThatLeadsNowhereBeginsAnew(t *testing.T) {
 		tr := newTrio(t, shape{nodes: 2, pipes: true})
 		m := tr.start(1, Options{Bootstrap: tr.servers}, nil)
 		config := m.firstConfiguration()
-		eventually(t, "it has asked for votes once", func() bool { return m.Term() > 1 })
+		testkit.Eventually(t, "it has asked for votes once", func() bool { return m.Term() > 1 })
 		leader := speak(t, 2, m)
 		entry := func(index, term uint64) *raft.Log {
 			return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: appendEntry(nil, nil)}
@@ -169,7 +170,7 @@ func TestSnapshotThatLeadsNowhereBeginsAnew(t *testing.T) {
 			t.Skip("the library no longer gets stuck: this rule and its code can go")
 		}
 		leader.install(30, 4, snap, config) // the answer may be lost on the way
-		eventually(t, "the follower takes entries again", func() bool {
+		testkit.Eventually(t, "the follower takes entries again", func() bool {
 			time.Sleep(20 * time.Millisecond)
 			return leader.append(30, 4, 30, 5, entry(5, 30))
 		})

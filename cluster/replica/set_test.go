@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit/logkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
@@ -40,13 +41,10 @@ func newSite(t testing.TB, fs vfs.FS) *site {
 // start opens the directories and a new, empty set.
 func (s *site) start() {
 	s.t.Helper()
-	dirs, err := storage.OpenDirs(storage.DirsOptions{
-		FS: s.fs, Paths: []string{"/log"}, ClusterID: "c", NodeID: 1, BootID: func() string { return "boot" },
+	dirs := logkit.OpenDirs(s.t, storage.DirsOptions{
+		FS:       s.fs,
 		OnSynced: func(l *commitlog.Log, _ int64) { s.Synced(l) },
 	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
 	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Logger: slog.New(slog.DiscardHandler)})
 }
 
@@ -67,14 +65,7 @@ func (s *site) register() {
 func (s *site) apply(cs ...metadata.Command) {
 	s.t.Helper()
 	for _, c := range cs {
-		im, delta, err := s.im.Apply(s.im.Index()+1, c)
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.im = im
-		if err := s.Apply(context.Background(), im, delta); err != nil {
-			s.t.Fatal(err)
-		}
+		s.im = logkit.Apply(s.t, s.im, s, c).Image
 	}
 }
 

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"context"
 	"crypto/rand"
 	"log/slog"
 	"sync/atomic"
@@ -12,8 +11,9 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/testkit/logkit"
 	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -30,15 +30,10 @@ type rig struct {
 	dirs *storage.Dirs
 	set  *replica.Set
 	im   *metadata.Image
-	feed chan step
+	feed logkit.Updates
 	wall atomic.Int64 // milliseconds
 	jump atomic.Int64 // milliseconds by which the wall clock is wrong
 	stop func()
-}
-
-type step struct {
-	im    *metadata.Image
-	delta metadata.Delta
 }
 
 type rigOptions struct {
@@ -49,16 +44,11 @@ type rigOptions struct {
 
 func newRig(t *testing.T, o rigOptions) *rig {
 	t.Helper()
-	r := &rig{t: t, im: metadata.Empty(), feed: make(chan step, 100)}
+	r := &rig{t: t, im: metadata.Empty(), feed: make(logkit.Updates, 100)}
 	r.wall.Store(1_700_000_000_000)
-	var err error
-	r.dirs, err = storage.OpenDirs(storage.DirsOptions{
-		FS: vfs.NewMem(1), Paths: []string{"/log"}, ClusterID: "c", NodeID: 1, BootID: func() string { return "boot" },
+	r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler)})
 	r.register()
 	configs := map[string]string{"cleanup.policy": "compact"}
@@ -78,7 +68,7 @@ func newRig(t *testing.T, o rigOptions) *rig {
 		o.conf(&c)
 	}
 	r.Coordinator = New(Options{
-		BrokerID: 1, Set: r.set, Config: c, Subscribe: func() replica.Subscription { return r },
+		BrokerID: 1, Set: r.set, Config: c, Subscribe: func() replica.Subscription { return r.feed },
 		Wall:   func() time.Time { return time.UnixMilli(r.wall.Load() + r.jump.Load()) },
 		Steady: func() time.Time { return time.UnixMilli(r.wall.Load()) },
 	})
@@ -91,40 +81,13 @@ func newRig(t *testing.T, o rigOptions) *rig {
 }
 
 // run starts the coordinator; r.stop ends it.
-func (r *rig) run() {
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- r.Run(ctx) }()
-	r.stop = func() {
-		cancel()
-		if err := <-done; err != nil {
-			r.t.Error(err)
-		}
-		r.stop = func() {}
-	}
-}
-
-// Next implements replica.Subscription.
-func (r *rig) Next(ctx context.Context) (*metadata.Image, metadata.Delta, error) {
-	select {
-	case s := <-r.feed:
-		return s.im, s.delta, nil
-	case <-ctx.Done():
-		return nil, metadata.Delta{}, ctx.Err()
-	}
-}
+func (r *rig) run() { r.stop = testkit.Run(r.t, r.Run) }
 
 func (r *rig) apply(c metadata.Command) {
 	r.t.Helper()
-	im, delta, err := r.im.Apply(r.im.Index()+1, c)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	r.im = im
-	if err := r.set.Apply(context.Background(), im, delta); err != nil {
-		r.t.Fatal(err)
-	}
-	r.feed <- step{im, delta}
+	u := logkit.Apply(r.t, r.im, r.set, c)
+	r.im = u.Image
+	r.feed <- u
 }
 
 // register makes the broker known again: it leads everything it led, in a new epoch.
@@ -208,11 +171,7 @@ func (r *rig) active() {
 
 func (r *rig) eventually(what string, ok func() bool) {
 	r.t.Helper()
-	for end := time.Now().Add(limit); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			r.t.Fatalf("not within %v: %s", limit, what)
-		}
-	}
+	testkit.Eventually(r.t, what, ok)
 }
 
 // offset is the committed offset of t-0; -1: none.

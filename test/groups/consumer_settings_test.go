@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -37,8 +38,8 @@ func TestSettingsOfOneConsumerGroup(t *testing.T) {
 			{Name: "consumer.assignment.interval.ms", Value: new("0")},
 		},
 	}}})
-	eventually(t, "the group's heartbeat interval", func() bool { return w.join("m").HeartbeatIntervalMillis == 7 })
-	eventually(t, "the session timeout of this group alone", func() bool {
+	testkit.Eventually(t, "the group's heartbeat interval", func() bool { return w.join("m").HeartbeatIntervalMillis == 7 })
+	testkit.Eventually(t, "the session timeout of this group alone", func() bool {
 		groups, err := kadm.NewClient(w.client).ListGroups(t.Context())
 		return err == nil && groups[w.group].State == "Empty" && groups[w.topic].State == "Stable"
 	})
@@ -59,7 +60,7 @@ func TestConsumerGroupsHideTopicsWithoutTheRightToDescribe(t *testing.T) {
 	deny := kadm.NewACLs().Deny("User:ANONYMOUS").Topics(w.topic).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll)
 	_, err := kadm.NewClient(w.client).CreateACLs(t.Context(), deny)
 	check(t, err)
-	eventually(t, "a refused subscription", func() bool { return name(w.join("m").ErrorCode) == "TOPIC_AUTHORIZATION_FAILED" })
+	testkit.Eventually(t, "a refused subscription", func() bool { return name(w.join("m").ErrorCode) == "TOPIC_AUTHORIZATION_FAILED" })
 	if a := w.join("m", regex("w.*")).Assignment; a == nil || len(a.Topics) != 1 || a.Topics[0].TopicID == w.topicID {
 		t.Errorf("assignment by regular expression: %+v", a)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -139,7 +140,7 @@ func staticMember(w *wire) {
 func regularExpression(w *wire) {
 	before := len(w.lines)
 	a := w.join("m1", regex(w.topic+"|w"))
-	eventually(w.t, "partitions", func() bool {
+	testkit.Eventually(w.t, "partitions", func() bool {
 		a = w.beat("m1", a.MemberEpoch, w.subscribes, regex(w.topic+"|w"), w.owns())
 		if a.Assignment == nil {
 			w.t.Fatalf("no assignment in answer to a full heartbeat:\n%s", strings.Join(w.lines, "\n"))
@@ -211,15 +212,6 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
-
 func (w *wire) dial(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(w.addr))...)
 	check(w.t, err)
@@ -236,7 +228,7 @@ func (w *wire) connect() {
 	w.mask(w.topic, "<topic>")
 	w.mask(string(w.topicID[:]), "<id>")
 	init := &kmsg.InitProducerIDRequest{TransactionalID: &w.topic, TransactionTimeoutMillis: 600_000, ProducerID: -1, ProducerEpoch: -1}
-	eventually(w.t, "coordinators that know the topic", func() bool {
+	testkit.Eventually(w.t, "coordinators that know the topic", func() bool {
 		w.producer = ask[*kmsg.InitProducerIDResponse](w, w.client, init)
 		a := w.join("probe", func(r *heartbeat) { r.Group = w.topic }).Assignment
 		return w.producer.ErrorCode == 0 && a != nil && len(a.Topics) > 0
@@ -256,7 +248,7 @@ func ask[R kmsg.Response](w *wire, cl *kgo.Client, req kmsg.Request) R {
 	w.t.Helper()
 	var resp kmsg.Response
 	var err error
-	eventually(w.t, "a coordinator", func() bool {
+	testkit.Eventually(w.t, "a coordinator", func() bool {
 		resp, err = cl.Request(w.t.Context(), req)
 		return !kerr.IsRetriable(err)
 	})

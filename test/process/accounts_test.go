@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/security/firstusers"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -56,10 +57,10 @@ func TestFirstUsersOfAFormingCluster(t *testing.T) {
 	c.Start()
 	admits := func(b *proc.Broker) {
 		t.Helper()
-		eventually(t, "the file is taken over", func() bool { return firstUsersTaken(b) })
+		testkit.Eventually(t, "the file is taken over", func() bool { return firstUsersTaken(b) })
 		for _, user := range []string{"root", "ann"} {
 			cl := client(t, b.Addr, account(user))
-			eventually(t, user+" logs in", func() bool { return cl.Ping(within(t)) == nil })
+			testkit.Eventually(t, user+" logs in", func() bool { return cl.Ping(within(t)) == nil })
 		}
 		if strings.Contains(b.Log(), "-secret") {
 			t.Error("a password is in the log")

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -78,7 +79,7 @@ func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 	last.Stop()
 	last.SetBinary(proc.Binary(t))
 	last.Start()
-	eventually(t, "all four are stored, and so is the first user", func() bool {
+	testkit.Eventually(t, "all four are stored, and so is the first user", func() bool {
 		codes, _ := storeOneOfEach(t, login)
 		return codes == [4]int16{} && firstUsersTaken(c.Broker(2))
 	})
@@ -88,7 +89,7 @@ func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 	d.stop(t, c.Bootstrap()[0], 3)
 	for _, b := range c.Brokers {
 		users := dial(t, b.Addr)
-		eventually(t, "every broker has both users", func() bool {
+		testkit.Eventually(t, "every broker has both users", func() bool {
 			resp := users.ask(kmsg.NewPtrDescribeUserSCRAMCredentialsRequest())
 			return len(resp.(*kmsg.DescribeUserSCRAMCredentialsResponse).Results) == 2
 		})
@@ -98,7 +99,7 @@ func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 	last.Stop()
 	last.SetBinary(old)
 	last.Launch()
-	eventually(t, "the released broker is refused", func() bool {
+	testkit.Eventually(t, "the released broker is refused", func() bool {
 		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "uses a SCRAM user") ||
 			strings.Contains(last.Log(), "of a newer release")
 	})

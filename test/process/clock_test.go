@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -106,11 +107,11 @@ func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 	produce(t, cl, "aged", 0, 20, 100)
 
 	clock.set(48 * time.Hour)
-	eventually(t, "the alarm about the clock", func() bool { return log.has("wall clock jumped") })
+	testkit.Eventually(t, "the alarm about the clock", func() bool { return log.has("wall clock jumped") })
 	produce(t, cl, "aged", 20, 25, 100)
 	create(t, cl, "short", 1, "retention.ms", "200")
 	produce(t, cl, "short", 0, 5, 100)
-	eventually(t, "retention by the monotonic clock", func() bool {
+	testkit.Eventually(t, "retention by the monotonic clock", func() bool {
 		start, end := offsets(t, cl, "short")
 		return start == 5 && end == 5
 	})
@@ -123,7 +124,7 @@ func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 	clock.set(0)
 	produce(t, cl, "aged", 25, 26, 100)
 	clock.set(50 * time.Minute)
-	eventually(t, "retention of what is older than half an hour", func() bool {
+	testkit.Eventually(t, "retention of what is older than half an hour", func() bool {
 		start, end := offsets(t, cl, "aged")
 		return start == 26 && end == 26
 	})

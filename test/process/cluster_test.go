@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -48,7 +49,7 @@ func statusOf(t *testing.T, c *proc.Cluster) []status {
 func controller(t *testing.T, c *proc.Cluster) int {
 	t.Helper()
 	id := 0
-	eventually(t, "there is a controller", func() bool {
+	testkit.Eventually(t, "there is a controller", func() bool {
 		for _, s := range statusOf(t, c) {
 			if s.Voter == "leader" && s.State == "alive" {
 				id = s.ID
@@ -64,7 +65,7 @@ func controller(t *testing.T, c *proc.Cluster) int {
 func leaderOf(t *testing.T, c *proc.Cluster, topic string) int {
 	t.Helper()
 	id := -1
-	eventually(t, topic+" has a leader", func() bool {
+	testkit.Eventually(t, topic+" has a leader", func() bool {
 		var out []struct {
 			Leader int `json:"leader"`
 		}
@@ -113,7 +114,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 	demandText(t, c.MustKctl("cluster", "status"), "brokers 2/2 alive", "two brokers have one voter")
 	c.Add(0)
 	c.Start()
-	eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 })
+	testkit.Eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 })
 	if ids := clusterIDs(t, c); len(ids) != 1 {
 		t.Errorf("clusters: %v", ids)
 	}
@@ -209,7 +210,7 @@ func TestStoppedBrokerIsReplaced(t *testing.T) {
 		id := leaderOf(t, c, "t")
 		victim := c.Broker(id)
 		victim.Signal(syscall.SIGSTOP)
-		eventually(t, "another broker leads", func() bool {
+		testkit.Eventually(t, "another broker leads", func() bool {
 			now := leaderOf(t, c, "t")
 			return now >= 0 && now != id
 		})
@@ -287,7 +288,7 @@ func TestBrokerWithALostDiskComesBackEmpty(t *testing.T) {
 	c.AwaitHealth()
 	d.progress(t, 100)
 	// What it copied is all there is when the others are gone.
-	eventually(t, "it leads again or is in sync", func() bool { return !strings.Contains(c.MustKctl("topic", "describe", "t"), "under-replicated") })
+	testkit.Eventually(t, "it leads again or is in sync", func() bool { return !strings.Contains(c.MustKctl("topic", "describe", "t"), "under-replicated") })
 	d.stop(t, b.Addr, 3)
 	demandText(t, c.MustKctl("cluster", "raft", "list"), "voter", "leader")
 }
@@ -346,10 +347,10 @@ func TestOneBrokerGrows(t *testing.T) {
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("partition", "reassign", "t", "-r", "3", "--yes")
-	eventually(t, "three replicas are in sync", func() bool {
+	testkit.Eventually(t, "three replicas are in sync", func() bool {
 		return strings.Contains(c.MustKctl("topic", "describe", "t"), "rf 3") && !strings.Contains(c.MustKctl("topic", "describe", "t"), "under-replicated")
 	})
-	eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 }) // the others can do without the first one
+	testkit.Eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 }) // the others can do without the first one
 	c.Broker(1).Kill()
 	demandNumbers(t, readPartition(t, c.Broker(2).Addr, "t", 0), 100)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -22,7 +23,7 @@ func TestImportKeepsConsumerGroups(t *testing.T) {
 	cl := client(t, b.Addr)
 	adm := kadm.NewClient(cl)
 	var groups kadm.DescribedConsumerGroups
-	eventually(t, "the groups are loaded", func() bool {
+	testkit.Eventually(t, "the groups are loaded", func() bool {
 		var err error
 		groups, err = adm.DescribeConsumerGroups(t.Context(), name, name+"-0")
 		return err == nil && groups.Error() == nil
@@ -69,7 +70,7 @@ func TestConsumerProtocolWaitsForTheLastReleasedBroker(t *testing.T) {
 	c.Broker(3).Stop()
 	c.Broker(3).SetBinary(proc.Binary(t))
 	c.Broker(3).Start()
-	eventually(t, "a member joins", func() bool {
+	testkit.Eventually(t, "a member joins", func() bool {
 		cl := client(t, c.Broker(1).Addr)
 		defer cl.Close()
 		resp, err := req.RequestWith(t.Context(), cl)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -83,12 +84,12 @@ func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 	id := controller(t, c)
 	demandText(t, c.MustKctl("cluster", "decommission", strconv.Itoa(id), "--yes"), fmt.Sprintf("broker %d is out of the cluster", id))
 	adm := kadm.NewClient(client(t, c.Broker(id%3+1).Addr))
-	eventually(t, "clients see two brokers", func() bool {
+	testkit.Eventually(t, "clients see two brokers", func() bool {
 		brokers, err := adm.ListBrokers(within(t))
 		return err == nil && len(brokers) == 2
 	})
 
-	eventually(t, "one voter is left", func() bool { return voters(t, c) == 1 })
+	testkit.Eventually(t, "one voter is left", func() bool { return voters(t, c) == 1 })
 	refuse(controller(t, c), "the only voter")
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -77,8 +78,8 @@ func TestManyGroupsStayStable(t *testing.T) {
 		produceSteadily(ctx, client(t, c.Brokers[0].Addr, kgo.RecordPartitioner(kgo.RoundRobinPartitioner())), *groupRate)
 	})
 	adm := kadm.NewClient(client(t, c.Brokers[0].Addr, kgo.SeedBrokers(c.Bootstrap()...)))
-	eventually(t, "every group is whole and stable", func() bool { return wholeGroups(ctx, adm, *groupCount, *groupMembers) })
-	eventually(t, "every member knows its place and has read", func() bool {
+	testkit.Eventually(t, "every group is whole and stable", func() bool { return wholeGroups(ctx, adm, *groupCount, *groupMembers) })
+	testkit.Eventually(t, "every member knows its place and has read", func() bool {
 		for _, m := range all {
 			if m.read.Load() == 0 {
 				return false

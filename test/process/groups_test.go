@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -37,7 +38,7 @@ func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 		})
 	}
 	progress := func(what string, least *[groups]int64) {
-		eventually(t, what, func() bool {
+		testkit.Eventually(t, what, func() bool {
 			for g := range groups {
 				if answered[g].Load() < least[g]+20 {
 					return false
@@ -100,7 +101,7 @@ func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
 	find := kmsg.NewPtrFindCoordinatorRequest()
 	find.CoordinatorKey = "g"
 	w.ask(find)
-	eventually(t, "the group is joined", func() bool {
+	testkit.Eventually(t, "the group is joined", func() bool {
 		joined = w.ask(join).(*kmsg.JoinGroupResponse)
 		return joined.ErrorCode == 0
 	})
@@ -114,7 +115,7 @@ func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
 	b.Start()
 	w = dial(t, b.Addr)
 	sync.GroupAssignment = nil
-	eventually(t, "the coordinator is loaded", func() bool {
+	testkit.Eventually(t, "the coordinator is loaded", func() bool {
 		r := w.ask(sync).(*kmsg.SyncGroupResponse)
 		if r.ErrorCode != 14 && (r.ErrorCode != 0 || string(r.MemberAssignment) != "mine") {
 			t.Fatalf("the member is answered %d with %q", r.ErrorCode, r.MemberAssignment)
@@ -138,7 +139,7 @@ func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
 	commit := func(addr string, at int64) {
 		t.Helper()
 		adm := kadm.NewClient(client(t, addr))
-		eventually(t, fmt.Sprint("the commit of ", at), func() bool { return commitOnce(t.Context(), adm, "g", at) == nil })
+		testkit.Eventually(t, fmt.Sprint("the commit of ", at), func() bool { return commitOnce(t.Context(), adm, "g", at) == nil })
 	}
 	commit(first.Addr, 7)
 	replicas := func(addr string) (least, inSync int) {
@@ -158,12 +159,12 @@ func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
 	c.Add(2)
 	c.Add(3)
 	c.Start()
-	eventually(t, "three replicas in sync", func() bool {
+	testkit.Eventually(t, "three replicas in sync", func() bool {
 		n, inSync := replicas(first.Addr)
 		return n == 3 && inSync == 3
 	})
 	commit(first.Addr, 8)
-	eventually(t, "three voters", func() bool { return voters(t, c) == 3 }) // the others can do without the first one
+	testkit.Eventually(t, "three voters", func() bool { return voters(t, c) == 3 }) // the others can do without the first one
 	first.Kill()
 	commit(c.Broker(2).Addr, 9) // waits until another coordinator is there
 	if got := committed(t, c.Broker(2).Addr, "g"); got != 9 {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -28,7 +29,7 @@ func TestSeveralBrokersDoNotFormAClusterOverExistingLogs(t *testing.T) {
 	one, two := c.Broker(1), c.Broker(2)
 	one.Launch()
 	two.Launch()
-	eventually(t, "a broker has exited or both serve", func() bool { return !one.Running() || !two.Running() || one.Served() && two.Served() })
+	testkit.Eventually(t, "a broker has exited or both serve", func() bool { return !one.Running() || !two.Running() || one.Served() && two.Served() })
 	demandText(t, strings.Join(strings.Fields(one.Log()+two.Log()), " "), "cannot form a new cluster over existing logs")
 	for _, b := range c.Brokers {
 		b.Kill()

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -61,7 +62,7 @@ func TestPortZeroIsPrinted(t *testing.T) {
 	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
 	clients, health := regexp.MustCompile(`PLAINTEXT://(\S+)`), regexp.MustCompile(`http://([^/\s]+)/readyz`)
 	var text []byte
-	eventually(t, "the announcement", func() bool {
+	testkit.Eventually(t, "the announcement", func() bool {
 		text, _ = os.ReadFile(out.Name())
 		return clients.Match(text) && health.Match(text)
 	})

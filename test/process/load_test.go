@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -53,8 +54,8 @@ func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
 		wg.Go(func() { w.Close() })
 	}
 	wg.Wait()
-	eventually(t, "the end of the greedy connections", func() bool { return b.Metric("karst_connections") < 10 })
-	eventually(t, "the return of the memory", func() bool {
+	testkit.Eventually(t, "the end of the greedy connections", func() bool { return b.Metric("karst_connections") < 10 })
+	testkit.Eventually(t, "the return of the memory", func() bool {
 		produce(t, cl, "healthy", 0, 500, 5000) // makes the collector run
 		return b.Metric("karst_protocol_frame_bytes") < 1<<20 && b.Metric("go_memstats_heap_inuse_bytes") < 128<<20
 	})
@@ -183,7 +184,7 @@ func TestNothingIsLeftOfClientsThatHaveGone(t *testing.T) {
 	produce(t, cl, "left", 0, 1000, 500)
 	read(t, b.Addr, "left")
 	cl.Close()
-	eventually(t, "the end of the first connections", func() bool { return b.Metric("karst_connections") == 0 })
+	testkit.Eventually(t, "the end of the first connections", func() bool { return b.Metric("karst_connections") == 0 })
 	settled := func() (int, int) { return int(b.Metric("go_goroutines")), b.Descriptors() }
 	goroutines, descriptors := settled()
 
@@ -260,7 +261,7 @@ func TestConnectionsTakeNoDescriptorFromTheLogs(t *testing.T) {
 		}
 	}
 	rejected := func() bool { return b.Metric("karst_connection_rejected_total") > 100 }
-	eventually(t, "the refusal of connections", rejected)
+	testkit.Eventually(t, "the refusal of connections", rejected)
 	for n := range uint64(30) {
 		if err := w.produce("crowd", oneRecord(value(n, 100_000))); err != nil {
 			t.Fatalf("record %d: %v", n, err)

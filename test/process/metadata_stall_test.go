@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // A follower's metadata log hangs. The broker reports it and recovers; it exits only at karst.metadata.stall.ms.
@@ -33,7 +35,7 @@ func TestOSStalledMetadataLog(t *testing.T) {
 
 	c.MustKctl("config", "set", "broker", "default", "karst.metadata.stall.ms=10000")
 	defer hang("b").cmd.Process.Kill() // strace cannot detach from a process that exits in a delayed call
-	eventually(t, "the broker gives up", func() bool {
+	testkit.Eventually(t, "the broker gives up", func() bool {
 		return strings.Contains(b.Log(), "did not end within 10s (the limit is karst.metadata.stall.ms)")
 	})
 }

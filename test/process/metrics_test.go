@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -37,7 +38,7 @@ func awaitSeries(t *testing.T, brokers []*proc.Broker, query string, lines ...st
 			t.Logf("missing or repeated: %q", wrong)
 		}
 	}()
-	eventually(t, "the series are exported", func() bool {
+	testkit.Eventually(t, "the series are exported", func() bool {
 		text = ""
 		for _, b := range brokers {
 			_, body := getPage(t, b, "/metrics"+query)
@@ -55,7 +56,7 @@ func commitAt(t *testing.T, cl *kgo.Client, group, topic string, partitions int3
 	for p := range partitions {
 		offsets.AddOffset(topic, p, at, -1)
 	}
-	eventually(t, "the commit succeeds", func() bool { return kadm.NewClient(cl).CommitAllOffsets(t.Context(), group, offsets) == nil })
+	testkit.Eventually(t, "the commit succeeds", func() bool { return kadm.NewClient(cl).CommitAllOffsets(t.Context(), group, offsets) == nil })
 }
 
 func TestMetricsOfAClusterAcrossAnUpgrade(t *testing.T) {
@@ -85,8 +86,10 @@ func TestMetricsOfAClusterAcrossAnUpgrade(t *testing.T) {
 			t.Errorf("%s has a value although broker 3 cannot report", unknown)
 		}
 	}
-	listedWith := func(lag int) int { return strings.Count(c.MustKctl("group", "list", "-o", "jsonl"), fmt.Sprintf(`"lag":%d,`, lag)) }
-	eventually(t, "kctl lists the groups of both releases", func() bool { return listedWith(12) == groups })
+	listedWith := func(lag int) int {
+		return strings.Count(c.MustKctl("group", "list", "-o", "jsonl"), fmt.Sprintf(`"lag":%d,`, lag))
+	}
+	testkit.Eventually(t, "kctl lists the groups of both releases", func() bool { return listedWith(12) == groups })
 
 	c.Broker(3).Stop()
 	c.Broker(3).SetBinary(proc.Binary(t))
@@ -115,7 +118,7 @@ func TestMetricsOfAClusterAcrossAnUpgrade(t *testing.T) {
 	if n := listedWith(12); n > 0 {
 		t.Errorf("%d groups are listed with a stale lag", n)
 	}
-	eventually(t, "kctl lists the new lag", func() bool { return listedWith(13) == groups })
+	testkit.Eventually(t, "kctl lists the new lag", func() bool { return listedWith(13) == groups })
 	if status, body := getPage(t, c.Broker(1), "/metrics?compat=burrow"); status != http.StatusBadRequest {
 		t.Errorf("an unknown set: %d %.80s", status, body)
 	}

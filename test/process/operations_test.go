@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -131,7 +132,7 @@ func (m *machines) promise(host string) {
 			"--bootstrap-expect 3 --join %s:7946,k8:7946,k9:7946 %s", h, host, flags))
 		m.launch(h)
 	}
-	eventually(m.t, host+" has promised", func() bool {
+	testkit.Eventually(m.t, host+" has promised", func() bool {
 		text, _ := os.ReadFile(filepath.Join(m.home(host), "data", "cluster.json"))
 		return strings.Contains(string(text), "promise")
 	})
@@ -157,7 +158,7 @@ func (m *machines) start(host string) {
 		if h == host {
 			from = before
 		}
-		eventually(m.t, "the broker on "+h+" is ready", func() bool { return strings.Contains(m.said(h)[from:], "ready in") })
+		testkit.Eventually(m.t, "the broker on "+h+" is ready", func() bool { return strings.Contains(m.said(h)[from:], "ready in") })
 		// Who the broker is is kept for a time when its disk is lost.
 		if id := regexp.MustCompile(`node (\d+) `).FindStringSubmatch(m.said(h)); id != nil {
 			_ = os.WriteFile(filepath.Join(m.home(h), "id"), []byte(id[1]), 0o644)

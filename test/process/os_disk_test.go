@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -85,7 +86,7 @@ func (w *writer) finish() {
 func (w *writer) goesOn(t *testing.T, after string) {
 	t.Helper()
 	before := w.acked.Load()
-	eventually(t, "writing after "+after, func() bool { return w.acked.Load() > before+100 })
+	testkit.Eventually(t, "writing after "+after, func() bool { return w.acked.Load() > before+100 })
 }
 
 // A disk fills up. Producers are told to try again before nothing is left; reading, deleting, retention and the metadata
@@ -102,7 +103,7 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 	produce(t, cl, "filler", 0, 1500, 10_000)
 	w := startWriter(t, b.Addr, "load", 5000)
 	refused := func() bool { return produceOnce(t, b.Addr, "filler", value(0, 10)) == kerr.KafkaStorageError }
-	eventually(t, "KAFKA_STORAGE_ERROR", refused)
+	testkit.Eventually(t, "KAFKA_STORAGE_ERROR", refused)
 	if free := freeBytes(t, disk); free < 1<<20 {
 		t.Errorf("only %d bytes are left when producers are refused", free)
 	}
@@ -123,7 +124,7 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 	}
 	w.goesOn(t, "DeleteRecords")
 
-	eventually(t, "KAFKA_STORAGE_ERROR again", refused)
+	testkit.Eventually(t, "KAFKA_STORAGE_ERROR again", refused)
 	set := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "retention.bytes", Value: kadm.StringPtr("1000000")}}
 	if _, err := kadm.NewClient(cl).AlterTopicConfigs(within(t), set, "filler"); err != nil {
 		t.Fatal(err)
@@ -218,7 +219,7 @@ func TestOSAppendGoesOnWhenAFullDiskHasRoomAgain(t *testing.T) {
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "writing with room again", func() bool { return produceOnce(t, b.Addr, "tight", value(acked, 100_000)) == nil })
+	testkit.Eventually(t, "writing with room again", func() bool { return produceOnce(t, b.Addr, "tight", value(acked, 100_000)) == nil })
 	demandNumbers(t, read(t, b.Addr, "tight"), acked+1)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -64,11 +65,11 @@ func TestOSTrimFreesAFullDisk(t *testing.T) {
 		}
 	}
 	_ = fill(filepath.Join(disk, "filler"))
-	eventually(t, "a refusal", func() bool { return produceOnce(t, b.Addr, "t", value(0, 10)) != nil })
+	testkit.Eventually(t, "a refusal", func() bool { return produceOnce(t, b.Addr, "t", value(0, 10)) != nil })
 	trim := kadm.Offsets{}
 	trim.AddOffset("t", 0, -1, -1)
 	if _, err := kadm.NewClient(cl).DeleteRecords(within(t), trim); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "room", func() bool { return freeBytes(t, disk) > 9<<20 && produceOnce(t, b.Addr, "t", value(0, 10)) == nil })
+	testkit.Eventually(t, "room", func() bool { return freeBytes(t, disk) > 9<<20 && produceOnce(t, b.Addr, "t", value(0, 10)) == nil })
 }

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -26,12 +27,12 @@ func TestOSStartOnAFullDiskSaysWhatToFree(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.Launch()
-	eventually(t, "the broker says what to free", func() bool { return strings.Contains(b.Log(), "free 16 MiB") })
+	testkit.Eventually(t, "the broker says what to free", func() bool { return strings.Contains(b.Log(), "free 16 MiB") })
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
 	// A start that waits goes on by itself. One that failed is repeated.
-	eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
+	testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
 	if !b.Served() {
 		b.Kill()
 		b.Start()
@@ -65,7 +66,7 @@ func TestOSCompatImageFollowsOnlyRootsLinks(t *testing.T) {
 		}
 		b := proc.New(t, proc.Options{Data: link, Env: []string{"KARST_IMAGE=compat"}})
 		b.Launch()
-		eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
+		testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
 		b.Kill()
 		var st syscall.Stat_t
 		if err := syscall.Stat(target, &st); err != nil || (st.Uid == 1001) != (owner == 0) {

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -44,7 +45,7 @@ func attach(t *testing.T, b *proc.Broker, args ...string) *strace {
 		t.Fatalf("strace (apt-get install strace): %v", err)
 	}
 	t.Cleanup(s.detach)
-	eventually(t, "strace's attaching", func() bool {
+	testkit.Eventually(t, "strace's attaching", func() bool {
 		text, _ := os.ReadFile(said.Name())
 		if bytes.Contains(text, []byte("strace: ")) && !bytes.Contains(text, []byte("attached")) {
 			t.Fatalf("%s", text)

@@ -253,16 +253,6 @@ func fetchRequest(topic string, from int64, wait time.Duration, maxBytes int32) 
 	return req
 }
 
-// eventually waits until ok; what says for what.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within a minute", what)
-		}
-	}
-}
-
 // demandText checks that a text has every one of the words.
 func demandText(t *testing.T, text string, words ...string) {
 	t.Helper()

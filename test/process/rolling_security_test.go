@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -35,7 +36,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 			host, _, _ := net.SplitHostPort(b.Addr)
 			change(b, host)
 			b.Start()
-			eventually(t, "all replicas are in sync", func() bool { return allInSync(t, d.cl) })
+			testkit.Eventually(t, "all replicas are in sync", func() bool { return allInSync(t, d.cl) })
 			d.progress(t, 20)
 		}
 	}
@@ -66,7 +67,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	login := []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: clientCA.Pool()}), kgo.SASL(scram.Auth{User: "app", Pass: "secret"}.AsSha512Mechanism())}
 	for _, seed := range seeds {
 		cl := client(t, seed, login...)
-		eventually(t, seed+" knows the user", func() bool { return cl.Ping(within(t)) == nil })
+		testkit.Eventually(t, seed+" knows the user", func() bool { return cl.Ping(within(t)) == nil })
 	}
 	d.stop(t, c.Bootstrap()[0], 3)
 	d.demandNoErrors(t)
@@ -115,7 +116,7 @@ func followInGroup(t *testing.T, topic string, opts ...kgo.Opt) func(n int) {
 	t.Cleanup(reading.Wait)
 	return func(n int) {
 		t.Helper()
-		eventually(t, "the group has read "+topic, func() bool { return count.Load() == int64(n) })
+		testkit.Eventually(t, "the group has read "+topic, func() bool { return count.Load() == int64(n) })
 		cancel()
 		cl.Close()
 	}

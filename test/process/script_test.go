@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -88,7 +89,7 @@ func TestClusterScriptSaysWhichBrokerDied(t *testing.T) {
 	var base int
 	var l net.Listener
 	var err error
-	eventually(t, "a port that nobody else took", func() bool {
+	testkit.Eventually(t, "a port that nobody else took", func() bool {
 		base = freeBase(t)
 		l, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", base+101))
 		return err == nil
@@ -106,7 +107,7 @@ func TestClusterScriptSaysWhichBrokerDied(t *testing.T) {
 	if strings.Contains(out.String(), "brokers run") {
 		t.Errorf("it says that all is well: %s", out)
 	}
-	eventually(t, "the others have ended as well", func() bool {
+	testkit.Eventually(t, "the others have ended as well", func() bool {
 		_ = l.Close()
 		return portsFree(base)
 	})
@@ -116,7 +117,7 @@ func TestClusterScriptSaysWhichBrokerDied(t *testing.T) {
 func TestClusterScriptRunsThreeBrokers(t *testing.T) {
 	base := freeBase(t)
 	cmd, out, said, ended := clusterScript(t, base)
-	eventually(t, "three brokers run", func() bool {
+	testkit.Eventually(t, "three brokers run", func() bool {
 		select {
 		case err := <-ended:
 			t.Fatalf("ended with %v: %s", err, said)
@@ -131,5 +132,5 @@ func TestClusterScriptRunsThreeBrokers(t *testing.T) {
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "all have ended", func() bool { return portsFree(base) })
+	testkit.Eventually(t, "all have ended", func() bool { return portsFree(base) })
 }

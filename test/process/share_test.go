@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -74,7 +75,7 @@ func TestShareGroupsWaitForTheLastUpgrade(t *testing.T) {
 	last.Stop()
 	last.SetBinary(proc.Binary(t))
 	last.Start()
-	eventually(t, "the member gets a partition", func() bool {
+	testkit.Eventually(t, "the member gets a partition", func() bool {
 		cl := client(t, c.Broker(1).Addr)
 		defer cl.Close()
 		resp, err := join.RequestWith(within(t), cl)

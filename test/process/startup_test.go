@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -46,7 +47,7 @@ func kafkaBrokers(t *testing.T, n, nVoters int, binary string) []*proc.Broker {
 func awaitBrokerCount(t *testing.T, addr string, want int) {
 	t.Helper()
 	seed := client(t, addr).SeedBrokers()[0] // kadm would answer from its cache
-	eventually(t, fmt.Sprintf("%s lists %d brokers of the given cluster", addr, want), func() bool {
+	testkit.Eventually(t, fmt.Sprintf("%s lists %d brokers of the given cluster", addr, want), func() bool {
 		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), seed)
 		return err == nil && len(m.Brokers) == want && *m.ClusterID == givenClusterID
 	})
@@ -71,7 +72,7 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 	}
 	startAll()
 	cl := client(t, first.Addr)
-	eventually(t, "the topic that needs all brokers exists", func() bool {
+	testkit.Eventually(t, "the topic that needs all brokers exists", func() bool {
 		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), cl)
 		return err == nil && slices.ContainsFunc(m.Topics, func(topic kmsg.MetadataResponseTopic) bool {
 			return *topic.Topic == "wide" && len(topic.Partitions[0].Replicas) == 4
@@ -191,7 +192,7 @@ func TestKafkasServerScripts(t *testing.T) {
 	t.Cleanup(func() { _ = daemon.Signal(syscall.SIGKILL) })
 	logged := func(text string) {
 		t.Helper()
-		eventually(t, "the broker logs "+text, func() bool {
+		testkit.Eventually(t, "the broker logs "+text, func() bool {
 			out, _ := os.ReadFile(filepath.Join(dir, "logs", "kafkaServer.out"))
 			return strings.Contains(string(out), text)
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -91,7 +92,7 @@ func (d *traffic) progress(t *testing.T, records int) {
 		return len(d.mu.acked)
 	}
 	begin := count()
-	eventually(t, strconv.Itoa(records)+" more records are acknowledged", func() bool { return count() >= begin+records })
+	testkit.Eventually(t, strconv.Itoa(records)+" more records are acknowledged", func() bool { return count() >= begin+records })
 }
 
 // stop ends the writing and checks that everything that was acknowledged can be read, once, from each of the brokers.
@@ -141,7 +142,7 @@ func readPartition(t *testing.T, addr, topic string, partition int32, opts ...kg
 	cl := client(t, addr, append([]kgo.Opt{start}, opts...)...)
 	defer cl.Close()
 	var end int64
-	eventually(t, "the end of "+topic+" is known", func() bool {
+	testkit.Eventually(t, "the end of "+topic+" is known", func() bool {
 		ends, err := kadm.NewClient(cl).ListEndOffsets(within(t), topic)
 		e, ok := ends.Lookup(topic, partition)
 		if err != nil || !ok || e.Err != nil {

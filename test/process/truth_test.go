@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -71,7 +72,7 @@ func (w *witness) lost(what string, id int, strike func()) {
 		}
 		return "forgotten"
 	}
-	eventually(w.t, what+": the broker is named dead", func() bool { return state(id) == "dead" })
+	testkit.Eventually(w.t, what+": the broker is named dead", func() bool { return state(id) == "dead" })
 	w.t.Logf("%s: named dead after %s", what, time.Since(began).Round(time.Millisecond))
 	w.unhealthy(fmt.Sprintf("broker %d ", id), "dead")
 	w.agree(what, func(s status) bool {
@@ -161,7 +162,7 @@ func (w *witness) leaderless(dead, mute int) {
 	w.t.Helper()
 	want := map[int]string{dead: "dead", mute: "no answer"}
 	var text string
-	eventually(w.t, "the loss of the quorum is told", func() bool {
+	testkit.Eventually(w.t, "the loss of the quorum is told", func() bool {
 		text, _, _ = w.c.Kctl("cluster", "status")
 		return strings.Contains(text, "the metadata log has no leader")
 	})

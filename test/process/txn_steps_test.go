@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -206,9 +207,9 @@ func (d *txnDrive) reach() {
 	switch {
 	case d.err != nil:
 	case d.stage.reached == "":
-		eventually(d.t, d.id+" is complete", func() bool { return d.state() == "CompleteCommit" })
+		testkit.Eventually(d.t, d.id+" is complete", func() bool { return d.state() == "CompleteCommit" })
 	default:
-		eventually(d.t, d.id+" is held", func() bool {
+		testkit.Eventually(d.t, d.id+" is held", func() bool {
 			f, err := os.Stat(held)
 			return err == nil && f.Size() >= int64(d.stage.times)
 		})
@@ -490,7 +491,7 @@ func readCommitted(t *testing.T, c *proc.Cluster, partition int32) []string {
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"t": {partition: kgo.NewOffset().AtStart()}}))
 	defer cl.Close()
 	var end int64
-	eventually(t, "all transactions are over", func() bool {
+	testkit.Eventually(t, "all transactions are over", func() bool {
 		stable, err := kadm.NewClient(cl).ListCommittedOffsets(within(t), "t")
 		all, err2 := kadm.NewClient(cl).ListEndOffsets(within(t), "t")
 		s, _ := stable.Lookup("t", partition)

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -26,7 +27,7 @@ func awaitKctl(t *testing.T, c *proc.Cluster, text string, args ...string) (out 
 			t.Logf("kctl last said:\n%s", out)
 		}
 	}()
-	eventually(t, fmt.Sprintf("kctl %v says %q", args, text), func() bool {
+	testkit.Eventually(t, fmt.Sprintf("kctl %v says %q", args, text), func() bool {
 		stdout, stderr, _ := c.Kctl(args...)
 		out = stdout + strings.Join(strings.Fields(stderr), " ") // errors are wrapped
 		return strings.Contains(out, text)
@@ -59,7 +60,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	refused := func(cause string) {
 		t.Helper()
 		for _, name := range levelTwoSettings {
-			eventually(t, name+" is refused with: "+cause, func() bool {
+			testkit.Eventually(t, name+" is refused with: "+cause, func() bool {
 				return strings.Contains(setDefault(t, c.Broker(1).Addr, name, "120000000"), cause)
 			})
 			if _, said, code := c.Kctl("config", "set", "broker", "default", name+"=120000000"); code == 0 || !strings.Contains(said, "level") {
@@ -148,7 +149,7 @@ func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
 		}
 		produce(t, cl, "t", written, written+each, 2000)
 		demandNumbers(t, read(t, b.Addr, "t"), written+each)
-		eventually(t, "the offset is committed", func() bool { return commitOnce(within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil })
+		testkit.Eventually(t, "the offset is committed", func() bool { return commitOnce(within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil })
 		cl.Close()
 		abortOneCommitOne(t, b.Addr, uint64(i))
 		if i < 2 {

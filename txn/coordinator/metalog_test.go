@@ -10,8 +10,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/testkit/logkit"
 	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/txn"
@@ -33,10 +34,10 @@ type seat struct {
 	log    *metalog
 	id     metadata.BrokerID
 	set    *replica.Set
-	deltas chan update
+	deltas logkit.Updates
 
-	behind bool     // its partitions stand still; guarded by the log's mutex, as late is
-	late   []update // for them
+	behind bool            // its partitions stand still; guarded by the log's mutex, as late is
+	late   []logkit.Update // for them
 
 	mu struct {
 		sync.Mutex
@@ -54,11 +55,6 @@ type seat struct {
 		proposals [][]metadata.Command
 		mark      func(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
 	}
-}
-
-type update struct {
-	im    *metadata.Image
-	delta metadata.Delta
 }
 
 func (s *seat) Image() *metadata.Image {
@@ -132,15 +128,6 @@ func (s *seat) Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]e
 	return mark(ctx, broker, m)
 }
 
-func (s *seat) Next(ctx context.Context) (*metadata.Image, metadata.Delta, error) {
-	select {
-	case u := <-s.deltas:
-		return u.im, u.delta, nil
-	case <-ctx.Done():
-		return nil, metadata.Delta{}, ctx.Err()
-	}
-}
-
 // change changes the seat.
 func (s *seat) change(how func()) {
 	s.mu.Lock()
@@ -173,14 +160,14 @@ func (l *metalog) apply(c metadata.Command) error {
 	im, delta, err := l.mu.image.Apply(l.mu.image.Index()+1, c)
 	l.mu.image = im
 	for _, s := range l.mu.seats {
-		s.late = append(s.late, update{im, delta})
+		s.late = append(s.late, logkit.Update{Image: im, Delta: delta})
 		l.showLocked(s)
 		s.change(func() {
 			if !s.mu.stale {
 				s.mu.seen = im
 			}
 		})
-		s.deltas <- update{im, delta}
+		s.deltas <- logkit.Update{Image: im, Delta: delta}
 	}
 	return err
 }
@@ -191,7 +178,7 @@ func (l *metalog) showLocked(s *seat) {
 		return
 	}
 	for _, u := range s.late {
-		if err := s.set.Apply(context.Background(), u.im, u.delta); err != nil {
+		if err := s.set.Apply(context.Background(), u.Image, u.Delta); err != nil {
 			l.t.Error(err)
 		}
 	}
@@ -273,16 +260,13 @@ func (l *metalog) decide(id string) {
 // join makes a coordinator on a broker that is no leader yet. Run it inside a bubble.
 func (l *metalog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator, *seat) {
 	l.t.Helper()
-	dirs, err := storage.OpenDirs(storage.DirsOptions{
-		FS: vfs.NewMem(1), Paths: []string{"/log"}, ClusterID: "c", NodeID: int32(id), BootID: func() string { return "boot" },
+	dirs := logkit.OpenDirs(l.t, storage.DirsOptions{
+		NodeID:   int32(id),
 		OnSynced: func(*commitlog.Log, int64) {},
 	})
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	s := &seat{log: l, id: id, deltas: make(chan update, 100_000), set: replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs})}
+	s := &seat{log: l, id: id, deltas: make(logkit.Updates, 100_000), set: replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs})}
 	o := Options{
-		BrokerID: id, Quorum: s, Set: s.set, IDs: s, Peers: s, Subscribe: func() replica.Subscription { return s },
+		BrokerID: id, Quorum: s, Set: s.set, IDs: s, Peers: s, Subscribe: func() replica.Subscription { return s.deltas },
 		Rules: txn.Rules{Expiry: time.Hour},
 	}
 	if with != nil {
@@ -293,15 +277,7 @@ func (l *metalog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator,
 	l.mu.seats = append(l.mu.seats, s)
 	l.mu.Unlock()
 	c := New(o)
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- c.Run(ctx) }()
-	l.t.Cleanup(func() {
-		cancel()
-		if err := <-ended; err != nil {
-			l.t.Error(err)
-		}
-		_ = dirs.Close()
-	})
+	l.t.Cleanup(func() { _ = dirs.Close() })
+	l.t.Cleanup(testkit.Run(l.t, c.Run))
 	return c, s
 }
