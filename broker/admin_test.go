@@ -213,7 +213,8 @@ func TestAuthorizedOperationsOnlyWhenAsked(t *testing.T) {
 }
 
 func TestDeleteTopics(t *testing.T) {
-	b := karsttest.Start(t, karsttest.Topic("one", 1), karsttest.Topic("two", 1), karsttest.Topic("three", 1), karsttest.Setting("auto.create.topics.enable", "false"))
+	b := karsttest.Start(t, karsttest.Topic("one", 1), karsttest.Topic("two", 1), karsttest.Topic("three", 1),
+		karsttest.Setting("auto.create.topics.enable", "false"))
 	w := dial(t, b)
 	old := kmsg.NewPtrDeleteTopicsRequest()
 	old.TimeoutMillis, old.TopicNames = 10_000, []string{"one", "nobody"}
@@ -454,7 +455,8 @@ func TestDescribeCluster(t *testing.T) {
 	for v := int16(0); v <= 2; v++ {
 		req.EndpointType = 1
 		got := ask[*kmsg.DescribeClusterResponse](w, v, req)
-		if got.ErrorCode != 0 || len(got.Brokers) != 1 || got.Brokers[0].Rack == nil || *got.Brokers[0].Rack != "r1" || got.ControllerID != 1 || got.ClusterAuthorizedOperations != 8096 {
+		if got.ErrorCode != 0 || len(got.Brokers) != 1 || got.Brokers[0].Rack == nil || *got.Brokers[0].Rack != "r1" || got.ControllerID != 1 ||
+			got.ClusterAuthorizedOperations != 8096 {
 			t.Errorf("v%d: %+v", v, got)
 		}
 	}

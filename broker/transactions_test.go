@@ -458,7 +458,9 @@ func TestVerificationOfTransactionsIsSwitchedOff(t *testing.T) {
 	off := "false"
 	adm := kadm.NewClient(connect(t, b))
 	defer adm.Close()
-	if resp, err := adm.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "transaction.partition.verification.enable", Value: &off}}); err != nil || resp[0].Err != nil {
+	if resp, err := adm.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{
+		{Name: "transaction.partition.verification.enable", Value: &off},
+	}); err != nil || resp[0].Err != nil {
 		t.Fatal(resp, err)
 	}
 	testkit.Eventually(t, "a batch that nobody asks about", func() bool { return p.write(9, 1, "never added") == 0 })

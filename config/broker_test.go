@@ -49,9 +49,11 @@ func TestParseBrokerDefaults(t *testing.T) {
 			MaxSessions: 2000, Partitions: 50, ReplicationFactor: 3, MinISR: 2, SegmentBytes: 100 << 20, LoadBufferBytes: 5 << 20,
 			WriteTimeout: 5 * time.Second,
 		},
-		Transactions: Transactions{MaxTimeout: 15 * time.Minute, AbortInterval: 10 * time.Second, Expiry: 7 * 24 * time.Hour, ExpireInterval: time.Hour, Verify: true},
-		Process:      Process{LogLevel: "info", LogFormat: "auto"},
-		Cluster:      Cluster{Name: "karst", ClusterAddr: "127.0.0.1:9093", GossipAddr: "127.0.0.1:7946"},
+		Transactions: Transactions{
+			MaxTimeout: 15 * time.Minute, AbortInterval: 10 * time.Second, Expiry: 7 * 24 * time.Hour, ExpireInterval: time.Hour, Verify: true,
+		},
+		Process: Process{LogLevel: "info", LogFormat: "auto"},
+		Cluster: Cluster{Name: "karst", ClusterAddr: "127.0.0.1:9093", GossipAddr: "127.0.0.1:7946"},
 	}
 	if d := cmp.Diff(want, b); d != "" {
 		t.Error(d)
@@ -102,7 +104,10 @@ func TestParseBrokerListeners(t *testing.T) {
 		{name: "same name", listeners: "A://:1,A://:2", protocol: "A:PLAINTEXT", want: "!listeners: each listener needs a name of its own"},
 		{name: "same port", listeners: "A://:1,B://:1", protocol: "A:PLAINTEXT,B:PLAINTEXT", want: "!listeners: two listeners want :1"},
 		{name: "advertised is not there", listeners: "PLAINTEXT://:1", advertised: "X://h:1", want: "!advertised.listeners: there is no listener X"},
-		{name: "advertised wildcard", listeners: "PLAINTEXT://:1", advertised: "PLAINTEXT://0.0.0.0:1", want: "!advertised.listeners: clients cannot connect to 0.0.0.0"},
+		{
+			name: "advertised wildcard", listeners: "PLAINTEXT://:1", advertised: "PLAINTEXT://0.0.0.0:1",
+			want: "!advertised.listeners: clients cannot connect to 0.0.0.0",
+		},
 		{name: "no port", listeners: "PLAINTEXT://k1", want: "!Invalid value PLAINTEXT://k1 for configuration listeners"},
 		{name: "port too large", listeners: "k1:65536", want: "!Invalid value k1:65536 for configuration listeners: The port must"},
 		{name: "bare IPv6", listeners: "::1:9092", want: "!Invalid value ::1:9092 for configuration listeners: The host"},

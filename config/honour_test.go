@@ -38,7 +38,8 @@ var others = map[string]string{
 	"log.cleaner.io.max.bytes.per.second":             "1000.0", "segment.jitter.ms": "5", "log.roll.jitter.ms": "5", "log.roll.jitter.hours": "1",
 	"broker.id": "5", "node.id": "5", "karst.bootstrap.expect": "3", "karst.cluster.name": "other", "broker.rack": "r",
 	"max.compaction.lag.ms": "1000", "log.cleaner.max.compaction.lag.ms": "1000", "default.replication.factor": "2",
-	"message.timestamp.before.max.ms": "1000", "log.message.timestamp.before.max.ms": "1000", "log.flush.interval.ms": "7", "log.flush.scheduler.interval.ms": "7", "flush.ms": "7",
+	"message.timestamp.before.max.ms": "1000", "log.message.timestamp.before.max.ms": "1000", "log.flush.interval.ms": "7",
+	"log.flush.scheduler.interval.ms": "7", "flush.ms": "7",
 }
 
 // together are settings without which a value is refused or has no meaning.

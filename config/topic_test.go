@@ -148,8 +148,16 @@ func TestCheckTopic(t *testing.T) {
 		{"unknown", map[string]string{"no.such.key": "1"}, "Unknown topic config name: no.such.key"},
 		{"slip", map[string]string{"retention.m": "1"}, "Unknown topic config name: retention.m (did you mean retention.ms?)"},
 		{"a broker's", map[string]string{"log.retention.ms": "1"}, "Unknown topic config name: log.retention.ms (did you mean local.retention.ms?)"},
-		{"bad", map[string]string{"compression.type": "foo"}, "Invalid value foo for configuration compression.type: String must be one of: uncompressed, zstd, lz4, snappy, gzip, producer"},
-		{"first by name", map[string]string{"segment.bytes": "x", "retention.ms": "y"}, "Invalid value y for configuration retention.ms: Not a number of type LONG (a number of milliseconds, or one with ms, s, m, h, d)"},
+		{
+			"bad",
+			map[string]string{"compression.type": "foo"},
+			"Invalid value foo for configuration compression.type: String must be one of: uncompressed, zstd, lz4, snappy, gzip, producer",
+		},
+		{
+			"first by name",
+			map[string]string{"segment.bytes": "x", "retention.ms": "y"},
+			"Invalid value y for configuration retention.ms: Not a number of type LONG (a number of milliseconds, or one with ms, s, m, h, d)",
+		},
 		{"together", map[string]string{"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5"}, "min.compaction.lag.ms is larger than max.compaction.lag.ms"},
 		{"tiered", map[string]string{"remote.storage.enable": "TRUE"}, "Invalid value TRUE for configuration remote.storage.enable: There is no tiered storage here"},
 		{"not tiered", map[string]string{"remote.storage.enable": "false"}, ""},
@@ -229,7 +237,10 @@ func TestCheckBroker(t *testing.T) {
 		want        string
 	}{
 		{"log.retention.ms", "5000", true, ""},
-		{"log.retention.ms", "abc", true, "Invalid value abc for configuration log.retention.ms: Not a number of type LONG (a number of milliseconds, or one with ms, s, m, h, d)"},
+		{
+			"log.retention.ms", "abc", true,
+			"Invalid value abc for configuration log.retention.ms: Not a number of type LONG (a number of milliseconds, or one with ms, s, m, h, d)",
+		},
 		{"log.cleaner.threads", "2", false, ""},
 		{"node.id", "7", false, "Cannot update these configs dynamically: [node.id]"},
 		{"log.retention.hours", "3", true, "Cannot update these configs dynamically: [log.retention.hours]"},
@@ -237,7 +248,10 @@ func TestCheckBroker(t *testing.T) {
 		{"listeners", "PLAINTEXT://:1", false, "Cannot update these configs dynamically: [listeners]"},
 		{"principal.builder.class", "a.B", false, "Cannot update these configs dynamically: [principal.builder.class]"},
 		{"ssl.cipher.suites", "x", true, "Cannot update these configs at default cluster level, broker id must be specified: [ssl.cipher.suites]"},
-		{"ssl.keystore.location", "/x", false, "These security configs can be changed only for a listener, with its prefix listener.name.<listener>.: [ssl.keystore.location]"},
+		{
+			"ssl.keystore.location", "/x", false,
+			"These security configs can be changed only for a listener, with its prefix listener.name.<listener>.: [ssl.keystore.location]",
+		},
 		{"listener.name.a.ssl.keystore.location", "/x", false, ""},
 		{"max.connections.per.ip.overrides", "x", true, "Invalid value x for configuration max.connections.per.ip.overrides: Expected host:count,host:count,..."},
 		{"max.connections.per.ip.overrides", "127.0.0.1:5,[::1]:7", true, ""},

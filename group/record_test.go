@@ -45,8 +45,14 @@ func vectors(t testing.TB) []vector {
 	}
 	goldenKey := "0002000c676f6c64656e2d67726f7570"
 	members := []MemberRecord{
-		{ID: dynamicID, ClientID: "cl", ClientHost: "/127.0.0.1", Rebalance: 10 * time.Second, Session: 10 * time.Second, Subscription: sub, Assignment: []byte("for b")},
-		{ID: staticID, InstanceID: "inst", ClientID: "cl", ClientHost: "/127.0.0.1", Rebalance: 10 * time.Second, Session: 10 * time.Second, Subscription: sub, Assignment: []byte("for a")},
+		{
+			ID: dynamicID, ClientID: "cl", ClientHost: "/127.0.0.1", Rebalance: 10 * time.Second, Session: 10 * time.Second, Subscription: sub,
+			Assignment: []byte("for b"),
+		},
+		{
+			ID: staticID, InstanceID: "inst", ClientID: "cl", ClientHost: "/127.0.0.1", Rebalance: 10 * time.Second, Session: 10 * time.Second,
+			Subscription: sub, Assignment: []byte("for a"),
+		},
 	}
 	return []vector{
 		{
@@ -57,10 +63,15 @@ func vectors(t testing.TB) []vector {
 		{
 			name: "kafka: a generation of two, one of them static",
 			key:  goldenKey,
-			value: "00030008636f6e73756d657200000001000572616e67650029696e73742d35666466313262642d663763332d343965632d623737372d633334363238646364323863000001a228906572" +
-				"000000020027636c2d34396664393430662d333561352d346137362d613636342d373366643433303962373336ffff0002636c000a2f3132372e302e302e31000027100000271000000011" + subT + "00000005666f722062" +
-				"0029696e73742d35666466313262642d663763332d343965632d623737372d6333343632386463643238630004696e73740002636c000a2f3132372e302e302e31000027100000271000000011" + subT + "00000005666f722061",
-			want: &MetadataRecord{"golden-group", &Metadata{ProtocolType: "consumer", Generation: 1, Protocol: "range", Leader: staticID, StateTime: 1795976881522, Members: members}},
+			value: "00030008636f6e73756d657200000001000572616e67650029696e73742d35666466313262" +
+				"642d663763332d343965632d623737372d633334363238646364323863000001a228906572" +
+				"000000020027636c2d34396664393430662d333561352d346137362d613636342d3733666434" +
+				"33303962373336ffff0002636c000a2f3132372e302e302e31000027100000271000000011" + subT + "00000005666f722062" +
+				"0029696e73742d35666466313262642d663763332d343965632d623737372d6333343632386463" +
+				"643238630004696e73740002636c000a2f3132372e302e302e31000027100000271000000011" + subT + "00000005666f722061",
+			want: &MetadataRecord{
+				"golden-group", &Metadata{ProtocolType: "consumer", Generation: 1, Protocol: "range", Leader: staticID, StateTime: 1795976881522, Members: members},
+			},
 		},
 		{
 			name: "kafka: a group that got empty",
@@ -70,17 +81,24 @@ func vectors(t testing.TB) []vector {
 		{
 			name: "kafka: a commit",
 			key:  "0001000c676f6c64656e2d67726f757000017400000000", value: "0004000000000000002affffffff01000001a22890657a0100104357c97fa71849f383ae06df46f62d81",
-			want: &OffsetRecord{"golden-group", "t", 0, &Offset{Offset: 42, LeaderEpoch: -1, CommitTime: 1795976881530, ExpireTime: -1, TopicID: topicID(t, "Q1fJf6cYSfODrgbfRvYtgQ")}},
+			want: &OffsetRecord{
+				"golden-group", "t", 0, &Offset{Offset: 42, LeaderEpoch: -1, CommitTime: 1795976881530, ExpireTime: -1, TopicID: topicID(t, "Q1fJf6cYSfODrgbfRvYtgQ")},
+			},
 		},
 		{
 			name: "kafka: a commit with a retention of its own",
 			key:  "00010010676f6c64656e2d726574656e74696f6e00017400000000", value: "0001000000000000004d00076e6f746520c3a9000001a228906311000001a228c75191",
-			want: &OffsetRecord{"golden-retention", "t", 0, &Offset{Offset: 77, LeaderEpoch: -1, Metadata: "note é", CommitTime: 1795976880913, ExpireTime: 1795980480913}},
+			want: &OffsetRecord{
+				"golden-retention", "t", 0, &Offset{Offset: 77, LeaderEpoch: -1, Metadata: "note é", CommitTime: 1795976880913, ExpireTime: 1795980480913},
+			},
 		},
 		{
 			name: "kafka: a commit by the Java client", // its topic id stands for itself
 			key:  "0001000a672d636f6e73756d657200036a747800000000", value: "000400000000000000060000000001000001a227b97fb5010010000102030405060708090a0b0c0d0e0f",
-			want: &OffsetRecord{"g-consumer", "jtx", 0, &Offset{Offset: 6, CommitTime: 0x1a227b97fb5, ExpireTime: -1, TopicID: uuid.UUID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}}},
+			want: &OffsetRecord{
+				"g-consumer", "jtx", 0,
+				&Offset{Offset: 6, CommitTime: 0x1a227b97fb5, ExpireTime: -1, TopicID: uuid.UUID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}},
+			},
 		},
 		{
 			name: "kafka: the tombstone of an offset", key: "00010010676f6c64656e2d726574656e74696f6e00017400000000",
@@ -119,23 +137,31 @@ func vectors(t testing.TB) []vector {
 		},
 		{
 			name: "group v1", rewritten: true,
-			key: "0002000167", value: "00010001630000000300017200016d" + "00000001" + "00016d" + "00026964" + "000168" + "000003e8" + "00001388" + "0000000101" + "0000000102",
+			key:   "0002000167",
+			value: "00010001630000000300017200016d" + "00000001" + "00016d" + "00026964" + "000168" + "000003e8" + "00001388" + "0000000101" + "0000000102",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: -1, Members: []MemberRecord{
 				{ID: "m", ClientID: "id", ClientHost: "h", Rebalance: time.Second, Session: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
 			}}},
 		},
 		{
 			name: "group v2", rewritten: true,
-			key: "0002000167", value: "0002000163000000030001720001" + "6d" + "0000000000000009" + "00000001" + "00016d" + "00026964" + "000168" + "000003e8" + "00001388" + "0000000101" + "0000000102",
+			key: "0002000167",
+			value: "0002000163000000030001720001" + "6d" + "0000000000000009" + "00000001" + "00016d" + "00026964" + "000168" + "000003e8" +
+				"00001388" + "0000000101" + "0000000102",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: 9, Members: []MemberRecord{
 				{ID: "m", ClientID: "id", ClientHost: "h", Rebalance: time.Second, Session: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
 			}}},
 		},
 		{
 			name: "group v4", rewritten: true,
-			key: "0002000167", value: "0004" + "0263" + "00000003" + "0272" + "026d" + "0000000000000009" + "02" + "026d" + "0269" + "036964" + "0268" + "000003e8" + "00001388" + "0201" + "0202" + "00" + "00",
+			key: "0002000167",
+			value: "0004" + "0263" + "00000003" + "0272" + "026d" + "0000000000000009" + "02" + "026d" + "0269" + "036964" + "0268" + "000003e8" +
+				"00001388" + "0201" + "0202" + "00" + "00",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: 9, Members: []MemberRecord{
-				{ID: "m", InstanceID: "i", ClientID: "id", ClientHost: "h", Rebalance: time.Second, Session: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
+				{
+					ID: "m", InstanceID: "i", ClientID: "id", ClientHost: "h", Rebalance: time.Second, Session: 5 * time.Second, Subscription: []byte{1},
+					Assignment: []byte{2},
+				},
 			}}},
 		},
 	}
@@ -200,7 +226,10 @@ func TestUnknownRecordsAreToldApartFromBrokenOnes(t *testing.T) {
 		{"negative length", "0002000167", "0003fffe", &CorruptError{"value", "negative length"}},
 		{"two billion members", "0002000167", "0003000000000000ffffffff000000000000000a7fffffff", &CorruptError{"value", "impossible length of an array"}},
 		{"long compact string", "000100016700017400000001", "00040000000000000005ffffffffffffffff0f", &CorruptError{"value", "length beyond the end"}},
-		{"topic id of 15 bytes", "000100016700017400000001", "00040000000000000005000000090100000000000000070100" + "0f" + "000000000000000000000000000000", &CorruptError{"value", "topic id has not 16 bytes"}},
+		{
+			"topic id of 15 bytes", "000100016700017400000001",
+			"00040000000000000005000000090100000000000000070100" + "0f" + "000000000000000000000000000000", &CorruptError{"value", "topic id has not 16 bytes"},
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -228,11 +257,15 @@ func TestRecordsSurviveTheirBytes(t *testing.T) {
 			o.LeaderEpoch, o.TopicID = -1, uuid.UUID{}
 		}
 		throughBytes(t, &OffsetRecord{name.Draw(rt, "group"), name.Draw(rt, "topic"), rapid.Int32().Draw(rt, "partition"), o})
-		m := &Metadata{ProtocolType: name.Draw(rt, "type"), Generation: rapid.Int32().Draw(rt, "generation"), Protocol: name.Draw(rt, "protocol"), Leader: name.Draw(rt, "leader"), StateTime: rapid.Int64().Draw(rt, "since")}
+		m := &Metadata{
+			ProtocolType: name.Draw(rt, "type"), Generation: rapid.Int32().Draw(rt, "generation"), Protocol: name.Draw(rt, "protocol"),
+			Leader: name.Draw(rt, "leader"), StateTime: rapid.Int64().Draw(rt, "since"),
+		}
 		for range rapid.IntRange(0, 4).Draw(rt, "members") {
 			m.Members = append(m.Members, MemberRecord{
 				ID: name.Draw(rt, "id"), InstanceID: name.Draw(rt, "instance"), ClientID: name.Draw(rt, "client"), ClientHost: name.Draw(rt, "host"),
-				Rebalance: millis.Draw(rt, "rebalance"), Session: millis.Draw(rt, "session"), Subscription: data.Draw(rt, "subscription"), Assignment: data.Draw(rt, "assignment"),
+				Rebalance: millis.Draw(rt, "rebalance"), Session: millis.Draw(rt, "session"), Subscription: data.Draw(rt, "subscription"),
+				Assignment: data.Draw(rt, "assignment"),
 			})
 		}
 		throughBytes(t, &MetadataRecord{name.Draw(rt, "group"), m})

@@ -172,7 +172,8 @@ func (s *script) look(cmd string, a args) bool {
 		d := s.g.Describe()
 		s.say("%s type=%q protocol=%q", d.State, d.ProtocolType, d.Protocol)
 		for _, m := range d.Members {
-			s.say("  %s instance=%q client=%s host=%s metadata=%d bytes assignment=%q", m.MemberID, m.InstanceID, m.ClientID, m.ClientHost, len(m.Metadata), m.Assignment)
+			s.say("  %s instance=%q client=%s host=%s metadata=%d bytes assignment=%q", m.MemberID, m.InstanceID, m.ClientID, m.ClientHost,
+				len(m.Metadata), m.Assignment)
 		}
 	case "history":
 		for _, r := range s.g.History() {

@@ -55,7 +55,9 @@ func compare(t *testing.T, records []got) {
 
 func TestSarama(t *testing.T) {
 	for _, version := range []sarama.KafkaVersion{sarama.V0_11_0_0, sarama.V2_4_0_0, sarama.V2_8_0_0, sarama.V4_0_0_0} {
-		for _, codec := range []sarama.CompressionCodec{sarama.CompressionNone, sarama.CompressionGZIP, sarama.CompressionSnappy, sarama.CompressionLZ4, sarama.CompressionZSTD} {
+		for _, codec := range []sarama.CompressionCodec{
+			sarama.CompressionNone, sarama.CompressionGZIP, sarama.CompressionSnappy, sarama.CompressionLZ4, sarama.CompressionZSTD,
+		} {
 			if codec == sarama.CompressionZSTD && !version.IsAtLeast(sarama.V2_1_0_0) {
 				continue
 			}
@@ -379,7 +381,8 @@ func TestApacheReadsOurFiles(t *testing.T) {
 		}
 		files = append(files, found...)
 	}
-	out := run(t, nil, "java", "-Xmx512m", "-cp", tool(t, "KAFKA_JARS")+"/*", "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration", "--files", strings.Join(files, ","))
+	out := run(t, nil, "java", "-Xmx512m", "-cp", tool(t, "KAFKA_JARS")+"/*", "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration",
+		"--files", strings.Join(files, ","))
 	for _, bad := range []string{"isvalid: false", "Found timestamp mismatch", "Index not found", "non-consecutive", "out of order", "Mismatch"} {
 		if strings.Contains(out, bad) {
 			t.Errorf("the dump says %q", bad)

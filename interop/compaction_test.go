@@ -71,7 +71,8 @@ func TestApacheReadsOurCompactedFiles(t *testing.T) {
 			named = append(named, f)
 		}
 	}
-	dump := run(t, nil, "java", "-Xmx512m", "-cp", tool(t, "KAFKA_JARS")+"/*", "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration", "--files", strings.Join(named, ","))
+	dump := run(t, nil, "java", "-Xmx512m", "-cp", tool(t, "KAFKA_JARS")+"/*", "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration",
+		"--files", strings.Join(named, ","))
 	for _, bad := range []string{"isvalid: false", "Found timestamp mismatch", "Index not found", "out of order", "Mismatch"} {
 		if strings.Contains(dump, bad) {
 			t.Errorf("the dump says %q", bad)
@@ -122,7 +123,8 @@ func apacheConsumesCompacted(t *testing.T, data, topic string, last map[string]s
 			t.Fatalf("%s: %.30q, want %.30q", k, seen[k], v)
 		}
 	}
-	console := lines(java("consumer.ConsoleConsumer", "--partition", "0", "--offset", "earliest", "--formatter-property", "print.key=true", "--formatter-property", "null.literal="))
+	console := lines(java("consumer.ConsoleConsumer", "--partition", "0", "--offset", "earliest", "--formatter-property", "print.key=true",
+		"--formatter-property", "null.literal="))
 	if !slices.Equal(console, all) {
 		t.Fatalf("the console consumer printed %d lines, kcat %d, or others", len(console), len(all))
 	}

@@ -35,9 +35,18 @@ func TestSettingsOfTheBrokerTakeEffect(t *testing.T) {
 		{name: "max.connections", value: "3", dynamic: true, see: refusesConnections},
 		{name: "max.connections.per.ip", value: "3", dynamic: true, see: refusesConnections},
 		{name: "max.connections.per.ip.overrides", value: "127.0.0.1:3", dynamic: true, see: refusesConnections},
-		{name: "message.max.bytes", value: "2000", dynamic: true, more: []karsttest.Option{topic}, see: refusesRecord(kgo.StringRecord(strings.Repeat("x", 3000)), "MESSAGE_TOO_LARGE")},
-		{name: "log.message.timestamp.before.max.ms", value: "1000", dynamic: true, more: []karsttest.Option{topic}, see: refusesRecord(&kgo.Record{Timestamp: time.Now().Add(-time.Hour)}, "INVALID_TIMESTAMP")},
-		{name: "log.message.timestamp.after.max.ms", value: "1000", dynamic: true, more: []karsttest.Option{topic}, see: refusesRecord(&kgo.Record{Timestamp: time.Now().Add(30 * time.Minute)}, "INVALID_TIMESTAMP")},
+		{
+			name: "message.max.bytes", value: "2000", dynamic: true, more: []karsttest.Option{topic},
+			see: refusesRecord(kgo.StringRecord(strings.Repeat("x", 3000)), "MESSAGE_TOO_LARGE"),
+		},
+		{
+			name: "log.message.timestamp.before.max.ms", value: "1000", dynamic: true, more: []karsttest.Option{topic},
+			see: refusesRecord(&kgo.Record{Timestamp: time.Now().Add(-time.Hour)}, "INVALID_TIMESTAMP"),
+		},
+		{
+			name: "log.message.timestamp.after.max.ms", value: "1000", dynamic: true, more: []karsttest.Option{topic},
+			see: refusesRecord(&kgo.Record{Timestamp: time.Now().Add(30 * time.Minute)}, "INVALID_TIMESTAMP"),
+		},
 		{name: "log.message.timestamp.type", value: "LogAppendTime", dynamic: true, more: []karsttest.Option{topic}, see: stampsItself},
 		{name: "compression.type", value: "zstd", dynamic: true, more: []karsttest.Option{topic}, see: compresses},
 		{name: "min.insync.replicas", value: "2", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("min.insync.replicas", "2")},
@@ -75,17 +84,32 @@ func TestSettingsOfTheBrokerTakeEffect(t *testing.T) {
 		{name: "offsets.topic.segment.bytes", value: "2097152", more: []karsttest.Option{topic}, see: offsetsTopicHas(0, "2097152")},
 		{name: "offsets.topic.segment.bytes", value: "1", more: []karsttest.Option{topic}, see: offsetsTopicHas(0, "1048576")},
 		{name: "offsets.topic.compression.codec", value: "4", more: []karsttest.Option{topic}, see: packsOffsets(4)},
-		{name: "transactional.id.expiration.ms", value: "1", more: []karsttest.Option{karsttest.Setting("transaction.remove.expired.transaction.cleanup.interval.ms", "20")}, see: forgetsTransactionalIDs},
-		{name: "transaction.remove.expired.transaction.cleanup.interval.ms", value: "20", more: []karsttest.Option{karsttest.Setting("transactional.id.expiration.ms", "1")}, see: forgetsTransactionalIDs},
+		{
+			name: "transactional.id.expiration.ms", value: "1",
+			more: []karsttest.Option{karsttest.Setting("transaction.remove.expired.transaction.cleanup.interval.ms", "20")}, see: forgetsTransactionalIDs,
+		},
+		{
+			name: "transaction.remove.expired.transaction.cleanup.interval.ms", value: "20",
+			more: []karsttest.Option{karsttest.Setting("transactional.id.expiration.ms", "1")}, see: forgetsTransactionalIDs,
+		},
 		{name: "broker.rack", value: "r7", see: hasRack("r7")},
 		{name: "node.id", value: "7", see: hasID(7)},
 		{name: "broker.id", value: "8", see: hasID(8)},
 		{name: "connections.max.idle.ms", value: "200", see: closesIdle},
 		{name: "fetch.max.bytes", value: "2000", more: []karsttest.Option{topic}, see: answersWithAtMost(2000)},
 		{name: "karst.http.addr", value: "127.0.0.1:0", see: tellsItsHealth},
-		{name: "karst.disk.reserve", value: "2199023255552", dynamic: true, more: []karsttest.Option{topic}, see: refusesRecord(kgo.StringRecord("x"), "KAFKA_STORAGE_ERROR")},
-		{name: "producer.id.expiration.ms", value: "1", dynamic: true, more: []karsttest.Option{topic, karsttest.Setting("log.retention.check.interval.ms", "20")}, see: forgetsProducers},
-		{name: "log.retention.check.interval.ms", value: "20", more: []karsttest.Option{topic, karsttest.Setting("producer.id.expiration.ms", "1")}, see: forgetsProducers},
+		{
+			name: "karst.disk.reserve", value: "2199023255552", dynamic: true, more: []karsttest.Option{topic},
+			see: refusesRecord(kgo.StringRecord("x"), "KAFKA_STORAGE_ERROR"),
+		},
+		{
+			name: "producer.id.expiration.ms", value: "1", dynamic: true,
+			more: []karsttest.Option{topic, karsttest.Setting("log.retention.check.interval.ms", "20")}, see: forgetsProducers,
+		},
+		{
+			name: "log.retention.check.interval.ms", value: "20",
+			more: []karsttest.Option{topic, karsttest.Setting("producer.id.expiration.ms", "1")}, see: forgetsProducers,
+		},
 	} {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()

@@ -156,7 +156,8 @@ func TestCleanerIsSetAtRunTime(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	compact, ratio, age := "compact", "0.01", "1"
-	if _, err := adm.CreateTopic(ctx, 1, 1, map[string]*string{"cleanup.policy": &compact, "min.cleanable.dirty.ratio": &ratio, "segment.ms": &age}, "t"); err != nil {
+	if _, err := adm.CreateTopic(ctx, 1, 1,
+		map[string]*string{"cleanup.policy": &compact, "min.cleanable.dirty.ratio": &ratio, "segment.ms": &age}, "t"); err != nil {
 		t.Fatal(err)
 	}
 	cl, err := kgo.NewClient(kgo.SeedBrokers(n.Addr("PLAINTEXT").String()), kgo.DefaultProduceTopic("t"))

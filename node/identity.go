@@ -104,7 +104,8 @@ func foreignError(dirs []string, found inspect.Import) error {
 	if len(names) > 5 {
 		names = append(names[:5], "...")
 	}
-	return fmt.Errorf("%s holds %d topics (%s) that this node's metadata does not know: start once with --import to take them over (KARST_IMPORT=true), or name another --data",
+	return fmt.Errorf("%s holds %d topics (%s) that this node's metadata does not know: start once with --import to take them over "+
+		"(KARST_IMPORT=true), or name another --data",
 		strings.Join(dirs, ", "), len(found.Topics), strings.Join(names, ", "))
 }
 

@@ -248,7 +248,8 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	n.handlers = broker.New(broker.Options{
 		CheckSettings: checkLoginChange(n),
 		Share:         n.share, Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
-		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall, Logger: n.log, Level: n.o.Level, Registry: n.registry,
+		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
+		Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
 	})
 	kctl := kctlapi.New(kctlapi.Options{

@@ -100,7 +100,9 @@ func TestChartObjectsFitTogether(t *testing.T) {
 	if headless.ClusterIP != core.ClusterIPNone || !headless.PublishNotReadyAddresses || r.set.Spec.PodManagementPolicy != apps.ParallelPodManagement {
 		t.Error("brokers that are not ready cannot find each other")
 	}
-	for _, selector := range []labels.Set{r.set.Spec.Selector.MatchLabels, r.budget.Spec.Selector.MatchLabels, headless.Selector, r.services[r.set.Name].Spec.Selector} {
+	for _, selector := range []labels.Set{
+		r.set.Spec.Selector.MatchLabels, r.budget.Spec.Selector.MatchLabels, headless.Selector, r.services[r.set.Name].Spec.Selector,
+	} {
 		if len(selector) == 0 || !selector.AsSelector().Matches(labels.Set(r.set.Spec.Template.Labels)) {
 			t.Errorf("%v does not select the pods", selector)
 		}
@@ -109,7 +111,8 @@ func TestChartObjectsFitTogether(t *testing.T) {
 		t.Errorf("%d pods may be evicted at once", n)
 	}
 	other := render(t, "chart", "--values", "testdata/values.yaml")
-	if claim := other.set.Spec.VolumeClaimTemplates[0]; claim.Name != "data" || *claim.Spec.StorageClassName != "fast" || claim.Spec.Resources.Requests.Storage().String() != "1Ti" {
+	if claim := other.set.Spec.VolumeClaimTemplates[0]; claim.Name != "data" || *claim.Spec.StorageClassName != "fast" ||
+		claim.Spec.Resources.Requests.Storage().String() != "1Ti" {
 		t.Errorf("claim: %v", &claim)
 	}
 	if key := "checksum/config"; other.set.Spec.Template.Annotations[key] == r.set.Spec.Template.Annotations[key] {

@@ -159,7 +159,8 @@ func TestWurstmeister(t *testing.T) {
 		outside := p.host.ip + ":9094"
 		p.serves(outside, c.Hostname+":9092")
 		contains(t, p.host.sh("kcat -L -b "+outside), `"orders" with 6 partitions`, `"prices" with 1 partitions`, `"clicks"`)
-		contains(t, run(t, c.exec("sh", "-c", "$KAFKA_HOME/bin/kafka-topics.sh --bootstrap-server localhost:9092 --describe --topic prices")...), "cleanup.policy=compact")
+		contains(t, run(t, c.exec("sh", "-c", "$KAFKA_HOME/bin/kafka-topics.sh --bootstrap-server localhost:9092 --describe --topic prices")...),
+			"cleanup.policy=compact")
 		c.Hostname = "kafka" // a new container has a new name
 		p.keepsData(outside)
 	})

@@ -245,7 +245,8 @@ func (w *world) step() {
 			w.propose(c)
 		}
 	case "reassign":
-		target := rapid.SliceOfNDistinct(rapid.Map(rapid.IntRange(1, brokers), func(n int) metadata.BrokerID { return metadata.BrokerID(n) }), 1, 3, rapid.ID).Draw(w.t, "target")
+		target := rapid.SliceOfNDistinct(rapid.Map(rapid.IntRange(1, brokers), func(n int) metadata.BrokerID { return metadata.BrokerID(n) }), 1,
+			3, rapid.ID).Draw(w.t, "target")
 		w.change(v.Reassign(Reassignment{Partition: Partition{"t", n}, Replicas: target}))
 	case "cancel":
 		w.change(v.Reassign(Reassignment{Partition: Partition{"t", n}}))

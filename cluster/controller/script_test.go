@@ -156,7 +156,9 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 		t, _ := s.im.Topic(fields["topic"])
 		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.Repair(t)}
 	case "prefer":
-		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.PreferredLeaders(int(number(fields["limit"])), func(metadata.BrokerID) bool { return true })}
+		c = metadata.AlterPartitions{
+			Broker: metadata.NoBroker, Changes: v.PreferredLeaders(int(number(fields["limit"])), func(metadata.BrokerID) bool { return true }),
+		}
 	case "raise":
 		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.RaiseReplication(fields["topic"], 3, 10)}
 	case "reassign":

@@ -47,7 +47,9 @@ func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 	}
 	if cluster, addrs := formed(seen); !cluster.IsZero() {
 		if w.Bootstrap {
-			return step{kind: refuse, reason: fmt.Sprintf("cluster %s is there already, at %s: leave --bootstrap out to join it, or --join to begin another", cluster, addrs[0])}
+			return step{
+				kind: refuse, reason: fmt.Sprintf("cluster %s is there already, at %s: leave --bootstrap out to join it, or --join to begin another", cluster, addrs[0]),
+			}
 		}
 		return step{kind: join, cluster: cluster, addrs: addrs}
 	}
@@ -74,7 +76,8 @@ func promised(p *Promise, seen []gossip.Member) step {
 			s.addrs = []string{m.ClusterAddr}
 		}
 	}
-	s.reason = fmt.Sprintf("the broker at %s, which this one has promised to form cluster %s with, does not answer; if its data is lost, run `kctl cluster recover --forget-promise` on this broker's data",
+	s.reason = fmt.Sprintf("the broker at %s, which this one has promised to form cluster %s with, does not answer; if its data is lost, "+
+		"run `kctl cluster recover --forget-promise` on this broker's data",
 		s.addrs[0], p.ClusterID)
 	return s
 }
@@ -97,7 +100,10 @@ func expect(r Record, w JoinOptions, seen []gossip.Member) step {
 		case slices.ContainsFunc(all, func(c Candidate) bool { return c.Directory == m.Directory }):
 			// An earlier process of the same broker, which gossip still lists.
 		case m.Expect != w.Expect:
-			return step{kind: refuse, reason: fmt.Sprintf("%s was started with --bootstrap-expect %d, this broker with %d: they must be the same", m.ClusterAddr, m.Expect, w.Expect)}
+			return step{
+				kind: refuse, reason: fmt.Sprintf("%s was started with --bootstrap-expect %d, this broker with %d: they must be the same",
+					m.ClusterAddr, m.Expect, w.Expect),
+			}
 		default:
 			all = append(all, Candidate{Directory: m.Directory, Node: metadata.BrokerID(m.Broker), Addr: m.ClusterAddr})
 		}

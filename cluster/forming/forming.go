@@ -164,7 +164,9 @@ func (f *Forming) Record() Record {
 // Answer returns this broker's own state, for a response to a join request.
 func (f *Forming) Answer() JoinAnswer {
 	r := f.Record()
-	a := JoinAnswer{Directory: r.Directory, ClusterID: r.ClusterID, Node: metadata.NoBroker, Wait: "the broker at " + f.o.Join.Addr + " does not take part in a cluster yet"}
+	a := JoinAnswer{
+		Directory: r.Directory, ClusterID: r.ClusterID, Node: metadata.NoBroker, Wait: "the broker at " + f.o.Join.Addr + " does not take part in a cluster yet",
+	}
 	if r.Promise != nil {
 		a.Promise = r.Promise.ClusterID
 	}

@@ -295,13 +295,25 @@ func TestDecisions(t *testing.T) {
 	}{
 		{"bootstrap alone", me, JoinOptions{Node: none, Bootstrap: true}, nil, true, begin, ""},
 		{"bootstrap before the seeds were asked", me, JoinOptions{Node: none, Bootstrap: true}, nil, false, wait, ""},
-		{"bootstrap beside a cluster", me, JoinOptions{Node: none, Bootstrap: true}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, refuse, "leave --bootstrap out"},
+		{
+			"bootstrap beside a cluster", me,
+			JoinOptions{Node: none, Bootstrap: true},
+			[]gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})},
+			true, refuse, "leave --bootstrap out",
+		},
 		{"join, nobody there", me, JoinOptions{Node: none}, nil, true, wait, "no broker"},
 		{"join, only others that join", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{Broker: -1})}, true, wait, ""},
 		{"join a cluster", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, join, ""},
 		{"expecting, a cluster is there", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, join, ""},
 		{"too few", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3})}, true, wait, "2 of the 3"},
-		{"an earlier life of the same broker", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3}), other(9, gossip.Meta{Broker: -1, Expect: 3}), other(5, gossip.Meta{Broker: -1, Expect: 3})}, true, wait, "2 of the 3"},
+		{
+			"an earlier life of the same broker", me,
+			JoinOptions{Node: none, Expect: 3},
+			[]gossip.Member{
+				other(9, gossip.Meta{Broker: -1, Expect: 3}), other(9, gossip.Meta{Broker: -1, Expect: 3}), other(5, gossip.Meta{Broker: -1, Expect: 3}),
+			},
+			true, wait, "2 of the 3",
+		},
 		{"lowest directory", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 2})}, true, ask, ""},
 		{"not the lowest", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, wait, "host1 forms"},
 		{"an id wins over the directory", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, ask, ""},

@@ -235,7 +235,10 @@ func TestMissingBrokersAreDialledAgain(t *testing.T) {
 }
 
 func TestLongestMetadataFits(t *testing.T) {
-	m := Meta{ClusterID: newID(t), Broker: 1<<31 - 1, Incarnation: newID(t), Directory: newID(t), Expect: 1<<31 - 1, Leaving: true, ClusterAddr: strings.Repeat("a", 253) + ":65535"}
+	m := Meta{
+		ClusterID: newID(t), Broker: 1<<31 - 1, Incarnation: newID(t), Directory: newID(t), Expect: 1<<31 - 1, Leaving: true,
+		ClusterAddr: strings.Repeat("a", 253) + ":65535",
+	}
 	b := m.encode()
 	if len(b) > memberlist.MetaMaxSize {
 		t.Fatalf("%d bytes, at most %d go into a packet", len(b), memberlist.MetaMaxSize)

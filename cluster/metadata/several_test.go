@@ -14,7 +14,10 @@ func several() *Image {
 		CreateTopic{ID: uuid.UUID{1}, Name: "t", Partitions: [][]BrokerID{{1, 2}, {2, 3}, {3, 2}}},
 		DrainBroker{ID: 1, Incarnation: uuid.UUID{1}, Draining: true},
 		AlterPartitions{Broker: NoBroker, Changes: []PartitionChange{
-			{TopicID: uuid.UUID{1}, Leader: 1, ISR: []Member{{Broker: 1}}, ELR: []BrokerID{2}, Replicas: []BrokerID{3, 1, 2}, Adding: []BrokerID{3}, Removing: []BrokerID{2}, MinInsync: 2},
+			{
+				TopicID: uuid.UUID{1}, Leader: 1, ISR: []Member{{Broker: 1}}, ELR: []BrokerID{2}, Replicas: []BrokerID{3, 1, 2}, Adding: []BrokerID{3},
+				Removing: []BrokerID{2}, MinInsync: 2,
+			},
 		}},
 		FenceBroker{ID: 3, Incarnation: uuid.UUID{1}, Changes: []PartitionChange{
 			{TopicID: uuid.UUID{1}, Partition: 2, Leader: 2, ISR: []Member{{Broker: 2}}, Replicas: []BrokerID{3, 2}, MinInsync: 1},

@@ -361,7 +361,8 @@ func TestVotedWithoutEntriesIsDamage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(s.SetUint64(termKey, 5), s.Close(), os.WriteFile(filepath.Join(dir, serverIDName), []byte("1-AAAAAAAAAAAAAAAAAAAABw"), 0o644)); err != nil {
+	if err := errors.Join(s.SetUint64(termKey, 5), s.Close(),
+		os.WriteFile(filepath.Join(dir, serverIDName), []byte("1-AAAAAAAAAAAAAAAAAAAABw"), 0o644)); err != nil {
 		t.Fatal(err)
 	}
 	wantDamage(t, dir, "term 5")

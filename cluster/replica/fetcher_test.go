@@ -101,7 +101,9 @@ func hand[T any](ctx context.Context, to chan<- T, v T) error {
 func TestFollowersFetchAsTheyAreSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dials := make(chan fakeLeader)
-		follows(t, FetchSettings{MaxWait: 123 * time.Millisecond, MinBytes: 7, MaxBytes: 4321, MaxResponseBytes: 8765, Timeout: 20 * time.Second}, func(ctx context.Context) (net.Conn, error) {
+		follows(t, FetchSettings{
+			MaxWait: 123 * time.Millisecond, MinBytes: 7, MaxBytes: 4321, MaxResponseBytes: 8765, Timeout: 20 * time.Second,
+		}, func(ctx context.Context) (net.Conn, error) {
 			here, there := net.Pipe()
 			return here, hand(ctx, dials, fakeLeader{t, there})
 		})

@@ -163,7 +163,8 @@ func (w *World) checkLeader(r *replica) {
 func (w *World) checkHolds(r *replica, t *truth, from int64) {
 	for i := max(from, r.base); i < int64(len(t.recs)); i++ { // below the base they were deleted
 		if got, ok := r.at(i); !ok || got != t.recs[i] {
-			w.fail("%s leads epoch %d without committed offset %d: has %v (%v), committed is %v; log %d to %d", r, r.view.LeaderEpoch, i, got, ok, t.recs[i], r.base, r.log.End())
+			w.fail("%s leads epoch %d without committed offset %d: has %v (%v), committed is %v; log %d to %d", r, r.view.LeaderEpoch, i, got, ok,
+				t.recs[i], r.base, r.log.End())
 			return
 		}
 	}

@@ -334,7 +334,8 @@ func (w *World) describe() {
 		}
 		for _, n := range w.nodes {
 			if r := n.replicas[p]; r != nil {
-				w.logf("  %s: end %d hw %d epoch %d leads %v asking %d view %+v", r, r.log.End(), r.log.HighWatermark(), r.view.LeaderEpoch, r.leader != nil, r.inFlight, r.view)
+				w.logf("  %s: end %d hw %d epoch %d leads %v asking %d view %+v", r, r.log.End(), r.log.HighWatermark(), r.view.LeaderEpoch,
+					r.leader != nil, r.inFlight, r.view)
 			}
 		}
 	}
@@ -342,13 +343,15 @@ func (w *World) describe() {
 		for _, s := range p.streams {
 			if len(s.queue) > 0 {
 				n, epoch := p.leaderOf(s.part)
-				w.logf("producer %d, acks %d: %s-%d: %d batches, first %+v, waiting %v, leader %v epoch %d", p.process, p.acks, s.part.name, s.part.index, len(s.queue), *s.queue[0], s.waiting, n != nil, epoch)
+				w.logf("producer %d, acks %d: %s-%d: %d batches, first %+v, waiting %v, leader %v epoch %d", p.process, p.acks, s.part.name,
+					s.part.index, len(s.queue), *s.queue[0], s.waiting, n != nil, epoch)
 			}
 		}
 	}
 	w.logf("raft: leader %+v term %d busy %v tail %+v lost %v", w.raft.leader.id, w.raft.term, w.raft.busy, w.raft.tail, w.raft.lostSince)
 	for _, n := range w.nodes {
-		w.logf("broker %d: up %v applied %d of %d, stored %d, term %d leads %v, brain %v, voter %v, raft leader %v", n.id, n.up, n.applied, len(w.raft.log), n.stored, n.leadTerm, n.leads, n.controller != nil, n.voter, n.raftLeader != nil)
+		w.logf("broker %d: up %v applied %d of %d, stored %d, term %d leads %v, brain %v, voter %v, raft leader %v", n.id, n.up, n.applied,
+			len(w.raft.log), n.stored, n.leadTerm, n.leads, n.controller != nil, n.voter, n.raftLeader != nil)
 	}
 }
 

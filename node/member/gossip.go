@@ -33,7 +33,9 @@ func (m *Member) openForming(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	join := forming.JoinOptions{Node: metadata.NoBroker, Expect: t.BootstrapExpect, Addr: m.addr, Bootstrap: t.Bootstrap || t.BootstrapExpect == 0 && len(t.Join) == 0}
+	join := forming.JoinOptions{
+		Node: metadata.NoBroker, Expect: t.BootstrapExpect, Addr: m.addr, Bootstrap: t.Bootstrap || t.BootstrapExpect == 0 && len(t.Join) == 0,
+	}
 	if c.NodeID >= 0 {
 		join.Node = metadata.BrokerID(c.NodeID)
 	}

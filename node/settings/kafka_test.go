@@ -153,10 +153,20 @@ func TestImageDefaultsAreTheWeakest(t *testing.T) {
 		{name: "the default repeated", env: plain + "KAFKA_LISTENERS=PLAINTEXT://:9092", want: "advertised.listeners=PLAINTEXT://localhost:9092"},
 		{name: "a map of other listeners", env: plain + "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=IN:PLAINTEXT", want: "karst.data=/data"},
 		{name: "a Kubernetes service", env: plain + "KAFKA_PORT=tcp://192.0.2.7:9092", want: "listeners=PLAINTEXT://0.0.0.0:9092,INTERNAL://0.0.0.0:19092"},
-		{name: "host and port", env: compat + "KAFKA_ADVERTISED_HOST_NAME=pc KAFKA_ADVERTISED_PORT=39092", want: "listeners=PLAINTEXT://:9092 advertised.listeners=PLAINTEXT://pc:39092"},
-		{name: "commands", env: compat + "HOSTNAME_COMMAND=echo:pc BROKER_ID_COMMAND=echo:7 KAFKA_ADVERTISED_LISTENERS=OUT://_{HOSTNAME_COMMAND}:9094", want: "broker.id=7 advertised.listeners=OUT://pc:9094"},
+		{
+			name: "host and port", env: compat + "KAFKA_ADVERTISED_HOST_NAME=pc KAFKA_ADVERTISED_PORT=39092",
+			want: "listeners=PLAINTEXT://:9092 advertised.listeners=PLAINTEXT://pc:39092",
+		},
+		{
+			name: "commands",
+			env:  compat + "HOSTNAME_COMMAND=echo:pc BROKER_ID_COMMAND=echo:7 KAFKA_ADVERTISED_LISTENERS=OUT://_{HOSTNAME_COMMAND}:9094",
+			want: "broker.id=7 advertised.listeners=OUT://pc:9094",
+		},
 		{name: "a command alone", env: compat + "HOSTNAME_COMMAND=echo:pc", want: "advertised.listeners=PLAINTEXT://pc:9092"},
-		{name: "a command fails", env: compat + "HOSTNAME_COMMAND=docker KAFKA_ADVERTISED_LISTENERS=OUT://_{HOSTNAME_COMMAND}:9094", refused: []string{"HOSTNAME_COMMAND failed (not found)", "KAFKA_ADVERTISED_LISTENERS"}},
+		{
+			name: "a command fails", env: compat + "HOSTNAME_COMMAND=docker KAFKA_ADVERTISED_LISTENERS=OUT://_{HOSTNAME_COMMAND}:9094",
+			refused: []string{"HOSTNAME_COMMAND failed (not found)", "KAFKA_ADVERTISED_LISTENERS"},
+		},
 		{name: "no shell", env: plain + "HOSTNAME_COMMAND=echo:pc", refused: []string{"-compat image"}},
 		{name: "an id in a file", env: compat + "KAFKA_KRAFT_CLUSTER_ID_FILE=/run/id", want: "karst.cluster.id=4L6g3nShT-eMCtK--X86sw"},
 		{name: "a misspelled variable", env: plain + "KAFKA_ADVERTISED_LISTENER=pc:1", warned: []string{"did you mean KAFKA_ADVERTISED_LISTENERS?"}},
@@ -210,7 +220,10 @@ func TestKafkasQuorumBecomesTheJoinList(t *testing.T) {
 		{name: "one voter for other brokers", file: base + "controller.quorum.voters=1@k1:9093", want: "karst.bootstrap.expect=1 karst.gossip.addr=:9093"},
 		{name: "one voter with existing data", file: base + "controller.quorum.voters=1@k1:9093", dirs: "/d/raft", want: alone},
 		{name: "another's bootstrap server", file: base + "controller.quorum.bootstrap.servers=k2:9093", want: "karst.join=k2:9093 !karst.bootstrap.expect"},
-		{name: "no voter", file: three + "node.id=4\nprocess.roles=broker\nlisteners=:9092", want: "karst.gossip.addr=:7946 !karst.bootstrap.expect", warned: []string{"no dedicated controllers"}},
+		{
+			name: "no voter", file: three + "node.id=4\nprocess.roles=broker\nlisteners=:9092",
+			want: "karst.gossip.addr=:7946 !karst.bootstrap.expect", warned: []string{"no dedicated controllers"},
+		},
 		{name: "existing data", file: three, dirs: "/d/raft", want: alone, warned: []string{"cannot be merged", "karst.bootstrap=true"}},
 		{name: "embedded", file: three + "listener.security.protocol.map=C:SSL,PLAINTEXT:PLAINTEXT", embedded: true, want: alone, warned: []string{"runs alone"}},
 		{name: "Kafka's data", file: three, dirs: "/d/log/__cluster_metadata-0", refused: []string{"karst.import=true"}},
@@ -279,7 +292,9 @@ func TestOldFilesAreUnderstood(t *testing.T) {
 		{name: "Kafka's default listener", asKafka: true, want: "listeners=PLAINTEXT://:9092"},
 		{name: "import from ZooKeeper", file: "zookeeper.connect=z\nbroker.id=2\nkarst.import=true", want: "broker.id=2"},
 		{name: "metadata.log.dir", file: "log.dirs=/a\nmetadata.log.dir=/m", want: "karst.data=/m/.karst log.dirs=/a"},
-		{name: "metadata stays", file: "log.dirs=/a\nmetadata.log.dir=/m", dirs: "/a/.karst/raft", want: "karst.data=/a/.karst", warned: []string{"metadata.log.dir"}},
+		{
+			name: "metadata stays", file: "log.dirs=/a\nmetadata.log.dir=/m", dirs: "/a/.karst/raft", want: "karst.data=/a/.karst", warned: []string{"metadata.log.dir"},
+		},
 	})
 	if b := load(t, Options{Sets: []string{"offsets.retention.minutes=2147483647"}}).Broker; b.Groups.Retention != 1<<63-1 {
 		t.Errorf("the longest retention of offsets is %v", b.Groups.Retention)

@@ -86,7 +86,8 @@ func (l *loader) translateHostAndPort() {
 		_, port, _ = net.SplitHostPort(given[0].Addr())
 	}
 	if len(told) > 0 {
-		lines = append(lines, "advertised.listeners=PLAINTEXT://"+net.JoinHostPort(cmp.Or(l.value("advertised.host.name"), host), cmp.Or(l.value("advertised.port"), port)))
+		lines = append(lines,
+			"advertised.listeners=PLAINTEXT://"+net.JoinHostPort(cmp.Or(l.value("advertised.host.name"), host), cmp.Or(l.value("advertised.port"), port)))
 	}
 	if l.image == "" && !l.o.AsKafka {
 		// Outside of an image, KAFKA_PORT is usually meant for an application's client.

@@ -186,7 +186,8 @@ func tell(t *testing.T, what string, gaps []time.Duration) {
 	if len(gaps) == 0 {
 		return
 	}
-	t.Logf("%s: %d rounds, median %s, worst %s (%v)", what, len(gaps), median(gaps).Round(time.Millisecond), slices.MaxFunc(gaps, cmp.Compare[time.Duration]).Round(time.Millisecond), gaps)
+	t.Logf("%s: %d rounds, median %s, worst %s (%v)", what, len(gaps), median(gaps).Round(time.Millisecond),
+		slices.MaxFunc(gaps, cmp.Compare[time.Duration]).Round(time.Millisecond), gaps)
 }
 
 func TestMain(m *testing.M) { os.Exit(run(m)) }

@@ -33,7 +33,9 @@ func TestBrokersAmongThemselvesAreProtected(t *testing.T) {
 	}
 	certificates(t, dir, hosts)
 	file := func(name string) string { return filepath.Join(dir, name) }
-	protection := []string{"--gossip-key", file("gossip.key"), "--cluster-tls-cert", file("b.pem"), "--cluster-tls-key", file("b.key"), "--cluster-tls-ca", file("ca.pem")}
+	protection := []string{
+		"--gossip-key", file("gossip.key"), "--cluster-tls-cert", file("b.pem"), "--cluster-tls-key", file("b.key"), "--cluster-tls-ca", file("ca.pem"),
+	}
 	flags := append([]string{"--bootstrap-expect", "3", "--join", c.Seeds()}, protection...)
 	for _, b := range c.Brokers {
 		b.SetFlags(flags...)

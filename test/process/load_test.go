@@ -131,7 +131,9 @@ func demandService(t *testing.T, b *proc.Broker, others *sync.WaitGroup, step fu
 
 // One producer at full speed leaves the small requests of another client their turn.
 func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
-	b := proc.New(t, proc.Options{Settings: []string{"log.segment.bytes=16777216", "log.retention.bytes=33554432", "log.retention.check.interval.ms=200", "log.segment.delete.delay.ms=0"}})
+	b := proc.New(t, proc.Options{
+		Settings: []string{"log.segment.bytes=16777216", "log.retention.bytes=33554432", "log.retention.check.interval.ms=200", "log.segment.delete.delay.ms=0"},
+	})
 	b.Start()
 	cl := client(t, b.Addr)
 	create(t, cl, "bulk", 1)

@@ -49,7 +49,8 @@ func drive(t *testing.T, c *proc.Cluster, topic string, partitions int32, perSec
 		tick := time.NewTicker(time.Second / time.Duration(perSecond))
 		defer tick.Stop()
 		for n := uint64(0); ctx.Err() == nil; n++ {
-			d.cl.Produce(context.Background(), &kgo.Record{Topic: topic, Partition: int32(n % uint64(partitions)), Value: value(n, 20)}, func(_ *kgo.Record, err error) { d.answer(n, err) })
+			d.cl.Produce(context.Background(), &kgo.Record{Topic: topic, Partition: int32(n % uint64(partitions)), Value: value(n, 20)},
+				func(_ *kgo.Record, err error) { d.answer(n, err) })
 			select {
 			case <-tick.C:
 			case <-ctx.Done():
