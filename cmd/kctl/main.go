@@ -1,8 +1,6 @@
-// Command kctl is the broker (kctl serve) and the tool that works with one: topics, records, settings, files, load.
-//
-// Every command but serve, log, storage, config validate and explain speaks Apache Kafka's public protocol and nothing
-// else, so it works against any Kafka-compatible cluster. Each noun has a package under internal. Results go to stdout,
-// everything said about them to stderr; package exit defines the exit statuses.
+// Command kctl runs the broker (kctl serve) and administers clusters. Most commands use Apache Kafka's public protocol and work with any
+// compatible cluster; those that manage Karst's own membership use its private API. Each noun has a package under internal. Results go
+// to stdout and diagnostics to stderr. Package exit defines the exit statuses.
 package main
 
 import (
@@ -127,7 +125,7 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 	return s.Flush()
 }
 
-// prepared switches off what cli does by itself and this program does in one place: help and usage errors.
+// prepared disables cli's own help and usage errors, which kctl handles centrally.
 func prepared(tree []*cli.Command, wrong func(error) error) []*cli.Command {
 	for _, c := range tree {
 		wrong := wrong

@@ -141,7 +141,7 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 		}
 	}
 	if len(responsive) == 0 {
-		l.dialer.trust(l.Seeds...) // it may take them longer
+		l.dialer.trust(l.Seeds...) // they may only be slow
 		return l.Seeds
 	}
 	return responsive
@@ -261,8 +261,7 @@ func (l *Client) Brokers(ctx context.Context) ([]int32, error) {
 	return ids, nil
 }
 
-// LoadProperties collects client properties: those of the profile, over them --command-config, over it KCTL_* of the
-// environment, over it -X.
+// LoadProperties merges client properties. Later sources win: the profile, --command-config, KCTL_* variables, -X.
 func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 	p := &Properties{Values: map[string]string{}, getenv: s.Getenv}
 	var err error
@@ -307,7 +306,7 @@ func CommandConfig(s *ui.Session, c *cli.Context) (map[string]string, error) {
 		s.ClientFile = map[string]string{}
 		for _, written := range slices.Sorted(maps.Keys(values)) {
 			name := strings.ToLower(written)
-			s.ClientFile[name] = strings.TrimRight(values[written], " \t") // Java keeps blanks at the end; nobody means them
+			s.ClientFile[name] = strings.TrimRight(values[written], " \t") // Java keeps trailing spaces, which are rarely intended
 			if _, known := ClientProperties[name]; !known && !foreignProperty(name) {
 				s.Warn("%s: unknown property %s%s", file, written, exit.DidYouMean(name, PropertyNames()))
 			}

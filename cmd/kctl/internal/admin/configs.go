@@ -15,10 +15,10 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// Resource is whose settings they are.
+// Resource identifies the owner of a set of configs.
 type Resource struct {
 	Kind kmsg.ConfigResourceType
-	Name string // a broker's is empty for the default of all brokers
+	Name string // empty for the cluster-wide broker defaults
 }
 
 var ResourceKinds = []struct {
@@ -110,7 +110,7 @@ type ConfigRow struct {
 	Sensitive bool
 }
 
-// SourceName is a source in the words of this program.
+// SourceName returns kctl's name for a config source.
 func SourceName(s kmsg.ConfigSource) string {
 	switch s {
 	case kmsg.ConfigSourceDefaultConfig:
@@ -126,7 +126,7 @@ func SourceName(s kmsg.ConfigSource) string {
 	return "unknown"
 }
 
-// ConfigRows asks for settings. A broker's are asked of that broker.
+// ConfigRows describes a resource's configs. A request about a broker goes to that broker.
 func (l *Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]ConfigRow, error) {
 	req := r.Describe(keys)
 	var resp *kmsg.DescribeConfigsResponse
@@ -179,8 +179,7 @@ func ChangedOnly(rows []ConfigRow) []ConfigRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(r ConfigRow) bool { return r.Source != r.Resource.Source() })
 }
 
-// Canonical turns "7d" into what Kafka understands where the option is known and the value right; everything else goes
-// to the broker as it is, which knows its own settings best.
+// Canonical converts a valid value of a known option, such as "7d", to Kafka's form. Other values are left for the broker to validate.
 func Canonical(scope config.Scope, name, value string) string {
 	if o, ok := config.Lookup(scope, name); ok {
 		if v, err := o.Canonical(value); err == nil {

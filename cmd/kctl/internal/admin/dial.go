@@ -14,18 +14,16 @@ import (
 )
 
 const (
-	// probeTimeout is how long a broker may take to answer the simplest question before it counts as one that does not.
+	// probeTimeout is how long a broker may take to answer a probe.
 	probeTimeout = 3 * time.Second
-	// silentFor is how long that then holds.
+	// silentFor is how long a broker counts as unresponsive after a probe timed out.
 	silentFor = 3 * time.Second
-	// maxProbeAnswer bounds what is read of the answer.
+	// maxProbeAnswer limits the size of a probe's response.
 	maxProbeAnswer = 1 << 20
 )
 
-// dialer connects to brokers that answer. One whose process is stopped goes on taking connections: a client that picks it
-// for a question that any broker could answer would wait for its request timeout, and then once more. So the first
-// connection to a broker is made with a question of its own, and silence is a connection that cannot be made, upon which
-// the client turns to another broker.
+// dialer probes each broker before the first connection. A suspended broker still accepts connections, so requests to it would wait for
+// their timeout. A failed probe becomes a dial error, which makes the client try another broker.
 type dialer struct {
 	plain   net.Dialer
 	tls     *tls.Config // nil: none
@@ -33,8 +31,8 @@ type dialer struct {
 
 	mu struct {
 		sync.Mutex
-		answers map[string]bool      // addresses of those that have answered
-		silent  map[string]time.Time // until when others are not asked again
+		answers map[string]bool      // addresses that need no probe
+		silent  map[string]time.Time // earliest next probe of each unresponsive address
 	}
 }
 
@@ -44,7 +42,7 @@ func newDialer(timeout time.Duration, c *tls.Config) *dialer {
 	return d
 }
 
-// trust lets connections be made to addresses without asking first.
+// trust exempts addresses from the probe.
 func (d *dialer) trust(addrs ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -79,15 +77,14 @@ func (d *dialer) connect(ctx context.Context, network, addr string) (net.Conn, e
 
 var errSilent = errors.New("the broker accepts connections but does not answer")
 
-// probe asks for the versions of a broker's requests, over a connection of its own: a broker answers that to anybody, but
-// only once before it asks who it is.
+// probe sends ApiVersions on a separate connection, because a broker allows only one such request before authentication.
 func (d *dialer) probe(parent context.Context, network, addr string) error {
 	ctx, cancel := context.WithTimeout(parent, d.timeout)
 	defer cancel()
 	conn, err := d.connect(ctx, network, addr)
 	if err == nil {
 		defer conn.Close()
-		stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits
+		stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // unblocks pending I/O
 		defer stop()
 		err = ask(conn)
 	}
@@ -106,7 +103,7 @@ func (d *dialer) probe(parent context.Context, network, addr string) error {
 	return err
 }
 
-// ask has one answer, whatever it says.
+// ask sends ApiVersions and discards the response.
 func ask(conn net.Conn) error {
 	req := kmsg.NewPtrApiVersionsRequest()
 	f := kmsg.NewRequestFormatter(kmsg.FormatterClientID("kctl"))

@@ -83,19 +83,19 @@ func ParsePosition(s string) (Position, error) {
 	return Position{Kind: AtOffset, N: n}, nil
 }
 
-// PartitionLog is where a partition's log begins and ends now.
+// PartitionLog holds a partition's current start and end offsets.
 type PartitionLog struct {
 	TopicPartition
 	Leader     int32
 	Epoch      int32
 	ID         [16]byte // of the topic; only where it is asked for
-	Start, End int64    // end is what a reader of the wanted isolation level gets to
+	Start, End int64    // End depends on the isolation level
 }
 
-// FailoverTimeout is how long a change of leaders is waited for before it is an error.
+// FailoverTimeout is how long commands wait for a leader change.
 const FailoverTimeout = 10 * time.Second
 
-// Logs finds start and end of every partition of the topics, sorted. While leaders change it asks again.
+// Logs returns the start and end offsets of the topics' partitions, sorted. It retries during leader changes.
 func (l *Client) Logs(ctx context.Context, topics []string, isolation kgo.IsolationLevel) (out []PartitionLog, err error) {
 	err = retryFailover(ctx, min(l.Timeout, FailoverTimeout), func() error {
 		out, err = l.logsNow(ctx, topics, isolation)
@@ -104,8 +104,7 @@ func (l *Client) Logs(ctx context.Context, topics []string, isolation kgo.Isolat
 	return out, err
 }
 
-// retryFailover retries until the timeout while the answer is that a partition's leader is being chosen or has
-// just begun (KIP-207), or while the old leader cannot be reached.
+// retryFailover retries until the timeout while a leader is being elected, has just been elected (KIP-207) or is unreachable.
 func retryFailover(ctx context.Context, timeout time.Duration, ask func() error) error {
 	changing := func(err error) bool {
 		return errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) ||
@@ -176,7 +175,7 @@ func (l *Client) logsNow(ctx context.Context, topics []string, isolation kgo.Iso
 	return out, nil
 }
 
-// Resolve turns a position into an offset for each partition it speaks of, within or beyond the log.
+// Resolve returns an offset for each partition that the position covers. The offset may be outside the log.
 func (l *Client) Resolve(ctx context.Context, p Position, logs []PartitionLog) (map[TopicPartition]int64, error) {
 	out := map[TopicPartition]int64{}
 	if p.Kind == atTime {
@@ -295,7 +294,7 @@ func (l *Client) LatestRecords(ctx context.Context, topics ...string) map[TopicP
 	return out
 }
 
-// EligibleLeaders asks for the replicas that may still lead though out of sync (KIP-966); nil when nobody knows.
+// EligibleLeaders returns the eligible leader replicas (KIP-966), or nil if they are unavailable.
 func (l *Client) EligibleLeaders(ctx context.Context, topics []string) map[TopicPartition][]int32 {
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
 	for _, t := range topics {
@@ -325,7 +324,7 @@ func (l *Client) EligibleLeaders(ctx context.Context, topics []string) map[Topic
 	return out
 }
 
-// Shifted is an offset moved by so many records; what is beyond the largest number is that number.
+// Shifted adds to an offset, saturating at the largest int64.
 func Shifted(offset, by int64) int64 {
 	if by > 0 && offset > math.MaxInt64-by {
 		return math.MaxInt64

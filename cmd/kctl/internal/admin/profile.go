@@ -103,8 +103,7 @@ func (p *Profiles) Write() error {
 	return os.Rename(next, p.Path)
 }
 
-// chosenProfile finds the profile of a command: --profile, KCTL_PROFILE, the current one of the project's file, that of the user's.
-// No profile is an empty one.
+// chosenProfile tries --profile, KCTL_PROFILE, the project's current profile and the user's. If none is set, the result is empty.
 func chosenProfile(s *ui.Session, c *cli.Context) (Profile, error) {
 	name := cmp.Or(c.String("profile"), s.Getenv("KCTL_PROFILE"))
 	var files []string

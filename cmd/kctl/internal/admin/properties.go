@@ -23,7 +23,7 @@ type Properties struct {
 	profile Profile // where some of them come from
 }
 
-// option turns a property's value into client options; nil means that somebody else reads it (options or produce).
+// option converts a property's value to client options. It is nil for properties that are read elsewhere.
 type option func(value string) ([]kgo.Opt, error)
 
 // ClientProperties are the properties with a meaning here.
@@ -59,8 +59,7 @@ var ClientProperties = map[string]option{
 	setupTimeout:        nil,
 }
 
-// foreignProperty says that a property belongs to clients of other kinds (serializers, JVM, metrics) and means nothing
-// to this one.
+// foreignProperty reports whether a property applies only to other clients (serializers, JVM, metrics).
 func foreignProperty(name string) bool {
 	for _, p := range []string{
 		"key.", "value.", "metric", "partitioner", "partition.assignment", "schema.registry", "basic.auth", "interceptor", "reconnect.",
@@ -100,8 +99,7 @@ func bytesOption(f func(int32) kgo.Opt) option {
 	}
 }
 
-// options are the client options that the properties ask for, and what the client connects with: no longer than timeout
-// for one connection, unless a property says so.
+// options builds the client options and the dialer. timeout is the connection timeout unless a property overrides it.
 func (p *Properties) options(timeout time.Duration) ([]kgo.Opt, *dialer, error) {
 	var opts []kgo.Opt
 	for _, name := range PropertyNames() {
@@ -198,10 +196,10 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	return nil, exit.Usagef("sasl.mechanism=%s: want PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", mechanism)
 }
 
-// isReference says that a secret stands elsewhere: @FILE or env:NAME.
+// isReference reports whether a secret is given as @FILE or env:NAME.
 func isReference(v string) bool { return strings.HasPrefix(v, "@") || strings.HasPrefix(v, "env:") }
 
-// secret resolves @FILE and env:NAME, so that passwords need not stand on a command line.
+// secret resolves @FILE and env:NAME, which keep passwords off the command line.
 func (p *Properties) secret(name string) (string, error) {
 	return p.resolve(name, p.Values[name])
 }

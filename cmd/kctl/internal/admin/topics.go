@@ -54,7 +54,7 @@ func (l *Client) Topics(ctx context.Context, names []string, regex string, inter
 	return out, nil
 }
 
-// Metadata asks any broker, past the client's cache; no names asks for all topics.
+// Metadata queries any broker, bypassing the client's cache. Without names it requests all topics.
 func (l *Client) Metadata(ctx context.Context, names []string) (*kmsg.MetadataResponse, error) {
 	return MetadataRequest(names).RequestWith(ctx, l.Kafka)
 }

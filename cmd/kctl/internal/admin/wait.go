@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// WaitEverywhere asks every live broker until it answers yes or the time of the command is over. A command returns when
-// its change is visible wherever the next one may ask.
+// WaitEverywhere polls every live broker until seen returns true or the command times out. The next command then sees the change on any
+// broker.
 func (l *Client) WaitEverywhere(ctx context.Context, what string, seen func(context.Context, int32, *kgo.Broker) (bool, error)) error {
 	brokers, err := l.Brokers(ctx)
 	if err != nil {

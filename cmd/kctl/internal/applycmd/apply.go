@@ -44,7 +44,7 @@ type manifestConfig struct {
 	Set      map[string]yaml.Node `yaml:"set"`
 }
 
-// step is one difference between what a file says and what there is.
+// step is one difference between the manifest and the cluster.
 type step struct {
 	resource, action, key string
 	from, to              *string
@@ -159,8 +159,7 @@ func readManifest(s *ui.Session, file string) (*manifest, error) {
 	return &m, nil
 }
 
-// checkValues turns lists into Kafka's form, and refuses what is no value of a setting: nothing and a map would silently be
-// the empty value.
+// checkValues converts lists to Kafka's form. It refuses nulls and maps, which would silently become empty values.
 func checkValues(values map[string]yaml.Node) error {
 	for _, k := range slices.Sorted(maps.Keys(values)) {
 		n := values[k]
@@ -183,7 +182,7 @@ func checkValues(values map[string]yaml.Node) error {
 	return nil
 }
 
-// applyPlan is the steps and the requests that take them.
+// applyPlan holds the steps and the requests that apply them.
 type applyPlan struct {
 	l        *admin.Client
 	ctx      context.Context

@@ -221,7 +221,7 @@ func parseLoad(c *cli.Context, clients int) (load, error) {
 	return q, nil
 }
 
-// meter counts what a workload has done while it is at work.
+// meter counts the progress of a running workload.
 type meter struct {
 	records, bytes, failed atomic.Int64
 	firstError             atomic.Pointer[error]
@@ -237,7 +237,7 @@ func (m *meter) result(workload, topic string, elapsed time.Duration) benchResul
 	return benchResult{workload, topic, elapsed, m.records.Load(), m.bytes.Load(), m.failed.Load(), m.latency}
 }
 
-// report says now and then how it goes: on a terminal every second in place, else a line every ten seconds.
+// report prints progress: in place every second on a terminal, otherwise a line every ten seconds.
 func report(ctx context.Context, s *ui.Session, m *meter, begin time.Time) {
 	every, end := 10*time.Second, "\n"
 	if s.ErrTTY {
@@ -336,7 +336,7 @@ func benchProducer(parent, ctx context.Context, l *admin.Client, q load, number 
 	return cl.Flush(sending)
 }
 
-// sendingTime bounds how long records of a run may be on their way: --timeout longer than the run.
+// sendingTime limits how long records may stay in flight: the run's duration plus --timeout.
 func sendingTime(parent context.Context, q load, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if q.duration > math.MaxInt64/2-timeout {
 		return context.WithCancel(parent)
@@ -344,7 +344,7 @@ func sendingTime(parent context.Context, q load, timeout time.Duration) (context
 	return context.WithTimeout(parent, q.duration+timeout)
 }
 
-// benchTopic makes sure that the topic is there; remove deletes what --create made, and closes the link.
+// benchTopic ensures that the topic exists. remove deletes a topic made by --create and closes the client.
 func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), err error) {
 	if l, err = admin.Connect(s, c); err != nil {
 		return nil, nil, err

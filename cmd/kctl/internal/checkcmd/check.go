@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Critical is the status of a check that failed, by the convention of Nagios, which the checks keep to.
+// Critical is the Nagios exit status of a failed check.
 const Critical = 2
 
 func Command(s *ui.Session) *cli.Command {

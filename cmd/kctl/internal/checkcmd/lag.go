@@ -22,7 +22,7 @@ const (
 	Unknown = 3
 )
 
-// AsUnknown is a check whose outcome is not known, as of one that is called wrongly: status 2 would be an alarm.
+// AsUnknown gives an error the UNKNOWN status. A usage error would otherwise exit with 2, which means CRITICAL.
 func AsUnknown(err error) error { return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err} }
 
 func checkLagCommand(s *ui.Session) *cli.Command {

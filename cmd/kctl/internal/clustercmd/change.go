@@ -25,7 +25,7 @@ func oneBroker(c *cli.Context) (int32, error) {
 	return brokerID(c.Args().First())
 }
 
-// anyBroker is a broker that answers: all of them can change the cluster.
+// anyBroker connects to a responsive broker. Every broker accepts cluster changes.
 func anyBroker(ctx context.Context, l *admin.Client) (*kgo.Broker, func(), error) {
 	sn, err := TakeSnapshot(ctx, l)
 	if err != nil {
@@ -126,8 +126,7 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 	return refusalError(err, a.Failure)
 }
 
-// evacuate moves replicas off until none is left, and takes the broker out. Both may be asked for again, so that a broker
-// which is slow to answer, or begins anew, ends nothing.
+// evacuate moves all replicas off a broker and removes it. Both steps are idempotent, so they are retried after a timeout or restart.
 func evacuate(s *ui.Session, c *cli.Context, id int32, ask func(private.DecommissionRequest) (private.Progress, error),
 	remove func(context.Context) error,
 ) error {
@@ -176,7 +175,7 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, ask func(private.Decommis
 	return err
 }
 
-// retryUntilAnswered asks again, for a minute, while there is no answer.
+// retryUntilAnswered retries an unanswered request for up to a minute.
 func retryUntilAnswered(ctx context.Context, ask func() error) error {
 	unanswered := func(err error) bool {
 		status, _ := exit.Classify(err)

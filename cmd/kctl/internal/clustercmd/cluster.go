@@ -38,13 +38,13 @@ func Command(s *ui.Session) *cli.Command {
 	}
 }
 
-// Snapshot is what the brokers of a cluster say at one moment.
+// Snapshot is the cluster state that the brokers report at one moment.
 type Snapshot struct {
 	private.Cluster
 	Nodes map[int32]private.Node // of brokers that answered
 }
 
-// state is how a broker is: what the cluster holds of it, unless it does not answer.
+// state returns a broker's state in the cluster metadata, unless the broker is unresponsive.
 func (sn Snapshot) state(b private.Broker) string {
 	if _, ok := sn.Nodes[b.ID]; !ok && b.State != "fenced" {
 		return "no answer"
@@ -203,7 +203,7 @@ func clusterMembersCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// listMembers are the brokers, or those whose ids are given.
+// listMembers returns all brokers, or those with the given ids.
 func listMembers(s *ui.Session, c *cli.Context) ([]NodeRow, error) {
 	var ids []int32
 	for _, a := range c.Args().Slice() {
@@ -246,7 +246,7 @@ func unknownBroker(id int32) error {
 	return &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("the cluster has no broker %d", id), Advice: "kctl cluster members lists them"}
 }
 
-// dialBroker is the one with an id, by the address that the cluster has for it.
+// dialBroker connects to a broker at its registered address.
 func dialBroker(l *admin.Client, sn Snapshot, id int32) (*kgo.Broker, func(), error) {
 	for _, b := range sn.Brokers {
 		if b.ID != id {

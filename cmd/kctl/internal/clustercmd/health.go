@@ -22,7 +22,7 @@ import (
 // Issue is one reason why a cluster is not healthy.
 type Issue struct{ kind, Text, Fix string }
 
-// Issues are what a person would have to look at.
+// Issues returns the problems that need an operator's attention.
 func (sn Snapshot) Issues() []Issue {
 	var out []Issue
 	if sn.Controller < 0 {
@@ -167,7 +167,7 @@ func health(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client)
 	}
 }
 
-// healthIssues asks once. An address that nobody answers at is no reason by itself: another may know more.
+// healthIssues checks the cluster once. One unreachable address is not an issue by itself.
 func healthIssues(ctx context.Context, l *admin.Client, least int) ([]Issue, error) {
 	sn, err := TakeSnapshot(ctx, l)
 	if err != nil {

@@ -105,7 +105,7 @@ func fitColumns[T any](cols []output.Column[T], rows []T, width int, optional ..
 	return cols
 }
 
-// notes are sentences about what the table cannot say.
+// notes returns the remarks that accompany the table.
 func (sn Snapshot) notes() []string {
 	level := fmt.Sprint("cluster level ", sn.level())
 	if text := sn.LevelHeldBack(); text != "" {

@@ -52,7 +52,7 @@ func TakeSnapshot(ctx context.Context, l *admin.Client) (Snapshot, error) {
 	return sv.sn, nil
 }
 
-// survey is the state of one look.
+// survey is the state of one TakeSnapshot call.
 type survey struct {
 	l       *admin.Client
 	sn      Snapshot
@@ -140,7 +140,7 @@ func (sv *survey) close() {
 	}
 }
 
-// newer prefers the word of who leads, then of who has a leader, then of who has applied most.
+// newer prefers the higher Raft term, then the controller's own view, then a view with a controller, then the higher applied index.
 func newer(a, b private.Cluster) bool {
 	rank := func(c private.Cluster) int {
 		switch {

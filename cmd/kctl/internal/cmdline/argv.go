@@ -11,9 +11,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Invocation is a command line taken apart: which command, which flags, which arguments. Flags may stand anywhere, also
-// before the command's name and after its arguments; "--" ends them. cli itself stops at the first argument, and
-// `kctl topic create t --partitions 3` would then make one partition in silence.
+// Invocation is a parsed command line. Flags may appear anywhere before "--". Package cli stops parsing at the first argument, so it
+// would silently ignore the flag in `kctl topic create t --partitions 3`.
 type Invocation struct {
 	Path  []*cli.Command // from the noun to the verb; empty for kctl alone
 	Flags []FlagValue    // in the order given
@@ -23,7 +22,7 @@ type Invocation struct {
 
 type FlagValue struct{ Name, Value string }
 
-// Argv is the command line as cli parses it without surprises: names, then --flag=value, then the arguments behind "--".
+// Argv returns the command line in the order that cli expects: commands, --flag=value, "--", arguments.
 func (inv Invocation) Argv() []string {
 	out := []string{"kctl"}
 	for _, c := range inv.Path {
@@ -56,10 +55,8 @@ func (inv Invocation) Leaf() *cli.Command {
 	return inv.Path[len(inv.Path)-1]
 }
 
-// Normalise takes argv (without the program's name) apart by the tree of commands.
-//
-// A flag in front of the command's name is read before it is known whose it is. Where its name takes a value in one command
-// and none in another (--partitions), the line is tried both ways; the way counts in which the command found agrees.
+// Normalise parses argv, without the program's name, against the command tree. A flag may precede its command, and some flags
+// (--partitions) take a value in only some commands. Normalise then tries both readings and keeps the one that fits the command.
 func Normalise(tree []*cli.Command, argv []string) (Invocation, error) {
 	plain, err := attempt(tree, argv, false)
 	if err == nil {
@@ -82,7 +79,7 @@ func attempt(tree []*cli.Command, argv []string, valued bool) (Invocation, error
 			return n.Inv, err
 		}
 	}
-	if n.Inv.help { // whatever else is wrong with the line, help helps
+	if n.Inv.help { // help takes precedence over errors
 		return n.Inv, nil
 	}
 	leaf := n.Inv.Leaf()
@@ -103,10 +100,10 @@ type Normaliser struct {
 	Rest   []string
 	Level  []*cli.Command // what the next word may name; nil once the verb is known
 	known  flagNames
-	valued bool   // how to take flags that are known both ways
-	early  []bool // of the flags in front of the verb, whether a value was taken
+	valued bool   // whether ambiguous flags take a value
+	early  []bool // for each flag before the verb: whether it took a value
 	Inv    Invocation
-	plain  bool // behind "--"
+	plain  bool // after "--"
 }
 
 func NewNormaliser(tree []*cli.Command, argv []string) *Normaliser {
@@ -197,7 +194,7 @@ func (n *Normaliser) flag(word string) error {
 	return nil
 }
 
-// Find looks a flag up in the command once it is known, before that in all of them.
+// Find looks a flag up in the current command, or in all commands if that is not known yet.
 func (n *Normaliser) Find(name string) cli.Flag {
 	if name == "" {
 		return nil
@@ -225,7 +222,7 @@ func TakesValue(f cli.Flag) bool {
 	return ok && d.TakesValue()
 }
 
-// flagNames maps the names of all flags in the tree to a flag that has it, apart for those that take a value.
+// flagNames indexes all flags of the tree by whether they take a value, then by name.
 type flagNames map[bool]map[string]cli.Flag
 
 func namesOf(tree []*cli.Command) flagNames {

@@ -28,7 +28,7 @@ func Describe(text string, examples ...string) string {
 	return b.String()
 }
 
-// Help prints help when it was asked for, or when the line stops at a noun; done says that this was all.
+// Help prints help on request or when the verb is missing. done means that no command remains to run.
 func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err error) {
 	leaf := inv.Leaf()
 	switch {

@@ -230,7 +230,7 @@ func Alter(s *ui.Session, c *cli.Context, changes []Alteration) ([]Alteration, e
 	return AlterConfigs(ctx, l, changes, AlterOptions{Dry: dry, NoWait: c.Bool("no-wait")})
 }
 
-// AlterOptions say how settings are changed: dry only asks whether they could be, NoWait does not wait until they show.
+// AlterOptions control AlterConfigs. Dry only validates. NoWait returns before the change is visible on all brokers.
 type AlterOptions struct{ Dry, NoWait bool }
 
 // AlterConfigs changes settings, and returns those of the resources that were not refused.
@@ -292,7 +292,7 @@ func AlterResource(r admin.Resource, changes []Alteration) kmsg.IncrementalAlter
 	return res
 }
 
-// fillOld notes the values before the change. Whoever may alter but not describe simply does not see them.
+// fillOld records the previous values. They stay unset if the user may not describe the resource.
 func fillOld(ctx context.Context, l *admin.Client, r admin.Resource, changes []Alteration) error {
 	rows, err := l.ConfigRows(ctx, r, nil)
 	if err != nil {
@@ -311,7 +311,7 @@ func fillOld(ctx context.Context, l *admin.Client, r admin.Resource, changes []A
 	return nil
 }
 
-// nameHint adds the name that was perhaps meant.
+// nameHint adds a spelling suggestion to the error.
 func nameHint(err error, scope config.Scope, keys []string) error {
 	for _, k := range keys {
 		if _, known := config.Lookup(scope, k); !known && scope != 0 {

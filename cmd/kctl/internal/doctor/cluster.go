@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// recheckPause lies between two looks at a condition that is normal for a moment, such as a replica that lags.
+// recheckPause separates two checks of a condition that may be transient, such as a lagging replica.
 const recheckPause = 2 * time.Second
 
 // recheck examines the cluster a second time, once for all checks. If that fails, the first result stands.
@@ -135,7 +135,7 @@ func checkMetadataWrites(x *examination) (out []finding) {
 	return out
 }
 
-// checkMetadataLag finds brokers that at the second look still lack what the cluster had applied at the first.
+// checkMetadataLag finds brokers that, at the recheck, still lack metadata that was applied at the first check.
 func checkMetadataLag(x *examination) (out []finding) {
 	for _, r := range x.cluster.Rows() {
 		if !r.Responded || r.Node.Applied >= x.cluster.Applied {
@@ -191,7 +191,7 @@ func (x *examination) outOfSync() map[int32][]admin.TopicPartition {
 	return out
 }
 
-// checkUnderReplicated reports replicas that are out of sync at both looks, unless a reassignment is adding them.
+// checkUnderReplicated reports replicas that are still out of sync at the recheck, unless a reassignment is adding them.
 func checkUnderReplicated(x *examination) (out []finding) {
 	first := x.outOfSync()
 	if len(first) == 0 {

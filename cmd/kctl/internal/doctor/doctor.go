@@ -28,7 +28,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// finding is something that is wrong, or will be.
+// finding is a current or imminent problem.
 type finding struct {
 	id       string
 	severity string // critical, warning, info
@@ -50,14 +50,14 @@ func findingColumns() []output.Column[finding] {
 	}
 }
 
-// check is one thing that the doctor looks at. Checks of the host need to run on it.
+// check is one diagnostic. Host checks must run on the broker's machine.
 type check struct {
 	id, doc string
 	host    bool
 	run     func(*examination) []finding
 }
 
-// checks are what the doctor looks at, in this order.
+// checks returns all checks in the order in which they run.
 func checks() []check {
 	return []check{
 		{"no-controller", "the metadata log has no leader", false, checkController},
@@ -96,7 +96,7 @@ func checks() []check {
 	}
 }
 
-// examination is what was asked of the cluster once, for all checks.
+// examination caches the cluster state that all checks share.
 type examination struct {
 	ctx     context.Context
 	l       *admin.Client
@@ -310,8 +310,7 @@ func isLoopbackName(host string) bool {
 // maxSkew is how far clocks may be apart.
 const maxSkew = 500 * time.Millisecond
 
-// checkSkew compares this machine's clock with that of the broker that leads the metadata log: it tells when it was last
-// caught up with itself, which is now.
+// checkSkew compares the local clock with the metadata leader's. A leader reports its current time as its last caught-up time.
 func checkSkew(x *examination) (out []finding) {
 	if f, ok := unsynchronised(); ok && x.dir != "" {
 		out = append(out, f)
@@ -369,7 +368,7 @@ func checkDiskSpace(x *examination) (out []finding) {
 	return judgeDisks(first, second, time.Since(began))
 }
 
-// judgeDisks compares two looks at the log directories.
+// judgeDisks compares two samples of log directory usage.
 func judgeDisks(first, second []dirSpace, between time.Duration) (out []finding) {
 	for _, d := range second {
 		i := slices.IndexFunc(first, func(o dirSpace) bool { return o.broker == d.broker && o.dir == d.dir })

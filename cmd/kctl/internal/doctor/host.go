@@ -145,7 +145,7 @@ func judgeMount(dir string, m mount) []finding {
 	return nil
 }
 
-// slowSync is a 99th percentile that makes karst.durability=fsync hurt.
+// slowSync is the p99 fsync latency that is too slow for karst.durability=fsync.
 const slowSync = 50 * time.Millisecond
 
 func checkSync(x *examination) []finding {
@@ -156,7 +156,7 @@ func checkSync(x *examination) []finding {
 	return judgeSyncs(x.dir, took)
 }
 
-// judgeSyncs looks at the times that syncs took, in order.
+// judgeSyncs evaluates sorted fsync latencies.
 func judgeSyncs(dir string, took []time.Duration) []finding {
 	p99 := took[len(took)*99/100]
 	if p99 < slowSync {

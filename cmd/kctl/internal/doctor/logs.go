@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// logs asks every broker what is wrong with its logs. Apache Kafka's brokers do not know the question.
+// logs fetches every broker's log failures. Apache Kafka does not support the request.
 func (x *examination) logs() []private.Logs {
 	if x.asked {
 		return x.logIssues

@@ -20,7 +20,7 @@ const (
 	Failed       = 1
 	Usage        = 2
 	NotFound     = 3
-	Conflict     = 4 // exists already, or changed by somebody else meanwhile
+	Conflict     = 4 // already exists, or changed concurrently
 	Denied       = 5
 	Timeout      = 6 // too slow or unreachable
 	Precondition = 7 // something else has to be done first
@@ -53,7 +53,7 @@ func Usagef(format string, args ...any) error {
 	return &Error{Status: Usage, Text: fmt.Sprintf(format, args...)}
 }
 
-// About says which thing an error is about; status and advice come from the error.
+// About prefixes an error with its subject, keeping its status and advice.
 func About(thing string, err error) error {
 	if err == nil {
 		return nil
@@ -61,8 +61,8 @@ func About(thing string, err error) error {
 	return &Error{Text: thing, Err: err}
 }
 
-// Classify finds the exit status of an error and what to do about it: the outermost failure that knows, else Kafka's code,
-// else the kind of network failure.
+// Classify returns an error's exit status and advice. It tries the outermost Error that has them, then Kafka's error code, then the kind
+// of network failure.
 func Classify(err error) (status int, advice string) {
 	for e := err; e != nil; e = cause(e) {
 		if f, ok := e.(*Error); ok {
@@ -87,7 +87,7 @@ func Classify(err error) (status int, advice string) {
 	return status, advice
 }
 
-// cause is errors.Unwrap, for errors that were joined their first.
+// cause is like errors.Unwrap, but also returns the first of joined errors.
 func cause(err error) error {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) > 0 {
 		return joined.Unwrap()[0]
@@ -135,7 +135,7 @@ func Text(err error) string {
 	return strings.Replace(text, k.Message, named, 1)
 }
 
-// Code is what this program knows about an error code beyond Kafka's own sentence.
+// Code holds kctl's exit status and advice for a Kafka error code.
 type Code struct {
 	status int
 	Advice string
@@ -200,7 +200,7 @@ var Codes = map[int16]Code{
 	117: {Usage, ""},
 }
 
-// BrokerError is an error code with the broker's own words, which say more than the code's general sentence.
+// BrokerError is an error code with the broker's message.
 type BrokerError struct {
 	code    *kerr.Error
 	Message string
@@ -287,7 +287,7 @@ func wantsError(words []string, e *kerr.Error) bool {
 	return false
 }
 
-// Statuses say what the program's exit means.
+// Statuses describes the exit statuses.
 func Statuses() []struct {
 	Status  int
 	Meaning string

@@ -200,7 +200,7 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 	return append(out, state.Missing()...), nil
 }
 
-// refuseInUse stops where a broker is at work: what it is writing would look torn.
+// refuseInUse fails if a broker is using the directory, because writes in progress would look torn.
 func refuseInUse(fs vfs.FS, root string) error {
 	lock, err := fs.Lock(filepath.Join(root, ".lock"))
 	if errors.Is(err, vfs.ErrLocked) {

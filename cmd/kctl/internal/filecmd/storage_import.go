@@ -102,8 +102,8 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	return found.Topics, nil
 }
 
-// importDir copies the directories of partitions, and where the logs start and how far they were compacted. What Kafka's
-// directories say about a clean stop is left behind: with several of them it need not be true of all.
+// importDir copies the partition directories and the log start and cleaner checkpoints. It skips Kafka's clean shutdown marker, which
+// may not hold for all source directories.
 func importDir(c *cli.Context, from, to string) error {
 	entries, err := os.ReadDir(from)
 	if err != nil {

@@ -85,7 +85,7 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	if err := s.Confirm(c, losses, names[0]); err != nil {
 		return nil, err
 	}
-	ctx, cancel := l.WithTimeout(c) // the time to answer the question does not count
+	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
 	resp, requestErr := l.Admin.DeleteGroups(ctx, names...)
 	var out []groupChange
@@ -106,7 +106,7 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	return out, err
 }
 
-// planDelete says what would become of groups, and refuses what a coordinator would.
+// planDelete previews the deletion of groups, with the errors that a coordinator would return.
 func planDelete(ctx context.Context, l *admin.Client, names []string, ifExists bool) ([]groupChange, error) {
 	var out []groupChange
 	err := exit.Each(names, func(n string) error {
@@ -190,7 +190,7 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	if err := s.Confirm(c, []string{fmt.Sprintf("%s: the offsets of %d partitions", group, len(out))}, group); err != nil {
 		return nil, err
 	}
-	ctx, cancel := l.WithTimeout(c) // the time to answer the question does not count
+	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
 	resp, err := DeleteOffsets(ctx, l, group, set)
 	if err != nil {

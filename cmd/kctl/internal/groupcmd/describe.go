@@ -105,7 +105,7 @@ func (p GroupPartition) rateText() string {
 	return units.FormatCount(int64(math.Round(*p.rate)))
 }
 
-// eta is how long the group takes to reach the end at its rate; it says nothing of what is written meanwhile.
+// eta estimates the time to reach the log end at the group's current rate, ignoring new records.
 func (p GroupPartition) eta() string {
 	switch {
 	case p.rate == nil || p.Lag == nil || *p.Lag == 0:
@@ -324,7 +324,7 @@ func showLook(s *ui.Session, p *output.Printer, g *ConsumerGroup) error {
 	return s.Flush()
 }
 
-// compare fills in the rates between two looks.
+// compare computes the rates between two samples.
 func (g *ConsumerGroup) compare(before *ConsumerGroup, took time.Duration) {
 	if before == nil || took <= 0 {
 		return
@@ -395,7 +395,7 @@ func groupWait(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
 	}
 }
 
-// waitCondition makes a function that says what a group lacks, "" when it lacks nothing.
+// waitCondition returns a function that describes the unmet condition, or returns "" once it is met.
 func waitCondition(c *cli.Context) (func(*ConsumerGroup) string, error) {
 	var limit time.Duration
 	if c.IsSet("time-lag") {

@@ -72,7 +72,7 @@ type GroupMember struct {
 	group    string
 }
 
-// Lag is the records that the group has yet to read, as far as they are known; nil: of no partition.
+// Lag sums the known partition lags. It is nil if none is known.
 func (g *ConsumerGroup) Lag() *int64 {
 	var sum *int64
 	for _, p := range g.Partitions {

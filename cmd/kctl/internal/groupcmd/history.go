@@ -12,8 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// fillHistory asks the coordinators for what only Karst's remember: the last rebalances and their reasons. Other brokers do
-// not know the request, and nothing is missed then but this.
+// fillHistory adds recent rebalances and their reasons. Only Karst supports the request; with other brokers the history stays empty.
 func fillHistory(ctx context.Context, l *admin.Client, groups []ConsumerGroup) {
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
@@ -36,7 +35,7 @@ func fillHistory(ctx context.Context, l *admin.Client, groups []ConsumerGroup) {
 	}
 }
 
-// learn takes over what the coordinator tells. Its lag is of one moment, so it wins over what was put together here.
+// learn merges the coordinator's report. Its lag is measured at one moment, so it replaces the lag computed here.
 func (g *ConsumerGroup) learn(d private.Group) {
 	g.rebalances = d.Rebalances
 	for _, p := range d.Partitions {

@@ -31,16 +31,15 @@ type GroupPartition struct {
 	Client      *string  `json:"client_id"`
 	Host        *string  `json:"host"`
 	exists      bool     // false for an offset left over from a deleted topic
-	rate        *float64 // records a second that the group reads, between two looks
+	rate        *float64 // records consumed per second between two samples
 }
 
 func (p GroupPartition) place() admin.TopicPartition {
 	return admin.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 }
 
-// fillPartitions finds the offsets of the groups, where their partitions end and how old the next record is. The end is
-// asked after the offsets, so that a lag is never negative; an offset beyond the end (the log was cut, or the topic made
-// anew) is no lag.
+// fillPartitions fetches committed offsets, end offsets and the age of the next record. End offsets are fetched second, so lag is never
+// negative. An offset beyond the end (truncated log, recreated topic) counts as no lag.
 func fillPartitions(ctx context.Context, l *admin.Client, groups []ConsumerGroup) error {
 	if err := fillOffsets(ctx, l, groups); err != nil {
 		return err
@@ -175,8 +174,7 @@ func (p *GroupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
 	p.TimeLag = &seconds
 }
 
-// reachableLogs is logs without those that nobody leads and topics that are gone. It also returns each topic's
-// number of partitions.
+// reachableLogs returns log offsets, skipping leaderless partitions and deleted topics. It also returns each topic's partition count.
 func reachableLogs(ctx context.Context, l *admin.Client, topics []string) (map[admin.TopicPartition]admin.PartitionLog, map[string]int32,
 	error,
 ) {
@@ -201,7 +199,7 @@ func reachableLogs(ctx context.Context, l *admin.Client, topics []string) (map[a
 	if len(names) == 0 {
 		return out, counts, nil
 	}
-	// what a broker does not answer is missing
+	// Partitions of unresponsive brokers are left out.
 	starts, _ := admin.RetryLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return l.Admin.ListStartOffsets(ctx, names...) })
 	ends, _ := l.Admin.ListEndOffsets(ctx, names...)
 	for tp, g := range out {
@@ -223,7 +221,7 @@ type nextRecord struct {
 	offset int64
 }
 
-// timestamps reads when the wanted records were written, by fetching them. What cannot be read stays zero.
+// timestamps fetches the wanted records for their timestamps. Those of unreadable records stay zero.
 func timestamps(ctx context.Context, l *admin.Client, logs map[admin.TopicPartition]admin.PartitionLog, wanted map[nextRecord]time.Time) {
 	byLeader := map[int32][]nextRecord{}
 	for w := range wanted {

@@ -427,7 +427,7 @@ func hasMembers(group string, cause error) error {
 	}
 }
 
-// retryCoordinator does something again while no coordinator is up yet: the first group of a cluster waits for its topic.
+// retryCoordinator retries while no coordinator is available, for example while the offsets topic is being created.
 func retryCoordinator(ctx context.Context, do func() error) error {
 	starting := func(err error) bool {
 		return errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) ||

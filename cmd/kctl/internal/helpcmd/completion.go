@@ -23,8 +23,8 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// CompleteWord is the hidden first word with which the shells' scripts ask: kctl __complete WORD... CURRENT. The answer is
-// a candidate a line, with a tab before what it means.
+// CompleteWord is the hidden command that completion scripts call: kctl __complete WORD... CURRENT. It prints one candidate per line,
+// followed by a tab and a description.
 const CompleteWord = "__complete"
 
 // emptyWord stands for an empty current word where a shell cannot pass one.
@@ -97,10 +97,10 @@ func CompletionCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// candidate is one way to go on.
+// candidate is one possible completion.
 type candidate struct{ word, meaning string }
 
-// Complete answers a shell. It never fails loudly: no candidates are an answer too.
+// Complete prints the completions for a shell. A failed lookup yields no candidates and no error.
 func Complete(ctx context.Context, s *ui.Session, tree []*cli.Command, words []string) error {
 	current := ""
 	if len(words) > 0 {
@@ -178,7 +178,7 @@ func flagValues(n *cmdline.Normaliser, name string) []candidate {
 	return out
 }
 
-// arguments are candidates for what is neither command nor flag.
+// arguments returns completions for positional arguments.
 func arguments(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
 	path := inv.Names()
 	switch {
@@ -247,7 +247,7 @@ const (
 	completionAge   = 30 * time.Second
 )
 
-// topicCandidates asks the cluster that the rest of the line names, or remembers what it said a moment ago.
+// topicCandidates lists the topics of the cluster named on the command line, using a short-lived cache.
 func topicCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
 	argv := []string{"kctl"}
 	own := admin.Flags()
@@ -284,7 +284,7 @@ func topicCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation)
 		return nil
 	}
 	if b, err := json.Marshal(names); err == nil && cache != "" && os.MkdirAll(filepath.Dir(cache), 0o700) == nil {
-		_ = os.WriteFile(cache, b, 0o600) // without a cache it is asked again
+		_ = os.WriteFile(cache, b, 0o600) // the cache is optional
 	}
 	return topicWords(names)
 }
@@ -297,7 +297,7 @@ func topicWords(names []string) []candidate {
 	return out
 }
 
-// completionCache is the file that remembers the topics of one set of connection flags, "" when there is no place for it.
+// completionCache returns the topic cache file for a set of connection flags, or "" if there is no cache directory.
 func completionCache(s *ui.Session, argv []string) string {
 	dir := s.Getenv("XDG_CACHE_HOME")
 	if home := s.Getenv("HOME"); dir == "" && home != "" {

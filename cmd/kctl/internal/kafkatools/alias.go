@@ -52,7 +52,7 @@ const (
 	refusedOption                    // Kafka's tool has it and this one cannot; doc is the reason
 )
 
-// aliases are the tools that there are.
+// aliases returns all supported tools.
 func aliases(s *ui.Session) []Alias {
 	return []Alias{
 		topicsAlias(s), configsAlias(s), consumerGroupsAlias(), consoleProducerAlias(s), consoleConsumerAlias(s),
@@ -92,8 +92,8 @@ func commonOptions(own ...aliasOption) []aliasOption {
 	)
 }
 
-// Commands are the tools as commands, for help, completion and the reference. Their command lines are not taken apart
-// by the rules of the other commands, so they are run before.
+// Commands wraps the tools for help, completion and the reference. The tools parse their own arguments, so they are dispatched before
+// normal parsing.
 func Commands(s *ui.Session) []*cli.Command {
 	var out []*cli.Command
 	for _, a := range aliases(s) {
@@ -136,7 +136,7 @@ func Find(s *ui.Session, argv []string) *Alias {
 	return unservedAlias(strings.TrimSuffix(argv[0], ".sh"))
 }
 
-// Execute runs a tool. Like Kafka's, it exits with 1 whatever goes wrong, and tells of it on stdout as well.
+// Execute runs a tool. Like Kafka's tools, it exits with 1 on any error and also prints the error to stdout.
 func (a *Alias) Execute(ctx context.Context, s *ui.Session, args []string) error {
 	call := &aliasCall{s: s, ctx: ctx, tool: a, values: map[string][]string{}}
 	err := call.parse(args)
@@ -230,7 +230,7 @@ func (a *aliasCall) first(names ...string) string {
 	return ""
 }
 
-// parse reads --name value and --name=value; names may be cut short as long as they are clear.
+// parse reads --name value and --name=value. It accepts unambiguous prefixes of names.
 func (a *aliasCall) parse(args []string) error {
 	for len(args) > 0 {
 		word := args[0]
@@ -317,7 +317,7 @@ func (a *aliasCall) connect(properties ...string) (*admin.Client, error) {
 	return admin.Connect(a.s, c)
 }
 
-// open connects for as long as a call may take; closeClient ends both.
+// open returns a client and a context with the call's timeout. closeClient releases both.
 func (a *aliasCall) open() (l *admin.Client, ctx context.Context, closeClient func(), err error) {
 	if l, err = a.connect(); err != nil {
 		return nil, nil, nil, err
@@ -326,7 +326,7 @@ func (a *aliasCall) open() (l *admin.Client, ctx context.Context, closeClient fu
 	return l, ctx, func() { cancel(); l.Close() }, nil
 }
 
-// context makes what the other commands get from their flags.
+// context builds the cli.Context that native commands get from their flags.
 func (a *aliasCall) context(properties ...string) (*cli.Context, error) {
 	server := a.first("bootstrap-server", "broker-list")
 	if server == "" {

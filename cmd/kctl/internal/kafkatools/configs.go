@@ -70,7 +70,7 @@ var entityOptions = []entityOption{
 	{"client-metrics", "client-metrics", false},
 }
 
-// entity is what settings or quotas are of; without a name, the default of its kind when isDefault, else all of the kind.
+// entity owns configs or quotas. Without a name it means its type's default if isDefault is set, otherwise all entities of the type.
 type entity struct {
 	kind, name string
 	named      bool

@@ -66,7 +66,7 @@ func consoleProducerAlias(*ui.Session) Alias {
 	}
 }
 
-// optionPairs joins KEY=VALUE options into a map; a list of them may stand between commas too.
+// optionPairs collects KEY=VALUE options, which may be comma-separated, into a map.
 func optionPairs(a *aliasCall, names ...string) (map[string]string, error) {
 	out := map[string]string{}
 	for _, n := range names {
@@ -81,7 +81,7 @@ func optionPairs(a *aliasCall, names ...string) (map[string]string, error) {
 	return out, nil
 }
 
-// fileAndPairs is pairs on top of a properties file, if one is named.
+// fileAndPairs merges KEY=VALUE options over an optional properties file.
 func fileAndPairs(a *aliasCall, file string, names ...string) (map[string]string, error) {
 	given, err := optionPairs(a, names...)
 	if err != nil || file == "" {
@@ -378,7 +378,7 @@ func commitsOffsets(a *aliasCall, client map[string]string) bool {
 		!strings.EqualFold(client["enable.auto.commit"], "false")
 }
 
-// makeTopic asks for a topic in the way that makes brokers create it, as Kafka's consumer does.
+// makeTopic triggers automatic topic creation, as Kafka's consumer does.
 func makeTopic(ctx context.Context, l *admin.Client, topic string) {
 	req := admin.MetadataRequest([]string{topic})
 	req.AllowAutoTopicCreation = true

@@ -118,7 +118,7 @@ func groupsInFile(a *aliasCall, file groupcmd.OffsetsFile, names []string) ([]st
 func refuseActive(ctx context.Context, a *aliasCall, l *admin.Client, group string) error {
 	groups, err := groupcmd.DescribeGroups(ctx, l, []string{group})
 	if errors.Is(err, kerr.GroupIDNotFound) {
-		return nil // it is made by its first offset
+		return nil // the first commit creates the group
 	}
 	if err == nil && groups[0].State != "Empty" && groups[0].State != "Dead" {
 		err = toolError("Assignments can only be reset if the group '%s' is inactive, but the current state is %s.", group, groups[0].State)

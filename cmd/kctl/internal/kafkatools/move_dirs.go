@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// replicaDir is the directory that a replica lies in and, while it moves to another, that one.
+// replicaDir is a replica's current log directory and, during a move, its future one.
 type replicaDir struct{ now, next string }
 
 // replicaDirs finds the directories of all replicas; those of a broker that does not answer are missing.
@@ -40,8 +40,7 @@ func replicaDirs(ctx context.Context, l *admin.Client) map[partitioncmd.ReplicaP
 	return out
 }
 
-// moveDirs asks the brokers to take replicas to directories, until each has begun to. A replica that a reassignment is only
-// bringing to its broker is not there yet, so it is asked for again.
+// moveDirs starts moves between log directories. It retries for replicas that a reassignment has not yet created on their broker.
 func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partitioncmd.ReplicaPlace]string) error {
 	millis, err := a.int("timeout", 10_000)
 	if err != nil {
@@ -89,7 +88,7 @@ func moveDir(ctx context.Context, l *admin.Client, r partitioncmd.ReplicaPlace, 
 	return nil
 }
 
-// verifyDirs says how far the moves between directories are, and whether all have ended.
+// verifyDirs prints the progress of moves between log directories and reports whether all have finished.
 func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitioncmd.ReplicaPlace]string) (ended bool) {
 	if len(wanted) == 0 {
 		return true
@@ -115,7 +114,7 @@ func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[p
 	return ended
 }
 
-// cancelDirs takes the replicas that move back to where they are.
+// cancelDirs cancels moves between log directories by requesting each replica's current directory.
 func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitioncmd.ReplicaPlace]string) error {
 	back := map[partitioncmd.ReplicaPlace]string{}
 	if len(wanted) > 0 {

@@ -45,7 +45,7 @@ func votersAreManaged(context.Context, *aliasCall, *admin.Client) error {
 
 type quorumReplica = kmsg.DescribeQuorumResponseTopicPartitionReplicaState
 
-// fetchQuorum is the answer to DescribeQuorum.
+// describedQuorum is the response to DescribeQuorum.
 type describedQuorum struct {
 	kmsg.DescribeQuorumResponseTopicPartition
 	leader quorumReplica

@@ -25,11 +25,10 @@ const (
 	dirsThrottleRate         = "replica.alter.log.dirs.io.max.bytes.per.second"
 )
 
-// copying is between which brokers a partition is copied.
+// copying holds the source and destination brokers of a partition move.
 type copying struct{ from, to []int32 }
 
-// setThrottles limits the replication of the partitions that are to move and of those that move already, and the copying
-// between directories. Below 0, as -1, which is Kafka's default, no limit is set.
+// setThrottles throttles new and running reassignments, and moves between log directories. A negative rate sets no limit.
 func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map[admin.TopicPartition]copying,
 	dirs map[partitioncmd.ReplicaPlace]string,
 ) error {
@@ -57,7 +56,7 @@ func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map
 	return nil
 }
 
-// dirThrottleSettings are the changes that slow the brokers' own copies down.
+// dirThrottleSettings returns the config changes that throttle moves between log directories.
 func dirThrottleSettings(dirs map[partitioncmd.ReplicaPlace]string, rate int64) []configcmd.Alteration {
 	brokers := map[int32]bool{}
 	for r := range dirs {
@@ -72,7 +71,7 @@ func dirThrottleSettings(dirs map[partitioncmd.ReplicaPlace]string, rate int64) 
 	return out
 }
 
-// copies finds where records are copied from and to when the moves have begun.
+// copies returns the sources and destinations of running and planned moves.
 func copies(running map[admin.TopicPartition]kadm.ListPartitionReassignmentsResponse,
 	moves []partitioncmd.ReplicaMove,
 ) map[admin.TopicPartition]copying {
@@ -91,7 +90,7 @@ func copies(running map[admin.TopicPartition]kadm.ListPartitionReassignmentsResp
 	return out
 }
 
-// throttleSettings are the changes that slow copies to a rate.
+// throttleSettings returns the config changes that throttle replication to a rate.
 func throttleSettings(all map[admin.TopicPartition]copying, rate int64) []configcmd.Alteration {
 	brokers := map[int32]bool{}
 	leaders, followers := map[string]map[string]bool{}, map[string]map[string]bool{}
@@ -125,7 +124,7 @@ func throttleSettings(all map[admin.TopicPartition]copying, rate int64) []config
 	return out
 }
 
-// clearThrottles takes the limits back, from all live brokers and the topics of a reassignment.
+// clearThrottles removes the throttles from all live brokers and from the reassignment's topics.
 func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[admin.TopicPartition][]int32) error {
 	if a.has("preserve-throttles") {
 		return nil

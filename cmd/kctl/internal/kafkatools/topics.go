@@ -155,7 +155,7 @@ func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment
 	return out, nil
 }
 
-// topicsMeant are those that --topic, a regular expression for the whole name, and --topic-id mean. With must, none is an
+// topicsMeant returns the topics selected by --topic (an anchored regular expression) or --topic-id. With must, an empty result is an
 // error unless --if-exists is given.
 func topicsMeant(ctx context.Context, a *aliasCall, l *admin.Client, must bool) ([]kmsg.MetadataResponseTopic, error) {
 	topics, err := l.Topics(ctx, nil, "", !a.has("exclude-internal"))

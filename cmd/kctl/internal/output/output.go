@@ -47,7 +47,7 @@ func ColorFlag() cli.Flag {
 	return &cli.StringFlag{Name: "color", Category: "Output", Usage: "`WHEN`: auto, always or never (default: auto; NO_COLOR is honoured)"}
 }
 
-// Printer knows how rows are wanted.
+// Printer writes rows in the selected format.
 type Printer struct {
 	W         io.Writer
 	Format    string
@@ -104,7 +104,7 @@ func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli
 	}
 }
 
-// Single is listing for exactly one row: json without the brackets, a table of keys and values.
+// Single is Listing for exactly one row: a JSON object, or a table of keys and values.
 func Single[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) (T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
@@ -227,7 +227,7 @@ func (p *Printer) line(o Object) error {
 	return err
 }
 
-// writeYAML turns json into yaml by reading it as what it is, a subset, and writing it in block style. Order stays.
+// writeYAML parses JSON as YAML and writes it in block style, preserving key order.
 func writeYAML(w io.Writer, b []byte) error {
 	var n yaml.Node
 	if err := yaml.Unmarshal(b, &n); err != nil {
@@ -303,7 +303,7 @@ func printCSV[T any](p *Printer, cols []Column[T], rows []T) error {
 	return w.Error()
 }
 
-// PlainText is a value as csv and name show it: null is empty, what is nested is json.
+// PlainText formats a value for -o csv and -o name. Null is empty and nested values are JSON.
 func PlainText(v any) string {
 	switch v := v.(type) {
 	case nil:

@@ -22,7 +22,7 @@ type ReassignmentPartition struct {
 	LogDirs   []string `json:"log_dirs,omitempty"`
 }
 
-// Reassignment is what such a file asks for. A replica that is not in dirs may lie in any directory of its broker.
+// Reassignment is a parsed ReassignmentFile. A replica that is not in Dirs may use any log directory.
 type Reassignment struct {
 	Replicas map[admin.TopicPartition][]int32
 	Dirs     map[ReplicaPlace]string

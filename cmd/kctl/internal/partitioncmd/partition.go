@@ -173,7 +173,7 @@ func rowsByPlace(rows []PartitionRow) map[admin.TopicPartition]PartitionRow {
 	return out
 }
 
-// KnownReassignments is reassignments for commands that can do without them: a failure is only a warning.
+// KnownReassignments is ListReassignments with a failure reduced to a warning.
 func KnownReassignments(ctx context.Context, l *admin.Client) map[admin.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/2, admin.FailoverTimeout))
 	defer cancel()
@@ -295,7 +295,7 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 			return nil, err
 		}
 	}
-	ctx, cancel := l.WithTimeout(c) // the time to answer the question does not count
+	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
 	return elect(ctx, l, how, kind, chosen)
 }

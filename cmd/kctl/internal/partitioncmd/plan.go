@@ -53,7 +53,7 @@ func (p *Planner) count(replicas []int32, by int) {
 	}
 }
 
-// Place works out where a partition's replicas go: on size of the allowed brokers.
+// Place assigns a partition to size of the allowed brokers.
 func (p *Planner) Place(r PartitionRow, allowed func(int32) bool, size int) []int32 {
 	p.count(r.Replicas, -1)
 	var out []int32
@@ -62,7 +62,7 @@ func (p *Planner) Place(r PartitionRow, allowed func(int32) bool, size int) []in
 			out = append(out, b)
 		}
 	}
-	for len(out) > size { // a smaller number of replicas: the fullest broker gives its own up, the leader last
+	for len(out) > size { // drop the replica on the fullest broker first, and the leader last
 		drop := len(out) - 1
 		for i := len(out) - 1; i > 0; i-- {
 			if p.replicas[out[i]] > p.replicas[out[drop]] {
@@ -182,7 +182,7 @@ func (p *Planner) leadOne(rows []PartitionRow) bool {
 	return false
 }
 
-// sorted are the brokers by how much of something they have, least first.
+// sorted returns the brokers in ascending order of their counts.
 func (p *Planner) sorted(have map[int32]int) []int32 {
 	var ids []int32
 	for _, b := range p.brokers {

@@ -70,7 +70,7 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// checkReassign refuses what contradicts itself before anything is asked.
+// checkReassign refuses conflicting flags before any request is sent.
 func checkReassign(c *cli.Context) error {
 	modes := 0
 	for _, set := range []bool{

@@ -72,7 +72,7 @@ func indentJSON(compact []byte) []byte {
 	return b.Bytes()
 }
 
-// consumption is what the flags of one consume ask for.
+// consumption holds the options of one consume command.
 type consumption struct {
 	topics     []string
 	regex      string
@@ -80,7 +80,7 @@ type consumption struct {
 	num, tail  int // records; 0: no limit
 	partitions []int32
 	follow     bool // no end
-	implied    bool // the tail is our choice, since a terminal is watching
+	implied    bool // tail was set by default because stdout is a terminal
 	grep       *regexp.Regexp
 	isolation  kgo.IsolationLevel
 	write      recordWriter

@@ -77,9 +77,8 @@ const formatVerbs = "%t topic, %p partition, %o offset, %k key, %v or %s value, 
 	"%H header count, %e leader epoch, %x producer id, %y producer epoch, %i number of the line; modifiers {hex} {base64} " +
 	"{json}; \\n \\t \\xNN"
 
-// formatWriter understands rpk's and kcl's format language, which is the client library's, and besides what people know
-// from kcat: %s and %S for the value and its length; {json} for a text as a json string or the json that it is;
-// %d{rfc3339}. A line end is added unless the format ends with an escape of its own.
+// formatWriter supports the format language of franz-go (also used by rpk and kcl) with extensions: kcat's %s and %S for the value and
+// its length, {json} and %d{rfc3339}. It appends a newline unless the format ends with an escape.
 func formatWriter(format string) (recordWriter, error) {
 	if !endsWithEscape(format) {
 		format += `\n`
@@ -121,8 +120,7 @@ func endsWithEscape(format string) bool {
 	return i >= 0 && i == len(format)-4
 }
 
-// cutSpecial finds the first verb that only we know. Before it stands what the library understands, with kcat's names
-// replaced.
+// cutSpecial splits a format at the first verb that franz-go lacks. plain is the part before it, with kcat's verbs translated.
 func cutSpecial(format string) (plain string, special recordWriter, after string) {
 	var b strings.Builder
 	for i := 0; i < len(format); i++ {

@@ -20,8 +20,7 @@ import (
 	"github.com/karstlog/karst/internal/groupstart"
 )
 
-// groupReading is a consume as a member of a group. It goes on where the group is; -s says where a partition without an
-// offset begins.
+// groupReading consumes as a group member from the committed offsets. -s applies to partitions without one.
 type groupReading struct {
 	s      *ui.Session
 	cl     *kgo.Client
@@ -106,7 +105,7 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 	return err
 }
 
-// findEnds notes where the group's partitions end and where it is, when the reading is to stop at the end.
+// findEnds records the end offsets and committed offsets if consumption is to stop at the end.
 func (r *groupReading) findEnds(c *cli.Context, l *admin.Client) error {
 	if r.q.follow && r.q.isolation != kgo.ReadCommitted() {
 		return nil
@@ -204,7 +203,7 @@ func (r *groupReading) run(ctx context.Context) error {
 	}
 }
 
-// deliver writes records. Once enough are written, the position of the client is put back to behind the last one.
+// deliver writes records. At the record limit it rewinds the client to just after the last one written.
 func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
 	fetches.EachError(func(topic string, partition int32, e error) {
 		if !errors.Is(e, context.DeadlineExceeded) && !errors.Is(e, context.Canceled) && err == nil {

@@ -16,7 +16,7 @@ import (
 
 const NoEnd = math.MaxInt64
 
-// Span is what to read of a partition: from, inclusive, to end, exclusive; NoEnd goes on with new records.
+// Span is a half-open offset range of a partition. With NoEnd it includes future records.
 type Span struct {
 	Log       admin.PartitionLog
 	From, End int64
@@ -28,7 +28,7 @@ type Reading struct {
 	hint      func() // called once after a while of silence; may be nil
 }
 
-// silence is how long nothing comes before a hint is given.
+// silence is the idle time before a hint is printed.
 const silence = 3 * time.Second
 
 // take handles a record and says whether more are wanted.
@@ -42,7 +42,7 @@ type reader struct {
 	pending map[admin.TopicPartition]*Span // not at their end yet; from is the next offset
 	take    take
 	pause   func() error // called before waiting
-	quiet   time.Time    // since when nothing came
+	quiet   time.Time    // start of the idle period
 	hinted  bool
 }
 
@@ -66,7 +66,7 @@ func Read(ctx context.Context, l *admin.Client, q Reading, each take, pause func
 	}
 	cl, err := l.Derive(
 		kgo.ConsumePartitions(offsets),
-		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // what retention took is an error, not a silent jump
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // records lost to retention are an error
 		kgo.FetchIsolationLevel(q.Isolation),
 		kgo.KeepControlRecords(), // they move the position; without them the end after a marker is never seen
 	)
@@ -146,8 +146,8 @@ func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
 	return more, err
 }
 
-// lookAhead is for spans whose last offsets hold nothing to see: aborted transactions, compacted or empty batches. The
-// client steps over them without telling, so this asks the leader what lies between here and the end.
+// lookAhead finishes spans that end in aborted transactions or in compacted or empty batches. The client skips those silently, so
+// lookAhead fetches the remainder from the leader.
 func (r *reader) lookAhead(ctx context.Context) error {
 	for tp, sp := range r.pending {
 		if sp.End == NoEnd || sp.End > sp.Log.End {
@@ -186,7 +186,7 @@ func (r *reader) skipEmpty(ctx context.Context, sp *Span) (int64, error) {
 	return next, nil
 }
 
-// fetch asks the leader once for what lies at an offset; nil when the leader has moved.
+// fetch sends one Fetch to the leader. It returns nil if leadership has moved.
 func fetch(ctx context.Context, l *admin.Client, g admin.PartitionLog, from int64,
 	isolation kgo.IsolationLevel,
 ) (*kmsg.FetchResponseTopicPartition, error) {
@@ -226,7 +226,7 @@ func fetch(ctx context.Context, l *admin.Client, g admin.PartitionLog, from int6
 	return nil, nil
 }
 
-// giveHint tells somebody who waits for nothing why, once.
+// giveHint explains, once, why no records arrive.
 func (r *reader) giveHint() {
 	if r.q.hint == nil || r.hinted || r.l.Session.Now().Sub(r.quiet) < silence {
 		return

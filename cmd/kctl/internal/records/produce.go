@@ -89,7 +89,7 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// production is what the flags of one produce ask for.
+// production holds the options of one produce command.
 type production struct {
 	topic      string
 	src        source
@@ -240,7 +240,7 @@ func (o *onlyOne) Next() (*kgo.Record, error) {
 	return &kgo.Record{Partition: -1}, nil
 }
 
-// recordFiller adds to a record of the input what the flags say.
+// recordFiller returns a function that applies the flags to an input record.
 func recordFiller(c *cli.Context, now time.Time) (func(*kgo.Record) error, error) {
 	decodeKey, err := decoder("key-enc", c.String("key-enc"))
 	if err != nil {
@@ -267,7 +267,7 @@ func recordFiller(c *cli.Context, now time.Time) (func(*kgo.Record) error, error
 	hasKey, key := c.IsSet("key"), []byte(c.String("key"))
 	hasPartition, partition := c.IsSet("partition"), int32(c.Int("partition"))
 	tombstone := c.Bool("tombstone")
-	return func(r *kgo.Record) (err error) { // a million times a second: looking up flags is outside
+	return func(r *kgo.Record) (err error) { // hot path: no flag lookups here
 		if r.Key == nil && hasKey {
 			r.Key = key
 		}
@@ -301,7 +301,7 @@ func recordFiller(c *cli.Context, now time.Time) (func(*kgo.Record) error, error
 func ProducerOptions(c *cli.Context, p *admin.Properties) ([]kgo.Opt, error) {
 	opts := []kgo.Opt{
 		kgo.MaxBufferedRecords(100_000), kgo.MaxBufferedBytes(64 << 20),
-		kgo.AllowIdempotentProduceCancellation(), // who gives up says so and ends; nothing is sent again after it
+		kgo.AllowIdempotentProduceCancellation(), // safe because nothing is sent after a cancellation
 	}
 	idempotent := cmp.Or(p.Values["enable.idempotence"], "true") == "true"
 	if c.IsSet("idempotent") {
@@ -345,7 +345,7 @@ func CompressionCodec(name string) (kgo.CompressionCodec, error) {
 	return kgo.NoCompression(), exit.Usagef("-z %s: want none, gzip, snappy, lz4 or zstd", name)
 }
 
-// checkTarget looks at the topic first: a missing one is made or is an answer at once, and not after retries.
+// checkTarget creates a missing topic or fails at once, instead of after the producer's retries.
 func checkTarget(l *admin.Client, c *cli.Context, q production) error {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
@@ -362,8 +362,7 @@ func checkTarget(l *admin.Client, c *cli.Context, q production) error {
 	return nil
 }
 
-// autoCreate asks for the topic in the way that makes brokers create it, and waits for its leaders. Brokers that do not
-// create topics go on saying that it is unknown; two seconds are enough to tell.
+// autoCreate triggers automatic topic creation and waits for leaders. It gives up if the topic is still unknown after two seconds.
 func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.MetadataResponseTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -392,7 +391,7 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 	}
 }
 
-// writing is the state of a production at work. Promises run on the client's goroutines.
+// writing is the state of a running produce command. Callbacks run on the client's goroutines.
 type writing struct {
 	mu struct {
 		sync.Mutex
@@ -401,7 +400,7 @@ type writing struct {
 		err     error
 	}
 	retries *RetryLog
-	stop    context.CancelFunc // of reading more
+	stop    context.CancelFunc // stops reading the input
 }
 
 // produceAll sends everything the source has. It stops at the first error, of the input or of a record.
@@ -417,7 +416,7 @@ func produceAll(ctx context.Context, l *admin.Client, q production) (produced, e
 	if err := pump(reading, sending, l, q, w); err != nil && ctx.Err() == nil {
 		w.fail(err)
 	}
-	err := l.Kafka.Flush(context.WithoutCancel(ctx)) // ends: watch gives up what nobody acknowledges
+	err := l.Kafka.Flush(context.WithoutCancel(ctx)) // bounded: watch cancels unacknowledged records
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	done := w.mu.produced
@@ -431,8 +430,8 @@ func produceAll(ctx context.Context, l *admin.Client, q production) (produced, e
 	return done, err
 }
 
-// watch gives up the records on their way when none was acknowledged for as long as --timeout, or two seconds after an
-// interrupt. The client itself counts time from a record's timestamp, which may lie in any year.
+// watch cancels in-flight records after --timeout without an acknowledgement, or two seconds after an interrupt. The client's own
+// timeout counts from the record's timestamp, which is arbitrary.
 func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelCauseFunc, w *writing) {
 	ticker := time.NewTicker(min(l.Timeout/10+1, 100*time.Millisecond))
 	defer ticker.Stop()
@@ -501,7 +500,7 @@ func (w *writing) fail(err error) {
 	w.stop()
 }
 
-// settle notes the fate of record n.
+// settle records the outcome of record n.
 func (w *writing) settle(l *admin.Client, q production, n int64, r *kgo.Record, err error) {
 	if err != nil {
 		w.fail(exit.About("record "+strconv.FormatInt(n, 10), produceError(err)))
@@ -554,8 +553,7 @@ func (p *Pacer) Wait(ctx context.Context, records, bytes int64) error {
 	return nil
 }
 
-// BatchLimit asks for the topic's max.message.bytes, which is what a batch may have; otherwise when nobody says. The
-// client sends no request above 100 MiB.
+// BatchLimit returns the topic's max.message.bytes, or otherwise if that is unavailable. The client sends no request above 100 MiB.
 func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
 	rows, err := l.ConfigRows(ctx, admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic}, []string{"max.message.bytes"})
 	if err != nil || len(rows) != 1 || rows[0].Value == nil {

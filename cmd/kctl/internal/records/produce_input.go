@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// maxInputRecord bounds what one record of the input may hold, so that a wrong --input does not eat the memory.
+// maxInputRecord limits the size of an input record, so that a wrong --input cannot exhaust memory.
 const maxInputRecord = 1 << 30
 
 // source yields records until io.EOF. Partition is -1 where the input names none.
@@ -70,7 +70,7 @@ func valuesOf(read func() ([]byte, error)) source {
 	})
 }
 
-// readDelimited reads up to the delimiter, which is dropped. What follows the last one counts when it is not empty.
+// readDelimited reads up to the delimiter and drops it. Non-empty data after the last delimiter is a record too.
 func readDelimited(br *bufio.Reader, delimiter byte) ([]byte, error) {
 	var out []byte
 	for {
@@ -104,7 +104,7 @@ func rawSource(r io.Reader) source {
 	})
 }
 
-// readLength32 reads four bytes of length, most significant first, and so many bytes.
+// readLength32 reads a value with a 4-byte big-endian length prefix.
 func readLength32(br *bufio.Reader) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(br, head[:]); err != nil {
@@ -117,7 +117,7 @@ func readLength32(br *bufio.Reader) ([]byte, error) {
 	return readExactly(br, int(n))
 }
 
-// readExactly grows with what arrives and not with what a length promises.
+// readExactly reads n bytes. It allocates as data arrives, because n may be wrong.
 func readExactly(r io.Reader, n int) ([]byte, error) {
 	v := make([]byte, 0, min(n, 64<<10))
 	b := bytes.NewBuffer(v)

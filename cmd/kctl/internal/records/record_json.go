@@ -92,8 +92,7 @@ func appendText(b, v []byte) []byte {
 	return append(b, `"}`...)
 }
 
-// embeddable says whether v can stand in a line of json as it is and be recognised again: an object or array on one line
-// that does not look like our own {"b64":...}.
+// embeddable reports whether v round-trips as raw JSON: a one-line object or array that does not look like {"b64":...}.
 func embeddable(v []byte) bool {
 	if len(v) < 2 || v[0] != '{' && v[0] != '[' || bytes.ContainsAny(v, "\n\r") || !utf8.Valid(v) || !json.Valid(v) {
 		return false
@@ -105,10 +104,10 @@ func embeddable(v []byte) bool {
 	return !ours && depth(v) < maxDepth
 }
 
-// maxDepth stays below the nesting that the json decoder gives up on, one level deeper.
+// maxDepth keeps a value and its enclosing record below the JSON decoder's nesting limit.
 const maxDepth = 5000
 
-// depth is at least how deeply v is nested; brackets in strings count too.
+// depth estimates the nesting of v. Brackets in strings count too.
 func depth(v []byte) int {
 	deepest, now := 0, 0
 	for _, c := range v {

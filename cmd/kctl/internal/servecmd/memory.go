@@ -11,8 +11,7 @@ import (
 	"strings"
 )
 
-// tuneMemory sets the process's memory limit: what was asked for, else 60 % of the control group's, since file pages count
-// there too and Go's own limit does not see them.
+// tuneMemory sets Go's memory limit. The default is 60% of the cgroup's limit, which also counts the page cache.
 func tuneMemory(limit int64) {
 	if os.Getenv("GOMEMLIMIT") != "" && limit == 0 {
 		return

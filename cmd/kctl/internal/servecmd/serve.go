@@ -132,7 +132,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 		Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version,
 		Fatal: func(err error) {
 			log.Error("this broker cannot go on", "err", err)
-			os.Exit(1) // what hangs in I/O would keep the sockets open
+			os.Exit(1) // goroutines blocked in I/O would keep the sockets open
 		},
 	})
 	done := make(chan error, 1)

@@ -44,7 +44,7 @@ var Samples = [][]byte{
 	[]byte(`[1e999]`), []byte(`{"b64":"aGk="}` + "\n"),
 }
 
-// Deep is json that a decoder still takes alone and no more within a line of json.
+// Deep is JSON nested just below the decoder's limit.
 var Deep = append(bytes.Repeat([]byte("["), 9999), bytes.Repeat([]byte("]"), 9999)...)
 
 // RandomRecord has null, empty, text, json and binary in every place, and headers with equal names.

@@ -135,7 +135,7 @@ func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
 	return t, err
 }
 
-// configHint adds the name that was perhaps meant to a broker's refusal of a setting.
+// configHint adds a spelling suggestion to the error about a refused setting.
 func configHint(err error, given []kmsg.CreateTopicsRequestTopicConfig) error {
 	for _, g := range given {
 		if _, known := config.Lookup(config.ScopeTopic, g.Name); !known && err != nil {

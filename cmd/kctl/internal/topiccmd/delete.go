@@ -66,7 +66,7 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 	if err := s.Confirm(c, losses, name); err != nil {
 		return nil, err
 	}
-	ctx, cancel := l.WithTimeout(c) // thinking about the question does not count
+	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
 	done, err := deleteTopics(ctx, l, topics, plan, !c.Bool("no-wait"))
 	return append(done, unchanged(missing, "delete")...), err

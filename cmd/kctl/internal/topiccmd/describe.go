@@ -150,7 +150,7 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 	return out, nil
 }
 
-// loadPartitionFacts is what several requests say about partitions; a broker that does not answer leaves gaps.
+// partitionFacts combines several responses about partitions. Unresponsive brokers leave gaps.
 type partitionFacts struct {
 	start, stable, end kadm.ListedOffsets
 	last               map[admin.TopicPartition]int64

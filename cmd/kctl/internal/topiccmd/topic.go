@@ -112,7 +112,7 @@ func topicListCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// topicRows adds what metadata does not know. Sizes and settings are extras: without the right to ask, they are missing.
+// topicRows adds sizes and configs to the metadata. They are omitted if the user may not read them.
 func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, format string) ([]topicRow, error) {
 	var rows []topicRow
 	sizes := leaderSizes(ctx, l, topics)

@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// txnAborted is what came of an abort.
+// txnAborted is the result of an abort.
 type txnAborted struct {
 	what   string
 	status string
@@ -80,7 +80,7 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnAborted, error) {
 	return abortHanging(ctx, s, c, l, topic)
 }
 
-// FenceTxn takes the transactional id over and gives it up at once: that aborts what is open.
+// FenceTxn fences the producer of a transactional id, which aborts its open transaction.
 func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, id string) ([]txnAborted, error) {
 	found, err := listTransactions(ctx, l, []string{id})
 	if err != nil {
@@ -96,7 +96,7 @@ func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Clien
 	if err := s.Confirm(c, losses, id); err != nil {
 		return nil, err
 	}
-	ctx, cancel := l.WithTimeout(c) // the time to answer the question does not count
+	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &id, int32(t.timeout.Milliseconds())
@@ -135,7 +135,7 @@ func abortHanging(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.C
 		if err := s.Confirm(c, losses, topic); err != nil {
 			return nil, err
 		}
-		ctx, cancel := l.WithTimeout(c) // the time to answer the question does not count
+		ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 		defer cancel()
 		set := kadm.TopicsSet{}
 		set.Add(topic, partition)

@@ -65,7 +65,7 @@ func txnHanging(s *ui.Session, c *cli.Context) ([]Producer, error) {
 	}
 }
 
-// FindHanging finds the producers with an open transaction in a partition that their coordinator does not know to be in one.
+// FindHanging finds producers with an open transaction in a partition that their coordinator has no record of.
 func FindHanging(ctx context.Context, l *admin.Client, topics []string) ([]Producer, error) {
 	all, err := DescribeProducers(ctx, l, topics, nil)
 	if err != nil {
@@ -75,7 +75,7 @@ func FindHanging(ctx context.Context, l *admin.Client, topics []string) ([]Produ
 	if len(open) == 0 {
 		return nil, nil
 	}
-	// Asked after the partitions: a transaction that began since is not among those.
+	// Query the coordinators second, so that a transaction that has just begun does not seem to hang.
 	var ids []string
 	for _, p := range open {
 		if p.txnID != "" && !slices.Contains(ids, p.txnID) {
@@ -99,7 +99,7 @@ func FindHanging(ctx context.Context, l *admin.Client, topics []string) ([]Produ
 		t, ok := known[p.txnID]
 		return ok && t.Err == nil && t.Topics.Lookup(p.Topic, p.Partition)
 	})
-	// What ended meanwhile is not in the partitions any more.
+	// Query the partitions again to drop transactions that have ended meanwhile.
 	again, err := DescribeProducers(ctx, l, topics, nil)
 	if err != nil {
 		return nil, err

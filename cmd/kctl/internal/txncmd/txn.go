@@ -41,7 +41,7 @@ type transaction struct {
 	producer    int64
 	epoch       int16
 	state       string
-	open        *time.Duration // since when its transaction is open; nil: none is
+	open        *time.Duration // age of the open transaction; nil if there is none
 	timeout     time.Duration
 	partitions  map[string][]int32
 	count       int

@@ -14,8 +14,7 @@ func YesFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}
 }
 
-// Confirm asks before something is destroyed: it says what will go and wants the name typed. Without a terminal there is
-// nobody to ask, and only --yes will do.
+// Confirm lists what will be destroyed and asks the user to type the name. Without a terminal it requires --yes.
 func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
 	if c.Bool("yes") {
 		return nil

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// Session is what a command has of the outside: streams, environment and clock. Tests make their own.
+// Session holds a command's streams, environment and clock. Tests supply their own.
 type Session struct {
 	In       io.Reader
 	Out      *bufio.Writer // results; flushed at the end and whenever a stream of records pauses
@@ -62,7 +62,7 @@ func (s *Session) Flush() error {
 	return nil
 }
 
-// Say writes one line about the work, not a result of it, to stderr. On a terminal it is wrapped.
+// Say writes a progress or status line to stderr. On a terminal it is wrapped.
 func (s *Session) Say(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if s.ErrTTY {
