@@ -79,6 +79,9 @@ func (l *loader) checkLiteral(name string) {
 
 // checkUnserved refuses settings that promise a place or a lifetime for data which the broker would not provide.
 func (l *loader) checkUnserved() {
+	if name := "karst.delete.grace"; strings.ContainsAny(l.value(name), "123456789") {
+		l.refuseNew("a deleted topic cannot be restored; remove this setting, and use ACLs or delete.topic.enable=false", name)
+	}
 	for _, name := range []string{"remote.log.storage.system.enable", "confluent.tier.enable"} {
 		if l.isTrue(name) {
 			l.refuseNew("there is no tiered storage, so all records would stay on the local disks; write "+name+"=false", name)

@@ -229,7 +229,7 @@ func TestUnknownNames(t *testing.T) {
 func TestEveryLineIsClassified(t *testing.T) {
 	text := strings.Join([]string{
 		"process.roles=broker,controller", "num.io.threads=8", "log.retention.hours=24", "log.retention.hour=24",
-		"karst.delete.grace=1000", "ssl.key.password=canary", "num.partitions=none", "log.segment.bytes=1",
+		"transaction.two.phase.commit.enable=true", "ssl.key.password=canary", "num.partitions=none", "log.segment.bytes=1",
 		"authorizer.class.name=com.acme.Rules", "inter.broker.protocol.version=3.9",
 	}, "\n")
 	l, err := Load(Options{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
@@ -246,7 +246,7 @@ func TestEveryLineIsClassified(t *testing.T) {
 	want := map[string]string{
 		"process.roles": "no effect s.properties:1", "num.io.threads": "no effect s.properties:2",
 		"log.retention.hours": "honoured s.properties:3", "log.retention.hour": "unknown s.properties:4",
-		"karst.delete.grace": "not yet s.properties:5", "ssl.key.password": "honoured s.properties:6",
+		"transaction.two.phase.commit.enable": "not yet s.properties:5", "ssl.key.password": "honoured s.properties:6",
 		"num.partitions": "rejected s.properties:7", "log.segment.bytes": "rejected s.properties:8",
 		"authorizer.class.name": "rejected s.properties:9", "inter.broker.protocol.version": "no effect s.properties:10",
 	}
