@@ -29,7 +29,7 @@ func TestKafkaStreams(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = app.Wait() })
 	said := bufio.NewScanner(stdout)
-	await := func(want string) {
+	awaitLine := func(want string) {
 		t.Helper()
 		for said.Scan() {
 			if said.Text() == want {
@@ -39,15 +39,18 @@ func TestKafkaStreams(t *testing.T) {
 		}
 		t.Fatalf("the application ended before it printed %q", want)
 	}
-	await("running")
+	awaitLine("running")
 
 	run(t, nil, kctl(t), "group", "wait", "app", "--state", "Stable", "--timeout", "1m", "--bootstrap-server", c.bootstrap())
 	members := []string{"--bootstrap-server", c.bootstrap(), "--describe", "--group", "app", "--members", "--verbose", "--timeout", "60000"}
 	words := func(table string) string { return strings.Join(strings.Fields(table), " ") }
-	kafkas := run(t, nil, "java", append(java("org.apache.kafka.tools.streams.StreamsGroupCommand"), members...)...)
-	if ours := run(t, nil, kctl(t), append([]string{"kafka-streams-groups"}, members...)...); words(ours) != words(kafkas) {
-		t.Errorf("kctl prints\n%s\nand Kafka's tool\n%s", ours, kafkas)
-	}
+	await(t, func() error { // the group may change between the two commands
+		kafkas := run(t, nil, "java", append(java("org.apache.kafka.tools.streams.StreamsGroupCommand"), members...)...)
+		if ours := run(t, nil, kctl(t), append([]string{"kafka-streams-groups"}, members...)...); words(ours) != words(kafkas) {
+			return fmt.Errorf("kctl prints\n%s\nand Kafka's tool\n%s", ours, kafkas)
+		}
+		return nil
+	})
 	var group struct{ Coordinator int }
 	described := run(t, nil, kctl(t), "group", "describe", "app", "-o", "json", "--bootstrap-server", c.bootstrap())
 	if err := json.Unmarshal([]byte(described), &group); err != nil {
@@ -56,7 +59,7 @@ func TestKafkaStreams(t *testing.T) {
 	coordinator := c.nodes[group.Coordinator-1]
 	fmt.Fprintln(stdin)
 	c.kill(coordinator)
-	await("ok")
+	awaitLine("ok")
 
 	segment := filepath.Join(coordinator.args[2], "log", "__consumer_offsets-0", "00000000000000000000.log")
 	dump := run(t, nil, "java", java("org.apache.kafka.tools.DumpLogSegments", "--offsets-decoder", "--files", segment)...)

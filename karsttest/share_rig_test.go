@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -175,11 +176,14 @@ func (s *shareSession) fetch(records int32, wait time.Duration) string {
 	return cmp.Or(strings.Join(ranges, " "), fmt.Sprint("E", code))
 }
 
-// next waits for records.
+// next waits for records. Like a client, it retries while the leader is not ready.
 func (s *shareSession) next(records int32) string {
 	s.Helper()
 	got := "E0"
-	s.await(true, func() any { got = s.fetch(records, time.Second); return got != "E0" })
+	s.await(true, func() any {
+		got = s.fetch(records, time.Second)
+		return !slices.Contains([]string{"E0", "E5", "E6", "E78"}, got)
+	})
 	return got
 }
 

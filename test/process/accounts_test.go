@@ -203,7 +203,7 @@ func TestRightsOfASchemaRegistry(t *testing.T) {
 		}
 	}
 	registry := client(t, b.Addr, account("registry"))
-	create(t, registry, "_schemas", 1, "cleanup.policy=compact")
+	create(t, registry, "_schemas", 1, "cleanup.policy", "compact")
 	if r, err := kadm.NewClient(registry).DescribeTopicConfigs(within(t), "_schemas"); err != nil || r[0].Err != nil {
 		t.Fatal(r, err)
 	}

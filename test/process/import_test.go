@@ -27,7 +27,7 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 		t.Error("a refused start has removed Kafka's marker of a clean stop")
 	}
 
-	b = proc.New(t, proc.Options{Data: b.Data, Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}})
+	b = proc.New(t, proc.Options{Data: b.Data, Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}, Flags: []string{"--import"}})
 	b.Start()
 	demandImported(t, b.Addr)
 	demandText(t, b.Log(), "MkU3OEVBNTcwNTJENDM2Qg") // Kafka's cluster id
@@ -46,7 +46,7 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 		}
 	}
 	b.Stop()
-	b = proc.New(t, proc.Options{Data: b.Data, Settings: []string{"log.dirs=" + logs}})
+	b = proc.New(t, proc.Options{Data: b.Data, Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}})
 	b.Start()
 	demandImported(t, b.Addr)
 }

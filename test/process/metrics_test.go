@@ -87,7 +87,11 @@ func TestMetricsOfAClusterAcrossAnUpgrade(t *testing.T) {
 		}
 	}
 	listedWith := func(lag int) int {
-		return strings.Count(c.MustKctl("group", "list", "-o", "jsonl"), fmt.Sprintf(`"lag":%d,`, lag))
+		out, _, status := c.Kctl("group", "list", "-o", "jsonl")
+		if status != 0 {
+			return -1
+		}
+		return strings.Count(out, fmt.Sprintf(`"lag":%d,`, lag))
 	}
 	testkit.Eventually(t, "kctl lists the groups of both releases", func() bool { return listedWith(12) == groups })
 

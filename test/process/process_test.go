@@ -51,7 +51,7 @@ func within(t *testing.T) context.Context {
 func create(t *testing.T, cl *kgo.Client, topic string, partitions int32, configs ...string) {
 	t.Helper()
 	set := map[string]*string{}
-	for i := 0; i+1 < len(configs); i += 2 {
+	for i := 0; i < len(configs); i += 2 {
 		set[configs[i]] = &configs[i+1]
 	}
 	if _, err := kadm.NewClient(cl).CreateTopic(within(t), partitions, 1, set, topic); err != nil {

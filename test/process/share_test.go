@@ -84,6 +84,8 @@ func TestShareGroupsWaitForTheLastUpgrade(t *testing.T) {
 	last.Stop()
 	last.SetBinary(old)
 	last.Launch()
-	last.Await("be refused", func() bool { return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "uses a share group") })
+	testkit.Eventually(t, "the released broker is refused, by the others or by its own metadata log", func() bool {
+		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "uses a share group") || strings.Contains(last.Log(), "of a newer release")
+	})
 	last.Kill()
 }

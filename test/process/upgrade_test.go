@@ -142,7 +142,7 @@ func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
 		written := uint64(i * each)
 		cl := client(t, b.Addr)
 		if i == 0 {
-			create(t, cl, "t", 1, "segment.bytes=1048576")
+			create(t, cl, "t", 1, "segment.bytes", "1048576")
 			create(t, cl, "txn", 1)
 		} else if at := committed(t, b.Addr, "g"); at != int64(written) {
 			t.Errorf("start %d: the group is at %d, want %d", i, at, written)
