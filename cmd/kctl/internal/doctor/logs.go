@@ -113,7 +113,7 @@ func checkHeld(x *examination) (out []finding) {
 			f.fix = fmt.Sprintf("kctl config set topic %s message.timestamp.after.max.ms=3600000, or message.timestamp.type=LogAppendTime; %s",
 				l.Topic, x.trimAdvice(l.Topic))
 		case strings.Contains(cause, "transaction"):
-			f.fix = "kctl txn hanging; then kctl txn abort"
+			f.fix = "kctl txn find-hanging; then kctl txn abort"
 		case strings.Contains(cause, "replicas"):
 			f.fix = fmt.Sprintf("kctl partition list %s shows the lagging replicas", l.Topic)
 		default:
