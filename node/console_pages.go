@@ -48,6 +48,7 @@ func checkHTTPPassword(n *Node, r *http.Request, user, password string) bool {
 		return true
 	}
 	n.audit.Log(httpLogin(r, user, false))
+	n.logins.CountHTTPFailure()
 	tick.Sleep(r.Context().Done(), failedLoginDelay)
 	return false
 }

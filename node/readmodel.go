@@ -22,8 +22,18 @@ func newModel(n *Node, kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *read
 	return readmodel.New(readmodel.Options{
 		ID: n.id, Quorum: n.quorum, Set: n.set, Groups: n.groups, Telemetry: pushes, Node: kctl.DescribeNode, Peer: peers.Peer,
 		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes,
-		Wall: n.o.Wall, Registry: n.registry,
+		Wall: n.o.Wall, Registry: n.registry, Security: func() readmodel.Security { return securityReport(n) },
 	})
+}
+
+func securityReport(n *Node) (s readmodel.Security) {
+	for _, c := range n.certs.Status() {
+		s.Certificates = append(s.Certificates, readmodel.Certificate(c))
+	}
+	for _, f := range n.logins.Failures() {
+		s.FailedLogins = append(s.FailedLogins, readmodel.FailedLogins(f))
+	}
+	return s
 }
 
 // metricsHandler serves /metrics, also while the node starts.

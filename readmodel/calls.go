@@ -37,7 +37,7 @@ var (
 	endsCall    = call[[]uuid.UUID, ends]{private.ModelEnds, 2 * time.Second, (*Model).serveEnds}
 	reportCall  = call[time.Duration, *report]{private.ModelReport, 8 * time.Second, (*Model).serveReport}
 	groupCall   = call[string, *GroupDetail]{private.ModelGroup, 8 * time.Second, (*Model).serveGroup}
-	historyCall = call[historyQuery, [][]Count]{private.ModelHistory, pageWait, (*Model).serveHistory}
+	historyCall = call[historyQuery, [][]Count]{private.ModelHistory, 400 * time.Millisecond, (*Model).serveHistory}
 )
 
 // PeerAPIs returns the rows for the cluster port. Their handlers block, so each call needs a connection of its own.

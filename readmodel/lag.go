@@ -227,7 +227,7 @@ func (g *Group) sum() {
 		t := &g.Topics[i]
 		t.MeasuredLag, t.MeasuredTimeLagMs = Unknown, Unknown
 		for _, p := range t.Positions {
-			t.Lag, t.TimeLagMs = t.Lag.Plus(p.Lag), larger(t.TimeLagMs, p.TimeLagMs)
+			t.Lag, t.TimeLagMs = t.Lag.Plus(p.Lag), t.TimeLagMs.Max(p.TimeLagMs)
 			if p.Lag.Known() {
 				t.MeasuredLag, t.MeasuredTimeLagMs = max(0, t.MeasuredLag)+p.Lag, max(t.MeasuredTimeLagMs, p.TimeLagMs)
 			}
@@ -235,13 +235,6 @@ func (g *Group) sum() {
 				t.Offsets, t.OffsetSum, t.CommittedLag = t.Offsets+1, t.OffsetSum+p.Committed, t.CommittedLag.Plus(p.Lag)
 			}
 		}
-		g.Lag, g.TimeLagMs = g.Lag.Plus(t.Lag), larger(g.TimeLagMs, t.TimeLagMs)
+		g.Lag, g.TimeLagMs = g.Lag.Plus(t.Lag), g.TimeLagMs.Max(t.TimeLagMs)
 	}
-}
-
-func larger(a, b Count) Count {
-	if !a.Known() || !b.Known() {
-		return Unknown
-	}
-	return max(a, b)
 }

@@ -18,7 +18,9 @@ const (
 	maxLagSeries = 10_000
 )
 
-func desc(name, help string, labels ...string) *prometheus.Desc { return prometheus.NewDesc(name, help, labels, nil) }
+func desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc(name, help, labels, nil)
+}
 
 var (
 	lagDesc     = desc("karst_group_lag", "Records between a group's offsets and the ends of a topic's partitions.", "group", "topic")

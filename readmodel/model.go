@@ -8,7 +8,7 @@ package readmodel
 import (
 	"context"
 	"sync"
-"sync/atomic"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// pageWait is how long View waits for a refresh.
-	pageWait = 400 * time.Millisecond
+	// pageWait is how long View waits for a refresh, which takes about 500 ms with 40,000 partitions.
+	pageWait = 700 * time.Millisecond
 	// maxReportAge lets brokers that ask at the same time share one report.
 	maxReportAge = time.Second
 )
@@ -39,6 +39,7 @@ type Options struct {
 	Groups    *coordinator.Coordinator
 	Telemetry *telemetry.Receiver
 	Node      func() private.Node
+	Security  func() Security
 	Server    func() *protocol.Server // of the client listeners
 	// Peer returns another broker, or ErrOldRelease if it is below Level.
 	Peer         func(context.Context, metadata.BrokerID) (private.Requester, error)

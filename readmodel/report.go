@@ -23,6 +23,8 @@ const (
 	MaxDetailed = 2000
 	// maxPositions is the number of positions above which a report has none.
 	maxPositions = 100_000
+	// batchPositions bounds the positions in memory. A group has one for every partition of its topics, even without an offset.
+	batchPositions = 500_000
 	// maxClients bounds the clients in a report. The rest share one row.
 	maxClients = 10_000
 
@@ -39,6 +41,7 @@ type report struct {
 	Clients   []Client
 	Telemetry []telemetry.Push
 	Requests  []Requests
+	Security  Security
 }
 
 type topicReport struct {
@@ -79,30 +82,51 @@ func newReporter(m *Model) *reporter {
 }
 
 func (r *reporter) report(ctx context.Context, _ time.Time) (*report, time.Time) {
-	now, im := time.Now(), r.o.Set.Image()
+	now := time.Now()
 	out := &report{
 		Node: r.o.Node(), Topics: r.topics(now), Clients: r.clients(), Telemetry: r.o.Telemetry.Pushes(now), Requests: r.requests(now),
+		Security: r.o.Security(),
 	}
-	var groups []*groupState
-	out.Loading = r.o.Groups.Each(func(g *group.Group) { groups = append(groups, r.readGroup(g, im, members(g, im))) }) != nil
-	slices.SortFunc(groups, func(a, b *groupState) int { return cmp.Compare(a.ID, b.ID) })
-	r.timestamps = r.measure(ctx, im, groups, r.timestamps)
-	positions := 0
-	out.Groups = make([]Group, 0, len(groups))
-	for _, g := range groups {
-		out.Groups = append(out.Groups, g.Group)
-		for _, t := range g.Topics {
-			positions += len(t.Positions)
-		}
-	}
-	if im.PartitionCount() > MaxDetailed || positions > maxPositions {
-		for _, g := range out.Groups {
-			for i := range g.Topics {
-				g.Topics[i].Positions = nil
+	out.Groups, out.Loading = r.groups(ctx)
+	return out, now
+}
+
+// groups measures this broker's groups, in as few batches as memory allows.
+func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
+	im, used := r.o.Set.Image(), make(timestamps, len(r.timestamps))
+	var batch []*groupState
+	var later []string
+	var positions int // in the batch
+	read := func(g *group.Group) {
+		if positions >= batchPositions {
+			later = append(later, g.ID())
+		} else if g.State() != group.Dead {
+			s := r.readGroup(g, im, members(g, im))
+			batch = append(batch, s)
+			for _, t := range s.Topics {
+				positions += len(t.Positions)
 			}
 		}
 	}
-	return out, now
+	loading = r.o.Groups.Each(read) != nil
+	detailed := im.PartitionCount() <= MaxDetailed && positions <= maxPositions
+	for len(batch) > 0 {
+		maps.Copy(used, r.measure(ctx, im, batch, r.timestamps))
+		for _, g := range batch {
+			if !detailed {
+				for i := range g.Topics {
+					g.Topics[i].Positions = nil
+				}
+			}
+			all = append(all, g.Group)
+		}
+		for batch, positions = nil, 0; len(later) > 0 && positions < batchPositions; later = later[1:] {
+			loading = r.o.Groups.View(later[0], read) != nil || loading
+		}
+	}
+	r.timestamps = used
+	slices.SortFunc(all, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) })
+	return all, loading
 }
 
 func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {

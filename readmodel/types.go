@@ -27,6 +27,14 @@ func (c Count) Plus(d Count) Count {
 	return c + d
 }
 
+// Max is the larger one, which is unknown if either is.
+func (c Count) Max(d Count) Count {
+	if !c.Known() || !d.Known() {
+		return Unknown
+	}
+	return max(c, d)
+}
+
 // MarshalJSON writes Unknown as null.
 func (c Count) MarshalJSON() ([]byte, error) {
 	if !c.Known() {
@@ -85,6 +93,29 @@ type Broker struct {
 	Connections Count         `json:"connections"`
 	Node        *private.Node `json:"node"` // nil if Silent
 	Requests    []Requests    `json:"requests"`
+	Security    Security      `json:"security"`
+}
+
+// Security is the state of a broker's TLS and logins.
+type Security struct {
+	Certificates []Certificate  `json:"certificates"`
+	FailedLogins []FailedLogins `json:"failed_logins"`
+}
+
+// Certificate is the one that a listener uses.
+type Certificate struct {
+	Listener string    `json:"listener"`
+	Subject  string    `json:"subject"`
+	Expires  time.Time `json:"expires"`
+	Expiring bool      `json:"expiring"` // it is time to renew it
+	Rejected bool      `json:"renewal_rejected"`
+}
+
+// FailedLogins counts since the broker started.
+type FailedLogins struct {
+	Listener  string `json:"listener"`
+	Mechanism string `json:"mechanism"`
+	Total     int64  `json:"total"`
 }
 
 // Requests is a broker's work for one API. The quantiles are estimated from a histogram of the last one to two minutes, and

@@ -61,7 +61,7 @@ func joinBroker(b *metadata.Broker, r *report) Broker {
 		out.Rates, out.Size, out.Connections = unknownRates, Unknown, Unknown
 		return out
 	}
-	out.Node, out.Requests = &r.Node, r.Requests
+	out.Node, out.Requests, out.Security = &r.Node, r.Requests, r.Security
 	for _, t := range r.Topics {
 		out.Rates, out.Size = out.plus(t.Rates), out.Size+t.size()
 	}

@@ -46,9 +46,9 @@ func (s *scrape) liveBrokers() (live []readmodel.Broker) {
 func (s *scrape) address(id int32) (host, port string) {
 	b, _ := s.view.Image.Broker(metadata.BrokerID(id))
 	if len(b.Endpoints) == 0 {
-return "", ""
-}
-return b.Endpoints[0].Host, fmt.Sprint(b.Endpoints[0].Port)
+		return "", ""
+	}
+	return b.Endpoints[0].Host, fmt.Sprint(b.Endpoints[0].Port)
 }
 
 func (s *scrape) exporterTopic(t readmodel.Topic) {
