@@ -8,9 +8,10 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
@@ -60,6 +61,7 @@ func brokersPage(v *visit) error {
 		})
 	}
 	v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections", rows)
+	certificatesTable(v, v.view.Brokers...)
 	return nil
 }
 
@@ -92,22 +94,53 @@ func brokerPage(v *visit) error {
 		return v.admin.AlterBrokerConfigs(v.ctx, change, b.ID)
 	})
 	directoriesTable(v, b)
+	certificatesTable(v, b)
 	var rows [][]any
 	for _, r := range b.Requests {
-		rows = append(rows, []any{r.API, r.Total, page.Micros(r.P50.Microseconds()), page.Micros(r.P99.Microseconds())})
+		rows = append(rows, []any{r.API, r.Total, latency(r.P50), latency(r.P99)})
 	}
 	v.Table("Requests", "API, Total, p50, p99", rows)
-	described, err := v.admin.DescribeBrokerConfigs(v.ctx, b.ID)
-	v.partial(cmp.Or(err, settingsTable(v, described)))
+	ctx, cancel := v.briefly()
+	defer cancel()
+	described, err := v.admin.DescribeBrokerConfigs(ctx, b.ID)
+	v.partial(cmp.Or(err, settingsTable(v, described), logLevel(ctx, v, b.ID)))
 	return nil
 }
 
-// controller falls back to this broker.
-func controller(v *visit) private.Requester {
-	if slices.Contains(reporting(v), v.view.Controller) && v.view.Controller != v.ID {
-		return v.client.Broker(int(v.view.Controller))
+// latency is absent for an API without recent requests.
+func latency(d time.Duration) any {
+	if d == 0 {
+		return nil
 	}
-	return v.client.SeedBrokers()[0]
+	return page.Micros(d.Microseconds())
+}
+
+func requester(v *visit, id int32) *kgo.Broker {
+	if id == v.ID {
+		return v.client.SeedBrokers()[0]
+	}
+	return v.client.Broker(int(id))
+}
+
+// controller falls back to this broker.
+func controller(v *visit) *kgo.Broker {
+	if slices.Contains(reporting(v), v.view.Controller) {
+		return requester(v, v.view.Controller)
+	}
+	return requester(v, v.ID)
+}
+
+// certificatesTable is left out without TLS.
+func certificatesTable(v *visit, brokers ...readmodel.Broker) {
+	var rows [][]any
+	for _, b := range brokers {
+		for _, c := range b.Security.Certificates {
+			rows = append(rows, []any{brokerLink(b.ID), c.Listener, c.Subject, c.Expires, certificateState(c)})
+		}
+	}
+	if len(rows) > 0 || v.Format() != "" {
+		v.Table("Certificates", "Broker, Listener, Subject, Expires, State", rows)
+	}
 }
 
 func directoriesTable(v *visit, brokers ...readmodel.Broker) {
@@ -143,7 +176,13 @@ func storagePage(v *visit) error {
 }
 
 func quorumPage(v *visit) error {
-	c, err := private.DescribeCluster.Call(v.ctx, controller(v), private.Empty{})
+	ctx, cancel := v.briefly()
+	defer cancel()
+	c, err := private.DescribeCluster.Call(ctx, controller(v), private.Empty{})
+	if err != nil {
+		v.partial(fmt.Errorf("the controller does not answer: %w", err))
+		c, err = private.DescribeCluster.Call(v.ctx, requester(v, v.ID), private.Empty{})
+	}
 	if err != nil {
 		return err
 	}
@@ -169,46 +208,6 @@ func quorumPage(v *visit) error {
 	return nil
 }
 
-func movesPage(v *visit) error {
-	var rows [][]any
-	for topic, p := range visiblePartitions(v) {
-		if len(p.Adding)+len(p.Removing) > 0 {
-			rows = append(rows, []any{topicLink(topic), page.ID(p.Index), p.Replicas, p.Adding, p.Removing, p.ISR, page.Bytes(p.Size)})
-		}
-	}
-	v.Tile("Moving partitions", v.view.Moving)
-	v.Tile("Not on the preferred leader", v.view.NotPreferred)
-	v.Table("Running moves", "Topic, Partition, Replicas, Adding, Removing, ISR, Size", rows)
-	which := []page.Field{{Name: "topic", Label: "Topic"}, {Name: "partition", Label: "Partition"}}
-	v.action(page.Form{
-		Title: "Move partition", Help: "This sets no throttle. The first broker becomes the preferred leader.",
-		Fields: append(which, page.Field{Name: "brokers", Label: "Brokers", Hint: "1, 2, 3"}),
-	}, func() error {
-		var brokers []int32
-		for text := range strings.SplitSeq(v.input("brokers"), ",") {
-			id, err := requiredNumber[int32]("Brokers", text)
-			if err != nil {
-				return err
-			}
-			brokers = append(brokers, id)
-		}
-		return reassign(v, brokers)
-	})
-	v.action(page.Form{Title: "Cancel move", Fields: which}, func() error { return reassign(v, nil) })
-	v.Command = "kctl partition rebalance"
-	return nil
-}
-
-func reassign(v *visit, brokers []int32) error {
-	topic := strings.TrimSpace(v.input("topic"))
-	partition, err := requiredNumber[int32]("Partition", v.input("partition"))
-	if err != nil {
-		return err
-	}
-	r, err := v.admin.AlterPartitionAssignments(v.ctx, kadm.AlterPartitionAssignmentsReq{topic: {partition: brokers}})
-	return cmp.Or(err, explained(r.Error(), r[topic][partition].ErrMessage))
-}
-
 func clientsPage(v *visit) error {
 	var clients, metrics, versions [][]any
 	for _, c := range v.view.Clients {
@@ -229,6 +228,15 @@ func clientsPage(v *visit) error {
 		}
 	}
 	v.Table("Clients", "Client, Software, Principal, Host, Connections, Requests, Throttled", clients)
+	if v.site.secured() {
+		var failures [][]any
+		for _, b := range v.view.Brokers {
+			for _, f := range b.Security.FailedLogins {
+				failures = append(failures, []any{brokerLink(b.ID), f.Listener, f.Mechanism, f.Total})
+			}
+		}
+		v.Table("Failed logins", "Broker, Listener, Mechanism, Since start", failures)
+	}
 	v.Table("API versions", "Client, Host, Lowest in use", versions)
 	v.Table("Telemetry", "Client, Host, Metric, Value", metrics)
 	return nil

@@ -38,17 +38,21 @@ func visiblePart(v *visit, g readmodel.Group) (_ readmodel.Group, whole bool) {
 	if !slices.ContainsFunc(g.Topics, hidden) {
 		return g, true
 	}
-	g.Topics, g.Lag, g.TimeLagMs = slices.DeleteFunc(slices.Clone(g.Topics), hidden), 0, readmodel.Unknown
+	g.Topics, g.Lag, g.TimeLagMs = slices.DeleteFunc(slices.Clone(g.Topics), hidden), 0, 0
 	for _, t := range g.Topics {
-		g.Lag, g.TimeLagMs = g.Lag.Plus(t.Lag), max(g.TimeLagMs, t.TimeLagMs)
+		g.Lag, g.TimeLagMs = g.Lag.Plus(t.Lag), g.TimeLagMs.Max(t.TimeLagMs)
 	}
 	return g, false
 }
 
-func groupsPage(v *visit) error {
+func noteMissingGroups(v *visit) {
 	if !v.view.GroupsComplete {
-		v.Note(page.Warn, "Some groups may be missing: a coordinator is loading or cannot be reached.")
+		v.Incomplete("Some groups may be missing: a coordinator is loading or cannot be reached.")
 	}
+}
+
+func groupsPage(v *visit) error {
+	noteMissingGroups(v)
 	state := v.param("state")
 	v.Tab, v.Tabs = cmp.Or(state, "All"), []page.Link{link("All", "/groups")}
 	var rows [][]any

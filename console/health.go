@@ -3,6 +3,8 @@ package console
 import (
 	"fmt"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/protocol/private"
@@ -64,8 +66,26 @@ func examine(view *readmodel.View) findings {
 		if b.Node != nil {
 			f.examineNode(subject, b.Node)
 		}
+		for _, c := range b.Security.Certificates {
+			if state := certificateState(c); state.Tone != page.Good {
+				evidence := fmt.Sprintf("the certificate of %s is valid until %s", c.Listener, c.Expires.UTC().Format(time.DateTime))
+				f.add(state.Tone, "certificate-"+state.Text, subject, evidence, "renew it; the broker logs why it rejects a renewal")
+			}
+		}
 	}
 	return f
+}
+
+func certificateState(c readmodel.Certificate) page.Badge {
+	switch {
+	case time.Now().After(c.Expires):
+		return badge(page.Bad, "expired")
+	case c.Rejected:
+		return badge(page.Warn, "renewal-rejected")
+	case c.Expiring:
+		return badge(page.Warn, "expiring")
+	}
+	return badge(page.Good, "valid")
 }
 
 func (f findings) examineNode(subject any, n *private.Node) {
@@ -102,7 +122,11 @@ func overviewPage(v *visit) error {
 	v.Tile("Partitions", view.Health.Partitions)
 	v.Tile("Leaderless", view.Leaderless)
 	v.Tile("Under-replicated", view.UnderReplicated)
-	v.Tile("Groups", len(view.Groups))
+	groups := readmodel.Unknown
+	if view.GroupsComplete {
+		groups = readmodel.Count(len(view.Groups))
+	}
+	v.Tile("Groups", groups)
 	v.Tile("Stored", page.Bytes(view.Size))
 	v.charts([]readmodel.Series{
 		{Of: readmodel.BytesIn, Cluster: true}, {Of: readmodel.BytesOut, Cluster: true}, {Of: readmodel.Lag, Cluster: true},
@@ -118,14 +142,21 @@ func overviewPage(v *visit) error {
 }
 
 func doctorPage(v *visit) error {
-	f := examine(v.view)
-	for _, id := range reporting(v) {
+	f, ids := examine(v.view), reporting(v)
+	ctx, cancel := v.briefly()
+	defer cancel()
+	logs, failures := make([]private.Logs, len(ids)), make([]error, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		wg.Go(func() { logs[i], failures[i] = private.DescribeLogs.Call(ctx, requester(v, id), private.Empty{}) })
+	}
+	wg.Wait()
+	for i, id := range ids {
 		subject := fmt.Sprint("broker ", id)
-		logs, err := private.DescribeLogs.Call(v.ctx, v.client.Broker(int(id)), private.Empty{})
-		if err != nil {
+		if err := failures[i]; err != nil {
 			f.add(page.Warn, "broker-silent", subject, err.Error(), "check its log and its cluster port")
 		}
-		for _, l := range logs.Logs {
+		for _, l := range logs[i].Logs {
 			tone, evidence := page.Bad, "in a topic that you may not describe"
 			if l.Kind == private.LogHeld {
 				tone = page.Warn
@@ -142,7 +173,7 @@ func doctorPage(v *visit) error {
 		}
 	}
 	f.show(v)
-	v.Note(page.Info, "This page checks the quorum, brokers, disks, replicas and logs. "+
+	v.Note(page.Info, "This page checks the quorum, brokers, disks, certificates, replicas and logs. "+
 		"The command below also checks listeners, clocks, topic settings and the host.")
 	v.Command = "kctl doctor"
 	return nil

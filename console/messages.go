@@ -84,7 +84,8 @@ func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*kgo.Record
 	return s.Run(b.v.ctx, c)
 }
 
-// seek moves the start of each range to a position, and returns the position as kctl writes it.
+// seek moves the start of each range to a position, and returns the position as kctl writes it. It removes the
+// partitions that it cannot search by time, and returns the reason along with the position.
 func seek(v *visit, t records.Topic, c records.Cursor, kind, at string) (position string, err error) {
 	var offset int64
 	var byTime map[int32]int64
@@ -104,6 +105,10 @@ func seek(v *visit, t records.Topic, c records.Cursor, kind, at string) (positio
 		err = invalid("%q is not a position.", kind)
 	}
 	for p, r := range c {
+		if _, ok := byTime[p]; kind == "time" && !ok {
+			delete(c, p)
+			continue
+		}
 		from := offset + byTime[p]
 		if from < 0 { // no record is that new
 			from = r.To
@@ -132,18 +137,18 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 	if err != nil {
 		return err
 	}
-	c, err := b.Bounds(v.ctx)
-	v.partial(err)
+	c, missing := b.Bounds(v.ctx)
 	from, start := cmp.Or(v.param("from"), "newest"), fmt.Sprint("--tail ", page.Size)
 	if v.param("at") != "" && (from == "newest" || from == "oldest") {
 		v.Note(page.Warn, "The offset or time is ignored: choose one of them under From.")
 	}
 	if from != "newest" {
-		if start, err = seek(v, b.Topic, c, from, v.param("at")); err != nil {
+		if start, err = seek(v, b.Topic, c, from, v.param("at")); errors.As(err, new(refusal)) {
 			return err
 		}
-		start = "--start " + start
+		start, missing = "--start "+start, cmp.Or(missing, err)
 	}
+	v.partial(missing)
 	if text := v.param("cursor"); text != "" {
 		bounds := c
 		if c, err = records.ParseCursor(text, len(t.Partitions)); err != nil {
@@ -166,7 +171,11 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 		columns += ", Headers, Encoding"
 	}
 	v.Table("Messages", columns, b.rows(found))
-	return err
+	if len(found) == 0 {
+		return err
+	}
+	v.partial(err)
+	return nil
 }
 
 func (b browser) command(start string) string {

@@ -151,6 +151,11 @@ func TestConsoleChangesTopics(t *testing.T) {
 	u.await(200, page+"&format=csv", "retention.ms,77777777,dynamic topic\nsegment.ms,88888888")
 	u.post(200, page, "do=Add partitions&total=2")
 	u.await(200, "/?format=json", `"partitions":2,`)
+	u.post(400, page, "do=Clone topic&topic=t")
+	u.post(200, page, "do=Clone topic&topic=twin")
+	u.await(200, "/topic/settings?name=twin&format=csv", "source\nretention.ms,77777777,dynamic topic\nsegment.ms,88888888")
+	u.await(200, "/topics?format=csv", "twin,healthy,2,1,0,")
+	u.expect(400, "/topic/tail?name=t&format=json", "")
 	for _, value := range []string{"value=gone", "kind=hex&value=ff 00&headers=a=b", "key=k&kind=null (tombstone)"} {
 		u.post(200, messages, "do=Produce&partition=1&"+value)
 	}
@@ -177,22 +182,8 @@ var secured = []string{
 
 func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	c := karsttest.StartCluster(t, 3, append(settings(secured...), karsttest.Topic("t", 3), karsttest.Topic("salaries", 1))...)
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
+	client := connect(t, c.Bootstrap())
 	admin := kadm.NewClient(client)
-	retry := func(f func() error) {
-		t.Helper()
-		for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-			if err := f(); err == nil {
-				return
-			} else if time.Now().After(end) {
-				t.Fatal(err)
-			}
-		}
-	}
 	var records []*kgo.Record
 	for i := range int32(120) {
 		records = append(records, &kgo.Record{Topic: "t", Partition: i % 3, Value: fmt.Append(nil, i)})
@@ -203,9 +194,9 @@ func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	var offsets kadm.Offsets
 	offsets.AddOffset("t", 0, 10, -1)
 	offsets.AddOffset("salaries", 0, 0, -1)
-	retry(func() error { return admin.CommitAllOffsets(t.Context(), "g", offsets) })
-	retry(func() error { return admin.CommitAllOffsets(t.Context(), "salaries", offsets) })
-	retry(func() error {
+	retry(t, func() error { return admin.CommitAllOffsets(t.Context(), "g", offsets) })
+	retry(t, func() error { return admin.CommitAllOffsets(t.Context(), "salaries", offsets) })
+	retry(t, func() error {
 		ops := kadm.UpsertSCRAM{User: "ops", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "one"}
 		r, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{ops})
 		return cmp.Or(err, r.Error())
@@ -213,7 +204,7 @@ func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	logIn := func(broker int, form string) user {
 		u := newUser(t, c.Broker(broker))
 		u.expect(401, "/topics?format=json", "")
-		retry(func() error {
+		retry(t, func() error {
 			if status, body := u.send("/topics", u.signed("do=Log in&"+form)); status != 200 {
 				return errors.New(body)
 			}
@@ -240,7 +231,7 @@ func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	for _, path := range []string{"/clients", "/users", "/topic?name=salaries", "/group?name=salaries", "/topic/settings?name=t"} {
 		app.expect(403, path, "")
 	}
-	retry(func() error { return countRecords(app, 120) })
+	retry(t, func() error { return countRecords(app, 120) })
 	app.post(403, messages, "do=Produce&value=x")
 	app.post(403, "/topics", "do=Create topic&topic=new")
 	const reset = "/group/reset?name=g&topic=t&to=shift&at=-3"
@@ -287,4 +278,24 @@ func countRecords(u user, want int) error {
 		return fmt.Errorf("%d records are missing", want)
 	}
 	return nil
+}
+
+func retry(t *testing.T, f func() error) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		if err := f(); err == nil {
+			return
+		} else if time.Now().After(end) {
+			t.Fatal(err)
+		}
+	}
+}
+
+func connect(t *testing.T, seeds []string, opts ...kgo.Opt) *kgo.Client {
+	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(seeds...), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(client.Close)
+	return client
 }

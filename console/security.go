@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // scramIterations is what unknown users are told too, so a login attempt does not reveal that a user exists.
@@ -21,7 +23,7 @@ const scramIterations = 4096
 
 func securityTab(tab string, show func(*visit) error) func(*visit) error {
 	return func(v *visit) error {
-		v.Tab, v.Tabs = tab, []page.Link{link("Users", "/users"), link("ACLs", "/acls"), link("Quotas", "/quotas")}
+		v.Tab, v.Tabs = tab, []page.Link{link("Users", "/users"), link("ACLs", "/acls"), link("Quotas", "/quotas"), link("Tokens", "/tokens")}
 		return show(v)
 	}
 }
@@ -65,6 +67,19 @@ func usersPage(v *visit) error {
 		}
 		return err
 	})
+	return nil
+}
+
+// tokensPage shows the tokens that DescribeDelegationToken would. It reads the metadata, which does not hold their secrets.
+func tokensPage(v *visit) error {
+	var rows [][]any
+	for t := range v.Image().Security().Tokens.All() {
+		if t.Owner == v.principal || t.Requester == v.principal || slices.Contains(t.Renewers, v.principal) ||
+			v.may(acl.Describe, acl.DelegationToken, t.ID) || v.may(acl.DescribeTokens, acl.User, t.Owner) {
+			rows = append(rows, []any{t.ID, t.Owner, t.Requester, t.Renewers, time.UnixMilli(t.ExpiresMillis), time.UnixMilli(t.MaxMillis)})
+		}
+	}
+	v.Table("Delegation tokens", "Token, Owner, Requester, Renewers, Expires, Renewable until", rows)
 	return nil
 }
 

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -49,19 +50,56 @@ func settingForm(v *visit, scope string, alter func([]kadm.AlterConfig) (kadm.Al
 		if value := strings.TrimSpace(v.input("value")); value != "" {
 			change.Op, change.Value = kadm.SetConfig, &value
 		}
-		results, err := alter([]kadm.AlterConfig{change})
-		for _, r := range results {
-			err = cmp.Or(err, explained(r.Err, r.ErrMessage))
-		}
-		return err
+		return altered(alter([]kadm.AlterConfig{change}))
 	})
+}
+
+// altered returns the first failure of a change of settings.
+func altered(results kadm.AlterConfigsResponses, err error) error {
+	for _, r := range results {
+		err = cmp.Or(err, explained(r.Err, r.ErrMessage))
+	}
+	return err
+}
+
+// logLevel shows a broker's log level and offers to change it. An embedded broker has none.
+func logLevel(ctx context.Context, v *visit, id int32) error {
+	const kind = kmsg.ConfigResourceTypeBrokerLogger
+	describe := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kind, ResourceName: fmt.Sprint(id),
+	}}}
+	resp, err := describe.RequestWith(ctx, requester(v, id))
+	if err != nil {
+		return err
+	}
+	loggers := resp.Resources[0]
+	if len(loggers.Configs) == 0 {
+		return codeError(loggers.ErrorCode, loggers.ErrorMessage)
+	}
+	root := loggers.Configs[0]
+	v.Tile("Log level", *root.Value)
+	v.action(page.Form{Title: "Set log level", Help: "It lasts until the broker restarts.", Fields: []page.Field{
+		{Name: "level", Label: "Level", Value: *root.Value, Options: []string{"DEBUG", "INFO", "WARN", "ERROR"}},
+	}}, func() error {
+		resp, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kind, ResourceName: fmt.Sprint(id),
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: root.Name, Value: new(v.input("level"))}},
+		}}}).RequestWith(v.ctx, requester(v, id))
+		if err != nil {
+			return err
+		}
+		return codeError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
+	})
+	return nil
 }
 
 func configPage(v *visit) error {
 	settingForm(v, "The change applies to all brokers. ", func(change []kadm.AlterConfig) (kadm.AlterConfigsResponses, error) {
 		return v.admin.AlterBrokerConfigs(v.ctx, change)
 	})
-	described, err := v.admin.DescribeBrokerConfigs(v.ctx, reporting(v)...)
+	ctx, cancel := v.briefly()
+	defer cancel()
+	described, err := v.admin.DescribeBrokerConfigs(ctx, reporting(v)...)
 	if len(described) == 0 {
 		return err
 	}

@@ -20,9 +20,12 @@ import (
 
 const (
 	pageTimeout  = 20 * time.Second
+	partTimeout  = 5 * time.Second
+	staleView    = 20 * time.Second
 	writeTimeout = time.Minute
 	maxFormBytes = 8 << 20
 	maxScans     = 4
+	maxExports   = 8 // each is held in memory until the browser has read it
 	maxTails     = 16
 
 	contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
@@ -55,8 +58,8 @@ type PageOptions struct {
 
 type site struct {
 	PageOptions
-	sessions     *sessions
-	scans, tails chan struct{}
+	sessions              *sessions
+	scans, tails, exports chan struct{}
 }
 
 type route struct {
@@ -92,12 +95,13 @@ func routes() []route {
 		{"/users", "Security", true, securityTab("Users", usersPage)},
 		{"/acls", "Security", true, securityTab("ACLs", aclsPage)},
 		{"/quotas", "Security", true, securityTab("Quotas", quotasPage)},
+		{"/tokens", "Security", true, securityTab("Tokens", tokensPage)},
 	}
 }
 
 // Pages serves the web console and leaves all other paths to next.
 func Pages(o PageOptions, next http.Handler) http.Handler {
-	s := &site{o, newSessions(), make(chan struct{}, maxScans), make(chan struct{}, maxTails)}
+	s := &site{o, newSessions(), make(chan struct{}, maxScans), make(chan struct{}, maxTails), make(chan struct{}, maxExports)}
 	mux := http.NewServeMux()
 	mux.Handle("/", next)
 	mux.Handle("GET /assets/{file}", page.Assets())
@@ -132,6 +136,14 @@ func (s *site) handler(rt route) http.HandlerFunc {
 			Backend: s.Backend(), site: s, ctx: ctx, w: w, r: r, host: from.Addr().Unmap(),
 		}
 		err := admit(v)
+		if err == nil && v.Format() != "" {
+			select {
+			case s.exports <- struct{}{}:
+				defer func() { <-s.exports }()
+			case <-ctx.Done():
+				err = refuse(http.StatusTooManyRequests, "This broker is already sending %d exports.", maxExports)
+			}
+		}
 		if err == nil {
 			err = show(v, rt)
 		}
@@ -170,8 +182,11 @@ func show(v *visit, rt route) (err error) {
 		return err
 	}
 	v.Footer = fmt.Sprintf("Measured at %s by broker %d. Times are UTC.", v.view.At.UTC().Format(time.TimeOnly), v.ID)
+	if old := time.Since(v.view.At); old > staleView {
+		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
+	}
 	if len(v.view.Silent) > 0 {
-		v.Note(page.Warn, fmt.Sprintf("No report from brokers %v. Their sizes, rates, groups and clients are missing.", v.view.Silent))
+		v.Incomplete(fmt.Sprintf("No report from brokers %v. Their sizes, rates, groups and clients are missing.", v.view.Silent))
 	}
 	if v.param("done") != "" {
 		v.Note(page.Good, "Done.")

@@ -18,6 +18,9 @@ import (
 
 // tailStream sends the newest records of each interval as server-sent events. It skips the others instead of falling behind.
 func tailStream(v *visit, t *metadata.Topic) error {
+	if v.Format() != "" {
+		return invalid("A live tail cannot be exported.")
+	}
 	b, err := newBrowser(v, t)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
@@ -30,6 +31,7 @@ func healthBadge(h readmodel.Health) page.Badge {
 }
 
 func topicsPage(v *visit) error {
+	noteMissingGroups(v)
 	internal := v.param("internal") != ""
 	v.Tab, v.Tabs = "Application", []page.Link{link("Application", "/topics"), link("Internal", "/topics?internal=1")}
 	if internal {
@@ -101,6 +103,7 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 		v.Note(page.Info, "This topic is new and has not been measured yet. Reload in a moment.")
 		return nil
 	}
+	noteMissingGroups(v)
 	v.Tile("Health", healthBadge(t.Health))
 	v.Tile("Partitions", t.Partitions)
 	v.Tile("Replicas", t.ReplicationFactor)
@@ -126,21 +129,58 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 }
 
 func producersPage(v *visit, t *metadata.Topic) error {
-	var set kadm.TopicsSet
-	for p := range t.Partitions {
-		set.Add(t.Name, int32(p))
+	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
+		return err
 	}
-	described, err := v.admin.DescribeProducers(v.ctx, set)
-	described.EachPartition(func(p kadm.DescribedProducersPartition) { err = cmp.Or(err, p.Err) })
+	var set kadm.TopicsSet
+	for i, p := range t.Partitions {
+		if p.Leader != metadata.NoBroker {
+			set.Add(t.Name, int32(i))
+		}
+	}
+	if away := len(t.Partitions) - len(set[t.Name]); away > 0 {
+		v.partial(fmt.Errorf("%d of %d partitions have no leader", away, len(t.Partitions)))
+	}
 	var rows [][]any
-	for _, p := range described.SortedProducers() {
+	for _, p := range producersOf(v, set) {
 		rows = append(rows, []any{
 			page.ID(p.Partition), page.ID(p.ProducerID), page.ID(p.ProducerEpoch), optional(int64(p.LastSequence)),
 			optional(p.CurrentTxnStartOffset), time.UnixMilli(p.LastTimestamp),
 		})
 	}
 	v.Table("Producers", "Partition, Producer, Epoch, Sequence, Open transaction at, Last write", rows)
-	return err
+	return nil
+}
+
+// producersOf returns the producers of the partitions whose leaders answer.
+func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
+	if len(set) == 0 { // that would ask for all topics
+		return nil
+	}
+	ctx, cancel := v.briefly()
+	defer cancel()
+	described, err := v.admin.DescribeProducers(ctx, set)
+	described.EachPartition(func(p kadm.DescribedProducersPartition) { err = cmp.Or(err, p.Err) })
+	v.partial(err)
+	return described.SortedProducers()
+}
+
+func cloneTopic(v *visit, t *metadata.Topic) error {
+	described, err := v.admin.DescribeTopicConfigs(v.ctx, t.Name)
+	source, missing := described.On(t.Name, nil)
+	if err := cmp.Or(err, missing, source.Err); err != nil {
+		return err
+	}
+	configs := map[string]*string{}
+	for _, c := range source.Configs {
+		if c.Source == kmsg.ConfigSourceDynamicTopicConfig && c.Key != leaderReplicas && c.Key != followerReplicas {
+			configs[c.Key] = c.Value
+		}
+	}
+	replicas := len(t.Partitions[0].Replicas) - len(t.Partitions[0].Adding)
+	v.redirect = "/topics?done=1"
+	r, err := v.admin.CreateTopic(v.ctx, int32(len(t.Partitions)), int16(replicas), configs, strings.TrimSpace(v.input("topic")))
+	return explained(err, r.ErrMessage)
 }
 
 func topicSettingsPage(v *visit, t *metadata.Topic) error {
@@ -158,6 +198,10 @@ func topicSettingsPage(v *visit, t *metadata.Topic) error {
 		r, err := v.admin.UpdatePartitions(v.ctx, int(total), t.Name)
 		return cmp.Or(err, explained(r.Error(), r[t.Name].ErrMessage))
 	})
+	v.action(page.Form{
+		Title: "Clone topic", Help: "Creates an empty topic with the same settings and numbers of partitions and replicas.",
+		Fields: []page.Field{{Name: "topic", Label: "New name"}},
+	}, func() error { return cloneTopic(v, t) })
 	v.destructive(page.Form{Title: "Delete records", Help: "This cannot be undone.", Fields: []page.Field{
 		{Name: "partition", Label: "Partition"}, {Name: "before", Label: "Before offset"},
 	}}, t.Name, func() error {

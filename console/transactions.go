@@ -5,13 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -24,6 +29,7 @@ func age(startMillis int64) any {
 
 func transactionsPage(v *visit) error {
 	var open, held [][]any
+	var waiting []waitingPartition
 	for t := range v.Image().BusyTxns() {
 		if v.may(acl.Describe, acl.TransactionalID, t.ID) {
 			open = append(open, []any{
@@ -34,14 +40,64 @@ func transactionsPage(v *visit) error {
 	}
 	for topic, p := range visiblePartitions(v) {
 		if p.Stable.Known() && p.Stable < p.HighWatermark {
+			waiting = append(waiting, waitingPartition{topic, p})
 			producers := link(topic, named("/topic/producers", topic))
 			held = append(held, []any{producers, page.ID(p.Index), page.ID(p.Stable), p.HighWatermark - p.Stable})
 		}
 	}
 	v.Table("Open transactions", "Transactional ID, State, Producer, Partitions, Age, Timeout", open)
 	v.Table("Waiting partitions", "Topic, Partition, Last stable, Records held back", held)
+	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write", hanging(v, waiting))
 	v.Command = "kctl txn find-hanging"
 	return nil
+}
+
+// maxSearched bounds the partitions that one page searches for hanging transactions.
+const maxSearched = 1000
+
+type waitingPartition struct {
+	topic string
+	readmodel.Partition
+}
+
+// hanging lists the transactions that a partition holds open and the metadata does not know. To rule out one that just began
+// or ended, it must be open both before the metadata is read, in the view, and afterwards.
+func hanging(v *visit, waiting []waitingPartition) (rows [][]any) {
+	slices.SortFunc(waiting, func(a, b waitingPartition) int {
+		return cmp.Compare(b.HighWatermark-b.Stable, a.HighWatermark-a.Stable)
+	})
+	var set kadm.TopicsSet
+	ends := map[group.TopicPartition]readmodel.Count{}
+	for _, p := range waiting {
+		if len(ends) < maxSearched && v.may(acl.Read, acl.Topic, p.topic) {
+			set.Add(p.topic, p.Index)
+			ends[group.TopicPartition{Topic: p.topic, Partition: p.Index}] = p.HighWatermark
+		}
+	}
+	if len(ends) < len(waiting) {
+		v.Incomplete(fmt.Sprintf("%d of %d waiting partitions were searched for hanging transactions: up to %d that you may read.",
+			len(ends), len(waiting), maxSearched))
+	}
+	known := map[int64]*metadata.Txn{}
+	for t := range v.Image().BusyTxns() {
+		known[t.ProducerID] = t
+	}
+	for _, p := range producersOf(v, set) {
+		start := readmodel.Count(p.CurrentTxnStartOffset)
+		if !start.Known() || start >= ends[group.TopicPartition{Topic: p.Topic, Partition: p.Partition}] {
+			continue
+		}
+		topic, _ := v.view.Image.Topic(p.Topic)
+		if t := known[p.ProducerID]; t == nil || !t.Has(metadata.TxnPartition{Topic: topic.ID, Partition: p.Partition}) {
+			rows = append(rows, []any{
+				topicLink(p.Topic), page.ID(p.Partition), page.ID(p.ProducerID), page.ID(start), time.UnixMilli(p.LastTimestamp),
+			})
+		}
+	}
+	if len(rows) > 0 {
+		v.Note(page.Warn, "Hanging transactions block read_committed consumers. Confirm with the command below, then use kctl txn abort.")
+	}
+	return rows
 }
 
 func transactionPage(v *visit) error {

@@ -86,8 +86,13 @@ func (v *visit) fail(err error) {
 // partial reports an error that leaves the rest of the page valid.
 func (v *visit) partial(err error) {
 	if err != nil {
-		v.Note(page.Warn, "This page is incomplete: "+err.Error())
+		v.Incomplete("This page is incomplete: " + page.Clip(err.Error(), 1000))
 	}
+}
+
+// briefly is the context for one part of a page, so that a stalled broker does not use up the time of the others.
+func (v *visit) briefly() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(v.ctx, partTimeout)
 }
 
 func (v *visit) posted() bool { return v.r.Method == http.MethodPost }

@@ -44,6 +44,8 @@ type Page struct {
 	More                string // the address that continues the page
 	Command             string // does the same in a shell
 	Forms               []Form
+
+	incomplete bool
 }
 
 // Tone is the colour of a note or badge.
@@ -85,6 +87,12 @@ type Field struct {
 // Note adds a banner.
 func (p *Page) Note(tone Tone, text string) { p.Notes = append(p.Notes, Note{tone, text}) }
 
+// Incomplete warns that rows or values are missing, and marks exports accordingly.
+func (p *Page) Incomplete(text string) {
+	p.incomplete = true
+	p.Note(Warn, text)
+}
+
 // Tile adds a headline value.
 func (p *Page) Tile(label string, value any) { p.Tiles = append(p.Tiles, Tile{label, value}) }
 
@@ -125,7 +133,11 @@ func (p *Page) Write(w http.ResponseWriter) {
 	case p.Format() == "":
 		err = templates().Execute(&body, p)
 	case p.Format() == "csv" && p.Status == http.StatusOK && len(p.Tables) > 0:
-		w.Header().Set("Content-Disposition", `attachment; filename="karst-`+p.Tables[0].ID+`.csv"`)
+		name := p.Tables[0].ID
+		if p.incomplete {
+			name += "-incomplete"
+		}
+		w.Header().Set("Content-Disposition", `attachment; filename="karst-`+name+`.csv"`)
 		kind, err = "text/csv; charset=utf-8", p.Tables[0].writeCSV(&body)
 	default:
 		kind, err = "application/json", json.NewEncoder(&body).Encode(p.document())
@@ -151,6 +163,9 @@ func (p *Page) document() map[string]any {
 		notes = append(notes, n.Text)
 	}
 	maps.Copy(doc, map[string]any{"summary": summary, "notes": notes})
+	if p.incomplete {
+		doc["incomplete"] = true
+	}
 	if p.More != "" {
 		doc["continue"] = p.More
 	}

@@ -44,6 +44,9 @@ type Trend []int64
 // maxText is how many bytes of a name a cell shows.
 const maxText = 400
 
+// noTimestamp is how Kafka writes a missing time.
+const noTimestamp = -1
+
 type cell struct {
 	Kind, Text, Href string
 	Tone             Tone
@@ -64,6 +67,9 @@ func plain(value any) any {
 	case Code:
 		return v.Export
 	case time.Time:
+		if v.UnixMilli() == noTimestamp {
+			return nil
+		}
 		return v.UTC().Format("2006-01-02T15:04:05.000Z")
 	case fmt.Stringer:
 		return v.String()
@@ -101,7 +107,9 @@ func cellOf(value any) cell {
 		line, _ := paths(v)
 		return cell{Kind: "trend", Text: line}
 	case time.Time:
-		return cell{Kind: "time", Text: v.UTC().Format(time.DateTime)}
+		if v.UnixMilli() != noTimestamp {
+			return cell{Kind: "time", Text: v.UTC().Format(time.DateTime)}
+		}
 	}
 	switch v := plain(value).(type) {
 	case nil:

@@ -18,6 +18,7 @@ import (
 	"strconv"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -114,8 +115,8 @@ func (s stream) Write(p []byte) (int, error) {
 func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo.Client, error) {
 	listener := r.widestListener()
 	text, err := json.Marshal(header{principal, host, listener})
-	if err != nil || len(text) > math.MaxUint16 {
-		return nil, errors.New("the user's name is too long")
+	if err != nil || len(text) > math.MaxUint16 || !utf8.ValidString(principal) { // JSON would turn it into another name
+		return nil, errors.New("the user's name is too long or not UTF-8")
 	}
 	text = append(binary.BigEndian.AppendUint16(nil, uint16(len(text))), text...)
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {

@@ -14,7 +14,7 @@ const pages = [
   "/", "/brokers", "/broker?id=1", "/topics", "/topic?name=orders", "/topic/messages?name=orders",
   "/topic/record?name=orders&partition=0&offset=1&as=json", "/topic/producers?name=orders", "/topic/settings?name=orders", "/groups",
   "/group?name=shipping", "/group/reset?name=billing&to=oldest", "/transactions", "/transaction?name=checkout", "/clients", "/quorum",
-  "/storage", "/moves", "/config", "/doctor", "/users", "/acls", "/quotas",
+  "/storage", "/moves", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens",
 ];
 const kafka = new Kafka({ brokers: [broker], clientId: hostile[1], logLevel: logLevel.NOTHING, retry: { retries: 12 } });
 const admin = kafka.admin();
@@ -159,6 +159,9 @@ async function main() {
   await page.goto("/transaction?name=checkout");
   await submit(page, "Abort transaction", { confirm: "abort" });
   await shows(page, "/transactions", "Open transactions 0", "Waiting partitions 0");
+  await plain.goto("/broker?id=1");
+  await submit(plain, "Set log level", { level: ["WARN"] });
+  assert.equal(await plain.innerText('dt:text("Log level") + dd'), "WARN");
   await browser.close();
   assert.equal(problems.length, 0);
 }

@@ -1,0 +1,34 @@
+package console
+
+import (
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func TestVisiblePartOfAGroupKeepsUnknownLag(t *testing.T) {
+	v := &visit{Backend: &Backend{Decide: func(r acl.Request) acl.Decision { return acl.Decision{Allowed: r.Name != "hidden"} }}}
+	g, _ := visiblePart(v, readmodel.Group{Topics: []readmodel.TopicLag{
+		{Topic: "hidden"}, {Topic: "read"}, {Topic: "away", Lag: readmodel.Unknown, TimeLagMs: readmodel.Unknown},
+	}})
+	if g.Lag.Known() || g.TimeLagMs.Known() {
+		t.Errorf("%+v", g)
+	}
+}
+
+func TestExportsSayWhatIsMissing(t *testing.T) {
+	for format, want := range map[string]string{"json": `[{"idle":null}]`, "csv": "karst-values-incomplete.csv"} {
+		p, w := page.Page{URL: &url.URL{RawQuery: "format=" + format}, Status: 200}, httptest.NewRecorder()
+		p.Table("Values", "Idle", [][]any{{latency(0)}})
+		p.Incomplete("A broker is away.")
+		p.Write(w)
+		if got := w.Header().Get("Content-Disposition") + w.Body.String(); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
