@@ -88,7 +88,7 @@ func (h *groupAPI) fetchGroup(c *protocol.Call, im *metadata.Image, req *kmsg.Of
 		return out
 	}
 	out.ErrorCode = offsetFetchCode(err)
-	if h.groups.Partitions() == 0 && !errors.Is(err, errGroupDenied) {
+	if !errors.Is(err, errGroupDenied) {
 		h.ensureTopic()
 	}
 	if version < 2 {

@@ -97,7 +97,11 @@ func checkNameLengths(c *protocol.Call, names ...string) bool {
 	return true
 }
 
-func (h *groupAPI) ensureTopic() { ensureGroupTopic(h.admin, h.conf) }
+func (h *groupAPI) ensureTopic() {
+	if h.groups.Partitions() == 0 {
+		ensureGroupTopic(h.admin, h.conf)
+	}
+}
 
 // ensureGroupTopic starts creating __consumer_offsets if it does not exist. Clients get a retriable error meanwhile.
 func ensureGroupTopic(admin Admin, conf config.Groups) {
@@ -118,9 +122,7 @@ func ensureGroupTopic(admin Admin, conf config.Groups) {
 
 // call passes a request to the group. done receives the answer or the error.
 func (h *groupAPI) call(id string, r group.Request, done coordinator.Done) {
-	if h.groups.Partitions() == 0 {
-		h.ensureTopic()
-	}
+	h.ensureTopic()
 	h.groups.Call(id, r, done)
 }
 

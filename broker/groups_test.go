@@ -99,6 +99,10 @@ func metadata(w *wire, topic string) kmsg.MetadataResponseTopic {
 func TestOtherKindsOfCoordinators(t *testing.T) {
 	w := dial(t, withGroups(t))
 	coordinated(w, "g")
+	const shareKey = "g:AAAAAAAAAAAAAAAAAAAAAQ:0"
+	testkit.Eventually(t, "the first search creates the topic of share states", func() bool {
+		return ask[*kmsg.FindCoordinatorResponse](w, 3, &kmsg.FindCoordinatorRequest{CoordinatorType: 2, CoordinatorKey: shareKey}).ErrorCode == 0
+	})
 	for _, c := range []struct {
 		kind int8
 		key  string
@@ -107,7 +111,7 @@ func TestOtherKindsOfCoordinators(t *testing.T) {
 		{1, "txn", 0},
 		{2, "g", 42},
 		{2, "g:x:0", 42},
-		{2, "g:AAAAAAAAAAAAAAAAAAAAAQ:0", 15},
+		{2, shareKey, 0},
 		{2, ":AAAAAAAAAAAAAAAAAAAAAQ:0", 42},
 		{2, "g:AAAAAAAAAAAAAAAAAAAAAQ:x", 42},
 		{3, "g", 42},
