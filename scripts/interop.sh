@@ -36,7 +36,8 @@ export MARIADB_SERVER=$(command -v mariadbd) MARIADB_INSTALL=$(command -v mariad
 # Prometheus is only unpacked, because installing it would start a server.
 export PROMETHEUS=$BUILD/prometheus/usr/bin/prometheus
 [ -x "$PROMETHEUS" ] ||
-  (cd "$BUILD" && apt-get -qq update && apt-get -qq download prometheus && dpkg -x prometheus_*.deb prometheus && rm prometheus_*.deb)
+  (cd "$BUILD" && apt-get -qq update && apt-get -qq download prometheus && mkdir -p prometheus &&
+    dpkg --fsys-tarfile prometheus_*.deb | tar -x -C prometheus ./usr/bin && rm prometheus_*.deb)
 
 if [ scripts/interop.sh -nt "$BUILD/venv/.complete" ]; then
   python3 -m venv "$BUILD/venv"

@@ -28,7 +28,7 @@ func TestRepairOfTheOnlyCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	out := must(t, "", "storage", "repair", "--dry-run", "--data", dir, "-o", "csv")
-	if !strings.Contains(out, `,1,2,"batch CRC`) {
+	if !strings.Contains(out, `,1,2,"stored batch CRC`) {
 		t.Error(out)
 	}
 	if _, stderr, status := execute(t, "", "storage", "repair", "--data", dir); status != exit.Usage || !strings.Contains(stderr, "--yes") {
