@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -55,6 +56,8 @@ type Client struct {
 	Props   *Properties
 	opts    []kgo.Opt
 	dialer  *dialer
+
+	deriving sync.Mutex // kgo.NewClient writes to the codec list of an option, which callers may share
 }
 
 // Option changes how Connect and Open set up a client.
@@ -112,6 +115,8 @@ func Open(s *ui.Session, c *cli.Context, options ...Option) (l *Client, ctx cont
 
 // Derive opens another franz-go client with the same connection settings. The caller closes it.
 func (l *Client) Derive(extra ...kgo.Opt) (*kgo.Client, error) {
+	l.deriving.Lock()
+	defer l.deriving.Unlock()
 	return kgo.NewClient(slices.Concat(l.opts, extra)...)
 }
 
