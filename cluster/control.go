@@ -129,6 +129,9 @@ func (c *Cluster) watch(ctx context.Context, changes chan<- metadata.Delta) {
 		if err != nil {
 			return
 		}
+		if d.IsEmpty() { // a refused repair must not trigger the next one
+			continue
+		}
 		select {
 		case changes <- d:
 		case <-ctx.Done():

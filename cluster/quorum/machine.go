@@ -160,12 +160,12 @@ func (c *changes) take() metadata.Delta {
 	return c.merger.Take()
 }
 
-// publish makes im the current image and tells the subscribers.
+// publish makes im the current image and tells the subscribers. They also hear of an image in which only the index has moved,
+// as after a refused command, because others wait for them to reach that index.
 func (m *machine) publish(im *metadata.Image, d metadata.Delta) {
 	m.subs.Lock()
 	defer m.subs.Unlock()
-	m.image.Store(im)
-	if d.IsEmpty() {
+	if old := m.image.Swap(im); old.Index() == im.Index() && d.IsEmpty() {
 		return
 	}
 	for _, s := range m.subs.list {

@@ -429,6 +429,21 @@ func TestSubscribersGetEverythingOnce(t *testing.T) {
 	idle.Close()
 }
 
+// A broker that loses the race to create a topic waits until its partitions have reached the index of the refused command.
+func TestSubscribersReachTheIndexOfARefusedCommand(t *testing.T) {
+	r := start(t, Options{})
+	r.create(t, 0, 1)
+	s := r.Subscribe()
+	defer s.Close()
+	s.take()
+	if err := r.Propose(t.Context(), topic(0)); err == nil {
+		t.Fatal("the topic was created twice")
+	}
+	if im, d, ok := s.take(); !ok || im.Index() != r.Image().Index() || !d.IsEmpty() {
+		t.Errorf("notified: %v, with delta %+v; want the newest image and an empty delta", ok, d)
+	}
+}
+
 // TestUnreadableEntryStopsTheNode: to skip it would leave this node with another image than the others have.
 func TestUnreadableEntryStopsTheNode(t *testing.T) {
 	fatal := make(chan error, 1)

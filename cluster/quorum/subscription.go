@@ -47,6 +47,7 @@ func (s *Subscription) add(im *metadata.Image, d metadata.Delta) {
 }
 
 // Next waits for a change and returns the newest image with all that changed since the last Next, or ctx's error.
+// The delta is empty if only the index has moved.
 func (s *Subscription) Next(ctx context.Context) (*metadata.Image, metadata.Delta, error) {
 	for {
 		if im, d, ok := s.take(); ok {
