@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// A connection yields to others after this many requests or bytes.
+// After this many requests or bytes a connection sends its responses, so that the client can refill its window, and yields.
 const (
 	turnRequests = 64
-	turnBytes    = 1 << 20
+	turnBytes    = 128 << 10
 )
 
 // conn is one connection. Its first goroutine is run.
