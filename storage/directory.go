@@ -39,11 +39,12 @@ type directory struct {
 	loggedNoBallast bool                    // only measureSpace uses it
 	loggedFull      bool                    // only measureSpace uses it
 
-	checkpoints checkpointer
-	syncs       syncScheduler
-	reaper      reaper
-	trims       trimQueue
-	naming      sync.Mutex // held from the check that a name is free until its directory is made
+	checkpoints  checkpointer
+	syncs        syncScheduler
+	preallocator preallocator
+	reaper       reaper
+	trims        trimQueue
+	naming       sync.Mutex // held from the check that a name is free until its directory is made
 }
 
 func newDirectory(d *Dirs, path string) *directory {
@@ -55,6 +56,8 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
 	dir.checkpoints = checkpointer{env: &d.env, dir: dir, stale: map[files.TopicPartition]bool{}}
 	dir.syncs = syncScheduler{env: &d.env, dir: dir}
+	dir.preallocator = preallocator{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
+	dir.preallocator.mu.watched = map[*slot]*writeRate{}
 	w.notify = func() { d.failures <- dir } // never blocks: one place per directory
 	w.budget.Store(unlimitedBudget)
 	dir.total.Store(-1)

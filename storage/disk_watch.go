@@ -276,6 +276,7 @@ func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 	return n, f.written(n, err)
 }
 
+// Writev counts only the first buffer. The rest is padding, which counts when it is overwritten.
 func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 	if err := f.w.refuse(); err != nil {
 		return 0, err
@@ -283,7 +284,7 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 	i := f.w.begin()
 	n, err := f.File.Writev(bufs, off)
 	f.w.end(i)
-	return n, f.written(n, err)
+	return n, f.written(min(n, len(bufs[0])), err)
 }
 
 func (f *watchedFile) written(n int, err error) error {
@@ -294,6 +295,7 @@ func (f *watchedFile) written(n int, err error) error {
 	if f.slot != nil {
 		f.slot.wrote.Add(int64(n))
 		f.slot.markDirty()
+		f.slot.dir.preallocator.grew(f.slot, int64(n))
 	}
 	return f.w.failOnDiskFault(err)
 }
@@ -304,6 +306,10 @@ func (f *watchedFile) Sync() error {
 		f.w.fail(err)
 	}
 	return err
+}
+
+func (f *watchedFile) Reserve(off, n int64) error {
+	return f.w.timed(func() error { return f.File.Reserve(off, n) })
 }
 
 func (f *watchedFile) Truncate(size int64) error {

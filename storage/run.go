@@ -18,7 +18,7 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	for range d.o.SyncWorkers {
 		wg.Go(func() { dir.syncs.runWorker(ctx) })
 	}
-	for _, work := range []func(context.Context){dir.syncs.runFlusher, dir.checkpoints.run, dir.runRetention, dir.runScrubber} {
+	for _, work := range []func(context.Context){dir.syncs.runFlusher, dir.preallocator.run, dir.checkpoints.run, dir.runRetention, dir.runScrubber} {
 		wg.Go(func() { work(ctx) })
 	}
 	wg.Go(func() { d.runReaper(ctx, dir) })

@@ -29,6 +29,7 @@ type slot struct {
 	syncing      syncState
 	dirty        dirtyMark
 	wrote        atomic.Int64     // bytes of the log since a sync of it began
+	grown        atomic.Int64     // bytes of the log in this run
 	checkpointed dirstate.Offsets // as on disk, or unknownOffset; guarded by checkpointer.mu
 
 	unlisted atomic.Bool // about to be set aside: the manifest leaves it out

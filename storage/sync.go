@@ -141,7 +141,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	l := sc.table.logOf(s)
 	if l != nil {
 		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
-		err := l.Sync() // a failure reports itself: Options.Offline
+		err := sc.dir.preallocator.during(wrote, l.Sync) // a failure reports itself: Options.Offline
 		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
 		if err == nil {
 			s.dir.checkpoints.progress.add(wrote)

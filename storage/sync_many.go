@@ -25,6 +25,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	var shares []*commitlog.SharedSync
 	var members []member // one for each share
 	var alone []*slot
+	var total int64
 	for _, s := range slots {
 		s.syncing.at.Store(syncRunning)
 		var share *commitlog.SharedSync
@@ -36,11 +37,13 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 			alone = append(alone, s)
 			continue
 		}
-		members = append(members, member{s, l, s.wrote.Swap(0)})
+		wrote := s.wrote.Swap(0)
+		total += wrote
+		members = append(members, member{s, l, wrote})
 		shares = append(shares, share)
 	}
 	if len(shares) > 0 {
-		err := commitlog.SyncTogether(sc.dir.disk, shares)
+		err := sc.dir.preallocator.during(total, func() error { return commitlog.SyncTogether(sc.dir.disk, shares) })
 		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil)
 		for _, share := range shares {
 			share.Finish(err)

@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"errors"
 	"io"
 	"io/fs"
 	"os"
@@ -14,7 +15,14 @@ func OS() FS { return osFS{} }
 type osFS struct{}
 
 func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
-	f, err := os.OpenFile(name, flag, perm)
+	quiet := noAccessTime
+	if flag&os.O_EXCL != 0 { // could not be retried
+		quiet = 0
+	}
+	f, err := os.OpenFile(name, flag|quiet, perm)
+	if errors.Is(err, syscall.EPERM) { // only the file's owner may use noAccessTime
+		f, err = os.OpenFile(name, flag, perm)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ var wholeFilesystems = [...]uint32{
 // sync. A descriptor reports the errors since it was opened and one earlier unreported error, so open it before the first
 // write and keep it.
 func (osFS) OpenDisk(name string) (Disk, error) {
-	if !syncfsReports() {
+	if !kernelAtLeast(5, 17) {
 		return nil, &fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}
 	}
 	f, err := os.Open(name)
@@ -39,8 +39,7 @@ func (osFS) OpenDisk(name string) (Disk, error) {
 	return osDisk{f}, nil
 }
 
-// syncfsReports reports whether the kernel is Linux 5.17 or newer.
-func syncfsReports() bool {
+func kernelAtLeast(wantMajor, wantMinor int) bool {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {
 		return false
@@ -49,7 +48,7 @@ func syncfsReports() bool {
 	if _, err := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &major, &minor); err != nil {
 		return false
 	}
-	return major > 5 || major == 5 && minor >= 17
+	return major > wantMajor || major == wantMajor && minor >= wantMinor
 }
 
 type osDisk struct{ *os.File }

@@ -24,6 +24,21 @@ func (f *osFile) Reserve(off, n int64) error {
 	})
 }
 
+// noAccessTime keeps a read from updating the inode, for which it may have to wait for the journal.
+const noAccessTime = unix.O_NOATIME
+
+// CacheBlock knows the file systems whose buffered writes use large folios. Blocks above 128 KiB gain nothing more.
+func (f *osFile) CacheBlock() int64 {
+	var s unix.Statfs_t
+	if f.control("statfs", func(fd int) error { return unix.Fstatfs(fd, &s) }) != nil {
+		return 0
+	}
+	if s.Type == unix.XFS_SUPER_MAGIC && kernelAtLeast(6, 6) || s.Type == unix.EXT4_SUPER_MAGIC && kernelAtLeast(6, 16) {
+		return 128 << 10
+	}
+	return 0
+}
+
 // largestFolio is the largest unit of the page cache. The kernel keeps a unit that the advice covers only in part.
 const largestFolio = 2 << 20
 

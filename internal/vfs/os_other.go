@@ -19,6 +19,10 @@ func (*osFile) Sendfile() *os.File { return nil }
 
 func (*osFile) DropCache(int64) {}
 
+func (*osFile) CacheBlock() int64 { return 0 }
+
+const noAccessTime = 0
+
 func (f *osFile) Reserve(_, _ int64) error {
 	return &fs.PathError{Op: "fallocate", Path: f.Name(), Err: errors.ErrUnsupported}
 }

@@ -70,6 +70,8 @@ type File interface {
 	DropCache(off int64)
 	// Reserve allocates n bytes from off on without changing the size. It is a hint, and Truncate releases the space.
 	Reserve(off, n int64) error
+	// CacheBlock is the size of an aligned write that the page cache stores as one block, or 0 if it keeps single pages.
+	CacheBlock() int64
 	Truncate(size int64) error
 	Size() (int64, error)
 	Name() string

@@ -40,8 +40,11 @@ var ErrClosed = errors.New("log is closed")
 
 func (sy *syncer) closeFiles() error {
 	segs := sy.segments.all()
+	if err := sy.finishRolls(segs); err != nil {
+		return err
+	}
 	active := segs[len(segs)-1]
-	if active.hasUnusedSpace() {
+	if active.ahead.used.Load() {
 		if err := active.trim(); err != nil {
 			return err
 		}
@@ -50,7 +53,7 @@ func (sy *syncer) closeFiles() error {
 	if x := active.mem.Load(); x != nil {
 		x.addTime()
 	}
-	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
+	for _, s := range sy.unsyncedAmong(segs) {
 		if err := errors.Join(s.flushIndex(), s.sync(), s.syncIndex()); err != nil {
 			return err
 		}

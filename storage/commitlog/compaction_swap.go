@@ -36,6 +36,9 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	if at < 0 {
 		return ErrReplaced
 	}
+	if err := cp.finishRolls(segs); err != nil {
+		return err
+	}
 	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {
 		return err
 	}

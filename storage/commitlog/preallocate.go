@@ -1,55 +1,127 @@
 package commitlog
 
 import (
-	"fmt"
+	"sync"
+	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
 
 const (
-	reserveFrom = 4 << 20
-	reserveMax  = 32 << 20
+	// reserveFrom is the segment size below which no blocks are reserved.
+	reserveFrom = 1 << 20
+	// reserveStep bounds one allocation, during which the kernel blocks writes to the file.
+	reserveStep = 16 << 20
 )
 
-// reserve allocates disk space ahead of a write of n bytes, which makes writes a fifth cheaper. It reserves half the
-// segment's size, and nothing for small segments, so that ten thousand of them waste no space. It ignores errors; the
-// write will report them.
-func (s *segment) reserve(f vfs.File, n int) {
-	end := s.size.Load() + int64(n)
-	if end < reserveFrom || end <= s.reserved {
+// preallocation is the space that a busy segment has after its last batch. It has two forms. Reserved disk blocks spare
+// the sync an allocation, during which the kernel blocks writes to the file. Padding is zeros up to the end of a block of
+// the page cache: one large block costs half the CPU of the small ones that single batches would get.
+type preallocation struct {
+	used   atomic.Bool  // the segment has had such space, or the zeros of the topic setting preallocate
+	block  atomic.Int64 // writes are padded to a multiple of it; 0 for no padding
+	padded atomic.Int64 // end of the zeros
+
+	mu struct { // orders reserving and trimming; only a failed append takes it
+		sync.Mutex
+		reserved int64 // end of the reserved blocks
+	}
+}
+
+// Preallocate reserves one more step of disk space for the active segment, unless ahead bytes are reserved already. It
+// returns the bytes that it added. Errors are ignored; a write will report them.
+func (l *Log) Preallocate(ahead int64) (added int64) {
+	l.withActiveFile(func(s *segment, f vfs.File) {
+		s.ahead.mu.Lock()
+		defer s.ahead.mu.Unlock()
+		size, limit := s.size.Load(), int64(l.config.Load().SegmentBytes)
+		from := max(size, s.ahead.mu.reserved)
+		if size < reserveFrom || from >= min(size+ahead, limit) {
+			return
+		}
+		s.ahead.used.Store(true) // first: a roll or Close that the next line misses must trim
+		if s != l.segments.active() || l.health.check() != nil {
+			return
+		}
+		if n := min(ahead, reserveStep, limit-from); f.Reserve(from, n) == nil {
+			s.ahead.mu.reserved, added = from+n, n
+		}
+	})
+	return added
+}
+
+// SetPadding pads writes to a multiple of block, a power of two, as far as the file system gains from it; 0 ends that. A log
+// that syncs every few batches is not padded, because it would write all the zeros to the disk.
+func (l *Log) SetPadding(block int64) {
+	if c := l.config.Load(); c.Fsync || c.FlushMessages > 0 {
+		block = 0
+	}
+	l.withActiveFile(func(s *segment, f vfs.File) {
+		if block != s.ahead.block.Load() {
+			s.ahead.block.Store(min(block, f.CacheBlock(), int64(len(padding))))
+		}
+	})
+}
+
+func (s *state) withActiveFile(do func(*segment, vfs.File)) {
+	if !s.segments.loaded() {
 		return
 	}
-	ahead := min(end/2, reserveMax)
-	s.reserved = end + ahead
-	_ = f.Reserve(end, ahead)
-}
-
-// hasUnusedSpace reports whether space may be allocated after the last batch.
-func (s *segment) hasUnusedSpace() bool {
-	return s.dir.config.Load().Preallocate || s.size.Load() >= reserveFrom
-}
-
-// trimDurably trims a segment that is about to be closed, and syncs it if no other sync is pending. Otherwise the zeros
-// could return after a power cut, below the recovery point, where recovery does not look.
-func (w *writer) trimDurably(s *segment) error {
-	if err := s.trim(); err != nil {
-		return w.health.writeFailed(err)
+	active := s.segments.active()
+	if f, err := active.file.acquire(); err == nil {
+		defer active.file.release()
+		do(active, f)
 	}
-	if s.unsynced.Swap(true) {
+}
+
+// ReleaseSpace undoes Preallocate and SetPadding. The topic setting preallocate keeps the file's size.
+func (l *Log) ReleaseSpace() error {
+	l.writer.mu.Lock()
+	defer l.writer.mu.Unlock()
+	if !l.segments.loaded() || l.health.check() != nil {
 		return nil
 	}
-	if err := s.sync(); err != nil {
-		return w.health.fail(fmt.Errorf("sync after trimming: %w", err))
+	s := l.segments.active()
+	s.ahead.block.Store(0)
+	if l.config.Load().Preallocate {
+		return nil
 	}
-	return nil
+	return s.trim()
 }
 
-// trim releases the space that was preallocated or reserved after the last batch.
+var padding [128 << 10]byte
+
+// write writes p after the last batch and returns how much of it was written. The caller holds the append lock.
+func (s *segment) write(f vfs.File, p []byte) (int, error) {
+	pos, block := s.size.Load(), s.ahead.block.Load()
+	end := pos + int64(len(p))
+	if block == 0 || end <= s.ahead.padded.Load() {
+		return f.WriteAt(p, pos)
+	}
+	padded := max(end, min(roundUp(end, block), int64(s.dir.config.Load().SegmentBytes)))
+	s.ahead.used.Store(true)
+	s.ahead.padded.Store(padded)
+	n, err := f.Writev([][]byte{p, padding[:padded-end]}, pos)
+	return min(n, len(p)), err
+}
+
+// trim releases the space after the last batch, if there may be any. No append may run.
 func (s *segment) trim() error {
+	if !s.ahead.used.Load() {
+		return nil
+	}
 	f, err := s.file.acquire()
 	if err != nil {
 		return err
 	}
 	defer s.file.release()
+	return s.truncateToSize(f)
+}
+
+func (s *segment) truncateToSize(f vfs.File) error {
+	s.ahead.mu.Lock()
+	defer s.ahead.mu.Unlock()
+	s.ahead.mu.reserved = 0
+	s.ahead.padded.Store(0)
 	return f.Truncate(s.size.Load())
 }

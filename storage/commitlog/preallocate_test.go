@@ -3,9 +3,12 @@ package commitlog
 import (
 	"bytes"
 	"log/slog"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -65,5 +68,79 @@ func TestZerosAfterAKillAreNoDamage(t *testing.T) {
 	mustAppend(t, l, fixture.Spec{Size: 1000})
 	if n := int64(len(logtest.ReadAll(t, l, 0))); n != end+1 {
 		t.Errorf("%d batches, want %d", n, end+1)
+	}
+}
+
+// Many lives of one padded log, each ended by a kill or a power cut before some operation, also during recovery.
+func TestCrashAtEveryOperationOfAPaddedLog(t *testing.T) {
+	for seed := range uint64(1500) {
+		r, mem := rand.New(rand.NewPCG(seed, 7)), fixture.NewDisk(seed)
+		h, sameBoot := &history{seqs: map[int64]int32{}}, true
+		mustClose(t, openTest(t, mem, h.on))
+		for life := range 6 {
+			faulty, left := vfs.NewFaulty(mem), r.IntN(12<<r.IntN(5))
+			faulty.SetHook(func(op vfs.Op) *vfs.Fault {
+				if slices.Contains(vfs.Changes(), op.Kind) {
+					if left--; left < 0 {
+						faulty.Crash()
+					}
+				}
+				return nil
+			})
+			l, err := tryOpen(faulty, h.on, func(o *Options) { o.SameBoot = sameBoot })
+			if err == nil {
+				sameBoot, err = true, h.check(l)
+			}
+			if err == nil {
+				h.settle(l)
+				err = runPadded(h, l, r)
+			}
+			if !faulty.Crashed() {
+				t.Fatalf("seed %d, life %d: %v", seed, life, err)
+			}
+			if mem.KillProcess(); r.IntN(2) == 0 {
+				mem.PowerCut()
+				sameBoot = false
+			}
+		}
+	}
+}
+
+// runPadded is history.run until an error, beside a preallocator.
+func runPadded(h *history, l *Log, r *rand.Rand) (err error) {
+	for err == nil {
+		switch r.IntN(8) {
+		case 0:
+			err = l.ReleaseSpace()
+		case 1:
+			err = l.FinishRolls()
+		default:
+			l.SetPadding(2048)
+			err = h.run(l, r, 3)
+		}
+	}
+	return err
+}
+
+func TestFlippedBitBeforePaddingIsDamage(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	l := openTest(t, disk)
+	l.SetPadding(4096)
+	mustAppend(t, l, fixture.Spec{Size: 2000, Content: strings.Repeat("\x00", 2000)}) // looks like a hole
+	disk.KillProcess()
+	logtest.Flip(t, disk, files.SegmentName(0)+files.SuffixLog, 100, 3)
+	if _, err := tryOpen(disk); !files.IsCorrupt(err) {
+		t.Errorf("open: %v, want damage", err)
+	}
+}
+
+func TestTransactionIndexOfALostSegmentIsRemoved(t *testing.T) {
+	disk, name := fixture.NewDisk(1), files.SegmentName(5)+files.SuffixTxn
+	mustAppend(t, openTest(t, disk), fixture.Spec{N: 5})
+	disk.KillProcess()
+	logtest.Put(t, disk, name, files.EncodeTxns(nil, []files.TxnEntry{{ProducerID: 1, First: 5, Last: 6, Stable: 7}}))
+	openTest(t, disk)
+	if names := logtest.ListFiles(t, disk); slices.Contains(names, name) {
+		t.Errorf("files: %v", names)
 	}
 }

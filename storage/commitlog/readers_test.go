@@ -364,15 +364,14 @@ func TestOperationsOnDisk(t *testing.T) {
 	}
 	check("append is one write", "write D/~00.log 0+1271", "write D/~00.log 1271+1271", "write D/~00.log 2542+1271")
 	mustAppend(t, l, fixture.Spec{Size: 1200})
-	check("roll: the new name is durable before it is written to",
+	check("roll: nothing is synced",
 		"create D/~03.snapshot", "write D/~03.snapshot 0+16",
-		"create D/~03.log", "syncdir D",
-		"create D/~00.index", "write D/~00.index 0+16", "create D/~00.timeindex", "write D/~00.timeindex 0+12",
-		"write D/~03.log 0+1271")
+		"create D/~03.log", "write D/~03.log 0+1271")
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	check("sync: the closed segment with its indexes, the active one, the epochs",
+	check("sync: the names before any index, the closed segment with its indexes, the active one, the epochs",
+		"syncdir D", "create D/~00.index", "write D/~00.index 0+16", "create D/~00.timeindex", "write D/~00.timeindex 0+12",
 		"sync D/~00.log", "sync D/~00.index", "sync D/~00.timeindex", "syncdir D",
 		"create D/~03.index", "create D/~03.timeindex", "sync D/~03.log",
 		"create D/leader-epoch-checkpoint.tmp", "write D/leader-epoch-checkpoint.tmp 0+8", "sync D/leader-epoch-checkpoint.tmp",

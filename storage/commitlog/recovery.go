@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,6 +25,8 @@ type recovery struct {
 	tail      tail // of the last segment
 	producers *producer.State
 	epochs    []files.EpochStart
+
+	strayTxnIndexes []int64 // bases of those whose segment a power cut has taken
 
 	snapshotAt int64 // offset of the snapshot that was used
 	epochsNew  bool  // the epoch file has to be written
@@ -110,7 +113,9 @@ func (r *recovery) list() error {
 	slices.Sort(r.snapshots)
 	for _, s := range r.segs {
 		s.hasAborted.Store(aborted[s.base])
+		delete(aborted, s.base)
 	}
+	r.strayTxnIndexes = slices.Sorted(maps.Keys(aborted))
 	if len(r.segs) == 0 {
 		if err := r.checkEmpty(); err != nil {
 			return err
@@ -120,11 +125,10 @@ func (r *recovery) list() error {
 				return err
 			}
 		}
-		s, err := createSegment(r.dir, max(0, r.o.LogStart))
+		s, err := createFirstSegment(r.dir, max(0, r.o.LogStart))
 		if err != nil {
 			return err
 		}
-		s.created = r.o.Wall().UnixMilli()
 		r.segs = []*segment{s}
 	}
 	return nil

@@ -106,6 +106,9 @@ func (r *recovery) track() error {
 	if r.disputed {
 		err = fsys.Remove(filepath.Join(dir, disputedFile))
 	}
+	for _, base := range r.strayTxnIndexes { // a later segment with that base must not inherit one
+		err = errors.Join(err, fsys.Remove(files.SegmentPath(dir, base, files.SuffixTxn)), fsys.SyncDir(dir))
+	}
 	for _, base := range r.orphans {
 		if base != first { // else the segment was made just now
 			err = errors.Join(err, removeFiles(fsys, dir, base), fsys.SyncDir(dir))

@@ -21,6 +21,9 @@ func (r *recovery) recoverFromCrash() error {
 	if err := r.checkClosed(segmentOf(r.segs, point)); err != nil {
 		return err
 	}
+	if err := r.resumeRolls(point); err != nil {
+		return err
+	}
 	for i := segmentOf(r.segs, point); i < len(r.segs); i++ {
 		t, err := r.recoverSegment(i, point)
 		if err != nil {
@@ -43,6 +46,43 @@ func (r *recovery) recoverFromCrash() error {
 	return r.checkRecovered()
 }
 
+// resumeRolls does the part of finishRolls that reading from point on does not. It syncs the names of the segments before they
+// get index files, and trims a segment that ends exactly at point.
+func (r *recovery) resumeRolls(point int64) error {
+	i := segmentOf(r.segs, point)
+	if i+1 < len(r.segs) && !r.o.Durable {
+		if err := r.dir.sync(); err != nil {
+			return r.health.syncDirFailed(err)
+		}
+	}
+	if i == 0 || r.segs[i].base != point {
+		return nil
+	}
+	s := r.segs[i-1]
+	t, err := segmentEnd(s, point)
+	if files.IsCorrupt(err) { // checkClosed has accepted it
+		return nil
+	} else if err != nil {
+		return err
+	}
+	f, err := s.file.acquire()
+	if err != nil {
+		return err
+	}
+	defer s.file.release()
+	size := s.size.Load()
+	if zeros, err := zeroFrom(f, t.pos, size); err != nil || !zeros || t.pos == size && r.o.Durable {
+		return err
+	}
+	if t.pos < size {
+		if err := f.Truncate(t.pos); err != nil {
+			return err
+		}
+		s.size.Store(t.pos)
+	}
+	return r.health.syncDirFailed(f.Sync()) // also if the killed process has trimmed it
+}
+
 // recoverSegment checks the batches of segment i from point on, truncates a torn tail and loads the index.
 func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	s := r.segs[i]
@@ -62,6 +102,8 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	t, err := r.checkBatches(s, x, f, pos, point)
 	if files.IsCorrupt(err) {
 		err = r.truncateTornTail(i, f, t, err)
+	} else if err == nil && size >= reserveFrom {
+		err = files.IgnoreDiskFull(s.truncateToSize(f)) // reserved blocks do not show in the size
 	}
 	if err != nil {
 		return tail{}, err

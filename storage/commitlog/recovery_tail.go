@@ -89,8 +89,11 @@ func (b *badTail) written() bool {
 	if len(b.p) < batch.MinSize {
 		return false
 	}
-	if b.batchEnd() == b.pos+int64(len(b.p)) {
+	switch size := b.batchEnd() - b.pos; {
+	case size == int64(len(b.p)):
 		return hasBitRot(b.p)
+	case size < int64(len(b.p)) && b.zeros <= b.batchEnd() && hasBitRot(b.p[:size]): // unused space follows
+		return true
 	}
 	n := int(max(batch.MinSize, min(int64(len(b.p)), b.zeros-b.pos)))
 	want, sum := batch.Batch(b.p).CRC(), crc32.Checksum(b.p[21:n], castagnoli)

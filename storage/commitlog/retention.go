@@ -75,6 +75,9 @@ func (l *Log) ApplyRetention(now time.Time) error {
 		l.writer.mu.producers.Expire(now, c.ProducerExpiry)
 	}
 	l.writer.mu.Unlock()
+	if err == nil {
+		err = l.FinishRolls()
+	}
 	if at := l.OldestUnsynced(); err == nil && c.FlushInterval > 0 && !at.IsZero() && now.Sub(at) >= c.FlushInterval {
 		err = l.Sync()
 	}
@@ -105,6 +108,9 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 	r.writer.mu.Unlock()
 	n := min(x.segments, segmentOf(segs, x.end)) // not a segment that was appended to meanwhile
 	if err != nil || n == 0 {
+		return err
+	}
+	if err := files.IgnoreDiskFull(r.finishRolls(segs)); err != nil {
 		return err
 	}
 	return r.deleteOldest(segs, n, x.reasons, now)

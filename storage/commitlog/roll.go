@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"errors"
 	"hash/fnv"
 	"slices"
 	"time"
@@ -9,8 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// rollLocked closes the active segment and starts a new one at base. Failure to write the index or the snapshot is only
-// logged, because both can be rebuilt.
+// rollLocked starts a new segment at base. It leaves all that waits for the disk to finishRolls. Failure to write the
+// snapshot is only logged, because it can be rebuilt.
 func (w *writer) rollLocked(base int64, now time.Time) error {
 	old := w.segments.active()
 	if base == old.base { // empty, and its name is taken
@@ -19,14 +20,9 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	if err := w.writeSnapshotLocked(base); err != nil {
 		w.o.Logger.Warn("producer snapshot not written", "offset", base, "err", err)
 	}
-	if old.hasUnusedSpace() {
-		if err := w.trimDurably(old); err != nil {
+	if base > w.end.Load() {
+		if err := w.markWideGap(old, base); err != nil {
 			return err
-		}
-	}
-	if base > w.end.Load() { // a follower copies a gap that is wider than a segment can be
-		if err := w.gaps.compacted.raise(w.fs(), w.path(), base); err != nil {
-			return w.health.writeFailed(err)
 		}
 	}
 	s, err := createSegment(w.dir(), base)
@@ -34,10 +30,67 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 		return w.health.writeFailed(err)
 	}
 	s.created = now.UnixMilli()
-	segs := append(slices.Clip(w.segments.all()), s)
-	w.segments.replace(segs)
-	if err := old.close(); err != nil {
-		w.o.Logger.Warn("index of a closed segment not written", "segment", old.stem, "err", err)
+	s.ahead.block.Store(old.ahead.block.Load())
+	old.rolled.Store(true)
+	w.segments.replace(append(slices.Clip(w.segments.all()), s))
+	return nil
+}
+
+// markWideGap allows a gap between old and base, when a follower copies one that is wider than a segment can be. It syncs
+// first: recovery accepts no zeros before a gap, and would not notice a lost file below the mark.
+func (w *writer) markWideGap(old *segment, base int64) error {
+	if err := old.trim(); err != nil {
+		return w.health.writeFailed(err)
+	}
+	if err := errors.Join(files.Sync(w.fs(), old.path), w.dir().sync()); err != nil {
+		return w.health.syncDirFailed(err)
+	}
+	return w.health.writeFailed(w.gaps.compacted.raise(w.fs(), w.path(), base))
+}
+
+// FinishRolls completes the closed segments of a log that may not be synced for a long time. It does nothing during a sync.
+func (l *Log) FinishRolls() error {
+	if !l.segments.loaded() || len(unfinishedRolls(l.segments.all())) == 0 || !l.syncing.TryLock() {
+		return nil
+	}
+	defer l.health.report()
+	defer l.syncing.Unlock()
+	if err := l.health.check(); err != nil {
+		return err
+	}
+	return l.finishRolls(l.segments.all())
+}
+
+// unfinishedRolls returns the closed segments among segs that finishRolls has not seen.
+func unfinishedRolls(segs []*segment) []*segment {
+	last := len(segs) - 1
+	first := last
+	for first > 0 && segs[first-1].rolled.Load() {
+		first--
+	}
+	return segs[first:last]
+}
+
+// finishRolls makes the names of new segments durable, then trims their predecessors and writes their indexes. In that
+// order, because recovery takes an index without its segment for damage. Until then a power cut may take a whole new
+// segment, like any unsynced bytes. The caller holds syncing, and calls this before it syncs or removes any of segs.
+func (s *state) finishRolls(segs []*segment) error {
+	rolled := unfinishedRolls(segs)
+	if len(rolled) == 0 {
+		return nil
+	}
+	if err := s.dir().sync(); err != nil {
+		return s.health.syncDirFailed(err)
+	}
+	for _, old := range rolled {
+		if err := old.trim(); err != nil {
+			return err
+		}
+		old.unsynced.Store(true) // or trimmed zeros could return below the recovery point, where recovery does not look
+		if err := old.close(); err != nil {
+			s.o.Logger.Warn("index of a closed segment not written", "segment", old.stem, "err", err)
+		}
+		old.rolled.Store(false)
 	}
 	return nil
 }

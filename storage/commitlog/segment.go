@@ -37,8 +37,10 @@ type segment struct {
 	abortedVerified atomic.Bool                      // which was verified against the log
 	carried         atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
 
+	ahead  preallocation
+	rolled atomic.Bool // it has a successor, and finishRolls has not seen it yet
+
 	// Only the writer uses these.
-	reserved  int64 // end of the reserved disk space
 	firstTime int64 // largest timestamp of the first batch, -1 while there is none
 	created   int64 // wall clock, ms
 }
@@ -65,8 +67,8 @@ func newSegment(dir *partitionDir, base int64) *segment {
 	return s
 }
 
-// createSegment makes the file of a new active segment and makes its name durable before anything is written to it:
-// a power cut may leave a segment short, but never one missing between two others.
+// createSegment makes the file of a new active segment. The caller syncs the directory before the segment gets index files
+// or counts as synced.
 func createSegment(dir *partitionDir, base int64) (*segment, error) {
 	s := newSegment(dir, base)
 	f, err := dir.fs.OpenFile(s.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
@@ -74,16 +76,27 @@ func createSegment(dir *partitionDir, base int64) (*segment, error) {
 		return nil, err
 	}
 	if c := dir.config.Load(); c.Preallocate {
-		err = f.Truncate(int64(c.SegmentBytes))
-	}
-	if err == nil {
-		err = dir.fs.SyncDir(dir.path)
-	}
-	if err != nil {
-		return nil, errors.Join(err, f.Close(), dir.fs.Remove(s.path))
+		s.ahead.used.Store(true)
+		if err := f.Truncate(int64(c.SegmentBytes)); err != nil {
+			return nil, errors.Join(err, f.Close(), dir.fs.Remove(s.path))
+		}
 	}
 	s.mem.Store(newMemIndex())
 	s.file.adopt(f)
+	return s, nil
+}
+
+// createFirstSegment is createSegment for an empty directory, which it syncs.
+func createFirstSegment(dir *partitionDir, base int64) (*segment, error) {
+	s, err := createSegment(dir, base)
+	if err != nil {
+		return nil, err
+	}
+	if err := dir.fs.SyncDir(dir.path); err != nil {
+		s.retire()
+		return nil, errors.Join(err, dir.fs.Remove(s.path))
+	}
+	s.created = dir.wall().UnixMilli()
 	return s, nil
 }
 

@@ -44,13 +44,13 @@ func (w *writer) writeInterimSnapshot(end int64, p []byte) {
 		return
 	}
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	if s := w.segments.active(); s.base < end {
-		old := w.mu.snapshotAt
+	s, old := w.segments.active(), w.mu.snapshotAt
+	if s.base < end {
 		w.mu.snapshotAt, w.mu.snapshotSize = end, s.size.Load()
-		if old > s.base {
-			_ = w.fs().Remove(w.dir().snapshotPath(old))
-		}
+	}
+	w.mu.Unlock()
+	if s.base < old && old < end {
+		_ = w.fs().Remove(w.dir().snapshotPath(old))
 	}
 }
 

@@ -44,11 +44,14 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	since := sy.writer.unsyncedSince.Swap(0)
 	snapshot := sy.writer.dueSnapshotLocked()
 	sy.writer.mu.Unlock()
-	if end == sy.synced.Load() && since == 0 {
+	if end == sy.synced.Load() && since == 0 && len(unfinishedRolls(segs)) == 0 {
 		return false, nil
 	}
 	sy.syncingSince.Store(since)
 	defer sy.syncingSince.Store(0)
+	if err := sy.finishRolls(segs); err != nil {
+		return false, sy.syncLater(since, err)
+	}
 	if err := sy.syncSegments(segs); err != nil && !mutant.On(2) {
 		return false, sy.syncFailed(since, err)
 	}
@@ -77,12 +80,17 @@ func (sy *syncer) syncLater(since int64, err error) error {
 	return err
 }
 
+// unsyncedAmong returns the segments from the recovery point on. One that ends there is included: it may have been trimmed.
+func (sy *syncer) unsyncedAmong(segs []*segment) []*segment {
+	return segs[segmentOf(segs, sy.synced.Load()-1):]
+}
+
 // syncSegments makes the segments from the recovery point on durable, the oldest first.
 func (sy *syncer) syncSegments(segs []*segment) error {
 	if mutant.On(2) {
 		return nil
 	}
-	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
+	for _, s := range sy.unsyncedAmong(segs) {
 		if err := s.flushIndex(); err != nil { // a cache: it stays in memory, and is completed after a crash
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}

@@ -47,6 +47,10 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 	sy.writer.mu.epochsDirty = false
 	p.snapshot = sy.writer.dueSnapshotLocked()
 	sy.writer.mu.Unlock()
+	if sy.finishRolls(segs) != nil {
+		sy.postpone(p)
+		return nil
+	}
 	if p.epochs {
 		if err := files.WriteUnsynced(sy.fs(), sy.dir().epochPath()+files.SuffixTmp, files.EncodeEpochs(nil, starts)); err != nil {
 			sy.postpone(p)
@@ -54,7 +58,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		}
 	}
 	sy.syncingSince.Store(p.since)
-	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
+	for _, s := range sy.unsyncedAmong(segs) {
 		if err := s.flushIndex(); err != nil {
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}

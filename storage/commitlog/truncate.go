@@ -139,6 +139,9 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	if newest := t.epochs.Load().lead.Epoch; epoch < newest {
 		return &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
+	if err := t.finishRolls(t.segments.all()); err != nil {
+		return err
+	}
 	if err := f(); err != nil { // memory and disk may now differ
 		return t.health.fail(err)
 	}
@@ -311,11 +314,10 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 	if err := t.gaps.deleted.raise(t.fs(), t.path(), newStart); err != nil {
 		return err
 	}
-	s, err := createSegment(t.dir(), newStart)
+	s, err := createFirstSegment(t.dir(), newStart)
 	if err != nil {
 		return err
 	}
-	s.created = t.o.Wall().UnixMilli()
 	names, err := t.dir().names()
 	if err != nil {
 		return err

@@ -16,7 +16,8 @@ import (
 // writer appends to the active segment. It owns the append lock and the state that changes with each batch.
 //
 // An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may roll the segment
-// (roll.go), writeLocked writes it (preallocate.go reserves the space), and publishLocked shows it to readers.
+// (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step waits for a sync, and nobody
+// else holds the lock during one, except to truncate or move the log.
 type writer struct {
 	*state
 	floor         atomic.Int32 // the epoch of the last SetEpoch plus one; older epochs may not write
@@ -131,15 +132,14 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 	defer s.file.release()
 	s.unsynced.Store(true)
 	w.unsyncedSince.CompareAndSwap(0, max(1, now.UnixNano()))
-	s.reserve(f, len(p))
-	n, err := f.WriteAt(p, s.size.Load())
+	n, err := s.write(f, p)
 	if err == nil && n == len(p) {
 		return nil
 	}
 	if err == nil {
 		err = fmt.Errorf("wrote %d of %d bytes", n, len(p))
 	}
-	if terr := f.Truncate(s.size.Load()); terr != nil {
+	if terr := s.truncateToSize(f); terr != nil {
 		return w.health.fail(fmt.Errorf("truncate after a failed write: %w", errors.Join(terr, err)))
 	}
 	// Without a sync, a power cut could restore the remains in place of the next write.

@@ -1,0 +1,155 @@
+package storage
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
+)
+
+func (r *rig) logOfSize(d *Dirs, tp files.TopicPartition, segmentBytes int32) *commitlog.Log {
+	l := r.log(d, tp, byte(1+tp.Partition))
+	c := commitlog.DefaultConfig()
+	c.SegmentBytes, c.RetentionAge = segmentBytes, -1
+	l.SetConfig(c)
+	return l
+}
+
+// Every sync hangs for a second, and so does all that frees disk blocks. Virtual time passes only while all
+// goroutines wait, so an append that takes none has waited for nothing. One that waits for a lock hangs the test.
+func TestNoAppendOrReadWaitsForASync(t *testing.T) {
+	slow := []vfs.Kind{vfs.Sync, vfs.SyncDir, vfs.SyncDisk, vfs.Truncate, vfs.Remove, vfs.Rename}
+	for _, manyLogs := range []int{2, 200} {
+		t.Run(fmt.Sprint("shared sync from ", manyLogs), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1)
+				r.o.ManyLogs = manyLogs
+				d := r.start()
+				leader, follower := r.logOfSize(d, orders, 2<<20), r.logOfSize(d, clicks, 2<<20)
+				defer r.run(d)()
+				r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+					if slices.Contains(slow, op.Kind) {
+						time.Sleep(time.Second)
+					}
+					return nil
+				})
+				defer r.f.Heal()
+				for i := range int32(400) {
+					began := time.Now()
+					abortAndReplicate(t, leader, follower, i)
+					if took := time.Since(began); took > 0 {
+						t.Fatalf("round %d waited %s", i, took)
+					}
+					time.Sleep(47 * time.Millisecond)
+				}
+				if n := len(follower.Segments()); n < 5 || leader.SyncedEnd() == 0 || follower.SyncedEnd() == 0 {
+					t.Errorf("%d segments, synced up to %d and %d; want rolls and syncs", n, leader.SyncedEnd(), follower.SyncedEnd())
+				}
+			})
+		})
+	}
+}
+
+// abortAndReplicate writes an aborted transaction, copies it to the follower and reads older records.
+func abortAndReplicate(t *testing.T, leader, follower *commitlog.Log, round int32) {
+	t.Helper()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	spec, epoch := fixture.Transactional(fixture.Idempotent(0, round, 1)), round/50
+	spec.Size = 60 << 10
+	must(leader.Append(spec.Build(), epoch, time.Now()))
+	must(leader.AppendMarker(fixture.EndTxn(1, 0, false, 1), epoch, time.Now()))
+	for _, b := range logtest.ReadAll(t, leader, follower.End()) {
+		must(follower.AppendAsFollower(epoch, b))
+	}
+	old, err := leader.Read(commitlog.ReadOptions{From: leader.End() / 2, Before: leader.End(), WholeFirst: true})
+	must(nil, err)
+	old.Release()
+	must(leader.AbortedTxns(leader.End()/2, leader.End()))
+}
+
+// stream appends a batch of size bytes every 10 ms.
+func stream(t *testing.T, l *commitlog.Log, size int, duration time.Duration) {
+	t.Helper()
+	for range duration / (10 * time.Millisecond) {
+		mustAppend(t, l, fixture.Spec{Size: size})
+		after(10 * time.Millisecond)
+	}
+}
+
+// zeros is the length of the padding in a log's first segment.
+func (r *rig) zeros(l *commitlog.Log) int64 {
+	return int64(r.size(files.SegmentPath(l.Dir(), 0, files.SuffixLog))) - l.Size()
+}
+
+func TestOnlyBusyLogsHaveSpace(t *testing.T) {
+	for name, end := range map[string]func(*testing.T, *rig, *commitlog.Log){
+		"idle": func(*testing.T, *rig, *commitlog.Log) { after(idleAfter + 2*time.Second) },
+		"slow": func(t *testing.T, _ *rig, l *commitlog.Log) { stream(t, l, 1, idleAfter+2*time.Second) },
+		"near the reserve": func(t *testing.T, r *rig, l *commitlog.Log) {
+			r.disk.SetCapacity(minFreeBudget)
+			stream(t, l, 20_000, 3*time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1)
+				d := r.start()
+				l := r.logOfSize(d, orders, 1<<30)
+				defer r.run(d)()
+				stream(t, l, 700, 20*time.Second)
+				if n := r.f.Count(vfs.Reserve); n > 0 || r.zeros(l) > 0 {
+					t.Errorf("a slow log has %d reservations and %d zeros", n, r.zeros(l))
+				}
+				stream(t, l, 20_000, time.Second)
+				if n := r.f.Count(vfs.Reserve); n == 0 || r.zeros(l) == 0 {
+					t.Errorf("a busy log has %d reservations and %d zeros", n, r.zeros(l))
+				}
+				r.f.Record(vfs.Reserve, vfs.Truncate)
+				end(t, r, l)
+				if ops := r.f.Ops(); r.zeros(l) > 0 || len(ops) == 0 || ops[len(ops)-1].Kind != vfs.Truncate {
+					t.Errorf("%d zeros are left after %v", r.zeros(l), ops)
+				}
+			})
+		})
+	}
+}
+
+func TestNoSpaceIsReservedDuringALargeSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		d := r.start()
+		l := r.logOfSize(d, orders, 1<<30)
+		defer r.run(d)()
+		var syncing atomic.Bool
+		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+			if op.Kind == vfs.Reserve && syncing.Load() {
+				t.Errorf("%s during a sync", op)
+			}
+			if op.Kind == vfs.Sync && op.Path == files.SegmentPath(l.Dir(), 0, files.SuffixLog) {
+				time.Sleep(time.Millisecond) // a review of the same instant may finish
+				syncing.Store(true)
+				time.Sleep(470 * time.Millisecond)
+				syncing.Store(false)
+			}
+			return nil
+		})
+		stream(t, l, 60_000, time.Second)
+		before := r.f.Count(vfs.Reserve)
+		if stream(t, l, 60_000, 4*time.Second); r.f.Count(vfs.Reserve) == before {
+			t.Error("nothing was reserved between the syncs")
+		}
+	})
+}
