@@ -119,6 +119,17 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 // deleteOldest deletes the first n segments. On a full disk one of their time indexes becomes the mark of the deletion,
 // and a missing snapshot is written when their space is free.
 func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
+	for _, s := range segs[1:n] { // a crash may leave any of them as the first
+		snapshot, err := r.secureSnapshot(segs, s.base)
+		if snapshot != nil {
+			err = files.WriteAtomic(r.fs(), r.dir().snapshotPath(s.base), snapshot)
+		}
+		if files.IsDiskFull(err) {
+			break
+		} else if err != nil && !files.IsCorrupt(err) { // damaged segments must still expire
+			return err
+		}
+	}
 	base := segs[n].base
 	snapshot, err := r.secureSnapshot(segs, base)
 	if err != nil {
@@ -249,9 +260,6 @@ func (r *retention) deleteLeftover(now time.Time) error {
 	for ; len(r.leftover) > 0; r.leftover = r.leftover[1:] {
 		s := r.leftover[0]
 		names := []string{s.path, s.stem + files.SuffixIndex, s.stem + files.SuffixTime, s.stem + files.SuffixTxn}
-		if s.base < r.start.Load() {
-			names = append(names, s.stem+files.SuffixSnapshot)
-		}
 		for _, f := range names {
 			if err := r.trash.put(f, due); err != nil {
 				return r.health.fail(err)
@@ -265,7 +273,8 @@ func (r *retention) deleteLeftover(now time.Time) error {
 	return r.dropOldSnapshots()
 }
 
-// dropOldSnapshots removes snapshots before the first segment: no replay can begin there.
+// dropOldSnapshots removes snapshots before the first segment: no replay can begin there. They go last, because a
+// segment that survives a power cut needs its snapshot.
 func (r *retention) dropOldSnapshots() error {
 	names, err := r.dir().snapshotFiles(0, r.segments.all()[0].base)
 	for _, f := range names {
