@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/tick"
 )
 
 // Level is the cluster level in force: features up to it may be used.
@@ -58,15 +57,17 @@ func (t *controllerTerm) updateLevel(ctx context.Context) {
 // AwaitLevel waits until the level of this build is in force, or a member is known to hold it back, or ctx ends. A broker
 // calls it before it serves clients, because they read ApiVersions only once per connection.
 func (c *Cluster) AwaitLevel(ctx context.Context) {
-	for c.Level() < metadata.SupportedLevel() {
+	sub := c.o.Quorum.Subscribe()
+	defer sub.Close()
+	for ctx.Err() == nil && c.Level() < metadata.SupportedLevel() {
 		for id, level := range c.Support() {
 			b, registered := c.Image().Broker(id)
 			if level < metadata.SupportedLevel() && (level != metadata.UnknownLevel || registered && b.Fenced) {
 				return
 			}
 		}
-		if !tick.Sleep(ctx.Done(), retryPause) {
-			return
-		}
+		pause, cancel := context.WithTimeout(ctx, retryPause) // the members' levels are not in the image
+		_, _, _ = sub.Next(pause)
+		cancel()
 	}
 }
