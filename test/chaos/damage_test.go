@@ -28,10 +28,7 @@ var damages = []struct {
 	}},
 	{"leader epoch of the last batch", func(s []string) error {
 		return rewrite(s[len(s)-1], func(b []byte) []byte {
-			last, rest, _ := batch.Next(b)
-			for len(rest) > 0 {
-				last, rest, _ = batch.Next(rest)
-			}
+			last, _ := lastBatch(b)
 			last[13] = 0x5a
 			return b
 		})
@@ -46,6 +43,32 @@ var damages = []struct {
 	{"middle segment removed", func(s []string) error { return os.Remove(s[1]) }},
 	{"last segment removed", func(s []string) error { return os.Remove(s[len(s)-1]) }},
 	{"folder removed", func(s []string) error { return os.RemoveAll(filepath.Dir(s[0])) }},
+}
+
+// lastBatch returns the last whole batch of a segment and the bytes after it. A killed broker may leave padding there.
+func lastBatch(segment []byte) (last batch.Batch, rest []byte) {
+	for {
+		next, after, err := batch.Next(segment)
+		if err != nil {
+			return last, segment
+		}
+		last, segment = next, after
+	}
+}
+
+// trimPadding removes the zeros after the last batch of each segment, as a clean stop does.
+func trimPadding(t *testing.T, dir string) {
+	t.Helper()
+	segments, _ := filepath.Glob(filepath.Join(dir, "*.log")) // the pattern is valid
+	for _, path := range segments {
+		b, err := os.ReadFile(path)
+		if _, rest := lastBatch(b); err == nil && len(rest) > 0 && slices.Max(rest) == 0 {
+			err = os.Truncate(path, int64(len(b)-len(rest)))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 func rewrite(path string, change func([]byte) []byte) error {
@@ -153,7 +176,9 @@ func expectOnEveryReplica(t *testing.T, c *proc.Cluster, partitions, n int) {
 	killAll(c)
 	for i, b := range c.Brokers {
 		for p := range partitions {
-			entries := dump(t, filepath.Join(b.Data, "log", fmt.Sprintf("%s-%d", topic, p)), int32(i+1)).Entries
+			dir := filepath.Join(b.Data, "log", fmt.Sprintf("%s-%d", topic, p))
+			trimPadding(t, dir)
+			entries := dump(t, dir, int32(i+1)).Entries
 			if len(entries) != n || slices.ContainsFunc(entries, func(e check.Entry) bool { return e.Value != e.Offset }) {
 				t.Errorf("broker %d has %d of %d records of partition %d: %v", i+1, len(entries), n, p, entries)
 			}
