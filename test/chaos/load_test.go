@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/karstlog/karst/internal/check"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 const topic = "chaos"
@@ -85,6 +87,7 @@ func (l *load) client(more ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
+// createTopic returns when every broker has the topic: a producer gives up after five answers that it is unknown.
 func (l *load) createTopic(replicas int16) {
 	l.t.Helper()
 	cl := l.client()
@@ -94,6 +97,12 @@ func (l *load) createTopic(replicas int16) {
 	min := "2"
 	if _, err := kadm.NewClient(cl).CreateTopic(ctx, l.partitions, replicas, map[string]*string{"min.insync.replicas": &min}, topic); err != nil {
 		l.t.Fatal(err)
+	}
+	for _, b := range cl.SeedBrokers() {
+		testkit.Eventually(l.t, "every broker has the topic", func() bool {
+			m, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, b)
+			return err == nil && slices.ContainsFunc(m.Topics, func(t kmsg.MetadataResponseTopic) bool { return *t.Topic == topic })
+		})
 	}
 }
 

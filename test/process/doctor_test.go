@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -29,6 +30,9 @@ func TestDoctorNamesTheDeadBroker(t *testing.T) {
 	c.Broker(2).Signal(syscall.SIGSTOP)
 	health := awaitKctl(t, c, "1 leaderless partitions wait for broker 2", "cluster", "health")
 	demandText(t, health, "kctl partition elect --all --unclean")
+	for _, id := range []int{1, 3} { // health has the controller's view, but doctor takes the partitions from any broker
+		awaitMetadata(t, c.Broker(id).Addr, "two brokers", func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == 2 })
+	}
 
 	t.Setenv("COLUMNS", "80")
 	doctor, _, code := c.Kctl("doctor")

@@ -44,12 +44,20 @@ func kafkaBrokers(t *testing.T, n, nVoters int, binary string) []*proc.Broker {
 	return brokers
 }
 
+// awaitMetadata waits until the metadata of one broker satisfies ok.
+func awaitMetadata(t *testing.T, addr, what string, ok func(*kmsg.MetadataResponse) bool) {
+	t.Helper()
+	seed := client(t, addr).SeedBrokers()[0] // kadm would answer from its cache, or ask another broker
+	testkit.Eventually(t, addr+" lists "+what, func() bool {
+		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), seed)
+		return err == nil && ok(m)
+	})
+}
+
 func awaitBrokerCount(t *testing.T, addr string, want int) {
 	t.Helper()
-	seed := client(t, addr).SeedBrokers()[0] // kadm would answer from its cache
-	testkit.Eventually(t, fmt.Sprintf("%s lists %d brokers of the given cluster", addr, want), func() bool {
-		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), seed)
-		return err == nil && len(m.Brokers) == want && *m.ClusterID == givenClusterID
+	awaitMetadata(t, addr, fmt.Sprintf("%d brokers of the given cluster", want), func(m *kmsg.MetadataResponse) bool {
+		return len(m.Brokers) == want && *m.ClusterID == givenClusterID
 	})
 }
 
@@ -71,14 +79,14 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 		}
 	}
 	startAll()
-	cl := client(t, first.Addr)
-	testkit.Eventually(t, "the topic that needs all brokers exists", func() bool {
-		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), cl)
-		return err == nil && slices.ContainsFunc(m.Topics, func(topic kmsg.MetadataResponseTopic) bool {
-			return *topic.Topic == "wide" && len(topic.Partitions[0].Replicas) == 4
+	for _, b := range brokers {
+		awaitMetadata(t, b.Addr, "the topic that needs all brokers", func(m *kmsg.MetadataResponse) bool {
+			return slices.ContainsFunc(m.Topics, func(topic kmsg.MetadataResponseTopic) bool {
+				return *topic.Topic == "wide" && len(topic.Partitions[0].Replicas) == 4
+			})
 		})
-	})
-	produce(t, cl, "wide", 0, 10, 20)
+	}
+	produce(t, client(t, first.Addr), "wide", 0, 10, 20)
 	awaitRecords := func(b *proc.Broker) { // a consumer retries while the leadership moves
 		consumer, ctx := client(t, b.Addr, kgo.ConsumeTopics("wide")), within(t)
 		var records []*kgo.Record
