@@ -142,6 +142,8 @@ func (f *fleet) snapshot() []fleetPartition {
 	return slices.Clone(f.partitions)
 }
 
+// await waits longer than testkit.Eventually. A member whose leave was lost keeps its partitions for a session timeout of
+// 45 s, which starts again with each new coordinator.
 func (f *fleet) await(what string, ok func() bool) {
 	f.t.Helper()
 	for deadline := time.Now().Add(3 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -123,18 +124,15 @@ func TestShareGroupUnderFaults(t *testing.T) {
 			}
 		}
 	})
-	await := func(what string, ok func() bool) {
-		t.Helper()
-		for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-			if missing := j.missing(); time.Now().After(deadline) {
-				t.Fatalf("timed out waiting for %s; %d jobs are open: %v", what, len(missing), missing[:min(20, len(missing))])
-			}
+	defer func() {
+		if missing := j.missing(); len(missing) > 0 {
+			t.Logf("%d jobs are open: %v", len(missing), missing[:min(20, len(missing))])
 		}
-	}
+	}()
 	progress := func() {
 		t.Helper()
 		goal := j.worked.Load() + 300
-		await("progress", func() bool { return j.worked.Load() >= goal })
+		testkit.Eventually(t, "progress", func() bool { return j.worked.Load() >= goal })
 	}
 	progress()
 	for round := range max(*rounds, 2) {
@@ -160,9 +158,9 @@ func TestShareGroupUnderFaults(t *testing.T) {
 	}
 	stopWriting()
 	writer.Wait()
-	await("the last writes", func() bool { return producer.BufferedProduceRecords() == 0 })
-	await("a lag of 0", func() bool { return drained(ctx, producer) })
-	await("every job", func() bool { return len(j.missing()) == 0 })
+	testkit.Eventually(t, "the last writes", func() bool { return producer.BufferedProduceRecords() == 0 })
+	testkit.Eventually(t, "a lag of 0", func() bool { return drained(ctx, producer) })
+	testkit.Eventually(t, "every job", func() bool { return len(j.missing()) == 0 })
 	stop()
 	readers.Wait()
 	repeated := 0

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -42,15 +43,6 @@ func (a *streamsApp) ask(req kmsg.Request) (kmsg.Response, error) {
 	return cl.SeedBrokers()[0].Request(ctx, req)
 }
 
-func (a *streamsApp) until(what string, ok func() bool) {
-	a.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			a.t.Fatal("timed out waiting for " + what)
-		}
-	}
-}
-
 func (a *streamsApp) add() {
 	id, none := fmt.Sprint("m", len(a.threads)), []kmsg.TaskIDs{}
 	a.threads = append(a.threads, &kmsg.StreamsGroupHeartbeatRequest{
@@ -63,7 +55,7 @@ func (a *streamsApp) add() {
 
 // heartbeat tries the brokers in turn. No member may be fenced, and no epoch may go back.
 func (a *streamsApp) heartbeat(req *kmsg.StreamsGroupHeartbeatRequest) (resp *kmsg.StreamsGroupHeartbeatResponse) {
-	a.until("a coordinator", func() bool {
+	testkit.Eventually(a.t, "a coordinator", func() bool {
 		if answer, err := a.ask(req); err == nil {
 			if resp = answer.(*kmsg.StreamsGroupHeartbeatResponse); !kerr.IsRetriable(kerr.ErrorForCode(resp.ErrorCode)) {
 				return true
@@ -103,7 +95,7 @@ func (a *streamsApp) step() (even bool) {
 
 // offers reports whether the broker lists any API or finalizes any feature of consumer, share or streams groups.
 func (a *streamsApp) offers() (offered bool) {
-	a.until("the broker's versions", func() bool {
+	testkit.Eventually(a.t, "the broker's versions", func() bool {
 		answer, err := a.ask(&kmsg.ApiVersionsRequest{ClientSoftwareName: "test", ClientSoftwareVersion: "1", NodeID: -1})
 		if v, ok := answer.(*kmsg.ApiVersionsResponse); ok && err == nil {
 			offered = len(v.FinalizedFeatures) > 3 ||
@@ -149,12 +141,12 @@ func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
 		t.Fatal("new groups are offered beside a broker that cannot coordinate them")
 	}
 	a.add()
-	a.until("a refusal that names the older broker", func() bool { return strings.Contains(a.refusal(), "start broker 3 with") })
+	testkit.Eventually(t, "a refusal that names the older broker", func() bool { return strings.Contains(a.refusal(), "start broker 3 with") })
 	c.Broker(3).Stop()
 	c.Broker(3).SetBinary(proc.Binary(t))
 	c.Broker(3).Start()
-	a.until("the new features", a.offers)
-	a.until("the first assignment", a.step)
+	testkit.Eventually(t, "the new features", a.offers)
+	testkit.Eventually(t, "the first assignment", a.step)
 
 	restart := func(b *proc.Broker) { b.Start() }
 	for _, fault := range []struct{ begin, end func(*proc.Broker) }{
@@ -165,10 +157,10 @@ func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
 		c.AwaitHealth()
 		a.add()
 		a.heartbeat(a.threads[len(a.threads)-1])
-		a.until("a revocation", func() bool { return a.heartbeat(a.threads[0]).ActiveTasks != nil })
+		testkit.Eventually(t, "a revocation", func() bool { return a.heartbeat(a.threads[0]).ActiveTasks != nil })
 		coordinator := a.brokers[a.at]
 		fault.begin(coordinator)
-		a.until("an even assignment", a.step)
+		testkit.Eventually(t, "an even assignment", a.step)
 		fault.end(coordinator)
 	}
 	c.AwaitHealth()
