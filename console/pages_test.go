@@ -14,11 +14,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -85,15 +85,15 @@ func (u user) post(want int, path, form string) {
 
 func (u user) await(want int, path, text string) string {
 	u.t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		status, body := u.send(path, "")
-		if status == want && strings.Contains(body, text) {
-			return body
+	var body string
+	retry(u.t, func() error {
+		var status int
+		if status, body = u.send(path, ""); status != want || !strings.Contains(body, text) {
+			return fmt.Errorf("%s: status %d, want %d and %q: %s", path, status, want, text, body)
 		}
-		if time.Now().After(end) {
-			u.t.Fatalf("%s: status %d, want %d and %q: %s", path, status, want, text, body)
-		}
-	}
+		return nil
+	})
+	return body
 }
 
 const (
@@ -282,13 +282,16 @@ func countRecords(u user, want int) error {
 
 func retry(t *testing.T, f func() error) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		if err := f(); err == nil {
-			return
-		} else if time.Now().After(end) {
-			t.Fatal(err)
+	var err error
+	defer func() {
+		if err != nil {
+			t.Log("last error:", err)
 		}
-	}
+	}()
+	testkit.Eventually(t, "an attempt succeeds", func() bool {
+		err = f()
+		return err == nil
+	})
 }
 
 func connect(t *testing.T, seeds []string, opts ...kgo.Opt) *kgo.Client {

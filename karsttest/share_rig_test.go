@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -74,12 +75,16 @@ func (r *shareRig) want(got, want any) {
 // await polls until get returns want.
 func (r *shareRig) await(want any, get func() any) {
 	r.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		if got := get(); fmt.Sprint(got) == fmt.Sprint(want) || time.Now().After(deadline) {
-			r.want(got, want)
-			return
+	var got any
+	defer func() {
+		if r.Failed() {
+			r.Logf("last value: %v", got)
 		}
-	}
+	}()
+	testkit.Eventually(r.TB, fmt.Sprintf("the value is %v", want), func() bool {
+		got = get()
+		return fmt.Sprint(got) == fmt.Sprint(want)
+	})
 }
 
 func (r *shareRig) request(req kmsg.Request) kmsg.Response {

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/readmodel"
 )
@@ -70,15 +71,18 @@ func (r *modelRig) client(opts ...kgo.Opt) *kgo.Client {
 
 func (r *modelRig) await(holds func(*readmodel.View) bool) {
 	r.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	last := &readmodel.View{}
+	defer func() {
+		if r.t.Failed() {
+			r.t.Logf("groups %+v\nclients %+v", last.Groups, last.Clients)
+		}
+	}()
+	testkit.Eventually(r.t, "the view meets the condition", func() bool {
 		v, err := r.model.Fresh(r.t.Context())
-		if r.must(nil, err); holds(v) {
-			return
-		}
-		if time.Now().After(deadline) {
-			r.t.Fatalf("groups %+v\nclients %+v", v.Groups, v.Clients)
-		}
-	}
+		r.must(nil, err)
+		last = v
+		return holds(v)
+	})
 }
 
 func TestModelMeasuresLag(t *testing.T) {

@@ -22,6 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/security/certs/certstest"
@@ -96,11 +97,7 @@ func (b *broker) output() string {
 
 func (b *broker) until(what string, holds func() bool) {
 	b.t.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			b.t.Fatal("not seen: " + what)
-		}
-	}
+	testkit.Eventually(b.t, what, holds)
 }
 
 // logged waits for a line in the log or the audit log.

@@ -225,7 +225,7 @@ func TestKeySetOverHTTPS(t *testing.T) {
 	issuer := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/keys" {
 			t.Error("a redirect was followed")
-		} else if fetches.Add(1) == 25 { // with the default backoff, patience runs out first
+		} else if fetches.Add(1) == 25 { // with the default backoff, the wait below times out first
 			fmt.Fprint(w, keySet(ca, "k1"))
 		} else {
 			http.Redirect(w, r, "/elsewhere", http.StatusFound)
