@@ -4,6 +4,7 @@ package cmdline
 import (
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/urfave/cli/v2"
 
@@ -98,16 +99,16 @@ func attempt(tree []*cli.Command, argv []string, valued bool) (Invocation, error
 
 type Normaliser struct {
 	Rest   []string
-	Level  []*cli.Command // what the next word may name; nil once the verb is known
-	known  flagNames
-	valued bool   // whether ambiguous flags take a value
-	early  []bool // for each flag before the verb: whether it took a value
+	Level  []*cli.Command   // what the next word may name; nil once the verb is known
+	known  func() flagNames // of all commands; needed only for a flag before the verb
+	valued bool             // whether ambiguous flags take a value
+	early  []bool           // for each flag before the verb: whether it took a value
 	Inv    Invocation
 	plain  bool // after "--"
 }
 
 func NewNormaliser(tree []*cli.Command, argv []string) *Normaliser {
-	return &Normaliser{Rest: argv, Level: tree, known: namesOf(tree)}
+	return &Normaliser{Rest: argv, Level: tree, known: sync.OnceValue(func() flagNames { return namesOf(tree) })}
 }
 
 func (n *Normaliser) Take(word string) error {
@@ -202,10 +203,10 @@ func (n *Normaliser) Find(name string) cli.Flag {
 	if n.Level == nil {
 		return FindFlag(n.Inv.Leaf().Flags, name)
 	}
-	if f := n.known[n.valued][name]; f != nil {
+	if f := n.known()[n.valued][name]; f != nil {
 		return f
 	}
-	return n.known[!n.valued][name]
+	return n.known()[!n.valued][name]
 }
 
 func FindFlag(flags []cli.Flag, name string) cli.Flag {
