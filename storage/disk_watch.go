@@ -65,7 +65,7 @@ func (w *diskWatch) refuse() error {
 // begin records the start of an operation; the result is for end.
 func (w *diskWatch) begin() int {
 	at := max(1, int64(w.mono().Sub(w.base)))
-	i := int(w.next.Add(1)) % len(w.running)
+	i := int(w.next.Add(1) % uint32(len(w.running)))
 	for range len(w.running) {
 		if w.running[i].CompareAndSwap(0, at) {
 			return i

@@ -124,26 +124,28 @@ func (p *preallocator) reviewAll() bool {
 
 // review adjusts the space of one log and reports whether the log needs further reviews.
 func (p *preallocator) review(l *commitlog.Log, rate *writeRate) bool {
-	budget, idle := &p.dir.watch.budget, rate.at.Sub(rate.busyAt)
+	budget, idle := p.dir.watch.budget.Load(), rate.at.Sub(rate.busyAt)
 	if p.quiet() {
 		_ = l.FinishRolls() // the next sync retries
 	}
-	if budget.Load() < minFreeBudget || idle >= idleAfter && p.quiet() || idle >= releaseAfter {
-		return rate.hasSpace && l.ReleaseSpace() != nil
+	if budget < minFreeBudget || idle >= idleAfter && p.quiet() || idle >= releaseAfter {
+		return rate.hasSpace && !l.ReleaseSpace()
 	}
-	if rate.perSecond < busyRate || budget.Load() < 2*minFreeBudget {
+	if rate.perSecond < busyRate || budget < 2*minFreeBudget {
 		return true
 	}
 	rate.hasSpace = true
 	l.SetPadding(rate.paddingBlock())
-	for p.quiet() && budget.Load() >= 2*minFreeBudget {
-		added := l.Preallocate(int64(rate.perSecond * secondsAhead))
-		if added == 0 {
-			break
-		}
-		budget.Add(-added)
+	for p.quiet() && p.hasRoom(budget) && l.Preallocate(int64(rate.perSecond*secondsAhead)) {
 	}
 	return true
+}
+
+// hasRoom reports whether more may be reserved. The write budget learns of reservations only at its next measurement, so
+// they take at most half of it until then.
+func (p *preallocator) hasRoom(budget int64) bool {
+	total, free, err := p.dir.fs.Space(p.dir.path)
+	return err == nil && free-p.limits.Load().Reserve.of(total) >= max(2*minFreeBudget, budget/2)
 }
 
 func (p *preallocator) quiet() bool {

@@ -53,7 +53,7 @@ func (sy *syncer) closeFiles() error {
 	if x := active.mem.Load(); x != nil {
 		x.addTime()
 	}
-	for _, s := range sy.unsyncedAmong(segs) {
+	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := errors.Join(s.flushIndex(), s.sync(), s.syncIndex()); err != nil {
 			return err
 		}

@@ -12,6 +12,8 @@ const (
 	reserveFrom = 1 << 20
 	// reserveStep bounds one allocation, during which the kernel blocks writes to the file.
 	reserveStep = 16 << 20
+	// unpaddedEnd is the end of a segment, at most an eighth, that is not padded, so that a roll has no zeros to remove.
+	unpaddedEnd = 2 << 20
 )
 
 // preallocation is the space that a busy segment has after its last batch. It has two forms. Reserved disk blocks spare
@@ -22,15 +24,15 @@ type preallocation struct {
 	block  atomic.Int64 // writes are padded to a multiple of it; 0 for no padding
 	padded atomic.Int64 // end of the zeros
 
-	mu struct { // orders reserving and trimming; only a failed append takes it
+	mu struct { // orders reserving and trimming; an ordinary append never takes it
 		sync.Mutex
 		reserved int64 // end of the reserved blocks
 	}
 }
 
 // Preallocate reserves one more step of disk space for the active segment, unless ahead bytes are reserved already. It
-// returns the bytes that it added. Errors are ignored; a write will report them.
-func (l *Log) Preallocate(ahead int64) (added int64) {
+// reports whether it did. Errors are ignored; a write will report them.
+func (l *Log) Preallocate(ahead int64) (added bool) {
 	l.withActiveFile(func(s *segment, f vfs.File) {
 		s.ahead.mu.Lock()
 		defer s.ahead.mu.Unlock()
@@ -44,7 +46,7 @@ func (l *Log) Preallocate(ahead int64) (added int64) {
 			return
 		}
 		if n := min(ahead, reserveStep, limit-from); f.Reserve(from, n) == nil {
-			s.ahead.mu.reserved, added = from+n, n
+			s.ahead.mu.reserved, added = from+n, true
 		}
 	})
 	return added
@@ -74,19 +76,23 @@ func (s *state) withActiveFile(do func(*segment, vfs.File)) {
 	}
 }
 
-// ReleaseSpace undoes Preallocate and SetPadding. The topic setting preallocate keeps the file's size.
-func (l *Log) ReleaseSpace() error {
+// ReleaseSpace undoes Preallocate and SetPadding. It returns false if it must be tried again, as during a sync: appends
+// wait for the truncation, and that would wait for the sync.
+func (l *Log) ReleaseSpace() (done bool) {
+	if !l.syncing.TryLock() {
+		return false
+	}
+	defer l.syncing.Unlock()
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	if !l.segments.loaded() || l.health.check() != nil {
-		return nil
+	if l.health.check() != nil {
+		return true
 	}
-	s := l.segments.active()
-	s.ahead.block.Store(0)
-	if l.config.Load().Preallocate {
-		return nil
-	}
-	return s.trim()
+	l.withActiveFile(func(s *segment, f vfs.File) {
+		s.ahead.block.Store(0)
+		done = s.trim() == nil && s.extendToLimit(f) == nil
+	})
+	return done
 }
 
 var padding [128 << 10]byte
@@ -95,10 +101,11 @@ var padding [128 << 10]byte
 func (s *segment) write(f vfs.File, p []byte) (int, error) {
 	pos, block := s.size.Load(), s.ahead.block.Load()
 	end := pos + int64(len(p))
-	if block == 0 || end <= s.ahead.padded.Load() {
+	limit := int64(s.dir.config.Load().SegmentBytes)
+	if block == 0 || end <= s.ahead.padded.Load() || roundUp(end, block) > limit-min(limit/8, unpaddedEnd) {
 		return f.WriteAt(p, pos)
 	}
-	padded := max(end, min(roundUp(end, block), int64(s.dir.config.Load().SegmentBytes)))
+	padded := roundUp(end, block)
 	s.ahead.used.Store(true)
 	s.ahead.padded.Store(padded)
 	n, err := f.Writev([][]byte{p, padding[:padded-end]}, pos)
@@ -121,7 +128,21 @@ func (s *segment) trim() error {
 func (s *segment) truncateToSize(f vfs.File) error {
 	s.ahead.mu.Lock()
 	defer s.ahead.mu.Unlock()
+	if err := f.Truncate(s.size.Load()); err != nil {
+		return err
+	}
 	s.ahead.mu.reserved = 0
 	s.ahead.padded.Store(0)
-	return f.Truncate(s.size.Load())
+	return nil
+}
+
+// extendToLimit gives the file the length segment.bytes, if the topic setting preallocate asks for that.
+func (s *segment) extendToLimit(f vfs.File) error {
+	c := s.dir.config.Load()
+	if !c.Preallocate || s.size.Load() >= int64(c.SegmentBytes) {
+		return nil
+	}
+	s.ahead.used.Store(true)
+	s.ahead.padded.Store(int64(c.SegmentBytes))
+	return f.Truncate(int64(c.SegmentBytes))
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
@@ -111,11 +112,11 @@ func runPadded(h *history, l *Log, r *rand.Rand) (err error) {
 	for err == nil {
 		switch r.IntN(8) {
 		case 0:
-			err = l.ReleaseSpace()
+			l.ReleaseSpace()
 		case 1:
 			err = l.FinishRolls()
 		default:
-			l.SetPadding(2048)
+			l.SetPadding(512 << r.IntN(3))
 			err = h.run(l, r, 3)
 		}
 	}
@@ -125,8 +126,8 @@ func runPadded(h *history, l *Log, r *rand.Rand) (err error) {
 func TestFlippedBitBeforePaddingIsDamage(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	l.SetPadding(4096)
-	mustAppend(t, l, fixture.Spec{Size: 2000, Content: strings.Repeat("\x00", 2000)}) // looks like a hole
+	l.SetPadding(1024)
+	mustAppend(t, l, fixture.Spec{Size: 2000, Content: strings.Repeat("\x00", 1999) + "x"}) // looks like a hole
 	disk.KillProcess()
 	logtest.Flip(t, disk, files.SegmentName(0)+files.SuffixLog, 100, 3)
 	if _, err := tryOpen(disk); !files.IsCorrupt(err) {
@@ -142,5 +143,33 @@ func TestTransactionIndexOfALostSegmentIsRemoved(t *testing.T) {
 	openTest(t, disk)
 	if names := logtest.ListFiles(t, disk); slices.Contains(names, name) {
 		t.Errorf("files: %v", names)
+	}
+}
+
+func TestRollLeavesNoZerosBehind(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	l := openTest(t, disk)
+	l.SetPadding(1024)
+	mustAppend(t, l, fixture.Spec{Size: 1500})
+	want := l.Size()
+	mustAppend(t, l, fixture.Spec{Size: 3000})
+	if got := len(logtest.Contents(t, disk, files.SegmentName(0)+files.SuffixLog)); int64(got) != want {
+		t.Errorf("the closed segment has %d bytes, want %d", got, want)
+	}
+}
+
+func TestWalkFileBesideAppendsIntoThePadding(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
+	l.SetPadding(pageSize)
+	mustAppend(t, l, fixture.Spec{Size: 3000})
+	seen := 0
+	err := WalkFile(disk, l.segments.active().path, 0, func(_ int64, _ batch.Batch, bad error) error {
+		seen++
+		mustAppend(t, l, fixture.Spec{Size: 3000})
+		return bad
+	})
+	if err != nil || seen != 2 {
+		t.Errorf("%d batches, %v; want the two that begin within the first size", seen, err)
 	}
 }

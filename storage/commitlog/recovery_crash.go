@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
@@ -103,7 +104,8 @@ func (r *recovery) recoverSegment(i int, point int64) (tail, error) {
 	if files.IsCorrupt(err) {
 		err = r.truncateTornTail(i, f, t, err)
 	} else if err == nil && size >= reserveFrom {
-		err = files.IgnoreDiskFull(s.truncateToSize(f)) // reserved blocks do not show in the size
+		err = files.IgnoreDiskFull(s.truncateToSize(f))            // reserved blocks do not show in the size
+		_ = r.dir.fs.SetModTime(s.path, time.UnixMilli(s.created)) // retention may use it
 	}
 	if err != nil {
 		return tail{}, err

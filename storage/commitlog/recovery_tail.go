@@ -92,7 +92,7 @@ func (b *badTail) written() bool {
 	switch size := b.batchEnd() - b.pos; {
 	case size == int64(len(b.p)):
 		return hasBitRot(b.p)
-	case size < int64(len(b.p)) && b.zeros <= b.batchEnd() && hasBitRot(b.p[:size]): // unused space follows
+	case size < int64(len(b.p)) && b.zeros <= b.batchEnd() && !b.incomplete(sectorSize) && hasBitRot(b.p[:size]): // unused space follows
 		return true
 	}
 	n := int(max(batch.MinSize, min(int64(len(b.p)), b.zeros-b.pos)))

@@ -110,7 +110,7 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 	if err != nil || n == 0 {
 		return err
 	}
-	if err := files.IgnoreDiskFull(r.finishRolls(segs)); err != nil {
+	if err := r.finishRolls(segs); err != nil {
 		return err
 	}
 	return r.deleteOldest(segs, n, x.reasons, now)

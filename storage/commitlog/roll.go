@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// rollLocked starts a new segment at base. It leaves all that waits for the disk to finishRolls. Failure to write the
+// rollLocked starts a new segment at base. It leaves syncs and index files to finishRolls. Failure to write the
 // snapshot is only logged, because it can be rebuilt.
 func (w *writer) rollLocked(base int64, now time.Time) error {
 	old := w.segments.active()
@@ -19,6 +19,11 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	}
 	if err := w.writeSnapshotLocked(base); err != nil {
 		w.o.Logger.Warn("producer snapshot not written", "offset", base, "err", err)
+	}
+	if old.ahead.padded.Load() > old.size.Load() { // after a kill, Kafka and earlier versions would drop all that follows the zeros
+		if err := old.trim(); err != nil {
+			return w.health.writeFailed(err)
+		}
 	}
 	if base > w.end.Load() {
 		if err := w.markWideGap(old, base); err != nil {
@@ -39,9 +44,6 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 // markWideGap allows a gap between old and base, when a follower copies one that is wider than a segment can be. It syncs
 // first: recovery accepts no zeros before a gap, and would not notice a lost file below the mark.
 func (w *writer) markWideGap(old *segment, base int64) error {
-	if err := old.trim(); err != nil {
-		return w.health.writeFailed(err)
-	}
 	if err := errors.Join(files.Sync(w.fs(), old.path), w.dir().sync()); err != nil {
 		return w.health.syncDirFailed(err)
 	}
@@ -71,7 +73,7 @@ func unfinishedRolls(segs []*segment) []*segment {
 	return segs[first:last]
 }
 
-// finishRolls makes the names of new segments durable, then trims their predecessors and writes their indexes. In that
+// finishRolls makes the names of new segments durable, then writes the indexes of their predecessors. In that
 // order, because recovery takes an index without its segment for damage. Until then a power cut may take a whole new
 // segment, like any unsynced bytes. The caller holds syncing, and calls this before it syncs or removes any of segs.
 func (s *state) finishRolls(segs []*segment) error {
@@ -83,10 +85,13 @@ func (s *state) finishRolls(segs []*segment) error {
 		return s.health.syncDirFailed(err)
 	}
 	for _, old := range rolled {
-		if err := old.trim(); err != nil {
-			return err
+		_ = old.trim()                                              // only reserved blocks are left
+		old.unsynced.Store(true)                                    // or trimmed zeros could return below the recovery point, where recovery does not look
+		if old.base < segs[segmentOf(segs, s.synced.Load())].base { // no later sync includes it
+			if err := old.sync(); err != nil {
+				return s.health.syncDirFailed(err)
+			}
 		}
-		old.unsynced.Store(true) // or trimmed zeros could return below the recovery point, where recovery does not look
 		if err := old.close(); err != nil {
 			s.o.Logger.Warn("index of a closed segment not written", "segment", old.stem, "err", err)
 		}

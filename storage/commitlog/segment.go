@@ -75,11 +75,8 @@ func createSegment(dir *partitionDir, base int64) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c := dir.config.Load(); c.Preallocate {
-		s.ahead.used.Store(true)
-		if err := f.Truncate(int64(c.SegmentBytes)); err != nil {
-			return nil, errors.Join(err, f.Close(), dir.fs.Remove(s.path))
-		}
+	if err := s.extendToLimit(f); err != nil {
+		return nil, errors.Join(err, f.Close(), dir.fs.Remove(s.path))
 	}
 	s.mem.Store(newMemIndex())
 	s.file.adopt(f)

@@ -3,6 +3,7 @@ package commitlog
 import (
 	"io"
 	"os"
+	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
@@ -78,26 +79,31 @@ func WalkFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batc
 	}
 	sc := newScan(f, path, 0, size, base, recoverChunk)
 	defer sc.close()
-	for {
-		h, err := sc.header()
-		if err == nil {
-			h, err = sc.whole(h)
+	for retries := 3; sc.pos < min(size, sc.end); {
+		b, bad := sc.header()
+		if bad == nil {
+			b, bad = sc.whole(b)
 		}
-		if err == io.EOF {
+		if bad == nil {
+			bad = sc.checksum(b)
+		} else if !files.IsCorrupt(bad) {
+			return bad
+		} else if zero, err := zeroFrom(f, sc.pos, sc.end); err == nil && zero {
 			return nil
 		}
-		if files.IsCorrupt(err) {
-			if zero, zerr := zeroFrom(f, sc.pos, size); zerr == nil && zero {
-				return nil
+		if bad != nil && retries > 0 && size%pageSize == 0 { // a running broker may be filling or trimming its padding
+			retries--
+			time.Sleep(10 * time.Millisecond)
+			sc.have = 0
+			if sc.end, err = f.Size(); err != nil {
+				return err
 			}
-			return visit(sc.pos, nil, err)
+			continue
 		}
-		if err != nil {
+		if err := visit(sc.pos, b, bad); err != nil || b == nil {
 			return err
 		}
-		if err := visit(sc.pos, h, sc.checksum(h)); err != nil {
-			return err
-		}
-		sc.skip(h)
+		sc.skip(b)
 	}
+	return nil
 }

@@ -80,17 +80,12 @@ func (sy *syncer) syncLater(since int64, err error) error {
 	return err
 }
 
-// unsyncedAmong returns the segments from the recovery point on. One that ends there is included: it may have been trimmed.
-func (sy *syncer) unsyncedAmong(segs []*segment) []*segment {
-	return segs[segmentOf(segs, sy.synced.Load()-1):]
-}
-
 // syncSegments makes the segments from the recovery point on durable, the oldest first.
 func (sy *syncer) syncSegments(segs []*segment) error {
 	if mutant.On(2) {
 		return nil
 	}
-	for _, s := range sy.unsyncedAmong(segs) {
+	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := s.flushIndex(); err != nil { // a cache: it stays in memory, and is completed after a crash
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}

@@ -58,7 +58,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		}
 	}
 	sy.syncingSince.Store(p.since)
-	for _, s := range sy.unsyncedAmong(segs) {
+	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := s.flushIndex(); err != nil {
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}

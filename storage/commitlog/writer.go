@@ -16,8 +16,8 @@ import (
 // writer appends to the active segment. It owns the append lock and the state that changes with each batch.
 //
 // An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may roll the segment
-// (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step waits for a sync, and nobody
-// else holds the lock during one, except to truncate or move the log.
+// (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step waits for a sync;
+// docs/performance.md lists the exceptions.
 type writer struct {
 	*state
 	floor         atomic.Int32 // the epoch of the last SetEpoch plus one; older epochs may not write
