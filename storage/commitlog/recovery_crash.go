@@ -124,7 +124,10 @@ func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
 		sc.skip(h)
 	}
 	if err == io.EOF {
-		return nil
+		if created := s.mem.Load() != nil; synced || created {
+			return nil
+		}
+		return f.Sync() // the killed process may have truncated it
 	}
 	drop := func(f vfs.File, from int64) (err error) {
 		if !synced {
