@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -24,17 +25,16 @@ var damages = []struct {
 	do   func(segments []string) error
 }{
 	{"one byte", func(s []string) error {
-		return rewrite(s[len(s)-1], func(b []byte) []byte { b[len(b)/4] ^= 0x5a; return b })
+		return rewrite(s[len(s)-1], func(b []byte) []byte { b[len(unpadded(b))/4] ^= 0x5a; return b })
 	}},
 	{"leader epoch of the last batch", func(s []string) error {
 		return rewrite(s[len(s)-1], func(b []byte) []byte {
-			last, _ := lastBatch(b)
-			last[13] = 0x5a
+			lastBatch(b)[13] = 0x5a
 			return b
 		})
 	}},
 	{"truncated inside a batch", func(s []string) error {
-		return rewrite(s[len(s)-1], func(b []byte) []byte { return b[:len(b)/2|1] })
+		return rewrite(s[len(s)-1], func(b []byte) []byte { return b[:len(unpadded(b))/2|1] })
 	}},
 	{"truncated between batches", func(s []string) error {
 		return rewrite(s[len(s)-1], func(b []byte) []byte { size, _ := batch.PeekSize(b); return b[:size] })
@@ -45,31 +45,18 @@ var damages = []struct {
 	{"folder removed", func(s []string) error { return os.RemoveAll(filepath.Dir(s[0])) }},
 }
 
-// lastBatch returns the last whole batch of a segment and the bytes after it. A killed broker may leave padding there.
-func lastBatch(segment []byte) (last batch.Batch, rest []byte) {
+// lastBatch returns the last whole batch of a segment. A killed broker may leave padding after it.
+func lastBatch(segment []byte) (last batch.Batch) {
 	for {
 		next, after, err := batch.Next(segment)
 		if err != nil {
-			return last, segment
+			return last
 		}
 		last, segment = next, after
 	}
 }
 
-// trimPadding removes the zeros after the last batch of each segment, as a clean stop does.
-func trimPadding(t *testing.T, dir string) {
-	t.Helper()
-	segments, _ := filepath.Glob(filepath.Join(dir, "*.log")) // the pattern is valid
-	for _, path := range segments {
-		b, err := os.ReadFile(path)
-		if _, rest := lastBatch(b); err == nil && len(rest) > 0 && slices.Max(rest) == 0 {
-			err = os.Truncate(path, int64(len(b)-len(rest)))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-}
+func unpadded(segment []byte) []byte { return bytes.TrimRight(segment, "\x00") }
 
 func rewrite(path string, change func([]byte) []byte) error {
 	b, err := os.ReadFile(path)
@@ -177,7 +164,6 @@ func expectOnEveryReplica(t *testing.T, c *proc.Cluster, partitions, n int) {
 	for i, b := range c.Brokers {
 		for p := range partitions {
 			dir := filepath.Join(b.Data, "log", fmt.Sprintf("%s-%d", topic, p))
-			trimPadding(t, dir)
 			entries := dump(t, dir, int32(i+1)).Entries
 			if len(entries) != n || slices.ContainsFunc(entries, func(e check.Entry) bool { return e.Value != e.Offset }) {
 				t.Errorf("broker %d has %d of %d records of partition %d: %v", i+1, len(entries), n, p, entries)
