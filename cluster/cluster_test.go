@@ -207,9 +207,11 @@ func TestCreatePartitionsAnswersEach(t *testing.T) {
 			t.Errorf("validate only %v: %d partitions", validateOnly, len(a.Partitions))
 		}
 	}
-	errs := r.CreatePartitions(context.Background(), []controller.MorePartitions{{Name: "b", Count: 9_000}, {Name: "c", Count: 9_000}}, false)
-	if errs[0] != nil || !errors.As(errs[1], new(*controller.TooManyPartitionsError)) {
-		t.Errorf("two times 9,000: %v", errs)
+	for _, validateOnly := range []bool{true, false} {
+		errs := r.CreatePartitions(context.Background(), []controller.MorePartitions{{Name: "b", Count: 9_000}, {Name: "c", Count: 9_000}}, validateOnly)
+		if errs[0] != nil || !errors.As(errs[1], new(*controller.TooManyPartitionsError)) {
+			t.Errorf("two times 9,000, validate only %v: %v", validateOnly, errs)
+		}
 	}
 }
 

@@ -159,10 +159,6 @@ func (c *Cluster) createPartitions(ctx context.Context, t controller.MorePartiti
 	if err != nil {
 		return err
 	}
-	if validateOnly {
-		_, err := c.View().CreatePartitions(t, draw)
-		return err
-	}
 	left := *budget
 	return c.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		cmd, err := v.CreatePartitions(t, draw)
@@ -174,6 +170,9 @@ func (c *Cluster) createPartitions(ctx context.Context, t controller.MorePartiti
 			return nil, &controller.TooManyPartitionsError{Requested: added, Max: controller.MaxPartitionsPerRequest}
 		}
 		*budget = left - added
+		if validateOnly {
+			return nil, nil
+		}
 		return cmd, nil
 	})
 }
