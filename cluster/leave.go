@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
 )
 
 const (
@@ -13,8 +14,6 @@ const (
 	leaveTimeout = 10 * time.Second
 	// deregisterTimeout bounds Deregister. Without it, the controller detects the exit by itself.
 	deregisterTimeout = time.Second
-	// transferAttempts is how often the controller tries to hand over. Raft gives each attempt one election timeout.
-	transferAttempts = 3
 )
 
 // Leave performs a controlled shutdown. Leaderships move to other ISR members, this broker leaves the ISRs that are large enough
@@ -36,10 +35,11 @@ func (c *Cluster) Leave(ctx context.Context) {
 	if len(stuck) > 0 {
 		c.o.Logger.Warn("nobody else can lead some partitions while this broker is away", "partitions", len(stuck), "first", stuck[0])
 	}
-	for try := 0; try < transferAttempts && c.o.Quorum.IsLeader() && ctx.Err() == nil; try++ {
-		if err := c.o.Quorum.TransferLeadership(ctx); err != nil {
-			c.o.Logger.Warn("controller role not handed over", "err", err)
-		}
+	if ctx.Err() != nil {
+		return
+	}
+	if err := quorum.HandOver(ctx, c.o.Quorum); err != nil {
+		c.o.Logger.Warn("controller role not handed over", "err", err)
 	}
 }
 

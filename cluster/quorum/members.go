@@ -171,6 +171,16 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	return nil
 }
 
+// HandOver is TransferLeadership with retries, because one slow sync makes an attempt time out.
+func HandOver(ctx context.Context, q *Quorum) error {
+	const attempts = 3
+	for try := 1; ; try++ {
+		if err := q.TransferLeadership(ctx); err == nil || try == attempts || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
 // successor is the first voter that answers. Raft would take the one with the longest log, dead or alive.
 func (q *Quorum) successor(node *raft.Raft) (raft.Server, bool) {
 	for _, s := range configuration(node).Servers {

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -91,6 +92,6 @@ func (h *Handlers) remove(ctx context.Context, q private.RemoveRequest) (a priva
 
 // transferRaft makes another voter the controller. The request must go to the controller.
 func (h *Handlers) transferRaft(ctx context.Context, _ private.Empty) (a private.Done) {
-	a.Failure = broker.PrivateFailure(h.o.Quorum.TransferLeadership(ctx))
+	a.Failure = broker.PrivateFailure(quorum.HandOver(ctx, h.o.Quorum))
 	return a
 }
