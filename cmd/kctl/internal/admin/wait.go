@@ -98,6 +98,8 @@ func MetadataOf(ctx context.Context, b *kgo.Broker, names []string) (*kmsg.Metad
 
 // WaitForConfigs waits until every broker shows the values; nil stands for a value that is not set on the resource.
 func (l *Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]*string) error {
+	// A broker omits a cluster default that it has not applied yet, but also one that it does not know.
+	isDefault, patience := r.Kind == kmsg.ConfigResourceTypeBroker && r.Name == "", time.Now().Add(2*time.Second)
 	return l.WaitEverywhere(ctx, "the new settings", func(ctx context.Context, id int32, b *kgo.Broker) (bool, error) {
 		if r.Kind == kmsg.ConfigResourceTypeBroker && r.Name != "" && r.Name != fmt.Sprint(id) {
 			return true, nil // only the broker itself answers for its settings
@@ -107,7 +109,7 @@ func (l *Client) WaitForConfigs(ctx context.Context, r Resource, want map[string
 			return false, err
 		}
 		for _, res := range resp.(*kmsg.DescribeConfigsResponse).Resources {
-			if res.ErrorCode != 0 {
+			if res.ErrorCode != 0 || isDefault && omitsAny(res.Configs, want) && time.Now().Before(patience) {
 				return false, nil
 			}
 			for _, c := range res.Configs {
@@ -118,6 +120,15 @@ func (l *Client) WaitForConfigs(ctx context.Context, r Resource, want map[string
 		}
 		return true, nil
 	})
+}
+
+func omitsAny(listed []kmsg.DescribeConfigsResponseResourceConfig, want map[string]*string) bool {
+	for name, value := range want {
+		if value != nil && !slices.ContainsFunc(listed, func(c kmsg.DescribeConfigsResponseResourceConfig) bool { return c.Name == name }) {
+			return true
+		}
+	}
+	return false
 }
 
 func shows(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r Resource) bool {

@@ -42,8 +42,11 @@ func DescribeGroups(ctx context.Context, l *admin.Client, names []string) ([]Con
 			return nil, err
 		}
 		for _, name := range names {
-			if _, ok := listed[name]; !ok {
-				return nil, unlistedGroup(ctx, l, name)
+			if _, ok := listed[name]; ok {
+				continue
+			}
+			if listed[name], err = findUnlisted(ctx, l, name); err != nil {
+				return nil, err
 			}
 		}
 		wanted := slices.DeleteFunc(listed.Sorted(), func(g kadm.ListedGroup) bool { return len(names) > 0 && !slices.Contains(names, g.Group) })
@@ -52,6 +55,23 @@ func DescribeGroups(ctx context.Context, l *admin.Client, names []string) ([]Con
 			return groups, err
 		}
 	}
+}
+
+// findUnlisted looks again for a group that no broker has listed, as happens while its coordinator moves.
+func findUnlisted(ctx context.Context, l *admin.Client, name string) (kadm.ListedGroup, error) {
+	missing := unlistedGroup(ctx, l, name)
+	if !errors.Is(missing, kerr.GroupIDNotFound) {
+		return kadm.ListedGroup{}, missing
+	}
+	m, err := admin.MetadataOf(ctx, l.Kafka.SeedBrokers()[0], []string{"__consumer_offsets"})
+	if err == nil && len(m.Topics) == 1 && m.Topics[0].ErrorCode == 0 { // else no group exists, or the user may not know
+		_ = retryCoordinator(ctx, func() error { return describeClassic(ctx, l, []*ConsumerGroup{{ID: name}}) }) // waits for the move
+	}
+	listed, err := ListGroups(ctx, l)
+	if g, ok := listed[name]; ok || err != nil {
+		return g, err
+	}
+	return kadm.ListedGroup{}, missing
 }
 
 // unlistedGroup tells a missing group from one that the list hides because the user may not describe it.

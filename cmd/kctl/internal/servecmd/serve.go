@@ -163,6 +163,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	var err error
 	select {
 	case err = <-done:
+		notifySystemd(s.Getenv("NOTIFY_SOCKET"), "STOPPING=1", log)
 	case <-ctx.Done():
 		notifySystemd(s.Getenv("NOTIFY_SOCKET"), "STOPPING=1", log)
 		err = <-done
