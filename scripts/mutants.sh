@@ -91,6 +91,7 @@ check M83 ./group/consumer 'TestFencing'
 check M88 ./group/consumer 'TestUpgradeInTheMiddle'
 for m in 90 91 92 93 94 95 96 97 98; do check M$m ./group/share 'TestSimulation$'; done
 check M99 ./group/share 'TestAddedPartitionsAreReadFromTheirBeginning'
+for n in 108 109; do check M$n ./storage/commitlog 'TestCrashAtEveryOperationOfAPaddedLog'; done
 for n in 100 101 102 103 105 106 107; do check M$n ./group/streams 'TestSimulation'; done
 check M104 ./group/streams 'TestTopologyChanges'
 echo "$caught passed, $survived failed"

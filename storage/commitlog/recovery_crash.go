@@ -56,7 +56,7 @@ func (r *recovery) resumeRolls(point int64) error {
 			return r.health.syncDirFailed(err)
 		}
 	}
-	if i == 0 || r.segs[i].base != point {
+	if i == 0 || r.segs[i].base != point || mutant.On(109) {
 		return nil
 	}
 	s := r.segs[i-1]
