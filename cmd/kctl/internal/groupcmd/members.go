@@ -63,7 +63,7 @@ func findUnlisted(ctx context.Context, l *admin.Client, name string) (kadm.Liste
 	if !errors.Is(missing, kerr.GroupIDNotFound) {
 		return kadm.ListedGroup{}, missing
 	}
-	m, err := admin.MetadataOf(ctx, l.Kafka.SeedBrokers()[0], []string{"__consumer_offsets"})
+	m, err := admin.MetadataRequest([]string{"__consumer_offsets"}).RequestWith(ctx, l.Kafka)
 	if err == nil && len(m.Topics) == 1 && m.Topics[0].ErrorCode == 0 { // else no group exists, or the user may not know
 		_ = retryCoordinator(ctx, func() error { return describeClassic(ctx, l, []*ConsumerGroup{{ID: name}}) }) // waits for the move
 	}
