@@ -54,8 +54,10 @@ func (r *writeRate) update(bytes int64, now time.Time) {
 
 // paddingBlock is the block size that suits the rate. Each sync writes some of the zeros, and a request for many slow
 // partitions may start a block in all of them at once.
-func (r *writeRate) paddingBlock() int64 {
+func (r *writeRate) paddingBlock(syncEvery time.Duration) int64 {
 	switch {
+	case r.perSecond*syncEvery.Seconds() < 512<<10:
+		return 0
 	case r.perSecond >= 16<<20:
 		return 128 << 10
 	case r.perSecond >= 1<<20:
@@ -113,7 +115,7 @@ func (p *preallocator) reviewAll() bool {
 	p.mu.Unlock()
 	for s, rate := range watched {
 		rate.update(s.grown.Load(), p.o.Mono())
-		if l := p.table.logOf(s); l == nil || !p.review(l, rate) {
+		if l := p.table.logOf(s); l == nil || !p.review(l, rate, p.dir.syncs.flushAfter(s)) {
 			p.mu.Lock()
 			delete(p.mu.watched, s)
 			p.mu.Unlock()
@@ -123,10 +125,10 @@ func (p *preallocator) reviewAll() bool {
 }
 
 // review adjusts the space of one log and reports whether the log needs further reviews.
-func (p *preallocator) review(l *commitlog.Log, rate *writeRate) bool {
+func (p *preallocator) review(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
 	budget, idle := p.dir.watch.budget.Load(), rate.at.Sub(rate.busyAt)
-	if p.quiet() {
-		_ = l.FinishRolls() // the next sync retries
+	if syncEvery > flushReview && p.quiet() { // no sync will do it soon
+		_ = l.FinishRolls() // the next review retries
 	}
 	if budget < minFreeBudget || idle >= idleAfter && p.quiet() || idle >= releaseAfter {
 		return rate.hasSpace && !l.ReleaseSpace()
@@ -135,7 +137,7 @@ func (p *preallocator) review(l *commitlog.Log, rate *writeRate) bool {
 		return true
 	}
 	rate.hasSpace = true
-	l.SetPadding(rate.paddingBlock())
+	l.SetPadding(rate.paddingBlock(syncEvery))
 	for p.quiet() && p.hasRoom(budget) && l.Preallocate(int64(rate.perSecond*secondsAhead)) {
 	}
 	return true

@@ -145,7 +145,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	l := sc.table.logOf(s)
 	if l != nil {
 		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
-		err := sc.dir.preallocator.during(wrote, func() error { return sc.syncInTurn(l, wrote) }) // a failure reports itself: Options.Offline
+		err := sc.dir.preallocator.during(wrote, func() error { return sc.syncInTurn(l, wrote, sc.flushAfter(s)/2) }) // a failure reports itself: Options.Offline
 		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
 		if err == nil {
 			s.dir.checkpoints.progress.add(wrote)
@@ -156,11 +156,15 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	s.afterSync(l)
 }
 
-// syncInTurn syncs n bytes of a log. A large sync waits for a place, unless acknowledgements wait for it.
-func (sc *syncScheduler) syncInTurn(l *commitlog.Log, n int64) error {
+// syncInTurn syncs n bytes of a log. A large sync waits for a place, but at most for patience, and not if
+// acknowledgements wait for it.
+func (sc *syncScheduler) syncInTurn(l *commitlog.Log, n int64, patience time.Duration) error {
 	if n >= largeSyncBytes && !l.Config().Fsync {
-		sc.large <- struct{}{}
-		defer func() { <-sc.large }()
+		select {
+		case sc.large <- struct{}{}:
+			defer func() { <-sc.large }()
+		case <-time.After(patience):
+		}
 	}
 	return l.Sync()
 }

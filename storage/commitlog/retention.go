@@ -132,6 +132,9 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	}
 	base := segs[n].base
 	snapshot, err := r.secureSnapshot(segs, base)
+	if err == nil {
+		err = r.dir().sync() // the snapshots' names
+	}
 	if err != nil {
 		return err
 	}
@@ -172,7 +175,7 @@ func (r *retention) secureSnapshot(segs []*segment, base int64) ([]byte, error) 
 		return nil, err
 	}
 	if _, _, ok := producer.DecodeSnapshot(p, defaultMaxProducers); ok {
-		return nil, errors.Join(files.Sync(r.fs(), path), r.fs().SyncDir(r.path()))
+		return nil, files.Sync(r.fs(), path)
 	}
 	names, err := r.dir().names()
 	if err != nil {
