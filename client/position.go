@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -55,7 +56,11 @@ func (c *Consumer) Seek(topic string, partition int32, o int64) {
 }
 
 func (c *Consumer) set(offsets map[string]map[int32]kgo.EpochOffset) {
-	c.handled, c.held = nil, nil
+	c.handled = nil
+	c.held = slices.DeleteFunc(c.held, func(r *Record) bool {
+		_, moves := offsets[r.Topic][r.Partition]
+		return moves
+	})
 	if c.group != "" {
 		c.cl.AllowRebalance()
 	}

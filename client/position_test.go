@@ -1,0 +1,26 @@
+package client
+
+import (
+	"context"
+	"testing"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+// AtMostOnce holds polled records back when their commit fails.
+func TestSeekKeepsTheHeldRecordsOfOtherPartitions(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 2))
+	c, err := NewConsumer(ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	other := &Record{Topic: "t", Partition: 1}
+	c.held = []*Record{{Topic: "t", Partition: 0}, other}
+	c.Seek("t", 0, 0)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // Poll must not wait for more
+	if got, err := c.Poll(ctx, 0); err != nil || len(got) != 1 || got[0] != other {
+		t.Errorf("polled %v, %v; want the record of partition 1", got, err)
+	}
+}
