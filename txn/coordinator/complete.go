@@ -141,7 +141,7 @@ func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.
 	for _, b := range brokers {
 		m := Marks{ID: t.ID, Revision: t.Revision, CoordinatorEpoch: epoch, Partitions: byBroker[b]}
 		if b == c.o.BrokerID {
-			c.marker.mark(m, func(errs []error) { answers <- markAnswer{m, errs} })
+			c.Mark(m, func(errs []error) { answers <- markAnswer{m, errs} })
 			continue
 		}
 		sending.Go(func() { answers <- c.send(ctx, b, m) })

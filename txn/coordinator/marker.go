@@ -69,12 +69,14 @@ func (m *marker) init(set *replica.Set, offsets Offsets, wall func() time.Time) 
 // broker. done is called once, with an answer for each partition, from any goroutine; it must not block. nil: the
 // partition has its marker, committed, or needs none any more. *producer.CoordinatorEpochError: there is a newer
 // coordinator.
-func (c *Coordinator) Mark(m Marks, done func([]error)) { c.marker.mark(m, done) }
+func (c *Coordinator) Mark(m Marks, done func([]error)) {
+	c.marker.mark(m, done, time.Now().Add(earlyWait))
+}
 
-func (m *marker) mark(q Marks, done func([]error)) {
+func (m *marker) mark(q Marks, done func([]error), until time.Time) {
 	t, ok := m.set.Image().Txn(q.ID)
 	if !ok || t.Revision < q.Revision {
-		if !m.wait(q, done) {
+		if !m.wait(q, done, until) {
 			done(repeat(ErrNotAvailable, len(q.Partitions)))
 		}
 		return
@@ -92,11 +94,11 @@ func (m *marker) mark(q Marks, done func([]error)) {
 }
 
 // wait parks a request until the image is new enough. It checks again afterwards, so that no wake-up is lost.
-func (m *marker) wait(q Marks, done func([]error)) bool {
+func (m *marker) wait(q Marks, done func([]error), until time.Time) bool {
 	m.mu.Lock()
 	ok := !m.mu.stopped && len(m.mu.early) < maxEarly
 	if ok {
-		m.mu.early = append(m.mu.early, earlyMarks{q, done, time.Now().Add(earlyWait)})
+		m.mu.early = append(m.mu.early, earlyMarks{q, done, until})
 	}
 	m.mu.Unlock()
 	if t, known := m.set.Image().Txn(q.ID); ok && known && t.Revision >= q.Revision {
@@ -117,7 +119,7 @@ func (m *marker) advance() {
 			e.done(repeat(ErrNotAvailable, len(e.marks.Partitions)))
 			continue
 		}
-		m.mark(e.marks, e.done)
+		m.mark(e.marks, e.done, e.until)
 	}
 }
 

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,4 +90,23 @@ func wantMarked(t *testing.T, c *Coordinator, m Marks) {
 			t.Error(err)
 		}
 	}
+}
+
+func TestEarlyMarksExpireWhileTheImageKeepsChanging(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newMetalog(t)
+		c, _ := l.join(2, nil)
+		answer := make(chan []error, 1)
+		c.Mark(Marks{ID: "unknown", Revision: 1, Partitions: l.topic("t", 2)}, func(errs []error) { answer <- errs })
+		for range 3 {
+			time.Sleep(earlyWait / 2)
+			c.marker.advance()
+		}
+		if synctest.Wait(); len(answer) == 0 {
+			t.Fatal("the request is still parked")
+		}
+		if errs := <-answer; !errors.Is(errs[0], ErrNotAvailable) {
+			t.Errorf("answer %v, want %v", errs, ErrNotAvailable)
+		}
+	})
 }
