@@ -148,7 +148,7 @@ type controllerTerm struct {
 	work                     *sync.WaitGroup                 // background goroutines
 	activeSince, fencedSince map[metadata.BrokerID]time.Time // see trackBrokerStates
 	rebalanced               time.Time
-	raisedAt                 uint64    // image index at the last raiseReplication
+	raisedAt                 uint64    // image index at which raiseReplication found nothing to do
 	warned                   time.Time // last warning about metadata lag
 	unproven                 bool      // there may be partitions to recover
 	recovering               atomic.Bool

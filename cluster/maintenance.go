@@ -108,10 +108,12 @@ func (t *controllerTerm) raiseTopic(ctx context.Context, topic string, factor in
 	v := t.View()
 	changes := v.RaiseReplication(topic, factor, maxRaises)
 	if len(changes) > 0 {
+		t.raisedAt = 0 // look again, in case the proposal fails
 		t.o.Logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
 		t.proposeInTerm(ctx, alter(changes))
 	}
 	if cmd, ok := v.Safeguard(topic); ok {
+		t.raisedAt = 0
 		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
 }
