@@ -66,7 +66,8 @@ func Topic(name string, partitions int32, configs ...string) Option {
 	}
 }
 
-// Setting sets an option of the broker, as a line of server.properties would.
+// Setting sets an option of the broker, as a line of server.properties would. It cannot change listeners: a test
+// broker always has one plain listener on a free port. Use package karst for others.
 func Setting(name, value string) Option {
 	return func(o *options) { o.config.Settings[name] = value }
 }
