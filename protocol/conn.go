@@ -14,10 +14,12 @@ import (
 	"github.com/karstlog/karst/internal/mutant"
 )
 
-// After this many requests or bytes a connection sends its responses, so that the client can refill its window, and yields.
+// A connection yields after turnRequests or turnBytes. It sends its responses then, and after each flushBytes, so that
+// the client can refill its window. A yield costs more than a flush: it wakes another thread.
 const (
 	turnRequests = 64
-	turnBytes    = 128 << 10
+	turnBytes    = 2 << 20
+	flushBytes   = 128 << 10
 )
 
 // conn is one connection. Its first goroutine is run.
@@ -98,27 +100,37 @@ func (c *conn) serve() (reason error) {
 		return err
 	}
 	for {
-		for requests, bytes := 0, 0; requests < turnRequests && bytes < turnBytes; requests++ {
-			if err := c.waitForRoom(); err != nil {
-				return err
-			}
-			if err := c.ctx.Err(); err != nil { // skip the buffered requests of a closed connection
-				return err
-			}
-			f, err := c.nextFrame()
-			if err != nil {
-				return err
-			}
-			bytes += len(f.bytes)
-			if err := c.dispatch(f); err != nil {
-				return err
-			}
-		}
-		if err := c.replies.flush(); err != nil {
+		if err := c.serveTurn(); err != nil {
 			return err
 		}
 		runtime.Gosched()
 	}
+}
+
+func (c *conn) serveTurn() error {
+	for requests, bytes, flushed := 0, 0, 0; requests < turnRequests && bytes < turnBytes; requests++ {
+		if err := c.waitForRoom(); err != nil {
+			return err
+		}
+		if err := c.ctx.Err(); err != nil { // skip the buffered requests of a closed connection
+			return err
+		}
+		f, err := c.nextFrame()
+		if err != nil {
+			return err
+		}
+		bytes += len(f.bytes)
+		if err := c.dispatch(f); err != nil {
+			return err
+		}
+		if bytes-flushed >= flushBytes {
+			flushed = bytes
+			if err := c.replies.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	return c.replies.flush()
 }
 
 // idle sends the completed responses before the reader blocks.
