@@ -137,11 +137,11 @@ var errIndexWrong = errors.New("index contradicts the log")
 
 func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error) {
 	e, indexed, err := s.lookup(offset - s.base)
+	for err == nil && indexed && int64(e.Pos) >= limit { // appended since the caller chose its limit
+		e, indexed, err = s.lookup(int64(e.Rel) - 1)
+	}
 	if err != nil {
 		return located{}, false, err
-	}
-	if indexed && int64(e.Pos) >= limit {
-		e, indexed = files.OffsetEntry{}, false
 	}
 	sc := newScan(f, s.path, int64(e.Pos), limit, s.base, lookupChunk)
 	defer sc.close()
