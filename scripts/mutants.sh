@@ -92,6 +92,7 @@ check M88 ./group/consumer 'TestUpgradeInTheMiddle'
 for m in 90 91 92 93 94 95 96 97 98; do check M$m ./group/share 'TestSimulation$'; done
 check M99 ./group/share 'TestAddedPartitionsAreReadFromTheirBeginning'
 for n in 108 109; do check M$n ./storage/commitlog 'TestCrashAtEveryOperationOfAPaddedLog'; done
+check M110 ./storage/commitlog 'TestCrashAtEveryStepOfASync'
 for n in 100 101 102 103 105 106 107; do check M$n ./group/streams 'TestSimulation'; done
 check M104 ./group/streams 'TestTopologyChanges'
 echo "$caught passed, $survived failed"

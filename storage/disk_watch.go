@@ -300,8 +300,16 @@ func (f *watchedFile) written(n int, err error) error {
 	return f.w.failOnDiskFault(err)
 }
 
-func (f *watchedFile) Sync() error {
-	err := f.w.timed(f.File.Sync)
+func (f *watchedFile) Sync() error { return f.sync(f.File.Sync) }
+
+func (f *watchedFile) SyncPrefix(n int64) (supported bool, err error) {
+	err = f.sync(func() (err error) { supported, err = f.File.SyncPrefix(n); return err })
+	return supported, err
+}
+
+// sync fails the directory after any error, because the kernel may have dropped the pages.
+func (f *watchedFile) sync(do func() error) error {
+	err := f.w.timed(do)
 	if err != nil && !errors.Is(err, fs.ErrClosed) {
 		f.w.fail(err)
 	}

@@ -16,11 +16,11 @@ type syncScheduler struct {
 	dir     *directory
 	queue   syncQueue
 	flushes dirtyStack
-	large   chan struct{} // places for large syncs
+	steps   *commitlog.SyncSteps // each keeps a processor busy, so they get half the processors
 }
 
-// largeSyncBytes is the size from which a sync keeps a processor busy for milliseconds. Such syncs get half the processors.
-const largeSyncBytes = 8 << 20
+// syncStepBytes is the size of one step of a large sync. Smaller steps cost the disk much more of its bandwidth.
+const syncStepBytes = 8 << 20
 
 // syncState tracks a slot's queued or running sync.
 type syncState struct{ at atomic.Int32 }
@@ -145,7 +145,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	l := sc.table.logOf(s)
 	if l != nil {
 		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
-		err := sc.dir.preallocator.during(wrote, func() error { return sc.syncInTurn(l, wrote, sc.flushAfter(s)/2) }) // a failure reports itself: Options.Offline
+		err := sc.dir.preallocator.during(wrote, l.Sync) // a failure reports itself: Options.Offline
 		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
 		if err == nil {
 			s.dir.checkpoints.progress.add(wrote)
@@ -154,19 +154,6 @@ func (sc *syncScheduler) syncOne(s *slot) {
 		}
 	}
 	s.afterSync(l)
-}
-
-// syncInTurn syncs n bytes of a log. A large sync waits for a place, but at most for patience, and not if
-// acknowledgements wait for it.
-func (sc *syncScheduler) syncInTurn(l *commitlog.Log, n int64, patience time.Duration) error {
-	if n >= largeSyncBytes && !l.Config().Fsync {
-		select {
-		case sc.large <- struct{}{}:
-			defer func() { <-sc.large }()
-		case <-time.After(patience):
-		}
-	}
-	return l.Sync()
 }
 
 // afterSync schedules another sync for writes and requests that arrived during this one.

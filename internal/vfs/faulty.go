@@ -409,11 +409,23 @@ func firstHalf(bufs [][]byte, n int) [][]byte {
 
 // Sync fails as Linux does: what could not be written counts as clean from then on, and a second sync succeeds.
 func (f *faultyFile) Sync() error {
-	err := f.f.before(Op{Kind: Sync, Path: f.Name()})
-	if err == nil {
-		return f.File.Sync()
+	if err := f.beforeSync(0); err != nil {
+		return err
 	}
-	if l, ok := f.File.(interface{ loseDirty() }); ok && !errors.Is(err, ErrCrashed) {
+	return f.File.Sync()
+}
+
+// SyncPrefix is an operation of the kind Sync whose Len is n.
+func (f *faultyFile) SyncPrefix(n int64) (bool, error) {
+	if err := f.beforeSync(n); err != nil {
+		return true, err
+	}
+	return f.File.SyncPrefix(n)
+}
+
+func (f *faultyFile) beforeSync(n int64) error {
+	err := f.f.before(Op{Kind: Sync, Path: f.Name(), Len: int(n)})
+	if l, ok := f.File.(interface{ loseDirty() }); ok && err != nil && !errors.Is(err, ErrCrashed) {
 		l.loseDirty()
 	}
 	return err

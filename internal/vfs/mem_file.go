@@ -100,6 +100,15 @@ func (i *inode) sync() {
 	i.dirty = nil
 }
 
+// syncPrefix writes the pages that hold the first n bytes, and a size that includes them.
+func (i *inode) syncPrefix(n int64) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	size := int64(len(i.data))
+	i.synced = min(size, max(i.synced, n))
+	maps.DeleteFunc(i.dirty, func(page int64, _ []byte) bool { return page*pageSize < n || page*pageSize >= size })
+}
+
 // loseDirty is what Linux may do when it could not write: the pages count as clean from now on.
 func (i *inode) loseDirty() {
 	i.mu.Lock()
@@ -260,6 +269,14 @@ func (f *memFile) Sync() error {
 	}
 	f.node.sync()
 	return nil
+}
+
+func (f *memFile) SyncPrefix(n int64) (bool, error) {
+	if err := f.check("msync", os.O_WRONLY); err != nil {
+		return true, err
+	}
+	f.node.syncPrefix(n)
+	return true, nil
 }
 
 // DropCache replaces the pages that a failed sync left in the cache by what the disk holds.

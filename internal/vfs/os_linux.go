@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"cmp"
+	"math"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +18,32 @@ func (f *osFile) Sync() error {
 	return f.control("fdatasync", func(fd int) error { return ignoringEINTR(func() error { return unix.Fdatasync(fd) }) })
 }
 
+// SyncPrefix is msync on a mapping that is never touched, which the kernel runs as fdatasync of that range.
+// sync_file_range would neither commit the extents nor flush the disk's cache. Other file systems may ignore the range.
+func (f *osFile) SyncPrefix(n int64) (supported bool, err error) {
+	if t := f.fsType(); t != unix.EXT4_SUPER_MAGIC && t != unix.XFS_SUPER_MAGIC || n > math.MaxInt {
+		return false, nil
+	}
+	err = f.control("msync", func(fd int) error {
+		// PROT_WRITE refuses a read-only descriptor, on which msync would succeed without syncing.
+		b, err := unix.Mmap(fd, 0, int(n), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+		if supported = err == nil; !supported {
+			return nil
+		}
+		return cmp.Or(ignoringEINTR(func() error { return unix.Msync(b, unix.MS_SYNC) }), unix.Munmap(b))
+	})
+	return supported, err
+}
+
+// fsType is the magic number of the file's file system, or 0 if it is unknown.
+func (f *osFile) fsType() uint32 {
+	var s unix.Statfs_t
+	if f.control("statfs", func(fd int) error { return unix.Fstatfs(fd, &s) }) != nil {
+		return 0
+	}
+	return uint32(s.Type)
+}
+
 // Reserve is fallocate without a change of size. It returns an error where that is unsupported.
 func (f *osFile) Reserve(off, n int64) error {
 	return f.control("fallocate", func(fd int) error {
@@ -29,11 +56,7 @@ const noAccessTime = unix.O_NOATIME
 
 // CacheBlock knows the file systems whose buffered writes use large folios. Blocks above 128 KiB gain nothing more.
 func (f *osFile) CacheBlock() int64 {
-	var s unix.Statfs_t
-	if f.control("statfs", func(fd int) error { return unix.Fstatfs(fd, &s) }) != nil {
-		return 0
-	}
-	if s.Type == unix.XFS_SUPER_MAGIC && kernelAtLeast(6, 6) || s.Type == unix.EXT4_SUPER_MAGIC && kernelAtLeast(6, 16) {
+	if t := f.fsType(); t == unix.XFS_SUPER_MAGIC && kernelAtLeast(6, 6) || t == unix.EXT4_SUPER_MAGIC && kernelAtLeast(6, 16) {
 		return 128 << 10
 	}
 	return 0

@@ -17,6 +17,8 @@ func (osFS) OpenDisk(name string) (Disk, error) {
 
 func (*osFile) Sendfile() *os.File { return nil }
 
+func (*osFile) SyncPrefix(int64) (bool, error) { return false, nil }
+
 func (*osFile) DropCache(int64) {}
 
 func (*osFile) CacheBlock() int64 { return 0 }

@@ -65,6 +65,8 @@ type File interface {
 	// Sync makes the file's bytes and size durable (fdatasync). After it failed once, a later success proves nothing:
 	// the system may have dropped the pages that it could not write.
 	Sync() error
+	// SyncPrefix is Sync for the first n bytes only. Where that is not possible, it does nothing and reports false.
+	SyncPrefix(n int64) (supported bool, err error)
 	// DropCache evicts the clean cached pages from off on, so that the next read shows what the disk holds. It is advice,
 	// which a file system may ignore.
 	DropCache(off int64)

@@ -118,6 +118,7 @@ type Options struct {
 	Durable bool
 
 	Cache   *FileCache                        // cap on open files and maps, shared by the logs of a process; nil for one of its own
+	Steps   *SyncSteps                        // shared by the logs of a directory; nil for syncs at one go
 	Full    *atomic.Bool                      // set while the directory's reserve is used up: appends are refused with FullError
 	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
 	Wall    func() time.Time                  // nil is time.Now

@@ -23,6 +23,7 @@ type partitionDir struct {
 	fail   func(error) // takes the log offline
 
 	// From Options; each may be nil.
+	steps          *SyncSteps
 	full           *atomic.Bool
 	stalled        *atomic.Pointer[files.StallError]
 	beforeTruncate func(to int64) error
@@ -33,7 +34,7 @@ type partitionDir struct {
 func newPartitionDir(l *Log, o *Options) *partitionDir {
 	d := &partitionDir{
 		fs: o.FS, path: o.Dir, cache: l.o.Cache, config: &l.config, logger: l.o.Logger, wall: l.o.Wall,
-		full: o.Full, stalled: o.Stalled, offline: o.Offline,
+		steps: o.Steps, full: o.Full, stalled: o.Stalled, offline: o.Offline,
 	}
 	d.fail = func(err error) {
 		if l.dir() == d { // otherwise the log has moved away

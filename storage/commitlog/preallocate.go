@@ -55,7 +55,7 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 // SetPadding pads writes to a multiple of block, a power of two, as far as the file system gains from it; 0 ends that. A log
 // that syncs every few batches is not padded, because it would write all the zeros to the disk.
 func (l *Log) SetPadding(block int64) {
-	if c := l.config.Load(); c.Fsync || c.FlushMessages > 0 {
+	if l.config.Load().acksAwaitSync() {
 		block = 0
 	}
 	l.withActiveFile(func(s *segment, f vfs.File) {

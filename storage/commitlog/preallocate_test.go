@@ -72,9 +72,12 @@ func TestZerosAfterAKillAreNoDamage(t *testing.T) {
 	}
 }
 
-// Many lives of one padded log, each ended by a kill or a power cut before some operation, also during recovery.
-func TestCrashAtEveryOperationOfAPaddedLog(t *testing.T) {
-	for seed := range uint64(1500) {
+func TestCrashAtEveryOperationOfAPaddedLog(t *testing.T) { crashPadded(t, 1500, func(*Options) {}) }
+
+// crashPadded runs many lives of one padded log, each ended by a kill or a power cut before some operation, also during recovery.
+func crashPadded(t *testing.T, seeds uint64, change func(*Options)) {
+	t.Helper()
+	for seed := range seeds {
 		r, mem := rand.New(rand.NewPCG(seed, 7)), fixture.NewDisk(seed)
 		h, sameBoot := &history{seqs: map[int64]int32{}}, true
 		mustClose(t, openTest(t, mem, h.on))
@@ -88,7 +91,7 @@ func TestCrashAtEveryOperationOfAPaddedLog(t *testing.T) {
 				}
 				return nil
 			})
-			l, err := tryOpen(faulty, h.on, func(o *Options) { o.SameBoot = sameBoot })
+			l, err := tryOpen(faulty, h.on, func(o *Options) { o.SameBoot = sameBoot }, change)
 			if err == nil {
 				sameBoot, err = true, h.check(l)
 			}

@@ -31,6 +31,7 @@ type segment struct {
 	mu   sync.Mutex // loading disk, and writing index files
 
 	unsynced        atomic.Bool                      // bytes of the log file
+	unsyncedBytes   atomic.Int64                     // an estimate of how many
 	indexDirty      atomic.Bool                      // entries that are only in memory, or written and not synced
 	hasAborted      atomic.Bool                      // there is a transaction index
 	abortedSync     atomic.Bool                      // which has unsynced entries
@@ -244,7 +245,9 @@ func (s *segment) modified() (int64, error) {
 }
 
 // sync makes the log file durable, and its transaction index.
-func (s *segment) sync() error {
+func (s *segment) sync() error { return s.syncIn(nil) }
+
+func (s *segment) syncIn(steps *SyncSteps) error {
 	if s.unsynced.Load() {
 		f, err := s.file.acquire()
 		if err != nil {
@@ -252,7 +255,8 @@ func (s *segment) sync() error {
 		}
 		defer s.file.release()
 		s.unsynced.Store(false) // before the sync: a concurrent write sets it again
-		if err := f.Sync(); err != nil {
+		size := s.size.Load()
+		if err := steps.sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size); err != nil {
 			return err
 		}
 	}

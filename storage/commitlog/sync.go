@@ -85,11 +85,15 @@ func (sy *syncer) syncSegments(segs []*segment) error {
 	if mutant.On(2) {
 		return nil
 	}
+	steps := sy.dir().steps
+	if sy.config.Load().acksAwaitSync() {
+		steps = nil
+	}
 	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := s.flushIndex(); err != nil { // a cache: it stays in memory, and is completed after a crash
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}
-		if err := s.sync(); err != nil {
+		if err := s.syncIn(steps); err != nil {
 			return err
 		}
 		if err := s.syncIndex(); err != nil {
@@ -98,3 +102,6 @@ func (sy *syncer) syncSegments(segs []*segment) error {
 	}
 	return nil
 }
+
+// acksAwaitSync reports whether producers wait for the log's syncs.
+func (c *Config) acksAwaitSync() bool { return c.Fsync || c.FlushMessages > 0 }

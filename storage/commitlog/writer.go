@@ -131,6 +131,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 	}
 	defer s.file.release()
 	s.unsynced.Store(true)
+	s.unsyncedBytes.Add(int64(len(p)))
 	w.unsyncedSince.CompareAndSwap(0, max(1, now.UnixNano()))
 	n, err := s.write(f, p)
 	if err == nil && n == len(p) {

@@ -1,0 +1,42 @@
+package vfs
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func openOS(t *testing.T, name string, flag int) File {
+	t.Helper()
+	f, err := OS().OpenFile(name, flag|os.O_CREATE, 0o644)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	return f
+}
+
+func TestSyncPrefixLeavesNoDirtyPage(t *testing.T) {
+	const n = 2<<20 + 1
+	name := filepath.Join(t.TempDir(), "f")
+	f := openOS(t, name, os.O_RDWR)
+	if _, err := f.WriteAt(make([]byte, 3*n), 0); err != nil {
+		t.Fatal(err)
+	}
+	if supported, err := openOS(t, name, os.O_RDONLY).SyncPrefix(n); supported || err != nil {
+		t.Errorf("read-only file: supported %t, %v; want it unsupported", supported, err)
+	}
+	supported, err := f.SyncPrefix(n)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var pages unix.Cachestat_t
+	if !supported || unix.Cachestat(uint(f.Sendfile().Fd()), &unix.CachestatRange{Len: n}, &pages, 0) != nil {
+		t.Skip("needs ext4 or XFS, and cachestat(2) of Linux 6.5")
+	}
+	if pages.Dirty+pages.Writeback > 0 {
+		t.Errorf("pages of the prefix: %+v", pages)
+	}
+}

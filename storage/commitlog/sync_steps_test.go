@@ -1,0 +1,94 @@
+package commitlog
+
+import (
+	"errors"
+	"io/fs"
+	"syscall"
+	"testing"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+)
+
+func TestCrashAtEveryStepOfASync(t *testing.T) {
+	crashPadded(t, 500, func(o *Options) { o.Steps = NewSyncSteps(128, 1) })
+}
+
+func inSteps(o *Options) { o.Steps, o.Config.SegmentBytes = NewSyncSteps(10_000, 1), 1<<30 }
+
+func isLogSync(op vfs.Op) bool {
+	return op.Kind == vfs.Sync && op.Path == files.SegmentPath(fixture.Dir, 0, files.SuffixLog)
+}
+
+// wholeSyncsOnly is a file system that cannot sync a part of a file.
+type wholeSyncsOnly struct{ vfs.FS }
+
+type wholeSyncFile struct{ vfs.File }
+
+func (w wholeSyncsOnly) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+	f, err := w.FS.OpenFile(name, flag, perm)
+	return wholeSyncFile{f}, err
+}
+
+func (wholeSyncFile) SyncPrefix(int64) (bool, error) { return false, nil }
+
+func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
+	for name, c := range map[string]struct {
+		bytes, steps int
+		change       func(*Options)
+	}{
+		"small":       {1000, 1, inSteps},
+		"large":       {45_000, 5, inSteps},
+		"far behind":  {950_000, maxSyncSteps, inSteps},
+		"fsync":       {45_000, 1, with(func(c *Config) { c.Fsync = true })},
+		"unsupported": {45_000, 1, func(o *Options) { o.FS = wholeSyncsOnly{o.FS} }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(10) {
+				mem, steps := fixture.NewDisk(seed), 0
+				disk := vfs.NewFaulty(mem)
+				l := openTest(t, disk, inSteps, c.change)
+				disk.SetHook(func(op vfs.Op) *vfs.Fault {
+					if isLogSync(op) {
+						steps++
+						mustAppend(t, l, fixture.Spec{}) // does not wait, and is not promised
+					}
+					return nil
+				})
+				for range 2 {
+					steps = 0
+					end := mustAppend(t, l, fixture.Spec{Size: c.bytes}).End
+					if err := l.Sync(); err != nil || steps != c.steps || l.SyncedEnd() != end {
+						t.Fatalf("synced up to %d in %d steps (%v), want %d in %d", l.SyncedEnd(), steps, err, end, c.steps)
+					}
+				}
+				mem.PowerCut()
+				if end := openTest(t, mem, inSteps).End(); end < l.SyncedEnd() {
+					t.Fatalf("seed %d: the log ends at %d, but was synced up to %d", seed, end, l.SyncedEnd())
+				}
+			}
+		})
+	}
+}
+
+func TestFailedStepTakesTheLogOffline(t *testing.T) {
+	for failing := range 5 {
+		disk, left := vfs.NewFaulty(fixture.NewDisk(1)), failing
+		l := openTest(t, disk, inSteps)
+		mustAppend(t, l, fixture.Spec{Size: 45_000})
+		disk.SetHook(func(op vfs.Op) *vfs.Fault {
+			if isLogSync(op) {
+				if left--; left == -1 {
+					return &vfs.Fault{Err: syscall.EIO}
+				}
+			}
+			return nil
+		})
+		for range 2 {
+			if err := l.Sync(); !errors.As(err, new(*files.OfflineError)) || l.SyncedEnd() != 0 {
+				t.Errorf("step %d: %v, synced up to %d; want an offline log with nothing synced", failing, err, l.SyncedEnd())
+			}
+		}
+	}
+}
