@@ -75,3 +75,10 @@ func (l *Log) Aborted(from, before int64) []files.AbortedTxn {
 
 // DeepVerify runs inspect.Verify and returns the problems by file. Package inspect imports this one, so TestMain sets it.
 var DeepVerify func(fsys vfs.FS, dir string) (end int64, problems map[string]string, err error)
+
+func mustAbort(t *testing.T, l *Log) {
+	t.Helper()
+	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, false, 1), 0, fixture.T0); err != nil {
+		t.Fatal(err)
+	}
+}

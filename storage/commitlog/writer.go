@@ -130,10 +130,10 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 		return w.health.writeFailed(err)
 	}
 	defer s.file.release()
-	s.unsynced.Store(true)
-	s.unsyncedBytes.Add(int64(len(p)))
 	w.unsyncedSince.CompareAndSwap(0, max(1, now.UnixNano()))
 	n, err := s.write(f, p)
+	s.unsyncedBytes.Add(int64(n))
+	s.unsynced.Store(true) // after the write, or a running sync could reset it and miss these bytes
 	if err == nil && n == len(p) {
 		return nil
 	}
@@ -208,6 +208,7 @@ func (w *writer) undoAborted(s *segment) error {
 	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
 		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())
+		s.abortedSync.Store(true) // a sync may have made the entry durable
 	}
 	if err != nil {
 		return w.health.fail(fmt.Errorf("remove a transaction index entry: %w", err))
@@ -221,7 +222,7 @@ func (s *segment) writeAborted(e files.TxnEntry) error {
 	if err != nil {
 		return err
 	}
-	s.abortedSync.Store(true)
 	_, err = f.WriteAt(files.EncodeTxns(nil, []files.TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize))
+	s.abortedSync.Store(true) // after the write, as in writeLocked
 	return errors.Join(err, f.Close())
 }

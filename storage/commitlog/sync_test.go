@@ -1,0 +1,44 @@
+package commitlog
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
+)
+
+// An append starts during a sync, and its write lands after that sync has passed the file. The next sync must not take the
+// file for clean.
+func TestWriteOvertakenByASyncIsSyncedByTheNext(t *testing.T) {
+	for _, suffix := range []string{files.SuffixLog, files.SuffixTxn} {
+		t.Run(suffix, func(t *testing.T) {
+			for seed := range uint64(10) {
+				mem, name := fixture.NewDisk(seed), files.SegmentName(0)+suffix
+				disk := vfs.NewFaulty(mem)
+				l := openTest(t, disk)
+				mustAppend(t, l, fixture.Transactional(fixture.Idempotent(0, 0, 1)))
+				disk.SetHook(func(op vfs.Op) *vfs.Fault {
+					if op.Kind == vfs.Write && strings.HasSuffix(op.Path, name) {
+						if err := l.syncer.syncSegments(l.segments.all()); err != nil { // the part that runs beside appends
+							t.Error(err)
+						}
+					}
+					return nil
+				})
+				mustAbort(t, l)
+				if err := l.Sync(); err != nil {
+					t.Fatal(err)
+				}
+				want := logtest.Contents(t, mem, name)
+				mem.PowerCut()
+				if got := logtest.Contents(t, mem, name); !bytes.Equal(got, want) {
+					t.Fatalf("seed %d: the power cut left %x of the synced %x", seed, got, want)
+				}
+			}
+		})
+	}
+}
