@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"errors"
+	"sort"
 	"sync"
 
 	"github.com/karstlog/karst/storage/files"
@@ -226,8 +227,9 @@ func (r *reader) abortedOnce(from, before int64) (all []files.AbortedTxn, err er
 		if err != nil {
 			return nil, err
 		}
-		for _, e := range entries {
-			if e.Last >= from && e.First < before {
+		first := sort.Search(len(entries), func(i int) bool { return entries[i].Last >= from })
+		for _, e := range entries[first:] {
+			if e.First < before {
 				all = append(all, files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last})
 			}
 			if e.Stable >= before {

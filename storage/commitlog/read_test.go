@@ -24,3 +24,17 @@ func TestSearchOvertakenByAppendsDoesNotScanTheSegment(t *testing.T) {
 		}
 	}
 }
+
+func TestRollDoesNotMakeReadersVerifyEveryAbort(t *testing.T) {
+	disk := vfs.NewFaulty(fixture.NewDisk(1))
+	l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 64 << 10 }))
+	for i := int32(0); len(l.segments.all()) == 1; i++ {
+		mustAppend(t, l, fixture.Transactional(fixture.Idempotent(0, i, 1)))
+		mustAbort(t, l)
+	}
+	before := disk.Count(vfs.Read)
+	got, err := l.AbortedTxns(101, 102)
+	if reads := disk.Count(vfs.Read) - before; err != nil || len(got) != 1 || got[0].First != 100 || reads > 2 {
+		t.Errorf("%v, %v after %d reads; want the transaction from 100 after at most 2", got, err, reads)
+	}
+}

@@ -36,6 +36,7 @@ type segment struct {
 	hasAborted      atomic.Bool                      // there is a transaction index
 	abortedSync     atomic.Bool                      // which has unsynced entries
 	abortedVerified atomic.Bool                      // which was verified against the log
+	abortedSum      atomic.Uint32                    // checksum of the entries that this process appended to it
 	carried         atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
 
 	ahead  preallocation

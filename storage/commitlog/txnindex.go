@@ -3,6 +3,7 @@ package commitlog
 import (
 	"bytes"
 	"errors"
+	"hash/crc32"
 	"slices"
 
 	"github.com/karstlog/karst/storage/files"
@@ -19,7 +20,9 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	}
 	entries, whole, err := s.readAborted()
 	if whole && err == nil && !s.abortedVerified.Load() {
-		whole, err = abortedMatch(entries, segs[:i+1])
+		if sumAborted(0, entries...) != s.abortedSum.Load() { // spares the readers at the tail a long check after each roll
+			whole, err = abortedMatch(entries, segs[:i+1])
+		}
 		s.abortedVerified.Store(whole)
 	}
 	if s.file.retired() { // the file may belong to the segment's successor
@@ -30,6 +33,11 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	}
 	r.o.Logger.Warn("rebuilding a damaged transaction index", "file", s.stem+files.SuffixTxn)
 	return r.rebuildTxnIndex(segs, i)
+}
+
+// sumAborted extends the checksum of a transaction index by entries.
+func sumAborted(sum uint32, entries ...files.TxnEntry) uint32 {
+	return crc32.Update(sum, castagnoli, files.EncodeTxns(nil, entries))
 }
 
 // readAborted reads the transaction index of a closed segment that has one.

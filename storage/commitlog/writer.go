@@ -196,6 +196,7 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 	}
 	if aborts {
 		s.mem.Load().aborted.add(e)
+		s.abortedSum.Store(sumAborted(s.abortedSum.Load(), e))
 		s.hasAborted.Store(true)
 	}
 	w.mu.producers.ApplyMarker(m, now.UnixMilli())
