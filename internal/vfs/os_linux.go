@@ -25,8 +25,10 @@ func (f *osFile) SyncPrefix(n int64) (supported bool, err error) {
 		return false, nil
 	}
 	err = f.control("msync", func(fd int) error {
-		// PROT_WRITE refuses a read-only descriptor, on which msync would succeed without syncing.
-		b, err := unix.Mmap(fd, 0, int(n), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0); err != nil || flags&unix.O_ACCMODE != unix.O_RDWR {
+			return nil // msync would succeed without syncing
+		}
+		b, err := unix.Mmap(fd, 0, int(n), unix.PROT_READ, unix.MAP_SHARED)
 		if supported = err == nil; !supported {
 			return nil
 		}
