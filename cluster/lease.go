@@ -85,7 +85,14 @@ func (l *lease) note() { l.lastTick.Store(l.check()) }
 
 // Writable reports whether this broker may append as a leader. After a process pause above 500 ms it is false until the controller
 // has confirmed this incarnation and its leaderships. It costs one clock read and applies to every append, whatever its acks.
-func (c *Cluster) Writable() bool { return c.alone() || c.lease.valid() }
+func (c *Cluster) Writable() bool {
+	if c.alone() || c.lease.valid() {
+		return true
+	}
+	// Until another broker has joined, nothing can be decided during a pause.
+	servers, _ := c.o.Quorum.Servers()
+	return len(servers) == 1 && servers[0].ID == c.o.Quorum.ServerID() && len(c.Image().Brokers()) == 1
+}
 
 // runLease renews the lease after each process pause. After a barrier, the image has all that the controller decided during the
 // pause.

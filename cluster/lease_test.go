@@ -118,3 +118,11 @@ func TestLeaseIsRenewedByTheController(t *testing.T) {
 		t.Error("writable before the partitions had their roles")
 	}
 }
+
+func TestOnlyMemberNeedsNoLease(t *testing.T) {
+	m := startSeveral(t, 1).members[0]
+	m.lease.pauses.Add(1) // without the wake-up that would renew it
+	if !m.Writable() {
+		t.Error("the only broker refuses appends after a pause")
+	}
+}
