@@ -53,13 +53,14 @@ type truncationPoint struct {
 	end   int64 // of the last batch that stays
 	index int   // of the segment with it
 	size  int64 // of that segment
+	atEnd bool  // no batch was to be removed; index and size are not set
 }
 
-// findPoint finds the first batch to remove. The caller holds syncing, so the result stays valid.
+// findPoint finds the first batch to remove. The caller holds syncing, so a batch that it found stays in place.
 func (t *truncator) findPoint(to int64) (truncationPoint, error) {
 	segs, end := t.segments.all(), t.end.Load()
 	if to >= end {
-		return truncationPoint{to: to, end: end}, nil
+		return truncationPoint{to: to, end: end, atEnd: true}, nil
 	}
 	c := truncationPoint{to: to, end: to, index: segmentOf(segs, to)}
 	s := segs[c.index]
@@ -148,7 +149,12 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	return t.health.syncDirFailed(t.gaps.lowerTo(t.fs(), t.path(), t.segments.all()[0].base, t.segments.active().base))
 }
 
-func (t *truncator) truncateLocked(c truncationPoint) error {
+func (t *truncator) truncateLocked(c truncationPoint) (err error) {
+	if c.atEnd { // an append may have come before the lock
+		if c, err = t.findPoint(c.to); err != nil {
+			return err
+		}
+	}
 	if c.to >= c.end && c.end == t.end.Load() {
 		return t.truncateEpochsLocked(c.to)
 	}
