@@ -39,6 +39,7 @@ type segment struct {
 	abortedSum      atomic.Uint32                    // checksum of the entries that this process appended to it
 	carried         atomic.Pointer[[]files.TxnEntry] // its entries, while its file does not have its name yet; otherwise nil
 
+	side   sideSyncs
 	ahead  preallocation
 	rolled atomic.Bool // it has a successor, and finishRolls has not seen it yet
 
@@ -61,7 +62,7 @@ func newSegment(dir *partitionDir, base int64) *segment {
 	s.file.dirty = s.unsynced.Load
 	s.file.beforeEvict = func(f vfs.File) {
 		if s.unsynced.Load() { // a write-back error would be lost with the descriptor
-			if err := f.Sync(); err != nil {
+			if err := s.side.sync(f); err != nil {
 				dir.fail(fmt.Errorf("sync before closing: %w", err))
 			}
 		}
@@ -243,29 +244,6 @@ func (s *segment) modified() (int64, error) {
 		return 0, err
 	}
 	return i.ModTime().UnixMilli(), nil
-}
-
-// sync makes the log file durable, and its transaction index.
-func (s *segment) sync() error { return s.syncIn(nil) }
-
-func (s *segment) syncIn(steps *SyncSteps) error {
-	if s.unsynced.Load() {
-		f, err := s.file.acquire()
-		if err != nil {
-			return err
-		}
-		defer s.file.release()
-		s.unsynced.Store(false) // before the sync: a concurrent write sets it again
-		size := s.size.Load()
-		if err := steps.sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size); err != nil {
-			return err
-		}
-	}
-	if !s.abortedSync.Load() {
-		return nil
-	}
-	s.abortedSync.Store(false)
-	return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 }
 
 // retire releases the segment's files and reports whether they are idle. Readers keep them open until they finish.

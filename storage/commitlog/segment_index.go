@@ -306,13 +306,3 @@ func (s *segment) writeEntries(suffix string, p []byte, pos int) error {
 	}
 	return errors.Join(err, f.Close())
 }
-
-// syncIndex syncs the index files of a closed segment, once. Recovery does not complete them below the recovery point.
-func (s *segment) syncIndex() error {
-	if s.mem.Load() != nil || !s.indexDirty.Load() {
-		return nil
-	}
-	s.indexDirty.Store(false)
-	return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixIndex), files.Sync(s.dir.fs, s.stem+files.SuffixTime),
-		s.dir.fs.SyncDir(s.dir.path))
-}

@@ -2,7 +2,9 @@ package commitlog
 
 import (
 	"bytes"
+	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/karstlog/karst/internal/vfs"
@@ -40,5 +42,58 @@ func TestWriteOvertakenByASyncIsSyncedByTheNext(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestSyncThatRanOutOfDescriptorsIsCompletedByTheNext(t *testing.T) {
+	for n := 1; ; n++ {
+		disk := vfs.NewFaulty(fixture.NewDisk(1))
+		l := openTest(t, disk)
+		mustAppend(t, l, fixture.Transactional(fixture.Idempotent(0, 0, 1)))
+		mustAbort(t, l)
+		mustAppend(t, l, fixture.Spec{Size: 4000}) // rolls
+		left, synced := n, map[string]bool{}
+		disk.SetHook(func(op vfs.Op) *vfs.Fault {
+			if op.Kind == vfs.Sync {
+				synced[filepath.Ext(op.Path)] = true
+			}
+			if op.Kind == vfs.Open {
+				if left--; left == 0 {
+					return &vfs.Fault{Err: syscall.EMFILE}
+				}
+			}
+			return nil
+		})
+		if l.Sync() != nil {
+			if err := l.Sync(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !synced[files.SuffixTxn] || !synced[files.SuffixIndex] || !synced[files.SuffixTime] {
+			t.Errorf("open %d failed, and only these were synced: %v", n, synced)
+		}
+		if left > 0 {
+			return
+		}
+	}
+}
+
+func TestSyncFailsWhenAnEvictionTookItsError(t *testing.T) {
+	disk := vfs.NewFaulty(fixture.NewDisk(1))
+	l := openTest(t, disk)
+	mustAppend(t, l, fixture.Spec{})
+	file, syncs := l.segments.active().file, 0
+	disk.SetHook(func(op vfs.Op) *vfs.Fault {
+		if isLogSync(op) {
+			if syncs++; syncs == 2 {
+				return &vfs.Fault{Err: syscall.EIO}
+			}
+			mustAppend(t, l, fixture.Spec{})
+			file.beforeEvict(file.v)
+		}
+		return nil
+	})
+	if err := l.Sync(); err == nil || l.SyncedEnd() != 0 {
+		t.Errorf("%v, synced up to %d; want an error and nothing synced", err, l.SyncedEnd())
 	}
 }

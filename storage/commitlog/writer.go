@@ -144,7 +144,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 		return w.health.fail(fmt.Errorf("truncate after a failed write: %w", errors.Join(terr, err)))
 	}
 	// Without a sync, a power cut could restore the remains in place of the next write.
-	if serr := f.Sync(); serr != nil {
+	if serr := s.side.sync(f); serr != nil {
 		return w.health.fail(fmt.Errorf("sync after a failed write: %w", errors.Join(serr, err)))
 	}
 	return w.health.writeFailed(err)
