@@ -78,6 +78,9 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		p.topic.appends.Add(1)
 		p.appended.Add(int64(len(b)))
 	}
+	if o.Acks != -1 && p.Settings().Log.Fsync { // no Await follows, and readers see only what is synced
+		p.env.requestSync(p.log)
+	}
 	committed := p.advance(r.meta.LeaderEpoch, a.Last+1, o.Wakes) || mutant.On(1)
 	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }

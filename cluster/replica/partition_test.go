@@ -129,6 +129,13 @@ func TestWithFsyncNothingIsCommittedBeforeTheSync(t *testing.T) {
 	}
 }
 
+func TestWithFsyncAnAppendThatNobodyAwaitsIsSyncedToo(t *testing.T) {
+	b := newBench(t, true)
+	if _, err := b.Append(records(t, 1, 10), AppendOptions{Acks: 1, Now: testTime}); err != nil || b.syncs.Load() != 1 {
+		t.Errorf("%v, %d syncs were asked for; want one", err, b.syncs.Load())
+	}
+}
+
 func TestTurningFsyncOffCommitsWhatWaits(t *testing.T) {
 	b := newBench(t, true)
 	a := b.append(t, 1)
