@@ -105,10 +105,11 @@ func TestLeaseIsRenewedByTheController(t *testing.T) {
 	if !m.Writable() {
 		t.Fatal("not writable at first")
 	}
-	m.lease.lastTick.Add(-int64(time.Second))
+	m.lease.pauses.Add(1)
 	if m.Writable() {
 		t.Error("writable after a standstill")
 	}
+	m.lease.wake <- struct{}{}
 	for begin := time.Now(); !m.Writable(); time.Sleep(time.Millisecond) {
 		if time.Since(begin) > time.Minute {
 			t.Fatal("never writable again")
