@@ -226,6 +226,9 @@ func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 			c.cl.MarkCommitRecords(c.handled...)
 		}
 		c.cl.AllowRebalance()
+		c.mu.Lock()
+		c.held = slices.DeleteFunc(c.held, func(r *Record) bool { return !c.mu.assigned[r.Topic][r.Partition] })
+		c.mu.Unlock()
 	}
 	records, err := c.held, error(nil)
 	if len(records) == 0 {

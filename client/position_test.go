@@ -24,3 +24,18 @@ func TestSeekKeepsTheHeldRecordsOfOtherPartitions(t *testing.T) {
 		t.Errorf("polled %v, %v; want the record of partition 1", got, err)
 	}
 }
+
+func TestHeldRecordsOfARevokedPartitionAreNotDelivered(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Topic("revoked", 1))
+	c, err := NewConsumer(ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}, Group: "g", Delivery: AtMostOnce})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	c.held = []*Record{{Topic: "revoked"}}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if got, err := c.Poll(ctx, 0); err != nil || len(got) != 0 {
+		t.Errorf("polled %v, %v; want no record and no attempt to commit one", got, err)
+	}
+}
