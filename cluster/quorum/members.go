@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -62,6 +63,17 @@ func (q *Quorum) AddNonvoter(ctx context.Context, server string, prevIndex uint6
 
 // AddVoter adds a voter or promotes a nonvoter. Errors as AddNonvoter.
 func (q *Quorum) AddVoter(ctx context.Context, server string, prevIndex uint64) error {
+	// Raft sends a promotion before it counts the new voter, and forgets an answer that comes in between. If the majority
+	// needs that answer, only a later entry commits the promotion.
+	var nudge sync.WaitGroup
+	defer nudge.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	nudge.Go(func() {
+		if tick.Sleep(ctx.Done(), time.Second) {
+			_ = q.Barrier(ctx) // the change reports a failure
+		}
+	})
 	return q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.AddVoter(id, raft.ServerAddress(id), prevIndex, enqueueTimeout)
 	})

@@ -44,7 +44,9 @@ func (m *member) voters() int {
 func (m *member) change(t testing.TB, do func(ctx context.Context, server string, index uint64) error, server string) {
 	t.Helper()
 	_, index := m.Servers()
-	if err := do(context.Background(), server, index); err != nil {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := do(ctx, server, index); err != nil {
 		t.Fatalf("change of %s: %v", server, err)
 	}
 }
