@@ -29,8 +29,9 @@ func TestSyncPrefixLeavesNoDirtyPage(t *testing.T) {
 		t.Errorf("read-only file: supported %t, %v; want it unsupported", supported, err)
 	}
 	supported, err := f.SyncPrefix(n)
-	if err != nil {
-		t.Fatal(err)
+	kind := f.(*osFile).fsType()
+	if want := kind == unix.EXT4_SUPER_MAGIC || kind == unix.XFS_SUPER_MAGIC; err != nil || supported != want {
+		t.Fatalf("file system %#x: supported %t, %v; want %t", kind, supported, err, want)
 	}
 	var pages unix.Cachestat_t
 	if !supported || unix.Cachestat(uint(f.Sendfile().Fd()), &unix.CachestatRange{Len: n}, &pages, 0) != nil {
