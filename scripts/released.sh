@@ -1,7 +1,8 @@
 #!/bin/sh
-# Builds kctl of the last release from git history, once, and prints its path. Compatibility tests run against it.
+# Builds kctl of a release from git history, once, and prints its path. Compatibility tests run against it.
+#   scripts/released.sh [3b7efb8|603f0a9]     cluster level 1 (the default) or 2
 set -eu
-commit=3b7efb8
+commit=${1:-3b7efb8}
 cd "$(dirname "$0")/.."
 out=$PWD/build/released-$commit/kctl
 if [ ! -x "$out" ]; then
@@ -13,7 +14,7 @@ if [ ! -x "$out" ]; then
   src=$(mktemp -d)
   trap 'rm -rf "$src" "$out.$$"' EXIT
   git archive "$commit" | tar -x -C "$src"
-  CGO_ENABLED=0 go build -C "$src" -buildvcs=false -o "$out.$$" ./cmd/kctl >&2
+  CGO_ENABLED=0 go build -C "$src" -buildvcs=false -trimpath -o "$out.$$" ./cmd/kctl >&2
   mv "$out.$$" "$out" # tests of several packages may build at once
 fi
 echo "$out"
