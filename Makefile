@@ -69,7 +69,7 @@ groupsim: ## consumer and streams groups under SEEDS seeds; `make test` runs 3,0
 	SIM_SEEDS=$(SEEDS) go test -count=1 -run TestSimulation ./group/streams
 
 mutants: ## each rule broken on purpose must fail a test
-	@scripts/mutants.sh
+	@go run ./test/mutants
 
 crash: build ## kill -9 under load and power cuts of a disk in memory, again and again; nothing acknowledged may be missing
 	go test -count=1 -timeout 20m -run 'TestPowerCutLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000

@@ -7,7 +7,6 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -175,7 +174,6 @@ func (f *fetch) read() (bytes int, due bool) {
 // authorize requires Read on the topic, or ClusterAction from a client that claims to be a broker.
 func (f *fetch) authorize(access *topicAccess, it *fetchItem) error {
 	switch {
-	case mutant.On(66) && !f.full:
 	case !f.follower:
 		return access.check(f.call, it.part, it.name, it.id)
 	case f.api.guard.cluster(f.call, acl.ClusterAction) != nil:

@@ -6,7 +6,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
@@ -127,7 +126,7 @@ func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.M
 		return describe(im, t, a.guard.operations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, name))
 	case metadata.CheckTopicName(name) != nil:
 		code = codeInvalidTopic
-	case a.mayCreate(req) && !mutant.On(67) && a.guard.createTopic(c, name, "auto-creation") != nil:
+	case a.mayCreate(req) && a.guard.createTopic(c, name, "auto-creation") != nil:
 		code = codeTopicNotAuthorized
 	}
 	return unknownTopic(&name, uuid.UUID{}, code)

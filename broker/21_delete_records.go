@@ -9,7 +9,6 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -53,7 +52,7 @@ func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPar
 	done func(lowWatermark int64, err error),
 ) {
 	p, err := h.set.Get(topic, q.Partition)
-	if err == nil && !mutant.On(50) {
+	if err == nil {
 		err = checkTrimmable(p)
 	}
 	if err != nil {

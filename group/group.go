@@ -17,8 +17,6 @@ package group
 
 import (
 	"time"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Now is one reading of both clocks.
@@ -151,7 +149,7 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 		c.state = Stable
 	}
 	c.subscribe()
-	if len(c.members) > 0 && c.leader == "" && !mutant.On(89) { // see Step.Downgrade
+	if len(c.members) > 0 && c.leader == "" { // see Step.Downgrade
 		g.rebalance(&step{now: now}, cause{kind: CauseDowngrade})
 	}
 	g.updateDeadline()

@@ -3,8 +3,6 @@ package group
 import (
 	"maps"
 	"slices"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // kind runs a group's Membership and changes the group's type.
@@ -97,7 +95,7 @@ func (k *kind) finish(s *step, st *Step) {
 		k.write(s, &pendingWrite{}, st.records)
 	}
 	switch f := g.writes.open[k.last]; {
-	case f == nil || mutant.On(80):
+	case f == nil:
 		s.out.Replies = append(s.out.Replies, st.replies...)
 	case f.failed == nil:
 		f.held = append(f.held, st.replies...)
@@ -209,9 +207,7 @@ func (k *kind) rollBack(s *step, refused Write, err error) {
 			st.apply(r)
 		}
 	}
-	if !mutant.On(81) {
-		k.load(s.now, &st)
-	}
+	k.load(s.now, &st)
 }
 
 // mayCommit leaves members to the Membership. Tools may commit while the group is empty.

@@ -7,7 +7,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -101,10 +100,6 @@ func (g *Group) commitOffsets(s *step, r *Commit) error {
 		s.out.Replies = append(s.out.Replies, f.held...)
 		return nil
 	}
-	if mutant.On(3) { // answered before it is committed
-		s.answer(s.ticket, f.held[0].Answer)
-		f.held = nil
-	}
 	g.write(s, f, rs...)
 	return nil
 }
@@ -159,9 +154,6 @@ func (g *Group) mayCommit(s *step, r *Commit) error {
 		return ErrUnknownMember
 	}
 	m, err := c.current(r.MemberID, r.InstanceID, r.Generation)
-	if mutant.On(10) { // any generation will do
-		m, err = c.fence(r.MemberID, r.InstanceID)
-	}
 	if err != nil {
 		return err
 	}

@@ -3,8 +3,6 @@ package group
 import (
 	"maps"
 	"slices"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Transactional offsets are ordinary offset records in a batch with the producer's id. A COMMIT marker in the group's
@@ -118,7 +116,7 @@ func (g *Group) ApplyTxn(producer int64, r Record) {
 func (g *Group) EndTxn(producer int64, commit bool) {
 	for _, r := range g.pend.byProducer[producer] {
 		tp := TopicPartition{r.Topic, r.Partition}
-		if commit && (r.seq > g.pend.inForce[tp] || mutant.On(52)) {
+		if commit && r.seq > g.pend.inForce[tp] {
 			g.commit.set(tp, r.Offset)
 			g.pend.inForce[tp] = r.seq
 		}

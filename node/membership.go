@@ -14,7 +14,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/node/peerapi"
@@ -61,7 +60,7 @@ func (n *Node) proof() metadata.Proof {
 // any log is in doubt, the broker leaves all ISRs and rejoins them after catching up.
 func proofOf(s storage.Start) metadata.Proof {
 	switch {
-	case len(s.Doubts) > 0 && !mutant.On(27):
+	case len(s.Doubts) > 0:
 		return metadata.ProofNone
 	case s.Clean || s.SameBoot:
 		return metadata.ProofFull

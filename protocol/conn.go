@@ -10,8 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // A connection yields after turnRequests or turnBytes. It sends its responses then, and after each flushBytes, so that
@@ -201,9 +199,6 @@ func (c *conn) served(call *Call) error {
 	if late && !c.hasLate {
 		c.hasLate = true
 		c.late.Go(func() { c.end(c.replies.late(c.ctx)) })
-	}
-	if late && mutant.On(16) {
-		call.ReleaseBody()
 	}
 	return nil
 }

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -126,7 +125,7 @@ func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, kind := range []int{dirstate.CleanerPoint, dirstate.RecoveryPoint, dirstate.HighWatermark} {
-		if s.checkpointed[kind] <= to || kind == dirstate.HighWatermark && mutant.On(37) {
+		if s.checkpointed[kind] <= to {
 			continue
 		}
 		if err := c.writeLocked(kind, false); err != nil {

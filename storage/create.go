@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -113,7 +112,7 @@ func (dir *directory) makePartitionDir(r OpenRequest) error {
 	name := r.TopicPartition.String()
 	path := filepath.Join(dir.path, name)
 	entries, err := dir.fs.ReadDir(path)
-	if errors.Is(err, fs.ErrNotExist) || mutant.On(39) {
+	if errors.Is(err, fs.ErrNotExist) {
 		return dir.fs.MkdirAll(path, 0o755)
 	}
 	siblings, serr := dir.fs.ReadDir(dir.path)

@@ -2,7 +2,6 @@ package txn
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // End is EndTxn.
@@ -65,7 +64,7 @@ func (r Rules) prepare(t *metadata.Txn, q End) Decision {
 	c := metadata.PrepareTxn{
 		ID: t.ID, Revision: t.Revision, Commit: q.Commit, Epoch: t.Epoch, LastEpoch: t.LastEpoch, NextProducerID: -1, NowMillis: q.NowMillis,
 	}
-	if q.Bump && !mutant.On(9) {
+	if q.Bump {
 		c.Epoch, c.LastEpoch = t.Epoch+1, t.Epoch
 		if t.Epoch >= r.maxEpoch() {
 			if q.FreshID < 0 {

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Refusals. Most are fatal for a client, so a coordinator confirms that its image is current before it returns one.
@@ -185,9 +184,6 @@ func current(t *metadata.Txn, p Producer) (Decision, error) {
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrBusy, ErrNotInTxn.
 func (r Rules) Verify(t *metadata.Txn, p Producer, at metadata.TxnPartition) error {
-	if mutant.On(9) {
-		return nil
-	}
 	d, err := current(t, p)
 	switch {
 	case err != nil:

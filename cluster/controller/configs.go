@@ -9,7 +9,6 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Op is an operation of IncrementalAlterConfigs (KIP-339), with Kafka's numbering.
@@ -53,7 +52,7 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	if after == nil || c.Replace {
 		after = map[string]string{}
 	}
-	if level, ok := before[metadata.LevelSetting]; ok && !mutant.On(45) {
+	if level, ok := before[metadata.LevelSetting]; ok {
 		after[metadata.LevelSetting] = level
 	}
 	for _, op := range c.Ops {

@@ -5,7 +5,6 @@ import (
 	"strconv"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Partition names one partition.
@@ -140,7 +139,7 @@ type LogEnd struct {
 
 // beats reports whether e can be served and is longer than other, which may be nil.
 func (e *LogEnd) beats(other *LogEnd) bool {
-	if e.Unservable && !mutant.On(44) {
+	if e.Unservable {
 		return false
 	}
 	return other == nil || e.Epoch > other.Epoch || e.Epoch == other.Epoch && e.End > other.End

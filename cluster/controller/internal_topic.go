@@ -6,14 +6,13 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 const cleanupPolicy = "cleanup.policy"
 
 // checkOwnPolicy refuses settings of one of Karst's own topics under which retention would delete its state.
 func checkOwnPolicy(topic string, configs map[string]string) error {
-	if !metadata.IsOwn(topic) || strings.TrimSpace(configs[cleanupPolicy]) == "compact" || mutant.On(55) {
+	if !metadata.IsOwn(topic) || strings.TrimSpace(configs[cleanupPolicy]) == "compact" {
 		return nil
 	}
 	return &ConfigError{Name: cleanupPolicy, Reason: topic + " must keep cleanup.policy=compact: retention would delete committed offsets."}

@@ -5,17 +5,14 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // NextLevel is the level to store. It rises once every member supports more, fenced ones too. It falls when a member has
 // been downgraded, which Admit allows only while no feature depends on the level.
 func (v View) NextLevel(s metadata.Support) metadata.Level {
 	lowest := metadata.SupportedLevel()
-	for id, l := range s {
-		if v.usable(id) || !mutant.On(41) {
-			lowest = min(lowest, l)
-		}
+	for _, l := range s {
+		lowest = min(lowest, l)
 	}
 	return max(lowest, s.InForce(v.Image))
 }
@@ -24,7 +21,7 @@ func (v View) NextLevel(s metadata.Support) metadata.Level {
 // support the level in force. A registered one may restart with an older release as long as it can serve all features in use.
 func (v View) Admit(peer metadata.Member, supports metadata.Level, s metadata.Support) error {
 	level := s.InForce(v.Image)
-	if supports >= level || mutant.On(42) {
+	if supports >= level {
 		return nil
 	}
 	b, registered := v.Image.Broker(peer.Broker)

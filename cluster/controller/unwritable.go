@@ -4,11 +4,10 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 func (v View) writable(id metadata.BrokerID) bool {
-	return !slices.Contains(v.Unwritable, id) || mutant.On(43)
+	return !slices.Contains(v.Unwritable, id)
 }
 
 // writer is the first member of the ISR that may lead and can write.

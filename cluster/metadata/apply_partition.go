@@ -1,10 +1,8 @@
 package metadata
 
 import (
-	"maps"
 	"slices"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -165,7 +163,7 @@ func (im *Image) checkMembers(old *Partition, c *PartitionChange) error {
 			return &IneligibleReplicaError{m.Broker, "fenced"}
 		case b.Draining && !was && c.Leader != m.Broker:
 			return &IneligibleReplicaError{m.Broker, "draining"}
-		case m.Incarnation != b.Incarnation && !(was && m.Incarnation.IsZero()) && !mutant.On(6):
+		case m.Incarnation != b.Incarnation && !(was && m.Incarnation.IsZero()):
 			return &IneligibleReplicaError{m.Broker, "another incarnation"}
 		}
 	}
@@ -229,9 +227,6 @@ func (im *Image) Successor(p *Partition) (BrokerID, bool) {
 		return NoBroker, false
 	}
 	order := p.Replicas
-	if mutant.On(12) { // in map order
-		order = slices.Collect(maps.Keys(map[BrokerID]bool{order[0]: true, order[len(order)/2]: true, order[len(order)-1]: true}))
-	}
 	for _, list := range [][]BrokerID{p.ISR, p.ELR} {
 		for _, may := range []func(BrokerID) bool{im.eligible, im.usable} {
 			for _, id := range order { // of preference

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Level numbers the sets of features that every broker of a cluster must support before one of them may be used. It lets
@@ -134,7 +132,7 @@ func (s Support) Below(level Level) []BrokerID {
 // CheckLevel returns a *LevelError if c uses a feature above the level in force. It calls support only for such features.
 func (im *Image) CheckLevel(c Command, support func() Support) error {
 	for _, f := range features {
-		if !f.usedBy(c) || mutant.On(40) {
+		if !f.usedBy(c) {
 			continue
 		}
 		if s := support(); s.InForce(im) < f.level {

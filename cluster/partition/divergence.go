@@ -2,7 +2,6 @@ package partition
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // When a follower's log diverges, the leader detects it in findDivergence and returns the end of the last epoch that
@@ -62,7 +61,7 @@ func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
 // recovery by the longest log leave the leader alone in the ISR, so their followers do truncate.
 func protectCommitted(a Action, log LogState) Action {
 	switch {
-	case !log.Eligible || mutant.On(20):
+	case !log.Eligible:
 	case a.Kind == Truncate && a.To < log.HighWatermark:
 		return Action{Kind: Refuse, To: a.To}
 	case a.Kind == Restart && log.End > log.Start:

@@ -2,7 +2,6 @@ package partition
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // LogState is a follower's own log.
@@ -48,11 +47,11 @@ const (
 // A replica that led without ever verifying its tail drops its own uncommitted appends. No eligible replica has copied them, and
 // their epoch would make a log that lacks committed records look like the longest.
 func (f Follower) Begin(log LogState, tail *Tail) Action {
-	if keep := max(tail.inherited.End, log.HighWatermark); tail.led && log.End > keep && !mutant.On(26) {
+	if keep := max(tail.inherited.End, log.HighWatermark); tail.led && log.End > keep {
 		return Action{Kind: Truncate, To: keep}
 	}
 	tail.led = false
-	if log.LastEpoch < 0 && log.End > log.HighWatermark || mutant.On(4) && log.End > log.HighWatermark {
+	if log.LastEpoch < 0 && log.End > log.HighWatermark {
 		return Action{Kind: Truncate, To: log.HighWatermark}
 	}
 	return Action{Kind: Ignore}
@@ -68,9 +67,6 @@ type FetchRequest struct {
 // NextFetch returns the next request.
 func (f Follower) NextFetch(log LogState) FetchRequest {
 	q := FetchRequest{From: log.End, LastEpoch: log.LastEpoch, Epoch: f.Epoch}
-	if mutant.On(4) {
-		q.LastEpoch = -1
-	}
 	return q
 }
 

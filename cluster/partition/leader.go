@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -146,7 +145,7 @@ func (l *Leader) follow(now time.Time) {
 		}
 		p, _ := l.view.peer(id)
 		f := follower{broker: id, incarnation: p.Incarnation, end: -1, counted: -1, logStart: -1}
-		if old := l.follower(id); old != nil && (old.incarnation == p.Incarnation || p.Incarnation.IsZero() || mutant.On(6)) {
+		if old := l.follower(id); old != nil && (old.incarnation == p.Incarnation || p.Incarnation.IsZero()) {
 			f = *old
 		}
 		was := f.committed
@@ -283,13 +282,13 @@ func (l *Leader) effects(propose bool, now time.Time) Effects {
 
 // advance moves the high watermark to the smallest counted end of the maximal ISR, if it may move at all.
 func (l *Leader) advance() bool {
-	if (!l.view.hasMinISR() || len(l.view.ELR) > 0) && !mutant.On(13) {
+	if !l.view.hasMinISR() || len(l.view.ELR) > 0 {
 		return false
 	}
 	to := l.counted
 	for i := range l.followers {
 		f := &l.followers[i]
-		if f.committed || f.proposed && !mutant.On(5) {
+		if f.committed || f.proposed {
 			to = min(to, f.counted)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // A leader that cannot receive does not learn that it was replaced. The fetches of its followers confirm that it still
@@ -38,7 +37,7 @@ func (l *Leader) Confirmed(now time.Time) bool {
 		return false
 	}
 	since := now.Add(-l.confirmWindow)
-	if l.began.After(since) || mutant.On(24) {
+	if l.began.After(since) {
 		return true
 	}
 	silent := 0
@@ -63,7 +62,7 @@ func (l *Leader) ConfirmedSince(t time.Time) bool {
 			mayLead = mayLead || f.proposed || l.view.Eligible(f.broker)
 		}
 	}
-	return !mayLead || silent < l.view.minISR() || mutant.On(25)
+	return !mayLead || silent < l.view.minISR()
 }
 
 // ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile: the followers that it needs are fetching.

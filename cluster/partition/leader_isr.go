@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // propose returns the desired ISR, if it differs from the committed one and may be proposed now. Its members count for the high
@@ -63,7 +62,7 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 		}
 		return keepsUp && (f.end < 0 || f.end >= l.hw) // below the high watermark it has lost records
 	}
-	if f.session == nil && !mutant.On(28) || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin && !mutant.On(6) {
+	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin {
 		return false
 	}
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart

@@ -3,8 +3,6 @@ package partition
 import (
 	"slices"
 	"time"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // A leader may lack committed records without knowing it. Every member of the ISR and the ELR has them all, so the leader
@@ -46,7 +44,7 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	}
 	longer := a.Diverging != nil && v.initial.shorterThan(a.To)
 	if !l.view.Eligible(f.broker) {
-		if !longer || !l.unverified() || mutant.On(23) {
+		if !longer || !l.unverified() {
 			return false
 		}
 		if v.sawLonger.IsZero() {
@@ -56,7 +54,7 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	}
 	switch {
 	case f.end >= 0: // a late request: its log has matched since
-	case x.HighWatermark > agreed && !mutant.On(21):
+	case x.HighWatermark > agreed:
 		f.surplus = committedRecords
 	case longer:
 		f.surplus = maybeCommitted

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // LeaderLog is the leader's own log at the moment of a request.
@@ -34,4 +33,4 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 
 // Committed reports whether this epoch's records below end may be acknowledged to acks=all, provided that the ISR is still large
 // enough (InSync).
-func (l *Leader) Committed(end int64) bool { return l.hw >= end || mutant.On(1) }
+func (l *Leader) Committed(end int64) bool { return l.hw >= end }

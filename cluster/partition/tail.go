@@ -1,7 +1,5 @@
 package partition
 
-import "github.com/karstlog/karst/internal/mutant"
-
 // Tail records whether the end of a replica's log has been compared with another replica's since the broker started.
 // Recovery cannot detect a file that was truncated exactly between two batches; only such a comparison can. A clean stop
 // proves nothing here: the run that it ended may have begun with such a file.
@@ -14,7 +12,7 @@ type Tail struct {
 }
 
 // UnverifiedTail returns the Tail of a log that was found at a start, or recreated empty.
-func UnverifiedTail() Tail { return Tail{unverified: !mutant.On(22)} }
+func UnverifiedTail() Tail { return Tail{unverified: true} }
 
 // Verified reports whether the log is known to lack nothing at its end.
 func (t Tail) Verified() bool { return !t.unverified }

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // logStore is the store of Raft's entries with three things that the plain one lacks:
@@ -149,7 +147,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 // would otherwise reject the leader's entries for ever (hashicorp/raft issue 163).
 func (s *logStore) storeInTime(logs []*raft.Log) error {
 	job := &storeJob{logs: logs, done: make(chan struct{}), late: make(chan struct{})}
-	job.retry = s.truncatedAt.Swap(0) == logs[0].Index && !mutant.On(46)
+	job.retry = s.truncatedAt.Swap(0) == logs[0].Index
 	stall := &StallError{Path: s.path, After: s.watch.timeout}
 	var busy <-chan time.Time
 	if !job.retry && s.watch.stalled() {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -81,7 +80,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	if o.Acks != -1 && p.Settings().Log.Fsync { // no Await follows, and readers see only what is synced
 		p.env.requestSync(p.log)
 	}
-	committed := p.advance(r.meta.LeaderEpoch, a.Last+1, o.Wakes) || mutant.On(1)
+	committed := p.advance(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
 	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }
 

@@ -6,7 +6,6 @@ import (
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/roster"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -57,9 +56,7 @@ func (g *Group) convert(old *group.Metadata, protocols map[string][]group.Protoc
 			return free
 		})
 		// A cooperative member may still read what it owned when it last joined.
-		if !mutant.On(88) {
-			assigned = assigned.Union(sub.owned)
-		}
+		assigned = assigned.Union(sub.owned)
 		if m.Target, m.Revoking = m.Assigned, assigned.Minus(m.Assigned); len(m.Revoking) > 0 {
 			m.Progress = roster.Unrevoked
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/group"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // schedule runs the timers of all shards on one goroutine.
@@ -135,9 +134,7 @@ func (c *Coordinator) expire(ctx context.Context) {
 func (s *shard) expire() {
 	steady := s.c.steady().UnixMilli()
 	s.forEach(func(e *entry, now group.Now) group.Decision {
-		if !mutant.On(54) {
-			now.Wall = min(now.Wall, steady)
-		}
+		now.Wall = min(now.Wall, steady)
 		return e.Expire(now)
 	})
 }

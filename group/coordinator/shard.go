@@ -10,7 +10,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -102,7 +101,7 @@ func (o outbox) send() {
 
 // confirmed reports whether the followers confirm the leadership. If not, another broker may coordinate the groups by now,
 // with newer offsets and generations. It takes the partition's lock, so call it without the shard's.
-func (s *shard) confirmed() bool { return s.part.Confirmed() || mutant.On(51) }
+func (s *shard) confirmed() bool { return s.part.Confirmed() }
 
 // readyLocked refuses while the shard cannot answer. A partition that has changed its leader or epoch is noticed here before
 // the shard is told.

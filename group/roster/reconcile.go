@@ -7,7 +7,6 @@ import (
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/codec"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Progress is where a member stands on the way to its target. The values are those of a consumer group's records.
@@ -90,7 +89,7 @@ func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], w
 		return send
 	}
 	mayOwn := func(set Set[K]) bool {
-		return len(set) > 0 && !r.schema.Shared && (owned == nil && !mutant.On(85) || len(set.Filter(owned.Has)) > 0)
+		return len(set) > 0 && !r.schema.Shared && (owned == nil || len(set.Filter(owned.Has)) > 0)
 	}
 	if mayOwn(m.Revoking) {
 		return send
@@ -122,7 +121,7 @@ func (r *Roster[K, D]) Blocked(m *Member[K, D], k K, partition int32) bool {
 	if r.schema.Blocked != nil {
 		return r.schema.Blocked(m, k, partition)
 	}
-	return len(r.Holders(k, partition)) > 0 && !mutant.On(86)
+	return len(r.Holders(k, partition)) > 0
 }
 
 // Holders lists the members that have a partition assigned or have yet to revoke it. A Shared roster has none.
@@ -188,7 +187,7 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 		return err
 	case !c.KnowsEpochs:
 		return group.ErrCommitVersion
-	case c.Generation == m.Epoch || mutant.On(87):
+	case c.Generation == m.Epoch:
 		return nil
 	}
 	for i := range c.Offsets {

@@ -17,7 +17,6 @@ import (
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/codec"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Member epochs with a special meaning in heartbeats.
@@ -204,7 +203,7 @@ func (r *Roster[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int)
 	} else if m, err = r.Find(c.MemberID, c.InstanceID); err == nil && c.Epoch != m.Epoch {
 		// The answer that raised the epoch may have been lost.
 		lost := c.Epoch == m.PreviousEpoch && m.Epoch != AwayEpoch && (r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
-		if !lost && !mutant.On(82) {
+		if !lost {
 			err = fmt.Errorf("%w (got %d, expected %d)", group.ErrFencedEpoch, c.Epoch, m.Epoch)
 		}
 	}
@@ -227,7 +226,7 @@ func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, 
 	case m != nil:
 		return m, false, nil
 	case old != nil:
-		if old.Epoch != AwayEpoch && (r.schema.Replaceable == nil || !r.schema.Replaceable(old)) && !mutant.On(83) {
+		if old.Epoch != AwayEpoch && (r.schema.Replaceable == nil || !r.schema.Replaceable(old)) {
 			return nil, false, fmt.Errorf("%w: %s", group.ErrUnreleasedInstance, c.InstanceID)
 		}
 		r.Rename(s, old, c.MemberID)
@@ -302,9 +301,7 @@ func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 			r.schema.Removed(s, m)
 		}
 	}
-	if !mutant.On(84) {
-		r.Bump(s)
-	}
+	r.Bump(s)
 	if len(r.members) == 0 {
 		r.TargetEpoch, r.targetTime, r.emptySince = r.Epoch, s.Now.Wall, s.Now.Wall
 		r.saveTargetEpoch(s)

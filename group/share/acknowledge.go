@@ -6,8 +6,6 @@ import (
 	"math"
 	"slices"
 	"time"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Errors of acknowledgements.
@@ -62,7 +60,7 @@ func (p *Partition) Acknowledge(now time.Duration, member string, acks []Ack) er
 		if !p.Config.Renew && slices.Contains(a.Types, Renew) {
 			return ErrNoRenewal
 		}
-		if !p.holds(member, a.First, a.Last) && !mutant.On(98) {
+		if !p.holds(member, a.First, a.Last) {
 			return fmt.Errorf("offsets %d-%d: %w", a.First, a.Last, ErrNotAcquired)
 		}
 	}

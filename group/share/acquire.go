@@ -2,8 +2,6 @@ package share
 
 import (
 	"time"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // maxOvershoot is how far a whole record batch may exceed the limit of locks. It keeps a snapshot below the size of a
@@ -30,7 +28,7 @@ func (a *Acquisition) Full() bool { return a.Left <= 0 || a.isolated }
 // false if the limit of locks is reached.
 func (p *Partition) Next(from int64) (int64, bool) {
 	for i := p.find(from); i < len(p.runs); i++ {
-		if r := &p.runs[i]; r.Status == Available || r.Status == Acquired && mutant.On(97) {
+		if r := &p.runs[i]; r.Status == Available {
 			return max(from, r.First), true
 		}
 	}

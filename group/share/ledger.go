@@ -9,7 +9,6 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/codec"
 	"github.com/karstlog/karst/group/roster"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -119,7 +118,7 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 // firstOffset is where the initializing partitions of a topic begin. Those added to a topic that the group already reads
 // begin at 0: with "latest", the records written before the first fetch would be lost.
 func (l *ledger) firstOffset(id uuid.UUID) int64 {
-	if len(l.initialized[id]) > 0 && !mutant.On(99) {
+	if len(l.initialized[id]) > 0 {
 		return 0
 	}
 	return NoStart

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Partition tracks the records of a share partition that are in flight: those between the start offset and the last one
@@ -72,9 +71,6 @@ func (p *Partition) Snapshot() State {
 	for _, r := range p.runs {
 		if r.Status == Acquired {
 			r.Status = Available
-			if mutant.On(92) {
-				r.Deliveries--
-			}
 		}
 		if r.Status != Available || r.Deliveries > 0 {
 			s.Batches = extend(s.Batches, r.Batch)
@@ -101,7 +97,7 @@ func (p *Partition) Count(s Status) (n int64) {
 
 // Expire releases the records whose locks have timed out.
 func (p *Partition) Expire(now time.Duration) {
-	p.events.Expired += p.releaseIf(func(r *run) bool { return r.until <= now && !mutant.On(93) })
+	p.events.Expired += p.releaseIf(func(r *run) bool { return r.until <= now })
 }
 
 // ReleaseAll releases the records of a member whose session has ended.
@@ -125,7 +121,7 @@ func (p *Partition) releaseIf(match func(*run) bool) (n int64) {
 // release needs no save below the delivery limit: an acquired record is already stored as available.
 func (p *Partition) release(r *run) {
 	r.become(Available)
-	if int(r.Deliveries) >= p.Config.DeliveryLimit && !mutant.On(94) {
+	if int(r.Deliveries) >= p.Config.DeliveryLimit {
 		p.events.Exhausted += r.Len()
 		p.giveUp(r)
 	}
@@ -133,7 +129,7 @@ func (p *Partition) release(r *run) {
 
 func (p *Partition) giveUp(r *run) {
 	p.dirty = true
-	if p.Config.DeadLetters.Topic == "" || mutant.On(95) {
+	if p.Config.DeadLetters.Topic == "" {
 		r.become(Archived)
 		return
 	}
@@ -226,7 +222,7 @@ func (p *Partition) settle() {
 	for _, r := range p.runs {
 		n := len(kept) - 1
 		switch {
-		case n < 0 && (r.Status.complete() || r.Status == Acquired && mutant.On(96)):
+		case n < 0 && r.Status.complete():
 			p.start, p.dirty = r.Last+1, true
 		case n >= 0 && kept[n].continuedBy(r.Batch) && kept[n].member == r.member && kept[n].until == r.until:
 			kept[n].Last = r.Last

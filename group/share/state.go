@@ -15,7 +15,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -183,7 +182,6 @@ func (op *Op) read(old *State, now int64) (*State, error) {
 func (op *Op) write(old *State, now int64) (*State, error) {
 	reclaimed := op.Kind == OpSave && (op.SnapshotEpoch != old.SnapshotEpoch || op.Created != old.Created)
 	switch {
-	case mutant.On(90):
 	case op.LeaderEpoch < old.LeaderEpoch || reclaimed:
 		return old, ErrLeaderEpoch
 	case op.StateEpoch < old.StateEpoch:
@@ -206,9 +204,6 @@ func (op *Op) write(old *State, now int64) (*State, error) {
 func (s *State) merged(update *State) *State {
 	next := *s
 	next.LeaderEpoch, next.Start = max(s.LeaderEpoch, update.LeaderEpoch), max(s.Start, update.Start)
-	if mutant.On(91) {
-		next.Start, next.Batches = update.Start, nil
-	}
 	next.Batches = overlay(next.Batches, normalize(update.Batches), next.Start)
 	var complete int64
 	for _, b := range next.Batches {

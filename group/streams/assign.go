@@ -3,8 +3,6 @@ package streams
 import (
 	"cmp"
 	"slices"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Assignor is the name of the only assignor.
@@ -167,7 +165,7 @@ func (a *assignor) placeStandbys(slots []*slot, copies int) {
 func (a *assignor) bestStandby(s *slot, quota int) (best *candidate) {
 	var bestSpread, bestWarmth int
 	for _, m := range a.members {
-		if slices.ContainsFunc(s.holders, m.sameProcess) && !mutant.On(102) {
+		if slices.ContainsFunc(s.holders, m.sameProcess) {
 			continue
 		}
 		spread, warmth := s.spread(m), s.warmth(m, quota)

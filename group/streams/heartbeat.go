@@ -10,7 +10,6 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/roster"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Heartbeat is a member's request. After the join, fields that are nil or empty mean "as before".
@@ -142,7 +141,7 @@ func (g *Group) checkTopology(h *Heartbeat, owned claims) error {
 		}
 		return nil
 	}
-	if h.Topology != nil && !bytes.Equal(canonical(h.Topology), canonical(g.topology)) && !mutant.On(104) {
+	if h.Topology != nil && !bytes.Equal(canonical(h.Topology), canonical(g.topology)) {
 		return invalid("the group runs another topology; stop all its members and wait until it is empty, or use a new application.id")
 	}
 	if _, err := g.Find(h.MemberID, h.InstanceID); err != nil && h.Topology == nil {
@@ -191,7 +190,7 @@ func (g *Group) update(m *member, h *Heartbeat) bool {
 func (g *Group) plan(conf *config.StreamsGroup) roster.Plan[claim, Client] {
 	return func(members []*member) func() []claims {
 		topology, tasks := g.topology, g.layout.tasks
-		if g.layout.problem != nil && !mutant.On(106) {
+		if g.layout.problem != nil {
 			tasks = nil
 		}
 		candidates := make([]*candidate, len(members))
@@ -212,7 +211,7 @@ func (g *Group) reconcile(s *group.Step, m *member, owned claims, conf *config.S
 		Directory: g.currentDirectory(), Create: g.layout.missing,
 	}
 	// After a lost answer, a member reports its old tasks.
-	if changed || owned != nil && !owned.Equal(m.Assigned) && !mutant.On(107) {
+	if changed || owned != nil && !owned.Equal(m.Assigned) {
 		a.Assignment = new(assignmentOf(m.Assigned))
 	}
 	if p := g.layout.problem; p != nil && p.Code == MissingSourceTopics {

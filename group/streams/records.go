@@ -3,7 +3,6 @@ package streams
 import (
 	"github.com/karstlog/karst/group/codec"
 	"github.com/karstlog/karst/group/roster"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // The record types of a streams group in __consumer_offsets. Their values follow Kafka's schemas.
@@ -78,9 +77,7 @@ func encodeCurrent(m *member) []byte {
 func decodeCurrent(m *member, r *codec.Reader) {
 	m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), roster.Progress(r.Int8()-1)
 	m.Assigned = readClaims(r, m.Since)
-	if !mutant.On(105) {
-		m.Revoking = readClaims(r, m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state
-	}
+	m.Revoking = readClaims(r, m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state
 }
 
 // encodeTopology writes empty lists for source topic patterns, which no broker accepts yet.

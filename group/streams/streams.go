@@ -22,7 +22,6 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/codec"
 	"github.com/karstlog/karst/group/roster"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Env gives a group the present state of the cluster.
@@ -141,16 +140,16 @@ func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 	if len(conf.RackTags) > 0 {
 		g.basis.settings = append(g.basis.settings, Pair{"rack.aware.assignment.tags", strings.Join(conf.RackTags, ",")})
 	}
-	return old.topicsHash != g.basis.topicsHash && !mutant.On(103) || !slices.Equal(old.settings, g.basis.settings)
+	return old.topicsHash != g.basis.topicsHash || !slices.Equal(old.settings, g.basis.settings)
 }
 
 // blocked gives the same answer for both claims of a task, so that a member gets them together.
 func (g *Group) blocked(m *member, k claim, partition int32) bool {
 	input := inputOf(k.subtopology)
-	if m.Target.Has(input, partition) && len(g.Holders(input, partition)) > 0 && !mutant.On(100) {
+	if m.Target.Has(input, partition) && len(g.Holders(input, partition)) > 0 {
 		return true
 	}
-	return !mutant.On(101) && slices.ContainsFunc(g.Holders(stateOf(k.subtopology), partition), func(h *member) bool {
+	return slices.ContainsFunc(g.Holders(stateOf(k.subtopology), partition), func(h *member) bool {
 		return h != m && h.Data.ProcessID == m.Data.ProcessID
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/quota"
@@ -182,8 +181,6 @@ func (s *State) acl(r *kbin.Reader) error {
 }
 
 func (s *State) removeACL(r *kbin.Reader) error {
-	if !mutant.On(73) {
-		delete(s.Records, r.Uuid())
-	}
+	delete(s.Records, r.Uuid())
 	return nil
 }

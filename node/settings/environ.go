@@ -68,7 +68,7 @@ func rank(variable string) string {
 // reserved are variables of Karst's own tests and images, and those of applications' admin clients, which must not become
 // karst.admin.user.
 func reserved(name string) bool {
-	return strings.HasPrefix(name, "KARST_TEST_") || name == "KARST_MUTANT" || name == imageVariable ||
+	return strings.HasPrefix(name, "KARST_TEST_") || name == imageVariable ||
 		strings.HasPrefix(name, "KAFKA_ADMIN_")
 }
 

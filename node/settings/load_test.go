@@ -175,7 +175,6 @@ func TestSpellingOfVariables(t *testing.T) {
 		{"KAFKA_SASL_OAUTHBEARER_ASSERTION_FILE", "/run/secret", "sasl.oauthbearer.assertion.file", "/run/secret"},
 		{"KAFKA_NUM_PARTITIONS", "", "num.partitions", ""},
 		{"KARST_TEST_CLOCK", "x", "test.clock", ""},
-		{"KARST_MUTANT", "7", "mutant", ""},
 	} {
 		l := load(t, Options{Environ: []string{c.variable + "=" + c.value}, ReadFile: files(map[string]string{"/run/secret": "hush\n"})})
 		if got := l.Static[c.name]; got != c.want || c.want == "" && len(l.Static)+len(l.Entries) != 0 {

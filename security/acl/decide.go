@@ -4,8 +4,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Policy is the part of authorization that comes from a broker's settings.
@@ -110,7 +108,7 @@ func (r *rule) applies(q *Request) bool {
 
 // stronger prefers a Deny to an Allow, and otherwise the first rule. Either may be nil.
 func stronger(first, second *rule) *rule {
-	if first == nil || second != nil && first.Permission == Allow && second.Permission == Deny && !mutant.On(65) {
+	if first == nil || second != nil && first.Permission == Allow && second.Permission == Deny {
 		return second
 	}
 	return first

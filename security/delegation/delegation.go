@@ -11,7 +11,6 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/security/scram"
 )
 
@@ -76,7 +75,7 @@ func (i Issuer) Find(s *metadata.Security, mac []byte, principal string) (metada
 		if !hmac.Equal(mac, i.HMAC(t.ID)) {
 			continue
 		}
-		if t.Owner != principal && !slices.Contains(t.Renewers, principal) && !mutant.On(72) {
+		if t.Owner != principal && !slices.Contains(t.Renewers, principal) {
 			return t, ErrNotRenewer
 		}
 		return t, nil

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 const (
@@ -81,7 +80,7 @@ func (l *Limiter) Allowance(now time.Time, limit Limit, connection uint64) (byte
 	b := m.bucket(now, limit)
 	_, waited := b.waiting[connection]
 	delete(b.waiting, connection)
-	if delay = m.delay(b); delay == 0 || waited && !mutant.On(71) {
+	if delay = m.delay(b); delay == 0 || waited {
 		return int(min(max(m.burst*b.rate-b.level, l.window.Seconds()*b.rate), math.MaxInt32)), 0
 	}
 	if b.waiting == nil {

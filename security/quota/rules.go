@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/mutant"
 )
 
 // Rules is an immutable index of quotas. A lookup takes no lock.
@@ -81,7 +80,7 @@ func ForListener(name string, rate float64) Limit {
 
 // resolve gives each client that falls under a default a budget of its own.
 func resolve(n metadata.QuotaName, name string) metadata.QuotaName {
-	if n.Scope == metadata.QuotaDefault && !mutant.On(70) {
+	if n.Scope == metadata.QuotaDefault {
 		return metadata.QuotaName{Scope: metadata.QuotaExact, Name: name}
 	}
 	return n

@@ -8,7 +8,6 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
@@ -261,7 +260,7 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	needed := p.needed(b)
 	if b.Control() {
 		h, ok := b.DeleteHorizon()
-		gone = idle && (ok && h <= p.o.Now.UnixMilli() || mutant.On(15))
+		gone = idle && ok && h <= p.o.Now.UnixMilli()
 	}
 	if gone && b.Control() {
 		entry = nil
@@ -307,7 +306,7 @@ func (p *compactionPass) needed(b batch.Batch) bool {
 		return true
 	}
 	last, ok := p.lastOf[b.ProducerID()]
-	if !ok || b.ProducerID() < 0 || mutant.On(15) {
+	if !ok || b.ProducerID() < 0 {
 		return false
 	}
 	if last.Offset >= 0 {
@@ -319,7 +318,7 @@ func (p *compactionPass) needed(b batch.Batch) bool {
 // filterRecords returns the records of a batch to keep, and whether they include tombstones.
 func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstones bool, err error) {
 	h, marked := b.DeleteHorizon()
-	expired := marked && h <= p.o.Now.UnixMilli() || mutant.On(15)
+	expired := marked && h <= p.o.Now.UnixMilli()
 	r := batch.NewReader(maxUnpacked)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {

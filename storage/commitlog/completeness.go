@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -85,7 +84,7 @@ func (c *completeness) recordedEnd() (int64, string) {
 	switch o := c.o; {
 	case o.CleanEnd != nil:
 		return o.CleanEnd.End, "end at the last clean stop"
-	case o.SameBoot && o.HighWatermark > o.RecoveryPoint && !mutant.On(31):
+	case o.SameBoot && o.HighWatermark > o.RecoveryPoint:
 		return o.HighWatermark, "recorded high watermark"
 	}
 	return c.o.RecoveryPoint, "recovery point"
@@ -95,7 +94,7 @@ func (c *completeness) recordedEnd() (int64, string) {
 func (c *completeness) binding() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
 func (c *completeness) checkStart() *files.CorruptError {
-	if start := c.leastStart(); c.binding() && len(c.Bases) > 0 && c.Bases[0] > start && !mutant.On(32) {
+	if start := c.leastStart(); c.binding() && len(c.Bases) > 0 && c.Bases[0] > start {
 		return c.missing(start, c.Bases[0])
 	}
 	return nil
@@ -110,7 +109,7 @@ func (c *completeness) checkBoundary(base int64, t tail, next int64, mayHaveGaps
 	if orphan, ok := c.orphanIn(t.next, next); ok {
 		return c.missing(orphan, next)
 	}
-	if t.next == next || mayHaveGaps || next <= c.gaps.compacted.get() || mutant.On(33) {
+	if t.next == next || mayHaveGaps || next <= c.gaps.compacted.get() {
 		return nil
 	}
 	return &files.CorruptError{

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -13,7 +12,7 @@ import (
 func (r *recovery) doubt(format string, args ...any) error {
 	reason := fmt.Sprintf(format, args...)
 	r.o.Logger.Warn("log may be incomplete", "reason", reason)
-	if r.o.OnDoubt == nil || mutant.On(34) {
+	if r.o.OnDoubt == nil {
 		return nil
 	}
 	return r.o.OnDoubt(reason)

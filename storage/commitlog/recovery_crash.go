@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -56,7 +55,7 @@ func (r *recovery) resumeRolls(point int64) error {
 			return r.health.syncDirFailed(err)
 		}
 	}
-	if i == 0 || r.segs[i].base != point || mutant.On(109) {
+	if i == 0 || r.segs[i].base != point {
 		return nil
 	}
 	s := r.segs[i-1]
@@ -133,9 +132,7 @@ func bypassCache(s *segment, f vfs.File, pos, point int64, synced bool) error {
 		if !synced {
 			err = f.Sync()
 		}
-		if !mutant.On(35) {
-			f.DropCache(from)
-		}
+		f.DropCache(from)
 		return err
 	}
 	if err := drop(f, sc.pos); err != nil || !s.hasAborted.Load() {
@@ -242,7 +239,7 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 		return err
 	}
 	if complete := rest.unused() && len(later) > 0 && later[0].base == t.next; !complete {
-		if err := r.mayTruncate(rest, later, bad); err != nil && !mutant.On(7) {
+		if err := r.mayTruncate(rest, later, bad); err != nil {
 			return err
 		}
 		if err := r.dropSegments(i + 1); err != nil {
@@ -266,7 +263,7 @@ func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error
 	if rest.next < r.fromPoint || errors.As(bad, &c) && c.Intact {
 		return bad
 	}
-	if !r.o.SameBoot || mutant.On(30) {
+	if !r.o.SameBoot {
 		if lost, err := rest.lostInPowerCut(later); err != nil || !lost {
 			return cmp.Or(err, bad)
 		}

@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"math/bits"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -151,9 +150,6 @@ func (b *badTail) hasHole() bool {
 		n := int64(sectorSize)
 		if end%pageSize == 0 {
 			n = minHole
-		}
-		if mutant.On(36) {
-			n = 1
 		}
 		if end-n >= b.pos && files.AllZero(b.sectors[end-n-b.pos:end-b.pos]) {
 			return true

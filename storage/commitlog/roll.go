@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -82,10 +81,8 @@ func (s *state) finishRolls(segs []*segment) error {
 	if len(rolled) == 0 {
 		return nil
 	}
-	if !mutant.On(108) {
-		if err := s.dir().sync(); err != nil {
-			return s.health.syncDirFailed(err)
-		}
+	if err := s.dir().sync(); err != nil {
+		return s.health.syncDirFailed(err)
 	}
 	for _, old := range rolled {
 		_ = old.trim()                                              // only reserved blocks are left

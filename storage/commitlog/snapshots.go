@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
@@ -93,7 +92,7 @@ func (d *partitionDir) replayProducers(
 	}
 	now := d.wall().UnixMilli()
 	ps.Touch(now)
-	if from >= to || mutant.On(8) {
+	if from >= to {
 		return ps, from, nil
 	}
 	err = walk(segs, from, to, func(w *walked) error {

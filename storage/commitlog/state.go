@@ -4,7 +4,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -47,9 +46,6 @@ func (s *state) path() string       { return s.dir().path }
 
 func (s *state) stableOffset() int64 {
 	hw := s.hw.Load() // first: a transaction that begins after this lies above it
-	if mutant.On(11) {
-		return hw
-	}
 	if first := s.txns.Load().FirstUndecided(); first >= 0 && first < hw {
 		return max(first, s.start.Load())
 	}

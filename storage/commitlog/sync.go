@@ -3,7 +3,6 @@ package commitlog
 import (
 	"sync/atomic"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -52,10 +51,10 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	if err := sy.finishRolls(segs); err != nil {
 		return false, sy.syncLater(since, err)
 	}
-	if err := sy.syncSegments(segs); err != nil && !mutant.On(2) {
+	if err := sy.syncSegments(segs); err != nil {
 		return false, sy.syncFailed(since, err)
 	}
-	if err := sy.writer.writeEpochs(); err != nil && !mutant.On(2) {
+	if err := sy.writer.writeEpochs(); err != nil {
 		if files.IsDiskFull(err) { // the old epoch file and the batches are intact; the recovery point stays
 			return false, sy.syncLater(since, err)
 		}
@@ -82,9 +81,6 @@ func (sy *syncer) syncLater(since int64, err error) error {
 
 // syncSegments makes the segments from the recovery point on durable, the oldest first.
 func (sy *syncer) syncSegments(segs []*segment) error {
-	if mutant.On(2) {
-		return nil
-	}
 	steps := sy.dir().steps
 	if sy.config.Load().acksAwaitSync() {
 		steps = nil

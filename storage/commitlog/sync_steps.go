@@ -1,7 +1,6 @@
 package commitlog
 
 import (
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 )
 
@@ -34,9 +33,6 @@ func (st *SyncSteps) sync(f vfs.File, from, to int64) error {
 	for n := from + step; ; n += step {
 		if n >= to {
 			n = size
-		}
-		if mutant.On(110) && n == size {
-			return nil
 		}
 		st.turns <- struct{}{}
 		supported, err := f.SyncPrefix(n)

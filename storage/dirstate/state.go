@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -108,7 +107,7 @@ func (s *State) findMissing(fsys vfs.FS) {
 		}
 	}
 	maps.DeleteFunc(s.Absent, func(tp files.TopicPartition, id uuid.UUID) bool {
-		return mutant.On(38) || slices.ContainsFunc(deleted[stem(files.AsideName(tp, id, files.SuffixDelete))], func(name string) bool {
+		return slices.ContainsFunc(deleted[stem(files.AsideName(tp, id, files.SuffixDelete))], func(name string) bool {
 			m, err := files.ReadPartitionMetadata(fsys, filepath.Join(s.path, name))
 			return err != nil || m.TopicID == id
 		})

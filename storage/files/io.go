@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/internal/vfs"
 )
 
@@ -81,7 +80,7 @@ func WriteSynced(fs vfs.FS, path string, b []byte) error {
 		return err
 	}
 	_, err = f.WriteAt(b, 0)
-	if err == nil && !mutant.On(2) {
+	if err == nil {
 		err = f.Sync()
 	}
 	if cerr := f.Close(); err == nil {

@@ -1,7 +1,6 @@
 package producer
 
 import (
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -40,9 +39,6 @@ func (ps *State) CheckMarker(m Marker) error {
 	}
 	if m.Epoch < p.epoch {
 		return &EpochError{p.id, m.Epoch, p.epoch}
-	}
-	if mutant.On(14) && p.txnFirst < 0 { // a repeated marker is refused
-		return &TxnStateError{p.id, "marker without a transaction"}
 	}
 	if m.CoordinatorEpoch < p.coordinatorEpoch {
 		return &CoordinatorEpochError{p.id, m.CoordinatorEpoch, p.coordinatorEpoch}

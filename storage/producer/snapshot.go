@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -30,9 +29,6 @@ const (
 // EncodeSnapshot is the content of a .snapshot file.
 func EncodeSnapshot(ps *State) []byte {
 	all := ps.sorted()
-	if mutant.On(8) {
-		all = nil
-	}
 	be := binary.BigEndian
 	p := make([]byte, 6, snapshotHeader+len(all)*(snapshotEntrySize+1+2*earlierEntrySize)+8)
 	be.PutUint16(p, snapshotVersion)

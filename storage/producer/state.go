@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -79,7 +78,7 @@ func NewState(maxIDs int) *State {
 // Fencing errors take precedence (KAFKA-19690). An unknown id may start at any sequence, because its state may have
 // expired (KIP-360).
 func (ps *State) Check(b batch.Batch) (dup Batch, isDup bool, err error) {
-	if b.ProducerID() < 0 || mutant.On(8) {
+	if b.ProducerID() < 0 {
 		return Batch{}, false, nil
 	}
 	p := ps.byID[b.ProducerID()]

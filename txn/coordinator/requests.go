@@ -10,7 +10,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/failpoint"
-	"github.com/karstlog/karst/internal/mutant"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -244,7 +243,7 @@ func (c *Coordinator) Current(ctx context.Context) (*metadata.Image, error) {
 	if err := c.leading(ctx); err != nil {
 		return nil, err
 	}
-	if !c.alone() && !mutant.On(53) {
+	if !c.alone() {
 		if err := c.confirm(ctx); err != nil {
 			return nil, ErrNotAvailable // also when the log is busy: admin clients retry this error
 		}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+// build holds the test binaries of the tree with a group of mutants applied.
+type build struct {
+	dir    string
+	passes map[tests]bool // these have passed with every mutant switched off
+}
+
+func newBuild(mutants []mutant) (*build, error) {
+	files, err := apply(".", mutants)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp("", "mutants")
+	if err != nil {
+		return nil, err
+	}
+	b := &build{dir: dir, passes: map[tests]bool{}}
+	overlay := struct{ Replace map[string]string }{map[string]string{}}
+	for file, text := range files {
+		overlay.Replace[file] = b.path(file)
+		err = errors.Join(err, os.WriteFile(b.path(file), []byte(text), 0o600))
+	}
+	text, encodeErr := json.Marshal(overlay)
+	return b, errors.Join(err, encodeErr, os.WriteFile(b.path("overlay.json"), text, 0o600))
+}
+
+func (b *build) path(name string) string {
+	return filepath.Join(b.dir, strings.ReplaceAll(name, "/", "_"))
+}
+
+var failure = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)|^(panic): `)
+
+// catch returns the name of a test that passes without the mutant and fails with it.
+func (b *build) catch(name string, t tests) (string, error) {
+	binary := b.path(t.pkg + ".test")
+	if _, err := os.Stat(binary); err != nil {
+		compile := exec.Command("go", "test", "-c", "-vet=off", "-overlay", b.path("overlay.json"), "-o", binary, t.pkg)
+		if out, err := compile.CombinedOutput(); err != nil {
+			return "", fmt.Errorf("does not compile: %w\n%s", err, tail(out))
+		}
+	}
+	if !b.passes[t] {
+		if out, err := run(binary, t, ""); err != nil {
+			return "", fmt.Errorf("the tests fail without the mutant\n%s", tail(out))
+		}
+		b.passes[t] = true
+	}
+	out, err := run(binary, t, name)
+	if err == nil {
+		return "", errors.New("SURVIVED")
+	}
+	found := failure.FindSubmatch(out)
+	if found == nil {
+		return "", fmt.Errorf("the run broke instead of failing: %w\n%s", err, tail(out))
+	}
+	return string(found[1]) + string(found[2]), nil
+}
+
+func run(binary string, t tests, mutant string) ([]byte, error) {
+	cmd := exec.Command(binary, "-test.failfast", "-test.run", t.pattern)
+	cmd.Dir = t.pkg
+	// A property test must not save a failure that was wanted: the next run would replay it.
+	cmd.Env = append(os.Environ(), switchVariable+"="+mutant, "RAPID_NOFAILFILE=true")
+	return cmd.CombinedOutput()
+}
+
+func tail(out []byte) string {
+	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
+	return strings.Join(lines[max(0, len(lines)-20):], "\n")
+}
