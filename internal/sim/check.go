@@ -40,8 +40,6 @@ func (p part) checked() check.Partition {
 	return check.Partition{Topic: fmt.Sprintf("%s/%s", p.name, p.topic), Index: p.index}
 }
 
-func valueOf(payload []byte) (int64, error) { return check.Value(payload) }
-
 // imageAt returns the reference image after the entry at index.
 func (w *World) imageAt(index int) *metadata.Image {
 	for len(w.images) <= index {
@@ -55,6 +53,7 @@ func (w *World) imageAt(index int) *metadata.Image {
 				}
 				if err == nil {
 					w.checkDelta(im, next, d, c)
+					w.noteDecision(c)
 				}
 				im = next
 			}
@@ -66,6 +65,9 @@ func (w *World) imageAt(index int) *metadata.Image {
 
 func (w *World) sayCommand(index int, c metadata.Command, d metadata.Delta, err error) {
 	w.logf("%d: %T %v", index, c, err)
+	if d.Txns {
+		w.logf("    %+v", c)
+	}
 	for _, t := range d.Topics {
 		if t.After == nil {
 			continue
@@ -213,6 +215,7 @@ func (w *World) checkCommitted(r *replica, hw int64) {
 			return
 		case i == int64(len(t.recs)):
 			t.recs = append(t.recs, got)
+			w.checkMarker(r.part, t)
 			if c := t.current; c != nil && c != r && c.leader != nil && c.n.up && c.view.LeaderEpoch > r.view.LeaderEpoch {
 				w.checkHolds(c, t, i)
 			}

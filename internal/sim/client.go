@@ -108,6 +108,32 @@ func (c *client) request(n *node, timeout time.Duration, do func(reply func(func
 	})
 }
 
+// newWrites makes n records whose outcome is unknown so far.
+func (c *client) newWrites(to part, n int, acks int8, idempotent bool) []check.Write {
+	writes := make([]check.Write, n)
+	for i := range writes {
+		c.w.values++
+		c.seq++
+		writes[i] = check.Write{
+			Process: c.process, Seq: c.seq, Value: c.w.values, Partition: to.checked(), Invoke: c.w.now,
+			Outcome: check.Unknown, Offset: -1, Acks: acks, Idempotent: idempotent,
+		}
+		c.w.recorder.Write(writes[i])
+	}
+	return writes
+}
+
+// record notes the outcome of a batch. offset is its first, or -1.
+func (c *client) record(writes []check.Write, o check.Outcome, offset int64) {
+	for i, w := range writes {
+		w.Outcome, w.Complete = o, c.w.now
+		if offset >= 0 {
+			w.Offset = offset + int64(i)
+		}
+		c.w.recorder.Write(w)
+	}
+}
+
 // producerClient writes to its partitions until it is told to stop.
 type producerClient struct {
 	*client
@@ -189,19 +215,7 @@ func (p *producerClient) run() {
 }
 
 func (s *stream) add(n int) {
-	w := s.p.w
-	x := &sending{base: s.next, created: w.now}
-	for range n {
-		w.values++
-		s.p.seq++
-		x.writes = append(x.writes, check.Write{
-			Process: s.p.process, Seq: s.p.seq, Value: w.values, Partition: s.part.checked(), Invoke: w.now,
-			Outcome: check.Unknown, Offset: -1, Acks: s.p.acks, Idempotent: s.p.idempotent,
-		})
-	}
-	for _, x := range x.writes {
-		w.recorder.Write(x)
-	}
+	x := &sending{base: s.next, created: s.p.w.now, writes: s.p.newWrites(s.part, n, s.p.acks, s.p.idempotent)}
 	s.next += int32(n)
 	s.queue = append(s.queue, x)
 }
@@ -284,17 +298,7 @@ func (s *stream) build(x *sending) batch.Batch {
 	if s.id >= 0 {
 		o.HasProducer, o.ProducerID, o.BaseSequence = true, s.id, x.base
 	}
-	b := batch.NewBuilder(o)
-	for _, w := range x.writes {
-		if err := b.Append(batch.Record{Timestamp: epoch0.UnixMilli(), Value: check.Payload(w.Value)}); err != nil {
-			panic(err)
-		}
-	}
-	bytes, err := b.Build()
-	if err != nil {
-		panic(err)
-	}
-	return bytes
+	return build(o, x.writes, s.p.w.topicOf(s.part).Compact)
 }
 
 // answered handles a response like a real client: it retries retriable errors for a while, with the same sequence.
@@ -329,13 +333,7 @@ func (s *stream) giveUp() {
 }
 
 func (s *stream) decide(x *sending, o check.Outcome, offset int64) {
-	for i, w := range x.writes {
-		w.Outcome, w.Complete = o, s.p.w.now
-		if offset >= 0 {
-			w.Offset = offset + int64(i)
-		}
-		s.p.w.recorder.Write(w)
-	}
+	s.p.record(x.writes, o, offset)
 	for i, y := range s.queue {
 		if y == x {
 			s.queue = append(s.queue[:i:i], s.queue[i+1:]...)

@@ -105,10 +105,12 @@ func (r *reader) got(a answer) {
 	for _, x := range a.recs {
 		w.checkSeen(r.part, a.epoch, r.position, x)
 		r.c.seq++
-		w.recorder.Read(check.Read{
-			Process: r.c.process, Session: r.session, Seq: r.c.seq, Partition: r.part.checked(), Offset: r.position, Value: x.value,
-			Invoke: a.asked, Complete: w.now,
-		})
+		if x.kind == data {
+			w.recorder.Read(check.Read{
+				Process: r.c.process, Session: r.session, Seq: r.c.seq, Partition: r.part.checked(),
+				Offset: r.position, Value: x.value, Invoke: a.asked, Complete: w.now,
+			})
+		}
 		r.position++
 	}
 	if len(a.recs) == 0 && w.chance(0.02) {

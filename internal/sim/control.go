@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/txn"
 )
 
 // activeController is the controller on the node that leads the quorum: the shell around the decisions of package controller.
@@ -17,6 +18,10 @@ type activeController struct {
 	alive   *controller.Liveness
 	fencing map[metadata.BrokerID]bool
 	fixing  bool
+
+	// It coordinates the transactions too.
+	clock      txn.Clock
+	completing map[*metadata.Txn]time.Duration // when the markers of a decision are asked for again
 }
 
 const beatEvery = 100 * time.Millisecond
@@ -39,6 +44,7 @@ func (n *node) self() metadata.Member {
 // beginControl starts the controller. The barrier has passed, so the image is current.
 func (n *node) beginControl() {
 	b := &activeController{n: n, alive: controller.NewLiveness(n.mono()), fencing: map[metadata.BrokerID]bool{}}
+	b.completing = map[*metadata.Txn]time.Duration{}
 	n.controller = b
 	b.tick()
 }
@@ -58,6 +64,7 @@ func (b *activeController) tick() {
 	}
 	b.repair()
 	b.recover()
+	b.sweep()
 	if !b.fixing && b.n.w.chance(0.05) {
 		b.alter(b.n.view().PreferredLeaders(10, func(metadata.BrokerID) bool { return true }))
 	}

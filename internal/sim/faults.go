@@ -42,6 +42,7 @@ const (
 	FailedSync   Fault = "failed-sync"   // the page cache shows what the disk never got
 	NoWrites     Fault = "no-writes"     // a disk is full or stalled for a while
 	Deaf         Fault = "deaf"          // a partition's leader can send but not receive
+	Away         Fault = "away"          // a broker is down for longer than delete.retention.ms
 )
 
 func allFaults() []Fault {
@@ -88,6 +89,8 @@ func (w *World) inflict(f Fault) {
 		for _, n := range w.nodes {
 			w.stop(n, n.powerCut)
 		}
+	case Away:
+		w.goAway(n)
 	case Damage:
 		w.damage()
 	case FailedSync:

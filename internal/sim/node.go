@@ -64,7 +64,7 @@ type kept struct {
 }
 
 // checkpoint is what the offset checkpoint files say about a log.
-type checkpoint struct{ recovery, hw, start int64 }
+type checkpoint struct{ recovery, hw, start, cleaned int64 }
 
 // part is a partition of a topic. The id keeps a topic apart from an earlier one of its name.
 type part struct {
@@ -168,6 +168,9 @@ func (n *node) start() {
 	n.beginMembership()
 	n.later(n.w.between(0, flushEvery), n.flush)
 	n.later(n.w.between(0, tickEvery), n.tick)
+	if n.w.o.DeleteRetention > 0 {
+		n.later(n.w.between(0, compactEvery), n.clean)
+	}
 }
 
 // crash is kill -9: what was written stays.
@@ -184,8 +187,7 @@ func (n *node) stop() {
 		if err := r.log.Close(); err != nil {
 			n.w.fail("%s: close: %v", r, err)
 		}
-		e := r.log.Ends()
-		n.kept.points[r.part] = checkpoint{recovery: e.End, hw: e.HighWatermark, start: e.Start}
+		n.kept.points[r.part] = r.checkpoint()
 	}
 	n.kept.clean = true
 	n.end()

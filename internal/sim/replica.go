@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -37,12 +36,6 @@ type replica struct {
 	syncing  bool
 }
 
-// rec is a record as the checks see it.
-type rec struct {
-	value int64
-	epoch int32
-}
-
 // wait is a produce with acks=all until the high watermark passes it.
 type wait struct {
 	end   int64
@@ -58,9 +51,12 @@ var (
 )
 
 // logConfig has small segments, so that rolls, indexes and truncations across segments are common.
-func logConfig() commitlog.Config {
+func (w *World) logConfig(p part) commitlog.Config {
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge, c.SegmentAge = 4096, 256, -1, 0
+	if w.topicOf(p).Compact {
+		c.Compact, c.SegmentBytes, c.DeleteRetention, c.FileDeleteDelay = true, 1024, w.o.DeleteRetention, 0
+	}
 	return c
 }
 
@@ -76,14 +72,15 @@ func (n *node) openReplica(p part, sameBoot bool) (*replica, error) {
 func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 	lower := func(_ *commitlog.Log, to int64) error {
 		at := n.kept.points[p]
-		at.recovery, at.hw = min(at.recovery, to), min(at.hw, to)
+		at.recovery, at.hw, at.cleaned = min(at.recovery, to), min(at.hw, to), min(at.cleaned, to)
 		n.kept.points[p] = at
 		return nil
 	}
 	at := n.kept.points[p]
 	l, err := commitlog.Open(commitlog.Options{
-		FS: n.disk, Dir: n.dirOf(p), Topic: p.name, Partition: p.index, TopicID: p.topic, Config: logConfig(),
-		RecoveryPoint: at.recovery, HighWatermark: at.hw, LogStart: at.start, SameBoot: sameBoot, Tracked: true,
+		FS: n.disk, Dir: n.dirOf(p), Topic: p.name, Partition: p.index, TopicID: p.topic, Config: n.w.logConfig(p),
+		RecoveryPoint: at.recovery, HighWatermark: at.hw, LogStart: at.start, Cleaned: at.cleaned,
+		SameBoot: sameBoot, Tracked: true,
 		Cache: n.cache, Full: &n.full, Stalled: &n.diskStall, Wall: n.wall, BeforeTruncate: lower,
 		OnDoubt: func(string) error { n.kept.doubts = true; return nil },
 		Offline: func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
@@ -100,98 +97,6 @@ func (n *node) dirOf(p part) string {
 
 func (r *replica) String() string {
 	return fmt.Sprintf("%s-%d on %d", r.part.name, r.part.index, r.n.id)
-}
-
-// readBack learns from the log itself what it holds.
-func (r *replica) readBack() error {
-	r.base, r.recs = r.log.Start(), nil
-	p, err := r.read(r.base, math.MaxInt64, math.MaxInt32)
-	if err != nil {
-		return err
-	}
-	return r.remember(p)
-}
-
-// read returns the bytes of batches in [from, before).
-func (r *replica) read(from, before int64, maxBytes int) ([]byte, error) {
-	var out []byte
-	for from < min(before, r.log.End()) && len(out) < maxBytes {
-		s, err := r.log.Read(commitlog.ReadOptions{From: from, Before: before, MaxBytes: maxBytes - len(out), WholeFirst: len(out) == 0})
-		if err != nil {
-			return out, err
-		}
-		p, err := s.Append(nil)
-		s.Release()
-		if err != nil {
-			return out, err
-		}
-		whole := 0
-		for rest := p; ; {
-			b, next, err := batch.Next(rest)
-			if err != nil {
-				break
-			}
-			whole += len(b)
-			from, rest = b.NextOffset(), next
-		}
-		if whole == 0 {
-			break
-		}
-		out = append(out, p[:whole]...)
-	}
-	return out, nil
-}
-
-// remember records batches that continue the log.
-func (r *replica) remember(p []byte) error {
-	return eachRecord(p, func(offset int64, x rec) error {
-		if want := r.base + int64(len(r.recs)); offset < want {
-			return nil
-		} else if offset != want {
-			return fmt.Errorf("%s: offset %d follows %d", r, offset, want-1)
-		}
-		r.recs = append(r.recs, x)
-		return nil
-	})
-}
-
-func eachRecord(p []byte, do func(offset int64, x rec) error) error {
-	in := batch.NewReader(1 << 20)
-	defer in.Close()
-	for len(p) > 0 {
-		b, rest, err := batch.Next(p)
-		if err == nil {
-			err = in.Reset(b)
-		}
-		if err != nil {
-			return err
-		}
-		for in.Next() {
-			x := in.Record()
-			v, err := valueOf(x.Value)
-			if err == nil {
-				err = do(x.Offset, rec{v, b.LeaderEpoch()})
-			}
-			if err != nil {
-				return err
-			}
-		}
-		if err := in.Err(); err != nil {
-			return err
-		}
-		p = rest
-	}
-	return nil
-}
-
-// forget updates recs after a truncation.
-func (r *replica) forget() {
-	if start := r.log.Start(); start != r.base {
-		r.recs = r.recs[min(int64(len(r.recs)), max(0, start-r.base)):]
-		r.base = start
-	}
-	r.recs = r.recs[:max(0, min(int64(len(r.recs)), r.log.End()-r.base))]
-	r.checked = min(r.checked, r.log.End())
 }
 
 // advanceStart deletes what lies below an offset.
@@ -377,30 +282,43 @@ func (r *replica) sync() {
 	if err := r.log.Sync(); err != nil {
 		r.n.w.fail("%s: sync: %v", r, err)
 	}
-	at := checkpoint{recovery: r.log.SyncedEnd(), hw: r.log.HighWatermark(), start: r.log.Start()}
+	at := r.checkpoint()
 	if r.n.w.chance(0.5) { // written less often than logs are synced
 		at.hw = r.n.kept.points[r.part].hw
 	}
 	r.n.kept.points[r.part] = at
 }
 
+func (r *replica) checkpoint() checkpoint {
+	c := r.log.Checkpoint()
+	return checkpoint{recovery: c.RecoveryPoint, hw: c.HighWatermark, start: c.Start, cleaned: c.Cleaned}
+}
+
 // append is a produce. done receives the first offset, at once or when the acknowledgement is due.
 func (r *replica) append(b batch.Batch, acks int8, done func(offset int64, err error)) {
+	r.write(b, acks, func(epoch int32) (commitlog.Appended, error) { return r.log.Append(b, epoch, r.n.wall()) }, done)
+}
+
+// write has store append b as the leader. A marker is taken even while the ISR is too small.
+func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commitlog.Appended, error),
+	done func(offset int64, err error),
+) {
 	if r.leader == nil || r.leader.Verifying(r.n.mono()) {
 		done(-1, errNotLeader)
 		return
 	}
-	if have, want := r.leader.InSync(); acks == -1 && have < want {
+	if have, want := r.leader.InSync(); acks == -1 && have < want && !b.Control() {
 		done(-1, errNotEnough)
 		return
 	}
-	a, err := r.log.Append(b, int32(r.view.LeaderEpoch), r.n.wall())
+	a, err := store(int32(r.view.LeaderEpoch))
 	if err != nil {
 		done(-1, err)
 		return
 	}
 	if !a.Duplicate {
 		r.n.w.checkAppend(r)
+		r.sayAppend(b)
 		if err := r.remember(b); err != nil {
 			r.n.w.fail("%v", err)
 			return
@@ -421,8 +339,16 @@ func (r *replica) append(b batch.Batch, acks int8, done func(offset int64, err e
 	}
 }
 
+func (r *replica) sayAppend(b batch.Batch) {
+	if r.n.w.say != nil && b.Transactional() {
+		_ = eachRecord(b, func(offset int64, x rec) error { // remember reports the error
+			r.n.w.logf("%s: offset %d, producer epoch %d: %+v, %v", r, offset, b.ProducerEpoch(), x, r.n.w.transactions[x.value])
+			return nil
+		})
+	}
+}
+
 const (
 	fetchWait  = 150 * time.Millisecond
-	fetchBytes = 2048
 	askTimeout = 600 * time.Millisecond
 )

@@ -1,8 +1,6 @@
 package sim
 
 import (
-	"cmp"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"slices"
@@ -12,58 +10,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/check"
 )
-
-// Options configures a run. Draw derives them from a seed; a test may change them.
-type Options struct {
-	Seed    uint64
-	Brokers int
-	Topics  []TopicOptions
-	// Producers and Consumers write and read while faults happen, for Chaos; then everything is healed.
-	Producers, Consumers int
-	Chaos                time.Duration
-	MaxLag               time.Duration // replica.lag.time.max.ms
-	FaultEvery           time.Duration // about
-	Faults               []Fault       // what may happen; the same one again makes it more likely
-	SafeClients          bool          // all producers use acks=all
-	RaftLag              time.Duration // how late brokers may learn what the quorum committed
-	Pace                 time.Duration // between the batches of a producer; 0 draws one for each
-	Trap                 bool          // see World.trap
-}
-
-// TopicOptions describe a topic.
-type TopicOptions struct {
-	Partitions, Replicas, MinInsync int
-	Fsync                           bool // karst.durability: only what is synced counts
-}
-
-// Draw makes the options of a seed.
-func Draw(seed uint64) Options {
-	rng := rand.New(rand.NewPCG(seed, 1))
-	o := Options{
-		Seed: seed, Brokers: []int{3, 3, 3, 5, 4}[rng.IntN(5)], Producers: 1 + rng.IntN(3), Consumers: 1 + rng.IntN(2),
-		Chaos: time.Duration(3+rng.IntN(8)) * time.Second, MaxLag: time.Duration(300+rng.IntN(1500)) * time.Millisecond,
-		FaultEvery: time.Duration(200+rng.IntN(1500)) * time.Millisecond,
-	}
-	o.Topics = append(o.Topics, TopicOptions{1 + rng.IntN(2), 3, 2, rng.IntN(4) == 0})
-	if rng.IntN(3) == 0 {
-		o.Topics = append(o.Topics, TopicOptions{1, 1 + rng.IntN(3), 1, rng.IntN(4) == 0})
-	}
-	if rng.IntN(4) == 0 {
-		o.RaftLag = time.Duration(rng.IntN(400)) * time.Millisecond
-	}
-	all := allFaults()
-	for range 2 + rng.IntN(len(all)) {
-		o.Faults = append(o.Faults, all[rng.IntN(len(all))])
-	}
-	return o
-}
-
-// Only makes those faults the ones that happen, often, in short worlds of three brokers.
-func (o Options) Only(faults ...Fault) Options {
-	o.Brokers, o.Topics, o.Faults = 3, []TopicOptions{{2, 3, 2, false}}, faults
-	o.FaultEvery, o.Chaos = 400*time.Millisecond, 5*time.Second
-	return o
-}
 
 // Result is the outcome of a run.
 type Result struct {
@@ -75,6 +21,8 @@ type Result struct {
 	Acked      int64         // records acknowledged with acks=all
 	Simulated  time.Duration // simulated duration of the run
 	Recoveries int64         // unavoidable data losses
+	Commits    int64         // of transactions, acknowledged
+	Passes     int64         // of compaction
 }
 
 // Run runs one simulation. It writes a trace to say, which may be nil.
@@ -91,6 +39,7 @@ func Run(o Options, say io.Writer) Result {
 	}
 	r := Result{
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
+		Commits: w.commitCount, Passes: w.passes,
 	}
 	for _, t := range w.truths {
 		r.Recoveries += int64(t.losses)
@@ -102,6 +51,7 @@ func newWorld(o Options, say io.Writer) *World {
 	w := &World{
 		o: o, rng: rand.New(rand.NewPCG(o.Seed, 2)), say: say, trace: o.Seed, truths: map[part]*truth{}, excused: map[int64]bool{},
 		recorder: check.NewRecorder(nil), images: []*metadata.Image{metadata.Empty()},
+		transactions: map[int64]*transaction{}, commits: map[metadata.PrepareTxn]*transaction{},
 	}
 	w.net = newNetwork(w)
 	w.raft = &raft{w: w, lostSince: -1}
@@ -138,6 +88,9 @@ func (w *World) begin() {
 		c := newConsumer(w, w.parts)
 		w.consumers = append(w.consumers, c)
 		c.run()
+	}
+	for i := range w.o.TxnProducers {
+		w.startTxnProducer("x"+strconv.Itoa(i), i%2 == 1)
 	}
 	w.o.Chaos += w.now
 	w.after(w.between(0, w.o.FaultEvery), w.nextFault)
@@ -198,8 +151,7 @@ func (w *World) addParts(t *metadata.Topic) (added []part) {
 // recreate deletes a topic and makes another one of that name, which clients then use.
 func (w *World) recreate() {
 	old := w.parts[w.rng.IntN(len(w.parts))]
-	i, err := strconv.Atoi(old.name[1:])
-	if _, ok := w.newest().TopicByID(old.topic); !ok || err != nil {
+	if !w.exists(old) {
 		return
 	}
 	w.command(metadata.DeleteTopic{ID: old.topic})
@@ -211,7 +163,7 @@ func (w *World) recreate() {
 			w.useTopic(t)
 			return
 		case !ok:
-			w.createTopic(old.name, w.o.Topics[i])
+			w.createTopic(old.name, w.topicOf(old))
 		}
 		w.after(200*time.Millisecond, again)
 	}
@@ -276,6 +228,7 @@ func (w *World) settleDown() {
 	before := w.ackCount
 	hasSafe := slices.ContainsFunc(w.producers, func(p *producerClient) bool { return p.acks == -1 })
 	w.await(20*time.Second, "an acknowledged record", func() bool { return w.ackCount > before || !hasSafe })
+	w.endTransactions()
 	for _, p := range w.producers {
 		p.stopped = true
 	}
@@ -285,9 +238,24 @@ func (w *World) settleDown() {
 		})
 	})
 	w.await(60*time.Second, "replicas that have caught up", func() bool { return w.inSync() && w.caughtUp() })
+	for end := w.now + 10*time.Second; w.failure == nil && (w.openTransaction() != nil || !w.inSync() || !w.caughtUp()); {
+		if w.run(w.now + 100*time.Millisecond); w.now > end {
+			w.fail("no progress: %v", w.openTransaction())
+		}
+	}
 	if w.failure != nil {
 		w.describe()
 	}
+}
+
+// endTransactions demands one more commit. The coordinator must then end what the producers leave open.
+func (w *World) endTransactions() {
+	before := w.commitCount
+	w.await(20*time.Second, "a committed transaction", func() bool { return w.commitCount > before || w.o.TxnProducers == 0 })
+	w.stopping = true
+	w.await(20*time.Second, "the end of all transactions", func() bool {
+		return len(slices.Collect(w.newest().BusyTxns())) == 0
+	})
 }
 
 func (w *World) inSync() bool {
@@ -369,8 +337,10 @@ func (w *World) judge() {
 			continue
 		}
 		m := &topic.Partitions[p.index]
+		var replicas []*replica
 		for _, id := range m.Replicas {
 			r := w.nodeByID(id).replicas[p]
+			replicas = append(replicas, r)
 			if err := r.readBack(); err != nil {
 				w.fail("%v", err)
 				return
@@ -381,6 +351,7 @@ func (w *World) judge() {
 				h.Final[p.checked()] = d.Entries
 			}
 		}
+		w.checkTables(p, replicas)
 	}
 	// Ignore the observations of partitions with an excused data loss.
 	h.Reads = slices.DeleteFunc(h.Reads, func(x check.Read) bool { return lossy[x.Partition] })
@@ -394,18 +365,4 @@ func (w *World) judge() {
 	if len(found) > 0 {
 		w.fail("%d anomalies, the first: %s", len(found), found[0])
 	}
-}
-
-func (r *replica) entries() []check.Entry {
-	es := make([]check.Entry, len(r.recs))
-	for i, x := range r.recs {
-		es[i] = check.Entry{Offset: r.base + int64(i), Value: x.value, Epoch: x.epoch}
-	}
-	return es
-}
-
-// String summarizes the options.
-func (o Options) String() string {
-	return fmt.Sprintf("seed %d: %d brokers, topics %v, %d producers, %d consumers, %s of %v every %s, lag %s",
-		o.Seed, o.Brokers, o.Topics, o.Producers, o.Consumers, o.Chaos, o.Faults, o.FaultEvery, cmp.Or(o.MaxLag, 0))
 }

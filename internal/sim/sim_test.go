@@ -50,7 +50,7 @@ func runAll(t *testing.T, all []uint64) (sum Result) {
 		workers.Go(func() {
 			for {
 				i := int(next.Add(1) - 1)
-				if i >= len(all) || broken.Load() >= 10 {
+				if i >= len(all) || broken.Load() >= 30 {
 					return
 				}
 				r := Run(Draw(all[i]), nil)
@@ -77,6 +77,8 @@ func (r *Result) add(o Result) {
 	r.Events += o.Events
 	r.Faults += o.Faults
 	r.Acked += o.Acked
+	r.Commits += o.Commits
+	r.Passes += o.Passes
 	r.Recoveries += o.Recoveries
 	r.Simulated += o.Simulated
 }
@@ -129,7 +131,7 @@ func TestLastReplicaStanding(t *testing.T) {
 func TestSyncedRecordsSurvivePowerCuts(t *testing.T) {
 	biased(t, 40, func(o Options) Options {
 		o = o.Only(PowerCutMany, PowerCut, PowerCut, Isolate)
-		o.Topics = []TopicOptions{{2, 3, 2, true}, {1, 1, 1, true}}
+		o.Topics = []TopicOptions{{2, 3, 2, true, false}, {1, 1, 1, true, false}}
 		return o
 	})
 }
@@ -152,7 +154,7 @@ func TestDamagedReplica(t *testing.T) {
 func TestFailedSyncs(t *testing.T) {
 	biased(t, 40, func(o Options) Options {
 		o = o.Only(FailedSync, FailedSync, PowerCutMany)
-		o.Topics = []TopicOptions{{2, 3, 2, true}, {1, 1, 1, true}}
+		o.Topics = []TopicOptions{{2, 3, 2, true, false}, {1, 1, 1, true, false}}
 		return o
 	})
 }

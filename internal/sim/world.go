@@ -42,12 +42,19 @@ type World struct {
 	parts   []part         // keys of truths, in the order of their making
 	excused map[int64]bool // values whose loss was unavoidable
 
+	transactions map[int64]*transaction               // by the values that were written in them
+	commits      map[metadata.PrepareTxn]*transaction // proposed
+	txnCount     int
+	commitCount  int64 // acknowledged
+	passes       int64 // of compaction
+
 	clients     int
 	values      int64
 	producerIDs int64
 	ackCount    int64
 	faults      int64
 	healed      bool
+	stopping    bool  // transactional producers vanish, whatever they have open
 	failure     error // the first broken invariant
 }
 

@@ -1,0 +1,83 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// Each broker compacts its own replicas with the real compactor, at its own times and by its own
+// clock. Tombstones and markers expire so soon that most faults outlast them.
+
+const compactEvery = 250 * time.Millisecond
+
+var errInterrupted = errors.New("the pass was interrupted")
+
+// clean is the cleaner.
+func (n *node) clean() {
+	for _, r := range n.sorted() {
+		if r.log.Config().Compact && !n.cannotWrite() && n.w.chance(0.7) {
+			r.compact()
+		}
+	}
+	n.later(n.w.between(compactEvery/2, compactEvery*3/2), n.clean)
+}
+
+// compact makes one pass. Some passes have too small a map for their keys, and some end midway.
+func (r *replica) compact() {
+	w := r.n.w
+	o := commitlog.CompactOptions{Now: r.n.wall(), MaxBytes: 1 << 20}
+	if w.chance(0.1) {
+		o.MaxBytes = 0
+	}
+	if w.chance(0.1) {
+		budget := w.rng.Int64N(2*r.log.Size() + 1)
+		o.Throttle = func(_ context.Context, n int64) error {
+			if budget -= n; budget < 0 {
+				return errInterrupted
+			}
+			return nil
+		}
+	}
+	stats, err := r.log.Compactor().Run(context.Background(), o)
+	if err != nil && !errors.Is(err, errInterrupted) {
+		w.fail("%s: compaction: %v", r, err)
+	}
+	if stats.Read > 0 {
+		w.logf("%s compacts up to %d, %d bytes to %d: %v", r, stats.To, stats.Before, stats.After, err)
+		w.passes++
+	}
+	if err := r.log.Trash().Unlink(o.Now); err != nil {
+		w.fail("%s: unlink: %v", r, err)
+	}
+}
+
+// goAway ends a broker for many times delete.retention.ms. It may return to a slow network, and
+// then copies for as long as several passes and other faults take.
+func (w *World) goAway(n *node) {
+	if !n.up {
+		return
+	}
+	if w.chance(0.3) {
+		n.powerCut()
+	} else {
+		n.crash()
+	}
+	life := n.life
+	w.after(w.between(time.Second, 3*time.Second), func() {
+		if n.life != life || n.up {
+			return
+		}
+		n.start()
+		if w.healed || w.chance(0.4) {
+			return
+		}
+		for _, m := range w.nodes {
+			l := link{m.host, n.host}
+			w.net.delay[l] = w.between(10*time.Millisecond, 100*time.Millisecond)
+			w.after(3*time.Second, func() { delete(w.net.delay, l) })
+		}
+	})
+}

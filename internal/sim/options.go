@@ -1,0 +1,130 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/txn"
+)
+
+// Options configures a run. Draw derives them from a seed; a test may change them.
+type Options struct {
+	Seed    uint64
+	Brokers int
+	Topics  []TopicOptions
+	// Producers and Consumers write and read while faults happen, for Chaos; then everything is healed.
+	Producers, Consumers int
+	Chaos                time.Duration
+	MaxLag               time.Duration // replica.lag.time.max.ms
+	FaultEvery           time.Duration // about
+	Faults               []Fault       // what may happen; the same one again makes it more likely
+	SafeClients          bool          // all producers use acks=all
+	RaftLag              time.Duration // how late brokers may learn what the quorum committed
+	Pace                 time.Duration // between the batches of a producer; 0 draws one for each
+	Trap                 bool          // see World.trap
+	FetchBytes           int           // of a follower
+
+	TxnProducers    int // transactional ids; every second one bumps its epoch with each transaction
+	TxnRules        txn.Rules
+	DeleteRetention time.Duration // delete.retention.ms of compacted topics; 0: no cleaner runs
+}
+
+// TopicOptions describe a topic.
+type TopicOptions struct {
+	Partitions, Replicas, MinInsync int
+	Fsync                           bool // karst.durability: only what is synced counts
+	Compact                         bool
+}
+
+// The millions of a seed say which features its world has: seed 3,000,017 has both.
+const (
+	TransactionSeeds = 1_000_000
+	CompactionSeeds  = 2_000_000
+)
+
+// Draw makes the options of a seed.
+func Draw(seed uint64) Options {
+	rng := rand.New(rand.NewPCG(seed, 1))
+	o := Options{
+		Seed: seed, Brokers: []int{3, 3, 3, 5, 4}[rng.IntN(5)], Producers: 1 + rng.IntN(3), Consumers: 1 + rng.IntN(2),
+		Chaos: time.Duration(3+rng.IntN(8)) * time.Second, MaxLag: time.Duration(300+rng.IntN(1500)) * time.Millisecond,
+		FaultEvery: time.Duration(200+rng.IntN(1500)) * time.Millisecond, FetchBytes: 2048,
+	}
+	o.Topics = append(o.Topics, TopicOptions{1 + rng.IntN(2), 3, 2, rng.IntN(4) == 0, false})
+	if rng.IntN(3) == 0 {
+		o.Topics = append(o.Topics, TopicOptions{1, 1 + rng.IntN(3), 1, rng.IntN(4) == 0, false})
+	}
+	if rng.IntN(4) == 0 {
+		o.RaftLag = time.Duration(rng.IntN(400)) * time.Millisecond
+	}
+	all := allFaults()
+	for range 2 + rng.IntN(len(all)) {
+		o.Faults = append(o.Faults, all[rng.IntN(len(all))])
+	}
+	if seed/TransactionSeeds%2 == 1 {
+		o = o.WithTransactions()
+	}
+	if seed/CompactionSeeds%2 == 1 {
+		o = o.WithCompaction()
+	}
+	return o
+}
+
+// Only makes those faults the ones that happen, often, in short worlds of three brokers.
+func (o Options) Only(faults ...Fault) Options {
+	o.Brokers, o.Topics, o.Faults = 3, []TopicOptions{{Partitions: 2, Replicas: 3, MinInsync: 2}}, faults
+	o.FaultEvery, o.Chaos = 400*time.Millisecond, 5*time.Second
+	return o
+}
+
+// WithTransactions adds transactional producers of both protocols, and more power cuts. Some of
+// these worlds have one broker, few epochs for a producer id, or ids that expire at once.
+func (o Options) WithTransactions() Options {
+	rng := rand.New(rand.NewPCG(o.Seed, 3))
+	o.TxnProducers, o.Producers, o.Consumers = 2+rng.IntN(2), 1, 1
+	o.Chaos = min(o.Chaos, 6*time.Second)
+	for range 1 + len(o.Faults)/2 {
+		o.Faults = append(slices.Clip(o.Faults), []Fault{PowerCut, PowerCutMany, PowerCutMany, Resign}[rng.IntN(4)])
+	}
+	if rng.IntN(4) == 0 {
+		o.TxnRules.MaxEpoch = 4
+	}
+	if rng.IntN(4) == 0 {
+		o.TxnRules.Expiry = 100 * time.Millisecond
+	}
+	if rng.IntN(5) == 0 {
+		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 2, Replicas: 1, MinInsync: 1}}
+	}
+	return o
+}
+
+// WithCompaction compacts all topics, and adds long absences and elections.
+func (o Options) WithCompaction() Options {
+	rng := rand.New(rand.NewPCG(o.Seed, 4))
+	o.Topics = slices.Clone(o.Topics)
+	for i := range o.Topics {
+		o.Topics[i].Compact = true
+	}
+	o.DeleteRetention = time.Duration(1+rng.IntN(300)) * time.Millisecond
+	o.FetchBytes = 256 << rng.IntN(4)
+	o.Chaos, o.Consumers = min(o.Chaos, 6*time.Second), 1
+	for range 1 + len(o.Faults)/2 {
+		o.Faults = append(slices.Clip(o.Faults), []Fault{Away, Away, KillLeader}[rng.IntN(3)])
+	}
+	return o
+}
+
+// topicOf returns the options of a partition's topic, whose name has their index.
+func (w *World) topicOf(p part) TopicOptions {
+	i, _ := strconv.Atoi(p.name[1:])
+	return w.o.Topics[i]
+}
+
+// String summarizes the options.
+func (o Options) String() string {
+	return fmt.Sprintf("seed %d: %d brokers, topics %v, %d producers, %d consumers, %s of %v every %s, lag %s",
+		o.Seed, o.Brokers, o.Topics, o.Producers, o.Consumers, o.Chaos, o.Faults, o.FaultEvery, o.MaxLag)
+}

@@ -1,0 +1,140 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// What a fault may take away is decided by afterLoss alone: with karst.durability=cache, the end of
+// a partition that min.insync.replicas machines had not synced when they lost power. That end may
+// hold records of a committed transaction, which is then incomplete. Nothing else is excused. Every
+// record that is left has the outcome of its own transaction, even if the marker was in the lost
+// end, and no transaction stays open.
+
+// table is what a consumer at read_committed makes of a partition: the last value of each key. In
+// a topic without compaction every record is its own key.
+type table map[string]int64
+
+func (t table) put(value int64, keyed bool) {
+	key, tombstone := keyOf(value)
+	switch {
+	case !keyed:
+		t[strconv.FormatInt(value, 10)] = value
+	case tombstone:
+		delete(t, key)
+	default:
+		t[key] = value
+	}
+}
+
+// checkMarker checks that the newest committed record, if it is a marker, gives each record that it
+// ends the outcome of that record's transaction.
+func (w *World) checkMarker(p part, t *truth) {
+	at := len(t.recs) - 1
+	m := t.recs[at]
+	if m.kind != commitMarker && m.kind != abortMarker {
+		return
+	}
+	w.newest() // notes the decisions
+	for i, x := range slices.Backward(t.recs[:at]) {
+		if x.kind == removed || x.kind != data && x.producer == m.producer {
+			return
+		}
+		if in := w.transactions[x.value]; in != nil && in.producer.ID == m.producer && in.committed != (m.kind == commitMarker) {
+			w.fail("%s-%d: the marker at %d changes the outcome of offset %d, of %s", p.name, p.index, at, i, in)
+			return
+		}
+	}
+}
+
+// openTransaction names a replica whose readers at read_committed do not reach the end; nil if none.
+func (w *World) openTransaction() error {
+	for _, n := range w.nodes {
+		for _, r := range n.sorted() {
+			if stable, end := r.log.StableOffset(), r.log.End(); stable < end && w.exists(r.part) {
+				x, _ := r.at(stable)
+				return fmt.Errorf("%s is stable up to %d of %d: %v stays open", r, stable, end, w.transactions[x.value])
+			}
+		}
+	}
+	return nil
+}
+
+// checkTables reads the replicas of a partition from their disks. Each must give the table that
+// follows from the committed records and the decisions in the metadata log.
+func (w *World) checkTables(p part, replicas []*replica) {
+	start, keyed := int64(0), w.topicOf(p).Compact
+	for _, r := range replicas {
+		start = max(start, r.log.Start())
+	}
+	want, committed := table{}, w.truthOf(p).recs
+	for _, x := range committed[min(start, int64(len(committed))):] {
+		if in := w.transactions[x.value]; x.kind == data && (in == nil || in.committed) {
+			want.put(x.value, keyed)
+		}
+	}
+	for _, r := range replicas {
+		got, err := r.readCommitted(start, keyed)
+		if err != nil {
+			w.fail("%s: read at read_committed: %v", r, err)
+		}
+		if maps.Equal(got, want) {
+			continue
+		}
+		for _, key := range slices.Concat(slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want))) {
+			if got[key] != want[key] {
+				w.fail("%s gives another table: key %s has %s, and should have %s", r, key,
+					w.describeValue(p, got[key]), w.describeValue(p, want[key]))
+			}
+		}
+	}
+}
+
+func (w *World) describeValue(p part, value int64) string {
+	if value == 0 {
+		return "no value"
+	}
+	at := slices.IndexFunc(w.truthOf(p).recs, func(x rec) bool { return x.value == value })
+	return fmt.Sprintf("value %d (committed offset %d, %v)", value, at, w.transactions[value])
+}
+
+// readCommitted reads as Kafka's consumer does: up to the stable offset, and without the batches of
+// a producer between the first offset of an aborted transaction and its next abort marker.
+func (r *replica) readCommitted(from int64, keyed bool) (table, error) {
+	stable := r.log.StableOffset()
+	aborted, err := r.log.AbortedTxns(from, stable)
+	if err != nil {
+		return nil, err
+	}
+	p, err := r.read(from, stable, math.MaxInt32)
+	if err != nil {
+		return nil, err
+	}
+	got, skipping := table{}, map[int64]bool{}
+	return got, eachBatch(p, func(b batch.Batch) error {
+		aborted = slices.DeleteFunc(aborted, func(a files.AbortedTxn) bool {
+			began := a.First <= b.LastOffset()
+			skipping[a.ProducerID] = skipping[a.ProducerID] || began
+			return began
+		})
+		if m, ok := producer.ParseMarker(b); ok && !m.Commit {
+			delete(skipping, m.ProducerID)
+		}
+		if b.Control() || b.Transactional() && skipping[b.ProducerID()] {
+			return nil
+		}
+		return eachRecord(b, func(offset int64, x rec) error {
+			if offset >= from {
+				got.put(x.value, keyed)
+			}
+			return nil
+		})
+	})
+}

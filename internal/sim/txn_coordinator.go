@@ -1,0 +1,138 @@
+package sim
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/txn"
+)
+
+// This file and txn_partition.go are the shell around package txn: what txn/coordinator is in the
+// product. They carry messages, wait and retry, and decide nothing.
+
+// txnRule is a rule of package txn, bound to a request.
+type txnRule func(t *metadata.Txn, freshID, nowMillis int64) (txn.Decision, error)
+
+var errNotCoordinator = errors.New("not the coordinator")
+
+// coordinate serves a client's request about a transactional id.
+func (n *node) coordinate(id string, rule txnRule, done func(txn.Producer, error)) {
+	if !n.leads {
+		done(noProducer, errNotCoordinator)
+		return
+	}
+	n.decideAndApply(id, rule, done)
+}
+
+// decideAndApply decides until the command is applied. A result without a command is confirmed on
+// a current image first.
+func (n *node) decideAndApply(id string, rule txnRule, done func(txn.Producer, error)) {
+	fresh, certain, until := int64(-1), len(n.w.nodes) == 1, n.w.now+time.Second
+	var decide func()
+	decide = func() {
+		t, _ := n.image.Txn(id)
+		d, err := rule(t, fresh, n.wall().UnixMilli())
+		switch {
+		case n.w.now > until:
+			done(noProducer, txn.ErrBusy)
+		case certain && (err != nil || d.Done()):
+			done(d.Answer, err)
+		case err != nil || d.Done():
+			n.proposeOne(metadata.SyncTxns{}, func(err error) {
+				if certain = err == nil; certain {
+					decide()
+				}
+			})
+		case d.NeedID:
+			n.w.producerIDs++
+			fresh = n.w.producerIDs
+			decide()
+		case d.Wait:
+			n.later(10*time.Millisecond, decide)
+		default:
+			n.proposeOne(d.Command, func(err error) {
+				n.completeAll()
+				if errors.As(err, new(*metadata.TxnConflictError)) || err == nil && d.Again {
+					decide()
+				} else {
+					done(d.Answer, err)
+				}
+			})
+		}
+	}
+	decide()
+}
+
+// proposeOne proposes a command. done runs as an event of its own, when the partitions have the image.
+func (n *node) proposeOne(c metadata.Command, done func(error)) {
+	n.propose([]metadata.Command{c}, func(errs []error, err error) {
+		n.later(0, func() { done(errors.Join(append(errs, err)...)) })
+	})
+}
+
+// sweep aborts the transactions that have timed out, expires ids, and completes what is decided.
+func (b *activeController) sweep() {
+	n, rules := b.n, b.n.w.o.TxnRules
+	now := n.wall().UnixMilli()
+	for _, c := range append(b.clock.Overdue(n.image, n.w.now, now, rules), rules.Expired(n.image, now, 10)...) {
+		n.proposeOne(c, func(error) {})
+	}
+	n.completeAll()
+}
+
+func (n *node) completeAll() {
+	b := n.controller
+	if b == nil {
+		return
+	}
+	for t := range n.image.BusyTxns() {
+		if t.State.Prepared() && n.w.now >= b.completing[t] {
+			b.completing[t] = n.w.now + 150*time.Millisecond
+			b.complete(t)
+		}
+	}
+}
+
+// complete asks for the markers of a decided transaction, and completes it if all are committed.
+// Otherwise a later sweep asks again, so duplicate and late requests are common.
+func (b *activeController) complete(t *metadata.Txn) {
+	n, term, missing := b.n, b.n.leadTerm, slices.Clone(t.Partitions)
+	marked := func(at metadata.TxnPartition) {
+		missing = slices.DeleteFunc(missing, func(p metadata.TxnPartition) bool { return p == at })
+		if len(missing) == 0 {
+			n.proposeOne(metadata.CompleteTxn{ID: t.ID, Revision: t.Revision, NowMillis: n.wall().UnixMilli()}, func(error) {})
+		}
+	}
+	for _, at := range t.Partitions {
+		topic, ok := n.image.TopicByID(at.Topic)
+		if !ok {
+			marked(at)
+			continue
+		}
+		leader := n.w.nodeByID(topic.Partitions[at.Partition].Leader)
+		if leader == nil {
+			continue
+		}
+		n.call(leader, func(reply func(func())) {
+			leader.mark(t, int32(term), part{at.Topic, topic.Name, at.Partition}, func() { reply(func() { marked(at) }) })
+		})
+	}
+}
+
+// call runs do on another broker, with a way to answer. Either message may be lost.
+func (n *node) call(to *node, do func(reply func(func()))) {
+	life := n.life
+	n.w.net.send(n.conn(to, toControl), func() {
+		to.deliver(func() {
+			do(func(answer func()) {
+				n.w.net.send(to.conn(n, toControl), func() {
+					if n.life == life {
+						n.deliver(answer)
+					}
+				})
+			})
+		})
+	})
+}
