@@ -275,22 +275,28 @@ func (w *World) afterLoss(n *node, wiped bool) {
 		if !ok || !slices.Contains(topic.Partitions[p.index].Replicas, n.id) {
 			continue
 		}
-		m, t := &topic.Partitions[p.index], w.truthOf(p)
+		t := w.truthOf(p)
 		if !wiped && isFsync(im, p.name) && (t.victim == nil || !n.kept.doubts) {
 			continue // committed records were synced
 		}
 		t.damaged[n] = true
-		if len(t.damaged) < min(t.minISR, minInsync(im, p.name), len(m.Replicas)) {
-			continue
-		}
-		keep := int64(len(t.recs))
-		for _, x := range w.nodes {
-			if t.damaged[x] {
-				keep = min(keep, commonPrefix(x.remains(p), t.recs))
-			}
-		}
-		w.lose(p, t, keep)
+		w.excuse(p, &topic.Partitions[p.index])
 	}
+}
+
+// excuse gives up what the damaged machines of a partition lack, if there are enough of them.
+func (w *World) excuse(p part, m *metadata.Partition) {
+	t := w.truthOf(p)
+	if len(t.damaged) < min(t.minISR, minInsync(w.newest(), p.name), len(m.Replicas)) {
+		return
+	}
+	keep := int64(len(t.recs))
+	for _, x := range w.nodes {
+		if t.damaged[x] {
+			keep = min(keep, commonPrefix(x.remains(p), t.recs))
+		}
+	}
+	w.lose(p, t, keep)
 }
 
 func (w *World) lose(p part, t *truth, keep int64) {
@@ -365,7 +371,13 @@ func (w *World) noteResynced() {
 			continue
 		}
 		m := &topic.Partitions[p.index]
-		if bar := minInsync(im, p.name); bar < t.minISR || len(m.ISR) == len(m.Replicas) {
+		switch bar := minInsync(im, p.name); {
+		case bar < t.minISR: // that empties the ELR, as in Kafka, even if the last member of the ISR is damaged
+			t.minISR = bar
+			if len(m.ISR) == 1 && t.damaged[w.nodeByID(m.ISR[0])] {
+				w.excuse(p, m)
+			}
+		case len(m.ISR) == len(m.Replicas):
 			t.minISR = bar
 		}
 		for _, n := range w.nodes {
