@@ -1,0 +1,38 @@
+package controller
+
+import (
+	"maps"
+	"slices"
+)
+
+// An import gives a topic whose policy under Kafka is unknown settings that delete nothing, and a
+// mark. The mark is an option that every release knows and that has no effect. A new name would
+// not do: an older broker refuses every change to a topic with a setting that it does not know.
+const (
+	unknownPolicyMark = "local.retention.bytes"
+	unlimited         = "-1"
+)
+
+// WithUnknownPolicy returns a topic's settings with the mark and a policy that keeps every record.
+func WithUnknownPolicy(configs map[string]string) map[string]string {
+	out := map[string]string{}
+	maps.Copy(out, configs)
+	out[cleanupPolicy], out["retention.ms"], out["retention.bytes"] = "delete", unlimited, unlimited
+	out[unknownPolicyMark] = unlimited
+	return out
+}
+
+// HasUnknownPolicy reports whether a topic's own settings are still those of WithUnknownPolicy.
+func HasUnknownPolicy(configs map[string]string) bool {
+	return configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownPolicy(configs))
+}
+
+// clearUnknownPolicy removes the mark from after if ops set the policy, even to the same values.
+func clearUnknownPolicy(before, after map[string]string, ops []ConfigOp) {
+	setsPolicy := slices.ContainsFunc(ops, func(op ConfigOp) bool {
+		return op.Name == cleanupPolicy || op.Name == "retention.ms" || op.Name == "retention.bytes"
+	})
+	if setsPolicy && HasUnknownPolicy(before) {
+		delete(after, unknownPolicyMark)
+	}
+}
