@@ -35,7 +35,7 @@ func (h streamsAPI) streamsGroupHeartbeat(c *protocol.Call, req *kmsg.StreamsGro
 		resp := kmsg.NewPtrStreamsGroupHeartbeatResponse()
 		resp.Status = []kmsg.StreamsGroupHeartbeatResponseStatus{} // null would keep the member's old statuses
 		if err == nil {
-			err = h.answer(c, req, answer.(*streams.Answer), resp)
+			h.answer(c, req, answer.(*streams.Answer), resp)
 		}
 		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
 		c.Reply(resp)
@@ -109,11 +109,8 @@ func checkStreamsFields(req *kmsg.StreamsGroupHeartbeatRequest) error {
 
 func (h streamsAPI) answer(
 	c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest, a *streams.Answer, resp *kmsg.StreamsGroupHeartbeatResponse,
-) error {
-	failure, err := h.createInternalTopics(c, req.Group, a.Create)
-	if err != nil {
-		return err
-	}
+) {
+	failure := h.createInternalTopics(c, req.Group, a.Create)
 	resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
 	resp.TaskOffsetIntervalMillis = taskOffsetIntervalMillis
 	resp.AcceptableRecoveryLag, resp.AcceptableRecoveryLagLegacy = acceptableRecoveryLag, acceptableRecoveryLag
@@ -135,14 +132,15 @@ func (h streamsAPI) answer(
 			resp.PartitionsByUserEndpoint = wireHosts(d.Hosts)
 		}
 	}
-	return nil
 }
 
-// createInternalTopics starts the creation in the background. failure says why the controller would refuse a topic.
-func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []streams.InternalTopic) (failure string, err error) {
+// createInternalTopics starts the creation in the background. failure says why a topic is not
+// created. A missing right is no error, as in Kafka: the member waits until somebody creates it.
+func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []streams.InternalTopic) (failure string) {
 	for _, t := range topics[:min(len(topics), maxCreatedPerHeartbeat)] {
 		if err := h.guard.createTopic(c, t.Name, "internal topic of the streams group "+id); err != nil {
-			return "", err
+			failure = cmp.Or(failure, "; the member is not authorized to create "+t.Name)
+			continue
 		}
 		topic := controller.NewTopic{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: cmp.Or(t.ReplicationFactor, controller.Default)}
 		for _, p := range t.Configs {
@@ -150,12 +148,12 @@ func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []s
 		}
 		if _, err := h.admin.View().CreateTopic(topic, controller.Draw{}); err == nil {
 			if !h.quotas.autoCreate(c, t.Partitions) {
-				return "; " + errMutationQuota.Error(), nil
+				return "; " + errMutationQuota.Error()
 			}
 			h.admin.CreateLater(topic)
 		} else if !errors.As(err, new(*metadata.TopicExistsError)) {
-			return fmt.Sprintf("; %s cannot be created: %.1000s", t.Name, err.Error()), nil
+			return fmt.Sprintf("; %s cannot be created: %.1000s", t.Name, err.Error())
 		}
 	}
-	return "", nil
+	return failure
 }

@@ -164,7 +164,11 @@ func TestStreamsGroupNeedsRightsOnItsTopics(t *testing.T) {
 	group, topics := allow(acl.Read, acl.Group, "app"), allow(acl.Describe, acl.Topic, "*")
 	join := func() int16 { return ask[streamsAnswer](s.alice, 1, streamsJoin("a")).ErrorCode }
 	s.grantOnly(group, topics)
-	s.expect("join without Create", join(), int16(29))
+	a := ask[streamsAnswer](s.alice, 1, streamsJoin("a"))
+	if a.ErrorCode != 0 || len(a.Status) == 0 || a.Status[0].StatusCode != 3 ||
+		!strings.Contains(a.Status[0].StatusDetail, "not authorized to create app-changelog") {
+		t.Errorf("join without Create: %+v", a)
+	}
 	s.expect("describe", describeStreams(s.alice, 1).State, "NotReady")
 	s.grantOnly(group, topics, allow(acl.Create, acl.Topic, "app-changelog"))
 	s.expect("join with Create", join(), int16(0))
