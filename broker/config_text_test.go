@@ -1,29 +1,34 @@
 package broker_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/karsttest"
 )
 
-// Terraform and Strimzi compare the text that they set with the text that they read. Kafka 4.4 keeps the text only in
-// the answer to CreateTopics and for cluster defaults; Karst keeps it everywhere.
-func TestConfigValuesComeBackAsWritten(t *testing.T) {
+// Tools parse and compare what they read, so values come back in Kafka's form. Only a decimal number
+// keeps its digits, where Kafka 4.4 does so in the answer to CreateTopics and for cluster defaults.
+func TestConfigValuesComeBackInKafkasForm(t *testing.T) {
 	w := dial(t, karsttest.Start(t, karsttest.Topic("t", 1)))
 	for i, c := range []struct{ name, set, want string }{
 		{"min.cleanable.dirty.ratio", "0.50", "0.50"},
 		{"min.cleanable.dirty.ratio", "0", "0"},
 		{"min.cleanable.dirty.ratio", "0.0001", "0.0001"},
-		{"cleanup.policy", "compact, delete", "compact, delete"},
-		{"preallocate", "False", "False"},
-		{"retention.ms", "+5", "+5"},
-		{"retention.ms", " 1000 ", " 1000 "},
-		{"retention.ms", "0600000", "0600000"},
-		{"leader.replication.throttled.replicas", "0:1, 1:1", "0:1, 1:1"},
+		{"cleanup.policy", "compact, delete", "compact,delete"},
+		{"preallocate", "False", "false"},
+		{"retention.ms", "+5", "5"},
+		{"retention.ms", " 1000 ", "1000"},
+		{"min.cleanable.dirty.ratio", " 0.50 ", "0.50"},
+		{"max.message.bytes", "0", "0"},
+		{"retention.ms", "0600000", "600000"},
+		{"leader.replication.throttled.replicas", "0:1, 1:1", "0:1,1:1"},
 		{"retention.ms", "1h", "3600000"},        // Kafka's clients cannot parse units
 		{"karst.durability", " fsync ", "fsync"}, // the metadata image compares this text
 	} {
@@ -71,5 +76,18 @@ func TestEmptyListOfConfigNamesMeansAll(t *testing.T) {
 		if got != all || all == 0 {
 			t.Errorf("%s: %d configs for an empty list, %d for null", kind, got, all)
 		}
+	}
+}
+
+func TestMaxMessageBytesOfZeroRefusesEveryBatch(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1))
+	want(t, "set", alter(dial(t, b), "t", op(kmsg.IncrementalAlterConfigOpSet, "max.message.bytes", "0")).ErrorCode, 0)
+	cl, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.DefaultProduceTopic("t"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	if err := cl.ProduceSync(t.Context(), kgo.StringRecord("x")).FirstErr(); !errors.Is(err, kerr.MessageTooLarge) {
+		t.Fatal(err)
 	}
 }

@@ -48,6 +48,11 @@ type Broker struct {
 	FirstUsers    []FirstUser // karst.admin.user, karst.client.users
 	Tokens        Tokens
 	Quotas        Quotas
+
+	// Outdated are the static settings that keep the meaning of an earlier release. Package
+	// node/settings fills it in, and sets FoundingError if they forbid founding a cluster.
+	Outdated      []Outdated
+	FoundingError error
 }
 
 // Network holds the limits on client connections and requests.
@@ -55,10 +60,10 @@ type Network struct {
 	MaxRequestBytes       int32            // socket.request.max.bytes
 	QueuedMaxRequestBytes int64            // queued.max.request.bytes: memory for requests being read; -1: chosen by the server
 	MaxConnections        int32            // max.connections, per broker
-	MaxConnectionsPerIP   int32            // max.connections.per.ip
+	MaxConnectionsPerIP   int32            // max.connections.per.ip; 0: no limit; -1: only PerIPOverrides
 	PerIPOverrides        map[string]int32 // max.connections.per.ip.overrides, by host or address
 	PerListener           map[string]int   // listener.name.NAME.max.connections, by listener name
-	IdleTimeout           time.Duration    // connections.max.idle.ms; -1: never
+	IdleTimeout           time.Duration    // connections.max.idle.ms; its -1, never, is a century
 }
 
 // Topics are the rules for creating and deleting topics.
@@ -111,7 +116,7 @@ type Cleaner struct {
 // Fetch holds the limits on Fetch responses and sessions.
 type Fetch struct {
 	MaxBytes     int32 // fetch.max.bytes
-	SessionSlots int   // max.incremental.fetch.session.cache.slots (KIP-227)
+	SessionSlots int   // max.incremental.fetch.session.cache.slots (KIP-227); -1: none
 }
 
 // Follow configures replication.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strconv"
@@ -43,6 +44,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		Metrics:      parseMetrics(&p.parser),
 	}
 	p.warnOfGroupDefaults()
+	p.warnOfZeros()
 	b.Authorization = p.authorization()
 	p.directories(b)
 	p.listeners(b)
@@ -135,10 +137,13 @@ func (p *brokerParser) network() Network {
 		MaxRequestBytes:       p.int32("socket.request.max.bytes"),
 		QueuedMaxRequestBytes: p.int64("queued.max.request.bytes"),
 		MaxConnections:        p.int32("max.connections"),
-		MaxConnectionsPerIP:   p.int32("max.connections.per.ip"),
+		MaxConnectionsPerIP:   p.maxConnectionsPerIP(),
 		IdleTimeout:           p.duration("connections.max.idle.ms"),
 	}
-	const overrides = "max.connections.per.ip.overrides"
+	if n.IdleTimeout < 0 {
+		n.IdleTimeout = century
+	}
+	const overrides = overridesOption
 	var err error
 	if n.PerIPOverrides, err = parseOverrides(p.string(overrides)); err != nil {
 		p.fail(&ValueError{Name: overrides, Value: p.string(overrides), Reason: "Expected host:count,host:count,..."})
@@ -213,7 +218,7 @@ func (p *brokerParser) storage() Storage {
 func (p *brokerParser) fetch() Fetch {
 	return Fetch{
 		MaxBytes:     p.int32("fetch.max.bytes"),
-		SessionSlots: int(p.int32("max.incremental.fetch.session.cache.slots")),
+		SessionSlots: int(cmp.Or(p.int32("max.incremental.fetch.session.cache.slots"), -1)),
 	}
 }
 

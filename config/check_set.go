@@ -34,7 +34,7 @@ func CheckTopic(l Layers, set map[string]string) error {
 func checkKnown(s Scope, set map[string]string) error {
 	for _, name := range sortedKeys(set) {
 		o, ok := find(s, name)
-		if !ok || o.Treatment == Hidden {
+		if !ok || o.Treatment == Hidden && s != ScopeGroup { // Kafka takes its internal group options
 			return &UnknownError{Scope: s, Name: name, Suggest: Suggest(s, name)}
 		}
 		if err := o.Check(set[name]); err != nil {

@@ -36,7 +36,7 @@ type Layers struct {
 type Value struct {
 	Option   Option
 	Value    string // canonical; empty when Null
-	Text     string // as it was written, if it was set under this very name; else Value
+	Text     string // see Option.Text, if it was set under this very name; else Value
 	Null     bool
 	Source   Source
 	Synonyms []Synonym // most specific first, each with its own name and unit
@@ -77,7 +77,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	v.Value, v.Null, v.Source = l.effective(o)
 	v.Text = v.Value
 	if own, set := l.own(s)[name]; set {
-		v.Text = spelling(o, own)
+		v.Text = shownText(o, own)
 		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: v.Value, Source: ownSource(s)})
 	}
 	behind := l.brokerSynonyms(o.Synonyms)
@@ -144,7 +144,7 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 	if !ok || o.Sensitive {
 		return Synonym{Name: name, Null: true, Source: src}
 	}
-	return Synonym{Name: name, Value: spelling(&o, raw), Source: src}
+	return Synonym{Name: name, Value: shownText(&o, raw), Source: src}
 }
 
 // effective returns the effective value without building the list of synonyms.

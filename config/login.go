@@ -129,7 +129,6 @@ func (s prefixed) int(option string) int {
 }
 
 func (s prefixed) duration(option string, unit time.Duration) time.Duration {
-	const century = 100 * 365 * 24 * time.Hour
 	return min(time.Duration(max(0, s.int(option))), century/unit) * unit
 }
 

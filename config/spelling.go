@@ -5,26 +5,35 @@ import (
 	"strings"
 )
 
-// Spelling checks a value and returns the text to store and to show to clients. That is the value as written, because
-// tools such as Terraform compare texts. A number with a unit ("7d"), which Kafka's clients cannot parse, is made canonical.
-func (o Option) Spelling(value string) (string, error) {
+// Text checks a value and returns the text that clients see. It is the canonical form, which is
+// what Kafka answers, except that a decimal number keeps its digits: Terraform and Strimzi would
+// take the 0.5 that Kafka makes of 0.50 for a change.
+func (o Option) Text(value string) (string, error) {
 	canonical, err := o.Canonical(value)
-	if err != nil {
-		return "", err
+	if value = strings.TrimSpace(value); err == nil && o.Type == TypeDouble && isDecimal(value) {
+		return value, nil
 	}
-	switch o.Name {
-	case "karst.durability", "min.insync.replicas": // the metadata image compares these as text, in every release
-		return canonical, nil
-	}
-	if _, err := strconv.ParseFloat(strings.TrimSpace(value), 64); err != nil && o.Unit != NoUnit {
-		return canonical, nil
-	}
-	return value, nil
+	return canonical, err
 }
 
-// spelling is Option.Spelling for a value that was checked when it was set.
-func spelling(o *Option, raw string) string {
-	if v, err := o.Spelling(raw); err == nil {
+// isDecimal excludes units, and the hexadecimal numbers and underscores that Go reads.
+func isDecimal(v string) bool {
+	_, err := strconv.ParseFloat(v, 64)
+	return err == nil && strings.Trim(v, "0123456789.eE+-") == ""
+}
+
+// Spelling checks a value and returns the text to store. That is Text, except for exactZero.
+func (o Option) Spelling(value string) (string, error) {
+	text, err := o.Text(value)
+	if text == "0" && hasExactZero(o.Name) {
+		return exactZero, err
+	}
+	return text, err
+}
+
+// shownText is Option.Text for a value that was checked when it was set.
+func shownText(o *Option, raw string) string {
+	if v, err := o.Text(raw); err == nil {
 		return v
 	}
 	return raw

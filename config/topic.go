@@ -46,7 +46,7 @@ type Flush struct {
 
 // Records configures the validation and the stored form of records.
 type Records struct {
-	MaxBatchBytes        int32         // max.message.bytes: a batch as stored, header included
+	MaxBatchBytes        int32         // max.message.bytes: a batch as stored, header included; never 0
 	MaxDecompressedBytes int32         // max.decompressed.message.bytes, where the broker decompresses
 	LogAppendTime        bool          // message.timestamp.type
 	BeforeMax, AfterMax  time.Duration // message.timestamp.before.max.ms, .after.max.ms
@@ -96,11 +96,12 @@ func ParseTopic(l Layers) (TopicConfig, error) {
 
 func (p *parser) retention() Retention {
 	policy := p.list("cleanup.policy")
+	bytes, age := p.retentionLimits()
 	return Retention{
 		Delete:          slices.Contains(policy, "delete"),
 		Compact:         slices.Contains(policy, "compact"),
-		Bytes:           max(-1, p.int64("retention.bytes")),
-		Age:             p.duration("retention.ms"),
+		Bytes:           bytes,
+		Age:             age,
 		FileDeleteDelay: p.duration("file.delete.delay.ms"),
 	}
 }
@@ -136,7 +137,7 @@ func (p *parser) flush() Flush {
 
 func (p *parser) records() Records {
 	return Records{
-		MaxBatchBytes:        p.int32("max.message.bytes"),
+		MaxBatchBytes:        p.maxBatchBytes(),
 		MaxDecompressedBytes: p.int32("max.decompressed.message.bytes"),
 		LogAppendTime:        p.string("message.timestamp.type") == "LogAppendTime",
 		BeforeMax:            p.duration("message.timestamp.before.max.ms"),

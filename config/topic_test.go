@@ -191,7 +191,7 @@ func TestCheckGroup(t *testing.T) {
 		{"too long", map[string]string{"consumer.session.timeout.ms": "60001"}, false},
 		{"heartbeat too long", map[string]string{"consumer.heartbeat.interval.ms": "15001"}, false},
 		{"unknown", map[string]string{"consumer.x": "1"}, false},
-		{"hidden", map[string]string{"consumer.assignor.offload.enable": "true"}, false},
+		{"hidden", map[string]string{"consumer.assignor.offload.enable": "true"}, true},
 		{"share limit", map[string]string{"share.delivery.count.limit": "11"}, false},
 		{"locks", map[string]string{"share.partition.max.record.locks": "4000"}, true},
 		{"standby", map[string]string{"streams.num.standby.replicas": "3"}, false},

@@ -17,10 +17,13 @@ func (o Option) Check(value string) error {
 }
 
 // Canonical checks a value and returns it in the form to parse and compare: trimmed, numbers bare and in the option's unit,
-// lists joined by a comma alone. Spelling is the form to store and show.
+// lists joined by a comma alone. Text is the form to show, Spelling the one to store.
 func (o Option) Canonical(value string) (string, error) {
 	v := strings.TrimSpace(value)
 	out, reason := o.parse(v)
+	if o.IsAmbiguous(v) {
+		reason = "M is ambiguous in a duration; " + UnitAdvice(v)
+	}
 	if reason == "" && o.check != nil {
 		reason = o.check(out)
 	}
@@ -49,6 +52,9 @@ func (o Option) parse(v string) (out, reason string) {
 		return o.parseDouble(v)
 	case TypeList:
 		return parseList(v)
+	}
+	if d, ok := strings.CutPrefix(v, "by_duration:"); ok && o.Name == "share.auto.offset.reset" {
+		return "by_duration:" + strings.NewReplacer(",", ".", "+", "").Replace(strings.ToUpper(d)), "" // as Java reads it
 	}
 	return v, ""
 }
@@ -139,6 +145,31 @@ var timeSuffixes = map[string]int64{
 	"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 7 * 86_400_000,
 }
 
+// IsAmbiguous reports whether value is a duration with a capital M, which some read as minutes and
+// others as months.
+func (o Option) IsAmbiguous(value string) bool {
+	number, ok := strings.CutSuffix(strings.TrimSpace(value), "M")
+	return ok && o.Unit > Bytes && isDecimal(strings.TrimSpace(number))
+}
+
+// CheckAmbiguous refuses an ambiguous duration for an option of any scope. It is for clients, which
+// may talk to a broker of an earlier release.
+func CheckAmbiguous(name, value string) error {
+	for _, s := range Scopes() {
+		if o, _ := Lookup(s, name); o.IsAmbiguous(value) {
+			return o.Check(value)
+		}
+	}
+	return nil
+}
+
+// UnitAdvice says what to write in place of an ambiguous duration.
+func UnitAdvice(value string) string {
+	number := strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M"))
+	months, _ := strconv.ParseFloat(number, 64)
+	return "write " + strconv.FormatFloat(math.Round(30*months), 'f', -1, 64) + "d for months or " + number + "m for minutes"
+}
+
 var errUnit = errors.New("not a number with a unit")
 
 // parseUnit reads "512MiB", "1.5h" or "7d" as a whole number of units u. A fractional result ("1500ms" in seconds) is an
@@ -214,6 +245,9 @@ func SubtractList(current, remove string) string {
 	}
 	return strings.Join(left, ",")
 }
+
+// century stands for "never" where durations are added or compared.
+const century = 100 * 365 * 24 * time.Hour
 
 // millis turns a number of milliseconds into a duration: -1 stays -1 ("no limit"), and an overflow saturates.
 func millis(n int64) time.Duration {

@@ -86,6 +86,9 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 	if n.clusterID, n.id, err = m.Find(ctx); err != nil {
 		return err
 	}
+	if r := m.Record(); r.Promise != nil && !r.Settled && n.o.Config.FoundingError != nil {
+		return fmt.Errorf("a new cluster cannot be formed with these settings: %w", n.o.Config.FoundingError)
+	}
 	if err := n.refuseJointImport(m.Record()); err != nil {
 		return err
 	}

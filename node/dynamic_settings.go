@@ -15,6 +15,9 @@ import (
 func (n *Node) followSettings(ctx context.Context) error {
 	sub := n.quorum.Subscribe()
 	defer sub.Close()
+	for _, o := range n.cluster.View().OutdatedSettings() {
+		n.log.Warn(o.Reason+"; "+o.Fix, "resource", o.Resource, "options", o.Name)
+	}
 	for {
 		im, delta, err := sub.Next(ctx)
 		if err != nil {

@@ -60,8 +60,16 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 			return metadata.SetConfigs{}, err
 		}
 	}
+	if c.Replace {
+		config.KeepOldZeros(before, after)
+	}
 	if err := v.checkCombination(scope, after); err != nil {
 		return metadata.SetConfigs{}, err
+	}
+	if scope == config.ScopeBroker {
+		if err := config.CheckConnectionLimits(v.Layers(), before, after); err != nil {
+			return metadata.SetConfigs{}, &RequestError{err.Error()}
+		}
 	}
 	if scope == config.ScopeTopic {
 		if err := checkOwnPolicy(c.Resource.Name, after); err != nil {

@@ -114,11 +114,11 @@ func jaasOptions(m config.Mechanism, modules []sasl.Module) (map[string]string, 
 	return options, nil
 }
 
-func readJAASFile(path, listener string) ([]sasl.Module, error) {
+func readJAASFile(readFile func(string) ([]byte, error), path, listener string) ([]sasl.Module, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := readFile(sasl.JAASPath(path))
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +131,7 @@ func readJAASFile(path, listener string) ([]sasl.Module, error) {
 
 func (ls *Listeners) configureSASL(l *listener, s *state) error {
 	settings := s.settings.SASL
-	modules, err := readJAASFile(settings.JAASFile, l.name)
+	modules, err := readJAASFile(os.ReadFile, settings.JAASFile, l.name)
 	if err != nil {
 		return fmt.Errorf("JAAS file %s: %w", settings.JAASFile, err)
 	}

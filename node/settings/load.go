@@ -118,11 +118,13 @@ func Load(o Options) (*Loaded, error) {
 	l.translate()
 	l.checkKindOfFile()
 	l.checkInitialTopics()
+	l.checkAmbiguousUnits()
 	l.classifyAll()
 	b := l.parseBroker()
 	clusterID := l.clusterID()
 	l.checkLocations()
 	l.checkUnserved()
+	l.checkMeanings(b)
 	l.checkZooKeeper()
 	l.summarize()
 	if len(l.errs) > 0 {
@@ -130,6 +132,8 @@ func Load(o Options) (*Loaded, error) {
 	}
 	b.ClusterID = clusterID
 	l.complete(b)
+	l.noteOutdated(b)
+	l.checkReplication(b)
 	l.secureCluster(b)
 	return l.Loaded, errors.Join(l.errs...)
 }

@@ -2,6 +2,9 @@ package sasl
 
 import (
 	"errors"
+	"fmt"
+	"net/url"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,10 +15,11 @@ import (
 type Module struct {
 	Class   string
 	Options map[string]string
+	Lines   map[string]int // where each option's value stands, from 1
 }
 
 var (
-	jaasToken  = regexp.MustCompile(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|[^\s=;"'{}]+|\S`)
+	jaasToken  = regexp.MustCompile(`(?s)/\*.*?\*/|//[^\r\n]*|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|[^\s=;"'{}/]+|\S`)
 	jaasEscape = regexp.MustCompile(`(?s)\\(?:[0-3][0-7]{2}|[0-7]{1,2}|.)`)
 	jaasWord   = regexp.MustCompile(`^[\pL_$*][\pL\pN_$.*-]*$`)
 	jaasFlags  = []string{"required", "requisite", "sufficient", "optional"}
@@ -26,24 +30,24 @@ var (
 func ParseJAAS(text string) (Module, error) {
 	t := tokenize(text)
 	m, err := t.module()
-	if err == nil && len(t) > 0 {
+	if err == nil && len(t.rest) > 0 {
 		err = errors.New("text follows the ; of the login module")
 	}
 	return m, err
 }
 
-// ParseJAASFile reads sections of the form `Name { module; ... };`.
+// ParseJAASFile reads sections of the form `Name { module; ... };`. It leaves ${name} as it is.
 func ParseJAASFile(text string) (map[string][]Module, error) {
 	sections := map[string][]Module{}
-	for t := tokenize(text); len(t) > 0; t.skip(";") {
-		name, _ := unquote(t.next())
+	for t := tokenize(text); len(t.rest) > 0; t.skip(";") {
+		name, _ := UnquoteJAAS(t.next())
 		if !t.skip("{") {
-			return nil, errors.New("expected sections of the form KafkaServer { ... }")
+			return nil, fmt.Errorf("line %d: expected sections of the form KafkaServer { ... }", t.line)
 		}
 		for !t.skip("}") {
 			m, err := t.module()
 			if err != nil {
-				return nil, err
+				return nil, fmt.Errorf("line %d: %w", t.line, err)
 			}
 			sections[name] = append(sections[name], m)
 		}
@@ -51,46 +55,97 @@ func ParseJAASFile(text string) (map[string][]Module, error) {
 	return sections, nil
 }
 
-type tokens []string
+// JAASPath returns the file that java.security.auth.login.config names, which may be a file: URL.
+func JAASPath(location string) string {
+	if u, err := url.Parse(location); err == nil && u.Scheme == "file" {
+		return u.Path + u.Opaque
+	}
+	return location
+}
 
-func tokenize(text string) tokens {
-	return slices.DeleteFunc(jaasToken.FindAllString(strings.TrimPrefix(text, "\ufeff"), -1), func(t string) bool {
-		return strings.HasPrefix(t, "//") || strings.HasPrefix(t, "/*") && strings.HasSuffix(t, "*/")
-	})
+// jaasPlaceholder matches what Java's PropertyExpander replaces, with the name as its group, and
+// the ${{...}} that it passes over.
+var jaasPlaceholder = regexp.MustCompile(`(?s)\$\{\{.*?(?:\}\}|$)|\$\{([^}]*)\}`)
+
+// ExpandJAAS replaces each ${name} in a value of a JAAS file by a system property, as Java does.
+func ExpandJAAS(value string, properties map[string]string) (_ string, err error) {
+	return jaasPlaceholder.ReplaceAllStringFunc(value, func(found string) string {
+		switch {
+		case strings.HasPrefix(found, "${{"):
+			return found
+		case found == "${/}":
+			return string(filepath.Separator)
+		}
+		property, ok := properties[found[2:len(found)-1]]
+		if !ok { // the name may be part of a password
+			err = errors.New("its ${...} names no system property; set one with -DNAME=VALUE in KAFKA_OPTS")
+		}
+		return property
+	}), err
+}
+
+// HasPlaceholder reports whether Java would replace a part of a value of a JAAS file.
+func HasPlaceholder(value string) bool {
+	expanded, _ := ExpandJAAS(value, nil)
+	return expanded != value
+}
+
+type token struct {
+	text string
+	line int
+}
+
+type tokens struct {
+	rest []token
+	line int // of the last one taken
+}
+
+func tokenize(text string) *tokens {
+	text = strings.TrimPrefix(text, "\ufeff")
+	t, line, counted := &tokens{}, 1, 0
+	for _, at := range jaasToken.FindAllStringIndex(text, -1) {
+		line, counted = line+strings.Count(text[counted:at[0]], "\n"), at[0]
+		if s := text[at[0]:at[1]]; !strings.HasPrefix(s, "//") && !strings.HasPrefix(s, "/*") {
+			t.rest = append(t.rest, token{s, line})
+		}
+	}
+	return t
 }
 
 // next returns "" at the end.
-func (t *tokens) next() (token string) {
-	if len(*t) > 0 {
-		token, *t = (*t)[0], (*t)[1:]
+func (t *tokens) next() (text string) {
+	if len(t.rest) > 0 {
+		text, t.line, t.rest = t.rest[0].text, t.rest[0].line, t.rest[1:]
 	}
-	return token
+	return text
 }
 
-func (t *tokens) skip(token string) bool { return len(*t) > 0 && (*t)[0] == token && t.next() == token }
+func (t *tokens) skip(text string) bool {
+	return len(t.rest) > 0 && t.rest[0].text == text && t.next() == text
+}
 
 func (t *tokens) module() (Module, error) {
-	m := Module{Class: t.next(), Options: map[string]string{}}
+	m := Module{Class: t.next(), Options: map[string]string{}, Lines: map[string]int{}}
 	if !jaasWord.MatchString(m.Class) || !slices.Contains(jaasFlags, strings.ToLower(t.next())) {
 		return Module{}, errors.New(`expected a login module of the form CLASS required NAME="VALUE"`)
 	}
 	for !t.skip(";") {
-		if len(*t) == 0 || t.skip("}") {
+		if len(t.rest) == 0 || t.skip("}") {
 			return Module{}, errors.New("the login module does not end with a semicolon")
 		}
-		name, nameOK := unquote(t.next())
+		name, nameOK := UnquoteJAAS(t.next())
 		equals := t.skip("=")
-		value, valueOK := unquote(t.next())
+		value, valueOK := UnquoteJAAS(t.next())
 		if !nameOK || !equals || !valueOK {
 			return Module{}, errors.New("option " + strconv.Itoa(len(m.Options)+1) + ` is not of the form NAME="VALUE"; check its quotes`)
 		}
-		m.Options[name] = value
+		m.Options[name], m.Lines[name] = value, t.line
 	}
 	return m, nil
 }
 
-// unquote reads a bare word, or a string with the escapes of Java's StreamTokenizer.
-func unquote(token string) (string, bool) {
+// UnquoteJAAS reads a bare word, or a string with the escapes of Java's StreamTokenizer.
+func UnquoteJAAS(token string) (string, bool) {
 	if len(token) < 2 || token[0] != '"' && token[0] != '\'' {
 		return token, jaasWord.MatchString(token)
 	}

@@ -1,0 +1,160 @@
+package config
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Earlier releases took 0 for "no limit" in a few options where Kafka takes it literally. An upgrade
+// must not stop producers, lock out clients or delete records, so a 0 that such a release stored,
+// or that stands in a broker's file, keeps its old meaning and is reported as Outdated. A command
+// stores 0 as exactZero instead, which means what it means in Kafka. The difference is in the text,
+// so it needs no new command in the metadata log, and earlier releases still read the value.
+
+// exactZero is how a command stores a 0 that is meant literally. Clients see "0".
+const exactZero = "+0000"
+
+func hasExactZero(name string) bool {
+	return slices.Contains([]string{
+		"max.message.bytes", "message.max.bytes", "retention.bytes", "log.retention.bytes",
+		"retention.ms", "log.retention.ms", "max.connections.per.ip",
+	}, name)
+}
+
+// Outdated is a value that is read as an earlier release read it, which is not how Kafka reads it
+// or not what people mean by it.
+type Outdated struct {
+	Name   string // the option that holds the value
+	Source Source
+	Reason string // how it is read here: a clause in lower case, without secrets
+	Fix    string // what to write instead
+}
+
+// Error joins the three parts.
+func (o Outdated) Error() string { return o.Name + ": " + o.Reason + "; " + o.Fix }
+
+// written returns the setting that gives an option its value, as it is stored.
+func (p *parser) written(name string) Synonym {
+	names := []string{name}
+	if p.scope != ScopeBroker {
+		if raw, set := p.layers.own(p.scope)[name]; set {
+			return Synonym{Name: name, Value: raw, Source: ownSource(p.scope)}
+		}
+		names = p.option(name).Synonyms
+	}
+	for _, layer := range p.layers.brokerLayers() {
+		for _, n := range names {
+			if raw, set := layer.values[n]; set {
+				return Synonym{Name: n, Value: raw, Source: layer.source}
+			}
+		}
+	}
+	return Synonym{Name: name, Source: SourceDefault}
+}
+
+// oldZero reports whether an option is 0 in the sense of earlier releases.
+func (p *parser) oldZero(name string) bool {
+	return p.int64(name) == 0 && p.written(name).Value != exactZero
+}
+
+// maxBatchBytes never returns 0, which package batch takes for no limit. No batch fits into 1 byte.
+func (p *parser) maxBatchBytes() int32 {
+	if p.oldZero("max.message.bytes") {
+		return math.MaxInt32
+	}
+	return max(1, p.int32("max.message.bytes"))
+}
+
+// retentionLimits never returns two zeros, which a log takes for no limit.
+func (p *parser) retentionLimits() (bytes int64, age time.Duration) {
+	bytes, age = max(-1, p.int64("retention.bytes")), p.duration("retention.ms")
+	switch {
+	case bytes != 0 || age != 0:
+		return bytes, age
+	case p.oldZero("retention.bytes") && p.oldZero("retention.ms"):
+		return -1, -1
+	}
+	return 0, time.Millisecond
+}
+
+// maxConnectionsPerIP returns -1 if only the addresses of the overrides may connect.
+func (p *parser) maxConnectionsPerIP() int32 {
+	if p.written(perIPOption).Value == exactZero && p.string(overridesOption) != "" {
+		return -1
+	}
+	return p.int32(perIPOption)
+}
+
+const perIPOption, overridesOption = "max.connections.per.ip", "max.connections.per.ip.overrides"
+
+// Outdated lists the zeros in force that keep the meaning of earlier releases. With l.Topic it
+// includes that topic's; Outdated.Source tells them from the broker's.
+func (l *Layers) Outdated() (found []Outdated) {
+	topic, broker := &parser{layers: l, scope: ScopeTopic}, &parser{layers: l, scope: ScopeBroker}
+	add := func(s Synonym, reason, fix string) {
+		found = append(found, Outdated{Name: s.Name, Source: s.Source, Reason: reason, Fix: fix})
+	}
+	const noLimit = "set it to 2147483647 for no limit"
+	if topic.oldZero("max.message.bytes") {
+		add(topic.written("max.message.bytes"), "0 is read as no limit, but Kafka refuses every batch", noLimit)
+	}
+	if topic.oldZero("retention.bytes") && topic.oldZero("retention.ms") {
+		s := topic.written("retention.bytes")
+		if other := topic.written("retention.ms"); other.Source < s.Source {
+			s = other
+		}
+		add(s, "a retention of 0 bytes and 0 ms is read as no limit, but Kafka deletes all records",
+			"set both to -1 for no limit")
+	}
+	if broker.oldZero("max.connections") {
+		add(broker.written("max.connections"), "0 is read as no limit, but Kafka admits no client", noLimit)
+	}
+	if broker.oldZero(perIPOption) {
+		add(broker.written(perIPOption), "0 is read as no limit, but Kafka admits only the addresses of the overrides",
+			noLimit+", or set the 0 with kctl config set for Kafka's meaning")
+	}
+	return found
+}
+
+// CheckConnectionLimits refuses a change from before to after that would lock out every client,
+// also the one that could undo it. l has the broker's other settings.
+func CheckConnectionLimits(l Layers, before, after map[string]string) error {
+	const total = "max.connections"
+	if after[total] == "0" && before[total] != "0" {
+		return &ValueError{Name: total, Value: "0", Reason: "No client could connect; write 2147483647 for no limit"}
+	}
+	l.Broker = after
+	p := parser{layers: &l, scope: ScopeBroker}
+	if after[perIPOption] == exactZero && p.string(overridesOption) == "" {
+		return &ValueError{Name: perIPOption, Value: "0", Reason: "It can be 0 only if " + overridesOption + " is set"}
+	}
+	return nil
+}
+
+// KeepOldZeros is for a request that replaces all settings of a resource. A tool sends the values
+// that it does not change as it read them, so a 0 that was there before keeps its meaning.
+func KeepOldZeros(before, after map[string]string) {
+	for name, value := range after {
+		if old := strings.TrimSpace(before[name]); value == exactZero && old != "" && strings.Trim(old, "+-0") == "" {
+			after[name] = before[name]
+		}
+	}
+}
+
+// defaultsForZero are tuning options whose parts cannot work with 0 and use their default instead.
+var defaultsForZero = []string{
+	"connections.max.idle.ms", "log.cleaner.backoff.ms", "log.cleaner.dedupe.buffer.size",
+	"log.flush.offset.checkpoint.interval.ms", "replica.fetch.backoff.ms", "replica.fetch.max.bytes",
+	"replica.fetch.response.max.bytes", "replica.fetch.wait.max.ms", "replica.high.watermark.checkpoint.interval.ms",
+	"replica.lag.time.max.ms", "replica.socket.timeout.ms",
+}
+
+func (p *brokerParser) warnOfZeros() {
+	for _, name := range defaultsForZero {
+		if p.int64(name) == 0 {
+			p.warn("0 is read as the default, "+p.option(name).Default+"; write 1 for the least", name)
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/login"
+)
+
+// Earlier releases read some values otherwise than they were meant, and ran with them. Such a value
+// stops the start that founds a cluster. Every other start keeps the old reading and warns, also
+// that of a broker which joins: it must behave like the members, which may have the same file.
+
+// outdated refuses or reports one such value.
+func (l *loader) outdated(o config.Outdated) {
+	if l.isFirstStart() && !l.mayJoin() {
+		l.reject(o, o.Name)
+		return
+	}
+	o.Source = config.SourceStatic
+	l.warn(o.Reason+"; "+o.Fix, o.Name)
+	l.kept = append(l.kept, o)
+}
+
+func (l *loader) isFirstStart() bool { return !l.existing && !l.o.Embedded }
+
+// mayJoin is also true with karst.bootstrap.expect: a broker that lost its disk has that setting.
+func (l *loader) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
+
+// noteOutdated hands the kept values to the node, which learns whether it founds a cluster.
+func (l *loader) noteOutdated(b *config.Broker) {
+	b.Outdated = l.kept
+	if l.isFirstStart() {
+		for _, o := range l.kept {
+			b.FoundingError = errors.Join(b.FoundingError, o)
+		}
+	}
+}
+
+// checkAmbiguousUnits rewrites 6M to the six minutes that earlier releases made of it.
+func (l *loader) checkAmbiguousUnits() {
+	for _, name := range l.names() {
+		value := l.value(name)
+		o, _ := config.Lookup(config.ScopeBroker, name)
+		if o.Treatment == config.Hidden || !o.IsAmbiguous(value) || o.Check(strings.ToLower(value)) != nil {
+			continue
+		}
+		l.rewrite(name, strings.ToLower(value))
+		l.outdated(config.Outdated{
+			Name: name, Reason: value + " is ambiguous: M is read as minutes, not as months", Fix: config.UnitAdvice(value),
+		})
+	}
+}
+
+// checkMeanings reports zeros and secrets that Kafka reads otherwise. b is nil after other errors.
+func (l *loader) checkMeanings(b *config.Broker) {
+	if b == nil {
+		return
+	}
+	layers := config.Layers{Static: l.Static}
+	for _, o := range append(layers.Outdated(), login.Placeholders(b, l.o.ReadFile)...) {
+		l.outdated(o)
+	}
+	for _, name := range l.names() {
+		if o, _ := config.Lookup(config.ScopeBroker, name); o.Sensitive && o.Treatment == config.Honour {
+			l.checkSecret(l.raw[name])
+		}
+	}
+}
+
+// checkSecret looks for the characters at which Java's reading of a secret differs from Karst's.
+func (l *loader) checkSecret(s setting) {
+	const escape = `write each character outside ASCII as \uXXXX`
+	fromImage := strings.HasPrefix(s.source, "KAFKA_") && !strings.HasSuffix(s.source, "_FILE") && !s.derived
+	switch {
+	case !utf8.ValidString(s.written):
+		l.outdated(config.Outdated{
+			Name: s.name, Reason: "the secret is not UTF-8 and is read byte by byte, but Kafka reads ISO 8859-1", Fix: escape,
+		})
+	case utf8.RuneCountInString(s.written) != len(s.written):
+		l.warn("the secret is read as UTF-8, but Java reads a properties file as ISO 8859-1; "+escape+
+			", here and in the files of Java clients", s.name)
+	case fromImage && strings.Contains(s.value, `\`):
+		l.warn("backslashes in "+s.source+" are kept, but Kafka's images take one level of them away", s.name)
+	}
+}
+
+// checkReplication warns of settings that ask for more brokers than the cluster begins with, as
+// those of a managed service do. Otherwise the first topic would be the first to tell.
+func (l *loader) checkReplication(b *config.Broker) {
+	_, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
+	if member || l.has("karst.join") && b.Cluster.BootstrapExpect == 0 || l.existing && b.Cluster.Enabled {
+		return // the number of brokers is not known here
+	}
+	brokers := max(1, int(b.Cluster.BootstrapExpect))
+	for _, s := range []struct{ name, effect string }{
+		{"default.replication.factor", "a topic that names no replication factor cannot be created"},
+		{"min.insync.replicas", "acks=all is acknowledged with fewer copies than that"},
+	} {
+		if n := l.number(s.name); n > brokers {
+			l.warn(fmt.Sprintf("%d needs as many brokers, and this cluster has %d, so %s; add brokers or write %s=%d",
+				n, brokers, s.effect, s.name, brokers), s.name)
+		}
+	}
+}
