@@ -15,6 +15,28 @@ type Logs struct {
 	More   int   `json:"more"` // that were left out
 	// ClockJumpMs is the size of a wall clock jump that is being ignored. Meanwhile retention uses the monotonic clock.
 	ClockJumpMs int64 `json:"clock_jump_ms"`
+	// Settings are the values that keep the meaning which a release gave them. Every broker repeats
+	// those of topics and of the cluster.
+	Settings []Setting `json:"settings,omitempty"`
+	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
+	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
+}
+
+// Setting is a value that a release stored or ran with, and that would be refused or read
+// otherwise today.
+type Setting struct {
+	Resource string `json:"resource"` // "topic orders", "broker 2" or "broker default"
+	Name     string `json:"name"`     // the option
+	Reason   string `json:"reason"`   // how it is read here, as a full clause without secrets
+	Fix      string `json:"fix"`      // what to write or run
+}
+
+// UnknownPolicy is an imported topic whose policy nobody has set since.
+type UnknownPolicy struct {
+	Topic string `json:"topic"`
+	// Kept is true if the import made it keep every record. Otherwise an earlier release imported
+	// it, and retention runs with the broker's defaults.
+	Kept bool `json:"kept"`
 }
 
 // Problems of a log directory.
