@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/transient"
 )
 
 var (
@@ -66,6 +68,10 @@ type ConsumerOptions struct {
 	ReadCommitted bool // hold back records of open transactions, leave out aborted ones (isolation.level)
 
 	Extra []kgo.Opt // franz-go options, which override those above
+
+	// Report, if set, gets the errors that Run outlives: the member was dropped and joins again, or
+	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
+	Report func(error)
 }
 
 // Consumer reads records. Poll, Run, Commit and the rewinding methods are for one goroutine; Close may come from another.
@@ -73,6 +79,7 @@ type Consumer struct {
 	cl       *kgo.Client
 	group    string
 	delivery Delivery
+	report   func(error)
 	handled  []*Record // returned by the last Poll; handled once the next one comes
 	held     []*Record // polled and not committed, with AtMostOnce
 	mu       struct {
@@ -80,6 +87,7 @@ type Consumer struct {
 		assigned map[string]map[int32]bool
 		starts   groupstart.Offsets // start positions that the next Commit stores
 		changed  chan struct{}      // closed and renewed when assigned changes
+		seeks    pendingSeeks
 	}
 }
 
@@ -93,7 +101,11 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	case o.Group != "" && len(o.Partitions) > 0 || len(o.Topics) > 0 && len(o.Partitions) > 0:
 		return nil, errBoth
 	}
-	c := &Consumer{group: o.Group, delivery: o.Delivery}
+	c := &Consumer{group: o.Group, delivery: o.Delivery, report: o.Report}
+	if c.report == nil {
+		c.report = func(error) {}
+	}
+	c.mu.seeks.to = map[place]int64{}
 	c.mu.assigned, c.mu.changed = map[string]map[int32]bool{}, make(chan struct{})
 	c.mu.starts = groupstart.Offsets{}
 	start := o.Start.offset()
@@ -210,9 +222,11 @@ func (c *Consumer) change(partitions map[string][]int32, have bool) {
 			} else {
 				delete(c.mu.assigned[topic], p)
 				delete(c.mu.starts[topic], p)
+				delete(c.mu.seeks.to, place{topic, p})
 			}
 		}
 	}
+	c.dropForeignSeeksLocked()
 	close(c.mu.changed)
 	c.mu.changed = make(chan struct{})
 }
@@ -221,6 +235,11 @@ func (c *Consumer) change(partitions map[string][]int32, have bool) {
 // records and no error. With AtLeastOnce, the records of the previous Poll count as handled from here on. Errors of single
 // partitions come together with the records of others; after an error, Poll may be called again.
 func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
+	records, errs := c.poll(ctx, limit)
+	return records, errors.Join(errs...)
+}
+
+func (c *Consumer) poll(ctx context.Context, limit int) (records []*Record, errs []error) {
 	if c.group != "" {
 		if c.delivery == AtLeastOnce {
 			c.cl.MarkCommitRecords(c.handled...)
@@ -230,46 +249,64 @@ func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 		c.held = slices.DeleteFunc(c.held, func(r *Record) bool { return !c.mu.assigned[r.Topic][r.Partition] })
 		c.mu.Unlock()
 	}
-	records, err := c.held, error(nil)
-	if len(records) == 0 {
-		fetches := c.cl.PollRecords(ctx, limit)
-		if fetches.IsClientClosed() {
-			return nil, kgo.ErrClientClosed
-		}
-		records = fetches.Records()
-		c.mu.Lock()
-		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
-			if len(p.Records) > 0 {
-				delete(c.mu.starts[p.Topic], p.Partition)
-			}
-		})
-		c.mu.Unlock()
-		fetches.EachError(func(topic string, partition int32, e error) {
-			if ctx.Err() == nil || !errors.Is(e, ctx.Err()) {
-				err = errors.Join(err, fmt.Errorf("%s-%d: %w", topic, partition, e))
-			}
-		})
+	c.handled = nil
+	if records = c.held; len(records) == 0 {
+		records, errs = c.fetch(ctx, limit)
 	}
 	if c.group != "" && c.delivery == AtMostOnce && len(records) > 0 {
 		c.held = records // not delivered yet: the next Poll retries if the commit fails
-		if e := c.cl.CommitRecords(ctx, records...); e != nil {
-			return nil, fmt.Errorf("commit before handling: %w", e)
+		if err := c.cl.CommitRecords(ctx, records...); err != nil {
+			if transient.Commit(err) { // another member may handle them before the partition returns
+				c.held = nil
+				c.redeliver(records)
+			}
+			return nil, append(errs, fmt.Errorf("commit before handling: %w", err))
 		}
 		c.held = nil
 	}
 	c.handled = records
-	return records, err
+	return records, errs
 }
 
-// Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of Poll or handle. Records that
-// arrive together with an error of Poll are handled first. With AtLeastOnce it commits the handled records before it returns,
-// and the next Run or Poll delivers the records of a failed handle again.
+// fetch polls the client until it has records or errors, or ctx ends.
+func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, errs []error) {
+	for {
+		wait, cancel := c.untilSeeksAreDue(ctx)
+		fetches := c.cl.PollRecords(wait, limit)
+		interrupted := wait.Err()
+		cancel()
+		if fetches.IsClientClosed() {
+			return nil, []error{kgo.ErrClientClosed}
+		}
+		records = c.confirmSeeks(fetches.Records())
+		c.mu.Lock()
+		for _, r := range records {
+			delete(c.mu.starts[r.Topic], r.Partition)
+		}
+		c.mu.Unlock()
+		fetches.EachError(func(topic string, partition int32, err error) {
+			if interrupted == nil || !errors.Is(err, interrupted) {
+				errs = append(errs, fmt.Errorf("%s-%d: %w", topic, partition, err))
+			}
+		})
+		if len(records) > 0 || len(errs) > 0 || ctx.Err() != nil {
+			return records, errs
+		}
+		c.cl.AllowRebalance()
+	}
+}
+
+// rejoinPause keeps a dropped member from repeating its commit until a heartbeat makes it rejoin.
+const rejoinPause = 100 * time.Millisecond
+
+// Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of
+// Poll or handle; it outlives those that ConsumerOptions.Report describes. Records that arrive
+// together with an error of Poll are handled first. With AtLeastOnce it commits the handled records
+// before it returns, and the next Run or Poll delivers the records of a failed handle again.
 func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Record) error) error {
 	for {
-		records, pollErr := c.Poll(ctx, 0)
-		if ctx.Err() != nil {
-			pollErr = nil
-		}
+		records, errs := c.poll(ctx, 0)
+		pollErr := c.lasting(ctx, errs)
 		if errors.Is(pollErr, kgo.ErrClientClosed) {
 			return pollErr
 		}
@@ -278,12 +315,17 @@ func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Reco
 				failed := c.handled
 				c.handled = nil
 				err = errors.Join(err, pollErr, c.commitAtEnd(ctx))
-				c.redeliver(failed) // after the commit, because seeking discards the offsets marked for it
+				if c.delivery == AtLeastOnce {
+					c.redeliver(failed) // after the commit, because seeking discards the offsets marked for it
+				}
 				return err
 			}
 		}
 		if pollErr != nil {
 			return errors.Join(pollErr, c.commitAtEnd(ctx))
+		}
+		if len(records) == 0 && len(errs) > 0 {
+			tick.Sleep(ctx.Done(), rejoinPause)
 		}
 		if ctx.Err() != nil {
 			return c.commitAtEnd(ctx)
@@ -291,21 +333,28 @@ func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Reco
 	}
 }
 
-// redeliver seeks back to the first of records in each partition, if delivery is AtLeastOnce.
+// lasting returns the errors of a poll that end Run, and reports the others.
+func (c *Consumer) lasting(ctx context.Context, errs []error) (lasting error) {
+	if ctx.Err() != nil {
+		return nil
+	}
+	for _, err := range errs {
+		if transient.Poll(err) || transient.Commit(err) {
+			c.report(err)
+		} else {
+			lasting = errors.Join(lasting, err)
+		}
+	}
+	return lasting
+}
+
+// redeliver seeks back to the first of records in each partition.
 func (c *Consumer) redeliver(records []*Record) {
-	if c.delivery != AtLeastOnce {
-		return
+	first := map[place]int64{}
+	for _, r := range slices.Backward(records) {
+		first[placeOf(r)] = r.Offset
 	}
-	first := map[string]map[int32]kgo.EpochOffset{}
-	for _, r := range records {
-		if first[r.Topic] == nil {
-			first[r.Topic] = map[int32]kgo.EpochOffset{}
-		}
-		if o, ok := first[r.Topic][r.Partition]; !ok || r.Offset < o.Offset {
-			first[r.Topic][r.Partition] = kgo.EpochOffset{Epoch: -1, Offset: r.Offset}
-		}
-	}
-	c.cl.SetOffsets(first)
+	c.cl.SetOffsets(epochOffsets(first))
 }
 
 // commitAtEnd commits even though ctx has ended.
@@ -324,6 +373,7 @@ func (c *Consumer) Commit(ctx context.Context) error {
 	if c.group == "" {
 		return ErrNoGroup
 	}
+	c.repeatSeeks()
 	startsErr := c.commitStarts(ctx)
 	if c.delivery == AtLeastOnce {
 		c.cl.MarkCommitRecords(c.handled...)
@@ -332,6 +382,9 @@ func (c *Consumer) Commit(ctx context.Context) error {
 	}
 	return cmp.Or(c.cl.CommitUncommittedOffsets(ctx), startsErr)
 }
+
+// Client returns the franz-go client, for features that Consumer lacks. Do not poll or close it.
+func (c *Consumer) Client() *kgo.Client { return c.cl }
 
 // Close leaves the group and stops the consumer. It does not commit the records of the last Poll; use Run or Commit for
 // that.

@@ -8,7 +8,8 @@
 //	c, err := client.NewConsumer(client.ConsumerOptions{Bootstrap: []string{"localhost:9092"}, Topics: []string{"orders"}, Group: "billing"})
 //	err = c.Run(ctx, func(ctx context.Context, records []*client.Record) error { ... })
 //
-// For other features, pass franz-go options in Extra, or get the underlying client from the Client method.
+// For other features, pass franz-go options in Extra, or get a consumer's franz-go client from its
+// Client method.
 package client
 
 import "github.com/twmb/franz-go/pkg/kgo"

@@ -1,8 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -49,77 +53,74 @@ func (p Position) offset() kgo.Offset {
 	return kgo.NewOffset().AtStart()
 }
 
-// Seek makes Poll continue at an offset of one assigned partition, and drops the records already fetched. With a group,
-// commits continue from there, even if that moves the offset back.
-func (c *Consumer) Seek(topic string, partition int32, o int64) {
-	c.set(map[string]map[int32]kgo.EpochOffset{topic: {partition: {Epoch: -1, Offset: o}}})
-}
-
-func (c *Consumer) set(offsets map[string]map[int32]kgo.EpochOffset) {
-	c.handled = nil
-	c.held = slices.DeleteFunc(c.held, func(r *Record) bool {
-		_, moves := offsets[r.Topic][r.Partition]
-		return moves
-	})
-	if c.group != "" {
-		c.cl.AllowRebalance()
-	}
-	c.dropStarts(offsets)
-	c.cl.SetOffsets(offsets)
-}
-
-// Rewind makes Poll continue at a position in all assigned partitions: back to an hour ago, to the start, or forward to the
-// end. A member of a group waits for its partitions first.
+// Rewind makes Poll continue at a position in all assigned partitions: back to an hour ago, to the
+// start, or forward to the end. With ReadCommitted the end is where the first open transaction
+// begins. A member of a group waits for its partitions first.
 func (c *Consumer) Rewind(ctx context.Context, to Position) error {
+	if to.kind == offset && to.value < 0 {
+		return fmt.Errorf("offset %d is negative", to.value)
+	}
 	partitions, err := c.partitions(ctx)
 	if err != nil {
 		return err
 	}
-	listed, err := c.list(ctx, to, partitions)
+	lists, err := c.list(ctx, to, slices.Collect(maps.Keys(partitions)))
 	if err != nil {
 		return err
 	}
-	set := map[string]map[int32]kgo.EpochOffset{}
+	offsets := map[place]int64{}
 	for topic, ps := range partitions {
-		set[topic] = map[int32]kgo.EpochOffset{}
 		for _, p := range ps {
-			o := kgo.EpochOffset{Epoch: -1, Offset: to.value}
-			if to.kind != offset {
-				l, ok := listed.Lookup(topic, p)
-				if !ok || l.Err != nil {
-					return fmt.Errorf("find the offset of %s-%d: %w", topic, p, l.Err)
-				}
-				o.Offset = l.Offset
+			at := place{topic, p}
+			if offsets[at] = to.value; to.kind == offset {
+				continue
 			}
-			set[topic][p] = o
+			if offsets[at], err = lowest(lists, at); err != nil {
+				return fmt.Errorf("find the offset of %s-%d: %w", topic, p, err)
+			}
 		}
 	}
-	c.set(set)
+	c.seek(offsets)
 	return nil
 }
 
-func (c *Consumer) list(ctx context.Context, to Position, partitions map[string][]int32) (kadm.ListedOffsets, error) {
-	var topics []string
-	for t := range partitions {
-		topics = append(topics, t)
-	}
+// list asks for a position. Of several lists, the lowest offset counts: a reader of committed
+// records must not start behind the last stable offset, where it would get half a transaction.
+func (c *Consumer) list(ctx context.Context, to Position, topics []string) ([]kadm.ListedOffsets, error) {
 	adm := kadm.NewClient(c.cl)
+	var listed kadm.ListedOffsets
+	var err error
 	switch to.kind {
+	case offset:
+		return nil, nil
 	case earliest:
-		return adm.ListStartOffsets(ctx, topics...)
+		listed, err = adm.ListStartOffsets(ctx, topics...)
 	case latest:
-		return adm.ListEndOffsets(ctx, topics...)
+		listed, err = adm.ListEndOffsets(ctx, topics...)
 	case instant:
-		return adm.ListOffsetsAfterMilli(ctx, to.value, topics...)
+		listed, err = adm.ListOffsetsAfterMilli(ctx, to.value, topics...)
 	}
-	return nil, nil
+	if err != nil || to.kind == earliest || c.cl.OptValue(kgo.FetchIsolationLevel) != int8(1) {
+		return []kadm.ListedOffsets{listed}, err
+	}
+	stable, err := adm.ListCommittedOffsets(ctx, topics...)
+	return []kadm.ListedOffsets{listed, stable}, err
+}
+
+func lowest(lists []kadm.ListedOffsets, at place) (int64, error) {
+	least := int64(math.MaxInt64)
+	for _, listed := range lists {
+		l, ok := listed.Lookup(at.topic, at.partition)
+		if !ok || l.Err != nil || l.Offset < 0 {
+			return 0, cmp.Or(l.Err, errors.New("its leader gave no offset"))
+		}
+		least = min(least, l.Offset)
+	}
+	return least, nil
 }
 
 // partitions are those the consumer reads; a member of a group waits until it has some.
 func (c *Consumer) partitions(ctx context.Context) (map[string][]int32, error) {
-	if c.group != "" {
-		c.cl.AllowRebalance()
-	}
 	for {
 		c.mu.Lock()
 		out := map[string][]int32{}
@@ -136,6 +137,7 @@ func (c *Consumer) partitions(ctx context.Context) (map[string][]int32, error) {
 		if c.group == "" {
 			return c.allPartitions(ctx)
 		}
+		c.cl.AllowRebalance() // only now: a member with partitions may be handling their records
 		select {
 		case <-changed:
 		case <-ctx.Done():

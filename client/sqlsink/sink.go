@@ -17,9 +17,12 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/transient"
 )
 
 // Record is one record.
@@ -49,6 +52,9 @@ type Options struct {
 	// MaxRecords is how many records are stored in one transaction at most; 0: 500.
 	MaxRecords int
 	Extra      []kgo.Opt // more options of franz-go
+	// Report, if set, gets the errors that Run outlives: the member was dropped and joins again, or
+	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
+	Report func(error)
 }
 
 // Sink copies records to the database. It can be run only once.
@@ -61,9 +67,26 @@ type Sink struct {
 
 	mu struct {
 		sync.Mutex
-		next map[place]int64 // offset that the database has, -1: none yet
+		at map[place]progress
+		// outdated is set while the last claim met a newer generation. Once, that is a member which
+		// the group dropped meanwhile. Twice in a row, the group has begun to count anew.
+		outdated bool
 	}
 }
+
+// progress is how far a partition is stored.
+type progress struct {
+	next  int64 // the offset that the database has, -1: none yet
+	epoch int32 // the leader epoch of the record before next, -1: not known
+	// uncommitted is set until the first store if the group had no offset. Brokers delete offsets with
+	// their topic, so a log that then ends below next belongs to a new topic of the same name.
+	uncommitted bool
+}
+
+// claimError is a failure of the database during a claim. franz-go returns it from a poll.
+type claimError struct{ error }
+
+func (e claimError) Unwrap() error { return e.error }
 
 // place is a partition of a topic.
 type place struct {
@@ -86,12 +109,15 @@ func New(o Options) (*Sink, error) {
 		o.MaxRecords = 500
 	}
 	s := &Sink{o: o, store: store{table: o.Table, group: o.Group, marks: o.Placeholders}, begun: make(chan struct{})}
-	s.mu.next = map[place]int64{}
+	s.mu.at = map[place]progress{}
 	s.opts = append([]kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ConsumerGroup(o.Group), kgo.ConsumeTopics(o.Topics...),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		// The group's offsets are committed only for lag monitoring. The sink never resumes from them.
 		kgo.AutoCommitMarks(), kgo.AdjustFetchOffsetsFn(s.claim),
+		// Otherwise a partition can leave and return while its records wait to be stored. The new claim
+		// renews offset and generation, so the database would accept what another member has stored.
+		kgo.BlockRebalanceOnPoll(),
 	}, o.Extra...)
 	if err := kgo.ValidateOpts(s.opts...); err != nil {
 		return nil, fmt.Errorf("sqlsink: %w", err)
@@ -99,7 +125,8 @@ func New(o Options) (*Sink, error) {
 	return s, nil
 }
 
-// Run reads and stores until ctx ends, which is not an error, or Handle or the database fail.
+// Run reads and stores until ctx ends, which is not an error. It fails if Handle or the database do,
+// or if the brokers refuse the sink for good, for example for a missing right.
 func (s *Sink) Run(ctx context.Context) error {
 	if err := s.store.create(ctx, s.o.DB); ctx.Err() != nil {
 		return nil
@@ -110,7 +137,7 @@ func (s *Sink) Run(ctx context.Context) error {
 	if s.cl, err = kgo.NewClient(s.opts...); err != nil {
 		return fmt.Errorf("sqlsink: %w", err)
 	}
-	defer s.cl.Close()
+	defer s.cl.CloseAllowingRebalance()
 	close(s.begun)
 	for {
 		fs := s.cl.PollRecords(ctx, s.o.MaxRecords)
@@ -118,7 +145,15 @@ func (s *Sink) Run(ctx context.Context) error {
 			return nil
 		}
 		for _, e := range fs.Errors() {
-			return fmt.Errorf("sqlsink: read %s-%d: %w", e.Topic, e.Partition, e.Err)
+			if claim, ok := errors.AsType[claimError](e.Err); ok {
+				return claim.error
+			}
+			if !transient.Poll(e.Err) {
+				return fmt.Errorf("sqlsink: read %s-%d: %w", e.Topic, e.Partition, e.Err)
+			}
+			if s.o.Report != nil {
+				s.o.Report(e.Err)
+			}
 		}
 		var err error
 		fs.EachPartition(func(p kgo.FetchTopicPartition) {
@@ -129,6 +164,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		if err != nil && ctx.Err() == nil {
 			return err
 		}
+		s.cl.AllowRebalance()
 	}
 }
 
@@ -137,14 +173,23 @@ func (s *Sink) Run(ctx context.Context) error {
 func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	_, generation := s.cl.GroupMetadata()
 	s.mu.Lock()
-	from, ok := s.mu.next[at]
+	from, ok := s.mu.at[at]
 	s.mu.Unlock()
 	if !ok {
 		return nil
 	}
-	to := records[len(records)-1].Offset + 1
-	err := inTx(ctx, s.o.DB, func(tx *sql.Tx) error {
-		if err := s.store.advance(ctx, tx, at, move{from: from, to: to, generation: generation}); err != nil {
+	records, err := from.unstored(records)
+	if err != nil {
+		return fmt.Errorf("sqlsink: %s-%d: %w; set next_offset in %s to where it shall continue",
+			at.topic, at.partition, err, s.o.Table)
+	}
+	if len(records) == 0 {
+		return nil
+	}
+	last := records[len(records)-1]
+	to := last.Offset + 1
+	err = inTx(ctx, s.o.DB, func(tx *sql.Tx) error {
+		if err := s.store.advance(ctx, tx, at, move{from: from.next, to: to, generation: generation}); err != nil {
 			return err
 		}
 		return s.o.Handle(ctx, tx, records)
@@ -156,12 +201,24 @@ func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 		return fmt.Errorf("sqlsink: store %s-%d up to %d: %w", at.topic, at.partition, to, err)
 	}
 	s.mu.Lock()
-	if s.mu.next[at] == from {
-		s.mu.next[at] = to
+	if s.mu.at[at] == from {
+		s.mu.at[at] = progress{next: to, epoch: last.LeaderEpoch}
 	}
 	s.mu.Unlock()
 	s.cl.MarkCommitRecords(records...)
 	return nil
+}
+
+// unstored drops the records that are stored already. The client goes back when the log has lost
+// its end. A record below the stored offset is then new if a later leader wrote it.
+func (p progress) unstored(records []*Record) ([]*Record, error) {
+	if records[0].Offset >= p.next || p.uncommitted {
+		return records, nil
+	}
+	if p.epoch < 0 {
+		return nil, fmt.Errorf("the log was truncated below the stored offset %d", p.next)
+	}
+	return slices.DeleteFunc(records, func(r *Record) bool { return r.Offset < p.next && r.LeaderEpoch <= p.epoch }), nil
 }
 
 // claim takes ownership of newly assigned partitions in the database and returns the offsets to resume from. The client may
@@ -174,27 +231,48 @@ func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset)
 	}
 	_, generation := s.cl.GroupMetadata()
 	for topic, partitions := range given {
-		for partition := range partitions {
+		for partition, committed := range partitions {
 			at := place{topic, partition}
 			var next int64
 			err := inTx(ctx, s.o.DB, func(tx *sql.Tx) (err error) {
 				next, err = s.store.claim(ctx, tx, at, generation)
 				return err
 			})
+			if ctx.Err() != nil {
+				return nil, ctx.Err() // a rebalance, whatever the driver calls it; the client claims again
+			}
 			if err != nil {
-				return nil, fmt.Errorf("sqlsink: take over %s-%d: %w", topic, partition, err)
+				return nil, s.claimFailed(fmt.Errorf("sqlsink: take over %s-%d: %w", topic, partition, err))
+			}
+			from := progress{next: next, epoch: -1, uncommitted: committed.EpochOffset().Offset < 0}
+			if committed.EpochOffset().Offset == next {
+				from.epoch = committed.EpochOffset().Epoch
 			}
 			s.mu.Lock()
-			s.mu.next[at] = next
+			s.mu.at[at] = from
 			s.mu.Unlock()
 			if next >= 0 {
-				partitions[partition] = kgo.NewOffset().At(next)
+				partitions[partition] = kgo.NewOffset().At(next).WithEpoch(from.epoch)
 			} else {
 				partitions[partition] = kgo.NewOffset().AtStart()
 			}
 		}
 	}
+	s.mu.Lock()
+	s.mu.outdated = false
+	s.mu.Unlock()
 	return given, nil
+}
+
+// claimFailed marks an error as one that ends Run, unless joining again may mend it.
+func (s *Sink) claimFailed(err error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if errors.Is(err, errFenced) && !s.mu.outdated {
+		s.mu.outdated = true
+		return err
+	}
+	return claimError{err}
 }
 
 // inTx commits what f did, or rolls it back.

@@ -1,0 +1,135 @@
+package client
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// place is a partition of a topic.
+type place struct {
+	topic     string
+	partition int32
+}
+
+func placeOf(r *Record) place { return place{r.Topic, r.Partition} }
+
+// pendingSeeks are the positions that the client may not have taken yet.
+//
+// franz-go skips SetOffsets for a partition that it does not consume yet, and does not tell when it
+// begins to. Only a record proves that. So a position is kept until the first record of its
+// partition arrives. It is also set again at growing intervals, because a consumer that starts at
+// the end may get no record.
+type pendingSeeks struct {
+	to    map[place]int64
+	due   time.Time     // of the next repetition
+	pause time.Duration // before it; doubles, since each repetition cancels the fetches in flight
+}
+
+const firstSeekPause = 50 * time.Millisecond
+
+// Seek makes Poll continue at an offset of one assigned partition, and drops the records already
+// fetched. With a group, commits continue from there, even if that moves the offset back; a member
+// without partitions keeps the offset for its next assignment. A negative offset is ignored.
+func (c *Consumer) Seek(topic string, partition int32, o int64) {
+	if o >= 0 {
+		c.seek(map[place]int64{{topic, partition}: o})
+	}
+}
+
+// seek does not allow a rebalance: a revoke must not run beside SetOffsets. The next Poll does.
+func (c *Consumer) seek(offsets map[place]int64) {
+	moves := func(r *Record) bool {
+		_, ok := offsets[placeOf(r)]
+		return ok
+	}
+	c.handled = slices.DeleteFunc(slices.Clone(c.handled), moves) // the caller still reads its slice
+	c.held = slices.DeleteFunc(c.held, moves)
+	c.mu.Lock()
+	maps.Copy(c.mu.seeks.to, offsets)
+	c.mu.seeks.pause, c.mu.seeks.due = firstSeekPause, time.Now().Add(firstSeekPause)
+	c.dropForeignSeeksLocked()
+	c.mu.Unlock()
+	c.setOffsets(offsets)
+}
+
+func (c *Consumer) setOffsets(offsets map[place]int64) {
+	set := epochOffsets(offsets)
+	c.dropStarts(set)
+	c.cl.SetOffsets(set)
+}
+
+// dropForeignSeeksLocked forgets the positions in partitions that went to other members. They
+// would be stale by the time that such a partition comes here.
+func (c *Consumer) dropForeignSeeksLocked() {
+	for _, partitions := range c.mu.assigned {
+		if len(partitions) > 0 {
+			maps.DeleteFunc(c.mu.seeks.to, func(at place, _ int64) bool { return !c.mu.assigned[at.topic][at.partition] })
+			return
+		}
+	}
+}
+
+// untilSeeksAreDue is the context for one poll of the client.
+func (c *Consumer) untilSeeksAreDue(ctx context.Context) (context.Context, context.CancelFunc) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.mu.seeks.to) == 0 {
+		return ctx, func() {}
+	}
+	// Never in the past: a poll with an ended context does not look at the buffered records.
+	return context.WithTimeout(ctx, max(time.Until(c.mu.seeks.due), firstSeekPause))
+}
+
+// confirmSeeks ends the pending seeks of the partitions that have delivered records. It drops the
+// records of those that began elsewhere, and moves them now.
+func (c *Consumer) confirmSeeks(records []*Record) []*Record {
+	missed := map[place]int64{}
+	c.mu.Lock()
+	seeks := &c.mu.seeks
+	for i := 0; i < len(records) && len(seeks.to) > 0; i++ {
+		at := placeOf(records[i])
+		if o, ok := seeks.to[at]; ok && o != records[i].Offset {
+			missed[at] = o
+		}
+		delete(seeks.to, at)
+	}
+	due := len(seeks.to) > 0 && !time.Now().Before(seeks.due)
+	if due {
+		seeks.pause *= 2
+		seeks.due = time.Now().Add(seeks.pause)
+	}
+	c.mu.Unlock()
+	if due {
+		c.repeatSeeks()
+	}
+	if len(missed) == 0 {
+		return records
+	}
+	c.setOffsets(missed)
+	return slices.DeleteFunc(records, func(r *Record) bool {
+		_, ok := missed[placeOf(r)]
+		return ok
+	})
+}
+
+func (c *Consumer) repeatSeeks() {
+	c.mu.Lock()
+	pending := maps.Clone(c.mu.seeks.to)
+	c.mu.Unlock()
+	c.setOffsets(pending)
+}
+
+func epochOffsets(offsets map[place]int64) map[string]map[int32]kgo.EpochOffset {
+	out := map[string]map[int32]kgo.EpochOffset{}
+	for at, o := range offsets {
+		if out[at.topic] == nil {
+			out[at.topic] = map[int32]kgo.EpochOffset{}
+		}
+		out[at.topic][at.partition] = kgo.EpochOffset{Epoch: -1, Offset: o}
+	}
+	return out
+}

@@ -1,0 +1,43 @@
+// Package transient tells which errors of a franz-go consumer pass by themselves.
+//
+// A poll returns two kinds of errors in one list. Some need a person, such as a missing right. The
+// others are reports: franz-go has already joined the group again or moved to where the log goes
+// on. A consumer that ends on a report dies of every long pause and coordinator restart.
+package transient
+
+import (
+	"crypto/tls"
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Poll reports whether franz-go only reports an error of a poll, and goes on by itself. Refusals
+// that every new attempt meets again are no reports: authorization, a login, a fenced static
+// member, a setting that the group does not accept.
+func Poll(err error) bool {
+	if _, ok := errors.AsType[*kgo.ErrDataLoss](err); ok {
+		return true
+	}
+	if _, ok := errors.AsType[*kgo.ErrGroupSession](err); !ok {
+		return false
+	}
+	if refusal, ok := errors.AsType[*kerr.Error](err); ok {
+		return refusal.Retriable || Commit(err)
+	}
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return !untrusted
+}
+
+// Commit reports whether a commit failed because the group has rebalanced or dropped the member.
+// The member joins again, and the next owner of each partition starts at the last committed offset.
+func Commit(err error) bool {
+	refusal, _ := errors.AsType[*kerr.Error](err)
+	switch refusal {
+	case kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.StaleMemberEpoch,
+		kerr.FencedMemberEpoch:
+		return true
+	}
+	return false
+}
