@@ -69,7 +69,10 @@ func newRig(t testing.TB, o rigOptions) *rig {
 		FS: fs, Paths: []string{path},
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
 	})
-	r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler)})
+	r.set = replica.NewSet(replica.Options{
+		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler),
+		Subscribe: func() replica.Subscription { return noImages{} },
+	})
 	b := New(Options{
 		ID: 1, Set: r.set, IDs: r, Logger: o.logger, Dirs: r.dirs, Wall: func() time.Time { return testTime },
 		SessionSlots: o.slots, FetchMaxBytes: o.max, Transactions: config.Transactions{MaxTimeout: 15 * time.Minute, Verify: true},
@@ -88,7 +91,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	parts := []func(context.Context) error{r.srv.Run}
+	parts := []func(context.Context) error{r.srv.Run, r.set.Run}
 	if o.sync {
 		parts = append(parts, r.dirs.Run)
 	}
@@ -354,4 +357,12 @@ func newID() uuid.UUID {
 		panic(err)
 	}
 	return id
+}
+
+// noImages leaves the metadata to the test, which applies it itself.
+type noImages struct{}
+
+func (noImages) Next(ctx context.Context) (*metadata.Image, metadata.Delta, error) {
+	<-ctx.Done()
+	return nil, metadata.Delta{}, ctx.Err()
 }

@@ -7,7 +7,11 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// startWait is a DeleteRecords that waits until the logs of all live replicas begin at its offset or later (KIP-107).
+// minStartWait is the time that the only replica gets to save its log start.
+const minStartWait = 10 * time.Second
+
+// startWait is a DeleteRecords that waits until the logs of all live replicas durably begin at its offset
+// or later (KIP-107).
 type startWait struct {
 	p      *Partition
 	target int64
@@ -40,6 +44,9 @@ func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(l
 		done(-1, err)
 		return
 	}
+	if len(p.mu.view.Replicas) == 1 { // there is no follower to wait for, and a timeout of 0 works on Kafka
+		timeout = max(timeout, minStartWait)
+	}
 	w.timer = time.AfterFunc(timeout, w.expire)
 	p.mu.waits = append(p.mu.waits, w)
 	over := p.startedLocked()
@@ -64,7 +71,7 @@ func (p *Partition) startedLocked() startWaits {
 	if len(p.mu.waits) == 0 || p.mu.lead == nil {
 		return startWaits{}
 	}
-	low := p.log.Start()
+	low := p.durableStart()
 	for _, r := range p.mu.lead.Replicas() {
 		if p.liveLocked(r) {
 			low = min(low, r.LogStart)

@@ -43,6 +43,8 @@ type Partition struct {
 	ahead atomic.Pointer[Difference]
 	// verifying is set if the leader's state machine may refuse appends. It changes under mu.
 	verifying atomic.Bool
+	// savedStart is a log start that is on the disk. See durableStart.
+	savedStart atomic.Int64
 
 	mu struct {
 		sync.Mutex
@@ -74,6 +76,7 @@ type env struct {
 	leading, following throttle // outgoing and incoming throttled replication
 	// failed is notified of a partition whose log cannot be used any more.
 	failed func(*Partition, error)
+	starts startSaver
 }
 
 // role is this broker's role for a partition. It is immutable.
@@ -134,6 +137,8 @@ func newPartition(o partitionOptions) *Partition {
 	r := &role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
 	if o.openErr != nil {
 		r.err = offline(p, o.openErr)
+	} else {
+		p.savedStart.Store(o.log.Start())
 	}
 	if o.unverified {
 		p.mu.tail = partition.UnverifiedTail()

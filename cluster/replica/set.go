@@ -122,6 +122,7 @@ func (s *Set) replicate(o Options) {
 		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, maxLag: o.MaxLag, writable: o.Writable,
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait,
 	}
+	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.leading.set(math.MaxInt64)
 	s.env.following.set(math.MaxInt64)
 	if o.RackAware {
@@ -155,6 +156,7 @@ func (s *Set) Run(ctx context.Context) error {
 	defer cancel()
 	g.Go(func() { s.fetchers.run(ctx) })
 	g.Go(func() { s.resign(ctx) })
+	g.Go(func() { s.saveStarts(ctx) })
 	if s.changes != nil {
 		g.Go(func() { s.watch(ctx) })
 		for range changers {

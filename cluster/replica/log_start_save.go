@@ -1,0 +1,99 @@
+package replica
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// DeleteRecords is how people erase data, so its answer must hold after a crash. A log's start moves
+// in memory at once. The leader counts it, and a follower reports it, only once it is on the disk.
+// Saving runs in the background, because a fetcher must not wait for one partition's disk.
+
+// saveRetryDelay is the pause after a start offset could not be saved.
+const saveRetryDelay = 500 * time.Millisecond
+
+// startSaver holds the partitions whose log start is ahead of the saved one.
+type startSaver struct {
+	mu      sync.Mutex
+	unsaved map[*Partition]bool
+	wake    chan struct{}
+}
+
+func (q *startSaver) add(p *Partition) {
+	q.mu.Lock()
+	q.unsaved[p] = true
+	q.mu.Unlock()
+	notify(q.wake)
+}
+
+func (q *startSaver) take() []*Partition {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	defer clear(q.unsaved)
+	return slices.Collect(maps.Keys(q.unsaved))
+}
+
+// durableStart returns the log start that would survive a crash, and has a newer one saved.
+func (p *Partition) durableStart() int64 {
+	start, saved := p.log.Start(), p.savedStart.Load()
+	switch {
+	case start < saved: // the log was truncated
+		p.savedStart.Store(start)
+	case start > saved:
+		p.env.starts.add(p)
+	}
+	return min(start, saved)
+}
+
+// saveStarts saves log starts until ctx ends.
+func (s *Set) saveStarts(ctx context.Context) {
+	for q := &s.env.starts; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-q.wake:
+		}
+		parts := slices.DeleteFunc(q.take(), func(p *Partition) bool { return p.role.Load().err != nil })
+		logs, starts := make([]*commitlog.Log, len(parts)), make([]int64, len(parts))
+		for i, p := range parts {
+			logs[i], starts[i] = p.log, p.log.Start()
+		}
+		if err := s.dirs.SaveStarts(logs); err != nil { // storage reports the disk; the requests time out
+			for _, p := range parts {
+				q.add(p)
+			}
+			tick.Sleep(ctx.Done(), saveRetryDelay)
+			continue
+		}
+		for i, p := range parts {
+			p.savedStart.Store(starts[i])
+			p.mu.Lock()
+			over := p.startedLocked()
+			p.mu.Unlock()
+			over.finish()
+			s.fetchers.report(p)
+		}
+	}
+}
+
+// report sends a follower's state to its leader, without waiting for the response to the last request.
+func (a *fetchers) report(p *Partition) {
+	a.mu.Lock()
+	d := a.mu.of[p]
+	a.mu.Unlock()
+	if d == nil {
+		return
+	}
+	d.f.mu.Lock()
+	if d.begun.Load() && !d.gone {
+		d.f.dirtyLocked(d)
+	}
+	d.f.mu.Unlock()
+	notify(d.f.kick)
+}

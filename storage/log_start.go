@@ -1,0 +1,27 @@
+package storage
+
+import (
+	"errors"
+
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
+)
+
+// SaveStarts makes the current start offsets of the logs survive a crash. It syncs each log up to its
+// start first, because a start beyond the end of the log would be ignored.
+func (d *Dirs) SaveStarts(logs []*commitlog.Log) error {
+	var err error
+	dirs := map[*directory]bool{}
+	for _, l := range logs {
+		if l.SyncedEnd() < l.Start() {
+			err = errors.Join(err, l.Sync())
+		}
+		if s, ok := d.table.slotOf.Load(l); ok {
+			dirs[s.(*slot).dir] = true
+		}
+	}
+	for dir := range dirs {
+		err = errors.Join(err, dir.checkpoints.write(dirstate.LogStart))
+	}
+	return err
+}

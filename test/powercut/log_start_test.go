@@ -1,0 +1,25 @@
+package powercut
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+func TestDeletedRecordsStayDeleted(t *testing.T) {
+	onEachSize(t, func(s *site) {
+		for topic, durability := range map[string]string{"synced": synced, "unsynced": unsynced} {
+			s.create(topic, durability)
+			s.produce(topic, "secret", "secret", "kept")
+			var offsets kadm.Offsets
+			offsets.AddOffset(topic, 0, 2, -1)
+			deleted, err := s.admin().DeleteRecords(s.patience(), offsets)
+			s.must(err)
+			s.must(deleted.Error())
+		}
+		s.cycle()
+		for _, topic := range []string{"synced", "unsynced"} {
+			s.want(s.read(topic), "[kept]")
+		}
+	}, "replica.high.watermark.checkpoint.interval.ms=3600000")
+}

@@ -1,0 +1,273 @@
+// Package powercut cuts the power of whole brokers, to find state that is synced while something
+// that it depends on is not.
+//
+// The logs lie on a disk in memory, and the metadata log, which is always synced, on the real one.
+// No log is flushed in the background. A test decides what survives: a topic with
+// karst.durability=fsync keeps everything, any other only what the broker had a reason to sync.
+package powercut
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node"
+	"github.com/karstlog/karst/node/settings"
+)
+
+const (
+	synced   = "fsync"
+	unsynced = "cache"
+)
+
+// site is a cluster whose machines share one power supply.
+type site struct {
+	*testing.T
+	machines []*machine
+}
+
+type machine struct {
+	settings []string
+	addr     string // for clients
+	disk     *vfs.Mem
+	power    *vfs.Faulty // the running broker's way to the disk
+	stop     context.CancelCauseFunc
+	ended    chan struct{}
+}
+
+// onEachSize runs a test on one broker and on three.
+func onEachSize(t *testing.T, test func(*site), extra ...string) {
+	t.Parallel()
+	for _, n := range []int{1, 3} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			t.Parallel()
+			test(newSite(t, n, extra...))
+		})
+	}
+}
+
+// newSite starts n brokers. Internal topics are synced unless extra sets karst.durability.
+func newSite(t *testing.T, n int, extra ...string) *site {
+	s := &site{T: t}
+	var first string
+	for i := range n {
+		m := &machine{disk: vfs.NewMem(1), addr: s.freeAddr()}
+		m.settings = []string{
+			"karst.data=" + t.TempDir(), "listeners=" + m.addr, fmt.Sprint("node.id=", i+1),
+			"karst.flush.interval.ms=3600000", "karst.durability=" + synced,
+			"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
+			"group.initial.rebalance.delay.ms=0",
+		}
+		if n > 1 {
+			gossip := s.freeAddr()
+			m.settings = append(m.settings, "karst.cluster.addr="+s.freeAddr(), "karst.gossip.addr="+gossip)
+			if i == 0 {
+				first, m.settings = gossip, append(m.settings, "karst.bootstrap=true")
+			} else {
+				m.settings = append(m.settings, "karst.join="+first)
+			}
+		}
+		m.settings = append(m.settings, extra...)
+		s.machines = append(s.machines, m)
+	}
+	t.Cleanup(s.cut)
+	s.start()
+	return s
+}
+
+// ports lie below those that the kernel hands out, so that no client takes one during a power cut.
+var ports struct {
+	sync.Mutex
+	used int
+}
+
+func (s *site) freeAddr() string {
+	ports.Lock()
+	defer ports.Unlock()
+	for range 1000 {
+		ports.used++
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 9700+ports.used)); err == nil {
+			s.must(l.Close())
+			return l.Addr().String()
+		}
+	}
+	s.Fatal("no free port")
+	return ""
+}
+
+func (s *site) start() {
+	s.Helper()
+	var nodes []*node.Node
+	for i, m := range s.machines {
+		loaded, err := settings.Load(settings.Options{
+			Flags: map[string]string{"karst.http.addr": "", "karst.console": "false"}, Sets: m.settings, Embedded: true,
+		})
+		s.must(err)
+		m.power = vfs.NewFaulty(m.disk)
+		logger := slog.New(slog.NewTextHandler(s.Output(), nil)).With("broker", i+1)
+		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: m.power, Logger: logger})
+		ctx, stop := context.WithCancelCause(context.Background())
+		m.stop, m.ended = stop, make(chan struct{})
+		go func() {
+			defer close(m.ended)
+			if err := n.Run(ctx); ctx.Err() == nil {
+				s.Errorf("broker %d ended: %v", i+1, err)
+			}
+		}()
+		nodes = append(nodes, n)
+	}
+	for i, n := range nodes {
+		select {
+		case <-n.Ready():
+		case <-s.machines[i].ended:
+			s.FailNow()
+		case <-time.After(time.Minute):
+			s.Fatalf("broker %d is not ready", i+1)
+		}
+	}
+	admin := s.admin()
+	testkit.Eventually(s, "all brokers are registered", func() bool {
+		brokers, err := admin.ListBrokers(s.Context())
+		return err == nil && len(brokers) == len(s.machines)
+	})
+}
+
+// cut takes the power from all machines at once.
+func (s *site) cut() {
+	for _, m := range s.machines {
+		if m.stop != nil {
+			m.stop(errors.New("power cut"))
+			m.power.Crash()
+		}
+	}
+	for _, m := range s.machines {
+		if m.stop != nil {
+			<-m.ended
+			m.disk.LoseUnsynced()
+		}
+	}
+}
+
+// cycle cuts the power and starts the brokers again.
+func (s *site) cycle() {
+	s.Helper()
+	s.cut()
+	s.start()
+}
+
+func (s *site) must(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+// patience bounds a call that only a failing test waits for.
+func (s *site) patience() context.Context {
+	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
+	s.Cleanup(cancel)
+	return ctx
+}
+
+func (s *site) client(opts ...kgo.Opt) *kgo.Client {
+	var seeds []string
+	for _, m := range s.machines {
+		seeds = append(seeds, m.addr)
+	}
+	cl, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(seeds...), kgo.UnknownTopicRetries(-1), kgo.MetadataMinAge(20 * time.Millisecond),
+		kgo.RequestRetries(3000), kgo.FetchMaxWait(100 * time.Millisecond), kgo.ProducerLinger(0),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
+	}, opts...)...)
+	s.must(err)
+	s.Cleanup(cl.Close)
+	return cl
+}
+
+func (s *site) admin() *kadm.Client { return kadm.NewClient(s.client()) }
+
+// create makes a topic of one partition with a replica on each broker.
+func (s *site) create(topic, durability string, configs ...string) {
+	s.Helper()
+	set := map[string]*string{"karst.durability": &durability}
+	for i := 0; i < len(configs); i += 2 {
+		set[configs[i]] = &configs[i+1]
+	}
+	_, err := s.admin().CreateTopic(s.patience(), 1, int16(len(s.machines)), set, topic)
+	s.must(err)
+	s.awaitDurability(topic, durability)
+}
+
+func (s *site) setDurability(topic, durability string) {
+	s.Helper()
+	_, err := s.admin().AlterTopicConfigs(s.patience(), []kadm.AlterConfig{{Name: "karst.durability", Value: &durability}}, topic)
+	s.must(err)
+	s.awaitDurability(topic, durability)
+}
+
+// awaitDurability waits until every broker knows the topic and this setting of it.
+func (s *site) awaitDurability(topic, durability string) {
+	s.Helper()
+	req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"karst.durability"}},
+	}}
+	for _, b := range s.client().SeedBrokers() {
+		testkit.Eventually(s, "all brokers know "+topic, func() bool {
+			resp, err := req.RequestWith(s.patience(), b)
+			return err == nil && len(resp.Resources[0].Configs) > 0 && *resp.Resources[0].Configs[0].Value == durability
+		})
+	}
+}
+
+// produce writes one batch for each value.
+func (s *site) produce(topic string, values ...string) {
+	s.Helper()
+	cl := s.client(kgo.DefaultProduceTopic(topic))
+	for _, v := range values {
+		s.must(cl.ProduceSync(s.patience(), kgo.StringRecord(v)).FirstErr())
+	}
+}
+
+// poll reads records up to the value last.
+func (s *site) poll(cl *kgo.Client, last string) (records []*kgo.Record) {
+	s.Helper()
+	for ctx := s.patience(); len(records) == 0 || string(records[len(records)-1].Value) != last; {
+		if records = append(records, cl.PollFetches(ctx).Records()...); ctx.Err() != nil {
+			s.Fatalf("%q did not arrive after %v", last, values(records))
+		}
+	}
+	return records
+}
+
+// read writes a last record to a topic and returns the values before it.
+func (s *site) read(topic string) []string {
+	s.Helper()
+	s.produce(topic, "last")
+	records := s.poll(s.client(kgo.ConsumeTopics(topic)), "last")
+	return values(records[:len(records)-1])
+}
+
+func values(records []*kgo.Record) (out []string) {
+	for _, r := range records {
+		out = append(out, string(r.Value))
+	}
+	return out
+}
+
+func (s *site) want(got any, want string) {
+	s.Helper()
+	if fmt.Sprint(got) != want {
+		s.Fatalf("got %v, want %s", got, want)
+	}
+}
