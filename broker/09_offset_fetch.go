@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -85,6 +86,7 @@ func (h *groupAPI) fetchGroup(c *protocol.Call, im *metadata.Image, req *kmsg.Of
 		}
 	})
 	if err = cmp.Or(err, fenced); err == nil {
+		f.resume(h.groups)
 		return out
 	}
 	out.ErrorCode = offsetFetchCode(err)
@@ -111,6 +113,20 @@ type offsetFetch struct {
 	// unstable reports whether a partition has a pending transactional commit. It is nil if the client does not require
 	// stable offsets.
 	unstable func(topic string, partition int32) bool
+	// noted has the offsets in the answer that may lie behind lost records.
+	noted map[group.TopicPartition]group.Offset
+}
+
+// resume replaces the noted offsets by those at which the group goes on.
+func (f *offsetFetch) resume(groups *coordinator.Coordinator) {
+	for _, t := range f.out.Topics {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			if o, ok := f.noted[group.TopicPartition{Topic: t.Topic, Partition: p.Partition}]; ok {
+				p.Offset = groups.Resume(p.Partition, &o)
+			}
+		}
+	}
 }
 
 // all lists every offset of the group.
@@ -126,7 +142,7 @@ func (f *offsetFetch) all(g *group.Group) {
 		}
 		for len(offsets) > 0 && offsets[0].Topic == name {
 			o := &offsets[0]
-			if current(now, &o.Offset) {
+			if coordinator.Current(now, &o.Offset) {
 				t.Partitions = append(t.Partitions, f.stable(name, o.Partition, &o.Offset))
 			}
 			offsets = offsets[1:]
@@ -162,16 +178,11 @@ func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(st
 			continue
 		}
 		t.Partitions[i] = f.stable(t.Topic, p, nil)
-		if o, ok := offset(t.Topic, p); ok && current(now, &o) {
+		if o, ok := offset(t.Topic, p); ok && coordinator.Current(now, &o) {
 			t.Partitions[i] = f.stable(t.Topic, p, &o)
 		}
 	}
 	f.out.Topics = append(f.out.Topics, t)
-}
-
-// current reports whether an offset belongs to the current topic of that name. A recreated topic does not inherit offsets.
-func current(now *metadata.Topic, o *group.Offset) bool {
-	return now == nil || o.TopicID.IsZero() || o.TopicID == now.ID
 }
 
 // stable returns the result for a partition, which is an error while its offset is unstable.
@@ -180,6 +191,12 @@ func (f *offsetFetch) stable(topic string, index int32, o *group.Offset) kmsg.Of
 		a := f.partition(index, nil)
 		a.ErrorCode = codeUnstableOffset
 		return a
+	}
+	if o != nil && o.UnseenEpoch != 0 {
+		if f.noted == nil {
+			f.noted = map[group.TopicPartition]group.Offset{}
+		}
+		f.noted[group.TopicPartition{Topic: topic, Partition: index}] = *o
 	}
 	return f.partition(index, o)
 }

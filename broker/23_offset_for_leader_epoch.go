@@ -48,5 +48,12 @@ func (h *offsetsAPI) endOf(topic string, q kmsg.OffsetForLeaderEpochRequestTopic
 	if err != nil {
 		return none, err
 	}
+	// An epoch that is older than all records ends where the log begins. A client that got -1 would take its
+	// position for lost and apply auto.offset.reset.
+	if e.Epoch < 0 && q.LeaderEpoch >= 0 {
+		if first, ok := p.FirstAfter(metadata.LeaderEpoch(q.LeaderEpoch)); ok {
+			return commitlog.EpochEnd{Epoch: q.LeaderEpoch, End: first}, nil
+		}
+	}
 	return e, nil
 }

@@ -18,6 +18,9 @@ type Offset struct {
 	CommitTime  int64     // milliseconds since 1970
 	ExpireTime  int64     // milliseconds since 1970 if the client asked for a retention of its own, else -1
 	TopicID     uuid.UUID // zero: not known
+	// UnseenEpoch stands in for a LeaderEpoch that the client did not send: the group has read no record
+	// of this leader epoch or a later one. 0: not known. Kafka has no such field.
+	UnseenEpoch int32
 }
 
 // CommittedOffset is an Offset with its partition.
@@ -120,12 +123,13 @@ func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Du
 			continue
 		}
 		v := &Offset{
-			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, CommitTime: s.now.Wall, ExpireTime: -1, TopicID: o.TopicID,
+			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, CommitTime: s.now.Wall, ExpireTime: -1,
+			TopicID: o.TopicID, UnseenEpoch: o.UnseenEpoch,
 		}
 		if retention >= 0 {
 			// The record version with an expiry time has no leader epoch or topic id. Clients that set an expiry send
 			// neither.
-			v.ExpireTime, v.LeaderEpoch, v.TopicID = s.now.Wall+retention.Milliseconds(), -1, uuid.UUID{}
+			v.ExpireTime, v.LeaderEpoch, v.TopicID, v.UnseenEpoch = s.now.Wall+retention.Milliseconds(), -1, uuid.UUID{}, 0
 		}
 		f.offsets = append(f.offsets, TopicPartition{o.Topic, o.Partition})
 		rs = append(rs, &OffsetRecord{Group: g.id, Topic: o.Topic, Partition: o.Partition, Offset: v})

@@ -14,6 +14,12 @@ const (
 	typeGroup     = 2
 )
 
+// Tagged fields of an offset. Kafka and older releases skip the second.
+const (
+	tagTopicID     = 0
+	tagUnseenEpoch = 100
+)
+
 // Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *KindRecord.
 type Record interface {
 	GroupID() string
@@ -128,8 +134,15 @@ func appendOffset(dst []byte, o *Offset) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(o.Metadata))+1)
 	dst = append(dst, o.Metadata...)
 	dst = appendInt64(dst, o.CommitTime)
-	dst = append(dst, 1, 0, uint8(len(o.TopicID))) // one tagged field: tag 0, its size
-	return append(dst, o.TopicID[:]...)
+	tags := byte(1)
+	if o.UnseenEpoch != 0 {
+		tags++
+	}
+	dst = append(append(dst, tags, tagTopicID, uint8(len(o.TopicID))), o.TopicID[:]...)
+	if o.UnseenEpoch != 0 {
+		dst = appendInt32(append(dst, tagUnseenEpoch, 4), o.UnseenEpoch)
+	}
+	return dst
 }
 
 // appendMetadata writes version 3, as Kafka 4.4 does.

@@ -1,6 +1,8 @@
 package group
 
 import (
+	"encoding/binary"
+
 	"github.com/karstlog/karst/group/codec"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -64,12 +66,13 @@ func decodeOffset(typ int16, value []byte) (*Offset, error) {
 		o.ExpireTime = v.Int64()
 	}
 	v.Tags(func(tag uint64, data []byte) {
-		if tag == 0 {
-			if len(data) != len(o.TopicID) {
-				v.Fail("topic id has not 16 bytes")
-				return
-			}
+		switch {
+		case tag == tagTopicID && len(data) != len(o.TopicID):
+			v.Fail("topic id has not 16 bytes")
+		case tag == tagTopicID:
 			o.TopicID = uuid.UUID(data)
+		case tag == tagUnseenEpoch && len(data) == 4 && !o.TopicID.IsZero():
+			o.UnseenEpoch = int32(binary.BigEndian.Uint32(data))
 		}
 	})
 	if v.Err != nil {

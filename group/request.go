@@ -88,6 +88,7 @@ type CommitOffset struct {
 	Partition   int32
 	Offset      int64
 	LeaderEpoch int32 // -1: not known
+	UnseenEpoch int32 // see Offset
 	Metadata    string
 }
 

@@ -172,6 +172,9 @@ type Done func(a group.Answer, err error)
 
 // Call passes a request to a group. Done may be called before Call returns, or much later.
 func (c *Coordinator) Call(id string, r group.Request, done Done) {
+	if commit, ok := r.(*group.Commit); ok {
+		c.noteEpochs(commit.Offsets)
+	}
 	s, err := c.shardOf(id)
 	if err == nil {
 		err = s.call(id, r, nil, done)

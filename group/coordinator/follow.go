@@ -114,20 +114,37 @@ func (c *Coordinator) dropTopics(names []string) {
 	}
 	for _, s := range *c.shards.Load() {
 		if s != nil {
-			s.forEach(func(e *entry, now group.Now) group.Decision { return e.dropTopics(now, names) })
+			s.dropOffsets(func(o *group.CommittedOffset) bool { return slices.Contains(names, o.Topic) })
 		}
 	}
 }
 
-func (e *entry) dropTopics(now group.Now, names []string) group.Decision {
-	var gone []group.TopicPartition
-	for _, o := range e.Offsets() {
-		if slices.Contains(names, o.Topic) {
-			gone = append(gone, o.TopicPartition)
+// Current reports whether an offset belongs to the topic that has its name now, which is nil if there is
+// none. The tombstones of dropTopics can be lost in a failover or a power cut.
+func Current(now *metadata.Topic, o *group.Offset) bool {
+	return o.TopicID.IsZero() || now != nil && o.TopicID == now.ID
+}
+
+// dropOrphans repeats dropTopics after a load, for the offsets that Current cannot judge: the record of
+// an offset with a retention of its own has no topic id.
+func (s *shard) dropOrphans() {
+	s.dropOffsets(func(o *group.CommittedOffset) bool {
+		_, exists := s.c.set.Image().Topic(o.Topic)
+		return o.ExpireTime >= 0 && !exists
+	})
+}
+
+func (s *shard) dropOffsets(match func(*group.CommittedOffset) bool) {
+	s.forEach(func(e *entry, now group.Now) group.Decision {
+		var gone []group.TopicPartition
+		for _, o := range e.Offsets() {
+			if match(&o) {
+				gone = append(gone, o.TopicPartition)
+			}
 		}
-	}
-	if len(gone) == 0 {
-		return group.Decision{}
-	}
-	return e.Decide(now, 0, &group.DeleteOffsets{Partitions: gone, Gone: true})
+		if len(gone) == 0 {
+			return group.Decision{}
+		}
+		return e.Decide(now, 0, &group.DeleteOffsets{Partitions: gone, Gone: true})
+	})
 }

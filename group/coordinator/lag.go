@@ -57,9 +57,10 @@ type Lag struct {
 // Lag measures a group's lag in each partition with a committed offset, in order. It returns the same errors as View. It may
 // ask other brokers for partitions that they lead.
 func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
-	var out []Lag
+	var offsets []group.CommittedOffset
 	var shared []share.Position
-	err := c.View(id, func(g *group.Group) { out, shared = places(g), SharePartitions(g) })
+	err := c.View(id, func(g *group.Group) { offsets, shared = g.Offsets(), SharePartitions(g) })
+	out := c.places(offsets)
 	if len(shared) > 0 {
 		out, err = c.ShareLags(ctx, id, shared)
 	}
@@ -70,11 +71,13 @@ func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	return out, nil
 }
 
-func places(g *group.Group) []Lag {
-	offsets := g.Offsets()
-	out := make([]Lag, len(offsets))
-	for i, o := range offsets {
-		out[i] = Lag{Place: Place{o.Topic, o.Partition, o.Offset.Offset}, Committed: time.UnixMilli(o.CommitTime)}
+func (c *Coordinator) places(offsets []group.CommittedOffset) []Lag {
+	out, im := make([]Lag, 0, len(offsets)), c.set.Image()
+	for _, o := range offsets {
+		if t, _ := im.Topic(o.Topic); Current(t, &o.Offset) {
+			at := Place{o.Topic, o.Partition, c.Resume(o.Partition, &o.Offset)}
+			out = append(out, Lag{Place: at, Committed: time.UnixMilli(o.CommitTime)})
+		}
 	}
 	return out
 }

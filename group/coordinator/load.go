@@ -61,6 +61,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 		return err
 	}
 	s.activate(l.groups)
+	s.dropOrphans()
 	s.c.metrics.loaded(time.Since(began), l.records)
 	if l.damaged > 0 {
 		s.c.logger.Warn("skipped unreadable group records", "topic", Topic, "partition", s.part.Index(),

@@ -86,6 +86,7 @@ func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, 
 // CallInTxn is Call for a commit inside of a transaction. Further errors: *producer.TxnChangedError (the transaction is not the
 // one that was asked about), *producer.EpochError.
 func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.TxnGuard, done Done) {
+	c.noteEpochs(r.Offsets)
 	s, err := c.shardOf(id)
 	if err == nil {
 		err = s.call(id, r, &guard, done)

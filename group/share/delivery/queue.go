@@ -3,7 +3,6 @@ package delivery
 import (
 	"context"
 	"errors"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -238,18 +237,19 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 			reset = at.Offset
 		}
 	}
-	return share.NewPartition(q.surviving(*r.State, ends), reset, conf), nil
+	return share.NewPartition(q.surviving(*r.State), reset, conf), nil
 }
 
 // surviving drops the state of records that the log has lost in a power failure or an unclean election. New records get
 // their offsets, and would otherwise count as done.
-func (q *queue) surviving(s share.State, ends replica.Ends) share.State {
-	unseen := metadata.LeaderEpoch(s.UnseenEpoch)
-	if unseen == 0 || unseen > q.epoch {
+func (q *queue) surviving(s share.State) share.State {
+	if s.UnseenEpoch == 0 {
 		return s
 	}
-	older := sort.Search(int(ends.End-ends.Start), func(i int) bool { return q.part.EpochAt(ends.Start+int64(i)) >= unseen })
-	return s.Truncated(ends.Start + int64(older))
+	if first, ok := q.part.FirstAfter(metadata.LeaderEpoch(s.UnseenEpoch - 1)); ok {
+		return s.Truncated(first)
+	}
+	return s
 }
 
 // sweep lets time pass.

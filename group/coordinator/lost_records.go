@@ -1,0 +1,40 @@
+package coordinator
+
+import (
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+)
+
+// A commit can be synced while the records below it are not. After a power cut new records take their
+// offsets, and the group would skip them. A client that commits a leader epoch finds that out by itself
+// (KIP-320). For other clients the coordinator notes the epoch, if this broker has a replica to look it
+// up in, and moves the offset back to where the lost records began.
+
+// noteEpochs fills in UnseenEpoch for the offsets that come without a leader epoch.
+func (c *Coordinator) noteEpochs(offsets []group.CommitOffset) {
+	for i := range offsets {
+		o := &offsets[i]
+		if o.LeaderEpoch >= 0 {
+			continue
+		}
+		if part, err := c.set.ByID(o.TopicID, o.Partition); err == nil {
+			if epoch, ok := part.EpochBelow(o.Offset); ok {
+				o.UnseenEpoch = int32(epoch) + 1
+			}
+		}
+	}
+}
+
+// Resume returns the offset at which a group goes on in a partition: the committed one, unless records
+// below it were lost. It may read from the disk, so do not call it from View.
+func (c *Coordinator) Resume(partition int32, o *group.Offset) int64 {
+	if o.UnseenEpoch == 0 {
+		return o.Offset
+	}
+	if part, err := c.set.ByID(o.TopicID, partition); err == nil {
+		if first, ok := part.FirstAfter(metadata.LeaderEpoch(o.UnseenEpoch - 1)); ok {
+			return min(o.Offset, first)
+		}
+	}
+	return o.Offset
+}
