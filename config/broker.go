@@ -29,6 +29,8 @@ type Broker struct {
 	Data    string   // karst.data: holds raft/, and log/ unless LogDirs is set
 	LogDirs []string // log.dirs or log.dir, else Data/log
 	Import  bool     // karst.import: take over the topics of Kafka's data directories at the first start
+	// AcceptLoss is karst.import.accept.loss: import although something is lost.
+	AcceptLoss bool
 
 	InitialTopics []InitialTopic // karst.create.topics
 

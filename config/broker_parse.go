@@ -32,6 +32,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 
 		Data:         p.string("karst.data"),
 		Import:       p.bool("karst.import"),
+		AcceptLoss:   p.bool("karst.import.accept.loss"),
 		Network:      p.network(),
 		Topics:       p.topics(),
 		Storage:      p.storage(),

@@ -188,6 +188,7 @@ var shownElsewhere = map[string]string{
 	"karst.gossip.addr":                             "TestBootstrapAndJoin",
 	"karst.gossip.key.file":                         "TestBrokersAmongThemselvesAreProtected",
 	"karst.import":                                  "TestImportServesWhatKafkaWrote",
+	"karst.import.accept.loss":                      "TestImportRefusesMissingPartitions",
 	"karst.metadata.stall.ms":                       "TestStallLimitEndsTheNode",
 	"karst.join":                                    "TestBootstrapAndJoin",
 	"listener.security.protocol.map":                "TestParseBrokerListeners",

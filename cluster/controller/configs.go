@@ -72,6 +72,7 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 		}
 	}
 	if scope == config.ScopeTopic {
+		clearUnknownPolicy(before, after, c.Ops)
 		if err := checkOwnPolicy(c.Resource.Name, after); err != nil {
 			return metadata.SetConfigs{}, err
 		}
