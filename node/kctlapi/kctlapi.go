@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/protocol"
@@ -29,6 +30,8 @@ type Options struct {
 	Set     *replica.Set
 	Dirs    *storage.Dirs
 	Groups  *coordinator.Coordinator
+
+	Outdated []config.Outdated // among the static settings
 }
 
 // Handlers serves kctl on the client listeners.
