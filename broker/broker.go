@@ -48,7 +48,7 @@ type Options struct {
 	Registry     prometheus.Registerer // nil: nothing is counted
 
 	FetchMaxBytes int // fetch.max.bytes; 0: Kafka's default of 55 MiB
-	SessionSlots  int // max.incremental.fetch.session.cache.slots; 0: Kafka's default of 1,000
+	SessionSlots  int // max.incremental.fetch.session.cache.slots; 0: Kafka's default of 1,000; -1: none
 
 	// CheckSettings refuses a change of this broker's own settings that it could not apply. It may be nil.
 	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
@@ -121,7 +121,7 @@ func (o *Options) setDefaults() {
 	if o.FetchMaxBytes <= 0 {
 		o.FetchMaxBytes = 55 << 20
 	}
-	if o.SessionSlots <= 0 {
+	if o.SessionSlots == 0 {
 		o.SessionSlots = 1000
 	}
 }

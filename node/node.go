@@ -255,6 +255,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	kctl := kctlapi.New(kctlapi.Options{
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
+		Outdated: c.Outdated,
 	})
 	n.model = newModel(n, kctl, pushes)
 	kctlAPIs := append(kctl.APIs(), private.GroupLags.Queue(kctl.Workers, private.Lags{}, n.model.Lags))
