@@ -69,7 +69,9 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		case files.SuffixDelete, files.SuffixFuture: // the source of an unfinished move is in another directory
 			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
-			dir.reaper.add(dir.scheduleStray(path))
+			if _, err := dir.fs.Stat(filepath.Join(path, dirstate.KeepFile)); errors.Is(err, fs.ErrNotExist) {
+				dir.reaper.add(dir.scheduleStray(path))
+			}
 		case "":
 			if err := st.addFound(dir, tp, last); err != nil {
 				return nil, err
