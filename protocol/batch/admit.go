@@ -14,6 +14,9 @@ type Rules struct {
 	// MaxDecompressedBytes is max.decompressed.message.bytes: how much a compressed batch may decompress to. 0 is the
 	// format's own limit of 2147483639 bytes.
 	MaxDecompressedBytes int
+	// MaxRecordBytes bounds one message inside a compressed message set of an old client, which is needed in one piece.
+	// 0 is no limit.
+	MaxRecordBytes int
 	// Compacted refuses records without a key.
 	Compacted bool
 	// Now is the time of the append in ms since 1970.

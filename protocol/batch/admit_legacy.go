@@ -140,6 +140,7 @@ func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
 		return Admitted{}, err
 	}
 	defer s.close()
+	s.maxTake = r.MaxRecordBytes
 	c := newConverter(r, wrapper.codec)
 	defer c.w.Drop()
 	for {

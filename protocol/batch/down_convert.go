@@ -16,6 +16,8 @@ type DownOptions struct {
 	WholeFirst bool
 	// MaxDecompressedBytes bounds what one batch decompresses to; 0 is the format's own limit.
 	MaxDecompressedBytes int
+	// MaxRecordBytes bounds one record of a compressed batch, and a first wrapper that exceeds MaxBytes; 0 is no limit.
+	MaxRecordBytes int
 }
 
 // DownConvert appends to dst the records of batches (whole batches of magic 2, of which the last may be cut) as a message
@@ -24,10 +26,11 @@ type DownOptions struct {
 // timestamps.
 //
 // If the first batch cannot be converted, it returns dst unchanged and an error: *UnsupportedCodecError for zstd,
-// *CorruptError or *InvalidError. A later such batch ends the set, and the client's next fetch starts there.
+// *CorruptError, *InvalidError or *TooLargeError. A later such batch ends the set, and the client's next fetch starts there.
 func DownConvert(dst []byte, batches []byte, magic int8, o DownOptions) ([]byte, error) {
 	d := downConverter{o: o, magic: magic, dst: dst, start: len(dst), r: NewReader(o.MaxDecompressedBytes)}
 	defer d.r.Close()
+	d.r.maxRecord, d.r.noHeaders = o.MaxRecordBytes, true
 	for {
 		b, rest, err := Next(batches)
 		if err == nil {
@@ -109,6 +112,10 @@ func (d *downConverter) wrapper(b Batch) error {
 	w := legacyRecord{magic: d.magic, codec: b.Codec(), logAppend: b.LogAppendTime()}
 	head := len(appendLegacyField(appendLegacyField(beginEntry(d.scratch[:0], &w, 0), nil), []byte{}))
 	start, room := len(d.dst), d.room()
+	capped := d.o.MaxRecordBytes > 0 && room-start > max(d.o.MaxRecordBytes, d.o.MaxBytes, 2*len(b))
+	if capped {
+		room = start + max(d.o.MaxRecordBytes, d.o.MaxBytes, 2*len(b))
+	}
 	d.dst = append(d.dst, make([]byte, head)...)
 	pack := newPacker(w.codec, 0, d.dst, room, d.magic == 0)
 	last, maxTimestamp, err := d.packMessages(pack)
@@ -119,7 +126,7 @@ func (d *downConverter) wrapper(b Batch) error {
 		pack.drop()
 		d.dst = d.dst[:start]
 		var large *TooLargeError
-		if errors.As(err, &large) {
+		if errors.As(err, &large) && !capped && d.r.Err() == nil {
 			return errFull
 		}
 		return err

@@ -25,6 +25,9 @@ type Reader struct {
 	rec   Record
 	err   error
 
+	maxRecord int  // of a record that spans chunks; 0: no limit
+	noHeaders bool // headers are checked, but not returned
+
 	left          int32 // records to come
 	baseOffset    int64
 	baseTimestamp int64
@@ -47,6 +50,7 @@ func (r *Reader) Reset(b Batch) error {
 		return nil
 	}
 	r.err = r.s.open(b.Codec(), b.Payload(), r.limit)
+	r.s.maxTake = r.maxRecord
 	return r.err
 }
 
@@ -71,6 +75,30 @@ func (r *Reader) Next() bool {
 	return err == nil
 }
 
+// NextPosition is Next for a caller that needs only Offset and Timestamp. It takes no memory for the record, which a
+// small compressed batch can make as large as 2 GiB.
+func (r *Reader) NextPosition() bool {
+	if r.err != nil || r.left <= 0 {
+		return false
+	}
+	r.left--
+	h, n, bad := parseHead(r.s.buf)
+	if bad != "" {
+		r.err = &InvalidError{Reason: bad}
+		return false
+	}
+	if n > 0 {
+		r.s.buf = r.s.buf[n:]
+	} else if h, r.err = r.s.headAcross(); r.err != nil {
+		return false
+	}
+	r.rec = Record{Offset: r.baseOffset + int64(h.offsetDelta), Timestamp: r.baseTimestamp + h.timestampDelta}
+	if r.logAppendTime {
+		r.rec.Timestamp = r.appendTime
+	}
+	return true
+}
+
 // parse cuts a record's bytes, which begin after its length, into fields.
 func (r *Reader) parse(body []byte) error {
 	c := cursor{p: body}
@@ -93,7 +121,9 @@ func (r *Reader) parse(body []byte) error {
 		if h.Key == nil {
 			c.fail(badHeader)
 		}
-		r.rec.Headers = append(r.rec.Headers, h)
+		if !r.noHeaders {
+			r.rec.Headers = append(r.rec.Headers, h)
+		}
 	}
 	if len(c.p) != 0 {
 		c.fail(badSize)

@@ -17,6 +17,7 @@ type stream struct {
 	codec   Codec
 	total   int // bytes decompressed so far
 	limit   int
+	maxTake int     // bytes that take may gather; 0: no limit
 	scratch []byte  // of take
 	tee     *packer // receives every chunk, to recompress during validation
 }
@@ -136,6 +137,9 @@ func (s *stream) gather(n int) ([]byte, error) {
 		return nil, &InvalidError{Reason: errTruncated.Error()}
 	}
 	for len(s.scratch) < n {
+		if s.maxTake > 0 && len(s.scratch) >= s.maxTake {
+			return nil, &TooLargeError{Size: n, Max: s.maxTake}
+		}
 		if err := s.need(); err != nil {
 			return nil, err
 		}

@@ -20,6 +20,7 @@ const (
 	lz4ContentSum   = 0x04
 	lz4Reserved     = 0x03
 	lz4SmallBlock   = 64 << 10
+	lz4LargestBlock = 4 << 20
 	lz4UsualRatio   = 16  // blocks that decompress to more are tried a second time with the largest buffer
 	lz4LargestRatio = 255 // of the format: a byte of a length stands for at most 255 bytes
 )

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -19,6 +20,8 @@ const (
 	zstdMaxWhole  = 32 << 20
 	// zstdWhole is the largest payload that is decompressed at one go: it saves the stream's copy.
 	zstdWhole = 4 << 20
+	// zstdNoStream is the limit up to which no stream is used, whose window would be larger than all output.
+	zstdNoStream = 1 << 20
 	// zstdGuess is the compression ratio first assumed for frames of unknown size (Java, librdkafka).
 	zstdGuess = 32
 	// zstdSlack is spare room after the expected end, which lets the decoder use its fast copies up to the last block.
@@ -91,10 +94,14 @@ func (u *zstdUnpacker) begin() ([]byte, error) {
 		large = h.FrameContentSize > zstdWhole
 		size = int(min(h.FrameContentSize, zstdWhole))
 	}
-	window := h.WindowSize
-	if h.SingleSegment {
-		window = h.FrameContentSize
+	if u.limit <= zstdNoStream {
+		out, err := u.unpackWhole(u.limit)
+		if errors.Is(err, zstd.ErrDecoderSizeExceeded) {
+			err = fmt.Errorf("payload unpacks to more than %d bytes", u.limit)
+		}
+		return out, err
 	}
+	window := windowOf(&h)
 	if large && window <= zstdWindow {
 		return u.beginStream()
 	}
@@ -107,6 +114,13 @@ func (u *zstdUnpacker) begin() ([]byte, error) {
 		return u.beginStream()
 	}
 	return u.unpackWhole(min(zstdMaxWhole, max(u.limit, size)))
+}
+
+func windowOf(h *zstd.Header) uint64 {
+	if h.SingleSegment {
+		return h.FrameContentSize
+	}
+	return h.WindowSize
 }
 
 func (u *zstdUnpacker) unpackWhole(size int) ([]byte, error) {

@@ -1,0 +1,146 @@
+// Package memory divides the broker's memory limit among the buffers whose size or number a client
+// controls. docs/memory.md describes the result for operators.
+//
+// The budget is split into pools, one for each stage of a request and each kind of claim, because
+// a single line would put a heartbeat behind the slowest upload. Stages are claimed in one order:
+// Requests, then Validation or Reading, then Responses, for which nobody waits. A claim is thus
+// never held while waiting for the same or an earlier stage, and every line moves.
+//
+// The pools add up to about two thirds of the limit. The rest is for connections, partitions and
+// the garbage collector.
+package memory
+
+import (
+	"math"
+	"runtime"
+)
+
+const (
+	// minLimit is the smallest limit that pools are derived from. Below it they would hold less than
+	// a few ordinary requests.
+	minLimit = 128 << 20
+	// Without a limit, the pools are those of defaultLimit, or of limitPerCore if that is more.
+	defaultLimit = 1 << 30
+	limitPerCore = 256 << 20
+	// loginBytes is for the requests of all connections that have not logged in.
+	loginBytes = 8 << 20
+)
+
+// Options configures a Budget. The zero value gives the defaults.
+type Options struct {
+	Limit    int64 // of the process; 0: none
+	Requests int64 // queued.max.request.bytes; 0 or less: derived from the limit
+}
+
+// Budget is the pools of one broker.
+type Budget struct {
+	// Clients is for the clients' listeners. Brokers is the reserve for the cluster port, which
+	// carries replication, markers and metadata changes: clients cannot use it up.
+	Clients, Brokers *Connections
+
+	// Validation is for decompressing, recompressing and converting produced records.
+	// SmallValidation serves small batches while it is busy.
+	Validation, SmallValidation *Pool
+	// Reading is for stored batches that are read into memory: by share fetches, conversions for old
+	// consumers and searches by timestamp. It is apart from Validation because it waits for disks.
+	Reading *Pool
+
+	// ParkedBytes bounds the partitions of waiting fetches, and SessionBytes those of fetch sessions.
+	ParkedBytes, SessionBytes int64
+	// RecordBytes bounds one decompressed record, where it is needed in one piece.
+	RecordBytes int
+}
+
+// Connections is the pools of one server.
+type Connections struct {
+	Requests Requests
+	Login    Requests // before the login
+	// Calls is charged with requests that wait for their response.
+	Calls *Pool
+	// Responses is charged with responses that the client has not read yet.
+	Responses *Pool
+	// Buffers is for what only makes a connection faster: write buffers and cached names.
+	Buffers *Pool
+}
+
+// Requests is the pools for request frames.
+type Requests struct {
+	// Small has one small buffer for each connection, so that no large request is ahead of it.
+	Small *Pool
+	// Large is for large requests while they arrive, at the pace of their clients.
+	Large *Pool
+	// Arrived is for large requests that the kernel has received completely. No claim on it waits
+	// for a client.
+	Arrived *Pool
+}
+
+// New divides a limit.
+func New(o Options) *Budget {
+	cores := int64(runtime.GOMAXPROCS(0))
+	limit := max(o.Limit, minLimit)
+	b := &Budget{ParkedBytes: limit / 32, SessionBytes: limit / 32}
+	if o.Limit <= 0 {
+		limit = max(defaultLimit, cores*limitPerCore)
+		b.ParkedBytes, b.SessionBytes = math.MaxInt64, math.MaxInt64
+	}
+	clients, brokers := o.Requests, o.Requests
+	if o.Requests <= 0 {
+		clients, brokers = limit/4, limit/16
+	}
+	b.Clients, b.Brokers = newConnections("", clients, limit), newConnections("cluster_", brokers, limit/4)
+	b.Validation = newWork("validation", limit/16, cores)
+	b.SmallValidation = newWork("small_validation", limit/64, cores)
+	b.Reading = newWork("reading", limit/16, cores)
+	b.RecordBytes = int(min(max(limit/32, 16<<20), 128<<20))
+	return b
+}
+
+func newConnections(prefix string, requests, limit int64) *Connections {
+	return &Connections{
+		Requests: newRequests(prefix, requests), Login: newRequests(prefix+"login_", loginBytes),
+		Calls: NewPool(prefix+"calls", limit/32), Responses: NewPool(prefix+"responses", limit/20),
+		Buffers: NewPool(prefix+"buffers", limit/24),
+	}
+}
+
+func newRequests(prefix string, size int64) Requests {
+	return Requests{
+		Small: NewPool(prefix+"small_requests", size/2), Large: NewPool(prefix+"large_requests", size/8*3),
+		Arrived: NewPool(prefix+"arrived_requests", size/8),
+	}
+}
+
+// newWork makes a pool for work that computes. It grants one claim for each core at most: more
+// would not finish sooner, and would make small requests wait for a core.
+func newWork(name string, size, cores int64) *Pool {
+	p := NewPool(name, size)
+	p.least = size / max(2, cores)
+	return p
+}
+
+// Used is the bytes of all three pools that are claimed.
+func (r Requests) Used() int64 { return r.Small.Used() + r.Large.Used() + r.Arrived.Used() }
+
+// Waiting is the number of requests that wait for memory.
+func (r Requests) Waiting() int { return r.Small.Waiting() + r.Large.Waiting() + r.Arrived.Waiting() }
+
+// Usage describes a pool.
+type Usage struct {
+	Name       string
+	Size, Used int64
+	Waiting    int
+}
+
+// Usage describes the pools.
+func (b *Budget) Usage() []Usage {
+	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading}
+	for _, c := range []*Connections{b.Clients, b.Brokers} {
+		pools = append(pools, c.Requests.Small, c.Requests.Large, c.Requests.Arrived, c.Calls, c.Responses, c.Buffers)
+	}
+	pools = append(pools, b.Clients.Login.Small, b.Clients.Login.Large, b.Clients.Login.Arrived)
+	all := make([]Usage, len(pools))
+	for i, p := range pools {
+		all[i] = Usage{Name: p.name, Size: p.size, Used: p.Used(), Waiting: p.Waiting()}
+	}
+	return all
+}

@@ -1,0 +1,193 @@
+package memory
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// Pool is one part of the budget. A claim that is larger than the whole pool is granted while
+// nothing else is claimed, so the largest legal request can always run alone.
+//
+// Waiting claims are served by fair queueing: a claim's place is the bytes that each waiting claim
+// has been served on average so far, plus its own size. Small claims therefore pass large ones,
+// and a large one still reaches the front.
+type Pool struct {
+	name  string
+	size  int64
+	least int64 // what any claim counts for; it bounds how many are granted at a time
+
+	used    atomic.Int64
+	waiting atomic.Int64 // length of the line
+
+	mu struct {
+		sync.Mutex
+		line   []*Ticket // by place
+		served int64
+	}
+}
+
+// NewPool makes a pool of size bytes. The name labels its metrics.
+func NewPool(name string, size int64) *Pool { return &Pool{name: name, size: size} }
+
+// Claim is memory taken from a pool. The zero Claim holds nothing.
+type Claim struct {
+	pool  *Pool
+	bytes int64
+}
+
+// Release gives the memory back. A second call does nothing.
+func (c *Claim) Release() {
+	if c.pool != nil {
+		c.pool.add(-c.bytes)
+		*c = Claim{}
+	}
+}
+
+// Size is the bytes that the pool has.
+func (p *Pool) Size() int64 { return p.size }
+
+// Used is the bytes that are claimed.
+func (p *Pool) Used() int64 { return p.used.Load() }
+
+// Waiting is the number of claims that wait.
+func (p *Pool) Waiting() int { return int(p.waiting.Load()) }
+
+// Ample reports whether less than half is claimed.
+func (p *Pool) Ample() bool { return p.used.Load() < p.size/2 }
+
+// Full reports whether all of the pool, or more, is claimed.
+func (p *Pool) Full() bool { return p.used.Load() >= p.size }
+
+// Try claims n bytes if they are free and nobody waits.
+func (p *Pool) Try(n int) (Claim, bool) {
+	c := p.claim(n)
+	if p.waiting.Load() > 0 || !p.take(c.bytes) {
+		return Claim{}, false
+	}
+	return c, true
+}
+
+// Force claims n bytes even if they are not free. It is for a buffer that replaces another.
+func (p *Pool) Force(n int) Claim {
+	c := p.claim(n)
+	p.add(c.bytes)
+	return c
+}
+
+// Wait claims n bytes as soon as they are free. The caller must hold no claim of this pool.
+func (p *Pool) Wait(ctx context.Context, n int) (Claim, error) {
+	if c, ok := p.Try(n); ok {
+		return c, nil
+	}
+	t := p.Queue(n)
+	select {
+	case <-t.Granted():
+		return t.Claim(), nil
+	case <-ctx.Done():
+		t.Cancel()
+		return Claim{}, ctx.Err()
+	}
+}
+
+func (p *Pool) claim(n int) Claim { return Claim{p, max(int64(n), p.least)} }
+
+func (p *Pool) take(n int64) bool {
+	for {
+		used := p.used.Load()
+		if used > 0 && used+n > p.size {
+			return false
+		}
+		if p.used.CompareAndSwap(used, used+n) {
+			return true
+		}
+	}
+}
+
+func (p *Pool) add(n int64) {
+	p.used.Add(n)
+	if n < 0 && p.waiting.Load() > 0 {
+		p.mu.Lock()
+		p.grantLocked()
+		p.mu.Unlock()
+	}
+}
+
+// Ticket is a place in a pool's line. Its holder either takes the Claim or calls Cancel.
+type Ticket struct {
+	claim   Claim
+	asked   int64
+	place   int64
+	granted chan struct{}
+}
+
+// Queue is Wait for a caller that also waits for something else.
+func (p *Pool) Queue(n int) *Ticket {
+	t := &Ticket{claim: p.claim(n), asked: int64(n), granted: make(chan struct{})}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t.place = p.mu.served + t.asked
+	i := len(p.mu.line)
+	for i > 0 && p.mu.line[i-1].place > t.place {
+		i--
+	}
+	p.mu.line = slices.Insert(p.mu.line, i, t)
+	p.waiting.Add(1)
+	p.grantLocked()
+	return t
+}
+
+func (p *Pool) grantLocked() {
+	for len(p.mu.line) > 0 && p.take(p.mu.line[0].claim.bytes) {
+		t := p.mu.line[0]
+		p.mu.served += 1 + t.asked/int64(len(p.mu.line))
+		p.mu.line = slices.Delete(p.mu.line, 0, 1)
+		p.waiting.Add(-1)
+		close(t.granted)
+	}
+}
+
+// Granted is closed when the memory is claimed.
+func (t *Ticket) Granted() <-chan struct{} { return t.granted }
+
+// Claim is valid once Granted is closed.
+func (t *Ticket) Claim() Claim { return t.claim }
+
+// Cancel leaves the line, or gives the memory back if it was granted meanwhile.
+func (t *Ticket) Cancel() {
+	p := t.claim.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.Index(p.mu.line, t); i >= 0 {
+		p.mu.line = slices.Delete(p.mu.line, i, i+1)
+		p.waiting.Add(-1)
+	} else {
+		p.used.Add(-t.claim.bytes)
+	}
+	p.grantLocked()
+}
+
+// Account counts memory that one owner has already allocated. The first Free bytes are part of
+// what the owner costs anyway. The rest is charged to the pool, even beyond its size, so ordinary
+// use touches nothing shared. An Account is not safe for concurrent use.
+type Account struct {
+	Pool *Pool
+	Free int
+	held int
+}
+
+// Add counts n more bytes, or fewer if n is negative.
+func (a *Account) Add(n int) {
+	before := a.Charged()
+	a.held += n
+	if change := a.Charged() - before; change != 0 {
+		a.Pool.add(int64(change))
+	}
+}
+
+// Charged is the bytes that the pool is charged with.
+func (a *Account) Charged() int { return max(0, a.held-a.Free) }
+
+// Clear gives everything back.
+func (a *Account) Clear() { a.Add(-a.held) }

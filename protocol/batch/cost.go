@@ -1,0 +1,130 @@
+package batch
+
+import (
+	"encoding/binary"
+
+	"github.com/klauspost/compress/s2"
+	"github.com/klauspost/compress/zstd"
+)
+
+// The functions of this file say how much memory an operation may allocate, so that a broker can
+// claim it first. They read headers only, and do not trust them further than the decoders do.
+
+const (
+	// stateBytes covers a decoder's tables and one chunk.
+	stateBytes = 512 << 10
+	// zstdStreamBytes covers the attempt to decompress at one go, and then a stream with its window.
+	zstdStreamBytes = zstdWhole + zstdWindow + 2<<20
+	// StoredDecodeBytes covers the decoder of a batch that has passed Admit and is not read yet,
+	// unless it is a Snappy block or has a zstd window above 8 MiB.
+	StoredDecodeBytes = zstdStreamBytes
+)
+
+// AdmitBytes bounds what Admit or AdmitLegacy allocates for a set. It is 0 if they allocate nothing.
+func AdmitBytes(set []byte, r *Rules) int {
+	if len(set) <= posMagic {
+		return 0
+	}
+	if set[posMagic] != magicV2 {
+		return admitLegacyBytes(set, r)
+	}
+	b := Batch(set)
+	if len(b) < HeaderSize {
+		return 0
+	}
+	codec, target := b.Codec(), r.target(b.Codec())
+	if codec == target && (codec == None || r.HeaderOnly && !r.Compacted) {
+		return 0
+	}
+	n := decodeBytes(codec, set[HeaderSize:], limitOr(r.MaxDecompressedBytes))
+	if codec != target {
+		n += r.rebuildBytes(codec, len(set))
+	}
+	return n
+}
+
+func admitLegacyBytes(set []byte, r *Rules) int {
+	const posAttributes = posMagic + 1
+	if len(set) <= posAttributes {
+		return 0
+	}
+	codec := Codec(set[posAttributes] & maskCodec)
+	n := r.rebuildBytes(codec, len(set))
+	if codec == None {
+		return n
+	}
+	whole := min(limitOr(r.MaxDecompressedBytes), limitOr(r.MaxRecordBytes)) // one inner message
+	block := lz4LargestBlock
+	if codec == Snappy {
+		block = snappyRatio * min(len(set), formatLimit/snappyRatio)
+	}
+	return n + min(whole, formatLimit/4) + min(block, limitOr(r.MaxDecompressedBytes), formatLimit/4)
+}
+
+// rebuildBytes covers the encoder and the new batch, which grows by doubling.
+func (r *Rules) rebuildBytes(source Codec, size int) int {
+	if source != None {
+		size = limitOr(r.MaxDecompressedBytes)
+	}
+	return encodeBytes(r.target(source), r.Level) + 2*min(size, sizeLimitOr(r.MaxBytes), formatLimit/8)
+}
+
+func encodeBytes(c Codec, level int) int {
+	switch {
+	case c == None:
+		return 0
+	case c != Zstd:
+		return 2 << 20
+	case level != 0 && zstd.EncoderLevelFromZstd(level) == zstd.SpeedBestCompression:
+		return 40 << 20
+	}
+	return 4 << 20
+}
+
+// decodeBytes bounds what a stream allocates for a payload that may decompress to limit bytes.
+func decodeBytes(c Codec, payload []byte, limit int) int {
+	switch c {
+	case None:
+		return 0
+	case Snappy:
+		return stateBytes + min(limit, largestSnappyBlock(payload), formatLimit/2)
+	case LZ4:
+		if len(payload) > 5 && payload[5]>>4 >= 4 {
+			return stateBytes + min(lz4SmallBlock<<(2*(payload[5]>>4&3)), lz4LargestBlock)
+		}
+	case Zstd:
+		if limit <= zstdNoStream {
+			return stateBytes + 3*limit
+		}
+		var h zstd.Header
+		if h.Decode(payload) == nil && windowOf(&h) > zstdWindow {
+			return zstdWhole + 2*min(limit, zstdMaxWhole) // the decoder grows its output before it refuses
+		}
+		return zstdStreamBytes
+	}
+	return stateBytes
+}
+
+// largestSnappyBlock is the largest decompressed size that a block of the payload declares.
+func largestSnappyBlock(p []byte) int {
+	declared := func(block []byte) int {
+		n, _ := s2.DecodedLen(block) // the decoder refuses a wrong block before it allocates
+		return min(n, snappyRatio*min(len(block), formatLimit/snappyRatio))
+	}
+	if !isXerial(p) {
+		return declared(p)
+	}
+	largest := 0
+	for len(p) >= 4 {
+		if isXerial(p) {
+			p = p[xerialHeader:]
+			continue
+		}
+		size := int64(binary.BigEndian.Uint32(p))
+		if size > int64(len(p)-4) {
+			break
+		}
+		largest, p = max(largest, declared(p[4:4+size])), p[4+size:]
+	}
+	return largest
+}

@@ -1,0 +1,96 @@
+package batch
+
+import (
+	"runtime"
+	"testing"
+)
+
+// cold is what f allocates when the pools are empty.
+func cold(f func()) int {
+	runtime.GC()
+	runtime.GC()
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return int(after.TotalAlloc - before.TotalAlloc)
+}
+
+// hugeRecord is a small batch whose second record has 24 MiB.
+func hugeRecord(t *testing.T, c Codec) Batch {
+	w := NewBuilder(BuilderOptions{Codec: c})
+	for i, size := range []int{1, 24 << 20, 1} {
+		if err := w.Append(Record{Timestamp: int64(100 + i), Value: make([]byte, size)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b, err := w.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestAdmitBytesCoversWhatAdmitAllocates(t *testing.T) {
+	one := Batch(unhex(t, oneRecordHex))
+	if n := AdmitBytes(one, open()); n != 0 {
+		t.Errorf("%d bytes for an uncompressed batch", n)
+	}
+	sets := map[string]Batch{}
+	for name, bomb := range bombs(16 << 20) {
+		sets["bomb "+name] = withPayload(one, codecOf(name), bomb)
+	}
+	for c := Gzip; c <= Zstd; c++ {
+		sets[c.String()] = hugeRecord(t, c)
+	}
+	for name, b := range sets {
+		for _, limit := range []int{1 << 20, 0} {
+			r := open()
+			r.MaxDecompressedBytes = limit
+			if got, claimed := cold(func() { _, _ = Admit(b, r) }), AdmitBytes(b, r); got > claimed {
+				t.Errorf("%s, limit %d: %d KiB allocated, %d KiB claimed", name, limit, got>>10, claimed>>10)
+			}
+		}
+	}
+}
+
+func TestHugeRecordIsNotGathered(t *testing.T) {
+	b := hugeRecord(t, Gzip)
+	const few = 12 << 20
+	n := cold(func() {
+		r := NewReader(0)
+		defer r.Close()
+		_ = r.Reset(b)
+		for want := int64(0); want < 3; want++ {
+			if !r.NextPosition() || r.Record().Offset != want || r.Record().Timestamp != 100+want {
+				t.Errorf("record %d: %+v, %v", want, r.Record(), r.Err())
+			}
+		}
+		if r.NextPosition() || r.Err() != nil {
+			t.Errorf("after the last record: %v", r.Err())
+		}
+	})
+	if n > few {
+		t.Errorf("positions: %d KiB allocated", n>>10)
+	}
+	n = cold(func() {
+		_, err := DownConvert(nil, b, 1, DownOptions{MaxBytes: 1000, WholeFirst: true, MaxRecordBytes: 1 << 20})
+		wantError[*TooLargeError](t, err)
+	})
+	if n > few {
+		t.Errorf("conversion for a consumer: %d KiB allocated", n>>10)
+	}
+	set, err := DownConvert(nil, b, 1, DownOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := open()
+	r.MaxRecordBytes = 1 << 20
+	n = cold(func() {
+		_, err := AdmitLegacy(set, r)
+		wantError[*TooLargeError](t, err)
+	})
+	if n > few {
+		t.Errorf("conversion for a producer: %d KiB allocated", n>>10)
+	}
+}
