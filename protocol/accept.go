@@ -88,7 +88,7 @@ func (s *Server) refuseLocked(l *listener, ip netip.Addr) string {
 	limit, ok := s.opts.ConnectionsPerIP[ip]
 	if !ok {
 		limit = s.opts.MaxConnectionsPerIP
-		ok = limit > 0
+		ok = limit != 0
 	}
 	if ok && s.mu.perIP[ip] >= limit {
 		return "max_connections_per_ip"

@@ -5,7 +5,7 @@ import "net/netip"
 // ConnectionLimits bound the connections of the listeners that are not Unlimited; 0 is no bound.
 type ConnectionLimits struct {
 	Max      int                // of the server (max.connections)
-	MaxPerIP int                // from one address (max.connections.per.ip)
+	MaxPerIP int                // from one address (max.connections.per.ip); -1: only those of PerIP
 	PerIP    map[netip.Addr]int // instead of MaxPerIP, for these (max.connections.per.ip.overrides)
 
 	PerListener map[string]int // in addition to Max, by name (listener.name.NAME.max.connections)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -106,6 +107,18 @@ func TestGreedyConnectionsStayUnderTheBudget(t *testing.T) {
 		c.Close()
 	}
 	testkit.Eventually(t, "the budget is given back", func() bool { return s.budget.used.Load() == 0 })
+}
+
+func TestOnlyListedAddressesConnect(t *testing.T) {
+	s, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}, MaxConnectionsPerIP: -1})
+	if unlisted, err := net.Dial("tcp", addr); err == nil { // else it was reset that early
+		(&peer{t, unlisted}).closed()
+		unlisted.Close()
+	}
+	s.SetConnectionLimits(ConnectionLimits{MaxPerIP: -1, PerIP: map[netip.Addr]int{netip.MustParseAddr("127.0.0.1"): 1}})
+	listed := dial(t, addr)
+	listed.send(request(1, metadata()))
+	listed.answer()
 }
 
 func TestConnectionLimitsResetTheNewOne(t *testing.T) {
