@@ -124,7 +124,7 @@ func (dir *directory) writeRoot(name string, b []byte) error {
 func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, kind := range []int{dirstate.CleanerPoint, dirstate.RecoveryPoint, dirstate.HighWatermark} {
+	for _, kind := range []int{dirstate.CleanerPoint, dirstate.RecoveryPoint, dirstate.HighWatermark, dirstate.LogStart} {
 		if s.checkpointed[kind] <= to {
 			continue
 		}

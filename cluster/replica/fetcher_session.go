@@ -212,7 +212,7 @@ func (s *session) addPartitions() {
 		}
 		o.parts = append(o.parts, protocol.FetchPartition{
 			Index: d.key.index, CurrentEpoch: int32(d.lastRequest.Epoch), Offset: d.lastRequest.From, LastFetchedEpoch: int32(d.lastRequest.LastEpoch),
-			LogStart: d.p.log.Start(), MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced, HighWatermark: d.p.log.HighWatermark(),
+			LogStart: d.p.durableStart(), MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced, HighWatermark: d.p.log.HighWatermark(),
 		})
 		t := &o.req.Topics[len(o.req.Topics)-1]
 		t.Partitions = o.parts[len(o.parts)-len(t.Partitions)-1:]

@@ -115,7 +115,7 @@ func (l *Log) Checkpoint() Checkpoint {
 	return Checkpoint{
 		RecoveryPoint: min(ceiling, l.SyncedEnd()),
 		HighWatermark: min(ceiling, l.HighWatermark(), l.End()),
-		Start:         l.Start(),
+		Start:         min(ceiling, l.Start(), l.SyncedEnd()), // recovery ignores a start beyond the end
 		Cleaned:       min(ceiling, l.cleaned.Load()),
 		Tracked:       l.gaps.tracked.Load(),
 	}
