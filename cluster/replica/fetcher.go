@@ -147,7 +147,8 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
 }
 
-// synced reports the log's synced end to the leader, without waiting for the response to the last request.
+// synced reports the log's synced end to the leader with the next request. With karst.durability=fsync
+// producers wait for it, so that request does not wait for the response to the last one.
 func (a *fetchers) synced(p *Partition) {
 	a.mu.Lock()
 	d := a.mu.of[p]
@@ -161,7 +162,7 @@ func (a *fetchers) synced(p *Partition) {
 		d.f.dirtyLocked(d)
 	}
 	d.f.mu.Unlock()
-	if fresh {
+	if fresh && p.Settings().Log.Fsync {
 		notify(d.f.kick)
 	}
 }

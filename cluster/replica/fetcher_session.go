@@ -202,11 +202,8 @@ func (s *session) addPartitions() {
 			continue
 		}
 		d.lastRequest = d.machine.NextFetch(d.p.logState())
-		synced := int64(-1)
-		if d.p.Settings().Log.Fsync {
-			synced = d.p.log.SyncedEnd()
-			d.synced = synced
-		}
+		synced := d.p.log.SyncedEnd()
+		d.synced = synced
 		if n := len(o.req.Topics); n == 0 || o.req.Topics[n-1].ID != d.key.topic {
 			o.req.Topics = append(o.req.Topics, protocol.FetchTopic{ID: d.key.topic})
 		}
