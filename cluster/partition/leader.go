@@ -54,6 +54,7 @@ type follower struct {
 	proposed    bool // of an open proposal
 
 	end, counted, logStart int64 // of its log, -1 until it fetched in this leadership
+	synced                 int64 // of its log, at most end; see SyncedEnd
 	caughtUp               time.Time
 	// markEnd was the leader's log end at markAt. A follower that reaches it counts as caught up as of markAt.
 	markEnd int64
@@ -197,6 +198,7 @@ type Fetch struct {
 	End int64
 	// Counted is its end for the high watermark: End, or its synced end with karst.durability=fsync.
 	Counted       int64
+	Synced        int64 // the end of what is on its disk; 0 or less: not reported
 	LogStart      int64 // of its log
 	HighWatermark int64 // as far as it knows; 0: not reported
 	Session       Session
@@ -216,6 +218,7 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 		return l.effects(false, now)
 	}
 	f.end, f.counted, f.logStart = x.End, min(x.Counted, x.End), x.LogStart
+	f.synced = min(x.Synced, x.End)
 	f.surplus, f.fetchedAt = noSurplus, now
 	f.use(x.Session)
 	if l.view.Eligible(f.broker) {

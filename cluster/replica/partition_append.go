@@ -201,15 +201,15 @@ func (p *Partition) Forget(w *CommitWait) bool {
 	return true
 }
 
-// synced is called after a sync of the log: with karst.durability=fsync the high watermark may move, or a follower reports it to
-// its leader.
+// synced is called after a sync of the log. A follower reports it to its leader. On a leader with
+// karst.durability=fsync the high watermark may move.
 func (p *Partition) synced() {
 	r := p.role.Load()
 	switch {
-	case r.err != nil || !p.Settings().Log.Fsync:
-	case r.leads:
+	case r.err != nil:
+	case r.leads && p.Settings().Log.Fsync:
 		p.advance(-1, 0, nil)
-	case p.env.synced != nil:
+	case !r.leads && p.env.synced != nil:
 		p.env.synced(p)
 	}
 }
