@@ -9,6 +9,10 @@ type LogState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // of the last batch, -1 when there is none or it has no epoch
 	Eligible                  bool                 // the replica is in the ISR or the ELR
+
+	Undecided bool  // it has a transaction that is open, or whose marker is not committed
+	Compacted int64 // below it, compaction has dropped records in favour of later ones
+	CopiedAt  int64 // the Version of the last Action.Inherit; 0 after a start or a truncation
 }
 
 // Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
@@ -26,12 +30,17 @@ type Action struct {
 	// HighWatermark and LogStart are the leader's. After Append the shell gives both to the log, the first one at most up
 	// to the log's new end, and the second at most up to the high watermark.
 	HighWatermark, LogStart int64
+	// Inherit must be given to the log before an Append writes anything, and also if it has no bytes.
+	Inherit Removals
+	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR. It lacks committed records, or its
+	// metadata is stale. The shell asks the controller to remove it.
+	Resign bool
 }
 
 // ActionKind says what to do.
 type ActionKind int
 
-// The kinds of actions. After each but Wait and Refuse the shell fetches again at once.
+// The kinds of actions. After each but Wait, Refuse and Recopy the shell fetches again at once.
 const (
 	Append   ActionKind = iota // write the bytes, if there are any
 	Truncate                   // truncate the log at To, and drop the epochs that begin at or after it
@@ -39,6 +48,7 @@ const (
 	Wait                       // wrong leader or epoch; retry after a pause or a metadata change
 	Ignore                     // a stale response
 	Refuse                     // following would drop committed records from To on; report it, keep the log, and fetch again after a pause
+	Recopy                     // set the whole log aside and begin at To: see Removals
 )
 
 // Begin is called before the first fetch, until it returns Ignore. Only a log without epochs is truncated to the high watermark.
@@ -80,6 +90,7 @@ type FetchResponse struct {
 	HighWatermark int64
 	LogStart      int64 // also with OutOfRange
 	LeaderEnd     int64 // with OutOfRange only
+	Removals      Removals
 }
 
 // Failure is the reason why a fetch failed.
@@ -105,8 +116,13 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 		return protectCommitted(f.outOfRange(a, log), log)
 	case a.Diverging != nil:
 		to := divergencePoint(*a.Diverging, log, endOf)
+		if a.Removals.cutsCompacted(to, log) {
+			return recopy(a, log)
+		}
 		deleted := a.Diverging.Epoch < 0 && a.Diverging.End >= log.HighWatermark
 		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
+	case a.Removals.missedBy(log):
+		return recopy(a, log)
 	}
-	return Action{Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.LogStart}
+	return Action{Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.LogStart, Inherit: a.Removals.inheritedBy(log)}
 }

@@ -19,7 +19,7 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 		return l.end.Load(), err
 	}
 	if base, inside := l.writer.startsInside(p); inside {
-		if err := l.TruncateFully(epoch, base); err != nil {
+		if err := l.restartAt(epoch, base, l.truncator.truncateAllLocked); err != nil {
 			return l.end.Load(), err
 		}
 	}
@@ -30,8 +30,11 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	if newest := l.epochs.Load().lead.Epoch; err == nil && epoch < newest {
 		err = &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
-	if err == nil {
-		err = l.health.writeFailed(l.gaps.skipped.raise(l.fs(), l.path(), lastJump(l.end.Load(), batches)))
+	if jump := lastJump(l.end.Load(), batches); err == nil && jump > 0 {
+		if err = l.removals.raise(0); err == nil {
+			err = l.gaps.skipped.raise(l.fs(), l.path(), jump)
+		}
+		err = l.health.writeFailed(err)
 	}
 	for err == nil && len(batches) > 0 {
 		var n int

@@ -103,7 +103,10 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	if err := p.collectKeys(); err != nil || p.upper <= c.dirty {
 		return p.stats, err
 	}
-	p.lastOf = cp.writer.lastBatches()
+	if err := cp.removals.raise(0); err != nil {
+		return p.stats, err
+	}
+	p.lastOf, p.epoch = cp.writer.lastBatches(), math.MaxInt32
 	p.txns = newTxnTracker(p.aborted)
 	for _, g := range p.groups() {
 		if err := p.compactGroup(g); err != nil {

@@ -422,7 +422,8 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 func leftovers(disk vfs.FS) error {
 	es, err := disk.ReadDir(fixture.Dir)
 	for _, e := range es {
-		if _, s, ok := files.ParseSegmentName(e.Name()); ok && (leftover(s) || s != files.SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
+		if _, s, ok := files.ParseSegmentName(e.Name()); ok && s != suffixRemoved &&
+			(leftover(s) || s != files.SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {
 			err = errors.Join(err, fmt.Errorf("%s is left", e.Name()))
 		}
 	}

@@ -25,7 +25,12 @@ type compactionPass struct {
 	txns    *txnTracker
 	lastOf  map[int64]producer.LastBatch // by producer id
 	horizon int64                        // ms: delete horizon for tombstones that have none yet
+	epoch   int32                        // leader epoch of the previous batch
 	stats   CompactStats
+
+	// Of the group of segments that is being compacted.
+	keepFrom     int64 // tombstones and markers from here on stay, even if they have expired
+	removedBelow int64 // one past the last one that was dropped; 0 for none
 }
 
 // lastBatches returns the last batch of each known producer.
@@ -234,6 +239,7 @@ func (p *compactionPass) compactGroup(g []*segment) error {
 		return err
 	}
 	defer w.discardUnused()
+	p.keepFrom, p.removedBelow = p.cp.removals.keptFrom(), 0
 	for _, s := range g {
 		err := p.batches(s, s.base, func(b batch.Batch) error { return w.add(s.base, b) })
 		if err != nil {
@@ -258,12 +264,13 @@ func (p *compactionPass) compactGroup(g []*segment) error {
 func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntry, error) {
 	gone, idle, entry := p.txns.read(b)
 	needed := p.needed(b)
+	p.epoch = b.LeaderEpoch()
 	if b.Control() {
 		h, ok := b.DeleteHorizon()
-		gone = idle && ok && h <= p.o.Now.UnixMilli()
+		gone = idle && ok && h <= p.o.Now.UnixMilli() && b.BaseOffset() < p.keepFrom
 	}
 	if gone && b.Control() {
-		entry = nil
+		entry, p.removedBelow = nil, b.NextOffset()
 	}
 	if gone {
 		return hollowIf(needed, b), entry, nil
@@ -300,9 +307,10 @@ func hollowIf(needed bool, b batch.Batch) batch.Batch {
 }
 
 // needed reports whether a batch stays even without records: it is its producer's last one, or the last one of the pass,
-// whose offset would be forgotten.
+// whose offset would be forgotten. So does the first batch of a leader epoch: a replica that copies this log learns from it
+// where the epoch before has ended, and would otherwise accept a follower's uncommitted records of that epoch.
 func (p *compactionPass) needed(b batch.Batch) bool {
-	if b.NextOffset() == p.upper {
+	if b.NextOffset() == p.upper || b.LeaderEpoch() > p.epoch {
 		return true
 	}
 	last, ok := p.lastOf[b.ProducerID()]
@@ -343,10 +351,14 @@ func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstone
 // keeps reports whether a record below upper stays: the last of its key does, a tombstone only until it expires. Records
 // without a key predate the compact policy and are removed.
 func (p *compactionPass) keeps(rec *batch.Record, expired bool) bool {
-	if rec.Key == nil || rec.Value == nil && expired {
+	if rec.Key == nil || rec.Offset < p.keys.last(rec.Key) {
 		return false
 	}
-	return rec.Offset >= p.keys.last(rec.Key)
+	if rec.Value == nil && expired && rec.Offset < p.keepFrom {
+		p.removedBelow = rec.Offset + 1
+		return false
+	}
+	return true
 }
 
 // recordSet is a set of record indexes.

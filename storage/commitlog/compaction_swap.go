@@ -42,6 +42,9 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {
 		return err
 	}
+	if err := cp.removals.raise(w.p.removedBelow); err != nil {
+		return err
+	}
 	if err := cp.dir().sync(); err != nil {
 		return cp.health.syncDirFailed(err)
 	}
@@ -111,7 +114,11 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 	segs := cp.segments.all()
 	at := runOf(segs, w.group) // still there: removing segments needs state.syncing
 	list := slices.Concat(segs[:at], fresh, segs[at+len(w.group):])
-	cp.segments.replace(list)
+	if w.p.removedBelow > 0 {
+		cp.removals.change(func() { cp.segments.replace(list) })
+	} else {
+		cp.segments.replace(list)
+	}
 	cp.writer.mu.Unlock()
 	for _, s := range w.group {
 		after -= s.size.Load()

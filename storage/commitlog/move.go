@@ -192,7 +192,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.dropOthers()); err != nil {
 		return err
 	}
-	if err := errors.Join(m.snapshot(), l.gaps.copyTo(m.to, m.tmp)); err != nil {
+	if err := errors.Join(m.snapshot(), l.gaps.copyTo(m.to, m.tmp), l.removals.copyTo(m.to, m.tmp)); err != nil {
 		return err
 	}
 	if err := change(); err != nil {

@@ -47,6 +47,8 @@ func newLog(o Options) *Log {
 	l := &Log{state: state{o: o, gaps: newGapMarks()}}
 	st := &l.state
 	l.health.dir = l.dir
+	l.removals = &Removals{log: l}
+	l.removals.change(func() {})
 	l.loader = loader{log: l}
 	l.writer = writer{state: st}
 	l.reader = reader{state: st, onDamaged: func(d Damage) { l.o.OnDamaged(l, d) }}
@@ -161,6 +163,9 @@ func (ld *loader) install(r *recovery) error {
 			l.synced.Store(min(r.fromPoint, r.tail.next))
 			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
 		}
+	}
+	if err := files.IgnoreDiskFull(l.removals.load(r.removedBelow, l.o.Tracked)); err != nil {
+		return err
 	}
 	r.producers.Txns.Replicated(l.hw.Load())
 	l.txns.Store(r.producers.Txns)

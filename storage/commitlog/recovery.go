@@ -28,6 +28,8 @@ type recovery struct {
 
 	strayTxnIndexes []int64 // bases of those whose segment a power cut has taken
 
+	removedBelow int64 // from the name of the file of Removals; -1 for none
+
 	snapshotAt int64 // offset of the snapshot that was used
 	epochsNew  bool  // the epoch file has to be written
 	unsynced   bool  // the files hold bytes that may not be on disk
@@ -42,7 +44,7 @@ type recovery struct {
 // recoverLog reads from a partition's directory what is needed to append and read. After a clean shutdown that is the
 // tail of the last segment; after a crash, everything from the recovery point on.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
-	r := &recovery{completeness: completeness{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable}
+	r := &recovery{completeness: completeness{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable, removedBelow: -1}
 	if err := r.list(); err != nil {
 		return nil, err
 	}
@@ -93,6 +95,8 @@ func (r *recovery) list() error {
 		base, suffix, ok := files.ParseSegmentName(e.Name())
 		switch {
 		case !ok:
+		case suffix == suffixRemoved:
+			r.removedBelow = max(r.removedBelow, base)
 		case leftover(suffix):
 			err = errors.Join(err, r.dir.fs.Remove(filepath.Join(r.dir.path, e.Name())))
 			r.renamed = true

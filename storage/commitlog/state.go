@@ -18,6 +18,7 @@ type state struct {
 
 	segments segmentList
 	gaps     *gapMarks
+	removals *Removals
 	epochs   atomic.Pointer[epochList]
 	txns     atomic.Pointer[producer.Txns]
 	offsets

@@ -26,7 +26,8 @@ type truncator struct {
 //
 // Epochs, producer state, indexes, snapshots and the high watermark are truncated too, even if no batch is: an epoch that
 // starts at the end is removed (KAFKA-10706). An offset below the log start empties the log. The result is durable on
-// return. A reader that holds a Slice still reads the old bytes.
+// return. A reader that holds a Slice reads the old bytes until it releases it. Bytes that sendfile has queued in a socket
+// by then can still change, because it lends the file's pages; the receiver sees a wrong checksum and fetches again.
 func (l *Log) TruncateTo(epoch int32, to int64) error {
 	if to < 0 {
 		return &OffsetRangeError{Offset: to, Start: l.Start(), End: l.End()}
@@ -44,7 +45,12 @@ func (l *Log) TruncateTo(epoch int32, to int64) error {
 	if err != nil {
 		return err
 	}
-	return l.truncator.run(epoch, c.end, func() error { return l.truncator.truncateLocked(c) })
+	return l.truncator.run(epoch, c.end, func() error {
+		if err := l.truncator.truncateLocked(c); err != nil {
+			return err
+		}
+		return l.removals.truncated()
+	})
 }
 
 // truncationPoint is where a log is going to end.
@@ -104,6 +110,16 @@ func (s *segment) endBefore(pos, offset int64) (int64, error) {
 // TruncateFully empties the log and restarts it at any offset. A follower calls it when its leader's log starts after
 // its own end (KAFKA-9491). The epoch is checked as in TruncateTo.
 func (l *Log) TruncateFully(epoch int32, newStart int64) error {
+	return l.restartAt(epoch, newStart, func(start int64) error {
+		if err := l.truncator.truncateAllLocked(start); err != nil {
+			return err
+		}
+		return l.removals.truncated()
+	})
+}
+
+// restartAt calls empty with the locks that a truncation needs.
+func (l *Log) restartAt(epoch int32, newStart int64, empty func(newStart int64) error) error {
 	if newStart < 0 {
 		return &OffsetRangeError{Offset: newStart, Start: l.Start(), End: l.End()}
 	}
@@ -114,7 +130,7 @@ func (l *Log) TruncateFully(epoch int32, newStart int64) error {
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
 	// A crash may leave any prefix of the segments, or none: the checkpoints go down to 0.
-	return l.truncator.run(epoch, 0, func() error { return l.truncator.truncateAllLocked(newStart) })
+	return l.truncator.run(epoch, 0, func() error { return empty(newStart) })
 }
 
 // run lowers the checkpoints to offset to and calls f with the append lock, unless epoch is stale. The caller holds

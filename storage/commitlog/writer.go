@@ -86,6 +86,9 @@ func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
 	if c := w.config.Load(); len(b) > int(c.SegmentBytes) {
 		return &SegmentTooSmallError{Size: len(b), SegmentBytes: int(c.SegmentBytes)}
 	}
+	if err := w.removals.lowerTo(w.end.Load()); err != nil { // it was elected before it had copied everything
+		return w.health.writeFailed(err)
+	}
 	return nil
 }
 

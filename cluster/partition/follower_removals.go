@@ -1,0 +1,75 @@
+package partition
+
+import "math"
+
+// Compaction removes a tombstone or a transaction marker after delete.retention.ms. A follower that
+// has the record before it, and then copies the gap, keeps a deleted key or an open transaction for
+// ever. So a follower that ends below the highest offset that its leader has removed copies the log
+// again, from empty.
+//
+// It then stays below that offset for a long time. That is safe for as long as the leader removes
+// nothing more, which the offset alone does not show: a marker can go after later tombstones did.
+// The follower therefore compares versions, and the leader removes nothing until it has caught up.
+
+// Removals is what compaction has removed from a leader's log, as of the records in one response.
+type Removals struct {
+	// Below is one past the highest offset of a removed tombstone or marker; 0 for none.
+	Below int64
+	// Version changes with every removal, and differs between replicas.
+	Version int64
+}
+
+// Unreported is the Version of a leader that runs an earlier release. The shell then sets Below to
+// the end of the last batch in the response that compaction has touched.
+const Unreported = -1
+
+// blank reports whether the log holds nothing that a missed tombstone or marker could concern.
+func (log LogState) blank() bool { return log.End == log.Start && !log.Undecided }
+
+// missedBy reports whether the leader may have removed a tombstone or marker that log still needs.
+func (r Removals) missedBy(log LogState) bool {
+	return log.End < r.Below && !log.blank() && log.CopiedAt != r.Version
+}
+
+// inheritedBy returns what a log must record before it appends the response. A follower that has
+// received the tombstones inherits no offset: its own compaction will record it.
+func (r Removals) inheritedBy(log LogState) Removals {
+	if log.End >= r.Below {
+		r.Below = 0
+	}
+	if r.Version == Unreported && !log.blank() && log.CopiedAt != Unreported {
+		r.Version = 0 // this response has no gap, but the next one may
+	}
+	return r
+}
+
+// cutsCompacted reports whether a truncation would leave a log that copying cannot complete: one
+// that ends below the leader's removals, or that dropped records in favour of those now truncated.
+func (r Removals) cutsCompacted(to int64, log LogState) bool {
+	return !log.Eligible && !log.blank() && to < max(r.Below, log.Compacted)
+}
+
+// recopy discards the log. A replica that may still be elected keeps it until it has lost that right.
+func recopy(a FetchResponse, log LogState) Action {
+	if log.Eligible {
+		return Action{Kind: Wait, Resign: true}
+	}
+	return Action{Kind: Recopy, To: a.LogStart}
+}
+
+// KeepFrom returns the offset from which compaction must keep tombstones and markers for now, given
+// the leader's Removals.Below. Without this, a follower that copies more slowly than the leader
+// removes would start again for ever. Only followers that are alive and fetching count.
+func (l *Leader) KeepFrom(removedBelow int64) int64 {
+	from := int64(math.MaxInt64)
+	for i := range l.followers {
+		switch f := &l.followers[i]; {
+		case f.session == nil || !f.mayJoin || f.end < 0 || l.view.Eligible(f.broker):
+		case f.end < removedBelow:
+			return 0 // any removal would change the version
+		default:
+			from = min(from, f.end)
+		}
+	}
+	return from
+}

@@ -1,0 +1,182 @@
+package commitlog
+
+import (
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// suffixRemoved ends the name of the empty file that stores Removals' offset in place of a base
+// offset. It ends in .tmp on purpose: earlier versions compact without raising the offset, and they
+// delete such files when they load a log. So the file is never out of date, only missing.
+const suffixRemoved = ".removed" + files.SuffixTmp
+
+// Removals records how far compaction has removed tombstones and transaction markers from a log.
+//
+// A replica that has a record and never receives its tombstone or marker keeps a deleted key, or an
+// open transaction, for ever. So a leader sends this record with every fetch response, and package
+// partition decides whether the follower must start again.
+type Removals struct {
+	log *Log
+
+	// below is one past the highest removed offset. It is durable before the removal, or the gap
+	// that a follower copies, is. It lies above the log's end while a follower is still copying.
+	below atomic.Int64
+	// copiedAt is the leader's version in the last response that this log has copied; 0 for none.
+	copiedAt atomic.Int64
+	keepFrom atomic.Pointer[func() int64]
+
+	// version changes with every removal, also with one below the highest. It is random, so that
+	// no other replica and no other run has the same. The lock makes it change together with the
+	// list of segments.
+	version struct {
+		sync.Mutex
+		n int64
+	}
+	file struct {
+		sync.Mutex
+		stored bool // otherwise below is an estimate
+	}
+}
+
+// Removals returns the log's record of removed tombstones and markers.
+func (l *Log) Removals() *Removals { return l.removals }
+
+// Get returns one past the highest offset from which a tombstone or marker may be missing, and a
+// positive version that changes with each removal. A read between two calls with the same result
+// has seen the log in that version. below is 0 until the log is loaded.
+func (r *Removals) Get() (below, version int64) {
+	r.version.Lock()
+	defer r.version.Unlock()
+	return min(r.below.Load(), r.log.End()), r.version.n
+}
+
+// Inherit must be called before a follower appends a response. below is the leader's offset if the
+// follower copies from under it, or 0. version is kept for CopiedAt.
+func (r *Removals) Inherit(below, version int64) error {
+	if below > 0 {
+		l := r.log
+		if err := l.readyToWrite(); err != nil {
+			return err
+		}
+		l.writer.mu.Lock() // excludes the end of a move
+		err := l.health.writeFailed(r.raise(below))
+		l.writer.mu.Unlock()
+		l.health.report()
+		if err != nil {
+			return err
+		}
+		r.change(func() {})
+	}
+	r.copiedAt.Store(version)
+	return nil
+}
+
+// CopiedAt returns the version of the last Inherit; 0 after a start or a truncation.
+func (r *Removals) CopiedAt() int64 { return r.copiedAt.Load() }
+
+// Compacted returns the offset below which this log may lack records because later ones replaced
+// them, here or on the leader that it copied. The log must be loaded.
+func (r *Removals) Compacted() int64 {
+	l := r.log
+	// Only committed records are compacted, but a log that Kafka wrote is marked up to its end.
+	copied := min(l.gaps.skipped.get(), l.HighWatermark())
+	return min(l.End(), max(l.cleaned.Load(), l.gaps.compacted.get(), copied, r.below.Load()))
+}
+
+// SetKeepFrom makes compaction keep the tombstones and markers from the offset that f returns. It
+// calls f before each group of segments, with no lock but the compactor's.
+func (r *Removals) SetKeepFrom(f func() int64) { r.keepFrom.Store(&f) }
+
+func (r *Removals) keptFrom() int64 {
+	if f := r.keepFrom.Load(); f != nil {
+		return (*f)()
+	}
+	return noLimit
+}
+
+// change begins a new version, together with what publish shows to readers.
+func (r *Removals) change(publish func()) {
+	r.version.Lock()
+	defer r.version.Unlock()
+	publish()
+	r.version.n = 1 + rand.Int64N(noLimit)
+}
+
+// load takes the offset that recovery found in a file's name; -1 for none. Without one, another
+// program may have removed tombstones wherever it compacted. Kafka does so and leaves the file.
+func (r *Removals) load(found int64, tracked bool) error {
+	r.file.Lock()
+	defer r.file.Unlock()
+	r.file.stored = found >= 0
+	r.below.Store(max(0, found))
+	switch {
+	case found < 0:
+		r.below.Store(r.Compacted())
+	case !tracked:
+		return r.setLocked(max(found, r.Compacted()))
+	}
+	return nil
+}
+
+// raise stores an offset, unless a higher one is known. raise(0) must precede anything that
+// changes Compacted, or the next start would estimate the offset from it.
+func (r *Removals) raise(below int64) error {
+	r.file.Lock()
+	defer r.file.Unlock()
+	return r.setLocked(max(below, r.below.Load()))
+}
+
+// lowerTo limits the offset to end. The offsets from there on get new records, which lack nothing.
+func (r *Removals) lowerTo(end int64) error {
+	if r.below.Load() <= end {
+		return nil
+	}
+	r.file.Lock()
+	defer r.file.Unlock()
+	return r.setLocked(min(end, r.below.Load()))
+}
+
+// truncated is called after the log has lost its end or all its records.
+func (r *Removals) truncated() error {
+	r.copiedAt.Store(0)
+	r.change(func() {})
+	return files.IgnoreDiskFull(r.lowerTo(r.log.End()))
+}
+
+func (r *Removals) setLocked(below int64) error {
+	old := r.below.Load()
+	if r.file.stored && below == old {
+		return nil
+	}
+	dir := r.log.dir()
+	path := files.SegmentPath(dir.path, below, suffixRemoved)
+	err := dir.fs.Rename(files.SegmentPath(dir.path, old, suffixRemoved), path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = files.WriteUnsynced(dir.fs, path, nil)
+	}
+	if err != nil {
+		return err
+	}
+	r.below.Store(below) // the file has this name now, even if the sync fails
+	err = dir.sync()
+	r.file.stored = err == nil
+	return err
+}
+
+// copyTo writes the offset into the directory that the log moves to.
+func (r *Removals) copyTo(fsys vfs.FS, dir string) error {
+	r.file.Lock()
+	defer r.file.Unlock()
+	if !r.file.stored && r.below.Load() == 0 {
+		return nil
+	}
+	err := files.WriteUnsynced(fsys, filepath.Join(dir, files.SegmentName(r.below.Load())+suffixRemoved), nil)
+	return errors.Join(err, fsys.SyncDir(dir))
+}

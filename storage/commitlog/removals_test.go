@@ -1,0 +1,206 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
+)
+
+func kv(key, value string) fixture.KV { return fixture.KV{Key: key, Value: value} }
+
+func tracked(o *Options) { o.Tracked = true }
+
+// compactAfter writes another key, so that there is something to do, and compacts so many hours after T0.
+func compactAfter(t *testing.T, l *Log, hours int) {
+	t.Helper()
+	if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{kv("other", "x")}}.Build(), max(0, l.LastEpoch()), fixture.T0); err != nil {
+		t.Fatal(err)
+	}
+	cleanLogAt(t, l, fixture.T0.Add(time.Duration(hours)*time.Hour))
+}
+
+func wantRemovedBelow(t *testing.T, l *Log, want int64) (version int64) {
+	t.Helper()
+	below, version := l.Removals().Get()
+	if below != want {
+		t.Fatalf("removed below %d, want %d", below, want)
+	}
+	return version
+}
+
+// copyLog appends to a follower what the leader has from its end on.
+func copyLog(t *testing.T, follower, leader *Log) {
+	t.Helper()
+	for _, b := range logtest.ReadAll(t, leader, follower.End()) {
+		if _, err := follower.AppendAsFollower(fixture.AnyEpoch, b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	follower.SetHighWatermark(leader.HighWatermark())
+}
+
+func TestRemovalsNameTheHighestTombstoneOrMarker(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1), with(compacting))
+	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{kv("a", "1")}, PID: 7, Txn: true})
+	endTxnOf(t, l, 7, true) // 1
+	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{kv("z", "1")}, PID: 7, Seq: 1})
+	putAll(t, l, kv("k", "v"), kv("k", ""), kv("again", ""), kv("again", "v")) // 3 to 6
+	compactAfter(t, l, 0)
+	first := wantRemovedBelow(t, l, 0) // a record has replaced the tombstone at 5
+	compactAfter(t, l, 2)
+	second := wantRemovedBelow(t, l, 5)
+	putAll(t, l, kv("a", "2"))
+	compactAfter(t, l, 3)
+	compactAfter(t, l, 4)
+	if wantRemovedBelow(t, l, 5) != second || second == first {
+		t.Fatal("the version must change with removals, and only with them")
+	}
+	compactAfter(t, l, 6)
+	if wantRemovedBelow(t, l, 5) == second {
+		t.Error("the marker at 1 was removed under the same version")
+	}
+	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{kv("b", "1")}, PID: 7, Seq: 2, Txn: true})
+	endTxnOf(t, l, 7, false)
+	end := l.End()
+	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{kv("z", "2")}, PID: 7, Seq: 3})
+	for _, hours := range []int{7, 8, 10} {
+		compactAfter(t, l, hours)
+	}
+	wantRemovedBelow(t, l, end)
+}
+
+func TestCompactionKeepsTombstonesThatAFollowerNeeds(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1), with(compacting))
+	putAll(t, l, kv("a", ""), kv("b", ""))
+	endTxnOf(t, l, 7, true)
+	from := int64(1)
+	l.Removals().SetKeepFrom(func() int64 { return from })
+	compactAfter(t, l, 0)
+	compactAfter(t, l, 2)
+	wantRemovedBelow(t, l, 1)
+	from = noLimit
+	compactAfter(t, l, 2)
+	wantRemovedBelow(t, l, 3)
+}
+
+// The power fails at every step of the pass that removes a tombstone.
+func TestRemovalIsRecordedBeforeItIsDurable(t *testing.T) {
+	for n, done := 1, false; !done; n++ {
+		disk := fixture.NewDisk(uint64(n))
+		faulty := vfs.NewFaulty(disk)
+		l := openTest(t, faulty, with(compacting))
+		putAll(t, l, kv("k", "v"), kv("k", ""))
+		compactAfter(t, l, 0)
+		putAll(t, l, kv("x", "1"))
+		if err := settleLog(l); err != nil {
+			t.Fatal(err)
+		}
+		at := l.Checkpoint()
+		faulty.CrashAt(n, vfs.Changes()...)
+		_, err := l.compactor.Run(context.Background(), CompactOptions{Now: fixture.T0.Add(2 * time.Hour), MaxBytes: 1 << 20})
+		done = err == nil && !faulty.Crashed()
+		disk.PowerCut()
+		l = openTest(t, disk, with(compacting), tracked, point(at.RecoveryPoint), func(o *Options) { o.Cleaned = at.Cleaned })
+		below, _ := l.Removals().Get()
+		if gone := logtest.ReadAll(t, l, 0)[0].BaseOffset() > 1; gone && below != 2 || below > 2 || done && !gone {
+			t.Fatalf("cut at step %d: the tombstone is gone: %v; removed below %d", n, gone, below)
+		}
+	}
+}
+
+// Earlier releases delete the file when they load the log. Kafka leaves it, and the log is then not tracked.
+func TestRemovalsOfOtherProgramsAreEstimated(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		deleted, kafka bool
+		want           int64
+	}{{"this version", false, false, 0}, {"a release", true, false, 3}, {"Kafka", false, true, 3}} {
+		t.Run(c.name, func(t *testing.T) {
+			disk := fixture.NewDisk(1)
+			l := openTest(t, disk, with(compacting))
+			putAll(t, l, kv("k", "1"), kv("k", "2"))
+			compactAfter(t, l, 0)
+			ends := mustClose(t, l)
+			if c.deleted {
+				deleteFiles(t, disk, suffixRemoved)
+			}
+			l = openTest(t, disk, with(compacting), cleanly(ends), func(o *Options) { o.Tracked = !c.kafka })
+			if err := l.Load(); err != nil {
+				t.Fatal(err)
+			}
+			wantRemovedBelow(t, l, c.want)
+		})
+	}
+	if _, suffix, _ := files.ParseSegmentName(files.SegmentName(1) + suffixRemoved); !leftover(suffix) {
+		t.Error("earlier releases would keep the file")
+	}
+}
+
+func TestInheritedRemovalsSurviveAPowerCutAndAMove(t *testing.T) {
+	leader := openTest(t, fixture.NewDisk(1), with(compacting))
+	putAll(t, leader, kv("k", "v"), kv("k", ""))
+	compactAfter(t, leader, 0)
+	compactAfter(t, leader, 2)
+	disk := fixture.NewDisk(2)
+	l := openTest(t, disk, with(compacting))
+	if err := l.Removals().Inherit(leader.Removals().Get()); err != nil {
+		t.Fatal(err)
+	}
+	copyLog(t, l, leader)
+	if _, version := leader.Removals().Get(); l.Removals().CopiedAt() != version || wantRemovedBelow(t, l, 2) == version {
+		t.Error("the follower must remember the leader's version, and have its own")
+	}
+	const moved = "/other/t-0"
+	if err := disk.MkdirAll(moved, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	m := NewMove(l, disk, moved)
+	defer m.Close()
+	err := m.Complete(context.Background(), Options{FS: disk, Dir: moved}, func() error { return nil })
+	if err := errors.Join(err, disk.SyncDir("/other"), disk.SyncDir("/")); err != nil {
+		t.Fatal(err)
+	}
+	disk.PowerCut()
+	l = openTest(t, disk, with(compacting), tracked, func(o *Options) { o.Dir = moved })
+	wantRemovedBelow(t, l, 2)
+}
+
+func TestRemovalsNeverCoverNewRecords(t *testing.T) {
+	for name, end := range map[string]func(*Log) error{
+		"elected while copying": func(*Log) error { return nil },
+		"truncated":             func(l *Log) error { return l.TruncateTo(0, 1) },
+	} {
+		l := openTest(t, fixture.NewDisk(1), with(compacting))
+		putAll(t, l, kv("a", "1"))
+		if err := errors.Join(l.Removals().Inherit(100, 5), end(l)); err != nil {
+			t.Fatal(name, err)
+		}
+		putAll(t, l, kv("b", "1"), kv("c", "1"))
+		wantRemovedBelow(t, l, 1)
+	}
+}
+
+func TestCopyOfACompactedLogKnowsWhereEpochsEnd(t *testing.T) {
+	leader := openTest(t, fixture.NewDisk(1), with(compacting))
+	for i, key := range []string{"a", "k", "k", "k", "k"} {
+		b := fixture.KVBatch{Records: []fixture.KV{kv(key, "v")}}.Build()
+		if _, err := leader.Append(b, int32((i+1)/2), fixture.T0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	compactAfter(t, leader, 0)
+	compactAfter(t, leader, 2)
+	l := openTest(t, fixture.NewDisk(2), with(compacting))
+	copyLog(t, l, leader)
+	for epoch := range int32(3) {
+		if got, want := l.EndOf(epoch), leader.EndOf(epoch); got != want {
+			t.Errorf("epoch %d ends at %v in the copy, and at %v in the leader", epoch, got, want)
+		}
+	}
+}
