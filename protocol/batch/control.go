@@ -18,7 +18,12 @@ type Marker struct {
 	CoordinatorEpoch int32
 	Commit           bool
 	Timestamp        int64 // ms since 1970
+	// Decision tells apart the transactions of one producer epoch; 0: none. It is Karst's own, and
+	// stands in a header of the control record, which Kafka and its clients skip.
+	Decision uint64
 }
+
+const decisionHeader = "karst"
 
 // EndTxnMarker makes the control batch that ends a transaction in a partition. Base offset and leader epoch are for the
 // log to stamp.
@@ -34,7 +39,11 @@ func EndTxnMarker(m Marker) Batch {
 		Transactional: true, Control: true,
 	})
 	key := []byte{0, 0, 0, byte(kind)} // version 0, type
-	if err := w.Append(Record{Timestamp: m.Timestamp, Key: key, Value: value}); err != nil {
+	r := Record{Timestamp: m.Timestamp, Key: key, Value: value}
+	if m.Decision != 0 {
+		r.Headers = []Header{{Key: []byte(decisionHeader), Value: binary.BigEndian.AppendUint64(nil, m.Decision)}}
+	}
+	if err := w.Append(r); err != nil {
 		panic(err) // a record of constant size always fits
 	}
 	b, err := w.Build()
@@ -70,4 +79,19 @@ func ParseControl(b Batch) (kind ControlType, coordinatorEpoch int32, err error)
 		return 0, -1, invalidf("transaction marker has a value of %d bytes", len(value))
 	}
 	return kind, int32(binary.BigEndian.Uint32(value[2:])), nil
+}
+
+// MarkerDecision returns Marker.Decision of a commit or abort marker, or 0 if it has none.
+func MarkerDecision(b Batch) uint64 {
+	r := NewReader(0)
+	defer r.Close()
+	if r.Reset(b) != nil || !r.Next() {
+		return 0
+	}
+	for _, h := range r.rec.Headers {
+		if string(h.Key) == decisionHeader && len(h.Value) == 8 {
+			return binary.BigEndian.Uint64(h.Value)
+		}
+	}
+	return 0
 }
