@@ -100,6 +100,10 @@ type FetchPartitionResult struct {
 	Bytes         []byte    // copied by EncodeFetch
 	Diverging     *EpochEnd // v12+
 	Leader        *Leader   // v12+ on the wire; Kafka sends it from v16 on
+
+	// RemovedBelow and RemovalVersion tell a follower what compaction has removed. They are sent
+	// unless the version is 0.
+	RemovedBelow, RemovalVersion int64
 }
 
 // AbortedTransaction is an aborted transaction in the returned range. A read_committed consumer drops its records from First

@@ -244,12 +244,18 @@ func encodeRecords(r *FetchPartitionResult, p *Parts, flexible bool) {
 	p.Bytes(r.Bytes)
 }
 
+// removalsTag is Karst's own tagged field in the answer to a follower: RemovedBelow and RemovalVersion.
+const removalsTag = 10002
+
 func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	n := byte(0)
 	if r.Diverging != nil {
 		n++
 	}
 	if r.Leader != nil {
+		n++
+	}
+	if r.RemovalVersion != 0 {
 		n++
 	}
 	dst = append(dst, n)
@@ -261,6 +267,10 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	}
 	if r.Leader != nil {
 		dst = appendLeaderTag(dst, 1, r.Leader)
+	}
+	if r.RemovalVersion != 0 {
+		dst = append(appendUvarint(dst, removalsTag), 8+8)
+		dst = appendInt64(appendInt64(dst, r.RemovedBelow), r.RemovalVersion)
 	}
 	return dst
 }
