@@ -229,6 +229,8 @@ type FollowerRead struct {
 	Partition int32
 	LogEnd    int64
 	Err       error // sent instead of records
+
+	RemovedBelow, RemovalVersion int64 // see partition.Removals
 }
 
 // readForFollower reads at a cursor. After records or an error, the follower must fetch the partition again before it gets more.
