@@ -3,8 +3,12 @@ package sim
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -51,6 +55,36 @@ func (r *replica) compact() {
 	}
 	if err := r.log.Trash().Unlink(o.Now); err != nil {
 		w.fail("%s: unlink: %v", r, err)
+	}
+}
+
+// keepFrom tells the compactor which tombstones and markers the followers are about to copy.
+func (r *replica) keepFrom() int64 {
+	if r.leader == nil {
+		return math.MaxInt64
+	}
+	below, _ := r.log.Removals().Get()
+	return r.leader.KeepFrom(below)
+}
+
+// recopy replaces the log of a follower that has missed removals by an empty one.
+func (r *replica) recopy() {
+	n := r.n
+	n.w.logf("%s ends at %d and is copied again", r, r.log.End())
+	n.w.recopies++
+	n.drop(r)
+	n.imageChanged()
+	if r := n.replicas[r.part]; r != nil {
+		r.tail = partition.UnverifiedTail()
+	}
+}
+
+// resign takes a follower that has missed removals out of the ISR and the ELR.
+func (r *replica) resign() {
+	n := r.n
+	if c, ok := n.view().Resign(n.id, controller.Partition{Topic: r.part.name, Partition: r.part.index}); ok {
+		n.w.logf("%s has missed removals and resigns", r)
+		n.proposeOne(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}}, func(error) {})
 	}
 }
 

@@ -98,6 +98,7 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 	}
 	a, effects := r.leader.Serve(x, q, partition.LeaderLog{Start: r.log.Start(), End: r.log.End(), EndOf: r.endOf}, r.n.mono())
 	r.act(effects)
+	a.Removals.Below, a.Removals.Version = r.log.Removals().Get()
 	if a.Failure != partition.None || a.Diverging != nil {
 		reply(a, nil)
 		return
@@ -119,6 +120,13 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 // handleResponse executes the follower's action for a response.
 func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
 	action := r.follower.HandleResponse(a, r.state(), r.endOf)
+	if action.Kind == partition.Recopy {
+		r.recopy()
+		return
+	}
+	if action.Resign {
+		r.resign()
+	}
 	r.do(action, p)
 	if action.Kind == partition.Wait || action.Kind == partition.Refuse || r.n.cannotWrite() {
 		return // the next tick asks again
@@ -132,7 +140,8 @@ func (r *replica) do(a partition.Action, p []byte) {
 	var err error
 	switch a.Kind {
 	case partition.Append:
-		if len(p) > 0 {
+		err = r.log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
+		if err == nil && len(p) > 0 {
 			if _, err = r.log.AppendAsFollower(epoch, p); err == nil {
 				r.forget() // the log may have restarted
 				err = r.remember(p)

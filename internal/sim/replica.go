@@ -88,7 +88,9 @@ func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &replica{n: n, part: p, log: l}, lower(l, l.End())
+	r := &replica{n: n, part: p, log: l}
+	l.Removals().SetKeepFrom(r.keepFrom)
+	return r, lower(l, l.End())
 }
 
 func (n *node) dirOf(p part) string {
@@ -113,7 +115,8 @@ func (r *replica) advanceStart(to int64) {
 func (r *replica) state() partition.LogState {
 	return partition.LogState{
 		Start: r.log.Start(), End: r.log.End(), HighWatermark: r.log.HighWatermark(), LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
-		Eligible: r.view.Eligible(r.n.id),
+		Eligible: r.view.Eligible(r.n.id), Undecided: r.log.Ends().Stable >= 0,
+		Compacted: r.log.Removals().Compacted(), CopiedAt: r.log.Removals().CopiedAt(),
 	}
 }
 

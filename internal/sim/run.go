@@ -23,6 +23,7 @@ type Result struct {
 	Recoveries int64         // unavoidable data losses
 	Commits    int64         // of transactions, acknowledged
 	Passes     int64         // of compaction
+	Recopies   int64         // of followers that had missed tombstones or markers
 }
 
 // Run runs one simulation. It writes a trace to say, which may be nil.
@@ -39,7 +40,7 @@ func Run(o Options, say io.Writer) Result {
 	}
 	r := Result{
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
-		Commits: w.commitCount, Passes: w.passes,
+		Commits: w.commitCount, Passes: w.passes, Recopies: w.recopies,
 	}
 	for _, t := range w.truths {
 		r.Recoveries += int64(t.losses)

@@ -47,6 +47,7 @@ type World struct {
 	txnCount     int
 	commitCount  int64 // acknowledged
 	passes       int64 // of compaction
+	recopies     int64 // of followers that had missed removals
 
 	clients     int
 	values      int64
