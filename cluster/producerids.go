@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +17,9 @@ const (
 	// producerIDsLow is how many are left when the next block is fetched.
 	producerIDsLow        = producerIDBlock / 2
 	producerIDLoadTimeout = 5 * time.Second
+	// ProducerIDDistance is how far the counter is moved beyond ids that another cluster gave out.
+	// That cluster can then go on giving out ids without reaching ours.
+	ProducerIDDistance = 1_000_000_000
 )
 
 // producerIDs hands out ids of the current block; the next one is loaded while the current one lasts.
@@ -38,6 +43,7 @@ func newProducerIDs() *producerIDs {
 // registered, *quorum.StoppedError once Run has ended, ctx's.
 func (c *Cluster) ProducerID(ctx context.Context) (int64, error) {
 	for {
+		c.ids.dropBelow(c.Image().NextProducerID() - ProducerIDDistance)
 		id, wait := c.ids.get()
 		if wait == nil {
 			return id, nil
@@ -50,6 +56,35 @@ func (c *Cluster) ProducerID(ctx context.Context) (int64, error) {
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		}
+	}
+}
+
+// SkipProducerIDs moves the cluster's counter to at least next. It uses only a command that every
+// release applies, and needs a registered broker.
+func SkipProducerIDs(ctx context.Context, c *Cluster, next int64) error {
+	const perRound = 1000
+	skip := metadata.AllocateProducerIDs{
+		Broker: c.o.BrokerID, Incarnation: c.Incarnation(), Count: metadata.MaxProducerIDBlock,
+	}
+	for c.Image().NextProducerID() < next {
+		blocks := (next-c.Image().NextProducerID()-1)/metadata.MaxProducerIDBlock + 1
+		if err := cmp.Or(c.propose(ctx, slices.Repeat([]metadata.Command{skip}, int(min(blocks, perRound))))...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dropBelow gives up the blocks that begin below first. They were allocated before the counter was
+// moved, here or on another broker, and may hold ids that a log remembers.
+func (p *producerIDs) dropBelow(first int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.next < first {
+		p.mu.next = p.mu.end
+	}
+	if p.mu.ahead.First < first {
+		p.mu.ahead = metadata.ProducerIDBlock{}
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/node/accounts"
-	"github.com/karstlog/karst/node/kraft"
 )
 
 // openAccounts creates the first users before clients are served.
@@ -27,19 +26,4 @@ func (n *Node) openAccounts(ctx context.Context, parts *stages) error {
 	}
 	parts.start("accounts", k.Run, nil)
 	return nil
-}
-
-// importMetadata takes over the rest of Kafka's metadata once its topics are imported.
-func (n *Node) importMetadata(ctx context.Context) error {
-	c := n.o.Config
-	if !c.Import {
-		return nil
-	}
-	dirs := c.LogDirs
-	if dir := n.o.Static["metadata.log.dir"]; dir != "" {
-		dirs = append([]string{dir}, dirs...)
-	}
-	return kraft.Import{
-		FS: n.o.FS, Dirs: dirs, Quorum: n.quorum, Static: n.o.Static, Authorizer: c.Authorization.Enabled, Logger: n.log,
-	}.Run(ctx)
 }

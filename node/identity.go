@@ -4,12 +4,10 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"slices"
 	"sort"
 	"strings"
 
 	"github.com/karstlog/karst/cluster"
-	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/forming"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
@@ -47,7 +45,7 @@ func (n *Node) form(ctx context.Context) error {
 			return &cluster.ForeignClusterError{Directories: n.clusterID, Log: id}
 		}
 		n.clusterID = id
-		return nil
+		return importOptions(n).RefuseOutdated()
 	}
 	found, err := inspect.ImportScan(n.o.FS, n.o.Config.LogDirs)
 	if err != nil {
@@ -62,17 +60,12 @@ func (n *Node) form(ctx context.Context) error {
 			return err
 		}
 	}
-	commands, err := n.importTopics(found)
-	if err != nil {
-		return err
+	if n.o.Config.Import {
+		if err := importOptions(n).Run(ctx, n.quorum); err != nil {
+			return err
+		}
 	}
-	if err := n.quorum.Propose(ctx, commands...); err != nil {
-		return fmt.Errorf("import topics: %w", err)
-	}
-	if err := n.importMetadata(ctx); err != nil {
-		return err
-	}
-	// The id is written last, so an interrupted start repeats the import and skips the existing topics.
+	// The id is written last, so an interrupted start repeats the import and skips what exists.
 	if err := n.quorum.Propose(ctx, metadata.SetClusterID{ID: id}); err != nil {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
@@ -124,39 +117,4 @@ func (n *Node) newClusterID(found inspect.Import) (uuid.UUID, error) {
 		return uuid.UUID{}, fmt.Errorf("id of the cluster: %w", err)
 	}
 	return id, nil
-}
-
-// importTopics builds the commands that import the topics found on disk. It skips Kafka-only internal topics and leaves
-// their files.
-func (n *Node) importTopics(found inspect.Import) ([]metadata.Command, error) {
-	var commands []metadata.Command
-	view := controller.View{Image: n.quorum.Image(), Self: n.id}
-	for _, t := range found.Topics {
-		_, there := view.Image.Topic(t.Name)
-		if there || metadata.IsKafkasOwn(t.Name) || len(t.Partitions) == 0 {
-			continue
-		}
-		id, err := uuid.New(rand.Reader)
-		if err != nil {
-			return nil, err
-		}
-		last := slices.MaxFunc(t.Partitions, func(a, b inspect.ImportedPartition) int { return int(a.Partition) - int(b.Partition) })
-		epoch := int32(0)
-		for _, p := range t.Partitions {
-			epoch = max(epoch, p.LastEpoch)
-		}
-		c, err := view.ImportTopic(controller.ImportTopic{
-			Name: t.Name, ID: t.ID, Partitions: last.Partition + 1,
-			LeaderEpoch: metadata.LeaderEpoch(epoch + 1),
-		}, controller.Draw{ID: id})
-		if err != nil {
-			return nil, fmt.Errorf("import topic %s: %w", t.Name, err)
-		}
-		if t.Compacted || metadata.IsOwn(t.Name) { // otherwise retention would delete what compaction kept for ever
-			c.Configs = map[string]string{"cleanup.policy": "compact"}
-		}
-		commands = append(commands, c)
-		n.log.Info("topic imported", "topic", t.Name, "partitions", len(t.Partitions))
-	}
-	return commands, nil
 }

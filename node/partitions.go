@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/migrate"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -84,11 +86,16 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 		b.ClusterAddr, b.RaftServer = n.member.Addr(), n.quorum.ServerID()
 		parts.onStop("cluster", n.deregister)
 	}
-	_, known := n.quorum.Image().Broker(n.id)
+	before, known := n.quorum.Image().Broker(n.id)
+	start := n.dirs.Start()
+	last := migrate.LastRun{SameDisks: known && slices.Contains(start.Known, before.Incarnation), Clean: start.Clean}
 	if err := n.cluster.Register(ctx, b); err != nil {
 		return errors.Join(fmt.Errorf("register: %w", err), n.server.Close())
 	}
 	n.enter("recovering partitions")
+	if err := finishImport(ctx, n, parts, last); err != nil {
+		return errors.Join(err, n.server.Close())
+	}
 	parts.start("partitions", n.set.Run, nil)
 	if !known { // a restarted broker may lead partitions, and must not keep their clients waiting
 		limited, cancel := context.WithTimeout(ctx, levelTimeout)

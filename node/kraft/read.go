@@ -1,5 +1,5 @@
-// Package kraft takes over users, ACLs, quotas, delegation tokens and the settings of topics and groups from the metadata
-// log of a stopped Apache Kafka in KRaft mode. It never changes Kafka's files.
+// Package kraft reads the metadata log of a stopped Apache Kafka in KRaft mode: topics, partitions,
+// settings, users, ACLs, quotas, delegation tokens and producer ids. It never changes Kafka's files.
 package kraft
 
 import (
@@ -60,6 +60,7 @@ func Read(fsys vfs.FS, dir string) (*State, error) {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 	}
+	r.state.End = r.next
 	return r.state, nil
 }
 
@@ -92,6 +93,7 @@ func (r *replay) logBatch(b batch.Batch) error {
 	if r.next = max(from, b.NextOffset()); r.next == from || b.Control() {
 		return nil
 	}
+	r.state.batch = b.BaseOffset()
 	return r.records(b, from)
 }
 

@@ -3,6 +3,7 @@ package kraft
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -20,9 +21,22 @@ type State struct {
 	Records map[any]metadata.Record
 	Topics  map[uuid.UUID]string
 	Configs map[metadata.Resource]map[string]string
+	// Partitions are keyed by topic id and partition number.
+	Partitions map[uuid.UUID]map[int32]*Partition
+	// Deleted are the topics that were deleted since the last snapshot.
+	Deleted map[uuid.UUID]bool
+	// NextProducerID is above every producer id that Kafka has given out.
+	NextProducerID int64
+	// End is the offset after the last record.
+	End int64
+	// UnknownTypes are the record types that Apache Kafka 4.4 does not have. They were skipped.
+	UnknownTypes []uint32
 	// TornBytes counts the bytes after the last complete batch, which a killed Kafka may leave.
 	TornBytes int64
 
+	batch         int64           // base offset of the batch that is being applied
+	version       uint32          // of the record that is being applied
+	stopped       map[int32]int64 // by broker: the batch that fenced it or began its shutdown
 	inTransaction bool
 	pending       [][]byte // the records of the open transaction (KIP-868)
 }
@@ -33,7 +47,11 @@ type userKey struct {
 }
 
 func newState() *State {
-	return &State{Records: map[any]metadata.Record{}, Topics: map[uuid.UUID]string{}, Configs: map[metadata.Resource]map[string]string{}}
+	return &State{
+		Records: map[any]metadata.Record{}, Topics: map[uuid.UUID]string{}, Deleted: map[uuid.UUID]bool{},
+		Configs: map[metadata.Resource]map[string]string{}, Partitions: map[uuid.UUID]map[int32]*Partition{},
+		stopped: map[int32]int64{},
+	}
 }
 
 // Kafka's record types for transactions.
@@ -43,18 +61,32 @@ const (
 	abortTransaction = 25
 )
 
-// decoders apply version 0 of a record, by Kafka's record type. Other types describe brokers and replicas, and are skipped.
-var decoders = map[uint32]func(*State, *kbin.Reader) error{
-	2:  (*State).topic,
-	4:  (*State).config,
-	9:  (*State).removeTopic,
-	10: (*State).token,
-	11: (*State).user,
-	14: (*State).quota,
-	18: (*State).acl,
-	19: (*State).removeACL,
-	22: (*State).removeUser,
-	26: (*State).removeToken,
+// lastType is the highest record type of Apache Kafka 4.4.
+const lastType = 29
+
+type decoder struct {
+	apply      func(*State, *kbin.Reader) error
+	maxVersion uint32
+}
+
+// decoders are keyed by Kafka's record type. docs/migration.md says why the other types are skipped.
+var decoders = map[uint32]decoder{
+	2:  {(*State).topic, 0},
+	3:  {(*State).partition, 2},
+	4:  {(*State).config, 0},
+	5:  {(*State).changePartition, 2},
+	7:  {(*State).fence, 0},
+	8:  {(*State).unfence, 0},
+	9:  {(*State).removeTopic, 0},
+	10: {(*State).token, 0},
+	11: {(*State).user, 0},
+	14: {(*State).quota, 0},
+	15: {(*State).producerIDs, 0},
+	17: {(*State).changeBroker, math.MaxUint32}, // later versions only add tagged fields
+	18: {(*State).acl, 0},
+	19: {(*State).removeACL, 0},
+	22: {(*State).removeUser, 0},
+	26: {(*State).removeToken, 0},
 }
 
 // apply replays the value of one record. After an error the state is unusable.
@@ -68,13 +100,16 @@ func (s *State) apply(value []byte) error {
 		s.inTransaction, s.pending = kind == beginTransaction, nil
 	case kind == endTransaction:
 		return s.commit()
-	case decode == nil:
-	case version != 0:
+	case kind > lastType && !slices.Contains(s.UnknownTypes, kind):
+		s.UnknownTypes = append(s.UnknownTypes, kind)
+	case decode.apply == nil:
+	case version > decode.maxVersion:
 		return fmt.Errorf("record type %d has version %d, which is from a newer Kafka", kind, version)
 	case s.inTransaction:
 		s.pending = append(s.pending, slices.Clone(value))
 	default:
-		if err := errors.Join(decode(s, r), r.Complete()); err != nil {
+		s.version = version
+		if err := errors.Join(decode.apply(s, r), r.Complete()); err != nil {
 			return fmt.Errorf("record type %d: %w", kind, err)
 		}
 	}
@@ -102,6 +137,15 @@ func (s *State) removeTopic(r *kbin.Reader) error {
 	id := r.Uuid()
 	delete(s.Configs, metadata.Resource{Type: metadata.ResourceTopic, Name: s.Topics[id]})
 	delete(s.Topics, id)
+	delete(s.Partitions, id)
+	s.Deleted[id] = true
+	return nil
+}
+
+func (s *State) producerIDs(r *kbin.Reader) error {
+	r.Int32() // broker
+	r.Int64() // its epoch
+	s.NextProducerID = max(s.NextProducerID, r.Int64())
 	return nil
 }
 
@@ -156,10 +200,7 @@ func (s *State) quota(r *kbin.Reader) error {
 	var parts []quota.Part
 	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
 		parts = append(parts, quota.Part{Type: r.CompactString(), Name: r.CompactNullableString()})
-		for tags := r.Uvarint(); tags > 0 && r.Ok(); tags-- {
-			r.Uvarint()
-			r.Span(int(r.Uvarint()))
-		}
+		ReadTags(r)
 	}
 	entity, err := quota.Entity(parts)
 	key := metadata.Quota{Entity: entity, Key: r.CompactString()}

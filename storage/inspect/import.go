@@ -148,7 +148,8 @@ func (c *importScan) partition(path, topic string, p ImportedPartition) error {
 		t.ID = m.TopicID
 	}
 	if !m.TopicID.IsZero() && m.TopicID != t.ID {
-		return fmt.Errorf("topic %s has two ids, %s and %s", topic, t.ID, m.TopicID)
+		return fmt.Errorf("topic %s has two ids, %s and %s (in %s): move away the directories of the deleted one",
+			topic, t.ID, m.TopicID, filepath.Base(path))
 	}
 	if slices.ContainsFunc(t.Partitions, func(o ImportedPartition) bool { return o.Partition == p.Partition }) {
 		return fmt.Errorf("partition %s-%d is in two log directories", topic, p.Partition)

@@ -167,7 +167,7 @@ func TestImportOfDamagedMetadataStopsOnlyWithAnAuthorizer(t *testing.T) {
 	o.Settings = o.Settings[:1]
 	b := proc.New(t, o)
 	b.Start()
-	demandText(t, b.Log(), "are not imported")
+	demandText(t, b.Log(), "unusable", "are not imported")
 	produce(t, client(t, b.Addr), "orders", 0, 1, 20)
 }
 

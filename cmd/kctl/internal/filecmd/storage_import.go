@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -15,8 +14,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/migrate"
+	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/inspect"
 )
@@ -39,7 +41,7 @@ func importColumns() []output.Column[inspect.ImportedTopic] {
 				return n
 			},
 		},
-		{Key: "compacted", Doc: "whether Kafka's cleaner worked on it: it gets cleanup.policy=compact", Value: func(t inspect.ImportedTopic) any {
+		{Key: "compacted", Doc: "whether Kafka's cleaner worked on it", Value: func(t inspect.ImportedTopic) any {
 			return t.Compacted
 		}},
 	}
@@ -50,15 +52,17 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 		Name:      "import",
 		Usage:     "copy the log directories of a stopped Apache Kafka broker into a new data directory",
 		ArgsUsage: "KAFKA_LOG_DIR...",
-		Description: cmdline.Describe("Copies every topic's logs, with ids, epochs and producer state, to DIRECTORY/log, where `kctl serve "+
-			"--import` takes them over at its first start. Kafka's files are not changed. Users, ACLs, quotas, delegation tokens and the "+
-			"settings of topics and groups come from Kafka's KRaft metadata log; name metadata.log.dir too if it is separate. Broker settings "+
-			"and data in ZooKeeper are not imported.",
+		Description: cmdline.Describe("Copies every topic's logs, Kafka's metadata log and its transactions to DIRECTORY/log, where "+
+			"`kctl serve --import` takes them over at its first start. Kafka's files are not changed. Name metadata.log.dir too if it is "+
+			"separate. It warns and refuses as that start would, so give both the same --config and --set. Data in ZooKeeper is not imported.",
 			"kctl storage import --dry-run /var/lib/kafka/data",
 			"kctl storage import --data karst-data /disk1/kafka /disk2/kafka"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "data", Value: "karst-data", Usage: "data `DIRECTORY` to create"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "list the topics and copy nothing"},
+			&cli.StringFlag{Name: "config", Usage: "Kafka's server.properties `FILE`"},
+			&cli.StringSliceFlag{Name: "set", Usage: "a setting of the broker, `NAME=VALUE`; repeat for more"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "go on although something is lost, such as partitions on other brokers"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "list the topics, warn and refuse as the import would, and copy nothing"},
 		}, output.Flags()),
 		Before: refuseOnWindows,
 		Action: output.Listing(s, importColumns(), storageImport),
@@ -69,7 +73,7 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	if err := cmdline.NeedArgs(c, 1, -1, "log directory of Kafka"); err != nil {
 		return nil, err
 	}
-	from := c.Args().Slice()
+	from, to := c.Args().Slice(), filepath.Join(c.String("data"), "log")
 	for _, dir := range from {
 		if _, err := os.Stat(dir); err != nil {
 			return nil, &exit.Error{Status: exit.NotFound, Err: err}
@@ -78,50 +82,93 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 			return nil, err
 		}
 	}
-	found, err := inspect.ImportScan(vfs.OS(), from)
-	if err != nil || c.Bool("dry-run") {
-		return found.Topics, err
+	flags := map[string]string{"karst.import": "true", "karst.data": c.String("data"), "log.dirs": to}
+	if c.Bool("accept-loss") {
+		flags["karst.import.accept.loss"] = "true"
 	}
-	to := filepath.Join(c.String("data"), "log")
-	if err := os.MkdirAll(to, 0o755); err != nil {
-		return nil, err
-	}
-	old, err := os.ReadDir(to)
+	loaded, err := servecmd.LoadBroker(s, settings.Options{Flags: flags, Sets: c.StringSlice("set"), File: c.String("config")})
 	if err != nil {
 		return nil, err
 	}
+	loaded.Broker.LogDirs = from
+	plan, err := servecmd.PlanImport(s, loaded)
+	switch {
+	case plan == nil:
+		return nil, err
+	case err != nil || c.Bool("dry-run"):
+		return plan.Found.Topics, err
+	}
+	if err := copyLogs(c, plan, from, to); err != nil {
+		return nil, err
+	}
+	s.Say("start the broker with: %s", serveLine(c, to))
+	return plan.Found.Topics, nil
+}
+
+// serveLine is the command that imports the copy with the same settings.
+func serveLine(c *cli.Context, logDir string) string {
+	line := "kctl serve --data " + c.String("data") + " --import"
+	if c.Bool("accept-loss") {
+		line += " --accept-loss"
+	}
+	if c.IsSet("config") {
+		line += " --config " + c.String("config") + " --set log.dirs=" + logDir
+	}
+	if c.IsSet("set") {
+		line += ", and the same --set" // not repeated: they may hold secrets
+	}
+	return line
+}
+
+func copyLogs(c *cli.Context, plan *migrate.Plan, from []string, to string) error {
+	old, err := os.ReadDir(to)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	if len(old) > 0 {
-		return nil, &exit.Error{Status: exit.Precondition, Text: to + " is not empty", Advice: "name a --data that does not exist yet"}
+		return &exit.Error{Status: exit.Precondition, Text: to + " is not empty", Advice: "name a --data that does not exist yet"}
+	}
+	if err := os.MkdirAll(to, 0o755); err != nil {
+		return err
+	}
+	done, err := migrate.BeginCopy(vfs.OS(), to)
+	if err != nil {
+		return err
 	}
 	for _, dir := range from {
-		if err := importDir(c, dir, to); err != nil {
-			return nil, exit.About(dir, err)
+		if err := importDir(c, plan, dir, to); err != nil {
+			return exit.About(dir, err)
 		}
 	}
-	s.Say("%d topics; start the broker with: kctl serve --data %s --import", len(found.Topics), c.String("data"))
-	return found.Topics, nil
+	return done()
 }
 
 // importDir copies the partition directories and the log start and cleaner checkpoints. It skips Kafka's clean shutdown marker, which
 // may not hold for all source directories.
-func importDir(c *cli.Context, from, to string) error {
+func importDir(c *cli.Context, plan *migrate.Plan, from, to string) error {
 	entries, err := os.ReadDir(from)
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
 		name := e.Name()
+		source, target := filepath.Join(from, name), filepath.Join(to, name)
+		tp, kind := files.ParseDirName(name)
 		switch {
 		case name == metadata.QuorumTopic+"-0":
-			err = copyDir(c, filepath.Join(from, name), filepath.Join(to, name), 0o700) // it holds password hashes
-		case vfs.IsDir(vfs.OS(), from, e) && partitionDirName.MatchString(name) && !metadata.IsKafkasOwn(name[:strings.LastIndexByte(name, '-')]):
-			err = copyDir(c, filepath.Join(from, name), filepath.Join(to, name), 0o755)
+			if source == plan.MetadataDir {
+				err = copyDir(c, source, target, 0o700) // it holds password hashes
+			}
+		case kind == "" && vfs.IsDir(vfs.OS(), from, e) && plan.Imports(tp):
+			if err = copyDir(c, source, target, 0o755); err == nil {
+				err = plan.PrepareLog(target)
+			}
 		case !e.IsDir() && name == "meta.properties":
-			if err = copyFile(filepath.Join(from, name), filepath.Join(to, name)); errors.Is(err, fs.ErrExist) {
+			if err = copyFile(source, target); errors.Is(err, fs.ErrExist) {
 				err = nil // of the first directory: all are of one cluster and node
 			}
 		case !e.IsDir() && (name == "log-start-offset-checkpoint" || name == "cleaner-offset-checkpoint"):
-			err = mergeCheckpoint(filepath.Join(from, name), filepath.Join(to, name))
+			err = mergeCheckpoint(source, target)
 		}
 		if err != nil {
 			return err

@@ -56,6 +56,7 @@ func Command(s *ui.Session) *cli.Command {
 		&cli.BoolFlag{
 			Name: "import", Usage: "take over the topics, users, ACLs and quotas of log directories that Apache Kafka wrote, at the first start",
 		},
+		&cli.BoolFlag{Name: "accept-loss", Usage: "with --import: go on although something is lost, such as partitions on other brokers"},
 		&cli.BoolFlag{
 			Name:  "bootstrap",
 			Usage: "begin a new cluster with this broker alone, and open the ports for others; data that belongs to a cluster keeps it",
@@ -63,7 +64,7 @@ func Command(s *ui.Session) *cli.Command {
 		&cli.StringSliceFlag{
 			Name: "join", Usage: "HOST:PORT of gossip of brokers to join; repeat or separate by commas, the own address is ignored",
 		},
-		&cli.BoolFlag{Name: "dry-run", Usage: "print the configuration in force, defaults included, and exit"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "print the configuration in force, defaults included, and what --import would do, and exit"},
 	}
 	for _, o := range serveOptions {
 		flags = append(flags, &cli.StringFlag{Name: o.flag, Usage: o.usage})
@@ -95,7 +96,10 @@ func serve(c *cli.Context, s *ui.Session) error {
 	}
 	if c.Bool("dry-run") {
 		SayWarnings(s, loaded.Warnings)
-		return loaded.Print(s.Out)
+		if err := loaded.Print(s.Out); err != nil || !loaded.Broker.Import {
+			return err
+		}
+		return dryImport(s, loaded)
 	}
 	return RunBroker(c.Context, s, loaded, loaded.CompatImage)
 }
@@ -190,7 +194,9 @@ func loadOptions(c *cli.Context) settings.Options {
 			o.Flags[option] = strings.Join(c.StringSlice(flag), ",")
 		}
 	}
-	for flag, option := range map[string]string{"import": "karst.import", "bootstrap": "karst.bootstrap"} {
+	for flag, option := range map[string]string{
+		"import": "karst.import", "accept-loss": "karst.import.accept.loss", "bootstrap": "karst.bootstrap",
+	} {
 		if c.Bool(flag) {
 			o.Flags[option] = "true"
 		}

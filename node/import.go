@@ -1,0 +1,24 @@
+package node
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/node/migrate"
+)
+
+func importOptions(n *Node) migrate.Options {
+	return migrate.Options{FS: n.o.FS, Config: n.o.Config, Static: n.o.Static, Self: n.id, Wall: n.o.Wall, Logger: n.log}
+}
+
+// finishImport runs at every start, once the broker is registered and before it gives out a producer id.
+func finishImport(ctx context.Context, n *Node, parts *stages, last migrate.LastRun) error {
+	o := importOptions(n)
+	release, err := o.Finish(ctx, n.cluster, n.dirs, last)
+	if release {
+		parts.start("Kafka's transactions", func(ctx context.Context) error {
+			o.ReleaseTxns(ctx, n.quorum)
+			return nil
+		}, nil)
+	}
+	return err
+}

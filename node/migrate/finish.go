@@ -1,0 +1,160 @@
+package migrate
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/kraft"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// LastRun describes the broker's last registered run.
+type LastRun struct {
+	SameDisks bool // there is one, and it had these log directories
+	Clean     bool // it stopped cleanly
+}
+
+// Finish moves the producer id counter far above every id that the local logs remember. A new
+// producer with such an id would have its batches taken for retries, and acknowledged unwritten.
+// It runs at every start, because an earlier release may have done the import, or the metadata may
+// be older than the logs. The broker must be registered and its logs recovered.
+//
+// The result says that ReleaseTxns has work to do.
+func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.Dirs, last LastRun) (bool, error) {
+	before := o.loadState()
+	s, counter := before, c.Image().NextProducerID()
+	s.Unfinished = ""
+	if !s.found || !last.SameDisks || !last.Clean { // otherwise the logs hold no new ids, and stay unloaded
+		known := counter
+		if !s.found && last.SameDisks {
+			known = o.inspectEarlierImport(&s, c.View(), dirs.Found())
+		}
+		if known = aboveLogs(known, dirs); known > counter {
+			s.NextProducerID = max(s.NextProducerID, known+cluster.ProducerIDDistance)
+		}
+	}
+	if !s.found || s.NextProducerID != before.NextProducerID || before.Unfinished != "" {
+		if err := o.saveState(s); err != nil { // on a full disk the broker must still start
+			o.Logger.Warn("cannot record the state of the import: the next start checks again", "err", err)
+		}
+	}
+	if s.NextProducerID > counter {
+		o.Logger.Info("skipping producer ids that the logs may remember", "from", counter, "to", s.NextProducerID)
+		if err := cluster.SkipProducerIDs(ctx, c, s.NextProducerID); err != nil {
+			return false, fmt.Errorf("skip producer ids: %w", err)
+		}
+	}
+	return s.ReleaseTxns, nil
+}
+
+// aboveLogs returns next, raised above the producer ids in the open logs.
+func aboveLogs(next int64, dirs *storage.Dirs) int64 {
+	var ids []int64
+	for _, f := range dirs.Found() {
+		if l, ok := dirs.Get(f.TopicPartition); ok {
+			for _, info := range l.Producers() {
+				if info.ID >= next {
+					ids = append(ids, info.ID)
+				}
+			}
+		}
+	}
+	slices.Sort(ids)
+	return above(next, ids...)
+}
+
+// inspectEarlierImport finds the local topics that an earlier release imported, and records those
+// whose policy it could not know. It changes no setting. If that release left the producer id
+// counter near Kafka's, the result is above both, and otherwise it is the counter.
+func (o Options) inspectEarlierImport(s *state, v controller.View, logs []storage.FoundLog) (next int64) {
+	var kafka *kraft.State
+	if dir, found := find(o.FS, o.dirs(), kraft.DirName); found && len(logs) > 0 {
+		kafka, _ = kraft.Read(o.FS, dir) // without it, no policy is known
+	}
+	next = v.Image.NextProducerID()
+	imported := false
+	for i, l := range logs {
+		t, ok := v.Image.Topic(l.Topic)
+		if !ok || i > 0 && logs[i-1].Topic == l.Topic {
+			continue
+		}
+		listed := kafka != nil && kafka.Topics[t.ID] == t.Name
+		if !listed && !beganAtLaterEpoch(t) && !o.hasKafkasFiles(l) {
+			continue
+		}
+		imported = true
+		has := v.Layers()
+		has.Topic = v.Image.Configs(topicResource(t.Name))
+		if listed {
+			if had := kafkaLayers(kafka, o, t.Name); policyKnown(had, false) && samePolicy(had, has) {
+				continue
+			}
+		}
+		if !metadata.IsInternal(t.Name) {
+			s.UnknownPolicy = append(s.UnknownPolicy, t.ID.String())
+		}
+	}
+	if !imported || next >= cluster.ProducerIDDistance {
+		return next
+	}
+	if kafka != nil {
+		next = above(next, kafka.NextProducerID)
+	}
+	return next + 1
+}
+
+// beganAtLaterEpoch reports whether a topic was created with a leader epoch above 0, as only an import
+// does. Every later leader epoch also raises the partition epoch, until other changes hide the trace.
+func beganAtLaterEpoch(t *metadata.Topic) bool {
+	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
+		return int64(p.LeaderEpoch) > int64(p.PartitionEpoch)
+	})
+}
+
+// UnknownPolicy lists the imported topics whose policy nobody has set.
+func (o Options) UnknownPolicy(v controller.View) (topics []private.UnknownPolicy) {
+	earlier := map[string]bool{}
+	for _, id := range o.loadState().UnknownPolicy {
+		earlier[id] = true
+	}
+	l := v.Layers()
+	for t := range v.Image.Topics() {
+		l.Topic = v.Image.Configs(topicResource(t.Name))
+		if kept := controller.HasUnknownPolicy(l.Topic); kept || earlier[t.ID.String()] && !policyChosen(l) {
+			topics = append(topics, private.UnknownPolicy{Topic: t.Name, Kept: kept})
+		}
+	}
+	return topics
+}
+
+// policyChosen reports whether a topic's retention time is set at run time, or its policy has none.
+func policyChosen(l config.Layers) bool {
+	policy, _ := l.TopicValue("cleanup.policy")
+	retention, _ := l.TopicValue("retention.ms")
+	return !strings.Contains(policy.Value, "delete") ||
+		retention.Source != config.SourceStatic && retention.Source != config.SourceDefault
+}
+
+// hasKafkasFiles reports whether a partition's directory has a producer snapshot that Kafka wrote.
+func (o Options) hasKafkasFiles(l storage.FoundLog) bool {
+	dir := filepath.Join(l.Dir, l.TopicPartition.String())
+	offsets, _ := inspect.ImportBases(o.FS, dir, files.SuffixSnapshot) // recovery reports a broken directory
+	if len(offsets) == 0 {
+		return false
+	}
+	b, _ := files.ReadIfExists(o.FS, files.SegmentPath(dir, offsets[0], files.SuffixSnapshot))
+	_, byKarst, ok := producer.DecodeSnapshot(b, math.MaxInt)
+	return ok && !byKarst
+}

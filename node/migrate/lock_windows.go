@@ -1,0 +1,6 @@
+package migrate
+
+import "github.com/karstlog/karst/internal/vfs"
+
+// hasRecordLock is false: on Windows, only a dry run is possible.
+func hasRecordLock(vfs.FS, string) bool { return false }

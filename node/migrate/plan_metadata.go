@@ -1,0 +1,116 @@
+package migrate
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/node/kraft"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/quota"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// readMetadata reads Kafka's metadata log, if there is one that describes these directories.
+func (p *Plan) readMetadata() error {
+	const lost = "users, ACLs, quotas and settings are not imported, and partitions on other brokers can go unnoticed"
+	auth := p.o.Config.Authorization
+	dir, found := find(p.o.FS, p.o.dirs(), kraft.DirName)
+	var why string
+	switch {
+	case p.history == karstLast:
+		// Kafka's log would bring back deleted users, and retention limits that were raised.
+		why = "Karst has served these directories since Kafka did"
+	case !found:
+		why = "there is no " + kraft.DirName + " (ZooKeeper's data is not read; for KRaft, set metadata.log.dir)"
+	default:
+		s, err := kraft.Read(p.o.FS, dir)
+		if err == nil {
+			err = p.checkCurrent(dir, s)
+		}
+		if err == nil {
+			p.useMetadata(dir, s)
+			return nil
+		}
+		if auth.Enabled { // the log may hold Deny rules
+			return fmt.Errorf("import Kafka's metadata: %w; restore %s from another node, or move it away to import only topics",
+				err, kraft.DirName)
+		}
+		why = fmt.Sprintf("Kafka's metadata log is unusable (%v)", err)
+	}
+	if len(p.Found.Topics) == 0 {
+		return nil
+	}
+	p.note("%s: %s", why, lost)
+	if auth.Enabled && auth.AllowIfNoACL {
+		p.lose("without Kafka's ACLs, allow.everyone.if.no.acl.found=true opens every topic to every user: " +
+			"set it to false until the ACLs are created again")
+	}
+	return nil
+}
+
+// checkCurrent refuses a metadata log that is not the one with which Kafka last used the directories.
+func (p *Plan) checkCurrent(dir string, s *kraft.State) error {
+	owner, err := files.ReadMetaProperties(p.o.FS, filepath.Dir(dir))
+	if err == nil && p.Found.ClusterID != "" && owner.ClusterID != p.Found.ClusterID {
+		return fmt.Errorf("%s belongs to cluster %s, the logs to cluster %s", dir, owner.ClusterID, p.Found.ClusterID)
+	}
+	for _, logDir := range p.o.Config.LogDirs {
+		if m, err := files.ReadMetaProperties(p.o.FS, logDir); err == nil && m.Version == 0 {
+			return fmt.Errorf("%s is outdated: Kafka last used %s with ZooKeeper", dir, logDir)
+		}
+		// A broker's epoch is the offset at which it registered.
+		var stop struct{ BrokerEpoch int64 }
+		b, _ := files.Read(p.o.FS, filepath.Join(logDir, dirstate.KafkaShutdownFile), files.MaxMetaBytes)
+		if json.Unmarshal(b, &stop) == nil && stop.BrokerEpoch >= s.End {
+			return fmt.Errorf("%s is outdated: it ends at offset %d, before the broker's last start at offset %d",
+				dir, s.End, stop.BrokerEpoch)
+		}
+	}
+	return nil
+}
+
+func (p *Plan) useMetadata(dir string, s *kraft.State) {
+	p.MetadataDir, p.kafka, p.nextProducerID = dir, s, s.NextProducerID
+	if s.TornBytes > 0 {
+		p.note("Kafka's metadata log ends inside a batch: its last %d bytes are not imported", s.TornBytes)
+	}
+	if len(s.UnknownTypes) > 0 {
+		p.note("Kafka's metadata log has records of the unknown types %v: they are not imported", s.UnknownTypes)
+	}
+}
+
+// planSecurity takes the valid users, ACLs, quotas and tokens.
+func (p *Plan) planSecurity() error {
+	if p.kafka == nil {
+		return nil
+	}
+	var invalid []string
+	hasACL := false
+	p.records = slices.DeleteFunc(slices.Collect(maps.Values(p.kafka.Records)), func(r metadata.Record) bool {
+		var name string
+		var err error
+		switch r := r.(type) {
+		case metadata.SCRAMCredential:
+			name, err = "user "+r.User, r.Check()
+		case metadata.ACL:
+			name, err, hasACL = acl.Binding(r).String(), acl.Binding(r).Check(), true
+		case metadata.Quota:
+			name, err = quota.Describe(quota.Parts(r.Entity)), quota.Check(r)
+		}
+		if err != nil {
+			invalid = append(invalid, fmt.Sprintf("%s is not imported: %v", name, err))
+		}
+		return err != nil
+	})
+	slices.Sort(invalid)
+	p.Notes = append(p.Notes, invalid...)
+	if hasACL && !p.o.Config.Authorization.Enabled {
+		p.note("the imported ACLs are not enforced: set authorizer.class.name")
+	}
+	return nil
+}

@@ -1,0 +1,144 @@
+package migrate
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/kraft"
+)
+
+// policySettings are the settings of a topic that decide which records are removed, and when.
+var policySettings = []string{
+	"cleanup.policy", "retention.ms", "retention.bytes", "min.compaction.lag.ms", "delete.retention.ms",
+}
+
+var allBrokers = metadata.Resource{Type: metadata.ResourceBroker}
+
+func topicResource(name string) metadata.Resource {
+	return metadata.Resource{Type: metadata.ResourceTopic, Name: name}
+}
+
+// runTimeSettings returns the run-time settings that were in force on one of Kafka's brokers.
+func runTimeSettings(s *kraft.State, broker metadata.BrokerID) map[string]string {
+	values := map[string]string{}
+	maps.Copy(values, s.Configs[allBrokers])
+	maps.Copy(values, s.Configs[metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(broker))}])
+	return values
+}
+
+// planDefaults makes the broker's run-time settings the cluster's defaults. That includes those set
+// for this broker alone: they governed these logs, and must also govern the replicas made of them.
+func (p *Plan) planDefaults() error {
+	if p.kafka == nil {
+		return nil
+	}
+	values := runTimeSettings(p.kafka, p.o.Self)
+	// Kafka 4 stores this default by itself. As a choice it would turn off Karst's safer default.
+	if _, static := p.o.Static["min.insync.replicas"]; !static && values["min.insync.replicas"] == "1" {
+		delete(values, "min.insync.replicas")
+	}
+	var skipped []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		o, ok := config.Lookup(config.ScopeBroker, name)
+		if !ok || o.Update != config.ClusterWide || o.Treatment != config.Honour || o.Sensitive ||
+			strings.HasPrefix(name, "listener.") || strings.HasPrefix(name, "karst.") || isThrottle(name) {
+			skipped = append(skipped, name) // only the name: the value may be a secret
+			delete(values, name)
+		}
+	}
+	if len(skipped) > 0 {
+		p.note("these run-time settings of Kafka's brokers are not imported: %s", list(skipped))
+	}
+	return p.planSettings(allBrokers, values)
+}
+
+// isThrottle reports whether a setting belongs to a move of replicas, which is not imported.
+func isThrottle(name string) bool {
+	return strings.Contains(name, ".throttled.") || name == "replica.alter.log.dirs.io.max.bytes.per.second"
+}
+
+// planGroups takes the settings of groups and of client metrics subscriptions.
+func (p *Plan) planGroups() error {
+	if p.kafka == nil {
+		return nil
+	}
+	for _, r := range slices.SortedFunc(maps.Keys(p.kafka.Configs), compareResources) {
+		if r.Type == metadata.ResourceTopic || r.Type == metadata.ResourceBroker {
+			continue
+		}
+		if err := p.planSettings(r, p.kafka.Configs[r]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func compareResources(a, b metadata.Resource) int {
+	if a.Type != b.Type {
+		return int(a.Type) - int(b.Type)
+	}
+	return strings.Compare(a.Name, b.Name)
+}
+
+func (p *Plan) planSettings(r metadata.Resource, values map[string]string) error {
+	valid := p.validSettings(p.view, r, values)
+	if len(valid) == 0 {
+		return nil
+	}
+	return p.add(metadata.SetConfigs{Resource: r, Set: valid})
+}
+
+// validSettings takes all settings of a resource if they are valid together, and otherwise as many as it can.
+func (p *Plan) validSettings(view controller.View, r metadata.Resource, values map[string]string) map[string]string {
+	var all, valid []controller.ConfigOp
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if !isThrottle(name) {
+			all = append(all, controller.ConfigOp{Name: name, Op: controller.OpSet, Value: new(values[name])})
+		}
+	}
+	if whole, err := view.AlterConfigs(controller.ConfigChange{Resource: r, Ops: all}); err == nil {
+		return whole.Set
+	}
+	var set map[string]string
+	for _, op := range all {
+		more, err := view.AlterConfigs(controller.ConfigChange{Resource: r, Ops: append(valid, op)})
+		if err != nil {
+			p.note("the setting %s of %q is not imported: %v", op.Name, r.Name, err)
+			continue
+		}
+		set, valid = more.Set, append(valid, op)
+	}
+	return set
+}
+
+// policyKnown reports whether a topic's policy under Kafka follows from its layers. Kafka's static
+// settings are in no log directory, so Karst's count only where they are given: a default that
+// deletes would be a guess. compacts says that Kafka's cleaner has worked on a topic that has no
+// cleanup.policy of its own, which disproves the default policy.
+func policyKnown(l config.Layers, compacts bool) bool {
+	policy, _ := l.TopicValue("cleanup.policy")
+	retention, _ := l.TopicValue("retention.ms")
+	if policy.Source == config.SourceDefault && compacts {
+		return false
+	}
+	return !strings.Contains(policy.Value, "delete") || retention.Source != config.SourceDefault
+}
+
+// samePolicy reports whether two sets of layers remove the same records.
+func samePolicy(a, b config.Layers) bool {
+	return !slices.ContainsFunc(policySettings, func(name string) bool {
+		x, _ := a.TopicValue(name)
+		y, _ := b.TopicValue(name)
+		return x.Value != y.Value
+	})
+}
+
+// kafkaLayers returns the settings that Kafka had for a topic, as far as they are known.
+func kafkaLayers(s *kraft.State, o Options, topic string) config.Layers {
+	return config.Layers{Topic: s.Configs[topicResource(topic)], Broker: runTimeSettings(s, o.Self), Static: o.Static}
+}

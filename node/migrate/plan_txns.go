@@ -1,0 +1,136 @@
+package migrate
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
+)
+
+// planTxns takes over Kafka's transactional ids. Karst's coordinator then finishes the decided
+// transactions. An open one goes on until its producer ends it, is replaced or times out.
+//
+// An outdated decision would end a later transaction of the same producer, so only logs that were
+// in sync and can be read completely count.
+func (p *Plan) planTxns() error {
+	if p.history == karstLast {
+		return nil
+	}
+	for _, l := range p.logs {
+		if l.Topic != txnTopic || !l.inSync {
+			continue
+		}
+		state, err := readTxnLog(p.o.FS, l.path, l.end >= 0)
+		if err != nil {
+			p.lose("the transactions in %s are unknown: %v", l, err)
+			continue
+		}
+		p.txns = append(p.txns, state.txns...)
+	}
+	var open, decided []string
+	for _, t := range p.txns {
+		limit := p.o.Config.Transactions.MaxTimeout.Milliseconds()
+		switch {
+		case t.State.Prepared():
+			decided = append(decided, t.ID)
+		case t.State != metadata.TxnOngoing:
+		case int64(t.TimeoutMillis) > limit && !t.overdue(p.o.Wall().UnixMilli()):
+			p.lose("the open transaction of %s has a timeout of %d ms and would be aborted after %d: "+
+				"raise transaction.max.timeout.ms", t.ID, t.TimeoutMillis, limit)
+		default:
+			open = append(open, t.ID)
+		}
+	}
+	if len(decided) > 0 {
+		p.note("these transactions are finished as Kafka decided: %s", list(decided))
+	}
+	if len(open) > 0 {
+		p.note("these transactions are open, and are aborted unless their producers end them in time: %s", list(open))
+	}
+	return nil
+}
+
+// planProducers finds the highest producer id, and the open transactions that no coordinator knows.
+func (p *Plan) planProducers() error {
+	busy := map[int64][]files.TopicPartition{}
+	for _, t := range p.txns {
+		p.nextProducerID = above(p.nextProducerID, t.ProducerID, t.NextProducerID)
+		if t.busy() {
+			busy[t.ProducerID] = t.partitions
+		}
+	}
+	for _, l := range p.logs {
+		if metadata.IsKafkasOwn(l.Topic) {
+			continue
+		}
+		producers, err := inspect.ImportProducers(p.o.FS, l.path, l.end)
+		if err != nil {
+			return fmt.Errorf("read the producers of %s: %w", l, err)
+		}
+		for _, info := range producers {
+			p.nextProducerID = above(p.nextProducerID, info.ID)
+			if info.TxnFirst >= 0 && !slices.Contains(busy[info.ID], l.TopicPartition) {
+				p.note("%s has an open transaction of producer %d whose outcome is unknown, and read_committed consumers stop "+
+					"there; to abort it: kctl txn abort --topic %s --partition %d --start-offset %d",
+					l, info.ID, l.Topic, l.Partition, info.TxnFirst)
+			}
+		}
+	}
+	return nil
+}
+
+// producerIDReach bounds how far one id moves the counter. A client can write any id into a batch,
+// and the counter moves a million per command. It never arrives at an id that is further away.
+const producerIDReach = 100_000_000_000
+
+// above returns next, raised above those of the ids that are within reach.
+func above(next int64, ids ...int64) int64 {
+	for _, id := range ids {
+		if id >= next && id-next < producerIDReach {
+			next = id + 1
+		}
+	}
+	return next
+}
+
+func (t kafkaTxn) busy() bool { return t.State == metadata.TxnOngoing || t.State.Prepared() }
+
+func (t kafkaTxn) overdue(nowMillis int64) bool {
+	return t.State == metadata.TxnOngoing && t.StartedMillis+int64(t.TimeoutMillis) < nowMillis
+}
+
+// next returns the command that brings the image one step closer to t, or nil when it is there.
+// Each command needs the revision that the previous one left, so they are proposed in rounds.
+func (t kafkaTxn) next(im *metadata.Image, nowMillis int64) metadata.Command {
+	if t.overdue(nowMillis) && t.Epoch < math.MaxInt16 { // Kafka would abort it at its start
+		t.State, t.LastEpoch, t.Epoch, t.UpdatedMillis = metadata.TxnPrepareAbort, t.Epoch, t.Epoch+1, nowMillis
+	}
+	have, ok := im.Txn(t.ID)
+	switch {
+	case !ok:
+		return metadata.InitTxn{
+			ID: t.ID, ProducerID: t.ProducerID, Epoch: t.Epoch, LastEpoch: -1, PreviousProducerID: -1,
+			TimeoutMillis: t.TimeoutMillis, NowMillis: t.UpdatedMillis,
+		}
+	case have.State == t.State:
+	case have.State == metadata.TxnEmpty:
+		add := metadata.AddToTxn{ID: t.ID, Revision: have.Revision, Version: t.Version, NowMillis: t.StartedMillis}
+		for _, tp := range t.partitions {
+			if topic, ok := im.Topic(tp.Topic); ok && int(tp.Partition) < len(topic.Partitions) {
+				add.Partitions = append(add.Partitions, metadata.TxnPartition{Topic: topic.ID, Partition: tp.Partition})
+			}
+		}
+		return add
+	case have.State == metadata.TxnOngoing:
+		return metadata.PrepareTxn{
+			ID: t.ID, Revision: have.Revision, Epoch: t.Epoch, LastEpoch: t.LastEpoch, NextProducerID: t.NextProducerID,
+			Commit: t.State == metadata.TxnPrepareCommit || t.State == metadata.TxnCompleteCommit, NowMillis: t.UpdatedMillis,
+		}
+	case have.State.Prepared() && !t.busy(): // the producer may still retry its EndTxn
+		return metadata.CompleteTxn{ID: t.ID, Revision: have.Revision, NowMillis: t.UpdatedMillis}
+	}
+	return nil
+}

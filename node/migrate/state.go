@@ -1,0 +1,54 @@
+package migrate
+
+import (
+	"encoding/json"
+	"path/filepath"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// stateFile holds the state in the data directory. Earlier releases ignore it.
+const stateFile = "import.json"
+
+// state is the work that an import leaves for later starts. Without the file, a start looks for the
+// traces of an import by an earlier release.
+type state struct {
+	// Unfinished is the digest of the plan, from before its first command until the broker has registered.
+	Unfinished string `json:"unfinished,omitempty"`
+	// NextProducerID is where the cluster's counter must be before this broker gives out an id.
+	NextProducerID int64 `json:"next_producer_id,omitempty"`
+	// ReleaseTxns says that Kafka's __transaction_state still has ids that were imported.
+	ReleaseTxns bool `json:"release_txns,omitempty"`
+	// UnknownPolicy has the ids of the topics that an earlier release imported without their policy.
+	UnknownPolicy []string `json:"unknown_policy,omitempty"`
+
+	found bool // the file exists and is intact
+}
+
+func (o Options) statePath() string { return filepath.Join(o.Config.Data, stateFile) }
+
+func (o Options) loadState() (s state) {
+	b, err := files.ReadIfExists(o.FS, o.statePath())
+	if err != nil || json.Unmarshal(b, &s) != nil {
+		return state{}
+	}
+	s.found = true
+	return s
+}
+
+func (o Options) saveState(s state) error {
+	b, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if string(b) == "{}" && !s.found { // it only saves work, and a new broker's start need not wait for a sync
+		return files.WriteUnsynced(o.FS, o.statePath(), b)
+	}
+	return files.WriteAtomic(o.FS, o.statePath(), b)
+}
+
+// Done reports whether a broker has finished a start with this data directory, so that no import is due.
+func (o Options) Done() bool {
+	s := o.loadState()
+	return s.found && s.Unfinished == ""
+}
