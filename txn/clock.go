@@ -54,18 +54,23 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 	return d
 }
 
+// keptGrace is how much longer an id lives while it has kept decisions, which are dropped with it. It
+// has an end, because a leader never releases a decision that its own snapshot lacked.
+const keptGrace = 7 * 24 * time.Hour
+
 // Expired returns up to limit commands that remove transactional ids unused for longer than Expiry.
 func (r Rules) Expired(im *metadata.Image, nowMillis int64, limit int) []metadata.Command {
 	var out []metadata.Command
 	if r.Expiry <= 0 {
 		return nil
 	}
-	oldest := nowMillis - r.Expiry.Milliseconds()
+	oldest, kept := nowMillis-r.Expiry.Milliseconds(), metadata.LedgerOf(im)
 	for t := range im.Txns() {
 		if len(out) == limit {
 			break
 		}
-		if t.State != metadata.TxnOngoing && !t.State.Prepared() && t.UpdatedMillis < oldest {
+		if t.State != metadata.TxnOngoing && !t.State.Prepared() && t.UpdatedMillis < oldest &&
+			(!kept.Has(t.ID) || t.UpdatedMillis < oldest-keptGrace.Milliseconds()) {
 			out = append(out, metadata.ForgetTxn{ID: t.ID, Revision: t.Revision})
 		}
 	}

@@ -10,15 +10,17 @@ import (
 
 // Apply returns the image after c, which is at this index of the Raft log (several commands may share one). An error means that c's
 // precondition failed, as it does on every broker. Only the index changes then, and the delta is empty.
+// The kept decisions (see Ledger) follow both kinds of commands.
 func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	next := *im
 	next.index = index
 	d, err := next.apply(c)
 	if err != nil {
 		same := *im
-		same.index = index
+		same.index, same.ledger = index, im.ledger.after(c, im, im, false)
 		return &same, Delta{}, err
 	}
+	next.ledger = im.ledger.after(c, im, &next, true)
 	return &next, d, nil
 }
 

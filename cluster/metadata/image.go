@@ -42,6 +42,7 @@ type Image struct {
 	configs        *iradix.Tree[*configSet]
 	txns           *iradix.Tree[*Txn]
 	busyTxns       *iradix.Tree[*Txn] // those of txns that are ongoing or prepared
+	ledger         Ledger             // not in the checksum
 	security       *Security
 	partitionCount int
 	nextProducerID int64
@@ -139,6 +140,7 @@ func Empty() *Image {
 		configs:  iradix.New[*configSet](),
 		txns:     iradix.New[*Txn](),
 		busyTxns: iradix.New[*Txn](),
+		ledger:   Ledger{iradix.New[*Kept]()},
 		security: newSecurity(),
 	}
 }

@@ -2088,9 +2088,11 @@ func (x *PbConfigSet) GetVersion() uint64 {
 
 type PbEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Records       uint64                 `protobuf:"varint,1,opt,name=records" json:"records,omitempty"`    // before this one
-	Crc           uint32                 `protobuf:"fixed32,2,opt,name=crc" json:"crc,omitempty"`           // CRC-32C of all bytes before this record
-	Checksum      uint64                 `protobuf:"fixed64,3,opt,name=checksum" json:"checksum,omitempty"` // of the image
+	Records       uint64                 `protobuf:"varint,1,opt,name=records" json:"records,omitempty"`                       // before this one
+	Crc           uint32                 `protobuf:"fixed32,2,opt,name=crc" json:"crc,omitempty"`                              // CRC-32C of all bytes before this record
+	Checksum      uint64                 `protobuf:"fixed64,3,opt,name=checksum" json:"checksum,omitempty"`                    // of the image
+	Ledger        []byte                 `protobuf:"bytes,4,opt,name=ledger" json:"ledger,omitempty"`                          // an encoded PbLedger, which older releases ignore
+	LedgerCrc     uint32                 `protobuf:"fixed32,5,opt,name=ledger_crc,json=ledgerCrc" json:"ledger_crc,omitempty"` // CRC-32C of ledger
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2142,6 +2144,20 @@ func (x *PbEnd) GetCrc() uint32 {
 func (x *PbEnd) GetChecksum() uint64 {
 	if x != nil {
 		return x.Checksum
+	}
+	return 0
+}
+
+func (x *PbEnd) GetLedger() []byte {
+	if x != nil {
+		return x.Ledger
+	}
+	return nil
+}
+
+func (x *PbEnd) GetLedgerCrc() uint32 {
+	if x != nil {
+		return x.LedgerCrc
 	}
 	return 0
 }
@@ -2312,11 +2328,14 @@ const file_metadata_proto_rawDesc = "" +
 	"\x04type\x18\x01 \x01(\x05R\x04type\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x122\n" +
 	"\aconfigs\x18\x03 \x03(\v2\x18.karst.metadata.PbConfigR\aconfigs\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x04R\aversion\"O\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\"\x86\x01\n" +
 	"\x05PbEnd\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x10\n" +
 	"\x03crc\x18\x02 \x01(\aR\x03crc\x12\x1a\n" +
-	"\bchecksum\x18\x03 \x01(\x06R\bchecksumB<Z3github.com/karstlog/karst/cluster/metadata;metadata\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\bchecksum\x18\x03 \x01(\x06R\bchecksum\x12\x16\n" +
+	"\x06ledger\x18\x04 \x01(\fR\x06ledger\x12\x1d\n" +
+	"\n" +
+	"ledger_crc\x18\x05 \x01(\aR\tledgerCrcB<Z3github.com/karstlog/karst/cluster/metadata;metadata\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_metadata_proto_rawDescOnce sync.Once

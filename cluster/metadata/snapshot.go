@@ -16,6 +16,7 @@ import (
 // A snapshot is an image as a stream: a magic, then protobuf records, each with its length in front as a varint: a
 // header, the brokers, the ids allotted to others, the topics, the settings, the transactions, the security records, and an
 // end with the number of records, a CRC-32C of all bytes before it and the image's checksum. The reader verifies all three.
+// The end also holds the kept decisions of transactions.
 const (
 	snapshotMagic   = "KRSTMETA"
 	snapshotVersion = 1
@@ -49,9 +50,9 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Txn{txnToProto(t)}})
 	}
 	s.security(im.security)
-	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{&PbEnd{
-		Records: s.records, Crc: s.crc.Sum32(), Checksum: im.checksum,
-	}}})
+	end := &PbEnd{Records: s.records, Crc: s.crc.Sum32(), Checksum: im.checksum}
+	s.err = first(s.err, im.ledger.encodeInto(end))
+	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{end}})
 	if s.err != nil {
 		return fmt.Errorf("write metadata snapshot: %w", s.err)
 	}
@@ -316,5 +317,7 @@ func (s *snapshotReader) end(e *PbEnd, crc uint32) error {
 	} else if !errors.Is(err, io.EOF) {
 		return err
 	}
-	return nil
+	var err error
+	s.im.ledger, err = decodeLedger(e)
+	return err
 }

@@ -691,6 +691,255 @@ func (*PbSyncTxns) Descriptor() ([]byte, []int) {
 	return file_txn_proto_rawDescGZIP(), []int{8}
 }
 
+// PbLedger holds the decisions whose markers may not be synced yet, in snapshots; see kept.go.
+type PbLedger struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []*PbKept              `protobuf:"bytes,1,rep,name=ids" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbLedger) Reset() {
+	*x = PbLedger{}
+	mi := &file_txn_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbLedger) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbLedger) ProtoMessage() {}
+
+func (x *PbLedger) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbLedger.ProtoReflect.Descriptor instead.
+func (*PbLedger) Descriptor() ([]byte, []int) {
+	return file_txn_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PbLedger) GetIds() []*PbKept {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+type PbKept struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
+	Partitions    []*PbKeptPartition     `protobuf:"bytes,2,rep,name=partitions" json:"partitions,omitempty"`
+	Prepared      *PbDecision            `protobuf:"bytes,3,opt,name=prepared" json:"prepared,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbKept) Reset() {
+	*x = PbKept{}
+	mi := &file_txn_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbKept) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbKept) ProtoMessage() {}
+
+func (x *PbKept) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbKept.ProtoReflect.Descriptor instead.
+func (*PbKept) Descriptor() ([]byte, []int) {
+	return file_txn_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *PbKept) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *PbKept) GetPartitions() []*PbKeptPartition {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *PbKept) GetPrepared() *PbDecision {
+	if x != nil {
+		return x.Prepared
+	}
+	return nil
+}
+
+type PbKeptPartition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Partition     int32                  `protobuf:"varint,2,opt,name=partition" json:"partition,omitempty"`
+	Decisions     []*PbDecision          `protobuf:"bytes,3,rep,name=decisions" json:"decisions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbKeptPartition) Reset() {
+	*x = PbKeptPartition{}
+	mi := &file_txn_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbKeptPartition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbKeptPartition) ProtoMessage() {}
+
+func (x *PbKeptPartition) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbKeptPartition.ProtoReflect.Descriptor instead.
+func (*PbKeptPartition) Descriptor() ([]byte, []int) {
+	return file_txn_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *PbKeptPartition) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *PbKeptPartition) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *PbKeptPartition) GetDecisions() []*PbDecision {
+	if x != nil {
+		return x.Decisions
+	}
+	return nil
+}
+
+type PbDecision struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ProducerId    int64                  `protobuf:"varint,1,opt,name=producer_id,json=producerId" json:"producer_id,omitempty"`
+	FirstEpoch    int32                  `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch" json:"first_epoch,omitempty"`
+	Epoch         int32                  `protobuf:"varint,3,opt,name=epoch" json:"epoch,omitempty"`
+	Bumped        bool                   `protobuf:"varint,4,opt,name=bumped" json:"bumped,omitempty"`
+	Outcome       int32                  `protobuf:"varint,5,opt,name=outcome" json:"outcome,omitempty"`
+	Revision      uint64                 `protobuf:"varint,6,opt,name=revision" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbDecision) Reset() {
+	*x = PbDecision{}
+	mi := &file_txn_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbDecision) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbDecision) ProtoMessage() {}
+
+func (x *PbDecision) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbDecision.ProtoReflect.Descriptor instead.
+func (*PbDecision) Descriptor() ([]byte, []int) {
+	return file_txn_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *PbDecision) GetProducerId() int64 {
+	if x != nil {
+		return x.ProducerId
+	}
+	return 0
+}
+
+func (x *PbDecision) GetFirstEpoch() int32 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *PbDecision) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *PbDecision) GetBumped() bool {
+	if x != nil {
+		return x.Bumped
+	}
+	return false
+}
+
+func (x *PbDecision) GetOutcome() int32 {
+	if x != nil {
+		return x.Outcome
+	}
+	return 0
+}
+
+func (x *PbDecision) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 var File_txn_proto protoreflect.FileDescriptor
 
 const file_txn_proto_rawDesc = "" +
@@ -755,7 +1004,29 @@ const file_txn_proto_rawDesc = "" +
 	"\rPbCompleteTxn\"\r\n" +
 	"\vPbForgetTxn\"\f\n" +
 	"\n" +
-	"PbSyncTxnsB<Z3github.com/karstlog/karst/cluster/metadata;metadata\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"PbSyncTxns\"4\n" +
+	"\bPbLedger\x12(\n" +
+	"\x03ids\x18\x01 \x03(\v2\x16.karst.metadata.PbKeptR\x03ids\"\x91\x01\n" +
+	"\x06PbKept\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12?\n" +
+	"\n" +
+	"partitions\x18\x02 \x03(\v2\x1f.karst.metadata.PbKeptPartitionR\n" +
+	"partitions\x126\n" +
+	"\bprepared\x18\x03 \x01(\v2\x1a.karst.metadata.PbDecisionR\bprepared\"\x7f\n" +
+	"\x0fPbKeptPartition\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\x128\n" +
+	"\tdecisions\x18\x03 \x03(\v2\x1a.karst.metadata.PbDecisionR\tdecisions\"\xb2\x01\n" +
+	"\n" +
+	"PbDecision\x12\x1f\n" +
+	"\vproducer_id\x18\x01 \x01(\x03R\n" +
+	"producerId\x12\x1f\n" +
+	"\vfirst_epoch\x18\x02 \x01(\x05R\n" +
+	"firstEpoch\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x16\n" +
+	"\x06bumped\x18\x04 \x01(\bR\x06bumped\x12\x18\n" +
+	"\aoutcome\x18\x05 \x01(\x05R\aoutcome\x12\x1a\n" +
+	"\brevision\x18\x06 \x01(\x04R\brevisionB<Z3github.com/karstlog/karst/cluster/metadata;metadata\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_txn_proto_rawDescOnce sync.Once
@@ -769,32 +1040,40 @@ func file_txn_proto_rawDescGZIP() []byte {
 	return file_txn_proto_rawDescData
 }
 
-var file_txn_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_txn_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_txn_proto_goTypes = []any{
-	(*PbTxnTopic)(nil),    // 0: karst.metadata.PbTxnTopic
-	(*PbTxn)(nil),         // 1: karst.metadata.PbTxn
-	(*PbTxnCommand)(nil),  // 2: karst.metadata.PbTxnCommand
-	(*PbInitTxn)(nil),     // 3: karst.metadata.PbInitTxn
-	(*PbAddToTxn)(nil),    // 4: karst.metadata.PbAddToTxn
-	(*PbPrepareTxn)(nil),  // 5: karst.metadata.PbPrepareTxn
-	(*PbCompleteTxn)(nil), // 6: karst.metadata.PbCompleteTxn
-	(*PbForgetTxn)(nil),   // 7: karst.metadata.PbForgetTxn
-	(*PbSyncTxns)(nil),    // 8: karst.metadata.PbSyncTxns
+	(*PbTxnTopic)(nil),      // 0: karst.metadata.PbTxnTopic
+	(*PbTxn)(nil),           // 1: karst.metadata.PbTxn
+	(*PbTxnCommand)(nil),    // 2: karst.metadata.PbTxnCommand
+	(*PbInitTxn)(nil),       // 3: karst.metadata.PbInitTxn
+	(*PbAddToTxn)(nil),      // 4: karst.metadata.PbAddToTxn
+	(*PbPrepareTxn)(nil),    // 5: karst.metadata.PbPrepareTxn
+	(*PbCompleteTxn)(nil),   // 6: karst.metadata.PbCompleteTxn
+	(*PbForgetTxn)(nil),     // 7: karst.metadata.PbForgetTxn
+	(*PbSyncTxns)(nil),      // 8: karst.metadata.PbSyncTxns
+	(*PbLedger)(nil),        // 9: karst.metadata.PbLedger
+	(*PbKept)(nil),          // 10: karst.metadata.PbKept
+	(*PbKeptPartition)(nil), // 11: karst.metadata.PbKeptPartition
+	(*PbDecision)(nil),      // 12: karst.metadata.PbDecision
 }
 var file_txn_proto_depIdxs = []int32{
-	0, // 0: karst.metadata.PbTxn.topics:type_name -> karst.metadata.PbTxnTopic
-	3, // 1: karst.metadata.PbTxnCommand.init:type_name -> karst.metadata.PbInitTxn
-	4, // 2: karst.metadata.PbTxnCommand.add:type_name -> karst.metadata.PbAddToTxn
-	5, // 3: karst.metadata.PbTxnCommand.prepare:type_name -> karst.metadata.PbPrepareTxn
-	6, // 4: karst.metadata.PbTxnCommand.complete:type_name -> karst.metadata.PbCompleteTxn
-	7, // 5: karst.metadata.PbTxnCommand.forget:type_name -> karst.metadata.PbForgetTxn
-	8, // 6: karst.metadata.PbTxnCommand.sync:type_name -> karst.metadata.PbSyncTxns
-	0, // 7: karst.metadata.PbAddToTxn.topics:type_name -> karst.metadata.PbTxnTopic
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	0,  // 0: karst.metadata.PbTxn.topics:type_name -> karst.metadata.PbTxnTopic
+	3,  // 1: karst.metadata.PbTxnCommand.init:type_name -> karst.metadata.PbInitTxn
+	4,  // 2: karst.metadata.PbTxnCommand.add:type_name -> karst.metadata.PbAddToTxn
+	5,  // 3: karst.metadata.PbTxnCommand.prepare:type_name -> karst.metadata.PbPrepareTxn
+	6,  // 4: karst.metadata.PbTxnCommand.complete:type_name -> karst.metadata.PbCompleteTxn
+	7,  // 5: karst.metadata.PbTxnCommand.forget:type_name -> karst.metadata.PbForgetTxn
+	8,  // 6: karst.metadata.PbTxnCommand.sync:type_name -> karst.metadata.PbSyncTxns
+	0,  // 7: karst.metadata.PbAddToTxn.topics:type_name -> karst.metadata.PbTxnTopic
+	10, // 8: karst.metadata.PbLedger.ids:type_name -> karst.metadata.PbKept
+	11, // 9: karst.metadata.PbKept.partitions:type_name -> karst.metadata.PbKeptPartition
+	12, // 10: karst.metadata.PbKept.prepared:type_name -> karst.metadata.PbDecision
+	12, // 11: karst.metadata.PbKeptPartition.decisions:type_name -> karst.metadata.PbDecision
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_txn_proto_init() }
@@ -816,7 +1095,7 @@ func file_txn_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_txn_proto_rawDesc), len(file_txn_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -34,6 +34,19 @@ type TxnStateError struct {
 
 func (e *TxnStateError) Error() string { return fmt.Sprintf("producer %d: %s", e.ProducerID, e.Reason) }
 
+// OpenTxnError refuses a batch that would join the open transaction of an older epoch, and share its
+// outcome. The producer may retry: the marker of that transaction is usually about to be written.
+type OpenTxnError struct {
+	ProducerID       int64
+	Epoch, OpenEpoch int16
+	First            int64 // offset of the open transaction
+}
+
+func (e *OpenTxnError) Error() string {
+	return fmt.Sprintf("producer %d epoch %d must wait for its transaction of epoch %d, which is open since offset %d",
+		e.ProducerID, e.Epoch, e.OpenEpoch, e.First)
+}
+
 // CoordinatorEpochError refuses a transaction marker of a coordinator that has a successor (KAFKA-16352).
 type CoordinatorEpochError struct {
 	ProducerID    int64

@@ -1,5 +1,7 @@
 package producer
 
+import "math"
+
 // TxnGuard is a producer's transaction state in a log at one moment. A broker takes it before it asks the coordinator and
 // passes it to the append. If the state has changed, the response may concern another transaction and is not used
 // (KIP-890, VerificationGuard).
@@ -7,7 +9,14 @@ type TxnGuard struct {
 	Epoch  int16 // newest epoch of the producer, -1 when it is unknown here
 	First  int64 // first offset of its open transaction, -1 for none
 	Marker int64 // offset of its last marker, -1 for none since the log was opened
+	// Ended is the decision that its last marker of Epoch names (batch.Marker.Decision): 0 if the
+	// epoch has no marker yet, else possibly EndedUnknown. A transaction that is open began after that
+	// decision. Every replica derives the same value from the log, and snapshots store it.
+	Ended uint64
 }
+
+// EndedUnknown stands for a marker that names no decision, or one that the log may no longer have.
+const EndedUnknown = math.MaxUint64
 
 // Guard returns the current transaction state of a producer.
 func (ps *State) Guard(producerID int64) TxnGuard {
@@ -15,7 +24,7 @@ func (ps *State) Guard(producerID int64) TxnGuard {
 	if p == nil {
 		return TxnGuard{Epoch: -1, First: -1, Marker: -1}
 	}
-	return TxnGuard{Epoch: p.epoch, First: p.txnFirst, Marker: p.marker}
+	return TxnGuard{Epoch: p.epoch, First: p.txnFirst, Marker: p.marker, Ended: p.ended}
 }
 
 // CheckNotEnded returns a *TxnChangedError if a transaction of the producer has ended since g was taken.

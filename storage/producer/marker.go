@@ -1,6 +1,8 @@
 package producer
 
 import (
+	"cmp"
+
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -13,6 +15,7 @@ type Marker struct {
 	CoordinatorEpoch int32
 	Offset           int64
 	Timestamp        int64
+	Decision         uint64 // see batch.Marker
 }
 
 // ParseMarker reads a commit or abort marker whose offset is stamped.
@@ -26,7 +29,7 @@ func ParseMarker(b batch.Batch) (Marker, bool) {
 	}
 	return Marker{
 		ProducerID: b.ProducerID(), Epoch: b.ProducerEpoch(), Commit: kind == batch.ControlCommit,
-		CoordinatorEpoch: epoch, Offset: b.BaseOffset(), Timestamp: b.MaxTimestamp(),
+		CoordinatorEpoch: epoch, Offset: b.BaseOffset(), Timestamp: b.MaxTimestamp(), Decision: batch.MarkerDecision(b),
 	}, true
 }
 
@@ -63,6 +66,7 @@ func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
 	p := ps.get(m.ProducerID, m.Epoch, nowMs)
 	p.coordinatorEpoch = max(p.coordinatorEpoch, m.CoordinatorEpoch)
 	p.timestamp, p.touched, p.marker = m.Timestamp, nowMs, m.Offset
+	p.ended = cmp.Or(m.Decision, EndedUnknown)
 	first, p.txnFirst = p.txnFirst, -1
 	if first < 0 {
 		return -1

@@ -1,8 +1,10 @@
 package producer
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -17,6 +19,9 @@ import (
 // That is one batch per producer, and a retry of an older one would be refused after a restart. So Karst appends a block
 // that Kafka does not read: "KARST", version int8 = 1, then for each producer in the same order: count int8 (0 to 4) and
 // that many earlier batches, oldest first: lastSequence int32, lastOffset int64, offsetDelta int32, timestamp int64.
+//
+// If any producer's TxnGuard.Ended may be needed, a second block follows: "ENDED", then that value for each producer,
+// as a uint64. Older releases do not read it.
 const (
 	snapshotVersion   = 1
 	snapshotHeader    = 2 + 4 + 4
@@ -24,6 +29,7 @@ const (
 	earlierMark       = "KARST"
 	earlierVersion    = 1
 	earlierEntrySize  = 24
+	endedMark         = "ENDED"
 )
 
 // EncodeSnapshot is the content of a .snapshot file.
@@ -50,8 +56,19 @@ func EncodeSnapshot(ps *State) []byte {
 			p = appendSequenced(p, s, s.Timestamp)
 		}
 	}
+	if slices.ContainsFunc(all, (*entry).hasEnded) {
+		p = append(p, endedMark...)
+		for _, e := range all {
+			p = be.AppendUint64(p, e.ended)
+		}
+	}
 	be.PutUint32(p[2:], files.Checksum(p[6:]))
 	return p
+}
+
+// hasEnded reports whether the producer uses transactions and ended says more than its absence would.
+func (p *entry) hasEnded() bool {
+	return p.ended != EndedUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
 }
 
 func appendSequenced(p []byte, s Batch, timestamp int64) []byte {
@@ -83,7 +100,18 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 		order[i], ps.byID[e.id] = e, e
 	}
 	ps.reopen()
-	return ps, decodeEarlier(p[n*snapshotEntrySize:], order), true
+	if p, earlier = decodeEarlier(p[n*snapshotEntrySize:], order); earlier {
+		decodeEnded(p, order)
+	}
+	return ps, earlier, true
+}
+
+func decodeEnded(p []byte, order []*entry) {
+	if p, ok := bytes.CutPrefix(p, []byte(endedMark)); ok && len(p) >= 8*len(order) {
+		for i, e := range order {
+			e.ended = binary.BigEndian.Uint64(p[8*i:])
+		}
+	}
 }
 
 func decodeProducer(p []byte) *entry {
@@ -116,14 +144,14 @@ func firstSequence(last, delta int32) int32 {
 	return math.MaxInt32 - (delta - last) + 1
 }
 
-func decodeEarlier(p []byte, order []*entry) bool {
+func decodeEarlier(p []byte, order []*entry) (rest []byte, ok bool) {
 	if len(p) < len(earlierMark)+1 || string(p[:len(earlierMark)]) != earlierMark || p[len(earlierMark)] != earlierVersion {
-		return false
+		return nil, false
 	}
 	p = p[len(earlierMark)+1:]
 	for _, e := range order {
 		if len(p) == 0 || int(p[0]) >= dedupeWindow || len(p)-1 < int(p[0])*earlierEntrySize {
-			return false
+			return nil, false
 		}
 		n := int(p[0])
 		p = p[1:]
@@ -137,7 +165,7 @@ func decodeEarlier(p []byte, order []*entry) bool {
 		}
 		p = p[n*earlierEntrySize:]
 	}
-	return true
+	return p, true
 }
 
 // Backfill adds the earlier batches to a state that came from Kafka's snapshot, which has one batch per producer. walk

@@ -30,15 +30,16 @@ type entry struct {
 	epoch            int16
 	n                int8 // batches in window
 	window           [dedupeWindow]Batch
-	coordinatorEpoch int32 // of the last transaction marker, -1 for none
-	txnFirst         int64 // first offset of the open transaction, -1 for none
-	marker           int64 // offset of the last transaction marker since the log was opened, -1 for none; see TxnGuard
-	timestamp        int64 // of the last batch or marker, ms, as the snapshot stores it
-	touched          int64 // wall clock of the last write, ms; expiry does not trust the client's timestamps
+	coordinatorEpoch int32  // of the last transaction marker, -1 for none
+	txnFirst         int64  // first offset of the open transaction, -1 for none
+	marker           int64  // offset of the last transaction marker since the log was opened, -1 for none; see TxnGuard
+	ended            uint64 // see TxnGuard.Ended
+	timestamp        int64  // of the last batch or marker, ms, as the snapshot stores it
+	touched          int64  // wall clock of the last write, ms; expiry does not trust the client's timestamps
 }
 
 func newEntry(id int64, epoch int16) *entry {
-	return &entry{id: id, epoch: epoch, coordinatorEpoch: -1, txnFirst: -1, marker: -1, timestamp: -1}
+	return &entry{id: id, epoch: epoch, coordinatorEpoch: -1, txnFirst: -1, marker: -1, ended: EndedUnknown, timestamp: -1}
 }
 
 func (p *entry) batches() []Batch { return p.window[:p.n] }
@@ -73,7 +74,7 @@ func NewState(maxIDs int) *State {
 }
 
 // Check decides whether the log accepts b. For a retry of one of the last five batches it returns that batch. It refuses
-// with *EpochError, *TxnStateError or *OutOfOrderSequenceError.
+// with *EpochError, *TxnStateError, *OpenTxnError or *OutOfOrderSequenceError.
 //
 // Fencing errors take precedence (KAFKA-19690). An unknown id may start at any sequence, because its state may have
 // expired (KIP-360).
@@ -98,6 +99,9 @@ func (ps *State) Check(b batch.Batch) (dup Batch, isDup bool, err error) {
 	}
 	if p.txnFirst >= 0 && !b.Transactional() {
 		return Batch{}, false, &TxnStateError{p.id, "batch outside a transaction while one is open in this partition"}
+	}
+	if p.txnFirst >= 0 && epoch > p.epoch {
+		return Batch{}, false, &OpenTxnError{ProducerID: p.id, Epoch: epoch, OpenEpoch: p.epoch, First: p.txnFirst}
 	}
 	if first < 0 { // written by a coordinator, whose batches have an epoch but no sequence
 		return Batch{}, false, nil
@@ -128,6 +132,10 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	}
 	p := ps.get(id, b.ProducerEpoch(), nowMs)
 	if b.BaseSequence() >= 0 {
+		// Markers may be missing along with the batches in a gap: expired, deleted or compacted.
+		if last, _ := p.last(); p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
+			p.ended = EndedUnknown
+		}
 		p.remember(Batch{
 			FirstSeq: b.BaseSequence(), LastSeq: b.LastSequence(),
 			LastOffset: b.LastOffset(), OffsetDelta: b.LastOffsetDelta(), Timestamp: b.MaxTimestamp(),
@@ -146,11 +154,11 @@ func (ps *State) get(id int64, epoch int16, nowMs int64) *entry {
 	if p == nil {
 		ps.evict()
 		p = newEntry(id, epoch)
-		p.touched = nowMs
+		p.touched, p.ended = nowMs, 0
 		ps.byID[id] = p
 	}
 	if epoch > p.epoch {
-		p.epoch, p.n = epoch, 0
+		p.epoch, p.n, p.ended = epoch, 0, 0
 	}
 	return p
 }

@@ -1,0 +1,248 @@
+package metadata
+
+import (
+	"iter"
+	"slices"
+
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// A transaction completes when its markers are replicated, which may be a second before they are
+// synced. A power cut in that second leaves the transaction open in a log, while the image has
+// already forgotten its partitions and its outcome. So Apply also keeps each completed decision,
+// for each partition, until that partition's leader releases it.
+//
+// The kept decisions are derived from commands of cluster level 1, and are no part of the replicated
+// state: no command depends on them, and the checksum does not cover them. Older releases have
+// none, so a broker that got its snapshot from one has fewer than the others.
+
+// Outcome says how a transaction ends.
+type Outcome int8
+
+// The outcomes.
+const (
+	OutcomeAbort Outcome = iota
+	OutcomeCommit
+	OutcomeMixed // of a run that had to join commits and aborts; see maxKeptRuns
+)
+
+// Decision is the end of one transaction, or of a run of transactions that followed each other in a
+// partition and ended alike. One marker serves a whole run: a log loses only its end, so at most one
+// transaction of the run is open there, and nothing is left of the later ones.
+type Decision struct {
+	ProducerID int64
+	// FirstEpoch is the epoch in which the first transaction wrote its records.
+	FirstEpoch int16
+	// Epoch is that of the last marker.
+	Epoch int16
+	// Bumped says that each marker has a higher epoch than its records. The epoch of a log then
+	// shows whether it has the marker. Otherwise only Revision does.
+	Bumped  bool
+	Outcome Outcome
+	// Revision is that of the transactional id while the last transaction was prepared.
+	Revision uint64
+}
+
+// Covers reports whether records of a producer epoch may belong to the decision.
+func (d Decision) Covers(producerID int64, epoch int16) bool {
+	return producerID == d.ProducerID && epoch >= d.FirstEpoch && (epoch < d.Epoch || epoch == d.Epoch && !d.Bumped)
+}
+
+// Kept holds the kept decisions of one transactional id. It never changes.
+type Kept struct {
+	ID         string
+	Partitions []KeptPartition // sorted
+	prepared   Decision        // of the transaction whose markers are being written; zero: none
+}
+
+// KeptPartition holds the decisions whose markers may not be synced in one partition.
+type KeptPartition struct {
+	At        TxnPartition
+	Decisions []Decision // oldest first, at least one
+}
+
+// maxKeptRuns bounds the decisions of one id and partition. Beyond it the two oldest become one.
+const maxKeptRuns = 1024
+
+// Ledger holds the kept decisions of an image. It is immutable.
+type Ledger struct{ byID *iradix.Tree[*Kept] }
+
+// LedgerOf returns the kept decisions of an image.
+func LedgerOf(im *Image) Ledger { return im.ledger }
+
+// Len is the number of transactional ids that have a kept or a prepared decision.
+func (l Ledger) Len() int { return l.byID.Len() }
+
+// All walks those ids in order.
+func (l Ledger) All() iter.Seq[*Kept] {
+	return func(yield func(*Kept) bool) {
+		l.byID.Root().Walk(func(_ []byte, k *Kept) bool { return !yield(k) })
+	}
+}
+
+// Has reports whether a transactional id has a kept or a prepared decision.
+func (l Ledger) Has(id string) bool {
+	_, ok := l.byID.Get([]byte(id))
+	return ok
+}
+
+// Decisions returns the kept decisions of a transactional id in a partition, oldest first.
+func (l Ledger) Decisions(id string, at TxnPartition) []Decision {
+	ps := l.get(id).Partitions
+	i, ok := slices.BinarySearchFunc(ps, at, func(p KeptPartition, at TxnPartition) int {
+		return comparePartition(p.At, at)
+	})
+	if !ok {
+		return nil
+	}
+	return ps[i].Decisions
+}
+
+// Prepared returns the decision of a prepared transaction. If that came in the snapshot of an older
+// release, it is unknown whether it bumped the epoch, and the decision covers both epochs.
+func (l Ledger) Prepared(t *Txn) Decision {
+	if d := l.get(t.ID).prepared; d.Revision == t.Revision {
+		return d
+	}
+	d := decisionOf(t, max(t.Epoch-1, 0))
+	d.Bumped = false
+	return d
+}
+
+// decisionOf describes a prepared transaction whose records have the given epoch.
+func decisionOf(t *Txn, epoch int16) Decision {
+	d := Decision{
+		ProducerID: t.ProducerID, FirstEpoch: epoch, Epoch: t.Epoch, Bumped: t.Epoch > epoch, Revision: t.Revision,
+	}
+	if t.State == TxnPrepareCommit {
+		d.Outcome = OutcomeCommit
+	}
+	return d
+}
+
+// ReleaseDecisions returns the command that drops the kept decisions of a transactional id in some
+// partitions, up to a revision. Propose it once their markers are synced, and expect a
+// *TxnConflictError.
+//
+// Cluster level 2 takes no new commands. So this is an AddToTxn at the revision of a decision, which
+// no coordinator proposes and every release refuses. Its time of -1 marks it.
+func ReleaseDecisions(id string, revision uint64, partitions []TxnPartition) Command {
+	return AddToTxn{ID: id, Revision: revision, Partitions: partitions, NowMillis: releaseMillis}
+}
+
+const releaseMillis = -1
+
+// after returns the ledger after a command that turned before into im. applied is false if the
+// command was refused.
+func (l Ledger) after(c Command, before, im *Image, applied bool) Ledger {
+	if c, ok := c.(AddToTxn); ok && !applied && c.NowMillis == releaseMillis {
+		return l.release(c)
+	}
+	if !applied {
+		return l
+	}
+	switch c := c.(type) {
+	case PrepareTxn:
+		open, _ := before.Txn(c.ID)
+		t, _ := im.Txn(c.ID)
+		k := l.get(c.ID)
+		k.prepared = decisionOf(t, open.Epoch)
+		return l.put(k)
+	case CompleteTxn:
+		t, _ := before.Txn(c.ID)
+		return l.keep(im, t)
+	case ForgetTxn:
+		return l.put(Kept{ID: c.ID})
+	case DeleteTopic:
+		return l.dropTopic(c.ID)
+	}
+	return l
+}
+
+// keep adds the decision of t, which has just been completed, to each of its partitions.
+func (l Ledger) keep(im *Image, t *Txn) Ledger {
+	d, old := l.Prepared(t), l.get(t.ID).Partitions
+	next := make([]KeptPartition, 0, max(len(old), len(t.Partitions)))
+	for _, at := range t.Partitions {
+		for len(old) > 0 && comparePartition(old[0].At, at) < 0 {
+			next, old = append(next, old[0]), old[1:]
+		}
+		var earlier []Decision
+		if len(old) > 0 && old[0].At == at {
+			earlier, old = old[0].Decisions, old[1:]
+		}
+		if _, ok := im.TopicByID(at.Topic); ok {
+			next = append(next, KeptPartition{at, withDecision(earlier, d)})
+		}
+	}
+	return l.put(Kept{ID: t.ID, Partitions: append(next, old...)})
+}
+
+// withDecision returns a new list that ends with d.
+func withDecision(list []Decision, d Decision) []Decision {
+	if n := len(list) - 1; n >= 0 && continuesRun(list[n], d) {
+		d.FirstEpoch, list = list[n].FirstEpoch, list[:n]
+	}
+	list = append(slices.Clip(list), d)
+	if len(list) <= maxKeptRuns {
+		return list
+	}
+	if list[0].ProducerID == list[1].ProducerID {
+		list[1].FirstEpoch, list[1].Outcome = list[0].FirstEpoch, OutcomeMixed
+	}
+	return list[1:]
+}
+
+func continuesRun(run, d Decision) bool {
+	return run.ProducerID == d.ProducerID && run.Outcome == d.Outcome && run.Bumped == d.Bumped &&
+		(d.Bumped || run.Epoch == d.Epoch)
+}
+
+// release applies ReleaseDecisions. A run that has grown past the revision stays whole.
+func (l Ledger) release(c AddToTxn) Ledger {
+	released := slices.SortedFunc(slices.Values(c.Partitions), comparePartition)
+	k := l.get(c.ID)
+	var next []KeptPartition
+	for _, p := range k.Partitions {
+		if _, ok := slices.BinarySearchFunc(released, p.At, comparePartition); ok {
+			for len(p.Decisions) > 0 && p.Decisions[0].Revision <= c.Revision {
+				p.Decisions = p.Decisions[1:]
+			}
+		}
+		if len(p.Decisions) > 0 {
+			next = append(next, p)
+		}
+	}
+	k.Partitions = next
+	return l.put(k)
+}
+
+func (l Ledger) dropTopic(topic uuid.UUID) Ledger {
+	deleted := func(p KeptPartition) bool { return p.At.Topic == topic }
+	next := l
+	for k := range l.All() {
+		if slices.ContainsFunc(k.Partitions, deleted) {
+			next = next.put(Kept{k.ID, slices.DeleteFunc(slices.Clone(k.Partitions), deleted), k.prepared})
+		}
+	}
+	return next
+}
+
+func (l Ledger) get(id string) Kept {
+	if k, ok := l.byID.Get([]byte(id)); ok {
+		return *k
+	}
+	return Kept{ID: id}
+}
+
+// put stores k, or removes its id if k is empty.
+func (l Ledger) put(k Kept) Ledger {
+	if len(k.Partitions) == 0 && k.prepared.Revision == 0 {
+		l.byID, _, _ = l.byID.Delete([]byte(k.ID))
+	} else {
+		l.byID, _, _ = l.byID.Insert([]byte(k.ID), &k)
+	}
+	return l
+}

@@ -1,0 +1,88 @@
+package metadata
+
+import (
+	"fmt"
+	"hash/crc32"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// The kept decisions stand in the end record of a snapshot, with a CRC of their own. That is the one
+// record in which older releases ignore fields that they do not know.
+
+// maxLedgerBytes keeps the end record below maxRecordBytes. The ids beyond it are left out.
+const maxLedgerBytes = maxRecordBytes / 2
+
+// encodeInto adds the ledger to the end record of a snapshot.
+func (l Ledger) encodeInto(end *PbEnd) error {
+	for k := range l.All() {
+		p := &PbKept{Id: k.ID}
+		if k.prepared.Revision != 0 {
+			p.Prepared = decisionToProto(k.prepared)
+		}
+		for _, in := range k.Partitions {
+			out := &PbKeptPartition{Topic: in.At.Topic[:], Partition: in.At.Partition}
+			for _, d := range in.Decisions {
+				out.Decisions = append(out.Decisions, decisionToProto(d))
+			}
+			p.Partitions = append(p.Partitions, out)
+		}
+		// Encoded messages behind each other are one message with the ids of all.
+		b, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(end.Ledger, &PbLedger{Ids: []*PbKept{p}})
+		if err != nil {
+			return err
+		}
+		if len(b) > maxLedgerBytes {
+			break
+		}
+		end.Ledger = b
+	}
+	end.LedgerCrc = ledgerCRC(end.Ledger)
+	return nil
+}
+
+func ledgerCRC(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+
+func decisionToProto(d Decision) *PbDecision {
+	return &PbDecision{
+		ProducerId: d.ProducerID, FirstEpoch: int32(d.FirstEpoch), Epoch: int32(d.Epoch), Bumped: d.Bumped,
+		Outcome: int32(d.Outcome), Revision: d.Revision,
+	}
+}
+
+// decodeLedger reads the ledger in the end record of a snapshot. That of an older release is empty.
+func decodeLedger(end *PbEnd) (Ledger, error) {
+	l, all := Empty().ledger, &PbLedger{}
+	if crc := ledgerCRC(end.GetLedger()); crc != end.GetLedgerCrc() {
+		return l, &CorruptError{fmt.Sprintf("CRC of the kept decisions is %08x, expected %08x", crc, end.GetLedgerCrc())}
+	}
+	if err := proto.Unmarshal(end.GetLedger(), all); err != nil {
+		return l, &CorruptError{"kept decisions: " + err.Error()}
+	}
+	var e epochs
+	for _, p := range all.GetIds() {
+		k := Kept{ID: p.GetId(), prepared: decisionFromProto(p.GetPrepared(), &e)}
+		for _, in := range p.GetPartitions() {
+			topic, err := idFromProto(in.GetTopic())
+			if err != nil {
+				return l, err
+			}
+			out := KeptPartition{At: TxnPartition{topic, in.GetPartition()}}
+			for _, d := range in.GetDecisions() {
+				out.Decisions = append(out.Decisions, decisionFromProto(d, &e))
+			}
+			if len(out.Decisions) > 0 {
+				k.Partitions = append(k.Partitions, out)
+			}
+		}
+		l = l.put(k)
+	}
+	return l, e.err
+}
+
+func decisionFromProto(p *PbDecision, e *epochs) Decision {
+	return Decision{
+		ProducerID: p.GetProducerId(), FirstEpoch: e.get(p.GetFirstEpoch()), Epoch: e.get(p.GetEpoch()),
+		Bumped: p.GetBumped(), Outcome: Outcome(p.GetOutcome()), Revision: p.GetRevision(),
+	}
+}

@@ -1,0 +1,146 @@
+package txn
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// Log is a partition leader's view of one producer. Its methods say which marker to write next.
+//
+// A power cut takes the end of a log, but nothing of the metadata. The transaction that is open in
+// the log may then be any that the producer has run since the last sync. Its marker must have that
+// transaction's outcome, and must come before any batch or marker of a later one. If each marker
+// bumps the epoch, the log's epoch names the transaction. Otherwise each marker carries the revision
+// of its decision, and the open transaction is the first one after the log's last marker.
+//
+// Take Guard first and Image second, and append with Guard. The image is then at least as new as
+// the log, and the append fails if the log has changed.
+type Log struct {
+	Image      *metadata.Image // that the leader's partitions have applied
+	ID         string          // transactional id
+	At         metadata.TxnPartition
+	ProducerID int64
+	Guard      producer.TxnGuard
+}
+
+// Lost returns the completed decision of the transaction that is open in the log, if there is one
+// and it is certain. Write its marker, then ask again.
+func (l Log) Lost() (metadata.Decision, bool) {
+	if l.Guard.First < 0 {
+		return metadata.Decision{}, false
+	}
+	var lost metadata.Decision
+	known, found := l.Guard.Ended != producer.EndedUnknown, false
+	for _, d := range l.kept() {
+		switch {
+		case !d.Covers(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.Ended:
+			continue
+		case known:
+			return d, d.Outcome != metadata.OutcomeMixed
+		case found && d.Outcome != lost.Outcome:
+			return metadata.Decision{}, false
+		}
+		lost, found = d, true
+	}
+	// The log's last marker names no decision, as those of older releases. The open transaction is
+	// then taken for the current one if it can be, and else needs candidates that all ended alike.
+	return lost, found && lost.Outcome != metadata.OutcomeMixed && !l.mayBeCurrent()
+}
+
+func (l Log) kept() []metadata.Decision { return metadata.LedgerOf(l.Image).Decisions(l.ID, l.At) }
+
+// mayBeCurrent reports whether the open transaction fits the one that is ongoing or prepared.
+func (l Log) mayBeCurrent() bool {
+	t, ok := l.Image.Txn(l.ID)
+	if ok && t.State == metadata.TxnOngoing {
+		return t.Has(l.At) && owns(t, Producer{l.ProducerID, l.Guard.Epoch})
+	}
+	return l.beingEnded()
+}
+
+// beingEnded reports whether the open transaction fits the one that is prepared.
+func (l Log) beingEnded() bool {
+	t, ok := l.Image.Txn(l.ID)
+	return ok && l.Guard.First >= 0 && t.State.Prepared() && t.Has(l.At) &&
+		metadata.LedgerOf(l.Image).Prepared(t).Covers(l.ProducerID, l.Guard.Epoch)
+}
+
+// Continues reports whether a batch of the given epoch belongs to the transaction that is open in
+// the log. If not, the leader verifies the transaction and then asks Before.
+func (l Log) Continues(epoch int16) bool {
+	if l.Guard.First < 0 || l.Guard.Epoch != epoch || l.beingEnded() {
+		return false
+	}
+	_, lost := l.Lost()
+	return !lost
+}
+
+// Before returns the decision whose marker must be written before a verified batch of the given
+// epoch. After that write, verify again with a new guard.
+//
+// If the log has lost whole transactions of this epoch, the marker ends nothing. It records that the
+// batch comes after them, so that Lost does not take it for theirs.
+//
+// Error: ErrBusy while the open transaction awaits its marker from the coordinator.
+func (l Log) Before(epoch int16) (d metadata.Decision, write bool, err error) {
+	if d, ok := l.Lost(); ok {
+		return d, true, nil
+	}
+	if l.beingEnded() {
+		return d, false, ErrBusy
+	}
+	kept := l.kept()
+	if l.Guard.First >= 0 || len(kept) == 0 {
+		return d, false, nil
+	}
+	d = kept[len(kept)-1]
+	behind := l.Guard.Epoch < epoch || l.Guard.Epoch == epoch && l.Guard.Ended < d.Revision
+	return d, behind && d.Covers(l.ProducerID, epoch), nil
+}
+
+// Ending returns the marker of the prepared transaction t. Write those of Lost first.
+//
+// It returns false if a transaction of an older epoch is open. The outcome of that one is unknown,
+// so no marker may end it. The log has refused all batches of t, which therefore needs no marker.
+func (l Log) Ending(t *metadata.Txn) (metadata.Decision, bool) {
+	d := metadata.LedgerOf(l.Image).Prepared(t)
+	if l.Guard.First < 0 {
+		return d, true
+	}
+	// A transaction that is open with a higher epoch must end all the same (KAFKA-19999).
+	d.Epoch = max(d.Epoch, l.Guard.Epoch)
+	return d, l.Guard.Epoch >= d.FirstEpoch
+}
+
+// Has reports whether the log's last marker, at Guard.Marker, is that of d.
+func (l Log) Has(d metadata.Decision) bool {
+	g := l.Guard
+	return g.First < 0 && g.Marker >= 0 && g.Epoch == d.Epoch && (d.Bumped || g.Ended == d.Revision)
+}
+
+// Marker returns the control batch for a decision.
+func Marker(d metadata.Decision, coordinatorEpoch int32, nowMillis int64) batch.Batch {
+	m := batch.Marker{
+		ProducerID: d.ProducerID, ProducerEpoch: d.Epoch, Commit: d.Outcome == metadata.OutcomeCommit,
+		CoordinatorEpoch: coordinatorEpoch, Timestamp: nowMillis,
+	}
+	if !d.Bumped {
+		m.Decision = d.Revision
+	}
+	return batch.EndTxnMarker(m)
+}
+
+// ProducersOf returns the producer ids among kept decisions. A transactional id gets a new one when
+// its epochs are used up.
+func ProducersOf(kept []metadata.Decision) []int64 {
+	var ids []int64
+	for _, d := range kept {
+		if !slices.Contains(ids, d.ProducerID) {
+			ids = append(ids, d.ProducerID)
+		}
+	}
+	return ids
+}
