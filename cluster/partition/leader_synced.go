@@ -1,0 +1,19 @@
+package partition
+
+// SyncedEnd returns the offset below which every replica that could become the leader has synced
+// the log, so that a power cut of all of them loses nothing below it. own is the leader's synced end.
+//
+// It is -1 while there are eligible replicas outside the ISR, whose disks are unknown. A follower of
+// an older release reports its synced end only with karst.durability=fsync, and holds it back too.
+func (l *Leader) SyncedEnd(own int64) int64 {
+	if len(l.view.ELR) > 0 {
+		return -1
+	}
+	end := min(own, l.hw)
+	for i := range l.followers {
+		if f := &l.followers[i]; f.committed || f.proposed {
+			end = min(end, f.synced, f.end) // f.end is -1 until its log was matched with this one
+		}
+	}
+	return end
+}
