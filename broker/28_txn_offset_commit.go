@@ -51,12 +51,12 @@ func (h *txnAPI) admitOffsets(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest
 		return producer.TxnGuard{}, err
 	}
 	guard, err := h.groups.TxnGuard(req.Group, p.ID)
-	if err != nil || txnIsOpen(guard, p) {
+	gate := txnGate{txns: h.txns, verify: h.verify}
+	if err != nil || gate.isOpen(req.TransactionalID, p, at, guard) {
 		return guard, err
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	gate := txnGate{txns: h.txns, verify: h.verify}
 	err = gate.addOrVerify(ctx, req.TransactionalID, p, []metadata.TxnPartition{at}, req.Version >= 5)[0]
 	switch {
 	case errors.Is(err, txn.ErrFenced):

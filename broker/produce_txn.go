@@ -22,10 +22,16 @@ const maxTxnChecks = 3
 
 // txnCheck is the verification of a partition in which a batch starts a transaction.
 type txnCheck struct {
+	gate     txnGate
+	id       string // transactional id
 	part     *replica.Partition
 	producer txn.Producer
 	guard    producer.TxnGuard
 	err      error
+}
+
+func (a *txnCheck) at() metadata.TxnPartition {
+	return metadata.TxnPartition{Topic: a.part.TopicID(), Partition: a.part.Index()}
 }
 
 // checkTxnID authorizes the transactional id if any batch of the request is transactional.
@@ -52,7 +58,7 @@ func (p *produce) verifyTxns(r *protocol.ProduceRequest) {
 			if err != nil { // appendAll repeats the lookup and reports the error
 				continue
 			}
-			p.addTxnCheck(part, producerOf(records))
+			p.addTxnCheck(txnCheck{gate: p.api.txns, id: r.TransactionalID, part: part, producer: producerOf(records)})
 		}
 	}
 	p.runTxnChecks(r, p.txnChecks)
@@ -64,9 +70,9 @@ func producerOf(records []byte) txn.Producer {
 }
 
 // addTxnCheck queues a check with the partition's guard, unless the transaction is already open there.
-func (p *produce) addTxnCheck(part *replica.Partition, producer txn.Producer) {
-	a := txnCheck{part: part, producer: producer}
-	if a.guard, a.err = part.TxnGuard(producer.ID); a.err == nil && txnIsOpen(a.guard, producer) {
+func (p *produce) addTxnCheck(a txnCheck) {
+	a.guard, a.err = a.part.TxnGuard(a.producer.ID)
+	if a.err == nil && a.gate.isOpen(a.id, a.producer, a.at(), a.guard) {
 		return
 	}
 	p.txnChecks = append(p.txnChecks, a)
@@ -88,7 +94,7 @@ func (p *produce) verifyProducer(r *protocol.ProduceRequest, list []txnCheck) {
 	var at []metadata.TxnPartition
 	for i := range list {
 		if list[i].err == nil {
-			at = append(at, metadata.TxnPartition{Topic: list[i].part.TopicID(), Partition: list[i].part.Index()})
+			at = append(at, list[i].at())
 		}
 	}
 	if len(at) == 0 {
@@ -130,9 +136,12 @@ func (p *produce) store(r *protocol.ProduceRequest, part *replica.Partition, b b
 
 // reverifyTxn repeats the verification of one partition and keeps the results of the others.
 func (p *produce) reverifyTxn(r *protocol.ProduceRequest, part *replica.Partition, producer txn.Producer) {
-	p.txnChecks = slices.DeleteFunc(p.txnChecks, func(a txnCheck) bool { return a.part == part })
+	i := slices.IndexFunc(p.txnChecks, func(a txnCheck) bool { return a.part == part }) // only a checked batch has a guard
+	again := p.txnChecks[i]
+	again.producer = producer
+	p.txnChecks = slices.Delete(p.txnChecks, i, i+1)
 	n := len(p.txnChecks)
-	p.addTxnCheck(part, producer)
+	p.addTxnCheck(again)
 	p.runTxnChecks(r, p.txnChecks[n:])
 }
 

@@ -108,7 +108,8 @@ type txnGate struct {
 }
 
 // addOrVerify makes sure that partitions are in the open transaction of a producer. With begin they are added to it (transaction
-// version 2), else they must be in it. Each result is nil or an error of package txn.
+// version 2), else they must be in it. It then ends the producer's earlier transactions there, if a power cut took their markers.
+// Each result is nil or an error of package txn or its coordinator.
 func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
 	errs := make([]error, len(at))
 	switch {
@@ -122,13 +123,21 @@ func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at 
 			errs[i] = err
 		}
 	case g.verify.Load():
-		return g.txns.Verify(ctx, id, p, at)
+		errs = g.txns.Verify(ctx, id, p, at)
+	}
+	for i := range errs {
+		if errs[i] == nil {
+			errs[i] = g.txns.EndEarlier(ctx, id, p, at[i])
+		}
 	}
 	return errs
 }
 
-// txnIsOpen reports whether the log already has the producer's transaction open, so that no verification is needed.
-func txnIsOpen(g producer.TxnGuard, p txn.Producer) bool { return g.First >= 0 && g.Epoch == p.Epoch }
+// isOpen reports whether the log already has the producer's current transaction open, so that no
+// verification is needed. The guard was taken before the call.
+func (g txnGate) isOpen(id string, p txn.Producer, at metadata.TxnPartition, guard producer.TxnGuard) bool {
+	return guard.First >= 0 && guard.Epoch == p.Epoch && (g.txns == nil || g.txns.Continues(id, p, at, guard))
+}
 
 // txnRefusal translates a failed verification for the producer. Versions that predate an error get one that makes the client
 // retry or abort (KIP-890, ReplicaManager.maybeSendPartitionsToTransactionCoordinator).

@@ -19,7 +19,7 @@ import (
 // Take Guard first and Image second, and append with Guard. The image is then at least as new as
 // the log, and the append fails if the log has changed.
 type Log struct {
-	Image      *metadata.Image // that the leader's partitions have applied
+	Image      *metadata.Image // not older than the leadership
 	ID         string          // transactional id
 	At         metadata.TxnPartition
 	ProducerID int64

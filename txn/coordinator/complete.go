@@ -11,85 +11,141 @@ import (
 	"github.com/karstlog/karst/internal/failpoint"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/producer"
-	"github.com/karstlog/karst/txn"
 )
+
+// Each prepared transaction is completed by a goroutine of its own, so none waits for a partition
+// or a broker that it does not use. One that cannot finish is parked, and costs nothing until one of
+// its partitions changes or parkTime has passed.
 
 const (
-	// sweepInterval is how often sweep looks for prepared transactions without a worker.
-	sweepInterval = 200 * time.Millisecond
-	retryPause    = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryPause
+	retryPause = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryPause
 	// maxRetryPause is short, because a missing marker blocks read_committed consumers.
 	maxRetryPause = 250 * time.Millisecond
-	// attempts is how often a worker tries before it takes another transaction. The next sweep finds this one again.
-	attempts      = 8
-	peerTimeout   = 5 * time.Second
-	expireAtATime = 256
+	// attempts is how often the markers are sent before a transaction is parked.
+	attempts    = 8
+	parkTime    = 500 * time.Millisecond
+	peerTimeout = 5 * time.Second
 )
 
-// enqueue queues a prepared transaction for completion, if this broker is the coordinator. If the queue is full, sweep finds it
-// later.
+// completion is the progress of one prepared transaction. Written markers count for one revision
+// only: meanwhile another coordinator may have completed the transaction and prepared the next.
+type completion struct {
+	id       string
+	revision uint64
+	missing  []metadata.TxnPartition // that have no marker yet
+	attempts int                     // left before it is parked
+	epochs   int64                   // epochsOf(missing) at the last attempt
+	until    time.Time               // of its parking
+}
+
+// epochsOf sums up the partition epochs. The sum grows when a leader or an ISR changes.
+func epochsOf(im *metadata.Image, partitions []metadata.TxnPartition) (sum int64) {
+	for _, at := range partitions {
+		if _, p := partitionOf(im, at); p != nil {
+			sum += int64(p.PartitionEpoch)
+		}
+	}
+	return sum
+}
+
+// partitionOf returns the name of a partition's topic and its state; nil if it was deleted.
+func partitionOf(im *metadata.Image, at metadata.TxnPartition) (string, *metadata.Partition) {
+	topic, ok := im.TopicByID(at.Topic)
+	if !ok || int(at.Partition) >= len(topic.Partitions) {
+		return "", nil
+	}
+	return topic.Name, &topic.Partitions[at.Partition]
+}
+
+// leaderless reports whether none of the partitions can take a marker.
+func leaderless(im *metadata.Image, partitions []metadata.TxnPartition) bool {
+	return !slices.ContainsFunc(partitions, func(at metadata.TxnPartition) bool {
+		_, p := partitionOf(im, at)
+		return p == nil || p.Leader != metadata.NoBroker
+	})
+}
+
+// enqueue starts the completion of a prepared transaction, if this broker is the coordinator. If too
+// many are running, sweep finds it later. Half of the places are reserved for new decisions.
 func (c *Coordinator) enqueue(id string) {
-	if !c.o.Quorum.IsLeader() {
+	im := c.o.Quorum.Image()
+	t, ok := im.Txn(id)
+	if !ok || !t.State.Prepared() || !c.o.Quorum.IsLeader() {
 		return
 	}
 	c.mu.Lock()
-	_, known := c.mu.working[id]
-	full := len(c.mu.working) >= workQueue
-	if !known && !full {
-		c.mu.working[id] = struct{}{}
+	defer c.mu.Unlock()
+	w, parked := c.mu.parked[id]
+	places := workQueue / 2
+	switch {
+	case !parked || w.revision != t.Revision:
+		w, places = completion{id: id, revision: t.Revision, missing: t.Partitions, attempts: attempts}, workQueue
+	case len(w.missing) > 0 && leaderless(im, w.missing):
+		return
+	case epochsOf(im, w.missing) != w.epochs:
+		w.attempts = attempts
+	case time.Now().Before(w.until):
+		return
+	default:
+		w.attempts = 1
 	}
-	c.mu.Unlock()
-	if !known && !full {
-		c.work <- id // never blocks: the capacity is workQueue
+	if _, known := c.mu.working[id]; !known && len(c.mu.working) < places {
+		delete(c.mu.parked, id)
+		c.mu.working[id] = struct{}{}
+		c.work <- w // never blocks: the capacity is workQueue
 	}
 }
 
+// completeAll runs the completions, and returns when ctx and all of them have ended.
 func (c *Coordinator) completeAll(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
 	for {
 		select {
-		case id := <-c.work:
-			c.complete(ctx, id)
-			c.mu.Lock()
-			delete(c.mu.working, id)
-			c.mu.Unlock()
+		case w := <-c.work:
+			running.Go(func() {
+				park := c.complete(ctx, &w)
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				delete(c.mu.working, w.id)
+				if park {
+					w.until = time.Now().Add(parkTime)
+					c.mu.parked[w.id] = w
+				}
+			})
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// complete writes the markers of a prepared transaction and then proposes CompleteTxn. It uses only an image at least as new as
-// this broker's term. A deposed coordinator is fenced by a partition's coordinator epoch or by the revision. Written markers count
-// for one revision only: meanwhile another coordinator may have completed the transaction and prepared the next.
-func (c *Coordinator) complete(ctx context.Context, id string) {
-	pause := retryPause
-	var done []metadata.TxnPartition
-	var decision uint64
-	for range attempts {
-		if c.leading(ctx) != nil {
-			return
-		}
+// complete writes the markers of a prepared transaction and then proposes CompleteTxn. It returns
+// true if markers are still missing. It uses only an image at least as new as this broker's term. A
+// deposed coordinator is fenced by a partition's coordinator epoch or by the revision.
+func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
+	for pause := retryPause; c.leading(ctx) == nil; pause = min(2*pause, maxRetryPause) {
 		im := c.o.Quorum.Image()
-		t, ok := im.Txn(id)
-		if !ok || !t.State.Prepared() || failpoint.Here(failpoint.BeforeMarkers, id) {
-			return
-		}
-		if t.Revision != decision {
-			done, decision = nil, t.Revision
+		t, ok := im.Txn(w.id)
+		if !ok || t.Revision != w.revision || failpoint.Here(failpoint.BeforeMarkers, w.id) {
+			return false
 		}
 		var deposed bool
-		if done, deposed = c.mark(ctx, im, t, done); deposed {
-			return
+		if w.missing, deposed = c.mark(ctx, im, t, w.missing); deposed {
+			return false
 		}
-		if len(done) == len(t.Partitions) {
+		if len(w.missing) == 0 {
 			c.finish(ctx, t)
-			return
+			return false
+		}
+		w.epochs = epochsOf(im, w.missing)
+		if w.attempts--; w.attempts == 0 || leaderless(im, w.missing) {
+			return true
 		}
 		if !tick.Sleep(ctx.Done(), pause) {
-			return
+			return false
 		}
-		pause = min(2*pause, maxRetryPause)
 	}
+	return false
 }
 
 func (c *Coordinator) finish(ctx context.Context, t *metadata.Txn) {
@@ -104,140 +160,87 @@ func (c *Coordinator) finish(ctx context.Context, t *metadata.Txn) {
 	c.metrics.completed.Inc()
 }
 
-// mark sends the markers that are missing, and returns the partitions that have theirs. deposed: another coordinator is at
-// work.
-func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.Txn, done []metadata.TxnPartition,
-) (all []metadata.TxnPartition, deposed bool) {
+// mark sends the markers of some partitions to their leaders, and returns the partitions that still
+// lack theirs. deposed: another coordinator is at work.
+func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.Txn, partitions []metadata.TxnPartition,
+) (missing []metadata.TxnPartition, deposed bool) {
 	epoch, err := c.epoch()
 	if err != nil {
 		c.o.Logger.Error("transactions cannot be completed", "err", err)
-		return done, true
+		return partitions, true
 	}
 	byBroker := map[metadata.BrokerID][]metadata.TxnPartition{}
-	var brokers []metadata.BrokerID
-	for _, p := range t.Partitions {
-		if slices.Contains(done, p) {
-			continue
+	for _, at := range partitions {
+		switch topic, p := partitionOf(im, at); {
+		case p == nil: // deleted: nobody will ask for its marker
+		case p.Leader == metadata.NoBroker || failpoint.Marker(t.ID, topic, at.Partition):
+			missing = append(missing, at)
+		default:
+			byBroker[p.Leader] = append(byBroker[p.Leader], at)
 		}
-		topic, ok := im.TopicByID(p.Topic)
-		if !ok || int(p.Partition) >= len(topic.Partitions) { // deleted: nobody will ask for its marker
-			done = append(done, p)
-			continue
-		}
-		leader := topic.Partitions[p.Partition].Leader
-		if leader == metadata.NoBroker || failpoint.Marker(t.ID, topic.Name, p.Partition) {
-			continue
-		}
-		if _, ok := byBroker[leader]; !ok {
-			brokers = append(brokers, leader)
-		}
-		byBroker[leader] = append(byBroker[leader], p)
 	}
-	answers := make(chan markAnswer, len(brokers))
+	answers := make(chan markAnswer, len(byBroker))
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	var sending sync.WaitGroup
 	defer sending.Wait()
-	for _, b := range brokers {
-		m := Marks{ID: t.ID, Revision: t.Revision, CoordinatorEpoch: epoch, Partitions: byBroker[b]}
-		if b == c.o.BrokerID {
-			c.Mark(m, func(errs []error) { answers <- markAnswer{m, errs} })
-			continue
-		}
-		sending.Go(func() { answers <- c.send(ctx, b, m) })
+	for b, at := range byBroker {
+		m := Marks{ID: t.ID, Revision: t.Revision, CoordinatorEpoch: epoch, Partitions: at}
+		sending.Go(func() { answers <- markAnswer{at, c.send(ctx, b, m)} })
 	}
-	for range brokers {
-		select {
-		case a := <-answers:
-			for i, err := range a.errs {
-				switch {
-				case err == nil:
-					done = append(done, a.marks.Partitions[i])
-				case errors.As(err, new(*producer.CoordinatorEpochError)):
-					deposed = true
-				}
+	for range byBroker {
+		a := <-answers
+		for i, err := range a.errs {
+			if err != nil {
+				missing = append(missing, a.partitions[i])
+				deposed = deposed || errors.As(err, new(*producer.CoordinatorEpochError))
 			}
-		case <-ctx.Done():
-			return done, deposed
 		}
 	}
-	return done, deposed
+	return missing, deposed
 }
 
 type markAnswer struct {
-	marks Marks
-	errs  []error // none: the broker did not answer
+	partitions []metadata.TxnPartition
+	errs       []error
 }
 
-// send asks another broker for markers.
-func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Marks) markAnswer {
+// send asks a broker for markers, and returns the answer for each partition.
+func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Marks) []error {
+	if broker == c.o.BrokerID {
+		answer := make(chan []error, 1)
+		c.Mark(m, func(errs []error) { answer <- errs })
+		select {
+		case errs := <-answer:
+			return errs
+		case <-ctx.Done():
+			return repeat(ctx.Err(), len(m.Partitions))
+		}
+	}
 	if c.o.Peers == nil {
-		return markAnswer{marks: m}
+		return repeat(ErrNotAvailable, len(m.Partitions))
+	}
+	calls := c.callsTo(broker)
+	select {
+	case calls <- struct{}{}:
+		defer func() { <-calls }()
+	case <-ctx.Done():
+		return repeat(ctx.Err(), len(m.Partitions))
 	}
 	errs, err := c.o.Peers.Mark(ctx, broker, m)
 	if err != nil {
 		c.o.Logger.Debug("markers were not written", "txn", m.ID, "broker", int32(broker), "err", err)
+		return repeat(err, len(m.Partitions))
 	}
-	return markAnswer{m, errs}
+	return errs
 }
 
-// sweep periodically completes orphaned transactions, aborts timed-out ones and expires unused ids.
-func (c *Coordinator) sweep(ctx context.Context) {
-	look, abort, expire := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval), time.NewTicker(c.o.ExpireInterval)
-	defer look.Stop()
-	defer abort.Stop()
-	defer expire.Stop()
-	var clock txn.Clock
-	for {
-		select {
-		case <-look.C:
-			look.Reset(tick.Until(time.Now(), sweepInterval))
-			if !c.o.Quorum.IsLeader() {
-				clock = txn.Clock{} // timeouts restart in the next term
-				continue
-			}
-			c.enqueuePrepared()
-			clock.Observe(c.o.Quorum.Image(), c.mono())
-		case <-abort.C:
-			if c.leading(ctx) == nil {
-				c.proposeAll(ctx, clock.Overdue(c.o.Quorum.Image(), c.mono(), c.wallMillis(), c.o.Rules))
-			}
-		case <-expire.C:
-			if c.leading(ctx) == nil {
-				now := min(c.wallMillis(), c.o.Steady().UnixMilli()) // a clock that jumps ahead expires nothing
-				c.proposeAll(ctx, c.o.Rules.Expired(c.o.Quorum.Image(), now, expireAtATime))
-			}
-		case <-ctx.Done():
-			return
-		}
+// callsTo returns the semaphore of the requests in flight to a broker.
+func (c *Coordinator) callsTo(broker metadata.BrokerID) chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.calls[broker] == nil {
+		c.mu.calls[broker] = make(chan struct{}, workers)
 	}
-}
-
-func (c *Coordinator) enqueuePrepared() {
-	for t := range c.o.Quorum.Image().BusyTxns() {
-		if t.State.Prepared() {
-			c.enqueue(t.ID)
-		}
-	}
-}
-
-// proposeAll proposes commands without retrying. The next sweep decides again on those that fail.
-func (c *Coordinator) proposeAll(ctx context.Context, cs []metadata.Command) {
-	if len(cs) == 0 {
-		return
-	}
-	for i, err := range c.o.Quorum.ProposeEach(ctx, cs) {
-		switch cmd := cs[i].(type) {
-		case metadata.PrepareTxn:
-			if err == nil {
-				c.o.Logger.Info("transaction took too long and is aborted", "txn", cmd.ID)
-				c.metrics.timedOut.Inc()
-				c.enqueue(cmd.ID)
-			}
-		case metadata.ForgetTxn:
-			if err == nil {
-				c.metrics.expired.Inc()
-			}
-		}
-	}
+	return c.mu.calls[broker]
 }

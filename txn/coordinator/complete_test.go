@@ -237,12 +237,13 @@ func TestOverdueTransactionsAreAbortedTogether(t *testing.T) {
 	})
 }
 
-// TestUnusedIDsAreForgottenInPortions, by the wall clock, and none that is in use.
+// TestUnusedIDsAreForgottenInPortions, all in one round, by the wall clock, and none that is in use
+// or whose markers may not be synced.
 func TestUnusedIDsAreForgottenInPortions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newMetalog(t)
 		at := l.topic("t", 2)
-		const n = expireAtATime + 50
+		const n = 3*expireAtATime + 50
 		_, s := l.join(1, func(o *Options) { o.AbortInterval, o.ExpireInterval = 1000*time.Hour, time.Minute })
 		l.open(n+1, at)
 		for x := range s.Image().Txns() {
@@ -250,16 +251,25 @@ func TestUnusedIDsAreForgottenInPortions(t *testing.T) {
 				continue
 			}
 			l.decide(x.ID)
-			l.must(metadata.CompleteTxn{ID: x.ID, Revision: l.txn(x.ID).Revision})
-		}
-		s.lead(1)
-		for _, left := range []int{n + 1 - expireAtATime, 1, 1} {
-			time.Sleep(time.Minute)
-			synctest.Wait()
-			if got := s.Image().TxnCount(); got != left {
-				t.Errorf("%d left, want %d", got, left)
+			decided := l.txn(x.ID).Revision
+			l.must(metadata.CompleteTxn{ID: x.ID, Revision: decided, NowMillis: time.Now().Add(-2 * time.Hour).UnixMilli()})
+			if x.ID != "x-8" {
+				_ = l.apply(metadata.ReleaseDecisions(x.ID, decided, at)) // always refused
 			}
 		}
+		s.lead(1)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if got := s.Image().TxnCount(); got != 2 || l.txn("x-8") == nil {
+			t.Errorf("%d left, want x-7 and x-8", got)
+		}
+		s.change(func() {
+			for _, cs := range s.mu.proposals {
+				if len(cs) > expireAtATime {
+					t.Errorf("%d commands in one proposal", len(cs))
+				}
+			}
+		})
 		if l.txn("x-7") == nil {
 			t.Error("an open transaction was forgotten")
 		}

@@ -3,7 +3,7 @@
 // partition has one, aborts timed-out transactions and expires unused transactional ids.
 //
 // Begin, Verify and Mark run on every broker, against its own image. A partition's leader uses them to check a batch's transaction
-// and to write the markers that the coordinator requests.
+// and to write the markers that the coordinator requests. It also writes again the markers that a power cut has taken; see kept.go.
 package coordinator
 
 import (
@@ -78,22 +78,24 @@ type Coordinator struct {
 	o       Options
 	start   time.Time // zero of the monotonic clock
 	metrics *metrics
-	term    atomic.Uint64 // in which a barrier was passed, so that the image is not older than the leadership
-	work    chan string   // transactional ids with markers to be written
+	term    atomic.Uint64   // in which a barrier was passed, so that the image is not older than the leadership
+	work    chan completion // to be started
 	marker  marker
 
 	mu struct {
 		sync.Mutex
-		changed chan struct{} // closed at the next change of the image
-		applied chan struct{} // closed when the partitions here have applied the next one
-		working map[string]struct{}
+		changed chan struct{}       // closed at the next change of the image
+		applied chan struct{}       // closed when the partitions here have applied the next one
+		working map[string]struct{} // transactional ids whose completion is running
+		parked  map[string]completion
+		calls   map[metadata.BrokerID]chan struct{} // see callsTo
 	}
 }
 
 // Bounds of the work on markers.
 const (
-	workers   = 64   // transactions completed at a time
-	workQueue = 8192 // queued transactions; sweep finds the overflow
+	workers   = 64   // requests for markers in flight to one broker
+	workQueue = 8192 // transactions completed at a time; sweep finds the overflow
 )
 
 // New makes a Coordinator. It starts nothing.
@@ -113,8 +115,9 @@ func New(o Options) *Coordinator {
 	if o.ExpireInterval <= 0 {
 		o.ExpireInterval = time.Hour
 	}
-	c := &Coordinator{o: o, start: time.Now(), work: make(chan string, workQueue), metrics: newMetrics(o.Registry)}
-	c.marker.init(o.Set, o.Offsets, o.Wall)
+	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, workQueue), metrics: newMetrics(o.Registry)}
+	c.marker.init(o, c.metrics)
+	c.mu.parked, c.mu.calls = map[string]completion{}, map[metadata.BrokerID]chan struct{}{}
 	c.mu.changed, c.mu.applied, c.mu.working = make(chan struct{}), make(chan struct{}), map[string]struct{}{}
 	return c
 }
@@ -123,10 +126,9 @@ func New(o Options) *Coordinator {
 func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	for range workers {
-		wg.Go(func() { c.completeAll(ctx) })
+	for _, run := range []func(context.Context){c.completeAll, c.sweep, c.expire, c.tendKept} {
+		wg.Go(func() { run(ctx) })
 	}
-	wg.Go(func() { c.sweep(ctx) })
 	err := c.follow(ctx)
 	cancel()
 	wg.Wait()

@@ -1,9 +1,10 @@
 package coordinator
 
 import (
+	"cmp"
 	"errors"
+	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -11,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
+	"github.com/karstlog/karst/txn"
 )
 
 // Marks asks a leader to write the markers of a prepared transaction. It is only a hint: the markers' content comes from the
@@ -37,6 +39,9 @@ type marker struct {
 	set     *replica.Set
 	offsets Offsets
 	wall    func() time.Time
+	quorum  Quorum
+	logger  *slog.Logger
+	metrics *metrics
 
 	mu struct {
 		sync.Mutex
@@ -55,14 +60,17 @@ const (
 	// earlyWait is how long a request for markers waits for the image to be new enough.
 	earlyWait = 2 * time.Second
 	maxEarly  = 10_000
-	// commitWait is how long a marker may take to be on all in-sync replicas before its sender is told to try again.
+	// answerWait is how long a request for markers waits for their commit; then the coordinator asks
+	// again. It is short, because the answers to all later calls from that broker wait behind it.
+	answerWait = 100 * time.Millisecond
+	// commitWait is how long a marker may take to be on all in-sync replicas.
 	commitWait = 5 * time.Second
 	// markTries bounds the retries of a marker whose guard was invalidated by a concurrent append.
 	markTries = 8
 )
 
-func (m *marker) init(set *replica.Set, offsets Offsets, wall func() time.Time) {
-	m.set, m.offsets, m.wall = set, offsets, wall
+func (m *marker) init(o Options, counted *metrics) {
+	m.set, m.offsets, m.wall, m.quorum, m.logger, m.metrics = o.Set, o.Offsets, o.Wall, o.Quorum, o.Logger, counted
 }
 
 // Mark writes the markers of partitions that this broker leads, for the coordinator of transactions, which may be another
@@ -81,16 +89,14 @@ func (m *marker) mark(q Marks, done func([]error), until time.Time) {
 		}
 		return
 	}
-	w := &markWait{errs: make([]error, len(q.Partitions)), done: done}
-	w.open.Store(int32(len(q.Partitions)) + 1)
-	if t.Revision > q.Revision { // already complete
-		w.open.Store(1)
-	} else {
-		for i, at := range q.Partitions {
-			m.markOne(t, q, at, w.ender(i))
-		}
+	if t.Revision > q.Revision || len(q.Partitions) == 0 { // already complete
+		done(make([]error, len(q.Partitions)))
+		return
 	}
-	w.end()
+	w := newMarkWait(len(q.Partitions), done)
+	for i, at := range q.Partitions {
+		m.markOne(t, q, at, 0, w.ender(i))
+	}
 }
 
 // wait parks a request until the image is new enough. It checks again afterwards, so that no wake-up is lost.
@@ -134,9 +140,9 @@ func (m *marker) stop() {
 	}
 }
 
-// markOne writes one marker. The guard is taken before the image is read, so that any later append is detected.
-func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, done func(error)) {
-	p, err := m.set.ByID(at.Topic, at.Partition)
+// markOne writes the marker of the prepared transaction t, after those that a power cut has taken.
+func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, tries int, done func(error)) {
+	l, p, err := m.look(t.ID, at, t.ProducerID)
 	if err != nil {
 		if errors.As(err, new(*metadata.UnknownTopicIDError)) {
 			err = nil
@@ -144,82 +150,131 @@ func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, don
 		done(err)
 		return
 	}
-	m.guarded(t, p, func(g *producer.TxnGuard, again func(error)) {
-		now := m.wall()
-		b := batch.EndTxnMarker(batch.Marker{
-			ProducerID: t.ProducerID, ProducerEpoch: markerEpoch(t, g), Commit: t.State == metadata.TxnPrepareCommit,
-			CoordinatorEpoch: q.CoordinatorEpoch, Timestamp: now.UnixMilli(),
-		})
-		o := replica.MarkerOptions{Epoch: -1, Guard: g, Now: now}
-		if m.offsets != nil && at.Topic == m.offsets.Topic() {
-			m.offsets.Mark(at.Partition, b, o, again)
-			return
-		}
-		a, err := p.AppendMarker(b, o)
-		if err != nil || a.Committed {
-			again(err)
-			return
-		}
-		newCommitted(p, a, again)
-	}, done)
-}
-
-// markerEpoch returns the transaction's epoch, or the log's if a transaction is open there with a higher one. That transaction must
-// end all the same (KAFKA-19999).
-func markerEpoch(t *metadata.Txn, g *producer.TxnGuard) int16 {
-	if g.First >= 0 {
-		return max(t.Epoch, g.Epoch)
+	if now, ok := l.Image.Txn(t.ID); !ok || now.Revision != t.Revision {
+		done(nil) // completed meanwhile
+		return
 	}
-	return t.Epoch
-}
-
-// guarded writes a marker if the transaction is still at t's revision here. It retries if a concurrent append invalidates the
-// guard.
-func (m *marker) guarded(t *metadata.Txn, p *replica.Partition, write func(*producer.TxnGuard, func(error)), done func(error)) {
-	tries := 0
-	var try func()
-	try = func() {
-		g, err := p.TxnGuard(t.ProducerID)
-		if err != nil {
-			done(err)
+	again := func(err error) {
+		if tries++; tries < markTries && (err == nil || errors.As(err, new(*producer.TxnChangedError))) {
+			m.markOne(t, q, at, tries, done)
 			return
 		}
-		if now, ok := m.set.Image().Txn(t.ID); !ok || now.Revision != t.Revision {
-			done(nil) // completed meanwhile
-			return
-		}
-		write(&g, func(err error) {
-			switch tries++; {
-			case errors.As(err, new(*producer.TxnChangedError)) && tries < markTries:
-				try()
-			case errors.As(err, new(*producer.EpochError)): // a newer producer, and nothing to end
+		done(cmp.Or(err, ErrNotCommitted))
+	}
+	if d, lost := l.Lost(); lost {
+		m.rewrite(p, l, d, again)
+		return
+	}
+	switch d, needed := l.Ending(t); {
+	case !needed:
+		done(nil)
+	case l.Has(d): // a retry: it neither repeats the marker nor waits again
+		done(passed(p, l.Guard.Marker))
+	default:
+		m.write(p, d, &l.Guard, q.CoordinatorEpoch, func(err error) {
+			if err == nil || errors.As(err, new(*producer.EpochError)) { // a newer producer, and nothing to end
 				done(nil)
-			default:
-				done(err)
+				return
 			}
+			again(err)
 		})
 	}
-	try()
 }
 
-// markWait collects the answers for the partitions of one request.
-type markWait struct {
-	open atomic.Int32
-	errs []error
-	done func([]error)
-}
-
-func (w *markWait) end() {
-	if w.open.Add(-1) == 0 {
-		w.done(w.errs)
+// passed returns nil if the high watermark has passed offset.
+func passed(p *replica.Partition, offset int64) error {
+	at, err := replica.ProgressOf(p)
+	if err == nil && at.Committed <= offset {
+		return ErrNotCommitted
 	}
+	return err
+}
+
+// look returns the state of a producer in a partition that this broker leads. The guard is taken
+// before the image is read, so that any later append is detected. The image is the quorum's: the
+// set shows one only after it has given all partitions their roles.
+func (m *marker) look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, *replica.Partition, error) {
+	p, err := m.set.ByID(at.Topic, at.Partition)
+	if err != nil {
+		return txn.Log{}, nil, err
+	}
+	g, err := p.TxnGuard(producerID)
+	return txn.Log{Image: m.quorum.Image(), ID: id, At: at, ProducerID: producerID, Guard: g}, p, err
+}
+
+// write appends the marker of a decision, unless the log has changed since g was taken.
+//
+// A log may know a coordinator epoch above any term of the metadata log, from Apache Kafka. The
+// marker then takes that epoch. This fences nobody less: its content comes from this broker's image.
+func (m *marker) write(p *replica.Partition, d metadata.Decision, g *producer.TxnGuard, epoch int32, done func(error)) {
+	now := m.wall()
+	o := replica.MarkerOptions{Epoch: -1, Guard: g, Now: now}
+	m.append(p, txn.Marker(d, epoch, now.UnixMilli()), o, func(err error) {
+		var fenced *producer.CoordinatorEpochError
+		if errors.As(err, &fenced) && uint64(fenced.Newest) > m.quorum.Term() {
+			m.write(p, d, g, fenced.Newest, done)
+			return
+		}
+		done(err)
+	})
+}
+
+// append appends a marker, and calls done once it is committed or could not be.
+func (m *marker) append(p *replica.Partition, b batch.Batch, o replica.MarkerOptions, done func(error)) {
+	if m.offsets != nil && p.TopicID() == m.offsets.Topic() {
+		m.offsets.Mark(p.Index(), b, o, done)
+		return
+	}
+	a, err := p.AppendMarker(b, o)
+	if err != nil || a.Committed {
+		done(err)
+		return
+	}
+	newCommitted(p, a, done)
+}
+
+// markWait collects the answers for the partitions of one request, for answerWait at most.
+type markWait struct {
+	timer *time.Timer
+	mu    struct {
+		sync.Mutex
+		open int
+		errs []error
+		done func([]error) // nil once it was called
+	}
+}
+
+func newMarkWait(partitions int, done func([]error)) *markWait {
+	w := &markWait{}
+	w.mu.open, w.mu.errs, w.mu.done = partitions, repeat(ErrNotCommitted, partitions), done
+	w.timer = time.AfterFunc(answerWait, w.answer)
+	return w
 }
 
 // ender returns the callback for partition i.
 func (w *markWait) ender(i int) func(error) {
 	return func(err error) {
-		w.errs[i] = err
-		w.end()
+		w.mu.Lock()
+		if w.mu.done != nil {
+			w.mu.errs[i] = err
+		}
+		w.mu.open--
+		last := w.mu.open == 0
+		w.mu.Unlock()
+		if last {
+			w.timer.Stop()
+			w.answer()
+		}
+	}
+}
+
+func (w *markWait) answer() {
+	w.mu.Lock()
+	errs, done := w.mu.errs, w.mu.done
+	w.mu.done = nil
+	w.mu.Unlock()
+	if done != nil {
+		done(errs)
 	}
 }
 
@@ -269,15 +324,5 @@ func (c *Coordinator) Write(topic string, partition int32, m batch.Marker, done 
 	}
 	now := c.o.Wall()
 	m.Timestamp = now.UnixMilli()
-	b, o := batch.EndTxnMarker(m), replica.MarkerOptions{Epoch: -1, Now: now}
-	if c.o.Offsets != nil && p.TopicID() == c.o.Offsets.Topic() {
-		c.o.Offsets.Mark(partition, b, o, done)
-		return
-	}
-	a, err := p.AppendMarker(b, o)
-	if err != nil || a.Committed {
-		done(err)
-		return
-	}
-	newCommitted(p, a, done)
+	c.marker.append(p, batch.EndTxnMarker(m), replica.MarkerOptions{Epoch: -1, Now: now}, done)
 }

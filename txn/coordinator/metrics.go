@@ -2,9 +2,10 @@ package coordinator
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics are karst_txn_*, of the transactions that this broker coordinates.
+// metrics are karst_txn_*, of the transactions that this broker coordinates or writes markers for.
 type metrics struct {
-	committed, aborted, completed, timedOut, expired, conflicts prometheus.Counter
+	committed, aborted, completed, timedOut, expired, conflicts, rewritten prometheus.Counter
+	parked, kept                                                           prometheus.Gauge
 }
 
 func newMetrics(r prometheus.Registerer) *metrics {
@@ -15,7 +16,17 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		}
 		return c
 	}
+	gauge := func(name, help string) prometheus.Gauge {
+		g := prometheus.NewGauge(prometheus.GaugeOpts{Name: "karst_txn_" + name, Help: help})
+		if r != nil {
+			r.MustRegister(g)
+		}
+		return g
+	}
 	return &metrics{
+		parked:    gauge("parked", "Decided transactions that wait for a partition that cannot take their marker."),
+		kept:      gauge("kept_ids", "Transactional ids with a decision whose markers are not yet synced on all in-sync replicas."),
+		rewritten: counter("markers_rewritten_total", "Markers that this broker wrote again because a log had lost them."),
 		committed: counter("commits_total", "Transactions that clients committed."),
 		aborted:   counter("aborts_total", "Transactions that clients aborted."),
 		completed: counter("completed_total", "Transactions whose markers were written to all their partitions."),

@@ -1,0 +1,105 @@
+package coordinator
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/txn"
+)
+
+const (
+	// sweepInterval is how often sweep looks for prepared transactions that are not being completed.
+	sweepInterval = 200 * time.Millisecond
+	// expireAtATime is the number of commands in one proposal of background work. Clients' commands
+	// pass between two proposals.
+	expireAtATime = 256
+)
+
+// sweep periodically completes orphaned and parked transactions, and aborts timed-out ones.
+func (c *Coordinator) sweep(ctx context.Context) {
+	look, abort := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
+	defer look.Stop()
+	defer abort.Stop()
+	var clock txn.Clock
+	for {
+		select {
+		case <-look.C:
+			look.Reset(tick.Until(time.Now(), sweepInterval))
+			c.pruneParked()
+			if !c.o.Quorum.IsLeader() {
+				clock = txn.Clock{} // timeouts restart in the next term
+				continue
+			}
+			c.enqueuePrepared()
+			clock.Observe(c.o.Quorum.Image(), c.mono())
+		case <-abort.C:
+			if c.leading(ctx) == nil {
+				c.proposeAll(ctx, clock.Overdue(c.o.Quorum.Image(), c.mono(), c.wallMillis(), c.o.Rules))
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (c *Coordinator) enqueuePrepared() {
+	for t := range c.o.Quorum.Image().BusyTxns() {
+		if t.State.Prepared() {
+			c.enqueue(t.ID)
+		}
+	}
+}
+
+// pruneParked forgets the parked transactions that are over, or another coordinator's.
+func (c *Coordinator) pruneParked() {
+	im, leads := c.o.Quorum.Image(), c.o.Quorum.IsLeader()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.mu.parked, func(id string, w completion) bool {
+		t, ok := im.Txn(id)
+		return !leads || !ok || t.Revision > w.revision
+	})
+	c.metrics.parked.Set(float64(len(c.mu.parked)))
+}
+
+// expire periodically removes all unused transactional ids. A million take a while, so it has a
+// goroutine of its own.
+func (c *Coordinator) expire(ctx context.Context) {
+	for tick.Sleep(ctx.Done(), c.o.ExpireInterval) {
+		if c.leading(ctx) == nil {
+			now := min(c.wallMillis(), c.o.Steady().UnixMilli()) // a clock that jumps ahead expires nothing
+			c.proposeAll(ctx, c.o.Rules.Expired(c.o.Quorum.Image(), now, metadata.MaxTxns))
+		}
+	}
+}
+
+// proposeAll proposes commands in portions, without retrying. The next round decides again on those
+// that fail.
+func (c *Coordinator) proposeAll(ctx context.Context, all []metadata.Command) {
+	for cs := range slices.Chunk(all, expireAtATime) {
+		if ctx.Err() != nil {
+			return
+		}
+		for i, err := range c.o.Quorum.ProposeEach(ctx, cs) {
+			if err == nil {
+				c.proposed(cs[i])
+			}
+		}
+	}
+}
+
+// proposed follows up on a command of proposeAll that was applied.
+func (c *Coordinator) proposed(cmd metadata.Command) {
+	switch cmd := cmd.(type) {
+	case metadata.PrepareTxn:
+		c.o.Logger.Info("transaction took too long and is aborted", "txn", cmd.ID)
+		c.metrics.timedOut.Inc()
+		c.enqueue(cmd.ID)
+	case metadata.ForgetTxn:
+		c.metrics.expired.Inc()
+	}
+}
