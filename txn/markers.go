@@ -1,8 +1,6 @@
 package txn
 
 import (
-	"slices"
-
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
@@ -131,16 +129,4 @@ func Marker(d metadata.Decision, coordinatorEpoch int32, nowMillis int64) batch.
 		m.Decision = d.Revision
 	}
 	return batch.EndTxnMarker(m)
-}
-
-// ProducersOf returns the producer ids among kept decisions. A transactional id gets a new one when
-// its epochs are used up.
-func ProducersOf(kept []metadata.Decision) []int64 {
-	var ids []int64
-	for _, d := range kept {
-		if !slices.Contains(ids, d.ProducerID) {
-			ids = append(ids, d.ProducerID)
-		}
-	}
-	return ids
 }

@@ -17,7 +17,7 @@ import (
 // Every broker looks after the kept decisions (metadata.Ledger) of the partitions that it leads. It
 // writes the markers that a log has lost, and releases a decision once the log is synced on the
 // in-sync replicas. It requests no sync for that, and no producer waits for one. The coordinator
-// takes no part, so its changes do not matter here. txn.Log has the rules.
+// takes no part, so its changes do not matter here. txn.Log and txn.Keeper have the rules.
 
 const (
 	keptInterval = 200 * time.Millisecond
@@ -91,114 +91,54 @@ func (m *marker) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn
 	}
 }
 
-// keptKey names the kept decisions of a transactional id in a partition.
-type keptKey struct {
-	id string
-	at metadata.TxnPartition
-}
-
-// unsynced says that a log needs no marker of the decisions up to revision, as long as it keeps
-// everything below end. It holds in one leader epoch.
-type unsynced struct {
-	revision uint64
-	epoch    metadata.LeaderEpoch
-	end      int64
-}
-
-// keptRound is one pass over the kept decisions.
-type keptRound struct {
-	marker         *marker
-	before, waits  map[keptKey]unsynced // of the last round, and for the next
-	current, stale bool                 // the round began with catchUp; it did not, and found a lost marker
-	releases       []metadata.Command
-}
-
 // tendKept runs rounds while there are kept decisions, and sleeps otherwise.
 func (c *Coordinator) tendKept(ctx context.Context) {
-	var last keptRound
-	for ctx.Err() == nil {
+	var keeper txn.Keeper
+	for {
 		applied := c.nextApplied()
-		r := keptRound{marker: &c.marker, before: last.waits, waits: map[keptKey]unsynced{}}
-		r.current = last.stale && c.catchUp(ctx) == nil
 		began, ledger := time.Now(), metadata.LedgerOf(c.o.Set.Image())
 		c.metrics.kept.Set(float64(ledger.Len()))
-		for k := range ledger.All() {
-			r.visit(k)
+		lost, releases := keeper.Round(ledger, &c.marker)
+		pause := max(min(keptShare*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
+		if len(lost) > 0 && c.catchUp(ctx) == nil {
+			c.marker.rewriteAll(lost)
 		}
-		pause := max(keptShare*time.Since(began), tick.Until(time.Now(), keptInterval))
-		c.proposeAll(ctx, r.releases)
+		c.proposeAll(ctx, releases)
 		if ledger.Len() == 0 {
 			select {
 			case <-applied:
 			case <-ctx.Done():
 			}
 		}
-		if !r.stale || last.stale { // a lost marker blocks readers, so its round follows at once
-			tick.Sleep(ctx.Done(), min(pause, maxKeptPause))
+		if !tick.Sleep(ctx.Done(), pause) {
+			return
 		}
-		last = r
 	}
 }
 
-// visit handles the partitions of one transactional id that this broker leads.
-func (r *keptRound) visit(k *metadata.Kept) {
-	var revisions []uint64
-	synced := map[uint64][]metadata.TxnPartition{}
-	for _, p := range k.Partitions {
-		w, ok := r.synced(k.ID, p)
-		if !ok || w.revision < p.Decisions[0].Revision { // the run has grown: a release would drop nothing
-			continue
+// rewriteAll starts to write the markers that logs still lack. The next round sees the result.
+func (m *marker) rewriteAll(lost []txn.Log) {
+	for _, was := range lost {
+		if l, p, err := m.look(was.ID, was.At, was.ProducerID); err == nil {
+			if d, ok := l.Lost(); ok {
+				m.rewrite(p, l, d, func(error) {})
+			}
 		}
-		if synced[w.revision] == nil {
-			revisions = append(revisions, w.revision)
-		}
-		synced[w.revision] = append(synced[w.revision], p.At)
-	}
-	for _, revision := range revisions {
-		r.releases = append(r.releases, metadata.ReleaseDecisions(k.ID, revision, synced[revision]))
 	}
 }
 
-// synced writes lost markers, and reports whether the wait of an earlier round is over.
-func (r *keptRound) synced(id string, kept metadata.KeptPartition) (unsynced, bool) {
-	p, err := r.marker.set.ByID(kept.At.Topic, kept.At.Partition)
+// Look implements txn.Leaderships.
+func (m *marker) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
+	l, _, err := m.look(id, at, producerID)
+	return l, err == nil
+}
+
+// Progress implements txn.Leaderships.
+func (m *marker) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
+	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
-		return unsynced{}, false
-	}
-	_, epoch := p.Leader()
-	if !r.whole(id, kept) {
-		return unsynced{}, false
+		return txn.Progress{}, false
 	}
 	now, err := replica.ProgressOf(p)
-	if err != nil || now.Epoch != epoch {
-		return unsynced{}, false
-	}
-	key := keptKey{id, kept.At}
-	w, ok := r.before[key]
-	if !ok || w.epoch != epoch {
-		w = unsynced{revision: kept.Decisions[len(kept.Decisions)-1].Revision, epoch: epoch, end: now.End}
-	}
-	if now.Synced < w.end {
-		r.waits[key] = w
-		return unsynced{}, false
-	}
-	return w, true
-}
-
-// whole reports whether this broker leads a log that lacks no marker. It starts to write one that is
-// lacking; the next round sees the result.
-func (r *keptRound) whole(id string, kept metadata.KeptPartition) bool {
-	for _, producerID := range txn.ProducersOf(kept.Decisions) {
-		l, p, err := r.marker.look(id, kept.At, producerID)
-		if err != nil {
-			return false
-		}
-		if d, lost := l.Lost(); lost {
-			if r.stale = r.stale || !r.current; r.current {
-				r.marker.rewrite(p, l, d, func(error) {})
-			}
-			return false
-		}
-	}
-	return true
+	return txn.Progress{Epoch: now.Epoch, End: now.End, Synced: now.Synced}, err == nil
 }
