@@ -6,6 +6,7 @@ import (
 	"maps"
 	"strconv"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol"
@@ -15,7 +16,7 @@ import (
 func (n *Node) followSettings(ctx context.Context) error {
 	sub := n.quorum.Subscribe()
 	defer sub.Close()
-	for _, o := range n.cluster.View().OutdatedSettings() {
+	for _, o := range controller.OutdatedSettings(n.cluster.View()) {
 		n.log.Warn(o.Reason+"; "+o.Fix, "resource", o.Resource, "options", o.Name)
 	}
 	for {

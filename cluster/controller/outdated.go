@@ -15,7 +15,7 @@ type OutdatedSetting struct {
 }
 
 // OutdatedSettings lists those of the topics, of the cluster and of this broker.
-func (v View) OutdatedSettings() (found []OutdatedSetting) {
+func OutdatedSettings(v View) (found []OutdatedSetting) {
 	layers := v.Layers()
 	for _, o := range layers.Outdated() {
 		switch o.Source {

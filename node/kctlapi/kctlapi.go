@@ -30,6 +30,8 @@ type Options struct {
 	Set     *replica.Set
 	Dirs    *storage.Dirs
 	Groups  *coordinator.Coordinator
+	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
+	UnknownPolicy func() []private.UnknownPolicy
 
 	Outdated []config.Outdated // among the static settings
 }

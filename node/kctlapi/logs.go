@@ -17,8 +17,12 @@ const maxProblems = 1000
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
 func (h *Handlers) describeLogs(context.Context, private.Empty) private.Logs {
 	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, ClockJumpMs: h.o.Dirs.ClockJump().Milliseconds()}
+	a.Settings = h.outdatedSettings()
 	for _, t := range h.o.Set.Problems() {
 		a.Logs = append(a.Logs, describeProblem(t))
+	}
+	if h.o.UnknownPolicy != nil {
+		a.UnknownPolicy = h.o.UnknownPolicy()
 	}
 	kinds := []string{private.LogDamaged, private.LogAhead, private.LogUnopened, private.LogDiffers, private.LogHeld}
 	slices.SortFunc(a.Logs, func(x, y private.Log) int {

@@ -118,13 +118,14 @@ func Load(o Options) (*Loaded, error) {
 	l.translate()
 	l.checkKindOfFile()
 	l.checkInitialTopics()
-	l.checkAmbiguousUnits()
+	old := &review{loader: l}
+	old.checkAmbiguousUnits()
 	l.classifyAll()
 	b := l.parseBroker()
 	clusterID := l.clusterID()
 	l.checkLocations()
 	l.checkUnserved()
-	l.checkMeanings(b)
+	old.checkMeanings(b)
 	l.checkZooKeeper()
 	l.summarize()
 	if len(l.errs) > 0 {
@@ -132,8 +133,8 @@ func Load(o Options) (*Loaded, error) {
 	}
 	b.ClusterID = clusterID
 	l.complete(b)
-	l.noteOutdated(b)
-	l.checkReplication(b)
+	old.noteOutdated(b)
+	checkReplication(l, b)
 	l.secureCluster(b)
 	return l.Loaded, errors.Join(l.errs...)
 }

@@ -27,7 +27,6 @@ type loader struct {
 
 	used     map[string]bool   // settings that take effect through derived ones
 	rejected map[string]string // the reason, by setting
-	kept     []config.Outdated
 	errs     []error
 }
 

@@ -15,8 +15,14 @@ import (
 // stops the start that founds a cluster. Every other start keeps the old reading and warns, also
 // that of a broker which joins: it must behave like the members, which may have the same file.
 
+// review collects those values during one run of Load.
+type review struct {
+	*loader
+	kept []config.Outdated
+}
+
 // outdated refuses or reports one such value.
-func (l *loader) outdated(o config.Outdated) {
+func (l *review) outdated(o config.Outdated) {
 	if l.isFirstStart() && !l.mayJoin() {
 		l.reject(o, o.Name)
 		return
@@ -26,13 +32,13 @@ func (l *loader) outdated(o config.Outdated) {
 	l.kept = append(l.kept, o)
 }
 
-func (l *loader) isFirstStart() bool { return !l.existing && !l.o.Embedded }
+func (l *review) isFirstStart() bool { return !l.existing && !l.o.Embedded }
 
 // mayJoin is also true with karst.bootstrap.expect: a broker that lost its disk has that setting.
-func (l *loader) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
+func (l *review) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
 
 // noteOutdated hands the kept values to the node, which learns whether it founds a cluster.
-func (l *loader) noteOutdated(b *config.Broker) {
+func (l *review) noteOutdated(b *config.Broker) {
 	b.Outdated = l.kept
 	if l.isFirstStart() {
 		for _, o := range l.kept {
@@ -42,7 +48,7 @@ func (l *loader) noteOutdated(b *config.Broker) {
 }
 
 // checkAmbiguousUnits rewrites 6M to the six minutes that earlier releases made of it.
-func (l *loader) checkAmbiguousUnits() {
+func (l *review) checkAmbiguousUnits() {
 	for _, name := range l.names() {
 		value := l.value(name)
 		o, _ := config.Lookup(config.ScopeBroker, name)
@@ -57,7 +63,7 @@ func (l *loader) checkAmbiguousUnits() {
 }
 
 // checkMeanings reports zeros and secrets that Kafka reads otherwise. b is nil after other errors.
-func (l *loader) checkMeanings(b *config.Broker) {
+func (l *review) checkMeanings(b *config.Broker) {
 	if b == nil {
 		return
 	}
@@ -73,7 +79,7 @@ func (l *loader) checkMeanings(b *config.Broker) {
 }
 
 // checkSecret looks for the characters at which Java's reading of a secret differs from Karst's.
-func (l *loader) checkSecret(s setting) {
+func (l *review) checkSecret(s setting) {
 	const escape = `write each character outside ASCII as \uXXXX`
 	fromImage := strings.HasPrefix(s.source, "KAFKA_") && !strings.HasSuffix(s.source, "_FILE") && !s.derived
 	switch {
@@ -91,7 +97,7 @@ func (l *loader) checkSecret(s setting) {
 
 // checkReplication warns of settings that ask for more brokers than the cluster begins with, as
 // those of a managed service do. Otherwise the first topic would be the first to tell.
-func (l *loader) checkReplication(b *config.Broker) {
+func checkReplication(l *loader, b *config.Broker) {
 	_, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
 	if member || l.has("karst.join") && b.Cluster.BootstrapExpect == 0 || l.existing && b.Cluster.Enabled {
 		return // the number of brokers is not known here

@@ -63,7 +63,7 @@ func JAASPath(location string) string {
 	return location
 }
 
-// jaasPlaceholder matches what Java's PropertyExpander replaces, with the name as its group, and
+// jaasPlaceholder matches what Java replaces, with the name as its group, and
 // the ${{...}} that it passes over.
 var jaasPlaceholder = regexp.MustCompile(`(?s)\$\{\{.*?(?:\}\}|$)|\$\{([^}]*)\}`)
 

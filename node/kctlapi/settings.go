@@ -1,0 +1,24 @@
+package kctlapi
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// outdatedSettings lists the values that keep the meaning of an earlier release, for kctl doctor.
+// DescribeConfigs shows them like any others.
+func (h *Handlers) outdatedSettings() (all []private.Setting) {
+	add := func(resource string, o config.Outdated) {
+		all = append(all, private.Setting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix})
+	}
+	for _, o := range h.o.Outdated {
+		add(fmt.Sprint("broker ", h.o.ID), o)
+	}
+	for _, s := range controller.OutdatedSettings(h.o.Cluster.View()) {
+		add(s.Resource, s.Outdated)
+	}
+	return all[:min(len(all), maxProblems)]
+}

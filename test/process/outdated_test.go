@@ -1,0 +1,45 @@
+package process
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestValuesOfAReleaseKeepTheirMeaning(t *testing.T) {
+	old := proc.Released(t)
+	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Settings: []string{"log.retention.ms=6M"}} })
+	b := c.Broker(1)
+	if said := b.Refuse(); !strings.Contains(said, "a new cluster cannot be formed") || !strings.Contains(said, "180d") {
+		t.Fatalf("the start that founds a cluster:\n%s", said)
+	}
+	b.SetBinary(old)
+	b.Start()
+	c.MustKctl("topic", "create", "t", "-c", "max.message.bytes=0")
+	b.Stop()
+
+	b.SetBinary(proc.Binary(t))
+	b.Start()
+	c.MustKctl("topic", "alter", "t", "-c", "segment.ms=1h")
+	c.MustKctl("produce", "t", "--gen", "keys=1")
+	if got := c.MustKctl("config", "get", "topic", "t", "retention.ms"); !strings.Contains(got, "360000") {
+		t.Error(got)
+	}
+	findings, _, _ := c.Kctl("doctor", "-o", "json")
+	for _, want := range []string{"6M is ambiguous", "Kafka refuses every batch"} {
+		if !strings.Contains(findings, want) {
+			t.Errorf("doctor does not say %q:\n%s", want, findings)
+		}
+		b.Await("a warning: "+want, func() bool { return strings.Contains(b.Log(), want) })
+	}
+
+	c.MustKctl("topic", "create", "new", "-c", "max.message.bytes=0")
+	if _, said, status := c.Kctl("produce", "new", "--gen", "keys=1"); status == 0 || !strings.Contains(said, "MESSAGE_TOO_LARGE") {
+		t.Errorf("status %d: %s", status, said)
+	}
+	b.Stop()
+	b.SetBinary(old) // the way back: it reads the new spelling as its 0
+	b.Start()
+	c.MustKctl("produce", "new", "--gen", "keys=1")
+}
