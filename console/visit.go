@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -230,15 +231,17 @@ func requiredNumber[N int32 | int64](label, text string) (N, error) {
 // parseTime reads a date and time, which is UTC unless it names a zone, or an age such as -2h.
 func parseTime(text string) (time.Time, error) {
 	text = strings.TrimSpace(text)
-	if d, err := time.ParseDuration(text); err == nil && time.Now().Add(-d.Abs()).Unix() >= 0 {
-		return time.Now().Add(-d.Abs()), nil
+	if _, err := timetext.Duration(text); err == nil && strings.Trim(text, "0123456789") != "" {
+		text = "-" + text // nothing lies in the future
 	}
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
-		if t, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil && t.Unix() >= 0 {
-			return t, nil
-		}
+	t, err := timetext.Time(text, time.Now())
+	if err != nil {
+		return time.Time{}, invalid("%s.", err)
 	}
-	return time.Time{}, invalid("%q is not a time. Write 2026-01-31 14:30 (UTC) or -2h.", text)
+	if t.Unix() >= 0 {
+		return t, nil
+	}
+	return time.Time{}, invalid("%q is not a time after 1970.", text)
 }
 
 // pairs reads lines of the form name=value.

@@ -4,6 +4,7 @@ package properties
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf16"
@@ -22,10 +23,21 @@ type Property struct {
 // standing for itself. The text is UTF-8, where Java takes ISO 8859-1; both agree on ASCII. Entries come in the order of
 // the file; a name that is there twice is returned twice.
 func Parse(text string) ([]Property, error) {
+	return ParseMixed(text, func(string) bool { return false })
+}
+
+// ParseMixed is Parse for a file that may be librdkafka's, whose format has no escapes. The value of
+// a name for which plain is true stays as it is written, if it has a backslash that Java would not
+// need. Then it does not continue on the next line either.
+func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
 	var out []Property
-	r := reader{rest: strings.TrimPrefix(text, "\ufeff")}
+	r := reader{rest: strings.TrimPrefix(text, "\ufeff"), plain: plain}
 	for r.next() {
 		name, value := split(r.logical)
+		if r.verbatim {
+			out = append(out, Property{Name: name, Value: value, Written: value, Line: r.start})
+			continue
+		}
 		n, err := unescape(name)
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", r.start, err)
@@ -45,7 +57,12 @@ type reader struct {
 	line    int // the last one taken
 	start   int // of the logical line
 	logical string
+
+	plain    func(name string) bool
+	verbatim bool // the logical line has no escapes
 }
+
+var neededEscape = regexp.MustCompile(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}|^\\$`)
 
 // next reads the next logical line that is neither empty nor a comment.
 func (r *reader) next() bool {
@@ -55,8 +72,10 @@ func (r *reader) next() bool {
 			continue
 		}
 		r.start = r.line
+		name, value := split(s)
+		r.verbatim = r.plain(name) && strings.Contains(neededEscape.ReplaceAllString(value, ""), `\`)
 		var b strings.Builder
-		for continued(s) {
+		for continued(s) && !r.verbatim {
 			b.WriteString(s[:len(s)-1])
 			if r.rest == "" {
 				s = ""

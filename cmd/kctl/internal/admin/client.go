@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -156,13 +157,14 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 func configure(s *ui.Session, c *cli.Context) (*Client, error) {
 	l := &Client{Session: s, Timeout: 30 * time.Second}
 	var err error
-	if t := cmp.Or(c.String("timeout"), s.Getenv("KCTL_TIMEOUT")); t != "" {
+	if l.Props, err = LoadProperties(s, c); err != nil {
+		return nil, err
+	}
+	if t := cmp.Or(c.String("timeout"), s.Getenv("KCTL_TIMEOUT"), l.Props.Values["default.api.timeout.ms"]); t != "" {
 		if l.Timeout, err = units.ParseDuration(t); err != nil {
 			return nil, err
 		}
-	}
-	if l.Props, err = LoadProperties(s, c); err != nil {
-		return nil, err
+		l.Timeout = min(l.Timeout, math.MaxInt32*time.Millisecond) // requests carry it in 32 bits
 	}
 	if l.Seeds, err = bootstrap(s, c, l.Props); err != nil {
 		return nil, err
@@ -204,6 +206,11 @@ func bootstrap(s *ui.Session, c *cli.Context, p *Properties) ([]string, error) {
 	}
 	if c.String("profile") != "" { // a flag wins over the environment
 		texts = []string{named}
+	}
+	if len(given) == 0 && c.String("profile") == "" && cmp.Or(texts[:3]...) == "" {
+		if err := checkFileAddress(clientFileName(s, c), p.file); err != nil {
+			return nil, err
+		}
 	}
 	for _, text := range texts {
 		if len(given) == 0 && text != "" {
@@ -273,15 +280,16 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 	if p.profile, err = chosenProfile(s, c); err != nil {
 		return nil, err
 	}
-	maps.Copy(p.Values, p.profile.Properties)
-	fromFile, err := CommandConfig(s, c)
-	if err != nil {
+	for _, name := range slices.Sorted(maps.Keys(p.profile.Properties)) {
+		p.Values[PropertyName(name)] = p.profile.Properties[name]
+	}
+	if p.file, err = CommandConfig(s, c); err != nil {
 		return nil, err
 	}
-	maps.Copy(p.Values, fromFile)
-	for name := range ClientProperties {
+	maps.Copy(p.Values, p.file)
+	for _, name := range append(slices.Sorted(maps.Keys(propertyAliases)), PropertyNames()...) {
 		if v := s.Getenv("KCTL_" + strings.ToUpper(strings.ReplaceAll(name, ".", "_"))); v != "" {
-			p.Values[name] = v
+			p.Values[PropertyName(name)] = v
 		}
 	}
 	for _, x := range c.StringSlice("property") {
@@ -289,35 +297,17 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 		if !ok {
 			return nil, exit.Usagef("-X: want KEY=VALUE") // the text may be a password
 		}
-		if _, known := ClientProperties[key]; !known && !foreignProperty(key) {
+		if !isKnownProperty(PropertyName(key)) {
 			return nil, exit.Usagef("-X: unknown client property %s%s", key, exit.DidYouMean(key, PropertyNames()))
 		}
 		if looksSecret(key) && !isReference(value) {
 			s.Say("%s a password on the command line is visible to others on this machine; use %s=@FILE or %s=env:NAME",
 				s.Paint("33", "warning:"), key, key)
 		}
-		p.Values[key] = value
+		p.Values[PropertyName(key)] = value
 	}
+	p.addJVMTrust()
 	return p, nil
-}
-
-// CommandConfig returns the properties of --command-config. It reads the file once, since it may be a pipe.
-func CommandConfig(s *ui.Session, c *cli.Context) (map[string]string, error) {
-	if file := cmp.Or(c.String("command-config"), s.Getenv("KCTL_COMMAND_CONFIG")); file != "" && s.ClientFile == nil {
-		values, err := s.ReadProperties(file)
-		if err != nil {
-			return nil, err
-		}
-		s.ClientFile = map[string]string{}
-		for _, written := range slices.Sorted(maps.Keys(values)) {
-			name := strings.ToLower(written)
-			s.ClientFile[name] = strings.TrimRight(values[written], " \t") // Java keeps trailing spaces, which are rarely intended
-			if _, known := ClientProperties[name]; !known && !foreignProperty(name) {
-				s.Warn("%s: unknown property %s%s", file, written, exit.DidYouMean(name, PropertyNames()))
-			}
-		}
-	}
-	return maps.Collect(maps.All(s.ClientFile)), nil
 }
 
 func PropertyNames() []string { return slices.Sorted(maps.Keys(ClientProperties)) }

@@ -189,6 +189,16 @@ func Canonical(scope config.Scope, name, value string) string {
 	return value
 }
 
+// Text is Canonical for a value that is to be set: a decimal number keeps its digits, as on the broker.
+func Text(scope config.Scope, name, value string) string {
+	if o, ok := config.Lookup(scope, name); ok {
+		if v, err := o.Text(value); err == nil {
+			return v
+		}
+	}
+	return value
+}
+
 // Shown returns a setting's value for printing, with secrets hidden.
 func (r Resource) Shown(key string, value *string) *string {
 	if o, known := config.Lookup(r.Scope(), key); value != nil && (known && o.Sensitive || !known && looksSecret(key)) {

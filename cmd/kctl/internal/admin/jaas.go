@@ -5,17 +5,18 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/security/sasl"
 )
 
-var (
-	jaasToken  = regexp.MustCompile(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=;"']+|\S`)
-	jaasEscape = strings.NewReplacer(`\\`, `\`, `\n`, "\n", `\r`, "\r", `\t`, "\t", `\`, "")
-)
+var jaasToken = regexp.MustCompile(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=;"']+|\S`)
 
 // jaasOptions reads `Module required name=value ...;`. As in Kafka, a value is in double quotes, single quotes or none.
 // It accepts more than a broker does, such as a missing semicolon.
 // Errors never quote the text, which holds a password.
 func jaasOptions(text string) (map[string]string, error) {
+	if m, err := sasl.ParseJAAS(text); err == nil {
+		return m.Options, nil
+	}
 	var tokens []string
 	for _, t := range jaasToken.FindAllString(text, -1) {
 		if t == `"` || t == "'" {
@@ -33,11 +34,7 @@ func jaasOptions(text string) (map[string]string, error) {
 		if len(tokens) < 3 || tokens[1] != "=" || tokens[2] == "=" {
 			return nil, exit.Usagef("sasl.jaas.config: want one login module with NAME=VALUE options; quote a value that contains spaces, = or ;")
 		}
-		value := tokens[2]
-		if value[0] == '"' || value[0] == '\'' {
-			value = jaasEscape.Replace(value[1 : len(value)-1])
-		}
-		options[tokens[0]] = value
+		options[tokens[0]], _ = sasl.UnquoteJAAS(tokens[2]) // any bare word will do
 	}
 	return options, nil
 }

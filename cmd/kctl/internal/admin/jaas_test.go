@@ -13,6 +13,8 @@ func TestJAASInEachOfKafkasForms(t *testing.T) {
 	for options, want := range map[string]string{
 		`username="a" password="b\"c\\";`:                "\x00a\x00b\"c\\",
 		`username='a' password='p=s;s"w' ;`:              "\x00a\x00p=s;s\"w",
+		`username=a password="\101\b";`:                  "\x00a\x00A\b",
+		`username=a password=b/* old */;`:                "\x00a\x00b",
 		`username=a password=b-c;`:                       "\x00a\x00b-c",
 		`password = 'username="x"' /* old */ username=a`: "\x00a\x00username=\"x\"",
 		`username=a password='secret;`:                   "a quote is not closed",

@@ -71,9 +71,7 @@ func (p *Properties) storedToken(reference string) func() (string, error) {
 
 // issuedToken uses the client credentials grant, configured as for Kafka's Java client or for librdkafka.
 func (p *Properties) issuedToken(endpoint string, jaas map[string]string) (func() (string, error), error) {
-	value := func(name string) string {
-		return cmp.Or(p.Values[oauthPrefix+"client.credentials."+name], p.Values[oauthPrefix+name])
-	}
+	value := func(name string) string { return p.Values[oauthPrefix+name] }
 	secret, err := p.resolve(oauthPrefix+"client.secret", value("client.secret"))
 	if err != nil {
 		return nil, err

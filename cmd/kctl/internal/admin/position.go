@@ -213,13 +213,17 @@ func (l *Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog
 	if err != nil {
 		return nil, err
 	}
+	ms := max(0, at.UnixMilli()) // negative numbers ask for the end, the start and the like
+	if ms >= 1e9 && ms < 1e10 && text == strconv.FormatInt(ms, 10) {
+		l.Session.Warn("@%s is in 1970; numbers are milliseconds, not seconds", text)
+	}
 	var topics []string
 	for _, g := range logs {
 		topics = append(topics, g.Topic)
 	}
 	topics = slices.Compact(topics)
 	listed, err := RetryLostBroker(ctx, l, func() (kadm.ListedOffsets, error) {
-		return l.Admin.ListOffsetsAfterMilli(ctx, at.UnixMilli(), topics...)
+		return l.Admin.ListOffsetsAfterMilli(ctx, ms, topics...)
 	})
 	if err != nil {
 		return nil, err

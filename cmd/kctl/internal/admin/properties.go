@@ -3,6 +3,9 @@ package admin
 import (
 	"cmp"
 	"crypto/tls"
+	"errors"
+	"io/fs"
+	"math"
 	"os"
 	"strings"
 	"time"
@@ -20,7 +23,8 @@ import (
 type Properties struct {
 	Values  map[string]string
 	getenv  func(string) string
-	profile Profile // where some of them come from
+	profile Profile           // where some of them come from
+	file    map[string]string // those of --command-config
 }
 
 // option converts a property's value to client options. It is nil for properties that are read elsewhere.
@@ -31,10 +35,9 @@ var ClientProperties = map[string]option{
 	"bootstrap.servers": nil,
 	"security.protocol": nil,
 
-	"sasl.mechanism": nil, "sasl.mechanisms": nil, "sasl.username": nil, "sasl.password": nil, "sasl.jaas.config": nil,
+	"sasl.mechanism": nil, "sasl.username": nil, "sasl.password": nil, "sasl.jaas.config": nil,
 	"sasl.tokenauth": nil, "sasl.oauthbearer.token": nil, "sasl.oauthbearer.token.endpoint.url": nil, "sasl.oauthbearer.scope": nil,
 	"sasl.oauthbearer.client.id": nil, "sasl.oauthbearer.client.secret": nil,
-	"sasl.oauthbearer.client.credentials.client.id": nil, "sasl.oauthbearer.client.credentials.client.secret": nil,
 
 	"ssl.ca.location": nil, "ssl.certificate.location": nil, "ssl.key.location": nil,
 	"ssl.truststore.location": nil, "ssl.truststore.type": nil, "ssl.truststore.certificates": nil,
@@ -42,7 +45,7 @@ var ClientProperties = map[string]option{
 	"ssl.truststore.password": nil, "ssl.keystore.password": nil, "ssl.key.password": nil,
 	"ssl.endpoint.identification.algorithm": nil, "enable.ssl.certificate.verification": nil, "ssl.server.name": nil,
 
-	"acks": nil, "compression.type": nil, "compression.codec": nil, "enable.idempotence": nil, "isolation.level": nil,
+	"acks": nil, "compression.type": nil, "enable.idempotence": nil, "isolation.level": nil,
 
 	"client.id":               textOption(kgo.ClientID),
 	"client.rack":             textOption(func(v string) kgo.Opt { return kgo.Rack(v) }),
@@ -55,8 +58,9 @@ var ClientProperties = map[string]option{
 	"max.partition.fetch.bytes": bytesOption(func(n int32) kgo.Opt {
 		return kgo.FetchMaxPartitionBytes(n)
 	}),
-	"fetch.max.wait.ms": millis(func(d time.Duration) kgo.Opt { return kgo.FetchMaxWait(d) }),
-	setupTimeout:        nil,
+	"fetch.max.wait.ms":      millis(func(d time.Duration) kgo.Opt { return kgo.FetchMaxWait(d) }),
+	setupTimeout:             nil,
+	"default.api.timeout.ms": nil,
 }
 
 // foreignProperty reports whether a property applies only to other clients (serializers, JVM, metrics).
@@ -67,7 +71,7 @@ func foreignProperty(name string) bool {
 		"buffer.memory", "batch.size", "max.request.size", "delivery.timeout.ms", "max.in.flight", "max.block.ms", "max.poll", "group.", "auto.",
 		"enable.auto", "session.", "heartbeat.",
 		"security.providers", "ssl.protocol", "ssl.enabled", "ssl.provider", "ssl.cipher", "ssl.secure", "ssl.trustmanager",
-		"ssl.keymanager", "sasl.login", "sasl.kerberos", "sasl.client", "allow.auto", "check.crcs", "exclude.internal", "default.api",
+		"ssl.keymanager", "sasl.login", "sasl.kerberos", "sasl.client", "allow.auto", "check.crcs", "exclude.internal",
 		"client.dns", "socket.", "log_level", "debug", "api.version", "broker.", "transaction", "enable.metrics", "config.providers",
 		"sasl.oauthbearer.method",
 	} {
@@ -85,7 +89,7 @@ func textOption(f func(string) kgo.Opt) option {
 func millis(f func(time.Duration) kgo.Opt) option {
 	return func(v string) ([]kgo.Opt, error) {
 		d, err := units.ParseDuration(v)
-		return []kgo.Opt{f(d)}, err
+		return []kgo.Opt{f(min(d, math.MaxInt32*time.Millisecond))}, err // requests carry some in 32 bits
 	}
 }
 
@@ -166,8 +170,13 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	if err != nil && (user == "" || password == "") {
 		return nil, err
 	}
+	mechanism := strings.ToUpper(p.Values["sasl.mechanism"])
+	if p.Values["sasl.jaas.config"] == "" && user == "" && p.needsJAASFile(mechanism) {
+		if jaas, err = p.jaasFileOptions(mechanism); err != nil {
+			return nil, err
+		}
+	}
 	user, password = cmp.Or(user, jaas["username"]), cmp.Or(password, jaas["password"])
-	mechanism := strings.ToUpper(cmp.Or(p.Values["sasl.mechanism"], p.Values["sasl.mechanisms"]))
 	if mechanism == "OAUTHBEARER" {
 		m, err := p.oauthBearer(jaas)
 		return kgo.SASL(m), err
@@ -196,6 +205,15 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	return nil, exit.Usagef("sasl.mechanism=%s: want PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", mechanism)
 }
 
+// needsJAASFile is false if the properties say how to get a token, or for Kerberos, which is refused.
+func (p *Properties) needsJAASFile(mechanism string) bool {
+	if mechanism != "OAUTHBEARER" {
+		return mechanism != "GSSAPI"
+	}
+	return p.Values[oauthPrefix+"token"]+p.Values[oauthPrefix+"client.id"] == "" &&
+		!strings.HasPrefix(p.Values[oauthPrefix+"token.endpoint.url"], "file:")
+}
+
 // isReference reports whether a secret is given as @FILE or env:NAME.
 func isReference(v string) bool { return strings.HasPrefix(v, "@") || strings.HasPrefix(v, "env:") }
 
@@ -207,6 +225,9 @@ func (p *Properties) secret(name string) (string, error) {
 func (p *Properties) resolve(name, v string) (string, error) {
 	if file, ok := strings.CutPrefix(v, "@"); ok {
 		b, err := os.ReadFile(file)
+		if errors.Is(err, fs.ErrNotExist) && p.file[name] == v && !strings.Contains(file, "/") {
+			return v, nil // in another client's file, a password may begin with @
+		}
 		if err == nil {
 			b, err = textfile.Decode(b)
 		}

@@ -121,7 +121,7 @@ func (l *Client) SecurityAdvice(err error) string {
 // comparison of host names and keeps the chain, as in Kafka's clients.
 func (p *Properties) verification(c *tls.Config) {
 	algorithm, set := p.Values["ssl.endpoint.identification.algorithm"]
-	chain := p.Values["enable.ssl.certificate.verification"] != "false"
+	chain := !strings.EqualFold(p.Values["enable.ssl.certificate.verification"], "false")
 	c.InsecureSkipVerify = !chain
 	if !chain || !set || algorithm != "" && algorithm != "none" {
 		return

@@ -178,6 +178,9 @@ func checkValues(values map[string]yaml.Node) error {
 		if n.Kind != yaml.ScalarNode || n.Tag == "!!null" {
 			return fmt.Errorf("%s: want a value; \"\" is the empty one, and --prune unsets the settings that are not named", k)
 		}
+		if err := config.CheckAmbiguous(k, n.Value); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -262,7 +265,7 @@ func (p *applyPlan) planCreate(t manifestTopic) {
 	p.steps = append(p.steps, made)
 	for _, k := range slices.Sorted(maps.Keys(t.Configs)) {
 		node := t.Configs[k]
-		v := admin.Canonical(config.ScopeTopic, k, node.Value)
+		v := admin.Text(config.ScopeTopic, k, node.Value)
 		cfg := kmsg.NewCreateTopicsRequestTopicConfig()
 		cfg.Name, cfg.Value = k, &v
 		req.Configs = append(req.Configs, cfg)
@@ -315,9 +318,9 @@ func (p *applyPlan) planConfigs(r admin.Resource, want map[string]yaml.Node) err
 	}
 	for _, k := range slices.Sorted(maps.Keys(want)) {
 		node := want[k]
-		v := admin.Canonical(r.Scope(), k, node.Value)
+		v := admin.Text(r.Scope(), k, node.Value)
 		old, set := own[k]
-		if set && old != nil && admin.Canonical(r.Scope(), k, *old) == v {
+		if set && old != nil && admin.Canonical(r.Scope(), k, *old) == admin.Canonical(r.Scope(), k, v) {
 			continue
 		}
 		p.changes = append(p.changes, configcmd.Alteration{Resource: r, Key: k, From: old, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})

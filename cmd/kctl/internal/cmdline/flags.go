@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/config"
 )
 
 // ConfigPairs reads repeated -c KEY=VALUE.
@@ -22,6 +23,9 @@ func ConfigPairs(given []string) ([]output.Member, error) {
 			if m.Key == key {
 				return nil, exit.Usagef("%s is given twice", key)
 			}
+		}
+		if err := config.CheckAmbiguous(key, value); err != nil {
+			return nil, exit.Usagef("%s", err)
 		}
 		out = append(out, output.Member{Key: key, Value: value})
 	}

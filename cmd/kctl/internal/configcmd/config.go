@@ -175,7 +175,7 @@ func configSet(s *ui.Session, c *cli.Context) ([]Alteration, error) {
 	}
 	var changes []Alteration
 	for _, p := range pairs {
-		v := admin.Canonical(r.Scope(), p.Key, p.Value.(string))
+		v := admin.Text(r.Scope(), p.Key, p.Value.(string))
 		changes = append(changes, Alteration{Resource: r, Key: p.Key, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
 	}
 	return Alter(s, c, changes)

@@ -48,7 +48,7 @@ func ReadOffsets(s *ui.Session, file string) (OffsetsFile, error) {
 	}
 	rows, err := parseOffsets(text, s.WarnAbout(file))
 	if err != nil {
-		return nil, ui.BadInput(file, err)
+		return nil, ui.BadInput(file, ui.ExplainKafkaOutput(text, err))
 	}
 	if len(rows) == 0 {
 		return nil, exit.Usagef("%s has no offsets", ui.InputName(file))

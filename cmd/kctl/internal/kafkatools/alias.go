@@ -238,6 +238,11 @@ func (a *aliasCall) parse(args []string) error {
 		if long, ok := a.tool.short[word]; ok {
 			word = "--" + long
 		}
+		if name, _, _ := strings.Cut(word, "="); !a.tool.raw && slices.ContainsFunc(a.tool.options, func(o aliasOption) bool {
+			return name == "-"+o.name
+		}) {
+			word = "-" + word // Kafka's tools take -topic for --topic
+		}
 		if a.tool.raw || a.tool.operands && !strings.HasPrefix(word, "-") {
 			a.operands = append(a.operands, word)
 			continue
@@ -346,7 +351,7 @@ func (a *aliasCall) context(properties ...string) (*cli.Context, error) {
 		words = append(words, "--timeout", ms+"ms")
 	}
 	for _, p := range properties {
-		if name, _, _ := strings.Cut(p, "="); slices.Contains(admin.PropertyNames(), name) {
+		if name, _, _ := strings.Cut(p, "="); slices.Contains(admin.PropertyNames(), admin.PropertyName(name)) {
 			words = append(words, "--property", p)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
 )
 
 func configsAlias(*ui.Session) Alias {
@@ -225,6 +226,9 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 	want := map[string]*string{}
 	for _, k := range slices.Sorted(maps.Keys(set)) {
 		v := set[k]
+		if err := config.CheckAmbiguous(k, v); err != nil {
+			return err
+		}
 		changes = append(changes, configcmd.Alteration{Resource: r, Key: k, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
 		want[k] = &v
 	}

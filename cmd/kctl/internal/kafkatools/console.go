@@ -2,7 +2,6 @@ package kafkatools
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -105,10 +104,13 @@ func consoleClient(a *aliasCall, option string) (*cli.Context, map[string]string
 		return nil, nil, err
 	}
 	all, err := admin.CommandConfig(a.s, c)
-	if err == nil {
-		maps.Copy(all, given)
+	if err != nil {
+		return nil, nil, err
 	}
-	return c, all, err
+	for name, value := range given {
+		all[admin.PropertyName(name)] = value
+	}
+	return c, all, nil
 }
 
 func runConsoleProducer(a *aliasCall) error {
@@ -184,7 +186,7 @@ func propertyList(m map[string]string) []string {
 func producerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) {
 	opts := []kgo.Opt{kgo.AllowIdempotentProduceCancellation()}
 	acks := cmp.Or(a.value("request-required-acks"), client["acks"], "all")
-	idempotent := client["enable.idempotence"] != "false"
+	idempotent := !strings.EqualFold(client["enable.idempotence"], "false")
 	switch acks {
 	case "all", "-1":
 	case "1":
@@ -211,7 +213,7 @@ func producerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 			return nil, exit.Usagef("linger.ms %s: want milliseconds", v)
 		}
 	}
-	return append(opts, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(time.Duration(linger)*time.Millisecond)), nil
+	return append(opts, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(units.Millis(linger))), nil
 }
 
 // consoleReader makes records of lines: [headers TAB] [key TAB] value.
@@ -224,9 +226,9 @@ type consoleReader struct {
 }
 
 func newConsoleReader(in io.Reader, p map[string]string) *consoleReader {
+	on := func(name string) bool { return strings.EqualFold(strings.TrimSpace(p[name]), "true") }
 	r := &consoleReader{
-		in: bufio.NewReader(in), parseKey: p["parse.key"] == "true", parseHeaders: p["parse.headers"] == "true",
-		ignore: p["ignore.error"] == "true",
+		in: bufio.NewReader(in), parseKey: on("parse.key"), parseHeaders: on("parse.headers"), ignore: on("ignore.error"),
 		keySep: cmp.Or(p["key.separator"], "\t"), headersSep: cmp.Or(p["headers.delimiter"], "\t"),
 		headerSep: cmp.Or(p["headers.separator"], ","), hkv: cmp.Or(p["headers.key.separator"], ":"),
 	}
@@ -359,7 +361,7 @@ func runConsoleConsumer(a *aliasCall) error {
 	if a.has("topic") {
 		makeTopic(a.ctx, l, a.value("topic"))
 	}
-	n, err := printRecords(a, l.Kafka, newConsoleFormat(props), most, time.Duration(timeout)*time.Millisecond)
+	n, err := printRecords(a, l.Kafka, newConsoleFormat(props), most, units.Millis(timeout))
 	a.s.Say("Processed a total of %d messages", n)
 	if errors.Is(err, context.Canceled) {
 		err = nil // Ctrl-C is how it ends
@@ -386,9 +388,9 @@ func makeTopic(ctx context.Context, l *admin.Client, topic string) {
 }
 
 func consumerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) {
-	begin := kgo.NewOffset().AtEnd()
-	if a.has("from-beginning") || client["auto.offset.reset"] == "earliest" {
-		begin = kgo.NewOffset().AtStart()
+	begin, err := resetOffset(a, client["auto.offset.reset"])
+	if err != nil {
+		return nil, err
 	}
 	isolation := kgo.ReadUncommitted()
 	switch level := cmp.Or(a.value("isolation-level"), client["isolation.level"], "read_uncommitted"); level {
@@ -434,6 +436,26 @@ func consumerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 	return opts, nil
 }
 
+// resetOffset reads auto.offset.reset, with the values of Java and of librdkafka.
+func resetOffset(a *aliasCall, policy string) (kgo.Offset, error) {
+	if a.has("from-beginning") {
+		policy = "earliest"
+	}
+	if text, ok := strings.CutPrefix(policy, "by_duration:"); ok {
+		d, err := isoDuration(text)
+		return kgo.NewOffset().AfterMilli(max(0, a.s.Now().Add(-d).UnixMilli())), err
+	}
+	switch strings.ToLower(policy) {
+	case "earliest", "smallest", "beginning":
+		return kgo.NewOffset().AtStart(), nil
+	case "", "latest", "largest", "end":
+		return kgo.NewOffset().AtEnd(), nil
+	case "none", "error":
+		return kgo.NewOffset().AtCommitted(), nil
+	}
+	return kgo.Offset{}, exit.Usagef("auto.offset.reset=%s: want earliest, latest, none or by_duration:PnDTnHnMnS", policy)
+}
+
 func consoleOffset(text string, otherwise kgo.Offset) (kgo.Offset, error) {
 	switch text {
 	case "":
@@ -468,13 +490,9 @@ func printRecords(a *aliasCall, cl *kgo.Client, f *consoleFormat, most int, time
 		if a.ctx.Err() != nil && fetches.Empty() { // polled records are committed, so they must be printed
 			return n, a.ctx.Err()
 		}
+		records.RestoreTimestamps(fetches)
 		timedOut := fetches.Empty() && ctx.Err() != nil
-		fetches.EachError(func(topic string, partition int32, e error) {
-			if !errors.Is(e, context.DeadlineExceeded) && err == nil {
-				err = exit.About(fmt.Sprintf("%s-%d", topic, partition), e)
-			}
-		})
-		if err != nil {
+		if err := records.PollError(a.s, fetches); err != nil {
 			return n, err
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
@@ -490,71 +508,4 @@ func printRecords(a *aliasCall, cl *kgo.Client, f *consoleFormat, most int, time
 		}
 	}
 	return n, nil
-}
-
-// consoleFormat writes records as Kafka's DefaultMessageFormatter does.
-type consoleFormat struct {
-	timestamp, key, value, partition, offset, epoch, headers bool
-	keySep, lineSep, headerSep, null                         string
-}
-
-func newConsoleFormat(p map[string]string) *consoleFormat {
-	on := func(name string) bool { return strings.EqualFold(p[name], "true") }
-	f := &consoleFormat{
-		timestamp: on("print.timestamp"), key: on("print.key"), partition: on("print.partition"), offset: on("print.offset"),
-		epoch: on("print.epoch"), headers: on("print.headers"), value: !strings.EqualFold(p["print.value"], "false"),
-		keySep: "\t", lineSep: "\n", headerSep: ",", null: "null",
-	}
-	for name, to := range map[string]*string{
-		"key.separator": &f.keySep, "line.separator": &f.lineSep, "headers.separator": &f.headerSep, "null.literal": &f.null,
-	} {
-		if v, ok := p[name]; ok {
-			*to = v
-		}
-	}
-	return f
-}
-
-func (f *consoleFormat) format(r *kgo.Record) []byte {
-	var parts [][]byte
-	add := func(on bool, text func() []byte) {
-		if on {
-			parts = append(parts, text())
-		}
-	}
-	add(f.timestamp, func() []byte {
-		kind := "CreateTime"
-		if r.Attrs.TimestampType() == 1 {
-			kind = "LogAppendTime"
-		}
-		return fmt.Appendf(nil, "%s:%d", kind, r.Timestamp.UnixMilli())
-	})
-	add(f.partition, func() []byte { return fmt.Appendf(nil, "Partition:%d", r.Partition) })
-	add(f.offset, func() []byte { return fmt.Appendf(nil, "Offset:%d", r.Offset) })
-	add(f.epoch, func() []byte { return fmt.Appendf(nil, "Epoch:%d", r.LeaderEpoch) })
-	add(f.headers, func() []byte { return f.headerText(r) })
-	add(f.key, func() []byte { return f.orNull(r.Key) })
-	add(f.value, func() []byte { return f.orNull(r.Value) })
-	return append(bytes.Join(parts, []byte(f.keySep)), f.lineSep...)
-}
-
-func (f *consoleFormat) headerText(r *kgo.Record) []byte {
-	if len(r.Headers) == 0 {
-		return []byte("NO_HEADERS")
-	}
-	var b []byte
-	for i, h := range r.Headers {
-		if i > 0 {
-			b = append(b, f.headerSep...)
-		}
-		b = append(append(append(b, h.Key...), ':'), f.orNull(h.Value)...)
-	}
-	return b
-}
-
-func (f *consoleFormat) orNull(b []byte) []byte {
-	if b == nil {
-		return []byte(f.null)
-	}
-	return b
 }

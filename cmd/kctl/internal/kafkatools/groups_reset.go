@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/internal/timetext"
 )
 
 func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Client, names []string, topics topicChoice) error {
@@ -158,17 +159,13 @@ func resetTarget(a *aliasCall) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return fmt.Sprintf("@%d", a.s.Now().Add(-d).UnixMilli()), nil
+		return fmt.Sprintf("@%d", max(0, a.s.Now().Add(-d).UnixMilli())), nil // @-N would count from now
 	}
-	for _, layout := range []string{
-		"2006-01-02T15:04:05.000", "2006-01-02T15:04:05.000Z07:00", "2006-01-02T15:04:05.000Z0700", "2006-01-02T15:04:05",
-		time.RFC3339, "2006-01-02T15:04", "2006-01-02",
-	} {
-		if t, err := time.Parse(layout, v); err == nil { // without a zone, UTC
-			return fmt.Sprintf("@%d", t.UnixMilli()), nil
-		}
+	t, err := timetext.Date(v)
+	if err != nil {
+		return "", exit.Usagef("--to-datetime %s: want YYYY-MM-DDTHH:mm:SS.sss, in UTC or with an offset such as +01:00", v)
 	}
-	return "", exit.Usagef("--to-datetime %s: want YYYY-MM-DDTHH:mm:SS.sss", v)
+	return fmt.Sprintf("@%d", max(0, t.UnixMilli())), nil
 }
 
 // isoDuration reads PnDTnHnMnS.
@@ -195,7 +192,9 @@ func isoDuration(s string) (time.Duration, error) {
 		if err != nil {
 			return 0, bad
 		}
-		total += time.Duration(n * float64(units[rest[i]]))
+		if total, err = timetext.Add(total, n, units[rest[i]]); err != nil {
+			return 0, exit.Usagef("%q is %s", s, err)
+		}
 		rest = rest[i+1:]
 	}
 	return total, nil

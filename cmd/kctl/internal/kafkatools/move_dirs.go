@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -46,7 +47,7 @@ func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partiti
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(millis)*time.Millisecond)
+	ctx, cancel := context.WithTimeout(ctx, units.Millis(millis))
 	defer cancel()
 	for {
 		for _, r := range sortedReplicas(to) {

@@ -10,7 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/records"
 )
 
 func consumerPerfAlias() Alias {
@@ -76,7 +79,7 @@ func runConsumerPerf(a *aliasCall) error {
 		a.print("%s, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, "+
 			"fetch.MB.sec, fetch.nMsg.sec", head)
 	}
-	if err := p.read(l.Kafka, records, time.Duration(timeout)*time.Millisecond, time.Duration(report)*time.Millisecond); err != nil {
+	if err := p.read(l.Kafka, records, units.Millis(timeout), units.Millis(report)); err != nil {
 		return err
 	}
 	return l.Kafka.CommitUncommittedOffsets(a.ctx)
@@ -106,25 +109,25 @@ func (p *consumerPerf) clientOptions() ([]kgo.Opt, error) {
 	return opts, cmp.Or(errSource, err)
 }
 
-func (p *consumerPerf) read(cl *kgo.Client, records int64, timeout, report time.Duration) error {
+func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Duration) error {
 	now := readSoFar{at: time.Now()}
 	reported := now
-	for now.records < records {
+	for now.records < want {
 		ctx, cancel := context.WithTimeout(p.ctx, timeout)
-		fetches := cl.PollRecords(ctx, int(min(records-now.records, 1<<20)))
+		fetches := cl.PollRecords(ctx, int(min(want-now.records, 1<<20)))
 		cancel()
 		if err := fetches.Err(); errors.Is(err, context.DeadlineExceeded) {
 			p.print("WARNING: Exiting before consuming the expected number of records: timeout (%d ms) exceeded. "+
 				"You can use the --timeout option to increase the timeout.", timeout.Milliseconds())
 			break
-		} else if err != nil {
+		} else if err := cmp.Or(p.ctx.Err(), records.PollError(p.s, fetches)); err != nil {
 			return err
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			now.records++
 			now.bytes += int64(len(r.Key) + len(r.Value))
 		})
-		if now.at = time.Now(); p.has("show-detailed-stats") && now.at.Sub(reported.at) >= report && now.records < records {
+		if now.at = time.Now(); p.has("show-detailed-stats") && now.at.Sub(reported.at) >= report && now.records < want {
 			p.line(reported, now)
 			reported = now
 		}

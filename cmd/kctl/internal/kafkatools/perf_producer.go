@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/bench"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -59,16 +60,14 @@ func producerPerfAlias() Alias {
 // perfProperties merges the client properties of the file and the command line. It warns of those that would change a
 // measurement of the Java client and do not change this one.
 func perfProperties(a *aliasCall) (map[string]string, error) {
-	props := map[string]string{}
-	if file := a.first("command-config", "producer.config", "consumer.config"); file != "" {
-		read, err := a.s.ReadProperties(file)
-		if err != nil {
-			return nil, err
-		}
-		maps.Copy(props, read)
+	props, err := admin.ReadClientFile(a.s, a.first("command-config", "producer.config", "consumer.config"))
+	if err != nil {
+		return nil, err
 	}
 	given, err := optionPairs(a, "producer-props", "command-property")
-	maps.Copy(props, given)
+	for name, value := range given {
+		props[admin.PropertyName(name)] = value
+	}
 	for _, name := range slices.Sorted(maps.Keys(props)) {
 		if _, known := admin.ClientProperties[name]; !known && name != "transactional.id" {
 			a.s.Warn("%s has no effect on this client", name)
@@ -157,7 +156,7 @@ func newProducerPerf(a *aliasCall) (*producerPerf, error) {
 	}
 	return &producerPerf{
 		aliasCall: a, records: records, warmup: int64(warmup), perSecond: perSecond, payload: payload,
-		report: time.Duration(report) * time.Millisecond, txnDuration: time.Duration(max(txn, 0)) * time.Millisecond,
+		report: units.Millis(int(report)), txnDuration: units.Millis(int(max(txn, 0))),
 	}, nil
 }
 

@@ -65,6 +65,13 @@ func runClass(a *aliasCall) error {
 		if slices.Contains(a.operands[:at], "-daemon") {
 			args = append([]string{"-daemon"}, args...)
 		}
+		getenv := a.s.Getenv
+		a.s.Getenv = func(name string) string { // the script passes -Dname=value on to the JVM
+			if name == "KAFKA_OPTS" {
+				return getenv(name) + " " + strings.Join(a.operands[:at], " ")
+			}
+			return getenv(name)
+		}
 		if tool := Find(a.s, []string{toolOfClass[class[strings.LastIndexByte(class, '.')+1:]]}); tool != nil {
 			return tool.Execute(a.ctx, a.s, args)
 		}

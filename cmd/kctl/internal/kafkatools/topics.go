@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
 )
 
 func topicsAlias(*ui.Session) Alias {
@@ -111,6 +112,9 @@ func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		key, value, ok := strings.Cut(c, "=")
 		if !ok {
 			return exit.Usagef("--config %s: want KEY=VALUE", c)
+		}
+		if err := config.CheckAmbiguous(key, value); err != nil {
+			return err
 		}
 		cfg := kmsg.NewCreateTopicsRequestTopicConfig()
 		cfg.Name, cfg.Value = key, &value

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/transient"
 )
 
 // groupReading consumes as a group member from the committed offsets. -s applies to partitions without one.
@@ -148,9 +149,7 @@ func (r *groupReading) assign(partitions map[string][]int32, have bool) {
 			}
 		}
 	}
-	if have {
-		r.mu.joined = true
-	}
+	r.mu.joined = have // a member that lost its partitions has not read them to the end
 }
 
 // positioned runs after each assignment, before fetching begins.
@@ -191,7 +190,9 @@ func (r *groupReading) run(ctx context.Context) error {
 			return err
 		}
 		if r.commit == "every" && !fetches.Empty() && more {
-			if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
+			if err := r.cl.CommitUncommittedOffsets(ctx); transient.Commit(err) {
+				r.s.Warn("the group will deliver the last records again: commit: %s", exit.Text(err))
+			} else if err != nil {
 				return fmt.Errorf("commit: %w", err)
 			}
 		}
@@ -205,11 +206,8 @@ func (r *groupReading) run(ctx context.Context) error {
 
 // deliver writes records. At the record limit it rewinds the client to just after the last one written.
 func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
-	fetches.EachError(func(topic string, partition int32, e error) {
-		if !errors.Is(e, context.DeadlineExceeded) && !errors.Is(e, context.Canceled) && err == nil {
-			err = exit.About(fmt.Sprintf("%s-%d", topic, partition), e)
-		}
-	})
+	RestoreTimestamps(fetches)
+	err = PollError(r.s, fetches)
 	more = true
 	back := map[string]map[int32]kgo.EpochOffset{}
 	fetches.EachPartition(func(f kgo.FetchTopicPartition) {

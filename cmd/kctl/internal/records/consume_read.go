@@ -3,7 +3,6 @@ package records
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"time"
 
@@ -106,12 +105,8 @@ func (r *reader) run(ctx context.Context) error {
 }
 
 func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
-	fetches.EachError(func(topic string, partition int32, e error) {
-		if !errors.Is(e, context.DeadlineExceeded) && !errors.Is(e, context.Canceled) && err == nil {
-			err = exit.About(fmt.Sprintf("%s-%d", topic, partition), e)
-		}
-	})
-	if err != nil {
+	RestoreTimestamps(fetches)
+	if err := PollError(r.l.Session, fetches); err != nil {
 		return false, err
 	}
 	done := map[string][]int32{}

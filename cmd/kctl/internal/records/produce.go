@@ -26,6 +26,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -174,7 +175,7 @@ func parseProduction(s *ui.Session, c *cli.Context) (q production, err error) {
 	if c.Int("repeat") < 0 {
 		return q, exit.Usagef("--repeat is not negative")
 	}
-	if q.fill, err = recordFiller(c, s.Now()); err != nil {
+	if q.fill, err = recordFiller(c, s.Now(), s.Warn); err != nil {
 		return q, err
 	}
 	if c.IsSet("partition") && q.keep {
@@ -241,7 +242,7 @@ func (o *onlyOne) Next() (*kgo.Record, error) {
 }
 
 // recordFiller returns a function that applies the flags to an input record.
-func recordFiller(c *cli.Context, now time.Time) (func(*kgo.Record) error, error) {
+func recordFiller(c *cli.Context, now time.Time, warn textfile.Warn) (func(*kgo.Record) error, error) {
 	decodeKey, err := decoder("key-enc", c.String("key-enc"))
 	if err != nil {
 		return nil, err
@@ -255,6 +256,10 @@ func recordFiller(c *cli.Context, now time.Time) (func(*kgo.Record) error, error
 		if at, err = units.ParseTime(t, now); err != nil {
 			return nil, err
 		}
+		if err := checkRange(t, at); err != nil {
+			return nil, exit.Usagef("--timestamp %s", err)
+		}
+		checkTimestamp(&kgo.Record{Timestamp: at}, warn)
 	}
 	var headers []kgo.RecordHeader
 	for _, h := range c.StringSlice("header") {
@@ -303,7 +308,7 @@ func ProducerOptions(c *cli.Context, p *admin.Properties) ([]kgo.Opt, error) {
 		kgo.MaxBufferedRecords(100_000), kgo.MaxBufferedBytes(64 << 20),
 		kgo.AllowIdempotentProduceCancellation(), // safe because nothing is sent after a cancellation
 	}
-	idempotent := cmp.Or(p.Values["enable.idempotence"], "true") == "true"
+	idempotent := strings.EqualFold(cmp.Or(p.Values["enable.idempotence"], "true"), "true")
 	if c.IsSet("idempotent") {
 		idempotent = c.Bool("idempotent")
 	}
@@ -325,7 +330,7 @@ func ProducerOptions(c *cli.Context, p *admin.Properties) ([]kgo.Opt, error) {
 	if !idempotent {
 		opts = append(opts, kgo.DisableIdempotentWrite())
 	}
-	codec, err := CompressionCodec(cmp.Or(c.String("compression"), p.Values["compression.type"], p.Values["compression.codec"], "none"))
+	codec, err := CompressionCodec(cmp.Or(c.String("compression"), p.Values["compression.type"], "none"))
 	return append(opts, kgo.ProducerBatchCompression(codec)), err
 }
 

@@ -6,7 +6,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -96,7 +95,7 @@ func setField(r *kgo.Record, column, cell string) (err error) {
 	case column == "partition":
 		r.Partition, err = units.WholeNumber[int32](cell)
 	case column == "timestamp":
-		r.Timestamp, err = units.ParseTime(strings.TrimSpace(cell), time.Now())
+		r.Timestamp, err = recordTime(strings.TrimSpace(cell))
 	case column == "headers":
 		err = addHeaders(r, []byte(cell))
 	case strings.HasPrefix(column, headerColumn):

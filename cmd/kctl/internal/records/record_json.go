@@ -239,13 +239,9 @@ func timestampFromJSON(raw json.RawMessage) (time.Time, error) {
 	if len(raw) == 0 || string(raw) == "null" {
 		return time.Time{}, nil
 	}
-	text := strings.Trim(string(raw), `"`)
-	if ms, err := strconv.ParseInt(text, 10, 64); err == nil {
-		return time.UnixMilli(ms), nil
+	var text string
+	if json.Unmarshal(raw, &text) != nil { // a number
+		text = string(raw)
 	}
-	t, err := units.ParseTime(strings.Replace(text, " ", "T", 1), time.Now())
-	if err != nil {
-		return time.Time{}, fmt.Errorf("want RFC 3339 or milliseconds since 1970, found %s", raw)
-	}
-	return t, nil
+	return recordTime(text)
 }

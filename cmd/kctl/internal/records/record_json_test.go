@@ -39,10 +39,15 @@ func TestRecordsSurviveALineOfJSON(t *testing.T) {
 		}
 	}
 	check(t, &kgo.Record{Topic: "t", Key: testkit.Deep, Value: testkit.Deep[:9999], Timestamp: time.UnixMilli(1)})
-	for _, ms := range []int64{
-		-1, 0, 1, 1700000000123, -62135596800000, -62167219200001, 253402300799999, 253402300800000, 1<<63 - 1, -1 << 63,
-	} {
+	for _, ms := range []int64{-1, 0, 1, 1700000000123, -9223372036854, 9223372036854} {
 		check(t, &kgo.Record{Topic: "t", Timestamp: time.UnixMilli(ms)})
+	}
+	for _, ms := range []int64{ // the producer would store another time
+		-9223372036855, 9223372036855, -62135596800000, -62167219200001, 253402300800000, 1<<63 - 1, -1 << 63,
+	} {
+		if _, err := parseRecordJSON(appendRecordJSON(nil, &kgo.Record{Timestamp: time.UnixMilli(ms)}, false)); err == nil {
+			t.Errorf("timestamp %d is accepted", ms)
+		}
 	}
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 10_000 {

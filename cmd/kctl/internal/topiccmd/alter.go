@@ -46,7 +46,7 @@ func topicAlter(s *ui.Session, c *cli.Context) ([]configcmd.Alteration, error) {
 	for _, topic := range c.Args().Slice() {
 		r := admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic}
 		for _, p := range pairs {
-			v := admin.Canonical(config.ScopeTopic, p.Key, p.Value.(string))
+			v := admin.Text(config.ScopeTopic, p.Key, p.Value.(string))
 			changes = append(changes, configcmd.Alteration{Resource: r, Key: p.Key, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
 		}
 		for _, k := range c.StringSlice("unset") {

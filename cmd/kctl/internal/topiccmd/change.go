@@ -128,7 +128,7 @@ func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
 	pairs, err := cmdline.ConfigPairs(c.StringSlice("config"))
 	for _, m := range pairs {
 		cfg := kmsg.NewCreateTopicsRequestTopicConfig()
-		v := admin.Canonical(config.ScopeTopic, m.Key, m.Value.(string))
+		v := admin.Text(config.ScopeTopic, m.Key, m.Value.(string))
 		cfg.Name, cfg.Value = m.Key, &v
 		t.Configs = append(t.Configs, cfg)
 	}

@@ -66,7 +66,7 @@ func ReadJSONFile[T any](s *Session, file string, v *T) error {
 	if err != nil {
 		return err
 	}
-	return BadInput(file, textfile.JSON(text, 1, v, s.WarnAbout(file)))
+	return BadInput(file, ExplainKafkaOutput(text, textfile.JSON(text, 1, v, s.WarnAbout(file))))
 }
 
 // ReadProperties reads a file in Java's format. As in Java, the last value of a name wins.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/timetext"
 )
 
 var sizeUnits = map[string]int64{
@@ -37,75 +38,28 @@ func splitNumber(s string) (number, rest string) {
 	return s[:i], s[i:]
 }
 
-// ParseDuration reads what Go reads, and days and weeks: "90s", "1h30m", "7d", "1w2d". A bare number is milliseconds, as
-// in Kafka's settings.
+// ParseDuration is timetext.Duration with a usage error.
 func ParseDuration(s string) (time.Duration, error) {
-	bad := exit.Usagef("%q is not a duration such as 500ms, 90s, 1h30m or 7d", s)
-	if s == "" {
-		return 0, bad
+	d, err := timetext.Duration(s)
+	if err != nil {
+		return 0, exit.Usagef("%s", err)
 	}
-	var total time.Duration
-	for rest := strings.TrimSpace(s); rest != ""; {
-		number, after := splitNumber(rest)
-		unit := after
-		if i := strings.IndexAny(after, "0123456789."); i >= 0 {
-			unit = after[:i]
-		}
-		rest = after[len(unit):]
-		f, err := strconv.ParseFloat(number, 64)
-		if err != nil {
-			return 0, bad
-		}
-		switch unit {
-		case "d":
-			total += time.Duration(f * float64(24*time.Hour))
-		case "w":
-			total += time.Duration(f * float64(7*24*time.Hour))
-		case "":
-			if number != s {
-				return 0, bad
-			}
-			total = time.Duration(f * float64(time.Millisecond))
-		default:
-			d, err := time.ParseDuration(number + unit)
-			if err != nil {
-				return 0, bad
-			}
-			total += d
-		}
-	}
-	if total < 0 {
-		return 0, bad
-	}
-	return total, nil
+	return d, nil
 }
 
-// ParseTime reads a point in time: RFC 3339 with or without seconds, a date, milliseconds since 1970, "now", or a
-// duration before now ("-2h").
+// ParseTime is timetext.Time with a usage error.
 func ParseTime(s string, now time.Time) (time.Time, error) {
-	if s == "now" {
-		return now, nil
+	t, err := timetext.Time(s, now)
+	if err != nil {
+		return time.Time{}, exit.Usagef("%s", err)
 	}
-	if ago, ok := strings.CutPrefix(s, "-"); ok {
-		d, err := ParseDuration(ago)
-		if err != nil {
-			return time.Time{}, err
-		}
-		return now.Add(-d), nil
-	}
-	if ms, err := strconv.ParseInt(s, 10, 64); err == nil {
-		return time.UnixMilli(ms), nil
-	}
-	for _, layout := range []string{
-		time.RFC3339Nano, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02 15:04:05",
-		"2006-01-02 15:04", time.DateOnly,
-	} {
-		if t, err := time.Parse(layout, s); err == nil {
-			return t, nil
-		}
-	}
-	return time.Time{}, exit.Usagef("%q is not a time such as 2026-01-31T14:00Z, 2026-01-31, -2h or milliseconds since 1970 (UTC unless "+
-		"it says otherwise)", s)
+	return t, nil
+}
+
+// Millis converts the milliseconds of one of Kafka's options. Too many become the longest duration.
+func Millis(n int) time.Duration {
+	const most = math.MaxInt64 / int64(time.Millisecond)
+	return time.Duration(max(-most, min(int64(n), most))) * time.Millisecond
 }
 
 // Rate is a limit in records or in bytes; zero is none.

@@ -1,0 +1,140 @@
+package admin
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/text/encoding/charmap"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/properties"
+)
+
+// A client file was written for a Java client or for librdkafka, and must mean here what it means
+// there. The two differ in the names of properties and in backslashes; only Java has config providers.
+
+// propertyAliases maps librdkafka's other names to the ones that kctl reads.
+var propertyAliases = map[string]string{
+	"metadata.broker.list":     "bootstrap.servers",
+	"sasl.mechanisms":          "sasl.mechanism",
+	"request.required.acks":    "acks",
+	"compression.codec":        "compression.type",
+	"queue.buffering.max.ms":   "linger.ms",
+	"message.timeout.ms":       "delivery.timeout.ms",
+	"message.send.max.retries": "retries",
+	"fetch.message.max.bytes":  "max.partition.fetch.bytes",
+	"fetch.wait.max.ms":        "fetch.max.wait.ms",
+	"auto.commit.enable":       "enable.auto.commit",
+	"ssl.ca.pem":               "ssl.truststore.certificates",
+	"ssl.certificate.pem":      "ssl.keystore.certificate.chain",
+	"ssl.key.pem":              "ssl.keystore.key",
+
+	"sasl.oauthbearer.client.credentials.client.id":     "sasl.oauthbearer.client.id",
+	"sasl.oauthbearer.client.credentials.client.secret": "sasl.oauthbearer.client.secret",
+}
+
+// PropertyName returns the name under which kctl reads a property. kcat allows the prefix "topic.".
+func PropertyName(written string) string {
+	if rest, ok := strings.CutPrefix(written, "topic."); ok && isKnownProperty(PropertyName(rest)) {
+		return PropertyName(rest)
+	}
+	return cmp.Or(propertyAliases[written], written)
+}
+
+func isKnownProperty(name string) bool {
+	_, known := ClientProperties[name]
+	return known || foreignProperty(name)
+}
+
+// isLibrdkafkas reports whether a property holds a secret or a path and does not exist in Java.
+func isLibrdkafkas(name string) bool {
+	return slices.Contains([]string{
+		"sasl.username", "sasl.password", "sasl.oauthbearer.client.id", "sasl.oauthbearer.client.secret",
+		"ssl.ca.location", "ssl.certificate.location", "ssl.key.location",
+	}, strings.ToLower(name))
+}
+
+// CommandConfig returns the properties of --command-config.
+func CommandConfig(s *ui.Session, c *cli.Context) (map[string]string, error) {
+	return ReadClientFile(s, clientFileName(s, c))
+}
+
+func clientFileName(s *ui.Session, c *cli.Context) string {
+	return cmp.Or(c.String("command-config"), s.Getenv("KCTL_COMMAND_CONFIG"))
+}
+
+// ReadClientFile returns the properties of a file under the names that kctl reads; none for "". It
+// reads the file once, since it may be a pipe.
+func ReadClientFile(s *ui.Session, file string) (map[string]string, error) {
+	if file != "" && s.ClientFile == nil {
+		text, err := s.ReadText(file)
+		if err != nil {
+			return nil, err
+		}
+		if s.ClientFile, err = parseClientFile(s, file, string(text)); err != nil {
+			return nil, ui.BadInput(file, err)
+		}
+	}
+	return maps.Collect(maps.All(s.ClientFile)), nil
+}
+
+func parseClientFile(s *ui.Session, file, text string) (map[string]string, error) {
+	lines, err := properties.ParseMixed(text, isLibrdkafkas)
+	if err != nil {
+		return nil, err
+	}
+	// A password that both kinds of client know is read as the rest of the file suggests.
+	if slices.ContainsFunc(lines, func(l properties.Property) bool { return isLibrdkafkas(l.Name) }) {
+		lines, _ = properties.ParseMixed(text, func(name string) bool { // it fails on fewer lines
+			return isLibrdkafkas(name) || strings.HasSuffix(name, ".password")
+		})
+	}
+	values, ownName := map[string]string{}, map[string]bool{}
+	for _, l := range lines {
+		name, value := PropertyName(strings.ToLower(l.Name)), l.Value
+		isAlias := name != strings.ToLower(l.Name)
+		ownName[name] = ownName[name] || !isAlias
+		switch {
+		case isAlias && ownName[name]: // Java would ignore the alias
+			continue
+		case !isKnownProperty(name):
+			s.Warn("%s: unknown property %s%s", file, l.Name, exit.DidYouMean(name, PropertyNames()))
+		case isLibrdkafkas(l.Name) && l.Written != value:
+			s.Warn("%s: the backslashes in %s are read as Java's escapes; librdkafka would keep them", file, l.Name)
+		case !isLibrdkafkas(l.Name) && !utf8.ValidString(l.Written):
+			value = fromLatin1(l.Written)
+		}
+		values[name] = strings.TrimRight(value, " \t") // Java keeps trailing spaces, which are rarely intended
+	}
+	return values, resolveProviders(s, values)
+}
+
+// fromLatin1 reads a value in ISO 8859-1, the encoding of Java's properties files.
+func fromLatin1(written string) string {
+	text, _ := charmap.ISO8859_1.NewDecoder().String(written) // every byte is a character
+	lines, _ := properties.Parse("name=" + text)              // its escapes were checked
+	return lines[0].Value
+}
+
+var (
+	addressName  = regexp.MustCompile(`bootstrap|broker.?list|brokers\W*$|servers\W*$|^zookeeper.connect$`)
+	addressValue = regexp.MustCompile(`[\w.\]-]:\d{2,5}["',;]*$`)
+)
+
+// checkFileAddress is for a file without a usable bootstrap.servers. If it seems to name brokers in
+// another way, the default address or the current profile may be another cluster.
+func checkFileAddress(file string, values map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if addressName.MatchString(name) && !strings.Contains(name, "rebootstrap") ||
+			!isKnownProperty(name) && !strings.Contains(name, "url") && addressValue.MatchString(values[name]) {
+			return exit.Usagef("%s: %.60s gives no address that kctl can use; write bootstrap.servers=HOST:PORT, or give -b", file, name)
+		}
+	}
+	return nil
+}

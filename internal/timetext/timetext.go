@@ -1,0 +1,168 @@
+// Package timetext reads durations and times as people type them and as databases export them, for
+// kctl and the console. A text that has two readings, or does not fit, is refused.
+package timetext
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+var durationPart = regexp.MustCompile(`^([0-9.]+)([^0-9.]+)`)
+
+// Duration reads what Go reads, and days and weeks: "90s", "1h30m", "7d", "1w2d". A bare number is
+// milliseconds, as in Kafka's settings.
+func Duration(s string) (time.Duration, error) {
+	bad := fmt.Errorf("%q is not a duration such as 500ms, 90s, 1h30m or 7d", s)
+	rest := strings.TrimSpace(s)
+	if strings.Trim(rest, "0123456789.") == "" {
+		rest += "ms"
+	}
+	var total time.Duration
+	for rest != "" {
+		part := durationPart.FindStringSubmatch(rest)
+		if part == nil {
+			return 0, bad
+		}
+		rest = rest[len(part[0]):]
+		n, err := strconv.ParseFloat(part[1], 64)
+		unit := durationUnit(part[2])
+		switch {
+		case err == nil && strings.TrimSpace(part[2]) == "M":
+			return 0, fmt.Errorf("%q: M is ambiguous in a duration; write %.0fd for months or %sm for minutes", s, 30*n, part[1])
+		case err != nil || unit == 0:
+			return 0, bad
+		}
+		if total, err = Add(total, n, unit); err != nil {
+			return 0, fmt.Errorf("%q is %w", s, err)
+		}
+	}
+	return total, nil
+}
+
+// durationUnit returns 0 for an unknown name.
+func durationUnit(name string) time.Duration {
+	switch name {
+	case "d":
+		return 24 * time.Hour
+	case "w":
+		return 7 * 24 * time.Hour
+	}
+	unit, _ := time.ParseDuration("1" + name)
+	return unit
+}
+
+// Add returns total plus n units. None may be negative.
+func Add(total time.Duration, n float64, unit time.Duration) (time.Duration, error) {
+	if n*float64(unit)+float64(total) >= math.MaxInt64-1<<12 { // the margin covers the rounding
+		return 0, fmt.Errorf("longer than %d years", math.MaxInt64/(365*24*time.Hour))
+	}
+	whole, fraction := math.Modf(n)
+	return total + time.Duration(whole)*unit + time.Duration(math.Round(fraction*float64(unit))), nil
+}
+
+// lastMillis ends the year 9999. A greater number counts microseconds or nanoseconds.
+const lastMillis = 253402300799999
+
+// Time reads a date with an optional time and zone (UTC without one), milliseconds since 1970,
+// "now", or a duration before now ("-2h").
+func Time(s string, now time.Time) (time.Time, error) {
+	if s == "now" {
+		return now, nil
+	}
+	if ago, ok := strings.CutPrefix(s, "-"); ok {
+		d, err := Duration(ago)
+		return now.Add(-d), err
+	}
+	if digits := strings.TrimPrefix(s, "+"); digits != "" && strings.Trim(digits, "0123456789") == "" {
+		ms, err := strconv.ParseInt(s, 10, 64)
+		if err != nil || ms > lastMillis {
+			return time.Time{}, fmt.Errorf("%.40s is too large for a time: numbers are milliseconds since 1970, "+
+				"not microseconds or nanoseconds", s)
+		}
+		return time.UnixMilli(ms), nil
+	}
+	return Date(s)
+}
+
+var (
+	dateForm = regexp.MustCompile(`^(\d{4}-\d\d-\d\d)(?:[Tt ] *(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)? *(.*))?$`)
+	// A name after an offset only repeats it: Go prints "+0100 CET", Java "+01:00[Europe/Paris]".
+	offsetForm = regexp.MustCompile(`^(?i:(?:UTC|GMT) ?)?([+-])(\d\d?|\d{4}|\d\d?:\d\d)(?: [A-Z]{3,5}| ?\[.+\]| \(.+\))?$`)
+	utcForm    = regexp.MustCompile(`^(?i:Z|UTC?|GMT)(?:\[.+\])?$`)
+	regionForm = regexp.MustCompile(`^\[?([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\]?$`)
+)
+
+// Date reads a date as ISO 8601, SQL, HTTP and mail write it, with an optional time and zone.
+func Date(s string) (time.Time, error) {
+	for _, layout := range []string{time.RFC1123Z, "Mon, 02 Jan 2006 15:04:05 GMT"} {
+		if t, err := time.Parse(layout, s); err == nil {
+			return t, nil
+		}
+	}
+	bad := fmt.Errorf("%.60q is not a time such as 2026-01-31T14:00Z, 2026-01-31, -2h or milliseconds since 1970 "+
+		"(UTC unless it says otherwise)", s)
+	m := dateForm.FindStringSubmatch(s)
+	if m == nil {
+		return time.Time{}, bad
+	}
+	clock, err := time.Parse(time.DateTime, m[1]+" "+cmp.Or(m[2], "00:00")+cmp.Or(m[3], ":00"))
+	if err != nil {
+		return time.Time{}, bad
+	}
+	t, err := inZone(clock, m[4])
+	if err != nil {
+		return time.Time{}, fmt.Errorf("%.60q is not a time: %w; write an offset such as +01:00", s, err)
+	}
+	return t, nil
+}
+
+// inZone returns the moment at which the clocks of a zone show what clock shows in UTC.
+func inZone(clock time.Time, zone string) (time.Time, error) {
+	if zone == "" || utcForm.MatchString(zone) {
+		return clock, nil
+	}
+	if m := regionForm.FindStringSubmatch(zone); m != nil {
+		return inRegion(clock, m[1])
+	}
+	if m := offsetForm.FindStringSubmatch(strings.Replace(zone, "−", "-", 1)); m != nil {
+		n, _ := strconv.Atoi(strings.Replace(m[2], ":", "", 1)) // digits
+		hours, minutes := n, 0
+		if len(m[2]) > 2 {
+			hours, minutes = n/100, n%100
+		}
+		offset := time.Duration(hours)*time.Hour + time.Duration(minutes)*time.Minute
+		if m[1] == "-" {
+			offset = -offset
+		}
+		if hours < 24 && minutes < 60 {
+			return clock.Add(-offset), nil
+		}
+	}
+	return time.Time{}, fmt.Errorf("the zone %.20q is unknown or ambiguous", zone) // CST and IST name several
+}
+
+// inRegion tries the offsets that the region has on the day before and on the day after.
+func inRegion(clock time.Time, name string) (time.Time, error) {
+	region, err := time.LoadLocation(name)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("this machine does not know the zone %s", name)
+	}
+	offsetAt := func(t time.Time) time.Duration {
+		_, seconds := t.In(region).Zone()
+		return time.Duration(seconds) * time.Second
+	}
+	before, after := offsetAt(clock.AddDate(0, 0, -1)), offsetAt(clock.AddDate(0, 0, 1))
+	beforeFits, afterFits := offsetAt(clock.Add(-before)) == before, offsetAt(clock.Add(-after)) == after
+	switch {
+	case beforeFits && (before == after || !afterFits):
+		return clock.Add(-before), nil
+	case afterFits && !beforeFits:
+		return clock.Add(-after), nil
+	}
+	return time.Time{}, fmt.Errorf("the clocks of %s skip or repeat it", name)
+}

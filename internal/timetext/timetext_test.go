@@ -1,0 +1,55 @@
+package timetext
+
+import (
+	"strings"
+	"testing"
+	"time"
+	_ "time/tzdata"
+)
+
+func TestUsualSpellingsOfAZone(t *testing.T) {
+	for _, s := range []string{
+		"2024-03-05 14:07:09.123+01", "2024-03-05 14:07:09.123+0100", "2024-03-05 14:07:09.123 +01:00",
+		"2024-03-05T14:07:09,123+01:00", "2024-03-05 13:07:09.123 UTC", "2024-03-05t13:07:09.123z",
+		"2024-03-05 13:07:09.123Z", "2024-03-05 13:07:09.123", "2024-03-05 14:07:09.123 +0100 CET",
+		"2024-03-05T14:07:09.123+01:00[Europe/Paris]", "2024-03-05 14:07:09.123 Europe/Berlin",
+		"2024-03-05 14:07:09.123 GMT+1", "2024-03-05 18:37:09.123456+05:30", "2024-03-05 9:37:09.123-0330",
+		"2024-03-05 08:07:09.123−05", "Tue, 05 Mar 2024 13:07:09.123 GMT", "1709644029123",
+	} {
+		if got, err := Time(s, time.Time{}); err != nil || got.UnixMilli() != 1709644029123 {
+			t.Errorf("%s: %s, %v", s, got, err)
+		}
+	}
+	for s, want := range map[string]string{
+		"2024-03-31 01:30 Europe/Berlin": "00:30", "2024-03-31 03:30 Europe/Berlin": "01:30",
+	} {
+		if got, err := Date(s); err != nil || got.UTC().Format("15:04") != want {
+			t.Errorf("%s: %s, %v", s, got, err)
+		}
+	}
+}
+
+func TestTimesThatDoNotFitOrHaveTwoReadings(t *testing.T) {
+	for s, want := range map[string]string{
+		"1709647629123456": "milliseconds", "1709647629123456789": "milliseconds", "17096476291234567890123": "milliseconds",
+		"2024-03-05 14:07 CST": "ambiguous", "2024-03-05 14:07+25": "unknown", "2024-03-05 14:07+130": "unknown",
+		"2024-03-05 02:07 PM": "unknown", "2024-03-05 14:07 Mars/Gale": "does not know", "2024-02-30": "not a time",
+		"2024-10-27 02:30 Europe/Berlin": "skip or repeat", "2024-03-31 02:30 Europe/Berlin": "skip or repeat",
+		"-6M": "180d for months", "-1h6M": "ambiguous", "-213504d": "292 years", "-106751d106751d": "292 years",
+		"-18446744073710": "292 years", "-": "not a duration", "-1h30": "not a duration",
+	} {
+		if got, err := Time(s, time.Now()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %s, %v", s, got, err)
+		}
+	}
+}
+
+func FuzzDuration(f *testing.F) {
+	f.Add("106751d23h47m16.8s")
+	f.Fuzz(func(t *testing.T, s string) {
+		if d, err := Duration(s); err == nil && d < 0 {
+			t.Fatal(d)
+		}
+		_, _ = Time(s, time.Time{})
+	})
+}
