@@ -18,6 +18,7 @@ func FuzzMessages(f *testing.F) {
 		func() kmsg.Request { return LogEnds.request(new(PbLogEnds)) },
 		func() kmsg.Request { return DescribeQuorum.request(new(PbDescribeQuorum)) },
 		func() kmsg.Request { return Expel.request(new(PbExpel)) },
+		func() kmsg.Request { return Table.request(new(PbTable)) },
 	}
 	f.Add(uint8(0), Propose.request(&PbPropose{Proposer: 1 << 60, First: 3, Term: 2, Commands: [][]byte{{1, 2}, {3}}}).AppendTo(nil))
 	f.Add(uint8(1), Form.request(&PbForm{ClusterId: make([]byte, 16), Members: []*PbCandidate{{Node: 3, Addr: "h:1"}}}).AppendTo(nil))
