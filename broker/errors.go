@@ -278,6 +278,7 @@ var errorTable = []errorRow{
 	typed[*producer.TxnStateError]("producer.TxnStateError", codeInvalidTxnState, codeInvalidTxnState),
 	// The producer's transaction changed between verification and append. The client retries.
 	typed[*producer.TxnChangedError]("producer.TxnChangedError", codeConcurrentTxns, codeNotEnoughReplicas),
+	typed[*producer.OpenTxnError]("producer.OpenTxnError", codeNotEnoughReplicas, codeNotEnoughReplicas),
 	typed[*metadata.TxnConflictError]("metadata.TxnConflictError", codeConcurrentTxns, codeConcurrentTxns),
 	typed[*producer.CoordinatorEpochError]("producer.CoordinatorEpochError", codeTxnCoordinatorFenced, codeTxnCoordinatorFenced),
 	typed[*files.CorruptError]("files.CorruptError", codeStorage, codeNotLeader),
