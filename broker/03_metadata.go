@@ -45,7 +45,7 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	default:
 		resp.Topics = a.asked(c, im, req)
 	}
-	c.Reply(resp)
+	a.dismissals.reply(c, resp, withholdLapsed(a.set, a.id, resp.Topics))
 }
 
 // byIDTooEarly reports a lookup by topic id in version 10 or 11, which have the field but do not support it (KAFKA-10774).

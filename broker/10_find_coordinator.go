@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -37,13 +38,18 @@ func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRe
 			none := "NONE"
 			resp.ErrorMessage = &none
 		}
-		c.Reply(resp)
+		h.dismissals.reply(c, resp, h.cannotKnow(k))
 		return
 	}
 	for _, key := range req.CoordinatorKeys {
 		resp.Coordinators = append(resp.Coordinators, h.locate(c, req.CoordinatorType, key))
 	}
-	c.Reply(resp)
+	h.dismissals.reply(c, resp, slices.ContainsFunc(resp.Coordinators, h.cannotKnow))
+}
+
+// cannotKnow reports whether k names no coordinator, and another broker may well know one.
+func (h *groupAPI) cannotKnow(k kmsg.FindCoordinatorResponseCoordinator) bool {
+	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated()
 }
 
 func (h *groupAPI) locate(c *protocol.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
@@ -95,7 +101,11 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 		h.ensureTopic()
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable
 	}
-	return coordinatorAt(im, t.Partitions[group.PartitionFor(key, int32(len(t.Partitions)))].Leader, listener)
+	partition := group.PartitionFor(key, int32(len(t.Partitions)))
+	if h.set.Lapsed(t.ID, partition) {
+		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable
+	}
+	return coordinatorAt(im, t.Partitions[partition].Leader, listener)
 }
 
 func coordinatorAt(im *metadata.Image, leader metadata.BrokerID, listener string) (metadata.BrokerID, metadata.Endpoint, error) {

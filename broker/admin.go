@@ -57,6 +57,7 @@ type adminAPI struct {
 	deleteEnabled bool  // delete.topic.enable
 	maxDescribe   int32 // max.request.partition.size.limit
 	level         *slog.LevelVar
+	dismissals    dismissals
 }
 
 func newAdminAPI(o Options) *adminAPI {

@@ -47,7 +47,8 @@ type cell struct {
 type cellOptions struct {
 	maxLag time.Duration
 	disk   bool
-	racks  bool // each broker has its own, and clients are sent to them
+	racks  bool          // each broker has its own, and clients are sent to them
+	lease  replica.Lease // of broker 1
 }
 
 type cellNode struct {
@@ -98,8 +99,12 @@ func (n *cellNode) start() {
 	})
 	inc := n.inc
 	n.counts = prometheus.NewRegistry()
+	var lease replica.Lease
+	if n.id == 1 {
+		lease = n.c.o.lease
+	}
 	n.set = replica.NewSet(replica.Options{
-		Registry: n.counts,
+		Registry: n.counts, Lease: lease,
 		BrokerID: n.id, Dirs: n.dirs, Logger: slog.New(slog.DiscardHandler),
 		Subscribe:   func() replica.Subscription { return n.c.subscribe() },
 		Incarnation: func() uuid.UUID { return inc }, Dial: n.c.dial, MaxLag: n.c.o.maxLag, RackAware: n.c.o.racks,

@@ -158,6 +158,7 @@ var (
 	errCompacted          = errors.New("records cannot be deleted from a topic with cleanup.policy=compact")
 	errTopicRecreated     = errors.New("the topic was deleted and created again")
 	errTxnTimeout         = errors.New("transaction timeout is not between 1 ms and transaction.max.timeout.ms")
+	errCutOff             = errors.New("this broker cannot tell who leads: ask another")
 	errEmptyProduce       = errors.New("nothing to append")
 	errNoTransactions     = errors.New("transactions are not served")
 	errNotInTransaction   = errors.New("partition was not added to the transaction")
@@ -404,6 +405,7 @@ var errorTable = []errorRow{
 	value("errDuplicateUser", errDuplicateUser, codeDuplicateResource, codeDuplicateResource),
 	value("errNoSuchUser", errNoSuchUser, codeResourceNotFound, codeResourceNotFound),
 	value("errTxnTimeout", errTxnTimeout, codeTxnTimeout, codeTxnTimeout),
+	value("errCutOff", errCutOff, codeLeaderNotAvailable, codeLeaderNotAvailable),
 	value("errEmptyProduce", errEmptyProduce, codeInvalidRequest, codeInvalidRequest),
 	value("errNoTransactions", errNoTransactions, codeUnsupportedVersion, codeUnsupportedVersion),
 	value("errNotInTransaction", errNotInTransaction, codeInvalidTxnState, codeInvalidTxnState),

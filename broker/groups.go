@@ -30,6 +30,8 @@ type groupAPI struct {
 	quotas *Quotas
 	conf   config.Groups
 	txns   bool // transactions are served
+
+	dismissals dismissals
 }
 
 func newGroupAPI(o Options) *groupAPI {

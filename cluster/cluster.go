@@ -63,7 +63,7 @@ type Cluster struct {
 	auto     *autoCreator
 	ids      *producerIDs
 	metrics  *metrics
-	lease    *lease
+	lease    *Lease
 	liveness *liveness
 	diverged chan error // capacity 1: this broker's image differs from the majority's
 	expelled expulsions
@@ -92,8 +92,9 @@ func New(o Options) (*Cluster, error) {
 	if o.Mono == nil {
 		o.Mono = time.Now
 	}
+	lease := newLease(o.Mono)
 	c := &Cluster{
-		o: o, auto: newAutoCreator(), ids: newProducerIDs(), metrics: newMetrics(), lease: newLease(o.Mono),
+		o: o, auto: newAutoCreator(), ids: newProducerIDs(), metrics: newMetrics(lease), lease: lease,
 		liveness: newLiveness(o.Mono()), diverged: make(chan error, 1),
 	}
 	if o.Peers != nil {

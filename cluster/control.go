@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
@@ -17,6 +19,10 @@ import (
 // Peers calls the other brokers' cluster ports. *link.Link implements it.
 type Peers interface {
 	wire.Caller
+	// CallUrgent is Call on a connection of its own. Listens reports whether a broker's port accepts
+	// connections, whether or not its process runs.
+	CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
+	Listens(ctx context.Context, id metadata.BrokerID) bool
 	// Keep sets the brokers to stay connected to. OnGone adds a callback for processes that have exited.
 	Keep(ids []metadata.BrokerID)
 	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))
@@ -245,7 +251,8 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (silent bool) {
 		if !ok || cmd.Incarnation != verdict.Member.Incarnation {
 			continue
 		}
-		t.o.Logger.Warn("broker is fenced", "broker", cmd.ID, "reason", string(verdict.Reason), "partitions", len(cmd.Changes))
+		t.o.Logger.Warn("broker is fenced", "broker", cmd.ID, "reason", string(verdict.Reason),
+			"silence", t.liveness.silence(verdict.Member, now).String(), "partitions", len(cmd.Changes))
 		t.metrics.fenced.Inc()
 		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
@@ -282,8 +289,14 @@ func (t *controllerTerm) endPing(id metadata.BrokerID) {
 	delete(t.pings.under, id)
 }
 
-// ping sends a heartbeat from the controller to a silent broker.
+// ping sends a heartbeat from the controller to a silent broker. It first checks whether the broker's
+// machine is there, because a stalled process gets more time than a lost machine.
 func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
+	probe, cancel := context.WithTimeout(ctx, controller.ProbeTimeout)
+	defer cancel()
+	if t.o.Peers.Listens(probe, m.Broker) {
+		t.liveness.listening(m, t.o.Mono())
+	}
 	a, err := t.sendHeartbeat(ctx, m.Broker)
 	if err != nil {
 		tick.Sleep(ctx.Done(), tickInterval)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/tick"
@@ -40,8 +42,10 @@ func (e *ReplacedError) Error() string {
 	return fmt.Sprintf("another process has registered as broker %d; stop one of them", e.Broker)
 }
 
-// runHeartbeats sends periodic heartbeats to the controller.
+// runHeartbeats sends periodic heartbeats to the controller. During an election they go on to the
+// last one, so that its successor knows whether it has hung or only lost its term.
 func (c *Cluster) runHeartbeats(ctx context.Context) error {
+	leader := c.o.BrokerID
 	timer := time.NewTimer(tick.Until(time.Now(), heartbeatInterval))
 	defer timer.Stop()
 	for {
@@ -52,14 +56,18 @@ func (c *Cluster) runHeartbeats(ctx context.Context) error {
 		}
 		timer.Reset(tick.Until(time.Now(), heartbeatInterval))
 		c.unwritable.set(c.o.BrokerID, c.cannotWrite())
-		leader, ok := c.Leader()
-		if !ok || leader == c.o.BrokerID || c.Incarnation().IsZero() {
+		if id, ok := c.Leader(); ok {
+			leader = id
+		}
+		if leader == c.o.BrokerID || c.Incarnation().IsZero() {
 			continue
 		}
+		c.liveness.polling(leader, c.o.Mono())
 		a, err := c.sendHeartbeat(ctx, leader)
 		if err != nil {
 			continue
 		}
+		c.lease.hear()
 		if m, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok {
 			c.liveness.answered(m, c.o.Mono())
 		}
@@ -77,10 +85,19 @@ func (c *Cluster) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wir
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	self, im := c.Incarnation(), c.Image()
-	return wire.Heartbeat.Call(ctx, c.o.Peers, to, &wire.PbHeartbeat{
+	return wire.Heartbeat.Call(ctx, urgent{c.o.Peers}, to, &wire.PbHeartbeat{
 		Broker: int32(c.o.BrokerID), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum(),
 		Level: int32(metadata.SupportedLevel()), CannotWrite: c.cannotWrite(),
 	})
+}
+
+// urgent keeps heartbeats apart from other calls. Those can wait for a disk or a follower, and a
+// broker whose heartbeats queued behind them would be fenced for being busy.
+type urgent struct{ peers Peers }
+
+// Call implements wire.Caller.
+func (u urgent) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	return u.peers.CallUrgent(ctx, to, req)
 }
 
 // heartbeat handles a heartbeat. Every broker responds, so that the controller can also use it as a ping.
@@ -88,6 +105,7 @@ func (c *Cluster) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	self := c.Incarnation()
 	a := &wire.PbHeartbeatAnswer{Broker: int32(c.o.BrokerID), Incarnation: self[:], Leads: c.o.Quorum.IsLeader()}
 	if m, ok := memberOf(q.GetBroker(), q.GetIncarnation()); ok {
+		c.lease.hear()
 		c.liveness.heard(m, c.o.Mono())
 		if b, registered := c.Image().Broker(m.Broker); registered && b.Incarnation == m.Incarnation {
 			level := max(metadata.FirstLevel, metadata.Level(q.GetLevel()))

@@ -12,60 +12,113 @@ import (
 const (
 	// tickInterval is how often the lease records that the process runs.
 	tickInterval = 100 * time.Millisecond
-	// maxPause is the longest process pause that keeps the lease. After a longer one the broker may have been fenced, and appends
-	// would make its logs diverge.
+	// maxPause is the longest process pause that keeps the lease. After a longer one the broker may
+	// have been fenced, and appends would make its logs diverge.
 	maxPause = 500 * time.Millisecond
+	// renewTimeout bounds one attempt to get the controller's confirmation.
+	renewTimeout = 5 * time.Second
+	// pauseLogInterval is the shortest time between two log lines about pauses.
+	pauseLogInterval = 10 * time.Second
 )
 
-// lease is this process's right to append as a leader. A process pause revokes it; the first goroutine to read the clock detects
-// that. A barrier through the metadata log renews it.
-type lease struct {
-	mono     func() time.Time
-	begin    time.Time
-	lastTick atomic.Int64  // nanoseconds since begin; 0: not running
-	pauses   atomic.Uint64 // number of pauses detected
-	renewed  atomic.Uint64 // value of pauses at the last renewal
-	wake     chan struct{} // capacity 1
-	revoking sync.Mutex    // held while a pause is counted
+// Lease is the evidence that this process still has the leaderships of its image. A process pause
+// revokes it; the first goroutine to read the clock detects that. A barrier through the metadata log
+// renews it. Leaders whose followers are silent ask for a renewal too. No method blocks.
+type Lease struct {
+	mono  func() time.Time
+	begin time.Time
+	// These times are in nanoseconds since begin, and 0 before their first event.
+	lastTick  atomic.Int64 // 0 also while pauses are not detected
+	resumed   atomic.Int64 // when the last pause was detected
+	confirmed atomic.Int64 // when the last successful barrier began
+	wanted    atomic.Int64 // a barrier must begin at or after it
+	heard     atomic.Int64 // when a heartbeat or its response last arrived
+
+	pauses    atomic.Int64  // number of pauses detected
+	pausedFor atomic.Int64  // their total in nanoseconds
+	wake      chan struct{} // capacity 1: wanted has risen
+	revoking  sync.Mutex    // held while a pause is counted
 }
 
-func newLease(mono func() time.Time) *lease {
-	return &lease{mono: mono, begin: mono(), wake: make(chan struct{}, 1)}
+func newLease(mono func() time.Time) *Lease {
+	return &Lease{mono: mono, begin: mono(), wake: make(chan struct{}, 1)}
 }
 
-// valid is cheap enough to call at each append.
-func (l *lease) valid() bool {
+// Lease returns this process's lease.
+func (c *Cluster) Lease() *Lease { return c.lease }
+
+// Resumed returns when the last process pause ended, or zero if the controller has confirmed this
+// process since. It costs one clock read, so it can be called at each append.
+func (l *Lease) Resumed() time.Time {
 	l.check()
-	return l.renewed.Load() == l.pauses.Load()
+	if resumed := l.resumed.Load(); resumed > l.confirmed.Load() {
+		return l.timeOf(resumed)
+	}
+	return time.Time{}
 }
 
-// check revokes the lease if the process was paused, and returns the time that it read. Only one caller counts each pause.
-func (l *lease) check() (now int64) {
-	now = int64(l.mono().Sub(l.begin))
-	if !l.pausedBefore(now) {
+// Confirmed returns a time before which the controller decided nothing that this broker's partitions
+// have not applied. It is zero before the first renewal.
+func (l *Lease) Confirmed() time.Time { return l.timeOf(l.confirmed.Load()) }
+
+// Heard returns when another broker's heartbeat, or its response to one, last arrived.
+func (l *Lease) Heard() time.Time { return l.timeOf(l.heard.Load()) }
+
+// Renew asks the controller for a confirmation, unless Confirmed is at or after since.
+func (l *Lease) Renew(since time.Time) { l.want(max(1, int64(since.Sub(l.begin)))) }
+
+func (l *Lease) want(at int64) {
+	for old := l.wanted.Load(); at > max(old, l.confirmed.Load()); old = l.wanted.Load() {
+		if l.wanted.CompareAndSwap(old, at) {
+			select {
+			case l.wake <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+func (l *Lease) now() int64 { return max(1, int64(l.mono().Sub(l.begin))) }
+
+func (l *Lease) timeOf(at int64) time.Time {
+	if at == 0 {
+		return time.Time{}
+	}
+	return l.begin.Add(time.Duration(at))
+}
+
+// hear records a message from another broker.
+func (l *Lease) hear() { l.heard.Store(l.now()) }
+
+// check revokes the lease if the process was paused, and returns the time that it read. Only one
+// caller counts each pause.
+func (l *Lease) check() (now int64) {
+	if now = l.now(); l.pauseBefore(now) == 0 {
 		return now
 	}
 	l.revoking.Lock()
 	defer l.revoking.Unlock()
-	if l.pausedBefore(now) {
-		l.pauses.Add(1) // first: a caller that sees the new tick must find the lease revoked
+	if pause := l.pauseBefore(now); pause > 0 {
+		l.resumed.Store(now) // first: a caller that sees the new tick must find the lease revoked
 		l.lastTick.Store(now)
-		select {
-		case l.wake <- struct{}{}:
-		default:
-		}
+		l.pausedFor.Add(pause)
+		l.pauses.Add(1)
+		l.want(now)
 	}
 	return now
 }
 
-func (l *lease) pausedBefore(now int64) bool {
-	last := l.lastTick.Load()
-	return last != 0 && now-last > int64(maxPause)
+// pauseBefore returns the length of the pause that ended at now, or 0.
+func (l *Lease) pauseBefore(now int64) int64 {
+	if last := l.lastTick.Load(); last != 0 && now-last > int64(maxPause) {
+		return now - last
+	}
+	return 0
 }
 
 // run ticks until ctx ends.
-func (l *lease) run(ctx context.Context) {
-	l.lastTick.CompareAndSwap(0, max(1, int64(l.mono().Sub(l.begin))))
+func (l *Lease) run(ctx context.Context) {
+	l.lastTick.CompareAndSwap(0, l.now())
 	timer := time.NewTimer(tick.Until(time.Now(), tickInterval))
 	defer timer.Stop()
 	for {
@@ -80,49 +133,51 @@ func (l *lease) run(ctx context.Context) {
 	}
 }
 
-// note stores the time that check read. Reading the clock again could hide a pause between the two reads.
-func (l *lease) note() { l.lastTick.Store(l.check()) }
+// note stores the time that check read. Reading the clock again could hide a pause between the two
+// reads.
+func (l *Lease) note() { l.lastTick.Store(l.check()) }
 
-// Writable reports whether this broker may append as a leader. After a process pause above 500 ms it is false until the controller
-// has confirmed this incarnation and its leaderships. It costs one clock read and applies to every append, whatever its acks.
-func (c *Cluster) Writable() bool {
-	if c.alone() || c.lease.valid() {
-		return true
-	}
-	// Until another broker has joined, nothing can be decided during a pause.
-	servers, _ := c.o.Quorum.Servers()
-	return len(servers) == 1 && servers[0].ID == c.o.Quorum.ServerID() && len(c.Image().Brokers()) == 1
-}
-
-// runLease renews the lease after each process pause. After a barrier, the image has all that the controller decided during the
-// pause.
+// runLease renews the lease on demand. After a barrier, the image has all that the controller
+// decided before it. It also logs pauses: a log line can block, which the lease's ticks must not.
 func (c *Cluster) runLease(ctx context.Context) {
+	l := c.lease
+	var logged pauseReport
 	for {
 		select {
-		case <-c.lease.wake:
+		case <-l.wake:
 		case <-ctx.Done():
 			return
 		}
-		for ctx.Err() == nil {
-			lost := c.lease.pauses.Load()
-			if c.confirmed(ctx) {
-				c.lease.renewed.Store(lost)
-				break
+		for ctx.Err() == nil && l.wanted.Load() > l.confirmed.Load() {
+			if began := l.check(); c.confirmed(ctx) {
+				l.confirmed.Store(began)
+			} else {
+				tick.Sleep(ctx.Done(), retryPause)
 			}
-			tick.Sleep(ctx.Done(), retryPause)
-		}
-		if c.lease.renewed.Load() != c.lease.pauses.Load() { // it was paused once more meanwhile
-			select {
-			case c.lease.wake <- struct{}{}:
-			default:
+			if now := l.report(); now.pauses > logged.pauses && now.at.Sub(logged.at) >= pauseLogInterval {
+				c.o.Logger.Warn("this process was paused: it got no CPU time, or was stopped",
+					"pauses", now.pauses-logged.pauses, "total", (now.total - logged.total).String())
+				logged = now
 			}
 		}
 	}
 }
 
-// confirmed asks the controller, and waits until this broker's partitions have taken the roles it has given them.
+// pauseReport sums up the pauses until some time.
+type pauseReport struct {
+	at     time.Time
+	pauses int64
+	total  time.Duration
+}
+
+func (l *Lease) report() pauseReport {
+	return pauseReport{at: l.mono(), pauses: l.pauses.Load(), total: time.Duration(l.pausedFor.Load())}
+}
+
+// confirmed asks the controller, and waits until this broker's partitions have taken the roles it
+// has given them.
 func (c *Cluster) confirmed(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	if err := c.o.Quorum.Barrier(ctx); err != nil {
 		c.o.Logger.Debug("leaderships not confirmed", "err", err)

@@ -17,7 +17,7 @@ type hands struct{ now atomic.Int64 }
 
 func (h *hands) mono() time.Time      { return time.Unix(0, h.now.Load()) }
 func (h *hands) move(d time.Duration) { h.now.Add(int64(d)) }
-func (h *hands) lease(beat bool) *lease {
+func (h *hands) lease(beat bool) *Lease {
 	l := newLease(h.mono)
 	if beat {
 		h.move(time.Millisecond)
@@ -26,19 +26,21 @@ func (h *hands) lease(beat bool) *lease {
 	return l
 }
 
+func valid(l *Lease) bool { return l.Resumed().IsZero() }
+
 func TestStandstillEndsTheLease(t *testing.T) {
 	var h hands
 	h.now.Store(1)
 	l := h.lease(true)
 	for range 20 { // a process that runs
 		h.move(tickInterval)
-		if !l.valid() {
+		if !valid(l) {
 			t.Fatal("not valid while the process runs")
 		}
 		l.lastTick.Store(int64(h.mono().Sub(l.begin)))
 	}
 	h.move(maxPause + time.Millisecond)
-	if first, second := l.valid(), l.valid(); first || second {
+	if first, second := valid(l), valid(l); first || second {
 		t.Fatal("valid after a standstill")
 	}
 	if got := l.pauses.Load(); got != 1 {
@@ -49,8 +51,8 @@ func TestStandstillEndsTheLease(t *testing.T) {
 	default:
 		t.Error("nobody is told to renew it")
 	}
-	l.renewed.Store(1)
-	if !l.valid() {
+	l.confirmed.Store(l.check())
+	if !valid(l) {
 		t.Error("not valid after it was renewed")
 	}
 }
@@ -71,7 +73,7 @@ func TestStandstillWhileTheTimeIsNoted(t *testing.T) {
 		return now
 	}
 	l.note()
-	if l.valid() {
+	if valid(l) {
 		t.Error("valid after a standstill")
 	}
 }
@@ -87,11 +89,11 @@ func TestStandstillIsNoticedByWhoeverLooksFirst(t *testing.T) {
 	<-l.wake
 	cancel()
 	<-done
-	if l.renewed.Load() == l.pauses.Load() {
+	if valid(l) {
 		t.Error("the lease goes on")
 	}
 	h.move(time.Hour)
-	if before := l.pauses.Load(); !l.valid() && l.pauses.Load() != before {
+	if before := l.pauses.Load(); !valid(l) && l.pauses.Load() != before {
 		t.Error("a standstill was counted after the end")
 	}
 }
@@ -100,30 +102,44 @@ func TestStandstillIsNoticedByWhoeverLooksFirst(t *testing.T) {
 func TestLeaseIsRenewedByTheController(t *testing.T) {
 	s := startSeveral(t, 3)
 	m := s.other(s.leader())
-	var applied atomic.Int64
-	m.o.Applied = func(context.Context, uint64) error { applied.Add(1); return nil }
-	if !m.Writable() {
-		t.Fatal("not writable at first")
+	l, asked, applied := m.Lease(), make(chan struct{}, 1), make(chan struct{})
+	m.o.Applied = func(context.Context, uint64) error {
+		select {
+		case asked <- struct{}{}:
+		default:
+		}
+		<-applied
+		return nil
 	}
-	m.lease.pauses.Add(1)
-	if m.Writable() {
-		t.Error("writable after a standstill")
+	paused := time.Now()
+	l.resumed.Store(l.now())
+	l.Renew(time.Now())
+	<-asked
+	if valid(l) {
+		t.Error("valid before the partitions had their roles")
 	}
-	m.lease.wake <- struct{}{}
-	for begin := time.Now(); !m.Writable(); time.Sleep(time.Millisecond) {
+	close(applied)
+	for begin := time.Now(); !valid(l); time.Sleep(time.Millisecond) {
 		if time.Since(begin) > time.Minute {
-			t.Fatal("never writable again")
+			t.Fatal("never valid again")
 		}
 	}
-	if applied.Load() == 0 {
-		t.Error("writable before the partitions had their roles")
+	if l.Confirmed().Before(paused) {
+		t.Errorf("confirmed as of %s, paused at %s", l.Confirmed(), paused)
 	}
 }
 
-func TestOnlyMemberNeedsNoLease(t *testing.T) {
-	m := startSeveral(t, 1).members[0]
-	m.lease.pauses.Add(1) // without the wake-up that would renew it
-	if !m.Writable() {
-		t.Error("the only broker refuses appends after a pause")
+func TestPauseDuringTheBarrierNeedsAnother(t *testing.T) {
+	var h hands
+	l := h.lease(true)
+	h.move(time.Second)
+	began := l.check()
+	h.move(time.Second)
+	l.confirmed.Store(began)
+	if valid(l) || l.wanted.Load() <= began {
+		t.Error("a barrier from before the pause has renewed the lease")
+	}
+	if r := l.report(); r.pauses != 2 || r.total != 2*time.Second {
+		t.Errorf("report %+v", r)
 	}
 }

@@ -57,6 +57,18 @@ func (s *liveness) answered(m metadata.Member, now time.Time) {
 	s.mu.live.Answered(m, now)
 }
 
+func (s *liveness) polling(id metadata.BrokerID, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.live.Polling(id, now)
+}
+
+func (s *liveness) listening(m metadata.Member, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.live.Listening(m, now)
+}
+
 // reached records a broker's progress. It is called only for registered brokers, which bounds the map.
 func (s *liveness) reached(p progress) {
 	s.mu.Lock()

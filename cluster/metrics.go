@@ -10,10 +10,17 @@ type metrics struct {
 	unclean           prometheus.Counter
 	recovered         prometheus.Counter
 	behind            prometheus.Gauge
+	pauses, pausedFor prometheus.CounterFunc
 }
 
-func newMetrics() *metrics {
+func newMetrics(l *Lease) *metrics {
 	return &metrics{
+		pauses: prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "karst_cluster_pauses_total", Help: "Times that this process did not run for more than 500 ms.",
+		}, func() float64 { return float64(l.report().pauses) }),
+		pausedFor: prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "karst_cluster_paused_seconds_total", Help: "Total length of this process's pauses of more than 500 ms.",
+		}, func() float64 { return l.report().total.Seconds() }),
 		autoCreateDropped: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_auto_create_dropped_total", Help: "Automatic topic creations dropped because the queue was full.",
 		}),
@@ -37,7 +44,9 @@ func newMetrics() *metrics {
 }
 
 func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.autoCreateDropped, m.producerIDBlocks, m.fenced, m.unclean, m.recovered, m.behind}
+	return []prometheus.Collector{
+		m.autoCreateDropped, m.producerIDBlocks, m.fenced, m.unclean, m.recovered, m.behind, m.pauses, m.pausedFor,
+	}
 }
 
 func (m *metrics) register(r prometheus.Registerer) error {

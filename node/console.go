@@ -97,6 +97,9 @@ func (n *Node) notReady() []string {
 	if offline, cause := n.set.Offline(); offline > 0 && len(reasons) == 0 {
 		reasons = append(reasons, fmt.Sprintf("offline replicas: %d (%v)", offline, cause))
 	}
+	if lapsed := n.set.LapsedLeaders(); lapsed > 0 {
+		reasons = append(reasons, fmt.Sprintf("leaderships that no follower or controller confirms: %d", lapsed))
+	}
 	if err := n.quorum.WriteProblem(); err != nil {
 		reasons = append(reasons, err.Error())
 	}

@@ -117,12 +117,7 @@ func (n *Node) replicaOptions() replica.Options {
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
 	o.LeaveISR = n.cluster.LeaveISR
 	o.SumOf = n.peers.Checksum
-	o.Writable = func() error {
-		if n.cluster.Writable() {
-			return nil
-		}
-		return &replica.NotLeaderError{Leader: metadata.NoBroker}
-	}
+	o.Lease = n.cluster.Lease()
 	return o
 }
 

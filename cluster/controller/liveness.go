@@ -7,10 +7,14 @@ import (
 )
 
 const (
-	// A broker is fenced after silenceTimeout without a heartbeat, or after suspectedTimeout if gossip also reports it dead. Brokers
-	// send a heartbeat every 200 ms.
+	// A broker is fenced after silenceTimeout without a heartbeat, or after suspectedTimeout if gossip
+	// also reports it dead and its port accepts no connection. Brokers send a heartbeat every 200 ms.
 	silenceTimeout   = 2 * time.Second
 	suspectedTimeout = time.Second
+	// ProbeTimeout is how long the port of a silent broker may take to accept a connection.
+	ProbeTimeout = 250 * time.Millisecond
+	// maxPollGap is the longest time between two heartbeats to a broker that does not respond.
+	maxPollGap = time.Second
 	// multiFailureDelay is how much longer the controller waits when several brokers fall silent at once: then its own network or CPU
 	// may be the cause.
 	multiFailureDelay = time.Second
@@ -42,6 +46,9 @@ type Liveness struct {
 	of    map[metadata.Member]*processLiveness
 	since time.Time // silence from before does not count
 	last  time.Time // of Tick
+	// polledAt is when this process last sent its periodic heartbeat, and polled to which broker.
+	polled   metadata.BrokerID
+	polledAt time.Time
 }
 
 // processLiveness is the failure detector's state for one incarnation.
@@ -49,6 +56,7 @@ type processLiveness struct {
 	lastContact, noted time.Time
 	gone, gossipDead   bool // exited; dead according to gossip
 	polled             bool // this process has been sending it heartbeats; see Answered
+	listens            bool // its port has accepted a connection since lastContact
 }
 
 // NewLiveness returns a Liveness whose timeouts start at now.
@@ -67,13 +75,36 @@ func (l *Liveness) entry(m metadata.Member, now time.Time) *processLiveness {
 }
 
 // Heard records a heartbeat from a process.
-func (l *Liveness) Heard(m metadata.Member, now time.Time) { l.entry(m, now).lastContact = now }
+func (l *Liveness) Heard(m metadata.Member, now time.Time) {
+	s := l.entry(m, now)
+	s.lastContact, s.listens = now, false
+}
+
+// Polling records that this broker sends its periodic heartbeat to a broker. Silence means nothing
+// while nobody asks, so another target or a gap cancels what Answered began.
+func (l *Liveness) Polling(id metadata.BrokerID, now time.Time) {
+	if id != l.polled || now.Sub(l.polledAt) > maxPollGap {
+		l.forgetPolls()
+	}
+	l.polled, l.polledAt = id, now
+}
+
+func (l *Liveness) forgetPolls() {
+	for _, s := range l.of {
+		s.polled = false
+	}
+}
+
+// Listening records that a silent process's port accepts connections. Its machine is there and the
+// process is only stalled, which is all that gossip has noticed too.
+func (l *Liveness) Listening(m metadata.Member, now time.Time) { l.entry(m, now).listens = true }
 
 // Answered records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this
 // controller's term, so a hung former controller is fenced as fast as any other broker.
 func (l *Liveness) Answered(m metadata.Member, now time.Time) {
 	s := l.entry(m, now)
-	s.lastContact, s.polled = now, true
+	s.lastContact, s.polled, s.listens = now, true, false
+	l.polled, l.polledAt = m.Broker, now
 }
 
 // Gone records a process exit: its connections broke and its port refuses new ones.
@@ -85,17 +116,21 @@ func (l *Liveness) Gossip(m metadata.Member, alive bool, now time.Time) {
 }
 
 // Begin starts a term as controller. Timeouts restart, because heartbeats went to the previous controller.
-func (l *Liveness) Begin(now time.Time) { l.since, l.last = now, now }
+func (l *Liveness) Begin(now time.Time) {
+	l.since, l.last = now, now
+	if now.Sub(l.polledAt) > maxPollGap {
+		l.forgetPolls()
+	}
+}
 
 // Tick returns the registered brokers that are to be fenced, never self. Call it much more often than the shortest timeout.
 func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []Verdict {
 	if now.Sub(l.last) > maxPause {
 		l.since = now
-		for _, s := range l.of {
-			s.polled = false
-		}
+		l.forgetPolls()
 	}
 	l.last = now
+	probed := now.Sub(l.since) > ProbeTimeout // a new controller has had time to try the ports
 	var silent, out []Verdict
 	registered := make(map[metadata.Member]bool, len(brokers))
 	for _, b := range brokers {
@@ -117,7 +152,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		switch {
 		case s.gone:
 			out = append(out, Verdict{m, ReasonGone})
-		case s.gossipDead && l.silence(s, now) > suspectedTimeout:
+		case s.gossipDead && !s.listens && probed && l.silence(s, now) > suspectedTimeout:
 			silent = append(silent, Verdict{m, ReasonGossip})
 		case l.silence(s, now) > silenceTimeout:
 			silent = append(silent, Verdict{m, ReasonSilent})

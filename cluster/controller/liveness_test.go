@@ -196,3 +196,44 @@ func TestStarvationBelowTheLimitsFencesNobody(t *testing.T) {
 		}
 	}
 }
+
+// An election, a pause of this process or another controller's term has ended the heartbeats to a
+// former controller. It was not silent, only not asked.
+func TestFormerControllerIsNotFencedForWhatNobodyAsked(t *testing.T) {
+	for name, meanwhile := range map[string]func(*bench){
+		"a pause before the term": func(b *bench) { b.now = b.now.Add(3 * time.Second) },
+		"a pause between heartbeats": func(b *bench) {
+			b.now = b.now.Add(3 * time.Second)
+			b.Polling(4, b.now)
+		},
+		"another controller": func(b *bench) {
+			for range 100 {
+				b.now = b.now.Add(200 * time.Millisecond)
+				b.Polling(3, b.now)
+				b.Answered(b.member(3), b.now)
+			}
+		},
+	} {
+		b := newBench()
+		b.Answered(b.member(4), b.now)
+		meanwhile(b)
+		b.Begin(b.now)
+		if v, after := b.run(silenceTimeout-100*time.Millisecond, 2, 3); v != nil {
+			t.Errorf("%s: %v after %s", name, v, after)
+		}
+	}
+}
+
+func TestGossipDoesNotHastenTheEndOfAStalledProcess(t *testing.T) {
+	b := newBench()
+	b.run(time.Second, 2, 3, 4)
+	b.Listening(b.member(3), b.now)
+	b.Gossip(b.member(3), false, b.now)
+	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != ReasonSilent || after < silenceTimeout {
+		t.Errorf("%v after %s", v, after)
+	}
+	b.Heard(b.member(3), b.now) // what was known of its port ends with the silence
+	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != ReasonGossip {
+		t.Errorf("%v after %s", v, after)
+	}
+}

@@ -31,8 +31,17 @@ const (
 // are pipelined. After *RefusedError, *UnreachableError, *IdentityError or *BusyError nothing was sent. After *BrokenError or ctx's
 // error the request may have been received.
 func (l *Link) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
-	l.metrics.calls.Inc()
-	c := l.control(to)
+	return l.control(to).call(ctx, req)
+}
+
+// CallUrgent is Call over a second connection, for requests that are answered at once. A peer serves
+// the calls of one connection in order, so a slow one holds up all that follow it.
+func (l *Link) CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	return l.lane(lane{to: to, urgent: true}).call(ctx, req)
+}
+
+func (c *control) call(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	c.link.metrics.calls.Inc()
 	p, err := c.pipe(ctx)
 	if err != nil {
 		return nil, err
@@ -62,13 +71,21 @@ type control struct {
 	}
 }
 
-func (l *Link) control(to metadata.BrokerID) *control {
+// lane names one of the control connections to a broker.
+type lane struct {
+	to     metadata.BrokerID
+	urgent bool
+}
+
+func (l *Link) control(to metadata.BrokerID) *control { return l.lane(lane{to: to}) }
+
+func (l *Link) lane(key lane) *control {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c := l.mu.controls[to]
+	c := l.mu.controls[key]
 	if c == nil {
-		c = &control{link: l, to: to}
-		l.mu.controls[to] = c
+		c = &control{link: l, to: key.to}
+		l.mu.controls[key] = c
 	}
 	return c
 }

@@ -43,6 +43,20 @@ func (l *Link) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, 
 	return c, peer, nil
 }
 
+// Listens reports whether a broker's port accepts a TCP connection. The kernel does that for a
+// process that gets no CPU time, too.
+func (l *Link) Listens(ctx context.Context, id metadata.BrokerID) bool {
+	addr, ok := l.o.Addr(id)
+	if !ok {
+		return false
+	}
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err == nil {
+		_ = c.Close() // nothing was written
+	}
+	return err == nil
+}
+
 // dialError classifies a failed dial. It records a refused connection as evidence of a process exit.
 func (l *Link) dialError(to metadata.BrokerID, addr string, err error) error {
 	l.metrics.dialFailures.Inc()

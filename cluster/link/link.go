@@ -74,7 +74,7 @@ type Link struct {
 		sync.Mutex
 		stopped  bool
 		conns    map[net.Conn]struct{} // that the link itself reads
-		controls map[metadata.BrokerID]*control
+		controls map[lane]*control
 		kept     map[metadata.BrokerID]chan struct{} // closed when it is not to be kept any longer
 		peers    map[metadata.BrokerID]*peerState
 		onGone   []func(metadata.BrokerID, uuid.UUID)
@@ -95,7 +95,7 @@ func New(o Options) *Link {
 		l.kinds[kind] = &kindListener{addr: o.Listener.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
 	}
 	l.mu.conns = map[net.Conn]struct{}{}
-	l.mu.controls = map[metadata.BrokerID]*control{}
+	l.mu.controls = map[lane]*control{}
 	l.mu.kept = map[metadata.BrokerID]chan struct{}{}
 	l.mu.peers = map[metadata.BrokerID]*peerState{}
 	return l

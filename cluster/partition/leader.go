@@ -25,6 +25,8 @@ type Leader struct {
 
 	began         time.Time
 	confirmWindow time.Duration
+	controllerAt  time.Time // the controller last confirmed the leadership as of then; zero: never
+	doubtSince    time.Time // when Check first found it unconfirmed; zero: it is confirmed
 	verification  verification
 
 	end        int64 // of the leader's own log
@@ -112,6 +114,30 @@ type Proposal struct {
 	PartitionEpoch metadata.PartitionEpoch
 	ISR            []Member // in the order of the replicas
 	Successor      *Member  // if set, this member of ISR takes the leadership over
+	Changes        []Change // the followers that join or leave, for logs and metrics
+}
+
+// Change is one follower's joining or leaving of the ISR.
+type Change struct {
+	Broker metadata.BrokerID
+	Reason Reason
+}
+
+// Reason is why a follower joins or leaves the ISR.
+type Reason int
+
+// The reasons. Only the first joins.
+const (
+	CaughtUp    Reason = iota
+	Lagging            // it has not caught up for replica.lag.time.max.ms
+	Silent             // it has not fetched for as long
+	LostRecords        // it fetches from below the high watermark
+	Reasons            // their number
+)
+
+// String is the reason's name in metrics and logs.
+func (r Reason) String() string {
+	return [Reasons]string{"caught_up", "lagging", "silent", "lost_records"}[r]
 }
 
 // Outcome is the result of a proposal.

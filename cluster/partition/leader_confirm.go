@@ -6,8 +6,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A leader that cannot receive does not learn that it was replaced. The fetches of its followers confirm that it still
-// leads. The metadata quorum plays no part in this, so losing the quorum stops no reader.
+// A leader that cannot receive does not learn that it was replaced, so it needs evidence that it
+// still leads. The fetches of its followers are the usual evidence. They cost nothing and need no
+// metadata quorum, so losing the quorum stops no partition whose ISR is alive. If too few followers
+// fetch, the controller can confirm the leadership instead.
 
 // Session is the fetch session through which a follower follows a partition. An idle partition is not repeated in each
 // fetch, so every fetch of the session counts for it.
@@ -30,39 +32,54 @@ func (c Contact) LastContact() Contact { return c }
 // after which the controller fences a silent broker.
 func confirmWindow(fetchWait time.Duration) time.Duration { return max(2*time.Second, 3*fetchWait) }
 
-// Confirmed reports whether enough of the ISR fetched recently: so many, the leader included, that the rest is smaller
-// than min.insync.replicas. A new leadership is confirmed for one window to begin with.
+// Confirmed reports whether the followers or the controller have confirmed the leadership within
+// the last window.
 func (l *Leader) Confirmed(now time.Time) bool {
 	if l.Verifying(now) {
 		return false
 	}
-	since := now.Add(-l.confirmWindow)
-	if l.began.After(since) {
-		return true
-	}
-	silent := 0
-	for i := range l.followers {
-		if f := &l.followers[i]; f.committed && f.contact().Received.Before(since) {
-			silent++
-		}
-	}
-	return silent < max(1, l.view.minISR())
+	return l.followersConfirm(now) || l.controllerConfirms(now.Add(-l.confirmWindow))
 }
 
-// ConfirmedSince reports whether no other leader can have committed anything before t. Either no other leader can exist,
-// because all eligible replicas followed this one at t or later, or too few replicas did not to make an ISR.
+// ConfirmedSince reports whether no other leader can have committed anything before t.
 func (l *Leader) ConfirmedSince(t time.Time) bool {
 	if l.unverified() || l.successor() != nil {
 		return false
 	}
+	return l.controllerConfirms(t) || l.hasNoRival(func(f *follower) bool { return f.followedAt(t) })
+}
+
+// ControllerConfirmed records that this broker has applied all that the controller decided before
+// t, and still leads.
+func (l *Leader) ControllerConfirmed(t time.Time) { l.controllerAt = later(l.controllerAt, t) }
+
+func (l *Leader) controllerConfirms(since time.Time) bool {
+	return !l.controllerAt.IsZero() && !l.controllerAt.Before(since)
+}
+
+// followersConfirm reports whether enough followers have fetched within the last window. A new
+// leadership is confirmed for one window to begin with.
+func (l *Leader) followersConfirm(now time.Time) bool {
+	since := now.Add(-l.confirmWindow)
+	if l.began.After(since) {
+		return true
+	}
+	return l.hasNoRival(func(f *follower) bool { return !f.contact().Received.Before(since) })
+}
+
+// hasNoRival reports whether the replicas that do not follow this leader cannot commit without it:
+// none of them may lead, or they are too few for an ISR. Replicas outside the ISR count, because
+// they can join that of another leader. If nobody follows, their number proves nothing: an operator
+// may have added replicas or lowered min.insync.replicas since.
+func (l *Leader) hasNoRival(follows func(*follower) bool) bool {
 	silent, mayLead := 0, false
 	for i := range l.followers {
-		if f := &l.followers[i]; !f.followedAt(t) {
+		if f := &l.followers[i]; !follows(f) {
 			silent++
 			mayLead = mayLead || f.proposed || l.view.Eligible(f.broker)
 		}
 	}
-	return !mayLead || silent < l.view.minISR()
+	return !mayLead || silent < min(l.view.minISR(), len(l.followers))
 }
 
 // ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile: the followers that it needs are fetching.

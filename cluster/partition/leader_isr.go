@@ -24,15 +24,17 @@ func (l *Leader) propose(now time.Time) *Proposal {
 		return nil
 	}
 	// A large enough ISR empties the ELR. If min.insync.replicas was lowered, that takes a proposal of the unchanged ISR.
-	changed := len(l.view.ELR) > 0 && l.view.hasMinISR()
+	emptiesELR := len(l.view.ELR) > 0 && l.view.hasMinISR()
+	var changes []Change
 	for i := range l.followers {
-		f := &l.followers[i]
-		changed = changed || f.committed != l.belongsInISR(f, now)
+		if f := &l.followers[i]; f.committed != l.belongsInISR(f, now) {
+			changes = append(changes, Change{Broker: f.broker, Reason: l.reason(f, now)})
+		}
 	}
-	if !changed && len(l.open) == 0 {
+	if !emptiesELR && len(changes) == 0 && len(l.open) == 0 {
 		return nil
 	}
-	p := Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch}
+	p := Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Changes: changes}
 	for _, id := range l.view.Replicas {
 		if id == l.self.Broker {
 			p.ISR = append(p.ISR, l.self)
@@ -52,12 +54,12 @@ func (l *Leader) propose(now time.Time) *Proposal {
 // replica.lag.time.max.ms. A non-member must also have reached the high watermark and the start of this epoch (KIP-101), and its
 // broker must be allowed to join.
 //
-// A member that has all records still leaves if its silence has kept the leader unconfirmed for as long. Otherwise an idle
-// partition would refuse its readers for ever.
+// A member that has all records still leaves if the leader has lacked its confirmation for as long.
+// Otherwise the readers of an idle partition would depend on the controller for ever.
 func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	keepsUp := f.counted >= l.end || now.Sub(f.caughtUp) <= l.maxLag
 	if f.committed {
-		if f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.Confirmed(now) {
+		if f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.followersConfirm(now) {
 			return false
 		}
 		return keepsUp && (f.end < 0 || f.end >= l.hw) // below the high watermark it has lost records
@@ -66,6 +68,19 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 		return false
 	}
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart
+}
+
+// reason explains why a follower's membership of the ISR is to change.
+func (l *Leader) reason(f *follower, now time.Time) Reason {
+	switch {
+	case !f.committed:
+		return CaughtUp
+	case f.end >= 0 && f.end < l.hw:
+		return LostRecords
+	case f.silentFor(l.maxLag, now):
+		return Silent
+	}
+	return Lagging
 }
 
 // HighWatermark is one past the last offset that is committed, as far as this leadership knows.

@@ -26,8 +26,11 @@ import (
 // For verification and confirmation: lead also takes elr and unverified=true, with a log of epoch 4; fetch takes age, the
 // seconds since it was sent (with slow=true it arrives only now), or polls=true for a session that stays active;
 // ask from end [last] [hw] is a first fetch, compared by Serve; left from; status.
+//
+// For doubts: pause DURATION is pass with the process stopped; controller is its confirmation; heartbeat is a message
+// from another broker; check prints the standing. reasons prints why the last proposal changes the ISR.
 func TestLeader(t *testing.T) {
-	for _, name := range []string{"leader", "verify", "confirm"} {
+	for _, name := range []string{"leader", "verify", "confirm", "doubt"} {
 		t.Run(name, func(t *testing.T) { runScripts(t, "testdata/"+name) })
 	}
 }
@@ -45,12 +48,13 @@ func runScripts(t *testing.T, path string) {
 }
 
 type leaderScript struct {
-	now     time.Time
-	l       *Leader
-	view    View
-	pending *Proposal
-	hw      int64
-	out     strings.Builder
+	now      time.Time
+	l        *Leader
+	view     View
+	pending  *Proposal
+	hw       int64
+	evidence Evidence
+	out      strings.Builder
 }
 
 func incarnation(broker, n int) uuid.UUID { return uuid.UUID{byte(broker), byte(n)} }
@@ -77,12 +81,26 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		s.l.Left(f.broker, f.session)
 	case "status":
 		fmt.Fprintf(&s.out, "appends=%v confirmed=%v just-now=%v\n", !s.l.Verifying(s.now), s.l.Confirmed(s.now), s.l.ConfirmedSince(s.now))
-	case "pass":
+	case "check":
+		st := s.l.Check(s.evidence, s.now)
+		fmt.Fprintf(&s.out, "doubt=%s lapsed=%v appends=%v ask=%v\n", st.Doubt, st.Lapsed, st.Appends(), st.NeedsController)
+	case "controller":
+		s.evidence = Evidence{Confirmed: s.now, Heard: s.now}
+		s.l.ControllerConfirmed(s.now)
+	case "heartbeat":
+		s.evidence.Heard = s.now
+	case "reasons":
+		for _, c := range s.pending.Changes {
+			fmt.Fprintf(&s.out, "%d %s\n", c.Broker, c.Reason)
+		}
+	case "pass", "pause":
 		span, err := time.ParseDuration(rest)
 		if err != nil {
 			d.Fatalf(t, "%s: %v", line, err)
 		}
-		s.now = s.now.Add(span)
+		if s.now = s.now.Add(span); verb == "pause" {
+			s.evidence.Resumed = s.now
+		}
 	case "tick":
 		s.took(s.l.Tick(s.now))
 	case "image":

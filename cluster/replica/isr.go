@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,13 +23,14 @@ const (
 // isrQueue batches the ISR proposals of this broker's leaders for the controller.
 type isrQueue struct {
 	change func(context.Context, []controller.ISRChange) []error
-	logger *slog.Logger
+	log    *sparseLog
 	mu     struct {
 		sync.Mutex
 		waiting []pendingChange
 	}
-	more  chan struct{}
-	ended [3]atomic.Int64 // by partition.Outcome
+	more    chan struct{}
+	ended   [3]atomic.Int64 // by partition.Outcome
+	changed [partition.Reasons]atomic.Int64
 }
 
 type pendingChange struct {
@@ -88,11 +88,27 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 	for i, b := range batch {
 		o := outcome(errs[i])
 		q.ended[o].Add(1)
-		if to := b.c.Successor; to != nil && o == partition.Applied {
-			q.logger.Info("leadership handed to a replica with a longer log", "topic", b.p.Topic(), "partition", b.p.Index(),
-				"broker", to.Broker)
+		if o == partition.Applied {
+			q.report(b.p, b.c)
 		}
 		b.p.proposalDone(b.c, o)
+	}
+}
+
+// report logs and counts a proposal that was applied.
+func (q *isrQueue) report(p *Partition, c *partition.Proposal) {
+	if to := c.Successor; to != nil {
+		q.log.logger.Info("leadership handed to a replica with a longer log",
+			"topic", p.Topic(), "partition", p.Index(), "broker", to.Broker)
+	}
+	for _, ch := range c.Changes {
+		q.changed[ch.Reason].Add(1)
+		args := []any{"topic", p.Topic(), "partition", p.Index(), "broker", ch.Broker}
+		if ch.Reason == partition.CaughtUp {
+			q.log.info("follower joined the ISR", ch.Reason.String(), args...)
+		} else {
+			q.log.warn("follower left the ISR", ch.Reason.String(), args...)
+		}
 	}
 }
 

@@ -27,6 +27,7 @@ type collector struct {
 	interrupted, truncated             *prometheus.Desc
 	ahead, unconfirmed, lost           *prometheus.Desc
 	lag, lagSeconds                    *prometheus.Desc // by broker
+	waits, refusals, isrChanges        *prometheus.Desc // by reason
 }
 
 func newCollector(s *Set) *collector {
@@ -63,7 +64,16 @@ func newCollector(s *Set) *collector {
 		ahead: desc("karst_partitions_ahead_of_leader",
 			"In-sync or eligible followers on this broker that refuse to truncate committed records which their leader lacks."),
 		unconfirmed: desc("karst_partitions_unconfirmed",
-			"Partitions led by this broker that too few in-sync followers have fetched recently."),
+			"Partitions led by this broker whose leadership neither followers nor the controller confirm."),
+		waits: desc("karst_replica_confirmation_waits_total",
+			"Reads and appends that waited for an unconfirmed leader, by reason: paused, followers_silent, verifying.",
+			"reason"),
+		refusals: desc("karst_replica_confirmation_refusals_total",
+			"Reads and appends that an unconfirmed leader refused, by reason: paused, followers_silent, verifying.",
+			"reason"),
+		isrChanges: desc("karst_replica_isr_change_reasons_total",
+			"Followers that leaders on this broker added to an ISR or removed from it, by reason: "+
+				"caught_up, lagging, silent, lost_records.", "reason"),
 		lost: desc("karst_replica_committed_truncations_total",
 			"Truncations below a follower's own high watermark, after an unclean election or a recovery."),
 		roles: desc("karst_partitions", "Partitions on this broker by role: leader, follower, offline.", "role"),
@@ -75,7 +85,7 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.bytesIn, c.bytesOut, c.recordsIn, c.size, c.start, c.end, c.stableLag, c.roles, c.parked,
 		c.replicated, c.under, c.underMin, c.differing, c.proposals, c.interrupted, c.truncated, c.lag, c.lagSeconds,
-		c.ahead, c.unconfirmed, c.lost,
+		c.ahead, c.unconfirmed, c.lost, c.waits, c.refusals, c.isrChanges,
 	} {
 		out <- d
 	}
@@ -142,6 +152,25 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	}
 	for role, n := range roles {
 		out <- prometheus.MustNewConstMetric(c.roles, prometheus.GaugeValue, float64(n), role)
+	}
+	c.reasons(out)
+}
+
+// reasons collects the counters that have a reason.
+func (c *collector) reasons(out chan<- prometheus.Metric) {
+	counter := func(d *prometheus.Desc, n int64, reason string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), reason)
+	}
+	for d := partition.NoDoubt + 1; d < partition.Doubts; d++ {
+		counter(c.waits, c.set.env.confirmer.waits[d].Load(), d.String())
+		counter(c.refusals, c.set.env.confirmer.refusals[d].Load(), d.String())
+	}
+	for r := range partition.Reasons {
+		var n int64
+		if q := c.set.changes; q != nil {
+			n = q.changed[r].Load()
+		}
+		counter(c.isrChanges, n, r.String())
 	}
 }
 

@@ -41,10 +41,10 @@ type Partition struct {
 	differs  atomic.Pointer[Difference]
 	// ahead is set while this follower refuses to truncate committed records.
 	ahead atomic.Pointer[Difference]
-	// verifying is set if the leader's state machine may refuse appends. It changes under mu.
-	verifying atomic.Bool
 	// savedStart is a log start that is on the disk. See durableStart.
 	savedStart atomic.Int64
+	// doubted is set if the leadership may be in doubt; see confirmer. It changes under mu.
+	doubted atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -65,7 +65,7 @@ type env struct {
 	mono        func() time.Time
 	maxLag      time.Duration // replica.lag.time.max.ms
 	fetchWait   time.Duration // replica.fetch.wait.max.ms
-	writable    func() error  // refuses appends while this broker may have been replaced without knowing
+	confirmer   confirmer
 	requestSync func(*commitlog.Log)
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
 	propose func(*Partition, *partition.Proposal)
@@ -200,7 +200,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	var woken []*Waiter
 	if moved {
 		p.ahead.Store(nil)
-		p.verifying.Store(!p.mu.tail.Verified()) // before the role lets an append in
+		p.doubted.Store(!p.mu.tail.Verified()) // before the role lets an append in
 		ended = p.mu.commits.take(maxOffset, cmpErr(next.err, next.notLeader()))
 		woken = p.mu.parked.all(nil)
 		p.dropCursorsLocked(cmpErr(next.err, next.notLeader()))

@@ -19,6 +19,9 @@ type AppendOptions struct {
 	Acks    int16     // -1 all, 1 leader, 0 none: with -1 the ISR must be large enough
 	Now     time.Time // wall clock, once per request
 	Records int       // for the topic's counter
+	// Deadline is how long the append may wait for a leadership in doubt to be confirmed. Zero: it is
+	// refused at once, as it must be in a handler of the cluster port.
+	Deadline time.Time
 	// Guard is set for the first batch of a transaction. It was taken before the coordinator was asked about the transaction.
 	Guard *producer.TxnGuard
 	// Wakes, if set, collects the followers to be woken; the caller fires it after its last append.
@@ -33,7 +36,7 @@ type Appended struct {
 	Committed bool
 }
 
-// Append writes one admitted batch as leader. It does not wait: acks=all goes on with Await unless Committed is true.
+// Append writes one admitted batch as leader. It does not wait for followers: acks=all goes on with Await unless Committed is true.
 // A leader that was deposed meanwhile is refused by the log, which knows a newer epoch.
 //
 // Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, and those of commitlog.Log.Append.
@@ -54,13 +57,8 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	if err := r.leading(); err != nil {
 		return Appended{}, err
 	}
-	if p.env.writable != nil {
-		if err := p.env.writable(); err != nil {
-			return Appended{}, err
-		}
-	}
-	if p.isVerifying() {
-		return Appended{}, r.unconfirmed()
+	if err := p.env.confirmer.awaitAppend(p, r, o.Deadline); err != nil {
+		return Appended{}, err
 	}
 	if o.Acks == -1 {
 		if have, want := p.inSync(r); have < want {

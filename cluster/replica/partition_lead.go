@@ -155,7 +155,9 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 		c.answer, effects = p.mu.lead.Serve(f, q.FetchRequest, partition.LeaderLog{
 			Start: start, End: end, EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
 		}, now)
-		p.verifying.Store(p.mu.lead.Verifying(now))
+		if p.mu.lead.Verifying(now) {
+			p.doubted.Store(true)
+		}
 	}
 	if c.answer.Failure == partition.None && c.answer.Diverging == nil {
 		effects = p.mu.lead.Fetched(f, now)

@@ -39,7 +39,7 @@ type ReadResult struct {
 
 // Read returns records below the high watermark, or below the last stable offset. An offset between that and the log end
 // gives no records and no error; outside the log *commitlog.OffsetRangeError. An unconfirmed leader gives committed
-// records, and *NotLeaderError instead of any other answer.
+// records. For any other answer it waits as AwaitConfirmed does.
 //
 // Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError, *metadata.UnknownTopicIDError,
 // and of a follower that is behind *HighWatermarkBehindError.
@@ -72,8 +72,10 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		}
 	}
 	if q.From >= before {
-		if r.leads && !p.Confirmed() {
-			return ReadResult{}, r.unconfirmed()
+		if r.leads {
+			if err := p.env.confirmer.awaitRead(p, r); err != nil {
+				return ReadResult{}, err
+			}
 		}
 		return res, nil
 	}
@@ -96,7 +98,7 @@ func (p *Partition) outOfRange(r *role, q ReadRequest, end int64) error {
 	switch {
 	case !r.leads && q.From > end: // the client knows more than this follower has
 		return &HighWatermarkBehindError{HighWatermark: p.log.HighWatermark(), EpochStart: q.From}
-	case r.leads && !p.Confirmed(), q.From > end && !p.awaitConfirmation(r, q.Asked):
+	case r.leads && p.env.confirmer.awaitRead(p, r) != nil, q.From > end && !p.awaitConfirmation(r, q.Asked):
 		return r.unconfirmed()
 	}
 	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}

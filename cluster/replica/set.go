@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -51,11 +52,10 @@ type Options struct {
 	LeaveISR func(context.Context, []controller.Partition) error
 	// SumOf asks a leader for the sum of a range of a partition, which it answers by Set.Sum. Nil: replicas are not compared.
 	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
-	// Writable refuses appends, with the error they are to fail with, while this broker may have been replaced as a leader
-	// without knowing it yet. It is asked at each append.
-	Writable func() error
-	Mono     func() time.Time // for time spans; nil: time.Now
-	MaxLag   time.Duration    // replica.lag.time.max.ms; 0: Kafka's default of 30 seconds
+	// Lease tells the leaders about process pauses and about the controller. Nil: there are neither.
+	Lease  Lease
+	Mono   func() time.Time // for time spans; nil: time.Now
+	MaxLag time.Duration    // replica.lag.time.max.ms; 0: Kafka's default of 30 seconds
 	// RackAware sends clients that name their rack to a follower there (replica.selector.class).
 	RackAware bool
 	Fetch     FetchSettings
@@ -119,10 +119,11 @@ func (s *Set) replicate(o Options) {
 	setDefault(&o.MaxLag, 30*time.Second)
 	o.Fetch.setDefaults()
 	s.env = &env{
-		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, maxLag: o.MaxLag, writable: o.Writable,
+		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, maxLag: o.MaxLag,
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait,
 	}
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
+	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newSparseLog(o.Logger, o.Mono)
 	s.env.leading.set(math.MaxInt64)
 	s.env.following.set(math.MaxInt64)
 	if o.RackAware {
@@ -136,7 +137,7 @@ func (s *Set) replicate(o Options) {
 	s.env.failed = s.failedHere
 	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
 	if o.ChangeISR != nil {
-		s.changes = &isrQueue{change: o.ChangeISR, logger: o.Logger, more: make(chan struct{}, 1)}
+		s.changes = &isrQueue{change: o.ChangeISR, log: s.env.confirmer.log, more: make(chan struct{}, 1)}
 		s.env.propose = s.changes.add
 	}
 }
@@ -166,20 +167,13 @@ func (s *Set) Run(ctx context.Context) error {
 	return s.apply(ctx)
 }
 
-// watch looks for followers that have fallen behind, a few times in replica.lag.time.max.ms.
+// watch ticks the leaders a few times in replica.lag.time.max.ms, and often enough to keep up the
+// controller's confirmation while one of them needs it.
 func (s *Set) watch(ctx context.Context) {
-	t := time.NewTicker(min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second))
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
-		for p := range s.partitions {
-			if p.role.Load().leads {
-				p.tick()
-			}
+	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
+	for pause := usual; tick.Sleep(ctx.Done(), pause); {
+		if pause = usual; s.tickLeaders() {
+			pause = min(usual, renewInterval)
 		}
 	}
 }

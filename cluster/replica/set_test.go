@@ -382,6 +382,13 @@ func TestMetricsOfTopics(t *testing.T) {
 		"karst_replica_parked_fetches": 0, "karst_topic_bytes_in_total t": size, "karst_topic_bytes_out_total t": 42,
 		"karst_topic_records_in_total t": 3, "karst_topic_size_bytes t": size,
 	}
+	for _, reason := range []string{"paused", "followers_silent", "verifying"} {
+		want["karst_replica_confirmation_waits_total "+reason] = 0
+		want["karst_replica_confirmation_refusals_total "+reason] = 0
+	}
+	for _, reason := range []string{"caught_up", "lagging", "silent", "lost_records"} {
+		want["karst_replica_isr_change_reasons_total "+reason] = 0
+	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}

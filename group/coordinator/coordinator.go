@@ -152,7 +152,7 @@ func (c *Coordinator) shardOf(id string) (*shard, error) {
 	if i >= len(shards) || shards[i] == nil {
 		return nil, c.missing(i)
 	}
-	if !shards[i].confirmed() {
+	if shards[i].part.AwaitConfirmed() != nil {
 		return nil, ErrNotCoordinator
 	}
 	return shards[i], nil

@@ -1,0 +1,56 @@
+package broker
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/protocol"
+)
+
+// A broker that is cut off from the others keeps an image in which it leads. A client that it refuses
+// asks who leads now, and most clients ask the broker that they are connected to. They would be sent
+// back to it for as long as the cut lasts. So such a broker names no leader or coordinator where its
+// own leadership has lapsed, and closes the connection of a client that keeps asking. That client
+// then has no reason to return, and tries another broker.
+
+// dismissAfter is how long a connection gets such answers. A tool that asks once is not disturbed.
+const dismissAfter = time.Second
+
+// dismissals remembers when each connection first got an answer that lacked a leader.
+type dismissals struct{ since sync.Map } // by protocol.ConnInfo.ID
+
+// reply sends a response. If it withholds a leader, the connection may be closed instead.
+func (d *dismissals) reply(c *protocol.Call, resp kmsg.Response, withholds bool) {
+	if withholds && d.due(c) {
+		c.Fail(errCutOff)
+		return
+	}
+	c.Reply(resp)
+}
+
+func (d *dismissals) due(c *protocol.Call) bool {
+	id := c.Conn().ID
+	first, known := d.since.LoadOrStore(id, c.Received())
+	if !known {
+		context.AfterFunc(c.Ctx(), func() { d.since.Delete(id) })
+	}
+	return c.Received().Sub(first.(time.Time)) >= dismissAfter
+}
+
+// withholdLapsed takes this broker's lapsed leaderships out of a Metadata response, and reports
+// whether it had any.
+func withholdLapsed(set *replica.Set, self metadata.BrokerID, topics []kmsg.MetadataResponseTopic) (found bool) {
+	for i := range topics {
+		for j := range topics[i].Partitions {
+			if p := &topics[i].Partitions[j]; p.Leader == int32(self) && set.Lapsed(topics[i].TopicID, p.Partition) {
+				p.Leader, p.ErrorCode, found = int32(metadata.NoBroker), codeLeaderNotAvailable, true
+			}
+		}
+	}
+	return found
+}

@@ -1,0 +1,171 @@
+package replica
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Lease is what this broker knows about its own place in the cluster. *cluster.Lease is one. Its
+// methods do not block.
+type Lease interface {
+	// Resumed, Confirmed and Heard return the fields of partition.Evidence.
+	Resumed() time.Time
+	Confirmed() time.Time
+	Heard() time.Time
+	// Renew asks the controller for a confirmation, unless Confirmed is at or after since.
+	Renew(since time.Time)
+}
+
+// renewInterval is the age at which the controller's confirmation is renewed while a leader depends
+// on it. It is valid for at least four times as long.
+const renewInterval = 500 * time.Millisecond
+
+// confirmer holds requests back while a leadership is in doubt; see partition.Standing.
+//
+// A request waits in its handler, so the later requests of its connection stay behind it and keep
+// their order. It polls, because waits are rare and a confirmation has several sources.
+type confirmer struct {
+	lease           Lease // nil: the process is never paused, and nothing waits or lapses
+	log             *sparseLog
+	waits, refusals [partition.Doubts]atomic.Int64
+}
+
+func (c *confirmer) evidence() partition.Evidence {
+	if c.lease == nil {
+		return partition.Evidence{}
+	}
+	return partition.Evidence{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), Heard: c.lease.Heard()}
+}
+
+// resumed reports whether the process was paused and the controller has not confirmed it since.
+func (e *env) resumed() bool {
+	return e.confirmer.lease != nil && !e.confirmer.lease.Resumed().IsZero()
+}
+
+func (c *confirmer) renew(since time.Time) {
+	if c.lease != nil {
+		c.lease.Renew(since)
+	}
+}
+
+// check returns the standing of the leadership of r, and requests the confirmation that it lacks.
+// It fails if that leadership is over.
+func (c *confirmer) check(p *Partition, r *role) (partition.Standing, error) {
+	evidence := c.evidence() // first: it must not be newer than the role
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if current := p.role.Load(); p.mu.lead == nil || current.meta.LeaderEpoch != r.meta.LeaderEpoch {
+		return partition.Standing{}, cmpErr(current.err, current.notLeader())
+	}
+	now := p.env.mono()
+	s := p.mu.lead.Check(evidence, now)
+	s.Lapsed = s.Lapsed && c.lease != nil
+	if doubted := s.Doubt != partition.NoDoubt; doubted != p.doubted.Load() {
+		p.doubted.Store(doubted)
+	}
+	if s.NeedsController {
+		c.renew(now.Add(-renewInterval))
+	}
+	if s.Doubt == partition.Paused && !s.Lapsed {
+		solicitFetchesLocked(p)
+	}
+	return s, nil
+}
+
+// awaitRead returns once the leadership of r is confirmed.
+func (c *confirmer) awaitRead(p *Partition, r *role) error {
+	if len(r.meta.Replicas) == 1 {
+		return r.leading()
+	}
+	confirmed := func(s partition.Standing) bool { return s.Doubt == partition.NoDoubt }
+	return c.await(p, r, confirmed, func() bool { return true })
+}
+
+// awaitAppend returns once the leader of r may append. It usually takes no lock.
+func (c *confirmer) awaitAppend(p *Partition, r *role, deadline time.Time) error {
+	if !p.doubted.Load() && (len(r.meta.Replicas) == 1 || !p.env.resumed()) {
+		return nil
+	}
+	return c.await(p, r, partition.Standing.Appends, func() bool { return p.env.mono().Before(deadline) })
+}
+
+// await waits for a sufficient standing while the request is patient.
+func (c *confirmer) await(p *Partition, r *role, enough func(partition.Standing) bool, patient func() bool) error {
+	s, err := c.check(p, r)
+	pending := func() bool { return err == nil && !enough(s) && !s.Lapsed && c.lease != nil && patient() }
+	if pending() {
+		doubt, began := s.Doubt, p.env.mono()
+		c.waits[doubt].Add(1)
+		poll(func() bool {
+			s, err = c.check(p, r)
+			return pending()
+		})
+		if doubt != partition.Verifying { // which is part of every restart
+			c.log.warn("requests waited for a confirmation of the leadership", doubt.String(),
+				"topic", p.Topic(), "partition", p.Index(), "waited", p.env.mono().Sub(began).String())
+		}
+	}
+	if err != nil || enough(s) {
+		return err
+	}
+	c.refusals[s.Doubt].Add(1)
+	if s.Doubt != partition.Verifying || s.Lapsed {
+		c.log.warn("requests are refused because the leadership is unconfirmed", s.Doubt.String(),
+			"topic", p.Topic(), "partition", p.Index(), "epoch", r.meta.LeaderEpoch)
+	}
+	return r.unconfirmed()
+}
+
+// poll calls pending with a backoff until it returns false.
+func poll(pending func() bool) {
+	for pause := 250 * time.Microsecond; pending(); pause = min(2*pause, 50*time.Millisecond) {
+		time.Sleep(pause)
+	}
+}
+
+// lapsed reports whether p has a leadership that has lapsed. It usually takes no lock.
+func (c *confirmer) lapsed(p *Partition) bool {
+	if !p.doubted.Load() {
+		return false
+	}
+	s, _ := c.check(p, p.role.Load()) // a leadership that is over has no standing
+	return s.Lapsed
+}
+
+// Lapsed reports whether this broker leads a partition according to its image, but has probably
+// been replaced. Clients must not be sent to it.
+func (s *Set) Lapsed(topic uuid.UUID, index int32) bool {
+	p, err := s.ByID(topic, index)
+	return err == nil && s.env.confirmer.lapsed(p)
+}
+
+// LapsedLeaders counts the partitions for which Lapsed is true.
+func (s *Set) LapsedLeaders() (n int) {
+	for p := range s.partitions {
+		n += count(s.env.confirmer.lapsed(p))
+	}
+	return n
+}
+
+// Isolated reports whether this broker has received nothing from the others for so long that its
+// image may be out of date.
+func (s *Set) Isolated() bool {
+	e, since := s.env.confirmer.evidence(), s.env.mono().Add(-partition.IsolationLimit)
+	return s.env.confirmer.lease != nil && e.Heard.Before(since) && e.Resumed.Before(since)
+}
+
+// tickLeaders lets each leader look for followers that have fallen behind, and checks its standing.
+// It reports whether one of them depends on the controller.
+func (s *Set) tickLeaders() (needsController bool) {
+	for p := range s.partitions {
+		if r := p.role.Load(); r.leads {
+			p.tick()
+			standing, _ := s.env.confirmer.check(p, r) // a leadership that is over has no standing
+			needsController = needsController || standing.NeedsController
+		}
+	}
+	return needsController
+}
