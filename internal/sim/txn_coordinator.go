@@ -40,9 +40,10 @@ func (n *node) decideAndApply(id string, rule txnRule, done func(txn.Producer, e
 		case certain && (err != nil || d.Done()):
 			done(d.Answer, err)
 		case err != nil || d.Done():
-			n.catchUp(func() {
-				certain = true
-				decide()
+			n.proposeOne(metadata.SyncTxns{}, func(err error) {
+				if certain = err == nil; certain {
+					decide()
+				}
 			})
 		case d.NeedID:
 			n.w.producerIDs++
@@ -62,15 +63,6 @@ func (n *node) decideAndApply(id string, rule txnRule, done func(txn.Producer, e
 		}
 	}
 	decide()
-}
-
-// catchUp calls then once the image is not older than the call; never, if the quorum does not answer.
-func (n *node) catchUp(then func()) {
-	n.proposeOne(metadata.SyncTxns{}, func(err error) {
-		if err == nil {
-			then()
-		}
-	})
 }
 
 // proposeOne proposes a command. done runs as an event of its own, when the partitions have the image.
@@ -124,7 +116,7 @@ func (b *activeController) complete(t *metadata.Txn) {
 			continue
 		}
 		n.call(leader, func(reply func(func())) {
-			leader.mark(t, int32(term), at, func() { reply(func() { marked(at) }) })
+			leader.mark(t, int32(term), part{at.Topic, topic.Name, at.Partition}, func() { reply(func() { marked(at) }) })
 		})
 	}
 }
