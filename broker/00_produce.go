@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/security/acl"
@@ -55,8 +56,10 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	case len(p.waits) == 0:
 		p.reply()
 	default:
-		c.ReleaseBody()
-		p.await(r.Timeout)
+		timeout := r.Timeout
+		c.ReleaseRequest()
+		c.Hold(resultBytes * cap(p.all))
+		p.await(timeout)
 	}
 }
 
@@ -71,6 +74,7 @@ type produce struct {
 	denied error // the caller may not use the transactional id
 
 	rules     batch.Rules
+	rebuilt   memory.Claim // for a recompressed or converted batch, until it is stored
 	opts      replica.AppendOptions
 	seen      map[*replica.Partition]struct{} // only in requests for several partitions
 	wakes     replica.Wakeups                 // followers to be woken when all partitions are appended
@@ -96,6 +100,9 @@ func newProduce() any { return &produce{seen: map[*replica.Partition]struct{}{}}
 
 // maxKeptResults bounds the partition results that a pooled request retains.
 const maxKeptResults = 4096
+
+// resultBytes is about what a partition costs while its request waits.
+const resultBytes = 256
 
 // begin allocates the whole response up front, so that pointers into it stay valid.
 func (p *produce) begin(r *protocol.ProduceRequest) {
@@ -154,6 +161,7 @@ func (p *produce) append(r *protocol.ProduceRequest, part *replica.Partition, in
 	}
 	p.opts.Records = admitted.Records
 	a, err := p.store(r, part, admitted.Batch)
+	p.rebuilt.Release()
 	if err != nil {
 		return err
 	}

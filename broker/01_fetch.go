@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,6 +46,7 @@ func (h *fetchAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 		f.recycle()
 		return
 	}
+	c.ReleaseRequest()
 	f.resume()
 }
 
@@ -72,6 +74,8 @@ type fetch struct {
 	timed bool // the timer was started for this request
 	holds int  // its share of fetchAPI.parked
 	out   fetchAnswer
+
+	converting conversion
 }
 
 // fetchItem is one partition of a fetch.
@@ -100,6 +104,9 @@ func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 	if f.throttled = throttled; throttled || f.version >= 3 { // older versions would get stuck at a batch above the limit
 		f.maxBytes = min(allowed, max(int(r.MaxBytes), 0))
 	}
+	if f.version <= lastConverted {
+		f.maxBytes = min(f.maxBytes, convertedBytes(c.Memory()))
+	}
 	f.minBytes = min(int(r.MinBytes), f.maxBytes)
 	f.deadline = c.Received().Add(r.MaxWait)
 	f.committed = r.Isolation == 1
@@ -113,10 +120,6 @@ func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 // resume reads and answers, or parks (again). It runs on the connection's goroutines: from the handler, and after every
 // wake.
 func (f *fetch) resume() {
-	if f.version <= lastConverted {
-		f.api.converting.begin()
-		defer f.api.converting.end()
-	}
 	f.mu.Lock()
 	reuse := !f.over && f.attempt()
 	f.mu.Unlock()
@@ -135,6 +138,10 @@ func (f *fetch) attempt() (reuse bool) {
 	}
 	f.end()
 	f.api.quotas.fetched(f.call, bytes)
+	if f.version <= lastConverted && bytes > 0 {
+		f.beginConversion(bytes, usualRecordBytes)
+		defer f.endConversion()
+	}
 	f.call.ReplyFetch(f.answer())
 	return !f.timed || f.timer.Stop()
 }
@@ -157,7 +164,8 @@ func (f *fetch) read() (bytes int, due bool) {
 		}
 		it.seen = it.part.Readable()
 		it.res, it.err = it.part.Read(replica.ReadRequest{
-			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), WholeFirst: whole, Committed: f.committed,
+			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), Committed: f.committed,
+			WholeFirst:   whole || bytes == 0 && f.wantsMore(it),
 			CurrentEpoch: metadata.LeaderEpoch(it.currentEpoch), FetchedEpoch: metadata.LeaderEpoch(it.fetchedEpoch),
 			Anywhere: f.anywhere, Rack: f.rack, Asked: f.call.Received(),
 		})
@@ -211,9 +219,14 @@ func (it *fetchItem) findByID(set *replica.Set) {
 	}
 }
 
-// maxParked bounds the partitions of all parked fetches, at about 250 bytes each. A fetch that would exceed it responds at
-// once.
-const maxParked = 500_000
+const (
+	// maxParked bounds the partitions of all parked fetches; the memory budget may allow fewer, at parkedBytes each. A fetch
+	// that would exceed the bound responds at once.
+	maxParked   = 500_000
+	parkedBytes = 400
+	// narrowFetch is the number of partitions up to which a fetch may use the last quarter of the bound.
+	narrowFetch = 16
+)
 
 // mayPark reserves a share of maxParked. A fetch that names more partitions than exist has duplicates and may not wait.
 func (f *fetch) mayPark() bool {
@@ -224,11 +237,18 @@ func (f *fetch) mayPark() bool {
 	if n > f.api.set.Image().PartitionCount() {
 		return false
 	}
-	if f.api.parked.Add(int64(n)) > maxParked {
+	bound := min(maxParked, f.call.Memory().ParkedBytes/parkedBytes)
+	if n > narrowFetch {
+		bound -= bound / 4
+	}
+	if f.api.parked.Add(int64(n)) > bound {
 		f.api.parked.Add(-int64(n))
 		return false
 	}
 	f.holds = n
+	if cap(f.items) > 2*n+narrowFetch { // left from a wider fetch, and not counted
+		f.items, f.out = slices.Clone(f.items), fetchAnswer{}
+	}
 	return true
 }
 

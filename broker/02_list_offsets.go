@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -60,7 +61,7 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 			var a kmsg.ListOffsetsResponseTopicPartition
 			err := cmp.Or(denied, errDuplicatePartition)
 			if denied == nil && twice[fetchKey{name: t.Topic, partition: q.Partition}] == 1 {
-				a, err = h.listOffset(r, t.Topic, q)
+				a, err = h.listOffset(c, r, t.Topic, q)
 			}
 			if err != nil {
 				a = kmsg.NewListOffsetsResponseTopicPartition()
@@ -74,9 +75,9 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 	c.Reply(resp)
 }
 
-func (h *offsetsAPI) listOffset(r *kmsg.ListOffsetsRequest, topic string, q *kmsg.ListOffsetsRequestTopicPartition) (
-	a kmsg.ListOffsetsResponseTopicPartition, err error,
-) {
+func (h *offsetsAPI) listOffset(c *protocol.Call, r *kmsg.ListOffsetsRequest, topic string,
+	q *kmsg.ListOffsetsRequestTopicPartition,
+) (a kmsg.ListOffsetsResponseTopicPartition, err error) {
 	a = kmsg.NewListOffsetsResponseTopicPartition()
 	if err := checkSpecial(r.Version, q.Timestamp); err != nil {
 		return a, err
@@ -96,6 +97,14 @@ func (h *offsetsAPI) listOffset(r *kmsg.ListOffsetsRequest, topic string, q *kms
 	visible := ends.HighWatermark
 	if r.IsolationLevel == 1 {
 		visible = ends.Stable
+	}
+	if q.Timestamp >= 0 || q.Timestamp == tsMax { // the search decompresses one batch
+		need := batch.StoredDecodeBytes + min(p.Rules().MaxBytes, c.Memory().RecordBytes)
+		claim, err := c.Memory().Reading.WaitToWork(c.Ctx(), need, smallBatchBytes)
+		if err != nil {
+			return a, errTimedOut
+		}
+		defer claim.Release()
 	}
 	return a, h.resolve(p, ends, visible, q.Timestamp, &a)
 }

@@ -4,11 +4,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/readmodel/telemetry"
 )
 
 // PushTelemetry, key 72, version 0 (KIP-714).
 func (h telemetryAPI) push(c *protocol.Call, req *kmsg.PushTelemetryRequest) {
+	if req.CompressionType != 0 {
+		claim, err := c.Memory().Validation.WaitToWork(c.Ctx(), batch.StoredDecodeBytes+c.Memory().RecordBytes, len(req.Metrics))
+		if err != nil {
+			c.Fail(err)
+			return
+		}
+		defer claim.Release()
+	}
 	err := h.receiver.Accept(c.Received(), telemetryClient(c, req.ClientInstanceID), telemetry.Request{
 		Subscription: req.SubscriptionID, Terminating: req.Terminating, Compression: req.CompressionType, Data: req.Metrics,
 	})

@@ -26,6 +26,7 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 			Deadline: c.Received().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond),
 			MinBytes: min(int(req.MinBytes), maxBytes), MaxBytes: maxBytes,
 			MaxRecords: int64(req.MaxRecords), BatchSize: int64(req.BatchSize), Exact: req.ShareAcquireMode == 1,
+			Memory: c.Memory().Reading,
 		},
 	}
 	if throttled { // the acknowledgements still count
@@ -57,10 +58,10 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 	err := h.serveSession(c, r, fault, func(done delivery.Response) {
 		size := 0
 		for _, r := range done.Results {
-			size += len(r.Records)
+			size += r.Bytes
 		}
 		h.quotas.fetched(c, size)
-		c.Reply(h.shareFetchResponse(c, done))
+		c.ReplyShareFetch(h.shareFetchResponse(c, done))
 	})
 	if err != nil {
 		c.Reply(&kmsg.ShareFetchResponse{ErrorCode: codeOf(err), ErrorMessage: message(err)})
@@ -84,19 +85,18 @@ func (h *shareAPI) serveSession(c *protocol.Call, r delivery.Request, fault stri
 	return h.share.Delivery.Serve(r, reply)
 }
 
-func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) *kmsg.ShareFetchResponse {
+func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) (*kmsg.ShareFetchResponse, [][]protocol.FileRange) {
 	resp := &kmsg.ShareFetchResponse{AcquisitionLockTimeoutMillis: int32(done.LockDuration.Milliseconds())}
 	slices.SortStableFunc(done.Results, func(a, b *delivery.Result) int { return bytes.Compare(a.Topic[:], b.Topic[:]) })
 	hint := leaderHint{set: h.set}
 	var endpoints []protocol.Endpoint
+	records := make([][]protocol.FileRange, len(done.Results))
 	for i, r := range done.Results {
 		p := kmsg.ShareFetchResponseTopicPartition{
-			Partition: r.Partition, ErrorCode: shareFetchCode(r.Err), ErrorMessage: message(r.Err), Records: r.Records,
+			Partition: r.Partition, ErrorCode: shareFetchCode(r.Err), ErrorMessage: message(r.Err),
 			AcknowledgeErrorCode: codeOf(r.AckErr), AcknowledgeErrorMessage: message(r.AckErr),
 		}
-		if p.Records == nil {
-			p.Records = []byte{}
-		}
+		records[i] = r.Records
 		p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch = -1, -1
 		if l := hint.leader(cmp.Or(r.Err, r.AckErr)); l != nil {
 			p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch = l.ID, l.Epoch
@@ -118,7 +118,7 @@ func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) 
 			NodeID: e.NodeID, Host: e.Host, Port: e.Port, Rack: optional(e.Rack),
 		})
 	}
-	return resp
+	return resp, records
 }
 
 func shareFetchCode(err error) int16 {

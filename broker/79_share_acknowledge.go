@@ -21,7 +21,10 @@ func (h *shareAPI) shareAcknowledge(c *protocol.Call, req *kmsg.ShareAcknowledge
 			r.Partitions = append(r.Partitions, named)
 		}
 	}
-	err := h.serveSession(c, r, "", func(done delivery.Response) { c.Reply(acknowledgedOf(h.shareFetchResponse(c, done))) })
+	err := h.serveSession(c, r, "", func(done delivery.Response) {
+		resp, _ := h.shareFetchResponse(c, done) // it has no records
+		c.Reply(acknowledgedOf(resp))
+	})
 	if err != nil {
 		c.Reply(&kmsg.ShareAcknowledgeResponse{ErrorCode: codeOf(err), ErrorMessage: message(err)})
 	}

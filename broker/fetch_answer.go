@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"slices"
+
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -125,11 +127,8 @@ func (f *fetch) records(it *fetchItem, out *protocol.FetchPartitionResult) {
 		out.Records = &slice
 		return
 	}
-	set, err := f.convert(it, &slice)
+	out.Bytes, it.err = f.convert(it, &slice)
 	slice.Release()
-	if it.err = err; set != nil {
-		out.Records = set
-	}
 }
 
 // openSession selects the partitions to read, from the request or from its session (KIP-227).
@@ -172,6 +171,9 @@ func (f *fetch) createSession() {
 	for i := range f.items {
 		targets[i] = f.items[i].fetchTarget
 	}
+	if slices.ContainsFunc(targets, fetchTarget.tooLong) {
+		return
+	}
 	s := f.api.sessions.create(targets, f.version >= 13, f.call.Received())
 	if s == nil {
 		return
@@ -197,6 +199,10 @@ func (f *fetch) continueSession(r *protocol.FetchRequest) error {
 		for _, p := range t.Partitions {
 			u.forget = append(u.forget, fetchKey{name: t.Name, id: t.ID, partition: p})
 		}
+	}
+	if slices.ContainsFunc(u.set, fetchTarget.tooLong) {
+		f.api.sessions.remove(s)
+		return errSessionNotFound
 	}
 	over, err := f.api.sessions.update(s, u)
 	if err != nil || over {

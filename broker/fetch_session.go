@@ -25,6 +25,9 @@ type fetchTarget struct {
 	fetchedEpoch int32 // -1 not given
 }
 
+// tooLong reports a name that no topic can have. A session must not keep it: it may have 32 KiB.
+func (t fetchTarget) tooLong() bool { return len(t.name) > 249 }
+
 // sentState is a partition's state as last sent to the session's client. Only changes are sent (KIP-227).
 type sentState struct {
 	highWatermark, stable, logStart int64
@@ -122,6 +125,14 @@ const (
 	// maxSessionPartitions bounds the memory of all sessions together; at about 300 bytes each.
 	maxSessionPartitions = 250_000
 )
+
+// sessionPartitions is how many partitions the sessions may have within a number of bytes; 0 is no limit.
+func sessionPartitions(bytes int64) int {
+	if bytes <= 0 {
+		return maxSessionPartitions
+	}
+	return int(min(maxSessionPartitions, bytes/300))
+}
 
 // sessionCache holds the sessions of all clients, bounded in number (max.incremental.fetch.session.cache.slots) and in
 // partitions. A client that gets none is served by full fetches.

@@ -63,11 +63,11 @@ func (p *produce) validateRecords(r *protocol.ProduceRequest, part *replica.Part
 	if version < firstBatchVersion {
 		return p.validateMessageSet(records)
 	}
-	return batch.Admit(records, &p.rules)
+	return p.admit(records, batch.Admit)
 }
 
 func (p *produce) validateMessageSet(records []byte) (batch.Admitted, error) {
-	a, err := batch.AdmitLegacy(records, &p.rules)
+	a, err := p.admit(records, batch.AdmitLegacy)
 	if err == nil && a.Rebuilt {
 		p.api.metrics.produceConversions(records)
 	}

@@ -26,13 +26,14 @@ import (
 const (
 	messageColumns = "Partition, Offset, Time, Key, Value"
 
-	scanBytes    = 64 << 20
-	scanTime     = 5 * time.Second
-	maxFilter    = 1000
-	previewBytes = 400 // of a key or value in a list
-	detailBytes  = 256 << 10
-	tailInterval = 200 * time.Millisecond
-	tailRecheck  = 25 // intervals between checks of the login
+	scanBytes       = 64 << 20
+	usualBatchBytes = 16 << 20
+	scanTime        = 5 * time.Second
+	maxFilter       = 1000
+	previewBytes    = 400 // of a key or value in a list
+	detailBytes     = 256 << 10
+	tailInterval    = 200 * time.Millisecond
+	tailRecheck     = 25 // intervals between checks of the login
 )
 
 // errStreamed means that the response has been written.
@@ -73,12 +74,23 @@ func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 	return b, err
 }
 
+var errBusy = errors.New("too many searches are running: try again")
+
 func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*kgo.Record, records.Cursor, error) {
 	select {
 	case b.v.site.scans <- struct{}{}:
 		defer func() { <-b.v.site.scans }()
 	case <-b.v.ctx.Done():
-		return nil, c, errors.New("too many searches are running: try again")
+		return nil, c, errBusy
+	}
+	if pool := b.v.Memory; pool != nil { // half of it for the page, half for the batch that is being read
+		b.MaxBatchBytes = int(pool.Size() / 2)
+		bytes = min(bytes, b.MaxBatchBytes)
+		claim, err := pool.WaitToWork(b.v.ctx, bytes+min(b.MaxBatchBytes, usualBatchBytes), bytes)
+		if err != nil {
+			return nil, c, errBusy
+		}
+		defer claim.Release()
 	}
 	s := records.Scan{Fetch: b.Fetch, Backward: backward, Filter: b.filter, Limit: page.Size, Bytes: bytes, Until: time.Now().Add(scanTime)}
 	return s.Run(b.v.ctx, c)

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/relay"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -40,6 +41,7 @@ type Backend struct {
 	Image  func() *metadata.Image
 	Decide func(acl.Request) acl.Decision
 	Audit  *audit.Logger
+	Memory *memory.Pool // for reading records; nil: not counted
 }
 
 // PageOptions says who may see and change what.

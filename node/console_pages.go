@@ -30,7 +30,10 @@ func withPages(n *Node, next http.Handler) http.Handler {
 	o.Backend = func() *console.Backend {
 		select {
 		case <-n.Ready():
-			return &console.Backend{ID: n.ID(), Model: n.model, Relay: n.relay, Image: n.set.Image, Decide: n.guard.Decide, Audit: n.audit}
+			return &console.Backend{
+				ID: n.ID(), Model: n.model, Relay: n.relay, Image: n.set.Image, Decide: n.guard.Decide, Audit: n.audit,
+				Memory: n.server.Memory().Console,
+			}
 		default:
 			return nil
 		}

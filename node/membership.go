@@ -133,7 +133,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 	s, err := protocol.NewServer(protocol.ServerOptions{
 		APIs: apis, NodeID: int32(n.id), ClusterID: n.ClusterID, Internal: true, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
 		Listeners:     []protocol.ListenerOptions{{Name: "CLUSTER", Listener: n.member.Link().Listener(link.Kafka), Unlimited: true}},
-		MaxFrameBytes: int(n.o.Config.Network.MaxRequestBytes), MemoryBudget: n.o.Config.Network.QueuedMaxRequestBytes,
+		MaxFrameBytes: int(n.o.Config.Network.MaxRequestBytes), Memory: n.server.Memory(),
 	})
 	if err != nil {
 		return err

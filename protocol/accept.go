@@ -154,8 +154,9 @@ func (s *Server) watch(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		allow := s.opts.timeouts(s.budget.waiting.Load() > 0)
-		beforeLogin := s.opts.timeouts(s.loginBuffers.budget.waiting.Load() > 0)
+		allow := s.opts.timeouts(s.buffers.Waiting() > 0)
+		beforeLogin := s.opts.timeouts(s.loginBuffers.Waiting() > 0)
+		s.shed()
 		now := s.now()
 		for _, c := range s.connections() {
 			if c.loginBy.Load() != 0 {

@@ -28,11 +28,13 @@ type Call struct {
 	recycle recycler               // hot request to give back
 
 	throttle time.Duration
+	holds    int // see Hold
 
 	answered atomic.Bool
 	next     *Call  // in conn.mu.calls
 	done     bool   // answered, in conn.mu
 	out      *Parts // nil: nothing is sent
+	charged  int    // to the connection's backlog, in conn.mu
 }
 
 // recycler is a pooled decoded request.
@@ -139,7 +141,18 @@ func (c *Call) Later(f func()) { c.conn.later(f) }
 // that is answered releases its body by itself.
 func (c *Call) ReleaseBody() {
 	if f := c.frame.Swap(nil); f != nil {
+		c.body = nil // or it would keep the buffer from being collected
 		f.release()
+	}
+}
+
+// ReleaseRequest is ReleaseBody, and also ends the life of a ProduceRequest or FetchRequest. A handler that parks the call
+// calls it first, so that the request's memory is not held meanwhile.
+func (c *Call) ReleaseRequest() {
+	c.ReleaseBody()
+	if c.recycle != nil {
+		c.recycle.giveBack()
+		c.recycle = nil
 	}
 }
 
@@ -147,11 +160,7 @@ func (c *Call) answer() {
 	if c.answered.Swap(true) {
 		panic(fmt.Sprintf("protocol: %s call answered twice", c.api.name))
 	}
-	c.ReleaseBody()
-	if c.recycle != nil {
-		c.recycle.giveBack()
-		c.recycle = nil
-	}
+	c.ReleaseRequest()
 }
 
 // answerTags reports whether the answer's header has tagged fields. ApiVersions' never has: the client that asks may not

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/internal/memory"
 )
 
 // A connection yields after turnRequests or turnBytes. It sends its responses then, and after each flushBytes, so that
@@ -57,14 +59,15 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 	c.identity.Store(&Identity{Principal: Anonymous, Host: c.info.Load().Remote.Addr(), Listener: l.Name})
 	c.frames = frames{ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.idle, busy: c.activity.work}
 	c.frames.open(nc)
+	c.names.account = memory.Account{Pool: s.memory.Buffers, Free: freeNameBytes}
 	c.replies.open(c)
 	return c
 }
 
 func (r *replies) open(c *conn) {
-	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw}
+	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw, buffers: c.srv.memory.Buffers}
 	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
-	r.metrics = c.srv.metrics
+	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.srv.shed, newBacklog(c.srv.memory)
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
@@ -85,6 +88,7 @@ func (c *conn) run() {
 	c.end(reason)
 	c.late.Wait()
 	c.frames.drop()
+	c.names.forget()
 }
 
 // serve handles requests until one cannot be read or served; it says why.
@@ -98,37 +102,55 @@ func (c *conn) serve() (reason error) {
 		return err
 	}
 	for {
-		if err := c.serveTurn(); err != nil {
-			return err
-		}
-		runtime.Gosched()
-	}
-}
-
-func (c *conn) serveTurn() error {
-	for requests, bytes, flushed := 0, 0, 0; requests < turnRequests && bytes < turnBytes; requests++ {
-		if err := c.waitForRoom(); err != nil {
-			return err
-		}
-		if err := c.ctx.Err(); err != nil { // skip the buffered requests of a closed connection
-			return err
-		}
-		f, err := c.nextFrame()
+		heavy, err := c.serveTurn()
 		if err != nil {
 			return err
 		}
+		c.yield(heavy)
+	}
+}
+
+// yield lets other goroutines run. Go's scheduler serves them in turn, so a thousand busy connections would all be ahead of
+// a heartbeat. Heavy connections therefore queue here, and only a few at a time return to the scheduler's queue.
+func (c *conn) yield(heavy bool) {
+	if !heavy {
+		runtime.Gosched()
+		return
+	}
+	c.frames.shrink()
+	c.srv.turns <- struct{}{}
+	runtime.Gosched()
+	<-c.srv.turns
+}
+
+// serveTurn reports whether the turn was heavy: its requests or responses were large, or more requests are buffered.
+func (c *conn) serveTurn() (heavy bool, err error) {
+	requests, bytes, flushed := 0, 0, 0
+	sent := c.replies.sent.Load()
+	moved := func() int { return bytes + int(c.replies.sent.Load()-sent) }
+	for ; requests < turnRequests && moved() < turnBytes; requests++ {
+		if err := c.waitForRoom(); err != nil {
+			return false, err
+		}
+		if err := c.ctx.Err(); err != nil { // skip the buffered requests of a closed connection
+			return false, err
+		}
+		f, err := c.nextFrame()
+		if err != nil {
+			return false, err
+		}
 		bytes += len(f.bytes)
 		if err := c.dispatch(f); err != nil {
-			return err
+			return false, err
 		}
 		if bytes-flushed >= flushBytes {
 			flushed = bytes
 			if err := c.replies.flush(); err != nil {
-				return err
+				return false, err
 			}
 		}
 	}
-	return c.replies.flush()
+	return moved() > requests*chunkBytes || c.frames.w > c.frames.r, c.replies.flush()
 }
 
 // idle sends the completed responses before the reader blocks.
@@ -143,6 +165,7 @@ func (c *conn) idle(r reading, got int) error {
 // waitForRoom waits while too many requests are in flight.
 func (c *conn) waitForRoom() error {
 	for c.replies.full() {
+		c.frames.shrink()
 		if err := c.replies.flush(); err != nil {
 			return err
 		}
@@ -193,6 +216,7 @@ func (c *conn) dispatch(f frame) error {
 func (c *conn) served(call *Call) error {
 	late, failed := c.replies.served(call)
 	c.endTurn(call)
+	c.srv.shed()
 	if failed != nil {
 		return failed
 	}
@@ -263,6 +287,10 @@ func (c *conn) reset() {
 
 // check closes the connection if it has timed out or the peer has closed it.
 func (c *conn) check(now time.Duration, allow timeouts) {
+	if c.srv.memory.Responses.Full() && !c.srv.opts.Internal {
+		bytes, _ := c.replies.unread()
+		allow.holdsUnread = bytes > 0
+	}
 	end, ask := c.activity.check(now, c.replies.busy(), allow)
 	if ask && c.closedByPeer() {
 		end = errors.New("peer hung up")

@@ -3,6 +3,7 @@ package protocol
 import (
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"runtime/debug"
 
@@ -17,15 +18,19 @@ const (
 	// bigBodyBytes is the size from which bodies are decoded one at a time: arrays of two-byte elements become slices of
 	// structs and maps of tags, at worst some 100 times as large.
 	bigBodyBytes = 64 << 10
+	// decodedFactor is how much larger than its body an ordinary request is once it is decoded.
+	decodedFactor = 4
 	// maxEntries is how many topics, and how many partitions, a Produce or Fetch request may name.
 	maxEntries = 1 << 17
-	// maxKept is how many of them are kept allocated for the next request.
+	// maxKept is how many of them are kept allocated for the next request. Requests with more are handled one at a time.
 	maxKept = 4096
 )
 
 // bodyDecoder is a request that reads itself.
 type bodyDecoder interface {
 	decodeBody(version int16, body []byte, names *interner) error
+	// decodeUpTo is decodeBody, but returns errManyEntries for more topics or partitions than entries.
+	decodeUpTo(entries int, version int16, body []byte, names *interner) error
 }
 
 // decode reads the body into req. kmsg decodes from a copy, so the frame is released.
@@ -40,6 +45,7 @@ func (c *Call) decode(req kmsg.Request) error {
 	}
 	body := append([]byte(nil), c.body...)
 	c.ReleaseBody()
+	c.Hold(decodedFactor * len(body))
 	req.SetVersion(c.version)
 	if err := guarded(func() error { return req.ReadFrom(body) }); err != nil {
 		return fmt.Errorf("%w: %w", ErrMalformed, err)
@@ -47,8 +53,18 @@ func (c *Call) decode(req kmsg.Request) error {
 	return nil
 }
 
-// decodeHot reads Produce and Fetch.
+// decodeHot reads Produce and Fetch. A client's request with very many entries is read again once it has the turn, because
+// entries of a few bytes become results of a few hundred. A follower never waits for that.
 func (c *Call) decodeHot(req bodyDecoder) error {
+	if !c.conn.srv.opts.Internal {
+		err := guarded(func() error { return req.decodeUpTo(maxKept, c.version, c.body, &c.conn.names) })
+		if !errors.Is(err, errManyEntries) {
+			return err
+		}
+		if err := c.conn.takeTurn(c); err != nil {
+			return err
+		}
+	}
 	return guarded(func() error { return req.decodeBody(c.version, c.body, &c.conn.names) })
 }
 
@@ -68,9 +84,28 @@ func guarded(f func() error) (err error) {
 type decoder struct {
 	b   []byte
 	bad bool
+
+	entries int  // that one list may have in total; see count
+	many    bool // one has more
+}
+
+// errManyEntries reports a list with more entries than the decoder was allowed.
+var errManyEntries = fmt.Errorf("%w: too many topics or partitions", ErrMalformed)
+
+// count fails if a list would have more than d.entries, and otherwise returns more.
+func (d *decoder) count(have, more int) int {
+	if have+more > d.entries {
+		d.many = true
+		d.fail()
+		return 0
+	}
+	return more
 }
 
 func (d *decoder) err() error {
+	if d.many {
+		return errManyEntries
+	}
 	if d.bad {
 		return ErrMalformed
 	}

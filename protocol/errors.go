@@ -12,6 +12,9 @@ var ErrMalformed = errors.New("malformed request")
 // ErrStalled reports a peer that is too slow to complete a frame or to read its responses.
 var ErrStalled = errors.New("peer stalled")
 
+// errUnread reports a peer that leaves responses unread while memory for them is short.
+var errUnread = fmt.Errorf("%w: its unread responses hold memory that others need", ErrStalled)
+
 // ErrIdle is a connection without a request for longer than connections.max.idle.ms.
 var ErrIdle = errors.New("connection idle")
 

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// FetchRequest is a Fetch request, versions 0 to 18. It is valid until the call is answered; the frame it came from is
+// FetchRequest is a Fetch request, versions 0 to 18. It is valid until ReleaseRequest or the answer; its frame is
 // released before Serve is called. Strings are copies and may be kept. Fields that a version lacks have the default
 // that Kafka's schema gives them.
 type FetchRequest struct {

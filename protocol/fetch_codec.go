@@ -13,8 +13,12 @@ var fetchRequests = sync.Pool{New: func() any { return new(FetchRequest) }}
 // (KIP-320) · v11 rack (KIP-392) · v12 flexible, last fetched epoch (KIP-595) · v13 topic ids (KIP-516) · v15 replica
 // state as a tag (KIP-903) · v17 directory id (KIP-853) · v18 high watermark (KIP-1166)
 func (r *FetchRequest) decodeBody(version int16, body []byte, names *interner) error {
+	return r.decodeUpTo(maxEntries, version, body, names)
+}
+
+func (r *FetchRequest) decodeUpTo(entries int, version int16, body []byte, names *interner) error {
 	flexible := version >= 12
-	d := decoder{b: body}
+	d := decoder{b: body, entries: entries}
 	r.reset()
 	if version <= 14 {
 		r.ReplicaID = d.int32()
@@ -45,7 +49,7 @@ func (r *FetchRequest) decodeBody(version int16, body []byte, names *interner) e
 
 func (r *FetchRequest) decodeTopics(d *decoder, version int16, names *interner) {
 	flexible := version >= 12
-	for n := d.array(flexible, 2); n > 0 && !d.bad; n-- {
+	for n := d.count(0, d.array(flexible, 2)); n > 0 && !d.bad; n-- {
 		var t FetchTopic
 		if version >= 13 {
 			t.ID = d.uuid()
@@ -53,11 +57,7 @@ func (r *FetchRequest) decodeTopics(d *decoder, version int16, names *interner) 
 			t.Name = d.name(flexible, names)
 		}
 		first := len(r.partitions)
-		m := d.array(flexible, 16)
-		if first+m > maxEntries {
-			d.fail()
-		}
-		for ; m > 0 && !d.bad; m-- {
+		for m := d.count(first, d.array(flexible, 16)); m > 0 && !d.bad; m-- {
 			r.partitions = append(r.partitions, decodeFetchPartition(d, version))
 		}
 		t.Partitions = r.partitions[first:len(r.partitions):len(r.partitions)]
@@ -101,7 +101,7 @@ func decodeFetchPartition(d *decoder, version int16) FetchPartition {
 
 func (r *FetchRequest) decodeForgotten(d *decoder, version int16, names *interner) {
 	flexible := version >= 12
-	for n := d.array(flexible, 2); n > 0 && !d.bad; n-- {
+	for n := d.count(0, d.array(flexible, 2)); n > 0 && !d.bad; n-- {
 		var t ForgottenTopic
 		if version >= 13 {
 			t.ID = d.uuid()
@@ -109,11 +109,7 @@ func (r *FetchRequest) decodeForgotten(d *decoder, version int16, names *interne
 			t.Name = d.name(flexible, names)
 		}
 		first := len(r.indexes)
-		m := d.array(flexible, 4)
-		if first+m > maxEntries {
-			d.fail()
-		}
-		for ; m > 0 && !d.bad; m-- {
+		for m := d.count(first, d.array(flexible, 4)); m > 0 && !d.bad; m-- {
 			r.indexes = append(r.indexes, d.int32())
 		}
 		t.Partitions = r.indexes[first:len(r.indexes):len(r.indexes)]

@@ -20,8 +20,10 @@ const shrinkBytes = 2 << 10
 var errNoBuffer = errors.New("no buffer")
 
 // frames splits a connection's bytes into frames. Requests that arrive together are read together; a request larger than a
-// chunk is read straight into a buffer of its own, which grows with what arrives. A connection that waits between two
-// requests holds no buffer at all.
+// chunk is read straight into a buffer of its own. A connection that waits between two requests holds no buffer at all.
+//
+// Chunks are taken only while half of their pool is free. After that, a request gets a buffer of its own size, and a large
+// one waits with the allowance alone. So requests that wait never hold what a small one needs.
 type frames struct {
 	ctx      context.Context
 	nc       net.Conn
@@ -33,19 +35,21 @@ type frames struct {
 	busy     func()                   // called after the socket was
 
 	readSocket func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
+	unseen     int                                       // bytes that may have arrived although the kernel no longer has them
 
 	buf   *buffer // nil between requests
 	r, w  int     // the bytes that are there
+	end   int     // reads stop here: at the end of buf, or of the one frame that it was taken for
 	large bool    // the last request was larger than a chunk
 
 	taken   atomic.Bool // the allowance is in use
 	attempt struct {
-		dst    []byte // where to read; nil: into buf
-		got    int    // how much of the frame is there
-		n      int
-		err    error
-		waited bool
-		fn     func(uintptr) bool // tryRead, made once
+		dst      []byte // where to read; nil: into buf
+		got      int    // how much of the frame is there
+		n        int
+		err      error
+		waited   bool
+		fn, peek func(uintptr) bool // tryRead and tryPeek, made once
 	}
 }
 
@@ -60,7 +64,7 @@ func (f *frames) open(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok && rawSockets {
 		f.raw, _ = tcp.SyscallConn()
 	}
-	f.attempt.fn = f.tryRead
+	f.attempt.fn, f.attempt.peek = f.tryRead, f.tryPeek
 }
 
 // next returns the next frame. io.EOF: the peer ended the connection between frames.
@@ -86,58 +90,6 @@ func (f *frames) next() (frame, error) {
 	return frame{f.buf, view}, nil
 }
 
-// nextLarge moves what has arrived into a buffer of the frame's own and reads the rest into that.
-func (f *frames) nextLarge(total int) (frame, error) {
-	if err := f.need(firstBytes); err != nil {
-		return frame{}, err
-	}
-	got := f.w - f.r // all of this frame: it is larger than a chunk
-	b, err := f.await(f.target(total, got))
-	if err != nil {
-		return frame{}, err
-	}
-	copy(b.bytes, f.buf.bytes[f.r:f.w])
-	f.drop()
-	for got < total {
-		if got == len(b.bytes) {
-			if b, err = f.grow(b, got, total); err != nil {
-				return frame{}, err
-			}
-		}
-		n, err := f.read(b.bytes[got:min(total, len(b.bytes))], got)
-		if err != nil {
-			b.release()
-			return frame{}, unexpected(err)
-		}
-		got += n
-	}
-	return frame{b, b.bytes[4:total:total]}, nil
-}
-
-// grow enlarges the buffer of a large frame. On an error the buffer is released.
-func (f *frames) grow(b *buffer, got, total int) (*buffer, error) {
-	err := f.idle(readingNothing, 0)
-	if err == nil {
-		var grown *buffer
-		if grown, err = f.buffers.wait(f.ctx, f.target(total, got), b); err == nil {
-			copy(grown.bytes, b.bytes[:got])
-			b.release()
-			return grown, nil
-		}
-	}
-	b.release()
-	return nil, err
-}
-
-// target returns the buffer size for a frame of which got bytes have arrived.
-func (f *frames) target(total, got int) int {
-	ahead := 4 * got
-	if f.buffers.budget.ample() {
-		ahead = max(ahead, aheadBytes)
-	}
-	return min(total, ahead)
-}
-
 // need reads until n bytes of the next frame are there; n is at most a chunk.
 func (f *frames) need(n int) error {
 	for f.w-f.r < n {
@@ -146,7 +98,7 @@ func (f *frames) need(n int) error {
 		}
 		got, err := f.read(nil, f.w-f.r)
 		if errors.Is(err, errNoBuffer) {
-			if f.buf, err = f.await(n); err == nil {
+			if err = f.replace(n); err == nil {
 				continue
 			}
 		}
@@ -167,45 +119,61 @@ func (f *frames) makeRoom(n int) error {
 		return nil // allocated once data arrives
 	}
 	if f.r == f.w {
-		if !f.buf.alone() && len(f.buf.bytes)-f.w < smallBytes {
-			f.drop() // not worth a read
+		if f.end < len(f.buf.bytes) || !f.buf.alone() && f.end-f.w < smallBytes || !f.mayKeep() {
+			f.drop()
 			return nil
 		}
 		if f.buf.alone() {
 			f.r, f.w = 0, 0
 		}
 	}
-	if len(f.buf.bytes)-f.r >= n && f.w < len(f.buf.bytes) {
+	if f.end-f.r >= n && f.w < f.end {
 		return nil
 	}
-	if len(f.buf.bytes) >= n && f.buf.alone() {
+	if f.end >= n && f.buf.alone() {
 		f.w = copy(f.buf.bytes, f.buf.bytes[f.r:f.w])
 		f.r = 0
 		return nil
 	}
-	b := f.take(n)
-	if b == nil {
-		var err error
-		if b, err = f.await(n); err != nil {
+	return f.replace(n)
+}
+
+// mayKeep reports whether the empty buffer may be used for the next requests.
+func (f *frames) mayKeep() bool {
+	return f.buf.small != nil || len(f.buf.bytes) == chunkBytes && f.buffers.Small.Ample()
+}
+
+// replace moves the buffered bytes to a buffer for n bytes. Before it waits, it sends the completed responses.
+func (f *frames) replace(n int) error {
+	if b := f.take(n); b != nil {
+		f.move(b, len(b.bytes))
+		return nil
+	}
+	pool := f.buffers.Small
+	claim, ok := pool.Try(size(n))
+	switch {
+	case ok:
+	case f.buf != nil && f.buf.small == nil: // it gives a buffer back, and must not wait with it
+		claim = pool.Force(size(n))
+	default:
+		err := f.idle(readingMemory, 0)
+		if err == nil {
+			claim, err = pool.Wait(f.ctx, size(n))
+		}
+		if err != nil {
 			return err
 		}
 	}
-	f.move(b)
+	f.move(f.buffers.make(n, claim), n)
 	return nil
-}
-
-// await sends the completed responses and then waits for a buffer.
-func (f *frames) await(n int) (*buffer, error) {
-	if err := f.idle(readingNothing, 0); err != nil {
-		return nil, err
-	}
-	return f.buffers.wait(f.ctx, n, f.buf)
 }
 
 // take returns a buffer for n bytes or more without waiting: a chunk, or the allowance, or nil.
 func (f *frames) take(n int) *buffer {
-	if b := f.buffers.try(chunkBytes); b != nil {
-		return b
+	if pool := f.buffers.Small; pool.Ample() && pool.Size() >= 2*chunkBytes {
+		if b := f.buffers.try(pool, chunkBytes); b != nil {
+			return b
+		}
 	}
 	if n <= smallBytes {
 		return f.buffers.allowance(&f.taken)
@@ -213,11 +181,14 @@ func (f *frames) take(n int) *buffer {
 	return nil
 }
 
-// move copies the buffered bytes to another buffer.
-func (f *frames) move(b *buffer) {
-	n := copy(b.bytes, f.buf.bytes[f.r:f.w])
+// move copies the buffered bytes to another buffer, which may be filled up to end.
+func (f *frames) move(b *buffer, end int) {
+	n := 0
+	if f.buf != nil {
+		n = copy(b.bytes, f.buf.bytes[f.r:f.w])
+	}
 	f.drop()
-	f.buf, f.w = b, n
+	f.buf, f.w, f.end = b, n, end
 }
 
 func (f *frames) drop() {
@@ -314,7 +285,7 @@ func (f *frames) shrink() {
 		f.drop()
 	case have <= shrinkBytes && f.buf.small == nil:
 		if b := f.buffers.allowance(&f.taken); b != nil {
-			f.move(b)
+			f.move(b, smallBytes)
 		}
 	}
 }
@@ -325,11 +296,13 @@ func (f *frames) space() []byte {
 		return f.attempt.dst
 	}
 	if f.buf == nil {
-		if f.buf = f.take(4); f.buf == nil {
+		b := f.take(4)
+		if b == nil {
 			return nil
 		}
+		f.move(b, len(b.bytes))
 	}
-	dst := f.buf.bytes[f.w:]
+	dst := f.buf.bytes[f.w:f.end]
 	if f.large && f.w-f.r < firstBytes && len(dst) > firstBytes {
 		return dst[:firstBytes] // the rest is read directly into the frame's buffer
 	}

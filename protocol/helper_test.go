@@ -42,8 +42,10 @@ func serve(t testing.TB, o ServerOptions) (*Server, string) {
 		case <-time.After(patienceOfTests):
 			t.Error("Run does not return")
 		}
-		if used := s.budget.used.Load(); used != 0 {
-			t.Errorf("%d bytes of the budget are not given back", used)
+		for _, pool := range s.opts.Memory.Usage() {
+			if pool.Used != 0 {
+				t.Errorf("%d bytes of %s are not given back", pool.Used, pool.Name)
+			}
 		}
 	})
 	return s, s.listeners[0].Listener.Addr().String()

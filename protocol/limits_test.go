@@ -99,14 +99,14 @@ func TestGreedyConnectionsStayUnderTheBudget(t *testing.T) {
 	for i := range 50 {
 		healthy.send(request(int32(i), metadata()))
 		healthy.answer()
-		if used := s.budget.used.Load(); used > budget+2<<20 {
+		if used := s.buffers.Used(); used > budget+2<<20 {
 			t.Fatalf("%d bytes in use, budget is %d", used, budget)
 		}
 	}
 	for _, c := range greedy {
 		c.Close()
 	}
-	testkit.Eventually(t, "the budget is given back", func() bool { return s.budget.used.Load() == 0 })
+	testkit.Eventually(t, "the budget is given back", func() bool { return s.buffers.Used() == 0 })
 }
 
 func TestOnlyListedAddressesConnect(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 func TestStalledLoginsGiveTheirMemoryToWaitingOnes(t *testing.T) {
 	t.Parallel()
 	s, addr := serve(t, ServerOptions{Listeners: secured(Security{SASL: map[string]Mechanism{}}), StallTimeout: time.Hour})
-	const stalled = 2 * loginBudget / (512 << 10)
+	const stalled = 2 * (8 << 20) / (512 << 10)
 	for range stalled {
 		dial(t, addr).send(be32(500<<10), make([]byte, chunkBytes))
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 )
 
 // metrics counts what the server does. Everything on the path of a request is looked up once, when the server is made.
@@ -54,8 +55,8 @@ func newMetrics(s *Server) *metrics {
 			Buckets: prometheus.ExponentialBuckets(50e-6, 4, 11),
 		}, []string{"api"}),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "request_bytes", Help: "Bytes of requests (in) and responses (out).",
-		}, []string{"api", "dir"}),
+			Name: prefix + "traffic_bytes_total", Help: "Bytes of requests (in) and responses (out), by API and direction.",
+		}, []string{"api", "direction"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: prefix + "requests_inflight", Help: "Requests whose response is not sent yet.",
 		}),
@@ -73,15 +74,17 @@ func newMetrics(s *Server) *metrics {
 		}, []string{"reason"}),
 	}
 	m.collectors = []prometheus.Collector{
+		releasedBytes{table: s.table, desc: prometheus.NewDesc(prefix+"request_bytes",
+			"The same as "+prefix+"traffic_bytes_total, under its former name and label.", []string{"api", "dir"}, nil)},
 		m.requests, m.seconds, m.bytes, m.inFlight, m.open, m.accepted, m.rejected, m.ended,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: prefix + "protocol_frame_bytes", Help: "Memory used by request buffers.",
 		},
-			func() float64 { return float64(s.budget.used.Load()) }),
+			func() float64 { return float64(s.buffers.Used()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: prefix + "protocol_frame_waiting", Help: "Connections that wait for memory to read a request.",
 		},
-			func() float64 { return float64(s.budget.waiting.Load()) }),
+			func() float64 { return float64(s.buffers.Waiting()) }),
 	}
 	for _, e := range s.table.sorted {
 		e.metrics = m.api(s, e)
@@ -106,6 +109,32 @@ func (m *metrics) listener(name string) *listenerMetrics {
 		accepted: m.accepted.WithLabelValues(name, "accepted"),
 		rejected: m.accepted.WithLabelValues(name, "rejected"),
 		failed:   m.accepted.WithLabelValues(name, "failed"),
+	}
+}
+
+// releasedBytes repeats the traffic counters under their first name, request_bytes, which breaks Prometheus' conventions.
+// The new name is not that one with _total, because OpenMetrics would take the two for one family.
+type releasedBytes struct {
+	desc  *prometheus.Desc
+	table *table
+}
+
+// Describe implements prometheus.Collector.
+func (r releasedBytes) Describe(to chan<- *prometheus.Desc) { to <- r.desc }
+
+// Collect implements prometheus.Collector.
+func (r releasedBytes) Collect(to chan<- prometheus.Metric) {
+	seen := map[string]bool{} // keys that kmsg does not know share a name, and so their counters
+	for _, e := range r.table.sorted {
+		if seen[e.name] {
+			continue
+		}
+		seen[e.name] = true
+		for dir, counter := range map[string]prometheus.Counter{"in": e.metrics.in, "out": e.metrics.out} {
+			var m dto.Metric
+			_ = counter.Write(&m) // a counter always can
+			to <- prometheus.MustNewConstMetric(r.desc, prometheus.CounterValue, m.GetCounter().GetValue(), e.name, dir)
+		}
 	}
 }
 
@@ -143,6 +172,8 @@ func endLabel(reason error) string {
 		return "session_expired"
 	case errors.Is(reason, ErrIdle):
 		return "idle"
+	case errors.Is(reason, errUnread):
+		return "unread_responses"
 	case errors.Is(reason, ErrStalled):
 		return "stalled"
 	case errors.Is(reason, ErrMalformed), errors.As(reason, &size):

@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// ProduceRequest is a Produce request, versions 0 to 13, as views over its frame. It is valid until the call is
-// answered; Records only until then or ReleaseBody, whichever comes first. Names are copies and may be kept.
+// ProduceRequest is a Produce request, versions 0 to 13, as views over its frame. It is valid until ReleaseRequest
+// or the answer; Records only until then or ReleaseBody, whichever comes first. Names are copies and may be kept.
 type ProduceRequest struct {
 	TransactionalID    string
 	HasTransactionalID bool // false: null (also before v3)

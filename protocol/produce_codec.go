@@ -10,8 +10,12 @@ var produceRequests = sync.Pool{New: func() any { return new(ProduceRequest) }}
 // decodeBody reads versions 0 to 13.
 // v3 transactional id (KIP-98) · v9 flexible (KIP-482) · v13 topic ids (KIP-516)
 func (r *ProduceRequest) decodeBody(version int16, body []byte, names *interner) error {
+	return r.decodeUpTo(maxEntries, version, body, names)
+}
+
+func (r *ProduceRequest) decodeUpTo(entries int, version int16, body []byte, names *interner) error {
 	flexible := version >= 9
-	d := decoder{b: body}
+	d := decoder{b: body, entries: entries}
 	r.reset()
 	if version >= 3 {
 		id := d.string(flexible)
@@ -19,7 +23,7 @@ func (r *ProduceRequest) decodeBody(version int16, body []byte, names *interner)
 	}
 	r.Acks = d.int16()
 	r.Timeout = time.Duration(d.int32()) * time.Millisecond
-	for n := d.array(flexible, 2); n > 0 && !d.bad; n-- {
+	for n := d.count(0, d.array(flexible, 2)); n > 0 && !d.bad; n-- {
 		var t ProduceTopic
 		if version >= 13 {
 			t.ID = d.uuid()
@@ -40,11 +44,7 @@ func (r *ProduceRequest) decodeBody(version int16, body []byte, names *interner)
 
 func (r *ProduceRequest) decodePartitions(d *decoder, flexible bool) []ProducePartition {
 	first := len(r.partitions)
-	n := d.array(flexible, 6)
-	if first+n > maxEntries {
-		d.fail()
-	}
-	for ; n > 0 && !d.bad; n-- {
+	for n := d.count(first, d.array(flexible, 6)); n > 0 && !d.bad; n-- {
 		p := ProducePartition{Index: d.int32(), Records: d.bytes(flexible)}
 		if flexible {
 			d.skipTags()

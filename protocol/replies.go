@@ -3,6 +3,7 @@ package protocol
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,6 +18,8 @@ type replies struct {
 	now         func() time.Duration
 	maxInFlight int
 	metrics     *metrics
+	shed        func()       // see Server.shed
+	sent        atomic.Int64 // bytes of all responses so far
 
 	wake chan struct{} // something for the second goroutine to do
 	room chan struct{} // an answer has left
@@ -27,6 +30,7 @@ type replies struct {
 		count      int
 		bytes      int   // finished, not written
 		serving    *Call // whose Serve is running: the reader writes its answer
+		backlog    backlog
 		laters     []func()
 		writing    bool
 		answered   bool // a response other than those to ApiVersions and the login has been written
@@ -55,6 +59,9 @@ func (r *replies) served(c *Call) (late bool, failed error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.serving = nil
+	if !c.done && !r.mu.ended {
+		r.mu.backlog.park(c)
+	}
 	return !c.done || len(r.mu.laters) > 0, r.mu.failed
 }
 
@@ -69,6 +76,7 @@ func (r *replies) finish(c *Call, p *Parts) {
 		return
 	}
 	c.done, c.out = true, p
+	r.mu.backlog.answer(c, r.now)
 	if p != nil {
 		r.mu.bytes += p.Len()
 	}
@@ -112,9 +120,16 @@ func (r *replies) flush() error {
 		}
 		r.mu.writing = true
 		r.mu.Unlock()
-		err := r.write(batch, bytes)
+		charged, now, err := r.write(batch, bytes)
 		r.mu.Lock()
 		r.mu.writing = false
+		if b := &r.mu.backlog; !r.mu.ended {
+			if b.responses.Charged() > 0 {
+				signal(r.room)
+			}
+			b.responses.Add(-charged)
+			b.since = now
+		}
 		if err != nil {
 			return err
 		}
@@ -146,13 +161,15 @@ func (r *replies) takeLocked() (batch *Call, bytes int) {
 	return batch, bytes
 }
 
-func (r *replies) write(batch *Call, bytes int) error {
+// write returns what the calls were charged, and when it ended.
+func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration, err error) {
 	signal(r.room)
+	r.sent.Add(int64(bytes))
 	if bytes > 0 {
 		r.activity.write(r.now(), bytes)
 	}
-	err := r.writer.write(batch)
-	now := r.now()
+	err = r.writer.write(batch)
+	now = r.now()
 	r.activity.write(now, 0)
 	for c := batch; c != nil; c = c.next {
 		n := 0
@@ -162,15 +179,16 @@ func (r *replies) write(batch *Call, bytes int) error {
 			c.out = nil
 		}
 		c.api.metrics.done(c, n, now)
+		charged += c.charged
 	}
-	return err
+	return charged, now, err
 }
 
 // full reports whether a response must be sent before another request is read.
 func (r *replies) full() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.count >= r.maxInFlight || r.mu.bytes > maxPendingBytes
+	return r.mu.count >= r.maxInFlight || r.mu.bytes > maxPendingBytes || r.mu.backlog.short()
 }
 
 // busy reports whether a request is in flight.
@@ -192,6 +210,7 @@ func (r *replies) late(ctx context.Context) error {
 		for _, f := range r.takeLaters() {
 			f()
 		}
+		r.shed()
 		if err := r.flush(); err != nil {
 			return err
 		}
@@ -223,6 +242,8 @@ func (r *replies) end() (answered bool) {
 		return r.mu.answered
 	}
 	r.mu.ended = true
+	r.mu.backlog.calls.Clear()
+	r.mu.backlog.responses.Clear()
 	for c := r.mu.head; c != nil; c = c.next {
 		if c.out != nil {
 			c.out.Discard()

@@ -80,10 +80,8 @@ func (s *saslSession) advance() error {
 		_ = s.conn.frames.need(1) // writes the response before it waits
 		return errLogin
 	}
-	// The right to exceed a budget passes from buffer to buffer, so it must end before the budget changes.
-	f, srv := &s.conn.frames, s.conn.srv
-	if f.buffers != srv.buffers && s.loggedIn && (f.buf == nil || !f.buf.over) {
-		f.buffers = srv.buffers
+	if s.loggedIn {
+		s.conn.frames.buffers = s.conn.srv.buffers
 	}
 	return nil
 }

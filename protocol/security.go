@@ -10,9 +10,6 @@ import (
 	"time"
 )
 
-// loginBudget is the memory for frames of connections that have not logged in. They cannot use up the main budget.
-const loginBudget = 8 << 20
-
 var errLogin = errors.New("login failed")
 
 // Security is how a listener encrypts and authenticates. It is immutable.

@@ -40,16 +40,16 @@ func TestFramesBeforeTheLoginHaveTheirOwnBudget(t *testing.T) {
 			c.Reply(req.ResponseKind())
 		})},
 	})
-	for range 2 * loginBudget / (512 << 10) {
+	for range 2 * (8 << 20) / (512 << 10) {
 		dial(t, addr).send(be32(500<<10), make([]byte, chunkBytes))
 	}
-	testkit.Eventually(t, "the login budget is spent", func() bool { return s.loginBuffers.budget.waiting.Load() > 0 })
-	if used := s.budget.used.Load(); used != 0 {
+	testkit.Eventually(t, "the login budget is spent", func() bool { return s.loginBuffers.Waiting() > 0 })
+	if used := s.buffers.Used(); used != 0 {
 		t.Errorf("%d bytes of the main budget are in use", used)
 	}
 	p := dial(t, addr)
 	p.send(request(1, &kmsg.SASLHandshakeRequest{}), be32(0), be32(600<<10), make([]byte, 2*firstBytes))
-	testkit.Eventually(t, "a client that has logged in uses the main budget", func() bool { return s.budget.used.Load() > 0 })
+	testkit.Eventually(t, "a client that has logged in uses the main budget", func() bool { return s.buffers.Used() > 0 })
 }
 
 func TestTLSConnectionIdlesWithoutABufferAndEndsWhileBlocked(t *testing.T) {
@@ -61,7 +61,7 @@ func TestTLSConnectionIdlesWithoutABufferAndEndsWhileBlocked(t *testing.T) {
 	p := &peer{t, tls.Client(dial(t, addr), client)}
 	p.send(request(1, metadata()))
 	call := calls.wait(t, 1)[0]
-	testkit.Eventually(t, "the buffer is returned", func() bool { return s.budget.used.Load() == 0 })
+	testkit.Eventually(t, "the buffer is returned", func() bool { return s.buffers.Used() == 0 })
 
 	large := NewParts()
 	large.Bytes(make([]byte, 32<<20))

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/internal/memory"
 )
 
 // Defaults of ServerOptions. The first two are Kafka's socket.request.max.bytes and connections.max.idle.ms.
@@ -34,10 +36,12 @@ type ServerOptions struct {
 	Features  func() Features // for ApiVersions; nil: none
 
 	MaxFrameBytes int           // of one request
-	MemoryBudget  int64         // bytes of all frames together; one frame at a time may go over it
+	MemoryBudget  int64         // bytes of all frames together, if Memory is nil; a larger frame is read alone
 	MaxInFlight   int           // requests of one connection without an answer; then its socket is not read
 	IdleTimeout   time.Duration // without a request, none in flight
 	StallTimeout  time.Duration // for progress on a partial frame, and on a response while memory is short
+
+	Memory *memory.Budget // shared with the broker's other parts; nil: one of its own
 
 	MaxConnections      int
 	MaxConnectionsPerIP int
@@ -89,7 +93,7 @@ type Server struct {
 	log       *slog.Logger
 	table     *table
 	listeners []*listener
-	budget    *budget
+	memory    *memory.Connections
 	buffers   *buffers
 	metrics   *metrics
 	started   time.Time
@@ -97,6 +101,7 @@ type Server struct {
 
 	loginBuffers *buffers      // for connections that have not logged in
 	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
+	turns        chan struct{} // see conn.yield
 	failureLines lineLimit
 
 	bigBodies       chan struct{} // a token for the one big body that may be decoded
@@ -126,9 +131,12 @@ func NewServer(o ServerOptions) (*Server, error) {
 	s.mu.conns = map[*conn]struct{}{}
 	s.mu.perIP = map[netip.Addr]int{}
 	s.bigBodies = make(chan struct{}, 1)
-	s.budget = newBudget(o.MemoryBudget)
-	s.buffers = newBuffers(s.budget, o.Poison)
-	s.loginBuffers = newBuffers(newBudget(loginBudget), o.Poison)
+	if s.memory = o.Memory.Clients; o.Internal {
+		s.memory = o.Memory.Brokers
+	}
+	s.buffers = newBuffers(s.memory.Requests, o.Poison)
+	s.loginBuffers = newBuffers(s.memory.Login, o.Poison)
+	s.turns = make(chan struct{}, runtime.GOMAXPROCS(0))
 	s.handshakes = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	var err error
 	if !o.Internal {
@@ -157,6 +165,9 @@ func (o *ServerOptions) setDefaults() {
 	setDefault(&o.MaxInFlight, DefaultMaxInFlight)
 	setDefault(&o.IdleTimeout, DefaultIdleTimeout)
 	setDefault(&o.StallTimeout, DefaultStallTimeout)
+	if o.Memory == nil {
+		o.Memory = memory.New(memory.Options{Requests: o.MemoryBudget})
+	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -181,6 +192,9 @@ func (s *Server) listen() error {
 	}
 	return nil
 }
+
+// Memory is the budget that the server draws on.
+func (s *Server) Memory() *memory.Budget { return s.opts.Memory }
 
 // Addr is the address of the listener of that name, with the port that was chosen; nil for an unknown name.
 func (s *Server) Addr(name string) net.Addr {

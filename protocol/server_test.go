@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/testkit"
 )
 
@@ -97,6 +97,9 @@ func TestMetricsCount(t *testing.T) {
 	if n := value(t, reg, "karst_requests_total", "Metadata", "1"); n != 2 {
 		t.Errorf("%v metadata requests", n)
 	}
+	if n := value(t, reg, "karst_traffic_bytes_total", "Metadata", "in"); n != float64(2*len(request(1, metadata()))) {
+		t.Errorf("%v bytes came in, under the new name", n)
+	}
 	if n := value(t, reg, "karst_request_bytes", "Metadata", "in"); n != float64(2*len(request(1, metadata()))) {
 		t.Errorf("%v bytes", n)
 	}
@@ -180,79 +183,9 @@ func TestPulse(t *testing.T) {
 	}
 }
 
-func TestBudget(t *testing.T) {
-	b := newBudget(100)
-	ctx, cancel := context.WithCancel(context.Background())
-	if !b.try(60) || b.try(60) || b.ample() {
-		t.Fatal("limit is not kept")
-	}
-	over, err := b.wait(ctx, 500, nil) // the first in line goes over
-	if !over || err != nil {
-		t.Fatalf("over %v, %v", over, err)
-	}
-	second := make(chan bool)
-	go func() {
-		over, _ := b.wait(ctx, 50, nil)
-		second <- over
-	}()
-	testkit.Eventually(t, "the second waits", func() bool { return b.waiting.Load() == 1 })
-	if b.try(1) {
-		t.Error("somebody jumped the line")
-	}
-	b.release(500)
-	b.endOverdraft()
-	if over := <-second; !over {
-		t.Error("60 and 50 of 100 are not over the limit")
-	}
-	third := make(chan error)
-	go func() {
-		_, err := b.wait(ctx, 80, nil)
-		third <- err
-	}()
-	testkit.Eventually(t, "the third waits", func() bool { return b.waiting.Load() == 1 })
-	cancel()
-	if err := <-third; !errors.Is(err, context.Canceled) {
-		t.Errorf("error %v", err)
-	}
-	b.release(50)
-	b.endOverdraft()
-	b.release(60)
-	if n := b.used.Load(); n != 0 || b.waiting.Load() != 0 {
-		t.Errorf("%d bytes used, %d waiting", n, b.waiting.Load())
-	}
-}
-
-// A reader over the limit that needs another buffer takes the right along, once the old one is its own again.
-func TestRightToExceedMovesWithTheReader(t *testing.T) {
-	b := newBudget(1)
-	p := newBuffers(b, true)
-	ctx := context.Background()
-	first, err := p.wait(ctx, 10, nil)
-	if err != nil || !first.over {
-		t.Fatalf("over %v, %v", first.over, err)
-	}
-	first.retain() // a call has its body here
-	got := make(chan *buffer)
-	go func() {
-		next, _ := p.wait(ctx, 10_000, first)
-		got <- next
-	}()
-	testkit.Eventually(t, "the reader waits", func() bool { return b.waiting.Load() == 1 })
-	first.release()
-	next := <-got
-	if !next.over || first.over {
-		t.Errorf("over: old %v, new %v", first.over, next.over)
-	}
-	first.release()
-	next.release()
-	if n := b.used.Load(); n != 0 || b.mu.over {
-		t.Errorf("%d bytes used, over %v", n, b.mu.over)
-	}
-}
-
 func TestBufferReleasedTwicePanics(t *testing.T) {
-	p := newBuffers(newBudget(1<<20), false)
-	b := p.try(10)
+	p := newBuffers(memory.New(memory.Options{}).Clients.Requests, false)
+	b := p.try(p.Small, 10)
 	b.release()
 	defer func() {
 		if recover() == nil {

@@ -10,3 +10,9 @@ const (
 	msgMore        = 0
 	pollPeerClosed = unix.POLLHUP
 )
+
+// ioctlQueued is FIONREAD.
+const ioctlQueued = 0x4004667f
+
+// makeRoomFor does nothing: a frame counts as arrived only if it fits in the receive buffer as it is.
+func makeRoomFor(uintptr, int) {}

@@ -12,3 +12,7 @@ func readSocket(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported 
 func writeMore(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported }
 
 func peerClosed(uintptr) bool { return false }
+
+func queuedBytes(uintptr) (int, error) { return 0, errors.ErrUnsupported }
+
+func makeRoomFor(uintptr, int) {}

@@ -21,3 +21,6 @@ func peerClosed(fd uintptr) bool {
 	n, err := unix.Poll(p, 0)
 	return err == nil && n > 0 && p[0].Revents&(pollPeerClosed|unix.POLLHUP|unix.POLLERR) != 0
 }
+
+// queuedBytes is how many bytes the kernel has received that are not read yet.
+func queuedBytes(fd uintptr) (int, error) { return unix.IoctlGetInt(int(fd), ioctlQueued) }

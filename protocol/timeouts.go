@@ -6,7 +6,7 @@ import (
 )
 
 // After StallTimeout, a peer counts as slow and not as stalled if it transfers minRate bytes per second. Stricter limits
-// apply to a partial frame that holds memory while other connections wait for some.
+// apply to a partial frame or an unread response that holds memory while others need some.
 const (
 	minRate        = 8 << 10
 	lowMemoryStall = 2 * time.Second
@@ -21,6 +21,7 @@ const (
 	readingRequest                // the first byte of a request
 	readingRest                   // the rest of one
 	readingRoom                   // something other than the socket: an answer to leave, the end of a throttle, a password check
+	readingMemory                 // a buffer
 )
 
 // activity records what a connection is waiting for and since when. One server goroutine checks all connections, so reads and
@@ -42,6 +43,7 @@ type timeouts struct {
 	idle, stall time.Duration
 	unread      time.Duration // for the peer to read an answer
 	lowMemory   bool          // others wait for memory
+	holdsUnread bool          // the connection is charged for responses while their pool is full
 }
 
 // timeouts returns the timeouts that apply now. A client that does not read, such as a consumer paused in a debugger,
@@ -62,6 +64,9 @@ func (p *activity) wait(now time.Duration, r reading, got int) {
 	p.mu.reading, p.mu.got = r, got
 	if r == readingRest && p.mu.frameSince == 0 {
 		p.mu.frameSince = now
+	}
+	if r == readingMemory { // that wait is not the peer's fault
+		p.mu.frameSince = 0
 	}
 }
 
@@ -96,6 +101,9 @@ func (p *activity) check(now time.Duration, inFlight bool, allow timeouts) (end 
 	m := &p.mu
 	if m.writingSince > 0 && now-m.writingSince > allowed(allow.unread, m.writing, minRate) {
 		return ErrStalled, false
+	}
+	if m.writingSince > 0 && allow.holdsUnread && now-m.writingSince > allowed(lowMemoryStall, m.writing, lowMemoryRate) {
+		return errUnread, false
 	}
 	switch m.reading {
 	case readingRest:

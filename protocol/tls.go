@@ -41,9 +41,10 @@ type tlsSocket struct {
 
 	mu struct { // the reader also writes: alerts and key updates
 		sync.Mutex
-		cork *[corkBytes]byte // nil unless responses are being written
-		n    int
-		err  error
+		responding bool             // responses are being written
+		cork       *[corkBytes]byte // nil unless they are collected
+		n          int
+		err        error
 	}
 }
 
@@ -73,7 +74,8 @@ func (c *conn) startTLS(security *Security) error {
 	}
 	c.tls.Store(s)
 	c.frames.nc, c.frames.readSocket = s.tls, s.readDecrypted
-	c.replies.writer = answerWriter{nc: s.tls, tls: s}
+	c.frames.unseen = tlsBytes
+	c.replies.writer = answerWriter{nc: s.tls, tls: s, buffers: c.srv.memory.Buffers}
 
 	if chain := s.tls.ConnectionState().PeerCertificates; len(chain) > 0 && security.SASL == nil {
 		if who.Principal, err = security.Principal(chain[0]); err != nil {
@@ -149,6 +151,8 @@ func (s *tlsSocket) Write(record []byte) (int, error) {
 			s.flushLocked()
 		}
 		m.n += copy(m.cork[m.n:], record)
+	case m.responding:
+		_, m.err = s.Conn.Write(record)
 	case s.closing.Load():
 		m.err = net.ErrClosed
 		writeWithoutWaiting(s.owner.frames.raw, record)
@@ -166,19 +170,24 @@ func writeWithoutWaiting(raw syscall.RawConn, b []byte) {
 	}
 }
 
-// cork collects records until uncork.
-func (s *tlsSocket) cork() {
+// cork begins responses. With collect, their records are collected until uncork.
+func (s *tlsSocket) cork(collect bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.cork = corkPool.Get().(*[corkBytes]byte)
+	s.mu.responding = true
+	if collect {
+		s.mu.cork = corkPool.Get().(*[corkBytes]byte)
+	}
 }
 
 func (s *tlsSocket) uncork() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.flushLocked()
-	corkPool.Put(s.mu.cork)
-	s.mu.cork = nil
+	if s.mu.cork != nil {
+		s.flushLocked()
+		corkPool.Put(s.mu.cork)
+	}
+	s.mu.responding, s.mu.cork = false, nil
 	return s.mu.err
 }
 

@@ -7,6 +7,8 @@ import (
 	"net"
 	"sync"
 	"syscall"
+
+	"github.com/karstlog/karst/internal/memory"
 )
 
 const (
@@ -17,6 +19,11 @@ const (
 	directBytes = 16 << 10
 	// collectBytes is how much is collected for one write.
 	collectBytes = 64 << 10
+	// leanBytes is how much is collected while the budget has no room for write buffers. A write to a client that does
+	// not read holds them, so they are claimed; without them, a response takes more system calls.
+	leanBytes = 8 << 10
+	// copyBytes is the buffer through which a FileRange writes itself without sendfile.
+	copyBytes = 64 << 10
 )
 
 // answerWriter puts answers on the wire, as many with one write as it can.
@@ -24,39 +31,67 @@ type answerWriter struct {
 	nc  net.Conn        // a bare *net.TCPConn for sendfile to work
 	raw syscall.RawConn // of nc; nil if it is something else
 	tls *tlsSocket      // below nc; nil for plain text
+
+	buffers *memory.Pool
 }
 
-var collectPool = sync.Pool{New: func() any { return new(collector) }}
+var (
+	collectPool = sync.Pool{New: func() any { return &collector{out: make([]byte, 0, collectBytes)} }}
+	leanPool    = sync.Pool{New: func() any { return &collector{out: make([]byte, 0, leanBytes)} }}
+)
 
 // collector gathers the bytes of a write.
 type collector struct {
 	answerWriter
-	out   []byte
-	whole int // out[:whole] is whole answers
+	out   []byte // never grows
+	whole int    // out[:whole] is whole answers
 	err   error
 }
 
 // write sends a list of finished calls.
 func (w *answerWriter) write(batch *Call) error {
-	if w.tls == nil {
-		return w.writeCalls(batch)
+	p, single := batch.out, batch.next == nil
+	if single && p == nil {
+		return nil
 	}
-	w.tls.cork()
-	err := w.writeCalls(batch)
-	return cmp.Or(err, w.tls.uncork())
+	direct := single && len(p.files) == 0
+	claim, buffered := w.claimBuffers(direct, p)
+	defer claim.Release()
+	if w.tls != nil {
+		w.tls.cork(buffered)
+	}
+	var err error
+	switch {
+	case direct:
+		_, err = w.nc.Write(p.buf[p.head(batch.corr, batch.answerTags()):])
+	case buffered:
+		err = w.collect(batch, &collectPool)
+	default:
+		err = w.collect(batch, &leanPool)
+	}
+	if w.tls != nil {
+		err = cmp.Or(err, w.tls.uncork())
+	}
+	return err
 }
 
-func (w *answerWriter) writeCalls(batch *Call) error {
-	if p := batch.out; batch.next == nil {
-		if p == nil {
-			return nil
-		}
-		if len(p.files) == 0 {
-			_, err := w.nc.Write(p.buf[p.head(batch.corr, batch.answerTags()):])
-			return err
-		}
+// claimBuffers returns false if a write needs no buffers or must do without. direct means that it is p's bytes alone.
+func (w *answerWriter) claimBuffers(direct bool, p *Parts) (memory.Claim, bool) {
+	if direct && (w.tls == nil || p.Len() < leanBytes) {
+		return memory.Claim{}, false
 	}
-	o := collectPool.Get().(*collector)
+	n := collectBytes
+	if w.raw == nil {
+		n += copyBytes
+	}
+	if w.tls != nil {
+		n += corkBytes
+	}
+	return w.buffers.Try(n)
+}
+
+func (w *answerWriter) collect(batch *Call, from *sync.Pool) error {
+	o := from.Get().(*collector)
 	o.answerWriter = *w
 	for c := batch; c != nil && o.err == nil; c = c.next {
 		if c.out != nil {
@@ -65,10 +100,8 @@ func (w *answerWriter) writeCalls(batch *Call) error {
 	}
 	o.flush()
 	err := o.err
-	if cap(o.out) <= 2*collectBytes {
-		*o = collector{out: o.out[:0]}
-		collectPool.Put(o)
-	}
+	*o = collector{out: o.out[:0]}
+	from.Put(o)
 	return err
 }
 
@@ -87,7 +120,7 @@ func (o *collector) parts(p *Parts, start int) {
 func (o *collector) bytes(b []byte) {
 	switch {
 	case o.err != nil:
-	case len(b) >= directBytes:
+	case len(b) >= min(directBytes, cap(o.out)):
 		o.flush()
 		if o.err == nil {
 			_, o.err = o.nc.Write(b)
@@ -98,7 +131,7 @@ func (o *collector) bytes(b []byte) {
 }
 
 func (o *collector) append(b []byte) {
-	if len(o.out)+len(b) > collectBytes {
+	if len(o.out)+len(b) > cap(o.out) {
 		o.flush()
 	}
 	o.out = append(o.out, b...)
@@ -107,8 +140,12 @@ func (o *collector) append(b []byte) {
 // file adds a file range. A short read closes the connection, after the earlier responses are sent.
 func (o *collector) file(f FileRange) {
 	n := f.Len()
-	if n < sendfileBytes {
+	if n < min(sendfileBytes, cap(o.out)) {
 		o.copyFile(f, n)
+		return
+	}
+	if r, ok := f.(io.ReaderAt); ok && o.raw == nil && cap(o.out) == leanBytes {
+		o.copyPieces(r, n)
 		return
 	}
 	if o.flushAhead(); o.err != nil {
@@ -121,8 +158,22 @@ func (o *collector) file(f FileRange) {
 	o.err = err
 }
 
+// copyPieces sends a range through the collector's own buffer.
+func (o *collector) copyPieces(r io.ReaderAt, n int) {
+	o.flush()
+	for at := 0; at < n && o.err == nil; {
+		piece := o.out[:min(cap(o.out), n-at)]
+		if got, err := r.ReadAt(piece, int64(at)); got < len(piece) {
+			o.err = errors.Join(&ShortFileError{Want: int64(n), Got: int64(at + got)}, err)
+			return
+		}
+		o.out, at = piece, at+len(piece)
+		o.flush()
+	}
+}
+
 func (o *collector) copyFile(f FileRange, n int) {
-	if len(o.out)+n > collectBytes {
+	if len(o.out)+n > cap(o.out) {
 		if o.flush(); o.err != nil {
 			return
 		}

@@ -9,13 +9,13 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
-// karst.memory.limit, or --memory-limit, is what the process tries to stay below.
+// karst.memory.limit, or --memory-limit, is what the process stays below. The collector aims an eighth lower.
 func TestMemoryLimitOfServe(t *testing.T) {
 	before := debug.SetMemoryLimit(-1)
 	t.Cleanup(func() { debug.SetMemoryLimit(before) })
 	for limit, argv := range map[int64][]string{
-		900 << 20: {"--memory-limit", "900MiB"},
-		800 << 20: {"--set", "karst.memory.limit=838860800"},
+		900 << 20 / 8 * 7: {"--memory-limit", "900MiB"},
+		800 << 20 / 8 * 7: {"--set", "karst.memory.limit=838860800"},
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		s, _, errOut := testkit.Session("", nil)

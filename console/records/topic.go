@@ -2,6 +2,7 @@
 package records
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ const (
 	fetchBytes    = 512 << 10
 	expandedBytes = 4 << 20 // a fetch is not decompressed beyond the batch that reaches this
 	maxBatchBytes = 128 << 20
+	recordBytes   = 128 // about what a decoded record costs beside its key and value
 	brokerTimeout = 5 * time.Second
 )
 
@@ -34,6 +36,8 @@ type Topic struct {
 	Client    *kgo.Client
 	Only      int32 // a partition, or -1 for all
 	Committed bool  // read_committed
+	// MaxBatchBytes bounds the memory of one decompressed batch; 0 and larger values mean 128 MiB.
+	MaxBatchBytes int
 }
 
 func (t Topic) ask(ctx context.Context, leader metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
@@ -121,8 +125,11 @@ func (t Topic) Fetch(ctx context.Context, partition int32, offset int64) (Chunk,
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return Chunk{}, errors.Join(errors.New("the broker sent no records; a quota may be exceeded"), kerr.ErrorForCode(resp.ErrorCode))
 	}
-	var d decompressor
+	d := decompressor{limit: min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)}
 	raw := &resp.Topics[0].Partitions[0]
+	if raw.RecordBatches, err = limitRecords(raw.RecordBatches, d.limit/recordBytes); err != nil {
+		return Chunk{Next: offset}, err
+	}
 	got, next := kgo.ProcessFetchPartition(o, raw, &d, nil)
 	if next <= offset {
 		return Chunk{Next: offset}, errors.Join(got.Err, d.err)
@@ -130,7 +137,24 @@ func (t Topic) Fetch(ctx context.Context, partition int32, offset int64) (Chunk,
 	return Chunk{got.Records, next, len(raw.RecordBatches) + d.bytes}, nil
 }
 
+// limitRecords leaves the batches beyond a number of records for the next fetch. A few compressed kilobytes can hold millions.
+func limitRecords(batches []byte, most int) ([]byte, error) {
+	n, left := 0, most
+	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+		if left -= max(0, int(b.RecordCount())); left >= 0 {
+			n += len(b)
+		} else if n > 0 {
+			return batches[:n], nil
+		} else {
+			return nil, fmt.Errorf("the batch at offset %d has %d records, more than the %d that fit in the console's memory",
+				b.BaseOffset(), b.RecordCount(), most)
+		}
+	}
+	return batches, nil
+}
+
 type decompressor struct {
+	limit int
 	bytes int
 	err   error
 }
@@ -139,7 +163,7 @@ func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (o
 	if d.bytes > expandedBytes {
 		return nil, errors.New("the batch is left for the next fetch")
 	}
-	out, d.err = batch.Decompress(nil, batch.Codec(codec), src, maxBatchBytes)
+	out, d.err = batch.Decompress(nil, batch.Codec(codec), src, d.limit)
 	d.bytes += len(out)
 	return out, d.err
 }

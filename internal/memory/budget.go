@@ -6,7 +6,7 @@
 // Requests, then Validation or Reading, then Responses, for which nobody waits. A claim is thus
 // never held while waiting for the same or an earlier stage, and every line moves.
 //
-// The pools add up to about two thirds of the limit. The rest is for connections, partitions and
+// The pools add up to at most three quarters of the limit. The rest is for connections, partitions and
 // the garbage collector.
 package memory
 
@@ -44,6 +44,8 @@ type Budget struct {
 	// Reading is for stored batches that are read into memory: by share fetches, conversions for old
 	// consumers and searches by timestamp. It is apart from Validation because it waits for disks.
 	Reading *Pool
+	// Console is for the records that pages of the console read.
+	Console *Pool
 
 	// ParkedBytes bounds the partitions of waiting fetches, and SessionBytes those of fetch sessions.
 	ParkedBytes, SessionBytes int64
@@ -78,10 +80,11 @@ type Requests struct {
 func New(o Options) *Budget {
 	cores := int64(runtime.GOMAXPROCS(0))
 	limit := max(o.Limit, minLimit)
-	b := &Budget{ParkedBytes: limit / 32, SessionBytes: limit / 32}
+	b := &Budget{ParkedBytes: limit / 32, SessionBytes: limit / 32, Console: NewPool("console", limit/16)}
 	if o.Limit <= 0 {
 		limit = max(defaultLimit, cores*limitPerCore)
 		b.ParkedBytes, b.SessionBytes = math.MaxInt64, math.MaxInt64
+		b.Console.size = limit / 4
 	}
 	clients, brokers := o.Requests, o.Requests
 	if o.Requests <= 0 {
@@ -133,7 +136,7 @@ type Usage struct {
 
 // Usage describes the pools.
 func (b *Budget) Usage() []Usage {
-	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading}
+	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading, b.Console}
 	for _, c := range []*Connections{b.Clients, b.Brokers} {
 		pools = append(pools, c.Requests.Small, c.Requests.Large, c.Requests.Arrived, c.Calls, c.Responses, c.Buffers)
 	}

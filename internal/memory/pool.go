@@ -45,6 +45,14 @@ func (c *Claim) Release() {
 	}
 }
 
+// Shrink gives back all but n bytes.
+func (c *Claim) Shrink(n int) {
+	if spare := c.bytes - int64(n); spare > 0 {
+		c.bytes -= spare
+		c.pool.add(-spare)
+	}
+}
+
 // Size is the bytes that the pool has.
 func (p *Pool) Size() int64 { return p.size }
 
@@ -77,11 +85,15 @@ func (p *Pool) Force(n int) Claim {
 }
 
 // Wait claims n bytes as soon as they are free. The caller must hold no claim of this pool.
-func (p *Pool) Wait(ctx context.Context, n int) (Claim, error) {
+func (p *Pool) Wait(ctx context.Context, n int) (Claim, error) { return p.WaitToWork(ctx, n, n) }
+
+// WaitToWork is Wait for a claim whose place in the line follows the bytes that it works on. A
+// decoder needs the same window for a small batch as for a large one.
+func (p *Pool) WaitToWork(ctx context.Context, n, work int) (Claim, error) {
 	if c, ok := p.Try(n); ok {
 		return c, nil
 	}
-	t := p.Queue(n)
+	t := p.queue(n, work)
 	select {
 	case <-t.Granted():
 		return t.Claim(), nil
@@ -123,8 +135,10 @@ type Ticket struct {
 }
 
 // Queue is Wait for a caller that also waits for something else.
-func (p *Pool) Queue(n int) *Ticket {
-	t := &Ticket{claim: p.claim(n), asked: int64(n), granted: make(chan struct{})}
+func (p *Pool) Queue(n int) *Ticket { return p.queue(n, n) }
+
+func (p *Pool) queue(n, work int) *Ticket {
+	t := &Ticket{claim: p.claim(n), asked: int64(work), granted: make(chan struct{})}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t.place = p.mu.served + t.asked

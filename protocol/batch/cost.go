@@ -13,6 +13,8 @@ import (
 const (
 	// stateBytes covers a decoder's tables and one chunk.
 	stateBytes = 512 << 10
+	// gzipRatio is the largest compression ratio of DEFLATE.
+	gzipRatio = 1032
 	// zstdStreamBytes covers the attempt to decompress at one go, and then a stream with its window.
 	zstdStreamBytes = zstdWhole + zstdWindow + 2<<20
 	// StoredDecodeBytes covers the decoder of a batch that has passed Admit and is not read yet,
@@ -53,12 +55,15 @@ func admitLegacyBytes(set []byte, r *Rules) int {
 	if codec == None {
 		return n
 	}
-	whole := min(limitOr(r.MaxDecompressedBytes), limitOr(r.MaxRecordBytes)) // one inner message
-	block := lz4LargestBlock
-	if codec == Snappy {
-		block = snappyRatio * min(len(set), formatLimit/snappyRatio)
+	ratio, block := gzipRatio, stateBytes
+	switch codec {
+	case Snappy:
+		ratio, block = snappyRatio, formatLimit
+	case LZ4:
+		ratio, block = lz4LargestRatio, lz4LargestBlock
 	}
-	return n + min(whole, formatLimit/4) + min(block, limitOr(r.MaxDecompressedBytes), formatLimit/4)
+	all := min(ratio*min(len(set), formatLimit/4/ratio), limitOr(r.MaxDecompressedBytes))
+	return n + stateBytes + min(all, block) + min(all, limitOr(r.MaxRecordBytes)) // an inner message is needed whole
 }
 
 // rebuildBytes covers the encoder and the new batch, which grows by doubling.

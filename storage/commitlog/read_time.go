@@ -174,7 +174,7 @@ func firstRecord(b batch.Batch, timestamp, start, before int64) (TimeOffset, boo
 	if err := r.Reset(b); err != nil {
 		return TimeOffset{}, false, err
 	}
-	for r.Next() {
+	for r.NextPosition() {
 		rec := r.Record()
 		if rec.Offset >= before {
 			break

@@ -6,6 +6,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/protocol"
 )
 
 // Request is a ShareFetch or a ShareAcknowledge.
@@ -31,7 +33,8 @@ type Fetch struct {
 	Deadline              time.Time
 	MinBytes, MaxBytes    int
 	MaxRecords, BatchSize int64
-	Exact                 bool // MaxRecords is a hard limit
+	Exact                 bool         // MaxRecords is a hard limit
+	Memory                *memory.Pool // for reading more than one chunk
 	Forget                []share.TopicPartition
 }
 
@@ -45,7 +48,8 @@ type Response struct {
 type Result struct {
 	share.TopicPartition
 	Err, AckErr error
-	Records     []byte // whole record batches
+	Records     []protocol.FileRange // whole record batches; the receiver of the Response must release them
+	Bytes       int                  // of Records
 	Acquired    []share.Batch
 
 	acked *queue // took the acknowledgements
@@ -76,6 +80,7 @@ func (s *Service) Serve(r Request, reply func(Response)) error {
 			res.AckErr = x.acknowledge(res, p.Acks)
 		}
 	}
+	x.Partitions = nil // a fetch may wait long
 	if !s.tasks.Go(func(ctx context.Context) { reply(x.finish(ctx)) }) {
 		return ErrNoSession
 	}

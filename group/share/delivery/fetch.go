@@ -99,17 +99,17 @@ func (x *exchange) attempt(ctx context.Context, sources []source, wake signal) (
 	var reads []*read
 	records, bytes := x.Fetch.MaxRecords, x.Fetch.MaxBytes
 	for _, src := range sources {
-		if !src.ready || records <= 0 || bytes <= 0 && len(reads) > 0 || x.waiting.Err() != nil {
+		if !src.ready || records <= 0 || bytes <= 0 || x.waiting.Err() != nil {
 			continue
 		}
 		x.s.hold(x.session, src.key.TopicPartition)
 		r := &read{queue: src.queue, maxBytes: bytes, wholeFirst: len(reads) == 0}
 		r.Acquisition = share.Acquisition{Member: x.Member, Left: records, Exact: x.Fetch.Exact, BatchSize: x.Fetch.BatchSize}
-		more, err := r.run()
+		more, err := r.run(x.waiting, x.Fetch.Memory)
 		r.saved = src.flush()
 		switch {
 		case len(r.Batches) > 0:
-			reads, records, bytes = append(reads, r), r.Left, bytes-len(r.records)
+			reads, records, bytes = append(reads, r), r.Left, bytes-r.bytes
 		case err != nil:
 			x.result(src.key.TopicPartition).Err, answer = err, true
 		case more:
@@ -120,11 +120,14 @@ func (x *exchange) attempt(ctx context.Context, sources []source, wake signal) (
 	for _, r := range reads {
 		if r.saved.wait(ctx) != nil || x.waiting.Err() != nil {
 			r.queue.update(func(p *share.Partition) { p.Undo(x.Member, r.Batches) })
+			for _, f := range r.records {
+				f.Release()
+			}
 			continue
 		}
 		res := x.result(r.queue.key.TopicPartition)
-		res.Records, res.Acquired, answer = r.records, r.Batches, true
-		r.queue.part.Sent(int64(len(r.records)))
+		res.Records, res.Bytes, res.Acquired, answer = r.records, r.bytes, r.Batches, true
+		r.queue.part.Sent(int64(r.bytes))
 		x.s.metrics.countDeliveries(r.Batches)
 	}
 	return answer

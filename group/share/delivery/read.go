@@ -1,13 +1,15 @@
 package delivery
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -18,17 +20,26 @@ const (
 	chunkBytes = 64 << 10
 	// maxSkippedBytes bounds what one attempt reads without delivering it, such as a long aborted transaction.
 	maxSkippedBytes = 16 << 20
+	// usualBatchBytes is claimed for a read at least, and is the largest buffer that is kept.
+	usualBatchBytes = 2 << 20
 )
 
-var chunks = sync.Pool{New: func() any { return new([]byte) }}
+// Buffers for chunks, and for single batches that are larger.
+var (
+	chunks  = sync.Pool{New: func() any { return new([]byte) }}
+	batches = sync.Pool{New: func() any { return new([]byte) }}
+)
 
-// read is what one fetch takes from one queue.
+// read is what one fetch takes from one queue. Batches pass through memory one chunk at a time, to be verified and
+// acquired. The response refers to their place in the file, so a consumer that reads slowly holds no memory.
 type read struct {
 	share.Acquisition
 	queue      *queue
 	maxBytes   int
 	wholeFirst bool // the first batch may exceed maxBytes (KIP-74)
-	records    []byte
+	records    []protocol.FileRange
+	last       *commitlog.Slice // of records
+	bytes      int              // of records
 	saved      *save
 }
 
@@ -57,24 +68,29 @@ func (q *queue) readNext(from int64, maxBytes int) (res replica.ReadResult, at i
 	return res, at, err
 }
 
-// run acquires records and copies their batches. It reports whether it stopped early and should be repeated.
-func (r *read) run() (more bool, err error) {
+// run acquires records and notes where their batches are. It reports whether it stopped early and should be repeated. One
+// chunk needs no claim, so a consumer that keeps up never waits behind those that do not.
+func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error) {
 	q := r.queue
 	q.reading.Lock()
 	defer q.reading.Unlock()
-	chunk := chunks.Get().(*[]byte)
-	defer chunks.Put(chunk)
-	now := q.s.now()
-	for from, total := int64(0), 0; total-len(r.records) < maxSkippedBytes; total += len(*chunk) {
+	var claim memory.Claim
+	defer claim.Release()
+	for from, total, claimed := int64(0), 0, 0; total-r.bytes < maxSkippedBytes; {
 		res, at, err := q.readNext(from, chunkBytes)
-		if err == nil {
-			*chunk, err = res.Slice.Append((*chunk)[:0])
-			res.Slice.Release()
-		}
-		if err != nil || len(*chunk) == 0 {
+		n := res.Slice.Len()
+		if err != nil || n == 0 {
 			return false, err
 		}
-		q.update(func(p *share.Partition) { from, more, err = r.take(p, now, *chunk, at, res.Aborted) })
+		if total += n; total > chunkBytes && n > claimed {
+			claim.Release()
+			claimed = max(n, usualBatchBytes)
+			if claim, err = pool.WaitToWork(ctx, claimed, n); err != nil {
+				res.Slice.Release()
+				return false, nil // the fetch is over
+			}
+		}
+		from, more, err = r.takeChunk(&res, at)
 		if !more || from <= at {
 			return false, err
 		}
@@ -82,8 +98,26 @@ func (r *read) run() (more bool, err error) {
 	return true, nil
 }
 
+// takeChunk loads a result for take, and releases it.
+func (r *read) takeChunk(res *replica.ReadResult, at int64) (next int64, more bool, err error) {
+	defer res.Slice.Release()
+	pool := &chunks
+	if res.Slice.Len() > chunkBytes {
+		pool = &batches
+	}
+	chunk := pool.Get().(*[]byte)
+	if *chunk, err = res.Slice.Append((*chunk)[:0]); err == nil {
+		r.queue.update(func(p *share.Partition) { next, more, err = r.take(p, *chunk, at, res) })
+	}
+	if len(*chunk) <= usualBatchBytes {
+		pool.Put(chunk)
+	}
+	return next, more, err
+}
+
 // take offers the batches of a chunk that was read from an offset. It returns the offset after them, and whether to go on.
-func (r *read) take(p *share.Partition, now time.Duration, chunk []byte, at int64, aborted []files.AbortedTxn) (int64, bool, error) {
+func (r *read) take(p *share.Partition, chunk []byte, at int64, res *replica.ReadResult) (int64, bool, error) {
+	now := r.queue.s.now()
 	for !r.Full() {
 		b, rest, err := batch.Next(chunk)
 		if errors.Is(err, batch.ErrShort) {
@@ -97,16 +131,25 @@ func (r *read) take(p *share.Partition, now time.Duration, chunk []byte, at int6
 		}
 		p.Skip(at, b.BaseOffset()-1)
 		switch {
-		case hidden(b, aborted):
+		case hidden(b, res.Aborted):
 			p.Skip(b.BaseOffset(), b.LastOffset())
-		case len(r.records)+len(b) > r.maxBytes && (len(r.records) > 0 || !r.wholeFirst):
+		case r.bytes+len(b) > r.maxBytes && (r.bytes > 0 || !r.wholeFirst):
 			return at, false, nil
 		case p.Acquire(now, &r.Acquisition, b.BaseOffset(), b.LastOffset()):
-			r.records = append(r.records, b...)
+			r.deliver(&res.Slice, res.Slice.Len()-len(chunk), len(b))
 		}
 		at, chunk = b.NextOffset(), rest
 	}
 	return at, false, nil
+}
+
+// deliver adds n bytes at an offset of a slice to the records.
+func (r *read) deliver(from *commitlog.Slice, at, n int) {
+	r.bytes += n
+	if r.last == nil || !r.last.Extend(from, at, n) {
+		r.last = new(from.Part(at, n))
+		r.records = append(r.records, r.last)
+	}
 }
 
 // hidden reports whether a batch has nothing for a consumer.

@@ -1,0 +1,65 @@
+package broker
+
+import (
+	"errors"
+
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// A small batch can decompress to gigabytes, and its header does not say so. While the pool for
+// validation is busy, a small batch is therefore tried in a pool of its own, with a low limit. If it
+// fails there, it joins the line with the large ones and is validated again.
+const (
+	smallBatchBytes        = 64 << 10
+	smallDecompressedBytes = 1 << 20
+)
+
+// admitFunc is batch.Admit or batch.AdmitLegacy.
+type admitFunc func([]byte, *batch.Rules) (batch.Admitted, error)
+
+// admit validates records once the budget has room for their decoder. If it makes a new batch,
+// p.rebuilt holds the claim for it.
+func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error) {
+	budget := p.call.Memory()
+	p.rules.MaxRecordBytes = max(budget.RecordBytes, p.rules.MaxBytes)
+	need := batch.AdmitBytes(records, &p.rules)
+	if need == 0 {
+		return admit(records, &p.rules)
+	}
+	var ok bool
+	if p.rebuilt, ok = budget.Validation.Try(need); ok {
+		return p.admitClaimed(records, admit)
+	}
+	p.wakes.Fire() // the request's earlier batches need not wait
+	if limit := p.rules.MaxDecompressedBytes; len(records) <= smallBatchBytes {
+		lowered := limit <= 0 || limit > smallDecompressedBytes
+		if lowered {
+			p.rules.MaxDecompressedBytes = smallDecompressedBytes
+		}
+		a, err := p.admitWaiting(budget.SmallValidation, records, admit)
+		if _, invalid := errors.AsType[*batch.InvalidError](err); !invalid || !lowered {
+			return a, err
+		}
+		p.rules.MaxDecompressedBytes = limit
+	}
+	return p.admitWaiting(budget.Validation, records, admit)
+}
+
+func (p *produce) admitWaiting(pool *memory.Pool, records []byte, admit admitFunc) (a batch.Admitted, err error) {
+	if p.rebuilt, err = pool.WaitToWork(p.call.Ctx(), batch.AdmitBytes(records, &p.rules), len(records)); err != nil {
+		return a, errTimedOut // the connection or the broker has ended; a client may retry
+	}
+	return p.admitClaimed(records, admit)
+}
+
+// admitClaimed gives the decoder's memory back before the append, which may wait.
+func (p *produce) admitClaimed(records []byte, admit admitFunc) (batch.Admitted, error) {
+	a, err := admit(records, &p.rules)
+	if a.Rebuilt {
+		p.rebuilt.Shrink(cap(a.Batch))
+	} else {
+		p.rebuilt.Release()
+	}
+	return a, err
+}

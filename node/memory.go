@@ -1,0 +1,32 @@
+package node
+
+import (
+	"cmp"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/memory"
+)
+
+// newBudget divides karst.memory.limit, or else the limit that the runtime has from GOMEMLIMIT or the
+// container, and registers the metrics of the pools.
+func newBudget(c *config.Broker, registry prometheus.Registerer) *memory.Budget {
+	b := memory.New(memory.Options{
+		Limit: cmp.Or(c.Process.MemoryLimit, memory.RuntimeLimit()), Requests: c.Network.QueuedMaxRequestBytes,
+	})
+	desc := func(name, help string) *prometheus.Desc {
+		return prometheus.NewDesc("karst_memory_"+name, help, []string{"pool"}, nil)
+	}
+	size := desc("size_bytes", "Size of a pool of the memory budget.")
+	used := desc("used_bytes", "Bytes that are claimed from a pool of the memory budget.")
+	waiting := desc("waiting", "Claims that wait for a pool of the memory budget.")
+	registry.MustRegister(prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
+		for _, u := range b.Usage() {
+			to <- prometheus.MustNewConstMetric(size, prometheus.GaugeValue, float64(u.Size), u.Name)
+			to <- prometheus.MustNewConstMetric(used, prometheus.GaugeValue, float64(u.Used), u.Name)
+			to <- prometheus.MustNewConstMetric(waiting, prometheus.GaugeValue, float64(u.Waiting), u.Name)
+		}
+	}))
+	return b
+}

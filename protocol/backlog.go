@@ -1,0 +1,101 @@
+package protocol
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/memory"
+)
+
+// The size of a response is known only once it is made, so nobody can wait for its memory first.
+// Instead, requests that wait and responses that are unsent are charged to their connection, and
+// three rules bound the sum. While a pool is short, a connection that is charged to it is not read.
+// While Responses is full, those connections must read their responses without a pause. At twice
+// its size, the connections with the oldest unread responses are closed at once.
+
+const (
+	// freeBytes of waiting requests, and as many of responses, are not charged. They cover the five
+	// requests that a client has in flight.
+	freeBytes = 16 << 10
+	// callBytes is what a waiting request costs at least: the call, its handler's state and a timer.
+	callBytes = 2 << 10
+	// responseBytes is what an answered call costs beside its body, and rangeBytes one file range.
+	responseBytes = 256
+	rangeBytes    = 64
+)
+
+// backlog is the memory of a connection's requests in flight. It is guarded by replies.mu.
+type backlog struct {
+	calls, responses memory.Account
+	since            time.Duration // from when responses is charged, or the last write ended
+}
+
+func newBacklog(pools *memory.Connections) backlog {
+	return backlog{
+		calls:     memory.Account{Pool: pools.Calls, Free: freeBytes},
+		responses: memory.Account{Pool: pools.Responses, Free: freeBytes},
+	}
+}
+
+// park charges a call whose handler has returned without an answer.
+func (b *backlog) park(c *Call) {
+	c.charged = callBytes + len(c.clientID) + c.holds
+	b.calls.Add(c.charged)
+}
+
+// answer charges a call for its response instead.
+func (b *backlog) answer(c *Call, now func() time.Duration) {
+	b.calls.Add(-c.charged)
+	c.charged = responseBytes + len(c.clientID)
+	if c.out != nil {
+		c.charged += cap(c.out.buf) + rangeBytes*cap(c.out.files)
+	}
+	before := b.responses.Charged()
+	if b.responses.Add(c.charged); before == 0 && b.responses.Charged() > 0 {
+		b.since = now()
+	}
+}
+
+// short reports whether the connection must not add to its backlog.
+func (b *backlog) short() bool {
+	return b.calls.Charged() > 0 && b.calls.Pool.Full() || b.responses.Charged() > 0 && !b.responses.Pool.Ample()
+}
+
+// Memory is the budget from which a handler claims its own buffers.
+func (c *Call) Memory() *memory.Budget { return c.conn.srv.opts.Memory }
+
+// Hold says that the handler keeps about n bytes until it answers. Call it within API.Serve.
+func (c *Call) Hold(n int) { c.holds += n }
+
+// unread returns the charge for the connection's responses, and since when they have waited.
+func (r *replies) unread() (bytes int, since time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.backlog.responses.Charged(), r.mu.backlog.since
+}
+
+// shed closes connections while unread responses take more than twice their pool. It spares the
+// newest, so that a response of any size can be sent alone. Other brokers are never closed.
+// Closing a socket waits for its reader, so shed must not be called from within a read.
+func (s *Server) shed() {
+	pool := s.memory.Responses
+	if pool.Used() <= 2*pool.Size() || s.opts.Internal {
+		return
+	}
+	type holder struct {
+		*conn
+		bytes int
+		since time.Duration
+	}
+	var holders []holder
+	for _, c := range s.connections() {
+		if bytes, since := c.replies.unread(); bytes > 0 {
+			holders = append(holders, holder{c, bytes, since})
+		}
+	}
+	slices.SortFunc(holders, func(a, b holder) int { return cmp.Compare(a.since, b.since) })
+	for ; len(holders) > 1 && pool.Used() > pool.Size()/2*3; holders = holders[1:] {
+		holders[0].end(errUnread)
+	}
+}

@@ -1,0 +1,167 @@
+package protocol
+
+import (
+	"io"
+	"time"
+
+	"github.com/karstlog/karst/internal/memory"
+)
+
+// A frame that is larger than a chunk gets its whole buffer with one claim. A buffer that grew with
+// the frame would be held while its reader waits for more, and readers would block each other.
+//
+// That claim is held at the pace of the client, so slow clients can use up the pool. The bytes of
+// a waiting frame collect in the kernel meanwhile. Once they are all there, the frame moves to the
+// line of a second pool, whose claims never wait for a client.
+
+const (
+	// firstBytes of a large frame must have arrived before memory is taken for it, and twice as many
+	// of one above mediumBytes. Any socket buffer holds that much.
+	firstBytes = 16 << 10
+	// mediumBytes is the largest frame that may wait in the kernel. Clients send 1 MiB by default.
+	mediumBytes = 2 << 20
+	// tlsBytes is the most that crypto/tls has read from the socket and not returned yet.
+	tlsBytes = 64 << 10
+
+	// A waiting frame looks at its socket after a pause that doubles.
+	minArrivalPause = time.Millisecond
+	maxArrivalPause = 256 * time.Millisecond
+)
+
+// nextLarge moves what has arrived into a buffer of the frame's own and reads the rest into that.
+func (f *frames) nextLarge(total int) (frame, error) {
+	got := f.w - f.r // all of this frame: it is larger than a chunk
+	if err := f.awaitFirst(total, got); err != nil {
+		return frame{}, err
+	}
+	b := f.buffers.try(f.buffers.Large, total)
+	if b == nil {
+		claim, err := f.awaitLarge(total, got)
+		if err != nil {
+			return frame{}, err
+		}
+		b = f.buffers.make(total, claim)
+	}
+	copy(b.bytes, f.buf.bytes[f.r:f.w])
+	f.drop()
+	for got < total {
+		n, err := f.read(b.bytes[got:total], max(got, firstBytes)) // for the timeouts, it holds memory
+		if err != nil {
+			b.release()
+			return frame{}, unexpected(err)
+		}
+		got += n
+	}
+	return frame{b, b.bytes[4:total:total]}, nil
+}
+
+// awaitFirst waits until a frame's first bytes have arrived, so that a size alone takes no memory.
+func (f *frames) awaitFirst(total, got int) error {
+	missing := firstBytes - got
+	if total > mediumBytes {
+		missing += firstBytes
+	} else {
+		missing -= f.unseen
+	}
+	if missing <= 0 || f.raw == nil {
+		return nil
+	}
+	a := &f.attempt
+	a.dst, a.got, a.n, a.err, a.waited = nil, got, missing, nil, false
+	err := f.raw.Read(a.peek)
+	if a.waited {
+		f.busy()
+	}
+	if err != nil {
+		return err
+	}
+	return a.err
+}
+
+// tryPeek returns false to be called again when more bytes have arrived, until attempt.n are there.
+func (f *frames) tryPeek(fd uintptr) bool {
+	a := &f.attempt
+	closed := a.waited && peerClosed(fd) // before counting: the last bytes may come with the close
+	if n, err := queuedBytes(fd); err != nil || n >= a.n {
+		return true
+	}
+	if closed {
+		a.err = io.ErrUnexpectedEOF
+		return true
+	}
+	if a.waited {
+		return false
+	}
+	if a.err = f.beforeWait(); a.err != nil {
+		return true
+	}
+	return f.tryPeek(fd)
+}
+
+// awaitLarge sends the completed responses and then waits for a large frame's memory.
+func (f *frames) awaitLarge(total, got int) (memory.Claim, error) {
+	f.shrink()
+	if err := f.idle(readingMemory, 0); err != nil {
+		return memory.Claim{}, err
+	}
+	if f.raw == nil || total > mediumBytes {
+		return f.buffers.Large.Wait(f.ctx, size(total))
+	}
+	missing := total - got - f.unseen
+	if !f.hasArrived(missing) {
+		_ = f.raw.Control(func(fd uintptr) { makeRoomFor(fd, total) }) // the next read reports a closed socket
+		if claim, ok, err := f.awaitLargeOrArrival(total, missing); ok || err != nil {
+			return claim, err
+		}
+	}
+	return f.awaitArrived(total)
+}
+
+// awaitLargeOrArrival returns without a claim if the missing bytes arrive first.
+func (f *frames) awaitLargeOrArrival(total, missing int) (claim memory.Claim, ok bool, err error) {
+	ticket := f.buffers.Large.Queue(size(total))
+	timer := time.NewTimer(minArrivalPause)
+	defer timer.Stop()
+	for pause := minArrivalPause; ; {
+		select {
+		case <-ticket.Granted():
+			return ticket.Claim(), true, nil
+		case <-timer.C:
+		case <-f.ctx.Done():
+		}
+		if f.ctx.Err() != nil || f.hasArrived(missing) {
+			ticket.Cancel()
+			return memory.Claim{}, false, f.ctx.Err()
+		}
+		pause = min(2*pause, maxArrivalPause)
+		timer.Reset(pause)
+	}
+}
+
+// awaitArrived takes the memory of a complete frame from the pool that has room first.
+func (f *frames) awaitArrived(total int) (memory.Claim, error) {
+	if claim, ok := f.buffers.Arrived.Try(size(total)); ok {
+		return claim, nil
+	}
+	arrived, large := f.buffers.Arrived.Queue(size(total)), f.buffers.Large.Queue(size(total))
+	select {
+	case <-arrived.Granted():
+		large.Cancel()
+		return arrived.Claim(), nil
+	case <-large.Granted():
+		arrived.Cancel()
+		return large.Claim(), nil
+	case <-f.ctx.Done():
+		arrived.Cancel()
+		large.Cancel()
+		return memory.Claim{}, f.ctx.Err()
+	}
+}
+
+func (f *frames) hasArrived(missing int) (arrived bool) {
+	_ = f.raw.Control(func(fd uintptr) {
+		n, err := queuedBytes(fd)
+		arrived = err == nil && n >= missing
+	})
+	return arrived
+}

@@ -1,0 +1,231 @@
+package protocol
+
+import (
+	"bytes"
+	"crypto/tls"
+	"io"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+func produceRoute() API {
+	return RouteProduce(3, 13, func(c *Call, _ *ProduceRequest) { c.ReplyProduce(&ProduceResponse{}) })
+}
+
+// smallBudget has 12 MiB for large requests, 4 MiB for calls and 6.4 MiB for responses.
+func smallBudget() *memory.Budget { return memory.New(memory.Options{Limit: 128 << 20}) }
+
+// exhaust claims all of a pool until the test ends. Call it after serve.
+func exhaust(t *testing.T, p *memory.Pool) *memory.Claim {
+	claim := p.Force(int(p.Size()))
+	t.Cleanup(claim.Release)
+	return &claim
+}
+
+// The test holds the pool in place of slow clients, whom the server would disconnect in the end.
+func TestRequestsThatHaveArrivedPassThoseThatTrickle(t *testing.T) {
+	s, addr := serve(t, ServerOptions{APIs: []API{produceRoute()}, Memory: smallBudget()})
+	slow := exhaust(t, s.buffers.Large)
+	huge := request(1, produce(7, 1, "t", make([]byte, 20<<20))) // more than the pool
+	const waiters = 300                                          // a chunk each would be more than the pool for small requests
+	for range waiters {
+		dial(t, addr).send(huge[:chunkBytes])
+	}
+	testkit.Eventually(t, "the large requests wait", func() bool { return s.buffers.Large.Waiting() == waiters })
+	if small := s.buffers.Small; small.Used() > small.Size()/4*3 {
+		t.Errorf("waiting requests hold %d of the %d bytes for small ones", small.Used(), small.Size())
+	}
+	sizes := []int{100, 16 << 10, 60 << 10}
+	if runtime.GOOS == "linux" {
+		sizes = append(sizes, 100<<10, 1<<20)
+	}
+	for _, n := range sizes {
+		c := dial(t, addr)
+		c.send(request(1, produce(7, 1, "t", make([]byte, n))))
+		c.answer()
+	}
+	for _, c := range s.connections() {
+		c.end(ErrStalled)
+	}
+	slow.Release()
+	c := dial(t, addr)
+	c.send(huge)
+	c.answer()
+}
+
+func TestCompleteLargeRequestSurvivesACloseWhileItWaits(t *testing.T) {
+	p := newParked()
+	route := RouteProduce(3, 13, func(c *Call, _ *ProduceRequest) { c.NoReply(); p.park(c) })
+	s, addr := serve(t, ServerOptions{APIs: []API{route}, Memory: smallBudget()})
+	exhaust(t, s.buffers.Large)
+	arrived := exhaust(t, s.buffers.Arrived)
+	c := dial(t, addr)
+	c.send(request(1, produce(7, 0, "t", make([]byte, 70<<10))))
+	c.Close()
+	testkit.Eventually(t, "the request waits", func() bool { return s.buffers.Arrived.Waiting() == 1 })
+	arrived.Release()
+	p.wait(t, 1)
+}
+
+func TestUnreadResponsesAreBounded(t *testing.T) {
+	const bodyBytes = 8 << 20 // more than the pool, and than a socket takes
+	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
+		p := NewParts()
+		p.Bytes(make([]byte, bodyBytes))
+		c.ReplyParts(p)
+	})
+	s, addr := serve(t, ServerOptions{APIs: []API{route, metadataRoute()}, Memory: smallBudget(), SendBufferBytes: 64 << 10})
+	healthy := dial(t, addr)
+	for i := range 10 {
+		c := dial(t, addr)
+		c.send(request(1, kmsg.NewPtrHeartbeatRequest()))
+		if _, err := c.Read(make([]byte, 1)); err != nil {
+			t.Fatal(err)
+		}
+		if n := len(s.connections()); n > 2 {
+			t.Fatalf("after %d unread responses, %d connections are open", i+1, n)
+		}
+		healthy.send(request(1, metadata()))
+		healthy.answer()
+	}
+	healthy.send(request(1, kmsg.NewPtrHeartbeatRequest()))
+	if _, body := healthy.answer(); len(body) != bodyBytes {
+		t.Errorf("a client that reads got %d bytes", len(body))
+	}
+}
+
+func TestParkedRequestsStopAConnectionWhileMemoryIsShort(t *testing.T) {
+	p := newParked()
+	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	s, addr := serve(t, ServerOptions{APIs: []API{route}, Memory: smallBudget()})
+	others := exhaust(t, s.memory.Calls)
+	c := dial(t, addr)
+	c.send(bytes.Repeat(request(1, kmsg.NewPtrHeartbeatRequest()), 100))
+	conn := p.wait(t, 5)[0].conn
+	testkit.Eventually(t, "the connection is not read", func() bool {
+		conn.activity.mu.Lock()
+		defer conn.activity.mu.Unlock()
+		return conn.activity.mu.reading == readingRoom
+	})
+	calls := p.wait(t, 5)
+	if len(calls) > 10 {
+		t.Errorf("%d requests are parked", len(calls))
+	}
+	others.Release()
+	calls[0].Reply(kmsg.NewPtrHeartbeatResponse())
+	p.wait(t, 100)
+}
+
+// readerRange is a FileRange that can be read in pieces, like commitlog.Slice.
+type readerRange struct{ *bytes.Reader }
+
+func rangeOf(b []byte) FileRange { return readerRange{bytes.NewReader(b)} }
+
+func (readerRange) Release() {}
+
+func (m readerRange) Len() int { return int(m.Size()) }
+
+func (m readerRange) Append(dst []byte) ([]byte, error) {
+	b, err := io.ReadAll(m.Reader)
+	return append(dst, b...), err
+}
+
+func TestResponsesAreWholeWithoutWriteBuffers(t *testing.T) {
+	var pieces [][]byte
+	for i, n := range []int{1, 5000, 5000, leanBytes - 1, leanBytes, 3 * leanBytes, 20_000, 100_001} {
+		pieces = append(pieces, bytes.Repeat([]byte{byte(i), 1, 2}, n)[:n])
+	}
+	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
+		p := NewParts()
+		for _, b := range pieces {
+			p.File(rangeOf(b))
+			p.Bytes(b)
+		}
+		c.ReplyParts(p)
+	})
+	var want []byte
+	for _, b := range pieces {
+		want = slices.Concat(want, b, b)
+	}
+	security, client := testTLS()
+	for _, listeners := range [][]ListenerOptions{nil, secured(security)} {
+		s, addr := serve(t, ServerOptions{APIs: []API{route}, Listeners: listeners})
+		exhaust(t, s.memory.Buffers)
+		c := dial(t, addr)
+		if listeners != nil {
+			c = &peer{t, tls.Client(c, client)}
+		}
+		c.send(request(1, kmsg.NewPtrHeartbeatRequest()))
+		if _, got := c.answer(); !bytes.Equal(got, want) {
+			t.Errorf("TLS %v: %d bytes differ from the %d sent", listeners != nil, len(got), len(want))
+		}
+	}
+}
+
+func TestCachedNamesAreCharged(t *testing.T) {
+	pool := memory.NewPool("", 20<<10)
+	in := interner{account: memory.Account{Pool: pool, Free: freeNameBytes}}
+	for i := range maxInterned {
+		in.intern(append(make([]byte, 200), byte(i), byte(i>>8)))
+		if len(in.names) > 100 {
+			t.Fatalf("%d long names are kept, and %d bytes charged", len(in.names), pool.Used())
+		}
+	}
+}
+
+func TestRequestWithManyPartitionsWaitsForItsTurn(t *testing.T) {
+	got := make(chan int, 1)
+	route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {
+		if c.hasTurn {
+			got <- len(r.Topics[0].Partitions)
+		}
+		c.ReplyProduce(&ProduceResponse{})
+	})
+	_, addr := serve(t, ServerOptions{APIs: []API{route}})
+	c := dial(t, addr)
+	for _, n := range []int{maxKept, maxKept + 1} {
+		req := produce(7, 1, "t", nil)
+		req.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, n)
+		c.send(request(1, req))
+		c.answer()
+	}
+	if len(got) != 1 || <-got != maxKept+1 {
+		t.Error("the larger request alone must have had the turn, with all its partitions")
+	}
+}
+
+func TestShareFetchIsEncodedLikeKmsg(t *testing.T) {
+	full := kmsg.ShareFetchResponseTopicPartition{
+		Partition: 1, ErrorCode: 2, ErrorMessage: new("a"), AcknowledgeErrorCode: 3, AcknowledgeErrorMessage: new(""),
+		Records:         []byte("first second"),
+		AcquiredRecords: []kmsg.ShareFetchResponseTopicPartitionAcquiredRecord{{FirstOffset: 4, LastOffset: 5, DeliveryCount: 6}},
+	}
+	full.CurrentLeader.LeaderID, full.CurrentLeader.LeaderEpoch = 7, 8
+	empty := kmsg.ShareFetchResponseTopicPartition{Records: []byte{}}
+	resp := &kmsg.ShareFetchResponse{
+		ThrottleMillis: 9, ErrorCode: 10, ErrorMessage: new("b"), AcquisitionLockTimeoutMillis: 11,
+		Topics: []kmsg.ShareFetchResponseTopic{
+			{TopicID: [16]byte{1}, Partitions: []kmsg.ShareFetchResponseTopicPartition{empty}},
+			{TopicID: [16]byte{2}, Partitions: []kmsg.ShareFetchResponseTopicPartition{full, empty}},
+		},
+		NodeEndpoints: []kmsg.ShareFetchResponseNodeEndpoint{{NodeID: 12, Host: "h", Port: 13, Rack: new("r")}, {}},
+	}
+	_, addr := serve(t, ServerOptions{APIs: []API{Route(1, 2, func(c *Call, _ *kmsg.ShareFetchRequest) {
+		c.ReplyShareFetch(resp, [][]FileRange{nil, {rangeOf([]byte("first ")), rangeOf([]byte("second"))}, nil})
+	})}})
+	c := dial(t, addr)
+	for version := int16(1); version <= 2; version++ {
+		want := *resp
+		want.Version = version
+		c.send(request(1, &kmsg.ShareFetchRequest{Version: version}))
+		if _, got := c.answer(); !bytes.Equal(got, want.AppendTo([]byte{0})) {
+			t.Errorf("version %d:\n got %x\nwant %x", version, got, want.AppendTo([]byte{0}))
+		}
+	}
+}

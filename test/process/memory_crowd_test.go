@@ -1,0 +1,232 @@
+package process
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// crowdMember is a client of TestMemoryLimitHolds. It repeats one request.
+type crowdMember struct {
+	request   []byte
+	sendRate  int // bytes a second; 0: no limit
+	readRate  int // the same, or never
+	pipelines bool
+	secure    bool
+	conn      net.Conn
+}
+
+const never = -1
+
+// crowdMembers makes the i-th client of each kind.
+var crowdMembers = map[string]func(c *crowd, i int) crowdMember{
+	"slow-60KB-producer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.write(batch.None, 1, 60_000), sendRate: 20_000}
+	},
+	"slow-1MB-producer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.write(batch.None, 1, 1e6), sendRate: 400_000}
+	},
+	"slow-10MB-producer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.write(batch.None, 10, 1e6), sendRate: 400_000}
+	},
+	"greedy-1MB-producer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.write(batch.None, 1, 1e6), pipelines: true}
+	},
+	"greedy-100MB-producer": func(c *crowd, _ int) crowdMember { return crowdMember{request: c.write(batch.None, 100, 1e6)} },
+	"zstd-producer":         func(c *crowd, _ int) crowdMember { return crowdMember{request: c.write(batch.Zstd, 1, 48<<20)} },
+	"gzip-producer":         func(c *crowd, _ int) crowdMember { return crowdMember{request: c.write(batch.Gzip, 1, 4<<20)} },
+	"slow-share-consumer":   func(c *crowd, i int) crowdMember { return crowdMember{request: c.shareFetch(i), readRate: 64 << 10} },
+	"slow-tls-consumer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.fetch(11, "large", 10, 0), readRate: 64 << 10, secure: true}
+	},
+	"slow-old-consumer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.fetch(3, "large", 10, 0), readRate: 64 << 10}
+	},
+	"greedy-consumer": func(c *crowd, _ int) crowdMember { return crowdMember{request: c.fetch(11, "large", 1, 0)} },
+	"deaf-wide-consumer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.fetch(11, "wide", 200, 0), readRate: never, pipelines: true}
+	},
+	"parked-consumer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: bytes.Repeat(c.fetch(11, "wide", 10, 1<<30), 256), readRate: never}
+	},
+	"deaf-metadata": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: bytes.Repeat(c.frame(&kmsg.MetadataRequest{Version: 9}), 256), readRate: never, pipelines: true}
+	},
+	"time-search": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.frame(&kmsg.ListOffsetsRequest{Version: 1, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{{
+			Topic: "packed", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: 1}},
+		}}})}
+	},
+}
+
+// crowd is the topics and requests of the members.
+type crowd struct {
+	*wire
+	addr, secureAddr string
+	tls              *tls.Config
+	cl               *kgo.Client
+	large            [16]byte
+	writes           map[string][]byte
+}
+
+func newCrowd(t *testing.T, addr, secureAddr string, secure *tls.Config) *crowd {
+	c := &crowd{wire: dial(t, addr), addr: addr, secureAddr: secureAddr, tls: secure, cl: client(t, addr), writes: map[string][]byte{}}
+	create(t, c.cl, "bulk", 10, "segment.bytes", "16777216", "retention.bytes", "16777216")
+	for topic, partitions := range map[string]int32{"healthy": 1, "packed": 1, "large": 10, "wide": 200} {
+		create(t, c.cl, topic, partitions)
+	}
+	fill := func(topic string, partitions int, records []byte) {
+		for _, p := range c.ask(produceMany(topic, partitions, records)).(*kmsg.ProduceResponse).Topics[0].Partitions {
+			if p.ErrorCode != 0 {
+				t.Fatalf("fill %s: error %d", topic, p.ErrorCode)
+			}
+		}
+	}
+	megabyte := logLines(t, batch.None, 1e6)
+	for range 6 {
+		fill("large", 10, megabyte)
+	}
+	fill("wide", 200, logLines(t, batch.None, 10_000))
+	fill("packed", 1, logLines(t, batch.Zstd, 48<<20))
+	topics, err := kadm.NewClient(c.cl).ListTopics(within(t), "large")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.large = topics["large"].ID
+	return c
+}
+
+// logLines is a batch with one record of n bytes that compress about a hundred times.
+func logLines(t *testing.T, codec batch.Codec, n int) []byte {
+	var lines []byte
+	for i := 0; len(lines) < n; i++ {
+		lines = fmt.Appendf(lines, "%d %s\n", i, bytes.Repeat([]byte("the same words "), 40))
+	}
+	w := batch.NewBuilder(batch.BuilderOptions{Codec: codec})
+	_ = w.Append(batch.Record{Timestamp: time.Now().UnixMilli(), Value: lines[:n]}) // Build repeats the error
+	b, err := w.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func produceMany(topic string, partitions int, records []byte) *kmsg.ProduceRequest {
+	req := produceRequest(topic, records)
+	for p := int32(1); p < int32(partitions); p++ {
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.ProduceRequestTopicPartition{Partition: p, Records: records})
+	}
+	return req
+}
+
+// write is a Produce request, which all members of a kind share.
+func (c *crowd) write(codec batch.Codec, partitions, n int) []byte {
+	key := fmt.Sprint(codec, partitions, n)
+	if c.writes[key] == nil {
+		c.writes[key] = c.frame(produceMany("bulk", partitions, logLines(c.t, codec, n)))
+	}
+	return c.writes[key]
+}
+
+func (c *crowd) fetch(version int16, topic string, partitions, minBytes int32) []byte {
+	req := fetchRequest(topic, 0, time.Hour, 10<<20)
+	req.Version, req.MaxBytes, req.MinBytes = version, 50<<20, minBytes
+	for p := int32(1); p < partitions; p++ {
+		next := req.Topics[0].Partitions[0]
+		next.Partition = p
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, next)
+	}
+	return c.frame(req)
+}
+
+// shareFetch makes a share group that starts at the beginning, and asks for what clients do by default.
+func (c *crowd) shareFetch(i int) []byte {
+	group := fmt.Sprint("group-", i)
+	reset := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: "large"}
+	topic := kmsg.ShareFetchRequestTopic{TopicID: c.large}
+	for p := range int32(10) {
+		reset.Partitions = append(reset.Partitions, kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: p})
+		topic.Partitions = append(topic.Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: p})
+	}
+	testkit.Eventually(c.t, "the share group has offsets", func() bool {
+		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{reset}}
+		resp, err := req.RequestWith(c.t.Context(), c.cl)
+		return err == nil && resp.ErrorCode == 0 && resp.Topics[0].Partitions[0].ErrorCode == 0
+	})
+	open := &kmsg.ShareFetchRequest{ // loads the partitions, so that the next fetch finds all of them ready
+		Version: 1, GroupID: &group, MemberID: &group, MaxWaitMillis: 1, MaxRecords: 1, Topics: []kmsg.ShareFetchRequestTopic{topic},
+	}
+	c.ask(open)
+	open.MaxWaitMillis, open.MaxBytes, open.MaxRecords = 500, 50<<20, 500
+	return c.frame(open)
+}
+
+func (c *crowd) connect(m crowdMember) crowdMember {
+	if !m.secure {
+		m.conn = dial(c.t, c.addr).Conn
+		return m
+	}
+	conn := tls.Client(dial(c.t, c.secureAddr).Conn, c.tls)
+	if err := conn.Handshake(); err != nil {
+		c.t.Fatal(err)
+	}
+	m.conn = conn
+	return m
+}
+
+// run goes on until ctx ends or the broker closes the connection.
+func (m crowdMember) run(ctx context.Context) {
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	defer m.conn.Close()
+	context.AfterFunc(ctx, func() { _ = m.conn.SetDeadline(time.Now()) })
+	if m.pipelines && m.readRate != never {
+		reader.Go(func() { _, _ = io.Copy(io.Discard, m.conn) })
+	}
+	for paced(ctx, m.conn, bytes.NewReader(m.request), len(m.request), m.sendRate) {
+		var size [4]byte
+		if m.pipelines {
+			continue
+		}
+		if m.readRate == never {
+			<-ctx.Done()
+		}
+		_, err := io.ReadFull(m.conn, size[:])
+		if err != nil || !paced(ctx, io.Discard, m.conn, int(binary.BigEndian.Uint32(size[:])), m.readRate) {
+			return
+		}
+	}
+}
+
+// paced copies n bytes at a rate, and reports whether it could.
+func paced(ctx context.Context, to io.Writer, from io.Reader, n, rate int) bool {
+	if whole, ok := from.(*bytes.Reader); ok && rate == 0 {
+		_, err := whole.WriteTo(to)
+		return err == nil
+	}
+	if rate == 0 {
+		_, err := io.CopyN(to, from, int64(n))
+		return err == nil
+	}
+	for ticks := time.Tick(time.Second / 4); n > 0 && ctx.Err() == nil; n -= rate / 4 {
+		if _, err := io.CopyN(to, from, int64(min(n, rate/4))); err != nil {
+			return false
+		}
+		<-ticks
+	}
+	return n <= 0
+}
