@@ -115,7 +115,7 @@ func (p *produce) begin(r *protocol.ProduceRequest) {
 	p.all = resize(p.all, n)
 	p.firstErr, p.denied = nil, nil
 	p.access = topicAccess{guard: p.api.guard, set: p.api.set, op: acl.Write}
-	p.opts = replica.AppendOptions{Acks: r.Acks, Now: p.api.wall()}
+	p.opts = replica.AppendOptions{Acks: r.Acks, Now: p.api.wall(), Deadline: p.call.Received().Add(r.Timeout)}
 }
 
 func (p *produce) appendAll(r *protocol.ProduceRequest) {

@@ -86,6 +86,7 @@ func (h *offsetsAPI) listOffset(c *protocol.Call, r *kmsg.ListOffsetsRequest, to
 	if err != nil {
 		return a, err
 	}
+	_ = p.AwaitConfirmed() // ConfirmedEnds refuses in the right order
 	ends, err := p.ConfirmedEnds(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
 	if err != nil {
 		return a, err

@@ -62,6 +62,7 @@ func (x *exchange) watch(wake signal) (sources []source, failed bool) {
 	for _, tp := range x.sources {
 		q, err := x.queue(tp)
 		if err == nil {
+			_ = q.part.AwaitConfirmed() // ConfirmedEnds refuses in the right order
 			_, err = q.part.ConfirmedEnds(q.epoch)
 		}
 		if err != nil {
