@@ -1,0 +1,119 @@
+package txn
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// Progress says how far a leader's log is written, and how far all in-sync replicas have synced it.
+type Progress struct {
+	Epoch       metadata.LeaderEpoch // offsets of different epochs cannot be compared
+	End, Synced int64
+}
+
+// Leaderships are the partitions that a broker leads. Both methods return false for any other.
+type Leaderships interface {
+	Look(id string, at metadata.TxnPartition, producerID int64) (Log, bool)
+	Progress(at metadata.TxnPartition) (Progress, bool)
+}
+
+// Keeper decides when a leader may release kept decisions. It notes where a log ends at a moment
+// when the log lacks none of their markers. Once everything below is synced, no power cut can open
+// one of those transactions again.
+//
+// The zero Keeper is ready. It is not safe for concurrent use.
+type Keeper struct{ waits map[keptKey]unsynced }
+
+type keptKey struct {
+	id string
+	at metadata.TxnPartition
+}
+
+// unsynced says that a log needs no marker of the decisions up to revision, as long as it keeps
+// everything below end. It holds in one leader epoch.
+type unsynced struct {
+	revision uint64
+	epoch    metadata.LeaderEpoch
+	end      int64
+}
+
+// Round visits all kept decisions. It returns the logs that have lost a marker (see Log.Lost), and
+// the commands to propose. The next round repeats whatever did not succeed.
+func (k *Keeper) Round(ledger metadata.Ledger, l Leaderships) (lost []Log, releases []metadata.Command) {
+	r := round{leads: l, before: k.waits, waits: map[keptKey]unsynced{}}
+	for kept := range ledger.All() {
+		releases = append(releases, r.visit(kept)...)
+	}
+	k.waits = r.waits
+	return r.lost, releases
+}
+
+type round struct {
+	leads         Leaderships
+	before, waits map[keptKey]unsynced // of the last round, and for the next
+	lost          []Log
+}
+
+// visit returns the releases of one transactional id, one for each revision.
+func (r *round) visit(k *metadata.Kept) (releases []metadata.Command) {
+	var revisions []uint64
+	synced := map[uint64][]metadata.TxnPartition{}
+	for _, p := range k.Partitions {
+		revision, ok := r.synced(k.ID, p)
+		if !ok || revision < p.Decisions[0].Revision { // the run has grown: a release would drop nothing
+			continue
+		}
+		if synced[revision] == nil {
+			revisions = append(revisions, revision)
+		}
+		synced[revision] = append(synced[revision], p.At)
+	}
+	for _, revision := range revisions {
+		releases = append(releases, metadata.ReleaseDecisions(k.ID, revision, synced[revision]))
+	}
+	return releases
+}
+
+// synced returns the revision up to which the decisions of a partition may be released.
+func (r *round) synced(id string, kept metadata.KeptPartition) (uint64, bool) {
+	began, ok := r.leads.Progress(kept.At)
+	if !ok || !r.whole(id, kept) {
+		return 0, false
+	}
+	now, ok := r.leads.Progress(kept.At)
+	if !ok || now.Epoch != began.Epoch {
+		return 0, false
+	}
+	key := keptKey{id, kept.At}
+	w, ok := r.before[key]
+	if !ok || w.epoch != now.Epoch {
+		w = unsynced{revision: kept.Decisions[len(kept.Decisions)-1].Revision, epoch: now.Epoch, end: now.End}
+	}
+	if now.Synced < w.end {
+		r.waits[key] = w
+		return 0, false
+	}
+	return w.revision, true
+}
+
+// whole reports whether the log lacks no marker. The decisions name more than one producer id if the
+// transactional id has used up its epochs.
+func (r *round) whole(id string, kept metadata.KeptPartition) bool {
+	var seen []int64
+	for _, d := range kept.Decisions {
+		if slices.Contains(seen, d.ProducerID) {
+			continue
+		}
+		seen = append(seen, d.ProducerID)
+		l, ok := r.leads.Look(id, kept.At, d.ProducerID)
+		if !ok {
+			return false
+		}
+		if _, lost := l.Lost(); lost {
+			r.lost = append(r.lost, l)
+			return false
+		}
+	}
+	return true
+}
