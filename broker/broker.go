@@ -50,6 +50,8 @@ type Options struct {
 	FetchMaxBytes int // fetch.max.bytes; 0: Kafka's default of 55 MiB
 	SessionSlots  int // max.incremental.fetch.session.cache.slots; 0: Kafka's default of 1,000; -1: none
 
+	SessionBytes int64 // the memory budget's share for fetch sessions; 0: none is set
+
 	// CheckSettings refuses a change of this broker's own settings that it could not apply. It may be nil.
 	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
 
@@ -77,7 +79,8 @@ func New(o Options) *Broker {
 	m := newMetrics(o.Registry)
 	hint := leaderHint{set: o.Set}
 	fetches := &fetchAPI{
-		set: o.Set, hint: hint, sessions: newSessionCache(o.SessionSlots, maxSessionPartitions), metrics: m, guard: o.Guard,
+		set: o.Set, hint: hint, metrics: m, guard: o.Guard,
+		sessions: newSessionCache(o.SessionSlots, sessionPartitions(o.SessionBytes)),
 		maxBytes: o.FetchMaxBytes, converting: newConversions(), check: connectionCheck, pool: &sync.Pool{New: newFetch}, quotas: o.Quotas,
 	}
 	m.watchFetches(fetches)

@@ -244,6 +244,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	})
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
+	budget := newBudget(c, n.registry)
 	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
 	n.handlers = broker.New(broker.Options{
 		CheckSettings: checkLoginChange(n),
@@ -251,6 +252,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
 		Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
+		SessionBytes: budget.SessionBytes,
 	})
 	kctl := kctlapi.New(kctlapi.Options{
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall,
@@ -261,7 +263,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	kctlAPIs := append(kctl.APIs(), private.GroupLags.Queue(kctl.Workers, private.Lags{}, n.model.Lags))
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctlAPIs)...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
-		MaxFrameBytes: int(c.Network.MaxRequestBytes), MemoryBudget: c.Network.QueuedMaxRequestBytes, IdleTimeout: c.Network.IdleTimeout,
+		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: budget, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
 	}
