@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -61,6 +63,18 @@ func (w *World) imageAt(index int) *metadata.Image {
 		w.images = append(w.images, im)
 	}
 	return w.images[index]
+}
+
+// snapshotAt is the image at index as a broker reads it from a snapshot.
+func (w *World) snapshotAt(index int) *metadata.Image {
+	var file bytes.Buffer
+	err := w.imageAt(index).WriteSnapshot(&file)
+	im, readErr := metadata.ReadSnapshot(&file)
+	if err := errors.Join(err, readErr); err != nil {
+		w.fail("snapshot at %d: %v", index, err)
+		return w.imageAt(index)
+	}
+	return im
 }
 
 func (w *World) sayCommand(index int, c metadata.Command, d metadata.Delta, err error) {

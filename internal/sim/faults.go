@@ -43,6 +43,7 @@ const (
 	NoWrites     Fault = "no-writes"     // a disk is full or stalled for a while
 	Deaf         Fault = "deaf"          // a partition's leader can send but not receive
 	Away         Fault = "away"          // a broker is down for longer than delete.retention.ms
+	LateSync     Fault = "late-sync"     // a broker syncs nothing in the background for a while
 )
 
 func allFaults() []Fault {
@@ -89,6 +90,8 @@ func (w *World) inflict(f Fault) {
 		for _, n := range w.nodes {
 			w.stop(n, n.powerCut)
 		}
+	case LateSync:
+		n.syncsFrom = w.now + w.between(500*time.Millisecond, 3*time.Second)
 	case Away:
 		w.goAway(n)
 	case Damage:

@@ -56,7 +56,7 @@ func (r *replica) fetch() {
 	r.inFlight = id
 	fetch := partition.Fetch{
 		Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start, HighWatermark: state.HighWatermark,
-		Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
+		Synced: r.log.SyncedEnd(), Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 	}
 	answered := func(a partition.FetchResponse, p []byte) {
 		if r.inFlight == id && r.follower == f {

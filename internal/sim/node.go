@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/txn"
 )
 
 // node is a machine with a broker on it. A crash loses the fields from life on; the others survive.
@@ -24,6 +25,7 @@ type node struct {
 	left map[part]remnant // what the last end of the process left of each log
 	skew time.Duration
 
+	syncsFrom time.Duration // until then the flusher gets nothing done
 	full      atomic.Bool
 	diskStall atomic.Pointer[files.StallError]
 
@@ -50,6 +52,7 @@ type node struct {
 	cache       *commitlog.FileCache
 	replicas    map[part]*replica
 	controller  *activeController
+	keeper      txn.Keeper
 }
 
 // kept is what a log directory keeps in small files, each written atomically and synced.
@@ -156,14 +159,14 @@ func (n *node) start() {
 	n.image, n.applied = metadata.Empty(), 0
 	if n.voter { // it begins with its snapshot, which may be old
 		n.applied = n.w.rng.IntN(min(n.stored, len(n.w.raft.log)) + 1)
-		n.image = n.w.imageAt(n.applied)
+		n.image = n.w.snapshotAt(n.applied)
 	}
 	n.raftTerm, n.raftLeader, n.leadTerm, n.leads = 0, nil, 0, false
 	n.waiters = map[uint64]func([]error, error){}
 	n.incarnation, n.confirmed = n.w.newID(), false
 	n.cache = commitlog.NewFileCache(64)
 	n.replicas = map[part]*replica{}
-	n.controller = nil
+	n.controller, n.keeper = nil, txn.Keeper{}
 	n.w.logf("broker %d starts", n.id)
 	n.beginMembership()
 	n.later(n.w.between(0, flushEvery), n.flush)
@@ -276,7 +279,7 @@ const (
 // flush is the background flusher: what is older than the interval is synced.
 func (n *node) flush() {
 	for _, r := range n.sorted() {
-		if r.log != nil && n.w.chance(0.7) {
+		if n.w.now >= n.syncsFrom && n.w.chance(0.7) {
 			r.sync()
 		}
 	}
@@ -289,6 +292,7 @@ func (n *node) tick() {
 		r.tick()
 	}
 	n.resign()
+	n.tendKept()
 	n.later(tickEvery, n.tick)
 }
 

@@ -87,7 +87,7 @@ func (o Options) WithTransactions() Options {
 	o.TxnProducers, o.Producers, o.Consumers = 2+rng.IntN(2), 1, 1
 	o.Chaos = min(o.Chaos, 6*time.Second)
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{PowerCut, PowerCutMany, PowerCutMany, Resign}[rng.IntN(4)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{PowerCut, PowerCutMany, PowerCutMany, Resign, LateSync}[rng.IntN(5)])
 	}
 	if rng.IntN(4) == 0 {
 		o.TxnRules.MaxEpoch = 4

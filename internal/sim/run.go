@@ -22,6 +22,7 @@ type Result struct {
 	Simulated  time.Duration // simulated duration of the run
 	Recoveries int64         // unavoidable data losses
 	Commits    int64         // of transactions, acknowledged
+	Rewrites   int64         // of lost markers
 	Passes     int64         // of compaction
 	Recopies   int64         // of followers that had missed tombstones or markers
 }
@@ -40,7 +41,7 @@ func Run(o Options, say io.Writer) Result {
 	}
 	r := Result{
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
-		Commits: w.commitCount, Passes: w.passes, Recopies: w.recopies,
+		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies,
 	}
 	for _, t := range w.truths {
 		r.Recoveries += int64(t.losses)
@@ -257,6 +258,7 @@ func (w *World) endTransactions() {
 	w.await(20*time.Second, "the end of all transactions", func() bool {
 		return len(slices.Collect(w.newest().BusyTxns())) == 0
 	})
+	w.await(20*time.Second, "the release of all decisions", func() bool { return metadata.LedgerOf(w.newest()).Len() == 0 })
 }
 
 func (w *World) inSync() bool {

@@ -79,6 +79,7 @@ func (r *Result) add(o Result) {
 	r.Acked += o.Acked
 	r.Commits += o.Commits
 	r.Passes += o.Passes
+	r.Rewrites += o.Rewrites
 	r.Recopies += o.Recopies
 	r.Recoveries += o.Recoveries
 	r.Simulated += o.Simulated

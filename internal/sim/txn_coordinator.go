@@ -40,10 +40,9 @@ func (n *node) decideAndApply(id string, rule txnRule, done func(txn.Producer, e
 		case certain && (err != nil || d.Done()):
 			done(d.Answer, err)
 		case err != nil || d.Done():
-			n.proposeOne(metadata.SyncTxns{}, func(err error) {
-				if certain = err == nil; certain {
-					decide()
-				}
+			n.catchUp(func() {
+				certain = true
+				decide()
 			})
 		case d.NeedID:
 			n.w.producerIDs++
@@ -63,6 +62,15 @@ func (n *node) decideAndApply(id string, rule txnRule, done func(txn.Producer, e
 		}
 	}
 	decide()
+}
+
+// catchUp calls then once the image is not older than the call; never, if the quorum does not answer.
+func (n *node) catchUp(then func()) {
+	n.proposeOne(metadata.SyncTxns{}, func(err error) {
+		if err == nil {
+			then()
+		}
+	})
 }
 
 // proposeOne proposes a command. done runs as an event of its own, when the partitions have the image.
@@ -116,7 +124,7 @@ func (b *activeController) complete(t *metadata.Txn) {
 			continue
 		}
 		n.call(leader, func(reply func(func())) {
-			leader.mark(t, int32(term), part{at.Topic, topic.Name, at.Partition}, func() { reply(func() { marked(at) }) })
+			leader.mark(t, int32(term), at, func() { reply(func() { marked(at) }) })
 		})
 	}
 }

@@ -10,35 +10,67 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// produceInTxn is a broker's side of a transactional produce request. A batch that begins a
-// transaction in the log is checked against the metadata first.
+// leading returns the replica of a partition that this broker leads, or nil.
+func (n *node) leading(at metadata.TxnPartition) *replica {
+	for p, r := range n.replicas {
+		if p.inTxn() == at && r.leader != nil {
+			return r
+		}
+	}
+	return nil
+}
+
+// Look returns the state of a producer in a partition that this broker leads.
+func (n *node) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
+	r := n.leading(at)
+	if r == nil {
+		return txn.Log{}, false
+	}
+	g, err := r.log.TxnGuard(producerID)
+	return txn.Log{Image: n.image, ID: id, At: at, ProducerID: producerID, Guard: g}, err == nil
+}
+
+// Progress returns how far a partition that this broker leads is written and synced.
+func (n *node) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
+	r := n.leading(at)
+	if r == nil {
+		return txn.Progress{}, false
+	}
+	return txn.Progress{Epoch: r.view.LeaderEpoch, End: r.log.End(), Synced: r.leader.SyncedEnd(r.log.SyncedEnd())}, true
+}
+
+// produceInTxn is a broker's side of a transactional produce request.
 func (n *node) produceInTxn(x *transaction, p part, b batch.Batch, done func(int64, error)) {
-	r := n.replicas[p]
-	if r == nil || r.leader == nil || x.overtaken() {
+	l, ok := n.Look(x.by.id, p.inTxn(), x.producer.ID)
+	if !ok || x.overtaken() {
 		done(-1, errNotLeader)
 		return
 	}
-	g, err := r.log.TxnGuard(x.producer.ID)
-	if err != nil {
-		done(-1, err)
-		return
-	}
-	if g.First >= 0 && g.Epoch == x.producer.Epoch {
+	r := n.replicas[p]
+	if l.Continues(x.producer.Epoch) {
 		r.append(b, -1, done)
 		return
 	}
-	appendGuarded := func(err error) {
-		if err == nil && x.overtaken() {
-			err = errTimeout
-		}
+	store := func(epoch int32) (commitlog.Appended, error) { return r.log.AppendGuarded(b, epoch, n.wall(), l.Guard) }
+	n.addOrVerify(x, p, func(err error) {
 		if err != nil {
 			done(-1, err)
 			return
 		}
-		r.write(b, -1, func(epoch int32) (commitlog.Appended, error) { return r.log.AppendGuarded(b, epoch, n.wall(), g) }, done)
-	}
+		n.endEarlier(x, p, false, func(err error) {
+			if err != nil {
+				done(-1, err)
+				return
+			}
+			r.write(b, -1, store, done)
+		})
+	})
+}
+
+// addOrVerify makes sure that the partition is in the producer's open transaction.
+func (n *node) addOrVerify(x *transaction, p part, done func(error)) {
 	if x.by.bumps {
-		n.decideAndApply(x.by.id, x.adding(p), func(_ txn.Producer, err error) { appendGuarded(err) })
+		n.decideAndApply(x.by.id, x.adding(p), func(_ txn.Producer, err error) { done(err) })
 		return
 	}
 	verify := func() error {
@@ -46,45 +78,100 @@ func (n *node) produceInTxn(x *transaction, p part, b batch.Batch, done func(int
 		return n.w.o.TxnRules.Verify(t, x.producer, p.inTxn())
 	}
 	if verify() == nil {
-		appendGuarded(nil)
+		done(nil)
 		return
 	}
-	n.proposeOne(metadata.SyncTxns{}, func(err error) {
+	n.catchUp(func() { done(verify()) })
+}
+
+// endEarlier writes the marker that must come before a verified batch, if there is one. The batch's
+// guard then fails, and the producer sends it again.
+func (n *node) endEarlier(x *transaction, p part, current bool, done func(error)) {
+	l, ok := n.Look(x.by.id, p.inTxn(), x.producer.ID)
+	if !ok || x.overtaken() {
+		done(errNotLeader)
+		return
+	}
+	switch d, write, err := l.Before(x.producer.Epoch); {
+	case !write:
+		done(err)
+	case !current:
+		n.catchUp(func() { n.endEarlier(x, p, true, done) })
+	default:
+		n.rewrite(l, d, func() { n.endEarlier(x, p, true, done) })
+	}
+}
+
+// mark writes the marker of a decided transaction, after those that were lost. It calls done when
+// the marker is committed or not needed, and otherwise never.
+func (n *node) mark(decided *metadata.Txn, term int32, at metadata.TxnPartition, done func()) {
+	t, known := n.image.Txn(decided.ID)
+	if known && t.Revision > decided.Revision {
+		done()
+		return
+	}
+	l, leads := n.Look(decided.ID, at, decided.ProducerID)
+	if !known || t.Revision < decided.Revision || !leads {
+		return
+	}
+	if d, lost := l.Lost(); lost {
+		n.rewrite(l, d, func() { n.mark(decided, term, at, done) })
+		return
+	}
+	switch d, needed := l.Ending(t); {
+	case !needed:
+		done()
+	case !l.Has(d):
+		n.writeMarker(l, d, term, func(err error) {
+			if err == nil || errors.As(err, new(*producer.EpochError)) {
+				done()
+			}
+		})
+	case n.leading(at).log.HighWatermark() > l.Guard.Marker:
+		done()
+	}
+}
+
+// rewrite writes the marker of a completed decision, and calls then if it was committed.
+func (n *node) rewrite(l txn.Log, d metadata.Decision, then func()) {
+	n.w.logf("broker %d writes a lost marker of %s: %+v, guard %+v", n.id, l.ID, d, l.Guard)
+	n.writeMarker(l, d, int32(n.raftTerm), func(err error) {
 		if err == nil {
-			appendGuarded(verify())
+			n.w.rewrites++
+			n.later(0, then)
 		}
 	})
 }
 
-// mark writes the marker of a decided transaction, and calls done when it is committed or not needed.
-func (n *node) mark(decided *metadata.Txn, term int32, p part, done func()) {
-	t, ok := n.image.Txn(decided.ID)
-	r := n.replicas[p]
-	switch {
-	case !ok || t.Revision < decided.Revision:
-		return
-	case t.Revision > decided.Revision:
-		done()
-		return
-	case r == nil || r.leader == nil:
-		return
+func (n *node) writeMarker(l txn.Log, d metadata.Decision, term int32, done func(error)) {
+	r, b := n.leading(l.At), txn.Marker(d, term, n.wall().UnixMilli())
+	store := func(epoch int32) (commitlog.Appended, error) {
+		return r.log.AppendMarkerGuarded(b, epoch, n.wall(), l.Guard)
 	}
-	g, err := r.log.TxnGuard(t.ProducerID)
-	if err != nil {
-		return
-	}
-	epoch := t.Epoch
-	if g.First >= 0 {
-		epoch = max(epoch, g.Epoch)
-	}
-	b := batch.EndTxnMarker(batch.Marker{
-		ProducerID: t.ProducerID, ProducerEpoch: epoch, Commit: t.State == metadata.TxnPrepareCommit,
-		CoordinatorEpoch: term, Timestamp: n.wall().UnixMilli(),
+	r.write(b, -1, store, func(_ int64, err error) {
+		if err == errShrunk { // no reason to repeat a marker
+			err = nil
+		}
+		done(err)
 	})
-	r.write(b, -1, func(epoch int32) (commitlog.Appended, error) { return r.log.AppendMarkerGuarded(b, epoch, n.wall(), g) },
-		func(_ int64, err error) {
-			if err == nil || err == errShrunk || errors.As(err, new(*producer.EpochError)) {
-				done()
-			}
-		})
+}
+
+// tendKept releases the decisions whose markers are synced, and writes lost markers on a current image.
+func (n *node) tendKept() {
+	round := func() []txn.Log {
+		lost, releases := n.keeper.Round(metadata.LedgerOf(n.image), n)
+		if len(releases) > 0 {
+			n.propose(releases, func([]error, error) {})
+		}
+		return lost
+	}
+	if len(round()) == 0 {
+		return
+	}
+	n.catchUp(func() {
+		for _, l := range round() {
+			d, _ := l.Lost()
+			n.rewrite(l, d, func() {})
+		}
+	})
 }

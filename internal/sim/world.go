@@ -46,6 +46,7 @@ type World struct {
 	commits      map[metadata.PrepareTxn]*transaction // proposed
 	txnCount     int
 	commitCount  int64 // acknowledged
+	rewrites     int64 // of lost markers
 	passes       int64 // of compaction
 	recopies     int64 // of followers that had missed removals
 
