@@ -44,6 +44,7 @@ const (
 	Deaf         Fault = "deaf"          // a partition's leader can send but not receive
 	Away         Fault = "away"          // a broker is down for longer than delete.retention.ms
 	LateSync     Fault = "late-sync"     // a broker syncs nothing in the background for a while
+	Usurp        Fault = "usurp"         // a leader goes deaf while its ISR is at the minimum
 )
 
 func allFaults() []Fault {
@@ -92,6 +93,8 @@ func (w *World) inflict(f Fault) {
 		}
 	case LateSync:
 		n.syncsFrom = w.now + w.between(500*time.Millisecond, 3*time.Second)
+	case Usurp:
+		w.usurp(n)
 	case Away:
 		w.goAway(n)
 	case Damage:

@@ -104,6 +104,9 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 		return
 	}
 	r.act(r.leader.Fetched(x, r.n.mono()))
+	if sent := x.Session.LastContact().Sent; sent.After(r.fetchedAt) {
+		r.fetchedAt = sent
+	}
 	bytes, err := r.read(q.From, r.log.End(), r.n.w.o.FetchBytes)
 	if err != nil {
 		r.n.w.fail("%s: read at %d: %v", r, q.From, err)

@@ -112,7 +112,7 @@ func (o Options) WithCompaction() Options {
 	o.FetchBytes = 256 << rng.IntN(4)
 	o.Chaos, o.Consumers = min(o.Chaos, 6*time.Second), 1
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{Away, Away, KillLeader}[rng.IntN(3)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{Away, Away, Away, KillLeader, Usurp}[rng.IntN(5)])
 	}
 	return o
 }

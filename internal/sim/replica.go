@@ -34,6 +34,8 @@ type replica struct {
 	parked   []*parkedFetch
 	fsync    bool // only what is synced counts for the high watermark
 	syncing  bool
+
+	fetchedAt time.Time // when a follower last sent a fetch that counted
 }
 
 // wait is a produce with acks=all until the high watermark passes it.
@@ -235,6 +237,7 @@ func (r *replica) endWaits(err error) {
 func (r *replica) tick() {
 	if r.leader != nil {
 		r.act(r.leader.Tick(r.n.mono()))
+		r.confirm()
 	}
 	if r.follower != nil && r.inFlight == 0 {
 		r.fetch()

@@ -20,7 +20,8 @@ var (
 // regressions are seeds that found something once, in the product or in the simulator.
 var regressions = []uint64{8, 14, 31, 42, 60, 73, 91, 272, 314, 1959}
 
-// TestSimulation runs many seeds. A failure names its seed: go test ./internal/sim -run TestSimulation -seed=N tells all.
+// TestSimulation runs many seeds, and a part as many with transactions, compaction, and both. A failure
+// names its seed: go test ./internal/sim -run TestSimulation -seed=N tells all.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
 		r := Run(Draw(*one), os.Stdout)
@@ -34,15 +35,25 @@ func TestSimulation(t *testing.T) {
 	for i := range *seeds {
 		all = append(all, *first+uint64(i))
 	}
+	for _, features := range []uint64{TransactionSeeds, CompactionSeeds, TransactionSeeds + CompactionSeeds} {
+		for i := range *seeds / 5 {
+			if *first < TransactionSeeds { // a higher one has chosen its features
+				all = append(all, features+*first+uint64(i))
+			}
+		}
+	}
 	began := time.Now()
-	sum := runAll(t, all)
+	sum := runAll(t, all, Draw)
 	took := time.Since(began)
-	t.Logf("%d seeds in %s, %.1f simulated hours, %d faults, %d records acknowledged, %d partitions lost what nobody could keep, %d events, %.0f a second",
-		len(all), took.Round(time.Second), sum.Simulated.Hours(), sum.Faults, sum.Acked, sum.Recoveries, sum.Events, float64(sum.Events)/took.Seconds())
+	t.Logf("%d seeds in %s, %.1f simulated hours, %d faults, %d events, %.0f a second", len(all),
+		took.Round(time.Second), sum.Simulated.Hours(), sum.Faults, sum.Events, float64(sum.Events)/took.Seconds())
+	t.Logf("%d records acknowledged, %d partitions lost what nobody could keep", sum.Acked, sum.Recoveries)
+	t.Logf("%d transactions committed, %d lost markers written, %d passes of compaction, %d replicas copied again",
+		sum.Commits, sum.Rewrites, sum.Passes, sum.Recopies)
 }
 
 // runAll runs seeds on all processors; each world by itself is on one goroutine.
-func runAll(t *testing.T, all []uint64) (sum Result) {
+func runAll(t *testing.T, all []uint64, draw func(uint64) Options) (sum Result) {
 	var mu sync.Mutex
 	var next, broken atomic.Int64
 	var workers sync.WaitGroup
@@ -50,16 +61,16 @@ func runAll(t *testing.T, all []uint64) (sum Result) {
 		workers.Go(func() {
 			for {
 				i := int(next.Add(1) - 1)
-				if i >= len(all) || broken.Load() >= 30 {
+				if i >= len(all) || broken.Load() >= 10 {
 					return
 				}
-				r := Run(Draw(all[i]), nil)
+				r := Run(draw(all[i]), nil)
 				if r.Err != nil {
 					broken.Add(1)
 					t.Errorf("seed %d: %v\n%s", all[i], r.Err, r.Options)
 				}
 				if i%100 == 0 { // a seed replays bit for bit
-					if again := Run(Draw(all[i]), io.Discard); again.Trace != r.Trace {
+					if again := Run(draw(all[i]), io.Discard); again.Trace != r.Trace {
 						t.Errorf("seed %d: two runs have traces %x and %x", all[i], r.Trace, again.Trace)
 					}
 				}
@@ -166,6 +177,15 @@ func TestDeafLeaders(t *testing.T) {
 	biased(t, 20, func(o Options) Options {
 		o = o.Only(Deaf)
 		o.Chaos, o.FaultEvery = 10*time.Second, 4*time.Second
+		return o
+	})
+}
+
+// TestDeafLeadersWithASmallInSyncSet: replicas outside a leader's ISR may form an ISR elsewhere.
+func TestDeafLeadersWithASmallInSyncSet(t *testing.T) {
+	biased(t, 10, func(o Options) Options {
+		o = o.Only(Usurp)
+		o.Chaos, o.FaultEvery, o.MaxLag = 10*time.Second, 4*time.Second, 300*time.Millisecond
 		return o
 	})
 }

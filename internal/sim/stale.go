@@ -3,20 +3,38 @@ package sim
 import (
 	"slices"
 	"time"
+
+	"github.com/karstlog/karst/cluster/partition"
 )
 
 // confirmWindow is how long a replaced leader may still count as confirmed.
 const confirmWindow = 2 * time.Second
 
-// watchStaleLeaders plays a new group member that knows a committed offset and asks each replica that considers itself the leader.
-// A leader cannot know of replicas or a min.insync.replicas that changed after it was cut off, so such worlds are left out.
+// confirm checks a leader's standing, and gets the controller's confirmation if it asks for one.
+// That is a barrier, which passes if the broker reaches the quorum and has applied all of its log.
+func (r *replica) confirm() {
+	n, quorum := r.n, r.n.w.raft
+	if !r.leader.Check(partition.Evidence{}, n.mono()).NeedsController {
+		return
+	}
+	if l := quorum.leader; l != nil && quorum.sound(l) && n.w.net.both(n.host, l.host) && n.applied == len(quorum.log) {
+		r.leader.ControllerConfirmed(n.mono())
+	}
+}
+
+// watchStaleLeaders plays a new group member that knows a committed offset and asks each replica
+// that considers itself the leader.
 func (w *World) watchStaleLeaders() {
-	if w.healed || slices.Contains(w.o.Faults, Bar) || slices.Contains(w.o.Faults, Reassign) {
+	if w.healed {
 		return
 	}
 	for _, n := range w.nodes {
 		for _, r := range n.sorted() {
-			if t := w.truthOf(r.part); r.leader != nil && r.view.LeaderEpoch < t.epoch && r.log.End() < t.firm {
+			t := w.truthOf(r.part)
+			if r.leader == nil || r.view.LeaderEpoch >= t.epoch || t.firm == 0 {
+				continue
+			}
+			if r.log.End() < t.firm || t.recs[t.firm-1].epoch > int32(r.view.LeaderEpoch) {
 				w.checkStale(r, t.firm)
 			}
 		}
@@ -24,17 +42,42 @@ func (w *World) watchStaleLeaders() {
 	w.after(200*time.Millisecond, w.watchStaleLeaders)
 }
 
-// checkStale follows a replaced leader whose log ends below a committed offset. It must never call that offset out of
-// range. If its ISR has all replicas, it must be unconfirmed one window later.
+// checkStale follows a replaced leader that lacks a committed offset. It must never call that offset
+// out of range, and must be unconfirmed one window later. A leader cannot know of replicas or a
+// min.insync.replicas that changed after it was cut off. In such worlds a follower may mislead it.
 func (w *World) checkStale(r *replica, committed int64) {
 	leader, asked := r.leader, r.n.mono()
-	w.after(confirmWindow, func() {
+	mayMislead := slices.Contains(w.o.Faults, Bar) || slices.Contains(w.o.Faults, Reassign)
+	w.after(confirmWindow+time.Millisecond, func() {
 		switch {
-		case r.leader != leader:
+		case r.leader != leader || mayMislead && !r.fetchedAt.Before(asked):
 		case leader.ConfirmedSince(asked):
 			w.fail("%s was replaced, and calls the committed offset %d out of range", r, committed)
-		case len(r.view.ISR) == len(r.view.Replicas) && leader.Confirmed(r.n.mono()):
+		case leader.Confirmed(r.n.mono()):
 			w.fail("%s was replaced %s ago, and still counts as confirmed", r, confirmWindow)
+		}
+	})
+}
+
+// usurp shrinks the ISR of some leader by a crash, and then makes that leader deaf. The crashed
+// broker returns and joins the ISR of the next leader, of which the old one knows nothing.
+func (w *World) usurp(other *node) {
+	leader := w.someLeader()
+	if leader == nil || leader == other || !other.up {
+		return
+	}
+	other.crash()
+	w.after(w.between(500*time.Millisecond, 1500*time.Millisecond), func() {
+		if w.healed {
+			return
+		}
+		for _, m := range w.nodes {
+			l := link{m.host, leader.host}
+			w.net.cut[l] = true
+			w.after(6*time.Second, func() { delete(w.net.cut, l) })
+		}
+		if !other.up {
+			other.start()
 		}
 	})
 }
