@@ -3,108 +3,138 @@ package console
 import (
 	"fmt"
 	"slices"
-	"sync"
+	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
 
-// diskWarning is the share of a disk from which it counts as filling.
-const diskWarning page.Percent = 90
+var tones = map[health.Severity]page.Tone{health.Critical: page.Bad, health.Warning: page.Warn, health.Info: page.Info}
 
-// findings has rows by severity.
-type findings map[page.Tone][][]any
-
-var severities = map[page.Tone]string{page.Bad: "critical", page.Warn: "warning", page.Info: "info"}
-
-func (f findings) add(tone page.Tone, id string, subject any, evidence, fix string) {
-	f[tone] = append(f[tone], []any{badge(tone, severities[tone]), id, subject, evidence, fix})
-}
-
-func (f findings) show(v *visit) {
+// showFindings shows findings, the most urgent first. Exports also have the column ID, because their
+// column Finding keeps the names that the console has released.
+func showFindings(v *visit, found []health.Finding) {
 	switch {
-	case len(f[page.Bad]) > 0:
-		v.Note(page.Bad, "Critical: data or service is at risk now. See the findings.")
-	case len(f[page.Warn]) > 0:
-		v.Note(page.Warn, "Degraded: the cluster needs attention. See the findings.")
-	default:
+	case len(found) == 0 || found[0].Severity == health.Info:
 		v.Note(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
+	case found[0].Severity == health.Critical:
+		v.Note(page.Bad, "Critical: data or service is at risk now. See the findings.")
+	default:
+		v.Note(page.Warn, "Degraded: the cluster needs attention. See the findings.")
 	}
-	if len(f) > 0 || v.Format() != "" {
-		v.Table("Findings", "Severity, Finding, Subject, Evidence, Fix", slices.Concat(f[page.Bad], f[page.Warn], f[page.Info]))
+	var rows [][]any
+	for _, f := range found {
+		f = censored(v, f)
+		row := []any{badge(tones[f.Severity], string(f.Severity)), f.ID, subjectLink(f), f.Evidence, f.Fix}
+		if v.Format() != "" {
+			row[1] = releasedName(v, f)
+			row = append(row, f.ID)
+		}
+		rows = append(rows, row)
+	}
+	if v.Format() != "" {
+		v.Table("Findings", "Severity, Finding, Subject, Evidence, Fix, ID", rows)
+	} else if len(rows) > 0 {
+		v.Table("Findings", "Severity, Finding, Subject, Evidence, Fix", rows)
 	}
 }
 
-// examine finds what the view shows without asking any broker.
-func examine(view *readmodel.View) findings {
-	f := findings{}
-	if view.Controller < 0 {
-		f.add(page.Bad, "no-controller", link("quorum", "/quorum"), "the metadata log has no leader", "start a majority of the voters")
-	}
-	count := func(tone page.Tone, id string, n int, what, fix string) {
-		if n > 0 {
-			evidence := fmt.Sprintf("%d of %d partitions %s", n, view.Health.Partitions, what)
-			f.add(tone, id, link("topics", "/topics?topics.sort=-health"), evidence, fix)
+func releasedName(v *visit, f health.Finding) string {
+	switch f.ID {
+	case "replicas-differ":
+		return "log-differs"
+	case "replica-ahead":
+		return "log-ahead"
+	case "retention-held":
+		return "log-held"
+	case "broker-down":
+		if slices.ContainsFunc(v.view.Brokers, func(b readmodel.Broker) bool {
+			return health.BrokerSubject(b.ID) == f.Subject && b.State != "fenced"
+		}) {
+			return "broker-silent"
 		}
 	}
-	count(page.Bad, "leaderless", view.Leaderless, "have no leader", "start the brokers that hold their replicas")
-	count(page.Bad, "under-min-isr", view.UnderMinISR, "refuse acks=all", "bring their replicas back, or lower min.insync.replicas")
-	count(page.Warn, "under-replicated", view.UnderReplicated, "have replicas out of sync", "check the followers' disks and network")
+	return f.ID
+}
+
+// censored removes from a finding what the user's ACLs hide on other pages.
+func censored(v *visit, f health.Finding) health.Finding {
+	kind, name := acl.Cluster, acl.ClusterName
+	if f.Topic != "" {
+		kind, name = acl.Topic, f.Topic
+	}
+	hidden := health.Finding{ID: f.ID, Severity: f.Severity, Subject: "the cluster", Fix: "ask a user who has that right"}
+	switch {
+	case f.Topic != "" && !v.seesTopic(f.Topic):
+		hidden.Evidence = "in a topic that you may not describe"
+	case f.Setting && !v.may(acl.DescribeConfigs, kind, name):
+		hidden.Evidence = "in settings that you may not describe"
+	default:
+		return f
+	}
+	return hidden
+}
+
+func subjectLink(f health.Finding) any {
+	var id int32
+	switch _, err := fmt.Sscanf(f.Subject, "broker %d", &id); {
+	case err == nil:
+		return link(f.Subject, fmt.Sprint("/broker?id=", id))
+	case f.Topic != "":
+		return link(f.Subject, named("/topic", f.Topic))
+	case f.ID == "no-controller":
+		return link(f.Subject, "/quorum")
+	case f.ID == "leaderless" || strings.HasPrefix(f.ID, "under-"):
+		return link(f.Subject, "/topics?topics.sort=-health")
+	}
+	return f.Subject
+}
+
+// clusterOf is the part of a snapshot that the view has, so that the overview asks no broker.
+func clusterOf(view *readmodel.View) health.Cluster {
+	c := health.Cluster{Nodes: map[int32]private.Node{}}
+	c.Controller = view.Controller
+	c.Partitions = private.Partitions{
+		Total: view.Health.Partitions, Leaderless: view.Leaderless, UnderReplicated: view.UnderReplicated,
+		UnderMinISR: view.UnderMinISR, Moving: view.Moving,
+	}
 	for _, b := range view.Brokers {
-		subject := link(fmt.Sprint("broker ", b.ID), fmt.Sprint("/broker?id=", b.ID))
-		switch {
-		case b.State == "fenced":
-			f.add(page.Warn, "broker-down", subject, "it is fenced", "start it, or remove it with kctl broker remove")
-		case b.Silent != "":
-			f.add(page.Warn, "broker-silent", subject, b.Silent, "check its log, its release and its cluster port")
-		case b.State == "draining":
-			f.add(page.Warn, "broker-draining", subject, "it is kept from leading", "restart or undrain it")
-		}
+		c.Brokers = append(c.Brokers, private.Broker{ID: b.ID, State: b.State, Replicas: b.Replicas})
 		if b.Node != nil {
-			f.examineNode(subject, b.Node)
-		}
-		for _, c := range b.Security.Certificates {
-			if state := certificateState(c); state.Tone != page.Good {
-				evidence := fmt.Sprintf("the certificate of %s is valid until %s", c.Listener, c.Expires.UTC().Format(time.DateTime))
-				f.add(state.Tone, "certificate-"+state.Text, subject, evidence, "renew it; the broker logs why it rejects a renewal")
-			}
+			c.Nodes[b.ID] = *b.Node
 		}
 	}
-	return f
+	addCertificates(c, view)
+	return c
+}
+
+// addCertificates covers the brokers of level 2 that report theirs to the read model only.
+func addCertificates(c health.Cluster, view *readmodel.View) {
+	for _, b := range view.Brokers {
+		if n, ok := c.Nodes[b.ID]; ok && len(n.Certificates) == 0 {
+			for _, certificate := range b.Security.Certificates {
+				n.Certificates = append(n.Certificates, private.Certificate(certificate))
+			}
+			c.Nodes[b.ID] = n
+		}
+	}
 }
 
 func certificateState(c readmodel.Certificate) page.Badge {
-	switch {
-	case time.Now().After(c.Expires):
-		return badge(page.Bad, "expired")
-	case c.Rejected:
-		return badge(page.Warn, "renewal-rejected")
-	case c.Expiring:
-		return badge(page.Warn, "expiring")
-	}
-	return badge(page.Good, "valid")
-}
-
-func (f findings) examineNode(subject any, n *private.Node) {
-	for _, d := range n.DirProblems {
-		f.add(page.Bad, "dir-"+d.Kind, subject, d.Path+": "+d.Reason, "check the disk and its free space")
-	}
-	for _, d := range n.Dirs {
-		if used(d) >= diskWarning {
-			f.add(page.Warn, "disk-filling", subject, fmt.Sprintf("%s is %d%% full", d.Path, used(d)), "add space or shorten retention")
-		}
-	}
-	if n.MetadataError != "" {
-		f.add(page.Bad, "metadata-stalled", subject, n.MetadataError, "check the disk of its data directory")
-	}
-	if n.OfflineReplicas > 0 {
-		f.add(page.Bad, "replicas-offline", subject, fmt.Sprintf("it cannot serve %d replicas", n.OfflineReplicas), "run kctl doctor")
-	}
-	for _, s := range n.Strangers {
-		f.add(page.Warn, "foreign-cluster", subject, s.Addr+" belongs to cluster "+s.ClusterID, "correct the join addresses")
+	switch state := health.CertificateState(private.Certificate(c), time.Now()); state {
+	case health.Valid:
+		return badge(page.Good, state)
+	case health.Expired:
+		return badge(page.Bad, state)
+	default:
+		return badge(page.Warn, state)
 	}
 }
 
@@ -117,7 +147,7 @@ func used(d private.Directory) page.Percent {
 
 func overviewPage(v *visit) error {
 	view := v.view
-	examine(view).show(v)
+	showFindings(v, health.Examine(&health.Snapshot{Cluster: clusterOf(view), Taken: time.Now()}, health.Checks()))
 	v.Tile("Brokers", fmt.Sprintf("%d of %d", len(reporting(v)), len(view.Brokers)))
 	v.Tile("Partitions", view.Health.Partitions)
 	v.Tile("Leaderless", view.Leaderless)
@@ -142,39 +172,21 @@ func overviewPage(v *visit) error {
 }
 
 func doctorPage(v *visit) error {
-	f, ids := examine(v.view), reporting(v)
-	ctx, cancel := v.briefly()
-	defer cancel()
-	logs, failures := make([]private.Logs, len(ids)), make([]error, len(ids))
-	var wg sync.WaitGroup
-	for i, id := range ids {
-		wg.Go(func() { logs[i], failures[i] = private.DescribeLogs.Call(ctx, requester(v, id), private.Empty{}) })
+	client := ops.Client{Kafka: v.client, Derive: func(more ...kgo.Opt) (*kgo.Client, error) {
+		return v.Relay.Client(v.principal, v.host, more...)
+	}}
+	cluster, err := client.Survey(v.ctx)
+	if err != nil {
+		return err
 	}
-	wg.Wait()
-	for i, id := range ids {
-		subject := fmt.Sprint("broker ", id)
-		if err := failures[i]; err != nil {
-			f.add(page.Warn, "broker-silent", subject, err.Error(), "check its log and its cluster port")
-		}
-		for _, l := range logs[i].Logs {
-			tone, evidence := page.Bad, "in a topic that you may not describe"
-			if l.Kind == private.LogHeld {
-				tone = page.Warn
-			}
-			if v.seesTopic(l.Topic) {
-				evidence = fmt.Sprintf("%s-%d: %s", l.Topic, l.Partition, l.Reason)
-			}
-			f.add(tone, "log-"+l.Kind, subject, evidence, "kctl doctor prints the steps")
-		}
+	addCertificates(cluster, v.view)
+	snapshot, err := client.Gather(v.ctx, cluster, health.Checks())
+	if err != nil {
+		return err
 	}
-	for _, t := range v.view.Topics {
-		if t.ReplicationFactor == 1 && len(v.view.Brokers) > 1 && v.seesTopic(t.Name) {
-			f.add(page.Info, "single-replica", topicLink(t.Name), "one broken disk destroys it", "add replicas with kctl partition reassign")
-		}
-	}
-	f.show(v)
-	v.Note(page.Info, "This page checks the quorum, brokers, disks, certificates, replicas and logs. "+
-		"The command below also checks listeners, clocks, topic settings and the host.")
+	client.LookAgain(v.ctx, snapshot, health.Checks())
+	showFindings(v, health.Examine(snapshot, health.Checks()))
+	v.Note(page.Info, "The command below has the same findings. It also checks addresses and clocks from where it runs, and the host.")
 	v.Command = "kctl doctor"
 	return nil
 }

@@ -12,10 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -47,7 +48,7 @@ func transactionsPage(v *visit) error {
 	}
 	v.Table("Open transactions", "Transactional ID, State, Producer, Partitions, Age, Timeout", open)
 	v.Table("Waiting partitions", "Topic, Partition, Last stable, Records held back", held)
-	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write", hanging(v, waiting))
+	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write, Outcome", hanging(v, waiting))
 	v.Command = "kctl txn find-hanging"
 	return nil
 }
@@ -60,7 +61,7 @@ type waitingPartition struct {
 	readmodel.Partition
 }
 
-// hanging lists the transactions that a partition holds open and the metadata does not know. To rule out one that just began
+// hanging lists the transactions that a partition holds open and no coordinator will end. To rule out one that just began
 // or ended, it must be open both before the metadata is read, in the view, and afterwards.
 func hanging(v *visit, waiting []waitingPartition) (rows [][]any) {
 	slices.SortFunc(waiting, func(a, b waitingPartition) int {
@@ -78,24 +79,30 @@ func hanging(v *visit, waiting []waitingPartition) (rows [][]any) {
 		v.Incomplete(fmt.Sprintf("%d of %d waiting partitions were searched for hanging transactions: up to %d that you may read.",
 			len(ends), len(waiting), maxSearched))
 	}
-	known := map[int64]*metadata.Txn{}
-	for t := range v.Image().BusyTxns() {
-		known[t.ProducerID] = t
-	}
+	im := v.Image()
+	var open []private.OpenTxn
+	written := map[private.OpenTxn]time.Time{}
 	for _, p := range producersOf(v, set) {
 		start := readmodel.Count(p.CurrentTxnStartOffset)
-		if !start.Known() || start >= ends[group.TopicPartition{Topic: p.Topic, Partition: p.Partition}] {
-			continue
-		}
-		topic, _ := v.view.Image.Topic(p.Topic)
-		if t := known[p.ProducerID]; t == nil || !t.Has(metadata.TxnPartition{Topic: topic.ID, Partition: p.Partition}) {
-			rows = append(rows, []any{
-				topicLink(p.Topic), page.ID(p.Partition), page.ID(p.ProducerID), page.ID(start), time.UnixMilli(p.LastTimestamp),
-			})
+		if start.Known() && start < ends[group.TopicPartition{Topic: p.Topic, Partition: p.Partition}] {
+			t := private.OpenTxn{
+				Topic: p.Topic, Partition: p.Partition, ProducerID: p.ProducerID, Epoch: p.ProducerEpoch, Start: int64(start),
+			}
+			open, written[t] = append(open, t), time.UnixMilli(p.LastTimestamp)
 		}
 	}
+	for _, t := range health.Consult(im, open) {
+		if !health.Hangs(t) {
+			continue
+		}
+		outcome := string(health.OutcomeOf(t))
+		t.Coordinator = nil
+		rows = append(rows, []any{
+			topicLink(t.Topic), page.ID(t.Partition), page.ID(t.ProducerID), page.ID(t.Start), written[t], outcome,
+		})
+	}
 	if len(rows) > 0 {
-		v.Note(page.Warn, "Hanging transactions block read_committed consumers. Confirm with the command below, then use kctl txn abort.")
+		v.Note(page.Warn, "Hanging transactions block read_committed consumers. The command below confirms them and says how to end them.")
 	}
 	return rows
 }

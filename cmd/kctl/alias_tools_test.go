@@ -64,7 +64,7 @@ func TestQuorumAliasShowsEveryBroker(t *testing.T) {
 
 func TestTransactionsAlias(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("transaction.partition.verification.enable", "false"))
-	hang(t, b)
+	hang(t, b.Bootstrap()[0], "t", 0)
 	openTxn(t, b, "pay-3")
 	const headingsOnly = `^.*\t\n$`
 	tool := toolAt(t, "kafka-transactions", b.Bootstrap())

@@ -104,6 +104,7 @@ func (e *examples) startCluster() {
 		e.cluster.Stop()
 	}
 	e.cluster = karsttest.StartCluster(e.T, 3, quickGroups(karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+		karsttest.Setting("transaction.partition.verification.enable", "false"), // for a transaction that hangs
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"),
 		karsttest.Setting("share.coordinator.state.topic.replication.factor", "2"),
 		karsttest.Setting("default.replication.factor", "1"), karsttest.Setting("offsets.topic.replication.factor", "2"))...)
@@ -138,6 +139,10 @@ func (e *examples) arrange(line string) (undo func()) {
 		e.fill("orders", "new", 1)
 	case has(`--members 3`):
 		return e.members(3)
+	case has(`txn commit`):
+		e.restore()
+		hang(e.T, e.addr, "orders", 1)
+		return e.restore
 	case has(`pay-3|--start-offset`):
 		e.restore()
 		return e.openTransaction()

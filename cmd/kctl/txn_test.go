@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -69,7 +70,7 @@ func TestTransactionsAreListedAndAborted(t *testing.T) {
 // TestHangingTransactionIsFoundAndAborted makes one that no coordinator knows, which takes a broker that does not ask.
 func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("transaction.partition.verification.enable", "false"))
-	hang(t, b)
+	hang(t, b.Bootstrap()[0], "t", 0)
 	at := func(args ...string) (int, string) {
 		stdout, stderr, status := execute(t, "", append(args, "-b", b.Bootstrap()[0])...)
 		return status, stdout + stderr
@@ -89,7 +90,8 @@ func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
 	}
 }
 
-func hang(t *testing.T, b *karsttest.Broker) {
+// hang writes a transactional record of a producer that no coordinator knows.
+func hang(t *testing.T, addr, topic string, partition int32) {
 	t.Helper()
 	build := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: 4711, Transactional: true})
 	if err := build.Append(batch.Record{Value: []byte("hangs")}); err != nil {
@@ -99,7 +101,7 @@ func hang(t *testing.T, b *karsttest.Broker) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cl, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(addr))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,12 +110,16 @@ func hang(t *testing.T, b *karsttest.Broker) {
 	req := kmsg.NewPtrProduceRequest()
 	req.Version, req.TransactionID, req.Acks, req.TimeoutMillis = 9, &id, -1, 10_000
 	rt := kmsg.NewProduceRequestTopic()
-	rt.Topic = "t"
+	rt.Topic = topic
 	rp := kmsg.NewProduceRequestTopicPartition()
-	rp.Records = records
+	rp.Partition, rp.Records = partition, records
 	rt.Partitions = append(rt.Partitions, rp)
 	req.Topics = append(req.Topics, rt)
-	resp, err := cl.Broker(1).Request(context.Background(), pinned{req})
+	topics, err := kadm.NewClient(cl).ListTopics(t.Context(), topic)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp, err := cl.Broker(int(topics[topic].Partitions[partition].Leader)).Request(context.Background(), pinned{req})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -129,8 +129,9 @@ func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo
 		}
 		return c, nil
 	}
-	return kgo.NewClient(append(more,
-		kgo.SeedBrokers(seed), kgo.Dialer(dial), kgo.ClientID("karst-console"), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
+	opts := append([]kgo.Opt{kgo.SeedBrokers(seed)}, more...) // more may name an advertised address instead
+	return kgo.NewClient(append(opts,
+		kgo.Dialer(dial), kgo.ClientID("karst-console"), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
 		kgo.SoftwareNameAndVersion("kctl", "console"), kgo.MaxVersions(nil), // for the private requests
 	)...)
 }

@@ -20,6 +20,10 @@ type Logs struct {
 	Settings []Setting `json:"settings,omitempty"`
 	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
 	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
+	// Hanging lists the hanging transactions in the partitions that the broker leads. TxnsSearched is
+	// false if it has not looked: it lacks current metadata, or runs a release up to level 2.
+	Hanging      []OpenTxn `json:"hanging_transactions,omitempty"`
+	TxnsSearched bool      `json:"transactions_searched,omitempty"`
 }
 
 // Setting is a value that a release stored or ran with, and that would be refused or read

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -101,6 +102,17 @@ type Node struct {
 	Strangers     []Stranger `json:"strangers,omitempty"`
 	// OfflineReplicas counts the replicas that it cannot serve. The last one of a partition still leads in the metadata.
 	OfflineReplicas int `json:"offline_replicas,omitempty"`
+	// Certificates are those of its TLS listeners. Releases up to level 2 send none.
+	Certificates []Certificate `json:"certificates,omitempty"`
+}
+
+// Certificate is the one that a listener uses.
+type Certificate struct {
+	Listener string    `json:"listener"`
+	Subject  string    `json:"subject"`
+	Expires  time.Time `json:"expires"`
+	Expiring bool      `json:"expiring"` // it is time to renew it
+	Rejected bool      `json:"renewal_rejected"`
 }
 
 // Stranger is a broker of another cluster at an address where a member was expected.

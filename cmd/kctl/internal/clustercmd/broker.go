@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -27,7 +28,7 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 				Description: cmdline.Describe("", "kctl broker list", "kctl broker list -o json"),
 				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
 				Action: output.Listing(s, nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk"),
-					func(s *ui.Session, c *cli.Context) ([]NodeRow, error) {
+					func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 						return listMembers(s, c)
 					}),
 			},

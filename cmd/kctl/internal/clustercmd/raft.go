@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -94,7 +95,7 @@ func raftTransfer(s *ui.Session, c *cli.Context) error {
 }
 
 // transferController makes the controller hand over, and returns the cluster once the election has ended.
-func transferController(ctx context.Context, l *admin.Client, before Snapshot) (Snapshot, error) {
+func transferController(ctx context.Context, l *admin.Client, before health.Cluster) (health.Cluster, error) {
 	b, closeIt, err := dialBroker(l, before, before.Controller)
 	if err != nil {
 		return before, err

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/health"
 )
 
 func clusterStatusCommand(s *ui.Session) *cli.Command {
@@ -38,9 +39,9 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 				return err
 			}
 			if p.Format != "table" && p.Format != "wide" {
-				return output.PrintRows(p, cols, sn.Rows())
+				return output.PrintRows(p, cols, sn.Members())
 			}
-			return sn.print(s, p, cols)
+			return printStatus(s, sn, p, cols)
 		},
 	}
 }
@@ -56,24 +57,24 @@ func ReportWidth(s *ui.Session) int {
 	return s.Width()
 }
 
-func (sn Snapshot) print(s *ui.Session, p *output.Printer, cols []output.Column[NodeRow]) error {
+func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []output.Column[health.Member]) error {
 	width := ReportWidth(s)
 	controller := "none"
 	if sn.Controller >= 0 {
 		controller = fmt.Sprintf("%d (term %d)", sn.Controller, sn.Term)
 	}
 	fmt.Fprintln(s.Out, flow(width, fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
-		fmt.Sprintf("brokers %d/%d alive", sn.count("alive")+sn.count("draining"), len(sn.Brokers)), "controller "+controller))
+		fmt.Sprintf("brokers %d/%d alive", sn.Count("alive")+sn.Count("draining"), len(sn.Brokers)), "controller "+controller))
 	if p.Format == "table" {
-		cols = fitColumns(cols, sn.Rows(), width, "rack", "uptime_ms", "version", "replicas", "disk", "leaders", "voter")
+		cols = fitColumns(cols, sn.Members(), width, "rack", "uptime_ms", "version", "replicas", "disk", "leaders", "voter")
 	}
-	if err := output.PrintRows(p, cols, sn.Rows()); err != nil {
+	if err := output.PrintRows(p, cols, sn.Members()); err != nil {
 		return err
 	}
 	x := sn.Partitions
 	fmt.Fprintln(s.Out, flow(width, fmt.Sprint("partitions ", x.Total), fmt.Sprint("leaderless ", x.Leaderless),
 		fmt.Sprint("under-replicated ", x.UnderReplicated), fmt.Sprint("under-min-isr ", x.UnderMinISR), fmt.Sprint("moving ", x.Moving)))
-	for _, note := range sn.notes() {
+	for _, note := range statusNotes(sn) {
 		fmt.Fprintln(s.Out, ui.Wrap("", note, width))
 	}
 	return nil
@@ -105,9 +106,9 @@ func fitColumns[T any](cols []output.Column[T], rows []T, width int, optional ..
 	return cols
 }
 
-// notes returns the remarks that accompany the table.
-func (sn Snapshot) notes() []string {
-	level := fmt.Sprint("cluster level ", sn.level())
+// statusNotes returns the remarks that accompany the table.
+func statusNotes(sn health.Cluster) []string {
+	level := fmt.Sprint("cluster level ", sn.Level())
 	if text := sn.LevelHeldBack(); text != "" {
 		level += "; " + text
 	}
@@ -115,14 +116,14 @@ func (sn Snapshot) notes() []string {
 	if sn.Controller < 0 {
 		out = append(out,
 			fmt.Sprintf("the metadata log has no leader: nothing can be changed, and this is what broker %d last knew (%d of %d voters answer)",
-				sn.AnsweredBy, sn.liveVoters(), len(sn.voters())))
+				sn.AnsweredBy, sn.LiveVoters(), len(sn.Voters())))
 	}
-	if len(sn.Brokers) == 2 && len(sn.voters()) == 1 {
+	if len(sn.Brokers) == 2 && len(sn.Voters()) == 1 {
 		out = append(out,
 			"two brokers have one voter: without it metadata cannot be changed. A third broker makes three voters, of which any one may fail")
 	}
-	for _, a := range sn.diskIssues() {
-		out = append(out, a.Text)
+	for _, a := range health.WriteFailures(sn) {
+		out = append(out, a.Evidence)
 	}
 	return out
 }

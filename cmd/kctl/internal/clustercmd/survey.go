@@ -5,151 +5,26 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
 )
 
-const (
-	// ResponseTimeout is how long one broker may take to describe itself or the cluster. A suspended one never does.
-	ResponseTimeout = 3 * time.Second
-	// stragglerTimeout is how long after the last answer a survey still waits for brokers that the cluster has fenced.
-	stragglerTimeout = 300 * time.Millisecond
-)
-
-// TakeSnapshot asks all brokers at once and keeps the newest description of the cluster. A silent broker delays it until the
-// cluster has fenced that broker, and by ResponseTimeout at most.
-func TakeSnapshot(ctx context.Context, l *admin.Client) (Snapshot, error) {
-	sv := &survey{l: l, sn: Snapshot{Nodes: map[int32]private.Node{}}, answers: make(chan surveyAnswer)}
-	defer sv.close()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	seeds := l.Kafka.SeedBrokers()
-	if len(seeds) == len(l.Seeds) { // connect drops seeds that are slow to answer; add then asks those by address
-		sv.asked = slices.Clone(l.Seeds)
+// TakeSnapshot surveys the cluster, and gives a failure its exit status and advice.
+func TakeSnapshot(ctx context.Context, l *admin.Client) (health.Cluster, error) {
+	sn, err := l.Ops().Survey(ctx)
+	silence, ok := errors.AsType[*ops.NoAnswerError](err)
+	if !ok {
+		return sn, err
 	}
-	for _, b := range seeds {
-		sv.ask(ctx, b)
+	if i := slices.IndexFunc(silence.Causes, exit.IsDenied); i >= 0 {
+		return sn, silence.Causes[i]
 	}
-	if err := sv.collect(ctx); err != nil {
-		return sv.sn, err
+	err = errors.Join(silence.Causes...)
+	return sn, &exit.Error{
+		Status: exit.Timeout, Text: "no broker described the cluster", Err: err,
+		Advice: cmp.Or(l.SecurityAdvice(err), "check that a Karst broker runs there; `kctl check health` asks the one on this machine"),
 	}
-	if len(sv.sn.Nodes) == 0 {
-		if i := slices.IndexFunc(sv.errs, exit.IsDenied); i >= 0 {
-			return sv.sn, sv.errs[i]
-		}
-		err := errors.Join(sv.errs...)
-		return sv.sn, &exit.Error{
-			Status: exit.Timeout, Text: "no broker described the cluster", Err: err,
-			Advice: cmp.Or(l.SecurityAdvice(err), "check that a Karst broker runs there; `kctl check health` asks the one on this machine"),
-		}
-	}
-	slices.SortFunc(sv.sn.Brokers, func(a, b private.Broker) int { return cmp.Compare(a.ID, b.ID) })
-	return sv.sn, nil
-}
-
-// survey is the state of one TakeSnapshot call.
-type survey struct {
-	l       *admin.Client
-	sn      Snapshot
-	source  *kgo.Broker // that sent sn.Cluster
-	asked   []string    // addresses
-	clients []*kgo.Client
-	answers chan surveyAnswer
-	pending int
-	errs    []error
-}
-
-type surveyAnswer struct {
-	from    *kgo.Broker
-	node    private.Node
-	cluster private.Cluster
-	err     error
-}
-
-func (sv *survey) ask(ctx context.Context, b *kgo.Broker) {
-	sv.pending++
-	go func() { // collect or close receives the answer
-		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
-		defer cancel()
-		a := surveyAnswer{from: b}
-		if a.node, a.err = private.DescribeNode.Call(ctx, b, private.Empty{}); a.err == nil {
-			a.cluster, a.err = private.DescribeCluster.Call(ctx, b, private.Empty{})
-		}
-		sv.answers <- a
-	}()
-}
-
-func (sv *survey) collect(ctx context.Context) error {
-	var stragglers <-chan time.Time
-	for began := time.Now(); sv.pending > 0; {
-		select {
-		case a := <-sv.answers:
-			sv.pending--
-			if a.err != nil {
-				sv.errs = append(sv.errs, a.err)
-				continue
-			}
-			stragglers = time.After(stragglerTimeout)
-			if err := sv.add(ctx, a); err != nil {
-				return err
-			}
-		case <-stragglers:
-			if sv.sn.Controller >= 0 && sv.sn.count("no answer") == 0 {
-				return nil
-			}
-			if time.Since(began) < ResponseTimeout {
-				sv.ask(ctx, sv.source) // the silent ones may be fenced by now
-			}
-		}
-	}
-	return nil
-}
-
-// add takes an answer and asks the brokers that it names for the first time.
-func (sv *survey) add(ctx context.Context, a surveyAnswer) error {
-	sv.sn.Nodes[a.node.ID] = a.node
-	if sv.sn.ClusterID == "" || newer(a.cluster, sv.sn.Cluster) || a.from == sv.source && a.cluster.ClusterID != "" {
-		sv.sn.Cluster, sv.source = a.cluster, a.from
-	}
-	for _, b := range sv.sn.Brokers {
-		if _, responded := sv.sn.Nodes[b.ID]; responded || b.Addr == "" || slices.Contains(sv.asked, b.Addr) {
-			continue
-		}
-		cl, err := sv.l.Derive(kgo.SeedBrokers(b.Addr))
-		if err != nil {
-			return err
-		}
-		sv.asked, sv.clients = append(sv.asked, b.Addr), append(sv.clients, cl)
-		sv.ask(ctx, cl.SeedBrokers()[0])
-	}
-	return nil
-}
-
-// close waits for the requests, whose context has ended.
-func (sv *survey) close() {
-	for range sv.pending {
-		<-sv.answers
-	}
-	for _, cl := range sv.clients {
-		cl.Close()
-	}
-}
-
-// newer prefers the higher Raft term, then the controller's own view, then a view with a controller, then the higher applied index.
-func newer(a, b private.Cluster) bool {
-	rank := func(c private.Cluster) int {
-		switch {
-		case c.Controller == c.AnsweredBy:
-			return 2
-		case c.Controller >= 0:
-			return 1
-		}
-		return 0
-	}
-	return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Applied, b.Applied)) > 0
 }

@@ -2,5 +2,9 @@
 
 package doctor
 
+import (
+	"github.com/karstlog/karst/internal/ops/health"
+)
+
 // unsynchronised finds nothing: only Linux is asked for the state of its clock.
-func unsynchronised() (finding, bool) { return finding{}, false }
+func unsynchronised() (health.Finding, bool) { return health.Finding{}, false }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/vfs"
 )
 
@@ -18,18 +19,18 @@ const (
 	leastMaps        = 32_768 // logs hold at most 10,000 mappings; Linux allows 65,530 by default
 )
 
-func checkDescriptors(*examination) []finding {
+func checkDescriptors(*machine) []health.Finding {
 	return judgeDescriptors(vfs.DescriptorLimit())
 }
 
-func judgeDescriptors(most uint64) []finding {
+func judgeDescriptors(most uint64) []health.Finding {
 	if most >= leastDescriptors {
 		return nil
 	}
-	return []finding{
+	return []health.Finding{
 		{
-			severity: "warning", subject: "this host", evidence: fmt.Sprintf("%d open files at most for a process of this user", most),
-			fix: "LimitNOFILE=1048576 in the unit, or ulimit -n 1048576",
+			Severity: health.Warning, Subject: "this host", Evidence: fmt.Sprintf("%d open files at most for a process of this user", most),
+			Fix: "LimitNOFILE=1048576 in the unit, or ulimit -n 1048576",
 		},
 	}
 }
@@ -43,7 +44,7 @@ func readNumber(path string) (int64, bool) {
 	return n, err == nil
 }
 
-func checkMapCount(*examination) []finding {
+func checkMapCount(*machine) []health.Finding {
 	n, ok := readNumber("/proc/sys/vm/max_map_count")
 	if !ok {
 		return nil
@@ -51,20 +52,20 @@ func checkMapCount(*examination) []finding {
 	return judgeMaps(n)
 }
 
-func judgeMaps(n int64) []finding {
+func judgeMaps(n int64) []health.Finding {
 	if n >= leastMaps {
 		return nil
 	}
-	return []finding{
+	return []health.Finding{
 		{
-			severity: "info", subject: "this host",
-			evidence: fmt.Sprintf("vm.max_map_count is %d; the indexes of logs alone take up to 10,000 mappings", n),
-			fix:      fmt.Sprintf("sysctl -w vm.max_map_count=%d", leastMaps),
+			Severity: health.Info, Subject: "this host",
+			Evidence: fmt.Sprintf("vm.max_map_count is %d; the indexes of logs alone take up to 10,000 mappings", n),
+			Fix:      fmt.Sprintf("sysctl -w vm.max_map_count=%d", leastMaps),
 		},
 	}
 }
 
-func checkSwap(*examination) []finding {
+func checkSwap(*machine) []health.Finding {
 	b, err := os.ReadFile("/proc/swaps")
 	swappiness, ok := readNumber("/proc/sys/vm/swappiness")
 	if err != nil || !ok {
@@ -74,14 +75,14 @@ func checkSwap(*examination) []finding {
 }
 
 // judgeSwap looks at the text of /proc/swaps, whose first line has the headings.
-func judgeSwap(swaps string, swappiness int64) []finding {
+func judgeSwap(swaps string, swappiness int64) []health.Finding {
 	if strings.Count(strings.TrimSpace(swaps), "\n") == 0 || swappiness <= 10 {
 		return nil
 	}
-	return []finding{
+	return []health.Finding{
 		{
-			severity: "info", subject: "this host", evidence: fmt.Sprintf("there is swap, and vm.swappiness is %d", swappiness),
-			fix: "sysctl -w vm.swappiness=1, or swapoff -a: a broker that is swapped out misses its heartbeats",
+			Severity: health.Info, Subject: "this host", Evidence: fmt.Sprintf("there is swap, and vm.swappiness is %d", swappiness),
+			Fix: "sysctl -w vm.swappiness=1, or swapoff -a: a broker that is swapped out misses its heartbeats",
 		},
 	}
 }
@@ -107,7 +108,7 @@ func mountOf(mounts, path string) (mount, bool) {
 	return best, found
 }
 
-func checkFileSystem(x *examination) []finding {
+func checkFileSystem(x *machine) []health.Finding {
 	b, err := os.ReadFile("/proc/self/mounts")
 	path, err2 := filepath.Abs(x.dir)
 	if err != nil || err2 != nil {
@@ -123,23 +124,23 @@ func checkFileSystem(x *examination) []finding {
 	return judgeMount(x.dir, m)
 }
 
-func judgeMount(dir string, m mount) []finding {
+func judgeMount(dir string, m mount) []health.Finding {
 	options := strings.Split(m.options, ",")
 	switch {
 	case m.kind == "tmpfs" || m.kind == "ramfs":
-		return []finding{
-			{severity: "warning", subject: dir, evidence: "on " + m.kind + ": gone with the next boot", fix: "put the data on a disk"},
+		return []health.Finding{
+			{Severity: health.Warning, Subject: dir, Evidence: "on " + m.kind + ": gone with the next boot", Fix: "put the data on a disk"},
 		}
 	case strings.HasPrefix(m.kind, "nfs") || m.kind == "cifs" || m.kind == "smb3" || strings.HasPrefix(m.kind, "fuse."):
-		return []finding{
+		return []health.Finding{
 			{
-				severity: "warning", subject: dir, evidence: "on " + m.kind + ": locks and syncs may not hold what they promise",
-				fix: "put the data on a local disk",
+				Severity: health.Warning, Subject: dir, Evidence: "on " + m.kind + ": locks and syncs may not hold what they promise",
+				Fix: "put the data on a local disk",
 			},
 		}
 	case !slices.Contains(options, "noatime") && !slices.Contains(options, "relatime"):
-		return []finding{
-			{severity: "info", subject: dir, evidence: "every read writes an access time", fix: "mount " + m.point + " with noatime"},
+		return []health.Finding{
+			{Severity: health.Info, Subject: dir, Evidence: "every read writes an access time", Fix: "mount " + m.point + " with noatime"},
 		}
 	}
 	return nil
@@ -148,25 +149,25 @@ func judgeMount(dir string, m mount) []finding {
 // slowSync is the p99 fsync latency that is too slow for karst.durability=fsync.
 const slowSync = 50 * time.Millisecond
 
-func checkSync(x *examination) []finding {
+func checkSync(x *machine) []health.Finding {
 	took, err := syncTimes(x.dir, 50)
 	if err != nil {
-		return []finding{{severity: "warning", subject: x.dir, evidence: err.Error(), fix: "run kctl doctor as the user of the broker"}}
+		return []health.Finding{{Severity: health.Warning, Subject: x.dir, Evidence: err.Error(), Fix: "run kctl doctor as the user of the broker"}}
 	}
 	return judgeSyncs(x.dir, took)
 }
 
 // judgeSyncs evaluates sorted fsync latencies.
-func judgeSyncs(dir string, took []time.Duration) []finding {
+func judgeSyncs(dir string, took []time.Duration) []health.Finding {
 	p99 := took[len(took)*99/100]
 	if p99 < slowSync {
 		return nil
 	}
-	return []finding{
+	return []health.Finding{
 		{
-			severity: "warning", subject: dir,
-			evidence: fmt.Sprintf("a sync of 4 KiB takes %s (p99), %s (median)", p99.Round(time.Millisecond),
-				took[len(took)/2].Round(time.Millisecond)), fix: "use a disk with a protected write cache; other writers on the same disk slow it too",
+			Severity: health.Warning, Subject: dir,
+			Evidence: fmt.Sprintf("a sync of 4 KiB takes %s (p99), %s (median)", p99.Round(time.Millisecond),
+				took[len(took)/2].Round(time.Millisecond)), Fix: "use a disk with a protected write cache; other writers on the same disk slow it too",
 		},
 	}
 }

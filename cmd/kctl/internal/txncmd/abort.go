@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
@@ -19,19 +18,19 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// txnAborted is the result of an abort.
-type txnAborted struct {
+// txnEnded is the result of an abort or a commit.
+type txnEnded struct {
 	what   string
 	status string
 }
 
-func txnAbortedColumns() []output.Column[txnAborted] {
-	return []output.Column[txnAborted]{
+func txnEndedColumns() []output.Column[txnEnded] {
+	return []output.Column[txnEnded]{
 		{
 			Key: "transaction", Doc: "the transactional id, or the partition and where the transaction begins",
-			Value: func(t txnAborted) any { return t.what },
+			Value: func(t txnEnded) any { return t.what },
 		},
-		{Key: "status", Doc: "aborted; planned with --dry-run; failed", Value: func(t txnAborted) any { return t.status }},
+		{Key: "status", Doc: "aborted; planned with --dry-run; failed", Value: func(t txnEnded) any { return t.status }},
 	}
 }
 
@@ -41,7 +40,7 @@ func txnAbortCommand(s *ui.Session) *cli.Command {
 		Usage: "abort the open transaction of a transactional id, or one that hangs in a partition",
 		Description: cmdline.Describe("With --txn-id and --fence the id gets a new epoch: its producer is refused from then on. A "+
 			"transaction that no coordinator "+
-			"knows is ended in its partition alone. Asks first; scripts say --yes.",
+			"knows is ended in its partition alone; that is refused if the coordinator has committed it. Asks first; scripts say --yes.",
 			"kctl txn abort --txn-id pay-3 --fence",
 			"kctl txn abort --topic orders --partition 1 --start-offset 1000"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -52,11 +51,11 @@ func txnAbortCommand(s *ui.Session) *cli.Command {
 			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "the `OFFSET` at which it begins"},
 			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, txnAbortedColumns(), txnAbort),
+		Action: output.Listing(s, txnEndedColumns(), txnAbort),
 	}
 }
 
-func txnAbort(s *ui.Session, c *cli.Context) ([]txnAborted, error) {
+func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 		return nil, err
 	}
@@ -77,18 +76,18 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnAborted, error) {
 	if id != "" {
 		return FenceTxn(ctx, s, c, l, id)
 	}
-	return abortHanging(ctx, s, c, l, topic)
+	return endInPartition(ctx, s, c, l, abortMarker)
 }
 
 // FenceTxn fences the producer of a transactional id, which aborts its open transaction.
-func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, id string) ([]txnAborted, error) {
+func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, id string) ([]txnEnded, error) {
 	found, err := listTransactions(ctx, l, []string{id})
 	if err != nil {
 		return nil, err
 	}
 	t := found[0]
 	if c.Bool("dry-run") {
-		return []txnAborted{{id, "planned"}}, nil
+		return []txnEnded{{id, "planned"}}, nil
 	}
 	losses := []string{
 		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted", id, t.producer, t.state, t.count),
@@ -106,7 +105,7 @@ func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Clien
 			err = kerr.ErrorForCode(resp.ErrorCode)
 		}
 		if err == nil {
-			return []txnAborted{{id, "aborted"}}, nil
+			return []txnEnded{{id, "aborted"}}, nil
 		}
 		if !errors.Is(err, kerr.ConcurrentTransactions) {
 			return nil, exit.About(id, err)
@@ -114,43 +113,5 @@ func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Clien
 		if !tick.Sleep(ctx.Done(), 50*time.Millisecond) {
 			return nil, ctx.Err()
 		}
-	}
-}
-
-func abortHanging(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, topic string) ([]txnAborted, error) {
-	partition, start := int32(c.Int("partition")), c.Int64("start-offset")
-	what := fmt.Sprintf("%s-%d at offset %d", topic, partition, start)
-	all, err := DescribeProducers(ctx, l, []string{topic}, []int{int(partition)})
-	if err != nil {
-		return nil, err
-	}
-	for _, p := range all {
-		if p.CurrentTxnStartOffset != start {
-			continue
-		}
-		if c.Bool("dry-run") {
-			return []txnAborted{{what, "planned"}}, nil
-		}
-		losses := []string{fmt.Sprintf("%s: the later records of producer %d will be aborted", what, p.ProducerID)}
-		if err := s.Confirm(c, losses, topic); err != nil {
-			return nil, err
-		}
-		ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
-		defer cancel()
-		set := kadm.TopicsSet{}
-		set.Add(topic, partition)
-		written, err := l.Admin.WriteTxnMarkers(ctx, kadm.TxnMarkers{
-			ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch, CoordinatorEpoch: max(0, p.CoordinatorEpoch), Topics: set,
-		})
-		if err != nil {
-			return nil, err
-		}
-		err = exit.ErrNoAnswer
-		written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
-		return []txnAborted{{what, exit.Outcome(err, "aborted")}}, exit.About(what, err)
-	}
-	return nil, &exit.Error{
-		Status: exit.NotFound, Text: "no open transaction begins at " + what,
-		Advice: "`kctl txn producers " + topic + "` shows those that are open",
 	}
 }

@@ -2,12 +2,10 @@ package txncmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -15,21 +13,35 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/health"
 )
 
 func txnHangingCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "find-hanging",
-		Usage: "find partitions whose readers are held back by a transaction that no coordinator knows",
-		Description: cmdline.Describe("Such a transaction never ends by itself. Exit status 10 when there is one; `kctl txn abort` ends it.",
+		Usage: "find partitions whose readers are held back by a transaction that no coordinator will end",
+		Description: cmdline.Describe("Such a transaction never ends by itself. Exit status 10 when there is one. Its outcome is "+
+			"what the coordinator still knows; `kctl txn commit` or `kctl txn abort` ends it accordingly.",
 			"kctl txn find-hanging",
 			"kctl txn find-hanging --topic orders"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringSliceFlag{Name: "topic", Usage: "only in `TOPIC`; repeat it for several"},
 			&cli.IntFlag{Name: "broker", Value: -1, Usage: "only partitions that `BROKER` leads"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, txnProducerColumns(), txnHanging),
+		Action: output.Listing(s, hangingColumns(), txnHanging),
 	}
+}
+
+func hangingColumns() []output.Column[Producer] {
+	return append(txnProducerColumns(),
+		output.Column[Producer]{
+			Key: "outcome", Doc: "committed, aborted, probably committed, probably aborted or unknown",
+			Value: func(p Producer) any { return string(health.OutcomeOf(p.hanging)) },
+		},
+		output.Column[Producer]{Key: "fix", Wide: true, Doc: "how to end it", Value: func(p Producer) any {
+			_, fix := health.ExplainHanging(p.hanging)
+			return fix
+		}})
 }
 
 func txnHanging(s *ui.Session, c *cli.Context) ([]Producer, error) {
@@ -59,55 +71,39 @@ func txnHanging(s *ui.Session, c *cli.Context) ([]Producer, error) {
 	if err != nil || len(found) == 0 {
 		return found, err
 	}
-	return found, &exit.Error{
-		Status: exit.Unhealthy, Text: fmt.Sprintf("%d hanging transactions", len(found)),
-		Advice: "end one with `kctl txn abort --topic T --partition P --start-offset N`",
+	knows, fix := health.ExplainHanging(found[0].hanging)
+	advice := knows + "; " + fix
+	if len(found) > 1 {
+		advice = "end each as its outcome says, with `kctl txn commit` or `kctl txn abort`; -o wide shows the commands"
 	}
+	return found, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d hanging transactions", len(found)), Advice: advice}
 }
 
-// FindHanging finds producers with an open transaction in a partition that their coordinator has no record of.
+// FindHanging finds the producers whose open transaction no coordinator will end.
 func FindHanging(ctx context.Context, l *admin.Client, topics []string) ([]Producer, error) {
-	all, err := DescribeProducers(ctx, l, topics, nil)
+	details, err := l.Admin.ListTopicsWithInternal(ctx, topics...)
 	if err != nil {
 		return nil, err
 	}
-	open := slices.DeleteFunc(all, func(p Producer) bool { return !p.Open() })
-	if len(open) == 0 {
-		return nil, nil
-	}
-	// Query the coordinators second, so that a transaction that has just begun does not seem to hang.
-	var ids []string
-	for _, p := range open {
-		if p.txnID != "" && !slices.Contains(ids, p.txnID) {
-			ids = append(ids, p.txnID)
+	hanging, err := l.Ops().Hanging(ctx, details)
+	described := map[string][]Producer{}
+	var out []Producer
+	for _, t := range hanging {
+		if _, ok := described[t.Topic]; !ok { // only for more columns, which need more rights
+			described[t.Topic], _ = DescribeProducers(ctx, l, []string{t.Topic}, nil)
 		}
-	}
-	known := map[string]kadm.DescribedTransaction{}
-	if len(ids) > 0 {
-		described, err := l.Admin.DescribeTransactions(ctx, ids...)
-		if err != nil {
-			return nil, err
-		}
-		for id, t := range described {
-			if t.Err != nil && !errors.Is(t.Err, kerr.TransactionalIDNotFound) {
-				return nil, exit.About(id, t.Err)
+		p := Producer{DescribedProducer: kadm.DescribedProducer{
+			Leader: details[t.Topic].Partitions[t.Partition].Leader, Topic: t.Topic, Partition: t.Partition,
+			ProducerID: t.ProducerID, ProducerEpoch: t.Epoch, CurrentTxnStartOffset: t.Start,
+			LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: -1,
+		}}
+		for _, d := range described[t.Topic] {
+			if d.Partition == t.Partition && d.CurrentTxnStartOffset == t.Start {
+				p = d
 			}
 		}
-		known = described
+		p.hanging = t
+		out = append(out, p)
 	}
-	open = slices.DeleteFunc(open, func(p Producer) bool {
-		t, ok := known[p.txnID]
-		return ok && t.Err == nil && t.Topics.Lookup(p.Topic, p.Partition)
-	})
-	// Query the partitions again to drop transactions that have ended meanwhile.
-	again, err := DescribeProducers(ctx, l, topics, nil)
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(open, func(p Producer) bool {
-		return !slices.ContainsFunc(again, func(q Producer) bool {
-			return q.Topic == p.Topic && q.Partition == p.Partition && q.ProducerID == p.ProducerID &&
-				q.CurrentTxnStartOffset == p.CurrentTxnStartOffset
-		})
-	}), nil
+	return out, err
 }

@@ -19,18 +19,20 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "txn",
-		Usage: "list and describe transactions, find and abort those that block readers",
+		Usage: "list and describe transactions, find and end those that block readers",
 		Subcommands: []*cli.Command{
 			txnListCommand(s),
 			txnDescribeCommand(s),
 			txnProducersCommand(s),
 			txnHangingCommand(s),
 			txnAbortCommand(s),
+			txnCommitCommand(s),
 		},
 	}
 }
@@ -212,7 +214,8 @@ func txnDescribe(s *ui.Session, c *cli.Context) ([]transaction, error) {
 // Producer is a producer that the leader of a partition remembers.
 type Producer struct {
 	kadm.DescribedProducer
-	txnID string
+	txnID   string
+	hanging private.OpenTxn // set by FindHanging
 }
 
 func (p *Producer) Open() bool { return p.CurrentTxnStartOffset >= 0 }
@@ -286,7 +289,7 @@ func txnProducers(s *ui.Session, c *cli.Context) ([]Producer, error) {
 
 // DescribeProducers lists the producers of topics, sorted; partitions empty: all.
 func DescribeProducers(ctx context.Context, l *admin.Client, topics []string, partitions []int) ([]Producer, error) {
-	found, err := l.Admin.ListTopics(ctx, topics...)
+	found, err := l.Admin.ListTopicsWithInternal(ctx, topics...)
 	if err != nil {
 		return nil, err
 	}

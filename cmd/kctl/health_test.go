@@ -1,0 +1,148 @@
+package main
+
+import (
+	"crypto/x509"
+	"encoding/csv"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/security/certs/certstest"
+)
+
+// steadyFindings returns "id: evidence" of the warnings and critical findings in a table of severity, id,
+// subject and evidence. It leaves out what changes from one second to the next.
+func (w witness) steadyFindings(table string) (out []string) {
+	rows, err := csv.NewReader(strings.NewReader(table)).ReadAll()
+	w.check(err)
+	for _, r := range rows[1:] {
+		if r[0] != "info" && r[1] != "disk-filling" {
+			out = append(out, r[1]+": "+regexp.MustCompile(` for at least \w+`).ReplaceAllString(r[3], ""))
+		}
+	}
+	return out
+}
+
+func TestDoctorHealthAndConsoleAgree(t *testing.T) {
+	ending := certstest.NewCA("ca").Issue("broker", func(c *x509.Certificate) {
+		c.NotBefore, c.NotAfter = time.Now().AddDate(-1, 0, 0), time.Now().Add(time.Hour)
+	})
+	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+		karsttest.Setting("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0"),
+		karsttest.Setting("ssl.keystore.location", certstest.File(t, ending.KeyPEM+ending.CertPEM)))
+	w := newWitness(t, c.Broker(1).Broker().Addr())
+	w.says("topic create t --assignments 0:1,3", 0)
+	w.says("cluster health --wait --brokers 3", 0)
+	if out := w.says("cluster health", 0, "certificate-expiring"); out != "HEALTHY\n" {
+		t.Errorf("a certificate that ends soon changes the standard output: %q", out)
+	}
+	w.says("config set broker 2 karst.disk.reserve=1000000000000000000", 0)
+	c.Broker(3).Stop()
+	w.until("both faults show", func() bool {
+		out, _, _ := execute(t, "", w.argv("cluster health")...)
+		return strings.Contains(out, "dir-full") && strings.Contains(out, "dead") && strings.Contains(out, "under-replicated")
+	})
+
+	doctor := w.steadyFindings(w.says("doctor -o csv", exit.Unhealthy))
+	for _, id := range []string{"broker-down", "dir-full", "certificate-expiring", "under-replicated"} {
+		if !slices.ContainsFunc(doctor, func(f string) bool { return strings.HasPrefix(f, id) }) {
+			t.Errorf("doctor lacks %s: %q", id, doctor)
+		}
+	}
+	console := func(path string) string {
+		resp, err := http.Get("http://" + c.Broker(1).Broker().HTTPAddr() + path + "?format=csv&table=findings")
+		w.check(err)
+		defer resp.Body.Close()
+		body, err := io.ReadAll(resp.Body)
+		w.check(err)
+		return string(body)
+	}
+	if got := w.steadyFindings(console("/doctor")); !slices.Equal(got, doctor) {
+		t.Errorf("the console has %q\nand doctor %q", got, doctor)
+	}
+	var lines []string
+	for line := range strings.Lines(w.says("cluster health", exit.Unhealthy)) {
+		if !strings.Contains(line, "disk-filling") {
+			lines = append(lines, regexp.MustCompile(` for at least \w+`).ReplaceAllString(line, ""))
+		}
+	}
+	if !slices.EqualFunc(lines, doctor, func(line, f string) bool {
+		id, evidence, _ := strings.Cut(f, ": ")
+		return strings.Fields(line)[0] == id && strings.Contains(line, evidence)
+	}) {
+		t.Errorf("cluster health has %q\nand doctor %q", lines, doctor)
+	}
+	w.until("the overview has the same ids", func() bool {
+		overview := console("/")
+		return !slices.ContainsFunc(doctor, func(f string) bool { return !strings.Contains(overview, f[:strings.Index(f, ":")]) })
+	})
+}
+
+// A monitoring user may neither read topics nor describe transactional ids.
+func TestHangingTransactionsAreToldFromLiveOnesUnderACLs(t *testing.T) {
+	s := startSecured(t, t.TempDir(), "transaction.partition.verification.enable=false")
+	s.says("topic create t -p 2", 0)
+	s.says("user create monitor --password-file "+s.file("pw"), 0)
+	s.says("acl create --allow monitor --op describe,describe-configs --cluster --topic * --group *", 0)
+	s.says("user create reader --password-file "+s.file("pw"), 0)
+	s.says("acl create --allow reader --op read --topic t", 0)
+	live := s.client(kgo.TransactionalID("secret"), kgo.TransactionTimeout(10*time.Minute))
+	s.check(live.BeginTransaction())
+	s.check(live.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: 1}).FirstErr())
+
+	monitor := s.as("monitor", "pw")
+	monitor.says("doctor --only hanging-transaction", 0, "nothing to do", "!not-checked")
+	monitor.says("txn find-hanging", 0)
+	s.as("reader", "pw").says("txn find-hanging", exit.Denied, "!hanging transactions")
+	s.says("txn commit --topic t --partition 1 --start-offset 0 --yes", exit.Precondition, "does not hang")
+
+	hang(t, s.addr, "t", 0)
+	monitor.says("doctor --only hanging-transaction", exit.Unhealthy, "t-0 .*producer 4711", "!t-1")
+	s.says("txn commit --topic t --partition 0 --start-offset 0 --yes", 0, "committed")
+	s.says("consume t -p 0 -s start --exit --isolation read_committed", 0, "hangs")
+	monitor.says("doctor --only hanging-transaction", 0)
+}
+
+func TestAdviceNamesCommandsAndFlagsThatExist(t *testing.T) {
+	var files []string
+	for _, dir := range []string{"../../internal/ops/health", "../../console", "internal/doctor", "internal/txncmd"} {
+		found, _ := filepath.Glob(dir + "/*.go")
+		files = append(files, slices.DeleteFunc(found, func(f string) bool { return strings.HasSuffix(f, "_test.go") })...)
+	}
+	joint, comment := regexp.MustCompile(`" ?\+\s*"`), regexp.MustCompile(`(?m)\s// .*`)
+	advice, flag := regexp.MustCompile("[ `\"]kctl ([a-z][^`\"\n]*)"), regexp.MustCompile(` --?([a-z][a-z-]*)`)
+	leaves, n := leafPaths(testTree(), nil), 0
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range advice.FindAllStringSubmatch(joint.ReplaceAllString(comment.ReplaceAllString("\n"+string(source), ""), ""), -1) {
+			n++
+			i := slices.IndexFunc(leaves, func(p leafPath) bool { return strings.HasPrefix(m[1], strings.Join(p.names, " ")) })
+			if i < 0 {
+				t.Errorf("%s: no command kctl %s", file, m[1])
+				continue
+			}
+			for _, f := range flag.FindAllStringSubmatch(m[1], -1) {
+				if !slices.ContainsFunc(leaves[i].leaf.Flags, func(have cli.Flag) bool { return slices.Contains(have.Names(), f[1]) }) {
+					t.Errorf("%s: no flag %s in kctl %s", file, f[0], m[1])
+				}
+			}
+		}
+	}
+	if n < 20 {
+		t.Errorf("only %d commands were found", n)
+	}
+}

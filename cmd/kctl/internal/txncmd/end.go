@@ -1,0 +1,127 @@
+package txncmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/health"
+)
+
+func txnCommitCommand(s *ui.Session) *cli.Command {
+	cols := txnEndedColumns()
+	cols[0].Doc, cols[1].Doc = "the partition and where the transaction begins", "committed; planned with --dry-run; failed"
+	return &cli.Command{
+		Name:  "commit",
+		Usage: "commit a transaction that hangs in a partition",
+		Description: cmdline.Describe("For a transaction whose commit was acknowledged and whose marker was lost. It is refused "+
+			"unless `kctl txn find-hanging` finds it, and if the coordinator has aborted it. Asks first; scripts say --yes.",
+			"kctl txn commit --topic orders --partition 1 --start-offset 1000"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "topic", Usage: "the `TOPIC` of a hanging transaction"},
+			&cli.IntFlag{Name: "partition", Value: -1, Usage: "its `PARTITION`"},
+			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "the `OFFSET` at which it begins"},
+			ui.YesFlag(), cmdline.DryRunFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, cols, txnCommit),
+	}
+}
+
+func txnCommit(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
+	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+		return nil, err
+	}
+	if c.String("topic") == "" || c.Int("partition") < 0 || c.Int64("start-offset") < 0 {
+		return nil, exit.Usagef("give --topic, --partition and --start-offset; `kctl txn find-hanging` shows them")
+	}
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	return endInPartition(ctx, s, c, l, commitMarker)
+}
+
+// marker is one of the two ways to end a transaction; its value is the word for the result.
+type marker health.Outcome
+
+const (
+	commitMarker = marker(health.Committed)
+	abortMarker  = marker(health.Aborted)
+)
+
+// endInPartition writes a marker for the open transaction that the flags name.
+func endInPartition(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, m marker) ([]txnEnded, error) {
+	topic, partition, start := c.String("topic"), int32(c.Int("partition")), c.Int64("start-offset")
+	what := fmt.Sprintf("%s-%d at offset %d", topic, partition, start)
+	all, err := DescribeProducers(ctx, l, []string{topic}, []int{int(partition)})
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(all, func(p Producer) bool { return p.CurrentTxnStartOffset == start })
+	if i < 0 {
+		return nil, &exit.Error{
+			Status: exit.NotFound, Text: "no open transaction begins at " + what,
+			Advice: "`kctl txn producers " + topic + "` shows those that are open",
+		}
+	}
+	p := all[i]
+	knows, err := checkOutcome(ctx, l, p, m)
+	if err != nil {
+		return nil, err
+	}
+	if c.Bool("dry-run") {
+		return []txnEnded{{what, "planned"}}, nil
+	}
+	losses := []string{fmt.Sprintf("%s: the later records of producer %d will be %s; %s", what, p.ProducerID, m, knows)}
+	if err := s.Confirm(c, losses, topic); err != nil {
+		return nil, err
+	}
+	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
+	defer cancel()
+	set := kadm.TopicsSet{}
+	set.Add(topic, partition)
+	written, err := l.Admin.WriteTxnMarkers(ctx, kadm.TxnMarkers{
+		ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch, CoordinatorEpoch: max(0, p.CoordinatorEpoch),
+		Commit: m == commitMarker, Topics: set,
+	})
+	if err != nil {
+		return nil, err
+	}
+	err = exit.ErrNoAnswer
+	written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
+	return []txnEnded{{what, exit.Outcome(err, string(m))}}, exit.About(what, err)
+}
+
+// checkOutcome refuses a marker that contradicts the coordinator, and a commit that is the
+// coordinator's to decide. It returns what the coordinator knows.
+func checkOutcome(ctx context.Context, l *admin.Client, p Producer, m marker) (string, error) {
+	hanging, err := FindHanging(ctx, l, []string{p.Topic})
+	i := slices.IndexFunc(hanging, func(h Producer) bool {
+		return h.Partition == p.Partition && h.CurrentTxnStartOffset == p.CurrentTxnStartOffset
+	})
+	switch {
+	case i < 0 && m == abortMarker:
+		return "it is not known to hang", nil
+	case i < 0 && err != nil:
+		return "", err
+	case i < 0:
+		return "", &exit.Error{
+			Status: exit.Precondition, Text: "this transaction does not hang: its coordinator will end it",
+			Advice: "`kctl txn list` shows its state",
+		}
+	}
+	knows, fix := health.ExplainHanging(hanging[i].hanging)
+	if known := marker(health.OutcomeOf(hanging[i].hanging)); known != m && (known == commitMarker || known == abortMarker) {
+		return "", &exit.Error{Status: exit.Precondition, Text: knows, Advice: fix}
+	}
+	return knows, nil
+}

@@ -1,0 +1,233 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Gather completes the result of Survey with what checks need. The cluster is empty for Apache Kafka.
+func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []health.Check) (*health.Snapshot, error) {
+	var needs health.Parts
+	for _, k := range checks {
+		needs |= k.Needs
+	}
+	s := &health.Snapshot{Cluster: cluster, Taken: time.Now()}
+	if needs != 0 {
+		if err := c.gatherTopics(ctx, s); err != nil {
+			return nil, err
+		}
+	}
+	if needs&health.Topics != 0 {
+		c.gatherSettings(ctx, s)
+		c.gatherMoves(ctx, s)
+	}
+	if needs&health.Disks != 0 && len(s.Nodes) == 0 {
+		c.gatherDisks(ctx, s)
+	}
+	if needs&(health.Logs|health.Transactions) != 0 {
+		c.gatherLogs(ctx, s)
+	}
+	if needs&health.Transactions != 0 {
+		c.gatherHanging(ctx, s)
+	}
+	return s, nil
+}
+
+// LookAgain sets Later if a check wants it, which takes up to two seconds and another survey. If
+// that fails, the first look stands.
+func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []health.Check) {
+	pause := s.SecondLook(checks)
+	if pause == 0 || !tick.Sleep(ctx.Done(), pause) {
+		return
+	}
+	var cluster health.Cluster
+	if len(s.Nodes) > 0 {
+		var err error
+		if cluster, err = c.Survey(ctx); err != nil {
+			return
+		}
+	}
+	s.Later, _ = c.Gather(ctx, cluster, checks)
+}
+
+// ask sends a request that any broker can answer to the controller if that responds. Its metadata is
+// the survey's, and it is no broker that hangs.
+func (c Client) ask(s *health.Snapshot) kmsg.Requestor {
+	if _, ok := s.Nodes[s.Controller]; ok {
+		return fallback{c.Kafka.Broker(int(s.Controller)), c.Kafka}
+	}
+	return c.Kafka
+}
+
+type fallback struct{ first, second kmsg.Requestor }
+
+// Request implements kmsg.Requestor.
+func (f fallback) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if resp, err := f.first.Request(ctx, req); err == nil {
+		return resp, nil
+	}
+	return f.second.Request(ctx, req)
+}
+
+func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
+	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.ask(s))
+	if err != nil {
+		return err
+	}
+	for _, b := range resp.Brokers {
+		s.Live = append(s.Live, health.Listener{Broker: b.NodeID, Host: b.Host, Port: b.Port})
+	}
+	for _, t := range resp.Topics {
+		if t.Topic == nil {
+			continue
+		}
+		topic := health.Topic{Name: *t.Topic, Internal: t.IsInternal}
+		for _, p := range t.Partitions {
+			topic.Partitions = append(topic.Partitions,
+				health.Partition{Index: p.Partition, Leader: p.Leader, Replicas: p.Replicas, ISR: p.ISR})
+		}
+		slices.SortFunc(topic.Partitions, func(a, b health.Partition) int { return cmp.Compare(a.Index, b.Index) })
+		s.Topics = append(s.Topics, topic)
+	}
+	slices.SortFunc(s.Live, func(a, b health.Listener) int { return cmp.Compare(a.Broker, b.Broker) })
+	slices.SortFunc(s.Topics, func(a, b health.Topic) int { return cmp.Compare(a.Name, b.Name) })
+	return nil
+}
+
+// topicIn finds a topic of a snapshot; nil if it has none of that name.
+func topicIn(s *health.Snapshot, name string) *health.Topic {
+	i, ok := slices.BinarySearchFunc(s.Topics, name, func(t health.Topic, name string) int { return cmp.Compare(t.Name, name) })
+	if !ok {
+		return nil
+	}
+	return &s.Topics[i]
+}
+
+// gatherSettings leaves out the topics whose settings the user may not describe.
+func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
+	const minISR, unclean, policy = "min.insync.replicas", "unclean.leader.election.enable", "cleanup.policy"
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, t := range s.Topics {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.Name, ConfigNames: []string{minISR, unclean, policy},
+		})
+	}
+	if len(req.Resources) == 0 {
+		return
+	}
+	resp, err := req.RequestWith(ctx, c.ask(s))
+	if err != nil {
+		s.Gaps = append(s.Gaps, health.Gap{What: "settings of topics", Why: err.Error()})
+		return
+	}
+	for _, r := range resp.Resources {
+		t := topicIn(s, r.ResourceName)
+		for _, setting := range r.Configs {
+			switch {
+			case t == nil || setting.Value == nil:
+			case setting.Name == minISR:
+				t.MinISR, _ = strconv.Atoi(*setting.Value)
+			case setting.Name == unclean:
+				t.Unclean, _ = strconv.ParseBool(*setting.Value)
+			case setting.Name == policy:
+				t.CleanupPolicy = *setting.Value
+			}
+		}
+	}
+}
+
+// gatherMoves marks the replicas that reassignments add. Without an answer no replica is excused.
+func (c Client) gatherMoves(ctx context.Context, s *health.Snapshot) {
+	if len(s.Nodes) > 0 && s.Partitions.Moving == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.Kafka)
+	if err != nil {
+		return
+	}
+	for _, moved := range resp.Topics {
+		t := topicIn(s, moved.Topic)
+		for _, p := range moved.Partitions {
+			if t != nil && p.Partition >= 0 && int(p.Partition) < len(t.Partitions) {
+				t.Partitions[p.Partition].Adding = p.AddingReplicas
+			}
+		}
+	}
+}
+
+// askEach asks brokers at once, so that one which does not answer cannot hide the others.
+func askEach[A any](ctx context.Context, ids []int32, ask func(context.Context, int32) (A, error)) ([]A, []error) {
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	answers, errs := make([]A, len(ids)), make([]error, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		wg.Go(func() { answers[i], errs[i] = ask(ctx, id) })
+	}
+	wg.Wait()
+	return answers, errs
+}
+
+// responsive are the live brokers without those that did not answer the survey.
+func responsive(s *health.Snapshot) (ids []int32) {
+	for _, l := range s.Live {
+		if _, responded := s.Nodes[l.Broker]; responded || len(s.Nodes) == 0 {
+			ids = append(ids, l.Broker)
+		}
+	}
+	return ids
+}
+
+func (c Client) gatherDisks(ctx context.Context, s *health.Snapshot) {
+	ids := responsive(s)
+	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeLogDirsResponse, error) {
+		req := kmsg.NewPtrDescribeLogDirsRequest()
+		req.Topics = []kmsg.DescribeLogDirsRequestTopic{}
+		return req.RequestWith(ctx, c.Kafka.Broker(int(id)))
+	})
+	for i, id := range ids {
+		if errs[i] != nil {
+			s.Gaps = append(s.Gaps, health.Gap{What: "disks of " + health.BrokerSubject(id), Why: errs[i].Error()})
+			continue
+		}
+		for _, d := range answers[i].Dirs {
+			s.Disks = append(s.Disks, health.Disk{Broker: id, Path: d.Dir, Total: d.TotalBytes, Usable: d.UsableBytes})
+		}
+	}
+}
+
+func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
+	if len(s.Nodes) == 0 {
+		return // Apache Kafka does not have the request
+	}
+	ids := responsive(s)
+	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
+		return private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+	})
+	s.Silent = map[int32]string{}
+	for i, id := range ids {
+		if errs[i] != nil {
+			s.Silent[id] = errs[i].Error()
+			continue
+		}
+		s.Logs = append(s.Logs, answers[i])
+		if more := answers[i].More; more > 0 {
+			s.Gaps = append(s.Gaps, health.Gap{
+				What: "logs of " + health.BrokerSubject(id), Why: fmt.Sprintf("it has %d more problems than it lists", more),
+			})
+		}
+	}
+}

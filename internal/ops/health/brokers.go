@@ -1,0 +1,246 @@
+package health
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func noController(s *Snapshot) []Finding {
+	if len(s.Nodes) == 0 || s.Controller >= 0 {
+		return nil
+	}
+	f := Finding{
+		Severity: Critical, Subject: theCluster, unhealthy: true, Evidence: "no leader can be elected and nothing changed",
+		Fix: "start a majority of the voters; if they are lost: docs/operations.md, lost quorum",
+	}
+	if voters := len(s.Voters()); voters > 0 {
+		f.Evidence += fmt.Sprintf(": %d of %d voters of the metadata log answer", s.LiveVoters(), voters)
+	}
+	return []Finding{f}
+}
+
+func votersMissing(s *Snapshot) []Finding {
+	have, want := len(s.Voters()), metadata.Voters(s.Count("alive"))
+	if s.Controller < 0 || have == 0 || have >= want {
+		return nil
+	}
+	return []Finding{{
+		Severity: Info, Subject: theCluster, unhealthy: true, Fix: "wait; `kctl cluster raft list` shows the progress",
+		Evidence: fmt.Sprintf("%d of %d voters of the metadata log: brokers are still promoted", have, want),
+	}}
+}
+
+func brokersDown(s *Snapshot) (out []Finding) {
+	if len(s.Nodes) == 0 {
+		return kafkaBrokersDown(s)
+	}
+	for _, m := range s.Members() {
+		if m.Responded && m.State != "fenced" {
+			continue
+		}
+		name, state := BrokerSubject(m.ID), m.State
+		if m.Addr != "" {
+			name += " (" + m.Addr + ")"
+		}
+		if m.FencedMs > 0 {
+			state += " for at least " + humanize.Duration(time.Duration(m.FencedMs)*time.Millisecond)
+		}
+		f := Finding{
+			Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+			Evidence: fmt.Sprintf("%s: %s; it has %d replicas", name, state, m.Replicas),
+			Fix:      "check that its process runs and that the other brokers and this machine can reach it; its log says more",
+		}
+		if m.State == "dead" {
+			f.Fix = fmt.Sprintf("start it; if its disk is lost, start an empty broker with --id %d; if it stays away, see "+
+				"`kctl cluster decommission %d --dry-run`", m.ID, m.ID)
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+// kafkaBrokersDown goes by the replicas, because Apache Kafka lists only the brokers that are alive.
+func kafkaBrokersDown(s *Snapshot) (out []Finding) {
+	assigned := map[int32]bool{}
+	for _, t := range s.Topics {
+		for _, p := range t.Partitions {
+			for _, id := range p.Replicas {
+				assigned[id] = true
+			}
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(assigned)) {
+		if !s.alive(id) {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(id), Evidence: "it has replicas and is not alive", Fix: "start it",
+			})
+		}
+	}
+	return out
+}
+
+func brokersSilent(s *Snapshot) (out []Finding) {
+	for _, id := range slices.Sorted(maps.Keys(s.Silent)) {
+		out = append(out, Finding{
+			Severity: Warning, Subject: BrokerSubject(id), Evidence: "it does not describe its logs: " + s.Silent[id],
+			Fix: "check its log and its disks",
+		})
+	}
+	return out
+}
+
+func draining(s *Snapshot) (out []Finding) {
+	for _, m := range s.Members() {
+		if m.State == "draining" {
+			keeps := "it from leading"
+			if m.OutOfSync > 0 {
+				keeps = fmt.Sprintf("%d of its replicas out of sync", m.OutOfSync)
+			}
+			out = append(out, Finding{
+				Severity: Warning, Subject: BrokerSubject(m.ID), unhealthy: m.OutOfSync > 0,
+				Evidence: fmt.Sprintf("broker %d is draining, which keeps %s", m.ID, keeps),
+				Fix: fmt.Sprintf("to keep it: `kctl broker drain %d --undo`, or `kctl cluster decommission %d --cancel`",
+					m.ID, m.ID),
+			})
+		}
+	}
+	return out
+}
+
+func electionWaits(s *Snapshot) (out []Finding) {
+	for _, b := range s.Brokers {
+		if b.Awaited > 0 {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true,
+				Evidence: fmt.Sprintf("%d leaderless partitions wait for broker %d, which may have records that no other has",
+					b.Awaited, b.ID),
+				Fix: "start it; or go on without those records: `kctl partition elect --all --unclean`",
+			})
+		}
+	}
+	return out
+}
+
+func lagsInMetadata(n private.Node, first *Snapshot) bool { return n.Applied < first.Applied }
+
+func metadataLagPause(s *Snapshot) time.Duration {
+	return settleIf(slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Responded && lagsInMetadata(m.Node, s) }))
+}
+
+// metadataLag finds brokers that, at the second look, still lack what was applied at the first.
+func metadataLag(s *Snapshot) (out []Finding) {
+	if s.Later == nil {
+		return nil
+	}
+	for _, m := range s.Later.Members() {
+		if _, before := s.Nodes[m.ID]; before && m.Responded && lagsInMetadata(m.Node, s) {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(m.ID),
+				Evidence: fmt.Sprintf("it has applied the metadata log up to entry %d of %d, so it gives clients stale "+
+					"topics and leaders", m.Node.Applied, s.Applied),
+				Fix: "check the disk of its --data and its connection to the controller (`kctl cluster raft list`); " +
+					"if both are sound, restart it",
+			})
+		}
+	}
+	return out
+}
+
+func strangers(s *Snapshot) (out []Finding) {
+	for _, m := range s.Members() {
+		for _, other := range m.Node.Strangers {
+			out = append(out, Finding{
+				Severity: Warning, Subject: BrokerSubject(m.ID),
+				Evidence: fmt.Sprintf("it looks for its cluster at %s, where a broker of cluster %s answers",
+					other.Addr, other.ClusterID),
+				Fix: "take the address out of --join, and give each cluster a --cluster-name of its own",
+			})
+		}
+	}
+	return out
+}
+
+func levelHeldBack(s *Snapshot) []Finding {
+	text := s.LevelHeldBack()
+	if text == "" {
+		return nil
+	}
+	return []Finding{{
+		Severity: Info, Subject: theCluster, Evidence: text, Fix: "finish the upgrade: start these brokers with the new release",
+	}}
+}
+
+// The states of a certificate.
+const (
+	Valid    = "valid"
+	Expiring = "expiring"
+	Rejected = "renewal-rejected"
+	Expired  = "expired"
+)
+
+// CertificateState is the worst state that applies to a certificate.
+func CertificateState(c private.Certificate, now time.Time) string {
+	switch {
+	case now.After(c.Expires):
+		return Expired
+	case c.Rejected:
+		return Rejected
+	case c.Expiring:
+		return Expiring
+	}
+	return Valid
+}
+
+func certificates(state string) func(*Snapshot) []Finding {
+	severity := Warning
+	if state == Expired {
+		severity = Critical
+	}
+	return func(s *Snapshot) (out []Finding) {
+		for _, m := range s.Members() {
+			for _, c := range m.Node.Certificates {
+				if CertificateState(c, s.Taken) == state {
+					out = append(out, Finding{
+						Severity: severity, Subject: BrokerSubject(m.ID), Fix: "renew it; the broker logs why it rejects a renewal",
+						Evidence: fmt.Sprintf("the certificate of %s is valid until %s",
+							c.Listener, c.Expires.UTC().Format(time.DateTime)),
+					})
+				}
+			}
+		}
+		return out
+	}
+}
+
+var hostName = regexp.MustCompile(`^[\pL\pN_.-]+$`)
+
+// usableHost is false also for what Go would dial as this machine, so that kctl works while other
+// clients fail.
+func usableHost(host string) bool {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return !ip.IsUnspecified()
+	}
+	return hostName.MatchString(host)
+}
+
+func unusableListeners(s *Snapshot) (out []Finding) {
+	for _, l := range s.Live {
+		if !usableHost(l.Host) {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(l.Broker),
+				Evidence: fmt.Sprintf("it advertises the host %q, to which clients cannot connect", l.Host),
+				Fix: fmt.Sprintf("restart it with --advertise HOST:%d (advertised.listeners), where HOST is a name or "+
+					"address that clients can reach", l.Port),
+			})
+		}
+	}
+	return out
+}

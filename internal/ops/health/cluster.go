@@ -1,0 +1,110 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Cluster is the state that the brokers report at one moment.
+type Cluster struct {
+	private.Cluster
+	Nodes map[int32]private.Node // of brokers that answered
+}
+
+// Member is a registered broker.
+type Member struct {
+	private.Broker
+	// State is that of the metadata, or "no answer" for a silent broker and "dead" for one that is
+	// also fenced.
+	State        string
+	Node         private.Node
+	Responded    bool
+	ClusterLevel int32 // in force
+}
+
+// Members lists the registered brokers.
+func (c Cluster) Members() (out []Member) {
+	level := c.Level()
+	for _, b := range c.Brokers {
+		m := Member{Broker: b, State: b.State, ClusterLevel: level}
+		if m.Node, m.Responded = c.Nodes[b.ID]; !m.Responded && b.State == "fenced" {
+			m.State = "dead"
+		} else if !m.Responded {
+			m.State = "no answer"
+		}
+		out = append(out, m)
+	}
+	return out
+}
+
+// Count is the number of members in a state.
+func (c Cluster) Count(state string) int {
+	return len(slices.DeleteFunc(c.Members(), func(m Member) bool { return m.State != state }))
+}
+
+// Registered reports whether the cluster has a broker.
+func (c Cluster) Registered(id int32) bool {
+	return slices.ContainsFunc(c.Brokers, func(b private.Broker) bool { return b.ID == id })
+}
+
+// Voters are the servers that vote in the metadata log.
+func (c Cluster) Voters() []private.Server {
+	return slices.DeleteFunc(slices.Clone(c.Servers), func(s private.Server) bool { return !s.Voter })
+}
+
+// LiveVoters counts the voters that answered.
+func (c Cluster) LiveVoters() (n int) {
+	for _, v := range c.Voters() {
+		if _, ok := c.Nodes[v.Broker]; ok {
+			n++
+		}
+	}
+	return n
+}
+
+// Newest is a broker that supports the highest level.
+func (c Cluster) Newest() (best private.Node) {
+	for _, n := range c.Nodes {
+		if n.SupportedLevel > best.SupportedLevel {
+			best = n
+		}
+	}
+	return best
+}
+
+// Level is the cluster level in force on all brokers that answered. Those of level 1 report none.
+func (c Cluster) Level() int32 {
+	var levels []int32
+	for _, n := range c.Nodes {
+		levels = append(levels, max(1, n.ClusterLevel))
+	}
+	if len(levels) == 0 {
+		return 1
+	}
+	return slices.Min(levels)
+}
+
+// LevelHeldBack names the members that keep the cluster below a level that others support; empty if there are none.
+func (c Cluster) LevelHeldBack() string {
+	highest := c.Newest().SupportedLevel
+	var names []string
+	for _, r := range c.Members() {
+		if !r.Responded {
+			names = append(names, fmt.Sprintf("broker %d (%s)", r.ID, r.State))
+		} else if r.Node.SupportedLevel < highest {
+			names = append(names, fmt.Sprintf("broker %d (older release)", r.ID))
+		}
+	}
+	for _, s := range c.Servers {
+		if !c.Registered(s.Broker) {
+			names = append(names, fmt.Sprintf("broker %d (has not finished joining)", s.Broker))
+		}
+	}
+	if highest <= c.Level() || len(names) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("level %d is held back by %s", highest, strings.Join(names, ", "))
+}

@@ -1,0 +1,161 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// How full a log directory may be. From diskWatched on, it is also reported if it grows fast.
+const (
+	diskWatched   = diskWarning / 2
+	diskWarning   = 0.85
+	diskUnhealthy = 0.90
+	diskCritical  = 0.95
+)
+
+// freeSpaceFix names only what frees space: DeleteRecords is refused on compacted and internal topics.
+const freeSpaceFix = "add space, move partitions (`kctl partition rebalance`), or lower retention.ms or retention.bytes. " +
+	"`kctl topic trim` deletes records at once, but not of internal topics or those with cleanup.policy=compact: " +
+	"these shrink by compaction, sooner with a lower min.cleanable.dirty.ratio"
+
+// WriteFailures are the findings about log directories, replicas and metadata logs that refuse
+// writes. The evidence of each names its broker.
+func WriteFailures(c Cluster) []Finding {
+	s := &Snapshot{Cluster: c}
+	return slices.Concat(dirs(private.DirOffline)(s), dirs(private.DirStalled)(s), dirs(private.DirFull)(s),
+		replicasOffline(s), metadataStalled(s))
+}
+
+// dirProblems also reads a broker of level 1, which reports only the offline directories.
+func dirProblems(n private.Node) (out []private.Dir) {
+	if len(n.DirProblems) > 0 {
+		return n.DirProblems
+	}
+	for _, d := range n.Dirs {
+		if d.Error != "" {
+			out = append(out, private.Dir{Path: d.Path, Kind: private.DirOffline, Reason: d.Error})
+		}
+	}
+	return out
+}
+
+// dirs makes the check for one kind of problem with log directories.
+func dirs(kind string) func(*Snapshot) []Finding {
+	fix := map[string]string{
+		private.DirOffline: "repair or replace the disk, then restart the broker",
+		private.DirStalled: "check the disk; writes resume when it answers again",
+		private.DirFull:    freeSpaceFix,
+	}[kind]
+	return func(s *Snapshot) (out []Finding) {
+		for _, m := range s.Members() {
+			for _, d := range dirProblems(m.Node) {
+				if d.Kind == kind {
+					out = append(out, Finding{
+						Severity: Critical, Subject: BrokerSubject(m.ID) + " " + d.Path, Fix: fix, unhealthy: true,
+						Evidence: fmt.Sprintf("broker %d: %s is %s: %s", m.ID, d.Path, d.Kind, d.Reason),
+					})
+				}
+			}
+		}
+		return out
+	}
+}
+
+func replicasOffline(s *Snapshot) (out []Finding) {
+	for _, m := range s.Members() {
+		if n := m.Node.OfflineReplicas; n > 0 {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+				Evidence: fmt.Sprintf("broker %d cannot serve %d of its replicas", m.ID, n),
+				Fix:      "`kctl doctor` names the directory or the log, and its fix",
+			})
+		}
+	}
+	return out
+}
+
+func metadataStalled(s *Snapshot) (out []Finding) {
+	for _, m := range s.Members() {
+		if m.Node.MetadataError != "" {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+				Evidence: fmt.Sprintf("broker %d: %s", m.ID, m.Node.MetadataError),
+				Fix: "check the disk of the broker's --data and free space on it; the broker exits if a write hangs for " +
+					"karst.metadata.stall.ms",
+			})
+		}
+	}
+	return out
+}
+
+// disks lists the log directories that are online.
+func (s *Snapshot) disks() []Disk {
+	out := slices.Clone(s.Disks)
+	for _, m := range s.Members() {
+		for _, d := range m.Node.Dirs {
+			if d.Error == "" {
+				out = append(out, Disk{m.ID, d.Path, d.Total, d.Usable})
+			}
+		}
+	}
+	return out
+}
+
+func diskSizeUnknown(s *Snapshot) (out []Finding) {
+	for _, d := range s.disks() {
+		if d.Total <= 0 && len(s.Nodes) > 0 {
+			out = append(out, Finding{
+				Severity: Info, Subject: BrokerSubject(d.Broker) + " " + d.Path,
+				Evidence: "the file system reports no size, so karst.disk.reserve cannot stop writes before it is full",
+				Fix:      "limit the topics with retention.bytes and monitor the space yourself",
+			})
+		}
+	}
+	return out
+}
+
+func diskPause(s *Snapshot) time.Duration {
+	if slices.ContainsFunc(s.disks(), func(d Disk) bool { return d.Used() > diskWatched }) {
+		return time.Second
+	}
+	return 0
+}
+
+func disksFilling(s *Snapshot) (out []Finding) {
+	for _, d := range s.disks() {
+		f := Finding{
+			Severity: Warning, Subject: BrokerSubject(d.Broker) + " " + d.Path, Fix: freeSpaceFix,
+			Evidence:  fmt.Sprintf("%.0f%% of %s used", 100*d.Used(), humanize.Size(d.Total)),
+			unhealthy: d.Used() > diskUnhealthy,
+		}
+		left, soon := s.fullIn(d)
+		if soon {
+			f.Evidence += fmt.Sprintf(", full in %s at its present rate", humanize.Duration(left))
+		}
+		if d.Used() > diskCritical {
+			f.Severity = Critical
+		}
+		if d.Used() > diskWarning || soon && d.Used() > diskWatched {
+			out = append(out, f)
+		}
+	}
+	return out
+}
+
+// fullIn extrapolates the growth between the two looks. soon is false beyond 12 hours.
+func (s *Snapshot) fullIn(d Disk) (left time.Duration, soon bool) {
+	later := s.latest()
+	for _, then := range later.disks() {
+		if then.Broker == d.Broker && then.Path == d.Path && then.Usable < d.Usable {
+			seconds := float64(then.Usable) / float64(d.Usable-then.Usable) * later.Taken.Sub(s.Taken).Seconds()
+			if seconds < (12 * time.Hour).Seconds() {
+				return time.Duration(seconds * float64(time.Second)), true
+			}
+		}
+	}
+	return 0, false
+}

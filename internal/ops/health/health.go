@@ -1,0 +1,128 @@
+// Package health turns a snapshot of a cluster into findings.
+//
+// Every rule about a cluster's health stands here once. Package ops gathers the snapshot, and
+// `kctl doctor`, `kctl cluster health` and the console only show the findings, so they cannot
+// disagree. A finding's id is released: scripts select by it.
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Severity says how urgent a finding is.
+type Severity string
+
+// The severities, the most urgent first.
+const (
+	Critical Severity = "critical" // data or service is at risk now
+	Warning  Severity = "warning"  // it will be
+	Info     Severity = "info"     // worth knowing
+)
+
+// Finding is a current or imminent problem.
+type Finding struct {
+	ID                     string
+	Severity               Severity
+	Subject, Evidence, Fix string
+
+	// Topic is the topic that the texts name, if any, and Setting says that they tell a setting's
+	// value. Brokers report both to whoever may describe the cluster; the console hides more.
+	Topic   string
+	Setting bool
+
+	unhealthy bool // see Reasons
+}
+
+// Check is the rule for one id.
+type Check struct {
+	ID, Doc string
+	Needs   Parts
+	run     func(*Snapshot) []Finding
+	pause   func(*Snapshot) time.Duration // before the second look that it wants; may be nil
+}
+
+// Checks lists all checks, in the order of their findings.
+func Checks() []Check {
+	return []Check{
+		{"no-controller", "the metadata log has no leader", 0, noController, nil},
+		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
+		{"broker-down", "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
+		{"broker-silent", "live brokers that do not describe their logs", Logs, brokersSilent, nil},
+		{"broker-draining", "brokers that are kept from leading and out of the ISR", 0, draining, nil},
+		{"election-waits", "absent brokers for which leaderless partitions wait", 0, electionWaits, nil},
+		{"dir-offline", "log directories that are not used after an I/O error", 0, dirs(private.DirOffline), nil},
+		{"dir-stalled", "log directories whose disk does not answer", 0, dirs(private.DirStalled), nil},
+		{"dir-full", "log directories that refuse writes for lack of space", 0, dirs(private.DirFull), nil},
+		{"replicas-offline", "brokers with replicas that they cannot serve", 0, replicasOffline, nil},
+		{"metadata-stalled", "brokers that cannot write their metadata log", 0, metadataStalled, nil},
+		{"metadata-lag", "brokers that stay behind in the metadata log", 0, metadataLag, metadataLagPause},
+		{"foreign-cluster", "a broker of another cluster answers at a join address", 0, strangers, nil},
+		{"cluster-level", "brokers that hold the cluster level back", 0, levelHeldBack, nil},
+		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
+		{"certificate-renewal-rejected", "listeners that reject a new certificate", 0, certificates(Rejected), nil},
+		{"certificate-expiring", "listeners whose certificate ends soon", 0, certificates(Expiring), nil},
+		{"listener-unusable", "an advertised host is empty, a wildcard or no host name", Topics, unusableListeners, nil},
+		{"disk-filling", "a log directory is nearly full, and when it will be", Disks, disksFilling, diskPause},
+		{"disk-size-unknown", "a file system does not report its size", 0, diskSizeUnknown, nil},
+		{"log-damaged", "replicas whose bytes are not those that were written", Logs | Topics, logsDamaged, nil},
+		{"log-unopened", "replicas whose logs cannot be opened", Logs, logsUnopened, nil},
+		{"replicas-differ", "replicas with other records than their leader", Logs | Topics, replicasDiffer, nil},
+		{"replica-ahead", "in-sync replicas with committed records that their leader lacks", Logs, replicasAhead, nil},
+		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, held, nil},
+		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},
+		{"policy-unknown", "imported topics whose cleanup policy under Kafka is not known", Logs, unknownPolicies, nil},
+		{"setting-outdated", "values that keep the meaning which an earlier release gave them", Logs, outdated, nil},
+		{"leaderless", "partitions without a leader", Topics, leaderless, nil},
+		{"under-min-isr", "partitions that refuse acks=all", Topics, underMinISR, nil},
+		{"under-replicated", "replicas that stay out of sync", Topics, underReplicated, underReplicatedPause},
+		{"single-replica", "topics that one broken disk destroys", Topics, singleReplica, nil},
+		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
+		{"no-slack", "topics where losing one broker stops writers", Topics, noSlack, nil},
+		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
+		{NotChecked, "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
+	}
+}
+
+// NotChecked is the id of the findings about Gaps. They come with any choice of checks.
+const NotChecked = "not-checked"
+
+// Examine runs checks and returns their findings, the most urgent first.
+func Examine(s *Snapshot, checks []Check) (found []Finding) {
+	for _, c := range checks {
+		for _, f := range c.run(s) {
+			f.ID = c.ID
+			found = append(found, f)
+		}
+	}
+	for _, g := range s.Gaps {
+		found = append(found, Finding{
+			ID: NotChecked, Severity: Info, Subject: g.What, Evidence: g.Why, Fix: "remove the cause and check again",
+		})
+	}
+	Sort(found)
+	return found
+}
+
+// Sort puts the most urgent findings first, and otherwise keeps the order.
+func Sort(found []Finding) {
+	order := []Severity{Critical, Warning, Info}
+	slices.SortStableFunc(found, func(a, b Finding) int {
+		return cmp.Compare(slices.Index(order, a.Severity), slices.Index(order, b.Severity))
+	})
+}
+
+// Reasons are the findings that make a cluster unhealthy: a broker, a disk or a replica does not do
+// its work. Rolling restarts wait for them to go, so risks that need a decision are no reasons.
+func Reasons(c Cluster) []Finding {
+	return slices.DeleteFunc(Examine(&Snapshot{Cluster: c}, Checks()), func(f Finding) bool { return !f.unhealthy })
+}
+
+const theCluster = "the cluster"
+
+// BrokerSubject is how the subject of a finding about a broker begins.
+func BrokerSubject(id int32) string { return fmt.Sprint("broker ", id) }

@@ -1,0 +1,247 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const gib = 1 << 30
+
+// sound is a snapshot of three healthy brokers with one topic, looked at twice.
+func sound() *Snapshot {
+	s := &Snapshot{Taken: time.Unix(1_900_000_000, 0), Topics: []Topic{{
+		Name: "t", MinISR: 2, CleanupPolicy: "delete",
+		Partitions: []Partition{{Leader: 1, Replicas: []int32{1, 2, 3}, ISR: []int32{1, 2, 3}}},
+	}}}
+	s.Controller, s.Applied, s.Nodes, s.Partitions.Total = 1, 9, map[int32]private.Node{}, 1
+	for id := int32(1); id <= 3; id++ {
+		s.Live = append(s.Live, Listener{Broker: id, Host: "kafka_1.example"})
+		s.Brokers = append(s.Brokers, private.Broker{ID: id, State: "alive"})
+		s.Servers = append(s.Servers, private.Server{Broker: id, Voter: true})
+		s.Nodes[id] = private.Node{
+			ID: id, Applied: 9, SupportedLevel: 2, ClusterLevel: 2,
+			Dirs:         []private.Directory{{Path: "/d", Total: 100 * gib, Usable: 50 * gib}},
+			Certificates: []private.Certificate{{Listener: "SSL", Expires: s.Taken.Add(time.Hour)}},
+		}
+	}
+	return s
+}
+
+type fault func(*Snapshot)
+
+func onBroker2(change func(*private.Node)) fault {
+	return func(s *Snapshot) {
+		n := s.Nodes[2]
+		change(&n)
+		s.Nodes[2] = n
+	}
+}
+
+func dirFault(kind string) fault {
+	return onBroker2(func(n *private.Node) { n.DirProblems = []private.Dir{{Path: "/d", Kind: kind, Reason: "the cause"}} })
+}
+
+func usable(bytes int64) fault { return onBroker2(func(n *private.Node) { n.Dirs[0].Usable = bytes }) }
+
+func advertising(host string) fault { return func(s *Snapshot) { s.Live[1].Host = host } }
+
+func logs(reports ...private.Logs) fault { return func(s *Snapshot) { s.Logs = reports } }
+
+func logFault(l private.Log) fault { return logs(private.Logs{Broker: 2, Logs: []private.Log{l}}) }
+
+func placed(leader int32, replicas, isr []int32) fault {
+	return func(s *Snapshot) { s.Topics[0].Partitions[0] = Partition{Leader: leader, Replicas: replicas, ISR: isr} }
+}
+
+var (
+	all        = []int32{1, 2, 3}
+	oldSetting = private.Logs{Settings: []private.Setting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
+)
+
+// faults each cause one finding of their id. text is a part of "severity subject: evidence; fix".
+var faults = []struct {
+	id, text  string
+	unhealthy bool
+	cause     fault
+}{
+	{"no-controller", "3 of 3 voters", true, func(s *Snapshot) { s.Controller = -1 }},
+	{"voters-missing", "info the cluster: 1 of 3 voters", true, func(s *Snapshot) { s.Servers = s.Servers[:1] }},
+	{"broker-down", "critical broker 2: broker 2: no answer", true, func(s *Snapshot) { delete(s.Nodes, 2) }},
+	{"broker-down", "critical broker 3: it has replicas", false, func(s *Snapshot) { s.Cluster, s.Live = Cluster{}, s.Live[:2] }},
+	{"broker-silent", "warning broker 2", false, func(s *Snapshot) { s.Silent = map[int32]string{2: "timeout"} }},
+	{"broker-draining", "keeps it from leading", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
+	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
+	{"election-waits", "4 leaderless partitions wait for broker 2", true, func(s *Snapshot) { s.Brokers[1].Awaited = 4 }},
+	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(private.DirOffline)},
+	{"dir-offline", "of level 1", true, onBroker2(func(n *private.Node) { n.Dirs[0].Error = "of level 1" })},
+	{"dir-stalled", "/d is stalled", true, dirFault(private.DirStalled)},
+	{"dir-full", "/d is full", true, dirFault(private.DirFull)},
+	{"replicas-offline", "cannot serve 3", true, onBroker2(func(n *private.Node) { n.OfflineReplicas = 3 })},
+	{"metadata-stalled", "broker 2: the cause", true, onBroker2(func(n *private.Node) { n.MetadataError = "the cause" })},
+	{"metadata-lag", "entry 4 of 9", false, onBroker2(func(n *private.Node) { n.Applied = 4 })},
+	{"foreign-cluster", "h:7946", false, onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
+	{"cluster-level", "held back by broker 2", false, onBroker2(func(n *private.Node) { n.SupportedLevel, n.ClusterLevel = 0, 0 })},
+	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expires = time.Time{} })},
+	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Rejected = true })},
+	{"certificate-expiring", "of SSL is valid until", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expiring = true })},
+	{"listener-unusable", `""`, false, advertising("")},
+	{"listener-unusable", "0.0.0.0", false, advertising("0.0.0.0")},
+	{"listener-unusable", "::", false, advertising("::")},
+	{"listener-unusable", "COMMAND", false, advertising("_{HOSTNAME_COMMAND}")},
+	{"disk-filling", "warning broker 2 /d: 87%", false, usable(13 * gib)},
+	{"disk-filling", "warning broker 2 /d: 92%", true, usable(8 * gib)},
+	{"disk-filling", "critical broker 2 /d", true, usable(4 * gib)},
+	{"disk-filling", "critical broker 7 /k", false, func(s *Snapshot) { s.Disks = []Disk{{7, "/k", 100, 1}} }},
+	{"disk-size-unknown", "info broker 2 /d", false, onBroker2(func(n *private.Node) { n.Dirs[0].Total = 0 })},
+	{"log-damaged", "t-0 on broker 2: offsets 3 to 9: bad; nothing, as long", false, logFault(private.Log{
+		Topic: "t", Kind: private.LogDamaged, Reason: "bad", From: 3, To: 9,
+	})},
+	{"log-damaged", "kctl storage repair", false, logFault(private.Log{Topic: "alone", Kind: private.LogDamaged, Reason: "bad"})},
+	{"log-unopened", "t-0 on broker 2: why", false, logFault(private.Log{Topic: "t", Kind: private.LogUnopened, Reason: "why"})},
+	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(private.Log{Topic: "t", Kind: private.LogDiffers, To: 6})},
+	{"replica-ahead", "offsets 3 to 7", false, logFault(private.Log{Topic: "t", Kind: private.LogAhead, From: 3, To: 7})},
+	{"retention-held", "until 2030-03-17T17:46:40Z; `kctl config set topic t message.timestamp.after", false, logFault(private.Log{
+		Topic: "t", Kind: private.LogHeld, Reason: "timestamps", UntilMs: 1_900_000_000_000,
+	})},
+	{"retention-held", "jumped by 2h", false, logs(private.Logs{ClockJumpMs: 7_200_000})},
+	{"hanging-transaction", "critical t-0", false, func(s *Snapshot) { s.Hanging = []private.OpenTxn{{Topic: "t"}} }},
+	{"policy-unknown", "warning t", false, logs(private.Logs{UnknownPolicy: []private.UnknownPolicy{{Topic: "t", Kept: true}}})},
+	{"policy-unknown", "critical t", false, logs(private.Logs{UnknownPolicy: []private.UnknownPolicy{{Topic: "t"}}})},
+	{"setting-outdated", "warning topic t n: why; how", false, logs(oldSetting, oldSetting)},
+	{"leaderless", "critical t (1 of 1 partitions)", false, placed(-1, all, nil)},
+	{"leaderless", "critical the cluster: 1 of 1", true, func(s *Snapshot) { s.Partitions.Leaderless = 1 }},
+	{"under-min-isr", "min.insync.replicas=2", false, placed(1, all, all[:1])},
+	{"under-min-isr", "critical the cluster", true, func(s *Snapshot) { s.Partitions.UnderMinISR = 1 }},
+	{"under-replicated", "warning broker 3: 1 of its replicas", false, placed(1, all, all[:2])},
+	{"under-replicated", "warning the cluster", true, func(s *Snapshot) { s.Partitions.UnderReplicated = 1 }},
+	{"single-replica", "one replica on 3 brokers", false, placed(1, all[:1], all[:1])},
+	{"too-few-brokers", "than the 3 brokers", false, placed(1, []int32{1, 2, 3, 4}, all)},
+	{"no-slack", "min.insync.replicas=1", false, placed(1, all[:2], all[:2])},
+	{"unclean-elections", "warning t", false, func(s *Snapshot) { s.Topics[0].Unclean = true }},
+	{NotChecked, "info this: that", false, func(s *Snapshot) { s.Gaps = []Gap{{"this", "that"}} }},
+}
+
+// texts lists the findings of an id, or all for "".
+func texts(s *Snapshot, id string) (out []string) {
+	for _, f := range Examine(s, Checks()) {
+		if id == "" || f.ID == id {
+			out = append(out, fmt.Sprintf("%s %s: %s; %s", f.Severity, f.Subject, f.Evidence, f.Fix))
+		}
+	}
+	return out
+}
+
+func TestEveryFaultHasItsFinding(t *testing.T) {
+	if found := texts(sound(), ""); len(found) > 0 {
+		t.Errorf("a sound cluster: %q", found)
+	}
+	tried := map[string]bool{}
+	for _, c := range faults {
+		s, later := sound(), sound()
+		c.cause(s)
+		c.cause(later)
+		s.Later, tried[c.id] = later, true
+		if found := texts(s, c.id); len(found) != 1 || !strings.Contains(found[0], c.text) || strings.HasSuffix(found[0], "; ") {
+			t.Errorf("%s: %q, want one with %q and a fix", c.id, found, c.text)
+		}
+		if reasons := Reasons(s.Cluster); (len(reasons) > 0) != c.unhealthy {
+			t.Errorf("%s, %s: the reasons of cluster health are %v", c.id, c.text, reasons)
+		}
+	}
+	for _, c := range Checks() {
+		if !tried[c.ID] {
+			t.Errorf("no fault causes %s", c.ID)
+		}
+	}
+}
+
+func TestWhatPassesByItselfIsNoFinding(t *testing.T) {
+	for name, cause := range map[string]fault{
+		"metadata lag":   onBroker2(func(n *private.Node) { n.Applied = 4 }),
+		"a late replica": placed(1, all, all[:2]),
+		"a late marker":  func(s *Snapshot) { s.Hanging = []private.OpenTxn{{Topic: "t"}} },
+	} {
+		s := sound()
+		cause(s)
+		if pause := s.SecondLook(Checks()); pause != Settle {
+			t.Errorf("%s: second look after %s", name, pause)
+		}
+		s.Later = sound()
+		s.Later.Applied = 20
+		if found := texts(s, ""); len(found) > 0 {
+			t.Errorf("%s: %q", name, found)
+		}
+	}
+	s := sound()
+	s.Topics[0].Partitions[0] = Partition{Leader: 1, Replicas: all, ISR: all[:2], Adding: all[2:]}
+	if found := texts(s, ""); len(found) > 0 {
+		t.Errorf("a replica that is being added: %q", found)
+	}
+}
+
+func TestDiskThatGrowsFastIsReportedEarly(t *testing.T) {
+	for perSecond, want := range map[int64]bool{15 << 20: true, 64 << 10: false, 1: false} {
+		s := sound()
+		s.Later = sound()
+		s.Later.Taken = s.Taken.Add(s.SecondLook(Checks()))
+		usable(50*gib - perSecond)(s.Later)
+		found := texts(s, "disk-filling")
+		if slices.ContainsFunc(found, func(f string) bool { return strings.Contains(f, "full in 56m") }) != want || !want && found != nil {
+			t.Errorf("%d bytes a second: %q", perSecond, found)
+		}
+	}
+}
+
+func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
+	for _, c := range []struct {
+		policy         string
+		internal, trim bool
+	}{{"delete", false, true}, {"compact,delete", false, true}, {"compact", false, false}, {"delete", true, false}} {
+		s := sound()
+		s.Topics[0].CleanupPolicy, s.Topics[0].Internal = c.policy, c.internal
+		logFault(private.Log{Topic: "t", Kind: private.LogHeld, Reason: "timestamps"})(s)
+		if text := texts(s, "retention-held")[0]; strings.Contains(text, "topic trim") != c.trim {
+			t.Errorf("%+v: %s", c, text)
+		}
+	}
+}
+
+// The open transaction has epoch 5.
+func TestHangingAndItsOutcome(t *testing.T) {
+	type known = private.TxnKnowledge
+	const live = Outcome("")
+	for _, c := range []struct {
+		coordinator *known
+		want        Outcome
+	}{
+		{nil, Unknown},
+		{&known{State: "Ongoing", Epoch: 5, Includes: true}, live},
+		{&known{State: "PrepareCommit", Epoch: 5, Includes: true}, live},
+		{&known{State: "PrepareAbort", Epoch: 6, Includes: true, Version: 2}, live},
+		{&known{State: "Ongoing", Epoch: 6, Includes: true, Version: 2}, Unknown},
+		{&known{State: "Ongoing", Epoch: 5}, Unknown},
+		{&known{State: "PrepareCommit", Epoch: 6, Version: 2}, Unknown},
+		{&known{State: "Empty", Epoch: 6}, Unknown},
+		{&known{State: "CompleteCommit", Epoch: 6, Version: 2}, Committed},
+		{&known{State: "CompleteAbort", Epoch: 6, Version: 2}, Aborted},
+		{&known{State: "CompleteCommit", Epoch: 7, Version: 2}, Unknown},
+		{&known{State: "CompleteCommit", Epoch: 5}, ProbablyCommitted},
+		{&known{State: "CompleteCommit", Epoch: 6}, Unknown}, // of the producer's next process
+		{&known{State: "CompleteCommit", Epoch: 6, Version: -1}, ProbablyCommitted},
+		{&known{State: "CompleteAbort", Epoch: 6}, ProbablyAborted},
+	} {
+		open, got := private.OpenTxn{Epoch: 5, Coordinator: c.coordinator}, live
+		if Hangs(open) {
+			got = OutcomeOf(open)
+		}
+		_, fix := ExplainHanging(open)
+		if got != c.want || strings.Contains(string(got), "committed") && strings.Contains(fix, "abort") {
+			t.Errorf("%+v: %q, want %q; the fix is %s", c.coordinator, got, c.want, fix)
+		}
+	}
+}

@@ -1,0 +1,173 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// logsOfKind makes a finding of each log with a kind of problem.
+func (s *Snapshot) logsOfKind(kind string, describe func(broker int32, l private.Log) Finding) (out []Finding) {
+	for _, a := range s.Logs {
+		for _, l := range a.Logs {
+			if l.Kind == kind {
+				f := describe(a.Broker, l)
+				f.Subject, f.Topic = fmt.Sprintf("%s-%d on broker %d", l.Topic, l.Partition, a.Broker), l.Topic
+				out = append(out, f)
+			}
+		}
+	}
+	return out
+}
+
+func (s *Snapshot) partitionOf(l private.Log) Partition {
+	for _, p := range s.topic(l.Topic).Partitions {
+		if p.Index == l.Partition {
+			return p
+		}
+	}
+	return Partition{}
+}
+
+func atOffsets(l private.Log) string {
+	if l.To <= l.From {
+		return l.Reason
+	}
+	return fmt.Sprintf("offsets %d to %d: %s", l.From, l.To, l.Reason)
+}
+
+func logsUnopened(s *Snapshot) []Finding {
+	return s.logsOfKind(private.LogUnopened, func(_ int32, l private.Log) Finding {
+		return Finding{
+			Severity: Critical, Evidence: l.Reason,
+			Fix: "remove the cause, then restart the broker; a full or stalled disk needs no restart",
+		}
+	})
+}
+
+func logsDamaged(s *Snapshot) []Finding {
+	return s.logsOfKind(private.LogDamaged, func(_ int32, l private.Log) Finding {
+		fix := "it is the only copy: stop the broker, then `kctl storage verify` and `kctl storage repair`"
+		if len(s.partitionOf(l).Replicas) > 1 {
+			fix = "nothing, as long as another replica is in sync: it is copied anew from there. Look at the disk"
+		}
+		return Finding{Severity: Critical, Evidence: atOffsets(l), Fix: fix}
+	})
+}
+
+// replicasDiffer cannot know which side is right. Its fix removes the wrong replica and adds it
+// again, which also works when every broker has a replica.
+func replicasDiffer(s *Snapshot) []Finding {
+	return s.logsOfKind(private.LogDiffers, func(broker int32, l private.Log) Finding {
+		replicas := max(2, len(s.partitionOf(l).Replicas))
+		reassign := fmt.Sprintf("kctl partition reassign %s:%d", l.Topic, l.Partition)
+		return Finding{
+			Severity: Critical, Evidence: atOffsets(l),
+			Fix: fmt.Sprintf("read both: `kctl log dump` of each broker's files from offset %d on. Then copy the wrong "+
+				"replica anew; for that on broker %d: `%s --away-from %d -r %d --yes --wait`, then `%s -r %d --yes --wait`",
+				l.From, broker, reassign, broker, replicas-1, reassign, replicas),
+		}
+	})
+}
+
+func replicasAhead(s *Snapshot) []Finding {
+	return s.logsOfKind(private.LogAhead, func(_ int32, l private.Log) Finding {
+		return Finding{
+			Severity: Critical, Evidence: atOffsets(l),
+			Fix: fmt.Sprintf("keep this replica's files. If the leader (`kctl partition list %s`) does not hand over by "+
+				"itself, stop that broker at once", l.Topic),
+		}
+	})
+}
+
+// trimAdvice says how to get rid of old records. DeleteRecords is refused on internal and compacted topics.
+func trimAdvice(t Topic) string {
+	switch {
+	case t.Internal:
+		return "only compaction deletes records of an internal topic"
+	case t.CleanupPolicy == "compact":
+		return "to delete what is there, write tombstones or set cleanup.policy=compact,delete"
+	}
+	return "`kctl topic trim` deletes what is there"
+}
+
+func held(s *Snapshot) []Finding {
+	out := s.logsOfKind(private.LogHeld, func(_ int32, l private.Log) Finding {
+		f := Finding{
+			Severity: Warning, Evidence: fmt.Sprintf("%s from offset %d on stay: %s", humanize.Size(l.Bytes), l.From, l.Reason),
+		}
+		if l.UntilMs > 0 {
+			f.Evidence += ", until " + time.UnixMilli(l.UntilMs).UTC().Format(time.RFC3339)
+		}
+		switch cause := cmp.Or(l.HeldBy, l.Reason); { // brokers of level 1 send only the text
+		case strings.Contains(cause, "timestamps"):
+			f.Fix = fmt.Sprintf("`kctl config set topic %s message.timestamp.after.max.ms=3600000`, or "+
+				"message.timestamp.type=LogAppendTime; %s", l.Topic, trimAdvice(s.topic(l.Topic)))
+		case strings.Contains(cause, "transaction"):
+			f.Fix = fmt.Sprintf("`kctl txn find-hanging --topic %s` says whether it hangs, and how to end it", l.Topic)
+		case strings.Contains(cause, "replicas"):
+			f.Fix = fmt.Sprintf("`kctl partition list %s` shows the lagging replicas", l.Topic)
+		default:
+			f.Fix = "the broker's log says more"
+		}
+		return f
+	})
+	for _, a := range s.Logs {
+		if jump := time.Duration(a.ClockJumpMs) * time.Millisecond; jump != 0 {
+			out = append(out, Finding{
+				Severity: Warning, Subject: BrokerSubject(a.Broker), Fix: "run chrony or ntpd; if the new time is right, nothing",
+				Evidence: fmt.Sprintf("its wall clock jumped by %s, so retention by time uses the monotonic clock for a day",
+					jump.Round(time.Second)),
+			})
+		}
+	}
+	return out
+}
+
+func unknownPolicies(s *Snapshot) (out []Finding) {
+	running := map[string]bool{} // whether retention runs, by topic
+	for _, a := range s.Logs {
+		for _, p := range a.UnknownPolicy {
+			running[p.Topic] = running[p.Topic] || !p.Kept
+		}
+	}
+	for _, topic := range slices.Sorted(maps.Keys(running)) {
+		f := Finding{
+			Severity: Warning, Subject: topic, Topic: topic,
+			Evidence: "its cleanup policy under Kafka is not known, so it keeps every record and grows without limit",
+			Fix: fmt.Sprintf("set its cleanup.policy or retention.ms (docs/migration.md); to keep every record: "+
+				"`kctl topic alter %s -c retention.ms=-1`", topic),
+		}
+		if running[topic] {
+			f.Severity = Critical
+			f.Evidence = "an earlier release imported it without its cleanup policy under Kafka, so the broker's defaults " +
+				"may delete records that Kafka kept"
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func outdated(s *Snapshot) (out []Finding) {
+	seen := map[private.Setting]bool{} // every broker repeats those of topics and of the cluster
+	for _, a := range s.Logs {
+		for _, v := range a.Settings {
+			if seen[v] {
+				continue
+			}
+			seen[v] = true
+			f := Finding{Severity: Warning, Subject: v.Resource + " " + v.Name, Evidence: v.Reason, Fix: v.Fix, Setting: true}
+			if topic, ok := strings.CutPrefix(v.Resource, "topic "); ok {
+				f.Topic = topic
+			}
+			out = append(out, f)
+		}
+	}
+	return out
+}

@@ -1,0 +1,193 @@
+package health
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// topicsWhere makes a finding of each topic with partitions for which bad holds, and counts those.
+func (s *Snapshot) topicsWhere(bad func(Topic, Partition) bool, describe func(Topic, []int32) Finding) (out []Finding, n int) {
+	for _, t := range s.Topics {
+		var ids []int32
+		for _, p := range t.Partitions {
+			if bad(t, p) {
+				ids = append(ids, p.Index)
+			}
+		}
+		if len(ids) > 0 {
+			slices.Sort(ids)
+			f := describe(t, ids)
+			f.Subject, f.Topic = fmt.Sprintf("%s (%d of %d partitions)", t.Name, len(ids), len(t.Partitions)), t.Name
+			out, n = append(out, f), n+len(ids)
+		}
+	}
+	return out, n
+}
+
+// unlisted is the finding about n partitions that the brokers count and Topics does not have: they
+// were not gathered, or the user may not describe them.
+func (s *Snapshot) unlisted(n int, severity Severity, what, fix string) []Finding {
+	if n <= 0 {
+		return nil
+	}
+	return []Finding{{
+		Severity: severity, Subject: theCluster, unhealthy: true, Fix: fix + "; `kctl partition list` shows them",
+		Evidence: fmt.Sprintf("%d of %d partitions %s", n, s.Partitions.Total, what),
+	}}
+}
+
+// some lists the first ten numbers.
+func some(ids []int32) string {
+	var texts []string
+	for _, id := range ids[:min(10, len(ids))] {
+		texts = append(texts, strconv.Itoa(int(id)))
+	}
+	if len(ids) > 10 {
+		texts = append(texts, "...")
+	}
+	return strings.Join(texts, ",")
+}
+
+func leaderless(s *Snapshot) []Finding {
+	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
+		f := Finding{
+			Severity: Critical, Evidence: "nobody leads " + some(ids),
+			Fix: fmt.Sprintf("start the brokers that hold them (`kctl partition list %s`); if they are lost, "+
+				"`kctl partition elect --unclean %s`", t.Name, t.Name),
+		}
+		var absent []int32
+		for _, b := range s.Brokers {
+			if slices.Contains(b.AwaitedTopics, t.Name) {
+				absent = append(absent, b.ID)
+			}
+		}
+		if len(absent) > 0 {
+			f.Evidence += "; the election waits for broker " + some(absent)
+		}
+		return f
+	})
+	return append(out, s.unlisted(s.Partitions.Leaderless-n, Critical, "have no leader", "start the brokers that hold them")...)
+}
+
+// The brokers count leaderless partitions as under-replicated and below the minimum too. Here those
+// have their own finding only.
+
+func underMinISR(s *Snapshot) []Finding {
+	bad := func(t Topic, p Partition) bool { return p.Leader >= 0 && len(p.ISR) < t.MinISR }
+	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
+		return Finding{
+			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR, some(ids)),
+			Fix: "bring brokers back; `kctl partition list " + t.Name + "` shows who is missing",
+		}
+	})
+	others := s.Partitions.UnderMinISR - s.Partitions.Leaderless - n
+	return append(out, s.unlisted(others, Critical, "refuse acks=all", "bring brokers back")...)
+}
+
+type place struct {
+	topic     string
+	partition int32
+}
+
+// outOfSync lists by broker the replicas outside the ISR that no reassignment is adding.
+func (s *Snapshot) outOfSync() map[int32][]place {
+	out := map[int32][]place{}
+	for _, t := range s.Topics {
+		for _, p := range t.Partitions {
+			for _, id := range p.Replicas {
+				if p.Leader >= 0 && !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) {
+					out[id] = append(out[id], place{t.Name, p.Index})
+				}
+			}
+		}
+	}
+	return out
+}
+
+func (s *Snapshot) countedOutOfSync() int {
+	return s.Partitions.UnderReplicated - s.Partitions.Leaderless
+}
+
+func underReplicatedPause(s *Snapshot) time.Duration {
+	return settleIf(len(s.outOfSync()) > 0 || s.countedOutOfSync() > 0)
+}
+
+// underReplicated reports the replicas that are out of sync at both looks.
+func underReplicated(s *Snapshot) (out []Finding) {
+	first, second := s.outOfSync(), s.latest().outOfSync()
+	if len(first) == 0 {
+		n := min(s.countedOutOfSync(), s.latest().countedOutOfSync())
+		return s.unlisted(n, Warning, "have replicas out of sync", "check the followers' disks and network")
+	}
+	for _, id := range slices.Sorted(maps.Keys(first)) {
+		still := map[place]bool{}
+		for _, p := range second[id] {
+			still[p] = true
+		}
+		behind := slices.DeleteFunc(first[id], func(p place) bool { return !still[p] })
+		if len(behind) == 0 {
+			continue
+		}
+		f := Finding{
+			Severity: Warning, Subject: BrokerSubject(id), Topic: behind[0].topic, Fix: "start the broker",
+			Evidence: fmt.Sprintf("%d of its replicas are out of sync, the first in topic %s", len(behind), behind[0].topic),
+		}
+		if s.alive(id) {
+			f.Fix = "resolve the other findings about this broker; if there are none, it is still catching up or its " +
+				"log names the cause"
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func singleReplica(s *Snapshot) []Finding {
+	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 1 && len(s.Live) > 1 }
+	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
+		return Finding{
+			Severity: Warning, Evidence: fmt.Sprintf("one replica on %d brokers", len(s.Live)),
+			Fix: fmt.Sprintf("kctl partition reassign %s -r %d --yes", t.Name, min(3, len(s.Live))),
+		}
+	})
+	return out
+}
+
+// tooFewBrokers counts dead brokers too, where they are known: they need a start, not fewer replicas.
+func tooFewBrokers(s *Snapshot) []Finding {
+	brokers := max(len(s.Live), len(s.Brokers))
+	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) > brokers }
+	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
+		return Finding{
+			Severity: Warning, Evidence: fmt.Sprintf("more replicas than the %d brokers of the cluster", brokers),
+			Fix: fmt.Sprintf("start or add brokers; `kctl partition reassign %s -r %d` previews keeping fewer copies",
+				t.Name, brokers),
+		}
+	})
+	return out
+}
+
+func noSlack(s *Snapshot) []Finding {
+	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.MinISR >= len(p.Replicas) }
+	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
+		return Finding{
+			Severity: Warning, Fix: fmt.Sprintf("kctl config set topic %s min.insync.replicas=%d", t.Name, max(1, t.MinISR-1)),
+			Evidence: fmt.Sprintf("min.insync.replicas=%d is the number of replicas: losing one broker stops acks=all", t.MinISR),
+		}
+	})
+	return out
+}
+
+func uncleanElections(s *Snapshot) []Finding {
+	bad := func(t Topic, _ Partition) bool { return !t.Internal && t.Unclean }
+	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
+		return Finding{
+			Severity: Warning, Fix: "kctl config set topic " + t.Name + " unclean.leader.election.enable=false",
+			Evidence: "unclean.leader.election.enable=true: a replica that lacks acknowledged records may lead",
+		}
+	})
+	return out
+}

@@ -1,0 +1,118 @@
+package health
+
+import (
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Parts is a set of the parts of a Snapshot that cost requests. The Cluster is always there.
+type Parts uint8
+
+// The parts.
+const (
+	Topics       Parts = 1 << iota // Listeners and Topics
+	Logs                           // Logs and Silent
+	Disks                          // Disks; Karst's brokers report them in the Cluster anyway
+	Transactions                   // Hanging
+
+	Everything = Topics | Logs | Disks | Transactions
+)
+
+// Snapshot is what was gathered about a cluster. A part that was not gathered causes no finding.
+type Snapshot struct {
+	Cluster            // empty for Apache Kafka
+	Taken   time.Time  // on the gatherer's clock
+	Live    []Listener // the brokers that Metadata lists, by id
+	Topics  []Topic    // those that the user may describe, by name
+	Logs    []private.Logs
+	Silent  map[int32]string // why a live broker did not describe its logs
+	Disks   []Disk           // of Apache Kafka
+	Hanging []private.OpenTxn
+	Gaps    []Gap
+	// Later is a second look after a pause, or nil. It rules out what passes by itself.
+	Later *Snapshot
+}
+
+// Listener is the address that a live broker advertises.
+type Listener struct {
+	Broker int32
+	Host   string
+	Port   int32
+}
+
+// Topic is a topic with the settings that the checks read.
+type Topic struct {
+	Name       string
+	Internal   bool
+	Partitions []Partition
+	// The settings are zero if the user may not describe them. MinISR is the configured value, also
+	// where that exceeds the number of replicas.
+	MinISR        int
+	Unclean       bool
+	CleanupPolicy string
+}
+
+// Partition is the placement of a partition. Adding are the replicas that a reassignment adds.
+type Partition struct {
+	Index, Leader         int32
+	Replicas, ISR, Adding []int32
+}
+
+// Disk is the space of a log directory, in bytes.
+type Disk struct {
+	Broker        int32
+	Path          string
+	Total, Usable int64
+}
+
+// Used is the used share, from 0 to 1.
+func (d Disk) Used() float64 {
+	if d.Total <= 0 {
+		return 0
+	}
+	return 1 - float64(d.Usable)/float64(d.Total)
+}
+
+// Gap is something that could not be gathered, so that no finding about it proves nothing.
+type Gap struct{ What, Why string }
+
+// SecondLook says after which pause Later should be gathered for checks; 0: they do not need it.
+func (s *Snapshot) SecondLook(checks []Check) (pause time.Duration) {
+	for _, c := range checks {
+		if c.pause != nil {
+			pause = max(pause, c.pause(s))
+		}
+	}
+	return pause
+}
+
+// Settle is how long a replica, the metadata or a marker may be late without being reported.
+const Settle = 2 * time.Second
+
+func settleIf(suspect bool) time.Duration {
+	if suspect {
+		return Settle
+	}
+	return 0
+}
+
+// latest is the second look if there is one.
+func (s *Snapshot) latest() *Snapshot {
+	if s.Later != nil {
+		return s.Later
+	}
+	return s
+}
+
+func (s *Snapshot) topic(name string) Topic {
+	if i := slices.IndexFunc(s.Topics, func(t Topic) bool { return t.Name == name }); i >= 0 {
+		return s.Topics[i]
+	}
+	return Topic{Name: name}
+}
+
+func (s *Snapshot) alive(id int32) bool {
+	return slices.ContainsFunc(s.Live, func(l Listener) bool { return l.Broker == id })
+}

@@ -1,0 +1,147 @@
+package health
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A transaction hangs when a partition holds it open and no coordinator will send its marker. It
+// blocks read_committed consumers for good. The marker may have been lost after the producer was
+// told of a commit, so aborting is not always right: the advice follows what the coordinator knows.
+
+// Hangs reports whether no coordinator will end an open transaction. The caller reads the partition,
+// then the coordinator, then the partition again, so that t did not just begin or end.
+func Hangs(t private.OpenTxn) bool {
+	c := t.Coordinator
+	if c == nil || !c.Includes {
+		return true
+	}
+	// A later transaction has added the partition. A decision raises the epoch before the markers.
+	return c.State == metadata.TxnOngoing.String() && c.Epoch > t.Epoch
+}
+
+// Consult returns open transactions with what the metadata knows of their producers. It leaves out
+// those of deleted topics. It walks all transactional ids only for producers that are not busy.
+func Consult(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn) {
+	known := map[int64]*metadata.Txn{}
+	for _, t := range open {
+		known[t.ProducerID] = nil
+	}
+	missing := len(known)
+	for _, ids := range []iter.Seq[*metadata.Txn]{im.BusyTxns(), im.Txns()} {
+		for id := range ids {
+			if missing == 0 {
+				break
+			}
+			if have, wanted := known[id.ProducerID]; wanted && have == nil {
+				known[id.ProducerID], missing = id, missing-1
+			}
+		}
+	}
+	for _, t := range open {
+		topic, ok := im.Topic(t.Topic)
+		if !ok {
+			continue
+		}
+		t.Coordinator = nil
+		if id := known[t.ProducerID]; id != nil {
+			includes := id.Has(metadata.TxnPartition{Topic: topic.ID, Partition: t.Partition})
+			t.Coordinator = &private.TxnKnowledge{State: id.State.String(), Epoch: id.Epoch, Includes: includes, Version: id.Version}
+		}
+		out = append(out, t)
+	}
+	return out
+}
+
+// Outcome is what the coordinator knows of how a hanging transaction was decided.
+type Outcome string
+
+// The outcomes. The coordinator remembers only a producer's last transaction. That is certainly the
+// hanging one only if each transaction has an epoch of its own.
+const (
+	Committed         Outcome = "committed"
+	Aborted           Outcome = "aborted"
+	ProbablyCommitted Outcome = "probably committed"
+	ProbablyAborted   Outcome = "probably aborted"
+	Unknown           Outcome = "unknown"
+)
+
+// OutcomeOf is the outcome of a hanging transaction.
+func OutcomeOf(t private.OpenTxn) Outcome {
+	c := t.Coordinator
+	if c == nil {
+		return Unknown
+	}
+	commit, abort := c.State == metadata.TxnCompleteCommit.String(), c.State == metadata.TxnCompleteAbort.String()
+	same, next := c.Epoch == t.Epoch, int(c.Epoch) == int(t.Epoch)+1
+	switch {
+	case commit && next && c.Version == 2:
+		return Committed
+	case abort && next && c.Version == 2:
+		return Aborted
+	case commit && (same || next && c.Version < 0):
+		return ProbablyCommitted
+	case abort && (same || next): // a timeout raises the epoch under every protocol
+		return ProbablyAborted
+	}
+	return Unknown
+}
+
+// ExplainHanging says what the coordinator knows of a hanging transaction, and how to end it.
+func ExplainHanging(t private.OpenTxn) (knows, fix string) {
+	where := fmt.Sprintf("--topic %s --partition %d --start-offset %d", t.Topic, t.Partition, t.Start)
+	commit, abort := "`kctl txn commit "+where+"`", "`kctl txn abort "+where+"`"
+	const unless = "unless the producer has ended another transaction since: "
+	switch OutcomeOf(t) {
+	case Committed:
+		return "the coordinator committed it, and its marker is missing", commit
+	case Aborted:
+		return "the coordinator aborted it, and its marker is missing", abort
+	case ProbablyCommitted:
+		return "the producer's last transaction was committed", unless + commit
+	case ProbablyAborted:
+		return "the producer's last transaction was aborted", unless + abort
+	}
+	knows = "no coordinator knows the producer"
+	if c := t.Coordinator; c != nil {
+		knows = fmt.Sprintf("the coordinator has moved on (%s, epoch %d) and no longer knows the outcome", c.State, c.Epoch)
+	}
+	return knows, "find the outcome in the producer's log or in the transaction's other partitions; then " + commit + " or " + abort
+}
+
+// StillHanging keeps the transactions of second that were in first too.
+func StillHanging(first, second []private.OpenTxn) []private.OpenTxn {
+	seen := map[private.OpenTxn]bool{}
+	for _, t := range first {
+		t.Coordinator = nil
+		seen[t] = true
+	}
+	return slices.DeleteFunc(slices.Clone(second), func(t private.OpenTxn) bool {
+		t.Coordinator = nil
+		return !seen[t]
+	})
+}
+
+// hangingPause leaves time for the markers that a coordinator writes again after a start.
+func hangingPause(s *Snapshot) time.Duration { return settleIf(len(s.Hanging) > 0) }
+
+func hanging(s *Snapshot) (out []Finding) {
+	found := s.Hanging
+	if s.Later != nil && len(s.Later.Gaps) == 0 {
+		found = StillHanging(found, s.Later.Hanging)
+	}
+	for _, t := range found {
+		knows, fix := ExplainHanging(t)
+		out = append(out, Finding{
+			Severity: Critical, Subject: fmt.Sprintf("%s-%d", t.Topic, t.Partition), Topic: t.Topic, Fix: fix,
+			Evidence: fmt.Sprintf("a transaction of producer %d (epoch %d) is open from offset %d on and blocks "+
+				"read_committed consumers: %s", t.ProducerID, t.Epoch, t.Start, knows),
+		})
+	}
+	return out
+}

@@ -1,0 +1,21 @@
+// Package ops holds operations that take a client and return data. kctl, Kafka's tools and the
+// console parse their input, call an operation and show its result.
+package ops
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// ResponseTimeout is how long one broker may take to answer a question. A suspended one never does.
+const ResponseTimeout = 3 * time.Second
+
+// Client reaches a cluster as one user.
+type Client struct {
+	Kafka *kgo.Client
+	// Seeds are the addresses that the user gave; nil if Kafka's seeds are no advertised addresses.
+	Seeds []string
+	// Derive makes another client of the same user, with more options. The caller closes it.
+	Derive func(...kgo.Opt) (*kgo.Client, error)
+}
