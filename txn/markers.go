@@ -1,6 +1,8 @@
 package txn
 
 import (
+	"time"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
@@ -34,7 +36,7 @@ func (l Log) Lost() (metadata.Decision, bool) {
 	known, found := l.Guard.Ended != producer.EndedUnknown, false
 	for _, d := range l.kept() {
 		switch {
-		case !d.Covers(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.Ended:
+		case !d.Covers(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.Ended || l.outlived(d):
 			continue
 		case known:
 			return d, d.Outcome != metadata.OutcomeMixed
@@ -49,6 +51,19 @@ func (l Log) Lost() (metadata.Decision, bool) {
 }
 
 func (l Log) kept() []metadata.Decision { return metadata.LedgerOf(l.Image).Decisions(l.ID, l.At) }
+
+// forgetAfter is the default of producer.id.expiration.ms.
+const forgetAfter = 24 * time.Hour
+
+// outlived reports whether the log may have forgotten the producer, and so the marker of d, before the
+// current transaction began. A leader of an older release neither releases d nor calls Before.
+func (l Log) outlived(d metadata.Decision) bool {
+	if l.Guard.Ended != 0 || !l.mayBeCurrent() {
+		return false
+	}
+	t, _ := l.Image.Txn(l.ID)
+	return t.StartedMillis-d.Millis >= forgetAfter.Milliseconds()
+}
 
 // mayBeCurrent reports whether the open transaction fits the one that is ongoing or prepared.
 func (l Log) mayBeCurrent() bool {

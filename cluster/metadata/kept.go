@@ -43,6 +43,7 @@ type Decision struct {
 	Outcome Outcome
 	// Revision is that of the transactional id while the last transaction was prepared.
 	Revision uint64
+	Millis   int64 // wall clock when the last transaction was decided
 }
 
 // Covers reports whether records of a producer epoch may belong to the decision.
@@ -115,6 +116,7 @@ func (l Ledger) Prepared(t *Txn) Decision {
 func decisionOf(t *Txn, epoch int16) Decision {
 	d := Decision{
 		ProducerID: t.ProducerID, FirstEpoch: epoch, Epoch: t.Epoch, Bumped: t.Epoch > epoch, Revision: t.Revision,
+		Millis: t.UpdatedMillis,
 	}
 	if t.State == TxnPrepareCommit {
 		d.Outcome = OutcomeCommit

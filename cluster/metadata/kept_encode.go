@@ -46,7 +46,7 @@ func ledgerCRC(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32
 func decisionToProto(d Decision) *PbDecision {
 	return &PbDecision{
 		ProducerId: d.ProducerID, FirstEpoch: int32(d.FirstEpoch), Epoch: int32(d.Epoch), Bumped: d.Bumped,
-		Outcome: int32(d.Outcome), Revision: d.Revision,
+		Outcome: int32(d.Outcome), Revision: d.Revision, DecidedMs: d.Millis,
 	}
 }
 
@@ -83,6 +83,6 @@ func decodeLedger(end *PbEnd) (Ledger, error) {
 func decisionFromProto(p *PbDecision, e *epochs) Decision {
 	return Decision{
 		ProducerID: p.GetProducerId(), FirstEpoch: e.get(p.GetFirstEpoch()), Epoch: e.get(p.GetEpoch()),
-		Bumped: p.GetBumped(), Outcome: Outcome(p.GetOutcome()), Revision: p.GetRevision(),
+		Bumped: p.GetBumped(), Outcome: Outcome(p.GetOutcome()), Revision: p.GetRevision(), Millis: p.GetDecidedMs(),
 	}
 }

@@ -864,6 +864,7 @@ type PbDecision struct {
 	Bumped        bool                   `protobuf:"varint,4,opt,name=bumped" json:"bumped,omitempty"`
 	Outcome       int32                  `protobuf:"varint,5,opt,name=outcome" json:"outcome,omitempty"`
 	Revision      uint64                 `protobuf:"varint,6,opt,name=revision" json:"revision,omitempty"`
+	DecidedMs     int64                  `protobuf:"varint,7,opt,name=decided_ms,json=decidedMs" json:"decided_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -936,6 +937,13 @@ func (x *PbDecision) GetOutcome() int32 {
 func (x *PbDecision) GetRevision() uint64 {
 	if x != nil {
 		return x.Revision
+	}
+	return 0
+}
+
+func (x *PbDecision) GetDecidedMs() int64 {
+	if x != nil {
+		return x.DecidedMs
 	}
 	return 0
 }
@@ -1016,7 +1024,7 @@ const file_txn_proto_rawDesc = "" +
 	"\x0fPbKeptPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x128\n" +
-	"\tdecisions\x18\x03 \x03(\v2\x1a.karst.metadata.PbDecisionR\tdecisions\"\xb2\x01\n" +
+	"\tdecisions\x18\x03 \x03(\v2\x1a.karst.metadata.PbDecisionR\tdecisions\"\xd1\x01\n" +
 	"\n" +
 	"PbDecision\x12\x1f\n" +
 	"\vproducer_id\x18\x01 \x01(\x03R\n" +
@@ -1026,7 +1034,9 @@ const file_txn_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x16\n" +
 	"\x06bumped\x18\x04 \x01(\bR\x06bumped\x12\x18\n" +
 	"\aoutcome\x18\x05 \x01(\x05R\aoutcome\x12\x1a\n" +
-	"\brevision\x18\x06 \x01(\x04R\brevisionB<Z3github.com/karstlog/karst/cluster/metadata;metadata\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x1d\n" +
+	"\n" +
+	"decided_ms\x18\a \x01(\x03R\tdecidedMsB<Z3github.com/karstlog/karst/cluster/metadata;metadata\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_txn_proto_rawDescOnce sync.Once

@@ -10,8 +10,8 @@ type TxnGuard struct {
 	First  int64 // first offset of its open transaction, -1 for none
 	Marker int64 // offset of its last marker, -1 for none since the log was opened
 	// Ended is the decision that its last marker of Epoch names (batch.Marker.Decision): 0 if the
-	// epoch has no marker yet, else possibly EndedUnknown. A transaction that is open began after that
-	// decision. Every replica derives the same value from the log, and snapshots store it.
+	// log knows none, else possibly EndedUnknown. A transaction that is open began after that
+	// decision. It is derived from the log, and snapshots store it.
 	Ended uint64
 }
 

@@ -91,6 +91,7 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 		return nil, false, false
 	}
 	ps = NewState(maxIDs)
+	ps.next = -1
 	order := make([]*entry, n)
 	for i := range order {
 		e := decodeProducer(p[i*snapshotEntrySize:])

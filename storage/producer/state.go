@@ -66,6 +66,10 @@ type State struct {
 	byID map[int64]*entry
 	Txns *Txns
 	max  int // maximum number of ids
+	// next is the offset after the last batch that was applied, -1 after a snapshot. skipped is set
+	// once a batch came later than that: retention or compaction has removed something before it.
+	next    int64
+	skipped bool
 }
 
 // NewState returns an empty state that keeps at most maxIDs producers.
@@ -126,14 +130,15 @@ func nextSequence(s int32) int32 {
 
 // Apply records a data batch that is in the log, with its offsets stamped.
 func (ps *State) Apply(b batch.Batch, nowMs int64) {
+	ps.passed(b.BaseOffset(), b.LastOffset())
 	id := b.ProducerID()
 	if id < 0 {
 		return
 	}
 	p := ps.get(id, b.ProducerEpoch(), nowMs)
 	if b.BaseSequence() >= 0 {
-		// Markers may be missing along with the batches in a gap: expired, deleted or compacted.
-		if last, _ := p.last(); p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
+		// Markers may have been removed along with the batches in a gap of the sequences.
+		if last, _ := p.last(); ps.skipped && p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
 			p.ended = EndedUnknown
 		}
 		p.remember(Batch{
@@ -146,6 +151,12 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 		p.txnFirst = b.BaseOffset()
 		ps.Txns.begin(openTxn{p.txnFirst, id})
 	}
+}
+
+// passed records the offsets of a batch.
+func (ps *State) passed(first, last int64) {
+	ps.skipped = ps.skipped || ps.next >= 0 && first > ps.next
+	ps.next = last + 1
 }
 
 // get returns or creates a producer's entry. A newer epoch clears its batches.

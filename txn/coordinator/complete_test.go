@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,8 +64,7 @@ func TestMarkersAreSentUntilEveryPartitionHasItsOwn(t *testing.T) {
 		slices.SortFunc(asked[2], func(a, b metadata.TxnPartition) int { return a.Topic.Compare(b.Topic) })
 		mine := []metadata.TxnPartition{at[0], at[3]}
 		slices.SortFunc(mine, func(a, b metadata.TxnPartition) int { return a.Topic.Compare(b.Topic) })
-		// Each look that finds the transaction begins anew, while broker 3 is away.
-		if a := slices.Compact(asked[2]); !slices.Equal(a, mine) {
+		if a := asked[2]; !slices.Equal(a, mine) {
 			t.Errorf("broker 2 was asked for %v", a)
 		}
 	})
@@ -315,4 +315,60 @@ func TestMarkersForARevisionThatIsNotKnownYet(t *testing.T) {
 		wantError(t, "stopped", <-stuck, ErrNotAvailable)
 		wantError(t, "after the stop", <-ask("x-1", 1<<60), ErrNotAvailable)
 	})
+}
+
+// TestStuckTransactionsHoldUpNoOther: 300 wait for a broker that is silent, or for a partition that
+// has no leader.
+func TestStuckTransactionsHoldUpNoOther(t *testing.T) {
+	for _, offline := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newMetalog(t)
+			at := l.topic("t", 2, 3)
+			c, s := l.join(1, nil)
+			var asked atomic.Int32
+			s.change(func() {
+				s.mu.mark = func(ctx context.Context, b metadata.BrokerID, m Marks) ([]error, error) {
+					if b == 3 {
+						<-ctx.Done()
+						return nil, ctx.Err()
+					}
+					asked.Add(1)
+					return make([]error, len(m.Partitions)), nil
+				}
+			})
+			const n = 300
+			l.open(n, at)
+			for x := range s.Image().Txns() {
+				l.decide(x.ID)
+			}
+			if offline {
+				l.must(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
+					TopicID: at[1].Topic, Partition: 1, Leader: metadata.NoBroker, NewEpoch: true,
+					ISR: []metadata.Member{{Broker: 3}}, Replicas: []metadata.BrokerID{3}, MinInsync: 1,
+				}}})
+			}
+			s.lead(1)
+			time.Sleep(3 * time.Second)
+
+			began := time.Now()
+			p, err := c.Init(t.Context(), txn.Init{ID: "healthy", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
+			for i := 0; i < 3 && err == nil; i++ {
+				if err = c.Add(t.Context(), "healthy", p, at[:1]); err == nil {
+					p, err = c.commit("healthy", p)
+				}
+				synctest.Wait()
+			}
+			if x := l.txn("healthy"); err != nil || x.State != metadata.TxnCompleteCommit || time.Since(began) > 0 {
+				t.Errorf("offline %v: %s after %v, %v", offline, x.State, time.Since(began), err)
+			}
+			if got := asked.Load(); got != n+3 {
+				t.Errorf("offline %v: the healthy broker was asked %d times for %d markers", offline, got, n+3)
+			}
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if offline && (len(c.mu.parked) != n || len(c.mu.working) != 0) {
+				t.Errorf("%d are parked and %d running", len(c.mu.parked), len(c.mu.working))
+			}
+		})
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -108,5 +109,49 @@ func TestEarlyMarksExpireWhileTheImageKeepsChanging(t *testing.T) {
 		if errs := <-answer; !errors.Is(errs[0], ErrNotAvailable) {
 			t.Errorf("answer %v, want %v", errs, ErrNotAvailable)
 		}
+	})
+}
+
+// A follower does not fetch. The answer holds up the coordinator's connection, so it comes soon, and
+// at once for a retry, which does not repeat the marker.
+func TestUncommittedMarkerIsAnsweredSoonAndWrittenOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newMetalog(t)
+		c, _ := l.join(2, nil)
+		topic := metadata.CreateTopic{ID: newID(t), Name: "t", Partitions: [][]metadata.BrokerID{{2, 3}}}
+		l.must(topic)
+		at := []metadata.TxnPartition{{Topic: topic.ID}}
+		l.open(1, at)
+		l.decide("x-0")
+		began := time.Now()
+		for range 3 {
+			answer := make(chan []error, 1)
+			c.Mark(Marks{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at}, func(errs []error) { answer <- errs })
+			wantError(t, "the marker", (<-answer)[0], ErrNotCommitted)
+		}
+		if now, _ := c.marker.Progress(at[0]); now.End != 1 || time.Since(began) != answerWait {
+			t.Errorf("%d markers in %v", now.End, time.Since(began))
+		}
+	})
+}
+
+// An imported log remembers the coordinator epochs of Apache Kafka.
+func TestOnlyACoordinatorOfThisClusterFencesMarkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newMetalog(t)
+		c, s := l.join(2, nil)
+		at := l.topic("t", 2)
+		l.open(1, at)
+		c.Write("t", 0, batch.Marker{ProducerID: 1000, CoordinatorEpoch: 15}, func(err error) { wantError(t, "Write", err, nil) })
+		l.decide("x-0")
+		m := Marks{ID: "x-0", Revision: l.txn("x-0").Revision, CoordinatorEpoch: 2, Partitions: at}
+		s.change(func() { s.mu.term = 15 })
+		c.Mark(m, func(errs []error) {
+			if !errors.As(errs[0], new(*producer.CoordinatorEpochError)) {
+				t.Errorf("a deposed coordinator: %v", errs[0])
+			}
+		})
+		s.change(func() { s.mu.term = 2 })
+		wantMarked(t, c, m)
 	})
 }
