@@ -6,7 +6,7 @@ import (
 )
 
 // FaultError says that a read of mapped bytes failed: the file was truncated under the mapping, or the disk had an error.
-// The replica goes offline.
+// Reading the file with pread tells which.
 type FaultError struct{ Addr uintptr }
 
 func (e *FaultError) Error() string {

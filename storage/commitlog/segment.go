@@ -169,54 +169,70 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 
 // lookup searches the index for the last entry at or before the relative offset.
 func (s *segment) lookup(rel int64) (e files.OffsetEntry, ok bool, err error) {
-	if x := s.mem.Load(); x != nil {
-		e, ok = searchOffsets(x.offsets.view(), rel)
-		return e, ok, nil
-	}
-	d, err := s.diskIndex()
-	if err == nil && d == nil {
-		return s.lookup(rel)
-	}
-	if err != nil || d.nOffsets == 0 {
-		return files.OffsetEntry{}, false, err
-	}
-	m, err := d.offsets.acquire()
-	if err != nil {
-		return files.OffsetEntry{}, false, indexErr(err)
-	}
-	defer d.offsets.release()
-	err = vfs.Guard(func() { e, ok = files.SearchOffsets(m.Bytes(), d.nOffsets, rel) })
+	err = s.searchIndex(func(x *memIndex) { e, ok = searchOffsets(x.offsets.view(), rel) }, func(d *diskIndex) error {
+		return readMapped(d.offsets, d.nOffsets, func(p []byte) { e, ok = files.SearchOffsets(p, d.nOffsets, rel) })
+	})
 	return e, ok, err
-}
-
-// indexErr maps a missing or shortened index file to errIndexWrong, so that it is rebuilt.
-func indexErr(err error) error {
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errShortIndex) || errors.Is(err, errRetired) {
-		return errIndexWrong
-	}
-	return err
 }
 
 // lookupTime searches the time index for the last entry below timestamp.
 func (s *segment) lookupTime(timestamp int64) (e files.TimeEntry, ok bool, err error) {
-	if x := s.mem.Load(); x != nil {
-		e, ok = searchTimes(x.times.view(), timestamp)
-		return e, ok, nil
-	}
-	d, err := s.diskIndex()
-	if err == nil && d == nil {
-		return s.lookupTime(timestamp)
-	}
-	if err != nil || d.nTimes == 0 {
-		return files.TimeEntry{}, false, err
-	}
-	m, err := d.times.acquire()
-	if err != nil {
-		return files.TimeEntry{}, false, indexErr(err)
-	}
-	defer d.times.release()
-	err = vfs.Guard(func() { e, ok = files.SearchTimes(m.Bytes(), d.nTimes, timestamp) })
+	err = s.searchIndex(func(x *memIndex) { e, ok = searchTimes(x.times.view(), timestamp) }, func(d *diskIndex) error {
+		return readMapped(d.times, d.nTimes, func(p []byte) { e, ok = files.SearchTimes(p, d.nTimes, timestamp) })
+	})
 	return e, ok, err
+}
+
+// searchIndex searches the index wherever it is. Files that are missing, too short or fault under their mapping are rebuilt.
+// The rebuild reads them with pread, so that a failing disk reports its error.
+func (s *segment) searchIndex(inMemory func(*memIndex), onDisk func(*diskIndex) error) error {
+	for rebuilt := false; ; {
+		if x := s.mem.Load(); x != nil {
+			inMemory(x)
+			return nil
+		}
+		d, err := s.diskIndex()
+		if err != nil {
+			return err
+		}
+		if d == nil {
+			continue
+		}
+		switch err = onDisk(d); {
+		case errors.Is(err, errRetired):
+			return errIndexWrong
+		case rebuilt || !isUnreadableIndex(err):
+			return err
+		}
+		s.dir.logger.Warn("rebuilding an index that cannot be read", "segment", s.stem, "err", err)
+		f, err := s.file.acquire()
+		if err != nil {
+			return err
+		}
+		err, rebuilt = s.rebuildIndex(f), true
+		s.file.release()
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func isUnreadableIndex(err error) bool {
+	_, fault := errors.AsType[*vfs.FaultError](err)
+	return fault || errors.Is(err, fs.ErrNotExist) || errors.Is(err, errShortIndex)
+}
+
+// readMapped passes an index file to read, unless it has no entries.
+func readMapped(file *resource[vfs.Mapping], entries int, read func([]byte)) error {
+	if entries == 0 {
+		return nil
+	}
+	m, err := file.acquire()
+	if err != nil {
+		return err
+	}
+	defer file.release()
+	return vfs.Guard(func() { read(m.Bytes()) })
 }
 
 // maxTime is the segment's largest timestamp and the last offset of the first batch that has it; -1 for an empty segment.
