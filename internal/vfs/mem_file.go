@@ -319,6 +319,8 @@ func (f *memFile) Name() string { return f.name }
 // Reserve does nothing in memory.
 func (f *memFile) Reserve(int64, int64) error { return nil }
 
+func (f *memFile) GainsFromReserve() bool { return true }
+
 func (f *memFile) CacheBlock() int64 { return 16 << 10 }
 
 func (f *memFile) Sendfile() *os.File { return nil }

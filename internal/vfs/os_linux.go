@@ -53,6 +53,12 @@ func (f *osFile) Reserve(off, n int64) error {
 	})
 }
 
+// GainsFromReserve is true where that was measured: on ext4 and XFS.
+func (f *osFile) GainsFromReserve() bool {
+	t := f.fsType()
+	return t == unix.EXT4_SUPER_MAGIC || t == unix.XFS_SUPER_MAGIC
+}
+
 // noAccessTime keeps a read from updating the inode, for which it may have to wait for the journal.
 const noAccessTime = unix.O_NOATIME
 

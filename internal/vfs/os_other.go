@@ -21,6 +21,8 @@ func (*osFile) SyncPrefix(int64) (bool, error) { return false, nil }
 
 func (*osFile) DropCache(int64) {}
 
+func (*osFile) GainsFromReserve() bool { return false }
+
 func (*osFile) CacheBlock() int64 { return 0 }
 
 const noAccessTime = 0

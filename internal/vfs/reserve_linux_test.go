@@ -39,3 +39,14 @@ func TestReserveTakesRoomAndLeavesTheSize(t *testing.T) {
 		t.Errorf("%d bytes stay taken", got)
 	}
 }
+
+func TestOtherFileSystemsGainNothingFromReserving(t *testing.T) {
+	f, err := OS().OpenFile("/proc/self/stat", os.O_RDONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if f.GainsFromReserve() {
+		t.Error("a file system that is neither ext4 nor XFS gets reservations")
+	}
+}

@@ -72,6 +72,8 @@ type File interface {
 	DropCache(off int64)
 	// Reserve allocates n bytes from off on without changing the size. It is a hint, and Truncate releases the space.
 	Reserve(off, n int64) error
+	// GainsFromReserve reports whether appends should go to reserved space. btrfs would store them uncompressed there.
+	GainsFromReserve() bool
 	// CacheBlock is the size of an aligned write that the page cache stores as one block, or 0 if it keeps single pages.
 	CacheBlock() int64
 	Truncate(size int64) error

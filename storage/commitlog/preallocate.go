@@ -38,7 +38,7 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 		defer s.ahead.mu.Unlock()
 		size, limit := s.size.Load(), int64(l.config.Load().SegmentBytes)
 		from := max(size, s.ahead.mu.reserved)
-		if size < reserveFrom || from >= min(size+ahead, limit) {
+		if size < reserveFrom || from >= min(size+ahead, limit) || !f.GainsFromReserve() {
 			return
 		}
 		s.ahead.used.Store(true) // first: a roll or Close that the next line misses must trim

@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"bytes"
+	"io/fs"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -174,5 +175,27 @@ func TestWalkFileBesideAppendsIntoThePadding(t *testing.T) {
 	})
 	if err != nil || seen != 2 {
 		t.Errorf("%d batches, %v; want the two that begin within the first size", seen, err)
+	}
+}
+
+// compressingDisk is a file system on which reserved space costs more than it gains.
+type compressingDisk struct{ vfs.FS }
+
+func (d compressingDisk) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+	f, err := d.FS.OpenFile(name, flag, perm)
+	return compressingFile{f}, err
+}
+
+type compressingFile struct{ vfs.File }
+
+func (compressingFile) GainsFromReserve() bool { return false }
+
+func TestSpaceIsReservedOnlyWhereThatGains(t *testing.T) {
+	for disk, want := range map[vfs.FS]bool{fixture.NewDisk(1): true, compressingDisk{fixture.NewDisk(1)}: false} {
+		l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 30 }))
+		mustAppend(t, l, fixture.Spec{Size: reserveFrom})
+		if got := l.Preallocate(1 << 20); got != want {
+			t.Errorf("%T: reserved is %v", disk, got)
+		}
 	}
 }
