@@ -120,7 +120,7 @@ func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 		return true, nil
 	case b.written():
 		return false, nil
-	case b.incomplete(sectorSize) || b.hasHole():
+	case b.incomplete(sectorSize) || b.hasHole() || b.tornInSector():
 		return true, nil
 	case b.nextValid < b.size || b.hasHeader():
 		return false, nil
@@ -131,6 +131,26 @@ func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 		}
 	}
 	return true, nil // no batch at all: some file systems expose old blocks at the end of a file
+}
+
+// tornInSector reports whether the disk may have read the batch's last sector while the append was filling it: zeros reach
+// from inside the batch to the end of the file. Most batches end with a zero or two of their own, so that few count only if
+// other bytes in their place would give the right checksum.
+func (b *badTail) tornInSector() bool {
+	if !b.incomplete(1) {
+		return false
+	}
+	missing := b.batchEnd() - b.zeros
+	if missing > 2 || !b.hasHeader() || b.zeros-b.pos > int64(len(b.p)) {
+		return true
+	}
+	written := crc32.Checksum(b.p[21:b.zeros-b.pos], castagnoli)
+	for n := range 1 << (8 * missing) {
+		if crc32.Update(written, castagnoli, []byte{byte(n), byte(n >> 8)}[:missing]) == batch.Batch(b.p).CRC() {
+			return true
+		}
+	}
+	return false
 }
 
 // beginsWithHole reports whether the sector in which the batch begins is still as it was before the batch was appended.

@@ -14,6 +14,9 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 	zero := func(from, to int) func([]byte) []byte {
 		return func(p []byte) []byte { clear(p[from:to]); return p }
 	}
+	padded := func(change func([]byte) []byte) func([]byte) []byte {
+		return func(p []byte) []byte { return append(change(p), make([]byte, 9000)...) }
+	}
 	const damage = -1
 	for name, c := range map[string]struct {
 		change      func([]byte) []byte
@@ -30,6 +33,9 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 		"64 zeros before a page":   {zero(pageSize-64, pageSize), damage, 1, false},
 		"a sector of zeros":        {zero(pageSize, pageSize+sectorSize), damage, 1, false},
 		"a byte of the last batch": {zero(5*size-9, 5*size-8), damage, damage, false},
+		"the same, before padding": {padded(zero(5*size-9, 5*size-8)), damage, damage, false},
+		"a torn sector":            {padded(zero(5*size-40, 5*size)), damage, 4, false},
+		"one with two zeros":       {padded(zero(5*size-2, 5*size)), damage, 4, false},
 		"garbage behind the end":   {func(p []byte) []byte { return append(p, bytes.Repeat([]byte{7}, 99)...) }, damage, 5, false},
 	} {
 		for sameBoot, want := range map[bool]int64{true: c.kill, false: c.power} {
