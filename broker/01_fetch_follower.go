@@ -288,6 +288,7 @@ func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult)
 		return
 	}
 	out.HighWatermark, out.StableOffset, out.LogStart = r.HighWatermark, r.StableOffset, r.LogStart
+	out.RemovedBelow, out.RemovalVersion = r.RemovedBelow, r.RemovalVersion
 	if d := r.Diverging; d != nil {
 		out.Diverging = &protocol.EpochEnd{Epoch: d.Epoch, End: d.End}
 	}

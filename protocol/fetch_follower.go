@@ -99,6 +99,8 @@ type FollowedPartition struct {
 	HasDiverging bool
 	Diverging    EpochEnd
 	Records      []byte // lies in what was decoded
+
+	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
 }
 
 // Decode reads a frame without its size: correlation id, tags and body in FollowerFetchVersion.
@@ -132,10 +134,13 @@ func decodeFollowed(d *decoder) FollowedPartition {
 	d.int32() // preferred replica
 	p.Records = d.bytes(true)
 	d.tags(func(tag uint32, f decoder) {
-		if tag == 0 {
+		switch tag {
+		case 0:
 			p.HasDiverging, p.Diverging = true, EpochEnd{Epoch: f.int32(), End: f.int64()}
-			d.bad = d.bad || f.bad
+		case removalsTag:
+			p.RemovedBelow, p.RemovalVersion = f.int64(), f.int64()
 		}
+		d.bad = d.bad || f.bad
 	})
 	return p
 }

@@ -33,11 +33,15 @@ func (d *Dirs) Stray(tps ...files.TopicPartition) error {
 	return errors.Join(errs...)
 }
 
-func (d *Dirs) remove(tp files.TopicPartition, suffix string) error {
+func (d *Dirs) remove(tp files.TopicPartition, suffix string) error { return d.removeAt(tp, suffix, 0) }
+
+// removeAt is remove, and makes a stray a replaced log unless replacedAt is 0.
+func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, replacedAt uint64) error {
 	s, err := d.table.claim(tp)
 	if err != nil {
 		return err
 	}
+	s.replacedAt = replacedAt
 	if s.stall() != nil {
 		s.pendingSuffix = suffix
 		s.dir.reaper.postpone(tp)
@@ -116,7 +120,11 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		}
 	}
 	if suffix == files.SuffixStray {
-		dir.reaper.add(dir.scheduleStray(aside))
+		if s.replacedAt > 0 {
+			d.keepReplaced(s, aside)
+		} else {
+			dir.reaper.add(dir.scheduleStray(aside))
+		}
 		return dir.fs.SyncDir(dir.path)
 	}
 	// No sync: a topic may have thousands of partitions. A name that returns after a power cut is recognized as a stray.

@@ -38,6 +38,7 @@ type env struct {
 	metrics     *dirsMetrics
 	dirs        []*directory
 	table       slotTable
+	replaced    replacedLogs
 }
 
 // FoundLog is a partition's directory that was there at start.
@@ -82,6 +83,7 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 		failures:      make(chan *directory, len(o.Paths)),
 	}
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
+	d.replaced.of = map[files.TopicPartition]replacedLog{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
 	d.limits.Store(&o.DirsLimits)
 	d.SetMoveRate(math.MaxInt64)

@@ -25,6 +25,7 @@ type slot struct {
 	log  *commitlog.Log // guarded by slotTable.mu
 
 	pendingSuffix string // guarded by the claim; set while a Delete or Stray waits for a stall to end
+	replacedAt    uint64 // guarded by the claim; the index of Replace, 0 for any other removal
 
 	syncing      syncState
 	dirty        dirtyMark

@@ -52,7 +52,8 @@ type fetchers struct {
 		sync.Mutex
 		bySource map[metadata.BrokerID]*fetcher
 		of       map[*Partition]*followed
-		fresh    []*fetcher // not running yet
+		fresh    []*fetcher  // not running yet
+		outdated []*followed // see reportOutdated
 	}
 	more        chan struct{}
 	interrupted atomic.Int64 // sessions that ended with an error
@@ -84,6 +85,8 @@ type followed struct {
 	machine partition.Follower
 	begun   atomic.Bool // the machine's Begin is done
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
+	// reportsRemovals is set once the leader has sent partition.Removals; earlier releases do not.
+	reportsRemovals atomic.Bool
 
 	// Guarded by f.mu.
 	listed      bool                   // in dirty

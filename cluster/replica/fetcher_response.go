@@ -28,6 +28,10 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		return
 	}
 	a := partition.FetchResponse{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}
+	if res.RemovalVersion != 0 {
+		d.reportsRemovals.Store(true)
+	}
+	a.Removals = removalsIn(res, asked.From, d.p.Settings().Log.Compact)
 	switch {
 	case res.ErrorCode == kerr.OffsetOutOfRange.Code:
 		a.Failure = partition.OutOfRange
@@ -44,7 +48,10 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	if action.Kind == partition.Refuse {
 		s.reportRefusedTruncation(d, action.To)
 	}
-	if action.Kind == partition.Wait || action.Kind == partition.Refuse {
+	if action.Kind == partition.Recopy || action.Resign {
+		f.all.reportOutdated(d)
+	}
+	if action.Kind == partition.Wait || action.Kind == partition.Refuse || action.Kind == partition.Recopy {
 		f.backOff(d)
 		return
 	}
@@ -86,17 +93,18 @@ func (s *session) applyAction(d *followed, a partition.Action, records []byte) e
 func (s *session) copy(d *followed, a partition.Action, records []byte) error {
 	log := d.p.log
 	start := log.Start()
-	if len(records) > 0 {
-		_, err := log.AppendAsFollower(int32(d.machine.Epoch), records)
-		if _, full := errors.AsType[*files.FullError](err); full { // deleted records may be what makes room
-			return errors.Join(err, d.p.followStart(a.LogStart))
-		}
-		if err != nil {
-			return err
-		}
-		if d.p.Settings().Log.Fsync {
-			d.p.env.requestSync(log)
-		}
+	err := log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
+	if err == nil && len(records) > 0 {
+		_, err = log.AppendAsFollower(int32(d.machine.Epoch), records)
+	}
+	if _, full := errors.AsType[*files.FullError](err); full { // deleted records may be what makes room
+		return errors.Join(err, d.p.followStart(a.LogStart))
+	}
+	if err != nil {
+		return err
+	}
+	if len(records) > 0 && d.p.Settings().Log.Fsync {
+		d.p.env.requestSync(log)
 	}
 	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
 		return err

@@ -393,5 +393,5 @@ func (c *cursor) read(maxBytes int) (FollowerRead, bool) {
 	if c.p == nil {
 		return FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Err: c.err}, true
 	}
-	return c.p.readForFollower(c, maxBytes)
+	return readWithRemovals(c, maxBytes)
 }

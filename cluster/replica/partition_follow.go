@@ -14,6 +14,8 @@ func (p *Partition) logState() partition.LogState {
 		Start: p.log.Start(), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
 		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
 		Eligible:  eligible(&p.role.Load().meta, p.env.self),
+		Undecided: p.log.Ends().Stable >= 0,
+		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
 	}
 }
 

@@ -31,6 +31,7 @@ func (s *Set) resign(ctx context.Context) {
 		case <-again:
 		case <-s.broken:
 		}
+		s.recopyOutdated(ctx)
 		f := s.findFailures()
 		s.withdraw(ctx, "gives up replicas whose logs cannot be served", s.giveUp, f.unservable)
 		s.withdraw(ctx, "leaves in-sync sets because the disk takes no writes", s.leaveISR, f.blocked)

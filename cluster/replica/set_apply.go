@@ -63,6 +63,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	if err := s.open(ctx, im, opens, first && s.restarted); err != nil {
 		return err
 	}
+	s.releaseReplaced(im)
 	s.publish(im)
 	return nil
 }
@@ -184,6 +185,9 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		p := newPartition(partitionOptions{
 			topic: t, index: tp.Partition, env: s.env, log: log, openErr: err, unverified: unverified,
 		})
+		if log != nil {
+			keepForFollowers(p)
+		}
 		s.become(p, im, m.Partitions[tp.Partition])
 		t.set(tp.Partition, p)
 		if err != nil {

@@ -1,0 +1,139 @@
+package replica
+
+import (
+	"context"
+	"math"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage"
+)
+
+// A follower that has missed tombstones or markers copies its log again; partition.Removals says
+// why and when. Its fetcher only reports it and backs off, because it serves other partitions too.
+// The loop in resign.go then replaces the log.
+
+// removalsIn returns what a response says about removals. A leader of an earlier release says
+// nothing, so every gap in a compacted log may have been a tombstone.
+func removalsIn(res *protocol.FollowedPartition, from int64, compacted bool) partition.Removals {
+	if res.RemovalVersion != 0 || !compacted {
+		return partition.Removals{Below: res.RemovedBelow, Version: res.RemovalVersion}
+	}
+	r := partition.Removals{Version: partition.Unreported}
+	for b, rest, err := batch.Next(res.Records); err == nil; b, rest, err = batch.Next(rest) {
+		if b.RecordCount() <= b.LastOffsetDelta() {
+			r.Below = b.NextOffset()
+		} else if b.BaseOffset() > from {
+			r.Below = b.BaseOffset()
+		}
+		from = b.NextOffset()
+	}
+	return r
+}
+
+// readWithRemovals is readForFollower with the removals that belong to the bytes that it has read.
+func readWithRemovals(c *cursor, maxBytes int) (FollowerRead, bool) {
+	if c.p.log == nil {
+		return c.p.readForFollower(c, maxBytes)
+	}
+	removals := c.p.log.Removals()
+	_, before := removals.Get()
+	res, ok := c.p.readForFollower(c, maxBytes)
+	res.RemovedBelow, res.RemovalVersion = removals.Get()
+	if res.RemovalVersion != before { // the bytes may be of either version, so they get one of their own
+		res.RemovalVersion ^= before
+	}
+	return res, ok
+}
+
+// keepForFollowers makes compaction keep the tombstones and markers that p's followers are about to copy.
+func keepForFollowers(p *Partition) {
+	removals := p.log.Removals()
+	removals.SetKeepFrom(func() int64 {
+		below, _ := removals.Get()
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.mu.lead == nil {
+			return math.MaxInt64
+		}
+		return p.mu.lead.KeepFrom(below)
+	})
+}
+
+// reportOutdated hands a follower that cannot continue its log to Set.recopyOutdated.
+func (a *fetchers) reportOutdated(d *followed) {
+	a.mu.Lock()
+	if !slices.Contains(a.mu.outdated, d) {
+		a.mu.outdated = append(a.mu.outdated, d)
+	}
+	a.mu.Unlock()
+	notify(a.set.broken)
+}
+
+// recopyOutdated replaces the logs that fetchers have reported. Replicas that may still be elected
+// resign instead, and are reported again when the metadata says so.
+func (s *Set) recopyOutdated(ctx context.Context) {
+	s.fetchers.mu.Lock()
+	outdated := s.fetchers.mu.outdated
+	s.fetchers.mu.outdated = nil
+	s.fetchers.mu.Unlock()
+	var resigning []controller.Partition
+	for _, d := range outdated {
+		if s.recopy(ctx, d) {
+			resigning = append(resigning, controller.Partition{Topic: d.p.Topic(), Partition: d.p.Index()})
+		}
+	}
+	s.withdraw(ctx, "gives up replicas that lack committed records", s.giveUp, resigning)
+}
+
+// recopy sets a follower's log aside and begins an empty one, unless the replica must resign first.
+func (s *Set) recopy(ctx context.Context, d *followed) (mustResign bool) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	p := d.p
+	m := &p.role.Load().meta
+	if !p.follows(d.machine.Epoch) {
+		return false
+	}
+	if eligible(m, s.self) {
+		return true
+	}
+	s.logger.Warn("follower has missed records that compaction removed; its log is set aside and copied again",
+		"topic", p.Topic(), "partition", p.Index(), "broker", m.Leader, "end", p.log.End())
+	s.fetchers.drop(p)
+	s.fetchers.truncated.Add(1)
+	r := p.openRequest()
+	r.New = true
+	if err := s.dirs.Replace(r.TopicPartition, s.Image().Index()); err != nil {
+		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
+		p.fail(offline(p, err))
+		return false
+	}
+	_ = s.open(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
+	return false
+}
+
+// releaseReplaced deletes the old logs of replicas that are in sync again, or no longer needed. An
+// unfinished copy that was elected may be worse than the old log, which then stays for some days.
+func (s *Set) releaseReplaced(im *metadata.Image) {
+	for tp, index := range s.dirs.Replaced() {
+		if im.Index() < index { // a start replays images from before the log was replaced
+			continue
+		}
+		t, ok := im.Topic(tp.Topic)
+		if !ok || int(tp.Partition) >= len(t.Partitions) {
+			s.dirs.ReleaseReplaced(tp, false)
+			continue
+		}
+		switch m := &t.Partitions[tp.Partition]; {
+		case !slices.Contains(m.Replicas, s.self):
+			s.dirs.ReleaseReplaced(tp, false)
+		case slices.Contains(m.ISR, s.self):
+			s.dirs.ReleaseReplaced(tp, len(m.ISR) == 1)
+		}
+	}
+}

@@ -1,0 +1,102 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"sync"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A follower that must copy its log again keeps the old one until the copy is in sync: if all other
+// replicas are lost meanwhile, it is all that is left. The old log is a stray with one more file,
+// so Kafka and earlier versions know what to do with it. Here that file stops its expiry.
+
+// replacedFile names the partition of a replaced log, and the metadata index that Replace was given.
+const replacedFile = "karst.replaced"
+
+// replacedLog is a directory that waits for ReleaseReplaced.
+type replacedLog struct {
+	dir   *directory
+	path  string
+	index uint64
+}
+
+// replacedLogs holds one replaced log per partition at most.
+type replacedLogs struct {
+	sync.Mutex
+	of map[files.TopicPartition]replacedLog
+}
+
+func (r *replacedLogs) add(tp files.TopicPartition, l replacedLog) (added bool) {
+	r.Lock()
+	defer r.Unlock()
+	if _, taken := r.of[tp]; taken {
+		return false
+	}
+	r.of[tp] = l
+	return true
+}
+
+// Replace sets a partition's log aside until ReleaseReplaced. The next Open creates an empty one. If
+// an earlier log is still set aside, the current one is an unfinished copy and is deleted instead.
+// index is the caller's position in the metadata log.
+func (d *Dirs) Replace(tp files.TopicPartition, index uint64) error {
+	if _, again := d.Replaced()[tp]; again {
+		return d.Delete(tp)
+	}
+	return d.removeAt(tp, files.SuffixStray, max(1, index))
+}
+
+// Replaced lists the partitions that have a replaced log, with the index that Replace was given.
+func (d *Dirs) Replaced() map[files.TopicPartition]uint64 {
+	d.replaced.Lock()
+	defer d.replaced.Unlock()
+	all := make(map[files.TopicPartition]uint64, len(d.replaced.of))
+	for tp, l := range d.replaced.of {
+		all[tp] = l.index
+	}
+	return all
+}
+
+// ReleaseReplaced deletes a replaced log in the background. With keep, it becomes an ordinary stray,
+// which is deleted after some days.
+func (d *Dirs) ReleaseReplaced(tp files.TopicPartition, keep bool) {
+	d.replaced.Lock()
+	l, ok := d.replaced.of[tp]
+	delete(d.replaced.of, tp)
+	d.replaced.Unlock()
+	switch {
+	case !ok:
+	case !keep:
+		l.dir.reaper.add(deletedDir{path: l.path, due: d.o.Mono()})
+	case l.dir.fs.Remove(filepath.Join(l.path, replacedFile)) == nil: // else the next start finds it again
+		d.o.Logger.Warn("replaced log is kept as a stray", "topic", tp.Topic, "partition", tp.Partition, "dir", l.path)
+		l.dir.reaper.add(l.dir.scheduleStray(l.path))
+	}
+}
+
+// keepReplaced records that the stray at path is a replaced log. If the file cannot be written, it
+// is an ordinary stray after the next start.
+func (e *env) keepReplaced(s *slot, path string) {
+	note := fmt.Appendf(nil, "%s %d\n", s.tp, s.replacedAt)
+	if err := files.WriteAtomic(s.dir.fs, filepath.Join(path, replacedFile), note); err != nil {
+		e.o.Logger.Warn("cannot record why a log was set aside", "dir", path, "err", err)
+	}
+	e.replaced.add(s.tp, replacedLog{s.dir, path, s.replacedAt})
+}
+
+// findReplaced takes over the stray at path if it is a replaced log, or may be one.
+func (e *env) findReplaced(dir *directory, path string) bool {
+	note, err := files.Read(dir.fs, filepath.Join(path, replacedFile), files.MaxMetaBytes)
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	var name string
+	var index uint64
+	_, err = fmt.Sscanf(string(note), "%s %d", &name, &index)
+	tp, kind := files.ParseDirName(name)
+	return err == nil && kind == "" && e.replaced.add(tp, replacedLog{dir, path, index})
+}
