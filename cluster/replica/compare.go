@@ -24,6 +24,7 @@ type SumRequest struct {
 type Difference struct {
 	From, To int64
 	Leader   metadata.BrokerID
+	Reason   string // how the tables of a compacted log differ, as a full clause; empty for other bytes
 }
 
 const (

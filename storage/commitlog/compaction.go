@@ -19,6 +19,7 @@ type Compactor struct {
 
 	mu      sync.Mutex            // held by a pass or a move
 	failure atomic.Pointer[error] // why the last pass failed
+	reach   atomic.Int64          // the latest pass may drop records in favour of those below this offset
 }
 
 // Compactor returns the log's compactor.
@@ -106,6 +107,7 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	if err := cp.removals.raise(0); err != nil {
 		return p.stats, err
 	}
+	cp.reach.Store(p.upper)
 	p.lastOf, p.epoch = cp.writer.lastBatches(), math.MaxInt32
 	p.txns = newTxnTracker(p.aborted)
 	for _, g := range p.groups() {

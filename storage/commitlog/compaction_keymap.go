@@ -39,8 +39,9 @@ func hashKey(key []byte) [2]uint64 {
 }
 
 // put records that a key was written at offset; false when there is no space for another key.
-func (m *keyMap) put(key []byte, offset int64) bool {
-	h := hashKey(key)
+func (m *keyMap) put(key []byte, offset int64) bool { return m.putHash(hashKey(key), offset) }
+
+func (m *keyMap) putHash(h [2]uint64, offset int64) bool {
 	s := m.find(h)
 	if s.next == 0 {
 		if m.n == m.capacity {

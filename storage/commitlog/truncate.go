@@ -196,6 +196,7 @@ func (t *truncator) lowerEnds(end int64) {
 	t.synced.Store(min(t.synced.Load(), end))
 	t.start.Store(min(t.start.Load(), end))
 	t.cleaned.Store(min(t.cleaned.Load(), end))
+	t.retention.compactor.reach.Store(t.cleaned.Load())
 	t.reader.hints.forget()
 }
 

@@ -1,0 +1,249 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// Replicas of a compacted log have different bytes, so the scrubber cannot compare those. An in-sync
+// follower compares what a consumer at read_committed would end up with instead: the last value of
+// each key, and the transactions that are still open. That finds the replicas which missed
+// tombstones or markers under an earlier release.
+//
+// The follower takes its table first and asks the leader for the same offsets; see Tables.Answer.
+// A table with more keys than fit into memory is compared in parts, with one read of the log each.
+
+// TableOptions configure the comparison of compacted logs. The zero value disables it.
+type TableOptions struct {
+	// Ask sends a request to a leader's Tables.Answer.
+	Ask            func(context.Context, metadata.BrokerID, TableRequest) (TableAnswer, error)
+	Interval       time.Duration // karst.scrub.interval.ms; 0: a week
+	BytesPerSecond int64         // karst.scrub.bytes.per.second
+	keyBytes       int64         // memory for the keys of one part; 0: tableKeyBytes
+}
+
+const (
+	tableKeyBytes = 32 << 20 // 1.25 million keys
+	// tableCheckInterval is how often a follower looks for comparisons that are due.
+	tableCheckInterval = time.Minute
+)
+
+// Tables compares compacted logs: those that this broker follows with their leaders', and the other
+// way round on request. Each direction reads one log at a time.
+type Tables struct {
+	set *Set
+	o   TableOptions
+	// last is the latest comparison of each partition that came to a result. Only compare uses it.
+	last map[*Partition]comparison
+	jobs tableJobs
+}
+
+type comparison struct {
+	epoch      metadata.LeaderEpoch
+	at         time.Time
+	difference *Difference // nil: none
+}
+
+// NewTables starts nothing; Run does.
+func NewTables(s *Set, o TableOptions) *Tables {
+	setDefault(&o.Interval, 7*24*time.Hour)
+	if o.keyBytes == 0 {
+		o.keyBytes = tableKeyBytes
+	}
+	t := &Tables{set: s, o: o}
+	t.jobs.requests, t.jobs.answers = make(chan TableRequest, 1), map[TableRequest]TableAnswer{}
+	return t
+}
+
+// Run compares, and serves other brokers, until ctx ends.
+func (t *Tables) Run(ctx context.Context) error {
+	var g sync.WaitGroup
+	defer g.Wait()
+	g.Go(func() { t.compare(ctx) })
+	t.serve(ctx)
+	return nil
+}
+
+func (t *Tables) enabled() bool { return t.o.Ask != nil && t.o.BytesPerSecond > 0 }
+
+// compare compares each partition once in an interval, and once with each new leader, until ctx ends.
+func (t *Tables) compare(ctx context.Context) {
+	for t.enabled() && tick.Sleep(ctx.Done(), max(time.Second, min(tableCheckInterval, t.o.Interval))) {
+		next := map[*Partition]comparison{}
+		for _, p := range slices.Collect(t.set.partitions) {
+			if c, ok := t.compareIfDue(ctx, p); ok {
+				next[p] = c
+			}
+		}
+		t.last = next
+	}
+}
+
+// compareIfDue returns the partition's latest comparison, if it has one.
+func (t *Tables) compareIfDue(ctx context.Context, p *Partition) (comparison, bool) {
+	last, known := t.last[p]
+	r := p.role.Load()
+	switch {
+	case r.err != nil || ctx.Err() != nil:
+		return last, known
+	case r.leads || !isCompacted(p): // a leader's followers report the difference now, if it is still there
+		p.differs.CompareAndSwap(last.difference, nil)
+		return comparison{}, false
+	case known && last.epoch == r.meta.LeaderEpoch && t.set.env.mono().Sub(last.at) < t.o.Interval,
+		!slices.Contains(r.meta.ISR, t.set.self) || !t.set.fetchers.leaderHasTables(p):
+		return last, known
+	}
+	d, err := t.compareParts(ctx, p, &r.meta)
+	if err != nil {
+		t.set.logger.Debug("compacted log is not compared yet", "topic", p.Topic(), "partition", p.Index(), "err", err)
+		return last, known
+	}
+	if d == nil {
+		p.differs.CompareAndSwap(last.difference, nil)
+	} else if p.differs.Swap(d) == nil {
+		t.set.logger.Error("replica differs from its leader", "topic", p.Topic(), "partition", p.Index(),
+			"offset", d.From, "end", d.To, "broker", d.Leader, "reason", d.Reason)
+	}
+	return comparison{r.meta.LeaderEpoch, t.set.env.mono(), d}, true
+}
+
+// isCompacted reports whether a log has records and is compacted, or was under an earlier policy.
+func isCompacted(p *Partition) bool {
+	removedBelow, _ := p.log.Removals().Get()
+	return p.log.Size() > 0 && (p.Settings().Log.Compact || removedBelow > 0)
+}
+
+// leaderHasTables reports whether p's leader serves Tables.Answer. An earlier release would close
+// the connection.
+func (a *fetchers) leaderHasTables(p *Partition) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	d := a.mu.of[p]
+	return d != nil && d.reportsRemovals.Load()
+}
+
+// compareParts returns the first difference, or nil. A difference counts when it is seen twice.
+func (t *Tables) compareParts(ctx context.Context, p *Partition, m *metadata.Partition) (*Difference, error) {
+	for parts := []commitlog.TablePart{{Parts: 1}}; len(parts) > 0; parts = parts[1:] {
+		d, err := t.comparePart(ctx, p, m, parts[0])
+		if d != nil {
+			tick.Sleep(ctx.Done(), comparePause)
+			d, err = t.comparePart(ctx, p, m, parts[0])
+		}
+		if errors.Is(err, errTooManyKeys) {
+			a, b := parts[0].Halves()
+			parts = append(parts, a, b)
+		} else if d != nil || err != nil {
+			return d, err
+		}
+	}
+	return nil, nil
+}
+
+var (
+	errNotComparable = errors.New("the replicas are at different offsets or in different leaderships")
+	errTooManyKeys   = errors.New("the part has too many keys")
+)
+
+func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Partition, part commitlog.TablePart,
+) (*Difference, error) {
+	mine, err := commitlog.OpenTable(p.log)
+	if err != nil {
+		return nil, err
+	}
+	defer mine.Close()
+	part.From, part.To = mine.Start, mine.Stable
+	theirs, err := t.ask(ctx, m.Leader, TableRequest{p.TopicID(), p.Index(), m.LeaderEpoch, part})
+	if err != nil {
+		return nil, err
+	}
+	part.From = theirs.From
+	differs := func(from, to int64, format string, args ...any) (*Difference, error) {
+		if !p.follows(m.LeaderEpoch) {
+			return nil, errNotComparable
+		}
+		return &Difference{From: from, To: to, Leader: m.Leader, Reason: fmt.Sprintf(format, args...)}, nil
+	}
+	switch now := progressAfter(ctx, p, mine.Progress, theirs.Progress); {
+	case theirs.Outcome == TableRefused:
+		return nil, errNotComparable
+	case missesMarker(theirs.Progress, mine.Progress, part.From):
+		return differs(theirs.Undecided, mine.Stable,
+			"broker %d, the leader, has missed the end of a transaction; its replica is the wrong one", m.Leader)
+	case missesMarker(now, theirs.Progress, part.From):
+		return differs(now.Undecided, theirs.Stable,
+			"this replica has missed the end of a transaction that broker %d, the leader, has ended", m.Leader)
+	case theirs.Sum.TooLarge:
+		return nil, errTooManyKeys
+	case theirs.Outcome != TableSummed || part.To < mine.Compacted:
+		return nil, errNotComparable
+	}
+	sum, err := t.sum(ctx, mine, part)
+	switch {
+	case err != nil || sum == theirs.Sum:
+		return nil, err
+	case sum.TooLarge:
+		return nil, errTooManyKeys
+	case sum.Keys > theirs.Sum.Keys:
+		return differs(part.From, part.To, "this replica has more keys than broker %d, the leader: "+
+			"it has probably missed deletions or an abort", m.Leader)
+	case sum.Keys < theirs.Sum.Keys:
+		return differs(part.From, part.To, "broker %d, the leader, has more keys: "+
+			"it has probably missed deletions or an abort", m.Leader)
+	}
+	return differs(part.From, part.To, "broker %d, the leader, has other values for some keys", m.Leader)
+}
+
+// missesMarker reports whether a holds a transaction open that b had decided with no more records
+// committed. A replica need not know of a transaction that began below from, the higher log start.
+func missesMarker(a, b commitlog.Progress, from int64) bool {
+	return a.HighWatermark >= b.HighWatermark && a.Undecided >= from && a.Undecided < b.Stable
+}
+
+// progressAfter returns a follower's progress. If the leader has decided a transaction that was open
+// here, it gives the marker some time to arrive.
+func progressAfter(ctx context.Context, p *Partition, mine, theirs commitlog.Progress) commitlog.Progress {
+	for range 20 {
+		behind := mine.Undecided >= 0 && mine.Undecided < theirs.Stable && mine.HighWatermark < theirs.HighWatermark
+		if !behind || !tick.Sleep(ctx.Done(), comparePause/20) {
+			break
+		}
+		mine = commitlog.ProgressOf(p.log)
+	}
+	return mine
+}
+
+// ask repeats a request until the leader has read its log.
+func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableRequest) (TableAnswer, error) {
+	for pause := minBackoff; ; pause = min(2*pause, time.Second) {
+		call, cancel := context.WithTimeout(ctx, compareTimeout)
+		a, err := t.o.Ask(call, leader, q)
+		cancel()
+		if err != nil || a.Outcome != TablePending {
+			return a, err
+		}
+		if !tick.Sleep(ctx.Done(), pause) {
+			return a, ctx.Err()
+		}
+	}
+}
+
+// sum reads a part of a table at the scrubber's rate.
+func (t *Tables) sum(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
+	var owed time.Duration
+	return table.Sum(ctx, part, t.o.keyBytes, func(bytes int64) error {
+		if owed += time.Duration(bytes) * time.Second / time.Duration(t.o.BytesPerSecond); owed >= tick.Base {
+			tick.Sleep(ctx.Done(), owed)
+			owed = 0
+		}
+		return nil
+	})
+}

@@ -1,0 +1,116 @@
+package replica
+
+import (
+	"context"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// TableRequest asks a leader for the sum of a part of its table.
+type TableRequest struct {
+	TopicID   uuid.UUID
+	Partition int32
+	Epoch     metadata.LeaderEpoch // of the leadership that is asked
+	commitlog.TablePart
+}
+
+// TableAnswer is a leader's response to a TableRequest.
+type TableAnswer struct {
+	Outcome TableOutcome
+	// From is the request's, or the leader's log start if that is higher. It and Progress are set
+	// unless the request is pending or refused.
+	From int64
+	commitlog.Progress
+	Sum commitlog.TableSum
+}
+
+// TableOutcome says what became of a TableRequest. The numbers are sent between brokers.
+type TableOutcome int32
+
+// The outcomes.
+const (
+	TableRefused    TableOutcome = iota // another leadership, a disabled scrubber, or a log that cannot be read
+	TablePending                        // ask again
+	TableSummed                         // Sum is set
+	TableOutOfRange                     // the leader has not decided up to the part's end, or has compacted beyond it
+)
+
+// tableJobs is the leader's side of Tables.
+type tableJobs struct {
+	requests chan TableRequest // has room unless busy is set
+
+	sync.Mutex
+	busy    bool
+	answers map[TableRequest]TableAnswer // not collected yet
+}
+
+// maxTableAnswers bounds the answers that wait for followers which may have gone.
+const maxTableAnswers = 256
+
+// Answer never blocks: reading a log can take hours, and the connection carries heartbeats too. It
+// starts the work unless another request is being served, and returns the result to a later call.
+func (t *Tables) Answer(q TableRequest) TableAnswer {
+	if !t.enabled() || q.Part >= q.Parts {
+		return TableAnswer{Outcome: TableRefused}
+	}
+	j := &t.jobs
+	j.Lock()
+	defer j.Unlock()
+	if a, ok := j.answers[q]; ok {
+		delete(j.answers, q)
+		return a
+	}
+	if !j.busy {
+		j.busy = true
+		j.requests <- q
+	}
+	return TableAnswer{Outcome: TablePending}
+}
+
+// serve works on the requests of followers until ctx ends.
+func (t *Tables) serve(ctx context.Context) {
+	j := &t.jobs
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case q := <-j.requests:
+			a := t.work(ctx, q)
+			j.Lock()
+			if len(j.answers) >= maxTableAnswers {
+				clear(j.answers)
+			}
+			j.answers[q], j.busy = a, false
+			j.Unlock()
+		}
+	}
+}
+
+func (t *Tables) work(ctx context.Context, q TableRequest) TableAnswer {
+	p, err := t.set.ByID(q.TopicID, q.Partition)
+	if err != nil {
+		return TableAnswer{Outcome: TableRefused}
+	}
+	r := p.role.Load()
+	if r.leading() != nil || r.meta.LeaderEpoch != q.Epoch {
+		return TableAnswer{Outcome: TableRefused}
+	}
+	table, err := commitlog.OpenTable(p.log)
+	if err != nil {
+		return TableAnswer{Outcome: TableRefused}
+	}
+	defer table.Close()
+	q.From = max(q.From, table.Start)
+	a := TableAnswer{Outcome: TableOutOfRange, From: q.From, Progress: table.Progress}
+	if q.To < table.Compacted || q.To > table.Stable {
+		return a
+	}
+	if a.Sum, err = t.sum(ctx, table, q.TablePart); err != nil {
+		return TableAnswer{Outcome: TableRefused}
+	}
+	a.Outcome = TableSummed
+	return a
+}

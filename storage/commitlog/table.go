@@ -1,0 +1,198 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"hash/crc32"
+	"io"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Table is a log at one moment, as a consumer at read_committed would sum it up: the last value of
+// each key. Replicas compact at different times, so their bytes differ while their tables must not.
+//
+// A Table holds its segments' files open, so compaction and retention go on while it is read.
+type Table struct {
+	Progress
+	Start int64
+	// Compacted is the lowest offset at which the table can be taken. Records from below it may have
+	// been dropped in favour of any record up to there.
+	Compacted int64
+
+	segs    []*segment
+	held    []vfs.File // of the first segments
+	aborted []files.TxnEntry
+}
+
+// Progress is how far a log's records are committed and decided. Stable was read no later than
+// HighWatermark, and Undecided no earlier.
+type Progress struct {
+	Stable, HighWatermark int64
+	Undecided             int64 // the first offset of the oldest undecided transaction; -1 for none
+}
+
+// ProgressOf returns a log's current progress.
+func ProgressOf(l *Log) Progress {
+	stable := l.StableOffset()
+	hw := l.HighWatermark()
+	return Progress{Stable: stable, HighWatermark: hw, Undecided: l.txns.Load().FirstUndecided()}
+}
+
+// maxTableFiles bounds the files that a Table holds. Sum fails if a later one is replaced.
+const maxTableFiles = 256
+
+// OpenTable takes a log's table. The caller closes it.
+//
+// Errors: ErrReplaced if a segment was replaced at that moment, and those of Read.
+func OpenTable(l *Log) (*Table, error) {
+	if err := l.Load(); err != nil {
+		return nil, err
+	}
+	t := &Table{Progress: ProgressOf(l)}
+	t.segs = l.segments.all()
+	t.Start, t.Compacted = l.Start(), max(l.removals.Compacted(), l.compactor.reach.Load())
+	var err error
+	if t.aborted, err = l.reader.abortedAmong(t.segs, t.Stable); err != nil {
+		return nil, err
+	}
+	for _, s := range t.segs[:min(len(t.segs), maxTableFiles)] {
+		if s.file.cache.crowded() {
+			break
+		}
+		f, err := s.file.acquire()
+		if err != nil {
+			t.Close()
+			return nil, replaced(err)
+		}
+		t.held = append(t.held, f)
+	}
+	return t, nil
+}
+
+// Close releases the files.
+func (t *Table) Close() {
+	for i := range t.held {
+		t.segs[i].file.release()
+	}
+	t.held = nil
+}
+
+// TablePart selects the records in [From, To) whose key has a hash of Part modulo Parts.
+type TablePart struct {
+	From, To    int64
+	Part, Parts uint32
+}
+
+// Halves returns two parts that together have the keys of p.
+func (p TablePart) Halves() (a, b TablePart) {
+	a = p
+	a.Parts *= 2
+	b = a
+	b.Part += p.Parts
+	return a, b
+}
+
+// TableSum is a checksum of the keys that have a value, with the offset and the value of each.
+type TableSum struct {
+	Hash uint64
+	Keys int64
+	// TooLarge says that the part's keys do not fit into the memory that was given. Nothing else is set.
+	TooLarge bool
+}
+
+// Sum reads the log once, with at most maxBytes for keys. p must lie between Start and Stable, and
+// must not end below Compacted. pace is called with the size of each batch.
+//
+// Errors: ErrReplaced, *files.CorruptError, I/O errors and those of ctx and pace.
+func (t *Table) Sum(ctx context.Context, p TablePart, maxBytes int64, pace func(bytes int64) error) (TableSum, error) {
+	const minRecordBytes = 7
+	keys := newKeyMap(min(p.To-p.From, totalSize(t.segs)/minRecordBytes)/int64(p.Parts), maxBytes, 0)
+	txns := newTxnTracker(t.aborted)
+	for i := segmentOf(t.segs, p.From); i < len(t.segs) && t.segs[i].base < p.To; i++ {
+		err := t.batches(i, p.To, func(b batch.Batch) error {
+			if err := errors.Join(ctx.Err(), pace(int64(len(b)))); err != nil {
+				return err
+			}
+			if aborted, _, _ := txns.read(b); aborted || b.Control() {
+				return nil
+			}
+			return addToTable(keys, b, p)
+		})
+		if errors.Is(err, errMapFull) {
+			return TableSum{TooLarge: true}, nil
+		}
+		if err != nil {
+			return TableSum{}, err
+		}
+	}
+	var sum TableSum
+	for _, s := range keys.slots {
+		if value := s.next - 1; value > deletedKey {
+			sum.Hash += (s.hash[0] | 1) * uint64(value)
+			sum.Keys++
+		}
+	}
+	return sum, nil
+}
+
+// batches visits the verified batches of segment i that begin below end.
+func (t *Table) batches(i int, end int64, visit func(batch.Batch) error) (err error) {
+	s := t.segs[i]
+	var f vfs.File
+	if i < len(t.held) {
+		f = t.held[i]
+	} else {
+		if f, err = s.file.acquire(); err != nil {
+			return replaced(err)
+		}
+		defer s.file.release()
+	}
+	sc := newScan(f, s.path, 0, s.size.Load(), s.base, recoverChunk)
+	defer sc.close()
+	for {
+		b, err := sc.checked()
+		if err == io.EOF || err == nil && b.BaseOffset() >= end {
+			return nil
+		}
+		if err == nil {
+			err = visit(b)
+		}
+		if err != nil {
+			return err
+		}
+		sc.skip(b)
+	}
+}
+
+// deletedKey stands in the key map for a tombstone. Any other record gets a positive checksum of its
+// offset and value there.
+const deletedKey = 0
+
+func addToTable(keys *keyMap, b batch.Batch, p TablePart) error {
+	r := batch.NewReader(maxUnpacked)
+	defer r.Close()
+	if err := r.Reset(b); err != nil {
+		return err
+	}
+	for r.Next() {
+		rec := r.Record()
+		if rec.Key == nil || rec.Offset < p.From || rec.Offset >= p.To {
+			continue
+		}
+		h := hashKey(rec.Key)
+		if h[1]%uint64(p.Parts) != uint64(p.Part) {
+			continue
+		}
+		value := int64(deletedKey)
+		if rec.Value != nil {
+			value = 1 + (rec.Offset^int64(crc32.Checksum(rec.Value, castagnoli))<<29)&(1<<61-1)
+		}
+		if !keys.putHash(h, value) {
+			return errMapFull
+		}
+	}
+	return r.Err()
+}
