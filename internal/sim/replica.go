@@ -163,6 +163,7 @@ func (r *replica) newRole() {
 
 func (r *replica) lead() {
 	r.n.w.logf("%s leads epoch %d, end %d, hw %d, isr %v", r, r.view.LeaderEpoch, r.log.End(), r.log.HighWatermark(), r.view.ISR)
+	r.sayOpenTransactions()
 	l, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: r.n.self(), View: r.view,
 		End: r.log.End(), Counted: r.counted(), HighWatermark: r.log.HighWatermark(),
@@ -342,6 +343,17 @@ func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commi
 	r.settle()
 	if !a.Duplicate || advanced {
 		r.wake()
+	}
+}
+
+func (r *replica) sayOpenTransactions() {
+	if r.n.w.say == nil {
+		return
+	}
+	for _, p := range r.log.Producers() {
+		if g, err := r.log.TxnGuard(p.ID); err == nil && g.First >= 0 {
+			r.n.w.logf("%s: producer %d has a transaction open: %+v", r, p.ID, g)
+		}
 	}
 }
 
