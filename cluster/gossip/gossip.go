@@ -76,6 +76,7 @@ type Gossip struct {
 	metrics *metrics
 	renew   chan struct{}            // capacity 1: own metadata has changed
 	tune    func(*memberlist.Config) // by tests, before Run
+	lookup  func(ctx context.Context, network, host string) ([]net.IP, error)
 
 	strangers atomic.Pointer[map[string]uuid.UUID]
 	// shutdown keeps Leave apart from memberlist's Shutdown, after which it would panic.
@@ -114,6 +115,7 @@ func New(o Options) (*Gossip, error) {
 		return nil, err
 	}
 	g := &Gossip{o: o, name: id.String(), opened: make(chan struct{}), renew: make(chan struct{}, 1), metrics: newMetrics()}
+	g.lookup = net.DefaultResolver.LookupIP
 	g.view = newView(g.name, o.Meta, o.Logger)
 	return g, g.metrics.register(o.Registry, g.view)
 }
@@ -159,19 +161,20 @@ func (g *Gossip) config(ctx context.Context) (*memberlist.Config, error) {
 	if c.BindAddr, c.BindPort, err = splitAddr(g.o.BindAddr); err != nil {
 		return nil, err
 	}
-	if c.BindAddr, err = resolve(ctx, c.BindAddr); err != nil {
+	ips, err := g.resolve(ctx, c.BindAddr)
+	if err != nil {
 		return nil, err
 	}
-	c.AdvertisePort = c.BindPort
+	c.BindAddr, c.AdvertisePort = ips[0], c.BindPort
 	if g.o.Advertise != "" {
 		var host string
 		if host, c.AdvertisePort, err = splitAddr(g.o.Advertise); err != nil {
 			return nil, err
 		}
-		if c.AdvertiseAddr, err = resolve(ctx, host); err != nil {
+		if ips, err = g.resolve(ctx, host); err != nil {
 			return nil, err
 		}
-		c.AdvertisePort = cmp.Or(c.AdvertisePort, c.BindPort)
+		c.AdvertiseAddr, c.AdvertisePort = ips[0], cmp.Or(c.AdvertisePort, c.BindPort)
 	}
 	c.ProbeInterval, c.ProbeTimeout = probeInterval, probeTimeout
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = suspicion, suspicionMostMult
@@ -234,38 +237,57 @@ func (g *Gossip) Strangers() map[string]uuid.UUID {
 	return nil
 }
 
-// Join dials addresses, HOST:PORT, of members and exchanges what both know. It returns how many answered; an error only
-// when none did.
+// Join dials addresses, HOST:PORT, of members and exchanges what both know. A name may stand for
+// several members, as a headless service does, and all are dialled. Join returns how many answered;
+// an error only when none did.
 func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 	joined := 0
 	var errs []error
 	for _, addr := range addrs {
-		host, port, err := splitAddr(addr)
-		if err == nil {
-			host, err = resolve(ctx, host)
-		}
+		targets, err := g.targets(ctx, addr)
 		if err != nil {
 			errs = append(errs, err)
-			continue
 		}
-		if ctx.Err() != nil {
-			return joined, ctx.Err()
+		for _, target := range targets {
+			if ctx.Err() != nil {
+				return joined, ctx.Err()
+			}
+			if err := g.exchange(target); err != nil {
+				errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
+			} else {
+				joined++
+			}
 		}
-		n, err := g.list.Join([]string{net.JoinHostPort(host, strconv.Itoa(port))})
-		joined += n
-		if err == nil {
-			continue
-		}
-		// memberlist keeps only the text of a refusal, and the last one may concern a stranger that dialled in.
-		if refusal := g.view.refusal(); refusal != nil && strings.Contains(err.Error(), refusal.Error()) {
-			err = refusal
-		}
-		errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
 	}
-	if joined > 0 || len(addrs) == 0 {
+	if joined > 0 {
 		return joined, nil
 	}
 	return 0, errors.Join(errs...)
+}
+
+// targets resolves HOST:PORT to the IP:PORT of each member behind it, without this one.
+func (g *Gossip) targets(ctx context.Context, addr string) (targets []string, err error) {
+	host, port, err := splitAddr(addr)
+	if err != nil {
+		return nil, err
+	}
+	ips, err := g.resolve(ctx, host)
+	for _, ip := range ips {
+		if target := net.JoinHostPort(ip, strconv.Itoa(port)); target != g.addr {
+			targets = append(targets, target)
+		}
+	}
+	return targets, err
+}
+
+// exchange dials one member.
+func (g *Gossip) exchange(target string) error {
+	_, err := g.list.Join([]string{target})
+	// memberlist keeps only the text of a refusal, and the last one may concern a stranger that dialled in.
+	if refusal := g.view.refusal(); err != nil && refusal != nil && strings.Contains(err.Error(), refusal.Error()) {
+		return refusal
+	}
+	return err
 }
 
 // Addr returns the advertised gossip address.
@@ -374,24 +396,25 @@ func splitAddr(addr string) (host string, port int, err error) {
 	return host, port, nil
 }
 
-// resolve looks a name up each time it is used: a container that comes back has another address under the same name.
-func resolve(ctx context.Context, host string) (string, error) {
+// resolve looks a name up each time it is used: a container that comes back has another address under
+// the same name. It returns at least one address, those of IPv4 first.
+func (g *Gossip) resolve(ctx context.Context, host string) ([]string, error) {
 	if host == "" {
-		return "0.0.0.0", nil
+		return []string{"0.0.0.0"}, nil
 	}
 	if net.ParseIP(host) != nil {
-		return host, nil
+		return []string{host}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, streamTimeout)
 	defer cancel()
-	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
-	if err != nil {
-		return "", err
-	}
+	ips, err := g.lookup(ctx, "ip", host)
+	var four, six []string
 	for _, ip := range ips {
-		if four := ip.To4(); four != nil {
-			return four.String(), nil
+		if ip.To4() != nil {
+			four = append(four, ip.String())
+		} else {
+			six = append(six, ip.String())
 		}
 	}
-	return ips[0].String(), nil
+	return append(four, six...), err
 }

@@ -1,0 +1,29 @@
+package gossip
+
+import (
+	"context"
+	"net"
+	"testing"
+)
+
+// A headless service has the address of every broker, and this broker's may come first.
+func TestJoinDialsEveryAddressOfAName(t *testing.T) {
+	if l, err := net.Listen("tcp", "127.0.0.2:0"); err != nil {
+		t.Skipf("this machine has only one loopback address: %v", err)
+	} else {
+		_ = l.Close()
+	}
+	other := start(t, Options{BindAddr: "127.0.0.2:0", Meta: Meta{Broker: 2}})
+	_, port, _ := net.SplitHostPort(other.Addr())
+	g := startWith(t, Options{BindAddr: "127.0.0.3:" + port, Meta: Meta{Broker: 1}}, func(g *Gossip) {
+		g.lookup = func(context.Context, string, string) ([]net.IP, error) {
+			return []net.IP{net.IPv4(127, 0, 0, 3), net.IPv4(127, 0, 0, 2)}, nil
+		}
+	})
+	if n, err := g.Join(t.Context(), []string{"karst:" + port}); n != 1 || err != nil {
+		t.Fatalf("%d answered: %v", n, err)
+	}
+	if members := g.Members(); len(members) != 1 || members[0].Broker != 2 {
+		t.Errorf("members %+v", members)
+	}
+}
