@@ -114,6 +114,13 @@ func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *
 	q.mu.sent[to] = known
 }
 
+// acknowledged returns the last entry that a follower is known to have written; 0 after a failure.
+func (q *coalescer) acknowledged(by raft.ServerID) uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.mu.sent[by].last
+}
+
 // flush releases the delayed requests.
 func (q *coalescer) flush() {
 	q.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strings"
 	"syscall"
 	"time"
 
@@ -29,6 +30,24 @@ func readFailure(path string, err error) error {
 		return fmt.Errorf("%s cannot be read: %w", path, err)
 	}
 	return &DamageError{Path: path, Err: err}
+}
+
+// noSpaceError is an error whose text names a full disk, with that errno.
+type noSpaceError struct {
+	error
+	errno syscall.Errno
+}
+
+func (e *noSpaceError) Unwrap() []error { return []error{e.error, e.errno} }
+
+// withErrno makes errors.Is recognize a full disk. Raft and bbolt pass on only the text of an error.
+func withErrno(err error) error {
+	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT} {
+		if strings.Contains(err.Error(), errno.Error()) {
+			return &noSpaceError{err, errno}
+		}
+	}
+	return err
 }
 
 // IdentityError means that the directory belongs to another node, or its node is none of the cluster's servers.

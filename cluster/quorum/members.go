@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -164,14 +165,14 @@ func within(ctx context.Context, f func() error) error {
 	}
 }
 
-// TransferLeadership hands leadership to a voter that answers, and returns when this node no longer leads; nil if it was not the
-// leader. It takes at most half a second.
+// TransferLeadership hands leadership to a voter that answers and writes, and returns when this node
+// no longer leads; nil if it was not the leader. It takes less than a second.
 func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	node := q.node.Load()
 	if node == nil || node.State() != raft.Leader {
 		return nil
 	}
-	to, ok := q.successor(node)
+	to, ok := q.successor(ctx, node)
 	if !ok {
 		return &MembershipError{string(q.serverID), errors.New("no other voter answers")}
 	}
@@ -193,14 +194,28 @@ func HandOver(ctx context.Context, q *Quorum) error {
 	}
 }
 
-// successor is the first voter that answers. Raft would take the one with the longest log, dead or alive.
-func (q *Quorum) successor(node *raft.Raft) (raft.Server, bool) {
-	for _, s := range configuration(node).Servers {
-		if s.Suffrage == raft.Voter && s.ID != q.serverID && !q.lead.isSilent(s.ID) {
-			return s, true
-		}
+// writeProbeTimeout bounds the wait for the entry that shows which voters can write.
+const writeProbeTimeout = 200 * time.Millisecond
+
+// successor is the voter with the longest log among those that answer. Raft would take the longest
+// log, dead or alive. Heartbeats need no disk, so a new entry first shows whose disk works.
+func (q *Quorum) successor(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
+	voters := slices.DeleteFunc(configuration(node).Servers, func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || s.ID == q.serverID || q.lead.isSilent(s.ID)
+	})
+	idle := q.idle.Load()
+	switch {
+	case len(voters) == 0:
+		return raft.Server{}, false
+	case len(voters) == 1 || idle == nil:
+		return voters[0], true
 	}
-	return raft.Server{}, false
+	ctx, cancel := context.WithTimeout(ctx, writeProbeTimeout)
+	defer cancel()
+	_ = q.Barrier(ctx) // without it, earlier entries decide
+	return slices.MaxFunc(voters, func(a, b raft.Server) int {
+		return cmp.Compare(idle.acknowledged(a.ID), idle.acknowledged(b.ID))
+	}), true
 }
 
 // configuration is a copy of the latest that Raft has, committed or not. Raft's own is shared.

@@ -18,6 +18,8 @@ import (
 const (
 	// rpcTimeout bounds one exchange between servers; Raft gives a snapshot this long for every 256 KiB.
 	rpcTimeout = 2 * time.Second
+	// maxAppendBytes bounds the entries of one exchange.
+	maxAppendBytes = maxPackedBytes
 	// streamPool is how many idle streams to a server are kept.
 	streamPool       = 3
 	maxServerIDBytes = 64
@@ -249,12 +251,38 @@ type transport struct {
 	asked <-chan raft.RPC
 }
 
-// AppendEntries implements raft.Transport.
-func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse) error {
+// AppendEntries implements raft.Transport. Raft limits a request by its number of entries, so it can
+// have 32 MiB, which a slow link or disk would never manage within rpcTimeout. Such a request is sent
+// in parts, and each has the whole timeout.
+func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest,
+	a *raft.AppendEntriesResponse,
+) error {
 	t.idle.delayEmpty(id, q)
-	err := t.NetworkTransport.AppendEntries(id, to, q, a)
-	t.idle.answered(id, q, a, err)
-	return err
+	for {
+		part, rest := splitAppend(q)
+		*a = raft.AppendEntriesResponse{}
+		err := t.NetworkTransport.AppendEntries(id, to, part, a)
+		t.idle.answered(id, part, a, err)
+		if q = rest; err != nil || !a.Success || rest == nil {
+			return err
+		}
+	}
+}
+
+// splitAppend divides a request after maxAppendBytes, or after a first entry that is larger. rest is
+// nil if it fits.
+func splitAppend(q *raft.AppendEntriesRequest) (part, rest *raft.AppendEntriesRequest) {
+	bytes := 0
+	for n, e := range q.Entries {
+		if bytes += len(e.Data); n > 0 && bytes > maxAppendBytes {
+			head, tail, last := *q, *q, q.Entries[n-1]
+			// The follower commits up to its own last entry, and those behind this part may be wrong.
+			head.Entries, head.LeaderCommitIndex = q.Entries[:n], min(q.LeaderCommitIndex, last.Index)
+			tail.Entries, tail.PrevLogEntry, tail.PrevLogTerm = q.Entries[n:], last.Index, last.Term
+			return &head, &tail
+		}
+	}
+	return q, nil
 }
 
 // Consumer implements raft.Transport.

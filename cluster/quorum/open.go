@@ -40,7 +40,8 @@ func (q *Quorum) open() error {
 	q.log = &logStore{
 		watch: watchdog{path: path, timeout: q.o.StoreTimeout, fatal: q.fail, logger: q.o.Logger},
 		path:  path, stored: q.metrics.store, added: q.flushAppends,
-		jobs: make(chan *storeJob), done: make(chan struct{}), exited: make(chan struct{}),
+		trimmer: trimmer{least: spanBytes, due: make(chan struct{}, 1)},
+		jobs:    make(chan *storeJob), done: make(chan struct{}), exited: make(chan struct{}),
 	}
 	q.SetStallLimit(q.o.StallLimit)
 	var err error

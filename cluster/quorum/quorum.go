@@ -32,6 +32,7 @@ const (
 	// commitTimeout is how late a follower learns of a commit when nothing follows it.
 	commitTimeout = 5 * time.Millisecond
 	// KeptEntries stay after a snapshot, so that a follower that was away for a minute needs no snapshot.
+	// Fewer stay if they are large; see trimmer.
 	KeptEntries       = 100_000
 	snapshotThreshold = 20_000
 	snapshotInterval  = 30 * time.Second
@@ -118,7 +119,7 @@ func Open(o Options) (*Quorum, error) {
 		deadBrokers: make(chan metadata.BrokerID, 16), restart: make(chan struct{}, 1), packed: make(chan struct{}),
 	}
 	if err := q.open(); err != nil {
-		return nil, errors.Join(err, q.Close())
+		return nil, errors.Join(withErrno(err), q.Close())
 	}
 	if err := q.metrics.register(o.Registry, q); err != nil {
 		return nil, errors.Join(err, q.Close())
@@ -147,6 +148,7 @@ func (q *Quorum) Run(ctx context.Context) error {
 	rest.Go(func() { q.lead.follow(notify, observed, stop) })
 	rest.Go(func() { q.watchDeadBrokers(stop) })
 	rest.Go(func() { q.watchMembership(stop) })
+	rest.Go(func() { q.log.trimmer.run(q, stop) })
 	if q.o.Network != nil {
 		rest.Go(q.acceptStreams)
 	}

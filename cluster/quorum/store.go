@@ -36,8 +36,9 @@ type logStore struct {
 
 	// replay holds the entries after the snapshot that open has read and checked, until they are applied: Raft asks for
 	// each of them twice at start.
-	replay atomic.Pointer[replay]
-	tail   tail
+	replay  atomic.Pointer[replay]
+	tail    tail
+	trimmer trimmer
 }
 
 type replay struct {
@@ -134,6 +135,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	s.stored(len(logs), time.Since(begin), err)
 	if err == nil {
 		s.tail.add(logs)
+		s.trimmer.add(logs)
 		if s.added != nil {
 			s.added()
 		}

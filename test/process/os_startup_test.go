@@ -40,6 +40,34 @@ func TestOSStartOnAFullDiskSaysWhatToFree(t *testing.T) {
 	demandNumbers(t, read(t, b.Addr, "t"), 10)
 }
 
+// A full XFS cannot create even an empty file. A limit on inodes has that effect, and makes each file
+// that a first start or a restart creates fail in turn.
+func TestOSStartThatCannotCreateAFileSaysWhatToFree(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		served := false
+		for spare := uint64(0); !served; spare++ {
+			disk := smallDisk(t, "48")
+			b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data")})
+			if restart {
+				b.Start()
+				b.Stop()
+			}
+			var s syscall.Statfs_t
+			err := syscall.Statfs(disk, &s)
+			limit := fmt.Sprintf("nr_inodes=%d", s.Files-s.Ffree+spare)
+			if err = errors.Join(err, syscall.Mount("", disk, "", syscall.MS_REMOUNT, limit)); err != nil {
+				t.Fatal(err)
+			}
+			b.Launch()
+			testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
+			if served = b.Served(); !served && !strings.Contains(b.Log(), "free 16 MiB") {
+				t.Errorf("restart %v, %d spare files:\n%s", restart, spare, b.Log())
+			}
+			b.Kill()
+		}
+	}
+}
+
 func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
 	asRoot := proc.New(t, proc.Options{})
 	asRoot.Start()

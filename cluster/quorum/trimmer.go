@@ -1,0 +1,78 @@
+package quorum
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+)
+
+// spanBytes is how many bytes of entries a trimmer lets pass between two of its snapshots.
+const spanBytes = 16 << 20
+
+// trimmer bounds the log by bytes. Raft counts only entries, so large ones would let the file grow
+// to gigabytes, and it is mapped into memory. After each span of bytes the trimmer takes a snapshot
+// and keeps only that span, so the log holds two spans at most.
+//
+// A span is at least as large as the last snapshot. Snapshots then cost no more than the log itself,
+// and a follower can install one before the entries behind it are gone.
+type trimmer struct {
+	least          int64        // spanBytes outside of tests
+	span           atomic.Int64 // bytes after which the next snapshot is due
+	bytes, entries atomic.Int64 // written in this span
+	due            chan struct{}
+}
+
+// add counts written entries.
+func (t *trimmer) add(logs []*raft.Log) {
+	t.entries.Add(int64(len(logs)))
+	for _, l := range logs {
+		t.bytes.Add(int64(len(l.Data)))
+	}
+	if t.full() {
+		select {
+		case t.due <- struct{}{}:
+		default:
+		}
+	}
+}
+
+func (t *trimmer) full() bool { return t.bytes.Load() >= max(t.least, t.span.Load()) }
+
+// run trims the log until stop is closed.
+func (t *trimmer) run(q *Quorum, stop <-chan struct{}) {
+	for {
+		select {
+		case <-stop:
+			return
+		case <-t.due:
+		}
+		if list, err := q.snaps.List(); err == nil && len(list) > 0 {
+			t.span.Store(list[0].Size)
+		}
+		if node := q.node.Load(); node != nil && t.full() {
+			t.bytes.Store(0)
+			if err := snapshotKeeping(node, uint64(t.entries.Swap(0)), stop); err != nil {
+				q.o.Logger.Debug("the metadata log is not trimmed", "err", err) // Raft logs a failed write itself
+			}
+		}
+	}
+}
+
+// snapshotKeeping takes a snapshot after which at most so many entries stay.
+func snapshotKeeping(node *raft.Raft, entries uint64, stop <-chan struct{}) error {
+	usual := node.ReloadableConfig()
+	short := usual
+	short.TrailingLogs = min(entries, usual.TrailingLogs)
+	if err := node.ReloadConfig(short); err != nil {
+		return err
+	}
+	done := make(chan error, 1)
+	go func() { done <- node.Snapshot().Error() }() // ends with Raft, unless the disk hangs
+	select {
+	case err := <-done:
+		return errors.Join(err, node.ReloadConfig(usual))
+	case <-stop:
+		return nil
+	}
+}
