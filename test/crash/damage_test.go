@@ -147,10 +147,12 @@ func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
 }
 
 // The released binary and this one take turns on the same data. Each deletes segments and a topic that the other wrote.
-func TestGoingBackAndForwardIsNoDamage(t *testing.T) {
+func TestGoingBackAndForwardIsNoDamage(t *testing.T) { proc.EachRelease(t, goBackAndForward) }
+
+func goBackAndForward(t *testing.T, released string) {
 	b := proc.New(t, proc.Options{Settings: append(smallSegments, "log.retention.check.interval.ms=50", "log.segment.delete.delay.ms=0")})
 	for turn := range 6 {
-		b.SetBinary([]string{proc.Released(t), proc.Binary(t)}[turn%2])
+		b.SetBinary([]string{released, proc.Binary(t)}[turn%2])
 		b.Start()
 		fillTopic(t, b, fmt.Sprint("t", turn))
 		if name := fmt.Sprint("t", turn-1); turn >= 1 {

@@ -35,24 +35,83 @@ func awaitKctl(t *testing.T, c *proc.Cluster, text string, args ...string) (out 
 	return out
 }
 
-func TestRollingUpgradeAndDowngrade(t *testing.T) {
-	old, current := proc.Released(t), proc.Binary(t)
-	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: old} })
+// upgrade is three brokers that change their binary under a load of plain writes and transactions.
+type upgrade struct {
+	t      *testing.T
+	c      *proc.Cluster
+	plain  *traffic
+	ledger *ledger
+}
+
+func beginUpgrade(t *testing.T, released string) *upgrade {
+	t.Helper()
+	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: released, Settings: quickCleaner} })
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
-	d := drive(t, c, "t", 3, 300)
-	restart := func(id int, binary string) {
-		t.Helper()
-		b := c.Broker(id)
-		if b.Running() {
-			b.Stop()
-		}
-		b.SetBinary(binary)
-		b.Start()
-		c.AwaitHealth()
-		d.progress(t, 50)
+	u := &upgrade{t: t, c: c, plain: drive(t, c, "t", 3, 300), ledger: newLedger(t, c.Bootstrap())}
+	u.ledger.run()
+	u.progress()
+	return u
+}
+
+func (u *upgrade) progress() {
+	u.t.Helper()
+	u.plain.progress(u.t, 50)
+	u.ledger.progress(3)
+}
+
+func (u *upgrade) restart(id int, binary string) {
+	u.t.Helper()
+	b := u.c.Broker(id)
+	if b.Running() {
+		b.Stop()
 	}
+	b.SetBinary(binary)
+	b.Start()
+	u.c.AwaitHealth()
+	u.progress()
+}
+
+// removeTombstones lets compaction drop tombstones and markers once, while all brokers are there.
+// Only then: a released broker that is away meanwhile would miss them.
+func (u *upgrade) removeTombstones() {
+	u.t.Helper()
+	u.c.MustKctl("config", "set", "topic", tableTopic, "delete.retention.ms=1")
+	u.ledger.awaitRemoval()
+	u.c.MustKctl("config", "unset", "topic", tableTopic, "delete.retention.ms")
+}
+
+// end stops the load, and checks that no client had an error and that all data is there.
+func (u *upgrade) end() {
+	u.t.Helper()
+	u.plain.demandNoErrors(u.t)
+	u.plain.stop(u.t, u.c.Bootstrap()[0], 3)
+	u.ledger.stop()
+	u.ledger.check()
+}
+
+// No feature of a later level is used, so the way back stays open, also after a kill.
+func TestRollingUpgradeFromLevelTwoAndBack(t *testing.T) {
+	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
+	u := beginUpgrade(t, old)
+	for id := 1; id <= 3; id++ {
+		u.restart(id, current)
+	}
+	u.ledger.check()
+	u.removeTombstones()
+	u.c.Broker(2).Kill()
+	for _, id := range []int{2, 3, 1} {
+		u.restart(id, old)
+		u.ledger.check()
+	}
+	u.end()
+}
+
+func TestRollingUpgradeAndDowngrade(t *testing.T) {
+	old, current := proc.Released(t), proc.Binary(t)
+	u := beginUpgrade(t, old)
+	c, restart := u.c, u.restart
 	status := func(line string) {
 		t.Helper()
 		awaitKctl(t, c, "\n"+line+"\n", "cluster", "status")
@@ -68,7 +127,6 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 			}
 		}
 	}
-	d.progress(t, 50)
 	status("cluster level 1")
 
 	restart(1, current)
@@ -80,6 +138,8 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	refused("start broker 3 with")
 	restart(3, current)
 	status("cluster level 2")
+	u.ledger.check()
+	u.removeTombstones()
 	for _, name := range levelTwoSettings {
 		c.MustKctl("config", "set", "broker", "default", name+"=120000000")
 		demandText(t, c.MustKctl("config", "get", "broker", "2", name, "-o", "json"), "120000000")
@@ -111,8 +171,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	restart(2, old)
 	restart(1, old)
 	status("cluster level 1")
-	d.demandNoErrors(t)
-	d.stop(t, c.Bootstrap()[0], 3)
+	u.end()
 }
 
 // setDefault asks one broker to set a cluster default that it must refuse, and returns the reason.
@@ -133,9 +192,14 @@ func setDefault(t *testing.T, addr, name, value string) string {
 
 // Each binary opens what the other has written, after a clean stop and after a kill, and adds to it.
 func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
+	proc.EachRelease(t, moveDataBackAndForth)
+}
+
+func moveDataBackAndForth(t *testing.T, old string) {
 	const each = 300
-	old, current := proc.Released(t), proc.Binary(t)
-	b := proc.New(t, proc.Options{Settings: []string{"offsets.topic.num.partitions=2"}})
+	current := proc.Binary(t)
+	b := proc.New(t, proc.Options{Settings: append([]string{"offsets.topic.num.partitions=2", "log.cleaner.delete.retention.ms=1"}, quickCleaner...)})
+	var l *ledger
 	for i, binary := range []string{old, current, old, current, old, current} {
 		b.SetBinary(binary)
 		b.Start()
@@ -144,6 +208,7 @@ func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
 		if i == 0 {
 			create(t, cl, "t", 1, "segment.bytes", "1048576")
 			create(t, cl, "txn", 1)
+			l = newLedger(t, []string{b.Addr})
 		} else if at := committed(t, b.Addr, "g"); at != int64(written) {
 			t.Errorf("start %d: the group is at %d, want %d", i, at, written)
 		}
@@ -151,6 +216,8 @@ func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
 		demandNumbers(t, read(t, b.Addr, "t"), written+each)
 		testkit.Eventually(t, "the offset is committed", func() bool { return commitOnce(within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil })
 		cl.Close()
+		l.awaitRemoval()
+		l.check()
 		abortOneCommitOne(t, b.Addr, uint64(i))
 		if i < 2 {
 			b.Stop()

@@ -10,32 +10,58 @@ import (
 	"testing"
 )
 
-var released = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv("KCTL_RELEASED"); path != "" {
-		return path, nil
-	}
-	mod, err := exec.Command("go", "env", "GOMOD").Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
-	}
-	var stderr strings.Builder
-	cmd := exec.Command(filepath.Join(filepath.Dir(string(mod)), "scripts", "released.sh"))
-	cmd.Stderr = &stderr
-	path, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("build the released kctl: %w\n%s", err, stderr.String())
-	}
-	return strings.TrimSpace(string(path)), nil
-})
+// releases are all released versions, oldest first. A variable can name a binary, for a checkout
+// without git history.
+var releases = []struct {
+	commit string
+	path   func() (string, error)
+}{
+	{"3b7efb8", releasedBinary("3b7efb8", "KCTL_RELEASED")},
+	{"603f0a9", releasedBinary("603f0a9", "KCTL_RELEASED_LEVEL_2")},
+}
 
-// Released is the path of the last release's kctl, built by scripts/released.sh unless KCTL_RELEASED names one.
+func releasedBinary(commit, variable string) func() (string, error) {
+	return sync.OnceValues(func() (string, error) {
+		if path := os.Getenv(variable); path != "" {
+			return path, nil
+		}
+		mod, err := exec.Command("go", "env", "GOMOD").Output()
+		if err != nil {
+			return "", fmt.Errorf("find the module: %w", err)
+		}
+		var stderr strings.Builder
+		cmd := exec.Command(filepath.Join(filepath.Dir(string(mod)), "scripts", "released.sh"), commit)
+		cmd.Stderr = &stderr
+		path, err := cmd.Output()
+		if err != nil {
+			return "", fmt.Errorf("build kctl of %s, or set %s to it: %w\n%s", commit, variable, err, stderr.String())
+		}
+		return strings.TrimSpace(string(path)), nil
+	})
+}
+
+// Released is the path of the first release's kctl, which has cluster level 1.
 func Released(t testing.TB) string {
 	t.Helper()
-	path, err := released()
+	return ReleasedAt(t, 1)
+}
+
+// ReleasedAt is the path of the kctl that was released with a cluster level. scripts/released.sh
+// builds it.
+func ReleasedAt(t testing.TB, level int) string {
+	t.Helper()
+	path, err := releases[level-1].path()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return path
+}
+
+// EachRelease runs a subtest with the kctl of each release.
+func EachRelease(t *testing.T, test func(t *testing.T, released string)) {
+	for i, r := range releases {
+		t.Run(r.commit, func(t *testing.T) { test(t, ReleasedAt(t, i+1)) })
+	}
 }
 
 // SetBinary replaces the broker's binary from the next start on.
