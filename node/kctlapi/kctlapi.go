@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
 )
 
@@ -30,6 +31,7 @@ type Options struct {
 	Set     *replica.Set
 	Dirs    *storage.Dirs
 	Groups  *coordinator.Coordinator
+	Certs   *certs.Watcher
 	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
 	UnknownPolicy func() []private.UnknownPolicy
 

@@ -15,7 +15,7 @@ import (
 const maxProblems = 1000
 
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
-func (h *Handlers) describeLogs(context.Context, private.Empty) private.Logs {
+func (h *Handlers) describeLogs(ctx context.Context, _ private.Empty) private.Logs {
 	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, ClockJumpMs: h.o.Dirs.ClockJump().Milliseconds()}
 	a.Settings = h.outdatedSettings()
 	for _, t := range h.o.Set.Problems() {
@@ -24,6 +24,7 @@ func (h *Handlers) describeLogs(context.Context, private.Empty) private.Logs {
 	if h.o.UnknownPolicy != nil {
 		a.UnknownPolicy = h.o.UnknownPolicy()
 	}
+	a.Hanging, a.TxnsSearched = h.hangingTransactions(ctx)
 	kinds := []string{private.LogDamaged, private.LogAhead, private.LogUnopened, private.LogDiffers, private.LogHeld}
 	slices.SortFunc(a.Logs, func(x, y private.Log) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/timetext"
 )
 
@@ -88,20 +89,7 @@ func ParseRate(s string) (Rate, error) {
 }
 
 // FormatSize writes bytes for people: "18 B", "1.2 GiB".
-func FormatSize(n int64) string {
-	if n < 1024 {
-		return fmt.Sprintf("%d B", n)
-	}
-	f, units := float64(n), []string{"KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
-	i := -1
-	for f >= 1024 && i < len(units)-1 {
-		f, i = f/1024, i+1
-	}
-	if f >= 99.95 {
-		return fmt.Sprintf("%.0f %s", f, units[i])
-	}
-	return fmt.Sprintf("%.1f %s", f, units[i])
-}
+func FormatSize(n int64) string { return humanize.Size(n) }
 
 // FormatCount groups the digits of a number: 18,231.
 func FormatCount(n int64) string {
@@ -128,19 +116,7 @@ func FormatAgo(t, now time.Time) string {
 	return ShortDuration(d) + " ago"
 }
 
-func ShortDuration(d time.Duration) string {
-	switch {
-	case d >= 48*time.Hour:
-		return fmt.Sprintf("%dd", int(d.Hours()/24))
-	case d >= 2*time.Hour:
-		return fmt.Sprintf("%dh", int(d.Hours()))
-	case d >= 2*time.Minute:
-		return fmt.Sprintf("%dm", int(d.Minutes()))
-	case d >= time.Second:
-		return fmt.Sprintf("%ds", int(d.Seconds()))
-	}
-	return fmt.Sprintf("%dms", d.Milliseconds())
-}
+func ShortDuration(d time.Duration) string { return humanize.Duration(d) }
 
 // FormatMillis is a timestamp of a record or file in json: RFC 3339 in UTC with milliseconds.
 func FormatMillis(ms int64) string {
