@@ -28,7 +28,7 @@ const (
 var errDeadLetterTopic = errors.New("the dead-letter topic cannot be used")
 
 // forward writes the queue's dead letters (KIP-1191) until none is left. A record stays in flight until its letter is
-// committed, so a failover may repeat a letter and cannot lose one.
+// committed and synced, so a failover or a power cut may repeat a letter and cannot lose one.
 func (q *queue) forward(ctx context.Context) {
 	for failing := false; !q.closed.Load(); {
 		var due []share.Batch
@@ -253,7 +253,7 @@ func (s *Service) appendLetters(ctx context.Context, topic uuid.UUID, partition 
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.o.Config.WriteTimeout)
 	defer cancel()
-	return replica.WaitCommitted(ctx, part, a.Epoch, a.Last+1)
+	return replica.WaitDurable(ctx, part, a.Epoch, a.Last+1)
 }
 
 // API takes the dead letters of other brokers on the cluster port. It blocks its connection until they are committed.

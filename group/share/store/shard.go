@@ -25,6 +25,8 @@ type shard struct {
 	mu     sync.Mutex                 // held while loading and appending
 	states map[share.Key]*share.State // nil until loaded
 	end    int64                      // of the log
+	// founded is the log's end after the last change that a power cut must not undo; see founds.
+	founded int64
 }
 
 // apply runs operations on a partition that this broker leads.
@@ -33,9 +35,9 @@ func (s *Store) apply(partition int32, ops []share.Op) []Result {
 	if err != nil {
 		return failed(len(ops), ErrNotCoordinator)
 	}
-	results, end, err := sh.apply(ops)
+	results, end, founded, err := sh.apply(ops)
 	if err == nil {
-		err = sh.await(end)
+		err = sh.await(end, founded)
 	}
 	if err != nil {
 		return failed(len(ops), unavailable(err))
@@ -68,24 +70,35 @@ func (s *Store) shard(partition int32) (*shard, error) {
 	return s.shards[partition], nil
 }
 
-func (sh *shard) await(end int64) error {
+func (sh *shard) await(end, founded int64) error {
 	ctx, cancel := context.WithTimeout(sh.store.ctx, sh.store.o.Config.WriteTimeout)
 	defer cancel()
-	return replica.WaitCommitted(ctx, sh.part, sh.epoch, end)
+	if err := replica.WaitCommitted(ctx, sh.part, sh.epoch, end); err != nil {
+		return err
+	}
+	return replica.WaitDurable(ctx, sh.part, sh.epoch, founded)
 }
 
-// apply returns results that hold once the log is committed up to end.
-func (sh *shard) apply(ops []share.Op) (results []Result, end int64, err error) {
+// founds reports whether a change creates, resets or deletes a state, or gives it its first start offset.
+// The group records the first three as done and never repeats them. Without the last, a group that starts
+// at the end of the log would start there again, and skip records. Losing any other change only causes
+// a second delivery.
+func founds(op *share.Op, old, next *share.State) bool {
+	return old == nil || next == nil || op.Kind == share.OpInitialize || old.Start == share.NoStart && next.Start >= 0
+}
+
+// apply returns results that hold once the log is committed up to end, and synced up to founded.
+func (sh *shard) apply(ops []share.Op) (results []Result, end, founded int64, err error) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if sh.states == nil {
 		if err := sh.load(); err != nil {
 			sh.states = nil
-			return nil, 0, fmt.Errorf("load %s-%d: %w", Topic, sh.part.Index(), err)
+			return nil, 0, 0, fmt.Errorf("load %s-%d: %w", Topic, sh.part.Index(), err)
 		}
 	}
 	now, im := sh.store.o.Wall().UnixMilli(), sh.store.o.Set.Image()
-	changed := map[share.Key]*share.State{}
+	changed, founding := map[share.Key]*share.State{}, false
 	for _, op := range ops {
 		old, ok := changed[op.Key]
 		if !ok {
@@ -97,7 +110,7 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end int64, err error) 
 			next, err = old, fmt.Errorf("%w: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
 		}
 		if next != old {
-			changed[op.Key] = next
+			changed[op.Key], founding = next, founding || founds(&op, old, next)
 		}
 		if next != nil && op.Kind != share.OpRead && op.Kind != share.OpClaim {
 			next = new(*next)
@@ -109,8 +122,10 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end int64, err error) 
 	for key, state := range changed {
 		records = append(records, share.StateRecord{Key: key, State: state})
 	}
-	err = sh.append(records)
-	return results, sh.end, err
+	if err = sh.append(records); founding {
+		sh.founded = sh.end
+	}
+	return results, sh.end, sh.founded, err
 }
 
 func isCurrent(im *metadata.Image, op *share.Op) bool {
@@ -170,7 +185,7 @@ func (sh *shard) load() error {
 	if ends.HighWatermark < ends.End {
 		return errors.New("the end of the log is not committed yet")
 	}
-	sh.states, sh.end = map[share.Key]*share.State{}, ends.End
+	sh.states, sh.end, sh.founded = map[share.Key]*share.State{}, ends.End, ends.End
 	updated, damaged := map[share.Key]bool{}, 0
 	reader := batch.NewReader(maxBatchBytes)
 	defer reader.Close()

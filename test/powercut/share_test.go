@@ -1,0 +1,77 @@
+package powercut
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// configureGroup takes pairs of name and value.
+func (s *site) configureGroup(group string, configs ...string) {
+	s.Helper()
+	r := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group}
+	for i := 0; i < len(configs); i += 2 {
+		r.Configs = append(r.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: configs[i], Value: &configs[i+1]})
+	}
+	req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{r}}
+	resp, err := req.RequestWith(s.patience(), s.client())
+	s.must(err)
+	s.want(resp.Resources[0].ErrorCode, "0")
+}
+
+// shareStart waits until a share group has a start offset, and returns it.
+func (s *site) shareStart(group string) (start int64) {
+	s.Helper()
+	cl := s.client()
+	testkit.Eventually(s, "the group has a start offset", func() bool {
+		req := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: group}}}
+		resp, err := req.RequestWith(s.patience(), cl)
+		if err != nil || len(resp.Groups[0].Topics) == 0 {
+			return false
+		}
+		p := resp.Groups[0].Topics[0].Partitions[0]
+		start = p.StartOffset
+		return p.ErrorCode == 0 && start >= 0
+	})
+	return start
+}
+
+// The share state, which says that the record is done, is synced. Its letter must be as well.
+func TestDeadLetterOutlivesItsRecord(t *testing.T) {
+	onEachSize(t, func(s *site) {
+		s.configureGroup("workers", "share.auto.offset.reset", "earliest",
+			"errors.deadletterqueue.topic.name", "dlq.jobs", "errors.deadletterqueue.copy.record.enable", "true")
+		s.create("dlq.jobs", unsynced, "errors.deadletterqueue.group.enable", "true")
+		s.create("jobs", synced)
+		s.produce("jobs", "bad")
+		worker := s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+		s.poll(worker, "bad")[0].Ack(kgo.AckReject)
+		s.must(worker.FlushAcks(s.patience()))
+		testkit.Eventually(s, "the record is done", func() bool { return s.shareStart("workers") == 1 })
+		worker.Close()
+		s.cycle()
+		s.want(s.read("dlq.jobs"), "[bad]")
+	})
+}
+
+// The group, which says that its state exists, is synced. So is the record that follows the
+// group's first fetch. The state must be as well, and with it the place where the group began.
+func TestShareGroupKeepsItsBeginning(t *testing.T) {
+	onEachSize(t, func(s *site) {
+		s.create("jobs", synced)
+		s.produce("jobs", "before")
+		s.commit("other", "jobs", 0, -1) // creates the topic of the groups
+		s.setDurability("__consumer_offsets", synced)
+		worker := s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+		s.want(s.shareStart("workers"), "1")
+		worker.Close()
+		s.produce("jobs", "first")
+		s.cycle()
+		worker = s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+		s.want(s.shareStart("workers"), "1")
+		s.want(values(s.poll(worker, "first")), "[first]")
+	}, "karst.durability="+unsynced)
+}
