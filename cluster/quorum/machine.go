@@ -19,6 +19,7 @@ type machine struct {
 	members    atomic.Pointer[members]
 	sums       checksums
 	generation atomic.Uint64 // of the cluster; 0: nothing of a cluster is here yet
+	commands   atomic.Int64  // applied since the last snapshot
 	index      uint64        // of the last entry
 	term       uint64        // of the last entry
 
@@ -105,6 +106,7 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, 
 		m.fail(m.failed)
 		return im, &result{err: m.failed}
 	}
+	m.commands.Add(int64(len(cs)))
 	r := &result{errs: make([]error, len(cs)), void: make([]bool, len(runs))}
 	if len(runs) == 0 {
 		runs = []span{{term: l.Term, commands: len(cs)}}
@@ -178,6 +180,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.failed != nil {
 		return nil, m.failed
 	}
+	m.commands.Store(0)
 	return snapshot{snapshotHead{generation: m.generation.Load(), index: m.index, term: m.term}, m.image.Load()}, nil
 }
 

@@ -155,3 +155,36 @@ func TestOnlyACoordinatorOfThisClusterFencesMarkers(t *testing.T) {
 		wantMarked(t, c, m)
 	})
 }
+
+// A commit has lost its marker. The next transaction of the same epoch aborts, with a record in the
+// partition or without, before the background round has come to it.
+func TestLostMarkerComesBeforeTheNextTransaction(t *testing.T) {
+	for _, writes := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newMetalog(t)
+			c, s := l.join(2, nil)
+			at, p := l.topic("t", 2), txn.Producer{ID: 1000}
+			l.open(1, at)
+			part, err := s.set.ByID(at[0].Topic, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			writeIn(t, part, p)
+			synctest.Wait() // the round sleeps from here on
+			l.must(metadata.PrepareTxn{ID: "x-0", Revision: l.txn("x-0").Revision, Commit: true, NextProducerID: -1})
+			l.must(metadata.CompleteTxn{ID: "x-0", Revision: l.txn("x-0").Revision})
+			l.must(metadata.AddToTxn{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at})
+			if writes {
+				wantError(t, "EndEarlier", c.EndEarlier(t.Context(), "x-0", p, at[0]), nil)
+				if g, err := part.TxnGuard(p.ID); err != nil || g.First >= 0 {
+					t.Errorf("the batch would join the transaction at %+v, %v", g, err)
+				}
+			}
+			l.must(metadata.PrepareTxn{ID: "x-0", Revision: l.txn("x-0").Revision, NextProducerID: -1})
+			wantMarked(t, c, Marks{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at})
+			if now, _ := c.marker.Progress(at[0]); now.End != 3 {
+				t.Errorf("writes %v: the log ends at %d, want a record and two markers", writes, now.End)
+			}
+		})
+	}
+}
