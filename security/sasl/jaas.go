@@ -42,7 +42,7 @@ func ParseJAASFile(text string) (map[string][]Module, error) {
 	for t := tokenize(text); len(t.rest) > 0; t.skip(";") {
 		name, _ := UnquoteJAAS(t.next())
 		if !t.skip("{") {
-			return nil, fmt.Errorf("line %d: expected sections of the form KafkaServer { ... }", t.line)
+			return nil, fmt.Errorf("line %d: expected a section of the form NAME { ... }; comments begin with //", t.line)
 		}
 		for !t.skip("}") {
 			m, err := t.module()
