@@ -40,10 +40,13 @@ type site struct {
 type machine struct {
 	settings []string
 	addr     string // for clients
-	disk     *vfs.Mem
-	power    *vfs.Faulty // the running broker's way to the disk
-	stop     context.CancelCauseFunc
-	ended    chan struct{}
+	// Other brokers connect to outer, which leads to the cluster port at inner. Empty for a single broker.
+	outer, inner string
+	unplug       func()
+	disk         *vfs.Mem
+	power        *vfs.Faulty // the running broker's way to the disk
+	stop         context.CancelCauseFunc
+	ended        chan struct{}
 }
 
 // onEachSize runs a test on one broker and on three.
@@ -71,7 +74,9 @@ func newSite(t *testing.T, n int, extra ...string) *site {
 		}
 		if n > 1 {
 			gossip := s.freeAddr()
-			m.settings = append(m.settings, "karst.cluster.addr="+s.freeAddr(), "karst.gossip.addr="+gossip)
+			m.outer, m.inner = s.freeAddr(), s.freeAddr()
+			m.settings = append(m.settings,
+				"karst.cluster.addr="+m.inner, "karst.cluster.advertise="+m.outer, "karst.gossip.addr="+gossip)
 			if i == 0 {
 				first, m.settings = gossip, append(m.settings, "karst.bootstrap=true")
 			} else {
@@ -114,6 +119,9 @@ func (s *site) start() {
 			Flags: map[string]string{"karst.http.addr": "", "karst.console": "false"}, Sets: m.settings, Embedded: true,
 		})
 		s.must(err)
+		if m.outer != "" {
+			m.unplug = s.plug(m.outer, m.inner)
+		}
 		m.power = vfs.NewFaulty(m.disk)
 		logger := slog.New(slog.NewTextHandler(s.Output(), nil)).With("broker", i+1)
 		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: m.power, Logger: logger})
@@ -145,6 +153,11 @@ func (s *site) start() {
 
 // cut takes the power from all machines at once.
 func (s *site) cut() {
+	for _, m := range s.machines {
+		if m.unplug != nil {
+			m.unplug()
+		}
+	}
 	for _, m := range s.machines {
 		if m.stop != nil {
 			m.stop(errors.New("power cut"))
