@@ -4,6 +4,7 @@ import (
 	"math/bits"
 	"sync"
 	"sync/atomic"
+	"weak"
 
 	"github.com/karstlog/karst/internal/memory"
 )
@@ -24,6 +25,14 @@ type buffers struct {
 	memory.Requests
 	poison bool
 	pools  [maxClass + 1]sync.Pool
+
+	// spares are released buffers above maxClass. The collector may take them at any time; until then they save allocating and
+	// clearing up to 100 MiB for each request.
+	spares struct {
+		sync.Mutex
+		list [16]weak.Pointer[buffer]
+		next int
+	}
 }
 
 // buffer holds one large frame or several small ones. The reader and each call whose body lies here hold a reference.
@@ -47,7 +56,8 @@ func size(n int) int {
 	if c := class(n); c <= maxClass {
 		return 1 << c
 	}
-	return n
+	const step = 1 << 20
+	return max(n, (n+step-1)&^(step-1)) // the sum may overflow
 }
 
 // try returns a buffer of n bytes or more, or nil when the pool has no room.
@@ -73,13 +83,33 @@ func (p *buffers) allowance(taken *atomic.Bool) *buffer {
 func (p *buffers) make(n int, claim memory.Claim) *buffer {
 	var b *buffer
 	if c := class(n); c > maxClass {
-		b = &buffer{owner: p, bytes: memory.Allocate(n)}
+		b = p.huge(size(n))
 	} else if b, _ = p.pools[c].Get().(*buffer); b == nil {
 		b = &buffer{owner: p, bytes: make([]byte, 1<<c)}
 	}
 	b.claim = claim
 	b.refs.Store(1)
 	return b
+}
+
+func (p *buffers) huge(n int) *buffer {
+	p.spares.Lock()
+	for i, spare := range p.spares.list {
+		if b := spare.Value(); b != nil && len(b.bytes) == n {
+			p.spares.list[i] = weak.Pointer[buffer]{}
+			p.spares.Unlock()
+			return b
+		}
+	}
+	p.spares.Unlock()
+	return &buffer{owner: p, bytes: memory.Allocate(n)}
+}
+
+func (p *buffers) spare(b *buffer) {
+	p.spares.Lock()
+	defer p.spares.Unlock()
+	p.spares.list[p.spares.next] = weak.Make(b)
+	p.spares.next = (p.spares.next + 1) % len(p.spares.list)
 }
 
 func (b *buffer) retain() { b.refs.Add(1) }
@@ -104,7 +134,7 @@ func (b *buffer) release() {
 	if c := class(len(b.bytes)); c <= maxClass {
 		p.pools[c].Put(b)
 	} else {
-		b.bytes = nil // whoever gets the claim next may collect it
+		p.spare(b)
 	}
 	if small != nil {
 		small.Store(false)

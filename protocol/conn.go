@@ -67,6 +67,7 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 func (r *replies) open(c *conn) {
 	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw, buffers: c.srv.memory.Buffers}
 	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
+	r.pacer = c.srv.pacer
 	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.srv.shed, newBacklog(c.srv.memory)
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
@@ -106,26 +107,19 @@ func (c *conn) serve() (reason error) {
 		if err != nil {
 			return err
 		}
-		c.yield(heavy)
+		if heavy {
+			c.frames.shrink()
+			c.srv.pacer.pass()
+		} else {
+			runtime.Gosched()
+		}
 	}
-}
-
-// yield lets other goroutines run. Go's scheduler serves them in turn, so a thousand busy connections would all be ahead of
-// a heartbeat. Heavy connections therefore queue here, and only a few at a time return to the scheduler's queue.
-func (c *conn) yield(heavy bool) {
-	if !heavy {
-		runtime.Gosched()
-		return
-	}
-	c.frames.shrink()
-	c.srv.turns <- struct{}{}
-	runtime.Gosched()
-	<-c.srv.turns
 }
 
 // serveTurn reports whether the turn was heavy: its requests or responses were large, or more requests are buffered.
 func (c *conn) serveTurn() (heavy bool, err error) {
 	requests, bytes, flushed := 0, 0, 0
+	var crowdedAt time.Duration
 	sent := c.replies.sent.Load()
 	moved := func() int { return bytes + int(c.replies.sent.Load()-sent) }
 	for ; requests < turnRequests && moved() < turnBytes; requests++ {
@@ -140,8 +134,14 @@ func (c *conn) serveTurn() (heavy bool, err error) {
 			return false, err
 		}
 		bytes += len(f.bytes)
+		if crowdedAt == 0 && c.srv.pacer.crowded() {
+			crowdedAt = c.srv.now()
+		}
 		if err := c.dispatch(f); err != nil {
 			return false, err
+		}
+		if crowdedAt != 0 && c.frames.w > c.frames.r && c.srv.now()-crowdedAt > crowdedTurn {
+			break
 		}
 		if bytes-flushed >= flushBytes {
 			flushed = bytes

@@ -37,9 +37,9 @@ func TestRequestsThatHaveArrivedPassThoseThatTrickle(t *testing.T) {
 	for range waiters {
 		dial(t, addr).send(huge[:chunkBytes])
 	}
-	testkit.Eventually(t, "the large requests wait", func() bool { return s.buffers.Large.Waiting() == waiters })
+	testkit.Eventually(t, "the large requests wait", func() bool { return s.buffers.Waiting() == waiters })
 	if small := s.buffers.Small; small.Used() > small.Size()/4*3 {
-		t.Errorf("waiting requests hold %d of the %d bytes for small ones", small.Used(), small.Size())
+		t.Fatalf("waiting requests hold %d of the %d bytes for small ones", small.Used(), small.Size())
 	}
 	sizes := []int{100, 16 << 10, 60 << 10}
 	if runtime.GOOS == "linux" {

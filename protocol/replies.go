@@ -18,6 +18,7 @@ type replies struct {
 	now         func() time.Duration
 	maxInFlight int
 	metrics     *metrics
+	pacer       *pacer
 	shed        func()       // see Server.shed
 	sent        atomic.Int64 // bytes of all responses so far
 
@@ -165,6 +166,10 @@ func (r *replies) takeLocked() (batch *Call, bytes int) {
 func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration, err error) {
 	signal(r.room)
 	r.sent.Add(int64(bytes))
+	if bytes > chunkBytes {
+		r.pacer.beginWrite()
+		defer r.pacer.endWrite()
+	}
 	if bytes > 0 {
 		r.activity.write(r.now(), bytes)
 	}

@@ -101,7 +101,7 @@ type Server struct {
 
 	loginBuffers *buffers      // for connections that have not logged in
 	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
-	turns        chan struct{} // see conn.yield
+	pacer        *pacer
 	failureLines lineLimit
 
 	bigBodies       chan struct{} // a token for the one big body that may be decoded
@@ -136,7 +136,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	}
 	s.buffers = newBuffers(s.memory.Requests, o.Poison)
 	s.loginBuffers = newBuffers(s.memory.Login, o.Poison)
-	s.turns = make(chan struct{}, runtime.GOMAXPROCS(0))
+	s.pacer = newPacer()
 	s.handshakes = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	var err error
 	if !o.Internal {

@@ -46,17 +46,27 @@ var crowdMembers = map[string]func(c *crowd, i int) crowdMember{
 	"greedy-1MB-producer": func(c *crowd, _ int) crowdMember {
 		return crowdMember{request: c.write(batch.None, 1, 1e6), pipelines: true}
 	},
-	"greedy-100MB-producer": func(c *crowd, _ int) crowdMember { return crowdMember{request: c.write(batch.None, 100, 1e6)} },
-	"zstd-producer":         func(c *crowd, _ int) crowdMember { return crowdMember{request: c.write(batch.Zstd, 1, 48<<20)} },
-	"gzip-producer":         func(c *crowd, _ int) crowdMember { return crowdMember{request: c.write(batch.Gzip, 1, 4<<20)} },
-	"slow-share-consumer":   func(c *crowd, i int) crowdMember { return crowdMember{request: c.shareFetch(i), readRate: 64 << 10} },
+	"greedy-100MB-producer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.write(batch.None, 100, 1e6)}
+	},
+	"zstd-producer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.write(batch.Zstd, 1, 48<<20)}
+	},
+	"gzip-producer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.write(batch.Gzip, 1, 4<<20)}
+	},
+	"slow-share-consumer": func(c *crowd, i int) crowdMember {
+		return crowdMember{request: c.shareFetch(i), readRate: 64 << 10}
+	},
 	"slow-tls-consumer": func(c *crowd, _ int) crowdMember {
 		return crowdMember{request: c.fetch(11, "large", 10, 0), readRate: 64 << 10, secure: true}
 	},
 	"slow-old-consumer": func(c *crowd, _ int) crowdMember {
 		return crowdMember{request: c.fetch(3, "large", 10, 0), readRate: 64 << 10}
 	},
-	"greedy-consumer": func(c *crowd, _ int) crowdMember { return crowdMember{request: c.fetch(11, "large", 1, 0)} },
+	"greedy-consumer": func(c *crowd, _ int) crowdMember {
+		return crowdMember{request: c.fetch(11, "large", 1, 0)}
+	},
 	"deaf-wide-consumer": func(c *crowd, _ int) crowdMember {
 		return crowdMember{request: c.fetch(11, "wide", 200, 0), readRate: never, pipelines: true}
 	},

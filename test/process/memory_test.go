@@ -1,14 +1,20 @@
 package process
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"flag"
 	"fmt"
+	"io"
 	"maps"
 	"net"
+	"os"
+	"os/exec"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,11 +30,16 @@ var (
 	crowdTime    = flag.Duration("crowd-time", 5*time.Second, "how long they go on")
 	crowdLatency = flag.Duration("crowd-latency", 10*time.Second, "within which each small request must be answered")
 	crowdKinds   = flag.Bool("crowd-kinds", false, "also run each kind of client alone")
+	crowdProbe   = flag.String("crowd-probe", "", "set by TestMemoryLimitHolds for its own child: the address to send small requests to")
 )
 
 // Slow and greedy clients of every kind stay within karst.memory.limit, and another client's small
 // requests are answered meanwhile. `make memoryload` runs 1,000 of them with a bound of 100 ms.
 func TestMemoryLimitHolds(t *testing.T) {
+	if *crowdProbe != "" {
+		probe(t, *crowdProbe)
+		return
+	}
 	all := slices.Sorted(maps.Keys(crowdMembers))
 	t.Run("mixed", func(t *testing.T) { runCrowd(t, all) })
 	if *crowdKinds {
@@ -56,34 +67,71 @@ func runCrowd(t *testing.T, kinds []string) {
 	for i := range *crowdSize {
 		members = append(members, c.connect(crowdMembers[kinds[i%len(kinds)]](c, i)))
 	}
-	probes := smallRequests(t, dial(t, b.Addr))
+	endProbe := startProbe(t, b.Addr)
 
 	ctx, cancel := context.WithTimeout(t.Context(), *crowdTime)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	for _, m := range members {
-		running.Go(func() { m.run(ctx) })
+	for i, m := range members {
+		running.Go(func() {
+			time.Sleep(time.Second * time.Duration(i) / time.Duration(len(members))) // they begin within a second
+			m.run(ctx)
+		})
 	}
 	var peak int64
-	running.Go(func() {
-		for ticks := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-ticks {
-			peak = max(peak, b.Memory("RssAnon"))
-		}
-	})
-	took := map[string][]time.Duration{}
-	for ticks := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-ticks {
-		for name, probe := range probes {
-			began := time.Now()
-			probe()
-			took[name] = append(took[name], time.Since(began))
-		}
+	for ticks := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-ticks {
+		peak = max(peak, b.Memory("RssAnon"))
 	}
+	endProbe()
 	running.Wait()
 
 	t.Logf("%d clients: at most %d MiB; %.0f MiB moved", len(members), peak>>20, b.Metric("karst_request_bytes")/(1<<20))
 	if peak > limit {
 		t.Errorf("%d MiB of anonymous memory are above the limit of %d MiB", peak>>20, limit>>20)
+	}
+	b.Await("give the memory back", func() bool { return b.Metric("karst_memory_used_bytes") < 1<<20 })
+}
+
+// startProbe runs probe in a process of its own, where it does not queue behind the crowd's goroutines.
+func startProbe(t *testing.T, addr string) (end func()) {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMemoryLimitHolds$", "-test.v",
+		"-crowd-probe="+addr, "-crowd-latency="+crowdLatency.String())
+	stdin, stdout := certstest.Must(cmd.StdinPipe()), bufio.NewReader(certstest.Must(cmd.StdoutPipe()))
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	warmUp, _ := stdout.ReadString(probeReady) // if it fails, Wait says so
+	return func() {
+		stdin.Close()
+		report, _ := io.ReadAll(stdout)
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("small requests: %v\n%s%s", err, warmUp, report)
+			return
+		}
+		report, _, _ = bytes.Cut(report, []byte("--- PASS"))
+		t.Logf("small requests:\n%s", report)
+	}
+}
+
+const probeReady = '\f'
+
+// probe sends small requests until its input ends.
+func probe(t *testing.T, addr string) {
+	requests := smallRequests(t, dial(t, addr))
+	fmt.Printf("%c", probeReady)
+	var ended atomic.Bool
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		ended.Store(true)
+	}()
+	took := map[string][]time.Duration{}
+	for ticks := time.Tick(20 * time.Millisecond); !ended.Load(); <-ticks {
+		for name, ask := range requests {
+			began := time.Now()
+			ask()
+			took[name] = append(took[name], time.Since(began))
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(took)) {
 		times := slices.Sorted(slices.Values(took[name]))
@@ -95,7 +143,6 @@ func runCrowd(t *testing.T, kinds []string) {
 			t.Log(report)
 		}
 	}
-	b.Await("the return of the memory", func() bool { return b.Metric("karst_memory_used_bytes") < 1<<20 })
 }
 
 // smallRequests are what a client that behaves sends. Each has been answered once.
@@ -118,8 +165,8 @@ func smallRequests(t *testing.T, w *wire) map[string]func() {
 		},
 		"heartbeat": func() { w.ask(&kmsg.HeartbeatRequest{Group: "healthy", MemberID: "unknown"}) },
 	}
-	for _, probe := range probes {
-		probe()
+	for _, ask := range probes {
+		ask()
 	}
 	return probes
 }
