@@ -125,8 +125,13 @@ func (n *Node) replicaOptions() replica.Options {
 func (n *Node) serveBrokers(parts *stages) error {
 	peers := peerapi.NewServer(n.set, n.groups, n.txns)
 	parts.start("requests of brokers", peers.Run, nil)
+	c := n.settingsAtStart().Storage
+	tables := replica.NewTables(n.set, replica.TableOptions{
+		Ask: n.peers.Table, Interval: c.ScrubInterval, BytesPerSecond: c.ScrubBytesPerSecond,
+	})
+	parts.start("comparison of compacted logs", tables.Run, nil)
 	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), n.share.Store.API(), n.share.Delivery.API())
-	apis = append(apis, n.cluster.Security().API())
+	apis = append(apis, n.cluster.Security().API(), peerapi.TableAPI(tables))
 	apis = append(apis, peers.APIs()...)
 	apis = append(apis, n.model.PeerAPIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)
