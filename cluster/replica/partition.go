@@ -210,6 +210,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 		next.epochStart = p.log.End()
 	}
 	p.role.Store(next)
+	syncToJoinLocked(p)
 	change := p.leadLocked(next, moved)
 	committed, more := p.advanceLocked(woken, nil)
 	waits := p.startedLocked()

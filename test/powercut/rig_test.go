@@ -12,6 +12,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -35,6 +37,7 @@ const (
 type site struct {
 	*testing.T
 	machines []*machine
+	reads    int
 }
 
 type machine struct {
@@ -263,12 +266,14 @@ func (s *site) poll(cl *kgo.Client, last string) (records []*kgo.Record) {
 	return records
 }
 
-// read writes a last record to a topic and returns the values before it.
-func (s *site) read(topic string) []string {
+// read returns the values of a topic. It writes a record of its own to know the end, and leaves those out.
+func (s *site) read(topic string, opts ...kgo.Opt) []string {
 	s.Helper()
-	s.produce(topic, "last")
-	records := s.poll(s.client(kgo.ConsumeTopics(topic)), "last")
-	return values(records[:len(records)-1])
+	s.reads++
+	end := fmt.Sprint("end ", s.reads)
+	s.produce(topic, end)
+	all := values(s.poll(s.client(append(opts, kgo.ConsumeTopics(topic))...), end))
+	return slices.DeleteFunc(all, func(v string) bool { return strings.HasPrefix(v, "end ") })
 }
 
 func values(records []*kgo.Record) (out []string) {
