@@ -211,6 +211,11 @@ func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {
 		return errRestart
 	}
 	q.drainProposals()
+	if err == nil {
+		if err := q.machine.snapshotAtStop(node); err != nil {
+			q.o.Logger.Warn("no snapshot of the metadata was taken, so the next start takes longer", "err", err)
+		}
+	}
 	return errors.Join(err, q.stopNode(node))
 }
 
