@@ -57,7 +57,9 @@ type follower struct {
 
 	end, counted, logStart int64 // of its log, -1 until it fetched in this leadership
 	synced                 int64 // of its log, at most end; see SyncedEnd
-	caughtUp               time.Time
+	// mustSync is what it must have synced to join the ISR; 0 until it has caught up. See syncedToJoin.
+	mustSync int64
+	caughtUp time.Time
 	// markEnd was the leader's log end at markAt. A follower that reaches it counts as caught up as of markAt.
 	markEnd int64
 	markAt  time.Time
@@ -224,7 +226,8 @@ type Fetch struct {
 	End int64
 	// Counted is its end for the high watermark: End, or its synced end with karst.durability=fsync.
 	Counted       int64
-	Synced        int64 // the end of what is on its disk; 0 or less: not reported
+	Synced        int64 // the end of what is on its disk; -1: not reported
+	LeaderSynced  int64 // the same of the leader
 	LogStart      int64 // of its log
 	HighWatermark int64 // as far as it knows; 0: not reported
 	Session       Session
@@ -245,6 +248,7 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	}
 	f.end, f.counted, f.logStart = x.End, min(x.Counted, x.End), x.LogStart
 	f.synced = min(x.Synced, x.End)
+	l.noteMustSync(f, x.LeaderSynced)
 	f.surplus, f.fetchedAt = noSurplus, now
 	f.use(x.Session)
 	if l.view.Eligible(f.broker) {

@@ -67,7 +67,7 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin {
 		return false
 	}
-	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart
+	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
 }
 
 // reason explains why a follower's membership of the ISR is to change.

@@ -1,0 +1,37 @@
+package powercut
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// The end of a reassignment is synced and deletes the old replica. The new one must be synced too.
+func TestMovedPartitionKeepsWhatWasSynced(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3)
+	admin := s.admin()
+	_, err := admin.CreateTopic(s.patience(), 1, 1, nil, "ledger")
+	s.must(err)
+	s.produce("ledger", "old")
+	s.setDurability("ledger", unsynced)
+	replicas := func() []int32 {
+		topics, err := s.admin().ListTopics(s.patience(), "ledger")
+		s.must(err)
+		return topics["ledger"].Partitions[0].Replicas
+	}
+	var from []int32
+	testkit.Eventually(t, "the topic is known", func() bool { from = replicas(); return len(from) > 0 })
+	to := []int32{from[0]%3 + 1}
+	var move kadm.AlterPartitionAssignmentsReq
+	move.Assign("ledger", 0, to)
+	moved, err := admin.AlterPartitionAssignments(s.patience(), move)
+	s.must(err)
+	s.must(moved.Error())
+	testkit.Eventually(t, "the partition has moved", func() bool { return slices.Equal(replicas(), to) })
+	s.cycle()
+	s.want(s.read("ledger"), "[old]")
+}
