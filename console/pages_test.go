@@ -167,7 +167,12 @@ func TestConsoleChangesTopics(t *testing.T) {
 	}
 	u.await(200, messages+"&from=offset&at=2&format=json", `"value":null`)
 	u.await(200, messages+"&filter=it's%0A", `--grep 'it'\''s\x{a}' t`)
-	for _, bad := range []string{"filter=(", "partition=2", "cursor=9.0.1", "cursor=-1.0.1", "from=time&at=noon"} {
+	for _, at := range []string{"7d", "2024-03-05", "2024-03-05+14:07:09.123%2B01"} {
+		u.await(200, messages+"&from=time&format=csv&at="+at, ",,ff00,")
+	}
+	for _, bad := range []string{
+		"filter=(", "partition=2", "cursor=9.0.1", "cursor=-1.0.1", "from=time&at=noon", "from=time&at=-6M", "from=time&at=20240305",
+	} {
 		u.expect(400, messages+"&"+bad, "")
 	}
 	u.post(400, page, "do=Delete topic&confirm=yes")

@@ -231,7 +231,10 @@ func requiredNumber[N int32 | int64](label, text string) (N, error) {
 // parseTime reads a date and time, which is UTC unless it names a zone, or an age such as -2h.
 func parseTime(text string) (time.Time, error) {
 	text = strings.TrimSpace(text)
-	if _, err := timetext.Duration(text); err == nil && strings.Trim(text, "0123456789") != "" {
+	if strings.Trim(text, "+-.0123456789") == "" && strings.Count(text, "-") < 2 { // 20260131 is no age, and not in 1970
+		return time.Time{}, invalid("%q is not a time. Write 2026-01-31 14:30 (UTC) or -2h.", text)
+	}
+	if _, err := timetext.Duration(text); err == nil {
 		text = "-" + text // nothing lies in the future
 	}
 	t, err := timetext.Time(text, time.Now())
