@@ -168,9 +168,7 @@ func (x *transactor) loseFromHere() { x.setDurability(x.name, unsynced) }
 // wantCommitted checks what a read_committed consumer gets. No transaction may hold it back.
 func (x *transactor) wantCommitted(want string) {
 	x.Helper()
-	x.produce(x.name, "last")
-	records := x.poll(x.client(kgo.ConsumeTopics(x.name), kgo.FetchIsolationLevel(kgo.ReadCommitted())), "last")
-	if got := fmt.Sprint(values(records[:len(records)-1])); got != want {
+	if got := fmt.Sprint(x.read(x.name, kgo.FetchIsolationLevel(kgo.ReadCommitted()))); got != want {
 		x.Errorf("%s has %s, want %s", x.name, got, want)
 	}
 }
