@@ -48,7 +48,10 @@ func describeProblem(t replica.Problem) private.Log {
 		out.Reason = fmt.Sprintf("broker %d, the leader, lacks these committed records", t.Ahead.Leader)
 	case t.Differs != nil:
 		out.Kind, out.From, out.To = private.LogDiffers, t.Differs.From, t.Differs.To
-		out.Reason = fmt.Sprintf("broker %d, the leader, has other records there", t.Differs.Leader)
+		out.Reason = t.Differs.Reason
+		if out.Reason == "" {
+			out.Reason = fmt.Sprintf("broker %d, the leader, has other records there", t.Differs.Leader)
+		}
 	default:
 		h := t.Held
 		out.Kind, out.From, out.To, out.Bytes = private.LogHeld, h.From, h.To, h.Bytes
