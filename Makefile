@@ -12,7 +12,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
 SEEDS ?= 3000
 
-.PHONY: all build man run cluster clustertest test check lint race fuzz sim groupsim chaos mutants crash groupload consoleload ostest bench interop packagingtest dist generate clean
+.PHONY: all build man run cluster clustertest test check lint race fuzz sim groupsim chaos mutants crash groupload memoryload consoleload ostest bench interop packagingtest dist generate clean
 
 all: build
 
@@ -91,6 +91,9 @@ STEADY ?= 60s
 
 groupload: build ## GROUPS groups of MEMBERS members on three brokers, each member a client with sockets: nothing moves for STEADY
 	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 60m -v -run TestManyGroupsStayStable ./test/process -args -groups=$(GROUPS) -members=$(MEMBERS) -steady=$(STEADY)
+
+memoryload: build ## 1,000 slow and greedy clients, mixed and kind by kind, within 512 MiB and 100 ms; needs a quiet machine
+	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 30m -v -run TestMemoryLimitHolds ./test/process -args -crowd=1000 -crowd-kinds -crowd-latency=100ms
 
 consoleload: build ## pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; needs a quiet machine
 	KCTL=$(CURDIR)/bin/kctl go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
