@@ -1,0 +1,315 @@
+package process
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+const (
+	offsetsTopic = "__consumer_offsets"
+	shareTopic   = "__share_group_state"
+)
+
+var eagerCompaction = []string{"delete.retention.ms=200", "segment.ms=100", "min.cleanable.dirty.ratio=0.001"}
+
+// absence is a cluster whose broker 3 misses tombstones and markers. Each topic has one partition.
+type absence struct {
+	*testing.T
+	c      *proc.Cluster
+	cl     *kgo.Client
+	topics []string
+	filled int64
+}
+
+func newAbsence(t *testing.T, binary string) *absence {
+	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: binary} })
+	for _, b := range c.Brokers {
+		b.AddSettings("log.cleaner.backoff.ms=50", "karst.flush.interval.ms=100", "karst.scrub.interval.ms=1000",
+			"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1")
+	}
+	c.Start()
+	c.AwaitHealth()
+	return &absence{T: t, c: c, cl: client(t, c.Broker(1).Addr)}
+}
+
+func (a *absence) must(err error) {
+	a.Helper()
+	if err != nil {
+		a.Fatal(err)
+	}
+}
+
+// add makes broker 1 lead a topic, and compacts it eagerly. It creates the topic unless it is internal.
+func (a *absence) add(topics ...string) {
+	for _, topic := range topics {
+		if !strings.HasPrefix(topic, "__") {
+			a.c.MustKctl("topic", "create", topic, "-p", "1", "-r", "3", "-c", "cleanup.policy=compact")
+		}
+		a.c.MustKctl(append([]string{"config", "set", "topic", topic}, eagerCompaction...)...)
+		a.topics = append(a.topics, topic)
+	}
+	a.lead(1, 2, 3)
+}
+
+// lead makes the first of the brokers the leader of all topics, once all are in sync.
+func (a *absence) lead(brokers ...int32) {
+	a.Helper()
+	admin := kadm.NewClient(a.cl)
+	var order kadm.AlterPartitionAssignmentsReq
+	var partitions kadm.TopicsSet
+	for _, topic := range a.topics {
+		order.Assign(topic, 0, brokers)
+		partitions.Add(topic, 0)
+	}
+	_, err := admin.AlterPartitionAssignments(within(a.T), order)
+	a.must(err)
+	testkit.Eventually(a, fmt.Sprint("all are in sync and broker ", brokers[0], " leads"), func() bool {
+		_, _ = admin.ElectLeaders(within(a.T), kadm.ElectPreferredReplica, partitions) // fails while it is out of sync
+		all, err := (&kmsg.MetadataRequest{}).RequestWith(within(a.T), a.cl)
+		return err == nil && !slices.ContainsFunc(all.Topics, func(t kmsg.MetadataResponseTopic) bool {
+			p := t.Partitions[0]
+			return slices.Contains(a.topics, *t.Topic) && (p.Leader != brokers[0] || len(p.ISR) < len(brokers))
+		})
+	})
+}
+
+// put writes a record; nil is a tombstone.
+func (a *absence) put(cl *kgo.Client, topic, key string, value []byte) {
+	a.Helper()
+	a.must(cl.ProduceSync(within(a.T), &kgo.Record{Topic: topic, Key: []byte(key), Value: value}).FirstErr())
+}
+
+// begin leaves k=v in an open transaction.
+func (a *absence) begin(topic string) *kgo.Client {
+	cl := client(a.T, a.c.Broker(1).Addr, kgo.TransactionalID(topic))
+	a.must(cl.BeginTransaction())
+	a.put(cl, topic, "k", []byte("v"))
+	return cl
+}
+
+// store makes a coordinator write a group's offset into an internal topic.
+func (a *absence) store(internal, group string) {
+	a.Helper()
+	if internal == offsetsTopic {
+		var at kadm.Offsets
+		at.AddOffset(a.topics[0], 0, 0, -1)
+		a.must(kadm.NewClient(a.cl).CommitAllOffsets(within(a.T), group, at))
+		return
+	}
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "share-" + group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
+		{Topic: a.topics[0], Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: a.filled % 2}}},
+	}}
+	testkit.Eventually(a, "the share group's offset is stored", func() bool {
+		resp, err := req.RequestWith(within(a.T), a.cl)
+		return err == nil && resp.ErrorCode == 0 && resp.Topics[0].Partitions[0].ErrorCode == 0
+	})
+}
+
+// fill writes another key to all topics, so that compaction has work.
+func (a *absence) fill() {
+	a.filled++
+	for _, topic := range a.topics {
+		if strings.HasPrefix(topic, "__") {
+			a.store(topic, "filler")
+		} else {
+			a.put(a.cl, topic, "filler", fmt.Append(nil, a.filled))
+		}
+	}
+}
+
+// awaitRemovals returns when compaction has removed all tombstones and markers that are there now.
+func (a *absence) awaitRemovals() {
+	a.Helper()
+	ends := map[string]int64{}
+	for _, topic := range a.topics {
+		_, ends[topic] = offsets(a.T, a.cl, topic)
+	}
+	for topic, end := range ends {
+		testkit.Eventually(a, "the tombstones and markers of "+topic+" are removed", func() bool {
+			a.fill()
+			return !slices.ContainsFunc(read(a.T, a.c.Broker(1).Addr, topic, kgo.KeepControlRecords()), func(r *kgo.Record) bool {
+				return r.Offset < end && (r.Value == nil || r.Attrs.IsControl())
+			})
+		})
+	}
+}
+
+// tables reads all topics at read_committed.
+func (a *absence) tables() map[string]string {
+	a.Helper()
+	all := map[string]string{}
+	for _, topic := range a.topics {
+		testkit.Eventually(a, topic+" is stable up to its end", func() bool {
+			stable, err := kadm.NewClient(a.cl).ListCommittedOffsets(within(a.T), topic)
+			_, end := offsets(a.T, a.cl, topic)
+			return err == nil && stable[topic][0].Offset == end
+		})
+		for _, r := range read(a.T, a.c.Broker(1).Addr, topic, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) {
+			if key := fmt.Sprintf("%s %q", topic, r.Key); r.Value == nil {
+				delete(all, key)
+			} else if !r.Attrs.IsControl() && !strings.Contains(key, "filler") {
+				all[key] = string(r.Value)
+			}
+		}
+	}
+	return all
+}
+
+// missEverything kills broker 3 and lets it miss a tombstone, or one of three kinds of markers, in each topic.
+func (a *absence) missEverything() {
+	a.add("deleted", "aborted-then-committed", "aborted", "overwritten")
+	a.put(a.cl, "deleted", "k", []byte("v"))
+	a.store(offsetsTopic, "g")
+	a.store(shareTopic, "g")
+	a.add(offsetsTopic, shareTopic)
+	twice, aborted, overwritten := a.begin("aborted-then-committed"), a.begin("aborted"), a.begin("overwritten")
+	a.c.Broker(3).Kill()
+
+	a.put(a.cl, "deleted", "k", nil)
+	a.must(twice.EndTransaction(within(a.T), kgo.TryAbort))
+	a.must(aborted.EndTransaction(within(a.T), kgo.TryAbort))
+	a.must(overwritten.EndTransaction(within(a.T), kgo.TryCommit))
+	a.put(a.cl, "overwritten", "k", []byte("later"))
+	deleted, err := (&kmsg.DeleteGroupsRequest{Groups: []string{"g", "share-g"}}).RequestWith(within(a.T), a.cl)
+	a.must(err)
+	for _, g := range deleted.Groups {
+		a.must(kerr.ErrorForCode(g.ErrorCode))
+	}
+	a.tables() // the markers are written
+	a.awaitRemovals()
+	a.must(twice.BeginTransaction())
+	a.put(twice, "aborted-then-committed", "second", []byte("v"))
+	a.must(twice.EndTransaction(within(a.T), kgo.TryCommit))
+}
+
+// demandTables makes broker 3 the leader of what missEverything wrote.
+func (a *absence) demandTables() {
+	a.Helper()
+	a.lead(3, 1, 2)
+	want := map[string]string{`aborted-then-committed "second"`: "v", `overwritten "k"`: "later"}
+	if d := cmp.Diff(want, a.tables()); d != "" {
+		a.Errorf("broker 3: -want +got\n%s", d)
+	}
+}
+
+func (a *absence) strays() int {
+	found, err := filepath.Glob(filepath.Join(a.c.Broker(3).Data, "log", "*-stray"))
+	a.must(err)
+	return len(found)
+}
+
+func TestReplicaThatMissedTombstonesAndMarkersCopiesAgain(t *testing.T) {
+	a := newAbsence(t, proc.Binary(t))
+	a.missEverything()
+	a.c.Broker(3).Start()
+	a.demandTables()
+	testkit.Eventually(t, "the old logs are deleted", func() bool { return a.strays() == 0 })
+
+	// Broker 3 has removed nothing itself. It leads a follower that is away since before the removal.
+	a.topics = nil
+	a.add("inherited")
+	a.put(a.cl, "inherited", "k", []byte("v"))
+	a.c.MustKctl("partition", "reassign", "inherited", "--to", "1,2", "-r", "2", "--yes", "--wait")
+	a.c.MustKctl("config", "set", "topic", "inherited", "min.insync.replicas=1")
+	a.c.Broker(2).Kill()
+	a.put(a.cl, "inherited", "k", nil)
+	a.awaitRemovals()
+	a.c.MustKctl("config", "set", "topic", "inherited", "cleanup.policy=delete")
+	var order kadm.AlterPartitionAssignmentsReq
+	order.Assign("inherited", 0, []int32{3, 2})
+	_, err := kadm.NewClient(a.cl).AlterPartitionAssignments(within(t), order)
+	a.must(err)
+	testkit.Eventually(t, "broker 3 leads", func() bool { return leaderOf(t, a.c, "inherited") == 3 })
+	a.c.Broker(2).Start()
+	a.lead(2, 3)
+	if got := a.tables(); len(got) > 0 {
+		t.Errorf("broker 2 has %v", got)
+	}
+	for _, b := range a.c.Brokers {
+		if strings.Contains(b.Log(), "differs from its leader") {
+			t.Errorf("a false alarm:\n%s", b.Log())
+		}
+	}
+}
+
+// The copy takes ten times delete.retention.ms, and keys are deleted all the while.
+func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
+	a := newAbsence(t, proc.Binary(t))
+	a.add("t")
+	a.put(a.cl, "t", "k", []byte("v"))
+	b := a.c.Broker(3)
+	b.Kill()
+	plain := client(t, a.c.Broker(1).Addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	for i := range 300 {
+		a.put(plain, "t", fmt.Sprint(i), make([]byte, 1000))
+	}
+	a.put(a.cl, "t", "k", nil)
+	a.awaitRemovals()
+	a.c.MustKctl("config", "set", "topic", "t", "follower.replication.throttled.replicas=*")
+	a.c.MustKctl("config", "set", "broker", "default", "follower.replication.throttled.rate=100000")
+	b.AddSettings("replica.fetch.max.bytes=10000")
+	b.Start()
+	keptOldLog := false
+	testkit.Eventually(t, "broker 3 is in sync", func() bool {
+		a.fill()
+		a.put(a.cl, "t", fmt.Sprint(a.filled%250), nil)
+		keptOldLog = keptOldLog || a.strays() == 1
+		all, err := (&kmsg.MetadataRequest{}).RequestWith(within(t), a.cl)
+		return err == nil && len(all.Topics[0].Partitions[0].ISR) == 3
+	})
+	// A pass that had begun before the follower came can make it start once more.
+	if n := strings.Count(b.Log(), "set aside and copied again"); n < 1 || n > 3 || !keptOldLog {
+		t.Errorf("it started %d times; the old log was kept meanwhile: %v", n, keptOldLog)
+	}
+	want := a.tables()
+	a.lead(3, 1, 2)
+	if got := a.tables(); !maps.Equal(got, want) {
+		t.Errorf("broker 3 has %d keys, want %d", len(got), len(want))
+	}
+}
+
+func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
+	old := proc.ReleasedAt(t, 2)
+	a := newAbsence(t, old)
+	a.missEverything()
+	a.c.Broker(3).Start()
+	restart := func(binary string) {
+		for _, b := range a.c.Brokers {
+			a.c.AwaitHealth()
+			b.Stop()
+			b.SetBinary(binary)
+			b.Start()
+		}
+		a.lead(1, 2, 3)
+	}
+	restart(proc.Binary(t))
+	var report string
+	for _, topic := range a.topics {
+		report = awaitKctl(t, a.c, `"`+topic+`-0 on broker 3`, "doctor", "--only", "replicas-differ", "-o", "json")
+	}
+	fixes := regexp.MustCompile("`kctl (partition reassign [^`]*)`").FindAllStringSubmatch(report, -1)
+	if len(fixes) != 2*len(a.topics) {
+		t.Fatalf("doctor must name broker 3 alone, with two commands for each topic:\n%s", report)
+	}
+	for _, fix := range fixes {
+		a.c.MustKctl(strings.Fields(fix[1])...)
+	}
+	a.c.MustKctl("doctor", "--only", "replicas-differ")
+	a.demandTables()
+	restart(old) // the way back
+	a.demandTables()
+}
