@@ -79,12 +79,13 @@ func TestTablesAreComparedInParts(t *testing.T) {
 	abort.SetBaseOffset(keys + 1)
 	abort.SetLeaderEpoch(0)
 	open, tombstone := keyed(t, keys, "k", "v", 7), keyed(t, keys, "123", "", 0)
+	stillOpen := slices.Concat(open, keyed(t, keys+1, "next", "v", 0))
 	for name, c := range map[string]struct {
 		leader, follower []byte
 		want             string
 	}{
 		"the same":                 {tombstone, tombstone, ""},
-		"open on both":             {open, open, ""},
+		"open on both":             {stillOpen, stillOpen, ""},
 		"aborted and compacted":    {nil, slices.Concat(open, abort), ""},
 		"leader missed a deletion": {nil, tombstone, "the leader, has more keys"},
 		"follower missed one":      {tombstone, nil, "this replica has more keys"},
