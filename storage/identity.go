@@ -99,7 +99,7 @@ func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord
 	}
 	switch {
 	case merr == nil && st.checkOwner(dir, m) == nil:
-		return false, st.assignID(dir) // Kafka's, from before directories had ids
+		return false, st.assignID(dir, m.Version) // Kafka's, from before directories had ids
 	case merr == nil:
 		return false, st.checkOwner(dir, m)
 	case missing && *record == nil:
@@ -150,7 +150,7 @@ func (st *startup) adopt(dir *directory, records []*dirstate.StartRecord) error 
 	if st.o.Existing && (known || !asked) && err != nil {
 		return &EmptyDirError{dir.path}
 	}
-	if nerr := st.assignID(dir); nerr != nil {
+	if nerr := st.assignID(dir, 1); nerr != nil {
 		return nerr
 	}
 	if err == nil {
@@ -160,14 +160,15 @@ func (st *startup) adopt(dir *directory, records []*dirstate.StartRecord) error 
 	return nil
 }
 
-// assignID gives the directory an id.
-func (st *startup) assignID(dir *directory) error {
+// assignID gives the directory an id. An imported meta.properties keeps its version, because a Kafka
+// with ZooKeeper starts only on version 0.
+func (st *startup) assignID(dir *directory, version int) error {
 	id, err := uuid.New(st.o.Rand)
 	if err != nil {
 		return err
 	}
 	dir.id = id
-	m := files.MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: id}
+	m := files.MetaProperties{Version: version, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: id}
 	return files.WriteMetaProperties(dir.fs, dir.path, m, st.o.Wall())
 }
 
