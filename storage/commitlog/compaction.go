@@ -16,6 +16,7 @@ type Compactor struct {
 	reader *reader
 	trash  *Trash
 	load   func() error
+	sync   func() error
 
 	mu      sync.Mutex            // held by a pass or a move
 	failure atomic.Pointer[error] // why the last pass failed
@@ -94,6 +95,11 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	defer cp.health.report()
 	c, err := cp.cleanable(o.Now)
 	if err != nil || c.dirtyBytes == 0 {
+		return CompactStats{}, err
+	}
+	// The markers that made these segments stable may lie beyond them. If a power cut took one after
+	// its records were removed, this log would no longer show that the transaction needs a marker.
+	if err := cp.sync(); err != nil {
 		return CompactStats{}, err
 	}
 	p := &compactionPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.Now.Add(cp.config.Load().DeleteRetention).UnixMilli()}

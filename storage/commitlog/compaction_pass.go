@@ -24,6 +24,7 @@ type compactionPass struct {
 	aborted []files.TxnEntry
 	txns    *txnTracker
 	lastOf  map[int64]producer.LastBatch // by producer id
+	markers map[int64]int64              // by producer id: offset of its last marker in [c.dirty, upper)
 	horizon int64                        // ms: delete horizon for tombstones that have none yet
 	epoch   int32                        // leader epoch of the previous batch
 	stats   CompactStats
@@ -79,9 +80,12 @@ func (p *compactionPass) collectKeys() error {
 	}
 	p.keys = newKeyMap(records, p.o.MaxBytes, p.o.LoadFactor)
 	txns := newTxnTracker(p.aborted)
-	p.upper = p.c.end
+	p.upper, p.markers = p.c.end, map[int64]int64{}
 	for _, s := range dirty {
 		err := p.batches(s, p.c.dirty, func(b batch.Batch) error {
+			if b.Control() {
+				p.markers[b.ProducerID()] = b.BaseOffset()
+			}
 			if gone, _, _ := txns.read(b); gone || b.Control() {
 				return nil
 			}
@@ -267,7 +271,7 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	p.epoch = b.LeaderEpoch()
 	if b.Control() {
 		h, ok := b.DeleteHorizon()
-		gone = idle && ok && h <= p.o.Now.UnixMilli() && b.BaseOffset() < p.keepFrom
+		gone = idle && ok && h <= p.o.Now.UnixMilli() && b.BaseOffset() < p.keepFrom && !p.namesLastDecision(b)
 	}
 	if gone && b.Control() {
 		entry, p.removedBelow = nil, b.NextOffset()
@@ -294,6 +298,13 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	}
 	out, err := batch.Shrink(b, k)
 	return out, entry, err
+}
+
+// namesLastDecision reports whether a marker may be the last one of a known producer and carries a
+// decision. A replay learns from it which transaction is open after it (producer.TxnGuard.Ended).
+func (p *compactionPass) namesLastDecision(b batch.Batch) bool {
+	_, known := p.lastOf[b.ProducerID()]
+	return known && b.BaseOffset() >= p.markers[b.ProducerID()] && batch.MarkerDecision(b) != 0
 }
 
 func hollowIf(needed bool, b batch.Batch) batch.Batch {

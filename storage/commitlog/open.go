@@ -54,7 +54,7 @@ func newLog(o Options) *Log {
 	l.reader = reader{state: st, onDamaged: func(d Damage) { l.o.OnDamaged(l, d) }}
 	l.trash = Trash{state: st}
 	l.syncer = syncer{state: st, writer: &l.writer}
-	l.compactor = Compactor{state: st, writer: &l.writer, reader: &l.reader, trash: &l.trash, load: l.Load}
+	l.compactor = Compactor{state: st, writer: &l.writer, reader: &l.reader, trash: &l.trash, load: l.Load, sync: l.Sync}
 	l.retention = retention{state: st, writer: &l.writer, trash: &l.trash, compactor: &l.compactor}
 	l.truncator = truncator{state: st, writer: &l.writer, reader: &l.reader, retention: &l.retention}
 

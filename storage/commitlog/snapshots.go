@@ -87,7 +87,7 @@ func (d *partitionDir) dropSnapshots(at []int64, end int64) ([]int64, error) {
 func (d *partitionDir) replayProducers(
 	segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry),
 ) (ps *producer.State, from int64, err error) {
-	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost); err != nil {
+	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost, to); err != nil {
 		return nil, 0, err
 	}
 	now := d.wall().UnixMilli()
@@ -117,9 +117,10 @@ func (d *partitionDir) replayProducers(
 	return ps, from, err
 }
 
-// newestSnapshot reads the newest snapshot at or below atMost that is not damaged; without one the state is empty, as of
-// the start of the first segment.
-func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost int64) (*producer.State, int64, error) {
+// newestSnapshot reads the newest snapshot at or below atMost from which a replay up to offset to can
+// begin; without one the state is empty, as of the start of the first segment.
+func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost, to int64,
+) (*producer.State, int64, error) {
 	for _, at := range slices.Backward(snapshots) {
 		if at > atMost {
 			continue
@@ -133,6 +134,16 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 			d.logger.Warn("damaged producer snapshot: using an older one", "file", d.snapshotPath(at))
 			continue
 		}
+		// Compaction may have removed the marker of a transaction that is open in the snapshot.
+		if at < to && ps.Txns.FirstUndecided() >= 0 {
+			compacted, err := d.compactedBelow()
+			if err != nil {
+				return nil, 0, err
+			}
+			if at < compacted {
+				continue
+			}
+		}
 		if !earlier {
 			i := segmentOf(segs, max(0, at-1))
 			ps.Backfill(func(visit func(batch.Batch)) error {
@@ -142,6 +153,14 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		return ps, at, nil
 	}
 	return producer.NewState(d.config.Load().MaxProducers), segs[0].base, nil
+}
+
+// compactedBelow returns the offset up to which compaction has replaced segments.
+func (d *partitionDir) compactedBelow() (int64, error) {
+	entries, err := d.fs.ReadDir(d.path)
+	marks := newGapMarks()
+	marks.read(entries)
+	return marks.compacted.get(), err
 }
 
 // snapshotsIn lists the offsets of the snapshots in a directory listing, ascending.
