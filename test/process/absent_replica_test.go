@@ -39,7 +39,8 @@ func newAbsence(t *testing.T, binary string) *absence {
 	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: binary} })
 	for _, b := range c.Brokers {
 		b.AddSettings("log.cleaner.backoff.ms=50", "karst.flush.interval.ms=100", "karst.scrub.interval.ms=1000",
-			"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1")
+			"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
+			"producer.id.expiration.ms=500", "log.retention.check.interval.ms=100") // a known producer's last marker stays
 	}
 	c.Start()
 	c.AwaitHealth()
