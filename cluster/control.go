@@ -154,7 +154,8 @@ type controllerTerm struct {
 	work                     *sync.WaitGroup                 // background goroutines
 	activeSince, fencedSince map[metadata.BrokerID]time.Time // see trackBrokerStates
 	rebalanced               time.Time
-	raisedAt                 uint64    // image index at which raiseReplication found nothing to do
+	raisedAt                 uint64 // image index at which raiseReplication found nothing to do
+	offsetsSize, shareSize   shrinkWatch
 	warned                   time.Time // last warning about metadata lag
 	unproven                 bool      // there may be partitions to recover
 	recovering               atomic.Bool

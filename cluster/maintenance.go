@@ -19,6 +19,8 @@ const (
 	settleTime        = 5 * time.Second
 	// maxRaises is how many partitions of an internal topic get more replicas at a time.
 	maxRaises = 50
+	// shrinkGrace is how long internal topics get no more replicas after one was removed.
+	shrinkGrace = 10 * time.Second
 	// voterGrace is how long a voter may be dead before another takes its place.
 	voterGrace = time.Minute
 	// caughtUp is how many entries a server may be behind and still become a voter.
@@ -35,7 +37,7 @@ func (t *controllerTerm) maintain(ctx context.Context) {
 	t.trackBrokerStates(now)
 	t.recover(ctx)
 	t.moveToWriters(ctx)
-	t.raiseReplication(ctx)
+	t.raiseReplication(ctx, now)
 	t.expel(ctx)
 	t.voters(ctx, now)
 	t.reportMetadataLag(now)
@@ -93,15 +95,40 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 }
 
 // raiseReplication gives internal topics more replicas when brokers have joined.
-func (t *controllerTerm) raiseReplication(ctx context.Context) {
+func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 	im := t.Image()
 	if im.Index() == t.raisedAt {
 		return
 	}
 	t.raisedAt = im.Index()
+	offsets, share := t.offsetsSize.shrank(im, metadata.OffsetsTopic, now), t.shareSize.shrank(im, metadata.ShareStateTopic, now)
+	if offsets || share {
+		t.raisedAt = 0
+		return
+	}
 	brokers := len(im.Brokers())
 	t.raiseTopic(ctx, metadata.OffsetsTopic, int(t.o.Config.Groups.Replicas(brokers)))
 	t.raiseTopic(ctx, metadata.ShareStateTopic, min(int(t.o.Config.Share.ReplicationFactor), brokers))
+}
+
+// shrinkWatch notices when a partition of a topic loses a replica. An operator removes one to have
+// it copied anew. If it came back at once, its broker might never see the removal and keep its log.
+type shrinkWatch struct {
+	seen  *metadata.Topic
+	until time.Time
+}
+
+// shrank reports whether a replica was removed within shrinkGrace.
+func (w *shrinkWatch) shrank(im *metadata.Image, topic string, now time.Time) bool {
+	if t, ok := im.Topic(topic); ok && t != w.seen {
+		for i := 0; w.seen != nil && i < min(len(w.seen.Partitions), len(t.Partitions)); i++ {
+			if len(t.Partitions[i].Replicas) < len(w.seen.Partitions[i].Replicas) {
+				w.until = now.Add(shrinkGrace)
+			}
+		}
+		w.seen = t
+	}
+	return now.Before(w.until)
 }
 
 func (t *controllerTerm) raiseTopic(ctx context.Context, topic string, factor int) {
