@@ -120,11 +120,8 @@ func TestConsoleResetsAShareGroup(t *testing.T) {
 	}
 }
 
-func TestConsoleTellsHangingTransactionsFromOpenOnes(t *testing.T) {
-	b := karsttest.Start(t, append(settings(on, loopback, "transaction.partition.verification.enable=false"), karsttest.Topic("t", 1))...)
-	open := connect(t, b.Bootstrap(), kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
-	retry(t, open.BeginTransaction)
-	send(t, open, 0, "x")
+// hang writes a transactional record of a producer that no coordinator knows.
+func hang(t *testing.T, b *karsttest.Broker, topic string) {
 	const transactional, lengthEnd, crcEnd = 0x10, 12, 21
 	batch := kmsg.RecordBatch{
 		Magic: 2, Attributes: transactional, ProducerID: 7777, FirstTimestamp: -1, MaxTimestamp: -1,
@@ -133,12 +130,46 @@ func TestConsoleTellsHangingTransactionsFromOpenOnes(t *testing.T) {
 	raw := batch.AppendTo(nil)
 	batch.Length, batch.CRC = int32(len(raw)-lengthEnd), int32(crc32.Checksum(raw[crcEnd:], crc32.MakeTable(crc32.Castagnoli)))
 	produce := kmsg.ProduceRequest{TransactionID: new("lost"), Acks: -1, TimeoutMillis: 60_000, Topics: []kmsg.ProduceRequestTopic{{
-		Topic: "t", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch.AppendTo(nil)}},
+		Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch.AppendTo(nil)}},
 	}}}
 	r, err := produce.RequestWith(t.Context(), connect(t, b.Bootstrap(), kgo.MaxVersions(kversion.V3_5_0())))
 	if err != nil || r.Topics[0].Partitions[0].ErrorCode != 0 {
 		t.Fatalf("%+v, %v", r, err)
 	}
+}
+
+// Brokers report the problems of all topics to whoever may describe the cluster.
+func TestDoctorPageHidesTopicsThatTheUserMayNotDescribe(t *testing.T) {
+	b := karsttest.Start(t, append(settings(append(secured, "transaction.partition.verification.enable=false")...),
+		karsttest.Topic("salaries", 1), karsttest.Topic("public", 1))...)
+	hang(t, b, "salaries")
+	hang(t, b, "public")
+	admin := kadm.NewClient(connect(t, b.Bootstrap()))
+	retry(t, func() error {
+		app := kadm.UpsertSCRAM{User: "app", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "one"}
+		r, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{app})
+		return cmp.Or(err, r.Error())
+	})
+	rights := kadm.NewACLs().Allow("User:app").Clusters().Topics("public").
+		ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpDescribe)
+	if _, err := admin.CreateACLs(t.Context(), rights); err != nil {
+		t.Fatal(err)
+	}
+	u := newUser(t, b)
+	u.expect(401, "/topics?format=json", "")
+	u.post(200, "/topics", "do=Log in&user=app&password=one")
+	page := u.await(200, "/doctor", "in a topic that you may not describe")
+	if strings.Contains(page, "salaries") || !strings.Contains(page, "public-0") {
+		t.Error(page)
+	}
+}
+
+func TestConsoleTellsHangingTransactionsFromOpenOnes(t *testing.T) {
+	b := karsttest.Start(t, append(settings(on, loopback, "transaction.partition.verification.enable=false"), karsttest.Topic("t", 1))...)
+	open := connect(t, b.Bootstrap(), kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+	retry(t, open.BeginTransaction)
+	send(t, open, 0, "x")
+	hang(t, b, "t")
 	u := newUser(t, b)
 	if got := u.await(200, "/transactions?format=csv&table=hanging_transactions", "t,0,7777,1,"); strings.Count(got, "\n") != 2 {
 		t.Error(got)

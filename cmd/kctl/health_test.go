@@ -2,6 +2,7 @@ package main
 
 import (
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/csv"
 	"io"
 	"net/http"
@@ -35,12 +36,16 @@ func (w witness) steadyFindings(table string) (out []string) {
 }
 
 func TestDoctorHealthAndConsoleAgree(t *testing.T) {
-	ending := certstest.NewCA("ca").Issue("broker", func(c *x509.Certificate) {
+	ca := certstest.NewCA("ca")
+	ending := ca.Issue("broker", func(c *x509.Certificate) {
 		c.NotBefore, c.NotAfter = time.Now().AddDate(-1, 0, 0), time.Now().Add(time.Hour)
 	})
 	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
-		karsttest.Setting("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0"),
-		karsttest.Setting("ssl.keystore.location", certstest.File(t, ending.KeyPEM+ending.CertPEM)))
+		karsttest.Setting("karst.console", "true"),
+		karsttest.Setting("karst.cluster.tls.ca", certstest.File(t, ca.CertPEM)),
+		karsttest.Setting("karst.cluster.tls.cert", certstest.File(t, ending.CertPEM)),
+		karsttest.Setting("karst.cluster.tls.key", certstest.File(t, ending.KeyPEM)),
+		karsttest.Setting("karst.gossip.key.file", certstest.File(t, base64.StdEncoding.EncodeToString(make([]byte, 32)))))
 	w := newWitness(t, c.Broker(1).Broker().Addr())
 	w.says("topic create t --assignments 0:1,3", 0)
 	w.says("cluster health --wait --brokers 3", 0)
@@ -82,6 +87,9 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 		return strings.Fields(line)[0] == id && strings.Contains(line, evidence)
 	}) {
 		t.Errorf("cluster health has %q\nand doctor %q", lines, doctor)
+	}
+	if t.Failed() {
+		return
 	}
 	w.until("the overview has the same ids", func() bool {
 		overview := console("/")

@@ -172,6 +172,9 @@ func (h *Handlers) DescribeNode() private.Node {
 			out.Strangers = append(out.Strangers, private.Stranger{Addr: addr, ClusterID: strangers[addr].String()})
 		}
 	}
+	for _, c := range h.o.Certs.Status() {
+		out.Certificates = append(out.Certificates, private.Certificate(c))
+	}
 	for _, d := range h.o.Dirs.Space() {
 		dir := private.Directory{Path: d.Path, Total: d.Total, Usable: d.Usable}
 		if d.Err != nil {
