@@ -88,7 +88,10 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 	}
 	before, known := n.quorum.Image().Broker(n.id)
 	start := n.dirs.Start()
-	last := migrate.LastRun{SameDisks: known && slices.Contains(start.Known, before.Incarnation), Clean: start.Clean}
+	last := migrate.LastRun{
+		SameDisks: known && slices.Contains(start.Known, before.Incarnation), Clean: start.Clean,
+		NextProducerID: n.quorum.Image().NextProducerID(),
+	}
 	if err := n.cluster.Register(ctx, b); err != nil {
 		return errors.Join(fmt.Errorf("register: %w", err), n.server.Close())
 	}

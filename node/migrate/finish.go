@@ -24,6 +24,8 @@ import (
 type LastRun struct {
 	SameDisks bool // there is one, and it had these log directories
 	Clean     bool // it stopped cleanly
+	// NextProducerID is the cluster's counter before this run's registration took a block.
+	NextProducerID int64
 }
 
 // Finish moves the producer id counter far above every id that the local logs remember. A new
@@ -34,12 +36,12 @@ type LastRun struct {
 // The result says that ReleaseTxns has work to do.
 func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.Dirs, last LastRun) (bool, error) {
 	before := o.loadState()
-	s, counter := before, c.Image().NextProducerID()
+	s, counter := before, last.NextProducerID
 	s.Unfinished = ""
 	if !s.found || !last.SameDisks || !last.Clean { // otherwise the logs hold no new ids, and stay unloaded
 		known := counter
 		if !s.found && last.SameDisks {
-			known = o.inspectEarlierImport(&s, c.View(), dirs.Found())
+			known = o.inspectEarlierImport(&s, c.View(), dirs.Found(), counter)
 		}
 		if known = aboveLogs(known, dirs); known > counter {
 			s.NextProducerID = max(s.NextProducerID, known+cluster.ProducerIDDistance)
@@ -77,13 +79,12 @@ func aboveLogs(next int64, dirs *storage.Dirs) int64 {
 
 // inspectEarlierImport finds the local topics that an earlier release imported, and records those
 // whose policy it could not know. It changes no setting. If that release left the producer id
-// counter near Kafka's, the result is above both, and otherwise it is the counter.
-func (o Options) inspectEarlierImport(s *state, v controller.View, logs []storage.FoundLog) (next int64) {
+// counter, next, near Kafka's, the result is above both. Otherwise it is next.
+func (o Options) inspectEarlierImport(s *state, v controller.View, logs []storage.FoundLog, next int64) int64 {
 	var kafka *kraft.State
 	if dir, found := find(o.FS, o.dirs(), kraft.DirName); found && len(logs) > 0 {
 		kafka, _ = kraft.Read(o.FS, dir) // without it, no policy is known
 	}
-	next = v.Image.NextProducerID()
 	imported := false
 	for i, l := range logs {
 		t, ok := v.Image.Topic(l.Topic)

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/inspect"
 )
 
@@ -55,11 +54,11 @@ func (p *Plan) planTxns() error {
 
 // planProducers finds the highest producer id, and the open transactions that no coordinator knows.
 func (p *Plan) planProducers() error {
-	busy := map[int64][]files.TopicPartition{}
-	for _, t := range p.txns {
+	busy := map[int64]*kafkaTxn{}
+	for i, t := range p.txns {
 		p.nextProducerID = above(p.nextProducerID, t.ProducerID, t.NextProducerID)
 		if t.busy() {
-			busy[t.ProducerID] = t.partitions
+			busy[t.ProducerID] = &p.txns[i]
 		}
 	}
 	for _, l := range p.logs {
@@ -72,7 +71,11 @@ func (p *Plan) planProducers() error {
 		}
 		for _, info := range producers {
 			p.nextProducerID = above(p.nextProducerID, info.ID)
-			if info.TxnFirst >= 0 && !slices.Contains(busy[info.ID], l.TopicPartition) {
+			switch t := busy[info.ID]; {
+			case info.TxnFirst < 0:
+			case t != nil && slices.Contains(t.partitions, l.TopicPartition) && t.State.Prepared():
+				t.recordEpoch = min(t.recordEpoch, info.Epoch)
+			case t == nil || !slices.Contains(t.partitions, l.TopicPartition) || info.Epoch < t.Epoch:
 				p.note("%s has an open transaction of producer %d whose outcome is unknown, and read_committed consumers stop "+
 					"there; to abort it: kctl txn abort --topic %s --partition %d --start-offset %d",
 					l, info.ID, l.Topic, l.Partition, info.TxnFirst)
@@ -112,7 +115,7 @@ func (t kafkaTxn) next(im *metadata.Image, nowMillis int64) metadata.Command {
 	switch {
 	case !ok:
 		return metadata.InitTxn{
-			ID: t.ID, ProducerID: t.ProducerID, Epoch: t.Epoch, LastEpoch: -1, PreviousProducerID: -1,
+			ID: t.ID, ProducerID: t.ProducerID, Epoch: t.recordEpoch, LastEpoch: -1, PreviousProducerID: -1,
 			TimeoutMillis: t.TimeoutMillis, NowMillis: t.UpdatedMillis,
 		}
 	case have.State == t.State:

@@ -30,6 +30,8 @@ const (
 type kafkaTxn struct {
 	metadata.Txn
 	partitions []files.TopicPartition // of a transaction that is open or decided
+	// recordEpoch is the epoch of the transaction's records. A decision may have raised Epoch above it.
+	recordEpoch int16
 }
 
 // txnLog is one partition of __transaction_state.
@@ -75,7 +77,7 @@ func readTxnLog(fsys vfs.FS, dir string, clean bool) (*txnLog, error) {
 	return l, nil
 }
 
-// applyTxnRecord reads Kafka's TransactionLogKey and TransactionLogValue.
+// applyTxnRecord replays one record. A null value removes its transactional id.
 func applyTxnRecord(byID map[string]kafkaTxn, key, value []byte) error {
 	k := kbin.Reader{Src: key}
 	if k.Int16() != 0 { // Kafka also skips other kinds of keys (KIP-915)
@@ -118,7 +120,7 @@ func decodeTxn(value []byte) (kafkaTxn, error) {
 		}
 		tags(r)
 	}
-	t.UpdatedMillis, t.StartedMillis = r.Int64(), r.Int64()
+	t.UpdatedMillis, t.StartedMillis, t.recordEpoch = r.Int64(), r.Int64(), t.Epoch
 	tagged := tags(r)
 	if next := tagged[tagNextProducerID]; next != nil && t.State.Prepared() {
 		t.NextProducerID = next.Int64()
