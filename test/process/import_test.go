@@ -7,18 +7,22 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
+const kafkaLogs = "../../storage/testdata/kafka-4.4-logdir.tgz"
+
 // A log directory that Apache Kafka 4.4 wrote and closed is served whole, after somebody has said that it may be.
 func TestImportServesWhatKafkaWrote(t *testing.T) {
-	logs := unpack(t, "../../storage/testdata/kafka-4.4-logdir.tgz")
+	logs := unpack(t, kafkaLogs)
 	before := tree(t, logs)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}})
 	demandText(t, b.Refuse(), logs, "--import", "plain")
@@ -49,6 +53,60 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 	b = proc.New(t, proc.Options{Data: b.Data, Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}})
 	b.Start()
 	demandImported(t, b.Addr)
+}
+
+// Each start lives a little longer than the last, until one serves.
+func TestImportGoesOnAfterKills(t *testing.T) {
+	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
+	for life := 10 * time.Millisecond; ; life += life / 4 {
+		b.Launch()
+		select {
+		case <-b.Ended():
+			t.Fatal(b.Log())
+		case <-time.After(life):
+		}
+		if b.Served() {
+			break
+		}
+		b.Kill()
+	}
+	demandImported(t, b.Addr)
+	demandNewProducerID(t, b.Addr)
+}
+
+func demandNewProducerID(t *testing.T, addr string) {
+	t.Helper()
+	if id, _, err := client(t, addr).ProducerID(within(t)); err != nil || id < 1e9 {
+		t.Errorf("producer id %d may be one of Kafka's: %v", id, err)
+	}
+}
+
+func TestEveryWayToImportRefusesAlike(t *testing.T) {
+	logs := unpack(t, kafkaLogs)
+	if err := os.RemoveAll(filepath.Join(logs, "plain-0")); err != nil {
+		t.Fatal(err)
+	}
+	const loss = "plain has 1 partitions, and these are not here: 0"
+	data := filepath.Join(t.TempDir(), "data")
+	kctl := func(args ...string) (string, error) {
+		out, err := exec.Command(proc.Binary(t), append(args, "--data", data)...).CombinedOutput()
+		return string(out), err
+	}
+	for _, args := range [][]string{
+		{"storage", "import", logs}, {"storage", "import", "--dry-run", logs}, {"serve", "--import", "--dry-run", "--set", "log.dirs=" + logs},
+	} {
+		if out, err := kctl(args...); err == nil || !strings.Contains(out, loss) {
+			t.Errorf("%v: %v: %s", args, err, out)
+		}
+	}
+	demandText(t, proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}}).Refuse(), loss)
+	if out, err := kctl("storage", "import", "--accept-loss", logs); err != nil || !strings.Contains(out, "--import --accept-loss") {
+		t.Fatalf("%v: %s", err, out)
+	}
+	b := proc.New(t, proc.Options{Data: data, Flags: []string{"--import", "--accept-loss"}})
+	b.Start()
+	demandText(t, b.Log(), "accepted loss: "+loss)
+	demandTransactions(t, b.Addr)
 }
 
 // demandImported checks what the directory is known to hold; more may follow it.

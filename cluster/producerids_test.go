@@ -1,0 +1,20 @@
+package cluster
+
+import "testing"
+
+// Any broker may move the counter, so the rule for old blocks depends on the image alone.
+func TestSkippedProducerIDsAreNotGivenOut(t *testing.T) {
+	r := registered(t, "", Options{})
+	for range producerIDsLow + 1 { // the next block is loaded too
+		if _, err := r.ProducerID(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const next = 2*ProducerIDDistance + 1
+	if err := SkipProducerIDs(t.Context(), r.Cluster, next); err != nil {
+		t.Fatal(err)
+	}
+	if id, err := r.ProducerID(t.Context()); err != nil || id < next || id > next+ProducerIDDistance/100 {
+		t.Errorf("id %d, %v", id, err)
+	}
+}

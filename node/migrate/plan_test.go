@@ -1,0 +1,100 @@
+package migrate_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/migrate"
+)
+
+func TestImportRefusesMissingPartitions(t *testing.T) {
+	k, data := newKafka(t), t.TempDir()
+	k.topic("r1", []int32{1}, []int32{2}, []int32{1, 2}, []int32{3})
+	k.topic("elsewhere", []int32{2})
+	k.topic("whole", []int32{1, 2})
+	k.produce("r1-2", from(0), "here")
+	lost := []string{"r1 has 4 partitions, and these are not here: 1, 3", "elsewhere has 1", "!whole has"}
+	demand(t, k.says(), append(lost, "is refused")...)
+	_, err := k.tryStart(vfs.OS(), data)
+	if err == nil {
+		t.Fatal("the broker starts")
+	}
+	demand(t, err.Error(), lost...)
+
+	demand(t, k.says("karst.import.accept.loss=true"), append(lost, "!is refused")...)
+	b := k.start(data, "karst.import.accept.loss=true")
+	topics, err := b.adm.ListTopics(b.within())
+	if err != nil || len(topics["r1"].Partitions) != 4 || len(topics["elsewhere"].Partitions) != 1 {
+		t.Errorf("%v, %v", topics, err)
+	}
+	b.expect("r1", "here")
+}
+
+func TestPlanSaysWhatIsLostOrLeftOut(t *testing.T) {
+	const refused, fine = "is refused", "refusal: <nil>"
+	shutdown, unfence := record(17, int32(1), int64(0), oneTag(1, int8(1))), record(17, int32(1), int64(0), oneTag(0, int8(-1)))
+	for name, c := range map[string]struct {
+		kafka  func(*kafka)
+		static []string
+		want   []string
+	}{
+		"a replica that lagged": {
+			kafka: func(k *kafka) { k.meta(k.isr("t", 2)); k.meta(shutdown) }, want: []string{refused, "not in sync: 0"},
+		},
+		"a replica that left in the shutdown": {kafka: func(k *kafka) { k.meta(k.isr("t", 2), shutdown) }, want: []string{fine}},
+		"a replica that did not catch up after a restart": {
+			kafka: func(k *kafka) { k.meta(shutdown, k.isr("t", 2)); k.meta(unfence); k.meta(shutdown) }, want: []string{refused},
+		},
+		"tiered storage": {
+			kafka: func(k *kafka) { k.set(ofTopic, "t", "remote.storage.enable=true") }, want: []string{refused, "tiered"},
+		},
+		"a gap under ZooKeeper": {kafka: func(k *kafka) {
+			k.topic("__consumer_offsets", []int32{1}, []int32{2}, []int32{1})
+			k.zooKeeper()
+		}, static: []string{"offsets.topic.num.partitions=4"}, want: []string{refused, "4 partitions, and these are not here: 1, 3"}},
+		"ACLs in ZooKeeper": {
+			kafka: (*kafka).zooKeeper, static: []string{"authorizer.class.name=karst", "allow.everyone.if.no.acl.found=true"},
+			want: []string{refused, "every user"},
+		},
+		"a deleted topic": {
+			kafka: func(k *kafka) { k.meta(record(9, k.ids["t"], noTags)) }, want: []string{fine, "had deleted", "!retention.ms: t"},
+		},
+		"a deleted topic whose successor is elsewhere": {
+			kafka: func(k *kafka) { k.meta(record(9, k.ids["t"], noTags)); k.topic("t", []int32{2}) },
+			want:  []string{refused, "had deleted", "not here: 0"},
+		},
+		"a timeout above the limit": {
+			kafka:  func(k *kafka) { k.txn("long", 1, metadata.TxnOngoing, "t", time.Now()) },
+			static: []string{"transaction.max.timeout.ms=1000"}, want: []string{refused, "raise transaction.max.timeout.ms"},
+		},
+		"a damaged transaction log": {kafka: func(k *kafka) {
+			k.txn("a", 1, metadata.TxnPrepareCommit, "t", time.Now())
+			k.stop()
+			k.must(os.Truncate(k.path("__transaction_state-0", firstFile), 70))
+		}, want: []string{refused, "__transaction_state-0 are unknown"}},
+		"an unknown record": {kafka: func(k *kafka) { k.meta(record(99)) }, want: []string{fine, "unknown types [99]"}},
+		"another node":      {kafka: func(*kafka) {}, static: []string{"node.id=2"}, want: []string{"impossible", "--id 1"}},
+		"an unfinished copy": {kafka: func(k *kafka) {
+			_, err := migrate.BeginCopy(vfs.OS(), k.dir)
+			k.must(err)
+		}, want: []string{"impossible", "unfinished copy"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			k := newKafka(t)
+			k.topic("t", []int32{1, 2})
+			c.kafka(k)
+			demand(t, k.says(c.static...), c.want...)
+		})
+	}
+}
+
+func TestPlanWarnsOfDataInTheLogDirectory(t *testing.T) {
+	k := newKafka(t)
+	k.topic("t")
+	demand(t, k.says("karst.data="+filepath.Join(k.dir, ".karst")), "Kafka does not start with")
+	demand(t, k.says(), "!Kafka does not start with")
+}

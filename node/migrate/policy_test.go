@@ -1,0 +1,137 @@
+package migrate_test
+
+import (
+	"os"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+const (
+	ofTopic  = metadata.ResourceTopic
+	ofBroker = metadata.ResourceBroker
+	keepsAll = "delete -1 -1"
+)
+
+func TestPolicyIsKafkasOrKeepsEverything(t *testing.T) {
+	own := func(s ...string) func(*kafka) { return func(k *kafka) { k.set(ofTopic, "t", s...) } }
+	for name, c := range map[string]struct {
+		kafka   func(*kafka)
+		static  []string
+		want    string
+		unknown bool
+	}{
+		"own retention":             {kafka: own("retention.ms=5000"), want: "delete 5000 -1"},
+		"own compaction":            {kafka: own("cleanup.policy=compact"), want: "compact 604800000 -1"},
+		"static settings given":     {kafka: own(), static: []string{"log.retention.hours=1"}, want: "delete 3600000 -1"},
+		"static settings not given": {kafka: own(), want: keepsAll, unknown: true},
+		"half of a policy":          {kafka: own("cleanup.policy=compact,delete"), want: keepsAll, unknown: true},
+		"a refused setting": {
+			kafka: own("cleanup.policy=compact", "min.compaction.lag.ms=soon"), want: keepsAll, unknown: true,
+		},
+		"cluster default": {
+			kafka:  func(k *kafka) { k.set(ofBroker, "", "log.retention.ms=-1", "log.retention.bytes=7000") },
+			static: []string{"log.retention.hours=1"}, want: "delete -1 7000",
+		},
+		"setting of this broker": {kafka: func(k *kafka) {
+			k.set(ofBroker, "", "log.retention.ms=1")
+			k.set(ofBroker, "1", "log.retention.ms=9000", "log.cleanup.policy=compact")
+			k.set(ofBroker, "2", "log.retention.ms=2")
+		}, want: "compact 9000 -1"},
+		"the cleaner disproves the default": {kafka: func(k *kafka) {
+			k.set(ofTopic, "t", "retention.ms=5000")
+			k.write(files.CleanerPointFile, "0\n1\nt 0 0\n")
+		}, want: keepsAll, unknown: true},
+		"ZooKeeper": {kafka: (*kafka).zooKeeper, static: []string{"log.retention.hours=1"}, want: keepsAll, unknown: true},
+		"unreadable metadata": {kafka: func(k *kafka) {
+			k.set(ofTopic, "t", "retention.ms=5000")
+			k.meta(batch.Record{Value: []byte("?")})
+		}, want: keepsAll, unknown: true},
+		"metadata from before the last start": {kafka: func(k *kafka) {
+			k.set(ofTopic, "t", "retention.ms=5000")
+			k.write(".kafka_cleanshutdown", `{"version":0,"brokerEpoch":500}`)
+		}, want: keepsAll, unknown: true},
+		"metadata from before a return to ZooKeeper": {kafka: func(k *kafka) {
+			k.set(ofTopic, "t", "retention.ms=5000")
+			k.write("meta.properties", "version=0\nbroker.id=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n")
+		}, want: keepsAll, unknown: true},
+		"metadata of an earlier topic of that name": {kafka: func(k *kafka) {
+			k.set(ofTopic, "t", "retention.ms=5000")
+			k.write("t-0/partition.metadata", "version: 0\ntopic_id: OVz3UowMR8u_lC0Ktg94OQ\n")
+		}, want: keepsAll, unknown: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			k := newKafka(t)
+			k.topic("t")
+			c.kafka(k)
+			if c.unknown {
+				demand(t, k.says(c.static...), "cleanup.policy or retention.ms: t")
+			}
+			b := k.start(t.TempDir(), c.static...)
+			got, unknown := b.settings("t", "cleanup.policy", "retention.ms", "retention.bytes"), b.unknown()
+			if got != c.want || (unknown == "[{t true}]") != c.unknown {
+				t.Errorf("policy %s, want %s; unknown: %s", got, c.want, unknown)
+			}
+		})
+	}
+}
+
+func TestRetentionSparesUnknownPoliciesUntilTheyAreSet(t *testing.T) {
+	k, data := newKafka(t), t.TempDir()
+	for _, topic := range []string{"forever", "short"} {
+		k.topic(topic)
+		k.produce(topic+"-0", from(0), "old")
+	}
+	k.stop()
+	k.zooKeeper()
+	b := k.start(data)
+	b.set("short", "retention.ms", "1000")
+	testkit.Eventually(t, "retention has run", func() bool {
+		starts, err := b.adm.ListStartOffsets(b.within(), "short")
+		return err == nil && starts["short"][0].Offset == 1
+	})
+	b.stop()
+	if m, err := files.ReadMetaProperties(vfs.OS(), k.dir); err != nil || m.Version != 0 {
+		t.Errorf("Kafka with ZooKeeper would not start on %+v: %v", m, err)
+	}
+	b = k.start(data)
+	b.expect("forever", "old")
+	b.set("forever", "segment.ms", "100000")
+	demand(t, b.unknown(), "[{forever true}]")
+	b.set("forever", "retention.ms", "-1")
+	demand(t, b.unknown(), "[]")
+}
+
+func TestRunTimeDefaultsAreImportedOrNamed(t *testing.T) {
+	k := newKafka(t)
+	k.topic("t")
+	k.set(ofBroker, "", "message.max.bytes=5000000", "min.insync.replicas=2", "leader.replication.throttled.rate=5")
+	k.set(ofBroker, "1", "listener.name.x.ssl.key.password=secret")
+	demand(t, k.says(), "leader.replication.throttled.rate, listener.name.x.ssl.key.password", "!secret")
+	b := k.start(t.TempDir())
+	demand(t, b.settings("t", "max.message.bytes", "min.insync.replicas"), "5000000 2")
+	b.produce("t", "one replica is enough for a partition that has only one")
+}
+
+// The earlier release left no state and no mark, and gave the topics no settings.
+func TestStartNamesTopicsThatAnEarlierReleaseImported(t *testing.T) {
+	k, data := newKafka(t), t.TempDir()
+	k.topic("old")
+	k.zooKeeper()
+	b := k.start(data)
+	_, err := b.adm.AlterTopicConfigsState(b.within(), nil, "old")
+	b.must(err)
+	_, err = b.adm.CreateTopic(b.within(), 1, 1, nil, "new")
+	b.must(err)
+	b.stop()
+	k.must(os.Remove(data + "/import.json"))
+	b = k.start(data)
+	demand(t, b.unknown(), "[{old false}]")
+	demand(t, b.settings("old", "retention.ms"), "604800000")
+	b.set("old", "cleanup.policy", "compact")
+	demand(t, b.unknown(), "[]")
+}

@@ -1,0 +1,71 @@
+package process
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// withoutMetadataLog is a directory of Kafka's whose policies cannot be known, as under ZooKeeper.
+func withoutMetadataLog(t *testing.T) string {
+	logs := unpack(t, kafkaLogs)
+	if err := os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0")); err != nil {
+		t.Fatal(err)
+	}
+	return logs
+}
+
+// doctorNames reports whether kctl doctor has a finding about the policy of a topic.
+func doctorNames(t *testing.T, b *proc.Broker, topic string) bool {
+	out, _ := exec.Command(proc.Binary(t), "doctor", "-b", b.Addr, "-o", "json").Output() // findings are a status
+	return strings.Contains(string(out), "kctl topic alter "+topic+" ")
+}
+
+func keepForever(t *testing.T, b *proc.Broker, topic string) {
+	out, err := exec.Command(proc.Binary(t), "topic", "alter", topic, "-c", "retention.ms=-1", "-b", b.Addr).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+}
+
+func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
+	proc.EachRelease(t, func(t *testing.T, released string) {
+		b := proc.New(t, proc.Options{
+			Binary: released, Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t), "log.retention.hours=-1"},
+		})
+		b.Start()
+		create(t, client(t, b.Addr), "own", 1)
+		b.Stop()
+		b.SetBinary(proc.Binary(t))
+		b.Start()
+		demandNewProducerID(t, b.Addr)
+		if !doctorNames(t, b, "plain") || doctorNames(t, b, "own") {
+			t.Error("doctor does not name exactly the imported topics")
+		}
+		if keepForever(t, b, "plain"); doctorNames(t, b, "plain") {
+			t.Error("doctor names a topic whose policy was set")
+		}
+		b.Stop()
+		b.SetBinary(released)
+		b.Start()
+		demandImported(t, b.Addr)
+	})
+}
+
+func TestReleaseOpensAnImportAndChangesMarkedTopics(t *testing.T) {
+	b := proc.New(t, proc.Options{Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t)}})
+	b.Start()
+	if !doctorNames(t, b, "plain") {
+		t.Error("doctor does not name a topic without a policy")
+	}
+	b.Stop()
+	b.SetBinary(proc.ReleasedAt(t, 2))
+	b.Start()
+	demandImported(t, b.Addr)
+	demandNewProducerID(t, b.Addr)
+	keepForever(t, b, "plain")
+}
