@@ -58,6 +58,10 @@ export NODE_CLIENTS=$BUILD/node
 [ "$BUILD/jars/.complete" -nt interop/clients/pom.xml ] ||
   { mvn -q -B -f interop/clients/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$BUILD/jars" && touch "$BUILD/jars/.complete"; }
 export KAFKA_JARS=$BUILD/jars
+export ZOOKEEPER_KAFKA_JARS=$BUILD/zookeeper-jars
+[ "$ZOOKEEPER_KAFKA_JARS/.complete" -nt interop/clients/zookeeper/pom.xml ] ||
+  { mvn -q -B -f interop/clients/zookeeper/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$ZOOKEEPER_KAFKA_JARS" &&
+    touch "$ZOOKEEPER_KAFKA_JARS/.complete"; }
 export OLD_KAFKA_JARS=$BUILD/old-jars
 for version in 0.10.2.2 0.11.0.3 1.1.1 2.0.1; do
   [ -e "$OLD_KAFKA_JARS/$version/.complete" ] ||
@@ -72,7 +76,7 @@ if [ "${1:-}" = --prepare ]; then
 fi
 
 [ -x "$KCTL" ] || make build
-(cd interop && CGO_ENABLED=1 go test -count=1 -timeout 15m ${1:+-run "$1"} ./...)
+(cd interop && CGO_ENABLED=1 go test -count=1 -timeout 20m ${1:+-run "$1"} ./...)
 [ -z "${1:-}" ] || exit 0
 
 if [ ! -d "$SUITES" ]; then
