@@ -43,7 +43,12 @@ func TestLargeDecompressionsWaitAndSmallOnesPass(t *testing.T) {
 		c.send(produceReq(9, 1, part{"t", 0, zeros(t, codec, 2<<20)}))
 		waiting = append(waiting, c)
 	}
-	testkit.Eventually(t, "the large ones wait", func() bool { return budget.Validation.Waiting() == len(waiting) })
+	testkit.Eventually(t, "the large ones wait", func() bool {
+		if ends, _ := r.mustGet("t", 0).Ends(-1); ends.End > 0 {
+			t.Fatal("a large batch was validated without memory")
+		}
+		return budget.Validation.Waiting() == len(waiting)
+	})
 	c := r.dial()
 	for codec := batch.None; codec <= batch.Zstd; codec++ {
 		for _, topic := range []string{"t", "recompressed"} {

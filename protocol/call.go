@@ -17,6 +17,7 @@ type Call struct {
 	conn     *conn
 	api      *entry
 	version  int16
+	hasTurn  bool // the only one with a big body
 	corr     int32
 	clientID string
 	received time.Time
@@ -24,7 +25,6 @@ type Call struct {
 
 	body    []byte
 	frame   atomic.Pointer[buffer] // held until the body is released
-	hasTurn bool                   // the only one with a big body
 	recycle recycler               // hot request to give back
 
 	throttle time.Duration

@@ -2,8 +2,10 @@ package protocol
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"io"
+	"net"
 	"runtime"
 	"slices"
 	"testing"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 func produceRoute() API {
@@ -57,6 +60,28 @@ func TestRequestsThatHaveArrivedPassThoseThatTrickle(t *testing.T) {
 	c := dial(t, addr)
 	c.send(huge)
 	c.answer()
+}
+
+// The context has ended, so any wait is an error.
+func TestArrivedRequestDoesNotWait(t *testing.T) {
+	l := certstest.Must(net.Listen("tcp", "127.0.0.1:0"))
+	defer l.Close()
+	const total, missing = 100 << 10, 1000
+	dial(t, l.Addr().String()).send(make([]byte, missing))
+	nc := certstest.Must(l.Accept())
+	defer nc.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	f := frames{ctx: ctx, buffers: newBuffers(smallBudget().Clients.Requests, false), idle: func(reading, int) error { return nil }}
+	f.open(nc)
+	exhaust(t, f.buffers.Large)
+	testkit.Eventually(t, "the bytes have arrived", func() bool { return f.hasArrived(missing) })
+	if _, err := f.awaitLarge(total, total-missing-1); err == nil {
+		t.Error("a request that lacks a byte got memory")
+	}
+	if _, err := f.awaitLarge(total, total-missing); err != nil || f.buffers.Arrived.Used() == 0 {
+		t.Errorf("a complete request: %v, %d bytes claimed", err, f.buffers.Arrived.Used())
+	}
 }
 
 func TestCompleteLargeRequestSurvivesACloseWhileItWaits(t *testing.T) {
