@@ -22,7 +22,7 @@ const (
 	// Without a limit, the pools are those of defaultLimit, or of limitPerCore if that is more.
 	defaultLimit = 1 << 30
 	limitPerCore = 256 << 20
-	// loginBytes is for the requests of all connections that have not logged in.
+	// loginBytes is the most for the requests of all connections that have not logged in.
 	loginBytes = 8 << 20
 )
 
@@ -100,7 +100,7 @@ func New(o Options) *Budget {
 
 func newConnections(prefix string, requests, limit int64) *Connections {
 	return &Connections{
-		Requests: newRequests(prefix, requests), Login: newRequests(prefix+"login_", loginBytes),
+		Requests: newRequests(prefix, requests), Login: newRequests(prefix+"login_", min(loginBytes, limit/64)),
 		Calls: NewPool(prefix+"calls", limit/32), Responses: NewPool(prefix+"responses", limit/20),
 		Buffers: NewPool(prefix+"buffers", limit/24),
 	}

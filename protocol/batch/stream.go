@@ -4,7 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 )
+
+// yieldBytes is how much is decompressed before other goroutines may run. The runtime would interrupt only after 10 ms,
+// and a small request would wait that long for each decoder ahead of it.
+const yieldBytes = 512 << 10
 
 // errTruncated reports records that are shorter than their declared lengths.
 var errTruncated = errors.New("records end early")
@@ -76,6 +81,9 @@ func (s *stream) fill() error {
 	}
 	if s.total += len(p); s.total > s.limit {
 		return &InvalidError{Reason: fmt.Sprintf("payload unpacks to more than %d bytes", s.limit)}
+	}
+	if before := s.total - len(p); before > 0 && before/yieldBytes != s.total/yieldBytes {
+		runtime.Gosched()
 	}
 	s.buf = p
 	return s.copyOut()

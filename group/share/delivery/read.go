@@ -3,6 +3,7 @@ package delivery
 import (
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"sync"
 
@@ -22,6 +23,8 @@ const (
 	maxSkippedBytes = 16 << 20
 	// usualBatchBytes is claimed for a read at least, and is the largest buffer that is kept.
 	usualBatchBytes = 2 << 20
+	// yieldBytes is how much is read before other goroutines may run.
+	yieldBytes = 1 << 20
 )
 
 // Buffers for chunks, and for single batches that are larger.
@@ -89,6 +92,9 @@ func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error
 				res.Slice.Release()
 				return false, nil // the fetch is over
 			}
+		}
+		if before := total - n; before > 0 && before/yieldBytes != total/yieldBytes {
+			runtime.Gosched()
 		}
 		from, more, err = r.takeChunk(&res, at)
 		if !more || from <= at {
