@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -51,7 +52,7 @@ func (h *offsetsAPI) endOf(topic string, q kmsg.OffsetForLeaderEpochRequestTopic
 	// An epoch that is older than all records ends where the log begins. A client that got -1 would take its
 	// position for lost and apply auto.offset.reset.
 	if e.Epoch < 0 && q.LeaderEpoch >= 0 {
-		if first, ok := p.FirstAfter(metadata.LeaderEpoch(q.LeaderEpoch)); ok {
+		if first, ok := replica.FirstAfter(p, metadata.LeaderEpoch(q.LeaderEpoch)); ok {
 			return commitlog.EpochEnd{Epoch: q.LeaderEpoch, End: first}, nil
 		}
 	}

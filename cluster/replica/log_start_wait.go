@@ -73,7 +73,7 @@ func (p *Partition) startedLocked() startWaits {
 	}
 	low := p.durableStart()
 	for _, r := range p.mu.lead.Replicas() {
-		if p.liveLocked(r) {
+		if isLive(r, p.mu.view.Peers) {
 			low = min(low, r.LogStart)
 		}
 	}
@@ -99,11 +99,11 @@ func (p *Partition) takeWaitsLocked(over func(*startWait) bool) (taken []*startW
 	return taken
 }
 
-// liveLocked reports whether a replica is in the ISR or may join it.
-func (p *Partition) liveLocked(r partition.Replica) bool {
+// isLive reports whether a replica is in the ISR or may join it.
+func isLive(r partition.Replica, peers []partition.Peer) bool {
 	if r.Committed {
 		return true
 	}
-	i := slices.IndexFunc(p.mu.view.Peers, func(q partition.Peer) bool { return q.Broker == r.Broker })
-	return i >= 0 && p.mu.view.Peers[i].MayJoin
+	i := slices.IndexFunc(peers, func(q partition.Peer) bool { return q.Broker == r.Broker })
+	return i >= 0 && peers[i].MayJoin
 }

@@ -12,7 +12,7 @@ import (
 
 // EpochBelow returns the leader epoch of the record before an offset. It is false if this replica
 // lacks the record, or has one there that its leader may not have.
-func (p *Partition) EpochBelow(offset int64) (metadata.LeaderEpoch, bool) {
+func EpochBelow(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
 	r := p.role.Load()
 	if r.err != nil || offset > p.log.HighWatermark() && p.log.LastEpoch() != int32(r.meta.LeaderEpoch) {
 		return 0, false
@@ -23,7 +23,7 @@ func (p *Partition) EpochBelow(offset int64) (metadata.LeaderEpoch, bool) {
 
 // FirstAfter returns the offset from which on all records are of a later leader epoch than the given
 // one. It is false if there are none yet, unless this broker leads in a later epoch.
-func (p *Partition) FirstAfter(epoch metadata.LeaderEpoch) (int64, bool) {
+func FirstAfter(p *Partition, epoch metadata.LeaderEpoch) (int64, bool) {
 	r := p.role.Load()
 	if r.err != nil || epoch >= r.meta.LeaderEpoch {
 		return 0, false

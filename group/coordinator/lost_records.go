@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 )
 
@@ -18,7 +19,7 @@ func (c *Coordinator) noteEpochs(offsets []group.CommitOffset) {
 			continue
 		}
 		if part, err := c.set.ByID(o.TopicID, o.Partition); err == nil {
-			if epoch, ok := part.EpochBelow(o.Offset); ok {
+			if epoch, ok := replica.EpochBelow(part, o.Offset); ok {
 				o.UnseenEpoch = int32(epoch) + 1
 			}
 		}
@@ -32,7 +33,7 @@ func (c *Coordinator) Resume(partition int32, o *group.Offset) int64 {
 		return o.Offset
 	}
 	if part, err := c.set.ByID(o.TopicID, partition); err == nil {
-		if first, ok := part.FirstAfter(metadata.LeaderEpoch(o.UnseenEpoch - 1)); ok {
+		if first, ok := replica.FirstAfter(part, metadata.LeaderEpoch(o.UnseenEpoch - 1)); ok {
 			return min(o.Offset, first)
 		}
 	}
