@@ -89,7 +89,7 @@ func (p *Plan) planSecurity() error {
 	if p.kafka == nil {
 		return nil
 	}
-	var invalid []string
+	var invalid, denials []string
 	hasACL := false
 	p.records = slices.DeleteFunc(slices.Collect(maps.Values(p.kafka.Records)), func(r metadata.Record) bool {
 		var name string
@@ -102,13 +102,19 @@ func (p *Plan) planSecurity() error {
 		case metadata.Quota:
 			name, err = quota.Describe(quota.Parts(r.Entity)), quota.Check(r)
 		}
-		if err != nil {
+		rule, _ := r.(metadata.ACL)
+		switch {
+		case err == nil:
+		case rule.Permission == acl.Deny && p.o.Config.Authorization.Enabled: // leaving it out may grant access
+			denials = append(denials, fmt.Sprintf("%s cannot be imported: %v", name, err))
+		default:
 			invalid = append(invalid, fmt.Sprintf("%s is not imported: %v", name, err))
 		}
 		return err != nil
 	})
 	slices.Sort(invalid)
-	p.Notes = append(p.Notes, invalid...)
+	slices.Sort(denials)
+	p.Notes, p.Losses = append(p.Notes, invalid...), append(p.Losses, denials...)
 	if hasACL && !p.o.Config.Authorization.Enabled {
 		p.note("the imported ACLs are not enforced: set authorizer.class.name")
 	}

@@ -60,6 +60,9 @@ func TestPlanSaysWhatIsLostOrLeftOut(t *testing.T) {
 			kafka: (*kafka).zooKeeper, static: []string{"authorizer.class.name=karst", "allow.everyone.if.no.acl.found=true"},
 			want: []string{refused, "every user"},
 		},
+		"a Deny rule that Karst cannot store": {kafka: func(k *kafka) {
+			k.meta(record(18, k.ids["t"], int8(2), "t", int8(3), "User:bob", "*", int8(99), int8(2), noTags))
+		}, static: []string{"authorizer.class.name=karst"}, want: []string{refused, "cannot be imported"}},
 		"a deleted topic": {
 			kafka: func(k *kafka) { k.meta(record(9, k.ids["t"], noTags)) }, want: []string{fine, "had deleted", "!retention.ms: t"},
 		},
