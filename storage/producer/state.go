@@ -137,8 +137,10 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	}
 	p := ps.get(id, b.ProducerEpoch(), nowMs)
 	if b.BaseSequence() >= 0 {
-		// Markers may have been removed along with the batches in a gap of the sequences.
-		if last, _ := p.last(); ps.skipped && p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
+		// Retention may have deleted markers along with the batches in a gap of the sequences. It takes
+		// the oldest, and compaction keeps the last one, so a marker that was applied is the right one.
+		last, _ := p.last()
+		if ps.skipped && p.ended == 0 && p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
 			p.ended = EndedUnknown
 		}
 		p.remember(Batch{
