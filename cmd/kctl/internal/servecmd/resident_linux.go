@@ -8,14 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockOnFault is MLOCK_ONFAULT: pages are locked as they are first used, and none is read for it.
-const lockOnFault = 1
-
-// keepProgramResident keeps the pages of the executable in memory once they were used.
+// keepProgramResident locks the executable in memory.
 //
 // A broker streams far more through the page cache than fits, so the kernel evicts its code too.
 // Reading such a page back waits behind all writes of a busy disk. Unlike a system call, that wait
-// keeps its Go processor and holds up the next garbage collection, and so the whole process.
+// keeps its Go processor and holds up the next garbage collection, and so the whole process. A
+// member of a cluster can be fenced for that. MLOCK_ONFAULT would take less memory, but the kernel
+// still evicts a large folio of which only a part is mapped.
 //
 // It fails unless RLIMIT_MEMLOCK covers the executable, or the process has CAP_IPC_LOCK.
 func keepProgramResident() error {
@@ -35,8 +34,8 @@ func keepProgramResident() error {
 		if _, err := fmt.Sscanf(line, "%x-%x", &start, &end); err != nil {
 			return fmt.Errorf("read /proc/self/maps: %w", err)
 		}
-		if _, _, errno := unix.Syscall(unix.SYS_MLOCK2, start, end-start, lockOnFault); errno != 0 {
-			return os.NewSyscallError("mlock2", errno)
+		if _, _, errno := unix.Syscall(unix.SYS_MLOCK, start, end-start, 0); errno != 0 {
+			return os.NewSyscallError("mlock", errno)
 		}
 	}
 	return nil
