@@ -13,15 +13,18 @@ import (
 )
 
 // Table asks a leader for the sum of a compacted log's table, for comparison.
-func (c Client) Table(ctx context.Context, leader metadata.BrokerID, q replica.TableRequest) (replica.TableAnswer, error) {
+func (c Client) Table(ctx context.Context, leader metadata.BrokerID, q replica.TableRequest,
+) (replica.TableAnswer, error) {
 	a, err := wire.Table.Call(ctx, c.Link, leader, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition, LeaderEpoch: int32(q.Epoch),
 		From: q.From, To: q.To, Part: q.Part, Parts: q.Parts,
 	})
 	return replica.TableAnswer{
 		Outcome: replica.TableOutcome(a.GetOutcome()), From: a.GetFrom(),
-		Progress: commitlog.Progress{Stable: a.GetStable(), HighWatermark: a.GetHighWatermark(), Undecided: a.GetUndecided()},
-		Sum:      commitlog.TableSum{Hash: a.GetHash(), Keys: max(0, a.GetKeys()), TooLarge: a.GetKeys() < 0},
+		Progress: commitlog.Progress{
+			Stable: a.GetStable(), HighWatermark: a.GetHighWatermark(), Undecided: a.GetUndecided(),
+		},
+		Sum: commitlog.TableSum{Hash: a.GetHash(), Keys: max(0, a.GetKeys()), TooLarge: a.GetKeys() < 0},
 	}, err
 }
 
@@ -39,7 +42,7 @@ func serveTable(tables *replica.Tables, c *protocol.Call, q *wire.PbTable) {
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(), Epoch: metadata.LeaderEpoch(q.GetLeaderEpoch()),
 		TablePart: commitlog.TablePart{From: q.GetFrom(), To: q.GetTo(), Part: q.GetPart(), Parts: q.GetParts()},
 	})
-	if a.Sum.TooLarge {
+	if a.Sum.TooLarge { // sent as a negative number of keys
 		a.Sum.Keys = -1
 	}
 	wire.Table.Reply(c, &wire.PbTableSum{
