@@ -126,8 +126,10 @@ func SayWarnings(s *ui.Session, warnings []settings.Warning) {
 func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKafka bool) error {
 	log, level := newLogger(s, loaded)
 	loaded.LogWarnings(log)
-	if err := keepProgramResident(); err != nil {
-		log.Debug("the program's pages may be evicted: raise the limit on locked memory", "err", err)
+	if loaded.Broker.Cluster.Enabled {
+		if err := keepProgramResident(); err != nil {
+			log.Debug("the program's pages may be evicted: raise the limit on locked memory", "err", err)
+		}
 	}
 	if loaded.CompatImage {
 		if err := dropRoot(slices.Concat(loaded.Broker.LogDirs, []string{loaded.Broker.Data})); err != nil {
