@@ -25,6 +25,9 @@ type truth struct {
 	damaged map[*node]bool // lost power or disk since they were in sync
 	victim  *node          // of damaged: its files were damaged, which it may not have noticed
 	losses  int            // number of unavoidable data losses
+
+	onDisk   int64 // the only replica had synced this much when it began to move; no power cut takes it
+	recopied recopied
 }
 
 func (w *World) truthOf(p part) *truth {
@@ -169,6 +172,9 @@ func (w *World) checkLeader(r *replica) {
 		t.current, t.epoch = r, r.view.LeaderEpoch
 	}
 	if same := commonPrefix(remnant{r.base, r.recs}, t.recs); same >= t.firm && same < int64(len(t.recs)) {
+		if same < t.onDisk {
+			w.fail("%s leads with %d offsets, but %d were synced before the partition moved", r, same, t.onDisk)
+		}
 		w.logf("%s-%d: lost from %d to %d", r.part.name, r.part.index, same, len(t.recs))
 		t.recs = t.recs[:same]
 		t.losses++
@@ -292,6 +298,9 @@ func (w *World) afterLoss(n *node, wiped bool) {
 		t := w.truthOf(p)
 		if !wiped && isFsync(im, p.name) && (t.victim == nil || !n.kept.doubts) {
 			continue // committed records were synced
+		}
+		if wiped {
+			t.onDisk = 0
 		}
 		t.damaged[n] = true
 		w.excuse(p, &topic.Partitions[p.index])

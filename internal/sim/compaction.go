@@ -22,7 +22,7 @@ var errInterrupted = errors.New("the pass was interrupted")
 // clean is the cleaner.
 func (n *node) clean() {
 	for _, r := range n.sorted() {
-		if r.log.Config().Compact && !n.cannotWrite() && n.w.chance(0.7) {
+		if r.log.Config().Compact && !n.cannotWrite() && n.w.now >= n.cleansFrom && n.w.chance(0.7) {
 			r.compact()
 		}
 	}
@@ -72,6 +72,7 @@ func (r *replica) recopy() {
 	n := r.n
 	n.w.logf("%s ends at %d and is copied again", r, r.log.End())
 	n.w.recopies++
+	n.w.checkRecopy(r)
 	n.drop(r)
 	n.imageChanged()
 	if r := n.replicas[r.part]; r != nil {
@@ -90,7 +91,7 @@ func (r *replica) resign() {
 
 // goAway ends a broker for many times delete.retention.ms. It may return to a slow network, and
 // then copies for as long as several passes and other faults take.
-func (w *World) goAway(n *node) {
+func (w injector) goAway(n *node) {
 	if !n.up {
 		return
 	}

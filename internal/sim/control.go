@@ -182,7 +182,7 @@ func (w *World) operate() {
 }
 
 // reassign moves a partition to other brokers, or gives up a move that is in progress.
-func (w *World) reassign() {
+func (w injector) reassign() {
 	l, p := w.raft.leader, w.parts[w.rng.IntN(len(w.parts))]
 	if l == nil || l.controller == nil || l.controller.fixing {
 		return
@@ -197,6 +197,9 @@ func (w *World) reassign() {
 		for _, i := range w.rng.Perm(len(w.nodes))[:len(m.Replicas)] {
 			r.Replicas = append(r.Replicas, w.nodes[i].id)
 		}
+	}
+	if only := w.nodeByID(m.Replicas[0]).replicas[p]; len(m.Replicas) == 1 && only != nil && only == w.truthOf(p).current {
+		w.truthOf(p).onDisk = min(only.log.SyncedEnd(), only.log.HighWatermark())
 	}
 	c, err := l.view().Reassign(r)
 	w.logf("%s-%d: reassign from %v to %v: %v", p.name, p.index, m.Replicas, r.Replicas, err)

@@ -19,7 +19,7 @@ import (
 
 // damage kills all brokers and damages one replica of a partition whose three or more replicas are in sync. Nothing that
 // was committed is excused by it.
-func (w *World) damage() {
+func (w injector) damage() {
 	p := w.parts[w.rng.IntN(len(w.parts))]
 	r := w.victim(p)
 	if r == nil {
@@ -45,7 +45,7 @@ func (w *World) damage() {
 
 // victim picks the replica to damage, mostly the leader; nil if the partition could not afford the loss of one.
 // One broker is damaged at a time: doubts about any log cost a broker its place in all partitions.
-func (w *World) victim(p part) *replica {
+func (w injector) victim(p part) *replica {
 	if slices.ContainsFunc(w.parts, func(q part) bool { return w.exists(q) && w.truthOf(q).victim != nil }) ||
 		slices.ContainsFunc(w.nodes, func(n *node) bool { return n.kept.doubts }) {
 		return nil

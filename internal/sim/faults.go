@@ -43,8 +43,11 @@ const (
 	NoWrites     Fault = "no-writes"     // a disk is full or stalled for a while
 	Deaf         Fault = "deaf"          // a partition's leader can send but not receive
 	Away         Fault = "away"          // a broker is down for longer than delete.retention.ms
-	LateSync     Fault = "late-sync"     // a broker syncs nothing in the background for a while
+	LateSync     Fault = "late-sync"     // a broker takes long for its syncs
 	Usurp        Fault = "usurp"         // a leader goes deaf while its ISR is at the minimum
+	Desert       Fault = "desert"        // see injector.desert
+	Rewind       Fault = "rewind"        // see injector.rewind
+	Relay        Fault = "relay"         // see injector.relay
 )
 
 func allFaults() []Fault {
@@ -55,8 +58,11 @@ func allFaults() []Fault {
 	}
 }
 
+// injector is the part of a world that makes things go wrong.
+type injector struct{ *World }
+
 // nextFault injects a fault and schedules the next.
-func (w *World) nextFault() {
+func (w injector) nextFault() {
 	if w.healed {
 		return
 	}
@@ -65,7 +71,7 @@ func (w *World) nextFault() {
 	w.after(w.between(w.o.FaultEvery/4, w.o.FaultEvery*2), w.nextFault)
 }
 
-func (w *World) inflict(f Fault) {
+func (w injector) inflict(f Fault) {
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	switch f {
 	case KillLeader, PauseLeader, Deaf:
@@ -92,7 +98,9 @@ func (w *World) inflict(f Fault) {
 			w.stop(n, n.powerCut)
 		}
 	case LateSync:
-		n.syncsFrom = w.now + w.between(500*time.Millisecond, 3*time.Second)
+		n.syncLate(w.between(500*time.Millisecond, 3*time.Second))
+	case Desert, Rewind, Relay:
+		w.plot(f)
 	case Usurp:
 		w.usurp(n)
 	case Away:
@@ -145,7 +153,7 @@ func (w *World) inflict(f Fault) {
 }
 
 // spare reports whether the quorum survives the loss of n's disk.
-func (w *World) spare(n *node) bool {
+func (w injector) spare(n *node) bool {
 	whole := 0
 	for _, m := range w.nodes {
 		if m != n && m.voter {
@@ -159,7 +167,7 @@ func (w *World) spare(n *node) bool {
 	return whole > voters/2
 }
 
-func (w *World) someLeader() *node {
+func (w injector) someLeader() *node {
 	t := w.truths[w.parts[w.rng.IntN(len(w.parts))]]
 	if t.current == nil {
 		return nil
@@ -168,7 +176,7 @@ func (w *World) someLeader() *node {
 }
 
 // stop ends a process in some way, and starts it again after a while.
-func (w *World) stop(n *node, how func()) {
+func (w injector) stop(n *node, how func()) {
 	if !n.up {
 		return
 	}
@@ -177,7 +185,7 @@ func (w *World) stop(n *node, how func()) {
 }
 
 // strand leaves the leader of some partition alone for a while, and then ends it too.
-func (w *World) strand() {
+func (w injector) strand() {
 	p := w.parts[w.rng.IntN(len(w.parts))]
 	last := w.truths[p].current
 	t, ok := w.newest().TopicByID(p.topic)
@@ -213,7 +221,7 @@ func (w *World) strand() {
 }
 
 // trap fires when a leader proposes a larger ISR. It cuts the joining replicas off and stops the leader soon after.
-func (w *World) trap(r *replica, p *partition.Proposal) {
+func (w injector) trap(r *replica, p *partition.Proposal) {
 	n, life := r.n, r.n.life
 	if w.healed || len(p.ISR) <= len(r.view.ISR) || w.chance(0.3) {
 		return
@@ -236,7 +244,7 @@ func (w *World) trap(r *replica, p *partition.Proposal) {
 	})
 }
 
-func (w *World) comeBack(n *node) {
+func (w injector) comeBack(n *node) {
 	life := n.life
 	d := w.between(20*time.Millisecond, 300*time.Millisecond)
 	if w.chance(0.3) {
@@ -249,7 +257,7 @@ func (w *World) comeBack(n *node) {
 	})
 }
 
-func (w *World) halt(n *node) {
+func (w injector) halt(n *node) {
 	if !n.up || n.paused {
 		return
 	}
@@ -263,7 +271,7 @@ func (w *World) halt(n *node) {
 }
 
 // disturb cuts or slows network links for a while.
-func (w *World) disturb(f Fault, n *node) {
+func (w injector) disturb(f Fault, n *node) {
 	var links []link
 	both := func(a, b *node) { links = append(links, link{a.host, b.host}, link{b.host, a.host}) }
 	other := w.nodes[w.rng.IntN(len(w.nodes))]

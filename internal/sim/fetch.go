@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
@@ -103,6 +104,7 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 		reply(a, nil)
 		return
 	}
+	x.LeaderSynced = r.log.SyncedEnd()
 	r.act(r.leader.Fetched(x, r.n.mono()))
 	if sent := x.Session.LastContact().Sent; sent.After(r.fetchedAt) {
 		r.fetchedAt = sent
@@ -148,8 +150,11 @@ func (r *replica) do(a partition.Action, p []byte) {
 			if _, err = r.log.AppendAsFollower(epoch, p); err == nil {
 				r.forget() // the log may have restarted
 				err = r.remember(p)
-				r.requestSync()
 			}
+		}
+		joins := !slices.Contains(r.view.ISR, r.n.id) && r.log.SyncedEnd() < r.log.End()
+		if err == nil && (r.fsync && len(p) > 0 || joins) {
+			r.requestSync()
 		}
 		if err == nil {
 			r.follower.Copied(a, len(p), r.state(), &r.tail)
@@ -184,7 +189,7 @@ func (n *node) changeISR(r *replica, p *partition.Proposal) {
 	leader := r.leader
 	n.w.logf("%s proposes isr %v at epoch %d", r, brokersOf(p.ISR), p.PartitionEpoch)
 	if n.w.o.Trap {
-		n.w.trap(r, p)
+		n.w.chaos.trap(r, p)
 	}
 	n.proposeISR(r.part, p, func(o partition.Outcome) {
 		if r.leader == leader && leader != nil {

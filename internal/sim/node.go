@@ -25,9 +25,10 @@ type node struct {
 	left map[part]remnant // what the last end of the process left of each log
 	skew time.Duration
 
-	syncsFrom time.Duration // until then the flusher gets nothing done
-	full      atomic.Bool
-	diskStall atomic.Pointer[files.StallError]
+	cleansFrom time.Duration // until then the cleaner rests
+	syncsFrom  time.Duration // until then no sync of the flusher or a waiter ends
+	full       atomic.Bool
+	diskStall  atomic.Pointer[files.StallError]
 
 	voter  bool // a member of the quorum; its log outlives everything but the disk
 	stored int  // entries in it
@@ -292,7 +293,9 @@ func (n *node) tick() {
 		r.tick()
 	}
 	n.resign()
-	n.tendKept()
+	if n.w.o.TxnProducers > 0 && n.w.chance(0.4) {
+		n.txns().tendKept()
+	}
 	n.later(tickEvery, n.tick)
 }
 

@@ -24,10 +24,12 @@ type Options struct {
 	SafeClients          bool          // all producers use acks=all
 	RaftLag              time.Duration // how late brokers may learn what the quorum committed
 	Pace                 time.Duration // between the batches of a producer; 0 draws one for each
-	Trap                 bool          // see World.trap
+	Trap                 bool          // see injector.trap
 	FetchBytes           int           // of a follower
+	SegmentBytes         int32
 
-	TxnProducers    int // transactional ids; every second one bumps its epoch with each transaction
+	TxnProducers    int     // transactional ids; every second one bumps its epoch with each transaction
+	CutAfterEnd     float64 // share of the transactions after whose end all brokers lose power
 	TxnRules        txn.Rules
 	DeleteRetention time.Duration // delete.retention.ms of compacted topics; 0: no cleaner runs
 }
@@ -51,7 +53,7 @@ func Draw(seed uint64) Options {
 	o := Options{
 		Seed: seed, Brokers: []int{3, 3, 3, 5, 4}[rng.IntN(5)], Producers: 1 + rng.IntN(3), Consumers: 1 + rng.IntN(2),
 		Chaos: time.Duration(3+rng.IntN(8)) * time.Second, MaxLag: time.Duration(300+rng.IntN(1500)) * time.Millisecond,
-		FaultEvery: time.Duration(200+rng.IntN(1500)) * time.Millisecond, FetchBytes: 2048,
+		FaultEvery: time.Duration(200+rng.IntN(1500)) * time.Millisecond, FetchBytes: 2048, SegmentBytes: 4096,
 	}
 	o.Topics = append(o.Topics, TopicOptions{1 + rng.IntN(2), 3, 2, rng.IntN(4) == 0, false})
 	if rng.IntN(3) == 0 {
@@ -87,13 +89,16 @@ func (o Options) WithTransactions() Options {
 	o.TxnProducers, o.Producers, o.Consumers = 2+rng.IntN(2), 1, 1
 	o.Chaos = min(o.Chaos, 6*time.Second)
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{PowerCut, PowerCutMany, PowerCutMany, Resign, LateSync}[rng.IntN(5)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{PowerCut, PowerCutMany, PowerCutMany, Resign, LateSync, Desert}[rng.IntN(6)])
 	}
 	if rng.IntN(4) == 0 {
 		o.TxnRules.MaxEpoch = 4
 	}
 	if rng.IntN(4) == 0 {
 		o.TxnRules.Expiry = 100 * time.Millisecond
+	}
+	if rng.IntN(3) == 0 {
+		o.CutAfterEnd = 0.05
 	}
 	if rng.IntN(5) == 0 {
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 2, Replicas: 1, MinInsync: 1}}
@@ -109,10 +114,10 @@ func (o Options) WithCompaction() Options {
 		o.Topics[i].Compact = true
 	}
 	o.DeleteRetention = time.Duration(1+rng.IntN(300)) * time.Millisecond
-	o.FetchBytes = 256 << rng.IntN(4)
+	o.FetchBytes, o.SegmentBytes = 256<<rng.IntN(4), 1024
 	o.Chaos, o.Consumers = min(o.Chaos, 6*time.Second), 1
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{Away, Away, Away, KillLeader, Usurp}[rng.IntN(5)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{Away, Away, Relay, Rewind, KillLeader, Usurp}[rng.IntN(6)])
 	}
 	return o
 }

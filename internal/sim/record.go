@@ -29,20 +29,18 @@ const (
 )
 
 // keyOf returns the key that a value has in a compacted topic, and whether the record is a
-// tombstone. A few hot keys make whole ranges of a log obsolete. The other keys go out of use, so
-// that a wrong value stays until the end of the run, and some old ones are written once more.
+// tombstone. A few hot keys make whole ranges of a log obsolete. The other keys are written a few
+// times, perhaps deleted a while later, and then go out of use: a wrong value stays to the end.
 func keyOf(value int64) (key string, tombstone bool) {
 	h := uint64(value) * 0x9E3779B97F4A7C15 >> 24
-	n, newest := int64(h>>16), value/16
+	n, newest := int64(h>>16), value/4
 	switch h % 8 {
-	case 0, 1, 2, 3:
-		key = "hot" + strconv.FormatInt(n%2, 10)
-	case 4:
-		key = strconv.FormatInt(n%(newest+1), 10)
-	default:
-		key = strconv.FormatInt(newest+n%3, 10)
+	case 0, 1, 2:
+		return "hot" + strconv.FormatInt(n%2, 10), h>>8%4 == 0
+	case 3, 4:
+		return strconv.FormatInt(newest-n%40, 10), true
 	}
-	return key, h>>8%4 == 0
+	return strconv.FormatInt(newest+n%3, 10), false
 }
 
 // build makes a batch of writes. A tombstone carries its value in a header.

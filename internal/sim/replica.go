@@ -55,9 +55,9 @@ var (
 // logConfig has small segments, so that rolls, indexes and truncations across segments are common.
 func (w *World) logConfig(p part) commitlog.Config {
 	c := commitlog.DefaultConfig()
-	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge, c.SegmentAge = 4096, 256, -1, 0
+	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge, c.SegmentAge = w.o.SegmentBytes, 256, -1, 0
 	if w.topicOf(p).Compact {
-		c.Compact, c.SegmentBytes, c.DeleteRetention, c.FileDeleteDelay = true, 1024, w.o.DeleteRetention, 0
+		c.Compact, c.DeleteRetention, c.FileDeleteDelay = true, w.o.DeleteRetention, 0
 	}
 	return c
 }
@@ -255,11 +255,12 @@ func (r *replica) counted() int64 {
 
 // requestSync syncs soon, once for all that is appended meanwhile, and lets the leader know.
 func (r *replica) requestSync() {
-	if !r.fsync || r.syncing {
+	if r.syncing {
 		return
 	}
 	r.syncing = true
-	r.n.later(r.n.w.between(100*time.Microsecond, 10*time.Millisecond), func() {
+	late := max(0, r.n.syncsFrom-r.n.w.now)
+	r.n.later(late+r.n.w.between(100*time.Microsecond, 10*time.Millisecond), func() {
 		r.syncing = false
 		if r.n.replicas[r.part] != r {
 			return
@@ -337,7 +338,9 @@ func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commi
 	} else {
 		r.waits = append(r.waits, w)
 	}
-	r.requestSync()
+	if r.fsync {
+		r.requestSync()
+	}
 	hw, advanced := r.leader.Appended(r.log.End(), r.counted())
 	r.setHighWatermark(hw)
 	r.settle()

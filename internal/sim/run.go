@@ -55,7 +55,7 @@ func newWorld(o Options, say io.Writer) *World {
 		recorder: check.NewRecorder(nil), images: []*metadata.Image{metadata.Empty()},
 		transactions: map[int64]*transaction{}, commits: map[metadata.PrepareTxn]*transaction{},
 	}
-	w.net = newNetwork(w)
+	w.net, w.chaos = newNetwork(w), injector{w}
 	w.raft = &raft{w: w, lostSince: -1}
 	for i := range o.Brokers {
 		n := newNode(w, i+1)
@@ -95,7 +95,7 @@ func (w *World) begin() {
 		w.startTxnProducer("x"+strconv.Itoa(i), i%2 == 1)
 	}
 	w.o.Chaos += w.now
-	w.after(w.between(0, w.o.FaultEvery), w.nextFault)
+	w.after(w.between(0, w.o.FaultEvery), w.chaos.nextFault)
 }
 
 // await runs until ok holds, and fails the run on a timeout.

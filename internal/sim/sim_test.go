@@ -14,6 +14,7 @@ import (
 var (
 	seeds = flag.Int("seeds", 40, "how many seeds to run")
 	first = flag.Uint64("first", 1, "the first seed")
+	more  = flag.Int("more", 1, "how many times as many worlds each scenario runs")
 	one   = flag.Uint64("seed", 0, "run this seed alone and tell what happens")
 )
 
@@ -186,6 +187,7 @@ func TestDeafLeadersWithASmallInSyncSet(t *testing.T) {
 	biased(t, 10, func(o Options) Options {
 		o = o.Only(Usurp)
 		o.Chaos, o.FaultEvery, o.MaxLag = 10*time.Second, 4*time.Second, 300*time.Millisecond
+		o.SafeClients = true
 		return o
 	})
 }

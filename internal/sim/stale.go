@@ -61,7 +61,7 @@ func (w *World) checkStale(r *replica, committed int64) {
 
 // usurp shrinks the ISR of some leader by a crash, and then makes that leader deaf. The crashed
 // broker returns and joins the ISR of the next leader, of which the old one knows nothing.
-func (w *World) usurp(other *node) {
+func (w injector) usurp(other *node) {
 	leader := w.someLeader()
 	if leader == nil || leader == other || !other.up {
 		return

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
@@ -65,6 +67,28 @@ func (w *World) openTransaction() error {
 		}
 	}
 	return nil
+}
+
+// recopied counts how often a replica was copied again from one leader while it was not fenced.
+type recopied struct {
+	from  *partition.Leader
+	by    uuid.UUID // incarnation
+	times int
+}
+
+// checkRecopy fails if a follower must start again and again: its leader has to wait for it.
+func (w *World) checkRecopy(r *replica) {
+	source := w.nodeByID(r.view.Leader).replicas[r.part]
+	if source == nil || !slices.Contains(source.view.Peers, partition.Peer{Member: r.n.self(), MayJoin: true}) {
+		return
+	}
+	c := &w.truthOf(r.part).recopied
+	if c.from != source.leader || c.by != r.n.incarnation {
+		*c = recopied{from: source.leader, by: r.n.incarnation}
+	}
+	if c.times++; c.times > 2 {
+		w.fail("%s was copied again %d times from the same leader", r, c.times)
+	}
 }
 
 // checkTables reads the replicas of a partition from their disks. Each must give the table that

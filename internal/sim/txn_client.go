@@ -83,7 +83,7 @@ func (p *txnProducer) ask(rule txnRule, done func(txn.Producer, error)) {
 		p.next(func() { p.ask(rule, done) })
 	}
 	p.request(n, 500*time.Millisecond, func(reply func(func())) {
-		n.coordinate(p.id, rule, func(next txn.Producer, err error) {
+		n.txns().coordinate(p.id, rule, func(next txn.Producer, err error) {
 			reply(func() {
 				if retriable(err) {
 					again()
@@ -233,7 +233,7 @@ func (p *txnProducer) send(to part, writes []check.Write, since time.Duration) {
 		ProducerID: x.producer.ID, ProducerEpoch: x.producer.Epoch, BaseSequence: p.sequences[to],
 	}, writes, p.w.topicOf(to).Compact)
 	p.request(n, 500*time.Millisecond, func(reply func(func())) {
-		n.produceInTxn(x, to, b, func(offset int64, err error) { reply(func() { answered(offset, err) }) })
+		n.txns().produceInTxn(x, to, b, func(offset int64, err error) { reply(func() { answered(offset, err) }) })
 	}, func() { answered(-1, errTimeout) })
 }
 
@@ -241,6 +241,7 @@ func (p *txnProducer) send(to part, writes []check.Write, since time.Duration) {
 func (p *txnProducer) end(commit bool) {
 	w, x := p.w, p.open
 	q := txn.End{Producer: x.producer, Commit: commit, Bump: p.bumps}
+	answered := w.chaos.cutAfterEnd()
 	p.ask(func(t *metadata.Txn, fresh, now int64) (txn.Decision, error) {
 		if x.overtaken() {
 			return txn.Decision{}, errTimeout
@@ -253,6 +254,7 @@ func (p *txnProducer) end(commit bool) {
 		return d, err
 	}, func(next txn.Producer, err error) {
 		w.newest() // notes the decisions
+		answered()
 		w.logf("end of %s: %v", x, err)
 		switch {
 		case err != nil:

@@ -9,8 +9,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// This file and txn_partition.go are the shell around package txn: what txn/coordinator is in the
-// product. They carry messages, wait and retry, and decide nothing.
+// txnShell is the shell around package txn on one broker: what txn/coordinator is in the product.
+// It carries messages, waits and retries, and leaves the decisions to that package.
+type txnShell struct{ *node }
+
+func (n *node) txns() txnShell { return txnShell{n} }
 
 // txnRule is a rule of package txn, bound to a request.
 type txnRule func(t *metadata.Txn, freshID, nowMillis int64) (txn.Decision, error)
@@ -18,7 +21,7 @@ type txnRule func(t *metadata.Txn, freshID, nowMillis int64) (txn.Decision, erro
 var errNotCoordinator = errors.New("not the coordinator")
 
 // coordinate serves a client's request about a transactional id.
-func (n *node) coordinate(id string, rule txnRule, done func(txn.Producer, error)) {
+func (n txnShell) coordinate(id string, rule txnRule, done func(txn.Producer, error)) {
 	if !n.leads {
 		done(noProducer, errNotCoordinator)
 		return
@@ -28,7 +31,7 @@ func (n *node) coordinate(id string, rule txnRule, done func(txn.Producer, error
 
 // decideAndApply decides until the command is applied. A result without a command is confirmed on
 // a current image first.
-func (n *node) decideAndApply(id string, rule txnRule, done func(txn.Producer, error)) {
+func (n txnShell) decideAndApply(id string, rule txnRule, done func(txn.Producer, error)) {
 	fresh, certain, until := int64(-1), len(n.w.nodes) == 1, n.w.now+time.Second
 	var decide func()
 	decide = func() {
@@ -65,7 +68,7 @@ func (n *node) decideAndApply(id string, rule txnRule, done func(txn.Producer, e
 }
 
 // catchUp calls then once the image is not older than the call; never, if the quorum does not answer.
-func (n *node) catchUp(then func()) {
+func (n txnShell) catchUp(then func()) {
 	n.proposeOne(metadata.SyncTxns{}, func(err error) {
 		if err == nil {
 			then()
@@ -82,7 +85,7 @@ func (n *node) proposeOne(c metadata.Command, done func(error)) {
 
 // sweep aborts the transactions that have timed out, expires ids, and completes what is decided.
 func (b *activeController) sweep() {
-	n, rules := b.n, b.n.w.o.TxnRules
+	n, rules := b.n.txns(), b.n.w.o.TxnRules
 	now := n.wall().UnixMilli()
 	for _, c := range append(b.clock.Overdue(n.image, n.w.now, now, rules), rules.Expired(n.image, now, 10)...) {
 		n.proposeOne(c, func(error) {})
@@ -90,7 +93,7 @@ func (b *activeController) sweep() {
 	n.completeAll()
 }
 
-func (n *node) completeAll() {
+func (n txnShell) completeAll() {
 	b := n.controller
 	if b == nil {
 		return
@@ -106,7 +109,7 @@ func (n *node) completeAll() {
 // complete asks for the markers of a decided transaction, and completes it if all are committed.
 // Otherwise a later sweep asks again, so duplicate and late requests are common.
 func (b *activeController) complete(t *metadata.Txn) {
-	n, term, missing := b.n, b.n.leadTerm, slices.Clone(t.Partitions)
+	n, term, missing := b.n.txns(), b.n.leadTerm, slices.Clone(t.Partitions)
 	marked := func(at metadata.TxnPartition) {
 		missing = slices.DeleteFunc(missing, func(p metadata.TxnPartition) bool { return p == at })
 		if len(missing) == 0 {
@@ -124,18 +127,18 @@ func (b *activeController) complete(t *metadata.Txn) {
 			continue
 		}
 		n.call(leader, func(reply func(func())) {
-			leader.mark(t, int32(term), at, func() { reply(func() { marked(at) }) })
+			leader.txns().mark(t, int32(term), at, func() { reply(func() { marked(at) }) })
 		})
 	}
 }
 
 // call runs do on another broker, with a way to answer. Either message may be lost.
-func (n *node) call(to *node, do func(reply func(func()))) {
+func (n txnShell) call(to *node, do func(reply func(func()))) {
 	life := n.life
 	n.w.net.send(n.conn(to, toControl), func() {
 		to.deliver(func() {
 			do(func(answer func()) {
-				n.w.net.send(to.conn(n, toControl), func() {
+				n.w.net.send(to.conn(n.node, toControl), func() {
 					if n.life == life {
 						n.deliver(answer)
 					}

@@ -11,7 +11,7 @@ import (
 )
 
 // leading returns the replica of a partition that this broker leads, or nil.
-func (n *node) leading(at metadata.TxnPartition) *replica {
+func (n txnShell) leading(at metadata.TxnPartition) *replica {
 	for p, r := range n.replicas {
 		if p.inTxn() == at && r.leader != nil {
 			return r
@@ -21,7 +21,7 @@ func (n *node) leading(at metadata.TxnPartition) *replica {
 }
 
 // Look returns the state of a producer in a partition that this broker leads.
-func (n *node) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
+func (n txnShell) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
 	r := n.leading(at)
 	if r == nil {
 		return txn.Log{}, false
@@ -31,7 +31,7 @@ func (n *node) Look(id string, at metadata.TxnPartition, producerID int64) (txn.
 }
 
 // Progress returns how far a partition that this broker leads is written and synced.
-func (n *node) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
+func (n txnShell) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
 	r := n.leading(at)
 	if r == nil {
 		return txn.Progress{}, false
@@ -40,7 +40,7 @@ func (n *node) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
 }
 
 // produceInTxn is a broker's side of a transactional produce request.
-func (n *node) produceInTxn(x *transaction, p part, b batch.Batch, done func(int64, error)) {
+func (n txnShell) produceInTxn(x *transaction, p part, b batch.Batch, done func(int64, error)) {
 	l, ok := n.Look(x.by.id, p.inTxn(), x.producer.ID)
 	if !ok || x.overtaken() {
 		done(-1, errNotLeader)
@@ -68,7 +68,7 @@ func (n *node) produceInTxn(x *transaction, p part, b batch.Batch, done func(int
 }
 
 // addOrVerify makes sure that the partition is in the producer's open transaction.
-func (n *node) addOrVerify(x *transaction, p part, done func(error)) {
+func (n txnShell) addOrVerify(x *transaction, p part, done func(error)) {
 	if x.by.bumps {
 		n.decideAndApply(x.by.id, x.adding(p), func(_ txn.Producer, err error) { done(err) })
 		return
@@ -86,7 +86,7 @@ func (n *node) addOrVerify(x *transaction, p part, done func(error)) {
 
 // endEarlier writes the marker that must come before a verified batch, if there is one. The batch's
 // guard then fails, and the producer sends it again.
-func (n *node) endEarlier(x *transaction, p part, current bool, done func(error)) {
+func (n txnShell) endEarlier(x *transaction, p part, current bool, done func(error)) {
 	l, ok := n.Look(x.by.id, p.inTxn(), x.producer.ID)
 	if !ok || x.overtaken() {
 		done(errNotLeader)
@@ -104,7 +104,7 @@ func (n *node) endEarlier(x *transaction, p part, current bool, done func(error)
 
 // mark writes the marker of a decided transaction, after those that were lost. It calls done when
 // the marker is committed or not needed, and otherwise never.
-func (n *node) mark(decided *metadata.Txn, term int32, at metadata.TxnPartition, done func()) {
+func (n txnShell) mark(decided *metadata.Txn, term int32, at metadata.TxnPartition, done func()) {
 	t, known := n.image.Txn(decided.ID)
 	if known && t.Revision > decided.Revision {
 		done()
@@ -133,7 +133,7 @@ func (n *node) mark(decided *metadata.Txn, term int32, at metadata.TxnPartition,
 }
 
 // rewrite writes the marker of a completed decision, and calls then if it was committed.
-func (n *node) rewrite(l txn.Log, d metadata.Decision, then func()) {
+func (n txnShell) rewrite(l txn.Log, d metadata.Decision, then func()) {
 	n.w.logf("broker %d writes a lost marker of %s: %+v, guard %+v", n.id, l.ID, d, l.Guard)
 	n.writeMarker(l, d, int32(n.raftTerm), func(err error) {
 		if err == nil {
@@ -143,7 +143,7 @@ func (n *node) rewrite(l txn.Log, d metadata.Decision, then func()) {
 	})
 }
 
-func (n *node) writeMarker(l txn.Log, d metadata.Decision, term int32, done func(error)) {
+func (n txnShell) writeMarker(l txn.Log, d metadata.Decision, term int32, done func(error)) {
 	r, b := n.leading(l.At), txn.Marker(d, term, n.wall().UnixMilli())
 	store := func(epoch int32) (commitlog.Appended, error) {
 		return r.log.AppendMarkerGuarded(b, epoch, n.wall(), l.Guard)
@@ -157,7 +157,7 @@ func (n *node) writeMarker(l txn.Log, d metadata.Decision, term int32, done func
 }
 
 // tendKept releases the decisions whose markers are synced, and writes lost markers on a current image.
-func (n *node) tendKept() {
+func (n txnShell) tendKept() {
 	round := func() []txn.Log {
 		lost, releases := n.keeper.Round(metadata.LedgerOf(n.image), n)
 		if len(releases) > 0 {

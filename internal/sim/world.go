@@ -3,6 +3,9 @@
 // links are cut, slow, reset; clients retry as real ones do. After every step the invariants of replication are checked,
 // and in the end the network heals and progress is required.
 //
+// Some worlds also run transactions (package txn) and the real compactor. In the end each replica
+// must give the same table at read_committed; table.go says what a fault may take from it.
+//
 // Nothing here knows the real time or starts a goroutine, so a seed replays bit for bit.
 package sim
 
@@ -32,6 +35,7 @@ type World struct {
 	nodes     []*node
 	net       *network
 	raft      *raft
+	chaos     injector
 	producers []*producerClient
 	consumers []*consumer
 	recorder  *check.Recorder

@@ -1,0 +1,114 @@
+package sim
+
+import (
+	"os"
+	"testing"
+	"time"
+)
+
+// scenario runs n worlds that draw makes. -more multiplies the number, and -seed replays one world.
+func scenario(t *testing.T, n int, draw func(seed uint64) Options) (sum Result) {
+	t.Helper()
+	if *one != 0 {
+		if sum = Run(draw(*one), os.Stdout); sum.Err != nil {
+			t.Fatal(sum.Err)
+		}
+		return sum
+	}
+	all := make([]uint64, n**more)
+	for i := range all {
+		all[i] = *first + uint64(i)
+	}
+	return runAll(t, all, draw)
+}
+
+// powerCuts makes worlds of one broker or three in which power cuts follow each other closely.
+func powerCuts(seed uint64) Options {
+	o := Draw(seed).Only(PowerCutMany, PowerCut, LateSync, Resign)
+	o.TxnProducers, o.Producers, o.Consumers, o.CutAfterEnd = 3, 0, 0, 0.1
+	o.Chaos, o.FaultEvery, o.SegmentBytes = 4*time.Second, 700*time.Millisecond, 512
+	if seed%4 != 0 {
+		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 1 + int(seed%2), Replicas: 1, MinInsync: 1}}
+	}
+	return o
+}
+
+// TestTransactionsSurvivePowerCuts: a transaction whose marker is lost keeps its outcome, and ends.
+func TestTransactionsSurvivePowerCuts(t *testing.T) {
+	if sum := scenario(t, 80, powerCuts); sum.Rewrites == 0 {
+		t.Error("no marker was lost and written again")
+	}
+}
+
+// TestCompactedTransactionsSurvivePowerCuts: compaction removes nothing that a lost marker needs.
+func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
+	scenario(t, 80, func(seed uint64) Options {
+		o := powerCuts(seed)
+		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 3, Replicas: 1, MinInsync: 1, Compact: true}}
+		o.CutAfterEnd, o.DeleteRetention, o.SegmentBytes = 0.03, time.Millisecond, 400
+		return o
+	})
+}
+
+// TestFollowersLoseMarkers: a decision is kept until the followers have synced its marker too.
+func TestFollowersLoseMarkers(t *testing.T) {
+	scenario(t, 20, func(seed uint64) Options {
+		o := Draw(seed).Only(Desert)
+		o.TxnProducers, o.Producers, o.Consumers, o.FaultEvery = 3, 0, 0, 2*time.Second
+		return o
+	})
+}
+
+// TestMovesKeepWhatWasSynced: a new replica has old records and markers on its disk before it counts.
+func TestMovesKeepWhatWasSynced(t *testing.T) {
+	scenario(t, 20, func(seed uint64) Options {
+		o := Draw(seed).Only(Reassign, Reassign, PowerCutMany, LateSync)
+		o.TxnProducers, o.Producers, o.Consumers = 2, 0, 0
+		o.Topics = []TopicOptions{{Partitions: 2, Replicas: 1, MinInsync: 1}}
+		return o
+	})
+}
+
+// absences makes worlds with one compacted partition. Of five brokers, a quorum outlasts two replicas.
+func absences(seed uint64, faults ...Fault) Options {
+	o := Draw(seed).Only(faults...)
+	o.Brokers, o.Topics = 5, []TopicOptions{{Partitions: 1, Replicas: 3, MinInsync: 1, Compact: true}}
+	o.DeleteRetention, o.SegmentBytes, o.RaftLag = time.Millisecond, 1024, 0
+	o.Producers, o.Consumers, o.TxnProducers, o.Pace = 1, 0, int(seed%3/2*2), 15*time.Millisecond
+	return o
+}
+
+// TestAbsentReplicas: a replica that has missed tombstones or markers ends with the same table,
+// also if it copies slowly and the leader changes meanwhile.
+func TestAbsentReplicas(t *testing.T) {
+	sum := scenario(t, 30, func(seed uint64) Options {
+		o := absences(seed, Away, Away, KillLeader)
+		o.FetchBytes, o.FaultEvery = 256, 500*time.Millisecond
+		return o
+	})
+	if sum.Recopies == 0 {
+		t.Error("no replica was copied again")
+	}
+}
+
+// TestAbsenceOutlastsLeaders: what a log has lost to compaction is known after a start, and to its
+// copies. In every third world nothing expires, and only the leader epochs show a stale tail.
+func TestAbsenceOutlastsLeaders(t *testing.T) {
+	scenario(t, 30, func(seed uint64) Options {
+		o := absences(seed, Relay)
+		o.Chaos, o.FaultEvery = 6*time.Second, time.Second
+		if seed%3 == 0 {
+			o.DeleteRetention = 24 * time.Hour
+		}
+		return o
+	})
+}
+
+// TestCompactedFollowersTruncate: a follower gets back what it had dropped for records that are lost.
+func TestCompactedFollowersTruncate(t *testing.T) {
+	scenario(t, 10, func(seed uint64) Options {
+		o := absences(seed, Rewind)
+		o.Chaos, o.FaultEvery, o.DeleteRetention = 4*time.Second, 1500*time.Millisecond, 24*time.Hour
+		return o
+	})
+}
