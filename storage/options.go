@@ -133,7 +133,7 @@ func (o *DirsOptions) fill() {
 	o.SyncWorkers = cmp.Or(o.SyncWorkers, 8)
 	o.ManyLogs = cmp.Or(o.ManyLogs, 200)
 	o.RetentionInterval = cmp.Or(o.RetentionInterval, 5*time.Minute)
-	o.HighWatermarkInterval = cmp.Or(o.HighWatermarkInterval, 5*time.Second)
+	o.HighWatermarkInterval = cmp.Or(max(o.HighWatermarkInterval, 0), 5*time.Second)
 	o.RecoveryPointInterval = cmp.Or(o.RecoveryPointInterval, time.Minute)
 	o.StrayKeep = cmp.Or(o.StrayKeep, 7*24*time.Hour)
 }

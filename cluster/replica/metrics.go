@@ -52,7 +52,7 @@ func newCollector(s *Set) *collector {
 		underMin: desc("karst_partitions_under_min_isr",
 			"Partitions led by this broker with fewer replicas in sync than min.insync.replicas asks for."),
 		differing: desc("karst_partitions_differing",
-			"Followers on this broker whose bytes differ from their leader's, according to the scrubber."),
+			"Followers on this broker whose records differ from their leader's, according to the scrubber."),
 		proposals: desc("karst_replica_isr_proposals_total",
 			"ISR changes proposed by leaders on this broker, by outcome: applied, refused, unknown.", "outcome"),
 		interrupted: desc("karst_replica_fetch_interruptions_total", "Connections to leading brokers that broke or could not be made."),
