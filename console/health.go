@@ -147,7 +147,8 @@ func used(d private.Directory) page.Percent {
 
 func overviewPage(v *visit) error {
 	view := v.view
-	showFindings(v, health.Examine(&health.Snapshot{Cluster: clusterOf(view), Taken: time.Now()}, health.Checks()))
+	snapshot := &health.Snapshot{Cluster: clusterOf(view), Taken: time.Now()}
+	showFindings(v, health.Examine(snapshot, health.Checks()))
 	v.Tile("Brokers", fmt.Sprintf("%d of %d", len(reporting(v)), len(view.Brokers)))
 	v.Tile("Partitions", view.Health.Partitions)
 	v.Tile("Leaderless", view.Leaderless)
@@ -186,7 +187,8 @@ func doctorPage(v *visit) error {
 	}
 	client.LookAgain(v.ctx, snapshot, health.Checks())
 	showFindings(v, health.Examine(snapshot, health.Checks()))
-	v.Note(page.Info, "The command below has the same findings. It also checks addresses and clocks from where it runs, and the host.")
+	v.Note(page.Info, "The command below has the same findings. "+
+		"It also checks addresses and clocks from where it runs, and the host.")
 	v.Command = "kctl doctor"
 	return nil
 }

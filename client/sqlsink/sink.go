@@ -218,7 +218,8 @@ func (p progress) unstored(records []*Record) ([]*Record, error) {
 	if p.epoch < 0 {
 		return nil, fmt.Errorf("the log was truncated below the stored offset %d", p.next)
 	}
-	return slices.DeleteFunc(records, func(r *Record) bool { return r.Offset < p.next && r.LeaderEpoch <= p.epoch }), nil
+	stored := func(r *Record) bool { return r.Offset < p.next && r.LeaderEpoch <= p.epoch }
+	return slices.DeleteFunc(records, stored), nil
 }
 
 // claim takes ownership of newly assigned partitions in the database and returns the offsets to resume from. The client may

@@ -107,7 +107,8 @@ func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
 
 // topicIn finds a topic of a snapshot; nil if it has none of that name.
 func topicIn(s *health.Snapshot, name string) *health.Topic {
-	i, ok := slices.BinarySearchFunc(s.Topics, name, func(t health.Topic, name string) int { return cmp.Compare(t.Name, name) })
+	byName := func(t health.Topic, name string) int { return cmp.Compare(t.Name, name) }
+	i, ok := slices.BinarySearchFunc(s.Topics, name, byName)
 	if !ok {
 		return nil
 	}

@@ -76,7 +76,9 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 }
 
 // hanging takes the results of the leaders that have searched, and searches the other partitions.
-func (c Client) hanging(ctx context.Context, led map[int32]kadm.TopicsSet, reports []private.Logs) (found []private.OpenTxn, err error) {
+func (c Client) hanging(ctx context.Context, led map[int32]kadm.TopicsSet,
+	reports []private.Logs,
+) (found []private.OpenTxn, err error) {
 	for _, r := range reports {
 		if r.TxnsSearched {
 			found = append(found, r.Hanging...)
@@ -120,7 +122,8 @@ func search(ctx context.Context, adm *kadm.Client, partitions kadm.TopicsSet) ([
 }
 
 // openTransactions returns the first error of a partition, and what the others have.
-func openTransactions(ctx context.Context, adm *kadm.Client, partitions kadm.TopicsSet) (open []private.OpenTxn, _ error) {
+func openTransactions(ctx context.Context, adm *kadm.Client, partitions kadm.TopicsSet) ([]private.OpenTxn, error) {
+	var open []private.OpenTxn
 	described, err := adm.DescribeProducers(ctx, partitions)
 	for _, p := range described.SortedPartitions() {
 		if err == nil && p.Err != nil {

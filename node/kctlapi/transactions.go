@@ -36,6 +36,9 @@ func (h *Handlers) openTransactions() (open []private.OpenTxn) {
 			if err != nil {
 				continue // it is offline, which is reported as such
 			}
+			if ends, err := p.Ends(-1); err != nil || ends.Stable >= ends.HighWatermark {
+				continue // nothing is held back; Producers would load the log and wait for its writer
+			}
 			producers, _ := p.Producers() // none if the leadership has just moved
 			for _, s := range producers {
 				if s.TxnFirst >= 0 {

@@ -132,7 +132,8 @@ func electionWaits(s *Snapshot) (out []Finding) {
 func lagsInMetadata(n private.Node, first *Snapshot) bool { return n.Applied < first.Applied }
 
 func metadataLagPause(s *Snapshot) time.Duration {
-	return settleIf(slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Responded && lagsInMetadata(m.Node, s) }))
+	lags := func(m Member) bool { return m.Responded && lagsInMetadata(m.Node, s) }
+	return settleIf(slices.ContainsFunc(s.Members(), lags))
 }
 
 // metadataLag finds brokers that, at the second look, still lack what was applied at the first.
@@ -174,7 +175,8 @@ func levelHeldBack(s *Snapshot) []Finding {
 		return nil
 	}
 	return []Finding{{
-		Severity: Info, Subject: theCluster, Evidence: text, Fix: "finish the upgrade: start these brokers with the new release",
+		Severity: Info, Subject: theCluster, Evidence: text,
+		Fix: "finish the upgrade: start these brokers with the new release",
 	}}
 }
 

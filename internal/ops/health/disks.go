@@ -18,7 +18,8 @@ const (
 )
 
 // freeSpaceFix names only what frees space: DeleteRecords is refused on compacted and internal topics.
-const freeSpaceFix = "add space, move partitions (`kctl partition rebalance`), or lower retention.ms or retention.bytes. " +
+const freeSpaceFix = "add space, move partitions (`kctl partition rebalance`), or lower " +
+	"retention.ms or retention.bytes. " +
 	"`kctl topic trim` deletes records at once, but not of internal topics or those with cleanup.policy=compact: " +
 	"these shrink by compaction, sooner with a lower min.cleanable.dirty.ratio"
 

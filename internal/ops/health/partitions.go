@@ -10,7 +10,9 @@ import (
 )
 
 // topicsWhere makes a finding of each topic with partitions for which bad holds, and counts those.
-func (s *Snapshot) topicsWhere(bad func(Topic, Partition) bool, describe func(Topic, []int32) Finding) (out []Finding, n int) {
+func (s *Snapshot) topicsWhere(bad func(Topic, Partition) bool,
+	describe func(Topic, []int32) Finding,
+) (out []Finding, n int) {
 	for _, t := range s.Topics {
 		var ids []int32
 		for _, p := range t.Partitions {
@@ -70,7 +72,8 @@ func leaderless(s *Snapshot) []Finding {
 		}
 		return f
 	})
-	return append(out, s.unlisted(s.Partitions.Leaderless-n, Critical, "have no leader", "start the brokers that hold them")...)
+	others := s.Partitions.Leaderless - n
+	return append(out, s.unlisted(others, Critical, "have no leader", "start the brokers that hold them")...)
 }
 
 // The brokers count leaderless partitions as under-replicated and below the minimum too. Here those
@@ -175,7 +178,8 @@ func noSlack(s *Snapshot) []Finding {
 	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
 		return Finding{
 			Severity: Warning, Fix: fmt.Sprintf("kctl config set topic %s min.insync.replicas=%d", t.Name, max(1, t.MinISR-1)),
-			Evidence: fmt.Sprintf("min.insync.replicas=%d is the number of replicas: losing one broker stops acks=all", t.MinISR),
+			Evidence: fmt.Sprintf("min.insync.replicas=%d is the number of replicas: losing one broker stops acks=all",
+				t.MinISR),
 		}
 	})
 	return out

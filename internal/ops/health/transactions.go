@@ -51,7 +51,9 @@ func Consult(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn)
 		t.Coordinator = nil
 		if id := known[t.ProducerID]; id != nil {
 			includes := id.Has(metadata.TxnPartition{Topic: topic.ID, Partition: t.Partition})
-			t.Coordinator = &private.TxnKnowledge{State: id.State.String(), Epoch: id.Epoch, Includes: includes, Version: id.Version}
+			t.Coordinator = &private.TxnKnowledge{
+				State: id.State.String(), Epoch: id.Epoch, Includes: includes, Version: id.Version,
+			}
 		}
 		out = append(out, t)
 	}
@@ -111,7 +113,8 @@ func ExplainHanging(t private.OpenTxn) (knows, fix string) {
 	if c := t.Coordinator; c != nil {
 		knows = fmt.Sprintf("the coordinator has moved on (%s, epoch %d) and no longer knows the outcome", c.State, c.Epoch)
 	}
-	return knows, "find the outcome in the producer's log or in the transaction's other partitions; then " + commit + " or " + abort
+	return knows, "find the outcome in the producer's log or in the transaction's other partitions; then " +
+		commit + " or " + abort
 }
 
 // StillHanging keeps the transactions of second that were in first too.

@@ -87,7 +87,9 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 
 // withOtherFindings returns doctor's warnings and critical findings, and the reasons that they do not
 // cover. It looks only once, because probes wait for it.
-func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster, reasons []health.Finding) []health.Finding {
+func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
+	reasons []health.Finding,
+) []health.Finding {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	whole, err := l.Ops().Gather(ctx, sn, health.Checks())

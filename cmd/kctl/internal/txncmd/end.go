@@ -18,12 +18,14 @@ import (
 
 func txnCommitCommand(s *ui.Session) *cli.Command {
 	cols := txnEndedColumns()
-	cols[0].Doc, cols[1].Doc = "the partition and where the transaction begins", "committed; planned with --dry-run; failed"
+	cols[0].Doc = "the partition and where the transaction begins"
+	cols[1].Doc = "committed; planned with --dry-run; failed"
 	return &cli.Command{
 		Name:  "commit",
 		Usage: "commit a transaction that hangs in a partition",
-		Description: cmdline.Describe("For a transaction whose commit was acknowledged and whose marker was lost. It is refused "+
-			"unless `kctl txn find-hanging` finds it, and if the coordinator has aborted it. Asks first; scripts say --yes.",
+		Description: cmdline.Describe("For a transaction whose commit was acknowledged and whose marker was lost. "+
+			"It is refused unless `kctl txn find-hanging` finds it, and if the coordinator has aborted it. "+
+			"Asks first; scripts say --yes.",
 			"kctl txn commit --topic orders --partition 1 --start-offset 1000"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "topic", Usage: "the `TOPIC` of a hanging transaction"},
@@ -120,7 +122,8 @@ func checkOutcome(ctx context.Context, l *admin.Client, p Producer, m marker) (s
 		}
 	}
 	knows, fix := health.ExplainHanging(hanging[i].hanging)
-	if known := marker(health.OutcomeOf(hanging[i].hanging)); known != m && (known == commitMarker || known == abortMarker) {
+	known := marker(health.OutcomeOf(hanging[i].hanging))
+	if known != m && (known == commitMarker || known == abortMarker) {
 		return "", &exit.Error{Status: exit.Precondition, Text: knows, Advice: fix}
 	}
 	return knows, nil

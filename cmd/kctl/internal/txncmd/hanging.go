@@ -20,8 +20,9 @@ func txnHangingCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "find-hanging",
 		Usage: "find partitions whose readers are held back by a transaction that no coordinator will end",
-		Description: cmdline.Describe("Such a transaction never ends by itself. Exit status 10 when there is one. Its outcome is "+
-			"what the coordinator still knows; `kctl txn commit` or `kctl txn abort` ends it accordingly.",
+		Description: cmdline.Describe("Such a transaction never ends by itself. Exit status 10 when there is one. "+
+			"Its outcome is what the coordinator still knows; "+
+			"`kctl txn commit` or `kctl txn abort` ends it accordingly.",
 			"kctl txn find-hanging",
 			"kctl txn find-hanging --topic orders"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -76,7 +77,9 @@ func txnHanging(s *ui.Session, c *cli.Context) ([]Producer, error) {
 	if len(found) > 1 {
 		advice = "end each as its outcome says, with `kctl txn commit` or `kctl txn abort`; -o wide shows the commands"
 	}
-	return found, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d hanging transactions", len(found)), Advice: advice}
+	return found, &exit.Error{
+		Status: exit.Unhealthy, Text: fmt.Sprintf("%d hanging transactions", len(found)), Advice: advice,
+	}
 }
 
 // FindHanging finds the producers whose open transaction no coordinator will end.

@@ -1,0 +1,34 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/karsttest"
+)
+
+func TestConsumersOutliveBeingDroppedFromTheirGroup(t *testing.T) {
+	for _, line := range []string{
+		"consume t -g g -s start --follow -n 3",
+		"kafka-console-consumer --topic t --group g --from-beginning --max-messages 3",
+	} {
+		w := witnessOfOne(t, karsttest.Topic("t", 1))
+		done := make(chan struct{})
+		go func() { defer close(done); w.says(line, 0, "going on") }()
+		member := func() string {
+			groups, _ := w.adm.DescribeGroups(t.Context(), "g")
+			if g := groups["g"]; g.State == "Stable" && len(g.Members) == 1 {
+				return g.Members[0].MemberID
+			}
+			return ""
+		}
+		w.until("it has joined", func() bool { return member() != "" })
+		leave := kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: member()}}}
+		_, err := leave.RequestWith(t.Context(), w.cl)
+		w.check(err)
+		w.until("it has joined again", func() bool { return member() != "" })
+		w.fill("t", "v", 3)
+		<-done
+	}
+}
