@@ -1,0 +1,127 @@
+package process
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// These tests let the last release leave a fault behind, start today's broker on its data, and follow
+// doctor's advice.
+
+func releasedBroker(t *testing.T, settings ...string) (*proc.Cluster, *proc.Broker) {
+	t.Helper()
+	c := proc.NewClusterOf(t, 1, func(int) proc.Options {
+		return proc.Options{Binary: proc.ReleasedAt(t, 2), Settings: settings}
+	})
+	c.Broker(1).SetFlags("--bootstrap")
+	return c, c.Broker(1)
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// followAdvice runs the quoted commands of doctor's output that contain a word.
+func followAdvice(t *testing.T, c *proc.Cluster, doctor, word string, more ...string) {
+	t.Helper()
+	for _, m := range regexp.MustCompile("`kctl ([^`]*"+word+"[^`]*)`").FindAllStringSubmatch(doctor, -1) {
+		c.MustKctl(append(strings.Fields(m[1]), more...)...)
+	}
+}
+
+// The markers of a committed transaction are lost, as in a power cut just after EndTxn.
+func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
+	c, b := releasedBroker(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+	c.Start()
+	c.MustKctl("topic", "create", "in", "out")
+	produce(t, client(t, b.Addr), "in", 0, 1, 20)
+	logs, before := filepath.Join(b.Data, "log"), t.TempDir()
+	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(b.Addr), kgo.TransactionalID("tx"), kgo.ConsumerGroup("g"),
+		kgo.ConsumeTopics("in"), kgo.WithHooks(beforeEndTxn(func() { noError(t, os.CopyFS(before, os.DirFS(logs))) })))
+	noError(t, err)
+	noError(t, session.PollFetches(within(t)).Err())
+	noError(t, session.Begin())
+	produce(t, session.Client(), "out", 0, 1, 20)
+	if committed, err := session.End(within(t), kgo.TryCommit); err != nil || !committed {
+		t.Fatal(committed, err)
+	}
+	session.Close()
+	awaitKctl(t, c, "CompleteCommit", "txn", "describe", "tx")
+	b.Kill()
+	noError(t, os.RemoveAll(logs))
+	noError(t, os.CopyFS(logs, os.DirFS(before)))
+	b.Start()
+	const only = "--only=hanging-transaction"
+	demandText(t, awaitKctl(t, c, "__consumer_offsets-0", "doctor", only), "out-0", "last transaction was committed", "kctl txn commit")
+
+	// Today's broker writes the markers itself while the metadata log has the decision. A snapshot of
+	// the release drops it; recovering the quorum is the quick way to one.
+	b.Stop()
+	if out, err := exec.Command(proc.ReleasedAt(t, 2), "cluster", "recover", "--data", b.Data, "--yes").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	b.SetBinary(proc.Binary(t))
+	b.Start()
+	c.AwaitHealth()
+	doctor, _, status := c.Kctl("doctor", only)
+	demandText(t, doctor, "out-0", "__consumer_offsets-0", "the coordinator committed it")
+	if status != 10 || strings.Contains(doctor, "abort") {
+		t.Errorf("status %d:\n%s", status, doctor)
+	}
+	if _, said, status := c.Kctl("txn", "abort", "--topic", "out", "--partition", "0", "--start-offset", "0", "--yes"); status == 0 {
+		t.Fatal("an acknowledged commit was aborted:", said)
+	}
+	followAdvice(t, c, doctor, "txn commit", "--yes")
+	c.MustKctl("doctor", only)
+	if got := read(t, b.Addr, "out", kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()); got[0].Attrs.IsControl() {
+		t.Error("the committed record is not delivered")
+	}
+	if got, err := kadm.NewClient(client(t, b.Addr)).FetchOffsets(within(t), "g"); err != nil || got["in"][0].At != 1 {
+		t.Errorf("the group's offsets: %v, %v", got, err)
+	}
+}
+
+// beforeEndTxn is called when a client has the answer to TxnOffsetCommit.
+type beforeEndTxn func()
+
+func (f beforeEndTxn) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == 28 {
+		f()
+	}
+}
+
+func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
+	logs := unpack(t, "../../storage/testdata/kafka-4.4-logdir.tgz")
+	noError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper
+	c, b := releasedBroker(t, "log.dirs="+logs, "log.retention.ms=-1", "log.cleaner.backoff.ms=6M")
+	b.SetFlags("--bootstrap", "--import")
+	c.Start()
+	_, err := kadm.NewClient(client(t, b.Addr)).CreateTopic(within(t), 1, 1,
+		map[string]*string{"max.message.bytes": new("0")}, "own")
+	noError(t, err)
+	b.Stop()
+	b.SetBinary(proc.Binary(t))
+	b.Start()
+
+	settings := awaitKctl(t, c, "topic own max.message.bytes", "doctor", "--only=setting-outdated")
+	demandText(t, settings, "broker 1 log.cleaner.backoff.ms")
+	policies := awaitKctl(t, c, "an earlier release imported it", "doctor", "--only=policy-unknown")
+	if !regexp.MustCompile(`policy-unknown +plain `).MatchString(policies) || strings.Contains(policies, " own ") {
+		t.Errorf("want the imported topics only:\n%s", policies)
+	}
+	followAdvice(t, c, policies, "topic alter")
+	c.MustKctl("doctor", "--only=policy-unknown")
+}
