@@ -3,6 +3,7 @@
 package chaos
 
 import (
+	"errors"
 	"net/http"
 	"os"
 	"os/exec"
@@ -123,12 +124,12 @@ func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
 		got := send[*kmsg.OffsetFetchResponse](t, old, &kmsg.OffsetFetchRequest{Version: 2, Group: group})()
 		return got.ErrorCode == kerr.NotCoordinator.Code
 	})
-	if err := appendAt(t, old, 1)(); err != kerr.NotLeaderForPartition {
+	if err := appendAt(t, old, 1)(); !errors.Is(err, kerr.NotLeaderForPartition) {
 		t.Errorf("acks=1: %v", err)
 	}
 	txnID := "x"
-	init := &kmsg.InitProducerIDRequest{TransactionalID: &txnID, TransactionTimeoutMillis: 60_000}
-	if got := send[*kmsg.InitProducerIDResponse](t, old, init)(); got.ErrorCode != kerr.NotCoordinator.Code {
+	begin := &kmsg.InitProducerIDRequest{TransactionalID: &txnID, TransactionTimeoutMillis: 60_000}
+	if got := send[*kmsg.InitProducerIDResponse](t, old, begin)(); got.ErrorCode != kerr.NotCoordinator.Code {
 		t.Errorf("InitProducerId: %v", kerr.ErrorForCode(got.ErrorCode))
 	}
 	for kind, key := range []string{group, txnID} {
