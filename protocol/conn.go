@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -102,9 +103,9 @@ func (c *conn) serve() (reason error) {
 	if err := c.secure(); err != nil {
 		return err
 	}
-	for {
-		heavy, err := c.serveTurn()
-		if err != nil {
+	for heavy := false; ; {
+		var err error
+		if heavy, err = c.serveTurn(heavy); err != nil {
 			return err
 		}
 		if heavy {
@@ -117,7 +118,8 @@ func (c *conn) serve() (reason error) {
 }
 
 // serveTurn reports whether the turn was heavy: its requests or responses were large, or more requests are buffered.
-func (c *conn) serveTurn() (heavy bool, err error) {
+// paced says that the connection has just passed the pacer.
+func (c *conn) serveTurn(paced bool) (heavy bool, err error) {
 	requests, bytes, flushed := 0, 0, 0
 	var crowdedAt time.Duration
 	sent := c.replies.sent.Load()
@@ -135,6 +137,9 @@ func (c *conn) serveTurn() (heavy bool, err error) {
 		}
 		bytes += len(f.bytes)
 		if crowdedAt == 0 && c.srv.pacer.crowded() {
+			if !paced && c.looksHeavy(f) {
+				c.srv.pacer.pass()
+			}
 			crowdedAt = c.srv.now()
 		}
 		if err := c.dispatch(f); err != nil {
@@ -151,6 +156,13 @@ func (c *conn) serveTurn() (heavy bool, err error) {
 		}
 	}
 	return moved() > requests*chunkBytes || c.frames.w > c.frames.r, c.replies.flush()
+}
+
+// looksHeavy reports, before a request is handled, whether it names many things or more requests follow it. Without this,
+// the first requests of many connections would all run ahead of a small one. The size of a Produce request is its records.
+func (c *conn) looksHeavy(f frame) bool {
+	isProduce := len(f.bytes) >= 2 && binary.BigEndian.Uint16(f.bytes) == keyProduce
+	return !isProduce && (len(f.bytes) > wideBytes || c.frames.w > c.frames.r)
 }
 
 // idle sends the completed responses before the reader blocks.

@@ -9,6 +9,9 @@ import (
 // crowdedTurn is how long a connection serves pipelined requests while others wait at the pacer.
 const crowdedTurn = 200 * time.Microsecond
 
+// wideBytes is the size from which a request without records names many topics or partitions.
+const wideBytes = 2 << 10
+
 // pacer keeps small requests ahead of heavy connections. Go's scheduler runs goroutines in turn, so
 // a thousand connections with a millisecond of work each would delay a heartbeat by a second. They
 // wait here instead, and only one for each core is in the scheduler's queue at a time. Nothing is
