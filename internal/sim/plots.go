@@ -107,7 +107,7 @@ func (w injector) relay(c cast) {
 	}
 	wait := func() {}
 	w.play(100*time.Millisecond, wait, all((*node).crash, c.leader))
-	before := []func(){wait, wait, wait, wait, all((*node).cleanLate, c.leader, c.first, c.second)}
+	before := []func(){wait, wait, wait, wait, wait, wait, all((*node).cleanLate, c.leader, c.first, c.second)}
 	change := []func(){all((*node).crash, c.first, c.second), starts(c.first, c.second)}
 	if w.chance(0.6) {
 		change = []func(){

@@ -50,6 +50,16 @@ func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
 	})
 }
 
+// TestCompactionAheadOfSyncs: the cleaner runs while the markers that it sees are not synced.
+func TestCompactionAheadOfSyncs(t *testing.T) {
+	scenario(t, 40, func(seed uint64) Options {
+		o := powerCuts(seed).Only(LateSync, LateSync, PowerCutMany)
+		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 1, Replicas: 1, MinInsync: 1, Compact: true}}
+		o.CutAfterEnd, o.DeleteRetention, o.SegmentBytes = 0, time.Millisecond, 400
+		return o
+	})
+}
+
 // TestFollowersLoseMarkers: a decision is kept until the followers have synced its marker too.
 func TestFollowersLoseMarkers(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
@@ -74,6 +84,7 @@ func absences(seed uint64, faults ...Fault) Options {
 	o := Draw(seed).Only(faults...)
 	o.Brokers, o.Topics = 5, []TopicOptions{{Partitions: 1, Replicas: 3, MinInsync: 1, Compact: true}}
 	o.DeleteRetention, o.SegmentBytes, o.RaftLag = time.Millisecond, 1024, 0
+	o.SafeClients = true // they notice a new leader
 	o.Producers, o.Consumers, o.TxnProducers, o.Pace = 1, 0, int(seed%3/2*2), 15*time.Millisecond
 	return o
 }
@@ -96,7 +107,7 @@ func TestAbsentReplicas(t *testing.T) {
 func TestAbsenceOutlastsLeaders(t *testing.T) {
 	scenario(t, 30, func(seed uint64) Options {
 		o := absences(seed, Relay)
-		o.Chaos, o.FaultEvery = 6*time.Second, time.Second
+		o.Chaos, o.FaultEvery = 5500*time.Millisecond, time.Second
 		if seed%3 == 0 {
 			o.DeleteRetention = 24 * time.Hour
 		}
