@@ -36,8 +36,10 @@ func TestFollowerThatMissedRemovalsCopiesAgain(t *testing.T) {
 		{"a release sends a gap", LogState{End: 50}, FetchResponse{Removals: Removals{60, Unreported}}, again},
 		{"a release sends it to an empty log", LogState{}, FetchResponse{Removals: Removals{60, Unreported}}, appends(Removals{60, Unreported})},
 		{
-			"and goes on without a gap", LogState{End: 50, CopiedAt: Unreported},
-			FetchResponse{Removals: Removals{0, Unreported}}, appends(Removals{0, Unreported}),
+			"and goes on without a gap",
+			LogState{End: 50, CopiedAt: Unreported},
+			FetchResponse{Removals: Removals{0, Unreported}},
+			appends(Removals{0, Unreported}),
 		},
 	} {
 		c.log.LastEpoch = 6

@@ -33,7 +33,7 @@ func (c *Coordinator) Resume(partition int32, o *group.Offset) int64 {
 		return o.Offset
 	}
 	if part, err := c.set.ByID(o.TopicID, partition); err == nil {
-		if first, ok := replica.FirstAfter(part, metadata.LeaderEpoch(o.UnseenEpoch - 1)); ok {
+		if first, ok := replica.FirstAfter(part, metadata.LeaderEpoch(o.UnseenEpoch-1)); ok {
 			return min(o.Offset, first)
 		}
 	}

@@ -160,7 +160,7 @@ func TestPlainCacheFollowsTheUser(t *testing.T) {
 func TestJAASGrammar(t *testing.T) {
 	m, err := ParseJAAS("/* c */ a.B REQUIRED a=x a = b-1.$ // c\n" + `"user_a@b c"='i"t' e="\101\u0041\t\\//é;" f="" ;`)
 	if want := map[string]string{"a": "b-1.$", "user_a@b c": `i"t`, "e": "Au0041\t\\//é;", "f": ""}; !maps.Equal(m.Options, want) {
-		t.Errorf("%q, %v", m, err)
+		t.Errorf("%q, %v", m.Options, err)
 	}
 	for _, rest := range []string{`a=123;`, `a=p@ss;`, `a="x", b="y";`, `a="x"`, `a="x";;`, `a="x;`, "a=\"x\ny\";", `a;`, "# c\n;"} {
 		if _, err := ParseJAAS("a.B required " + rest); err == nil {

@@ -246,7 +246,7 @@ func (q *queue) surviving(s share.State) share.State {
 	if s.UnseenEpoch == 0 {
 		return s
 	}
-	if first, ok := replica.FirstAfter(q.part, metadata.LeaderEpoch(s.UnseenEpoch - 1)); ok {
+	if first, ok := replica.FirstAfter(q.part, metadata.LeaderEpoch(s.UnseenEpoch-1)); ok {
 		return s.Truncated(first)
 	}
 	return s
