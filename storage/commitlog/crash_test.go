@@ -192,9 +192,10 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 }
 
 // persistentState compares all that is known of each producer, except what a restart loses: the offset of its last
-// marker, and batch timestamps (a snapshot has one for the last batch and a marker after it).
+// marker, and batch timestamps (a snapshot has one for the last batch and a marker after it). next and skipped describe
+// the replay, not a producer.
 func persistentState() cmp.Option {
-	ignored := []string{"Txns", "max", "byID.marker", "byID.window.Timestamp"}
+	ignored := []string{"Txns", "max", "next", "skipped", "byID.marker", "byID.window.Timestamp"}
 	return cmp.Options{
 		cmp.Exporter(func(reflect.Type) bool { return true }),
 		cmp.FilterPath(func(p cmp.Path) bool { return slices.Contains(ignored, p.String()) }, cmp.Ignore()),

@@ -136,6 +136,9 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 		return
 	}
 	p := ps.get(id, b.ProducerEpoch(), nowMs)
+	if !b.Transactional() { // as after a restart: a snapshot does not store it for such producers
+		p.ended = EndedUnknown
+	}
 	if b.BaseSequence() >= 0 {
 		// Retention may have deleted markers along with the batches in a gap of the sequences. It takes
 		// the oldest, and compaction keeps the last one, so a marker that was applied is the right one.
