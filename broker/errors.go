@@ -327,6 +327,7 @@ var errorTable = []errorRow{
 	typed[*config.ValueError]("config.ValueError", codeInvalidConfig, codeInvalidConfig),
 	typed[*config.UnknownError]("config.UnknownError", codeInvalidConfig, codeInvalidConfig),
 	typed[*config.ConflictError]("config.ConflictError", codeInvalidConfig, codeInvalidConfig),
+	typed[config.Outdated]("config.Outdated", codeInvalidConfig, codeInvalidConfig),
 	typed[*config.ReadOnlyError]("config.ReadOnlyError", codeInvalidRequest, codeInvalidRequest),
 
 	typed[*quorum.NotLeaderError]("quorum.NotLeaderError", codeNotController, codeNotController),

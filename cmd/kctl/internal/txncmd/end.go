@@ -26,6 +26,7 @@ func txnCommitCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("For a transaction whose commit was acknowledged and whose marker was lost. "+
 			"It is refused unless `kctl txn find-hanging` finds it, and if the coordinator has aborted it. "+
 			"Asks first; scripts say --yes.",
+			"kctl txn commit --topic orders --partition 1 --start-offset 1000 --dry-run",
 			"kctl txn commit --topic orders --partition 1 --start-offset 1000"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "topic", Usage: "the `TOPIC` of a hanging transaction"},
