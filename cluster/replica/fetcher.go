@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -151,7 +152,8 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 }
 
 // synced reports the log's synced end to the leader with the next request. With karst.durability=fsync
-// producers wait for it, so that request does not wait for the response to the last one.
+// producers wait for it, and outside the ISR the follower's admission does. That request then does not
+// wait for the response to the last one.
 func (a *fetchers) synced(p *Partition) {
 	a.mu.Lock()
 	d := a.mu.of[p]
@@ -165,7 +167,7 @@ func (a *fetchers) synced(p *Partition) {
 		d.f.dirtyLocked(d)
 	}
 	d.f.mu.Unlock()
-	if fresh && p.Settings().Log.Fsync {
+	if fresh && (p.Settings().Log.Fsync || !slices.Contains(p.role.Load().meta.ISR, p.env.self)) {
 		notify(d.f.kick)
 	}
 }

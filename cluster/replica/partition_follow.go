@@ -68,6 +68,9 @@ func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action,
 	if p.mu.parked.head != nil {
 		woken = p.mu.parked.arrived(readable, nil)
 	}
+	if after >= a.HighWatermark {
+		syncToJoinLocked(p)
+	}
 	p.mu.Unlock()
 	fire(woken)
 	return p.followStart(a.LogStart)
