@@ -75,6 +75,17 @@ func (r *replies) unread() (bytes int, since time.Duration) {
 	return r.mu.backlog.responses.Charged(), r.mu.backlog.since
 }
 
+// shed runs Server.shed for a connection that holds unread responses itself. Closing hundreds of
+// others takes long, and a client with a small request must not pay for it.
+func (c *conn) shed() {
+	if !c.srv.memory.Responses.Full() {
+		return
+	}
+	if bytes, _ := c.replies.unread(); bytes > 0 {
+		c.srv.shed()
+	}
+}
+
 // shed closes connections while unread responses take more than twice their pool. It spares the
 // newest, so that a response of any size can be sent alone. Other brokers are never closed.
 // Closing a socket waits for its reader, so shed must not be called from within a read.

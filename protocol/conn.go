@@ -69,7 +69,7 @@ func (r *replies) open(c *conn) {
 	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw, buffers: c.srv.memory.Buffers}
 	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
 	r.pacer = c.srv.pacer
-	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.srv.shed, newBacklog(c.srv.memory)
+	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.shed, newBacklog(c.srv.memory)
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
@@ -228,7 +228,7 @@ func (c *conn) dispatch(f frame) error {
 func (c *conn) served(call *Call) error {
 	late, failed := c.replies.served(call)
 	c.endTurn(call)
-	c.srv.shed()
+	c.shed()
 	if failed != nil {
 		return failed
 	}

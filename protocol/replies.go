@@ -19,7 +19,7 @@ type replies struct {
 	maxInFlight int
 	metrics     *metrics
 	pacer       *pacer
-	shed        func()       // see Server.shed
+	shed        func()       // see conn.shed
 	sent        atomic.Int64 // bytes of all responses so far
 
 	wake chan struct{} // something for the second goroutine to do
