@@ -12,10 +12,7 @@ import (
 )
 
 // build holds the test binaries of the tree with a group of mutants applied.
-type build struct {
-	dir    string
-	passes map[tests]bool // these have passed with every mutant switched off
-}
+type build struct{ dir string }
 
 func newBuild(mutants []mutant) (*build, error) {
 	files, err := apply(".", mutants)
@@ -26,7 +23,7 @@ func newBuild(mutants []mutant) (*build, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &build{dir: dir, passes: map[tests]bool{}}
+	b := &build{dir: dir}
 	overlay := struct{ Replace map[string]string }{map[string]string{}}
 	for file, text := range files {
 		overlay.Replace[file] = b.path(file)
@@ -42,8 +39,10 @@ func (b *build) path(name string) string {
 
 var failure = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)|^(panic): `)
 
-// catch returns the name of a test that passes without the mutant and fails with it.
-func (b *build) catch(name string, t tests) (string, error) {
+// catch returns the name of a test that passes without the mutant and fails with it. passes has the
+// tests that have passed with every mutant switched off.
+func (b *build) catch(c check, passes map[tests]bool) (string, error) {
+	t := c.tests
 	binary := b.path(t.pkg + ".test")
 	if _, err := os.Stat(binary); err != nil {
 		compile := exec.Command("go", "test", "-c", "-vet=off", "-overlay", b.path("overlay.json"), "-o", binary, t.pkg)
@@ -51,13 +50,13 @@ func (b *build) catch(name string, t tests) (string, error) {
 			return "", fmt.Errorf("does not compile: %w\n%s", err, tail(out))
 		}
 	}
-	if !b.passes[t] {
+	if !passes[t] {
 		if out, err := run(binary, t, ""); err != nil {
 			return "", fmt.Errorf("the tests fail without the mutant\n%s", tail(out))
 		}
-		b.passes[t] = true
+		passes[t] = true
 	}
-	out, err := run(binary, t, name)
+	out, err := run(binary, t, c.mutant)
 	if err == nil {
 		return "", errors.New("SURVIVED")
 	}

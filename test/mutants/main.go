@@ -6,17 +6,23 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
 )
 
 const patches = "test/mutants/patches"
 
 func main() {
-	check := flag.Bool("check", false, "only apply the patches")
+	onlyApply := flag.Bool("check", false, "only apply the patches")
 	flag.Parse()
 	mutants, err := loadAll(".", flag.Args())
-	if err == nil && !*check {
+	if err == nil && !*onlyApply {
 		err = hunt(mutants)
 	}
 	if err != nil {
@@ -45,28 +51,62 @@ func loadAll(root string, names []string) ([]mutant, error) {
 
 // hunt runs the tests of each mutant, and fails unless each line of tests catches its mutant.
 func hunt(mutants []mutant) error {
-	caught, failed := 0, 0
+	var caught, failed atomic.Int32
 	for _, group := range builds(mutants) {
 		b, err := newBuild(group)
 		if err != nil {
 			return err
 		}
-		for _, m := range group {
-			for _, t := range m.tests {
-				if by, err := b.catch(m.name, t); err != nil {
-					fmt.Printf("%s: %s %s: %v\n", m.name, t.pkg, t.pattern, err)
-					failed++
+		inParallel(byPackage(group), func(checks []check) {
+			passes := map[tests]bool{}
+			for _, c := range checks {
+				began := time.Now()
+				if by, err := b.catch(c, passes); err != nil {
+					fmt.Printf("%s: %s %s: %v\n", c.mutant, c.pkg, c.pattern, err)
+					failed.Add(1)
 				} else {
-					fmt.Printf("%s caught by %s %s\n", m.name, t.pkg, by)
-					caught++
+					fmt.Printf("%s caught by %s %s (%.1fs)\n", c.mutant, c.pkg, by, time.Since(began).Seconds())
+					caught.Add(1)
 				}
 			}
-		}
+		})
 		_ = os.RemoveAll(b.dir) // a temporary directory
 	}
-	fmt.Printf("%d mutants: %d passed, %d failed\n", len(mutants), caught, failed)
-	if failed > 0 {
+	fmt.Printf("%d mutants: %d passed, %d failed\n", len(mutants), caught.Load(), failed.Load())
+	if failed.Load() > 0 {
 		return errors.New("not every mutant was caught")
 	}
 	return nil
+}
+
+// check is one line of tests of one mutant.
+type check struct {
+	mutant string
+	tests
+}
+
+// byPackage groups the checks, the largest group first. Those of one package run one after the other,
+// because its tests may use the same ports.
+func byPackage(mutants []mutant) [][]check {
+	groups := map[string][]check{}
+	for _, m := range mutants {
+		for _, t := range m.tests {
+			groups[t.pkg] = append(groups[t.pkg], check{m.name, t})
+		}
+	}
+	return slices.SortedFunc(maps.Values(groups), func(a, b []check) int { return len(b) - len(a) })
+}
+
+// inParallel calls f for each group, one call for each core at a time.
+func inParallel(groups [][]check, f func([]check)) {
+	var running sync.WaitGroup
+	cores := make(chan struct{}, runtime.GOMAXPROCS(0))
+	for _, g := range groups {
+		cores <- struct{}{}
+		running.Go(func() {
+			defer func() { <-cores }()
+			f(g)
+		})
+	}
+	running.Wait()
 }
