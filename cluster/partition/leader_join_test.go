@@ -1,0 +1,31 @@
+package partition
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+func TestFollowerJoinsOnceItHasSyncedWhatTheLeaderHad(t *testing.T) {
+	self, follower := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
+	now := time.Unix(1, 0)
+	for name, c := range map[string]struct {
+		synced int64
+		joins  bool
+	}{"behind": {19, false}, "at the first target": {20, true}, "an older release": {-1, true}} {
+		l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Counted: 30, HighWatermark: 30, View: View{
+			Leader: 1, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1}, MinInsync: 1,
+			Peers: []Peer{{Member: self, MayJoin: true}, {Member: follower, MayJoin: true}},
+		}})
+		l.confirmWindow = time.Second
+		x := Fetch{Member: follower, End: 30, Counted: 30, LeaderSynced: 20, Session: Contact{Received: now}}
+		if l.Fetched(x, now).Propose != nil {
+			t.Fatalf("%s: joins with nothing synced", name)
+		}
+		x.Synced, x.LeaderSynced = c.synced, 30
+		if joins := l.Fetched(x, now).Propose != nil; joins != c.joins {
+			t.Errorf("%s: joins is %v, want %v", name, joins, c.joins)
+		}
+	}
+}
