@@ -97,14 +97,14 @@ func byPackage(mutants []mutant) [][]check {
 	return slices.SortedFunc(maps.Values(groups), func(a, b []check) int { return len(b) - len(a) })
 }
 
-// inParallel calls f for each group, one call for each core at a time.
+// inParallel calls f for each group, two calls for each core at a time: many tests wait.
 func inParallel(groups [][]check, f func([]check)) {
 	var running sync.WaitGroup
-	cores := make(chan struct{}, runtime.GOMAXPROCS(0))
+	turns := make(chan struct{}, 2*runtime.GOMAXPROCS(0))
 	for _, g := range groups {
-		cores <- struct{}{}
+		turns <- struct{}{}
 		running.Go(func() {
-			defer func() { <-cores }()
+			defer func() { <-turns }()
 			f(g)
 		})
 	}
