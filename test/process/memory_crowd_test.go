@@ -187,7 +187,13 @@ func (c *crowd) shareFetch(i int) []byte {
 
 func (c *crowd) connect(m crowdMember) crowdMember {
 	if !m.secure {
-		m.conn = dial(c.t, c.addr).Conn
+		// Real clients queue their requests on their own machines. Here a thousand full send buffers
+		// would use up the TCP memory of the broker's, and its kernel would drop everybody's packets.
+		tcp := dial(c.t, c.addr).Conn.(*net.TCPConn)
+		if err := tcp.SetWriteBuffer(128 << 10); err != nil {
+			c.t.Fatal(err)
+		}
+		m.conn = tcp
 		return m
 	}
 	conn := tls.Client(dial(c.t, c.secureAddr).Conn, c.tls)
