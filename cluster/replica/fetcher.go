@@ -162,7 +162,7 @@ func (a *fetchers) synced(p *Partition) {
 		return
 	}
 	d.f.mu.Lock()
-	fresh := p.log.SyncedEnd() > d.synced && d.begun.Load() && !d.gone
+	fresh := p.log.SyncedEnd() > d.synced && d.mayReportLocked()
 	if fresh {
 		d.f.dirtyLocked(d)
 	}

@@ -91,9 +91,13 @@ func (a *fetchers) report(p *Partition) {
 		return
 	}
 	d.f.mu.Lock()
-	if d.begun.Load() && !d.gone {
+	if d.mayReportLocked() {
 		d.f.dirtyLocked(d)
 	}
 	d.f.mu.Unlock()
 	notify(d.f.kick)
 }
+
+// mayReportLocked is false while the partition pauses: a report is a fetch, and would pass its throttle.
+// The fetch after the pause reports everything.
+func (d *followed) mayReportLocked() bool { return d.begun.Load() && !d.gone && d.until.IsZero() }
