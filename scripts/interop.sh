@@ -4,10 +4,10 @@
 #   scripts/interop.sh [regexp of test names]
 #   scripts/interop.sh --prepare     only install and compile
 #   SUITES=dir     the suites (default ../shared/suites beside this tree; absent: said in one line)
-#   BUILD=dir      where the clients are kept (default interop/build)
+#   BUILD=dir      where the clients are kept (default test/interop/build)
 set -eu
 cd "$(dirname "$0")/.."
-BUILD=$(mkdir -p "${BUILD:-interop/build}" && cd "${BUILD:-interop/build}" && pwd)
+BUILD=$(mkdir -p "${BUILD:-test/interop/build}" && cd "${BUILD:-test/interop/build}" && pwd)
 SUITES=${SUITES:-../shared/suites}
 export KCTL=${KCTL:-$PWD/bin/kctl}
 
@@ -51,32 +51,32 @@ fi
 export OLD_PYTHON=$BUILD/old-venv/bin/python
 
 mkdir -p "$BUILD/node"
-cp interop/clients/*.js interop/clients/package.json "$BUILD/node/"
+cp test/interop/clients/*.js test/interop/clients/package.json "$BUILD/node/"
 [ -e "$BUILD/node/node_modules/playwright-core" ] || (cd "$BUILD/node" && npm install --silent --no-audit --no-fund)
 export NODE_CLIENTS=$BUILD/node
 
-[ "$BUILD/jars/.complete" -nt interop/clients/pom.xml ] ||
-  { mvn -q -B -f interop/clients/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$BUILD/jars" && touch "$BUILD/jars/.complete"; }
+[ "$BUILD/jars/.complete" -nt test/interop/clients/pom.xml ] ||
+  { mvn -q -B -f test/interop/clients/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$BUILD/jars" && touch "$BUILD/jars/.complete"; }
 export KAFKA_JARS=$BUILD/jars
 export ZOOKEEPER_KAFKA_JARS=$BUILD/zookeeper-jars
-[ "$ZOOKEEPER_KAFKA_JARS/.complete" -nt interop/clients/zookeeper/pom.xml ] ||
-  { mvn -q -B -f interop/clients/zookeeper/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$ZOOKEEPER_KAFKA_JARS" &&
+[ "$ZOOKEEPER_KAFKA_JARS/.complete" -nt test/interop/clients/zookeeper/pom.xml ] ||
+  { mvn -q -B -f test/interop/clients/zookeeper/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$ZOOKEEPER_KAFKA_JARS" &&
     touch "$ZOOKEEPER_KAFKA_JARS/.complete"; }
 export OLD_KAFKA_JARS=$BUILD/old-jars
 for version in 0.10.2.2 0.11.0.3 1.1.1 2.0.1; do
   [ -e "$OLD_KAFKA_JARS/$version/.complete" ] ||
-    { mvn -q -B -f interop/clients/old/pom.xml -Dkafka="$version" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$OLD_KAFKA_JARS/$version" &&
+    { mvn -q -B -f test/interop/clients/old/pom.xml -Dkafka="$version" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$OLD_KAFKA_JARS/$version" &&
       touch "$OLD_KAFKA_JARS/$version/.complete"; }
 done
 
 if [ "${1:-}" = --prepare ]; then
-  CGO_ENABLED=1 go vet -C interop .
-  CGO_ENABLED=1 go test -C interop -c -o /dev/null .
+  CGO_ENABLED=1 go vet -C test/interop .
+  CGO_ENABLED=1 go test -C test/interop -c -o /dev/null .
   exit 0
 fi
 
 [ -x "$KCTL" ] || make build
-(cd interop && CGO_ENABLED=1 go test -count=1 -timeout 20m ${1:+-run "$1"} ./...)
+(cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 20m ${1:+-run "$1"} ./...)
 [ -z "${1:-}" ] || exit 0
 
 if [ ! -d "$SUITES" ]; then

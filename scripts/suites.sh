@@ -2,14 +2,14 @@
 # Starts a broker, or three as one cluster, and runs other people's test suites against it:
 #   [REPLICAS=3] [SECURITY=off] [ONLY=regexp of check names] scripts/suites.sh DIR [SUITE...]
 # Unless SECURITY=off, the brokers have an authorizer, SASL listeners and the users that the suites expect.
-# A check that fails must stand in interop/open-checks.txt, with the capability that it waits for; everything else that
+# A check that fails must stand in test/interop/open-checks.txt, with the capability that it waits for; everything else that
 # fails, fails the run.
 set -u
 cd "$(dirname "$0")/.."
 SUITES=$(cd "$1" && pwd); shift
 [ $# -gt 0 ] || set -- cases.sh hostile.py kcat.sh
 KCTL=${KCTL:-$PWD/bin/kctl}
-OPEN=$PWD/interop/open-checks.txt
+OPEN=$PWD/test/interop/open-checks.txt
 DIR=$(mktemp -d)
 PORT=${PORT:-29092}
 export REPLICAS=${REPLICAS:-1}
@@ -76,6 +76,6 @@ for suite in "$@"; do
     kill -0 "${pids[n - 1]}" 2>/dev/null || { echo "broker $n ended during $suite"; tail -n 50 "$DIR/log$n"; exit 1; }
   done
 done
-echo "$open checks wait for later capabilities (interop/open-checks.txt)"
+echo "$open checks wait for later capabilities (test/interop/open-checks.txt)"
 echo "$passed passed, $failed failed"
 [ "$failed" -eq 0 ]

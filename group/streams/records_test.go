@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/group/codec"
 )
 
-// kafkasRecords returns what Apache Kafka 4.4 wrote while it ran interop/clients/StreamsCheck.java and then deleted the group.
+// kafkasRecords returns what Apache Kafka 4.4 wrote while it ran test/interop/clients/StreamsCheck.java and then deleted the group.
 func kafkasRecords(t testing.TB) (records []*group.KindRecord) {
 	text, err := os.ReadFile("testdata/kafka-4.4.hex")
 	if err != nil {

@@ -65,6 +65,6 @@ func allSources(t *testing.T) []source {
 func sources(t *testing.T) []source {
 	t.Helper()
 	return slices.DeleteFunc(allSources(t), func(s source) bool {
-		return s.isTest() || s.isGenerated() || covers("interop/...", s.pkg)
+		return s.isTest() || s.isGenerated() || covers("test/interop/...", s.pkg)
 	})
 }

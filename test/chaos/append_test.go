@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/check"
+	"github.com/karstlog/karst/test/check"
 )
 
 // TestListAppendUnderKills reads partitions and appends to them in transactions while the coordinator of transactions,

@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/karstlog/karst/internal/check"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/check"
 )
 
 const topic = "chaos"

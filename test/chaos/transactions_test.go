@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/check"
+	"github.com/karstlog/karst/test/check"
 )
 
 // amount of a record: each transfer takes from one partition what it gives to another.

@@ -5,10 +5,10 @@ import (
 	"math"
 	"strconv"
 
-	"github.com/karstlog/karst/internal/check"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/producer"
+	"github.com/karstlog/karst/test/check"
 )
 
 // rec is what one offset holds, as the checks see it.

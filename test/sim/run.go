@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/check"
+	"github.com/karstlog/karst/test/check"
 )
 
 // Result is the outcome of a run.

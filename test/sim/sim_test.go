@@ -22,7 +22,7 @@ var (
 var regressions = []uint64{8, 14, 31, 42, 60, 73, 91, 272, 314, 1959}
 
 // TestSimulation runs many seeds, and a part as many with transactions, compaction, and both. A failure
-// names its seed: go test ./internal/sim -run TestSimulation -seed=N tells all.
+// names its seed: go test ./test/sim -run TestSimulation -seed=N tells all.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
 		r := Run(Draw(*one), os.Stdout)

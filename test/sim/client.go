@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/check"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
+	"github.com/karstlog/karst/test/check"
 )
 
 // clientHost is the host of the first client; the others follow.

@@ -1,4 +1,4 @@
-module github.com/karstlog/karst/interop
+module github.com/karstlog/karst/test/interop
 
 go 1.26.0
 
@@ -40,4 +40,4 @@ require (
 	golang.org/x/sys v0.50.0 // indirect
 )
 
-replace github.com/karstlog/karst => ../
+replace github.com/karstlog/karst => ../../

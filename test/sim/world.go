@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/check"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/test/check"
 )
 
 // World is one simulated run.

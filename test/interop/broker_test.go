@@ -21,7 +21,7 @@ func kctl(t *testing.T) string {
 	t.Helper()
 	path := os.Getenv("KCTL")
 	if path == "" {
-		path = filepath.Join("..", "bin", "kctl")
+		path = filepath.Join("..", "..", "bin", "kctl")
 	}
 	path, err := filepath.Abs(path)
 	if err != nil {
