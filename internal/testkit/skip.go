@@ -1,0 +1,26 @@
+package testkit
+
+import (
+	"fmt"
+	"os"
+	"testing"
+)
+
+// Slow leaves a test out of `make test`, which passes -short. `make test-all` runs it.
+func Slow(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow: `make test-all` runs it")
+	}
+}
+
+// Unable skips a test that needs root or git history and lacks it. With KARST_NO_SKIP=1 the test
+// fails instead, so that a machine which should run everything cannot pass by running nothing.
+func Unable(t testing.TB, format string, args ...any) {
+	t.Helper()
+	reason := fmt.Sprintf(format, args...)
+	if os.Getenv("KARST_NO_SKIP") == "1" {
+		t.Fatalf("KARST_NO_SKIP=1 forbids skipping this test: %s", reason)
+	}
+	t.Skip(reason)
+}
