@@ -13,7 +13,7 @@ type Broker struct {
 	// Advertised holds the address advertised for each of Listeners, in the same order (advertised.listeners). Host is empty
 	// for a wildcard listener without an advertised address; settings.Load fills it in. Port 0 means the bound port.
 	Advertised []Listener
-	HTTPAddr   string // karst.http.addr, host:port; empty: not opened
+	HTTPAddr   string // karst.http.addr without its scheme, host:port; empty: not opened
 	Console    bool   // karst.console
 	// PublicMetrics is karst.metrics.public.
 	PublicMetrics bool
@@ -24,7 +24,7 @@ type Broker struct {
 
 	// OptionalAddrs are default addresses among Listeners and HTTPAddr: if one is in use, the broker starts without it.
 	OptionalAddrs []string
-	Logins        map[string]Login // by listener name; a PLAINTEXT listener has no entry
+	Logins        map[string]Login // by listener name, and HTTPListener; a PLAINTEXT listener has no entry
 
 	Data    string   // karst.data: holds raft/, and log/ unless LogDirs is set
 	LogDirs []string // log.dirs or log.dir, else Data/log

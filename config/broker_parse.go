@@ -23,7 +23,6 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		ClusterName:   p.string("karst.cluster.name"),
 		ClusterID:     p.string("karst.cluster.id"),
 		PublicMetrics: p.bool("karst.metrics.public"),
-		HTTPAddr:      p.string("karst.http.addr"),
 		Console:       p.bool("karst.console"),
 
 		ConsoleRecords: p.bool("karst.console.records"),
@@ -50,6 +49,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	p.directories(b)
 	p.listeners(b)
 	p.logins(b)
+	p.http(b)
 	p.accounts(b)
 	b.Cluster = p.cluster(b.Listeners)
 	var err error

@@ -34,6 +34,8 @@ func parseValid(t Type, valid string) (checker, error) {
 		return checkBytes, nil
 	case "HOST:PORT":
 		return checkAddress, nil
+	case "[https://]HOST:PORT":
+		return checkHTTPAddress, nil
 	}
 	set, anyCase := strings.CutPrefix(valid, "(case insensitive) ")
 	list, alternative, _ := strings.Cut(set, " or ")

@@ -177,11 +177,12 @@ func put[V any](m *map[string]V, key string, value V) {
 	(*m)[key] = value
 }
 
-func (s prefixed) tls(withSASL bool) *TLS {
+// stores reads the ssl.* settings as they are written.
+func (s prefixed) stores() *TLS {
 	const store, chain = "ssl.keystore.location", "ssl.keystore.certificate.chain"
 	const keyFile, key = "karst.ssl.key.location", "ssl.keystore.key"
 	const trustStore, trusted, clientAuth = "ssl.truststore.location", "ssl.truststore.certificates", "ssl.client.auth"
-	t := &TLS{
+	return &TLS{
 		KeyStore: s.unless(store, chain), ChainPEM: s.unless(chain, store),
 		KeyFile: s.unless(keyFile, key, store), KeyPEM: s.unless(key, keyFile, store),
 		TrustStore: s.unless(trustStore, trusted), TrustPEM: s.unless(trusted, trustStore),
@@ -198,6 +199,11 @@ func (s prefixed) tls(withSASL bool) *TLS {
 		AllowDNChanges:     s.bool("ssl.allow.dn.changes"),
 		AllowSANChanges:    s.bool("ssl.allow.san.changes"),
 	}
+}
+
+func (s prefixed) tls(withSASL bool) *TLS {
+	const trustStore, clientAuth = "ssl.truststore.location", "ssl.client.auth"
+	t := s.stores()
 	if withSASL && t.ClientAuth != "none" && !s.overrides(clientAuth) { // KIP-684
 		s.p.warn("as in Kafka, a SASL_SSL listener asks for certificates only with "+s.prefixes[0]+clientAuth+"="+t.ClientAuth, clientAuth)
 		t.ClientAuth = "none"

@@ -143,11 +143,16 @@ func checkForm(v *visit, limit int64) error {
 // cookieName includes the port, because brokers on one host share the browser's cookies.
 func cookieName(r *http.Request) string { return "karst" + (&url.URL{Host: r.Host}).Port() }
 
+// overTLS reports whether the browser uses HTTPS, to this broker or to a proxy.
+func overTLS(r *http.Request) bool {
+	return r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https"
+}
+
 func newCookie(v *visit) {
 	v.cookie = rand.Text()
 	http.SetCookie(v.w, &http.Cookie{
 		Name: cookieName(v.r), Value: v.cookie, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
-		Secure: v.r.Header.Get("X-Forwarded-Proto") == "https",
+		Secure: overTLS(v.r),
 	})
 }
 

@@ -70,6 +70,7 @@ func (n *Node) openConsole(ctx context.Context, parts *stages) error {
 		return fmt.Errorf("console: %w", err)
 	}
 	n.http = l
+	served := withTLS(n, l)
 	server := &http.Server{
 		Handler: withPages(n, n.Handler()), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 5 * time.Minute,
 		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
@@ -77,7 +78,7 @@ func (n *Node) openConsole(ctx context.Context, parts *stages) error {
 	parts.start("console", func(ctx context.Context) error {
 		stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 		defer stop()
-		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+		if err := server.Serve(served); !errors.Is(err, http.ErrServerClosed) {
 			return err
 		}
 		return nil

@@ -4,6 +4,8 @@ package checkcmd
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -17,6 +19,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/security/certs"
 )
 
 // Critical is the Nagios exit status of a failed check.
@@ -34,17 +38,28 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "health",
 		Usage: "check whether a broker is ready for clients",
-		Description: cmdline.Describe("Asks /readyz. Meant for the broker on the same machine or in the same container.",
+		Description: cmdline.Describe("Asks /readyz. Meant for the broker on the same machine or in the same container. "+
+			"It finds out whether the port uses TLS. It sends no secret, and verifies the certificate only with --ca.",
 			"kctl check health",
-			"kctl check health --http-addr 127.0.0.1:9744 --timeout 10s"),
+			"kctl check health --http-addr 127.0.0.1:9744 --timeout 10s",
+			"kctl check health --http-addr https://k1:9644 --ca certs/ca.pem"),
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "http-addr", Usage: "`HOST:PORT` of the broker's --http-addr (default: KARST_HTTP_ADDR, else 127.0.0.1:9644)"},
+			&cli.StringFlag{
+				Name:  "http-addr",
+				Usage: "the broker's `[https://]HOST:PORT` (default: KARST_HTTP_ADDR, else 127.0.0.1:9644)",
+			},
+			&cli.StringFlag{Name: "ca", Usage: "use TLS, and trust only the certificates in this PEM `FILE`"},
 			&cli.DurationFlag{Name: "timeout", Value: 5 * time.Second, Usage: "how long to wait for its answer"},
 		},
 		Action: func(c *cli.Context) error {
 			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 			defer cancel()
-			reasons, err := askReady(ctx, dialable(cmp.Or(c.String("http-addr"), s.Getenv("KARST_HTTP_ADDR"), "127.0.0.1:9644")))
+			roots, err := certs.Config{TrustStore: c.String("ca")}.LoadTrust()
+			if err != nil {
+				return AsUnknown(err)
+			}
+			addr, secure := config.CutHTTPScheme(cmp.Or(c.String("http-addr"), s.Getenv("KARST_HTTP_ADDR"), "127.0.0.1:9644"))
+			reasons, err := askReady(ctx, dialable(addr), secure || roots != nil, roots)
 			if err != nil {
 				return &exit.Error{Status: Critical, Text: "CRITICAL: no answer", Err: err}
 			}
@@ -65,17 +80,29 @@ func dialable(addr string) string {
 	return addr
 }
 
-// askReady returns why a broker is not ready; nothing when it is.
-func askReady(ctx context.Context, addr string) ([]string, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/readyz", nil)
+// askReady returns why a broker is not ready; nothing when it is. Without roots it accepts any
+// certificate, as the probes of Kubernetes do: a probe dials an address that no certificate names.
+func askReady(ctx context.Context, addr string, secure bool, roots *x509.CertPool) ([]string, error) {
+	url := "http://" + addr + "/readyz"
+	if secure {
+		url = "https://" + addr + "/readyz"
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := http.DefaultClient.Do(req)
+	client := http.Client{Transport: &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
+		TLSClientConfig: &tls.Config{RootCAs: roots, InsecureSkipVerify: roots == nil},
+	}}
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusBadRequest && !secure { // how a TLS port answers plain text
+		return askReady(ctx, addr, true, roots)
+	}
 	var answer struct {
 		Ready   bool     `json:"ready"`
 		Reasons []string `json:"reasons"`

@@ -1,6 +1,7 @@
 package checkcmd
 
 import (
+	"crypto/x509"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -15,7 +16,7 @@ func TestCheckHealthSaysWhatTheBrokerSays(t *testing.T) {
 	}
 	for body, want := range answers {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(body)) }))
-		reasons, err := askReady(t.Context(), server.Listener.Addr().String())
+		reasons, err := askReady(t.Context(), server.Listener.Addr().String(), false, nil)
 		server.Close()
 		if err != nil || strings.Join(reasons, ";") != want {
 			t.Errorf("%s: %v, %v", body, reasons, err)
@@ -23,7 +24,27 @@ func TestCheckHealthSaysWhatTheBrokerSays(t *testing.T) {
 	}
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	if _, err := askReady(t.Context(), server.Listener.Addr().String()); err == nil {
+	if _, err := askReady(t.Context(), server.Listener.Addr().String(), false, nil); err == nil {
 		t.Error("something that is no broker is healthy")
+	}
+}
+
+func TestCheckHealthFindsTLS(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte(`{"ready":true}`))
+	}))
+	defer server.Close()
+	addr, right := server.Listener.Addr().String(), x509.NewCertPool()
+	right.AddCert(server.Certificate())
+	for _, secure := range []bool{false, true} {
+		if reasons, err := askReady(t.Context(), addr, secure, nil); err != nil || reasons != nil {
+			t.Errorf("https:// given: %v: %v, %v", secure, reasons, err)
+		}
+	}
+	if _, err := askReady(t.Context(), addr, true, right); err != nil {
+		t.Error(err)
+	}
+	if _, err := askReady(t.Context(), addr, true, x509.NewCertPool()); err == nil {
+		t.Error("a certificate of another CA is accepted")
 	}
 }

@@ -18,6 +18,7 @@ type banner struct {
 	headline              string
 	clients               []string
 	http, cluster, gossip string // empty: not open
+	httpURL               string
 	console               bool
 	partitions            int
 	next                  []string
@@ -54,12 +55,24 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 		if b.http = a.String(); a.IP.IsUnspecified() {
 			b.http = "localhost:" + strconv.Itoa(a.Port)
 		}
+		if b.httpURL = "http://" + b.http; c.HTTPS() {
+			b.httpURL = "https://" + net.JoinHostPort(certifiedHost(c, a), strconv.Itoa(a.Port))
+		}
 	}
 	b.next = []string{
 		"echo hello | " + program + " produce greetings" + bootstrap,
 		program + " consume greetings" + bootstrap + " -s start --exit",
 	}
 	return b
+}
+
+// certifiedHost is the host that the HTTP port's certificate most likely names: the one that was
+// given, or for a wildcard the one that clients are told.
+func certifiedHost(c *config.Broker, bound *net.TCPAddr) string {
+	if host, _, err := net.SplitHostPort(c.HTTPAddr); err == nil && !bound.IP.IsUnspecified() {
+		return host
+	}
+	return c.Advertised[0].Host
 }
 
 // kafkaReadyLines are the lines of Kafka's log that testcontainers and start scripts wait for.
@@ -79,9 +92,9 @@ func (b banner) summary() string {
 		fmt.Fprintf(w, "  clients   %s\n", line)
 	}
 	if b.http != "" {
-		fmt.Fprintf(w, "  health    http://%s/readyz\n  metrics   http://%[1]s/metrics\n", b.http)
+		fmt.Fprintf(w, "  health    %s/readyz\n  metrics   %[1]s/metrics\n", b.httpURL)
 		if b.console {
-			fmt.Fprintf(w, "  console   http://%s/\n", b.http)
+			fmt.Fprintf(w, "  console   %s/\n", b.httpURL)
 		}
 	}
 	if b.cluster != "" {

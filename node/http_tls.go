@@ -1,0 +1,17 @@
+package node
+
+import "net"
+
+// withTLS adds TLS to the HTTP port, or warns if logins would cross the network without it.
+func withTLS(n *Node, l net.Listener) net.Listener {
+	if c := n.o.Config; httpNeedsLogin(n) && !c.HTTPS() && !n.loopbackHTTP() && (c.Console || !c.PublicMetrics) {
+		n.log.Warn("passwords cross the network in clear text on the HTTP port; set karst.http.addr=https://"+c.HTTPAddr,
+			"addr", l.Addr().String())
+	}
+	return n.logins.HTTPS(l)
+}
+
+// httpNeedsLogin reports whether security is on.
+func httpNeedsLogin(n *Node) bool {
+	return n.o.Config.Authenticates() || n.o.Config.Authorization.Enabled
+}
