@@ -15,7 +15,7 @@ import (
 // of its transactional id, with an epoch that fences the previous producer, whose open transaction is aborted first.
 // v3 id and epoch to go on with (KIP-360) · v4 PRODUCER_FENCED (KIP-588) · v5 TRANSACTION_ABORTABLE (KIP-890)
 
-// ProducerIDs allocates producer ids that are unique in the cluster. cluster.Cluster implements it.
+// ProducerIDs allocates producer ids that are unique in the cluster. *cluster.Member implements it.
 type ProducerIDs interface {
 	ProducerID(ctx context.Context) (int64, error)
 }

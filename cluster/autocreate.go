@@ -34,20 +34,20 @@ func newAutoCreator() *autoCreator {
 
 // AutoCreate creates topics in the background, with the default numbers of partitions and replicas. It reports no result: clients
 // poll the metadata until the topic exists. The caller checks auto.create.topics.enable and the client's rights.
-func (c *Cluster) AutoCreate(names []string) {
-	im := c.Image()
+func (a *Admin) AutoCreate(names []string) {
+	im := a.log.quorum.Image()
 	for _, name := range names {
 		if _, exists := im.NearTopic(name); exists || metadata.CheckTopicName(name) != nil {
 			continue
 		}
-		c.CreateLater(controller.NewTopic{Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default})
+		a.CreateLater(controller.NewTopic{Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default})
 	}
 }
 
 // CreateLater creates one topic in the background. Internal topics are created this way on first use.
-func (c *Cluster) CreateLater(t controller.NewTopic) {
-	if !c.auto.add(t) {
-		c.metrics.autoCreateDropped.Inc()
+func (a *Admin) CreateLater(t controller.NewTopic) {
+	if !a.auto.add(t) {
+		a.metrics.autoCreateDropped.Inc()
 	}
 }
 
@@ -85,28 +85,28 @@ func (a *autoCreator) forget(topics []controller.NewTopic) {
 	}
 }
 
-func (c *Cluster) runAutoCreate(ctx context.Context) {
+func (a *Admin) runAutoCreate(ctx context.Context) {
 	for {
 		select {
-		case <-c.auto.wake:
+		case <-a.auto.wake:
 		case <-ctx.Done():
 			return
 		}
-		topics := c.auto.take()
-		c.autoCreate(ctx, topics)
-		c.auto.forget(topics)
+		topics := a.auto.take()
+		a.autoCreate(ctx, topics)
+		a.auto.forget(topics)
 	}
 }
 
-func (c *Cluster) autoCreate(ctx context.Context, topics []controller.NewTopic) {
+func (a *Admin) autoCreate(ctx context.Context, topics []controller.NewTopic) {
 	ctx, cancel := context.WithTimeout(ctx, autoCreateTimeout)
 	defer cancel()
-	for i, r := range c.CreateTopics(ctx, topics, CreateOptions{}) {
+	for i, r := range a.CreateTopics(ctx, topics, CreateOptions{}) {
 		switch {
 		case r.Err == nil:
-			c.o.Logger.Info("topic created on first use", "topic", topics[i].Name)
+			a.logger.Info("topic created on first use", "topic", topics[i].Name)
 		case !errors.As(r.Err, new(*metadata.TopicExistsError)):
-			c.o.Logger.Debug("topic not created on first use", "topic", topics[i].Name, "err", r.Err)
+			a.logger.Debug("topic not created on first use", "topic", topics[i].Name, "err", r.Err)
 		}
 	}
 }

@@ -1,6 +1,9 @@
-// Package cluster makes this node a member of its cluster. It registers the broker, sends heartbeats, runs the controller loop,
-// serves admin requests and hands out producer ids. Package controller makes each decision on the current image, and this package
-// proposes it to the metadata log. After a conflict with a concurrent change it decides again.
+// Package cluster connects this node to its cluster. It has three parts. Member keeps this broker
+// registered and alive. The controller loop acts while this node leads the metadata log. Admin makes
+// the changes that users ask for, on any broker.
+//
+// Package controller makes each decision on the current image, and this package proposes it to the
+// metadata log. After a conflict with a concurrent change it decides again.
 package cluster
 
 import (
@@ -57,25 +60,15 @@ type Options struct {
 	Mono func() time.Time
 }
 
-// Cluster is this node's membership. Its methods may be called from any goroutine; AutoCreate and ProducerID need Run.
+// Cluster builds and runs the three parts. They depend on each other in one direction: Admin uses
+// the controller loop, and both use Member. All methods may be called from any goroutine.
 type Cluster struct {
-	o        Options
-	auto     *autoCreator
-	ids      *producerIDs
-	metrics  *metrics
-	lease    *Lease
-	liveness *liveness
-	diverged chan error // capacity 1: this broker's image differs from the majority's
-	expelled expulsions
-	// unwritable are the brokers whose last heartbeat said that they cannot write.
-	unwritable brokerSet
+	*Member
+	*Admin
+	loop *controllerLoop
 
-	mu struct {
-		sync.Mutex
-		incarnation uuid.UUID                // as registered; zero before
-		registered  *metadata.RegisterBroker // what was registered; nil before
-		leaving     bool
-	}
+	metrics  *metrics
+	registry prometheus.Registerer
 }
 
 // New makes a Cluster. It starts nothing.
@@ -93,22 +86,17 @@ func New(o Options) (*Cluster, error) {
 		o.Mono = time.Now
 	}
 	lease := newLease(o.Mono)
-	c := &Cluster{
-		o: o, auto: newAutoCreator(), ids: newProducerIDs(), metrics: newMetrics(lease), lease: lease,
-		liveness: newLiveness(o.Mono()), diverged: make(chan error, 1),
-	}
-	if o.Peers != nil {
-		o.Peers.OnGone(c.gone)
-		o.Peers.CheckLevels(c.admit)
-	}
-	o.Quorum.SetSupport(c.Support)
-	return c, c.metrics.register(o.Registry)
+	counts := newMetrics(lease)
+	m := newMember(o, lease, counts)
+	loop := newControllerLoop(o, m, counts)
+	c := &Cluster{Member: m, Admin: newAdmin(o, loop, counts), loop: loop, metrics: counts, registry: o.Registry}
+	return c, counts.register(o.Registry)
 }
 
 // Run creates topics and loads producer ids in the background until ctx ends. With Peers it also sends heartbeats, and acts as the
 // controller while it leads the metadata log. After *ReplacedError or *DivergedError the process must stop.
 func (c *Cluster) Run(ctx context.Context) error {
-	defer c.metrics.unregister(c.o.Registry)
+	defer c.metrics.unregister(c.registry)
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var wg sync.WaitGroup
@@ -117,7 +105,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	if !c.alone() {
 		wg.Go(func() { c.lease.run(ctx) })
 		wg.Go(func() { c.runLease(ctx) })
-		wg.Go(func() { c.runController(ctx) })
+		wg.Go(func() { c.loop.run(ctx) })
 		for _, run := range []func(context.Context) error{c.runHeartbeats, c.runMembership, c.awaitMetadataDivergence} {
 			wg.Go(func() {
 				if err := run(ctx); err != nil {
@@ -133,9 +121,42 @@ func (c *Cluster) Run(ctx context.Context) error {
 	return nil
 }
 
-func (c *Cluster) awaitMetadataDivergence(ctx context.Context) error {
+// Member is this broker's place in the cluster. It registers the broker, sends and answers
+// heartbeats, holds the write lease, hands out producer ids and proposes the ISRs of the partitions
+// that this broker leads. ProducerID needs Cluster.Run.
+type Member struct {
+	o        Options
+	log      *metadataLog
+	ids      *producerIDs
+	lease    *Lease
+	liveness *liveness
+	diverged chan error // capacity 1: this broker's image differs from the majority's
+	metrics  *metrics
+
+	mu struct {
+		sync.Mutex
+		incarnation uuid.UUID                // as registered; zero before
+		registered  *metadata.RegisterBroker // what was registered; nil before
+		leaving     bool
+	}
+}
+
+func newMember(o Options, lease *Lease, counts *metrics) *Member {
+	m := &Member{
+		o: o, log: newMetadataLog(o), ids: newProducerIDs(), lease: lease, liveness: newLiveness(o.Mono()),
+		diverged: make(chan error, 1), metrics: counts,
+	}
+	if o.Peers != nil {
+		o.Peers.OnGone(m.gone)
+		o.Peers.CheckLevels(m.admit)
+	}
+	o.Quorum.SetSupport(m.Support)
+	return m
+}
+
+func (m *Member) awaitMetadataDivergence(ctx context.Context) error {
 	select {
-	case err := <-c.diverged:
+	case err := <-m.diverged:
 		return err
 	case <-ctx.Done():
 		return nil
@@ -143,7 +164,7 @@ func (c *Cluster) awaitMetadataDivergence(ctx context.Context) error {
 }
 
 // Image is the cluster as this node knows it.
-func (c *Cluster) Image() *metadata.Image { return c.o.Quorum.Image() }
+func (m *Member) Image() *metadata.Image { return m.o.Quorum.Image() }
 
 // ForeignClusterError means that this node's directories belong to another cluster than its metadata log.
 type ForeignClusterError struct{ Directories, Log uuid.UUID }
@@ -158,23 +179,23 @@ const registerTimeout = 10 * time.Second
 // Register records this broker's listeners, rack and incarnation in the metadata log. The incarnation is random unless b or
 // Options.Start has one. The first broker also sets the cluster id. Register waits for a quorum leader, and up to registerTimeout
 // while another process has this broker's id (*metadata.BrokerInUseError).
-func (c *Cluster) Register(ctx context.Context, b metadata.Broker) error {
-	cmd, err := c.registration(b)
+func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
+	cmd, err := m.registration(b)
 	if err != nil {
 		return err
 	}
-	for begin := c.o.Mono(); ; {
-		err := c.register(ctx, cmd)
+	for begin := m.o.Mono(); ; {
+		err := m.register(ctx, cmd)
 		if err == nil {
 			break
 		}
-		if !errors.As(err, new(*metadata.BrokerInUseError)) || c.o.Mono().Sub(begin) > registerTimeout {
+		if !errors.As(err, new(*metadata.BrokerInUseError)) || m.o.Mono().Sub(begin) > registerTimeout {
 			return err
 		}
 		// This process leads the metadata log under this id, so the old registration is stale.
-		if old, ok := c.Image().Broker(cmd.Broker.ID); ok && c.o.Quorum.IsLeader() {
-			if fence, ok := c.View().Fence(old.ID); ok {
-				c.propose(ctx, []metadata.Command{fence})
+		if old, ok := m.Image().Broker(cmd.Broker.ID); ok && m.o.Quorum.IsLeader() {
+			if fence, ok := m.View().Fence(old.ID); ok {
+				m.log.propose(ctx, []metadata.Command{fence})
 				continue
 			}
 		}
@@ -182,45 +203,45 @@ func (c *Cluster) Register(ctx context.Context, b metadata.Broker) error {
 			return err
 		}
 	}
-	c.mu.Lock()
-	c.mu.incarnation, c.mu.registered = cmd.Broker.Incarnation, &cmd
-	c.mu.Unlock()
-	if me, ok := c.Image().Broker(cmd.Broker.ID); ok && me.Incarnation == cmd.Broker.Incarnation {
-		c.ids.put(me.ProducerIDs)
+	m.mu.Lock()
+	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
+	m.mu.Unlock()
+	if me, ok := m.Image().Broker(cmd.Broker.ID); ok && me.Incarnation == cmd.Broker.Incarnation {
+		m.ids.put(me.ProducerIDs)
 	}
-	if c.o.Confirm != nil {
-		return c.o.Confirm()
+	if m.o.Confirm != nil {
+		return m.o.Confirm()
 	}
 	return nil
 }
 
-func (c *Cluster) registration(b metadata.Broker) (metadata.RegisterBroker, error) {
-	b.ID, b.RaftServer = c.o.BrokerID, c.o.Quorum.ServerID()
+func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error) {
+	b.ID, b.RaftServer = m.o.BrokerID, m.o.Quorum.ServerID()
 	if b.Incarnation.IsZero() {
-		b.Incarnation = c.o.Start.Incarnation
+		b.Incarnation = m.o.Start.Incarnation
 	}
 	if b.Incarnation.IsZero() {
 		var err error
-		if b.Incarnation, err = uuid.New(c.o.Random); err != nil {
+		if b.Incarnation, err = uuid.New(m.o.Random); err != nil {
 			return metadata.RegisterBroker{}, err
 		}
 	}
-	proof := c.o.Start.Proof
-	if c.o.Proof != nil {
-		proof = c.o.Proof()
+	proof := m.o.Start.Proof
+	if m.o.Proof != nil {
+		proof = m.o.Proof()
 	}
-	layers := config.Layers{Static: c.o.Static}
+	layers := config.Layers{Static: m.o.Static}
 	durability, _ := layers.TopicValue("karst.durability")
 	return metadata.RegisterBroker{
-		Broker: b, Starts: c.o.Start.Known, Proof: proof, Fsync: durability.Value == "fsync",
+		Broker: b, Starts: m.o.Start.Known, Proof: proof, Fsync: durability.Value == "fsync",
 	}, nil
 }
 
-func (c *Cluster) register(ctx context.Context, cmd metadata.RegisterBroker) error {
-	id := c.o.ClusterID
+func (m *Member) register(ctx context.Context, cmd metadata.RegisterBroker) error {
+	id := m.o.ClusterID
 	if id.IsZero() {
 		var err error
-		if id, err = uuid.New(c.o.Random); err != nil {
+		if id, err = uuid.New(m.o.Random); err != nil {
 			return err
 		}
 	}
@@ -230,43 +251,60 @@ func (c *Cluster) register(ctx context.Context, cmd metadata.RegisterBroker) err
 		cmd,
 		metadata.AllocateProducerIDs{Broker: cmd.Broker.ID, Incarnation: cmd.Broker.Incarnation, Count: producerIDBlock},
 	}
-	if c.alone() { // it runs no controller loop
-		cmds = append(cmds, c.levelChange()...)
+	if m.alone() { // it runs no controller loop
+		cmds = append(cmds, m.levelChange()...)
 	}
-	errs := c.propose(ctx, cmds)
+	errs := m.log.propose(ctx, cmds)
 	if err := errors.Join(errs[1:]...); err != nil {
 		return err
 	}
-	if have := c.Image().ClusterID(); !c.o.ClusterID.IsZero() && have != c.o.ClusterID {
-		return &ForeignClusterError{Directories: c.o.ClusterID, Log: have}
+	if have := m.Image().ClusterID(); !m.o.ClusterID.IsZero() && have != m.o.ClusterID {
+		return &ForeignClusterError{Directories: m.o.ClusterID, Log: have}
 	}
 	return nil
 }
 
 // Incarnation identifies this start of the process. It is zero before Register.
-func (c *Cluster) Incarnation() uuid.UUID {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.mu.incarnation
+func (m *Member) Incarnation() uuid.UUID {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.incarnation
 }
 
 // View returns the current input for the decisions of package controller.
-func (c *Cluster) View() controller.View {
-	return controller.View{
-		Image: c.Image(), Self: c.o.BrokerID, Static: c.o.Static, Defaults: c.o.Config.Topics, Unwritable: c.unwritable.list(),
+func (m *Member) View() controller.View { return m.log.view() }
+
+// Leader is the broker that leads the metadata log, if one does.
+func (m *Member) Leader() (metadata.BrokerID, bool) { return m.o.Quorum.Leader() }
+
+// Admin makes the changes that users ask for: topics, settings, reassignments, elections, brokers and
+// security. It works on any broker, because each command carries its own precondition. AutoCreate and
+// CreateLater need Cluster.Run.
+type Admin struct {
+	log     *metadataLog
+	member  *Member
+	loop    *controllerLoop
+	peers   Peers // nil: this broker is alone
+	auto    *autoCreator
+	random  io.Reader
+	logger  *slog.Logger
+	metrics *metrics
+}
+
+func newAdmin(o Options, loop *controllerLoop, counts *metrics) *Admin {
+	return &Admin{
+		log: loop.log, member: loop.member, loop: loop, peers: o.Peers, auto: newAutoCreator(), random: o.Random,
+		logger: o.Logger, metrics: counts,
 	}
 }
 
-// Leader is the broker that leads the metadata log, if one does.
-func (c *Cluster) Leader() (metadata.BrokerID, bool) { return c.o.Quorum.Leader() }
-
 // draw generates the random values for a new topic.
-func (c *Cluster) draw() (controller.Draw, error) {
-	id, err := uuid.New(c.o.Random)
+func (a *Admin) draw() (controller.Draw, error) {
+	id, err := uuid.New(a.random)
 	if err != nil {
 		return controller.Draw{}, err
 	}
 	var b [8]byte
-	_, err = io.ReadFull(c.o.Random, b[:])
+	_, err = io.ReadFull(a.random, b[:])
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -42,7 +45,7 @@ type Start struct {
 type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, end int64, ok bool)
 
 // alone reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.
-func (c *Cluster) alone() bool { return c.o.Peers == nil }
+func (m *Member) alone() bool { return m.o.Peers == nil }
 
 const (
 	// The controller checks liveness every suspectCheckInterval while some broker is silent, otherwise every idleCheckInterval. A
@@ -57,14 +60,37 @@ const (
 	maxChanges = 1000
 )
 
-// runController makes the decisions of a cluster while this node leads its metadata log.
-func (c *Cluster) runController(ctx context.Context) {
+// controllerLoop does the controller's work while this node leads the metadata log: it fences dead
+// brokers, elects leaders and changes the quorum. It exists on every broker, since any may be next.
+// What must not outlive one term is in controllerTerm.
+type controllerLoop struct {
+	log      *metadataLog
+	quorum   *quorum.Quorum
+	member   *Member
+	liveness *liveness // the member fills it from heartbeats and gossip
+	peers    Peers
+	expelled expulsions
+	config   *config.Broker
+	mono     func() time.Time
+	logger   *slog.Logger
+	metrics  *metrics
+}
+
+func newControllerLoop(o Options, m *Member, counts *metrics) *controllerLoop {
+	return &controllerLoop{
+		log: m.log, quorum: o.Quorum, member: m, liveness: m.liveness, peers: o.Peers, config: o.Config, mono: o.Mono,
+		logger: o.Logger, metrics: counts,
+	}
+}
+
+// run makes the decisions of a cluster while this node leads its metadata log.
+func (c *controllerLoop) run(ctx context.Context) {
 	timer := time.NewTicker(standbyInterval)
 	defer timer.Stop()
 	for {
-		changed := c.o.Quorum.LeadershipChanged()
-		if c.o.Quorum.IsLeader() {
-			c.control(ctx, c.o.Quorum.Term())
+		changed := c.quorum.LeadershipChanged()
+		if c.quorum.IsLeader() {
+			c.control(ctx, c.quorum.Term())
 		}
 		select {
 		case <-changed:
@@ -76,14 +102,14 @@ func (c *Cluster) runController(ctx context.Context) {
 }
 
 // control runs one term as controller. It begins with a barrier, so that it sees all decisions of earlier controllers.
-func (c *Cluster) control(ctx context.Context, term uint64) {
+func (c *controllerLoop) control(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := c.o.Quorum.Barrier(ctx); err != nil || !c.leads(term) {
+	if err := c.quorum.Barrier(ctx); err != nil || !c.leads(term) {
 		return
 	}
-	c.o.Logger.Info("this broker is the controller", "term", term)
-	c.liveness.begin(c.o.Mono())
+	c.logger.Info("this broker is the controller", "term", term)
+	c.liveness.begin(c.mono())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
@@ -94,7 +120,7 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 	defer look.Stop()
 	defer tidy.Stop()
 	for {
-		changed := c.o.Quorum.LeadershipChanged()
+		changed := c.quorum.LeadershipChanged()
 		if !c.leads(term) {
 			break
 		}
@@ -121,14 +147,16 @@ func (c *Cluster) control(ctx context.Context, term uint64) {
 		}
 	}
 	c.metrics.behind.Set(0)
-	c.o.Logger.Info("this broker is no longer the controller", "term", term)
+	c.logger.Info("this broker is no longer the controller", "term", term)
 }
 
-func (c *Cluster) leads(term uint64) bool { return c.o.Quorum.IsLeader() && c.o.Quorum.Term() == term }
+func (c *controllerLoop) leads(term uint64) bool {
+	return c.quorum.IsLeader() && c.quorum.Term() == term
+}
 
 // watch forwards metadata changes. The first delta covers the whole image.
-func (c *Cluster) watch(ctx context.Context, changes chan<- metadata.Delta) {
-	sub := c.o.Quorum.Subscribe()
+func (c *controllerLoop) watch(ctx context.Context, changes chan<- metadata.Delta) {
+	sub := c.quorum.Subscribe()
 	defer sub.Close()
 	for {
 		_, d, err := sub.Next(ctx)
@@ -149,7 +177,7 @@ func (c *Cluster) watch(ctx context.Context, changes chan<- metadata.Delta) {
 // controllerTerm is one term as controller. One goroutine calls its methods. It must check liveness often, so it never waits for a
 // single broker: ping and chooseLongest run in the background.
 type controllerTerm struct {
-	*Cluster
+	*controllerLoop
 	term                     uint64
 	work                     *sync.WaitGroup                 // background goroutines
 	activeSince, fencedSince map[metadata.BrokerID]time.Time // see trackBrokerStates
@@ -166,10 +194,11 @@ type controllerTerm struct {
 	}
 }
 
-func newControllerTerm(c *Cluster, term uint64, work *sync.WaitGroup) *controllerTerm {
+func newControllerTerm(c *controllerLoop, term uint64, work *sync.WaitGroup) *controllerTerm {
 	t := &controllerTerm{
-		Cluster: c, term: term, work: work, activeSince: map[metadata.BrokerID]time.Time{}, fencedSince: map[metadata.BrokerID]time.Time{},
-		rebalanced: c.o.Mono(), unproven: true,
+		controllerLoop: c, term: term, work: work,
+		activeSince: map[metadata.BrokerID]time.Time{}, fencedSince: map[metadata.BrokerID]time.Time{},
+		rebalanced: c.mono(), unproven: true,
 	}
 	t.pings.under = map[metadata.BrokerID]bool{}
 	return t
@@ -183,9 +212,9 @@ func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Comm
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	for i, err := range t.o.Quorum.ProposeEach(ctx, cmds) {
+	for i, err := range t.quorum.ProposeEach(ctx, cmds) {
 		if err != nil && !controller.IsConflict(err) {
-			t.o.Logger.Warn("controller command failed", "command", fmt.Sprintf("%T", cmds[i]), "err", err)
+			t.logger.Warn("controller command failed", "command", fmt.Sprintf("%T", cmds[i]), "err", err)
 		}
 	}
 }
@@ -203,7 +232,7 @@ func alter(changes []metadata.PartitionChange) []metadata.Command {
 
 // repair fixes the leaders and ISRs of changed topics, or of all topics if a broker changed.
 func (t *controllerTerm) repair(ctx context.Context, d metadata.Delta) {
-	v := t.View()
+	v := t.log.view()
 	var changes []metadata.PartitionChange
 	if len(d.Brokers) > 0 {
 		for topic := range v.Image.Topics() {
@@ -232,34 +261,34 @@ func (t *controllerTerm) logElection(v controller.View, ch *metadata.PartitionCh
 	case metadata.ChangeUnclean:
 		topic, _ := v.Image.TopicByID(ch.TopicID)
 		t.metrics.unclean.Inc()
-		t.o.Logger.Error("unclean election: records that were acknowledged may be lost", "topic", topic.Name,
+		t.logger.Error("unclean election: records that were acknowledged may be lost", "topic", topic.Name,
 			"partition", ch.Partition, "broker", ch.Leader, "isr", topic.Partitions[ch.Partition].ISR)
 	case metadata.ChangeRecovered:
 		topic, _ := v.Image.TopicByID(ch.TopicID)
 		t.metrics.recovered.Inc()
-		t.o.Logger.Warn("elected the replica with the longest log: no replica could prove that its log is complete", "topic", topic.Name,
+		t.logger.Warn("elected the replica with the longest log: no replica could prove that its log is complete", "topic", topic.Name,
 			"partition", ch.Partition, "broker", ch.Leader, "last-known", topic.Partitions[ch.Partition].LastKnown)
 	}
 }
 
 // checkLiveness fences dead brokers and pings silent ones. It reports whether any broker is silent.
 func (t *controllerTerm) checkLiveness(ctx context.Context) (silent bool) {
-	now := t.o.Mono()
-	brokers := t.Image().Brokers()
-	self := metadata.Member{Broker: t.o.BrokerID, Incarnation: t.Incarnation()}
+	now := t.mono()
+	brokers := t.quorum.Image().Brokers()
+	self := metadata.Member{Broker: t.log.self, Incarnation: t.member.Incarnation()}
 	for _, verdict := range t.liveness.tick(now, brokers, self) {
-		cmd, ok := t.View().Fence(verdict.Member.Broker)
+		cmd, ok := t.log.view().Fence(verdict.Member.Broker)
 		if !ok || cmd.Incarnation != verdict.Member.Incarnation {
 			continue
 		}
-		t.o.Logger.Warn("broker is fenced", "broker", cmd.ID, "reason", string(verdict.Reason),
+		t.logger.Warn("broker is fenced", "broker", cmd.ID, "reason", string(verdict.Reason),
 			"silence", t.liveness.silence(verdict.Member, now).String(), "partitions", len(cmd.Changes))
 		t.metrics.fenced.Inc()
 		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
 	for _, b := range brokers {
 		m := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
-		if b.Fenced || b.ID == t.o.BrokerID || t.liveness.silence(m, now) < maxPause {
+		if b.Fenced || b.ID == t.log.self || t.liveness.silence(m, now) < maxPause {
 			continue
 		}
 		silent = true
@@ -295,15 +324,15 @@ func (t *controllerTerm) endPing(id metadata.BrokerID) {
 func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 	probe, cancel := context.WithTimeout(ctx, controller.ProbeTimeout)
 	defer cancel()
-	if t.o.Peers.Listens(probe, m.Broker) {
-		t.liveness.listening(m, t.o.Mono())
+	if t.peers.Listens(probe, m.Broker) {
+		t.liveness.listening(m, t.mono())
 	}
-	a, err := t.sendHeartbeat(ctx, m.Broker)
+	a, err := t.member.sendHeartbeat(ctx, m.Broker)
 	if err != nil {
 		tick.Sleep(ctx.Done(), tickInterval)
 		return
 	}
 	if who, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok && who == m {
-		t.liveness.heard(m, t.o.Mono())
+		t.liveness.heard(m, t.mono())
 	}
 }

@@ -23,8 +23,8 @@ const (
 // APIs returns this package's handlers for the cluster port.
 func (c *Cluster) APIs() []protocol.API {
 	return []protocol.API{
-		wire.Heartbeat.Route(c.heartbeat), wire.LogEnds.Route(c.logEnds), wire.DescribeQuorum.Route(c.serveQuorum),
-		wire.Expel.Route(c.serveExpel),
+		wire.Heartbeat.Route(c.heartbeat), wire.LogEnds.Route(c.logEnds),
+		wire.DescribeQuorum.Route(c.loop.serveQuorum), wire.Expel.Route(c.loop.serveExpel),
 	}
 }
 
@@ -44,8 +44,8 @@ func (e *ReplacedError) Error() string {
 
 // runHeartbeats sends periodic heartbeats to the controller. During an election they go on to the
 // last one, so that its successor knows whether it has hung or only lost its term.
-func (c *Cluster) runHeartbeats(ctx context.Context) error {
-	leader := c.o.BrokerID
+func (m *Member) runHeartbeats(ctx context.Context) error {
+	leader := m.o.BrokerID
 	timer := time.NewTimer(tick.Until(time.Now(), heartbeatInterval))
 	defer timer.Stop()
 	for {
@@ -55,39 +55,39 @@ func (c *Cluster) runHeartbeats(ctx context.Context) error {
 			return nil
 		}
 		timer.Reset(tick.Until(time.Now(), heartbeatInterval))
-		c.unwritable.set(c.o.BrokerID, c.cannotWrite())
-		if id, ok := c.Leader(); ok {
+		m.log.unwritable.set(m.o.BrokerID, m.cannotWrite())
+		if id, ok := m.Leader(); ok {
 			leader = id
 		}
-		if leader == c.o.BrokerID || c.Incarnation().IsZero() {
+		if leader == m.o.BrokerID || m.Incarnation().IsZero() {
 			continue
 		}
-		c.liveness.polling(leader, c.o.Mono())
-		a, err := c.sendHeartbeat(ctx, leader)
+		m.liveness.polling(leader, m.o.Mono())
+		a, err := m.sendHeartbeat(ctx, leader)
 		if err != nil {
 			continue
 		}
-		c.lease.hear()
-		if m, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok {
-			c.liveness.answered(m, c.o.Mono())
+		m.lease.hear()
+		if peer, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok {
+			m.liveness.answered(peer, m.o.Mono())
 		}
 		if a.GetLeads() {
-			c.adoptUnwritable(a.GetUnwritable())
+			m.adoptUnwritable(a.GetUnwritable())
 		}
 		if a.GetDiverged() {
-			return &DivergedError{c.Image().Index()}
+			return &DivergedError{m.Image().Index()}
 		}
 	}
 }
 
 // sendHeartbeat sends one heartbeat to a broker.
-func (c *Cluster) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire.PbHeartbeatAnswer, error) {
+func (m *Member) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire.PbHeartbeatAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	self, im := c.Incarnation(), c.Image()
-	return wire.Heartbeat.Call(ctx, urgent{c.o.Peers}, to, &wire.PbHeartbeat{
-		Broker: int32(c.o.BrokerID), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum(),
-		Level: int32(metadata.SupportedLevel()), CannotWrite: c.cannotWrite(),
+	self, im := m.Incarnation(), m.Image()
+	return wire.Heartbeat.Call(ctx, urgent{m.o.Peers}, to, &wire.PbHeartbeat{
+		Broker: int32(m.o.BrokerID), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum(),
+		Level: int32(metadata.SupportedLevel()), CannotWrite: m.cannotWrite(),
 	})
 }
 
@@ -101,22 +101,22 @@ func (u urgent) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request
 }
 
 // heartbeat handles a heartbeat. Every broker responds, so that the controller can also use it as a ping.
-func (c *Cluster) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
-	self := c.Incarnation()
-	a := &wire.PbHeartbeatAnswer{Broker: int32(c.o.BrokerID), Incarnation: self[:], Leads: c.o.Quorum.IsLeader()}
-	if m, ok := memberOf(q.GetBroker(), q.GetIncarnation()); ok {
-		c.lease.hear()
-		c.liveness.heard(m, c.o.Mono())
-		if b, registered := c.Image().Broker(m.Broker); registered && b.Incarnation == m.Incarnation {
+func (m *Member) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
+	self := m.Incarnation()
+	a := &wire.PbHeartbeatAnswer{Broker: int32(m.o.BrokerID), Incarnation: self[:], Leads: m.o.Quorum.IsLeader()}
+	if peer, ok := memberOf(q.GetBroker(), q.GetIncarnation()); ok {
+		m.lease.hear()
+		m.liveness.heard(peer, m.o.Mono())
+		if b, registered := m.Image().Broker(peer.Broker); registered && b.Incarnation == peer.Incarnation {
 			level := max(metadata.FirstLevel, metadata.Level(q.GetLevel()))
-			c.liveness.reached(progress{from: m, level: level, index: q.GetIndex(), at: c.o.Mono()})
-			c.unwritable.set(m.Broker, q.GetCannotWrite())
+			m.liveness.reached(progress{from: peer, level: level, index: q.GetIndex(), at: m.o.Mono()})
+			m.log.unwritable.set(peer.Broker, q.GetCannotWrite())
 		}
-		if sum, known := c.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
-			a.Diverged = c.compareChecksum(m.Broker, q, sum)
+		if sum, known := m.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
+			a.Diverged = m.compareChecksum(peer.Broker, q, sum)
 		}
 	}
-	for _, id := range c.unwritable.list() {
+	for _, id := range m.log.unwritable.list() {
 		a.Unwritable = append(a.Unwritable, int32(id))
 	}
 	wire.Heartbeat.Reply(call, a)
@@ -132,17 +132,17 @@ func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {
 
 // compareChecksum compares a broker's image with the controller's, and reports whether that broker has diverged. If most other
 // brokers disagree, the controller itself has diverged and stops instead. Neither stops before a third broker has taken a side.
-func (c *Cluster) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
+func (m *Member) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
 	same := q.GetChecksum() == own
-	differ, outvoted := c.liveness.compared(id, q.GetIndex(), same)
-	others := len(c.Image().Brokers()) - 1
+	differ, outvoted := m.liveness.compared(id, q.GetIndex(), same)
+	others := len(m.Image().Brokers()) - 1
 	if same {
 		return false
 	}
-	c.o.Logger.Error("metadata differs", "broker", id, "index", q.GetIndex())
+	m.o.Logger.Error("metadata differs", "broker", id, "index", q.GetIndex())
 	if others > 1 && 2*differ > others {
 		select {
-		case c.diverged <- &DivergedError{q.GetIndex()}:
+		case m.diverged <- &DivergedError{q.GetIndex()}:
 		default:
 		}
 		return false
@@ -151,20 +151,20 @@ func (c *Cluster) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own
 }
 
 // ObserveGossip records gossip's state of a broker's process. It only shortens the controller's own timeout.
-func (c *Cluster) ObserveGossip(id metadata.BrokerID, incarnation uuid.UUID, alive bool) {
-	c.liveness.gossip(metadata.Member{Broker: id, Incarnation: incarnation}, alive, c.o.Mono())
+func (m *Member) ObserveGossip(id metadata.BrokerID, incarnation uuid.UUID, alive bool) {
+	m.liveness.gossip(metadata.Member{Broker: id, Incarnation: incarnation}, alive, m.o.Mono())
 }
 
 // gone records a process exit. Every broker does so, since any may be the next controller.
-func (c *Cluster) gone(id metadata.BrokerID, incarnation uuid.UUID) {
-	c.liveness.gone(metadata.Member{Broker: id, Incarnation: incarnation}, c.o.Mono())
-	c.o.Quorum.ReportDead(id)
+func (m *Member) gone(id metadata.BrokerID, incarnation uuid.UUID) {
+	m.liveness.gone(metadata.Member{Broker: id, Incarnation: incarnation}, m.o.Mono())
+	m.o.Quorum.ReportDead(id)
 }
 
 // runMembership keeps this broker registered: one that finds itself fenced registers again. It also updates the set of peers to
 // stay connected to. It ends with *ReplacedError when another process has taken this broker's place.
-func (c *Cluster) runMembership(ctx context.Context) error {
-	sub := c.o.Quorum.Subscribe()
+func (m *Member) runMembership(ctx context.Context) error {
+	sub := m.o.Quorum.Subscribe()
 	defer sub.Close()
 	for {
 		im, d, err := sub.Next(ctx)
@@ -174,18 +174,18 @@ func (c *Cluster) runMembership(ctx context.Context) error {
 		if len(d.Brokers) == 0 {
 			continue
 		}
-		c.liveness.noteFenced(im.Brokers(), c.o.Mono())
-		c.o.Peers.Keep(c.others(im))
-		if err := c.stayRegistered(ctx); err != nil {
+		m.liveness.noteFenced(im.Brokers(), m.o.Mono())
+		m.o.Peers.Keep(m.others(im))
+		if err := m.stayRegistered(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-func (c *Cluster) others(im *metadata.Image) []metadata.BrokerID {
+func (m *Member) others(im *metadata.Image) []metadata.BrokerID {
 	var ids []metadata.BrokerID
 	for _, b := range im.Brokers() {
-		if b.ID != c.o.BrokerID && b.ClusterAddr != "" {
+		if b.ID != m.o.BrokerID && b.ClusterAddr != "" {
 			ids = append(ids, b.ID)
 		}
 	}
@@ -193,28 +193,28 @@ func (c *Cluster) others(im *metadata.Image) []metadata.BrokerID {
 }
 
 // stayRegistered registers again for as long as this broker is fenced and does not leave.
-func (c *Cluster) stayRegistered(ctx context.Context) error {
+func (m *Member) stayRegistered(ctx context.Context) error {
 	for pause := retryPause; ; pause = min(2*pause, time.Second) {
-		c.mu.Lock()
-		last, leaving := c.mu.registered, c.mu.leaving
-		c.mu.Unlock()
-		me, ok := c.Image().Broker(c.o.BrokerID)
+		m.mu.Lock()
+		last, leaving := m.mu.registered, m.mu.leaving
+		m.mu.Unlock()
+		me, ok := m.Image().Broker(m.o.BrokerID)
 		switch {
 		case last == nil || leaving:
 			return nil
 		case ok && me.Incarnation != last.Broker.Incarnation:
-			return &ReplacedError{c.o.BrokerID}
+			return &ReplacedError{m.o.BrokerID}
 		case !ok || !me.Fenced:
 			return nil
 		}
-		c.o.Logger.Warn("this broker was fenced and registers again", "broker", c.o.BrokerID)
+		m.o.Logger.Warn("this broker was fenced and registers again", "broker", m.o.BrokerID)
 		again := *last
 		again.Starts = nil // the same process: there is nothing to prove
-		err := c.propose(ctx, []metadata.Command{again})[0]
+		err := m.log.propose(ctx, []metadata.Command{again})[0]
 		if err == nil || ctx.Err() != nil {
 			return nil
 		}
-		c.o.Logger.Debug("not registered", "err", err)
+		m.o.Logger.Debug("not registered", "err", err)
 		if !tick.Sleep(ctx.Done(), pause) {
 			return nil
 		}

@@ -12,9 +12,9 @@ import (
 // Errors: *metadata.StalePartitionError and *metadata.StaleIncarnationError (look at the image again),
 // *metadata.IneligibleReplicaError (a member must not join), *metadata.UnknownTopicIDError, those of quorum;
 // *quorum.UnknownOutcomeError may still come into force.
-func (c *Cluster) ChangeISR(ctx context.Context, changes []controller.ISRChange) []error {
-	self := metadata.Member{Broker: c.o.BrokerID, Incarnation: c.Incarnation()}
-	view := c.View()
+func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) []error {
+	self := metadata.Member{Broker: m.o.BrokerID, Incarnation: m.Incarnation()}
+	view := m.View()
 	errs := make([]error, len(changes))
 	all := metadata.AlterPartitions{Broker: self.Broker, Incarnation: self.Incarnation}
 	var at []int
@@ -30,8 +30,8 @@ func (c *Cluster) ChangeISR(ctx context.Context, changes []controller.ISRChange)
 		return errs
 	}
 	// Use one command: changing many partitions of a topic costs about as much as changing one.
-	err := c.o.Quorum.ProposeEach(ctx, []metadata.Command{all})[0]
-	im := c.Image()
+	err := m.o.Quorum.ProposeEach(ctx, []metadata.Command{all})[0]
+	im := m.Image()
 	for _, i := range at {
 		if errs[i] = err; err == nil && !epochsChanged(im, &changes[i]) {
 			errs[i] = &metadata.IneligibleReplicaError{Broker: self.Broker, Reason: "proposing an ISR with an ineligible member"}
@@ -52,11 +52,11 @@ func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 }
 
 // Resign leaves ISR and leadership of partitions whose logs this broker cannot serve any more, where others can take over.
-func (c *Cluster) Resign(ctx context.Context, partitions []controller.Partition) error {
-	return c.decideAll(ctx, func(v controller.View) []metadata.Command {
+func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) error {
+	return m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for _, p := range partitions {
-			if ch, ok := v.Resign(c.o.BrokerID, p); ok {
+			if ch, ok := v.Resign(m.o.BrokerID, p); ok {
 				changes = append(changes, ch)
 			}
 		}
@@ -66,10 +66,10 @@ func (c *Cluster) Resign(ctx context.Context, partitions []controller.Partition)
 
 // AllotID gives a node that wants to join an id: want, or the next free one for NoBroker. The same request gets the same
 // answer. Error: *metadata.BrokerInUseError and those of quorum.
-func (c *Cluster) AllotID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
-	if err := c.propose(ctx, []metadata.Command{metadata.AllotBrokerID{Request: request, Want: want}})[0]; err != nil {
+func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
+	if err := a.log.propose(ctx, []metadata.Command{metadata.AllotBrokerID{Request: request, Want: want}})[0]; err != nil {
 		return metadata.NoBroker, err
 	}
-	id, _ := c.Image().Allotted(request)
+	id, _ := a.log.quorum.Image().Allotted(request)
 	return id, nil
 }

@@ -45,7 +45,7 @@ func newLease(mono func() time.Time) *Lease {
 }
 
 // Lease returns this process's lease.
-func (c *Cluster) Lease() *Lease { return c.lease }
+func (m *Member) Lease() *Lease { return m.lease }
 
 // Resumed returns when the last process pause ended, or zero if the controller has confirmed this
 // process since. It costs one clock read, so it can be called at each append.
@@ -139,8 +139,8 @@ func (l *Lease) note() { l.lastTick.Store(l.check()) }
 
 // runLease renews the lease on demand. After a barrier, the image has all that the controller
 // decided before it. It also logs pauses: a log line can block, which the lease's ticks must not.
-func (c *Cluster) runLease(ctx context.Context) {
-	l := c.lease
+func (m *Member) runLease(ctx context.Context) {
+	l := m.lease
 	var logged pauseReport
 	for {
 		select {
@@ -149,13 +149,13 @@ func (c *Cluster) runLease(ctx context.Context) {
 			return
 		}
 		for ctx.Err() == nil && l.wanted.Load() > l.confirmed.Load() {
-			if began := l.check(); c.confirmed(ctx) {
+			if began := l.check(); m.confirmed(ctx) {
 				l.confirmed.Store(began)
 			} else {
 				tick.Sleep(ctx.Done(), retryPause)
 			}
 			if now := l.report(); now.pauses > logged.pauses && now.at.Sub(logged.at) >= pauseLogInterval {
-				c.o.Logger.Warn("this process was paused: it got no CPU time, or was stopped",
+				m.o.Logger.Warn("this process was paused: it got no CPU time, or was stopped",
 					"pauses", now.pauses-logged.pauses, "total", (now.total - logged.total).String())
 				logged = now
 			}
@@ -176,17 +176,17 @@ func (l *Lease) report() pauseReport {
 
 // confirmed asks the controller, and waits until this broker's partitions have taken the roles it
 // has given them.
-func (c *Cluster) confirmed(ctx context.Context) bool {
+func (m *Member) confirmed(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
-	if err := c.o.Quorum.Barrier(ctx); err != nil {
-		c.o.Logger.Debug("leaderships not confirmed", "err", err)
+	if err := m.o.Quorum.Barrier(ctx); err != nil {
+		m.o.Logger.Debug("leaderships not confirmed", "err", err)
 		return false
 	}
-	im := c.Image()
-	me, ok := im.Broker(c.o.BrokerID)
-	if !ok || me.Fenced || me.Incarnation != c.Incarnation() {
+	im := m.Image()
+	me, ok := im.Broker(m.o.BrokerID)
+	if !ok || me.Fenced || me.Incarnation != m.Incarnation() {
 		return false // runMembership registers again
 	}
-	return c.o.Applied == nil || c.o.Applied(ctx, im.Index()) == nil
+	return m.o.Applied == nil || m.o.Applied(ctx, im.Index()) == nil
 }

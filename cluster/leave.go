@@ -19,65 +19,70 @@ const (
 // Leave performs a controlled shutdown. Leaderships move to other ISR members, this broker leaves the ISRs that are large enough
 // without it, and another node becomes the controller. It logs and keeps the partitions that no other broker can lead. Clients must
 // be served until it returns.
-func (c *Cluster) Leave(ctx context.Context) {
-	c.mu.Lock()
-	c.mu.leaving = true
-	c.mu.Unlock()
-	if c.alone() || len(c.Image().Brokers()) < 2 || !c.controlledShutdown() {
+func (m *Member) Leave(ctx context.Context) {
+	m.mu.Lock()
+	m.mu.leaving = true
+	m.mu.Unlock()
+	if m.alone() || len(m.Image().Brokers()) < 2 || !m.controlledShutdown() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
-	stuck, err := c.Drain(ctx, c.o.BrokerID, true)
+	stuck, err := m.log.drain(ctx, m.o.BrokerID, true)
 	if err != nil {
-		c.o.Logger.Warn("leaderships not handed over", "err", err)
+		m.o.Logger.Warn("leaderships not handed over", "err", err)
 	}
 	if len(stuck) > 0 {
-		c.o.Logger.Warn("nobody else can lead some partitions while this broker is away", "partitions", len(stuck), "first", stuck[0])
+		m.o.Logger.Warn("nobody else can lead some partitions while this broker is away", "partitions", len(stuck), "first", stuck[0])
 	}
 	if ctx.Err() != nil {
 		return
 	}
-	if err := quorum.HandOver(ctx, c.o.Quorum); err != nil {
-		c.o.Logger.Warn("controller role not handed over", "err", err)
+	if err := quorum.HandOver(ctx, m.o.Quorum); err != nil {
+		m.o.Logger.Warn("controller role not handed over", "err", err)
 	}
 }
 
 // controlledShutdown returns controlled.shutdown.enable.
-func (c *Cluster) controlledShutdown() bool {
-	l := c.View().Layers()
+func (m *Member) controlledShutdown() bool {
+	l := m.View().Layers()
 	v, ok := l.BrokerValue("controlled.shutdown.enable")
 	return !ok || v.Value != "false"
 }
 
 // Deregister fences this broker. Call it last, after the partitions are closed.
-func (c *Cluster) Deregister(ctx context.Context) {
-	if c.alone() || len(c.Image().Brokers()) < 2 || c.Incarnation().IsZero() {
+func (m *Member) Deregister(ctx context.Context) {
+	if m.alone() || len(m.Image().Brokers()) < 2 || m.Incarnation().IsZero() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
 	defer cancel()
-	err := c.decideAll(ctx, func(v controller.View) []metadata.Command {
-		me, ok := v.Image.Broker(c.o.BrokerID)
-		fence, could := v.Fence(c.o.BrokerID)
-		if !ok || !could || me.Incarnation != c.Incarnation() {
+	err := m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
+		me, ok := v.Image.Broker(m.o.BrokerID)
+		fence, could := v.Fence(m.o.BrokerID)
+		if !ok || !could || me.Incarnation != m.Incarnation() {
 			return nil
 		}
 		return []metadata.Command{fence}
 	})
 	if err != nil {
-		c.o.Logger.Debug("deregistration failed", "err", err)
+		m.o.Logger.Debug("deregistration failed", "err", err)
 	}
 }
 
 // Drain proposes controller.View.Drain. With on false it cancels the draining. stuck lists the partitions that the broker still
 // leads. Error: *metadata.UnknownBrokerError and those of quorum.
-func (c *Cluster) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
-	if err := c.catchUp(ctx); err != nil {
+func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
+	return a.log.drain(ctx, id, on)
+}
+
+// drain serves Admin.Drain and Member.Leave.
+func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
+	if err := l.catchUp(ctx); err != nil {
 		return nil, err
 	}
 	var refused error
-	err = c.decideAll(ctx, func(v controller.View) []metadata.Command {
+	err = l.decideAll(ctx, func(v controller.View) []metadata.Command {
 		var cmd metadata.DrainBroker
 		if cmd, stuck, refused = v.Drain(id, on); refused != nil {
 			return nil
@@ -95,15 +100,15 @@ func (c *Cluster) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stu
 }
 
 // decideAll decides and proposes until nothing is left to do, at most maxDecisions times.
-func (c *Cluster) decideAll(ctx context.Context, decision func(controller.View) []metadata.Command) error {
+func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.View) []metadata.Command) error {
 	var last error
 	for range maxDecisions {
-		cmds := decision(c.View())
+		cmds := decision(l.view())
 		if len(cmds) == 0 {
 			return nil
 		}
 		last = nil
-		for _, err := range c.propose(ctx, cmds) {
+		for _, err := range l.propose(ctx, cmds) {
 			if err != nil && !controller.IsConflict(err) {
 				return err
 			}

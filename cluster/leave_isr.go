@@ -8,8 +8,8 @@ import (
 )
 
 // LeaveISR takes this broker out of the ISRs of partitions that it follows, where they are large enough without it.
-func (c *Cluster) LeaveISR(ctx context.Context, partitions []controller.Partition) error {
-	return c.decideAll(ctx, func(v controller.View) []metadata.Command {
-		return alter(v.LeaveISR(c.o.BrokerID, partitions))
+func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition) error {
+	return m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
+		return alter(v.LeaveISR(m.o.BrokerID, partitions))
 	})
 }

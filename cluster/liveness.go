@@ -150,9 +150,9 @@ func (s *liveness) noteFenced(brokers []*metadata.Broker, now time.Time) {
 }
 
 // FencedFor is how long this process has known a broker to be fenced; 0 if it is not.
-func (c *Cluster) FencedFor(id metadata.BrokerID) time.Duration {
-	now := c.o.Mono()
-	c.liveness.mu.Lock()
-	defer c.liveness.mu.Unlock()
-	return now.Sub(cmp.Or(c.liveness.mu.fenced[id], now))
+func (m *Member) FencedFor(id metadata.BrokerID) time.Duration {
+	now := m.o.Mono()
+	m.liveness.mu.Lock()
+	defer m.liveness.mu.Unlock()
+	return now.Sub(cmp.Or(m.liveness.mu.fenced[id], now))
 }

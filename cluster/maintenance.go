@@ -33,7 +33,7 @@ const (
 
 // maintain does the background work: preferred leaders, replicas of internal topics, voters, partitions to recover.
 func (t *controllerTerm) maintain(ctx context.Context) {
-	now := t.o.Mono()
+	now := t.mono()
 	t.trackBrokerStates(now)
 	t.recover(ctx)
 	t.moveToWriters(ctx)
@@ -41,16 +41,16 @@ func (t *controllerTerm) maintain(ctx context.Context) {
 	t.expel(ctx)
 	t.voters(ctx, now)
 	t.reportMetadataLag(now)
-	if pause, on := rebalancing(t.View().Layers()); !on || now.Sub(t.rebalanced) < pause {
+	if pause, on := rebalancing(t.log.view().Layers()); !on || now.Sub(t.rebalanced) < pause {
 		return
 	}
 	t.rebalanced = now
-	changes := t.View().PreferredLeaders(maxMoves, func(id metadata.BrokerID) bool {
+	changes := t.log.view().PreferredLeaders(maxMoves, func(id metadata.BrokerID) bool {
 		since, ok := t.activeSince[id]
 		return ok && now.Sub(since) >= settleTime
 	})
 	if len(changes) > 0 {
-		t.o.Logger.Info("leaderships go back to their preferred brokers", "partitions", len(changes))
+		t.logger.Info("leaderships go back to their preferred brokers", "partitions", len(changes))
 		t.proposeInTerm(ctx, alter(changes))
 	}
 }
@@ -71,7 +71,7 @@ func rebalancing(l config.Layers) (pause time.Duration, on bool) {
 // trackBrokerStates records since when each broker has been active or fenced.
 func (t *controllerTerm) trackBrokerStates(now time.Time) {
 	seen := map[metadata.BrokerID]bool{}
-	for _, b := range t.Image().Brokers() {
+	for _, b := range t.quorum.Image().Brokers() {
 		seen[b.ID] = true
 		in, out := t.activeSince, t.fencedSince
 		if b.Fenced {
@@ -82,7 +82,7 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 		}
 		delete(out, b.ID)
 	}
-	for _, id := range t.unwritable.list() { // it must be able to write for settleTime before it leads again
+	for _, id := range t.log.unwritable.list() { // it must be able to write for settleTime before it leads again
 		delete(t.activeSince, id)
 	}
 	for _, times := range []map[metadata.BrokerID]time.Time{t.activeSince, t.fencedSince} {
@@ -96,7 +96,7 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 
 // raiseReplication gives internal topics more replicas when brokers have joined.
 func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
-	im := t.Image()
+	im := t.quorum.Image()
 	if im.Index() == t.raisedAt {
 		return
 	}
@@ -107,8 +107,8 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 		return
 	}
 	brokers := len(im.Brokers())
-	t.raiseTopic(ctx, metadata.OffsetsTopic, int(t.o.Config.Groups.Replicas(brokers)))
-	t.raiseTopic(ctx, metadata.ShareStateTopic, min(int(t.o.Config.Share.ReplicationFactor), brokers))
+	t.raiseTopic(ctx, metadata.OffsetsTopic, int(t.config.Groups.Replicas(brokers)))
+	t.raiseTopic(ctx, metadata.ShareStateTopic, min(int(t.config.Share.ReplicationFactor), brokers))
 }
 
 // shrinkWatch notices when a partition of a topic loses a replica. An operator removes one to have
@@ -132,11 +132,11 @@ func (w *shrinkWatch) shrank(im *metadata.Image, topic string, now time.Time) bo
 }
 
 func (t *controllerTerm) raiseTopic(ctx context.Context, topic string, factor int) {
-	v := t.View()
+	v := t.log.view()
 	changes := v.RaiseReplication(topic, factor, maxRaises)
 	if len(changes) > 0 {
 		t.raisedAt = 0 // look again, in case the proposal fails
-		t.o.Logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
+		t.logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
 		t.proposeInTerm(ctx, alter(changes))
 	}
 	if cmd, ok := v.Safeguard(topic); ok {
@@ -151,15 +151,15 @@ func (t *controllerTerm) expel(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for _, id := range ids {
-		servers, index := t.o.Quorum.Servers()
+		servers, index := t.quorum.Servers()
 		for _, s := range servers {
-			if s.Broker != id || s.ID == t.o.Quorum.ServerID() {
+			if s.Broker != id || s.ID == t.quorum.ServerID() {
 				continue
 			}
-			if err := t.o.Quorum.Remove(ctx, s.ID, index); err != nil {
-				t.o.Logger.Warn("server not taken out of the quorum", "server", s.ID, "err", err)
+			if err := t.quorum.Remove(ctx, s.ID, index); err != nil {
+				t.logger.Warn("server not taken out of the quorum", "server", s.ID, "err", err)
 			} else {
-				t.o.Logger.Info("server taken out of the quorum", "server", s.ID)
+				t.logger.Info("server taken out of the quorum", "server", s.ID)
 			}
 			break // the next one when it is asked for again
 		}
@@ -177,16 +177,16 @@ func (t *controllerTerm) voters(ctx context.Context, now time.Time) {
 }
 
 func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done bool) {
-	servers, index := t.o.Quorum.Servers()
+	servers, index := t.quorum.Servers()
 	list := make([]controller.Server, len(servers))
 	for i, s := range servers {
 		p := t.liveness.progress(s.Broker)
 		list[i] = controller.Server{
 			ID: s.ID, Broker: s.Broker, Voter: s.Suffrage == quorum.Voter,
-			CaughtUp: now.Sub(p.at) < time.Second && p.index+caughtUp >= t.Image().Index(),
+			CaughtUp: now.Sub(p.at) < time.Second && p.index+caughtUp >= t.quorum.Image().Index(),
 		}
 	}
-	step, ok := t.View().NextVoterStep(list, t.o.Quorum.ServerID(), func(id metadata.BrokerID) bool {
+	step, ok := t.log.view().NextVoterStep(list, t.quorum.ServerID(), func(id metadata.BrokerID) bool {
 		since, away := t.fencedSince[id]
 		return away && now.Sub(since) >= voterGrace
 	})
@@ -198,29 +198,29 @@ func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done boo
 	var err error
 	switch step.Action {
 	case controller.Promote:
-		err = t.o.Quorum.AddVoter(ctx, step.Server, index)
+		err = t.quorum.AddVoter(ctx, step.Server, index)
 	case controller.Demote:
-		err = t.o.Quorum.Demote(ctx, step.Server, index)
+		err = t.quorum.Demote(ctx, step.Server, index)
 	case controller.Expel:
-		err = t.o.Quorum.Remove(ctx, step.Server, index)
+		err = t.quorum.Remove(ctx, step.Server, index)
 	}
 	if err != nil {
-		t.o.Logger.Warn("quorum not changed", "server", step.Server, "action", step.Action.String(), "err", err)
+		t.logger.Warn("quorum not changed", "server", step.Server, "action", step.Action.String(), "err", err)
 		return false
 	}
-	t.o.Logger.Info("quorum changed", "server", step.Server, "action", step.Action.String())
+	t.logger.Info("quorum changed", "server", step.Server, "action", step.Action.String())
 	return true
 }
 
 // reportMetadataLag exports the largest lag in the metadata log and warns if it is high. A broker that falls behind the retained
 // entries needs a full snapshot.
 func (t *controllerTerm) reportMetadataLag(now time.Time) {
-	id, behind := farthestBehind(t.Image(), t.o.BrokerID, t.liveness.progress)
+	id, behind := farthestBehind(t.quorum.Image(), t.log.self, t.liveness.progress)
 	t.metrics.behind.Set(float64(behind))
 	switch late := behind > quorum.KeptEntries/2; {
 	case late && now.Sub(t.warned) >= warnInterval:
 		t.warned = now
-		t.o.Logger.Warn("a broker is far behind in the metadata log", "broker", id, "entries", behind, "kept", quorum.KeptEntries)
+		t.logger.Warn("a broker is far behind in the metadata log", "broker", id, "entries", behind, "kept", quorum.KeptEntries)
 	case !late:
 		t.warned = time.Time{}
 	}

@@ -41,10 +41,10 @@ func newProducerIDs() *producerIDs {
 // ProducerID returns an id that no producer of this cluster has had. It waits only when a block was used up before the
 // next one was there. Errors: those of quorum's Propose, *metadata.StaleIncarnationError when this broker is not
 // registered, *quorum.StoppedError once Run has ended, ctx's.
-func (c *Cluster) ProducerID(ctx context.Context) (int64, error) {
+func (m *Member) ProducerID(ctx context.Context) (int64, error) {
 	for {
-		c.ids.dropBelow(c.Image().NextProducerID() - ProducerIDDistance)
-		id, wait := c.ids.get()
+		m.ids.dropBelow(m.Image().NextProducerID() - ProducerIDDistance)
+		id, wait := m.ids.get()
 		if wait == nil {
 			return id, nil
 		}
@@ -61,14 +61,14 @@ func (c *Cluster) ProducerID(ctx context.Context) (int64, error) {
 
 // SkipProducerIDs moves the cluster's counter to at least next. It uses only a command that every
 // release applies, and needs a registered broker.
-func SkipProducerIDs(ctx context.Context, c *Cluster, next int64) error {
+func SkipProducerIDs(ctx context.Context, m *Member, next int64) error {
 	const perRound = 1000
 	skip := metadata.AllocateProducerIDs{
-		Broker: c.o.BrokerID, Incarnation: c.Incarnation(), Count: metadata.MaxProducerIDBlock,
+		Broker: m.o.BrokerID, Incarnation: m.Incarnation(), Count: metadata.MaxProducerIDBlock,
 	}
-	for c.Image().NextProducerID() < next {
-		blocks := (next-c.Image().NextProducerID()-1)/metadata.MaxProducerIDBlock + 1
-		if err := cmp.Or(c.propose(ctx, slices.Repeat([]metadata.Command{skip}, int(min(blocks, perRound))))...); err != nil {
+	for m.Image().NextProducerID() < next {
+		blocks := (next-m.Image().NextProducerID()-1)/metadata.MaxProducerIDBlock + 1
+		if err := cmp.Or(m.log.propose(ctx, slices.Repeat([]metadata.Command{skip}, int(min(blocks, perRound))))...); err != nil {
 			return err
 		}
 	}
@@ -155,38 +155,38 @@ func (p *producerIDs) full() bool {
 	return p.mu.ahead.Count > 0
 }
 
-func (c *Cluster) runProducerIDs(ctx context.Context) {
+func (m *Member) runProducerIDs(ctx context.Context) {
 	for {
 		select {
-		case <-c.ids.want:
+		case <-m.ids.want:
 		case <-ctx.Done():
-			c.ids.stop()
+			m.ids.stop()
 			return
 		}
-		if c.ids.full() {
+		if m.ids.full() {
 			continue
 		}
-		if err := c.loadProducerIDs(ctx); err != nil {
-			c.ids.fail(err)
+		if err := m.loadProducerIDs(ctx); err != nil {
+			m.ids.fail(err)
 		}
 	}
 }
 
-func (c *Cluster) loadProducerIDs(ctx context.Context) error {
+func (m *Member) loadProducerIDs(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, producerIDLoadTimeout)
 	defer cancel()
-	incarnation := c.Incarnation()
-	err := c.propose(ctx, []metadata.Command{
-		metadata.AllocateProducerIDs{Broker: c.o.BrokerID, Incarnation: incarnation, Count: producerIDBlock},
+	incarnation := m.Incarnation()
+	err := m.log.propose(ctx, []metadata.Command{
+		metadata.AllocateProducerIDs{Broker: m.o.BrokerID, Incarnation: incarnation, Count: producerIDBlock},
 	})[0]
 	if err != nil {
 		return err
 	}
-	c.metrics.producerIDBlocks.Inc()
-	me, ok := c.Image().Broker(c.o.BrokerID)
+	m.metrics.producerIDBlocks.Inc()
+	me, ok := m.Image().Broker(m.o.BrokerID)
 	if !ok || me.Incarnation != incarnation {
-		return &metadata.StaleIncarnationError{Broker: c.o.BrokerID, Incarnation: incarnation}
+		return &metadata.StaleIncarnationError{Broker: m.o.BrokerID, Incarnation: incarnation}
 	}
-	c.ids.put(me.ProducerIDs)
+	m.ids.put(me.ProducerIDs)
 	return nil
 }

@@ -11,7 +11,7 @@ func TestSkippedProducerIDsAreNotGivenOut(t *testing.T) {
 		}
 	}
 	const next = 2*ProducerIDDistance + 1
-	if err := SkipProducerIDs(t.Context(), r.Cluster, next); err != nil {
+	if err := SkipProducerIDs(t.Context(), r.Member, next); err != nil {
 		t.Fatal(err)
 	}
 	if id, err := r.ProducerID(t.Context()); err != nil || id < next || id > next+ProducerIDDistance/100 {

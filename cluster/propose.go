@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -18,10 +19,35 @@ const (
 	maxDecisions = 10
 )
 
+// metadataLog is the quorum as the three parts use it: it gives the input for a decision, proposes
+// the resulting commands, and retries.
+type metadataLog struct {
+	quorum   *quorum.Quorum
+	self     metadata.BrokerID
+	alone    bool // there is no other broker that could be ahead
+	static   map[string]string
+	defaults config.Topics
+	// unwritable are the brokers whose last heartbeat said that they cannot write.
+	unwritable brokerSet
+}
+
+func newMetadataLog(o Options) *metadataLog {
+	return &metadataLog{
+		quorum: o.Quorum, self: o.BrokerID, alone: o.Peers == nil, static: o.Static, defaults: o.Config.Topics,
+	}
+}
+
+// view returns the current input for the decisions of package controller.
+func (l *metadataLog) view() controller.View {
+	return controller.View{
+		Image: l.quorum.Image(), Self: l.self, Static: l.static, Defaults: l.defaults, Unwritable: l.unwritable.list(),
+	}
+}
+
 // propose appends commands to the metadata log and returns an error for each. After an unknown outcome or without a leader, it
 // retries until ctx ends. If the first attempt succeeded, the retry fails its precondition, which alreadyApplied detects.
-func (c *Cluster) propose(ctx context.Context, cs []metadata.Command) []error {
-	errs := c.o.Quorum.ProposeEach(ctx, cs)
+func (l *metadataLog) propose(ctx context.Context, cs []metadata.Command) []error {
+	errs := l.quorum.ProposeEach(ctx, cs)
 	for {
 		var again []int
 		for i, err := range errs {
@@ -36,12 +62,12 @@ func (c *Cluster) propose(ctx context.Context, cs []metadata.Command) []error {
 		for n, i := range again {
 			part[n] = cs[i]
 		}
-		for n, err := range c.o.Quorum.ProposeEach(ctx, part) {
+		for n, err := range l.quorum.ProposeEach(ctx, part) {
 			i := again[n]
 			if err != nil && errors.Is(err, ctx.Err()) {
 				continue // the earlier error says more
 			}
-			if alreadyApplied(c.Image(), cs[i], err) {
+			if alreadyApplied(l.quorum.Image(), cs[i], err) {
 				err = nil
 			}
 			errs[i] = err
@@ -96,22 +122,22 @@ func hasConfigs(have map[string]string, cmd metadata.SetConfigs) bool {
 
 // catchUp waits until the image has every change that any broker has acknowledged. The leader of the metadata log needs this too: a
 // follower may apply and acknowledge a committed entry before the leader applies it.
-func (c *Cluster) catchUp(ctx context.Context) error {
-	if c.alone() {
+func (l *metadataLog) catchUp(ctx context.Context) error {
+	if l.alone {
 		return nil
 	}
-	return c.o.Quorum.Barrier(ctx)
+	return l.quorum.Barrier(ctx)
 }
 
 // decide makes a decision on the current image and proposes it. After a conflict it decides again. A nil command means that there
 // is nothing to do.
-func (c *Cluster) decide(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
+func (l *metadataLog) decide(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
 	for n := 0; ; n++ {
-		cmd, err := decision(c.View())
+		cmd, err := decision(l.view())
 		if err != nil || cmd == nil {
 			return err
 		}
-		err = c.propose(ctx, []metadata.Command{cmd})[0]
+		err = l.propose(ctx, []metadata.Command{cmd})[0]
 		if n == maxDecisions || !controller.IsConflict(err) {
 			return err
 		}

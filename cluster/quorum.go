@@ -30,25 +30,25 @@ type ServerInfo struct {
 
 // DescribeQuorum asks the leader of the metadata log about the quorum. Errors: *quorum.NotLeaderError while nobody leads,
 // and those of the link.
-func (c *Cluster) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
-	leader, ok := c.Leader()
+func (a *Admin) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
+	leader, ok := a.log.quorum.Leader()
 	switch {
 	case !ok:
 		return QuorumInfo{}, &quorum.NotLeaderError{Leader: metadata.NoBroker}
-	case leader == c.o.BrokerID:
-		return c.quorumInfo(), nil
-	case c.alone():
+	case leader == a.log.self:
+		return a.loop.quorumInfo(), nil
+	case a.log.alone:
 		return QuorumInfo{}, &quorum.NotLeaderError{Leader: leader}
 	}
-	a, err := wire.DescribeQuorum.Call(ctx, c.o.Peers, leader, &wire.PbDescribeQuorum{})
+	answer, err := wire.DescribeQuorum.Call(ctx, a.peers, leader, &wire.PbDescribeQuorum{})
 	if err != nil {
 		return QuorumInfo{}, err
 	}
-	if !a.GetLeads() {
+	if !answer.GetLeads() {
 		return QuorumInfo{}, &quorum.NotLeaderError{Leader: metadata.NoBroker}
 	}
-	info := QuorumInfo{Leader: leader, Term: uint64(a.GetTerm()), CommitIndex: uint64(a.GetCommitIndex())}
-	for _, s := range a.GetServers() {
+	info := QuorumInfo{Leader: leader, Term: uint64(answer.GetTerm()), CommitIndex: uint64(answer.GetCommitIndex())}
+	for _, s := range answer.GetServers() {
 		server := quorum.Server{ID: s.GetId(), Broker: metadata.BrokerID(s.GetBroker()), Suffrage: quorum.Nonvoter}
 		if s.GetVoter() {
 			server.Suffrage = quorum.Voter
@@ -60,15 +60,15 @@ func (c *Cluster) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
 	return info, nil
 }
 
-func (c *Cluster) quorumInfo() QuorumInfo {
-	stats, now := c.o.Quorum.Stats(), c.o.Mono()
-	info := QuorumInfo{Leader: c.o.BrokerID, Term: stats.Term, CommitIndex: stats.CommitIndex}
-	servers, _ := c.o.Quorum.Servers()
+func (c *controllerLoop) quorumInfo() QuorumInfo {
+	stats, now := c.quorum.Stats(), c.mono()
+	info := QuorumInfo{Leader: c.log.self, Term: stats.Term, CommitIndex: stats.CommitIndex}
+	servers, _ := c.quorum.Servers()
 	for _, s := range servers {
 		p := c.liveness.progress(s.Broker)
 		i := ServerInfo{s, p.index, -time.Millisecond} // stays negative on the wire
 		switch {
-		case s.Broker == c.o.BrokerID:
+		case s.Broker == c.log.self:
 			i.LogEnd, i.Contact = stats.LastIndex, 0
 		case !p.at.IsZero():
 			i.Contact = now.Sub(p.at)
@@ -79,9 +79,9 @@ func (c *Cluster) quorumInfo() QuorumInfo {
 }
 
 // serveQuorum answers another broker's DescribeQuorum.
-func (c *Cluster) serveQuorum(call *protocol.Call, _ *wire.PbDescribeQuorum) {
+func (c *controllerLoop) serveQuorum(call *protocol.Call, _ *wire.PbDescribeQuorum) {
 	a := &wire.PbQuorum{}
-	if c.o.Quorum.IsLeader() {
+	if c.quorum.IsLeader() {
 		info := c.quorumInfo()
 		a.Leads, a.Term, a.CommitIndex = true, int64(info.Term), int64(info.CommitIndex)
 		for _, s := range info.Servers {
@@ -100,22 +100,22 @@ type ExpelError struct{ Reason string }
 func (e *ExpelError) Error() string { return "not taken out of the quorum: " + e.Reason }
 
 // leaveQuorum has the leader of the metadata log take a broker's server out of the quorum, and waits until it is.
-func (c *Cluster) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
+func (a *Admin) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 	for {
-		servers, _ := c.o.Quorum.Servers()
+		servers, _ := a.log.quorum.Servers()
 		if !slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.Broker == id }) {
 			return nil
 		}
-		leader, ok := c.Leader()
+		leader, ok := a.log.quorum.Leader()
 		switch {
 		case ok && leader == id:
 			return &ExpelError{"it is the controller; run kctl cluster raft transfer first"}
-		case ok && leader == c.o.BrokerID:
-			c.expelled.add(id)
-		case ok && !c.alone():
-			a, err := wire.Expel.Call(ctx, c.o.Peers, leader, &wire.PbExpel{Broker: int32(id)})
-			if err == nil && a.GetFailure() != "" {
-				return &ExpelError{a.GetFailure()}
+		case ok && leader == a.log.self:
+			a.loop.expelled.add(id)
+		case ok && !a.log.alone:
+			answer, err := wire.Expel.Call(ctx, a.peers, leader, &wire.PbExpel{Broker: int32(id)})
+			if err == nil && answer.GetFailure() != "" {
+				return &ExpelError{answer.GetFailure()}
 			}
 		}
 		if !tick.Sleep(ctx.Done(), tickInterval) {
@@ -124,8 +124,8 @@ func (c *Cluster) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 	}
 }
 
-func (c *Cluster) serveExpel(call *protocol.Call, q *wire.PbExpel) {
-	a := &wire.PbExpelled{Leads: c.o.Quorum.IsLeader()}
+func (c *controllerLoop) serveExpel(call *protocol.Call, q *wire.PbExpel) {
+	a := &wire.PbExpelled{Leads: c.quorum.IsLeader()}
 	if a.GetLeads() && !c.expelled.add(metadata.BrokerID(q.GetBroker())) {
 		a.Failure = "too many servers are being taken out already"
 	}

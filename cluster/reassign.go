@@ -12,8 +12,8 @@ import (
 
 // Reassign gives partitions other replicas, or cancels that; each succeeds or fails by itself. It returns when the
 // reassignments have begun. Errors: those of controller.View.Reassign and of quorum.
-func (c *Cluster) Reassign(ctx context.Context, rs []controller.Reassignment) []error {
-	return c.decideEach(ctx, len(rs), func(v controller.View, i int) (metadata.PartitionChange, error) {
+func (a *Admin) Reassign(ctx context.Context, rs []controller.Reassignment) []error {
+	return a.log.decideEach(ctx, len(rs), func(v controller.View, i int) (metadata.PartitionChange, error) {
 		return v.Reassign(rs[i])
 	})
 }
@@ -26,13 +26,13 @@ type Election struct {
 
 // ElectLeaders makes the preferred replicas leaders, or with unclean gives partitions without a leader the longest log.
 // of nil means all partitions; then those that need no election are left out.
-func (c *Cluster) ElectLeaders(ctx context.Context, of []controller.Partition, unclean bool) []Election {
+func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unclean bool) []Election {
 	all := of == nil
 	if all {
-		if err := c.catchUp(ctx); err != nil {
-			c.o.Logger.Debug("elections on an image that may be old", "err", err)
+		if err := a.log.catchUp(ctx); err != nil {
+			a.logger.Debug("elections on an image that may be old", "err", err)
 		}
-		im := c.Image()
+		im := a.log.quorum.Image()
 		for t := range im.Topics() {
 			for i := range t.Partitions {
 				of = append(of, controller.Partition{Topic: t.Name, Partition: int32(i)})
@@ -41,9 +41,9 @@ func (c *Cluster) ElectLeaders(ctx context.Context, of []controller.Partition, u
 	}
 	var ends map[controller.Partition][]controller.LogEnd
 	if unclean {
-		ends = c.collectLogEnds(ctx, c.Image(), of, func(p *metadata.Partition) []metadata.BrokerID { return p.Replicas })
+		ends = a.member.collectLogEnds(ctx, a.log.quorum.Image(), of, func(p *metadata.Partition) []metadata.BrokerID { return p.Replicas })
 	}
-	errs := c.decideEach(ctx, len(of), func(v controller.View, i int) (metadata.PartitionChange, error) {
+	errs := a.log.decideEach(ctx, len(of), func(v controller.View, i int) (metadata.PartitionChange, error) {
 		if unclean {
 			return v.ElectLongest(of[i], ends[of[i]])
 		}
@@ -60,9 +60,9 @@ func (c *Cluster) ElectLeaders(ctx context.Context, of []controller.Partition, u
 }
 
 // decideEach makes n decisions about partitions and proposes them together; after a conflict it decides again.
-func (c *Cluster) decideEach(ctx context.Context, n int, decision func(v controller.View, i int) (metadata.PartitionChange, error)) []error {
+func (l *metadataLog) decideEach(ctx context.Context, n int, decision func(v controller.View, i int) (metadata.PartitionChange, error)) []error {
 	errs := make([]error, n)
-	if err := c.catchUp(ctx); err != nil {
+	if err := l.catchUp(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	open := make([]int, n)
@@ -70,7 +70,7 @@ func (c *Cluster) decideEach(ctx context.Context, n int, decision func(v control
 		open[i] = i
 	}
 	for try := 0; len(open) > 0; try++ {
-		v := c.View()
+		v := l.view()
 		var cmds []metadata.Command
 		var at []int
 		for _, i := range open {
@@ -80,7 +80,7 @@ func (c *Cluster) decideEach(ctx context.Context, n int, decision func(v control
 			}
 		}
 		open = open[:0]
-		for k, err := range c.propose(ctx, cmds) {
+		for k, err := range l.propose(ctx, cmds) {
 			errs[at[k]] = err
 			if try < maxDecisions && controller.IsConflict(err) {
 				open = append(open, at[k])
@@ -106,25 +106,25 @@ const maxEvacuating = 500
 // Decommission moves replicas off a broker: it is drained and its replicas are reassigned to others, some hundred at a
 // time. left is how many partitions still have a replica there; call it again until none has, then RemoveBroker.
 // A refusal by CheckDecommission changes nothing.
-func (c *Cluster) Decommission(ctx context.Context, id metadata.BrokerID) (left int, err error) {
-	if err := c.catchUp(ctx); err != nil {
+func (a *Admin) Decommission(ctx context.Context, id metadata.BrokerID) (left int, err error) {
+	if err := a.log.catchUp(ctx); err != nil {
 		return 0, err
 	}
-	if _, moving := c.View().Leaving(id); moving == 0 {
-		if err := c.CheckDecommission(id); err != nil {
+	if _, moving := a.log.view().Leaving(id); moving == 0 {
+		if err := a.CheckDecommission(id); err != nil {
 			return 0, err
 		}
 	}
-	if _, err := c.Drain(ctx, id, true); err != nil {
+	if _, err := a.Drain(ctx, id, true); err != nil {
 		return 0, err
 	}
-	v := c.View()
+	v := a.log.view()
 	_, under := v.Leaving(id)
 	rs, left, err := v.Evacuate(id, max(0, maxEvacuating-under))
 	if err != nil {
 		return left, err
 	}
-	for _, err := range c.Reassign(ctx, rs) {
+	for _, err := range a.Reassign(ctx, rs) {
 		if err != nil {
 			return left, err
 		}
@@ -133,16 +133,16 @@ func (c *Cluster) Decommission(ctx context.Context, id metadata.BrokerID) (left 
 }
 
 // CheckDecommission returns the reason why a decommission could not be completed, if there is one.
-func (c *Cluster) CheckDecommission(id metadata.BrokerID) error {
-	if err := c.View().CheckEvacuation(id); err != nil {
+func (a *Admin) CheckDecommission(id metadata.BrokerID) error {
+	if err := a.log.view().CheckEvacuation(id); err != nil {
 		return err
 	}
-	return c.checkOtherVoter(id)
+	return a.checkOtherVoter(id)
 }
 
 // CheckRemove returns the reason why a broker cannot be removed, if there is one.
-func (c *Cluster) CheckRemove(id metadata.BrokerID) error {
-	v := c.View()
+func (a *Admin) CheckRemove(id metadata.BrokerID) error {
+	v := a.log.view()
 	b, ok := v.Image.Broker(id)
 	if !ok {
 		return &metadata.UnknownBrokerError{Broker: id}
@@ -150,11 +150,11 @@ func (c *Cluster) CheckRemove(id metadata.BrokerID) error {
 	if left, _ := v.Leaving(id); left > 0 && !b.Fenced {
 		return &NotEmptyError{id, left}
 	}
-	return c.checkOtherVoter(id)
+	return a.checkOtherVoter(id)
 }
 
-func (c *Cluster) checkOtherVoter(id metadata.BrokerID) error {
-	servers, _ := c.o.Quorum.Servers()
+func (a *Admin) checkOtherVoter(id metadata.BrokerID) error {
+	servers, _ := a.log.quorum.Servers()
 	if slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.Broker != id && s.Suffrage == quorum.Voter }) {
 		return nil
 	}
@@ -163,33 +163,33 @@ func (c *Cluster) checkOtherVoter(id metadata.BrokerID) error {
 
 // Unregister forgets a broker that is fenced (UnregisterBroker). Partitions that name it keep doing so. Errors:
 // *metadata.UnknownBrokerError, *metadata.BrokerInUseError while it is alive.
-func (c *Cluster) Unregister(ctx context.Context, id metadata.BrokerID) error {
-	if err := c.catchUp(ctx); err != nil {
+func (a *Admin) Unregister(ctx context.Context, id metadata.BrokerID) error {
+	if err := a.log.catchUp(ctx); err != nil {
 		return err
 	}
-	b, ok := c.Image().Broker(id)
+	b, ok := a.log.quorum.Image().Broker(id)
 	if !ok {
 		return &metadata.UnknownBrokerError{Broker: id}
 	}
-	return c.propose(ctx, []metadata.Command{metadata.UnregisterBroker{ID: id, Incarnation: b.Incarnation}})[0]
+	return a.log.propose(ctx, []metadata.Command{metadata.UnregisterBroker{ID: id, Incarnation: b.Incarnation}})[0]
 }
 
 // RemoveBroker takes a broker out of the cluster: out of the quorum, and then out of the image. One that is alive must have no
 // replicas (*NotEmptyError); one that is dead takes its replicas with it.
-func (c *Cluster) RemoveBroker(ctx context.Context, id metadata.BrokerID) error {
-	if err := c.catchUp(ctx); err != nil {
+func (a *Admin) RemoveBroker(ctx context.Context, id metadata.BrokerID) error {
+	if err := a.log.catchUp(ctx); err != nil {
 		return err
 	}
-	if err := c.CheckRemove(id); err != nil {
+	if err := a.CheckRemove(id); err != nil {
 		return err
 	}
-	if err := c.leaveQuorum(ctx, id); err != nil {
+	if err := a.leaveQuorum(ctx, id); err != nil {
 		return err
 	}
-	if fence, ok := c.View().Fence(id); ok {
-		if err := c.propose(ctx, []metadata.Command{fence})[0]; err != nil {
+	if fence, ok := a.log.view().Fence(id); ok {
+		if err := a.log.propose(ctx, []metadata.Command{fence})[0]; err != nil {
 			return err
 		}
 	}
-	return c.Unregister(ctx, id)
+	return a.Unregister(ctx, id)
 }

@@ -17,7 +17,7 @@ func (t *controllerTerm) recover(ctx context.Context) {
 		return
 	}
 	t.unproven = false
-	v := t.View()
+	v := t.log.view()
 	var lost []controller.Partition
 	for topic := range v.Image.Topics() {
 		for i := range topic.Partitions {
@@ -40,12 +40,12 @@ func (t *controllerTerm) recover(ctx context.Context) {
 
 // chooseLongest elects the replicas with the longest logs. A partition waits while one of its candidates does not answer.
 func (t *controllerTerm) chooseLongest(ctx context.Context, v controller.View, lost []controller.Partition) {
-	ends := t.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID { return p.LastKnown })
+	ends := t.member.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID { return p.LastKnown })
 	var changes []metadata.PartitionChange
 	for _, l := range lost {
 		topic, _ := v.Image.Topic(l.Topic)
 		if ch, ok := v.Recover(topic, l.Partition, ends[l]); ok {
-			t.o.Logger.Info("log ends of the last known replicas", "topic", l.Topic, "partition", l.Partition, "ends", ends[l])
+			t.logger.Info("log ends of the last known replicas", "topic", l.Topic, "partition", l.Partition, "ends", ends[l])
 			t.logElection(v, &ch)
 			changes = append(changes, ch)
 		}
@@ -54,7 +54,7 @@ func (t *controllerTerm) chooseLongest(ctx context.Context, v controller.View, l
 }
 
 // collectLogEnds asks the candidates of leaderless partitions where their logs end, with one request for each broker.
-func (c *Cluster) collectLogEnds(ctx context.Context, im *metadata.Image, of []controller.Partition,
+func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []controller.Partition,
 	candidates func(*metadata.Partition) []metadata.BrokerID,
 ) map[controller.Partition][]controller.LogEnd {
 	replicas, names := map[metadata.BrokerID][]*wire.PbReplica{}, map[metadata.BrokerID][]controller.Partition{}
@@ -73,9 +73,9 @@ func (c *Cluster) collectLogEnds(ctx context.Context, im *metadata.Image, of []c
 		if b.Fenced || len(replicas[b.ID]) == 0 {
 			continue
 		}
-		from, answers, err := c.askLogEnds(ctx, b.ID, &wire.PbLogEnds{Replicas: replicas[b.ID]})
+		from, answers, err := m.askLogEnds(ctx, b.ID, &wire.PbLogEnds{Replicas: replicas[b.ID]})
 		if err != nil {
-			c.o.Logger.Debug("a broker did not report its log ends", "broker", b.ID, "err", err)
+			m.o.Logger.Debug("a broker did not report its log ends", "broker", b.ID, "err", err)
 		}
 		for i, e := range answers {
 			if p := names[b.ID][i]; e.GetKnown() || e.GetUnservable() {
@@ -89,42 +89,42 @@ func (c *Cluster) collectLogEnds(ctx context.Context, im *metadata.Image, of []c
 }
 
 // askLogEnds asks one broker, which may be this one. The ends are in the order of the request.
-func (c *Cluster) askLogEnds(ctx context.Context, of metadata.BrokerID, q *wire.PbLogEnds) (metadata.Member, []*wire.PbLogEnd, error) {
-	if of == c.o.BrokerID {
-		return metadata.Member{Broker: of, Incarnation: c.Incarnation()}, c.ownLogEnds(q), nil
+func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID, q *wire.PbLogEnds) (metadata.Member, []*wire.PbLogEnd, error) {
+	if of == m.o.BrokerID {
+		return metadata.Member{Broker: of, Incarnation: m.Incarnation()}, m.ownLogEnds(q), nil
 	}
-	if c.alone() {
+	if m.alone() {
 		return metadata.Member{}, nil, errors.New("this broker has no cluster port")
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*callTimeout)
 	defer cancel()
-	a, err := wire.LogEnds.Call(ctx, c.o.Peers, of, q)
+	a, err := wire.LogEnds.Call(ctx, m.o.Peers, of, q)
 	if err != nil {
 		return metadata.Member{}, nil, err
 	}
-	m, ok := memberOf(a.GetBroker(), a.GetIncarnation())
+	peer, ok := memberOf(a.GetBroker(), a.GetIncarnation())
 	if !ok || len(a.GetEnds()) != len(q.GetReplicas()) {
 		return metadata.Member{}, nil, errors.New("the response does not match the request")
 	}
-	return m, a.GetEnds(), nil
+	return peer, a.GetEnds(), nil
 }
 
 // logEnds answers where replicas of this broker end.
-func (c *Cluster) logEnds(call *protocol.Call, q *wire.PbLogEnds) {
-	self := c.Incarnation()
-	wire.LogEnds.Reply(call, &wire.PbLogEndsAnswer{Broker: int32(c.o.BrokerID), Incarnation: self[:], Ends: c.ownLogEnds(q)})
+func (m *Member) logEnds(call *protocol.Call, q *wire.PbLogEnds) {
+	self := m.Incarnation()
+	wire.LogEnds.Reply(call, &wire.PbLogEndsAnswer{Broker: int32(m.o.BrokerID), Incarnation: self[:], Ends: m.ownLogEnds(q)})
 }
 
-func (c *Cluster) ownLogEnds(q *wire.PbLogEnds) []*wire.PbLogEnd {
+func (m *Member) ownLogEnds(q *wire.PbLogEnds) []*wire.PbLogEnd {
 	var ends []*wire.PbLogEnd
 	for _, r := range q.GetReplicas() {
 		e := &wire.PbLogEnd{}
 		switch {
 		case len(r.GetTopicId()) != len(uuid.UUID{}):
-		case c.o.Unservable != nil && c.o.Unservable(uuid.UUID(r.GetTopicId()), r.GetPartition()):
+		case m.o.Unservable != nil && m.o.Unservable(uuid.UUID(r.GetTopicId()), r.GetPartition()):
 			e.Unservable = true
-		case c.o.LogEnd != nil:
-			epoch, end, ok := c.o.LogEnd(uuid.UUID(r.GetTopicId()), r.GetPartition())
+		case m.o.LogEnd != nil:
+			epoch, end, ok := m.o.LogEnd(uuid.UUID(r.GetTopicId()), r.GetPartition())
 			e.Known, e.Epoch, e.End = ok, int32(epoch), end
 		}
 		ends = append(ends, e)

@@ -10,32 +10,32 @@ import (
 
 // UseFeature records that the cluster depends on a feature from now on, so that older brokers are refused. After the first
 // success it returns at once.
-func (c *Cluster) UseFeature(ctx context.Context, f metadata.Feature) error {
-	if c.Image().Security().InUse(f) {
+func (a *Admin) UseFeature(ctx context.Context, f metadata.Feature) error {
+	if a.log.quorum.Image().Security().InUse(f) {
 		return nil
 	}
-	return c.propose(ctx, []metadata.Command{metadata.UseFeature{Feature: f}})[0]
+	return a.log.propose(ctx, []metadata.Command{metadata.UseFeature{Feature: f}})[0]
 }
 
 // Security changes the cluster's users, ACLs, quotas and delegation tokens. A change returns when this broker and
 // every responsive peer have applied it.
-type Security struct{ c *Cluster }
+type Security struct{ admin *Admin }
 
 // Security returns the verbs for users, ACLs, quotas and delegation tokens.
-func (c *Cluster) Security() Security { return Security{c} }
+func (a *Admin) Security() Security { return Security{a} }
 
 // State is the state that this broker has applied.
-func (s Security) State() *metadata.Security { return s.c.Image().Security() }
+func (s Security) State() *metadata.Security { return s.admin.member.Image().Security() }
 
 // Sync waits until this broker has applied every change that any broker has acknowledged.
-func (s Security) Sync(ctx context.Context) error { return s.c.catchUp(ctx) }
+func (s Security) Sync(ctx context.Context) error { return s.admin.log.catchUp(ctx) }
 
 // Check returns a *metadata.LevelError if the cluster's level does not allow a change.
 func (s Security) Check(cmd metadata.AlterSecurity) error {
 	if len(cmd.Put)+len(cmd.Delete) == 0 {
 		return nil
 	}
-	return s.c.Image().CheckLevel(cmd, s.c.Support)
+	return s.admin.member.Image().CheckLevel(cmd, s.admin.member.Support)
 }
 
 // Alter proposes the change that decide derives from the current state. It calls decide again if a precondition fails. An
@@ -45,7 +45,7 @@ func (s Security) Alter(ctx context.Context, decide func(*metadata.Security) (me
 		return err
 	}
 	proposed := false
-	err := s.c.decide(ctx, func(v controller.View) (metadata.Command, error) {
+	err := s.admin.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		cmd, err := decide(v.Image.Security())
 		if err != nil || len(cmd.Put)+len(cmd.Delete) == 0 {
 			return nil, err

@@ -22,22 +22,22 @@ const (
 // API is the row of the cluster port that reports this broker's applied index.
 func (s Security) API() protocol.API {
 	return wire.AppliedIndex.Route(func(call *protocol.Call, _ *emptypb.Empty) {
-		wire.AppliedIndex.Reply(call, wrapperspb.UInt64(s.c.Image().Index()))
+		wire.AppliedIndex.Reply(call, wrapperspb.UInt64(s.admin.member.Image().Index()))
 	})
 }
 
 // awaitPeers waits until the other live brokers have applied this broker's image, because the client's next request may
 // reach any of them. Call it only after a committed change, which proves that all of them know wire.AppliedIndex.
 func (s Security) awaitPeers(ctx context.Context) {
-	if s.c.o.Peers == nil {
+	if s.admin.peers == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), spreadLimit)
 	defer cancel()
-	im := s.c.Image()
+	im := s.admin.member.Image()
 	var peers sync.WaitGroup
 	for _, b := range im.Brokers() {
-		if b.ID != s.c.o.BrokerID && !b.Fenced {
+		if b.ID != s.admin.log.self && !b.Fenced {
 			peers.Go(func() { s.awaitPeer(ctx, b.ID, im.Index()) })
 		}
 	}
@@ -47,7 +47,7 @@ func (s Security) awaitPeers(ctx context.Context) {
 // awaitPeer polls, because a call that waited would delay the heartbeats on the same connection.
 func (s Security) awaitPeer(ctx context.Context, id metadata.BrokerID, index uint64) {
 	for {
-		applied, err := wire.AppliedIndex.Call(ctx, s.c.o.Peers, id, &emptypb.Empty{})
+		applied, err := wire.AppliedIndex.Call(ctx, s.admin.peers, id, &emptypb.Empty{})
 		if err != nil || applied.GetValue() >= index || !tick.Sleep(ctx.Done(), spreadPoll) {
 			return
 		}

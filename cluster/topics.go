@@ -23,9 +23,9 @@ type CreateResult struct {
 
 // CreateTopics creates topics; each succeeds or fails by itself. A name that appears twice fails both times with a
 // *controller.RequestError. When it returns, this node's image has the topics.
-func (c *Cluster) CreateTopics(ctx context.Context, topics []controller.NewTopic, o CreateOptions) []CreateResult {
+func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, o CreateOptions) []CreateResult {
 	results := make([]CreateResult, len(topics))
-	if err := c.catchUp(ctx); err != nil {
+	if err := a.log.catchUp(ctx); err != nil {
 		for i := range results {
 			results[i].Err = err
 		}
@@ -38,13 +38,13 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []controller.NewTopic
 	}
 	cmds := make([]metadata.Command, 0, len(topics))
 	at := make([]int, 0, len(topics))
-	view := c.View()
+	view := a.log.view()
 	for i, t := range topics {
 		if times[t.Name] > 1 {
 			results[i].Err = &controller.RequestError{Reason: "Duplicate topic name."}
 			continue
 		}
-		cmd, err := c.createTopic(view, t, &budget)
+		cmd, err := a.createTopic(view, t, &budget)
 		if err != nil {
 			results[i].Err = err
 			continue
@@ -53,13 +53,13 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []controller.NewTopic
 		cmds, at = append(cmds, cmd), append(at, i)
 	}
 	if o.ValidateOnly {
-		c.wouldCreate(view.Image, cmds, at, results)
+		a.wouldCreate(view.Image, cmds, at, results)
 		return results
 	}
-	for n, err := range c.propose(ctx, cmds) {
+	for n, err := range a.log.propose(ctx, cmds) {
 		r := &results[at[n]]
 		if r.Err = err; err == nil {
-			r.Topic, _ = c.Image().TopicByID(cmds[n].(metadata.CreateTopic).ID)
+			r.Topic, _ = a.log.quorum.Image().TopicByID(cmds[n].(metadata.CreateTopic).ID)
 			if r.Topic == nil { // deleted already
 				r.Err = &metadata.UnknownTopicError{Name: topics[at[n]].Name}
 			}
@@ -77,8 +77,8 @@ func fillErrors(err error, errs []error) []error {
 }
 
 // createTopic decides about one topic within the number of partitions that the request has left.
-func (c *Cluster) createTopic(v controller.View, t controller.NewTopic, budget *int64) (metadata.CreateTopic, error) {
-	draw, err := c.draw()
+func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *int64) (metadata.CreateTopic, error) {
+	draw, err := a.draw()
 	if err != nil {
 		return metadata.CreateTopic{}, err
 	}
@@ -94,7 +94,7 @@ func (c *Cluster) createTopic(v controller.View, t controller.NewTopic, budget *
 }
 
 // wouldCreate applies the commands to an image that is then forgotten.
-func (c *Cluster) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []int, results []CreateResult) {
+func (a *Admin) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []int, results []CreateResult) {
 	for n, cmd := range cmds {
 		r := &results[at[n]]
 		var d metadata.Delta
@@ -106,9 +106,9 @@ func (c *Cluster) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []
 
 // DeleteTopics deletes topics by id. An id that appears twice fails both times with a *controller.RequestError, an unknown one with
 // a *metadata.UnknownTopicIDError.
-func (c *Cluster) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
+func (a *Admin) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	errs := make([]error, len(ids))
-	if err := c.catchUp(ctx); err != nil {
+	if err := a.log.catchUp(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	times := map[uuid.UUID]int{}
@@ -117,7 +117,7 @@ func (c *Cluster) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	}
 	var cmds []metadata.Command
 	var at []int
-	im := c.Image()
+	im := a.log.quorum.Image()
 	for i, id := range ids {
 		if times[id] > 1 {
 			errs[i] = &controller.RequestError{Reason: "Duplicate topic id."}
@@ -127,16 +127,16 @@ func (c *Cluster) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 			cmds, at = append(cmds, metadata.DeleteTopic{ID: id}), append(at, i)
 		}
 	}
-	for n, err := range c.propose(ctx, cmds) {
+	for n, err := range a.log.propose(ctx, cmds) {
 		errs[at[n]] = err
 	}
 	return errs
 }
 
 // CreatePartitions adds partitions to topics; each succeeds or fails by itself.
-func (c *Cluster) CreatePartitions(ctx context.Context, topics []controller.MorePartitions, validateOnly bool) []error {
+func (a *Admin) CreatePartitions(ctx context.Context, topics []controller.MorePartitions, validateOnly bool) []error {
 	errs := make([]error, len(topics))
-	if err := c.catchUp(ctx); err != nil {
+	if err := a.log.catchUp(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	times := map[string]int{}
@@ -149,18 +149,18 @@ func (c *Cluster) CreatePartitions(ctx context.Context, topics []controller.More
 			errs[i] = &controller.RequestError{Reason: "Duplicate topic name."}
 			continue
 		}
-		errs[i] = c.createPartitions(ctx, t, validateOnly, &budget)
+		errs[i] = a.createPartitions(ctx, t, validateOnly, &budget)
 	}
 	return errs
 }
 
-func (c *Cluster) createPartitions(ctx context.Context, t controller.MorePartitions, validateOnly bool, budget *int64) error {
-	draw, err := c.draw()
+func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartitions, validateOnly bool, budget *int64) error {
+	draw, err := a.draw()
 	if err != nil {
 		return err
 	}
 	left := *budget
-	return c.decide(ctx, func(v controller.View) (metadata.Command, error) {
+	return a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
 		cmd, err := v.CreatePartitions(t, draw)
 		if err != nil {
 			return nil, err
@@ -179,9 +179,9 @@ func (c *Cluster) createPartitions(ctx context.Context, t controller.MorePartiti
 
 // AlterConfigs changes settings; each resource succeeds or fails by itself. A resource that appears twice fails both times with a
 // *controller.RequestError.
-func (c *Cluster) AlterConfigs(ctx context.Context, changes []controller.ConfigChange, validateOnly bool) []error {
+func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigChange, validateOnly bool) []error {
 	errs := make([]error, len(changes))
-	if err := c.catchUp(ctx); err != nil {
+	if err := a.log.catchUp(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	times := map[metadata.Resource]int{}
@@ -194,11 +194,11 @@ func (c *Cluster) AlterConfigs(ctx context.Context, changes []controller.ConfigC
 			continue
 		}
 		if validateOnly {
-			_, errs[i] = c.alterConfigs(c.View(), ch)
+			_, errs[i] = a.alterConfigs(a.log.view(), ch)
 			continue
 		}
-		errs[i] = c.decide(ctx, func(v controller.View) (metadata.Command, error) {
-			cmd, err := c.alterConfigs(v, ch)
+		errs[i] = a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+			cmd, err := a.alterConfigs(v, ch)
 			if err != nil || len(cmd.Set)+len(cmd.Delete) == 0 {
 				return nil, err
 			}
@@ -209,12 +209,12 @@ func (c *Cluster) AlterConfigs(ctx context.Context, changes []controller.ConfigC
 }
 
 // alterConfigs checks the level before the quorum does, so that a dry run is refused too.
-func (c *Cluster) alterConfigs(v controller.View, ch controller.ConfigChange) (metadata.SetConfigs, error) {
+func (a *Admin) alterConfigs(v controller.View, ch controller.ConfigChange) (metadata.SetConfigs, error) {
 	cmd, err := v.AlterConfigs(ch)
 	if err != nil {
 		return cmd, err
 	}
-	if err := v.Image.CheckLevel(cmd, c.Support); err != nil {
+	if err := v.Image.CheckLevel(cmd, a.member.Support); err != nil {
 		return cmd, &controller.RequestError{Reason: err.Error()}
 	}
 	return cmd, nil

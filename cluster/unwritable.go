@@ -33,22 +33,22 @@ func (s *brokerSet) set(id metadata.BrokerID, member bool) {
 	}
 }
 
-func (c *Cluster) cannotWrite() bool { return c.o.CannotWrite != nil && c.o.CannotWrite() }
+func (m *Member) cannotWrite() bool { return m.o.CannotWrite != nil && m.o.CannotWrite() }
 
 // adoptUnwritable takes over the controller's list, since every broker chooses leaders: for a drain or an election on request.
-func (c *Cluster) adoptUnwritable(ids []int32) {
-	for _, b := range c.Image().Brokers() {
-		if b.ID != c.o.BrokerID {
-			c.unwritable.set(b.ID, slices.Contains(ids, int32(b.ID)))
+func (m *Member) adoptUnwritable(ids []int32) {
+	for _, b := range m.Image().Brokers() {
+		if b.ID != m.o.BrokerID {
+			m.log.unwritable.set(b.ID, slices.Contains(ids, int32(b.ID)))
 		}
 	}
 }
 
 // moveToWriters takes leaderships away from brokers that cannot write.
 func (t *controllerTerm) moveToWriters(ctx context.Context) {
-	v := t.View()
+	v := t.log.view()
 	if changes := v.WritableLeaders(); len(changes) > 0 {
-		t.o.Logger.Warn("leaderships move away from brokers whose disks are full or stalled", "brokers", v.Unwritable, "partitions", len(changes))
+		t.logger.Warn("leaderships move away from brokers whose disks are full or stalled", "brokers", v.Unwritable, "partitions", len(changes))
 		t.proposeInTerm(ctx, alter(changes))
 	}
 }

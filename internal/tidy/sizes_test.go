@@ -17,7 +17,6 @@ const (
 
 // largeTypes are the types above maxMethods. A number may only go down, and no type may be added.
 var largeTypes = map[string]int{
-	"cluster.Cluster":           83,
 	"cluster/controller.View":   71,
 	"cluster/metadata.Image":    73,
 	"cluster/quorum.Quorum":     89,
