@@ -8,44 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/internal/uuid"
 )
-
-// Peers calls the other brokers' cluster ports. *link.Link implements it.
-type Peers interface {
-	wire.Caller
-	// CallUrgent is Call on a connection of its own. Listens reports whether a broker's port accepts
-	// connections, whether or not its process runs.
-	CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
-	Listens(ctx context.Context, id metadata.BrokerID) bool
-	// Keep sets the brokers to stay connected to. OnGone adds a callback for processes that have exited.
-	Keep(ids []metadata.BrokerID)
-	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))
-	// LevelOf is the level in a process's greeting. CheckLevels sets the function that refuses peers by their level.
-	LevelOf(m metadata.Member) metadata.Level
-	CheckLevels(admit func(peer metadata.Member, supports metadata.Level) error)
-}
-
-// Start describes this start of the process and earlier ones, as recorded in the log directories.
-type Start struct {
-	Incarnation uuid.UUID   // the start id written into the directories for this start
-	Known       []uuid.UUID // the last start id that was confirmed and all written since, Incarnation included
-	Proof       metadata.Proof
-}
-
-// LogEnd returns the last epoch and log end offset of a local replica; false if its log is not open.
-type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, end int64, ok bool)
-
-// alone reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.
-func (m *Member) alone() bool { return m.o.Peers == nil }
 
 const (
 	// The controller checks liveness every suspectCheckInterval while some broker is silent, otherwise every idleCheckInterval. A

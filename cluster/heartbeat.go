@@ -20,14 +20,6 @@ const (
 	heartbeatInterval = 200 * time.Millisecond
 )
 
-// APIs returns this package's handlers for the cluster port.
-func (c *Cluster) APIs() []protocol.API {
-	return []protocol.API{
-		wire.Heartbeat.Route(c.heartbeat), wire.LogEnds.Route(c.logEnds),
-		wire.DescribeQuorum.Route(c.loop.serveQuorum), wire.Expel.Route(c.loop.serveExpel),
-	}
-}
-
 // DivergedError means that this broker's image of the cluster differs from that of the others. The broker must stop.
 type DivergedError struct{ Index uint64 }
 
@@ -218,5 +210,14 @@ func (m *Member) stayRegistered(ctx context.Context) error {
 		if !tick.Sleep(ctx.Done(), pause) {
 			return nil
 		}
+	}
+}
+
+func (m *Member) awaitMetadataDivergence(ctx context.Context) error {
+	select {
+	case err := <-m.diverged:
+		return err
+	case <-ctx.Done():
+		return nil
 	}
 }

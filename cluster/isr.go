@@ -5,7 +5,6 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/uuid"
 )
 
 // ChangeISR proposes ISRs of partitions that this broker leads, each with its own answer: nil once this broker's image has it.
@@ -64,12 +63,9 @@ func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) 
 	})
 }
 
-// AllotID gives a node that wants to join an id: want, or the next free one for NoBroker. The same request gets the same
-// answer. Error: *metadata.BrokerInUseError and those of quorum.
-func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
-	if err := a.log.propose(ctx, []metadata.Command{metadata.AllotBrokerID{Request: request, Want: want}})[0]; err != nil {
-		return metadata.NoBroker, err
-	}
-	id, _ := a.log.quorum.Image().Allotted(request)
-	return id, nil
+// LeaveISR takes this broker out of the ISRs of partitions that it follows, where they are large enough without it.
+func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition) error {
+	return m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
+		return alter(v.LeaveISR(m.o.BrokerID, partitions))
+	})
 }

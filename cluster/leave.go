@@ -70,12 +70,6 @@ func (m *Member) Deregister(ctx context.Context) {
 	}
 }
 
-// Drain proposes controller.View.Drain. With on false it cancels the draining. stuck lists the partitions that the broker still
-// leads. Error: *metadata.UnknownBrokerError and those of quorum.
-func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
-	return a.log.drain(ctx, id, on)
-}
-
 // drain serves Admin.Drain and Member.Leave.
 func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
 	if err := l.catchUp(ctx); err != nil {
@@ -97,25 +91,4 @@ func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID, on bool) 
 		return nil, refused
 	}
 	return stuck, err
-}
-
-// decideAll decides and proposes until nothing is left to do, at most maxDecisions times.
-func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.View) []metadata.Command) error {
-	var last error
-	for range maxDecisions {
-		cmds := decision(l.view())
-		if len(cmds) == 0 {
-			return nil
-		}
-		last = nil
-		for _, err := range l.propose(ctx, cmds) {
-			if err != nil && !controller.IsConflict(err) {
-				return err
-			}
-			if err != nil {
-				last = err
-			}
-		}
-	}
-	return last
 }

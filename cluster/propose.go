@@ -143,3 +143,55 @@ func (l *metadataLog) decide(ctx context.Context, decision func(controller.View)
 		}
 	}
 }
+
+// decideAll decides and proposes until nothing is left to do, at most maxDecisions times.
+func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.View) []metadata.Command) error {
+	var last error
+	for range maxDecisions {
+		cmds := decision(l.view())
+		if len(cmds) == 0 {
+			return nil
+		}
+		last = nil
+		for _, err := range l.propose(ctx, cmds) {
+			if err != nil && !controller.IsConflict(err) {
+				return err
+			}
+			if err != nil {
+				last = err
+			}
+		}
+	}
+	return last
+}
+
+// decideEach makes n decisions about partitions and proposes them together; after a conflict it decides again.
+func (l *metadataLog) decideEach(ctx context.Context, n int, decision func(v controller.View, i int) (metadata.PartitionChange, error)) []error {
+	errs := make([]error, n)
+	if err := l.catchUp(ctx); err != nil {
+		return fillErrors(err, errs)
+	}
+	open := make([]int, n)
+	for i := range open {
+		open[i] = i
+	}
+	for try := 0; len(open) > 0; try++ {
+		v := l.view()
+		var cmds []metadata.Command
+		var at []int
+		for _, i := range open {
+			ch, err := decision(v, i)
+			if errs[i] = err; err == nil {
+				cmds, at = append(cmds, alter([]metadata.PartitionChange{ch})...), append(at, i)
+			}
+		}
+		open = open[:0]
+		for k, err := range l.propose(ctx, cmds) {
+			errs[at[k]] = err
+			if try < maxDecisions && controller.IsConflict(err) {
+				open = append(open, at[k])
+			}
+		}
+	}
+	return errs
+}

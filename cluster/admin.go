@@ -1,0 +1,60 @@
+package cluster
+
+import (
+	"context"
+	"encoding/binary"
+	"io"
+	"log/slog"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Admin makes the changes that users ask for: topics, settings, reassignments, elections, brokers and
+// security. It works on any broker, because each command carries its own precondition. AutoCreate and
+// CreateLater need Cluster.Run.
+type Admin struct {
+	log     *metadataLog
+	member  *Member
+	loop    *controllerLoop
+	peers   Peers // nil: this broker is alone
+	auto    *autoCreator
+	random  io.Reader
+	logger  *slog.Logger
+	metrics *metrics
+}
+
+func newAdmin(o Options, loop *controllerLoop, counts *metrics) *Admin {
+	return &Admin{
+		log: loop.log, member: loop.member, loop: loop, peers: o.Peers, auto: newAutoCreator(), random: o.Random,
+		logger: o.Logger, metrics: counts,
+	}
+}
+
+// draw generates the random values for a new topic.
+func (a *Admin) draw() (controller.Draw, error) {
+	id, err := uuid.New(a.random)
+	if err != nil {
+		return controller.Draw{}, err
+	}
+	var b [8]byte
+	_, err = io.ReadFull(a.random, b[:])
+	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
+}
+
+// AllotID gives a node that wants to join an id: want, or the next free one for NoBroker. The same request gets the same
+// answer. Error: *metadata.BrokerInUseError and those of quorum.
+func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
+	if err := a.log.propose(ctx, []metadata.Command{metadata.AllotBrokerID{Request: request, Want: want}})[0]; err != nil {
+		return metadata.NoBroker, err
+	}
+	id, _ := a.log.quorum.Image().Allotted(request)
+	return id, nil
+}
+
+// Drain proposes controller.View.Drain. With on false it cancels the draining. stuck lists the partitions that the broker still
+// leads. Error: *metadata.UnknownBrokerError and those of quorum.
+func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
+	return a.log.drain(ctx, id, on)
+}

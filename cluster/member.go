@@ -1,0 +1,193 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Member is this broker's place in the cluster. It registers the broker, sends and answers
+// heartbeats, holds the write lease, hands out producer ids and proposes the ISRs of the partitions
+// that this broker leads. ProducerID needs Cluster.Run.
+type Member struct {
+	o        Options
+	log      *metadataLog
+	ids      *producerIDs
+	lease    *Lease
+	liveness *liveness
+	diverged chan error // capacity 1: this broker's image differs from the majority's
+	metrics  *metrics
+
+	mu struct {
+		sync.Mutex
+		incarnation uuid.UUID                // as registered; zero before
+		registered  *metadata.RegisterBroker // what was registered; nil before
+		leaving     bool
+	}
+}
+
+func newMember(o Options, lease *Lease, counts *metrics) *Member {
+	m := &Member{
+		o: o, log: newMetadataLog(o), ids: newProducerIDs(), lease: lease, liveness: newLiveness(o.Mono()),
+		diverged: make(chan error, 1), metrics: counts,
+	}
+	if o.Peers != nil {
+		o.Peers.OnGone(m.gone)
+		o.Peers.CheckLevels(m.admit)
+	}
+	o.Quorum.SetSupport(m.Support)
+	return m
+}
+
+// Peers calls the other brokers' cluster ports. *link.Link implements it.
+type Peers interface {
+	wire.Caller
+	// CallUrgent is Call on a connection of its own. Listens reports whether a broker's port accepts
+	// connections, whether or not its process runs.
+	CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
+	Listens(ctx context.Context, id metadata.BrokerID) bool
+	// Keep sets the brokers to stay connected to. OnGone adds a callback for processes that have exited.
+	Keep(ids []metadata.BrokerID)
+	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))
+	// LevelOf is the level in a process's greeting. CheckLevels sets the function that refuses peers by their level.
+	LevelOf(m metadata.Member) metadata.Level
+	CheckLevels(admit func(peer metadata.Member, supports metadata.Level) error)
+}
+
+// Start describes this start of the process and earlier ones, as recorded in the log directories.
+type Start struct {
+	Incarnation uuid.UUID   // the start id written into the directories for this start
+	Known       []uuid.UUID // the last start id that was confirmed and all written since, Incarnation included
+	Proof       metadata.Proof
+}
+
+// LogEnd returns the last epoch and log end offset of a local replica; false if its log is not open.
+type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, end int64, ok bool)
+
+// alone reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.
+func (m *Member) alone() bool { return m.o.Peers == nil }
+
+// Image is the cluster as this node knows it.
+func (m *Member) Image() *metadata.Image { return m.o.Quorum.Image() }
+
+// View returns the current input for the decisions of package controller.
+func (m *Member) View() controller.View { return m.log.view() }
+
+// Leader is the broker that leads the metadata log, if one does.
+func (m *Member) Leader() (metadata.BrokerID, bool) { return m.o.Quorum.Leader() }
+
+// ForeignClusterError means that this node's directories belong to another cluster than its metadata log.
+type ForeignClusterError struct{ Directories, Log uuid.UUID }
+
+func (e *ForeignClusterError) Error() string {
+	return fmt.Sprintf("the data directories belong to cluster %s, the metadata log to cluster %s", e.Directories, e.Log)
+}
+
+// registerTimeout is how long Register waits for another process with this broker's id to be fenced.
+const registerTimeout = 10 * time.Second
+
+// Register records this broker's listeners, rack and incarnation in the metadata log. The incarnation is random unless b or
+// Options.Start has one. The first broker also sets the cluster id. Register waits for a quorum leader, and up to registerTimeout
+// while another process has this broker's id (*metadata.BrokerInUseError).
+func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
+	cmd, err := m.registration(b)
+	if err != nil {
+		return err
+	}
+	for begin := m.o.Mono(); ; {
+		err := m.register(ctx, cmd)
+		if err == nil {
+			break
+		}
+		if !errors.As(err, new(*metadata.BrokerInUseError)) || m.o.Mono().Sub(begin) > registerTimeout {
+			return err
+		}
+		// This process leads the metadata log under this id, so the old registration is stale.
+		if old, ok := m.Image().Broker(cmd.Broker.ID); ok && m.o.Quorum.IsLeader() {
+			if fence, ok := m.View().Fence(old.ID); ok {
+				m.log.propose(ctx, []metadata.Command{fence})
+				continue
+			}
+		}
+		if !tick.Sleep(ctx.Done(), tickInterval) {
+			return err
+		}
+	}
+	m.mu.Lock()
+	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
+	m.mu.Unlock()
+	if me, ok := m.Image().Broker(cmd.Broker.ID); ok && me.Incarnation == cmd.Broker.Incarnation {
+		m.ids.put(me.ProducerIDs)
+	}
+	if m.o.Confirm != nil {
+		return m.o.Confirm()
+	}
+	return nil
+}
+
+func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error) {
+	b.ID, b.RaftServer = m.o.BrokerID, m.o.Quorum.ServerID()
+	if b.Incarnation.IsZero() {
+		b.Incarnation = m.o.Start.Incarnation
+	}
+	if b.Incarnation.IsZero() {
+		var err error
+		if b.Incarnation, err = uuid.New(m.o.Random); err != nil {
+			return metadata.RegisterBroker{}, err
+		}
+	}
+	proof := m.o.Start.Proof
+	if m.o.Proof != nil {
+		proof = m.o.Proof()
+	}
+	layers := config.Layers{Static: m.o.Static}
+	durability, _ := layers.TopicValue("karst.durability")
+	return metadata.RegisterBroker{
+		Broker: b, Starts: m.o.Start.Known, Proof: proof, Fsync: durability.Value == "fsync",
+	}, nil
+}
+
+func (m *Member) register(ctx context.Context, cmd metadata.RegisterBroker) error {
+	id := m.o.ClusterID
+	if id.IsZero() {
+		var err error
+		if id, err = uuid.New(m.o.Random); err != nil {
+			return err
+		}
+	}
+	// One entry costs one sync. SetClusterID may fail because the cluster already has an id; that error is ignored.
+	cmds := []metadata.Command{
+		metadata.SetClusterID{ID: id},
+		cmd,
+		metadata.AllocateProducerIDs{Broker: cmd.Broker.ID, Incarnation: cmd.Broker.Incarnation, Count: producerIDBlock},
+	}
+	if m.alone() { // it runs no controller loop
+		cmds = append(cmds, m.levelChange()...)
+	}
+	errs := m.log.propose(ctx, cmds)
+	if err := errors.Join(errs[1:]...); err != nil {
+		return err
+	}
+	if have := m.Image().ClusterID(); !m.o.ClusterID.IsZero() && have != m.o.ClusterID {
+		return &ForeignClusterError{Directories: m.o.ClusterID, Log: have}
+	}
+	return nil
+}
+
+// Incarnation identifies this start of the process. It is zero before Register.
+func (m *Member) Incarnation() uuid.UUID {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.incarnation
+}
