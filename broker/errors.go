@@ -339,7 +339,7 @@ var errorTable = []errorRow{
 	value("private.ErrBusy", private.ErrBusy, codeThrottled, codeThrottled),
 	// These abort startup or stop the process. They never reach a client.
 	typed[*cluster.ReplacedError]("cluster.ReplacedError", codeUnknown, codeUnknown),
-	typed[*cluster.DivergedError]("cluster.DivergedError", codeUnknown, codeUnknown),
+	typed[*cluster.MetadataDivergedError]("cluster.MetadataDivergedError", codeUnknown, codeUnknown),
 	typed[*cluster.ForeignClusterError]("cluster.ForeignClusterError", codeUnknown, codeUnknown),
 	typed[*quorum.MembershipError]("quorum.MembershipError", codeInvalidRequest, codeInvalidRequest),
 	typed[*quorum.NotSentError]("quorum.NotSentError", codeRequestTimedOut, codeRequestTimedOut),

@@ -91,8 +91,9 @@ func New(o Options) (*Cluster, error) {
 	return c, counts.register(o.Registry)
 }
 
-// Run creates topics and loads producer ids in the background until ctx ends. With Peers it also sends heartbeats, and acts as the
-// controller while it leads the metadata log. After *ReplacedError or *DivergedError the process must stop.
+// Run creates topics and loads producer ids in the background until ctx ends. With Peers it also
+// sends heartbeats, and acts as the controller while it leads the metadata log. After
+// *ReplacedError or *MetadataDivergedError the process must stop.
 func (c *Cluster) Run(ctx context.Context) error {
 	defer c.metrics.unregister(c.registry)
 	ctx, fail := context.WithCancelCause(ctx)
@@ -113,7 +114,8 @@ func (c *Cluster) Run(ctx context.Context) error {
 		}
 	}
 	wg.Wait()
-	if err := context.Cause(ctx); errors.As(err, new(*ReplacedError)) || errors.As(err, new(*DivergedError)) {
+	err := context.Cause(ctx)
+	if errors.As(err, new(*ReplacedError)) || errors.As(err, new(*MetadataDivergedError)) {
 		return err
 	}
 	return nil

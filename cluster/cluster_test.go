@@ -151,7 +151,7 @@ func TestCreateTopicsAnswersEach(t *testing.T) {
 		{Name: "big", Partitions: 9_999, ReplicationFactor: 1},
 	}
 	want := []string{
-		"", "*metadata.TopicExistsError", "*metadata.TopicCollisionError", "*controller.RequestError", "*controller.RequestError", "",
+		"", "*metadata.TopicExistsError", "*metadata.TopicCollisionError", "", "*metadata.TopicExistsError", "",
 		"*metadata.TopicCollisionError", "*metadata.TopicNameError", "", "*controller.TooManyPartitionsError",
 	}
 	for _, o := range []CreateOptions{{ValidateOnly: true}, {}} {
@@ -170,7 +170,7 @@ func TestCreateTopicsAnswersEach(t *testing.T) {
 				t.Errorf("configs %v", res.Configs)
 			}
 		}
-		if created := r.Image().TopicCount() - before; created != 0 && o.ValidateOnly || created != 3 && !o.ValidateOnly {
+		if created := r.Image().TopicCount() - before; created != 0 && o.ValidateOnly || created != 4 && !o.ValidateOnly {
 			t.Errorf("%+v: %d topics created", o, created)
 		}
 	}
@@ -181,10 +181,10 @@ func TestDeleteTopicsAnswersEach(t *testing.T) {
 	ids := r.create(t, "a", "b", "c")
 	errs := r.DeleteTopics(context.Background(), []uuid.UUID{ids[0].ID, {8}, ids[1].ID, ids[1].ID})
 	if errs[0] != nil || !errors.As(errs[1], new(*metadata.UnknownTopicIDError)) ||
-		!errors.As(errs[2], new(*controller.RequestError)) || !errors.As(errs[3], new(*controller.RequestError)) {
+		errs[2] != nil || !errors.As(errs[3], new(*metadata.UnknownTopicIDError)) {
 		t.Errorf("got %v", errs)
 	}
-	if n := r.Image().TopicCount(); n != 2 {
+	if n := r.Image().TopicCount(); n != 1 {
 		t.Errorf("%d topics", n)
 	}
 }
@@ -193,13 +193,12 @@ func TestCreatePartitionsAnswersEach(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.create(t, "a", "b", "c")
 	ask := []controller.MorePartitions{
-		{Name: "a", Count: 5}, {Name: "b", Count: 3}, {Name: "nope", Count: 3}, {Name: "c", Count: 4}, {Name: "c", Count: 5},
+		{Name: "a", Count: 5}, {Name: "b", Count: 3}, {Name: "nope", Count: 3},
 	}
 	for _, validateOnly := range []bool{true, false} {
 		errs := r.CreatePartitions(context.Background(), ask, validateOnly)
 		if errs[0] != nil || !errors.As(errs[1], new(*controller.PartitionCountError)) ||
-			!errors.As(errs[2], new(*metadata.UnknownTopicError)) || !errors.As(errs[3], new(*controller.RequestError)) ||
-			!errors.As(errs[4], new(*controller.RequestError)) {
+			!errors.As(errs[2], new(*metadata.UnknownTopicError)) {
 			t.Errorf("got %v", errs)
 		}
 		a, _ := r.Image().Topic("a")

@@ -20,10 +20,11 @@ const (
 	heartbeatInterval = 200 * time.Millisecond
 )
 
-// DivergedError means that this broker's image of the cluster differs from that of the others. The broker must stop.
-type DivergedError struct{ Index uint64 }
+// MetadataDivergedError means that this broker's metadata image differs from that of the others.
+// The broker must stop.
+type MetadataDivergedError struct{ Index uint64 }
 
-func (e *DivergedError) Error() string {
+func (e *MetadataDivergedError) Error() string {
 	return fmt.Sprintf("the metadata of this broker differs from that of the others at index %d: empty its --data and let it join again", e.Index)
 }
 
@@ -67,7 +68,7 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 			m.adoptUnwritable(a.GetUnwritable())
 		}
 		if a.GetDiverged() {
-			return &DivergedError{m.Image().Index()}
+			return &MetadataDivergedError{m.Image().Index()}
 		}
 	}
 }
@@ -134,7 +135,7 @@ func (m *Member) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own 
 	m.o.Logger.Error("metadata differs", "broker", id, "index", q.GetIndex())
 	if others > 1 && 2*differ > others {
 		select {
-		case m.diverged <- &DivergedError{q.GetIndex()}:
+		case m.diverged <- &MetadataDivergedError{q.GetIndex()}:
 		default:
 		}
 		return false

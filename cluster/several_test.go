@@ -537,7 +537,7 @@ func TestImageThatDiffersStopsTheOddOne(t *testing.T) {
 	}
 	select {
 	case err := <-leader.result:
-		if !errors.As(err, new(*DivergedError)) {
+		if !errors.As(err, new(*MetadataDivergedError)) {
 			t.Errorf("ended with %v", err)
 		}
 	case <-time.After(time.Minute):

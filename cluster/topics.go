@@ -21,8 +21,8 @@ type CreateResult struct {
 	Err     error             // of package controller, metadata or quorum
 }
 
-// CreateTopics creates topics; each succeeds or fails by itself. A name that appears twice fails both times with a
-// *controller.RequestError. When it returns, this node's image has the topics.
+// CreateTopics creates topics; each succeeds or fails by itself. When it returns, this node's image
+// has the topics.
 func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, o CreateOptions) []CreateResult {
 	results := make([]CreateResult, len(topics))
 	if err := a.log.catchUp(ctx); err != nil {
@@ -31,19 +31,11 @@ func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, 
 		}
 		return results
 	}
-	times := map[string]int{}
 	var budget int64 = controller.MaxPartitionsPerRequest
-	for _, t := range topics {
-		times[t.Name]++
-	}
 	cmds := make([]metadata.Command, 0, len(topics))
 	at := make([]int, 0, len(topics))
 	view := a.log.view()
 	for i, t := range topics {
-		if times[t.Name] > 1 {
-			results[i].Err = &controller.RequestError{Reason: "Duplicate topic name."}
-			continue
-		}
 		cmd, err := a.createTopic(view, t, &budget)
 		if err != nil {
 			results[i].Err = err
@@ -104,24 +96,17 @@ func (a *Admin) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []in
 	}
 }
 
-// DeleteTopics deletes topics by id. An id that appears twice fails both times with a *controller.RequestError, an unknown one with
-// a *metadata.UnknownTopicIDError.
+// DeleteTopics deletes topics by id. An unknown id fails with a *metadata.UnknownTopicIDError.
 func (a *Admin) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	errs := make([]error, len(ids))
 	if err := a.log.catchUp(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
-	times := map[uuid.UUID]int{}
-	for _, id := range ids {
-		times[id]++
-	}
 	var cmds []metadata.Command
 	var at []int
 	im := a.log.quorum.Image()
 	for i, id := range ids {
-		if times[id] > 1 {
-			errs[i] = &controller.RequestError{Reason: "Duplicate topic id."}
-		} else if _, ok := im.TopicByID(id); !ok {
+		if _, ok := im.TopicByID(id); !ok {
 			errs[i] = &metadata.UnknownTopicIDError{ID: id}
 		} else {
 			cmds, at = append(cmds, metadata.DeleteTopic{ID: id}), append(at, i)
@@ -139,16 +124,8 @@ func (a *Admin) CreatePartitions(ctx context.Context, topics []controller.MorePa
 	if err := a.log.catchUp(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
-	times := map[string]int{}
-	for _, t := range topics {
-		times[t.Name]++
-	}
 	var budget int64 = controller.MaxPartitionsPerRequest
 	for i, t := range topics {
-		if times[t.Name] > 1 {
-			errs[i] = &controller.RequestError{Reason: "Duplicate topic name."}
-			continue
-		}
 		errs[i] = a.createPartitions(ctx, t, validateOnly, &budget)
 	}
 	return errs
