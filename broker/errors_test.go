@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -32,13 +33,7 @@ var domains = []string{
 }
 
 func TestEveryDomainErrorHasACode(t *testing.T) {
-	known := map[string]bool{}
-	for _, r := range errorTable {
-		if known[r.name] {
-			t.Errorf("%s is in the table twice", r.name)
-		}
-		known[r.name] = true
-	}
+	known := errorsInTable(t)
 	for _, dir := range domains {
 		for _, name := range exportedErrors(t, dir) {
 			if !known[name] {
@@ -48,7 +43,59 @@ func TestEveryDomainErrorHasACode(t *testing.T) {
 	}
 }
 
-// exportedErrors lists the exported error types and variables of a package, as package.Name.
+// errorsInTable reads the rows from the source. It names the error of another package by that
+// package's directory, because two of the packages are called coordinator.
+func errorsInTable(t *testing.T) map[string]bool {
+	t.Helper()
+	f, err := parser.ParseFile(token.NewFileSet(), "errors.go", nil, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dirs := map[string]string{}
+	for _, im := range f.Imports {
+		dir := strings.Replace(strings.Trim(im.Path.Value, `"`), "github.com/karstlog/karst", "..", 1)
+		if im.Name != nil {
+			dirs[im.Name.Name] = dir
+		} else {
+			dirs[filepath.Base(dir)] = dir
+		}
+	}
+	known := map[string]bool{}
+	for n := range ast.Preorder(f) {
+		name := errorOfRow(n)
+		if name == "" {
+			continue
+		}
+		if pkg, rest, ok := strings.Cut(name, "."); ok {
+			name = dirs[pkg] + "." + rest
+		}
+		if known[name] {
+			t.Errorf("%s is in the table twice", name)
+		}
+		known[name] = true
+	}
+	if len(known) != len(errorTable) {
+		t.Fatalf("found %d of the %d rows in errors.go", len(known), len(errorTable))
+	}
+	return known
+}
+
+// errorOfRow returns the error that a call of value or typed names, or "" for any other node.
+func errorOfRow(n ast.Node) string {
+	call, ok := n.(*ast.CallExpr)
+	if !ok {
+		return ""
+	}
+	if types.ExprString(call.Fun) == "value" {
+		return types.ExprString(call.Args[0])
+	}
+	if generic, ok := call.Fun.(*ast.IndexExpr); ok && types.ExprString(generic.X) == "typed" {
+		return strings.TrimPrefix(types.ExprString(generic.Index), "*")
+	}
+	return ""
+}
+
+// exportedErrors lists the exported error types and variables of a package, as directory.Name.
 func exportedErrors(t *testing.T, dir string) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
@@ -66,7 +113,7 @@ func exportedErrors(t *testing.T, dir string) []string {
 		}
 		for _, d := range f.Decls {
 			for _, n := range errorNames(d) {
-				names = append(names, f.Name.Name+"."+n)
+				names = append(names, dir+"."+n)
 			}
 		}
 	}
@@ -104,10 +151,10 @@ func errorNames(d ast.Decl) []string {
 }
 
 func TestCodesAreThoseOfKafka(t *testing.T) {
-	for _, r := range errorTable {
+	for i, r := range errorTable {
 		for _, code := range []int16{r.code, r.old} {
 			if code != codeUnknown && kerr.ErrorForCode(code) == kerr.UnknownServerError {
-				t.Errorf("%s: %d is no error code", r.name, code)
+				t.Errorf("row %d: %d is no error code", i, code)
 			}
 		}
 	}
