@@ -124,7 +124,7 @@ func coordinatorAt(im *metadata.Image, leader metadata.BrokerID, listener string
 func (h *groupAPI) txnCoordinator(listener string) (metadata.BrokerID, metadata.Endpoint, error) {
 	none := metadata.Endpoint{}
 	leader, ok := h.admin.Leader()
-	if !ok || !h.txns {
+	if !ok {
 		return -1, none, errNoTxnCoordinator
 	}
 	b, ok := h.set.Image().Broker(leader)

@@ -49,8 +49,6 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 	case r.TransactionalID != nil && (timeout <= 0 || timeout > h.conf.MaxTimeout):
 		h.logRefusedTimeout(c, r)
 		return txn.Producer{}, errTxnTimeout
-	case r.TransactionalID != nil && h.txns == nil:
-		return txn.Producer{}, errNoTransactions
 	case r.TransactionalID != nil:
 		ctx, cancel := txnContext(c)
 		defer cancel()

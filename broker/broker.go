@@ -23,23 +23,21 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// Options configures a Broker.
+// Options configures a Broker. The fields up to Txns are required.
 type Options struct {
 	ID     metadata.BrokerID
 	Set    *replica.Set
 	IDs    ProducerIDs
 	Dirs   LogDirs
-	Guard  *Guard  // nil: everything is allowed and nothing is audited
-	Quotas *Quotas // nil: nobody is throttled
-	Tokens config.Tokens
-	Admin  Admin         // nil: the admin APIs are not served
-	Topics config.Topics // rules for creating, deleting and describing topics
-	// Groups runs the consumer groups; nil: they are not served. It needs Admin too.
+	Admin  Admin
 	Groups *coordinator.Coordinator
-	// Share serves share groups; nil: they are not served. It needs Groups too.
-	Share *Share
-	// Txns runs transactions; nil: they are not served.
-	Txns         *txncoordinator.Coordinator
+	Share  *Share
+	Txns   *txncoordinator.Coordinator
+
+	Guard        *Guard  // nil: everything is allowed and nothing is audited
+	Quotas       *Quotas // nil: nobody is throttled
+	Tokens       config.Tokens
+	Topics       config.Topics // rules for creating, deleting and describing topics
 	Transactions config.Transactions
 	GroupConfig  config.Groups
 	Wall         func() time.Time // record timestamps; time.Now unless a test says otherwise
@@ -86,7 +84,7 @@ func New(o Options) *Broker {
 	m.watchFetches(fetches)
 	verify := new(atomic.Bool)
 	verify.Store(o.Transactions.Verify)
-	b := &Broker{set: o.Set, admin: o.Admin, verify: verify, telemetry: o.Telemetry, groups: []handlers{
+	return &Broker{set: o.Set, admin: o.Admin, verify: verify, telemetry: o.Telemetry, groups: []handlers{
 		&produceAPI{
 			set: o.Set, wall: o.Wall, hint: hint, metrics: m, pool: &sync.Pool{New: newProduce},
 			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard,
@@ -98,17 +96,11 @@ func New(o Options) *Broker {
 		saslAPI{},
 		telemetryAPI{o.Telemetry},
 		aclAPI{o.Guard},
+		newAdminAPI(o),
+		newAccountsAPI(o),
+		newGroupAPI(o),
+		&shareAPI{groupAPI: newGroupAPI(o), maxBytes: o.FetchMaxBytes},
 	}}
-	if o.Admin != nil {
-		b.groups = append(b.groups, newAdminAPI(o), newAccountsAPI(o))
-	}
-	if o.Admin != nil && o.Groups != nil {
-		b.groups = append(b.groups, newGroupAPI(o))
-	}
-	if o.Share != nil {
-		b.groups = append(b.groups, &shareAPI{groupAPI: newGroupAPI(o), maxBytes: o.FetchMaxBytes})
-	}
-	return b
 }
 
 func (o *Options) setDefaults() {

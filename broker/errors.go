@@ -160,7 +160,6 @@ var (
 	errTxnTimeout         = errors.New("transaction timeout is not between 1 ms and transaction.max.timeout.ms")
 	errCutOff             = errors.New("this broker cannot tell who leads: ask another")
 	errEmptyProduce       = errors.New("nothing to append")
-	errNoTransactions     = errors.New("transactions are not served")
 	errNotInTransaction   = errors.New("partition was not added to the transaction")
 	errNotInTxnAbortable  = errors.New("partition was not added to the transaction, which must be aborted")
 	errTransactionalBatch = errors.New("transactional batch in a request without transactional id")
@@ -413,7 +412,6 @@ var errorTable = []errorRow{
 	value(errTxnTimeout, codeTxnTimeout),
 	value(errCutOff, codeLeaderNotAvailable),
 	value(errEmptyProduce, codeInvalidRequest),
-	value(errNoTransactions, codeUnsupportedVersion),
 	value(errNotInTransaction, codeInvalidTxnState),
 	value(errNotInTxnAbortable, codeTransactionAbortable).orOld(codeInvalidTxnState),
 	value(errNotAttempted, codeNotAttempted),

@@ -35,10 +35,7 @@ var features = []feature{
 // an upgrade accepts new levels only with a higher epoch.
 func (b *Broker) Features() protocol.Features {
 	all := protocol.Features{FinalizedEpoch: int64(b.set.Image().Index())}
-	level := metadata.FirstLevel
-	if b.admin != nil {
-		level = b.admin.Support().InForce(b.admin.Image())
-	}
+	level := b.admin.Support().InForce(b.admin.Image())
 	all.Telemetry = level > metadata.FirstLevel && b.telemetry.Wanted()
 	for _, f := range features {
 		all.Supported = append(all.Supported, protocol.Feature{Name: f.name, Min: f.min, Max: f.max})

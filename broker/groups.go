@@ -29,14 +29,13 @@ type groupAPI struct {
 	guard  *Guard
 	quotas *Quotas
 	conf   config.Groups
-	txns   bool // transactions are served
 
 	dismissals dismissals
 }
 
 func newGroupAPI(o Options) *groupAPI {
 	return &groupAPI{
-		id: o.ID, groups: o.Groups, share: o.Share, set: o.Set, admin: o.Admin, guard: o.Guard, conf: o.GroupConfig, txns: o.Txns != nil,
+		id: o.ID, groups: o.Groups, share: o.Share, set: o.Set, admin: o.Admin, guard: o.Guard, conf: o.GroupConfig,
 		quotas: o.Quotas,
 	}
 }
@@ -77,8 +76,8 @@ func (h *groupAPI) admitMember(c *protocol.Call, id string) error {
 }
 
 var (
-	errNoTxnCoordinator   = errors.New("transactions are not served by this broker")
-	errNoShareCoordinator = errors.New("share groups are not served by this broker")
+	errNoTxnCoordinator   = errors.New("the transaction coordinator is not available")
+	errNoShareCoordinator = errors.New("share groups need a higher cluster level")
 	errShareKey           = errors.New("the key of a share coordinator is group:topicId:partition")
 	errNameTooLong        = errors.New("a string is longer than 32767 bytes")
 	errInternalPartitions = errors.New("an internal topic's partition count is fixed: it decides where groups are stored")

@@ -257,7 +257,6 @@ func TestInitProducerID(t *testing.T) {
 		want   int16
 	}{
 		{"empty id", text(""), codeInvalidRequest},
-		{"transactional", text("x"), codeUnsupportedVersion},
 		{"timeout 0", func(r *kmsg.InitProducerIDRequest) { text("x")(r); r.TransactionTimeoutMillis = 0 }, codeTxnTimeout},
 		{"timeout too long", func(r *kmsg.InitProducerIDRequest) { text("x")(r); r.TransactionTimeoutMillis = 900_001 }, codeTxnTimeout},
 		{"id without epoch", func(r *kmsg.InitProducerIDRequest) { r.ProducerID = 4 }, codeInvalidRequest},

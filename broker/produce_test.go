@@ -122,22 +122,6 @@ func nullKey(t testing.TB) []byte {
 	return b
 }
 
-func TestTransactionalBatchWithoutTransaction(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.topic("t", 1, nil)
-	c := r.dial()
-	txn := makeBatch(t, batch.BuilderOptions{HasProducer: true, ProducerID: 7, Transactional: true}, rec{value: "v"})
-	for version, want := range map[int16]int16{10: codeInvalidTxnState, 11: codeTransactionAbortable, 12: codeTransactionAbortable} {
-		req := produceReq(version, -1, part{"t", 0, txn})
-		id := "x"
-		req.TransactionID = &id
-		resp := c.ask(req).(*kmsg.ProduceResponse)
-		if got := resp.Topics[0].Partitions[0].ErrorCode; got != want {
-			t.Errorf("v%d: error %d, want %d", version, got, want)
-		}
-	}
-}
-
 func TestProduceSeveralPartitions(t *testing.T) {
 	r := newRig(t, rigOptions{})
 	r.topic("t", 3, nil)

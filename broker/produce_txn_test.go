@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
+	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
 // TestAskingAgainForgetsNoOtherPartition: of a request for two partitions, one is asked about again, since its log went on.
@@ -33,8 +34,11 @@ func TestAskingAgainForgetsNoOtherPartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &produce{}
+	gate := txnGate{txns: txncoordinator.New(txncoordinator.Options{Quorum: fixedQuorum{im: r.im}, Set: r.set})}
 	for _, part := range parts {
-		p.txnChecks = append(p.txnChecks, txnCheck{part: part, producer: txn.Producer{ID: 7}, guard: producer.TxnGuard{Epoch: -1, First: -1, Marker: 3}})
+		p.txnChecks = append(p.txnChecks, txnCheck{
+			gate: gate, part: part, producer: txn.Producer{ID: 7}, guard: producer.TxnGuard{Epoch: -1, First: -1, Marker: 3},
+		})
 	}
 	p.reverifyTxn(nil, parts[0], txn.Producer{ID: 7})
 	if g, err := p.guardOf(parts[0]); g != nil || err != nil {

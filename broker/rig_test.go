@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
@@ -24,6 +25,7 @@ import (
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/test/logkit"
+	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
 // testTime is what the broker's wall clock says.
@@ -74,7 +76,8 @@ func newRig(t testing.TB, o rigOptions) *rig {
 		Subscribe: func() replica.Subscription { return noImages{} },
 	})
 	b := New(Options{
-		ID: 1, Set: r.set, IDs: r, Logger: o.logger, Dirs: r.dirs, Wall: func() time.Time { return testTime },
+		ID: 1, Set: r.set, IDs: r, Admin: noAdmin{},
+		Logger: o.logger, Dirs: r.dirs, Wall: func() time.Time { return testTime },
 		SessionSlots: o.slots, FetchMaxBytes: o.max, Transactions: config.Transactions{MaxTimeout: 15 * time.Minute, Verify: true},
 	})
 	for _, g := range b.groups {
@@ -107,6 +110,19 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	}})
 	return r
 }
+
+// noAdmin stands in for the cluster in tests that send no admin request.
+type noAdmin struct{ Admin }
+
+func (noAdmin) Security() cluster.Security { return cluster.Security{} }
+
+// fixedQuorum is a metadata log that is only read.
+type fixedQuorum struct {
+	txncoordinator.Quorum
+	im *metadata.Image
+}
+
+func (q fixedQuorum) Image() *metadata.Image { return q.im }
 
 // noIDs in rig.ids makes ProducerID fail.
 const noIDs = -5

@@ -95,7 +95,7 @@ func (h *groupAPI) shareCoordinator(key string) (metadata.BrokerID, error) {
 	if err := checkShareKey(key); err != nil {
 		return metadata.NoBroker, err
 	}
-	if h.share == nil || h.checkShareLevel() != nil {
+	if h.checkShareLevel() != nil {
 		return metadata.NoBroker, errNoShareCoordinator
 	}
 	_, leader, err := h.share.Store.Locate(key)

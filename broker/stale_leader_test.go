@@ -31,9 +31,9 @@ func (n *cellNode) serveClients() *client {
 		BrokerID: n.id, Set: n.set, Subscribe: func() replica.Subscription { return sub },
 		Config: config.Groups{RetentionCheck: time.Hour, CommitTimeout: time.Minute, LoadBufferBytes: 1 << 16},
 	})
-	o := Options{ID: n.id, Set: n.set, Dirs: n.dirs, Groups: groups}
+	o := Options{ID: n.id, Set: n.set, Dirs: n.dirs, Groups: groups, Admin: noAdmin{}}
 	srv, err := protocol.NewServer(protocol.ServerOptions{
-		APIs: append(New(o).APIs(), newGroupAPI(o).apis()...), Listeners: []protocol.ListenerOptions{{Name: "PLAINTEXT", Addr: "127.0.0.1:0"}},
+		APIs: New(o).APIs(), Listeners: []protocol.ListenerOptions{{Name: "PLAINTEXT", Addr: "127.0.0.1:0"}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ type txnAPI struct {
 	ids    ProducerIDs
 	guard  *Guard
 	set    *replica.Set
-	groups *coordinator.Coordinator // nil: there are no groups
+	groups *coordinator.Coordinator
 	conf   config.Transactions
 	verify *atomic.Bool // of txnGate
 	ensure func()       // starts creating __consumer_offsets
@@ -36,14 +36,10 @@ type txnAPI struct {
 }
 
 func newTxnAPI(o Options, verify *atomic.Bool) *txnAPI {
-	h := &txnAPI{
-		txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify, ensure: func() {},
-		logger: o.Logger, guard: o.Guard,
+	return &txnAPI{
+		txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify,
+		ensure: func() { ensureGroupTopic(o.Admin, o.GroupConfig) }, logger: o.Logger, guard: o.Guard,
 	}
-	if o.Admin != nil {
-		h.ensure = func() { ensureGroupTopic(o.Admin, o.GroupConfig) }
-	}
-	return h
 }
 
 // mayCommitOffsets checks the rights to commit a group's offsets in a transaction.
@@ -64,22 +60,16 @@ func (h *txnAPI) groupPartition(group string) (metadata.TxnPartition, error) {
 }
 
 func (h *txnAPI) apis() []protocol.API {
-	rows := []protocol.API{protocol.Route(0, 5, h.initProducerID)}
-	if h.txns == nil {
-		return rows
-	}
-	rows = append(
-		rows,
+	return []protocol.API{
+		protocol.Route(0, 5, h.initProducerID),
 		protocol.Route(0, 5, h.addPartitionsToTxn),
 		protocol.Route(0, 5, h.endTxn),
 		protocol.Route(0, 2, h.writeTxnMarkers),
 		protocol.Route(0, 0, h.describeTransactions),
 		protocol.Route(0, 2, h.listTransactions),
-	)
-	if h.groups != nil {
-		rows = append(rows, protocol.Route(0, 4, h.addOffsetsToTxn), protocol.Route(0, 6, h.txnOffsetCommit))
+		protocol.Route(0, 4, h.addOffsetsToTxn),
+		protocol.Route(0, 6, h.txnOffsetCommit),
 	}
-	return rows
 }
 
 // txnWait bounds how long a call about a transaction waits for the metadata log.
@@ -113,10 +103,6 @@ type txnGate struct {
 func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
 	errs := make([]error, len(at))
 	switch {
-	case g.txns == nil:
-		for i := range errs {
-			errs[i] = txn.ErrNotInTxn
-		}
 	case begin:
 		err := g.txns.Begin(ctx, id, p, at)
 		for i := range errs {
@@ -136,7 +122,7 @@ func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at 
 // isOpen reports whether the log already has the producer's current transaction open, so that no
 // verification is needed. The guard was taken before the call.
 func (g txnGate) isOpen(id string, p txn.Producer, at metadata.TxnPartition, guard producer.TxnGuard) bool {
-	return guard.First >= 0 && guard.Epoch == p.Epoch && (g.txns == nil || g.txns.Continues(id, p, at, guard))
+	return guard.First >= 0 && guard.Epoch == p.Epoch && g.txns.Continues(id, p, at, guard)
 }
 
 // txnRefusal translates a failed verification for the producer. Versions that predate an error get one that makes the client

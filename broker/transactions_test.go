@@ -160,6 +160,7 @@ func TestTransactionOfTheOldProtocol(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 3))
 	p := newTxnProducer(dial(t, b), "x")
 	want(t, "write before it is added, v9", p.write(9, 0, "no"), 48)
+	want(t, "write before it is added, v10", p.write(10, 0, "no"), 48)
 	want(t, "write before it is added, v11", p.write(11, 0, "no"), 120)
 	if got := p.add(3, 0, 9); got[0] != 55 || got[1] != 3 {
 		t.Errorf("one partition does not exist: %v", got)
