@@ -19,6 +19,7 @@ all: build
 build: bin/kctl
 
 bin/kctl: FORCE
+	@test -x $@ || echo "compiling kctl: the first build takes some minutes" >&2
 	@go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/kctl
 FORCE:
 
