@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -140,7 +141,8 @@ func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allow
 	return audit.Event{
 		Kind: audit.Change, Allowed: allowed, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
 		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: rights[c.Key()].name, ResourceType: t.String(), Resource: name,
-		Detail: detail,
+		Detail: detail, Trial: strings.HasPrefix(detail, validateOnlyMark),
+		Call: audit.CallID{Conn: c.Conn().ID, Received: c.Received().UnixNano()},
 	}
 }
 
@@ -153,10 +155,12 @@ func isChange(key int16, q acl.Request) bool {
 	return key == int16(kmsg.WriteTxnMarkers) || key == int16(kmsg.AlterShareGroupOffsets) && q.Type == acl.Group
 }
 
+const validateOnlyMark = "validate only: "
+
 // dryRun marks the description of a change that is only validated.
 func dryRun(validateOnly bool, detail string) string {
 	if validateOnly {
-		return "validate only: " + detail
+		return validateOnlyMark + detail
 	}
 	return detail
 }

@@ -360,6 +360,10 @@ func TestAuditLogRecordsLoginsRefusalsAndChanges(t *testing.T) {
 		ask[kmsg.Response](s.alice, 1, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
 			ResourceType: 4, Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "ssl.key.password", Value: new("key-secret")}},
 		}}})
+		ask[kmsg.Response](s.admin, 1, &kmsg.IncrementalAlterConfigsRequest{
+			ValidateOnly: true,
+			Resources:    slices.Repeat([]kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: 2, ResourceName: "t"}}, 50),
+		})
 		s.broker.Stop()
 
 		text, err := os.ReadFile(filepath.Join(dir, "audit.log"))
@@ -386,6 +390,7 @@ func TestAuditLogRecordsLoginsRefusalsAndChanges(t *testing.T) {
 			"change true User:admin CreateAcls Alter Cluster kafka-cluster SuperUser 1 ACLs",
 			"change true User:admin CreateAcls Topic t Allow User:alice from * to Write Topic:LITERAL:t",
 			`change false User:alice AlterConfigs AlterConfigs Cluster kafka-cluster DefaultDeny BROKER "": ssl.key.password`,
+			`change true User:admin IncrementalAlterConfigs AlterConfigs Topic t SuperUser validate only: TOPIC "t":`,
 		}), "")
 	}
 }

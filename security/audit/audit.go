@@ -37,35 +37,40 @@ type Event struct {
 	Resource     string `json:"resource,omitempty"`
 	Rule         string `json:"rule,omitempty"`
 	Detail       string `json:"detail,omitempty"` // the content of a change, or why a login failed
+
+	// Call groups the events of one request, if it is set. Its identical events make one line.
+	Call CallID `json:"-"`
+	// Trial marks a request that is only validated. It changes nothing, and makes one line.
+	Trial bool `json:"-"`
 }
 
-// Limits per second. Each class has its own, so a flood of refusals cannot displace a change or a login.
-const (
-	maxChanges = 20_000 // allowed changes: one request can hold thousands
-	maxOthers  = 2_000
-	maxRepeats = 10 // identical events other than allowed changes, such as those of a client in a retry loop
-)
+// CallID identifies a request within this process.
+type CallID struct {
+	Conn     uint64
+	Received int64
+}
 
-// Refusals need no login, so their volume is limited too. Otherwise anybody could rotate the history away in seconds.
+// Limits of events per second. They bound the queue; budget.go bounds the bytes.
 const (
-	refusalBytesPerSecond = 16 << 10
-	refusalBurst          = 256 * time.Second // 4 MiB
+	maxChanges = 20_000 // allowed changes of one principal: one request can hold thousands
+	maxOthers  = 2_000  // other allowed events of one principal, and refusals of everybody
+	maxRepeats = 10     // identical events other than allowed changes, as from a client's retry loop
 )
 
 // maxField is the length at which a text that a client chose is truncated.
 const maxField = 1024
 
-// class is a set of events that share a rate limit.
-type class struct {
-	kind    Kind
-	allowed bool
-}
+const timeLayout = "2006-01-02T15:04:05.000Z"
 
 type line struct {
 	Time string `json:"time"`
 	Event
 	Dropped int `json:"dropped,omitempty"` // the line stands for this many events of its class
 }
+
+// gaps counts dropped events. For changes it keeps the requests' names, so that nobody can hide what
+// kind of change was made by spending the budget first.
+type gaps map[string]int
 
 // Logger writes the audit log. A nil Logger records nothing.
 type Logger struct {
@@ -80,17 +85,20 @@ type Logger struct {
 	// Run resets the counts every second. While it waits for the disk they stay, which bounds the queue.
 	mu      sync.Mutex
 	queue   []line
-	counts  map[class]int
-	repeats map[Event]int
-	dropped map[class]int
-	repaid  map[Kind]time.Time // when the refusals so far are within refusalBytesPerSecond; never reset
+	counts  map[account]int
+	repeats map[Event]int    // without their Call
+	inCall  map[Event]bool   // what requests have recorded
+	dropped map[account]gaps // of a spent budget, or else of a whole class
+	own     debts[account]
+	shared  debts[Kind] // refusals
 }
 
 // New returns a logger that writes to out while Run runs. It reports failed writes to log.
 func New(out io.Writer, log *slog.Logger, now func() time.Time) *Logger {
 	return &Logger{
 		out: out, log: log, now: now, wake: make(chan struct{}, 1),
-		counts: map[class]int{}, repeats: map[Event]int{}, dropped: map[class]int{}, repaid: map[Kind]time.Time{},
+		counts: map[account]int{}, repeats: map[Event]int{}, inCall: map[Event]bool{}, dropped: map[account]gaps{},
+		own: debts[account]{}, shared: debts[Kind]{},
 	}
 }
 
@@ -104,17 +112,19 @@ func (l *Logger) Log(e Event) {
 			*s = (*s)[:maxField] + "..."
 		}
 	}
-	c := class{e.Kind, e.Allowed}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.admit(c, e) {
-		l.counts[c]++
-		l.enqueue(e, 0)
-	} else {
-		l.lost.Add(1)
-		if l.dropped[c]++; l.dropped[c] > 1 {
-			return
+	key := callKey(e)
+	if l.inCall[key] {
+		return
+	}
+	if who, ok := l.admit(e); ok {
+		if e.Call != (CallID{}) {
+			l.inCall[key] = true
 		}
+		l.enqueue(e, 0)
+	} else if !l.drop(who, e) {
+		return
 	}
 	select {
 	case l.wake <- struct{}{}:
@@ -122,33 +132,65 @@ func (l *Logger) Log(e Event) {
 	}
 }
 
-func (l *Logger) admit(c class, e Event) bool {
-	if c == (class{Change, true}) {
-		return l.counts[c] < maxChanges
+// callKey is equal for the events of a request that share a line.
+func callKey(e Event) Event {
+	if e.Trial {
+		return Event{Call: e.Call, Allowed: e.Allowed, Trial: true}
 	}
-	if l.counts[c] >= maxOthers {
-		return false
-	}
-	if l.repeats[e] >= maxRepeats || !e.Allowed && !l.chargeRefusal(e) {
-		return false
-	}
-	l.repeats[e]++
-	return true
+	return e
 }
 
-func (l *Logger) chargeRefusal(e Event) bool {
-	now := l.now()
-	debt := max(l.repaid[e.Kind].Sub(now), 0)
-	if debt > refusalBurst {
-		return false
+// admit counts and charges an event. If it does not fit, admit names the account whose limit it met.
+func (l *Logger) admit(e Event) (account, bool) {
+	now, who := l.now(), accountOf(e)
+	everybody := account{class: who.class}
+	counted, most := who, maxOthers
+	if who.class == changes {
+		most = maxChanges
+	} else if !e.Allowed {
+		counted = everybody
 	}
-	text, _ := json.Marshal(e) // cannot fail; escapes make a text up to six times as long
-	l.repaid[e.Kind] = now.Add(debt + time.Duration(len(text))*time.Second/refusalBytesPerSecond)
-	return true
+	e.Call = CallID{}
+	switch {
+	case l.own.spent(who, who.allowance(), now):
+		return who, false
+	case l.counts[counted] >= most:
+		return counted, false
+	case l.repeats[e] >= maxRepeats, !e.Allowed && l.shared.spent(e.Kind, refusalAllowance, now):
+		return everybody, false
+	}
+	l.counts[counted]++
+	if who.class != changes {
+		l.repeats[e]++
+	}
+	l.own.charge(who, who.allowance(), size(e), now)
+	if !e.Allowed {
+		l.shared.charge(e.Kind, refusalAllowance, size(e), now)
+	}
+	return who, true
+}
+
+// size is the length of an event's line. Escapes make a text up to six times as long.
+func size(e Event) int {
+	text, _ := json.Marshal(e) // cannot fail
+	return len(`"time":"",`+timeLayout+"\n") + len(text)
+}
+
+// drop counts an event that is not recorded, and reports whether it is the account's first.
+func (l *Logger) drop(who account, e Event) (first bool) {
+	l.lost.Add(1)
+	if first = l.dropped[who] == nil; first {
+		l.dropped[who] = gaps{}
+	}
+	if who.class != changes {
+		e.Request = ""
+	}
+	l.dropped[who][e.Request]++
+	return first
 }
 
 func (l *Logger) enqueue(e Event, dropped int) {
-	l.queue = append(l.queue, line{Time: l.now().UTC().Format("2006-01-02T15:04:05.000Z"), Event: e, Dropped: dropped})
+	l.queue = append(l.queue, line{Time: l.now().UTC().Format(timeLayout), Event: e, Dropped: dropped})
 }
 
 // Lost returns the number of events that exceeded a rate limit or could not be written.
@@ -181,9 +223,15 @@ func (l *Logger) Run(ctx context.Context) {
 func (l *Logger) resetLimits() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for c, n := range l.dropped {
-		l.enqueue(Event{Kind: c.kind, Allowed: c.allowed}, n)
+	now := l.now()
+	for who, gaps := range l.dropped {
+		for request, n := range gaps {
+			e := Event{Kind: who.kind, Allowed: who.allowed, Principal: who.principal, Host: who.host, Request: request}
+			l.enqueue(e, n)
+		}
 	}
+	l.own.forgetRepaid(now)
+	clear(l.inCall)
 	clear(l.counts)
 	clear(l.repeats)
 	clear(l.dropped)

@@ -29,3 +29,67 @@ func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
 		}
 	}
 }
+
+func TestOnePrincipalCannotRotateTheHistoryAway(t *testing.T) {
+	for _, c := range []class{changes, {Change, true, true}, {Change, false, false}, {Login, true, false}, {Access, true, false}} {
+		var out bytes.Buffer
+		event := func(principal, request, resource string) Event {
+			return Event{Kind: c.kind, Allowed: c.allowed, Trial: c.trial, Principal: principal, Request: request, Resource: resource}
+		}
+		record(t, func() io.Writer { return &out }, func(l *Logger) {
+			for i := range 4000 { // 24 MiB
+				e := event("User:flood", "AlterConfigs", fmt.Sprint(i))
+				e.ClientID = strings.Repeat("<", maxField)
+				l.Log(e)
+				time.Sleep(time.Millisecond)
+			}
+			l.Log(event("User:flood", "DeleteTopics", "hidden"))
+			l.Log(event("User:other", "AlterConfigs", "during the flood"))
+			time.Sleep(time.Minute)
+			l.Log(event("User:flood", "AlterConfigs", "after the flood"))
+		})
+		if most := c.allowance().burst + 64<<10; out.Len() > most {
+			t.Errorf("%+v: %d bytes in four seconds, more than %d", c, out.Len(), most)
+		}
+		gap := `"principal":"User:flood","dropped"`
+		if c == changes {
+			gap = `"principal":"User:flood","request":"DeleteTopics"`
+		}
+		for _, text := range []string{gap, "during the flood", "after the flood"} {
+			if !bytes.Contains(out.Bytes(), []byte(text)) {
+				t.Errorf("%+v: no line has %s", c, text)
+			}
+		}
+	}
+}
+
+func TestGuessingFromOneAddressHidesNoOther(t *testing.T) {
+	lines := recordLines(t, func(l *Logger) {
+		for i := range 3000 {
+			name := fmt.Sprint(i, strings.Repeat("x", maxField))
+			l.Log(Event{Kind: Login, Principal: name + name, Mechanism: name, Host: fmt.Sprintf("2001:db8::%x", i)})
+			time.Sleep(time.Millisecond)
+		}
+		l.Log(Event{Kind: Login, Principal: "User:ann", Host: "192.0.2.1"})
+	})
+	var ann, gap bool
+	for _, l := range lines {
+		ann, gap = ann || l.Principal == "User:ann", gap || l.Dropped > 0 && l.Host == "2001:db8::/64"
+	}
+	if !ann || !gap {
+		t.Errorf("the other address is recorded: %v; the gap names the network: %v", ann, gap)
+	}
+}
+
+func TestRequestThatChangesNothingMakesOneLine(t *testing.T) {
+	lines := recordLines(t, func(l *Logger) {
+		for i := range 100 {
+			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 1}, Trial: true, Resource: fmt.Sprint(i)})
+			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 2}, Resource: "repeated"})
+			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 3}, Resource: fmt.Sprint(i)})
+		}
+	})
+	if len(lines) != 102 {
+		t.Errorf("%d lines, want 1 for the trial, 1 for the repeated name and 100 for the changes", len(lines))
+	}
+}
