@@ -40,7 +40,7 @@ func (t *controllerTerm) recover(ctx context.Context) {
 
 // chooseLongest elects the replicas with the longest logs. A partition waits while one of its candidates does not answer.
 func (t *controllerTerm) chooseLongest(ctx context.Context, v controller.View, lost []controller.Partition) {
-	ends := t.member.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID { return p.LastKnown })
+	ends := t.member.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID { return p.Replicas })
 	var changes []metadata.PartitionChange
 	for _, l := range lost {
 		topic, _ := v.Image.Topic(l.Topic)

@@ -71,3 +71,31 @@ func TestUnservableLogCountsAsAskedAndCannotWin(t *testing.T) {
 		t.Error("a leader although no log can be served")
 	}
 }
+
+// Broker 2 lost its power a moment before the others, and so is not among the last known replicas.
+func TestEmptyPartitionRecoversOnceNoReplicaCanHoldRecords(t *testing.T) {
+	s := threeBrokers(t)
+	s.line("decide", []string{"fence", "2"})
+	for _, id := range []string{"id=1", "id=2", "id=3"} {
+		s.line("brokers", []string{id, "life=2"}) // without proof
+	}
+	v := s.view()
+	topic, _ := s.im.Topic("t")
+	if p := topic.Partitions[0]; !p.Unproven || slices.Contains(p.LastKnown, 2) {
+		t.Fatalf("%+v", p)
+	}
+	for name, c := range map[string]struct {
+		other  []LogEnd
+		elects bool
+	}{
+		"empty":        {[]LogEnd{{Replica: v.member(2)}}, true},
+		"silent":       {nil, false},
+		"with records": {[]LogEnd{{Replica: v.member(2), End: 1}}, false},
+		"damaged":      {[]LogEnd{{Replica: v.member(2), Unservable: true}}, false},
+	} {
+		ends := append(c.other, LogEnd{Replica: v.member(1)}, LogEnd{Replica: v.member(3)})
+		if change, ok := v.Recover(topic, 0, ends); ok != c.elects || change.Leader == 2 {
+			t.Errorf("broker 2 is %s: leader %d, %v", name, change.Leader, ok)
+		}
+	}
+}

@@ -47,9 +47,8 @@ func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChang
 	}
 	var best *LogEnd
 	for _, id := range c.Replicas {
-		i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) })
-		if i >= 0 && v.usable(id) && ends[i].beats(best) {
-			best = &ends[i]
+		if e := endOf(v, id, ends); e != nil && v.usable(id) && e.beats(best) {
+			best = e
 		}
 	}
 	if best == nil {

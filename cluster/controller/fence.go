@@ -169,9 +169,13 @@ func (v View) Awaiting(id metadata.BrokerID) (partitions int, topics []string) {
 	return partitions, topics
 }
 
-// Recover elects the member of LastKnown with the longest log: by last epoch, then by end offset. This is not an unclean election,
-// because no other replica can have more acknowledged records. It returns false if ends lacks a member's current incarnation, if no
-// log can be served, or if all logs are empty and there are replicas outside LastKnown.
+// Recover elects the member of LastKnown with the longest log: by last epoch, then by end offset.
+// This is not an unclean election, because no other replica can have more acknowledged records. It
+// returns false if ends lacks a member's current incarnation, or if no log can be served.
+//
+// If all of LastKnown are empty, their disks may have been replaced, and another replica may hold
+// the last copy, which it would drop to follow an empty leader. Then every other replica must have
+// reported an empty log too. Otherwise a person decides.
 func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metadata.PartitionChange, bool) {
 	p := &t.Partitions[partition]
 	if !v.NeedsRecovery(p) {
@@ -179,21 +183,33 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metada
 	}
 	var best *LogEnd
 	for _, id := range p.LastKnown {
-		i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) })
-		if i < 0 {
+		e := endOf(v, id, ends)
+		if e == nil {
 			return metadata.PartitionChange{}, false
 		}
-		if e := &ends[i]; e.beats(best) {
+		if e.beats(best) {
 			best = e
 		}
 	}
-	if best == nil || best.End == 0 && len(p.Replicas) > len(p.LastKnown) {
+	mayHoldRecords := func(id metadata.BrokerID) bool {
+		e := endOf(v, id, ends)
+		return !slices.Contains(p.LastKnown, id) && (e == nil || e.Unservable || e.End > 0)
+	}
+	if best == nil || best.End == 0 && slices.ContainsFunc(p.Replicas, mayHoldRecords) {
 		return metadata.PartitionChange{}, false
 	}
 	c := v.unchanged(t, partition)
 	c.Kind, c.Leader, c.ELR = metadata.ChangeRecovered, best.Replica.Broker, nil
 	c.ISR = []metadata.Member{best.Replica}
 	return c, true
+}
+
+// endOf is what a broker's current incarnation reported, or nil.
+func endOf(v View, id metadata.BrokerID, ends []LogEnd) *LogEnd {
+	if i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) }); i >= 0 {
+		return &ends[i]
+	}
+	return nil
 }
 
 func (v View) member(id metadata.BrokerID) metadata.Member {

@@ -283,7 +283,7 @@ func (w *world) recover(n int32, v View) {
 		return
 	}
 	var ends []LogEnd
-	for _, id := range p.LastKnown {
+	for _, id := range p.Replicas {
 		ends = append(ends, LogEnd{Replica: v.member(id), Epoch: p.LeaderEpoch, End: int64(w.has[replica{n, id}])})
 	}
 	if c, ok := v.Recover(w.topic(), n, ends); ok {
@@ -331,15 +331,16 @@ func (w *world) heal() {
 	}
 	for i := range w.topic().Partitions {
 		p := &w.topic().Partitions[i]
-		if p.Leader == metadata.NoBroker && !w.allEmpty(int32(i), p) {
+		if p.Leader == metadata.NoBroker && !w.needsPerson(int32(i), p) {
 			w.t.Fatalf("all brokers are there, and nobody leads partition %d: %+v", i, p)
 		}
 	}
 }
 
-// allEmpty: who was known to have everything came back with nothing while others have replicas: people decide.
-func (w *world) allEmpty(n int32, p *metadata.Partition) bool {
-	return p.Unproven && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return w.has[replica{n, id}] > 0 })
+// needsPerson reports whether the last known replicas came back empty while another has records.
+func (w *world) needsPerson(n int32, p *metadata.Partition) bool {
+	hasRecords := func(id metadata.BrokerID) bool { return w.has[replica{n, id}] > 0 }
+	return p.Unproven && !slices.ContainsFunc(p.LastKnown, hasRecords) && slices.ContainsFunc(p.Replicas, hasRecords)
 }
 
 // TestEligibleReplicasHaveEverything lets brokers fail in all ways while the controller decides, also on old images: whoever

@@ -155,19 +155,21 @@ func (s *site) start() {
 }
 
 // cut takes the power from all machines at once.
-func (s *site) cut() {
-	for _, m := range s.machines {
+func (s *site) cut() { cut(s.machines) }
+
+func cut(machines []*machine) {
+	for _, m := range machines {
 		if m.unplug != nil {
 			m.unplug()
 		}
 	}
-	for _, m := range s.machines {
+	for _, m := range machines {
 		if m.stop != nil {
 			m.stop(errors.New("power cut"))
 			m.power.Crash()
 		}
 	}
-	for _, m := range s.machines {
+	for _, m := range machines {
 		if m.stop != nil {
 			<-m.ended
 			m.disk.LoseUnsynced()

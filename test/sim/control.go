@@ -130,12 +130,12 @@ func (b *activeController) alter(changes []metadata.PartitionChange) {
 	})
 }
 
-// recover collects the log ends of LastKnown for Unproven partitions.
+// recover collects the log ends of Unproven partitions.
 func (b *activeController) recover() {
 	for t := range b.n.image.Topics() {
 		for i := range t.Partitions {
 			if p := &t.Partitions[i]; b.n.view().NeedsRecovery(p) && b.n.w.chance(0.3) {
-				b.collect(t, int32(i), p.LastKnown)
+				b.collect(t, int32(i), p.Replicas)
 			}
 		}
 	}

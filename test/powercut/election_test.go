@@ -1,0 +1,25 @@
+package powercut
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// Machines do not lose their power at the same moment. The first leaves the ISR, and nothing was
+// ever written to the partition, as to most partitions of a young __consumer_offsets.
+func TestEmptyPartitionGetsALeaderAfterAStaggeredCut(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3)
+	s.create("idle", unsynced, "min.insync.replicas", "2")
+	admin := s.admin()
+	cut(s.machines[2:])
+	testkit.Eventually(s, "broker 3 has left the ISR", func() bool {
+		topics, err := admin.ListTopics(s.patience(), "idle")
+		isr := topics["idle"].Partitions[0].ISR
+		return err == nil && len(isr) == 2 && !slices.Contains(isr, 3)
+	})
+	s.cycle()
+	s.want(s.read("idle"), "[]")
+}
