@@ -106,6 +106,9 @@ func (b banner) summary() string {
 
 func (b banner) writeText(w io.Writer) {
 	fmt.Fprintf(w, "%snext:\n  %s\n", b.summary(), strings.Join(b.next, "\n  "))
+	if b.http != "" && b.console {
+		fmt.Fprintf(w, "or open the console: %s/\n", b.httpURL)
+	}
 	for _, line := range b.kafkaLines {
 		fmt.Fprintln(w, line)
 	}
