@@ -27,14 +27,19 @@ type Config struct {
 	TrustPEM           string
 	TrustStorePassword string
 
+	CRL string // path of revocation lists for the peers' certificates; empty: none
+
 	AllowDNChanges  bool // a renewal may change the subject
 	AllowSANChanges bool // a renewal may drop host names and addresses
 }
 
 // Material is one immutable version of a key and the trusted certificates.
 type Material struct {
-	Certificate *tls.Certificate // with Leaf
-	Pool        *x509.CertPool   // nil: the system's
+	Certificate *tls.Certificate    // with Leaf
+	Pool        *x509.CertPool      // nil: the system's
+	Trusted     []*x509.Certificate // those of Pool
+
+	revoked *revocations // nil: there are no lists
 }
 
 // Load reads the stores once.
@@ -43,7 +48,11 @@ func (c Config) Load() (*Material, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.parse(files)
+	m, err := c.parse(files)
+	if err == nil {
+		m.revoked, err = c.readRevocations(nil, m.Trusted)
+	}
+	return m, err
 }
 
 // stores is the content of the key store and the trust store.
@@ -77,11 +86,11 @@ func (c Config) parse(files stores) (*Material, error) {
 	if err != nil {
 		return nil, fmt.Errorf("key store %s: %w", cmp.Or(c.KeyStore, "text"), err)
 	}
-	pool, err := c.parseTrust(files.trust)
+	trusted, pool, err := c.parseTrust(files.trust)
 	if err != nil {
 		return nil, err
 	}
-	return &Material{Certificate: pair, Pool: pool}, nil
+	return &Material{Certificate: pair, Pool: pool, Trusted: trusted}, nil
 }
 
 // LoadTrust reads only the trust store. It returns nil if there is none.
@@ -90,22 +99,23 @@ func (c Config) LoadTrust() (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.parseTrust(files.trust)
+	_, pool, err := c.parseTrust(files.trust)
+	return pool, err
 }
 
-func (c Config) parseTrust(store string) (*x509.CertPool, error) {
+func (c Config) parseTrust(store string) ([]*x509.Certificate, *x509.CertPool, error) {
 	if c.TrustStore == "" && c.TrustPEM == "" {
-		return nil, nil
+		return nil, nil, nil
 	}
 	trusted, err := ReadCertificates([]byte(store), c.TrustStorePassword)
 	if err != nil {
-		return nil, fmt.Errorf("trust store %s: %w", cmp.Or(c.TrustStore, "text"), err)
+		return nil, nil, fmt.Errorf("trust store %s: %w", cmp.Or(c.TrustStore, "text"), err)
 	}
 	pool := x509.NewCertPool()
 	for _, cert := range trusted {
 		pool.AddCert(cert)
 	}
-	return pool, nil
+	return trusted, pool, nil
 }
 
 // checkRenewal returns an error if clients that accept old may reject renewed.
@@ -149,33 +159,71 @@ type Source struct {
 		material *Material
 		err      error
 	}
-	failure string // why the last reload failed
-	warned  time.Time
+	failure    string // why the last reload failed
+	crlProblem string // see Status.CRLProblem
+	warned     time.Time
 }
 
 // Current returns the material for a new connection.
 func (s *Source) Current() *Material { return s.current.Load() }
 
-// reload compares contents and not modification times, so it also notices a swapped symbolic link.
-func (s *Source) reload(config Config, now time.Time) error {
+// switchTo takes over other stores and lists. After an error nothing has changed.
+func (s *Source) switchTo(config Config, now time.Time) error {
+	m, err := s.readStores(config, now)
+	if err != nil {
+		return err
+	}
+	var old *revocations
+	if s.Current() != nil && config.CRL == s.config.CRL {
+		old = s.Current().revoked
+	}
+	revoked, err := config.readRevocations(old, m.Trusted)
+	if err != nil && old == nil {
+		return err
+	}
+	s.config = config
+	s.publish(m, revoked)
+	return nil
+}
+
+// reload renews the stores and the lists separately, so that a bad key does not hold a revocation back.
+func (s *Source) reload(now time.Time) (storesErr, listsErr error) {
+	m, storesErr := s.readStores(s.config, now)
+	if storesErr != nil {
+		m = s.Current()
+	}
+	revoked, listsErr := s.config.readRevocations(s.Current().revoked, m.Trusted)
+	s.publish(m, revoked)
+	return storesErr, listsErr
+}
+
+// publish keeps the current material if nothing has changed, because its users compare pointers.
+func (s *Source) publish(stores *Material, revoked *revocations) {
+	if old := s.Current(); old == nil || old.Certificate != stores.Certificate || old.revoked != revoked {
+		m := *stores
+		m.revoked = revoked
+		s.current.Store(&m)
+	}
+}
+
+// readStores compares contents and not modification times, so it also notices a swapped symbolic link.
+func (s *Source) readStores(config Config, now time.Time) (*Material, error) {
 	old, last := s.Current(), &s.last
 	files, err := config.read()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if old == nil || files != last.files || config != last.config {
 		last.config, last.files = config, files
 		last.material, last.err = config.parse(files)
 	}
 	if last.err != nil {
-		return last.err
+		return nil, last.err
 	}
 	if old != nil {
 		if err := config.checkRenewal(old.Certificate.Leaf, last.material.Certificate.Leaf, now); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	s.config = config
-	s.current.Store(last.material)
-	return nil
+	return last.material, nil
 }

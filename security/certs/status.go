@@ -6,8 +6,9 @@ import "time"
 type Status struct {
 	Listener, Subject string
 	Expires           time.Time
-	Expiring          bool // it is time to renew it
-	Rejected          bool // a renewal was rejected
+	Expiring          bool   // it is time to renew it
+	Rejected          bool   // a renewal was rejected
+	CRLProblem        string // why the revocation lists are not up to date; the last good ones stay in force
 }
 
 // Status describes the watched certificates.
@@ -18,7 +19,10 @@ func (w *Watcher) Status() (all []Status) {
 		leaf := s.Current().Certificate.Leaf
 		// A short-lived certificate would otherwise count as expiring from its first day.
 		margin := min(expiryWarning, leaf.NotAfter.Sub(leaf.NotBefore)/4)
-		all = append(all, Status{s.name, leaf.Subject.String(), leaf.NotAfter, time.Until(leaf.NotAfter) < margin, s.failure != ""})
+		all = append(all, Status{
+			Listener: s.name, Subject: leaf.Subject.String(), Expires: leaf.NotAfter,
+			Expiring: time.Until(leaf.NotAfter) < margin, Rejected: s.failure != "", CRLProblem: s.crlProblem,
+		})
 	}
 	return all
 }

@@ -18,8 +18,8 @@ const (
 
 // Watcher reloads sources, and reports bad renewals and expiry in the log and as metrics.
 type Watcher struct {
-	log            *slog.Logger
-	expiry, failed *prometheus.GaugeVec
+	log                         *slog.Logger
+	expiry, failed, listProblem *prometheus.GaugeVec
 
 	opened chan struct{} // closed by the first Open: a broker without TLS needs no timer
 
@@ -37,13 +37,15 @@ func NewWatcher(log *slog.Logger, registry prometheus.Registerer) *Watcher {
 		opened: make(chan struct{}),
 		expiry: gauge("karst_tls_certificate_expiry_days", "Days until the certificate in use expires."),
 		failed: gauge("karst_tls_reload_failed", "1 while a renewed key store or trust store is rejected."),
+
+		listProblem: gauge("karst_tls_crl_problem", "1 while the file of revocation lists is rejected or past its next update."),
 	}
 }
 
 // Open reads the stores of the named listener and watches them from then on.
 func (w *Watcher) Open(name string, c Config) (*Source, error) {
 	s := &Source{name: name}
-	if err := s.reload(c, time.Now()); err != nil {
+	if err := s.switchTo(c, time.Now()); err != nil {
 		return nil, err
 	}
 	w.mu.Lock()
@@ -52,6 +54,7 @@ func (w *Watcher) Open(name string, c Config) (*Source, error) {
 		close(w.opened)
 	}
 	w.report(s, nil, time.Now())
+	w.reportLists(s, nil, time.Now())
 	return s, nil
 }
 
@@ -62,7 +65,7 @@ func (w *Watcher) Reconfigure(s *Source, c Config) error {
 	if c == s.config {
 		return nil
 	}
-	return s.reload(c, time.Now())
+	return s.switchTo(c, time.Now())
 }
 
 // Copy returns an unwatched copy of a source, on which a change can be tried. The copy of nil is nil.
@@ -100,11 +103,26 @@ func (w *Watcher) reload(now time.Time) {
 	defer w.mu.Unlock()
 	for _, s := range w.sources {
 		old := s.Current()
-		err := s.reload(s.config, now)
+		err, listsErr := s.reload(now)
 		if m := s.Current(); m != old {
 			w.log.Info("TLS certificates reloaded", "listener", s.name, "expires", m.Certificate.Leaf.NotAfter)
 		}
 		w.report(s, err, now)
+		w.reportLists(s, listsErr, now)
+	}
+}
+
+func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
+	if err == nil {
+		err = s.Current().revoked.outdated(s.config.CRL, now)
+	}
+	if err == nil {
+		s.crlProblem = ""
+		w.listProblem.WithLabelValues(s.name).Set(0)
+	} else if s.crlProblem != err.Error() {
+		s.crlProblem = err.Error()
+		w.listProblem.WithLabelValues(s.name).Set(1)
+		w.log.Error("revocation lists are not renewed; the last good ones stay in force", "listener", s.name, "err", err)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -43,6 +44,19 @@ func (ca *Pair) Issue(name string, edits ...func(*x509.Certificate)) *Pair {
 	p.CertPEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Cert.Raw}))
 	p.KeyPEM = string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: Must(x509.MarshalPKCS8PrivateKey(p.Key))}))
 	return p
+}
+
+// CRL returns a revocation list in PEM that was issued at a time and is due a day later.
+func (ca *Pair) CRL(at time.Time, revoked ...*Pair) string {
+	list := &x509.RevocationList{Number: big.NewInt(at.Unix()), ThisUpdate: at, NextUpdate: at.Add(24 * time.Hour)}
+	for _, p := range revoked {
+		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries,
+			x509.RevocationListEntry{SerialNumber: p.Cert.SerialNumber, RevocationTime: at})
+	}
+	issuer := *ca.Cert
+	issuer.KeyUsage |= x509.KeyUsageCRLSign
+	der := Must(x509.CreateRevocationList(rand.Reader, list, &issuer, ca.Key))
+	return string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der}))
 }
 
 // Pool returns a pool that trusts only ca.

@@ -1,0 +1,77 @@
+package certs
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/security/certs/certstest"
+)
+
+func chainOf(pairs ...*certstest.Pair) tls.ConnectionState {
+	var chain []*x509.Certificate
+	for _, p := range pairs {
+		chain = append(chain, p.Cert)
+	}
+	return tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}}
+}
+
+func TestRevocationListsAreRenewedAndNeverLoseARevocation(t *testing.T) {
+	ca, other, now := certstest.NewCA("ca"), certstest.NewCA("other"), time.Now()
+	server, ann, bob := ca.Issue("server"), ca.Issue("ann"), ca.Issue("bob")
+	middle := ca.Issue("middle", func(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true })
+	cy, di := middle.Issue("cy"), middle.Issue("di")
+	key, file := certstest.File(t, server.KeyPEM+server.CertPEM), certstest.File(t, ca.CRL(now))
+	config := Config{KeyStore: key, TrustPEM: ca.CertPEM + other.CertPEM, CRL: file}
+	w := NewWatcher(slog.New(slog.DiscardHandler), nil)
+	source := certstest.Must(w.Open("L", config))
+	renew := func(name, text, problem, revoked string) {
+		t.Helper()
+		certstest.Swap(t, file, text)
+		w.reload(now)
+		if got := w.Status()[0].CRLProblem; (got == "") != (problem == "") || !strings.Contains(got, problem) {
+			t.Errorf("%s: the problem is %q, want %q", name, got, problem)
+		}
+		for user, chain := range map[string]tls.ConnectionState{
+			"ann": chainOf(ann, ca), "bob": chainOf(bob, ca), "cy": chainOf(cy, middle, ca), "di": chainOf(di, middle, ca),
+		} {
+			if err := source.Check(chain); errors.Is(err, ErrRevoked) != strings.Contains(revoked, user) {
+				t.Errorf("%s: %s: %v", name, user, err)
+			}
+		}
+	}
+	before := source.Current()
+	renew("unchanged", certstest.Must(readFile(file)), "", "")
+	if source.Current() != before {
+		t.Error("an unchanged file gives new material")
+	}
+	good := ca.CRL(now, ann) + middle.CRL(now, cy)
+	renew("renewed", good, "", "ann cy")
+	forger := *ca
+	forger.Key = other.Key
+	for name, c := range map[string][2]string{
+		"empty":     {"", "not a PEM or DER list"},
+		"truncated": {good[:len(good)-40], "complete PEM blocks"},
+		"no list":   {ca.CertPEM, "X509 CRL"},
+		"forged":    {forger.CRL(now), "not signed by"},
+		"older":     {ca.CRL(now.Add(-time.Minute)), "older than"},
+		"foreign":   {other.CRL(now), "CN=ca is missing"},
+	} {
+		renew(name, c[0], c[1], "ann cy")
+	}
+	certstest.Swap(t, key, "a broken key does not hold the lists back")
+	der, _ := pem.Decode([]byte(ca.CRL(now, bob, middle)))
+	renew("DER", string(der.Bytes), "", "bob cy di")
+	now = now.Add(48 * time.Hour)
+	renew("outdated", string(der.Bytes), "was due for an update", "bob cy di")
+
+	config.KeyStore, config.CRL = certstest.File(t, server.KeyPEM+server.CertPEM), certstest.File(t, "")
+	if _, err := w.Open("M", config); err == nil || !strings.Contains(err.Error(), config.CRL) {
+		t.Errorf("a start with a broken list: %v", err)
+	}
+}
