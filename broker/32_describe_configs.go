@@ -71,7 +71,7 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 			return nil, err
 		}
 		layers.Static = a.withListeners(layers.Static, view.Image)
-		return entries(layers.BrokerOptions(), r.ConfigNames, req, layers.BrokerValue), nil
+		return entries(layers.BrokerOptions(), r.ConfigNames, req, layers.ShownBrokerValue), nil
 	case resourceBrokerLogger:
 		return a.describeLoggers(r.ConfigNames), a.thisBroker(r.ResourceName)
 	case resourceGroup:
@@ -131,6 +131,7 @@ func entries(options []config.Option, names []string, req *kmsg.DescribeConfigsR
 		if !ok {
 			continue
 		}
+		o.Sensitive = o.Sensitive || v.Option.Sensitive
 		e := entry(o, req)
 		e.Value, e.Source, e.IsDefault = shown(o, v), kmsg.ConfigSource(v.Source), v.Source == config.SourceDefault
 		e.ReadOnly = o.Update == config.ReadOnly

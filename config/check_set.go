@@ -229,7 +229,7 @@ func (l *Layers) DescribeClusterDefault() []Value {
 
 // unknownValue describes a setting without an option; ok is false for hidden options.
 func (l *Layers) unknownValue(name string) (Value, bool) {
-	if _, known := Lookup(ScopeBroker, name); known {
+	if _, known := Lookup(ScopeBroker, name); known || isProvidedMark(name) {
 		return Value{}, false
 	}
 	v := Value{Option: Option{Name: name, Scope: ScopeBroker, Sensitive: true}, Null: true}

@@ -150,21 +150,27 @@ func TestClientFilesMeanWhatTheirOwnProgramsRead(t *testing.T) {
 	jaas := "-Djava.security.auth.login.config=" + s.file("KafkaServer { "+module+"; };\nKafkaClient {\n"+
 		`com.sun.security.auth.module.Krb5LoginModule optional;`+module+"\n"+`username="ann" password="${first}${/}b"; };`)
 	for name, c := range map[string]struct{ file, opts, refused string }{
-		"JAAS file":            {file: base, opts: "-Xmx1g " + jaas + ` -Dfirst="a"`},
-		"no system property":   {file: base, opts: jaas, refused: "line 4: password"},
-		"the property wins":    {file: login("a/b"), opts: jaas},
-		"backslashes":          {file: `sasl.password=b\t\` + "\n" + base + "sasl.username=bob"},
-		"at sign":              {file: base + "sasl.username=cy\nsasl.password=@c"},
-		"ISO 8859-1":           {file: base + "sasl.jaas.config=" + module + " username=di password=\"gr\xfcn\";"},
-		"variable":             {file: login("${p:PW}") + provider("EnvVar")},
-		"file":                 {file: login("${p:"+s.file("pw=a/b")+":pw}") + provider("File")},
-		"directory":            {file: login("${p:"+dir+":pw}") + provider("Directory")},
-		"missing variable":     {file: login("${p:NONE}") + provider("EnvVar"), refused: "not set"},
-		"foreign provider":     {file: login("${p:PW}") + provider("Vault"), refused: "cannot run here"},
-		"address under a typo": {file: "bootstrap.server=" + addr, refused: "no address"},
-		"address of Spring":    {file: "spring.kafka.bootstrap-servers=" + addr, refused: "no address"},
-		"address of Kafka 0.8": {file: "broker.list=" + addr, refused: "no address"},
-		"address of a shell":   {file: "export KAFKA=" + addr, refused: "no address"},
+		"JAAS file":          {file: base, opts: "-Xmx1g " + jaas + ` -Dfirst="a"`},
+		"no system property": {file: base, opts: jaas, refused: "line 4: password"},
+		"the property wins":  {file: login("a/b"), opts: jaas},
+		"backslashes":        {file: `sasl.password=b\t\` + "\n" + base + "sasl.username=bob"},
+		"at sign":            {file: base + "sasl.username=cy\nsasl.password=@c"},
+		"ISO 8859-1":         {file: base + "sasl.jaas.config=" + module + " username=di password=\"gr\xfcn\";"},
+		"variable":           {file: login("${p:PW}") + provider("EnvVar")},
+		"file":               {file: login("${p:"+s.file("pw=a/b")+":pw}") + provider("File")},
+		"directory":          {file: login("${p:"+dir+":pw}") + provider("Directory")},
+		"missing variable":   {file: login("${p:NONE}") + provider("EnvVar"), refused: "not set"},
+		"foreign provider":   {file: login("${p:PW}") + provider("Vault"), refused: "cannot run here"},
+		"outside the allow-list": {
+			file: login("${p:PW}") + provider("EnvVar") + "config.providers.p.param.allowlist.pattern=P", refused: "allowlist.pattern",
+		},
+		"password on its own line": {file: base + "sasl.username=ann\nsasl.password=\na/b", refused: "line 6: not a setting"},
+		"password without =":       {file: base + "sasl.username=ann\nsasl.passworda/b", refused: "line 5: not a setting"},
+		"one backslash too many":   {file: base + "sasl.mechanism=PLAIN\\\nsasl.password=a/b", refused: "line 4: the value of"},
+		"address under a typo":     {file: "bootstrap.server=" + addr, refused: "no address"},
+		"address of Spring":        {file: "spring.kafka.bootstrap-servers=" + addr, refused: "no address"},
+		"address of Kafka 0.8":     {file: "broker.list=" + addr, refused: "no address"},
+		"address of a shell":       {file: "export KAFKA=" + addr, refused: "no address"},
 	} {
 		// Whatever goes wrong, the profile keeps the command away from the default address.
 		env := map[string]string{

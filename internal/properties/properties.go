@@ -16,6 +16,9 @@ type Property struct {
 	Name, Value string
 	Written     string // the value before its escapes are resolved
 	Line        int    // of its first character, from 1
+	Masked      bool   // see Mask
+
+	assigned bool // '=' follows the name
 }
 
 // Parse reads a file: comments with # or !, names that
@@ -34,8 +37,9 @@ func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
 	r := reader{rest: strings.TrimPrefix(text, "\ufeff"), plain: plain}
 	for r.next() {
 		name, value := split(r.logical)
+		assigned := strings.HasPrefix(strings.TrimLeft(r.logical[len(name):], blanks), "=")
 		if r.verbatim {
-			out = append(out, Property{Name: name, Value: value, Written: value, Line: r.start})
+			out = append(out, Property{Name: name, Value: value, Written: value, Line: r.start, assigned: assigned})
 			continue
 		}
 		n, err := unescape(name)
@@ -46,7 +50,7 @@ func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", r.start, err)
 		}
-		out = append(out, Property{Name: n, Value: v, Written: value, Line: r.start})
+		out = append(out, Property{Name: n, Value: v, Written: value, Line: r.start, assigned: assigned})
 	}
 	return out, nil
 }

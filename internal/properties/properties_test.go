@@ -65,8 +65,8 @@ func TestPropertiesKnowTheirLines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []Property{{"a", "12", "12", 3}, {"b", "2", "2", 6}, {"c", "3", "3", 7}}
-	if d := cmp.Diff(want, props); d != "" {
+	want := []entry{{"a", "12", "12", 3}, {"b", "2", "2", 6}, {"c", "3", "3", 7}}
+	if d := cmp.Diff(want, entries(props)); d != "" {
 		t.Error(d)
 	}
 	if _, err := Parse("a=1\nb=\\u12"); err == nil || !strings.HasPrefix(err.Error(), "line 2: ") {
@@ -77,7 +77,7 @@ func TestPropertiesKnowTheirLines(t *testing.T) {
 // TestParseAgreesWithJava: the results are what java.util.Properties gives for the same bytes.
 func TestParseAgreesWithJava(t *testing.T) {
 	in := "# comment\n! another\n\na=1\n b : 2\nc 3\nd=one\\\n   two\ne\\=f=g\\:h\nempty=\nalone\nu=\\u00e9\\t|\ntrail=x\\\\\npath=c:\\\\dir\r\nlast=z"
-	want := []Property{
+	want := []entry{
 		{"a", "1", "1", 4},
 		{"b", "2", "2", 5},
 		{"c", "3", "3", 6},
@@ -94,7 +94,7 @@ func TestParseAgreesWithJava(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff(want, got); d != "" {
+	if d := cmp.Diff(want, entries(got)); d != "" {
 		t.Error(d)
 	}
 	if _, err := Parse(`a=\u12`); err == nil {
@@ -114,4 +114,16 @@ func FuzzParse(f *testing.F) {
 	f.Add("a=\\uD83D\\")
 	f.Add("a=1\nb\\\n  c:2\n#x\n")
 	f.Fuzz(func(t *testing.T, text string) { _, _ = Parse(text) })
+}
+
+type entry struct {
+	Name, Value, Written string
+	Line                 int
+}
+
+func entries(lines []Property) (out []entry) {
+	for _, p := range lines {
+		out = append(out, entry{p.Name, p.Value, p.Written, p.Line})
+	}
+	return out
 }

@@ -26,7 +26,7 @@ var (
 
 // correction recognizes syntax of other formats in a value, and returns the end of a message with the line to write.
 func correction(s setting) string {
-	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Sensitive {
+	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Sensitive || s.secret {
 		return ""
 	}
 	value := strings.TrimSpace(s.value)

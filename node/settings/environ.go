@@ -14,6 +14,8 @@ type setting struct {
 	source      string // "flag", "--set", "KAFKA_NODE_ID", "server.properties:12"
 	written     string // the value as it stands in a file, with its escapes; empty for other sources
 	derived     bool   // not given by the operator
+	secret      bool   // whatever its option; see secrets.go
+	masked      bool   // name stands for lines of a file that may be part of a secret
 }
 
 const flagSource = "flag"

@@ -56,6 +56,8 @@ type Loaded struct {
 	IgnoredVariables int
 	// CompatImage says that the process runs in the image that stands in for Kafka's images.
 	CompatImage bool
+
+	redact func(string) string // hides the secrets of secrets.go in a text
 }
 
 // Warning is a problem that the operator should see but that does not prevent startup.
@@ -115,6 +117,7 @@ func Load(o Options) (*Loaded, error) {
 	if err := l.read(); err != nil {
 		return nil, err
 	}
+	l.readSecrets(false)
 	l.translate()
 	l.checkKindOfFile()
 	l.checkInitialTopics()
@@ -129,14 +132,14 @@ func Load(o Options) (*Loaded, error) {
 	l.checkZooKeeper()
 	l.summarize()
 	if len(l.errs) > 0 {
-		return l.Loaded, errors.Join(l.errs...)
+		return l.Loaded, l.hideSecrets()
 	}
 	b.ClusterID = clusterID
 	l.complete(b)
 	old.noteOutdated(b)
 	checkReplication(l, b)
 	l.secureCluster(b)
-	return l.Loaded, errors.Join(l.errs...)
+	return l.Loaded, l.hideSecrets()
 }
 
 // read merges the sources, weakest first; within a source the last setting of a name counts.
@@ -172,17 +175,21 @@ func readProperties(o Options) ([]setting, error) {
 		return nil, fmt.Errorf("read the configuration %s: %w", o.File, err)
 	}
 	var out []setting
-	for _, p := range props {
-		out = append(out, setting{name: p.Name, value: p.Value, written: p.Written, source: fmt.Sprintf("%s:%d", filepath.Base(o.File), p.Line)})
+	for _, p := range properties.Mask(props, isSettingName) {
+		source := fmt.Sprintf("%s:%d", filepath.Base(o.File), p.Line)
+		out = append(out, setting{name: p.Name, value: p.Value, written: p.Written, source: source, masked: p.Masked})
 	}
 	return out, nil
 }
 
 func splitSets(sets []string) ([]setting, error) {
 	var out []setting
-	for _, s := range sets {
+	for i, s := range sets {
 		name, value, ok := strings.Cut(s, "=")
-		if name = strings.TrimSpace(name); !ok || name == "" {
+		if name = strings.TrimSpace(name); !ok || name == "" || !isSettingName(name) && properties.HasGluedSecret(name) {
+			if name != "" && !isSettingName(name) { // it may be a secret
+				return nil, fmt.Errorf("--set number %d: expected name=value", i+1)
+			}
 			return nil, fmt.Errorf("--set %q: expected name=value", s)
 		}
 		out = append(out, setting{name: name, value: value, source: "--set"})
@@ -229,7 +236,7 @@ func (l *loader) classifyAll() {
 		s := l.raw[name]
 		e, err := l.classify(s)
 		if l.o.Strict && e.Class == UnknownName {
-			err = fmt.Errorf("%s: no such option%s", name, didYouMean(e.Suggest))
+			err = fmt.Errorf("%s: %s%s", name, cmp.Or(e.Reason, "no such option"), didYouMean(e.Suggest))
 		}
 		if err != nil {
 			l.reject(err, name)
@@ -245,7 +252,11 @@ func (l *loader) classify(s setting) (Entry, error) {
 	e := Entry{Name: s.name, Value: s.value, Source: s.source}
 	o, known := config.Lookup(config.ScopeBroker, s.name)
 	if !known {
-		e.Value = "[hidden]" // it may be a secret under a mistyped name
+		e.Value = hidden // it may be a secret under a mistyped name
+		if s.masked {
+			e.Class, e.Reason = UnknownName, properties.MaskedAdvice
+			return e, nil
+		}
 		if reason, ok := retired(s.name); ok {
 			e.Class, e.Reason = NoEffect, reason
 			return e, nil
@@ -253,14 +264,10 @@ func (l *loader) classify(s setting) (Entry, error) {
 		e.Class, e.Suggest = UnknownName, config.Suggest(config.ScopeBroker, s.name)
 		return e, nil
 	}
-	if o.Sensitive {
-		e.Value = "[hidden]"
+	if o.Sensitive = o.Sensitive || s.secret; o.Sensitive {
+		e.Value = hidden
 	}
 	e.Class, e.Reason = classOf(o.Treatment), o.Reason
-	if l.has("config.providers") && strings.Contains(s.value, "${") {
-		return e, fmt.Errorf("%s: there are no config providers here; put the value into a file and name it in the"+
-			" variable KARST_%s_FILE", s.name, strings.TrimPrefix(variableOf(s.name), "KAFKA_"))
-	}
 	if o.Treatment == config.Hidden {
 		l.Static[s.name], l.Sources[s.name] = s.value, s.source
 		return e, nil
@@ -270,6 +277,9 @@ func (l *loader) classify(s setting) (Entry, error) {
 		return e, fmt.Errorf("%w%s", err, correction(s))
 	}
 	l.Static[s.name], l.Sources[s.name] = v, s.source
+	if s.secret {
+		config.MarkProvided(l.Static, s.name)
+	}
 	return e, nil
 }
 
@@ -296,7 +306,7 @@ func (l *loader) summarize() {
 		}
 		switch e.Class {
 		case UnknownName:
-			text := "no such option, ignored" + didYouMean(e.Suggest)
+			text := cmp.Or(e.Reason, "no such option, ignored") + didYouMean(e.Suggest)
 			l.Warnings = append(l.Warnings, Warning{Names: []string{e.Name}, Text: text, InEntries: true})
 		case NoEffect:
 			text := "accepted without effect: " + e.Reason

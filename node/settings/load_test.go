@@ -260,13 +260,6 @@ func TestEveryLineIsClassified(t *testing.T) {
 	}
 }
 
-func TestConfigProvidersAreRefused(t *testing.T) {
-	_, err := Load(Options{Sets: []string{"config.providers=file", "ssl.key.password=${file:/x:canary}"}})
-	if err == nil || !strings.Contains(err.Error(), "KARST_SSL_KEY_PASSWORD_FILE") || strings.Contains(err.Error(), "canary") {
-		t.Error(err)
-	}
-}
-
 func TestLoadConfigErrors(t *testing.T) {
 	for _, c := range []struct {
 		o    Options

@@ -28,6 +28,7 @@ type loader struct {
 	used     map[string]bool   // settings that take effect through derived ones
 	rejected map[string]string // the reason, by setting
 	errs     []error
+	secrets  []string // see secrets.go
 }
 
 // translate derives Karst's settings from those of Kafka and its images. Each step sees the results of the earlier ones.

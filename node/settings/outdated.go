@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/forming"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/providers"
 	"github.com/karstlog/karst/node/login"
 )
 
@@ -83,6 +84,11 @@ func (l *review) checkSecret(s setting) {
 	const escape = `write each character outside ASCII as \uXXXX`
 	fromImage := strings.HasPrefix(s.source, "KAFKA_") && !strings.HasSuffix(s.source, "_FILE") && !s.derived
 	switch {
+	case !s.secret && providers.HasReference(s.value):
+		l.outdated(config.Outdated{
+			Name: s.name, Reason: "the ${...} in it is read as text, because config.providers is not set",
+			Fix: "name its provider in config.providers",
+		})
 	case !utf8.ValidString(s.written):
 		l.outdated(config.Outdated{
 			Name: s.name, Reason: "the secret is not UTF-8 and is read byte by byte, but Kafka reads ISO 8859-1", Fix: escape,

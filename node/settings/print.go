@@ -22,8 +22,10 @@ func (l *Loaded) Print(w io.Writer) error {
 		if !isResolved {
 			value = v.Value
 		}
-		if v.Option.Sensitive {
-			value = "[hidden]"
+		if shown, _ := layers.ShownBrokerValue(name); v.Option.Sensitive || shown.Option.Sensitive {
+			value = hidden
+		} else if v.Source == config.SourceStatic || isResolved {
+			value = l.hide(value) // it may derive from a secret
 		}
 		switch {
 		case isResolved || v.Source == config.SourceStatic:
@@ -59,6 +61,13 @@ func (l *Loaded) resolved() map[string]string {
 		out["karst.cluster.id"] = b.ClusterID
 	}
 	return out
+}
+
+func (l *Loaded) hide(value string) string {
+	if l.redact == nil {
+		return value
+	}
+	return l.redact(value)
 }
 
 func joinListeners(list []config.Listener) string {

@@ -34,7 +34,7 @@ var retiredNames = []struct{ name, reason string }{
 	{"host.name", "removed in Kafka 3.0; use listeners"},
 	{"port", "removed in Kafka 3.0; use listeners"},
 	{"zk.", "there is no ZooKeeper"},
-	{"config.providers.", "no plug-ins"},
+	{"config.providers.", "not a setting of Kafka's providers for files, directories and variables in config.providers"},
 	{"controlled.shutdown.max.retries", "chosen by the broker"},
 	{"controlled.shutdown.retry.backoff.ms", "chosen by the broker"},
 	{"controller.message.queue.size", "chosen by the broker"},

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -96,11 +97,19 @@ func parseClientFile(s *ui.Session, file, text string) (map[string]string, error
 		})
 	}
 	values, ownName := map[string]string{}, map[string]bool{}
-	for _, l := range lines {
+	for _, l := range properties.Mask(lines, func(name string) bool {
+		return isKnownProperty(PropertyName(strings.ToLower(name))) && !properties.HasGluedSecret(name)
+	}) {
 		name, value := PropertyName(strings.ToLower(l.Name)), l.Value
 		isAlias := name != strings.ToLower(l.Name)
 		ownName[name] = ownName[name] || !isAlias
 		switch {
+		case l.Masked:
+			s.Warn("%s: %s: %s", file, l.Name, properties.MaskedAdvice)
+			continue
+		case holdsOthersSecret(name, value):
+			return nil, fmt.Errorf(`line %d: the value of %s seems to hold a secret that belongs to another property; `+
+				`is there a \ at the end of the line?`, l.Line, name)
 		case isAlias && ownName[name]: // Java would ignore the alias
 			continue
 		case !isKnownProperty(name):
@@ -113,6 +122,16 @@ func parseClientFile(s *ui.Session, file, text string) (map[string]string, error
 		values[name] = strings.TrimRight(value, " \t") // Java keeps trailing spaces, which are rarely intended
 	}
 	return values, resolveProviders(s, values)
+}
+
+// holdsOthersSecret reports whether a key or a password has slipped into a value that errors quote.
+func holdsOthersSecret(name, value string) bool {
+	_, read := ClientProperties[name]
+	secret := looksSecret(name) || slices.Contains([]string{
+		"sasl.jaas.config", "ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates",
+		"sasl.oauthbearer.token.endpoint.url",
+	}, name)
+	return read && !secret && properties.HoldsSecret(value)
 }
 
 // fromLatin1 reads a value in ISO 8859-1, the encoding of Java's properties files.

@@ -1,0 +1,63 @@
+package properties
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// The format accepts any text, so a slip moves a secret into a place that messages print. Without
+// the backslash at the end of a line, the rest of a key or a JAAS line becomes a list of names.
+// Without the '=', a password becomes part of its name. With one backslash too many, it becomes part
+// of the value before it.
+
+var (
+	secretName = regexp.MustCompile(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
+	gluedName  = regexp.MustCompile(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|jaas\.config|\.token)[^.]`)
+	dottedName = regexp.MustCompile(`^[^"'+/;]+\.[^"'+/;]*$`)
+	singleWord = regexp.MustCompile(`^([A-Z][A-Z0-9_]*|[a-z_-]+|[a-z]+([A-Z][a-z]+)+)$`)
+
+	secretValue = regexp.MustCompile(`(?is)PRIVATE KEY-----|LoginModule\s+\w+\s|://[^/@\s]*:[^/@\s]*@|` +
+		`(passwords?|secret|passphrase|(keystore|secret)\.key|jaas\.config)\s*=`)
+)
+
+// MaskedAdvice says why a property was masked, and what to check.
+const MaskedAdvice = "not a setting, and not shown since it may be part of a secret; write NAME=VALUE, " +
+	`and end each line of a longer value but the last with \`
+
+// Mask renames each property whose name is not known and may be part of a secret to "line N", and
+// drops its value. It merges such properties that follow each other.
+func Mask(lines []Property, known func(name string) bool) (out []Property) {
+	afterSecret := false
+	for _, p := range lines {
+		masked := !known(p.Name) && !isName(p, afterSecret)
+		switch last := len(out) - 1; {
+		case !masked:
+			out = append(out, p)
+		case last >= 0 && out[last].Masked:
+			out[last].Name = fmt.Sprintf("lines %d-%d", out[last].Line, p.Line)
+		default:
+			out = append(out, Property{Name: fmt.Sprintf("line %d", p.Line), Line: p.Line, Masked: true})
+		}
+		afterSecret = masked || secretName.MatchString(p.Name) || HoldsSecret(p.Value)
+	}
+	return out
+}
+
+func isName(p Property, afterSecret bool) bool {
+	dotted := dottedName.MatchString(p.Name)
+	switch {
+	case HasGluedSecret(p.Name):
+		return false
+	case dotted && p.assigned:
+		return true
+	}
+	return !afterSecret && strings.Trim(p.Value, "=") != "" && (dotted || singleWord.MatchString(p.Name))
+}
+
+// HasGluedSecret reports whether a name goes on after the name of a secret, as it does without the '='.
+func HasGluedSecret(name string) bool { return gluedName.MatchString(name) }
+
+// HoldsSecret reports whether a value contains a private key, a JAAS line, a URL with a password or
+// the setting of a secret.
+func HoldsSecret(value string) bool { return secretValue.MatchString(value) }

@@ -1,0 +1,124 @@
+package settings
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/properties"
+	"github.com/karstlog/karst/internal/providers"
+)
+
+// Besides the sensitive options, two kinds of values are secrets: those that came from a config
+// provider, and those into which a slip has put a key or a password. Any check may quote a value, so
+// the loader collects these and removes them from all its messages at the end.
+
+const hidden = "[hidden]"
+
+// minRedacted is the shortest text that is removed from messages. Shorter ones occur by chance.
+const minRedacted = 4
+
+// readSecrets handles either the options with a listener's prefix or the others. The former come
+// later: which of them a variable overrides is known only once the listeners are.
+func (l *loader) readSecrets(ofListeners bool) {
+	r := providers.Resolver{Settings: l.values(), Getenv: l.getenv, ReadFile: l.o.ReadFile}
+	if l.has(providers.Setting) {
+		l.use(append(r.Honoured(), providers.Setting)...)
+	}
+	for _, name := range l.names() {
+		o, known := config.Lookup(config.ScopeBroker, name)
+		if _, _, prefixed := config.CutListenerPrefix(name); !known || prefixed != ofListeners {
+			continue
+		}
+		if l.has(providers.Setting) {
+			l.resolve(r, l.raw[name])
+		}
+		if !o.Sensitive && properties.HoldsSecret(l.raw[name].value) {
+			l.reportMisplacedSecret(l.raw[name])
+		}
+	}
+}
+
+// resolve replaces the references to config providers in a value.
+func (l *loader) resolve(r providers.Resolver, s setting) {
+	result, err := r.Resolve(s.value)
+	if err == nil && strings.Contains(result.Literal, "${") {
+		err = errors.New("a ${...} in it names none of config.providers; write ${PROVIDER:PATH:KEY} or ${PROVIDER:KEY}")
+	}
+	if err != nil {
+		variable := "KARST_" + strings.TrimPrefix(strings.TrimPrefix(variableOf(s.name), "KAFKA_"), "KARST_") + "_FILE"
+		l.reject(fmt.Errorf("%s: %w; a file with the whole value can also be named in %s", s.name, err, variable), s.name)
+		l.Entries = append(l.Entries, Entry{Name: s.name, Value: hidden, Source: s.source})
+		delete(l.raw, s.name) // or its text would cause further errors
+	} else if len(result.Secrets) > 0 {
+		s.value, s.secret = result.Value, true
+		l.raw[s.name], l.secrets = s, append(l.secrets, result.Secrets...)
+	}
+}
+
+// reportMisplacedSecret is for a secret in the value of an option that is not sensitive.
+func (l *loader) reportMisplacedSecret(s setting) {
+	s.secret = true
+	l.raw[s.name], l.secrets = s, append(l.secrets, s.value)
+	switch {
+	case strings.Contains(s.value, "PRIVATE KEY-----"):
+		// No file has this name, and the error of opening it would print the key.
+		l.refuse("its value holds a private key; the text of a key belongs in ssl.keystore.key", s.name)
+	case !strings.Contains(s.value, "://") || strings.Contains(s.value, "="):
+		l.refuseNew(`its value seems to hold another setting with a secret; is there a \ at the end of its line?`, s.name)
+	}
+}
+
+var wordSeparators = regexp.MustCompile(`[\s,;="'\\]+|://|@`)
+
+// redactor returns a function that hides the secrets in a text. Checks split lists, quote and change
+// the case of letters, so it also looks for each word of a secret, in any case.
+func (l *loader) redactor() func(string) string {
+	var parts []string
+	for _, secret := range l.secrets {
+		for _, part := range append(wordSeparators.Split(secret, -1), strings.TrimSpace(secret)) {
+			if _, isOption := config.Lookup(config.ScopeBroker, part); len(part) >= minRedacted && !isOption {
+				parts = append(parts, part)
+			}
+		}
+	}
+	if len(parts) == 0 {
+		return func(text string) string { return text }
+	}
+	slices.SortFunc(parts, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
+	return func(text string) string {
+		for _, part := range parts {
+			for _, spelling := range []string{part, strings.ToUpper(part), strings.ToLower(part)} {
+				text = strings.ReplaceAll(text, spelling, "\x00")
+			}
+		}
+		return strings.ReplaceAll(text, "\x00", hidden)
+	}
+}
+
+// hideSecrets removes the secrets from all messages, and returns the errors joined.
+func (l *loader) hideSecrets() error {
+	l.redact = l.redactor()
+	for i := range l.Warnings {
+		l.Warnings[i].Text = l.redact(l.Warnings[i].Text)
+	}
+	for i := range l.Entries {
+		l.Entries[i].Reason = l.redact(l.Entries[i].Reason)
+	}
+	for i, err := range l.errs {
+		if text := l.redact(err.Error()); text != err.Error() {
+			l.errs[i] = errors.New(text)
+		}
+	}
+	return errors.Join(l.errs...)
+}
+
+func isSettingName(name string) bool {
+	_, known := config.Lookup(config.ScopeBroker, name)
+	_, old := retired(name)
+	return known || old && !properties.HasGluedSecret(name)
+}
