@@ -54,6 +54,9 @@ func (l *Loaded) resolved() map[string]string {
 		"listeners": joinListeners(b.Listeners), "advertised.listeners": joinListeners(b.Advertised),
 		"karst.http.addr": b.HTTPAddr, "karst.data": b.Data, "log.dirs": strings.Join(b.LogDirs, ","),
 	}
+	if b.HTTPS() {
+		out["karst.http.addr"] = "https://" + b.HTTPAddr
+	}
 	if b.Cluster.Enabled {
 		out["karst.cluster.addr"], out["karst.gossip.addr"] = b.Cluster.ClusterAddr, b.Cluster.GossipAddr
 	}
