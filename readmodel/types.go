@@ -109,6 +109,8 @@ type Certificate struct {
 	Expires  time.Time `json:"expires"`
 	Expiring bool      `json:"expiring"` // it is time to renew it
 	Rejected bool      `json:"renewal_rejected"`
+	// CRLProblem says why its revocation lists are not up to date. The last good ones stay in force.
+	CRLProblem string `json:"crl_problem,omitempty"`
 }
 
 // FailedLogins counts since the broker started.
