@@ -85,7 +85,7 @@ func TestBadRenewalKeepsTheOldCertificate(t *testing.T) {
 	registry, ca := prometheus.NewRegistry(), certstest.NewCA("ca")
 	gauges := func() (days, failed float64) {
 		families := certstest.Must(registry.Gather())
-		return math.Round(families[0].Metric[0].Gauge.GetValue()), families[1].Metric[0].Gauge.GetValue()
+		return math.Round(families[0].Metric[0].Gauge.GetValue()), families[2].Metric[0].Gauge.GetValue()
 	}
 	issue := func(edit func(*x509.Certificate)) string {
 		p := ca.Issue("broker", edit)
