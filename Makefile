@@ -12,7 +12,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
 SEEDS ?= 3000
 
-.PHONY: all build man run cluster clustertest test check lint race fuzz sim groupsim chaos mutants crash groupload memoryload consoleload ostest bench interop packagingtest dist generate clean
+.PHONY: all build man run cluster clustertest test test-all test-beside test-brokers check lint race fuzz sim groupsim chaos mutants crash groupload memoryload consoleload ostest bench interop packagingtest dist generate clean
 
 all: build
 
@@ -38,9 +38,22 @@ DIST ?= dist
 dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, the Helm chart, checksums
 	@VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' scripts/dist.sh
 
-test: ## everything that needs Go alone
-	go test -timeout 20m $$(go list ./... | grep -v /test/)
-	go test -timeout 20m -p 1 ./test/...
+# `make lint` vets. The tests of whole brokers run one package at a time, because some measure time.
+TALLY   = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
+BROKERS = ./test/chaos ./test/crash ./test/powercut ./test/process
+BESIDE  = $$(go list ./... | grep -vE '/test/(chaos|crash|powercut|process)$$')
+
+test: build ## the quick tests; they need Go and make alone
+	@echo "compiling and running the quick tests: a few minutes the first time" >&2
+	@GOGC=400 $(TALLY) -short $(BESIDE)
+
+test-all: test-beside test-brokers ## also the slow tests, and those with processes, releases and root
+
+test-beside: build
+	@$(TALLY) $(BESIDE)
+
+test-brokers: build
+	@$(TALLY) -p 1 $(BROKERS)
 
 check: lint test ## what a commit should pass
 
