@@ -1,6 +1,7 @@
 #!/bin/sh
 # Builds kctl of a release from git history, once, and prints its path. Compatibility tests run against it.
 #   scripts/released.sh [3b7efb8|603f0a9]     cluster level 1 (the default) or 2
+# The status is 3 if the history is missing.
 set -eu
 commit=${1:-3b7efb8}
 cd "$(dirname "$0")/.."
@@ -8,8 +9,7 @@ out=$PWD/build/released-$commit/kctl
 if [ ! -x "$out" ]; then
   if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
     echo "The released commit $commit is not in this checkout. In a shallow clone run: git fetch --unshallow" >&2
-    echo "Or set KCTL_RELEASED to the path of the released kctl." >&2
-    exit 1
+    exit 3
   fi
   src=$(mktemp -d)
   trap 'rm -rf "$src" "$out.$$"' EXIT

@@ -24,3 +24,11 @@ func Unable(t testing.TB, format string, args ...any) {
 	}
 	t.Skip(reason)
 }
+
+// NeedsRoot is Unable for any other user.
+func NeedsRoot(t testing.TB) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		Unable(t, "this test needs root")
+	}
+}

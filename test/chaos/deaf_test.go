@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -93,6 +94,7 @@ func commitAt(t *testing.T, c *proc.Cluster, l *load, group string, offset int64
 
 // The leader's last follower is elected, and forms a new ISR with the broker that was down.
 func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
+	testkit.NeedsRoot(t)
 	c := networked(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(3)
@@ -148,6 +150,7 @@ func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
 
 // Without a quorum nobody is fenced, however busy the machine of this test is.
 func TestOSPausedLeaderGoesOnWithoutErrorAndWithoutQuorum(t *testing.T) {
+	testkit.NeedsRoot(t)
 	c := networked(t, 5)
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(2)

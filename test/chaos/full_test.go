@@ -11,11 +11,13 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // Followers are never dropped for their lag here: the full broker has to give way by itself, as leader and as follower.
 func TestOSOneFullDiskOfThreeStopsNoWriter(t *testing.T) {
+	testkit.NeedsRoot(t)
 	disk := t.TempDir()
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=120m"); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -25,7 +26,7 @@ const hosts = 5
 
 // run makes a hub and a namespace for each broker, and runs the tests once more inside the hub. All is gone afterwards.
 func run(m *testing.M) int {
-	if os.Getenv(hubVariable) != "" {
+	if os.Getenv(hubVariable) != "" || os.Geteuid() != 0 { // without root the tests skip
 		return proc.Main(m)
 	}
 	hub := fmt.Sprintf("karst%d", os.Getpid())
@@ -213,6 +214,7 @@ func (n *nemesis) strike() (string, func()) {
 }
 
 func chaos(t *testing.T, brokers int) {
+	testkit.NeedsRoot(t)
 	c := networked(t, brokers)
 	l := newLoad(t, c.Bootstrap(), 6)
 	l.createTopic(3)
@@ -242,6 +244,7 @@ func TestOSChaosOfFive(t *testing.T) { chaos(t, 5) }
 
 // TestOSCutLeaderIsReplaced measures how long writers wait when a leader is cut off from everybody.
 func TestOSCutLeaderIsReplaced(t *testing.T) {
+	testkit.NeedsRoot(t)
 	c := networked(t, 3)
 	l := newLoad(t, c.Bootstrap(), 6)
 	l.step = shortStep
@@ -277,6 +280,7 @@ var apartFor = flag.Duration("apart", 6*time.Second, "how long TestOSHealedCutIs
 // TestOSHealedCutIsWholeAgain cuts one broker off from the others, while clients reach all: what kctl says is what the others
 // hold of it. When the network heals, all members see each other again.
 func TestOSHealedCutIsWholeAgain(t *testing.T) {
+	testkit.NeedsRoot(t)
 	c := networked(t, 3)
 	l := newLoad(t, c.Bootstrap(), 6)
 	l.createTopic(3)

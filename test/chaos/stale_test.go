@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -63,6 +64,7 @@ func deafen(t *testing.T, id int) {
 }
 
 func TestOSLeaderThatCannotReceiveSendsNobodyBack(t *testing.T) {
+	testkit.NeedsRoot(t)
 	c := networked(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(3)
@@ -99,6 +101,7 @@ func TestOSLeaderThatCannotReceiveSendsNobodyBack(t *testing.T) {
 
 // The request waits in the socket of a stopped coordinator. That cannot receive the news when it continues, either.
 func TestOSCoordinatorThatStoodStillGivesNoOldOffset(t *testing.T) {
+	testkit.NeedsRoot(t)
 	c := networked(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(3)

@@ -15,6 +15,7 @@ import (
 
 // A follower's metadata log hangs. The broker reports it and recovers; it exits only at karst.metadata.stall.ms.
 func TestOSStalledMetadataLog(t *testing.T) {
+	testkit.NeedsRoot(t)
 	c := healthyThree(t)
 	lead := controller(t, c)
 	id := lead%3 + 1

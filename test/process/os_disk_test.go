@@ -92,6 +92,7 @@ func (w *writer) goesOn(t *testing.T, after string) {
 // A disk fills up. Producers are told to try again before nothing is left; reading, deleting, retention and the metadata
 // log go on; when there is room again, so does writing, by itself.
 func TestOSFullDiskRefusesAndResumes(t *testing.T) {
+	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "64")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data"), Settings: []string{
 		"log.segment.bytes=1048576", "log.segment.delete.delay.ms=100", "log.retention.check.interval.ms=200",
@@ -141,6 +142,7 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 // Without a reserve the disk does become full, within an append. The producer learns it, the half of the batch that was
 // written is cut off, and there is nothing to repair.
 func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
+	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "64")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data"), Settings: []string{"karst.disk.reserve=0", "log.segment.bytes=4194304"}})
 	b.Start()
@@ -190,6 +192,7 @@ func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
 
 // The same without a restart: space returns while the broker runs.
 func TestOSAppendGoesOnWhenAFullDiskHasRoomAgain(t *testing.T) {
+	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "64")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data"), Settings: []string{"karst.disk.reserve=0", "log.segment.bytes=4194304"}})
 	b.Start()

@@ -6,9 +6,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestOSDoctorNamesAnOfflineDirectory(t *testing.T) {
+	testkit.NeedsRoot(t)
 	c := healthyThree(t)
 	c.MustKctl("topic", "create", "t", "-p", "1", "-r", "3", "--config", "karst.durability=fsync")
 	c.AwaitHealth()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -19,6 +20,7 @@ var (
 
 // Far more partitions than open files: they are created, written to, stopped, killed and recovered.
 func TestOSManyPartitionsFewDescriptors(t *testing.T) {
+	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{Files: *fewFiles})
 	b.Start()
 	cl := client(t, b.Addr, kgo.MaxBufferedRecords(2*(*manyPartitions)))

@@ -17,6 +17,7 @@ import (
 )
 
 func TestOSRefusedSendfileFallsBackToCopying(t *testing.T) {
+	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	create(t, client(t, b.Addr), "t", 1)
@@ -34,6 +35,7 @@ func TestOSRefusedSendfileFallsBackToCopying(t *testing.T) {
 }
 
 func TestOSSyncOfAReadOnlyFileSystemFails(t *testing.T) {
+	testkit.NeedsRoot(t)
 	dir := smallDisk(t, "1")
 	disk, err := vfs.OS().OpenDisk(dir)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -53,6 +55,7 @@ func TestOSSyncOfAReadOnlyFileSystemFails(t *testing.T) {
 
 // Neither retention's interval nor the delay of deletions holds up a trim on a disk without a free byte.
 func TestOSTrimFreesAFullDisk(t *testing.T) {
+	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "32")
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + disk + "/log", "log.segment.delete.delay.ms=3600000"}})
 	b.Start()

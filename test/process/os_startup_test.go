@@ -17,6 +17,7 @@ import (
 
 // The disk is too small for a ballast file, so the broker has no space of its own to release.
 func TestOSStartOnAFullDiskSaysWhatToFree(t *testing.T) {
+	testkit.NeedsRoot(t)
 	disk := smallDisk(t, "48")
 	b := proc.New(t, proc.Options{Data: filepath.Join(disk, "data")})
 	b.Start()
@@ -43,6 +44,7 @@ func TestOSStartOnAFullDiskSaysWhatToFree(t *testing.T) {
 // A full XFS cannot create even an empty file. A limit on inodes has that effect, and makes each file
 // that a first start or a restart creates fail in turn.
 func TestOSStartThatCannotCreateAFileSaysWhatToFree(t *testing.T) {
+	testkit.NeedsRoot(t)
 	for _, restart := range []bool{false, true} {
 		served := false
 		for spare := uint64(0); !served; spare++ {
@@ -69,6 +71,7 @@ func TestOSStartThatCannotCreateAFileSaysWhatToFree(t *testing.T) {
 }
 
 func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
+	testkit.NeedsRoot(t)
 	asRoot := proc.New(t, proc.Options{})
 	asRoot.Start()
 	produceTopic(t, asRoot.Addr, "t", 10)
@@ -86,6 +89,7 @@ func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
 
 // The broker's user can replace its directories by links, which must not get it other files at the next start as root.
 func TestOSCompatImageFollowsOnlyRootsLinks(t *testing.T) {
+	testkit.NeedsRoot(t)
 	for _, owner := range []int{0, 1001} {
 		target, volume := t.TempDir(), t.TempDir()
 		inner, link := filepath.Join(volume, "inner"), filepath.Join(volume, "data")

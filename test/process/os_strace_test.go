@@ -97,6 +97,7 @@ const logIO = "trace=sendfile,read,pread64,preadv,write,pwrite64,writev,pwritev,
 // A large part of a log goes from the page cache to the socket and never through the process; a small one is copied, so
 // that it leaves together with its header. An append is one write.
 func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
+	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	cl := client(t, b.Addr)
@@ -165,6 +166,7 @@ func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 // The first sync that fails takes the directory offline until a restart: nothing that was not synced is acknowledged, and
 // a second sync, which might succeed without the data, is not tried.
 func TestOSFailedSyncTakesTheDirectoryOffline(t *testing.T) {
+	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	cl := client(t, b.Addr)
@@ -218,6 +220,7 @@ func TestOSFailedSyncTakesTheDirectoryOffline(t *testing.T) {
 
 // The metadata log has no second try either: the process ends and says why. What was acknowledged is there afterwards.
 func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
+	testkit.NeedsRoot(t)
 	b := proc.New(t, proc.Options{Settings: []string{"karst.metadata.stall.ms=3600000"}})
 	b.Start()
 	cl := client(t, b.Addr)

@@ -1,6 +1,7 @@
 package proc
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -8,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // releases are all released versions, oldest first. A variable can name a binary, for a checkout
@@ -19,6 +22,8 @@ var releases = []struct {
 	{"3b7efb8", releasedBinary("3b7efb8", "KCTL_RELEASED")},
 	{"603f0a9", releasedBinary("603f0a9", "KCTL_RELEASED_LEVEL_2")},
 }
+
+var errNoHistory = errors.New("this test builds a release from git history, which is missing")
 
 func releasedBinary(commit, variable string) func() (string, error) {
 	return sync.OnceValues(func() (string, error) {
@@ -33,7 +38,9 @@ func releasedBinary(commit, variable string) func() (string, error) {
 		cmd := exec.Command(filepath.Join(filepath.Dir(string(mod)), "scripts", "released.sh"), commit)
 		cmd.Stderr = &stderr
 		path, err := cmd.Output()
-		if err != nil {
+		if cmd.ProcessState.ExitCode() == 3 {
+			return "", fmt.Errorf("%w: run `git fetch --unshallow`, or set %s to kctl of %s", errNoHistory, variable, commit)
+		} else if err != nil {
 			return "", fmt.Errorf("build kctl of %s, or set %s to it: %w\n%s", commit, variable, err, stderr.String())
 		}
 		return strings.TrimSpace(string(path)), nil
@@ -51,7 +58,9 @@ func Released(t testing.TB) string {
 func ReleasedAt(t testing.TB, level int) string {
 	t.Helper()
 	path, err := releases[level-1].path()
-	if err != nil {
+	if errors.Is(err, errNoHistory) {
+		testkit.Unable(t, "%v", err)
+	} else if err != nil {
 		t.Fatal(err)
 	}
 	return path
