@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/delegation"
 )
 
 var (
@@ -21,7 +22,7 @@ var (
 // CreateDelegationToken, key 38, versions 0-3. Answers when this broker accepts a login with the token.
 // v3 another owner than the requester (KIP-373)
 func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTokenRequest) {
-	t := metadata.DelegationToken{Owner: c.Identity().Principal, Requester: c.Identity().Principal}
+	t := delegation.Token{Owner: c.Identity().Principal, Requester: c.Identity().Principal}
 	if name := text(req.OwnerPrincipalName); name != "" {
 		t.Owner = text(req.OwnerPrincipalType) + ":" + name
 	}
@@ -40,7 +41,7 @@ func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTo
 }
 
 // issue completes a token and stores it.
-func (h *accountsAPI) issue(c *protocol.Call, t *metadata.DelegationToken, lifetime int64) error {
+func (h *accountsAPI) issue(c *protocol.Call, t *delegation.Token, lifetime int64) error {
 	if err := h.tokensAllowed(c); err != nil {
 		return err
 	}
@@ -55,9 +56,9 @@ func (h *accountsAPI) issue(c *protocol.Call, t *metadata.DelegationToken, lifet
 	}
 	t.ID = id.String()
 	return h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) (err error) {
-		*t, err = h.tokens.Create(s, *t, h.wall().UnixMilli(), lifetime)
+		*t, err = h.tokens.Create(s.AllTokens(), *t, h.wall().UnixMilli(), lifetime)
 		h.guard.changed(c, acl.DelegationToken, t.ID, "create a token for "+t.Owner, err == nil)
-		cmd.Put = []metadata.Record{*t}
+		cmd.Put = []metadata.Record{metadata.DelegationToken(*t)}
 		return err
 	})
 }

@@ -6,12 +6,13 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/delegation"
 )
 
 // RenewDelegationToken, key 39, versions 0-2. A renewal may also shorten the token's life.
 func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationTokenRequest) {
 	resp := kmsg.NewPtrRenewDelegationTokenResponse()
-	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "renew", func(t metadata.DelegationToken, cmd *metadata.AlterSecurity) error {
+	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "renew", func(t delegation.Token, cmd *metadata.AlterSecurity) error {
 		t, err := h.tokens.Renew(t, h.wall().UnixMilli(), req.RenewTimeMillis)
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err
@@ -20,19 +21,22 @@ func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationToke
 }
 
 // replaceToken does not bring back a token that was deleted in the meantime.
-func replaceToken(t metadata.DelegationToken) metadata.AlterSecurity {
-	return metadata.AlterSecurity{Put: []metadata.Record{t}, IfPresent: []metadata.Record{metadata.DelegationToken{ID: t.ID}}}
+func replaceToken(t delegation.Token) metadata.AlterSecurity {
+	return metadata.AlterSecurity{
+		Put:       []metadata.Record{metadata.DelegationToken(t)},
+		IfPresent: []metadata.Record{metadata.DelegationToken{ID: t.ID}},
+	}
 }
 
 // changeToken proposes the command that fill builds for the token with this HMAC, if the caller may change it.
 func (h *accountsAPI) changeToken(c *protocol.Call, mac []byte, verb string,
-	fill func(metadata.DelegationToken, *metadata.AlterSecurity) error,
+	fill func(delegation.Token, *metadata.AlterSecurity) error,
 ) error {
 	if err := h.tokensAllowed(c); err != nil {
 		return err
 	}
 	return h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
-		t, err := h.tokens.Find(s, mac, c.Identity().Principal)
+		t, err := h.tokens.Find(s.AllTokens(), mac, c.Identity().Principal)
 		if err == nil {
 			err = fill(t, cmd)
 		}

@@ -11,10 +11,10 @@ import (
 // ExpireDelegationToken, key 40, versions 0-2. A negative period deletes the token, even an expired one.
 func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTokenRequest) {
 	resp := kmsg.NewPtrExpireDelegationTokenResponse()
-	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "expire", func(t metadata.DelegationToken, cmd *metadata.AlterSecurity) error {
+	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "expire", func(t delegation.Token, cmd *metadata.AlterSecurity) error {
 		now := h.wall().UnixMilli()
 		if req.ExpiryPeriodMillis < 0 {
-			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.Record{t}
+			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.Record{metadata.DelegationToken(t)}
 			return nil
 		}
 		t, err := delegation.ExpireAfter(t, now, req.ExpiryPeriodMillis)

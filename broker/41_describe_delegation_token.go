@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/delegation"
@@ -24,7 +23,7 @@ func (h *accountsAPI) describeTokens(c *protocol.Call, req *kmsg.DescribeDelegat
 	for _, o := range req.Owners {
 		asked[o.PrincipalType+":"+o.PrincipalName] = true
 	}
-	for t := range h.current(c).Tokens.All() {
+	for t := range h.current(c).AllTokens() {
 		selected := req.Owners == nil || slices.ContainsFunc(delegation.Principals(t), func(p string) bool { return asked[p] })
 		if selected && h.maySee(c, t) {
 			resp.TokenDetails = append(resp.TokenDetails, h.tokenDetail(t))
@@ -33,12 +32,12 @@ func (h *accountsAPI) describeTokens(c *protocol.Call, req *kmsg.DescribeDelegat
 	c.Reply(resp)
 }
 
-func (h *accountsAPI) maySee(c *protocol.Call, t metadata.DelegationToken) bool {
+func (h *accountsAPI) maySee(c *protocol.Call, t delegation.Token) bool {
 	return slices.Contains(delegation.Principals(t), c.Identity().Principal) ||
 		h.guard.allows(c, acl.Describe, acl.DelegationToken, t.ID) || h.guard.allows(c, acl.DescribeTokens, acl.User, t.Owner)
 }
 
-func (h *accountsAPI) tokenDetail(t metadata.DelegationToken) kmsg.DescribeDelegationTokenResponseTokenDetail {
+func (h *accountsAPI) tokenDetail(t delegation.Token) kmsg.DescribeDelegationTokenResponseTokenDetail {
 	d := kmsg.DescribeDelegationTokenResponseTokenDetail{
 		TokenID: t.ID, HMAC: h.tokens.HMAC(t.ID),
 		IssueTimestamp: t.IssuedMillis, ExpiryTimestamp: t.ExpiresMillis, MaxTimestamp: t.MaxMillis,

@@ -77,7 +77,7 @@ func (h *accountsAPI) readQuotaChange(c *protocol.Call, e kmsg.AlterClientQuotas
 	if err := h.guard.checkChange(c, acl.AlterConfigs, acl.Cluster, acl.ClusterName, detail); err != nil {
 		return ch, err
 	}
-	if ch.entity, err = quota.Entity(parts); err != nil {
+	if ch.entity, err = quota.NewEntity(parts); err != nil {
 		return ch, err
 	}
 	ch.remove = map[string]bool{}
@@ -89,7 +89,7 @@ func (h *accountsAPI) readQuotaChange(c *protocol.Call, e kmsg.AlterClientQuotas
 			continue
 		}
 		q := metadata.Quota{Entity: ch.entity, Key: op.Key, Value: op.Value}
-		if err := quota.Check(q); err != nil {
+		if err := quota.Check(quota.Rule(q)); err != nil {
 			return ch, err
 		}
 		ch.set = append(ch.set, q)

@@ -69,7 +69,11 @@ func (q *Quotas) rules() *quota.Rules {
 	q.indexing.Lock()
 	defer q.indexing.Unlock()
 	if source := q.state().Quotas; q.index.Load().source != source {
-		q.index.Store(&quotaIndex{source, quota.NewRules(source.All())})
+		var all []quota.Rule
+		for r := range source.All() {
+			all = append(all, quota.Rule(r))
+		}
+		q.index.Store(&quotaIndex{source, quota.NewRules(all)})
 	}
 	return q.index.Load().rules
 }

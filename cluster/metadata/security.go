@@ -7,6 +7,7 @@ import (
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/delegation"
 	"github.com/karstlog/karst/security/scram"
 )
 
@@ -52,6 +53,13 @@ func (s *Security) Credential(user string, m scram.Mechanism) (scram.Credential,
 // Token finds a delegation token, which may have expired.
 func (s *Security) Token(id string) (DelegationToken, bool) {
 	return s.Tokens.Get(DelegationToken{ID: id})
+}
+
+// AllTokens walks the delegation tokens, expired ones too, as package delegation takes them.
+func (s *Security) AllTokens() iter.Seq[delegation.Token] {
+	return func(yield func(delegation.Token) bool) {
+		s.Tokens.All()(func(t DelegationToken) bool { return yield(delegation.Token(t)) })
+	}
 }
 
 // Table is an immutable set of records. Two tables that compare equal with == have the same contents.

@@ -51,8 +51,8 @@ func recordFromProto(p *PbSecurityRecord) (Record, error) {
 		}, knows(p, a)
 	case *PbSecurityRecord_Quota:
 		q := k.Quota
-		name := func(n *PbQuotaName) QuotaName { return QuotaName{QuotaScope(n.GetScope()), n.GetName()} }
-		entity := QuotaEntity{name(q.GetUser()), name(q.GetClientId()), name(q.GetIp())}
+		name := func(n *PbQuotaName) QuotaName { return QuotaName{Scope: QuotaScope(n.GetScope()), Name: n.GetName()} }
+		entity := QuotaEntity{User: name(q.GetUser()), ClientID: name(q.GetClientId()), IP: name(q.GetIp())}
 		return Quota{entity, q.GetKey(), q.GetValue()}, knows(p, q, q.GetUser(), q.GetClientId(), q.GetIp())
 	case *PbSecurityRecord_Token:
 		t := k.Token

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/delegation"
+	"github.com/karstlog/karst/security/quota"
 	"github.com/karstlog/karst/security/scram"
 )
 
@@ -36,39 +38,24 @@ func (a ACL) storable() bool {
 }
 
 // Quota is one limit of an entity. Its key is Entity and Key.
-type Quota struct {
-	Entity QuotaEntity
-	Key    string // producer_byte_rate, for example
-	Value  float64
-}
+type Quota quota.Rule
 
-// QuotaEntity says to whom a quota applies: a user, a client id, both, or an address.
-type QuotaEntity struct{ User, ClientID, IP QuotaName }
-
-// QuotaName is one part of an entity. Name is empty unless Scope is QuotaExact.
-type QuotaName struct {
-	Scope QuotaScope
-	Name  string
-}
-
-// QuotaScope says how a part of an entity is given.
-type QuotaScope int8
+// The parts of a Quota.
+type (
+	QuotaEntity = quota.Entity
+	QuotaName   = quota.Name
+	QuotaScope  = quota.Scope
+)
 
 // The scopes.
 const (
-	QuotaUnset   QuotaScope = 0 // the entity has no such part
-	QuotaDefault QuotaScope = 1
-	QuotaExact   QuotaScope = 2
+	QuotaUnset   = quota.Unset
+	QuotaDefault = quota.Default
+	QuotaExact   = quota.Exact
 )
 
-// DelegationToken is a token without its HMAC, which brokers compute from ID, its key. Principals have the form
-// "User:name"; times are Unix milliseconds.
-type DelegationToken struct {
-	ID                                     string
-	Owner, Requester                       string
-	Renewers                               []string
-	IssuedMillis, ExpiresMillis, MaxMillis int64
-}
+// DelegationToken is a token as a record. Its key is ID.
+type DelegationToken delegation.Token
 
 func (SCRAMCredential) feature() Feature { return SCRAMUsers }
 func (ACL) feature() Feature             { return ACLs }

@@ -58,11 +58,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 	_ = k.createPending(ctx, ctx.Done()) // fails only when ctx ends
 	for tick.Sleep(ctx.Done(), k.Config.Tokens.CheckInterval) {
 		now := k.Wall().UnixMilli()
-		if !k.IsController() || len(delegation.RemoveExpired(k.Store.State(), now).Delete) == 0 {
+		if !k.IsController() || len(delegation.Expired(k.Store.State().AllTokens(), now)) == 0 {
 			continue
 		}
-		err := k.Store.Alter(ctx, func(s *metadata.Security) (metadata.AlterSecurity, error) {
-			return delegation.RemoveExpired(s, now), nil
+		err := k.Store.Alter(ctx, func(s *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
+			for _, id := range delegation.Expired(s.AllTokens(), now) {
+				cmd.Delete = append(cmd.Delete, metadata.DelegationToken{ID: id})
+			}
+			return cmd, nil
 		})
 		if err != nil && ctx.Err() == nil {
 			k.Logger.Warn("cannot remove expired delegation tokens", "err", err)

@@ -202,7 +202,7 @@ func (s *State) quota(r *kbin.Reader) error {
 		parts = append(parts, quota.Part{Type: r.CompactString(), Name: r.CompactNullableString()})
 		ReadTags(r)
 	}
-	entity, err := quota.Entity(parts)
+	entity, err := quota.NewEntity(parts)
 	key := metadata.Quota{Entity: entity, Key: r.CompactString()}
 	if value, remove := r.Float64(), r.Bool(); remove {
 		delete(s.Records, key)

@@ -100,7 +100,7 @@ func (p *Plan) planSecurity() error {
 		case metadata.ACL:
 			name, err, hasACL = acl.Binding(r).String(), acl.Binding(r).Check(), true
 		case metadata.Quota:
-			name, err = quota.Describe(quota.Parts(r.Entity)), quota.Check(r)
+			name, err = quota.Describe(quota.Parts(r.Entity)), quota.Check(quota.Rule(r))
 		}
 		rule, _ := r.(metadata.ACL)
 		switch {

@@ -6,10 +6,10 @@ import (
 	"crypto/hmac"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/security/scram"
 )
@@ -20,7 +20,7 @@ const (
 	maxPrincipalBytes = 8 << 10 // of all principals of a token
 )
 
-// maxRemovals bounds one command of RemoveExpired.
+// maxRemovals bounds the result of Expired.
 const maxRemovals = 50_000
 
 // The refusals.
@@ -32,6 +32,15 @@ var (
 	ErrLimit         = errors.New("delegation token limit reached")
 )
 
+// Token is a token without its HMAC, which brokers compute from ID. Principals have the form
+// "User:name"; times are Unix milliseconds.
+type Token struct {
+	ID                                     string
+	Owner, Requester                       string
+	Renewers                               []string
+	IssuedMillis, ExpiresMillis, MaxMillis int64
+}
+
 // Issuer applies a broker's settings to tokens.
 type Issuer config.Tokens
 
@@ -39,7 +48,7 @@ type Issuer config.Tokens
 func (i Issuer) HMAC(id string) []byte { return scram.TokenHMAC(i.SecretKey, id) }
 
 // Create sets the times of a new token, which has its id and principals. A lifetime of 0 or less asks for the longest.
-func (i Issuer) Create(s *metadata.Security, t metadata.DelegationToken, now, lifetime int64) (metadata.DelegationToken, error) {
+func (i Issuer) Create(all iter.Seq[Token], t Token, now, lifetime int64) (Token, error) {
 	size := 0
 	for _, p := range Principals(t) {
 		if size += len(p); !strings.HasPrefix(p, "User:") {
@@ -50,7 +59,7 @@ func (i Issuer) Create(s *metadata.Security, t metadata.DelegationToken, now, li
 		return t, fmt.Errorf("%w: the principals have more than %d bytes", ErrLimit, maxPrincipalBytes)
 	}
 	held := 0
-	for other := range s.Tokens.All() {
+	for other := range all {
 		if other.Requester == t.Requester {
 			held++
 		}
@@ -70,8 +79,8 @@ func atMost(asked, limit int64) int64 {
 }
 
 // Find returns the token with this HMAC if the principal may change it. ErrNotRenewer comes with the token.
-func (i Issuer) Find(s *metadata.Security, mac []byte, principal string) (metadata.DelegationToken, error) {
-	for t := range s.Tokens.All() {
+func (i Issuer) Find(all iter.Seq[Token], mac []byte, principal string) (Token, error) {
+	for t := range all {
 		if !hmac.Equal(mac, i.HMAC(t.ID)) {
 			continue
 		}
@@ -80,16 +89,16 @@ func (i Issuer) Find(s *metadata.Security, mac []byte, principal string) (metada
 		}
 		return t, nil
 	}
-	return metadata.DelegationToken{}, ErrNotFound
+	return Token{}, ErrNotFound
 }
 
 // Renew is ExpireAfter with a period of at most delegation.token.expiry.time.ms, which 0 or less asks for.
-func (i Issuer) Renew(t metadata.DelegationToken, now, period int64) (metadata.DelegationToken, error) {
+func (i Issuer) Renew(t Token, now, period int64) (Token, error) {
 	return ExpireAfter(t, now, atMost(period, i.Expiry.Milliseconds()))
 }
 
 // ExpireAfter moves a token's expiry, but not beyond its maximum lifetime.
-func ExpireAfter(t metadata.DelegationToken, now, period int64) (metadata.DelegationToken, error) {
+func ExpireAfter(t Token, now, period int64) (Token, error) {
 	if t.ExpiresMillis < now {
 		return t, ErrExpired
 	}
@@ -98,16 +107,16 @@ func ExpireAfter(t metadata.DelegationToken, now, period int64) (metadata.Delega
 }
 
 // Principals lists the owner, the requester and the renewers.
-func Principals(t metadata.DelegationToken) []string {
+func Principals(t Token) []string {
 	return append([]string{t.Owner, t.Requester}, t.Renewers...)
 }
 
-// RemoveExpired is the command that removes expired tokens.
-func RemoveExpired(s *metadata.Security, now int64) (cmd metadata.AlterSecurity) {
-	for t := range s.Tokens.All() {
-		if t.ExpiresMillis < now && len(cmd.Delete) < maxRemovals {
-			cmd.Delete = append(cmd.Delete, metadata.DelegationToken{ID: t.ID})
+// Expired returns the ids of the expired tokens, as many as one command may remove.
+func Expired(all iter.Seq[Token], now int64) (ids []string) {
+	for t := range all {
+		if t.ExpiresMillis < now && len(ids) < maxRemovals {
+			ids = append(ids, t.ID)
 		}
 	}
-	return cmd
+	return ids
 }

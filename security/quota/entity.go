@@ -8,8 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/karstlog/karst/cluster/metadata"
 )
 
 // Kind is the resource that a quota limits.
@@ -38,6 +36,32 @@ var (
 	ErrFilterType = errors.New("unsupported entity type")
 )
 
+// Rule is one limit of an entity.
+type Rule struct {
+	Entity Entity
+	Key    string // producer_byte_rate, for example
+	Value  float64
+}
+
+// Entity says to whom a quota applies: a user, a client id, both, or an address.
+type Entity struct{ User, ClientID, IP Name }
+
+// Name is one part of an entity. Its Name is empty unless Scope is Exact.
+type Name struct {
+	Scope Scope
+	Name  string
+}
+
+// Scope says how a part of an entity is given.
+type Scope int8
+
+// The scopes. Their values are stored in the metadata log.
+const (
+	Unset   Scope = 0 // the entity has no such part
+	Default Scope = 1
+	Exact   Scope = 2
+)
+
 var partTypes = []string{"user", "client-id", "ip"}
 
 // Part is one part of an entity as the protocol writes it. A nil Name is the default.
@@ -46,20 +70,20 @@ type Part struct {
 	Name *string
 }
 
-func (p Part) name() metadata.QuotaName {
+func (p Part) name() Name {
 	if p.Name == nil {
-		return metadata.QuotaName{Scope: metadata.QuotaDefault}
+		return Name{Scope: Default}
 	}
-	return metadata.QuotaName{Scope: metadata.QuotaExact, Name: *p.Name}
+	return Name{Scope: Exact, Name: *p.Name}
 }
 
 // fields lists the parts of e in the order of partTypes.
-func fields(e *metadata.QuotaEntity) [3]*metadata.QuotaName {
-	return [3]*metadata.QuotaName{&e.User, &e.ClientID, &e.IP}
+func fields(e *Entity) [3]*Name {
+	return [3]*Name{&e.User, &e.ClientID, &e.IP}
 }
 
-// Entity builds an entity from its parts.
-func Entity(parts []Part) (e metadata.QuotaEntity, _ error) {
+// NewEntity builds an entity from its parts.
+func NewEntity(parts []Part) (e Entity, _ error) {
 	if len(parts) == 0 {
 		return e, fmt.Errorf("%w: the entity is empty", ErrInvalid)
 	}
@@ -68,7 +92,7 @@ func Entity(parts []Part) (e metadata.QuotaEntity, _ error) {
 		switch {
 		case i < 0:
 			return e, fmt.Errorf("%w: entity type %.100q, expected user, client-id or ip", ErrInvalid, p.Type)
-		case fields(&e)[i].Scope != metadata.QuotaUnset:
+		case fields(&e)[i].Scope != Unset:
 			return e, fmt.Errorf("%w: entity type %s appears twice", ErrInvalid, p.Type)
 		case p.Type == "ip" && len(parts) > 1:
 			return e, fmt.Errorf("%w: ip cannot be combined with user or client-id", ErrInvalid)
@@ -78,13 +102,13 @@ func Entity(parts []Part) (e metadata.QuotaEntity, _ error) {
 	return e, nil
 }
 
-// Parts is the inverse of Entity.
-func Parts(e metadata.QuotaEntity) (parts []Part) {
+// Parts is the inverse of NewEntity.
+func Parts(e Entity) (parts []Part) {
 	for i, f := range fields(&e) {
 		switch f.Scope {
-		case metadata.QuotaDefault:
+		case Default:
 			parts = append(parts, Part{Type: partTypes[i]})
-		case metadata.QuotaExact:
+		case Exact:
 			parts = append(parts, Part{partTypes[i], &f.Name})
 		}
 	}
@@ -105,17 +129,17 @@ func Describe(parts []Part) string {
 }
 
 // Check returns an error if a quota cannot be set.
-func Check(q metadata.Quota) error {
+func Check(q Rule) error {
 	for _, p := range Parts(q.Entity) {
 		if p.Name != nil && (*p.Name == "" || len(*p.Name) > math.MaxInt16) {
 			return fmt.Errorf("%w: the name of the %s must have 1 to %d bytes", ErrInvalid, p.Type, math.MaxInt16)
 		}
 	}
-	if _, err := netip.ParseAddr(q.Entity.IP.Name); err != nil && q.Entity.IP.Scope == metadata.QuotaExact {
+	if _, err := netip.ParseAddr(q.Entity.IP.Name); err != nil && q.Entity.IP.Scope == Exact {
 		return fmt.Errorf("%w: %.100q is not an IP address", ErrInvalid, q.Entity.IP.Name)
 	}
 	allowed := keys[:Connection]
-	if q.Entity.IP.Scope != metadata.QuotaUnset {
+	if q.Entity.IP.Scope != Unset {
 		allowed = keys[Connection:]
 	}
 	switch {
@@ -136,7 +160,7 @@ type Component struct {
 }
 
 // Filter returns a predicate for the entities that meet all components. With strict they must have no other parts.
-func Filter(components []Component, strict bool) (func(metadata.QuotaEntity) bool, error) {
+func Filter(components []Component, strict bool) (func(Entity) bool, error) {
 	var parts []Part
 	for _, c := range components {
 		if c.Type != "" && !slices.Contains(partTypes, c.Type) {
@@ -144,13 +168,13 @@ func Filter(components []Component, strict bool) (func(metadata.QuotaEntity) boo
 		}
 		parts = append(parts, c.Part)
 	}
-	if _, err := Entity(parts); err != nil && len(parts) > 0 {
+	if _, err := NewEntity(parts); err != nil && len(parts) > 0 {
 		return nil, err
 	}
-	return func(e metadata.QuotaEntity) bool {
+	return func(e Entity) bool {
 		for _, c := range components {
 			have := *fields(&e)[slices.Index(partTypes, c.Type)]
-			if have.Scope == metadata.QuotaUnset || !c.AnyName && have != c.name() {
+			if have.Scope == Unset || !c.AnyName && have != c.name() {
 				return false
 			}
 		}

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 )
 
@@ -30,19 +29,19 @@ func parts(text string) (out []Part) {
 	return out
 }
 
-func rule(entity string, k Kind, rate float64) metadata.Quota {
-	e, _ := Entity(parts(entity))
-	return metadata.Quota{Entity: e, Key: k.String(), Value: rate}
+func rule(entity string, k Kind, rate float64) Rule {
+	e, _ := NewEntity(parts(entity))
+	return Rule{Entity: e, Key: k.String(), Value: rate}
 }
 
-func rules(quotas ...metadata.Quota) *Rules { return NewRules(slices.Values(quotas)) }
+func rules(quotas ...Rule) *Rules { return NewRules(quotas) }
 
 func TestPrecedenceAndSharing(t *testing.T) {
 	order := []string{
 		"user=ann client-id=app", "user=ann client-id", "user=ann",
 		"user client-id=app", "user client-id", "user", "client-id=app", "client-id",
 	}
-	var quotas []metadata.Quota
+	var quotas []Rule
 	for i, entity := range slices.Backward(order) {
 		quotas = append(quotas, rule(entity, Produce, float64(i+1)))
 		r := rules(quotas...)
@@ -179,11 +178,11 @@ func TestInventedClientIDsUseBoundedMemory(t *testing.T) {
 
 func TestInvalidQuotas(t *testing.T) {
 	for _, entity := range []string{"", "group=g", "user user=a", "user ip"} {
-		if _, err := Entity(parts(entity)); !errors.Is(err, ErrInvalid) {
+		if _, err := NewEntity(parts(entity)); !errors.Is(err, ErrInvalid) {
 			t.Errorf("entity %q: %v", entity, err)
 		}
 	}
-	for _, q := range []metadata.Quota{
+	for _, q := range []Rule{
 		rule("user=", Produce, 1), rule("ip=web", Connection, 1), rule("ip", Produce, 1), rule("user", Connection, 1),
 		rule("user", Fetch, 0), rule("user", Fetch, 1.5), rule("user", Request, math.NaN()), rule("user", Request, math.Inf(1)),
 	} {

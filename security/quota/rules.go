@@ -1,16 +1,13 @@
 package quota
 
 import (
-	"iter"
 	"net/netip"
 	"slices"
-
-	"github.com/karstlog/karst/cluster/metadata"
 )
 
 // Rules is an immutable index of quotas. A lookup takes no lock.
 type Rules struct {
-	rates [kinds]map[metadata.QuotaEntity]float64
+	rates [kinds]map[Entity]float64
 }
 
 // Limit is the quota that applies to a client.
@@ -19,16 +16,16 @@ type Limit struct {
 	Rate float64 // units a second
 
 	// Clients with the same account share a budget. It is the rule's entity, with the client's names for defaults.
-	account, rule metadata.QuotaEntity
+	account, rule Entity
 }
 
 // NewRules indexes quotas.
-func NewRules(quotas iter.Seq[metadata.Quota]) *Rules {
+func NewRules(quotas []Rule) *Rules {
 	r := &Rules{}
 	for k := range r.rates {
-		r.rates[k] = map[metadata.QuotaEntity]float64{}
+		r.rates[k] = map[Entity]float64{}
 	}
-	for q := range quotas {
+	for _, q := range quotas {
 		if a, err := netip.ParseAddr(q.Entity.IP.Name); err == nil {
 			q.Entity.IP.Name = a.Unmap().String() // an IPv6 address has several spellings
 		}
@@ -40,8 +37,8 @@ func NewRules(quotas iter.Seq[metadata.Quota]) *Rules {
 }
 
 // candidates lists the ways in which a rule can cover a name, the most specific first.
-func candidates(name string) [3]metadata.QuotaName {
-	return [3]metadata.QuotaName{{Scope: metadata.QuotaExact, Name: name}, {Scope: metadata.QuotaDefault}, {}}
+func candidates(name string) [3]Name {
+	return [3]Name{{Scope: Exact, Name: name}, {Scope: Default}, {}}
 }
 
 // ForClient finds the most specific quota. The user takes precedence over the client id.
@@ -51,9 +48,9 @@ func (r *Rules) ForClient(k Kind, user, clientID string) (Limit, bool) {
 	}
 	for _, u := range candidates(user) {
 		for _, c := range candidates(clientID) {
-			rule := metadata.QuotaEntity{User: u, ClientID: c}
+			rule := Entity{User: u, ClientID: c}
 			if rate, ok := r.rates[k][rule]; ok {
-				return Limit{k, rate, metadata.QuotaEntity{User: resolve(u, user), ClientID: resolve(c, clientID)}, rule}, true
+				return Limit{k, rate, Entity{User: resolve(u, user), ClientID: resolve(c, clientID)}, rule}, true
 			}
 		}
 	}
@@ -64,9 +61,9 @@ func (r *Rules) ForClient(k Kind, user, clientID string) (Limit, bool) {
 func (r *Rules) ForHost(host netip.Addr) (Limit, bool) {
 	name := host.String()
 	for _, ip := range candidates(name) {
-		rule := metadata.QuotaEntity{IP: ip}
+		rule := Entity{IP: ip}
 		if rate, ok := r.rates[Connection][rule]; ok {
-			return Limit{Connection, rate, metadata.QuotaEntity{IP: resolve(ip, name)}, rule}, true
+			return Limit{Connection, rate, Entity{IP: resolve(ip, name)}, rule}, true
 		}
 	}
 	return Limit{}, false
@@ -74,14 +71,14 @@ func (r *Rules) ForHost(host netip.Addr) (Limit, bool) {
 
 // ForListener is a connection rate that all clients of a listener share.
 func ForListener(name string, rate float64) Limit {
-	account := metadata.QuotaEntity{IP: metadata.QuotaName{Name: name}} // without a scope, so no address has this account
+	account := Entity{IP: Name{Name: name}} // without a scope, so no address has this account
 	return Limit{Connection, rate, account, account}
 }
 
 // resolve gives each client that falls under a default a budget of its own.
-func resolve(n metadata.QuotaName, name string) metadata.QuotaName {
-	if n.Scope == metadata.QuotaDefault {
-		return metadata.QuotaName{Scope: metadata.QuotaExact, Name: name}
+func resolve(n Name, name string) Name {
+	if n.Scope == Default {
+		return Name{Scope: Exact, Name: name}
 	}
 	return n
 }
