@@ -15,10 +15,10 @@ import (
 	"github.com/urfave/cli/v2"
 	"pgregory.net/rapid"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // execute runs a command line in this process and returns what it printed and its exit status.
@@ -302,7 +302,7 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 		status int
 	}{
 		{"nothing", nil, exit.OK},
-		{"unknown topic", admin.MissingTopic("t"), exit.NotFound},
+		{"unknown topic", ops.MissingTopic("t"), exit.NotFound},
 		{"interrupted", context.Canceled, exit.Interrupted},
 		{"too late", exit.About("x", context.DeadlineExceeded), exit.Timeout},
 		{"exists", exit.About("topic t", exit.KafkaError(36, nil)), exit.Conflict},

@@ -75,7 +75,7 @@ func commands(s *ui.Session) []*cli.Command {
 		applycmd.Command(s),
 		profilecmd.Command(s),
 		bench.Command(s),
-		helpcmd.ExplainCommand(s),
+		helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)),
 		helpcmd.CompletionCommand(s),
 		helpcmd.ManCommand(s, commands),
 		versionCommand(s),

@@ -7,9 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -21,7 +21,7 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	has := func(topic, replicas string, moves int) {
 		t.Helper()
 		w.until(topic+" has replicas "+replicas, func() bool {
-			resp, err := admin.MetadataRequest([]string{topic}).RequestWith(t.Context(), w.cl)
+			resp, err := ops.MetadataRequest([]string{topic}).RequestWith(t.Context(), w.cl)
 			running, err2 := w.adm.ListPartitionReassignments(t.Context(), kadm.TopicsSet{topic: {0: {}}})
 			return err == nil && err2 == nil && output.JoinInts(resp.Topics[0].Partitions[0].Replicas) == replicas && len(running[topic]) == moves
 		})

@@ -3,6 +3,8 @@ package humanize
 
 import (
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -35,4 +37,18 @@ func Duration(d time.Duration) string {
 		return fmt.Sprintf("%ds", int(d.Seconds()))
 	}
 	return fmt.Sprintf("%dms", d.Milliseconds())
+}
+
+// Timestamp writes milliseconds since 1970 as RFC 3339 in UTC.
+func Timestamp(ms int64) string {
+	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z07:00")
+}
+
+// IDs writes broker ids or partition numbers: 1,2,3.
+func IDs(ids []int32) string {
+	var parts []string
+	for _, id := range ids {
+		parts = append(parts, strconv.Itoa(int(id)))
+	}
+	return strings.Join(parts, ",")
 }

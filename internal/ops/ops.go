@@ -5,6 +5,7 @@ package ops
 import (
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -14,8 +15,15 @@ const ResponseTimeout = 3 * time.Second
 // Client reaches a cluster as one user.
 type Client struct {
 	Kafka *kgo.Client
+	Admin *kadm.Client // on Kafka
+	// Timeout is how long the caller waits for a whole operation. Retries take a part of it.
+	Timeout time.Duration
 	// Seeds are the addresses that the user gave; nil if Kafka's seeds are no advertised addresses.
 	Seeds []string
 	// Derive makes another client of the same user, with more options. The caller closes it.
 	Derive func(...kgo.Opt) (*kgo.Client, error)
+	// Now is the time that ages and relative times count from.
+	Now func() time.Time
+	// Warn receives what the user should know although the operation succeeds.
+	Warn func(format string, args ...any)
 }

@@ -15,12 +15,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 const DefaultBootstrap = "localhost:9092"
@@ -49,11 +49,8 @@ func Flags() []cli.Flag {
 
 // Client is a connection to a cluster.
 type Client struct {
+	ops.Client
 	Session *ui.Session
-	Kafka   *kgo.Client
-	Admin   *kadm.Client
-	Seeds   []string
-	Timeout time.Duration
 	Props   *Properties
 	opts    []kgo.Opt
 	dialer  *dialer
@@ -114,8 +111,8 @@ func Open(s *ui.Session, c *cli.Context, options ...Option) (l *Client, ctx cont
 	return l, ctx, func() { cancel(); l.Close() }, nil
 }
 
-// Derive opens another franz-go client with the same connection settings. The caller closes it.
-func (l *Client) Derive(extra ...kgo.Opt) (*kgo.Client, error) {
+// derive opens another franz-go client with the same connection settings. The caller closes it.
+func (l *Client) derive(extra ...kgo.Opt) (*kgo.Client, error) {
 	l.deriving.Lock()
 	defer l.deriving.Unlock()
 	return kgo.NewClient(slices.Concat(l.opts, extra)...)
@@ -155,7 +152,8 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 
 // configure reads the connection flags without opening anything.
 func configure(s *ui.Session, c *cli.Context) (*Client, error) {
-	l := &Client{Session: s, Timeout: 30 * time.Second}
+	l := &Client{Session: s}
+	l.Client = ops.Client{Timeout: 30 * time.Second, Derive: l.derive, Now: s.Now, Warn: s.Warn}
 	var err error
 	if l.Props, err = LoadProperties(s, c); err != nil {
 		return nil, err
@@ -257,22 +255,6 @@ func (l *Client) unreachable(parent context.Context, err error) error {
 	return &exit.Error{Status: exit.Timeout, Text: "cannot reach " + strings.Join(l.Seeds, ", "), Err: err, Advice: advice}
 }
 
-// Brokers lists the ids of the live brokers.
-func (l *Client) Brokers(ctx context.Context) ([]int32, error) {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{}
-	resp, err := req.RequestWith(ctx, l.Kafka)
-	if err != nil {
-		return nil, err
-	}
-	var ids []int32
-	for _, b := range resp.Brokers {
-		ids = append(ids, b.NodeID)
-	}
-	slices.Sort(ids)
-	return ids, nil
-}
-
 // LoadProperties merges client properties. Later sources win: the profile, --command-config, KCTL_* variables, -X.
 func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 	p := &Properties{Values: map[string]string{}, getenv: s.Getenv}
@@ -300,7 +282,7 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 		if !isKnownProperty(PropertyName(key)) {
 			return nil, exit.Usagef("-X: unknown client property %s%s", key, exit.DidYouMean(key, PropertyNames()))
 		}
-		if looksSecret(key) && !isReference(value) {
+		if ops.LooksSecret(key) && !isReference(value) {
 			s.Say("%s a password on the command line is visible to others on this machine; use %s=@FILE or %s=env:NAME",
 				s.Paint("33", "warning:"), key, key)
 		}

@@ -1,8 +1,47 @@
 package admin
 
-import "github.com/karstlog/karst/internal/ops"
+import (
+	"cmp"
+	"context"
+	"errors"
+	"regexp"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+)
 
 // Ops is the client for the operations that kctl shares with the console.
-func (l *Client) Ops() ops.Client {
-	return ops.Client{Kafka: l.Kafka, Seeds: l.Seeds, Derive: l.Derive}
+func (l *Client) Ops() ops.Client { return l.Client }
+
+// MatchingTopics is Topics, reduced to the names that match the value of --regex.
+func (l *Client) MatchingTopics(ctx context.Context, names []string, regex string,
+	internal bool,
+) ([]kmsg.MetadataResponseTopic, error) {
+	re, err := regexp.Compile(regex)
+	if err != nil {
+		return nil, exit.Usagef("--regex: %s", err)
+	}
+	topics, err := l.Topics(ctx, names, internal)
+	return slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return !re.MatchString(*t.Topic) }), err
+}
+
+// TakeSnapshot surveys the cluster, and gives a failure its exit status and advice.
+func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
+	sn, err := l.Ops().Survey(ctx)
+	silence, ok := errors.AsType[*ops.NoAnswerError](err)
+	if !ok {
+		return sn, err
+	}
+	if i := slices.IndexFunc(silence.Causes, exit.IsDenied); i >= 0 {
+		return sn, silence.Causes[i]
+	}
+	err = errors.Join(silence.Causes...)
+	return sn, &exit.Error{
+		Status: exit.Timeout, Text: "no broker described the cluster", Err: err,
+		Advice: cmp.Or(l.SecurityAdvice(err), "check that a Karst broker runs there; `kctl check health` asks the one on this machine"),
+	}
 }

@@ -17,12 +17,13 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
-	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/textfile"
 )
 
@@ -103,7 +104,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 	defer closeClient()
 	p := &applyPlan{
 		l: l, ctx: ctx, prune: c.Bool("prune"),
-		how: configcmd.AlterOptions{Dry: c.Bool("dry-run"), NoWait: c.Bool("no-wait") || c.Bool("dry-run")},
+		how: ops.AlterOptions{Dry: c.Bool("dry-run"), NoWait: c.Bool("no-wait") || c.Bool("dry-run")},
 	}
 	if err := p.compare(m); err != nil {
 		return nil, err
@@ -190,12 +191,12 @@ type applyPlan struct {
 	l        *admin.Client
 	ctx      context.Context
 	prune    bool
-	how      configcmd.AlterOptions
+	how      ops.AlterOptions
 	accepted map[acceptance]bool
 	steps    []step
 	create   []kmsg.CreateTopicsRequestTopic
 	grow     []kmsg.CreatePartitionsRequestTopic
-	changes  []configcmd.Alteration
+	changes  []ops.Alteration
 }
 
 func (p *applyPlan) compare(m *manifest) error {
@@ -212,22 +213,22 @@ func (p *applyPlan) compare(m *manifest) error {
 		return err
 	}
 	topicsErr := exit.Each(m.Topics, func(t manifestTopic) error {
-		t.Configs = settings[admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}]
+		t.Configs = settings[ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}]
 		if old, ok := have[t.Name]; ok {
 			return p.planTopic(t, old)
 		}
 		p.planCreate(t)
 		return nil
 	})
-	return exit.AllOf(topicsErr, exit.Each(order, func(r admin.Resource) error { return p.planConfigs(r, settings[r]) }))
+	return exit.AllOf(topicsErr, exit.Each(order, func(r ops.Resource) error { return p.planConfigs(r, settings[r]) }))
 }
 
 // settings merges the entries for each resource; otherwise --prune would let one entry remove what another sets. others
 // are the resources that are not under topics.
-func (m *manifest) settings() (all map[admin.Resource]map[string]yaml.Node, others []admin.Resource, _ error) {
-	all = map[admin.Resource]map[string]yaml.Node{}
+func (m *manifest) settings() (all map[ops.Resource]map[string]yaml.Node, others []ops.Resource, _ error) {
+	all = map[ops.Resource]map[string]yaml.Node{}
 	for _, t := range m.Topics {
-		all[admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}] = maps.Collect(maps.All(t.Configs))
+		all[ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}] = maps.Collect(maps.All(t.Configs))
 	}
 	for _, c := range m.Configs {
 		kind, name, _ := strings.Cut(c.Resource, " ")
@@ -265,7 +266,7 @@ func (p *applyPlan) planCreate(t manifestTopic) {
 	p.steps = append(p.steps, made)
 	for _, k := range slices.Sorted(maps.Keys(t.Configs)) {
 		node := t.Configs[k]
-		v := admin.Text(config.ScopeTopic, k, node.Value)
+		v := ops.ConfigText(config.ScopeTopic, k, node.Value)
 		cfg := kmsg.NewCreateTopicsRequestTopicConfig()
 		cfg.Name, cfg.Value = k, &v
 		req.Configs = append(req.Configs, cfg)
@@ -291,12 +292,12 @@ func (p *applyPlan) planTopic(t manifestTopic, old kmsg.MetadataResponseTopic) e
 			to: new(fmt.Sprint(t.Partitions)),
 		})
 	}
-	rows := partitioncmd.PartitionsIn([]kmsg.MetadataResponseTopic{old})
+	rows := partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{old})
 	if len(rows) == 0 {
 		return exit.About("topic "+t.Name, kerr.LeaderNotAvailable)
 	}
 	if t.ReplicationFactor > 0 && int(t.ReplicationFactor) < len(rows[0].Replicas) { // a running move adds replicas for a while
-		rows = partitioncmd.WithMoves(rows, partitioncmd.KnownReassignments(p.ctx, p.l))
+		rows = partitionops.WithMoves(rows, partitionops.KnownReassignments(p.ctx, p.l.Ops()))
 	}
 	if rf := len(rows[0].Target()); t.ReplicationFactor > 0 && int(t.ReplicationFactor) != rf {
 		return &exit.Error{
@@ -304,26 +305,26 @@ func (p *applyPlan) planTopic(t manifestTopic, old kmsg.MetadataResponseTopic) e
 			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", t.Name, t.ReplicationFactor),
 		}
 	}
-	return p.planConfigs(admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}, t.Configs)
+	return p.planConfigs(ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: t.Name}, t.Configs)
 }
 
-func (p *applyPlan) planConfigs(r admin.Resource, want map[string]yaml.Node) error {
+func (p *applyPlan) planConfigs(r ops.Resource, want map[string]yaml.Node) error {
 	rows, err := p.l.ConfigRows(p.ctx, r, nil)
 	if err != nil {
 		return err
 	}
 	own := map[string]*string{}
-	for _, row := range admin.ChangedOnly(rows) {
+	for _, row := range ops.ChangedOnly(rows) {
 		own[row.Key] = row.Value
 	}
 	for _, k := range slices.Sorted(maps.Keys(want)) {
 		node := want[k]
-		v := admin.Text(r.Scope(), k, node.Value)
+		v := ops.ConfigText(r.Scope(), k, node.Value)
 		old, set := own[k]
-		if set && old != nil && admin.Canonical(r.Scope(), k, *old) == admin.Canonical(r.Scope(), k, v) {
+		if set && old != nil && ops.Canonical(r.Scope(), k, *old) == ops.Canonical(r.Scope(), k, v) {
 			continue
 		}
-		p.changes = append(p.changes, configcmd.Alteration{Resource: r, Key: k, From: old, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
+		p.changes = append(p.changes, ops.Alteration{Resource: r, Key: k, From: old, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
 		p.steps = append(p.steps, step{resource: r.String(), action: "set", key: k, from: old, to: r.Shown(k, &v)})
 	}
 	if !p.prune {
@@ -331,7 +332,7 @@ func (p *applyPlan) planConfigs(r admin.Resource, want map[string]yaml.Node) err
 	}
 	for _, k := range slices.Sorted(maps.Keys(own)) {
 		if _, named := want[k]; !named {
-			p.changes = append(p.changes, configcmd.Alteration{Resource: r, Key: k, From: own[k], Op: kmsg.IncrementalAlterConfigOpDelete})
+			p.changes = append(p.changes, ops.Alteration{Resource: r, Key: k, From: own[k], Op: kmsg.IncrementalAlterConfigOpDelete})
 			p.steps = append(p.steps, step{resource: r.String(), action: "unset", key: k, from: own[k]})
 		}
 	}
@@ -350,7 +351,7 @@ func (p *applyPlan) carryOut() error {
 		if p.steps[i].status = "failed"; p.accepted[acceptance{s.resource, s.action}] {
 			p.steps[i].status = cmdline.Status(p.how.Dry)
 		} else if err == nil {
-			err = exit.About(s.resource, exit.ErrNoAnswer)
+			err = exit.About(s.resource, fault.ErrNoAnswer)
 		}
 	}
 	return err
@@ -418,7 +419,7 @@ func (p *applyPlan) alterConfigs() error {
 	if len(p.changes) == 0 {
 		return nil
 	}
-	done, err := configcmd.AlterConfigs(p.ctx, p.l, p.changes, p.how)
+	done, err := ops.AlterConfigs(p.ctx, p.l.Ops(), p.changes, p.how)
 	for _, a := range done {
 		p.accept(a.Resource.String(), "set", "unset")
 	}

@@ -19,9 +19,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/records"
-	"github.com/karstlog/karst/cmd/kctl/internal/topiccmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
@@ -46,7 +46,7 @@ type benchResult struct {
 	records  int64
 	bytes    int64
 	errors   int64
-	latency  *Histogram // nil: none was measured
+	latency  *histogram.Histogram // nil: none was measured
 }
 
 func benchColumns() []output.Column[benchResult] {
@@ -225,7 +225,7 @@ func parseLoad(c *cli.Context, clients int) (load, error) {
 type meter struct {
 	records, bytes, failed atomic.Int64
 	firstError             atomic.Pointer[error]
-	latency                *Histogram
+	latency                *histogram.Histogram
 }
 
 func (m *meter) fail(err error) {
@@ -270,11 +270,11 @@ func benchProduce(s *ui.Session, c *cli.Context) (benchResult, error) {
 		return benchResult{}, err
 	}
 	defer remove()
-	opts, err := records.ProducerOptions(c, l.Props)
+	opts, err := recordio.ProducerOptions(c, l.Props)
 	if err != nil {
 		return benchResult{}, err
 	}
-	m := &meter{latency: &Histogram{}}
+	m := &meter{latency: &histogram.Histogram{}}
 	begin := time.Now()
 	ctx, cancel := context.WithTimeout(c.Context, q.duration)
 	defer cancel()
@@ -300,12 +300,12 @@ func benchProduce(s *ui.Session, c *cli.Context) (benchResult, error) {
 
 // benchProducer is one client that sends until the time is over or its share is sent.
 func benchProducer(parent, ctx context.Context, l *admin.Client, q load, number int, opts []kgo.Opt, m *meter) error {
-	cl, err := l.Derive(slices.Concat(opts, []kgo.Opt{kgo.ProducerBatchMaxBytes(records.BatchLimit(ctx, l, q.topic, 1<<20))})...)
+	cl, err := l.Derive(slices.Concat(opts, []kgo.Opt{kgo.ProducerBatchMaxBytes(recordio.BatchLimit(ctx, l, q.topic, 1<<20))})...)
 	if err != nil {
 		return exit.Usagef("%s", err)
 	}
 	defer cl.Close()
-	g, err := records.NewGenerator(fmt.Sprintf("size=%d seed=%d", q.size, number+1))
+	g, err := recordio.NewGenerator(fmt.Sprintf("size=%d seed=%d", q.size, number+1))
 	if err != nil {
 		return err
 	}
@@ -315,7 +315,7 @@ func benchProducer(parent, ctx context.Context, l *admin.Client, q load, number 
 	}
 	sending, cancel := sendingTime(parent, q, l.Timeout)
 	defer cancel()
-	pace := records.Pacer{Limit: q.limit, Begin: time.Now()}
+	pace := recordio.Pacer{Limit: q.limit, Begin: time.Now()}
 	for n := int64(0); q.records == 0 || n < share; n++ {
 		if pace.Wait(ctx, 1, q.size) != nil {
 			break
@@ -353,7 +353,7 @@ func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), 
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
 	if !c.Bool("create") {
-		if _, err := l.Topics(ctx, []string{topic}, "", true); err != nil {
+		if _, err := l.Topics(ctx, []string{topic}, true); err != nil {
 			l.Close()
 			if errors.Is(err, kerr.UnknownTopicOrPartition) {
 				err = &exit.Error{Err: err, Advice: "add --create to create the topic for the run"}
@@ -362,7 +362,7 @@ func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), 
 		}
 		return l, l.Close, nil
 	}
-	t, err := topiccmd.NewTopic(c)
+	t, err := admin.NewTopic(c)
 	if err == nil {
 		t.Topic = topic
 		req := kmsg.NewPtrCreateTopicsRequest()

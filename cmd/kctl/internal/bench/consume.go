@@ -14,8 +14,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
@@ -55,7 +56,7 @@ func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
 		return benchResult{}, err
 	}
 	defer l.Close()
-	isolation, err := records.IsolationLevel(c, l.Props)
+	isolation, err := recordio.IsolationLevel(c, l.Props)
 	if err != nil {
 		return benchResult{}, err
 	}
@@ -64,9 +65,9 @@ func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
 	if err != nil {
 		return benchResult{}, err
 	}
-	shares := make([][]records.Span, clients)
+	shares := make([][]recordio.Span, clients)
 	for i, g := range logs {
-		shares[i%clients] = append(shares[i%clients], records.Span{Log: g, From: g.Start, End: g.End})
+		shares[i%clients] = append(shares[i%clients], recordio.Span{Log: g, From: g.Start, End: g.End})
 	}
 	m := &meter{}
 	begin := time.Now()
@@ -76,7 +77,7 @@ func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
 	results := make(chan error, clients)
 	for _, share := range shares {
 		go func() {
-			results <- records.Read(ctx, l, records.Reading{Spans: share, Isolation: isolation},
+			results <- recordio.Read(ctx, l, recordio.Reading{Spans: share, Isolation: isolation},
 				func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
 					m.bytes.Add(int64(len(r.Key) + len(r.Value)))
 					n := m.records.Add(1)
@@ -124,7 +125,7 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 		return benchResult{}, err
 	}
 	defer remove()
-	opts, err := records.ProducerOptions(c, l.Props)
+	opts, err := recordio.ProducerOptions(c, l.Props)
 	if err != nil {
 		return benchResult{}, err
 	}
@@ -132,11 +133,11 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 	if err != nil {
 		return benchResult{}, err
 	}
-	var spans []records.Span
+	var spans []recordio.Span
 	for _, g := range logs {
-		spans = append(spans, records.Span{Log: g, From: g.End, End: records.NoEnd})
+		spans = append(spans, recordio.Span{Log: g, From: g.End, End: recordio.NoEnd})
 	}
-	r := &e2e{l: l, q: q, begin: time.Now(), m: &meter{latency: &Histogram{}}}
+	r := &e2e{l: l, q: q, begin: time.Now(), m: &meter{latency: &histogram.Histogram{}}}
 	reporting, stop := context.WithCancel(c.Context)
 	defer stop()
 	go report(reporting, s, r.m, r.begin)
@@ -166,8 +167,8 @@ type e2e struct {
 	sent  int64 // acknowledged; written by send only
 }
 
-func (r *e2e) receive(ctx context.Context, spans []records.Span) error {
-	return records.Read(ctx, r.l, records.Reading{Spans: spans}, func(_ *kgo.FetchPartition, rec *kgo.Record) (bool, error) {
+func (r *e2e) receive(ctx context.Context, spans []recordio.Span) error {
+	return recordio.Read(ctx, r.l, recordio.Reading{Spans: spans}, func(_ *kgo.FetchPartition, rec *kgo.Record) (bool, error) {
 		if h := len(rec.Headers); h != 1 || rec.Headers[0].Key != e2eHeader || len(rec.Headers[0].Value) != 8 {
 			return true, nil
 		}
@@ -185,7 +186,7 @@ func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (tim
 		return 0, exit.Usagef("%s", err)
 	}
 	defer cl.Close()
-	g, err := records.NewGenerator("size=" + output.PlainText(r.q.size))
+	g, err := recordio.NewGenerator("size=" + output.PlainText(r.q.size))
 	if err != nil {
 		return 0, err
 	}
@@ -194,7 +195,7 @@ func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (tim
 	sending, stop := sendingTime(parent, r.q, r.l.Timeout)
 	defer stop()
 	begin := time.Now()
-	pace := records.Pacer{Limit: r.q.limit, Begin: begin}
+	pace := recordio.Pacer{Limit: r.q.limit, Begin: begin}
 	handed := int64(0)
 	for ; r.q.records == 0 || handed < r.q.records; handed++ {
 		if pace.Wait(ctx, 1, r.q.size) != nil {

@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 // The other statuses of Nagios' convention.
@@ -59,7 +59,7 @@ func checkLag(s *ui.Session, c *cli.Context) error {
 		return AsUnknown(err)
 	}
 	defer closeClient()
-	groups, err := groupcmd.FullGroups(ctx, l, c.Args().Slice())
+	groups, err := groupops.FullGroups(ctx, l.Ops(), c.Args().Slice())
 	if err != nil {
 		return AsUnknown(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/protocol/private"
@@ -27,7 +28,7 @@ func oneBroker(c *cli.Context) (int32, error) {
 
 // anyBroker connects to a responsive broker. Every broker accepts cluster changes.
 func anyBroker(ctx context.Context, l *admin.Client) (*kgo.Broker, func(), error) {
-	sn, err := TakeSnapshot(ctx, l)
+	sn, err := admin.TakeSnapshot(ctx, l)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -110,7 +111,7 @@ func decommission(s *ui.Session, c *cli.Context) error {
 
 // removeBroker asks the controller to remove a broker. If that broker is the controller, it hands over first.
 func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest) error {
-	sn, err := TakeSnapshot(ctx, l)
+	sn, err := admin.TakeSnapshot(ctx, l)
 	if err == nil && sn.Controller == q.Broker {
 		sn, err = transferController(ctx, l, sn)
 	}
@@ -181,7 +182,7 @@ func retryUntilAnswered(ctx context.Context, ask func() error) error {
 		status, _ := exit.Classify(err)
 		return status == exit.Timeout
 	}
-	return admin.Retry{Retriable: unanswered, Pause: time.Second, Timeout: time.Minute}.Do(ctx, ask)
+	return ops.Retry{Retriable: unanswered, Pause: time.Second, Timeout: time.Minute}.Do(ctx, ask)
 }
 
 func clusterRemoveCommand(s *ui.Session) *cli.Command {

@@ -131,7 +131,7 @@ func snapshotOnce(s *ui.Session, c *cli.Context) (health.Cluster, error) {
 		return health.Cluster{}, err
 	}
 	defer closeClient()
-	return TakeSnapshot(ctx, l)
+	return admin.TakeSnapshot(ctx, l)
 }
 
 func clusterMembersCommand(s *ui.Session) *cli.Command {
@@ -162,7 +162,7 @@ func listMembers(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 		return nil, err
 	}
 	defer closeClient()
-	sn, err := TakeSnapshot(ctx, l)
+	sn, err := admin.TakeSnapshot(ctx, l)
 	if err != nil {
 		return nil, err
 	}

@@ -50,7 +50,7 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 
 func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client) error {
 	for {
-		sn, err := TakeSnapshot(ctx, l)
+		sn, err := admin.TakeSnapshot(ctx, l)
 		var reasons, shown []health.Finding
 		if err == nil {
 			reasons = healthReasons(sn, c.Int("brokers"))
@@ -60,7 +60,7 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 		}
 		if err == nil && len(reasons) == 0 {
 			fmt.Fprintln(s.Out, "HEALTHY")
-			return printFindings(s.Stderr, ReportWidth(s), shown) // scripts compare the standard output
+			return printFindings(s.Stderr, ui.ReportWidth(s), shown) // scripts compare the standard output
 		}
 		if !c.Bool("wait") {
 			return unhealthy(s, shown, err)
@@ -112,7 +112,7 @@ func unhealthy(s *ui.Session, found []health.Finding, err error) error {
 	if err != nil {
 		return &exit.Error{Status: exit.Unhealthy, Err: err}
 	}
-	if err := printFindings(s.Out, ReportWidth(s), found); err != nil {
+	if err := printFindings(s.Out, ui.ReportWidth(s), found); err != nil {
 		return err
 	}
 	reasons := "reasons"
@@ -129,7 +129,7 @@ func printFindings(w io.Writer, width int, found []health.Finding) error {
 		if first, _, _ := strings.Cut(f.Subject, " /"); !strings.HasPrefix(text, first) {
 			text = f.Subject + ": " + text
 		}
-		if width < UnlimitedWidth {
+		if width < ui.UnlimitedWidth {
 			fmt.Fprintf(w, "%s\n%s\n", ui.Wrap("  "+f.ID+"  ", text, width), ui.Wrap("    FIX  ", f.Fix, width))
 		} else {
 			lines = append(lines, []string{"  " + f.ID, text, f.Fix})

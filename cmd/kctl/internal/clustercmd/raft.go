@@ -80,7 +80,7 @@ func raftTransfer(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer closeClient()
-	sn, err := TakeSnapshot(ctx, l)
+	sn, err := admin.TakeSnapshot(ctx, l)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func transferController(ctx context.Context, l *admin.Client, before health.Clus
 		return before, err
 	}
 	for {
-		sn, err := TakeSnapshot(ctx, l)
+		sn, err := admin.TakeSnapshot(ctx, l)
 		if err != nil || sn.Controller >= 0 && sn.Term > before.Term {
 			return sn, err
 		}

@@ -46,19 +46,8 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// UnlimitedWidth is the width of pipes and files: scripts need every column, and each fact on one line.
-const UnlimitedWidth = 1 << 30
-
-// ReportWidth is the width that reports on standard output must fit.
-func ReportWidth(s *ui.Session) int {
-	if !s.OutTTY && s.Getenv("COLUMNS") == "" {
-		return UnlimitedWidth
-	}
-	return s.Width()
-}
-
 func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []output.Column[health.Member]) error {
-	width := ReportWidth(s)
+	width := ui.ReportWidth(s)
 	controller := "none"
 	if sn.Controller >= 0 {
 		controller = fmt.Sprintf("%d (term %d)", sn.Controller, sn.Term)

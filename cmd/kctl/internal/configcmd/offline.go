@@ -11,8 +11,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/node/settings"
@@ -180,6 +180,6 @@ func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {
 	if loaded == nil {
 		return nil, err
 	}
-	servecmd.SayWarnings(s, slices.DeleteFunc(loaded.Warnings, func(w settings.Warning) bool { return w.InEntries }))
+	launch.SayWarnings(s, slices.DeleteFunc(loaded.Warnings, func(w settings.Warning) bool { return w.InEntries }))
 	return loaded.Entries, err
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
-	"github.com/karstlog/karst/cmd/kctl/internal/clustercmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
@@ -81,12 +80,12 @@ func Command(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "only", Usage: "just these `FINDINGS`, separated by commas"},
 		}, output.Flags(), admin.Flags()),
 		Action: func(c *cli.Context) error {
-			if p, err := output.NewPrinter(s, c); err != nil || p.Format != "table" || clustercmd.ReportWidth(s) == clustercmd.UnlimitedWidth {
+			if p, err := output.NewPrinter(s, c); err != nil || p.Format != "table" || ui.ReportWidth(s) == ui.UnlimitedWidth {
 				return output.Listing(s, findingColumns(), runDoctor)(c)
 			}
 			found, err := runDoctor(s, c)
 			for _, f := range found {
-				fmt.Fprintln(s.Out, paragraph(f, clustercmd.ReportWidth(s)))
+				fmt.Fprintln(s.Out, paragraph(f, ui.ReportWidth(s)))
 			}
 			return err
 		},
@@ -143,7 +142,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 
 // examine gathers what the chosen checks of the cluster and of this machine need.
 func examine(ctx context.Context, l *admin.Client, checks []health.Check) (*health.Snapshot, error) {
-	cluster, err := clustercmd.TakeSnapshot(ctx, l) // only Karst answers
+	cluster, err := admin.TakeSnapshot(ctx, l) // only Karst answers
 	if exit.IsDenied(err) {
 		return nil, err // otherwise most checks would pass without having looked
 	}

@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/ops/fault"
 )
 
 // The exit statuses. Scripts depend on them; they never change their meaning.
@@ -37,42 +39,25 @@ type Error struct {
 }
 
 func (f *Error) Error() string {
-	switch {
-	case f.Err == nil:
-		return f.Text
-	case f.Text == "":
-		return f.Err.Error()
-	}
-	return f.Text + ": " + f.Err.Error()
+	return (&fault.Error{Text: f.Text, Err: f.Err}).Error()
 }
 
 func (f *Error) Unwrap() error { return f.Err }
+
+// Is lets operations recognise a refused login.
+func (f *Error) Is(target error) bool { return f.Status == Denied && target == fault.ErrDenied }
 
 // Usagef is an error in the command line.
 func Usagef(format string, args ...any) error {
 	return &Error{Status: Usage, Text: fmt.Sprintf(format, args...)}
 }
 
-// About prefixes an error with its subject, keeping its status and advice.
-func About(thing string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return &Error{Text: thing, Err: err}
-}
-
 // Classify returns an error's exit status and advice. It tries the outermost Error that has them, then Kafka's error code, then the kind
 // of network failure.
 func Classify(err error) (status int, advice string) {
 	for e := err; e != nil; e = cause(e) {
-		if f, ok := e.(*Error); ok {
-			if advice == "" {
-				advice = f.Advice
-			}
-			if status == 0 {
-				status = f.Status
-			}
-		}
+		s, a := stated(e)
+		status, advice = cmp.Or(status, s), cmp.Or(advice, a)
 	}
 	s, a := ClassifyCause(err)
 	if status == 0 {
@@ -85,6 +70,24 @@ func Classify(err error) (status int, advice string) {
 		advice = "add --help for the flags and examples"
 	}
 	return status, advice
+}
+
+// stated returns the status and advice that an error itself carries, if any.
+func stated(err error) (status int, advice string) {
+	switch f := err.(type) {
+	case *Error:
+		return f.Status, f.Advice
+	case *fault.Error:
+		return kindStatuses[f.Kind], f.Advice
+	case *fault.Several:
+		return Classify(f.First())
+	}
+	return 0, ""
+}
+
+var kindStatuses = map[fault.Kind]int{
+	fault.Invalid: Usage, fault.NotFound: NotFound, fault.Conflict: Conflict, fault.Timeout: Timeout,
+	fault.Precondition: Precondition,
 }
 
 // cause is like errors.Unwrap, but also returns the first of joined errors.
@@ -119,20 +122,6 @@ func ClassifyCause(err error) (status int, advice string) {
 		return Timeout, "check -b and that the broker runs; it may advertise an address that cannot be reached from here"
 	}
 	return Failed, ""
-}
-
-// Text is the error with Kafka's name and number in it: UNKNOWN_TOPIC_OR_PARTITION (3).
-func Text(err error) string {
-	text := err.Error()
-	var k *kerr.Error
-	if !errors.As(err, &k) {
-		return text
-	}
-	named := fmt.Sprintf("%s (%d)", k.Message, k.Code)
-	if strings.Contains(text, named) {
-		return text
-	}
-	return strings.Replace(text, k.Message, named, 1)
 }
 
 // Code holds kctl's exit status and advice for a Kafka error code.
@@ -200,65 +189,12 @@ var Codes = map[int16]Code{
 	117: {Usage, ""},
 }
 
-// BrokerError is an error code with the broker's message.
-type BrokerError struct {
-	code    *kerr.Error
-	Message string
-}
-
-func (a *BrokerError) Error() string { return a.code.Message + ": " + a.Message }
-
-func (a *BrokerError) Unwrap() error { return a.code }
-
-// KafkaError is the error of a response's code and message, nil for code 0.
-func KafkaError(code int16, message *string) error {
-	err := kerr.ErrorForCode(code)
-	var k *kerr.Error
-	if err == nil || message == nil || *message == "" || !errors.As(err, &k) {
-		return err
-	}
-	return &BrokerError{k, *message}
-}
-
-var ErrNoAnswer = errors.New("the broker's answer does not mention it")
-
-// ItemError is the outcome for one item of a request. An item that is missing from the answer has failed: with the
-// request's error, if there is one.
-func ItemError(found bool, own, request error) error {
-	if found {
-		return own
-	}
-	return cmp.Or(request, ErrNoAnswer)
-}
-
-// AllOf combines the errors that are not nil. The first decides the exit status.
-func AllOf(errs ...error) error { return Each(errs, func(err error) error { return err }) }
-
 // Outcome is the status of a row after the broker has answered.
 func Outcome(err error, success string) string {
 	if err != nil {
 		return "failed"
 	}
 	return success
-}
-
-// Each collects the errors of independent things, so that one missing topic does not hide the others.
-func Each[T any](things []T, do func(T) error) error {
-	var errs []error
-	for _, t := range things {
-		if err := do(t); err != nil {
-			errs = append(errs, err)
-		}
-	}
-	if len(errs) < 2 {
-		return errors.Join(errs...)
-	}
-	status, advice := Classify(errs[0])
-	var texts []string
-	for _, e := range errs {
-		texts = append(texts, Text(e))
-	}
-	return &Error{Status: status, Advice: advice, Text: fmt.Sprintf("%d errors:\n  %s", len(errs), strings.Join(texts, "\n  "))}
 }
 
 // Changes is the status of a dry run that found something to do, with --detailed-exitcode.

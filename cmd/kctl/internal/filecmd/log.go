@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/vfs"
@@ -63,14 +63,11 @@ type dumper struct {
 	reader  *batch.Reader
 }
 
-// MaxRecordsBytes bounds what the records of one batch may become when they are unpacked.
-const MaxRecordsBytes = 1 << 30
-
 func logDump(s *ui.Session, c *cli.Context) error {
 	if err := cmdline.NeedArgs(c, 1, -1, "file"); err != nil {
 		return err
 	}
-	d := &dumper{s: s, records: c.Bool("records"), from: c.Int64("from"), reader: batch.NewReader(MaxRecordsBytes)}
+	d := &dumper{s: s, records: c.Bool("records"), from: c.Int64("from"), reader: batch.NewReader(recordio.MaxRecordsBytes)}
 	defer d.reader.Close()
 	switch o := c.String("output"); o {
 	case "", "text", "table":
@@ -264,11 +261,11 @@ func (d *dumper) showRecords(b batch.Batch) error {
 			rec.Headers = append(rec.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
 		}
 		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, units.FormatMillis(r.Timestamp),
-			records.AppendBytes(nil, r.Key), records.AppendHeaders(nil, rec.Headers), records.AppendBytes(nil, r.Value))
+			recordio.AppendBytes(nil, r.Key), recordio.AppendHeaders(nil, rec.Headers), recordio.AppendBytes(nil, r.Value))
 		if d.jsonl {
-			line = records.AppendString([]byte(`{"file":`), []byte(d.file))
+			line = recordio.AppendString([]byte(`{"file":`), []byte(d.file))
 			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, units.FormatMillis(r.Timestamp),
-				records.AppendBytes(nil, r.Key), records.AppendHeaders(nil, rec.Headers), records.AppendBytes(nil, r.Value))
+				recordio.AppendBytes(nil, r.Key), recordio.AppendHeaders(nil, rec.Headers), recordio.AppendBytes(nil, r.Value))
 		}
 		if _, err := d.s.Out.Write(line); err != nil {
 			return err

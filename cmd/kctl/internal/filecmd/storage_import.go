@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/migrate"
@@ -86,12 +86,12 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	if c.Bool("accept-loss") {
 		flags["karst.import.accept.loss"] = "true"
 	}
-	loaded, err := servecmd.LoadBroker(s, settings.Options{Flags: flags, Sets: c.StringSlice("set"), File: c.String("config")})
+	loaded, err := launch.LoadBroker(s, settings.Options{Flags: flags, Sets: c.StringSlice("set"), File: c.String("config")})
 	if err != nil {
 		return nil, err
 	}
 	loaded.Broker.LogDirs = from
-	plan, err := servecmd.PlanImport(s, loaded)
+	plan, err := launch.PlanImport(s, loaded)
 	switch {
 	case plan == nil:
 		return nil, err

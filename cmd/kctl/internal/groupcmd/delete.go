@@ -17,6 +17,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 // groupChange is one line of what a command did to a group.
@@ -73,7 +75,7 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
 	var losses []string
 	for _, n := range names {
-		offsets, err := CommittedOffsets(ctx, l, n)
+		offsets, err := groupops.CommittedOffsets(ctx, l.Ops(), n)
 		if err != nil {
 			return nil, err
 		}
@@ -96,7 +98,7 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 		case errors.Is(err, kerr.GroupIDNotFound) && c.Bool("if-exists"):
 			row.status = "unchanged"
 		case errors.Is(err, kerr.GroupIDNotFound):
-			return missingGroup(n)
+			return groupops.Missing(n)
 		case err != nil:
 			return exit.About("group "+n, err)
 		}
@@ -110,7 +112,7 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 func planDelete(ctx context.Context, l *admin.Client, names []string, ifExists bool) ([]groupChange, error) {
 	var out []groupChange
 	err := exit.Each(names, func(n string) error {
-		groups, err := DescribeGroups(ctx, l, []string{n})
+		groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{n})
 		row := groupChange{group: n, action: "delete", status: "planned"}
 		switch {
 		case ifExists && errors.Is(err, kerr.GroupIDNotFound):
@@ -159,8 +161,8 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	}
 	defer closeClient()
 	group := c.Args().First()
-	have, err := CommittedOffsets(ctx, l, group)
-	if err := cmp.Or(err, CheckWholeTopics(ctx, l, group, only)); err != nil {
+	have, err := groupops.CommittedOffsets(ctx, l.Ops(), group)
+	if err := cmp.Or(err, groupops.CheckWholeTopics(ctx, l.Ops(), group, only)); err != nil {
 		return nil, err
 	}
 	set := kadm.TopicsSet{}
@@ -172,7 +174,7 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 		}
 	}
 	slices.SortFunc(out, func(a, b groupChange) int {
-		return admin.TopicPartition{Topic: a.topic, Partition: *a.partition}.Compare(admin.TopicPartition{
+		return ops.TopicPartition{Topic: a.topic, Partition: *a.partition}.Compare(ops.TopicPartition{
 			Topic: b.topic, Partition: *b.partition,
 		})
 	})
@@ -192,7 +194,7 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	}
 	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
-	resp, err := DeleteOffsets(ctx, l, group, set)
+	resp, err := groupops.DeleteOffsets(ctx, l.Ops(), group, set)
 	if err != nil {
 		return nil, exit.About("group "+group, err)
 	}
@@ -201,7 +203,7 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 		own, ok := resp.Lookup(row.topic, *row.partition)
 		err := exit.ItemError(ok, own, nil)
 		out[i].status, errs = exit.Outcome(err, "done"), append(errs,
-			exit.About(admin.TopicPartition{Topic: row.topic, Partition: *row.partition}.String(), err))
+			exit.About(ops.TopicPartition{Topic: row.topic, Partition: *row.partition}.String(), err))
 	}
 	return out, exit.About("group "+group, exit.AllOf(errs...))
 }

@@ -2,7 +2,6 @@ package groupcmd
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"math"
 	"strings"
@@ -16,111 +15,112 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/tick"
 )
 
-func groupDetailColumns() []output.Column[ConsumerGroup] {
+func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
 	return append(groupColumns(),
-		output.Column[ConsumerGroup]{
+		output.Column[groupops.ConsumerGroup]{
 			Key: "partitions",
 			Doc: "each partition: topic, partition, committed (null: no offset), leader_epoch and metadata of the commit, committed_at (null: " +
 				"not told), start, end, lag, time_lag_seconds (age of the " +
 				"next record to read), member_id, client_id and host of who has it",
-			Value: func(g ConsumerGroup) any { return output.NotNil(g.Partitions) },
+			Value: func(g groupops.ConsumerGroup) any { return output.NotNil(g.Partitions) },
 		},
-		output.Column[ConsumerGroup]{
+		output.Column[groupops.ConsumerGroup]{
 			Key: "rebalances",
 			Doc: "the last rebalances, oldest first: generation, cause, member_id, reason (the client's, KIP-800), started_ms, took_ms, " +
 				"members, removed; empty when the " +
-				"coordinator does not tell", Value: func(g ConsumerGroup) any { return output.NotNil(g.rebalances) },
+				"coordinator does not tell", Value: func(g groupops.ConsumerGroup) any { return output.NotNil(g.Rebalances) },
 		},
-		output.Column[ConsumerGroup]{
-			Key: "member_details", Value: func(g ConsumerGroup) any { return output.NotNil(g.Members) },
+		output.Column[groupops.ConsumerGroup]{
+			Key: "member_details", Value: func(g groupops.ConsumerGroup) any { return output.NotNil(g.Members) },
 			Doc: "each member: member_id, instance_id, client_id, host, assignment and target_assignment (partitions by topic), protocol, epoch, " +
 				"streams (process_id, topology_epoch, tasks, target_tasks)",
 		},
-		output.Column[ConsumerGroup]{Key: "epoch", Doc: "the group epoch; null if classic", Value: func(g ConsumerGroup) any { return g.Epoch }},
-		output.Column[ConsumerGroup]{
+		output.Column[groupops.ConsumerGroup]{Key: "epoch", Doc: "the group epoch; null if classic", Value: func(g groupops.ConsumerGroup) any { return g.Epoch }},
+		output.Column[groupops.ConsumerGroup]{
 			Key: "topology", Doc: "source_topics, internal_topics and missing_topics of a streams group, else null",
-			Value: func(g ConsumerGroup) any { return g.Topology },
+			Value: func(g groupops.ConsumerGroup) any { return g.Topology },
 		},
 	)
 }
 
-func groupPartitionColumns(rates bool) []output.Column[GroupPartition] {
+func groupPartitionColumns(rates bool) []output.Column[groupops.GroupPartition] {
 	number := func(n *int64) string {
 		if n == nil {
 			return ""
 		}
 		return fmt.Sprint(*n)
 	}
-	cols := []output.Column[GroupPartition]{
-		{Key: "topic", Value: func(p GroupPartition) any { return p.Topic }},
-		{Key: "partition", Head: "P", Right: true, Value: func(p GroupPartition) any { return p.Partition }},
+	cols := []output.Column[groupops.GroupPartition]{
+		{Key: "topic", Value: func(p groupops.GroupPartition) any { return p.Topic }},
+		{Key: "partition", Head: "P", Right: true, Value: func(p groupops.GroupPartition) any { return p.Partition }},
 		{
-			Key: "committed", Right: true, Value: func(p GroupPartition) any { return p.Committed },
-			Text: func(p GroupPartition) string { return cmp.Or(number(p.Committed), "no offset") },
+			Key: "committed", Right: true, Value: func(p groupops.GroupPartition) any { return p.Committed },
+			Text: func(p groupops.GroupPartition) string { return cmp.Or(number(p.Committed), "no offset") },
 		},
 		{
-			Key: "end", Right: true, Value: func(p GroupPartition) any { return p.End },
-			Text: func(p GroupPartition) string { return number(p.End) },
+			Key: "end", Right: true, Value: func(p groupops.GroupPartition) any { return p.End },
+			Text: func(p groupops.GroupPartition) string { return number(p.End) },
 		},
 		{
-			Key: "lag", Right: true, Value: func(p GroupPartition) any { return p.Lag },
-			Text: func(p GroupPartition) string { return number(p.Lag) },
+			Key: "lag", Right: true, Value: func(p groupops.GroupPartition) any { return p.Lag },
+			Text: func(p groupops.GroupPartition) string { return number(p.Lag) },
 		},
 		{
-			Key: "time_lag_seconds", Head: "TIME LAG", Right: true, Value: func(p GroupPartition) any { return p.TimeLag },
-			Text: func(p GroupPartition) string { return output.SecondsOrNothing(p.TimeLag) },
+			Key: "time_lag_seconds", Head: "TIME LAG", Right: true, Value: func(p groupops.GroupPartition) any { return p.TimeLag },
+			Text: func(p groupops.GroupPartition) string { return output.SecondsOrNothing(p.TimeLag) },
 		},
 		{
-			Key: "start", Wide: true, Right: true, Value: func(p GroupPartition) any { return p.Start },
-			Text: func(p GroupPartition) string { return number(p.Start) },
+			Key: "start", Wide: true, Right: true, Value: func(p groupops.GroupPartition) any { return p.Start },
+			Text: func(p groupops.GroupPartition) string { return number(p.Start) },
 		},
-		{Key: "metadata", Wide: true, Value: func(p GroupPartition) any { return p.Metadata }},
+		{Key: "metadata", Wide: true, Value: func(p groupops.GroupPartition) any { return p.Metadata }},
 	}
 	if rates {
 		cols = append(
 			cols,
-			output.Column[GroupPartition]{
-				Key: "rate", Head: "RATE/s", Right: true, Value: func(p GroupPartition) any { return p.rate }, Text: GroupPartition.rateText,
+			output.Column[groupops.GroupPartition]{
+				Key: "rate", Head: "RATE/s", Right: true, Value: func(p groupops.GroupPartition) any { return p.Rate }, Text: rateText,
 			},
-			output.Column[GroupPartition]{
-				Key: "eta", Head: "ETA", Right: true, Value: func(p GroupPartition) any { return p.eta() }, Text: GroupPartition.eta,
+			output.Column[groupops.GroupPartition]{
+				Key: "eta", Head: "ETA", Right: true, Value: func(p groupops.GroupPartition) any { return eta(p) }, Text: eta,
 			},
 		)
 	}
 	return append(
 		cols,
-		output.Column[GroupPartition]{Key: "member_id", Head: "MEMBER", Value: func(p GroupPartition) any { return p.Member }},
-		output.Column[GroupPartition]{Key: "client_id", Head: "CLIENT", Wide: true, Value: func(p GroupPartition) any { return p.Client }},
-		output.Column[GroupPartition]{Key: "host", Value: func(p GroupPartition) any { return p.Host }},
+		output.Column[groupops.GroupPartition]{Key: "member_id", Head: "MEMBER", Value: func(p groupops.GroupPartition) any { return p.Member }},
+		output.Column[groupops.GroupPartition]{Key: "client_id", Head: "CLIENT", Wide: true, Value: func(p groupops.GroupPartition) any { return p.Client }},
+		output.Column[groupops.GroupPartition]{Key: "host", Value: func(p groupops.GroupPartition) any { return p.Host }},
 	)
 }
 
-func (p GroupPartition) rateText() string {
-	if p.rate == nil {
+func rateText(p groupops.GroupPartition) string {
+	if p.Rate == nil {
 		return ""
 	}
-	return units.FormatCount(int64(math.Round(*p.rate)))
+	return units.FormatCount(int64(math.Round(*p.Rate)))
 }
 
 // eta estimates the time to reach the log end at the group's current rate, ignoring new records.
-func (p GroupPartition) eta() string {
+func eta(p groupops.GroupPartition) string {
 	switch {
-	case p.rate == nil || p.Lag == nil || *p.Lag == 0:
+	case p.Rate == nil || p.Lag == nil || *p.Lag == 0:
 		return ""
-	case *p.rate <= 0:
+	case *p.Rate <= 0:
 		return "never"
 	}
-	return units.ShortDuration(time.Duration(float64(*p.Lag) / *p.rate * float64(time.Second)))
+	return units.ShortDuration(time.Duration(float64(*p.Lag) / *p.Rate * float64(time.Second)))
 }
 
 // summary is the group in one line.
-func (g *ConsumerGroup) summary() string {
+func summary(g *groupops.ConsumerGroup) string {
 	parts := []string{ui.Printable(g.ID)}
-	if g.kind != "" {
-		parts = append(parts, g.kind)
+	if g.Kind != "" {
+		parts = append(parts, g.Kind)
 	}
 	parts = append(parts, g.State, fmt.Sprintf("coordinator %d", g.Coordinator))
 	if g.Assignor != "" {
@@ -184,7 +184,7 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer closeClient()
-	groups, err := FullGroups(ctx, l, c.Args().Slice())
+	groups, err := groupops.FullGroups(ctx, l.Ops(), c.Args().Slice())
 	if err != nil {
 		return err
 	}
@@ -197,11 +197,11 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 		if i > 0 {
 			fmt.Fprintln(s.Out)
 		}
-		if err := g.print(s, p, c.Bool("members"), false); err != nil {
+		if err := printGroup(s, p, &g, c.Bool("members"), false); err != nil {
 			return err
 		}
 		if c.Bool("history") {
-			if err := g.printHistory(s, p); err != nil {
+			if err := printHistory(s, p, &g); err != nil {
 				return err
 			}
 		}
@@ -209,20 +209,8 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 	return nil
 }
 
-func FullGroups(ctx context.Context, l *admin.Client, names []string) ([]ConsumerGroup, error) {
-	groups, err := DescribeGroups(ctx, l, names)
-	if err != nil {
-		return nil, err
-	}
-	if err := fillPartitions(ctx, l, groups); err != nil {
-		return nil, err
-	}
-	fillHistory(ctx, l, groups)
-	return groups, nil
-}
-
-func (g *ConsumerGroup) print(s *ui.Session, p *output.Printer, members, rates bool) error {
-	fmt.Fprintln(s.Out, g.summary())
+func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, members, rates bool) error {
+	fmt.Fprintln(s.Out, summary(g))
 	if len(g.Partitions) > 0 {
 		if err := output.PrintRows(p, groupPartitionColumns(rates), g.Partitions); err != nil {
 			return err
@@ -233,10 +221,10 @@ func (g *ConsumerGroup) print(s *ui.Session, p *output.Printer, members, rates b
 	}
 	fmt.Fprintln(s.Out)
 	columns := memberColumns()
-	if g.kind == Streams {
+	if g.Kind == groupops.Streams {
 		columns = append(columns,
-			output.Column[GroupMember]{Key: "active", Value: func(m GroupMember) any { return PartitionsText(m.Thread.Tasks.Active) }},
-			output.Column[GroupMember]{Key: "standby", Value: func(m GroupMember) any { return PartitionsText(m.Thread.Tasks.Standby) }})
+			output.Column[groupops.GroupMember]{Key: "active", Value: func(m groupops.GroupMember) any { return groupops.PartitionsText(m.Thread.Tasks.Active) }},
+			output.Column[groupops.GroupMember]{Key: "standby", Value: func(m groupops.GroupMember) any { return groupops.PartitionsText(m.Thread.Tasks.Standby) }})
 	}
 	return output.PrintRows(p, columns, g.Members)
 }
@@ -281,18 +269,18 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	}
 	defer l.Close()
 	p.Single = true
-	var before *ConsumerGroup
+	var before *groupops.ConsumerGroup
 	var at time.Time
 	for n := 1; ; n++ {
 		ctx, cancel := l.WithTimeout(c)
-		groups, err := FullGroups(ctx, l, c.Args().Slice())
+		groups, err := groupops.FullGroups(ctx, l.Ops(), c.Args().Slice())
 		err = cmp.Or(err, checkTypes(ctx, l, c))
 		cancel()
 		if err != nil {
 			return err
 		}
 		g, now := &groups[0], s.Now()
-		g.compare(before, now.Sub(at))
+		g.Compare(before, now.Sub(at))
 		if err := showLook(s, p, g); err != nil {
 			return err
 		}
@@ -306,9 +294,9 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	}
 }
 
-func showLook(s *ui.Session, p *output.Printer, g *ConsumerGroup) error {
+func showLook(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) error {
 	if p.Format != "table" && p.Format != "wide" {
-		if err := output.PrintRows(p, groupDetailColumns(), []ConsumerGroup{*g}); err != nil {
+		if err := output.PrintRows(p, groupDetailColumns(), []groupops.ConsumerGroup{*g}); err != nil {
 			return err
 		}
 		return s.Flush()
@@ -318,28 +306,10 @@ func showLook(s *ui.Session, p *output.Printer, g *ConsumerGroup) error {
 	}
 	table := *p
 	table.Single = false
-	if err := g.print(s, &table, false, true); err != nil {
+	if err := printGroup(s, &table, g, false, true); err != nil {
 		return err
 	}
 	return s.Flush()
-}
-
-// compare computes the rates between two samples.
-func (g *ConsumerGroup) compare(before *ConsumerGroup, took time.Duration) {
-	if before == nil || took <= 0 {
-		return
-	}
-	old := map[admin.TopicPartition]*int64{}
-	for _, p := range before.Partitions {
-		old[p.place()] = p.Committed
-	}
-	for i := range g.Partitions {
-		p := &g.Partitions[i]
-		if o := old[p.place()]; o != nil && p.Committed != nil {
-			r := float64(*p.Committed-*o) / took.Seconds()
-			p.rate = &r
-		}
-	}
 }
 
 func groupWaitCommand(s *ui.Session) *cli.Command {
@@ -362,7 +332,7 @@ func groupWaitCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func groupWait(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
+func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) {
 	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
 		return nil, err
 	}
@@ -377,7 +347,7 @@ func groupWait(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
 	defer closeClient()
 	lacks := "does not exist"
 	for {
-		groups, err := FullGroups(ctx, l, c.Args().Slice())
+		groups, err := groupops.FullGroups(ctx, l.Ops(), c.Args().Slice())
 		if status, _ := exit.Classify(err); err != nil && status != exit.NotFound && ctx.Err() == nil {
 			return nil, err
 		}
@@ -396,7 +366,7 @@ func groupWait(s *ui.Session, c *cli.Context) ([]ConsumerGroup, error) {
 }
 
 // waitCondition returns a function that describes the unmet condition, or returns "" once it is met.
-func waitCondition(c *cli.Context) (func(*ConsumerGroup) string, error) {
+func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error) {
 	var limit time.Duration
 	if c.IsSet("time-lag") {
 		var err error
@@ -408,7 +378,7 @@ func waitCondition(c *cli.Context) (func(*ConsumerGroup) string, error) {
 		return nil, exit.Usagef("--lag and --members are not negative")
 	}
 	wantLag := c.IsSet("lag") || !c.IsSet("time-lag") && !c.IsSet("state") && !c.IsSet("members")
-	return func(g *ConsumerGroup) string {
+	return func(g *groupops.ConsumerGroup) string {
 		lag, behind := g.Lag(), g.TimeLag()
 		switch {
 		case c.IsSet("state") && !strings.EqualFold(g.State, c.String("state")):

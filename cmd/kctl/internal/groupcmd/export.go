@@ -2,8 +2,6 @@ package groupcmd
 
 import (
 	"cmp"
-	"context"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -12,8 +10,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func groupExportCommand(s *ui.Session) *cli.Command {
@@ -37,21 +37,21 @@ func groupExportCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func offsetColumns() []output.Column[SavedOffset] {
-	return []output.Column[SavedOffset]{
-		{Key: "group", Doc: "the group", Value: func(o SavedOffset) any { return o.Group }},
-		{Key: "topic", Doc: "the topic", Value: func(o SavedOffset) any { return o.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(o SavedOffset) any { return o.Partition }},
-		{Key: "offset", Right: true, Doc: "the offset that is read next", Value: func(o SavedOffset) any { return o.Offset }},
+func offsetColumns() []output.Column[groupops.SavedOffset] {
+	return []output.Column[groupops.SavedOffset]{
+		{Key: "group", Doc: "the group", Value: func(o groupops.SavedOffset) any { return o.Group }},
+		{Key: "topic", Doc: "the topic", Value: func(o groupops.SavedOffset) any { return o.Topic }},
+		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(o groupops.SavedOffset) any { return o.Partition }},
+		{Key: "offset", Right: true, Doc: "the offset that is read next", Value: func(o groupops.SavedOffset) any { return o.Offset }},
 		{
 			Key: "leader_epoch", Wide: true, Right: true, Doc: "leader epoch of the record before it, -1 unknown",
-			Value: func(o SavedOffset) any { return o.LeaderEpoch },
+			Value: func(o groupops.SavedOffset) any { return o.LeaderEpoch },
 		},
-		{Key: "metadata", Doc: "what the consumer stored with it", Value: func(o SavedOffset) any { return o.Metadata }},
+		{Key: "metadata", Doc: "what the consumer stored with it", Value: func(o groupops.SavedOffset) any { return o.Metadata }},
 	}
 }
 
-func groupExport(s *ui.Session, c *cli.Context) ([]SavedOffset, error) {
+func groupExport(s *ui.Session, c *cli.Context) ([]groupops.SavedOffset, error) {
 	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
 		return nil, err
 	}
@@ -60,16 +60,16 @@ func groupExport(s *ui.Session, c *cli.Context) ([]SavedOffset, error) {
 		return nil, err
 	}
 	defer closeClient()
-	var out []SavedOffset
+	var out []groupops.SavedOffset
 	err = exit.Each(c.Args().Slice(), func(group string) error {
-		fetched, err := offsetsOf(ctx, l, group)
+		fetched, err := groupops.FetchOffsets(ctx, l.Ops(), group)
 		if err != nil {
 			return exit.About("group "+group, err)
 		}
 		n := len(out)
 		for _, o := range fetched.Sorted() {
 			if o.Err == nil && o.At >= 0 {
-				out = append(out, SavedOffset{
+				out = append(out, groupops.SavedOffset{
 					Group: group, Topic: o.Topic, Partition: o.Partition, Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata,
 				})
 			}
@@ -99,17 +99,17 @@ func groupImportCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "say what would happen, change nothing (the default)"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, slices.Concat([]output.Column[OffsetMove]{
-			{Key: "group", Doc: "the group", Value: func(m OffsetMove) any { return m.Group }},
+		Action: output.Listing(s, slices.Concat([]output.Column[groupops.OffsetMove]{
+			{Key: "group", Doc: "the group", Value: func(m groupops.OffsetMove) any { return m.Group }},
 		}, moveColumns()), groupImport),
 	}
 }
 
-func groupImport(s *ui.Session, c *cli.Context) ([]OffsetMove, error) {
+func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if err := cmp.Or(cmdline.NeedArgs(c, 0, 1, "group"), cmdline.CheckDryRun(c)); err != nil {
 		return nil, err
 	}
-	file, err := ReadOffsets(s, cmp.Or(c.String("file"), "-"))
+	file, err := offsetsfile.Read(s, cmp.Or(c.String("file"), "-"))
 	if err != nil {
 		return nil, err
 	}
@@ -124,49 +124,9 @@ func groupImport(s *ui.Session, c *cli.Context) ([]OffsetMove, error) {
 		return nil, err
 	}
 	defer closeClient()
-	moves, err := PlanImport(ctx, l, file, groups)
+	moves, err := groupops.PlanImport(ctx, l.Ops(), file, groups)
 	if err != nil {
 		return moves, err
 	}
 	return moves, finishMoves(ctx, l, moves, c.Bool("yes"))
-}
-
-// PlanImport checks the groups' rows against the logs. It returns all rows, and an error for each that cannot be imported.
-func PlanImport(ctx context.Context, l *admin.Client, file OffsetsFile, groups []string) ([]OffsetMove, error) {
-	topics := map[string]bool{}
-	for _, rows := range file {
-		for _, r := range rows {
-			topics[r.Topic] = true
-		}
-	}
-	logs, counts, err := reachableLogs(ctx, l, slices.Sorted(maps.Keys(topics)))
-	if err != nil {
-		return nil, err
-	}
-	var moves []OffsetMove
-	var errs []error
-	for _, group := range groups {
-		rows, err := file.of(group)
-		if err != nil {
-			return nil, err
-		}
-		have, err := CommittedOffsets(ctx, l, group)
-		if err != nil {
-			return nil, err
-		}
-		for _, tp := range admin.SortedPlaces(rows) {
-			m := newMove(group, tp, have, rows[tp].Offset)
-			m.epoch, m.metadata, m.restored = rows[tp].LeaderEpoch, rows[tp].Metadata, true
-			if g, ok := logs[tp]; ok {
-				m = m.within(g)
-			} else if tp.Partition < counts[tp.Topic] {
-				m.Note = "not checked: no leader answered"
-			} else {
-				m.Status, m.Note = "failed", "no such topic or partition"
-				errs = append(errs, exit.About(fmt.Sprintf("line %d", rows[tp].Line), admin.MissingPartition(tp)))
-			}
-			moves = append(moves, m)
-		}
-	}
-	return moves, exit.About("nothing changed", exit.AllOf(errs...))
 }

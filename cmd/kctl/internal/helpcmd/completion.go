@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // CompleteWord is the hidden command that completion scripts call: kctl __complete WORD... CURRENT. It prints one candidate per line,
@@ -215,7 +216,7 @@ func configArguments(ctx context.Context, s *ui.Session, inv cmdline.Invocation,
 	switch len(inv.Args) {
 	case 0:
 		var out []candidate
-		for _, k := range admin.ResourceKinds {
+		for _, k := range ops.ResourceKinds {
 			out = append(out, candidate{k.Word, ""})
 		}
 		return out
@@ -273,7 +274,7 @@ func topicCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation)
 				return err
 			}
 			defer l.Close()
-			topics, err := l.Topics(c.Context, nil, "", false)
+			topics, err := l.Topics(c.Context, nil, false)
 			for _, t := range topics {
 				names = append(names, *t.Topic)
 			}

@@ -11,14 +11,13 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
-	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-func ExplainCommand(s *ui.Session) *cli.Command {
-	explainConfig := configcmd.ExplainCommand(s)
+// ExplainCommand is `kctl explain`. It adopts a copy of `kctl config explain`.
+func ExplainCommand(s *ui.Session, explainConfig *cli.Command) *cli.Command {
 	explainConfig.Name = "config"
 	explainConfig.Description = cmdline.Describe("The same as kctl config explain.", "kctl explain config retention.ms",
 		"kctl explain config min.insync.replicas cleanup.policy")

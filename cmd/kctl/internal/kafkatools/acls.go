@@ -9,10 +9,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/securitycmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -57,8 +58,8 @@ func aclsAlias() Alias {
 
 // aclCall is a parsed call of kafka-acls.
 type aclCall struct {
-	resources []securitycmd.Resource
-	bindings  admin.ACLs // on those resources; empty if no principal is allowed or denied
+	resources []aclrules.Resource
+	bindings  ops.ACLs // on those resources; empty if no principal is allowed or denied
 }
 
 func runACLs(a *aliasCall) error {
@@ -66,7 +67,7 @@ func runACLs(a *aliasCall) error {
 	if err = cmp.Or(err, checkACLOptions(a)); err != nil {
 		return err
 	}
-	q := aclCall{bindings: admin.ACLs{}}
+	q := aclCall{bindings: ops.ACLs{}}
 	if q.resources, err = aclResources(a); err != nil {
 		return err
 	}
@@ -111,8 +112,8 @@ func checkACLOptions(a *aliasCall) error {
 	return nil
 }
 
-func aclResources(a *aliasCall) (resources []securitycmd.Resource, err error) {
-	pattern, err := securitycmd.ParseEnum("pattern type", cmp.Or(a.value("resource-pattern-type"), "literal"), acl.AnyPattern, acl.Prefixed)
+func aclResources(a *aliasCall) (resources []aclrules.Resource, err error) {
+	pattern, err := aclrules.ParseEnum("pattern type", cmp.Or(a.value("resource-pattern-type"), "literal"), acl.AnyPattern, acl.Prefixed)
 	if err != nil {
 		return nil, err
 	}
@@ -124,11 +125,11 @@ func aclResources(a *aliasCall) (resources []securitycmd.Resource, err error) {
 		"user-principal": acl.User,
 	} {
 		for _, name := range a.trimmed(option) {
-			resources = append(resources, securitycmd.Resource{Type: t, Name: name, Pattern: pattern})
+			resources = append(resources, aclrules.Resource{Type: t, Name: name, Pattern: pattern})
 		}
 	}
 	if a.has("idempotent") || a.has("cluster") && pattern == acl.Literal {
-		resources = append(resources, securitycmd.Resource{Type: acl.Cluster, Name: acl.ClusterName, Pattern: acl.Literal})
+		resources = append(resources, aclrules.Resource{Type: acl.Cluster, Name: acl.ClusterName, Pattern: acl.Literal})
 	} else if a.has("cluster") {
 		a.s.Warn("as in Kafka's tool, --cluster is ignored unless the pattern type is literal")
 	}
@@ -143,15 +144,15 @@ func aclOperations(a *aliasCall, t acl.ResourceType) ([]acl.Operation, error) {
 	if !a.has("producer") && !a.has("consumer") {
 		a.orElse("operation", "All")
 	}
-	operations, err := securitycmd.ParseOperations(a.values["operation"])
+	operations, err := aclrules.ParseOperations(a.values["operation"])
 	for _, op := range operations {
-		if valid := securitycmd.Operations[t]; !slices.Contains(valid, op) {
+		if valid := aclrules.Operations[t]; !slices.Contains(valid, op) {
 			return nil, exit.Usagef("ResourceType %s only supports operations %v", javaEnum(t), valid)
 		}
 	}
 	for _, role := range []string{"producer", "consumer"} {
 		if a.has(role) {
-			operations = append(operations, securitycmd.Roles[role][t]...)
+			operations = append(operations, aclrules.Roles[role][t]...)
 		}
 	}
 	if t == acl.Cluster && a.has("idempotent") {
@@ -167,7 +168,7 @@ func (q aclCall) list(ctx context.Context, a *aliasCall, l *admin.Client) error 
 	}
 	const heading = "Current ACLs for resource `%s`:\n"
 	selects := func(b acl.Binding) bool {
-		return len(q.resources) == 0 || slices.ContainsFunc(q.resources, func(r securitycmd.Resource) bool { return r.Selects(b) })
+		return len(q.resources) == 0 || slices.ContainsFunc(q.resources, func(r aclrules.Resource) bool { return r.Selects(b) })
 	}
 	if !a.has("principal") {
 		printACLs(a, heading, have.Select(selects))
@@ -203,7 +204,7 @@ func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) erro
 		return err
 	}
 	selected := have.Select(func(b acl.Binding) bool {
-		return slices.ContainsFunc(q.resources, func(r securitycmd.Resource) bool {
+		return slices.ContainsFunc(q.resources, func(r aclrules.Resource) bool {
 			asGiven := b
 			asGiven.Name, asGiven.Pattern = r.Name, r.Pattern
 			return r.Selects(b) && (len(q.bindings) == 0 || q.bindings[asGiven])

@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/fault"
 )
 
 // An Alias is one of Apache Kafka's command-line tools under its own name, with its own flags, output and exit status, so
@@ -169,7 +170,7 @@ func kafkaText(err error) string {
 		return err.Error()
 	}
 	text := err.Error()
-	var a *exit.BrokerError
+	var a *fault.BrokerError
 	if errors.As(err, &a) {
 		text = a.Message
 	}

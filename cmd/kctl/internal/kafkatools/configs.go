@@ -11,12 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
-	"github.com/karstlog/karst/cmd/kctl/internal/clustercmd"
-	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func configsAlias(*ui.Session) Alias {
@@ -221,24 +220,24 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 	if err != nil {
 		return err
 	}
-	r := admin.Resource{Kind: e.resourceType(), Name: e.name}
-	var changes []configcmd.Alteration
+	r := ops.Resource{Kind: e.resourceType(), Name: e.name}
+	var changes []ops.Alteration
 	want := map[string]*string{}
 	for _, k := range slices.Sorted(maps.Keys(set)) {
 		v := set[k]
 		if err := config.CheckAmbiguous(k, v); err != nil {
 			return err
 		}
-		changes = append(changes, configcmd.Alteration{Resource: r, Key: k, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
+		changes = append(changes, ops.Alteration{Resource: r, Key: k, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
 		want[k] = &v
 	}
 	for _, k := range unset {
-		changes = append(changes, configcmd.Alteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
+		changes = append(changes, ops.Alteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
 		want[k] = nil
 	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	req.Resources = append(req.Resources, configcmd.AlterResource(r, changes))
-	if err := clustercmd.CheckLevel(ctx, l, req); err != nil {
+	req.Resources = append(req.Resources, ops.AlterResource(r, changes))
+	if err := ops.CheckLevel(ctx, l.Ops(), req); err != nil {
 		return err
 	}
 	resp, err := askAbout(ctx, l, r, req)
@@ -258,7 +257,7 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 }
 
 // askAbout sends a request about a broker's own settings to that broker.
-func askAbout(ctx context.Context, l *admin.Client, r admin.Resource, req kmsg.Request) (kmsg.Response, error) {
+func askAbout(ctx context.Context, l *admin.Client, r ops.Resource, req kmsg.Request) (kmsg.Response, error) {
 	own := r.Kind == kmsg.ConfigResourceTypeBroker || r.Kind == kmsg.ConfigResourceTypeBrokerLogger
 	id, err := strconv.Atoi(r.Name)
 	if !own || r.Name == "" {
@@ -300,7 +299,7 @@ func entityNames(ctx context.Context, l *admin.Client, e entity) ([]string, erro
 	var names []string
 	switch e.kind {
 	case "topics":
-		topics, err := l.Topics(ctx, nil, "", true)
+		topics, err := l.Topics(ctx, nil, true)
 		for _, t := range topics {
 			names = append(names, *t.Topic)
 		}
@@ -328,7 +327,7 @@ func entityNames(ctx context.Context, l *admin.Client, e entity) ([]string, erro
 }
 
 func describeOne(ctx context.Context, a *aliasCall, l *admin.Client, e entity) error {
-	r := admin.Resource{Kind: e.resourceType(), Name: e.name}
+	r := ops.Resource{Kind: e.resourceType(), Name: e.name}
 	req := r.Describe(nil)
 	req.IncludeSynonyms = true
 	kresp, err := askAbout(ctx, l, r, req)

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/security/scram"
 )
 
@@ -20,8 +21,8 @@ import (
 var quotaTypes = map[string]string{"clients": "client-id", "users": "user", "ips": "ip"}
 
 // quotaEntity leaves out the parts that have neither a name nor --entity-default.
-func quotaEntity(parts []entity) admin.QuotaEntity {
-	out := admin.QuotaEntity{}
+func quotaEntity(parts []entity) ops.QuotaEntity {
+	out := ops.QuotaEntity{}
 	for _, e := range parts {
 		if e.named {
 			out[quotaTypes[e.kind]] = &e.name
@@ -58,12 +59,12 @@ func alterClient(ctx context.Context, a *aliasCall, l *admin.Client, parts []ent
 	return err
 }
 
-func alterQuotas(ctx context.Context, l *admin.Client, e admin.QuotaEntity, set map[string]string, unset []string) error {
+func alterQuotas(ctx context.Context, l *admin.Client, e ops.QuotaEntity, set map[string]string, unset []string) error {
 	have, err := l.QuotaOf(ctx, e)
 	if err != nil {
 		return err
 	}
-	q := admin.Quota{Entity: e, Values: map[string]float64{}}
+	q := ops.Quota{Entity: e, Values: map[string]float64{}}
 	for _, key := range unset {
 		if q.Values[key] = 0; have[key] == 0 {
 			return toolError("Invalid config(s): %s", key)
@@ -84,7 +85,7 @@ func alterQuotas(ctx context.Context, l *admin.Client, e admin.QuotaEntity, set 
 var credentialPattern = regexp.MustCompile(`^(?:iterations=(-1|\d{1,9}),)?password=(.+)$`)
 
 func alterCredentials(ctx context.Context, l *admin.Client, user string, set map[string]string, unset []string) error {
-	want, passwords := admin.Credentials{}, map[scram.Mechanism]string{}
+	want, passwords := ops.Credentials{}, map[scram.Mechanism]string{}
 	for _, name := range unset {
 		m, _ := scram.ParseMechanism(name)
 		want[m] = 0
@@ -129,9 +130,9 @@ func describeClients(ctx context.Context, a *aliasCall, l *admin.Client, parts [
 	return printCredentials(ctx, a, l)
 }
 
-func printQuota(a *aliasCall, q admin.Quota) {
+func printQuota(a *aliasCall, q ops.Quota) {
 	var who, values []string
-	for _, t := range admin.QuotaEntityTypes {
+	for _, t := range ops.QuotaEntityTypes {
 		label := strings.Replace(t, "user", "user-principal", 1)
 		if name, ok := q.Entity[t]; name != nil {
 			who = append(who, label+" '"+ui.Printable(*name)+"'")

@@ -18,10 +18,11 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/textfile"
 )
 
@@ -134,7 +135,7 @@ func runConsoleProducer(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	var retries records.RetryLog
+	var retries recordio.RetryLog
 	report := func(_ *kgo.Record, err error) {
 		if errors.Is(err, kgo.ErrRecordTimeout) {
 			err = retries.Explain("no acknowledgement for " + timeout.String())
@@ -203,7 +204,7 @@ func producerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 	if a.has("compression-codec") {
 		name = cmp.Or(a.value("compression-codec"), "gzip")
 	}
-	codec, err := records.CompressionCodec(cmp.Or(name, "none"))
+	codec, err := recordio.CompressionCodec(cmp.Or(name, "none"))
 	if err != nil {
 		return nil, err
 	}
@@ -382,7 +383,7 @@ func commitsOffsets(a *aliasCall, client map[string]string) bool {
 
 // makeTopic triggers automatic topic creation, as Kafka's consumer does.
 func makeTopic(ctx context.Context, l *admin.Client, topic string) {
-	req := admin.MetadataRequest([]string{topic})
+	req := ops.MetadataRequest([]string{topic})
 	req.AllowAutoTopicCreation = true
 	_, _ = req.RequestWith(ctx, l.Kafka)
 }
@@ -421,7 +422,7 @@ func consumerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 		opts = append(opts, kgo.ConsumerGroup(group))
 		if commitsOffsets(a, client) { // automatic commits cover only earlier polls, which are printed
 			opts = append(opts, groupstart.Hook(func(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
-				records.CommitStarts(ctx, a.s, cl, starts, err)
+				recordio.CommitStarts(ctx, a.s, cl, starts, err)
 			})...)
 		} else {
 			opts = append(opts, kgo.DisableAutoCommit())
@@ -490,9 +491,9 @@ func printRecords(a *aliasCall, cl *kgo.Client, f *consoleFormat, most int, time
 		if a.ctx.Err() != nil && fetches.Empty() { // polled records are committed, so they must be printed
 			return n, a.ctx.Err()
 		}
-		records.RestoreTimestamps(fetches)
+		recordio.RestoreTimestamps(fetches)
 		timedOut := fetches.Empty() && ctx.Err() != nil
-		if err := records.PollError(a.s, fetches); err != nil {
+		if err := recordio.PollError(a.s, fetches); err != nil {
 			return n, err
 		}
 		fetches.EachRecord(func(r *kgo.Record) {

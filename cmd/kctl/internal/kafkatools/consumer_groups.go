@@ -4,18 +4,18 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func consumerGroupsAlias() Alias {
-	tool := groupTool{kind: groupcmd.Consumer, assignor: "ASSIGNMENT-STRATEGY", offsets: describeGroupOffsets, members: describeGroupMembers}
+	tool := groupTool{kind: groupops.Consumer, assignor: "ASSIGNMENT-STRATEGY", offsets: describeGroupOffsets, members: describeGroupMembers}
 	return tool.alias(topicOptions,
 		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --describe --group billing",
 		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --group billing --topic orders --reset-offsets --to-earliest --execute")
 }
 
-func describeGroupOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
+func describeGroupOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	if len(g.Partitions) == 0 && len(g.Members) == 0 {
 		return
 	}
@@ -44,7 +44,7 @@ func describeGroupOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
 	printGroupTable(a, verboseOnly(a, lines, "LEADER-EPOCH"))
 }
 
-func describeGroupMembers(a *aliasCall, g *groupcmd.ConsumerGroup) {
+func describeGroupMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 	verbose := []string{"CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT", "UPGRADED"}
 	lines := [][]string{append([]string{"GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", "#PARTITIONS"}, verbose...)}
 	var static, mixed bool
@@ -52,7 +52,7 @@ func describeGroupMembers(a *aliasCall, g *groupcmd.ConsumerGroup) {
 		static, mixed = static || m.Instance != nil, mixed || m.Protocol != g.Members[0].Protocol
 		lines = append(lines, []string{
 			g.ID, m.ID, cmp.Or(output.OrEmpty(m.Instance), "-"), "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)),
-			dash(m.Epoch), assignmentText(m.Topics), dash(g.TargetEpoch), assignmentText(m.Target), fmt.Sprint(m.Protocol != groupcmd.Classic),
+			dash(m.Epoch), assignmentText(m.Topics), dash(g.TargetEpoch), assignmentText(m.Target), fmt.Sprint(m.Protocol != groupops.Classic),
 		})
 	}
 	if !static {

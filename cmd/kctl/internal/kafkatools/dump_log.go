@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/filecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
@@ -52,7 +52,7 @@ func dumpLogAlias() Alias {
 				return err
 			}
 			d := &javaDump{
-				aliasCall: a, maxBytes: int64(limit), reader: batch.NewReader(filecmd.MaxRecordsBytes),
+				aliasCall: a, maxBytes: int64(limit), reader: batch.NewReader(recordio.MaxRecordsBytes),
 				data: a.has("print-data-log") || a.has("offsets-decoder"),
 			}
 			defer d.reader.Close()

@@ -14,15 +14,15 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
-	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 // groupTool is what differs between kafka-consumer-groups, kafka-share-groups and kafka-streams-groups.
 type groupTool struct {
 	kind             string
 	assignor         string // the heading of that column; empty: there is none
-	offsets, members func(*aliasCall, *groupcmd.ConsumerGroup)
+	offsets, members func(*aliasCall, *groupops.ConsumerGroup)
 }
 
 var topicOptions = []aliasOption{
@@ -81,7 +81,7 @@ func (t groupTool) run(a *aliasCall) error {
 	defer closeClient()
 	names := slices.Clone(a.values["group"])
 	if a.has("all-groups") || action == "list" {
-		groups, err := groupcmd.ListGroups(ctx, l)
+		groups, err := groupops.ListGroups(ctx, l.Ops())
 		if err != nil {
 			return err
 		}
@@ -94,15 +94,15 @@ func (t groupTool) run(a *aliasCall) error {
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
-	if t.kind != groupcmd.Consumer {
-		if err := groupcmd.RequireType(ctx, l, t.kind, names); err != nil {
+	if t.kind != groupops.Consumer {
+		if err := groupops.RequireType(ctx, l.Ops(), t.kind, names); err != nil {
 			return err
 		}
 	}
 	switch {
 	case action == "describe":
 		return exit.Each(names, func(g string) error { return t.describe(ctx, a, l, g) })
-	case t.kind == groupcmd.Streams:
+	case t.kind == groupops.Streams:
 		return t.changeStreamsGroups(ctx, a, l, action, names)
 	}
 	return t.change(ctx, a, l, action, names, func(string) []string { return a.values["topic"] })
@@ -123,8 +123,8 @@ func (t groupTool) change(ctx context.Context, a *aliasCall, l *admin.Client, ac
 
 // foreign reports whether a group belongs to one of the other tools.
 func (t groupTool) foreign(_ string, g kadm.ListedGroup) bool {
-	kind := groupcmd.TypeOf(g)
-	return kind != t.kind && (kind != groupcmd.Classic || t.kind != groupcmd.Consumer)
+	kind := groupops.TypeOf(g)
+	return kind != t.kind && (kind != groupops.Classic || t.kind != groupops.Consumer)
 }
 
 func capitalized(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
@@ -146,8 +146,8 @@ func listGroups(a *aliasCall, groups []kadm.ListedGroup) {
 		lines[0] = append(lines[0], "STATE")
 	}
 	for _, g := range groups {
-		kind := groupcmd.TypeOf(g)
-		if !groupcmd.IsOneOf(g.State, states) || !groupcmd.IsOneOf(kind, kinds) {
+		kind := groupops.TypeOf(g)
+		if !groupops.IsOneOf(g.State, states) || !groupops.IsOneOf(kind, kinds) {
 			continue
 		}
 		line := []string{g.Group}
@@ -206,19 +206,19 @@ func verboseOnly(a *aliasCall, lines [][]string, headings ...string) [][]string 
 	return withoutColumns(lines, headings...)
 }
 
-func leaderEpoch(p groupcmd.GroupPartition) string {
+func leaderEpoch(p groupops.GroupPartition) string {
 	if p.LeaderEpoch < 0 {
 		return "-"
 	}
 	return fmt.Sprint(p.LeaderEpoch)
 }
 
-func assignmentText(p groupcmd.Partitions) string {
-	return cmp.Or(strings.ReplaceAll(groupcmd.PartitionsText(p), " ", ";"), "-")
+func assignmentText(p groupops.Partitions) string {
+	return cmp.Or(strings.ReplaceAll(groupops.PartitionsText(p), " ", ";"), "-")
 }
 
 func (t groupTool) describe(ctx context.Context, a *aliasCall, l *admin.Client, name string) error {
-	groups, err := groupcmd.FullGroups(ctx, l, []string{name})
+	groups, err := groupops.FullGroups(ctx, l.Ops(), []string{name})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		a.print("\nError: %s group '%s' does not exist.", capitalized(t.kind), name)
 		return nil // as Kafka's tool has it
@@ -239,7 +239,7 @@ func (t groupTool) describe(ctx context.Context, a *aliasCall, l *admin.Client, 
 	return nil
 }
 
-func (t groupTool) noteState(a *aliasCall, g *groupcmd.ConsumerGroup) {
+func (t groupTool) noteState(a *aliasCall, g *groupops.ConsumerGroup) {
 	switch g.State {
 	case "Empty":
 		a.s.Say("\n%s group '%s' has no active members.", capitalized(t.kind), g.ID)
@@ -257,7 +257,7 @@ func dash[T int32 | int64](n *T) string {
 	return fmt.Sprint(*n)
 }
 
-func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Client, g *groupcmd.ConsumerGroup) error {
+func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Client, g *groupops.ConsumerGroup) error {
 	resp, err := l.Admin.ListBrokers(ctx)
 	if err != nil {
 		return err
@@ -272,10 +272,10 @@ func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Cli
 		{"GROUP", "COORDINATOR (ID)", t.assignor, "STATE", "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "#MEMBERS"},
 		{g.ID, coordinator, cmp.Or(g.Assignor, "-"), g.State, dash(g.Epoch), dash(g.TargetEpoch), fmt.Sprint(len(g.Members))},
 	}
-	if t.kind == groupcmd.Share {
+	if t.kind == groupops.Share {
 		lines[0][5] = "ASSIGNMENT-EPOCH"
 	}
-	if t.kind != groupcmd.Streams {
+	if t.kind != groupops.Streams {
 		a.print("")
 	}
 	printGroupTable(a, verboseOnly(a, withoutColumns(lines, ""), "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "ASSIGNMENT-EPOCH"))
@@ -307,13 +307,13 @@ func (t groupTool) deleteGroups(ctx context.Context, a *aliasCall, l *admin.Clie
 
 func (t groupTool) deleteOffsets(ctx context.Context, a *aliasCall, l *admin.Client, group string, topics []string) error {
 	only, err := admin.ParseTopicPartitions(topics)
-	if err := cmp.Or(err, groupcmd.CheckWholeTopics(ctx, l, group, only)); err != nil {
+	if err := cmp.Or(err, groupops.CheckWholeTopics(ctx, l.Ops(), group, only)); err != nil {
 		return err
 	}
 	if len(only) == 0 {
 		return exit.Usagef("Option --delete-offsets takes one of these options: --topic")
 	}
-	rows, err := partitioncmd.ChosenPartitions(ctx, l, only)
+	rows, err := partitionops.ChosenPartitions(ctx, l.Ops(), only)
 	if err != nil {
 		return err
 	}
@@ -321,14 +321,14 @@ func (t groupTool) deleteOffsets(ctx context.Context, a *aliasCall, l *admin.Cli
 	for _, r := range rows {
 		set.Add(r.Topic, r.Partition)
 	}
-	resp, err := groupcmd.DeleteOffsets(ctx, l, group, set)
+	resp, err := groupops.DeleteOffsets(ctx, l.Ops(), group, set)
 	if err != nil {
 		return err
 	}
 	failed := resp.Error()
 	if failed != nil {
 		a.print("Encountered some partition level error, see the follow-up details:")
-	} else if t.kind != groupcmd.Share {
+	} else if t.kind != groupops.Share {
 		a.print("Request succeeded for deleting offsets from group %s.", group)
 	}
 	a.print("")
@@ -340,7 +340,7 @@ func (t groupTool) deleteOffsets(ctx context.Context, a *aliasCall, l *admin.Cli
 		}
 		lines = append(lines, []string{r.Topic, fmt.Sprint(r.Partition), word})
 	}
-	if t.kind == groupcmd.Share {
+	if t.kind == groupops.Share {
 		lines = slices.CompactFunc(withoutColumns(lines, "PARTITION"), slices.Equal)
 	}
 	printGroupTable(a, lines)

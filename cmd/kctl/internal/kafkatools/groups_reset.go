@@ -15,7 +15,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/timetext"
 )
 
@@ -24,7 +25,7 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 	if err != nil {
 		return err
 	}
-	if t.kind != groupcmd.Streams && !a.has("topic") && !a.has("all-topics") && !a.has("from-file") {
+	if t.kind != groupops.Streams && !a.has("topic") && !a.has("all-topics") && !a.has("from-file") {
 		return exit.Usagef("Option --reset-offsets takes one of these options: --topic, --all-topics, --from-file")
 	}
 	if !a.has("execute") && !a.has("dry-run") && !a.has("export") {
@@ -40,8 +41,8 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 	if err != nil {
 		return err
 	}
-	if t.kind == groupcmd.Share {
-		groupcmd.AsShare(all)
+	if t.kind == groupops.Share {
+		groupops.AsShare(all)
 	}
 	for _, m := range all {
 		if m.Note != "" {
@@ -49,8 +50,8 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 		}
 	}
 	if a.has("execute") {
-		err = groupcmd.CommitMoves(ctx, l, all)
-		all = slices.DeleteFunc(all, func(m groupcmd.OffsetMove) bool { return m.Status == "failed" })
+		err = groupops.CommitMoves(ctx, l.Ops(), all)
+		all = slices.DeleteFunc(all, func(m groupops.OffsetMove) bool { return m.Status == "failed" })
 	}
 	if a.has("export") {
 		return exit.AllOf(err, exportMoves(a, all, len(names) > 1 || a.has("all-groups")))
@@ -67,10 +68,10 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 // planResets plans for all groups before any is changed.
 func planResets(
 	ctx context.Context, a *aliasCall, l *admin.Client, names []string, target string, topics topicChoice,
-) (all []groupcmd.OffsetMove, err error) {
-	var file groupcmd.OffsetsFile
+) (all []groupops.OffsetMove, err error) {
+	var file groupops.OffsetsFile
 	if a.has("from-file") {
-		if file, err = groupcmd.ReadOffsets(a.s, a.value("from-file")); err != nil {
+		if file, err = offsetsfile.Read(a.s, a.value("from-file")); err != nil {
 			return nil, err
 		}
 		if names, err = groupsInFile(a, file, names); err != nil {
@@ -81,14 +82,14 @@ func planResets(
 		return nil, err
 	}
 	if file != nil {
-		return groupcmd.PlanImport(ctx, l, file, names)
+		return groupops.PlanImport(ctx, l.Ops(), file, names)
 	}
-	r := groupcmd.Reset{Target: target, AllowNew: true}
+	r := groupops.Reset{Target: target, AllowNew: true}
 	for _, r.Group = range names {
 		if r.Only, err = admin.ParseTopicPartitions(topics(r.Group)); err != nil {
 			return nil, err
 		}
-		moves, err := groupcmd.PlanReset(ctx, l, r)
+		moves, err := groupops.PlanReset(ctx, l.Ops(), r)
 		if err != nil {
 			return nil, exit.About("group "+r.Group, err)
 		}
@@ -98,7 +99,7 @@ func planResets(
 }
 
 // groupsInFile chooses the groups that a file resets. Unlike group import, Kafka's tool never copies between groups.
-func groupsInFile(a *aliasCall, file groupcmd.OffsetsFile, names []string) ([]string, error) {
+func groupsInFile(a *aliasCall, file groupops.OffsetsFile, names []string) ([]string, error) {
 	switch {
 	case file[""] != nil && (len(names) != 1 || len(file) > 1):
 		return nil, toolError("line %d of %s names no group; such a file resets exactly one --group", file[""][0].Line, a.value("from-file"))
@@ -117,7 +118,7 @@ func groupsInFile(a *aliasCall, file groupcmd.OffsetsFile, names []string) ([]st
 
 // refuseActive refuses a group with members, as Kafka's tool does before it asks for anything.
 func refuseActive(ctx context.Context, a *aliasCall, l *admin.Client, group string) error {
-	groups, err := groupcmd.DescribeGroups(ctx, l, []string{group})
+	groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{group})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return nil // the first commit creates the group
 	}
@@ -200,7 +201,7 @@ func isoDuration(s string) (time.Duration, error) {
 	return total, nil
 }
 
-func exportMoves(a *aliasCall, moves []groupcmd.OffsetMove, groups bool) error {
+func exportMoves(a *aliasCall, moves []groupops.OffsetMove, groups bool) error {
 	w := csv.NewWriter(a.s.Out)
 	for _, m := range moves {
 		row := []string{m.Topic, fmt.Sprint(m.Partition), fmt.Sprint(m.To)}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func groupsAlias() Alias {
@@ -28,7 +28,7 @@ func groupsAlias() Alias {
 			if _, err := a.only("list"); err != nil {
 				return err
 			}
-			if kind := a.value("group-type"); kind != "" && !groupcmd.IsOneOf(kind, groupcmd.Types) {
+			if kind := a.value("group-type"); kind != "" && !groupops.IsOneOf(kind, groupops.Types) {
 				return exit.Usagef("--group-type %s: want classic, consumer, share or streams", kind)
 			}
 			return a.connected(listAllGroups)
@@ -37,13 +37,13 @@ func groupsAlias() Alias {
 }
 
 func listAllGroups(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	listed, err := groupcmd.ListGroups(ctx, l)
+	listed, err := groupops.ListGroups(ctx, l.Ops())
 	if err != nil {
 		return err
 	}
 	rows := [][]any{{"GROUP", "TYPE", "PROTOCOL"}}
 	for _, g := range listed.Sorted() {
-		switch kind := groupcmd.TypeOf(g); {
+		switch kind := groupops.TypeOf(g); {
 		case a.has("group-type") && !strings.EqualFold(a.value("group-type"), kind):
 		case a.has("protocol") && a.value("protocol") != g.ProtocolType:
 		case a.has("consumer") && g.ProtocolType != "consumer" && g.ProtocolType != "":

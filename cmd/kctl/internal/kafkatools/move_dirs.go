@@ -14,8 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
-	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -23,12 +24,12 @@ import (
 type replicaDir struct{ now, next string }
 
 // replicaDirs finds the directories of all replicas; those of a broker that does not answer are missing.
-func replicaDirs(ctx context.Context, l *admin.Client) map[partitioncmd.ReplicaPlace]replicaDir {
-	out := map[partitioncmd.ReplicaPlace]replicaDir{}
+func replicaDirs(ctx context.Context, l *admin.Client) map[partitionops.ReplicaPlace]replicaDir {
+	out := map[partitionops.ReplicaPlace]replicaDir{}
 	all, _ := l.Admin.DescribeAllLogDirs(ctx, nil)
 	all.Each(func(d kadm.DescribedLogDir) {
 		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
-			place := partitioncmd.ReplicaPlace{TopicPartition: admin.TopicPartition{Topic: p.Topic, Partition: p.Partition}, Broker: d.Broker}
+			place := partitionops.ReplicaPlace{TopicPartition: ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, Broker: d.Broker}
 			dir := out[place]
 			if p.IsFuture {
 				dir.next = d.Dir
@@ -42,7 +43,7 @@ func replicaDirs(ctx context.Context, l *admin.Client) map[partitioncmd.ReplicaP
 }
 
 // moveDirs starts moves between log directories. It retries for replicas that a reassignment has not yet created on their broker.
-func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partitioncmd.ReplicaPlace]string) error {
+func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partitionops.ReplicaPlace]string) error {
 	millis, err := a.int("timeout", 10_000)
 	if err != nil {
 		return err
@@ -69,7 +70,7 @@ func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partiti
 }
 
 // moveDir asks one broker to take one replica to another of its directories.
-func moveDir(ctx context.Context, l *admin.Client, r partitioncmd.ReplicaPlace, dir string) error {
+func moveDir(ctx context.Context, l *admin.Client, r partitionops.ReplicaPlace, dir string) error {
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
 	req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{
 		Dir:    dir,
@@ -90,7 +91,7 @@ func moveDir(ctx context.Context, l *admin.Client, r partitioncmd.ReplicaPlace, 
 }
 
 // verifyDirs prints the progress of moves between log directories and reports whether all have finished.
-func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitioncmd.ReplicaPlace]string) (ended bool) {
+func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitionops.ReplicaPlace]string) (ended bool) {
 	if len(wanted) == 0 {
 		return true
 	}
@@ -116,8 +117,8 @@ func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[p
 }
 
 // cancelDirs cancels moves between log directories by requesting each replica's current directory.
-func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitioncmd.ReplicaPlace]string) error {
-	back := map[partitioncmd.ReplicaPlace]string{}
+func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitionops.ReplicaPlace]string) error {
+	back := map[partitionops.ReplicaPlace]string{}
 	if len(wanted) > 0 {
 		have := replicaDirs(ctx, l)
 		for r := range wanted {
@@ -133,13 +134,13 @@ func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[p
 	return moveDirs(ctx, a, l, back)
 }
 
-func sortedReplicas(m map[partitioncmd.ReplicaPlace]string) []partitioncmd.ReplicaPlace {
-	return slices.SortedFunc(maps.Keys(m), func(a, b partitioncmd.ReplicaPlace) int {
+func sortedReplicas(m map[partitionops.ReplicaPlace]string) []partitionops.ReplicaPlace {
+	return slices.SortedFunc(maps.Keys(m), func(a, b partitionops.ReplicaPlace) int {
 		return cmp.Or(a.Compare(b.TopicPartition), cmp.Compare(a.Broker, b.Broker))
 	})
 }
 
-func joinReplicas(m map[partitioncmd.ReplicaPlace]string) string {
+func joinReplicas(m map[partitionops.ReplicaPlace]string) string {
 	var names []string
 	for _, r := range sortedReplicas(m) {
 		names = append(names, r.String())

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func getOffsetsAlias(*ui.Session) Alias {
@@ -47,7 +48,7 @@ func runGetOffsets(a *aliasCall) error {
 		return err
 	}
 	defer closeClient()
-	topics, err := l.Topics(ctx, nil, "", !a.has("exclude-internal-topics"))
+	topics, err := l.Topics(ctx, nil, !a.has("exclude-internal-topics"))
 	if err != nil {
 		return err
 	}
@@ -60,7 +61,7 @@ func runGetOffsets(a *aliasCall) error {
 	if len(names) == 0 {
 		return toolError("Could not match any topic-partitions with the specified filters")
 	}
-	listed, err := admin.RetryLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return listAt(ctx, a, l, names) })
+	listed, err := ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) { return listAt(ctx, a, l, names) })
 	if err != nil {
 		return err
 	}

@@ -16,8 +16,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 func reassignAlias(*ui.Session) Alias {
@@ -74,14 +75,14 @@ func runReassign(a *aliasCall) error {
 	case "generate":
 		return generateReassignment(ctx, a, l, brokers)
 	}
-	var file partitioncmd.ReassignmentFile
+	var file partitionops.ReassignmentFile
 	if err := readJSONOption(a, "reassignment-json-file", &file); err != nil {
 		return err
 	}
 	wanted := file.Plan()
-	var rows []partitioncmd.PartitionRow
+	var rows []partitionops.PartitionRow
 	if action == "execute" || len(wanted.Mistakes) > 0 { // --verify and --cancel accept topics and brokers that are gone
-		if rows, err = partitioncmd.CheckPlan(ctx, l, wanted); err != nil {
+		if rows, err = partitionops.CheckPlan(ctx, l.Ops(), wanted); err != nil {
 			return &exit.Error{Status: exit.Failed, Err: err}
 		}
 	}
@@ -95,7 +96,7 @@ func runReassign(a *aliasCall) error {
 }
 
 func listReassignments(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	running, err := partitioncmd.ListReassignments(ctx, l)
+	running, err := partitionops.ListReassignments(ctx, l.Ops())
 	if err != nil {
 		return err
 	}
@@ -104,7 +105,7 @@ func listReassignments(ctx context.Context, a *aliasCall, l *admin.Client) error
 		return nil
 	}
 	a.print("Current partition reassignments:")
-	for _, tp := range admin.SortedPlaces(running) {
+	for _, tp := range ops.SortedPlaces(running) {
 		r := running[tp]
 		text := fmt.Sprintf("%s-%d: replicas: %s.", tp.Topic, tp.Partition, output.JoinInts(r.Replicas))
 		if len(r.AddingReplicas) > 0 {
@@ -139,30 +140,30 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 	for _, t := range file.Topics {
 		only[t.Topic] = nil
 	}
-	rows, err := partitioncmd.PartitionRows(ctx, l, slices.Sorted(maps.Keys(only)), true)
+	rows, err := partitionops.PartitionRows(ctx, l.Ops(), slices.Sorted(maps.Keys(only)), true)
 	if err != nil {
 		return err
 	}
-	brokers, err := partitioncmd.BrokerPlaces(ctx, l)
+	brokers, err := partitionops.BrokerPlaces(ctx, l.Ops())
 	if err != nil {
 		return err
 	}
 	for _, id := range ids {
-		if !slices.ContainsFunc(brokers, func(p partitioncmd.BrokerPlace) bool { return p.ID == id }) {
+		if !slices.ContainsFunc(brokers, func(p partitionops.BrokerPlace) bool { return p.ID == id }) {
 			return toolError("Unknown broker id %d", id)
 		}
 	}
-	brokers = slices.DeleteFunc(brokers, func(p partitioncmd.BrokerPlace) bool { return !slices.Contains(ids, p.ID) })
+	brokers = slices.DeleteFunc(brokers, func(p partitionops.BrokerPlace) bool { return !slices.Contains(ids, p.ID) })
 	if a.has("disable-rack-aware") {
 		for i := range brokers {
 			brokers[i].Rack = ""
 		}
 	}
 	current := describeReplicas(rows, replicaDirs(ctx, l))
-	rows = partitioncmd.AfterMoves(rows)
-	p := partitioncmd.NewPlanner(brokers, nil)
+	rows = partitionops.AfterMoves(rows)
+	p := partitionops.NewPlanner(brokers, nil)
 	for i := range rows {
-		to := p.Place(partitioncmd.PartitionRow{Replicas: nil}, func(int32) bool { return true }, len(rows[i].Replicas))
+		to := p.Place(partitionops.PartitionRow{Replicas: nil}, func(int32) bool { return true }, len(rows[i].Replicas))
 		if len(to) < len(rows[i].Replicas) {
 			return fmt.Errorf("InvalidReplicationFactorException: Replication factor: %d larger than available brokers: %d", len(rows[i].Replicas),
 				len(brokers))
@@ -177,12 +178,12 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 }
 
 // describeReplicas is a reassignment in Kafka's json; a directory that is not in dirs is any.
-func describeReplicas(rows []partitioncmd.PartitionRow, dirs map[partitioncmd.ReplicaPlace]replicaDir) string {
-	f := partitioncmd.ReassignmentFile{Version: 1, Partitions: []partitioncmd.ReassignmentPartition{}}
+func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.ReplicaPlace]replicaDir) string {
+	f := partitionops.ReassignmentFile{Version: 1, Partitions: []partitionops.ReassignmentPartition{}}
 	for _, r := range rows {
-		p := partitioncmd.ReassignmentPartition{Topic: r.Topic, Partition: r.Partition, Replicas: output.NotNil(r.Origin())}
+		p := partitionops.ReassignmentPartition{Topic: r.Topic, Partition: r.Partition, Replicas: output.NotNil(r.Origin())}
 		for _, b := range p.Replicas {
-			p.LogDirs = append(p.LogDirs, cmp.Or(dirs[partitioncmd.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].now, "any"))
+			p.LogDirs = append(p.LogDirs, cmp.Or(dirs[partitionops.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].now, "any"))
 		}
 		f.Partitions = append(f.Partitions, p)
 	}
@@ -190,10 +191,10 @@ func describeReplicas(rows []partitioncmd.PartitionRow, dirs map[partitioncmd.Re
 	return string(b)
 }
 
-func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitioncmd.Reassignment,
-	rows []partitioncmd.PartitionRow,
+func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitionops.Reassignment,
+	rows []partitionops.PartitionRow,
 ) error {
-	running, err := partitioncmd.ListReassignments(ctx, l)
+	running, err := partitionops.ListReassignments(ctx, l.Ops())
 	if err != nil {
 		return err
 	}
@@ -201,14 +202,14 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 		return toolError("Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a " +
 			"new partition assignment in addition to the existing one.")
 	}
-	var moves []partitioncmd.ReplicaMove
+	var moves []partitionops.ReplicaMove
 	var names []string
 	for _, r := range rows {
 		to := wanted.Replicas[r.TopicPartition]
 		if a.has("disallow-replication-factor-change") && len(to) != len(r.Target()) {
 			return fmt.Errorf("%s-%d would get another replication factor", r.Topic, r.Partition)
 		}
-		moves = append(moves, partitioncmd.ReplicaMove{TopicPartition: r.TopicPartition, From: r.Replicas, To: to})
+		moves = append(moves, partitionops.ReplicaMove{TopicPartition: r.TopicPartition, From: r.Replicas, To: to})
 		names = append(names, fmt.Sprintf("%s-%d", r.Topic, r.Partition))
 	}
 	a.print("Current partition replica assignment\n\n%s\n\nSave this to use as the --reassignment-json-file option during rollback",
@@ -216,28 +217,28 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 	if err := setThrottles(ctx, a, l, copies(running, moves), wanted.Dirs); err != nil {
 		return err
 	}
-	if err := partitioncmd.StartMoves(ctx, l, moves); err != nil {
+	if err := partitionops.StartMoves(ctx, l.Ops(), moves); err != nil {
 		return err
 	}
 	a.print("Successfully started partition reassignment%s for %s", plural(len(names)), strings.Join(names, ","))
 	return moveDirs(ctx, a, l, wanted.Dirs)
 }
 
-func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitioncmd.Reassignment) error {
-	running, err := partitioncmd.ListReassignments(ctx, l)
+func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitionops.Reassignment) error {
+	running, err := partitionops.ListReassignments(ctx, l.Ops())
 	if err != nil {
 		return err
 	}
-	rows, err := partitioncmd.PartitionRows(ctx, l, nil, true)
+	rows, err := partitionops.PartitionRows(ctx, l.Ops(), nil, true)
 	if err != nil {
 		return err
 	}
-	have := map[admin.TopicPartition][]int32{}
+	have := map[ops.TopicPartition][]int32{}
 	for _, r := range rows {
 		have[r.TopicPartition] = r.Replicas
 	}
 	a.print("Status of partition reassignment:")
-	for _, tp := range admin.SortedPlaces(wanted.Replicas) {
+	for _, tp := range ops.SortedPlaces(wanted.Replicas) {
 		_, moving := running[tp]
 		switch {
 		case moving:
@@ -265,23 +266,23 @@ func plural(n int) string {
 	return "s"
 }
 
-func cancelReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitioncmd.Reassignment) error {
-	running, err := partitioncmd.ListReassignments(ctx, l)
+func cancelReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitionops.Reassignment) error {
+	running, err := partitionops.ListReassignments(ctx, l.Ops())
 	if err != nil {
 		return err
 	}
-	var moves []partitioncmd.ReplicaMove
+	var moves []partitionops.ReplicaMove
 	var names []string
-	for _, tp := range admin.SortedPlaces(wanted.Replicas) {
+	for _, tp := range ops.SortedPlaces(wanted.Replicas) {
 		if r, ok := running[tp]; ok {
-			moves = append(moves, partitioncmd.ReplicaMove{TopicPartition: tp, From: partitioncmd.Without(r.Replicas, r.AddingReplicas)})
+			moves = append(moves, partitionops.ReplicaMove{TopicPartition: tp, From: partitionops.Without(r.Replicas, r.AddingReplicas)})
 			names = append(names, fmt.Sprintf("%s-%d", tp.Topic, tp.Partition))
 		}
 	}
 	if len(moves) == 0 {
 		a.print("None of the specified partition reassignments are active.")
 	} else {
-		if err := partitioncmd.CancelMoves(ctx, l, moves); err != nil {
+		if err := partitionops.CancelMoves(ctx, l.Ops(), moves); err != nil {
 			return err
 		}
 		a.print("Successfully cancelled partition reassignment%s for: %s", plural(len(names)), strings.Join(names, ","))
@@ -330,12 +331,12 @@ func runLeaderElection(a *aliasCall) error {
 		return err
 	}
 	defer closeClient()
-	results, err := partitioncmd.ElectLeaders(ctx, l, how, set)
+	results, err := partitionops.ElectLeaders(ctx, l.Ops(), how, set)
 	if err != nil {
 		return err
 	}
 	var done, needless []string
-	failed := map[admin.TopicPartition]error{}
+	failed := map[ops.TopicPartition]error{}
 	for tp, err := range results {
 		switch {
 		case err == nil:
@@ -354,7 +355,7 @@ func runLeaderElection(a *aliasCall) error {
 	if len(needless) > 0 {
 		a.print("Valid replica already elected for partitions %s", strings.Join(needless, ", "))
 	}
-	for _, tp := range admin.SortedPlaces(failed) {
+	for _, tp := range ops.SortedPlaces(failed) {
 		a.print("Error completing leader election (%s) for partition: %s-%d: %s", kind, tp.Topic, tp.Partition, kafkaText(failed[tp]))
 	}
 	if len(failed) > 0 {

@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
 func consumerPerfAlias() Alias {
@@ -120,7 +120,7 @@ func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Dur
 			p.print("WARNING: Exiting before consuming the expected number of records: timeout (%d ms) exceeded. "+
 				"You can use the --timeout option to increase the timeout.", timeout.Milliseconds())
 			break
-		} else if err := cmp.Or(p.ctx.Err(), records.PollError(p.s, fetches)); err != nil {
+		} else if err := cmp.Or(p.ctx.Err(), recordio.PollError(p.s, fetches)); err != nil {
 			return err
 		}
 		fetches.EachRecord(func(r *kgo.Record) {

@@ -17,9 +17,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
-	"github.com/karstlog/karst/cmd/kctl/internal/bench"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/records"
+	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/tick"
 )
@@ -198,7 +198,7 @@ func (p *producerPerf) clientOptions(props map[string]string) ([]kgo.Opt, error)
 		return nil, exit.Usagef("transactions need acks=all")
 	}
 	p.txnDuration = cmp.Or(p.txnDuration, 3*time.Second)
-	codec, err := records.CompressionCodec(cmp.Or(props["compression.type"], "none"))
+	codec, err := recordio.CompressionCodec(cmp.Or(props["compression.type"], "none"))
 	return []kgo.Opt{kgo.TransactionalID(cmp.Or(id, "performance-producer-"+rand.Text())), kgo.ProducerBatchCompression(codec)}, err
 }
 
@@ -263,7 +263,7 @@ type sendStats struct {
 	first, last time.Time
 	bytes       int64
 	waited      time.Duration
-	latency     bench.Histogram
+	latency     histogram.Histogram
 }
 
 func (s *sendStats) add(sent, acked time.Time, size int) {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/node/settings"
 )
 
@@ -36,7 +36,7 @@ func serverStart(a *aliasCall) error {
 	if len(a.operands) != 1 {
 		return exit.Usagef("USAGE: kafka-server-start [-daemon] server.properties [--override property=value]*")
 	}
-	loaded, err := servecmd.LoadBroker(a.s, settings.Options{
+	loaded, err := launch.LoadBroker(a.s, settings.Options{
 		File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), AsKafka: true,
 	})
 	if err != nil {
@@ -52,7 +52,7 @@ func serverStart(a *aliasCall) error {
 	} else {
 		defer unregister()
 	}
-	return servecmd.RunBroker(a.ctx, a.s, loaded, true)
+	return launch.RunBroker(a.ctx, a.s, loaded, true)
 }
 
 // startDaemon runs the same call without -daemon in a session of its own.
@@ -70,7 +70,7 @@ func startDaemon(a *aliasCall) error {
 		return err
 	}
 	defer out.Close()
-	cmd := exec.Cmd{Path: program, Args: []string{a.tool.name, a.operands[0]}, Stdout: out, Stderr: out, SysProcAttr: servecmd.Detached()}
+	cmd := exec.Cmd{Path: program, Args: []string{a.tool.name, a.operands[0]}, Stdout: out, Stderr: out, SysProcAttr: launch.Detached()}
 	for _, setting := range a.values["override"] {
 		cmd.Args = append(cmd.Args, "--override", setting)
 	}
@@ -95,7 +95,7 @@ func registerServer(nodeID int32) (unregister func(), err error) {
 		_ = f.Close()
 	}
 	_ = f.Chmod(0o644 | os.ModeSticky) // systemd-tmpfiles spares sticky files; not every system allows the bit
-	if err := servecmd.HoldLock(f); err != nil {
+	if err := launch.HoldLock(f); err != nil {
 		unregister()
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func serverStop(a *aliasCall) error {
 	}
 	var results []error
 	for _, name := range locks {
-		if pid, held := servecmd.LockHolder(name); held {
+		if pid, held := launch.LockHolder(name); held {
 			results = append(results, terminate(pid))
 		}
 	}

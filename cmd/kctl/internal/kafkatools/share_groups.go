@@ -3,17 +3,17 @@ package kafkatools
 import (
 	"fmt"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func shareGroupsAlias() Alias {
-	tool := groupTool{kind: groupcmd.Share, offsets: describeShareOffsets, members: describeShareMembers}
+	tool := groupTool{kind: groupops.Share, offsets: describeShareOffsets, members: describeShareMembers}
 	return tool.alias(topicOptions,
 		"kctl kafka-share-groups --bootstrap-server localhost:9092 --describe --group jobs",
 		"kctl kafka-share-groups --bootstrap-server localhost:9092 --group jobs --topic orders --reset-offsets --to-earliest --execute")
 }
 
-func describeShareOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
+func describeShareOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	if len(g.Partitions) == 0 {
 		a.print("\nShare group '%s' has no offset information.", g.ID)
 		return
@@ -29,7 +29,7 @@ func describeShareOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
 	printGroupTable(a, verboseOnly(a, lines, "LEADER-EPOCH"))
 }
 
-func describeShareMembers(a *aliasCall, g *groupcmd.ConsumerGroup) {
+func describeShareMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 	lines := [][]string{{"GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID", "#PARTITIONS", "MEMBER-EPOCH", "ASSIGNMENT"}}
 	for _, m := range g.Members {
 		lines = append(lines, []string{g.ID, m.ID, "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)), dash(m.Epoch), assignmentText(m.Topics)})

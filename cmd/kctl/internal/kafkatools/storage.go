@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
@@ -60,7 +60,7 @@ func storageTool(a *aliasCall) error {
 	case !a.has("config"):
 		return exit.Usagef("argument --config/-c is required")
 	}
-	loaded, err := servecmd.LoadBroker(a.s, settings.Options{File: a.value("config"), Environ: os.Environ(), AsKafka: true})
+	loaded, err := launch.LoadBroker(a.s, settings.Options{File: a.value("config"), Environ: os.Environ(), AsKafka: true})
 	if err != nil {
 		return err
 	}

@@ -10,11 +10,11 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func streamsGroupsAlias() Alias {
-	tool := groupTool{kind: groupcmd.Streams, assignor: "ASSIGNOR", offsets: describeStreamsOffsets, members: describeStreamsMembers}
+	tool := groupTool{kind: groupops.Streams, assignor: "ASSIGNOR", offsets: describeStreamsOffsets, members: describeStreamsMembers}
 	return tool.alias([]aliasOption{
 		{"input-topic", valueOption, "`TOPIC[:P,P]`; repeatable"},
 		{"all-input-topics", switchOption, "all source topics of the topology"},
@@ -35,7 +35,7 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *adm
 	if len(names) == 0 {
 		return nil
 	}
-	groups, err := groupcmd.DescribeGroups(ctx, l, names)
+	groups, err := groupops.DescribeGroups(ctx, l.Ops(), names)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func chosenInternalTopics(a *aliasCall, action string, internal []string) ([]str
 	return named, nil
 }
 
-func describeStreamsOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
+func describeStreamsOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"}}
 	for _, p := range g.Partitions {
 		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), dash(p.Committed), leaderEpoch(p), dash(p.End), dash(p.Lag)})
@@ -96,12 +96,12 @@ func describeStreamsOffsets(a *aliasCall, g *groupcmd.ConsumerGroup) {
 	printGroupTable(a, verboseOnly(a, lines, "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET"))
 }
 
-func describeStreamsMembers(a *aliasCall, g *groupcmd.ConsumerGroup) {
+func describeStreamsMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 	lines := [][]string{{
 		"GROUP", "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH", "MEMBER", "MEMBER-PROTOCOL", "MEMBER-EPOCH", "PROCESS", "CLIENT-ID", "ASSIGNMENTS",
 	}}
 	for _, m := range g.Members {
-		thread := cmp.Or(m.Thread, &groupcmd.Thread{}) // the group may have become a classic one
+		thread := cmp.Or(m.Thread, &groupops.Thread{}) // the group may have become a classic one
 		tasks := tasksText("", thread.Tasks)
 		if a.has("verbose") {
 			tasks += tasksText("TARGET-", thread.Target)
@@ -114,9 +114,9 @@ func describeStreamsMembers(a *aliasCall, g *groupcmd.ConsumerGroup) {
 }
 
 // tasksText is "ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; ".
-func tasksText(prefix string, t groupcmd.Tasks) string {
+func tasksText(prefix string, t groupops.Tasks) string {
 	var b strings.Builder
-	for i, tasks := range []groupcmd.Partitions{t.Active, t.Standby, t.Warmup} {
+	for i, tasks := range []groupops.Partitions{t.Active, t.Standby, t.Warmup} {
 		if len(tasks) > 0 {
 			b.WriteString(prefix + []string{"ACTIVE: ", "STANDBY: ", "WARMUP: "}[i])
 		}

@@ -13,7 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
+	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
 func streamsResetAlias() Alias {
@@ -85,7 +86,7 @@ func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
 	}
 	missing := r.show(moves)
 	if !dryRun {
-		if err := groupcmd.CommitMoves(ctx, l, moves); err != nil {
+		if err := groupops.CommitMoves(ctx, l.Ops(), moves); err != nil {
 			return err
 		}
 	}
@@ -128,7 +129,7 @@ func (r *streamsReset) internalTopics() ([]string, error) {
 }
 
 // plan finds the new offsets of the input and intermediate topics that exist.
-func (r *streamsReset) plan(ctx context.Context, l *admin.Client) (moves []groupcmd.OffsetMove, err error) {
+func (r *streamsReset) plan(ctx context.Context, l *admin.Client) (moves []groupops.OffsetMove, err error) {
 	target := "start"
 	if slices.ContainsFunc([]string{"to-latest", "to-offset", "to-datetime", "by-duration", "shift-by", "from-file"}, r.has) {
 		if target, err = resetTarget(r.aliasCall); err != nil {
@@ -147,7 +148,7 @@ func (r *streamsReset) plan(ctx context.Context, l *admin.Client) (moves []group
 	return append(moves, skips...), err
 }
 
-func (r *streamsReset) planTopics(ctx context.Context, l *admin.Client, topics []string, target string) ([]groupcmd.OffsetMove, error) {
+func (r *streamsReset) planTopics(ctx context.Context, l *admin.Client, topics []string, target string) ([]groupops.OffsetMove, error) {
 	only := map[string][]int32{}
 	for _, t := range topics {
 		if r.topics.Has(t) {
@@ -157,21 +158,21 @@ func (r *streamsReset) planTopics(ctx context.Context, l *admin.Client, topics [
 	if len(only) == 0 { // an empty selection would mean all topics
 		return nil, nil
 	}
-	return groupcmd.PlanReset(ctx, l, groupcmd.Reset{Group: r.app, Target: target, Only: only, AllowNew: true})
+	return groupops.PlanReset(ctx, l.Ops(), groupops.Reset{Group: r.app, Target: target, Only: only, AllowNew: true})
 }
 
-func (r *streamsReset) planFromFile(ctx context.Context, l *admin.Client) ([]groupcmd.OffsetMove, error) {
-	file, err := groupcmd.ReadOffsets(r.s, r.value("from-file"))
+func (r *streamsReset) planFromFile(ctx context.Context, l *admin.Client) ([]groupops.OffsetMove, error) {
+	file, err := offsetsfile.Read(r.s, r.value("from-file"))
 	if err != nil {
 		return nil, err
 	}
-	moves, err := groupcmd.PlanImport(ctx, l, file, []string{r.app})
-	return slices.DeleteFunc(moves, func(m groupcmd.OffsetMove) bool { return !slices.Contains(r.input, m.Topic) }), err
+	moves, err := groupops.PlanImport(ctx, l.Ops(), file, []string{r.app})
+	return slices.DeleteFunc(moves, func(m groupops.OffsetMove) bool { return !slices.Contains(r.input, m.Topic) }), err
 }
 
 // removeMembers refuses a group with members, or removes them with --force.
 func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error {
-	groups, err := groupcmd.DescribeGroups(ctx, l, []string{r.app})
+	groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{r.app})
 	switch {
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return nil
@@ -186,7 +187,7 @@ func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error
 		return nil
 	}
 	if groups[0].Topology != nil {
-		return groupcmd.RemoveThreads(ctx, l, &groups[0])
+		return groupops.RemoveThreads(ctx, l.Ops(), &groups[0])
 	}
 	req := kmsg.NewPtrLeaveGroupRequest()
 	req.Group = r.app
@@ -201,7 +202,7 @@ func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error
 }
 
 // show prints the plan and returns the named topics that do not exist.
-func (r *streamsReset) show(moves []groupcmd.OffsetMove) (missing []string) {
+func (r *streamsReset) show(moves []groupops.OffsetMove) (missing []string) {
 	if len(r.input)+len(r.through) == 0 {
 		r.print("No input or intermediate topics specified. Skipping seek.")
 	}

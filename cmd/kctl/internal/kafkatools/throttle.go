@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
-	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 // The settings that slow a reassignment down (KIP-73): brokers have rates, topics say which replicas they are for.
@@ -29,8 +29,8 @@ const (
 type copying struct{ from, to []int32 }
 
 // setThrottles throttles new and running reassignments, and moves between log directories. A negative rate sets no limit.
-func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map[admin.TopicPartition]copying,
-	dirs map[partitioncmd.ReplicaPlace]string,
+func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map[ops.TopicPartition]copying,
+	dirs map[partitionops.ReplicaPlace]string,
 ) error {
 	const between, within = "throttle", "replica-alter-log-dirs-throttle"
 	for _, option := range []string{between, within} {
@@ -48,7 +48,7 @@ func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map
 		if option == within {
 			changes, what = dirThrottleSettings(dirs, int64(rate)), "replica-alter-dir"
 		}
-		if _, err := configcmd.AlterConfigs(ctx, l, changes, configcmd.AlterOptions{}); err != nil {
+		if _, err := ops.AlterConfigs(ctx, l.Ops(), changes, ops.AlterOptions{}); err != nil {
 			return err
 		}
 		a.print("The %s throttle limit was set to %d B/s", what, rate)
@@ -57,44 +57,44 @@ func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving map
 }
 
 // dirThrottleSettings returns the config changes that throttle moves between log directories.
-func dirThrottleSettings(dirs map[partitioncmd.ReplicaPlace]string, rate int64) []configcmd.Alteration {
+func dirThrottleSettings(dirs map[partitionops.ReplicaPlace]string, rate int64) []ops.Alteration {
 	brokers := map[int32]bool{}
 	for r := range dirs {
 		brokers[r.Broker] = true
 	}
 	value := fmt.Sprint(rate)
-	var out []configcmd.Alteration
+	var out []ops.Alteration
 	for _, id := range slices.Sorted(maps.Keys(brokers)) {
-		r := admin.Resource{Kind: kmsg.ConfigResourceTypeBroker, Name: fmt.Sprint(id)}
-		out = append(out, configcmd.Alteration{Resource: r, Key: dirsThrottleRate, To: &value, Op: kmsg.IncrementalAlterConfigOpSet})
+		r := ops.Resource{Kind: kmsg.ConfigResourceTypeBroker, Name: fmt.Sprint(id)}
+		out = append(out, ops.Alteration{Resource: r, Key: dirsThrottleRate, To: &value, Op: kmsg.IncrementalAlterConfigOpSet})
 	}
 	return out
 }
 
 // copies returns the sources and destinations of running and planned moves.
-func copies(running map[admin.TopicPartition]kadm.ListPartitionReassignmentsResponse,
-	moves []partitioncmd.ReplicaMove,
-) map[admin.TopicPartition]copying {
-	out := map[admin.TopicPartition]copying{}
+func copies(running map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse,
+	moves []partitionops.ReplicaMove,
+) map[ops.TopicPartition]copying {
+	out := map[ops.TopicPartition]copying{}
 	for tp, r := range running {
-		out[tp] = copying{partitioncmd.Without(r.Replicas, r.AddingReplicas), r.AddingReplicas}
+		out[tp] = copying{partitionops.Without(r.Replicas, r.AddingReplicas), r.AddingReplicas}
 	}
 	for _, m := range moves {
 		c, moving := out[m.TopicPartition]
 		if !moving {
 			c.from = m.From
 		}
-		c.to = partitioncmd.Without(slices.Concat(c.to, m.To), c.from)
+		c.to = partitionops.Without(slices.Concat(c.to, m.To), c.from)
 		out[m.TopicPartition] = c
 	}
 	return out
 }
 
 // throttleSettings returns the config changes that throttle replication to a rate.
-func throttleSettings(all map[admin.TopicPartition]copying, rate int64) []configcmd.Alteration {
+func throttleSettings(all map[ops.TopicPartition]copying, rate int64) []ops.Alteration {
 	brokers := map[int32]bool{}
 	leaders, followers := map[string]map[string]bool{}, map[string]map[string]bool{}
-	note := func(in map[string]map[string]bool, tp admin.TopicPartition, ids []int32) {
+	note := func(in map[string]map[string]bool, tp ops.TopicPartition, ids []int32) {
 		if in[tp.Topic] == nil {
 			in[tp.Topic] = map[string]bool{}
 		}
@@ -107,10 +107,10 @@ func throttleSettings(all map[admin.TopicPartition]copying, rate int64) []config
 		note(leaders, tp, c.from)
 		note(followers, tp, c.to)
 	}
-	var out []configcmd.Alteration
+	var out []ops.Alteration
 	set := func(kind kmsg.ConfigResourceType, name, key, value string) {
-		out = append(out, configcmd.Alteration{
-			Resource: admin.Resource{Kind: kind, Name: name}, Key: key, To: &value, Op: kmsg.IncrementalAlterConfigOpSet,
+		out = append(out, ops.Alteration{
+			Resource: ops.Resource{Kind: kind, Name: name}, Key: key, To: &value, Op: kmsg.IncrementalAlterConfigOpSet,
 		})
 	}
 	for _, topic := range slices.Sorted(maps.Keys(leaders)) {
@@ -125,7 +125,7 @@ func throttleSettings(all map[admin.TopicPartition]copying, rate int64) []config
 }
 
 // clearThrottles removes the throttles from all live brokers and from the reassignment's topics.
-func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[admin.TopicPartition][]int32) error {
+func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[ops.TopicPartition][]int32) error {
 	if a.has("preserve-throttles") {
 		return nil
 	}
@@ -133,7 +133,7 @@ func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted m
 	if err != nil {
 		return err
 	}
-	known, err := l.Topics(ctx, nil, "", true)
+	known, err := l.Topics(ctx, nil, true)
 	if err != nil {
 		return err
 	}
@@ -141,11 +141,11 @@ func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted m
 	for tp := range wanted {
 		topics[tp.Topic] = true
 	}
-	var changes []configcmd.Alteration
+	var changes []ops.Alteration
 	remove := func(kind kmsg.ConfigResourceType, name string, keys ...string) {
 		for _, key := range keys {
-			changes = append(changes, configcmd.Alteration{
-				Resource: admin.Resource{Kind: kind, Name: name}, Key: key, Op: kmsg.IncrementalAlterConfigOpDelete,
+			changes = append(changes, ops.Alteration{
+				Resource: ops.Resource{Kind: kind, Name: name}, Key: key, Op: kmsg.IncrementalAlterConfigOpDelete,
 			})
 		}
 	}
@@ -159,6 +159,6 @@ func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted m
 			remove(kmsg.ConfigResourceTypeTopic, *t.Topic, leaderThrottleReplicas, followerThrottleReplicas)
 		}
 	}
-	_, err = configcmd.AlterConfigs(ctx, l, changes, configcmd.AlterOptions{})
+	_, err = ops.AlterConfigs(ctx, l.Ops(), changes, ops.AlterOptions{})
 	return err
 }

@@ -10,9 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/securitycmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
@@ -54,11 +54,11 @@ func requiredPeriod(a *aliasCall, option string) (time.Duration, error) {
 }
 
 func createToken(ctx context.Context, a *aliasCall, l *admin.Client) (err error) {
-	req := kadm.CreateDelegationToken{Renewers: securitycmd.TokenPrincipals(a.trimmed("renewer-principal")...)}
+	req := kadm.CreateDelegationToken{Renewers: aclrules.TokenPrincipals(a.trimmed("renewer-principal")...)}
 	if req.MaxLifetime, err = requiredPeriod(a, "max-life-time-period"); err != nil {
 		return err
 	}
-	if owners := securitycmd.TokenPrincipals(a.trimmed("owner-principal")...); len(owners) > 0 {
+	if owners := aclrules.TokenPrincipals(a.trimmed("owner-principal")...); len(owners) > 0 {
 		req.Owner = &owners[0]
 	}
 	a.print("Calling create token operation with renewers :%s , max-life-time-period :%s",
@@ -94,7 +94,7 @@ func changeToken(ctx context.Context, a *aliasCall, l *admin.Client) error {
 }
 
 func describeTokens(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	owners := securitycmd.TokenPrincipals(a.trimmed("owner-principal")...)
+	owners := aclrules.TokenPrincipals(a.trimmed("owner-principal")...)
 	if len(owners) == 0 {
 		a.print("Calling describe token operation for current user.")
 	} else {
@@ -110,7 +110,7 @@ func describeTokens(ctx context.Context, a *aliasCall, l *admin.Client) error {
 }
 
 func principalList(list []kadm.Principal) string {
-	return "[" + ui.Printable(strings.Join(securitycmd.PrincipalNames(list...), ", ")) + "]"
+	return "[" + ui.Printable(strings.Join(aclrules.PrincipalNames(list...), ", ")) + "]"
 }
 
 func printTokens(a *aliasCall, tokens ...kadm.DelegationToken) {
@@ -118,7 +118,7 @@ func printTokens(a *aliasCall, tokens ...kadm.DelegationToken) {
 	date := func(t time.Time) string { return t.Local().Format(tokenDate) }
 	a.print(row, "TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE")
 	for _, t := range tokens {
-		names := securitycmd.PrincipalNames(t.Owner, t.TokenRequesterPrincipal)
+		names := aclrules.PrincipalNames(t.Owner, t.TokenRequesterPrincipal)
 		a.print(row, t.TokenID, base64.StdEncoding.EncodeToString(t.HMAC), names[0], names[1], principalList(t.Renewers),
 			date(t.IssueTimestamp), date(t.ExpiryTimestamp), date(t.MaxTimestamp))
 	}

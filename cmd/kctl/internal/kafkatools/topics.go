@@ -15,9 +15,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 func topicsAlias(*ui.Session) Alias {
@@ -162,13 +163,13 @@ func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment
 // topicsMeant returns the topics selected by --topic (an anchored regular expression) or --topic-id. With must, an empty result is an
 // error unless --if-exists is given.
 func topicsMeant(ctx context.Context, a *aliasCall, l *admin.Client, must bool) ([]kmsg.MetadataResponseTopic, error) {
-	topics, err := l.Topics(ctx, nil, "", !a.has("exclude-internal"))
+	topics, err := l.Topics(ctx, nil, !a.has("exclude-internal"))
 	if err != nil {
 		return nil, err
 	}
 	pattern, id := a.value("topic"), a.value("topic-id")
 	if id != "" {
-		topics = slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return admin.TopicID(t.TopicID) != id })
+		topics = slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return ops.TopicID(t.TopicID) != id })
 		if len(topics) == 0 && !a.has("if-exists") {
 			return nil, fmt.Errorf("TopicId '%s' does not exist as expected", id)
 		}
@@ -212,7 +213,7 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	for _, t := range topics {
 		names = append(names, *t.Topic)
 	}
-	elr, moving := l.EligibleLeaders(ctx, names), partitioncmd.KnownReassignments(ctx, l)
+	elr, moving := l.EligibleLeaders(ctx, names), partitionops.KnownReassignments(ctx, l.Ops())
 	some := a.has("under-replicated-partitions") || a.has("unavailable-partitions") || a.has("under-min-isr-partitions") ||
 		a.has("at-min-isr-partitions")
 	for _, t := range topics {
@@ -222,17 +223,17 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		if !some {
 			replicas := 0
 			if len(t.Partitions) > 0 {
-				replicas = len(partitioncmd.Without(t.Partitions[0].Replicas,
-					moving[admin.TopicPartition{Topic: *t.Topic, Partition: 0}].AddingReplicas))
+				replicas = len(partitionops.Without(t.Partitions[0].Replicas,
+					moving[ops.TopicPartition{Topic: *t.Topic, Partition: 0}].AddingReplicas))
 			}
-			a.print("Topic: %s\tTopicId: %s\tPartitionCount: %d\tReplicationFactor: %d\tConfigs: %s", *t.Topic, admin.TopicID(t.TopicID),
+			a.print("Topic: %s\tTopicId: %s\tPartitionCount: %d\tReplicationFactor: %d\tConfigs: %s", *t.Topic, ops.TopicID(t.TopicID),
 				len(t.Partitions), replicas, strings.Join(own[*t.Topic], ","))
 		}
 		if a.has("topics-with-overrides") {
 			continue
 		}
 		for _, p := range t.Partitions {
-			move, isMoving := moving[admin.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]
+			move, isMoving := moving[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]
 			if some && !wantsPartition(a, p, move.AddingReplicas, minISR[*t.Topic]) {
 				continue
 			}
@@ -242,7 +243,7 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 			}
 			eligible := "N/A"
 			if elr != nil {
-				eligible = output.JoinInts(elr[admin.TopicPartition{Topic: *t.Topic, Partition: p.Partition}])
+				eligible = output.JoinInts(elr[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}])
 			}
 			isr := output.JoinInts(p.ISR)
 			if isMoving {
@@ -260,7 +261,7 @@ func wantsPartition(a *aliasCall, p kmsg.MetadataResponseTopicPartition, adding 
 	live := len(p.Replicas) - len(p.OfflineReplicas)
 	switch {
 	case a.has("under-replicated-partitions"):
-		return len(p.ISR) < len(partitioncmd.Without(p.Replicas, adding))
+		return len(p.ISR) < len(partitionops.Without(p.Replicas, adding))
 	case a.has("unavailable-partitions"):
 		return p.Leader < 0 || live == 0
 	case a.has("under-min-isr-partitions"):
@@ -275,7 +276,7 @@ func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.Metadata
 ) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, t := range topics {
-		req.Resources = append(req.Resources, admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
+		req.Resources = append(req.Resources, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
 	}
 	resp, err := req.RequestWith(ctx, l.Kafka)
 	if err != nil {

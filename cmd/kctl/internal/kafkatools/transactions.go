@@ -3,7 +3,6 @@ package kafkatools
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,12 +11,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
-	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/txnops"
 )
 
 func transactionsAlias() Alias {
@@ -111,9 +110,9 @@ func numberOrNone(n int64) string {
 }
 
 // namedPartition reads --topic and --partition.
-func namedPartition(a *aliasCall) (admin.TopicPartition, error) {
+func namedPartition(a *aliasCall) (ops.TopicPartition, error) {
 	p, err := required[int32](a, "partition")
-	return admin.TopicPartition{Topic: a.value("topic"), Partition: p}, cmp.Or(a.need("topic"), err)
+	return ops.TopicPartition{Topic: a.value("topic"), Partition: p}, cmp.Or(a.need("topic"), err)
 }
 
 func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error {
@@ -121,7 +120,7 @@ func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error
 	if err != nil {
 		return err
 	}
-	found, err := txncmd.DescribeProducers(ctx, l, []string{at.Topic}, []int{int(at.Partition)})
+	found, err := txnops.DescribeProducers(ctx, l.Ops(), []string{at.Topic}, []int{int(at.Partition)})
 	if err != nil {
 		return err
 	}
@@ -151,9 +150,9 @@ func findHanging(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		return err
 	}
 	topics, err := l.Admin.ListTopicsWithInternal(ctx, a.values["topic"]...)
-	var found []txncmd.Producer
+	var found []txnops.Producer
 	if err == nil && len(topics) > 0 {
-		found, err = txncmd.FindHanging(ctx, l, topics.Names())
+		found, err = txnops.FindHanging(ctx, l.Ops(), topics.Names())
 	}
 	if err != nil {
 		return err
@@ -188,7 +187,7 @@ func abortTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error 
 }
 
 // producerToAbort takes the producer from the command line, or finds the one whose transaction begins at --start-offset.
-func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client, at admin.TopicPartition) (p kadm.DescribedProducer, err error) {
+func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client, at ops.TopicPartition) (p kadm.DescribedProducer, err error) {
 	if a.has("producer-id") && !a.has("start-offset") {
 		var errEpoch, errCoordinator error
 		p.ProducerID, err = required[int64](a, "producer-id")
@@ -200,8 +199,8 @@ func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client, at admi
 	if err != nil {
 		return p, err
 	}
-	found, err := txncmd.DescribeProducers(ctx, l, []string{at.Topic}, []int{int(at.Partition)})
-	if i := slices.IndexFunc(found, func(p txncmd.Producer) bool { return p.Open() && p.CurrentTxnStartOffset == start }); i >= 0 {
+	found, err := txnops.DescribeProducers(ctx, l.Ops(), []string{at.Topic}, []int{int(at.Partition)})
+	if i := slices.IndexFunc(found, func(p txnops.Producer) bool { return p.Open() && p.CurrentTxnStartOffset == start }); i >= 0 {
 		return found[i].DescribedProducer, nil
 	}
 	return p, cmp.Or(err,
@@ -212,8 +211,9 @@ func terminateTransaction(ctx context.Context, a *aliasCall, l *admin.Client) er
 	if err := a.need("transactional-id"); err != nil {
 		return err
 	}
-	flags := flag.NewFlagSet(a.tool.name, flag.ContinueOnError)
-	flags.Bool("yes", true, "") // Kafka's tool does not ask
-	_, err := txncmd.FenceTxn(ctx, a.s, cli.NewContext(cli.NewApp(), flags, nil), l, a.value("transactional-id"))
-	return err
+	found, err := txnops.Describe(ctx, l.Ops(), []string{a.value("transactional-id")})
+	if err != nil {
+		return err
+	}
+	return txnops.Fence(ctx, l.Ops(), found[0])
 }

@@ -4,7 +4,7 @@ const javaShareClient = "it is a Java client; run it from a distribution of Apac
 
 // unservedTools are the rest of Kafka's bin directory, with the reason and the alternative.
 var unservedTools = map[string]string{
-	"kafka-client-metrics":             "Karst collects no metrics from clients",
+	"kafka-client-metrics":             "use `kctl config set client-metrics NAME`",
 	"kafka-console-share-consumer":     javaShareClient,
 	"kafka-jmx":                        "Karst has no JMX; read /metrics on a broker's HTTP port",
 	"kafka-metadata-shell":             "Karst's metadata log is not in Kafka's format; use `kctl cluster status` and `kctl topic describe`",

@@ -2,21 +2,14 @@ package output
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // JoinInts writes broker ids: 1,2,3.
-func JoinInts(ids []int32) string {
-	var parts []string
-	for _, id := range ids {
-		parts = append(parts, strconv.Itoa(int(id)))
-	}
-	return strings.Join(parts, ",")
-}
+func JoinInts(ids []int32) string { return humanize.IDs(ids) }
 
 func OrEmpty(s *string) string {
 	if s == nil {

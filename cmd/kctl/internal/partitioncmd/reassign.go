@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -15,25 +14,26 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
-func replicaMoveColumns() []output.Column[ReplicaMove] {
-	return []output.Column[ReplicaMove]{
-		{Key: "topic", Doc: "the topic", Value: func(m ReplicaMove) any { return m.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(m ReplicaMove) any { return m.Partition }},
+func replicaMoveColumns() []output.Column[partitionops.ReplicaMove] {
+	return []output.Column[partitionops.ReplicaMove]{
+		{Key: "topic", Doc: "the topic", Value: func(m partitionops.ReplicaMove) any { return m.Topic }},
+		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(m partitionops.ReplicaMove) any { return m.Partition }},
 		{
-			Key: "from", Doc: "replicas before, the preferred leader first", Value: func(m ReplicaMove) any { return output.NotNil(m.From) },
-			Text: func(m ReplicaMove) string { return output.JoinInts(m.From) },
+			Key: "from", Doc: "replicas before, the preferred leader first", Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.From) },
+			Text: func(m partitionops.ReplicaMove) string { return output.JoinInts(m.From) },
 		},
 		{
-			Key: "to", Doc: "replicas after", Value: func(m ReplicaMove) any { return output.NotNil(m.To) },
-			Text: func(m ReplicaMove) string { return output.JoinInts(m.To) },
+			Key: "to", Doc: "replicas after", Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.To) },
+			Text: func(m partitionops.ReplicaMove) string { return output.JoinInts(m.To) },
 		},
 		{
-			Key: "copied_to", Doc: "brokers that must copy the partition", Value: func(m ReplicaMove) any { return output.NotNil(m.moved()) },
-			Text: func(m ReplicaMove) string { return output.JoinInts(m.moved()) },
+			Key: "copied_to", Doc: "brokers that must copy the partition", Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.Moved()) },
+			Text: func(m partitionops.ReplicaMove) string { return output.JoinInts(m.Moved()) },
 		},
-		{Key: "status", Doc: "planned, started, done, running, cancelled, failed", Value: func(m ReplicaMove) any { return m.status }},
+		{Key: "status", Doc: "planned, started, done, running, cancelled, failed", Value: func(m partitionops.ReplicaMove) any { return m.Status }},
 	}
 }
 
@@ -99,7 +99,7 @@ func checkReassign(c *cli.Context) error {
 	return nil
 }
 
-func partitionReassign(s *ui.Session, c *cli.Context) ([]ReplicaMove, error) {
+func partitionReassign(s *ui.Session, c *cli.Context) ([]partitionops.ReplicaMove, error) {
 	if err := cmp.Or(checkReassign(c), cmdline.CheckDryRun(c)); err != nil {
 		return nil, err
 	}
@@ -122,17 +122,17 @@ func partitionReassign(s *ui.Session, c *cli.Context) ([]ReplicaMove, error) {
 	return carryOut(ctx, l, c, moves)
 }
 
-func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context, only map[string][]int32) ([]ReplicaMove, error) {
-	if _, err := ChosenPartitions(ctx, l, only); err != nil { // a mistyped name must not read as "nothing is moving"
+func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context, only map[string][]int32) ([]partitionops.ReplicaMove, error) {
+	if _, err := partitionops.ChosenPartitions(ctx, l.Ops(), only); err != nil { // a mistyped name must not read as "nothing is moving"
 		return nil, err
 	}
-	moves, err := runningMoves(ctx, l, only)
+	moves, err := partitionops.RunningMoves(ctx, l.Ops(), only)
 	switch {
 	case err != nil:
 	case len(moves) == 0:
 		l.Session.Say("no reassignment is running")
 	case c.Bool("cancel") && c.Bool("yes"):
-		err = CancelMoves(ctx, l, moves)
+		err = partitionops.CancelMoves(ctx, l.Ops(), moves)
 	case c.Bool("cancel"):
 		l.Session.Say("dry run: nothing changed; add --yes to cancel these")
 	case c.Bool("wait"):
@@ -141,24 +141,7 @@ func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context, only map
 	return moves, err
 }
 
-// runningMoves are the reassignments that run, of the partitions in only unless that is empty.
-func runningMoves(ctx context.Context, l *admin.Client, only map[string][]int32) ([]ReplicaMove, error) {
-	running, err := ListReassignments(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	var out []ReplicaMove
-	for tp, r := range running {
-		if wanted, named := only[tp.Topic]; len(only) > 0 && (!named || len(wanted) > 0 && !slices.Contains(wanted, tp.Partition)) {
-			continue
-		}
-		out = append(out, ReplicaMove{tp, Without(r.Replicas, r.AddingReplicas), Without(r.Replicas, r.RemovingReplicas), "running"})
-	}
-	slices.SortFunc(out, func(a, b ReplicaMove) int { return a.Compare(b.TopicPartition) })
-	return out, nil
-}
-
-func planReassign(ctx context.Context, l *admin.Client, c *cli.Context, only map[string][]int32) ([]ReplicaMove, error) {
+func planReassign(ctx context.Context, l *admin.Client, c *cli.Context, only map[string][]int32) ([]partitionops.ReplicaMove, error) {
 	if file := c.String("file"); file != "" {
 		return movesOfFile(ctx, l, file)
 	}
@@ -166,99 +149,64 @@ func planReassign(ctx context.Context, l *admin.Client, c *cli.Context, only map
 	if err != nil {
 		return nil, exit.Usagef("--to %s: want broker ids such as 2,3,4", c.String("to"))
 	}
-	brokers, err := BrokerPlaces(ctx, l)
+	brokers, err := partitionops.BrokerPlaces(ctx, l.Ops())
 	if err != nil {
 		return nil, err
 	}
 	allowed := func(b int32) bool {
 		return (len(to) == 0 || slices.Contains(to, b)) && (!c.IsSet("away-from") || b != int32(c.Int("away-from"))) &&
-			slices.ContainsFunc(brokers, func(p BrokerPlace) bool { return p.ID == b })
+			slices.ContainsFunc(brokers, func(p partitionops.BrokerPlace) bool { return p.ID == b })
 	}
 	for _, b := range to {
-		if !slices.ContainsFunc(brokers, func(p BrokerPlace) bool { return p.ID == b }) {
+		if !slices.ContainsFunc(brokers, func(p partitionops.BrokerPlace) bool { return p.ID == b }) {
 			return nil, &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("there is no live broker %d", b)}
 		}
 	}
-	all, err := PartitionRows(ctx, l, nil, true)
+	all, err := partitionops.PartitionRows(ctx, l.Ops(), nil, true)
 	if err != nil {
 		return nil, err
 	}
-	chosen, err := ChosenPartitions(ctx, l, only)
+	chosen, err := partitionops.ChosenPartitions(ctx, l.Ops(), only)
 	if err != nil {
 		return nil, err
 	}
-	current := rowsByPlace(all)
+	current := partitionops.RowsByPlace(all)
 	for i, r := range chosen {
 		if now, ok := current[r.TopicPartition]; ok {
 			chosen[i] = now
 		}
 	}
-	return planMoves(NewPlanner(brokers, AfterMoves(all)), chosen, allowed, c.Int("replication-factor"))
+	return partitionops.PlanMoves(partitionops.NewPlanner(brokers, partitionops.AfterMoves(all)), chosen, allowed, c.Int("replication-factor"))
 }
 
-// planMoves places each partition; size 0 keeps the number of replicas.
-func planMoves(p *Planner, chosen []PartitionRow, allowed func(int32) bool, size int) ([]ReplicaMove, error) {
-	var moves []ReplicaMove
-	for _, r := range chosen {
-		want := cmp.Or(size, len(r.Target()))
-		to := p.Place(PartitionRow{Replicas: r.Target()}, allowed, want)
-		if len(to) < want {
-			return nil, &exit.Error{
-				Status: exit.Precondition, Text: fmt.Sprintf("%s-%d: %d replicas do not fit on %d brokers", r.Topic, r.Partition, want, len(to)),
-				Advice: "allow more brokers, or fewer replicas with -r",
-			}
-		}
-		moves = appendMove(moves, r, to)
-	}
-	return moves, nil
-}
-
-// AfterMoves returns the partitions as they will be when the running reassignments are complete. Plans start from there.
-func AfterMoves(rows []PartitionRow) []PartitionRow {
-	out := make([]PartitionRow, len(rows))
-	for i, r := range rows {
-		out[i] = PartitionRow{TopicPartition: r.TopicPartition, Replicas: r.Target()}
-	}
-	return out
-}
-
-// appendMove adds a move unless the partition is already there. One that is still on its way is added, so that a repeated
-// command waits for it.
-func appendMove(moves []ReplicaMove, r PartitionRow, to []int32) []ReplicaMove {
-	if !r.moving() && slices.Equal(to, r.Replicas) {
-		return moves
-	}
-	return append(moves, ReplicaMove{r.TopicPartition, r.Origin(), to, "planned"})
-}
-
-func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]ReplicaMove, error) {
-	var f ReassignmentFile
+func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partitionops.ReplicaMove, error) {
+	var f partitionops.ReassignmentFile
 	if err := ui.ReadJSONFile(l.Session, file, &f); err != nil {
 		return nil, err
 	}
 	plan := f.Plan()
-	rows, err := CheckPlan(ctx, l, plan)
+	rows, err := partitionops.CheckPlan(ctx, l.Ops(), plan)
 	if err != nil {
 		return nil, exit.About(ui.InputName(file), err)
 	}
 	if len(plan.Dirs) > 0 {
 		return nil, exit.Usagef("%s chooses log directories, which kctl kafka-reassign-partitions --execute moves replicas to", file)
 	}
-	var moves []ReplicaMove
+	var moves []partitionops.ReplicaMove
 	for _, r := range rows {
-		moves = appendMove(moves, r, plan.Replicas[r.TopicPartition])
+		moves = partitionops.AppendMove(moves, r, plan.Replicas[r.TopicPartition])
 	}
 	return moves, nil
 }
 
 // carryOut starts the moves with --yes, else says what they would be.
-func carryOut(ctx context.Context, l *admin.Client, c *cli.Context, moves []ReplicaMove) ([]ReplicaMove, error) {
+func carryOut(ctx context.Context, l *admin.Client, c *cli.Context, moves []partitionops.ReplicaMove) ([]partitionops.ReplicaMove, error) {
 	if len(moves) == 0 {
 		l.Session.Say("nothing to move")
 		return nil, nil
 	}
 	if c.Bool("yes") {
-		err := StartMoves(ctx, l, moves)
+		err := partitionops.StartMoves(ctx, l.Ops(), moves)
 		if err == nil && c.Bool("wait") {
 			err = waitForMoves(ctx, l, moves)
 		}
@@ -286,7 +234,7 @@ func partitionRebalanceCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func partitionRebalance(s *ui.Session, c *cli.Context) ([]ReplicaMove, error) {
+func partitionRebalance(s *ui.Session, c *cli.Context) ([]partitionops.ReplicaMove, error) {
 	if err := cmp.Or(cmdline.NeedArgs(c, 0, 0, ""), cmdline.CheckDryRun(c)); err != nil {
 		return nil, err
 	}
@@ -295,33 +243,30 @@ func partitionRebalance(s *ui.Session, c *cli.Context) ([]ReplicaMove, error) {
 		return nil, err
 	}
 	defer closeClient()
-	brokers, err := BrokerPlaces(ctx, l)
+	brokers, err := partitionops.BrokerPlaces(ctx, l.Ops())
 	if err != nil {
 		return nil, err
 	}
-	before, err := PartitionRows(ctx, l, nil, true)
+	before, err := partitionops.PartitionRows(ctx, l.Ops(), nil, true)
 	if err != nil {
 		return nil, err
 	}
-	after := AfterMoves(before)
-	p := NewPlanner(brokers, after)
-	was := p.balance()
-	p.even(after)
-	var moves []ReplicaMove
+	after := partitionops.AfterMoves(before)
+	p := partitionops.NewPlanner(brokers, after)
+	was := p.Balance()
+	p.Even(after)
+	var moves []partitionops.ReplicaMove
 	for i := range after {
-		moves = appendMove(moves, before[i], after[i].Replicas)
+		moves = partitionops.AppendMove(moves, before[i], after[i].Replicas)
 	}
 	if len(moves) > 0 {
-		s.Say("%s -> %s", was, p.balance())
+		s.Say("%s -> %s", was, p.Balance())
 	}
 	return carryOut(ctx, l, c, moves)
 }
 
-// balance is "replicas 52/31/39, leaders 10/20/11" by broker.
-func (p *Planner) balance() string {
-	var replicas, leaders []string
-	for _, b := range p.brokers {
-		replicas, leaders = append(replicas, fmt.Sprint(p.replicas[b.ID])), append(leaders, fmt.Sprint(p.leaders[b.ID]))
-	}
-	return "replicas " + strings.Join(replicas, "/") + ", leaders " + strings.Join(leaders, "/")
+func waitForMoves(ctx context.Context, l *admin.Client, moves []partitionops.ReplicaMove) error {
+	return partitionops.WaitForMoves(ctx, l.Ops(), moves, func(left int) {
+		l.Session.Say("%d of %d partitions are still moving", left, len(moves))
+	})
 }

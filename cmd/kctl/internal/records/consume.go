@@ -18,8 +18,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func ConsumeCommand(s *ui.Session) *cli.Command {
@@ -30,7 +32,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("Without -s, -n, --tail or --follow: on a terminal the last 10 records, otherwise everything that is "+
 			"there now. It ends at the end, but "+
 			"with --follow it goes on, and with -n it waits for that many records unless --exit is given.\n\n"+
-			"Positions (-s, -e): "+admin.PositionGrammar+". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
+			"Positions (-s, -e): "+ops.PositionGrammar+". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
 			"What -o jsonl writes, produce --input jsonl reads back byte for byte. On a terminal, control characters in records are shown escaped.",
 			"kctl consume orders -s @-2h -f '%d{rfc3339} %p/%o %k %v'",
@@ -76,7 +78,7 @@ func indentJSON(compact []byte) []byte {
 type consumption struct {
 	topics     []string
 	regex      string
-	start, end *admin.Position
+	start, end *ops.Position
 	num, tail  int // records; 0: no limit
 	partitions []int32
 	follow     bool // no end
@@ -95,10 +97,10 @@ func parseConsumption(s *ui.Session, c *cli.Context) (q consumption, err error) 
 	}
 	for _, p := range []struct {
 		flag string
-		to   **admin.Position
+		to   **ops.Position
 	}{{"start", &q.start}, {"end", &q.end}} {
 		if c.IsSet(p.flag) {
-			pos, err := admin.ParsePosition(c.String(p.flag))
+			pos, err := ops.ParsePosition(c.String(p.flag))
 			if err != nil {
 				return q, err
 			}
@@ -147,28 +149,17 @@ func (q *consumption) decideEnds(c *cli.Context, terminal bool) error {
 	if q.start == nil && q.tail == 0 {
 		switch {
 		case follow:
-			q.start = &admin.Position{Kind: admin.AtEnd}
+			q.start = &ops.Position{Kind: ops.AtEnd}
 		case terminal && q.num == 0 && q.end == nil:
 			q.tail, q.implied = 10, true
 		default:
-			q.start = &admin.Position{Kind: admin.AtStart}
+			q.start = &ops.Position{Kind: ops.AtStart}
 		}
 	}
 	if q.end == nil && !q.follow {
-		q.end = &admin.Position{Kind: admin.AtEnd}
+		q.end = &ops.Position{Kind: ops.AtEnd}
 	}
 	return nil
-}
-
-func IsolationLevel(c *cli.Context, p *admin.Properties) (kgo.IsolationLevel, error) {
-	switch v := cmp.Or(c.String("isolation"), p.Values["isolation.level"], "read_uncommitted"); v {
-	case "read_uncommitted":
-		return kgo.ReadUncommitted(), nil
-	case "read_committed":
-		return kgo.ReadCommitted(), nil
-	default:
-		return kgo.IsolationLevel{}, exit.Usagef("--isolation %s: want read_uncommitted or read_committed", v)
-	}
 }
 
 func consume(s *ui.Session, c *cli.Context) error {
@@ -184,7 +175,7 @@ func consume(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer l.Close()
-	if q.isolation, err = IsolationLevel(c, l.Props); err != nil {
+	if q.isolation, err = recordio.IsolationLevel(c, l.Props); err != nil {
 		return err
 	}
 	spans, err := planSpans(l, c, q)
@@ -200,18 +191,18 @@ func consume(s *ui.Session, c *cli.Context) error {
 			return err
 		}
 		for i := range spans {
-			spans[i].From, spans[i].End = spans[i].Log.End, NoEnd
+			spans[i].From, spans[i].End = spans[i].Log.End, recordio.NoEnd
 		}
 	}
 	if out.full() {
 		return nil
 	}
 	hint := func() { s.Say("%s", out.waiting(spans)) }
-	return Read(c.Context, l, Reading{Spans: spans, Isolation: q.isolation, hint: hint}, out.take, s.Flush)
+	return recordio.Read(c.Context, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint}, out.take, s.Flush)
 }
 
 // noteMoreRecords says that a terminal sees the last records only.
-func noteMoreRecords(s *ui.Session, spans []Span, shown int) {
+func noteMoreRecords(s *ui.Session, spans []recordio.Span, shown int) {
 	var all int64
 	for _, sp := range spans {
 		all += sp.Log.End - sp.Log.Start
@@ -222,12 +213,12 @@ func noteMoreRecords(s *ui.Session, spans []Span, shown int) {
 }
 
 // planSpans finds out what to read of each partition.
-func planSpans(l *admin.Client, c *cli.Context, q consumption) ([]Span, error) {
+func planSpans(l *admin.Client, c *cli.Context, q consumption) ([]recordio.Span, error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
 	topics := q.topics
 	if q.regex != "" {
-		found, err := l.Topics(ctx, nil, q.regex, false)
+		found, err := l.MatchingTopics(ctx, nil, q.regex, false)
 		if err != nil {
 			return nil, err
 		}
@@ -242,11 +233,11 @@ func planSpans(l *admin.Client, c *cli.Context, q consumption) ([]Span, error) {
 	if err != nil {
 		return nil, err
 	}
-	if logs, err = admin.OfPartitions(logs, q.partitions); err != nil {
+	if logs, err = ops.OfPartitions(logs, q.partitions); err != nil {
 		return nil, err
 	}
 	noteOpenTransactions(ctx, l, q.isolation, logs)
-	starts := map[admin.TopicPartition]int64{}
+	starts := map[ops.TopicPartition]int64{}
 	if q.start != nil {
 		if starts, err = l.Resolve(ctx, *q.start, logs); err != nil {
 			return nil, err
@@ -256,8 +247,8 @@ func planSpans(l *admin.Client, c *cli.Context, q consumption) ([]Span, error) {
 			starts[g.TopicPartition] = g.Start
 		}
 	}
-	var ends map[admin.TopicPartition]int64
-	if q.end != nil && q.end.Kind != admin.AfterStart {
+	var ends map[ops.TopicPartition]int64
+	if q.end != nil && q.end.Kind != ops.AfterStart {
 		if ends, err = l.Resolve(ctx, *q.end, logs); err != nil {
 			return nil, err
 		}
@@ -266,7 +257,7 @@ func planSpans(l *admin.Client, c *cli.Context, q consumption) ([]Span, error) {
 }
 
 // noteOpenTransactions explains why read_committed stops before the end.
-func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.IsolationLevel, logs []admin.PartitionLog) {
+func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.IsolationLevel, logs []ops.PartitionLog) {
 	if isolation != kgo.ReadCommitted() || len(logs) == 0 {
 		return
 	}
@@ -287,24 +278,24 @@ func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.Is
 	}
 }
 
-func makeSpans(l *admin.Client, q consumption, logs []admin.PartitionLog, starts, ends map[admin.TopicPartition]int64) []Span {
-	var out []Span
+func makeSpans(l *admin.Client, q consumption, logs []ops.PartitionLog, starts, ends map[ops.TopicPartition]int64) []recordio.Span {
+	var out []recordio.Span
 	for _, g := range logs {
 		from, ok := starts[g.TopicPartition]
 		if !ok {
 			continue
 		}
 		if from < g.Start || from > g.End {
-			if q.start.Kind != admin.AtStart && from != 0 {
+			if q.start.Kind != ops.AtStart && from != 0 {
 				l.Session.Say("%s has offsets %d to %d; reading from %d", g, g.Start, g.End, min(max(from, g.Start), g.End))
 			}
 			from = min(max(from, g.Start), g.End)
 		}
-		sp := Span{Log: g, From: from, End: NoEnd}
+		sp := recordio.Span{Log: g, From: from, End: recordio.NoEnd}
 		if q.end != nil {
 			end, ok := ends[g.TopicPartition]
 			switch {
-			case q.end.Kind == admin.AfterStart:
+			case q.end.Kind == ops.AfterStart:
 				end = from + q.end.N
 			case !ok:
 				continue // -e named other partitions
@@ -327,7 +318,7 @@ type recordOutput struct {
 func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num }
 
 // waiting says why nothing is printed, and which flag would change that.
-func (o *recordOutput) waiting(spans []Span) string {
+func (o *recordOutput) waiting(spans []recordio.Span) string {
 	text := fmt.Sprintf("at the end of %d partitions, waiting for new records", len(spans))
 	if o.q.num > 0 {
 		text += fmt.Sprintf("; %d of %d so far, --exit stops at the end", o.written, o.q.num)
@@ -366,18 +357,18 @@ type taken struct {
 
 // tail writes the last records of all partitions together. Markers, compaction and --grep leave gaps, so it looks further
 // back until it has enough or has seen everything.
-func tail(ctx context.Context, l *admin.Client, q consumption, spans []Span, out *recordOutput) error {
+func tail(ctx context.Context, l *admin.Client, q consumption, spans []recordio.Span, out *recordOutput) error {
 	var found []taken
 	for back := int64(q.tail); ; back *= 8 {
 		all := true
-		var part []Span
+		var part []recordio.Span
 		for _, sp := range spans {
 			from := max(sp.Log.Start, sp.Log.End-back)
 			all = all && from == sp.Log.Start
-			part = append(part, Span{Log: sp.Log, From: from, End: sp.Log.End})
+			part = append(part, recordio.Span{Log: sp.Log, From: from, End: sp.Log.End})
 		}
 		found = found[:0]
-		err := Read(ctx, l, Reading{Spans: part, Isolation: q.isolation}, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
+		err := recordio.Read(ctx, l, recordio.Reading{Spans: part, Isolation: q.isolation}, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
 			if out.wants(r) {
 				found = append(found, taken{p, r})
 			}
@@ -405,7 +396,7 @@ func tail(ctx context.Context, l *admin.Client, q consumption, spans []Span, out
 func lastOf(found []taken, n int) []taken {
 	slices.SortStableFunc(found, func(a, b taken) int {
 		return cmp.Or(a.r.Timestamp.Compare(b.r.Timestamp),
-			admin.TopicPartition{Topic: a.r.Topic, Partition: a.r.Partition}.Compare(admin.TopicPartition{
+			ops.TopicPartition{Topic: a.r.Topic, Partition: a.r.Partition}.Compare(ops.TopicPartition{
 				Topic: b.r.Topic, Partition: b.r.Partition,
 			}),
 			cmp.Compare(a.r.Offset, b.r.Offset))

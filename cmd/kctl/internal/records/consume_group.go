@@ -15,9 +15,11 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/internal/transient"
 )
 
@@ -27,14 +29,14 @@ type groupReading struct {
 	cl     *kgo.Client
 	q      consumption
 	out    *recordOutput
-	commit string                         // every, end, none
-	ends   map[admin.TopicPartition]int64 // as they were at the beginning; nil: no end
+	commit string                       // every, end, none
+	ends   map[ops.TopicPartition]int64 // as they were at the beginning; nil: no end
 	mu     struct {
 		sync.Mutex
-		assigned map[admin.TopicPartition]bool // true once its start position is known
+		assigned map[ops.TopicPartition]bool // true once its start position is known
 		joined   bool
 	}
-	next  map[admin.TopicPartition]int64 // the offset after the last one read, or the group's
+	next  map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
 	quiet time.Time
 }
 
@@ -48,7 +50,7 @@ func (q *consumption) checkGroup(c *cli.Context) error {
 	if q.regex != "" {
 		return exit.Usagef("name topics: --regex does not go with --group")
 	}
-	if q.start != nil && q.start.Kind != admin.AtStart && q.start.Kind != admin.AtEnd {
+	if q.start != nil && q.start.Kind != ops.AtStart && q.start.Kind != ops.AtEnd {
 		return exit.Usagef("with --group, -s is start or end: where partitions begin that the group has no offset of. `kctl group " +
 			"reset` moves a group")
 	}
@@ -66,19 +68,19 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 		return err
 	}
 	defer l.Close()
-	if q.isolation, err = IsolationLevel(c, l.Props); err != nil {
+	if q.isolation, err = recordio.IsolationLevel(c, l.Props); err != nil {
 		return err
 	}
 	r := &groupReading{
-		s: s, q: q, out: &recordOutput{s: s, q: q}, commit: cmp.Or(c.String("commit"), "every"), next: map[admin.TopicPartition]int64{},
+		s: s, q: q, out: &recordOutput{s: s, q: q}, commit: cmp.Or(c.String("commit"), "every"), next: map[ops.TopicPartition]int64{},
 		quiet: s.Now(),
 	}
-	r.mu.assigned = map[admin.TopicPartition]bool{}
+	r.mu.assigned = map[ops.TopicPartition]bool{}
 	if err := r.findEnds(c, l); err != nil {
 		return err
 	}
 	begin := kgo.NewOffset().AtStart()
-	if q.start != nil && q.start.Kind == admin.AtEnd {
+	if q.start != nil && q.start.Kind == ops.AtEnd {
 		begin = kgo.NewOffset().AtEnd()
 	}
 	opts := []kgo.Opt{
@@ -121,15 +123,15 @@ func (r *groupReading) findEnds(c *cli.Context, l *admin.Client) error {
 	if err != nil {
 		return err
 	}
-	have, err := groupcmd.CommittedOffsets(ctx, l, r.q.group)
+	have, err := groupops.CommittedOffsets(ctx, l.Ops(), r.q.group)
 	if err != nil {
 		return err
 	}
-	r.ends = map[admin.TopicPartition]int64{}
+	r.ends = map[ops.TopicPartition]int64{}
 	for _, g := range logs {
 		r.ends[g.TopicPartition] = g.End
 		r.next[g.TopicPartition] = g.Start
-		if r.q.start != nil && r.q.start.Kind == admin.AtEnd {
+		if r.q.start != nil && r.q.start.Kind == ops.AtEnd {
 			r.next[g.TopicPartition] = g.End
 		}
 	}
@@ -143,9 +145,9 @@ func (r *groupReading) assign(partitions map[string][]int32, have bool) {
 	for topic, ps := range partitions {
 		for _, p := range ps {
 			if have {
-				r.mu.assigned[admin.TopicPartition{Topic: topic, Partition: p}] = false
+				r.mu.assigned[ops.TopicPartition{Topic: topic, Partition: p}] = false
 			} else {
-				delete(r.mu.assigned, admin.TopicPartition{Topic: topic, Partition: p})
+				delete(r.mu.assigned, ops.TopicPartition{Topic: topic, Partition: p})
 			}
 		}
 	}
@@ -155,18 +157,12 @@ func (r *groupReading) assign(partitions map[string][]int32, have bool) {
 // positioned runs after each assignment, before fetching begins.
 func (r *groupReading) positioned(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
 	if r.commit != "none" {
-		CommitStarts(ctx, r.s, cl, starts, err)
+		recordio.CommitStarts(ctx, r.s, cl, starts, err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for tp := range r.mu.assigned {
 		r.mu.assigned[tp] = true
-	}
-}
-
-func CommitStarts(ctx context.Context, s *ui.Session, cl *kgo.Client, starts groupstart.Offsets, unresolved error) {
-	if err := errors.Join(unresolved, groupstart.Commit(ctx, cl, starts)); err != nil {
-		s.Warn("the start position was not committed: %s", exit.Text(err))
 	}
 }
 
@@ -206,8 +202,8 @@ func (r *groupReading) run(ctx context.Context) error {
 
 // deliver writes records. At the record limit it rewinds the client to just after the last one written.
 func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
-	RestoreTimestamps(fetches)
-	err = PollError(r.s, fetches)
+	recordio.RestoreTimestamps(fetches)
+	err = recordio.PollError(r.s, fetches)
 	more = true
 	back := map[string]map[int32]kgo.EpochOffset{}
 	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
@@ -222,7 +218,7 @@ func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
 			if err != nil {
 				return
 			}
-			r.next[admin.TopicPartition{Topic: f.Topic, Partition: f.Partition}] = rec.Offset + 1
+			r.next[ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}] = rec.Offset + 1
 			if !rec.Attrs.IsControl() {
 				more, err = r.out.take(&f.FetchPartition, rec)
 			}
@@ -253,7 +249,7 @@ func (r *groupReading) hint(silent bool) {
 	if !silent {
 		r.quiet = r.s.Now()
 	}
-	if !r.q.hinted && r.s.Now().Sub(r.quiet) >= silence {
+	if !r.q.hinted && r.s.Now().Sub(r.quiet) >= recordio.Silence {
 		r.q.hinted = true
 		r.s.Say("group %s waits for records or for its turn in a rebalance; `kctl group describe %s` shows it", r.q.group, r.q.group)
 	}

@@ -24,8 +24,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/tick"
 )
@@ -100,7 +102,7 @@ type production struct {
 	print      bool
 	keep       bool
 	closeInput func() error
-	retries    *RetryLog
+	retries    *recordio.RetryLog
 }
 
 func produce(s *ui.Session, c *cli.Context) error {
@@ -124,7 +126,7 @@ func produce(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	more, err := ProducerOptions(c, props)
+	more, err := recordio.ProducerOptions(c, props)
 	if err != nil {
 		return err
 	}
@@ -138,7 +140,7 @@ func produce(s *ui.Session, c *cli.Context) error {
 	if err := checkTarget(l, c, q); err != nil {
 		return err
 	}
-	batchBytes = BatchLimit(c.Context, l, q.topic, batchBytes)
+	batchBytes = recordio.BatchLimit(c.Context, l, q.topic, batchBytes)
 	if s.InTTY && c.String("file") == "" && c.String("gen") == "" && !c.Bool("tombstone") {
 		s.Say("type records, one a line; Ctrl-D ends")
 	}
@@ -167,7 +169,7 @@ func (p produced) String() string {
 
 func parseProduction(s *ui.Session, c *cli.Context) (q production, err error) {
 	q = production{topic: c.Args().First(), print: c.Bool("print"), keep: c.Bool("keep-partitions"), closeInput: func() error { return nil }}
-	q.retries = &RetryLog{}
+	q.retries = &recordio.RetryLog{}
 	q.opts = append(q.opts, kgo.WithLogger(q.retries))
 	if q.limit, err = units.ParseRate(c.String("rate")); err != nil {
 		return q, err
@@ -207,7 +209,7 @@ func openSource(s *ui.Session, c *cli.Context, q *production) (source, error) {
 		if c.IsSet("file") {
 			return nil, exit.Usagef("give --gen or --file, not both")
 		}
-		return NewGenerator(c.String("gen"))
+		return recordio.NewGenerator(c.String("gen"))
 	}
 	if c.Bool("tombstone") && ways == 0 && c.String("file") == "" {
 		if !c.IsSet("key") {
@@ -256,7 +258,7 @@ func recordFiller(c *cli.Context, now time.Time, warn textfile.Warn) (func(*kgo.
 		if at, err = units.ParseTime(t, now); err != nil {
 			return nil, err
 		}
-		if err := checkRange(t, at); err != nil {
+		if err := recordio.CheckTimestamp(t, at); err != nil {
 			return nil, exit.Usagef("--timestamp %s", err)
 		}
 		checkTimestamp(&kgo.Record{Timestamp: at}, warn)
@@ -302,59 +304,11 @@ func recordFiller(c *cli.Context, now time.Time, warn textfile.Warn) (func(*kgo.
 	}, nil
 }
 
-// ProducerOptions are acks, idempotence and codec, from flags or client properties.
-func ProducerOptions(c *cli.Context, p *admin.Properties) ([]kgo.Opt, error) {
-	opts := []kgo.Opt{
-		kgo.MaxBufferedRecords(100_000), kgo.MaxBufferedBytes(64 << 20),
-		kgo.AllowIdempotentProduceCancellation(), // safe because nothing is sent after a cancellation
-	}
-	idempotent := strings.EqualFold(cmp.Or(p.Values["enable.idempotence"], "true"), "true")
-	if c.IsSet("idempotent") {
-		idempotent = c.Bool("idempotent")
-	}
-	switch acks := cmp.Or(c.String("acks"), p.Values["acks"], "all"); acks {
-	case "all", "-1":
-	case "1", "0":
-		if c.IsSet("idempotent") && idempotent {
-			return nil, exit.Usagef("--idempotent needs --acks all")
-		}
-		idempotent = false
-		if acks == "1" {
-			opts = append(opts, kgo.RequiredAcks(kgo.LeaderAck()))
-		} else {
-			opts = append(opts, kgo.RequiredAcks(kgo.NoAck()))
-		}
-	default:
-		return nil, exit.Usagef("--acks %s: want all, 1 or 0", acks)
-	}
-	if !idempotent {
-		opts = append(opts, kgo.DisableIdempotentWrite())
-	}
-	codec, err := CompressionCodec(cmp.Or(c.String("compression"), p.Values["compression.type"], "none"))
-	return append(opts, kgo.ProducerBatchCompression(codec)), err
-}
-
-func CompressionCodec(name string) (kgo.CompressionCodec, error) {
-	switch name {
-	case "none":
-		return kgo.NoCompression(), nil
-	case "gzip":
-		return kgo.GzipCompression(), nil
-	case "snappy":
-		return kgo.SnappyCompression(), nil
-	case "lz4":
-		return kgo.Lz4Compression(), nil
-	case "zstd":
-		return kgo.ZstdCompression(), nil
-	}
-	return kgo.NoCompression(), exit.Usagef("-z %s: want none, gzip, snappy, lz4 or zstd", name)
-}
-
 // checkTarget creates a missing topic or fails at once, instead of after the producer's retries.
 func checkTarget(l *admin.Client, c *cli.Context, q production) error {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
-	topics, err := l.Topics(ctx, []string{q.topic}, "", true)
+	topics, err := l.Topics(ctx, []string{q.topic}, true)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) && c.Bool("auto-create") {
 		topics, err = autoCreate(ctx, l, q.topic)
 	}
@@ -371,7 +325,7 @@ func checkTarget(l *admin.Client, c *cli.Context, q production) error {
 func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.MetadataResponseTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	req := admin.MetadataRequest([]string{topic})
+	req := ops.MetadataRequest([]string{topic})
 	req.AllowAutoTopicCreation = true
 	for {
 		resp, err := req.RequestWith(ctx, l.Kafka)
@@ -391,7 +345,7 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 			}
 		}
 		if !tick.Sleep(ctx.Done(), 20*time.Millisecond) {
-			return nil, admin.MissingTopic(topic)
+			return nil, ops.MissingTopic(topic)
 		}
 	}
 }
@@ -404,7 +358,7 @@ type writing struct {
 		settled int64 // acknowledged or failed
 		err     error
 	}
-	retries *RetryLog
+	retries *recordio.RetryLog
 	stop    context.CancelFunc // stops reading the input
 }
 
@@ -464,7 +418,7 @@ func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelC
 
 // pump reads records and hands them to the client until the source ends or something failed.
 func pump(ctx, sending context.Context, l *admin.Client, q production, w *writing) error {
-	pace := Pacer{Limit: q.limit, Begin: time.Now()}
+	pace := recordio.Pacer{Limit: q.limit, Begin: time.Now()}
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
 		if errors.Is(err, io.EOF) {
@@ -517,10 +471,10 @@ func (w *writing) settle(l *admin.Client, q production, n int64, r *kgo.Record, 
 	w.mu.records++
 	w.mu.bytes += int64(len(r.Key) + len(r.Value))
 	if q.print {
-		b := AppendString([]byte(`{"topic":`), []byte(r.Topic))
+		b := recordio.AppendString([]byte(`{"topic":`), []byte(r.Topic))
 		b = strconv.AppendInt(append(b, `,"partition":`...), int64(r.Partition), 10)
 		b = strconv.AppendInt(append(b, `,"offset":`...), r.Offset, 10)
-		b = append(appendTimestamp(append(b, `,"timestamp":`...), r.Timestamp), '}', '\n')
+		b = append(recordio.AppendTimestamp(append(b, `,"timestamp":`...), r.Timestamp), '}', '\n')
 		l.Session.Out.Write(b)
 	}
 }
@@ -530,43 +484,4 @@ func produceError(err error) error {
 		return &exit.Error{Err: err, Advice: "raise max.message.bytes of the topic; the client takes its limit from there"}
 	}
 	return err
-}
-
-// Pacer keeps a rate by sleeping until a record's time has come.
-type Pacer struct {
-	Limit          units.Rate
-	Begin          time.Time
-	records, bytes float64
-}
-
-func (p *Pacer) Wait(ctx context.Context, records, bytes int64) error {
-	var due float64
-	if p.Limit.RecordsPerSecond > 0 {
-		due = p.records / p.Limit.RecordsPerSecond
-	}
-	if p.Limit.BytesPerSecond > 0 {
-		due = p.bytes / p.Limit.BytesPerSecond
-	}
-	p.records, p.bytes = p.records+float64(records), p.bytes+float64(bytes)
-	pause := time.Until(p.Begin.Add(time.Duration(due * float64(time.Second))))
-	if pause <= 0 {
-		return ctx.Err()
-	}
-	if !tick.Sleep(ctx.Done(), pause) {
-		return ctx.Err()
-	}
-	return nil
-}
-
-// BatchLimit returns the topic's max.message.bytes, or otherwise if that is unavailable. The client sends no request above 100 MiB.
-func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
-	rows, err := l.ConfigRows(ctx, admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic}, []string{"max.message.bytes"})
-	if err != nil || len(rows) != 1 || rows[0].Value == nil {
-		return otherwise
-	}
-	n, err := strconv.ParseInt(strings.TrimSpace(*rows[0].Value), 10, 32)
-	if err != nil || n < 1 {
-		return otherwise
-	}
-	return int32(min(n, 64<<20))
 }

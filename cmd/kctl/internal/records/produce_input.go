@@ -7,20 +7,16 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"io"
-	"math/rand/v2"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/textfile"
 )
-
-// maxInputRecord limits the size of an input record, so that a wrong --input cannot exhaust memory.
-const maxInputRecord = 1 << 30
 
 // source yields records until io.EOF. Partition is -1 where the input names none.
 type source interface {
@@ -51,7 +47,7 @@ func newSource(form string, r io.Reader, warn textfile.Warn) (source, error) {
 		return valuesOf(func() ([]byte, error) { return readLength32(br) }), nil
 	case "fixed":
 		n, err := units.ParseSize(arg)
-		if err != nil || n < 1 || n > maxInputRecord {
+		if err != nil || n < 1 || n > recordio.MaxInputRecord {
 			return nil, exit.Usagef("--input fixed:N wants the size of each record")
 		}
 		return valuesOf(func() ([]byte, error) { return readFixed(br, int(n)) }), nil
@@ -75,8 +71,8 @@ func readDelimited(br *bufio.Reader, delimiter byte) ([]byte, error) {
 	var out []byte
 	for {
 		part, err := br.ReadSlice(delimiter)
-		if len(out)+len(part) > maxInputRecord {
-			return nil, exit.Usagef("a record of the input is larger than %s; is --input right?", units.FormatSize(maxInputRecord))
+		if len(out)+len(part) > recordio.MaxInputRecord {
+			return nil, exit.Usagef("a record of the input is larger than %s; is --input right?", units.FormatSize(recordio.MaxInputRecord))
 		}
 		out = append(out, part...)
 		switch {
@@ -99,7 +95,7 @@ func rawSource(r io.Reader) source {
 			return nil, io.EOF
 		}
 		done = true
-		v, err := io.ReadAll(io.LimitReader(r, maxInputRecord))
+		v, err := io.ReadAll(io.LimitReader(r, recordio.MaxInputRecord))
 		return v, err
 	})
 }
@@ -111,7 +107,7 @@ func readLength32(br *bufio.Reader) ([]byte, error) {
 		return nil, cutShort(err)
 	}
 	n := binary.BigEndian.Uint32(head[:])
-	if n > maxInputRecord {
+	if n > recordio.MaxInputRecord {
 		return nil, exit.Usagef("a length of %d in the input; is --input right?", n)
 	}
 	return readExactly(br, int(n))
@@ -157,13 +153,13 @@ func lineSource(r io.Reader, warn textfile.Warn) source {
 }
 
 func jsonSource(r io.Reader, warn textfile.Warn) source {
-	objects := textfile.NewObjects(r, maxInputRecord)
+	objects := textfile.NewObjects(r, recordio.MaxInputRecord)
 	return sourceFunc(func() (*kgo.Record, error) {
 		text, err := objects.Next()
 		if err != nil {
 			return nil, endOrUsage(err)
 		}
-		r, err := parseRecordJSON(text)
+		r, err := recordio.ParseRecordJSON(text)
 		if err != nil {
 			return nil, exit.Usagef("line %d of the input: %s", objects.Line(), err)
 		}
@@ -221,49 +217,9 @@ func isWindowsText(br *bufio.Reader) bool {
 	return bytes.HasPrefix(head, []byte("\ufeff")) || bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.Contains(head, []byte("\r\n"))
 }
 
-// Generator makes records: "size=1KiB keys=1000 seed=1". With keys=0 there is no key.
-type Generator struct {
-	size, keys int64
-	rng        *rand.Rand
-	pool       []byte
-}
-
-func NewGenerator(text string) (*Generator, error) {
-	g := &Generator{size: 100}
-	seed := int64(1)
-	for _, part := range strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || r == ',' }) {
-		name, value, _ := strings.Cut(part, "=")
-		target := map[string]*int64{"size": &g.size, "keys": &g.keys, "seed": &seed}[name]
-		n, err := units.ParseSize(value)
-		if target == nil || err != nil {
-			return nil, exit.Usagef("--gen %s: want size=1KiB keys=1000 seed=1", part)
-		}
-		*target = n
-	}
-	if g.size > maxInputRecord {
-		return nil, exit.Usagef("--gen: size is at most %s", units.FormatSize(maxInputRecord))
-	}
-	g.rng = rand.New(rand.NewPCG(uint64(seed), 0))
-	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
-	g.pool = make([]byte, g.size+1<<16)
-	for i := range g.pool {
-		g.pool[i] = letters[g.rng.IntN(len(letters))]
-	}
-	return g, nil
-}
-
-func (g *Generator) Next() (*kgo.Record, error) {
-	at := g.rng.IntN(len(g.pool) - int(g.size))
-	r := &kgo.Record{Value: g.pool[at : at+int(g.size) : at+int(g.size)], Partition: -1}
-	if g.keys > 0 {
-		r.Key = fmt.Appendf(nil, "key-%d", g.rng.Int64N(g.keys))
-	}
-	return r, nil
-}
-
 // repeated yields every record of a source n times in a row; a generator, n records in all. n 0 is without end.
 func repeated(src source, n int) source {
-	if _, ok := src.(*Generator); ok {
+	if _, ok := src.(*recordio.Generator); ok {
 		made := 0
 		return sourceFunc(func() (*kgo.Record, error) {
 			if n > 0 && made >= n {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
@@ -127,7 +128,7 @@ func TestRepeatsAndGenerators(t *testing.T) {
 	if err != nil || len(got) != 6 || string(got[2].Value) != "a" || string(got[3].Value) != "b" {
 		t.Error(got, err)
 	}
-	g, err := NewGenerator("size=2KiB keys=3")
+	g, err := recordio.NewGenerator("size=2KiB keys=3")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +147,7 @@ func TestRepeatsAndGenerators(t *testing.T) {
 		t.Error(keys)
 	}
 	for _, bad := range []string{"size", "size=x", "sze=1", "size=2GiB"} {
-		if _, err := NewGenerator(bad); err == nil {
+		if _, err := recordio.NewGenerator(bad); err == nil {
 			t.Errorf("--gen %s was accepted", bad)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/textfile"
 )
@@ -95,9 +96,9 @@ func setField(r *kgo.Record, column, cell string) (err error) {
 	case column == "partition":
 		r.Partition, err = units.WholeNumber[int32](cell)
 	case column == "timestamp":
-		r.Timestamp, err = recordTime(strings.TrimSpace(cell))
+		r.Timestamp, err = recordio.RecordTime(strings.TrimSpace(cell))
 	case column == "headers":
-		err = addHeaders(r, []byte(cell))
+		err = recordio.AddHeaders(r, []byte(cell))
 	case strings.HasPrefix(column, headerColumn):
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: column[len(headerColumn):], Value: []byte(cell)})
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -234,7 +235,7 @@ func parseQuestion(args []string) (q private.ACLQuestion, err error) {
 	if len(args) != 3 {
 		return q, exit.Usagef("want PRINCIPAL OPERATION TYPE:NAME [from ADDRESS]")
 	}
-	op, err := ParseEnum("operation", args[1], acl.Read, acl.TwoPhaseCommit)
+	op, err := aclrules.ParseEnum("operation", args[1], acl.Read, acl.TwoPhaseCommit)
 	kind, name, _ := strings.Cut(args[2], ":")
 	t := resourceFlags[strings.ToLower(kind)]
 	switch {
@@ -243,9 +244,9 @@ func parseQuestion(args []string) (q private.ACLQuestion, err error) {
 	case t == 0 || name == "":
 		return q, exit.Usagef("%q is not a resource such as topic:NAME, group:NAME, txn-id:ID or cluster", args[2])
 	case t == acl.User:
-		name = principal(name)
+		name = aclrules.Principal(name)
 	}
-	q.Principal, q.Operation, q.ResourceType, q.Resource = principal(args[0]), int8(op), int8(t), name
+	q.Principal, q.Operation, q.ResourceType, q.Resource = aclrules.Principal(args[0]), int8(op), int8(t), name
 	return q, err
 }
 

@@ -11,9 +11,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/security/scram"
 )
 
@@ -27,7 +27,7 @@ func passwordFlags() []cli.Flag {
 }
 
 // wantedCredentials includes every mechanism that the user has, so that none keeps the old password.
-func wantedCredentials(c *cli.Context, have admin.Credentials) (admin.Credentials, error) {
+func wantedCredentials(c *cli.Context, have ops.Credentials) (ops.Credentials, error) {
 	iterations := c.Int("iterations")
 	if c.IsSet("iterations") && (iterations < scram.MinIterations || iterations > scram.MaxIterations) {
 		return nil, exit.Usagef("--iterations must be from %d to %d", scram.MinIterations, scram.MaxIterations)
@@ -36,7 +36,7 @@ func wantedCredentials(c *cli.Context, have admin.Credentials) (admin.Credential
 	if c.IsSet("mechanism") && !known {
 		return nil, exit.Usagef("--mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512; PLAIN uses the credential of SCRAM-SHA-512")
 	}
-	want := admin.Credentials{}
+	want := ops.Credentials{}
 	for _, m := range scram.Mechanisms {
 		if have[m] != 0 || known && m == named || !known && len(have) == 0 {
 			want[m] = cmp.Or(int32(iterations), have[m], scram.MinIterations)

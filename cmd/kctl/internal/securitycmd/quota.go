@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // QuotaCommand is `kctl quota`.
@@ -50,7 +51,7 @@ func QuotaCommand(s *ui.Session) *cli.Command {
 }
 
 func entityFlags() (flags []cli.Flag) {
-	for _, t := range admin.QuotaEntityTypes {
+	for _, t := range ops.QuotaEntityTypes {
 		flags = append(flags,
 			&cli.StringSliceFlag{Name: t, Usage: "the " + t + " `NAME`"},
 			&cli.BoolFlag{Name: "default-" + t, Usage: "every " + t + " without a quota of its own"})
@@ -58,9 +59,9 @@ func entityFlags() (flags []cli.Flag) {
 	return flags
 }
 
-func parseEntity(c *cli.Context, required bool) (admin.QuotaEntity, error) {
-	e := admin.QuotaEntity{}
-	for _, t := range admin.QuotaEntityTypes {
+func parseEntity(c *cli.Context, required bool) (ops.QuotaEntity, error) {
+	e := ops.QuotaEntity{}
+	for _, t := range ops.QuotaEntityTypes {
 		switch names, isDefault := c.StringSlice(t), c.Bool("default-"+t); {
 		case len(names) > 1 || len(names) == 1 && isDefault:
 			return nil, exit.Usagef("give either one --%s or --default-%[1]s", t)
@@ -123,7 +124,7 @@ func formatLimit(key string, limit float64) string {
 }
 
 type quotaRow struct {
-	entity      admin.QuotaEntity
+	entity      ops.QuotaEntity
 	key, status string
 	limit       float64
 }
@@ -142,7 +143,7 @@ func quotaColumns() []output.Column[quotaRow] {
 	}
 }
 
-func quotaRows(e admin.QuotaEntity, limits map[string]float64, status string) (rows []quotaRow) {
+func quotaRows(e ops.QuotaEntity, limits map[string]float64, status string) (rows []quotaRow) {
 	for _, key := range slices.Sorted(maps.Keys(limits)) {
 		rows = append(rows, quotaRow{e, key, status, limits[key]})
 	}
@@ -187,7 +188,7 @@ func quotaSet(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 		return nil, err
 	}
 	defer closeClient()
-	status, err := alterQuota(ctx, l, c, admin.Quota{Entity: e, Values: limits})
+	status, err := alterQuota(ctx, l, c, ops.Quota{Entity: e, Values: limits})
 	return quotaRows(e, limits, status), err
 }
 
@@ -215,7 +216,7 @@ func quotaDelete(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	if len(limits) == 0 {
 		return nil, notFound(c, "quota", e.String()+" has no such quota")
 	}
-	removal := admin.Quota{Entity: e, Values: map[string]float64{}}
+	removal := ops.Quota{Entity: e, Values: map[string]float64{}}
 	for key := range limits {
 		removal.Values[key] = 0
 	}
@@ -223,7 +224,7 @@ func quotaDelete(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	return quotaRows(e, limits, status), err
 }
 
-func alterQuota(ctx context.Context, l *admin.Client, c *cli.Context, q admin.Quota) (status string, err error) {
+func alterQuota(ctx context.Context, l *admin.Client, c *cli.Context, q ops.Quota) (status string, err error) {
 	err = l.AlterQuota(ctx, q, c.Bool("dry-run"))
 	status = exit.Outcome(err, cmdline.Status(c.Bool("dry-run")))
 	if err != nil || c.Bool("dry-run") || c.Bool("no-wait") {

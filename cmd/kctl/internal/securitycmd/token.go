@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/urfave/cli/v2"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -65,35 +66,17 @@ func TokenCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// TokenPrincipals converts texts of the form TYPE:NAME or NAME.
-func TokenPrincipals(texts ...string) (out []kadm.Principal) {
-	for _, text := range principals(texts) {
-		kind, name, _ := strings.Cut(text, ":")
-		out = append(out, kadm.Principal{Type: kind, Name: name})
-	}
-	return out
-}
-
-// PrincipalNames is the reverse of TokenPrincipals.
-func PrincipalNames(list ...kadm.Principal) []string {
-	names := []string{}
-	for _, p := range list {
-		names = append(names, p.Type+":"+p.Name)
-	}
-	return names
-}
-
 func tokenColumns() []output.Column[token] {
 	return []output.Column[token]{
 		{Key: "id", Doc: "the token's id, which is the user name at login", Value: func(t token) any { return t.TokenID }},
-		{Key: "owner", Doc: "the principal that the token logs in as", Value: func(t token) any { return PrincipalNames(t.Owner)[0] }},
+		{Key: "owner", Doc: "the principal that the token logs in as", Value: func(t token) any { return aclrules.PrincipalNames(t.Owner)[0] }},
 		{
 			Key: "requester", Wide: true, Doc: "the principal that created it",
-			Value: func(t token) any { return PrincipalNames(t.TokenRequesterPrincipal)[0] },
+			Value: func(t token) any { return aclrules.PrincipalNames(t.TokenRequesterPrincipal)[0] },
 		},
 		{
-			Key: "renewers", Doc: "other principals that may renew it", Value: func(t token) any { return PrincipalNames(t.Renewers...) },
-			Text: func(t token) string { return strings.Join(PrincipalNames(t.Renewers...), ",") },
+			Key: "renewers", Doc: "other principals that may renew it", Value: func(t token) any { return aclrules.PrincipalNames(t.Renewers...) },
+			Text: func(t token) string { return strings.Join(aclrules.PrincipalNames(t.Renewers...), ",") },
 		},
 		{Key: "issued", Wide: true, Doc: "when it was created", Value: func(t token) any { return t.IssueTimestamp.Format(time.RFC3339) }},
 		{Key: "expires", Doc: "when it ends unless renewed", Value: func(t token) any { return t.ExpiryTimestamp.Format(time.RFC3339) }},
@@ -114,9 +97,9 @@ func period(c *cli.Context, flag string) (time.Duration, error) {
 }
 
 func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
-	req := kadm.CreateDelegationToken{Renewers: TokenPrincipals(c.StringSlice("renewer")...)}
+	req := kadm.CreateDelegationToken{Renewers: aclrules.TokenPrincipals(c.StringSlice("renewer")...)}
 	if c.IsSet("owner") {
-		req.Owner = &TokenPrincipals(c.String("owner"))[0]
+		req.Owner = &aclrules.TokenPrincipals(c.String("owner"))[0]
 	}
 	if req.MaxLifetime, err = period(c, "max-lifetime"); err != nil {
 		return t, err
@@ -135,7 +118,7 @@ func tokenList(s *ui.Session, c *cli.Context) ([]token, error) {
 		return nil, err
 	}
 	defer closeClient()
-	tokens, err := l.Admin.DescribeDelegationTokens(ctx, TokenPrincipals(c.StringSlice("owner")...)...)
+	tokens, err := l.Admin.DescribeDelegationTokens(ctx, aclrules.TokenPrincipals(c.StringSlice("owner")...)...)
 	slices.SortFunc(tokens, func(a, b token) int { return a.IssueTimestamp.Compare(b.IssueTimestamp) })
 	return tokens, err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/security/firstusers"
 	"github.com/karstlog/karst/security/scram"
 )
@@ -67,7 +68,7 @@ func UserCommand(s *ui.Session) *cli.Command {
 
 type userRow struct {
 	name              string
-	credentials       admin.Credentials
+	credentials       ops.Credentials
 	status, generated string
 }
 
@@ -214,7 +215,7 @@ func storePassword(s *ui.Session, c *cli.Context, u userRow, store func(userRow,
 }
 
 // changeCredentials calls change for each mechanism of u and waits for the result. Its timeout starts after any prompt.
-func changeCredentials(l *admin.Client, c *cli.Context, u userRow, result admin.Credentials,
+func changeCredentials(l *admin.Client, c *cli.Context, u userRow, result ops.Credentials,
 	change func(context.Context, scram.Mechanism) error,
 ) error {
 	ctx, cancel := l.WithTimeout(c)
@@ -243,7 +244,7 @@ func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if err := s.Confirm(c, []string{"user " + u.name + " will no longer be able to log in"}, u.name); err != nil {
 			return nil, err
 		}
-		err := changeCredentials(l, c, u, admin.Credentials{scram.SHA256: 0, scram.SHA512: 0},
+		err := changeCredentials(l, c, u, ops.Credentials{scram.SHA256: 0, scram.SHA512: 0},
 			func(ctx context.Context, m scram.Mechanism) error {
 				return l.DeleteCredential(ctx, u.name, m)
 			})

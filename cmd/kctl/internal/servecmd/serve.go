@@ -2,20 +2,15 @@
 package servecmd
 
 import (
-	"context"
-	"errors"
-	"io/fs"
-	"log/slog"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/node/settings"
 )
 
@@ -90,99 +85,18 @@ func serve(c *cli.Context, s *ui.Session) error {
 	if c.NArg() > 0 {
 		return exit.Usagef("serve takes no arguments, got %q", c.Args().First())
 	}
-	loaded, err := LoadBroker(s, loadOptions(c))
+	loaded, err := launch.LoadBroker(s, loadOptions(c))
 	if err != nil {
 		return err
 	}
 	if c.Bool("dry-run") {
-		SayWarnings(s, loaded.Warnings)
+		launch.SayWarnings(s, loaded.Warnings)
 		if err := loaded.Print(s.Out); err != nil || !loaded.Broker.Import {
 			return err
 		}
-		return dryImport(s, loaded)
+		return launch.DryImport(s, loaded)
 	}
-	return RunBroker(c.Context, s, loaded, loaded.CompatImage)
-}
-
-// LoadBroker reads a broker's settings. With errors it prints the warnings too, so that one round corrects everything.
-func LoadBroker(s *ui.Session, o settings.Options) (*settings.Loaded, error) {
-	loaded, err := settings.Load(o)
-	if err == nil {
-		return loaded, nil
-	}
-	if loaded != nil {
-		SayWarnings(s, loaded.Warnings)
-	}
-	return nil, &exit.Error{Status: exit.Usage, Text: err.Error(), Advice: "`kctl config explain KEY` says what a setting accepts"}
-}
-
-func SayWarnings(s *ui.Session, warnings []settings.Warning) {
-	for _, w := range warnings {
-		s.Say("warning: %s", w)
-	}
-}
-
-// RunBroker serves until ctx ends. With asKafka it also announces its start in the words of Kafka's log.
-func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKafka bool) error {
-	log, level := newLogger(s, loaded)
-	loaded.LogWarnings(log)
-	if loaded.Broker.Cluster.Enabled {
-		if err := keepProgramResident(); err != nil {
-			log.Debug("the program's pages may be evicted: raise the limit on locked memory", "err", err)
-		}
-	}
-	if loaded.CompatImage {
-		if err := dropRoot(slices.Concat(loaded.Broker.LogDirs, []string{loaded.Broker.Data})); err != nil {
-			return err
-		}
-	}
-	tuneMemory(loaded.Broker.Process.MemoryLimit)
-	n := node.New(node.Options{
-		Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version,
-		Fatal: func(err error) {
-			log.Error("this broker cannot go on", "err", err)
-			os.Exit(1) // goroutines blocked in I/O would keep the sockets open
-		},
-	})
-	done := make(chan error, 1)
-	go func() { done <- n.Run(ctx) }()
-	select {
-	case err := <-done:
-		if loaded.CompatImage && errors.Is(err, fs.ErrPermission) {
-			return &exit.Error{
-				Err: err, Advice: "start the container as root once (user: root): it takes over the volume and then changes to uid 1001",
-			}
-		}
-		return err
-	case <-n.Ready():
-	}
-	b := newBanner(n, loaded.Broker, s.Build.Version, typedName(os.Args[0], os.Executable))
-	if asKafka {
-		b.kafkaLines = kafkaReadyLines(n.ID())
-	}
-	if _, json := log.Handler().(*slog.JSONHandler); json && !s.OutTTY {
-		b.writeJSON(s.Out)
-	} else {
-		b.writeText(s.Out)
-	}
-	if err := s.Flush(); err != nil {
-		log.Warn("cannot announce the start", "err", err)
-	}
-	notifySystemd(s.Getenv("NOTIFY_SOCKET"), "READY=1", log)
-	var err error
-	select {
-	case err = <-done:
-		notifySystemd(s.Getenv("NOTIFY_SOCKET"), "STOPPING=1", log)
-	case <-ctx.Done():
-		notifySystemd(s.Getenv("NOTIFY_SOCKET"), "STOPPING=1", log)
-		err = <-done
-	}
-	if err != nil {
-		log.Error("stopped", "err", err)
-		return err
-	}
-	log.Info("stopped")
-	return nil
+	return launch.RunBroker(c.Context, s, loaded, loaded.CompatImage)
 }
 
 func loadOptions(c *cli.Context) settings.Options {
@@ -207,16 +121,4 @@ func loadOptions(c *cli.Context) settings.Options {
 		}
 	}
 	return o
-}
-
-// newLogger writes text for people and JSON for machines. The level may be changed at any time.
-func newLogger(s *ui.Session, l *settings.Loaded) (*slog.Logger, *slog.LevelVar) {
-	level := &slog.LevelVar{}
-	_ = level.UnmarshalText([]byte(l.Broker.Process.LogLevel)) // checked when it was loaded
-	opts := &slog.HandlerOptions{Level: level}
-	format := l.Broker.Process.LogFormat
-	if format == "text" || format == "auto" && s.ErrTTY {
-		return slog.New(slog.NewTextHandler(s.Stderr, opts)), level
-	}
-	return slog.New(slog.NewJSONHandler(s.Stderr, opts)), level
 }

@@ -6,11 +6,12 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
-	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/configview"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func topicAlterCommand(s *ui.Session) *cli.Command {
@@ -27,11 +28,11 @@ func topicAlterCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "unset", Usage: "reset setting `KEY` to its default; repeatable"},
 			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, configcmd.AlterationColumns(), topicAlter),
+		Action: output.Listing(s, configview.AlterationColumns(), topicAlter),
 	}
 }
 
-func topicAlter(s *ui.Session, c *cli.Context) ([]configcmd.Alteration, error) {
+func topicAlter(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
 	if err := cmdline.NeedArgs(c, 1, -1, "topic"); err != nil {
 		return nil, err
 	}
@@ -42,16 +43,16 @@ func topicAlter(s *ui.Session, c *cli.Context) ([]configcmd.Alteration, error) {
 	if len(pairs)+len(c.StringSlice("unset")) == 0 {
 		return nil, exit.Usagef("nothing to change: give -c KEY=VALUE or --unset KEY")
 	}
-	var changes []configcmd.Alteration
+	var changes []ops.Alteration
 	for _, topic := range c.Args().Slice() {
-		r := admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic}
+		r := ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic}
 		for _, p := range pairs {
-			v := admin.Text(config.ScopeTopic, p.Key, p.Value.(string))
-			changes = append(changes, configcmd.Alteration{Resource: r, Key: p.Key, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
+			v := ops.ConfigText(config.ScopeTopic, p.Key, p.Value.(string))
+			changes = append(changes, ops.Alteration{Resource: r, Key: p.Key, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
 		}
 		for _, k := range c.StringSlice("unset") {
-			changes = append(changes, configcmd.Alteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
+			changes = append(changes, ops.Alteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
 		}
 	}
-	return configcmd.Alter(s, c, changes)
+	return configview.Alter(s, c, changes)
 }

@@ -2,8 +2,6 @@ package topiccmd
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -15,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func topicCreateCommand(s *ui.Session) *cli.Command {
@@ -54,7 +53,7 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	if err := cmdline.NeedArgs(c, 1, -1, "topic"); err != nil {
 		return nil, err
 	}
-	template, err := NewTopic(c)
+	template, err := admin.NewTopic(c)
 	if err != nil {
 		return nil, err
 	}
@@ -100,41 +99,6 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	return done, err
 }
 
-func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
-	t := kmsg.NewCreateTopicsRequestTopic()
-	t.NumPartitions, t.ReplicationFactor = -1, -1
-	for _, f := range []struct {
-		name string
-		set  func(int)
-		most int
-	}{
-		{"partitions", func(n int) { t.NumPartitions = int32(n) }, 1 << 24},
-		{"replication-factor", func(n int) { t.ReplicationFactor = int16(n) }, 1<<15 - 1},
-	} {
-		if n := c.Int(f.name); c.IsSet(f.name) {
-			if n < 1 || n > f.most {
-				return t, exit.Usagef("--%s is at least 1", f.name)
-			}
-			f.set(n)
-		}
-	}
-	var err error
-	if t.ReplicaAssignment, err = parseAssignments(c.StringSlice("assignments")); err != nil {
-		return t, err
-	}
-	if len(t.ReplicaAssignment) > 0 && (t.NumPartitions != -1 || t.ReplicationFactor != -1) {
-		return t, exit.Usagef("--assignments sets the partition count and the replication factor; omit -p and -r")
-	}
-	pairs, err := cmdline.ConfigPairs(c.StringSlice("config"))
-	for _, m := range pairs {
-		cfg := kmsg.NewCreateTopicsRequestTopicConfig()
-		v := admin.Text(config.ScopeTopic, m.Key, m.Value.(string))
-		cfg.Name, cfg.Value = m.Key, &v
-		t.Configs = append(t.Configs, cfg)
-	}
-	return t, err
-}
-
 // configHint adds a spelling suggestion to the error about a refused setting.
 func configHint(err error, given []kmsg.CreateTopicsRequestTopicConfig) error {
 	for _, g := range given {
@@ -156,39 +120,13 @@ func createDetails(t kmsg.CreateTopicsResponseTopic, asked kmsg.CreateTopicsRequ
 		o = append(o, output.Member{Key: "replication_factor", Value: n})
 	}
 	if t.TopicID != [16]byte{} {
-		o = append(o, output.Member{Key: "id", Value: admin.TopicID(t.TopicID)})
+		o = append(o, output.Member{Key: "id", Value: ops.TopicID(t.TopicID)})
 	}
 	configs := output.Object{}
 	for _, c := range asked.Configs {
 		configs = append(configs, output.Member{Key: c.Name, Value: *c.Value})
 	}
 	return append(o, output.Member{Key: "configs", Value: configs})
-}
-
-// parseAssignments reads "0:1,2;1:2,3".
-func parseAssignments(given []string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment, error) {
-	var out []kmsg.CreateTopicsRequestTopicReplicaAssignment
-	for _, part := range strings.Split(strings.Join(given, ";"), ";") {
-		if part = strings.TrimSpace(part); part == "" {
-			continue
-		}
-		number, brokers, ok := strings.Cut(part, ":")
-		p, err := strconv.ParseInt(number, 10, 32)
-		if !ok || err != nil || p < 0 {
-			return nil, exit.Usagef("--assignments %s: want PARTITION:BROKER,BROKER", part)
-		}
-		a := kmsg.NewCreateTopicsRequestTopicReplicaAssignment()
-		a.Partition = int32(p)
-		for _, b := range strings.Split(brokers, ",") {
-			id, err := strconv.ParseInt(strings.TrimSpace(b), 10, 32)
-			if err != nil || id < 0 {
-				return nil, exit.Usagef("--assignments %s: %q is not a broker id", part, b)
-			}
-			a.Replicas = append(a.Replicas, int32(id))
-		}
-		out = append(out, a)
-	}
-	return out, nil
 }
 
 func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
@@ -223,7 +161,7 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil, err
 	}
 	defer closeClient()
-	topics, err := l.Topics(ctx, c.Args().Slice(), "", true)
+	topics, err := l.Topics(ctx, c.Args().Slice(), true)
 	if err != nil {
 		return nil, err
 	}

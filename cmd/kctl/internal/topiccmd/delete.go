@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func topicDeleteCommand(s *ui.Session) *cli.Command {
@@ -50,7 +51,7 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil, err
 	}
 	if len(missing) > 0 && !c.Bool("if-exists") {
-		return nil, exit.Each(missing, admin.MissingTopic)
+		return nil, exit.Each(missing, ops.MissingTopic)
 	}
 	plan, losses, err := deletionPlan(ctx, l, topics, c.Bool("dry-run"))
 	if err != nil || len(plan) == 0 {

@@ -13,16 +13,17 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
-	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/configview"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // topicDetail is everything about one topic. The json tags of its parts are the keys that users see.
 type topicDetail struct {
 	topicRow
-	configs    []admin.ConfigRow
+	configs    []ops.ConfigRow
 	partitions []partitionDetail
 }
 
@@ -126,7 +127,7 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 }
 
 func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topicDetail, error) {
-	topics, err := l.Topics(ctx, names, "", true)
+	topics, err := l.Topics(ctx, names, true)
 	if err != nil {
 		return nil, err
 	}
@@ -138,13 +139,13 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 	var out []topicDetail
 	for i, t := range topics {
 		d := topicDetail{topicRow: rows[i]}
-		if d.configs, err = l.ConfigRows(ctx, admin.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}, nil); err != nil {
+		if d.configs, err = l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}, nil); err != nil {
 			d.configs = nil // not allowed to see them
 		}
 		for _, p := range t.Partitions {
 			d.partitions = append(d.partitions, facts.of(*t.Topic, p))
 		}
-		d.configs = admin.ChangedOnly(d.configs)
+		d.configs = ops.ChangedOnly(d.configs)
 		out = append(out, d)
 	}
 	return out, nil
@@ -153,9 +154,9 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 // partitionFacts combines several responses about partitions. Unresponsive brokers leave gaps.
 type partitionFacts struct {
 	start, stable, end kadm.ListedOffsets
-	last               map[admin.TopicPartition]int64
-	elr                map[admin.TopicPartition][]int32
-	sizes              map[admin.TopicPartition]int64
+	last               map[ops.TopicPartition]int64
+	elr                map[ops.TopicPartition][]int32
+	sizes              map[ops.TopicPartition]int64
 }
 
 func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) partitionFacts {
@@ -167,7 +168,7 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	if len(names) == 0 {
 		return f
 	}
-	f.start, _ = admin.RetryLostBroker(ctx, l, func() (kadm.ListedOffsets, error) { return l.Admin.ListStartOffsets(ctx, names...) })
+	f.start, _ = ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) { return l.Admin.ListStartOffsets(ctx, names...) })
 	f.stable, _ = l.Admin.ListCommittedOffsets(ctx, names...)
 	f.end, _ = l.Admin.ListEndOffsets(ctx, names...)
 	f.last = l.LatestRecords(ctx, names...)
@@ -189,7 +190,7 @@ func (f partitionFacts) of(topic string, p kmsg.MetadataResponseTopicPartition) 
 		return nil
 	}
 	d.Start, d.Stable, d.End = offset(f.start), offset(f.stable), offset(f.end)
-	tp := admin.TopicPartition{Topic: topic, Partition: p.Partition}
+	tp := ops.TopicPartition{Topic: topic, Partition: p.Partition}
 	if n, ok := f.sizes[tp]; ok {
 		d.Size = &n
 	}
@@ -234,7 +235,7 @@ func (d topicDetail) printConfigs(p *output.Printer) error {
 		_, err := fmt.Fprintln(p.W, "no settings of its own")
 		return err
 	}
-	return output.PrintRows(p, configcmd.ConfigColumns(), d.configs)
+	return output.PrintRows(p, configview.ConfigColumns(), d.configs)
 }
 
 func partitionColumns(now time.Time) []output.Column[partitionDetail] {

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func Command(s *ui.Session) *cli.Command {
@@ -103,7 +104,7 @@ func topicListCommand(s *ui.Session) *cli.Command {
 				return nil, err
 			}
 			defer closeClient()
-			topics, err := l.Topics(ctx, c.Args().Slice(), c.String("regex"), c.Bool("internal"))
+			topics, err := l.MatchingTopics(ctx, c.Args().Slice(), c.String("regex"), c.Bool("internal"))
 			if err != nil {
 				return nil, err
 			}
@@ -122,7 +123,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 	}
 	for _, t := range topics {
 		row := topicRow{
-			name: *t.Topic, id: admin.TopicID(t.TopicID), internal: t.IsInternal, partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
+			name: *t.Topic, id: ops.TopicID(t.TopicID), internal: t.IsInternal, partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
 		}
 		for _, p := range t.Partitions {
 			if p.Leader < 0 {
@@ -134,7 +135,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 			if p.Partition == 0 {
 				row.replication = len(p.Replicas)
 			}
-			if n, ok := sizes[admin.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok {
+			if n, ok := sizes[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok {
 				if row.size == nil {
 					row.size = new(int64)
 				}
@@ -147,23 +148,23 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 }
 
 // leaderSizes asks every broker how large its replicas are, and keeps those it leads.
-func leaderSizes(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[admin.TopicPartition]int64 {
+func leaderSizes(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[ops.TopicPartition]int64 {
 	set := kadm.TopicsSet{}
-	leader := map[admin.TopicPartition]int32{}
+	leader := map[ops.TopicPartition]int32{}
 	for _, t := range topics {
 		for _, p := range t.Partitions {
 			set.Add(*t.Topic, p.Partition)
-			leader[admin.TopicPartition{Topic: *t.Topic, Partition: p.Partition}] = p.Leader
+			leader[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}] = p.Leader
 		}
 	}
-	sizes := map[admin.TopicPartition]int64{}
+	sizes := map[ops.TopicPartition]int64{}
 	if len(set) == 0 {
 		return sizes
 	}
 	dirs, _ := l.Admin.DescribeAllLogDirs(ctx, set)
 	dirs.Each(func(d kadm.DescribedLogDir) {
 		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
-			tp := admin.TopicPartition{Topic: p.Topic, Partition: p.Partition}
+			tp := ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 			if leader[tp] == d.Broker && !p.IsFuture {
 				sizes[tp] = p.Size
 			}
@@ -205,7 +206,7 @@ func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.
 	case len(names) == 0 && regex == "":
 		return nil, nil, exit.Usagef("missing topic")
 	case regex != "":
-		topics, err := l.Topics(ctx, nil, regex, false)
+		topics, err := l.MatchingTopics(ctx, nil, regex, false)
 		if err == nil && len(topics) == 0 {
 			err = &exit.Error{Status: exit.NotFound, Text: "no topic matches " + regex}
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 // trimRow is a partition whose first records are deleted.
@@ -76,7 +77,7 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 	}
 	defer closeClient()
 	topic := c.Args().First()
-	topics, err := l.Topics(ctx, []string{topic}, "", true)
+	topics, err := l.Topics(ctx, []string{topic}, true)
 	if err != nil {
 		return nil, err
 	}
@@ -115,10 +116,10 @@ func refuseTrim(t kmsg.MetadataResponseTopic, policy string) error {
 
 // noteFreedSpace says how much space the trim frees, and when. The protocol does not show where segments end, so the figure for
 // a partly trimmed partition is an estimate.
-func noteFreedSpace(s *ui.Session, rows []trimRow, sizes map[admin.TopicPartition]int64) {
+func noteFreedSpace(s *ui.Session, rows []trimRow, sizes map[ops.TopicPartition]int64) {
 	var whole, partial int64
 	for _, r := range rows {
-		switch size := sizes[admin.TopicPartition{Topic: r.topic, Partition: r.partition}]; {
+		switch size := sizes[ops.TopicPartition{Topic: r.topic, Partition: r.partition}]; {
 		case r.newStart == r.start:
 		case r.newStart >= r.end:
 			whole += size
@@ -157,22 +158,22 @@ func confirmAndTrim(l *admin.Client, c *cli.Context, rows []trimRow) ([]trimRow,
 }
 
 // trimPosition reads --before and --before-offset as the position where the log shall begin.
-func trimPosition(c *cli.Context) (admin.Position, error) {
+func trimPosition(c *cli.Context) (ops.Position, error) {
 	before, offset := c.String("before"), c.String("before-offset")
 	if (before == "") == (offset == "") {
-		return admin.Position{}, exit.Usagef("give either --before TIME or --before-offset")
+		return ops.Position{}, exit.Usagef("give either --before TIME or --before-offset")
 	}
 	if before != "" {
-		return admin.ParsePosition("@" + before)
+		return ops.ParsePosition("@" + before)
 	}
-	pos, err := admin.ParsePosition(offset)
-	if err == nil && pos.Kind != admin.AtOffset && pos.Kind != admin.AtEnd && pos.Kind != admin.PerPartition {
+	pos, err := ops.ParsePosition(offset)
+	if err == nil && pos.Kind != ops.AtOffset && pos.Kind != ops.AtEnd && pos.Kind != ops.PerPartition {
 		err = exit.Usagef("--before-offset %s: want P:OFFSET,P:OFFSET, one offset, or end", offset)
 	}
 	return pos, err
 }
 
-func trimPlan(ctx context.Context, l *admin.Client, topic string, where admin.Position) ([]trimRow, error) {
+func trimPlan(ctx context.Context, l *admin.Client, topic string, where ops.Position) ([]trimRow, error) {
 	logs, err := l.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
 	if err != nil {
 		return nil, err
@@ -219,7 +220,7 @@ func trim(ctx context.Context, l *admin.Client, rows []trimRow) ([]trimRow, erro
 		rows[i].status, rows[i].newStart = "done", answer.LowWatermark
 		if err := exit.ItemError(ok, answer.Err, requestErr); err != nil {
 			rows[i].status, rows[i].newStart = "failed", r.start
-			errs = append(errs, exit.About(admin.TopicPartition{Topic: r.topic, Partition: r.partition}.String(), err))
+			errs = append(errs, exit.About(ops.TopicPartition{Topic: r.topic, Partition: r.partition}.String(), err))
 		}
 	}
 	return rows, exit.AllOf(errs...)

@@ -2,12 +2,8 @@ package txncmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -15,7 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/ops/txnops"
 )
 
 // txnEnded is the result of an abort or a commit.
@@ -74,14 +70,14 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 	}
 	defer closeClient()
 	if id != "" {
-		return FenceTxn(ctx, s, c, l, id)
+		return fenceTxn(ctx, s, c, l, id)
 	}
 	return endInPartition(ctx, s, c, l, abortMarker)
 }
 
-// FenceTxn fences the producer of a transactional id, which aborts its open transaction.
-func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, id string) ([]txnEnded, error) {
-	found, err := listTransactions(ctx, l, []string{id})
+// fenceTxn asks, and then fences the producer of a transactional id.
+func fenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, id string) ([]txnEnded, error) {
+	found, err := txnops.Describe(ctx, l.Ops(), []string{id})
 	if err != nil {
 		return nil, err
 	}
@@ -90,28 +86,15 @@ func FenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Clien
 		return []txnEnded{{id, "planned"}}, nil
 	}
 	losses := []string{
-		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted", id, t.producer, t.state, t.count),
+		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted", id, t.Producer, t.State, t.Count),
 	}
 	if err := s.Confirm(c, losses, id); err != nil {
 		return nil, err
 	}
 	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
-	req := kmsg.NewPtrInitProducerIDRequest()
-	req.TransactionalID, req.TransactionTimeoutMillis = &id, int32(t.timeout.Milliseconds())
-	for {
-		resp, err := req.RequestWith(ctx, l.Kafka)
-		if err == nil {
-			err = kerr.ErrorForCode(resp.ErrorCode)
-		}
-		if err == nil {
-			return []txnEnded{{id, "aborted"}}, nil
-		}
-		if !errors.Is(err, kerr.ConcurrentTransactions) {
-			return nil, exit.About(id, err)
-		}
-		if !tick.Sleep(ctx.Done(), 50*time.Millisecond) {
-			return nil, ctx.Err()
-		}
+	if err := txnops.Fence(ctx, l.Ops(), t); err != nil {
+		return nil, err
 	}
+	return []txnEnded{{id, "aborted"}}, nil
 }

@@ -13,7 +13,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/txnops"
 )
 
 func txnCommitCommand(s *ui.Session) *cli.Command {
@@ -65,11 +67,11 @@ const (
 func endInPartition(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, m marker) ([]txnEnded, error) {
 	topic, partition, start := c.String("topic"), int32(c.Int("partition")), c.Int64("start-offset")
 	what := fmt.Sprintf("%s-%d at offset %d", topic, partition, start)
-	all, err := DescribeProducers(ctx, l, []string{topic}, []int{int(partition)})
+	all, err := txnops.DescribeProducers(ctx, l.Ops(), []string{topic}, []int{int(partition)})
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(all, func(p Producer) bool { return p.CurrentTxnStartOffset == start })
+	i := slices.IndexFunc(all, func(p txnops.Producer) bool { return p.CurrentTxnStartOffset == start })
 	if i < 0 {
 		return nil, &exit.Error{
 			Status: exit.NotFound, Text: "no open transaction begins at " + what,
@@ -99,16 +101,16 @@ func endInPartition(ctx context.Context, s *ui.Session, c *cli.Context, l *admin
 	if err != nil {
 		return nil, err
 	}
-	err = exit.ErrNoAnswer
+	err = fault.ErrNoAnswer
 	written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
 	return []txnEnded{{what, exit.Outcome(err, string(m))}}, exit.About(what, err)
 }
 
 // checkOutcome refuses a marker that contradicts the coordinator, and a commit that is the
 // coordinator's to decide. It returns what the coordinator knows.
-func checkOutcome(ctx context.Context, l *admin.Client, p Producer, m marker) (string, error) {
-	hanging, err := FindHanging(ctx, l, []string{p.Topic})
-	i := slices.IndexFunc(hanging, func(h Producer) bool {
+func checkOutcome(ctx context.Context, l *admin.Client, p txnops.Producer, m marker) (string, error) {
+	hanging, err := txnops.FindHanging(ctx, l.Ops(), []string{p.Topic})
+	i := slices.IndexFunc(hanging, func(h txnops.Producer) bool {
 		return h.Partition == p.Partition && h.CurrentTxnStartOffset == p.CurrentTxnStartOffset
 	})
 	switch {
@@ -122,8 +124,8 @@ func checkOutcome(ctx context.Context, l *admin.Client, p Producer, m marker) (s
 			Advice: "`kctl txn list` shows its state",
 		}
 	}
-	knows, fix := health.ExplainHanging(hanging[i].hanging)
-	known := marker(health.OutcomeOf(hanging[i].hanging))
+	knows, fix := health.ExplainHanging(hanging[i].Hanging)
+	known := marker(health.OutcomeOf(hanging[i].Hanging))
 	if known != m && (known == commitMarker || known == abortMarker) {
 		return "", &exit.Error{Status: exit.Precondition, Text: knows, Advice: fix}
 	}

@@ -1,11 +1,9 @@
 package txncmd
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -14,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/ops/txnops"
 )
 
 func txnHangingCommand(s *ui.Session) *cli.Command {
@@ -33,19 +32,19 @@ func txnHangingCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func hangingColumns() []output.Column[Producer] {
+func hangingColumns() []output.Column[txnops.Producer] {
 	return append(txnProducerColumns(),
-		output.Column[Producer]{
+		output.Column[txnops.Producer]{
 			Key: "outcome", Doc: "committed, aborted, probably committed, probably aborted or unknown",
-			Value: func(p Producer) any { return string(health.OutcomeOf(p.hanging)) },
+			Value: func(p txnops.Producer) any { return string(health.OutcomeOf(p.Hanging)) },
 		},
-		output.Column[Producer]{Key: "fix", Wide: true, Doc: "how to end it", Value: func(p Producer) any {
-			_, fix := health.ExplainHanging(p.hanging)
+		output.Column[txnops.Producer]{Key: "fix", Wide: true, Doc: "how to end it", Value: func(p txnops.Producer) any {
+			_, fix := health.ExplainHanging(p.Hanging)
 			return fix
 		}})
 }
 
-func txnHanging(s *ui.Session, c *cli.Context) ([]Producer, error) {
+func txnHanging(s *ui.Session, c *cli.Context) ([]txnops.Producer, error) {
 	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 		return nil, err
 	}
@@ -65,14 +64,14 @@ func txnHanging(s *ui.Session, c *cli.Context) ([]Producer, error) {
 	if len(topics) == 0 {
 		return nil, nil
 	}
-	found, err := FindHanging(ctx, l, topics)
+	found, err := txnops.FindHanging(ctx, l.Ops(), topics)
 	if broker := c.Int("broker"); broker >= 0 {
-		found = slices.DeleteFunc(found, func(p Producer) bool { return int(p.Leader) != broker })
+		found = slices.DeleteFunc(found, func(p txnops.Producer) bool { return int(p.Leader) != broker })
 	}
 	if err != nil || len(found) == 0 {
 		return found, err
 	}
-	knows, fix := health.ExplainHanging(found[0].hanging)
+	knows, fix := health.ExplainHanging(found[0].Hanging)
 	advice := knows + "; " + fix
 	if len(found) > 1 {
 		advice = "end each as its outcome says, with `kctl txn commit` or `kctl txn abort`; -o wide shows the commands"
@@ -80,33 +79,4 @@ func txnHanging(s *ui.Session, c *cli.Context) ([]Producer, error) {
 	return found, &exit.Error{
 		Status: exit.Unhealthy, Text: fmt.Sprintf("%d hanging transactions", len(found)), Advice: advice,
 	}
-}
-
-// FindHanging finds the producers whose open transaction no coordinator will end.
-func FindHanging(ctx context.Context, l *admin.Client, topics []string) ([]Producer, error) {
-	details, err := l.Admin.ListTopicsWithInternal(ctx, topics...)
-	if err != nil {
-		return nil, err
-	}
-	hanging, err := l.Ops().Hanging(ctx, details)
-	described := map[string][]Producer{}
-	var out []Producer
-	for _, t := range hanging {
-		if _, ok := described[t.Topic]; !ok { // only for more columns, which need more rights
-			described[t.Topic], _ = DescribeProducers(ctx, l, []string{t.Topic}, nil)
-		}
-		p := Producer{DescribedProducer: kadm.DescribedProducer{
-			Leader: details[t.Topic].Partitions[t.Partition].Leader, Topic: t.Topic, Partition: t.Partition,
-			ProducerID: t.ProducerID, ProducerEpoch: t.Epoch, CurrentTxnStartOffset: t.Start,
-			LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: -1,
-		}}
-		for _, d := range described[t.Topic] {
-			if d.Partition == t.Partition && d.CurrentTxnStartOffset == t.Start {
-				p = d
-			}
-		}
-		p.hanging = t
-		out = append(out, p)
-	}
-	return out, err
 }

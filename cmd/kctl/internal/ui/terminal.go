@@ -107,3 +107,14 @@ func (s *Session) WriteRecord(r *kgo.Record, formatted []byte) error {
 	}
 	return nil
 }
+
+// UnlimitedWidth is the width of pipes and files: scripts need every column, and each fact on one line.
+const UnlimitedWidth = 1 << 30
+
+// ReportWidth is the width that reports on standard output must fit.
+func ReportWidth(s *Session) int {
+	if !s.OutTTY && s.Getenv("COLUMNS") == "" {
+		return UnlimitedWidth
+	}
+	return s.Width()
+}

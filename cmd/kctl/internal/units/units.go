@@ -119,9 +119,7 @@ func FormatAgo(t, now time.Time) string {
 func ShortDuration(d time.Duration) string { return humanize.Duration(d) }
 
 // FormatMillis is a timestamp of a record or file in json: RFC 3339 in UTC with milliseconds.
-func FormatMillis(ms int64) string {
-	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z07:00")
-}
+func FormatMillis(ms int64) string { return humanize.Timestamp(ms) }
 
 // WholeNumber refuses separators and exponents: 1.200 is ambiguous, and 1.2E+11 has lost digits.
 func WholeNumber[T int32 | int64](cell string) (T, error) {

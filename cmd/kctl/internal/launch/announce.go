@@ -1,0 +1,158 @@
+package launch
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node"
+)
+
+// banner says what runs and what to type next. Scripts wait for "ready in" in its headline.
+type banner struct {
+	headline              string
+	clients               []string
+	http, cluster, gossip string // empty: not open
+	httpURL               string
+	console               bool
+	partitions            int
+	next                  []string
+	kafkaLines            []string
+}
+
+func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
+	b := banner{
+		headline: fmt.Sprintf("karst %s  node %d  cluster %s  data %s  ready in %d ms", version, n.ID(), n.ClusterID(), c.Data,
+			n.Started().Milliseconds()),
+		cluster: n.ClusterAddr(), gossip: n.GossipAddr(), partitions: n.Partitions(), console: c.Console,
+	}
+	var bootstrap string
+	for _, told := range c.Advertised {
+		bound, open := n.Addr(told.Name).(*net.TCPAddr)
+		if !open {
+			continue
+		}
+		if told.Port == 0 {
+			told.Port = int32(bound.Port)
+		}
+		line := told.Name + "://" + bound.String()
+		if told.Addr() != bound.String() {
+			line += " advertised as " + told.Addr()
+		}
+		if b.clients = append(b.clients, line); len(b.clients) == 1 && told.Addr() != "127.0.0.1:9092" {
+			bootstrap = " -b " + shellWord(told.Addr())
+		}
+		if _, secured := c.Logins[told.Name]; secured && len(b.clients) == 1 {
+			bootstrap += " --command-config client.properties"
+		}
+	}
+	if a, open := n.HTTPAddr().(*net.TCPAddr); open {
+		if b.http = a.String(); a.IP.IsUnspecified() {
+			b.http = "localhost:" + strconv.Itoa(a.Port)
+		}
+		if b.httpURL = "http://" + b.http; c.HTTPS() {
+			b.httpURL = "https://" + net.JoinHostPort(certifiedHost(c, a), strconv.Itoa(a.Port))
+		}
+	}
+	b.next = []string{
+		"echo hello | " + program + " produce greetings" + bootstrap,
+		program + " consume greetings" + bootstrap + " -s start --exit",
+	}
+	return b
+}
+
+// certifiedHost is the host that the HTTP port's certificate most likely names: the one that was
+// given, or for a wildcard the one that clients are told.
+func certifiedHost(c *config.Broker, bound *net.TCPAddr) string {
+	if host, _, err := net.SplitHostPort(c.HTTPAddr); err == nil && !bound.IP.IsUnspecified() {
+		return host
+	}
+	return c.Advertised[0].Host
+}
+
+// kafkaReadyLines are the lines of Kafka's log that testcontainers and start scripts wait for.
+func kafkaReadyLines(id int32) []string {
+	return []string{
+		fmt.Sprintf("[BrokerLifecycleManager id=%d] Transitioning from RECOVERY to RUNNING", id),
+		fmt.Sprintf("[KafkaRaftServer nodeId=%d] Kafka Server started (kafka.server.KafkaRaftServer)", id),
+		fmt.Sprintf("[KafkaServer id=%d] started (kafka.server.KafkaServer)", id),
+	}
+}
+
+// summary is the part of the banner from which scripts take the addresses.
+func (b banner) summary() string {
+	w := &strings.Builder{}
+	fmt.Fprintln(w, b.headline)
+	for _, line := range b.clients {
+		fmt.Fprintf(w, "  clients   %s\n", line)
+	}
+	if b.http != "" {
+		fmt.Fprintf(w, "  health    %s/readyz\n  metrics   %[1]s/metrics\n", b.httpURL)
+		if b.console {
+			fmt.Fprintf(w, "  console   %s/\n", b.httpURL)
+		}
+	}
+	if b.cluster != "" {
+		fmt.Fprintf(w, "  brokers   %s   gossip %s\n  others join with --join %[2]s\n", b.cluster, b.gossip)
+	}
+	fmt.Fprintf(w, "  partitions %d\n", b.partitions)
+	return w.String()
+}
+
+func (b banner) writeText(w io.Writer) {
+	fmt.Fprintf(w, "%snext:\n  %s\n", b.summary(), strings.Join(b.next, "\n  "))
+	if b.http != "" && b.console {
+		fmt.Fprintf(w, "or open the console: %s/\n", b.httpURL)
+	}
+	for _, line := range b.kafkaLines {
+		fmt.Fprintln(w, line)
+	}
+}
+
+// writeJSON uses the form of the log, for collectors that read stdout and stderr as one stream. It ignores the log level.
+func (b banner) writeJSON(w io.Writer) {
+	log := slog.New(slog.NewJSONHandler(w, nil))
+	log.Info(strings.TrimSpace(strings.ReplaceAll(b.summary(), "\n", " ")),
+		"clients", b.clients, "http", b.http, "brokers", b.cluster, "gossip", b.gossip, "partitions", b.partitions, "next", b.next)
+	for _, line := range b.kafkaLines {
+		log.Info(line)
+	}
+}
+
+// typedName is how the user can call kctl again: by the name that started it, unless that is a link for one of Kafka's tools.
+func typedName(argv0 string, executable func() (string, error)) string {
+	if strings.HasPrefix(filepath.Base(argv0), "kafka-") {
+		path, err := executable()
+		if argv0 = path; err != nil {
+			return "kctl"
+		}
+	}
+	return shellWord(argv0)
+}
+
+func shellWord(s string) string {
+	if !strings.ContainsAny(s, " \t\n'\"\\$`&|;<>()[]*?#!{}") {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+// notifySystemd sends a state to the socket of a unit with Type=notify (sd_notify(3)); without a socket it does nothing.
+func notifySystemd(socket, state string, log *slog.Logger) {
+	if socket == "" {
+		return
+	}
+	conn, err := net.Dial("unixgram", socket)
+	if err == nil {
+		defer conn.Close()
+		_, err = io.WriteString(conn, state)
+	}
+	if err != nil {
+		log.Warn("cannot notify systemd", "state", state, "err", err)
+	}
+}

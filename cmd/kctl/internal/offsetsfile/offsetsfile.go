@@ -1,0 +1,174 @@
+// Package offsetsfile reads files of saved group offsets.
+package offsetsfile
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops/groupops"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+// savedColumns are in the order of `group export -o csv`. Kafka's tool writes the first four, or three without the group.
+var savedColumns = []string{"group", "topic", "partition", "offset", "leader_epoch", "metadata"}
+
+const wantOffsets = "want topic,partition,offset or group,topic,partition,offset"
+
+func Read(s *ui.Session, file string) (groupops.OffsetsFile, error) {
+	text, err := s.ReadText(file)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := parseOffsets(text, s.WarnAbout(file))
+	if err != nil {
+		return nil, ui.BadInput(file, ui.ExplainKafkaOutput(text, err))
+	}
+	if len(rows) == 0 {
+		return nil, exit.Usagef("%s has no offsets", ui.InputName(file))
+	}
+	out := groupops.OffsetsFile{}
+	for _, r := range rows {
+		out[r.Group] = append(out[r.Group], r)
+	}
+	return out, nil
+}
+
+// parseOffsets reads JSON objects, or a table with or without headings.
+func parseOffsets(text []byte, warn textfile.Warn) ([]groupops.SavedOffset, error) {
+	if !utf8.Valid(text) {
+		return nil, textfile.ErrNotUTF8
+	}
+	parse := parseOffsetTable
+	if bytes.HasPrefix(bytes.TrimLeft(text, "[ \t\r\n"), []byte("{")) {
+		parse = parseOffsetObjects
+	}
+	rows, err := parse(bytes.NewReader(text), warn)
+	if !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	for _, r := range rows {
+		if r.Topic == "" || r.Partition < 0 || r.Offset < 0 {
+			return nil, fmt.Errorf("line %d: want a topic, and a partition and an offset of 0 or more", r.Line)
+		}
+	}
+	return rows, nil
+}
+
+// parseOffsetObjects returns io.EOF after a complete input, as does parseOffsetTable.
+func parseOffsetObjects(in io.Reader, warn textfile.Warn) (out []groupops.SavedOffset, _ error) {
+	for objects := textfile.NewObjects(in, ui.MaxInputFile); ; {
+		raw, err := objects.Next()
+		if err != nil {
+			return out, err
+		}
+		o := groupops.SavedOffset{LeaderEpoch: -1, Line: objects.Line()}
+		if err := textfile.JSON(raw, o.Line, &o, warn); err != nil {
+			return nil, err
+		}
+		out = append(out, o)
+	}
+}
+
+func parseOffsetTable(in io.Reader, warn textfile.Warn) (out []groupops.SavedOffset, _ error) {
+	table, err := textfile.NewTable(in, textfile.Layout{Column: offsetColumn, BareCells: 3}, warn)
+	if errors.Is(err, textfile.ErrNoHeadings) {
+		return nil, fmt.Errorf("%w; %s", err, wantOffsets)
+	}
+	if err == nil && table.Headings != nil {
+		err = checkOffsetHeadings(table, warn)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for {
+		row, err := table.Next()
+		if err != nil {
+			return out, err
+		}
+		o, err := offsetOfRow(table.Columns, row)
+		switch {
+		case row.IsTotal() && len(row.Cells) > 1 && row.Cells[1] == "":
+			warn("skipped the total in line %d", row.Line)
+		case table.RepeatsHeadings(row):
+		case err != nil:
+			return nil, fmt.Errorf("line %d: %w", row.Line, err)
+		default:
+			out = append(out, o)
+		}
+	}
+}
+
+// offsetColumn also knows the headings of kctl's and Kafka's tables.
+func offsetColumn(heading string) string {
+	switch name := strings.NewReplacer(" ", "_", "-", "_", ".", "_").Replace(strings.ToLower(heading)); {
+	case name == "group_id" || name == "consumer_group":
+		return "group"
+	case name == "current_offset" || name == "new_offset" || name == "committed":
+		return "offset"
+	case slices.Contains(savedColumns, name):
+		return name
+	}
+	return ""
+}
+
+func checkOffsetHeadings(t *textfile.Table, warn textfile.Warn) error {
+	for _, name := range []string{"topic", "partition", "offset"} {
+		if !slices.Contains(t.Columns, name) {
+			return fmt.Errorf("the headings %q have no column %s; %s", t.Headings, name, wantOffsets)
+		}
+	}
+	var ignored []string
+	for i, name := range t.Columns {
+		if name == "" {
+			ignored = append(ignored, t.Headings[i])
+		} else if slices.Index(t.Columns, name) < i {
+			return fmt.Errorf("two columns hold the %s", name)
+		}
+	}
+	if len(ignored) > 0 {
+		warn("ignored the columns %q", ignored)
+	}
+	return nil
+}
+
+func offsetOfRow(columns []string, row textfile.Row) (groupops.SavedOffset, error) {
+	o := groupops.SavedOffset{LeaderEpoch: -1, Line: row.Line}
+	if n := len(row.Cells); columns == nil {
+		if n < 3 || n > len(savedColumns) {
+			return o, errors.New(wantOffsets)
+		}
+		if columns = savedColumns; n == 3 {
+			columns = savedColumns[1:]
+		}
+	}
+	var err error
+	for i, cell := range row.Cells {
+		switch columns[i] {
+		case "group":
+			o.Group = strings.TrimSpace(cell)
+		case "topic":
+			o.Topic = strings.TrimSpace(cell)
+		case "partition":
+			o.Partition, err = units.WholeNumber[int32](cell)
+		case "offset":
+			o.Offset, err = units.WholeNumber[int64](cell)
+		case "leader_epoch":
+			o.LeaderEpoch, err = units.WholeNumber[int32](cmp.Or(cell, "-1"))
+		case "metadata":
+			o.Metadata = cell
+		}
+		if err != nil {
+			return o, fmt.Errorf("%s: %w", columns[i], err)
+		}
+	}
+	return o, nil
+}

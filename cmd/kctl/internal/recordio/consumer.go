@@ -1,0 +1,48 @@
+package recordio
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/transient"
+)
+
+func IsolationLevel(c *cli.Context, p *admin.Properties) (kgo.IsolationLevel, error) {
+	switch v := cmp.Or(c.String("isolation"), p.Values["isolation.level"], "read_uncommitted"); v {
+	case "read_uncommitted":
+		return kgo.ReadUncommitted(), nil
+	case "read_committed":
+		return kgo.ReadCommitted(), nil
+	default:
+		return kgo.IsolationLevel{}, exit.Usagef("--isolation %s: want read_uncommitted or read_committed", v)
+	}
+}
+
+// PollError returns the first error of a poll that ends a consumer, and warns of those that pass
+// by themselves. The end of the poll's context is the caller's to check.
+func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
+	fetches.EachError(func(topic string, partition int32, err error) {
+		switch {
+		case transient.Poll(err):
+			s.Warn("%s; going on", exit.Text(err))
+		case first == nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled):
+			first = exit.About(fmt.Sprintf("%s-%d", topic, partition), err)
+		}
+	})
+	return first
+}
+
+func CommitStarts(ctx context.Context, s *ui.Session, cl *kgo.Client, starts groupstart.Offsets, unresolved error) {
+	if err := errors.Join(unresolved, groupstart.Commit(ctx, cl, starts)); err != nil {
+		s.Warn("the start position was not committed: %s", exit.Text(err))
+	}
+}

@@ -1,0 +1,55 @@
+package recordio
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+// MaxInputRecord limits the size of an input record, so that a wrong --input cannot exhaust memory.
+const MaxInputRecord = 1 << 30
+
+// Generator makes records: "size=1KiB keys=1000 seed=1". With keys=0 there is no key.
+type Generator struct {
+	size, keys int64
+	rng        *rand.Rand
+	pool       []byte
+}
+
+func (g *Generator) Next() (*kgo.Record, error) {
+	at := g.rng.IntN(len(g.pool) - int(g.size))
+	r := &kgo.Record{Value: g.pool[at : at+int(g.size) : at+int(g.size)], Partition: -1}
+	if g.keys > 0 {
+		r.Key = fmt.Appendf(nil, "key-%d", g.rng.Int64N(g.keys))
+	}
+	return r, nil
+}
+
+func NewGenerator(text string) (*Generator, error) {
+	g := &Generator{size: 100}
+	seed := int64(1)
+	for _, part := range strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || r == ',' }) {
+		name, value, _ := strings.Cut(part, "=")
+		target := map[string]*int64{"size": &g.size, "keys": &g.keys, "seed": &seed}[name]
+		n, err := units.ParseSize(value)
+		if target == nil || err != nil {
+			return nil, exit.Usagef("--gen %s: want size=1KiB keys=1000 seed=1", part)
+		}
+		*target = n
+	}
+	if g.size > MaxInputRecord {
+		return nil, exit.Usagef("--gen: size is at most %s", units.FormatSize(MaxInputRecord))
+	}
+	g.rng = rand.New(rand.NewPCG(uint64(seed), 0))
+	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
+	g.pool = make([]byte, g.size+1<<16)
+	for i := range g.pool {
+		g.pool[i] = letters[g.rng.IntN(len(letters))]
+	}
+	return g, nil
+}

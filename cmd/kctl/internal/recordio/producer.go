@@ -1,0 +1,106 @@
+package recordio
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// ProducerOptions are acks, idempotence and codec, from flags or client properties.
+func ProducerOptions(c *cli.Context, p *admin.Properties) ([]kgo.Opt, error) {
+	opts := []kgo.Opt{
+		kgo.MaxBufferedRecords(100_000), kgo.MaxBufferedBytes(64 << 20),
+		kgo.AllowIdempotentProduceCancellation(), // safe because nothing is sent after a cancellation
+	}
+	idempotent := strings.EqualFold(cmp.Or(p.Values["enable.idempotence"], "true"), "true")
+	if c.IsSet("idempotent") {
+		idempotent = c.Bool("idempotent")
+	}
+	switch acks := cmp.Or(c.String("acks"), p.Values["acks"], "all"); acks {
+	case "all", "-1":
+	case "1", "0":
+		if c.IsSet("idempotent") && idempotent {
+			return nil, exit.Usagef("--idempotent needs --acks all")
+		}
+		idempotent = false
+		if acks == "1" {
+			opts = append(opts, kgo.RequiredAcks(kgo.LeaderAck()))
+		} else {
+			opts = append(opts, kgo.RequiredAcks(kgo.NoAck()))
+		}
+	default:
+		return nil, exit.Usagef("--acks %s: want all, 1 or 0", acks)
+	}
+	if !idempotent {
+		opts = append(opts, kgo.DisableIdempotentWrite())
+	}
+	codec, err := CompressionCodec(cmp.Or(c.String("compression"), p.Values["compression.type"], "none"))
+	return append(opts, kgo.ProducerBatchCompression(codec)), err
+}
+
+func CompressionCodec(name string) (kgo.CompressionCodec, error) {
+	switch name {
+	case "none":
+		return kgo.NoCompression(), nil
+	case "gzip":
+		return kgo.GzipCompression(), nil
+	case "snappy":
+		return kgo.SnappyCompression(), nil
+	case "lz4":
+		return kgo.Lz4Compression(), nil
+	case "zstd":
+		return kgo.ZstdCompression(), nil
+	}
+	return kgo.NoCompression(), exit.Usagef("-z %s: want none, gzip, snappy, lz4 or zstd", name)
+}
+
+// BatchLimit returns the topic's max.message.bytes, or otherwise if that is unavailable. The client sends no request above 100 MiB.
+func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
+	rows, err := l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic}, []string{"max.message.bytes"})
+	if err != nil || len(rows) != 1 || rows[0].Value == nil {
+		return otherwise
+	}
+	n, err := strconv.ParseInt(strings.TrimSpace(*rows[0].Value), 10, 32)
+	if err != nil || n < 1 {
+		return otherwise
+	}
+	return int32(min(n, 64<<20))
+}
+
+// Pacer keeps a rate by sleeping until a record's time has come.
+type Pacer struct {
+	Limit          units.Rate
+	Begin          time.Time
+	records, bytes float64
+}
+
+func (p *Pacer) Wait(ctx context.Context, records, bytes int64) error {
+	var due float64
+	if p.Limit.RecordsPerSecond > 0 {
+		due = p.records / p.Limit.RecordsPerSecond
+	}
+	if p.Limit.BytesPerSecond > 0 {
+		due = p.bytes / p.Limit.BytesPerSecond
+	}
+	p.records, p.bytes = p.records+float64(records), p.bytes+float64(bytes)
+	pause := time.Until(p.Begin.Add(time.Duration(due * float64(time.Second))))
+	if pause <= 0 {
+		return ctx.Err()
+	}
+	if !tick.Sleep(ctx.Done(), pause) {
+		return ctx.Err()
+	}
+	return nil
+}

@@ -1,0 +1,55 @@
+package recordio
+
+import (
+	"regexp"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// RetryLog remembers why the producer last retried. franz-go reports that only to its logger, in a debug line for each
+// response; TestProduceNamesTheReasonOfItsRetries fails if an upgrade changes the line.
+type RetryLog struct{ last atomic.Pointer[error] }
+
+var retriedBatch = regexp.MustCompile(`retrying@[^(]*\(([A-Z_]+):`)
+
+// Level implements kgo.Logger.
+func (*RetryLog) Level() kgo.LogLevel { return kgo.LogLevelDebug }
+
+// Log implements kgo.Logger.
+func (r *RetryLog) Log(level kgo.LogLevel, message string, keysAndValues ...any) {
+	for _, v := range keysAndValues {
+		switch v := v.(type) {
+		case error:
+			if level <= kgo.LogLevelWarn { // a broker is unreachable, or a partition has no leader
+				r.last.Store(&v)
+			}
+		case string:
+			if message == "produced" {
+				r.noteRefusal(v)
+			}
+		}
+	}
+}
+
+func (r *RetryLog) noteRefusal(summary string) {
+	if m := retriedBatch.FindStringSubmatch(summary); m != nil {
+		if found := exit.ErrorsNamed(m[1:]); len(found) > 0 {
+			r.last.Store(new(error(found[0])))
+		}
+	}
+}
+
+// Explain returns the timeout that a producer gave up with, and the last error if there was one.
+func (r *RetryLog) Explain(text string) error {
+	f := &exit.Error{Status: exit.Timeout, Text: text}
+	if last := r.last.Load(); last != nil {
+		f.Text, f.Err = text+"; the last error was", *last
+	}
+	if _, advice := exit.Classify(f); advice == "" {
+		f.Advice = "`kctl topic describe TOPIC --partitions` shows leaders; --timeout waits longer"
+	}
+	return f
+}

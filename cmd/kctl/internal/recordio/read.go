@@ -1,0 +1,233 @@
+// Package recordio reads, writes and generates records for the commands that produce and consume.
+package recordio
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops"
+)
+
+const NoEnd = math.MaxInt64
+
+// Span is a half-open offset range of a partition. With NoEnd it includes future records.
+type Span struct {
+	Log       ops.PartitionLog
+	From, End int64
+}
+
+type Reading struct {
+	Spans     []Span
+	Isolation kgo.IsolationLevel
+	Hint      func() // called once after a while of silence; may be nil
+}
+
+// Silence is the idle time before a hint is printed.
+const Silence = 3 * time.Second
+
+// take handles a record and says whether more are wanted.
+type take func(*kgo.FetchPartition, *kgo.Record) (more bool, err error)
+
+// reader reads spans until all are at their end.
+type reader struct {
+	l       *admin.Client
+	cl      *kgo.Client
+	q       Reading
+	pending map[ops.TopicPartition]*Span // not at their end yet; from is the next offset
+	take    take
+	pause   func() error // called before waiting
+	quiet   time.Time    // start of the idle period
+	hinted  bool
+}
+
+// Read hands every record of the spans to take, in order within a partition. It returns when all spans are read or take
+// has enough.
+func Read(ctx context.Context, l *admin.Client, q Reading, each take, pause func() error) error {
+	r := &reader{l: l, q: q, pending: map[ops.TopicPartition]*Span{}, take: each, pause: pause, quiet: l.Session.Now()}
+	offsets := map[string]map[int32]kgo.Offset{}
+	for _, sp := range q.Spans {
+		if sp.From >= sp.End {
+			continue
+		}
+		r.pending[sp.Log.TopicPartition] = &sp
+		if offsets[sp.Log.Topic] == nil {
+			offsets[sp.Log.Topic] = map[int32]kgo.Offset{}
+		}
+		offsets[sp.Log.Topic][sp.Log.Partition] = kgo.NewOffset().At(sp.From)
+	}
+	if len(r.pending) == 0 {
+		return nil
+	}
+	cl, err := l.Derive(
+		kgo.ConsumePartitions(offsets),
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // records lost to retention are an error
+		kgo.FetchIsolationLevel(q.Isolation),
+		kgo.KeepControlRecords(), // they move the position; without them the end after a marker is never seen
+	)
+	if err != nil {
+		return exit.Usagef("%s", err)
+	}
+	defer cl.Close()
+	r.cl = cl
+	return r.run(ctx)
+}
+
+func (r *reader) run(ctx context.Context) error {
+	for len(r.pending) > 0 {
+		if err := r.pause(); err != nil {
+			return err
+		}
+		wait, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
+		fetches := r.cl.PollFetches(wait)
+		cancel()
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		more, err := r.deliver(fetches)
+		if err != nil || !more {
+			return errors.Join(err, r.pause())
+		}
+		if !fetches.Empty() {
+			r.quiet = r.l.Session.Now()
+			continue
+		}
+		if err := r.lookAhead(ctx); err != nil {
+			return err
+		}
+		r.giveHint()
+	}
+	return r.pause()
+}
+
+func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
+	RestoreTimestamps(fetches)
+	if err := PollError(r.l.Session, fetches); err != nil {
+		return false, err
+	}
+	done := map[string][]int32{}
+	more = true
+	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
+		tp := ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}
+		sp := r.pending[tp]
+		if sp == nil || !more || err != nil {
+			return
+		}
+		for _, rec := range f.Records {
+			if rec.Offset >= sp.End {
+				sp.From = sp.End
+				break
+			}
+			sp.From = rec.Offset + 1
+			if rec.Attrs.IsControl() {
+				continue
+			}
+			if more, err = r.take(&f.FetchPartition, rec); err != nil || !more {
+				return
+			}
+		}
+		if sp.From >= sp.End {
+			delete(r.pending, tp)
+			done[tp.Topic] = append(done[tp.Topic], tp.Partition)
+		}
+	})
+	if len(done) > 0 {
+		r.cl.PauseFetchPartitions(done)
+	}
+	return more, err
+}
+
+// lookAhead finishes spans that end in aborted transactions or in compacted or empty batches. The client skips those silently, so
+// lookAhead fetches the remainder from the leader.
+func (r *reader) lookAhead(ctx context.Context) error {
+	for tp, sp := range r.pending {
+		if sp.End == NoEnd || sp.End > sp.Log.End {
+			continue // records to come
+		}
+		next, err := r.skipEmpty(ctx, sp)
+		if err != nil {
+			return err
+		}
+		if next >= sp.End {
+			delete(r.pending, tp)
+		}
+	}
+	return nil
+}
+
+// skipEmpty returns the first offset from sp.from on that holds a record, or the end.
+func (r *reader) skipEmpty(ctx context.Context, sp *Span) (int64, error) {
+	next := sp.From
+	for next < sp.End {
+		part, err := fetch(ctx, r.l, sp.Log, next, r.q.Isolation)
+		if err != nil || part == nil {
+			return next, err
+		}
+		fp, after := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
+			Offset: next, IsolationLevel: r.q.Isolation, Topic: sp.Log.Topic, Partition: sp.Log.Partition,
+		}, part, kgo.DefaultDecompressor(), nil)
+		if len(fp.Records) > 0 {
+			return min(fp.Records[0].Offset, sp.End), nil
+		}
+		if after <= next {
+			return next, nil
+		}
+		next = after
+	}
+	return next, nil
+}
+
+// fetch sends one Fetch to the leader. It returns nil if leadership has moved.
+func fetch(ctx context.Context, l *admin.Client, g ops.PartitionLog, from int64,
+	isolation kgo.IsolationLevel,
+) (*kmsg.FetchResponseTopicPartition, error) {
+	topics, err := l.Topics(ctx, []string{g.Topic}, true)
+	if err != nil {
+		return nil, err
+	}
+	req := kmsg.NewPtrFetchRequest()
+	req.MaxBytes = 4 << 20
+	if isolation == kgo.ReadCommitted() {
+		req.IsolationLevel = 1
+	}
+	t, p := kmsg.NewFetchRequestTopic(), kmsg.NewFetchRequestTopicPartition()
+	t.Topic, t.TopicID = g.Topic, topics[0].TopicID
+	p.Partition, p.FetchOffset, p.PartitionMaxBytes = g.Partition, from, 4<<20
+	t.Partitions = append(t.Partitions, p)
+	req.Topics = append(req.Topics, t)
+	for _, m := range topics[0].Partitions {
+		if m.Partition != g.Partition || m.Leader < 0 {
+			continue
+		}
+		resp, err := l.Kafka.Broker(int(m.Leader)).RetriableRequest(ctx, req)
+		if ops.LostBroker(err) {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, rt := range resp.(*kmsg.FetchResponse).Topics {
+			for _, rp := range rt.Partitions {
+				if rp.ErrorCode == 0 {
+					return &rp, nil
+				}
+			}
+		}
+	}
+	return nil, nil
+}
+
+// giveHint explains, once, why no records arrive.
+func (r *reader) giveHint() {
+	if r.q.Hint == nil || r.hinted || r.l.Session.Now().Sub(r.quiet) < Silence {
+		return
+	}
+	r.hinted = true
+	r.q.Hint()
+}

@@ -1,0 +1,157 @@
+// Package fault describes why an operation failed. kctl turns a fault into an exit status and the
+// console into an HTTP status, so the operations need to know neither.
+package fault
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// Kind classifies a fault. With the zero value, the cause decides.
+type Kind int8
+
+// The kinds of faults.
+const (
+	Invalid      Kind = iota + 1 // the input is wrong
+	NotFound                     // what the input names does not exist
+	Conflict                     // somebody else changed it meanwhile
+	Timeout                      // too slow or unreachable
+	Precondition                 // something else has to be done first
+)
+
+// Error is a fault with its kind. Advice is one line for a user of kctl, and may be empty.
+type Error struct {
+	Kind   Kind
+	Text   string
+	Advice string
+	Err    error
+}
+
+func (f *Error) Error() string {
+	switch {
+	case f.Err == nil:
+		return f.Text
+	case f.Text == "":
+		return f.Err.Error()
+	}
+	return f.Text + ": " + f.Err.Error()
+}
+
+func (f *Error) Unwrap() error { return f.Err }
+
+// Invalidf is an error in the input.
+func Invalidf(format string, args ...any) error {
+	return &Error{Kind: Invalid, Text: fmt.Sprintf(format, args...)}
+}
+
+// About prefixes an error with its subject, keeping its kind and advice. It returns nil for nil.
+func About(thing string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &Error{Text: thing, Err: err}
+}
+
+// Text is the error with Kafka's name and number in it: UNKNOWN_TOPIC_OR_PARTITION (3).
+func Text(err error) string {
+	text := err.Error()
+	k, ok := errors.AsType[*kerr.Error](err)
+	if !ok {
+		return text
+	}
+	named := fmt.Sprintf("%s (%d)", k.Message, k.Code)
+	if strings.Contains(text, named) {
+		return text
+	}
+	return strings.Replace(text, k.Message, named, 1)
+}
+
+// BrokerError is an error code with the broker's message.
+type BrokerError struct {
+	code    *kerr.Error
+	Message string
+}
+
+func (b *BrokerError) Error() string { return b.code.Message + ": " + b.Message }
+
+func (b *BrokerError) Unwrap() error { return b.code }
+
+// Kafka is the error of a response's code and message, nil for code 0.
+func Kafka(code int16, message *string) error {
+	if message == nil {
+		return kerr.ErrorForCode(code)
+	}
+	return WithMessage(kerr.ErrorForCode(code), *message)
+}
+
+// WithMessage adds the broker's message to an error that has a Kafka code.
+func WithMessage(err error, message string) error {
+	if k, ok := errors.AsType[*kerr.Error](err); ok && message != "" {
+		return &BrokerError{k, message}
+	}
+	return err
+}
+
+// ErrNoAnswer is the outcome of an item that a response leaves out.
+var ErrNoAnswer = errors.New("the broker's answer does not mention it")
+
+// Item is the outcome for one item of a request. An item that is missing from the response has
+// failed: with the request's error, if there is one.
+func Item(found bool, own, request error) error {
+	if found {
+		return own
+	}
+	return cmp.Or(request, ErrNoAnswer)
+}
+
+// Several is two or more independent errors. The first decides the kind. It does not unwrap, so
+// that a caller who tolerates one cause does not overlook the others.
+type Several []error
+
+func (s *Several) Error() string {
+	var texts []string
+	for _, err := range *s {
+		texts = append(texts, Text(err))
+	}
+	return fmt.Sprintf("%d errors:\n  %s", len(*s), strings.Join(texts, "\n  "))
+}
+
+// First is the error that decides the kind.
+func (s *Several) First() error { return (*s)[0] }
+
+// All combines the errors that are not nil.
+func All(errs ...error) error { return Each(errs, func(err error) error { return err }) }
+
+// Each collects the errors of independent things, so that one missing topic does not hide the others.
+func Each[T any](things []T, do func(T) error) error {
+	var errs Several
+	for _, t := range things {
+		if err := do(t); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	if len(errs) < 2 {
+		return errors.Join(errs...)
+	}
+	return &errs
+}
+
+// ErrDenied matches a refusal that has no Kafka code, such as that of an OAuth issuer.
+var ErrDenied = errors.New("denied")
+
+// IsDenied reports whether err is a refused login or a missing right.
+func IsDenied(err error) bool {
+	k, ok := errors.AsType[*kerr.Error](err)
+	denials := []*kerr.Error{
+		kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
+		kerr.TransactionalIDAuthorizationFailed, kerr.DelegationTokenAuthorizationFailed,
+		kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState, kerr.SaslAuthenticationFailed,
+		kerr.DelegationTokenOwnerMismatch, kerr.DelegationTokenRequestNotAllowed,
+	}
+	return ok && slices.Contains(denials, k) || errors.Is(err, ErrDenied)
+}
