@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-// The broker does not run on Windows; see serve_unix.go.
+// The broker does not run on Windows; see launch_unix.go.
 
 func dropRoot([]string) error { return nil }
 
