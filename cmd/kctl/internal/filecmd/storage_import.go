@@ -128,7 +128,7 @@ func copyLogs(c *cli.Context, plan *migrate.Plan, from []string, to string) erro
 	if len(old) > 0 {
 		return &exit.Error{Status: exit.Precondition, Text: to + " is not empty", Advice: "name a --data that does not exist yet"}
 	}
-	if err := os.MkdirAll(to, 0o755); err != nil {
+	if err := os.MkdirAll(to, 0o750); err != nil {
 		return err
 	}
 	done, err := migrate.BeginCopy(vfs.OS(), to)
@@ -160,7 +160,7 @@ func importDir(c *cli.Context, plan *migrate.Plan, from, to string) error {
 				err = copyDir(c, source, target, 0o700) // it holds password hashes
 			}
 		case kind == "" && vfs.IsDir(vfs.OS(), from, e) && plan.Imports(tp):
-			if err = copyDir(c, source, target, 0o755); err == nil {
+			if err = copyDir(c, source, target, 0o750); err == nil {
 				err = plan.PrepareLog(target)
 			}
 		case !e.IsDir() && name == "meta.properties":
@@ -226,7 +226,7 @@ func copyFile(from, to string) (err error) {
 	if err != nil {
 		return err
 	}
-	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
 	if err != nil {
 		return err
 	}

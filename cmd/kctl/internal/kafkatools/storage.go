@@ -117,7 +117,7 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 		if m.DirectoryID, err = uuid.New(rand.Reader); err != nil {
 			return err
 		}
-		if err := os.MkdirAll(dir, 0o755); err != nil {
+		if err := os.MkdirAll(dir, 0o750); err != nil {
 			return err
 		}
 		if err := files.WriteMetaProperties(vfs.OS(), dir, m, a.s.Now()); err != nil {

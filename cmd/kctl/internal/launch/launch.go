@@ -5,6 +5,7 @@ package launch
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -60,10 +61,8 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	go func() { done <- n.Run(ctx) }()
 	select {
 	case err := <-done:
-		if loaded.CompatImage && errors.Is(err, fs.ErrPermission) {
-			return &exit.Error{
-				Err: err, Advice: "start the container as root once (user: root): it takes over the volume and then changes to uid 1001",
-			}
+		if denied, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(denied, fs.ErrPermission) {
+			return &exit.Error{Err: err, Advice: permissionAdvice(loaded.CompatImage)}
 		}
 		return err
 	case <-n.Ready():
@@ -95,6 +94,16 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	}
 	log.Info("stopped")
 	return nil
+}
+
+// permissionAdvice says what to do about a file that the broker may not use. A container has no names
+// for its users, and a bind mount keeps the host's owner, so the advice gives the numbers.
+func permissionAdvice(compatImage bool) string {
+	if compatImage {
+		return "start the container as root once (user: root): it takes over the volume and then changes to uid 1001"
+	}
+	return fmt.Sprintf("the broker runs as uid %d: give it its directories and keys "+
+		"with `chown -R %[1]d:%d PATH` (for a bind mount, on the host)", os.Geteuid(), os.Getegid())
 }
 
 // newLogger writes text for people and JSON for machines. The level may be changed at any time.
