@@ -1,6 +1,16 @@
 package node
 
-import "net"
+import (
+	"net"
+
+	"github.com/karstlog/karst/node/login"
+)
+
+// openHTTPS reads the certificate of the HTTP port. A member of a cluster opens that port first.
+func openHTTPS(n *Node) (err error) {
+	n.https, err = login.OpenPort(n.o.Config, login.Options{Certs: n.certs, Logger: n.log})
+	return err
+}
 
 // withTLS adds TLS to the HTTP port, or warns if logins would cross the network without it.
 func withTLS(n *Node, l net.Listener) net.Listener {
@@ -8,7 +18,7 @@ func withTLS(n *Node, l net.Listener) net.Listener {
 		n.log.Warn("passwords cross the network in clear text on the HTTP port; set karst.http.addr=https://"+c.HTTPAddr,
 			"addr", l.Addr().String())
 	}
-	return n.logins.HTTPS(l)
+	return n.https.Listen(l)
 }
 
 // httpNeedsLogin reports whether security is on.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"crypto/tls"
 	"io"
 	"log/slog"
@@ -11,7 +12,7 @@ import (
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/node/login"
+	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
@@ -65,10 +66,34 @@ func TestPlainPortWarnsOfPasswords(t *testing.T) {
 		}
 		var log strings.Builder
 		n := New(Options{Config: b, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		n.logins = &login.Listeners{}
 		_ = withTLS(n, certstest.Must(net.Listen("tcp", "127.0.0.1:0"))).Close() // nobody has connected
 		if strings.Contains(log.String(), "karst.http.addr=https://") != c.warns {
 			t.Errorf("%+v: log %q", c, log.String())
+		}
+	}
+}
+
+func TestHTTPSAnswersWhileTheBrokerWaitsForItsCluster(t *testing.T) {
+	t.Parallel()
+	ca := certstest.NewCA("ca")
+	own := ca.Issue("broker")
+	b, _, err := config.ParseBroker(map[string]string{
+		"karst.http.addr": "https://127.0.0.1:0", "ssl.keystore.location": certstest.File(t, own.KeyPEM+own.CertPEM),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, parts := New(Options{Config: b}), &stages{fail: func(error) {}}
+	n.certs = certs.NewWatcher(n.log, nil) // openMember has no other part either
+	if err := cmp.Or(openHTTPS(n), n.openConsole(t.Context(), parts)); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = parts.stop(nil) }() // only the port runs
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool()}, DisableKeepAlives: true}}
+	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503, "/topics": 503} {
+		resp := certstest.Must(client.Get("https://" + n.HTTPAddr().String() + path))
+		if _ = resp.Body.Close(); resp.StatusCode != want {
+			t.Errorf("%s: %s", path, resp.Status)
 		}
 	}
 }

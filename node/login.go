@@ -20,7 +20,7 @@ func (n *Node) openLogins(_ context.Context, parts *stages) error {
 		return err
 	}
 	n.logins, err = login.Open(n.o.Config, effective, login.Options{
-		Audit: n.audit,
+		Audit: n.audit, Port: n.https,
 		Store: storedAccounts{n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
 	})
 	if err == nil {

@@ -87,6 +87,7 @@ type Node struct {
 	logins      *login.Listeners
 	server      *protocol.Server
 	http        net.Listener
+	https       *login.Port // nil: the HTTP port has no TLS
 	relay       *relay.Relay
 	phase       atomic.Pointer[string] // why the node is not ready; nil: it is
 }
@@ -178,6 +179,9 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	parts.start("start-up progress", n.reportProgress, nil)
 	n.certs = certs.NewWatcher(n.log, n.registry)
 	parts.start("certificates", n.certs.Run, nil)
+	if err := openHTTPS(n); err != nil {
+		return err
+	}
 	storage.MakeRoom(n.o.FS, n.o.Config.LogDirs, n.log)
 	// The console starts before the partitions, so that /readyz can explain a long recovery. It starts after the data lock,
 	// so that a second process reports the locked directory and not a port in use.

@@ -30,6 +30,7 @@ type Options struct {
 	Store     sasl.Store
 	ClusterID string
 	Certs     *certs.Watcher
+	Port      *Port // nil: none was opened before
 	Audit     *audit.Logger
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer
@@ -127,6 +128,9 @@ func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	for name, settings := range static.Logins {
 		l := &listener{name: name}
+		if name == config.HTTPListener && o.Port != nil {
+			l = o.Port.l
+		}
 		ls.byName[name] = l
 		err := ls.configure(l, effective.Logins[name])
 		if err != nil && !reflect.DeepEqual(effective.Logins[name], settings) {
