@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/properties"
 )
 
@@ -127,7 +128,7 @@ func parseClientFile(s *ui.Session, file, text string) (map[string]string, error
 // holdsOthersSecret reports whether a key or a password has slipped into a value that errors quote.
 func holdsOthersSecret(name, value string) bool {
 	_, read := ClientProperties[name]
-	secret := looksSecret(name) || slices.Contains([]string{
+	secret := ops.LooksSecret(name) || slices.Contains([]string{
 		"sasl.jaas.config", "ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates",
 		"sasl.oauthbearer.token.endpoint.url",
 	}, name)
