@@ -70,11 +70,8 @@ func (n *Node) openConsole(ctx context.Context, parts *stages) error {
 		return fmt.Errorf("console: %w", err)
 	}
 	n.http = l
-	served := withTLS(n, l)
-	server := &http.Server{
-		Handler: withPages(n, n.Handler()), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 5 * time.Minute,
-		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
-	}
+	server := &http.Server{Handler: withPages(n, n.Handler()), ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug)}
+	served := withTLS(n, n.lobby.Guard(server, l, n.o.Config.HTTPS()))
 	parts.start("console", func(ctx context.Context) error {
 		stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 		defer stop()

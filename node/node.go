@@ -23,6 +23,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/kctlapi"
@@ -85,6 +86,7 @@ type Node struct {
 	audit       *audit.Logger // nil: no audit log
 	certs       *certs.Watcher
 	logins      *login.Listeners
+	lobby       *lobby.Lobby
 	server      *protocol.Server
 	http        net.Listener
 	https       *login.Port // nil: the HTTP port has no TLS
@@ -177,6 +179,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		return err
 	}
 	parts.start("start-up progress", n.reportProgress, nil)
+	n.lobby = lobby.New(lobby.Options{Seats: lobbySeats(descriptors()), Logger: n.log, Registry: n.registry})
 	n.certs = certs.NewWatcher(n.log, n.registry)
 	parts.start("certificates", n.certs.Run, nil)
 	if err := openHTTPS(n); err != nil {
@@ -268,7 +271,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	kctlAPIs := append(kctl.APIs(), private.GroupLags.Queue(kctl.Workers, private.Lags{}, n.model.Lags))
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctlAPIs)...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
-		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: budget, IdleTimeout: c.Network.IdleTimeout,
+		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,
 		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
 		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -28,7 +29,7 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 		switch {
 		case err == nil:
 			pause = 0
-			if c := s.admit(ctx, l, nc); c != nil {
+			if c := s.enter(ctx, l, nc); c != nil {
 				g.Go(c.run)
 			}
 		case ctx.Err() != nil:
@@ -50,8 +51,8 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 	ip := addrPort(nc.RemoteAddr()).Addr()
 	s.mu.Lock()
-	reason := s.refuseLocked(l, ip)
-	if reason == "" && ctx.Err() == nil {
+	reached := s.limitLocked(l, ip)
+	if reached == noLimit && ctx.Err() == nil {
 		c := newConn(ctx, s, l, nc)
 		s.mu.conns[c] = struct{}{}
 		s.mu.perIP[ip]++
@@ -66,34 +67,45 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 		return c
 	}
 	s.mu.Unlock()
-	if reason != "" {
+	if reached != noLimit {
+		reason := "max_connections"
+		if reached == addressLimit {
+			reason = "max_connections_per_ip"
+		}
 		s.metrics.rejected.WithLabelValues(reason).Inc()
 		l.metrics.rejected.Inc()
 	}
-	if tcp, ok := nc.(*net.TCPConn); ok {
-		tcp.SetLinger(0) // a reset, so that the client does not wait
-	}
-	nc.Close()
+	lobby.Reset(nc)
 	return nil
 }
 
-// refuseLocked says which limit is reached, "" for none.
-func (s *Server) refuseLocked(l *listener, ip netip.Addr) string {
-	if limit := s.opts.MaxConnections; limit > 0 && !l.Unlimited && s.mu.limited >= limit {
-		return "max_connections"
-	}
-	if limit, ok := s.mu.perListener[l.Name]; ok && l.open >= limit {
-		return "max_connections"
-	}
+// connectionLimit names a limit of connections.
+type connectionLimit int8
+
+const (
+	noLimit connectionLimit = iota
+	serverLimit
+	listenerLimit
+	addressLimit
+)
+
+// limitLocked says which limit is reached.
+func (s *Server) limitLocked(l *listener, ip netip.Addr) connectionLimit {
 	limit, ok := s.opts.ConnectionsPerIP[ip]
 	if !ok {
 		limit = s.opts.MaxConnectionsPerIP
 		ok = limit != 0
 	}
 	if ok && s.mu.perIP[ip] >= limit {
-		return "max_connections_per_ip"
+		return addressLimit
 	}
-	return ""
+	if limit, ok := s.mu.perListener[l.Name]; ok && l.open >= limit {
+		return listenerLimit
+	}
+	if limit := s.opts.MaxConnections; limit > 0 && !l.Unlimited && s.mu.limited >= limit {
+		return serverLimit
+	}
+	return noLimit
 }
 
 // tune sets the socket's options. TCP_NODELAY is Go's default.
@@ -155,15 +167,10 @@ func (s *Server) watch(ctx context.Context) {
 		case <-t.C:
 		}
 		allow := s.opts.timeouts(s.buffers.Waiting() > 0)
-		beforeLogin := s.opts.timeouts(s.loginBuffers.Waiting() > 0)
 		s.shed()
 		now := s.now()
 		for _, c := range s.connections() {
-			if c.loginBy.Load() != 0 {
-				c.check(now, beforeLogin)
-			} else {
-				c.check(now, allow)
-			}
+			c.check(now, allow)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package protocol
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -90,9 +91,12 @@ func softwareName(name string) bool {
 // setClientSoftware stores the client's software name and version on the connection.
 func (c *Call) setClientSoftware(name, version string) {
 	info := *c.conn.info.Load()
-	info.ClientName, info.ClientVersion = name, version
+	info.ClientName, info.ClientVersion = shortened(name), shortened(version)
 	c.conn.info.Store(&info)
 }
+
+// shortened returns a copy of a name's start, so that a connection does not keep a whole request.
+func shortened(name string) string { return strings.Clone(name[:min(len(name), maxInternedBytes)]) }
 
 // The features whose APIs are listed only while they are finalized. Clients choose their group protocol by the list.
 const (

@@ -91,6 +91,7 @@ func (c *conn) run() {
 	c.late.Wait()
 	c.frames.drop()
 	c.names.forget()
+	c.seat().Leave()
 }
 
 // serve handles requests until one cannot be read or served; it says why.

@@ -8,6 +8,8 @@ import (
 	"net"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/karstlog/karst/internal/lobby"
 )
 
 // minFrameBytes is the shortest frame: key, version, correlation id and a null client id.
@@ -29,6 +31,7 @@ type frames struct {
 	nc       net.Conn
 	raw      syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
 	buffers  *buffers
+	seat     *lobby.Seat // is charged for each frame; nil once the client has logged in
 	minBytes int
 	maxBytes int
 	idle     func(reading, int) error // called before the socket, or memory, is waited for; must not close the socket
@@ -77,6 +80,9 @@ func (f *frames) next() (frame, error) {
 		return frame{}, &FrameSizeError{Size: n, MaxBytes: f.maxBytes}
 	}
 	total := 4 + int(n)
+	if err := f.seat.Receive(total + loginResponseBytes); err != nil {
+		return frame{}, err
+	}
 	f.large = total > chunkBytes
 	if f.large {
 		return f.nextLarge(total)
@@ -170,7 +176,7 @@ func (f *frames) replace(n int) error {
 
 // take returns a buffer for n bytes or more without waiting: a chunk, or the allowance, or nil.
 func (f *frames) take(n int) *buffer {
-	if pool := f.buffers.Small; pool.Ample() && pool.Size() >= 2*chunkBytes {
+	if pool := f.buffers.Small; f.seat == nil && pool.Ample() && pool.Size() >= 2*chunkBytes {
 		if b := f.buffers.try(pool, chunkBytes); b != nil {
 			return b
 		}

@@ -1,18 +1,76 @@
 package protocol
 
 import (
+	"context"
+	"net"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func TestStalledLoginsGiveTheirMemoryToWaitingOnes(t *testing.T) {
+// anybody serves a listener on which a handshake v0 and one message log in.
+func anybody(t *testing.T, o ServerOptions) (*Server, string) {
+	accept := func(context.Context, []byte) Step { return Step{Principal: "User:a", Done: true} }
+	o.Listeners = secured(Security{SASL: map[string]Mechanism{"": {Start: func() Exchange { return accept }}}})
+	o.StallTimeout = time.Hour
+	o.APIs = []API{Route(0, 1, func(c *Call, req *kmsg.SASLHandshakeRequest) {
+		_, _ = c.SASLHandshake("") // the mechanism exists
+		c.Reply(req.ResponseKind())
+	})}
+	return serve(t, o)
+}
+
+func seats(s *Server) int { n, _ := s.opts.Lobby.Used(); return n }
+
+func TestSilentConnectionGivesWayAtEveryLimit(t *testing.T) {
 	t.Parallel()
-	s, addr := serve(t, ServerOptions{Listeners: secured(Security{SASL: map[string]Mechanism{}}), StallTimeout: time.Hour})
-	const stalled = 2 * (8 << 20) / (512 << 10)
-	for range stalled {
-		dial(t, addr).send(be32(500<<10), make([]byte, chunkBytes))
+	const limit = 8
+	for name, o := range map[string]ServerOptions{
+		"lobby":           {Lobby: lobby.New(lobby.Options{Seats: limit})},
+		"max.connections": {MaxConnections: limit},
+		"per address":     {MaxConnectionsPerIP: limit},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, addr := anybody(t, o)
+			for range limit {
+				dial(t, addr)
+			}
+			testkit.Eventually(t, "all have a seat", func() bool { return seats(s) == limit })
+			testkit.Eventually(t, "a newcomer logs in", func() bool { // at the limit of an address it must retry
+				nc, err := net.Dial("tcp", addr)
+				if err != nil {
+					return false
+				}
+				defer func() { _ = nc.Close() }()
+				_, _ = nc.Write(append(request(1, &kmsg.SASLHandshakeRequest{}), be32(0)...)) // the read tells
+				_, err = nc.Read(make([]byte, 1))
+				return err == nil
+			})
+			testkit.Eventually(t, "one has gone", func() bool { return seats(s) < limit })
+		})
 	}
-	testkit.Eventually(t, "a stalled connection is closed", func() bool { return s.nextID.Load() == stalled && len(s.connections()) < stalled })
+}
+
+func TestWhatAConnectionKeepsCountsUntilItsLogin(t *testing.T) {
+	t.Parallel()
+	s, addr := anybody(t, ServerOptions{})
+	p, name := dial(t, addr), strings.Repeat("x", 100<<10)
+	p.send(request(1, &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: name, ClientSoftwareVersion: "1"}))
+	if _, err := p.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	if _, bytes := s.opts.Lobby.Used(); bytes < len(name) {
+		t.Errorf("%d bytes are charged after a request of %d", bytes, len(name))
+	}
+	if kept := s.connections()[0].info.Load().ClientName; kept != name[:maxInternedBytes] {
+		t.Errorf("the connection keeps a name of %d bytes", len(kept))
+	}
+	p.send(request(2, &kmsg.SASLHandshakeRequest{}), be32(0))
+	testkit.Eventually(t, "the login ends the charge", func() bool { return seats(s) == 0 })
 }

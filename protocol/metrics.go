@@ -11,6 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/karstlog/karst/internal/lobby"
 )
 
 // metrics counts what the server does. Everything on the path of a request is looked up once, when the server is made.
@@ -168,6 +170,8 @@ func endLabel(reason error) string {
 		return "closed_by_peer"
 	case errors.Is(reason, errLogin):
 		return "login_failed"
+	case errors.Is(reason, lobby.ErrEvicted):
+		return "crowded_out"
 	case errors.Is(reason, errSessionExpired):
 		return "session_expired"
 	case errors.Is(reason, ErrIdle):

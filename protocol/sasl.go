@@ -83,6 +83,7 @@ func (s *saslSession) advance() error {
 	if s.loggedIn {
 		s.conn.frames.buffers = s.conn.srv.buffers
 	}
+	s.conn.seat().Answered()
 	return nil
 }
 
@@ -134,7 +135,9 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 	c := s.conn
 	if s.failure == nil {
 		c.activity.wait(c.srv.now(), readingRoom, 0) // a client that hangs up leaves the queue of password checks
+		c.seat().Work()
 		step := s.exchange(c.ctx, message)
+		c.seat().Wait()
 		c.activity.work()
 		switch before := c.identity.Load().Principal; {
 		case c.ctx.Err() != nil:
@@ -181,7 +184,7 @@ func (s *saslSession) succeed(step Step) (lifetime time.Duration) {
 	if lifetime > 0 {
 		s.expires = now.Add(lifetime)
 	}
-	c.loginBy.Store(0)
+	c.leaveLobby()
 	c.frames.minBytes, c.frames.maxBytes = minFrameBytes, c.srv.opts.MaxFrameBytes
 	who := s.identity(step.Principal)
 	who.ViaToken = step.ViaToken
@@ -206,6 +209,7 @@ func (s *saslSession) exchangeBare() error {
 		if err != nil {
 			return errLogin
 		}
+		c.seat().Answered()
 		if _, err := c.replies.writer.nc.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(reply))), reply...)); err != nil {
 			return err
 		}

@@ -61,13 +61,14 @@ func (c *conn) secure() error {
 	}
 	security := c.l.Security()
 	c.loginBy.Store(int64(c.srv.now() + c.srv.opts.StallTimeout))
+	c.seat().Wait()
 	if security.TLS != nil {
 		if err := c.startTLS(security); err != nil {
 			return err
 		}
 	}
 	if security.SASL == nil {
-		c.loginBy.Store(0)
+		c.leaveLobby()
 		return nil
 	}
 	c.sasl = &saslSession{conn: c}

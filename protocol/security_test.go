@@ -40,10 +40,11 @@ func TestFramesBeforeTheLoginHaveTheirOwnBudget(t *testing.T) {
 			c.Reply(req.ResponseKind())
 		})},
 	})
-	for range 2 * (8 << 20) / (512 << 10) {
-		dial(t, addr).send(be32(500<<10), make([]byte, chunkBytes))
-	}
-	testkit.Eventually(t, "the login budget is spent", func() bool { return s.loginBuffers.Waiting() > 0 })
+	dial(t, addr).send(be32(500<<10), make([]byte, chunkBytes))
+	testkit.Eventually(t, "the lobby is charged", func() bool {
+		_, bytes := s.opts.Lobby.Used()
+		return bytes > 500<<10 && s.loginBuffers.Large.Used() > 0
+	})
 	if used := s.buffers.Used(); used != 0 {
 		t.Errorf("%d bytes of the main budget are in use", used)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
 )
 
@@ -42,6 +43,7 @@ type ServerOptions struct {
 	StallTimeout  time.Duration // for progress on a partial frame, and on a response while memory is short
 
 	Memory *memory.Budget // shared with the broker's other parts; nil: one of its own
+	Lobby  *lobby.Lobby   // likewise; it bounds the connections that have not logged in
 
 	MaxConnections      int
 	MaxConnectionsPerIP int
@@ -99,7 +101,7 @@ type Server struct {
 	started   time.Time
 	nextID    atomic.Uint64
 
-	loginBuffers *buffers      // for connections that have not logged in
+	loginBuffers *buffers      // for connections that have not logged in; their seats are charged instead
 	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
 	pacer        *pacer
 	failureLines lineLimit
@@ -135,7 +137,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 		s.memory = o.Memory.Brokers
 	}
 	s.buffers = newBuffers(s.memory.Requests, o.Poison)
-	s.loginBuffers = newBuffers(s.memory.Login, o.Poison)
+	s.loginBuffers = newLoginBuffers(o.Poison)
 	s.pacer = newPacer()
 	s.handshakes = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	var err error
@@ -167,6 +169,9 @@ func (o *ServerOptions) setDefaults() {
 	setDefault(&o.StallTimeout, DefaultStallTimeout)
 	if o.Memory == nil {
 		o.Memory = memory.New(memory.Options{Requests: o.MemoryBudget})
+	}
+	if o.Lobby == nil {
+		o.Lobby = lobby.New(lobby.Options{Logger: o.Logger})
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)

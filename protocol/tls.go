@@ -55,6 +55,7 @@ func (c *conn) startTLS(security *Security) error {
 	err := s.tls.Handshake()
 	s.releaseSlot()
 	s.handshaking = false
+	c.seat().Answered()
 
 	who := *c.identity.Load()
 	who.Principal, who.Mechanism = "", "SSL"
@@ -113,10 +114,16 @@ func (s *tlsSocket) Read(dst []byte) (int, error) {
 // readHandshake returns with a slot for the computation that follows. No slot is held while waiting for the peer.
 func (s *tlsSocket) readHandshake(ctx context.Context, dst []byte) (int, error) {
 	s.releaseSlot()
+	seat := s.owner.seat()
+	seat.Wait()
 	n, err := s.Conn.Read(dst)
 	if err != nil {
 		return n, err
 	}
+	if err := seat.Receive(n); err != nil {
+		return 0, err
+	}
+	seat.Work()
 	select {
 	case s.owner.srv.handshakes <- struct{}{}:
 		s.hasSlot = true
@@ -140,6 +147,7 @@ func (s *tlsSocket) releaseSlot() {
 func (s *tlsSocket) Write(record []byte) (int, error) {
 	if s.handshaking {
 		s.releaseSlot()
+		s.owner.seat().Answered()
 		return s.Conn.Write(record)
 	}
 	s.mu.Lock()

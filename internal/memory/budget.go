@@ -22,8 +22,6 @@ const (
 	// Without a limit, the pools are those of defaultLimit, or of limitPerCore if that is more.
 	defaultLimit = 1 << 30
 	limitPerCore = 256 << 20
-	// loginBytes is the most for the requests of all connections that have not logged in.
-	loginBytes = 8 << 20
 )
 
 // Options configures a Budget. The zero value gives the defaults.
@@ -56,7 +54,6 @@ type Budget struct {
 // Connections is the pools of one server.
 type Connections struct {
 	Requests Requests
-	Login    Requests // before the login
 	// Calls is charged with requests that wait for their response.
 	Calls *Pool
 	// Responses is charged with responses that the client has not read yet.
@@ -100,8 +97,8 @@ func New(o Options) *Budget {
 
 func newConnections(prefix string, requests, limit int64) *Connections {
 	return &Connections{
-		Requests: newRequests(prefix, requests), Login: newRequests(prefix+"login_", min(loginBytes, limit/64)),
-		Calls: NewPool(prefix+"calls", limit/32), Responses: NewPool(prefix+"responses", limit/20),
+		Requests: newRequests(prefix, requests),
+		Calls:    NewPool(prefix+"calls", limit/32), Responses: NewPool(prefix+"responses", limit/20),
 		Buffers: NewPool(prefix+"buffers", limit/24),
 	}
 }
@@ -140,7 +137,6 @@ func (b *Budget) Usage() []Usage {
 	for _, c := range []*Connections{b.Clients, b.Brokers} {
 		pools = append(pools, c.Requests.Small, c.Requests.Large, c.Requests.Arrived, c.Calls, c.Responses, c.Buffers)
 	}
-	pools = append(pools, b.Clients.Login.Small, b.Clients.Login.Large, b.Clients.Login.Arrived)
 	all := make([]Usage, len(pools))
 	for i, p := range pools {
 		all[i] = Usage{Name: p.name, Size: p.size, Used: p.Used(), Waiting: p.Waiting()}

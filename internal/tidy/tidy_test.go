@@ -62,7 +62,7 @@ func (r rule) allows(pkg string) bool {
 		return true
 	}
 	switch pkg { // every package may use the small internal ones
-	case "internal/uuid", "internal/vfs", "internal/properties", "internal/tick", "internal/memory":
+	case "internal/uuid", "internal/vfs", "internal/properties", "internal/tick", "internal/memory", "internal/lobby":
 		return true
 	}
 	return false

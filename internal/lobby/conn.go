@@ -1,0 +1,52 @@
+package lobby
+
+import (
+	"net"
+	"sync/atomic"
+)
+
+// Conn is a connection whose reads and writes keep its seat up to date.
+type Conn struct {
+	net.Conn
+	Seat *Seat
+
+	handling atomic.Bool // an HTTP handler runs, and a read only watches for the end
+}
+
+func (c *Conn) Read(b []byte) (int, error) {
+	if !c.handling.Load() {
+		c.Seat.Wait()
+	}
+	n, err := c.Conn.Read(b)
+	if n == 0 {
+		return 0, err
+	}
+	c.Seat.Work()
+	if err := c.Seat.Receive(n); err != nil {
+		return 0, err
+	}
+	return n, err
+}
+
+func (c *Conn) Write(b []byte) (int, error) {
+	c.Seat.Wait()
+	n, err := c.Conn.Write(b)
+	if c.Seat.Answered(); c.handling.Load() {
+		c.Seat.Work()
+	}
+	return n, err
+}
+
+// CloseWrite lets an HTTP server deliver a refusal before it closes.
+func (c *Conn) CloseWrite() error {
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		return tcp.CloseWrite()
+	}
+	return nil
+}
+
+// Close also gives the seat up.
+func (c *Conn) Close() error {
+	c.Seat.Leave()
+	return c.Conn.Close()
+}

@@ -1,0 +1,125 @@
+package lobby
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"time"
+)
+
+// HTTP logs in with each request. So its connections sit in the lobby all their life, except while
+// a request that has logged in is served.
+
+const (
+	httpPort       = "http"
+	maxHeaderBytes = 48 << 10 // a bearer token of 32 KiB, and cookies
+	headerTimeout  = 10 * time.Second
+	// requestTimeout includes the body. net/http lifts it once that is read, so streams outlive it.
+	requestTimeout = 20 * time.Second
+	idleTimeout    = 2 * time.Minute
+)
+
+// A header of four bytes becomes a map entry of a hundred.
+var (
+	costHTTP  = Cost{Base: 48 << 10, Free: 1 << 10, PerByte: 24}
+	costHTTPS = Cost{Base: 96 << 10, Free: 3 << 10, PerByte: 24}
+)
+
+// Guard sets the limits and hooks of an HTTP server, whose Handler must be set. It returns the
+// listener to serve, or with secure to put TLS on.
+func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Listener {
+	server.MaxHeaderBytes = maxHeaderBytes
+	server.ReadHeaderTimeout, server.ReadTimeout, server.IdleTimeout = headerTimeout, requestTimeout, idleTimeout
+	server.ConnContext = func(ctx context.Context, nc net.Conn) context.Context {
+		c := unwrap(nc)
+		return context.WithValue(With(ctx, c.Seat), connKey{}, c)
+	}
+	server.ConnState = func(nc net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateIdle:
+			unwrap(nc).Seat.endRequest(true)
+		case http.StateClosed, http.StateHijacked:
+			unwrap(nc).Seat.endRequest(false)
+		}
+	}
+	next := server.Handler
+	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if c, ok := r.Context().Value(connKey{}).(*Conn); ok && r.ContentLength == 0 {
+			c.handling.Store(true)
+			defer c.handling.Store(false)
+			c.Seat.Work()
+		}
+		next.ServeHTTP(w, r)
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	cost := costHTTP
+	if secure {
+		cost = costHTTPS
+	}
+	return &listener{tcp, cancel, func(nc net.Conn) (*Seat, error) { return l.Enter(ctx, httpPort, nc, cost) }}
+}
+
+// Admit says that the HTTP request of ctx has logged in, or needs no login and may take long. It
+// is then not closed to make room, unless such requests alone would fill a lobby.
+func Admit(ctx context.Context) {
+	s := From(ctx)
+	s.update(func() {
+		size, all := s.lobby.size, &s.lobby.mu.admitted
+		if all.seats < size.seats && all.bytes+s.bytes <= size.bytes {
+			s.leaveLocked()
+			s.admitted, all.seats, all.bytes = true, all.seats+1, all.bytes+s.bytes
+		}
+	})
+}
+
+// endRequest forgets what the last request was charged. Only a login earns the seat a new clock.
+func (s *Seat) endRequest(stays bool) {
+	m := &s.lobby.mu
+	m.Lock()
+	defer m.Unlock()
+	switch {
+	case s.admitted:
+		s.admitted, m.admitted.seats, m.admitted.bytes = false, m.admitted.seats-1, m.admitted.bytes-s.bytes
+		if stays {
+			s.sitLocked()
+		}
+	case s.seated.Load():
+		s.received = 0
+		s.chargeLocked(s.cost.Base)
+	}
+}
+
+type connKey struct{}
+
+// unwrap finds the connection that the listener made, below TLS.
+func unwrap(nc net.Conn) *Conn {
+	for {
+		if c, ok := nc.(*Conn); ok {
+			return c
+		}
+		nc = nc.(interface{ NetConn() net.Conn }).NetConn()
+	}
+}
+
+type listener struct {
+	net.Listener
+	cancel context.CancelFunc
+	enter  func(net.Conn) (*Seat, error)
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	seat, err := l.enter(nc)
+	if err != nil {
+		return nil, net.ErrClosed
+	}
+	return &Conn{Conn: nc, Seat: seat}, nil
+}
+
+func (l *listener) Close() error {
+	l.cancel()
+	return l.Listener.Close()
+}

@@ -1,0 +1,28 @@
+package lobby
+
+import "github.com/prometheus/client_golang/prometheus"
+
+func (l *Lobby) register(r prometheus.Registerer) {
+	l.closed = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "karst_lobby_closed_total", Help: "Connections that were closed before their login, to make room for others.",
+	}, []string{"port"})
+	if r == nil {
+		return
+	}
+	l.closed.WithLabelValues(httpPort) // so that the metric shows before the first shortage
+	r.MustRegister(l.closed,
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "karst_lobby_connections", Help: "Connections that have not logged in.",
+		}, func() float64 { seats, _ := l.Used(); return float64(seats) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "karst_lobby_used_bytes", Help: "Memory that connections are charged with before their login.",
+		}, func() float64 { _, bytes := l.Used(); return float64(bytes) }),
+	)
+}
+
+// Used returns the seats that are taken, and their charge.
+func (l *Lobby) Used() (seats, bytes int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.mu.seats), l.mu.bytes
+}

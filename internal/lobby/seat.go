@@ -1,0 +1,211 @@
+package lobby
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"sync/atomic"
+	"time"
+)
+
+// ErrEvicted reports that the lobby has closed a connection to make room.
+var ErrEvicted = errors.New("closed before its login, to make room for others")
+
+// maxAnswers is how often an answer restarts a seat's clock. No login takes more round trips.
+const maxAnswers = 8
+
+// Cost estimates the memory of a connection. It need not know what is kept of the peer's bytes,
+// because all of them count until the login.
+type Cost struct {
+	Base    int // the goroutine, the buffers, and what the first Free bytes become
+	Free    int
+	PerByte int // for each further byte: its copies, and what it is parsed into
+}
+
+// Costs of a connection that speaks a binary protocol.
+var (
+	Plain = Cost{Base: 16 << 10, Free: 2 << 10, PerByte: 4}
+	TLS   = Cost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
+)
+
+// Seat is one connection's place in the lobby. It begins as working. The methods of a nil Seat,
+// and of one that has left, do nothing.
+type Seat struct {
+	lobby   *Lobby
+	origin  origin
+	cost    Cost
+	evicted chan struct{}
+	seated  atomic.Bool // changes under the lobby's lock
+
+	// Guarded by the lobby's lock.
+	close    func()
+	index    int // in the lobby's seats
+	share    *usage
+	admitted bool
+	bytes    int // charged
+	received int
+	answers  int
+	entered  time.Time
+	since    time.Time     // of the current wait; zero: the broker works
+	waited   time.Duration // before that, since the last answer
+}
+
+// update runs change under the lock, while the seat is taken.
+func (s *Seat) update(change func()) {
+	if s == nil || !s.seated.Load() {
+		return
+	}
+	s.lobby.mu.Lock()
+	defer s.lobby.mu.Unlock()
+	if s.seated.Load() {
+		change()
+	}
+}
+
+// CloseWith replaces how the lobby closes the connection.
+func (s *Seat) CloseWith(f func()) { s.update(func() { s.close = f }) }
+
+// Wait says that the connection waits for its peer, or through its peer's fault.
+func (s *Seat) Wait() {
+	s.update(func() {
+		if s.since.IsZero() {
+			s.since = time.Now()
+		}
+	})
+}
+
+// Work says that the peer waits for the broker. That time is not held against it.
+func (s *Seat) Work() {
+	s.update(func() {
+		if !s.since.IsZero() {
+			s.waited, s.since = s.waited+time.Since(s.since), time.Time{}
+		}
+	})
+}
+
+// Answered is Wait after a whole message was answered. Bytes that trickle in are no progress.
+func (s *Seat) Answered() {
+	s.update(func() {
+		if s.answers < maxAnswers {
+			s.answers, s.waited, s.since = s.answers+1, 0, time.Now()
+		}
+	})
+	s.Wait()
+}
+
+// allowed is how long the peer may be silent. One that has spoken gets longer.
+func (s *Seat) allowed(patience time.Duration) time.Duration {
+	if s.answers > 0 {
+		return 2 * patience
+	}
+	return patience
+}
+
+// Receive charges n bytes that the peer has sent or announced. It waits for room, and may be
+// evicted meanwhile. No seat counts for more than a quarter of the lobby, so any login fits.
+func (s *Seat) Receive(n int) error {
+	if s == nil || !s.seated.Load() {
+		return nil
+	}
+	l := s.lobby
+	grow := func() bool {
+		if !s.seated.Load() {
+			return true
+		}
+		paid := min(max(0, s.received+n-s.cost.Free), l.size.bytes)
+		bytes := max(s.bytes, min(s.cost.Base+s.cost.PerByte*paid, l.size.bytes/4))
+		if bytes > s.bytes && !l.fitsLocked(bytes-s.bytes, bytes < smallSeat) {
+			return false
+		}
+		s.received = min(s.received+n, l.size.bytes)
+		s.chargeLocked(bytes)
+		return true
+	}
+	if l.try(grow) {
+		return nil
+	}
+	s.Wait()
+	defer s.Work()
+	select {
+	case l.growing <- struct{}{}:
+		l.makeRoom(s.evicted, grow, s)
+		<-l.growing
+	case <-s.evicted:
+	}
+	select {
+	case <-s.evicted:
+		return ErrEvicted
+	default:
+		return nil
+	}
+}
+
+// LoggedIn is Leave after a login.
+func (s *Seat) LoggedIn() {
+	s.update(func() {
+		s.lobby.mu.patience = min(maxPatience, s.lobby.mu.patience+wonPatience)
+		s.leaveLocked()
+	})
+}
+
+// Leave gives the seat up.
+func (s *Seat) Leave() { s.update(s.leaveLocked) }
+
+// Network is the peer's address, or its /64 with IPv6. It stays valid after the login.
+func (s *Seat) Network() netip.Addr {
+	if s == nil {
+		return netip.Addr{}
+	}
+	return s.origin.network
+}
+
+func (s *Seat) sitLocked() {
+	m := &s.lobby.mu
+	if s.share = m.shares[s.origin]; s.share == nil {
+		s.share = new(usage)
+		m.shares[s.origin] = s.share
+	}
+	s.index, m.seats = len(m.seats), append(m.seats, s)
+	s.share.seats++
+	m.ports[s.origin.port]++
+	s.entered, s.since, s.waited = time.Now(), time.Time{}, 0
+	s.bytes, s.received, s.answers = 0, 0, 0
+	s.chargeLocked(s.cost.Base)
+	s.seated.Store(true)
+}
+
+func (s *Seat) chargeLocked(bytes int) {
+	s.share.bytes += bytes - s.bytes
+	s.lobby.mu.bytes += bytes - s.bytes
+	s.bytes = bytes
+}
+
+// leaveLocked keeps s.bytes, for a seat that is admitted.
+func (s *Seat) leaveLocked() {
+	m := &s.lobby.mu
+	s.seated.Store(false)
+	s.share.bytes -= s.bytes
+	m.bytes -= s.bytes
+	if s.share.seats--; s.share.seats == 0 {
+		delete(m.shares, s.origin)
+	}
+	m.ports[s.origin.port]--
+	last := len(m.seats) - 1
+	m.seats[s.index], m.seats[last].index = m.seats[last], s.index
+	m.seats[last], m.seats = nil, m.seats[:last]
+	select {
+	case s.lobby.freed <- struct{}{}:
+	default:
+	}
+}
+
+type seatKey struct{}
+
+// With returns a context that carries the seat to whoever checks a password.
+func With(ctx context.Context, s *Seat) context.Context { return context.WithValue(ctx, seatKey{}, s) }
+
+// From returns the seat of a connection's context, or nil.
+func From(ctx context.Context) *Seat {
+	s, _ := ctx.Value(seatKey{}).(*Seat)
+	return s
+}
