@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/scram"
@@ -46,6 +47,7 @@ type Accounts struct {
 	saltSeed []byte
 	cacheKey []byte
 	slots    chan struct{} // one for each running key derivation; half of the cores stay free
+	guesses  guesses
 
 	mu      sync.Mutex
 	derived map[string]scram.Credential // of correct passwords, by a keyed hash of the derivation's input
@@ -61,8 +63,14 @@ func NewAccounts(store Store, saltSeed string, now func() time.Time) *Accounts {
 }
 
 // CheckPassword verifies a password against static, the users of a JAAS line, or else against the stored user.
-// Every failure costs one key derivation, so that its duration does not reveal whether the user exists.
+// Guesses are slowed for the address of ctx's seat in the lobby.
 func (a *Accounts) CheckPassword(ctx context.Context, static map[string]string, user, password string) bool {
+	return a.guesses.attempt(ctx, user, func() bool { return a.matches(ctx, static, user, password) })
+}
+
+// matches spends one key derivation on every failure, so that its duration does not reveal whether
+// the user exists.
+func (a *Accounts) matches(ctx context.Context, static map[string]string, user, password string) bool {
 	want, isStatic := static[user]
 	if isStatic && password != "" && hmac.Equal(scram.SHA256.Sum([]byte(want)), scram.SHA256.Sum([]byte(password))) {
 		return true
@@ -76,6 +84,16 @@ func (a *Accounts) CheckPassword(ctx context.Context, static map[string]string, 
 	}
 	_, ok = a.derive(ctx, stored, password, func(got scram.Credential) bool { return hmac.Equal(got.StoredKey, stored.StoredKey) })
 	return ok
+}
+
+// paced runs the step of a login that checks the client's proof, as CheckPassword does.
+func (a *Accounts) paced(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
+	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
+	a.guesses.attempt(ctx, user, func() bool {
+		step = check()
+		return step.Done
+	})
+	return step
 }
 
 // decoy returns a credential with a stable salt that no password matches.
@@ -93,6 +111,11 @@ func (a *Accounts) derive(
 	if c, ok := a.cached(key); ok {
 		return c, correct(c)
 	}
+	leave, ok := a.guesses.queueToDerive(ctx, like.Salt)
+	if !ok {
+		return like, false
+	}
+	defer leave()
 	select {
 	case a.slots <- struct{}{}:
 		defer func() { <-a.slots }()
@@ -127,6 +150,7 @@ func (a *Accounts) awaitToken(ctx context.Context, id string) (Token, bool) {
 		if token, ok := a.store.Token(id); ok || ctx.Err() != nil {
 			return token, ok
 		}
+		lobby.From(ctx).Wait() // anybody can name a token that does not exist
 		tick.Sleep(ctx.Done(), tokenPollInterval)
 	}
 	return Token{}, false
