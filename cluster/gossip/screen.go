@@ -1,0 +1,127 @@
+package gossip
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+	"github.com/hashicorp/memberlist"
+)
+
+// Without a key, memberlist decodes what anybody sends: it allocates a million members because a
+// header says so, and decompresses 40 MiB. No release of Karst compresses, or sends user messages or
+// user state. So these are refused before memberlist sees them.
+
+// The first bytes of memberlist's messages.
+const (
+	pingMessage       = 0
+	ackMessage        = 2
+	pushPullMessage   = 6
+	compoundMessage   = 7
+	compressedMessage = 9
+	encryptedMessage  = 10
+	checksumMessage   = 12
+	errorMessage      = 13
+	labelMessage      = 244
+)
+
+const (
+	// maxPacketBytes is above memberlist's 1,400 with a label and encryption.
+	maxPacketBytes = 2 << 10
+	// maxStreamBytes holds maxMembers with the largest metadata.
+	maxStreamBytes = maxMembers << 10
+	// maxHeaderBytes is above the label, the kind and the header of an exchange.
+	maxHeaderBytes = 512
+)
+
+var errStream = errors.New("not a stream that a broker sends")
+
+// harmlessPacket reports whether a packet's size bounds what it costs.
+func harmlessPacket(b []byte, sealed bool) bool {
+	if len(b) > maxPacketBytes {
+		return false
+	}
+	b, _, err := memberlist.RemoveLabelHeaderFromPacket(b)
+	if len(b) >= 5 && b[0] == checksumMessage {
+		b = b[5:]
+	}
+	return err == nil && (sealed || !compressed(b))
+}
+
+// compressed reports whether a message, or a part of it, is compressed. A compound message is a
+// count, the length of each part, and the parts.
+func compressed(b []byte) bool {
+	if len(b) < 2 || b[0] != compoundMessage {
+		return len(b) > 0 && b[0] == compressedMessage
+	}
+	count := int(b[1])
+	if len(b) < 2+2*count {
+		return false
+	}
+	lengths, parts := b[2:], b[2+2*count:]
+	for i := range count {
+		n := min(int(binary.BigEndian.Uint16(lengths[2*i:])), len(parts))
+		if compressed(parts[:n]) {
+			return true
+		}
+		parts = parts[n:]
+	}
+	return false
+}
+
+// stream checks its first bytes when it is first read, and ends after maxStreamBytes.
+type stream struct {
+	net.Conn
+	sealed  bool
+	checked io.Reader // nil before the first read
+}
+
+func screened(nc net.Conn, sealed bool) net.Conn { return &stream{Conn: nc, sealed: sealed} }
+
+func (s *stream) Read(b []byte) (int, error) {
+	if s.checked == nil {
+		var head bytes.Buffer
+		if !s.sealed {
+			s.checked = &head // empty if the check fails
+			if err := checkHead(io.TeeReader(io.LimitReader(s.Conn, maxHeaderBytes), &head)); err != nil {
+				head.Reset()
+				return 0, err
+			}
+		}
+		s.checked = io.MultiReader(&head, io.LimitReader(s.Conn, maxStreamBytes))
+	}
+	return s.checked.Read(b)
+}
+
+// checkHead reads a stream up to the end of its header.
+func checkHead(r io.Reader) error {
+	var kind [1]byte
+	if _, err := io.ReadFull(r, kind[:]); err != nil {
+		return err
+	}
+	switch kind[0] {
+	case labelMessage:
+		if _, err := io.ReadFull(r, kind[:]); err != nil {
+			return err
+		}
+		if _, err := io.CopyN(io.Discard, r, int64(kind[0])); err != nil {
+			return err
+		}
+		return checkHead(r)
+	case pingMessage, ackMessage, errorMessage, encryptedMessage: // memberlist explains the last
+		return nil
+	case pushPullMessage:
+		var header struct{ Nodes, UserStateLen int }
+		if err := codec.NewDecoder(r, new(codec.MsgpackHandle)).Decode(&header); err != nil {
+			return err
+		}
+		// Twice maxMembers, because dead members are listed for a while.
+		if header.Nodes <= 2*maxMembers && header.UserStateLen == 0 {
+			return nil
+		}
+	}
+	return errStream
+}

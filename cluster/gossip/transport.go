@@ -1,0 +1,151 @@
+package gossip
+
+import (
+	"bytes"
+	"context"
+	"log"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/karstlog/karst/internal/lobby"
+)
+
+// memberlist serves every stream that arrives, and reads up to 20 MiB of it before it can check the
+// key. It also queues 2,048 packets, each in a buffer of 64 KiB. So its transport is wrapped:
+// streams sit in the lobby for their short lives, and packets are cut to their size.
+
+// bindAttempts is for port 0: the port that TCP got may be taken for UDP.
+const bindAttempts = 10
+
+// A stream has two readers with a buffer each.
+var streamCost = lobby.Cost{Base: 24 << 10, Free: 2 << 10, PerByte: 4}
+
+type transport struct {
+	*memberlist.NetTransport
+	lobby   *lobby.Lobby
+	sealed  bool // with a key, memberlist decodes nothing that a stranger has sent
+	streams chan net.Conn
+	packets chan *memberlist.Packet
+	stop    context.CancelFunc
+	pumps   sync.WaitGroup
+	once    sync.Once
+}
+
+// create is memberlist.Create with that transport. Without a lobby it makes one.
+func create(c *memberlist.Config, waiting *lobby.Lobby) (*memberlist.Memberlist, error) {
+	if c.Transport != nil { // a test's
+		return memberlist.Create(c)
+	}
+	if waiting == nil {
+		waiting = lobby.New(lobby.Options{})
+	}
+	inner, err := bind(c.BindAddr, c.BindPort, c.Logger)
+	if err != nil {
+		return nil, err
+	}
+	if c.BindPort == 0 {
+		c.BindPort, c.AdvertisePort = inner.GetAutoBindPort(), inner.GetAutoBindPort()
+	}
+	t := &transport{
+		NetTransport: inner, lobby: waiting, sealed: c.EncryptionEnabled() && c.GossipVerifyIncoming,
+		streams: make(chan net.Conn), packets: make(chan *memberlist.Packet),
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	t.stop, c.Transport = stop, t
+	t.pumps.Go(func() { t.pumpStreams(ctx) })
+	t.pumps.Go(func() { t.pumpPackets(ctx) })
+	list, err := memberlist.Create(c)
+	if err != nil {
+		_ = t.Shutdown() // it cannot fail
+	}
+	return list, err
+}
+
+func bind(addr string, port int, logger *log.Logger) (*memberlist.NetTransport, error) {
+	c := &memberlist.NetTransportConfig{BindAddrs: []string{addr}, BindPort: port, Logger: logger}
+	for attempt := 1; ; attempt++ {
+		t, err := memberlist.NewNetTransport(c)
+		// memberlist keeps only the text of the cause.
+		if err == nil || port != 0 || attempt == bindAttempts || !strings.Contains(err.Error(), "already in use") {
+			return t, err
+		}
+	}
+}
+
+func (t *transport) StreamCh() <-chan net.Conn           { return t.streams }
+func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
+
+// DialAddressTimeout screens the answer, because a stranger can make this member dial it.
+func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	nc, err := t.NetTransport.DialAddressTimeout(a, timeout)
+	if err != nil {
+		return nil, err
+	}
+	return screened(nc, t.sealed), nil
+}
+
+// Shutdown closes the port. The inner transport ends only once it has handed over what it holds.
+func (t *transport) Shutdown() error {
+	t.once.Do(func() {
+		t.stop()
+		t.pumps.Wait()
+		closed := make(chan struct{})
+		t.pumps.Go(func() {
+			_ = t.NetTransport.Shutdown() // it cannot fail
+			close(closed)
+		})
+		defer t.pumps.Wait()
+		for {
+			select {
+			case nc := <-t.NetTransport.StreamCh():
+				lobby.Reset(nc)
+			case <-t.NetTransport.PacketCh():
+			case <-closed:
+				return
+			}
+		}
+	})
+	return nil
+}
+
+func (t *transport) pumpStreams(ctx context.Context) {
+	for {
+		select {
+		case nc := <-t.NetTransport.StreamCh():
+			seat, err := t.lobby.Enter(ctx, "gossip", nc, streamCost)
+			if err != nil {
+				return
+			}
+			stream := screened(&lobby.Conn{Conn: nc, Seat: seat}, t.sealed)
+			select {
+			case t.streams <- stream:
+			case <-ctx.Done():
+				_ = stream.Close() // nothing was read
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *transport) pumpPackets(ctx context.Context) {
+	for {
+		select {
+		case p := <-t.NetTransport.PacketCh():
+			if !harmlessPacket(p.Buf, t.sealed) {
+				continue
+			}
+			p.Buf = bytes.Clone(p.Buf)
+			select {
+			case t.packets <- p:
+			case <-ctx.Done():
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
