@@ -156,7 +156,7 @@ func (g *guesses) part(key lineKey, l *line) {
 
 // await waits until the line may fail once more. It reports false if ctx ends first.
 func (l *line) await(ctx context.Context) bool {
-	if wait := time.Until(l.paidAt) - (freeFailures-1)*failurePause; wait > 0 {
+	if wait := time.Until(l.paidAt.Add(-(freeFailures - 1) * failurePause)); wait > 0 {
 		seat := lobby.From(ctx)
 		seat.Wait()
 		defer seat.Work()
