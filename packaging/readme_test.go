@@ -2,7 +2,6 @@ package packaging
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 	"syscall"
@@ -13,21 +12,30 @@ import (
 type clone struct {
 	*machine
 	dir string
+	env string // commands that set variables in each terminal
 }
+
+const consoleLine = "or open the console: http://127.0.0.1:9644/\n"
 
 func newClone(t *testing.T) clone {
 	run(t, "go", "build", "-C", "..", "./...") // fills the caches: the machine has no network, and its commands have a deadline
-	return clone{newNetwork(t).host, copyTree(t)}
+	return clone{machine: newNetwork(t).host, dir: copyTree(t)}
 }
 
 func (c clone) typed(line string) string {
 	c.net.t.Helper()
-	return c.sh("cd " + c.dir + "; " + line)
+	return c.sh("cd " + c.dir + "; " + c.env + line)
+}
+
+// build is typed without a deadline, for a line that compiles.
+func (c clone) build(line string) string {
+	c.net.t.Helper()
+	return run(c.net.t, c.shell("cd "+c.dir+"; "+c.env+line)...)
 }
 
 // serve types a line that goes on running, and returns the indented lines that it prints below the heading.
 func (c clone) serve(line, heading, last string) (*process, []string) {
-	p := background(c.net.t, line, c.shell(fmt.Sprintf("cd %s; unset KCTL; %s", c.dir, line))...)
+	p := background(c.net.t, line, c.shell("cd "+c.dir+"; unset KCTL; "+c.env+line)...)
 	p.waitForOutput(last)
 	block := regexp.MustCompile(heading + `\n((?:  .*\n)+)`).FindStringSubmatch(p.output())
 	if block == nil {
@@ -50,7 +58,10 @@ func (c clone) interrupt(p *process) {
 func TestMakeRunAdvice(t *testing.T) {
 	t.Parallel()
 	c := newClone(t)
-	p, lines := c.serve("make run", "next:", "--exit")
+	p, lines := c.serve("make run", "next:", consoleLine)
+	if out := p.output(); !strings.Contains(out, "some minutes") || !strings.HasSuffix(out, consoleLine) {
+		t.Errorf("want a word on the first build, and the console's address at the end:\n%s", out)
+	}
 	contains(t, c.typed(strings.Join(lines, "\n")), "hello")
 	c.sees("127.0.0.1:9092")
 	c.interrupt(p)
@@ -61,6 +72,7 @@ func TestMakeClusterAdvice(t *testing.T) {
 	c := newClone(t)
 	p, lines := c.serve("make cluster", "in another terminal:", "Ctrl-C")
 	c.sees("127.0.0.1:9092", "127.0.0.1:9192", "127.0.0.1:9292")
+	c.showsConsole(p.output())
 	var counts []string
 	for _, line := range lines {
 		if out := c.typed(line); strings.Contains(line, "wc -l") {
@@ -74,38 +86,84 @@ func TestMakeClusterAdvice(t *testing.T) {
 	c.interrupt(p)
 }
 
-// TestReadme types every line of the README's code blocks.
+var codeBlock = regexp.MustCompile("(?s)```(\\w*)\n(.*?)\n```")
+
+// TestReadme types every line of the README's code blocks, in order.
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	c := newClone(t)
-	machines := services{}
+	c.env = fmt.Sprintf("export GOMODCACHE=%s GOPATH=%s; unset GOBIN; ", run(t, "go", "env", "GOMODCACHE"), t.TempDir())
+	var broker *process
 	var said strings.Builder
-	for _, block := range regexp.MustCompile("(?s)```(\\w*)\n(.*?)\n```").FindAllStringSubmatch(read(t, "../README.md"), -1) {
+	machines := map[string]string{}
+	for _, block := range codeBlock.FindAllStringSubmatch(read(t, "../README.md"), -1) {
 		if block[1] == "go" {
 			write(t, c.dir+"/orders/orders_test.go", "package orders\n"+block[2])
-			contains(t, c.typed("go test -v ./orders"), "--- PASS")
+			contains(t, c.build("go test -v ./orders"), "--- PASS")
 			continue
 		}
 		for line := range strings.SplitSeq(block[2], "\n") {
 			command, comment, _ := strings.Cut(line, "#")
 			switch command = strings.TrimSpace(command); {
-			case command == "make run":
-				c.serve(line, "next:", "--exit")
-			case command == "make test", command == "make cluster": // run by .ci/run and by TestMakeClusterAdvice
-				c.typed(command + " --dry-run")
-			case command == "docker compose up": // run by TestProjectComposeFile
-				_, err := os.Stat(c.dir + "/docker-compose.yml")
-				check(t, err)
+			case strings.HasPrefix(command, "export "):
+				c.env += command + "; "
+			case strings.HasPrefix(command, "go install"):
+				c.build(line)
 			case strings.HasPrefix(comment, " on k"):
-				machines[comment[len(" on "):]] = service{
-					Image: hostImage, Command: words{"/bin/sh", "-c", "cd /home; " + line},
-					Volumes: []string{"/usr:/usr:ro", c.dir + "/bin:/home/bin:ro"},
-				}
+				machines[comment[len(" on "):]] = line
+			case command == "kctl serve":
+				broker = background(t, line, c.shell("cd "+c.dir+"; "+c.env+line)...)
+				broker.waitForOutput("ready in")
+				c.showsConsole(comment)
+			case command == "make run":
+				c.interrupt(broker)
+				broker, _ = c.serve(line, "next:", consoleLine)
+				c.reads("localhost:9092", "kept")
+			case command == "make cluster":
+				c.interrupt(broker)
+				broker, _ = c.serve(line, "in another terminal:", "Ctrl-C")
+				c.showsConsole(comment)
+				c.interrupt(broker)
+			case command == "make test": // .ci/run has run it
+				c.typed(command + " --dry-run")
+			case command == "docker compose up": // TestProjectComposeFile runs it
+				contains(t, read(t, c.dir+"/docker-compose.yml"), "9644:9644")
 			default:
 				said.WriteString(c.typed(line) + "\n")
+				if strings.HasPrefix(command, "kcat") {
+					c.produce("localhost:9092", "kept")
+				}
 			}
 		}
 	}
-	contains(t, said.String(), "hello\n", `"value":"1000"`)
-	newProject(t, machines).up().client.sees("k1:9092", "k2:9092", "k3:9092")
+	if want := "\nhello\nhello\n"; said.String() != want {
+		t.Errorf("the first record's commands printed %q, want %q", &said, want)
+	}
+	c.formsCluster(machines)
+}
+
+// showsConsole checks the address that a text gives for the console.
+func (c clone) showsConsole(text string) {
+	c.net.t.Helper()
+	url := regexp.MustCompile(`http://\S+`).FindString(text)
+	contains(c.net.t, c.sh("curl -fsS --noproxy '*' "+url), "Overview")
+}
+
+// formsCluster types a line on each named machine. As on Debian and Ubuntu, a machine's own name
+// is 127.0.1.1 in its hosts file.
+func (c clone) formsCluster(lines map[string]string) {
+	t := c.net.t
+	machines := map[string]*machine{}
+	for name := range lines {
+		machines[name] = c.net.attach(name)
+	}
+	for name, m := range machines {
+		dir := t.TempDir()
+		write(t, dir+"/hosts", strings.Replace(read(t, c.net.dir+"/hosts"), m.ip+" ", m.ip+" ", 1))
+		background(t, name, m.shell("cd "+dir+"; mount --bind hosts /etc/hosts; "+c.env+lines[name])...)
+	}
+	client := c.net.attach("client")
+	client.sees("k1:9092", "k2:9092", "k3:9092")
+	client.produce("k1:9092", "one")
+	client.reads("k3:9092", "one")
 }

@@ -53,12 +53,13 @@ done
 ! fell || exit 1
 cat <<END
 three brokers run: $all
+  console   http://$host:$(http 1)/
   logs      $dir/1.log $dir/2.log $dir/3.log
 
 try, in another terminal:
   $kctl cluster status -b $all
   $kctl topic create t -p 6 -r 3 -b $all
-  seq 1000 | $kctl produce t -b $all
+  seq -f %g:paid 1000 | $kctl produce t --parse '%k:%v\\n' -b $all
   $kctl consume t -s start --exit -o value -b $all | wc -l
   kill -9 $pid2   # broker 2: the others take over, and nothing is lost
   $kctl consume t -s start --exit -o value -b $all | wc -l

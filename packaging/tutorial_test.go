@@ -1,0 +1,67 @@
+package packaging
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestTutorial types the shell blocks of docs/tutorial.md into one shell, and opens its links to the
+// console in between. A text block is part of what the block before it prints.
+func TestTutorial(t *testing.T) {
+	t.Parallel()
+	bin := t.TempDir()
+	run(t, "go", "build", "-C", "..", "-o", bin, "./cmd/kctl")
+	const endOfBlock = "-- end of block --\n"
+	shows := map[string]string{"": "broker 2", "topic/messages?name=payments": "paid", "doctor": "broker-down"}
+
+	script := fmt.Sprintf("exec 2>&1; cd %s; PATH=%s:$PATH\n", t.TempDir(), bin) +
+		`set +e; trap 'echo "FAILED with $?: $BASH_COMMAND"' ERR` + "\n"
+	var expected []string
+	steps := regexp.MustCompile(codeBlock.String() + `|<(http://[^/]+/)(.*?)>`)
+	for _, step := range steps.FindAllStringSubmatch(read(t, "../docs/tutorial.md"), -1) {
+		switch language, text, host, page := step[1], step[2], step[3], step[4]; {
+		case language == "sh":
+			script, expected = script+text+"\necho "+endOfBlock, append(expected, "")
+		case language == "text":
+			expected[len(expected)-1] = text
+		case shows[page] != "":
+			script += fmt.Sprintf("until [[ $(curl -fsS --noproxy '*' '%s') == *'%s'* ]]; do sleep 0.2; done\n",
+				host+page, shows[page])
+			delete(shows, page)
+		default:
+			t.Fatalf("the test does not know what to do with %s", step[0])
+		}
+	}
+
+	host := newNetwork(t).host
+	p := background(t, "the tutorial", host.shell(script)...)
+	p.wait()
+	failed := regexp.MustCompile(`FAILED.*`).FindAllString(p.output(), -1)
+	if fmt.Sprint(failed) != "[FAILED with 10: kctl cluster health]" {
+		t.Errorf("want only the health check after the kill to fail, got %q", failed)
+	}
+	printed := strings.Split(p.output(), endOfBlock)
+	if len(printed) != len(expected)+1 || len(shows) > 0 {
+		t.Fatalf("%d of %d blocks ran; pages not opened: %v", len(printed)-1, len(expected), shows)
+	}
+	for i, want := range expected {
+		if want != "" && !linesPattern(want).MatchString(printed[i]) {
+			t.Errorf("the page shows\n%s\nbut the commands print\n%s", want, printed[i])
+		}
+	}
+	if left := host.pids(); len(left) > 0 {
+		t.Errorf("processes %v are left", left)
+	}
+}
+
+// linesPattern matches whole lines that follow each other. Spaces may vary, and "..." is any text.
+func linesPattern(text string) *regexp.Regexp {
+	pattern := "(?m)"
+	for line := range strings.Lines(text) {
+		words := regexp.QuoteMeta(strings.Join(strings.Fields(line), " "))
+		pattern += "^ *" + strings.NewReplacer(" ", " +", `\.\.\.`, ".*").Replace(words) + "\n"
+	}
+	return regexp.MustCompile(pattern)
+}
