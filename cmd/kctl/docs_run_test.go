@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -11,20 +12,24 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// TestCommandsOfTheDocsRun runs the shell blocks of pages that say so, in order, against a broker.
+// TestCommandsOfTheDocsRun runs the shell blocks of pages and their hidden staging against a broker.
 func TestCommandsOfTheDocsRun(t *testing.T) {
-	for _, page := range []string{"groups.md"} {
+	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```|<!-- staging:\n(.*?)-->")
+	for page, prelude := range map[string]string{
+		"groups.md": "", "compatibility.md": "",
+		// Status 10 reports a finding, such as a topic with one replica.
+		"troubleshooting.md": `kctl() { command kctl "$@" || [ $? = 10 ]; }` + "\n",
+	} {
 		text, err := os.ReadFile(filepath.Join("..", "..", "docs", page))
 		if err != nil {
 			t.Fatal(err)
 		}
-		var commands strings.Builder
-		for _, block := range strings.Split(string(text), "```sh\n")[1:] {
-			block, _, _ = strings.Cut(block, "```")
-			commands.WriteString(block)
+		commands := prelude
+		for _, m := range blocks.FindAllStringSubmatch(string(text), -1) {
+			commands += strings.ReplaceAll(m[1]+m[2], "localhost:9092", "$KCTL_BOOTSTRAP_SERVER")
 		}
 		script := filepath.Join(t.TempDir(), strings.TrimSuffix(page, ".md")+".txt")
-		if err := os.WriteFile(script, []byte("exec sh -e commands.sh\n-- commands.sh --\n"+commands.String()), 0o600); err != nil {
+		if err := os.WriteFile(script, []byte("exec sh -e commands.sh\n-- commands.sh --\n"+commands), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		testscript.Run(t, testscript.Params{Files: []string{script}, Setup: func(env *testscript.Env) error {

@@ -17,7 +17,7 @@ import (
 
 var (
 	kctlMention = regexp.MustCompile("(`?)(?:[./\\w]*/)?\\bkctl ")
-	shellWords  = regexp.MustCompile("(?:'[^']*'|\"[^\"]*\"|[^\\s`|;)<])+|\\S")
+	shellWords  = regexp.MustCompile("(?:'[^']*'|\"[^\"]*\"|[^\\s`|;)<\\]])+|\\S")
 	// english is a word after which "kctl" is the subject of a sentence, not a command line.
 	english = regexp.MustCompile(`^(\w+([^us]s|ed)|and|are|as|at|by|can|cannot|could|did|for|from|in|is|itself|may|must|` +
 		`never|now|of|on|only|or|that|the|then|to|too|will|with|without|would|also|work|commands?)$`)
@@ -34,10 +34,10 @@ func unknownCommands(tree []*cli.Command, x text) (errs []error) {
 		}
 		var words []string
 		for _, w := range shellWords.FindAllString(x.words[at[1]:], -1) {
-			if len(w) == 1 && strings.Contains("`|;)<>&#", w) || w == "&&" || w == "--" || w == "kctl" {
+			if len(w) == 1 && strings.Contains("`|;)]<>&#", w) || w == "&&" || w == "--" || w == "kctl" {
 				break
 			}
-			bare := strings.TrimRight(w, `.,:"\]}`)
+			bare := strings.TrimRight(w, `.,:"\}`)
 			if words = append(words, bare); bare != w && !isCode {
 				break // the clause ends
 			}
@@ -107,7 +107,9 @@ var (
 	dottedName = regexp.MustCompile(`[\w./%*@$-]*[a-z]\.[a-z][\w./%*-]*\(?`)
 	plainName  = regexp.MustCompile(`^[a-z][a-z0-9]+(\.[a-z0-9]+)+(\.\*)?$`)
 	variable   = regexp.MustCompile(`\bKARST_[A-Z_]*[A-Z]\b`)
-	fileName   = regexp.MustCompile(`\.(md|go|sh|com|org|io|pem|pw|key|crt|crl|jks|p12|txt|log|csv|js|jsonl?|ya?ml|` +
+	// scopePrefix puts a setting into Spring's file, or limits it to a listener and a mechanism.
+	scopePrefix = regexp.MustCompile(`^(spring\.kafka\.(properties\.)?|listener\.name\.\w+\.(plain\.|oauthbearer\.)?)`)
+	fileName    = regexp.MustCompile(`\.(md|go|sh|com|org|io|pem|pw|key|crt|crl|jks|p12|txt|log|csv|js|jsonl?|ya?ml|` +
 		`properties|conf|css|html|tsv|gz|env|service)$`)
 )
 
@@ -159,8 +161,7 @@ func (n settingNames) unknown(x text) (names []string) {
 		return nil // a program
 	}
 	for _, name := range dottedName.FindAllString(x.words, -1) {
-		name = strings.TrimPrefix(strings.TrimRight(name, "."), "spring.kafka.")
-		name = strings.TrimPrefix(name, "properties.")
+		name = scopePrefix.ReplaceAllString(strings.TrimRight(name, "."), "")
 		first, last := name[:max(0, strings.Index(name, "."))], path.Ext(name)
 		if !plainName.MatchString(name) || fileName.MatchString(name) || n.has(name) || n.has(name+".*") {
 			continue
@@ -245,6 +246,20 @@ func TestLinksResolve(t *testing.T) {
 			if _, err := fs.Stat(repository, file); err != nil || anchor != "" && !anchors[file+"#"+anchor] {
 				t.Errorf("%s: %s leads nowhere", x.where(), m[1])
 			}
+		}
+	}
+}
+
+// destructive matches what deletes data, kills a broker or moves a group's offsets without asking.
+var destructive = regexp.MustCompile(`\brm +-\w*[rf]|systemctl kill|` +
+	`kctl .*\b(delete|delete-offsets|trim|decommission|remove|recover|repair|reset|abort|unclean)\b.* (--yes|-y)\b|` +
+	`kctl .*--reset-offsets.* --execute`)
+
+// TestVisibleBlocksAreSafeToPaste leaves out the reference of kctl, whose examples show each flag.
+func TestVisibleBlocksAreSafeToPaste(t *testing.T) {
+	for _, x := range allTexts(t) {
+		if x.isPage() && x.fence != "" && x.file != "docs/kctl.md" && destructive.MatchString(x.words) {
+			t.Errorf("%s: %q is not safe to paste; let it ask, or hide it in a staging comment", x.where(), x.words)
 		}
 	}
 }

@@ -30,6 +30,11 @@ var (
 	block = regexp.MustCompile("(?s)```sh\n(.*?)```")
 	where = regexp.MustCompile(`(?m)^On (k\d[^\n]*):\n\z`)
 	named = regexp.MustCompile(`\bk\d\b`)
+
+	// steps are the blocks of the page, visible or hidden, each with the line that says where it runs.
+	steps = regexp.MustCompile("(?s)(?:\n(On k[^\n]*):\n)?```sh\n(.*?)```|<!-- staging([^\n]*):\n(.*?)-->")
+	// asks are the commands that destroy something, and so must ask first.
+	asks = regexp.MustCompile(`(decommission|remove) \d+$|recover --data \S+$|elect .*--unclean`)
 )
 
 func newMachines(t *testing.T) *machines {
@@ -49,18 +54,17 @@ func TestOperations(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := newMachines(t)
-	doc := string(text)
-	for _, at := range block.FindAllStringSubmatchIndex(doc, -1) {
-		hosts := []string{"k1"}
-		if w := where.FindStringSubmatch(doc[:at[0]]); w != nil {
-			hosts = named.FindAllString(w[1], -1)
+	for _, step := range steps.FindAllStringSubmatch(string(text), -1) {
+		heading, lines := step[1]+step[3], strings.TrimSpace(step[2]+step[4])
+		hosts := named.FindAllString(heading, -1)
+		if hosts == nil {
+			hosts = []string{"k1"}
 		}
-		text := strings.TrimSpace(doc[at[2]:at[3]])
-		if strings.Contains(text, "--forget-promise") {
+		if strings.Contains(lines, "--forget-promise") {
 			m.promise(hosts[0])
 		}
-		for _, line := range strings.Split(text, "\n") {
-			for _, host := range hosts {
+		for _, host := range hosts {
+			for line := range strings.SplitSeq(lines, "\n") {
 				m.do(host, line)
 			}
 		}
@@ -89,12 +93,20 @@ func (m *machines) do(host, line string) {
 		m.start(host)
 	case line == "systemctl start karst":
 		m.start(host)
+	case line == "systemctl restart karst":
+		m.stop(host, syscall.SIGTERM)
+		m.start(host)
 	case line == "systemctl stop karst":
 		m.stop(host, syscall.SIGTERM)
 	case line == "systemctl kill karst":
 		m.stop(host, syscall.SIGKILL)
 	case strings.HasPrefix(line, "export "):
 		m.env = append(m.env, strings.TrimPrefix(line, "export "))
+	case asks.MatchString(line) && !strings.HasSuffix(line, " --yes"):
+		if out, _ := m.shell(host, line).CombinedOutput(); !strings.Contains(string(out), "needs a confirmation") {
+			m.t.Fatalf("%s does not ask:\n%s", line, out)
+		}
+		m.do(host, line+" --yes")
 	default:
 		out, err := m.shell(host, line).CombinedOutput()
 		if err != nil {
@@ -136,6 +148,7 @@ func (m *machines) promise(host string) {
 		text, _ := os.ReadFile(filepath.Join(m.home(host), "data", "cluster.json"))
 		return strings.Contains(string(text), "promise")
 	})
+	m.stop(host, syscall.SIGTERM)
 	for _, h := range []string{"k8", "k9"} {
 		m.stop(h, syscall.SIGKILL)
 		if err := os.RemoveAll(m.home(h)); err != nil {
@@ -159,10 +172,6 @@ func (m *machines) start(host string) {
 			from = before
 		}
 		testkit.Eventually(m.t, "the broker on "+h+" is ready", func() bool { return strings.Contains(m.said(h)[from:], "ready in") })
-		// Who the broker is is kept for a time when its disk is lost.
-		if id := regexp.MustCompile(`node (\d+) `).FindStringSubmatch(m.said(h)); id != nil {
-			_ = os.WriteFile(filepath.Join(m.home(h), "id"), []byte(id[1]), 0o644)
-		}
 	}
 }
 
