@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"flag"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -58,18 +59,28 @@ func docs() string {
 	section(&b, "Client metrics subscriptions", "Made, listed and taken back with `kctl config set client-metrics NAME`, `kafka-client-metrics.sh` or"+
 		" `kafka-configs.sh --entity-type client-metrics`. See [client telemetry](metrics.md#client-telemetry).", Options(ScopeClientMetrics))
 	b.WriteString("## Accepted without effect\n\nThese are Kafka's too. They are checked and shown by `kctl config`, and the" +
-		" broker names those that are set once at start.\n\n| option | why |\n|---|---|\n")
-	for _, o := range none {
-		b.WriteString("| `" + o.Name + "` | " + o.Reason + " |\n")
-	}
-	b.WriteString("\nThe following are accepted in a file and not shown.\n\n| option | why |\n|---|---|\n")
-	for _, o := range table().all {
-		if o.Scope == ScopeBroker && o.Treatment == Hidden {
-			b.WriteString("| `" + o.Name + "` | " + o.Reason + " |\n")
-		}
-	}
+		" broker names those that are set once at start.\n")
+	byReason(&b, none)
+	b.WriteString("\nThe following are accepted in a file and not shown.\n")
+	byReason(&b, slices.DeleteFunc(slices.Clone(table().all), func(o Option) bool {
+		return o.Scope != ScopeBroker || o.Treatment != Hidden
+	}))
 	b.WriteString("\nSo are `zookeeper.*`, `confluent.*`, `log4j.*` and options that Kafka has removed.\n")
 	return b.String()
+}
+
+// byReason lists options without effect, in one row for each reason.
+func byReason(b *strings.Builder, list []Option) {
+	names := map[string][]string{}
+	for _, o := range list {
+		names[o.Reason] = append(names[o.Reason], "`"+o.Name+"`")
+	}
+	b.WriteString("\n| options | why |\n|---|---|\n")
+	for _, o := range list {
+		if same := names[o.Reason]; same[0] == "`"+o.Name+"`" {
+			b.WriteString("| " + strings.Join(same, ", ") + " | " + o.Reason + " |\n")
+		}
+	}
 }
 
 func section(b *strings.Builder, title, text string, list []Option) {

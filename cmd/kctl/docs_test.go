@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -83,6 +84,10 @@ func docs(t *testing.T) []byte {
 	writeFlags(&b, cmdline.FlagGroups(&cli.Command{Flags: admin.Flags()})[0])
 	b.WriteString("\nCommands that list their JSON keys below take these:\n")
 	writeFlags(&b, cmdline.FlagGroups(&cli.Command{Flags: output.Flags()})[0])
+	tree := testTree()
+	page := reference{t: t, b: &b, common: commonFlags(tree), keysOf: map[string]string{}}
+	b.WriteString("\nThese mean the same wherever a command lists them as common flags:\n" + flagsHead)
+	b.WriteString(strings.Join(page.common, ""))
 	b.WriteString("\n## Client properties\n\n")
 	var names []string
 	for _, p := range admin.PropertyNames() {
@@ -92,7 +97,6 @@ func docs(t *testing.T) []byte {
 		"Client properties that have a meaning here: %s. Others of Kafka's clients are accepted and have none.\n"+
 			"[security.md](security.md#client-files-in-kctl) lists librdkafka's other names and the other sources.\n\n## Commands\n\n",
 		strings.Join(names, ", "))
-	tree := testTree()
 	for _, c := range tree {
 		fmt.Fprintf(&b, "- [%s](#kctl-%s): %s\n", c.Name, strings.ReplaceAll(c.Name, " ", "-"), c.Usage)
 	}
@@ -101,13 +105,45 @@ func docs(t *testing.T) []byte {
 			fmt.Fprintf(&b, "\n## kctl %s\n\n%s\n", c.Name, sentence(c.Usage))
 		}
 		for _, p := range leafPaths([]*cli.Command{c}, nil) {
-			writeDocs(t, &b, p)
+			page.write(p)
 		}
 	}
 	return b.Bytes()
 }
 
-func writeDocs(t *testing.T, b *bytes.Buffer, p leafPath) {
+// reference writes the commands' sections. What many commands share stands once.
+type reference struct {
+	t      *testing.T
+	b      *bytes.Buffer
+	common []string          // rows of flags
+	keysOf map[string]string // the first command that prints these JSON keys
+}
+
+// commonFlags returns the rows of the flags that at least ten commands have.
+func commonFlags(tree []*cli.Command) (rows []string) {
+	count := map[string]int{}
+	for _, p := range leafPaths(tree, nil) {
+		for _, f := range ownFlags(p.leaf) {
+			if count[flagRow(f)]++; count[flagRow(f)] == 10 {
+				rows = append(rows, flagRow(f))
+			}
+		}
+	}
+	return rows
+}
+
+// ownFlags leaves out those for the connection, and those for the usual output.
+func ownFlags(c *cli.Command) (flags []cli.DocGenerationFlag) {
+	for _, g := range cmdline.FlagGroups(c) {
+		if g.Title == "Flags" || g.Title == "Output" && cmdline.FindFlag(c.Flags, "no-headers") == nil {
+			flags = append(flags, g.Flags...)
+		}
+	}
+	return flags
+}
+
+func (r reference) write(p leafPath) {
+	b := r.b
 	name := "kctl " + strings.Join(p.names, " ")
 	fmt.Fprintf(b, "\n##%s %s\n\n%s\n\n```\n%s\n```\n", strings.Repeat("#", len(p.names)-1), name, sentence(p.leaf.Usage),
 		cmdline.UsageLine(name, p.leaf))
@@ -115,27 +151,52 @@ func writeDocs(t *testing.T, b *bytes.Buffer, p leafPath) {
 	if text != "" {
 		fmt.Fprintf(b, "\n%s\n", text)
 	}
-	for _, g := range cmdline.FlagGroups(p.leaf) {
-		if g.Title == "Flags" || g.Title == "Output" && cmdline.FindFlag(p.leaf.Flags, "no-headers") == nil {
-			writeFlags(b, g)
+	var own cmdline.FlagGroup
+	var common []string
+	for _, f := range ownFlags(p.leaf) {
+		if slices.Contains(r.common, flagRow(f)) {
+			common = append(common, "`--"+f.Names()[0]+"`")
+		} else {
+			own.Flags = append(own.Flags, f)
 		}
 	}
+	if len(own.Flags) > 0 {
+		writeFlags(b, own)
+	}
+	if len(common) > 0 {
+		fmt.Fprintf(b, "\n[Common flags](#common-flags): %s.\n", strings.Join(common, ", "))
+	}
 	if cmdline.FindFlag(p.leaf.Flags, "no-headers") != nil {
-		stdout, _, _ := execute(t, "", append(p.names, "-o", "schema")...)
-		b.WriteString("\nJSON keys:\n\n")
-		for line := range strings.Lines(stdout) {
-			key, doc, _ := strings.Cut(strings.TrimSpace(line), "  ")
-			fmt.Fprintf(b, "- `%s`: %s\n", key, strings.TrimSpace(doc))
-		}
+		schema, _, _ := execute(r.t, "", append(p.names, "-o", "schema")...)
+		r.writeKeys(name, schema)
 	}
 	fmt.Fprintf(b, "\n```\n%s\n```\n", strings.Join(examples, "\n"))
 }
 
+func (r reference) writeKeys(command, schema string) {
+	if first, ok := r.keysOf[schema]; ok {
+		fmt.Fprintf(r.b, "\nJSON keys: as for [%s](#%s).\n", first, strings.ReplaceAll(first, " ", "-"))
+		return
+	}
+	r.keysOf[schema] = command
+	r.b.WriteString("\nJSON keys:\n\n")
+	for line := range strings.Lines(schema) {
+		key, doc, _ := strings.Cut(strings.TrimSpace(line), "  ")
+		fmt.Fprintf(r.b, "- `%s`: %s\n", key, strings.TrimSpace(doc))
+	}
+}
+
 func sentence(s string) string { return strings.ToUpper(s[:1]) + s[1:] + "." }
 
+const flagsHead = "\n| flag | |\n|---|---|\n"
+
 func writeFlags(b *bytes.Buffer, g cmdline.FlagGroup) {
-	b.WriteString("\n| flag | |\n|---|---|\n")
+	b.WriteString(flagsHead)
 	for _, f := range g.Flags {
-		fmt.Fprintf(b, "| `%s` | %s |\n", cmdline.FlagSpelling(f), strings.ReplaceAll(cmdline.FlagUsage(f), "|", `\|`))
+		b.WriteString(flagRow(f))
 	}
+}
+
+func flagRow(f cli.DocGenerationFlag) string {
+	return fmt.Sprintf("| `%s` | %s |\n", cmdline.FlagSpelling(f), strings.ReplaceAll(cmdline.FlagUsage(f), "|", `\|`))
 }
