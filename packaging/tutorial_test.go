@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestTutorial types the shell blocks of docs/tutorial.md into one shell, and opens its links to the
-// console in between. A text block is part of what the block before it prints.
+// TestTutorial types the shell blocks of docs/tutorial.md into one shell, and opens its links to
+// the console in between. A text block is part of what the block before it prints.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
 	bin := t.TempDir()

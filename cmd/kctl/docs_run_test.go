@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// TestCommandsOfTheDocsRun runs the shell blocks of pages and their hidden staging against a broker.
+// TestCommandsOfTheDocsRun runs the shell blocks of pages, and their staging, against a broker.
 func TestCommandsOfTheDocsRun(t *testing.T) {
 	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```|<!-- staging:\n(.*?)-->")
 	for page, prelude := range map[string]string{
@@ -29,7 +29,8 @@ func TestCommandsOfTheDocsRun(t *testing.T) {
 			commands += strings.ReplaceAll(m[1]+m[2], "localhost:9092", "$KCTL_BOOTSTRAP_SERVER")
 		}
 		script := filepath.Join(t.TempDir(), strings.TrimSuffix(page, ".md")+".txt")
-		if err := os.WriteFile(script, []byte("exec sh -e commands.sh\n-- commands.sh --\n"+commands), 0o600); err != nil {
+		archive := "exec sh -e commands.sh\n-- commands.sh --\n" + commands
+		if err := os.WriteFile(script, []byte(archive), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		testscript.Run(t, testscript.Params{Files: []string{script}, Setup: func(env *testscript.Env) error {

@@ -19,12 +19,12 @@ var (
 	kctlMention = regexp.MustCompile("(`?)(?:[./\\w]*/)?\\bkctl ")
 	shellWords  = regexp.MustCompile("(?:'[^']*'|\"[^\"]*\"|[^\\s`|;)<\\]])+|\\S")
 	// english is a word after which "kctl" is the subject of a sentence, not a command line.
-	english = regexp.MustCompile(`^(\w+([^us]s|ed)|and|are|as|at|by|can|cannot|could|did|for|from|in|is|itself|may|must|` +
-		`never|now|of|on|only|or|that|the|then|to|too|will|with|without|would|also|work|commands?)$`)
+	english = regexp.MustCompile(`^(\w+([^us]s|ed)|and|are|as|at|by|can|cannot|could|did|for|from|in|is|` +
+		`itself|may|must|never|now|of|on|only|or|that|the|then|to|too|will|with|without|would|also|work|commands?)$`)
 	placeholder = regexp.MustCompile(`^([A-Z%$\[{]|\.\.\.|__complete)`)
 )
 
-// unknownCommands returns an error for each "kctl ..." in a text whose command or flags do not exist.
+// unknownCommands returns an error for each "kctl ..." whose command or flags do not exist.
 func unknownCommands(tree []*cli.Command, x text) (errs []error) {
 	for _, at := range kctlMention.FindAllStringSubmatchIndex(x.words, -1) {
 		before := x.words[:at[0]]
@@ -108,7 +108,8 @@ var (
 	plainName  = regexp.MustCompile(`^[a-z][a-z0-9]+(\.[a-z0-9]+)+(\.\*)?$`)
 	variable   = regexp.MustCompile(`\bKARST_[A-Z_]*[A-Z]\b`)
 	// scopePrefix puts a setting into Spring's file, or limits it to a listener and a mechanism.
-	scopePrefix = regexp.MustCompile(`^(spring\.kafka\.(properties\.)?|listener\.name\.\w+\.(plain\.|oauthbearer\.)?)`)
+	scopePrefix = regexp.MustCompile(`^(spring\.kafka\.(properties\.)?|` +
+		`listener\.name\.\w+\.(plain\.|oauthbearer\.)?)`)
 	fileName    = regexp.MustCompile(`\.(md|go|sh|com|org|io|pem|pw|key|crt|crl|jks|p12|txt|log|csv|js|jsonl?|ya?ml|` +
 		`properties|conf|css|html|tsv|gz|env|service)$`)
 )

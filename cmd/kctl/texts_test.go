@@ -37,7 +37,7 @@ var readTexts = sync.OnceValues(func() (all []text, err error) {
 			return err
 		}
 		if d.IsDir() {
-			// Beside the product's folders, a working tree may hold data, downloads and other trees.
+			// A working tree may also hold data, downloads and other trees.
 			skipped := []string{"bin", "build", "dist", "karst-cluster", "karst-data", "test", "testdata"}
 			if name != "." && (d.Name()[0] == '.' || slices.Contains(skipped, d.Name())) {
 				return fs.SkipDir

@@ -31,7 +31,7 @@ var (
 	where = regexp.MustCompile(`(?m)^On (k\d[^\n]*):\n\z`)
 	named = regexp.MustCompile(`\bk\d\b`)
 
-	// steps are the blocks of the page, visible or hidden, each with the line that says where it runs.
+	// steps are the visible and hidden blocks, each with the line that says where it runs.
 	steps = regexp.MustCompile("(?s)(?:\n(On k[^\n]*):\n)?```sh\n(.*?)```|<!-- staging([^\n]*):\n(.*?)-->")
 	// asks are the commands that destroy something, and so must ask first.
 	asks = regexp.MustCompile(`(decommission|remove) \d+$|recover --data \S+$|elect .*--unclean`)
