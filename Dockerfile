@@ -1,8 +1,6 @@
 # Two images: the default target holds only the static binary; `--target compat` stands in for other Kafka images.
-# See docs/deployment.md. Build for another platform with --platform.
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
-ARG TARGETOS
-ARG TARGETARCH
+# See docs/deployment.md. Use nothing that only BuildKit has: the classic builder must work too.
+FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
@@ -10,11 +8,23 @@ COPY . .
 ARG VERSION=dev
 ARG COMMIT=unknown
 ARG DATE=unknown
-RUN CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -trimpath \
+RUN CGO_ENABLED=0 go build -trimpath \
       -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT -X main.date=$DATE" -o /out/kctl ./cmd/kctl
 # A new named volume takes its owner from the image's directory, so the data paths of other Kafka images exist too.
 WORKDIR /out/dirs
 RUN mkdir -p data bitnami/kafka/data var/lib/kafka/data kafka tmp/kraft-combined-logs tmp/kafka-logs
+
+FROM scratch AS plain
+COPY --from=build /out/kctl /kctl
+COPY --from=build --chown=65532:65532 /out/dirs /
+ENV KARST_IMAGE=plain
+USER 65532:65532
+VOLUME /data
+EXPOSE 9092 19092 9093 7946/tcp 7946/udp 9644
+STOPSIGNAL SIGTERM
+HEALTHCHECK --interval=2s --start-period=30s CMD ["/kctl", "check", "health"]
+ENTRYPOINT ["/kctl"]
+CMD ["serve"]
 
 FROM debian:12-slim AS rootfs
 RUN apt-get update && apt-get install -y --no-install-recommends busybox-static ca-certificates curl netcat-openbsd procps
@@ -34,14 +44,5 @@ HEALTHCHECK --interval=2s --start-period=30s CMD ["/kctl", "check", "health"]
 ENTRYPOINT ["/usr/bin/karst-entrypoint"]
 CMD ["serve"]
 
-FROM scratch AS plain
-COPY --from=build /out/kctl /kctl
-COPY --from=build --chown=65532:65532 /out/dirs /
-ENV KARST_IMAGE=plain
-USER 65532:65532
-VOLUME /data
-EXPOSE 9092 19092 9093 7946/tcp 7946/udp 9644
-STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=2s --start-period=30s CMD ["/kctl", "check", "health"]
-ENTRYPOINT ["/kctl"]
-CMD ["serve"]
+# The default target. Its stage stands early because the classic builder runs all stages before a target.
+FROM plain

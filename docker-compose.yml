@@ -1,8 +1,12 @@
-# Three brokers: clients on the host use localhost:9092,localhost:9093,localhost:9094, other containers k1:19092,k2:19092,k3:19092.
-# Any one of them may go: docker compose kill k2. Then: docker compose exec k1 /kctl cluster status
+# Three brokers for development, without logins. Only this machine can reach them.
+#   console            http://localhost:9644
+#   clients            localhost:9092,localhost:9093,localhost:9094
+#   other containers   k1:19092,k2:19092,k3:19092
+# Any one broker may go: `docker compose kill k2`, then `docker compose exec k1 /kctl cluster status`.
+# The first `docker compose up` builds the image, which takes some minutes; `--build` builds it again.
 x-broker: &broker
-  build: .
   image: karst/karst:1
+  pull_policy: never # k1 builds the image; a registry's image of this name would be a stranger's
   restart: unless-stopped
   stop_grace_period: 30s
   healthcheck:
@@ -13,6 +17,9 @@ x-common: &common
   KARST_BOOTSTRAP_EXPECT: "3"
   KARST_JOIN: "k1:7946,k2:7946,k3:7946"
   KARST_HTTP_ADDR: "0.0.0.0:9644"
+  # Remove these two before you publish port 9644 beyond 127.0.0.1.
+  KARST_CONSOLE_RECORDS: "true"
+  KARST_CONSOLE_WRITE: "true"
   KARST_CLUSTER_ADDR: "0.0.0.0:9093"
   KARST_GOSSIP_ADDR: "0.0.0.0:7946"
   KAFKA_LISTENERS: "PLAINTEXT://0.0.0.0:9092,INTERNAL://0.0.0.0:19092"
@@ -22,9 +29,10 @@ x-common: &common
 services:
   k1:
     <<: *broker
+    build: {context: ., target: plain} # here only: builds of one image at once collide
     hostname: k1
     command: ["serve", "--data", "/data", "--id", "1"]
-    ports: ["9092:9092", "9644:9644"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644"]
     environment:
       <<: *common
       KARST_CLUSTER_ADVERTISE: "k1:9093"
@@ -34,7 +42,7 @@ services:
     <<: *broker
     hostname: k2
     command: ["serve", "--data", "/data", "--id", "2"]
-    ports: ["9093:9092", "9645:9644"]
+    ports: ["127.0.0.1:9093:9092", "127.0.0.1:9645:9644"]
     environment:
       <<: *common
       KARST_CLUSTER_ADVERTISE: "k2:9093"
@@ -44,7 +52,7 @@ services:
     <<: *broker
     hostname: k3
     command: ["serve", "--data", "/data", "--id", "3"]
-    ports: ["9094:9092", "9646:9644"]
+    ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9644"]
     environment:
       <<: *common
       KARST_CLUSTER_ADVERTISE: "k3:9093"

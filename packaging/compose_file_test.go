@@ -22,7 +22,9 @@ type service struct {
 	}
 
 	// These have no effect.
-	Build, Restart  string
+	Build           struct{ Context, Target string }
+	PullPolicy      string `yaml:"pull_policy"`
+	Restart         string
 	StopGracePeriod string `yaml:"stop_grace_period"`
 }
 

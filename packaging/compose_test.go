@@ -39,8 +39,7 @@ func newProject(t *testing.T, all services) *project {
 		c.Hostname = cmp.Or(c.Hostname, fmt.Sprintf("5f0c3a9be7%02x", i))
 		c.machine = p.attach(name, c.Hostname)
 		for _, ports := range c.Ports {
-			hostPort, port, _ := strings.Cut(ports, ":")
-			c.publish(hostPort, port)
+			c.publish(ports)
 		}
 		p.containers[name] = c
 	}

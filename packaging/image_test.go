@@ -97,6 +97,7 @@ func TestProjectComposeFile(t *testing.T) {
 	const outside = "localhost:9092,localhost:9093,localhost:9094"
 	p := newProject(t, readCompose(t, "../docker-compose.yml")).up()
 	p.serves(outside, "k1:19092,k2:19092,k3:19092")
+	p.consoleWorks("localhost:9644")
 	p.keepsData(outside)
 	run(t, p.containers["k1"].exec("/kctl", "cluster", "health", "--wait", "--timeout", patience.String())...)
 	p.containers["k2"].signalAll(syscall.SIGKILL)
@@ -104,6 +105,41 @@ func TestProjectComposeFile(t *testing.T) {
 	p.host.produce("localhost:9092", "without-k2")
 	p.client.reads("k3:19092", "outside", "inside", "without-k2")
 	run(t, p.containers["k1"].exec("/kctl", "cluster", "status")...)
+}
+
+// consoleWorks reads the records that serves wrote, and finds the form for a new topic, as a browser on the host would.
+func (p *project) consoleWorks(addr string) {
+	p.t.Helper()
+	curl := "curl -fsS --noproxy '*' "
+	eventually(p.t, func() error {
+		out, err := try(p.host.shell(curl + "'" + addr + "/topic/messages?name=orders&format=json'")...)
+		if err == nil && !strings.Contains(out, "inside") {
+			err = fmt.Errorf("the console shows no records:\n%s", out)
+		}
+		return err
+	})
+	contains(p.t, p.host.sh(curl+addr+"/topics"), "Create topic")
+}
+
+// The rig starts containers from images that exist. What Compose does before that is checked here.
+func TestComposeBuildsOnceAndStaysLocal(t *testing.T) {
+	builds := 0
+	for name, s := range readCompose(t, "../docker-compose.yml") {
+		if s.Build.Context != "" {
+			builds++
+		}
+		if s.Image != plainImage || s.PullPolicy != "never" {
+			t.Errorf("%s has the image %s and the pull policy %q", name, s.Image, s.PullPolicy)
+		}
+		for _, ports := range s.Ports {
+			if !strings.HasPrefix(ports, "127.0.0.1:") {
+				t.Errorf("%s publishes %s to other machines", name, ports)
+			}
+		}
+	}
+	if builds != 1 {
+		t.Errorf("%d services build the image", builds)
+	}
 }
 
 func TestApacheCluster(t *testing.T) {
@@ -187,6 +223,13 @@ func TestVolumeOfAnotherUser(t *testing.T) {
 	c.runsAs("1001")
 	c.User = ""
 	p.keepsData("localhost:9092")
+}
+
+func TestBindMountOfRoot(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, services{"kafka": {Image: plainImage, Volumes: []string{"data:/data"}}})
+	run(t, "install", "-d", "-m", "755", p.volume("data"))
+	p.start("kafka").refuses(1, "/data", "chown -R 65532:65532")
 }
 
 func TestHealthChecks(t *testing.T) {

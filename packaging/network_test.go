@@ -68,10 +68,13 @@ func (n *network) attach(names ...string) *machine {
 	return m
 }
 
-// publish forwards a port of the host to this machine.
-func (m *machine) publish(hostPort, port string) {
-	host := m.net.host
-	host.sh(fmt.Sprintf("nft 'add rule nat ports ip daddr { 127.0.0.1, %s } tcp dport %s dnat to %s:%s'", host.ip, hostPort, m.ip, port))
+// publish forwards a port of the host to this machine. ports is [ADDRESS:]HOSTPORT:PORT.
+func (m *machine) publish(ports string) {
+	host, p := m.net.host, strings.Split(ports, ":")
+	if len(p) == 2 {
+		p = []string{"127.0.0.1, " + host.ip, p[0], p[1]}
+	}
+	host.sh(fmt.Sprintf("nft 'add rule nat ports ip daddr { %s } tcp dport %s dnat to %s:%s'", p[0], p[1], m.ip, p[2]))
 }
 
 func (m *machine) pids() []int {
