@@ -6,6 +6,7 @@ cd "$(dirname "$0")/.."
 tree=$PWD
 . scripts/tools.sh
 need_release_tools
+[[ $PLATFORMS != *windows* ]] || need zip zip
 
 # Packages and charts need a semantic version; an untagged commit has none.
 SEMVER=${VERSION#v}

@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 export TEST_PLATFORMS=${TEST_PLATFORMS:-linux/$(go env GOARCH) linux/386 darwin/arm64 windows/amd64}
 
 # The last five go into the -compat image.
-need_packages buildah iproute2 kcat nftables rpm systemd busybox-static ca-certificates curl netcat-openbsd procps
+need_packages buildah iproute2 kcat nftables rpm systemd zip busybox-static ca-certificates curl netcat-openbsd procps
 need_release_tools
 
 if [ "${1:-}" = --prepare ]; then

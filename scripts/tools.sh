@@ -30,7 +30,6 @@ need_go() {
 }
 
 need_release_tools() {
-  need zip zip
   need_go helm helm.sh/helm/v4/cmd/helm 4.2.0 kubernetes-helm
   need_go syft github.com/anchore/syft/cmd/syft 1.44.0 syft
   need_go nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm 2.43.0
