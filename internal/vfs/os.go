@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// OS is the file system of the machine.
+// OS is the file system of the machine. What it creates is closed to other users.
 func OS() FS { return osFS{} }
 
 type osFS struct{}
 
 func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
+	perm &^= others
 	quiet := noAccessTime
 	if flag&os.O_EXCL != 0 { // could not be retried
 		quiet = 0
@@ -36,7 +37,7 @@ func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 
 func (osFS) Stat(name string) (fs.FileInfo, error)        { return os.Stat(name) }
 func (osFS) ReadDir(name string) ([]fs.DirEntry, error)   { return os.ReadDir(name) }
-func (osFS) MkdirAll(name string, perm fs.FileMode) error { return os.MkdirAll(name, perm) }
+func (osFS) MkdirAll(name string, perm fs.FileMode) error { return os.MkdirAll(name, perm&^others) }
 func (osFS) Rename(from, to string) error                 { return os.Rename(from, to) }
 func (osFS) SetModTime(name string, t time.Time) error    { return os.Chtimes(name, time.Time{}, t) }
 func (osFS) Remove(name string) error                     { return os.Remove(name) }

@@ -1,0 +1,47 @@
+package vfs
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// others are the permissions that OS gives no new file or directory, whatever its caller and the
+// umask allow: records would be readable past every login. The group keeps its own, which backups,
+// Kubernetes' fsGroup and OpenShift rely on. What exists keeps its mode.
+const others fs.FileMode = 0o007
+
+// OthersCanRead reports whether every user of this machine can read a file. With patterns, path is a
+// directory, each pattern matches the names of one level below it, and one readable file is enough.
+func OthersCanRead(path string, patterns ...string) bool {
+	path, err := filepath.Abs(path)
+	if err == nil {
+		path, err = filepath.EvalSymlinks(path)
+	}
+	for dir := path; err == nil && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if !permits(filepath.Dir(dir), 0o001) {
+			return false
+		}
+	}
+	return err == nil && anyReadable(path, patterns)
+}
+
+func anyReadable(path string, patterns []string) bool {
+	if len(patterns) == 0 {
+		return permits(path, 0o004)
+	}
+	if !permits(path, 0o001) {
+		return false
+	}
+	entries, _ := os.ReadDir(path) // it may be a file, or gone
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		matches, _ := filepath.Match(patterns[0], e.Name()) // a wrong pattern matches nothing
+		return matches && anyReadable(filepath.Join(path, e.Name()), patterns[1:])
+	})
+}
+
+func permits(path string, bit fs.FileMode) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&bit != 0
+}
