@@ -55,6 +55,8 @@ type Broker struct {
 	// node/settings fills it in, and sets FoundingError if they forbid founding a cluster.
 	Outdated      []Outdated
 	FoundingError error
+	// SecretFiles are the files from which package node/settings has read secrets.
+	SecretFiles []string
 }
 
 // Network holds the limits on client connections and requests.

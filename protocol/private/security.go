@@ -1,0 +1,38 @@
+package private
+
+// Security is what a broker knows about its own protection. It holds facts, without secrets or
+// principals; package health judges them.
+type Security struct {
+	Listeners []Port `json:"listeners"`
+	// The other ports are zero if they are not open.
+	HTTP    Port `json:"http"`
+	Cluster Port `json:"cluster"`
+	Gossip  Port `json:"gossip"`
+
+	Authorizer     bool `json:"authorizer"`
+	AllowIfNoACL   bool `json:"allow_if_no_acl"`
+	AnonymousSuper bool `json:"anonymous_super_user"`
+	ACLs           int  `json:"acls"`
+	// OpenACLs counts those that let every or the anonymous user change the cluster.
+	OpenACLs int  `json:"open_acls"`
+	Audit    bool `json:"audit"`
+
+	ConsoleOpen   bool `json:"console_open"` // it shows records or makes changes without a login
+	PublicMetrics bool `json:"public_metrics"`
+
+	// The log directories and the files with secrets that every user of its machine can read.
+	ReadableData    []string `json:"readable_data,omitempty"`
+	ReadableSecrets []string `json:"readable_secrets,omitempty"`
+}
+
+// Port is the protection of one port.
+type Port struct {
+	Name      string `json:"name,omitempty"` // of a listener
+	Exposed   bool   `json:"exposed"`        // other machines can reach it
+	Encrypted bool   `json:"encrypted"`      // always, not only if the peer likes
+	Login     bool   `json:"login"`          // every peer must log in
+	// Cleartext says that a login may send the password or the token itself, as SCRAM does not.
+	Cleartext bool `json:"cleartext,omitempty"`
+	// AnyToken says that OAuth tokens pass without a signature, or from any issuer or for any audience.
+	AnyToken bool `json:"any_token,omitempty"`
+}
