@@ -134,7 +134,7 @@ func Load(o Options) (*Loaded, error) {
 	if len(l.errs) > 0 {
 		return l.Loaded, l.hideSecrets()
 	}
-	b.ClusterID = clusterID
+	b.ClusterID, b.SecretFiles = clusterID, l.secretFiles()
 	l.complete(b)
 	old.noteOutdated(b)
 	checkReplication(l, b)
