@@ -23,8 +23,7 @@ func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.L
 		r.t.Fatal(err)
 	}
 	for i := range n {
-		if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{{Key: fmt.Sprint(i % 2), Value: fmt.Sprint(i)}}, Time: time.Now()}.Build(), 0,
-			time.Now()); err != nil {
+		if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{{Key: fmt.Sprint(i % 2), Value: fmt.Sprint(i)}}, Time: time.Now()}.Build(), nowIn(0)); err != nil {
 			r.t.Fatal(err)
 		}
 	}
@@ -69,7 +68,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		if len(damaged) != 1 || damaged[0] != orders || bad.Damaged() == nil {
 			t.Errorf("damaged: %v", damaged)
 		}
-		if _, err := logs[0].Append(fixture.KVBatch{Records: []fixture.KV{{Key: "0", Value: "last"}}}.Build(), 0, time.Now()); err != nil {
+		if _, err := logs[0].Append(fixture.KVBatch{Records: []fixture.KV{{Key: "0", Value: "last"}}}.Build(), nowIn(0)); err != nil {
 			t.Fatal(err)
 		}
 		logs[0].SetConfig(func() commitlog.Config { c := logs[0].Config(); c.Compact, c.Delete = false, true; return c }())
@@ -134,7 +133,7 @@ func TestOffsetsTopicShrinks(t *testing.T) {
 		for round := range 20 {
 			for i := range 200 {
 				k := fixture.KVBatch{Records: []fixture.KV{{Key: fmt.Sprint("group", i%10), Value: fmt.Sprint(round, i)}}, Time: time.Now()}
-				if _, err := l.Append(k.Build(), 0, time.Now()); err != nil {
+				if _, err := l.Append(k.Build(), nowIn(0)); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -422,7 +422,7 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 		l := r.log(d, orders, 1)
 		r.fill(l, 3)
 		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Leader: 1}))
-		_, err := l.AppendMarker(fixture.EndTxn(1, 0, false, 1), 1, fixture.T0)
+		_, err := l.Append(fixture.EndTxn(1, 0, false, 1), commitlog.AppendOptions{Epoch: 1, Now: fixture.T0, Marker: true})
 		r.must(err, d.Close())
 		r.xor(segmentPath(0), batchBytes+100, 0x55)
 		r.f.CrashAt(n, vfs.Changes()...)

@@ -60,8 +60,8 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		_, created := d.Open(files.TopicPartition{Topic: "new", Partition: 0}, r.id(3), small())
 		_, reopened := d.Open(clicks, r.id(2), small())
 		guard, guarded := l.TxnGuard(1)
-		_, appended := l.AppendGuarded(nil, 0, time.Now(), guard)
-		_, marked := l.AppendMarkerGuarded(nil, 0, time.Now(), guard)
+		_, appended := l.Append(nil, commitlog.AppendOptions{Now: time.Now(), Guard: &guard})
+		_, marked := l.Append(nil, commitlog.AppendOptions{Now: time.Now(), Marker: true, Guard: &guard})
 		for i, err := range []error{
 			l.Unwritable(), fill(l, 1), l.TruncateTo(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err, guarded, appended, marked,
 		} {

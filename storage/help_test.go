@@ -111,7 +111,7 @@ func (r *rig) cut() {
 // fill appends n batches of one record.
 func fill(l *commitlog.Log, n int) error {
 	for range n {
-		if _, err := l.Append(fixture.Spec{Size: 100}.Build(), 0, time.Now()); err != nil {
+		if _, err := l.Append(fixture.Spec{Size: 100}.Build(), nowIn(0)); err != nil {
 			return err
 		}
 	}
@@ -212,7 +212,7 @@ func compacting(c *commitlog.Config) {
 
 func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appended {
 	t.Helper()
-	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), fixture.T0)
+	a, err := l.Append(s.Build(), commitlog.AppendOptions{Epoch: max(s.Leader, l.LastEpoch(), 0), Now: fixture.T0})
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -244,4 +244,8 @@ func (r *rig) pauseTruncation(d *Dirs, l *commitlog.Log, to int64) (resume func(
 		d.dirs[0].checkpoints.mu.Unlock()
 		r.must(<-done)
 	}
+}
+
+func nowIn(epoch int32) commitlog.AppendOptions {
+	return commitlog.AppendOptions{Epoch: epoch, Now: time.Now()}
 }

@@ -150,7 +150,7 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 			if _, err := l.Append(fixture.KVBatch{
 				Records: []fixture.KV{{Key: string(rune('a'+i%26)) + string(rune(0x4e00+i)), Value: "v"}},
 				Time:    time.Now(),
-			}.Build(), 0, time.Now()); err != nil {
+			}.Build(), nowIn(0)); err != nil {
 				t.Fatal(err)
 			}
 		}

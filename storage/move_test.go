@@ -98,7 +98,7 @@ func TestMoveKeepsToItsRate(t *testing.T) {
 		large.SegmentBytes = 1 << 20
 		l.SetConfig(large)
 		for l.Size() < 3<<20 {
-			if _, err := l.Append(fixture.Spec{Size: 100_000}.Build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(fixture.Spec{Size: 100_000}.Build(), nowIn(0)); err != nil {
 				t.Fatal(err)
 			}
 		}

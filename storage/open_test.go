@@ -50,7 +50,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 			if l.Start() != want[0] || l.End() != want[1] || l.HighWatermark() != want[1] {
 				t.Errorf("clean %v: %s is %d-%d, high watermark %d", clean, topic, l.Start(), l.End(), l.HighWatermark())
 			}
-			if _, err := l.Append(fixture.Spec{N: 3}.Build(), 5, fixture.T0); err != nil {
+			if _, err := l.Append(fixture.Spec{N: 3}.Build(), commitlog.AppendOptions{Epoch: 5, Now: fixture.T0}); err != nil {
 				t.Errorf("clean %v: %s: %v", clean, topic, err)
 			}
 		}

@@ -69,8 +69,9 @@ func abortAndReplicate(t *testing.T, leader, follower *commitlog.Log, round int3
 	}
 	spec, epoch := fixture.Transactional(fixture.Idempotent(0, round, 1)), round/50
 	spec.Size = 60 << 10
-	must(leader.Append(spec.Build(), epoch, time.Now()))
-	must(leader.AppendMarker(fixture.EndTxn(1, 0, false, 1), epoch, time.Now()))
+	must(leader.Append(spec.Build(), nowIn(epoch)))
+	how := commitlog.AppendOptions{Epoch: epoch, Now: time.Now(), Marker: true}
+	must(leader.Append(fixture.EndTxn(1, 0, false, 1), how))
 	for _, b := range logtest.ReadAll(t, leader, follower.End()) {
 		must(follower.AppendAsFollower(epoch, b))
 	}

@@ -279,7 +279,7 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 		var full *files.FullError
 		var err error
 		for err == nil { // faster than anybody looks at the disk
-			_, err = l.Append(fixture.Spec{Size: 1000}.Build(), 0, time.Now())
+			_, err = l.Append(fixture.Spec{Size: 1000}.Build(), nowIn(0))
 		}
 		if !errors.As(err, &full) || full.Err != nil {
 			t.Fatalf("append: %v", err)
@@ -423,7 +423,7 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 		c.RetentionAge = 10 * time.Minute
 		l.SetConfig(c)
 		for range 50 {
-			if _, err := l.Append(fixture.Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(fixture.Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), nowIn(0)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -453,7 +453,7 @@ func TestClockStepForwardDeletesNothing(t *testing.T) {
 		c.RetentionAge = 7 * 24 * time.Hour
 		l.SetConfig(c)
 		for range 50 {
-			if _, err := l.Append(fixture.Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), 0, time.Now()); err != nil {
+			if _, err := l.Append(fixture.Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), nowIn(0)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -86,7 +86,7 @@ func TestBallastMakesRoomForCheckpoints(t *testing.T) {
 		l.SetHighWatermark(10)
 		after(time.Minute)
 		var full *files.FullError
-		if _, err := l.Append(fixture.Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
+		if _, err := l.Append(fixture.Spec{}.Build(), nowIn(0)); !errors.As(err, &full) {
 			t.Errorf("append to a full disk: %v", err)
 		}
 		if r.exists("/d/"+ballastFile) || len(d.Offline()) > 0 {
@@ -141,7 +141,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 			l = r.log(d, orders, 1)
 			r.ends(l, 0, 60)
 			var full *files.FullError
-			if _, err := l.Append(fixture.Spec{}.Build(), 0, time.Now()); !errors.As(err, &full) {
+			if _, err := l.Append(fixture.Spec{}.Build(), nowIn(0)); !errors.As(err, &full) {
 				t.Errorf("append to a full disk: %v", err)
 			}
 			after(10 * time.Minute)

@@ -55,7 +55,7 @@ func TestADayAtAStableSize(t *testing.T) {
 				if l == future {
 					k.Time = time.Now().Add(1000 * time.Hour)
 				}
-				if _, err := l.Append(k.Build(), 0, time.Now()); err != nil {
+				if _, err := l.Append(k.Build(), nowIn(0)); err != nil {
 					t.Fatal(err)
 				}
 				l.SetHighWatermark(l.End())

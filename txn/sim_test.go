@@ -321,7 +321,7 @@ func (s *sim) mark(i int) {
 		ProducerID: m.txn.ProducerID, ProducerEpoch: m.txn.Epoch, Commit: m.txn.State == metadata.TxnPrepareCommit,
 		CoordinatorEpoch: m.term, Timestamp: s.nowMs,
 	})
-	_, err := l.AppendMarkerGuarded(b, 0, time.UnixMilli(s.nowMs), *m.guard)
+	_, err := l.Append(b, commitlog.AppendOptions{Now: time.UnixMilli(s.nowMs), Marker: true, Guard: m.guard})
 	switch {
 	case err == nil:
 		l.SetHighWatermark(l.End())
@@ -459,7 +459,7 @@ func (s *sim) deliver(w *simWrite) error {
 			s.t.Fatal(err)
 		}
 		if g.First >= 0 && g.Epoch == w.producer.Epoch {
-			_, err := l.Append(b, 0, now)
+			_, err := l.Append(b, commitlog.AppendOptions{Now: now})
 			l.SetHighWatermark(l.End())
 			return err
 		}
@@ -480,7 +480,7 @@ func (s *sim) deliver(w *simWrite) error {
 		s.set[broker] += 1 + s.rand.IntN(w.image-s.set[broker])
 		return errLater
 	}
-	_, err := l.AppendGuarded(b, 0, now, *w.guard)
+	_, err := l.Append(b, commitlog.AppendOptions{Now: now, Guard: w.guard})
 	l.SetHighWatermark(l.End())
 	if errors.As(err, new(*producer.TxnChangedError)) {
 		w.guard = nil

@@ -65,7 +65,7 @@ func batchesOf(t *testing.T, n int, epoch int32) []byte {
 	var all []byte
 	for range n {
 		x := records(t, 1, 10)
-		if _, err := log.Append(x, epoch, time.UnixMilli(1)); err != nil {
+		if _, err := log.Append(x, commitlog.AppendOptions{Epoch: epoch, Now: time.UnixMilli(1)}); err != nil {
 			t.Fatal(err)
 		}
 		all = append(all, x...)

@@ -65,7 +65,9 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 			return Appended{}, &NotEnoughReplicasError{InSync: have, Wanted: want}
 		}
 	}
-	a, err := p.write(b, int32(r.meta.LeaderEpoch), o)
+	a, err := p.log.Append(b, commitlog.AppendOptions{
+		Epoch: int32(r.meta.LeaderEpoch), Now: o.Now, Marker: o.marker, Guard: o.Guard,
+	})
 	if err != nil {
 		return Appended{}, p.appendFailed(err)
 	}

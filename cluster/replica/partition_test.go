@@ -353,7 +353,7 @@ func TestReadCommittedStopsAtTheOpenTransaction(t *testing.T) {
 		t.Errorf("while open: %+v", res)
 	}
 	marker := batch.EndTxnMarker(batch.Marker{ProducerID: 9, Timestamp: testTime.UnixMilli()})
-	if _, err := b.log.AppendMarker(marker, 5, testTime); err != nil {
+	if _, err := b.log.Append(marker, commitlog.AppendOptions{Epoch: 5, Now: testTime, Marker: true}); err != nil {
 		t.Fatal(err)
 	}
 	b.advance(-1, 0, nil)

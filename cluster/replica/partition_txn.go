@@ -5,7 +5,6 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -38,17 +37,4 @@ func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, erro
 		return Appended{}, r.notLeader()
 	}
 	return p.append(r, b, AppendOptions{Acks: 1, Now: o.Now, Records: 1, Guard: o.Guard, marker: true})
-}
-
-// write appends b as records or as a marker, with the guard if there is one.
-func (p *Partition) write(b batch.Batch, epoch int32, o AppendOptions) (commitlog.Appended, error) {
-	switch {
-	case o.marker && o.Guard != nil:
-		return p.log.AppendMarkerGuarded(b, epoch, o.Now, *o.Guard)
-	case o.marker:
-		return p.log.AppendMarker(b, epoch, o.Now)
-	case o.Guard != nil:
-		return p.log.AppendGuarded(b, epoch, o.Now, *o.Guard)
-	}
-	return p.log.Append(b, epoch, o.Now)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // put appends records to the offsets topic as another broker would have.
@@ -49,7 +50,8 @@ func TestLoadTakesWhatCountsAndLeavesOutTheRest(t *testing.T) {
 	end := func(pid int64, commit bool) {
 		b := batch.EndTxnMarker(batch.Marker{ProducerID: pid, Commit: commit, CoordinatorEpoch: 1})
 		_, epoch := (*r.shards.Load())[0].part.Leader()
-		if _, err := r.log().AppendMarker(b, int32(epoch), time.UnixMilli(r.wall.Load())); err != nil {
+		how := commitlog.AppendOptions{Epoch: int32(epoch), Now: time.UnixMilli(r.wall.Load()), Marker: true}
+		if _, err := r.log().Append(b, how); err != nil {
 			t.Fatal(err)
 		}
 	}

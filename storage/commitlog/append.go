@@ -17,40 +17,58 @@ type Appended struct {
 	End         int64 // of the log, after this append
 }
 
-// Append appends one batch as the leader of epoch. It stamps offset and epoch into b, writes it with one system call and
-// does not keep it. now is the time of the request.
+// AppendOptions is what an append needs besides its batch.
+type AppendOptions struct {
+	Epoch int32     // the leader epoch of the caller
+	Now   time.Time // of the request
+	// Marker says that the batch is the control batch that ends a transaction. A marker for a
+	// finished transaction is accepted, because the coordinator retries it (KAFKA-19999).
+	Marker bool
+	// Guard, unless nil, is the producer's state from before the caller asked the coordinator.
+	// Records are refused if a marker was written since; without one it is still the same
+	// transaction. A marker is refused if a transaction has started or ended since.
+	Guard *producer.TxnGuard
+}
+
+// Append appends one batch as the leader. It stamps offset and epoch into b, writes it with one
+// system call and does not keep it.
 //
-// It refuses with *StaleEpochError, *SegmentTooSmallError, the errors of producer.State.Check, *files.FullError,
-// *files.StallError, *files.OfflineError or *files.CorruptError. Any other error is a failed write that was rolled back.
-func (l *Log) Append(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
+// It refuses with *StaleEpochError, *SegmentTooSmallError, the errors of producer.State.Check or
+// CheckMarker, *producer.TxnStateError if b does not match o.Marker, *producer.TxnChangedError for
+// o.Guard, *files.FullError, *files.StallError, *files.OfflineError or *files.CorruptError. Any
+// other error is a failed write that was rolled back.
+func (l *Log) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	if err := l.readyToWrite(); err != nil {
 		return Appended{}, err
 	}
-	if b.Control() {
-		return Appended{}, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
+	m, err := markerOf(b, o.Marker)
+	if err != nil {
+		return Appended{}, err
 	}
+	var a Appended
 	l.writer.mu.Lock()
-	a, err := l.writer.appendLocked(b, epoch, now)
+	if o.Marker {
+		a, err = l.writer.appendMarkerLocked(b, m, o)
+	} else {
+		a, err = l.writer.appendLocked(b, o)
+	}
 	l.writer.mu.Unlock()
 	return l.afterAppend(a, err)
 }
 
-// AppendMarker appends the control batch that ends a transaction, as the leader of epoch. It accepts a marker for a
-// finished transaction, because the coordinator retries until it gets a response (KAFKA-19999).
-//
-// Errors are those of Append, *producer.CoordinatorEpochError, and *producer.TxnStateError if b is not a marker.
-func (l *Log) AppendMarker(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
-	if err := l.readyToWrite(); err != nil {
-		return Appended{}, err
+// markerOf parses the marker that the caller expects. It refuses any other control batch.
+func markerOf(b batch.Batch, expected bool) (m producer.Marker, err error) {
+	if !expected {
+		if b.Control() {
+			return m, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
+		}
+		return m, nil
 	}
 	m, ok := producer.ParseMarker(b)
 	if !ok {
-		return Appended{}, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
+		return m, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
 	}
-	l.writer.mu.Lock()
-	a, err := l.writer.appendMarkerLocked(b, m, epoch, now)
-	l.writer.mu.Unlock()
-	return l.afterAppend(a, err)
+	return m, nil
 }
 
 // TxnGuard returns the current transaction state of a producer, for a later guarded append.
@@ -61,44 +79,6 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
 	return l.writer.mu.producers.Guard(producerID), nil
-}
-
-// AppendGuarded is Append for a batch that starts a transaction, which the coordinator verified after g was taken. It
-// returns a *producer.TxnChangedError if a marker was written since. Another batch may have started the transaction
-// meanwhile: without a marker it is still the same one.
-func (l *Log) AppendGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
-	if err := l.readyToWrite(); err != nil {
-		return Appended{}, err
-	}
-	if b.Control() {
-		return Appended{}, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "control batch from a client"}
-	}
-	l.writer.mu.Lock()
-	a, err := Appended{}, l.writer.mu.producers.CheckNotEnded(b.ProducerID(), g)
-	if err == nil {
-		a, err = l.writer.appendLocked(b, epoch, now)
-	}
-	l.writer.mu.Unlock()
-	return l.afterAppend(a, err)
-}
-
-// AppendMarkerGuarded is AppendMarker, but returns a *producer.TxnChangedError if a transaction of the producer has
-// started or ended since g was taken.
-func (l *Log) AppendMarkerGuarded(b batch.Batch, epoch int32, now time.Time, g producer.TxnGuard) (Appended, error) {
-	if err := l.readyToWrite(); err != nil {
-		return Appended{}, err
-	}
-	m, ok := producer.ParseMarker(b)
-	if !ok {
-		return Appended{}, &producer.TxnStateError{ProducerID: b.ProducerID(), Reason: "not a transaction marker"}
-	}
-	l.writer.mu.Lock()
-	a, err := Appended{}, l.writer.mu.producers.CheckUnchanged(m.ProducerID, g)
-	if err == nil {
-		a, err = l.writer.appendMarkerLocked(b, m, epoch, now)
-	}
-	l.writer.mu.Unlock()
-	return l.afterAppend(a, err)
 }
 
 // Unwritable returns a *StallError or a *FullError while the log's directory refuses appends. It takes no lock, and the

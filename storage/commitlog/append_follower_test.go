@@ -91,10 +91,10 @@ func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
 		t.Errorf("back to the older one: %v", err)
 	}
 	l.writer.mu.Unlock()
-	if _, err := l.Append(fixture.Spec{}.Build(), 4, fixture.T0); !errors.As(err, new(*StaleEpochError)) {
+	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(4)); !errors.As(err, new(*StaleEpochError)) {
 		t.Errorf("append of the older one: %v", err)
 	}
-	if _, err := l.Append(fixture.Spec{}.Build(), 5, fixture.T0); err != nil {
+	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(5)); err != nil {
 		t.Fatal(err)
 	}
 	if got := l.EndOf(5); got != (EpochEnd{5, l.End()}) || l.LastEpoch() != 5 {

@@ -30,7 +30,7 @@ func BenchmarkAppend(b *testing.B) {
 					if idempotent {
 						setSequence(p, i)
 					}
-					if _, err := l.Append(p, 0, fixture.T0); err != nil {
+					if _, err := l.Append(p, inEpoch(0)); err != nil {
 						b.Fatal(err)
 					}
 					if l.Size() > 1<<30 { // keep the temporary directory small
@@ -56,7 +56,7 @@ func BenchmarkRead(b *testing.B) {
 	l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 64 << 20 }))
 	p := sized(16 << 10)
 	for l.Size() < 128<<20 {
-		if _, err := l.Append(p, 0, fixture.T0); err != nil {
+		if _, err := l.Append(p, inEpoch(0)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -134,7 +134,7 @@ func BenchmarkClean(b *testing.B) {
 					for j := range 100 {
 						k.Records = append(k.Records, fixture.KV{Key: fmt.Sprint("key-", (i*100+j)*7919%40_000), Value: value})
 					}
-					if _, err := l.Append(k.Build(), 0, fixture.T0); err != nil {
+					if _, err := l.Append(k.Build(), inEpoch(0)); err != nil {
 						b.Fatal(err)
 					}
 					raw += 100 * 115

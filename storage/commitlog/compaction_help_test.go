@@ -27,7 +27,7 @@ func putAll(t testing.TB, l *Log, records ...fixture.KV) {
 
 func putBatch(t testing.TB, l *Log, k fixture.KVBatch) Appended {
 	t.Helper()
-	a, err := l.Append(k.Build(), 0, fixture.T0)
+	a, err := l.Append(k.Build(), inEpoch(0))
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -36,7 +36,7 @@ func putBatch(t testing.TB, l *Log, k fixture.KVBatch) Appended {
 
 func endTxnOf(t testing.TB, l *Log, pid int64, commit bool) {
 	t.Helper()
-	if _, err := l.AppendMarker(fixture.EndTxn(pid, 0, commit, 1), 0, fixture.T0); err != nil {
+	if _, err := l.Append(fixture.EndTxn(pid, 0, commit, 1), markerIn(0)); err != nil {
 		t.Fatalf("marker: %v", err)
 	}
 }

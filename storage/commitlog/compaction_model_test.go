@@ -114,7 +114,7 @@ func (m *kvModel) step(l *Log, r *rand.Rand) error {
 	}
 	k.Txn = k.PID >= 3
 	k.Seq = m.seqs[k.PID]
-	a, err := l.Append(k.Build(), 0, fixture.T0)
+	a, err := l.Append(k.Build(), inEpoch(0))
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (m *kvModel) step(l *Log, r *rand.Rand) error {
 }
 
 func (m *kvModel) end(l *Log, pid int64, commit bool) error {
-	if _, err := l.AppendMarker(fixture.EndTxn(pid, 0, commit, 1), 0, fixture.T0); err != nil {
+	if _, err := l.Append(fixture.EndTxn(pid, 0, commit, 1), markerIn(0)); err != nil {
 		return err
 	}
 	if commit {

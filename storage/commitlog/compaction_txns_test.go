@@ -52,7 +52,7 @@ func TestCompactionKeepsTheLastDecisionOfAProducer(t *testing.T) {
 	for seq := range int32(3) {
 		putInTxn(t, l, seq)
 		m := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Decision: uint64(10 + seq)})
-		if _, err := l.AppendMarker(m, 0, fixture.T0); err != nil {
+		if _, err := l.Append(m, markerIn(0)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -49,7 +49,7 @@ func (h *history) nextBatch(r *rand.Rand) batch.Batch {
 }
 
 func (h *history) append(l *Log, b batch.Batch) error {
-	_, err := l.Append(b, h.leader(), fixture.T0)
+	_, err := l.Append(b, inEpoch(h.leader()))
 	if err != nil {
 		h.pending = append(h.pending, slices.Clone(b))
 		return err
@@ -63,7 +63,7 @@ func (h *history) append(l *Log, b batch.Batch) error {
 
 func (h *history) mark(l *Log, commit bool) error {
 	b := fixture.EndTxn(txnProducer, 0, commit, 1)
-	_, err := l.AppendMarker(b, h.leader(), fixture.T0)
+	_, err := l.Append(b, markerIn(h.leader()))
 	if err != nil {
 		h.pending = append(h.pending, slices.Clone(b))
 		return err

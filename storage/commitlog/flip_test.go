@@ -35,7 +35,11 @@ func damageEach(t *testing.T, fs vfs.FS, suffix string) {
 // flipLog is a log with every kind of file: three segments, epochs, transactions.
 func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []files.EpochStart, aborted []files.AbortedTxn, e Ends) {
 	l := openTest(t, mem)
-	logtest.FillSample(t, l)
+	logtest.FillSample(t, func(b batch.Batch, epoch int32) error {
+		_, err := l.Append(b, AppendOptions{Epoch: epoch, Now: fixture.T0, Marker: b.Control()})
+		return err
+	})
+	l.SetHighWatermark(l.End())
 	want, epochs, aborted = logtest.ReadAll(t, l, 0), l.epochs.Load().starts, l.Aborted(0, l.End())
 	if len(l.Segments()) < 3 || len(aborted) < 4 {
 		t.Fatalf("%d segments, %d aborted", len(l.Segments()), len(aborted))
@@ -84,7 +88,7 @@ func sameLog(l *Log, want []batch.Batch, epochs []files.EpochStart, aborted []fi
 			return fmt.Errorf("time %d: %+v %v %v, want %d", b.MaxTimestamp(), at, ok, err, b.LastOffset())
 		}
 	}
-	a, err := l.Append(slices.Clone(last), 9, fixture.T0)
+	a, err := l.Append(slices.Clone(last), inEpoch(9))
 	if err != nil || !a.Duplicate || a.First != last.BaseOffset() {
 		return fmt.Errorf("retry: %+v, %v", a, err)
 	}

@@ -70,7 +70,7 @@ func (f *fullDisk) put(k fixture.KVBatch) bool {
 	f.n++
 	key := fmt.Sprint("key-", f.n)
 	k.Records = []fixture.KV{{Key: key, Value: fmt.Sprintf("%0100d", f.n)}}
-	a, err := f.l.Append(k.Build(), f.epoch, fixture.T0)
+	a, err := f.l.Append(k.Build(), inEpoch(f.epoch))
 	if !f.tolerate("append", err) {
 		return false
 	}
@@ -92,7 +92,7 @@ func (f *fullDisk) step(i int32) {
 		f.seq++
 	}
 	commit := i%2 == 0
-	if _, err := l.AppendMarker(fixture.EndTxn(9, 0, commit, 1), f.epoch, fixture.T0); f.tolerate("marker", err) {
+	if _, err := l.Append(fixture.EndTxn(9, 0, commit, 1), markerIn(f.epoch)); f.tolerate("marker", err) {
 		if !commit {
 			f.aborted = append(f.aborted, f.pending...)
 		}

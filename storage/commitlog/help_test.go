@@ -44,7 +44,7 @@ func with(f func(*Config)) func(*Options) { return func(o *Options) { f(&o.Confi
 
 func mustAppend(t testing.TB, l *Log, s fixture.Spec) Appended {
 	t.Helper()
-	a, err := l.Append(s.Build(), max(s.Leader, l.epochs.Load().newest(), 0), fixture.T0)
+	a, err := l.Append(s.Build(), inEpoch(max(s.Leader, l.epochs.Load().newest(), 0)))
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -78,7 +78,13 @@ var DeepVerify func(fsys vfs.FS, dir string) (end int64, problems map[string]str
 
 func mustAbort(t *testing.T, l *Log) {
 	t.Helper()
-	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, false, 1), 0, fixture.T0); err != nil {
+	if _, err := l.Append(fixture.EndTxn(1, 0, false, 1), markerIn(0)); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func inEpoch(epoch int32) AppendOptions { return AppendOptions{Epoch: epoch, Now: fixture.T0} }
+
+func markerIn(epoch int32) AppendOptions {
+	return AppendOptions{Epoch: epoch, Now: fixture.T0, Marker: true}
 }

@@ -83,7 +83,7 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 					t.Fatalf("%s: %+v %v %v", d.Name(), at, ok, err)
 				}
 			}
-			if a, err := l.Append(fixture.Spec{}.Build(), 100, fixture.T0); err != nil || a.First != end {
+			if a, err := l.Append(fixture.Spec{}.Build(), inEpoch(100)); err != nil || a.First != end {
 				t.Fatalf("%s: %+v, %v", d.Name(), a, err)
 			}
 		}
@@ -259,7 +259,7 @@ func TestEndOfEpoch(t *testing.T) {
 	if a, b := l.EndOf(5), l.EndOf(4); a != (EpochEnd{5, 20}) || b != (EpochEnd{3, 20}) || l.LastEpoch() != 3 {
 		t.Errorf("%+v %+v", a, b)
 	}
-	if _, err := l.Append(fixture.Spec{}.Build(), 4, fixture.T0); err == nil {
+	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(4)); err == nil {
 		t.Error("append of a deposed leader")
 	}
 	if err := l.SetEpoch(4); err == nil {

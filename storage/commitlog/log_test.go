@@ -19,7 +19,7 @@ func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
 	var want []batch.Batch
 	for i := range 50 {
 		b := fixture.Spec{N: 1 + i%3, Size: 100}.Build()
-		a, err := l.Append(b, 7, fixture.T0)
+		a, err := l.Append(b, inEpoch(7))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -115,7 +115,7 @@ func TestCleanCloseOpensLazily(t *testing.T) {
 	if diff := cmp.Diff(want, logtest.ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
-	a, err := l.Append(fixture.Spec{N: 3, Idempotent: true, PID: 5, Seq: 120 - 3*4}.Build(), 3, fixture.T0)
+	a, err := l.Append(fixture.Spec{N: 3, Idempotent: true, PID: 5, Seq: 120 - 3*4}.Build(), inEpoch(3))
 	if err != nil || !a.Duplicate || a.First != 108 {
 		t.Fatalf("retry after restart: %+v, %v", a, err)
 	}

@@ -69,7 +69,7 @@ func (x *logMachine) Append(t *rapid.T) {
 	if rapid.IntRange(0, 5).Draw(t, "newEpoch") == 0 {
 		x.m.epoch++
 	}
-	a, err := x.log.Append(b, x.m.epoch, x.now)
+	a, err := x.log.Append(b, AppendOptions{Epoch: x.m.epoch, Now: x.now})
 	if err != nil || a.First != x.m.end {
 		t.Fatalf("append: %+v, %v", a, err)
 	}

@@ -70,7 +70,7 @@ func TestSequences(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			l := openTest(t, fixture.NewDisk(1))
 			for i, st := range tt.steps {
-				a, err := l.Append(st.s.Build(), 0, fixture.T0)
+				a, err := l.Append(st.s.Build(), inEpoch(0))
 				if st.err != nil {
 					if fmt.Sprintf("%T", err) != fmt.Sprintf("%T", st.err) {
 						t.Fatalf("step %d: %v, want %T", i, err, st.err)
@@ -91,7 +91,7 @@ func TestProducersExpireByTimeAlone(t *testing.T) {
 	if err := l.ApplyRetention(fixture.T0.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Append(fixture.Idempotent(0, 9, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 9, 1).Build(), inEpoch(0)); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
 		t.Fatalf("forgotten too early: %v", err)
 	}
 	if err := l.ApplyRetention(fixture.T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
@@ -120,7 +120,7 @@ func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
 			mem.KillProcess()
 			l = openTest(t, mem, point(rp), func(o *Options) { o.LogStart, o.HighWatermark = 22, 22 })
 		}
-		if a, err := l.Append(fixture.Idempotent(0, 0, 2).Build(), 0, fixture.T0); err != nil || !a.Duplicate || a.First != 0 {
+		if a, err := l.Append(fixture.Idempotent(0, 0, 2).Build(), inEpoch(0)); err != nil || !a.Duplicate || a.First != 0 {
 			t.Fatalf("restart %v: %+v, %v", restart, a, err)
 		}
 	}
@@ -130,7 +130,8 @@ func TestProducersAreBounded(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.MaxProducers = 100 }))
 	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 9999}))
 	for i := range 1000 {
-		if _, err := l.Append(fixture.Spec{Idempotent: true, PID: int64(i)}.Build(), 0, fixture.T0.Add(time.Duration(i)*time.Second)); err != nil {
+		how := AppendOptions{Now: fixture.T0.Add(time.Duration(i) * time.Second)}
+		if _, err := l.Append(fixture.Spec{Idempotent: true, PID: int64(i)}.Build(), how); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -143,7 +144,7 @@ func TestProducersAreBounded(t *testing.T) {
 // mark appends the end of the transaction of a producer.
 func mark(t *testing.T, l *Log, pid int64, epoch int16, commit bool) Appended {
 	t.Helper()
-	a, err := l.AppendMarker(fixture.EndTxn(pid, epoch, commit, 1), 0, fixture.T0)
+	a, err := l.Append(fixture.EndTxn(pid, epoch, commit, 1), markerIn(0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,21 +188,21 @@ func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 func TestTransactionRules(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Transactional(fixture.Idempotent(1, 0, 1)))
-	if _, err := l.Append(fixture.Idempotent(1, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.TxnStateError)) {
+	if _, err := l.Append(fixture.Idempotent(1, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*producer.TxnStateError)) {
 		t.Fatalf("batch outside the open transaction: %v", err)
 	}
-	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*producer.EpochError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*producer.EpochError)) {
 		t.Fatalf("the epoch counts before the transaction: %v", err)
 	}
-	if _, err := l.AppendMarker(fixture.EndTxn(1, 0, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.EpochError)) {
+	if _, err := l.Append(fixture.EndTxn(1, 0, true, 1), markerIn(0)); !errors.As(err, new(*producer.EpochError)) {
 		t.Fatalf("marker of an older epoch: %v", err)
 	}
-	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), 0, fixture.T0); !errors.As(err, new(*producer.TxnStateError)) {
+	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), inEpoch(0)); !errors.As(err, new(*producer.TxnStateError)) {
 		t.Fatalf("marker by way of Append: %v", err)
 	}
 	mark(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
 	mark(t, l, 1, 2, true) // once more: it is taken, and ends nothing
-	if _, err := l.AppendMarker(fixture.EndTxn(1, 2, true, 0), 0, fixture.T0); !errors.As(err, new(*producer.CoordinatorEpochError)) {
+	if _, err := l.Append(fixture.EndTxn(1, 2, true, 0), markerIn(0)); !errors.As(err, new(*producer.CoordinatorEpochError)) {
 		t.Fatalf("marker of a deposed coordinator: %v", err)
 	}
 	if a := mustAppend(t, l, fixture.Transactional(fixture.Idempotent(2, 0, 1))); a.First != 3 {
@@ -328,7 +329,7 @@ func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
 		}
 		l = openTest(t, mem)
 		for i := 25; i < 30; i++ {
-			a, err := l.Append(fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200}.Build(), 0, fixture.T0)
+			a, err := l.Append(fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200}.Build(), inEpoch(0))
 			if err != nil || !a.Duplicate || a.First != int64(3*i) {
 				t.Fatalf("damage %v, batch %d: %+v, %v", damage, i, a, err)
 			}

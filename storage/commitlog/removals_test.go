@@ -19,7 +19,7 @@ func tracked(o *Options) { o.Tracked = true }
 // compactAfter writes another key, so that there is something to do, and compacts so many hours after T0.
 func compactAfter(t *testing.T, l *Log, hours int) {
 	t.Helper()
-	if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{kv("other", "x")}}.Build(), max(0, l.LastEpoch()), fixture.T0); err != nil {
+	if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{kv("other", "x")}}.Build(), inEpoch(max(0, l.LastEpoch()))); err != nil {
 		t.Fatal(err)
 	}
 	cleanLogAt(t, l, fixture.T0.Add(time.Duration(hours)*time.Hour))
@@ -190,7 +190,7 @@ func TestCopyOfACompactedLogKnowsWhereEpochsEnd(t *testing.T) {
 	leader := openTest(t, fixture.NewDisk(1), with(compacting))
 	for i, key := range []string{"a", "k", "k", "k", "k"} {
 		b := fixture.KVBatch{Records: []fixture.KV{kv(key, "v")}}.Build()
-		if _, err := leader.Append(b, int32((i+1)/2), fixture.T0); err != nil {
+		if _, err := leader.Append(b, inEpoch(int32((i+1)/2))); err != nil {
 			t.Fatal(err)
 		}
 	}

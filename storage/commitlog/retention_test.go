@@ -19,7 +19,7 @@ func TestRetention(t *testing.T) {
 	fill := func(t *testing.T, l *Log, n int, at time.Time) {
 		for range n {
 			b := fixture.Spec{Size: 1200, Time: at.UnixMilli()}.Build()
-			if _, err := l.Append(b, 0, at); err != nil {
+			if _, err := l.Append(b, AppendOptions{Now: at}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -149,7 +149,7 @@ func TestRolls(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			l := openTest(t, fixture.NewDisk(1), with(tt.config))
 			mustAppend(t, l, fixture.Spec{})
-			if _, err := l.Append(tt.second.Build(), 0, fixture.T0.Add(tt.at)); err != nil {
+			if _, err := l.Append(tt.second.Build(), AppendOptions{Now: fixture.T0.Add(tt.at)}); err != nil {
 				t.Fatal(err)
 			}
 			if got := len(l.Segments()) == 2; got != tt.rolled {
@@ -223,7 +223,7 @@ func TestFullDisk(t *testing.T) {
 	mustAppend(t, l, fixture.Spec{Size: 1000})
 	total, free, _ := disk.Space("/")
 	disk.SetCapacity(total - free + 500)
-	_, err := l.Append(fixture.Spec{Size: 1000}.Build(), 0, fixture.T0)
+	_, err := l.Append(fixture.Spec{Size: 1000}.Build(), inEpoch(0))
 	if full := new(files.FullError); !errors.As(err, &full) || !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("append to a full disk: %v", err)
 	}
@@ -242,13 +242,13 @@ func TestReserveRefusesAppends(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Full = full })
 	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
 	full.Store(true)
-	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), 0, fixture.T0); !errors.As(err, new(*files.FullError)) {
+	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
 	if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 1}.Build()); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
-	if a, err := l.Append(fixture.Idempotent(0, 0, 1).Build(), 0, fixture.T0); err != nil || !a.Duplicate {
+	if a, err := l.Append(fixture.Idempotent(0, 0, 1).Build(), inEpoch(0)); err != nil || !a.Duplicate {
 		t.Fatalf("a retry needs no room: %+v, %v", a, err)
 	}
 	full.Store(false)
@@ -280,7 +280,7 @@ func TestFailedSyncIsFinal(t *testing.T) {
 	if n := faulty.Count(vfs.Sync) - before; n != 1 {
 		t.Fatalf("%d syncs", n)
 	}
-	if _, err := l.Append(fixture.Spec{}.Build(), 0, fixture.T0); !errors.As(err, new(*files.OfflineError)) {
+	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(0)); !errors.As(err, new(*files.OfflineError)) {
 		t.Fatalf("append: %v", err)
 	}
 	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*files.OfflineError)) {
@@ -342,7 +342,7 @@ func TestPreallocatedSegmentIsTrimmed(t *testing.T) {
 
 func TestSegmentTooSmall(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	if _, err := l.Append(fixture.Spec{Size: 5000}.Build(), 0, fixture.T0); !errors.As(err, new(*SegmentTooSmallError)) {
+	if _, err := l.Append(fixture.Spec{Size: 5000}.Build(), inEpoch(0)); !errors.As(err, new(*SegmentTooSmallError)) {
 		t.Fatal(err)
 	}
 }

@@ -95,7 +95,7 @@ func (p *txnPair) write(l *Log) {
 	g, err := l.TxnGuard(pid)
 	p.must(err)
 	if g.First >= 0 && p.rand.IntN(2) == 0 {
-		_, err := l.AppendMarker(fixture.EndTxn(pid, g.Epoch+1, p.rand.IntN(2) == 0, 1), p.epoch, fixture.T0)
+		_, err := l.Append(fixture.EndTxn(pid, g.Epoch+1, p.rand.IntN(2) == 0, 1), markerIn(p.epoch))
 		p.must(err)
 		return
 	}
@@ -108,7 +108,7 @@ func (p *txnPair) write(l *Log) {
 	_, err = l.Append(fixture.Transactional(fixture.Spec{
 		Idempotent: true, PID: pid, Epoch: max(g.Epoch, 0), Seq: seq,
 		Size: p.rand.IntN(700),
-	}).Build(), p.epoch, fixture.T0)
+	}).Build(), inEpoch(p.epoch))
 	p.must(err)
 }
 

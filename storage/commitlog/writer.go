@@ -32,7 +32,13 @@ type writer struct {
 	}
 }
 
-func (w *writer) appendLocked(b batch.Batch, epoch int32, now time.Time) (Appended, error) {
+func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (Appended, error) {
+	if o.Guard != nil {
+		if err := w.mu.producers.CheckNotEnded(b.ProducerID(), *o.Guard); err != nil {
+			return Appended{}, err
+		}
+	}
+	epoch, now := o.Epoch, o.Now
 	if err := w.admitLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}
@@ -54,7 +60,13 @@ func (w *writer) appendLocked(b batch.Batch, epoch int32, now time.Time) (Append
 	return w.appended(b), nil
 }
 
-func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, epoch int32, now time.Time) (Appended, error) {
+func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOptions) (Appended, error) {
+	if o.Guard != nil {
+		if err := w.mu.producers.CheckUnchanged(m.ProducerID, *o.Guard); err != nil {
+			return Appended{}, err
+		}
+	}
+	epoch, now := o.Epoch, o.Now
 	if err := w.admitLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}

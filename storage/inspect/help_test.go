@@ -42,7 +42,7 @@ func point(at int64) func(*commitlog.Options) {
 
 func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appended {
 	t.Helper()
-	a, err := l.Append(s.Build(), max(s.Leader, l.LastEpoch(), 0), fixture.T0)
+	a, err := l.Append(s.Build(), commitlog.AppendOptions{Epoch: max(s.Leader, l.LastEpoch(), 0), Now: fixture.T0})
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -59,7 +59,11 @@ func mustClose(t testing.TB, l *commitlog.Log) commitlog.Ends {
 
 func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, commitlog.Ends) {
 	l := openTest(t, mem)
-	logtest.FillSample(t, l)
+	logtest.FillSample(t, func(b batch.Batch, epoch int32) error {
+		_, err := l.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: fixture.T0, Marker: b.Control()})
+		return err
+	})
+	l.SetHighWatermark(l.End())
 	aborted, err := l.AbortedTxns(0, l.End())
 	if err != nil || len(l.Segments()) < 3 || len(aborted) < 4 {
 		t.Fatalf("%d segments, %d aborted, %v", len(l.Segments()), len(aborted), err)

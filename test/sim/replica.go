@@ -304,7 +304,9 @@ func (r *replica) checkpoint() checkpoint {
 
 // append is a produce. done receives the first offset, at once or when the acknowledgement is due.
 func (r *replica) append(b batch.Batch, acks int8, done func(offset int64, err error)) {
-	r.write(b, acks, func(epoch int32) (commitlog.Appended, error) { return r.log.Append(b, epoch, r.n.wall()) }, done)
+	r.write(b, acks, func(epoch int32) (commitlog.Appended, error) {
+		return r.log.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: r.n.wall()})
+	}, done)
 }
 
 // write has store append b as the leader. A marker is taken even while the ISR is too small.

@@ -51,7 +51,9 @@ func (n txnShell) produceInTxn(x *transaction, p part, b batch.Batch, done func(
 		r.append(b, -1, done)
 		return
 	}
-	store := func(epoch int32) (commitlog.Appended, error) { return r.log.AppendGuarded(b, epoch, n.wall(), l.Guard) }
+	store := func(epoch int32) (commitlog.Appended, error) {
+		return r.log.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: n.wall(), Guard: &l.Guard})
+	}
 	n.addOrVerify(x, p, func(err error) {
 		if err != nil {
 			done(-1, err)
@@ -146,7 +148,7 @@ func (n txnShell) rewrite(l txn.Log, d metadata.Decision, then func()) {
 func (n txnShell) writeMarker(l txn.Log, d metadata.Decision, term int32, done func(error)) {
 	r, b := n.leading(l.At), txn.Marker(d, term, n.wall().UnixMilli())
 	store := func(epoch int32) (commitlog.Appended, error) {
-		return r.log.AppendMarkerGuarded(b, epoch, n.wall(), l.Guard)
+		return r.log.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: n.wall(), Marker: true, Guard: &l.Guard})
 	}
 	r.write(b, -1, store, func(_ int64, err error) {
 		if err == errShrunk { // no reason to repeat a marker
