@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Produce, key 0, versions 0-13. Appends inline, in the order of the requests of a connection; acks=all answers when the
@@ -172,6 +173,26 @@ func (p *produce) append(r *protocol.ProduceRequest, part *replica.Partition, in
 		})
 	}
 	return nil
+}
+
+// store appends a batch. If its transaction changed since the verification, it verifies again and retries.
+func (p *produce) store(r *protocol.ProduceRequest, part *replica.Partition, b batch.Batch) (replica.Appended, error) {
+	if !b.Transactional() {
+		return part.Append(b, p.opts)
+	}
+	for tries := 1; ; tries++ {
+		guard, err := p.guardOf(part)
+		if err != nil {
+			return replica.Appended{}, err
+		}
+		o := p.opts
+		o.Guard = guard
+		a, err := part.Append(b, o)
+		if !errors.As(err, new(*producer.TxnChangedError)) || tries == maxTxnChecks {
+			return a, err
+		}
+		p.reverifyTxn(r, part, producerOf(b))
+	}
 }
 
 // endWithoutReply completes a request with acks=0. On an error it closes the connection, which makes the client refresh its

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -111,26 +110,6 @@ func (p *produce) verifyProducer(r *protocol.ProduceRequest, list []txnCheck) {
 			list[i].err = txnRefusal(errs[0], p.call.Version())
 		}
 		errs = errs[1:]
-	}
-}
-
-// store appends a batch. If its transaction changed since the verification, it verifies again and retries.
-func (p *produce) store(r *protocol.ProduceRequest, part *replica.Partition, b batch.Batch) (replica.Appended, error) {
-	if !b.Transactional() {
-		return part.Append(b, p.opts)
-	}
-	for tries := 1; ; tries++ {
-		guard, err := p.guardOf(part)
-		if err != nil {
-			return replica.Appended{}, err
-		}
-		o := p.opts
-		o.Guard = guard
-		a, err := part.Append(b, o)
-		if !errors.As(err, new(*producer.TxnChangedError)) || tries == maxTxnChecks {
-			return a, err
-		}
-		p.reverifyTxn(r, part, producerOf(b))
 	}
 }
 
