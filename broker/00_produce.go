@@ -16,9 +16,15 @@ import (
 
 // Produce, key 0, versions 0-13. Appends inline, in the order of the requests of a connection; acks=all answers when the
 // high watermark has passed, or with REQUEST_TIMED_OUT and the base offset.
-// v0-v2 message sets of magic 0 and 1, stored as batches · v3 exactly one batch, transactional id (KIP-98)
-// v5 log start · v7 zstd (KIP-110) · v8 record errors (KIP-467) · v10 leader hints (KIP-951)
-// v11 TRANSACTION_ABORTABLE (KIP-890) · v12 the first write adds a partition to the transaction · v13 topic ids (KIP-516)
+// v0-v2 message sets of magic 0 and 1, stored as batches
+// v3 exactly one batch, transactional id (KIP-98)
+// v5 log start
+// v7 zstd (KIP-110)
+// v8 record errors (KIP-467)
+// v10 leader hints (KIP-951)
+// v11 TRANSACTION_ABORTABLE (KIP-890)
+// v12 the first write adds a partition to the transaction
+// v13 topic ids (KIP-516)
 
 // firstBatchVersion is the first version that carries record batches instead of message sets (KIP-98).
 const firstBatchVersion = 3

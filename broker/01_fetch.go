@@ -14,9 +14,16 @@ import (
 
 // Fetch, key 1, versions 0-18. Responds at once if min bytes are available, a partition has an error or max wait is 0.
 // Otherwise it parks: one Waiter watches all its partitions until the deadline, and the fetch reads again when woken.
-// v0-v1 message sets of magic 0 · v2-v3 of magic 1 (KIP-31, KIP-32) · v3 max bytes, the first batch whole (KIP-74)
-// v4 isolation level (KIP-98) · v7 sessions (KIP-227) · v9 leader epoch (KIP-320) · v11 rack (KIP-392)
-// v12 diverging epoch instead of OffsetForLeaderEpoch (KIP-595) · v13 topic ids (KIP-516) · v16 leader hints (KIP-951)
+// v0-v1 message sets of magic 0
+// v2-v3 of magic 1 (KIP-31, KIP-32)
+// v3 max bytes, the first batch whole (KIP-74)
+// v4 isolation level (KIP-98)
+// v7 sessions (KIP-227)
+// v9 leader epoch (KIP-320)
+// v11 rack (KIP-392)
+// v12 diverging epoch instead of OffsetForLeaderEpoch (KIP-595)
+// v13 topic ids (KIP-516)
+// v16 leader hints (KIP-951)
 
 // fetchAPI reads records.
 type fetchAPI struct {

@@ -14,8 +14,13 @@ import (
 )
 
 // ListOffsets, key 2, versions 0-11.
-// v0 a list of segment bases · v1 one offset and its timestamp (KIP-79) · v2 isolation level (KIP-98)
-// v4 leader epoch (KIP-320) · v7 max timestamp (KIP-734) · v8 earliest local (KIP-405) · v9 latest tiered (KIP-1005)
+// v0 a list of segment bases
+// v1 one offset and its timestamp (KIP-79)
+// v2 isolation level (KIP-98)
+// v4 leader epoch (KIP-320)
+// v7 max timestamp (KIP-734)
+// v8 earliest local (KIP-405)
+// v9 latest tiered (KIP-1005)
 // v11 earliest pending upload (KIP-1023)
 
 // Special timestamps that select an offset instead of a time.

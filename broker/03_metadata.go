@@ -12,9 +12,16 @@ import (
 )
 
 // Metadata, key 3, versions 0-13. Answered from the image that this broker has applied.
-// v0 no list of topics means all · v1 controller, rack, internal topics; null means all · v2 cluster id · v4 auto creation may
-// be turned off · v5 offline replicas · v7 leader epoch · v8 authorized operations (KIP-430) · v10 topic ids (KIP-516)
-// v12 topics by id · v13 top-level error
+// v0 no list of topics means all
+// v1 controller, rack, internal topics; null means all
+// v2 cluster id
+// v4 auto creation may be turned off
+// v5 offline replicas
+// v7 leader epoch
+// v8 authorized operations (KIP-430)
+// v10 topic ids (KIP-516)
+// v12 topics by id
+// v13 top-level error
 func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	im := a.set.Image()
 	resp := req.ResponseKind().(*kmsg.MetadataResponse)

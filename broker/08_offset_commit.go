@@ -11,8 +11,12 @@ import (
 )
 
 // OffsetCommit, key 8, versions 0-10. Answered when the offsets are below the high watermark.
-// v0 stored in ZooKeeper once, here in the group like the others · v1 generation and member, a timestamp that is ignored
-// v2-v4 retention of its own · v6 leader epoch (KIP-320) · v7 static members (KIP-345) · v9 GROUP_ID_NOT_FOUND
+// v0 stored in ZooKeeper once, here in the group like the others
+// v1 generation and member, a timestamp that is ignored
+// v2-v4 retention of its own
+// v6 leader epoch (KIP-320)
+// v7 static members (KIP-345)
+// v9 GROUP_ID_NOT_FOUND
 // v10 topic ids (KIP-848)
 func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID)) {

@@ -15,8 +15,13 @@ import (
 
 // OffsetFetch, key 9, versions 0-10. A partition without a commit has offset -1 and no error, in groups that do not exist
 // too. An offset with a pending transactional commit is unstable: a client that requires stable offsets must retry.
-// v0 from ZooKeeper once, here from the group · v2 all topics, error of the whole group · v5 leader epoch (KIP-320)
-// v7 require stable (KIP-447) · v8 several groups (KIP-709) · v9 member (KIP-848) · v10 topic ids
+// v0 from ZooKeeper once, here from the group
+// v2 all topics, error of the whole group
+// v5 leader epoch (KIP-320)
+// v7 require stable (KIP-447)
+// v8 several groups (KIP-709)
+// v9 member (KIP-848)
+// v10 topic ids
 func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 	if !checkNameLengths(c, req.Group) {
 		return

@@ -17,7 +17,9 @@ import (
 
 // FindCoordinator, key 10, versions 0-6. The first request for a group triggers the creation of __consumer_offsets and gets
 // a retriable error.
-// v1 transactions · v4 several keys at once (KIP-699) · v6 share groups (KIP-932)
+// v1 transactions
+// v4 several keys at once (KIP-699)
+// v6 share groups (KIP-932)
 
 // Kinds of keys.
 const (

@@ -13,8 +13,12 @@ import (
 
 // JoinGroup, key 11, versions 0-9. Answered when the join phase of the rebalance ends: the leader gets all members and makes
 // the assignments.
-// v1 rebalance timeout of its own · v4 MEMBER_ID_REQUIRED (KIP-394) · v5 static members (KIP-345) · v7 protocol type
-// v8 reason (KIP-800) · v9 skip assignment (KIP-814)
+// v1 rebalance timeout of its own
+// v4 MEMBER_ID_REQUIRED (KIP-394)
+// v5 static members (KIP-345)
+// v7 protocol type
+// v8 reason (KIP-800)
+// v9 skip assignment (KIP-814)
 func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID, req.ProtocolType, text(req.InstanceID), text(req.Reason)) {
 		return

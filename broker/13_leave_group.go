@@ -8,7 +8,8 @@ import (
 )
 
 // LeaveGroup, key 13, versions 0-5.
-// v3 several members, also by instance id (KIP-345) · v5 reason (KIP-800)
+// v3 several members, also by instance id (KIP-345)
+// v5 reason (KIP-800)
 func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID) {
 		return

@@ -8,7 +8,8 @@ import (
 )
 
 // SyncGroup, key 14, versions 0-5: the leader sends the assignments, and each member receives its own once they are stored.
-// v3 static members (KIP-345) · v5 protocol type and name are checked
+// v3 static members (KIP-345)
+// v5 protocol type and name are checked
 func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID), text(req.ProtocolType), text(req.Protocol)) {
 		return

@@ -11,7 +11,9 @@ import (
 )
 
 // DescribeGroups, key 15, versions 0-6. A group that does not exist or is not classic is described as dead.
-// v3 authorised operations (KIP-430) · v4 static members (KIP-345) · v6 GROUP_ID_NOT_FOUND instead of a dead group
+// v3 authorised operations (KIP-430)
+// v4 static members (KIP-345)
+// v6 GROUP_ID_NOT_FOUND instead of a dead group
 func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequest) {
 	if !checkNameLengths(c, req.Groups...) {
 		return

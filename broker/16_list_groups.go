@@ -13,7 +13,8 @@ import (
 )
 
 // ListGroups, key 16, versions 0-5: the groups that this broker coordinates, by id.
-// v4 states (KIP-518) · v5 types (KIP-848); filters do not mind case
+// v4 states (KIP-518)
+// v5 types (KIP-848); filters do not mind case
 func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	resp := kmsg.NewPtrListGroupsResponse()
 	err := h.groups.Each(func(g *group.Group) {

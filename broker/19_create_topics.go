@@ -16,7 +16,11 @@ import (
 )
 
 // CreateTopics, key 19, versions 0-7. Answers when the partitions take writes on this broker.
-// v1 validate only, messages · v4 defaults by -1 · v5 the answer has the settings (KIP-525) · v6 quota (KIP-599) · v7 topic ids
+// v1 validate only, messages
+// v4 defaults by -1
+// v5 the answer has the settings (KIP-525)
+// v6 quota (KIP-599)
+// v7 topic ids
 func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest) {
 	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()

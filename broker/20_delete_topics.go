@@ -12,7 +12,8 @@ import (
 )
 
 // DeleteTopics, key 20, versions 0-6. The topic is gone from Metadata when this answers; its files go later.
-// v5 messages · v6 by id (KIP-516)
+// v5 messages
+// v6 by id (KIP-516)
 func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest) {
 	ctx, cancel := adminContext(c, req.TimeoutMillis)
 	defer cancel()

@@ -13,7 +13,9 @@ import (
 
 // InitProducerId, key 22, versions 0-5: an idempotent producer gets a new producer id. A transactional producer gets the id
 // of its transactional id, with an epoch that fences the previous producer, whose open transaction is aborted first.
-// v3 id and epoch to go on with (KIP-360) · v4 PRODUCER_FENCED (KIP-588) · v5 TRANSACTION_ABORTABLE (KIP-890)
+// v3 id and epoch to go on with (KIP-360)
+// v4 PRODUCER_FENCED (KIP-588)
+// v5 TRANSACTION_ABORTABLE (KIP-890)
 
 // ProducerIDs allocates producer ids that are unique in the cluster. *cluster.Member implements it.
 type ProducerIDs interface {

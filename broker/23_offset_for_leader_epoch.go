@@ -12,7 +12,8 @@ import (
 
 // OffsetForLeaderEpoch, key 23, versions 0-4 (KIP-101, KIP-279): the largest epoch up to the one asked for, and where it
 // ends. An epoch that this leader does not know yet gives -1 and no error.
-// v1 the epoch in the answer · v2 current leader epoch (KIP-320)
+// v1 the epoch in the answer
+// v2 current leader epoch (KIP-320)
 func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLeaderEpochRequest) {
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
 	isBroker := h.guard.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName)

@@ -13,8 +13,9 @@ import (
 )
 
 // AddPartitionsToTxn, key 24, versions 0-5: partitions that a producer is about to write to; all are added, or none.
-// v2 PRODUCER_FENCED (KIP-588) · v4 for brokers: several transactions at once, or only the question whether partitions are
-// in one (KIP-890). Karst's own brokers need neither: each asks its own image.
+// v2 PRODUCER_FENCED (KIP-588)
+// v4 for brokers: several transactions at once, or only the question whether partitions are in one
+// (KIP-890). Karst's own brokers need neither: each asks its own image.
 func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) {
 	resp := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version >= 4 {

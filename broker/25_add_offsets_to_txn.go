@@ -10,7 +10,8 @@ import (
 
 // AddOffsetsToTxn, key 25, versions 0-4: adds a group's partition of __consumer_offsets to the transaction, before the
 // producer commits offsets.
-// v2 PRODUCER_FENCED (KIP-588) · v4 TRANSACTION_ABORTABLE (KIP-890)
+// v2 PRODUCER_FENCED (KIP-588)
+// v4 TRANSACTION_ABORTABLE (KIP-890)
 func (h *txnAPI) addOffsetsToTxn(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequest) {
 	if !checkNameLengths(c, req.TransactionalID, req.Group) {
 		return

@@ -10,7 +10,8 @@ import (
 
 // EndTxn, key 26, versions 0-5: commits or aborts a transaction. The response is sent once the decision is in the metadata
 // log, which makes it final. The markers follow.
-// v2 PRODUCER_FENCED (KIP-588) · v5 the epoch goes up, the answer says to which (KIP-890)
+// v2 PRODUCER_FENCED (KIP-588)
+// v5 the epoch goes up, the answer says to which (KIP-890)
 func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	if !checkNameLengths(c, req.TransactionalID) {
 		return

@@ -13,7 +13,8 @@ import (
 
 // WriteTxnMarkers, key 27, versions 0-2: lets an administrator end a hanging transaction (KIP-664). Karst's coordinator does
 // not use it: it has an internal request with topic ids.
-// v1 flexible · v2 transaction version (KIP-1228)
+// v1 flexible
+// v2 transaction version (KIP-1228)
 func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequest) {
 	w := &txnMarkers{call: c, resp: kmsg.NewPtrWriteTxnMarkersResponse()}
 	n := int32(1)

@@ -13,7 +13,9 @@ import (
 )
 
 // TxnOffsetCommit, key 28, versions 0-6: commits offsets that take effect when the producer's transaction is committed.
-// v2 leader epoch (KIP-320) · v3 member and generation (KIP-447) · v5 adds the group to the transaction itself (KIP-890)
+// v2 leader epoch (KIP-320)
+// v3 member and generation (KIP-447)
+// v5 adds the group to the transaction itself (KIP-890)
 // v6 topic ids
 func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest) {
 	if !checkNameLengths(c, req.TransactionalID, req.Group, req.MemberID, text(req.InstanceID)) {

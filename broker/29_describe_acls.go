@@ -46,7 +46,9 @@ func (h aclAPI) admit(c *protocol.Call, op acl.Operation, detail string) error {
 }
 
 // DescribeAcls, key 29, versions 0-3 (KIP-140).
-// v0 literal patterns only · v1 pattern types (KIP-290) · v3 users as resources (KIP-373)
+// v0 literal patterns only
+// v1 pattern types (KIP-290)
+// v3 users as resources (KIP-373)
 func (h aclAPI) describeACLs(c *protocol.Call, req *kmsg.DescribeACLsRequest) {
 	f := acl.Filter{
 		Type: acl.ResourceType(req.ResourceType), Name: req.ResourceName, Pattern: acl.PatternType(req.ResourcePatternType),

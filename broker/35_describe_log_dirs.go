@@ -14,7 +14,8 @@ import (
 
 // DescribeLogDirs, key 35, versions 0-5 (KIP-113): lists the logs in each directory. Null topics mean all. Partitions
 // without a replica on this broker are omitted.
-// v3 a code for the whole answer · v4 size and free bytes of the volume (KIP-827)
+// v3 a code for the whole answer
+// v4 size and free bytes of the volume (KIP-827)
 
 // LogDirs gives access to the log directories. storage.Dirs implements it.
 type LogDirs interface {

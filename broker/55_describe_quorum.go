@@ -18,7 +18,8 @@ import (
 // DescribeQuorum, key 55, versions 0-2 (KIP-595, KIP-836): describes the Raft servers in KRaft's terms. Offsets are indexes
 // of the metadata log, the leader epoch is Raft's term. A server's log end offset is the applied index from its last
 // heartbeat.
-// v1 times of the last fetch · v2 directory ids and addresses (KIP-853)
+// v1 times of the last fetch
+// v2 directory ids and addresses (KIP-853)
 func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequest) {
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()

@@ -8,7 +8,8 @@ import (
 
 // UpdateFeatures, key 57, versions 0-2 (KIP-584). Levels are those of the release: the one in force is accepted, any other
 // refused.
-// v1 kinds of upgrades, and validation only · v2 no results by feature
+// v1 kinds of upgrades, and validation only
+// v2 no results by feature
 func (a *adminAPI) updateFeatures(c *protocol.Call, req *kmsg.UpdateFeaturesRequest) {
 	resp := req.ResponseKind().(*kmsg.UpdateFeaturesResponse)
 	if err := a.guard.alterCluster(c, "feature levels"); err != nil {

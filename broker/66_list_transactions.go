@@ -14,7 +14,8 @@ import (
 
 // ListTransactions, key 66, versions 0-2 (KIP-664): the transactional ids that this broker coordinates, which is all of them
 // or none.
-// v1 duration of the open transaction (KIP-994) · v2 pattern of the id (KIP-1152)
+// v1 duration of the open transaction (KIP-994)
+// v2 pattern of the id (KIP-1152)
 func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRequest) {
 	resp := kmsg.NewPtrListTransactionsResponse()
 	f, err := newTxnFilter(req, h.txns.Now())

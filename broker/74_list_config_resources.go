@@ -21,7 +21,8 @@ const (
 )
 
 // ListConfigResources, key 74, versions 0-1 (KIP-1142).
-// v0 lists client metrics only · v1 any types, none given means all
+// v0 lists client metrics only
+// v1 any types, none given means all
 func (a *adminAPI) listConfigResources(c *protocol.Call, req *kmsg.ListConfigResourcesRequest) {
 	resp := req.ResponseKind().(*kmsg.ListConfigResourcesResponse)
 	if err := a.guard.cluster(c, acl.DescribeConfigs); err != nil {

@@ -9,9 +9,17 @@ import (
 var fetchRequests = sync.Pool{New: func() any { return new(FetchRequest) }}
 
 // decodeBody reads versions 0 to 18.
-// v3 max bytes (KIP-74) · v4 isolation (KIP-98) · v5 log start (KIP-107) · v7 sessions (KIP-227) · v9 leader epoch
-// (KIP-320) · v11 rack (KIP-392) · v12 flexible, last fetched epoch (KIP-595) · v13 topic ids (KIP-516) · v15 replica
-// state as a tag (KIP-903) · v17 directory id (KIP-853) · v18 high watermark (KIP-1166)
+// v3 max bytes (KIP-74)
+// v4 isolation (KIP-98)
+// v5 log start (KIP-107)
+// v7 sessions (KIP-227)
+// v9 leader epoch (KIP-320)
+// v11 rack (KIP-392)
+// v12 flexible, last fetched epoch (KIP-595)
+// v13 topic ids (KIP-516)
+// v15 replica state as a tag (KIP-903)
+// v17 directory id (KIP-853)
+// v18 high watermark (KIP-1166)
 func (r *FetchRequest) decodeBody(version int16, body []byte, names *interner) error {
 	return r.decodeUpTo(maxEntries, version, body, names)
 }
@@ -149,8 +157,14 @@ func (r *FetchRequest) giveBack() {
 }
 
 // EncodeFetch writes the body in versions 0 to 18. The response's file ranges belong to p from here on.
-// v1 throttle time · v4 stable offset, aborted transactions · v5 log start · v7 error and session · v11 preferred
-// replica · v12 flexible, diverging epoch, leader hint · v13 topic ids · v16 endpoints (KIP-951)
+// v1 throttle time
+// v4 stable offset, aborted transactions
+// v5 log start
+// v7 error and session
+// v11 preferred replica
+// v12 flexible, diverging epoch, leader hint
+// v13 topic ids
+// v16 endpoints (KIP-951)
 func EncodeFetch(version int16, r *FetchResponse, p *Parts) {
 	flexible := version >= 12
 	if version >= 1 {

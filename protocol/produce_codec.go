@@ -8,7 +8,9 @@ import (
 var produceRequests = sync.Pool{New: func() any { return new(ProduceRequest) }}
 
 // decodeBody reads versions 0 to 13.
-// v3 transactional id (KIP-98) · v9 flexible (KIP-482) · v13 topic ids (KIP-516)
+// v3 transactional id (KIP-98)
+// v9 flexible (KIP-482)
+// v13 topic ids (KIP-516)
 func (r *ProduceRequest) decodeBody(version int16, body []byte, names *interner) error {
 	return r.decodeUpTo(maxEntries, version, body, names)
 }
@@ -68,8 +70,13 @@ func (r *ProduceRequest) giveBack() {
 }
 
 // AppendProduceResponse writes the body in versions 0 to 13.
-// v1 throttle time · v2 log append time (KIP-32) · v5 log start (KIP-112) · v8 record errors (KIP-467) · v9 flexible ·
-// v10 leader hint (KIP-951) · v13 topic ids
+// v1 throttle time
+// v2 log append time (KIP-32)
+// v5 log start (KIP-112)
+// v8 record errors (KIP-467)
+// v9 flexible
+// v10 leader hint (KIP-951)
+// v13 topic ids
 func AppendProduceResponse(dst []byte, version int16, r *ProduceResponse) []byte {
 	flexible := version >= 9
 	dst = appendArrayLen(dst, len(r.Topics), flexible)
