@@ -50,7 +50,7 @@ type offsetCommit struct {
 	set  commitSet
 }
 
-// topic answers for partitions that do not exist and leaves the others to the group.
+// topic rejects unknown partitions and queues the rest for the coordinator.
 func (o *offsetCommit) topic(t *kmsg.OffsetCommitRequestTopic) {
 	out := kmsg.NewOffsetCommitResponseTopic()
 	name, missing := o.set.name(o.call, t.Topic, t.TopicID)

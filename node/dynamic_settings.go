@@ -25,7 +25,7 @@ func (n *Node) followSettings(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return nil
 			}
-			return fmt.Errorf("follow the settings: %w", err)
+			return fmt.Errorf("watch dynamic settings: %w", err)
 		}
 		for _, r := range delta.Configs {
 			if r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(n.id))) {

@@ -34,7 +34,7 @@ func ForgetPromise(data string, dry bool) (string, error) {
 	case !found || r.Promise == nil:
 		return "", fmt.Errorf("%s has made no promise", data)
 	case !r.ClusterID.IsZero():
-		return "", fmt.Errorf("%s belongs to cluster %s, which has begun", data, r.ClusterID)
+		return "", fmt.Errorf("%s already belongs to the formed cluster %s", data, r.ClusterID)
 	}
 	cluster := r.Promise.ClusterID.String()
 	r.Promise = nil

@@ -203,8 +203,8 @@ func (r *replies) busy() bool {
 	return r.mu.count > 0
 }
 
-// late is the second goroutine: it runs what Later was given and writes what is answered outside of Serve. It returns
-// when the connection must be closed.
+// late runs deferred callbacks and writes responses that complete after their handler returned. It is
+// the second goroutine of a connection, and returns when the connection must be closed.
 func (r *replies) late(ctx context.Context) error {
 	for {
 		select {

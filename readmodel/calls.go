@@ -27,6 +27,7 @@ var (
 
 // call is a question to a broker. Bodies are in gob, which decodes large reports much faster than JSON. Gob matches fields
 // by name: the types in these calls may gain fields, but a field keeps its name and type.
+// These calls are released and keep their format; new calls between brokers go in cluster/wire.
 type call[Q, A any] struct {
 	method  private.Method[[]byte, []byte]
 	timeout time.Duration

@@ -4,7 +4,8 @@ package private
 var (
 	// DescribeGroups is answered by the coordinator of each group.
 	DescribeGroups = Method[GroupsRequest, Groups]{10020}
-	// Measure is sent between brokers, on the cluster port only.
+	// Measure is sent between brokers, on the cluster port only. It is released and stays JSON;
+	// new calls between brokers go in cluster/wire.
 	Measure = Method[MeasureRequest, Measured]{10021}
 )
 
