@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // bulky makes an entry of a quarter of a MiB that leaves the image as it is.
@@ -56,10 +57,14 @@ func (c slowConn) Write(b []byte) (int, error) {
 func TestFollowerCatchesUpOnLargeEntriesOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slow atomic.Bool
+		var refused atomic.Int32 // dials of the leader
 		tr := begin(t, shape{nodes: 3, pipes: true, tune: func(q *Quorum) {
 			dial := q.o.Network.Dial
 			q.o.Network.Dial = func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
 				c, err := dial(ctx, to)
+				if err != nil && q.IsLeader() {
+					refused.Add(1)
+				}
 				if err == nil && slow.Load() {
 					c = slowConn{c}
 				}
@@ -71,7 +76,8 @@ func TestFollowerCatchesUpOnLargeEntriesOverASlowLink(t *testing.T) {
 		for range 20 {
 			bulky(t, leader.Quorum)
 		}
-		time.Sleep(time.Second) // its pooled streams break
+		failed := refused.Load() // the leader dials only when its pool of fast streams is empty
+		testkit.Eventually(t, "the leader's pooled streams to break", func() bool { return refused.Load() > failed })
 		slow.Store(true)
 		tr.isolate(behind.id, false)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -155,6 +155,16 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 // producers wait for it, and outside the ISR the follower's admission does. That request then does not
 // wait for the response to the last one.
 func (a *fetchers) synced(p *Partition) {
+	a.report(p, func(d *followed) (fresh, urgent bool) {
+		fresh = p.log.SyncedEnd() > d.synced
+		return fresh, fresh && (p.Settings().Log.Fsync || !slices.Contains(p.role.Load().meta.ISR, p.env.self))
+	})
+}
+
+// report puts a follower's state into the next request to its leader, if news says that the leader
+// lacks it. news runs under the fetcher's lock. An urgent request does not wait for the response to
+// the last one.
+func (a *fetchers) report(p *Partition, news func(*followed) (fresh, urgent bool)) {
 	a.mu.Lock()
 	d := a.mu.of[p]
 	a.mu.Unlock()
@@ -162,15 +172,22 @@ func (a *fetchers) synced(p *Partition) {
 		return
 	}
 	d.f.mu.Lock()
-	fresh := p.log.SyncedEnd() > d.synced && d.mayReportLocked()
+	var fresh, urgent bool
+	if d.mayReportLocked() {
+		fresh, urgent = news(d)
+	}
 	if fresh {
 		d.f.dirtyLocked(d)
 	}
 	d.f.mu.Unlock()
-	if fresh && (p.Settings().Log.Fsync || !slices.Contains(p.role.Load().meta.ISR, p.env.self)) {
+	if urgent {
 		notify(d.f.kick)
 	}
 }
+
+// mayReportLocked is false while the partition pauses: a report is a fetch, and would pass its throttle.
+// The fetch after the pause reports everything.
+func (d *followed) mayReportLocked() bool { return d.begun.Load() && !d.gone && d.until.IsZero() }
 
 // run starts the fetchers as they are needed, and returns when all have ended.
 func (a *fetchers) run(ctx context.Context) {

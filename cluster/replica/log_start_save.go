@@ -77,27 +77,7 @@ func (s *Set) saveStarts(ctx context.Context) {
 			over := p.startedLocked()
 			p.mu.Unlock()
 			over.finish()
-			s.fetchers.report(p)
+			s.fetchers.report(p, func(*followed) (fresh, urgent bool) { return true, true })
 		}
 	}
 }
-
-// report sends a follower's state to its leader, without waiting for the response to the last request.
-func (a *fetchers) report(p *Partition) {
-	a.mu.Lock()
-	d := a.mu.of[p]
-	a.mu.Unlock()
-	if d == nil {
-		return
-	}
-	d.f.mu.Lock()
-	if d.mayReportLocked() {
-		d.f.dirtyLocked(d)
-	}
-	d.f.mu.Unlock()
-	notify(d.f.kick)
-}
-
-// mayReportLocked is false while the partition pauses: a report is a fetch, and would pass its throttle.
-// The fetch after the pause reports everything.
-func (d *followed) mayReportLocked() bool { return d.begun.Load() && !d.gone && d.until.IsZero() }

@@ -14,11 +14,12 @@ const durablePoll = 2 * time.Millisecond
 // before you record elsewhere that the records exist: that other log may be synced first. One synced
 // copy is enough, because the longest log leads after all replicas have lost power.
 func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
+	if p.log.SyncedEnd() >= end {
+		return WaitCommitted(ctx, p, epoch, end)
+	}
+	p.env.requestSync(p.log)
 	poll := time.NewTicker(durablePoll)
 	defer poll.Stop()
-	if p.log.SyncedEnd() < end {
-		p.env.requestSync(p.log)
-	}
 	for {
 		// The epoch is checked afterwards: in a later one, other records may have these offsets.
 		synced := p.log.SyncedEnd() >= end
