@@ -1,4 +1,4 @@
-package karsttest_test
+package delivery_test
 
 import (
 	"context"
