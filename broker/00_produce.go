@@ -181,7 +181,8 @@ func (p *produce) append(r *protocol.ProduceRequest, part *replica.Partition, in
 	return nil
 }
 
-// store appends a batch. If its transaction changed since the verification, it verifies again and retries.
+// store appends a batch. If its transaction changed since the verification, it verifies again and
+// retries.
 func (p *produce) store(r *protocol.ProduceRequest, part *replica.Partition, b batch.Batch) (replica.Appended, error) {
 	if !b.Transactional() {
 		return part.Append(b, p.opts)

@@ -203,8 +203,8 @@ func (r *replies) busy() bool {
 	return r.mu.count > 0
 }
 
-// late runs deferred callbacks and writes responses that complete after their handler returned. It is
-// the second goroutine of a connection, and returns when the connection must be closed.
+// late runs deferred callbacks and writes responses that complete after their handler returned. It
+// is the second goroutine of a connection, and returns when the connection must be closed.
 func (r *replies) late(ctx context.Context) error {
 	for {
 		select {

@@ -185,8 +185,8 @@ func (a *fetchers) report(p *Partition, news func(*followed) (fresh, urgent bool
 	}
 }
 
-// mayReportLocked is false while the partition pauses: a report is a fetch, and would pass its throttle.
-// The fetch after the pause reports everything.
+// mayReportLocked is false while the partition pauses: a report is a fetch, and would pass its
+// throttle. The fetch after the pause reports everything.
 func (d *followed) mayReportLocked() bool { return d.begun.Load() && !d.gone && d.until.IsZero() }
 
 // run starts the fetchers as they are needed, and returns when all have ended.

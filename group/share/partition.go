@@ -118,8 +118,8 @@ func (p *Partition) releaseIf(match func(*run) bool) (n int64) {
 	return n
 }
 
-// release makes records available, so that the next fetch redelivers them. It needs no save below the
-// delivery limit: an acquired record is already stored as available.
+// release makes records available, so that the next fetch redelivers them. It needs no save below
+// the delivery limit: an acquired record is already stored as available.
 func (p *Partition) release(r *run) {
 	r.become(Available)
 	if int(r.Deliveries) >= p.Config.DeliveryLimit {

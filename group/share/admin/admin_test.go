@@ -54,7 +54,9 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 		})
 		groups := coordinator.New(coordinator.Options{
 			BrokerID: 1, Set: set, ShareStates: states, Subscribe: func() replica.Subscription { return feed },
-			Config: config.Groups{Retention: time.Hour, RetentionCheck: time.Hour, CommitTimeout: time.Hour, LoadBufferBytes: 1000},
+			Config: config.Groups{
+				Retention: time.Hour, RetentionCheck: time.Hour, CommitTimeout: time.Hour, LoadBufferBytes: 1000,
+			},
 		})
 		r.Admin = New(groups, states, quiet)
 		t.Cleanup(testkit.Run(t, dirs.Run, states.Run, groups.Run, r.Run))
