@@ -100,8 +100,8 @@ func (n *Node) catchUp(ctx context.Context) error {
 	if err := n.member.JoinQuorum(ctx, n.quorum); err != nil {
 		return err
 	}
-	n.enter("waiting for a leader of the metadata log: a majority of its voters must run")
-	if err := n.quorum.Barrier(ctx); err != nil {
+	const reason = "waiting for a leader of the metadata log: a majority of its voters must run and reach each other"
+	if err := n.member.Await(ctx, reason, n.quorum.Barrier); err != nil {
 		return fmt.Errorf("metadata log: %w", err)
 	}
 	if err := n.form(ctx); err != nil {

@@ -90,6 +90,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Waiting receives the reason why there is no cluster yet, for /readyz; may be nil.
 	Waiting func(reason string)
+	// Explain adds to such a reason the peers that cannot be reached; may be nil.
+	Explain func(reason string) string
 	// ClusterID is the id of a cluster that begins here; zero: a random one.
 	ClusterID uuid.UUID
 }
@@ -126,6 +128,7 @@ func Open(files vfs.FS, dir string) (Record, error) {
 	if r.Directory, err = uuid.New(rand.Reader); err != nil {
 		return Record{}, err
 	}
+	r.Named = true
 	return r, Save(files, dir, r)
 }
 
@@ -522,23 +525,26 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// waiting reports the reason for a wait, and logs it after waitLogDelay.
+// waiting reports the reason for a wait. It logs a new reason at most once in waitLogDelay, and
+// none before the wait has lasted that long.
 type waiting struct {
-	reason string
-	since  time.Time
-	logged bool
+	since  time.Time // the wait began, or a reason was logged
+	logged string
 }
 
 func (w *waiting) report(o Options, reason string) {
 	if reason == "" {
 		return
 	}
-	o.Waiting(reason)
-	if reason != w.reason {
-		*w = waiting{reason: reason, since: time.Now()}
+	if o.Explain != nil {
+		reason = o.Explain(reason)
 	}
-	if !w.logged && time.Since(w.since) >= waitLogDelay {
-		w.logged = true
+	o.Waiting(reason)
+	if w.since.IsZero() {
+		w.since = time.Now()
+	}
+	if reason != w.logged && time.Since(w.since) >= waitLogDelay {
+		*w = waiting{since: time.Now(), logged: reason}
 		o.Logger.Info("waiting for the cluster", "reason", reason)
 	}
 }

@@ -31,6 +31,9 @@ type Record struct {
 	// FromVoters is set if Kafka's quorum settings configured this broker at its first start. Otherwise those settings are ignored.
 	FromVoters  bool
 	ClusterPort int // bound at the last start; only with FromVoters
+	// Named is unset in the data of releases that advertised the cluster port's IP address whatever
+	// name it was given. The other brokers of such a cluster may be unable to resolve that name.
+	Named bool
 }
 
 // Promise names the members of a cluster that is being formed, in the order of their node ids.
@@ -85,6 +88,7 @@ type fileRecord struct {
 
 	FromVoters  bool `json:"from_voters,omitempty"`
 	ClusterPort int  `json:"cluster_port,omitempty"`
+	Named       bool `json:"named,omitempty"`
 }
 
 type filePromise struct {
@@ -108,7 +112,7 @@ func idText(id uuid.UUID) string {
 
 func (r Record) encode() ([]byte, error) {
 	f := fileRecord{Directory: r.Directory.String(), Cluster: idText(r.ClusterID), Node: int32(r.Node), Settled: r.Settled}
-	f.FromVoters, f.ClusterPort = r.FromVoters, r.ClusterPort
+	f.FromVoters, f.ClusterPort, f.Named = r.FromVoters, r.ClusterPort, r.Named
 	if r.Promise != nil {
 		f.Promise = &filePromise{Cluster: r.Promise.ClusterID.String(), From: r.Promise.From.String()}
 		for _, c := range r.Promise.Members {
@@ -138,7 +142,7 @@ func decodeRecord(b []byte) (Record, error) {
 	}
 	var p parser
 	r := Record{Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false), Node: metadata.BrokerID(f.Node), Settled: f.Settled}
-	r.FromVoters, r.ClusterPort = f.FromVoters, f.ClusterPort
+	r.FromVoters, r.ClusterPort, r.Named = f.FromVoters, f.ClusterPort, f.Named
 	if f.Promise != nil {
 		r.Promise = &Promise{ClusterID: p.id(f.Promise.Cluster, true), From: p.id(f.Promise.From, true)}
 		for _, m := range f.Promise.Members {

@@ -78,6 +78,8 @@ type Gossip struct {
 	tune    func(*memberlist.Config) // by tests, before Run
 	lookup  func(ctx context.Context, network, host string) ([]net.IP, error)
 
+	keyring   *memberlist.Keyring // nil: plain text
+	failures  failures
 	strangers atomic.Pointer[map[string]uuid.UUID]
 	// shutdown keeps Leave apart from memberlist's Shutdown, after which it would panic.
 	shutdown struct {
@@ -102,10 +104,8 @@ func New(o Options) (*Gossip, error) {
 	if len(o.Label) > memberlist.LabelMaxSize {
 		return nil, fmt.Errorf("cluster name %q is longer than %d bytes", o.Label, memberlist.LabelMaxSize)
 	}
-	for _, key := range o.Keys {
-		if err := memberlist.ValidateKey(key); err != nil {
-			return nil, fmt.Errorf("gossip key of %d bytes: want 16, 24 or 32", len(key))
-		}
+	if err := checkKeys(o.Keys); err != nil {
+		return nil, err
 	}
 	if err := o.Meta.check(); err != nil {
 		return nil, err
@@ -115,6 +115,11 @@ func New(o Options) (*Gossip, error) {
 		return nil, err
 	}
 	g := &Gossip{o: o, name: id.String(), opened: make(chan struct{}), renew: make(chan struct{}, 1), metrics: newMetrics()}
+	if len(o.Keys) > 0 {
+		if g.keyring, err = memberlist.NewKeyring(o.Keys[1:], o.Keys[0]); err != nil {
+			return nil, err
+		}
+	}
 	g.lookup = net.DefaultResolver.LookupIP
 	g.view = newView(g.name, o.Meta, o.Logger)
 	return g, g.metrics.register(o.Registry, g.view)
@@ -180,11 +185,7 @@ func (g *Gossip) config(ctx context.Context) (*memberlist.Config, error) {
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = suspicion, suspicionMostMult
 	c.GossipInterval, c.PushPullInterval, c.TCPTimeout = gossipInterval, pushPullInterval, streamTimeout
 	c.EnableCompression = false // saves nothing on a ping, but dominates its CPU and memory cost
-	if len(g.o.Keys) > 0 {
-		if c.Keyring, err = memberlist.NewKeyring(g.o.Keys[1:], g.o.Keys[0]); err != nil {
-			return nil, err
-		}
-	}
+	c.Keyring = g.keyring
 	c.Delegate, c.Events, c.Merge, c.Alive = g.view, g.view, g.view, g.view
 	c.LogOutput, c.Logger = nil, libraryLogger(g.o.Logger)
 	if g.tune != nil {
@@ -245,8 +246,9 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 	var errs []error
 	for _, addr := range addrs {
 		targets, err := g.targets(ctx, addr)
+		var reasons []string
 		if err != nil {
-			errs = append(errs, err)
+			errs, reasons = append(errs, err), append(reasons, explain(addr, addr, err))
 		}
 		for _, target := range targets {
 			if ctx.Err() != nil {
@@ -254,10 +256,12 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 			}
 			if err := g.exchange(target); err != nil {
 				errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
+				reasons = append(reasons, explain(addr, target, err))
 			} else {
 				joined++
 			}
 		}
+		g.failures.note(addr, reasons)
 	}
 	if joined > 0 {
 		return joined, nil
@@ -272,8 +276,11 @@ func (g *Gossip) targets(ctx context.Context, addr string) (targets []string, er
 		return nil, err
 	}
 	ips, err := g.resolve(ctx, host)
+	bind, boundPort, _ := splitAddr(g.o.BindAddr) // New has checked it
+	everywhere := port == boundPort && (bind == "" || net.ParseIP(bind).IsUnspecified())
 	for _, ip := range ips {
-		if target := net.JoinHostPort(ip, strconv.Itoa(port)); target != g.addr {
+		target := net.JoinHostPort(ip, strconv.Itoa(port))
+		if target != g.addr && (!everywhere || !net.ParseIP(ip).IsLoopback()) {
 			targets = append(targets, target)
 		}
 	}

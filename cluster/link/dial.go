@@ -27,7 +27,7 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 		err = errors.Join(&IdentityError{Want: Hello{Broker: to}, Have: peer, Reason: fmt.Sprintf(
 			"broker %d answers at %s, where broker %d was", peer.Broker, addr, to)}, c.Close())
 	}
-	if err != nil {
+	if l.noteDial(addr, err); err != nil {
 		return nil, l.dialError(to, addr, err)
 	}
 	l.established(to, peer.Incarnation, peer.Level)
@@ -37,7 +37,7 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 // DialAddr opens a stream to addr and returns the peer's identity.
 func (l *Link) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
 	c, peer, err := l.connect(ctx, addr, kind)
-	if err != nil {
+	if l.noteDial(addr, err); err != nil {
 		return nil, peer, l.dialError(metadata.NoBroker, addr, err)
 	}
 	return c, peer, nil
@@ -50,7 +50,7 @@ func (l *Link) Listens(ctx context.Context, id metadata.BrokerID) bool {
 	if !ok {
 		return false
 	}
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	c, err := l.dialTCP(ctx, addr)
 	if err == nil {
 		_ = c.Close() // nothing was written
 	}
@@ -82,7 +82,7 @@ func (l *Link) connect(ctx context.Context, addr string, kind byte) (net.Conn, H
 }
 
 func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure bool) (net.Conn, Hello, error) {
-	nc, err := (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
+	nc, err := l.dialTCP(ctx, addr)
 	if err != nil {
 		return nil, Hello{}, err
 	}
@@ -104,6 +104,9 @@ func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure b
 	}
 	if err == nil {
 		err = c.SetDeadline(time.Time{})
+	}
+	if err == nil {
+		err = l.track(c)
 	}
 	if err != nil {
 		return nil, peer, errors.Join(err, nc.Close())

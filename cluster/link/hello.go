@@ -131,7 +131,10 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 	if refused != nil {
 		return nil, 0, refused
 	}
-	return c, kind, c.SetDeadline(time.Time{})
+	if err := c.SetDeadline(time.Time{}); err != nil {
+		return nil, 0, err
+	}
+	return c, kind, l.track(c)
 }
 
 // dialHandshake performs the dialer's side of the handshake. The caller enforces the timeout.

@@ -20,7 +20,7 @@ var (
 func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 	config := l.o.TLS().Clone()
 	config.ServerName, _, _ = net.SplitHostPort(addr)
-	c := tls.Client(nc, config)
+	c := tls.Client(&securedConn{nc, &l.secured}, config)
 	err := c.Handshake()
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
@@ -37,7 +37,7 @@ func (l *Link) readKind(c net.Conn) (net.Conn, byte, error) {
 	switch {
 	case err != nil, l.o.TLS == nil:
 	case first == tlsHandshake:
-		c = tls.Server(&unread{Conn: c, pending: []byte{first}}, l.o.TLS())
+		c = tls.Server(&securedConn{&unread{Conn: c, pending: []byte{first}}, &l.secured}, l.o.TLS())
 		first, err = readByte(c)
 	case !l.o.AllowPlain:
 		err = errPlain

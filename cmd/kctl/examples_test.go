@@ -27,8 +27,9 @@ import (
 
 // These patterns sort the examples by what they need.
 var (
-	// They bind the default ports or signal processes, so they are tested with the server.
-	runsServer = regexp.MustCompile(`^kctl (serve|kafka-server-st(art|op))\b`)
+	// They bind the default ports or signal processes, or need brokers that follow the files of
+	// `cluster certs`, so they are tested with the server.
+	runsServer = regexp.MustCompile(`^kctl (serve|cluster rotate|kafka-server-st(art|op))\b`)
 	// They run against one broker with TLS and an authorizer.
 	needsSecurity = regexp.MustCompile(`^kctl (user|acl|quota|token|check cert|kafka-acls|kafka-delegation-tokens) `)
 	// A person ends them with Ctrl-C.

@@ -2,9 +2,6 @@ package member
 
 import (
 	"context"
-	"encoding/base64"
-	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +22,7 @@ func (m *Member) openForming(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	m.keys.mu.gossip = keys
 	own, err := m.clusterIDWanted()
 	if err != nil {
 		return err
@@ -32,6 +30,13 @@ func (m *Member) openForming(ctx context.Context) error {
 	r, err := forming.Open(m.o.FS, c.Data)
 	if err != nil {
 		return err
+	}
+	host := settings.LocalHost()
+	if err := host.CheckReachable(t, m.addr); err != nil {
+		if t.BootstrapExpect > 1 && r.ClusterID.IsZero() && r.Promise == nil {
+			return err
+		}
+		m.o.Logger.Warn(err.Error())
 	}
 	join := forming.JoinOptions{
 		Node: metadata.NoBroker, Expect: t.BootstrapExpect, Addr: m.addr, Bootstrap: t.Bootstrap || t.BootstrapExpect == 0 && len(t.Join) == 0,
@@ -43,7 +48,7 @@ func (m *Member) openForming(ctx context.Context) error {
 		return addr == t.GossipAddr || addr == t.GossipAdvertise
 	})
 	m.gossip, err = gossip.New(gossip.Options{
-		BindAddr: t.GossipAddr, Advertise: settings.LocalHost().AdvertisedGossip(t, m.addr),
+		BindAddr: t.GossipAddr, Advertise: host.AdvertisedGossip(t, m.addr),
 		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.missing,
 		Registered: func() bool {
 			q := m.quorum.Load()
@@ -67,6 +72,7 @@ func (m *Member) openForming(ctx context.Context) error {
 	}
 	m.forming, err = forming.New(forming.Options{
 		FS: m.o.FS, Dir: c.Data, Join: join, Seeds: m.seeds, Gossip: m.gossip, Peers: peers{m}, Logger: m.o.Logger, ClusterID: own,
+		Explain: m.withFailures,
 		Waiting: func(reason string) {
 			if t.FromVoters {
 				reason += " (taken from Kafka's quorum settings: " + strings.Join(t.Join, ",") + ")"
@@ -97,29 +103,6 @@ func (m *Member) clusterIDWanted() (uuid.UUID, error) {
 		return uuid.UUID{}, nil
 	}
 	return uuid.Parse(m.o.Config.ClusterID)
-}
-
-// gossipKeys reads a file with one key in base64 on each line.
-func gossipKeys(name string) ([][]byte, error) {
-	if name == "" {
-		return nil, nil
-	}
-	b, err := os.ReadFile(name)
-	if err != nil {
-		return nil, fmt.Errorf("karst.gossip.key.file: %w", err)
-	}
-	var keys [][]byte
-	for _, line := range strings.Fields(string(b)) {
-		key, err := base64.StdEncoding.DecodeString(line)
-		if err != nil {
-			return nil, fmt.Errorf("karst.gossip.key.file: line %d is not base64", len(keys)+1)
-		}
-		keys = append(keys, key)
-	}
-	if len(keys) == 0 {
-		return nil, fmt.Errorf("karst.gossip.key.file: %s has no key", name)
-	}
-	return keys, nil
 }
 
 // observeGossip takes what gossip says about another process.

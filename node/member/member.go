@@ -54,6 +54,7 @@ type Member struct {
 	cluster    atomic.Pointer[cluster.Cluster] // nil before Serve
 	seeds      []string                        // --join without this process
 	found      forming.Outcome
+	keys       keys
 	admitted   addresses
 	admissions chan admission
 }
@@ -70,6 +71,9 @@ func Open(ctx context.Context, o Options) (*Member, error) {
 	}
 	o.Start("cluster port", m.link.Run)
 	o.Start("cluster port for new brokers", m.joinServer.Run)
+	if m.keys.source != nil || o.Config.Cluster.GossipKeyFile != "" {
+		o.Start("keys between brokers", m.followKeys)
+	}
 	return m, nil
 }
 

@@ -1,9 +1,11 @@
 package member
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"net"
 	"slices"
 
 	"github.com/karstlog/karst/config"
@@ -32,6 +34,14 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("karst.cluster.tls.cert, .key and .ca: %w", err)
 	}
+	// Brokers that have TLS never fall back to plain text with one that offers it. So with this
+	// certificate, the first step of securing a running cluster would separate all its brokers.
+	host, _, _ := net.SplitHostPort(m.addr)
+	if leaf := source.Current().Certificate.Leaf; c.TLS == config.TLSAllow && leaf.VerifyHostname(host) != nil {
+		m.o.Logger.Error("the cluster port stays in plain text until a restart: " + settings.Uncovered(leaf, host))
+		return nil, nil
+	}
+	m.keys.source, m.keys.mu.material = source, source.Current()
 	return func() *tls.Config { return mutualTLS(source.Current()) }, nil
 }
 
@@ -39,7 +49,9 @@ func mutualTLS(m *certs.Material) *tls.Config {
 	return &tls.Config{
 		Certificates: []tls.Certificate{*m.Certificate}, RootCAs: m.Pool, ClientCAs: m.Pool, ClientAuth: tls.RequireAndVerifyClientCert,
 		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true,
-		VerifyConnection: func(s tls.ConnectionState) error { return checkBrokerCertificate(s.PeerCertificates[0]) },
+		VerifyConnection: func(s tls.ConnectionState) error {
+			return cmp.Or(checkBrokerCertificate(s.PeerCertificates[0]), m.Check(s))
+		},
 	}
 }
 

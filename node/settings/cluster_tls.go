@@ -9,8 +9,14 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// secureCluster decides about a cluster port without certificates on a broker whose clients log in.
+// secureCluster settles how other brokers reach this one, and who else may.
 func (l *loader) secureCluster(b *config.Broker) {
+	guardClusterPort(l, b)
+	placeBroker(l, b)
+}
+
+// guardClusterPort decides about a cluster port without certificates on a broker whose clients log in.
+func guardClusterPort(l *loader, b *config.Broker) {
 	c := &b.Cluster
 	if CheckClusterPort(b) == nil {
 		return

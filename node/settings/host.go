@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,12 +33,27 @@ type Host struct {
 	lookup func(name string) []netip.Addr // nil if the name does not resolve
 	inUse  func(addr string) bool         // another socket listens on HOST:PORT
 	shell  func(command string) (string, error)
+	source func(to netip.Addr) netip.Addr // of packets to an address; invalid without a route
 }
 
-// LocalHost returns this machine.
+// LocalHost returns this machine as it is now, for one goroutine.
 func LocalHost() *Host {
 	name, _ := os.Hostname() // without a name, an address is advertised
-	return &Host{name: name, files: vfs.OS(), addrs: sync.OnceValue(interfaceAddrs), lookup: lookupHost, inUse: AddrInUse, shell: runShell}
+	return &Host{
+		name: name, files: vfs.OS(), addrs: sync.OnceValue(interfaceAddrs), lookup: remembering(lookupHost),
+		inUse: AddrInUse, shell: runShell, source: routeSource,
+	}
+}
+
+// remembering asks for each name once: a name that does not resolve can take seconds.
+func remembering(lookup func(string) []netip.Addr) func(string) []netip.Addr {
+	known := map[string][]netip.Addr{}
+	return func(name string) []netip.Addr {
+		if _, ok := known[name]; !ok {
+			known[name] = lookup(name)
+		}
+		return known[name]
+	}
 }
 
 // advertisedName is what clients are told for a listener on every interface: the host's name if it resolves to an address
@@ -82,6 +98,59 @@ func (h *Host) isCalled(name string) bool {
 	return slices.ContainsFunc(h.resolve(name), func(a netip.Addr) bool { return a.IsLoopback() || slices.Contains(h.addrs(), a) })
 }
 
+// isForeign reports whether an address belongs to another machine.
+func (h *Host) isForeign(a netip.Addr) bool {
+	return !a.IsLoopback() && !a.IsUnspecified() && !slices.Contains(h.addrs(), a.WithZone(""))
+}
+
+// isAlias reports whether a name is loopback here and may be this machine's address elsewhere.
+func (h *Host) isAlias(name string) bool {
+	return isName(name) && !IsLoopback(name) && slices.ContainsFunc(h.resolve(name), netip.Addr.IsLoopback)
+}
+
+// CheckReachable returns an error if a broker advertises loopback although --join leads to other
+// machines, and not to loopback too.
+func (h *Host) CheckReachable(t config.Cluster, clusterAddr string) error {
+	if !IsLoopback(hostOf(clusterAddr)) {
+		return nil
+	}
+	remote := false
+	for _, addr := range t.Join {
+		if IsLoopback(hostOf(addr)) {
+			return nil
+		}
+		remote = remote || slices.ContainsFunc(h.resolve(hostOf(addr)), h.isForeign)
+	}
+	if !remote {
+		return nil
+	}
+	return fmt.Errorf("--join leads to other machines, but they cannot reach this broker at %s: "+
+		"give --listen this machine's name or address", clusterAddr)
+}
+
+// sourceAddr returns this machine's address on the way to the first of peers that is not loopback.
+// On a machine with several networks, that is the one which the peer can answer.
+func (h *Host) sourceAddr(peers []string) (string, bool) {
+	for _, peer := range peers {
+		for _, to := range h.resolve(hostOf(peer)) {
+			if from := h.source(to); to.IsGlobalUnicast() && from.IsGlobalUnicast() {
+				return from.String(), true
+			}
+		}
+	}
+	return "", false
+}
+
+// routeSource asks the routing table. Connecting a UDP socket sends nothing.
+func routeSource(to netip.Addr) netip.Addr {
+	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, config.DefaultGossipPort)))
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer func() { _ = c.Close() }() // nothing was written
+	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+}
+
 func (h *Host) resolve(name string) []netip.Addr {
 	if name == "localhost" {
 		name = "127.0.0.1"
@@ -116,7 +185,7 @@ func interfaceAddrs() []netip.Addr {
 	return out
 }
 
-// lookupHost puts IPv4 addresses first.
+// lookupHost puts IPv4 addresses first, so the first one is that which net.Listen binds.
 func lookupHost(name string) []netip.Addr {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
@@ -124,7 +193,7 @@ func lookupHost(name string) []netip.Addr {
 	for i := range addrs {
 		addrs[i] = addrs[i].Unmap()
 	}
-	slices.SortFunc(addrs, netip.Addr.Compare)
+	slices.SortStableFunc(addrs, func(a, b netip.Addr) int { return a.BitLen() - b.BitLen() })
 	return addrs
 }
 
@@ -178,13 +247,19 @@ func (h *Host) AdvertisedCluster(t config.Cluster, bound *net.TCPAddr) (string, 
 // AdvertisedGossip keeps gossip on the network of the advertised cluster port. Left to itself, memberlist picks any private
 // address and fails on a host that has none. The address of a proxy is not used: it may not forward gossip.
 func (h *Host) AdvertisedGossip(t config.Cluster, clusterAddr string) string {
-	if bind, _, _ := net.SplitHostPort(t.GossipAddr); t.GossipAdvertise != "" || !isWildcard(bind) {
+	bind, port := hostOf(t.GossipAddr), cmp.Or(portOf(t.GossipAdvertise), "0")
+	if hostOf(t.GossipAdvertise) != "" || t.GossipAdvertise == "" && !isWildcard(bind) {
 		return t.GossipAdvertise
 	}
-	name, _, _ := net.SplitHostPort(clusterAddr)
-	addr, ok := h.ownAddr(name)
+	if !isWildcard(bind) {
+		return net.JoinHostPort(bind, port)
+	}
+	addr, ok := h.ownAddr(hostOf(clusterAddr))
+	if !ok {
+		addr, ok = h.sourceAddr(t.Join)
+	}
 	if !ok {
 		addr, _ = h.globalAddr()
 	}
-	return net.JoinHostPort(addr, "0")
+	return net.JoinHostPort(addr, port)
 }

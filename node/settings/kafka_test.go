@@ -29,7 +29,8 @@ func testHost() *Host {
 		lookup: func(name string) []netip.Addr {
 			return addrs(map[string]string{"k1": "192.0.2.1", "k2": "192.0.2.2", "debian": "127.0.1.1"}[name])
 		},
-		inUse: func(string) bool { return false },
+		inUse:  func(string) bool { return false },
+		source: func(netip.Addr) netip.Addr { return netip.MustParseAddr("192.0.2.1") },
 		shell: func(command string) (string, error) {
 			if out, ok := strings.CutPrefix(command, "echo:"); ok {
 				return out, nil

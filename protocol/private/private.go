@@ -104,6 +104,8 @@ type Node struct {
 	OfflineReplicas int `json:"offline_replicas,omitempty"`
 	// Certificates are those of its TLS listeners. Releases up to level 2 send none.
 	Certificates []Certificate `json:"certificates,omitempty"`
+	// Keys is nil for a broker that runs alone. Releases up to level 2 send none.
+	Keys *ClusterKeys `json:"keys,omitempty"`
 }
 
 // Certificate is the one that a listener uses.

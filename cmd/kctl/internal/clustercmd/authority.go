@@ -19,7 +19,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-const authorityLifetime = 20 * 365 * 24 * time.Hour
+const (
+	authorityLifetime = 20 * 365 * 24 * time.Hour
+	clockSlack        = time.Hour // certificates are valid from so long ago: other clocks may lag
+)
 
 // authority signs certificates. The zero pair signs each certificate with its own key.
 type authority struct {
@@ -38,8 +41,7 @@ func openAuthority(base, name string, now time.Time) (*authority, error) {
 				Advice: "restore the key, or start over in another --dir",
 			}
 		}
-		template := x509.Certificate{IsCA: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign}
-		if data, err = a.sign(template, name, authorityLifetime); err == nil {
+		if data, err = newAuthority(name, now); err == nil {
 			err = replaceFile(base+".key", data, 0o600)
 		}
 	}
@@ -50,6 +52,13 @@ func openAuthority(base, name string, now time.Time) (*authority, error) {
 		return nil, exit.About(base+".key", err)
 	}
 	return a, replaceFile(base+".pem", a.certificate(), 0o644)
+}
+
+// newAuthority returns the key and certificate of a new authority as PEM.
+func newAuthority(name string, now time.Time) ([]byte, error) {
+	usage := x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+	template := x509.Certificate{IsCA: true, MaxPathLenZero: true, KeyUsage: usage}
+	return (&authority{now: now}).sign(template, name, authorityLifetime)
 }
 
 func (a *authority) certificate() []byte {
@@ -63,7 +72,7 @@ func (a *authority) sign(template x509.Certificate, name string, lifetime time.D
 		return nil, err
 	}
 	template.Subject, template.BasicConstraintsValid = pkix.Name{CommonName: name}, true
-	template.NotBefore, template.NotAfter = a.now.Add(-time.Hour), a.now.Add(lifetime) // other clocks may lag
+	template.NotBefore, template.NotAfter = a.now.Add(-clockSlack), a.now.Add(lifetime)
 	parent, signer := a.pair.Leaf, a.pair.PrivateKey
 	if parent == nil {
 		parent, signer = &template, key

@@ -2,12 +2,11 @@ package clustercmd
 
 import (
 	"cmp"
-	"crypto/rand"
 	"crypto/x509"
-	"encoding/base64"
 	"io/fs"
 	"net"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -59,12 +58,16 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "certs", Usage: "create certificate authorities, and certificates for brokers and clients", ArgsUsage: "[HOST[,HOST...]...]",
 		Description: cmdline.Describe("Each argument is one broker, with all names and addresses that it advertises. It gets a directory "+
-			"with certificates, the gossip key and a server.properties; copy that to the same path on its machine. Clients trust ca.pem. "+
+			"with certificates, the gossip key and a server.properties; copy that to --install-dir on its machine. "+
+			"No broker needs the other files. Clients trust ca.pem. "+
 			"The cluster port has an authority of its own, so that no client certificate can pass as a broker. Run the command again to "+
 			"renew or to add a broker: authorities, gossip key and server.properties are kept.",
 			"kctl cluster certs k1 k2 k3", "kctl cluster certs k4,k4.example.com,192.0.2.4 --valid 90d", "kctl cluster certs --client app"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` of the authorities and of everything they issue"},
+			&cli.StringFlag{
+				Name: "install-dir", Usage: "`DIRECTORY` to which a broker's files are copied; default: the same path",
+			},
 			&cli.StringSliceFlag{Name: "client", Usage: "issue a client certificate for User:CN=`NAME`; repeatable"},
 			&cli.StringFlag{Name: "valid", Value: "730d", Usage: "`DURATION` for which the certificates are valid"},
 		}, output.Flags()),
@@ -99,6 +102,10 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	if err = cmp.Or(err, checkCertNames(c.Args().Slice(), c.StringSlice("client"))); err != nil {
 		return nil, err
 	}
+	install := c.String("install-dir")
+	if install != "" && !path.IsAbs(install) {
+		return nil, exit.Usagef("--install-dir %q must be an absolute path on the brokers' machines", install)
+	}
 	now := s.Now()
 	is, err := openIssuer(c.String("dir"), now)
 	if err != nil {
@@ -107,17 +114,17 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	for _, broker := range c.Args().Slice() {
 		hosts := strings.Split(broker, ",")
 		dir := filepath.Join(is.dir, hosts[0])
-		if err := is.writeBroker(dir, hosts, lifetime); err != nil {
+		if err := is.writeBroker(dir, cmp.Or(install, dir), hosts, lifetime); err != nil {
 			return rows, err
 		}
 		rows = append(rows, issuedRow{hosts[0], "broker", dir, now.Add(lifetime)})
 	}
 	for _, name := range c.StringSlice("client") {
-		path := filepath.Join(is.dir, "clients", name+".pem")
-		if err := is.clients.issue(path, name, nil, lifetime, x509.ExtKeyUsageClientAuth); err != nil {
+		store := filepath.Join(is.dir, "clients", name+".pem")
+		if err := is.clients.issue(store, name, nil, lifetime, x509.ExtKeyUsageClientAuth); err != nil {
 			return rows, err
 		}
-		rows = append(rows, issuedRow{"User:CN=" + name, "client", path, now.Add(lifetime)})
+		rows = append(rows, issuedRow{"User:CN=" + name, "client", store, now.Add(lifetime)})
 	}
 	s.Say("clients trust %s; keep ca.key and cluster-ca.key secret, and back them up for renewals", filepath.Join(is.dir, "ca.pem"))
 	return rows, nil
@@ -127,7 +134,8 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 type issuer struct {
 	dir              string
 	clients, cluster *authority
-	gossipKey        []byte
+	// The brokers' files. During a rotation they have two entries.
+	trusted, gossipKeys []byte
 }
 
 func openIssuer(dir string, now time.Time) (is issuer, err error) {
@@ -136,7 +144,7 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	}
 	// A broker's machine has its own directory without the authorities. New ones there would cut it off from the cluster.
 	issued, _ := fs.Glob(os.DirFS(dir), "*/cluster.pem")
-	if _, err := os.Stat(filepath.Join(dir, "cluster-ca.key")); err != nil && len(issued) > 0 {
+	if _, err := os.Stat(filepath.Join(dir, clusterCAKey)); err != nil && len(issued) > 0 {
 		return is, &exit.Error{
 			Status: exit.Precondition, Text: dir + " holds certificates but not the keys of their authorities",
 			Advice: "run this where ca.key and cluster-ca.key are, or start over in another --dir",
@@ -148,13 +156,22 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	if is.cluster, err = openAuthority(filepath.Join(dir, "cluster-ca"), "Karst cluster CA", now); err != nil {
 		return is, err
 	}
-	key := make([]byte, 32)
-	rand.Read(key)
-	is.gossipKey, err = keepFile(filepath.Join(dir, "gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)+"\n"))
-	return is, err
+	if _, err := keepFile(filepath.Join(dir, gossipKey), newGossipKey()); err != nil {
+		return is, err
+	}
+	for name, file := range map[string]*[]byte{clusterCAKey: &is.trusted, gossipKey: &is.gossipKeys} {
+		s, err := readSecret(dir, name)
+		if err == nil {
+			*file, _, err = s.forBrokers()
+		}
+		if err != nil {
+			return is, err
+		}
+	}
+	return is, replaceFile(filepath.Join(dir, "cluster-ca.pem"), is.trusted, 0o644)
 }
 
-func (is issuer) writeBroker(dir string, hosts []string, lifetime time.Duration) error {
+func (is issuer) writeBroker(dir, installDir string, hosts []string, lifetime time.Duration) error {
 	in := func(name string) string { return filepath.Join(dir, name) }
 	if err := cmp.Or(
 		is.clients.issue(in("listener.pem"), hosts[0], hosts, lifetime, x509.ExtKeyUsageServerAuth),
@@ -163,8 +180,8 @@ func (is issuer) writeBroker(dir string, hosts []string, lifetime time.Duration)
 		return err
 	}
 	for name, data := range map[string][]byte{
-		"ca.pem": is.clients.certificate(), "cluster-ca.pem": is.cluster.certificate(), "gossip.key": is.gossipKey,
-		"server.properties": []byte(strings.ReplaceAll(brokerSettings, "DIR", filepath.ToSlash(dir))),
+		"ca.pem": is.clients.certificate(), "cluster-ca.pem": is.trusted, gossipKey: is.gossipKeys,
+		"server.properties": []byte(strings.ReplaceAll(brokerSettings, "DIR", filepath.ToSlash(filepath.Clean(installDir)))),
 	} {
 		if _, err := keepFile(in(name), data); err != nil {
 			return err

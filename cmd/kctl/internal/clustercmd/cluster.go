@@ -35,6 +35,7 @@ func Command(s *ui.Session) *cli.Command {
 			clusterRemoveCommand(s),
 			clusterRecoverCommand(s),
 			clusterCertsCommand(s),
+			clusterRotateCommand(s),
 		},
 	}
 }

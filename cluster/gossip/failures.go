@@ -1,0 +1,56 @@
+package gossip
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/karstlog/karst/internal/neterr"
+)
+
+// maxFailures bounds the addresses that are remembered; brokers come and go.
+const maxFailures = 256
+
+// failures says why the last Join of an address failed. The zero value is empty.
+type failures struct {
+	mu     sync.Mutex
+	byAddr map[string]string
+}
+
+// note records the reasons for the targets of one address; none: all answered.
+func (f *failures) note(addr string, reasons []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.byAddr == nil || len(f.byAddr) >= maxFailures {
+		f.byAddr = map[string]string{}
+	}
+	if f.byAddr[addr] = strings.Join(reasons, ", "); len(reasons) == 0 {
+		delete(f.byAddr, addr)
+	}
+}
+
+// Failures lists "ADDRESS: reason" for those of addrs at which the last Join failed.
+func (g *Gossip) Failures(addrs []string) (lines []string) {
+	g.failures.mu.Lock()
+	defer g.failures.mu.Unlock()
+	for _, addr := range slices.Sorted(maps.Keys(g.failures.byAddr)) {
+		if slices.Contains(addrs, addr) {
+			lines = append(lines, addr+": "+g.failures.byAddr[addr])
+		}
+	}
+	return lines
+}
+
+// explain gives the reason for a failed exchange with target, which addr resolved to.
+func explain(addr, target string, err error) string {
+	reason := neterr.Reason(err)
+	// A member answers nothing to a stream that it cannot read, or an error that we cannot read.
+	if text := strings.ToLower(reason); reason == neterr.Closed || strings.Contains(text, "crypt") {
+		reason = "its gossip key or --cluster-name differs, or this is no gossip port"
+	}
+	if target != addr {
+		reason += " (" + target + ")"
+	}
+	return reason
+}

@@ -1,0 +1,86 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/neterr"
+)
+
+// A peer that cannot be dialled is usually restarting, and its callers retry in silence. A failure
+// that lasts has a cause which the operator must remove: a name that does not resolve or leads to
+// the wrong machine, a firewall, a certificate. So the link keeps the last reason for each address,
+// and logs it once it has lasted.
+
+const (
+	failureLogDelay = 5 * time.Second
+	// failureLifetime forgets an address that nobody dials any longer.
+	failureLifetime = 30 * time.Second
+	maxFailures     = 256 // gossip can name any number of addresses
+)
+
+// failures are the addresses whose last dial failed. The zero value is empty.
+type failures struct {
+	mu     sync.Mutex
+	byAddr map[string]failure
+}
+
+type failure struct {
+	reason      string
+	logged      string // the reason that the log has
+	first, last time.Time
+}
+
+// note records the outcome of a dial. It returns the reason if that is to be logged now.
+func (fs *failures) note(addr string, err error, now time.Time) (reason string) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if err == nil {
+		delete(fs.byAddr, addr)
+		return ""
+	}
+	maps.DeleteFunc(fs.byAddr, func(_ string, f failure) bool { return now.Sub(f.last) > failureLifetime })
+	f, known := fs.byAddr[addr]
+	if !known {
+		if len(fs.byAddr) >= maxFailures {
+			return ""
+		}
+		f.first = now
+	}
+	f.reason, f.last = neterr.Reason(err), now
+	if f.reason != f.logged && now.Sub(f.first) >= failureLogDelay {
+		f.logged, f.first, reason = f.reason, now, f.reason
+	}
+	if fs.byAddr == nil {
+		fs.byAddr = map[string]failure{}
+	}
+	fs.byAddr[addr] = f
+	return reason
+}
+
+// noteDial records the outcome of a dial.
+func (l *Link) noteDial(addr string, err error) {
+	if l.ended() || errors.Is(err, context.Canceled) {
+		return
+	}
+	if reason := l.failures.note(addr, err, time.Now()); reason != "" {
+		l.o.Logger.Warn("cluster port: a broker cannot be reached", "addr", addr, "reason", reason)
+	}
+}
+
+// Failures lists "ADDRESS: reason" for each address whose last dial failed.
+func (l *Link) Failures() (lines []string) {
+	l.failures.mu.Lock()
+	defer l.failures.mu.Unlock()
+	for addr, f := range l.failures.byAddr {
+		if time.Since(f.last) <= failureLifetime {
+			lines = append(lines, addr+": "+f.reason)
+		}
+	}
+	slices.Sort(lines)
+	return lines
+}

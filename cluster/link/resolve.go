@@ -1,0 +1,111 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A broker advertises a name but listens on one address, and the name may have several. net.Dialer
+// gives each address of a family two seconds, which is all that a handshake has, so a silent first
+// address would hide the broker for good. Here the attempts overlap.
+
+const (
+	nextAddressDelay = 100 * time.Millisecond
+	// lookupTimeout leaves time to dial the address from Options.Locate while no name server answers.
+	lookupTimeout = time.Second
+)
+
+// dialTCP connects to the first address of HOST:PORT that accepts. It resolves the name each time.
+func (l *Link) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	host, port, err := net.SplitHostPort(addr)
+	if _, notIP := netip.ParseAddr(host); err != nil || notIP == nil {
+		return dialOne(ctx, addr)
+	}
+	hosts, err := l.resolve(ctx, addr, host)
+	if err != nil {
+		return nil, err
+	}
+	var addrs []string
+	for _, h := range hosts {
+		addrs = append(addrs, net.JoinHostPort(h, port))
+	}
+	return dialFirst(ctx, addrs, dialOne)
+}
+
+func dialOne(ctx context.Context, addr string) (net.Conn, error) {
+	return (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
+}
+
+// resolve returns a name's addresses, IPv4 first, as a listener chooses them.
+func (l *Link) resolve(ctx context.Context, addr, host string) ([]string, error) {
+	var located string
+	if l.o.Locate != nil {
+		located = l.o.Locate(addr)
+	}
+	if located != "" {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, lookupTimeout)
+		defer cancel()
+	}
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil && located != "" {
+		return []string{located}, nil
+	}
+	var four, six []string
+	for _, ip := range ips {
+		if ip = ip.Unmap(); ip.Is4() {
+			four = append(four, ip.String())
+		} else {
+			six = append(six, ip.String())
+		}
+	}
+	return slices.Concat(four, six), err
+}
+
+// dialFirst starts one attempt after the other, without waiting for a slow one, and returns the
+// first connection.
+func dialFirst(ctx context.Context, addrs []string,
+	dial func(context.Context, string) (net.Conn, error),
+) (net.Conn, error) {
+	attempts, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conns, errs := make([]net.Conn, len(addrs)), make([]error, len(addrs))
+	var wg sync.WaitGroup
+	for i, addr := range addrs {
+		failed := make(chan struct{})
+		wg.Go(func() {
+			if conns[i], errs[i] = dial(attempts, addr); errs[i] == nil {
+				cancel()
+			} else {
+				close(failed)
+			}
+		})
+		select {
+		case <-failed:
+		case <-time.After(nextAddressDelay):
+		case <-attempts.Done():
+		}
+		if attempts.Err() != nil {
+			break
+		}
+	}
+	wg.Wait()
+	if conns = slices.DeleteFunc(conns, func(c net.Conn) bool { return c == nil }); len(conns) > 0 {
+		for _, surplus := range conns[1:] {
+			_ = surplus.Close() // nothing was written
+		}
+		return conns[0], nil
+	}
+	// A refusal counts as proof that the process has ended, but it may listen at the silent address.
+	for _, err := range errs {
+		if slow, ok := errors.AsType[net.Error](err); ok && slow.Timeout() {
+			return nil, err
+		}
+	}
+	return nil, errors.Join(errs...)
+}

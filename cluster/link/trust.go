@@ -1,0 +1,93 @@
+package link
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"maps"
+	"net"
+	"sync"
+	"time"
+)
+
+// TLS checks a certificate once, and connections between brokers last for months. Whoever stole a
+// certificate would keep a broker's rights after its authority was dropped or it was revoked. So
+// the link remembers each peer's certificates, and checks them again when the trust has changed.
+
+// secured are the open TLS connections. The zero value is empty.
+type secured struct {
+	mu    sync.Mutex
+	conns map[*securedConn]handshake
+}
+
+type handshake struct {
+	state tls.ConnectionState
+	at    time.Time
+}
+
+// securedConn is the connection below TLS.
+type securedConn struct {
+	net.Conn
+	set *secured
+}
+
+func (c *securedConn) Close() error {
+	c.set.mu.Lock()
+	delete(c.set.conns, c)
+	c.set.mu.Unlock()
+	return c.Conn.Close()
+}
+
+// track remembers a connection whose greeting has succeeded, until it is closed. It checks the
+// peer once more, because a Recheck during the handshake has missed it.
+func (l *Link) track(c net.Conn) error {
+	secure, ok := c.(*tls.Conn)
+	if !ok {
+		return nil
+	}
+	below, h := secure.NetConn().(*securedConn), handshake{secure.ConnectionState(), time.Now()}
+	l.secured.mu.Lock()
+	if l.secured.conns == nil {
+		l.secured.conns = map[*securedConn]handshake{}
+	}
+	l.secured.conns[below] = h
+	l.secured.mu.Unlock()
+	if err := h.verify(l.o.TLS()); err != nil {
+		_ = below.Close() // the refusal is the error
+		return err
+	}
+	return nil
+}
+
+// Recheck closes the connections whose peer the current TLS configuration would refuse. Brokers
+// with a renewed certificate connect again at once.
+func (l *Link) Recheck() {
+	l.secured.mu.Lock()
+	open := maps.Clone(l.secured.conns)
+	l.secured.mu.Unlock()
+	closed := 0
+	for c, h := range open {
+		if h.verify(l.o.TLS()) != nil {
+			_ = c.Close() // its reader gets an error
+			closed++
+		}
+	}
+	if closed > 0 {
+		l.o.Logger.Info("cluster port: closed connections whose certificates are no longer trusted", "count", closed)
+	}
+}
+
+// verify uses the time of the handshake: expiry alone ends no connection.
+func (h handshake) verify(config *tls.Config) (err error) {
+	o := x509.VerifyOptions{
+		Roots: config.RootCAs, Intermediates: x509.NewCertPool(), CurrentTime: h.at,
+		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+	}
+	for _, c := range h.state.PeerCertificates[1:] {
+		o.Intermediates.AddCert(c)
+	}
+	h.state.VerifiedChains, err = h.state.PeerCertificates[0].Verify(o)
+	if err != nil || config.VerifyConnection == nil {
+		return err
+	}
+	return config.VerifyConnection(h.state)
+}

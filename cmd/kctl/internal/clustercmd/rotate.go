@@ -1,0 +1,157 @@
+package clustercmd
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops/health"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func clusterRotateCommand(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "rotate", Usage: "replace the cluster port's authority or the gossip key, without a restart",
+		ArgsUsage: "ca|gossip-key add|use|drop|check",
+		Description: cmdline.Describe("The steps are add (brokers also accept a new one), use, and drop (brokers "+
+			"refuse the old one). Each changes the brokers' directories of `kctl cluster certs`; copy them to the "+
+			"brokers afterwards. A step first waits until every broker reports the step before, so none can be cut "+
+			"off. check only waits for that.",
+			"kctl cluster rotate ca add", "kctl cluster rotate ca check", "kctl cluster rotate gossip-key use"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` of the authorities and of everything they issue"},
+			&cli.BoolFlag{Name: "force", Usage: "do not ask the brokers; one that is two steps behind is cut off"},
+		}, admin.Flags()),
+		Action: func(c *cli.Context) error { return rotate(s, c) },
+	}
+}
+
+func rotate(s *ui.Session, c *cli.Context) error {
+	steps := []string{"add", "use", "drop", "check"}
+	what, step, dir := c.Args().Get(0), c.Args().Get(1), c.String("dir")
+	name := map[string]string{"ca": clusterCAKey, "gossip-key": gossipKey}[what]
+	switch {
+	case c.NArg() != 2 || name == "" || !slices.Contains(steps, step):
+		return exit.Usagef("give ca or gossip-key, and then add, use, drop or check")
+	case step == "check" && c.Bool("force"):
+		return exit.Usagef("check asks the brokers, and --force forbids that")
+	}
+	// A broker's own directory has a gossip key too.
+	_, err := readSecret(dir, clusterCAKey)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &exit.Error{
+			Status: exit.Precondition, Text: dir + " has no " + clusterCAKey,
+			Advice: "give --dir the directory that `kctl cluster certs` has made",
+		}
+	}
+	state, err := readSecret(dir, name)
+	if err != nil {
+		return err
+	}
+	command := func(step string) string { return "`kctl cluster rotate " + what + " " + step + "`" }
+	due := state.due()
+	repeated := steps[(slices.Index(steps, step)+1)%3] == due
+	if step != "check" && step != due && !repeated {
+		return &exit.Error{Status: exit.Precondition, Text: "the next step is " + due, Advice: "run " + command(due)}
+	}
+	if (step == "check" || step == due) && !c.Bool("force") {
+		if err := awaitBrokers(s, c, state); err != nil {
+			return err
+		}
+	}
+	switch {
+	case step == "check" && due == "add":
+		fmt.Fprintf(s.Out, "every broker uses %s and accepts no other\n", state.path)
+		return nil
+	case step == "check":
+		fmt.Fprintf(s.Out, "the rotation is not finished; every broker is ready for %s\n", command(due))
+		return nil
+	case step == due:
+		if err := state.take(s.Now()); err != nil {
+			return err
+		}
+	}
+	if state, err = readSecret(dir, name); err != nil {
+		return err
+	}
+	dirs, err := state.publish(s.Now())
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(s.Out, strings.Join(dirs, "\n"))
+	s.Say("copy these directories to their brokers, then run %s", command(steps[slices.Index(steps, step)+1]))
+	return nil
+}
+
+// awaitBrokers waits until every registered broker has the files of state in force.
+func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
+	_, want, err := state.forBrokers()
+	if err != nil {
+		return err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	var behind []string
+	for {
+		sn, err := admin.TakeSnapshot(ctx, l)
+		switch {
+		case err != nil && (behind == nil || exit.IsDenied(err)):
+			return err
+		case err == nil && (ctx.Err() == nil || behind == nil): // at the timeout all seem silent
+			if behind = brokersBehind(sn, state.isCA(), want); len(behind) == 0 {
+				return nil
+			}
+		}
+		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+			if c.Context.Err() != nil {
+				return c.Context.Err()
+			}
+			return &exit.Error{
+				Status: exit.Timeout, Text: strings.Join(behind, "; "),
+				Advice: "copy each broker's directory from " + c.String("dir") + " to it, and read its log; " +
+					"nothing was changed",
+			}
+		}
+	}
+}
+
+// brokersBehind says why each broker does not report want.
+func brokersBehind(sn health.Cluster, ca bool, want private.KeyRing) (reasons []string) {
+	if len(sn.Brokers) == 0 {
+		return []string{"no broker is registered"}
+	}
+	for _, m := range sn.Members() {
+		var have private.KeyRing
+		if keys := m.Node.Keys; keys != nil && ca {
+			have = keys.CA
+		} else if keys != nil {
+			have = keys.Gossip
+		}
+		reason := "has other files in force"
+		switch {
+		case !m.Responded:
+			reason = "does not answer"
+		case m.Node.Keys == nil:
+			reason = "runs alone or an older release, and does not report its keys"
+		case len(have.Accepts) == 0:
+			reason = "talks to other brokers in plain text"
+		case have.Equal(want):
+			continue
+		}
+		reasons = append(reasons, fmt.Sprintf("broker %d %s", m.ID, reason))
+	}
+	return reasons
+}

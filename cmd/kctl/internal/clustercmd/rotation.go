@@ -1,0 +1,166 @@
+package clustercmd
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A secret that all brokers share is replaced in three steps, and any two brokers that are at most
+// one step apart can talk. The directory of `kctl cluster certs` holds the state in file names:
+//
+//	step   FILE   FILE.next   FILE.old
+//	       A
+//	add    A      B                      all accept B
+//	use    B                  A          all use B
+//	drop   B                             all refuse A
+//
+// The brokers' directories are derived from these, so a step that was interrupted can be repeated.
+
+const (
+	clusterCAKey = "cluster-ca.key"
+	gossipKey    = "gossip.key"
+)
+
+// secret is the state of one such file.
+type secret struct {
+	path               string
+	current, next, old []byte // nil: no such file
+}
+
+func readSecret(dir, name string) (s secret, err error) {
+	s.path = filepath.Join(dir, name)
+	if s.current, err = os.ReadFile(s.path); err != nil {
+		return s, err
+	}
+	for suffix, content := range map[string]*[]byte{".next": &s.next, ".old": &s.old} {
+		if *content, err = os.ReadFile(s.path + suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return s, err
+		}
+	}
+	return s, nil
+}
+
+func (s secret) isCA() bool { return filepath.Base(s.path) == clusterCAKey }
+
+// due returns the step that comes next.
+func (s secret) due() string {
+	switch {
+	case s.next != nil:
+		return "use"
+	case s.old != nil:
+		return "drop"
+	}
+	return "add"
+}
+
+// take changes the files for the step that is due.
+func (s secret) take(now time.Time) (err error) {
+	switch s.due() {
+	case "use":
+		if err := replaceFile(s.path+".old", s.current, 0o600); err != nil {
+			return err
+		}
+		return os.Rename(s.path+".next", s.path)
+	case "drop":
+		return os.Remove(s.path + ".old")
+	}
+	fresh := newGossipKey()
+	if s.isCA() {
+		if fresh, err = newAuthority("Karst cluster CA "+now.UTC().Format(time.RFC3339), now); err != nil {
+			return err
+		}
+	}
+	return replaceFile(s.path+".next", fresh, 0o600)
+}
+
+func newGossipKey() []byte {
+	key := make([]byte, 32)
+	_, _ = rand.Read(key) // it never fails
+	return []byte(base64.StdEncoding.EncodeToString(key) + "\n")
+}
+
+// forBrokers returns the file that brokers get, and what they report once they have read it.
+func (s secret) forBrokers() (file []byte, ring private.KeyRing, err error) {
+	for _, content := range [][]byte{s.current, s.next, s.old} {
+		if content != nil && s.isCA() {
+			pair, err := tls.X509KeyPair(content, content)
+			if err != nil {
+				return nil, ring, exit.About(s.path, err)
+			}
+			ring.Add(pair.Leaf.Raw, file == nil)
+			file = append(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Leaf.Raw})...)
+			continue
+		}
+		for _, line := range strings.Fields(string(content)) {
+			key, err := base64.StdEncoding.DecodeString(line)
+			if err != nil {
+				return nil, ring, exit.About(s.path, err)
+			}
+			ring.Add(key, file == nil)
+			file = append(file, line+"\n"...)
+		}
+	}
+	return file, ring, nil
+}
+
+// publish brings the brokers' directories up to date, and returns them.
+func (s secret) publish(now time.Time) (dirs []string, err error) {
+	root := filepath.Dir(s.path)
+	file, _, err := s.forBrokers()
+	if err != nil {
+		return nil, err
+	}
+	found, _ := fs.Glob(os.DirFS(root), "*/"+gossipKey) // the pattern is valid
+	for _, name := range found {
+		dir := filepath.Join(root, filepath.Dir(name))
+		if s.isCA() {
+			err = errors.Join(replaceFile(filepath.Join(dir, "cluster-ca.pem"), file, 0o644), s.reissue(dir, now))
+		} else {
+			err = replaceFile(filepath.Join(dir, gossipKey), file, 0o600)
+		}
+		if err != nil {
+			return dirs, err
+		}
+		dirs = append(dirs, dir)
+	}
+	if s.isCA() {
+		err = replaceFile(filepath.Join(root, "cluster-ca.pem"), file, 0o644)
+	}
+	return dirs, err
+}
+
+// reissue replaces a broker's certificate of another authority by one with the same hosts and
+// lifetime.
+func (s secret) reissue(dir string, now time.Time) error {
+	path := filepath.Join(dir, "cluster.pem")
+	old, err := tls.LoadX509KeyPair(path, path)
+	if err != nil {
+		return exit.About(path, err)
+	}
+	a := &authority{now: now}
+	if a.pair, err = tls.X509KeyPair(s.current, s.current); err != nil {
+		return exit.About(s.path, err)
+	}
+	leaf := old.Leaf
+	if leaf.CheckSignatureFrom(a.pair.Leaf) == nil {
+		return nil
+	}
+	hosts := leaf.DNSNames
+	for _, ip := range leaf.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	return a.issue(path, leaf.Subject.CommonName, hosts, leaf.NotAfter.Sub(leaf.NotBefore)-clockSlack,
+		x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+}

@@ -1,0 +1,39 @@
+// Package neterr says in a few words why a connection failed.
+package neterr
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"syscall"
+)
+
+// Reason returns the cause of err on one line. It leaves out what differs from one attempt to the
+// next, such as the local port, so that a caller can tell a new reason from a repeated one.
+func Reason(err error) string {
+	if dns, ok := errors.AsType[*net.DNSError](err); ok {
+		if dns.IsNotFound {
+			return "the name does not resolve"
+		}
+		return "the name does not resolve: no name server answers"
+	}
+	// Some libraries keep only the text of an error.
+	is := func(target error) bool { return errors.Is(err, target) || strings.Contains(err.Error(), target.Error()) }
+	switch {
+	case is(syscall.ECONNREFUSED):
+		return "connection refused"
+	case is(syscall.EHOSTUNREACH), is(syscall.ENETUNREACH):
+		return "no route to the host"
+	case is(os.ErrDeadlineExceeded), is(context.DeadlineExceeded):
+		return "no answer in time"
+	case is(io.EOF), is(syscall.ECONNRESET), is(syscall.EPIPE):
+		return Closed
+	}
+	return strings.Join(strings.Fields(err.Error()), " ")
+}
+
+// Closed is the reason for a connection that the peer accepted and then closed without a word.
+const Closed = "the peer closed the connection"

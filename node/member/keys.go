@@ -1,0 +1,118 @@
+package member
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/certs"
+)
+
+// The cluster's authority and the gossip key are replaced in three steps, so that any two brokers
+// always have one in common: trust the new one, use it, drop the old one. Each step is a change of
+// files. A broker follows its files, and reports what is in force, so that `kctl cluster rotate`
+// takes a step only when all brokers have taken the one before.
+
+const keysInterval = time.Second
+
+// keys are the secrets in force between brokers.
+type keys struct {
+	source *certs.Source // of the cluster port; nil: plain text
+
+	mu struct {
+		sync.Mutex
+		material *certs.Material // against which the open connections were checked
+		gossip   [][]byte
+	}
+}
+
+// followKeys applies changes of the files until ctx ends.
+func (m *Member) followKeys(ctx context.Context) error {
+	rejected := ""
+	for tick.Sleep(ctx.Done(), keysInterval) {
+		m.recheckPeers()
+		if err := m.reloadGossipKeys(); err == nil {
+			rejected = ""
+		} else if err.Error() != rejected {
+			rejected = err.Error()
+			m.o.Logger.Error("the gossip key file is rejected; the old keys stay in use", "err", err)
+		}
+	}
+	return nil
+}
+
+// recheckPeers and reloadGossipKeys are the only writers after Open, so they read without the lock.
+func (m *Member) recheckPeers() {
+	k := &m.keys
+	if k.source == nil || k.source.Current() == k.mu.material {
+		return
+	}
+	current := k.source.Current()
+	m.link.Recheck()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.mu.material = current
+}
+
+func (m *Member) reloadGossipKeys() error {
+	k := &m.keys
+	read, err := gossipKeys(m.o.Config.Cluster.GossipKeyFile)
+	if err != nil || slices.EqualFunc(read, k.mu.gossip, bytes.Equal) {
+		return err
+	}
+	if err := m.gossip.SetKeys(read); err != nil {
+		return err
+	}
+	m.o.Logger.Info("gossip keys reloaded", "keys", len(read))
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.mu.gossip = read
+	return nil
+}
+
+// Keys describes the authorities and gossip keys in force.
+func (m *Member) Keys() *private.ClusterKeys {
+	m.keys.mu.Lock()
+	defer m.keys.mu.Unlock()
+	out := &private.ClusterKeys{}
+	for i, key := range m.keys.mu.gossip {
+		out.Gossip.Add(key, i == 0)
+	}
+	if material := m.keys.mu.material; material != nil {
+		for _, ca := range material.Trusted {
+			out.CA.Add(ca.Raw, material.Certificate.Leaf.CheckSignatureFrom(ca) == nil)
+		}
+	}
+	return out
+}
+
+// gossipKeys reads a file with one key in base64 on each line.
+func gossipKeys(name string) ([][]byte, error) {
+	if name == "" {
+		return nil, nil
+	}
+	b, err := os.ReadFile(name)
+	if err != nil {
+		return nil, fmt.Errorf("karst.gossip.key.file: %w", err)
+	}
+	var keys [][]byte
+	for _, line := range strings.Fields(string(b)) {
+		key, err := base64.StdEncoding.DecodeString(line)
+		if err != nil {
+			return nil, fmt.Errorf("karst.gossip.key.file: line %d is not base64", len(keys)+1)
+		}
+		keys = append(keys, key)
+	}
+	if len(keys) == 0 {
+		return nil, fmt.Errorf("karst.gossip.key.file: %s has no key", name)
+	}
+	return keys, nil
+}

@@ -1,0 +1,52 @@
+package member
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// explainInterval is how often a start that waits for other brokers renews its reason.
+const explainInterval = 500 * time.Millisecond
+
+// withFailures adds to the reason for a wait each peer that cannot be reached, and why.
+func (m *Member) withFailures(reason string) string {
+	lines := slices.Concat(m.gossip.Failures(m.seeds), m.link.Failures())
+	return strings.Join(append([]string{reason}, lines...), "; ")
+}
+
+// Await runs wait, and meanwhile reports reason together with the peers that cannot be reached.
+func (m *Member) Await(ctx context.Context, reason string, wait func(context.Context) error) error {
+	m.o.Waiting(reason)
+	done := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for tick.Sleep(done, explainInterval) {
+			m.o.Waiting(m.withFailures(reason))
+		}
+	})
+	defer wg.Wait()
+	defer close(done)
+	return wait(ctx)
+}
+
+// locate returns the IP address from which the broker with a cluster address gossips. With it, an
+// outage of the name servers does not separate brokers that have met.
+func (m *Member) locate(clusterAddr string) string {
+	for _, g := range m.gossip.Members() {
+		if g.ClusterAddr != clusterAddr {
+			continue
+		}
+		if newest, ok := m.gossip.Find(g.Broker); ok && newest.ClusterAddr == clusterAddr {
+			g = newest
+		}
+		ip, _, _ := net.SplitHostPort(g.Addr)
+		return ip
+	}
+	return ""
+}

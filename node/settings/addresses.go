@@ -1,0 +1,288 @@
+package settings
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/security/certs"
+)
+
+// Three things must agree before brokers can talk: the address that a port is bound to, the host
+// that the others are told, and the hosts in the certificate. An operator gives one name for all
+// three, but a name may mean loopback here (Debian writes "127.0.1.1 NAME" into /etc/hosts) or have
+// several addresses, and earlier releases advertised the bound address in its place. This file
+// settles the first two before any port opens, and checks the third.
+
+// placement is one run of that decision.
+type placement struct {
+	l       *loader
+	b       *config.Broker
+	remote  bool // --join leads to another machine
+	upgrade bool // the data was in a cluster under a release that advertised addresses only
+	widened bool // the cluster port listens on every interface in place of its name
+}
+
+// placeBroker chooses the addresses to bind and the host of the cluster port that others are told.
+func placeBroker(l *loader, b *config.Broker) {
+	record, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
+	p := &placement{l: l, b: b, upgrade: member && l.existing && !record.Named}
+	c := &b.Cluster
+	given := hostOf(c.ClusterAddr)
+	p.checkListenerCertificates()
+	p.readJoin()
+	p.bindAll(c.Enabled || member)
+	if !c.Enabled && !member {
+		return
+	}
+	p.advertiseGossip()
+	hosts := p.clusterHosts(given)
+	if len(hosts) == 0 {
+		return // the start says that no interface can be reached
+	}
+	host := p.coveredHost(hosts)
+	c.ClusterAdvertise = net.JoinHostPort(host, cmp.Or(portOf(c.ClusterAdvertise), "0"))
+}
+
+// checkListenerCertificates only warns, because clients may be told not to verify host names.
+func (p *placement) checkListenerCertificates() {
+	for _, a := range p.b.Advertised {
+		t := p.b.Logins[a.Name].TLS
+		if t == nil {
+			continue
+		}
+		m, err := certs.Config{
+			KeyStore: t.KeyStore, KeyFile: t.KeyFile, KeyPEM: t.ChainPEM + t.KeyPEM,
+			KeyStorePassword: t.KeyStorePassword, KeyPassword: t.KeyPassword,
+		}.Load()
+		if err != nil { // the start reports it
+			continue
+		}
+		// Java also accepts the common name of a certificate that lists no names.
+		leaf := m.Certificate.Leaf
+		if leaf.VerifyHostname(a.Host) != nil && (len(leaf.DNSNames) > 0 || leaf.Subject.CommonName != a.Host) {
+			p.l.warn(fmt.Sprintf("clients of %s are sent to %s, but its certificate is valid for %s, so those that "+
+				"verify it cannot connect", a.Name, a.Host, describeHosts(leaf)), "advertised.listeners")
+		}
+	}
+}
+
+// readJoin finds out where the other brokers are. A name that does not resolve yet is another
+// machine's, unless brokers share this one.
+func (p *placement) readJoin() {
+	c, unresolved, local := p.b.Cluster, false, false
+	for _, addr := range c.Join {
+		switch ips := p.l.host.resolve(hostOf(addr)); {
+		case addr == c.GossipAddr && len(ips) < 2:
+		case len(ips) == 0:
+			unresolved = true
+		case slices.ContainsFunc(ips, p.l.host.isForeign):
+			p.remote = true
+		case ips[0].IsLoopback():
+			local = true
+		}
+	}
+	p.remote = p.remote || unresolved && !local
+}
+
+func (p *placement) bindAll(clustered bool) {
+	b, c := p.b, &p.b.Cluster
+	all := []string{b.HTTPAddr}
+	if clustered {
+		all = append(all, c.ClusterAddr, c.GossipAddr)
+	}
+	for _, l := range b.Listeners {
+		all = append(all, l.Addr())
+	}
+	for i, l := range b.Listeners {
+		b.Listeners[i].Host = hostOf(p.bind(l.Addr(), "listeners", all))
+	}
+	if addr := p.bind(b.HTTPAddr, "karst.http.addr", all); addr != b.HTTPAddr {
+		b.HTTPHosts, b.HTTPAddr = append(b.HTTPHosts, hostOf(b.HTTPAddr)), addr
+	}
+	if clustered {
+		addr := p.bind(c.ClusterAddr, "karst.cluster.addr", all)
+		p.widened, c.ClusterAddr = addr != c.ClusterAddr && hostOf(addr) == "", addr
+		c.GossipAddr = p.bind(c.GossipAddr, "karst.gossip.addr", all)
+	}
+}
+
+// bind returns where to listen for addr, which is one of all. A name that is loopback only here
+// becomes every interface if --join leads to other machines: this machine's own clients need
+// loopback, and nothing here tells which address the others know.
+func (p *placement) bind(addr, option string, all []string) string {
+	name, port := hostOf(addr), portOf(addr)
+	if !isName(name) || IsLoopback(name) {
+		return addr
+	}
+	ips := p.l.host.resolve(name)
+	own := slices.IndexFunc(ips, func(a netip.Addr) bool { return !p.l.host.isForeign(a) })
+	switch {
+	case own < 0:
+		return addr // the start reports it
+	case !ips[own].IsLoopback() && len(ips) == 1:
+		return addr
+	case !ips[own].IsLoopback():
+		return net.JoinHostPort(ips[own].String(), port)
+	}
+	wide := net.JoinHostPort("", port)
+	shared := port != "0" && slices.ContainsFunc(all, func(o string) bool { return o != addr && portOf(o) == port })
+	advice := "listen on 0.0.0.0 or on an address of this machine"
+	switch {
+	case !p.remote:
+		advice += ", or name another machine in --join"
+	case shared || p.l.host.inUse(wide) && !p.l.host.inUse(addr):
+		advice = "port " + port + " is in use on another address; choose a free one"
+	default:
+		return wide
+	}
+	if p.l.given(option) {
+		p.l.warn(fmt.Sprintf("%s is %s here, so other machines cannot connect to %s; if they should, %s",
+			name, ips[own], addr, advice), option)
+	}
+	return addr
+}
+
+// advertiseGossip drops an advertised host that would send the others to their own machines.
+// AdvertisedGossip then chooses one.
+func (p *placement) advertiseGossip() {
+	c := &p.b.Cluster
+	if name := hostOf(c.GossipAdvertise); c.GossipAdvertise != "" && (isWildcard(name) || p.remote && p.l.host.isAlias(name)) {
+		c.GossipAdvertise = net.JoinHostPort("", portOf(c.GossipAdvertise))
+	}
+}
+
+// clusterHosts lists the hosts under which others may reach the cluster port, the best first. given
+// is the host of karst.cluster.addr as the operator wrote it.
+func (p *placement) clusterHosts(given string) []string {
+	c := p.b.Cluster
+	if told := hostOf(c.ClusterAdvertise); !isWildcard(told) {
+		return []string{told}
+	}
+	switch {
+	case p.widened:
+		return append([]string{given}, p.ownHosts()...)
+	case isWildcard(given):
+		return p.ownHosts()
+	case !isName(given):
+		return []string{given}
+	}
+	ips := p.l.host.resolve(hostOf(c.ClusterAddr))
+	if len(ips) == 0 {
+		return []string{given}
+	}
+	// Brokers that have used the address so far may be unable to resolve the name, unless --join
+	// has it. A name that also leads to other machines does not identify this one.
+	inJoin := slices.ContainsFunc(c.Join, func(addr string) bool { return strings.EqualFold(hostOf(addr), given) })
+	if p.upgrade && !inJoin || slices.ContainsFunc(p.l.host.resolve(given), p.l.host.isForeign) {
+		return []string{ips[0].String(), given}
+	}
+	return []string{given, ips[0].String()}
+}
+
+// ownHosts are the addresses and names of a port on every interface.
+func (p *placement) ownHosts() (hosts []string) {
+	c := p.b.Cluster
+	if a, ok := p.l.host.sourceAddr(c.Join); ok && !p.upgrade {
+		hosts = append(hosts, a)
+	}
+	first, global := p.l.host.globalAddr()
+	if !global && p.remote {
+		return nil
+	}
+	hosts = append(hosts, first)
+	leaf := p.clusterCertificate()
+	if leaf == nil {
+		return hosts
+	}
+	names := []string{p.l.host.name}
+	for _, l := range p.b.Advertised {
+		names = append(names, l.Host)
+	}
+	for _, name := range append(names, certificateHosts(leaf)...) {
+		if name == "" || strings.HasPrefix(name, "*") || p.remote && IsLoopback(name) {
+			continue
+		}
+		if ips := p.l.host.resolve(name); len(ips) > 0 && !slices.ContainsFunc(ips, p.l.host.isForeign) {
+			hosts = append(hosts, name)
+		}
+	}
+	return hosts
+}
+
+// clusterCertificate returns nil without TLS, and for files that the start will refuse.
+func (p *placement) clusterCertificate() *x509.Certificate {
+	c := p.b.Cluster
+	if c.TLSCert == "" || c.TLS == config.TLSOff {
+		return nil
+	}
+	m, err := certs.Config{KeyStore: c.TLSCert, KeyFile: c.TLSKey}.Load()
+	if err != nil {
+		return nil
+	}
+	return m.Certificate.Leaf
+}
+
+// coveredHost returns the first of hosts that the certificate covers. If there is none, no broker
+// would accept this one: a start that can only found a cluster or wait for ever is refused.
+func (p *placement) coveredHost(hosts []string) string {
+	leaf := p.clusterCertificate()
+	if leaf == nil {
+		return hosts[0]
+	}
+	if i := slices.IndexFunc(hosts, func(h string) bool { return leaf.VerifyHostname(h) == nil }); i >= 0 {
+		return hosts[i]
+	}
+	const option = "karst.cluster.tls.cert"
+	c, text := &p.b.Cluster, Uncovered(leaf, hosts[0])
+	switch {
+	case p.l.existing || p.l.o.Embedded:
+		p.l.warn(text, option)
+	case c.TLS == config.TLSRequire || c.Bootstrap || len(c.Join) == 0:
+		p.l.refuse(text, option)
+	default:
+		p.l.warn(text, option)
+		p.b.FoundingError = cmp.Or(p.b.FoundingError, fmt.Errorf("%s: %s", option, text))
+	}
+	return hosts[0]
+}
+
+// Uncovered explains that a broker's certificate lacks the host which it advertises.
+func Uncovered(leaf *x509.Certificate, host string) string {
+	return fmt.Sprintf("the certificate is valid for %s, but other brokers reach this one as %s and would refuse it; "+
+		"issue one with `kctl cluster certs %[2]s`, or give a host that it covers with --cluster-advertise",
+		describeHosts(leaf), host)
+}
+
+func describeHosts(leaf *x509.Certificate) string {
+	return cmp.Or(strings.Join(certificateHosts(leaf), ", "), "no host")
+}
+
+func certificateHosts(leaf *x509.Certificate) []string {
+	hosts := slices.Clone(leaf.DNSNames)
+	for _, ip := range leaf.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	return hosts
+}
+
+func hostOf(addr string) string {
+	host, _, _ := net.SplitHostPort(addr) // parseBroker has checked it
+	return host
+}
+
+func portOf(addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	return port
+}
+
+func isName(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return host != "" && err != nil
+}

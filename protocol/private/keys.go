@@ -1,0 +1,34 @@
+package private
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+)
+
+// ClusterKeys says which secrets protect the traffic between a broker and the others.
+type ClusterKeys struct {
+	CA     KeyRing `json:"ca"` // the authorities of the cluster port
+	Gossip KeyRing `json:"gossip"`
+}
+
+// KeyRing has fingerprints only: the first 8 bytes of a SHA-256, in hex.
+type KeyRing struct {
+	Uses    string   `json:"uses,omitempty"`    // the key that it sends with, or the issuer of its certificate
+	Accepts []string `json:"accepts,omitempty"` // sorted
+}
+
+// Add enters a gossip key, or an authority's certificate in DER.
+func (r *KeyRing) Add(key []byte, used bool) {
+	sum := sha256.Sum256(key)
+	fingerprint := hex.EncodeToString(sum[:8])
+	if i, found := slices.BinarySearch(r.Accepts, fingerprint); !found {
+		r.Accepts = slices.Insert(r.Accepts, i, fingerprint)
+	}
+	if used {
+		r.Uses = fingerprint
+	}
+}
+
+// Equal reports whether both use and accept the same.
+func (r KeyRing) Equal(o KeyRing) bool { return r.Uses == o.Uses && slices.Equal(r.Accepts, o.Accepts) }
