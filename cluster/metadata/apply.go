@@ -94,13 +94,15 @@ func (im *Image) putTopics(changes []TopicChange) {
 	if len(changes) == 0 {
 		return
 	}
-	names, ids := im.topics.Txn(), im.topicIDs.Txn()
 	for _, c := range changes {
 		im.checksum ^= sumOfChange(c.Before, c.After)
-		names.Insert([]byte(c.Name), c.After)
-		ids.Insert(c.ID[:], c.After)
 	}
-	im.topics, im.topicIDs = names.Commit(), ids.Commit()
+	im.topics = im.topics.WithAll(len(changes), func(i int) ([]byte, *Topic) {
+		return []byte(changes[i].Name), changes[i].After
+	})
+	im.topicIDs = im.topicIDs.WithAll(len(changes), func(i int) ([]byte, *Topic) {
+		return changes[i].After.ID[:], changes[i].After
+	})
 }
 
 func (im *Image) createTopic(c CreateTopic) (Delta, error) {
@@ -176,10 +178,10 @@ func (im *Image) newPartition(replicas []BrokerID, epoch LeaderEpoch) Partition 
 }
 
 func (im *Image) insertTopic(t *Topic) {
-	im.topics, _, _ = im.topics.Insert([]byte(t.Name), t)
-	im.topicIDs, _, _ = im.topicIDs.Insert(t.ID[:], t)
+	im.topics = im.topics.With([]byte(t.Name), t)
+	im.topicIDs = im.topicIDs.With(t.ID[:], t)
 	if key, special := nearKey(t.Name); special {
-		im.near, _, _ = im.near.Insert(key, t.Name)
+		im.near = im.near.With(key, t.Name)
 	}
 	im.partitionCount += len(t.Partitions)
 	im.checksum ^= t.sum()
@@ -190,10 +192,10 @@ func (im *Image) deleteTopic(c DeleteTopic) (Delta, error) {
 	if !ok {
 		return Delta{}, &UnknownTopicIDError{c.ID}
 	}
-	im.topics, _, _ = im.topics.Delete([]byte(t.Name))
-	im.topicIDs, _, _ = im.topicIDs.Delete(t.ID[:])
+	im.topics = im.topics.Without([]byte(t.Name))
+	im.topicIDs = im.topicIDs.Without(t.ID[:])
 	if key, special := nearKey(t.Name); special {
-		im.near, _, _ = im.near.Delete(key)
+		im.near = im.near.Without(key)
 	}
 	im.partitionCount -= len(t.Partitions)
 	im.checksum ^= t.sum()
@@ -295,11 +297,11 @@ func (im *Image) putConfigs(r Resource, values map[string]string) {
 		im.checksum ^= old.sum()
 	}
 	if len(values) == 0 {
-		im.configs, _, _ = im.configs.Delete(key)
+		im.configs = im.configs.Without(key)
 		return
 	}
 	c := &configSet{resource: r, values: values, version: im.index}
-	im.configs, _, _ = im.configs.Insert(key, c)
+	im.configs = im.configs.With(key, c)
 	im.checksum ^= c.sum()
 }
 

@@ -4,8 +4,7 @@ import (
 	"iter"
 	"slices"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
-
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -36,13 +35,13 @@ type Image struct {
 	clusterID      uuid.UUID
 	checksum       uint64
 	brokers        []*Broker
-	topics         *iradix.Tree[*Topic]
-	topicIDs       *iradix.Tree[*Topic]
-	near           *iradix.Tree[string]
-	configs        *iradix.Tree[*configSet]
-	txns           *iradix.Tree[*Txn]
-	busyTxns       *iradix.Tree[*Txn] // those of txns that are ongoing or prepared
-	ledger         Ledger             // not in the checksum
+	topics         radix.Tree[*Topic]
+	topicIDs       radix.Tree[*Topic]
+	near           radix.Tree[string]
+	configs        radix.Tree[*configSet]
+	txns           radix.Tree[*Txn]
+	busyTxns       radix.Tree[*Txn] // those of txns that are ongoing or prepared
+	ledger         Ledger           // not in the checksum
 	security       *Security
 	partitionCount int
 	nextProducerID int64
@@ -132,18 +131,7 @@ type configSet struct {
 }
 
 // Empty is the image before the first command.
-func Empty() *Image {
-	return &Image{
-		topics:   iradix.New[*Topic](),
-		topicIDs: iradix.New[*Topic](),
-		near:     iradix.New[string](),
-		configs:  iradix.New[*configSet](),
-		txns:     iradix.New[*Txn](),
-		busyTxns: iradix.New[*Txn](),
-		ledger:   Ledger{iradix.New[*Kept]()},
-		security: newSecurity(),
-	}
-}
+func Empty() *Image { return &Image{security: &Security{}} }
 
 // Index is the Raft index of the last command this image has seen.
 func (im *Image) Index() uint64 { return im.index }
@@ -161,11 +149,7 @@ func (im *Image) Topic(name string) (*Topic, bool) { return im.topics.Get([]byte
 func (im *Image) TopicByID(id uuid.UUID) (*Topic, bool) { return im.topicIDs.Get(id[:]) }
 
 // Topics walks all topics in the order of their names.
-func (im *Image) Topics() iter.Seq[*Topic] {
-	return func(yield func(*Topic) bool) {
-		im.topics.Root().Walk(func(_ []byte, t *Topic) bool { return !yield(t) })
-	}
-}
+func (im *Image) Topics() iter.Seq[*Topic] { return im.topics.Values() }
 
 // TopicCount is the number of topics.
 func (im *Image) TopicCount() int { return im.topics.Len() }
@@ -214,7 +198,7 @@ func (im *Image) ConfigVersion(r Resource) uint64 {
 // ConfigResources walks all resources that have settings, by type and name.
 func (im *Image) ConfigResources() iter.Seq[Resource] {
 	return func(yield func(Resource) bool) {
-		im.configs.Root().Walk(func(_ []byte, c *configSet) bool { return !yield(c.resource) })
+		im.configs.Values()(func(c *configSet) bool { return yield(c.resource) })
 	}
 }
 

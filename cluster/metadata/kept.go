@@ -4,8 +4,7 @@ import (
 	"iter"
 	"slices"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
-
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -68,7 +67,7 @@ type KeptPartition struct {
 const maxKeptRuns = 1024
 
 // Ledger holds the kept decisions of an image. It is immutable.
-type Ledger struct{ byID *iradix.Tree[*Kept] }
+type Ledger struct{ byID radix.Tree[*Kept] }
 
 // LedgerOf returns the kept decisions of an image.
 func LedgerOf(im *Image) Ledger { return im.ledger }
@@ -77,11 +76,7 @@ func LedgerOf(im *Image) Ledger { return im.ledger }
 func (l Ledger) Len() int { return l.byID.Len() }
 
 // All walks those ids in order.
-func (l Ledger) All() iter.Seq[*Kept] {
-	return func(yield func(*Kept) bool) {
-		l.byID.Root().Walk(func(_ []byte, k *Kept) bool { return !yield(k) })
-	}
-}
+func (l Ledger) All() iter.Seq[*Kept] { return l.byID.Values() }
 
 // Has reports whether a transactional id has a kept or a prepared decision.
 func (l Ledger) Has(id string) bool {
@@ -242,9 +237,9 @@ func (l Ledger) get(id string) Kept {
 // put stores k, or removes its id if k is empty.
 func (l Ledger) put(k Kept) Ledger {
 	if len(k.Partitions) == 0 && k.prepared.Revision == 0 {
-		l.byID, _, _ = l.byID.Delete([]byte(k.ID))
+		l.byID = l.byID.Without([]byte(k.ID))
 	} else {
-		l.byID, _, _ = l.byID.Insert([]byte(k.ID), &k)
+		l.byID = l.byID.With([]byte(k.ID), &k)
 	}
 	return l
 }

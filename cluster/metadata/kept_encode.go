@@ -52,7 +52,7 @@ func decisionToProto(d Decision) *PbDecision {
 
 // decodeLedger reads the ledger in the end record of a snapshot. That of an older release is empty.
 func decodeLedger(end *PbEnd) (Ledger, error) {
-	l, all := Empty().ledger, &PbLedger{}
+	l, all := Ledger{}, &PbLedger{}
 	if crc := ledgerCRC(end.GetLedger()); crc != end.GetLedgerCrc() {
 		return l, &CorruptError{fmt.Sprintf("CRC of the kept decisions is %08x, expected %08x", crc, end.GetLedgerCrc())}
 	}

@@ -4,8 +4,7 @@ import (
 	"iter"
 	"slices"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
-
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/delegation"
 	"github.com/karstlog/karst/security/scram"
@@ -63,7 +62,7 @@ func (s *Security) AllTokens() iter.Seq[delegation.Token] {
 }
 
 // Table is an immutable set of records. Two tables that compare equal with == have the same contents.
-type Table[T Record] struct{ tree *iradix.Tree[Record] }
+type Table[T Record] struct{ tree radix.Tree[Record] }
 
 // Len is the number of records.
 func (t Table[T]) Len() int { return t.tree.Len() }
@@ -78,14 +77,8 @@ func (t Table[T]) Get(key T) (T, bool) {
 // All walks the records in the order of their keys.
 func (t Table[T]) All() iter.Seq[T] {
 	return func(yield func(T) bool) {
-		t.tree.Root().Walk(func(_ []byte, r Record) bool { return !yield(r.(T)) })
+		t.tree.Values()(func(r Record) bool { return yield(r.(T)) })
 	}
-}
-
-func newSecurity() *Security {
-	s, empty := &Security{}, iradix.New[Record]()
-	s.Users.tree, s.Quotas.tree, s.Tokens.tree = empty, empty, empty
-	return s
 }
 
 // AlterSecurity changes records atomically: Delete first, then Put. Except in Put, only a record's key fields count.
@@ -138,7 +131,7 @@ func alterSecurity(im *Image, c AlterSecurity, uses Feature) (Delta, error) {
 }
 
 // treeOf returns the tree for a record that is not an ACL.
-func (s *Security) treeOf(r Record) **iradix.Tree[Record] {
+func (s *Security) treeOf(r Record) *radix.Tree[Record] {
 	switch r.(type) {
 	case SCRAMCredential:
 		return &s.Users.tree
@@ -152,7 +145,7 @@ func (s *Security) has(r Record) bool {
 	if a, ok := r.(ACL); ok {
 		return s.ACLs.Has(acl.Binding(a))
 	}
-	_, ok := (*s.treeOf(r)).Get(r.key())
+	_, ok := s.treeOf(r).Get(r.key())
 	return ok
 }
 
@@ -163,7 +156,7 @@ func (s *Security) add(r Record) {
 		return
 	}
 	tree := s.treeOf(r)
-	*tree, _, _ = (*tree).Insert(r.key(), r)
+	*tree = tree.With(r.key(), r)
 }
 
 func (s *Security) remove(r Record) {
@@ -175,8 +168,8 @@ func (s *Security) remove(r Record) {
 		return
 	}
 	tree := s.treeOf(r)
-	if next, old, ok := (*tree).Delete(r.key()); ok {
-		*tree = next
+	if old, ok := tree.Get(r.key()); ok {
+		*tree = tree.Without(r.key())
 		s.checksum ^= old.sum()
 	}
 }
@@ -186,8 +179,8 @@ func (s *Security) records() (all []Record) {
 	for b := range s.ACLs.All() {
 		all = append(all, ACL(b))
 	}
-	for _, tree := range []*iradix.Tree[Record]{s.Users.tree, s.Quotas.tree, s.Tokens.tree} {
-		all = slices.AppendSeq(all, Table[Record]{tree}.All())
+	for _, tree := range []radix.Tree[Record]{s.Users.tree, s.Quotas.tree, s.Tokens.tree} {
+		all = slices.AppendSeq(all, tree.Values())
 	}
 	return all
 }

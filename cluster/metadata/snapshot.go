@@ -40,12 +40,11 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	for t := range im.Topics() {
 		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Topic{topicToProto(t)}})
 	}
-	im.configs.Root().Walk(func(_ []byte, c *configSet) bool {
+	for c := range im.configs.Values() {
 		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_ConfigSet{&PbConfigSet{
 			Type: int32(c.resource.Type), Name: c.resource.Name, Configs: configsToProto(c.values), Version: c.version,
 		}}})
-		return s.err != nil
-	})
+	}
 	for t := range im.Txns() {
 		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Txn{txnToProto(t)}})
 	}
@@ -297,7 +296,7 @@ func (s *snapshotReader) configSet(p *PbConfigSet) error {
 		return &CorruptError{fmt.Sprintf("settings of %q twice or empty", r.Name)}
 	}
 	c := &configSet{resource: r, values: values, version: p.GetVersion()}
-	s.im.configs, _, _ = s.im.configs.Insert(configKey(r), c)
+	s.im.configs = s.im.configs.With(configKey(r), c)
 	s.im.checksum ^= c.sum()
 	return nil
 }

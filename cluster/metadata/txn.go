@@ -157,18 +157,10 @@ func (e *TxnConflictError) Error() string {
 func (im *Image) Txn(id string) (*Txn, bool) { return im.txns.Get([]byte(id)) }
 
 // Txns walks all transactional ids in order.
-func (im *Image) Txns() iter.Seq[*Txn] {
-	return func(yield func(*Txn) bool) {
-		im.txns.Root().Walk(func(_ []byte, t *Txn) bool { return !yield(t) })
-	}
-}
+func (im *Image) Txns() iter.Seq[*Txn] { return im.txns.Values() }
 
 // BusyTxns walks the transactional ids whose transaction is ongoing or prepared, in order.
-func (im *Image) BusyTxns() iter.Seq[*Txn] {
-	return func(yield func(*Txn) bool) {
-		im.busyTxns.Root().Walk(func(_ []byte, t *Txn) bool { return !yield(t) })
-	}
-}
+func (im *Image) BusyTxns() iter.Seq[*Txn] { return im.busyTxns.Values() }
 
 // TxnCount is the number of transactional ids.
 func (im *Image) TxnCount() int { return im.txns.Len() }
@@ -199,15 +191,15 @@ func (im *Image) putTxn(old *Txn, next Txn) (Delta, error) {
 func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 	switch {
 	case next == nil:
-		im.txns, _, _ = im.txns.Delete([]byte(old.ID))
+		im.txns = im.txns.Without([]byte(old.ID))
 	default:
-		im.txns, _, _ = im.txns.Insert([]byte(next.ID), next)
+		im.txns = im.txns.With([]byte(next.ID), next)
 	}
 	switch {
 	case next != nil && next.busy():
-		im.busyTxns, _, _ = im.busyTxns.Insert([]byte(next.ID), next)
+		im.busyTxns = im.busyTxns.With([]byte(next.ID), next)
 	case old != nil && old.busy():
-		im.busyTxns, _, _ = im.busyTxns.Delete([]byte(old.ID))
+		im.busyTxns = im.busyTxns.Without([]byte(old.ID))
 	}
 	if old != nil {
 		im.checksum ^= old.sum()

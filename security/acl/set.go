@@ -6,12 +6,12 @@ import (
 	"slices"
 	"unsafe"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
+	"github.com/karstlog/karst/internal/radix"
 )
 
 // Set is an immutable set of bindings; nil is the empty one. A changed set shares most of its memory with the original.
 type Set struct {
-	trees [User + 1][Prefixed + 1]*iradix.Tree[rules] // by resource type and pattern type; keys are resource names
+	trees [User + 1][Prefixed + 1]radix.Tree[rules] // by resource type and pattern type; keys are resource names
 	size  int
 }
 
@@ -24,11 +24,9 @@ type rule struct {
 	network netip.Prefix
 }
 
-var emptyTree = iradix.New[rules]()
-
-func (s *Set) tree(t ResourceType, p PatternType) *iradix.Tree[rules] {
-	if s == nil || t < Topic || t > User || p < Literal || p > Prefixed || s.trees[t][p] == nil {
-		return emptyTree
+func (s *Set) tree(t ResourceType, p PatternType) radix.Tree[rules] {
+	if s == nil || t < Topic || t > User || p < Literal || p > Prefixed {
+		return radix.Tree[rules]{}
 	}
 	return s.trees[t][p]
 }
@@ -85,9 +83,9 @@ func (s *Set) replace(b Binding, rs rules, growth int) *Set {
 	}
 	tree := s.tree(b.Type, b.Pattern)
 	if len(rs) == 0 {
-		tree, _, _ = tree.Delete([]byte(b.Name))
+		tree = tree.Without([]byte(b.Name))
 	} else {
-		tree, _, _ = tree.Insert([]byte(b.Name), rs)
+		tree = tree.With([]byte(b.Name), rs)
 	}
 	next.trees[b.Type][b.Pattern] = tree
 	return next
@@ -120,7 +118,9 @@ func (s *Set) Find(f Filter) iter.Seq[Binding] {
 // each visits all resource patterns of a type.
 func (s *Set) each(t ResourceType, visit func(rules)) {
 	for p := Literal; p <= Prefixed; p++ {
-		s.tree(t, p).Root().Walk(func(_ []byte, rs rules) bool { visit(rs); return false })
+		for rs := range s.tree(t, p).Values() {
+			visit(rs)
+		}
 	}
 }
 
@@ -130,7 +130,7 @@ func (s *Set) covering(t ResourceType, name string, visit func(rules)) {
 	if rs, ok := literal.Get(key(name)); ok && name != Wildcard {
 		visit(rs)
 	}
-	s.tree(t, Prefixed).Root().WalkPath(key(name), func(_ []byte, rs rules) bool { visit(rs); return false })
+	s.tree(t, Prefixed).Prefixes(key(name), visit)
 	if rs, ok := literal.Get(key(Wildcard)); ok {
 		visit(rs)
 	}

@@ -1,0 +1,96 @@
+// Package radix is an immutable map with ordered keys, on hashicorp's radix tree.
+//
+// It exists for the compiler, which instantiates a generic type anew in every package that can reach
+// it through an import. The library's tree is large, and seven kinds of it in the metadata image
+// cost each of fifty packages more than a second. Here it is instantiated once, behind a field of
+// type any and functions that are not inlined.
+package radix
+
+import (
+	"iter"
+
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
+)
+
+// Tree maps keys to values. The zero Tree is empty. A changed tree shares memory with the original.
+type Tree[V any] struct{ t tree }
+
+// Len is the number of keys.
+func (t Tree[V]) Len() int { return t.t.len() }
+
+// Get returns the value of a key.
+func (t Tree[V]) Get(key []byte) (V, bool) {
+	v, ok := t.t.get(key).(V)
+	return v, ok
+}
+
+// With returns the tree with a key set. It keeps the key's bytes.
+func (t Tree[V]) With(key []byte, v V) Tree[V] { return Tree[V]{t.t.with(key, v)} }
+
+// WithAll is With for n entries, and copies each node only once.
+func (t Tree[V]) WithAll(n int, entry func(i int) ([]byte, V)) Tree[V] {
+	return Tree[V]{t.t.withAll(n, func(i int) ([]byte, any) { return entry(i) })}
+}
+
+// Without returns the tree without a key.
+func (t Tree[V]) Without(key []byte) Tree[V] { return Tree[V]{t.t.without(key)} }
+
+// Values yields the values in the order of their keys.
+func (t Tree[V]) Values() iter.Seq[V] {
+	return func(yield func(V) bool) {
+		t.t.walk(func(_ []byte, v any) bool { return !yield(v.(V)) })
+	}
+}
+
+// Prefixes visits the values of the keys with which key begins, the shortest first.
+func (t Tree[V]) Prefixes(key []byte, visit func(V)) {
+	t.t.walkPath(key, func(_ []byte, v any) bool { visit(v.(V)); return false })
+}
+
+type tree struct{ root any } // nil or a *iradix.Tree[any]
+
+var empty any = iradix.New[any]()
+
+// open is no method, because importers read the signatures of all methods.
+func open(t tree) *iradix.Tree[any] {
+	if t.root == nil {
+		t.root = empty
+	}
+	return t.root.(*iradix.Tree[any])
+}
+
+//go:noinline
+func (t tree) len() int { return open(t).Len() }
+
+//go:noinline
+func (t tree) get(key []byte) any {
+	v, _ := open(t).Get(key)
+	return v
+}
+
+//go:noinline
+func (t tree) with(key []byte, v any) tree {
+	next, _, _ := open(t).Insert(key, v)
+	return tree{next}
+}
+
+//go:noinline
+func (t tree) withAll(n int, entry func(i int) ([]byte, any)) tree {
+	txn := open(t).Txn()
+	for i := range n {
+		txn.Insert(entry(i))
+	}
+	return tree{txn.Commit()}
+}
+
+//go:noinline
+func (t tree) without(key []byte) tree {
+	next, _, _ := open(t).Delete(key)
+	return tree{next}
+}
+
+//go:noinline
+func (t tree) walk(stop func([]byte, any) bool) { open(t).Root().Walk(stop) }
+
+//go:noinline
+func (t tree) walkPath(key []byte, stop func([]byte, any) bool) { open(t).Root().WalkPath(key, stop) }
