@@ -72,6 +72,9 @@ func Admit(ctx context.Context) {
 	})
 }
 
+// Charge counts what answering the HTTP request of ctx takes, unless it has logged in. It may wait.
+func Charge(ctx context.Context, bytes int) error { return From(ctx).Receive(bytes / costHTTP.PerByte) }
+
 // endRequest forgets what the last request was charged. Only a login earns the seat a new clock.
 func (s *Seat) endRequest(stays bool) {
 	m := &s.lobby.mu

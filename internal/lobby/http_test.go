@@ -1,0 +1,82 @@
+package lobby
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// pipes is a listener in memory.
+type pipes struct {
+	net.Listener
+	conns chan net.Conn
+}
+
+func (p pipes) Close() error { close(p.conns); return nil }
+
+func (p pipes) Accept() (net.Conn, error) {
+	if nc, ok := <-p.conns; ok {
+		return nc, nil
+	}
+	return nil, net.ErrClosed
+}
+
+// serveHTTP returns a function that sends text on a new connection. /tail logs in, and has a line
+// after an hour.
+func serveHTTP(t *testing.T, l *Lobby) func(text string) *bufio.Reader {
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/tail" {
+			Admit(r.Context())
+			select {
+			case <-time.After(time.Hour):
+				fmt.Fprintln(w, "record")
+			case <-r.Context().Done():
+			}
+		}
+	})}
+	p := pipes{conns: make(chan net.Conn)}
+	guarded := l.Guard(server, p, false)
+	go func() { _ = server.Serve(guarded) }() // it ends with the test
+	t.Cleanup(func() { _ = server.Close(); time.Sleep(time.Second) })
+	return func(text string) *bufio.Reader {
+		client, served := net.Pipe()
+		p.conns <- served
+		go func() { _, _ = io.WriteString(client, text) }() // the server may close first
+		synctest.Wait()
+		return bufio.NewReader(client)
+	}
+}
+
+func TestHTTPConnectionsEndButAStreamStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Options{Seats: 10})
+		send, start := serveHTTP(t, l), time.Now()
+		tail := send("GET /tail HTTP/1.1\r\nHost: x\r\n\r\n")
+		for range 30 {
+			send("GET / HTTP/1.1\r\n")
+		}
+		_, _ = io.ReadAll(send("GET / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")) // only its end matters
+		if took := time.Since(start); took > 30*time.Second {
+			t.Errorf("a request without its body stayed %v", took)
+		}
+		for header, want := range map[int]string{32 << 10: "200", 64 << 10: "431"} {
+			status, _ := send("GET / HTTP/1.1\r\nHost: x\r\nA: " + strings.Repeat("a", header) + "\r\n\r\n").ReadString('\n')
+			if !strings.Contains(status, want) {
+				t.Errorf("a header of %d bytes: %q, want %s", header, status, want)
+			}
+		}
+		if all, _ := io.ReadAll(tail); !strings.HasSuffix(string(all), "record\n") {
+			t.Errorf("the stream ended with %q", all)
+		}
+		synctest.Wait()
+		if seats, bytes := l.Used(); seats != 0 || bytes != 0 || l.mu.admitted != (usage{}) {
+			t.Errorf("%d seats, %d bytes and %+v are left", seats, bytes, l.mu.admitted)
+		}
+	})
+}
