@@ -52,7 +52,7 @@ type failures struct {
 	unservable []controller.Partition // eligible, and so is another replica
 	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
 	damaged    []*Partition           // no longer eligible, with a leader to copy from
-	unopened   []*Partition           // the disk was full or stalled when the log was to be opened
+	unopened   []*Partition           // a transient error kept the log from being opened
 }
 
 func (s *Set) findFailures() (f failures) {
@@ -109,10 +109,10 @@ func eligible(m *metadata.Partition, id metadata.BrokerID) bool {
 	return slices.Contains(m.ISR, id) || slices.Contains(m.ELR, id)
 }
 
-// isTransient reports whether err comes from a disk that is full or stalled, which ends without a restart.
+// isTransient reports whether err ends without a restart: a disk that is full or stalled, or no free descriptor.
 func isTransient(err error) bool {
 	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError)) ||
-		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || files.IsOutOfDescriptors(err)
 }
 
 // isBroken reports whether the log is offline or damaged.

@@ -394,19 +394,23 @@ func TestMetricsOfTopics(t *testing.T) {
 	}
 }
 
-func TestLogThatMetAFullDiskIsOpenedLater(t *testing.T) {
+func TestLogThatMetAFullDiskIsOpenedLater(t *testing.T) { openedLater(t, syscall.ENOSPC) }
+
+func TestLogThatGotNoDescriptorIsOpenedLater(t *testing.T) { openedLater(t, syscall.EMFILE) }
+
+func openedLater(t *testing.T, lack error) {
 	fs := vfs.NewFaulty(vfs.NewMem(1))
 	s := newSite(t, fs)
 	s.register()
 	fs.SetHook(func(op vfs.Op) *vfs.Fault {
 		if op.Kind == vfs.Mkdir {
-			return &vfs.Fault{Err: syscall.ENOSPC}
+			return &vfs.Fault{Err: lack}
 		}
 		return nil
 	})
 	s.apply(metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
 	s.reopen(t.Context(), s.findFailures().unopened)
-	if n, cause := s.Offline(); n != 1 || !errors.Is(cause, syscall.ENOSPC) {
+	if n, cause := s.Offline(); n != 1 || !errors.Is(cause, lack) {
 		t.Fatalf("%d replicas are offline: %v", n, cause)
 	}
 	if f := s.findFailures(); len(f.unservable) > 0 {
@@ -417,6 +421,6 @@ func TestLogThatMetAFullDiskIsOpenedLater(t *testing.T) {
 	s.reopen(t.Context(), s.findFailures().unopened)
 	p, err := s.Get("t", 0)
 	if err != nil || !p.Confirmed() || !offline.Gone() {
-		t.Errorf("not served with room on the disk: %v", err)
+		t.Errorf("not served afterwards: %v", err)
 	}
 }
