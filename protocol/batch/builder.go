@@ -68,6 +68,26 @@ func (w *Builder) Append(r Record) error {
 }
 
 func (w *Builder) append(r *Record) error {
+	size := fieldSize(r.Key) + fieldSize(r.Value) + varintSize(int64(len(r.Headers)))
+	for _, h := range r.Headers {
+		size += varintSize(int64(len(h.Key))) + len(h.Key) + fieldSize(h.Value)
+	}
+	if err := w.begin(r, size); err != nil {
+		return err
+	}
+	w.field(r.Key, r.Key == nil)
+	w.field(r.Value, r.Value == nil)
+	w.scratch = appendVarint(w.scratch, int64(len(r.Headers)))
+	for _, h := range r.Headers {
+		w.field(h.Key, false)
+		w.field(h.Value, h.Value == nil)
+	}
+	w.flush()
+	return w.err
+}
+
+// begin counts a record and puts what stands before its key into scratch. rest is the bytes from the key on.
+func (w *Builder) begin(r *Record, rest int) error {
 	delta, err := w.delta(r)
 	if err != nil {
 		return err
@@ -79,25 +99,13 @@ func (w *Builder) append(r *Record) error {
 	w.count, w.lastDelta = w.count+1, delta
 
 	ts := r.Timestamp - w.baseTimestamp
-	size := 1 + varintSize(ts) + varintSize(int64(delta)) + fieldSize(r.Key) + fieldSize(r.Value) +
-		varintSize(int64(len(r.Headers)))
-	for _, h := range r.Headers {
-		size += varintSize(int64(len(h.Key))) + len(h.Key) + fieldSize(h.Value)
-	}
+	size := 1 + varintSize(ts) + varintSize(int64(delta)) + rest
 	if size > math.MaxInt32 {
 		return &TooLargeError{Size: size, Max: sizeLimitOr(w.o.MaxBytes)}
 	}
 	w.scratch = append(appendVarint(w.scratch[:0], int64(size)), 0)
 	w.scratch = appendVarint(appendVarint(w.scratch, ts), int64(delta))
-	w.field(r.Key, r.Key == nil)
-	w.field(r.Value, r.Value == nil)
-	w.scratch = appendVarint(w.scratch, int64(len(r.Headers)))
-	for _, h := range r.Headers {
-		w.field(h.Key, false)
-		w.field(h.Value, h.Value == nil)
-	}
-	w.flush()
-	return w.err
+	return nil
 }
 
 // delta is the offset of r relative to the batch.

@@ -61,15 +61,20 @@ func (w *Builder) appendKept(b Batch, k Kept) error {
 	if err := r.Reset(b); err != nil {
 		return err
 	}
-	for i := 0; r.Next(); i++ {
-		if !k.Keep(i) {
-			continue
+	for i := 0; ; i++ {
+		var err error
+		switch size, ok := r.nextSize(); {
+		case !ok:
+			return r.Err()
+		case size > WholeRecordBytes:
+			err = w.copyLarge(r, size, k.Keep(i))
+		case r.whole(size) && k.Keep(i):
+			err = w.Append(*r.Record())
 		}
-		if err := w.Append(*r.Record()); err != nil {
+		if err != nil {
 			return err
 		}
 	}
-	return r.Err()
 }
 
 // WithoutRecords returns b's header alone. It preserves the offsets and the producer's last sequence after compaction has removed

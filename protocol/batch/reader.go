@@ -28,6 +28,9 @@ type Reader struct {
 	maxRecord int  // of a record that spans chunks; 0: no limit
 	noHeaders bool // headers are checked, but not returned
 
+	cut    bool   // see NextWithin
+	cutSum uint32 // of the value that was cut
+
 	left          int32 // records to come
 	baseOffset    int64
 	baseTimestamp int64
@@ -56,18 +59,27 @@ func (r *Reader) Reset(b Batch) error {
 
 // Next goes to the next record; false at the end and on an error, which Err tells.
 func (r *Reader) Next() bool {
+	size, ok := r.nextSize()
+	return ok && r.whole(size)
+}
+
+// nextSize reads the length of the next record.
+func (r *Reader) nextSize() (int, bool) {
 	if r.err != nil || r.left <= 0 {
-		return false
+		return 0, false
 	}
 	r.left--
 	size, err := r.s.varint32()
 	if err == nil && size < 0 {
 		err = &InvalidError{Reason: badSize}
 	}
-	var body []byte
-	if err == nil {
-		body, err = r.s.take(int(size))
-	}
+	r.err, r.cut = err, false
+	return int(size), err == nil
+}
+
+// whole reads the record behind its length.
+func (r *Reader) whole(size int) bool {
+	body, err := r.s.take(size)
 	if err == nil {
 		err = r.parse(body)
 	}

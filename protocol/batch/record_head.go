@@ -168,6 +168,12 @@ func (s *stream) headAcross() (head, error) {
 	h := head{timestampDelta: f.varint64(), offsetDelta: f.varint32()}
 	h.nullKey = f.field(-1) < 0
 	f.field(-1)
+	f.skipHeaders()
+	return h, f.err
+}
+
+// skipHeaders reads the rest of the record.
+func (f *fields) skipHeaders() {
 	count := f.varint32()
 	if count < 0 || int(count) > f.left/2 {
 		f.fail(badHeaders)
@@ -179,7 +185,6 @@ func (s *stream) headAcross() (head, error) {
 	if f.left != 0 {
 		f.fail(badSize)
 	}
-	return h, f.err
 }
 
 // fields reads the fields of one record from a stream. It keeps the first error, after which its results are meaningless.

@@ -111,7 +111,7 @@ func (p *compactionPass) addKeys(b batch.Batch) error {
 	if err := r.Reset(b); err != nil {
 		return err
 	}
-	for r.Next() {
+	for r.NextWithin(batch.WholeRecordBytes) {
 		rec := r.Record()
 		if rec.Offset < p.c.dirty || rec.Key == nil {
 			continue
@@ -344,7 +344,7 @@ func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstone
 		return nil, false, err
 	}
 	keep = make(recordSet, (max(0, b.RecordCount())+63)/64)
-	for i := 0; r.Next(); i++ {
+	for i := 0; r.NextWithin(batch.WholeRecordBytes); i++ {
 		rec := r.Record()
 		if b.Control() {
 			keep.set(i)

@@ -3,7 +3,6 @@ package commitlog
 import (
 	"context"
 	"errors"
-	"hash/crc32"
 	"io"
 
 	"github.com/karstlog/karst/internal/vfs"
@@ -177,7 +176,7 @@ func addToTable(keys *keyMap, b batch.Batch, p TablePart) error {
 	if err := r.Reset(b); err != nil {
 		return err
 	}
-	for r.Next() {
+	for r.NextWithin(batch.WholeRecordBytes) {
 		rec := r.Record()
 		if rec.Key == nil || rec.Offset < p.From || rec.Offset >= p.To {
 			continue
@@ -188,7 +187,7 @@ func addToTable(keys *keyMap, b batch.Batch, p TablePart) error {
 		}
 		value := int64(deletedKey)
 		if rec.Value != nil {
-			value = 1 + (rec.Offset^int64(crc32.Checksum(rec.Value, castagnoli))<<29)&(1<<61-1)
+			value = 1 + (rec.Offset^int64(r.ValueSum())<<29)&(1<<61-1)
 		}
 		if !keys.putHash(h, value) {
 			return errMapFull

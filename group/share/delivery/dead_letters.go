@@ -129,15 +129,17 @@ func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
 // addBatch adds the letters for offsets of one batch. Those of a batch that cannot be unpacked have no copy.
 func (l *letters) addBatch(ctx context.Context, reader *batch.Reader, b batch.Batch, due []share.Batch) error {
 	damage := reader.Reset(b)
-	more := damage == nil && reader.Next()
+	more := damage == nil && reader.NextWithin(l.maxBytes)
 	for _, d := range due {
 		for offset := d.First; offset <= d.Last; offset++ {
 			for more && reader.Record().Offset < offset {
-				more = reader.Next()
+				more = reader.NextWithin(l.maxBytes)
 			}
 			original := &batch.Record{Offset: offset}
 			if more && reader.Record().Offset == offset {
-				original = reader.Record()
+				if !reader.Cut() { // else it is too large for a copy
+					original = reader.Record()
+				}
 			} else if damage == nil && reader.Err() == nil {
 				continue // removed by compaction
 			}

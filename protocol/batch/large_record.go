@@ -1,0 +1,90 @@
+package batch
+
+import "hash/crc32"
+
+// A compressed batch of a few kilobytes can hold a record of 2 GiB. Work that the broker does by
+// itself therefore lets a large record pass in chunks, and keeps only its key.
+
+// WholeRecordBytes is the size up to which it is not worth doing that.
+const WholeRecordBytes = 1 << 20
+
+// NextWithin is Next, but a record above limit bytes is cut: it has no headers, and its value is
+// empty unless it is null.
+func (r *Reader) NextWithin(limit int) bool {
+	size, ok := r.nextSize()
+	if !ok || size <= limit {
+		return ok && r.whole(size)
+	}
+	f := r.openLarge(size)
+	if n := f.varint32(); n >= 0 {
+		r.rec.Key = []byte{}
+		f.pass(int(n), func(p []byte) { r.rec.Key = append(r.rec.Key, p...) })
+	}
+	if n := f.varint32(); n >= 0 {
+		r.rec.Value = []byte{}
+		f.pass(int(n), func(p []byte) { r.cutSum = crc32.Update(r.cutSum, castagnoli, p) })
+	}
+	f.skipHeaders()
+	r.err = f.err
+	return r.err == nil
+}
+
+// Cut reports whether NextWithin has cut the current record.
+func (r *Reader) Cut() bool { return r.cut }
+
+// ValueSum is the CRC-32C of the current record's value, also if that was cut.
+func (r *Reader) ValueSum() uint32 {
+	if r.cut {
+		return r.cutSum
+	}
+	return crc32.Checksum(r.rec.Value, castagnoli)
+}
+
+// openLarge reads a record's offset and timestamp, and returns its fields from the key on.
+func (r *Reader) openLarge(size int) *fields {
+	f := &fields{s: &r.s, left: size}
+	f.skip(1) // attributes, none defined
+	r.rec = Record{Timestamp: r.baseTimestamp + f.varint64()}
+	r.rec.Offset = r.baseOffset + int64(f.varint32())
+	if r.logAppendTime {
+		r.rec.Timestamp = r.appendTime
+	}
+	r.cut, r.cutSum = true, 0
+	return f
+}
+
+// pass shows the next n bytes to visit, a chunk at a time.
+func (f *fields) pass(n int, visit func([]byte)) {
+	if n > f.left {
+		f.fail(badLength)
+	}
+	for n > 0 && f.err == nil {
+		if f.err = f.s.need(); f.err == nil {
+			part := min(n, len(f.s.buf))
+			visit(f.s.buf[:part])
+			f.s.buf, f.left, n = f.s.buf[part:], f.left-part, n-part
+		}
+	}
+}
+
+// copyLarge adds the record of size bytes at which r stands, or skips it.
+func (w *Builder) copyLarge(r *Reader, size int, keep bool) error {
+	f := r.openLarge(size)
+	if !keep || f.err != nil {
+		f.skip(f.left)
+		return f.err
+	}
+	if err := w.begin(&r.rec, f.left); err != nil {
+		return err
+	}
+	w.flush()
+	f.pass(f.left, func(p []byte) {
+		if w.err == nil {
+			w.err = w.pack.write(p)
+		}
+	})
+	if f.err != nil {
+		return f.err
+	}
+	return w.err
+}
