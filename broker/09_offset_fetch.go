@@ -34,13 +34,39 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 		return
 	}
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, 0, len(req.Groups))
+	var whole repeats[string]
+	f := offsetFetch{call: c, image: im, again: new(repeats[groupOffset])}
 	for i := range req.Groups {
-		if !checkNameLengths(c, req.Groups[i].Group) {
+		q := &req.Groups[i]
+		if !checkNameLengths(c, q.Group) {
 			return
 		}
-		resp.Groups = append(resp.Groups, h.fetchGroup(c, im, req, &req.Groups[i]))
+		if q.Topics == nil && whole.omit(q.Group) {
+			continue
+		}
+		g := h.fetchGroup(f, req, q)
+		resp.Groups = append(resp.Groups, g)
+		if q.Topics == nil {
+			whole.answered(offsetRows(&g))
+		}
 	}
 	c.Reply(resp)
+}
+
+// groupOffset names a committed offset.
+type groupOffset struct {
+	id string
+	group.TopicPartition
+}
+
+func offsetRows(g *kmsg.OffsetFetchResponseGroup) (rows, bytes int) {
+	for _, t := range g.Topics {
+		rows, bytes = rows+len(t.Partitions), bytes+len(t.Topic)
+		for _, p := range t.Partitions {
+			bytes += len(text(p.Metadata))
+		}
+	}
+	return rows, bytes
 }
 
 // fetchOne serves the single-group versions by converting from the multi-group form.
@@ -52,7 +78,7 @@ func (h *groupAPI) fetchOne(c *protocol.Call, im *metadata.Image, req *kmsg.Offs
 	for i, t := range req.Topics {
 		q.Topics[i] = kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions}
 	}
-	g := h.fetchGroup(c, im, req, &q)
+	g := h.fetchGroup(offsetFetch{call: c, image: im, again: new(repeats[groupOffset])}, req, &q)
 	resp.ErrorCode = g.ErrorCode
 	for _, t := range g.Topics {
 		out := kmsg.OffsetFetchResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.OffsetFetchResponseTopicPartition, len(t.Partitions))}
@@ -66,12 +92,12 @@ func (h *groupAPI) fetchOne(c *protocol.Call, im *metadata.Image, req *kmsg.Offs
 }
 
 // fetchGroup answers for one group. Versions 0 and 1 have no group-level error, so each partition carries it.
-func (h *groupAPI) fetchGroup(c *protocol.Call, im *metadata.Image, req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup,
+func (h *groupAPI) fetchGroup(f offsetFetch, req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup,
 ) kmsg.OffsetFetchResponseGroup {
-	version := req.Version
+	c, version := f.call, req.Version
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = q.Group
-	f := &offsetFetch{call: c, guard: h.guard, image: im, version: version, out: &out}
+	f.guard, f.version, f.out = h.guard, version, &out
 	var fenced error
 	err := h.view(c, q.Group, func(g *group.Group) {
 		if version >= 9 {
@@ -114,7 +140,8 @@ type offsetFetch struct {
 	image   *metadata.Image
 	version int16
 	out     *kmsg.OffsetFetchResponseGroup
-	failed  int16 // the code of every partition
+	again   *repeats[groupOffset] // of the whole request
+	failed  int16                 // the code of every partition
 	// unstable reports whether a partition has a pending transactional commit. It is nil if the client does not require
 	// stable offsets.
 	unstable func(topic string, partition int32) bool
@@ -175,19 +202,28 @@ func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(st
 	if failed == codeNone {
 		failed = codeOf(f.guard.check(f.call, acl.Describe, acl.Topic, t.Topic))
 	}
-	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, len(q.Partitions))
-	for i, p := range q.Partitions {
-		t.Partitions[i] = f.partition(p, nil)
-		t.Partitions[i].ErrorCode = failed
-		if failed != codeNone {
-			continue
+	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, len(q.Partitions))
+	for _, p := range q.Partitions {
+		a := f.partition(p, nil)
+		if a.ErrorCode = failed; failed == codeNone {
+			a = f.stable(t.Topic, p, nil)
+			if o, ok := offset(t.Topic, p); ok && coordinator.Current(now, &o) {
+				if o.Metadata != "" && f.repeatsTooMuch(t.Topic, p, o.Metadata) {
+					continue
+				}
+				a = f.stable(t.Topic, p, &o)
+			}
 		}
-		t.Partitions[i] = f.stable(t.Topic, p, nil)
-		if o, ok := offset(t.Topic, p); ok && coordinator.Current(now, &o) {
-			t.Partitions[i] = f.stable(t.Topic, p, &o)
-		}
+		t.Partitions = append(t.Partitions, a)
 	}
 	f.out.Topics = append(f.out.Topics, t)
+}
+
+// repeatsTooMuch reports whether to leave out an offset whose metadata the response has already.
+func (f *offsetFetch) repeatsTooMuch(topic string, partition int32, metadata string) bool {
+	omit := f.again.omit(groupOffset{f.out.Group, group.TopicPartition{Topic: topic, Partition: partition}})
+	f.again.answered(0, len(metadata))
+	return omit
 }
 
 // stable returns the result for a partition, which is an error while its offset is unstable.

@@ -20,7 +20,11 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 	}
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, 0, len(req.Groups))
+	var again repeats[string]
 	for _, id := range req.Groups {
+		if again.omit(id) {
+			continue
+		}
 		g := kmsg.NewDescribeGroupsResponseGroup()
 		g.Group, g.AuthorizedOperations = id, h.guard.operations(c, req.IncludeAuthorizedOperations, acl.Group, id)
 		d := group.Description{State: group.Dead}
@@ -42,8 +46,11 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 			continue
 		}
 		g.State, g.ProtocolType, g.Protocol = d.State.String(), d.ProtocolType, d.Protocol
+		again.answered(0, len(g.ProtocolType)+len(g.Protocol))
 		for i := range d.Members {
-			g.Members = append(g.Members, describedMember(&d.Members[i]))
+			m := &d.Members[i]
+			g.Members = append(g.Members, describedMember(m))
+			again.answered(0, len(m.MemberID)+len(m.InstanceID)+len(m.ClientID)+len(m.Metadata)+len(m.Assignment))
 		}
 		resp.Groups = append(resp.Groups, g)
 	}

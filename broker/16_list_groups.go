@@ -17,9 +17,10 @@ import (
 // v5 types (KIP-848); filters do not mind case
 func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	resp := kmsg.NewPtrListGroupsResponse()
+	wantsState, wantsType := groupFilter(req.StatesFilter), groupFilter(req.TypesFilter)
 	err := h.groups.Each(func(g *group.Group) {
 		state, typ := g.State().String(), g.Type().String()
-		if !matchesFilter(req.StatesFilter, state) || !matchesFilter(req.TypesFilter, typ) {
+		if !wantsState(state) || !wantsType(typ) {
 			return
 		}
 		out := kmsg.NewListGroupsResponseGroup()
@@ -35,7 +36,11 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	c.Reply(resp)
 }
 
-// matchesFilter reports whether a value passes a filter. An empty filter passes everything.
-func matchesFilter(filter []string, value string) bool {
-	return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
+// groupFilter ignores case, and an empty one matches all. Its cost for a group does not grow with its length.
+func groupFilter(names []string) func(value string) bool {
+	wanted := map[string]bool{}
+	for _, name := range names {
+		wanted[strings.ToLower(name)] = true
+	}
+	return func(value string) bool { return len(wanted) == 0 || wanted[strings.ToLower(value)] }
 }

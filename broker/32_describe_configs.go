@@ -20,17 +20,29 @@ import (
 // DescribeConfigs, key 32, versions 0-4.
 // v1 source and synonyms (KIP-226) · v3 type and documentation (KIP-569)
 func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRequest) {
-	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+	resp := &configRows{DescribeConfigsResponse: &kmsg.DescribeConfigsResponse{Version: req.Version}}
+	var again repeats[metadata.Resource]
 	for _, r := range req.Resources {
+		resource := resourceOf(r.ResourceType, r.ResourceName)
+		if again.omit(resource) {
+			continue
+		}
 		out := kmsg.NewDescribeConfigsResponseResource()
 		out.ResourceType, out.ResourceName = r.ResourceType, r.ResourceName
-		kind, name := configOwner(resourceOf(r.ResourceType, r.ResourceName))
+		kind, name := configOwner(resource)
 		err := a.guard.check(c, acl.DescribeConfigs, kind, name)
+		defaults := onlyDefaults(a.admin.Image(), resource)
+		if err == nil && defaults && resp.defaults >= maxDefaultsBytes {
+			err = errManyDefaults
+		}
 		if err == nil {
 			out.Configs, err = a.configs(&r, req)
 		}
 		out.ErrorCode, out.ErrorMessage = codeOf(err), message(err)
-		resp.Resources = append(resp.Resources, out)
+		size := resp.add(out)
+		if again.answered(0, size); defaults {
+			resp.defaults += size
+		}
 	}
 	c.Reply(resp)
 }

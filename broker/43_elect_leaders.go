@@ -2,7 +2,6 @@ package broker
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -47,8 +46,12 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 		elections = a.admin.ElectLeaders(ctx, of, req.ElectionType == electUnclean)
 		a.awaitApplied(ctx)
 	}
+	at := map[string]int{}
 	for _, e := range elections {
-		t := electedTopic(resp, e.Topic)
+		if _, ok := at[e.Topic]; !ok {
+			at[e.Topic], resp.Topics = len(resp.Topics), append(resp.Topics, kmsg.ElectLeadersResponseTopic{Topic: e.Topic})
+		}
+		t := &resp.Topics[at[e.Topic]]
 		rp := kmsg.NewElectLeadersResponseTopicPartition()
 		rp.Partition, rp.ErrorCode, rp.ErrorMessage = e.Partition.Partition, codeOf(e.Err), message(e.Err)
 		t.Partitions = append(t.Partitions, rp)
@@ -62,16 +65,4 @@ func partitionList(of []controller.Partition) string {
 		return "all partitions"
 	}
 	return fmt.Sprintf("%d partitions: %v", len(of), of[:min(len(of), 10)])
-}
-
-// electedTopic finds or adds the answer for a topic.
-func electedTopic(resp *kmsg.ElectLeadersResponse, name string) *kmsg.ElectLeadersResponseTopic {
-	i := slices.IndexFunc(resp.Topics, func(t kmsg.ElectLeadersResponseTopic) bool { return t.Topic == name })
-	if i < 0 {
-		i = len(resp.Topics)
-		t := kmsg.NewElectLeadersResponseTopic()
-		t.Topic = name
-		resp.Topics = append(resp.Topics, t)
-	}
-	return &resp.Topics[i]
 }

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/controller"
@@ -19,16 +21,16 @@ func (a *adminAPI) listReassignments(c *protocol.Call, req *kmsg.ListPartitionRe
 		return
 	}
 	im := a.set.Image()
-	add := func(t *metadata.Topic, wanted func(int32) bool) {
+	add := func(t *metadata.Topic, wanted []int32) {
 		rt := kmsg.NewListPartitionReassignmentsResponseTopic()
 		rt.Topic = t.Name
-		for i := range t.Partitions {
-			p := &t.Partitions[i]
-			if !controller.Reassigning(p) || !wanted(int32(i)) {
+		for _, i := range wanted {
+			if i < 0 || int(i) >= len(t.Partitions) || !controller.Reassigning(&t.Partitions[i]) {
 				continue
 			}
+			p := &t.Partitions[i]
 			rp := kmsg.NewListPartitionReassignmentsResponseTopicPartition()
-			rp.Partition = int32(i)
+			rp.Partition = i
 			rp.Replicas, rp.AddingReplicas, rp.RemovingReplicas = ids(p.Replicas), ids(p.Adding), ids(p.Removing)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
@@ -38,16 +40,16 @@ func (a *adminAPI) listReassignments(c *protocol.Call, req *kmsg.ListPartitionRe
 	}
 	if req.Topics == nil {
 		for t := range im.Topics() {
-			add(t, func(int32) bool { return true })
+			all := make([]int32, len(t.Partitions))
+			for i := range all {
+				all[i] = int32(i)
+			}
+			add(t, all)
 		}
 	}
 	for _, r := range req.Topics {
-		wanted := make(map[int32]bool, len(r.Partitions))
-		for _, p := range r.Partitions {
-			wanted[p] = true
-		}
 		if t, ok := im.Topic(r.Topic); ok {
-			add(t, func(i int32) bool { return wanted[i] })
+			add(t, slices.Compact(slices.Sorted(slices.Values(r.Partitions))))
 		}
 	}
 	c.Reply(resp)

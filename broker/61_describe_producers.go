@@ -13,13 +13,19 @@ import (
 // DescribeProducers, key 61, version 0 (KIP-664): the producers that a partition's leader remembers.
 func (h *offsetsAPI) describeProducers(c *protocol.Call, r *kmsg.DescribeProducersRequest) {
 	resp := kmsg.NewPtrDescribeProducersResponse()
+	var again repeats[fetchKey]
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		out := kmsg.NewDescribeProducersResponseTopic()
 		out.Topic = t.Topic
 		denied := h.guard.check(c, acl.Read, acl.Topic, t.Topic)
 		for _, partition := range t.Partitions {
-			out.Partitions = append(out.Partitions, h.producers(t.Topic, partition, denied))
+			if again.omit(fetchKey{name: t.Topic, partition: partition}) {
+				continue
+			}
+			p := h.producers(t.Topic, partition, denied)
+			out.Partitions = append(out.Partitions, p)
+			again.answered(len(p.ActiveProducers), 0)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}

@@ -15,7 +15,11 @@ func (h *txnAPI) describeTransactions(c *protocol.Call, req *kmsg.DescribeTransa
 	ctx, cancel := txnContext(c)
 	defer cancel()
 	im, unavailable := h.txns.Current(ctx)
+	var again repeats[string]
 	for _, id := range req.TransactionalIDs {
+		if again.omit(id) {
+			continue
+		}
 		out := kmsg.NewDescribeTransactionsResponseTransactionState()
 		out.TransactionalID, out.ProducerID, out.ProducerEpoch, out.StartTimestamp = id, -1, -1, -1
 		switch denied := h.guard.check(c, acl.Describe, acl.TransactionalID, id); {
@@ -27,6 +31,9 @@ func (h *txnAPI) describeTransactions(c *protocol.Call, req *kmsg.DescribeTransa
 			out.ErrorCode = codeOf(unavailable)
 		default:
 			describeTxn(im, &out, h.guard.filter(c, acl.Describe, acl.Topic))
+			if t, ok := im.Txn(id); ok {
+				again.answered(len(t.Partitions), 0)
+			}
 		}
 		resp.TransactionStates = append(resp.TransactionStates, out)
 	}

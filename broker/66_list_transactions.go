@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -36,7 +37,7 @@ func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRe
 		return
 	}
 	for t := range im.Txns() {
-		if !f.matches(t) || !h.guard.allows(c, acl.Describe, acl.TransactionalID, t.ID) {
+		if !h.guard.allows(c, acl.Describe, acl.TransactionalID, t.ID) || !f.matches(t) {
 			continue
 		}
 		out := kmsg.NewListTransactionsResponseTransactionState()
@@ -49,7 +50,7 @@ func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRe
 // txnFilter selects the transactional ids to list.
 type txnFilter struct {
 	states    []string
-	producers []int64
+	producers []int64       // sorted
 	open      time.Duration // minimum time open; negative: no filter
 	now       time.Time
 	pattern   *regexp.Regexp // of the whole id
@@ -58,7 +59,7 @@ type txnFilter struct {
 }
 
 func newTxnFilter(req *kmsg.ListTransactionsRequest, now time.Time) (*txnFilter, error) {
-	f := &txnFilter{producers: req.ProducerIDFilters, open: -1, now: now, unknown: []string{}}
+	f := &txnFilter{producers: slices.Sorted(slices.Values(req.ProducerIDFilters)), open: -1, now: now, unknown: []string{}}
 	if req.Version >= 1 && req.DurationFilterMillis >= 0 {
 		f.open = time.Duration(min(req.DurationFilterMillis, maxRetentionMillis)) * time.Millisecond
 	}
@@ -69,10 +70,11 @@ func newTxnFilter(req *kmsg.ListTransactionsRequest, now time.Time) (*txnFilter,
 			f.unknown = append(f.unknown, s)
 		}
 	}
+	f.states = slices.Compact(slices.Sorted(slices.Values(f.states)))
 	f.none = len(req.StateFilters) > 0 && len(f.states) == 0
 	if req.Version >= 2 && text(req.TransactionalIDPattern) != "" {
 		var err error
-		if f.pattern, err = regexp.Compile("^(?:" + *req.TransactionalIDPattern + ")$"); err != nil {
+		if f.pattern, err = pattern.Compile("^(?:" + *req.TransactionalIDPattern + ")$"); err != nil {
 			return nil, err
 		}
 	}
@@ -87,12 +89,13 @@ func allTxnStates() []metadata.TxnState {
 }
 
 func (f *txnFilter) matches(t *metadata.Txn) bool {
+	_, named := slices.BinarySearch(f.producers, t.ProducerID)
 	switch {
 	case f.none:
 		return false
 	case len(f.states) > 0 && !slices.Contains(f.states, t.State.String()):
 		return false
-	case len(f.producers) > 0 && !slices.Contains(f.producers, t.ProducerID):
+	case len(f.producers) > 0 && !named:
 		return false
 	case f.pattern != nil && !f.pattern.MatchString(t.ID):
 		return false

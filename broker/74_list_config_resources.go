@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -43,10 +42,12 @@ func (a *adminAPI) listConfigResources(c *protocol.Call, req *kmsg.ListConfigRes
 		r.Type, r.Name = kind, name
 		resp.ConfigResources = append(resp.ConfigResources, r)
 	}
-	for i, kind := range types {
-		if slices.Contains(types[:i], kind) {
+	seen := map[int8]bool{}
+	for _, kind := range types {
+		if seen[kind] {
 			continue
 		}
+		seen[kind] = true
 		switch kind {
 		case resourceTopic:
 			for t := range im.Topics() {

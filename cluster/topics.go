@@ -74,13 +74,21 @@ func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *in
 	if err != nil {
 		return metadata.CreateTopic{}, err
 	}
+	var unplaced int64
+	if t.Partitions == controller.Default && len(t.Assignment) == 0 {
+		t.Partitions = v.Defaults.NumPartitions
+	}
+	if asked := int64(t.Partitions); asked > *budget && asked <= controller.MaxPartitionsPerRequest {
+		t.Partitions, unplaced = 1, asked-1 // it is only checked
+	}
 	cmd, err := v.CreateTopic(t, draw)
 	if err != nil {
 		return cmd, err
 	}
-	if *budget -= int64(len(cmd.Partitions)); *budget < 0 {
+	requested := int64(len(cmd.Partitions)) + unplaced
+	if *budget -= requested; *budget < 0 {
 		*budget = 0
-		return cmd, &controller.TooManyPartitionsError{Requested: int64(len(cmd.Partitions)), Max: controller.MaxPartitionsPerRequest}
+		return cmd, &controller.TooManyPartitionsError{Requested: requested, Max: controller.MaxPartitionsPerRequest}
 	}
 	return cmd, nil
 }
@@ -138,6 +146,11 @@ func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartition
 	}
 	left := *budget
 	return a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+		if topic, ok := v.Image.Topic(t.Name); ok && t.Assignment == nil { // before they are placed
+			if added := int64(t.Count) - int64(len(topic.Partitions)); added > left {
+				return nil, &controller.TooManyPartitionsError{Requested: added, Max: controller.MaxPartitionsPerRequest}
+			}
+		}
 		cmd, err := v.CreatePartitions(t, draw)
 		if err != nil {
 			return nil, err

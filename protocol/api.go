@@ -55,7 +55,8 @@ func RouteNew[R kmsg.Request](key, minVersion, maxVersion int16, newRequest func
 type entry struct {
 	API
 	name     string
-	flexible int16 // first version whose header has tags
+	shapes   []string // of its body, by version; nil: not known
+	flexible int16    // first version whose header has tags
 	metrics  *apiMetrics
 }
 
@@ -73,6 +74,7 @@ func newTable(apis []API) (*table, error) {
 	t := &table{}
 	for _, a := range apis {
 		e := &entry{API: a, name: kmsg.NameForKey(a.Key), flexible: firstFlexible(a)}
+		e.shapes = shapesOf(a.Key, a.Max)
 		if err := t.add(e); err != nil {
 			return nil, err
 		}

@@ -18,6 +18,8 @@ const (
 	// bigBodyBytes is the size from which bodies are decoded one at a time: arrays of two-byte elements become slices of
 	// structs and maps of tags, at worst some 100 times as large.
 	bigBodyBytes = 64 << 10
+	// lightBodyBytes is the size up to which the entries of a body are not counted.
+	lightBodyBytes = 1 << 10
 	// decodedFactor is how much larger than its body an ordinary request is once it is decoded.
 	decodedFactor = 4
 	// maxEntries is how many topics, and how many partitions, a Produce or Fetch request may name.
@@ -38,19 +40,31 @@ func (c *Call) decode(req kmsg.Request) error {
 	if limit := cmp.Or(c.api.MaxBodyBytes, maxBodyBytes); len(c.body) > limit {
 		return fmt.Errorf("%w: body of %d bytes", ErrMalformed, len(c.body))
 	}
-	if len(c.body) > bigBodyBytes {
+	entries, err := c.entries()
+	if err != nil {
+		return err
+	}
+	if len(c.body) > bigBodyBytes || entries > maxKept {
 		if err := c.conn.takeTurn(c); err != nil {
 			return err
 		}
 	}
 	body := append([]byte(nil), c.body...)
 	c.ReleaseBody()
-	c.Hold(decodedFactor * len(body))
+	c.Hold(max(decodedFactor*len(body), entryBytes*entries))
 	req.SetVersion(c.version)
 	if err := guarded(func() error { return req.ReadFrom(body) }); err != nil {
 		return fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
 	return nil
+}
+
+// entries weighs a client's request, unless it is too small to matter.
+func (c *Call) entries() (int, error) {
+	if len(c.body) <= lightBodyBytes || c.api.shapes == nil || c.conn.srv.opts.Internal {
+		return 0, nil
+	}
+	return weigh(c.api.shapes[c.version], c.version >= c.api.flexible, c.body)
 }
 
 // decodeHot reads Produce and Fetch. A client's request with very many entries is read again once it has the turn, because
@@ -90,7 +104,7 @@ type decoder struct {
 }
 
 // errManyEntries reports a list with more entries than the decoder was allowed.
-var errManyEntries = fmt.Errorf("%w: too many topics or partitions", ErrMalformed)
+var errManyEntries = fmt.Errorf("%w: too many topics, partitions or other entries", ErrMalformed)
 
 // count fails if a list would have more than d.entries, and otherwise returns more.
 func (d *decoder) count(have, more int) int {

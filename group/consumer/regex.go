@@ -3,13 +3,13 @@ package consumer
 import (
 	"fmt"
 	"regexp"
-	"regexp/syntax"
 	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/codec"
+	bounded "github.com/karstlog/karst/internal/pattern"
 )
 
 // Rights says which topics a member's regular expression may match.
@@ -38,26 +38,8 @@ func (p *pattern) stale(now group.Now, im *metadata.Image) bool {
 	return p.index == 0 || p.index != im.Index() && now.Mono-p.resolved >= pause
 }
 
-// maxRegexSize bounds an expression with its repetitions written out. Package regexp would let a few kilobytes compile to
-// more than 100 MB.
-const maxRegexSize = 100_000
-
-func expandedSize(re *syntax.Regexp) int {
-	size := 1
-	if re.Op == syntax.OpLiteral {
-		size = len(re.Rune)
-	}
-	for _, sub := range re.Sub {
-		size += max(1, re.Min, re.Max) * expandedSize(sub)
-	}
-	return size
-}
-
 func compile(regex string) (*regexp.Regexp, error) {
-	if tree, err := syntax.Parse(regex, syntax.Perl); err == nil && expandedSize(tree) > maxRegexSize {
-		return nil, fmt.Errorf("%w: its repetitions expand to more than %d terms; use + or * for {n,m}", group.ErrInvalidRegex, maxRegexSize)
-	}
-	re, err := regexp.Compile(regex)
+	re, err := bounded.Compile(regex)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", group.ErrInvalidRegex, err)
 	}

@@ -62,7 +62,8 @@ func (r rule) allows(pkg string) bool {
 		return true
 	}
 	switch pkg { // every package may use the small internal ones
-	case "internal/uuid", "internal/vfs", "internal/properties", "internal/tick", "internal/memory", "internal/lobby":
+	case "internal/uuid", "internal/vfs", "internal/properties", "internal/tick", "internal/memory", "internal/lobby",
+		"internal/pattern":
 		return true
 	}
 	return false

@@ -1,0 +1,64 @@
+package broker
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// maxDefaultsBytes bounds the answers about groups and subscriptions that have no settings. Any
+// name has those, so the cluster's size does not bound them. It is enough for 20,000 groups.
+const maxDefaultsBytes = 24 << 20
+
+var errManyDefaults = fmt.Errorf("%w: it names too many groups or subscriptions; use several requests", errInvalidRequest)
+
+// configRows is a DescribeConfigs response whose resources are encoded one by one. As structs they
+// take four times as much, and tools ask for all topics at once.
+type configRows struct {
+	*kmsg.DescribeConfigsResponse // without resources
+	rows                          [][]byte
+	scratch                       []byte
+	defaults                      int // bytes
+}
+
+// onlyDefaults reports whether a resource is answered although nothing is stored about it.
+func onlyDefaults(im *metadata.Image, r metadata.Resource) bool {
+	return (r.Type == metadata.ResourceGroup || r.Type == metadata.ResourceClientMetrics) && len(im.Configs(r)) == 0
+}
+
+// add encodes a resource and returns its size.
+func (r *configRows) add(resource kmsg.DescribeConfigsResponseResource) int {
+	one := kmsg.DescribeConfigsResponse{Version: r.Version, Resources: []kmsg.DescribeConfigsResponseResource{resource}}
+	r.scratch = one.AppendTo(r.scratch[:0])
+	row := r.scratch[4+4:] // after the throttle time and the count
+	if r.IsFlexible() {
+		row = r.scratch[4+1 : len(r.scratch)-1] // and before the tagged fields
+	}
+	r.rows = append(r.rows, append([]byte(nil), row...))
+	return len(row)
+}
+
+// AppendTo is part of kmsg.Response.
+func (r *configRows) AppendTo(b []byte) []byte {
+	size := 16
+	for _, row := range r.rows {
+		size += len(row)
+	}
+	b = append(b, make([]byte, size)...)[:len(b)]
+	b = binary.BigEndian.AppendUint32(b, uint32(r.ThrottleMillis))
+	if r.IsFlexible() {
+		b = binary.AppendUvarint(b, uint64(len(r.rows))+1)
+	} else {
+		b = binary.BigEndian.AppendUint32(b, uint32(len(r.rows)))
+	}
+	for _, row := range r.rows {
+		b = append(b, row...)
+	}
+	if r.IsFlexible() {
+		b = append(b, 0)
+	}
+	return b
+}

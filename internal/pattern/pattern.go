@@ -1,0 +1,42 @@
+// Package pattern compiles the regular expressions that clients send. Their length does not bound
+// what Go's compiler makes of them: a{1000} is a thousand instructions, and \pL five kilobytes.
+package pattern
+
+import (
+	"fmt"
+	"regexp"
+	"regexp/syntax"
+	"strings"
+)
+
+const (
+	// maxTerms holds a list of some thousand names.
+	maxTerms   = 100_000
+	maxClasses = 100
+)
+
+// Compile is regexp.Compile within those bounds.
+func Compile(expr string) (*regexp.Regexp, error) {
+	if len(expr) > 2*maxTerms {
+		return nil, fmt.Errorf("it is longer than %d bytes", 2*maxTerms)
+	}
+	if strings.Count(expr, `\p`)+strings.Count(expr, `\P`) > maxClasses {
+		return nil, fmt.Errorf("it has more than %d Unicode classes", maxClasses)
+	}
+	if tree, err := syntax.Parse(expr, syntax.Perl); err == nil && terms(tree) > maxTerms {
+		return nil, fmt.Errorf("its repetitions expand to more than %d terms; use + or * for {n,m}", maxTerms)
+	}
+	return regexp.Compile(expr)
+}
+
+// terms is about the number of instructions that re compiles to.
+func terms(re *syntax.Regexp) int {
+	size := 1
+	if re.Op == syntax.OpLiteral {
+		size = len(re.Rune)
+	}
+	for _, sub := range re.Sub {
+		size += max(1, re.Min, re.Max) * terms(sub)
+	}
+	return size
+}

@@ -1,0 +1,22 @@
+package pattern
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestCostOfAnExpressionIsBounded(t *testing.T) {
+	for _, c := range []struct{ name, expr, refusal string }{
+		{"ordinary", `orders-\pL+-[0-9]{1,3}`, ""},
+		{"a long list", strings.Repeat("payments.eu.settled|", 1000) + "x", ""},
+		{"repetitions", strings.Repeat("a{1000}", 101), "repetitions"},
+		{"classes", strings.Repeat(`\pL`, 101), "Unicode classes"},
+		{"length", strings.Repeat("(?:)", 50_001), "longer"},
+		{"syntax", "(", "missing closing"},
+	} {
+		_, err := Compile(c.expr)
+		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.refusal)
+		}
+	}
+}

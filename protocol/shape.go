@@ -1,0 +1,122 @@
+package protocol
+
+import (
+	_ "embed"
+	"fmt"
+	"strings"
+)
+
+// The size of a body does not bound what it costs: an entry of one byte becomes a struct of a
+// hundred, and a row of the response with a message. kmsg allocates a list before it reads it, and
+// has no limit but the bytes that are left. So a body is first walked along its shape, which
+// allocates nothing, and its entries are counted.
+//
+// In a shape, a digit is so many bytes, u a UUID, s a string, b bytes, t tagged fields, [ ] a list
+// and ( ) a struct that may be null. A test holds the table against kmsg.
+//
+//go:embed shapes.tsv
+var shapesTSV string
+
+const (
+	// maxWeight is how many entries a request may have: 100,000 topics with a partition and more.
+	maxWeight = 1 << 18
+	// entryBytes is what an entry costs once it is decoded and answered.
+	entryBytes = 128
+	// Keys and messages repeat a name for each entry below it. So those count once more for each
+	// nameStep bytes of the name.
+	nameStep = 64
+)
+
+// shapesOf returns the shapes of an API by version, or nil if the table lacks it.
+func shapesOf(key, maxVersion int16) (shapes []string) {
+	_, row, _ := strings.Cut(shapesTSV, fmt.Sprintf("\n%d\t", key))
+	row, _, _ = strings.Cut(row, "\n")
+	_, row, _ = strings.Cut(row, "\t")
+	for field := range strings.FieldsSeq(row) {
+		from, shape, _ := strings.Cut(field, ":")
+		shapes = shapes[:min(len(shapes), int(number(from)))]
+		for len(shapes) <= int(maxVersion) {
+			shapes = append(shapes, shape)
+		}
+	}
+	return shapes
+}
+
+// scale counts the entries of a body.
+type scale struct {
+	decoder
+	flexible bool
+}
+
+// weigh returns the entries of a body. Errors: ErrMalformed, also above maxWeight.
+func weigh(shape string, flexible bool, body []byte) (int, error) {
+	s := scale{decoder{b: body}, flexible}
+	s.walk(shape, 1)
+	return s.entries, s.err()
+}
+
+// walk reads one struct. Each entry of its lists counts weight times.
+func (s *scale) walk(shape string, weight int) {
+	named := false
+	for i := 0; i < len(shape) && !s.bad; i++ {
+		switch kind := shape[i]; kind {
+		case 's':
+			if name := s.string(s.flexible); !named {
+				named, weight = true, weight+len(name)/nameStep
+			}
+		case 'b':
+			s.bytes(s.flexible)
+		case 'u':
+			s.uuid()
+		case 't':
+			s.tags(func(uint32, decoder) { s.add(1, 1) })
+		case '[', '(':
+			end := closing(shape, i)
+			for n := s.elements(kind, weight); n > 0 && !s.bad; n-- {
+				s.walk(shape[i+1:end], weight)
+			}
+			i = end
+		default:
+			s.take(int(kind - '0'))
+		}
+	}
+}
+
+// elements reads and counts how often what stands in brackets follows.
+func (s *scale) elements(bracket byte, weight int) (n int) {
+	switch {
+	case bracket == '(':
+		if s.int8() != -1 {
+			n = 1
+		}
+	case s.flexible:
+		n = s.compactLen()
+	default:
+		n = int(s.int32())
+	}
+	s.add(max(n, 0), weight)
+	return n
+}
+
+func (s *scale) add(n, weight int) {
+	if n > (maxWeight-s.entries)/weight {
+		s.many = true
+		s.fail()
+		return
+	}
+	s.entries += n * weight
+}
+
+// closing returns where the bracket at open is closed.
+func closing(shape string, open int) int {
+	for i, depth := open, 0; ; i++ {
+		switch shape[i] {
+		case '[', '(':
+			depth++
+		case ']', ')':
+			if depth--; depth == 0 {
+				return i
+			}
+		}
+	}
+}

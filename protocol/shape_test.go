@@ -1,0 +1,89 @@
+package protocol
+
+import (
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// populate gives every list two elements, and every pointer and string a value.
+func populate(v reflect.Value) {
+	switch v.Kind() {
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if v.Field(i).CanSet() {
+				populate(v.Field(i))
+			}
+		}
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		populate(v.Elem())
+	case reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 2, 2))
+		populate(v.Index(0))
+		populate(v.Index(1))
+	case reflect.String:
+		v.SetString("name")
+	case reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
+		v.SetInt(0x55)
+	}
+}
+
+func TestShapesAreThoseOfKmsg(t *testing.T) {
+	for _, f := range Facts() {
+		if f.Intent == "refuse" || f.Key == keyProduce || f.Key == keyFetch {
+			continue
+		}
+		shapes := shapesOf(f.Key, f.Max)
+		if shapes == nil {
+			t.Errorf("shapes.tsv lacks %s", f.Name)
+		}
+		empty, full := kmsg.RequestForKey(f.Key), kmsg.RequestForKey(f.Key)
+		populate(reflect.ValueOf(full).Elem())
+		for version, shape := range shapes {
+			for _, req := range []kmsg.Request{empty, full} {
+				req.SetVersion(int16(version))
+				s := scale{decoder{b: req.AppendTo(nil)}, req.IsFlexible()}
+				if s.walk(shape, 1); s.err() != nil || len(s.b) > 0 {
+					t.Errorf("%s v%d is no %s: %v, %d bytes left", f.Name, version, shape, s.err(), len(s.b))
+				}
+			}
+		}
+	}
+}
+
+func TestEntriesOfARequestAreBounded(t *testing.T) {
+	producers := func(topic string, partitions int) kmsg.Request {
+		return &kmsg.DescribeProducersRequest{
+			Topics: []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: make([]int32, partitions)}},
+		}
+	}
+	for _, c := range []struct {
+		name string
+		req  kmsg.Request
+		want error
+	}{
+		{"many partitions", producers("orders", 200_000), nil},
+		{"the longest topic name", producers(strings.Repeat("x", 249), 50_000), nil},
+		{"a long name that each row repeats", producers(strings.Repeat("x", 20_000), 2_000), errManyEntries},
+		{"empty names", &kmsg.DescribeGroupsRequest{Version: 5, Groups: make([]string, maxWeight+1)}, errManyEntries},
+	} {
+		shape := shapesOf(c.req.Key(), c.req.MaxVersion())[c.req.GetVersion()]
+		if _, err := weigh(shape, c.req.IsFlexible(), c.req.AppendTo(nil)); !errors.Is(err, c.want) {
+			t.Errorf("%s: %v, want %v", c.name, err, c.want)
+		}
+	}
+}
+
+func TestRequestWithTooManyEntriesIsNotHandled(t *testing.T) {
+	_, addr := serve(t, ServerOptions{APIs: []API{Route(0, 5, func(c *Call, req *kmsg.DescribeGroupsRequest) {
+		t.Errorf("%d groups reached the handler", len(req.Groups))
+		c.Fail(ErrMalformed)
+	})}})
+	p := dial(t, addr)
+	p.send(request(1, &kmsg.DescribeGroupsRequest{Version: 5, Groups: make([]string, maxWeight+1)}))
+	p.closed()
+}
