@@ -1,8 +1,11 @@
 package broker
 
 import (
+	"cmp"
+	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -55,12 +58,36 @@ func (h *accountsAPI) issue(c *protocol.Call, t *delegation.Token, lifetime int6
 		return err
 	}
 	t.ID = id.String()
-	return h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) (err error) {
-		*t, err = h.tokens.Create(s.AllTokens(), *t, h.wall().UnixMilli(), lifetime)
+	err = h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) (err error) {
+		if err = h.checkNotRevoked(c, *t); err == nil {
+			*t, err = h.tokens.Create(s.AllTokens(), *t, h.wall().UnixMilli(), lifetime)
+		}
 		h.guard.changed(c, acl.DelegationToken, t.ID, "create a token for "+t.Owner, err == nil)
 		cmd.Put = []metadata.Record{metadata.DelegationToken(*t)}
 		return err
 	})
+	// A revocation that was committed just before the token has not seen it.
+	refusal := h.checkNotRevoked(c, *t)
+	if refusal != nil && t.IssuedMillis != 0 {
+		h.guard.changed(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), true)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout) // the connection is closing
+		defer cancel()
+		err = h.store.Alter(ctx, func(*metadata.Security) (metadata.AlterSecurity, error) {
+			return metadata.AlterSecurity{Delete: []metadata.Record{metadata.DelegationToken{ID: t.ID}}}, nil
+		})
+	}
+	return cmp.Or(refusal, err)
+}
+
+// checkNotRevoked refuses a token for a caller whose login has ended, or for another owner who was deleted.
+func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) error {
+	if err := c.Revoked(); err != nil {
+		return fmt.Errorf("%w: %w", errTokenDenied, err)
+	}
+	if im := h.store.Image(); t.Owner != t.Requester && im.DeletedAt(t.Owner) != 0 && !im.HasUser(t.Owner) {
+		return fmt.Errorf("%w: its owner was deleted", errTokenDenied)
+	}
+	return nil
 }
 
 // tokensAllowed is the precondition of all token requests. Kafka checks the login first; a broker with neither tokens nor

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"errors"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -37,6 +39,9 @@ func (h *accountsAPI) changeToken(c *protocol.Call, mac []byte, verb string,
 	}
 	return h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
 		t, err := h.tokens.Find(s.AllTokens(), mac, c.Identity().Principal)
+		if errors.Is(err, delegation.ErrNotRenewer) && h.endsAnyToken(c) {
+			err = nil
+		}
 		if err == nil {
 			err = fill(t, cmd)
 		}

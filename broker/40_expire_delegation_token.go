@@ -5,10 +5,12 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/delegation"
 )
 
 // ExpireDelegationToken, key 40, versions 0-2. A negative period deletes the token, even an expired one.
+// Unlike in Kafka, an administrator may end any token.
 func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTokenRequest) {
 	resp := kmsg.NewPtrExpireDelegationTokenResponse()
 	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "expire", func(t delegation.Token, cmd *metadata.AlterSecurity) error {
@@ -17,9 +19,22 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.Record{metadata.DelegationToken(t)}
 			return nil
 		}
+		if !t.MayChange(c.Identity().Principal) { // an administrator only shortens it, and for good
+			t.MaxMillis = now + min(req.ExpiryPeriodMillis, t.ExpiresMillis-now)
+		}
 		t, err := delegation.ExpireAfter(t, now, req.ExpiryPeriodMillis)
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err
 	}))
+	if resp.ErrorCode == codeNone && req.ExpiryPeriodMillis <= 0 {
+		c.EndRevoked()
+		h.store.ConfirmRevocations(c.Ctx())
+	}
 	c.Reply(resp)
+}
+
+// endsAnyToken is false without an authorizer, where nobody is an administrator.
+func (h *accountsAPI) endsAnyToken(c *protocol.Call) bool {
+	return c.Key() == int16(kmsg.ExpireDelegationToken) && h.guard.enforces() &&
+		h.guard.allows(c, acl.Alter, acl.Cluster, acl.ClusterName)
 }

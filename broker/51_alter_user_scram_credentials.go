@@ -2,10 +2,12 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -15,17 +17,29 @@ import (
 )
 
 // AlterUserScramCredentials, key 51, version 0 (KIP-554). Answers once for each user. As in Kafka, a request changes at most
-// one credential of a user.
+// one credential of a user. Deleting the last one also ends the user's connections and tokens.
 func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) {
 	changes := h.readUserChanges(c, req)
 	var failed error
 	if slices.ContainsFunc(changes, func(ch *userChange) bool { return ch.err == nil }) {
 		failed = h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
+			var gone []string
 			for _, ch := range changes {
-				ch.addTo(cmd, s)
+				if ch.addTo(cmd, s); ch.deletesUser(s) {
+					gone = append(gone, ch.principal())
+				}
+			}
+			if slices.Contains(gone, c.Identity().Principal) {
+				c.Last()
+			}
+			if len(gone) > 0 {
+				cmd.Delete = append(cmd.Delete, s.TokensOf(gone...)...)
 			}
 			return nil
 		})
+	}
+	if failed == nil {
+		failed = h.revokeDeleted(c, changes)
 	}
 	resp := kmsg.NewPtrAlterUserSCRAMCredentialsResponse()
 	for _, ch := range changes {
@@ -37,10 +51,38 @@ func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCrede
 	c.Reply(resp)
 }
 
+// revokeDeleted ends the access of the users that have lost their last credential. The response has no
+// place for brokers that do not confirm it; they follow when they catch up.
+func (h *accountsAPI) revokeDeleted(c *protocol.Call, changes []*userChange) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout)
+	defer cancel()
+	var gone []string
+	for _, ch := range changes {
+		if ch.remove && ch.err == nil && !h.store.Image().HasUser(ch.principal()) {
+			gone = append(gone, ch.principal())
+		}
+	}
+	if len(gone) == 0 {
+		return nil
+	}
+	err := h.store.UsersDeleted(ctx, h.wall(), gone...)
+	c.EndRevoked()
+	h.store.ConfirmRevocations(ctx)
+	return err
+}
+
+const revokeTimeout = 10 * time.Second
+
 type userChange struct {
 	record metadata.SCRAMCredential
 	remove bool
 	err    error
+}
+
+func (ch *userChange) principal() string { return "User:" + ch.record.User }
+
+func (ch *userChange) deletesUser(s *metadata.Security) bool {
+	return ch.remove && ch.err == nil && len(s.CredentialsOf(ch.principal())) == 1
 }
 
 func (ch *userChange) addTo(cmd *metadata.AlterSecurity, s *metadata.Security) {

@@ -66,7 +66,7 @@ var rights = map[int16]apiRights{
 	38: {"CreateDelegationToken", nil},
 	// Only the owner and the renewers.
 	39: {"RenewDelegationToken", nil},
-	// Only the owner and the renewers.
+	// The owner and the renewers; others need Alter on the cluster.
 	40: {"ExpireDelegationToken", nil},
 	// Lists own tokens, and others with Describe or DescribeTokens.
 	41: {"DescribeDelegationToken", nil},
@@ -125,6 +125,7 @@ var rights = map[int16]apiRights{
 	10020: {"KarstDescribeGroups", rightSet{acl.Cluster: acl.Describe}},
 	10030: {"KarstCheckAcl", rightSet{acl.Cluster: acl.Describe}},
 	10044: {"KarstGroupLags", rightSet{acl.Cluster: acl.Describe}},
+	10050: {"KarstRevoke", rightSet{acl.Cluster: acl.Alter}},
 }
 
 // mustHaveRights returns the rights of an API that is being registered.

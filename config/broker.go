@@ -185,6 +185,7 @@ type Cluster struct {
 	GossipKeyFile                 string   // karst.gossip.key.file
 	TLS                           string   // karst.cluster.tls: TLSOff, TLSAllow, TLSRequire, or empty if neither it nor a certificate is set
 	TLSCert, TLSKey, TLSCA        string   // karst.cluster.tls.*: all or none
+	TLSCRL                        string   // karst.cluster.tls.crl
 	Bootstrap                     bool     // karst.bootstrap
 	BootstrapExpect               int32    // karst.bootstrap.expect
 	Join                          []string // karst.join

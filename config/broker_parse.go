@@ -303,6 +303,7 @@ func (p *brokerParser) cluster(listeners []Listener) Cluster {
 		TLS:              p.string("karst.cluster.tls"),
 		TLSCert:          p.string("karst.cluster.tls.cert"),
 		TLSKey:           p.string("karst.cluster.tls.key"),
+		TLSCRL:           p.string("karst.cluster.tls.crl"),
 		TLSCA:            p.string("karst.cluster.tls.ca"),
 		Bootstrap:        p.bool("karst.bootstrap"),
 		BootstrapExpect:  p.int32("karst.bootstrap.expect"),

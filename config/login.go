@@ -20,6 +20,7 @@ type TLS struct {
 	KeyFile, KeyPEM    string // karst.ssl.key.location, ssl.keystore.key
 	TrustStore         string // ssl.truststore.location
 	TrustPEM           string // ssl.truststore.certificates
+	CRL                string // karst.ssl.crl.location
 
 	KeyStoreType, TrustStoreType                      string
 	KeyStorePassword, KeyPassword, TrustStorePassword string
@@ -187,6 +188,7 @@ func (s prefixed) stores() *TLS {
 		KeyFile: s.unless(keyFile, key, store), KeyPEM: s.unless(key, keyFile, store),
 		TrustStore: s.unless(trustStore, trusted), TrustPEM: s.unless(trusted, trustStore),
 
+		CRL:                s.string("karst.ssl.crl.location"),
 		KeyStoreType:       s.string("ssl.keystore.type"),
 		TrustStoreType:     s.string("ssl.truststore.type"),
 		KeyStorePassword:   s.string("ssl.keystore.password"),

@@ -14,11 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
 
-// scramIterations is what unknown users are told too, so a login attempt does not reveal that a user exists.
+// scramIterations is the default of Kafka's tools.
 const scramIterations = 4096
 
 func securityTab(tab string, show func(*visit) error) func(*visit) error {
@@ -42,8 +43,8 @@ func usersPage(v *visit) error {
 	v.Table("SCRAM users", "User, Mechanism, Iterations", rows)
 	user, field := v.input("user"), page.Field{Name: "user", Label: "User"}
 	// A request may name a user only once, so each mechanism takes its own.
-	alter := func(remove []kadm.DeleteSCRAM, set ...kadm.UpsertSCRAM) error {
-		r, err := v.admin.AlterUserSCRAMs(v.ctx, remove, set)
+	alter := func(set ...kadm.UpsertSCRAM) error {
+		r, err := v.admin.AlterUserSCRAMs(v.ctx, nil, set)
 		return cmp.Or(err, explained(r.Error(), r[user].ErrMessage))
 	}
 	v.action(page.Form{
@@ -54,20 +55,30 @@ func usersPage(v *visit) error {
 			return invalid("A password is needed.")
 		}
 		for _, m := range []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512} {
-			err = cmp.Or(err, alter(nil, kadm.UpsertSCRAM{User: user, Mechanism: m, Iterations: scramIterations, Password: v.input("password")}))
+			err = cmp.Or(err, alter(kadm.UpsertSCRAM{User: user, Mechanism: m, Iterations: scramIterations, Password: v.input("password")}))
 		}
 		return err
 	})
-	v.destructive(page.Form{Title: "Delete user", Help: "The user's ACLs stay.", Fields: []page.Field{field}}, "delete", func() (err error) {
+	const ends = "Ends the user's connections, console sessions and tokens on all brokers. "
+	v.destructive(page.Form{Title: "Delete user", Help: ends + "The user's ACLs stay.", Fields: []page.Field{field}}, "delete", func() error {
 		if len(users[user].CredInfos) == 0 {
 			return refuse(http.StatusNotFound, "There is no SCRAM user %q.", user)
 		}
-		for _, c := range users[user].CredInfos {
-			err = cmp.Or(err, alter([]kadm.DeleteSCRAM{{User: user, Mechanism: c.Mechanism}}))
-		}
-		return err
+		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user, Delete: true})
 	})
+	v.destructive(page.Form{
+		Title: "Revoke user", Fields: []page.Field{field},
+		Help: ends + "A valid password or certificate, or a new OAuth token, can log in again.",
+	}, "revoke", func() error { return revokeUser(v, private.RevokeRequest{Principal: "User:" + user}) })
 	return nil
+}
+
+func revokeUser(v *visit, q private.RevokeRequest) error {
+	r, err := ops.Client{Kafka: v.client}.Revoke(v.ctx, q)
+	if err == nil && !r.Complete() {
+		return refuse(http.StatusGatewayTimeout, "The change is stored, but %s.", r.Remarks())
+	}
+	return err
 }
 
 // tokensPage shows the tokens that DescribeDelegationToken would. It reads the metadata, which does not hold their secrets.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -20,8 +21,8 @@ func (n *Node) openLogins(_ context.Context, parts *stages) error {
 		return err
 	}
 	n.logins, err = login.Open(n.o.Config, effective, login.Options{
-		Audit: n.audit, Port: n.https,
-		Store: storedAccounts{n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
+		Audit: n.audit, Port: n.https, Revocations: func() login.Revocations { return n.quorum.Image() },
+		Store: &storedAccounts{n: n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
 	})
 	if err == nil {
 		parts.onStop("logins", n.logins.Close)
@@ -51,13 +52,34 @@ func checkLoginChange(n *Node) func(*metadata.Image, metadata.SetConfigs) error 
 }
 
 // storedAccounts reads users and delegation tokens from the newest metadata image.
-type storedAccounts struct{ n *Node }
+type storedAccounts struct {
+	n *Node
 
-func (s storedAccounts) Credential(user string, m scram.Mechanism) (scram.Credential, bool) {
+	mu     sync.Mutex
+	users  metadata.Table[metadata.SCRAMCredential] // that decoys was made from
+	decoys *scram.Decoys
+}
+
+func (s *storedAccounts) Decoys() *scram.Decoys {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if users := s.n.quorum.Image().Security().Users; users != s.users {
+		s.users, s.decoys = users, scram.NewDecoys(func(yield func(string, scram.Credential) bool) {
+			for c := range users.All() {
+				if !yield(c.User, c.Credential) {
+					return
+				}
+			}
+		})
+	}
+	return s.decoys
+}
+
+func (s *storedAccounts) Credential(user string, m scram.Mechanism) (scram.Credential, bool) {
 	return s.n.quorum.Image().Security().Credential(user, m)
 }
 
-func (s storedAccounts) Token(id string) (sasl.Token, bool) {
+func (s *storedAccounts) Token(id string) (sasl.Token, bool) {
 	secret := s.n.o.Config.Tokens.SecretKey
 	t, ok := s.n.quorum.Image().Security().Token(id)
 	if !ok || secret == "" {

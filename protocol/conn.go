@@ -42,7 +42,9 @@ type conn struct {
 	loginBy atomic.Int64              // deadline for the TLS handshake and the first login, in the time of Server.now; 0: none
 
 	identity   atomic.Pointer[Identity]
-	mutedUntil atomic.Int64 // in the time of Server.now; 0: not throttled
+	ended      atomic.Pointer[Ended] // of the login
+	lastCall   atomic.Bool           // see Call.Last
+	mutedUntil atomic.Int64          // in the time of Server.now; 0: not throttled
 
 	late    sync.WaitGroup // the second goroutine
 	hasLate bool
@@ -233,6 +235,9 @@ func (c *conn) served(call *Call) error {
 	if failed != nil {
 		return failed
 	}
+	if c.lastCall.Load() {
+		return errRevoked
+	}
 	if late && !c.hasLate {
 		c.hasLate = true
 		c.late.Go(func() { c.end(c.replies.late(c.ctx)) })
@@ -314,6 +319,7 @@ func (c *conn) check(now time.Duration, allow timeouts) {
 	if end != nil {
 		c.end(end)
 	}
+	c.endIfRevoked()
 }
 
 // closedByPeer polls the socket for a close by the peer, which a connection misses while it is not reading.

@@ -174,6 +174,8 @@ func endLabel(reason error) string {
 		return "crowded_out"
 	case errors.Is(reason, errSessionExpired):
 		return "session_expired"
+	case errors.Is(reason, errRevoked):
+		return "revoked"
 	case errors.Is(reason, ErrIdle):
 		return "idle"
 	case errors.Is(reason, errUnread):

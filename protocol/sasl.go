@@ -188,6 +188,7 @@ func (s *saslSession) succeed(step Step) (lifetime time.Duration) {
 	c.frames.minBytes, c.frames.maxBytes = minFrameBytes, c.srv.opts.MaxFrameBytes
 	who := s.identity(step.Principal)
 	who.ViaToken = step.ViaToken
+	c.ended.Store(new(step.Ended))
 	c.loggedIn(who, s.clientID)
 	return lifetime
 }

@@ -23,6 +23,11 @@ type Security struct {
 
 	// Report receives every login. After a failure the principal is the claimed one, or empty.
 	Report func(who Identity, clientID string, failure error)
+
+	// These end connections that are open; each may be nil.
+	Watch            func(principal string) Ended    // for a login by certificate
+	CheckCertificate func(tls.ConnectionState) error // the client's certificate has been revoked
+	ReportEnd        func(who Identity, cause error)
 }
 
 // Mechanism is a SASL mechanism of one listener.
@@ -41,6 +46,11 @@ type Step struct {
 	Done      bool
 	ViaToken  bool
 	Expires   time.Time // of the credential; zero: never
+
+	TokenID string    // with ViaToken
+	Bearer  bool      // the credential is an OAuth token
+	Issued  time.Time // of that token; zero: not known
+	Ended   Ended     // nil: the login cannot be revoked
 
 	// Failure ends the login. With a Reply, the client receives that first and fails at its next message (RFC 7628).
 	Failure *LoginError
@@ -77,8 +87,13 @@ func (c *conn) secure() error {
 }
 
 func (c *conn) loggedIn(who Identity, clientID string) {
+	security := c.l.Security()
+	if c.sasl == nil && security.Watch != nil {
+		c.ended.Store(new(security.Watch(who.Principal)))
+	}
 	c.identity.Store(&who)
-	c.l.Security().Report(who, clientID, nil)
+	security.Report(who, clientID, nil)
+	c.endIfRevoked() // EndRevoked may have passed this connection during the login
 }
 
 // loginFailed reports a failure and returns the reason to close the connection.

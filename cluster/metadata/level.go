@@ -50,6 +50,8 @@ var features = []feature{
 	recorded(2, "a group with the consumer protocol", ConsumerGroups),
 	recorded(2, "a share group", ShareGroups),
 	recorded(2, "a streams group", StreamsGroups),
+	// Level 2 ignores revocations, so revoked bearer tokens would log in again.
+	recorded(RevocationLevel, "a revocation", Revocations),
 }
 
 // recorded is a feature that stays in use after its first use.

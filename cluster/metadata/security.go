@@ -22,8 +22,9 @@ const (
 	ConsumerGroups
 	ShareGroups
 	StreamsGroups
+	Revocations
 
-	allFeatures = StreamsGroups<<1 - 1
+	allFeatures = Revocations<<1 - 1
 )
 
 // Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.

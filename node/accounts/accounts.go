@@ -77,7 +77,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 // load adds the missing users of the settings to the file, and reads it.
 func (k *Keeper) load() (err error) {
 	for _, given := range k.Config.FirstUsers {
-		if exists(k.Store.State(), given.Name) {
+		if exists(k.Store.State(), given.Name) || k.staysDeleted(firstusers.User{Name: given.Name}) {
 			continue
 		}
 		u, err := firstusers.NewUser(given.Name, given.Password)
@@ -115,12 +115,23 @@ func (k *Keeper) createPending(ctx context.Context, stop <-chan struct{}) error 
 		return nil
 	}
 	if err := firstusers.Remove(k.Config.Data); err != nil {
-		k.Logger.Error("cannot remove the first-users file: the next start recreates its users if they were deleted", "err", err)
+		k.Logger.Error("cannot remove the first-users file: it holds password hashes, so remove it by hand", "err", err)
 	}
 	return nil
 }
 
-var errExists = errors.New("the user exists")
+var errExists, errDeleted = errors.New("the user exists"), errors.New("the user was deleted")
+
+// staysDeleted reports and logs that a user was deleted since it was asked for.
+func (k *Keeper) staysDeleted(u firstusers.User) bool {
+	if k.Store.Image().DeletedAt("User:"+u.Name) <= u.RequestedMillis {
+		return false
+	}
+	k.Logger.Warn("a first user was deleted and is not created again; remove it from the settings, "+
+		"or bring it back with kctl user create --data", "user", u.Name)
+	k.Audit.Log(audit.Event{Kind: audit.Change, Request: firstusers.FileName, Detail: "user " + u.Name + " stays deleted"})
+	return true
+}
 
 func (k *Keeper) create(ctx context.Context, u firstusers.User) error {
 	cmd := creation(u)
@@ -131,10 +142,15 @@ func (k *Keeper) create(ctx context.Context, u firstusers.User) error {
 		if exists(s, u.Name) {
 			return cmd, errExists
 		}
+		if k.staysDeleted(u) {
+			return cmd, errDeleted
+		}
 		return cmd, nil
 	})
 	if errors.Is(err, errExists) {
 		k.Logger.Info("a first user exists already and is left unchanged", "user", u.Name)
+		return nil
+	} else if errors.Is(err, errDeleted) {
 		return nil
 	} else if err != nil {
 		return err

@@ -59,5 +59,6 @@ func (h *Handlers) APIs() []protocol.API {
 		private.DescribeGroups.Queue(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
 		private.DescribeLogs.Queue(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
+		private.Revoke.Route(h.revoke),
 	}
 }

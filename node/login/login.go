@@ -34,6 +34,8 @@ type Options struct {
 	Audit     *audit.Logger
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer
+
+	Revocations func() Revocations // the newest metadata
 }
 
 // Listeners holds the security of all listeners that have TLS or SASL.
@@ -179,6 +181,7 @@ func (ls *Listeners) configure(l *listener, settings config.Login) error {
 	if err != nil {
 		return fmt.Errorf("listener %s: %w", l.name, err)
 	}
+	ls.watchLogins(&s.Security)
 	l.current.Store(s)
 	return nil
 }

@@ -103,7 +103,7 @@ func (ls *Listeners) configureTLS(l *listener, s *state) error {
 	stores := certs.Config{
 		KeyStore: t.KeyStore, KeyFile: t.KeyFile, KeyPEM: t.ChainPEM + t.KeyPEM, KeyStorePassword: t.KeyStorePassword,
 		KeyPassword: t.KeyPassword, TrustStore: t.TrustStore, TrustPEM: t.TrustPEM, TrustStorePassword: t.TrustStorePassword,
-		AllowDNChanges: t.AllowDNChanges, AllowSANChanges: t.AllowSANChanges,
+		AllowDNChanges: t.AllowDNChanges, AllowSANChanges: t.AllowSANChanges, CRL: t.CRL,
 	}
 	if l.source != nil {
 		err = ls.o.Certs.Reconfigure(l.source, stores)
@@ -111,6 +111,9 @@ func (ls *Listeners) configureTLS(l *listener, s *state) error {
 		l.source, err = ls.o.Certs.Open(l.name, stores)
 	}
 	s.TLS = withCertificates(base, l.source)
+	if t.CRL != "" {
+		s.CheckCertificate = l.source.Check
+	}
 	s.Principal = func(cert *x509.Certificate) (string, error) {
 		user, err := rules.User(cert.RawSubject)
 		if err != nil {
@@ -135,6 +138,12 @@ func withCertificates(base *tls.Config, source *certs.Source) func() *tls.Config
 		if m := source.Current(); m != material {
 			material, current = m, base.Clone()
 			current.Certificates, current.ClientCAs = []tls.Certificate{*m.Certificate}, m.Pool
+			current.VerifyConnection = func(s tls.ConnectionState) error {
+				if err := source.Check(s); err != nil || base.VerifyConnection == nil {
+					return err
+				}
+				return base.VerifyConnection(s)
+			}
 		}
 		return current
 	}

@@ -84,12 +84,17 @@ func (i Issuer) Find(all iter.Seq[Token], mac []byte, principal string) (Token, 
 		if !hmac.Equal(mac, i.HMAC(t.ID)) {
 			continue
 		}
-		if t.Owner != principal && !slices.Contains(t.Renewers, principal) {
+		if !t.MayChange(principal) {
 			return t, ErrNotRenewer
 		}
 		return t, nil
 	}
 	return Token{}, ErrNotFound
+}
+
+// MayChange reports whether a principal is the token's owner or one of its renewers.
+func (t Token) MayChange(principal string) bool {
+	return t.Owner == principal || slices.Contains(t.Renewers, principal)
 }
 
 // Renew is ExpireAfter with a period of at most delegation.token.expiry.time.ms, which 0 or less asks for.

@@ -24,6 +24,9 @@ type User struct {
 	Name        string             `json:"name"`
 	Credentials []scram.Credential `json:"credentials"`
 	Admin       bool               `json:"admin,omitempty"` // the user gets ACLs that allow everything
+	// RequestedMillis is when an operator asked for this user, in Unix milliseconds. A user who was
+	// deleted after that is not created again; 0 therefore never brings one back.
+	RequestedMillis int64 `json:"requested_ms,omitempty"`
 }
 
 // NewUser derives a credential for each mechanism from one password.
@@ -80,7 +83,7 @@ func merge(all []User, u User) []User {
 		i, all = len(all), append(all, User{Name: u.Name})
 	}
 	into := &all[i]
-	into.Admin = into.Admin || u.Admin
+	into.Admin, into.RequestedMillis = into.Admin || u.Admin, max(into.RequestedMillis, u.RequestedMillis)
 	for _, c := range u.Credentials {
 		others := slices.DeleteFunc(into.Credentials, func(o scram.Credential) bool { return o.Mechanism == c.Mechanism })
 		into.Credentials = append(others, c)

@@ -19,7 +19,6 @@ import (
 
 const (
 	userPrefix = "User:"
-	saltBytes  = 24
 	maxCached  = 100_000
 
 	// A token that was just created on another broker gets a moment to arrive.
@@ -31,6 +30,7 @@ const (
 type Store interface {
 	Credential(user string, m scram.Mechanism) (scram.Credential, bool)
 	Token(id string) (Token, bool)
+	Decoys() *scram.Decoys // of the current users
 }
 
 // Token is a delegation token.
@@ -53,8 +53,8 @@ type Accounts struct {
 	derived map[string]scram.Credential // of correct passwords, by a keyed hash of the derivation's input
 }
 
-// NewAccounts returns the accounts of store. saltSeed determines the salts shown for unknown users. It must be the same
-// on all brokers and after a restart, or those salts would stand out.
+// NewAccounts returns the accounts of store. saltSeed determines the salts shown for unknown users
+// while the store has no users.
 func NewAccounts(store Store, saltSeed string, now func() time.Time) *Accounts {
 	return &Accounts{
 		store: store, now: now, saltSeed: []byte(saltSeed), cacheKey: []byte(rand.Text()),
@@ -80,7 +80,7 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 		stored, ok = a.store.Credential(user, scram.SHA256)
 	}
 	if !ok || isStatic {
-		stored = a.decoy(user, scram.SHA512)
+		stored = a.decoy(user, scram.Strongest)
 	}
 	_, ok = a.derive(ctx, stored, password, func(got scram.Credential) bool { return hmac.Equal(got.StoredKey, stored.StoredKey) })
 	return ok
@@ -98,7 +98,7 @@ func (a *Accounts) paced(ctx context.Context, user string, check func() protocol
 
 // decoy returns a credential with a stable salt that no password matches.
 func (a *Accounts) decoy(name string, m scram.Mechanism) scram.Credential {
-	return scram.Credential{Mechanism: m, Iterations: scram.MinIterations, Salt: m.HMAC(a.saltSeed, []byte(name))[:saltBytes]}
+	return a.store.Decoys().For(name, m, a.saltSeed)
 }
 
 // derive computes a password's credential with the parameters of like, and caches it if it is correct.

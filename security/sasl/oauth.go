@@ -53,7 +53,7 @@ func (b *Bearer) Step(_ context.Context, message []byte) protocol.Step {
 		return failed(principal, fmt.Sprintf("Authentication failed: Client requested an authorization id (%.200s)"+
 			" that is different from the token's principal name (%.200s)", authorizationID, user), "")
 	}
-	return protocol.Step{Principal: principal, Done: true, Expires: c.time("exp")}
+	return protocol.Step{Principal: principal, Done: true, Expires: c.time("exp"), Bearer: true, Issued: c.time("iat")}
 }
 
 func challenge(principal, status, cause string) protocol.Step {

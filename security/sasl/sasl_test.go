@@ -28,6 +28,8 @@ func (s *store) Credential(user string, m scram.Mechanism) (scram.Credential, bo
 	return c, ok
 }
 
+func (s *store) Decoys() *scram.Decoys { return scram.NewDecoys(maps.All(s.users)) }
+
 func (s *store) Token(id string) (Token, bool) {
 	return s.token, id == "id" && !time.Now().Before(s.arrives)
 }

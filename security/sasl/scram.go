@@ -7,8 +7,11 @@ import (
 	"crypto/subtle"
 	"encoding/base64"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"unicode/utf8"
 
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/scram"
@@ -28,6 +31,8 @@ type scramLogin struct {
 	mechanism scram.Mechanism
 	nonce     string // the server's part; after the first message, the whole
 
+	header, clientNonce string // of the first message
+
 	name       string // of the user or token
 	viaToken   bool
 	principal  string
@@ -42,27 +47,48 @@ func (s *scramLogin) step(ctx context.Context, message []byte) protocol.Step {
 	case s.transcript == "":
 		return s.first(ctx, string(message))
 	}
-	return s.final(string(message))
+	return s.accounts.paced(ctx, s.name, func() protocol.Step { return s.final(string(message)) })
 }
 
 func (s *scramLogin) fail(cause string) protocol.Step {
 	return failed(s.principal, invalidCredentials(s.mechanism.String()), cause)
 }
 
+// The grammar of RFC 5802, section 7. A name may be UTF-8, which Kafka refuses.
+const (
+	saslName   = `(?:[^\x00=,]|=2C|=3D)+`
+	printable  = `[\x21-\x2b\x2d-\x7e]+`
+	base64Text = `(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?`
+	// The attribute m is a mandatory extension, which a server must refuse.
+	extensions = `(?:,(?:[A-Za-ln-z]|[A-Za-z]{2,})=[^\x00,]+)*`
+)
+
+var (
+	firstMessage = lazyPattern(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),r=(` + printable + `)(` + extensions + `))$`)
+	finalMessage = lazyPattern(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
+)
+
+func lazyPattern(text string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(text) })
+}
+
 func (s *scramLogin) first(ctx context.Context, message string) protocol.Step {
-	authorizationID, bare, ok := cutGS2(message)
-	fields := strings.Split(bare, ",")
-	if !ok || len(fields) < 2 || !strings.HasPrefix(fields[0], "n=") || !strings.HasPrefix(fields[1], "r=") {
+	fields := firstMessage().FindStringSubmatch(message)
+	if fields == nil || !utf8.ValidString(message) {
 		return s.fail("malformed first message")
 	}
-	s.name, s.nonce = nameEscapes.Replace(fields[0][2:]), fields[1][2:]+s.nonce
-	s.viaToken = slices.ContainsFunc(fields[2:], func(f string) bool { return strings.EqualFold(f, "tokenauth=true") })
+	authorizationID, bare := nameEscapes.Replace(fields[2]), fields[3]
+	s.header, s.name, s.clientNonce, s.nonce = fields[1], nameEscapes.Replace(fields[4]), fields[5], fields[5]+s.nonce
+	s.viaToken = slices.Contains(strings.Split(strings.ToLower(fields[6]), ","), "tokenauth=true")
 	if authorizationID != "" && authorizationID != s.name {
 		return failed(userPrefix+s.name, otherAuthorizationID, "")
 	}
 	a := s.accounts
-	s.credential = a.decoy(s.name, s.mechanism)
+	// A token's salt differs from that of a user of its name, or the two would be equal only for
+	// unknown users.
+	s.credential = a.decoy("\x00"+s.name, s.mechanism)
 	if !s.viaToken {
+		s.credential = a.decoy(s.name, s.mechanism)
 		s.principal = userPrefix + s.name
 		if stored, ok := a.store.Credential(s.name, s.mechanism); ok {
 			s.credential = stored
@@ -78,14 +104,20 @@ func (s *scramLogin) first(ctx context.Context, message string) protocol.Step {
 
 func (s *scramLogin) final(message string) protocol.Step {
 	m := s.mechanism
-	unsigned, encoded, _ := strings.Cut(message, ",p=")
-	proof, err := base64.StdEncoding.DecodeString(encoded)
-	fields := strings.Split(unsigned, ",")
-	if err != nil || len(proof) != m.Hash().Size() || len(fields) < 2 || !strings.HasPrefix(fields[0], "c=") {
+	fields := finalMessage().FindStringSubmatch(message)
+	if fields == nil || !utf8.ValidString(message) {
 		return s.fail("malformed final message")
 	}
+	unsigned, binding, nonce := fields[1], fields[2], fields[3]
+	proof, err := base64.StdEncoding.DecodeString(fields[4])
+	switch {
+	case err != nil || len(proof) != m.Hash().Size():
+		return s.fail("malformed proof")
+	// Some clients leave the authorization id out here. It equals the name, which the proof covers.
+	case binding != "biws" && binding != base64.StdEncoding.EncodeToString([]byte(s.header)):
+		return s.fail("wrong channel binding")
 	// librdkafka before 2.6.1 repeats its own nonce in front.
-	if !strings.HasPrefix(fields[1], "r=") || !strings.HasSuffix(fields[1], s.nonce) {
+	case nonce != s.nonce && nonce != s.clientNonce+s.nonce:
 		return s.fail("wrong nonce")
 	}
 	signed := []byte(s.transcript + "," + unsigned)
@@ -103,6 +135,7 @@ func (s *scramLogin) final(message string) protocol.Step {
 	// The client decides how much time passes between its messages, so the account is read again.
 	if store := s.accounts.store; s.viaToken {
 		token, ok := store.Token(s.name)
+		done.TokenID = s.name
 		if done.Expires = token.Expires; !ok || !token.Expires.After(s.accounts.now()) {
 			return s.fail("the delegation token has expired")
 		}

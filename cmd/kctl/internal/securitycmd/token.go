@@ -57,7 +57,8 @@ func TokenCommand(s *ui.Session) *cli.Command {
 			},
 			{
 				Name: "expire", Usage: "end a token", ArgsUsage: "ID",
-				Description: cmdline.Describe("Only the token's owner and renewers may do this.",
+				Description: cmdline.Describe("The token's owner and renewers may do this, and users with Alter on the cluster. "+
+					"Connections that logged in with it are closed.",
 					`kctl token expire "$TOKEN_ID" --in 10m`, `kctl token expire "$TOKEN_ID"`),
 				Flags:  flags(&cli.StringFlag{Name: "in", Usage: "`DURATION` from now (default: delete it at once)"}),
 				Action: output.Single(s, tokenColumns(), changeExpiry("in", (*kadm.Client).ExpireDelegationToken)),

@@ -3,10 +3,12 @@ package securitycmd
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/firstusers"
 	"github.com/karstlog/karst/security/scram"
 )
@@ -28,7 +31,7 @@ func UserCommand(s *ui.Session) *cli.Command {
 		Value: func(r userRow) any { return output.TextOrNull(r.generated) },
 	})
 	return &cli.Command{
-		Name: "user", Usage: "create, list and delete users, and set their passwords",
+		Name: "user", Usage: "create, list, delete and revoke users, and set their passwords",
 		Subcommands: []*cli.Command{
 			{
 				Name: "create", Usage: "create a user who logs in with a password", ArgsUsage: "NAME",
@@ -45,7 +48,8 @@ func UserCommand(s *ui.Session) *cli.Command {
 			},
 			{
 				Name: "set-password", Usage: "change a user's password", ArgsUsage: "NAME",
-				Description: cmdline.Describe("Replaces all credentials of the user; --mechanism adds one. Open connections stay logged in.",
+				Description: cmdline.Describe("Replaces all credentials of the user; --mechanism adds one. Open connections stay "+
+					"logged in; kctl user revoke ends them.",
 					"kctl user set-password app --generate", "kctl user set-password app --password-file new.pw"),
 				Flags: changeFlags(passwordFlags()...), Action: output.Listing(s, withPassword, userSetPassword),
 			},
@@ -56,12 +60,13 @@ func UserCommand(s *ui.Session) *cli.Command {
 				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, userColumns(), userList),
 			},
 			{
-				Name: "delete", Usage: "delete a user's credentials", ArgsUsage: "NAME",
-				Description: cmdline.Describe("The user's ACLs, quotas, delegation tokens and open connections stay. "+
-					"To end access at once, also run kctl acl delete --principal NAME.",
+				Name: "delete", Usage: "delete a user, and end its connections, console sessions and tokens", ArgsUsage: "NAME",
+				Description: cmdline.Describe("The user's ACLs and quotas stay, and a JAAS line, a certificate or a new OAuth token of "+
+					"that name can still log in. Exit status 6 if a broker could not be reached.",
 					"kctl user delete app", "kctl user delete app --if-exists --yes"),
 				Flags: changeFlags(ifExistsFlag(), ui.YesFlag()), Action: output.Listing(s, changed, userDelete),
 			},
+			revokeCommand(s),
 		},
 	}
 }
@@ -161,7 +166,7 @@ func createOffline(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		return nil, err
 	}
 	return storePassword(s, c, userRow{name: name}, func(u userRow, password string) error {
-		first := firstusers.User{Name: name, Admin: c.Bool("admin")}
+		first := firstusers.User{Name: name, Admin: c.Bool("admin"), RequestedMillis: time.Now().UnixMilli()}
 		for _, m := range u.mechanisms() {
 			credential, err := scram.New(m, password, u.credentials[m], rand.Reader)
 			if err != nil {
@@ -244,7 +249,13 @@ func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if err := s.Confirm(c, []string{"user " + u.name + " will no longer be able to log in"}, u.name); err != nil {
 			return nil, err
 		}
-		err := changeCredentials(l, c, u, ops.Credentials{scram.SHA256: 0, scram.SHA512: 0},
+		var err error
+		u.status, err = revoke(l, c, private.RevokeRequest{Principal: "User:" + u.name, Delete: true})
+		if !errors.Is(err, ops.ErrCannotRevoke) {
+			return []userRow{u}, err
+		}
+		s.Warn("these brokers keep the user's open connections and delegation tokens; delete its ACLs to end its access")
+		err = changeCredentials(l, c, u, ops.Credentials{scram.SHA256: 0, scram.SHA512: 0},
 			func(ctx context.Context, m scram.Mechanism) error {
 				return l.DeleteCredential(ctx, u.name, m)
 			})

@@ -1,0 +1,88 @@
+package metadata
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/security/scram"
+)
+
+// A revocation is stored as the settings of a broker resource whose name is no broker id. No request
+// can address it, and brokers of level 2 keep it without reading it. Deleting a user therefore needs
+// no new command, and does not close the way back. Only `kctl user revoke` records the feature
+// Revocations, because its whole effect would be lost on an older broker.
+
+// RevocationLevel is the level of brokers that enforce revocations.
+const RevocationLevel Level = 3
+
+const revokedKey, deletedKey = "revoked.ms", "deleted.ms"
+
+func revocationOf(principal string) Resource {
+	return Resource{Type: ResourceBroker, Name: "revoked " + principal}
+}
+
+// RevokedAt returns the Unix milliseconds of a principal's last revocation or deletion; 0: none. Each
+// one has another value, so a login remembers the value and needs no clock.
+func (im *Image) RevokedAt(principal string) int64 { return im.revocationTime(principal, revokedKey) }
+
+// DeletedAt is RevokedAt for deletions only. The user may have been created again since.
+func (im *Image) DeletedAt(principal string) int64 { return im.revocationTime(principal, deletedKey) }
+
+func (im *Image) revocationTime(principal, key string) int64 {
+	text, ok := im.Configs(revocationOf(principal))[key]
+	if !ok {
+		return 0
+	}
+	millis, _ := strconv.ParseInt(text, 10, 64) // only Revoke writes it
+	return millis
+}
+
+// Revoke is the command that ends a principal's logins up to now.
+func (im *Image) Revoke(principal string, nowMillis int64, deleted bool) SetConfigs {
+	at := strconv.FormatInt(max(nowMillis, im.RevokedAt(principal)+1), 10)
+	c := SetConfigs{Resource: revocationOf(principal), Set: map[string]string{revokedKey: at}}
+	if deleted {
+		c.Set[deletedKey] = at
+	}
+	return c
+}
+
+// ForgetRevocation is the command that removes what Revoke has stored.
+func ForgetRevocation(principal string) SetConfigs {
+	return SetConfigs{Resource: revocationOf(principal), Delete: []string{revokedKey, deletedKey}}
+}
+
+// HasUser reports whether a principal is a user with a stored password.
+func (im *Image) HasUser(principal string) bool { return len(im.security.CredentialsOf(principal)) > 0 }
+
+// TokenExpiry returns the Unix milliseconds at which a delegation token ends; 0 if it does not exist.
+func (im *Image) TokenExpiry(id string) int64 {
+	t, _ := im.security.Token(id)
+	return t.ExpiresMillis
+}
+
+// CredentialsOf lists the credentials of a principal.
+func (s *Security) CredentialsOf(principal string) (found []Record) {
+	user, isUser := strings.CutPrefix(principal, "User:")
+	for _, m := range scram.Mechanisms {
+		if c, ok := s.Users.Get(CredentialKey(user, m)); ok && isUser {
+			found = append(found, c)
+		}
+	}
+	return found
+}
+
+// TokensOf lists the keys of the tokens that principals own or have requested: they know the
+// passwords of both kinds.
+func (s *Security) TokensOf(principals ...string) (found []Record) {
+	asked := map[string]bool{}
+	for _, p := range principals {
+		asked[p] = true
+	}
+	for t := range s.Tokens.All() {
+		if asked[t.Owner] || asked[t.Requester] {
+			found = append(found, DelegationToken{ID: t.ID})
+		}
+	}
+	return found
+}

@@ -1,0 +1,135 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"syscall"
+	"time"
+
+	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol"
+)
+
+// A revocation takes effect through the image: each broker checks its connections against it once a
+// second, so one that was away needs no message. ConfirmRevocations makes the brokers check at once,
+// and tells which of them have.
+
+// confirmLimit is how long a broker has to confirm a revocation.
+const confirmLimit = 2 * time.Second
+
+// Image is the metadata that this broker has applied.
+func (s Security) Image() *metadata.Image { return s.admin.member.Image() }
+
+// Revoke ends the logins and delegation tokens that a principal has now. It needs cluster level 3.
+func (s Security) Revoke(ctx context.Context, principal string, now time.Time) error {
+	if err := s.admin.UseFeature(ctx, metadata.Revocations); err != nil {
+		return err
+	}
+	return s.revoke(ctx, []string{principal}, now, false)
+}
+
+// UsersDeleted is Revoke for users whose last credential has just been deleted. It works at level 2.
+func (s Security) UsersDeleted(ctx context.Context, now time.Time, principals ...string) error {
+	return s.revoke(ctx, principals, now, true)
+}
+
+// revoke lists the tokens after the revocation is committed. The broker that commits a token later
+// than that sees the revocation, and withdraws the token itself.
+func (s Security) revoke(ctx context.Context, principals []string, now time.Time, deleted bool) error {
+	if err := s.Sync(ctx); err != nil {
+		return err
+	}
+	var marks []metadata.Command
+	for _, principal := range principals {
+		marks = append(marks, s.Image().Revoke(principal, now.UnixMilli(), deleted))
+	}
+	if err := cmp.Or(s.admin.log.propose(ctx, marks)...); err != nil {
+		return err
+	}
+	return s.Alter(ctx, func(state *metadata.Security) (metadata.AlterSecurity, error) {
+		return metadata.AlterSecurity{Delete: state.TokensOf(principals...)}, nil
+	})
+}
+
+// ForgetRevocation lets a principal's older bearer tokens log in again, and a first user be recreated.
+func (s Security) ForgetRevocation(ctx context.Context, principal string) error {
+	return s.admin.log.propose(ctx, []metadata.Command{metadata.ForgetRevocation(principal)})[0]
+}
+
+// Confirmation is what is known of one broker after a revocation.
+type Confirmation int8
+
+// The confirmations.
+const (
+	Confirmed    Confirmation = iota + 1 // it has closed the connections
+	Stopped                              // its port refuses connections; it catches up before it serves again
+	Unreached                            // it may still serve the principal
+	OlderRelease                         // it does not end connections
+)
+
+// RevocationAPI is the row of the cluster port that ends revoked connections through endRevoked.
+func (s Security) RevocationAPI(endRevoked func()) protocol.API {
+	return wire.EndRevoked.Route(func(call *protocol.Call, index *wrapperspb.UInt64Value) {
+		applied := s.Image().Index() >= index.GetValue()
+		if applied {
+			endRevoked()
+		}
+		wire.EndRevoked.Reply(call, wrapperspb.Bool(applied))
+	})
+}
+
+// ConfirmRevocations has the other brokers end the connections that this broker's image revokes. It
+// asks fenced brokers too: one that is cut off from the controller may still have clients.
+func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]Confirmation {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), confirmLimit)
+	defer cancel()
+	im, support := s.Image(), s.admin.member.Support()
+	found := map[metadata.BrokerID]Confirmation{}
+	var mu sync.Mutex
+	var peers sync.WaitGroup
+	for _, b := range im.Brokers() {
+		if b.ID == s.admin.log.self || s.admin.peers == nil {
+			continue
+		}
+		level := support[b.ID]
+		if level == metadata.UnknownLevel && support.InForce(im) >= metadata.RevocationLevel {
+			level = metadata.RevocationLevel
+		}
+		peers.Go(func() {
+			c := s.confirm(ctx, b.ID, level, im.Index())
+			mu.Lock()
+			defer mu.Unlock()
+			found[b.ID] = c
+		})
+	}
+	peers.Wait()
+	return found
+}
+
+// confirm polls, because a call that waited would delay the others on the same connection.
+func (s Security) confirm(ctx context.Context, id metadata.BrokerID, level metadata.Level, index uint64) Confirmation {
+	for {
+		var err error
+		if level >= metadata.RevocationLevel {
+			var applied *wrapperspb.BoolValue
+			if applied, err = wire.EndRevoked.Call(ctx, s.admin.peers, id, wrapperspb.UInt64(index)); applied.GetValue() {
+				return Confirmed
+			}
+		} else if _, err = wire.AppliedIndex.Call(ctx, s.admin.peers, id, &emptypb.Empty{}); err == nil {
+			return OlderRelease
+		}
+		if b, ok := s.Image().Broker(id); errors.Is(err, syscall.ECONNREFUSED) && (!ok || b.Fenced) {
+			return Stopped
+		}
+		if !tick.Sleep(ctx.Done(), 3*spreadPoll) {
+			return Unreached
+		}
+	}
+}

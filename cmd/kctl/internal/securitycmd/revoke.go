@@ -1,0 +1,76 @@
+package securitycmd
+
+import (
+	"errors"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func revokeCommand(s *ui.Session) *cli.Command {
+	columns := []output.Column[userRow]{userColumns()[0], statusColumn(func(r userRow) string { return r.status })}
+	return &cli.Command{
+		Name: "revoke", Usage: "end a user's connections, console sessions and tokens on all brokers", ArgsUsage: "NAME",
+		Description: cmdline.Describe("For any user, also one of a JAAS line, a certificate or OAuth. OAuth tokens issued "+
+			"before now are refused from now on. A password or certificate that is still valid can log in again, so change "+
+			"or revoke it first. Exit status 6 if a broker could not be reached. Needs cluster level 3; after the first "+
+			"use, a release of level 2 cannot open the data.",
+			"kctl user revoke app", "kctl user revoke CN=app", "kctl user revoke app --undo"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "undo", Usage: "forget the user's revocations and deletions, so that older OAuth tokens work again"},
+			cmdline.DryRunFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, columns, userRevoke),
+	}
+}
+
+func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
+	name, err := userName(c)
+	if err != nil {
+		return nil, err
+	}
+	u := userRow{name: name, status: "planned"}
+	if c.Bool("dry-run") {
+		return []userRow{u}, nil
+	}
+	l, _, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	u.status, err = revoke(l, c, private.RevokeRequest{Principal: "User:" + name, Undo: c.Bool("undo")})
+	if errors.Is(err, ops.ErrCannotRevoke) {
+		err = &exit.Error{Status: exit.Precondition, Err: err, Advice: "this needs Karst brokers of cluster level 3"}
+	} else if u.status != "failed" && !c.Bool("undo") {
+		s.Say("%s can log in again with a valid password or certificate, or with an OAuth token issued from now on", name)
+	}
+	return []userRow{u}, err
+}
+
+// revoke returns "done" only if no broker can still serve the old logins. Its timeout starts after any prompt.
+func revoke(l *admin.Client, c *cli.Context, q private.RevokeRequest) (status string, err error) {
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	r, err := l.Ops().Revoke(ctx, q)
+	switch {
+	case err != nil:
+		return "failed", err
+	case len(r.Unreached) > 0 && !c.Bool("no-wait"):
+		return "partial", &exit.Error{
+			Status: exit.Timeout, Text: "the change is stored, but " + r.Remarks(), Advice: "`kctl cluster status` shows the brokers",
+		}
+	case r.Remarks() != "":
+		l.Session.Warn("%s", r.Remarks())
+	}
+	if !r.Complete() {
+		return "partial", nil
+	}
+	return "done", nil
+}

@@ -1,0 +1,77 @@
+package kctlapi
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// revokeTimeout bounds the changes of the metadata in a revocation.
+const revokeTimeout = 10 * time.Second
+
+// revoke runs on the connection and not on a worker, so that busy workers cannot delay it. It goes on
+// if the client leaves: half a revocation is worse than a whole one.
+func (h *Handlers) revoke(c *protocol.Call, q private.RevokeRequest) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout)
+	defer cancel()
+	if q.Principal == c.Identity().Principal && !q.Undo && checkRevoke(q) == nil {
+		c.Last()
+	}
+	store := h.o.Cluster.Security()
+	answer := private.Revoked{Failure: broker.PrivateFailure(storeRevocation(ctx, store, q, h.o.Wall()))}
+	if answer.Err() == nil {
+		c.EndRevoked()
+		states := store.ConfirmRevocations(ctx)
+		for _, id := range slices.Sorted(maps.Keys(states)) {
+			switch states[id] {
+			case cluster.Stopped:
+				answer.Stopped = append(answer.Stopped, int32(id))
+			case cluster.Unreached:
+				answer.Unreached = append(answer.Unreached, int32(id))
+			case cluster.OlderRelease:
+				answer.OlderRelease = append(answer.OlderRelease, int32(id))
+			}
+		}
+	}
+	private.Revoke.Reply(c, answer)
+}
+
+func checkRevoke(q private.RevokeRequest) error {
+	switch name, isUser := strings.CutPrefix(q.Principal, "User:"); {
+	case !isUser || name == "" || len(name) > math.MaxInt16:
+		return &controller.RequestError{Reason: "A principal is User: and a name of 1 to 32767 bytes."}
+	case q.Principal == protocol.Anonymous && !q.Delete:
+		return &controller.RequestError{Reason: "User:ANONYMOUS has no login to revoke; deny it by an ACL, or remove its listener."}
+	case q.Delete && q.Undo:
+		return &controller.RequestError{Reason: "A deletion cannot be undone; create the user again."}
+	}
+	return nil
+}
+
+func storeRevocation(ctx context.Context, store cluster.Security, q private.RevokeRequest, now time.Time) error {
+	switch err := checkRevoke(q); {
+	case err != nil:
+		return err
+	case q.Undo:
+		return store.ForgetRevocation(ctx, q.Principal)
+	case !q.Delete:
+		return store.Revoke(ctx, q.Principal, now)
+	}
+	// The deletion of a user who is gone succeeds, so that a retry completes an interrupted one.
+	if err := store.Alter(ctx, func(s *metadata.Security) (metadata.AlterSecurity, error) {
+		return metadata.AlterSecurity{Delete: append(s.CredentialsOf(q.Principal), s.TokensOf(q.Principal)...)}, nil
+	}); err != nil {
+		return err
+	}
+	return store.UsersDeleted(ctx, now, q.Principal)
+}

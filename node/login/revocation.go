@@ -1,0 +1,104 @@
+package login
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/audit"
+)
+
+// A login remembers its principal's last revocation, and ends when the metadata shows another one. So
+// a broker that accepted a login while it was behind ends it when it catches up, whatever the clocks
+// say. Only a bearer token is judged by time, because its issuer knows nothing of the cluster.
+
+// Revocations is one immutable version of the metadata. Times are Unix milliseconds.
+type Revocations interface {
+	RevokedAt(principal string) int64 // 0: never
+	HasUser(principal string) bool
+	TokenExpiry(id string) int64 // 0: there is no such token
+}
+
+// Proof is what a client has just proved.
+type Proof struct {
+	Principal string
+	Bearer    bool      // by a token of an OAuth issuer
+	Issued    time.Time // that token's iat claim; zero: it has none
+	TokenID   string    // by this delegation token
+}
+
+var (
+	errRevoked     = errors.New("the principal was revoked")
+	errUserDeleted = errors.New("the user was deleted")
+	errTokenEnded  = errors.New("the delegation token has ended")
+	errOldBearer   = errors.New("the token was issued before its principal was revoked")
+	errUndated     = errors.New("the token has no iat claim, and its principal was revoked; see kctl user revoke --undo")
+)
+
+// Admit refuses a proof that a revocation has made void. Otherwise ended tells when the login is over.
+func (ls *Listeners) Admit(p Proof) (ended protocol.Ended, err error) {
+	return admit(p, ls.o.Revocations(), ls.o.Revocations)
+}
+
+// admit needs the metadata from before the proof was checked, or it could miss a revocation in between.
+func admit(p Proof, before Revocations, current func() Revocations) (protocol.Ended, error) {
+	known, stored := before.RevokedAt(p.Principal), before.HasUser(p.Principal)
+	switch {
+	case !p.Bearer || known == 0:
+	case p.Issued.IsZero():
+		return nil, errUndated
+	case p.Issued.UnixMilli() <= known:
+		return nil, errOldBearer
+	}
+	ended := func() error {
+		now := current()
+		switch at := now.RevokedAt(p.Principal); {
+		case stored && !now.HasUser(p.Principal): // a broker of level 2 deletes without a revocation
+			return errUserDeleted
+		case at != known && at != 0:
+			return errRevoked
+		case p.TokenID != "" && now.TokenExpiry(p.TokenID) <= time.Now().UnixMilli():
+			return errTokenEnded
+		}
+		return nil
+	}
+	return ended, ended()
+}
+
+// watchLogins subjects all logins of a listener to revocations.
+func (ls *Listeners) watchLogins(s *protocol.Security) {
+	s.ReportEnd = func(who protocol.Identity, cause error) {
+		ls.o.Audit.Log(audit.Event{
+			Kind: audit.Login, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
+			Mechanism: who.Mechanism, Detail: "connection ended: " + cause.Error(),
+		})
+	}
+	s.Watch = func(principal string) protocol.Ended {
+		ended, _ := ls.Admit(Proof{Principal: principal}) // ended repeats the error
+		return ended
+	}
+	for name, m := range s.SASL {
+		start := m.Start
+		m.Start = func() protocol.Exchange { return ls.watched(start()) }
+		s.SASL[name] = m
+	}
+}
+
+func (ls *Listeners) watched(exchange protocol.Exchange) protocol.Exchange {
+	return func(ctx context.Context, message []byte) protocol.Step {
+		before := ls.o.Revocations()
+		step := exchange(ctx, message)
+		if !step.Done {
+			return step
+		}
+		var err error
+		proof := Proof{Principal: step.Principal, Bearer: step.Bearer, Issued: step.Issued, TokenID: step.TokenID}
+		if step.Ended, err = admit(proof, before, ls.o.Revocations); err != nil {
+			return protocol.Step{
+				Principal: step.Principal, Failure: &protocol.LoginError{Message: "Authentication failed: " + err.Error()},
+			}
+		}
+		return step
+	}
+}

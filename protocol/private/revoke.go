@@ -1,0 +1,23 @@
+package private
+
+// Revoke ends a principal's connections, console sessions and delegation tokens on all brokers.
+// Releases up to level 2 lack it.
+var Revoke = Method[RevokeRequest, Revoked]{RevokeKey}
+
+// RevokeKey is the API key of Revoke.
+const RevokeKey = 10050
+
+// RevokeRequest names a principal, such as User:app. At most one of Delete and Undo is set.
+type RevokeRequest struct {
+	Principal string `json:"principal"`
+	Delete    bool   `json:"delete,omitempty"` // also delete the stored user
+	Undo      bool   `json:"undo,omitempty"`   // forget earlier revocations instead
+}
+
+// Revoked lists the brokers that have not confirmed a revocation, which is stored unless it failed.
+type Revoked struct {
+	Failure
+	Stopped      []int32 `json:"stopped,omitempty"`       // they have no connections, and catch up before they serve
+	Unreached    []int32 `json:"unreached,omitempty"`     // they may still serve the principal
+	OlderRelease []int32 `json:"older_release,omitempty"` // they keep its connections open
+}

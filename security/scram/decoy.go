@@ -1,0 +1,67 @@
+package scram
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"iter"
+	"slices"
+)
+
+// A server shows the salt and the iteration count before the client has proved anything. So that these
+// do not tell whether a user exists, an unknown name borrows the look of a real user: the iteration
+// count, and the length and alphabet of the salt, which differ between tools. Its salt derives from
+// that user's server key, which is secret and the same on all brokers and after a restart. The user is
+// chosen on a hash ring, so a change of one user changes only a share of the decoys.
+
+// Decoys makes credentials for names that have none. It is immutable.
+type Decoys struct{ ring []model }
+
+type model struct {
+	position    []byte
+	credentials []Credential // of one user
+}
+
+// NewDecoys takes all credentials by user name. Those of one user must follow each other.
+func NewDecoys(credentials iter.Seq2[string, Credential]) *Decoys {
+	d, previous := &Decoys{}, ""
+	for user, c := range credentials {
+		if len(d.ring) == 0 || user != previous {
+			d.ring, previous = append(d.ring, model{position: SHA256.HMAC(c.ServerKey, []byte("position"))}), user
+		}
+		last := &d.ring[len(d.ring)-1]
+		last.credentials = append(last.credentials, c)
+	}
+	slices.SortFunc(d.ring, func(a, b model) int { return bytes.Compare(a.position, b.position) })
+	return d
+}
+
+// Strongest asks Decoys.For for the strongest mechanism of the real user, so that checking a password
+// against the decoy takes as long.
+const Strongest Mechanism = 0
+
+// For returns a credential that no password matches. seed serves while there are no users.
+func (d *Decoys) For(name string, m Mechanism, seed []byte) Credential {
+	like := Credential{Mechanism: SHA512, Iterations: MinIterations, Salt: make([]byte, saltBytes), ServerKey: seed}
+	if len(d.ring) > 0 {
+		i, _ := slices.BinarySearchFunc(d.ring, SHA256.Sum([]byte(name)), func(e model, position []byte) int {
+			return bytes.Compare(e.position, position)
+		})
+		all := d.ring[i%len(d.ring)].credentials
+		like = slices.MaxFunc(all, func(a, b Credential) int { return cmp.Compare(a.Mechanism, b.Mechanism) })
+		if i := slices.IndexFunc(all, func(c Credential) bool { return c.Mechanism == m }); i >= 0 {
+			like = all[i]
+		}
+	}
+	m = cmp.Or(m, like.Mechanism)
+	// A stored salt is at most 1 KiB, which HKDF can always give.
+	salt, _ := hkdf.Key(sha256.New, like.ServerKey, []byte(m.String()), name, cmp.Or(len(like.Salt), saltBytes))
+	const base36 = "0123456789abcdefghijklmnopqrstuvwxyz" // the salts of Kafka's tools
+	if len(bytes.Trim(like.Salt, base36)) == 0 {
+		for i, b := range salt {
+			salt[i] = base36[int(b)%len(base36)]
+		}
+	}
+	return Credential{Mechanism: m, Iterations: like.Iterations, Salt: salt}
+}

@@ -1,0 +1,179 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+var timeRevocation = flag.Bool("time-revocation", false, "demand that a revocation takes at most 2 s")
+
+// securedCluster has the first users root, ann and bob, whom every start would create.
+type securedCluster struct {
+	*proc.Cluster
+	t *testing.T
+}
+
+func startSecuredCluster(t *testing.T, binaries ...string) securedCluster {
+	c := securedCluster{t: t, Cluster: proc.NewClusterOf(t, len(binaries), func(id int) proc.Options {
+		return proc.Options{Binary: binaries[id-1], Settings: scramAndACLs, Env: []string{
+			"KARST_ADMIN_USER=root", "KARST_ADMIN_PASSWORD=root-secret",
+			"KARST_CLIENT_USERS=ann,bob", "KARST_CLIENT_PASSWORDS=ann-secret,bob-secret",
+		}}
+	})}
+	c.Start()
+	for _, b := range c.Brokers {
+		c.awaitLogin(b, "bob")
+	}
+	return c
+}
+
+// as runs kctl with a user's login, through broker 1.
+func (c securedCluster) as(user string, args ...string) (out string, status int) {
+	stdout, stderr, status := c.Kctl(append(args, "-b", c.Broker(1).Addr, "-X", "security.protocol=SASL_PLAINTEXT",
+		"-X", "sasl.mechanism=SCRAM-SHA-512", "-X", "sasl.username="+user, "-X", "sasl.password="+user+"-secret")...)
+	return stdout + strings.Join(strings.Fields(stderr), " "), status
+}
+
+// demand repeats a command of root until it says a text with an exit status.
+func (c securedCluster) demand(text string, status int, args ...string) {
+	c.t.Helper()
+	var out string
+	defer func() {
+		if c.t.Failed() {
+			c.t.Logf("kctl last said:\n%s", out)
+		}
+	}()
+	testkit.Eventually(c.t, "kctl says "+text, func() bool {
+		var got int
+		out, got = c.as("root", args...)
+		return got == status && strings.Contains(out, text)
+	})
+}
+
+// session logs in once. The function that it returns reports whether that very connection is served.
+func (c securedCluster) session(b *proc.Broker, user string) (served func() bool) {
+	var dialed atomic.Bool
+	cl := client(c.t, b.Addr, account(user), kgo.ConnIdleTimeout(15*time.Minute), kgo.RequestTimeoutOverhead(time.Minute),
+		kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr != b.Addr || dialed.Swap(true) {
+				return nil, errors.New("no second connection")
+			}
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		}), kgo.DisableClientMetrics())
+	return func() bool {
+		_, err := cl.SeedBrokers()[0].Request(within(c.t), &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}})
+		return err == nil
+	}
+}
+
+func (c securedCluster) awaitLogin(b *proc.Broker, user string) (served func() bool) {
+	c.t.Helper()
+	testkit.Eventually(c.t, user+" logs in", func() bool { served = c.session(b, user); return served() })
+	return served
+}
+
+func (c securedCluster) restart(b *proc.Broker, binary string) {
+	b.Stop()
+	b.SetBinary(binary)
+	b.Start()
+}
+
+func TestRevocationReachesEveryBroker(t *testing.T) {
+	t.Parallel()
+	c := startSecuredCluster(t, "", "", "")
+	var sessions []func() bool
+	for _, b := range c.Brokers {
+		sessions = append(sessions, c.awaitLogin(b, "ann"))
+	}
+	other := c.awaitLogin(c.Broker(3), "bob")
+	c.demand("cluster level 3", 0, "cluster", "status")
+	began := time.Now()
+	c.demand("done", 0, "user", "revoke", "ann")
+	took := time.Since(began)
+	if t.Logf("kctl user revoke took %v", took); *timeRevocation && took > 2*time.Second {
+		t.Error("that is more than 2 s")
+	}
+	for i, served := range sessions {
+		if served() {
+			t.Errorf("broker %d serves ann's connection after done", i+1)
+		}
+	}
+
+	// A suspended broker is named, and ends the connection when it returns.
+	away := c.Broker(3)
+	served := c.awaitLogin(away, "ann")
+	away.Signal(syscall.SIGSTOP)
+	c.demand("broker 3 could not be reached", 6, "user", "revoke", "ann")
+	away.Signal(syscall.SIGCONT)
+	testkit.Eventually(t, "the returning broker ends the connection", func() bool { return !served() })
+	if !other() {
+		t.Error("bob's connection has ended too")
+	}
+
+	// A killed broker has no connections. It does not bring the first administrator back.
+	away.Kill()
+	c.demand("broker 3 is stopped", 0, "user", "revoke", "ann")
+	if out, status := c.as("root", "user", "delete", "root", "--yes"); status != 0 && !strings.Contains(out, "is stored") {
+		t.Fatal(out)
+	}
+	away.Start()
+	c.awaitLogin(away, "bob")
+	if c.session(away, "root")() || !strings.Contains(away.Log(), "a first user was deleted") {
+		t.Fatal("the deleted administrator is back")
+	}
+
+	// The way back in.
+	password := filepath.Join(t.TempDir(), "root.pw")
+	if err := os.WriteFile(password, []byte("root-secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.MustKctl("user", "create", "root", "--admin", "--data", away.Data, "--password-file", password)
+	c.restart(away, proc.Binary(t))
+	c.demand("root", 0, "user", "list")
+}
+
+func TestDeletionKeepsTheWayBackAndRevocationClosesIt(t *testing.T) {
+	t.Parallel()
+	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
+	c := startSecuredCluster(t, current, old)
+	first, second := c.Broker(1), c.Broker(2)
+	c.demand("needs cluster level 3", 2, "user", "revoke", "ann")
+	served := c.awaitLogin(first, "ann")
+	out, _ := c.as("root", "user", "delete", "ann", "--yes")
+	if !strings.Contains(out, "partial") || !strings.Contains(out, "broker 2") || served() {
+		t.Fatalf("a deletion beside a broker of level 2: %s", out)
+	}
+
+	c.restart(second, current)
+	c.demand("cluster level 3", 0, "cluster", "status")
+	c.demand("", 0, "user", "delete", "bob", "--yes", "--if-exists")
+	c.restart(second, old)
+	c.awaitLogin(second, "root")
+
+	c.restart(second, current)
+	c.demand("done", 0, "user", "revoke", "ann")
+	second.Stop()
+	second.SetBinary(old)
+	second.Launch()
+	testkit.Eventually(t, "the released broker is refused", func() bool {
+		return strings.Contains(first.Log(), "uses a revocation") || strings.Contains(second.Log(), "of a newer release")
+	})
+	if second.Served() {
+		t.Error("a broker of level 2 serves after a revocation")
+	}
+}
