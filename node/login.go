@@ -63,7 +63,7 @@ type storedAccounts struct {
 func (s *storedAccounts) Decoys() *scram.Decoys {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if users := s.n.quorum.Image().Security().Users; users != s.users {
+	if users := s.n.quorum.Image().Security().Users; s.decoys == nil || users != s.users {
 		s.users, s.decoys = users, scram.NewDecoys(func(yield func(string, scram.Credential) bool) {
 			for c := range users.All() {
 				if !yield(c.User, c.Credential) {
