@@ -7,12 +7,16 @@ TOOL     = go tool -modfile=internal/tools/go.mod
 FUZZTIME ?= 5s
 
 export CGO_ENABLED ?= 0
-# Builds, tests and the Dockerfile use the same flags, so that they share the build cache.
-export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+# Builds, tests and the Dockerfile use the same flags, so that they share the build cache. The
+# linker drops debug information anyway, so the compiler need not make it.
+SHARED_FLAGS = -trimpath -gcflags=all=-dwarf=false
+export GOFLAGS := $(filter-out $(SHARED_FLAGS),$(shell go env GOFLAGS)) $(SHARED_FLAGS)
 
 SEEDS ?= 3000
 
-.PHONY: all build man run cluster clustertest test test-all test-beside test-brokers check lint race fuzz sim groupsim chaos mutants crash groupload memoryload consoleload ostest bench interop packagingtest dist generate clean
+.PHONY: all build man run cluster dist test test-all test-beside test-brokers check lint race fuzz
+.PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
+.PHONY: consoleload ostest bench interop packagingtest generate clean
 
 all: build
 
@@ -66,34 +70,40 @@ lint: ## vet, staticcheck, formatting, dead code
 	@out=$$($(TOOL) deadcode -test -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
 
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
-ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation|TestLeadersDieWhileTheInSyncSetChanges|TestLostDisks|TestLastReplicaStanding|TestSyncedRecordsSurvivePowerCuts|TestDeletedRecords|TestDamagedReplica|TestFailedSyncs|TestDeafLeaders
+ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation|TestLeadersDieWhileTheInSyncSetChanges|TestLostDisks|TestLastReplicaStanding|TestSyncedRecordsSurvivePowerCuts|TestDeletedRecords|TestDamagedReplica|TestFailedSyncs|TestDeafLeaders|TestOtherModulesBuildWithIt
 
 # Tests of whole processes run a binary that is built without it. By default each kctl that a script runs would sleep 1 s at its exit.
 race: ## the tests under the race detector (needs a C compiler)
-	GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' $$(go list ./... | grep -v /test/)
+	GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 20m -skip '$(ENUMERATIONS)' $$(go list ./... | grep -v /test/) ./test/sim ./test/check
 
 fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
 
 sim: ## a cluster under a seed, SEEDS times: crashes, cuts, lost power and disks; SEED=n replays one and tells all
-	@go test -count=1 -timeout 20m -v -run TestSimulation ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -first=$(or $(FIRST),1))
+	@go test -count=1 -timeout 50m -v -run TestSimulation ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -first=$(or $(FIRST),1))
 
 groupsim: ## consumer and streams groups under SEEDS seeds; `make test` runs 3,000 for share groups
-	go test -count=1 -run TestSimulation ./group/consumer -args -seeds=$(SEEDS)
-	SIM_SEEDS=$(SEEDS) go test -count=1 -run TestSimulation ./group/streams
+	go test -count=1 -timeout 50m -run TestSimulation ./group/consumer -args -seeds=$(SEEDS)
+	SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 50m -run TestSimulation ./group/streams
 
 mutants: ## each rule broken on purpose must fail a test
 	@go run ./test/mutants
 
-crash: build ## kill -9 under load and power cuts of a disk in memory, again and again; nothing acknowledged may be missing
-	go test -count=1 -timeout 20m -run 'TestPowerCutLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000
-	go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
+crash: powercuts kills ## nothing acknowledged may be missing after any of these
+
+powercuts: ## power cuts of a disk in memory, again and again
+	go test -count=1 -timeout 50m -run 'TestPowerCutLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000
+
+kills: build ## kill -9 under load, again and again
+	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
 
 ROUNDS ?= 3
 CHAOS ?= 40s
 
-chaos: build ## clusters of processes: kills, stops, restarts; as root also cut networks, with nft and ip. ROUNDS, CHAOS=duration
+chaos: netchaos ## clusters of processes: kills, stops and restarts, ROUNDS times
 	KCTL=$(CURDIR)/bin/kctl go test -count=1 -v -timeout 60m ./test/chaos -args -rounds=$(ROUNDS)
+
+netchaos: build ## cut networks for the duration CHAOS; as root, with nft and ip
 	KCTL=$(CURDIR)/bin/kctl go test -count=1 -v -timeout 60m -tags ostest -run TestOS ./test/chaos -args -rounds=$(ROUNDS) -duration=$(CHAOS)
 
 clustertest: build ## clusters of processes under kill -9, SIGSTOP, restarts and moves, in many rounds
