@@ -10,10 +10,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
 func TestClusterKeepsRecordsWhenABrokerGoes(t *testing.T) {
+	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, karsttest.Topic("orders", 3))
 	client, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.ConsumeTopics("orders"))
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -192,6 +193,7 @@ func TestFlippedBitsHeal(t *testing.T) {
 
 // A follower whose bytes are sound and not its leader's is reported, with the place, for as long as that is so.
 func TestReplicasAreCompared(t *testing.T) {
+	testkit.Slow(t)
 	r := newRot(t)
 	follower := other(r.partition())
 	var whole []byte

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/goleak"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -142,6 +143,7 @@ func TestMetricsAreListed(t *testing.T) {
 // TestOtherModulesBuildWithIt builds a module that imports this package and has no replacements of its own but for this
 // tree: what go.mod pins must fit together without help.
 func TestOtherModulesBuildWithIt(t *testing.T) {
+	testkit.Slow(t)
 	tree, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
@@ -170,7 +172,8 @@ func TestBroker(t *testing.T) { karsttest.Start(t) }
 			t.Fatal(err)
 		}
 	}
-	cmd := exec.Command("go", "test", "-mod=mod", "./...")
+	// The tree is compiled anew under another version, so leave the optimizer out.
+	cmd := exec.Command("go", "test", "-mod=mod", "-gcflags=github.com/karstlog/karst/...=-N -l -dwarf=false", "./...")
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "GOWORK=off")
 	if out, err := cmd.CombinedOutput(); err != nil {

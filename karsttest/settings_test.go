@@ -29,6 +29,7 @@ type setting struct {
 
 // TestSettingsOfTheBrokerTakeEffect shows of each setting that it does something: what is seen is not seen without it.
 func TestSettingsOfTheBrokerTakeEffect(t *testing.T) {
+	testkit.Slow(t)
 	topic := karsttest.Topic("t", 1)
 	recompressed := karsttest.Topic("t", 1, "compression.type", "zstd")
 	for _, s := range []setting{

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -149,6 +150,7 @@ func (v *life) check() error {
 // The process may end at any operation, by itself or with the machine: what was synced is there, what was deleted is not
 // taken for something else, and no start fails.
 func TestDirectoriesSurviveACrashAtEveryOperation(t *testing.T) {
+	testkit.Slow(t)
 	for _, power := range []bool{false, true} {
 		for n := 1; ; n++ {
 			seeds := []uint64{0, overlaySeed}
@@ -218,6 +220,7 @@ func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 // Any operation may fail once. Either all goes on, or the directory is offline; after a restart on a sound disk, what
 // was synced is there.
 func TestEveryDirectoryOperationFailsOnce(t *testing.T) {
+	testkit.Slow(t)
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 		for n := 1; ; n++ {
 			r := newRig(t, uint64(n))
@@ -276,6 +279,7 @@ func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
 // From any operation on, the disk fails as the kernel lets it. The broker is restarted in the same boot and works on;
 // the power cut after that takes nothing that was synced.
 func TestKernelFaultsFromEveryOperation(t *testing.T) {
+	testkit.Slow(t)
 	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.ReadOnly} {
 		for n, hit := 1, true; hit; n++ {
 			r := newRig(t, uint64(n))
@@ -303,6 +307,7 @@ func TestKernelFaultsFromEveryOperation(t *testing.T) {
 // The disk stalls at any operation and then answers again. What comes too early is refused with a *StallError, the
 // directory returns to service, and a crash afterwards takes nothing that was synced.
 func TestStallThatEndsAtEveryOperation(t *testing.T) {
+	testkit.Slow(t)
 	for _, end := range []func(*rig){(*rig).kill, (*rig).cut} {
 		for n, hit := 1, true; hit && !t.Failed(); n++ {
 			synctest.Test(t, func(t *testing.T) { hit = stallDirs(t, n, end) })

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -177,6 +178,7 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 
 // After a kill no damaged byte is taken for a torn tail, even without a checkpoint, and it costs one batch.
 func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
+	testkit.Slow(t)
 	for _, at := range []struct{ base, batch int }{{0, 0}, {23, 5}, {23, 22}, {69, 10}} {
 		for pos := range batch.HeaderSize + 2 {
 			if at.base == 69 && pos >= 12 && pos < 16 {
@@ -254,6 +256,7 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 }
 
 func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
+	testkit.Slow(t)
 	for name, remove := range map[string]func(*Dirs, *commitlog.Log) error{
 		"truncate":      func(_ *Dirs, l *commitlog.Log) error { return l.TruncateTo(fixture.AnyEpoch, 30) },
 		"begin later":   func(_ *Dirs, l *commitlog.Log) error { return l.TruncateFully(fixture.AnyEpoch, 500) },

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -104,6 +105,7 @@ func TestRecreatedLogInheritsNothing(t *testing.T) {
 }
 
 func TestStrayLogIsKeptForDays(t *testing.T) {
+	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		d := r.start()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -111,6 +112,7 @@ func TestKilledProcessIsRecovered(t *testing.T) {
 
 // A marker that outlives its removal (the removal was not on disk) must not declare the next crash clean.
 func TestStaleMarkerAfterAPowerCutDoesNotCount(t *testing.T) {
+	testkit.Slow(t)
 	for n := 1; ; n++ {
 		done := false
 		for seed := range uint64(8) {
@@ -202,6 +204,7 @@ func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 
 // Any bit of the small files may flip, after a clean stop or a crash: every record that was synced is there.
 func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
+	testkit.Slow(t)
 	names := []string{
 		dirstate.StartFile, dirstate.ShutdownFile, dirstate.KafkaShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile,
 		files.MetaPropertiesFile,

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -49,6 +50,7 @@ func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
 }
 
 func TestInterruptedMoveIsNoDamage(t *testing.T) {
+	testkit.Slow(t)
 	for _, overlay := range []bool{false, true} {
 		for how, end := range map[string]func(*rig){"kill": (*rig).kill, "power cut": (*rig).cut} {
 			for n, crashed := 1, true; crashed; n++ {

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -16,6 +17,7 @@ import (
 // A day passes in which logs with every policy are written to all the time: once retention and compaction have caught up,
 // the disk holds no more than before, nothing is set aside, and no file is left behind.
 func TestADayAtAStableSize(t *testing.T) {
+	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		r.o.Cleaner = CleanerOptions{Threads: 2, Backoff: time.Minute}

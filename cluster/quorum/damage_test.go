@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // filled is a directory with a snapshot and entries after it, and the image they make.
@@ -183,6 +184,7 @@ func refusalOrImage(t testing.TB, dir string) *metadata.Image {
 // TestBitFlipsAreFoundOrHarmless damages the pages in use one bit at a time: the log is refused or leads to the same
 // image, never to another one. The first two pages are bbolt's own: it falls back from one to the other.
 func TestBitFlipsAreFoundOrHarmless(t *testing.T) {
+	testkit.Slow(t)
 	dir, im := filled(t, 0)
 	clean := copyDir(t, dir)
 	path := filepath.Join(dir, boltName)

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // TestEvidenceReplacesALeaderAtOnce: with evidence the voters do not wait for 500 ms of silence; without it they do.
@@ -141,6 +142,7 @@ func TestStopWithoutAnybodyToHandOverTo(t *testing.T) {
 // TestProposalsUnderChangingLeaders: leaders come and go, answers get lost; whoever is told that its command was applied
 // finds it applied, and no command is applied twice.
 func TestProposalsUnderChangingLeaders(t *testing.T) {
+	testkit.Slow(t)
 	for seed := range uint64(5) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { changingLeaders(t, seed) })

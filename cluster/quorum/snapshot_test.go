@@ -62,6 +62,7 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 // TestFollowerThatWasAwayCatchesUpByLog: more entries than Raft keeps by itself after a snapshot come and are put into one
 // while a follower stands still. It needs none of it.
 func TestFollowerThatWasAwayCatchesUpByLog(t *testing.T) {
+	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, shape{nodes: 3, pipes: true})
 		leader := tr.leader()

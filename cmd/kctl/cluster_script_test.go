@@ -6,11 +6,13 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
 // TestClusterScripts runs testdata/cluster/*.txt, each against three brokers of its own.
 func TestClusterScripts(t *testing.T) {
+	testkit.Slow(t)
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/cluster",
 		Setup: func(env *testscript.Env) error {

@@ -14,6 +14,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -184,6 +185,7 @@ func (m *kvModel) checkProducers(l *Log) error {
 // keys, tombstones, transactions and codecs, passes of compaction that run beside appends and readers, memory for few
 // keys, and restarts that lost all snapshots.
 func TestCompactionShowsTheFinalState(t *testing.T) {
+	testkit.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 1))
 		tombstonesStay := rapid.Bool().Draw(t, "tombstones stay")
@@ -311,6 +313,7 @@ func verified(disk vfs.FS) error {
 // The process ends, or the power goes, at every operation that changes the disk during passes of compaction, and again
 // during the recovery from that: what is read afterwards is right, and the next pass ends well.
 func TestCrashAtEveryOperationOfACompaction(t *testing.T) {
+	testkit.Slow(t)
 	for _, power := range []bool{false, true} {
 		for _, second := range []int{0, 1, 3, 6} {
 			t.Run(fmt.Sprintf("power=%v again=%d", power, second), func(t *testing.T) {
@@ -326,6 +329,7 @@ func TestCrashAtEveryOperationOfACompaction(t *testing.T) {
 
 // The same when the output does not fit into one file.
 func TestCrashAtEveryOperationOfASplit(t *testing.T) {
+	testkit.Slow(t)
 	for _, power := range []bool{false, true} {
 		for n := 1; !crashWhileCleaning(t, n, 2, power, 500); n++ {
 			if n > 2000 {

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -365,6 +366,7 @@ func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
 // Every operation fails once, each in a run of its own. Whatever was acknowledged is there after a restart, the log goes
 // on or is offline, and it is never asked to sync again after a failed sync.
 func TestEveryOperationFailsOnce(t *testing.T) {
+	testkit.Slow(t)
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 		t.Run(cause.Error(), func(t *testing.T) {
 			for n := 1; ; n++ {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -50,6 +51,7 @@ func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []files.Epo
 // Every bit of every file is flipped, one at a time. In a file beside the log it is noticed or harmless: all is there and
 // right. In the log itself it is never served as data, and nothing behind it is cut off silently.
 func TestEveryFlippedBit(t *testing.T) {
+	testkit.Slow(t)
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprintf("clean=%v", clean), func(t *testing.T) {
 			mem := fixture.NewDisk(1)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
@@ -32,6 +33,7 @@ func onDisk(t testing.TB, change ...func(*Options)) *Log {
 // Readers go on while the log is appended to, synced, cut and trimmed, on the real disk. They see whole, right batches or
 // a refusal, never half a cut.
 func TestReadersDuringCutsAndDeletions(t *testing.T) {
+	testkit.Slow(t)
 	l := onDisk(t, with(func(c *Config) { c.FileDeleteDelay = 0 }), func(o *Options) { o.Cache = NewFileCache(8) })
 	stop := make(chan struct{})
 	var wg sync.WaitGroup

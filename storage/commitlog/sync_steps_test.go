@@ -6,12 +6,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestCrashAtEveryStepOfASync(t *testing.T) {
+	testkit.Slow(t)
 	crashPadded(t, 500, func(o *Options) { o.Steps = NewSyncSteps(128, 1) })
 }
 

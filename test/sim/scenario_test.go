@@ -4,11 +4,14 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // scenario runs n worlds that draw makes. -more multiplies the number, and -seed replays one world.
 func scenario(t *testing.T, n int, draw func(seed uint64) Options) (sum Result) {
 	t.Helper()
+	testkit.Slow(t)
 	if *one != 0 {
 		if sum = Run(draw(*one), os.Stdout); sum.Err != nil {
 			t.Fatal(sum.Err)

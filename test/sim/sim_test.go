@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 var (
@@ -32,12 +34,15 @@ func TestSimulation(t *testing.T) {
 		}
 		return
 	}
-	all := append([]uint64(nil), regressions...)
-	for i := range *seeds {
+	all, n := append([]uint64(nil), regressions...), *seeds
+	if testing.Short() {
+		n = 5
+	}
+	for i := range n {
 		all = append(all, *first+uint64(i))
 	}
 	for _, features := range []uint64{TransactionSeeds, CompactionSeeds, TransactionSeeds + CompactionSeeds} {
-		for i := range *seeds / 5 {
+		for i := range n / 5 {
 			if *first < TransactionSeeds { // a higher one has chosen its features
 				all = append(all, features+*first+uint64(i))
 			}
@@ -100,6 +105,7 @@ func (r *Result) add(o Result) {
 // biased runs worlds in which a few faults happen again and again.
 func biased(t *testing.T, n int, change func(Options) Options) {
 	t.Helper()
+	testkit.Slow(t)
 	var say io.Writer
 	from := *first
 	if *one != 0 {

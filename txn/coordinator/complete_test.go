@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
@@ -145,6 +146,7 @@ func TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne(t *testing.T) {
 
 // TestWorkOnMarkersIsBounded: what does not fit is not lost, and none is worked on twice at a time.
 func TestWorkOnMarkersIsBounded(t *testing.T) {
+	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		l := newMetalog(t)
 		at := l.topic("t", 2)
