@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -61,6 +62,7 @@ type Options struct {
 	// Registered reports whether this broker has ever been a member of its cluster. If so, a broker of another cluster at
 	// one of the Missing addresses does not end Run. Nil: it has not.
 	Registered func() bool
+	Lobby      *lobby.Lobby // bounds the incoming streams; nil: one of its own
 	Logger     *slog.Logger
 	Registry   prometheus.Registerer // nil: metrics are not registered
 }
@@ -136,7 +138,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if g.list, err = memberlist.Create(conf); err != nil {
+	if g.list, err = create(conf, g.o.Lobby); err != nil {
 		return fmt.Errorf("open gossip on %s: %w", g.o.BindAddr, err)
 	}
 	g.addr = g.list.LocalNode().Address() // once: memberlist rewrites its node at each change of metadata

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -32,8 +33,6 @@ const (
 const (
 	// helloTimeout bounds what comes before the first request: connecting, TLS, greeting.
 	helloTimeout = 2 * time.Second
-	// maxGreeting bounds concurrent incoming handshakes.
-	maxGreeting = 256
 	// handOverTimeout is how long an accepted stream waits for whoever serves its kind.
 	handOverTimeout = 5 * time.Second
 	// Pauses of the accept loop while the process has no descriptors left.
@@ -57,18 +56,18 @@ type Options struct {
 	TLS func() *tls.Config
 	// AllowPlain also accepts brokers without TLS, and dials in plain text those that do not speak it.
 	AllowPlain bool
+	Lobby      *lobby.Lobby          // bounds the incoming handshakes; nil: one of its own
 	Logger     *slog.Logger          // nil: discarded
 	Registry   prometheus.Registerer // nil: metrics are not registered
 }
 
 // Link is the cluster port. Its methods may be called from any goroutine.
 type Link struct {
-	o        Options
-	kinds    map[byte]*kindListener
-	metrics  *metrics
-	greeting chan struct{} // semaphore for handshakes
-	stop     chan struct{}
-	work     sync.WaitGroup
+	o       Options
+	kinds   map[byte]*kindListener
+	metrics *metrics
+	stop    chan struct{}
+	work    sync.WaitGroup
 
 	failures   failures
 	secured    secured
@@ -93,7 +92,10 @@ func New(o Options) *Link {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	l := &Link{o: o, greeting: make(chan struct{}, maxGreeting), stop: make(chan struct{}), metrics: newMetrics()}
+	if o.Lobby == nil {
+		o.Lobby = lobby.New(lobby.Options{Logger: o.Logger})
+	}
+	l := &Link{o: o, stop: make(chan struct{}), metrics: newMetrics()}
 	l.kinds = map[byte]*kindListener{}
 	for _, kind := range []byte{Raft, Kafka, Join, Console} {
 		l.kinds[kind] = &kindListener{addr: o.Listener.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
@@ -112,7 +114,7 @@ func (l *Link) Run(ctx context.Context) error {
 	}
 	defer l.metrics.unregister(l.o.Registry)
 	accepting := make(chan error, 1)
-	l.spawn(func() { accepting <- l.accept() })
+	l.spawn(func() { accepting <- l.accept(ctx) })
 	var err error
 	select {
 	case <-ctx.Done():
@@ -182,14 +184,14 @@ func (l *Link) disown(c net.Conn) {
 }
 
 // accept takes connections until the listener is closed.
-func (l *Link) accept() error {
+func (l *Link) accept(ctx context.Context) error {
 	var pause time.Duration
 	for {
 		c, err := l.o.Listener.Accept()
 		switch {
 		case err == nil:
 			pause = 0
-			l.admit(c)
+			l.admit(ctx, c)
 		case l.ended():
 			return nil
 		case errors.Is(err, net.ErrClosed):
@@ -211,34 +213,36 @@ func (l *Link) ended() bool {
 	}
 }
 
-// admit starts the handshake on a connection, unless too many are in progress.
-func (l *Link) admit(c net.Conn) {
-	select {
-	case l.greeting <- struct{}{}:
-	default:
-		l.metrics.turnedAway("busy")
-		_ = c.Close() // nothing was written
-		return
+// admit starts the handshake on a connection, once the lobby has a seat for it.
+func (l *Link) admit(ctx context.Context, c net.Conn) {
+	cost := lobby.Plain
+	if l.o.TLS != nil {
+		cost = lobby.TLS
 	}
-	ok := l.own(c) && l.spawn(func() {
-		defer func() { <-l.greeting }()
-		l.greet(c)
-	})
-	if !ok {
-		<-l.greeting
-		_ = c.Close()
+	seat, err := l.o.Lobby.Enter(ctx, "cluster", c, cost)
+	if err != nil {
+		return // the link ends, and the lobby has closed it
+	}
+	if !l.own(c) || !l.spawn(func() { l.greet(c, seat) }) {
+		seat.Leave()
+		_ = c.Close() // nothing was written
 	}
 }
 
 // greet performs the handshake and passes the stream to the listener of its kind.
-func (l *Link) greet(nc net.Conn) {
-	c, kind, err := l.acceptHandshake(nc)
+func (l *Link) greet(nc net.Conn, seat *lobby.Seat) {
+	defer seat.Leave()
+	seated := &lobby.Conn{Conn: nc, Seat: seat}
+	c, kind, err := l.acceptHandshake(seated)
 	l.disown(nc)
 	if err != nil {
 		l.metrics.turnedAway("greeting")
 		l.o.Logger.Debug("cluster port: stream refused", "remote", nc.RemoteAddr(), "err", err)
 		_ = nc.Close() // the peer has been told, if it could be
 		return
+	}
+	if seat.LoggedIn(); c == net.Conn(seated) {
+		c = nc // sendfile needs the socket itself
 	}
 	l.metrics.accepted.WithLabelValues(string(kind)).Inc()
 	k := l.kinds[kind]

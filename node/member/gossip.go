@@ -49,7 +49,7 @@ func (m *Member) openForming(ctx context.Context) error {
 	})
 	m.gossip, err = gossip.New(gossip.Options{
 		BindAddr: t.GossipAddr, Advertise: host.AdvertisedGossip(t, m.addr),
-		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.missing,
+		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.missing, Lobby: m.o.Lobby,
 		Registered: func() bool {
 			q := m.quorum.Load()
 			if q == nil || r.Settled {

@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
@@ -31,6 +32,7 @@ type Options struct {
 	FS          vfs.FS
 	Incarnation uuid.UUID // this start of the process
 	Certs       *certs.Watcher
+	Lobby       *lobby.Lobby
 	Logger      *slog.Logger
 	Registry    prometheus.Registerer
 	// Start runs a part until the node stops.
