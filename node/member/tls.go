@@ -30,7 +30,9 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	if c.TLSCert == "" || c.TLS == config.TLSOff {
 		return nil, nil
 	}
-	source, err := m.o.Certs.Open("cluster", certs.Config{KeyStore: c.TLSCert, KeyFile: c.TLSKey, TrustStore: c.TLSCA, AllowDNChanges: true})
+	source, err := m.o.Certs.Open("cluster", certs.Config{
+		KeyStore: c.TLSCert, KeyFile: c.TLSKey, TrustStore: c.TLSCA, CRL: c.TLSCRL, AllowDNChanges: true,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("karst.cluster.tls.cert, .key and .ca: %w", err)
 	}
