@@ -22,6 +22,8 @@ type Broker struct {
 	ConsoleWrite   bool     // karst.console.write
 	HTTPHosts      []string // karst.http.hosts
 
+	SingleSignOn *SingleSignOn // nil: off
+
 	// OptionalAddrs are default addresses among Listeners and HTTPAddr: if one is in use, the broker starts without it.
 	OptionalAddrs []string
 	Logins        map[string]Login // by listener name, and HTTPListener; a PLAINTEXT listener has no entry

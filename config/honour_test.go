@@ -56,6 +56,10 @@ var together = map[string]map[string]string{
 	"karst.cluster.tls":              {"karst.cluster.tls.cert": "/c", "karst.cluster.tls.key": "/k", "karst.cluster.tls.ca": "/c"},
 	"karst.cluster.tls.ca":           {"karst.cluster.tls.cert": "/k", "karst.cluster.tls.key": "/c"},
 	"segment.index.bytes":            {}, "log.index.size.max.bytes": {},
+
+	"karst.console.oidc.client.secret": {"karst.console.oidc.client.id": "c"},
+	"karst.console.oidc.redirect.url":  {"karst.console.oidc.client.id": "c"},
+	"karst.console.oidc.scopes":        {"karst.console.oidc.client.id": "c"},
 }
 
 // other is a value that an option takes and that is not its default.

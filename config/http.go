@@ -1,10 +1,20 @@
 package config
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // HTTPListener is the HTTP port's key in Broker.Logins, and its name in settings, logs and metrics.
 // Client listeners have names in upper case, so it is none of them.
 const HTTPListener = "http"
+
+// SingleSignOn is the karst.console.oidc.* settings. The issuer is that of OAUTHBEARER.
+type SingleSignOn struct {
+	ClientID, ClientSecret string
+	Scopes                 []string
+	RedirectURL            string // empty: at the address that the browser has used
+}
 
 // CutHTTPScheme splits a value of karst.http.addr into HOST:PORT and whether the port uses TLS.
 func CutHTTPScheme(value string) (addr string, secure bool) {
@@ -28,10 +38,58 @@ func (b *Broker) HTTPS() bool { return b.Logins[HTTPListener].TLS != nil }
 
 // http reads the address and the security of the HTTP port. The listeners have been read.
 func (p *brokerParser) http(b *Broker) {
+	s := prefixed{p, []string{ListenerPrefix(HTTPListener)}}
+	var login Login
 	var secure bool
 	if b.HTTPAddr, secure = CutHTTPScheme(p.string("karst.http.addr")); secure {
-		put(&b.Logins, HTTPListener, Login{TLS: httpTLS(prefixed{p, []string{ListenerPrefix(HTTPListener)}}, b)})
+		login.TLS = httpTLS(s, b)
 	}
+	b.SingleSignOn = p.singleSignOn(b)
+	if s.mechanism(oauthBearer).overrides("sasl.oauthbearer.jwks.endpoint.url") && !b.hasListener(HTTPListener) ||
+		b.SingleSignOn != nil && !b.acceptsTokens() {
+		login.SASL = httpTokens(s)
+	}
+	if login.TLS != nil || login.SASL != nil {
+		put(&b.Logins, HTTPListener, login)
+	}
+}
+
+func (p *brokerParser) singleSignOn(b *Broker) *SingleSignOn {
+	const option = "karst.console.oidc.client.id"
+	if p.string(option) == "" {
+		return nil
+	}
+	if !b.Authorization.Enabled {
+		p.warn("without authorizer.class.name, everybody whom the provider knows may change everything in the console", option)
+	}
+	return &SingleSignOn{
+		ClientID: p.string(option), ClientSecret: p.string("karst.console.oidc.client.secret"),
+		Scopes: p.list("karst.console.oidc.scopes"), RedirectURL: p.string("karst.console.oidc.redirect.url"),
+	}
+}
+
+const oauthBearer = "OAUTHBEARER"
+
+// hasListener finds a client listener that is called HTTP, and so shares the port's prefix.
+func (b *Broker) hasListener(name string) bool {
+	return slices.ContainsFunc(b.Listeners, func(l Listener) bool { return strings.EqualFold(l.Name, name) })
+}
+
+func (b *Broker) acceptsTokens() bool {
+	for _, l := range b.Logins {
+		if l.SASL != nil && slices.ContainsFunc(l.SASL.Mechanisms, func(m Mechanism) bool { return m.Name == oauthBearer }) {
+			return true
+		}
+	}
+	return false
+}
+
+// httpTokens gives the port an issuer of its own. Its tokens are always signed.
+func httpTokens(s prefixed) *SASL {
+	tokens, m := s.sasl(), Mechanism{Name: oauthBearer}
+	m.JAAS, m.JAASOption = s.mechanism(oauthBearer).lookup("sasl.jaas.config")
+	tokens.Mechanisms, tokens.OAuth.Unsecured = []Mechanism{m}, false
+	return tokens
 }
 
 // httpTLS differs from a listener's TLS in when it asks for certificates. Health probes have none,

@@ -57,7 +57,7 @@ type OAuth struct {
 	Audiences                    []string
 	AnyIssuer, AnyAudience       bool
 	SubjectClaim                 string
-	ClockSkew                    time.Duration
+	ClockSkew, MaxLifetime       time.Duration
 	Unsecured                    bool
 }
 
@@ -238,6 +238,7 @@ func (s prefixed) sasl() *SASL {
 			AnyAudience:  o.bool("sasl.oauthbearer.allow.unverified.audience"),
 			SubjectClaim: o.string("sasl.oauthbearer.sub.claim.name"),
 			ClockSkew:    o.duration("sasl.oauthbearer.clock.skew.seconds", time.Second),
+			MaxLifetime:  o.duration("karst.sasl.oauthbearer.max.lifetime.ms", time.Millisecond),
 			Unsecured:    o.bool("karst.sasl.oauthbearer.unsecured"),
 		},
 	}

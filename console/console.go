@@ -5,20 +5,26 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/pprof"
-	"net/netip"
+
+	"github.com/karstlog/karst/internal/lobby"
+	"github.com/karstlog/karst/security/acl"
 )
 
-// Options say what the handler reports.
+// Options say what the handler reports, and to whom.
 type Options struct {
 	// Metrics serves /metrics.
 	Metrics http.Handler
 	// NotReady returns the reasons why this broker should get no clients now; none means ready.
 	NotReady func() []string
-	// Profiles adds /debug/pprof. It shows memory contents, so it belongs on loopback only.
-	Profiles bool
-	// Authorize returns the HTTP status for a request that needs a login; nil: none does. Without a login, /readyz gives its
-	// reasons only to this machine.
-	Authorize func(*http.Request) int
+	// Loopback says that only this machine can reach the port. It adds /debug/pprof.
+	Loopback bool
+	// Authorize logs a request in and checks its right on the cluster. It returns the request to
+	// serve and an HTTP status. It is nil if security is off.
+	Authorize func(*http.Request, acl.Operation) (*http.Request, int)
+	// PublicMetrics serves /metrics and the reasons of /readyz without a login.
+	PublicMetrics bool
+	// Hosts are accepted in the Host header of /debug/pprof, beside addresses and localhost.
+	Hosts []string
 }
 
 // readiness is the body of /readyz.
@@ -27,51 +33,100 @@ type readiness struct {
 	Reasons []string `json:"reasons,omitempty"`
 }
 
-// Handler serves /healthz (200 while the process answers), /readyz (200 or 503, with the reasons) and /metrics
-// (Prometheus text or OpenMetrics).
-func Handler(o Options) http.Handler {
+// endpoints holds handlers by the pattern of http.ServeMux. docs/rights.md has a row for each.
+type endpoints map[string]http.HandlerFunc
+
+func (all endpoints) mux() *http.ServeMux {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, struct{}{}) })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
-		reasons := o.NotReady()
-		status := http.StatusOK
-		if len(reasons) > 0 {
-			status = http.StatusServiceUnavailable
-			if from, _ := netip.ParseAddrPort(r.RemoteAddr); !from.Addr().IsLoopback() && o.authorize(r) != http.StatusOK {
-				reasons = []string{"log in to see the reasons"}
-			}
-		}
-		writeJSON(w, status, readiness{len(reasons) == 0, reasons})
-	})
-	mux.Handle("GET /metrics", o.protect(o.Metrics))
-	if o.Profiles {
-		mux.HandleFunc("/debug/pprof/", pprof.Index)
-		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+	for pattern, handler := range all {
+		mux.Handle(pattern, handler)
 	}
 	return mux
 }
 
-func (o Options) authorize(r *http.Request) int {
-	if o.Authorize == nil {
-		return http.StatusOK
+// Handler serves /healthz (200 while the process answers), /readyz (200 or 503, with the reasons) and /metrics
+// (Prometheus text or OpenMetrics).
+func Handler(o Options) http.Handler { return o.endpoints().mux() }
+
+func (o Options) endpoints() endpoints {
+	all := endpoints{
+		"GET /healthz": func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, struct{}{}) },
+		"GET /readyz":  o.ready,
+		"GET /metrics": o.metrics,
 	}
-	return o.Authorize(r)
+	if o.Loopback {
+		all["/debug/pprof/"] = o.profile(pprof.Index)
+		all["/debug/pprof/profile"] = o.profile(pprof.Profile)
+		all["/debug/pprof/symbol"] = o.profile(pprof.Symbol)
+		all["/debug/pprof/trace"] = o.profile(pprof.Trace)
+	}
+	return all
 }
 
-func (o Options) protect(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch status := o.authorize(r); status {
-		case http.StatusOK:
-			next.ServeHTTP(w, r)
-		case http.StatusServiceUnavailable:
-			http.Error(w, "the broker is starting and cannot check a login yet", status)
-		default:
-			w.Header().Set("WWW-Authenticate", `Basic realm="Karst", charset="UTF-8"`)
-			http.Error(w, "log in as a user who may describe the cluster, or set karst.metrics.public=true", status)
+// ready gives its reasons to whoever may read the metrics, and to probes on this machine.
+func (o Options) ready(w http.ResponseWriter, r *http.Request) {
+	reasons, status := o.NotReady(), http.StatusOK
+	if len(reasons) > 0 {
+		status = http.StatusServiceUnavailable
+		if o.needsLogin(r) && !direct(r) {
+			if _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
+				reasons = []string{"log in to see the reasons"}
+			}
 		}
-	})
+	}
+	writeJSON(w, status, readiness{len(reasons) == 0, reasons})
+}
+
+func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
+	status := http.StatusOK
+	if o.needsLogin(r) {
+		r, status = o.Authorize(r, acl.Describe)
+	}
+	if status != http.StatusOK {
+		deny(w, status, "log in as a user who may describe the cluster, or set karst.metrics.public=true")
+		return
+	}
+	lobby.Admit(r.Context())
+	o.Metrics.ServeHTTP(w, r)
+}
+
+// needsLogin exempts a scraper on this machine, but no proxy and no web page with a name of its own.
+func (o Options) needsLogin(r *http.Request) bool {
+	return o.Authorize != nil && !o.PublicMetrics && (!o.Loopback || !direct(r) || !knownHost(r, nil))
+}
+
+// profile guards more than the metrics do: a profile shows the inside of the process and slows it.
+func (o Options) profile(serve http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		status := http.StatusOK
+		switch {
+		case !knownHost(r, o.Hosts):
+			http.Error(w, "profiles are not served under this name; see karst.http.hosts", http.StatusMisdirectedRequest)
+			return
+		case o.Authorize != nil:
+			r, status = o.Authorize(r, acl.Alter)
+		case !direct(r):
+			http.Error(w, "without security, profiles are not served through a proxy", http.StatusForbidden)
+			return
+		}
+		if status != http.StatusOK {
+			deny(w, status, "log in as a user who may alter the cluster")
+			return
+		}
+		lobby.Admit(r.Context())
+		serve(w, r)
+	}
+}
+
+const basicChallenge = `Basic realm="Karst", charset="UTF-8"`
+
+func deny(w http.ResponseWriter, status int, advice string) {
+	if status == http.StatusServiceUnavailable {
+		advice = "the broker is starting and cannot check a login yet"
+	} else {
+		w.Header().Set("WWW-Authenticate", basicChallenge)
+	}
+	http.Error(w, advice, status)
 }
 
 func writeJSON(w http.ResponseWriter, status int, v interface{}) {

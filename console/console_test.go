@@ -1,13 +1,17 @@
 package console
 
 import (
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/karstlog/karst/security/acl"
 )
 
 func get(t *testing.T, h http.Handler, path string) (int, string) {
@@ -43,22 +47,53 @@ func TestMetricsComeFromTheGivenRegistry(t *testing.T) {
 	}
 }
 
-func TestProfilesOnlyOnRequest(t *testing.T) {
-	for _, on := range []bool{false, true} {
-		h := Handler(Options{Metrics: promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{}), NotReady: func() []string { return nil }, Profiles: on})
-		code, _ := get(t, h, "/debug/pprof/")
-		if (code == 200) != on {
-			t.Errorf("profiles %v: status %d", on, code)
+func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {
+	stranger := func(r *http.Request, _ acl.Operation) (*http.Request, int) { return r, http.StatusUnauthorized }
+	for _, c := range []struct {
+		name              string
+		o                 Options
+		host, header      string
+		metrics, profiles int
+		reasons           bool
+	}{
+		{"open", Options{Loopback: true}, "localhost", "", 200, 200, true},
+		{"open, beyond loopback", Options{}, "localhost", "", 200, 404, true},
+		{"open, proxy", Options{Loopback: true}, "localhost", "Via", 200, 403, true},
+		{"open, foreign name", Options{Loopback: true}, "other.example", "", 200, 421, true},
+		{"open, listed name", Options{Loopback: true, Hosts: []string{"Ours.example"}}, "ours.example", "", 200, 200, true},
+		{"secured", Options{Loopback: true, Authorize: stranger}, "127.0.0.1:9644", "", 200, 401, true},
+		{"secured, beyond loopback", Options{Authorize: stranger}, "localhost", "", 401, 404, true},
+		{"secured, proxy", Options{Loopback: true, Authorize: stranger}, "localhost", "X-Forwarded-For", 401, 401, false},
+		{"secured, foreign name", Options{Loopback: true, Authorize: stranger}, "other.example", "", 401, 421, true},
+		{"public", Options{Loopback: true, Authorize: stranger, PublicMetrics: true}, "localhost", "Via", 200, 401, true},
+	} {
+		c.o.Metrics = promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{})
+		c.o.NotReady = func() []string { return []string{"salaries-0 is offline"} }
+		for path, want := range map[string]int{"/metrics": c.metrics, "/debug/pprof/": c.profiles, "/readyz": 503} {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://"+c.host+path, nil)
+			r.RemoteAddr = "127.0.0.1:1"
+			r.Header.Set(c.header, "192.0.2.9")
+			Handler(c.o).ServeHTTP(w, r)
+			if w.Code != want || want == 503 && strings.Contains(w.Body.String(), "salaries") != c.reasons {
+				t.Errorf("%s: %s: %d %.100s", c.name, path, w.Code, w.Body)
+			}
 		}
 	}
 }
 
 func TestReasonsNeedALogin(t *testing.T) {
 	h := Handler(Options{
-		Metrics: promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{}), NotReady: func() []string { return []string{"salaries-0 is offline"} },
-		Authorize: func(*http.Request) int { return http.StatusUnauthorized },
+		NotReady:  func() []string { return []string{"salaries-0 is offline"} },
+		Authorize: func(r *http.Request, _ acl.Operation) (*http.Request, int) { return r, http.StatusUnauthorized },
 	})
 	if code, body := get(t, h, "/readyz"); code != 503 || strings.Contains(body, "salaries") {
 		t.Errorf("%d %s", code, body)
 	}
+}
+
+// Patterns lists the routes of a port with everything switched on.
+func Patterns() []string {
+	all := (&site{PageOptions: PageOptions{Logins: struct{ Logins }{}, SignOn: true}}).endpoints()
+	maps.Copy(all, Options{Loopback: true}.endpoints())
+	return slices.Sorted(maps.Keys(all))
 }

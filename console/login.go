@@ -3,94 +3,64 @@ package console
 import (
 	"crypto/hmac"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
-	"maps"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/sso"
 )
 
-const (
-	sessionLifetime = 12 * time.Hour
-	sessionsPerUser = 64
-	maxLoginBytes   = 16 << 10
-)
+const maxLoginBytes = 16 << 10
+
+// ErrNoCredentials means that a request does not try to log in.
+var ErrNoCredentials = errors.New("no credentials")
 
 // errLogin means that the page is the login form.
 var errLogin = errors.New("login needed")
 
-// session keeps the password and checks it at every request, so that a changed password or a deleted user ends it.
-type session struct {
-	user, password string
-	expires        time.Time
+// Logins verifies credentials and audits the result.
+type Logins interface {
+	// Request logs in with what a request carries: Basic, a bearer token or a client certificate.
+	Request(*http.Request) (Login, error)
+	// Password logs in from the form.
+	Password(r *http.Request, user, password string) (Login, error)
+	// StartSignOn returns the provider's login page, and FinishSignOn takes the code that it gave out.
+	StartSignOn(*http.Request, sso.Attempt) (string, error)
+	FinishSignOn(r *http.Request, a sso.Attempt, code string) (Login, error)
 }
 
-type sessions struct {
-	key      []byte
-	mu       sync.Mutex
-	byCookie map[string]session
-}
-
-func newSessions() *sessions {
-	return &sessions{key: []byte(rand.Text()), byCookie: map[string]session{}}
-}
-
-// token is what forms must send along with a cookie.
-func (s *sessions) token(cookie string) string {
-	mac := hmac.New(sha256.New, s.key)
-	mac.Write([]byte(cookie))
-	return hex.EncodeToString(mac.Sum(nil))
-}
-
-func (s *sessions) start(cookie, user, password string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now, own := time.Now(), 0
-	maps.DeleteFunc(s.byCookie, func(_ string, old session) bool {
-		if old.user == user {
-			own++
-		}
-		return now.After(old.expires) || old.user == user && own >= sessionsPerUser
-	})
-	s.byCookie[cookie] = session{strings.Clone(user), strings.Clone(password), now.Add(sessionLifetime)}
-}
-
-func (s *sessions) find(cookie string) (user, password string, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	found := s.byCookie[cookie]
-	return found.user, found.password, time.Now().Before(found.expires)
-}
-
-func (s *sessions) end(cookie string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.byCookie, cookie)
+// Login is a user whose credentials were right.
+type Login struct {
+	Principal string
+	// Automatic says that the browser presents the credentials by itself, as it does a certificate.
+	Automatic bool
+	// Holds reports whether the login is still valid. Sessions and streams ask it again and again.
+	Holds func(*http.Request) bool
 }
 
 // admit checks the host, the form's origin and token, and the login.
-func admit(v *visit) error {
+func admit(v *visit, rt route) error {
 	if v.Backend == nil {
 		return refuse(http.StatusServiceUnavailable, "The broker is starting. /readyz says what it is waiting for.")
 	}
-	if host := (&url.URL{Host: v.r.Host}).Hostname(); !knownHost(v, host) {
-		return refuse(http.StatusMisdirectedRequest, "The console is not served under this name. To allow it, set karst.http.hosts=%s", host)
+	if !knownHost(v.r, ownNames(v)) {
+		return refuse(http.StatusMisdirectedRequest,
+			"The console is not served under this name. To allow it, set karst.http.hosts=%s", hostName(v.r.Host))
 	}
 	if c, err := v.r.Cookie(cookieName(v.r)); err == nil {
 		v.cookie = c.Value
 	} else {
 		newCookie(v)
 	}
-	v.Token = v.site.sessions.token(v.cookie)
+	v.Token = v.site.sessions.sign("form", v.cookie)
+	if rt.section == loginTitle {
+		return signOn(v, rt)
+	}
 	known, limit := authenticate(v), int64(maxLoginBytes)
 	if known && v.open(v.site.Write) {
 		limit = maxFormBytes
@@ -107,21 +77,14 @@ func admit(v *visit) error {
 	return nil
 }
 
-// knownHost keeps out web pages that point a name of their own at this broker (DNS rebinding).
-func knownHost(v *visit, host string) bool {
-	host = strings.ToLower(strings.TrimSuffix(host, "."))
-	if _, err := netip.ParseAddr(host); err == nil || strings.HasSuffix("."+host, ".localhost") {
-		return true
-	}
-	known := slices.Clone(v.site.Hosts)
+func ownNames(v *visit) []string {
+	names := slices.Clone(v.site.Hosts)
 	for _, b := range v.Image().Brokers() {
 		for _, e := range b.Endpoints {
-			known = append(known, e.Host)
+			names = append(names, e.Host)
 		}
 	}
-	return slices.ContainsFunc(known, func(name string) bool {
-		return strings.EqualFold(strings.TrimSuffix((&url.URL{Host: name}).Hostname(), "."), host)
-	})
+	return names
 }
 
 func checkForm(v *visit, limit int64) error {
@@ -143,60 +106,85 @@ func checkForm(v *visit, limit int64) error {
 // cookieName includes the port, because brokers on one host share the browser's cookies.
 func cookieName(r *http.Request) string { return "karst" + (&url.URL{Host: r.Host}).Port() }
 
-// overTLS reports whether the browser uses HTTPS, to this broker or to a proxy.
-func overTLS(r *http.Request) bool {
-	return r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https"
-}
-
+// newCookie is strict unless the browser must bring it back from the provider's site. No GET
+// changes anything, and a lax cookie goes with no form of another site.
 func newCookie(v *visit) {
 	v.cookie = rand.Text()
+	sameSite := http.SameSiteStrictMode
+	if v.site.SignOn {
+		sameSite = http.SameSiteLaxMode
+	}
 	http.SetCookie(v.w, &http.Cookie{
-		Name: cookieName(v.r), Value: v.cookie, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
-		Secure: overTLS(v.r),
+		Name: cookieName(v.r), Value: v.cookie, Path: "/", HttpOnly: true, SameSite: sameSite, Secure: overTLS(v.r),
 	})
 }
 
 func authenticate(v *visit) bool {
 	if !v.site.secured() {
-		v.principal = protocol.Anonymous
+		v.principal, v.loggedIn = protocol.Anonymous, func() bool { return true }
 		return true
 	}
-	user, password, ok := v.site.sessions.find(v.cookie)
-	if !ok {
-		user, password, ok = v.r.BasicAuth()
-	}
-	if !ok || !v.site.CheckPassword(v.r, user, password) {
-		if v.r.Context().Err() == nil {
-			v.site.sessions.end(v.cookie)
+	v.loggedIn = func() bool { return inSession(v) }
+	login, ok := v.site.sessions.find(v.cookie)
+	if !ok || !v.loggedIn() {
+		var err error
+		if login, err = v.site.Logins.Request(v.r); err != nil {
+			return false
 		}
-		return false
+		v.loggedIn = func() bool { return login.Holds(v.r) }
 	}
-	v.User, v.principal = user, "User:"+user
+	if login.Automatic {
+		// This login does not depend on the cookie, so a stranger could plant one whose token they know.
+		v.Token = v.site.sessions.sign("form", v.cookie, login.Principal)
+	}
+	v.User, v.principal, v.NoLogOut = strings.TrimPrefix(login.Principal, "User:"), login.Principal, login.Automatic
 	return true
 }
 
+// inSession ends a session whose login is no longer valid.
+func inSession(v *visit) bool {
+	if login, ok := v.site.sessions.find(v.cookie); ok && login.Holds(v.r) {
+		return true
+	}
+	if v.r.Context().Err() == nil { // otherwise the check was only interrupted
+		v.site.sessions.end(v.cookie)
+	}
+	return false
+}
+
+// startSession changes the cookie, so that one which somebody has planted is worth nothing.
+func startSession(v *visit, login Login, next string) {
+	v.site.sessions.end(v.cookie)
+	newCookie(v)
+	v.site.sessions.start(v.cookie, login)
+	v.redirect = next
+}
+
+const loginTitle = "Log in"
+
 // loginPage takes the place of any page, and returns to it.
 func loginPage(v *visit) {
-	const title = "Log in"
-	user, password := v.input("user"), v.input("password")
-	v.Title = title
-	v.Forms = []page.Form{{Title: title, Open: true, Help: "Use a SCRAM or PLAIN user of this cluster.", Fields: []page.Field{
-		{Name: "user", Label: "User", Value: user}, {Name: "password", Label: "Password", Type: "password"},
+	v.Title = loginTitle
+	v.Forms = []page.Form{{Title: loginTitle, Open: true, Help: "Use a SCRAM or PLAIN user of this cluster.", Fields: []page.Field{
+		{Name: "user", Label: "User", Value: v.input("user")}, {Name: "password", Label: "Password", Type: "password"},
 	}}}
-	switch {
+	if v.site.SignOn {
+		v.SignOn, v.Forms[0].Help = signOnLink(v.With()), "Or use a SCRAM or PLAIN user of this cluster."
+	}
+	switch browser := strings.Contains(v.r.Header.Get("Accept"), "text/html"); {
 	case v.URL.Path == "/logout":
 		v.redirect = "/"
-	case v.input("do") != title:
-		if v.posted() || v.Format() != "" || !strings.Contains(v.r.Header.Get("Accept"), "text/html") {
-			v.fail(refuse(http.StatusUnauthorized, "Log in first."))
+	case v.input("do") == loginTitle:
+		if login, err := v.site.Logins.Password(v.r, v.input("user"), v.input("password")); err == nil {
+			startSession(v, login, v.With())
+		} else {
+			v.fail(refuse(http.StatusUnauthorized, "The user or the password is wrong."))
 		}
-	case v.site.CheckPassword(v.r, user, password):
-		newCookie(v)
-		v.site.sessions.start(v.cookie, user, password)
-		v.site.LoggedIn(v.r, user)
-		v.redirect = v.With()
-	default:
-		v.fail(refuse(http.StatusUnauthorized, "The user or the password is wrong."))
+	case v.posted() || v.Format() != "" || !browser:
+		if !browser && len(v.r.Cookies()) == 0 { // a browser would open a dialog of its own
+			v.w.Header().Set("WWW-Authenticate", basicChallenge)
+		}
+		v.fail(refuse(http.StatusUnauthorized, "Log in first."))
 	}
 }
 

@@ -33,7 +33,6 @@ const (
 	previewBytes    = 400 // of a key or value in a list
 	detailBytes     = 256 << 10
 	tailInterval    = 200 * time.Millisecond
-	tailRecheck     = 25 // intervals between checks of the login
 )
 
 // errStreamed means that the response has been written.
@@ -62,6 +61,7 @@ func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
 		return b, err
 	}
+	v.record(acl.Read, acl.Topic, t.Name, true) // the brokers audit only refused fetches
 	b = browser{v: v, Topic: records.Topic{Topic: t, Client: v.client, Committed: v.param("isolation") == "committed"}}
 	if filter := v.param("filter"); len(filter) > maxFilter {
 		return b, invalid("The filter is longer than %d bytes.", maxFilter)

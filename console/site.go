@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -13,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/relay"
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
@@ -48,10 +48,12 @@ type Backend struct {
 type PageOptions struct {
 	// Backend returns nil while the broker starts.
 	Backend func() *Backend
-	// CheckPassword is nil if security is off.
-	CheckPassword func(r *http.Request, user, password string) bool
-	// LoggedIn is told of each new session.
-	LoggedIn func(r *http.Request, user string)
+	// Logins is nil if security is off.
+	Logins Logins
+	// SignOn offers single sign-on. The provider sends the browser back to RedirectURL; empty: to the
+	// address that the browser has used.
+	SignOn      bool
+	RedirectURL string
 	// Without security, Loopback or Records allows reading records, and Loopback or Write allows changes.
 	Loopback, Records, Write bool
 	// Hosts are accepted in the Host header, beside addresses, localhost and advertised hosts.
@@ -104,23 +106,33 @@ func routes() []route {
 // Pages serves the web console and leaves all other paths to next.
 func Pages(o PageOptions, next http.Handler) http.Handler {
 	s := &site{o, newSessions(), make(chan struct{}, maxScans), make(chan struct{}, maxTails), make(chan struct{}, maxExports)}
-	mux := http.NewServeMux()
-	mux.Handle("/", next)
-	mux.Handle("GET /assets/{file}", page.Assets())
+	all := s.endpoints()
+	all["/"] = next.ServeHTTP
+	return all.mux()
+}
+
+func (s *site) endpoints() endpoints {
+	all := endpoints{
+		"GET /assets/{file}": page.Assets().ServeHTTP,
+		"POST /logout":       s.handler(route{section: "Log out", show: logOut}),
+	}
 	for _, rt := range routes() {
 		if rt.path == "/" {
 			rt.path = "/{$}"
 		}
 		if s.serves(rt) {
-			mux.Handle("GET "+rt.path, s.handler(rt))
-			mux.Handle("POST "+rt.path, s.handler(rt))
+			all["GET "+rt.path], all["POST "+rt.path] = s.handler(rt), s.handler(rt)
 		}
 	}
-	mux.Handle("POST /logout", s.handler(route{section: "Log out", show: logOut}))
-	return mux
+	for _, rt := range signOnRoutes() {
+		if s.SignOn {
+			all["GET "+rt.path] = s.handler(rt)
+		}
+	}
+	return all
 }
 
-func (s *site) secured() bool { return s.CheckPassword != nil }
+func (s *site) secured() bool { return s.Logins != nil }
 
 func (s *site) serves(rt route) bool { return rt.section != "Security" || s.secured() }
 
@@ -132,12 +144,14 @@ func (s *site) handler(rt route) http.HandlerFunc {
 		w.Header().Set("Cache-Control", "no-store")
 		ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
 		defer cancel()
-		from, _ := netip.ParseAddrPort(r.RemoteAddr)
 		v := &visit{
 			Page:    &page.Page{URL: r.URL, Status: http.StatusOK, Section: rt.section, Title: rt.section},
-			Backend: s.Backend(), site: s, ctx: ctx, w: w, r: r, host: from.Addr().Unmap(),
+			Backend: s.Backend(), site: s, ctx: ctx, w: w, r: r, host: remoteHost(r),
 		}
-		err := admit(v)
+		err := admit(v, rt)
+		if err == nil {
+			lobby.Admit(r.Context())
+		}
 		if err == nil && v.Format() != "" {
 			select {
 			case s.exports <- struct{}{}:

@@ -35,14 +35,14 @@ func tailStream(v *visit, t *metadata.Topic) error {
 	v.w.Header().Set("Content-Type", "text/event-stream")
 	v.w.Header().Set("X-Accel-Buffering", "no")
 	state := tail{next: map[int32]int64{}}
-	for turn := 1; turn%tailRecheck != 0 || authenticate(v); turn++ {
+	for {
 		current, ok := v.Image().TopicByID(t.ID)
 		if !ok || !v.may(acl.Read, acl.Topic, t.Name) {
 			break
 		}
 		b.Topic.Topic = current
 		found, status := state.poll(b)
-		if sendEvent(v.w, b.rows(found), status) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
+		if !v.loggedIn() || sendEvent(v.w, b.rows(found), status) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
 			break
 		}
 	}

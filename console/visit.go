@@ -36,6 +36,7 @@ type visit struct {
 	r    *http.Request
 
 	cookie, principal string
+	loggedIn          func() bool // checks the login again, for streams
 	host              netip.Addr
 	view              *readmodel.View // not filtered: pages must ask may
 	client            *kgo.Client     // acts as the principal
@@ -113,19 +114,21 @@ func (v *visit) require(op acl.Operation, t acl.ResourceType, name string) error
 	if v.may(op, t, name) {
 		return nil
 	}
-	v.Audit.Log(audit.Event{
-		Kind: audit.Access, Principal: v.principal, Host: v.host.String(), Listener: "http", Request: v.URL.Path,
-		Operation: op.String(), ResourceType: t.String(), Resource: page.Clip(name, 1000),
-	})
+	v.record(op, t, name, false)
 	return refuse(http.StatusForbidden, "%s lacks the right %s on %s %q.", v.principal, op, t, name)
 }
 
-var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"}
+// record writes an access to the audit log.
+func (v *visit) record(op acl.Operation, t acl.ResourceType, name string, allowed bool) {
+	v.Audit.Log(audit.Event{
+		Kind: audit.Access, Allowed: allowed, Principal: v.principal, Host: v.host.String(), Listener: "http",
+		Request: v.URL.Path, Operation: op.String(), ResourceType: t.String(), Resource: page.Clip(name, 1000),
+	})
+}
 
 // open reports whether something that a setting guards is available. A request through a proxy does not count as local.
 func (v *visit) open(setting bool) bool {
-	proxied := !v.r.ProtoAtLeast(1, 1) || slices.ContainsFunc(proxyHeaders, func(name string) bool { return v.r.Header.Get(name) != "" })
-	return setting || v.site.secured() || v.site.Loopback && !proxied
+	return setting || v.site.secured() || v.site.Loopback && !proxied(v.r)
 }
 
 // action offers a form, and runs do if this request submits it. After a failure the form keeps its contents.

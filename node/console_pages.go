@@ -2,11 +2,12 @@ package node
 
 import (
 	"net/http"
-	"net/netip"
 
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console"
 	"github.com/karstlog/karst/console/relay"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/readmodel/compat"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
 )
 
@@ -20,13 +21,15 @@ func startRelay(n *Node, parts *stages) {
 	parts.start("requests of the console", n.relay.Run, nil)
 }
 
-// withPages adds the web console if it is on.
-func withPages(n *Node, next http.Handler) http.Handler {
-	c := n.o.Config
+// portHandler serves the HTTP port: what Handler serves, and the web console if it is on.
+func portHandler(n *Node) http.Handler {
+	c, logins := n.o.Config, &httpLogins{n: n, ownPort: true}
+	next := monitoringHandler(n, logins)
 	if !c.Console {
 		return next
 	}
-	o := console.PageOptions{Loopback: n.loopbackHTTP(), Records: c.ConsoleRecords, Write: c.ConsoleWrite, Hosts: c.HTTPHosts}
+	o := console.PageOptions{Loopback: n.loopbackHTTP(), Records: c.ConsoleRecords, Write: c.ConsoleWrite}
+	o.Hosts = append([]string{c.HTTPAddr}, c.HTTPHosts...)
 	o.Backend = func() *console.Backend {
 		select {
 		case <-n.Ready():
@@ -38,28 +41,59 @@ func withPages(n *Node, next http.Handler) http.Handler {
 			return nil
 		}
 	}
-	if c.Authenticates() || c.Authorization.Enabled {
-		o.CheckPassword = func(r *http.Request, user, password string) bool { return checkHTTPPassword(n, r, user, password) }
-		o.LoggedIn = func(r *http.Request, user string) { n.audit.Log(httpLogin(r, user, true)) }
+	if httpNeedsLogin(n) {
+		o.Logins = logins
+	}
+	if c.SingleSignOn != nil {
+		o.SignOn, o.RedirectURL = true, c.SingleSignOn.RedirectURL
 	}
 	return console.Pages(o, next)
 }
 
-// checkHTTPPassword audits and delays a failure.
-func checkHTTPPassword(n *Node, r *http.Request, user, password string) bool {
-	if n.logins.CheckPassword(r.Context(), user, password) {
-		return true
+// monitoringHandler serves the health checks, the metrics and the profiles.
+func monitoringHandler(n *Node, logins *httpLogins) http.Handler {
+	c := n.o.Config
+	o := console.Options{
+		Metrics: metricsHandler(n), NotReady: n.notReady, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
+		Hosts: c.HTTPHosts,
 	}
-	n.audit.Log(httpLogin(r, user, false))
-	n.logins.CountHTTPFailure()
-	tick.Sleep(r.Context().Done(), failedLoginDelay)
-	return false
+	if httpNeedsLogin(n) {
+		o.Authorize = func(r *http.Request, op acl.Operation) (*http.Request, int) { return authorizeHTTP(logins, r, op) }
+	}
+	return console.Handler(o)
 }
 
-func httpLogin(r *http.Request, user string, allowed bool) audit.Event {
-	from, _ := netip.ParseAddrPort(r.RemoteAddr)
-	return audit.Event{
-		Kind: audit.Login, Allowed: allowed, Principal: "User:" + user, Host: from.Addr().Unmap().String(),
-		Listener: "http", Request: r.URL.Path,
+// authorizeHTTP admits a request that logs in and has a right on the cluster.
+//
+// The metrics then leave out the topics and groups that a Deny hides from the user. Those that no
+// ACL allows stay, as in Kafka's ListGroups and DescribeLogDirs: scrapers have only this one right.
+func authorizeHTTP(logins *httpLogins, r *http.Request, op acl.Operation) (*http.Request, int) {
+	n := logins.n
+	select {
+	case <-n.Ready():
+	default:
+		return r, http.StatusServiceUnavailable
 	}
+	login, err := logins.Request(r)
+	if err != nil {
+		return r, http.StatusUnauthorized
+	}
+	decide := func(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
+		return n.guard.Decide(acl.Request{Principal: login.Principal, Host: remoteHost(r), Operation: op, Type: t, Name: name})
+	}
+	if d := decide(op, acl.Cluster, acl.ClusterName); !d.Allowed {
+		n.audit.Log(audit.Event{
+			Kind: audit.Access, Principal: login.Principal, Host: remoteHost(r).String(), Listener: config.HTTPListener,
+			Request: r.URL.Path, Operation: op.String(), ResourceType: acl.Cluster.String(), Resource: acl.ClusterName,
+			Rule: d.Rule(),
+		})
+		return r, http.StatusForbidden
+	}
+	denied := func(t acl.ResourceType) func(string) bool {
+		return func(name string) bool {
+			d := decide(acl.Describe, t, name)
+			return !d.Allowed && d.Reason == acl.MatchingACL
+		}
+	}
+	return compat.Without(r, compat.Hidden{Topic: denied(acl.Topic), Group: denied(acl.Group)}), http.StatusOK
 }

@@ -265,10 +265,10 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall, Certs: n.certs,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 		UnknownPolicy: func() []private.UnknownPolicy { return importOptions(n).UnknownPolicy(n.cluster.View()) },
-		Outdated:      c.Outdated,
+		Outdated:      c.Outdated, Guard: n.guard,
 	})
 	n.model = newModel(n, kctl, pushes)
-	kctlAPIs := append(kctl.APIs(), private.GroupLags.Queue(kctl.Workers, private.Lags{}, n.model.Lags))
+	kctlAPIs := append(kctl.APIs(), kctl.GroupLags(n.model.Lags))
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), n.guard.PrivateAPIs(kctlAPIs)...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,

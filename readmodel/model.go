@@ -111,7 +111,7 @@ func (m *Model) gather(ctx context.Context, since time.Time) (*View, time.Time) 
 }
 
 // Lags answers kctl from a fresh view.
-func (m *Model) Lags(ctx context.Context, _ private.Empty) private.Lags {
+func (m *Model) Lags(ctx context.Context, seesGroup, seesTopic func(string) bool) private.Lags {
 	v, err := m.Fresh(ctx)
 	if err != nil {
 		return private.Lags{}
@@ -120,11 +120,11 @@ func (m *Model) Lags(ctx context.Context, _ private.Empty) private.Lags {
 	for _, g := range v.Groups {
 		var total private.TotalLag
 		for _, t := range g.Topics {
-			if t.Offsets+t.Assigned > 0 {
+			if t.Offsets+t.Assigned > 0 && seesTopic(t.Topic) {
 				total.Topics, total.Lag, total.TimeLagMs = total.Topics+1, total.Lag+int64(t.Lag), max(total.TimeLagMs, int64(t.TimeLagMs))
 			}
 		}
-		if total.Topics > 0 && g.Lag.Known() && g.TimeLagMs.Known() {
+		if total.Topics > 0 && g.Lag.Known() && g.TimeLagMs.Known() && seesGroup(g.ID) {
 			all[g.ID] = total
 		}
 	}

@@ -31,6 +31,8 @@ type Page struct {
 	URL                 *url.URL
 	Status              int
 	User, Token, Footer string
+	NoLogOut            bool   // the browser would log in again by itself
+	SignOn              string // the address that starts single sign-on
 	Section, Title, Tab string
 	Menu, Tabs          []Link
 	Notes               []Note

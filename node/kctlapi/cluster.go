@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -21,7 +22,7 @@ const (
 )
 
 // describeCluster returns this broker's view of the cluster, even without a controller.
-func (h *Handlers) describeCluster(ctx context.Context, listener string, _ private.Empty) private.Cluster {
+func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ private.Empty) private.Cluster {
 	im, stats := h.o.Quorum.Image(), h.o.Quorum.Stats()
 	leader, known := h.o.Quorum.Leader()
 	if !known {
@@ -34,8 +35,9 @@ func (h *Handlers) describeCluster(ctx context.Context, listener string, _ priva
 	c.Servers = h.servers(ctx, leader)
 	c.Partitions = h.countPartitions(im)
 	for _, b := range im.Brokers() {
-		c.Brokers = append(c.Brokers, h.describeBroker(im, b, listener, c.Servers))
+		c.Brokers = append(c.Brokers, h.describeBroker(im, b, call.Conn().Listener, c.Servers))
 	}
+	hideAwaited(&c, h.o.Guard.Caller(call))
 	return c
 }
 

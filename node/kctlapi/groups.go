@@ -5,14 +5,20 @@ import (
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // describeGroups returns each group's lag, time lag and the last rebalances.
-func (h *Handlers) describeGroups(ctx context.Context, q private.GroupsRequest) private.Groups {
+func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q private.GroupsRequest) private.Groups {
 	a := private.Groups{Groups: []private.Group{}}
-	now := h.o.Wall()
+	now, who := h.o.Wall(), h.o.Guard.Caller(c)
 	for _, id := range q.Groups {
+		if err := who.Require(acl.Describe, acl.Group, id); err != nil {
+			a.Groups = append(a.Groups, private.Group{Group: id, Failure: broker.PrivateFailure(err)})
+			continue
+		}
 		g := private.Group{Group: id}
 		lags, err := h.o.Groups.Lag(ctx, id)
 		if err == nil {
@@ -39,6 +45,7 @@ func (h *Handlers) describeGroups(ctx context.Context, q private.GroupsRequest) 
 			}
 			g.Partitions = append(g.Partitions, p)
 		}
+		hideTopicsOf(&g, who)
 		a.Groups = append(a.Groups, g)
 	}
 	return a

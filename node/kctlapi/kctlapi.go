@@ -2,6 +2,7 @@
 package kctlapi
 
 import (
+	"context"
 	"time"
 
 	"github.com/karstlog/karst/broker"
@@ -14,6 +15,7 @@ import (
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
 )
@@ -32,6 +34,7 @@ type Options struct {
 	Dirs    *storage.Dirs
 	Groups  *coordinator.Coordinator
 	Certs   *certs.Watcher
+	Guard   *broker.Guard
 	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
 	UnknownPolicy func() []private.UnknownPolicy
 
@@ -51,14 +54,26 @@ func New(o Options) *Handlers { return &Handlers{Workers: private.NewWorkers(), 
 func (h *Handlers) APIs() []protocol.API {
 	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
 	return []protocol.API{
-		private.DescribeCluster.QueueByListener(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
+		private.DescribeCluster.QueueCall(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
 		private.DescribeNode.Route(func(c *protocol.Call, _ private.Empty) { private.DescribeNode.Reply(c, h.DescribeNode()) }),
 		private.Drain.Queue(w, private.Done{Failure: busy}, h.drain),
 		private.Decommission.Queue(w, private.Progress{Failure: busy}, h.decommission),
 		private.Remove.Queue(w, private.Done{Failure: busy}, h.remove),
-		private.DescribeGroups.Queue(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
-		private.DescribeLogs.Queue(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),
+		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
+		private.DescribeLogs.QueueCall(w, private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}}, h.describeLogs),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Revoke.Route(h.revoke),
 	}
+}
+
+// GroupLags returns the row that answers with the lags which measure finds. It comes apart from APIs,
+// because the read model is built from the handlers.
+func (h *Handlers) GroupLags(measure func(ctx context.Context, group, topic func(string) bool) private.Lags) protocol.API {
+	serve := func(ctx context.Context, c *protocol.Call, _ private.Empty) private.Lags {
+		who := h.o.Guard.Caller(c)
+		return measure(ctx,
+			func(group string) bool { return who.Sees(acl.Group, group) },
+			func(topic string) bool { return who.Sees(acl.Topic, topic) })
+	}
+	return private.GroupLags.QueueCall(h.Workers, private.Lags{}, serve)
 }

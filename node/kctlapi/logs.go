@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -15,7 +16,7 @@ import (
 const maxProblems = 1000
 
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
-func (h *Handlers) describeLogs(ctx context.Context, _ private.Empty) private.Logs {
+func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private.Empty) private.Logs {
 	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, ClockJumpMs: h.o.Dirs.ClockJump().Milliseconds()}
 	a.Settings = h.outdatedSettings()
 	for _, t := range h.o.Set.Problems() {
@@ -33,6 +34,7 @@ func (h *Handlers) describeLogs(ctx context.Context, _ private.Empty) private.Lo
 		a.More = len(a.Logs) - maxProblems
 		a.Logs = a.Logs[:maxProblems]
 	}
+	hideLogs(&a, h.o.Guard.Caller(c))
 	return a
 }
 

@@ -10,8 +10,10 @@ type Failures struct {
 	Total               int64
 }
 
-// CountHTTPFailure counts a wrong password on the HTTP port.
-func (ls *Listeners) CountHTTPFailure() { ls.logins.WithLabelValues("http", "PLAIN", "failed").Inc() }
+// CountHTTPFailure counts a failed login on the HTTP port.
+func (ls *Listeners) CountHTTPFailure(mechanism string) {
+	ls.logins.WithLabelValues("http", mechanism, "failed").Inc()
+}
 
 // Failures reads the metric of logins.
 func (ls *Listeners) Failures() (all []Failures) {

@@ -2,11 +2,15 @@ package login
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/security/sasl"
 )
 
 // Port is the TLS of the HTTP port. It exists before the other listeners, because the health checks
@@ -40,4 +44,39 @@ func (p *Port) Listen(plain net.Listener) net.Listener {
 	return tls.NewListener(plain, &tls.Config{
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return p.l.current.Load().TLS(), nil },
 	})
+}
+
+// CheckToken verifies a bearer token as any listener with signed OAUTHBEARER tokens would.
+func (ls *Listeners) CheckToken(token string) (who sasl.Holder, err error) {
+	err = errors.New("no listener accepts signed OAUTHBEARER tokens")
+	for _, name := range slices.Sorted(maps.Keys(ls.byName)) {
+		if bearer := ls.byName[name].current.Load().bearer; bearer != nil && err != nil {
+			who, err = bearer.AccessToken(token)
+		}
+	}
+	return who, err
+}
+
+// CheckCertificate returns the principal of a connection that the Port accepted with a certificate.
+// It verifies the certificate again for every request: a connection can outlive its validity, and
+// can be older than the trust store and the revocation lists.
+func (ls *Listeners) CheckCertificate(state *tls.ConnectionState) (string, error) {
+	l, leaf := ls.byName[config.HTTPListener], state.PeerCertificates[0]
+	s, o := l.current.Load(), x509.VerifyOptions{
+		Roots: l.source.Current().Pool, Intermediates: x509.NewCertPool(),
+		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
+	if s.settings.TLS.ClientAuth == "none" {
+		return "", errors.New("certificates no longer log in")
+	}
+	for _, issuer := range state.PeerCertificates[1:] {
+		o.Intermediates.AddCert(issuer)
+	}
+	if _, err := leaf.Verify(o); err != nil {
+		return "", err
+	}
+	if err := l.source.Check(*state); err != nil {
+		return "", err
+	}
+	return s.Principal(leaf)
 }

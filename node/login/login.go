@@ -44,6 +44,7 @@ type Listeners struct {
 	accounts *sasl.Accounts
 	logins   *prometheus.CounterVec
 	byName   map[string]*listener
+	sso      *singleSignOn // nil: off
 
 	ctx       context.Context // of the key sets; Close ends it
 	cancel    context.CancelFunc
@@ -64,6 +65,7 @@ type state struct {
 	protocol.Security
 	settings config.Login
 	users    map[string]string // passwords from JAAS
+	bearer   *sasl.Bearer      // of signed tokens; nil: none are accepted
 }
 
 // Check returns what is wrong with the settings, as *config.ConflictError. It reads no file.
@@ -71,7 +73,7 @@ func Check(b *config.Broker) (errs []error) {
 	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
 		errs = append(errs, check(name, b.Logins[name])...)
 	}
-	return errs
+	return append(errs, checkSingleSignOn(b)...)
 }
 
 func check(name string, settings config.Login) []error {
@@ -141,6 +143,9 @@ func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 		if err != nil {
 			return nil, errors.Join(err, ls.Close())
 		}
+	}
+	if err := ls.openSingleSignOn(static); err != nil {
+		return nil, errors.Join(err, ls.Close())
 	}
 	return ls, nil
 }

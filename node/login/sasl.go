@@ -157,6 +157,9 @@ func (ls *Listeners) configureSASL(l *listener, s *state) error {
 				return err
 			}
 			mechanism.Start = func() protocol.Exchange { return bearer.Step }
+			if !unsecured(m, settings.OAuth) {
+				s.bearer = bearer
+			}
 		}
 		s.SASL[m.Name] = mechanism
 	}
@@ -197,7 +200,7 @@ func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaa
 	}
 	return &sasl.Bearer{
 		Verify: l.keys.Verify, Now: time.Now, ClockSkew: o.ClockSkew, SubjectClaim: o.SubjectClaim,
-		Issuer: o.Issuer, Audiences: o.Audiences,
+		Issuer: o.Issuer, Audiences: o.Audiences, MaxLifetime: o.MaxLifetime,
 	}, nil
 }
 

@@ -49,8 +49,9 @@ func (r *response[A]) ReadFrom(b []byte) error {
 	return r.frame.ReadFrom(b)
 }
 
-// IsStatusPoll reports whether a request only asks for the progress of a decommission.
+// IsStatusPoll reports whether a request only asks for the progress of a decommission. A dry run
+// asks for more: its refusal names topics.
 func IsStatusPoll(key int16, body []byte) bool {
 	var q DecommissionRequest
-	return key == Decommission.key && json.Unmarshal(body, &q) == nil && q.Status && !q.Cancel
+	return key == Decommission.key && json.Unmarshal(body, &q) == nil && q.Status && !q.Cancel && !q.DryRun
 }

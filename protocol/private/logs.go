@@ -8,6 +8,10 @@ var (
 	Checksum = Method[ChecksumRequest, ChecksumAnswer]{10022}
 )
 
+// Hidden stands for the name of a topic or setting that the caller may not describe. No topic can
+// have this name.
+const Hidden = "(hidden)"
+
 // Logs lists the logs that have a problem.
 type Logs struct {
 	Broker int32 `json:"broker"`

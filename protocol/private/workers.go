@@ -51,15 +51,14 @@ func (w *Workers) work(ctx context.Context) {
 
 // Queue is the row that serves the method on a worker. It answers with busy if the queue is full.
 func (m Method[Q, A]) Queue(w *Workers, busy A, serve func(context.Context, Q) A) protocol.API {
-	return m.QueueByListener(w, busy, func(ctx context.Context, _ string, q Q) A { return serve(ctx, q) })
+	return m.QueueCall(w, busy, func(ctx context.Context, _ *protocol.Call, q Q) A { return serve(ctx, q) })
 }
 
-// QueueByListener is Queue for an answer that depends on the listener's name.
-func (m Method[Q, A]) QueueByListener(w *Workers, busy A, serve func(context.Context, string, Q) A) protocol.API {
+// QueueCall is Queue for an answer that depends on who asks, or on which listener.
+func (m Method[Q, A]) QueueCall(w *Workers, busy A, serve func(context.Context, *protocol.Call, Q) A) protocol.API {
 	return m.Route(func(c *protocol.Call, q Q) {
-		listener := c.Conn().Listener
 		select {
-		case w.queue <- func(ctx context.Context) { m.Reply(c, serve(ctx, listener, q)) }:
+		case w.queue <- func(ctx context.Context) { m.Reply(c, serve(ctx, c, q)) }:
 		default:
 			m.Reply(c, busy)
 		}

@@ -60,7 +60,10 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the broker is starting", http.StatusServiceUnavailable)
 		return
 	}
-	gather := func() ([]*dto.MetricFamily, error) { return h.gather(r.Context(), names, whole) }
+	gather := func() ([]*dto.MetricFamily, error) {
+		all, err := h.gather(r.Context(), names, whole)
+		return withoutHidden(r.Context(), all), err
+	}
 	promhttp.HandlerFor(prometheus.GathererFunc(gather), promhttp.HandlerOpts{EnableOpenMetrics: true}).ServeHTTP(w, r)
 }
 

@@ -113,19 +113,11 @@ func (k *KeySet) open(ctx context.Context) (io.ReadCloser, error) {
 	if k.o.File != "" {
 		return os.Open(k.o.File)
 	}
-	client := http.Client{
-		Timeout: fetchTimeout,
-		Transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: k.o.Roots}, DisableKeepAlives: true,
-		},
-		// A redirect would leave the allow-list.
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, k.o.URL, nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := client.Do(req)
+	resp, err := k.Client().Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -134,6 +126,18 @@ func (k *KeySet) open(ctx context.Context) (io.ReadCloser, error) {
 		return nil, fmt.Errorf("HTTP status %s", resp.Status)
 	}
 	return resp.Body, nil
+}
+
+// Client returns a client for the issuer's servers.
+func (k *KeySet) Client() *http.Client {
+	return &http.Client{
+		Timeout: fetchTimeout,
+		Transport: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: k.o.Roots}, DisableKeepAlives: true,
+		},
+		// A redirect would leave the allow-list.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 }
 
 // parseKeySet skips keys that cannot verify signatures, as RFC 7517 asks.

@@ -1,6 +1,7 @@
 package sasl
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -26,6 +27,7 @@ type Bearer struct {
 	ScopeClaim   string
 	Scopes       []string // all are required
 	ClockSkew    time.Duration
+	MaxLifetime  time.Duration // from iat to exp; 0: any
 	Now          func() time.Time
 }
 
@@ -105,7 +107,7 @@ func (b *Bearer) validate(token string) (claims, error) {
 	case strings.TrimSpace(c.text(b.SubjectClaim)) == "":
 		return nil, fmt.Errorf("the token has no %s claim", b.SubjectClaim)
 	}
-	return c, nil
+	return c, cmp.Or(checkPurpose(token, c), b.checkLifetime(c))
 }
 
 // Unsecured returns the payload of a token without a signature. Anybody can make such a token.

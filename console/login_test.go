@@ -1,0 +1,241 @@
+package console_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/security/sso/ssotest"
+)
+
+// company is a broker with HTTPS and every way to log in. The user ann may do everything.
+type company struct {
+	t        *testing.T
+	broker   *karsttest.Broker
+	provider *ssotest.Provider
+	ca       *certstest.Pair
+	audit    string
+}
+
+func startCompany(t *testing.T, more ...string) *company {
+	t.Parallel()
+	c := &company{t: t, provider: ssotest.Start(t), ca: certstest.NewCA("ca"), audit: certstest.File(t, "")}
+	server := c.ca.Issue("broker")
+	c.broker = karsttest.Start(t, append(settings(slices.Concat(secured, c.provider.Settings(t), []string{
+		"karst.http.addr=https://127.0.0.1:0", "karst.metrics.public=false", "karst.audit.log=" + c.audit,
+		"ssl.keystore.location=" + certstest.File(t, server.KeyPEM+server.CertPEM),
+		"ssl.truststore.location=" + certstest.File(t, c.ca.CertPEM), "listener.name.http.ssl.client.auth=requested",
+		"ssl.principal.mapping.rules=RULE:^CN=([a-z]+)$/$1/", "super.users=User:ANONYMOUS;User:ann",
+		"karst.admin.user=ann", "karst.admin.password=canary",
+	}, more)...), karsttest.Topic("t", 1))...)
+	return c
+}
+
+// browser trusts the broker and the provider, and presents a certificate if it has one.
+func (c *company) browser(own ...*certstest.Pair) user {
+	config := &tls.Config{RootCAs: c.ca.Pool()}
+	config.RootCAs.AddCert(c.provider.Certificate())
+	for _, p := range own {
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &tls.Certificate{Certificate: [][]byte{p.Cert.Raw}, PrivateKey: p.Key}, nil
+		}
+	}
+	client := &http.Client{Jar: certstest.Must(cookiejar.New(nil)), Transport: &http.Transport{TLSClientConfig: config}}
+	c.t.Cleanup(client.CloseIdleConnections)
+	return user{c.t, "https://" + c.broker.Broker().HTTPAddr(), client}
+}
+
+// audited waits for a line of the audit log, and returns how many match.
+func (c *company) audited(pattern string) (lines int) {
+	c.t.Helper()
+	testkit.Eventually(c.t, "the audit log has "+pattern, func() bool {
+		text := certstest.Must(os.ReadFile(c.audit))
+		if strings.Contains(string(text), "canary") {
+			c.t.Errorf("a secret is in the audit log: %s", text)
+		}
+		lines = len(regexp.MustCompile(pattern).FindAll(text, -1))
+		return lines > 0
+	})
+	return lines
+}
+
+// location returns where an address leads.
+func (u user) location(address string) string {
+	u.t.Helper()
+	client := *u.client
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	resp := certstest.Must(client.Get(address))
+	if _ = resp.Body.Close(); resp.StatusCode != http.StatusSeeOther {
+		u.t.Fatalf("%s: %s", address, resp.Status)
+	}
+	return resp.Header.Get("Location")
+}
+
+// signOn logs in at the provider, and returns the path by which the browser would come back.
+func (u user) signOn(next, form string) string {
+	u.t.Helper()
+	return strings.TrimPrefix(u.location(u.location(u.base+"/login/sso?next="+url.QueryEscape(next))+"&"+form), u.base)
+}
+
+func TestSingleSignOn(t *testing.T) {
+	c := startCompany(t, "karst.console.oidc.scopes=email", "karst.console.oidc.client.id=console")
+	ann, other := c.browser(), c.browser()
+	ann.await(401, "/topic?name=t", `href="/login/sso?next=%2Ftopic%3Fname%3Dt"`)
+	before := ann.client.Jar.Cookies(certstest.Must(url.Parse(ann.base)))[0]
+	back := ann.signOn("/topic?name=t", "name=ann")
+
+	other.expect(400, back, "")
+	other.expect(401, "/topics", "")
+	stolen := regexp.MustCompile(`code=\w+`).FindString(back)
+	other.expect(401, regexp.MustCompile(`code=\w+`).ReplaceAllString(other.signOn("/", "name=bob"), stolen), "")
+	c.audited(`"allowed":false.*"mechanism":"OIDC".*invalid_grant`)
+
+	back = ann.signOn("/topic?name=t", "name=ann")
+	ann.expect(400, strings.Replace(back, "state=", "state=X", 1), "")
+	if next := ann.location(ann.base + back); next != "/topic?name=t" {
+		t.Errorf("the login leads to %s", next)
+	}
+	ann.await(200, "/users", "<bdi>ann</bdi>")
+	c.audited(`"event":"login","allowed":true,"principal":"User:ann".*"mechanism":"OIDC"`)
+	c.browser().expect(401, "/topics", "", "Cookie", before.String())
+	ann.expect(400, back, "")
+	ann.post(200, "/topics", "do=Create topic&topic=new")
+	ann.post(401, "/logout", "do=")
+
+	for _, next := range []string{"//other.example/", `/\other.example`, "https://other.example/", "/logout"} {
+		if got := other.location(other.base + other.signOn(next, "name=bob")); got != "/" {
+			t.Errorf("next=%s leads to %s", next, got)
+		}
+	}
+	other.expect(403, "/users", "")
+}
+
+func TestSingleSignOnChecksTheIDToken(t *testing.T) {
+	u := startCompany(t).browser()
+	for claims, reason := range map[string]string{
+		`{"nonce":"other"}`:           "another login",
+		`{"nonce":null}`:              "another login",
+		`{"aud":"kafka"}`:             "audience",
+		`{"aud":["console","other"]}`: "another client",
+		`{"iss":"https://other"}`:     "issuer",
+		`{"exp":1}`:                   "expired",
+		`{"name":null}`:               "no name claim",
+	} {
+		status, body := u.send(u.signOn("/", "name=ann&claims="+url.QueryEscape(claims)), "")
+		if status != 401 || !strings.Contains(body, reason) {
+			t.Errorf("%s: %d %s", claims, status, submatches(`class="note bad"(.*)`, body))
+		}
+	}
+	u.await(401, u.signOn("/", "name=ann")+"&error=access_denied", "The provider refused the login: access_denied")
+	u.expect(401, "/topics", "")
+}
+
+func TestSingleSignOnWithAWrongSecret(t *testing.T) {
+	u := startCompany(t, "karst.console.oidc.client.secret=wrong").browser()
+	u.await(401, u.signOn("/", "name=ann"), "the provider refuses the code: 400 Bad Request invalid_grant")
+}
+
+func TestSingleSignOnBehindAProxyAndWithoutItsProvider(t *testing.T) {
+	c := startCompany(t, "karst.console.oidc.redirect.url=https://proxy.example/login/callback")
+	u := c.browser()
+	if to := u.location(u.base + "/login/sso"); !strings.Contains(to, "redirect_uri=https%3A%2F%2Fproxy.example%2Flogin") {
+		t.Error(to)
+	}
+	back := strings.TrimPrefix(u.signOn("/", "name=ann"), "https://proxy.example")
+	c.provider.Close()
+	u.await(401, back, "ask the provider for a token")
+	u.post(200, "/topics", "do=Log in&user=ann&password=canary")
+}
+
+func TestLoginByCertificate(t *testing.T) {
+	c := startCompany(t)
+	own := c.ca.Issue("ann")
+	ann, bob := c.browser(own), c.browser(c.ca.Issue("bob"))
+	if strings.Contains(ann.await(200, "/users", "<bdi>ann</bdi>"), "Log out") {
+		t.Error("the page offers a logout that cannot work")
+	}
+	c.audited(`"event":"login","allowed":true,"principal":"User:ann".*"mechanism":"SSL"`)
+	ann.expect(200, "/metrics", "", "Via", "proxy")
+	bob.expect(403, "/metrics", "", "Via", "proxy")
+	c.browser(c.ca.Issue("No Rule")).expect(401, "/topics", "")
+	c.browser().expect(200, "/readyz", "")
+	if _, err := c.browser(certstest.NewCA("other").Issue("ann")).client.Get(ann.base + "/topics"); err == nil {
+		t.Error("a certificate of another CA is accepted")
+	}
+
+	const create = "do=Create topic&topic=new"
+	ann.expect(403, "/topics", create)
+	ann.expect(403, "/topics", ann.signed(create), "Sec-Fetch-Site", "same-site")
+	planted := c.browser()
+	ann.client.Jar = planted.client.Jar
+	ann.expect(403, "/topics", planted.signed(create))
+	ann.expect(404, "/topic?name=new", "")
+	ann.post(200, "/topics", create)
+
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil)
+	r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{own.Cert}}, PeerCertificates: []*x509.Certificate{own.Cert}}
+	if c.broker.Broker().Handler().ServeHTTP(w, r); w.Code != 401 {
+		t.Errorf("a certificate that another server has verified: %d", w.Code)
+	}
+}
+
+func TestLoginByToken(t *testing.T) {
+	c := startCompany(t, "karst.sasl.oauthbearer.max.lifetime.ms=7200000")
+	u, token := c.browser(), c.provider.Token
+	for _, typ := range []string{"JWT", "at+jwt", "application/okta-internal-at+jwt", ""} {
+		u.expect(200, "/users?format=json", "", "Authorization", "bearer "+token(typ, "ann", nil))
+	}
+	u.expect(403, "/users", "", "Authorization", "Bearer "+token("JWT", "bob", nil))
+	for _, bad := range []string{
+		"canary", token("logout+jwt", "ann", nil), token("JWT", "ann", ssotest.Claims{"aud": "console"}),
+		token("JWT", "ann", ssotest.Claims{"iat": nil}),
+	} {
+		u.expect(401, "/users", "", "Authorization", "Bearer "+bad)
+	}
+	resp := certstest.Must(c.browser().client.Get(u.base + "/topics?format=json"))
+	if _ = resp.Body.Close(); resp.StatusCode != 401 || resp.Header.Get("WWW-Authenticate") == "" {
+		t.Errorf("a script without a login gets %s, %v", resp.Status, resp.Header)
+	}
+}
+
+func TestLiveTailEndsWithItsToken(t *testing.T) {
+	testkit.Slow(t)
+	c := startCompany(t)
+	u := c.browser()
+	u.client.Timeout = 2 * time.Minute
+	testkit.Eventually(t, "a tail begins before its token expires", func() bool {
+		r := certstest.Must(http.NewRequest(http.MethodGet, u.base+"/topic/tail?name=t", nil))
+		r.Header.Set("Authorization", "Bearer "+c.provider.Token("JWT", "ann", ssotest.Claims{"exp": time.Now().Unix() + 2}))
+		resp := certstest.Must(u.client.Do(r))
+		defer func() { _ = resp.Body.Close() }()
+		return strings.Contains(string(certstest.Must(io.ReadAll(resp.Body))), `"status":"Live"`)
+	})
+}
+
+func TestReadsAndLoginsLeaveAnAuditLine(t *testing.T) {
+	c := startCompany(t)
+	u := c.browser()
+	u.base = strings.Replace(u.base, "//", "//ann:canary@", 1)
+	u.await(200, messages+"&format=json", "messages")
+	u.expect(200, "/metrics", "", "Via", "proxy")
+	u.send("/topic/record?name=t&partition=0&offset=0", "")
+	for _, path := range []string{"messages", "record"} {
+		c.audited(`"event":"access","allowed":true,"principal":"User:ann".*"/topic/` + path + `","operation":"Read".*"resource":"t"`)
+	}
+	if lines := c.audited(`"event":"login","allowed":true,"principal":"User:ann".*"listener":"http"`); lines != 1 {
+		t.Errorf("three requests left %d logins", lines)
+	}
+}

@@ -1,0 +1,67 @@
+package console
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+)
+
+const (
+	sessionLifetime = 12 * time.Hour
+	sessionsPerUser = 64
+)
+
+type session struct {
+	Login
+	expires time.Time
+}
+
+// sessions live in the memory of one broker. A browser without a login has a cookie but no entry.
+type sessions struct {
+	key      []byte
+	mu       sync.Mutex
+	byCookie map[string]session
+}
+
+func newSessions() *sessions {
+	return &sessions{key: []byte(rand.Text()), byCookie: map[string]session{}}
+}
+
+// sign returns a value that only this broker can derive from the parts.
+func (s *sessions) sign(parts ...string) string {
+	mac := hmac.New(sha256.New, s.key)
+	fmt.Fprintf(mac, "%q", parts)
+	return hex.EncodeToString(mac.Sum(nil))
+}
+
+func (s *sessions) start(cookie string, login Login) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, own := time.Now(), 0
+	maps.DeleteFunc(s.byCookie, func(_ string, old session) bool {
+		same := old.Principal == login.Principal
+		if same {
+			own++
+		}
+		return now.After(old.expires) || same && own >= sessionsPerUser
+	})
+	s.byCookie[cookie] = session{login, now.Add(sessionLifetime)}
+}
+
+func (s *sessions) find(cookie string) (Login, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	found := s.byCookie[cookie]
+	return found.Login, time.Now().Before(found.expires)
+}
+
+func (s *sessions) end(cookie string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.byCookie, cookie)
+}

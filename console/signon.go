@@ -1,0 +1,98 @@
+package console
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/rand"
+	"encoding/base64"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/security/sso"
+)
+
+// Single sign-on keeps nothing for a browser that has not logged in, so strangers cannot fill the
+// memory or displace an attempt. The state carries the attempt: a random value, its deadline and
+// the page to return to. A signature binds it to the browser's cookie, and the nonce and PKCE's
+// verifier are derived from both. Nobody can finish in one browser what began in another.
+const (
+	signOnPath     = "/login/sso"
+	callbackPath   = "/login/callback"
+	signOnLifetime = 15 * time.Minute
+	maxReturnBytes = 1000 // providers limit the length of the state
+)
+
+func signOnRoutes() []route {
+	return []route{{signOnPath, loginTitle, false, startSignOn}, {callbackPath, loginTitle, false, finishSignOn}}
+}
+
+func signOnLink(next string) string { return signOnPath + "?next=" + url.QueryEscape(next) }
+
+// signOn runs one step. A failure is shown with the offer to try again.
+func signOn(v *visit, rt route) error {
+	if err := rt.show(v); err != nil {
+		v.fail(err)
+		v.SignOn = signOnLink("/")
+	}
+	return errLogin
+}
+
+func startSignOn(v *visit) (err error) {
+	deadline := strconv.FormatInt(time.Now().Add(signOnLifetime).Unix(), 10)
+	next := base64.RawURLEncoding.EncodeToString([]byte(ownPage(v.param("next"))))
+	v.redirect, err = v.site.Logins.StartSignOn(v.r.WithContext(v.ctx), attemptOf(v, rand.Text(), deadline, next))
+	if err != nil {
+		return refuse(http.StatusBadGateway, "Single sign-on is not available: %v", err)
+	}
+	return nil
+}
+
+func finishSignOn(v *visit) error {
+	expired := invalid("This login has expired, or began in another browser or at another broker. Cookies must be allowed.")
+	parts := strings.SplitN(v.param("state"), ".", 4)
+	if len(parts) != 4 {
+		return expired
+	}
+	attempt := attemptOf(v, parts[:3]...)
+	deadline, _ := strconv.ParseInt(parts[1], 10, 64) // it counts only if it is signed
+	next, _ := base64.RawURLEncoding.DecodeString(parts[2])
+	if !hmac.Equal([]byte(attempt.State), []byte(v.param("state"))) || time.Now().Unix() > deadline {
+		return expired
+	}
+	if code := v.param("error"); code != "" {
+		reason := cmp.Or(v.param("error_description"), code)
+		return refuse(http.StatusUnauthorized, "The provider refused the login: %s", page.Clip(reason, 300))
+	}
+	login, err := v.site.Logins.FinishSignOn(v.r.WithContext(v.ctx), attempt, v.param("code"))
+	if err != nil {
+		return refuse(http.StatusUnauthorized, "The login failed: %v", err)
+	}
+	startSession(v, login, ownPage(string(next)))
+	return nil
+}
+
+func attemptOf(v *visit, parts ...string) sso.Attempt {
+	text, sign := strings.Join(parts, "."), v.site.sessions.sign
+	back := url.URL{Scheme: "http", Host: v.r.Host, Path: callbackPath}
+	if overTLS(v.r) {
+		back.Scheme = "https"
+	}
+	return sso.Attempt{
+		State: text + "." + sign("state", v.cookie, text), RedirectURL: cmp.Or(v.site.RedirectURL, back.String()),
+		Nonce: sign("nonce", v.cookie, text), Verifier: sign("verifier", v.cookie, text),
+	}
+}
+
+// ownPage returns an address if it is a page of the console, so that a login never leads elsewhere.
+func ownPage(address string) string {
+	path, _, _ := strings.Cut(address, "?")
+	if len(address) <= maxReturnBytes && slices.ContainsFunc(routes(), func(rt route) bool { return rt.path == path }) {
+		return address
+	}
+	return "/"
+}

@@ -1,0 +1,152 @@
+package node
+
+import (
+	"errors"
+	"net/http"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/console"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/security/audit"
+	"github.com/karstlog/karst/security/sasl"
+	"github.com/karstlog/karst/security/sso"
+)
+
+const (
+	// failedLoginDelay slows down the guessing of passwords on the HTTP port.
+	failedLoginDelay = 100 * time.Millisecond
+	// A scraper logs in with every request. The audit log gets one line for each interval.
+	loginAuditInterval = 10 * time.Minute
+	maxAuditedLogins   = 10_000
+)
+
+var errPassword = errors.New("wrong user or password")
+
+// httpLogins is the console.Logins of a node. It accepts what the listeners accept, and every way
+// to log in ends in decide, so none can miss the audit log.
+type httpLogins struct {
+	n *Node
+	// ownPort is false for the handler that a program mounts: another server has verified the
+	// certificates of its requests, against authorities that the node does not know.
+	ownPort bool
+
+	mu      sync.Mutex
+	audited map[audit.Event]time.Time
+}
+
+// attempt is a login whose credentials have been checked.
+type attempt struct {
+	sasl.Holder
+	mechanism string
+	session   bool                      // it starts one; otherwise every request logs in again
+	valid     func(*http.Request) error // checks the credentials again; nil: they stay valid
+}
+
+// Request is part of console.Logins. A header takes precedence over a certificate.
+func (h *httpLogins) Request(r *http.Request) (console.Login, error) {
+	if user, password, ok := r.BasicAuth(); ok {
+		return h.password(r, user, password, false)
+	}
+	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+		return h.token(r, strings.TrimSpace(token))
+	}
+	if h.ownPort && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
+		return h.certificate(r)
+	}
+	return console.Login{}, console.ErrNoCredentials
+}
+
+// Password is part of console.Logins.
+func (h *httpLogins) Password(r *http.Request, user, password string) (console.Login, error) {
+	return h.password(r, strings.Clone(user), strings.Clone(password), true) // a session must not hold the form
+}
+
+// StartSignOn is part of console.Logins.
+func (h *httpLogins) StartSignOn(r *http.Request, a sso.Attempt) (string, error) {
+	return h.n.logins.StartSignOn(r.Context(), a)
+}
+
+// FinishSignOn is part of console.Logins.
+func (h *httpLogins) FinishSignOn(r *http.Request, a sso.Attempt, code string) (console.Login, error) {
+	who, err := h.n.logins.FinishSignOn(r.Context(), a, code)
+	return h.decide(r, attempt{Holder: who, mechanism: "OIDC", session: true}, err)
+}
+
+// password keeps the password and checks it at every request, so that a changed password or a
+// deleted user ends the session.
+func (h *httpLogins) password(r *http.Request, user, password string, session bool) (console.Login, error) {
+	a := attempt{Holder: sasl.Holder{Principal: "User:" + user}, mechanism: "PLAIN", session: session}
+	a.valid = func(r *http.Request) error {
+		if !h.n.logins.CheckPassword(r.Context(), user, password) {
+			return errPassword
+		}
+		return nil
+	}
+	return h.decide(r, a, a.valid(r))
+}
+
+func (h *httpLogins) token(r *http.Request, token string) (console.Login, error) {
+	who, err := h.n.logins.CheckToken(token)
+	return h.decide(r, attempt{Holder: who, mechanism: "OAUTHBEARER", valid: func(*http.Request) error {
+		if time.Now().After(who.Expires) {
+			return errors.New("the token has expired")
+		}
+		return nil
+	}}, err)
+}
+
+func (h *httpLogins) certificate(r *http.Request) (console.Login, error) {
+	principal, err := h.n.logins.CheckCertificate(r.TLS)
+	a := attempt{Holder: sasl.Holder{Principal: principal}, mechanism: "SSL", valid: func(r *http.Request) error {
+		_, err := h.n.logins.CheckCertificate(r.TLS)
+		return err
+	}}
+	login, err := h.decide(r, a, err)
+	login.Automatic = true
+	return login, err
+}
+
+// decide audits an attempt, and delays it if it has failed.
+func (h *httpLogins) decide(r *http.Request, a attempt, failure error) (console.Login, error) {
+	event := audit.Event{
+		Kind: audit.Login, Allowed: failure == nil, Principal: a.Principal, Host: remoteHost(r).String(),
+		Listener: config.HTTPListener, Mechanism: a.mechanism,
+	}
+	if failure != nil {
+		event.Request, event.Detail = r.URL.Path, failure.Error()
+		h.n.audit.Log(event)
+		h.n.logins.CountHTTPFailure(a.mechanism)
+		tick.Sleep(r.Context().Done(), failedLoginDelay)
+		return console.Login{}, failure
+	}
+	if a.session || h.due(event) {
+		event.Request = r.URL.Path
+		h.n.audit.Log(event)
+	}
+	return console.Login{Principal: a.Principal, Holds: func(r *http.Request) bool {
+		return a.valid == nil || a.valid(r) == nil
+	}}, nil
+}
+
+// due reports whether a login has no recent line in the audit log.
+func (h *httpLogins) due(login audit.Event) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if last, ok := h.audited[login]; ok && time.Since(last) < loginAuditInterval {
+		return false
+	}
+	if h.audited == nil || len(h.audited) >= maxAuditedLogins {
+		h.audited = map[audit.Event]time.Time{}
+	}
+	h.audited[login] = time.Now()
+	return true
+}
+
+func remoteHost(r *http.Request) netip.Addr {
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero value matches only ACLs for every host
+	return from.Addr().Unmap()
+}

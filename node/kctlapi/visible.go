@@ -1,0 +1,71 @@
+package kctlapi
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// caller is a broker.Caller.
+type caller interface {
+	May(acl.Operation, acl.ResourceType, string) bool
+	Sees(acl.ResourceType, string) bool
+	Denied(acl.Operation, acl.ResourceType, string) bool
+}
+
+// hideLogs removes the names and details that the caller's ACLs hide. The entries stay, because a
+// health check must not call a cluster healthy only because its user cannot see the damage.
+func hideLogs(a *private.Logs, who caller) {
+	const reason = "in a topic that you may not describe"
+	for i, l := range a.Logs {
+		if !who.Sees(acl.Topic, l.Topic) {
+			a.Logs[i] = private.Log{Topic: private.Hidden, Kind: l.Kind, Reason: reason}
+		}
+	}
+	a.UnknownPolicy = slices.Clone(a.UnknownPolicy)
+	for i, p := range a.UnknownPolicy {
+		if !who.Sees(acl.Topic, p.Topic) {
+			a.UnknownPolicy[i].Topic = private.Hidden
+		}
+	}
+	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the right
+	// to read records, so here only a Deny of it counts.
+	for i, t := range a.Hanging {
+		if !who.Sees(acl.Topic, t.Topic) || who.Denied(acl.Read, acl.Topic, t.Topic) {
+			a.Hanging[i] = private.OpenTxn{Topic: private.Hidden}
+		}
+	}
+	for i, s := range a.Settings {
+		kind, name := acl.Cluster, acl.ClusterName
+		if topic, ok := strings.CutPrefix(s.Resource, "topic "); ok {
+			kind, name = acl.Topic, topic
+		}
+		if !who.May(acl.DescribeConfigs, kind, name) || !who.Sees(kind, name) {
+			a.Settings[i] = private.Setting{
+				Resource: "a setting", Name: private.Hidden, Reason: "in settings that you may not describe",
+				Fix: "ask a user who has that right",
+			}
+		}
+	}
+}
+
+// hideAwaited leaves the count of the partitions that wait for a broker.
+func hideAwaited(c *private.Cluster, who caller) {
+	for i := range c.Brokers {
+		b := &c.Brokers[i]
+		b.AwaitedTopics = slices.DeleteFunc(b.AwaitedTopics, func(topic string) bool { return !who.Sees(acl.Topic, topic) })
+	}
+}
+
+// hideTopicsOf filters a group as OffsetFetch does.
+func hideTopicsOf(g *private.Group, who caller) {
+	all := len(g.Partitions)
+	g.Partitions = slices.DeleteFunc(g.Partitions, func(p private.GroupLag) bool { return !who.Sees(acl.Topic, p.Topic) })
+	if len(g.Partitions) < all {
+		for i := range g.Rebalances {
+			g.Rebalances[i].Reason = "" // clients name topics in it
+		}
+	}
+}

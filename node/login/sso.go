@@ -1,0 +1,106 @@
+package login
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/security/sasl"
+	"github.com/karstlog/karst/security/sso"
+)
+
+// singleSignOn logs browsers in at the issuer of one listener's OAUTHBEARER.
+type singleSignOn struct {
+	*sso.Provider
+	clientID string
+	bearer   *sasl.Bearer
+}
+
+// issuers returns the listeners that single sign-on can take its issuer from. The HTTP port's own
+// settings win.
+func issuers(b *config.Broker) (names []string) {
+	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
+		s := b.Logins[name].SASL
+		signed := func(m config.Mechanism) bool { return m.Name == "OAUTHBEARER" && !unsecured(m, s.OAuth) }
+		if s == nil || !slices.ContainsFunc(s.Mechanisms, signed) {
+			continue
+		}
+		if name == config.HTTPListener {
+			return []string{name}
+		}
+		names = append(names, name)
+	}
+	return names
+}
+
+func checkSingleSignOn(b *config.Broker) []error {
+	if b.SingleSignOn == nil {
+		return nil
+	}
+	const option = "karst.console.oidc.client.id"
+	p, names := &problems{listener: config.HTTPListener}, issuers(b)
+	if len(names) == 0 {
+		p.add(option, "single sign-on needs signed tokens; set listener.name.http.%s", keySetOption)
+		return p.errs
+	}
+	first := b.Logins[names[0]].SASL.OAuth
+	for _, name := range names[1:] {
+		if o := b.Logins[name].SASL.OAuth; o.Issuer != first.Issuer || o.SubjectClaim != first.SubjectClaim {
+			p.add(option, "%s and %s differ in issuer or principal claim; choose with listener.name.http.%s and its issuer",
+				names[0], name, keySetOption)
+		}
+	}
+	if err := sso.CheckURL(first.Issuer); err != nil {
+		p.add("sasl.oauthbearer.expected.issuer", "single sign-on needs the provider's address: %v", err)
+	}
+	if address := b.SingleSignOn.RedirectURL; address != "" {
+		if err := sso.CheckURL(address); err != nil {
+			p.add("karst.console.oidc.redirect.url", "%v", err)
+		}
+	}
+	return p.errs
+}
+
+// openSingleSignOn reads only settings that cannot change at run time.
+func (ls *Listeners) openSingleSignOn(static *config.Broker) error {
+	c := static.SingleSignOn
+	if err := errors.Join(checkSingleSignOn(static)...); c == nil || err != nil {
+		return err
+	}
+	for _, name := range issuers(static) {
+		l := ls.byName[name]
+		if bearer := l.current.Load().bearer; bearer != nil {
+			ls.sso = &singleSignOn{clientID: c.ClientID, bearer: bearer, Provider: sso.New(sso.Options{
+				Issuer: bearer.Issuer, ClientID: c.ClientID, ClientSecret: c.ClientSecret, Scopes: c.Scopes,
+				Client: l.keys.Client(),
+			})}
+			return nil
+		}
+	}
+	ls.o.Logger.Warn("single sign-on does not work", "err", errNoSingleSignOn)
+	return nil
+}
+
+var errNoSingleSignOn = errors.New("OAUTHBEARER was switched off at run time")
+
+// StartSignOn returns the provider's login page.
+func (ls *Listeners) StartSignOn(ctx context.Context, a sso.Attempt) (string, error) {
+	if ls.sso == nil {
+		return "", errNoSingleSignOn
+	}
+	return ls.sso.LoginURL(ctx, a)
+}
+
+// FinishSignOn returns who has logged in at the provider.
+func (ls *Listeners) FinishSignOn(ctx context.Context, a sso.Attempt, code string) (sasl.Holder, error) {
+	if ls.sso == nil {
+		return sasl.Holder{}, errNoSingleSignOn
+	}
+	token, err := ls.sso.IDToken(ctx, a, code)
+	if err != nil {
+		return sasl.Holder{}, err
+	}
+	return ls.sso.bearer.IDToken(token, ls.sso.clientID, a.Nonce)
+}

@@ -1,0 +1,93 @@
+package sasl
+
+import (
+	"crypto/subtle"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Holder is who a valid token stands for.
+type Holder struct {
+	Principal       string
+	Issued, Expires time.Time // Issued is zero without the claim iat
+}
+
+// AccessToken validates a token outside of SASL, as in an HTTP header.
+func (b *Bearer) AccessToken(token string) (Holder, error) {
+	c, err := b.validate(token)
+	if err != nil {
+		return Holder{}, err
+	}
+	return b.holder(c), nil
+}
+
+// IDToken validates the result of a login by OpenID Connect (Core 1.0, 3.1.3.7).
+func (b *Bearer) IDToken(token, clientID, nonce string) (Holder, error) {
+	forClient := *b
+	forClient.Audiences = []string{clientID}
+	c, err := forClient.validate(token)
+	switch {
+	case err != nil:
+		return Holder{}, err
+	case subtle.ConstantTimeCompare([]byte(c.text("nonce")), []byte(nonce)) != 1:
+		return Holder{}, errors.New("the token belongs to another login")
+	case (c["azp"] != nil || len(c.list("aud")) > 1) && c.text("azp") != clientID:
+		return Holder{}, errors.New("the token was issued to another client")
+	case c.time("iat").IsZero():
+		return Holder{}, errors.New("the token has no iat claim")
+	}
+	return b.holder(c), nil
+}
+
+func (b *Bearer) holder(c claims) Holder {
+	return Holder{Principal: userPrefix + c.text(b.SubjectClaim), Issued: c.time("iat"), Expires: c.time("exp")}
+}
+
+// An issuer signs more than access tokens with the same key, and some of those name the same
+// audience (RFC 8725, 3.11). The types of access tokens differ from issuer to issuer, so these
+// lists name the others: in the header, and in the claim typ, where Keycloak puts it.
+var (
+	otherHeaderTypes = []string{
+		"logout+jwt", "secevent+jwt", "dpop+jwt", "kb+jwt", "oauth-authz-req+jwt", "token-introspection+jwt",
+		"client-authentication+jwt", "entity-statement+jwt", "statuslist+jwt", "rt+jwt", "refresh+jwt",
+	}
+	otherClaimTypes = []string{"logout", "refresh", "offline"}
+)
+
+const logoutEvent = "http://schemas.openid.net/event/backchannel-logout"
+
+// checkPurpose refuses an authentic token that was not made for a login.
+func checkPurpose(token string, c claims) error {
+	var header claims
+	encoded, _, _ := strings.Cut(token, ".")
+	text, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(strings.Join(strings.Fields(encoded), ""), "="))
+	if err != nil || json.Unmarshal(text, &header) != nil {
+		return errors.New("the token's header cannot be read")
+	}
+	events, _ := c["events"].(map[string]any)
+	if slices.Contains(otherHeaderTypes, strings.TrimPrefix(strings.ToLower(header.text("typ")), "application/")) ||
+		slices.Contains(otherClaimTypes, strings.ToLower(c.text("typ"))) || events[logoutEvent] != nil {
+		return errors.New("the token's type is not that of an access token")
+	}
+	return nil
+}
+
+// checkLifetime is optional, because long-lived tokens and those without iat are in use.
+func (b *Bearer) checkLifetime(c claims) error {
+	switch issued := c.time("iat"); {
+	case b.MaxLifetime <= 0:
+		return nil
+	case issued.IsZero():
+		return errors.New("the token has no iat claim")
+	case issued.After(b.Now().Add(b.ClockSkew)):
+		return errors.New("the token was issued in the future")
+	case c.time("exp").Sub(issued) > b.MaxLifetime:
+		return fmt.Errorf("the token lives longer than %v (karst.sasl.oauthbearer.max.lifetime.ms)", b.MaxLifetime)
+	}
+	return nil
+}

@@ -1,0 +1,165 @@
+// Package sso is the client's side of OpenID Connect's authorization code flow, with PKCE.
+//
+// It finds the provider's endpoints, sends the browser there, and trades the code for an ID token.
+// Package sasl verifies that token with the keys of OAUTHBEARER, so a person has the same principal
+// in the console and on a listener. Nothing is fetched before the first login, so a provider that
+// is down cannot delay a broker's start.
+package sso
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/oauth2"
+)
+
+const (
+	maxDiscoveryBytes = 1 << 20
+	discoveryLifetime = time.Hour
+	maxCalls          = 4 // to the provider at once, because strangers can cause them
+)
+
+// Options describes the provider, and the console as its client.
+type Options struct {
+	Issuer                 string
+	ClientID, ClientSecret string // without a secret the client is public
+	Scopes                 []string
+	Client                 *http.Client
+}
+
+// Attempt holds the secrets of one login. The caller binds them to one browser.
+type Attempt struct {
+	State, Nonce, Verifier string
+	RedirectURL            string
+}
+
+// Provider talks to one OpenID provider.
+type Provider struct {
+	o     Options
+	calls chan struct{}
+	known atomic.Pointer[endpoints]
+}
+
+// endpoints is the part of the discovery document that the flow needs.
+type endpoints struct {
+	Issuer        string   `json:"issuer"`
+	Authorization string   `json:"authorization_endpoint"`
+	Token         string   `json:"token_endpoint"`
+	Methods       []string `json:"token_endpoint_auth_methods_supported"`
+
+	fetched time.Time
+}
+
+// New fetches nothing.
+func New(o Options) *Provider { return &Provider{o: o, calls: make(chan struct{}, maxCalls)} }
+
+// CheckURL returns an error unless secrets may be sent to an address.
+func CheckURL(address string) error {
+	if u, err := url.Parse(address); err == nil && u.Host != "" && u.User == nil {
+		ip, _ := netip.ParseAddr(u.Hostname()) // a name gives the zero value
+		if u.Scheme == "https" || u.Scheme == "http" && (ip.IsLoopback() || u.Hostname() == "localhost") {
+			return nil
+		}
+	}
+	return fmt.Errorf("%.200q is not of the form https://HOST/PATH", address)
+}
+
+// LoginURL returns the provider's page to which the browser goes.
+func (p *Provider) LoginURL(ctx context.Context, a Attempt) (string, error) {
+	c, err := p.config(ctx, a)
+	if err != nil {
+		return "", err
+	}
+	return c.AuthCodeURL(a.State, oauth2.S256ChallengeOption(a.Verifier), oauth2.SetAuthURLParam("nonce", a.Nonce)), nil
+}
+
+// IDToken trades the code that the browser brought back. The caller verifies the token.
+func (p *Provider) IDToken(ctx context.Context, a Attempt, code string) (string, error) {
+	c, err := p.config(ctx, a)
+	if err != nil {
+		return "", err
+	}
+	var answer *oauth2.Token
+	err = p.call(ctx, func() (err error) {
+		answer, err = c.Exchange(context.WithValue(ctx, oauth2.HTTPClient, p.o.Client), code, oauth2.VerifierOption(a.Verifier))
+		return err
+	})
+	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // its text would quote the whole body
+		return "", fmt.Errorf("the provider refuses the code: %s %.100s", refusal.Response.Status, refusal.ErrorCode)
+	} else if err != nil {
+		return "", fmt.Errorf("ask the provider for a token: %w", err)
+	}
+	token, _ := answer.Extra("id_token").(string)
+	if token == "" {
+		return "", errors.New("the provider sent no ID token")
+	}
+	return token, nil
+}
+
+func (p *Provider) config(ctx context.Context, a Attempt) (*oauth2.Config, error) {
+	if e := p.known.Load(); e == nil || time.Since(e.fetched) > discoveryLifetime {
+		if err := p.call(ctx, func() error { return p.discover(ctx) }); err != nil {
+			return nil, fmt.Errorf("read the OpenID configuration of %s: %w", p.o.Issuer, err)
+		}
+	}
+	e, style := p.known.Load(), oauth2.AuthStyleInHeader
+	if p.o.ClientSecret == "" || len(e.Methods) > 0 && !slices.Contains(e.Methods, "client_secret_basic") {
+		style = oauth2.AuthStyleInParams
+	}
+	scopes := p.o.Scopes
+	if !slices.Contains(scopes, "openid") {
+		scopes = append([]string{"openid"}, scopes...)
+	}
+	return &oauth2.Config{
+		ClientID: p.o.ClientID, ClientSecret: p.o.ClientSecret, Scopes: scopes, RedirectURL: a.RedirectURL,
+		Endpoint: oauth2.Endpoint{AuthURL: e.Authorization, TokenURL: e.Token, AuthStyle: style},
+	}, nil
+}
+
+func (p *Provider) call(ctx context.Context, do func() error) error {
+	select {
+	case p.calls <- struct{}{}:
+		defer func() { <-p.calls }()
+		return do()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (p *Provider) discover(ctx context.Context) error {
+	address := strings.TrimSuffix(p.o.Issuer, "/") + "/.well-known/openid-configuration"
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := p.o.Client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = resp.Body.Close() }() // only read
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("HTTP status %s", resp.Status)
+	}
+	e := &endpoints{fetched: time.Now()}
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxDiscoveryBytes)).Decode(e); err != nil {
+		return err
+	}
+	if e.Issuer != p.o.Issuer {
+		return fmt.Errorf("it names another issuer, %.200q", e.Issuer)
+	}
+	if err := errors.Join(CheckURL(e.Authorization), CheckURL(e.Token)); err != nil {
+		return err
+	}
+	p.known.Store(e)
+	return nil
+}
