@@ -78,15 +78,14 @@ func (o Options) ready(w http.ResponseWriter, r *http.Request) {
 }
 
 func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
-	status := http.StatusOK
 	if o.needsLogin(r) {
-		r, status = o.Authorize(r, acl.Describe)
+		var status int
+		if r, status = o.Authorize(r, acl.Describe); status != http.StatusOK {
+			deny(w, status, "log in as a user who may describe the cluster, or set karst.metrics.public=true")
+			return
+		}
+		lobby.Admit(r.Context())
 	}
-	if status != http.StatusOK {
-		deny(w, status, "log in as a user who may describe the cluster, or set karst.metrics.public=true")
-		return
-	}
-	lobby.Admit(r.Context())
 	o.Metrics.ServeHTTP(w, r)
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -66,7 +67,7 @@ func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 	if filter := v.param("filter"); len(filter) > maxFilter {
 		return b, invalid("The filter is longer than %d bytes.", maxFilter)
 	} else if filter != "" {
-		if b.filter, err = regexp.Compile(filter); err != nil {
+		if b.filter, err = pattern.Compile(filter); err != nil {
 			return b, invalid("Filter: %v", err)
 		}
 	}

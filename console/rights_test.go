@@ -318,7 +318,7 @@ func TestPrivateRequestsAndMetricsStopAtADeny(t *testing.T) {
 	t.Parallel()
 	g := startGuarded(t, []rightsRow{{rights: []kmsg.CreateACLsRequestCreation{right("Describe", "cluster", "")}}})
 	const describer = "onlydeny8of4"
-	const both = `{"groups":["public","salaries"]}`
+	const both = `{"groups":["public","salaries","public"]}`
 	if _, body := g.call("ops", "10020", both); strings.Count(body, `"topic":`) != 4 {
 		t.Errorf("a super user sees %s", body)
 	}

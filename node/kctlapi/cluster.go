@@ -169,6 +169,7 @@ func (h *Handlers) DescribeNode() private.Node {
 		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
 	}
 	if h.o.Member != nil {
+		out.Keys = h.o.Member.Keys()
 		strangers := h.o.Member.Gossip().Strangers()
 		for _, addr := range slices.Sorted(maps.Keys(strangers)) {
 			out.Strangers = append(out.Strangers, private.Stranger{Addr: addr, ClusterID: strangers[addr].String()})

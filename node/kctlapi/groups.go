@@ -14,7 +14,12 @@ import (
 func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q private.GroupsRequest) private.Groups {
 	a := private.Groups{Groups: []private.Group{}}
 	now, who := h.o.Wall(), h.o.Guard.Caller(c)
+	answered := map[string]bool{} // a repeated id would multiply the answer
 	for _, id := range q.Groups {
+		if answered[id] {
+			continue
+		}
+		answered[id] = true
 		if err := who.Require(acl.Describe, acl.Group, id); err != nil {
 			a.Groups = append(a.Groups, private.Group{Group: id, Failure: broker.PrivateFailure(err)})
 			continue

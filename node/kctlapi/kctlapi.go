@@ -37,6 +37,7 @@ type Options struct {
 	Guard   *broker.Guard
 	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
 	UnknownPolicy func() []private.UnknownPolicy
+	Security      func() *private.Security // nil: not reported
 
 	Outdated []config.Outdated // among the static settings
 }

@@ -25,6 +25,9 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 	if h.o.UnknownPolicy != nil {
 		a.UnknownPolicy = h.o.UnknownPolicy()
 	}
+	if h.o.Security != nil {
+		a.Security = h.o.Security()
+	}
 	a.Hanging, a.TxnsSearched = h.hangingTransactions(ctx)
 	kinds := []string{private.LogDamaged, private.LogAhead, private.LogUnopened, private.LogDiffers, private.LogHeld}
 	slices.SortFunc(a.Logs, func(x, y private.Log) int {

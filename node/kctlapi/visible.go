@@ -37,6 +37,9 @@ func hideLogs(a *private.Logs, who caller) {
 			a.Hanging[i] = private.OpenTxn{Topic: private.Hidden}
 		}
 	}
+	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
+		a.Security = nil
+	}
 	for i, s := range a.Settings {
 		kind, name := acl.Cluster, acl.ClusterName
 		if topic, ok := strings.CutPrefix(s.Resource, "topic "); ok {

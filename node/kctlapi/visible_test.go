@@ -36,6 +36,7 @@ func TestAnswersHideWhatTheCallerMayNotSee(t *testing.T) {
 	}
 	l.Hanging = append(l.Hanging, private.OpenTxn{Topic: "unread-salaries"})
 	l.Settings = append(l.Settings, private.Setting{Resource: "broker 1", Reason: "salaries"})
+	l.Security = &private.Security{}
 	answers.Cluster.Brokers = []private.Broker{{AwaitedTopics: []string{"public", "salaries"}}}
 	answers.Group.Rebalances = []private.Rebalance{{Reason: "subscribed to salaries"}}
 
@@ -46,6 +47,9 @@ func TestAnswersHideWhatTheCallerMayNotSee(t *testing.T) {
 	text, err := json.Marshal(answers)
 	if err != nil || strings.Contains(string(text), "salaries") || strings.Count(string(text), "public") != 7 {
 		t.Errorf("%s, %v", text, err)
+	}
+	if l.Security != nil {
+		t.Error("the security settings show without DescribeConfigs")
 	}
 	if len(l.Logs) != 2 || l.Logs[1].Kind != private.LogDamaged || len(l.Hanging) != 3 {
 		t.Errorf("a problem is lost: %+v", l)

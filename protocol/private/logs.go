@@ -28,6 +28,8 @@ type Logs struct {
 	// false if it has not looked: it lacks current metadata, or runs a release up to level 2.
 	Hanging      []OpenTxn `json:"hanging_transactions,omitempty"`
 	TxnsSearched bool      `json:"transactions_searched,omitempty"`
+	// Security is nil from a release up to level 2, and for a user who may not describe settings.
+	Security *Security `json:"security,omitempty"`
 }
 
 // Setting is a value that a release stored or ran with, and that would be refused or read

@@ -17,8 +17,12 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/readmodel"
 )
+
+// scrapeBytes is what a scrape takes at least: the metrics and a compressor.
+const scrapeBytes = 2 << 20
 
 // viewWait is below Prometheus's default scrape timeout.
 const viewWait = 5 * time.Second
@@ -59,6 +63,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if whole && h.Source() == nil {
 		http.Error(w, "the broker is starting", http.StatusServiceUnavailable)
 		return
+	}
+	if lobby.Charge(r.Context(), scrapeBytes) != nil {
+		return // the connection is closed
 	}
 	gather := func() ([]*dto.MetricFamily, error) {
 		all, err := h.gather(r.Context(), names, whole)
