@@ -1,9 +1,13 @@
 package console_test
 
 import (
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
+	"errors"
 	"io"
+	"math/big"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
@@ -21,25 +25,30 @@ import (
 	"github.com/karstlog/karst/security/sso/ssotest"
 )
 
-// company is a broker with HTTPS and every way to log in. The user ann may do everything.
+// company is a broker with HTTPS and every way to log in. The users ann and ops may do everything.
 type company struct {
 	t        *testing.T
 	broker   *karsttest.Broker
 	provider *ssotest.Provider
 	ca       *certstest.Pair
-	audit    string
+
+	audit, crl string // paths
 }
 
 func startCompany(t *testing.T, more ...string) *company {
 	t.Parallel()
-	c := &company{t: t, provider: ssotest.Start(t), ca: certstest.NewCA("ca"), audit: certstest.File(t, "")}
+	c := &company{t: t, provider: ssotest.Start(t), audit: certstest.File(t, "")}
+	c.ca = c.ca.Issue("ca", func(root *x509.Certificate) {
+		root.IsCA, root.BasicConstraintsValid, root.KeyUsage = true, true, x509.KeyUsageCertSign|x509.KeyUsageCRLSign
+	})
+	c.crl = certstest.File(t, c.revoking())
 	server := c.ca.Issue("broker")
 	c.broker = karsttest.Start(t, append(settings(slices.Concat(secured, c.provider.Settings(t), []string{
 		"karst.http.addr=https://127.0.0.1:0", "karst.metrics.public=false", "karst.audit.log=" + c.audit,
 		"ssl.keystore.location=" + certstest.File(t, server.KeyPEM+server.CertPEM),
 		"ssl.truststore.location=" + certstest.File(t, c.ca.CertPEM), "listener.name.http.ssl.client.auth=requested",
-		"ssl.principal.mapping.rules=RULE:^CN=([a-z]+)$/$1/", "super.users=User:ANONYMOUS;User:ann",
-		"karst.admin.user=ann", "karst.admin.password=canary",
+		"ssl.principal.mapping.rules=RULE:^CN=([a-z]+)$/$1/", "super.users=User:ANONYMOUS;User:ann;User:ops",
+		"karst.admin.user=ann", "karst.admin.password=canary", "karst.ssl.crl.location=" + c.crl,
 	}, more)...), karsttest.Topic("t", 1))...)
 	return c
 }
@@ -223,6 +232,77 @@ func TestLiveTailEndsWithItsToken(t *testing.T) {
 		defer func() { _ = resp.Body.Close() }()
 		return strings.Contains(string(certstest.Must(io.ReadAll(resp.Body))), `"status":"Live"`)
 	})
+}
+
+// tail starts a live tail. Reading the result returns when the broker ends it.
+func (u user) tail() io.Reader {
+	u.t.Helper()
+	client := *u.client
+	client.Timeout = 2 * time.Minute
+	resp := certstest.Must(client.Get(u.base + "/topic/tail?name=t"))
+	u.t.Cleanup(func() { _ = resp.Body.Close() })
+	if resp.StatusCode != http.StatusOK {
+		u.t.Fatal(resp.Status)
+	}
+	return resp.Body
+}
+
+func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
+	c := startCompany(t)
+	byProvider, byPassword, byCertificate := c.browser(), c.browser(), c.browser(c.ca.Issue("ann"))
+	byProvider.expect(200, byProvider.signOn("/topics", "name=ann"), "")
+	byPassword.post(200, "/topics", "do=Log in&user=ann&password=canary")
+	token := "Bearer " + c.provider.Token("JWT", "ann", nil)
+	c.browser().expect(200, "/topics", "", "Authorization", token)
+	tails := []io.Reader{byProvider.tail(), byPassword.tail(), byCertificate.tail()}
+
+	ops := c.browser(c.ca.Issue("ops"))
+	retry(t, func() error {
+		if status, body := ops.send("/users", ops.signed("do=Revoke user&user=ann&confirm=revoke")); status != 200 {
+			return errors.New(body)
+		}
+		return nil
+	})
+	start := time.Now()
+	byProvider.expect(401, "/topics", "")
+	byPassword.expect(401, "/topics", "")
+	c.browser().expect(401, "/topics", "", "Authorization", token)
+	for _, tail := range tails {
+		certstest.Must(io.ReadAll(tail))
+	}
+	t.Log("all had ended after", time.Since(start))
+}
+
+func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
+	testkit.Slow(t)
+	c := startCompany(t)
+	own := c.ca.Issue("ann")
+	reading, idle := c.browser(own), c.browser(own)
+	idle.expect(200, "/topics", "")
+	tail := reading.tail()
+	certstest.Swap(t, c.crl, c.revoking(own))
+	certstest.Must(io.ReadAll(tail))
+	if resp, err := idle.client.Get(idle.base + "/topics"); err == nil { // a new connection is refused altogether
+		if _ = resp.Body.Close(); resp.StatusCode != 401 {
+			t.Errorf("on the open connection: %s", resp.Status)
+		}
+	}
+	if _, err := c.browser(own).client.Get(idle.base + "/healthz"); err == nil {
+		t.Error("a new connection is accepted")
+	}
+}
+
+// revoking returns a revocation list.
+func (c *company) revoking(all ...*certstest.Pair) string {
+	list := &x509.RevocationList{
+		Number: big.NewInt(int64(len(all) + 1)), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour),
+	}
+	for _, p := range all {
+		entry := x509.RevocationListEntry{SerialNumber: p.Cert.SerialNumber, RevocationTime: list.ThisUpdate}
+		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries, entry)
+	}
+	der := certstest.Must(x509.CreateRevocationList(rand.Reader, list, c.ca.Cert, c.ca.Key))
+	return string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der}))
 }
 
 func TestReadsAndLoginsLeaveAnAuditLine(t *testing.T) {

@@ -96,6 +96,7 @@ func TestRightsTableIsComplete(t *testing.T) {
 		for _, path := range certstest.Must(filepath.Glob("../" + dir + "/*.go")) {
 			if source := string(certstest.Must(os.ReadFile(path))); !strings.HasSuffix(path, "_test.go") {
 				served = append(served, submatches(`Method\[.*\]\{\s*(?:Key: )?(\d+)`, source)...)
+				served = append(served, submatches(`Key += (1\d{4})\b`, source)...)
 				registrations += strings.Count(source, "NewServeMux(")
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/node/login"
 	"github.com/karstlog/karst/security/audit"
 	"github.com/karstlog/karst/security/sasl"
 	"github.com/karstlog/karst/security/sso"
@@ -40,7 +41,8 @@ type httpLogins struct {
 
 // attempt is a login whose credentials have been checked.
 type attempt struct {
-	sasl.Holder
+	sasl.Holder // without a token, it has only the principal
+
 	mechanism string
 	session   bool                      // it starts one; otherwise every request logs in again
 	valid     func(*http.Request) error // checks the credentials again; nil: they stay valid
@@ -105,13 +107,17 @@ func (h *httpLogins) certificate(r *http.Request) (console.Login, error) {
 		_, err := h.n.logins.CheckCertificate(r.TLS)
 		return err
 	}}
-	login, err := h.decide(r, a, err)
-	login.Automatic = true
-	return login, err
+	result, err := h.decide(r, a, err)
+	result.Automatic = true
+	return result, err
 }
 
-// decide audits an attempt, and delays it if it has failed.
+// decide subjects an attempt to revocations, audits it, and delays it if it has failed.
 func (h *httpLogins) decide(r *http.Request, a attempt, failure error) (console.Login, error) {
+	var ended func() error
+	if failure == nil {
+		ended, failure = h.n.logins.Admit(login.Proof{Principal: a.Principal, Bearer: !a.Expires.IsZero(), Issued: a.Issued})
+	}
 	event := audit.Event{
 		Kind: audit.Login, Allowed: failure == nil, Principal: a.Principal, Host: remoteHost(r).String(),
 		Listener: config.HTTPListener, Mechanism: a.mechanism,
@@ -128,21 +134,21 @@ func (h *httpLogins) decide(r *http.Request, a attempt, failure error) (console.
 		h.n.audit.Log(event)
 	}
 	return console.Login{Principal: a.Principal, Holds: func(r *http.Request) bool {
-		return a.valid == nil || a.valid(r) == nil
+		return ended() == nil && (a.valid == nil || a.valid(r) == nil)
 	}}, nil
 }
 
 // due reports whether a login has no recent line in the audit log.
-func (h *httpLogins) due(login audit.Event) bool {
+func (h *httpLogins) due(event audit.Event) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if last, ok := h.audited[login]; ok && time.Since(last) < loginAuditInterval {
+	if last, ok := h.audited[event]; ok && time.Since(last) < loginAuditInterval {
 		return false
 	}
 	if h.audited == nil || len(h.audited) >= maxAuditedLogins {
 		h.audited = map[audit.Event]time.Time{}
 	}
-	h.audited[login] = time.Now()
+	h.audited[event] = time.Now()
 	return true
 }
 
