@@ -46,7 +46,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 	}
 	for name, value := range after {
 		if placeholder.MatchString(value) {
-			return fmt.Errorf("%s: there are no config providers here; set the value itself", name)
+			return fmt.Errorf("%s: config providers do not resolve values that are set at run time; set the value itself", name)
 		}
 	}
 	b, err := Effective(static, after)
