@@ -53,7 +53,7 @@ func NewQuotas(c config.Quotas, state func() *metadata.Security, r prometheus.Re
 	q := &Quotas{state: state, limiter: quota.NewLimiter(c), throttled: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "karst_quota_throttle_seconds_total", Help: "Throttle time imposed on clients, by quota.",
 	}, []string{"quota"})}
-	q.index.Store(&quotaIndex{})
+	q.index.Store(&quotaIndex{rules: quota.NewRules(nil)})
 	q.SetConnectionRates(c.ConnectionRates)
 	r.MustRegister(q.throttled)
 	return q
