@@ -90,8 +90,7 @@ func testDeb(t *testing.T, deb string) {
 	defer systemd.Close()
 	check(t, os.Chmod(root+"/notify", 0o777))
 	script := fmt.Sprintf(`cp -r /package/etc /; /package/DEBIAN/postinst configure; /package/DEBIAN/postinst configure 1.2.2
-		install -d -o %s /var/lib/%s; exec setpriv --reuid %[1]s --regid %[1]s --clear-groups /package%[3]s`,
-		unit["User"], unit["StateDirectory"], unit["ExecStart"])
+		exec setpriv --reuid %[1]s --regid %[1]s --clear-groups /package%s`, unit["User"], unit["ExecStart"])
 	p, c := single(t, service{
 		Image: hostImage, Command: words{"/bin/sh", "-ec", script}, Environment: variables{"NOTIFY_SOCKET": "/package/notify"},
 		Volumes: []string{"/usr:/usr:ro", root + ":/package"},
