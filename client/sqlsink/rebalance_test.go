@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -55,9 +56,11 @@ type pauser struct {
 
 func (p *pauser) OnFetchRecordUnbuffered(_ *Record, polled bool) {
 	if polled {
-		p.once.Do(func() { close(p.paused); <-p.resume })
+		p.pause()
 	}
 }
+
+func (p *pauser) pause() { p.once.Do(func() { close(p.paused); <-p.resume }) }
 
 // A second process comes and goes while the first one holds polled records, as in a rolling restart.
 func TestPartitionThatLeavesAndReturnsIsStoredOnce(t *testing.T) {
@@ -87,6 +90,28 @@ func TestPartitionThatLeavesAndReturnsIsStoredOnce(t *testing.T) {
 		if len(f.results) != 2*n || f.results[i] != f.results[i+1] {
 			t.Fatalf("want each of %d values twice: %v", n, f.results)
 		}
+	}
+}
+
+// The second process has a database of its own, because the first one's transaction locks the fake.
+func TestNoPartitionMovesWhileRecordsAreStored(t *testing.T) {
+	testkit.Slow(t)
+	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 4))
+	fill(t, b, 40)
+	_, db := newFakeDB()
+	defer db.Close()
+	other, otherDB := newFakeDB()
+	defer otherDB.Close()
+	p := &pauser{paused: make(chan struct{}), resume: make(chan struct{})}
+	defer close(p.resume)
+	start(t, b, Options{DB: db, Handle: func(ctx context.Context, tx *sql.Tx, records []*Record) error {
+		p.pause()
+		return insert(ctx, tx, records)
+	}})
+	<-p.paused
+	start(t, b, Options{DB: otherDB, Handle: insert})
+	if other.reaches(1, 2*time.Second) {
+		t.Error("a partition moved before its polled records were stored")
 	}
 }
 
