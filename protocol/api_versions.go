@@ -25,8 +25,9 @@ const (
 const privateClient = "kctl"
 
 // apiVersions serves ApiVersions, key 18, versions 0-5, from the table.
-// v3 flexible, client software (KIP-511), features (KIP-584) · v4 features with a minimum of 0 · v5 cluster and node
-// that the client thinks it talks to (KIP-1242)
+// v3 flexible, client software (KIP-511), features (KIP-584)
+// v4 features with a minimum of 0
+// v5 cluster and node that the client thinks it talks to (KIP-1242)
 func (s *Server) apiVersions() API {
 	a := Route(0, 5, s.serveAPIVersions)
 	a.burst = true

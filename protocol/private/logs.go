@@ -4,7 +4,8 @@ package private
 var (
 	// DescribeLogs is answered by each broker for the logs that it has.
 	DescribeLogs = Method[Empty, Logs]{10006}
-	// Checksum is sent by followers to leaders, on the cluster port only.
+	// Checksum is sent by followers to leaders, on the cluster port only. It is released and stays
+	// JSON; new calls between brokers go in cluster/wire.
 	Checksum = Method[ChecksumRequest, ChecksumAnswer]{10022}
 )
 
