@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // Check validates a value for the option; the error is a *ValueError in the words of Kafka's ConfigDef. Numbers may carry a
@@ -135,12 +137,6 @@ var unitNames = [...]string{"", "bytes", "milliseconds", "seconds", "minutes", "
 // unitSize is the size of a unit in bytes or milliseconds.
 var unitSize = [...]int64{NoUnit: 1, Bytes: 1, Milliseconds: 1, Seconds: 1000, Minutes: 60_000, Hours: 3_600_000}
 
-// sizeSuffixes are understood without regard to case; "K" and "KB" mean 1024 as they do in Kafka's and Java's tools.
-var sizeSuffixes = map[string]int64{
-	"b": 1, "k": 1 << 10, "kb": 1 << 10, "kib": 1 << 10, "m": 1 << 20, "mb": 1 << 20, "mib": 1 << 20,
-	"g": 1 << 30, "gb": 1 << 30, "gib": 1 << 30, "t": 1 << 40, "tb": 1 << 40, "tib": 1 << 40,
-}
-
 var timeSuffixes = map[string]int64{
 	"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 7 * 86_400_000,
 }
@@ -179,11 +175,13 @@ func parseUnit(v string, u Unit) (int64, error) {
 	if i <= 0 {
 		return 0, errUnit
 	}
-	suffixes := timeSuffixes
 	if u == Bytes {
-		suffixes = sizeSuffixes
+		if n, exact, _ := humanize.ParseSize(v); exact {
+			return n, nil
+		}
+		return 0, errUnit
 	}
-	factor, ok := suffixes[strings.ToLower(strings.TrimSpace(v[i:]))]
+	factor, ok := timeSuffixes[strings.ToLower(strings.TrimSpace(v[i:]))]
 	if !ok {
 		return 0, errUnit
 	}

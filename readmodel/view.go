@@ -21,12 +21,7 @@ func oneIf(yes bool) int {
 }
 
 func (h *Health) count(p *metadata.Partition, minISR int) {
-	h.Partitions++
-	h.Leaderless += oneIf(p.Leader == metadata.NoBroker)
-	h.UnderReplicated += oneIf(len(p.ISR) < len(p.Replicas)-len(p.Adding))
-	h.UnderMinISR += oneIf(len(p.ISR) < metadata.MinISR(minISR, len(p.Replicas)))
-	h.Moving += oneIf(len(p.Adding)+len(p.Removing) > 0)
-	h.NotPreferred += oneIf(p.Leader != p.Replicas[0])
+	(*metadata.PartitionCounts)(h).Add(p, minISR)
 }
 
 // join builds a view. It has no other inputs and does not modify the reports.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -33,24 +33,29 @@ func (o CleanerOptions) filled() *CleanerOptions {
 	return &o
 }
 
-// SetCleaner replaces the options of the cleaner, for the passes that begin from now on.
+// SetCleaner replaces the cleaner's options: the rate at once, the others from the next pass on.
 func (d *Dirs) SetCleaner(o CleanerOptions) {
-	d.cleaner.options.Store(o.filled())
+	d.cleaner.configure(o.filled())
 	notify(d.cleaner.wake)
 }
 
 // cleaner chooses the logs to compact and runs the passes.
 type cleaner struct {
 	*env
-	options  atomic.Pointer[CleanerOptions]
-	wake     chan struct{}
-	throttle throttle
-	dirty    atomic.Uint64 // largest dirty ratio at the last check
+	options atomic.Pointer[CleanerOptions]
+	wake    chan struct{}
+	pacer   pace.Pacer    // of all passes together
+	dirty   atomic.Uint64 // largest dirty ratio at the last check
 
 	mu struct {
 		sync.Mutex
 		notBefore map[*commitlog.Log]time.Time // earliest retry of each failed log, by the monotonic clock
 	}
+}
+
+func (c *cleaner) configure(o *CleanerOptions) {
+	c.options.Store(o)
+	c.pacer.SetRate(o.BytesPerSecond)
 }
 
 // run compacts logs, several at a time, the dirtiest first, until ctx ends.
@@ -121,7 +126,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	began := c.o.Mono()
 	stats, err := l.Compactor().Run(ctx, commitlog.CompactOptions{
 		Now: c.clock.checkedNow(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
-		Throttle: func(ctx context.Context, n int64) error { return c.throttle.wait(ctx, n, o.BytesPerSecond) },
+		Throttle: c.pacer.Wait,
 	})
 	c.metrics.cleaned(stats, c.o.Mono().Sub(began), err)
 	if err == nil && stats.To <= stats.From {
@@ -175,35 +180,4 @@ func (c *cleaner) waits(l *commitlog.Log, now time.Time) bool {
 		ok = false
 	}
 	return ok
-}
-
-// throttle limits the combined byte rate of its callers.
-type throttle struct {
-	mono func() time.Time
-	mu   struct {
-		sync.Mutex
-		free time.Time // when the next bytes may go
-	}
-}
-
-// wait takes n bytes and returns when it is their turn, or ctx ends.
-func (t *throttle) wait(ctx context.Context, n int64, bytesPerSecond float64) error {
-	if bytesPerSecond <= 0 || bytesPerSecond > 1e15 {
-		return ctx.Err()
-	}
-	now := t.mono()
-	t.mu.Lock()
-	at := t.mu.free
-	if at.Before(now) {
-		at = now
-	}
-	t.mu.free = at.Add(time.Duration(float64(n) / bytesPerSecond * float64(time.Second)))
-	t.mu.Unlock()
-	if at.Sub(now) < time.Millisecond {
-		return ctx.Err()
-	}
-	if !tick.Sleep(ctx.Done(), at.Sub(now)) {
-		return ctx.Err()
-	}
-	return nil
 }

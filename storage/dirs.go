@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -85,10 +86,11 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
 	d.replaced.of = map[files.TopicPartition]replacedLog{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
+	d.mover.pacer = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}
 	d.limits.Store(&o.DirsLimits)
-	d.SetMoveRate(math.MaxInt64)
-	d.cleaner = cleaner{env: &d.env, wake: make(chan struct{}, 1), throttle: throttle{mono: o.Mono}}
-	d.cleaner.options.Store(o.Cleaner.filled())
+	d.cleaner = cleaner{env: &d.env, wake: make(chan struct{}, 1)}
+	d.cleaner.pacer = pace.Pacer{Clock: o.Mono, Slack: time.Millisecond}
+	d.cleaner.configure(o.Cleaner.filled())
 	for _, path := range o.Paths {
 		d.dirs = append(d.dirs, newDirectory(d, path))
 	}

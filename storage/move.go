@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -42,44 +41,21 @@ type mover struct {
 		size    int64  // bytes copied so far
 		cancel  func() // ends the running one
 	}
-	wake chan struct{}
-	rate atomic.Int64 // bytes per second; see SetMoveRate
-	free time.Time    // by the monotonic clock: when the next bytes may go
+	wake  chan struct{}
+	pacer pace.Pacer // see SetMoveRate
 }
 
-// unlimitedMoves is the lowest rate that counts as unlimited.
-const unlimitedMoves = 1 << 50
+// shortestMovePause lets shorter pauses accumulate.
+const shortestMovePause = 10 * time.Millisecond
 
 // SetMoveRate limits the rate of moves between directories, including a running one. A move never completes if its log
 // grows faster.
-func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.mover.rate.Store(bytesPerSecond) }
+func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.mover.pacer.SetRate(float64(bytesPerSecond)) }
 
-func (mv *mover) limited() bool { return mv.rate.Load() < unlimitedMoves }
-
-// Shorter pauses are accumulated. Longer ones are split, so that a new rate takes effect.
-const (
-	shortestMovePause = 10 * time.Millisecond
-	longestMovePause  = time.Second
-)
-
-// pace throttles the copying of n bytes. Only the goroutine of run calls it.
-func (mv *mover) pace(ctx context.Context, n int64) error {
-	for left := float64(n); left > 0 && mv.limited(); {
-		rate := float64(max(mv.rate.Load(), 1))
-		now := mv.o.Mono()
-		if mv.free.Before(now) {
-			mv.free = now
-		}
-		part := min(left, rate*longestMovePause.Seconds())
-		mv.free = mv.free.Add(time.Duration(part / rate * float64(time.Second)))
-		left -= part
-		if pause := mv.free.Sub(now); pause >= shortestMovePause {
-			if !tick.Sleep(ctx.Done(), pause) {
-				break
-			}
-		}
-	}
-	return ctx.Err()
+// throttle returns when n bytes are paid for, so that a move leaves no debt to the next one.
+func (mv *mover) throttle(ctx context.Context, n int64) error {
+	mv.pacer.Take(n, mv.o.Mono())
+	return mv.pacer.Wait(ctx, 0)
 }
 
 type moveJob struct {
@@ -233,8 +209,8 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	m := commitlog.NewMove(l, j.to.fs, tmp)
 	defer m.Close()
 	err = m.Copy(ctx, commitlog.MoveHooks{
-		Pace:      func(n int64) error { return mv.pace(ctx, n) },
-		Throttled: mv.limited,
+		Pace:      func(n int64) error { return mv.throttle(ctx, n) },
+		Throttled: mv.pacer.Limits,
 		Progress:  mv.report,
 	})
 	if err == nil {

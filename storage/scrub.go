@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -26,7 +27,8 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	if o.Interval <= 0 {
 		o.Interval = 7 * 24 * time.Hour
 	}
-	pace := throttle{mono: dir.o.Mono}
+	pacer := pace.Pacer{Clock: dir.o.Mono, Slack: time.Millisecond}
+	pacer.SetRate(float64(o.BytesPerSecond))
 	timer := time.NewTimer(min(scrubDelay, o.Interval))
 	defer timer.Stop()
 	for {
@@ -43,7 +45,7 @@ func (dir *directory) runScrubber(ctx context.Context) {
 			dir.scrubLog(ctx, l, commitlog.ScrubHooks{
 				Pace: func(n int64) error {
 					dir.metrics.scrubbed.Add(float64(n))
-					return pace.wait(ctx, n, float64(o.BytesPerSecond))
+					return pacer.Wait(ctx, n)
 				},
 				Verified: func(s commitlog.Sum) {
 					if dir.o.OnVerified != nil && !l.Config().Compact {

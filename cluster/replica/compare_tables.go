@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -238,12 +239,7 @@ func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableReque
 
 // sum reads a part of a table at the scrubber's rate.
 func (t *Tables) sum(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
-	var owed time.Duration
-	return table.Sum(ctx, part, t.o.keyBytes, func(bytes int64) error {
-		if owed += time.Duration(bytes) * time.Second / time.Duration(t.o.BytesPerSecond); owed >= tick.Base {
-			tick.Sleep(ctx.Done(), owed)
-			owed = 0
-		}
-		return nil
-	})
+	pacer := pace.Pacer{Slack: tick.Base}
+	pacer.SetRate(float64(t.o.BytesPerSecond))
+	return table.Sum(ctx, part, t.o.keyBytes, func(bytes int64) error { return pacer.Wait(ctx, bytes) })
 }

@@ -61,9 +61,7 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	}
 	d.refused.Store(false)
 	if len(res.Records) > 0 && d.p.isThrottled() {
-		t, now := &d.p.env.following, d.p.env.mono()
-		t.took(len(res.Records), now)
-		if pause := t.pause(now); pause > 0 {
+		if pause := throttlePause(&d.p.env.following, len(res.Records), d.p.env.mono()); pause > 0 {
 			f.pause(d, pause)
 			return
 		}

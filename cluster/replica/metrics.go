@@ -48,7 +48,7 @@ func newCollector(s *Set) *collector {
 			"Fetches waiting for records, counted once for each of their partitions."),
 		replicated: desc("karst_topic_replication_bytes_out_total", "Bytes of record batches sent to followers.", "topic"),
 		under: desc("karst_partitions_under_replicated",
-			"Partitions led by this broker of which some replica is not in sync."),
+			"Partitions led by this broker with fewer in-sync replicas than their replication factor."),
 		underMin: desc("karst_partitions_under_min_isr",
 			"Partitions led by this broker with fewer replicas in sync than min.insync.replicas asks for."),
 		differing: desc("karst_partitions_differing",
@@ -111,7 +111,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			ahead += count(p.ahead.Load() != nil)
 			if r.leads && r.err == nil {
 				unconfirmed += count(!p.Confirmed())
-				under += count(len(r.meta.ISR) < len(r.meta.Replicas))
+				under += count(r.meta.UnderReplicated())
 				have, want := p.inSync(r)
 				underMin += count(have < want)
 				p.lags(lags)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -73,7 +74,7 @@ type env struct {
 	synced func(*Partition)
 	// rackOf returns a broker's rack; nil: clients are not sent to followers.
 	rackOf             func(metadata.BrokerID) string
-	leading, following throttle // outgoing and incoming throttled replication
+	leading, following pace.Pacer // outgoing and incoming throttled replication
 	// failed is notified of a partition whose log cannot be used any more.
 	failed func(*Partition, error)
 	starts startSaver

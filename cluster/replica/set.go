@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math"
 	"net"
 	"slices"
 	"sync"
@@ -124,8 +123,7 @@ func (s *Set) replicate(o Options) {
 	}
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newSparseLog(o.Logger, o.Mono)
-	s.env.leading.set(math.MaxInt64)
-	s.env.following.set(math.MaxInt64)
+	s.env.leading.Burst, s.env.following.Burst = throttleBurst, throttleBurst
 	if o.RackAware {
 		s.env.rackOf = s.rackOf
 	}

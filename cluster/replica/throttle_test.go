@@ -4,31 +4,33 @@ import (
 	"math"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/pace"
 )
 
 func TestThrottleGivesItsRate(t *testing.T) {
-	var b throttle
+	b := &pace.Pacer{Burst: throttleBurst}
 	now := testTime
-	b.set(1000)
+	b.SetRate(1000)
 	sent := 0
 	for end := now.Add(10 * time.Second); now.Before(end); {
-		if pause := b.pause(now); pause > 0 {
+		if pause := throttlePause(b, 0, now); pause > 0 {
 			now = now.Add(pause)
 			continue
 		}
-		b.took(300, now)
+		b.Take(300, now)
 		sent += 300
 		now = now.Add(time.Millisecond)
 	}
 	if sent < 9_000 || sent > 11_500 {
 		t.Errorf("%d bytes in ten seconds at 1,000 bytes a second", sent)
 	}
-	b.set(math.MaxInt64)
-	if b.took(1<<40, now); b.pause(now) != 0 {
+	b.SetRate(math.MaxInt64)
+	if b.Take(1<<40, now); throttlePause(b, 0, now) != 0 {
 		t.Error("slowed without a limit")
 	}
-	b.set(0)
-	if pause := b.pause(now); pause <= 0 || pause > longestPause {
+	b.SetRate(0)
+	if pause := throttlePause(b, 0, now); pause <= 0 || pause > pace.LongestPause {
 		t.Errorf("a rate of nothing pauses %v", pause)
 	}
 }

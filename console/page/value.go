@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // Quantities with a unit. Like all integers in a page, they are unknown if negative.
@@ -140,7 +142,7 @@ func withUnit(value any, n int64) string {
 	case Micros:
 		return fmt.Sprintf("%.2f ms", float64(n)/1000)
 	case Bytes:
-		return scaled(n, []string{"B", "KiB", "MiB", "GiB", "TiB"}, 1024, 1024, 1024, 1024)
+		return humanize.Size(n)
 	case Millis:
 		return scaled(n, []string{"ms", "s", "min", "h", "d"}, 1000, 60, 60, 24)
 	}

@@ -1,4 +1,4 @@
-// Package humanize writes sizes and durations for people.
+// Package humanize writes sizes, durations and times for people, and reads sizes.
 package humanize
 
 import (
@@ -7,22 +7,6 @@ import (
 	"strings"
 	"time"
 )
-
-// Size writes a number of bytes in binary units: 1.5 GiB.
-func Size(n int64) string {
-	if n < 1024 {
-		return fmt.Sprintf("%d B", n)
-	}
-	f, units := float64(n), []string{"KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
-	i := -1
-	for f >= 1024 && i < len(units)-1 {
-		f, i = f/1024, i+1
-	}
-	if f >= 99.95 {
-		return fmt.Sprintf("%.0f %s", f, units[i])
-	}
-	return fmt.Sprintf("%.1f %s", f, units[i])
-}
 
 // Duration writes a duration in one unit: 3m.
 func Duration(d time.Duration) string {

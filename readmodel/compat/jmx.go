@@ -108,7 +108,7 @@ func (s *scrape) jmxPartitions(t *metadata.Topic, stats replica.TopicStats) (atM
 		}
 		p := &t.Partitions[l.Index]
 		leads, need := oneIf(int32(p.Leader) == s.ID), metadata.MinISR(stats.MinISR, len(p.Replicas))
-		isAtMin, isUnder := leads*oneIf(len(p.ISR) == need), leads*oneIf(len(p.ISR) < len(p.Replicas)-len(p.Adding))
+		isAtMin, isUnder := leads*oneIf(len(p.ISR) == need), leads*oneIf(p.UnderReplicated())
 		atMin, under = atMin+isAtMin, under+isUnder
 		series.put("kafka_log_log_size", l.Index, count(l.Size))
 		series.put("kafka_log_log_logstartoffset", l.Index, count(l.Start))

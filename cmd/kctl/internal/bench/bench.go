@@ -315,9 +315,9 @@ func benchProducer(parent, ctx context.Context, l *admin.Client, q load, number 
 	}
 	sending, cancel := sendingTime(parent, q, l.Timeout)
 	defer cancel()
-	pace := recordio.Pacer{Limit: q.limit, Begin: time.Now()}
+	pace := recordio.NewPacer(q.limit)
 	for n := int64(0); q.records == 0 || n < share; n++ {
-		if pace.Wait(ctx, 1, q.size) != nil {
+		if pace.Wait(ctx, q.size) != nil {
 			break
 		}
 		r, _ := g.Next()

@@ -195,10 +195,10 @@ func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (tim
 	sending, stop := sendingTime(parent, r.q, r.l.Timeout)
 	defer stop()
 	begin := time.Now()
-	pace := recordio.Pacer{Limit: r.q.limit, Begin: begin}
+	pace := recordio.NewPacer(r.q.limit)
 	handed := int64(0)
 	for ; r.q.records == 0 || handed < r.q.records; handed++ {
-		if pace.Wait(ctx, 1, r.q.size) != nil {
+		if pace.Wait(ctx, r.q.size) != nil {
 			break
 		}
 		rec, _ := g.Next()

@@ -21,7 +21,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/tick"
 )
 
 const perfAbout = "As Apache Kafka's tool of this name. The client is franz-go: compare its figures only with those of this same tool."
@@ -211,13 +210,13 @@ func (p *producerPerf) send(cl *kgo.Client) error {
 			fail(err)
 		}
 	}
-	start, inTxn := time.Now(), p.txnDuration > 0
+	pacer, inTxn := recordio.NewPacer(units.Rate{RecordsPerSecond: max(p.perSecond, 0)}), p.txnDuration > 0
 	for next := int64(0); next < p.records && ctx.Err() == nil; {
 		if inTxn {
 			check(cl.BeginTransaction())
 		}
 		for began := time.Now(); next < p.records && ctx.Err() == nil && (!inTxn || time.Since(began) < p.txnDuration); next++ {
-			p.pace(ctx, start, next)
+			check(pacer.Wait(ctx, 0))
 			sent, steady := time.Now(), next >= p.warmup
 			cl.Produce(ctx, kgo.SliceRecord(p.payload(next)), func(r *kgo.Record, err error) {
 				if check(err); ctx.Err() == nil {
@@ -230,16 +229,6 @@ func (p *producerPerf) send(cl *kgo.Client) error {
 		}
 	}
 	return context.Cause(ctx)
-}
-
-// pace waits until record i is due.
-func (p *producerPerf) pace(ctx context.Context, start time.Time, i int64) {
-	if p.perSecond <= 0 {
-		return
-	}
-	if wait := time.Duration(float64(i)/p.perSecond*float64(time.Second)) - time.Since(start); wait > 0 {
-		tick.Sleep(ctx.Done(), wait)
-	}
 }
 
 func (p *producerPerf) acknowledged(sent time.Time, size int, steady bool) {

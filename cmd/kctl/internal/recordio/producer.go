@@ -5,7 +5,6 @@ import (
 	"context"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -15,7 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/pace"
 )
 
 // ProducerOptions are acks, idempotence and codec, from flags or client properties.
@@ -79,28 +78,23 @@ func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise in
 	return int32(min(n, 64<<20))
 }
 
-// Pacer keeps a rate by sleeping until a record's time has come.
+// Pacer keeps a producer's average rate, in records or in bytes.
 type Pacer struct {
-	Limit          units.Rate
-	Begin          time.Time
-	records, bytes float64
+	pacer   pace.Pacer
+	inBytes bool
 }
 
-func (p *Pacer) Wait(ctx context.Context, records, bytes int64) error {
-	var due float64
-	if p.Limit.RecordsPerSecond > 0 {
-		due = p.records / p.Limit.RecordsPerSecond
+// NewPacer returns a pacer that starts with the first record. The zero rate is no limit.
+func NewPacer(limit units.Rate) *Pacer {
+	p := &Pacer{pacer: pace.Pacer{Burst: pace.CatchUp}, inBytes: limit.BytesPerSecond > 0}
+	p.pacer.SetRate(cmp.Or(limit.BytesPerSecond, limit.RecordsPerSecond, pace.Unlimited))
+	return p
+}
+
+// Wait returns when a record of the given size is due, or ctx ends.
+func (p *Pacer) Wait(ctx context.Context, bytes int64) error {
+	if p.inBytes {
+		return p.pacer.Wait(ctx, bytes)
 	}
-	if p.Limit.BytesPerSecond > 0 {
-		due = p.bytes / p.Limit.BytesPerSecond
-	}
-	p.records, p.bytes = p.records+float64(records), p.bytes+float64(bytes)
-	pause := time.Until(p.Begin.Add(time.Duration(due * float64(time.Second))))
-	if pause <= 0 {
-		return ctx.Err()
-	}
-	if !tick.Sleep(ctx.Done(), pause) {
-		return ctx.Err()
-	}
-	return nil
+	return p.pacer.Wait(ctx, 1)
 }

@@ -418,7 +418,7 @@ func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelC
 
 // pump reads records and hands them to the client until the source ends or something failed.
 func pump(ctx, sending context.Context, l *admin.Client, q production, w *writing) error {
-	pace := recordio.Pacer{Limit: q.limit, Begin: time.Now()}
+	pace := recordio.NewPacer(q.limit)
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
 		if errors.Is(err, io.EOF) {
@@ -433,7 +433,7 @@ func pump(ctx, sending context.Context, l *admin.Client, q production, w *writin
 		if err != nil {
 			return exit.About("record "+strconv.FormatInt(n, 10)+" of the input", err)
 		}
-		if err := pace.Wait(ctx, 1, int64(len(r.Key)+len(r.Value))); err != nil {
+		if err := pace.Wait(ctx, int64(len(r.Key)+len(r.Value))); err != nil {
 			return nil
 		}
 		r.Topic = q.topic

@@ -14,20 +14,13 @@ import (
 	"github.com/karstlog/karst/internal/timetext"
 )
 
-var sizeUnits = map[string]int64{
-	"": 1, "b": 1, "k": 1 << 10, "kb": 1 << 10, "kib": 1 << 10, "m": 1 << 20, "mb": 1 << 20, "mib": 1 << 20,
-	"g": 1 << 30, "gb": 1 << 30, "gib": 1 << 30, "t": 1 << 40, "tb": 1 << 40, "tib": 1 << 40,
-}
-
 // ParseSize reads "512MiB", "1.5k" or "100" as bytes. K is 1024, with or without the i, as in Kafka's tools.
 func ParseSize(s string) (int64, error) {
-	number, unit := splitNumber(strings.TrimSpace(s))
-	factor, ok := sizeUnits[strings.ToLower(strings.TrimSpace(unit))]
-	f, err := strconv.ParseFloat(number, 64)
-	if !ok || err != nil || f*float64(factor) > math.MaxInt64/2 {
+	n, _, ok := humanize.ParseSize(strings.TrimSpace(s))
+	if !ok || n > math.MaxInt64/2 {
 		return 0, exit.Usagef("%q is not a size such as 100, 64KiB or 1.5GiB", s)
 	}
-	return int64(f * float64(factor)), nil
+	return n, nil
 }
 
 // splitNumber cuts off the digits and the point at the beginning.

@@ -1,0 +1,27 @@
+package humanize
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestSizesAreRead(t *testing.T) {
+	const refused = "0 false false"
+	for in, want := range map[string]string{
+		"100": "100 true true", "1.5k": "1536 true true", "2 MB": "2097152 true true", "1.1KiB": "1126 false true",
+		"9223372036854775807b": "9223372036854775807 true true", "8388608TiB": refused,
+		"": refused, "k": refused, "-1k": refused, "1e3": refused, "1.2.3k": refused, "1,5k": refused, "1PiB": refused,
+	} {
+		if got := fmt.Sprint(ParseSize(in)); got != want {
+			t.Errorf("%q: %s, want %s", in, got, want)
+		}
+	}
+}
+
+func TestSizesAreWritten(t *testing.T) {
+	for n, want := range map[int64]string{1023: "1023 B", 1536: "1.5 KiB", 512 << 20: "512 MiB", 1 << 50: "1.0 PiB"} {
+		if got := Size(n); got != want {
+			t.Errorf("%d: %s, want %s", n, got, want)
+		}
+	}
+}

@@ -1,0 +1,115 @@
+// Package pace limits work to a rate: of replication, compaction, moves between disks, scrubbing
+// and kctl's producers.
+//
+// A Pacer is a token bucket that may go into debt, because most callers learn a size only after
+// they have transferred it. golang.org/x/time/rate does not fit: it refuses amounts above its
+// burst, a rate of 0 is an error there instead of a pause, and a reservation keeps its delay when
+// the rate changes.
+package pace
+
+import (
+	"context"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+)
+
+const (
+	// Unlimited is the lowest rate that is no limit. Kafka's settings use the largest int64.
+	Unlimited = 1 << 50
+	// CatchUp is the Burst that keeps the average rate since the start, however long the stalls.
+	CatchUp = time.Duration(math.MaxInt64)
+	// LongestPause bounds a pause, so that a new rate takes effect.
+	LongestPause = time.Second
+)
+
+// Pacer limits the combined rate of its callers. The zero value has no limit and saves nothing up.
+// Set the fields before the first use.
+type Pacer struct {
+	Burst time.Duration    // how much idle time is saved up for later
+	Slack time.Duration    // Wait lets shorter pauses accumulate instead of sleeping
+	Clock func() time.Time // of Wait; nil: time.Now
+
+	rate atomic.Pointer[float64] // units per second; nil: no limit
+	mu   struct {
+		sync.Mutex
+		taken, earned float64   // units since the start; the difference is the debt
+		at            time.Time // when earned was last updated
+	}
+}
+
+// SetRate changes the rate, also for callers that are waiting. A rate of 0 stops them.
+func (p *Pacer) SetRate(perSecond float64) {
+	if perSecond >= Unlimited {
+		p.rate.Store(nil)
+	} else {
+		p.rate.Store(new(max(perSecond, 0)))
+	}
+}
+
+// Limits reports whether there is a limit.
+func (p *Pacer) Limits() bool { return p.rate.Load() != nil }
+
+// Take counts n units without waiting. It returns the pause that the debt now calls for, or 0.
+func (p *Pacer) Take(n int64, now time.Time) time.Duration {
+	rate := p.rate.Load()
+	if rate == nil {
+		return 0
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.earnLocked(*rate, now)
+	p.mu.taken += float64(n)
+	return pauseFor(p.mu.taken-p.mu.earned, *rate)
+}
+
+// Wait counts n units and returns when all that were counted before them are paid for, or when ctx
+// ends. Callers therefore go in the order of their calls, and the first does not wait.
+func (p *Pacer) Wait(ctx context.Context, n int64) error {
+	for turn := math.Inf(1); ctx.Err() == nil; n = 0 {
+		rate := p.rate.Load()
+		if rate == nil {
+			break
+		}
+		now := p.now()
+		p.mu.Lock()
+		p.earnLocked(*rate, now)
+		turn = min(turn, p.mu.taken)
+		p.mu.taken += float64(n)
+		pause := pauseFor(turn-p.mu.earned, *rate)
+		p.mu.Unlock()
+		if pause <= p.Slack {
+			break
+		}
+		tick.Sleep(ctx.Done(), pause)
+	}
+	return ctx.Err()
+}
+
+func (p *Pacer) now() time.Time {
+	if p.Clock == nil {
+		return time.Now()
+	}
+	return p.Clock()
+}
+
+func (p *Pacer) earnLocked(rate float64, now time.Time) {
+	if p.mu.at.IsZero() {
+		p.mu.at = now
+	}
+	if now.After(p.mu.at) { // callers read the clock before they lock
+		p.mu.earned += now.Sub(p.mu.at).Seconds() * rate
+		p.mu.at = now
+	}
+	p.mu.earned = min(p.mu.earned, p.mu.taken+p.Burst.Seconds()*rate)
+}
+
+func pauseFor(debt, rate float64) time.Duration {
+	if debt >= rate*LongestPause.Seconds() { // always so at a rate of 0
+		return LongestPause
+	}
+	return time.Duration(max(debt, 0) / rate * float64(time.Second))
+}
