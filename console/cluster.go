@@ -10,11 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 )
@@ -90,9 +90,7 @@ func brokerPage(v *visit) error {
 		done, err := private.Drain.Call(v.ctx, controller(v), private.DrainRequest{Broker: b.ID, Undo: b.State == "draining"})
 		return cmp.Or(err, done.Err())
 	})
-	settingForm(v, "The change applies to this broker. ", func(change []kadm.AlterConfig) (kadm.AlterConfigsResponses, error) {
-		return v.admin.AlterBrokerConfigs(v.ctx, change, b.ID)
-	})
+	settingForm(v, "The change applies to this broker. ", ops.BrokerResource(b.ID))
 	directoriesTable(v, b)
 	certificatesTable(v, b)
 	var rows [][]any

@@ -11,11 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/groupops"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -171,22 +170,22 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 	if v.param("to") == "" {
 		return nil
 	}
+	moves, err := planReset(v, g)
+	if err != nil {
+		return err
+	}
+	lags := map[ops.TopicPartition]readmodel.Count{}
+	for _, t := range g.Topics {
+		for i, p := range t.Positions {
+			lags[ops.TopicPartition{Topic: t.Topic, Partition: int32(i)}] = p.Lag
+		}
+	}
 	var rows [][]any
 	var plan strings.Builder
-	for _, t := range g.Topics {
-		if chosen := cmp.Or(v.param("topic"), allTopics); chosen != allTopics && chosen != t.Topic {
-			continue
-		}
-		targets, err := resetTargets(v, t)
-		if err != nil {
-			return err
-		}
-		for i, p := range t.Positions {
-			if r, ok := targets[int32(i)]; ok {
-				rows = append(rows, []any{t.Topic, page.ID(i), optional(int64(p.Committed)), page.ID(r.From), p.Lag, r.To - r.From})
-				fmt.Fprintf(&plan, "%s %d %d\n", t.Topic, i, r.From)
-			}
-		}
+	for _, m := range moves {
+		from := optional(*cmp.Or(m.From, new(int64(-1))))
+		rows = append(rows, []any{m.Topic, page.ID(m.Partition), from, page.ID(m.To), lags[m.TopicPartition], m.End - m.To})
+		fmt.Fprintf(&plan, "%s %d %d\n", m.Topic, m.Partition, m.To)
 	}
 	v.Table("Preview", "Topic, Partition, Committed, New offset, Lag, New lag", rows)
 	if len(rows) > 0 && g.Members == 0 {
@@ -198,59 +197,74 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 	return nil
 }
 
-// resetTargets returns what the group would have left to read.
-func resetTargets(v *visit, lag readmodel.TopicLag) (records.Cursor, error) {
-	topic, ok := v.Image().Topic(lag.Topic)
-	if !ok {
-		return nil, nil
-	}
-	only, err := partitionOf(topic, v.param("partition"))
+// planReset covers the chosen partitions of the visible topics. A shift needs an offset to start
+// from, so it leaves out partitions without one.
+func planReset(v *visit, g readmodel.Group) ([]groupops.OffsetMove, error) {
+	target, err := resetTarget(v.param("to"), strings.TrimSpace(v.param("at")))
 	if err != nil {
 		return nil, err
 	}
-	t := records.Topic{Topic: topic, Client: v.client, Only: only}
-	c, err := t.Bounds(v.ctx)
-	if err != nil {
-		return nil, err
-	}
-	switch to, at := v.param("to"), strings.TrimSpace(v.param("at")); {
-	case at != "" && (to == "newest" || to == "oldest"):
-		err = invalid("Moving to %s takes no value. Clear it, or choose offset, time or shift.", to)
-	case to == "newest":
-		for p, r := range c {
-			c[p] = records.Range{From: r.To, To: r.To}
+	r := groupops.Reset{Group: g.ID, Target: target, Only: map[string][]int32{}, AllowNew: true}
+	for _, t := range g.Topics {
+		topic, ok := v.Image().Topic(t.Topic)
+		if chosen := cmp.Or(v.param("topic"), allTopics); !ok || chosen != allTopics && chosen != t.Topic {
+			continue
 		}
-	case to == "shift":
-		by, err := strconv.ParseInt(at, 10, 56)
+		only, err := partitionOf(topic, v.param("partition"))
 		if err != nil {
-			return nil, invalid("Shift: %q is not a number of offsets, such as -100.", at)
+			return nil, err
 		}
-		for i, p := range lag.Positions {
-			if r, ok := c[int32(i)]; ok && p.Committed.Known() {
-				c[int32(i)] = records.Range{From: min(max(int64(p.Committed)+by, r.From), r.To), To: r.To}
-			} else {
-				delete(c, int32(i))
+		for i, p := range t.Positions {
+			if (only < 0 || only == int32(i)) && (p.Committed.Known() || v.param("to") != "shift") {
+				r.Only[t.Topic] = append(r.Only[t.Topic], int32(i))
 			}
 		}
-	default:
-		_, err = seek(v, t, c, to, at)
 	}
-	return c, err
+	if len(r.Only) == 0 { // that would mean all topics, hidden ones too
+		return nil, nil
+	}
+	moves, err := groupops.PlanReset(v.ctx, v.ops(), r)
+	return moves, refused(err)
+}
+
+// resetTarget translates the form into groupops.TargetGrammar.
+func resetTarget(to, at string) (string, error) {
+	switch {
+	case at != "" && (to == "newest" || to == "oldest"):
+		return "", invalid("Moving to %s takes no value. Clear it, or choose offset, time or shift.", to)
+	case to == "oldest":
+		return "start", nil
+	case to == "newest":
+		return "end", nil
+	case to == "offset":
+		offset, err := requiredNumber[int64]("Offset", at)
+		return fmt.Sprint(offset), err
+	case to == "time":
+		when, err := parseTime(at)
+		return fmt.Sprint("@", max(0, when.UnixMilli())), err
+	case to == "shift":
+		by, err := strconv.ParseInt(at, 10, 64)
+		if err != nil {
+			return "", invalid("Shift: %q is not a number of offsets, such as -100.", at)
+		}
+		return fmt.Sprintf("%+d", by), nil
+	}
+	return "", invalid("%q is not a position.", to)
 }
 
 func applyReset(v *visit, g readmodel.Group) error {
-	var offsets kadm.Offsets
+	var moves []groupops.OffsetMove
 	for line := range strings.SplitSeq(strings.TrimSpace(v.input("plan")), "\n") {
-		o := kadm.Offset{LeaderEpoch: -1}
-		if _, err := fmt.Sscan(line, &o.Topic, &o.Partition, &o.At); err != nil || o.At < 0 {
+		var tp ops.TopicPartition
+		var offset int64
+		if _, err := fmt.Sscan(line, &tp.Topic, &tp.Partition, &offset); err != nil || offset < 0 {
 			return invalid("The plan cannot be read. Preview it again.")
 		}
-		offsets.Add(o)
+		moves = append(moves, groupops.MoveTo(g.ID, tp, offset))
+	}
+	if g.Type == groupops.Share {
+		groupops.AsShare(moves)
 	}
 	v.redirect = byID("/group", g.ID) + "&done=1"
-	if g.Type == "share" {
-		r, err := v.admin.AlterShareGroupOffsets(v.ctx, g.ID, offsets)
-		return cmp.Or(err, r.Error())
-	}
-	return v.admin.CommitAllOffsets(v.ctx, g.ID, offsets)
+	return refused(groupops.CommitMoves(v.ctx, v.ops(), moves))
 }

@@ -7,19 +7,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
+	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
-)
-
-// A throttle is a rate on the brokers, and lists of replicas on the topics.
-const (
-	leaderRate       = "leader.replication.throttled.rate"
-	followerRate     = "follower.replication.throttled.rate"
-	leaderReplicas   = "leader.replication.throttled.replicas"
-	followerReplicas = "follower.replication.throttled.replicas"
 )
 
 func movesPage(v *visit) error {
@@ -59,28 +54,61 @@ func reassign(v *visit, brokers []int32) error {
 	if err != nil {
 		return err
 	}
-	list := throttled{}
-	if t, ok := v.Image().Topic(topic); ok && int(partition) < len(t.Partitions) && throttleRate(v) >= 0 {
-		p := &t.Partitions[partition]
-		var adding []metadata.BrokerID
-		for _, id := range brokers {
-			if !slices.Contains(p.ISR, metadata.BrokerID(id)) {
-				adding = append(adding, metadata.BrokerID(id))
-			}
+	move := partitionops.ReplicaMove{TopicPartition: ops.TopicPartition{Topic: topic, Partition: partition}, To: brokers}
+	if brokers == nil {
+		return refused(partitionops.RequestCancel(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
+	}
+	if err := throttleNewMove(v, move); err != nil {
+		return fmt.Errorf("nothing was moved, because the throttle could not be set: %w", err)
+	}
+	return refused(partitionops.StartMoves(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
+}
+
+// throttleNewMove lists a move's replicas if there is a rate. It leaves an invalid move to the
+// controller to refuse.
+func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
+	t, ok := v.Image().Topic(move.Topic)
+	unknown := func(id int32) bool {
+		return !slices.ContainsFunc(v.view.Brokers, func(b readmodel.Broker) bool { return b.ID == id })
+	}
+	if !ok || int(move.Partition) >= len(t.Partitions) || throttleRate(v) < 0 || slices.ContainsFunc(move.To, unknown) {
+		return nil
+	}
+	move.From = copyOf(&t.Partitions[move.Partition]).From
+	copies := partitionops.Copies{}
+	if copies.Add(move); len(copies[move.TopicPartition].To) == 0 {
+		return nil
+	}
+	return listReplicas(v, move.Topic, copies)
+}
+
+// copyOf returns the replicas that have a partition, and those that a running move adds.
+func copyOf(p *metadata.Partition) (c partitionops.Copy) {
+	for _, id := range p.Replicas {
+		if slices.Contains(p.Adding, id) {
+			c.To = append(c.To, int32(id))
+		} else {
+			c.From = append(c.From, int32(id))
 		}
-		list.add(partition, p.Replicas, adding)
 	}
-	r, err := v.admin.AlterPartitionAssignments(v.ctx, kadm.AlterPartitionAssignmentsReq{topic: {partition: brokers}})
-	if err := cmp.Or(err, explained(r.Error(), r[topic][partition].ErrMessage)); err != nil {
-		return err
+	return c
+}
+
+// listReplicas adds to a topic's lists of throttled replicas. A list that is * covers them already.
+func listReplicas(v *visit, topic string, copies partitionops.Copies) error {
+	changes := slices.DeleteFunc(copies.Lists(kmsg.IncrementalAlterConfigOpAppend), func(a ops.Alteration) bool {
+		return topicSetting(v, topic, a.Key) == "*"
+	})
+	if len(changes) > 0 && !v.seesTopic(topic) {
+		return refuse(http.StatusForbidden, "You may not describe the topic.")
 	}
-	return list.apply(v, topic)
+	return alter(v, changes)
 }
 
 // throttleRate is the default of all brokers, or -1 without one.
 func throttleRate(v *visit) int64 {
 	defaults := v.Image().Configs(metadata.Resource{Type: metadata.ResourceBroker})
-	rate, _ := number[int64](leaderRate, defaults[leaderRate]) // validated when set
+	rate, _ := number[int64](partitionops.LeaderRate, defaults[partitionops.LeaderRate]) // validated when set
 	return rate
 }
 
@@ -109,67 +137,38 @@ func setThrottle(v *visit) error {
 	if mib == 0 {
 		return cmp.Or(err, invalid("A rate of 0 would stop the moves. Use Remove throttle or Cancel move."))
 	}
-	rate := new(fmt.Sprint(int64(mib) << 20))
-	change := []kadm.AlterConfig{{Name: leaderRate, Value: rate}, {Name: followerRate, Value: rate}}
-	if err := altered(v.admin.AlterBrokerConfigs(v.ctx, change)); err != nil {
+	if err := alter(v, partitionops.Rates(ops.BrokerDefaults(), int64(mib)<<20)); err != nil {
 		return err
 	}
 	for t := range v.Image().Topics() {
-		list := throttled{}
-		for i, p := range t.Partitions {
-			list.add(int32(i), p.Replicas, p.Adding)
+		copies := partitionops.Copies{}
+		for i := range t.Partitions {
+			if c := copyOf(&t.Partitions[i]); len(c.To) > 0 {
+				copies[ops.TopicPartition{Topic: t.Name, Partition: int32(i)}] = c
+			}
 		}
-		err = cmp.Or(err, list.apply(v, t.Name))
+		switch failure := listReplicas(v, t.Name, copies); {
+		case failure == nil || err != nil:
+		case v.seesTopic(t.Name):
+			err = fmt.Errorf("topic %s is moving without the throttle: %w", t.Name, failure)
+		default:
+			err = refuse(http.StatusForbidden, "Topics that you may not describe are moving without the throttle.")
+		}
 	}
 	return err
 }
 
 func removeThrottle(v *visit) error {
-	change := []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: leaderRate}, {Op: kadm.DeleteConfig, Name: followerRate}}
-	err := altered(v.admin.AlterBrokerConfigs(v.ctx, change))
-	for _, name := range []string{leaderReplicas, followerReplicas} {
-		var topics []string
-		for t := range v.Image().Topics() {
+	if err := alter(v, ops.BrokerDefaults().Unset(partitionops.LeaderRate, partitionops.FollowerRate)); err != nil {
+		return err
+	}
+	var changes []ops.Alteration
+	for t := range v.Image().Topics() {
+		for _, name := range []string{partitionops.LeaderReplicas, partitionops.FollowerReplicas} {
 			if list := topicSetting(v, t.Name, name); list != "" && list != "*" && v.seesTopic(t.Name) {
-				topics = append(topics, t.Name)
+				changes = append(changes, ops.TopicResource(t.Name).Unset(name)...)
 			}
 		}
-		if err == nil && len(topics) > 0 {
-			err = altered(v.admin.AlterTopicConfigs(v.ctx, []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: name}}, topics...))
-		}
 	}
-	return err
-}
-
-// throttled holds the partition:broker pairs to add to a topic's lists, by setting.
-type throttled map[string][]string
-
-func (t throttled) add(partition int32, replicas, adding []metadata.BrokerID) {
-	for _, id := range adding {
-		t[followerReplicas] = append(t[followerReplicas], fmt.Sprintf("%d:%d", partition, id))
-	}
-	for _, id := range replicas {
-		if len(adding) > 0 && !slices.Contains(adding, id) {
-			t[leaderReplicas] = append(t[leaderReplicas], fmt.Sprintf("%d:%d", partition, id))
-		}
-	}
-}
-
-func (t throttled) apply(v *visit, topic string) error {
-	var change []kadm.AlterConfig
-	for name, pairs := range t {
-		if topicSetting(v, topic, name) != "*" {
-			change = append(change, kadm.AlterConfig{Op: kadm.AppendConfig, Name: name, Value: new(strings.Join(pairs, ","))})
-		}
-	}
-	if len(change) == 0 {
-		return nil
-	}
-	if !v.seesTopic(topic) {
-		return refuse(http.StatusForbidden, "Topics that you may not describe are moving without the throttle.")
-	}
-	if err := altered(v.admin.AlterTopicConfigs(v.ctx, change, topic)); err != nil {
-		return fmt.Errorf("topic %s is moving without the throttle: %w", topic, err)
-	}
-	return nil
+	return alter(v, changes)
 }

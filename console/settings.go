@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func settingValue(c kadm.Config) string {
@@ -42,24 +43,16 @@ func settingsTable(v *visit, described kadm.ResourceConfigs) error {
 	return nil
 }
 
-func settingForm(v *visit, scope string, alter func([]kadm.AlterConfig) (kadm.AlterConfigsResponses, error)) {
+func settingForm(v *visit, scope string, r ops.Resource) {
 	v.action(page.Form{Title: "Change setting", Help: scope + "An empty value restores the default.", Fields: []page.Field{
 		{Name: "setting", Label: "Name"}, {Name: "value", Label: "Value"},
 	}}, func() error {
-		change := kadm.AlterConfig{Op: kadm.DeleteConfig, Name: strings.TrimSpace(v.input("setting"))}
-		if value := strings.TrimSpace(v.input("value")); value != "" {
-			change.Op, change.Value = kadm.SetConfig, &value
+		key, value := strings.TrimSpace(v.input("setting")), strings.TrimSpace(v.input("value"))
+		if value == "" {
+			return alter(v, r.Unset(key))
 		}
-		return altered(alter([]kadm.AlterConfig{change}))
+		return alter(v, r.Set(value, key))
 	})
-}
-
-// altered returns the first failure of a change of settings.
-func altered(results kadm.AlterConfigsResponses, err error) error {
-	for _, r := range results {
-		err = cmp.Or(err, explained(r.Err, r.ErrMessage))
-	}
-	return err
 }
 
 // logLevel shows a broker's log level and offers to change it. An embedded broker has none.
@@ -94,9 +87,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 }
 
 func configPage(v *visit) error {
-	settingForm(v, "The change applies to all brokers. ", func(change []kadm.AlterConfig) (kadm.AlterConfigsResponses, error) {
-		return v.admin.AlterBrokerConfigs(v.ctx, change)
-	})
+	settingForm(v, "The change applies to all brokers. ", ops.BrokerDefaults())
 	ctx, cancel := v.briefly()
 	defer cancel()
 	described, err := v.admin.DescribeBrokerConfigs(ctx, reporting(v)...)

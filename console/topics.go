@@ -12,6 +12,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -71,12 +73,17 @@ func createTopic(v *visit) error {
 	if err := cmp.Or(badPartitions, badReplicas, badSettings); err != nil {
 		return err
 	}
-	configs := map[string]*string{}
+	t := kmsg.CreateTopicsRequestTopic{NumPartitions: partitions, ReplicationFactor: replicas}
 	for _, s := range settings {
-		configs[s[0]] = &s[1]
+		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: s[0], Value: &s[1]})
 	}
-	r, err := v.admin.CreateTopic(v.ctx, partitions, replicas, configs, strings.TrimSpace(v.input("topic")))
-	return explained(err, r.ErrMessage)
+	return createAs(v, t)
+}
+
+// createAs creates a topic under the name in the form.
+func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
+	t.Topic = strings.TrimSpace(v.input("topic"))
+	return refused(ops.AllTopics(v.ops().CreateTopics(v.ctx, false, t)))
 }
 
 func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit) error {
@@ -166,27 +173,24 @@ func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
 }
 
 func cloneTopic(v *visit, t *metadata.Topic) error {
-	described, err := v.admin.DescribeTopicConfigs(v.ctx, t.Name)
-	source, missing := described.On(t.Name, nil)
-	if err := cmp.Or(err, missing, source.Err); err != nil {
-		return err
+	rows, err := v.ops().ConfigRows(v.ctx, ops.TopicResource(t.Name), nil)
+	if err != nil {
+		return refused(err)
 	}
-	configs := map[string]*string{}
-	for _, c := range source.Configs {
-		if c.Source == kmsg.ConfigSourceDynamicTopicConfig && c.Key != leaderReplicas && c.Key != followerReplicas {
-			configs[c.Key] = c.Value
+	clone := kmsg.CreateTopicsRequestTopic{
+		NumPartitions: int32(len(t.Partitions)), ReplicationFactor: int16(len(copyOf(&t.Partitions[0]).From)),
+	}
+	for _, r := range ops.ChangedOnly(rows) {
+		if r.Key != partitionops.LeaderReplicas && r.Key != partitionops.FollowerReplicas {
+			clone.Configs = append(clone.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: r.Key, Value: r.Value})
 		}
 	}
-	replicas := len(t.Partitions[0].Replicas) - len(t.Partitions[0].Adding)
 	v.redirect = "/topics?done=1"
-	r, err := v.admin.CreateTopic(v.ctx, int32(len(t.Partitions)), int16(replicas), configs, strings.TrimSpace(v.input("topic")))
-	return explained(err, r.ErrMessage)
+	return createAs(v, clone)
 }
 
 func topicSettingsPage(v *visit, t *metadata.Topic) error {
-	settingForm(v, "", func(change []kadm.AlterConfig) (kadm.AlterConfigsResponses, error) {
-		return v.admin.AlterTopicConfigs(v.ctx, change, t.Name)
-	})
+	settingForm(v, "", ops.TopicResource(t.Name))
 	v.action(page.Form{
 		Title: "Add partitions", Help: "Keys will map to other partitions. Partitions cannot be removed.",
 		Fields: []page.Field{{Name: "total", Label: "New total", Hint: fmt.Sprint("now ", len(t.Partitions))}},
@@ -195,8 +199,8 @@ func topicSettingsPage(v *visit, t *metadata.Topic) error {
 		if err != nil {
 			return err
 		}
-		r, err := v.admin.UpdatePartitions(v.ctx, int(total), t.Name)
-		return cmp.Or(err, explained(r.Error(), r[t.Name].ErrMessage))
+		grown := kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: total}
+		return refused(ops.AllTopics(v.ops().AddPartitions(v.ctx, false, grown)))
 	})
 	v.action(page.Form{
 		Title: "Clone topic", Help: "Creates an empty topic with the same settings and numbers of partitions and replicas.",
@@ -217,8 +221,7 @@ func topicSettingsPage(v *visit, t *metadata.Topic) error {
 	})
 	v.destructive(page.Form{Title: "Delete topic", Help: "All its records are deleted. This cannot be undone."}, t.Name, func() error {
 		v.redirect = "/topics?done=1"
-		r, err := v.admin.DeleteTopic(v.ctx, t.Name)
-		return explained(err, r.ErrMessage)
+		return refused(ops.AllTopics(v.ops().DeleteTopics(v.ctx, t.Name)))
 	})
 	if v.redirect != "" {
 		return nil

@@ -2,20 +2,17 @@ package console
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/ops/health"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/ops/txnops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
@@ -135,17 +132,8 @@ func transactionPage(v *visit) error {
 		if v.input("started") != started {
 			return refuse(http.StatusConflict, "That transaction has ended, and another one has begun.")
 		}
-		req := kmsg.NewPtrInitProducerIDRequest()
-		req.TransactionalID, req.TransactionTimeoutMillis = &id, t.TimeoutMillis
-		for {
-			resp, err := req.RequestWith(v.ctx, v.client)
-			if err == nil {
-				err = kerr.ErrorForCode(resp.ErrorCode)
-			}
-			if !errors.Is(err, kerr.ConcurrentTransactions) || !tick.Sleep(v.ctx.Done(), 50*time.Millisecond) {
-				return err
-			}
-		}
+		timeout := time.Duration(t.TimeoutMillis) * time.Millisecond
+		return refused(txnops.Fence(v.ctx, v.ops(), txnops.Transaction{ID: id, Timeout: timeout}))
 	})
 	return nil
 }

@@ -32,6 +32,17 @@ var ResourceKinds = []struct {
 	{"client-metrics", kmsg.ConfigResourceTypeClientMetrics, config.ScopeClientMetrics},
 }
 
+// TopicResource names the settings of a topic.
+func TopicResource(name string) Resource { return Resource{kmsg.ConfigResourceTypeTopic, name} }
+
+// BrokerResource names the settings of one broker.
+func BrokerResource(id int32) Resource {
+	return Resource{kmsg.ConfigResourceTypeBroker, fmt.Sprint(id)}
+}
+
+// BrokerDefaults names the settings of all brokers.
+func BrokerDefaults() Resource { return Resource{Kind: kmsg.ConfigResourceTypeBroker} }
+
 func (r Resource) String() string {
 	for _, k := range ResourceKinds {
 		if k.Kind == r.Kind {

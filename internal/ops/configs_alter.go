@@ -43,6 +43,22 @@ type Alteration struct {
 	Status   string
 }
 
+// Set returns the changes that give each of the keys the value.
+func (r Resource) Set(value string, keys ...string) (changes []Alteration) {
+	for _, key := range keys {
+		changes = append(changes, Alteration{Resource: r, Key: key, To: &value, Op: kmsg.IncrementalAlterConfigOpSet})
+	}
+	return changes
+}
+
+// Unset returns the changes that restore the defaults of the keys.
+func (r Resource) Unset(keys ...string) (changes []Alteration) {
+	for _, key := range keys {
+		changes = append(changes, Alteration{Resource: r, Key: key, Op: kmsg.IncrementalAlterConfigOpDelete})
+	}
+	return changes
+}
+
 // AlterOptions control AlterConfigs. Dry only validates. NoWait returns before the change is visible on all brokers.
 type AlterOptions struct{ Dry, NoWait bool }
 

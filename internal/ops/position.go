@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/internal/timetext"
 )
 
-// PositionGrammar is what -s and -e take.
+// PositionGrammar lists the forms that ParsePosition reads.
 const PositionGrammar = "start, end, OFFSET, -N (N before the end), +N (N after the start), @TIME, @-2h, or P:OFFSET,P:OFFSET"
 
 type positionKind int8

@@ -78,7 +78,7 @@ func (g *ConsumerGroup) Unmeasured() (n int) {
 	return n
 }
 
-// TimeLag is that of the partition that is farthest behind, in seconds.
+// TimeLag returns the largest time lag of its partitions, in seconds.
 func (g *ConsumerGroup) TimeLag() *float64 {
 	var most *float64
 	for _, p := range g.Partitions {
@@ -226,7 +226,7 @@ func fillHistory(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	}
 }
 
-// PartitionsText is "orders:0,1 payments:0".
+// PartitionsText formats partitions as "orders:0,1 payments:0".
 func PartitionsText(topics Partitions) string {
 	var parts []string
 	for _, t := range slices.Sorted(maps.Keys(topics)) {

@@ -35,7 +35,7 @@ func fetchError(fetched kadm.OffsetResponses) error {
 	return nil
 }
 
-// CommittedOffsets is the offsets of a group; a group that does not exist has none.
+// CommittedOffsets returns the offsets of a group. A group that does not exist has none.
 func CommittedOffsets(ctx context.Context, c ops.Client, group string) (map[ops.TopicPartition]int64, error) {
 	out := map[ops.TopicPartition]int64{}
 	fetched, err := FetchOffsets(ctx, c, group)

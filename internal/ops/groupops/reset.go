@@ -19,6 +19,7 @@ type OffsetMove struct {
 	ops.TopicPartition
 	From     *int64
 	To       int64
+	End      int64 // of the log; 0 if it is unknown
 	epoch    int32 // leader epoch to commit; -1: unknown
 	metadata string
 	restored bool // from a file or of a share group: more than the offset changes
@@ -27,6 +28,7 @@ type OffsetMove struct {
 	Status   string
 }
 
+// Delta is To minus From, or nil if the group had no offset.
 func (m OffsetMove) Delta() *int64 {
 	if m.From == nil {
 		return nil
@@ -37,6 +39,7 @@ func (m OffsetMove) Delta() *int64 {
 
 // within limits a move to the offsets that the log has.
 func (m OffsetMove) within(g ops.PartitionLog) OffsetMove {
+	m.End = g.End
 	switch {
 	case m.To < g.Start:
 		m.To, m.epoch, m.Note = g.Start, -1, fmt.Sprintf("%d is before the start", m.To)
@@ -46,6 +49,7 @@ func (m OffsetMove) within(g ops.PartitionLog) OffsetMove {
 	return m
 }
 
+// Succeed sets the status, or "unchanged" if the move changes nothing.
 func (m *OffsetMove) Succeed(status string) {
 	if m.Status = status; !m.restored && m.From != nil && *m.From == m.To {
 		m.Status = "unchanged"
@@ -67,7 +71,7 @@ type Reset struct {
 	AllowNew      bool // include partitions without an offset
 }
 
-// selection is --topic, else the partitions of the copied offsets. Empty means the group's topics.
+// selection is Only, else the partitions of the copied offsets. Empty means the group's topics.
 func (r Reset) selection(c ops.Client, have map[ops.TopicPartition]int64) map[string][]int32 {
 	if len(r.Only) > 0 {
 		return r.Only
@@ -117,6 +121,11 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error)
 
 const leftOutWarning = "left out %d partitions in which the group has no offset; --allow-new-topics includes them"
 
+// MoveTo is a move to an offset that was planned earlier.
+func MoveTo(group string, tp ops.TopicPartition, offset int64) OffsetMove {
+	return newMove(group, tp, nil, offset)
+}
+
 func newMove(group string, tp ops.TopicPartition, have map[ops.TopicPartition]int64, to int64) OffsetMove {
 	m := OffsetMove{Group: group, TopicPartition: tp, To: to, epoch: -1, Status: "skipped"}
 	if o, ok := have[tp]; ok {
@@ -125,7 +134,7 @@ func newMove(group string, tp ops.TopicPartition, have map[ops.TopicPartition]in
 	return m
 }
 
-// resetLogs are the partitions that a reset is about.
+// resetLogs returns the partitions that a reset covers.
 func resetLogs(ctx context.Context, c ops.Client, have map[ops.TopicPartition]int64, only map[string][]int32,
 	allowNew bool,
 ) ([]ops.PartitionLog, error) {
@@ -181,10 +190,12 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 	switch {
 	case target == "current":
 		return have, true, nil
+	case target == "":
+		return nil, false, ErrTarget
 	case target[0] == '+' || target[0] == '-':
 		by, err := strconv.ParseInt(target, 10, 64)
 		if err != nil {
-			return nil, false, fault.Invalidf("--to %s: want %s", target, TargetGrammar)
+			return nil, false, ErrTarget
 		}
 		to = map[ops.TopicPartition]int64{}
 		for tp, o := range have {
@@ -194,11 +205,14 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 	}
 	p, err := ops.ParsePosition(target)
 	if err != nil {
-		return nil, false, fault.Invalidf("--to %s: want %s", target, TargetGrammar)
+		return nil, false, ErrTarget
 	}
 	to, err = c.Resolve(ctx, p, logs)
 	return to, p.Kind == ops.PerPartition, err
 }
 
-// TargetGrammar is what --to takes.
+// ErrTarget means that a target does not follow TargetGrammar.
+var ErrTarget = fault.Invalidf("want %s", TargetGrammar)
+
+// TargetGrammar is what Reset.Target takes. The caller reads the last two into Reset.Copied.
 const TargetGrammar = "start, end, OFFSET, @TIME, @-1h, +N or -N (from where it is), current, P:OFFSET,P:OFFSET, group:OTHER, file:FILE"

@@ -19,7 +19,7 @@ type Topology struct {
 	Missing  []string `json:"missing_topics"`
 }
 
-// Thread is what a member of a streams group adds.
+// Thread holds the fields that only members of streams groups have.
 type Thread struct {
 	Process       string `json:"process_id"`
 	TopologyEpoch int32  `json:"topology_epoch"`

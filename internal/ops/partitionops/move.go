@@ -23,9 +23,15 @@ func StartMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
 	return alterReplicas(ctx, c, moves, "started", func(m ReplicaMove) []int32 { return m.To })
 }
 
-// CancelMoves is like StartMoves. A move that completed first keeps its new replicas and is an error.
+// RequestCancel is like StartMoves. It returns when the controller has answered.
+func RequestCancel(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
+	return alterReplicas(ctx, c, moves, "cancelled", func(ReplicaMove) []int32 { return nil })
+}
+
+// CancelMoves is RequestCancel, and waits until all brokers show the old replicas.
+// A move that completed first keeps its new replicas and is an error.
 func CancelMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
-	err := alterReplicas(ctx, c, moves, "cancelled", func(ReplicaMove) []int32 { return nil })
+	err := RequestCancel(ctx, c, moves)
 	for i, m := range moves {
 		if m.Status == "cancelled" {
 			moves[i].To = m.From
@@ -153,7 +159,7 @@ func waitForReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, sta
 	})
 }
 
-// RunningMoves are the reassignments that run, of the partitions in only unless that is empty.
+// RunningMoves returns the running moves of the given partitions, or of all if only is empty.
 func RunningMoves(ctx context.Context, c ops.Client, only map[string][]int32) ([]ReplicaMove, error) {
 	running, err := ListReassignments(ctx, c)
 	if err != nil {

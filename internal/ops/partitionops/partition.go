@@ -26,9 +26,12 @@ type PartitionRow struct {
 
 func (p PartitionRow) Preferred() bool { return len(p.Replicas) > 0 && p.Leader == p.Replicas[0] }
 
+// UnderReplicated follows the rule of metadata.Partition: replicas that a move adds do not count.
+func (p PartitionRow) UnderReplicated() bool { return len(p.ISR) < len(p.Origin()) }
+
 func (p PartitionRow) Moving() bool { return len(p.Adding)+len(p.Removing) > 0 }
 
-// Origin and target are the replicas before and after a running reassignment, during which replicas holds both.
+// Origin and Target return the replicas before and after a running move. Replicas holds both.
 func (p PartitionRow) Origin() []int32 { return Without(p.Replicas, p.Adding) }
 
 func (p PartitionRow) Target() []int32 { return Without(p.Replicas, p.Removing) }
@@ -132,7 +135,7 @@ func ElectLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow, s
 	return results, fault.Kafka(resp.ErrorCode, nil)
 }
 
-// ChosenPartitions are the partitions of a selection, all of them when it is empty.
+// ChosenPartitions returns the selected partitions, or all if the selection is empty.
 func ChosenPartitions(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionRow, error) {
 	topics, err := c.Topics(ctx, slices.Sorted(maps.Keys(only)), true)
 	if err != nil {
@@ -152,7 +155,7 @@ func ChosenPartitions(ctx context.Context, c ops.Client, only map[string][]int32
 	}), nil
 }
 
-// BrokerPlaces are the live brokers with their racks.
+// BrokerPlaces returns the live brokers with their racks.
 func BrokerPlaces(ctx context.Context, c ops.Client) ([]BrokerPlace, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{}

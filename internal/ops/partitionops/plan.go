@@ -23,7 +23,7 @@ type ReplicaMove struct {
 	Status   string
 }
 
-// Moved are the replicas that must be copied.
+// Moved returns the brokers that must copy the partition.
 func (m ReplicaMove) Moved() []int32 {
 	return slices.DeleteFunc(slices.Clone(m.To), func(b int32) bool { return slices.Contains(m.From, b) })
 }
@@ -85,7 +85,7 @@ func (p *Planner) Place(r PartitionRow, allowed func(int32) bool, size int) []in
 	return out
 }
 
-// best is the broker for one more replica: in a rack that has none yet if there is one, then the emptiest.
+// best chooses the broker for one more replica. It prefers an unused rack, then fewer replicas.
 func (p *Planner) best(have []int32, allowed func(int32) bool) (int32, bool) {
 	best, found := int32(0), false
 	for _, b := range p.brokers {
@@ -195,7 +195,7 @@ func (p *Planner) sorted(have map[int32]int) []int32 {
 	return ids
 }
 
-// Balance is "replicas 52/31/39, leaders 10/20/11" by broker.
+// Balance formats the counts by broker: "replicas 52/31/39, leaders 10/20/11".
 func (p *Planner) Balance() string {
 	var replicas, leaders []string
 	for _, b := range p.brokers {

@@ -367,20 +367,17 @@ func (p *applyPlan) createTopics() error {
 	if len(p.create) == 0 {
 		return nil
 	}
-	req := kmsg.NewPtrCreateTopicsRequest()
-	req.TimeoutMillis, req.Topics = int32(p.l.Timeout.Milliseconds()), p.create
-	req.ValidateOnly = p.how.Dry
-	resp, err := req.RequestWith(p.ctx, p.l.Kafka)
+	outcomes, err := p.l.CreateTopics(p.ctx, p.how.Dry, p.create...)
 	if err != nil {
 		return err
 	}
 	var made []string
-	err = exit.Each(resp.Topics, func(t kmsg.CreateTopicsResponseTopic) error {
-		if t.ErrorCode == kerr.TopicAlreadyExists.Code { // created since the comparison, perhaps with other settings
-			return &exit.Error{Text: "topic " + t.Topic, Err: exit.KafkaError(t.ErrorCode, t.ErrorMessage), Advice: "run the command again"}
+	err = exit.Each(outcomes, func(t ops.TopicOutcome) error {
+		if errors.Is(t.Err, kerr.TopicAlreadyExists) { // created since the comparison, perhaps with other settings
+			return &exit.Error{Text: "topic " + t.Topic, Err: t.Err, Advice: "run the command again"}
 		}
-		if t.ErrorCode != 0 {
-			return exit.About("topic "+t.Topic, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
+		if t.Err != nil {
+			return t.Failure()
 		}
 		p.accept("topic "+t.Topic, "create", "set")
 		made = append(made, t.Topic)
@@ -396,16 +393,13 @@ func (p *applyPlan) addPartitions() error {
 	if len(p.grow) == 0 {
 		return nil
 	}
-	req := kmsg.NewPtrCreatePartitionsRequest()
-	req.TimeoutMillis, req.Topics = int32(p.l.Timeout.Milliseconds()), p.grow
-	req.ValidateOnly = p.how.Dry
-	resp, err := req.RequestWith(p.ctx, p.l.Kafka)
+	outcomes, err := p.l.AddPartitions(p.ctx, p.how.Dry, p.grow...)
 	if err != nil {
 		return err
 	}
-	return exit.Each(resp.Topics, func(t kmsg.CreatePartitionsResponseTopic) error {
-		if t.ErrorCode != 0 {
-			return exit.About("topic "+t.Topic, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
+	return exit.Each(outcomes, func(t ops.TopicOutcome) error {
+		if t.Err != nil {
+			return t.Failure()
 		}
 		p.accept("topic "+t.Topic, "add-partitions")
 		if i := slices.IndexFunc(p.grow, func(g kmsg.CreatePartitionsRequestTopic) bool { return g.Topic == t.Topic }); i >= 0 && !p.how.NoWait {

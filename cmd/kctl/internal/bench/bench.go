@@ -13,7 +13,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -24,6 +23,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/ops"
 )
 
 func Command(s *ui.Session) *cli.Command {
@@ -365,12 +365,7 @@ func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), 
 	t, err := admin.NewTopic(c)
 	if err == nil {
 		t.Topic = topic
-		req := kmsg.NewPtrCreateTopicsRequest()
-		req.TimeoutMillis, req.Topics = int32(l.Timeout.Milliseconds()), append(req.Topics, t)
-		var resp *kmsg.CreateTopicsResponse
-		if resp, err = req.RequestWith(ctx, l.Kafka); err == nil && len(resp.Topics) == 1 {
-			err = exit.About("topic "+topic, exit.KafkaError(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage))
-		}
+		err = ops.AllTopics(l.CreateTopics(ctx, false, t))
 	}
 	if err == nil {
 		err = l.WaitForTopics(ctx, []string{topic}, 1)
@@ -382,7 +377,7 @@ func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), 
 	return l, func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), l.Timeout)
 		defer cancel()
-		if _, err := l.Admin.DeleteTopic(ctx, topic); err != nil {
+		if err := ops.AllTopics(l.DeleteTopics(ctx, topic)); err != nil {
 			s.Say("%s topic %s is still there: %s", s.Paint("33", "warning:"), topic, err)
 		}
 		l.Close()

@@ -184,7 +184,6 @@ var Codes = map[int16]Code{
 	89:  {Timeout, "too many changes at once; try again later"},
 	91:  {NotFound, ""},
 	93:  {Usage, ""},
-	94:  {Denied, ""},
 	100: {NotFound, "the topic was deleted, and perhaps recreated under the same name"},
 	117: {Usage, ""},
 }

@@ -2,6 +2,7 @@ package groupcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -114,7 +115,9 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 		return nil, err
 	}
 	moves, err := groupops.PlanReset(ctx, l.Ops(), r)
-	if err != nil {
+	if errors.Is(err, groupops.ErrTarget) {
+		return nil, exit.Usagef("--to %s: %s", r.Target, err)
+	} else if err != nil {
 		return nil, err
 	}
 	if len(moves) == 0 {

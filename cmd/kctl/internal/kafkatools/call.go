@@ -2,8 +2,10 @@ package kafkatools
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -58,7 +60,8 @@ func required[T int16 | int32 | int64](a *aliasCall, name string) (T, error) {
 	}
 	n, err := strconv.ParseInt(a.value(name), 10, 64)
 	if err != nil || int64(T(n)) != n {
-		return 0, exit.Usagef("--%s %s: want a number that fits into %T", name, a.value(name), T(0))
+		most := int64(math.MaxInt64) >> (64 - 8*binary.Size(T(0)))
+		return 0, exit.Usagef("--%s %s: must be an integer from %d to %d", name, a.value(name), -most-1, most)
 	}
 	return T(n), nil
 }

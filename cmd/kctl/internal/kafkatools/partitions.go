@@ -214,7 +214,12 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 	}
 	a.print("Current partition replica assignment\n\n%s\n\nSave this to use as the --reassignment-json-file option during rollback",
 		describeReplicas(rows, replicaDirs(ctx, l)))
-	if err := setThrottles(ctx, a, l, copies(running, moves), wanted.Dirs); err != nil {
+	copies := partitionops.Copies{}
+	for tp, r := range running {
+		copies[tp] = partitionops.Copy{From: partitionops.Without(r.Replicas, r.AddingReplicas), To: r.AddingReplicas}
+	}
+	copies.Add(moves...)
+	if err := setThrottles(ctx, a, l, copies, wanted.Dirs); err != nil {
 		return err
 	}
 	if err := partitionops.StartMoves(ctx, l.Ops(), moves); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
@@ -62,8 +63,7 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *adm
 		a.s.Say("--execute would also delete the internal topics %s", javaList(internal))
 		return nil
 	}
-	deleted, err := l.Admin.DeleteTopics(ctx, internal...)
-	if err := cmp.Or(err, deleted.Error()); err != nil {
+	if err := ops.AllTopics(l.DeleteTopics(ctx, internal...)); err != nil {
 		return exit.About("internal topics "+javaList(internal), err)
 	}
 	if !a.has("export") {

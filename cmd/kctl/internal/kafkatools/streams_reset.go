@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/groupops"
 )
 
@@ -96,8 +97,7 @@ func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
 	}
 	r.print("Done.\nDeleting %s internal topics %s", which, javaList(internal))
 	if !dryRun && len(internal) > 0 {
-		deleted, err := l.Admin.DeleteTopics(ctx, internal...)
-		if err := cmp.Or(err, deleted.Error()); err != nil {
+		if err := ops.AllTopics(l.DeleteTopics(ctx, internal...)); err != nil {
 			return err
 		}
 	}

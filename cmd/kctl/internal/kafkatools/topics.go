@@ -1,9 +1,11 @@
 package kafkatools
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -18,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
 	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
@@ -125,13 +128,11 @@ func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		a.print("WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. To avoid issues " +
 			"it is best to use either, but not both.")
 	}
-	req := kmsg.NewPtrCreateTopicsRequest()
-	req.TimeoutMillis, req.Topics = int32(l.Timeout.Milliseconds()), []kmsg.CreateTopicsRequestTopic{t}
-	resp, err := req.RequestWith(ctx, l.Kafka)
-	if err != nil {
-		return err
+	outcomes, err := l.CreateTopics(ctx, false, t)
+	if err != nil || len(outcomes) == 0 {
+		return cmp.Or(err, fault.ErrNoAnswer)
 	}
-	err = exit.KafkaError(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
+	err = outcomes[0].Err
 	if errors.Is(err, kerr.TopicAlreadyExists) && a.has("if-not-exists") {
 		return nil
 	}
@@ -314,8 +315,7 @@ func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	if err != nil || len(topics) == 0 {
 		return err
 	}
-	req := kmsg.NewPtrCreatePartitionsRequest()
-	req.TimeoutMillis = int32(l.Timeout.Milliseconds())
+	var grown []kmsg.CreatePartitionsRequestTopic
 	var names []string
 	for _, t := range topics {
 		r := kmsg.NewCreatePartitionsRequestTopic()
@@ -332,15 +332,9 @@ func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 				r.Assignment = append(r.Assignment, as)
 			}
 		}
-		req.Topics = append(req.Topics, r)
+		grown = append(grown, r)
 	}
-	resp, err := req.RequestWith(ctx, l.Kafka)
-	if err != nil {
-		return err
-	}
-	if err := exit.Each(resp.Topics, func(t kmsg.CreatePartitionsResponseTopic) error {
-		return exit.About("topic "+t.Topic, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
-	}); err != nil {
+	if err := ops.AllTopics(l.AddPartitions(ctx, false, grown...)); err != nil {
 		return err
 	}
 	return l.WaitForTopics(ctx, names, to)
@@ -351,23 +345,11 @@ func deleteTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	if err != nil || len(topics) == 0 {
 		return err
 	}
-	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.TimeoutMillis = int32(l.Timeout.Milliseconds())
 	gone := map[string][16]byte{}
 	for _, t := range topics {
-		req.TopicNames = append(req.TopicNames, *t.Topic)
-		r := kmsg.NewDeleteTopicsRequestTopic()
-		r.Topic = t.Topic
-		req.Topics = append(req.Topics, r)
 		gone[*t.Topic] = t.TopicID
 	}
-	resp, err := req.RequestWith(ctx, l.Kafka)
-	if err != nil {
-		return err
-	}
-	if err := exit.Each(resp.Topics, func(t kmsg.DeleteTopicsResponseTopic) error {
-		return exit.About("topic "+output.OrEmpty(t.Topic), exit.KafkaError(t.ErrorCode, t.ErrorMessage))
-	}); err != nil {
+	if err := ops.AllTopics(l.DeleteTopics(ctx, slices.Sorted(maps.Keys(gone))...)); err != nil {
 		return err
 	}
 	return l.WaitForAbsence(ctx, gone)

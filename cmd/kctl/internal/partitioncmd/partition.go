@@ -60,7 +60,7 @@ func partitionListColumns() []output.Column[partitionops.PartitionRow] {
 		{"replicas", "brokers that hold it, the preferred leader first", func(p partitionops.PartitionRow) []int32 { return p.Replicas }},
 		{"isr", "replicas in sync", func(p partitionops.PartitionRow) []int32 { return p.ISR }},
 		{"adding", "replicas that a reassignment adds", func(p partitionops.PartitionRow) []int32 { return p.Adding }},
-		{"removing", "replicas that a reassignment takes away", func(p partitionops.PartitionRow) []int32 { return p.Removing }},
+		{"removing", "replicas that a reassignment removes", func(p partitionops.PartitionRow) []int32 { return p.Removing }},
 	} {
 		value, text := list(l.get)
 		cols = append(cols, output.Column[partitionops.PartitionRow]{Key: l.key, Doc: l.doc, Value: value, Text: text})
@@ -94,7 +94,7 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 			defer closeClient()
 			rows, err := listedPartitions(ctx, l, c)
 			return slices.DeleteFunc(rows, func(p partitionops.PartitionRow) bool {
-				return c.Bool("leaderless") && p.Leader >= 0 || c.Bool("under-replicated") && len(p.ISR) >= len(p.Replicas) ||
+				return c.Bool("leaderless") && p.Leader >= 0 || c.Bool("under-replicated") && !p.UnderReplicated() ||
 					c.Bool("not-preferred") && p.Preferred() || c.Bool("moving") && !p.Moving()
 			}), err
 		}),

@@ -203,7 +203,7 @@ func headerFromJSON(raw json.RawMessage) (kgo.RecordHeader, error) {
 	return kgo.RecordHeader{Key: string(key), Value: value}, err
 }
 
-// bytesFromJSON is the other direction of AppendBytes. Numbers, true and false become their text.
+// bytesFromJSON is the inverse of AppendBytes. Numbers, true and false become their text.
 func bytesFromJSON(raw json.RawMessage) ([]byte, error) {
 	raw = bytes.TrimSpace(raw)
 	if len(raw) == 0 || string(raw) == "null" {

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/pace"
 )
 
-// ProducerOptions are acks, idempotence and codec, from flags or client properties.
+// ProducerOptions reads acks, idempotence and codec from flags or client properties.
 func ProducerOptions(c *cli.Context, p *admin.Properties) ([]kgo.Opt, error) {
 	opts := []kgo.Opt{
 		kgo.MaxBufferedRecords(100_000), kgo.MaxBufferedBytes(64 << 20),

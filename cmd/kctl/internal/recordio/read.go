@@ -161,7 +161,7 @@ func (r *reader) lookAhead(ctx context.Context) error {
 	return nil
 }
 
-// skipEmpty returns the first offset from sp.from on that holds a record, or the end.
+// skipEmpty returns the first offset from sp.From on that holds a record, or the end.
 func (r *reader) skipEmpty(ctx context.Context, sp *Span) (int64, error) {
 	next := sp.From
 	for next < sp.End {

@@ -428,7 +428,7 @@ func pump(ctx, sending context.Context, l *admin.Client, q production, w *writin
 			err = q.fill(r)
 		}
 		if err == nil && q.keep && r.Partition < 0 {
-			err = errors.New("--keep-partitions, but it names none")
+			err = errors.New("has no partition, which --keep-partitions requires")
 		}
 		if err != nil {
 			return exit.About("record "+strconv.FormatInt(n, 10)+" of the input", err)

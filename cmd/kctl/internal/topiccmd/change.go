@@ -1,6 +1,7 @@
 package topiccmd
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -62,36 +63,35 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil, err
 	}
 	defer closeClient()
-	req := kmsg.NewPtrCreateTopicsRequest()
-	req.TimeoutMillis, req.ValidateOnly = int32(l.Timeout.Milliseconds()), c.Bool("dry-run")
+	var topics []kmsg.CreateTopicsRequestTopic
 	for _, name := range c.Args().Slice() {
 		t := template
 		t.Topic = name
-		req.Topics = append(req.Topics, t)
+		topics = append(topics, t)
 	}
-	resp, err := req.RequestWith(ctx, l.Kafka)
+	outcomes, err := l.CreateTopics(ctx, c.Bool("dry-run"), topics...)
 	if err != nil {
 		return nil, err
 	}
 	var done []change
 	var made []string
-	err = exit.Each(resp.Topics, func(t kmsg.CreateTopicsResponseTopic) error {
-		row := change{topic: t.Topic, action: "create", status: cmdline.Status(req.ValidateOnly)}
+	err = exit.Each(outcomes, func(t ops.TopicOutcome) error {
+		row := change{topic: t.Topic, action: "create", status: cmdline.Status(c.Bool("dry-run"))}
 		switch {
-		case t.ErrorCode == kerr.TopicAlreadyExists.Code && c.Bool("if-not-exists"):
+		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"):
 			row.status = "unchanged"
-		case t.ErrorCode != 0:
-			return exit.About("topic "+t.Topic, configHint(exit.KafkaError(t.ErrorCode, t.ErrorMessage), template.Configs))
+		case t.Err != nil:
+			return exit.About("topic "+t.Topic, configHint(t.Err, template.Configs))
 		default:
 			made = append(made, t.Topic)
 		}
 		if row.status != "unchanged" { // an existing topic need not be what was asked for
-			row.details = createDetails(t, template)
+			row.details = createDetails(t.Created, template)
 		}
 		done = append(done, row)
 		return nil
 	})
-	if len(made) > 0 && !req.ValidateOnly && !c.Bool("no-wait") {
+	if len(made) > 0 && !c.Bool("dry-run") && !c.Bool("no-wait") {
 		if waitErr := l.WaitForTopics(ctx, made, 1); waitErr != nil && err == nil {
 			err = waitErr
 		}
@@ -166,32 +166,32 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil, err
 	}
 	from := map[string]int{}
-	req := kmsg.NewPtrCreatePartitionsRequest()
-	req.TimeoutMillis, req.ValidateOnly = int32(l.Timeout.Milliseconds()), c.Bool("dry-run")
+	var wanted []kmsg.CreatePartitionsRequestTopic
 	for _, t := range topics {
 		from[*t.Topic] = len(t.Partitions)
 		r := kmsg.NewCreatePartitionsRequestTopic()
 		r.Topic, r.Count = *t.Topic, int32(to)
-		req.Topics = append(req.Topics, r)
+		wanted = append(wanted, r)
 	}
 	s.Say("%s records with a key will go to other partitions than before", s.Paint("33", "warning:"))
-	resp, err := req.RequestWith(ctx, l.Kafka)
+	outcomes, err := l.AddPartitions(ctx, c.Bool("dry-run"), wanted...)
 	if err != nil {
 		return nil, err
 	}
 	var done []change
 	var grown []string
-	err = exit.Each(resp.Topics, func(t kmsg.CreatePartitionsResponseTopic) error {
-		if t.ErrorCode != 0 {
-			return exit.About("topic "+t.Topic, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
+	err = exit.Each(outcomes, func(t ops.TopicOutcome) error {
+		if t.Err != nil {
+			return t.Failure()
 		}
 		grown = append(grown, t.Topic)
 		done = append(done, change{
-			t.Topic, "add-partitions", cmdline.Status(req.ValidateOnly), output.Object{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}},
+			t.Topic, "add-partitions", cmdline.Status(c.Bool("dry-run")),
+			output.Object{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}},
 		})
 		return nil
 	})
-	if len(grown) > 0 && !req.ValidateOnly && !c.Bool("no-wait") {
+	if len(grown) > 0 && !c.Bool("dry-run") && !c.Bool("no-wait") {
 		if waitErr := l.WaitForTopics(ctx, grown, to); waitErr != nil && err == nil {
 			err = waitErr
 		}

@@ -3,6 +3,7 @@ package topiccmd
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -99,28 +100,20 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 }
 
 func deleteTopics(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, plan []change, wait bool) ([]change, error) {
-	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.TimeoutMillis = int32(l.Timeout.Milliseconds())
 	ids := map[string][16]byte{}
 	for _, t := range topics {
 		ids[*t.Topic] = t.TopicID
-		r := kmsg.NewDeleteTopicsRequestTopic()
-		r.Topic = t.Topic
-		req.Topics, req.TopicNames = append(req.Topics, r), append(req.TopicNames, *t.Topic)
 	}
-	resp, err := req.RequestWith(ctx, l.Kafka)
+	outcomes, err := l.DeleteTopics(ctx, slices.Sorted(maps.Keys(ids))...)
 	if err != nil {
 		return nil, err
 	}
 	var done []change
-	err = exit.Each(resp.Topics, func(t kmsg.DeleteTopicsResponseTopic) error {
-		name := ""
-		if t.Topic != nil {
-			name = *t.Topic
-		}
-		if t.ErrorCode != 0 {
+	err = exit.Each(outcomes, func(t ops.TopicOutcome) error {
+		name := t.Topic
+		if t.Err != nil {
 			delete(ids, name)
-			return exit.About("topic "+name, exit.KafkaError(t.ErrorCode, t.ErrorMessage))
+			return t.Failure()
 		}
 		for _, p := range plan {
 			if p.topic == name {

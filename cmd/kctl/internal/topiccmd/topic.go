@@ -6,6 +6,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
 func Command(s *ui.Session) *cli.Command {
@@ -113,10 +115,24 @@ func topicListCommand(s *ui.Session) *cli.Command {
 	}
 }
 
+// movesBehindLag asks for the running moves if a replica is out of sync, since a move may be why.
+// Without the right to ask, or without a controller, all such replicas count as under-replicated.
+func movesBehindLag(ctx context.Context, l *admin.Client,
+	topics []kmsg.MetadataResponseTopic,
+) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
+	if !slices.ContainsFunc(partitionops.PartitionsIn(topics), partitionops.PartitionRow.UnderReplicated) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/4, time.Second))
+	defer cancel()
+	moving, _ := partitionops.ListReassignments(ctx, l.Ops())
+	return moving
+}
+
 // topicRows adds sizes and configs to the metadata. They are omitted if the user may not read them.
 func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, format string) ([]topicRow, error) {
 	var rows []topicRow
-	sizes := leaderSizes(ctx, l, topics)
+	sizes, moving := leaderSizes(ctx, l, topics), movesBehindLag(ctx, l, topics)
 	cleanup := map[string]*string{}
 	if slices.Contains([]string{"wide", "json", "jsonl", "yaml", "csv"}, format) || strings.HasPrefix(format, "go=") {
 		cleanup = cleanupPolicies(ctx, l, topics)
@@ -125,15 +141,15 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 		row := topicRow{
 			name: *t.Topic, id: ops.TopicID(t.TopicID), internal: t.IsInternal, partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
 		}
-		for _, p := range t.Partitions {
+		for _, p := range partitionops.WithMoves(partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{t}), moving) {
 			if p.Leader < 0 {
 				row.leaderless++
 			}
-			if len(p.ISR) < len(p.Replicas) {
+			if p.UnderReplicated() {
 				row.underReplicated++
 			}
 			if p.Partition == 0 {
-				row.replication = len(p.Replicas)
+				row.replication = len(p.Origin())
 			}
 			if n, ok := sizes[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok {
 				if row.size == nil {

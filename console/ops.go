@@ -1,0 +1,58 @@
+package console
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/fault"
+)
+
+// ops is the client for the operations that the console shares with kctl. It acts as the user.
+func (v *visit) ops() ops.Client {
+	return ops.Client{
+		Kafka: v.client, Admin: v.admin, Timeout: pageTimeout, Now: time.Now,
+		Derive: func(more ...kgo.Opt) (*kgo.Client, error) { return v.Relay.Client(v.principal, v.host, more...) },
+		Warn:   func(format string, args ...any) { v.Note(page.Warn, fmt.Sprintf(format, args...)) },
+	}
+}
+
+var faultStatuses = map[fault.Kind]int{
+	fault.Invalid: http.StatusBadRequest, fault.NotFound: http.StatusNotFound, fault.Conflict: http.StatusConflict,
+	fault.Precondition: http.StatusConflict, fault.Timeout: http.StatusServiceUnavailable,
+}
+
+// refused turns the error of an operation into an HTTP status and a text. It returns nil for nil.
+func refused(err error) error {
+	if several, ok := errors.AsType[*fault.Several](err); ok {
+		return refusal{statusOf(refused(several.First())), err.Error()}
+	}
+	for e := err; e != nil; {
+		f, ok := errors.AsType[*fault.Error](e)
+		if !ok {
+			break
+		}
+		if f.Kind != 0 {
+			return refusal{faultStatuses[f.Kind], err.Error()}
+		}
+		e = f.Err
+	}
+	if b, ok := errors.AsType[*fault.BrokerError](err); ok {
+		return explained(err, b.Message)
+	}
+	return err
+}
+
+// alter changes settings. It does not wait for all brokers: the next page may be stale anyway.
+func alter(v *visit, changes []ops.Alteration) error {
+	if len(changes) == 0 {
+		return nil
+	}
+	_, err := ops.AlterConfigs(v.ctx, v.ops(), changes, ops.AlterOptions{NoWait: true})
+	return refused(err)
+}

@@ -1,0 +1,30 @@
+package console
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/ops/fault"
+)
+
+func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
+	busy := &fault.Error{Kind: fault.Precondition, Text: "busy"}
+	denied := fault.WithMessage(kerr.TopicAuthorizationFailed, "not you")
+	for want, err := range map[string]error{
+		"409 group g: busy":               fault.About("group g", busy),
+		"400 no":                          fault.Invalidf("no"),
+		"403 not you":                     fault.About("topic t", denied),
+		"409 2 errors:\n  busy\n  closed": fault.All(busy, errors.New("closed")),
+		"503 closed":                      errors.New("closed"),
+	} {
+		if got := fmt.Sprint(statusOf(refused(err)), " ", refused(err)); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+	if err := refused(nil); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,56 @@
+package console_test
+
+import (
+	"cmp"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// A move that started first would run at full speed, although the operator had set a rate.
+func TestConsoleStartsNoMoveThatItCannotThrottle(t *testing.T) {
+	testkit.Slow(t)
+	c := karsttest.StartCluster(t, 2, settings(secured...)...)
+	admin := kadm.NewClient(connect(t, c.Bootstrap()))
+	retry(t, func() error {
+		_, err := admin.CreateTopic(t.Context(), 1, 1, nil, "t")
+		if errors.Is(err, kerr.TopicAlreadyExists) {
+			return nil
+		}
+		return err
+	})
+	rate := []kadm.AlterConfig{{Name: "leader.replication.throttled.rate", Value: new("1048576")}}
+	app := kadm.UpsertSCRAM{User: "app", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "one"}
+	allow := func() *kadm.ACLBuilder {
+		return kadm.NewACLs().Allow("User:app").ResourcePatternType(kadm.ACLPatternLiteral)
+	}
+	retry(t, func() error {
+		_, err1 := admin.AlterBrokerConfigs(t.Context(), rate)
+		_, err2 := admin.CreateACLs(t.Context(), allow().Topics("t").Operations(kadm.OpDescribe))
+		_, err3 := admin.CreateACLs(t.Context(), allow().Clusters().Operations(kadm.OpAlter, kadm.OpDescribeConfigs))
+		r, err4 := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{app})
+		return cmp.Or(err1, err2, err3, err4, r.Error())
+	})
+	u := newUser(t, c.Broker(1))
+	retry(t, func() error {
+		if status, body := u.send("/topics", u.signed("do=Log in&user=app&password=one")); status != 200 {
+			return errors.New(body)
+		}
+		return nil
+	})
+	u.await(200, "/moves", "1.0 MiB/s")
+	u.await(200, "/topic?name=t&format=csv", "\n0,")
+	u.await(200, "/brokers?format=csv", "\n2,")
+	status, body := u.send("/moves", u.signed("do=Move partition&topic=t&partition=0&brokers=1,2"))
+	topics, err := admin.ListTopics(t.Context(), "t")
+	moved := len(topics["t"].Partitions[0].Replicas) > 1
+	if status != 403 || !strings.Contains(body, "nothing was moved") || err != nil || moved {
+		t.Errorf("status %d, %+v, %v", status, topics["t"], err)
+	}
+}
