@@ -1,0 +1,32 @@
+package configcmd
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+func TestBadSettingsAreRefused(t *testing.T) {
+	testkit.Tree(Command).Refuses(t, map[string]string{
+		"config get":                         "whose settings?",
+		"config get tpoic t":                 "did you mean topic?",
+		"config get broker one":              "not a broker id",
+		"config set topic t":                 "missing KEY=VALUE",
+		"config set topic t retention.ms=6M": "180d",
+		"config unset topic t":               "missing KEY",
+	})
+}
+
+func TestSettingsAreExplainedOffline(t *testing.T) {
+	kctl := testkit.Tree(Command)
+	out, _, status := kctl.Run(t, nil, "config explain retention.ms")
+	if status != exit.OK || !strings.Contains(out, "604800000") {
+		t.Errorf("status %d: %s", status, out)
+	}
+	_, stderr, status := kctl.Run(t, nil, "config explain retenton.ms")
+	if status != exit.NotFound || !strings.Contains(stderr, "did you mean") {
+		t.Errorf("status %d: %s", status, stderr)
+	}
+}

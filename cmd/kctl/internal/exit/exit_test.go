@@ -1,0 +1,43 @@
+package exit
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/ops/fault"
+)
+
+func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
+	missing := &fault.Error{Kind: fault.NotFound, Text: "gone", Advice: "look"}
+	for _, c := range []struct {
+		err    error
+		status int
+		advice string
+	}{
+		{fault.Invalidf("no"), Usage, "--help"},
+		{About("topic t", missing), NotFound, "look"},
+		{&fault.Error{Kind: fault.Conflict}, Conflict, ""},
+		{&fault.Error{Kind: fault.Timeout}, Timeout, ""},
+		{&fault.Error{Kind: fault.Precondition, Err: kerr.UnknownMemberID}, Precondition, ""},
+		{About("all", AllOf(nil, missing, kerr.TopicAlreadyExists)), NotFound, "look"},
+		{AllOf(kerr.TopicAlreadyExists, missing), Conflict, "--if-not-exists"},
+	} {
+		if status, advice := Classify(c.err); status != c.status || !strings.Contains(advice, c.advice) {
+			t.Errorf("%v: %d, %q", c.err, status, advice)
+		}
+	}
+}
+
+func TestOperationsAndCommandsAgreeOnDenials(t *testing.T) {
+	errs := []error{About("login", &Error{Status: Denied}), &Error{Status: Usage}}
+	for _, k := range ErrorsNamed(nil) {
+		errs = append(errs, k)
+	}
+	for _, err := range errs {
+		if IsDenied(err) != fault.IsDenied(err) {
+			t.Errorf("%v: denied here: %v", err, IsDenied(err))
+		}
+	}
+}

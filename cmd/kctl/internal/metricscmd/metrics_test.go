@@ -1,0 +1,28 @@
+package metricscmd
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+func TestDashboardHasEveryQueryFilledIn(t *testing.T) {
+	out, stderr, status := testkit.Tree(Command).Run(t, nil, "metrics dashboard")
+	var dashboard struct {
+		Panels []struct {
+			Title   string
+			Targets []struct{ Expr string }
+		}
+	}
+	if err := json.Unmarshal([]byte(out), &dashboard); err != nil || status != 0 || len(dashboard.Panels) == 0 {
+		t.Fatalf("status %d, %v: %s", status, err, stderr)
+	}
+	for _, p := range dashboard.Panels {
+		if len(p.Targets) != 1 || !strings.Contains(p.Targets[0].Expr, "$job") ||
+			strings.Contains(p.Targets[0].Expr, "RANGE") {
+			t.Errorf("%s: %+v", p.Title, p.Targets)
+		}
+	}
+}

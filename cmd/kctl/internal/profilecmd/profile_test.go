@@ -1,0 +1,31 @@
+package profilecmd
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+func TestProfilesAreAddedSwitchedAndDeleted(t *testing.T) {
+	t.Chdir(t.TempDir())
+	env := map[string]string{"KCTL_CONFIG": "config.yaml"}
+	for _, step := range []struct {
+		line, current string
+		status        int
+	}{
+		{"add one -b a.invalid:1", "one", exit.OK},
+		{"add two -b b.invalid:1 -X sasl.password=hunter2", "one", exit.OK},
+		{"add three", "one", exit.Usage},
+		{"use three", "one", exit.NotFound},
+		{"use two", "two", exit.OK},
+		{"delete two", "", exit.OK},
+	} {
+		out, stderr, status := testkit.Tree(Command).Run(t, env, "profile "+step.line+" -o json")
+		current, _, _ := testkit.Tree(Command).Run(t, env, "profile current -o name")
+		if status != step.status || strings.TrimSpace(current) != step.current || strings.Contains(out, "hunter2") {
+			t.Errorf("%s: status %d, current %q: %s%s", step.line, status, current, out, stderr)
+		}
+	}
+}

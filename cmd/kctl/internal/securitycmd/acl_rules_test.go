@@ -1,0 +1,63 @@
+package securitycmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// bindingsOf returns what `kctl acl create` would store for the flags.
+func bindingsOf(t *testing.T, flags string) (rows []string) {
+	create := func(*ui.Session) *cli.Command {
+		return &cli.Command{Name: "create", Flags: ruleFlags(), Action: func(c *cli.Context) error {
+			r, err := parseRules(c)
+			if err != nil {
+				return err
+			}
+			all, err := r.bindings()
+			for _, b := range all {
+				rows = append(rows, fmt.Sprint(b.Permission, b.Operation, b.Type, b.Pattern)+" "+b.Name+" "+b.Principal)
+			}
+			return err
+		}}
+	}
+	if _, stderr, status := testkit.Tree(create).Run(t, nil, "create "+flags); status != exit.OK {
+		t.Errorf("%s: %s", flags, stderr)
+	}
+	return rows
+}
+
+func TestFlagsBecomeBindings(t *testing.T) {
+	for flags, want := range map[string][]string{
+		"--allow app --op write --topic a*":  {"Allow Write Topic Prefixed a User:app"},
+		"--deny user:app --op all --topic *": {"Deny All Topic Literal * User:app"},
+		"--allow app --role consumer --topic t --group g": {
+			"Allow Read Topic Literal t User:app", "Allow Describe Topic Literal t User:app",
+			"Allow Read Group Literal g User:app",
+		},
+	} {
+		if got := bindingsOf(t, flags); !slices.EqualFunc(got, want, strings.EqualFold) {
+			t.Errorf("%s: %q, want %q", flags, got, want)
+		}
+	}
+}
+
+func TestRulesThatWouldNeverMatchAreRefused(t *testing.T) {
+	testkit.Tree(ACLCommand).Refuses(t, map[string]string{
+		"acl create --op read --topic t":                         "missing --allow or --deny",
+		"acl create --allow app --topic t":                       "missing --op or --role",
+		"acl create --allow app --op read":                       "missing a resource",
+		"acl create --allow app --role reader --topic t":         "unknown role",
+		"acl create --allow app --op write --group g":            "none of the operations applies",
+		"acl create --allow app --op read --topic a*b":           "only allowed at the end",
+		"acl create --allow app* --op read --topic t":            "give a whole user name",
+		"acl create --allow app --op read --topic t --host web1": "web1",
+	})
+}

@@ -1,0 +1,47 @@
+package testkit
+
+import (
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// Tree builds the command of one package, as kctl's main does.
+type Tree func(*ui.Session) *cli.Command
+
+// Run executes a command line, without "kctl", and returns both streams and the exit status.
+func (tree Tree) Run(t *testing.T, env map[string]string, line string) (stdout, stderr string, status int) {
+	s, out, errOut := Session("", env)
+	app := &cli.App{
+		Commands: []*cli.Command{tree(s)}, HideHelp: true, DisableSliceFlagSeparator: true,
+		Writer: s.Out, ErrWriter: s.Stderr, ExitErrHandler: func(*cli.Context, error) {},
+	}
+	inv, err := cmdline.Normalise(app.Commands, strings.Fields(line))
+	if err == nil {
+		err = app.RunContext(t.Context(), inv.Argv())
+	}
+	status = s.Exit(err)
+	return out.String(), errOut.String(), status
+}
+
+// Refuses checks that each line is a usage error with the given text, before kctl connects.
+func (tree Tree) Refuses(t *testing.T, lines map[string]string) {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0") // never answers, so a command that connects times out
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = l.Close() }() // nothing was written
+	env := map[string]string{"KCTL_BOOTSTRAP_SERVER": l.Addr().String(), "KCTL_TIMEOUT": "100ms"}
+	for line, want := range lines {
+		if _, stderr, status := tree.Run(t, env, line); status != exit.Usage || !strings.Contains(stderr, want) {
+			t.Errorf("kctl %s: status %d, %q; want a usage error with %q", line, status, stderr, want)
+		}
+	}
+}

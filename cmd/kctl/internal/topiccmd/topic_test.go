@@ -1,0 +1,38 @@
+package topiccmd
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+func TestBadChangesAreRefused(t *testing.T) {
+	testkit.Tree(Command).Refuses(t, map[string]string{
+		"topic create":                          "missing topic",
+		"topic create t -p 0":                   "--partitions is at least 1",
+		"topic create t --assignments 0:1 -p 2": "omit -p and -r",
+		"topic create t --assignments 0:x":      "not a broker id",
+		"topic create t -c a=1 -c a=2":          "given twice",
+		"topic alter t":                         "nothing to change",
+		"topic trim t":                          "--before",
+	})
+}
+
+func TestTrimNeverDeletesTheLastValueOfAKey(t *testing.T) {
+	for _, c := range []struct {
+		policy            string
+		internal, refused bool
+	}{
+		{"delete", false, false},
+		{"compact,delete", false, false},
+		{"compact", false, true},
+		{"delete", true, true},
+	} {
+		err := refuseTrim(kmsg.MetadataResponseTopic{Topic: new("t"), IsInternal: c.internal}, c.policy)
+		if (err != nil) != c.refused {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

@@ -1,0 +1,16 @@
+package txncmd
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+func TestEndingNeedsAWholeAddress(t *testing.T) {
+	testkit.Tree(Command).Refuses(t, map[string]string{
+		"txn commit --topic t --partition 0":    "--start-offset",
+		"txn commit --topic t --start-offset 0": "--partition",
+		"txn abort":                             "--txn-id",
+		"txn describe":                          "missing",
+	})
+}
