@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/scram"
 )
 
 // scramIterations is the default of Kafka's tools.
@@ -42,11 +43,6 @@ func usersPage(v *visit) error {
 	}
 	v.Table("SCRAM users", "User, Mechanism, Iterations", rows)
 	user, field := v.input("user"), page.Field{Name: "user", Label: "User"}
-	// A request may name a user only once, so each mechanism takes its own.
-	alter := func(set ...kadm.UpsertSCRAM) error {
-		r, err := v.admin.AlterUserSCRAMs(v.ctx, nil, set)
-		return cmp.Or(err, explained(r.Error(), r[user].ErrMessage))
-	}
 	v.action(page.Form{
 		Title: "Set password", Help: "Creates the user if needed, with SCRAM-SHA-256 and SCRAM-SHA-512.",
 		Fields: []page.Field{field, {Name: "password", Label: "Password", Type: "password"}},
@@ -54,10 +50,10 @@ func usersPage(v *visit) error {
 		if v.input("password") == "" {
 			return invalid("A password is needed.")
 		}
-		for _, m := range []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512} {
-			err = cmp.Or(err, alter(kadm.UpsertSCRAM{User: user, Mechanism: m, Iterations: scramIterations, Password: v.input("password")}))
+		for _, m := range scram.Mechanisms {
+			err = cmp.Or(err, v.ops().SetPassword(v.ctx, user, m, scramIterations, v.input("password")))
 		}
-		return err
+		return refused(err)
 	})
 	const ends = "Ends the user's connections, console sessions and tokens on all brokers. "
 	v.destructive(page.Form{Title: "Delete user", Help: ends + "The user's ACLs stay.", Fields: []page.Field{field}}, "delete", func() error {
@@ -74,7 +70,7 @@ func usersPage(v *visit) error {
 }
 
 func revokeUser(v *visit, q private.RevokeRequest) error {
-	r, err := ops.Client{Kafka: v.client}.Revoke(v.ctx, q)
+	r, err := v.ops().Revoke(v.ctx, q)
 	if err == nil && !r.Complete() {
 		return refuse(http.StatusGatewayTimeout, "The change is stored, but %s.", r.Remarks())
 	}
@@ -187,11 +183,12 @@ func addACL(v *visit) error {
 	if err != nil {
 		return err
 	}
-	resp, err := (&kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{a}}).RequestWith(v.ctx, v.client)
-	if err != nil {
-		return err
+	b := acl.Binding{
+		Type: acl.ResourceType(a.ResourceType), Name: a.ResourceName, Pattern: acl.PatternType(a.ResourcePatternType),
+		Principal: a.Principal, Host: a.Host, Operation: acl.Operation(a.Operation),
+		Permission: acl.Permission(a.PermissionType),
 	}
-	return codeError(resp.Results[0].ErrorCode, resp.Results[0].ErrorMessage)
+	return refused(v.ops().CreateACLs(v.ctx, []acl.Binding{b})[0])
 }
 
 func removeACL(v *visit) error {
@@ -236,20 +233,18 @@ func quotasPage(v *visit) error {
 }
 
 func setQuota(v *visit) error {
-	entity := kadm.ClientQuotaEntity{{Type: v.input("type")}}
+	entity := ops.QuotaEntity{v.input("type"): nil}
 	if name := v.input("entity"); name != "" {
-		entity[0].Name = &name
+		entity[v.input("type")] = &name
 	}
 	text := strings.TrimSpace(v.input("value"))
 	value, err := strconv.ParseFloat(cmp.Or(text, "0"), 64)
 	if err != nil {
 		return invalid("Value: %q is not a number.", text)
 	}
-	results, err := v.admin.AlterClientQuotas(v.ctx, []kadm.AlterClientQuotaEntry{{
-		Entity: entity, Ops: []kadm.AlterClientQuotaOp{{Key: v.input("quota"), Value: value, Remove: text == ""}},
-	}})
-	for _, r := range results {
-		err = cmp.Or(err, explained(r.Err, r.ErrMessage))
+	if text != "" && value == 0 { // AlterQuota would remove it
+		return invalid("Value: a quota must be above 0. An empty value removes it.")
 	}
-	return err
+	q := ops.Quota{Entity: entity, Values: map[string]float64{v.input("quota"): value}}
+	return refused(v.ops().AlterQuota(v.ctx, q, false))
 }
