@@ -6,10 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
@@ -173,9 +170,7 @@ func overviewPage(v *visit) error {
 }
 
 func doctorPage(v *visit) error {
-	client := ops.Client{Kafka: v.client, Derive: func(more ...kgo.Opt) (*kgo.Client, error) {
-		return v.Relay.Client(v.principal, v.host, more...)
-	}}
+	client := v.ops()
 	cluster, err := client.Survey(v.ctx)
 	if err != nil {
 		return err

@@ -127,30 +127,20 @@ func (h *Handlers) describeBroker(im *metadata.Image, b *metadata.Broker, listen
 }
 
 func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
-	var out private.Partitions
+	var n metadata.PartitionCounts
 	for t := range im.Topics() {
 		need := 1
 		if c, err := config.ParseTopic(h.o.Set.Layers(im, t.Name)); err == nil {
 			need = int(c.Replication.MinInsyncReplicas)
 		}
 		for i := range t.Partitions {
-			p := &t.Partitions[i]
-			out.Total++
-			if p.Leader == metadata.NoBroker {
-				out.Leaderless++
-			}
-			if len(p.ISR) < len(p.Replicas)-len(p.Adding) {
-				out.UnderReplicated++
-			}
-			if len(p.ISR) < metadata.MinISR(need, len(p.Replicas)) {
-				out.UnderMinISR++
-			}
-			if len(p.Adding)+len(p.Removing) > 0 {
-				out.Moving++
-			}
+			n.Add(&t.Partitions[i], need)
 		}
 	}
-	return out
+	return private.Partitions{
+		Total: n.Partitions, Leaderless: n.Leaderless, UnderReplicated: n.UnderReplicated, UnderMinISR: n.UnderMinISR,
+		Moving: n.Moving,
+	}
 }
 
 // DescribeNode describes this broker.
