@@ -48,9 +48,16 @@ func TestConsoleStartsNoMoveThatItCannotThrottle(t *testing.T) {
 	u.await(200, "/topic?name=t&format=csv", "\n0,")
 	u.await(200, "/brokers?format=csv", "\n2,")
 	status, body := u.send("/moves", u.signed("do=Move partition&topic=t&partition=0&brokers=1,2"))
-	topics, err := admin.ListTopics(t.Context(), "t")
-	moved := len(topics["t"].Partitions[0].Replicas) > 1
-	if status != 403 || !strings.Contains(body, "nothing was moved") || err != nil || moved {
-		t.Errorf("status %d, %+v, %v", status, topics["t"], err)
+	if status != 403 || !strings.Contains(body, "nothing was moved") {
+		t.Errorf("status %d: %s", status, body)
+	}
+	// The controller answers this, so it cannot be stale. A move that has ended shows in the replicas.
+	running, err := admin.ListPartitionReassignments(t.Context(), kadm.TopicsSet{"t": {0: {}}})
+	if err != nil || len(running["t"][0].AddingReplicas) > 0 {
+		t.Errorf("%+v, %v", running, err)
+	}
+	topics, err := kadm.NewClient(connect(t, c.Bootstrap())).ListTopics(t.Context(), "t")
+	if err != nil || len(topics["t"].Partitions[0].Replicas) > 1 {
+		t.Errorf("%+v, %v", topics, err)
 	}
 }
