@@ -159,7 +159,7 @@ func (c clone) formsCluster(lines map[string]string) {
 	}
 	for name, m := range machines {
 		dir := t.TempDir()
-		write(t, dir+"/hosts", strings.Replace(read(t, c.net.dir+"/hosts"), m.ip+" ", m.ip+" ", 1))
+		write(t, dir+"/hosts", strings.Replace(read(t, c.net.dir+"/hosts"), m.ip+" ", "127.0.1.1 ", 1))
 		background(t, name, m.shell("cd "+dir+"; mount --bind hosts /etc/hosts; "+c.env+lines[name])...)
 	}
 	client := c.net.attach("client")

@@ -110,7 +110,7 @@ var (
 	// scopePrefix puts a setting into Spring's file, or limits it to a listener and a mechanism.
 	scopePrefix = regexp.MustCompile(`^(spring\.kafka\.(properties\.)?|` +
 		`listener\.name\.\w+\.(plain\.|oauthbearer\.)?)`)
-	fileName    = regexp.MustCompile(`\.(md|go|sh|com|org|io|pem|pw|key|crt|crl|jks|p12|txt|log|csv|js|jsonl?|ya?ml|` +
+	fileName = regexp.MustCompile(`\.(md|go|sh|com|org|io|pem|pw|key|crt|crl|jks|p12|txt|log|csv|js|jsonl?|ya?ml|` +
 		`properties|conf|css|html|tsv|gz|env|service)$`)
 )
 
