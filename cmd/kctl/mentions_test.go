@@ -107,6 +107,8 @@ var (
 	dottedName = regexp.MustCompile(`[\w./%*@$-]*[a-z]\.[a-z][\w./%*-]*\(?`)
 	plainName  = regexp.MustCompile(`^[a-z][a-z0-9]+(\.[a-z0-9]+)+(\.\*)?$`)
 	variable   = regexp.MustCompile(`\bKARST_[A-Z_]*[A-Z]\b`)
+	// ofProvider is a setting of a config provider, whose name the user chooses.
+	ofProvider = regexp.MustCompile(`^config\.providers\.\w+\.(class|param\.(allowed\.paths|allowlist\.pattern))$`)
 	// scopePrefix puts a setting into Spring's file, or limits it to a listener and a mechanism.
 	scopePrefix = regexp.MustCompile(`^(spring\.kafka\.(properties\.)?|` +
 		`listener\.name\.\w+\.(plain\.|oauthbearer\.)?)`)
@@ -151,10 +153,11 @@ func newSettingNames(t *testing.T, texts []text) settingNames {
 }
 
 func (n settingNames) has(name string) bool {
-	return n.known[name] || slices.ContainsFunc(config.Scopes(), func(s config.Scope) bool {
-		_, ok := config.Lookup(s, name)
-		return ok
-	})
+	return n.known[name] || ofProvider.MatchString(name) ||
+		slices.ContainsFunc(config.Scopes(), func(s config.Scope) bool {
+			_, ok := config.Lookup(s, name)
+			return ok
+		})
 }
 
 func (n settingNames) unknown(x text) (names []string) {
