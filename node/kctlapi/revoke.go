@@ -51,7 +51,7 @@ func checkRevoke(q private.RevokeRequest) error {
 	case !isUser || name == "" || len(name) > math.MaxInt16:
 		return &controller.RequestError{Reason: "A principal is User: and a name of 1 to 32767 bytes."}
 	case q.Principal == protocol.Anonymous && !q.Delete:
-		return &controller.RequestError{Reason: "User:ANONYMOUS has no login to revoke; deny it by an ACL, or remove its listener."}
+		return &controller.RequestError{Reason: "User:ANONYMOUS has no login to revoke; deny it by an ACL."}
 	case q.Delete && q.Undo:
 		return &controller.RequestError{Reason: "A deletion cannot be undone; create the user again."}
 	}

@@ -113,9 +113,10 @@ func TestRevocationEndsAParkedFetch(t *testing.T) {
 	b := start(t, everyLogin...)
 	certstest.Must(kadm.NewClient(b.client("PLAINTEXT")).CreateTopic(t.Context(), 1, 1, nil, "t"))
 	p := b.loggedIn(alice)
-	fetch := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MaxWaitMillis: 3_600_000, MinBytes: 1, MaxBytes: 1 << 20, Topics: []kmsg.FetchRequestTopic{
+	fetch := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MaxWaitMillis: 3_600_000, MinBytes: 1, MaxBytes: 1 << 20}
+	fetch.Topics = []kmsg.FetchRequestTopic{
 		{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: 1 << 20}}},
-	}}
+	}
 	certstest.Must(p.Write(kmsg.NewRequestFormatter().AppendRequest(nil, fetch, 1)))
 	b.expect("revoke", b.revoke(private.RevokeRequest{Principal: "User:alice"}), nil)
 	if _, err := io.Copy(io.Discard, p); errors.Is(err, os.ErrDeadlineExceeded) {
@@ -137,7 +138,8 @@ func TestAdministratorEndsAnyTokenAndGetsNoneForADeletedUser(t *testing.T) {
 	_, err = as("root").RenewDelegationToken(t.Context(), created.HMAC, time.Hour)
 	b.expect("the administrator renews it", err, kerr.DelegationTokenOwnerMismatch)
 	soon := certstest.Must(as("root").ExpireDelegationToken(t.Context(), created.HMAC, time.Hour))
-	if renewed := certstest.Must(as("alice").RenewDelegationToken(t.Context(), created.HMAC, 2*time.Hour)); renewed.After(soon) {
+	renewed := certstest.Must(as("alice").RenewDelegationToken(t.Context(), created.HMAC, 2*time.Hour))
+	if renewed.After(soon) {
 		t.Errorf("the owner moves the end from %v to %v", soon, renewed)
 	}
 	b.expect("the token's connection", p.metadata(), nil)
@@ -151,7 +153,8 @@ func TestAdministratorEndsAnyTokenAndGetsNoneForADeletedUser(t *testing.T) {
 		t.Errorf("a stranger deletes a user: %v", err)
 	}
 	b.expect("delete", b.revoke(gone), nil)
-	_, err = as("root").CreateDelegationToken(t.Context(), kadm.CreateDelegationToken{Owner: &kadm.Principal{Type: "User", Name: "alice"}})
+	owner := &kadm.Principal{Type: "User", Name: "alice"}
+	_, err = as("root").CreateDelegationToken(t.Context(), kadm.CreateDelegationToken{Owner: owner})
 	b.expect("a token for a deleted user", err, kerr.DelegationTokenAuthorizationFailed)
 }
 
@@ -159,9 +162,11 @@ func TestRevokedCertificateLosesItsConnections(t *testing.T) {
 	testkit.Slow(t)
 	ann, bob, old := ca.Issue("ann"), ca.Issue("bob"), ca.Issue("old")
 	file := certstest.File(t, ca.CRL(time.Now(), old))
-	b := start(t, users, "karst.ssl.crl.location="+file, "ssl.client.auth=required", "listener.name.sasl_ssl.ssl.client.auth=required")
+	b := start(t, users, "karst.ssl.crl.location="+file, "ssl.client.auth=required",
+		"listener.name.sasl_ssl.ssl.client.auth=required")
 	b.expect("revoked before the start", b.dial("SSL", presenting(old)).metadata(), errClosed)
-	byCertificate, byPassword, other := b.dial("SSL", presenting(ann)), b.dial("SASL_SSL", presenting(ann)), b.dial("SSL", presenting(bob))
+	byCertificate, byPassword := b.dial("SSL", presenting(ann)), b.dial("SASL_SSL", presenting(ann))
+	other := b.dial("SSL", presenting(bob))
 	b.expect("before", errors.Join(byCertificate.metadata(), byPassword.login(alice), other.metadata()), nil)
 
 	certstest.Swap(t, file, ca.CRL(time.Now(), old, ann))

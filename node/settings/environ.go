@@ -1,7 +1,9 @@
 package settings
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -99,6 +101,9 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 	if base, ok := strings.CutSuffix(rest, "_FILE"); ok {
 		if option, ok := optionOf(base); ok {
 			b, err := readFile(value)
+			if failure, ok := errors.AsType[*fs.PathError](err); ok && !looksLikePath(value) {
+				err = failure.Err // the variable may hold the secret itself
+			}
 			if err != nil {
 				return s, false, fmt.Errorf("read the file that %s names: %w", name, err)
 			}
@@ -106,6 +111,10 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 		}
 	}
 	return setting{name: spelled(rest, apacheSpelling), value: value, source: name}, false, nil
+}
+
+func looksLikePath(value string) bool {
+	return strings.HasPrefix(strings.TrimLeft(value, ".~"), "/") && !strings.ContainsAny(value, "+=\n")
 }
 
 // optionOf finds the option for a variable name without its prefix. KARST_DATA may stand for KARST_KARST_DATA.

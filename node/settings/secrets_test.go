@@ -105,6 +105,10 @@ func TestNoSlipPrintsASecret(t *testing.T) {
 			t.Errorf("--set %s is accepted", set)
 		}
 	}
+	if _, err := Load(Options{Environ: []string{"KARST_SSL_KEY_PASSWORD_FILE=Canary"}}); err == nil ||
+		strings.Contains(err.Error(), "Canary") {
+		t.Errorf("a password in place of its file: %v", err)
+	}
 	_, printed, _ := loadAndPrint(t, "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\n"+body+"num.partitons=3\n", Options{})
 	for _, want := range []string{"lines 2-4: not a setting", "num.partitons: no such option, ignored; did you mean"} {
 		if !strings.Contains(printed, want) {

@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"flag"
 	"net"
@@ -17,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -176,4 +178,24 @@ func TestDeletionKeepsTheWayBackAndRevocationClosesIt(t *testing.T) {
 	if second.Served() {
 		t.Error("a broker of level 2 serves after a revocation")
 	}
+}
+
+func TestRevokedBrokerCertificateLosesItsLinks(t *testing.T) {
+	t.Parallel()
+	c, ca := proc.NewCluster(t, 3), certstest.NewCA("cluster")
+	lists := certstest.File(t, ca.CRL(time.Now()))
+	var last *certstest.Pair
+	for _, b := range c.Brokers {
+		host, _, _ := net.SplitHostPort(b.Cluster)
+		last = ca.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
+		b.AddSettings("karst.cluster.tls.crl="+lists, "karst.cluster.tls.ca="+certstest.File(t, ca.CertPEM),
+			"karst.cluster.tls.cert="+certstest.File(t, last.CertPEM), "karst.cluster.tls.key="+certstest.File(t, last.KeyPEM))
+	}
+	c.Start()
+	c.AwaitHealth()
+	certstest.Swap(t, lists, ca.CRL(time.Now(), last))
+	awaitKctl(t, c, "brokers 2/3 alive", "cluster", "status", "-b", c.Broker(1).Addr)
+	testkit.Eventually(t, "a broker names the cause", func() bool {
+		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "the certificate is revoked")
+	})
 }

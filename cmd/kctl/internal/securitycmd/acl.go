@@ -76,7 +76,8 @@ func notFound(c *cli.Context, noun, text string) error {
 
 func statusColumn[T any](status func(T) string) output.Column[T] {
 	return output.Column[T]{
-		Key: "status", Doc: "done, planned (with --dry-run), unchanged, partial or failed", Value: func(r T) any { return status(r) },
+		Key: "status", Doc: "done, planned (with --dry-run), unchanged, partial or failed",
+		Value: func(r T) any { return status(r) },
 	}
 }
 

@@ -24,7 +24,7 @@ func revokeCommand(s *ui.Session) *cli.Command {
 			"use, a release of level 2 cannot open the data.",
 			"kctl user revoke app", "kctl user revoke CN=app", "kctl user revoke app --undo"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.BoolFlag{Name: "undo", Usage: "forget the user's revocations and deletions, so that older OAuth tokens work again"},
+			&cli.BoolFlag{Name: "undo", Usage: "forget the user's revocations, so that older OAuth tokens work again"},
 			cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, userRevoke),
@@ -64,7 +64,8 @@ func revoke(l *admin.Client, c *cli.Context, q private.RevokeRequest) (status st
 		return "failed", err
 	case len(r.Unreached) > 0 && !c.Bool("no-wait"):
 		return "partial", &exit.Error{
-			Status: exit.Timeout, Text: "the change is stored, but " + r.Remarks(), Advice: "`kctl cluster status` shows the brokers",
+			Status: exit.Timeout, Text: "the change is stored, but " + r.Remarks(),
+			Advice: "`kctl cluster status` shows the brokers",
 		}
 	case r.Remarks() != "":
 		l.Session.Warn("%s", r.Remarks())

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -76,6 +77,11 @@ func (s *Session) ReadProperties(file string) (map[string]string, error) {
 		return nil, err
 	}
 	lines, err := javaproperties.Parse(string(text))
+	for _, l := range javaproperties.Mask(lines, func(string) bool { return false }) {
+		if l.Masked && javaproperties.HoldsSecret(string(text)) { // a broker would quote the name in its refusal
+			return nil, BadInput(file, fmt.Errorf("%s: %s", l.Name, javaproperties.MaskedAdvice))
+		}
+	}
 	values := map[string]string{}
 	for _, l := range lines {
 		values[l.Name] = l.Value
