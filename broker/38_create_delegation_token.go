@@ -84,7 +84,7 @@ func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) erro
 	if err := c.Revoked(); err != nil {
 		return fmt.Errorf("%w: %w", errTokenDenied, err)
 	}
-	if im := h.store.Image(); t.Owner != t.Requester && im.DeletedAt(t.Owner) != 0 && !im.HasUser(t.Owner) {
+	if l := h.store.Logins(); t.Owner != t.Requester && l.DeletedAt(t.Owner) != 0 && !l.HasUser(t.Owner) {
 		return fmt.Errorf("%w: its owner was deleted", errTokenDenied)
 	}
 	return nil

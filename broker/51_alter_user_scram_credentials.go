@@ -58,7 +58,7 @@ func (h *accountsAPI) revokeDeleted(c *protocol.Call, changes []*userChange) err
 	defer cancel()
 	var gone []string
 	for _, ch := range changes {
-		if ch.remove && ch.err == nil && !h.store.Image().HasUser(ch.principal()) {
+		if ch.remove && ch.err == nil && !h.store.Logins().HasUser(ch.principal()) {
 			gone = append(gone, ch.principal())
 		}
 	}

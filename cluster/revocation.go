@@ -18,14 +18,14 @@ import (
 )
 
 // A revocation takes effect through the image: each broker checks its connections against it once a
-// second, so one that was away needs no message. ConfirmRevocations makes the brokers check at once,
-// and tells which of them have.
+// second, so one that was away needs no message. ConfirmRevocations makes the brokers check at
+// once, and tells which of them have.
 
 // confirmLimit is how long a broker has to confirm a revocation.
 const confirmLimit = 2 * time.Second
 
-// Image is the metadata that this broker has applied.
-func (s Security) Image() *metadata.Image { return s.admin.member.Image() }
+// Logins returns the revocations that this broker has applied.
+func (s Security) Logins() metadata.Logins { return metadata.LoginsOf(s.admin.member.Image()) }
 
 // Revoke ends the logins and delegation tokens that a principal has now. It needs cluster level 3.
 func (s Security) Revoke(ctx context.Context, principal string, now time.Time) error {
@@ -35,7 +35,8 @@ func (s Security) Revoke(ctx context.Context, principal string, now time.Time) e
 	return s.revoke(ctx, []string{principal}, now, false)
 }
 
-// UsersDeleted is Revoke for users whose last credential has just been deleted. It works at level 2.
+// UsersDeleted is Revoke for users whose last credential has just been deleted. It works at level
+// 2.
 func (s Security) UsersDeleted(ctx context.Context, now time.Time, principals ...string) error {
 	return s.revoke(ctx, principals, now, true)
 }
@@ -48,7 +49,7 @@ func (s Security) revoke(ctx context.Context, principals []string, now time.Time
 	}
 	var marks []metadata.Command
 	for _, principal := range principals {
-		marks = append(marks, s.Image().Revoke(principal, now.UnixMilli(), deleted))
+		marks = append(marks, s.Logins().Revoke(principal, now.UnixMilli(), deleted))
 	}
 	if err := cmp.Or(s.admin.log.propose(ctx, marks)...); err != nil {
 		return err
@@ -58,7 +59,8 @@ func (s Security) revoke(ctx context.Context, principals []string, now time.Time
 	})
 }
 
-// ForgetRevocation lets a principal's older bearer tokens log in again, and a first user be recreated.
+// ForgetRevocation lets a principal's older bearer tokens log in again, and a first user be
+// recreated.
 func (s Security) ForgetRevocation(ctx context.Context, principal string) error {
 	return s.admin.log.propose(ctx, []metadata.Command{metadata.ForgetRevocation(principal)})[0]
 }
@@ -77,7 +79,7 @@ const (
 // RevocationAPI is the row of the cluster port that ends revoked connections through endRevoked.
 func (s Security) RevocationAPI(endRevoked func()) protocol.API {
 	return wire.EndRevoked.Route(func(call *protocol.Call, index *wrapperspb.UInt64Value) {
-		applied := s.Image().Index() >= index.GetValue()
+		applied := s.admin.member.Image().Index() >= index.GetValue()
 		if applied {
 			endRevoked()
 		}
@@ -90,7 +92,7 @@ func (s Security) RevocationAPI(endRevoked func()) protocol.API {
 func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]Confirmation {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), confirmLimit)
 	defer cancel()
-	im, support := s.Image(), s.admin.member.Support()
+	im, support := s.admin.member.Image(), s.admin.member.Support()
 	found := map[metadata.BrokerID]Confirmation{}
 	var mu sync.Mutex
 	var peers sync.WaitGroup
@@ -125,7 +127,7 @@ func (s Security) confirm(ctx context.Context, id metadata.BrokerID, level metad
 		} else if _, err = wire.AppliedIndex.Call(ctx, s.admin.peers, id, &emptypb.Empty{}); err == nil {
 			return OlderRelease
 		}
-		if b, ok := s.Image().Broker(id); errors.Is(err, syscall.ECONNREFUSED) && (!ok || b.Fenced) {
+		if b, ok := s.admin.member.Image().Broker(id); errors.Is(err, syscall.ECONNREFUSED) && (!ok || b.Fenced) {
 			return Stopped
 		}
 		if !tick.Sleep(ctx.Done(), 3*spreadPoll) {

@@ -21,8 +21,9 @@ func (n *Node) openLogins(_ context.Context, parts *stages) error {
 		return err
 	}
 	n.logins, err = login.Open(n.o.Config, effective, login.Options{
-		Audit: n.audit, Port: n.https, Revocations: func() login.Revocations { return n.quorum.Image() },
-		Store: &storedAccounts{n: n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
+		Audit: n.audit, Port: n.https,
+		Revocations: func() login.Revocations { return metadata.LoginsOf(n.quorum.Image()) },
+		Store:       &storedAccounts{n: n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
 	})
 	if err == nil {
 		parts.onStop("logins", n.logins.Close)

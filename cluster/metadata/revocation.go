@@ -7,29 +7,35 @@ import (
 	"github.com/karstlog/karst/security/scram"
 )
 
-// A revocation is stored as the settings of a broker resource whose name is no broker id. No request
-// can address it, and brokers of level 2 keep it without reading it. Deleting a user therefore needs
-// no new command, and does not close the way back. Only `kctl user revoke` records the feature
-// Revocations, because its whole effect would be lost on an older broker.
+// A revocation is stored as the settings of a broker resource whose name is no broker id. No
+// request can address it, and brokers of level 2 keep it without reading it. Deleting a user
+// therefore needs no new command, and does not close the way back. Only `kctl user revoke` records
+// the feature Revocations, because its whole effect would be lost on an older broker.
 
 // RevocationLevel is the level of brokers that enforce revocations.
 const RevocationLevel Level = 3
 
 const revokedKey, deletedKey = "revoked.ms", "deleted.ms"
 
+// Logins is what an image says about the logins that may go on.
+type Logins struct{ im *Image }
+
+// LoginsOf returns that view of an image.
+func LoginsOf(im *Image) Logins { return Logins{im} }
+
 func revocationOf(principal string) Resource {
 	return Resource{Type: ResourceBroker, Name: "revoked " + principal}
 }
 
-// RevokedAt returns the Unix milliseconds of a principal's last revocation or deletion; 0: none. Each
-// one has another value, so a login remembers the value and needs no clock.
-func (im *Image) RevokedAt(principal string) int64 { return im.revocationTime(principal, revokedKey) }
+// RevokedAt returns the Unix milliseconds of a principal's last revocation or deletion; 0: none.
+// Each one has another value, so a login remembers the value and needs no clock.
+func (l Logins) RevokedAt(principal string) int64 { return l.revocationTime(principal, revokedKey) }
 
 // DeletedAt is RevokedAt for deletions only. The user may have been created again since.
-func (im *Image) DeletedAt(principal string) int64 { return im.revocationTime(principal, deletedKey) }
+func (l Logins) DeletedAt(principal string) int64 { return l.revocationTime(principal, deletedKey) }
 
-func (im *Image) revocationTime(principal, key string) int64 {
-	text, ok := im.Configs(revocationOf(principal))[key]
+func (l Logins) revocationTime(principal, key string) int64 {
+	text, ok := l.im.Configs(revocationOf(principal))[key]
 	if !ok {
 		return 0
 	}
@@ -38,8 +44,8 @@ func (im *Image) revocationTime(principal, key string) int64 {
 }
 
 // Revoke is the command that ends a principal's logins up to now.
-func (im *Image) Revoke(principal string, nowMillis int64, deleted bool) SetConfigs {
-	at := strconv.FormatInt(max(nowMillis, im.RevokedAt(principal)+1), 10)
+func (l Logins) Revoke(principal string, nowMillis int64, deleted bool) SetConfigs {
+	at := strconv.FormatInt(max(nowMillis, l.RevokedAt(principal)+1), 10)
 	c := SetConfigs{Resource: revocationOf(principal), Set: map[string]string{revokedKey: at}}
 	if deleted {
 		c.Set[deletedKey] = at
@@ -53,11 +59,14 @@ func ForgetRevocation(principal string) SetConfigs {
 }
 
 // HasUser reports whether a principal is a user with a stored password.
-func (im *Image) HasUser(principal string) bool { return len(im.security.CredentialsOf(principal)) > 0 }
+func (l Logins) HasUser(principal string) bool {
+	return len(l.im.security.CredentialsOf(principal)) > 0
+}
 
-// TokenExpiry returns the Unix milliseconds at which a delegation token ends; 0 if it does not exist.
-func (im *Image) TokenExpiry(id string) int64 {
-	t, _ := im.security.Token(id)
+// TokenExpiry returns the Unix milliseconds at which a delegation token ends; 0 if it does not
+// exist.
+func (l Logins) TokenExpiry(id string) int64 {
+	t, _ := l.im.security.Token(id)
 	return t.ExpiresMillis
 }
 

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrCannotRevoke means that no broker has the request: they are Apache Kafka, or of level 2 or less.
+// ErrCannotRevoke means that no broker has the request: they are Apache Kafka, or of level 2 or
+// less.
 var ErrCannotRevoke = errors.New("no broker of this cluster can end a user's connections")
 
 // Revocation is a stored revocation, with the brokers that have not confirmed it.
@@ -34,7 +35,8 @@ func (c Client) Revoke(ctx context.Context, q private.RevokeRequest) (Revocation
 	return Revocation{answer}, err
 }
 
-// brokerWith returns the first broker that answers and lists a request, so a suspended one delays nothing.
+// brokerWith returns the first broker that answers and lists a request, so a suspended one delays
+// nothing.
 func (c Client) brokerWith(ctx context.Context, key int16) (*kgo.Broker, error) {
 	cluster, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c.Kafka)
 	if err != nil {

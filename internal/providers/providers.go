@@ -21,7 +21,8 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// Setting lists the names of the providers. The settings of each begin with Setting, a dot and its name.
+// Setting lists the names of the providers. The settings of each begin with Setting, a dot and its
+// name.
 const Setting = "config.providers"
 
 const kafkaPackage = "org.apache.kafka.common.config.provider."
@@ -43,8 +44,8 @@ type Result struct {
 	Literal string   // the rest of the value, including references to names that are no providers
 }
 
-// Resolve replaces the references in a value. It does not search what a provider returns for further
-// references. An error names the reference, and never quotes a file or a variable.
+// Resolve replaces the references in a value. It does not search what a provider returns for
+// further references. An error names the reference, and never quotes a file or a variable.
 func (r Resolver) Resolve(value string) (result Result, err error) {
 	result.Literal = value
 	result.Value = reference.ReplaceAllStringFunc(value, func(found string) string {

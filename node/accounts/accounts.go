@@ -124,7 +124,7 @@ var errExists, errDeleted = errors.New("the user exists"), errors.New("the user 
 
 // staysDeleted reports and logs that a user was deleted since it was asked for.
 func (k *Keeper) staysDeleted(u firstusers.User) bool {
-	if k.Store.Image().DeletedAt("User:"+u.Name) <= u.RequestedMillis {
+	if k.Store.Logins().DeletedAt("User:"+u.Name) <= u.RequestedMillis {
 		return false
 	}
 	k.Logger.Warn("a first user was deleted and is not created again; remove it from the settings, "+

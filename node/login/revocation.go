@@ -9,9 +9,10 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// A login remembers its principal's last revocation, and ends when the metadata shows another one. So
-// a broker that accepted a login while it was behind ends it when it catches up, whatever the clocks
-// say. Only a bearer token is judged by time, because its issuer knows nothing of the cluster.
+// A login remembers its principal's last revocation, and ends when the metadata shows another one.
+// So a broker that accepted a login while it was behind ends it when it catches up, whatever the
+// clocks say. Only a bearer token is judged by time, because its issuer knows nothing of the
+// cluster.
 
 // Revocations is one immutable version of the metadata. Times are Unix milliseconds.
 type Revocations interface {
@@ -36,12 +37,14 @@ var (
 	errUndated     = errors.New("the token has no iat claim, and its principal was revoked; see kctl user revoke --undo")
 )
 
-// Admit refuses a proof that a revocation has made void. Otherwise ended tells when the login is over.
+// Admit refuses a proof that a revocation has made void. Otherwise ended tells when the login is
+// over.
 func (ls *Listeners) Admit(p Proof) (ended protocol.Ended, err error) {
 	return admit(p, ls.o.Revocations(), ls.o.Revocations)
 }
 
-// admit needs the metadata from before the proof was checked, or it could miss a revocation in between.
+// admit needs the metadata from before the proof was checked, or it could miss a revocation in
+// between.
 func admit(p Proof, before Revocations, current func() Revocations) (protocol.Ended, error) {
 	known, stored := before.RevokedAt(p.Principal), before.HasUser(p.Principal)
 	switch {

@@ -117,7 +117,7 @@ func Load(o Options) (*Loaded, error) {
 	if err := l.read(); err != nil {
 		return nil, err
 	}
-	l.readSecrets(false)
+	secrets{l}.readSecrets(false)
 	l.translate()
 	l.checkKindOfFile()
 	l.checkInitialTopics()
@@ -132,14 +132,14 @@ func Load(o Options) (*Loaded, error) {
 	l.checkZooKeeper()
 	l.summarize()
 	if len(l.errs) > 0 {
-		return l.Loaded, l.hideSecrets()
+		return l.Loaded, secrets{l}.hideSecrets()
 	}
 	b.ClusterID, b.SecretFiles = clusterID, l.secretFiles()
 	l.complete(b)
 	old.noteOutdated(b)
 	checkReplication(l, b)
 	l.secureCluster(b)
-	return l.Loaded, l.hideSecrets()
+	return l.Loaded, secrets{l}.hideSecrets()
 }
 
 // read merges the sources, weakest first; within a source the last setting of a name counts.

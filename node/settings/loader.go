@@ -25,10 +25,10 @@ type loader struct {
 	fromVoters  bool     // see config.Cluster.FromVoters
 	optional    []string // see config.Broker.OptionalAddrs
 
-	used     map[string]bool   // settings that take effect through derived ones
-	rejected map[string]string // the reason, by setting
-	errs     []error
-	secrets  []string // see secrets.go
+	used        map[string]bool   // settings that take effect through derived ones
+	rejected    map[string]string // the reason, by setting
+	errs        []error
+	secretTexts []string // see secrets.go
 }
 
 // translate derives Karst's settings from those of Kafka and its images. Each step sees the results of the earlier ones.

@@ -22,7 +22,7 @@ func (l *loader) translateLogins() {
 		}
 	}
 	l.respellListenerSettings(names, controllers)
-	l.readSecrets(true)
+	secrets{l}.readSecrets(true)
 	if hasTLS {
 		l.watchPEMFiles()
 		l.secretsDirectory()

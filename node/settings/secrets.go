@@ -14,17 +14,20 @@ import (
 )
 
 // Besides the sensitive options, two kinds of values are secrets: those that came from a config
-// provider, and those into which a slip has put a key or a password. Any check may quote a value, so
-// the loader collects these and removes them from all its messages at the end.
+// provider, and those into which a slip has put a key or a password. Any check may quote a value,
+// so the loader collects these and removes them from all its messages at the end.
 
 const hidden = "[hidden]"
 
 // minRedacted is the shortest text that is removed from messages. Shorter ones occur by chance.
 const minRedacted = 4
 
+// secrets is the part of a loader that does this.
+type secrets struct{ *loader }
+
 // readSecrets handles either the options with a listener's prefix or the others. The former come
 // later: which of them a variable overrides is known only once the listeners are.
-func (l *loader) readSecrets(ofListeners bool) {
+func (l secrets) readSecrets(ofListeners bool) {
 	r := providers.Resolver{Settings: l.values(), Getenv: l.getenv, ReadFile: l.o.ReadFile}
 	if l.has(providers.Setting) {
 		l.use(append(r.Honoured(), providers.Setting)...)
@@ -44,7 +47,7 @@ func (l *loader) readSecrets(ofListeners bool) {
 }
 
 // resolve replaces the references to config providers in a value.
-func (l *loader) resolve(r providers.Resolver, s setting) {
+func (l secrets) resolve(r providers.Resolver, s setting) {
 	result, err := r.Resolve(s.value)
 	if err == nil && strings.Contains(result.Literal, "${") {
 		err = errors.New("a ${...} in it names none of config.providers; write ${PROVIDER:PATH:KEY} or ${PROVIDER:KEY}")
@@ -56,14 +59,14 @@ func (l *loader) resolve(r providers.Resolver, s setting) {
 		delete(l.raw, s.name) // or its text would cause further errors
 	} else if len(result.Secrets) > 0 {
 		s.value, s.secret = result.Value, true
-		l.raw[s.name], l.secrets = s, append(l.secrets, result.Secrets...)
+		l.raw[s.name], l.secretTexts = s, append(l.secretTexts, result.Secrets...)
 	}
 }
 
 // reportMisplacedSecret is for a secret in the value of an option that is not sensitive.
-func (l *loader) reportMisplacedSecret(s setting) {
+func (l secrets) reportMisplacedSecret(s setting) {
 	s.secret = true
-	l.raw[s.name], l.secrets = s, append(l.secrets, s.value)
+	l.raw[s.name], l.secretTexts = s, append(l.secretTexts, s.value)
 	switch {
 	case strings.Contains(s.value, "PRIVATE KEY-----"):
 		// No file has this name, and the error of opening it would print the key.
@@ -75,11 +78,11 @@ func (l *loader) reportMisplacedSecret(s setting) {
 
 var wordSeparators = regexp.MustCompile(`[\s,;="'\\]+|://|@`)
 
-// redactor returns a function that hides the secrets in a text. Checks split lists, quote and change
-// the case of letters, so it also looks for each word of a secret, in any case.
-func (l *loader) redactor() func(string) string {
+// redactor returns a function that hides the secrets in a text. Checks split lists, quote and
+// change the case of letters, so it also looks for each word of a secret, in any case.
+func (l secrets) redactor() func(string) string {
 	var parts []string
-	for _, secret := range l.secrets {
+	for _, secret := range l.secretTexts {
 		for _, part := range append(wordSeparators.Split(secret, -1), strings.TrimSpace(secret)) {
 			if _, isOption := config.Lookup(config.ScopeBroker, part); len(part) >= minRedacted && !isOption {
 				parts = append(parts, part)
@@ -101,7 +104,7 @@ func (l *loader) redactor() func(string) string {
 }
 
 // hideSecrets removes the secrets from all messages, and returns the errors joined.
-func (l *loader) hideSecrets() error {
+func (l secrets) hideSecrets() error {
 	l.redact = l.redactor()
 	for i := range l.Warnings {
 		l.Warnings[i].Text = l.redact(l.Warnings[i].Text)

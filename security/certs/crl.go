@@ -13,9 +13,10 @@ import (
 )
 
 // Certificate revocation lists (RFC 5280) come from one file, which the operator renews. Whatever
-// happens to that file, a revoked certificate stays revoked and the others keep working: a list past
-// its next update is still enforced, and a file that would lose revocations is rejected in favour of
-// the last good one. Refusing all peers instead would turn a late cron job into an outage.
+// happens to that file, a revoked certificate stays revoked and the others keep working: a list
+// past its next update is still enforced, and a file that would lose revocations is rejected in
+// favour of the last good one. Refusing all peers instead would turn a late cron job into an
+// outage.
 
 // ErrRevoked means that a certificate is on a revocation list.
 var ErrRevoked = errors.New("the certificate is revoked")
@@ -41,8 +42,8 @@ func (l revocationList) isOf(issuer, keyID []byte) bool {
 	return bytes.Equal(l.issuer, issuer) && (len(l.keyID) == 0 || len(keyID) == 0 || bytes.Equal(l.keyID, keyID))
 }
 
-// Check returns an error that wraps ErrRevoked if the peer's certificate or one of its authorities is
-// revoked. It serves as tls.Config.VerifyConnection, and for connections that are open.
+// Check returns an error that wraps ErrRevoked if the peer's certificate or one of its authorities
+// is revoked. It serves as tls.Config.VerifyConnection, and for connections that are open.
 func (m *Material) Check(state tls.ConnectionState) error {
 	if m.revoked == nil {
 		return nil
@@ -137,7 +138,8 @@ func (l revocationList) issuersAmong(trusted []*x509.Certificate) []*x509.Certif
 	})
 }
 
-// checkReplaces refuses a file that goes back to an older list, or lacks that of a trusted authority.
+// checkReplaces refuses a file that goes back to an older list, or lacks that of a trusted
+// authority.
 func (r *revocations) checkReplaces(old *revocations, trusted []*x509.Certificate) error {
 	for _, before := range old.lists {
 		found, newer := false, false

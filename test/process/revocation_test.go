@@ -67,7 +67,8 @@ func (c securedCluster) demand(text string, status int, args ...string) {
 	})
 }
 
-// session logs in once. The function that it returns reports whether that very connection is served.
+// session logs in once. The function that it returns reports whether that very connection is
+// served.
 func (c securedCluster) session(b *proc.Broker, user string) (served func() bool) {
 	var dialed atomic.Bool
 	cl := client(c.t, b.Addr, account(user), kgo.ConnIdleTimeout(15*time.Minute), kgo.RequestTimeoutOverhead(time.Minute),
