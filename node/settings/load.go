@@ -135,7 +135,7 @@ func Load(o Options) (*Loaded, error) {
 		return l.Loaded, secrets{l}.hideSecrets()
 	}
 	b.ClusterID, b.SecretFiles = clusterID, l.secretFiles()
-	l.complete(b)
+	complete(l, b)
 	old.noteOutdated(b)
 	checkReplication(l, b)
 	l.secureCluster(b)
@@ -353,7 +353,7 @@ func (l *loader) parseBroker() *config.Broker {
 }
 
 // complete adds what depends on this machine and on how the broker was started.
-func (l *loader) complete(b *config.Broker) {
+func complete(l *loader, b *config.Broker) {
 	name := sync.OnceValue(l.host.advertisedName)
 	for i := range b.Advertised {
 		if a := &b.Advertised[i]; a.Host == "" {

@@ -22,7 +22,7 @@ func revokeCommand(s *ui.Session) *cli.Command {
 			"before now are refused from now on. A password or certificate that is still valid can log in again, so change "+
 			"or revoke it first. Exit status 6 if a broker could not be reached. Needs cluster level 3; after the first "+
 			"use, a release of level 2 cannot open the data.",
-			"kctl user revoke app", "kctl user revoke CN=app", "kctl user revoke app --undo"),
+			"kctl user revoke app", "kctl user revoke CN=billing", "kctl user revoke app --undo"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "undo", Usage: "forget the user's revocations, so that older OAuth tokens work again"},
 			cmdline.DryRunFlag(),
