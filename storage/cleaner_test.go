@@ -23,7 +23,8 @@ func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.L
 		r.t.Fatal(err)
 	}
 	for i := range n {
-		if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{{Key: fmt.Sprint(i % 2), Value: fmt.Sprint(i)}}, Time: time.Now()}.Build(), nowIn(0)); err != nil {
+		k := fixture.KVBatch{Records: []fixture.KV{{Key: fmt.Sprint(i % 2), Value: fmt.Sprint(i)}}, Time: time.Now()}
+		if _, err := l.Append(k.Build(), nowIn(0)); err != nil {
 			r.t.Fatal(err)
 		}
 	}

@@ -20,7 +20,7 @@ var largeTypes = map[string]int{
 	"cluster/controller.View":   71,
 	"cluster/metadata.Image":    73,
 	"cluster/quorum.Quorum":     89,
-	"cluster/replica.Partition": 90,
+	"cluster/replica.Partition": 89,
 	"group.Group":               88,
 	"node/settings.loader":      63,
 }
