@@ -265,6 +265,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall, Certs: n.certs,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 		UnknownPolicy: func() []private.UnknownPolicy { return importOptions(n).UnknownPolicy(n.cluster.View()) },
+		Security:      func() *private.Security { return exposure(n) },
 		Outdated:      c.Outdated, Guard: n.guard,
 	})
 	n.model = newModel(n, kctl, pushes)

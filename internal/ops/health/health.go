@@ -34,6 +34,8 @@ type Finding struct {
 	// value. Brokers report both to whoever may describe the cluster; the console hides more.
 	Topic   string
 	Setting bool
+	// Weakness says that the cluster works, but is not protected as a security review would ask.
+	Weakness bool
 
 	unhealthy bool // see Reasons
 }
@@ -48,7 +50,7 @@ type Check struct {
 
 // Checks lists all checks, in the order of their findings.
 func Checks() []Check {
-	return []Check{
+	return slices.Concat([]Check{
 		{"no-controller", "the metadata log has no leader", 0, noController, nil},
 		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
 		{"broker-down", "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
@@ -66,6 +68,7 @@ func Checks() []Check {
 		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
 		{"certificate-renewal-rejected", "listeners that reject a new certificate", 0, certificates(Rejected), nil},
 		{"certificate-expiring", "listeners whose certificate ends soon", 0, certificates(Expiring), nil},
+		{"crl-outdated", "listeners whose revocation lists are broken or past their next update", 0, crlOutdated, nil},
 		{"listener-unusable", "an advertised host is empty, a wildcard or no host name", Topics, unusableListeners, nil},
 		{"disk-filling", "a log directory is nearly full, and when it will be", Disks, disksFilling, diskPause},
 		{"disk-size-unknown", "a file system does not report its size", 0, diskSizeUnknown, nil},
@@ -84,8 +87,9 @@ func Checks() []Check {
 		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
 		{"no-slack", "topics where losing one broker stops writers", Topics, noSlack, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
+	}, securityChecks(), []Check{
 		{NotChecked, "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
-	}
+	})
 }
 
 // NotChecked is the id of the findings about Gaps. They come with any choice of checks.

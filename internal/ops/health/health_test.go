@@ -63,12 +63,14 @@ var (
 	oldSetting = private.Logs{Settings: []private.Setting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
 )
 
-// faults each cause one finding of their id. text is a part of "severity subject: evidence; fix".
-var faults = []struct {
+// example causes one finding of its id. text is a part of "severity subject: evidence; fix".
+type example struct {
 	id, text  string
 	unhealthy bool
 	cause     fault
-}{
+}
+
+var faults = []example{
 	{"no-controller", "3 of 3 voters", true, func(s *Snapshot) { s.Controller = -1 }},
 	{"voters-missing", "info the cluster: 1 of 3 voters", true, func(s *Snapshot) { s.Servers = s.Servers[:1] }},
 	{"broker-down", "critical broker 2: broker 2: no answer", true, func(s *Snapshot) { delete(s.Nodes, 2) }},
@@ -89,6 +91,7 @@ var faults = []struct {
 	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expires = time.Time{} })},
 	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Rejected = true })},
 	{"certificate-expiring", "of SSL is valid until", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expiring = true })},
+	{"crl-outdated", "warning broker 2: SSL: old", false, onBroker2(func(n *private.Node) { n.Certificates[0].CRLProblem = "old" })},
 	{"listener-unusable", `""`, false, advertising("")},
 	{"listener-unusable", "0.0.0.0", false, advertising("0.0.0.0")},
 	{"listener-unusable", "::", false, advertising("::")},
@@ -141,7 +144,7 @@ func TestEveryFaultHasItsFinding(t *testing.T) {
 		t.Errorf("a sound cluster: %q", found)
 	}
 	tried := map[string]bool{}
-	for _, c := range faults {
+	for _, c := range slices.Concat(faults, weaknesses) {
 		s, later := sound(), sound()
 		c.cause(s)
 		c.cause(later)

@@ -23,7 +23,7 @@ func findingColumns() []output.Column[health.Finding] {
 			Key: "severity", Doc: "critical: data or service is at risk now; warning: it will be; info: worth knowing",
 			Value: func(f health.Finding) any { return string(f.Severity) },
 		},
-		{Key: "id", Head: "FINDING", Doc: "what kind of health.Finding, the same in every release", Value: func(f health.Finding) any { return f.ID }},
+		{Key: "id", Head: "FINDING", Doc: "what kind of finding, the same in every release", Value: func(f health.Finding) any { return f.ID }},
 		{Key: "subject", Doc: "what it is about", Value: func(f health.Finding) any { return f.Subject }},
 		{Key: "evidence", Doc: "what was seen", Value: func(f health.Finding) any { return f.Evidence }},
 		{Key: "fix", Doc: "what to do", Value: func(f health.Finding) any { return f.Fix }},
@@ -68,18 +68,29 @@ func Command(s *ui.Session) *cli.Command {
 		list = append(list, "  "+c.id+": "+c.doc)
 	}
 	return &cli.Command{
-		Name:  "doctor",
+		Name: "doctor", ArgsUsage: "[FILE]",
 		Usage: "find out what is wrong with a cluster or a host, and what to do",
 		Description: cmdline.Describe("Exits with 10 when something is critical or a warning. With --data it also looks at this machine, as "+
-			"the host of a broker.\n\nIt looks for:\n"+strings.Join(list, "\n"),
+			"the host of a broker. Most findings about security are only info, unless you give --security.\n\n"+
+			"--bundle writes an archive for a bug report instead, without secrets or records, and says what it holds. "+
+			"FILE names it; - is the standard output.\n\nIt looks for:\n"+strings.Join(list, "\n"),
 			"kctl doctor",
 			"kctl doctor --data /var/lib/karst -o json",
+			"kctl doctor --bundle",
 			"kctl doctor --only leaderless,under-min-isr"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "data", Usage: "also check this machine, with the data directory `DIR`"},
 			&cli.StringSliceFlag{Name: "only", Usage: "just these `FINDINGS`, separated by commas"},
+			&cli.BoolFlag{Name: "security", Usage: "just the findings about security, and exit with 10 for any of them"},
+			&cli.BoolFlag{Name: "bundle", Usage: "write an archive for a bug report (default FILE: karst-bundle-TIME.tar.gz)"},
 		}, output.Flags(), admin.Flags()),
 		Action: func(c *cli.Context) error {
+			if c.Bool("bundle") {
+				return writeBundle(s, c)
+			}
+			if c.NArg() > 0 {
+				return exit.Usagef("doctor takes a FILE only with --bundle, got %q", c.Args().First())
+			}
 			if p, err := output.NewPrinter(s, c); err != nil || p.Format != "table" || ui.ReportWidth(s) == ui.UnlimitedWidth {
 				return output.Listing(s, findingColumns(), runDoctor)(c)
 			}
@@ -98,46 +109,93 @@ func paragraph(f health.Finding, width int) string {
 		ui.Wrap("     FIX  ", f.Fix, width) + "\n"
 }
 
-func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
+// checks are those that the flags choose.
+type checks struct {
+	cluster []health.Check
+	local   []localCheck
+}
+
+func (k checks) count() int { return len(k.cluster) + len(k.local) }
+
+func choose(c *cli.Context) (checks, error) {
 	only := strings.FieldsFunc(strings.Join(c.StringSlice("only"), ","), func(r rune) bool { return r == ',' })
 	slices.Sort(only)
 	only = slices.Compact(only)
-	wanted := func(id string) bool { return len(only) == 0 || slices.Contains(only, id) }
-	checks := slices.DeleteFunc(health.Checks(), func(k health.Check) bool { return !wanted(k.ID) })
-	local := slices.DeleteFunc(localChecks(), func(k localCheck) bool { return !wanted(k.id) || k.host && c.String("data") == "" })
-	chosen := len(checks) + len(local)
-	if chosen < len(only) {
-		return nil, exit.Usagef("--only: %s: no such finding, or one of the host without --data", strings.Join(only, ","))
+	wanted := func(id string) bool {
+		if len(only) > 0 {
+			return slices.Contains(only, id)
+		}
+		return !c.Bool("security") || health.AboutSecurity(id)
+	}
+	chosen := checks{
+		slices.DeleteFunc(health.Checks(), func(k health.Check) bool { return !wanted(k.ID) }),
+		slices.DeleteFunc(localChecks(), func(k localCheck) bool { return !wanted(k.id) || k.host && c.String("data") == "" }),
+	}
+	if chosen.count() < len(only) {
+		return chosen, exit.Usagef("--only: %s: no such finding, or one of the host without --data", strings.Join(only, ","))
+	}
+	return chosen, nil
+}
+
+// run returns the findings, the most urgent first. dir is a data directory on this machine, or empty.
+func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.Snapshot, []health.Finding, error) {
+	snapshot, err := examine(ctx, l, k.cluster)
+	if err != nil {
+		return nil, nil, err
+	}
+	found := health.Examine(snapshot, k.cluster)
+	here := &machine{ctx: ctx, l: l, dir: dir, brokers: snapshot.Live}
+	for _, check := range k.local {
+		for _, f := range check.run(here) {
+			f.ID = check.id
+			found = append(found, f)
+		}
+	}
+	health.Sort(found)
+	return snapshot, found, nil
+}
+
+func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
+	chosen, err := choose(c)
+	if err != nil {
+		return nil, err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
-	snapshot, err := examine(ctx, l, checks)
+	_, found, err := chosen.run(ctx, l, c.String("data"))
 	if err != nil {
 		return nil, err
 	}
-	found := health.Examine(snapshot, checks)
-	here := &machine{ctx: ctx, l: l, dir: c.String("data"), brokers: snapshot.Live}
-	for _, k := range local {
-		for _, f := range k.run(here) {
-			f.ID = k.id
-			found = append(found, f)
+	bad := 0
+	for _, f := range found {
+		if f.Severity != health.Info || c.Bool("security") && health.AboutSecurity(f.ID) {
+			bad++
 		}
 	}
-	health.Sort(found)
-	bad := len(slices.DeleteFunc(slices.Clone(found), func(f health.Finding) bool { return f.Severity == health.Info }))
-	if bad == 0 && ctx.Err() != nil {
+	switch {
+	case bad > 0:
+		text := counted(chosen.count(), "check") + ", " + counted(bad, "finding")
+		return found, &exit.Error{Status: exit.Unhealthy, Text: text, Advice: "see FIX of each"}
+	case ctx.Err() != nil:
 		return found, &exit.Error{
 			Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "give a longer --timeout",
 		}
+	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness }):
+		s.Say("%s: the cluster works, but `kctl doctor --security` fails", counted(chosen.count(), "check"))
+	default:
+		s.Say("%s, nothing to do", counted(chosen.count(), "check"))
 	}
-	if bad == 0 {
-		s.Say("%d checks, nothing to do", chosen)
-		return found, nil
+	return found, nil
+}
+
+func counted(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
 	}
-	return found, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d checks, %d findings", chosen, bad), Advice: "see FIX of each"}
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // examine gathers what the chosen checks of the cluster and of this machine need.

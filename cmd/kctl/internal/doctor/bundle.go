@@ -1,0 +1,101 @@
+package doctor
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/ops"
+	"github.com/karstlog/karst/internal/ops/health"
+)
+
+// writeBundle writes the archive even if no broker answers: that is when people report bugs.
+func writeBundle(s *ui.Session, c *cli.Context) error {
+	chosen, err := choose(c)
+	if err != nil {
+		return err
+	}
+	if c.NArg() > 1 {
+		return exit.Usagef("--bundle takes one FILE at most")
+	}
+	name := cmp.Or(c.Args().First(), "karst-bundle-"+s.Now().UTC().Format("20060102-150405")+".tar.gz")
+	out, finish := io.Writer(s.Out), s.Flush
+	if name != "-" {
+		f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err != nil {
+			return &exit.Error{Err: err, Advice: "name a new file: kctl doctor --bundle FILE, or - for the standard output"}
+		}
+		out, finish = f, f.Close
+	} else if s.OutTTY {
+		return exit.Usagef("an archive is not written to a terminal: name a FILE, or redirect the output")
+	}
+
+	b := &ops.Bundle{}
+	ops.AddPart(b, "kctl.json", "version and platform of this kctl", struct {
+		ui.Build
+		Go, Platform string
+	}{s.Build, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}, nil)
+	unreached := bundleCluster(s, c, b, chosen)
+	if unreached != nil { // its text may quote the client's settings
+		b.Missing = append(b.Missing, health.Gap{What: "the cluster", Why: "no broker could be asked; kctl has printed why"})
+	}
+	if dir := c.String("data"); dir != "" {
+		files, err := listFiles(dir)
+		ops.AddPart(b, "files.json", "names, sizes and modes of the files in --data", files, err)
+	}
+	if err := errors.Join(b.Write(out, s.Now()), finish()); err != nil {
+		return exit.About(name+" is incomplete", err)
+	}
+	s.Say("wrote %s", name)
+	fmt.Fprint(s.Stderr, b.Contents())
+	return exit.About("the bundle has nothing from the cluster", unreached)
+}
+
+func bundleCluster(s *ui.Session, c *cli.Context, b *ops.Bundle, chosen checks) error {
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	snapshot, found, err := chosen.run(ctx, l, c.String("data"))
+	if err != nil {
+		return err
+	}
+	ops.AddPart(b, "findings.json", "the findings of kctl doctor", found, ctx.Err())
+	l.Ops().BundleCluster(c.Context, b, snapshot)
+	return nil
+}
+
+type listedFile struct {
+	Path, Mode, Changed string
+	Bytes               int64
+}
+
+// listFiles opens no file. Those that a running broker deletes meanwhile are left out.
+func listFiles(dir string) (files []listedFile, _ error) {
+	var unreadable error
+	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
+		var info fs.FileInfo
+		if err == nil {
+			info, err = d.Info()
+		}
+		if err == nil {
+			changed := info.ModTime().UTC().Format("2006-01-02T15:04:05Z")
+			files = append(files, listedFile{filepath.Join(dir, path), info.Mode().String(), changed, info.Size()})
+		} else if path == "." || !errors.Is(err, fs.ErrNotExist) {
+			unreadable = exit.About(dir, err)
+		}
+		return nil
+	})
+	return files, cmp.Or(err, unreadable)
+}

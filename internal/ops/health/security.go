@@ -1,0 +1,229 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// securityChecks ask what a security review would ask. Their findings are only Info: a cluster
+// without logins may be meant that way, and scripts rely on doctor's exit status for it. Ports on
+// loopback cause none, so a developer's broker has nothing to do.
+func securityChecks() []Check {
+	return []Check{
+		protection("listener-open", "listeners that other machines use without a login", listenersOpen),
+		protection("listener-unencrypted", "listeners with logins but without TLS", listenersUnencrypted),
+		protection("password-in-clear", "listeners that take passwords or tokens without TLS", passwordsInClear),
+		protection("token-unverified", "OAuth tokens whose signature, issuer or audience is not checked", tokensUnverified),
+		protection("no-authorizer", "users log in, or ACLs are stored, but no ACL is enforced", noAuthorizer),
+		protection("allow-everyone", "settings and ACLs that give rights to everybody", allowEveryone),
+		protection("cluster-port-plain", "the cluster port takes connections without a certificate", clusterPortPlain),
+		protection("no-gossip-key", "gossip is neither encrypted nor authenticated", noGossipKey),
+		protection("http-plain", "the console takes logins over plain HTTP", httpPlain),
+		protection("http-open", "the console or the metrics are served without a login", httpOpen),
+		protection("no-audit-log", "users log in, but nothing records it", noAuditLog),
+		protection("data-readable", "records that every user of a broker's machine can read", dataReadable),
+		protection("secret-readable", "keys and passwords that every user of a broker's machine can read", secretsReadable),
+		{"security-unknown", "brokers that do not report their security", Logs, securityUnknown, nil},
+	}
+}
+
+// AboutSecurity reports whether a review of security wants the findings of an id. It wants brokers
+// that do not answer too, because nothing is known of them.
+func AboutSecurity(id string) bool {
+	return slices.ContainsFunc(securityChecks(), func(c Check) bool { return c.ID == id }) ||
+		strings.HasPrefix(id, "certificate-") || slices.Contains([]string{"crl-outdated", "broker-down", "broker-silent"}, id)
+}
+
+// weakness is a finding without its brokers.
+type weakness struct{ evidence, fix string }
+
+// protection makes a check of a rule for one broker. Brokers mostly have the same settings, so those
+// with the same weakness share a finding.
+func protection(id, doc string, rule func(*private.Security) []weakness) Check {
+	return Check{ID: id, Doc: doc, Needs: Logs, run: func(s *Snapshot) (out []Finding) {
+		var order []weakness
+		brokers := map[weakness][]string{}
+		for _, a := range s.Logs {
+			if a.Security == nil {
+				continue
+			}
+			for _, w := range rule(a.Security) {
+				if brokers[w] == nil {
+					order = append(order, w)
+				}
+				brokers[w] = append(brokers[w], fmt.Sprint(a.Broker))
+			}
+		}
+		for _, w := range order {
+			subject := "broker "
+			if len(brokers[w]) > 1 {
+				subject = "brokers "
+			}
+			out = append(out, Finding{
+				Severity: Info, Subject: subject + strings.Join(brokers[w], ", "), Evidence: w.evidence, Fix: w.fix,
+				Setting: true, Weakness: true,
+			})
+		}
+		return out
+	}}
+}
+
+func when(holds bool, evidence, fix string) []weakness {
+	if !holds {
+		return nil
+	}
+	return []weakness{{evidence, fix}}
+}
+
+// listeners applies a rule to those that other machines can reach.
+func listeners(s *private.Security, weak func(private.Port) bool, evidence, fix string) (out []weakness) {
+	for _, l := range s.Listeners {
+		out = append(out, when(l.Exposed && weak(l), "listener "+l.Name+" "+evidence, fix)...)
+	}
+	return out
+}
+
+func exposed(s *private.Security) bool {
+	return slices.ContainsFunc(s.Listeners, func(l private.Port) bool { return l.Exposed })
+}
+
+func exposedLogins(s *private.Security) bool {
+	return slices.ContainsFunc(s.Listeners, func(l private.Port) bool { return l.Exposed && l.Login })
+}
+
+const secureIt = "see \"Secure a running cluster\" in docs/security.md"
+
+func listenersOpen(s *private.Security) []weakness {
+	const fix = "use SASL_SSL, or SSL with ssl.client.auth=required; " + secureIt
+	return append(
+		listeners(s, func(l private.Port) bool { return !l.Login && !l.Encrypted },
+			"serves other machines without a login and without TLS", fix),
+		listeners(s, func(l private.Port) bool { return !l.Login && l.Encrypted },
+			"has TLS, but serves other machines without a login", fix)...)
+}
+
+func listenersUnencrypted(s *private.Security) []weakness {
+	return listeners(s, func(l private.Port) bool { return l.Login && !l.Encrypted },
+		"has no TLS: records can be read and changed on the network", "use SASL_SSL instead of SASL_PLAINTEXT")
+}
+
+func passwordsInClear(s *private.Security) []weakness {
+	return listeners(s, func(l private.Port) bool { return l.Cleartext && !l.Encrypted },
+		"offers PLAIN or OAUTHBEARER without TLS: passwords and tokens can be read on the network",
+		"use SASL_SSL, or list only SCRAM in sasl.enabled.mechanisms; then change the passwords")
+}
+
+func tokensUnverified(s *private.Security) []weakness {
+	return listeners(s, func(l private.Port) bool { return l.AnyToken },
+		"takes OAuth tokens that are unsigned, from any issuer or for any audience",
+		"set sasl.oauthbearer.jwks.endpoint.url, sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience")
+}
+
+func noAuthorizer(s *private.Security) []weakness {
+	return when(!s.Authorizer && (exposedLogins(s) || exposed(s) && s.ACLs > 0),
+		"no ACL is enforced: every client may do everything",
+		"create ACLs for the users, then set authorizer.class.name=karst")
+}
+
+func allowEveryone(s *private.Security) []weakness {
+	if !s.Authorizer || !exposed(s) {
+		return nil
+	}
+	return slices.Concat(
+		when(s.AllowIfNoACL, "every client may do everything with a resource that has no ACL",
+			"create ACLs for the users, then remove allow.everyone.if.no.acl.found"),
+		when(s.AnonymousSuper, "User:ANONYMOUS is a super user: clients without a login may do everything",
+			"move those clients to logins, then remove it from super.users"),
+		when(s.OpenACLs > 0, "an ACL lets User:* or User:ANONYMOUS change the cluster",
+			"find it with `kctl acl list`, and give the right to named users instead"))
+}
+
+func clusterPortPlain(s *private.Security) []weakness {
+	return when(s.Cluster.Exposed && !s.Cluster.Login, "the cluster port gives anybody all records and metadata",
+		"run `kctl cluster certs` and set karst.cluster.tls=require; "+secureIt)
+}
+
+func noGossipKey(s *private.Security) []weakness {
+	return when(s.Gossip.Exposed && !s.Gossip.Login, "anybody can take part in gossip and disturb the cluster",
+		"set karst.gossip.key.file; "+secureIt)
+}
+
+func httpPlain(s *private.Security) []weakness {
+	return when(s.HTTP.Exposed && s.HTTP.Cleartext && !s.HTTP.Encrypted,
+		"the HTTP port takes passwords without TLS, and they also open the listeners",
+		"begin karst.http.addr with https://, or bind it to 127.0.0.1 behind a proxy with TLS")
+}
+
+func httpOpen(s *private.Security) []weakness {
+	const fix = "bind karst.http.addr to 127.0.0.1, or turn logins on; " + secureIt
+	switch {
+	case !s.HTTP.Exposed:
+		return nil
+	case s.ConsoleOpen:
+		return []weakness{{"the console shows records or makes changes for anybody", fix}}
+	case !s.HTTP.Login:
+		return []weakness{{"the HTTP port shows topics and groups to anybody", fix}}
+	}
+	return when(s.PublicMetrics, "/metrics shows the names of topics and groups to anybody",
+		"give the scraper a user, then remove karst.metrics.public")
+}
+
+func noAuditLog(s *private.Security) []weakness {
+	return when(exposedLogins(s) && !s.Audit, "logins, refusals and changes are not recorded",
+		"set karst.audit.log to a path or to stderr")
+}
+
+func dataReadable(s *private.Security) (out []weakness) {
+	for _, dir := range s.ReadableData {
+		out = append(out, weakness{"every user of the machine can read records in " + dir, "on that machine: chmod o-rwx " + quoted(dir)})
+	}
+	return out
+}
+
+func secretsReadable(s *private.Security) (out []weakness) {
+	for _, file := range s.ReadableSecrets {
+		out = append(out, weakness{
+			"every user of the machine can read the secrets in " + file,
+			"give it to the broker's user or group, run chmod o-rwx " + quoted(file) + ", and replace the secrets",
+		})
+	}
+	return out
+}
+
+// quoted makes one word of a shell of a path.
+func quoted(path string) string { return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'" }
+
+// crlOutdated is a warning: no release had revocation lists, so no script is surprised.
+func crlOutdated(s *Snapshot) (out []Finding) {
+	for _, m := range s.Members() {
+		for _, c := range m.Node.Certificates {
+			if c.CRLProblem != "" {
+				out = append(out, Finding{
+					Severity: Warning, Subject: BrokerSubject(m.ID), Evidence: c.Listener + ": " + c.CRLProblem,
+					Fix: "put the authority's current list in place; until then newly revoked certificates still log in",
+				})
+			}
+		}
+	}
+	return out
+}
+
+func securityUnknown(s *Snapshot) (out []Finding) {
+	if len(s.Nodes) == 0 && len(s.Live) > 0 {
+		return []Finding{{
+			Severity: Info, Subject: theCluster, Evidence: "only Karst's brokers report their security", Fix: "review its settings",
+		}}
+	}
+	for _, a := range s.Logs {
+		if a.Security == nil {
+			out = append(out, Finding{
+				Severity: Info, Subject: BrokerSubject(a.Broker), Evidence: "it does not report its security",
+				Fix: "upgrade it, or ask as a user with DescribeConfigs on the cluster",
+			})
+		}
+	}
+	return out
+}

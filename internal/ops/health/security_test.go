@@ -1,0 +1,81 @@
+package health
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+type security = private.Security
+
+// secured reports brokers 1 to 3 as a review would like them, but for a change to brokers 2 and 3.
+func secured(change func(*security)) fault {
+	return func(s *Snapshot) {
+		safe := private.Port{Name: "L", Exposed: true, Encrypted: true, Login: true, Cleartext: true}
+		for _, id := range all {
+			report := &security{Listeners: []private.Port{safe}, HTTP: safe, Cluster: safe, Gossip: safe, Authorizer: true, Audit: true}
+			if id > 1 {
+				change(report)
+			}
+			s.Logs = append(s.Logs, private.Logs{Broker: id, Security: report})
+		}
+	}
+}
+
+func listener(p private.Port) fault {
+	p.Name, p.Exposed = "L", true
+	return secured(func(s *security) { s.Listeners[0] = p })
+}
+
+var weaknesses = []example{
+	{"listener-open", "info brokers 2, 3: listener L serves other machines without a login and", false, listener(private.Port{})},
+	{"listener-open", "has TLS, but", false, listener(private.Port{Encrypted: true})},
+	{"listener-unencrypted", "L has no TLS", false, listener(private.Port{Login: true})},
+	{"password-in-clear", "PLAIN", false, listener(private.Port{Login: true, Cleartext: true})},
+	{"token-unverified", "unsigned", false, secured(func(s *security) { s.Listeners[0].AnyToken = true })},
+	{"no-authorizer", "no ACL", false, secured(func(s *security) { s.Authorizer = false })},
+	{"no-authorizer", "no ACL", false, secured(func(s *security) { s.Authorizer, s.Listeners[0].Login, s.ACLs = false, false, 1 })},
+	{"allow-everyone", "has no ACL", false, secured(func(s *security) { s.AllowIfNoACL = true })},
+	{"allow-everyone", "super user", false, secured(func(s *security) { s.AnonymousSuper = true })},
+	{"allow-everyone", "User:*", false, secured(func(s *security) { s.OpenACLs = 1 })},
+	{"cluster-port-plain", "all records", false, secured(func(s *security) { s.Cluster.Login = false })},
+	{"no-gossip-key", "gossip", false, secured(func(s *security) { s.Gossip.Login = false })},
+	{"http-plain", "https://", false, secured(func(s *security) { s.HTTP.Encrypted = false })},
+	{"http-open", "shows topics", false, secured(func(s *security) { s.HTTP.Login = false })},
+	{"http-open", "shows records", false, secured(func(s *security) { s.ConsoleOpen = true })},
+	{"http-open", "/metrics", false, secured(func(s *security) { s.PublicMetrics = true })},
+	{"no-audit-log", "not recorded", false, secured(func(s *security) { s.Audit = false })},
+	{"data-readable", `chmod o-rwx '/a b'\''s'`, false, secured(func(s *security) { s.ReadableData = []string{"/a b's"} })},
+	{"secret-readable", "in /key", false, secured(func(s *security) { s.ReadableSecrets = []string{"/key"} })},
+	{"security-unknown", "info broker 2", false, logs(private.Logs{Broker: 2})},
+	{"security-unknown", "only Karst", false, func(s *Snapshot) { s.Cluster = Cluster{} }},
+}
+
+func TestSecuredAndLocalBrokersHaveNoFinding(t *testing.T) {
+	for name, change := range map[string]func(*security){
+		"secured": func(*security) {},
+		"local":   func(s *security) { *s = security{Listeners: []private.Port{{}}, ConsoleOpen: true, ACLs: 1} },
+		"local with logins": func(s *security) {
+			weak := private.Port{Login: true, Cleartext: true, AnyToken: true}
+			*s = security{Listeners: []private.Port{weak}, HTTP: weak, Authorizer: true, AnonymousSuper: true}
+		},
+	} {
+		s := sound()
+		secured(change)(s)
+		if found := texts(s, ""); len(found) > 0 {
+			t.Errorf("%s: %q", name, found)
+		}
+	}
+}
+
+// A warning would change the exit status of doctor for clusters that it has always passed.
+func TestWeaknessesAreOnlyInfo(t *testing.T) {
+	for _, c := range weaknesses {
+		s := sound()
+		c.cause(s)
+		if slices.ContainsFunc(Examine(s, Checks()), func(f Finding) bool { return f.Severity != Info || !AboutSecurity(f.ID) }) {
+			t.Errorf("%s: %q", c.id, texts(s, ""))
+		}
+	}
+}

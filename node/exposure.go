@@ -1,0 +1,97 @@
+package node
+
+import (
+	"cmp"
+	"net"
+	"slices"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/storage"
+)
+
+// exposure gathers the facts behind doctor's security findings. DescribeConfigs would not do: it
+// lacks what the broker derives, such as an open cluster port, and cannot see the modes of files.
+func exposure(n *Node) *private.Security {
+	c, im := n.o.Config, n.quorum.Image()
+	current, err := loginSettings(n, im)
+	if err != nil { // then the changes at run time were not applied
+		current = c
+	}
+	a, acls, secured := c.Authorization, im.Security().ACLs, c.Authenticates() || c.Authorization.Enabled
+	s := &private.Security{
+		Authorizer: a.Enabled, AllowIfNoACL: a.AllowIfNoACL, AnonymousSuper: slices.Contains(a.SuperUsers, protocol.Anonymous),
+		ACLs: acls.Len(), OpenACLs: countOpenACLs(acls), Audit: n.audit != nil,
+		ConsoleOpen: c.Console && !secured && (c.ConsoleRecords || c.ConsoleWrite), PublicMetrics: c.PublicMetrics,
+	}
+	for _, l := range c.Listeners {
+		s.Listeners = append(s.Listeners, listenerPort(l, current.Logins[l.Name]))
+	}
+	if c.HTTPAddr != "" {
+		s.HTTP = private.Port{Exposed: exposed(c.HTTPAddr), Encrypted: c.HTTPS(), Login: secured, Cleartext: secured}
+	}
+	if n.member != nil {
+		mutual, keyed := c.Cluster.TLS == config.TLSRequire, c.Cluster.GossipKeyFile != ""
+		s.Cluster = private.Port{Exposed: exposed(c.Cluster.ClusterAddr), Encrypted: mutual, Login: mutual}
+		s.Gossip = private.Port{Exposed: exposed(c.Cluster.GossipAddr), Encrypted: keyed, Login: keyed}
+	}
+	if !n.o.Memory {
+		failing := n.dirs.Problems() // their disks may never answer
+		s.ReadableData = slices.DeleteFunc(slices.Clone(c.LogDirs), func(dir string) bool {
+			return slices.ContainsFunc(failing, func(p storage.DirProblem) bool { return p.Path == dir }) ||
+				!vfs.OthersCanRead(dir, "*-*", "*.log")
+		})
+		s.ReadableSecrets = slices.DeleteFunc(secretFiles(c, current.Logins), func(file string) bool {
+			return file == "" || !vfs.OthersCanRead(file)
+		})
+	}
+	return s
+}
+
+func exposed(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr) // checked when it was loaded
+	return !settings.IsLoopback(host)
+}
+
+func listenerPort(l config.Listener, login config.Login) private.Port {
+	p := private.Port{Name: l.Name, Exposed: exposed(l.Addr()), Encrypted: login.TLS != nil}
+	p.Login = login.SASL != nil || p.Encrypted && login.TLS.ClientAuth == "required"
+	if login.SASL == nil {
+		return p
+	}
+	for _, m := range login.SASL.Mechanisms {
+		o, bearer := login.SASL.OAuth, m.Name == "OAUTHBEARER"
+		p.Cleartext = p.Cleartext || bearer || m.Name == "PLAIN"
+		p.AnyToken = p.AnyToken || bearer && (o.KeySetURL == "" || o.Issuer == "" || len(o.Audiences) == 0)
+	}
+	return p
+}
+
+func countOpenACLs(acls *acl.Set) (open int) {
+	for b := range acls.All() {
+		if b.Permission == acl.Allow && b.Type == acl.Cluster && (b.Principal == acl.Everyone || b.Principal == protocol.Anonymous) &&
+			slices.Contains([]acl.Operation{acl.All, acl.Alter, acl.AlterConfigs}, b.Operation) {
+			open++
+		}
+	}
+	return open
+}
+
+// secretFiles lists the files with keys and passwords. The list may hold the empty name.
+func secretFiles(c *config.Broker, logins map[string]config.Login) []string {
+	files := append([]string{c.Cluster.TLSKey, c.Cluster.GossipKeyFile}, c.SecretFiles...)
+	for _, l := range logins {
+		if l.TLS != nil {
+			files = append(files, cmp.Or(l.TLS.KeyFile, l.TLS.KeyStore))
+		}
+		if l.SASL != nil {
+			files = append(files, l.SASL.JAASFile)
+		}
+	}
+	slices.Sort(files)
+	return slices.Compact(files)
+}
