@@ -1,14 +1,19 @@
 package packaging
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
 	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
+	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -22,20 +27,39 @@ type release struct {
 	config   core.ConfigMap
 	budget   policy.PodDisruptionBudget
 	services map[string]*core.Service
+
+	secret       core.Secret // holds the settings instead of config
+	network      networking.NetworkPolicy
+	job          batch.Job
+	certificates map[string]*certificate
+	issuers      map[string]*issuer
+	// secrets are those that exist beside the chart's, by name and key. The test fills them in.
+	secrets map[string]map[string]string
 }
 
 // render decodes as the API server does: unknown, repeated and wrongly capitalised fields are errors.
 func render(t *testing.T, chart string, flags ...string) *release {
-	r := &release{services: map[string]*core.Service{}}
+	r := &release{
+		services: map[string]*core.Service{}, certificates: map[string]*certificate{}, issuers: map[string]*issuer{},
+		secrets: map[string]map[string]string{},
+	}
 	out := run(t, append([]string{"helm", "template", "events", chart, "--namespace", "shop"}, flags...)...)
 	for doc := range strings.SplitSeq(out, "\n---\n") {
 		var head meta.PartialObjectMetadata
 		check(t, yaml.Unmarshal([]byte(doc), &head))
-		if head.Kind == "Service" {
+		switch head.Kind {
+		case "Service":
 			r.services[head.Name] = &core.Service{}
+		case "Certificate":
+			r.certificates[head.Name] = &certificate{}
+		case "Issuer":
+			r.issuers[head.Name] = &issuer{}
 		}
 		object, known := map[string]any{
-			"apps/v1 StatefulSet": &r.set, "v1 ConfigMap": &r.config, "policy/v1 PodDisruptionBudget": &r.budget, "v1 Service": r.services[head.Name],
+			"apps/v1 StatefulSet": &r.set, "v1 ConfigMap": &r.config, "v1 Secret": &r.secret, "batch/v1 Job": &r.job,
+			"policy/v1 PodDisruptionBudget": &r.budget, "v1 Service": r.services[head.Name],
+			"networking.k8s.io/v1 NetworkPolicy": &r.network,
+			"cert-manager.io/v1 Certificate":     r.certificates[head.Name], "cert-manager.io/v1 Issuer": r.issuers[head.Name],
 		}[head.APIVersion+" "+head.Kind]
 		text, err := yaml.YAMLToJSONStrict([]byte(doc))
 		check(t, err)
@@ -54,10 +78,7 @@ func (r *release) host(i int) string {
 
 // pods turns the StatefulSet into services, as a kubelet would run it on the node 172.18.0.1.
 func (r *release) pods(t *testing.T) services {
-	config := filepath.Join(t.TempDir(), "config")
-	for name, text := range r.config.Data {
-		write(t, filepath.Join(config, name), text)
-	}
+	volumes := r.volumes(t)
 	all, c, security := services{}, r.container(), r.set.Spec.Template.Spec.SecurityContext
 	for i := range int(*r.set.Spec.Replicas) {
 		name := fmt.Sprintf("%s-%d", r.set.Name, i)
@@ -76,11 +97,7 @@ func (r *release) pods(t *testing.T) services {
 			s.Environment[e.Name] = e.Value
 		}
 		for _, m := range c.VolumeMounts {
-			source := m.Name + "-" + name
-			if m.Name == "config" {
-				source = config
-			}
-			s.Volumes = append(s.Volumes, source+":"+m.MountPath)
+			s.Volumes = append(s.Volumes, cmp.Or(volumes[m.Name], m.Name+"-"+name)+":"+m.MountPath)
 		}
 		for _, service := range r.services {
 			if port := service.Spec.Ports[0]; service.Spec.Selector[apps.StatefulSetPodNameLabel] == name {
@@ -90,6 +107,37 @@ func (r *release) pods(t *testing.T) services {
 		all[r.host(i)] = s
 	}
 	return all
+}
+
+// volumes writes the pods' ConfigMaps and Secrets with the owners and modes that a kubelet gives them.
+func (r *release) volumes(t *testing.T) map[string]string {
+	dirs, spec := map[string]string{}, r.set.Spec.Template.Spec
+	r.secrets[r.secret.Name] = r.secret.StringData
+	for _, v := range spec.Volumes {
+		files, mode := map[string]string{}, new(int32(0o644))
+		switch {
+		case v.ConfigMap != nil:
+			files = r.config.Data
+		case v.Secret != nil:
+			files, mode = r.secrets[v.Secret.SecretName], cmp.Or(v.Secret.DefaultMode, mode)
+		case v.Projected != nil:
+			mode = v.Projected.DefaultMode
+			for _, source := range v.Projected.Sources {
+				for _, item := range source.Secret.Items {
+					if files[item.Path] = r.secrets[source.Secret.Name][item.Key]; files[item.Path] == "" {
+						t.Fatalf("the Secret %s has no key %s", source.Secret.Name, item.Key)
+					}
+				}
+			}
+		}
+		for name, text := range files {
+			dirs[v.Name] = cmp.Or(dirs[v.Name], filepath.Join(t.TempDir(), v.Name))
+			path := filepath.Join(dirs[v.Name], name)
+			write(t, path, text)
+			check(t, errors.Join(os.Chown(path, 0, int(*spec.SecurityContext.FSGroup)), os.Chmod(path, os.FileMode(*mode))))
+		}
+	}
+	return dirs
 }
 
 func TestChartObjectsFitTogether(t *testing.T) {
@@ -127,6 +175,18 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		`config={"listeners":"x"}`: "the chart sets listeners itself",
 		`extraListeners=[{"name":"A","port":9093,"advertised":"k{index}:1"}]`: "port 9093 of A is taken",
 		`extraListeners=[{"name":"A","port":9094,"advertised":"k:1"}]`:        "all brokers would advertise k:1",
+
+		`extraListeners=[{"name":"SSL","port":9094,"advertised":"k{index}:1"}]`:                        "listener SSL has the protocol SSL and needs",
+		`extraListeners=[{"name":"SSL","port":9094,"advertised":"k{index}:1","protocol":"PLAINTEXT"}]`: "rename it",
+		`extraListeners=[{"name":"PLAINTEXT","port":9094,"advertised":"k{index}:1"}]`:                  "two listeners are named",
+
+		`listener={"clientAuth":"required"}`:                                     "its protocol PLAINTEXT has no TLS",
+		`listener={"protocol":"SASL_PLAINTEXT"}`:                                 "the cluster port would be open",
+		`listener={"protocol":"SASL_PLAINTEXT"},clusterTLS={"certManager":true}`: "the drain must log in",
+		`tls={"certManager":true,"existingSecret":"s"}`:                          "not both",
+		`maintenance={"args":["version"]},storage={"persistent":false}`:          "would delete their data",
+
+		`tls={"certManager":true,"issuerRef":{"name":"a"}},clusterTLS={"certManager":true,"issuerRef":{"name":"a"}}`: "another one",
 	} {
 		_, err := try("helm", "template", "chart", "--set-json", value)
 		contains(t, fmt.Sprint(err), cause)

@@ -7,18 +7,70 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Broker settings by their names in server.properties, for example `num.partitions: 6`.
+# Broker settings by their names in server.properties, for example `num.partitions: 6`. If one of them
+# is a secret, the chart keeps the file in a Secret and not in a ConfigMap.
 config: {}
+# Broker settings whose values stand in existing Secrets.
+secretConfig: {}
+#  ssl.keystore.password: {name: stores, key: password}
 
-# Listeners besides PLAINTEXT on port 9092. {index} is the pod's index, {hostIP} the address of its node.
+# The listener on port 9092. It is named after its protocol.
+listener:
+  protocol: PLAINTEXT # or SSL, SASL_SSL, SASL_PLAINTEXT
+  clientAuth: "" # none, requested or required: whether clients show a certificate
+
+# More listeners. {index} is the pod's index, {hostIP} the address of its node.
 extraListeners: []
 #  - name: EXTERNAL
 #    port: 9094
 #    advertised: "{hostIP}:3009{index}"
+#    protocol: SASL_SSL # default: the name if that is a protocol, else listener.protocol
+#    clientAuth: required
+#    from: [{ipBlock: {cidr: 192.0.2.0/24}}] # with networkPolicy; default: anybody if it has a service
 #    service: # optional: one Service for each broker
 #      type: NodePort
 #      nodePort: "3009{index}"
 #      annotations: {}
+
+# Certificates of the listeners and of the HTTP port. Set existingSecret or certManager.
+tls:
+  existingSecret: "" # with {index} in the name, one Secret for each pod
+  # The Secret's keys. For a PKCS12 or JKS store, name it as cert and set key to "".
+  keys: {cert: tls.crt, key: tls.key, ca: ca.crt}
+  certManager: false # true: a Certificate for each pod
+  issuerRef: {} # default: an authority that the chart creates
+  extraNames: [] # more host names or addresses in these Certificates; {index} is replaced
+  https: true # false: port 9644 stays plain HTTP
+
+# Certificates of the cluster port, in PEM. Whoever has a server certificate of their authority has the
+# rights of a broker, so use that authority for nothing else.
+clusterTLS:
+  existingSecret: ""
+  keys: {cert: tls.crt, key: tls.key, ca: ca.crt}
+  certManager: false
+  issuerRef: {}
+
+# The key that encrypts and authenticates gossip: 32 random bytes in base64.
+gossipKey: {existingSecret: "", key: gossip.key}
+
+# The first user, with ACLs that allow everything. kctl in the pods logs in as this user.
+admin: {user: admin, existingSecret: "", key: password}
+
+# Another login for kctl in the pods, which the drain uses: a Secret with client.properties. All its
+# files are in /run/kctl. The user needs Describe on the cluster.
+kctl: {existingSecret: ""}
+
+# The cluster and gossip ports admit only brokers. The lists hold peers of a NetworkPolicy.
+networkPolicy:
+  enabled: false
+  clients: [{podSelector: {}}] # who reaches the listeners; default: the namespace
+  http: [] # who reaches the console and /metrics
+
+# With args, all brokers stop, and a Job runs that kctl command on the volume of one of them.
+maintenance:
+  broker: 0
+  args: [] # for example [cluster, recover, --data, /data, --dry-run]
+  image: "" # default: the brokers' image
 
 storage:
   persistent: true # false: an emptyDir, which is lost with the pod

@@ -11,10 +11,53 @@
 {app.kubernetes.io/name: karst, app.kubernetes.io/instance: {{ quote .Release.Name }}}
 {{- end }}
 
-{{/* The settings that all brokers share. toJson keeps large numbers out of exponent form. */}}
-{{- define "karst.properties" -}}
-{{- $listeners := list "PLAINTEXT://:9092" }}
-{{- $protocols := list "PLAINTEXT:PLAINTEXT" }}
+{{/*
+`helm upgrade --reuse-values` replaces this chart's defaults by those of the installed one, which may
+lack these values. Every template that reads them begins with this.
+*/}}
+{{- define "karst.completeValues" -}}
+{{- $none := dict "existingSecret" "" "certManager" false "issuerRef" dict "extraNames" list }}
+{{- range $name, $off := dict "listener" (dict "protocol" "PLAINTEXT") "tls" $none "clusterTLS" $none "secretConfig" dict
+  "gossipKey" dict "admin" dict "kctl" dict "networkPolicy" dict "maintenance" dict }}
+  {{- if not (hasKey $.Values $name) }}{{ $_ := set $.Values $name $off }}{{ end }}
+{{- end }}
+{{- $v := .Values }}
+{{- range $value, $default := dict "tls" "keys" "clusterTLS" "keys" "gossipKey" "key" "admin" "key" "networkPolicy" "clients" "maintenance" "image" }}
+  {{- $given := get $v $value }}
+  {{- if and (or $given.existingSecret $given.certManager $given.enabled $given.args) (not (hasKey $given $default)) }}
+    {{- fail (printf "%s.%s is missing: use --reset-then-reuse-values instead of --reuse-values" $value $default) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "karst.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{/* What the pods of the brokers and of the maintenance Job have in common. */}}
+{{- define "karst.pod" -}}
+# A Service named kafka or karst would add variables that look like settings.
+enableServiceLinks: false
+automountServiceAccountToken: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- end }}
+
+{{- define "karst.containerSecurity" -}}
+{readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+{{- end }}
+
+{{/*
+All listeners as a JSON list, each with its protocol; the first is that on port 9092. A name that is a
+protocol decides the protocol, as in Kafka, so that a listener named SSL is never open by mistake.
+*/}}
+{{- define "karst.listeners" -}}
+{{- $main := .Values.listener }}
+{{- $all := list (dict "name" $main.protocol "protocol" $main.protocol "clientAuth" $main.clientAuth "port" 9092
+  "advertised" (printf "$(POD_NAME).%s:9092" (include "karst.domain" .))) }}
+{{- $names := list $main.protocol }}
 {{- range .Values.extraListeners }}
   {{- if has (int .port) (list 9092 9093 7946 9644) }}
     {{- fail (printf "extraListeners: port %d of %s is taken: 9092, 9093, 7946 and 9644 are the broker's own" (int .port) .name) }}
@@ -22,26 +65,50 @@
   {{- if and (gt (int $.Values.replicas) 1) (not (regexMatch "[{](index|hostIP)[}]" .advertised)) }}
     {{- fail (printf "extraListeners: all brokers would advertise %s: put {index} into it" .advertised) }}
   {{- end }}
+  {{- if has .name $names }}
+    {{- fail (printf "extraListeners: two listeners are named %s; that on port 9092 is named after its protocol" .name) }}
+  {{- end }}
+  {{- $named := ternary .name "" (has .name (list "PLAINTEXT" "SSL" "SASL_PLAINTEXT" "SASL_SSL")) }}
+  {{- $protocol := coalesce .protocol $named $main.protocol }}
+  {{- if and $named (ne $named $protocol) }}
+    {{- fail (printf "extraListeners: the listener named %s cannot have the protocol %s: rename it" .name $protocol) }}
+  {{- end }}
+  {{- $names = append $names .name }}
+  {{- $all = append $all (merge (dict "protocol" $protocol) .) }}
+{{- end }}
+{{- toJson $all }}
+{{- end }}
+
+{{/* The settings that all brokers share. toJson keeps large numbers out of exponent form. */}}
+{{- define "karst.properties" -}}
+{{- $listeners := list }}
+{{- $protocols := list }}
+{{- $clientAuth := dict }}
+{{- range include "karst.listeners" . | fromJsonArray }}
   {{- $listeners = append $listeners (printf "%s://:%d" .name (int .port)) }}
-  {{- $protocols = append $protocols (print .name ":PLAINTEXT") }}
+  {{- $protocols = append $protocols (print .name ":" .protocol) }}
+  {{- if .clientAuth }}
+    {{- $_ := set $clientAuth (printf "listener.name.%s.ssl.client.auth" (lower .name)) .clientAuth }}
+  {{- end }}
 {{- end }}
 {{- $join := list }}
 {{- range until (int .Values.replicas) }}
   {{- $join = append $join (printf "%s-%d.%s:7946" (include "karst.name" $) . (include "karst.domain" $)) }}
 {{- end }}
-{{- $own := dict
+{{- $own := merge $clientAuth (dict
   "listeners" (join "," $listeners)
   "listener.security.protocol.map" (join "," $protocols)
   "karst.data" "/data"
-  "karst.http.addr" "0.0.0.0:9644"
+  "karst.http.addr" (include "karst.httpAddr" .)
   "karst.cluster.name" (print .Release.Namespace "." (include "karst.name" .))
   "karst.cluster.addr" "0.0.0.0:9093"
   "karst.gossip.addr" "0.0.0.0:7946"
   "karst.bootstrap.expect" .Values.replicas
-  "karst.join" (join "," $join) }}
+  "karst.join" (join "," $join)) }}
+{{- $mounted := (include "karst.secrets" . | fromJson).settings }}
 {{- range $name, $value := .Values.config }}
-  {{- if or (hasKey $own $name) (has $name (list "node.id" "broker.id" "advertised.listeners" "karst.cluster.advertise")) }}
-    {{- fail (printf "config: the chart sets %s itself; see replicas, extraListeners and storage" $name) }}
+  {{- if or (hasKey $own $name) (hasKey $mounted $name) (has $name (list "node.id" "broker.id" "advertised.listeners" "karst.cluster.advertise")) }}
+    {{- fail (printf "config: the chart sets %s itself; see replicas, listener, extraListeners, tls and storage" $name) }}
   {{- end }}
   {{- $_ := set $own $name $value }}
 {{- end }}

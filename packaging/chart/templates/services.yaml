@@ -33,7 +33,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-{{ $index }}-{{ lower $listener.name }}
+  name: {{ $name }}-{{ $index }}-{{ lower $listener.name | replace "_" "-" }}
   labels: {{ include "karst.labels" $ }}
   annotations: {{ $service.annotations | default dict | toJson | replace "{index}" (toString $index) }}
 spec:

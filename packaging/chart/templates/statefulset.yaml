@@ -1,6 +1,10 @@
+{{- include "karst.completeValues" . }}
+{{- include "karst.checkSecurity" . }}
 {{- $name := include "karst.name" . }}
-{{- $advertised := list (printf "PLAINTEXT://$(POD_NAME).%s:9092" (include "karst.domain" .)) }}
-{{- range .Values.extraListeners }}
+{{- $secrets := include "karst.secrets" . | fromJson }}
+{{- $scheme := ternary "HTTPS" "HTTP" (hasPrefix "https:" (include "karst.httpAddr" .)) }}
+{{- $advertised := list }}
+{{- range include "karst.listeners" . | fromJsonArray }}
   {{- $advertised = append $advertised (print .name "://" .advertised | replace "{index}" "$(KARST_NODE_ID)" | replace "{hostIP}" "$(HOST_IP)") }}
 {{- end -}}
 apiVersion: apps/v1
@@ -10,7 +14,7 @@ metadata:
   labels: {{ include "karst.labels" . }}
 spec:
   serviceName: {{ $name }}-headless
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if .Values.maintenance.args }}0{{ else }}{{ .Values.replicas }}{{ end }}
   # No broker is ready before a majority runs. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   selector:
@@ -20,14 +24,8 @@ spec:
       labels: {{ include "karst.labels" . }}
       annotations: {{ merge (dict "checksum/config" (include "karst.properties" . | sha256sum)) .Values.podAnnotations | toJson }}
     spec:
-      # A Service named kafka or karst would add variables that look like settings.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
+      {{- include "karst.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.drainTimeoutSeconds 60 }}
-      securityContext: {{ toJson .Values.podSecurityContext }}
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
       {{- if .Values.affinity }}
       affinity: {{ toJson .Values.affinity }}
       {{- else }}
@@ -42,7 +40,7 @@ spec:
       {{- end }}
       containers:
         - name: karst
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "karst.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve, --config, /etc/karst/server.properties]
           env:
@@ -56,6 +54,9 @@ spec:
               value: {{ join "," $advertised | quote }}
             - name: KARST_CLUSTER_ADVERTISE
               value: "$(POD_NAME).{{ include "karst.domain" . }}:9093"
+            {{- range $variable, $value := $secrets.variables }}
+            - {name: {{ $variable }}, value: {{ quote $value }}}
+            {{- end }}
             {{- range .Values.extraEnv }}
             - {{ toJson . }}
             {{- end }}
@@ -70,11 +71,11 @@ spec:
             {{- end }}
           # /healthz also answers during log recovery and while the broker waits for others.
           livenessProbe:
-            httpGet: {path: /healthz, port: 9644}
+            httpGet: {path: /healthz, port: 9644, scheme: {{ $scheme }}}
             timeoutSeconds: 5
             failureThreshold: 12
           readinessProbe:
-            httpGet: {path: /readyz, port: 9644}
+            httpGet: {path: /readyz, port: 9644, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
           lifecycle:
@@ -83,18 +84,33 @@ spec:
               exec:
                 command: [/kctl, cluster, health, --wait, --timeout, {{ .Values.drainTimeoutSeconds }}s]
           resources: {{ toJson .Values.resources }}
-          securityContext:
-            readOnlyRootFilesystem: true
-            allowPrivilegeEscalation: false
-            capabilities: {drop: [ALL]}
+          securityContext: {{ include "karst.containerSecurity" . }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/karst, readOnly: true}
+            {{- if $secrets.sources }}
+            - {name: karst-secrets, mountPath: /run/karst, readOnly: true}
+            {{- end }}
+            {{- if .Values.kctl.existingSecret }}
+            - {name: karst-kctl, mountPath: /run/kctl, readOnly: true}
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
       volumes:
+        {{- /* The files belong to root and to fsGroup: 0440, or 0444 without an fsGroup. */}}
+        {{- $mode := ternary 288 292 (hasKey .Values.podSecurityContext "fsGroup") }}
+        {{- if include "karst.configIsSecret" . }}
+        - {name: config, secret: {secretName: {{ $name }}-config, defaultMode: {{ $mode }}}}
+        {{- else }}
         - {name: config, configMap: {name: {{ $name }}}}
+        {{- end }}
+        {{- with $secrets.sources }}
+        - {name: karst-secrets, projected: {defaultMode: {{ $mode }}, sources: {{ toJson . }}}}
+        {{- end }}
+        {{- with .Values.kctl.existingSecret }}
+        - {name: karst-kctl, secret: {secretName: {{ quote . }}, defaultMode: {{ $mode }}}}
+        {{- end }}
         {{- if not .Values.storage.persistent }}
         - {name: data, emptyDir: {}}
         {{- end }}

@@ -1,0 +1,81 @@
+{{- include "karst.completeValues" . }}
+{{- $name := include "karst.name" . }}
+{{- $service := printf "%s.%s.svc" $name .Release.Namespace }}
+{{- /* The names under which clients reach a broker, besides the pod's own. */}}
+{{- $public := concat (list $name (print $name "." .Release.Namespace) $service (print $service "." .Values.clusterDomain)
+  (include "karst.domain" .)) .Values.tls.extraNames }}
+{{- range rest (include "karst.listeners" . | fromJsonArray) }}
+  {{- if not (hasSuffix "SSL" .protocol) }}
+  {{- else if not (contains "{hostIP}" .advertised) }}
+    {{- $public = append $public (regexReplaceAll ":[^:]*$" .advertised "" | trimAll "[]") }}
+  {{- else if and $.Values.tls.certManager (not $.Values.tls.extraNames) }}
+    {{- fail (printf "listener %s advertises {hostIP}: list the nodes' addresses in tls.extraNames, or advertise a name" .name) }}
+  {{- end }}
+{{- end }}
+
+{{- range $use := list
+  (dict "suffix" "tls" "values" .Values.tls "names" $public "usages" (list "server auth"))
+  (dict "suffix" "cluster-tls" "values" .Values.clusterTLS "names" list "usages" (list "server auth" "client auth")) }}
+{{- if .values.certManager }}
+{{- $authority := printf "%s-%s-ca" $name .suffix }}
+{{- if not .values.issuerRef }}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ $authority }}-signer
+  labels: {{ include "karst.labels" $ }}
+spec:
+  selfSigned: {}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $authority }}
+  labels: {{ include "karst.labels" $ }}
+spec:
+  secretName: {{ $authority }}
+  isCA: true
+  commonName: {{ $authority }}
+  duration: 87600h
+  # With a new key, brokers that have renewed would not trust the others.
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
+  issuerRef: {name: {{ $authority }}-signer}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ $authority }}
+  labels: {{ include "karst.labels" $ }}
+spec:
+  ca: {secretName: {{ $authority }}}
+{{- end }}
+{{- range $index := until (int $.Values.replicas) }}
+{{- $pod := printf "%s-%d" $name $index }}
+{{- $hosts := list (print $pod "." (include "karst.domain" $)) }}
+{{- $addresses := list }}
+{{- range $use.names }}
+  {{- $host := replace "{index}" (toString $index) . }}
+  {{- if regexMatch "^[0-9.]+$|:" $host }}
+    {{- $addresses = append $addresses $host }}
+  {{- else }}
+    {{- $hosts = append $hosts $host }}
+  {{- end }}
+{{- end }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $pod }}-{{ $use.suffix }}
+  labels: {{ include "karst.labels" $ }}
+spec:
+  secretName: {{ $pod }}-{{ $use.suffix }}
+  commonName: {{ $pod }}
+  dnsNames: {{ uniq $hosts | toJson }}
+  ipAddresses: {{ uniq $addresses | toJson }}
+  usages: {{ prepend $use.usages "digital signature" | toJson }}
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
+  issuerRef: {{ $use.values.issuerRef | default (dict "name" $authority) | toJson }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,8 +1,0 @@
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ include "karst.name" . }}
-  labels: {{ include "karst.labels" . }}
-data:
-  server.properties: |
-    {{- include "karst.properties" . | trim | nindent 4 }}

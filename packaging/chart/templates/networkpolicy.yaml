@@ -1,0 +1,27 @@
+{{- include "karst.completeValues" . }}
+{{- if .Values.networkPolicy.enabled }}
+{{- /* Every list begins with the brokers: kctl runs there, and an empty list would admit anybody. */}}
+{{- $brokers := list (dict "podSelector" (dict "matchLabels" (include "karst.labels" . | fromYaml))) -}}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "karst.name" . }}
+  labels: {{ include "karst.labels" . }}
+spec:
+  podSelector:
+    matchLabels: {{ include "karst.labels" . }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 9093}, {port: 7946}, {port: 7946, protocol: UDP}]
+      from: {{ toJson $brokers }}
+    - ports: [{port: 9644}]
+      from: {{ concat $brokers .Values.networkPolicy.http | toJson }}
+    {{- range include "karst.listeners" . | fromJsonArray }}
+    - ports: [{port: {{ int .port }}}]
+      {{- if hasKey . "from" }}
+      from: {{ concat $brokers .from | toJson }}
+      {{- else if not .service }}
+      from: {{ concat $brokers $.Values.networkPolicy.clients | toJson }}
+      {{- end }}
+    {{- end }}
+{{- end }}
