@@ -94,7 +94,7 @@ func exposedLogins(s *private.Security) bool {
 	return slices.ContainsFunc(s.Listeners, func(l private.Port) bool { return l.Exposed && l.Login })
 }
 
-const secureIt = "see \"Secure a running cluster\" in docs/security.md"
+const secureIt = "docs/security.md has the steps"
 
 func listenersOpen(s *private.Security) []weakness {
 	const fix = "use SASL_SSL, or SSL with ssl.client.auth=required; " + secureIt
