@@ -8,8 +8,8 @@ import (
 )
 
 // others are the permissions that OS gives no new file or directory, whatever its caller and the
-// umask allow: records would be readable past every login. The group keeps its own, which backups,
-// Kubernetes' fsGroup and OpenShift rely on. What exists keeps its mode.
+// umask allow: records would be readable past every login. The group keeps its own, which backups
+// and the volumes of Kubernetes rely on. What exists keeps its mode.
 const others fs.FileMode = 0o007
 
 // OthersCanRead reports whether every user of this machine can read a file. With patterns, path is a
