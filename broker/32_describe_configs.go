@@ -18,7 +18,8 @@ import (
 )
 
 // DescribeConfigs, key 32, versions 0-4.
-// v1 source and synonyms (KIP-226) · v3 type and documentation (KIP-569)
+// v1 source and synonyms (KIP-226)
+// v3 type and documentation (KIP-569)
 func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRequest) {
 	resp := &configRows{DescribeConfigsResponse: &kmsg.DescribeConfigsResponse{Version: req.Version}}
 	var again repeats[metadata.Resource]

@@ -19,10 +19,10 @@ const (
 	idleTimeout    = 2 * time.Minute
 )
 
-// A header of four bytes becomes a map entry of a hundred.
+// A header of four bytes becomes a map entry of a hundred, and as much garbage while the map grows.
 var (
-	costHTTP  = Cost{Base: 48 << 10, Free: 1 << 10, PerByte: 24}
-	costHTTPS = Cost{Base: 96 << 10, Free: 3 << 10, PerByte: 24}
+	costHTTP  = Cost{Base: 48 << 10, Free: 1 << 10, PerByte: 48}
+	costHTTPS = Cost{Base: 96 << 10, Free: 3 << 10, PerByte: 48}
 )
 
 // Guard sets the limits and hooks of an HTTP server, whose Handler must be set. It returns the
@@ -50,6 +50,10 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 			c.Seat.Work()
 		}
 		next.ServeHTTP(w, r)
+		if r.ContentLength != 0 {
+			// net/http keeps a request whose body is missing, for half a second even after an eviction.
+			r.Header = nil
+		}
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	cost := costHTTP
