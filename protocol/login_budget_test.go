@@ -66,7 +66,7 @@ func TestWhatAConnectionKeepsCountsUntilItsLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, bytes := s.opts.Lobby.Used(); bytes < len(name) {
-		t.Errorf("%d bytes are charged after a request of %d", bytes, len(name))
+		t.Fatalf("%d bytes are charged after a request of %d", bytes, len(name))
 	}
 	if kept := s.connections()[0].info.Load().ClientName; kept != name[:maxInternedBytes] {
 		t.Errorf("the connection keeps a name of %d bytes", len(kept))

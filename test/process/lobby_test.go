@@ -65,7 +65,7 @@ func TestStrangersOnEveryPort(t *testing.T) {
 			t.Logf("all have connected after %v", time.Since(start))
 			// On the strangers' port, the login stands behind them all.
 			slowest := max(logIn(t, secure[0], nil), logIn(t, secure[1], trust), logInOverHTTP(t, target.HTTP))
-			sample()
+			target.Await("read the strangers", func() bool { return sample() && s.sent.Load() >= int64(*strangerCount*2/3) })
 			if port.name == "cluster" || port.name == "gossip" {
 				c.Broker(3).Stop()
 				c.Broker(3).Launch()
@@ -114,7 +114,8 @@ func guardedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, trust *tls
 	return c, secure, &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"}
 }
 
-type strangers struct{ came atomic.Int64 }
+// strangers counts those that have connected, and those that have sent their opening or were closed.
+type strangers struct{ came, sent atomic.Int64 }
 
 // callStrangers keeps the connections up until the test ends. Each sends one of the openings.
 func callStrangers(t *testing.T, addr string, openings [][]byte) *strangers {
@@ -123,9 +124,9 @@ func callStrangers(t *testing.T, addr string, openings [][]byte) *strangers {
 	t.Cleanup(running.Wait)
 	for i := range *strangerCount {
 		running.Go(func() {
-			came := sync.OnceFunc(func() { s.came.Add(1) })
+			came, sent := sync.OnceFunc(func() { s.came.Add(1) }), sync.OnceFunc(func() { s.sent.Add(1) })
 			for ctx := t.Context(); ctx.Err() == nil; {
-				visit(ctx, addr, openings[i%len(openings)], came)
+				visit(ctx, addr, openings[i%len(openings)], came, sent)
 				select {
 				case <-ctx.Done():
 				case <-time.After(*strangerPause):
@@ -137,7 +138,7 @@ func callStrangers(t *testing.T, addr string, openings [][]byte) *strangers {
 }
 
 // visit returns when the broker closes the connection. All its errors are such ends.
-func visit(ctx context.Context, addr string, opening []byte, came func()) {
+func visit(ctx context.Context, addr string, opening []byte, came, sent func()) {
 	nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return
@@ -148,6 +149,7 @@ func visit(ctx context.Context, addr string, opening []byte, came func()) {
 	defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
 	came()
 	_, err = nc.Write(opening)
+	sent()
 	for answer := make([]byte, 512); err == nil; {
 		_, err = nc.Read(answer)
 	}
