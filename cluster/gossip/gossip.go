@@ -47,7 +47,7 @@ const (
 	maxMembers = 4096
 )
 
-// Options are how a member takes part.
+// Options configures gossip.
 type Options struct {
 	BindAddr  string // HOST:PORT, for TCP and UDP; port 0 takes a free one
 	Advertise string // advertised HOST:PORT; port 0: the bound port; empty: the bound address

@@ -153,7 +153,8 @@ func (p *placement) bind(addr, option string, all []string) string {
 // AdvertisedGossip then chooses one.
 func (p *placement) advertiseGossip() {
 	c := &p.b.Cluster
-	if name := hostOf(c.GossipAdvertise); c.GossipAdvertise != "" && (isWildcard(name) || p.remote && p.l.host.isAlias(name)) {
+	name := hostOf(c.GossipAdvertise)
+	if c.GossipAdvertise != "" && (isWildcard(name) || p.remote && p.l.host.isAlias(name)) {
 		c.GossipAdvertise = net.JoinHostPort("", portOf(c.GossipAdvertise))
 	}
 }

@@ -179,7 +179,7 @@ func TestAnUpgradeKeepsAnAddressThatWorks(t *testing.T) {
 		{name: "the others know the name", file: named, data: "release", told: "k1"},
 		{name: "the others may not", file: unnamed, data: "release", told: "192.0.2.1"},
 		{name: "the certificate needs the name", file: unnamed, data: "release", covers: "k1", told: "k1"},
-		{name: "every interface", file: "listeners=:9092 karst.join=k2:7946", data: "release", told: "198.51.100.1 198.51.100.1"},
+		{name: "wildcard", file: "listeners=:9092 karst.join=k2:7946", data: "release", told: "198.51.100.1 198.51.100.1"},
 	})
 }
 

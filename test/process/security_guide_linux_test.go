@@ -1,0 +1,147 @@
+package process
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// trust is the TLS configuration of a client that has the guide's ca.pem.
+func (s *site) trust() *tls.Config {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(s.read("certs/ca.pem")))
+	return &tls.Config{RootCAs: roots}
+}
+
+// login is how a user of the guide connects.
+func (s *site) login(user string) []kgo.Opt {
+	auth := scram.Auth{User: user, Pass: strings.TrimSpace(s.read(user + ".pw"))}
+	return []kgo.Opt{s.dialer(s.trust()), kgo.SASL(auth.AsSha512Mechanism())}
+}
+
+// get returns the status and body of a page, or the error.
+func (s *site) get(url string) string {
+	transport := &http.Transport{DialContext: s.dial, DisableKeepAlives: true}
+	if strings.HasPrefix(url, "https:") {
+		transport.TLSClientConfig = s.trust()
+	}
+	resp, err := (&http.Client{Transport: transport, Timeout: time.Minute}).Get(url)
+	if err != nil {
+		return err.Error()
+	}
+	defer func() { _ = resp.Body.Close() }() // it was only read
+	body, _ := io.ReadAll(resp.Body)         // a part fails the comparison
+	return resp.Status + " " + string(body)
+}
+
+// awaitReasons waits until the log of a machine has all of reasons.
+func (s *site) awaitReasons(host string, reasons ...string) {
+	s.t.Helper()
+	for _, reason := range reasons {
+		testkit.Eventually(s.t, host+" says "+reason, func() bool { return strings.Contains(s.log(host), reason) })
+	}
+}
+
+// TestSecurityGuide follows docs/security.md from nothing, and then docs/rotation.md under load.
+func TestSecurityGuide(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, siteOptions{})
+	guide := s.follow("security.md", nil)
+	clients := regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(guide, -1)
+	for _, client := range clients {
+		properties := strings.NewReplacer("spring.kafka.properties.", "", "spring.kafka.", "",
+			"SECRET", strings.TrimSpace(s.read("app.pw"))).Replace(client[1])
+		s.check(os.WriteFile(filepath.Join(s.dir, "client"), []byte(properties), 0o600))
+		s.sh("echo hello | HOME=/run kctl produce alerts -b k2:9092 --command-config client") // without the profile
+	}
+	s.sh(fmt.Sprintf(`test "$(kctl consume alerts billing -s start --exit | wc -l)" = %d`, 1+len(clients)))
+	demandText(t, s.get("https://k2:9644/topics"), "401")
+	s.sh(`for k in k1 k2 k3; do test -z "$(ssh $k find /etc /var/lib -name '"*ca.key"')"; done`)
+
+	s.sh("kctl topic create load -p 3 -r 3; cp -r certs before")
+	d, finish := s.load("load", "9092", s.login("admin")...)
+	s.follow("rotation.md", func(block string) {
+		d.progress(t, 20)
+		if strings.Contains(block, "rotate ca add") { // a step waits for the copy of the one before
+			demandText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
+				"if kctl cluster rotate ca use --dir early --timeout 2s; then exit 1; fi; test -e early/*.next"), "broker")
+		}
+	})
+	finish()
+
+	for dir, refused := range map[string]bool{"before": true, "certs": false} {
+		pem := []byte(s.read(dir + "/k2/cluster.pem"))
+		pair, err := tls.X509KeyPair(pem, pem)
+		s.check(err)
+		if err := s.greetClusterPort("k1", pair); strings.Contains(fmt.Sprint(err), "remote error: tls") != refused {
+			t.Errorf("the certificate in %s: %v", dir, err)
+		}
+	}
+	// A new broker gets nowhere with the old gossip key, and joins without a restart once it has the new one.
+	s.sh("kctl cluster certs k4 --install-dir /etc/karst/certs; cp -r certs/k4 k4; cp before/gossip.key k4\n" +
+		"tar -C k4 -c . | ssh k4 'install -d -o karst /etc/karst/certs; sudo -u karst tar -C /etc/karst/certs -x'")
+	s.serve("k4", "sudo -u karst kctl serve --config /etc/karst/certs/server.properties --data /var/lib/karst "+
+		"--listen SASL_SSL://k4:9092 --join k1:7946,k2:1,nowhere:7946")
+	s.awaitReasons("k4", "k1:7946: its gossip key", "k2:1: connection refused", "nowhere:7946: the name does not resolve")
+	s.sh("ssh k4 'cat >/etc/karst/certs/gossip.key' <certs/k4/gossip.key; kctl cluster health --wait --brokers 4")
+}
+
+// greetClusterPort shows a certificate, sends an invalid kind of stream, and returns how that ends.
+func (s *site) greetClusterPort(host string, pair tls.Certificate) error {
+	c, err := s.dial(within(s.t), "tcp", host+":9093")
+	s.check(err)
+	defer func() { _ = c.Close() }() // the broker has closed it
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(s.read("certs/cluster-ca.pem")))
+	secure := tls.Client(c, &tls.Config{
+		RootCAs: roots, ServerName: host,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil },
+	})
+	s.check(secure.Handshake())
+	_, _ = secure.Write([]byte{0}) // after a refusal it may fail; the read has the reason
+	_, err = secure.Read(make([]byte, 1))
+	return err
+}
+
+// TestSecuringARunningCluster follows docs/securing.md under load.
+func TestSecuringARunningCluster(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, siteOptions{})
+	for _, host := range []string{"k1", "k2", "k3"} {
+		s.startService(host, "listeners=PLAINTEXT://"+host+":9092", "karst.http.addr="+host+":9644",
+			"karst.bootstrap.expect=3", "karst.join=k1:7946,k2:7946,k3:7946",
+			"offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+	}
+	s.sh("kctl cluster health -b k1:9092 --wait --brokers 3; kctl topic create -b k1:9092 plain secure -p 3 -r 3")
+	demandText(t, s.get("http://k3:9644/readyz"), "200")
+	d, finish := s.load("plain", "9092", s.dialer(nil))
+	read := followInGroup(t, "plain", s.dialer(nil), kgo.SeedBrokers("k1:9092", "k2:9092"))
+	s.follow("securing.md", func(block string) {
+		d.progress(t, 20)
+		if strings.Contains(block, "roll listeners=SASL_SSL") { // the clients have moved
+			finish()
+			read(len(d.mu.acked))
+			d, finish = s.load("secure", "9094", s.login("admin")...)
+			read = followInGroup(t, "secure", append(s.login("admin"), kgo.SeedBrokers("k1:9094", "k2:9094"))...)
+		}
+	})
+	finish()
+	read(len(d.mu.acked))
+	if c, err := s.dial(within(t), "tcp", "k1:9092"); err == nil {
+		t.Errorf("the plain listener is still open: %v", c.Close())
+	}
+	demandText(t, s.get("https://k3:9644/topics"), "401")
+}
