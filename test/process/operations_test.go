@@ -27,8 +27,6 @@ type machines struct {
 }
 
 var (
-	block = regexp.MustCompile("(?s)```sh\n(.*?)```")
-	where = regexp.MustCompile(`(?m)^On (k\d[^\n]*):\n\z`)
 	named = regexp.MustCompile(`\bk\d\b`)
 
 	// steps are the visible and hidden blocks, each with the line that says where it runs.
