@@ -158,8 +158,8 @@ func TestDoctorPageHidesTopicsThatTheUserMayNotDescribe(t *testing.T) {
 	u := newUser(t, b)
 	u.expect(401, "/topics?format=json", "")
 	u.post(200, "/topics", "do=Log in&user=app&password=one")
-	page := u.await(200, "/doctor", "in a topic that you may not describe")
-	if strings.Contains(page, "salaries") || !strings.Contains(page, "public-0") {
+	page := u.await(200, "/doctor", "public-0")
+	if strings.Contains(page, "salaries") || !strings.Contains(page, "in a topic that you may not describe") {
 		t.Error(page)
 	}
 }
