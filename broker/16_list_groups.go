@@ -36,7 +36,8 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	c.Reply(resp)
 }
 
-// groupFilter ignores case, and an empty one matches all. Its cost for a group does not grow with its length.
+// groupFilter ignores case, and an empty one matches all. Its cost for a group does not grow with
+// its length.
 func groupFilter(names []string) func(value string) bool {
 	wanted := map[string]bool{}
 	for _, name := range names {

@@ -59,7 +59,9 @@ type txnFilter struct {
 }
 
 func newTxnFilter(req *kmsg.ListTransactionsRequest, now time.Time) (*txnFilter, error) {
-	f := &txnFilter{producers: slices.Sorted(slices.Values(req.ProducerIDFilters)), open: -1, now: now, unknown: []string{}}
+	f := &txnFilter{
+		producers: slices.Sorted(slices.Values(req.ProducerIDFilters)), open: -1, now: now, unknown: []string{},
+	}
 	if req.Version >= 1 && req.DurationFilterMillis >= 0 {
 		f.open = time.Duration(min(req.DurationFilterMillis, maxRetentionMillis)) * time.Millisecond
 	}

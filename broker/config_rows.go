@@ -13,7 +13,8 @@ import (
 // name has those, so the cluster's size does not bound them. It is enough for 20,000 groups.
 const maxDefaultsBytes = 24 << 20
 
-var errManyDefaults = fmt.Errorf("%w: it names too many groups or subscriptions; use several requests", errInvalidRequest)
+var errManyDefaults = fmt.Errorf("%w: it names too many groups or subscriptions; use several requests",
+	errInvalidRequest)
 
 // configRows is a DescribeConfigs response whose resources are encoded one by one. As structs they
 // take four times as much, and tools ask for all topics at once.

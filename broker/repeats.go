@@ -4,9 +4,9 @@ package broker
 const repeatBytes = 1 << 20
 
 // repeats bounds the answers to a request that names one thing many times. Kafka answers each
-// mention, so a name of a few bytes multiplies all that is stored under it. Karst does the same up to
-// repeatBytes, and then leaves out what the response has already. First mentions are always answered,
-// so that the cluster's own size bounds them. The zero value is ready.
+// mention, so a name of a few bytes multiplies all that is stored under it. Karst does the same up
+// to repeatBytes, and then leaves out what the response has already. First mentions are always
+// answered, so that the cluster's own size bounds them. The zero value is ready.
 type repeats[K comparable] struct {
 	seen  map[K]struct{}
 	again bool // the last key was a repeat

@@ -35,7 +35,9 @@ func TestRepeatedNamesDoNotMultiplyAnAnswer(t *testing.T) {
 			return &kmsg.OffsetFetchRequest{Groups: slices.Repeat([]kmsg.OffsetFetchRequestGroup{{Group: "g"}}, n)}
 		}},
 		"one offset": {7, func(n int) kmsg.Request {
-			return &kmsg.OffsetFetchRequest{Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: make([]int32, n)}}}
+			return &kmsg.OffsetFetchRequest{
+				Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: make([]int32, n)}},
+			}
 		}},
 	} {
 		size := func(n int) int { return len(ask[kmsg.Response](w, c.version, c.repeat(n)).AppendTo(nil)) }

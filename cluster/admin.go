@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Admin makes the changes that users ask for: topics, settings, reassignments, elections, brokers and
-// security. It works on any broker, because each command carries its own precondition. AutoCreate and
-// CreateLater need Cluster.Run.
+// Admin makes the changes that users ask for: topics, settings, reassignments, elections, brokers
+// and security. It works on any broker, because each command carries its own precondition.
+// AutoCreate and CreateLater need Cluster.Run.
 type Admin struct {
 	log     *metadataLog
 	member  *Member

@@ -1,6 +1,6 @@
 // Package cluster connects this node to its cluster. It has three parts. Member keeps this broker
-// registered and alive. The controller loop acts while this node leads the metadata log. Admin makes
-// the changes that users ask for, on any broker.
+// registered and alive. The controller loop acts while this node leads the metadata log. Admin
+// makes the changes that users ask for, on any broker.
 //
 // Package controller makes each decision on the current image, and this package proposes it to the
 // metadata log. After a conflict with a concurrent change it decides again.

@@ -234,8 +234,9 @@ func (t *controllerTerm) logElection(v controller.View, ch *metadata.PartitionCh
 	case metadata.ChangeRecovered:
 		topic, _ := v.Image.TopicByID(ch.TopicID)
 		t.metrics.recovered.Inc()
-		t.logger.Warn("elected the replica with the longest log: no replica could prove that its log is complete", "topic", topic.Name,
-			"partition", ch.Partition, "broker", ch.Leader, "last-known", topic.Partitions[ch.Partition].LastKnown)
+		t.logger.Warn("elected the replica with the longest log: no replica could prove that its log is complete",
+			"topic", topic.Name, "partition", ch.Partition, "broker", ch.Leader,
+			"last-known", topic.Partitions[ch.Partition].LastKnown)
 	}
 }
 

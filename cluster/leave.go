@@ -33,7 +33,8 @@ func (m *Member) Leave(ctx context.Context) {
 		m.o.Logger.Warn("leaderships not handed over", "err", err)
 	}
 	if len(stuck) > 0 {
-		m.o.Logger.Warn("nobody else can lead some partitions while this broker is away", "partitions", len(stuck), "first", stuck[0])
+		m.o.Logger.Warn("nobody else can lead some partitions while this broker is away",
+			"partitions", len(stuck), "first", stuck[0])
 	}
 	if ctx.Err() != nil {
 		return
@@ -71,7 +72,9 @@ func (m *Member) Deregister(ctx context.Context) {
 }
 
 // drain serves Admin.Drain and Member.Leave.
-func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
+func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
+	on bool,
+) (stuck []controller.Partition, err error) {
 	if err := l.catchUp(ctx); err != nil {
 		return nil, err
 	}

@@ -68,7 +68,8 @@ func SkipProducerIDs(ctx context.Context, m *Member, next int64) error {
 	}
 	for m.Image().NextProducerID() < next {
 		blocks := (next-m.Image().NextProducerID()-1)/metadata.MaxProducerIDBlock + 1
-		if err := cmp.Or(m.log.propose(ctx, slices.Repeat([]metadata.Command{skip}, int(min(blocks, perRound))))...); err != nil {
+		skips := slices.Repeat([]metadata.Command{skip}, int(min(blocks, perRound)))
+		if err := cmp.Or(m.log.propose(ctx, skips)...); err != nil {
 			return err
 		}
 	}

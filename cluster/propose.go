@@ -166,7 +166,9 @@ func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.Vi
 }
 
 // decideEach makes n decisions about partitions and proposes them together; after a conflict it decides again.
-func (l *metadataLog) decideEach(ctx context.Context, n int, decision func(v controller.View, i int) (metadata.PartitionChange, error)) []error {
+func (l *metadataLog) decideEach(ctx context.Context, n int,
+	decision func(v controller.View, i int) (metadata.PartitionChange, error),
+) []error {
 	errs := make([]error, n)
 	if err := l.catchUp(ctx); err != nil {
 		return fillErrors(err, errs)

@@ -41,7 +41,9 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unc
 	}
 	var ends map[controller.Partition][]controller.LogEnd
 	if unclean {
-		ends = a.member.collectLogEnds(ctx, a.log.quorum.Image(), of, func(p *metadata.Partition) []metadata.BrokerID { return p.Replicas })
+		ends = a.member.collectLogEnds(ctx, a.log.quorum.Image(), of, func(p *metadata.Partition) []metadata.BrokerID {
+			return p.Replicas
+		})
 	}
 	errs := a.log.decideEach(ctx, len(of), func(v controller.View, i int) (metadata.PartitionChange, error) {
 		if unclean {

@@ -40,7 +40,9 @@ func (t *controllerTerm) recover(ctx context.Context) {
 
 // chooseLongest elects the replicas with the longest logs. A partition waits while one of its candidates does not answer.
 func (t *controllerTerm) chooseLongest(ctx context.Context, v controller.View, lost []controller.Partition) {
-	ends := t.member.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID { return p.Replicas })
+	ends := t.member.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID {
+		return p.Replicas
+	})
 	var changes []metadata.PartitionChange
 	for _, l := range lost {
 		topic, _ := v.Image.Topic(l.Topic)
@@ -89,7 +91,9 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 }
 
 // askLogEnds asks one broker, which may be this one. The ends are in the order of the request.
-func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID, q *wire.PbLogEnds) (metadata.Member, []*wire.PbLogEnd, error) {
+func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID,
+	q *wire.PbLogEnds,
+) (metadata.Member, []*wire.PbLogEnd, error) {
 	if of == m.o.BrokerID {
 		return metadata.Member{Broker: of, Incarnation: m.Incarnation()}, m.ownLogEnds(q), nil
 	}
@@ -112,7 +116,9 @@ func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID, q *wire.P
 // logEnds answers where replicas of this broker end.
 func (m *Member) logEnds(call *protocol.Call, q *wire.PbLogEnds) {
 	self := m.Incarnation()
-	wire.LogEnds.Reply(call, &wire.PbLogEndsAnswer{Broker: int32(m.o.BrokerID), Incarnation: self[:], Ends: m.ownLogEnds(q)})
+	wire.LogEnds.Reply(call, &wire.PbLogEndsAnswer{
+		Broker: int32(m.o.BrokerID), Incarnation: self[:], Ends: m.ownLogEnds(q),
+	})
 }
 
 func (m *Member) ownLogEnds(q *wire.PbLogEnds) []*wire.PbLogEnd {

@@ -139,7 +139,9 @@ func (a *Admin) CreatePartitions(ctx context.Context, topics []controller.MorePa
 	return errs
 }
 
-func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartitions, validateOnly bool, budget *int64) error {
+func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartitions, validateOnly bool,
+	budget *int64,
+) error {
 	draw, err := a.draw()
 	if err != nil {
 		return err

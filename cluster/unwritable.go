@@ -48,7 +48,8 @@ func (m *Member) adoptUnwritable(ids []int32) {
 func (t *controllerTerm) moveToWriters(ctx context.Context) {
 	v := t.log.view()
 	if changes := v.WritableLeaders(); len(changes) > 0 {
-		t.logger.Warn("leaderships move away from brokers whose disks are full or stalled", "brokers", v.Unwritable, "partitions", len(changes))
+		t.logger.Warn("leaderships move away from brokers whose disks are full or stalled",
+			"brokers", v.Unwritable, "partitions", len(changes))
 		t.proposeInTerm(ctx, alter(changes))
 	}
 }

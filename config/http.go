@@ -60,7 +60,8 @@ func (p *brokerParser) singleSignOn(b *Broker) *SingleSignOn {
 		return nil
 	}
 	if !b.Authorization.Enabled {
-		p.warn("without authorizer.class.name, everybody whom the provider knows may change everything in the console", option)
+		p.warn("without authorizer.class.name, everybody whom the provider knows may change everything in the console",
+			option)
 	}
 	return &SingleSignOn{
 		ClientID: p.string(option), ClientSecret: p.string("karst.console.oidc.client.secret"),

@@ -89,7 +89,8 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 	o.Metrics.ServeHTTP(w, r)
 }
 
-// needsLogin exempts a scraper on this machine, but no proxy and no web page with a name of its own.
+// needsLogin exempts a scraper on this machine, but no proxy and no web page with a name of its
+// own.
 func (o Options) needsLogin(r *http.Request) bool {
 	return o.Authorize != nil && !o.PublicMetrics && (!o.Loopback || !direct(r) || !knownHost(r, nil))
 }

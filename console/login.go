@@ -165,7 +165,8 @@ const loginTitle = "Log in"
 // loginPage takes the place of any page, and returns to it.
 func loginPage(v *visit) {
 	v.Title = loginTitle
-	v.Forms = []page.Form{{Title: loginTitle, Open: true, Help: "Use a SCRAM or PLAIN user of this cluster.", Fields: []page.Field{
+	const help = "Use a SCRAM or PLAIN user of this cluster."
+	v.Forms = []page.Form{{Title: loginTitle, Open: true, Help: help, Fields: []page.Field{
 		{Name: "user", Label: "User", Value: v.input("user")}, {Name: "password", Label: "Password", Type: "password"},
 	}}}
 	if v.site.SignOn {

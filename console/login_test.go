@@ -195,7 +195,9 @@ func TestLoginByCertificate(t *testing.T) {
 	ann.post(200, "/topics", create)
 
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil)
-	r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{own.Cert}}, PeerCertificates: []*x509.Certificate{own.Cert}}
+	r.TLS = &tls.ConnectionState{
+		VerifiedChains: [][]*x509.Certificate{{own.Cert}}, PeerCertificates: []*x509.Certificate{own.Cert},
+	}
 	if c.broker.Broker().Handler().ServeHTTP(w, r); w.Code != 401 {
 		t.Errorf("a certificate that another server has verified: %d", w.Code)
 	}
@@ -295,7 +297,8 @@ func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 // revoking returns a revocation list.
 func (c *company) revoking(all ...*certstest.Pair) string {
 	list := &x509.RevocationList{
-		Number: big.NewInt(int64(len(all) + 1)), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour),
+		Number: big.NewInt(int64(len(all) + 1)), ThisUpdate: time.Now().Add(-time.Minute),
+		NextUpdate: time.Now().Add(time.Hour),
 	}
 	for _, p := range all {
 		entry := x509.RevocationListEntry{SerialNumber: p.Cert.SerialNumber, RevocationTime: list.ThisUpdate}
@@ -313,7 +316,8 @@ func TestReadsAndLoginsLeaveAnAuditLine(t *testing.T) {
 	u.expect(200, "/metrics", "", "Via", "proxy")
 	u.send("/topic/record?name=t&partition=0&offset=0", "")
 	for _, path := range []string{"messages", "record"} {
-		c.audited(`"event":"access","allowed":true,"principal":"User:ann".*"/topic/` + path + `","operation":"Read".*"resource":"t"`)
+		c.audited(`"event":"access","allowed":true,"principal":"User:ann".*"/topic/` + path +
+			`","operation":"Read".*"resource":"t"`)
 	}
 	if lines := c.audited(`"event":"login","allowed":true,"principal":"User:ann".*"listener":"http"`); lines != 1 {
 		t.Errorf("three requests left %d logins", lines)

@@ -12,7 +12,8 @@ var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-
 
 // proxied reports whether a proxy shows. By default nginx adds no header, but speaks HTTP/1.0.
 func proxied(r *http.Request) bool {
-	return !r.ProtoAtLeast(1, 1) || slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header.Get(name) != "" })
+	return !r.ProtoAtLeast(1, 1) ||
+		slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header.Get(name) != "" })
 }
 
 // direct reports whether a request comes from a program on this machine.

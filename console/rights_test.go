@@ -179,7 +179,8 @@ func startGuarded(t *testing.T, rows []rightsRow) guarded {
 			t.Fatal(result)
 		}
 	}
-	if err := certstest.Must(kadm.NewClient(client).CreateTopics(t.Context(), 1, 1, nil, "public", "salaries")).Error(); err != nil {
+	created := certstest.Must(kadm.NewClient(client).CreateTopics(t.Context(), 1, 1, nil, "public", "salaries"))
+	if err := created.Error(); err != nil {
 		t.Fatal(err)
 	}
 	var offsets kadm.Offsets
@@ -246,7 +247,8 @@ func (g guarded) call(name, key, body string) (int, string) {
 	}
 	if format := kmsg.NewRequestFormatter(); name != "" {
 		exchange(format.AppendRequest(nil, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, 1))
-		exchange(format.AppendRequest(nil, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + name + "\x00secret")}, 2))
+		exchange(format.AppendRequest(nil,
+			&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + name + "\x00secret")}, 2))
 	}
 	const header = "\x00\x00" + "\x00\x00\x00\x03" + "\x00\x00" + "\x00" // version, correlation id, client id, tags
 	frame := binary.BigEndian.AppendUint32(nil, uint32(2+len(header)+len(body)))

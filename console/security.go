@@ -56,7 +56,8 @@ func usersPage(v *visit) error {
 		return refused(err)
 	})
 	const ends = "Ends the user's connections, console sessions and tokens on all brokers. "
-	v.destructive(page.Form{Title: "Delete user", Help: ends + "The user's ACLs stay.", Fields: []page.Field{field}}, "delete", func() error {
+	deletion := page.Form{Title: "Delete user", Help: ends + "The user's ACLs stay.", Fields: []page.Field{field}}
+	v.destructive(deletion, "delete", func() error {
 		if len(users[user].CredInfos) == 0 {
 			return refuse(http.StatusNotFound, "There is no SCRAM user %q.", user)
 		}

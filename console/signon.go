@@ -53,7 +53,8 @@ func startSignOn(v *visit) (err error) {
 }
 
 func finishSignOn(v *visit) error {
-	expired := invalid("This login has expired, or began in another browser or at another broker. Cookies must be allowed.")
+	expired := invalid("This login has expired, or began in another browser or at another broker. " +
+		"Cookies must be allowed.")
 	parts := strings.SplitN(v.param("state"), ".", 4)
 	if len(parts) != 4 {
 		return expired

@@ -79,7 +79,9 @@ func authorizeHTTP(logins *httpLogins, r *http.Request, op acl.Operation) (*http
 		return r, http.StatusUnauthorized
 	}
 	decide := func(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
-		return n.guard.Decide(acl.Request{Principal: login.Principal, Host: remoteHost(r), Operation: op, Type: t, Name: name})
+		return n.guard.Decide(acl.Request{
+			Principal: login.Principal, Host: remoteHost(r), Operation: op, Type: t, Name: name,
+		})
 	}
 	if d := decide(op, acl.Cluster, acl.ClusterName); !d.Allowed {
 		n.audit.Log(audit.Event{

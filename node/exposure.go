@@ -24,8 +24,9 @@ func exposure(n *Node) *private.Security {
 	}
 	a, acls, secured := c.Authorization, im.Security().ACLs, c.Authenticates() || c.Authorization.Enabled
 	s := &private.Security{
-		Authorizer: a.Enabled, AllowIfNoACL: a.AllowIfNoACL, AnonymousSuper: slices.Contains(a.SuperUsers, protocol.Anonymous),
-		ACLs: acls.Len(), OpenACLs: countOpenACLs(acls), Audit: n.audit != nil,
+		Authorizer: a.Enabled, AllowIfNoACL: a.AllowIfNoACL,
+		AnonymousSuper: slices.Contains(a.SuperUsers, protocol.Anonymous),
+		ACLs:           acls.Len(), OpenACLs: countOpenACLs(acls), Audit: n.audit != nil,
 		ConsoleOpen: c.Console && !secured && (c.ConsoleRecords || c.ConsoleWrite), PublicMetrics: c.PublicMetrics,
 	}
 	for _, l := range c.Listeners {
@@ -73,7 +74,8 @@ func listenerPort(l config.Listener, login config.Login) private.Port {
 
 func countOpenACLs(acls *acl.Set) (open int) {
 	for b := range acls.All() {
-		if b.Permission == acl.Allow && b.Type == acl.Cluster && (b.Principal == acl.Everyone || b.Principal == protocol.Anonymous) &&
+		if b.Permission == acl.Allow && b.Type == acl.Cluster &&
+			(b.Principal == acl.Everyone || b.Principal == protocol.Anonymous) &&
 			slices.Contains([]acl.Operation{acl.All, acl.Alter, acl.AlterConfigs}, b.Operation) {
 			open++
 		}

@@ -89,7 +89,9 @@ func TestHTTPSAnswersWhileTheBrokerWaitsForItsCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = parts.stop(nil) }() // only the port runs
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool()}, DisableKeepAlives: true}}
+	client := http.Client{
+		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool()}, DisableKeepAlives: true},
+	}
 	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503, "/topics": 503} {
 		resp := certstest.Must(client.Get("https://" + n.HTTPAddr().String() + path))
 		if _ = resp.Body.Close(); resp.StatusCode != want {

@@ -47,7 +47,8 @@ type issuer struct {
 	} `json:"spec"`
 }
 
-// issue creates the Secrets of the release's Certificates, as cert-manager would: authorities first.
+// issue creates the Secrets of the release's Certificates, as cert-manager would: authorities
+// first.
 func (r *release) issue(t *testing.T) {
 	type pair struct {
 		cert *x509.Certificate
@@ -93,7 +94,9 @@ func (c *certificate) template() *x509.Certificate {
 	if x.IsCA {
 		x.KeyUsage |= x509.KeyUsageCertSign
 	}
-	extended := map[string]x509.ExtKeyUsage{"server auth": x509.ExtKeyUsageServerAuth, "client auth": x509.ExtKeyUsageClientAuth}
+	extended := map[string]x509.ExtKeyUsage{
+		"server auth": x509.ExtKeyUsageServerAuth, "client auth": x509.ExtKeyUsageClientAuth,
+	}
 	for _, name := range c.Spec.Usages {
 		if usage, ok := extended[name]; ok {
 			x.ExtKeyUsage = append(x.ExtKeyUsage, usage)

@@ -31,7 +31,8 @@ func renderSecured(t *testing.T, flags ...string) *release {
 func (r *release) login(t *testing.T) string {
 	ca := filepath.Join(t.TempDir(), "ca.crt")
 	write(t, ca, r.secrets[r.set.Name+"-0-tls"]["ca.crt"])
-	return fmt.Sprintf(" -X security.protocol=SASL_SSL -X ssl.ca.location=%s -X ssl.endpoint.identification.algorithm=https"+
+	return fmt.Sprintf(" -X security.protocol=SASL_SSL -X ssl.ca.location=%s"+
+		" -X ssl.endpoint.identification.algorithm=https"+
 		" -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=admin -X sasl.password=%q", ca, adminPassword)
 }
 
@@ -59,7 +60,8 @@ func TestSecuredChartServesDrainsAndRecovers(t *testing.T) {
 	for _, probe := range []*core.Probe{spec.LivenessProbe, spec.ReadinessProbe} {
 		get := probe.HTTPGet // a kubelet does not verify the certificate
 		first.until(func() error {
-			_, err := try(p.host.shell(fmt.Sprintf("curl -fsk --noproxy '*' %s://%s:%s%s", get.Scheme, first.ip, &get.Port, get.Path))...)
+			_, err := try(p.host.shell(fmt.Sprintf("curl -fsk --noproxy '*' %s://%s:%s%s",
+				get.Scheme, first.ip, &get.Port, get.Path))...)
 			return err
 		})
 	}
@@ -92,7 +94,8 @@ func TestSecuredChartServesDrainsAndRecovers(t *testing.T) {
 // runJob runs the release's maintenance Job on the project's volumes.
 func (p *project) runJob(r *release) {
 	t, pod := p.t, r.job.Spec.Template
-	if *r.set.Spec.Replicas != 0 || labels.Set(r.set.Spec.Selector.MatchLabels).AsSelector().Matches(labels.Set(pod.Labels)) {
+	if *r.set.Spec.Replicas != 0 ||
+		labels.Set(r.set.Spec.Selector.MatchLabels).AsSelector().Matches(labels.Set(pod.Labels)) {
 		t.Error("brokers run during the maintenance, or its pod passes for one")
 	}
 	spec, security := pod.Spec.Containers[0], pod.Spec.SecurityContext
@@ -132,11 +135,14 @@ func TestChartGivesEachListenerItsProtocol(t *testing.T) {
 
 func TestChartMountsExistingSecrets(t *testing.T) {
 	t.Parallel()
-	r := render(t, "chart", "--set-json", `listener={"protocol":"SSL","clientAuth":"required"},kctl={"existingSecret":"cli"},`+
-		`tls={"existingSecret":"stores","keys":{"cert":"k{index}.p12","key":"","ca":"trust.jks"},"https":false},`+
-		`clusterTLS={"existingSecret":"peer-{index}"},`+
-		`secretConfig={"listener.name.ssl.ssl.keystore.password":{"name":"stores","key":"password"}}`)
-	r.secrets["stores"] = map[string]string{"k0.p12": "0", "k1.p12": "1", "k2.p12": "2", "trust.jks": "ca", "password": "pw"}
+	r := render(t, "chart", "--set-json",
+		`listener={"protocol":"SSL","clientAuth":"required"},kctl={"existingSecret":"cli"},`+
+			`tls={"existingSecret":"stores","keys":{"cert":"k{index}.p12","key":"","ca":"trust.jks"},"https":false},`+
+			`clusterTLS={"existingSecret":"peer-{index}"},`+
+			`secretConfig={"listener.name.ssl.ssl.keystore.password":{"name":"stores","key":"password"}}`)
+	r.secrets["stores"] = map[string]string{
+		"k0.p12": "0", "k1.p12": "1", "k2.p12": "2", "trust.jks": "ca", "password": "pw",
+	}
 	r.secrets["cli"] = map[string]string{"client.properties": "login"}
 	for i := range 3 {
 		r.secrets[fmt.Sprint("peer-", i)] = map[string]string{"tls.crt": "c", "tls.key": fmt.Sprint("key ", i), "ca.crt": "a"}

@@ -109,7 +109,8 @@ func (r *release) pods(t *testing.T) services {
 	return all
 }
 
-// volumes writes the pods' ConfigMaps and Secrets with the owners and modes that a kubelet gives them.
+// volumes writes the pods' ConfigMaps and Secrets with the owners and modes that a kubelet gives
+// them.
 func (r *release) volumes(t *testing.T) map[string]string {
 	dirs, spec := map[string]string{}, r.set.Spec.Template.Spec
 	r.secrets[r.secret.Name] = r.secret.StringData

@@ -107,7 +107,8 @@ func TestProjectComposeFile(t *testing.T) {
 	run(t, p.containers["k1"].exec("/kctl", "cluster", "status")...)
 }
 
-// consoleWorks reads the records that serves wrote, and finds the form for a new topic, as a browser on the host would.
+// consoleWorks reads the records that serves wrote, and finds the form for a new topic, as a
+// browser on the host would.
 func (p *project) consoleWorks(addr string) {
 	p.t.Helper()
 	curl := "curl -fsS --noproxy '*' "

@@ -24,13 +24,16 @@ func TestUnitIsHardenedAndAllowsTheBrokersCalls(t *testing.T) {
 	t.Parallel()
 	run(t, "systemd-analyze", "security", "--offline=true", "--threshold=20", "linux/karst.service")
 	allowed := map[string]bool{}
-	for _, m := range regexp.MustCompile(`(?m)^SystemCallFilter=(~?)(.*)`).FindAllStringSubmatch(read(t, "linux/karst.service"), -1) {
+	filterLine := regexp.MustCompile(`(?m)^SystemCallFilter=(~?)(.*)`)
+	for _, m := range filterLine.FindAllStringSubmatch(read(t, "linux/karst.service"), -1) {
 		for name := range strings.FieldsSeq(m[2]) {
 			systemCalls(t, name, allowed, m[1] == "")
 		}
 	}
-	// Those that not every service makes. The broker would hide the refusal of some, and only be slower.
-	for call := range strings.FieldsSeq(`mlock mmap msync madvise sendfile syncfs fdatasync fallocate fadvise64 flock pwritev
+	// Those that not every service makes. The broker would hide the refusal of some, and only be
+	// slower.
+	for call := range strings.FieldsSeq(`mlock mmap msync madvise sendfile syncfs fdatasync fallocate fadvise64 flock
+		pwritev
 		fstatfs prlimit64 sched_getaffinity ioctl uname utimensat`) {
 		if !allowed[call] {
 			t.Errorf("the unit forbids %s", call)
@@ -56,7 +59,10 @@ func TestPackagePreparesItsUserAndKeepsOldPaths(t *testing.T) {
 		grep -x PrivateTmp=no /etc/systemd/system/karst.service.d/paths.conf`
 	p := newProject(t, services{
 		"plain": {Image: plainImage},
-		"host":  {Image: hostImage, Command: words{"/bin/sh", "-exc", script}, Volumes: []string{"/usr:/usr:ro", linux + ":/package:ro"}},
+		"host": {
+			Image: hostImage, Command: words{"/bin/sh", "-exc", script},
+			Volumes: []string{"/usr:/usr:ro", linux + ":/package:ro"},
+		},
 	})
 	plain, host := p.containers["plain"], p.containers["host"]
 	p.create(plain)

@@ -69,7 +69,8 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		if len(damaged) != 1 || damaged[0] != orders || bad.Damaged() == nil {
 			t.Errorf("damaged: %v", damaged)
 		}
-		if _, err := logs[0].Append(fixture.KVBatch{Records: []fixture.KV{{Key: "0", Value: "last"}}}.Build(), nowIn(0)); err != nil {
+		lastWrite := fixture.KVBatch{Records: []fixture.KV{{Key: "0", Value: "last"}}}.Build()
+		if _, err := logs[0].Append(lastWrite, nowIn(0)); err != nil {
 			t.Fatal(err)
 		}
 		logs[0].SetConfig(func() commitlog.Config { c := logs[0].Config(); c.Compact, c.Delete = false, true; return c }())

@@ -12,8 +12,8 @@ import (
 )
 
 // Without a key, memberlist decodes what anybody sends: it allocates a million members because a
-// header says so, and decompresses 40 MiB. No release of Karst compresses, or sends user messages or
-// user state. So these are refused before memberlist sees them.
+// header says so, and decompresses 40 MiB. No release of Karst compresses, or sends user messages
+// or user state. So these are refused before memberlist sees them.
 
 // The first bytes of memberlist's messages.
 const (

@@ -19,7 +19,9 @@ func (r recorded) Read(b []byte) (int, error) { return r.bytes.Read(b) }
 func TestStreamsThatCostMoreThanTheirSizeAreRefused(t *testing.T) {
 	exchange := func(nodes, state int) []byte {
 		b := bytes.NewBuffer([]byte{labelMessage, 1, 'k', pushPullMessage})
-		codec.NewEncoder(b, new(codec.MsgpackHandle)).MustEncode(map[string]any{"Nodes": nodes, "UserStateLen": state, "Join": true})
+		codec.NewEncoder(b, new(codec.MsgpackHandle)).MustEncode(map[string]any{
+			"Nodes": nodes, "UserStateLen": state, "Join": true,
+		})
 		return append(b.Bytes(), "members"...)
 	}
 	for _, c := range []struct {

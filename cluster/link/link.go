@@ -50,7 +50,8 @@ type Options struct {
 	Check func(peer Hello, kind byte) error
 	// Addr is where a broker's cluster port is.
 	Addr func(metadata.BrokerID) (string, bool)
-	// Locate, if set, returns the IP address to dial while the name in HOST:PORT does not resolve, or "".
+	// Locate, if set, returns the IP address to dial while the name in HOST:PORT does not resolve, or
+	// "".
 	Locate func(addr string) string
 	// TLS returns the configuration for a new connection in either direction; nil: plain text.
 	TLS func() *tls.Config

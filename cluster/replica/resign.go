@@ -109,7 +109,8 @@ func eligible(m *metadata.Partition, id metadata.BrokerID) bool {
 	return slices.Contains(m.ISR, id) || slices.Contains(m.ELR, id)
 }
 
-// isTransient reports whether err ends without a restart: a disk that is full or stalled, or no free descriptor.
+// isTransient reports whether err ends without a restart: a disk that is full or stalled, or no
+// free descriptor.
 func isTransient(err error) bool {
 	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError)) ||
 		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || files.IsOutOfDescriptors(err)

@@ -55,7 +55,8 @@ func TestBundleHoldsNoSecretAndNoRecord(t *testing.T) {
 	admin.says("doctor --timeout 2m --bundle "+name+" --data "+data, exit.OK, "It holds", "groups.json", "no records")
 	files := s.unpack(name)
 	for file, want := range map[string]string{
-		"README.txt": "settings.json", "kctl.json": "Platform", "cluster.json": `"orders"`, "findings.json": "listener-loopback",
+		"README.txt": "settings.json", "kctl.json": "Platform", "cluster.json": `"orders"`,
+		"findings.json": "listener-loopback",
 		"settings.json": `"retention.ms": "4711000"`, "replicas.json": `"orders"`, "groups.json": `"orders-0": 1`,
 		"files.json": "00000000000000000000.log",
 	} {
@@ -73,8 +74,10 @@ func TestBundleHoldsNoSecretAndNoRecord(t *testing.T) {
 	admin.says("doctor --bundle "+name, exit.Failed, "exists")
 
 	name += "2"
-	s.as("canary-admin", "canary-wrong").says("doctor --bundle "+name, exit.Denied, "Could not get", "nothing from the cluster")
-	if text := s.unpack(name)["README.txt"]; !strings.Contains(text, "no broker could be asked") || strings.Contains(text, "canary") {
+	s.as("canary-admin", "canary-wrong").says("doctor --bundle "+name,
+		exit.Denied, "Could not get", "nothing from the cluster")
+	if text := s.unpack(name)["README.txt"]; !strings.Contains(text, "no broker could be asked") ||
+		strings.Contains(text, "canary") {
 		t.Errorf("without a login: %s", text)
 	}
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// BundleCluster adds a snapshot to b, and what else the brokers say about themselves, their topics and
-// their groups. Each part has a timeout of its own, so that a broker which hangs costs only its parts.
+// BundleCluster adds a snapshot to b, and what else the brokers say about themselves, their topics
+// and their groups. Each part has a timeout of its own, so that a broker which hangs costs only its
+// parts.
 func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot) {
 	first := *s
 	first.Later = nil
@@ -36,11 +37,13 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 	AddPart(b, "groups.json", "state and committed offsets of each group", groups, err)
 }
 
-// plainText matches the settings whose text is shown. Any other text may be a URL with a password, a
-// user's name, or a secret under the wrong name.
-var plainText = regexp.MustCompile(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|broker\.rack|` +
-	`.*(cleanup\.policy|compression\.type|timestamp\.type|ssl\.client\.auth|sasl\.enabled\.mechanisms|throttled\.replicas)|` +
-	`karst\.(data|join|durability|record\.validation|disk\.reserve|memory\.limit|cluster\.tls|(cluster|gossip)\.(addr|advertise)))$`)
+// plainText matches the settings whose text is shown. Any other text may be a URL with a password,
+// a user's name, or a secret under the wrong name.
+var plainText = regexp.MustCompile(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|` +
+	`broker\.rack|.*(cleanup\.policy|compression\.type|timestamp\.type|ssl\.client\.auth|` +
+	`sasl\.enabled\.mechanisms|throttled\.replicas)|` +
+	`karst\.(data|join|durability|record\.validation|disk\.reserve|memory\.limit|cluster\.tls|` +
+	`(cluster|gossip)\.(addr|advertise)))$`)
 
 func bundledValue(s kmsg.DescribeConfigsResponseResourceConfig) string {
 	harmless := []kmsg.ConfigType{
@@ -57,7 +60,9 @@ func (c Client) bundleSettings(ctx context.Context, s *health.Snapshot) (map[str
 	ids := responsive(s)
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeConfigsResponse, error) {
 		req := kmsg.NewPtrDescribeConfigsRequest()
-		req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: fmt.Sprint(id)}}
+		req.Resources = []kmsg.DescribeConfigsRequestResource{
+			{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: fmt.Sprint(id)},
+		}
 		if id == ids[0] {
 			for _, t := range s.Topics {
 				req.Resources = append(req.Resources,
@@ -111,7 +116,8 @@ func (c Client) bundleReplicas(ctx context.Context, s *health.Snapshot) (all []b
 	return all, errors.Join(errs...)
 }
 
-// bundledGroup has neither the metadata of commits nor that of members: applications put anything there.
+// bundledGroup has neither the metadata of commits nor that of members: applications put anything
+// there.
 type bundledGroup struct {
 	Coordinator     int32
 	State, Protocol string
@@ -126,7 +132,9 @@ func (c Client) bundleGroups(ctx context.Context) (map[string]bundledGroup, erro
 	offsets := admin.FetchManyOffsets(ctx, listed.Groups()...)
 	for id, g := range listed {
 		all[id] = bundledGroup{g.Coordinator, g.State, g.ProtocolType, map[string]int64{}}
-		offsets[id].Fetched.Each(func(o kadm.OffsetResponse) { all[id].Committed[fmt.Sprint(o.Topic, "-", o.Partition)] = o.At })
+		offsets[id].Fetched.Each(func(o kadm.OffsetResponse) {
+			all[id].Committed[fmt.Sprint(o.Topic, "-", o.Partition)] = o.At
+		})
 	}
 	return all, errors.Join(err, offsets.Error())
 }

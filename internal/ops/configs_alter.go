@@ -121,7 +121,8 @@ func AlterResource(r Resource, changes []Alteration) kmsg.IncrementalAlterConfig
 	return res
 }
 
-// FillPrevious records the previous values. They stay unset if the user may not describe the resource.
+// FillPrevious records the previous values. They stay unset if the user may not describe the
+// resource.
 func FillPrevious(ctx context.Context, c Client, r Resource, changes []Alteration) error {
 	rows, err := c.ConfigRows(ctx, r, nil)
 	if err != nil {

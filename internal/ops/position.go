@@ -98,7 +98,9 @@ type PartitionLog struct {
 const FailoverTimeout = 10 * time.Second
 
 // Logs returns the start and end offsets of the topics' partitions, sorted. It retries during leader changes.
-func (c Client) Logs(ctx context.Context, topics []string, isolation kgo.IsolationLevel) (out []PartitionLog, err error) {
+func (c Client) Logs(ctx context.Context, topics []string,
+	isolation kgo.IsolationLevel,
+) (out []PartitionLog, err error) {
 	err = retryFailover(ctx, min(c.Timeout, FailoverTimeout), func() error {
 		out, err = c.logsNow(ctx, topics, isolation)
 		return err
@@ -127,7 +129,8 @@ func LostBroker(err error) bool {
 // RetryLostBroker repeats a request to several brokers until a lost one has left the metadata. It leaves half of --timeout
 // for the rest of the command.
 func RetryLostBroker[T any](ctx context.Context, c Client, ask func() (T, error)) (answer T, err error) {
-	err = Retry{Retriable: LostBroker, Pause: 100 * time.Millisecond, Timeout: min(c.Timeout/2, FailoverTimeout)}.Do(ctx, func() error {
+	failover := Retry{Retriable: LostBroker, Pause: 100 * time.Millisecond, Timeout: min(c.Timeout/2, FailoverTimeout)}
+	err = failover.Do(ctx, func() error {
 		answer, err = ask()
 		return err
 	})

@@ -46,7 +46,9 @@ func describeUsers(ctx context.Context, from kmsg.Requestor, names ...string) (m
 }
 
 // SetPassword stores one credential. The protocol allows only one change per user in a request.
-func (c Client) SetPassword(ctx context.Context, user string, m scram.Mechanism, iterations int32, password string) error {
+func (c Client) SetPassword(ctx context.Context, user string, m scram.Mechanism, iterations int32,
+	password string,
+) error {
 	upsert := kadm.UpsertSCRAM{User: user, Mechanism: kadm.ScramMechanism(m), Iterations: iterations, Password: password}
 	return c.alterUser(ctx, user, nil, []kadm.UpsertSCRAM{upsert})
 }
@@ -56,7 +58,9 @@ func (c Client) DeleteCredential(ctx context.Context, user string, m scram.Mecha
 	return c.alterUser(ctx, user, []kadm.DeleteSCRAM{{User: user, Mechanism: kadm.ScramMechanism(m)}}, nil)
 }
 
-func (c Client) alterUser(ctx context.Context, user string, deletions []kadm.DeleteSCRAM, upserts []kadm.UpsertSCRAM) error {
+func (c Client) alterUser(ctx context.Context, user string, deletions []kadm.DeleteSCRAM,
+	upserts []kadm.UpsertSCRAM,
+) error {
 	results, err := c.Admin.AlterUserSCRAMs(ctx, deletions, upserts)
 	r, found := results[user]
 	return fault.Item(found, fault.WithMessage(r.Err, r.ErrMessage), err)

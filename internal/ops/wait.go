@@ -18,7 +18,9 @@ import (
 
 // WaitEverywhere polls every live broker until seen returns true or the command times out. The next command then sees the change on any
 // broker.
-func (c Client) WaitEverywhere(ctx context.Context, what string, seen func(context.Context, int32, *kgo.Broker) (bool, error)) error {
+func (c Client) WaitEverywhere(ctx context.Context, what string,
+	seen func(context.Context, int32, *kgo.Broker) (bool, error),
+) error {
 	brokers, err := c.Brokers(ctx)
 	if err != nil {
 		return err
@@ -43,7 +45,8 @@ func (c Client) WaitEverywhere(ctx context.Context, what string, seen func(conte
 					return ctx.Err()
 				}
 				return &fault.Error{
-					Kind: fault.Timeout, Text: fmt.Sprintf("the change was made, but broker %d does not show %s after %s", id, what, c.Timeout),
+					Kind:   fault.Timeout,
+					Text:   fmt.Sprintf("the change was made, but broker %d does not show %s after %s", id, what, c.Timeout),
 					Advice: "raise --timeout, or give --no-wait",
 				}
 			}
@@ -55,7 +58,8 @@ func (c Client) WaitEverywhere(ctx context.Context, what string, seen func(conte
 
 // WaitForTopics waits until the topics have at least that many partitions, all with a leader, on every broker.
 func (c Client) WaitForTopics(ctx context.Context, names []string, partitions int) error {
-	return c.WaitEverywhere(ctx, "the topic with its leaders", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+	const what = "the topic with its leaders"
+	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		resp, err := MetadataOf(ctx, b, names)
 		if err != nil {
 			return false, err
@@ -74,7 +78,8 @@ func (c Client) WaitForTopics(ctx context.Context, names []string, partitions in
 
 // WaitForAbsence waits until no broker knows the topics. A topic made anew under the same name counts as gone.
 func (c Client) WaitForAbsence(ctx context.Context, ids map[string][16]byte) error {
-	return c.WaitEverywhere(ctx, "that the topic is gone", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+	const what = "that the topic is gone"
+	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		resp, err := MetadataOf(ctx, b, slices.Sorted(maps.Keys(ids)))
 		if err != nil {
 			return false, err
@@ -138,7 +143,8 @@ func shows(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r Resourc
 	return c.Value != nil && Canonical(r.Scope(), c.Name, *c.Value) == Canonical(r.Scope(), c.Name, *want)
 }
 
-// waitWhileAllowed is WaitEverywhere for changes that may revoke the caller's login or Describe permission.
+// waitWhileAllowed is WaitEverywhere for changes that may revoke the caller's login or Describe
+// permission.
 func (c Client) waitWhileAllowed(ctx context.Context, what string, seen func(*kgo.Broker) (bool, error)) error {
 	return c.WaitEverywhere(ctx, what, func(_ context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		ok, err := seen(b)

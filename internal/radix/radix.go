@@ -1,9 +1,9 @@
 // Package radix is an immutable map with ordered keys, on hashicorp's radix tree.
 //
-// It exists for the compiler, which instantiates a generic type anew in every package that can reach
-// it through an import. The library's tree is large, and seven kinds of it in the metadata image
-// cost each of fifty packages more than a second. Here it is instantiated once, behind a field of
-// type any and functions that are not inlined.
+// It exists for the compiler, which instantiates a generic type anew in every package that can
+// reach it through an import. The library's tree is large, and seven kinds of it in the metadata
+// image cost each of fifty packages more than a second. Here it is instantiated once, behind a
+// field of type any and functions that are not inlined.
 package radix
 
 import (

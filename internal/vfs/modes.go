@@ -12,8 +12,9 @@ import (
 // and the volumes of Kubernetes rely on. What exists keeps its mode.
 const others fs.FileMode = 0o007
 
-// OthersCanRead reports whether every user of this machine can read a file. With patterns, path is a
-// directory, each pattern matches the names of one level below it, and one readable file is enough.
+// OthersCanRead reports whether every user of this machine can read a file. With patterns, path is
+// a directory, each pattern matches the names of one level below it, and one readable file is
+// enough.
 func OthersCanRead(path string, patterns ...string) bool {
 	path, err := filepath.Abs(path)
 	if err == nil {

@@ -13,7 +13,8 @@ import (
 func TestNewFilesAreClosedToOthers(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "old")
-	if err := errors.Join(os.WriteFile(old, nil, 0o644), os.Chmod(old, 0o644), OS().MkdirAll(dir+"/a/b", 0o755)); err != nil {
+	if err := errors.Join(os.WriteFile(old, nil, 0o644), os.Chmod(old, 0o644),
+		OS().MkdirAll(dir+"/a/b", 0o755)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{old, dir + "/new"} {
@@ -47,7 +48,8 @@ func TestOthersCanReadOnlyThroughOpenDirectories(t *testing.T) {
 			}
 		}
 		want := closed == ""
-		if OthersCanRead(logs, "*-*", "*.log") != want || OthersCanRead(path[3]) != want || OthersCanRead(logs, "*", "*.key") {
+		if OthersCanRead(logs, "*-*", "*.log") != want || OthersCanRead(path[3]) != want ||
+			OthersCanRead(logs, "*", "*.key") {
 			t.Errorf("with %q closed, want %t", closed, want)
 		}
 	}

@@ -67,9 +67,11 @@ func (h *Handlers) APIs() []protocol.API {
 	}
 }
 
-// GroupLags returns the row that answers with the lags which measure finds. It comes apart from APIs,
-// because the read model is built from the handlers.
-func (h *Handlers) GroupLags(measure func(ctx context.Context, group, topic func(string) bool) private.Lags) protocol.API {
+// GroupLags returns the row that answers with the lags which measure finds. It comes apart from
+// APIs, because the read model is built from the handlers.
+func (h *Handlers) GroupLags(
+	measure func(ctx context.Context, group, topic func(string) bool) private.Lags,
+) protocol.API {
 	serve := func(ctx context.Context, c *protocol.Call, _ private.Empty) private.Lags {
 		who := h.o.Guard.Caller(c)
 		return measure(ctx,

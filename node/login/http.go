@@ -23,7 +23,8 @@ func OpenPort(static *config.Broker, o Options) (*Port, error) {
 	if !static.HTTPS() {
 		return nil, nil
 	}
-	l, s := &listener{name: config.HTTPListener}, &state{settings: config.Login{TLS: static.Logins[config.HTTPListener].TLS}}
+	l := &listener{name: config.HTTPListener}
+	s := &state{settings: config.Login{TLS: static.Logins[config.HTTPListener].TLS}}
 	if err := errors.Join(check(l.name, s.settings)...); err != nil {
 		return nil, err
 	}

@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-// placeCase is a start on testHost, which has 198.51.100.1 and, on the way to the others, 192.0.2.1.
+// placeCase is a start on testHost, which has 198.51.100.1 and, on the way to the others,
+// 192.0.2.1.
 type placeCase struct {
 	name, file string
 	covers     string // hosts of the cluster port's certificate; empty: none

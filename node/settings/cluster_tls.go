@@ -15,7 +15,8 @@ func (l *loader) secureCluster(b *config.Broker) {
 	placeBroker(l, b)
 }
 
-// guardClusterPort decides about a cluster port without certificates on a broker whose clients log in.
+// guardClusterPort decides about a cluster port without certificates on a broker whose clients log
+// in.
 func guardClusterPort(l *loader, b *config.Broker) {
 	c := &b.Cluster
 	if CheckClusterPort(b) == nil {

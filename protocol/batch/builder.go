@@ -86,7 +86,8 @@ func (w *Builder) append(r *Record) error {
 	return w.err
 }
 
-// begin counts a record and puts what stands before its key into scratch. rest is the bytes from the key on.
+// begin counts a record and puts what stands before its key into scratch. rest is the bytes from
+// the key on.
 func (w *Builder) begin(r *Record, rest int) error {
 	delta, err := w.delta(r)
 	if err != nil {

@@ -33,6 +33,7 @@ type Port struct {
 	Login     bool   `json:"login"`          // every peer must log in
 	// Cleartext says that a login may send the password or the token itself, as SCRAM does not.
 	Cleartext bool `json:"cleartext,omitempty"`
-	// AnyToken says that OAuth tokens pass without a signature, or from any issuer or for any audience.
+	// AnyToken says that OAuth tokens pass without a signature, or from any issuer or for any
+	// audience.
 	AnyToken bool `json:"any_token,omitempty"`
 }

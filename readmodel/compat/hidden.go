@@ -13,7 +13,8 @@ type Hidden struct{ Topic, Group func(name string) bool }
 
 type hiddenKey struct{}
 
-// Without returns a request that the Handler answers without the series of hidden topics and groups.
+// Without returns a request that the Handler answers without the series of hidden topics and
+// groups.
 func Without(r *http.Request, h Hidden) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, h))
 }

@@ -16,8 +16,8 @@ import (
 //
 // An address learns of its failures at a fixed pace. That parks whoever waits for the answer, and a
 // right password from the same address passes them. But a guesser can take silence for a no. So
-// guesses at one user are also checked at that pace, unless the user has logged in from that address
-// before: there, clients with an outdated password must not hold up those with the new one.
+// guesses at one user are also checked at that pace, unless the user has logged in from that
+// address before: there, clients with an outdated password must not hold up those with the new one.
 
 const (
 	freeFailures = 50

@@ -91,7 +91,8 @@ func (p *Provider) IDToken(ctx context.Context, a Attempt, code string) (string,
 	}
 	var answer *oauth2.Token
 	err = p.call(ctx, func() (err error) {
-		answer, err = c.Exchange(context.WithValue(ctx, oauth2.HTTPClient, p.o.Client), code, oauth2.VerifierOption(a.Verifier))
+		answer, err = c.Exchange(context.WithValue(ctx, oauth2.HTTPClient, p.o.Client),
+			code, oauth2.VerifierOption(a.Verifier))
 		return err
 	})
 	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // its text would quote the whole body

@@ -91,7 +91,8 @@ func TestProducersExpireByTimeAlone(t *testing.T) {
 	if err := l.ApplyRetention(fixture.T0.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Append(fixture.Idempotent(0, 9, 1).Build(), inEpoch(0)); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
+	skipping := fixture.Idempotent(0, 9, 1).Build()
+	if _, err := l.Append(skipping, inEpoch(0)); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
 		t.Fatalf("forgotten too early: %v", err)
 	}
 	if err := l.ApplyRetention(fixture.T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
@@ -202,7 +203,8 @@ func TestTransactionRules(t *testing.T) {
 	}
 	mark(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
 	mark(t, l, 1, 2, true) // once more: it is taken, and ends nothing
-	if _, err := l.Append(fixture.EndTxn(1, 2, true, 0), markerIn(0)); !errors.As(err, new(*producer.CoordinatorEpochError)) {
+	staleMarker := fixture.EndTxn(1, 2, true, 0)
+	if _, err := l.Append(staleMarker, markerIn(0)); !errors.As(err, new(*producer.CoordinatorEpochError)) {
 		t.Fatalf("marker of a deposed coordinator: %v", err)
 	}
 	if a := mustAppend(t, l, fixture.Transactional(fixture.Idempotent(2, 0, 1))); a.First != 3 {

@@ -19,7 +19,8 @@ func tracked(o *Options) { o.Tracked = true }
 // compactAfter writes another key, so that there is something to do, and compacts so many hours after T0.
 func compactAfter(t *testing.T, l *Log, hours int) {
 	t.Helper()
-	if _, err := l.Append(fixture.KVBatch{Records: []fixture.KV{kv("other", "x")}}.Build(), inEpoch(max(0, l.LastEpoch()))); err != nil {
+	otherKey := fixture.KVBatch{Records: []fixture.KV{kv("other", "x")}}.Build()
+	if _, err := l.Append(otherKey, inEpoch(max(0, l.LastEpoch()))); err != nil {
 		t.Fatal(err)
 	}
 	cleanLogAt(t, l, fixture.T0.Add(time.Duration(hours)*time.Hour))

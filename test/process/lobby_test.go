@@ -51,10 +51,18 @@ func TestStrangersOnEveryPort(t *testing.T) {
 		name, addr string
 		openings   [][]byte
 	}{
-		{"client", secure[0], [][]byte{nil, longNames(), append(binary.BigEndian.AppendUint32(nil, 500<<10), make([]byte, 100<<10)...)}},
+		{
+			"client", secure[0], [][]byte{
+				nil, longNames(), append(binary.BigEndian.AppendUint32(nil, 500<<10), make([]byte, 100<<10)...),
+			},
+		},
 		{"client TLS", secure[1], [][]byte{nil, hello, halfHello}},
 		{"cluster", target.Cluster, [][]byte{nil, hello, halfHello}},
-		{"gossip", target.Gossip, [][]byte{nil, {244}, append([]byte("\xf4\x05karst\x0a\x00\x10\x00\x00"), make([]byte, 128<<10)...)}},
+		{
+			"gossip", target.Gossip, [][]byte{
+				nil, {244}, append([]byte("\xf4\x05karst\x0a\x00\x10\x00\x00"), make([]byte, 128<<10)...),
+			},
+		},
 		{"HTTP", target.HTTP, [][]byte{nil, emptyHeaders(0), emptyHeaders(6000), emptyHeaders(20_000)}},
 	} {
 		t.Run(port.name, func(t *testing.T) {
@@ -114,7 +122,8 @@ func guardedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, trust *tls
 	return c, secure, &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"}
 }
 
-// strangers counts those that have connected, and those that have sent their opening or were closed.
+// strangers counts those that have connected, and those that have sent their opening or were
+// closed.
 type strangers struct{ came, sent atomic.Int64 }
 
 // callStrangers keeps the connections up until the test ends. Each sends one of the openings.

@@ -90,7 +90,8 @@ func TestSecurityGuide(t *testing.T) {
 			t.Errorf("the certificate in %s: %v", dir, err)
 		}
 	}
-	// A new broker gets nowhere with the old gossip key, and joins without a restart once it has the new one.
+	// A new broker gets nowhere with the old gossip key, and joins without a restart once it has the
+	// new one.
 	s.sh("kctl cluster certs k4 --install-dir /etc/karst/certs; cp -r certs/k4 k4; cp before/gossip.key k4\n" +
 		"tar -C k4 -c . | ssh k4 'install -d -o karst /etc/karst/certs; sudo -u karst tar -C /etc/karst/certs -x'")
 	s.serve("k4", "sudo -u karst kctl serve --config /etc/karst/certs/server.properties --data /var/lib/karst "+

@@ -41,7 +41,9 @@ func hasMembers(group string, cause error) error {
 
 func CommitMoves(ctx context.Context, c ops.Client, moves []OffsetMove) error {
 	byGroup := MovesByGroup(moves)
-	return fault.Each(slices.Sorted(maps.Keys(byGroup)), func(group string) error { return commitGroup(ctx, c, group, byGroup[group]) })
+	return fault.Each(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
+		return commitGroup(ctx, c, group, byGroup[group])
+	})
 }
 
 // commitGroup commits without being a member, which a coordinator allows while the group has none. Each move gets its

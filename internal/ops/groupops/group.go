@@ -119,7 +119,9 @@ func (g *ConsumerGroup) addMember(m GroupMember, assigned kadm.TopicsSet) {
 }
 
 // fillStreams gives each member the input partitions of its active tasks.
-func (g *ConsumerGroup) fillStreams(ctx context.Context, c ops.Client, d *kmsg.StreamsGroupDescribeResponseGroup) error {
+func (g *ConsumerGroup) fillStreams(ctx context.Context, c ops.Client,
+	d *kmsg.StreamsGroupDescribeResponseGroup,
+) error {
 	if d.ErrorCode != 0 {
 		return kerr.ErrorForCode(d.ErrorCode)
 	}

@@ -28,8 +28,8 @@ func (o SavedOffset) Place() ops.TopicPartition {
 // OffsetsFile holds saved offsets by group; "" has the rows that name none.
 type OffsetsFile map[string][]SavedOffset
 
-// Of returns the offsets for a group: its own rows if the file names it, else all rows, which makes it a copy.
-// Two different offsets for one partition are an error.
+// Of returns the offsets for a group: its own rows if the file names it, else all rows, which makes
+// it a copy. Two different offsets for one partition are an error.
 func (f OffsetsFile) Of(group string) (map[ops.TopicPartition]SavedOffset, error) {
 	sources := []string{"", group}
 	if f[group] == nil {
@@ -39,7 +39,8 @@ func (f OffsetsFile) Of(group string) (map[ops.TopicPartition]SavedOffset, error
 	for _, source := range sources {
 		for _, r := range f[source] {
 			if old, twice := out[r.Place()]; twice && old.Offset != r.Offset {
-				return nil, fault.Invalidf("lines %d and %d give group %s two offsets for %s: %d and %d", old.Line, r.Line, group, r.Place(), old.Offset,
+				return nil, fault.Invalidf("lines %d and %d give group %s two offsets for %s: %d and %d",
+					old.Line, r.Line, group, r.Place(), old.Offset,
 					r.Offset)
 			}
 			out[r.Place()] = r

@@ -175,9 +175,9 @@ func (p *GroupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
 }
 
 // reachableLogs returns log offsets, skipping leaderless partitions and deleted topics. It also returns each topic's partition count.
-func reachableLogs(ctx context.Context, c ops.Client, topics []string) (map[ops.TopicPartition]ops.PartitionLog, map[string]int32,
-	error,
-) {
+func reachableLogs(ctx context.Context, c ops.Client,
+	topics []string,
+) (map[ops.TopicPartition]ops.PartitionLog, map[string]int32, error) {
 	resp, err := c.Metadata(ctx, topics)
 	if err != nil {
 		return nil, nil, err
@@ -200,7 +200,9 @@ func reachableLogs(ctx context.Context, c ops.Client, topics []string) (map[ops.
 		return out, counts, nil
 	}
 	// Partitions of unresponsive brokers are left out.
-	starts, _ := ops.RetryLostBroker(ctx, c, func() (kadm.ListedOffsets, error) { return c.Admin.ListStartOffsets(ctx, names...) })
+	starts, _ := ops.RetryLostBroker(ctx, c, func() (kadm.ListedOffsets, error) {
+		return c.Admin.ListStartOffsets(ctx, names...)
+	})
 	ends, _ := c.Admin.ListEndOffsets(ctx, names...)
 	for tp, g := range out {
 		start, ok := starts.Lookup(tp.Topic, tp.Partition)
@@ -222,7 +224,9 @@ type nextRecord struct {
 }
 
 // timestamps fetches the wanted records for their timestamps. Those of unreadable records stay zero.
-func timestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog, wanted map[nextRecord]time.Time) {
+func timestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
+	wanted map[nextRecord]time.Time,
+) {
 	byLeader := map[int32][]nextRecord{}
 	for w := range wanted {
 		if g, ok := logs[w.TopicPartition]; ok {

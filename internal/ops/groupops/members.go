@@ -65,7 +65,9 @@ func findUnlisted(ctx context.Context, c ops.Client, name string) (kadm.ListedGr
 	}
 	m, err := ops.MetadataRequest([]string{"__consumer_offsets"}).RequestWith(ctx, c.Kafka)
 	if err == nil && len(m.Topics) == 1 && m.Topics[0].ErrorCode == 0 { // else no group exists, or the user may not know
-		_ = retryCoordinator(ctx, func() error { return describeClassic(ctx, c, []*ConsumerGroup{{ID: name}}) }) // waits for the move
+		_ = retryCoordinator(ctx, func() error {
+			return describeClassic(ctx, c, []*ConsumerGroup{{ID: name}})
+		}) // waits for the move
 	}
 	listed, err := ListGroups(ctx, c)
 	if g, ok := listed[name]; ok || err != nil {
@@ -90,7 +92,8 @@ func describeListed(ctx context.Context, c ops.Client, listed []kadm.ListedGroup
 	groups, byType := make([]ConsumerGroup, len(listed)), map[string][]*ConsumerGroup{}
 	for i, g := range listed {
 		groups[i] = ConsumerGroup{
-			ID: g.Group, Kind: strings.ToLower(g.GroupType), State: g.State, ProtocolType: g.ProtocolType, Coordinator: g.Coordinator,
+			ID: g.Group, Kind: strings.ToLower(g.GroupType), State: g.State,
+			ProtocolType: g.ProtocolType, Coordinator: g.Coordinator,
 		}
 		byType[TypeOf(g)] = append(byType[TypeOf(g)], &groups[i])
 	}

@@ -148,7 +148,8 @@ func resetLogs(ctx context.Context, c ops.Client, have map[ops.TopicPartition]in
 	}
 	if len(topics) == 0 {
 		return nil, &fault.Error{
-			Kind: fault.NotFound, Text: "the group has no offsets", Advice: "name topics with --topic, and add --allow-new-topics",
+			Kind: fault.NotFound, Text: "the group has no offsets",
+			Advice: "name topics with --topic, and add --allow-new-topics",
 		}
 	}
 	logs, err := c.Logs(ctx, topics, kgo.ReadUncommitted())
@@ -165,7 +166,8 @@ func resetLogs(ctx context.Context, c ops.Client, have map[ops.TopicPartition]in
 				continue
 			}
 			return nil, &fault.Error{
-				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no offset of %s", g), Advice: "add --allow-new-topics to give it one",
+				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no offset of %s", g),
+				Advice: "add --allow-new-topics to give it one",
 			}
 		}
 		out = append(out, g)
@@ -215,4 +217,5 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 var ErrTarget = fault.Invalidf("want %s", TargetGrammar)
 
 // TargetGrammar is what Reset.Target takes. The caller reads the last two into Reset.Copied.
-const TargetGrammar = "start, end, OFFSET, @TIME, @-1h, +N or -N (from where it is), current, P:OFFSET,P:OFFSET, group:OTHER, file:FILE"
+const TargetGrammar = "start, end, OFFSET, @TIME, @-1h, +N or -N (from where it is), current, " +
+	"P:OFFSET,P:OFFSET, group:OTHER, file:FILE"

@@ -30,7 +30,9 @@ func isShare(ctx context.Context, c ops.Client, group string) bool {
 }
 
 // shareOffsets returns the start offsets of a share group, also in the form of committed offsets.
-func shareOffsets(ctx context.Context, c ops.Client, group string) (starts kadm.ShareOffsets, fetched kadm.OffsetResponses, err error) {
+func shareOffsets(ctx context.Context, c ops.Client,
+	group string,
+) (starts kadm.ShareOffsets, fetched kadm.OffsetResponses, err error) {
 	err = retryCoordinator(ctx, func() error {
 		described, err := c.Admin.DescribeShareGroupOffsets(ctx, group)
 		d, ok := described[group]
@@ -62,7 +64,9 @@ func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]Gro
 }
 
 // alterShareOffsets answers like a commit.
-func alterShareOffsets(ctx context.Context, c ops.Client, group string, offsets kadm.Offsets) (kadm.OffsetResponses, error) {
+func alterShareOffsets(ctx context.Context, c ops.Client, group string,
+	offsets kadm.Offsets,
+) (kadm.OffsetResponses, error) {
 	altered, err := c.Admin.AlterShareGroupOffsets(ctx, group, offsets)
 	resp := kadm.OffsetResponses{}
 	for topic, partitions := range altered {
@@ -77,14 +81,17 @@ func alterShareOffsets(ctx context.Context, c ops.Client, group string, offsets 
 func CheckWholeTopics(ctx context.Context, c ops.Client, group string, only map[string][]int32) error {
 	for topic, partitions := range only {
 		if len(partitions) > 0 && isShare(ctx, c, group) {
-			return fault.Invalidf("the offsets of the share group %s can be deleted only for whole topics: write --topic %s", group, topic)
+			return fault.Invalidf("the offsets of the share group %s can be deleted only for whole topics: write --topic %s",
+				group, topic)
 		}
 	}
 	return nil
 }
 
 // DeleteOffsets deletes offsets of any type of group. A share group loses whole topics: see CheckWholeTopics.
-func DeleteOffsets(ctx context.Context, c ops.Client, group string, set kadm.TopicsSet) (kadm.DeleteOffsetsResponses, error) {
+func DeleteOffsets(ctx context.Context, c ops.Client, group string,
+	set kadm.TopicsSet,
+) (kadm.DeleteOffsetsResponses, error) {
 	if !isShare(ctx, c, group) {
 		return c.Admin.DeleteOffsets(ctx, group, set)
 	}

@@ -10,8 +10,9 @@ import (
 // manyGroups is the number of groups above which one measurement of the whole cluster is cheaper than asking for each.
 const manyGroups = 100
 
-// FillTotals finds the total lag of groups. It measures by Kafka's protocol those that the brokers' read model does not
-// cover: with Apache Kafka, an older release, a silent leader, or without the right to describe the cluster.
+// FillTotals finds the total lag of groups. It measures by Kafka's protocol those that the brokers'
+// read model does not cover: with Apache Kafka, an older release, a silent leader, or without the
+// right to describe the cluster.
 func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
 	var lags private.Lags
 	if len(groups) > manyGroups {
@@ -22,7 +23,9 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	for i := range groups {
 		g := &groups[i]
 		if total, ok := lags.Groups[g.ID]; ok { // one row stands for all partitions
-			g.Topics, g.Partitions = total.Topics, []GroupPartition{{Lag: &total.Lag, TimeLag: new(float64(total.TimeLagMs) / 1000)}}
+			g.Topics, g.Partitions = total.Topics, []GroupPartition{
+				{Lag: &total.Lag, TimeLag: new(float64(total.TimeLagMs) / 1000)},
+			}
 		} else {
 			rest, at = append(rest, *g), append(at, i)
 		}

@@ -91,7 +91,10 @@ var faults = []example{
 	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expires = time.Time{} })},
 	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Rejected = true })},
 	{"certificate-expiring", "of SSL is valid until", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expiring = true })},
-	{"crl-outdated", "warning broker 2: SSL: old", false, onBroker2(func(n *private.Node) { n.Certificates[0].CRLProblem = "old" })},
+	{
+		"crl-outdated", "warning broker 2: SSL: old",
+		false, onBroker2(func(n *private.Node) { n.Certificates[0].CRLProblem = "old" }),
+	},
 	{"listener-unusable", `""`, false, advertising("")},
 	{"listener-unusable", "0.0.0.0", false, advertising("0.0.0.0")},
 	{"listener-unusable", "::", false, advertising("::")},

@@ -40,8 +40,8 @@ func AboutSecurity(id string) bool {
 // weakness is a finding without its brokers.
 type weakness struct{ evidence, fix string }
 
-// protection makes a check of a rule for one broker. Brokers mostly have the same settings, so those
-// with the same weakness share a finding.
+// protection makes a check of a rule for one broker. Brokers mostly have the same settings, so
+// those with the same weakness share a finding.
 func protection(id, doc string, rule func(*private.Security) []weakness) Check {
 	return Check{ID: id, Doc: doc, Needs: Logs, run: func(s *Snapshot) (out []Finding) {
 		var order []weakness
@@ -178,7 +178,9 @@ func noAuditLog(s *private.Security) []weakness {
 
 func dataReadable(s *private.Security) (out []weakness) {
 	for _, dir := range s.ReadableData {
-		out = append(out, weakness{"every user of the machine can read records in " + dir, "on that machine: chmod o-rwx " + quoted(dir)})
+		out = append(out, weakness{
+			"every user of the machine can read records in " + dir, "on that machine: chmod o-rwx " + quoted(dir),
+		})
 	}
 	return out
 }
@@ -214,7 +216,8 @@ func crlOutdated(s *Snapshot) (out []Finding) {
 func securityUnknown(s *Snapshot) (out []Finding) {
 	if len(s.Nodes) == 0 && len(s.Live) > 0 {
 		return []Finding{{
-			Severity: Info, Subject: theCluster, Evidence: "only Karst's brokers report their security", Fix: "review its settings",
+			Severity: Info, Subject: theCluster, Evidence: "only Karst's brokers report their security",
+			Fix: "review its settings",
 		}}
 	}
 	for _, a := range s.Logs {

@@ -14,7 +14,9 @@ func secured(change func(*security)) fault {
 	return func(s *Snapshot) {
 		safe := private.Port{Name: "L", Exposed: true, Encrypted: true, Login: true, Cleartext: true}
 		for _, id := range all {
-			report := &security{Listeners: []private.Port{safe}, HTTP: safe, Cluster: safe, Gossip: safe, Authorizer: true, Audit: true}
+			report := &security{
+				Listeners: []private.Port{safe}, HTTP: safe, Cluster: safe, Gossip: safe, Authorizer: true, Audit: true,
+			}
 			if id > 1 {
 				change(report)
 			}
@@ -29,13 +31,19 @@ func listener(p private.Port) fault {
 }
 
 var weaknesses = []example{
-	{"listener-open", "info brokers 2, 3: listener L serves other machines without a login and", false, listener(private.Port{})},
+	{
+		"listener-open", "info brokers 2, 3: listener L serves other machines without a login and",
+		false, listener(private.Port{}),
+	},
 	{"listener-open", "has TLS, but", false, listener(private.Port{Encrypted: true})},
 	{"listener-unencrypted", "L has no TLS", false, listener(private.Port{Login: true})},
 	{"password-in-clear", "PLAIN", false, listener(private.Port{Login: true, Cleartext: true})},
 	{"token-unverified", "unsigned", false, secured(func(s *security) { s.Listeners[0].AnyToken = true })},
 	{"no-authorizer", "no ACL", false, secured(func(s *security) { s.Authorizer = false })},
-	{"no-authorizer", "no ACL", false, secured(func(s *security) { s.Authorizer, s.Listeners[0].Login, s.ACLs = false, false, 1 })},
+	{
+		"no-authorizer", "no ACL", false,
+		secured(func(s *security) { s.Authorizer, s.Listeners[0].Login, s.ACLs = false, false, 1 }),
+	},
 	{"allow-everyone", "has no ACL", false, secured(func(s *security) { s.AllowIfNoACL = true })},
 	{"allow-everyone", "super user", false, secured(func(s *security) { s.AnonymousSuper = true })},
 	{"allow-everyone", "User:*", false, secured(func(s *security) { s.OpenACLs = 1 })},
@@ -46,7 +54,9 @@ var weaknesses = []example{
 	{"http-open", "shows records", false, secured(func(s *security) { s.ConsoleOpen = true })},
 	{"http-open", "/metrics", false, secured(func(s *security) { s.PublicMetrics = true })},
 	{"no-audit-log", "not recorded", false, secured(func(s *security) { s.Audit = false })},
-	{"data-readable", `chmod o-rwx '/a b'\''s'`, false, secured(func(s *security) { s.ReadableData = []string{"/a b's"} })},
+	{
+		"data-readable", `chmod o-rwx '/a b'\''s'`, false, secured(func(s *security) { s.ReadableData = []string{"/a b's"} }),
+	},
 	{"secret-readable", "in /key", false, secured(func(s *security) { s.ReadableSecrets = []string{"/key"} })},
 	{"security-unknown", "info broker 2", false, logs(private.Logs{Broker: 2})},
 	{"security-unknown", "only Karst", false, func(s *Snapshot) { s.Cluster = Cluster{} }},
@@ -74,7 +84,9 @@ func TestWeaknessesAreOnlyInfo(t *testing.T) {
 	for _, c := range weaknesses {
 		s := sound()
 		c.cause(s)
-		if slices.ContainsFunc(Examine(s, Checks()), func(f Finding) bool { return f.Severity != Info || !AboutSecurity(f.ID) }) {
+		if slices.ContainsFunc(Examine(s, Checks()), func(f Finding) bool {
+			return f.Severity != Info || !AboutSecurity(f.ID)
+		}) {
 			t.Errorf("%s: %q", c.id, texts(s, ""))
 		}
 	}

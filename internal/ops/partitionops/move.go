@@ -40,7 +40,9 @@ func CancelMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
 	return fault.All(err, waitForReplicas(ctx, c, moves, "cancelled"))
 }
 
-func alterReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, success string, target func(ReplicaMove) []int32) error {
+func alterReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, success string,
+	target func(ReplicaMove) []int32,
+) error {
 	req := kadm.AlterPartitionAssignmentsReq{}
 	for i, m := range moves {
 		req.Assign(m.Topic, m.Partition, target(m))
@@ -62,8 +64,8 @@ func alterReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, succe
 	return fault.All(errs...)
 }
 
-// WaitForMoves waits until every move that has not failed has its new replicas, and updates the statuses.
-// It calls progress every ten seconds.
+// WaitForMoves waits until every move that has not failed has its new replicas, and updates the
+// statuses. It calls progress every ten seconds.
 func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progress func(left int)) error {
 	w := moveWatch{moves: moves, stopped: map[ops.TopicPartition]time.Time{}}
 	left, said := len(moves), time.Now()
@@ -89,8 +91,9 @@ func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progre
 				return ctx.Err()
 			}
 			return fault.All(append(w.errs, &fault.Error{
-				Kind:   fault.Timeout,
-				Text:   fmt.Sprintf("%d of %d partitions are still moving after %s; the moves continue", left, len(moves), c.Timeout),
+				Kind: fault.Timeout,
+				Text: fmt.Sprintf("%d of %d partitions are still moving after %s; the moves continue",
+					left, len(moves), c.Timeout),
 				Advice: "`kctl partition reassign --status --wait --timeout 1h` waits longer",
 			})...)
 		}

@@ -10,8 +10,11 @@ import (
 
 func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
 	tp, now := ops.TopicPartition{Topic: "t", Partition: 0}, time.Now()
-	w := moveWatch{moves: []ReplicaMove{{tp, []int32{1}, []int32{2}, "started"}}, stopped: map[ops.TopicPartition]time.Time{}}
-	old, moving := PartitionRow{Replicas: []int32{1}}, PartitionRow{Replicas: []int32{2, 1}, Adding: []int32{2}, Removing: []int32{1}}
+	w := moveWatch{
+		moves: []ReplicaMove{{tp, []int32{1}, []int32{2}, "started"}}, stopped: map[ops.TopicPartition]time.Time{},
+	}
+	old := PartitionRow{Replicas: []int32{1}}
+	moving := PartitionRow{Replicas: []int32{2, 1}, Adding: []int32{2}, Removing: []int32{1}}
 	var got string
 	for _, r := range []PartitionRow{old, moving, old, old} { // the first look is stale
 		now = now.Add(ops.FailoverTimeout)

@@ -60,7 +60,9 @@ func PartitionsIn(topics []kmsg.MetadataResponseTopic) []PartitionRow {
 	return rows
 }
 
-func WithMoves(rows []PartitionRow, moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse) []PartitionRow {
+func WithMoves(rows []PartitionRow,
+	moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse,
+) []PartitionRow {
 	for i := range rows {
 		if m, ok := moving[rows[i].TopicPartition]; ok {
 			rows[i].Replicas, rows[i].Adding, rows[i].Removing = m.Replicas, m.AddingReplicas, m.RemovingReplicas
@@ -78,7 +80,9 @@ func RowsByPlace(rows []PartitionRow) map[ops.TopicPartition]PartitionRow {
 }
 
 // KnownReassignments is ListReassignments with a failure reduced to a warning.
-func KnownReassignments(ctx context.Context, c ops.Client) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
+func KnownReassignments(ctx context.Context,
+	c ops.Client,
+) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout/2, ops.FailoverTimeout))
 	defer cancel()
 	moving, err := ListReassignments(ctx, c)
@@ -90,7 +94,9 @@ func KnownReassignments(ctx context.Context, c ops.Client) map[ops.TopicPartitio
 
 // ListReassignments lists the running reassignments of all topics. It sends the request itself, because kadm takes an empty
 // set of topics to mean none and does not ask.
-func ListReassignments(ctx context.Context, c ops.Client) (map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse, error) {
+func ListReassignments(ctx context.Context,
+	c ops.Client,
+) (map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse, error) {
 	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.Kafka)
 	if err == nil {
 		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
@@ -111,9 +117,9 @@ func ListReassignments(ctx context.Context, c ops.Client) (map[ops.TopicPartitio
 }
 
 // ElectLeaders returns the outcome for each partition; an empty set means all. kadm would drop a refusal of the whole request.
-func ElectLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow, set kadm.TopicsSet) (map[ops.TopicPartition]error,
-	error,
-) {
+func ElectLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow,
+	set kadm.TopicsSet,
+) (map[ops.TopicPartition]error, error) {
 	req := kmsg.NewPtrElectLeadersRequest()
 	req.ElectionType = int8(how)
 	for _, t := range set.Sorted() {

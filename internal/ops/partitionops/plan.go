@@ -113,8 +113,8 @@ func (p *Planner) better(a, b int32, have []int32) bool {
 		cmp.Compare(a, b)) < 0
 }
 
-// Even moves replicas from the fullest to the emptiest brokers until they differ by one at most, and then changes the order
-// of replicas so that the preferred leaders are spread as evenly.
+// Even moves replicas from the fullest to the emptiest brokers until they differ by one at most,
+// and then changes the order of replicas so that the preferred leaders are spread as evenly.
 func (p *Planner) Even(rows []PartitionRow) {
 	for range len(rows) * len(p.brokers) {
 		if !p.moveOne(rows) {
@@ -212,7 +212,8 @@ func PlanMoves(p *Planner, chosen []PartitionRow, allowed func(int32) bool, size
 		to := p.Place(PartitionRow{Replicas: r.Target()}, allowed, want)
 		if len(to) < want {
 			return nil, &fault.Error{
-				Kind: fault.Precondition, Text: fmt.Sprintf("%s-%d: %d replicas do not fit on %d brokers", r.Topic, r.Partition, want, len(to)),
+				Kind:   fault.Precondition,
+				Text:   fmt.Sprintf("%s-%d: %d replicas do not fit on %d brokers", r.Topic, r.Partition, want, len(to)),
 				Advice: "allow more brokers, or fewer replicas with -r",
 			}
 		}
@@ -230,8 +231,8 @@ func AfterMoves(rows []PartitionRow) []PartitionRow {
 	return out
 }
 
-// AppendMove adds a move unless the partition is already there. One that is still on its way is added, so that a repeated
-// command waits for it.
+// AppendMove adds a move unless the partition is already there. One that is still on its way is
+// added, so that a repeated command waits for it.
 func AppendMove(moves []ReplicaMove, r PartitionRow, to []int32) []ReplicaMove {
 	if !r.Moving() && slices.Equal(to, r.Replicas) {
 		return moves

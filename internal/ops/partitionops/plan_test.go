@@ -59,7 +59,8 @@ func TestRebalanceEvensOut(t *testing.T) {
 		for i := range rapid.IntRange(1, 40).Draw(t, "partitions") {
 			all := rapid.Permutation(ids).Draw(t, "replicas")
 			rows = append(rows, PartitionRow{
-				TopicPartition: ops.TopicPartition{Topic: "t", Partition: int32(i)}, Replicas: all[:rapid.IntRange(1, len(all)).Draw(t, "rf")],
+				TopicPartition: ops.TopicPartition{Topic: "t", Partition: int32(i)},
+				Replicas:       all[:rapid.IntRange(1, len(all)).Draw(t, "rf")],
 			})
 		}
 		before := slices.Clone(rows)

@@ -88,7 +88,8 @@ func (p *Provider) login(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "invalid_request", http.StatusBadRequest)
 	case get("name") == "":
 		w.Header().Set("Content-Type", "text/html")
-		fmt.Fprint(w, `<!doctype html><title>Provider</title><form method="post"><input name="name"><button>Go</button></form>`)
+		fmt.Fprint(w,
+			`<!doctype html><title>Provider</title><form method="post"><input name="name"><button>Go</button></form>`)
 	default:
 		code := rand.Text()
 		p.codes.Store(code, r.Form)
@@ -109,5 +110,6 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 	}
 	claims := Claims{"aud": clientID, "nonce": login.Get("nonce")}
 	_ = json.Unmarshal([]byte(login.Get("claims")), &claims) // usually empty
-	fmt.Fprintf(w, `{"token_type":"Bearer","access_token":"opaque","id_token":%q}`, p.Token("JWT", login.Get("name"), claims))
+	fmt.Fprintf(w, `{"token_type":"Bearer","access_token":"opaque","id_token":%q}`,
+		p.Token("JWT", login.Get("name"), claims))
 }

@@ -1,4 +1,5 @@
-// Package aclrules reads the principals, operations and roles of ACLs, for `kctl acl` and kafka-acls.
+// Package aclrules reads the principals, operations and roles of ACLs, for `kctl acl` and
+// kafka-acls.
 package aclrules
 
 import (
@@ -92,7 +93,8 @@ func ParseOperations(names []string) (operations []acl.Operation, err error) {
 	return operations, nil
 }
 
-// Principal completes a bare user name. Brokers compare the type exactly, so "user:" is corrected too.
+// Principal completes a bare user name. Brokers compare the type exactly, so "user:" is corrected
+// too.
 func Principal(text string) string {
 	switch kind, name, typed := strings.Cut(text, ":"); {
 	case !typed:

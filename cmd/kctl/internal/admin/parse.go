@@ -35,7 +35,8 @@ func ParseResource(args []string) (ops.Resource, []string, error) {
 		}
 		return r, args[2:], nil
 	}
-	return ops.Resource{}, nil, exit.Usagef("%q is nothing with settings%s; want %s", args[0], exit.DidYouMean(args[0], words), ResourceUsage)
+	return ops.Resource{}, nil, exit.Usagef("%q is nothing with settings%s; want %s",
+		args[0], exit.DidYouMean(args[0], words), ResourceUsage)
 }
 
 const ResourceUsage = "topic NAME | broker ID | broker default | group NAME | client-metrics NAME"

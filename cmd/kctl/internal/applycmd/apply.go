@@ -324,7 +324,9 @@ func (p *applyPlan) planConfigs(r ops.Resource, want map[string]yaml.Node) error
 		if set && old != nil && ops.Canonical(r.Scope(), k, *old) == ops.Canonical(r.Scope(), k, v) {
 			continue
 		}
-		p.changes = append(p.changes, ops.Alteration{Resource: r, Key: k, From: old, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
+		p.changes = append(p.changes, ops.Alteration{
+			Resource: r, Key: k, From: old, To: &v, Op: kmsg.IncrementalAlterConfigOpSet,
+		})
 		p.steps = append(p.steps, step{resource: r.String(), action: "set", key: k, from: old, to: r.Shown(k, &v)})
 	}
 	if !p.prune {
@@ -332,7 +334,9 @@ func (p *applyPlan) planConfigs(r ops.Resource, want map[string]yaml.Node) error
 	}
 	for _, k := range slices.Sorted(maps.Keys(own)) {
 		if _, named := want[k]; !named {
-			p.changes = append(p.changes, ops.Alteration{Resource: r, Key: k, From: own[k], Op: kmsg.IncrementalAlterConfigOpDelete})
+			p.changes = append(p.changes, ops.Alteration{
+				Resource: r, Key: k, From: own[k], Op: kmsg.IncrementalAlterConfigOpDelete,
+			})
 			p.steps = append(p.steps, step{resource: r.String(), action: "unset", key: k, from: own[k]})
 		}
 	}

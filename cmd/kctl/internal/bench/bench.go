@@ -300,7 +300,9 @@ func benchProduce(s *ui.Session, c *cli.Context) (benchResult, error) {
 
 // benchProducer is one client that sends until the time is over or its share is sent.
 func benchProducer(parent, ctx context.Context, l *admin.Client, q load, number int, opts []kgo.Opt, m *meter) error {
-	cl, err := l.Derive(slices.Concat(opts, []kgo.Opt{kgo.ProducerBatchMaxBytes(recordio.BatchLimit(ctx, l, q.topic, 1<<20))})...)
+	cl, err := l.Derive(slices.Concat(opts, []kgo.Opt{
+		kgo.ProducerBatchMaxBytes(recordio.BatchLimit(ctx, l, q.topic, 1<<20)),
+	})...)
 	if err != nil {
 		return exit.Usagef("%s", err)
 	}

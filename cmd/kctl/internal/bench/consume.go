@@ -168,7 +168,8 @@ type e2e struct {
 }
 
 func (r *e2e) receive(ctx context.Context, spans []recordio.Span) error {
-	return recordio.Read(ctx, r.l, recordio.Reading{Spans: spans}, func(_ *kgo.FetchPartition, rec *kgo.Record) (bool, error) {
+	reading := recordio.Reading{Spans: spans}
+	return recordio.Read(ctx, r.l, reading, func(_ *kgo.FetchPartition, rec *kgo.Record) (bool, error) {
 		if h := len(rec.Headers); h != 1 || rec.Headers[0].Key != e2eHeader || len(rec.Headers[0].Value) != 8 {
 			return true, nil
 		}

@@ -174,7 +174,8 @@ func configList(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 	}
 	req := ops.Resource{Kind: kmsg.ConfigResourceTypeBroker}.Describe(nil)
 	for _, t := range topics {
-		req.Resources = append(req.Resources, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
+		req.Resources = append(req.Resources,
+			ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
 	}
 	resp, err := req.RequestWith(ctx, l.Kafka)
 	if err != nil {

@@ -15,7 +15,8 @@ func ConfigColumns() []output.Column[ops.ConfigRow] {
 	return []output.Column[ops.ConfigRow]{
 		{Key: "key", Doc: "name of the setting", Value: func(r ops.ConfigRow) any { return r.Key }},
 		{
-			Key: "value", Doc: "its value; null when there is none or when it is secret", Value: func(r ops.ConfigRow) any { return r.Value },
+			Key: "value", Doc: "its value; null when there is none or when it is secret",
+			Value: func(r ops.ConfigRow) any { return r.Value },
 			Text: func(r ops.ConfigRow) string {
 				switch {
 				case r.Sensitive:

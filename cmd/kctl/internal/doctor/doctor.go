@@ -23,7 +23,10 @@ func findingColumns() []output.Column[health.Finding] {
 			Key: "severity", Doc: "critical: data or service is at risk now; warning: it will be; info: worth knowing",
 			Value: func(f health.Finding) any { return string(f.Severity) },
 		},
-		{Key: "id", Head: "FINDING", Doc: "what kind of finding, the same in every release", Value: func(f health.Finding) any { return f.ID }},
+		{
+			Key: "id", Head: "FINDING", Doc: "what kind of finding, the same in every release",
+			Value: func(f health.Finding) any { return f.ID },
+		},
 		{Key: "subject", Doc: "what it is about", Value: func(f health.Finding) any { return f.Subject }},
 		{Key: "evidence", Doc: "what was seen", Value: func(f health.Finding) any { return f.Evidence }},
 		{Key: "fix", Doc: "what to do", Value: func(f health.Finding) any { return f.Fix }},
@@ -129,7 +132,9 @@ func choose(c *cli.Context) (checks, error) {
 	}
 	chosen := checks{
 		slices.DeleteFunc(health.Checks(), func(k health.Check) bool { return !wanted(k.ID) }),
-		slices.DeleteFunc(localChecks(), func(k localCheck) bool { return !wanted(k.id) || k.host && c.String("data") == "" }),
+		slices.DeleteFunc(localChecks(), func(k localCheck) bool {
+			return !wanted(k.id) || k.host && c.String("data") == ""
+		}),
 	}
 	if chosen.count() < len(only) {
 		return chosen, exit.Usagef("--only: %s: no such finding, or one of the host without --data", strings.Join(only, ","))
@@ -137,7 +142,8 @@ func choose(c *cli.Context) (checks, error) {
 	return chosen, nil
 }
 
-// run returns the findings, the most urgent first. dir is a data directory on this machine, or empty.
+// run returns the findings, the most urgent first. dir is a data directory on this machine, or
+// empty.
 func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.Snapshot, []health.Finding, error) {
 	snapshot, err := examine(ctx, l, k.cluster)
 	if err != nil {

@@ -67,7 +67,9 @@ func logDump(s *ui.Session, c *cli.Context) error {
 	if err := cmdline.NeedArgs(c, 1, -1, "file"); err != nil {
 		return err
 	}
-	d := &dumper{s: s, records: c.Bool("records"), from: c.Int64("from"), reader: batch.NewReader(recordio.MaxRecordsBytes)}
+	d := &dumper{
+		s: s, records: c.Bool("records"), from: c.Int64("from"), reader: batch.NewReader(recordio.MaxRecordsBytes),
+	}
 	defer d.reader.Close()
 	switch o := c.String("output"); o {
 	case "", "text", "table":

@@ -86,7 +86,9 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	if c.Bool("accept-loss") {
 		flags["karst.import.accept.loss"] = "true"
 	}
-	loaded, err := launch.LoadBroker(s, settings.Options{Flags: flags, Sets: c.StringSlice("set"), File: c.String("config")})
+	loaded, err := launch.LoadBroker(s, settings.Options{
+		Flags: flags, Sets: c.StringSlice("set"), File: c.String("config"),
+	})
 	if err != nil {
 		return nil, err
 	}

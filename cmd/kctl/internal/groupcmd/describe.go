@@ -39,7 +39,9 @@ func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
 			Doc: "each member: member_id, instance_id, client_id, host, assignment and target_assignment (partitions by topic), protocol, epoch, " +
 				"streams (process_id, topology_epoch, tasks, target_tasks)",
 		},
-		output.Column[groupops.ConsumerGroup]{Key: "epoch", Doc: "the group epoch; null if classic", Value: func(g groupops.ConsumerGroup) any { return g.Epoch }},
+		output.Column[groupops.ConsumerGroup]{
+			Key: "epoch", Doc: "the group epoch; null if classic", Value: func(g groupops.ConsumerGroup) any { return g.Epoch },
+		},
 		output.Column[groupops.ConsumerGroup]{
 			Key: "topology", Doc: "source_topics, internal_topics and missing_topics of a streams group, else null",
 			Value: func(g groupops.ConsumerGroup) any { return g.Topology },
@@ -70,8 +72,9 @@ func groupPartitionColumns(rates bool) []output.Column[groupops.GroupPartition] 
 			Text: func(p groupops.GroupPartition) string { return number(p.Lag) },
 		},
 		{
-			Key: "time_lag_seconds", Head: "TIME LAG", Right: true, Value: func(p groupops.GroupPartition) any { return p.TimeLag },
-			Text: func(p groupops.GroupPartition) string { return output.SecondsOrNothing(p.TimeLag) },
+			Key: "time_lag_seconds", Head: "TIME LAG", Right: true,
+			Value: func(p groupops.GroupPartition) any { return p.TimeLag },
+			Text:  func(p groupops.GroupPartition) string { return output.SecondsOrNothing(p.TimeLag) },
 		},
 		{
 			Key: "start", Wide: true, Right: true, Value: func(p groupops.GroupPartition) any { return p.Start },
@@ -83,7 +86,8 @@ func groupPartitionColumns(rates bool) []output.Column[groupops.GroupPartition] 
 		cols = append(
 			cols,
 			output.Column[groupops.GroupPartition]{
-				Key: "rate", Head: "RATE/s", Right: true, Value: func(p groupops.GroupPartition) any { return p.Rate }, Text: rateText,
+				Key: "rate", Head: "RATE/s", Right: true, Value: func(p groupops.GroupPartition) any { return p.Rate },
+				Text: rateText,
 			},
 			output.Column[groupops.GroupPartition]{
 				Key: "eta", Head: "ETA", Right: true, Value: func(p groupops.GroupPartition) any { return eta(p) }, Text: eta,
@@ -92,8 +96,12 @@ func groupPartitionColumns(rates bool) []output.Column[groupops.GroupPartition] 
 	}
 	return append(
 		cols,
-		output.Column[groupops.GroupPartition]{Key: "member_id", Head: "MEMBER", Value: func(p groupops.GroupPartition) any { return p.Member }},
-		output.Column[groupops.GroupPartition]{Key: "client_id", Head: "CLIENT", Wide: true, Value: func(p groupops.GroupPartition) any { return p.Client }},
+		output.Column[groupops.GroupPartition]{
+			Key: "member_id", Head: "MEMBER", Value: func(p groupops.GroupPartition) any { return p.Member },
+		},
+		output.Column[groupops.GroupPartition]{
+			Key: "client_id", Head: "CLIENT", Wide: true, Value: func(p groupops.GroupPartition) any { return p.Client },
+		},
 		output.Column[groupops.GroupPartition]{Key: "host", Value: func(p groupops.GroupPartition) any { return p.Host }},
 	)
 }
@@ -223,8 +231,12 @@ func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, mem
 	columns := memberColumns()
 	if g.Kind == groupops.Streams {
 		columns = append(columns,
-			output.Column[groupops.GroupMember]{Key: "active", Value: func(m groupops.GroupMember) any { return groupops.PartitionsText(m.Thread.Tasks.Active) }},
-			output.Column[groupops.GroupMember]{Key: "standby", Value: func(m groupops.GroupMember) any { return groupops.PartitionsText(m.Thread.Tasks.Standby) }})
+			output.Column[groupops.GroupMember]{
+				Key: "active", Value: func(m groupops.GroupMember) any { return groupops.PartitionsText(m.Thread.Tasks.Active) },
+			},
+			output.Column[groupops.GroupMember]{
+				Key: "standby", Value: func(m groupops.GroupMember) any { return groupops.PartitionsText(m.Thread.Tasks.Standby) },
+			})
 	}
 	return output.PrintRows(p, columns, g.Members)
 }

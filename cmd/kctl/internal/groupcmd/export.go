@@ -41,13 +41,22 @@ func offsetColumns() []output.Column[groupops.SavedOffset] {
 	return []output.Column[groupops.SavedOffset]{
 		{Key: "group", Doc: "the group", Value: func(o groupops.SavedOffset) any { return o.Group }},
 		{Key: "topic", Doc: "the topic", Value: func(o groupops.SavedOffset) any { return o.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(o groupops.SavedOffset) any { return o.Partition }},
-		{Key: "offset", Right: true, Doc: "the offset that is read next", Value: func(o groupops.SavedOffset) any { return o.Offset }},
+		{
+			Key: "partition", Head: "P", Right: true, Doc: "the partition",
+			Value: func(o groupops.SavedOffset) any { return o.Partition },
+		},
+		{
+			Key: "offset", Right: true, Doc: "the offset that is read next",
+			Value: func(o groupops.SavedOffset) any { return o.Offset },
+		},
 		{
 			Key: "leader_epoch", Wide: true, Right: true, Doc: "leader epoch of the record before it, -1 unknown",
 			Value: func(o groupops.SavedOffset) any { return o.LeaderEpoch },
 		},
-		{Key: "metadata", Doc: "what the consumer stored with it", Value: func(o groupops.SavedOffset) any { return o.Metadata }},
+		{
+			Key: "metadata", Doc: "what the consumer stored with it",
+			Value: func(o groupops.SavedOffset) any { return o.Metadata },
+		},
 	}
 }
 

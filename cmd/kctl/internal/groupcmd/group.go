@@ -52,12 +52,19 @@ func groupColumns() []output.Column[groupops.ConsumerGroup] {
 			Key: "state", Doc: "Empty, PreparingRebalance, CompletingRebalance, Stable, Dead, Assigning, Reconciling, NotReady",
 			Value: func(g groupops.ConsumerGroup) any { return g.State },
 		},
-		{Key: "members", Right: true, Doc: "number of members", Value: func(g groupops.ConsumerGroup) any { return len(g.Members) }},
-		{Key: "topics", Right: true, Doc: "topics with an offset or an assignment", Value: func(g groupops.ConsumerGroup) any { return g.Topics }},
+		{
+			Key: "members", Right: true, Doc: "number of members",
+			Value: func(g groupops.ConsumerGroup) any { return len(g.Members) },
+		},
+		{
+			Key: "topics", Right: true, Doc: "topics with an offset or an assignment",
+			Value: func(g groupops.ConsumerGroup) any { return g.Topics },
+		},
 		{
 			Key: "lag", Right: true,
 			Doc:   "records to read in all partitions; one without an offset counts from its log start; null when no partition can be measured",
-			Value: func(g groupops.ConsumerGroup) any { return g.Lag() }, Text: func(g groupops.ConsumerGroup) string { return countOrNothing(g.Lag()) },
+			Value: func(g groupops.ConsumerGroup) any { return g.Lag() },
+			Text:  func(g groupops.ConsumerGroup) string { return countOrNothing(g.Lag()) },
 		},
 		{
 			Key: "time_lag_seconds", Head: "TIME LAG", Right: true,
@@ -73,7 +80,10 @@ func groupColumns() []output.Column[groupops.ConsumerGroup] {
 			Key: "assignor", Wide: true, Doc: "how partitions are divided; null without members",
 			Value: func(g groupops.ConsumerGroup) any { return output.TextOrNull(g.Assignor) },
 		},
-		{Key: "coordinator", Right: true, Doc: "the broker that coordinates it", Value: func(g groupops.ConsumerGroup) any { return g.Coordinator }},
+		{
+			Key: "coordinator", Right: true, Doc: "the broker that coordinates it",
+			Value: func(g groupops.ConsumerGroup) any { return g.Coordinator },
+		},
 	}
 }
 
@@ -113,7 +123,8 @@ func groupList(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 		return nil, err
 	}
 	groups = slices.DeleteFunc(groups, func(g groupops.ConsumerGroup) bool {
-		return !groupops.IsOneOf(g.State, c.StringSlice("state")) || !groupops.IsOneOf(g.Kind, c.StringSlice("type")) || onlyShare(c) && g.Kind != groupops.Share
+		return !groupops.IsOneOf(g.State, c.StringSlice("state")) ||
+			!groupops.IsOneOf(g.Kind, c.StringSlice("type")) || onlyShare(c) && g.Kind != groupops.Share
 	})
 	err = groupops.FillTotals(ctx, l.Ops(), groups)
 	warnOfUnmeasured(s, groups)
@@ -130,13 +141,23 @@ func memberColumns() []output.Column[groupops.GroupMember] {
 		},
 		{Key: "client_id", Head: "CLIENT", Doc: "client.id", Value: func(m groupops.GroupMember) any { return m.Client }},
 		{Key: "host", Doc: "where it connects from", Value: func(m groupops.GroupMember) any { return m.Host }},
-		{Key: "partitions", Right: true, Doc: "number of partitions it has", Value: func(m groupops.GroupMember) any { return len(m.Assigned) }},
+		{
+			Key: "partitions", Right: true, Doc: "number of partitions it has",
+			Value: func(m groupops.GroupMember) any { return len(m.Assigned) },
+		},
 		{
 			Key: "assignment", Doc: "its partitions, by topic",
-			Value: func(m groupops.GroupMember) any { return m.Topics }, Text: func(m groupops.GroupMember) string { return groupops.PartitionsText(m.Topics) },
+			Value: func(m groupops.GroupMember) any { return m.Topics },
+			Text:  func(m groupops.GroupMember) string { return groupops.PartitionsText(m.Topics) },
 		},
-		{Key: "protocol", Wide: true, Doc: "classic, consumer, share or streams", Value: func(m groupops.GroupMember) any { return m.Protocol }},
-		{Key: "epoch", Wide: true, Right: true, Doc: "its epoch; null in a classic group", Value: func(m groupops.GroupMember) any { return m.Epoch }},
+		{
+			Key: "protocol", Wide: true, Doc: "classic, consumer, share or streams",
+			Value: func(m groupops.GroupMember) any { return m.Protocol },
+		},
+		{
+			Key: "epoch", Wide: true, Right: true, Doc: "its epoch; null in a classic group",
+			Value: func(m groupops.GroupMember) any { return m.Epoch },
+		},
 	}
 }
 

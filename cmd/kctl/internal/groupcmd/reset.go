@@ -23,9 +23,13 @@ import (
 func moveColumns() []output.Column[groupops.OffsetMove] {
 	return []output.Column[groupops.OffsetMove]{
 		{Key: "topic", Doc: "the topic", Value: func(m groupops.OffsetMove) any { return m.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(m groupops.OffsetMove) any { return m.Partition }},
 		{
-			Key: "from", Right: true, Doc: "the offset before; null: none", Value: func(m groupops.OffsetMove) any { return m.From },
+			Key: "partition", Head: "P", Right: true, Doc: "the partition",
+			Value: func(m groupops.OffsetMove) any { return m.Partition },
+		},
+		{
+			Key: "from", Right: true, Doc: "the offset before; null: none",
+			Value: func(m groupops.OffsetMove) any { return m.From },
 			Text: func(m groupops.OffsetMove) string {
 				if m.From == nil {
 					return ""
@@ -35,7 +39,8 @@ func moveColumns() []output.Column[groupops.OffsetMove] {
 		},
 		{Key: "to", Right: true, Doc: "the offset after", Value: func(m groupops.OffsetMove) any { return m.To }},
 		{
-			Key: "delta", Right: true, Doc: "to - from; null without an offset before", Value: func(m groupops.OffsetMove) any { return m.Delta() },
+			Key: "delta", Right: true, Doc: "to - from; null without an offset before",
+			Value: func(m groupops.OffsetMove) any { return m.Delta() },
 			Text: func(m groupops.OffsetMove) string {
 				if d := m.Delta(); d != nil {
 					return fmt.Sprintf("%+d", *d)
@@ -51,7 +56,10 @@ func moveColumns() []output.Column[groupops.OffsetMove] {
 			Key: "records_skipped", Head: "SKIPPED", Right: true, Doc: "records that are never read",
 			Value: func(m groupops.OffsetMove) any { return max(0, value(m.Delta())) },
 		},
-		{Key: "note", Doc: "what was adjusted or why it failed, else empty", Value: func(m groupops.OffsetMove) any { return m.Note }},
+		{
+			Key: "note", Doc: "what was adjusted or why it failed, else empty",
+			Value: func(m groupops.OffsetMove) any { return m.Note },
+		},
 		{
 			Key: "status", Doc: "planned, done, unchanged, failed; skipped when an error in another row stopped the command",
 			Value: func(m groupops.OffsetMove) any { return m.Status },

@@ -113,7 +113,8 @@ func checkACLOptions(a *aliasCall) error {
 }
 
 func aclResources(a *aliasCall) (resources []aclrules.Resource, err error) {
-	pattern, err := aclrules.ParseEnum("pattern type", cmp.Or(a.value("resource-pattern-type"), "literal"), acl.AnyPattern, acl.Prefixed)
+	pattern, err := aclrules.ParseEnum("pattern type",
+		cmp.Or(a.value("resource-pattern-type"), "literal"), acl.AnyPattern, acl.Prefixed)
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +169,8 @@ func (q aclCall) list(ctx context.Context, a *aliasCall, l *admin.Client) error 
 	}
 	const heading = "Current ACLs for resource `%s`:\n"
 	selects := func(b acl.Binding) bool {
-		return len(q.resources) == 0 || slices.ContainsFunc(q.resources, func(r aclrules.Resource) bool { return r.Selects(b) })
+		return len(q.resources) == 0 ||
+			slices.ContainsFunc(q.resources, func(r aclrules.Resource) bool { return r.Selects(b) })
 	}
 	if !a.has("principal") {
 		printACLs(a, heading, have.Select(selects))

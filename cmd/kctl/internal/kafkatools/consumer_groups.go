@@ -9,7 +9,10 @@ import (
 )
 
 func consumerGroupsAlias() Alias {
-	tool := groupTool{kind: groupops.Consumer, assignor: "ASSIGNMENT-STRATEGY", offsets: describeGroupOffsets, members: describeGroupMembers}
+	tool := groupTool{
+		kind: groupops.Consumer, assignor: "ASSIGNMENT-STRATEGY",
+		offsets: describeGroupOffsets, members: describeGroupMembers,
+	}
 	return tool.alias(topicOptions,
 		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --describe --group billing",
 		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --group billing --topic orders --reset-offsets --to-earliest --execute")
@@ -52,7 +55,8 @@ func describeGroupMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 		static, mixed = static || m.Instance != nil, mixed || m.Protocol != g.Members[0].Protocol
 		lines = append(lines, []string{
 			g.ID, m.ID, cmp.Or(output.OrEmpty(m.Instance), "-"), "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)),
-			dash(m.Epoch), assignmentText(m.Topics), dash(g.TargetEpoch), assignmentText(m.Target), fmt.Sprint(m.Protocol != groupops.Classic),
+			dash(m.Epoch), assignmentText(m.Topics), dash(g.TargetEpoch),
+			assignmentText(m.Target), fmt.Sprint(m.Protocol != groupops.Classic),
 		})
 	}
 	if !static {

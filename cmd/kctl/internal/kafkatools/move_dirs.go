@@ -29,7 +29,9 @@ func replicaDirs(ctx context.Context, l *admin.Client) map[partitionops.ReplicaP
 	all, _ := l.Admin.DescribeAllLogDirs(ctx, nil)
 	all.Each(func(d kadm.DescribedLogDir) {
 		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
-			place := partitionops.ReplicaPlace{TopicPartition: ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, Broker: d.Broker}
+			place := partitionops.ReplicaPlace{
+				TopicPartition: ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, Broker: d.Broker,
+			}
 			dir := out[place]
 			if p.IsFuture {
 				dir.next = d.Dir
@@ -91,7 +93,9 @@ func moveDir(ctx context.Context, l *admin.Client, r partitionops.ReplicaPlace, 
 }
 
 // verifyDirs prints the progress of moves between log directories and reports whether all have finished.
-func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitionops.ReplicaPlace]string) (ended bool) {
+func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client,
+	wanted map[partitionops.ReplicaPlace]string,
+) (ended bool) {
 	if len(wanted) == 0 {
 		return true
 	}

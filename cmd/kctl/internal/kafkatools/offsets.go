@@ -61,7 +61,9 @@ func runGetOffsets(a *aliasCall) error {
 	if len(names) == 0 {
 		return toolError("Could not match any topic-partitions with the specified filters")
 	}
-	listed, err := ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) { return listAt(ctx, a, l, names) })
+	listed, err := ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
+		return listAt(ctx, a, l, names)
+	})
 	if err != nil {
 		return err
 	}

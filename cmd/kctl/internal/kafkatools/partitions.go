@@ -183,7 +183,8 @@ func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.Re
 	for _, r := range rows {
 		p := partitionops.ReassignmentPartition{Topic: r.Topic, Partition: r.Partition, Replicas: output.NotNil(r.Origin())}
 		for _, b := range p.Replicas {
-			p.LogDirs = append(p.LogDirs, cmp.Or(dirs[partitionops.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].now, "any"))
+			p.LogDirs = append(p.LogDirs,
+				cmp.Or(dirs[partitionops.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].now, "any"))
 		}
 		f.Partitions = append(f.Partitions, p)
 	}
@@ -280,7 +281,9 @@ func cancelReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 	var names []string
 	for _, tp := range ops.SortedPlaces(wanted.Replicas) {
 		if r, ok := running[tp]; ok {
-			moves = append(moves, partitionops.ReplicaMove{TopicPartition: tp, From: partitionops.Without(r.Replicas, r.AddingReplicas)})
+			moves = append(moves, partitionops.ReplicaMove{
+				TopicPartition: tp, From: partitionops.Without(r.Replicas, r.AddingReplicas),
+			})
 			names = append(names, fmt.Sprintf("%s-%d", tp.Topic, tp.Partition))
 		}
 	}

@@ -70,7 +70,9 @@ func startDaemon(a *aliasCall) error {
 		return err
 	}
 	defer out.Close()
-	cmd := exec.Cmd{Path: program, Args: []string{a.tool.name, a.operands[0]}, Stdout: out, Stderr: out, SysProcAttr: launch.Detached()}
+	cmd := exec.Cmd{
+		Path: program, Args: []string{a.tool.name, a.operands[0]}, Stdout: out, Stderr: out, SysProcAttr: launch.Detached(),
+	}
 	for _, setting := range a.values["override"] {
 		cmd.Args = append(cmd.Args, "--override", setting)
 	}

@@ -15,7 +15,9 @@ import (
 )
 
 func streamsGroupsAlias() Alias {
-	tool := groupTool{kind: groupops.Streams, assignor: "ASSIGNOR", offsets: describeStreamsOffsets, members: describeStreamsMembers}
+	tool := groupTool{
+		kind: groupops.Streams, assignor: "ASSIGNOR", offsets: describeStreamsOffsets, members: describeStreamsMembers,
+	}
 	return tool.alias([]aliasOption{
 		{"input-topic", valueOption, "`TOPIC[:P,P]`; repeatable"},
 		{"all-input-topics", switchOption, "all source topics of the topology"},

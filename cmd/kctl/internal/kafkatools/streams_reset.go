@@ -148,7 +148,9 @@ func (r *streamsReset) plan(ctx context.Context, l *admin.Client) (moves []group
 	return append(moves, skips...), err
 }
 
-func (r *streamsReset) planTopics(ctx context.Context, l *admin.Client, topics []string, target string) ([]groupops.OffsetMove, error) {
+func (r *streamsReset) planTopics(ctx context.Context, l *admin.Client, topics []string,
+	target string,
+) ([]groupops.OffsetMove, error) {
 	only := map[string][]int32{}
 	for _, t := range topics {
 		if r.topics.Has(t) {

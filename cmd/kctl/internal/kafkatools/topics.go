@@ -227,7 +227,8 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 				replicas = len(partitionops.Without(t.Partitions[0].Replicas,
 					moving[ops.TopicPartition{Topic: *t.Topic, Partition: 0}].AddingReplicas))
 			}
-			a.print("Topic: %s\tTopicId: %s\tPartitionCount: %d\tReplicationFactor: %d\tConfigs: %s", *t.Topic, ops.TopicID(t.TopicID),
+			a.print("Topic: %s\tTopicId: %s\tPartitionCount: %d\tReplicationFactor: %d\tConfigs: %s",
+				*t.Topic, ops.TopicID(t.TopicID),
 				len(t.Partitions), replicas, strings.Join(own[*t.Topic], ","))
 		}
 		if a.has("topics-with-overrides") {
@@ -277,7 +278,8 @@ func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.Metadata
 ) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, t := range topics {
-		req.Resources = append(req.Resources, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
+		req.Resources = append(req.Resources,
+			ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
 	}
 	resp, err := req.RequestWith(ctx, l.Kafka)
 	if err != nil {

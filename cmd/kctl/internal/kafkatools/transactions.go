@@ -187,7 +187,9 @@ func abortTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error 
 }
 
 // producerToAbort takes the producer from the command line, or finds the one whose transaction begins at --start-offset.
-func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client, at ops.TopicPartition) (p kadm.DescribedProducer, err error) {
+func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client,
+	at ops.TopicPartition,
+) (p kadm.DescribedProducer, err error) {
 	if a.has("producer-id") && !a.has("start-offset") {
 		var errEpoch, errCoordinator error
 		p.ProducerID, err = required[int64](a, "producer-id")
@@ -200,7 +202,8 @@ func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client, at ops.
 		return p, err
 	}
 	found, err := txnops.DescribeProducers(ctx, l.Ops(), []string{at.Topic}, []int{int(at.Partition)})
-	if i := slices.IndexFunc(found, func(p txnops.Producer) bool { return p.Open() && p.CurrentTxnStartOffset == start }); i >= 0 {
+	beginsThere := func(p txnops.Producer) bool { return p.Open() && p.CurrentTxnStartOffset == start }
+	if i := slices.IndexFunc(found, beginsThere); i >= 0 {
 		return found[i].DescribedProducer, nil
 	}
 	return p, cmp.Or(err,

@@ -27,7 +27,8 @@ func PlanImport(s *ui.Session, loaded *settings.Loaded) (*migrate.Plan, error) {
 	return plan, nil
 }
 
-// DryImport is PlanImport for a broker that may have imported already, and then does not import again.
+// DryImport is PlanImport for a broker that may have imported already, and then does not import
+// again.
 func DryImport(s *ui.Session, loaded *settings.Loaded) error {
 	if o := importOptions(loaded); o.Done() {
 		s.Say("nothing to import: a broker has already run with %s", loaded.Broker.Data)

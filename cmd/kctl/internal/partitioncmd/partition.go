@@ -34,14 +34,21 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func partitionListColumns() []output.Column[partitionops.PartitionRow] {
-	list := func(get func(partitionops.PartitionRow) []int32) (func(partitionops.PartitionRow) any, func(partitionops.PartitionRow) string) {
-		return func(p partitionops.PartitionRow) any { return output.NotNil(get(p)) }, func(p partitionops.PartitionRow) string { return output.JoinInts(get(p)) }
+	list := func(get func(partitionops.PartitionRow) []int32) (
+		func(partitionops.PartitionRow) any, func(partitionops.PartitionRow) string,
+	) {
+		return func(p partitionops.PartitionRow) any { return output.NotNil(get(p)) },
+			func(p partitionops.PartitionRow) string { return output.JoinInts(get(p)) }
 	}
 	cols := []output.Column[partitionops.PartitionRow]{
 		{Key: "topic", Doc: "the topic", Value: func(p partitionops.PartitionRow) any { return p.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(p partitionops.PartitionRow) any { return p.Partition }},
 		{
-			Key: "leader", Right: true, Doc: "the broker that leads it, -1 none", Value: func(p partitionops.PartitionRow) any { return p.Leader },
+			Key: "partition", Head: "P", Right: true, Doc: "the partition",
+			Value: func(p partitionops.PartitionRow) any { return p.Partition },
+		},
+		{
+			Key: "leader", Right: true, Doc: "the broker that leads it, -1 none",
+			Value: func(p partitionops.PartitionRow) any { return p.Leader },
 			Text: func(p partitionops.PartitionRow) string {
 				if p.Leader < 0 {
 					return "none"
@@ -50,14 +57,18 @@ func partitionListColumns() []output.Column[partitionops.PartitionRow] {
 			},
 		},
 		{
-			Key: "leader_epoch", Head: "EPOCH", Right: true, Doc: "how often the leader changed", Value: func(p partitionops.PartitionRow) any { return p.Epoch },
+			Key: "leader_epoch", Head: "EPOCH", Right: true, Doc: "how often the leader changed",
+			Value: func(p partitionops.PartitionRow) any { return p.Epoch },
 		},
 	}
 	for _, l := range []struct {
 		key, doc string
 		get      func(partitionops.PartitionRow) []int32
 	}{
-		{"replicas", "brokers that hold it, the preferred leader first", func(p partitionops.PartitionRow) []int32 { return p.Replicas }},
+		{
+			"replicas", "brokers that hold it, the preferred leader first",
+			func(p partitionops.PartitionRow) []int32 { return p.Replicas },
+		},
 		{"isr", "replicas in sync", func(p partitionops.PartitionRow) []int32 { return p.ISR }},
 		{"adding", "replicas that a reassignment adds", func(p partitionops.PartitionRow) []int32 { return p.Adding }},
 		{"removing", "replicas that a reassignment removes", func(p partitionops.PartitionRow) []int32 { return p.Removing }},
@@ -66,7 +77,8 @@ func partitionListColumns() []output.Column[partitionops.PartitionRow] {
 		cols = append(cols, output.Column[partitionops.PartitionRow]{Key: l.key, Doc: l.doc, Value: value, Text: text})
 	}
 	return append(cols, output.Column[partitionops.PartitionRow]{
-		Key: "preferred", Doc: "whether the preferred leader leads", Value: func(p partitionops.PartitionRow) any { return p.Preferred() }, Wide: true,
+		Key: "preferred", Doc: "whether the preferred leader leads",
+		Value: func(p partitionops.PartitionRow) any { return p.Preferred() }, Wide: true,
 	})
 }
 
@@ -86,7 +98,9 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "moving", Usage: "only those that are being reassigned"},
 			&cli.BoolFlag{Name: "internal", Usage: "also topics of the brokers themselves"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, partitionListColumns(), func(s *ui.Session, c *cli.Context) ([]partitionops.PartitionRow, error) {
+		Action: output.Listing(s, partitionListColumns(), func(s *ui.Session,
+			c *cli.Context,
+		) ([]partitionops.PartitionRow, error) {
 			l, ctx, closeClient, err := admin.Open(s, c)
 			if err != nil {
 				return nil, err
@@ -207,7 +221,9 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 	return elect(ctx, l, how, kind, chosen)
 }
 
-func elect(ctx context.Context, l *admin.Client, how kadm.ElectLeadersHow, kind string, chosen []partitionops.PartitionRow) ([]electionRow, error) {
+func elect(ctx context.Context, l *admin.Client, how kadm.ElectLeadersHow, kind string,
+	chosen []partitionops.PartitionRow,
+) ([]electionRow, error) {
 	set := kadm.TopicsSet{}
 	for _, p := range chosen {
 		set.Add(p.Topic, p.Partition)

@@ -20,20 +20,28 @@ import (
 func replicaMoveColumns() []output.Column[partitionops.ReplicaMove] {
 	return []output.Column[partitionops.ReplicaMove]{
 		{Key: "topic", Doc: "the topic", Value: func(m partitionops.ReplicaMove) any { return m.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(m partitionops.ReplicaMove) any { return m.Partition }},
 		{
-			Key: "from", Doc: "replicas before, the preferred leader first", Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.From) },
-			Text: func(m partitionops.ReplicaMove) string { return output.JoinInts(m.From) },
+			Key: "partition", Head: "P", Right: true, Doc: "the partition",
+			Value: func(m partitionops.ReplicaMove) any { return m.Partition },
+		},
+		{
+			Key: "from", Doc: "replicas before, the preferred leader first",
+			Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.From) },
+			Text:  func(m partitionops.ReplicaMove) string { return output.JoinInts(m.From) },
 		},
 		{
 			Key: "to", Doc: "replicas after", Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.To) },
 			Text: func(m partitionops.ReplicaMove) string { return output.JoinInts(m.To) },
 		},
 		{
-			Key: "copied_to", Doc: "brokers that must copy the partition", Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.Moved()) },
-			Text: func(m partitionops.ReplicaMove) string { return output.JoinInts(m.Moved()) },
+			Key: "copied_to", Doc: "brokers that must copy the partition",
+			Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.Moved()) },
+			Text:  func(m partitionops.ReplicaMove) string { return output.JoinInts(m.Moved()) },
 		},
-		{Key: "status", Doc: "planned, started, done, running, cancelled, failed", Value: func(m partitionops.ReplicaMove) any { return m.Status }},
+		{
+			Key: "status", Doc: "planned, started, done, running, cancelled, failed",
+			Value: func(m partitionops.ReplicaMove) any { return m.Status },
+		},
 	}
 }
 
@@ -122,8 +130,11 @@ func partitionReassign(s *ui.Session, c *cli.Context) ([]partitionops.ReplicaMov
 	return carryOut(ctx, l, c, moves)
 }
 
-func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context, only map[string][]int32) ([]partitionops.ReplicaMove, error) {
-	if _, err := partitionops.ChosenPartitions(ctx, l.Ops(), only); err != nil { // a mistyped name must not read as "nothing is moving"
+func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
+	only map[string][]int32,
+) ([]partitionops.ReplicaMove, error) {
+	// A mistyped name must not read as "nothing is moving".
+	if _, err := partitionops.ChosenPartitions(ctx, l.Ops(), only); err != nil {
 		return nil, err
 	}
 	moves, err := partitionops.RunningMoves(ctx, l.Ops(), only)
@@ -141,7 +152,9 @@ func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context, only map
 	return moves, err
 }
 
-func planReassign(ctx context.Context, l *admin.Client, c *cli.Context, only map[string][]int32) ([]partitionops.ReplicaMove, error) {
+func planReassign(ctx context.Context, l *admin.Client, c *cli.Context,
+	only map[string][]int32,
+) ([]partitionops.ReplicaMove, error) {
 	if file := c.String("file"); file != "" {
 		return movesOfFile(ctx, l, file)
 	}
@@ -176,7 +189,8 @@ func planReassign(ctx context.Context, l *admin.Client, c *cli.Context, only map
 			chosen[i] = now
 		}
 	}
-	return partitionops.PlanMoves(partitionops.NewPlanner(brokers, partitionops.AfterMoves(all)), chosen, allowed, c.Int("replication-factor"))
+	return partitionops.PlanMoves(partitionops.NewPlanner(brokers, partitionops.AfterMoves(all)),
+		chosen, allowed, c.Int("replication-factor"))
 }
 
 func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partitionops.ReplicaMove, error) {
@@ -200,7 +214,9 @@ func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partition
 }
 
 // carryOut starts the moves with --yes, else says what they would be.
-func carryOut(ctx context.Context, l *admin.Client, c *cli.Context, moves []partitionops.ReplicaMove) ([]partitionops.ReplicaMove, error) {
+func carryOut(ctx context.Context, l *admin.Client, c *cli.Context,
+	moves []partitionops.ReplicaMove,
+) ([]partitionops.ReplicaMove, error) {
 	if len(moves) == 0 {
 		l.Session.Say("nothing to move")
 		return nil, nil

@@ -29,8 +29,8 @@ const MaxRecordsBytes = 1 << 30
 // themselves an object or array of json on one line, those very bytes. Headers keep order and duplicates. A timestamp
 // that RFC 3339 cannot write is a number of milliseconds.
 
-// AppendRecordJSON appends one record without a line end. metaOnly leaves key, value and headers out and tells their
-// sizes instead.
+// AppendRecordJSON appends one record without a line end. metaOnly leaves key, value and headers
+// out and tells their sizes instead.
 func AppendRecordJSON(b []byte, r *kgo.Record, metaOnly bool) []byte {
 	b = append(b, `{"topic":`...)
 	b = AppendString(b, []byte(r.Topic))
@@ -148,7 +148,8 @@ func AppendString(b, v []byte) []byte {
 	return append(b, '"')
 }
 
-// ParseRecordJSON reads a line. Partition is -1 when the line names none; Timestamp is zero likewise.
+// ParseRecordJSON reads a line. Partition is -1 when the line names none; Timestamp is zero
+// likewise.
 func ParseRecordJSON(line []byte) (*kgo.Record, error) {
 	r := &kgo.Record{Partition: -1}
 	err := textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {

@@ -93,7 +93,8 @@ func TestLinesOfOthersAreRead(t *testing.T) {
 func FuzzRecordJSON(f *testing.F) {
 	f.Add([]byte(`{"topic":"t","partition":0,"offset":7,"timestamp":"2026-11-29T14:10:55.121Z","epoch":0,"key":"k","headers":[["a",{"b64":"/w=="}]],"value":{"n":1}}`))
 	for _, s := range testkit.Samples[:30] {
-		f.Add(AppendRecordJSON(nil, &kgo.Record{Topic: "t", Key: s, Value: s, Headers: []kgo.RecordHeader{{Key: "h", Value: s}}}, false))
+		f.Add(AppendRecordJSON(nil,
+			&kgo.Record{Topic: "t", Key: s, Value: s, Headers: []kgo.RecordHeader{{Key: "h", Value: s}}}, false))
 	}
 	f.Fuzz(func(t *testing.T, line []byte) {
 		r, err := ParseRecordJSON(line)

@@ -67,7 +67,8 @@ func CompressionCodec(name string) (kgo.CompressionCodec, error) {
 
 // BatchLimit returns the topic's max.message.bytes, or otherwise if that is unavailable. The client sends no request above 100 MiB.
 func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
-	rows, err := l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic}, []string{"max.message.bytes"})
+	rows, err := l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic},
+		[]string{"max.message.bytes"})
 	if err != nil || len(rows) != 1 || rows[0].Value == nil {
 		return otherwise
 	}

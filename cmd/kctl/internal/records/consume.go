@@ -32,7 +32,8 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("Without -s, -n, --tail or --follow: on a terminal the last 10 records, otherwise everything that is "+
 			"there now. It ends at the end, but "+
 			"with --follow it goes on, and with -n it waits for that many records unless --exit is given.\n\n"+
-			"Positions (-s, -e): "+ops.PositionGrammar+". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
+			"Positions (-s, -e): "+ops.PositionGrammar+
+			". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
 			"What -o jsonl writes, produce --input jsonl reads back byte for byte. On a terminal, control characters in records are shown escaped.",
 			"kctl consume orders -s @-2h -f '%d{rfc3339} %p/%o %k %v'",
@@ -198,7 +199,8 @@ func consume(s *ui.Session, c *cli.Context) error {
 		return nil
 	}
 	hint := func() { s.Say("%s", out.waiting(spans)) }
-	return recordio.Read(c.Context, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint}, out.take, s.Flush)
+	return recordio.Read(c.Context, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint},
+		out.take, s.Flush)
 }
 
 // noteMoreRecords says that a terminal sees the last records only.
@@ -278,7 +280,9 @@ func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.Is
 	}
 }
 
-func makeSpans(l *admin.Client, q consumption, logs []ops.PartitionLog, starts, ends map[ops.TopicPartition]int64) []recordio.Span {
+func makeSpans(l *admin.Client, q consumption, logs []ops.PartitionLog,
+	starts, ends map[ops.TopicPartition]int64,
+) []recordio.Span {
 	var out []recordio.Span
 	for _, g := range logs {
 		from, ok := starts[g.TopicPartition]
@@ -368,7 +372,8 @@ func tail(ctx context.Context, l *admin.Client, q consumption, spans []recordio.
 			part = append(part, recordio.Span{Log: sp.Log, From: from, End: sp.Log.End})
 		}
 		found = found[:0]
-		err := recordio.Read(ctx, l, recordio.Reading{Spans: part, Isolation: q.isolation}, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
+		reading := recordio.Reading{Spans: part, Isolation: q.isolation}
+		err := recordio.Read(ctx, l, reading, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
 			if out.wants(r) {
 				found = append(found, taken{p, r})
 			}

@@ -148,7 +148,9 @@ func cutSpecial(format string) (plain string, special recordWriter, after string
 		}
 		rest := format[i+1:]
 		if field := jsonField(verb); field != nil && strings.HasPrefix(rest, "{json}") {
-			return b.String(), func(b []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte { return recordio.AppendBytes(b, field(r)) }, rest[len("{json}"):]
+			return b.String(), func(b []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
+				return recordio.AppendBytes(b, field(r))
+			}, rest[len("{json}"):]
 		}
 		b.WriteByte('%')
 		b.WriteByte(verb)

@@ -72,7 +72,8 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 		return err
 	}
 	r := &groupReading{
-		s: s, q: q, out: &recordOutput{s: s, q: q}, commit: cmp.Or(c.String("commit"), "every"), next: map[ops.TopicPartition]int64{},
+		s: s, q: q, out: &recordOutput{s: s, q: q}, commit: cmp.Or(c.String("commit"), "every"),
+		next:  map[ops.TopicPartition]int64{},
 		quiet: s.Now(),
 	}
 	r.mu.assigned = map[ops.TopicPartition]bool{}

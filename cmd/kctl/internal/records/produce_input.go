@@ -72,7 +72,8 @@ func readDelimited(br *bufio.Reader, delimiter byte) ([]byte, error) {
 	for {
 		part, err := br.ReadSlice(delimiter)
 		if len(out)+len(part) > recordio.MaxInputRecord {
-			return nil, exit.Usagef("a record of the input is larger than %s; is --input right?", units.FormatSize(recordio.MaxInputRecord))
+			return nil, exit.Usagef("a record of the input is larger than %s; is --input right?",
+				units.FormatSize(recordio.MaxInputRecord))
 		}
 		out = append(out, part...)
 		switch {

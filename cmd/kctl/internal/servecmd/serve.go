@@ -18,7 +18,10 @@ import (
 var serveOptions = []struct{ flag, option, usage string }{
 	{"id", "node.id", "this broker's id, 0 and up (default: what the data says, else the cluster allots one)"},
 	{"data", "karst.data", "directory for everything the broker keeps (default ./karst-data)"},
-	{"http-addr", "karst.http.addr", "console, health checks, /metrics; https:// for TLS; empty: none (default 127.0.0.1:9644)"},
+	{
+		"http-addr", "karst.http.addr",
+		"console, health checks, /metrics; https:// for TLS; empty: none (default 127.0.0.1:9644)",
+	},
 	{"rack", "broker.rack", "rack or zone of this broker"},
 	{"cluster-name", "karst.cluster.name", "name of the cluster, so that two on one network do not mix (default karst)"},
 	{"cluster-addr", "karst.cluster.addr", "address for other brokers (default in a cluster: port 9093 of the first listener's host)"},

@@ -139,7 +139,7 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 	var out []topicDetail
 	for i, t := range topics {
 		d := topicDetail{topicRow: rows[i]}
-		if d.configs, err = l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}, nil); err != nil {
+		if d.configs, err = l.ConfigRows(ctx, ops.TopicResource(*t.Topic), nil); err != nil {
 			d.configs = nil // not allowed to see them
 		}
 		for _, p := range t.Partitions {
@@ -168,7 +168,9 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	if len(names) == 0 {
 		return f
 	}
-	f.start, _ = ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) { return l.Admin.ListStartOffsets(ctx, names...) })
+	f.start, _ = ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
+		return l.Admin.ListStartOffsets(ctx, names...)
+	})
 	f.stable, _ = l.Admin.ListCommittedOffsets(ctx, names...)
 	f.end, _ = l.Admin.ListEndOffsets(ctx, names...)
 	f.last = l.LatestRecords(ctx, names...)

@@ -139,7 +139,8 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 	}
 	for _, t := range topics {
 		row := topicRow{
-			name: *t.Topic, id: ops.TopicID(t.TopicID), internal: t.IsInternal, partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
+			name: *t.Topic, id: ops.TopicID(t.TopicID), internal: t.IsInternal,
+			partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
 		}
 		for _, p := range partitionops.WithMoves(partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{t}), moving) {
 			if p.Leader < 0 {
@@ -164,7 +165,9 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 }
 
 // leaderSizes asks every broker how large its replicas are, and keeps those it leads.
-func leaderSizes(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[ops.TopicPartition]int64 {
+func leaderSizes(ctx context.Context, l *admin.Client,
+	topics []kmsg.MetadataResponseTopic,
+) map[ops.TopicPartition]int64 {
 	set := kadm.TopicsSet{}
 	leader := map[ops.TopicPartition]int32{}
 	for _, t := range topics {

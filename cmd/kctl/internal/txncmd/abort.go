@@ -86,7 +86,8 @@ func fenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Clien
 		return []txnEnded{{id, "planned"}}, nil
 	}
 	losses := []string{
-		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted", id, t.Producer, t.State, t.Count),
+		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %d partitions) is aborted",
+			id, t.Producer, t.State, t.Count),
 	}
 	if err := s.Confirm(c, losses, id); err != nil {
 		return nil, err

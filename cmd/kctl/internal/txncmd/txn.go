@@ -39,7 +39,10 @@ func txnColumns() []output.Column[txnops.Transaction] {
 			Key: "producer_id", Head: "PRODUCER", Right: true, Doc: "the producer id it stands for",
 			Value: func(t txnops.Transaction) any { return t.Producer },
 		},
-		{Key: "producer_epoch", Head: "EPOCH", Right: true, Doc: "the producer's epoch", Value: func(t txnops.Transaction) any { return t.Epoch }},
+		{
+			Key: "producer_epoch", Head: "EPOCH", Right: true, Doc: "the producer's epoch",
+			Value: func(t txnops.Transaction) any { return t.Epoch },
+		},
 		{
 			Key: "state", Doc: "Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort",
 			Value: func(t txnops.Transaction) any { return t.State },
@@ -58,8 +61,14 @@ func txnColumns() []output.Column[txnops.Transaction] {
 			Key: "partition_count", Head: "PARTITIONS", Right: true, Doc: "how many partitions are in it",
 			Value: func(t txnops.Transaction) any { return t.Count },
 		},
-		{Key: "coordinator", Right: true, Doc: "the broker that coordinates it", Value: func(t txnops.Transaction) any { return t.Coordinator }},
-		{Key: "partitions", Head: "-", Doc: "the partitions in it, by topic", Value: func(t txnops.Transaction) any { return t.Partitions }},
+		{
+			Key: "coordinator", Right: true, Doc: "the broker that coordinates it",
+			Value: func(t txnops.Transaction) any { return t.Coordinator },
+		},
+		{
+			Key: "partitions", Head: "-", Doc: "the partitions in it, by topic",
+			Value: func(t txnops.Transaction) any { return t.Partitions },
+		},
 	}
 }
 
@@ -171,16 +180,26 @@ func txnProducerColumns() []output.Column[txnops.Producer] {
 	}
 	return []output.Column[txnops.Producer]{
 		{Key: "topic", Doc: "the topic", Value: func(p txnops.Producer) any { return p.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(p txnops.Producer) any { return p.Partition }},
-		{Key: "producer_id", Head: "PRODUCER", Right: true, Doc: "the producer id", Value: func(p txnops.Producer) any { return p.ProducerID }},
-		{Key: "producer_epoch", Head: "EPOCH", Right: true, Doc: "its epoch", Value: func(p txnops.Producer) any { return p.ProducerEpoch }},
+		{
+			Key: "partition", Head: "P", Right: true, Doc: "the partition",
+			Value: func(p txnops.Producer) any { return p.Partition },
+		},
+		{
+			Key: "producer_id", Head: "PRODUCER", Right: true, Doc: "the producer id",
+			Value: func(p txnops.Producer) any { return p.ProducerID },
+		},
+		{
+			Key: "producer_epoch", Head: "EPOCH", Right: true, Doc: "its epoch",
+			Value: func(p txnops.Producer) any { return p.ProducerEpoch },
+		},
 		{
 			Key: "last_sequence", Head: "SEQUENCE", Right: true, Doc: "of its last record, -1 when none is remembered",
 			Value: func(p txnops.Producer) any { return p.LastSequence },
 		},
 		{
 			Key: "last_timestamp_ms", Head: "LAST WRITE", Doc: "timestamp of its last batch",
-			Value: func(p txnops.Producer) any { return p.LastTimestamp }, Text: func(p txnops.Producer) string { return at(p.LastTimestamp) },
+			Value: func(p txnops.Producer) any { return p.LastTimestamp },
+			Text:  func(p txnops.Producer) string { return at(p.LastTimestamp) },
 		},
 		{
 			Key: "txn_start_offset", Head: "TXN START", Right: true, Doc: "first offset of its open transaction, null for none",
