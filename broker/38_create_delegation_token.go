@@ -79,7 +79,8 @@ func (h *accountsAPI) issue(c *protocol.Call, t *delegation.Token, lifetime int6
 	return cmp.Or(refusal, err)
 }
 
-// checkNotRevoked refuses a token for a caller whose login has ended, or for another owner who was deleted.
+// checkNotRevoked refuses a token for a caller whose login has ended, or for another owner who was
+// deleted.
 func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) error {
 	if err := c.Revoked(); err != nil {
 		return fmt.Errorf("%w: %w", errTokenDenied, err)

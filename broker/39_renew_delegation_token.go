@@ -14,11 +14,12 @@ import (
 // RenewDelegationToken, key 39, versions 0-2. A renewal may also shorten the token's life.
 func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationTokenRequest) {
 	resp := kmsg.NewPtrRenewDelegationTokenResponse()
-	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "renew", func(t delegation.Token, cmd *metadata.AlterSecurity) error {
+	renew := func(t delegation.Token, cmd *metadata.AlterSecurity) error {
 		t, err := h.tokens.Renew(t, h.wall().UnixMilli(), req.RenewTimeMillis)
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err
-	}))
+	}
+	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "renew", renew))
 	c.Reply(resp)
 }
 

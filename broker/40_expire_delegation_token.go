@@ -13,7 +13,7 @@ import (
 // Unlike in Kafka, an administrator may end any token.
 func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTokenRequest) {
 	resp := kmsg.NewPtrExpireDelegationTokenResponse()
-	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "expire", func(t delegation.Token, cmd *metadata.AlterSecurity) error {
+	expire := func(t delegation.Token, cmd *metadata.AlterSecurity) error {
 		now := h.wall().UnixMilli()
 		if req.ExpiryPeriodMillis < 0 {
 			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.Record{metadata.DelegationToken(t)}
@@ -25,7 +25,8 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 		t, err := delegation.ExpireAfter(t, now, req.ExpiryPeriodMillis)
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err
-	}))
+	}
+	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "expire", expire))
 	if resp.ErrorCode == codeNone && req.ExpiryPeriodMillis <= 0 {
 		c.EndRevoked()
 		h.store.ConfirmRevocations(c.Ctx())

@@ -23,8 +23,8 @@ func (c *Call) EndRevoked() { c.conn.srv.EndRevoked() }
 // Revoked returns an error if the caller's login has ended.
 func (c *Call) Revoked() error { return c.conn.revoked() }
 
-// Last keeps the connection open until API.Serve returns, and closes it once the response is written.
-// It is for a request that revokes its own sender.
+// Last keeps the connection open until API.Serve returns, and closes it once the response is
+// written. It is for a request that revokes its own sender.
 func (c *Call) Last() { c.conn.lastCall.Store(true) }
 
 func (c *conn) revoked() error {

@@ -20,7 +20,10 @@ func securityRecords() []Record {
 		SCRAMCredential{"ann\xff", scram.Credential{
 			Mechanism: scram.SHA512, Iterations: 4096, Salt: []byte{1}, StoredKey: []byte{2}, ServerKey: []byte{3},
 		}},
-		Quota{QuotaEntity{User: QuotaName{Scope: QuotaExact, Name: "ann"}, ClientID: QuotaName{Scope: QuotaDefault}}, "producer_byte_rate", 1000},
+		Quota{
+			QuotaEntity{User: QuotaName{Scope: QuotaExact, Name: "ann"}, ClientID: QuotaName{Scope: QuotaDefault}},
+			"producer_byte_rate", 1000,
+		},
 		DelegationToken{"id", "User:ann", "User:bob", []string{"User:cy"}, 1, 2, 3},
 	}
 }

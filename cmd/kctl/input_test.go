@@ -162,15 +162,18 @@ func TestClientFilesMeanWhatTheirOwnProgramsRead(t *testing.T) {
 		"missing variable":   {file: login("${p:NONE}") + provider("EnvVar"), refused: "not set"},
 		"foreign provider":   {file: login("${p:PW}") + provider("Vault"), refused: "cannot run here"},
 		"outside the allow-list": {
-			file: login("${p:PW}") + provider("EnvVar") + "config.providers.p.param.allowlist.pattern=P", refused: "allowlist.pattern",
+			file:    login("${p:PW}") + provider("EnvVar") + "config.providers.p.param.allowlist.pattern=P",
+			refused: "allowlist.pattern",
 		},
 		"password on its own line": {file: base + "sasl.username=ann\nsasl.password=\na/b", refused: "line 6: not a setting"},
 		"password without =":       {file: base + "sasl.username=ann\nsasl.passworda/b", refused: "line 5: not a setting"},
-		"one backslash too many":   {file: base + "sasl.mechanism=PLAIN\\\nsasl.password=a/b", refused: "line 4: the value of"},
-		"address under a typo":     {file: "bootstrap.server=" + addr, refused: "no address"},
-		"address of Spring":        {file: "spring.kafka.bootstrap-servers=" + addr, refused: "no address"},
-		"address of Kafka 0.8":     {file: "broker.list=" + addr, refused: "no address"},
-		"address of a shell":       {file: "export KAFKA=" + addr, refused: "no address"},
+		"one backslash too many": {
+			file: base + "sasl.mechanism=PLAIN\\\nsasl.password=a/b", refused: "line 4: the value of",
+		},
+		"address under a typo": {file: "bootstrap.server=" + addr, refused: "no address"},
+		"address of Spring":    {file: "spring.kafka.bootstrap-servers=" + addr, refused: "no address"},
+		"address of Kafka 0.8": {file: "broker.list=" + addr, refused: "no address"},
+		"address of a shell":   {file: "export KAFKA=" + addr, refused: "no address"},
 	} {
 		// Whatever goes wrong, the profile keeps the command away from the default address.
 		env := map[string]string{

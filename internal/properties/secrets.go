@@ -8,12 +8,13 @@ import (
 
 // The format accepts any text, so a slip moves a secret into a place that messages print. Without
 // the backslash at the end of a line, the rest of a key or a JAAS line becomes a list of names.
-// Without the '=', a password becomes part of its name. With one backslash too many, it becomes part
-// of the value before it.
+// Without the '=', a password becomes part of its name. With one backslash too many, it becomes
+// part of the value before it.
 
 var (
 	secretName = regexp.MustCompile(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
-	gluedName  = regexp.MustCompile(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|jaas\.config|\.token)[^.]`)
+	gluedName  = regexp.MustCompile(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|` +
+		`jaas\.config|\.token)[^.]`)
 	dottedName = regexp.MustCompile(`^[^"'+/;]+\.[^"'+/;]*$`)
 	singleWord = regexp.MustCompile(`^([A-Z][A-Z0-9_]*|[a-z_-]+|[a-z]+([A-Z][a-z]+)+)$`)
 
@@ -55,7 +56,8 @@ func isName(p Property, afterSecret bool) bool {
 	return !afterSecret && strings.Trim(p.Value, "=") != "" && (dotted || singleWord.MatchString(p.Name))
 }
 
-// HasGluedSecret reports whether a name goes on after the name of a secret, as it does without the '='.
+// HasGluedSecret reports whether a name goes on after the name of a secret, as it does without the
+// '='.
 func HasGluedSecret(name string) bool { return gluedName.MatchString(name) }
 
 // HoldsSecret reports whether a value contains a private key, a JAAS line, a URL with a password or

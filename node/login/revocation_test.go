@@ -40,7 +40,9 @@ func (b *broker) newToken(p *peer) (*kmsg.CreateDelegationTokenResponse, sasl.Me
 	b.t.Helper()
 	t := certstest.Must((&kmsg.CreateDelegationTokenRequest{Version: 1}).RequestWith(b.t.Context(), p))
 	b.expect("create a token", kerr.ErrorForCode(t.ErrorCode), nil)
-	return t, scram.Auth{User: t.TokenID, Pass: base64.StdEncoding.EncodeToString(t.HMAC), IsToken: true}.AsSha512Mechanism()
+	return t, scram.Auth{
+		User: t.TokenID, Pass: base64.StdEncoding.EncodeToString(t.HMAC), IsToken: true,
+	}.AsSha512Mechanism()
 }
 
 func (b *broker) revoke(q private.RevokeRequest, opts ...kgo.Opt) error {

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// secretFiles lists the properties file if a secret stands in it, and the files of _FILE variables with
-// secrets. A reference to a config provider is no secret.
+// secretFiles lists the properties file if a secret stands in it, and the files of _FILE variables
+// with secrets. A reference to a config provider is no secret.
 func (l *loader) secretFiles() (files []string) {
 	for _, name := range l.names() {
 		s := l.raw[name]
@@ -16,7 +16,8 @@ func (l *loader) secretFiles() (files []string) {
 		case !o.Sensitive || strings.Contains(name, "certificate"):
 		case strings.HasSuffix(s.source, "_FILE"):
 			files = append(files, l.getenv(s.source))
-		case s.written != "" && !strings.Contains(s.written, "${") && strings.HasPrefix(s.source, filepath.Base(l.o.File)+":"):
+		case s.written != "" && !strings.Contains(s.written, "${") &&
+			strings.HasPrefix(s.source, filepath.Base(l.o.File)+":"):
 			files = append(files, l.o.File)
 		}
 	}

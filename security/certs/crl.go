@@ -90,7 +90,8 @@ func parseLists(text string, trusted []*x509.Certificate) (lists []revocationLis
 	encoded := [][]byte{[]byte(text)}
 	if begun := strings.Count(text, "-----BEGIN"); begun > 0 {
 		encoded = nil
-		for block, rest := pem.Decode([]byte(strings.TrimPrefix(text, "\ufeff"))); block != nil; block, rest = pem.Decode(rest) {
+		unmarked := []byte(strings.TrimPrefix(text, "\ufeff"))
+		for block, rest := pem.Decode(unmarked); block != nil; block, rest = pem.Decode(rest) {
 			if begun--; block.Type == "X509 CRL" {
 				encoded = append(encoded, block.Bytes)
 			}

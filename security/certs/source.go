@@ -186,7 +186,8 @@ func (s *Source) switchTo(config Config, now time.Time) error {
 	return nil
 }
 
-// reload renews the stores and the lists separately, so that a bad key does not hold a revocation back.
+// reload renews the stores and the lists separately, so that a bad key does not hold a revocation
+// back.
 func (s *Source) reload(now time.Time) (storesErr, listsErr error) {
 	m, storesErr := s.readStores(s.config, now)
 	if storesErr != nil {
@@ -206,7 +207,8 @@ func (s *Source) publish(stores *Material, revoked *revocations) {
 	}
 }
 
-// readStores compares contents and not modification times, so it also notices a swapped symbolic link.
+// readStores compares contents and not modification times, so it also notices a swapped symbolic
+// link.
 func (s *Source) readStores(config Config, now time.Time) (*Material, error) {
 	old, last := s.Current(), &s.last
 	files, err := config.read()

@@ -38,7 +38,8 @@ func NewWatcher(log *slog.Logger, registry prometheus.Registerer) *Watcher {
 		expiry: gauge("karst_tls_certificate_expiry_days", "Days until the certificate in use expires."),
 		failed: gauge("karst_tls_reload_failed", "1 while a renewed key store or trust store is rejected."),
 
-		listProblem: gauge("karst_tls_crl_problem", "1 while the file of revocation lists is rejected or past its next update."),
+		listProblem: gauge("karst_tls_crl_problem",
+			"1 while the file of revocation lists is rejected or past its next update."),
 	}
 }
 

@@ -64,7 +64,8 @@ const (
 )
 
 var (
-	firstMessage = lazyPattern(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),r=(` + printable + `)(` + extensions + `))$`)
+	firstMessage = lazyPattern(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),` +
+		`r=(` + printable + `)(` + extensions + `))$`)
 	finalMessage = lazyPattern(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
 )
 

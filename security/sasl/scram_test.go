@@ -26,7 +26,8 @@ func loginAsWritten(t *testing.T, a *Accounts, first, final string) bool {
 	salt := certstest.Must(base64.StdEncoding.DecodeString(fields[1][2:]))
 	final = strings.ReplaceAll(final, "NONCE", fields[0][2:])
 	unsigned, _, _ := strings.Cut(final, ",p=")
-	key := scram.SHA256.HMAC(certstest.Must(pbkdf2.Key(sha256.New, "pencil", salt, 4096, sha256.Size)), []byte("Client Key"))
+	key := scram.SHA256.HMAC(certstest.Must(pbkdf2.Key(sha256.New, "pencil", salt, 4096, sha256.Size)),
+		[]byte("Client Key"))
 	signed := strings.SplitN(first, ",", 3)[2] + "," + string(reply.Reply) + "," + unsigned
 	subtle.XORBytes(key, key, scram.SHA256.HMAC(scram.SHA256.Sum(key), []byte(signed)))
 	return exchange(t.Context(), []byte(strings.ReplaceAll(final, "PROOF", base64.StdEncoding.EncodeToString(key)))).Done
@@ -81,13 +82,15 @@ func TestUnknownUsersLookLikeTheRealOnes(t *testing.T) {
 		}
 		cluster := func(password string) *Accounts { // as kafka-configs.sh makes a user
 			a, s := newAccounts()
-			s.users["userSCRAM-SHA-256"] = certstest.Must(scram.Derive(scram.SHA256, password, []byte("1kq0vz8w5xg3t7hn2m9c4bdfj6"), 8192))
+			s.users["userSCRAM-SHA-256"] = certstest.Must(scram.Derive(scram.SHA256,
+				password, []byte("1kq0vz8w5xg3t7hn2m9c4bdfj6"), 8192))
 			return a
 		}
 		a := cluster("one")
 		decoy := shown(a, "nobody", "")
 		salt, iterations, _ := strings.Cut(decoy, ",")
-		if !regexp.MustCompile(`^[0-9a-z]{26}$`).Match(certstest.Must(base64.StdEncoding.DecodeString(salt))) || iterations != "i=8192" {
+		if !regexp.MustCompile(`^[0-9a-z]{26}$`).Match(certstest.Must(base64.StdEncoding.DecodeString(salt))) ||
+			iterations != "i=8192" {
 			t.Errorf("an unknown user shows %s, and the real one %s", decoy, shown(a, "user", ""))
 		}
 		for what, differs := range map[string]bool{

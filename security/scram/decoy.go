@@ -9,11 +9,12 @@ import (
 	"slices"
 )
 
-// A server shows the salt and the iteration count before the client has proved anything. So that these
-// do not tell whether a user exists, an unknown name borrows the look of a real user: the iteration
-// count, and the length and alphabet of the salt, which differ between tools. Its salt derives from
-// that user's server key, which is secret and the same on all brokers and after a restart. The user is
-// chosen on a hash ring, so a change of one user changes only a share of the decoys.
+// A server shows the salt and the iteration count before the client has proved anything. So that
+// these do not tell whether a user exists, an unknown name borrows the look of a real user: the
+// iteration count, and the length and alphabet of the salt, which differ between tools. Its salt
+// derives from that user's server key, which is secret and the same on all brokers and after a
+// restart. The user is chosen on a hash ring, so a change of one user changes only a share of the
+// decoys.
 
 // Decoys makes credentials for names that have none. It is immutable.
 type Decoys struct{ ring []model }
@@ -37,8 +38,8 @@ func NewDecoys(credentials iter.Seq2[string, Credential]) *Decoys {
 	return d
 }
 
-// Strongest asks Decoys.For for the strongest mechanism of the real user, so that checking a password
-// against the decoy takes as long.
+// Strongest asks Decoys.For for the strongest mechanism of the real user, so that checking a
+// password against the decoy takes as long.
 const Strongest Mechanism = 0
 
 // For returns a credential that no password matches. seed serves while there are no users.

@@ -55,8 +55,10 @@ func parseRules(c *cli.Context) (r rules, err error) {
 		return values
 	}
 	r = rules{
-		allow: aclrules.Principals(c.StringSlice("allow")), deny: aclrules.Principals(c.StringSlice("deny")), either: aclrules.Principals(c.StringSlice("principal")),
-		hosts: list("host"), roles: list("role"),
+		allow:  aclrules.Principals(c.StringSlice("allow")),
+		deny:   aclrules.Principals(c.StringSlice("deny")),
+		either: aclrules.Principals(c.StringSlice("principal")),
+		hosts:  list("host"), roles: list("role"),
 	}
 	for _, role := range r.roles {
 		if aclrules.Roles[role] == nil {
@@ -138,9 +140,12 @@ func (r rules) bindings() ([]acl.Binding, error) {
 	}
 	set := ops.ACLs{}
 	for _, x := range r.resources {
-		fitting := slices.DeleteFunc(r.operationsOn(x.Type), func(op acl.Operation) bool { return !slices.Contains(aclrules.Operations[x.Type], op) })
+		fitting := slices.DeleteFunc(r.operationsOn(x.Type), func(op acl.Operation) bool {
+			return !slices.Contains(aclrules.Operations[x.Type], op)
+		})
 		if len(fitting) == 0 {
-			return nil, exit.Usagef("none of the operations applies to %s %s; it has %v", x.Type, x.Name, aclrules.Operations[x.Type])
+			return nil, exit.Usagef("none of the operations applies to %s %s; it has %v",
+				x.Type, x.Name, aclrules.Operations[x.Type])
 		}
 		x.Bind(set, acl.Allow, slices.Concat(r.allow, r.either), r.hosts, fitting)
 		x.Bind(set, acl.Deny, r.deny, r.hosts, fitting)

@@ -70,14 +70,18 @@ func TokenCommand(s *ui.Session) *cli.Command {
 func tokenColumns() []output.Column[token] {
 	return []output.Column[token]{
 		{Key: "id", Doc: "the token's id, which is the user name at login", Value: func(t token) any { return t.TokenID }},
-		{Key: "owner", Doc: "the principal that the token logs in as", Value: func(t token) any { return aclrules.PrincipalNames(t.Owner)[0] }},
+		{
+			Key: "owner", Doc: "the principal that the token logs in as",
+			Value: func(t token) any { return aclrules.PrincipalNames(t.Owner)[0] },
+		},
 		{
 			Key: "requester", Wide: true, Doc: "the principal that created it",
 			Value: func(t token) any { return aclrules.PrincipalNames(t.TokenRequesterPrincipal)[0] },
 		},
 		{
-			Key: "renewers", Doc: "other principals that may renew it", Value: func(t token) any { return aclrules.PrincipalNames(t.Renewers...) },
-			Text: func(t token) string { return strings.Join(aclrules.PrincipalNames(t.Renewers...), ",") },
+			Key: "renewers", Doc: "other principals that may renew it",
+			Value: func(t token) any { return aclrules.PrincipalNames(t.Renewers...) },
+			Text:  func(t token) string { return strings.Join(aclrules.PrincipalNames(t.Renewers...), ",") },
 		},
 		{Key: "issued", Wide: true, Doc: "when it was created", Value: func(t token) any { return t.IssueTimestamp.Format(time.RFC3339) }},
 		{Key: "expires", Doc: "when it ends unless renewed", Value: func(t token) any { return t.ExpiryTimestamp.Format(time.RFC3339) }},

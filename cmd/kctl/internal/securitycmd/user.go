@@ -61,8 +61,8 @@ func UserCommand(s *ui.Session) *cli.Command {
 			},
 			{
 				Name: "delete", Usage: "delete a user, and end its connections, console sessions and tokens", ArgsUsage: "NAME",
-				Description: cmdline.Describe("The user's ACLs and quotas stay, and a JAAS line, a certificate or a new OAuth token of "+
-					"that name can still log in. Exit status 6 if a broker could not be reached.",
+				Description: cmdline.Describe("The user's ACLs and quotas stay, and a JAAS line, a certificate or a new "+
+					"OAuth token of that name can still log in. Exit status 6 if a broker could not be reached.",
 					"kctl user delete app", "kctl user delete app --if-exists --yes"),
 				Flags: changeFlags(ifExistsFlag(), ui.YesFlag()), Action: output.Listing(s, changed, userDelete),
 			},
