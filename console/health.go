@@ -69,7 +69,7 @@ func censored(v *visit, f health.Finding) health.Finding {
 	}
 	hidden := health.Finding{ID: f.ID, Severity: f.Severity, Subject: "the cluster", Fix: "ask a user who has that right"}
 	switch {
-	case f.Topic == private.Hidden, f.Topic != "" && !v.seesTopic(f.Topic):
+	case f.Topic != "" && !v.seesTopic(f.Topic):
 		hidden.Evidence = "in a topic that you may not describe"
 	case f.Setting && !v.may(acl.DescribeConfigs, kind, name):
 		hidden.Evidence = "in settings that you may not describe"

@@ -100,6 +100,9 @@ func Examine(s *Snapshot, checks []Check) (found []Finding) {
 	for _, c := range checks {
 		for _, f := range c.run(s) {
 			f.ID = c.ID
+			if f.Topic == private.Hidden {
+				f = c.inHiddenTopic(f)
+			}
 			found = append(found, f)
 		}
 	}
@@ -110,6 +113,19 @@ func Examine(s *Snapshot, checks []Check) (found []Finding) {
 	}
 	Sort(found)
 	return found
+}
+
+// inHiddenTopic rewrites a finding of which the broker has told only the kind. The check's own
+// texts would show zeros as partition and offsets, and advise commands for a topic without a name.
+func (c Check) inHiddenTopic(f Finding) Finding {
+	what, rights := "describe", "Describe"
+	if c.Needs&Transactions != 0 { // a Deny of Read hides them too
+		what, rights = "describe or read", "Describe and Read"
+	}
+	f.Topic, f.Subject = "", theCluster
+	f.Evidence = c.Doc + ", in a topic that you may not " + what
+	f.Fix = "ask a user with " + rights + " on all topics to run `kctl doctor`"
+	return f
 }
 
 // Sort puts the most urgent findings first, and otherwise keeps the order.

@@ -163,6 +163,9 @@ func outdated(s *Snapshot) (out []Finding) {
 			}
 			seen[v] = true
 			f := Finding{Severity: Warning, Subject: v.Resource + " " + v.Name, Evidence: v.Reason, Fix: v.Fix, Setting: true}
+			if v.Name == private.Hidden {
+				f.Subject = v.Resource
+			}
 			if topic, ok := strings.CutPrefix(v.Resource, "topic "); ok {
 				f.Topic = topic
 			}
