@@ -146,8 +146,7 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
 	v.destructive(page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}, "delete", func() error {
 		v.redirect = "/groups?done=1"
-		r, err := v.admin.DeleteGroups(v.ctx, g.ID)
-		return cmp.Or(err, r.Error())
+		return refused(groupops.Delete(v.ctx, v.ops(), g.ID)[g.ID])
 	})
 	return nil
 }

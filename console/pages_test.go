@@ -256,6 +256,7 @@ func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	ops.post(200, "/moves", "do=Move partition&topic=salaries&partition=0&brokers=2")
 	ops.await(200, "/doctor", "single-replica")
 	ops.post(200, "/acls", "do=Remove ACL&"+read)
+	ops.post(404, "/acls", "do=Remove ACL&principal=User:nobody&operation=READ&type=TOPIC&resource=t")
 	app.await(403, messages, "")
 	ops.post(200, "/users", "do=Delete user&user=app&confirm=delete")
 	app.await(401, "/topics", "")

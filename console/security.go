@@ -2,14 +2,15 @@ package console
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -31,14 +32,14 @@ func securityTab(tab string, show func(*visit) error) func(*visit) error {
 }
 
 func usersPage(v *visit) error {
-	users, err := v.admin.DescribeUserSCRAMs(v.ctx)
+	users, err := v.ops().Users(v.ctx)
 	if err != nil {
-		return err
+		return refused(err)
 	}
 	var rows [][]any
-	for _, u := range users.Sorted() {
-		for _, c := range u.CredInfos {
-			rows = append(rows, []any{u.User, c.Mechanism, c.Iterations})
+	for _, name := range slices.Sorted(maps.Keys(users)) {
+		for _, m := range slices.Sorted(maps.Keys(users[name])) {
+			rows = append(rows, []any{name, m, users[name][m]})
 		}
 	}
 	v.Table("SCRAM users", "User, Mechanism, Iterations", rows)
@@ -58,7 +59,7 @@ func usersPage(v *visit) error {
 	const ends = "Ends the user's connections, console sessions and tokens on all brokers. "
 	deletion := page.Form{Title: "Delete user", Help: ends + "The user's ACLs stay.", Fields: []page.Field{field}}
 	v.destructive(deletion, "delete", func() error {
-		if len(users[user].CredInfos) == 0 {
+		if len(users[user]) == 0 {
 			return refuse(http.StatusNotFound, "There is no SCRAM user %q.", user)
 		}
 		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user, Delete: true})
@@ -125,28 +126,24 @@ func readACL(get func(string) string) (kmsg.CreateACLsRequestCreation, error) {
 }
 
 func aclsPage(v *visit) error {
-	resp, err := (&kmsg.DescribeACLsRequest{
-		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
-	}).RequestWith(v.ctx, v.client)
-	switch {
-	case err != nil:
-		return err
-	case resp.ErrorCode == kerr.SecurityDisabled.Code:
+	all, err := v.ops().ACLs(v.ctx)
+	if errors.Is(err, kerr.SecurityDisabled) {
 		v.Note(page.Info, "Every user may do everything, because authorizer.class.name is not set.")
 		return nil
-	case resp.ErrorCode != 0:
-		return codeError(resp.ErrorCode, resp.ErrorMessage)
+	}
+	if err != nil {
+		return refused(err)
 	}
 	var rows [][]any
-	for _, r := range resp.Resources {
-		for _, a := range r.ACLs {
-			permission := badge(page.Bad, a.PermissionType.String())
-			if a.PermissionType == kmsg.ACLPermissionTypeAllow {
-				permission.Tone = page.Good
-			}
-			rows = append(rows, []any{a.Principal, permission, a.Operation, r.ResourceType, r.ResourceName, r.ResourcePatternType, a.Host})
+	for _, b := range all.Sorted() { // in Kafka's words, as the forms take them
+		permission := badge(page.Bad, kmsg.ACLPermissionType(b.Permission).String())
+		if b.Permission == acl.Allow {
+			permission.Tone = page.Good
 		}
+		rows = append(rows, []any{
+			b.Principal, permission, kmsg.ACLOperation(b.Operation), kmsg.ACLResourceType(b.Type), b.Name,
+			kmsg.ACLResourcePatternType(b.Pattern), b.Host,
+		})
 	}
 	v.Table("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
 	fields := append(accessFields(), page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
@@ -179,17 +176,20 @@ func checkAccess(v *visit) error {
 	return nil
 }
 
+func bindingOf(a kmsg.CreateACLsRequestCreation) acl.Binding {
+	return acl.Binding{
+		Type: acl.ResourceType(a.ResourceType), Name: a.ResourceName, Pattern: acl.PatternType(a.ResourcePatternType),
+		Principal: a.Principal, Host: a.Host, Operation: acl.Operation(a.Operation),
+		Permission: acl.Permission(a.PermissionType),
+	}
+}
+
 func addACL(v *visit) error {
 	a, err := readACL(v.input)
 	if err != nil {
 		return err
 	}
-	b := acl.Binding{
-		Type: acl.ResourceType(a.ResourceType), Name: a.ResourceName, Pattern: acl.PatternType(a.ResourcePatternType),
-		Principal: a.Principal, Host: a.Host, Operation: acl.Operation(a.Operation),
-		Permission: acl.Permission(a.PermissionType),
-	}
-	return refused(v.ops().CreateACLs(v.ctx, []acl.Binding{b})[0])
+	return refused(v.ops().CreateACLs(v.ctx, []acl.Binding{bindingOf(a)})[0])
 }
 
 func removeACL(v *visit) error {
@@ -197,28 +197,22 @@ func removeACL(v *visit) error {
 	if err != nil {
 		return err
 	}
-	resp, err := (&kmsg.DeleteACLsRequest{Filters: []kmsg.DeleteACLsRequestFilter{{
-		ResourceType: a.ResourceType, ResourceName: &a.ResourceName, ResourcePatternType: a.ResourcePatternType,
-		Principal: &a.Principal, Host: &a.Host, Operation: a.Operation, PermissionType: a.PermissionType,
-	}}}).RequestWith(v.ctx, v.client)
-	if err != nil {
-		return err
+	err = v.ops().DeleteACL(v.ctx, bindingOf(a))
+	if errors.Is(err, ops.ErrNoSuchACL) {
+		return refuse(http.StatusNotFound, "There is no such ACL.")
 	}
-	if r := resp.Results[0]; r.ErrorCode != 0 || len(r.MatchingACLs) > 0 {
-		return codeError(r.ErrorCode, r.ErrorMessage)
-	}
-	return refuse(http.StatusNotFound, "There is no such ACL.")
+	return refused(err)
 }
 
 func quotasPage(v *visit) error {
-	quotas, err := v.admin.DescribeClientQuotas(v.ctx, false, nil)
+	quotas, err := v.ops().Quotas(v.ctx, nil)
 	if err != nil {
-		return err
+		return refused(err)
 	}
 	var rows [][]any
 	for _, q := range quotas {
-		for _, value := range q.Values {
-			rows = append(rows, []any{[]kadm.ClientQuotaEntityComponent(q.Entity), value.Key, value.Value})
+		for key, value := range q.Values {
+			rows = append(rows, []any{q.Entity.Parts(), key, value})
 		}
 	}
 	slices.SortFunc(rows, func(a, b []any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })

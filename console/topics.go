@@ -161,15 +161,11 @@ func producersPage(v *visit, t *metadata.Topic) error {
 
 // producersOf returns the producers of the partitions whose leaders answer.
 func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
-	if len(set) == 0 { // that would ask for all topics
-		return nil
-	}
 	ctx, cancel := v.briefly()
 	defer cancel()
-	described, err := v.admin.DescribeProducers(ctx, set)
-	described.EachPartition(func(p kadm.DescribedProducersPartition) { err = cmp.Or(err, p.Err) })
+	producers, err := v.ops().Producers(ctx, set)
 	v.partial(err)
-	return described.SortedProducers()
+	return producers
 }
 
 func cloneTopic(v *visit, t *metadata.Topic) error {
@@ -216,8 +212,8 @@ func topicSettingsPage(v *visit, t *metadata.Topic) error {
 		}
 		var offsets kadm.Offsets
 		offsets.AddOffset(t.Name, partition, before, -1)
-		r, err := v.admin.DeleteRecords(v.ctx, offsets)
-		return cmp.Or(err, r.Error())
+		trimmed, err := v.ops().DeleteRecords(v.ctx, offsets)
+		return refused(cmp.Or(err, trimmed[ops.TopicPartition{Topic: t.Name, Partition: partition}].Err))
 	})
 	v.destructive(page.Form{Title: "Delete topic", Help: "All its records are deleted. This cannot be undone."}, t.Name, func() error {
 		v.redirect = "/topics?done=1"

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/ops"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/ops/txnops"
 	"github.com/karstlog/karst/protocol/private"
@@ -58,8 +59,8 @@ type waitingPartition struct {
 	readmodel.Partition
 }
 
-// hanging lists the transactions that a partition holds open and no coordinator will end. To rule out one that just began
-// or ended, it must be open both before the metadata is read, in the view, and afterwards.
+// hanging lists the transactions that a partition holds open and no coordinator will end. This
+// broker's metadata may be behind, so a transaction counts only if the view already had its start.
 func hanging(v *visit, waiting []waitingPartition) (rows [][]any) {
 	slices.SortFunc(waiting, func(a, b waitingPartition) int {
 		return cmp.Compare(b.HighWatermark-b.Stable, a.HighWatermark-a.Stable)
@@ -76,22 +77,21 @@ func hanging(v *visit, waiting []waitingPartition) (rows [][]any) {
 		v.Incomplete(fmt.Sprintf("%d of %d waiting partitions were searched for hanging transactions: up to %d that you may read.",
 			len(ends), len(waiting), maxSearched))
 	}
-	im := v.Image()
-	var open []private.OpenTxn
 	written := map[private.OpenTxn]time.Time{}
-	for _, p := range producersOf(v, set) {
-		start := readmodel.Count(p.CurrentTxnStartOffset)
-		if start.Known() && start < ends[group.TopicPartition{Topic: p.Topic, Partition: p.Partition}] {
-			t := private.OpenTxn{
-				Topic: p.Topic, Partition: p.Partition, ProducerID: p.ProducerID, Epoch: p.ProducerEpoch, Start: int64(start),
+	found, err := ops.HangingSearch{
+		Producers: func(partitions kadm.TopicsSet) (inView []kadm.DescribedProducer, _ error) {
+			for _, p := range producersOf(v, partitions) {
+				end := ends[group.TopicPartition{Topic: p.Topic, Partition: p.Partition}]
+				if readmodel.Count(p.CurrentTxnStartOffset) < end {
+					inView, written[ops.OpenTxnOf(p)] = append(inView, p), time.UnixMilli(p.LastTimestamp)
+				}
 			}
-			open, written[t] = append(open, t), time.UnixMilli(p.LastTimestamp)
-		}
-	}
-	for _, t := range health.Consult(im, open) {
-		if !health.Hangs(t) {
-			continue
-		}
+			return inView, nil
+		},
+		Consult: func(open []private.OpenTxn) ([]private.OpenTxn, error) { return health.Consult(v.Image(), open), nil },
+	}.Run(set)
+	v.partial(err)
+	for _, t := range found {
 		outcome := string(health.OutcomeOf(t))
 		t.Coordinator = nil
 		rows = append(rows, []any{

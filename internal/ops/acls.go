@@ -3,6 +3,7 @@ package ops
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -80,7 +81,20 @@ func (c Client) CreateACLs(ctx context.Context, bindings []acl.Binding) []error 
 }
 
 // DeleteACLs removes exactly the given bindings and returns the outcome of each.
+// One that does not exist counts as removed.
 func (c Client) DeleteACLs(ctx context.Context, bindings []acl.Binding) []error {
+	return c.deleteACLs(ctx, bindings, nil)
+}
+
+// ErrNoSuchACL is DeleteACL's result for a binding that does not exist.
+var ErrNoSuchACL = errors.New("there is no such ACL")
+
+// DeleteACL removes one binding, which must exist.
+func (c Client) DeleteACL(ctx context.Context, b acl.Binding) error {
+	return c.deleteACLs(ctx, []acl.Binding{b}, ErrNoSuchACL)[0]
+}
+
+func (c Client) deleteACLs(ctx context.Context, bindings []acl.Binding, ifAbsent error) []error {
 	return inChunks(bindings, func(chunk []acl.Binding) (outcomes []error, err error) {
 		req := kmsg.NewPtrDeleteACLsRequest()
 		for _, b := range chunk {
@@ -96,6 +110,9 @@ func (c Client) DeleteACLs(ctx context.Context, bindings []acl.Binding) []error 
 		}
 		for _, r := range resp.Results {
 			outcome := fault.Kafka(r.ErrorCode, r.ErrorMessage)
+			if len(r.MatchingACLs) == 0 {
+				outcome = cmp.Or(outcome, ifAbsent)
+			}
 			for _, m := range r.MatchingACLs {
 				outcome = cmp.Or(outcome, fault.Kafka(m.ErrorCode, m.ErrorMessage))
 			}

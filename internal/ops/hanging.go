@@ -91,7 +91,7 @@ func (c Client) hanging(ctx context.Context, led map[int32]kadm.TopicsSet,
 	}
 	if len(rest) > 0 {
 		var more []private.OpenTxn
-		more, err = search(ctx, kadm.NewClient(c.Kafka), rest)
+		more, err = c.searchByRequests(ctx).Run(rest)
 		found = append(found, more...)
 	}
 	slices.SortFunc(found, func(a, b private.OpenTxn) int {
@@ -100,13 +100,32 @@ func (c Client) hanging(ctx context.Context, led map[int32]kadm.TopicsSet,
 	return found, err
 }
 
-// search uses Kafka's requests (KIP-664), in the order that health.Hangs demands.
-func search(ctx context.Context, adm *kadm.Client, partitions kadm.TopicsSet) ([]private.OpenTxn, error) {
-	open, incomplete := openTransactions(ctx, adm, partitions)
+// HangingSearch finds hanging transactions from outside the leaders (KIP-664). Its two sources are
+// functions, so that a caller inside a broker can read the metadata in place of the coordinators.
+type HangingSearch struct {
+	// Producers is as Client.Producers.
+	Producers func(kadm.TopicsSet) ([]kadm.DescribedProducer, error)
+	// Consult returns the transactions with their Coordinator set.
+	Consult func([]private.OpenTxn) ([]private.OpenTxn, error)
+}
+
+func (c Client) searchByRequests(ctx context.Context) HangingSearch {
+	return HangingSearch{
+		Producers: func(set kadm.TopicsSet) ([]kadm.DescribedProducer, error) { return c.Producers(ctx, set) },
+		Consult: func(open []private.OpenTxn) ([]private.OpenTxn, error) {
+			return open, consultCoordinators(ctx, kadm.NewClient(c.Kafka), open)
+		},
+	}
+}
+
+// Run reads its sources in the order that health.Hangs demands.
+func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]private.OpenTxn, error) {
+	open, incomplete := s.openTransactions(partitions)
 	if len(open) == 0 {
 		return nil, incomplete
 	}
-	if err := consultCoordinators(ctx, adm, open); err != nil {
+	open, err := s.Consult(open)
+	if err != nil {
 		return nil, err
 	}
 	var again kadm.TopicsSet
@@ -117,28 +136,40 @@ func search(ctx context.Context, adm *kadm.Client, partitions kadm.TopicsSet) ([
 	if len(open) == 0 {
 		return nil, incomplete
 	}
-	still, err := openTransactions(ctx, adm, again)
+	still, err := s.openTransactions(again)
 	return health.StillHanging(still, open), cmp.Or(incomplete, err)
 }
 
-// openTransactions returns the first error of a partition, and what the others have.
-func openTransactions(ctx context.Context, adm *kadm.Client, partitions kadm.TopicsSet) ([]private.OpenTxn, error) {
-	var open []private.OpenTxn
-	described, err := adm.DescribeProducers(ctx, partitions)
+func (s HangingSearch) openTransactions(partitions kadm.TopicsSet) (open []private.OpenTxn, err error) {
+	producers, err := s.Producers(partitions)
+	for _, p := range producers {
+		if p.CurrentTxnStartOffset >= 0 {
+			open = append(open, OpenTxnOf(p))
+		}
+	}
+	return open, err
+}
+
+// OpenTxnOf is the transaction that a producer has open in its partition.
+func OpenTxnOf(p kadm.DescribedProducer) private.OpenTxn {
+	return private.OpenTxn{
+		Topic: p.Topic, Partition: p.Partition, ProducerID: p.ProducerID, Epoch: p.ProducerEpoch,
+		Start: p.CurrentTxnStartOffset,
+	}
+}
+
+// Producers returns the first error of a partition, and the sorted producers of the others.
+func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kadm.DescribedProducer, error) {
+	if len(partitions) == 0 { // that would ask for all topics
+		return nil, nil
+	}
+	described, err := kadm.NewClient(c.Kafka).DescribeProducers(ctx, partitions)
 	for _, p := range described.SortedPartitions() {
 		if err == nil && p.Err != nil {
 			err = fmt.Errorf("describe the producers of %s-%d: %w", p.Topic, p.Partition, p.Err)
 		}
-		for _, d := range p.ActiveProducers {
-			if d.CurrentTxnStartOffset >= 0 {
-				open = append(open, private.OpenTxn{
-					Topic: d.Topic, Partition: d.Partition, ProducerID: d.ProducerID, Epoch: d.ProducerEpoch,
-					Start: d.CurrentTxnStartOffset,
-				})
-			}
-		}
 	}
-	return open, err
+	return described.SortedProducers(), err
 }
 
 // probeID is a transactional id that nobody uses. A user who may describe it may describe all.

@@ -18,14 +18,16 @@ type QuotaEntity map[string]*string
 // QuotaEntityTypes lists the entity types in the order in which they are shown.
 var QuotaEntityTypes = []string{"user", "client-id", "ip"}
 
-func (e QuotaEntity) String() string {
-	var parts []string
+func (e QuotaEntity) String() string { return strings.Join(e.Parts(), ",") }
+
+// Parts returns type=name for each type of the entity.
+func (e QuotaEntity) Parts() (parts []string) {
 	for _, t := range QuotaEntityTypes {
 		if name, ok := e[t]; ok {
 			parts = append(parts, t+"="+*cmp.Or(name, new("<default>")))
 		}
 	}
-	return strings.Join(parts, ",")
+	return parts
 }
 
 // Quota is the limits of one entity, by Kafka's keys.

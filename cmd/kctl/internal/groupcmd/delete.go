@@ -89,12 +89,11 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	}
 	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
-	resp, requestErr := l.Admin.DeleteGroups(ctx, names...)
+	outcomes := groupops.Delete(ctx, l.Ops(), names...)
 	var out []groupChange
 	err = exit.Each(names, func(n string) error {
 		row := groupChange{group: n, action: "delete", status: "done"}
-		r, ok := resp[n]
-		switch err := exit.ItemError(ok, r.Err, requestErr); {
+		switch err := outcomes[n]; {
 		case errors.Is(err, kerr.GroupIDNotFound) && c.Bool("if-exists"):
 			row.status = "unchanged"
 		case errors.Is(err, kerr.GroupIDNotFound):

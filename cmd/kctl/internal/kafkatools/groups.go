@@ -283,12 +283,11 @@ func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Cli
 }
 
 func (t groupTool) deleteGroups(ctx context.Context, a *aliasCall, l *admin.Client, names []string) error {
-	resp, requestErr := l.Admin.DeleteGroups(ctx, names...)
+	outcomes := groupops.Delete(ctx, l.Ops(), names...)
 	var done []string
 	var failed []string
 	for _, n := range names {
-		r, ok := resp[n]
-		if err := exit.ItemError(ok, r.Err, requestErr); err != nil {
+		if err := outcomes[n]; err != nil {
 			failed = append(failed, fmt.Sprintf("* Group '%s' could not be deleted due to: %s", n, kafkaText(err)))
 		} else {
 			done = append(done, "'"+n+"'")

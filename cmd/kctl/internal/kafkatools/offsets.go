@@ -230,15 +230,15 @@ func runDeleteRecords(a *aliasCall) error {
 		offsets.Add(kadm.Offset{Topic: p.Topic, Partition: p.Partition, At: p.Offset})
 	}
 	a.print("Executing records delete operation")
-	resp, requestErr := l.Admin.DeleteRecords(ctx, offsets)
+	trimmed, requestErr := l.Ops().DeleteRecords(ctx, offsets)
 	a.print("Records delete operation completed:")
 	for _, o := range offsets.Sorted() {
-		r, ok := resp.Lookup(o.Topic, o.Partition)
-		if err := exit.ItemError(ok, r.Err, requestErr); err != nil {
-			a.print("partition: %s-%d\terror: %s", o.Topic, o.Partition, kafkaText(err))
+		r := trimmed[ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}]
+		if r.Err != nil {
+			a.print("partition: %s-%d\terror: %s", o.Topic, o.Partition, kafkaText(r.Err))
 			continue
 		}
-		a.print("partition: %s-%d\tlow_watermark: %d", r.Topic, r.Partition, r.LowWatermark)
+		a.print("partition: %s-%d\tlow_watermark: %d", o.Topic, o.Partition, r.Start)
 	}
 	return requestErr
 }

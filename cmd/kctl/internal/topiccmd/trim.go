@@ -210,17 +210,17 @@ func trim(ctx context.Context, l *admin.Client, rows []trimRow) ([]trimRow, erro
 			offsets.AddOffset(r.topic, r.partition, r.newStart, -1)
 		}
 	}
-	resp, requestErr := l.Admin.DeleteRecords(ctx, offsets)
+	trimmed, _ := l.Ops().DeleteRecords(ctx, offsets) // each partition has its error
 	var errs []error
 	for i, r := range rows {
 		if r.status != "planned" {
 			continue
 		}
-		answer, ok := resp.Lookup(r.topic, r.partition)
-		rows[i].status, rows[i].newStart = "done", answer.LowWatermark
-		if err := exit.ItemError(ok, answer.Err, requestErr); err != nil {
+		at := ops.TopicPartition{Topic: r.topic, Partition: r.partition}
+		rows[i].status, rows[i].newStart = "done", trimmed[at].Start
+		if err := trimmed[at].Err; err != nil {
 			rows[i].status, rows[i].newStart = "failed", r.start
-			errs = append(errs, exit.About(ops.TopicPartition{Topic: r.topic, Partition: r.partition}.String(), err))
+			errs = append(errs, exit.About(at.String(), err))
 		}
 	}
 	return rows, exit.AllOf(errs...)
