@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 )
@@ -18,7 +19,7 @@ func TestFollowersFetchAsConfigured(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := (&Node{o: Options{Config: b}}).replicaOptions()
+	got := (&Node{o: Options{Config: b}, cluster: &cluster.Cluster{}}).replicaOptions()
 	want := replica.FetchSettings{
 		MaxWait: 123 * time.Millisecond, MinBytes: 7, MaxBytes: 4321, MaxResponseBytes: 8765, MaxBackoff: 37 * time.Millisecond, Timeout: 20 * time.Second,
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/karsttest"
@@ -52,6 +53,7 @@ fpath=(. .)
 // TestExamplesOfTheHelpRun takes the examples from each command's --help and runs them in bash against three brokers. Only
 // addresses and absolute paths are replaced, by those of the test. testdata/examples.txtar has the files they name.
 func TestExamplesOfTheHelpRun(t *testing.T) {
+	testkit.Slow(t)
 	e := newExamples(t)
 	for _, p := range leafPaths(testTree(), nil) {
 		_, printed, _ := strings.Cut(must(t, "", append(p.names, "--help")...), cmdline.ExamplesHeading+"\n")
@@ -72,6 +74,7 @@ type examples struct {
 	witness
 	cluster *karsttest.Cluster
 	secure  witness
+	https   string // the address of secure's HTTP port
 	tokenID string
 	dir     string
 	stale   bool // topics and groups must be made again
@@ -86,7 +89,8 @@ func newExamples(t *testing.T) *examples {
 	e.stoppedBroker("karst-data")
 	e.stoppedBroker("var/lib/karst")
 	e.startCluster()
-	s := startSecured(t, filepath.Join(e.dir, "certs"))
+	s := startSecured(t, filepath.Join(e.dir, "certs"), "karst.http.addr=https://127.0.0.1:0")
+	e.https = s.broker.HTTPAddr()
 	e.secure = s.on("SSL", "ssl.keystore.location="+s.certs+"/clients/app.pem")
 	e.tokenID = strings.TrimSpace(e.secure.says("token create -o name", 0))
 	return e
@@ -222,7 +226,9 @@ func (e *examples) shell(script string, also []int) {
 	if needsSecurity.MatchString(script) {
 		target = e.secure
 	}
-	local := strings.NewReplacer("localhost:9092", target.addr, "127.0.0.1:9744", httpAddr, " /", " ./").Replace(script)
+	local := strings.NewReplacer(
+		"localhost:9092", target.addr, "127.0.0.1:9744", httpAddr, "k1:9644", e.https, " /", " ./",
+	).Replace(script)
 	cmd := exec.CommandContext(ctx, "bash", "-c", examplePrelude+local)
 	cmd.Dir, cmd.Stdin, cmd.WaitDelay = e.dir, strings.NewReader("key:value\n"), 10*time.Second
 	cmd.Env = []string{

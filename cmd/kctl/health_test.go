@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
@@ -36,6 +37,7 @@ func (w witness) steadyFindings(table string) (out []string) {
 }
 
 func TestDoctorHealthAndConsoleAgree(t *testing.T) {
+	testkit.Slow(t)
 	ca := certstest.NewCA("ca")
 	ending := ca.Issue("broker", func(c *x509.Certificate) {
 		c.NotBefore, c.NotAfter = time.Now().AddDate(-1, 0, 0), time.Now().Add(time.Hour)

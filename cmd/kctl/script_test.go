@@ -9,6 +9,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -22,6 +23,7 @@ func TestMain(m *testing.M) {
 // TestScripts runs testdata/script/*.txt, each against a broker of its own. With KCTL_TEST_BOOTSTRAP they run against that
 // cluster instead, Apache Kafka for example: nothing in them is Karst's alone, save where a script says [karst].
 func TestScripts(t *testing.T) {
+	testkit.Slow(t)
 	elsewhere := os.Getenv("KCTL_TEST_BOOTSTRAP")
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script",

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/roster"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -174,6 +175,7 @@ func TestAddedPartitionsAreReadFromTheirBeginning(t *testing.T) {
 // TestSimulationOfMembers interrupts every change by failovers. Afterwards each partition must have a member and a state,
 // each member a partition, and no state may be left over.
 func TestSimulationOfMembers(t *testing.T) {
+	testkit.Slow(t)
 	conf := defaults()
 	for seed := *first; seed < *first+*seeds; seed++ {
 		rng := rand.New(rand.NewPCG(uint64(seed), 1))

@@ -289,6 +289,7 @@ func TestPrintIsReadBack(t *testing.T) {
 	})
 	out := printed(t, l)
 	again := load(t, Options{File: "f", ReadFile: files(map[string]string{"f": out})})
+	l.Broker.SecretFiles = []string{"f"} // the placeholders of the secrets now come from there
 	if d := cmp.Diff(l.Broker, again.Broker); d != "" {
 		t.Error(d)
 	}

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/config"
@@ -21,5 +22,5 @@ func (l *loader) secretFiles() (files []string) {
 			files = append(files, l.o.File)
 		}
 	}
-	return files
+	return slices.Compact(slices.Sorted(slices.Values(files)))
 }

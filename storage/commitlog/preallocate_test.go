@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -73,7 +74,10 @@ func TestZerosAfterAKillAreNoDamage(t *testing.T) {
 	}
 }
 
-func TestCrashAtEveryOperationOfAPaddedLog(t *testing.T) { crashPadded(t, 1500, func(*Options) {}) }
+func TestCrashAtEveryOperationOfAPaddedLog(t *testing.T) {
+	testkit.Slow(t)
+	crashPadded(t, 1500, func(*Options) {})
+}
 
 // crashPadded runs many lives of one padded log, each ended by a kill or a power cut before some operation, also during recovery.
 func crashPadded(t *testing.T, seeds uint64, change func(*Options)) {
