@@ -14,9 +14,11 @@ type Conn struct {
 }
 
 func (c *Conn) Read(b []byte) (int, error) {
-	if !c.handling.Load() {
-		c.Seat.Wait()
-	}
+	c.Seat.update(func() { // under the lock, or it could undo a handle that runs just now
+		if !c.handling.Load() {
+			c.Seat.waitLocked()
+		}
+	})
 	n, err := c.Conn.Read(b)
 	if n == 0 {
 		return 0, err
@@ -26,6 +28,12 @@ func (c *Conn) Read(b []byte) (int, error) {
 		return 0, err
 	}
 	return n, err
+}
+
+// handle says that a whole HTTP request has arrived.
+func (c *Conn) handle() {
+	c.handling.Store(true)
+	c.Seat.Work()
 }
 
 func (c *Conn) Write(b []byte) (int, error) {

@@ -2,6 +2,8 @@ package lobby
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net"
 	"net/http"
 	"time"
@@ -44,10 +46,13 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 	}
 	next := server.Handler
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c, ok := r.Context().Value(connKey{}).(*Conn); ok && r.ContentLength == 0 {
-			c.handling.Store(true)
+		if c, ok := r.Context().Value(connKey{}).(*Conn); ok {
 			defer c.handling.Store(false)
-			c.Seat.Work()
+			if r.ContentLength == 0 {
+				c.handle()
+			} else if r.Method == http.MethodPost {
+				r.Body = form{r.Body, c}
+			}
 		}
 		next.ServeHTTP(w, r)
 		if r.ContentLength != 0 {
@@ -94,6 +99,20 @@ func (s *Seat) endRequest(stays bool) {
 		s.received = 0
 		s.chargeLocked(s.cost.Base)
 	}
+}
+
+// form is a body. From its end on, the peer waits for the broker: for the check of a password, say.
+type form struct {
+	io.ReadCloser
+	conn *Conn
+}
+
+func (f form) Read(b []byte) (int, error) {
+	n, err := f.ReadCloser.Read(b)
+	if n > 0 && errors.Is(err, io.EOF) {
+		f.conn.handle()
+	}
+	return n, err
 }
 
 type connKey struct{}

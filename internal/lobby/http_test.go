@@ -28,9 +28,12 @@ func (p pipes) Accept() (net.Conn, error) {
 }
 
 // serveHTTP returns a function that sends text on a new connection. /tail logs in, and has a line
-// after an hour.
+// after an hour. /login takes two seconds to check a form.
 func serveHTTP(t *testing.T, l *Lobby) func(text string) *bufio.Reader {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/login" && r.FormValue("user") != "" {
+			time.Sleep(2 * time.Second)
+		}
 		if r.URL.Path == "/tail" {
 			Admit(r.Context())
 			select {
@@ -77,6 +80,20 @@ func TestHTTPConnectionsEndButAStreamStays(t *testing.T) {
 		synctest.Wait()
 		if seats, bytes := l.Used(); seats != 0 || bytes != 0 || l.mu.admitted != (usage{}) {
 			t.Errorf("%d seats, %d bytes and %+v are left", seats, bytes, l.mu.admitted)
+		}
+	})
+}
+
+func TestFormIsNotSilentWhileItIsChecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		send := serveHTTP(t, New(Options{Seats: 10}))
+		login := send("POST /login HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-www-form-urlencoded\r\n" +
+			"Content-Length: 8\r\n\r\nuser=ann")
+		for range 15 {
+			send("GET / HTTP/1.1\r\n")
+		}
+		if status, err := login.ReadString('\n'); !strings.Contains(status, "200") {
+			t.Errorf("%q, %v", status, err)
 		}
 	})
 }

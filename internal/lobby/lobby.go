@@ -34,12 +34,15 @@ const (
 	// have begun can thus finish.
 	smallSeat = 256 << 10
 
-	// The patience is how long a peer may be silent while others wait for a seat.
+	// The patience is how long a peer may be silent while others wait for a seat. The kernel's
+	// queue of some thousand connections moves by one lobby in that time. A client's first bytes
+	// need no round trip, and arrive while it stands in that queue.
 	maxPatience   = 500 * time.Millisecond
-	minPatience   = 50 * time.Millisecond
-	lostPatience  = 2 * time.Millisecond // with each closed seat
-	wonPatience   = 8 * time.Millisecond // with each login
-	shortageLasts = 10 * time.Second     // after the last closed seat; also the pause between warnings
+	minPatience   = 15 * time.Millisecond
+	minRoundTrip  = 100 * time.Millisecond // the least for a peer that has been answered
+	lostPatience  = 2 * time.Millisecond   // with each closed seat; a large one counts as several
+	wonPatience   = 8 * time.Millisecond   // with each login
+	shortageLasts = 10 * time.Second       // after the last closed seat; also the pause between warnings
 	// overstay is the age from which a seat may be closed, whatever its state and its share.
 	overstay = 5 * time.Second
 	// retryPause is how often a claim that waits looks for a seat to close.
@@ -56,19 +59,19 @@ type Options struct {
 
 // Lobby is the connections of one broker that have not logged in. It runs no goroutine.
 type Lobby struct {
-	size    usage
-	log     *slog.Logger
-	closed  *prometheus.CounterVec
-	freed   chan struct{} // capacity 1: a seat was given up
-	growing chan struct{} // a token for the one seat that makes room to grow
+	size   usage
+	log    *slog.Logger
+	closed *prometheus.CounterVec
+	freed  chan struct{} // capacity 1: a seat was given up
 
 	mu struct {
 		sync.Mutex
 		seats    []*Seat
 		bytes    int
-		shares   map[origin]*usage
-		ports    map[string]int // seats
-		admitted usage          // HTTP requests that have logged in; it has the same bound again
+		shares   map[origin]*share
+		growing  map[string]chan struct{} // a token for the one seat of a port that makes room to grow
+		ports    map[string]int           // seats
+		admitted usage                    // HTTP requests that have logged in; it has the same bound again
 
 		patience           time.Duration
 		closedAt, warnedAt time.Time
@@ -76,6 +79,12 @@ type Lobby struct {
 }
 
 type usage struct{ seats, bytes int }
+
+// share is what an origin holds.
+type share struct {
+	usage
+	growing chan struct{} // a token for its one place in the port's line of seats that grow
+}
 
 // origin is who gets a share.
 type origin struct {
@@ -87,11 +96,12 @@ type origin struct {
 func New(o Options) *Lobby {
 	l := &Lobby{
 		log:   cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
-		freed: make(chan struct{}, 1), growing: make(chan struct{}, 1),
+		freed: make(chan struct{}, 1),
 	}
 	l.size.bytes = cmp.Or(o.Bytes, DefaultBytes)
 	l.size.seats = cmp.Or(o.Seats, l.size.bytes)
-	l.mu.shares, l.mu.ports = map[origin]*usage{}, map[string]int{}
+	l.mu.shares, l.mu.ports = map[origin]*share{}, map[string]int{}
+	l.mu.growing = map[string]chan struct{}{}
 	l.register(o.Registry)
 	return l
 }
@@ -188,7 +198,8 @@ func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 	if warn {
 		l.mu.warnedAt = now
 	}
-	l.mu.closedAt, l.mu.patience = now, max(minPatience, l.mu.patience-lostPatience)
+	lost := lostPatience * time.Duration(max(1, s.bytes/TLS.Base))
+	l.mu.closedAt, l.mu.patience = now, max(minPatience, l.mu.patience-lost)
 	s.leaveLocked()
 	l.mu.Unlock()
 
@@ -210,10 +221,10 @@ func (l *Lobby) victimLocked(now time.Time, match func(origin) bool, own *Seat) 
 			origins, bytes = origins+1, bytes+share.bytes
 		}
 	}
-	most := time.Duration(-1)
+	most, mean := time.Duration(-1), bytes/max(1, origins)
 	for _, s := range l.mu.seats {
 		overdue := now.Sub(s.entered) - overstay
-		if !s.since.IsZero() && 2*s.share.bytes >= bytes/max(1, origins) {
+		if !s.since.IsZero() && 2*s.share.bytes >= mean {
 			overdue = max(overdue, s.waited+now.Sub(s.since)-s.allowed(l.mu.patience))
 		}
 		if overdue > most && s != own && match(s.origin) {

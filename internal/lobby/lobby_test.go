@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 type peer struct {
@@ -131,4 +133,56 @@ func TestBytesCountAndAnyLoginFits(t *testing.T) {
 			t.Errorf("%d seats with %d bytes", seats, bytes)
 		}
 	})
+}
+
+// Linux queues 4,096 connections, and a newcomer stands behind them all.
+func TestFullQueueOfTheKernelPassesWithinASecond(t *testing.T) {
+	testkit.Slow(t)
+	for name, large := range map[string]int{"silent": 0, "after large requests": 8} {
+		synctest.Test(t, func(t *testing.T) {
+			l, start := New(Options{}), time.Now()
+			for i := range 4096 {
+				seat, err := l.Enter(t.Context(), httpPort, &peer{ip: "192.0.2.1"}, costHTTP)
+				if err == nil && i < large {
+					err = seat.Receive(40 << 10)
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				seat.Wait()
+			}
+			if took := time.Since(start); took > 750*time.Millisecond {
+				t.Errorf("%s: %v", name, took)
+			}
+		})
+	}
+}
+
+func TestLargeLoginDoesNotStandBehindACrowdFromElsewhere(t *testing.T) {
+	for port, ip := range map[string]string{"http": "192.0.2.1", "client": "192.0.2.2"} {
+		synctest.Test(t, func(t *testing.T) {
+			l, start := New(Options{}), time.Now()
+			var claims sync.WaitGroup
+			claim := func(port, ip string, bytes int, then func(*Seat, error)) {
+				seat := silent(t, l, port, ip).seat
+				seat.Work()
+				claims.Go(func() { then(seat, seat.Receive(bytes)) })
+				synctest.Wait()
+			}
+			var holder *Seat
+			for range 4 { // they fill the lobby
+				claim("cluster", "192.0.2.9", 1<<20, func(s *Seat, _ error) { holder = s })
+			}
+			for range 10 {
+				claim("client", "192.0.2.1", 700<<10, func(s *Seat, _ error) { s.Wait() })
+			}
+			claim(port, ip, 400<<10, func(_ *Seat, err error) {
+				if took := time.Since(start); err != nil || took > 2*retryPause {
+					t.Errorf("%s: %v after %v", port, err, took)
+				}
+			})
+			holder.Leave() // room for one of the crowd, and for the login
+			claims.Wait()
+		})
+	}
 }

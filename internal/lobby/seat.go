@@ -40,7 +40,7 @@ type Seat struct {
 	// Guarded by the lobby's lock.
 	close    func()
 	index    int // in the lobby's seats
-	share    *usage
+	share    *share
 	admitted bool
 	bytes    int // charged
 	received int
@@ -66,12 +66,12 @@ func (s *Seat) update(change func()) {
 func (s *Seat) CloseWith(f func()) { s.update(func() { s.close = f }) }
 
 // Wait says that the connection waits for its peer, or through its peer's fault.
-func (s *Seat) Wait() {
-	s.update(func() {
-		if s.since.IsZero() {
-			s.since = time.Now()
-		}
-	})
+func (s *Seat) Wait() { s.update(s.waitLocked) }
+
+func (s *Seat) waitLocked() {
+	if s.since.IsZero() {
+		s.since = time.Now()
+	}
 }
 
 // Work says that the peer waits for the broker. That time is not held against it.
@@ -96,7 +96,7 @@ func (s *Seat) Answered() {
 // allowed is how long the peer may be silent. One that has spoken gets longer.
 func (s *Seat) allowed(patience time.Duration) time.Duration {
 	if s.answers > 0 {
-		return 2 * patience
+		return max(minRoundTrip, 2*patience)
 	}
 	return patience
 }
@@ -126,18 +126,29 @@ func (s *Seat) Receive(n int) error {
 	}
 	s.Wait()
 	defer s.Work()
-	select {
-	case l.growing <- struct{}{}:
-		l.makeRoom(s.evicted, grow, s)
-		<-l.growing
-	case <-s.evicted:
-	}
+	s.growInTurn(grow)
 	select {
 	case <-s.evicted:
 		return ErrEvicted
 	default:
 		return nil
 	}
+}
+
+// growInTurn makes room for a claim. Each port has its own line, and each address one place in it,
+// so that nobody stands behind a whole crowd from elsewhere.
+func (s *Seat) growInTurn(claim func() bool) {
+	var turns []chan struct{}
+	s.update(func() { turns = append(turns, s.share.growing, s.lobby.mu.growing[s.origin.port]) })
+	for _, turn := range turns {
+		select {
+		case turn <- struct{}{}:
+			defer func() { <-turn }()
+		case <-s.evicted:
+			return
+		}
+	}
+	s.lobby.makeRoom(s.evicted, claim, s)
 }
 
 // LoggedIn is Leave after a login.
@@ -162,8 +173,11 @@ func (s *Seat) Network() netip.Addr {
 func (s *Seat) sitLocked() {
 	m := &s.lobby.mu
 	if s.share = m.shares[s.origin]; s.share == nil {
-		s.share = new(usage)
+		s.share = &share{growing: make(chan struct{}, 1)}
 		m.shares[s.origin] = s.share
+	}
+	if m.growing[s.origin.port] == nil {
+		m.growing[s.origin.port] = make(chan struct{}, 1)
 	}
 	s.index, m.seats = len(m.seats), append(m.seats, s)
 	s.share.seats++

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -16,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -149,6 +151,10 @@ func callStrangers(t *testing.T, addr string, openings [][]byte) *strangers {
 // visit returns when the broker closes the connection. All its errors are such ends.
 func visit(ctx context.Context, addr string, opening []byte, came, sent func()) {
 	nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if errors.Is(err, syscall.ECONNRESET) { // closed before this goroutine had its turn
+		came()
+		sent()
+	}
 	if err != nil {
 		return
 	}
@@ -203,6 +209,7 @@ func untilDone(t *testing.T, what string, try func(context.Context) error) time.
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		err := try(ctx)
 		if err == nil {
+			t.Logf("%s: %v", what, time.Since(start))
 			return time.Since(start)
 		}
 		if ctx.Err() != nil {
@@ -233,6 +240,7 @@ func logInOverHTTP(t *testing.T, addr string) time.Duration {
 		if err != nil {
 			return err
 		}
+		req.Header.Set("X-Forwarded-For", "192.0.2.1") // or it would be let in without a login
 		resp, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req)
 		if err != nil {
 			return err
