@@ -12,16 +12,24 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// Guessing is slowed in two places, and neither delays another address.
+// Guessing is slowed in three places, and none delays another address.
 //
 // An address learns of its failures at a fixed pace. That parks whoever waits for the answer, and a
 // right password from the same address passes them. But a guesser can take silence for a no. So
 // guesses at one user are also checked at that pace, unless the user has logged in from that
 // address before: there, clients with an outdated password must not hold up those with the new one.
+//
+// That leaves the guesser who hangs up and tries many users. Once an address has often left before
+// the answer, the first logins of all its users share one pace. Each user has one place in that
+// line, and whoever hangs up loses it.
 
 const (
 	freeFailures = 50
 	failurePause = 200 * time.Millisecond
+	// sharedPause is shorter, so that the outdated passwords of a few users do not use it up.
+	sharedPause = 50 * time.Millisecond
+	// hangUpsLast is the longest that hang-ups count against an address.
+	hangUpsLast = 5 * time.Minute
 	// maxLines is from how many lines those that nobody stands in are forgotten.
 	maxLines = 10_000
 )
@@ -32,6 +40,7 @@ type guesses struct {
 		sync.Mutex
 		lines    map[lineKey]*line
 		familiar map[lineKey]bool
+		hungUp   map[netip.Addr]time.Time // when its hang-ups are forgiven
 	}
 }
 
@@ -39,13 +48,15 @@ type lineKey struct {
 	from     netip.Addr
 	user     [sha256.Size]byte // zero: all users
 	deriving bool
+	shared   bool // the checks of an address that hangs up
 }
 
 // line lets one login pass at a time.
 type line struct {
 	turn    chan struct{}
-	members int       // guarded by guesses.mu
-	paidAt  time.Time // when its failures are forgiven; guarded by the turn
+	pause   time.Duration // that each failure costs
+	members int           // guarded by guesses.mu
+	paidAt  time.Time     // when its failures are forgiven; guarded by the turn
 }
 
 // attempt runs check, and returns its result. It returns false without a check if ctx ends first.
@@ -63,16 +74,34 @@ func (g *guesses) attempt(ctx context.Context, user string, check func() bool) b
 			l.fail()
 		}
 	}
+	if ctx.Err() != nil {
+		g.noteHangUp(from)
+	}
 	return false
 }
 
-func (g *guesses) checkInTurn(ctx context.Context, key lineKey, check func() bool) bool {
+func (g *guesses) noteHangUp(from netip.Addr) {
 	g.mu.Lock()
-	familiar := g.mu.familiar[key]
+	defer g.mu.Unlock()
+	if g.mu.hungUp == nil || len(g.mu.hungUp) >= maxLines {
+		g.mu.hungUp = map[netip.Addr]time.Time{}
+	}
+	owed := max(0, time.Until(g.mu.hungUp[from])) + failurePause
+	g.mu.hungUp[from] = time.Now().Add(min(owed, hangUpsLast))
+}
+
+// checkShared runs check, at the shared pace if the address often hangs up.
+func (g *guesses) checkShared(ctx context.Context, from netip.Addr, check func() bool) bool {
+	g.mu.Lock()
+	hangsUp := time.Until(g.mu.hungUp[from]) > freeFailures*failurePause
 	g.mu.Unlock()
-	if familiar {
+	if !hangsUp {
 		return check()
 	}
+	return g.checkInLine(ctx, lineKey{from: from, shared: true}, check)
+}
+
+func (g *guesses) checkInLine(ctx context.Context, key lineKey, check func() bool) bool {
 	l, leave := g.enter(ctx, key)
 	if l == nil {
 		return false
@@ -83,6 +112,19 @@ func (g *guesses) checkInTurn(ctx context.Context, key lineKey, check func() boo
 	}
 	if !check() {
 		l.fail()
+		return false
+	}
+	return true
+}
+
+func (g *guesses) checkInTurn(ctx context.Context, key lineKey, check func() bool) bool {
+	g.mu.Lock()
+	familiar := g.mu.familiar[key]
+	g.mu.Unlock()
+	if familiar {
+		return check()
+	}
+	if !g.checkInLine(ctx, key, func() bool { return g.checkShared(ctx, key.from, check) }) {
 		return false
 	}
 	g.mu.Lock()
@@ -98,7 +140,7 @@ func (g *guesses) checkInTurn(ctx context.Context, key lineKey, check func() boo
 // turns for that. The salt tells users apart.
 func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(), ok bool) {
 	from := lobby.From(ctx).Network()
-	user, leaveUser := g.enter(ctx, lineKey{from, sha256.Sum256(salt), true})
+	user, leaveUser := g.enter(ctx, lineKey{from: from, user: sha256.Sum256(salt), deriving: true})
 	if user == nil {
 		return nil, false
 	}
@@ -139,7 +181,10 @@ func (g *guesses) join(key lineKey) *line {
 		if len(g.mu.lines) >= maxLines {
 			maps.DeleteFunc(g.mu.lines, func(_ lineKey, l *line) bool { return l.members == 0 })
 		}
-		l = &line{turn: make(chan struct{}, 1)}
+		l = &line{turn: make(chan struct{}, 1), pause: failurePause}
+		if key.shared {
+			l.pause = sharedPause
+		}
 		g.mu.lines[key] = l
 	}
 	l.members++
@@ -156,7 +201,7 @@ func (g *guesses) part(key lineKey, l *line) {
 
 // await waits until the line may fail once more. It reports false if ctx ends first.
 func (l *line) await(ctx context.Context) bool {
-	if wait := time.Until(l.paidAt.Add(-(freeFailures - 1) * failurePause)); wait > 0 {
+	if wait := time.Until(l.paidAt.Add(-(freeFailures - 1) * l.pause)); wait > 0 {
 		seat := lobby.From(ctx)
 		seat.Wait()
 		defer seat.Work()
@@ -169,5 +214,5 @@ func (l *line) fail() {
 	if now := time.Now(); l.paidAt.Before(now) {
 		l.paidAt = now
 	}
-	l.paidAt = l.paidAt.Add(failurePause)
+	l.paidAt = l.paidAt.Add(l.pause)
 }

@@ -2,6 +2,7 @@ package sasl
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -60,6 +61,43 @@ func TestGuessesAreSlowedAndHonestLoginsAreNot(t *testing.T) {
 			guessers.Wait()
 		})
 	}
+}
+
+func TestGuessersWhoHangUpAndTryManyUsersAreSlowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g guesses
+		here, right := fromAddress(t, 1), func() bool { return true }
+		g.attempt(here, "admin", right)
+		attack, stop := context.WithCancel(here)
+		var checked atomic.Int64
+		var guessers sync.WaitGroup
+		defer guessers.Wait()
+		defer stop()
+		for i := range 40 {
+			guessers.Go(func() {
+				for n := 0; attack.Err() == nil; n++ {
+					ctx, hangUp := context.WithTimeout(attack, 100*time.Millisecond)
+					g.attempt(ctx, fmt.Sprint(i, "-", n), func() bool { checked.Add(1); return false })
+					<-ctx.Done()
+					hangUp()
+				}
+			})
+		}
+		time.Sleep(2 * time.Second)
+		before := checked.Load()
+		time.Sleep(5 * time.Second)
+		if n := checked.Load() - before; n > 110 {
+			t.Errorf("%d guesses were checked in 5 s", n)
+		}
+		start := time.Now()
+		ok := g.attempt(here, "admin", right) && g.attempt(fromAddress(t, 2), "ann", right)
+		if !ok || time.Since(start) > 0 {
+			t.Errorf("a familiar user and another address: %v after %v", ok, time.Since(start))
+		}
+		if ok = g.attempt(here, "ann", right); !ok || time.Since(start) > time.Second {
+			t.Errorf("a new user among the guessers: %v after %v", ok, time.Since(start))
+		}
+	})
 }
 
 func TestGuessersHaveOnePlaceInTheQueueOfDerivations(t *testing.T) {
